@@ -205,6 +205,9 @@ func (f *credentialsFile) IsExpired() bool {
 	return err != nil || !os.SameFile(now, f.read) || !now.ModTime().Equal(f.read.ModTime()) || now.Size() != f.read.Size()
 }
 
+// maxSkew is the largest difference of the clocks with which S3 servers accept a signature.
+const maxSkew = 15 * time.Minute
+
 // skew measures the difference between the clocks of the store and of this node.
 type skew struct {
 	next  http.RoundTripper
@@ -463,6 +466,8 @@ func (b *bucket) wrap(action, key string, err error) error {
 	}
 	kind := codes[r.Code]
 	switch {
+	case r.Code == "AccessDenied" && time.Duration(b.skew.ahead.Load()).Abs() > maxSkew:
+		kind = ErrClock // the response to HEAD has no body with the real code
 	case kind != nil:
 	case r.StatusCode == http.StatusNotFound:
 		kind = ErrNotFound

@@ -5,6 +5,7 @@ package storetest
 
 import (
 	"bytes"
+	"crypto/tls"
 	"io"
 	"net"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -36,6 +38,7 @@ type Server struct {
 	URL             string
 	Dir             string
 	CredentialsFile string
+	CAFile          string // empty without TLS
 
 	address string
 	options []string
@@ -47,6 +50,13 @@ type Server struct {
 // StartServer starts the server, which ends with the test. The options are those of versitygw's POSIX backend.
 func StartServer(t testing.TB, options ...string) *Server {
 	t.Helper()
+	s := newServer(t, options)
+	s.start(t)
+	return s
+}
+
+func newServer(t testing.TB, options []string) *Server {
+	t.Helper()
 	dir := t.TempDir()
 	s := &Server{Dir: filepath.Join(dir, "buckets"), CredentialsFile: filepath.Join(dir, "credentials"), address: freeAddress(t), options: options}
 	s.URL = "http://" + s.address
@@ -56,9 +66,10 @@ func StartServer(t testing.TB, options ...string) *Server {
 	if err := os.WriteFile(s.CredentialsFile, []byte(AccessKey+" "+SecretKey+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s.start(t)
 	t.Cleanup(func() {
-		s.Kill()
+		if s.process != nil {
+			s.Kill()
+		}
 		if t.Failed() {
 			t.Logf("S3 server:\n%s", s.log)
 		}
@@ -73,19 +84,32 @@ func (s *Server) Restart(t testing.TB) {
 	s.start(t)
 }
 
-func (s *Server) start(t testing.TB) {
+// command returns the command that runs the server.
+func (s *Server) command(t testing.TB) *exec.Cmd {
 	t.Helper()
 	module, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
 		t.Fatalf("go env GOMOD: %v", err)
 	}
-	peers := filepath.Join(filepath.Dir(string(module)), "integration/peers")
-	arguments := append([]string{"--access", AccessKey, "--secret", SecretKey, "--port", s.address, "--quiet", "posix"}, s.options...)
-	cmd := exec.Command(filepath.Join(peers, "versitygw"), append(arguments, s.Dir)...)
+	peers, certs := filepath.Join(filepath.Dir(string(module)), "integration/peers"), filepath.Dir(s.CAFile)
 	if os.Getenv("PHAROS_S3") == "minio" {
-		cmd = exec.Command(filepath.Join(peers, "minio"), "server", "--quiet", "--address", s.address, s.Dir)
-		cmd.Env = append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey)
+		cmd := exec.Command(filepath.Join(peers, "minio"), "server", "--quiet", "--address", s.address, s.Dir)
+		cmd.Env = append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey, "MINIO_DOMAIN="+domain)
+		if s.CAFile != "" {
+			cmd.Args = append(cmd.Args, "--certs-dir", certs)
+		}
+		return cmd
 	}
+	arguments := []string{"--access", AccessKey, "--secret", SecretKey, "--port", s.address, "--quiet"}
+	if s.CAFile != "" {
+		arguments = append(arguments, "--cert", s.CAFile, "--key", filepath.Join(certs, keyFile), "--virtual-domain", strings.TrimPrefix(s.URL, "https://"))
+	}
+	return exec.Command(filepath.Join(peers, "versitygw"), slices.Concat(arguments, []string{"posix"}, s.options, []string{s.Dir})...)
+}
+
+func (s *Server) start(t testing.TB) {
+	t.Helper()
+	cmd := s.command(t)
 	s.log, s.ended = &bytes.Buffer{}, make(chan struct{})
 	cmd.Stdout, cmd.Stderr = s.log, s.log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -161,7 +185,7 @@ func (s *Server) WithoutConditions(t testing.TB) string {
 // wait returns when the server answers. The first run builds it.
 func (s *Server) wait(t testing.TB) {
 	t.Helper()
-	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	for end := time.Now().Add(15 * time.Minute); time.Now().Before(end); {
 		if resp, err := client.Get(s.URL); err == nil {
 			_ = resp.Body.Close()
@@ -206,5 +230,5 @@ func (s *Server) Settings(t testing.TB, word string) store.S3 {
 	if err := os.MkdirAll(filepath.Join(s.Dir, name), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	return store.S3{Endpoint: s.URL, Bucket: name, CredentialsFile: s.CredentialsFile}
+	return store.S3{Endpoint: s.URL, Bucket: name, CredentialsFile: s.CredentialsFile, CAFile: s.CAFile, VirtualHost: s.CAFile != ""}
 }
