@@ -136,11 +136,12 @@ func (t *notifier) notify(ctx context.Context) {
 		return
 	}
 	t.n.events.observe(view, decision)
-	due := slices.Concat(t.raised(view, s.sent), t.resolved(decision, s.sent), t.moves(decision, s.sent))
+	due := slices.Concat(t.raised(view, s.sent), t.resolved(decision, s.sent)) // all nodes track the age of problems
 	if !s.sends || !t.sender.Configured() {
-		due = nil // also drops the events that wait, because another node sends them
+		t.send(nil) // drops the events that wait, because another node sends them
+		return
 	}
-	t.send(due)
+	t.send(append(due, t.moves(decision, s.sent)...))
 }
 
 func (t *notifier) takeRecords() map[string]policy.Sent {

@@ -34,6 +34,7 @@ func newView(st policy.Status, reports []NodeReport) *view {
 		}
 		v.allFail = v.allFail && (m.Isolated || !m.Reachable || !m.Probes || m.Node == st.Node)
 	}
+	v.services = slices.Grow(v.services, len(st.Services))
 	for _, s := range st.Services {
 		v.services = append(v.services, v.service(s))
 	}
@@ -44,11 +45,12 @@ func newView(st policy.Status, reports []NodeReport) *view {
 func (v *view) decides() bool { return v.HasQuorum || len(v.Members) < 2 }
 
 func (v *view) site(id policy.SiteID) policy.SiteStatus {
-	i := slices.IndexFunc(v.Sites, func(s policy.SiteStatus) bool { return s.Site == id })
-	if i < 0 {
-		return policy.SiteStatus{Site: id}
+	for i := range v.Sites {
+		if v.Sites[i].Site == id {
+			return v.Sites[i]
+		}
 	}
-	return v.Sites[i]
+	return policy.SiteStatus{Site: id}
 }
 
 func (v *view) siteState(s policy.SiteStatus) SiteState {
@@ -117,6 +119,7 @@ func (v *view) nodeList(reports []NodeReport) []Node {
 
 func (v *view) service(s policy.ServiceStatus) Service {
 	out := Service{Service: s.Service, Metro: s.ActiveMetro, Level: OK, Answered: []policy.SiteID{}, failedOver: s.MovedBy.Given}
+	out.Cells = make([]Cell, 0, len(s.Endpoints))
 	for _, ep := range s.Endpoints {
 		for _, site := range ep.Sites {
 			out.Cells = append(out.Cells, v.cell(s.Service, ep, site))
@@ -205,11 +208,12 @@ func (v *view) cell(service policy.ServiceID, ep policy.EndpointStatus, site pol
 		c.State, c.Since = Lost, v.site(site).LostBy.Given
 	case drain != nil:
 		c.State, c.Since, c.Reason, c.drain = Drained, drain.Given, "", drain
+	case c.healthy:
+		c.State, c.Reason = Up, ""
+	case c.failed:
+		c.State = Down
 	default:
-		c.State = map[policy.HealthState]CellState{policy.Up: Up, policy.Down: Down, policy.Unknown: Unknown}[health]
-	}
-	if c.State == Up {
-		c.Reason = ""
+		c.State = Unknown
 	}
 	return c
 }

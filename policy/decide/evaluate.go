@@ -236,7 +236,7 @@ func (s *State) targetDetail(i int) string {
 		return "not probed by this node: " + s.voteSummary(i)
 	}
 	fall := 0
-	if n, ok := s.ix.siteOf[s.ix.targets[i].Site]; ok {
+	if n, ok := s.ix.siteOf[s.ix.targets[i].Site]; ok && s.targets[i].fails > 0 {
 		fall = s.paths[n].fall()
 	}
 	return s.targets[i].detailText(s.ix.targets[i], fall)

@@ -77,9 +77,8 @@ func (s *State) overrideProblem(v *override, now time.Time) string {
 	case v.site >= 0:
 		return ""
 	}
-	for svc := range s.ix.services {
-		in := &s.ix.services[svc]
-		if v.svc >= 0 && v.svc != svc || !s.overrideApplies(v, svc) {
+	for svc, in := range s.servicesInScope(v) {
+		if !s.overrideApplies(v, svc) {
 			continue
 		}
 		if ep, by := s.inactiveEndpoint(in, v); by != nil {

@@ -54,7 +54,7 @@ func (s *State) Explain(q policy.Query, now time.Time) (policy.Explanation, erro
 	if d.bound.override != nil {
 		b, c = d.bound, d.chain
 	}
-	ex.Endpoints = s.endpointStatus(ref.svc, b, c)
+	ex.Endpoints = s.endpointStatus(in, b, c, s.viewEndpoints(ref.svc, b, c))
 	for i := range ex.Endpoints {
 		ex.Endpoints[i].InSet = s.isAnswered(in, a, d, in.epOf[ex.Endpoints[i].Endpoint])
 		for k := range ex.Endpoints[i].Targets {

@@ -54,16 +54,21 @@ type nameRef struct{ svc, name int }
 // sites with a shared address.
 type serviceInfo struct {
 	*policy.Service
-	eps    []endpointInfo // in the order of the configuration
-	places [][]int        // endpoints of each place, in order of preference
-	epOf   map[policy.EndpointID]int
-	metro  policy.MetroID // metro of the first production endpoint
+	eps        []endpointInfo // in the order of the configuration
+	places     [][]int        // endpoints of each place, in order of preference
+	preference []int          // all endpoints in that order
+	epOf       map[policy.EndpointID]int
+	metro      policy.MetroID // metro of the first production endpoint
 }
 
 type endpointInfo struct {
 	*policy.Endpoint
 	at    []endpointAtSite
 	place int
+
+	// Shared by all results of Status.
+	sites        []policy.SiteID
+	addressTexts []string
 }
 
 type endpointAtSite struct {
@@ -124,12 +129,16 @@ func (x *index) addService(i int) {
 		in.epOf[ep.ID] = e
 		info := endpointInfo{Endpoint: ep}
 		for _, at := range ep.At {
-			info.at = append(info.at, x.resolveAt(at, i))
+			info.at, info.sites = append(info.at, x.resolveAt(at, i)), append(info.sites, at.Site)
+		}
+		for _, a := range ep.Addresses {
+			info.addressTexts = append(info.addressTexts, a.String())
 		}
 		in.eps[e] = info
 	}
 	in.metro = x.homeMetro(&in)
 	x.addPlaces(&in)
+	in.preference = slices.Concat(in.places...)
 	x.services[i] = in
 }
 
@@ -282,6 +291,3 @@ func (ep endpointInfo) inSite(site int) bool {
 	}
 	return false
 }
-
-// preference returns the endpoints in order of preference.
-func (in *serviceInfo) preference() []int { return slices.Concat(in.places...) }

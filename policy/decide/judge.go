@@ -434,7 +434,7 @@ func (s *State) returnEntry(o policy.Order, e *policy.Entry) error {
 	views := s.viewEndpoints(svc, s.mainBound(s.orders, svc), c)
 	to := o.ReturnTo
 	if to == "" {
-		for _, n := range in.preference() {
+		for _, n := range in.preference {
 			if v := &views[n]; v.eligible && !v.inSet && v.health == policy.Up && v.preferred {
 				to = in.eps[n].At[0].Site
 				break

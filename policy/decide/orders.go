@@ -2,6 +2,7 @@ package decide
 
 import (
 	"cmp"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -276,6 +277,21 @@ func (s *State) overrideFor(svc, name int, below *override) *override {
 		}
 	}
 	return nil
+}
+
+// servicesInScope returns the services that the key of an override names, with their indexes.
+func (s *State) servicesInScope(v *override) iter.Seq2[int, *serviceInfo] {
+	first, end := 0, len(s.ix.services)
+	if v.svc >= 0 {
+		first, end = v.svc, min(v.svc+1, end)
+	}
+	return func(yield func(int, *serviceInfo) bool) {
+		for svc := first; svc < end; svc++ {
+			if !yield(svc, &s.ix.services[svc]) {
+				return
+			}
+		}
+	}
 }
 
 // overrideApplies reports whether an override has an answer for a service in its scope.

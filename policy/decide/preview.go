@@ -200,9 +200,8 @@ func (s *State) overrideWarnings(e policy.Entry) []string {
 		return nil
 	}
 	list := s.overrideExceptions(v)
-	for svc := range s.ix.services {
-		in := &s.ix.services[svc]
-		if v.svc >= 0 && v.svc != svc || !s.overrideApplies(v, svc) {
+	for svc, in := range s.servicesInScope(v) {
+		if !s.overrideApplies(v, svc) {
 			continue
 		}
 		list = append(list, s.answerWarnings(in, v)...)
@@ -215,11 +214,7 @@ func (s *State) overrideWarnings(e policy.Entry) []string {
 // determine, with the reason.
 func (s *State) overrideExceptions(v *override) []string {
 	var list []string
-	for svc := range s.ix.services {
-		in := &s.ix.services[svc]
-		if v.svc >= 0 && v.svc != svc {
-			continue
-		}
+	for svc, in := range s.servicesInScope(v) {
 		if !s.overrideApplies(v, svc) {
 			what := "has none of its addresses"
 			if v.site >= 0 {

@@ -10,7 +10,8 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Status returns the state of the cluster as this node sees it.
+// Status returns the state of the cluster as this node sees it. Callers must not change the sites
+// and addresses of its endpoints.
 func (s *State) Status(now time.Time) policy.Status {
 	st := policy.Status{
 		Now: now, Cluster: s.ix.cfg.Cluster, Node: s.ix.cfg.Self,
@@ -107,9 +108,10 @@ func originOf(e policy.Entry) policy.OrderOrigin {
 func (s *State) serviceStatus(svc int) policy.ServiceStatus {
 	in := &s.ix.services[svc]
 	b, c := s.mainBound(s.orders, svc), s.svcs[svc].main
+	views := s.viewEndpoints(svc, b, c)
 	st := policy.ServiceStatus{
 		Service: in.ID, Steer: in.Steer, ActiveMetro: b.metro, Epoch: b.stamp,
-		Endpoints: s.endpointStatus(svc, b, c), Waiting: s.waitingEndpoints(svc), Plan: in.Plan,
+		Endpoints: s.endpointStatus(in, b, c, views), Waiting: in.waitingAmong(views), Plan: in.Plan,
 	}
 	if e, ok := s.entries[policy.EntryKey{Kind: policy.KindActiveMetro, Key: string(in.ID)}]; ok && e.Stamp == b.stamp {
 		st.MovedBy = originOf(e)
@@ -119,8 +121,13 @@ func (s *State) serviceStatus(svc int) policy.ServiceStatus {
 		st.Pending = !c.madeAt.IsZero()
 		st.From, st.To, st.Reason, st.Evidence = s.sitesOfEndpoints(in, c.move.From), s.sitesOfEndpoints(in, c.move.Set), c.move.Reason, c.move.Evidence
 	}
+	main := s.resolveAnswer(svc, b, c, views)
 	for n := range in.Names {
-		st.Names = append(st.Names, s.nameStatus(svc, n))
+		d := main
+		if s.peerWait != nil || s.overrideFor(svc, n, nil) != nil {
+			d = s.decisionFor(svc, n)
+		}
+		st.Names = append(st.Names, s.nameStatus(s.svcs[svc].answers[n], d))
 	}
 	return st
 }
@@ -143,15 +150,13 @@ func (s *State) sitesOfEndpoints(in *serviceInfo, ids []policy.EndpointID) []pol
 }
 
 // endpointStatus returns the endpoints of a service in order of preference.
-func (s *State) endpointStatus(svc int, b bound, c chain) []policy.EndpointStatus {
-	in := &s.ix.services[svc]
-	views := s.viewEndpoints(svc, b, c)
+func (s *State) endpointStatus(in *serviceInfo, b bound, c chain, views []endpointView) []policy.EndpointStatus {
 	list := make([]policy.EndpointStatus, 0, len(in.eps))
-	for _, e := range in.preference() {
+	for _, e := range in.preference {
 		ep, v := &in.eps[e], &views[e]
 		st := policy.EndpointStatus{
 			Endpoint: ep.ID, Weight: ep.Weight, Health: v.health, Since: v.since, Eligible: v.eligible, InSet: v.inSet,
-			Targets: []policy.TargetStatus{},
+			Sites: ep.sites, Addresses: ep.addressTexts, Targets: []policy.TargetStatus{},
 		}
 		if !v.inBound && v.inactiveReason == "" { // still show its health
 			st.Health, st.Since = s.bestHealth(ep)
@@ -160,19 +165,15 @@ func (s *State) endpointStatus(svc int, b bound, c chain) []policy.EndpointStatu
 			st.Percent = percent
 		}
 		st.Why = s.notEligibleReason(in, ep, b, v)
-		for _, a := range ep.Addresses {
-			st.Addresses = append(st.Addresses, a.String())
-		}
 		var details []string
 		for _, at := range ep.at {
-			st.Sites = append(st.Sites, s.ix.sites[at.site].ID)
 			if health, _ := s.siteHealth(at.site); health == policy.Down {
 				details = append(details, "site "+string(s.ix.sites[at.site].ID)+" is down: "+s.failedRequirements(at.site))
 			}
 			for _, t := range at.targets {
 				if t >= 0 {
-					st.Targets = append(st.Targets, s.targetStatus(t))
-					details = append(details, s.targetDetail(t))
+					target := s.targetStatus(t)
+					st.Targets, details = append(st.Targets, target), append(details, target.Detail)
 				}
 			}
 		}
@@ -200,17 +201,19 @@ func (s *State) notEligibleReason(in *serviceInfo, ep *endpointInfo, b bound, v 
 		return off
 	}
 	if site.Metro != b.metro {
-		return fmt.Sprintf("site %s is outside the active metro %s", site.ID, b.metro)
+		return "site " + string(site.ID) + " is outside the active metro " + string(b.metro)
 	}
 	return fmt.Sprintf("site %s is a %s site", site.ID, site.Role)
 }
 
 // waitingEndpoints returns the endpoints that are up but may not return to service yet.
 func (s *State) waitingEndpoints(svc int) []policy.WaitStatus {
-	in := &s.ix.services[svc]
+	return s.ix.services[svc].waitingAmong(s.viewEndpoints(svc, s.mainBound(s.orders, svc), s.svcs[svc].main))
+}
+
+func (in *serviceInfo) waitingAmong(views []endpointView) []policy.WaitStatus {
 	var list []policy.WaitStatus
-	views := s.viewEndpoints(svc, s.mainBound(s.orders, svc), s.svcs[svc].main)
-	for _, e := range in.preference() {
+	for _, e := range in.preference {
 		v := &views[e]
 		if !v.eligible || v.inSet || v.health != policy.Up || v.ready || !v.preferred {
 			continue
@@ -224,9 +227,7 @@ func (s *State) waitingEndpoints(svc int) []policy.WaitStatus {
 	return list
 }
 
-func (s *State) nameStatus(svc, n int) policy.NameStatus {
-	a := s.svcs[svc].answers[n]
-	d := s.decisionFor(svc, n)
+func (s *State) nameStatus(a *policy.Answer, d decision) policy.NameStatus {
 	st := policy.NameStatus{Name: a.Name, Answer: s.answerText(a), Fail: a.Fail, TTL: a.TTL, Rule: d.rule}
 	if !a.Fail {
 		st.A, st.AAAA = addresses(a.Choices[0])
@@ -279,8 +280,8 @@ func (s *State) overrideStatus(v *override, now time.Time) policy.OverrideStatus
 	if !v.inEffect() {
 		return st
 	}
-	for svc := range s.ix.services {
-		for n, name := range s.ix.services[svc].Names {
+	for svc, in := range s.servicesInScope(v) {
+		for n, name := range in.Names {
 			if s.overrideFor(svc, n, nil) == v {
 				st.Names = append(st.Names, name)
 			}
