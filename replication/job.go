@@ -432,6 +432,9 @@ func (j *job) once(ctx context.Context, r *run, home target) error {
 				s.FullOrder = r.order
 			}
 		}
+		if s.Condition != Copying { // else the last run was interrupted
+			s.Previous = s.Condition
+		}
 		s.Condition, s.Next, s.Started, s.Done = Copying, time.Time{}, start, r.order
 		if s.Full.IsZero() && j.dataset.Full != nil {
 			s.Full = start
@@ -508,7 +511,7 @@ func (j *job) setResult(s *State, r *run, err error, start time.Time) {
 
 // finish sets the result of a run.
 func (s *State) finish(err error, start time.Time) {
-	s.Condition, s.Reason, s.Failed = InSync, "", nil
+	s.Condition, s.Previous, s.Reason, s.Failed = InSync, "", "", nil
 	s.Overwrites, s.Deletes, s.Pending = 0, 0, nil
 	errors.As(err, &s.Failed)
 	if err == nil {

@@ -175,3 +175,27 @@ func TestFullRunOfManyObjects(t *testing.T) {
 		t.Errorf("found %d of %d objects and the next key %q, expected %d and %q", found, r.sources, r.next, mostCompared, next)
 	}
 }
+
+// TestRunAfterBlockedRun checks that the cause of the alarm is published during the next run, also
+// after a restart.
+func TestRunAfterBlockedRun(t *testing.T) {
+	b := newLongBench(t, 0)
+	storetest.Put(t, b.target, "old", "x")
+	synctest.Test(t, func(t *testing.T) {
+		r, stop := b.node(t, "a")
+		time.Sleep(time.Second)
+		storetest.Put(t, b.source, "new", strings.Repeat("x", 2_000_000)) // takes 20 s
+		order(t, r, func(o *Orders) { o.Run++ })
+		stop()
+		r, stop = b.node(t, "a")
+		defer stop()
+		time.Sleep(time.Second)
+		if s := only(t, r); s.Condition != Copying || s.Previous != Held || s.Reason == "" || s.Troubled.IsZero() {
+			t.Errorf("during the run: %+v", s)
+		}
+		time.Sleep(40 * time.Second)
+		if s := only(t, r); s.Condition != InSync || s.Previous != "" {
+			t.Errorf("after the run: %+v", s)
+		}
+	})
+}

@@ -37,6 +37,8 @@ const (
 type State struct {
 	Condition Condition `json:"condition"`
 	Reason    string    `json:"reason,omitempty"` // of Held and Failing
+	// Previous is the condition before the current run. It is only valid during Copying.
+	Previous Condition `json:"previous,omitempty"`
 	// CompleteTo is the time before which everything written to the source is at the target; zero before the first
 	// complete run.
 	CompleteTo time.Time `json:"complete_to,omitzero"`

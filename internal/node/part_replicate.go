@@ -165,11 +165,15 @@ func replicationAlarms(all []replication.Status, now time.Time) []policy.AlarmSt
 		name := fmt.Sprintf("replication of %s to %s", s.Dataset, s.Target)
 		rpo, _ := s.RPO(now)
 		goal := time.Duration(s.Goal) * time.Second
+		result := s.Condition
+		if result == replication.Copying { // another attempt does not resolve the alarm
+			result = s.Previous
+		}
 		switch {
-		case s.Condition == replication.Held:
+		case result == replication.Held:
 			a.Text = name + " is blocked: " + s.Reason
 			a.Command = blockedCommand(s)
-		case s.Condition == replication.Failing:
+		case result == replication.Failing:
 			a.Text = name + " fails: " + s.Reason
 		case !s.LostLog().IsZero():
 			a.Text = name + ": the log of the database has a gap from " + s.LostLog().UTC().Format(time.DateTime) + " on until a new base backup is complete"

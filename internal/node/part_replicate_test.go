@@ -26,6 +26,12 @@ func TestReplicationAlarms(t *testing.T) {
 		"replication of photos to remote: the last full run could not verify all data (2 failed), so the source or the copy may be damaged": {
 			Owner: "a", State: replication.State{Condition: replication.InSync, CompleteTo: ago(5), Next: ago(-10), Unverified: &replication.Failed{Count: 2}},
 		},
+		"replication of photos to remote is blocked: too many changes": {
+			Owner: "a", State: replication.State{Condition: replication.Copying, Previous: replication.Held, Reason: "too many changes"},
+		},
+		"replication of photos to remote fails: no answer": {
+			Owner: "a", State: replication.State{Condition: replication.Copying, Previous: replication.Failing, Reason: "no answer"},
+		},
 		"replication of photos to remote will miss its goal of 30m at the current rate": {
 			Owner: "a", State: replication.State{Condition: replication.InSync, CompleteTo: ago(5), Next: ago(-10), Took: 20 * 60},
 		},
