@@ -438,6 +438,9 @@ func (r *run) duringRestore(ctx context.Context) (*Blocked, error) {
 		return nil, nil
 	}
 	for o, err := range r.from.Store.List(ctx, restoring, "") {
+		if errors.Is(err, store.ErrCredentials) {
+			break // permission for the folder of the dataset is enough
+		}
 		if err != nil {
 			return nil, err
 		}
