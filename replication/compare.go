@@ -22,13 +22,13 @@ import (
 // of the source.
 func (c *copier) compareContents(ctx context.Context, p pair) (difference, error) {
 	var source, target []byte
-	group, ctx := errgroup.WithContext(ctx)
+	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() (err error) {
-		source, err = c.contentSum(ctx, c.from, p.source, newLimiter(0), &c.progress.DoneBytes)
+		source, err = c.contentSum(groupCtx, c.from, p.source, newLimiter(0), &c.progress.DoneBytes)
 		return err
 	})
 	group.Go(func() (err error) {
-		if target, err = c.contentSum(ctx, c.to, p.target, c.limiter, &atomic.Int64{}); err != nil {
+		if target, err = c.contentSum(groupCtx, c.to, p.target, c.limiter, &atomic.Int64{}); err != nil {
 			err = &unreadableError{err}
 		}
 		return err
@@ -39,10 +39,53 @@ func (c *copier) compareContents(ctx context.Context, p pair) (difference, error
 	if bytes.Equal(source, target) {
 		return equal, nil
 	}
-	if want := p.source.MD5(); want != nil && !bytes.Equal(source, want) && bytes.Equal(target, want) {
-		return different, fmt.Errorf("%w: the MD5 is %x, expected %x", errDamagedSource, source, want)
+	good, err := c.isGoodCopy(ctx, p, target)
+	if good {
+		err = fmt.Errorf("%w: the MD5 is %x, expected %x", errDamagedSource, source, target)
 	}
-	return different, nil
+	return different, err
+}
+
+// isGoodCopy reports whether the target, whose content has this MD5, is an undamaged copy of the
+// current version of the source.
+func (c *copier) isGoodCopy(ctx context.Context, p pair, sum []byte) (bool, error) {
+	if want := p.source.MD5(); want != nil {
+		return bytes.Equal(sum, want), nil
+	}
+	if !p.source.Hashed() && !same(p.source, p.target) {
+		return false, nil // an unsettled file can change without a new ETag
+	}
+	if p.source.ETag != p.target.ETag {
+		if copied, err := isCopy(ctx, c.to, p.target, p.source); err != nil || !copied {
+			return false, err
+		}
+	}
+	if want := p.target.MD5(); want != nil {
+		return bytes.Equal(sum, want), nil
+	}
+	return c.matchesParts(ctx, p)
+}
+
+// matchesParts reads a target again, and reports whether it matches the ETag of its multipart upload.
+func (c *copier) matchesParts(ctx context.Context, p pair) (bool, error) {
+	size, err := c.partSize(ctx, c.from.Prefix+p.key, p.source)
+	if err != nil {
+		return false, err
+	}
+	body, _, err := c.to.Store.Open(ctx, c.to.Prefix+p.key, store.Range{ETag: p.target.ETag})
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = body.Close() }()
+	var parts []store.Part
+	for left := p.target.Size; left > 0; left -= size {
+		sum := md5.New()
+		if _, err := io.CopyN(sum, limited{body, ctx, c.limiter, &atomic.Int64{}}, min(size, left)); err != nil {
+			return false, err
+		}
+		parts = append(parts, store.Part{ETag: fmt.Sprintf("%x", sum.Sum(nil))})
+	}
+	return combinedETag(parts) == p.target.ETag, nil
 }
 
 var errDamagedSource = errors.New("the source is damaged, its copy is good")
