@@ -305,6 +305,9 @@ func (j *job) connect(ctx context.Context, r *run, home target) error {
 	r.to, r.features, r.plain = written.Place, written.features, written.features.PlainETags
 	var err error // versioning can be suspended at any time, and then overwritten objects go to the trash
 	r.features.Versioning, err = written.Store.Versioned(ctx)
+	if errors.Is(err, store.ErrCredentials) {
+		return nil // the trash is safe with and without versioning
+	}
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -48,3 +49,37 @@ func TestSourceLimitedToFolder(t *testing.T) {
 }
 
 func hasResult(s Status) bool { return s.Condition == InSync || !s.Troubled.IsZero() }
+
+// TestLimitedTarget copies to targets that refuse optional requests.
+func TestLimitedTarget(t *testing.T) {
+	server := storetest.StartServer(t)
+	for status, matches := range map[int]func(*http.Request) bool{
+		http.StatusForbidden: func(r *http.Request) bool { return r.URL.Query().Has("versioning") },
+		http.StatusNotImplemented: func(r *http.Request) bool {
+			return r.Method == http.MethodPost && r.Header.Get("If-None-Match") != ""
+		},
+	} {
+		t.Run(http.StatusText(status), func(t *testing.T) {
+			b := newBench(t)
+			b.cfg.Datasets[0].Targets[0].Settings = refusing(t, server, status, matches)
+			storetest.Upload(t, b.source, "large", make([]byte, 5<<20), 5<<20)
+			r, stop := b.node(t, "a")
+			defer stop()
+			if s := await(t, r, hasResult); s.Condition != InSync || s.Features.Versioning {
+				t.Errorf("%s: %s (%s)", s.Condition, s.Reason, s.Features)
+			}
+		})
+	}
+}
+
+func TestFailedCheckLeavesNoObject(t *testing.T) {
+	target := openLocation(t, refusing(t, storetest.StartServer(t), http.StatusForbidden, func(r *http.Request) bool {
+		return r.URL.Query().Has("uploads")
+	}))
+	if _, err := store.Check(t.Context(), target.Store); err == nil {
+		t.Error("a target without multipart uploads was accepted")
+	}
+	if keys := storetest.Keys(t, target.Store, store.Folder); len(keys) > 0 {
+		t.Errorf("the target has %q", keys)
+	}
+}

@@ -13,8 +13,7 @@ import (
 
 // Check tests a store with a small object in Folder, which it deletes again. The error tells why the store cannot be
 // written.
-func Check(ctx context.Context, s Store) (Features, error) {
-	var f Features
+func Check(ctx context.Context, s Store) (f Features, err error) {
 	key := Folder + "check/" + rand.Text()
 	body := []byte("written by Pharos to test this store\n")
 	put := func(condition string, sum [md5.Size]byte) (Object, error) {
@@ -24,6 +23,11 @@ func Check(ctx context.Context, s Store) (Features, error) {
 	if err != nil {
 		return f, err
 	}
+	defer func() {
+		if err != nil {
+			_ = removeTestObject(ctx, s, key) // the first error names the cause
+		}
+	}()
 	f.PlainETags = first.ETag == fmt.Sprintf("%x", md5.Sum(body))
 	_, twice := put(Absent, md5.Sum(body))
 	_, stale := put("00000000000000000000000000000000", md5.Sum(body))
@@ -33,7 +37,7 @@ func Check(ctx context.Context, s Store) (Features, error) {
 	if f.ConditionalUploads, err = checkUpload(ctx, s, key, body); err != nil {
 		return f, err
 	}
-	if f.Versioning, err = s.Versioned(ctx); err != nil {
+	if f.Versioning, err = s.Versioned(ctx); err != nil && !errors.Is(err, ErrCredentials) {
 		return f, err
 	}
 	last, err := s.Stat(ctx, key)
@@ -46,6 +50,17 @@ func Check(ctx context.Context, s Store) (Features, error) {
 	return f, s.Delete(ctx, key, last.ETag)
 }
 
+// removeTestObject deletes the object of Check, also if the test was canceled.
+func removeTestObject(ctx context.Context, s Store, key string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
+	defer cancel()
+	o, err := s.Stat(ctx, key)
+	if err != nil {
+		return err
+	}
+	return s.Delete(ctx, key, o.ETag)
+}
+
 // checkUpload reports whether a multipart upload fails if it would replace an object against its condition.
 func checkUpload(ctx context.Context, s Store, key string, body []byte) (bool, error) {
 	u, err := s.StartUpload(ctx, key, nil)
@@ -55,6 +70,9 @@ func checkUpload(ctx context.Context, s Store, key string, body []byte) (bool, e
 	p, err := s.PutPart(ctx, u, Part{Number: 1, Size: int64(len(body))}, bytes.NewReader(body))
 	if err == nil {
 		_, err = s.FinishUpload(ctx, u, []Part{p}, Absent)
+		if notImplemented(err) { // the server rejects the condition instead of ignoring it
+			_, err = s.FinishUpload(ctx, u, []Part{p}, "")
+		}
 	}
 	if err == nil {
 		return false, nil
@@ -68,7 +86,8 @@ func checkUpload(ctx context.Context, s Store, key string, body []byte) (bool, e
 	return false, errors.Join(err, aborted)
 }
 
-// abortTimeout is for the end of a test upload, which must not stay in the store if the test is canceled.
+// abortTimeout limits the removal of a test upload or object, which must not stay in the store if
+// the test is canceled.
 const abortTimeout = 5 * time.Second
 
 // String lists the abilities: "conditional writes, checksums, but not versioning". It is empty if the store was not

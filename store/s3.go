@@ -443,10 +443,16 @@ func (b *bucket) PartSize(ctx context.Context, key string) (int64, error) {
 
 func (b *bucket) Versioned(ctx context.Context) (bool, error) {
 	v, err := b.core.GetBucketVersioning(ctx, b.name)
-	if minio.ToErrorResponse(err).StatusCode == http.StatusNotImplemented {
+	if notImplemented(err) {
 		return false, nil
 	}
 	return v.Enabled(), b.wrap("read the versioning of", "", err)
+}
+
+// notImplemented reports whether a server does not support a request or one of its headers.
+func notImplemented(err error) bool {
+	var r minio.ErrorResponse
+	return errors.As(err, &r) && r.StatusCode == http.StatusNotImplemented
 }
 
 // Sync does nothing: a server acknowledges an object when it is durable.
