@@ -95,6 +95,9 @@ func (l *listing) entry(key string) (more bool, err error) {
 		more, err = l.file(key)
 	}
 	if errors.Is(err, fs.ErrPermission) {
+		if key == l.prefix+"lost+found/" { // mkfs creates it at the top of a volume, for root only
+			return true, nil
+		}
 		return l.yield(Object{}, &UnlistedError{key, err}), nil
 	}
 	return more, err

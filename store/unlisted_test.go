@@ -14,7 +14,8 @@ import (
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
-// TestFolderWithoutPermission lists a directory without permission to read one of its folders.
+// TestFolderWithoutPermission lists a directory without permission to read some of its folders.
+// Only lost+found is skipped without an error.
 func TestFolderWithoutPermission(t *testing.T) {
 	root := t.TempDir()
 	for dir := root; dir != os.TempDir() && dir != "/"; dir = filepath.Dir(dir) {
@@ -30,6 +31,9 @@ func TestFolderWithoutPermission(t *testing.T) {
 		storetest.Put(t, s, key, "x")
 	}
 	if err := os.Chmod(filepath.Join(root, "secret"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(filepath.Join(root, "lost+found"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	const nobody = 65534
