@@ -341,8 +341,8 @@ func (v *view) downServices() []Problem {
 	if v.allFail {
 		p.Text = sentence(p.Text, "All health checks fail, so the network of the nodes may be the cause.")
 	}
-	if p.movesTraffic() && p.next.Key != "all" && len(down) > 1 {
-		p.Text = sentence(p.Text, fmt.Sprintf("The command is for %s alone, because other services are up. Repeat it for each service below.", down[0].Service))
+	if p.movesTraffic() {
+		p.Text = sentence(p.Text, v.omissions(*p.next, down))
 	}
 	if p.next != nil && p.next.Kind == policy.KindActiveMetro {
 		p.Text = sentence(p.Text, "Pharos never moves traffic to another metro by itself.")
@@ -402,18 +402,7 @@ func (v *view) rescue(down []Service) *policy.Order {
 			return &policy.Order{Kind: policy.KindOverride, Key: v.scope(down, func(s Service) bool { return hasSite(s, up.Site) }), Override: &policy.Override{Site: up.Site}}
 		}
 	}
-	for _, metro := range v.metros() {
-		takes := func(s Service) bool {
-			return s.Metro != metro && slices.ContainsFunc(s.Cells, func(c Cell) bool {
-				site := v.site(c.Site)
-				return site.Metro == metro && c.State == Up && v.siteState(site) != Unreachable
-			})
-		}
-		if all(takes) {
-			return v.failover(down, metro)
-		}
-	}
-	return nil
+	return v.rescueFailover(down)
 }
 
 func hasSite(s Service, site policy.SiteID) bool {
@@ -422,7 +411,9 @@ func hasSite(s Service, site policy.SiteID) bool {
 
 // failover returns the order that sends services to another metro.
 func (v *view) failover(services []Service, metro policy.MetroID) *policy.Order {
-	key := v.scope(services, func(s Service) bool { return s.Metro != metro })
+	key := v.scope(services, func(s Service) bool { // a failover of all services skips the others
+		return s.Metro != metro && slices.ContainsFunc(s.Cells, func(c Cell) bool { return v.site(c.Site).Metro == metro })
+	})
 	return &policy.Order{Kind: policy.KindActiveMetro, Key: key, Metro: metro}
 }
 

@@ -1,0 +1,40 @@
+package summary
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// Both sites of the city are lost, and s000 can't fail over. The command moves only the others.
+func TestFailoverOfSomeServices(t *testing.T) {
+	const stays = "s000 can't fail over: no healthy endpoint in far."
+	noStandby := func(list []policy.ServiceStatus) { list[0].Endpoints = list[0].Endpoints[:2] }
+	for _, tc := range []struct {
+		name          string
+		change        func(list []policy.ServiceStatus)
+		command, text string
+	}{
+		{"no standby", noStandby, `pharos failover --all --to far --reason "…"`, stays},
+		{"standby is down", func(list []policy.ServiceStatus) {
+			standby := &list[0].Endpoints[2]
+			standby.Health, standby.Targets = policy.Down, list[0].Endpoints[0].Targets
+		}, `pharos failover --service s001 --to far --reason "…"`, stays + " The command is for s001 alone."},
+		{"s001 needs no failover", func(list []policy.ServiceStatus) {
+			noStandby(list)
+			list[1].Endpoints[1] = threeSites(2).Services[1].Endpoints[1]
+		}, "pharos explain s000.example", ""},
+	} {
+		st := threeSites(3)
+		st.HasQuorum = false
+		for _, site := range []policy.SiteID{"city-a", "city-b"} {
+			fail(&st, site, "no answer")
+			cutOff(&st, site)
+		}
+		tc.change(st.Services)
+		if p := New(st, nil).Problems[0]; p.Command != tc.command || !strings.Contains(p.Text, tc.text) {
+			t.Errorf("%s: found %s and %q, expected %s and %q", tc.name, p.Command, p.Text, tc.command, tc.text)
+		}
+	}
+}
