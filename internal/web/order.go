@@ -195,7 +195,7 @@ func (d *Dashboard) giveOrder(w http.ResponseWriter, r *http.Request, caller api
 	if err == nil && order.Expect == "" {
 		err = fmt.Errorf("%w: the form has no dry run", api.ErrInvalid)
 	}
-	if err == nil && order.Kind == policy.KindActiveMetro {
+	if err == nil && (order.Kind == policy.KindActiveMetro || order.Override != nil) {
 		var s *state
 		if s, err = readState(r.Context(), d.backend, caller.Role); err == nil && !slices.Equal(r.PostForm[paramConfirm], s.abandoned(order)) {
 			err = errNotConfirmed
@@ -239,7 +239,7 @@ func (d *Dashboard) sendForm(w http.ResponseWriter, r *http.Request, caller api.
 	} else {
 		form.Digest = result.Digest
 		s.describeEffect(&form, result.Preview)
-		if run := summary.Planned(s.Decision.Services, order.Order("")); run != nil {
+		if run := summary.Planned(s.Decision.Services, s.asFailover(order).Order("")); run != nil {
 			form.Warn = append(form.Warn, "This changes only DNS. To move the data too, run "+run.Command())
 		}
 	}
@@ -266,9 +266,9 @@ func (f *formData) reject(err error) {
 	f.Problem, f.Remedy = sentence(e.Detail), e.Command
 }
 
-// form returns the form of an order without its effect. If the link leaves a choice open, it selects the first site.
+// form returns the form of an order without its effect. If the link leaves a choice open, it selects a site.
 func (s *state) form(r *api.OrderRequest) formData {
-	f := formData{Assets: assetsVersion, Action: "/order", Reason: r.Reason, Danger: r.Kind == policy.KindActiveMetro}
+	f := formData{Assets: assetsVersion, Action: "/order", Reason: r.Reason}
 	service, isService := strings.CutPrefix(r.Key, "service/")
 	switch {
 	case r.Clear:
@@ -276,9 +276,8 @@ func (s *state) form(r *api.OrderRequest) formData {
 		f.Choices = s.endpointChoice(r)
 	case r.Kind == policy.KindOverride:
 		f.Choices = s.siteChoice(service, r.Override)
-	case r.Kind == policy.KindActiveMetro:
-		f.Confirm = s.abandoned(*r)
 	}
+	f.Confirm, f.Danger = s.abandoned(*r), s.asFailover(*r).Kind == policy.KindActiveMetro
 	if hasExpiry(*r) {
 		if r.For == 0 {
 			r.For = api.Duration(4 * time.Hour)
@@ -316,10 +315,11 @@ func (s *state) endpointChoice(r *api.OrderRequest) *choiceData {
 }
 
 // siteChoice offers the sites of a service for an override, or all sites if service is "".
+// The default is in the active metro.
 func (s *state) siteChoice(service string, o *api.OverrideBody) *choiceData {
 	c := &choiceData{Name: paramSite, Label: "Answer from"}
 	for _, site := range s.sitesOf(service) {
-		if o.Site == "" {
+		if o.Site == "" && s.otherMetro(service, policy.SiteID(site)) == "" {
 			o.Site = policy.SiteID(site)
 		}
 		c.Options = append(c.Options, optionData{Value: site, Text: site, Selected: site == string(o.Site)})
@@ -345,8 +345,45 @@ func (s *state) sitesOf(service string) []string {
 	return append(idle, answered...)
 }
 
-// abandoned returns the statements that the operator must confirm before a failover to another metro.
+// otherMetro returns the metro of a site if a service with an endpoint there is active in another
+// one, else "". The service "" stands for all services.
+func (s *state) otherMetro(service string, id policy.SiteID) policy.MetroID {
+	for _, site := range s.Summary.Sites {
+		if site.Site == id && slices.ContainsFunc(s.Summary.Services, func(svc summary.Service) bool {
+			return (service == "" || string(svc.Service) == service) && svc.Metro != site.Metro &&
+				slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool { return c.Site == id })
+		}) {
+			return site.Metro
+		}
+	}
+	return ""
+}
+
+// asFailover returns an override to another metro as the failover with the same risks, and any
+// other order unchanged.
+func (s *state) asFailover(r api.OrderRequest) api.OrderRequest {
+	if r.Override != nil {
+		if metro := s.otherMetro(serviceOfKey(r.Key), r.Override.Site); metro != "" {
+			return api.OrderRequest{Kind: policy.KindActiveMetro, Key: r.Key, Metro: metro}
+		}
+	}
+	return r
+}
+
+// serviceOfKey returns the service in the key of an order, "" if the key has another scope.
+func serviceOfKey(key string) string {
+	if service, ok := strings.CutPrefix(key, "service/"); ok {
+		return service
+	}
+	return ""
+}
+
+// abandoned returns the statements that the operator must confirm before an order sends users to
+// another metro, nil for other orders.
 func (s *state) abandoned(r api.OrderRequest) []string {
+	if r = s.asFailover(r); r.Kind != policy.KindActiveMetro {
+		return nil
+	}
 	users := "users"
 	service, one := strings.CutPrefix(r.Key, "service/")
 	if one {

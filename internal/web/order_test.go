@@ -103,3 +103,36 @@ func TestFailoverNeedsConfirmation(t *testing.T) {
 		}
 	}
 }
+
+// An override to another metro has the risks of a failover.
+func TestOverrideToAnotherMetro(t *testing.T) {
+	b := judged{fixed: node(services(1))}
+	svc := &b.status.Summary.Services[0]
+	svc.Metro, svc.Cells[1].Answered = "city", true
+	svc.Cells = append(svc.Cells, summary.Cell{Site: "remote", State: summary.Up})
+	b.status.Summary.Sites = append(b.status.Summary.Sites, summary.Site{Site: "remote", Metro: "far"})
+	planned := policy.ServiceStatus{Service: svc.Service, ActiveMetro: "city"}
+	planned.Plan.Name, planned.Plan.From, planned.Plan.To = "to-remote", "city", "far"
+	b.status.Decision.Services = []policy.ServiceStatus{planned}
+
+	const query = "kind=override&key=service/service-0000"
+	const statement = "After this failover, city-a and city-b will no longer serve users of service-0000."
+	if got := dialog(t, b, query); !strings.Contains(got, `"city-a" selected`) || strings.Contains(got, `name="confirm"`) || strings.Contains(got, "only DNS") {
+		t.Errorf("want city-a without a confirmation or a warning, got %s", got)
+	}
+	if got := dialog(t, b, query+"&site=remote"); !strings.Contains(got, statement) || !strings.Contains(got, "only DNS") {
+		t.Errorf("want a confirmation and a warning, got %s", got)
+	}
+	for fields, status := range map[string]int{
+		"site=city-b": http.StatusOK,
+		"site=remote": http.StatusUnprocessableEntity,
+		"site=remote&confirm=" + url.QueryEscape(statement): http.StatusOK,
+	} {
+		r, w := httptest.NewRequest(http.MethodPost, "/order", strings.NewReader(query+"&reason=INC-1&effect=digest&"+fields)), httptest.NewRecorder()
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+		New(b, slog.New(slog.DiscardHandler), nil, nil).giveOrder(w, r, api.Caller{Author: "ann", Role: api.Approve})
+		if w.Code != status {
+			t.Errorf("%s: status %d, want %d", fields, w.Code, status)
+		}
+	}
+}
