@@ -269,10 +269,10 @@ func (f *formData) reject(err error) {
 // form returns the form of an order without its effect. If the link leaves a choice open, it selects a site.
 func (s *state) form(r *api.OrderRequest) formData {
 	f := formData{Assets: assetsVersion, Action: "/order", Reason: r.Reason}
-	service, isService := strings.CutPrefix(r.Key, "service/")
+	service := serviceOfKey(r.Key)
 	switch {
 	case r.Clear:
-	case r.Kind == policy.KindDrain && (isService || strings.HasPrefix(r.Key, "endpoint/")):
+	case r.Kind == policy.KindDrain && (service != "" || strings.HasPrefix(r.Key, "endpoint/")):
 		f.Choices = s.endpointChoice(r)
 	case r.Kind == policy.KindOverride:
 		f.Choices = s.siteChoice(service, r.Override)

@@ -136,3 +136,9 @@ func TestOverrideToAnotherMetro(t *testing.T) {
 		}
 	}
 }
+
+func TestOverrideOfAllServicesOffersSites(t *testing.T) {
+	if got := dialog(t, judged{fixed: node(services(2))}, "kind=override&key=all&site=city-b"); !strings.Contains(got, `"city-b" selected`) {
+		t.Errorf("the form does not submit the site: %s", got)
+	}
+}
