@@ -1,11 +1,16 @@
 package decide
 
 import (
+	"fmt"
 	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
+
+// maxNamedKeys limits the keys in the text of an order. The audit truncates long texts, which would
+// remove the destination.
+const maxNamedKeys = 10
 
 // OrderText returns an order as audit records show it: "site lost city-a, city-b" or "override set
 // www.shop.example. site remote ttl 30s". The order can have several entries.
@@ -14,11 +19,14 @@ func OrderText(list []policy.Entry) string {
 		return ""
 	}
 	e := list[0]
-	keys := make([]string, len(list))
-	for i := range list {
+	keys := make([]string, min(len(list), maxNamedKeys))
+	for i := range keys {
 		keys[i] = list[i].Key
 	}
 	text := verb(e) + " " + orderKey(e.Kind, strings.Join(keys, ", "))
+	if more := len(list) - len(keys); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
 	switch e.Kind {
 	case policy.KindOverride:
 		if v, ok := decodeValue[policy.Override](e); ok && !e.Deleted {

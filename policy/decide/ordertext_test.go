@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"fmt"
 	"net/netip"
 	"testing"
 	"time"
@@ -42,6 +43,20 @@ func TestOrderText(t *testing.T) {
 		"cluster unblock edge-a/city-b":                      {ended(policy.KindBlock, "edge-a/city-b")},
 	} {
 		if got := OrderText(list); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+// The audit truncates long texts, and the destination comes last.
+func TestOrderTextOfManyServices(t *testing.T) {
+	var list []policy.Entry
+	for i := range 1000 {
+		list = append(list, policy.Entry{Kind: policy.KindActiveMetro, Key: fmt.Sprint("s", i), Value: encodeValue(policy.ActiveMetro{Metro: "far"})})
+	}
+	const first = "failover s0, s1, s2, s3, s4, s5, s6, s7, s8, s9"
+	for n, want := range map[int]string{10: first + " to far", 1000: first + " and 990 more to far"} {
+		if got := OrderText(list[:n]); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
