@@ -174,10 +174,16 @@ func (a *credentials) unixCaller(p peerCredentials) Caller {
 	return c
 }
 
+// bearerToken returns the token in the Authorization header, and whether there is one.
+func bearerToken(r *http.Request) (string, bool) {
+	scheme, given, ok := strings.Cut(r.Header.Get("Authorization"), " ")
+	return strings.TrimSpace(given), ok && strings.EqualFold(scheme, "bearer")
+}
+
 // tlsCaller returns the caller with a bearer token, else with a session, else with a client certificate.
 func (a *credentials) tlsCaller(r *http.Request) (Caller, error) {
-	if scheme, given, ok := strings.Cut(r.Header.Get("Authorization"), " "); ok && strings.EqualFold(scheme, "bearer") {
-		t, ok := findToken(a.tokens, strings.TrimSpace(given))
+	if given, ok := bearerToken(r); ok {
+		t, ok := findToken(a.tokens, given)
 		if !ok {
 			return Caller{}, newError(http.StatusUnauthorized, "unknown token")
 		}
@@ -258,6 +264,17 @@ func (a *credentials) identify(r *http.Request) context.Context {
 		}
 	}
 	return context.WithValue(r.Context(), callerKey{}, found)
+}
+
+// authenticate adds the caller of a new request to its context, and limits unknown bearer tokens.
+// The Unix socket ignores tokens.
+func (s *Server) authenticate(r *http.Request) context.Context {
+	if given, ok := bearerToken(r); ok && r.Context().Value(peerKey{}) == nil {
+		if _, err := s.checkToken(requestSource(r), given); err != nil {
+			return context.WithValue(r.Context(), callerKey{}, err)
+		}
+	}
+	return s.credentials.Load().identify(r)
 }
 
 // CallerOf returns the caller of the request with this context.

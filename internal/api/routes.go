@@ -58,7 +58,7 @@ func allowedMethods(mux *http.ServeMux, r *http.Request) string {
 // warnings.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	identify := func() context.Context { return s.credentials.Load().identify(r) }
-	r = r.WithContext(context.WithValue(identify(), againKey{}, identify))
+	r = r.WithContext(context.WithValue(s.authenticate(r), againKey{}, identify))
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		s.mux.ServeHTTP(w, r)
 		return

@@ -63,17 +63,27 @@ func (a *credentials) sessionToken(r *http.Request, now time.Time) (token, bool)
 	return token{}, false
 }
 
-// SignIn exchanges a token for a session cookie.
-func (s *Server) SignIn(w http.ResponseWriter, r *http.Request, presented string) error {
-	source := requestSource(r)
+// checkToken returns the token that a caller sent, and counts and logs unknown ones. After too many,
+// it rejects valid tokens from that source too: otherwise guessing could continue.
+func (s *Server) checkToken(source netip.Addr, presented string) (token, error) {
 	if !s.failures.allowed(source, time.Now()) {
-		return newError(http.StatusTooManyRequests, "too many failed sign-ins from %s: wait a minute", source)
+		return token{}, newError(http.StatusTooManyRequests, "too many unknown tokens from %s: wait a minute", source)
 	}
 	t, ok := findToken(s.credentials.Load().tokens, strings.TrimSpace(presented))
 	if !ok {
 		s.failures.add(source)
-		s.log.Warn("sign-in to the dashboard failed: unknown token", "source", source.String())
-		return newError(http.StatusUnauthorized, "unknown token")
+		s.log.Warn("authentication failed: unknown token", "source", source.String())
+		return token{}, newError(http.StatusUnauthorized, "unknown token")
+	}
+	return t, nil
+}
+
+// SignIn exchanges a token for a session cookie.
+func (s *Server) SignIn(w http.ResponseWriter, r *http.Request, presented string) error {
+	source := requestSource(r)
+	t, err := s.checkToken(source, presented)
+	if err != nil {
+		return err
 	}
 	valid := sessionTime
 	if t.role == Read {
@@ -102,7 +112,7 @@ func requestSource(r *http.Request) netip.Addr {
 	return sourceOf(net.TCPAddrFromAddrPort(a))
 }
 
-// failedSignIns counts failed sign-ins by source in the current window.
+// failedSignIns counts failed sign-ins and unknown bearer tokens by source in the current window.
 type failedSignIns struct {
 	mu       sync.Mutex
 	start    time.Time // of the window

@@ -5,8 +5,10 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"os"
 	"strings"
 	"testing"
@@ -102,6 +104,35 @@ func TestFailedSignInsAreLimited(t *testing.T) {
 	if _, err := signIn(t, x.s, operateToken); !errors.As(err, &e) || e.Status != http.StatusTooManyRequests {
 		t.Errorf("the right token after too many guesses: %v", err)
 	}
+}
+
+func TestWrongBearerTokensAreLimited(t *testing.T) {
+	x := serveTLS(t)
+	var log strings.Builder
+	s := &Server{mux: x.s.mux, log: slog.New(slog.NewTextHandler(&log, nil))}
+	s.credentials.Store(x.s.credentials.Load())
+	s.failures.start, s.failures.bySource = time.Now().Add(time.Hour), map[netip.Addr]int{} // the window outlasts the test
+	expect := func(source, token string, status int) {
+		t.Helper()
+		r, w := httptest.NewRequest(http.MethodGet, "/v1/status", nil), httptest.NewRecorder()
+		r.RemoteAddr = source + ":1234"
+		r.Header.Set("Authorization", "Bearer "+token)
+		if s.serve(w, r); w.Code != status {
+			t.Errorf("%s from %s: status %d, want %d", token, source, w.Code, status)
+		}
+	}
+	for range signInFailures {
+		expect("192.0.2.1", readToken, http.StatusOK)
+		expect("192.0.2.1", "guess", http.StatusUnauthorized)
+	}
+	expect("192.0.2.1", "guess", http.StatusTooManyRequests)
+	expect("192.0.2.1", readToken, http.StatusTooManyRequests)
+	expect("192.0.2.2", readToken, http.StatusOK)
+	if got := log.String(); strings.Count(got, "source=192.0.2.1") != signInFailures || strings.Contains(got, "guess") {
+		t.Errorf("want %d lines with the source and without the token, got %s", signInFailures, got)
+	}
+	s.failures.start = time.Time{}
+	expect("192.0.2.1", readToken, http.StatusOK)
 }
 
 func TestForeignPagesCannotGiveOrders(t *testing.T) {
