@@ -9,7 +9,9 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 )
 
-// Event is something that happened to the cluster: the same on every node, and one for all services with the same cause.
+// Event is something that happened to the cluster, one for all services with the same cause.
+// Orders come from the replicated audit; each node observes the other events itself. For the time
+// that a node was stopped or cut off, it lists only the last failover or return of each service.
 type Event struct {
 	At     time.Time `json:"at"`
 	Kind   EventKind `json:"kind" enum:"failover,return,order,alarm,site"`
@@ -42,7 +44,8 @@ func (h handlers) registerEvents(api huma.API) {
 		Until time.Time `query:"until" doc:"time of the newest event; empty: now"`
 	}
 	register(api, newOperation(Read, http.MethodGet, "/v1/events", "events",
-		"Events of the last 24 hours", "Failovers, returns, orders, alarms and changes of the reachability of sites, the newest first."),
+		"Events of the last 24 hours", "Failovers, returns, orders, alarms and changes of the reachability of sites, the newest first. "+
+			"For the time that this node was stopped or cut off, it lists all orders, but only the last failover or return of each service."),
 		func(ctx context.Context, _ Caller, in *input) ([]Event, error) {
 			if in.Until.IsZero() {
 				in.Until = time.Now()
