@@ -187,7 +187,7 @@ func (c *copier) difference(ctx context.Context, p pair, contents bool) Differen
 		return Difference{Kind: "-", Key: p.key}
 	}
 	d, err := c.compare(ctx, p)
-	if err == nil && d != different && contents {
+	if err == nil && contents && p.source.Size == p.target.Size { // times and ETags can differ for equal contents
 		d, err = c.compareContents(ctx, p)
 	}
 	switch {

@@ -81,3 +81,21 @@ func TestBitRotWithoutMD5(t *testing.T) {
 		})
 	}
 }
+
+// TestCompareContentsOfTouchedFiles gives two files new times. Only one also has a new content.
+func TestCompareContentsOfTouchedFiles(t *testing.T) {
+	root := t.TempDir()
+	source, target := Place{openDir(t, root), ""}, Place{openDir(t, t.TempDir()), ""}
+	for name, text := range map[string]string{"touched": "old", "changed": "new"} {
+		storetest.Put(t, target.Store, name, "old")
+		path := filepath.Join(root, name)
+		if err := errors.Join(os.WriteFile(path, []byte(text), 0o600), os.Chtimes(path, time.Time{}, time.Now().Add(time.Hour))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var found []Difference
+	_, err := Compare(t.Context(), source, target, true, func(d Difference) { found = append(found, d) })
+	if err != nil || len(found) != 1 || found[0] != (Difference{Kind: "*", Key: "changed"}) {
+		t.Errorf("found %+v, %v", found, err)
+	}
+}
