@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
@@ -24,7 +25,7 @@ type Record struct {
 	After   string    `json:"after,omitempty"`
 	Why     string    `json:"why,omitempty"`
 	// Count is how many changes of one subject were folded into the record; Before is from before the first, at Since, and
-	// After from after the last. 0: it is one change.
+	// After from after the last. 0: it is one change, and Since is set only if it was recorded later.
 	Count int       `json:"count,omitempty"`
 	Since time.Time `json:"since,omitzero"`
 	Cut   *Cut      `json:"cut,omitempty"`  // summary of deleted records
@@ -258,6 +259,14 @@ func decodeRecord(e policy.Entry) (rec Record, err error) {
 		return rec, fmt.Errorf("audit record %s: %w", e.Key, err)
 	}
 	return rec, nil
+}
+
+// IsRecordOf reports whether the field What of an audit record has one of the values. It is much
+// faster than decoding the record.
+func IsRecordOf(e policy.Entry, kinds ...string) bool {
+	_, rest, _ := bytes.Cut(e.Value, []byte(`"what":"`)) // JSON escapes the quotes within texts
+	kind, _, _ := bytes.Cut(rest, []byte(`"`))
+	return slices.Contains(kinds, string(kind))
 }
 
 // recordHash returns the hash of a record's key and value, which the next record contains.

@@ -371,3 +371,26 @@ func (d *demo) write(name, text string) {
 		d.t.Fatal(err)
 	}
 }
+
+// TestMissedEvents kills a node while a service fails over and returns. After its restart, it lists
+// both events, like the nodes that observed them.
+func TestMissedEvents(t *testing.T) {
+	d := startDemo(t)
+	d.until("all sites are up", func() bool { return strings.Contains(d.pharos("status"), "3 of 3 sites") })
+	const failover, back = "shop failed over from city-a to city-b", "shop returned from city-b to city-a"
+	recorded := func(title string) {
+		d.until("the audit has: "+title, func() bool { return strings.Contains(d.pharos("audit", "list", "--kind", "event", "-o", "json"), title) })
+	}
+	d.pharos("demo", "kill", "remote")
+	d.pharos("demo", "fail", "city-a")
+	recorded(failover)
+	d.pharos("demo", "repair", "city-a")
+	recorded(back)
+	d.pharos("demo", "revive", "remote")
+	for _, node := range []string{"edge-a", "edge-b", "edge-r"} {
+		d.until(node+" lists both events once", func() bool {
+			events, _ := d.host.Run(t.Context(), "curl", "--silent", "--unix-socket", d.socket(node), "http://node/v1/events") // it may still be starting
+			return strings.Count(events, failover) == 1 && strings.Count(events, back) == 1
+		})
+	}
+}

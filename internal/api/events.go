@@ -10,8 +10,7 @@ import (
 )
 
 // Event is something that happened to the cluster, one for all services with the same cause.
-// Orders come from the replicated audit; each node observes the other events itself. For the time
-// that a node was stopped or cut off, it lists only the last failover or return of each service.
+// Orders come from the replicated audit, and so do the events that a node missed.
 type Event struct {
 	At     time.Time `json:"at"`
 	Kind   EventKind `json:"kind" enum:"failover,return,order,alarm,site"`
@@ -44,8 +43,7 @@ func (h handlers) registerEvents(api huma.API) {
 		Until time.Time `query:"until" doc:"time of the newest event; empty: now"`
 	}
 	register(api, newOperation(Read, http.MethodGet, "/v1/events", "events",
-		"Events of the last 24 hours", "Failovers, returns, orders, alarms and changes of the reachability of sites, the newest first. "+
-			"For the time that this node was stopped or cut off, it lists all orders, but only the last failover or return of each service."),
+		"Events of the last 24 hours", "Failovers, returns, orders, alarms and changes of the reachability of sites, the newest first."),
 		func(ctx context.Context, _ Caller, in *input) ([]Event, error) {
 			if in.Until.IsZero() {
 				in.Until = time.Now()

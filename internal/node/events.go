@@ -1,9 +1,7 @@
 package node
 
 import (
-	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -12,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
@@ -32,7 +29,7 @@ const (
 	causeTime = 10 * time.Second
 )
 
-// eventLog derives events from the state of the cluster. Orders come from the audit.
+// eventLog derives events from the state of the cluster. Orders and missed events come from the audit.
 type eventLog struct {
 	mu sync.Mutex // guards the events
 	savedEvents
@@ -40,6 +37,7 @@ type eventLog struct {
 	moves   map[string][]policy.ServiceStatus // services of the newest event for each moveGroup
 	alarms  map[string]alarmEvent             // the newest one of each problem
 	lost    map[policy.SiteID]api.Event       // the newest one of each site that became unreachable
+	recent  map[api.Event]time.Time           // when each event was added, until takeFinal returns it
 	last    time.Time                         // call of observe
 }
 
@@ -68,6 +66,7 @@ type seenProblem struct {
 func newEventLog() *eventLog {
 	return &eventLog{
 		moves: map[string][]policy.ServiceStatus{}, alarms: map[string]alarmEvent{}, lost: map[policy.SiteID]api.Event{},
+		recent:      map[api.Event]time.Time{},
 		savedEvents: savedEvents{Moved: map[policy.ServiceID]time.Time{}, Sites: map[policy.SiteID]bool{}, Problems: map[string]seenProblem{}},
 	}
 }
@@ -117,10 +116,12 @@ func (g *eventLog) observe(view summary.Summary, decision policy.Status) {
 
 func (g *eventLog) add(e api.Event) {
 	g.List = append(g.List, e)
+	g.recent[e] = g.last
 	g.changed = true
 }
 
 func (g *eventLog) remove(e api.Event) {
+	delete(g.recent, e)
 	if i := slices.Index(g.List, e); i >= 0 {
 		g.List = slices.Delete(g.List, i, i+1)
 	}
@@ -253,28 +254,4 @@ func (g *eventLog) addAlarm(p summary.Problem, since, now time.Time) {
 	}
 	g.alarms[p.Key] = alarmEvent{e, now}
 	g.add(e)
-}
-
-// Events implements api.Backend.
-func (n *Node) Events(ctx context.Context, since, until time.Time) ([]api.Event, error) {
-	n.events.mu.Lock()
-	list := slices.Clone(n.events.List)
-	n.events.mu.Unlock()
-	audit, err := n.auditEntries(ctx)
-	if err != nil {
-		return nil, err
-	}
-	other := func(e policy.Entry) bool { // most records are of other changes, and decoding all of them would take long
-		return e.Stamp.Time().Before(since) || !bytes.Contains(e.Value, []byte(`"order"`)) && !bytes.Contains(e.Value, []byte(`"plan"`))
-	}
-	audit = slices.DeleteFunc(audit, other)
-	records := cluster.Records(audit)
-	for _, kind := range []string{"order", "plan"} {
-		for _, r := range auditPage(records, api.AuditQuery{Kind: kind, Since: since, Limit: maxEvents}).Records {
-			list = append(list, api.Event{At: r.At, Kind: api.EventOrder, Title: r.Subject, Author: r.Author, Reason: r.Why})
-		}
-	}
-	list = slices.DeleteFunc(list, func(e api.Event) bool { return e.At.Before(since) || e.At.After(until) })
-	slices.SortStableFunc(list, func(a, b api.Event) int { return b.At.Compare(a.At) })
-	return list[:min(len(list), maxEvents)], nil
 }

@@ -136,6 +136,10 @@ func (t *notifier) notify(ctx context.Context) {
 		return
 	}
 	t.n.events.observe(view, decision)
+	// Without quorum, this node may be the one that is cut off, so its events are not those of the cluster.
+	if final := t.n.events.takeFinal(); s.sends && s.works && len(decision.Members) > 1 {
+		t.n.recordEvents(ctx, final)
+	}
 	due := slices.Concat(t.raised(view, s.sent), t.resolved(decision, s.sent)) // all nodes track the age of problems
 	if !s.sends || !t.sender.Configured() {
 		t.send(nil) // drops the events that wait, because another node sends them
