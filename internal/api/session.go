@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -71,8 +72,9 @@ func (s *Server) checkToken(source netip.Addr, presented string) (token, error) 
 	}
 	t, ok := findToken(s.credentials.Load().tokens, strings.TrimSpace(presented))
 	if !ok {
-		s.failures.add(source)
-		s.log.Warn("authentication failed: unknown token", "source", source.String())
+		if s.failures.add(source, presented) {
+			s.log.Warn("authentication failed: unknown token", "source", source.String())
+		}
 		return token{}, newError(http.StatusUnauthorized, "unknown token")
 	}
 	return t, nil
@@ -112,25 +114,31 @@ func requestSource(r *http.Request) netip.Addr {
 	return sourceOf(net.TCPAddrFromAddrPort(a))
 }
 
-// failedSignIns counts failed sign-ins and unknown bearer tokens by source in the current window.
+// failedSignIns has the hashes of unknown tokens by source in the current window. Each counts once,
+// so that a script with a removed token does not lock out the operators on its host.
 type failedSignIns struct {
 	mu       sync.Mutex
 	start    time.Time // of the window
-	bySource map[netip.Addr]int
+	bySource map[netip.Addr][][sha256.Size]byte
 }
 
 func (f *failedSignIns) allowed(source netip.Addr, now time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if now.Sub(f.start) > signInWindow {
-		f.start, f.bySource = now, map[netip.Addr]int{}
+		f.start, f.bySource = now, map[netip.Addr][][sha256.Size]byte{}
 	}
-	return f.bySource[source] < signInFailures
+	return len(f.bySource[source]) < signInFailures
 }
 
-// add counts a failure. allowed was called before.
-func (f *failedSignIns) add(source netip.Addr) {
+// add counts an unknown token, and reports whether it is new. allowed was called before.
+func (f *failedSignIns) add(source netip.Addr, token string) bool {
+	hash := sha256.Sum256([]byte(token))
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.bySource[source]++
+	if slices.Contains(f.bySource[source], hash) {
+		return false
+	}
+	f.bySource[source] = append(f.bySource[source], hash)
+	return true
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -96,7 +97,7 @@ func TestFailedSignInsAreLimited(t *testing.T) {
 		if i == signInFailures {
 			want = http.StatusTooManyRequests
 		}
-		if _, err := signIn(t, x.s, "guess"); statusOf(err) != want {
+		if _, err := signIn(t, x.s, fmt.Sprint("guess", i)); statusOf(err) != want {
 			t.Fatalf("guess %d: %v, want status %d", i+1, err, want)
 		}
 	}
@@ -111,7 +112,7 @@ func TestWrongBearerTokensAreLimited(t *testing.T) {
 	var log strings.Builder
 	s := &Server{mux: x.s.mux, log: slog.New(slog.NewTextHandler(&log, nil))}
 	s.credentials.Store(x.s.credentials.Load())
-	s.failures.start, s.failures.bySource = time.Now().Add(time.Hour), map[netip.Addr]int{} // the window outlasts the test
+	s.failures.allowed(netip.Addr{}, time.Now().Add(time.Hour)) // the window outlasts the test
 	expect := func(source, token string, status int) {
 		t.Helper()
 		r, w := httptest.NewRequest(http.MethodGet, "/v1/status", nil), httptest.NewRecorder()
@@ -121,9 +122,10 @@ func TestWrongBearerTokensAreLimited(t *testing.T) {
 			t.Errorf("%s from %s: status %d, want %d", token, source, w.Code, status)
 		}
 	}
-	for range signInFailures {
+	for i := range signInFailures {
+		expect("192.0.2.2", "removed", http.StatusUnauthorized) // counts once
 		expect("192.0.2.1", readToken, http.StatusOK)
-		expect("192.0.2.1", "guess", http.StatusUnauthorized)
+		expect("192.0.2.1", fmt.Sprint("guess", i), http.StatusUnauthorized)
 	}
 	expect("192.0.2.1", "guess", http.StatusTooManyRequests)
 	expect("192.0.2.1", readToken, http.StatusTooManyRequests)
