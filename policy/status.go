@@ -183,6 +183,26 @@ type EndpointStatus struct {
 	InSet   bool           `json:"in_set"`
 	Percent int            `json:"percent,omitempty"` // percentage of the full weight during a ramp; 0 without a ramp
 	Targets []TargetStatus `json:"targets"`
+	// BySite has the state of a shared address at each of its Sites; nil if there is only one.
+	BySite []EndpointSiteStatus `json:"by_site,omitempty"`
+}
+
+// EndpointSiteStatus is the state of an endpoint at one of its sites.
+type EndpointSiteStatus struct {
+	Site    SiteID         `json:"site"`
+	Health  HealthState    `json:"health"`
+	Since   time.Time      `json:"since,omitzero"`
+	Targets []TargetStatus `json:"targets"`
+}
+
+// At returns the state of the endpoint at one of its sites.
+func (e EndpointStatus) At(site SiteID) EndpointSiteStatus {
+	for _, at := range e.BySite {
+		if at.Site == site {
+			return at
+		}
+	}
+	return EndpointSiteStatus{Site: site, Health: e.Health, Since: e.Since, Targets: e.Targets}
 }
 
 // NameStatus is the current answer of one name.

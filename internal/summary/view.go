@@ -161,10 +161,12 @@ func (v *view) markAnswered(out *Service, s policy.ServiceStatus, n policy.NameS
 	answered, bad, cell := 0, 0, 0
 	for _, ep := range s.Endpoints {
 		is := slices.ContainsFunc(ep.Addresses, func(a string) bool { return slices.Contains(n.A, a) || slices.Contains(n.AAAA, a) })
+		// The routers send the traffic of a shared address to the sites where it is up.
+		anyUp := slices.ContainsFunc(out.Cells[cell:cell+len(ep.Sites)], func(c Cell) bool { return c.State == Up })
 		for _, site := range ep.Sites {
 			c := &out.Cells[cell]
 			cell++
-			if !is {
+			if !is || anyUp && c.State != Up && c.State != Unknown {
 				continue
 			}
 			answered++
@@ -182,15 +184,16 @@ func (v *view) markAnswered(out *Service, s policy.ServiceStatus, n policy.NameS
 
 // cell returns the state of an endpoint at one of its sites.
 func (v *view) cell(service policy.ServiceID, ep policy.EndpointStatus, site policy.SiteID) Cell {
-	c := Cell{Site: site, Since: ep.Since}
+	at := ep.At(site)
+	c := Cell{Site: site, Since: at.Since}
 	if len(ep.Addresses) > 0 {
 		c.Address = ep.Addresses[0]
 	}
-	health := ep.Health
+	health := at.Health
 	if !v.decides() {
 		health, c.Own = policy.Unknown, true
 	}
-	for _, t := range ep.Targets {
+	for _, t := range at.Targets {
 		if c.Own && t.Own != policy.Unknown {
 			health, c.Since = t.Own, t.OwnSince
 		}

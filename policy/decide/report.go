@@ -170,11 +170,16 @@ func (s *State) endpointStatus(in *serviceInfo, b bound, c chain, views []endpoi
 			if health, _ := s.siteHealth(at.site); health == policy.Down {
 				details = append(details, "site "+string(s.ix.sites[at.site].ID)+" is down: "+s.failedRequirements(at.site))
 			}
+			first := len(st.Targets)
 			for _, t := range at.targets {
 				if t >= 0 {
 					target := s.targetStatus(t)
 					st.Targets, details = append(st.Targets, target), append(details, target.Detail)
 				}
+			}
+			if len(ep.at) > 1 {
+				health, since := s.healthAt(at)
+				st.BySite = append(st.BySite, policy.EndpointSiteStatus{Site: s.ix.sites[at.site].ID, Health: health, Since: since, Targets: slices.Clone(st.Targets[first:])})
 			}
 		}
 		st.Detail = strings.Join(slices.Compact(details), "; ")

@@ -534,6 +534,9 @@ func (s *story) status() {
 		s.say("service %s %s metro=%s move=%d none_up=%v", sv.Service, sv.Steer, sv.ActiveMetro, sv.Move, sv.NoneUp)
 		for _, ep := range sv.Endpoints {
 			s.say("  endpoint %s %v %s (%s) candidate=%v%s in_set=%v", ep.Endpoint, ep.Sites, ep.Health, ep.Detail, ep.Eligible, paren(ep.Why), ep.InSet)
+			for _, at := range ep.BySite {
+				s.say("    %s at %s, checks: %d", at.Health, at.Site, len(at.Targets))
+			}
 		}
 		for _, n := range sv.Names {
 			s.say("  name %s %d %s by %s", n.Name, n.TTL, n.Answer, n.Rule)
