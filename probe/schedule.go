@@ -22,6 +22,9 @@ const (
 	// tick is how fine the schedule is: checks that are due within one tick
 	// start together, so that many targets do not wake the process each.
 	tick = 4 * time.Millisecond
+	// An interval has a slot for every perSlot targets, but at least minSlots.
+	// Waking an idle process costs more than a check, so checks start in batches.
+	perSlot, minSlots = 4, 8
 	// pace is the distance between the first checks of targets that came
 	// together; dearPace where a check costs a handshake or a process.
 	pace     = 100 * time.Microsecond
@@ -243,11 +246,12 @@ func (p *Prober) place(fresh []*target) {
 
 // advance sets the due time after the one that has come. The second check
 // comes after half an interval to a whole one, at random, so that targets that
-// started together part.
-func (t *target) advance(now time.Duration) {
+// started together part. It is aligned to a slot that several targets share.
+func (t *target) advance(now time.Duration, targets int) {
 	if t.first {
 		t.first = false
-		t.grid += t.Interval - rand.N(t.Interval/2+1)
+		slot := t.Interval / time.Duration(max(minSlots, targets/perSlot))
+		t.grid = (t.grid + t.Interval - rand.N(t.Interval/2-slot+1)).Truncate(slot)
 	} else {
 		t.grid += t.Interval
 	}
@@ -326,7 +330,7 @@ func (p *Prober) startDue() time.Duration {
 			return time.Millisecond
 		}
 		p.startOne(t, now)
-		t.advance(now)
+		t.advance(now, len(p.targets))
 		heap.Fix(&p.due, t.index)
 	}
 	return time.Hour

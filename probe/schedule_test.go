@@ -245,6 +245,23 @@ func TestScheduleSpreads(t *testing.T) {
 	})
 }
 
+// Few targets share their start times, so that they wake the process less often.
+func TestScheduleBatches(t *testing.T) {
+	starts := map[time.Duration]bool{}
+	for i := range 60 {
+		first := time.Duration(i) * pace
+		next := target{Target: Target{Interval: time.Second}, first: true, grid: first}
+		next.advance(first, 60)
+		if gap := next.next - first; gap < time.Second/2 || gap > time.Second {
+			t.Errorf("%v between the first two checks", gap)
+		}
+		starts[next.next] = true
+	}
+	if len(starts) < 2 || len(starts) > 60/perSlot {
+		t.Errorf("60 checks start at %d different times", len(starts))
+	}
+}
+
 func TestChecksNeverOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
