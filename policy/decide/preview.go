@@ -336,6 +336,9 @@ func (s *State) pinsDrained(in *serviceInfo, v *override, off span) bool {
 // endpointsWaitingAfter returns the endpoints that the end of a drain or of a loss makes eligible, but
 // that wait for their return. It is called on the state after the order.
 func (s *State) endpointsWaitingAfter(order []policy.Entry) []policy.PreviewWait {
+	if !slices.ContainsFunc(order, func(e policy.Entry) bool { return e.Deleted }) {
+		return nil
+	}
 	var list []policy.PreviewWait
 	for svc := range s.ix.services {
 		in := &s.ix.services[svc]

@@ -178,6 +178,9 @@ func (s *State) spans(o *orders) []span {
 		list = append(list, span{kind: l.Kind, key: string(site), from: l.Stamp, breakGlass: l.BreakGlass, order: l})
 	}
 	for _, e := range s.entries {
+		if e.Kind == policy.KindMove { // most entries
+			continue
+		}
 		if a, ok := s.endedSpan(e); ok {
 			list = append(list, a)
 		}
