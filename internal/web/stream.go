@@ -80,7 +80,8 @@ func (d *Dashboard) stream(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	connection := http.NewResponseController(w)
-	tick := time.NewTicker(streamInterval)
+	// All streams continue at the same moments, so the node wakes once and each gets a fresh state.
+	tick := time.NewTicker(2*streamInterval - time.Since(d.started)%streamInterval)
 	defer tick.Stop()
 	v, ctx, sent := d.view(caller.Role), r.Context(), time.Time{}
 	for {
@@ -103,6 +104,7 @@ func (d *Dashboard) stream(w http.ResponseWriter, r *http.Request) {
 		}
 		select {
 		case <-tick.C:
+			tick.Reset(streamInterval - time.Since(d.started)%streamInterval)
 		case <-ctx.Done():
 			return
 		case <-api.Stopping(ctx):

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
@@ -38,6 +39,7 @@ type Dashboard struct {
 	backend Backend
 	server  *api.Server
 	log     *slog.Logger
+	started time.Time
 	history history
 	save    func(charts []byte)
 
@@ -48,7 +50,7 @@ type Dashboard struct {
 // New returns the dashboard of a node. Each minute it passes the values of its charts to save; saved are those of the last
 // process, nil if there was none.
 func New(b Backend, log *slog.Logger, saved []byte, save func(charts []byte)) *Dashboard {
-	d := &Dashboard{backend: b, log: log, save: save, views: map[api.Role]*view{}}
+	d := &Dashboard{backend: b, log: log, started: time.Now(), save: save, views: map[api.Role]*view{}}
 	if err := d.history.decode(saved); err != nil {
 		log.Warn("charts start anew", "error", err)
 	}
