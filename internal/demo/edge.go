@@ -125,10 +125,7 @@ func (e *edge) follow(ctx context.Context, node *child) error {
 			return nil
 		case <-time.After(wait):
 		}
-		asked := time.Now()
 		s, err := client.Status(ctx)
-		// The status of many services costs the node time, which no real node spends.
-		wait = min(max(followEvery, 100*time.Since(asked)), 10*followEvery)
 		if err == nil && !responding { // cut links also apply to a node that is not ready yet
 			responding = true
 			e.d.tellCuts(ctx, e, s.Decision.Blocks)
@@ -143,6 +140,8 @@ func (e *edge) follow(ctx context.Context, node *child) error {
 			e.sayf("is ready (process %d).", node.pid)
 			e.d.oneReady()
 		}
+		// The status of many services costs the node time, which no real node spends.
+		wait = followEvery * time.Duration(1+len(s.Decision.Services)/10)
 		if now := answers(s); now != last {
 			e.sayf("%s", now)
 			last = now
