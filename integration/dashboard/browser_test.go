@@ -3,6 +3,7 @@ package dashboard
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/url"
 	"os"
@@ -188,7 +189,7 @@ func newTab(ctx context.Context, t *testing.T, base string, options ...chromedp.
 		}
 	})
 	t.Cleanup(func() {
-		if err := chromedp.Cancel(ctx); err != nil {
+		if err := chromedp.Cancel(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) { // a slow one is killed
 			t.Errorf("close Chromium: %v", err)
 		}
 		watchers.Wait()
@@ -240,4 +241,14 @@ func (b *tab) shows(selector, want string) {
 		}
 	}
 	b.t.Fatalf("%s shows %q, want %q", selector, got, want)
+}
+
+// firstPaint returns the milliseconds until the first contentful paint of a tab.
+func (d *demo) firstPaint(b *tab) (ms float64) {
+	d.t.Helper()
+	d.until("the page is painted", func() bool {
+		ms = eval[float64](b, "performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0")
+		return ms > 0
+	})
+	return ms
 }

@@ -1,7 +1,6 @@
 package dashboard
 
 import (
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -26,7 +25,7 @@ func TestPage(t *testing.T) {
 	b.shows("#contact", "edge-b in city-b · live")
 	b.shows("#plans", "to-remote")
 	eval[bool](b, "window.sameDocument = true")
-	t.Logf("first contentful paint after %.0f ms", eval[float64](b, "performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0"))
+	t.Logf("first contentful paint after %.0f ms", d.firstPaint(b))
 
 	d.pharos("demo", "fail", "city-a")
 	d.until("the answer is city-b", func() bool { return d.dig("127.0.0.2") == "127.0.2.1" })
@@ -347,11 +346,7 @@ api:
 // freeze stops a node, so that its connections stay open without an answer.
 func (d *demo) freeze(node string) {
 	d.t.Helper()
-	var status struct{ Node struct{ PID int } }
-	if err := json.Unmarshal([]byte(d.pharos("status", "--node", node, "-o", "json")), &status); err != nil {
-		d.t.Fatal(err)
-	}
-	if err := syscall.Kill(status.Node.PID, syscall.SIGSTOP); err != nil {
+	if err := syscall.Kill(d.pid(node), syscall.SIGSTOP); err != nil {
 		d.t.Fatal(err)
 	}
 }

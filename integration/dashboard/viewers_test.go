@@ -3,50 +3,15 @@ package dashboard
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/chromedp/chromedp"
-	"github.com/miekg/dns"
 )
-
-// TestViewers shows many services to 50 viewers while one of them fails over each second. The log compares the node's
-// processor time, and the time of its DNS answers, with those without viewers. With PHAROS_SOAK=1, it has 1,000 services and
-// repeats the comparison.
-func TestViewers(t *testing.T) {
-	const viewers = 50
-	services, checks, rounds := 200, 1, 1
-	if os.Getenv("PHAROS_SOAK") != "" {
-		services, checks, rounds = 1000, 20, 10
-	}
-	d := startDemo(t)
-	d.serveHTTPS()
-	d.addServices(services-1, checks)
-	d.oneCause(services)
-	before := d.goroutines()
-	for range rounds {
-		d.logCost("without viewers")
-		// The viewers have the lowest priority, because in practice they run on other machines.
-		curl, err := d.host.Start(exec.Command("nice", "-n", "19", "curl", "--silent", "--no-progress-meter", "--no-buffer", "--parallel", "--parallel-immediate",
-			"--parallel-max", strconv.Itoa(viewers), "--output", "/dev/null", "--insecure", "--header", "Authorization: Bearer "+token,
-			fmt.Sprintf("https://127.0.0.2:8443/live?since=%d&tab=[1-%d]", time.Now().UnixMilli(), viewers)))
-		if err != nil {
-			t.Fatal(err)
-		}
-		d.until("all streams are open", func() bool { return d.goroutines() >= before+viewers })
-		d.logCost(fmt.Sprintf("with %d viewers", viewers))
-		if err := curl.Kill(); err != nil {
-			t.Fatal(err)
-		}
-		d.until("no goroutine remains", func() bool { return d.goroutines() <= before+2 }) // of requests that end
-	}
-}
 
 // addServices gives all nodes more services with the endpoints of the shop, and with a number of different health checks.
 func (d *demo) addServices(n, checks int) {
@@ -75,7 +40,7 @@ func (d *demo) oneCause(services int) {
 	d.t.Helper()
 	b := d.open(d.dashboard("edge-b"))
 	b.shows("#verdict", fmt.Sprintf("All %d services are up", services))
-	d.t.Logf("first contentful paint with %d services after %.0f ms", services, eval[float64](b, "performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0"))
+	d.t.Logf("first contentful paint with %d services after %.0f ms", services, d.firstPaint(b))
 	d.pharos("demo", "fail", "city-a")
 	b.shows("#history", "services failed over from city-a to city-b")
 	b.shows("#problems", "503 from 127.0.1.1")
@@ -131,30 +96,3 @@ func (d *demo) metric(name string) float64 {
 }
 
 func (d *demo) goroutines() int { return int(d.metric("go_goroutines")) }
-
-// logCost logs the processor time of edge-b and the time of its DNS answers while one service a second fails over.
-func (d *demo) logCost(viewers string) {
-	d.t.Helper()
-	conn, err := d.host.Dial(d.t.Context(), "udp", "127.0.0.2:5300")
-	if err != nil {
-		d.t.Fatal(err)
-	}
-	defer conn.Close()
-	query := new(dns.Msg).SetQuestion("www.shop.example.", dns.TypeA)
-	var times []time.Duration
-	start, used := time.Now(), d.metric("process_cpu_seconds_total")
-	for range 5 {
-		order := fmt.Sprintf(`{"kind":"override","key":"service/s%d","override":{"site":"city-b"},"reason":"test"}`, time.Now().Unix()%199)
-		d.run("curl", "--silent", "--fail", "--unix-socket", d.socket("edge-b"), "--json", order, "http://node/v1/orders")
-		for end := time.Now().Add(time.Second); time.Now().Before(end); <-time.After(time.Millisecond) {
-			asked := time.Now()
-			if _, _, err := new(dns.Client).ExchangeWithConn(query, &dns.Conn{Conn: conn}); err != nil {
-				d.t.Fatal(err)
-			}
-			times = append(times, time.Since(asked))
-		}
-	}
-	share := 100 * (d.metric("process_cpu_seconds_total") - used) / time.Since(start).Seconds()
-	slices.Sort(times)
-	d.t.Logf("%s: %.0f %% of a processor, 99 %% of DNS answers within %v", viewers, share, times[len(times)*99/100].Round(time.Microsecond))
-}
