@@ -315,13 +315,15 @@ func (s *state) endpointChoice(r *api.OrderRequest) *choiceData {
 }
 
 // siteChoice offers the sites of a service for an override, or all sites if service is "".
-// The default is in the active metro.
+// The default is in the active metro, if the services have the same one.
 func (s *state) siteChoice(service string, o *api.OverrideBody) *choiceData {
 	c := &choiceData{Name: paramSite, Label: "Answer from"}
-	for _, site := range s.sitesOf(service) {
-		if o.Site == "" && s.otherMetro(service, policy.SiteID(site)) == "" {
-			o.Site = policy.SiteID(site)
-		}
+	sites := s.sitesOf(service)
+	if o.Site == "" && len(sites) > 0 {
+		near := slices.IndexFunc(sites, func(site string) bool { return s.otherMetro(service, policy.SiteID(site)) == "" })
+		o.Site = policy.SiteID(sites[max(0, near)])
+	}
+	for _, site := range sites {
 		c.Options = append(c.Options, optionData{Value: site, Text: site, Selected: site == string(o.Site)})
 	}
 	return c
