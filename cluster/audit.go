@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
@@ -144,7 +145,7 @@ func (a *Audit) Add(rec Record, now time.Time) []policy.Entry {
 func (f *fold) add(rec Record) {
 	if f.rec.Count == 0 {
 		f.rec = rec
-		f.rec.Since = rec.Time
+		f.rec.Since = cmp.Or(rec.Since, rec.Time)
 	}
 	f.rec.Count++
 	f.rec.Time, f.rec.After, f.rec.Why = rec.Time, rec.After, rec.Why
@@ -170,7 +171,10 @@ func (a *Audit) Tick(now time.Time) []policy.Entry {
 	var out []policy.Entry
 	for _, f := range due {
 		if f.rec.Count == 1 {
-			f.rec.Count, f.rec.Since = 0, time.Time{}
+			f.rec.Count = 0
+		}
+		if f.rec.Count == 0 && f.rec.Since.Equal(f.rec.Time) {
+			f.rec.Since = time.Time{}
 		}
 		out = append(out, a.append(f.rec, now))
 		f.until, f.rec = now.Add(a.cfg.Fold), Record{}

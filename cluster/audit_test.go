@@ -339,3 +339,25 @@ func TestChainNames(t *testing.T) {
 		}
 	}
 }
+
+// A record that is written after its cause keeps that time, also if it is folded.
+func TestFoldKeepsSince(t *testing.T) {
+	now := time.Date(2026, 12, 25, 12, 0, 0, 0, time.UTC)
+	since := now.Add(-15 * time.Second)
+	for _, folded := range []int{1, 2} {
+		a, err := NewAudit(AuditConfig{Chain: NewChain("a"), Clock: &Clock{Node: "a"}}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range foldAfter + folded {
+			a.Add(Record{Who: machine, What: "event", Subject: `"what":"order"`, Since: since}, now)
+		}
+		due := a.Tick(now.Add(time.Minute))
+		if got := Records(due); len(got) != 1 || !got[0].Since.Equal(since) {
+			t.Fatalf("%d folded: %+v", folded, got)
+		}
+		if !IsRecordOf(due[0], "order", "event") || IsRecordOf(due[0], "order") {
+			t.Errorf("wrong kind of %s", due[0].Value)
+		}
+	}
+}

@@ -40,7 +40,7 @@ func TestViewers(t *testing.T) {
 		leave := d.openStreams(viewers)
 		load.measure(&with)
 		leave()
-		// The pool of workers for health checks can grow meanwhile. The tests of package web count exactly.
+		// The pool of workers for health checks can grow meanwhile. A leak would leave one for each viewer.
 		d.until("no goroutine of a viewer remains", func() bool { return d.goroutines() < before+viewers/2 })
 	}
 	t.Logf("without viewers: %v", without)

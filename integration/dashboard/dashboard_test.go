@@ -374,7 +374,9 @@ func TestMissedEvents(t *testing.T) {
 	d.until("all sites are up", func() bool { return strings.Contains(d.pharos("status"), "3 of 3 sites") })
 	const failover, back = "shop failed over from city-a to city-b", "shop returned from city-b to city-a"
 	recorded := func(title string) {
-		d.until("the audit has: "+title, func() bool { return strings.Contains(d.pharos("audit", "list", "--kind", "event", "-o", "json"), title) })
+		d.until("the audit has: "+title, func() bool {
+			return strings.Contains(d.pharos("audit", "list", "--kind", "event", "-o", "json"), title)
+		})
 	}
 	d.pharos("demo", "kill", "remote")
 	d.pharos("demo", "fail", "city-a")

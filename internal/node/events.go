@@ -37,7 +37,7 @@ type eventLog struct {
 	moves   map[string][]policy.ServiceStatus // services of the newest event for each moveGroup
 	alarms  map[string]alarmEvent             // the newest one of each problem
 	lost    map[policy.SiteID]api.Event       // the newest one of each site that became unreachable
-	recent  map[api.Event]time.Time           // when each event was added, until takeFinal returns it
+	recent  map[api.Event]time.Time           // events that are not final, and when takeFinal first found them
 	last    time.Time                         // call of observe
 }
 
@@ -116,7 +116,7 @@ func (g *eventLog) observe(view summary.Summary, decision policy.Status) {
 
 func (g *eventLog) add(e api.Event) {
 	g.List = append(g.List, e)
-	g.recent[e] = g.last
+	g.recent[e] = time.Time{}
 	g.changed = true
 }
 

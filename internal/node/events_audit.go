@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -20,7 +19,9 @@ func (g *eventLog) takeFinal() []api.Event {
 	defer g.mu.Unlock()
 	var list []api.Event
 	for e, added := range g.recent {
-		if g.last.Sub(added) > causeTime+alarmDelay {
+		if added.IsZero() {
+			g.recent[e] = g.last
+		} else if g.last.Sub(added) > causeTime+alarmDelay {
 			list = append(list, e)
 			delete(g.recent, e)
 		}
@@ -34,7 +35,7 @@ func (g *eventLog) takeFinal() []api.Event {
 func (n *Node) recordEvents(ctx context.Context, list []api.Event) {
 	for _, e := range list {
 		if e.At.After(n.started) {
-			n.record(ctx, cluster.Record{Who: "machine", What: auditEvent, Subject: e.Title, After: string(e.Kind), Since: e.At})
+			n.record(ctx, cluster.Record{Who: "machine", What: auditEvent, Subject: e.Title, Why: string(e.Kind), Since: e.At})
 		}
 	}
 }
@@ -85,7 +86,7 @@ func mergeEvents(own []api.Event, audit []cluster.Listed) []api.Event {
 
 func recordedEvent(r cluster.Record) api.Event {
 	if r.What == auditEvent {
-		return api.Event{At: cmp.Or(r.Since, r.Time), Kind: api.EventKind(r.After), Title: r.Subject}
+		return api.Event{At: r.Since, Kind: api.EventKind(r.Why), Title: r.Subject}
 	}
 	e := api.Event{At: r.Time, Kind: api.EventOrder, Title: r.Subject, Reason: r.Why}
 	if r.Who != "machine" {
