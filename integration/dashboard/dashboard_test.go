@@ -291,9 +291,9 @@ func TestSignIn(t *testing.T) {
 	b := d.open("https://127.0.0.2:8443/")
 	b.expected = []string{"status of 401"} // of the wrong token
 	b.shows("form", "Token")
-	b.do(chromedp.KeyEvent("wrong" + kb.Enter))
+	d.enterToken(b, "wrong")
 	b.shows("[role=alert]", "Unknown token.")
-	b.do(chromedp.KeyEvent(token + kb.Enter))
+	d.enterToken(b, token)
 	b.shows("#user", "token:wall · read")
 	b.shows("#contact", "live")
 	if links := eval[int](b, "document.querySelectorAll('a[href^=\"/order\"]').length"); links > 0 {
@@ -327,6 +327,15 @@ func TestSignIn(t *testing.T) {
 }
 
 const token = "0123456789abcdefghijklmnopqrstuvwxyz"
+
+// enterToken submits a token with the keyboard. Keys are lost until the browser has painted the form
+// and focused its field.
+func (d *demo) enterToken(b *tab, text string) {
+	d.t.Helper()
+	d.firstPaint(b)
+	d.until("the field has the focus", func() bool { return eval[bool](b, "document.activeElement?.name === 'token'") })
+	b.do(chromedp.KeyEvent(text + kb.Enter))
+}
 
 // serveHTTPS lets edge-b serve the dashboard over HTTPS to the bearer of the token.
 func (d *demo) serveHTTPS() {
