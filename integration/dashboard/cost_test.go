@@ -2,7 +2,6 @@ package dashboard
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -18,43 +17,53 @@ import (
 	"github.com/scloudstack/pharos/integration/soak"
 )
 
-// TestViewers shows many services to 50 viewers while one of them fails over each second. The log
-// compares the node's processor time, and the time of its DNS answers, with those without viewers.
+// TestViewers shows many services to 50 viewers while one of them changes its site each second. The
+// log compares the node's processor time, and the time of its DNS answers, with those without viewers.
 // With PHAROS_SOAK=1, it has 1,000 services with PHAROS_CHECKS different health checks, and repeats
 // the comparison.
 func TestViewers(t *testing.T) {
-	const viewers = 50
 	services, checks, rounds, seconds := 200, 1, 1, 2
 	if os.Getenv("PHAROS_SOAK") != "" {
 		services, checks, rounds, seconds = 1000, soak.Number(t, "PHAROS_CHECKS", 20), 9, 5
 	}
-	d := startDemo(t)
-	d.serveHTTPS()
-	d.addServices(services-1, checks)
-	d.oneCause(services)
-	load := &workload{demo: d, pid: d.pid("edge-b"), seconds: seconds}
-	var without, with costs
-	for range rounds {
-		load.measure(&without)
-		before := d.goroutines()
-		leave := d.openStreams(viewers)
-		load.measure(&with)
-		leave()
-		// The pool of workers for health checks can grow meanwhile. A leak would leave one for each viewer.
-		d.until("no goroutine of a viewer remains", func() bool { return d.goroutines() < before+viewers/2 })
+	start := func(t *testing.T, checks int) *workload {
+		d := startDemo(t)
+		d.serveHTTPS()
+		d.addServices(services-1, checks)
+		d.oneCause(services)
+		d.until("all services have returned", func() bool { return d.status("edge-b").Summary.Sites[0].Answers == services })
+		return &workload{demo: d, pid: d.status("edge-b").Node.PID, seconds: seconds}
 	}
-	t.Logf("without viewers: %v", without)
-	t.Logf("with %d viewers: %v", viewers, with)
+	t.Run("failovers", func(t *testing.T) {
+		w := start(t, max(1, checks-flapping))
+		w.move = w.failInTurn()
+		before := w.automaticMoves()
+		w.compare(rounds)
+		w.until("services have failed over", func() bool { return w.automaticMoves() > before })
+		t.Logf("%d failures caused %d failovers and returns", w.moves, w.automaticMoves()-before)
+	})
+	t.Run("overrides", func(t *testing.T) {
+		w := start(t, checks)
+		w.move = w.override
+		w.compare(rounds)
+	})
 }
 
-// pid returns the process ID of a node.
-func (d *demo) pid(node string) int {
-	d.t.Helper()
-	var status struct{ Node struct{ PID int } }
-	if err := json.Unmarshal([]byte(d.pharos("status", "--node", node, "-o", "json")), &status); err != nil {
-		d.t.Fatal(err)
+// compare logs the costs without and with viewers.
+func (w *workload) compare(rounds int) {
+	const viewers = 50
+	var without, with costs
+	for range rounds {
+		w.measure(&without)
+		before := w.goroutines()
+		leave := w.openStreams(viewers)
+		w.measure(&with)
+		leave()
+		// The pool of workers for health checks can grow meanwhile. A leak would leave one for each viewer.
+		w.until("no goroutine of a viewer remains", func() bool { return w.goroutines() < before+viewers/2 })
 	}
-	return status.Node.PID
+	w.t.Logf("without viewers: %v", without)
+	w.t.Logf("with %d viewers: %v", viewers, with)
 }
 
 // openStreams opens event streams of edge-b, each with its own connection, and waits for their first
@@ -104,7 +113,8 @@ func percentile[T cmp.Ordered](values []T, p int) T {
 type workload struct {
 	*demo
 	pid     int
-	seconds int // of each measurement
+	seconds int         // of each measurement
+	move    func(n int) // causes move number n
 	moves   int
 }
 
@@ -136,21 +146,13 @@ func (w *workload) cpuShare(f func()) float64 {
 	start, used := time.Now(), w.cpuTime()
 	for range w.seconds {
 		end := time.Now().Add(time.Second)
-		w.moveService()
+		w.move(w.moves)
+		w.moves++
 		for f(); time.Now().Before(end); f() {
 			<-time.After(time.Millisecond)
 		}
 	}
 	return 100 * float64(w.cpuTime()-used) / float64(time.Since(start))
-}
-
-// moveService changes an answer. It sends 50 services to city-b in turn, then to city-a, and so on.
-func (w *workload) moveService() {
-	w.t.Helper()
-	service, site := w.moves%50, []string{"city-b", "city-a"}[w.moves/50%2]
-	w.moves++
-	order := fmt.Sprintf(`{"kind":"override","key":"service/s%d","override":{"site":%q},"reason":"test"}`, service, site)
-	w.run("curl", "--silent", "--fail", "--unix-socket", w.socket("edge-b"), "--json", order, "http://node/v1/orders")
 }
 
 // cpuTime returns the processor time of the node. Unlike a request for metrics, it costs the node nothing.

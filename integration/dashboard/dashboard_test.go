@@ -355,7 +355,7 @@ api:
 // freeze stops a node, so that its connections stay open without an answer.
 func (d *demo) freeze(node string) {
 	d.t.Helper()
-	if err := syscall.Kill(d.pid(node), syscall.SIGSTOP); err != nil {
+	if err := syscall.Kill(d.status(node).Node.PID, syscall.SIGSTOP); err != nil {
 		d.t.Fatal(err)
 	}
 }

@@ -28,7 +28,13 @@ func (d *demo) addServices(n, checks int) {
     return: {policy: hold, hold: 0s, after_site_loss: same}
 `, i, i, i%checks)
 	}
-	d.write("pharos.yaml", strings.Replace(d.read("pharos.yaml"), "\nservices:\n", text.String(), 1))
+	d.reload(strings.Replace(d.read("pharos.yaml"), "\nservices:\n", text.String(), 1))
+}
+
+// reload gives all nodes another configuration.
+func (d *demo) reload(config string) {
+	d.t.Helper()
+	d.write("pharos.yaml", config)
 	for _, node := range []string{"edge-a", "edge-b", "edge-r"} {
 		d.pharos("reload", "--node", node)
 	}
