@@ -106,7 +106,7 @@ func (st *step) followMove(e policy.Entry) {
 func (st *step) touchOrdered(e policy.Entry) {
 	scope, rest, _ := strings.Cut(e.Key, "/")
 	switch {
-	case e.Kind == policy.KindAck, e.Kind == policy.KindBlock, e.Kind == policy.KindRejoin, e.Kind == policy.KindRunCommand, e.Kind == policy.KindPrimary:
+	case e.Kind == policy.KindAck, e.Kind == policy.KindSent, e.Kind == policy.KindBlock, e.Kind == policy.KindRejoin, e.Kind == policy.KindRunCommand, e.Kind == policy.KindPrimary:
 	case e.Kind == policy.KindOverride && scope == "name":
 		if ref, ok := st.ix.nameOf[rest]; ok {
 			st.touch(ref.svc)
