@@ -13,6 +13,7 @@ import (
 // it must be evaluated again.
 func (st *step) evaluateService(svc int) {
 	sv := &st.svcs[svc]
+	sv.status = nil
 	b := st.mainBound(st.orders, svc)
 	main := sv.main
 	if main.move != nil && main.move.Epoch != b.stamp { // from an earlier epoch

@@ -57,13 +57,17 @@ func (s *State) Explain(q policy.Query, now time.Time) (policy.Explanation, erro
 	ex.Endpoints = s.endpointStatus(in, b, c, s.viewEndpoints(ref.svc, b, c))
 	for i := range ex.Endpoints {
 		ex.Endpoints[i].InSet = s.isAnswered(in, a, d, in.epOf[ex.Endpoints[i].Endpoint])
-		for k := range ex.Endpoints[i].Targets {
-			t := &ex.Endpoints[i].Targets[k]
-			t.Votes = s.voteStatus(s.ix.targetOf[t.Target], -1)
-		}
+		results := s.resultsAt(s.ix.checkSets[in.checkSets[i]], s.targetWithVotes)
+		results.copyTo(&ex.Endpoints[i])
 	}
 	ex.Steps = s.explainSteps(ref, a, d, group)
 	return ex, nil
+}
+
+func (s *State) targetWithVotes(i int) policy.TargetStatus {
+	st := s.targetStatus(i)
+	st.Votes = s.voteStatus(i, -1)
+	return st
 }
 
 // isAnswered reports whether an endpoint is in the answer of a name. A single client may get only a

@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"fmt"
 	"slices"
 	"sort"
 	"strings"
@@ -19,13 +20,14 @@ type index struct {
 	services           []serviceInfo
 	svcOf              map[policy.ServiceID]int
 	nameOf             map[string]nameRef
-	targetListDigest   [32]byte          // digest of targets, as used in votes
-	byTarget           [][]int           // target → services that depend on it
-	bySite             [][]int           // site → services with an endpoint there
-	checksEndpoint     []bool            // target → it checks an endpoint
-	requirements       []requirementInfo // of all sites
-	targetRequirements [][]int           // target → requirements
-	siteRequirements   [][]int           // site → requirements
+	targetListDigest   [32]byte           // digest of targets, as used in votes
+	byTarget           [][]int            // target → services that depend on it
+	bySite             [][]int            // site → services with an endpoint there
+	checksEndpoint     []bool             // target → it checks an endpoint
+	checkSets          [][]endpointAtSite // the different sites and targets of endpoints
+	requirements       []requirementInfo  // of all sites
+	targetRequirements [][]int            // target → requirements
+	siteRequirements   [][]int            // site → requirements
 	groups             []policy.Group
 	gates              map[string]policy.Rule
 	nodes              []nodeInfo // in the order of the configuration
@@ -57,6 +59,7 @@ type serviceInfo struct {
 	eps        []endpointInfo // in the order of the configuration
 	places     [][]int        // endpoints of each place, in order of preference
 	preference []int          // all endpoints in that order
+	checkSets  []int          // of the endpoints in that order: indexes in index.checkSets
 	epOf       map[policy.EndpointID]int
 	metro      policy.MetroID // metro of the first production endpoint
 }
@@ -105,6 +108,7 @@ func newIndex(cfg *policy.Config) *index {
 	for i := range cfg.Services {
 		x.addService(i)
 	}
+	x.addCheckSets()
 	if len(cfg.VIPs) > 0 {
 		x.vipServices = x.byVIP()
 	}
@@ -140,6 +144,22 @@ func (x *index) addService(i int) {
 	x.addPlaces(&in)
 	in.preference = slices.Concat(in.places...)
 	x.services[i] = in
+}
+
+// addCheckSets finds the endpoints with the same checks. Most services share a few load balancers.
+func (x *index) addCheckSets() {
+	known := map[string]int{}
+	for i := range x.services {
+		in := &x.services[i]
+		for _, e := range in.preference {
+			key := fmt.Sprint(in.eps[e].at)
+			if _, ok := known[key]; !ok {
+				known[key] = len(x.checkSets)
+				x.checkSets = append(x.checkSets, in.eps[e].at)
+			}
+			in.checkSets = append(in.checkSets, known[key])
+		}
+	}
 }
 
 func (x *index) resolveAt(at policy.EndpointSite, svc int) endpointAtSite {

@@ -152,6 +152,9 @@ func (m *mesh) blocks(a, b policy.NodeID) bool {
 }
 
 func (m *mesh) carry(n *member, fx Effects) {
+	if diff := staleStatus(n.s); diff != "" {
+		m.fatal(diff)
+	}
 	for _, e := range fx.Store {
 		n.disk[e.EntryKey()] = e
 	}

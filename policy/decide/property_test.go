@@ -102,6 +102,9 @@ func genService(t *rapid.T, cfg *policy.Config, i int) policy.Service {
 }
 
 func (w *world) effects(fx Effects) {
+	if diff := staleStatus(w.s); diff != "" {
+		w.t.Fatal(diff)
+	}
 	for _, e := range fx.Store {
 		if old, ok := w.disk[e.EntryKey()]; !ok || e.Supersedes(old) {
 			w.disk[e.EntryKey()] = e

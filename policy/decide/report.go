@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"slices"
@@ -10,22 +11,19 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Status returns the state of the cluster as this node sees it. Callers must not change the sites
-// and addresses of its endpoints.
+// Status returns the state of the cluster as this node sees it. Callers must not change the slices
+// within its services, because results share them.
 func (s *State) Status(now time.Time) policy.Status {
 	st := policy.Status{
 		Now: now, Cluster: s.ix.cfg.Cluster, Node: s.ix.cfg.Self,
 		Revision: s.rev.Number, Digest: hex.EncodeToString(s.rev.Digest[:]), Made: s.rev.Made,
 		Isolated: s.isolationText(), IsolatedSince: s.isolatedSince, WaitingForPeers: s.WaitingForPeers(),
 		Quorum: s.quorumText(now), HasQuorum: s.quorum, Conflicts: s.Conflicts(), Acks: s.ackStatus(), Members: s.members(now), Blocks: s.blockStatus(),
-		Sites: make([]policy.SiteStatus, 0, len(s.ix.sites)), Services: make([]policy.ServiceStatus, 0, len(s.ix.services)),
+		Sites: make([]policy.SiteStatus, 0, len(s.ix.sites)), Services: s.servicesStatus(),
 		Overrides: []policy.OverrideStatus{}, Drains: []policy.DrainStatus{}, Gates: []policy.GateStatus{}, Suspended: []policy.SuspendedStatus{},
 	}
 	for i := range s.ix.sites {
 		st.Sites = append(st.Sites, s.siteStatus(i))
-	}
-	for i := range s.ix.services {
-		st.Services = append(st.Services, s.serviceStatus(i))
 	}
 	for _, v := range s.orders.overrides {
 		st.Overrides = append(st.Overrides, s.overrideStatus(v, now))
@@ -105,6 +103,27 @@ func originOf(e policy.Entry) policy.OrderOrigin {
 	return policy.OrderOrigin{Author: e.Author, Reason: e.Reason, Given: e.Stamp.Time()}
 }
 
+// servicesStatus returns the state of all services. Alarms need it each second, so it describes a
+// service again only after its evaluation.
+func (s *State) servicesStatus() []policy.ServiceStatus {
+	results := make([]checkResults, len(s.ix.checkSets))
+	for i, sites := range s.ix.checkSets {
+		results[i] = s.resultsAt(sites, s.targetStatus)
+	}
+	list := make([]policy.ServiceStatus, len(s.svcs))
+	for i := range list {
+		if s.svcs[i].status == nil {
+			s.svcs[i].status = new(s.serviceStatus(i))
+		}
+		list[i] = *s.svcs[i].status
+		list[i].Endpoints = slices.Clone(list[i].Endpoints)
+		for e, set := range s.ix.services[i].checkSets {
+			results[set].copyTo(&list[i].Endpoints[e])
+		}
+	}
+	return list
+}
+
 func (s *State) serviceStatus(svc int) policy.ServiceStatus {
 	in := &s.ix.services[svc]
 	b, c := s.mainBound(s.orders, svc), s.svcs[svc].main
@@ -149,14 +168,14 @@ func (s *State) sitesOfEndpoints(in *serviceInfo, ids []policy.EndpointID) []pol
 	return list
 }
 
-// endpointStatus returns the endpoints of a service in order of preference.
+// endpointStatus returns the endpoints of a service in order of preference, without check results.
 func (s *State) endpointStatus(in *serviceInfo, b bound, c chain, views []endpointView) []policy.EndpointStatus {
 	list := make([]policy.EndpointStatus, 0, len(in.eps))
 	for _, e := range in.preference {
 		ep, v := &in.eps[e], &views[e]
 		st := policy.EndpointStatus{
 			Endpoint: ep.ID, Weight: ep.Weight, Health: v.health, Since: v.since, Eligible: v.eligible, InSet: v.inSet,
-			Sites: ep.sites, Addresses: ep.addressTexts, Targets: []policy.TargetStatus{},
+			Sites: ep.sites, Addresses: ep.addressTexts,
 		}
 		if !v.inBound && v.inactiveReason == "" { // still show its health
 			st.Health, st.Since = s.bestHealth(ep)
@@ -165,30 +184,45 @@ func (s *State) endpointStatus(in *serviceInfo, b bound, c chain, views []endpoi
 			st.Percent = percent
 		}
 		st.Why = s.notEligibleReason(in, ep, b, v)
-		var details []string
-		for _, at := range ep.at {
-			if health, _ := s.siteHealth(at.site); health == policy.Down {
-				details = append(details, "site "+string(s.ix.sites[at.site].ID)+" is down: "+s.failedRequirements(at.site))
-			}
-			first := len(st.Targets)
-			for _, t := range at.targets {
-				if t >= 0 {
-					target := s.targetStatus(t)
-					st.Targets, details = append(st.Targets, target), append(details, target.Detail)
-				}
-			}
-			if len(ep.at) > 1 {
-				health, since := s.healthAt(at)
-				st.BySite = append(st.BySite, policy.EndpointSiteStatus{Site: s.ix.sites[at.site].ID, Health: health, Since: since, Targets: slices.Clone(st.Targets[first:])})
-			}
-		}
-		st.Detail = strings.Join(slices.Compact(details), "; ")
-		if st.Detail == "" {
-			st.Detail = "not checked, counts as up"
-		}
 		list = append(list, st)
 	}
 	return list
+}
+
+// checkResults are the fields of a policy.EndpointStatus that can change with each health check.
+type checkResults struct {
+	targets []policy.TargetStatus
+	bySite  []policy.EndpointSiteStatus
+	detail  string
+}
+
+func (r *checkResults) copyTo(st *policy.EndpointStatus) {
+	st.Targets, st.BySite, st.Detail = r.targets, r.bySite, r.detail
+}
+
+// resultsAt returns the check results of an endpoint at its sites.
+func (s *State) resultsAt(sites []endpointAtSite, targetStatus func(int) policy.TargetStatus) checkResults {
+	r := checkResults{targets: []policy.TargetStatus{}}
+	var details []string
+	for _, at := range sites {
+		site := s.ix.sites[at.site].ID
+		if health, _ := s.siteHealth(at.site); health == policy.Down {
+			details = append(details, "site "+string(site)+" is down: "+s.failedRequirements(at.site))
+		}
+		first := len(r.targets)
+		for _, t := range at.targets {
+			if t >= 0 {
+				target := targetStatus(t)
+				r.targets, details = append(r.targets, target), append(details, target.Detail)
+			}
+		}
+		if len(sites) > 1 {
+			health, since := s.healthAt(at)
+			r.bySite = append(r.bySite, policy.EndpointSiteStatus{Site: site, Health: health, Since: since, Targets: slices.Clone(r.targets[first:])})
+		}
+	}
+	r.detail = cmp.Or(strings.Join(slices.Compact(details), "; "), "not checked, counts as up")
+	return r
 }
 
 // notEligibleReason returns why an endpoint is not eligible within a bound, or "".

@@ -1,8 +1,13 @@
 package decide
 
 import (
+	"reflect"
 	"testing"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/policy"
 )
 
 func TestDurationText(t *testing.T) {
@@ -12,5 +17,37 @@ func TestDurationText(t *testing.T) {
 		if got := durationText(d); got != want {
 			t.Errorf("%v: %q, want %q", d, got, want)
 		}
+	}
+}
+
+// staleStatus returns the difference between the cached and the current status of the services, or
+// "". The transcripts and the property tests call it after each step.
+func staleStatus(s *State) string {
+	s.servicesStatus()
+	for i := range s.svcs {
+		if cached, current := *s.svcs[i].status, s.serviceStatus(i); !reflect.DeepEqual(cached, current) {
+			return "stale status (-cached +current):\n" + cmp.Diff(cached, current)
+		}
+	}
+	return ""
+}
+
+// A cached service shows the newest check results, and an earlier status does not change.
+func TestStatusHasNewestResults(t *testing.T) {
+	s, now := upState(bigConfig(1))
+	before := s.Status(now).Services[0].Endpoints
+	Step(s, Observed{{Target: before[1].Targets[0].Target, Latency: time.Second}}, now)
+	after := s.Status(now).Services[0].Endpoints
+	if a, b := before[1].Targets[0].Latency, after[1].Targets[0].Latency; a != 0 || b != time.Second {
+		t.Errorf("latency %v, then %v; want 0s, then 1s", a, b)
+	}
+}
+
+func TestNotificationEvaluatesNoService(t *testing.T) {
+	s, now := upState(bigConfig(1))
+	s.Status(now)
+	Step(s, Merged{{Kind: policy.KindSent, Key: "quorum", Stamp: policy.Stamp{Wall: now.UnixMilli(), Node: "other"}}}, now)
+	if s.svcs[0].status == nil {
+		t.Error("the service was evaluated")
 	}
 }

@@ -70,6 +70,7 @@ type service struct {
 	answers    []*policy.Answer       // by name
 	ttls       []uint32               // TTLs without a pending change, by name
 	digests    [][32]byte
+	status     *policy.ServiceStatus // cached until the next evaluation, without check results; immutable
 }
 
 // chain is the newest move of a service in one epoch or within one site override.
