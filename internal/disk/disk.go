@@ -473,17 +473,13 @@ func (d *Disk) noteSuccess() {
 
 // report updates the counts for metrics and status.
 func (d *Disk) report() {
-	counts := map[policy.Kind]int{}
-	for key := range d.contents.entries {
-		counts[key.Kind]++
-	}
 	var size int64
 	if info, err := os.Stat(d.path); err == nil {
 		size = info.Size()
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.state.Entries, d.state.Size = counts, size
+	d.state.Entries, d.state.Size = maps.Clone(d.contents.kinds), size
 	d.state.Pending = d.pending.count()
 }
 

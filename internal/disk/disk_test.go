@@ -177,6 +177,21 @@ func TestDiskWritesUnderLoad(t *testing.T) {
 	})
 }
 
+func TestDiskCountsEntries(t *testing.T) {
+	dir := t.TempDir()
+	d := startDisk(t, dir)
+	for i, key := range []string{"site/a", "site/a", "site/b", "site/c"} {
+		if err := d.order(t, entry(policy.KindDrain, key, int64(i+1), "")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	d.Keep(nil, []policy.EntryKey{{Kind: policy.KindDrain, Key: "site/b"}, {Kind: policy.KindDrain, Key: "site/unknown"}}, nil)
+	d.stop()
+	if before, after := d.State().Entries[policy.KindDrain], startDisk(t, dir).State().Entries[policy.KindDrain]; before != 2 || after != 2 {
+		t.Errorf("%d drains, and %d after a restart; want 2", before, after)
+	}
+}
+
 func TestDiskDropsBeforeItWrites(t *testing.T) {
 	dir := t.TempDir()
 	d := startDisk(t, dir)

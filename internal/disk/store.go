@@ -77,23 +77,31 @@ type contents struct {
 type batch struct {
 	forget  map[policy.EntryKey]bool // entries to remove, before entries are written
 	entries map[policy.EntryKey]*cluster.Sealed
+	kinds   map[policy.Kind]int // number of entries of each kind
 	health  map[policy.TargetID]policy.HealthEntry
 	stamp   time.Time // zero leaves the stored one
 	marks   Marks     // zero fields leave the stored ones
 }
 
 func newBatch() batch {
-	return batch{forget: map[policy.EntryKey]bool{}, entries: map[policy.EntryKey]*cluster.Sealed{}, health: map[policy.TargetID]policy.HealthEntry{}}
+	return batch{
+		forget: map[policy.EntryKey]bool{}, entries: map[policy.EntryKey]*cluster.Sealed{},
+		kinds: map[policy.Kind]int{}, health: map[policy.TargetID]policy.HealthEntry{},
+	}
 }
 
 func (b batch) clone() batch {
-	b.forget, b.entries, b.health = maps.Clone(b.forget), maps.Clone(b.entries), maps.Clone(b.health)
+	b.forget, b.entries = maps.Clone(b.forget), maps.Clone(b.entries)
+	b.kinds, b.health = maps.Clone(b.kinds), maps.Clone(b.health)
 	return b
 }
 
 // drop removes an entry, here and in the file. A new one may follow: the one in the file may be
 // void and still have a later stamp.
 func (b *batch) drop(k policy.EntryKey) {
+	if b.entries[k] != nil {
+		b.kinds[k.Kind]--
+	}
 	delete(b.entries, k)
 	b.forget[k] = true
 }
@@ -101,7 +109,11 @@ func (b *batch) drop(k policy.EntryKey) {
 // put adds an entry, unless the batch has a later one.
 func (b *batch) put(s *cluster.Sealed) {
 	k := s.Entry.EntryKey()
-	if old, ok := b.entries[k]; !ok || !old.Beats(s) {
+	old, ok := b.entries[k]
+	if !ok {
+		b.kinds[k.Kind]++
+	}
+	if !ok || !old.Beats(s) {
 		b.entries[k] = s
 	}
 }
@@ -288,7 +300,7 @@ func (c *contents) readEntries(tx *bolt.Tx) error {
 			c.invalid++
 			return nil
 		}
-		c.entries[s.Entry.EntryKey()] = s
+		c.put(s)
 		return nil
 	})
 }
