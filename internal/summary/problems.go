@@ -202,9 +202,8 @@ func (v *view) rejectsAll(site policy.SiteID) bool {
 
 // allUpAt reports whether a site has endpoints and all are healthy.
 func (v *view) allUpAt(id policy.SiteID) bool {
-	list := v.siteList()
-	i := slices.IndexFunc(list, func(s Site) bool { return s.Site == id })
-	return list[i].Endpoints > 0 && list[i].Up == list[i].Endpoints
+	i := slices.IndexFunc(v.sites, func(s Site) bool { return s.Site == id })
+	return v.sites[i].Endpoints > 0 && v.sites[i].Up == v.sites[i].Endpoints
 }
 
 func (v *view) anyReachable(site policy.SiteID) bool {
@@ -253,7 +252,7 @@ func (v *view) lostQuorum(ownKey bool) []Problem {
 		Text: "Automatic failover is off and answers are frozen. Your orders work as usual.", Command: "pharos cluster status",
 	}
 	var working []policy.SiteID // their endpoints respond
-	for _, s := range v.siteList() {
+	for _, s := range v.sites {
 		if s.State == Unreachable && s.Up > 0 {
 			working = append(working, s.Site)
 		}
@@ -448,7 +447,7 @@ func (v *view) repairedMetro(services []Service) policy.MetroID {
 		for _, c := range s.Cells {
 			if site := v.site(c.Site); site.Metro == metro && site.Role == policy.Production {
 				all++
-				if c.State == Up && v.siteState(site) != Unreachable {
+				if c.State == Up && v.siteState(*site) != Unreachable {
 					healthy++
 				}
 			}

@@ -29,7 +29,7 @@ func (v *view) rescueFailover(down []Service) *policy.Order {
 func (v *view) canFailOver(s Service, metro policy.MetroID) bool {
 	return s.Metro != metro && slices.ContainsFunc(s.Cells, func(c Cell) bool {
 		site := v.site(c.Site)
-		return site.Metro == metro && c.State == Up && v.siteState(site) != Unreachable
+		return site.Metro == metro && c.State == Up && v.siteState(*site) != Unreachable
 	})
 }
 

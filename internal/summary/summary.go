@@ -227,7 +227,7 @@ func New(st policy.Status, reports []NodeReport) Summary {
 	v := newView(st, reports)
 	s := Summary{
 		Now: st.Now, Cluster: st.Cluster, Node: st.Node, Site: v.ownSite, Quorum: v.quorum,
-		Services: v.services, Sites: v.siteList(), Nodes: v.nodeList(reports), Problems: []Problem{},
+		Services: v.services, Sites: v.sites, Nodes: v.nodeList(reports), Problems: []Problem{},
 	}
 	s.Problems = append(s.Problems, v.problems(reports)...)
 	for i, p := range s.Problems {

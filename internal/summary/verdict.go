@@ -59,7 +59,7 @@ func (v *view) lastSite() bool {
 func (v *view) answeredFrom() string {
 	var only policy.SiteID
 	var parts []string
-	for _, s := range v.siteList() {
+	for _, s := range v.sites {
 		if s.Answers > 0 {
 			only, parts = s.Site, append(parts, fmt.Sprintf("%s (%d)", s.Site, s.Answers))
 		}

@@ -15,6 +15,7 @@ type view struct {
 	ownSite  policy.SiteID
 	quorum   Quorum
 	services []Service
+	sites    []Site
 	allFail  bool            // all health checks of all reachable nodes fail
 	rejected []policy.NodeID // nodes that run, but whose messages are rejected
 }
@@ -35,22 +36,23 @@ func newView(st policy.Status, reports []NodeReport) *view {
 		v.allFail = v.allFail && (m.Isolated || !m.Reachable || !m.Probes || m.Node == st.Node)
 	}
 	v.services = slices.Grow(v.services, len(st.Services))
-	for _, s := range st.Services {
-		v.services = append(v.services, v.service(s))
+	for i := range st.Services {
+		v.services = append(v.services, v.service(&st.Services[i]))
 	}
+	v.sites = v.siteList()
 	return v
 }
 
 // decides reports whether the health of endpoints rests on a quorum. A single node decides alone.
 func (v *view) decides() bool { return v.HasQuorum || len(v.Members) < 2 }
 
-func (v *view) site(id policy.SiteID) policy.SiteStatus {
+func (v *view) site(id policy.SiteID) *policy.SiteStatus {
 	for i := range v.Sites {
 		if v.Sites[i].Site == id {
-			return v.Sites[i]
+			return &v.Sites[i]
 		}
 	}
-	return policy.SiteStatus{Site: id}
+	return &policy.SiteStatus{Site: id}
 }
 
 func (v *view) siteState(s policy.SiteStatus) SiteState {
@@ -117,10 +119,11 @@ func (v *view) nodeList(reports []NodeReport) []Node {
 	return list
 }
 
-func (v *view) service(s policy.ServiceStatus) Service {
+func (v *view) service(s *policy.ServiceStatus) Service {
 	out := Service{Service: s.Service, Metro: s.ActiveMetro, Level: OK, Answered: []policy.SiteID{}, failedOver: s.MovedBy.Given}
 	out.Cells = make([]Cell, 0, len(s.Endpoints))
-	for _, ep := range s.Endpoints {
+	for e := range s.Endpoints {
+		ep := &s.Endpoints[e]
 		for _, site := range ep.Sites {
 			out.Cells = append(out.Cells, v.cell(s.Service, ep, site))
 		}
@@ -157,9 +160,10 @@ func (v *view) service(s policy.ServiceStatus) Service {
 }
 
 // markAnswered marks the endpoints that a name is answered with, and reports whether all of them are down.
-func (v *view) markAnswered(out *Service, s policy.ServiceStatus, n policy.NameStatus) bool {
+func (v *view) markAnswered(out *Service, s *policy.ServiceStatus, n policy.NameStatus) bool {
 	answered, bad, cell := 0, 0, 0
-	for _, ep := range s.Endpoints {
+	for e := range s.Endpoints {
+		ep := &s.Endpoints[e]
 		is := slices.ContainsFunc(ep.Addresses, func(a string) bool { return slices.Contains(n.A, a) || slices.Contains(n.AAAA, a) })
 		// The routers send the traffic of a shared address to the sites where it is up.
 		anyUp := slices.ContainsFunc(out.Cells[cell:cell+len(ep.Sites)], func(c Cell) bool { return c.State == Up })
@@ -183,7 +187,7 @@ func (v *view) markAnswered(out *Service, s policy.ServiceStatus, n policy.NameS
 }
 
 // cell returns the state of an endpoint at one of its sites.
-func (v *view) cell(service policy.ServiceID, ep policy.EndpointStatus, site policy.SiteID) Cell {
+func (v *view) cell(service policy.ServiceID, ep *policy.EndpointStatus, site policy.SiteID) Cell {
 	at := ep.At(site)
 	c := Cell{Site: site, Since: at.Since}
 	if len(ep.Addresses) > 0 {
@@ -222,7 +226,7 @@ func (v *view) cell(service policy.ServiceID, ep policy.EndpointStatus, site pol
 }
 
 // drain returns the drain of an endpoint at a site, nil if there is none.
-func (v *view) drain(service policy.ServiceID, ep policy.EndpointStatus, site policy.SiteID) *policy.DrainStatus {
+func (v *view) drain(service policy.ServiceID, ep *policy.EndpointStatus, site policy.SiteID) *policy.DrainStatus {
 	for i, d := range v.Drains {
 		scope, rest, _ := strings.Cut(d.Key, "/")
 		covers := false
@@ -256,11 +260,11 @@ func inPrefix(address, prefix string) bool {
 // redundancy reports whether automation could fail a service over to another healthy endpoint, and whether the configuration
 // has such an endpoint at all.
 func (v *view) redundancy(s Service) (redundant, designed bool) {
-	healthy, perMetro := 0, map[policy.MetroID]int{}
+	healthy, metros := 0, make([]policy.MetroID, 0, 8)
 	for _, c := range s.Cells {
 		site := v.site(c.Site)
-		perMetro[site.Metro]++
-		designed = designed || perMetro[site.Metro] > 1
+		designed = designed || slices.Contains(metros, site.Metro)
+		metros = append(metros, site.Metro)
 		if site.Metro == s.Metro && c.State == Up {
 			healthy++
 		}
