@@ -189,22 +189,27 @@ func (s *state) row(svc summary.Service) rowData {
 	return d
 }
 
-// ordered returns the services, the ones with problems first.
-func (s *state) ordered() []summary.Service {
-	rank := func(svc summary.Service) int {
-		switch {
+// sameRow reports whether all fields that row reads are equal.
+func sameRow(a, b *summary.Service) bool {
+	return a.Service == b.Service && a.Level == b.Level && a.Note == b.Note && slices.Equal(a.Names, b.Names) && slices.Equal(a.Cells, b.Cells)
+}
+
+// rowOrder returns the ids of the services' rows, the ones with problems first.
+func (s *state) rowOrder() []string {
+	var critical, warning, noted, quiet []string
+	for _, svc := range s.Summary.Services {
+		switch id := rowID(string(svc.Service)); {
 		case svc.Level == summary.Critical:
-			return 0
+			critical = append(critical, id)
 		case svc.Level == summary.Warning:
-			return 1
+			warning = append(warning, id)
 		case svc.Note != "":
-			return 2
+			noted = append(noted, id)
+		default:
+			quiet = append(quiet, id)
 		}
-		return 3
 	}
-	list := slices.Clone(s.Summary.Services)
-	slices.SortStableFunc(list, func(a, b summary.Service) int { return cmp.Compare(rank(a), rank(b)) })
-	return list
+	return slices.Concat(critical, warning, noted, quiet)
 }
 
 type orderData struct {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/summary"
 )
 
 // freshFor is the time for which all viewers of a role get the same elements. A status is read at most this often.
@@ -99,23 +100,40 @@ func (v *view) refresh(ctx context.Context) error {
 			return err
 		}
 	}
-	rows, exists := []string{}, map[string]bool{}
-	for _, svc := range s.ordered() {
-		id := rowID(string(svc.Service))
-		if err := v.render(id, "row", s.row(svc), version); err != nil {
+	if err := v.renderRows(s, version); err != nil {
+		return err
+	}
+	v.read, v.state = time.Now(), s
+	return nil
+}
+
+// renderRows renders the services that differ from the last state, and updates their order.
+func (v *view) renderRows(s *state, version int64) error {
+	var before []summary.Service
+	if v.state != nil && slices.EqualFunc(v.state.Summary.Sites, s.Summary.Sites, func(a, b summary.Site) bool { return a.Site == b.Site }) {
+		before = v.state.Summary.Services
+	}
+	for i, svc := range s.Summary.Services {
+		if i < len(before) && sameRow(&before[i], &svc) {
+			continue
+		}
+		if err := v.render(rowID(string(svc.Service)), "row", s.row(svc), version); err != nil {
 			return err
 		}
-		rows, exists[id] = append(rows, id), true
 	}
-	if !slices.Equal(rows, v.rows) {
+	rows := s.rowOrder()
+	if slices.Equal(rows, v.rows) {
+		return nil
+	}
+	if len(v.elements) > len(sections)+len(rows) { // a reload has removed services
+		kept := slices.Sorted(slices.Values(rows))
 		for _, id := range v.rows {
-			if !exists[id] {
+			if _, exists := slices.BinarySearch(kept, id); !exists {
 				delete(v.elements, id)
 			}
 		}
-		v.rows, v.rowsAt, v.version = rows, version, version
 	}
-	v.read, v.state = time.Now(), s
+	v.rows, v.rowsAt, v.version = rows, version, version
 	return nil
 }
 

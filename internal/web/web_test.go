@@ -106,6 +106,26 @@ func TestOnlyChangedElementsAreSent(t *testing.T) {
 	}
 }
 
+func TestEachChangeOfARowIsSent(t *testing.T) {
+	for name, change := range map[string]func(*summary.Summary){
+		"note":     func(s *summary.Summary) { s.Services[0].Note = "override by ann" },
+		"names":    func(s *summary.Summary) { s.Services[0].Names = []string{"other.example"} },
+		"endpoint": func(s *summary.Summary) { s.Services[0].Cells[1].State = summary.Down },
+		"service":  func(s *summary.Summary) { s.Services[0].Service = "other" },
+		"columns":  func(s *summary.Summary) { s.Sites[0], s.Sites[1] = s.Sites[1], s.Sites[0] },
+	} {
+		b := node(services(1))
+		v := newView(b)
+		first := next(t, v, 0)
+		b.status = node(services(1)).status
+		change(&b.status.Summary)
+		id := rowID(string(b.status.Summary.Services[0].Service))
+		if u := next(t, v, first.version); !strings.Contains(string(u.changes), `"`+id+`":`) || len(v.elements) != len(sections)+1 {
+			t.Errorf("%s changed: %d elements, sent %s", name, len(v.elements), u.changes)
+		}
+	}
+}
+
 func TestForeignTextIsOnlyText(t *testing.T) {
 	const hostile = "<script>alert(1)</script>\"'\u202egnp.exe"
 	list := services(1)
