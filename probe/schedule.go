@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"context"
 	"errors"
+	"hash/maphash"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
@@ -56,6 +57,7 @@ type Prober struct {
 	faults  faultLog
 	make    func(Target) (checker, error)
 	epoch   time.Time     // schedule times count from here, by the monotonic clock
+	seed    maphash.Seed  // of the jitter
 	wake    chan struct{} // tells the schedule of earlier work; holds one
 
 	setting sync.Mutex                               // one Set at a time
@@ -105,6 +107,7 @@ func New(cfg Config, report func(policy.Observation), log *slog.Logger, reg prom
 		log:     log,
 		metrics: newMetrics(reg),
 		epoch:   time.Now(),
+		seed:    maphash.MakeSeed(),
 		wake:    make(chan struct{}, 1),
 		work:    make(chan *check),
 		targets: map[policy.TargetID]*target{},
@@ -247,10 +250,13 @@ func (p *Prober) place(fresh []*target) {
 // advance sets the due time after the one that has come. The second check
 // comes after half an interval to a whole one, at random, so that targets that
 // started together part. It is aligned to a slot that several targets share.
-func (t *target) advance(now time.Duration, targets int) {
+func (t *target) advance(now time.Duration, targets int, seed maphash.Seed) {
+	slot := t.Interval / time.Duration(max(minSlots, targets/perSlot))
+	if t.Check.dear() { // in a batch, handshakes and programs would delay each other
+		slot = min(slot, tick)
+	}
 	if t.first {
 		t.first = false
-		slot := t.Interval / time.Duration(max(minSlots, targets/perSlot))
 		t.grid = (t.grid + t.Interval - rand.N(t.Interval/2-slot+1)).Truncate(slot)
 	} else {
 		t.grid += t.Interval
@@ -259,8 +265,12 @@ func (t *target) advance(now time.Duration, targets int) {
 		t.grid += (late/t.Interval + 1) * t.Interval
 	}
 	t.next = t.grid
-	if t.Jitter > 0 {
+	switch {
+	case t.Jitter <= 0:
+	case slot <= tick:
 		t.next += rand.N(t.Jitter)
+	default: // the same delay for the whole batch, which would otherwise be split
+		t.next += time.Duration(maphash.Comparable(seed, t.grid) % uint64(t.Jitter))
 	}
 }
 
@@ -330,7 +340,7 @@ func (p *Prober) startDue() time.Duration {
 			return time.Millisecond
 		}
 		p.startOne(t, now)
-		t.advance(now, len(p.targets))
+		t.advance(now, len(p.targets), p.seed)
 		heap.Fix(&p.due, t.index)
 	}
 	return time.Hour

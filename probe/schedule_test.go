@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"net/netip"
 	"slices"
 	"strings"
@@ -245,20 +246,28 @@ func TestScheduleSpreads(t *testing.T) {
 	})
 }
 
-// Few targets share their start times, so that they wake the process less often.
+// Few targets share their start times despite jitter, so that they wake the process less often.
+// Programs do not.
 func TestScheduleBatches(t *testing.T) {
-	starts := map[time.Duration]bool{}
-	for i := range 60 {
-		first := time.Duration(i) * pace
-		next := target{Target: Target{Interval: time.Second}, first: true, grid: first}
-		next.advance(first, 60)
-		if gap := next.next - first; gap < time.Second/2 || gap > time.Second {
-			t.Errorf("%v between the first two checks", gap)
+	const jitter = 100 * time.Millisecond
+	startTimes := func(check Check) int {
+		starts, seed := map[time.Duration]bool{}, maphash.MakeSeed()
+		for i := range 60 {
+			first := time.Duration(i) * pace
+			next := target{Target: Target{Check: check, Interval: time.Second, Jitter: jitter}, first: true, grid: first}
+			next.advance(first, 60, seed)
+			if gap := next.next - first; gap < time.Second/2 || gap > time.Second+jitter {
+				t.Errorf("%v between the first two checks", gap)
+			}
+			starts[next.next] = true
 		}
-		starts[next.next] = true
+		return len(starts)
 	}
-	if len(starts) < 2 || len(starts) > 60/perSlot {
-		t.Errorf("60 checks start at %d different times", len(starts))
+	if n := startTimes(Check{TCP: &TCP{}}); n < 2 || n > 60/perSlot {
+		t.Errorf("60 TCP checks start at %d different times", n)
+	}
+	if n := startTimes(Check{Exec: &Exec{}}); n < 50 {
+		t.Errorf("60 programs start at only %d different times", n)
 	}
 }
 
