@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/alert"
+	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/internal/summary"
@@ -22,6 +23,8 @@ import (
 
 const (
 	notifyInterval = time.Second
+	// offerWait is the time by which the next status of a dashboard may be late.
+	offerWait = 100 * time.Millisecond
 	// moveMaxAge is the age from which a failover is no news.
 	moveMaxAge = 15 * time.Minute
 	// movePrefix marks the records of sent failovers, which are never resolved.
@@ -41,11 +44,12 @@ type notifyDelays struct {
 // the whole cluster, see decide.State.SendsNotifications. If it dies, the next one continues from
 // the replicated records of sent notifications.
 type notifier struct {
-	n      *Node
-	sender *alert.Sender
-	files  fault // missing files of receivers
-	delays notifyDelays
-	status decide.NotifierStatus // as the loop knows it
+	n       *Node
+	sender  *alert.Sender
+	files   fault // missing files of receivers
+	delays  notifyDelays
+	status  decide.NotifierStatus // as the loop knows it
+	offered chan api.Status       // see offer
 
 	seen    map[string]time.Time // first time that this node saw a problem, by key, or a new stage of it
 	missing map[string]time.Time // first time that a sent problem was gone, by key
@@ -74,7 +78,7 @@ func (n *Node) alarmsPart(b *builder) (part, error) {
 	n.notifier = &notifier{
 		n: n, sender: sender, delays: notifyDelays{raise: 3 * time.Second, clear: 5 * time.Second, ease: 5 * time.Minute, start: 30 * time.Second, retry: time.Minute},
 		seen: map[string]time.Time{}, missing: map[string]time.Time{},
-		events: map[string]*event{}, taken: map[string]policy.Sent{},
+		events: map[string]*event{}, taken: map[string]policy.Sent{}, offered: make(chan api.Status),
 	}
 	n.notifier.files.set(missing)
 	return part{
@@ -103,11 +107,40 @@ func (t *notifier) run(ctx context.Context) error {
 	save := func() { t.n.events.save(func(text []byte) { t.n.disk.Mark(disk.Marks{Events: text}) }) }
 	defer save()
 	sending.Go(func() { _ = every(ctx, saveInterval, save) })
-	return every(ctx, notifyInterval, func() { t.notify(ctx) })
+	var last time.Time
+	for due := time.After(0); ; {
+		var s api.Status
+		select {
+		case <-ctx.Done():
+			return nil
+		case s = <-t.offered:
+			if !s.Decision.Now.After(last) {
+				continue
+			}
+			due = time.After(notifyInterval + offerWait)
+		case <-due:
+			due = time.After(notifyInterval)
+			var err error
+			if s.Summary, s.Decision, err = t.n.summarize(ctx); err != nil {
+				continue // the node is stopping
+			}
+		}
+		last = s.Decision.Now
+		t.notify(ctx, s.Summary, s.Decision)
+	}
+}
+
+// offer passes a new status to the notifier unless it is busy. While a dashboard reads one each
+// second, the notifier needs none of its own. The caller must not change the status afterwards.
+func (t *notifier) offer(s api.Status) {
+	select {
+	case t.offered <- s:
+	default:
+	}
 }
 
 // notify records the notifications sent since the last call, and sends new ones.
-func (t *notifier) notify(ctx context.Context) {
+func (t *notifier) notify(ctx context.Context, view summary.Summary, decision policy.Status) {
 	type state struct {
 		sent         map[string]policy.Sent
 		sends, works bool
@@ -131,10 +164,6 @@ func (t *notifier) notify(ctx context.Context) {
 		return // the node is stopping
 	}
 	t.sender.SetHealthy(s.works)
-	view, decision, err := t.n.summarize(ctx)
-	if err != nil {
-		return
-	}
 	t.n.events.observe(view, decision)
 	// Without quorum, this node may be the one that is cut off, so its events are not those of the cluster.
 	if final := t.n.events.takeFinal(); s.sends && s.works && len(decision.Members) > 1 {

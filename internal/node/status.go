@@ -69,6 +69,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 			p.status(&status)
 		}
 	}
+	n.notifier.offer(status)
 	return status, nil
 }
 
