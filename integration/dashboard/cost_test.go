@@ -59,7 +59,7 @@ func (w *workload) compare(rounds int) {
 		leave := w.openStreams(viewers)
 		w.measure(&with)
 		leave()
-		// The pool of workers for health checks can grow meanwhile. A leak would leave one for each viewer.
+		// The pool of workers for health checks can grow meanwhile. TestViewersLeaveNoGoroutine counts exactly.
 		w.until("no goroutine of a viewer remains", func() bool { return w.goroutines() < before+viewers/2 })
 	}
 	w.t.Logf("without viewers: %v", without)
