@@ -23,7 +23,7 @@ import (
 
 const (
 	notifyInterval = time.Second
-	// offerWait is the time by which the next status of a dashboard may be late.
+	// offerWait is the time by which the next status of a dashboard may be early or late.
 	offerWait = 100 * time.Millisecond
 	// moveMaxAge is the age from which a failover is no news.
 	moveMaxAge = 15 * time.Minute
@@ -107,25 +107,26 @@ func (t *notifier) run(ctx context.Context) error {
 	save := func() { t.n.events.save(func(text []byte) { t.n.disk.Mark(disk.Marks{Events: text}) }) }
 	defer save()
 	sending.Go(func() { _ = every(ctx, saveInterval, save) })
-	var last time.Time
+	var next time.Time // an offered status must be newer
 	for due := time.After(0); ; {
 		var s api.Status
 		select {
 		case <-ctx.Done():
 			return nil
 		case s = <-t.offered:
-			if !s.Decision.Now.After(last) {
+			if !s.Decision.Now.After(next) {
 				continue
 			}
-			due = time.After(notifyInterval + offerWait)
+			// The pause keeps a client that polls often from splitting one notification into many.
+			next, due = s.Decision.Now.Add(notifyInterval-offerWait), time.After(notifyInterval+offerWait)
 		case <-due:
 			due = time.After(notifyInterval)
 			var err error
 			if s.Summary, s.Decision, err = t.n.summarize(ctx); err != nil {
 				continue // the node is stopping
 			}
+			next = s.Decision.Now
 		}
-		last = s.Decision.Now
 		t.notify(ctx, s.Summary, s.Decision)
 	}
 }

@@ -303,3 +303,18 @@ alarms: {webhook: %q}
 		t.Errorf("the end was sent %d times: %q", n, web.taken)
 	}
 }
+
+func TestPollingDoesNotSpeedUpNotifier(t *testing.T) {
+	r := newRig(t)
+	r.start()
+	rounds, start := map[time.Time]bool{}, time.Now()
+	for range 500 {
+		r.status()
+		r.node.events.mu.Lock()
+		rounds[r.node.events.last] = true
+		r.node.events.mu.Unlock()
+	}
+	if limit := 5 + 2*int(time.Since(start)/notifyInterval); len(rounds) > limit {
+		t.Errorf("the notifier ran %d times, want at most %d", len(rounds), limit)
+	}
+}
