@@ -103,7 +103,13 @@ func (st *step) chainDue(svc int, c chain, views []endpointView) time.Time {
 		if v.awaitsReturn() && v.until.After(st.now) {
 			due = sooner(due, nextTTLChange(in, v.until, st.now))
 		}
-		if m := c.history(in.eps[e].ID); m.Ramp && v.inSet {
+		m := c.history(in.eps[e].ID)
+		if v.until.After(st.now) && v.failedReturns > 0 { // the hold gets shorter once they are forgotten
+			if at := later(m.Left, m.Returned).Add(failureMemory); at.After(st.now) && at.Before(v.until) {
+				due = sooner(due, at)
+			}
+		}
+		if m.Ramp && v.inSet {
 			due = sooner(due, st.nextRampStep(in, m))
 		}
 	}

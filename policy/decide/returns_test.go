@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -82,5 +83,24 @@ func TestFailoverStaysReportedIfEveryEndpointFails(t *testing.T) {
 	second := fail(b)
 	if !second.NoneUp || second.Move == first.Move || second.Reason != first.Reason || second.Evidence != first.Evidence || !second.Moved.Equal(first.Moved) {
 		t.Errorf("after the failure of the other endpoint, the failover is reported as %+v, before as %+v", second, first)
+	}
+}
+
+func TestHoldShortensWhenFailedReturnsAreForgotten(t *testing.T) {
+	cfg := bigConfig(1)
+	cfg.Services[0].Endpoints = cfg.Services[0].Endpoints[:2]
+	s, now := upState(cfg)
+	check := func(after time.Duration, outcome policy.Outcome) time.Time {
+		now = now.Add(after)
+		Step(s, Tick{}, now)
+		result := policy.Observation{Target: cfg.Services[0].Endpoints[0].At[0].Targets[0], Outcome: outcome}
+		return Step(s, slices.Repeat(Observed{result}, 10), now).Wake
+	}
+	check(time.Second, policy.Refused)
+	check(time.Second, policy.Success)
+	check(time.Minute, policy.Success) // it returns
+	check(time.Second, policy.Refused) // the next hold is two minutes
+	if wake := check(failureMemory-90*time.Second, policy.Success); wake.Sub(now) != 90*time.Second {
+		t.Errorf("next evaluation after %v, want 90 s", wake.Sub(now))
 	}
 }
