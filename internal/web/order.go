@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -28,6 +29,9 @@ const (
 
 	paramConfirm = "confirm" // each confirmed statement
 )
+
+// Values of paramFor.
+const defaultExpiry, noExpiry = "4h", "unlimited"
 
 var errNotConfirmed = fmt.Errorf("%w: confirm all statements", api.ErrInvalid)
 
@@ -77,11 +81,17 @@ type stepData struct {
 // nextStep returns the next step of a problem. next is nil if the command is no order.
 func (s *state) nextStep(next *policy.Order, command string) stepData {
 	d := stepData{Command: command}
-	if next == nil || !offered(next.Kind) || next.Override != nil && next.Override.Site == "" {
+	if next == nil || !offered(next.Kind) {
 		return d
+	}
+	if v := next.Override; v != nil && (v.Site == "" || v.TTL != 0 || strings.HasPrefix(next.Key, "name/")) {
+		return d // the form has no fields for addresses, a TTL or a single name
 	}
 	if d.URL = s.orderURL(*next); d.URL != "" {
 		d.Label = orderTitle(*next) + "…"
+		if next.Override != nil && next.For == 0 {
+			d.URL += "&" + paramFor + "=" + noExpiry
+		}
 	}
 	return d
 }
@@ -127,7 +137,7 @@ func readOrder(f url.Values) (api.OrderRequest, error) {
 	case r.Kind == policy.KindActiveMetro:
 		r.Metro = policy.MetroID(f.Get(paramMetro))
 	}
-	if text := f.Get(paramFor); text != "" && hasExpiry(r) {
+	if text := cmp.Or(f.Get(paramFor), defaultExpiry); text != noExpiry && hasExpiry(r) {
 		if err := r.For.UnmarshalText([]byte(text)); err != nil {
 			return r, fmt.Errorf("%w: %w", api.ErrInvalid, err)
 		}
@@ -279,13 +289,11 @@ func (s *state) form(r *api.OrderRequest) formData {
 	}
 	f.Confirm, f.Danger = s.abandoned(*r), s.asFailover(*r).Kind == policy.KindActiveMetro
 	if hasExpiry(*r) {
-		if r.For == 0 {
-			r.For = api.Duration(4 * time.Hour)
-		}
 		for _, hours := range []int{1, 4, 24, 24 * 7} {
 			d := api.Duration(time.Duration(hours) * time.Hour)
 			f.Expiry = append(f.Expiry, optionData{Value: d.String(), Text: durationText(time.Duration(d)), Selected: d == r.For})
 		}
+		f.Expiry = append(f.Expiry, optionData{Value: noExpiry, Text: "until it is ended", Selected: r.For == 0})
 	}
 	order := r.Order("")
 	f.Title, f.Command = orderTitle(order), summary.Command(order)

@@ -2,6 +2,7 @@ package web
 
 import (
 	"context"
+	"html"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -140,5 +141,21 @@ func TestOverrideToAnotherMetro(t *testing.T) {
 func TestOverrideOfAllServicesOffersSites(t *testing.T) {
 	if got := dialog(t, judged{fixed: node(services(2))}, "kind=override&key=all&site=city-b"); !strings.Contains(got, `"city-b" selected`) {
 		t.Errorf("the form does not submit the site: %s", got)
+	}
+}
+
+// The button of a problem gives the same order as the command beside it.
+func TestButtonEqualsCommand(t *testing.T) {
+	s := &state{role: api.Approve}
+	for _, expiry := range []time.Duration{0, 4 * time.Hour} {
+		order := policy.Order{Kind: policy.KindOverride, Key: "all", Override: &policy.Override{Site: "city-b"}, For: expiry}
+		got := dialog(t, judged{fixed: node(services(1))}, strings.TrimPrefix(s.nextStep(&order, "").URL, "/order?"))
+		if want := ">" + summary.Command(order) + "<"; !strings.Contains(html.UnescapeString(got), want) {
+			t.Errorf("the dialog does not show %s: %s", want, got)
+		}
+		order.Override.TTL = time.Minute
+		if step := s.nextStep(&order, ""); step.URL != "" {
+			t.Errorf("%s loses the TTL", step.URL)
+		}
 	}
 }
