@@ -27,6 +27,7 @@ type metroData struct {
 }
 
 type siteData struct {
+	Drained            bool // also if it is unreachable or down
 	Site, Metro, State string
 	Answers            string
 	Text               string // state, or number of healthy endpoints
@@ -188,8 +189,9 @@ func (s *state) siteBox(site summary.Site) siteData {
 			down++
 		}
 	}
+	box.Drained = slices.ContainsFunc(s.Decision.Sites, func(d policy.SiteStatus) bool { return d.Site == site.Site && d.Drained })
 	if site.State != summary.SiteLost {
-		box.URL = s.orderURL(policy.Order{Kind: policy.KindDrain, Key: "site/" + box.Site, Clear: site.State == summary.SiteDrained})
+		box.URL = s.orderURL(policy.Order{Kind: policy.KindDrain, Key: "site/" + box.Site, Clear: box.Drained})
 	}
 	services := "1 service"
 	if site.Answers > 1 {
@@ -200,6 +202,8 @@ func (s *state) siteBox(site summary.Site) siteData {
 		box.Count, box.Answers = "fails", fmt.Sprintf("%s, %d down", services, down)
 	case site.Answers > 0:
 		box.Answers = "answers " + services
+	case box.Drained && site.State != summary.SiteDrained:
+		box.Answers = "drained"
 	case site.Role == policy.Standby:
 		box.Answers = "standby"
 	default:
