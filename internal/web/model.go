@@ -97,6 +97,7 @@ type itemData struct {
 	Service string // "" if the item is not a service
 	Name    string
 	Text    string
+	For     string // "" unless it is much older than the problem, which begins with its newest item
 }
 
 // maxItems limits the items of one problem. The table of services has all of them.
@@ -123,6 +124,9 @@ func (s *state) items(p summary.Problem) itemsData {
 	d := itemsData{More: max(0, len(p.Items)-maxItems)}
 	for _, item := range p.Items[:len(p.Items)-d.More] {
 		i := itemData{Name: item.Name, Text: item.Text}
+		if p.Since.Sub(item.Since) > time.Minute {
+			i.For = s.since(item.Since)
+		}
 		if s.hasService(item.Name) {
 			i.Service = item.Name
 		}

@@ -3,6 +3,7 @@ package web
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
@@ -27,4 +28,12 @@ func TestUnreachableSiteStaysDrained(t *testing.T) {
 	b.status.Summary.Sites[0].State = summary.Unreachable
 	b.status.Decision.Sites = []policy.SiteStatus{{Site: "city-a", Drained: true}}
 	wantInElement(t, b, "sites", ">drained<", ">unreachable<", "End the drain of city-a", "clear=yes")
+}
+
+func TestOlderItemsShowTheirAge(t *testing.T) {
+	b := node(nil)
+	b.status.Summary.Problems = []summary.Problem{{Key: "down", Since: noon, Items: []summary.Item{
+		{Name: "shop", Text: "old", Since: noon.Add(-3 * time.Hour)}, {Name: "mail", Text: "new", Since: noon},
+	}}}
+	wantInElement(t, b, "problems", "old · for 3 h<", "new<")
 }
