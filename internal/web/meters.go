@@ -102,7 +102,7 @@ func (s *state) data() any {
 	var list []meterData
 	for _, c := range s.copies() {
 		m := recoveryPoint(c)
-		m.Chart = s.chart(c.key(), c.goal, durationText)
+		m.Chart = s.chart(c.key(), c.goal, lossText)
 		list = append(list, m)
 	}
 	return list
@@ -160,14 +160,27 @@ func replicas(d lag.Status) []dataCopy {
 func recoveryPoint(c dataCopy) meterData {
 	m := meterData{Name: c.name, Text: c.text, Value: "unknown", Level: summary.Warning}
 	if c.goal > 0 {
-		m.Limit = "of " + durationText(c.goal)
+		m.Limit = "of " + lossText(c.goal)
 	}
 	if c.rpo != nil {
-		m.Value, m.Level = durationText(*c.rpo), ""
+		m.Value, m.Level = lossText(*c.rpo), ""
 		m.fill(*c.rpo, c.goal)
 	}
 	if m.Level == "" && c.endangered {
 		m.Level = summary.Warning
 	}
+	if m.Level == summary.Critical {
+		m.Text += " · objective missed"
+	} else if m.Level == summary.Warning && c.rpo != nil {
+		m.Text += " · objective at risk"
+	}
 	return m
+}
+
+// lossText is like durationText, but does not show a small loss of data as none.
+func lossText(d time.Duration) string {
+	if 0 < d && d < time.Second {
+		return milliseconds(d)
+	}
+	return durationText(d)
 }

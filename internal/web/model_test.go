@@ -37,3 +37,16 @@ func TestOlderItemsShowTheirAge(t *testing.T) {
 	}}}
 	wantInElement(t, b, "problems", "old · for 3 h<", "new<")
 }
+
+func TestRecoveryPointInWords(t *testing.T) {
+	for rpo, want := range map[time.Duration]string{
+		0:                      "0 s",
+		900 * time.Millisecond: "900 ms",
+		290 * time.Second:      "5 min · objective at risk",
+		325 * time.Second:      "5 min · objective missed",
+	} {
+		if m := recoveryPoint(dataCopy{rpo: &rpo, goal: 5 * time.Minute}); m.Value+m.Text != want {
+			t.Errorf("%v is shown as %q, want %q", rpo, m.Value+m.Text, want)
+		}
+	}
+}
