@@ -297,6 +297,8 @@ func objectText(key string) string {
 
 type historyData struct {
 	Events []eventData // the newest ones
+	Folded []eventData // the ones before them
+	More   int         // events that are not listed
 	Marks  []markData  // of all events, on a line of 60 minutes; the newest one of a minute covers the others
 	Lanes  []laneData  // of the sites, below that line
 }
@@ -306,20 +308,29 @@ type eventData struct {
 	Time, Title, By, Why string
 }
 
+func newEventData(e api.Event) eventData {
+	return eventData{e.Kind, e.At.UTC().Format("15:04"), e.Title, e.Author, e.Reason}
+}
+
 type markData struct {
 	Kind   api.EventKind
 	Minute int
 }
 
-// maxShown limits the events that are listed.
-const maxShown = 8
+// Limits of the events that are visible at first, and that are listed at all.
+const maxShown, maxListed = 8, 50
 
 // history returns the events of the last hour.
 func (s *state) history() any {
 	d := historyData{Lanes: s.lanes()}
 	for i, e := range s.events {
-		if i < maxShown {
-			d.Events = append(d.Events, eventData{e.Kind, e.At.UTC().Format("15:04"), e.Title, e.Author, e.Reason})
+		switch {
+		case i < maxShown:
+			d.Events = append(d.Events, newEventData(e))
+		case i < maxListed:
+			d.Folded = append(d.Folded, newEventData(e))
+		default:
+			d.More++
 		}
 		m := markData{e.Kind, max(0, 59-int(s.now().Sub(e.At).Minutes()))}
 		if !slices.Contains(d.Marks, m) {

@@ -50,3 +50,10 @@ func TestRecoveryPointInWords(t *testing.T) {
 		}
 	}
 }
+
+func TestEarlierEventsAreFolded(t *testing.T) {
+	b := node(nil)
+	b.events = make([]api.Event, maxListed+3)
+	b.events[maxShown].Title = "the first failover"
+	wantInElement(t, b, "history", "Earlier events", "the first failover", "and 3 more")
+}

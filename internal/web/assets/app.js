@@ -25,6 +25,7 @@ function morph(old, next) {
     old.replaceWith(next);
     return;
   }
+  if (old.open) next.open = true; // the reader has unfolded it
   for (const name of old.getAttributeNames()) if (!next.hasAttribute(name)) old.removeAttribute(name);
   for (const name of next.getAttributeNames()) if (old.getAttribute(name) !== next.getAttribute(name)) old.setAttribute(name, next.getAttribute(name));
   const find = (parent, id) => [...parent.children].find((child) => child.id === id);
