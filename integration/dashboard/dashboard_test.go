@@ -195,10 +195,12 @@ func TestOrders(t *testing.T) {
 	}
 	b.do(chromedp.Click(chromedp.CSS(`#sites a[href*="city-b"]`)))
 	b.shows("#dialog", "The node does not answer. Nothing has changed.")
-	b.do(chromedp.Click(chromedp.CSS("#dialog .close")))
+	eval[bool](b, "EventSource = class extends EventSource { constructor(url) { super(url); this.addEventListener('message', () => { window.messages = (window.messages ?? 0) + 1; }); } }, true")
 	d.pharos("demo", "revive", "remote")
 	d.until("the node answers", func() bool { return d.dig("127.0.0.3") == "127.0.2.1" })
 	answering := time.Now()
+	d.until("the page has contact, and keeps its dialog", func() bool { return eval[bool](b, "window.messages > 1") })
+	b.do(chromedp.Click(chromedp.CSS("#dialog .close")))
 	b.shows("html:not(.stale) #contact", "live")
 	t.Logf("live %s after the node answers again", time.Since(answering).Round(time.Millisecond))
 

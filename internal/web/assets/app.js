@@ -84,7 +84,7 @@ function connect() {
   source.onmessage = (event) => {
     const message = JSON.parse(event.data);
     if (message.reload || message.process !== document.body.dataset.process) { // the session has ended, or another node answers
-      if (!document.querySelector('dialog[open] form')) location.reload(); // else once the form is closed
+      if (!document.querySelector('dialog[open] :is(form, .notice)')) location.reload(); // else once that is closed
       return;
     }
     heard = Date.now();
