@@ -102,3 +102,19 @@ func (d *demo) metric(name string) float64 {
 }
 
 func (d *demo) goroutines() int { return int(d.metric("go_goroutines")) }
+
+// An explanation has buttons for its service, so it must never appear below another one.
+func TestExplanationStaysWithItsRow(t *testing.T) {
+	d := startDemo(t)
+	d.addServices(40, 1)
+	b := d.open(d.dashboard("edge-b"))
+	b.shows("#verdict", "All 41 services are up")
+	eval[bool](b, "document.querySelector('#s-shop a').click(), true")
+	b.shows("#why-shop", "127.0.1.1")
+	const visible = "[...document.querySelectorAll('#s-shop, #why-shop')].filter((e) => e.checkVisibility()).length"
+	if n := eval[int](b, visible); n != 2 {
+		t.Errorf("%d of 2 rows of a folded service are visible", n)
+	}
+	b.do(chromedp.SendKeys(chromedp.CSS("#filter"), "s12"))
+	d.until("the filter hides both rows", func() bool { return eval[int](b, visible) == 0 })
+}

@@ -109,6 +109,10 @@ function contact() {
 
 // Opens or closes the explanation of a service's answers.
 async function explain(service) {
+  if ($(`s-${service}`)?.hidden) { // selected in a problem
+    filter.value = '';
+    select();
+  }
   const open = $(`why-${service}`);
   if (open) open.remove();
   else if (await load(service)) $(`why-${service}`).scrollIntoView({ block: 'nearest' });
@@ -120,6 +124,7 @@ async function load(service) {
   if (!ok || !row) return false;
   const next = parse(text);
   const old = $(next.id);
+  next.hidden = row.hidden;
   if (old) morph(old, next);
   else row.after(next);
   return true;
@@ -184,7 +189,9 @@ dialog.addEventListener('change', async ({ target }) => {
 function select() {
   const text = filter.value.trim().toLowerCase();
   $('services').classList.toggle('filtered', text !== '');
-  for (const row of rows.children) if (row.id.startsWith('s-')) row.hidden = !row.firstElementChild.textContent.toLowerCase().includes(text);
+  for (const row of rows.children) {
+    row.hidden = row.matches('.why') ? row.previousElementSibling.hidden : !row.firstElementChild.textContent.toLowerCase().includes(text);
+  }
 }
 
 document.addEventListener('click', async (event) => {
