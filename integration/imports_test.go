@@ -86,7 +86,7 @@ var testsMayImport = map[string][]string{
 	"integration":           {"integration/soak", "policy", "zones", "dnsserver"},
 	"integration/bgp":       {"integration/soak", "bgp", "integration/lab/cores", "integration/lab/host"},
 	"integration/links":     {"probe/link", "integration/lab/lab"},
-	"integration/dashboard": {"integration/lab/host", "integration/soak"},
+	"integration/dashboard": {"integration/lab/host", "integration/soak", "internal/api"},
 	"integration/recovery":  {"integration/soak", "store", "store/storetest", "recovery", "recovery/dblog", "replication"},
 	"integration/faults":    {"integration/soak", "policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
 	"integration/stories":   {"integration/lab/lab", "integration/lab/wan"},
