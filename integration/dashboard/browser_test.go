@@ -225,9 +225,11 @@ func eval[T any](b *tab, expression string, args ...any) T {
 	return v
 }
 
-// text returns the visible text of an element. It is "" while the page loads itself again.
+// text returns the visible text of an element. It is "" while the page loads, because later
+// elements and the script may still be missing then.
 func (b *tab) text(selector string) string {
-	text, _ := chromedp.Run(b.ctx, chromedp.Evaluate[string](fmt.Sprintf("((e) => e?.innerText ?? e?.textContent ?? '')(document.querySelector(%q))", selector)))
+	const script = "((e) => e?.innerText ?? e?.textContent ?? '')(document.readyState === 'complete' && document.querySelector(%q))"
+	text, _ := chromedp.Run(b.ctx, chromedp.Evaluate[string](fmt.Sprintf(script, selector)))
 	return text
 }
 
