@@ -17,18 +17,8 @@ func (v *view) orderProblems() []Problem {
 		list = append(list, Problem{Key: "order/" + string(kind) + "/" + key, Level: Warning, Title: title, Text: text, next: next, Since: since})
 	}
 	for _, o := range v.Overrides {
-		subject, clear := object(o.Key), &policy.Order{Kind: policy.KindOverride, Key: o.Key, Clear: true}
-		at := o.Expires.UTC().Format(clockFormat)
-		switch {
-		case o.Suspended:
-		case o.Expired && o.Problem != "":
-			add(policy.KindOverride, o.Key, fmt.Sprintf("The override of %s expired at %s but stays in force", subject, at),
-				capital(o.Problem)+". Clear it, or set it again to extend it.", clear, o.Expires)
-		case o.Problem != "":
-			add(policy.KindOverride, o.Key, fmt.Sprintf("The override of %s by %s needs attention", subject, o.Author), capital(o.Problem)+".", clear, o.Given)
-		case o.EndsSoon:
-			add(policy.KindOverride, o.Key, fmt.Sprintf("The override of %s expires at %s", subject, at),
-				fmt.Sprintf("%s: %s. Set it again to extend it.", o.Author, strings.TrimSuffix(o.Reason, ".")), &policy.Order{Kind: policy.KindOverride, Key: o.Key, Override: &o.Override, For: 4 * time.Hour}, o.Given)
+		if !o.Suspended && (o.Problem != "" || o.EndsSoon) {
+			list = append(list, v.overrideProblem(o))
 		}
 	}
 	for _, d := range v.Drains {
@@ -42,6 +32,41 @@ func (v *view) orderProblems() []Problem {
 			capital(o.Why)+". Clear it, or give it again to apply it.", &policy.Order{Kind: o.Kind, Key: o.Key, Clear: true}, o.Stamp.Time())
 	}
 	return list
+}
+
+// overrideProblem reports an override that needs attention. It suggests an extension only if the
+// override's answer works, and its end only if automation can select a healthy endpoint.
+func (v *view) overrideProblem(o policy.OverrideStatus) Problem {
+	var services []Service
+	works, fallback := true, true
+	for i, s := range v.services {
+		if !slices.ContainsFunc(v.Services[i].Names, func(n policy.NameStatus) bool { return n.Override == o.Key }) {
+			continue
+		}
+		services = append(services, s)
+		works = works && !slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Answered && c.State != Up })
+		fallback = fallback && v.decides() && slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.State == Up && v.site(c.Site).Metro == s.Metro })
+	}
+	p := Problem{Key: "order/override/" + o.Key, Level: Warning, Since: o.Given, Command: explain(services)}
+	subject, at := "The override of "+object(o.Key), o.Expires.UTC().Format(clockFormat)
+	switch {
+	case o.Problem == "":
+		p.Title, p.Text = subject+" expires at "+at, fmt.Sprintf("%s: %s.", o.Author, strings.TrimSuffix(o.Reason, "."))
+	case o.Expired && len(services) > 0:
+		p.Title, p.Since = subject+" expired at "+at+" but stays in force", o.Expires
+		p.Text = capital(o.Problem) + ". It ends once there is quorum and the automatic answer is healthy."
+	default:
+		p.Title, p.Text = fmt.Sprintf("%s by %s needs attention", subject, o.Author), capital(o.Problem)+"."
+		if fallback {
+			p.next = &policy.Order{Kind: policy.KindOverride, Key: o.Key, Clear: true}
+		}
+		return p
+	}
+	if works {
+		p.Text = sentence(p.Text, "Set it again to extend it.")
+		p.next = &policy.Order{Kind: policy.KindOverride, Key: o.Key, Override: &o.Override, For: 4 * time.Hour}
+	}
+	return p
 }
 
 // conflictProblems reports orders that were replaced by an order of another operator who did not know them, until an operator

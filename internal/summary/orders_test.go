@@ -1,0 +1,38 @@
+package summary
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// An override answers with the remote site. Its next step must never send users to a site that is down.
+func TestNextStepOfAnOverride(t *testing.T) {
+	const extend, end, inspect = `pharos override set --all --site remote --for 4h --reason "…"`, "pharos override clear --all", "pharos explain s000.example"
+	city := []policy.SiteID{"city-a", "city-b"}
+	for name, tc := range map[string]struct {
+		override policy.OverrideStatus
+		down     []policy.SiteID
+		want     string
+	}{
+		"expired, the city is down": {policy.OverrideStatus{Expired: true, Problem: "there is no quorum"}, city, extend},
+		"expired, remote is down":   {policy.OverrideStatus{Expired: true, Problem: "there is no quorum"}, []policy.SiteID{"remote"}, inspect},
+		"ends soon":                 {policy.OverrideStatus{EndsSoon: true}, nil, extend},
+		"ends soon, remote is down": {policy.OverrideStatus{EndsSoon: true}, []policy.SiteID{"remote"}, inspect},
+		"drained":                   {policy.OverrideStatus{Problem: "it takes no traffic"}, nil, end},
+		"drained, the city is down": {policy.OverrideStatus{Problem: "it takes no traffic"}, city, inspect},
+	} {
+		st := threeSites(1)
+		tc.override.Key, tc.override.Override.Site = "all", "remote"
+		st.Overrides, st.Services[0].Names[0].Override = []policy.OverrideStatus{tc.override}, "all"
+		answerWith(&st, 2)
+		for _, site := range tc.down {
+			fail(&st, site, "no answer")
+		}
+		list := New(st, nil).Problems
+		if i := slices.IndexFunc(list, func(p Problem) bool { return p.Key == "order/override/all" }); i < 0 || list[i].Command != tc.want {
+			t.Errorf("%s: found %+v, expected %s", name, list, tc.want)
+		}
+	}
+}
