@@ -341,7 +341,7 @@ func (v *view) downServices() []Problem {
 		p.Text = sentence(p.Text, "All health checks fail, so the network of the nodes may be the cause.")
 	}
 	if p.movesTraffic() {
-		p.Text = sentence(p.Text, v.omissions(*p.next, down))
+		p.Text = sentence(p.Text, v.orderEffect(*p.next, down))
 	}
 	if p.next != nil && p.next.Kind == policy.KindActiveMetro {
 		p.Text = sentence(p.Text, "Pharos never moves traffic to another metro by itself.")

@@ -33,8 +33,33 @@ func (v *view) canFailOver(s Service, metro policy.MetroID) bool {
 	})
 }
 
-// omissions describes the services that stay down after an order, "" if there are none.
-func (v *view) omissions(o policy.Order, down []Service) string {
+// planEffect describes how the services of a plan differ from those that are down, and names those
+// that would not work in the new metro. It is "" if there are no such services.
+func (v *view) planEffect(plan string, to policy.MetroID) string {
+	var healthy, omitted, stranded []string
+	for i, s := range v.services {
+		planned := v.Services[i].Plan.Name == plan
+		switch {
+		case planned && s.Level != Critical:
+			healthy = append(healthy, string(s.Service))
+		case !planned && s.Level == Critical:
+			omitted = append(omitted, string(s.Service))
+		}
+		if planned && s.Metro != to && !v.canFailOver(s, to) {
+			stranded = append(stranded, string(s.Service))
+		}
+	}
+	text := after("The plan also moves services that are up: ", shorten(healthy), ".")
+	text = sentence(text, after("The plan does not include ", shorten(omitted), "."))
+	return sentence(text, after(fmt.Sprintf("No endpoint in %s is healthy for ", to), shorten(stranded), "."))
+}
+
+// orderEffect describes the services that stay down after an order, or that its plan moves although
+// they are up; "" if there are none.
+func (v *view) orderEffect(o policy.Order, down []Service) string {
+	if run := Planned(v.Services, o); run != nil {
+		return v.planEffect(run.Plan, o.Metro)
+	}
 	var stranded []string
 	for _, s := range down {
 		if o.Kind == policy.KindActiveMetro && !v.canFailOver(s, o.Metro) {

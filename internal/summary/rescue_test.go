@@ -38,3 +38,19 @@ func TestFailoverOfSomeServices(t *testing.T) {
 		}
 	}
 }
+
+// s000 and s001 are down in the city. Their plan moves s000 and s002.
+func TestTextDescribesThePlan(t *testing.T) {
+	st := threeSites(3)
+	for _, svc := range st.Services[:2] {
+		svc.Endpoints[0].Health, svc.Endpoints[1].Health = policy.Down, policy.Down
+	}
+	plan := policy.Plan{Name: "to-remote", From: "city", To: "far"}
+	st.Services[0].Plan, st.Services[2].Plan = plan, plan
+	st.Services[2].Endpoints[2].Health = policy.Down
+	const want = "The plan also moves services that are up: s002. The plan does not include s001. No endpoint in far is healthy for s002."
+	v := New(st, nil).Verdict
+	if v.Command != `pharos failover to-remote --reason "…"` || !strings.Contains(v.Text, want) || strings.Contains(v.Text, "alone") {
+		t.Errorf("found %+v, expected the plan and %q", v, want)
+	}
+}
