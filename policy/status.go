@@ -86,6 +86,8 @@ type TargetStatus struct {
 	// Reason belongs to the last result on this node or, if there is none, on another node.
 	Reason string     `json:"reason,omitempty"`
 	Votes  []SiteVote `json:"votes,omitempty"` // votes by site; only for requirements and in an Explanation
+	// Local is the vote of this node's site if this node does not check the target.
+	Local HealthState `json:"local,omitempty"`
 	// FailingSince is the time of the first failed check on this node after its last success; zero if that is the last result.
 	FailingSince time.Time `json:"failing_since,omitzero"`
 }
@@ -183,6 +185,7 @@ type EndpointStatus struct {
 	InSet   bool           `json:"in_set"`
 	Percent int            `json:"percent,omitempty"` // percentage of the full weight during a ramp; 0 without a ramp
 	Targets []TargetStatus `json:"targets"`
+	AnyUp   bool           `json:"any_up,omitempty"` // one healthy target is enough
 	// BySite has the state of a shared address at each of its Sites; nil if there is only one.
 	BySite []EndpointSiteStatus `json:"by_site,omitempty"`
 }
@@ -193,6 +196,7 @@ type EndpointSiteStatus struct {
 	Health  HealthState    `json:"health"`
 	Since   time.Time      `json:"since,omitzero"`
 	Targets []TargetStatus `json:"targets"`
+	AnyUp   bool           `json:"any_up,omitempty"` // one healthy target is enough
 }
 
 // At returns the state of the endpoint at one of its sites.
@@ -202,7 +206,7 @@ func (e EndpointStatus) At(site SiteID) EndpointSiteStatus {
 			return at
 		}
 	}
-	return EndpointSiteStatus{Site: site, Health: e.Health, Since: e.Since, Targets: e.Targets}
+	return EndpointSiteStatus{Site: site, Health: e.Health, Since: e.Since, Targets: e.Targets, AnyUp: e.AnyUp}
 }
 
 // NameStatus is the current answer of one name.

@@ -188,6 +188,20 @@ type Service struct {
 // NameText returns the first names, and the number of the others.
 func (s Service) NameText() string { return shorten(s.Names) }
 
+// Unknown reports whether the service is answered with endpoints of unknown health, and with none that is up.
+func (s Service) Unknown() (unknown bool) {
+	for _, c := range s.Cells {
+		switch {
+		case !c.Answered, c.State == Down, c.failed:
+		case c.State == Up, c.healthy:
+			return false
+		default:
+			unknown = true
+		}
+	}
+	return unknown
+}
+
 // Cell is the endpoint of a service at one site.
 type Cell struct {
 	Site     policy.SiteID `json:"site"`

@@ -19,13 +19,18 @@ func (v *view) verdict(s Summary) Verdict {
 	if v.quorum.Of > 1 && v.decides() {
 		out.Text = sentence(out.Text, fmt.Sprintf("Quorum: %d of %d sites; %d more can fail.", v.quorum.Have, v.quorum.Of, v.quorum.Margin))
 	}
-	bare := 0
+	bare, unknown := 0, []string{}
 	for _, svc := range v.services {
 		if svc.Level == Warning {
 			bare++
 		}
+		if svc.Unknown() {
+			unknown = append(unknown, string(svc.Service))
+		}
 	}
 	switch {
+	case len(unknown) > 0:
+		out.Level, out.Title = Warning, fmt.Sprintf("The health of %s is unknown", shorten(unknown))
 	case bare > 0 && bare == len(v.services) && v.lastSite():
 		out.Title += ", with no site left to fail over to"
 	case bare > 0 && bare == len(v.services):

@@ -1,6 +1,7 @@
 package summary
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -194,16 +195,14 @@ func (v *view) cell(service policy.ServiceID, ep *policy.EndpointStatus, site po
 		c.Address = ep.Addresses[0]
 	}
 	health := at.Health
-	if !v.decides() {
-		health, c.Own = policy.Unknown, true
-	}
 	for _, t := range at.Targets {
-		if c.Own && t.Own != policy.Unknown {
-			health, c.Since = t.Own, t.OwnSince
-		}
-		if t.Health != policy.Up || c.Own && t.Own == policy.Down {
+		if t.Health != policy.Up {
 			c.Reason = t.Reason
 		}
+	}
+	if !v.decides() {
+		t := decisiveTarget(at)
+		health, c.Own, c.Since, c.Reason = localHealth(t), true, cmp.Or(t.OwnSince, at.Since), cmp.Or(t.Reason, c.Reason)
 	}
 	if health == policy.Unknown && v.allFail {
 		health = policy.Down
@@ -223,6 +222,24 @@ func (v *view) cell(service policy.ServiceID, ep *policy.EndpointStatus, site po
 		c.State = Unknown
 	}
 	return c
+}
+
+// localHealth returns the health of a target as seen from this node, or else from its site.
+func localHealth(t policy.TargetStatus) policy.HealthState { return cmp.Or(t.Own, t.Local) }
+
+// decisiveTarget returns the target that determines the health of an endpoint without quorum: the
+// worst one, or the best one if any may be up. Targets without a result come last.
+func decisiveTarget(at policy.EndpointSiteStatus) (decisive policy.TargetStatus) {
+	for _, t := range at.Targets {
+		switch health := localHealth(t); {
+		case health == policy.Unknown:
+		case (health == policy.Up) == at.AnyUp:
+			return t
+		default:
+			decisive = t
+		}
+	}
+	return decisive
 }
 
 // drain returns the drain of an endpoint at a site, nil if there is none.

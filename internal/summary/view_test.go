@@ -30,3 +30,30 @@ func TestSharedAddressAtFailedSite(t *testing.T) {
 		t.Errorf("problems: %+v", s.Problems)
 	}
 }
+
+// Both city sites are lost. The verdict of remote depends on the check results that it has.
+func TestVerdictWithoutQuorum(t *testing.T) {
+	const outage, unknown = "s000 is unreachable", "The health of s000 is unknown"
+	up, down := policy.TargetStatus{Own: policy.Up}, policy.TargetStatus{Own: policy.Down}
+	for name, tc := range map[string]struct {
+		targets []policy.TargetStatus
+		anyUp   bool
+		want    string
+	}{
+		"another node of the site checks": {[]policy.TargetStatus{{Local: policy.Down}}, false, outage},
+		"no node of the site checks":      {[]policy.TargetStatus{{}}, false, unknown},
+		"the first of two checks fails":   {[]policy.TargetStatus{down, up}, false, outage},
+		"one healthy check is enough":     {[]policy.TargetStatus{up, down}, true, "s000 is up"},
+	} {
+		st := threeSites(1)
+		st.HasQuorum = false
+		for i, site := range []policy.SiteID{"city-a", "city-b"} {
+			cutOff(&st, site)
+			ep := &st.Services[0].Endpoints[i]
+			ep.Health, ep.Targets, ep.AnyUp = policy.Unknown, tc.targets, tc.anyUp
+		}
+		if v := New(st, nil).Verdict; v.Title != tc.want || v.Level == OK {
+			t.Errorf("%s: found %+v, expected %q", name, v, tc.want)
+		}
+	}
+}

@@ -93,6 +93,9 @@ func (s *State) targetStatus(i int) policy.TargetStatus {
 	}
 	if !st.Probed {
 		st.Reason = s.peerReason(i)
+		if site := s.ix.ownSite(); site >= 0 {
+			st.Local = s.siteVotes(site, i).majority()
+		}
 	} else if t.isUncheckable(s.ix.targets[i]) {
 		st.Reason = "" // the last result is outdated
 	}
@@ -175,7 +178,7 @@ func (s *State) endpointStatus(in *serviceInfo, b bound, c chain, views []endpoi
 		ep, v := &in.eps[e], &views[e]
 		st := policy.EndpointStatus{
 			Endpoint: ep.ID, Weight: ep.Weight, Health: v.health, Since: v.since, Eligible: v.eligible, InSet: v.inSet,
-			Sites: ep.sites, Addresses: ep.addressTexts,
+			Sites: ep.sites, Addresses: ep.addressTexts, AnyUp: ep.at[0].anyUp,
 		}
 		if !v.inBound && v.inactiveReason == "" { // still show its health
 			st.Health, st.Since = s.bestHealth(ep)
@@ -218,7 +221,7 @@ func (s *State) resultsAt(sites []endpointAtSite, targetStatus func(int) policy.
 		}
 		if len(sites) > 1 {
 			health, since := s.healthAt(at)
-			r.bySite = append(r.bySite, policy.EndpointSiteStatus{Site: site, Health: health, Since: since, Targets: slices.Clone(r.targets[first:])})
+			r.bySite = append(r.bySite, policy.EndpointSiteStatus{Site: site, Health: health, Since: since, Targets: slices.Clone(r.targets[first:]), AnyUp: at.anyUp})
 		}
 	}
 	r.detail = cmp.Or(strings.Join(slices.Compact(details), "; "), "not checked, counts as up")

@@ -51,3 +51,19 @@ func TestNotificationEvaluatesNoService(t *testing.T) {
 		t.Error("the service was evaluated")
 	}
 }
+
+// Without quorum, a node that runs no health checks has only the votes of its own site.
+func TestStatusHasVoteOfOwnSite(t *testing.T) {
+	cfg := *bigConfig(1)
+	cfg.Nodes = []policy.Node{{ID: "a", Site: "city-a", Probes: true}, {ID: "b", Site: "city-b", Probes: true}, {ID: "dns", Site: "city-b"}}
+	cfg.Observers = 1
+	m := newMesh(t.Fatalf, t.Logf, cfg, epochStart)
+	m.quiet = true
+	m.start(m.nodes["b"])
+	m.start(m.nodes["dns"])
+	m.pass(30 * time.Second)
+	st := m.nodes["dns"].s.Status(m.now)
+	if target := st.Services[0].Endpoints[1].Targets[0]; st.HasQuorum || target.Health != policy.Unknown || target.Local != policy.Up {
+		t.Errorf("quorum %v, target %+v; want only a local result", st.HasQuorum, target)
+	}
+}
