@@ -211,6 +211,8 @@ func TestOrders(t *testing.T) {
 	b.shows("#verdict .check", "Call someone there before you fail over")
 	b.shows("#verdict .next", "pharos failover to-remote") // moves the data, too
 	b.sendsNothingToCity()
+	b.do(chromedp.Click(chromedp.CSS("#s-shop .name")))
+	b.shows("#why-shop", "127.0.3.1 up for") // without quorum, by the checks of this node
 	b.do(chromedp.Click(chromedp.CSS(`#sites a[href*="metro=far"]`)))
 	b.shows("#dialog", "I have confirmed that no users are served at city-a and city-b.")
 	b.shows("#dialog", "This changes only DNS")

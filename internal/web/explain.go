@@ -7,6 +7,7 @@ import (
 	"html/template"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
@@ -49,6 +50,35 @@ func (s *state) waitingFor(site policy.SiteID) int {
 	return n
 }
 
+// endpoint returns the health of an endpoint. Without quorum, it has the results of this site for
+// each of the endpoint's sites, like the row of the service.
+func (s *state) endpoint(svc summary.Service, ep policy.EndpointStatus) []endpointData {
+	line := func(sites, state string, since time.Time, reason string) endpointData {
+		if !since.IsZero() {
+			state += " for " + s.since(since)
+		}
+		return endpointData{sites, strings.Join(ep.Addresses, " "), state, cmp.Or(reason, ep.Why)}
+	}
+	var local []endpointData
+	for _, c := range svc.Cells {
+		if c.Own && (c.State == summary.Up || c.State == summary.Down) && slices.Contains(ep.Addresses, c.Address) {
+			d := line(string(c.Site), string(c.State), c.Since, c.Reason)
+			d.State += fmt.Sprintf(" (seen from %s)", s.Summary.Site)
+			local = append(local, d)
+		}
+	}
+	if len(local) > 0 {
+		return local
+	}
+	var reasons []string
+	for _, t := range ep.Targets {
+		if t.Health != policy.Up && t.Reason != "" {
+			reasons = append(reasons, t.Reason)
+		}
+	}
+	return []endpointData{line(summary.Join(ep.Sites), ep.Health.String(), ep.Since, strings.Join(reasons, "; "))}
+}
+
 // renderExplanation renders the row with the reasons for a service's answers. list has all of its names.
 func renderExplanation(s *state, svc summary.Service, list []policy.Explanation) (template.HTML, error) {
 	d := explanationData{Service: string(svc.Service), Columns: len(s.Summary.Sites) + 2}
@@ -65,22 +95,7 @@ func renderExplanation(s *state, svc summary.Service, list []policy.Explanation)
 	}
 	e := list[0] // the names have the same endpoints
 	for _, ep := range e.Endpoints {
-		var sites []string
-		for _, site := range ep.Sites {
-			sites = append(sites, string(site))
-		}
-		text := endpointData{Sites: strings.Join(sites, ", "), Addresses: strings.Join(ep.Addresses, " "), State: ep.Health.String()}
-		if since := s.since(ep.Since); since != "" {
-			text.State += " for " + since
-		}
-		var reasons []string
-		for _, t := range ep.Targets {
-			if t.Health != policy.Up && t.Reason != "" {
-				reasons = append(reasons, t.Reason)
-			}
-		}
-		text.Reason = cmp.Or(strings.Join(reasons, "; "), ep.Why)
-		d.Endpoints = append(d.Endpoints, text)
+		d.Endpoints = append(d.Endpoints, s.endpoint(svc, ep)...)
 	}
 	for _, w := range e.Waiting {
 		text := fmt.Sprintf("%s is up again and waits: %s.", w.Site, w.Why)
