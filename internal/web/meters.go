@@ -111,7 +111,7 @@ func (s *state) data() any {
 func (s *state) copies() []dataCopy {
 	var list []dataCopy
 	for _, d := range s.Databases {
-		list = append(list, replicas(d)...)
+		list = append(list, s.replicas(d)...)
 	}
 	for _, d := range s.datasets {
 		c := dataCopy{name: d.Dataset, target: d.Target, text: "→ " + d.Target, goal: time.Duration(d.Goal) * time.Second, endangered: d.Endangered(s.now())}
@@ -130,7 +130,7 @@ func (s *state) copies() []dataCopy {
 }
 
 // replicas returns the copies of a database.
-func replicas(d lag.Status) []dataCopy {
+func (s *state) replicas(d lag.Status) []dataCopy {
 	primary := "unknown"
 	for _, m := range d.Members {
 		if m.Role == "primary" {
@@ -151,10 +151,23 @@ func replicas(d lag.Status) []dataCopy {
 		if m.Received != nil {
 			rpo := time.Duration(*m.Received * float64(time.Second))
 			c.rpo = &rpo
+		} else {
+			c.text += s.lastKnown(m)
 		}
 		list = append(list, c)
 	}
 	return list
+}
+
+// lastKnown returns the last lag of a replica whose lag is unknown, and the limit of its data loss.
+func (s *state) lastKnown(m lag.Member) (text string) {
+	if m.LastLag != nil {
+		text = " · last lag " + lossText(time.Duration(*m.LastLag*float64(time.Second)))
+	}
+	if !m.CompleteTo.IsZero() {
+		text += fmt.Sprintf(" · complete up to %s, data loss at most %s", s.clock(m.CompleteTo), s.since(m.CompleteTo))
+	}
+	return text
 }
 
 func recoveryPoint(c dataCopy) meterData {

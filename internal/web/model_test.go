@@ -8,6 +8,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // wantInElement checks that an element of an operator's page contains all texts.
@@ -40,10 +41,11 @@ func TestOlderItemsShowTheirAge(t *testing.T) {
 
 func TestRecoveryPointInWords(t *testing.T) {
 	for rpo, want := range map[time.Duration]string{
-		0:                      "0 s",
-		900 * time.Millisecond: "900 ms",
-		290 * time.Second:      "5 min · objective at risk",
-		325 * time.Second:      "5 min · objective missed",
+		0:                        "0 s",
+		99700 * time.Microsecond: "100 ms",
+		900 * time.Millisecond:   "900 ms",
+		290 * time.Second:        "5 min · objective at risk",
+		325 * time.Second:        "5 min · objective missed",
 	} {
 		if m := recoveryPoint(dataCopy{rpo: &rpo, goal: 5 * time.Minute}); m.Value+m.Text != want {
 			t.Errorf("%v is shown as %q, want %q", rpo, m.Value+m.Text, want)
@@ -56,4 +58,12 @@ func TestEarlierEventsAreFolded(t *testing.T) {
 	b.events = make([]api.Event, maxListed+3)
 	b.events[maxShown].Title = "the first failover"
 	wantInElement(t, b, "history", "Earlier events", "the first failover", "and 3 more")
+}
+
+func TestUnknownLagShowsTheLastOne(t *testing.T) {
+	b := node(nil)
+	b.status.Databases = []lag.Status{{Database: "orders", Members: []lag.Member{
+		{Site: "remote", Reason: "primary unreachable", LastLag: new(0.2), CompleteTo: noon.Add(-6 * time.Minute)},
+	}}}
+	wantInElement(t, b, "data", ">unknown<", "last lag 200 ms · complete up to 11:54 UTC, data loss at most 6 min")
 }

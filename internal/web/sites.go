@@ -170,7 +170,7 @@ func measured(l api.LinkStatus) bool {
 func milliseconds(d time.Duration) string {
 	ms := float64(d) / float64(time.Millisecond)
 	switch {
-	case ms >= 100:
+	case ms >= 10:
 		return fmt.Sprintf("%.0f ms", ms)
 	case ms < 0.01:
 		return "under 0.01 ms"
