@@ -40,6 +40,9 @@ type Run struct{ Plan, Kind string }
 // Command returns the command line that starts the run. The operator adds the reason.
 func (r Run) Command() string { return fmt.Sprintf(`pharos %s %s --reason "…"`, r.Kind, r.Plan) }
 
+// DryRunCommand returns the command line that checks the conditions of the run.
+func (r Run) DryRunCommand() string { return fmt.Sprintf("pharos %s %s --dry-run", r.Kind, r.Plan) }
+
 // Planned returns the run that does the same as a failover to another metro, but moves the data too. It is nil if none of the
 // services has a plan.
 func Planned(services []policy.ServiceStatus, o policy.Order) *Run {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
+	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -26,6 +27,10 @@ type judged struct {
 
 func (j judged) Order(context.Context, policy.Order, api.OrderOptions) (api.OrderResult, error) {
 	return api.OrderResult{Preview: j.preview}, j.rejected
+}
+
+func (j judged) DryRunPlan(context.Context, plan.Request) (plan.Forecast, error) {
+	return plan.Forecast{Obstacles: []string{"remote is drained"}}, j.rejected
 }
 
 // dialog returns the form of an order.
@@ -156,6 +161,22 @@ func TestButtonEqualsCommand(t *testing.T) {
 		order.Override.TTL = time.Minute
 		if step := s.nextStep(&order, ""); step.URL != "" {
 			t.Errorf("%s loses the TTL", step.URL)
+		}
+	}
+}
+
+// A run with obstacles, or on a node without the role plan, continues in the command line.
+func TestBlockedRunShowsACommand(t *testing.T) {
+	for _, rejected := range []error{nil, api.ErrConflict} {
+		b := judged{fixed: node(nil), rejected: rejected}
+		b.plans.Plans = []plan.Overview{{Name: "to-remote"}}
+		d := New(b, slog.New(slog.DiscardHandler), nil, nil)
+		form, err := d.startForm(t.Context(), api.Caller{}, plan.Request{Plan: "to-remote", Kind: plan.Failover})
+		if err != nil || form.Digest != "" || form.Remedy != "pharos failover to-remote --dry-run" {
+			t.Errorf("error %v: found %+v, %v", rejected, form, err)
+		}
+		if form, err = d.startForm(t.Context(), api.Caller{}, plan.Request{Plan: "x; reboot"}); err == nil {
+			t.Errorf("an unknown plan has the form %+v", form)
 		}
 	}
 }

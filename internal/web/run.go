@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -178,24 +179,30 @@ func (d *Dashboard) sendRunForm(w http.ResponseWriter, r *http.Request, caller a
 
 // startForm returns the form that starts a run, with its dry run.
 func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Request) (formData, error) {
+	run := summary.Run{Plan: q.Plan, Kind: string(q.Kind)}
 	form := formData{
 		Assets: assetsVersion, Action: "/run", Title: runTitle(q.Kind, q.Plan), Reason: q.Reason, Danger: true,
 		Fields:  []fieldData{{paramPlan, q.Plan}, {paramKind, string(q.Kind)}},
-		Command: summary.Run{Plan: q.Plan, Kind: string(q.Kind)}.Command(),
+		Command: run.Command(),
 	}
 	q.Reason = "" // an invalid one must not hide the effect and the field to correct it
-	forecast, err := d.backend.DryRunPlan(ctx, q)
-	if err != nil {
-		form.reject(err)
-		return form, nil
-	}
-	if len(forecast.Obstacles) > 0 {
-		form.Problem, form.Warn = "Remove the obstacles first.", forecast.Obstacles
-		return form, nil
-	}
 	s, err := readState(ctx, d.backend, caller.Role)
 	if err != nil {
 		return form, err
+	}
+	// The name comes from the address, so it must not reach a command unchecked.
+	if !slices.ContainsFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan }) {
+		return form, fmt.Errorf("%w: there is no plan %q", api.ErrNotFound, q.Plan)
+	}
+	forecast, err := d.backend.DryRunPlan(ctx, q)
+	if err != nil {
+		form.reject(err)
+		form.Remedy = cmp.Or(form.Remedy, run.DryRunCommand())
+		return form, nil
+	}
+	if len(forecast.Obstacles) > 0 {
+		form.Problem, form.Warn, form.Remedy = "The run can't start because of the obstacles below.", forecast.Obstacles, run.DryRunCommand()
+		return form, nil
 	}
 	effect := d.previewRun(ctx, caller, s, forecast)
 	s.describeEffect(&form, effect)
