@@ -180,3 +180,11 @@ func TestBlockedRunShowsACommand(t *testing.T) {
 		}
 	}
 }
+
+// After a rejected dry run, the operator can select another site.
+func TestRejectedFormKeepsItsExpiry(t *testing.T) {
+	got := dialog(t, judged{fixed: node(services(1)), rejected: api.ErrConflict}, "kind=override&key=all&for=unlimited")
+	if !strings.Contains(got, `name="for" value="unlimited"`) {
+		t.Errorf("the form has lost its expiry: %s", got)
+	}
+}
