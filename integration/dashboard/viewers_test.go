@@ -117,4 +117,6 @@ func TestExplanationStaysWithItsRow(t *testing.T) {
 	}
 	b.do(chromedp.SendKeys(chromedp.CSS("#filter"), "s12"))
 	d.until("the filter hides both rows", func() bool { return eval[int](b, visible) == 0 })
+	eval[bool](b, "document.querySelector('#s-shop a').click(), true") // like the link in a problem
+	d.until("both rows are visible again", func() bool { return eval[int](b, visible) == 2 })
 }

@@ -109,12 +109,13 @@ function contact() {
 
 // Opens or closes the explanation of a service's answers.
 async function explain(service) {
-  if ($(`s-${service}`)?.hidden) { // selected in a problem
+  const hidden = $(`s-${service}`)?.hidden; // selected in a problem
+  if (hidden) {
     filter.value = '';
     select();
   }
   const open = $(`why-${service}`);
-  if (open) open.remove();
+  if (open && !hidden) open.remove();
   else if (await load(service)) $(`why-${service}`).scrollIntoView({ block: 'nearest' });
 }
 
