@@ -24,6 +24,7 @@ func TestPage(t *testing.T) {
 	b.shows("#verdict", "shop is up")
 	b.shows("#contact", "edge-b in city-b · live")
 	b.shows("#plans", "to-remote")
+	b.shows("title", "shop is up")
 	eval[bool](b, "window.sameDocument = true")
 	t.Logf("first contentful paint after %.0f ms", d.firstPaint(b))
 
@@ -189,6 +190,7 @@ func TestOrders(t *testing.T) {
 	b.shows("#dialog", "It may be in effect")
 	b.do(chromedp.Click(chromedp.CSS("#dialog .close")))
 	b.shows(".stale #contact", "no contact for")
+	b.shows("title", "No contact")
 	t.Logf("gray %s after the node was killed", time.Since(stopped).Round(time.Millisecond))
 	if !eval[bool](b, "document.documentElement.classList.remove('stale'), document.dispatchEvent(new Event('visibilitychange')), document.documentElement.classList.contains('stale')") {
 		t.Error("a tab that is visible again shows old data as live")

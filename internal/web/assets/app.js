@@ -72,10 +72,7 @@ function apply(changes) {
   if (focus !== document.activeElement && focus.isConnected) focus.focus({ preventScroll: true }); // it was moved
   for (const id of Object.keys(changes.html)) if (id.startsWith('s-') && reasons(id)) load(id.slice(2));
   select();
-  title();
 }
-
-const title = () => { document.title = `${$('verdict').dataset.title} · Pharos`; };
 
 function connect() {
   source?.close();
@@ -105,6 +102,7 @@ function contact() {
   const stale = silent >= 5 && !document.hidden;
   page.classList.toggle('stale', stale);
   $('live').textContent = stale ? `no contact for ${silent} s, last known state of ${shown}` : `live · ${shown}`;
+  document.title = document.hidden ? 'Pharos' : `${stale ? '? No contact' : $('verdict').dataset.title} · Pharos`; // a hidden tab has no stream
 }
 
 // Opens or closes the explanation of a service's answers.
@@ -232,5 +230,5 @@ page.classList.add('live');
 setInterval(contact, 1000);
 setInterval(() => page.classList.contains('stale') && connect(), 10000); // a node without power does not end its connections
 setInterval(() => rows.querySelectorAll('.why').forEach((row) => load(row.id.slice(4))), 10000);
-title();
+contact();
 connect();
