@@ -22,8 +22,9 @@ const (
 
 // Values of a minute without a number. They can be saved on disk.
 var (
-	unknown     = math.NaN()  // not measured: charts have a gap there
-	unreachable = math.Inf(1) // of a site; worse than any number of services
+	unknown     = math.NaN()      // not measured: charts have a gap there
+	failing     = math.MaxFloat64 // of a site that answers with an endpoint that is down
+	unreachable = math.Inf(1)     // of a site; worse than any other value
 )
 
 // history has the last hour of each link, each copy of data and each site: one value per minute, the newest last.
@@ -126,9 +127,13 @@ func (s *state) values() map[string]float64 {
 		}
 	}
 	for _, site := range s.Summary.Sites {
-		values[siteKey(string(site.Site))] = float64(site.Answers)
-		if site.State == summary.Unreachable {
-			values[siteKey(string(site.Site))] = unreachable
+		switch key := siteKey(string(site.Site)); {
+		case site.State == summary.Unreachable:
+			values[key] = unreachable
+		case s.downAt(site.Site) > 0:
+			values[key] = failing
+		default:
+			values[key] = float64(site.Answers)
 		}
 	}
 	return values
@@ -188,13 +193,13 @@ type laneData struct {
 }
 
 type spanData struct {
-	State           string // "serves", "idle" or "unreachable"
+	State           string // "serves", "failing", "idle" or "unreachable"
 	Minute, Minutes int
 }
 
 // Height and Top differ by state, so that color is not the only difference.
 func (s spanData) Height() int {
-	return map[string]int{"serves": 8, "unreachable": 4, "idle": 2}[s.State]
+	return map[string]int{"serves": 8, "failing": 6, "unreachable": 4, "idle": 2}[s.State]
 }
 
 func (s spanData) Top() int { return 8 - s.Height() }
@@ -210,6 +215,8 @@ func (s *state) lanes() []laneData {
 				continue
 			case v == unreachable:
 				state = "unreachable"
+			case v == failing:
+				state = "failing"
 			case v > 0:
 				state = "serves"
 			}

@@ -89,3 +89,15 @@ func TestNewestEventIsOnTop(t *testing.T) {
 		t.Errorf("marks (-want +got):\n%s", diff)
 	}
 }
+
+// A reachable site keeps its answers if all endpoints are down.
+func TestOutageIsNotGreen(t *testing.T) {
+	s := &state{Status: node(services(1)).status}
+	s.Summary.Sites[0].Answers, s.Summary.Services[0].Cells[0].State = 1, summary.Down
+	var h history
+	h.add(noon, s.values())
+	s.series = h.copy()
+	if diff := cmp.Diff([]spanData{{"failing", 59, 1}}, s.lanes()[0].Spans); diff != "" {
+		t.Errorf("city-a (-want +got):\n%s", diff)
+	}
+}

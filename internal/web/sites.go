@@ -178,16 +178,20 @@ func milliseconds(d time.Duration) string {
 	return fmt.Sprintf("%.2g ms", ms)
 }
 
+// downAt returns the number of services that are answered with an endpoint of a site that is down.
+func (s *state) downAt(site policy.SiteID) (n int) {
+	for _, svc := range s.Summary.Services {
+		if slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool { return c.Site == site && c.Answered && c.State == summary.Down }) {
+			n++
+		}
+	}
+	return n
+}
+
 func (s *state) siteBox(site summary.Site) siteData {
 	box := siteData{Site: string(site.Site), Metro: string(site.Metro), State: string(site.State)}
 	if site.Answers > 0 {
 		box.Count = "serves"
-	}
-	down := 0 // services that the site answers
-	for _, svc := range s.Summary.Services {
-		if slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool { return c.Site == site.Site && c.Answered && c.State == summary.Down }) {
-			down++
-		}
 	}
 	box.Drained = slices.ContainsFunc(s.Decision.Sites, func(d policy.SiteStatus) bool { return d.Site == site.Site && d.Drained })
 	if site.State != summary.SiteLost {
@@ -197,7 +201,7 @@ func (s *state) siteBox(site summary.Site) siteData {
 	if site.Answers > 1 {
 		services = fmt.Sprintf("%d services", site.Answers)
 	}
-	switch {
+	switch down := s.downAt(site.Site); {
 	case down > 0: // a longer text has no space in the box
 		box.Count, box.Answers = "fails", fmt.Sprintf("%s, %d down", services, down)
 	case site.Answers > 0:
