@@ -130,7 +130,8 @@ func (g *eventLog) remove(e api.Event) {
 // moveGroup returns the same value for all services that left the same sites for the same other ones.
 func moveGroup(s policy.ServiceStatus) string { return fmt.Sprint(s.Reason, s.From, s.To) }
 
-// observeMoves adds one event for all services that left the same sites for the same other ones within causeTime.
+// observeMoves adds one event for all services that left the same sites for the same other ones, each
+// within causeTime of the one before.
 func (g *eventLog) observeMoves(decision policy.Status) {
 	groups := map[string][]policy.ServiceStatus{}
 	for _, s := range decision.Services {
@@ -146,7 +147,7 @@ func (g *eventLog) observeMoves(decision policy.Status) {
 		again := func(s policy.ServiceStatus) bool {
 			return slices.ContainsFunc(before, func(b policy.ServiceStatus) bool { return b.Service == s.Service })
 		}
-		if len(before) > 0 && services[0].Moved.Sub(before[0].Moved) < causeTime && !slices.ContainsFunc(services, again) {
+		if len(before) > 0 && services[0].Moved.Sub(lastMove(before)) < causeTime && !slices.ContainsFunc(services, again) {
 			services = slices.Concat(before, services)
 			g.remove(moveEvent(before))
 		}
@@ -161,6 +162,9 @@ func (g *eventLog) observeMoves(decision policy.Status) {
 	}
 }
 
+// lastMove returns the time of the newest move in a group.
+func lastMove(services []policy.ServiceStatus) time.Time { return services[len(services)-1].Moved }
+
 func moveEvent(services []policy.ServiceStatus) api.Event {
 	e := api.Event{At: services[0].Moved, Kind: api.EventFailover, Title: summary.MoveText(services)}
 	if services[0].Reason == policy.MoveReturn {
@@ -173,7 +177,7 @@ func moveEvent(services []policy.ServiceStatus) api.Event {
 func (g *eventLog) failedOver(site policy.SiteID, now time.Time) bool {
 	for _, services := range g.moves {
 		s := services[0]
-		if s.Reason == policy.MoveFailover && slices.Contains(s.From, site) && !slices.Contains(s.To, site) && now.Sub(s.Moved) < causeTime+alarmDelay {
+		if s.Reason == policy.MoveFailover && slices.Contains(s.From, site) && !slices.Contains(s.To, site) && now.Sub(lastMove(services)) < causeTime+alarmDelay {
 			return true
 		}
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -90,5 +91,22 @@ func TestEventsOfOneProblem(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, g.List); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+// With checks every 30 s, the services of a failed site move one by one for half a minute.
+func TestOneEventForSlowChecks(t *testing.T) {
+	noon := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
+	g := newEventLog()
+	var decision policy.Status
+	for i := range 30 {
+		now := noon.Add(time.Duration(i) * time.Second)
+		decision.Services = append(decision.Services, policy.ServiceStatus{
+			Service: policy.ServiceID(fmt.Sprint("s", i)), Reason: policy.MoveFailover, Moved: now, From: []policy.SiteID{"city-a"}, To: []policy.SiteID{"city-b"},
+		})
+		g.observe(summary.Summary{Now: now}, decision)
+	}
+	if len(g.List) != 1 || !g.failedOver("city-a", noon.Add(35*time.Second)) {
+		t.Errorf("found %+v, expected one recent failover", g.List)
 	}
 }
