@@ -33,12 +33,20 @@ const (
 type eventLog struct {
 	mu sync.Mutex // guards the events
 	savedEvents
-	changed bool                              // since the last call of save
-	moves   map[string][]policy.ServiceStatus // services of the newest event for each moveGroup
-	alarms  map[string]alarmEvent             // the newest one of each problem
-	lost    map[policy.SiteID]api.Event       // the newest one of each site that became unreachable
-	recent  map[api.Event]time.Time           // events that are not final, and when takeFinal first found them
-	last    time.Time                         // call of observe
+	changed  bool                              // since the last call of save
+	moves    map[string][]policy.ServiceStatus // services of the newest event for each moveGroup
+	alarms   map[string]alarmEvent             // the newest one of each problem
+	lost     map[policy.SiteID]api.Event       // the newest one of each site that became unreachable
+	recent   map[api.Event]time.Time           // events that are not final, and when takeFinal first found them
+	last     time.Time                         // call of observe
+	recovery recoveryEvent                     // the newest one
+}
+
+// recoveryEvent is the end of an outage of services.
+type recoveryEvent struct {
+	alarmEvent
+	services []string
+	agreed   bool // a quorum saw the outage
 }
 
 type alarmEvent struct {
@@ -56,11 +64,13 @@ type savedEvents struct {
 
 // seenProblem is a problem, or one object with it, that this node sees.
 type seenProblem struct {
-	Since time.Time `json:"since"` // it began, or got worse
-	First time.Time `json:"first"` // call of observe with it
-	Stage int       `json:"stage"`
-	Known bool      `json:"known"` // there is an event for it, or for its cause
-	last  time.Time // call of observe with it
+	Since    time.Time `json:"since"` // it began, or got worse
+	First    time.Time `json:"first"` // call of observe with it
+	Stage    int       `json:"stage"`
+	Known    bool      `json:"known"` // there is an event for it, or for its cause
+	last     time.Time // call of observe with it
+	observed bool      // by this process, so that last is its end
+	agreed   bool      // observed with quorum
 }
 
 func newEventLog() *eventLog {
@@ -226,19 +236,61 @@ func (g *eventLog) observeProblems(view summary.Summary, decision policy.Status)
 				seen.Known = true
 				since = seen.Since
 			}
-			seen.last = view.Now
+			seen.last, seen.observed, seen.agreed = view.Now, true, seen.agreed || decision.HasQuorum
 			g.Problems[item.Key] = seen
 		}
 		if !since.IsZero() && !g.explained(p, view.Now) {
 			g.addAlarm(p, since, view.Now)
 		}
 	}
-	maps.DeleteFunc(g.Problems, func(key string, p seenProblem) bool {
-		gone := view.Now.Sub(p.last) > alarmEnd && !reporterLost(decision, key)
-		g.changed = g.changed || gone
-		return gone
-	})
+	g.endProblems(view, decision)
 	maps.DeleteFunc(g.alarms, func(_ string, a alarmEvent) bool { return view.Now.Sub(a.added) > causeTime })
+}
+
+// endProblems forgets the problems that have been gone for alarmEnd, and adds an event for services
+// that are up again. An outage lasts while this node does not know the health of its service.
+func (g *eventLog) endProblems(view summary.Summary, decision policy.Status) {
+	var recovered []string
+	var at time.Time
+	agreed := false
+	for key, p := range g.Problems {
+		if view.Now.Sub(p.last) <= alarmEnd || reporterLost(decision, key) {
+			continue
+		}
+		if name, isOutage := strings.CutPrefix(key, "down/"); isOutage && p.Known && p.observed {
+			i := slices.IndexFunc(view.Services, func(s summary.Service) bool { return string(s.Service) == name })
+			switch {
+			case i < 0: // removed from the configuration
+			case view.Services[i].Level == summary.Critical || view.Services[i].Unknown():
+				p.last = view.Now
+				g.Problems[key] = p
+				continue
+			default:
+				recovered, at, agreed = append(recovered, name), p.last, agreed || p.agreed
+			}
+		}
+		delete(g.Problems, key)
+		g.changed = true
+	}
+	if len(recovered) > 0 {
+		g.addRecovery(recovered, at, view.Now, agreed)
+	}
+}
+
+// addRecovery adds one event for services that are up again. It replaces the one of a few seconds ago.
+// The event stays on this node unless a quorum saw the outage: the node may have been cut off.
+func (g *eventLog) addRecovery(services []string, at, now time.Time, agreed bool) {
+	if before := g.recovery; now.Sub(before.added) < causeTime {
+		g.remove(before.Event)
+		services, agreed = append(services, before.services...), agreed || before.agreed
+	}
+	slices.Sort(services)
+	e := api.Event{At: at, Kind: api.EventResolved, Title: summary.RecoveryText(services)}
+	g.recovery = recoveryEvent{alarmEvent{e, now}, services, agreed}
+	g.add(e)
+	if !agreed {
+		delete(g.recent, e)
+	}
 }
 
 // explained reports whether a problem is that of a site, and the events have its failure already.

@@ -110,3 +110,52 @@ func TestOneEventForSlowChecks(t *testing.T) {
 		t.Errorf("found %+v, expected one recent failover", g.List)
 	}
 }
+
+// Two services are down, then their health is unknown, and then they are up one after the other.
+func TestEndOfAnOutage(t *testing.T) {
+	noon := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
+	g := newEventLog()
+	var saved []byte
+	for s := range 180 {
+		view := summary.Summary{Now: noon.Add(time.Duration(s) * time.Second)}
+		outage := summary.Problem{Key: "down", Title: "All 2 services are down", Since: noon}
+		for i, name := range []string{"api", "shop"} {
+			cell := summary.Cell{Answered: true, State: summary.Up}
+			switch {
+			case s >= 10 && s < 60:
+				cell.State = summary.Unknown
+			case s <= 100+2*i:
+				cell.State = summary.Down
+				outage.Items = append(outage.Items, summary.Item{Key: "down/" + name})
+			}
+			view.Services = append(view.Services, summary.Service{Service: policy.ServiceID(name), Cells: []summary.Cell{cell}})
+		}
+		if len(outage.Items) > 0 {
+			view.Problems = []summary.Problem{outage}
+		}
+		g.observe(view, policy.Status{})
+		if s == 5 {
+			g.save(func(text []byte) { saved = text })
+		}
+	}
+	want := []api.Event{
+		{At: noon, Kind: api.EventAlarm, Title: "All 2 services are down"},
+		{At: noon.Add(102 * time.Second), Kind: api.EventResolved, Title: "api and shop are no longer down"},
+	}
+	if diff := cmp.Diff(want, g.List); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+	if _, forAudit := g.recent[want[1]]; forAudit {
+		t.Error("the end of an outage that no quorum saw goes to the audit")
+	}
+
+	// A node that stopped during the outage can't tell when it ended.
+	g = newEventLog()
+	if err := g.restore(saved, noon.Add(time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	g.observe(summary.Summary{Now: noon.Add(2 * time.Hour), Services: []summary.Service{{Service: "shop"}}}, policy.Status{})
+	if diff := cmp.Diff(want[:1], g.List); diff != "" {
+		t.Errorf("after a restart (-want +got):\n%s", diff)
+	}
+}
