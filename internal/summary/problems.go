@@ -306,6 +306,9 @@ func (v *view) downServices() []Problem {
 		}
 		down = append(down, s)
 		item := Item{Key: "down/" + string(s.Service), Name: string(s.Service), Text: v.outage(s)}
+		if s.override != "" {
+			item.Text = after("", item.Text, "; ") + v.overrideNote(s.override)
+		}
 		for _, c := range s.Cells {
 			if c.Answered {
 				item.Since = latest(item.Since, c.Since)
@@ -385,7 +388,7 @@ func (v *view) rescue(down []Service) *policy.Order {
 		return nil // these nodes know whether their site works
 	}
 	if all(func(s Service) bool {
-		return s.override != "" && s.override == first.override && has(s, func(c Cell) bool { return c.State == Up })
+		return s.override != "" && has(s, func(c Cell) bool { return c.State == Up })
 	}) {
 		return &policy.Order{Kind: policy.KindOverride, Key: first.override, Clear: true}
 	}

@@ -54,3 +54,16 @@ func TestTextDescribesThePlan(t *testing.T) {
 		t.Errorf("found %+v, expected the plan and %q", v, want)
 	}
 }
+
+// Two services are down, each because of its own override.
+func TestOverridesEndOneByOne(t *testing.T) {
+	st := threeSites(2)
+	fail(&st, "city-a", "no answer")
+	for _, svc := range st.Services {
+		svc.Names[0].Override = "service/" + string(svc.Service)
+		st.Overrides = append(st.Overrides, policy.OverrideStatus{Key: svc.Names[0].Override, Author: "ann"})
+	}
+	if p := New(st, nil).Problems[0]; p.Command != "pharos override clear --service s000" || p.Items[1].Text != "city-a is down: no answer; override by ann" {
+		t.Errorf("found %+v, expected the end of the first override", p)
+	}
+}
