@@ -346,6 +346,9 @@ func (v *view) downServices() []Problem {
 	if p.movesTraffic() {
 		p.Text = sentence(p.Text, v.orderEffect(*p.next, down))
 	}
+	if c := v.drainedStandby(down[0]); c != nil && p.next != nil && p.next.Kind == policy.KindDrain && p.next.Key == c.drain.Key {
+		p.Text = sentence(p.Text, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
+	}
 	if p.next != nil && p.next.Kind == policy.KindActiveMetro {
 		p.Text = sentence(p.Text, "Pharos never moves traffic to another metro by itself.")
 	}
@@ -404,7 +407,11 @@ func (v *view) rescue(down []Service) *policy.Order {
 			return &policy.Order{Kind: policy.KindOverride, Key: v.scope(down, func(s Service) bool { return hasSite(s, up.Site) }), Override: &policy.Override{Site: up.Site}}
 		}
 	}
-	return v.rescueFailover(down)
+	failover := v.rescueFailover(down)
+	if c := v.drainedStandby(first); c != nil && failover == nil {
+		return &policy.Order{Kind: policy.KindDrain, Key: c.drain.Key, Clear: true}
+	}
+	return failover
 }
 
 func hasSite(s Service, site policy.SiteID) bool {

@@ -25,6 +25,17 @@ func (v *view) rescueFailover(down []Service) *policy.Order {
 	return best
 }
 
+// drainedStandby returns an endpoint in another metro that is healthy and reachable, but drained; nil
+// if the service has none.
+func (v *view) drainedStandby(s Service) *Cell {
+	for _, c := range s.Cells {
+		if site := v.site(c.Site); c.drain != nil && c.healthy && site.Metro != s.Metro && v.siteState(*site) != Unreachable {
+			return &c
+		}
+	}
+	return nil
+}
+
 // canFailOver reports whether a service has a healthy, reachable endpoint in another metro.
 func (v *view) canFailOver(s Service, metro policy.MetroID) bool {
 	return s.Metro != metro && slices.ContainsFunc(s.Cells, func(c Cell) bool {

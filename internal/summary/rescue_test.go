@@ -67,3 +67,14 @@ func TestOverridesEndOneByOne(t *testing.T) {
 		t.Errorf("found %+v, expected the end of the first override", p)
 	}
 }
+
+func TestDrainedStandbyComesBeforeFailover(t *testing.T) {
+	st := threeSites(2)
+	fail(&st, "city-a", "no answer")
+	fail(&st, "city-b", "no answer")
+	st.Drains = []policy.DrainStatus{{Key: "site/remote", Author: "ann", Reason: "patching"}}
+	const want = "The standby is healthy, but remote is drained by ann: patching."
+	if v := New(st, nil).Verdict; v.Command != "pharos undrain site/remote" || !strings.Contains(v.Text, want) {
+		t.Errorf("found %+v, expected the end of the drain and %q", v, want)
+	}
+}
