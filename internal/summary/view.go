@@ -212,6 +212,9 @@ func (v *view) cell(service policy.ServiceID, ep *policy.EndpointStatus, site po
 	switch {
 	case v.site(site).Lost:
 		c.State, c.Since = Lost, v.site(site).LostBy.Given
+		if t := decisiveTarget(at); t.Own == policy.Down && !t.OwnSince.IsZero() && t.OwnSince.Before(c.Since) {
+			c.Since = t.OwnSince // the outage began before the order
+		}
 	case drain != nil:
 		c.State, c.Since, c.Reason, c.drain = Drained, drain.Given, "", drain
 	case c.healthy:

@@ -3,6 +3,7 @@ package summary
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -55,5 +56,16 @@ func TestVerdictWithoutQuorum(t *testing.T) {
 		if v := New(st, nil).Verdict; v.Title != tc.want || v.Level == OK {
 			t.Errorf("%s: found %+v, expected %q", name, v, tc.want)
 		}
+	}
+}
+
+func TestSiteLostKeepsTheAgeOfAnOutage(t *testing.T) {
+	st := threeSites(1)
+	fail(&st, "city-a", "no answer")
+	failed := noon.Add(-time.Hour)
+	st.Services[0].Endpoints[0].Targets[0].OwnSince = failed
+	st.Sites[0].Lost, st.Sites[0].LostBy.Given = true, noon
+	if v := New(st, nil).Verdict; v.Level != Critical || !v.Since.Equal(failed) {
+		t.Errorf("found %+v, expected an outage since %v", v, failed)
 	}
 }

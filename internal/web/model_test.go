@@ -67,3 +67,11 @@ func TestUnknownLagShowsTheLastOne(t *testing.T) {
 	}}}
 	wantInElement(t, b, "data", ">unknown<", "last lag 200 ms · complete up to 11:54 UTC, data loss at most 6 min")
 }
+
+func TestLostSiteShowsItsOutage(t *testing.T) {
+	b := node(services(1))
+	b.status.Summary.Sites[0].State, b.status.Summary.Sites[0].Answers = summary.SiteLost, 1
+	svc := &b.status.Summary.Services[0]
+	svc.Level, svc.Cells[0].State = summary.Critical, summary.Lost
+	wantInElement(t, b, "sites", "1 service, 1 down")
+}

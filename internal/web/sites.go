@@ -181,7 +181,9 @@ func milliseconds(d time.Duration) string {
 // downAt returns the number of services that are answered with an endpoint of a site that is down.
 func (s *state) downAt(site policy.SiteID) (n int) {
 	for _, svc := range s.Summary.Services {
-		if slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool { return c.Site == site && c.Answered && c.State == summary.Down }) {
+		if slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool {
+			return c.Site == site && c.Answered && (c.State == summary.Down || c.State != summary.Up && svc.Level == summary.Critical)
+		}) {
 			n++
 		}
 	}
