@@ -12,7 +12,12 @@ import (
 // syncStep waits until the target has all data that exists.
 type syncStep struct{ *execution }
 
-func (s syncStep) condition() string { return fmt.Sprintf("%s has all data", s.run.To) }
+func (s syncStep) condition() string {
+	if !s.run.Planned() {
+		return fmt.Sprintf("%s has all data that reached it", s.run.To)
+	}
+	return fmt.Sprintf("%s has all data", s.run.To)
+}
 
 func (s syncStep) check(ctx context.Context) Condition {
 	if err := s.members.inspect(ctx); err != nil {
