@@ -9,6 +9,8 @@ import (
 type Preview struct {
 	Entries []Entry       `json:"entries"` // the order as entries with stamps, ready to be stored
 	Names   []PreviewName `json:"names"`
+	// Replaced has the overrides and drains that the order ends or replaces.
+	Replaced []Entry `json:"replaced,omitempty"`
 	// Cuts is the effect of a block, such as "edge-a from edge-b in city-b, and 1 of the 3
 	// targets that it probes".
 	Cuts     string   `json:"cuts,omitempty"`

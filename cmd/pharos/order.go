@@ -104,6 +104,11 @@ func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
 	if res.Preview.Cuts != "" {
 		p.linef("Cuts off %s.", res.Preview.Cuts)
 	}
+	for _, e := range res.Preview.Replaced {
+		if !r.Clear {
+			p.linef("Replaces %s", summary.ReplacedText(e))
+		}
+	}
 	for i, w := range res.Preview.Warnings {
 		if !slices.Contains(res.Preview.Warnings[:i], w) { // an order for several sites can repeat a warning
 			p.linef("%s %s", p.paint(yellow, "warning:"), w)

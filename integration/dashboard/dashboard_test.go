@@ -184,6 +184,7 @@ func TestOrders(t *testing.T) {
 	b.expected = append(b.expected, "ERR_INCOMPLETE_CHUNKED_ENCODING", "502 (Bad Gateway)") // of the stream, while the node is gone
 	b.do(chromedp.Click(chromedp.CSS(`#sites a[href*="city-a"]`)))
 	b.shows("#dialog h2", "End the drain of city-a")
+	b.shows("#dialog", "UTC: INC-1: power")
 	d.pharos("demo", "kill", "remote")
 	stopped := time.Now()
 	b.do(chromedp.SendKeys(chromedp.CSS("#dialog [name=reason]"), "INC-1: repaired"+kb.Enter))

@@ -143,11 +143,14 @@ type OrderCopy struct {
 	Note     string        `json:"note,omitempty" doc:"reason why the node has not stored the order" example:"unreachable for 4m"`
 }
 
-// EffectDigest returns a digest of the answers before and after an order.
+// EffectDigest returns a digest of the answers before and after an order, and of the orders that it replaces.
 func EffectDigest(p policy.Preview) string {
 	h := sha256.New()
 	for _, n := range p.Names {
 		fmt.Fprintf(h, "%q %q %q\n", n.Name, n.Before, n.After)
+	}
+	for _, e := range p.Replaced {
+		fmt.Fprintln(h, e.Stamp)
 	}
 	fmt.Fprintf(h, "%q", p.Cuts)
 	return hex.EncodeToString(h.Sum(nil)[:16])

@@ -184,4 +184,18 @@ func TestOrderNeedsTheExpectedEffect(t *testing.T) {
 	if _, err := r.node.Order(t.Context(), o, options); err != nil {
 		t.Errorf("the effect of the dry run: %v", err)
 	}
+
+	// The answers stay the same, but the override of another operator would be replaced.
+	if preview, err = r.node.Order(t.Context(), o, api.OrderOptions{DryRun: true}); err != nil || len(preview.Preview.Replaced) != 1 {
+		t.Fatalf("replaces %+v, %v; want the first override", preview.Preview.Replaced, err)
+	}
+	other := o
+	other.Author, options.Expect = "bob", ""
+	if _, err := r.node.Order(t.Context(), other, options); err != nil {
+		t.Fatal(err)
+	}
+	options.Expect = api.EffectDigest(preview.Preview)
+	if _, err := r.node.Order(t.Context(), o, options); !errors.Is(err, api.ErrConflict) {
+		t.Errorf("after the order of another operator: %v", err)
+	}
 }

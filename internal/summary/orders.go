@@ -163,6 +163,15 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 	return slices.CompactFunc(list, func(a, b Problem) bool { return a.Key == b.Key })
 }
 
+// ReplacedText describes an order that another one ends or replaces: "the drain of city-a by ann, without expiry: power".
+func ReplacedText(e policy.Entry) string {
+	end := "without expiry"
+	if !e.Expires.IsZero() {
+		end = "until " + e.Expires.UTC().Format("2006-01-02 "+clockFormat)
+	}
+	return fmt.Sprintf("the %s of %s by %s, %s: %s", e.Kind, object(e.Key), e.Author, end, e.Reason)
+}
+
 func kindText(kind policy.Kind) string {
 	if kind == policy.KindSiteLost {
 		return "loss"

@@ -249,6 +249,13 @@ func (d *Dashboard) sendForm(w http.ResponseWriter, r *http.Request, caller api.
 	} else {
 		form.Digest = result.Digest
 		s.describeEffect(&form, result.Preview)
+		verb := "This replaces "
+		if order.Clear {
+			verb = "This ends "
+		}
+		for _, e := range result.Preview.Replaced {
+			form.Warn = append(form.Warn, verb+summary.ReplacedText(e))
+		}
 		if run := summary.Planned(s.Decision.Services, s.asFailover(order).Order("")); run != nil {
 			form.Warn = append(form.Warn, "This changes only DNS. To move the data too, run "+run.Command())
 		}

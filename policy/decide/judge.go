@@ -40,7 +40,7 @@ func (s *State) PreviewOrder(o policy.Order, now time.Time) (policy.Preview, err
 	for _, e := range list {
 		scope = append(scope, base.scopeOf(e)...)
 	}
-	p := policy.Preview{Names: base.compareAnswers(after, scope), Warnings: notes, Waiting: after.endpointsWaitingAfter(list)}
+	p := policy.Preview{Names: base.compareAnswers(after, scope), Replaced: base.replacedBy(list), Warnings: notes, Waiting: after.endpointsWaitingAfter(list)}
 	var passed []string
 	for _, e := range list {
 		if e.Kind == policy.KindBlock && !e.Deleted { // a block has a single entry

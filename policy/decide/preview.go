@@ -50,6 +50,21 @@ func (s *State) drainAffects(e policy.Entry, in *serviceInfo) bool {
 	return false
 }
 
+// replacedBy returns the overrides and drains that have the same key as an entry of an order.
+func (s *State) replacedBy(order []policy.Entry) (list []policy.Entry) {
+	for _, e := range order {
+		if e.Kind != policy.KindOverride && e.Kind != policy.KindDrain {
+			continue
+		}
+		for _, old := range s.ordersOfKind(e.Kind) {
+			if old.Key == e.Key {
+				list = append(list, old)
+			}
+		}
+	}
+	return list
+}
+
 // compareAnswers returns the answers before (s) and after an order, for the names in its scope and
 // all others that change.
 func (s *State) compareAnswers(after *State, scope []nameRef) []policy.PreviewName {
