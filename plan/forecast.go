@@ -21,6 +21,7 @@ type Forecast struct {
 	Request
 	From  []policy.SiteID `json:"from"`
 	To    policy.SiteID   `json:"to"`
+	Lost  []policy.SiteID `json:"lost,omitempty"` // that the run declares lost
 	Steps []ForecastStep  `json:"steps"`
 	// Obstacles must be removed before the run can start.
 	Obstacles []string `json:"obstacles"`
@@ -70,6 +71,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	if err != nil {
 		return f, err
 	}
+	f.Lost = x.redirection(status, true).Lost
 	if run.Planned() {
 		f.expectOutage(all, plan)
 	} else {

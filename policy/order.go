@@ -75,6 +75,8 @@ type Order struct {
 	Reason     string
 	For        time.Duration // 0: no expiry
 	BreakGlass []string      // names of the safety rules to bypass
+	// After is an order that a dry run assumes to be given first; nil if there is none.
+	After *Order
 }
 
 // Query selects the name and the client for an Explanation.

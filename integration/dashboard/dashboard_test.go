@@ -256,6 +256,7 @@ func (b *tab) sendsNothingToCity() {
 func TestRunOfAPlan(t *testing.T) {
 	d := startDemo(t)
 	b := d.open(d.dashboard("edge-r"))
+	d.pharos("override", "set", "--service", "shop", "--site", "city-a", "--reason", "the run suspends it")
 	d.pharos("demo", "kill", "city-a")
 	d.pharos("demo", "kill", "city-b")
 	b.shows("#verdict .next", "pharos failover to-remote")
@@ -264,6 +265,7 @@ func TestRunOfAPlan(t *testing.T) {
 	b.do(chromedp.Click(chromedp.CSS("#verdict .button")))
 	b.shows("#dialog", "Data loss: photos")
 	b.shows("#dialog .answers", "→ 127.0.3.1")
+	b.shows("#dialog", "suspends override")
 	b.do(chromedp.Click(chromedp.CSS("#dialog [name=confirm]")), chromedp.SendKeys(chromedp.CSS("#dialog [name=reason]"), "INC-3: flood"))
 	b.do(chromedp.Click(chromedp.CSS("#dialog button.danger")))
 	b.shows("#dialog h2", "Confirm to-remote-")

@@ -221,7 +221,10 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 
 // previewRun returns the effect of the orders that a run gives for its services.
 func (d *Dashboard) previewRun(ctx context.Context, caller api.Caller, s *state, f plan.Forecast) policy.Preview {
-	order := api.OrderRequest{Kind: policy.KindActiveMetro, DryRun: true}
+	order := policy.Order{Kind: policy.KindActiveMetro, Author: caller.Author}
+	if len(f.Lost) > 0 { // this suspends overrides to these sites
+		order.After = &policy.Order{Kind: policy.KindSiteLost, Sites: f.Lost, Author: caller.Author, Reason: "dry run"}
+	}
 	for _, site := range s.Summary.Sites {
 		if site.Site == f.To {
 			order.Metro = site.Metro
@@ -234,7 +237,7 @@ func (d *Dashboard) previewRun(ctx context.Context, caller api.Caller, s *state,
 				continue
 			}
 			order.Key = "service/" + string(service)
-			result, err := api.GiveOrder(ctx, d.backend, caller, order)
+			result, err := d.backend.Order(ctx, order, api.OrderOptions{DryRun: true})
 			if err != nil {
 				result.Preview.Warnings = append(result.Preview.Warnings, sentence(api.ToError(err).Detail))
 			}

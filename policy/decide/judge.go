@@ -16,6 +16,9 @@ import (
 // rejects the order, or another error if the order is invalid. It does not change the state: the
 // caller stores Preview.Entries and then calls Step with an Ordered event.
 func (s *State) PreviewOrder(o policy.Order, now time.Time) (policy.Preview, error) {
+	if o.After != nil {
+		return s.previewSequence(o, now)
+	}
 	if err := o.CheckText(); err != nil {
 		return policy.Preview{}, err
 	}

@@ -50,6 +50,27 @@ func (s *State) drainAffects(e policy.Entry, in *serviceInfo) bool {
 	return false
 }
 
+// previewSequence returns the effect of o.After and o together on the names of o. The result has no
+// entries, because it is only for dry runs.
+func (s *State) previewSequence(o policy.Order, now time.Time) (policy.Preview, error) {
+	first, err := s.PreviewOrder(*o.After, now)
+	if err != nil {
+		return policy.Preview{}, err
+	}
+	between := s.fork()
+	Step(between, Ordered(first.Entries), now)
+	o.After = nil
+	p, err := between.PreviewOrder(o, now)
+	for i := range p.Names {
+		n := &p.Names[i]
+		if k := slices.IndexFunc(first.Names, func(f policy.PreviewName) bool { return f.Name == n.Name }); k >= 0 {
+			n.Before, n.Changed = first.Names[k].Before, n.Changed || first.Names[k].Changed
+		}
+	}
+	p.Entries, p.Warnings = nil, append(first.Warnings, p.Warnings...)
+	return p, err
+}
+
 // replacedBy returns the overrides and drains that have the same key as an entry of an order.
 func (s *State) replacedBy(order []policy.Entry) (list []policy.Entry) {
 	for _, e := range order {
