@@ -220,7 +220,7 @@ func (s *State) warnings(e policy.Entry, after *State) []string {
 	case e.Kind == policy.KindSiteLost && !e.Deleted:
 		return s.lostWarnings()
 	case e.Kind == policy.KindActiveMetro:
-		return append(s.failoverWarnings(e), after.returnWarnings(e)...)
+		return slices.Concat(s.failoverWarnings(e), after.drainedMetroWarnings(e), after.returnWarnings(e))
 	case e.Kind == policy.KindGate:
 		if v, _ := decodeValue[policy.Gate](e); v.Open == s.orders.gates[e.Key] {
 			return []string{"gate " + e.Key + " is already " + map[bool]string{true: "open", false: "closed"}[v.Open]}
@@ -385,6 +385,25 @@ func (s *State) endpointsWaitingAfter(order []policy.Entry) []policy.PreviewWait
 			}
 			if slices.ContainsFunc(order, freed) {
 				list = append(list, policy.PreviewWait{Service: in.ID, WaitStatus: w})
+			}
+		}
+	}
+	return list
+}
+
+// drainedMetroWarnings lists the reasons if all endpoints in the new metro of a service are out of
+// service. It is called on the state after the failover.
+func (s *State) drainedMetroWarnings(e policy.Entry) (list []string) {
+	svc := s.ix.svcOf[policy.ServiceID(e.Key)]
+	in, metro := &s.ix.services[svc], s.mainBound(s.orders, svc).metro
+	for i := range in.eps {
+		for _, at := range in.eps[i].at {
+			if site := s.ix.sites[at.site]; site.Metro == metro {
+				reason := s.orders.inactiveReason(in, &in.eps[i], site.ID)
+				if reason == "" {
+					return nil
+				}
+				list = append(list, fmt.Sprintf("service %s has no eligible endpoint in metro %s: %s", in.ID, metro, reason))
 			}
 		}
 	}

@@ -67,3 +67,14 @@ func TestStatusHasVoteOfOwnSite(t *testing.T) {
 		t.Errorf("quorum %v, target %+v; want only a local result", st.HasQuorum, target)
 	}
 }
+
+func TestFailoverToDrainedMetroWarns(t *testing.T) {
+	cfg := bigConfig(1)
+	cfg.Sites[1].Metro = "far"
+	s, now := upState(cfg)
+	drain := policy.Order{Kind: policy.KindDrain, Key: "site/city-b", Author: "ann", Reason: "patching"}
+	p, err := s.PreviewOrder(policy.Order{Kind: policy.KindActiveMetro, Key: "all", Metro: "far", Author: "bob", Reason: "flood", After: &drain}, now)
+	if want := []string{"service s0000 has no eligible endpoint in metro far: site city-b is drained"}; err != nil || !cmp.Equal(p.Warnings, want) {
+		t.Errorf("warnings %q, %v; want %q", p.Warnings, err, want)
+	}
+}
