@@ -17,7 +17,7 @@ func TestViewersLeaveNoGoroutine(t *testing.T) {
 	const viewers, token = 50, "0123456789abcdef0123456789abcdef"
 	r := newRig(t)
 	r.write("tokens", token+" read wall\n")
-	transport, address := r.writeCertificate()
+	client, address := r.writeCertificate()
 	r.extra = fmt.Sprintf("api: {listen: %q, tls: {cert_file: tls.crt, key_file: tls.key}, tokens_file: tokens}\n", address)
 	r.writeConfig()
 	r.start()
@@ -30,7 +30,7 @@ func TestViewersLeaveNoGoroutine(t *testing.T) {
 		}
 		request.Header.Set("Authorization", "Bearer "+token)
 		request.Close = true
-		response, err := transport.RoundTrip(request)
+		response, err := client.Do(request)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -40,7 +40,10 @@ func TestViewersLeaveNoGoroutine(t *testing.T) {
 		t.Fatalf("found %d goroutines for %d viewers", n, viewers)
 	}
 	leave()
-	eventually(t, "no goroutine of a viewer remains", func() bool { return viewerGoroutines(t) == 0 })
+	eventually(t, "no goroutine of a viewer remains", func() bool {
+		client.CloseIdleConnections() // it can keep one despite request.Close
+		return viewerGoroutines(t) == 0
+	})
 }
 
 // viewerGoroutines counts the goroutines of HTTP/2 connections, and those that the dashboard's handlers run or start.
@@ -59,7 +62,7 @@ func viewerGoroutines(t *testing.T) (n int) {
 
 // writeCertificate writes tls.crt and tls.key. It returns an HTTP/2 client that trusts them, and a
 // free address for which they are valid.
-func (r *rig) writeCertificate() (http.RoundTripper, string) {
+func (r *rig) writeCertificate() (*http.Client, string) {
 	r.t.Helper()
 	source := httptest.NewUnstartedServer(nil)
 	source.EnableHTTP2 = true
@@ -71,5 +74,5 @@ func (r *rig) writeCertificate() (http.RoundTripper, string) {
 	}
 	r.write("tls.key", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	r.write("tls.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: source.Certificate().Raw})))
-	return source.Client().Transport, source.Listener.Addr().String()
+	return source.Client(), source.Listener.Addr().String()
 }
