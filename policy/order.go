@@ -65,9 +65,10 @@ type Order struct {
 	// Key depends on Kind, see there. It is service/SERVICE or all for active-metro. For block,
 	// SITE means this node and that site.
 	Key        string
-	Clear      bool     // end the order: override clear, undrain, site readmit, cluster unblock
-	Sites      []SiteID // for site-lost: several sites instead of Key
-	Metro      MetroID  // for active-metro: the destination
+	Clear      bool        // end the order: override clear, undrain, site readmit, cluster unblock
+	Sites      []SiteID    // for site-lost: several sites instead of Key
+	Metro      MetroID     // for active-metro: the destination
+	Services   []ServiceID // for active-metro: limits the key all to these services; nil for no limit
 	Override   *Override
 	ReturnTo   SiteID // for return: site of the endpoint; "" for the first endpoint that waits for its return
 	GateOpen   bool

@@ -190,8 +190,8 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 	if err != nil {
 		return form, err
 	}
-	// The name comes from the address, so it must not reach a command unchecked.
-	if !slices.ContainsFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan }) {
+	i := slices.IndexFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan })
+	if i < 0 { // the name comes from the URL, so it must not reach a command unchecked
 		return form, fmt.Errorf("%w: there is no plan %q", api.ErrNotFound, q.Plan)
 	}
 	forecast, err := d.backend.DryRunPlan(ctx, q)
@@ -204,7 +204,7 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 		form.Problem, form.Warn, form.Remedy = "The run can't start because of the obstacles below.", forecast.Obstacles, run.DryRunCommand()
 		return form, nil
 	}
-	effect := d.previewRun(ctx, caller, s, forecast)
+	effect := d.previewRun(ctx, caller, s, forecast, s.plans.Plans[i].Services)
 	s.describeEffect(&form, effect)
 	form.Digest = api.EffectDigest(effect)
 	form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", summary.Join(forecast.From), forecast.To, form.Effect)
@@ -220,8 +220,8 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 }
 
 // previewRun returns the effect of the orders that a run gives for its services.
-func (d *Dashboard) previewRun(ctx context.Context, caller api.Caller, s *state, f plan.Forecast) policy.Preview {
-	order := policy.Order{Kind: policy.KindActiveMetro, Author: caller.Author}
+func (d *Dashboard) previewRun(ctx context.Context, caller api.Caller, s *state, f plan.Forecast, services []policy.ServiceID) policy.Preview {
+	order := policy.Order{Kind: policy.KindActiveMetro, Key: "all", Services: services, Author: caller.Author}
 	if len(f.Lost) > 0 { // this suspends overrides to these sites
 		order.After = &policy.Order{Kind: policy.KindSiteLost, Sites: f.Lost, Author: caller.Author, Reason: "dry run"}
 	}
@@ -230,24 +230,11 @@ func (d *Dashboard) previewRun(ctx context.Context, caller api.Caller, s *state,
 			order.Metro = site.Metro
 		}
 	}
-	var all policy.Preview
-	for _, p := range s.plans.Plans {
-		for _, service := range p.Services {
-			if p.Name != f.Plan {
-				continue
-			}
-			order.Key = "service/" + string(service)
-			result, err := d.backend.Order(ctx, order, api.OrderOptions{DryRun: true})
-			if err != nil {
-				result.Preview.Warnings = append(result.Preview.Warnings, sentence(api.ToError(err).Detail))
-			}
-			all.Names = append(all.Names, result.Preview.Names...)
-			all.Warnings = append(all.Warnings, result.Preview.Warnings...)
-		}
+	result, err := d.backend.Order(ctx, order, api.OrderOptions{DryRun: true})
+	if err != nil {
+		result.Preview.Warnings = append(result.Preview.Warnings, sentence(api.ToError(err).Detail))
 	}
-	slices.Sort(all.Warnings)
-	all.Warnings = slices.Compact(all.Warnings) // many services have the same ones
-	return all
+	return result.Preview
 }
 
 // questionForm returns the form that answers the question of a run.

@@ -78,3 +78,19 @@ func TestFailoverToDrainedMetroWarns(t *testing.T) {
 		t.Errorf("warnings %q, %v; want %q", p.Warnings, err, want)
 	}
 }
+
+// The dry run of a plan shows its own services, with their answers before the first of both orders.
+func TestPreviewOfAPlan(t *testing.T) {
+	cfg := bigConfig(3)
+	cfg.Services[1].Endpoints = cfg.Services[1].Endpoints[:2]
+	cfg.Sites[1].Metro = "far"
+	s, now := upState(cfg)
+	first := policy.Order{Kind: policy.KindOverride, Key: "service/s0001", Override: &policy.Override{Site: "city-b"}, Author: "ann", Reason: "test"}
+	p, err := s.PreviewOrder(policy.Order{
+		Kind: policy.KindActiveMetro, Key: "all", Services: []policy.ServiceID{"s0001"}, Metro: "far", Author: "ann", Reason: "test", After: &first,
+	}, now)
+	want := []policy.PreviewName{{Name: "s0001.example.", Service: "s0001", Before: "10.0.0.1 (city-a, up)", After: "10.1.0.1 (city-b, up)", Changed: true}}
+	if diff := cmp.Diff(want, p.Names); err != nil || diff != "" {
+		t.Errorf("%v (-want +got):\n%s", err, diff)
+	}
+}
