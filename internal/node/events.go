@@ -173,7 +173,9 @@ func (g *eventLog) observeMoves(decision policy.Status) {
 }
 
 // lastMove returns the time of the newest move in a group.
-func lastMove(services []policy.ServiceStatus) time.Time { return services[len(services)-1].Moved }
+func lastMove(services []policy.ServiceStatus) time.Time {
+	return slices.MaxFunc(services, func(a, b policy.ServiceStatus) int { return a.Moved.Compare(b.Moved) }).Moved
+}
 
 func moveEvent(services []policy.ServiceStatus) api.Event {
 	e := api.Event{At: services[0].Moved, Kind: api.EventFailover, Title: summary.MoveText(services)}

@@ -331,7 +331,7 @@ func (t *notifier) moves(decision policy.Status, sent map[string]policy.Sent) []
 	var list []*event
 	for group, e := range groups {
 		byTime := func(a, b policy.ServiceStatus) int { return a.Moved.Compare(b.Moved) }
-		first, last := slices.MinFunc(services[group], byTime).Moved, slices.MaxFunc(services[group], byTime).Moved
+		first, last := slices.MinFunc(services[group], byTime).Moved, lastMove(services[group])
 		if e.Since = first; decision.Now.Sub(last) < t.delays.raise && decision.Now.Sub(first) < causeTime {
 			continue // more services may follow
 		}
