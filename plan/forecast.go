@@ -21,7 +21,7 @@ type Forecast struct {
 	Request
 	From  []policy.SiteID `json:"from"`
 	To    policy.SiteID   `json:"to"`
-	Lost  []policy.SiteID `json:"lost,omitempty"` // that the run declares lost
+	Lost  []policy.SiteID `json:"lost,omitempty"` // sites that the run declares lost
 	Steps []ForecastStep  `json:"steps"`
 	// Obstacles must be removed before the run can start.
 	Obstacles []string `json:"obstacles"`

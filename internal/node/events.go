@@ -39,14 +39,14 @@ type eventLog struct {
 	lost     map[policy.SiteID]api.Event       // the newest one of each site that became unreachable
 	recent   map[api.Event]time.Time           // events that are not final, and when takeFinal first found them
 	last     time.Time                         // call of observe
-	recovery recoveryEvent                     // the newest one
+	resolved resolvedEvent                     // the newest one
 }
 
-// recoveryEvent is the end of an outage of services.
-type recoveryEvent struct {
+// resolvedEvent is the end of an outage of services.
+type resolvedEvent struct {
 	alarmEvent
-	services []string
-	agreed   bool // a quorum saw the outage
+	services   []string
+	withQuorum bool // this node had quorum during the outage
 }
 
 type alarmEvent struct {
@@ -64,13 +64,13 @@ type savedEvents struct {
 
 // seenProblem is a problem, or one object with it, that this node sees.
 type seenProblem struct {
-	Since    time.Time `json:"since"` // it began, or got worse
-	First    time.Time `json:"first"` // call of observe with it
-	Stage    int       `json:"stage"`
-	Known    bool      `json:"known"` // there is an event for it, or for its cause
-	last     time.Time // call of observe with it
-	observed bool      // by this process, so that last is its end
-	agreed   bool      // observed with quorum
+	Since      time.Time `json:"since"` // it began, or got worse
+	First      time.Time `json:"first"` // call of observe with it
+	Stage      int       `json:"stage"`
+	Known      bool      `json:"known"` // there is an event for it, or for its cause
+	last       time.Time // call of observe with it
+	observed   bool      // this process has seen it; otherwise the time of its end is unknown
+	withQuorum bool      // this node had quorum while it saw the problem
 }
 
 func newEventLog() *eventLog {
@@ -238,7 +238,7 @@ func (g *eventLog) observeProblems(view summary.Summary, decision policy.Status)
 				seen.Known = true
 				since = seen.Since
 			}
-			seen.last, seen.observed, seen.agreed = view.Now, true, seen.agreed || decision.HasQuorum
+			seen.last, seen.observed, seen.withQuorum = view.Now, true, seen.withQuorum || decision.HasQuorum
 			g.Problems[item.Key] = seen
 		}
 		if !since.IsZero() && !g.explained(p, view.Now) {
@@ -252,9 +252,9 @@ func (g *eventLog) observeProblems(view summary.Summary, decision policy.Status)
 // endProblems forgets the problems that have been gone for alarmEnd, and adds an event for services
 // that are up again. An outage lasts while this node does not know the health of its service.
 func (g *eventLog) endProblems(view summary.Summary, decision policy.Status) {
-	var recovered []string
+	var resolved []string
 	var at time.Time
-	agreed := false
+	withQuorum := false
 	for key, p := range g.Problems {
 		if view.Now.Sub(p.last) <= alarmEnd || reporterLost(decision, key) {
 			continue
@@ -268,29 +268,29 @@ func (g *eventLog) endProblems(view summary.Summary, decision policy.Status) {
 				g.Problems[key] = p
 				continue
 			default:
-				recovered, at, agreed = append(recovered, name), p.last, agreed || p.agreed
+				resolved, at, withQuorum = append(resolved, name), p.last, withQuorum || p.withQuorum
 			}
 		}
 		delete(g.Problems, key)
 		g.changed = true
 	}
-	if len(recovered) > 0 {
-		g.addRecovery(recovered, at, view.Now, agreed)
+	if len(resolved) > 0 {
+		g.addResolved(resolved, at, view.Now, withQuorum)
 	}
 }
 
-// addRecovery adds one event for services that are up again. It replaces the one of a few seconds ago.
-// The event stays on this node unless a quorum saw the outage: the node may have been cut off.
-func (g *eventLog) addRecovery(services []string, at, now time.Time, agreed bool) {
-	if before := g.recovery; now.Sub(before.added) < causeTime {
+// addResolved adds one event for services that are up again. It replaces the one of a few seconds ago.
+// The event stays on this node if it never had quorum during the outage: it may have been cut off.
+func (g *eventLog) addResolved(services []string, at, now time.Time, withQuorum bool) {
+	if before := g.resolved; now.Sub(before.added) < causeTime {
 		g.remove(before.Event)
-		services, agreed = append(services, before.services...), agreed || before.agreed
+		services, withQuorum = append(services, before.services...), withQuorum || before.withQuorum
 	}
 	slices.Sort(services)
-	e := api.Event{At: at, Kind: api.EventResolved, Title: summary.RecoveryText(services)}
-	g.recovery = recoveryEvent{alarmEvent{e, now}, services, agreed}
+	e := api.Event{At: at, Kind: api.EventResolved, Title: summary.ResolvedText(services)}
+	g.resolved = resolvedEvent{alarmEvent{e, now}, services, withQuorum}
 	g.add(e)
-	if !agreed {
+	if !withQuorum {
 		delete(g.recent, e)
 	}
 }

@@ -43,7 +43,7 @@ func MoveText(services []policy.ServiceStatus) string {
 	return text
 }
 
-// RecoveryText describes the end of an outage: "shop is no longer down".
-func RecoveryText(services []string) string {
+// ResolvedText describes the end of an outage: "shop is no longer down".
+func ResolvedText(services []string) string {
 	return fmt.Sprintf("%s %s no longer down", shorten(services), pick(len(services), "is", "are"))
 }

@@ -231,12 +231,16 @@ func (v *view) cell(service policy.ServiceID, ep *policy.EndpointStatus, site po
 func localHealth(t policy.TargetStatus) policy.HealthState { return cmp.Or(t.Own, t.Local) }
 
 // decisiveTarget returns the target that determines the health of an endpoint without quorum: the
-// worst one, or the best one if any may be up. Targets without a result come last.
+// worst one, or with AnyUp the best one. It is the zero value if no target has a result.
 func decisiveTarget(at policy.EndpointSiteStatus) (decisive policy.TargetStatus) {
+	sufficient := policy.Down
+	if at.AnyUp {
+		sufficient = policy.Up
+	}
 	for _, t := range at.Targets {
-		switch health := localHealth(t); {
-		case health == policy.Unknown:
-		case (health == policy.Up) == at.AnyUp:
+		switch localHealth(t) {
+		case policy.Unknown:
+		case sufficient:
 			return t
 		default:
 			decisive = t

@@ -50,8 +50,8 @@ func (s *state) waitingFor(site policy.SiteID) int {
 	return n
 }
 
-// endpoint returns the health of an endpoint. Without quorum, it has the results of this site for
-// each of the endpoint's sites, like the row of the service.
+// endpoint returns the lines about the health of an endpoint. Without quorum, they have the local
+// check results, like the row of the service.
 func (s *state) endpoint(svc summary.Service, ep policy.EndpointStatus) []endpointData {
 	line := func(sites, state string, since time.Time, reason string) endpointData {
 		if !since.IsZero() {

@@ -178,7 +178,7 @@ func milliseconds(d time.Duration) string {
 	return fmt.Sprintf("%.2g ms", ms)
 }
 
-// downAt returns the number of services that are answered with an endpoint of a site that is down.
+// downAt returns the number of services whose answer has a failed endpoint at the site.
 func (s *state) downAt(site policy.SiteID) (n int) {
 	for _, svc := range s.Summary.Services {
 		if slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool {
