@@ -45,7 +45,7 @@ func (v *view) overrideProblem(o policy.OverrideStatus) Problem {
 		}
 		services = append(services, s)
 		works = works && !slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Answered && c.State != Up })
-		fallback = fallback && v.decides() && slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.State == Up && v.site(c.Site).Metro == s.Metro })
+		fallback = fallback && v.decides() && v.inMetro(s, func(c Cell) bool { return c.State == Up })
 	}
 	p := Problem{Key: "order/override/" + o.Key, Level: Warning, Since: o.Given, Command: explain(services)}
 	subject, at := "The override of "+object(o.Key), o.Expires.UTC().Format(clockFormat)

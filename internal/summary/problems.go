@@ -334,8 +334,10 @@ func (v *view) downServices() []Problem {
 		p.Title = fmt.Sprintf("%d of %d services are %s", len(down), len(v.services), state)
 	}
 	p.Text = sentence(p.Text, "The last answers stay in DNS.")
-	if p.next = v.rescue(down); p.next == nil {
-		p.Command = explain(down)
+	p.next, p.Command = v.rescue(down), explain(down) // New replaces the command if there is an order
+	if c := v.drainedStandby(down[0]); c != nil && p.next == nil && len(v.rejected) == 0 {
+		p.next = &policy.Order{Kind: policy.KindDrain, Key: c.drain.Key, Clear: true}
+		p.Text = sentence(p.Text, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
 	}
 	if len(v.rejected) > 0 {
 		p.Text = sentence(p.Text, fmt.Sprintf("%s runs, but its messages are rejected: repair that first.", Join(v.rejected)))
@@ -345,9 +347,6 @@ func (v *view) downServices() []Problem {
 	}
 	if p.movesTraffic() {
 		p.Text = sentence(p.Text, v.orderEffect(*p.next, down))
-	}
-	if c := v.drainedStandby(down[0]); c != nil && p.next != nil && p.next.Kind == policy.KindDrain && p.next.Key == c.drain.Key {
-		p.Text = sentence(p.Text, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
 	}
 	if p.next != nil && p.next.Kind == policy.KindActiveMetro {
 		p.Text = sentence(p.Text, "Pharos never moves traffic to another metro by itself.")
@@ -383,35 +382,35 @@ func (v *view) rescue(down []Service) *policy.Order {
 	all := func(does func(s Service) bool) bool {
 		return !slices.ContainsFunc(down, func(s Service) bool { return !does(s) })
 	}
-	has := func(s Service, is func(c Cell) bool) bool {
-		return slices.ContainsFunc(s.Cells, func(c Cell) bool { return v.site(c.Site).Metro == s.Metro && is(c) })
-	}
 	first := down[0]
 	if len(v.rejected) > 0 {
 		return nil // these nodes know whether their site works
 	}
 	if all(func(s Service) bool {
-		return s.override != "" && has(s, func(c Cell) bool { return c.State == Up })
+		return s.override != "" && v.inMetro(s, func(c Cell) bool { return c.State == Up })
 	}) {
 		return &policy.Order{Kind: policy.KindOverride, Key: first.override, Clear: true}
 	}
 	for _, drained := range first.Cells {
 		if drained.drain != nil && all(func(s Service) bool {
-			return has(s, func(c Cell) bool { return c.drain == drained.drain && c.healthy })
+			return v.inMetro(s, func(c Cell) bool { return c.drain == drained.drain && c.healthy })
 		}) {
 			return &policy.Order{Kind: policy.KindDrain, Key: drained.drain.Key, Clear: true}
 		}
 	}
 	for _, up := range first.Cells {
-		if !v.decides() && up.State == Up && all(func(s Service) bool { return has(s, func(c Cell) bool { return c.Site == up.Site && c.State == Up }) }) {
+		if !v.decides() && up.State == Up && all(func(s Service) bool {
+			return v.inMetro(s, func(c Cell) bool { return c.Site == up.Site && c.State == Up })
+		}) {
 			return &policy.Order{Kind: policy.KindOverride, Key: v.scope(down, func(s Service) bool { return hasSite(s, up.Site) }), Override: &policy.Override{Site: up.Site}}
 		}
 	}
-	failover := v.rescueFailover(down)
-	if c := v.drainedStandby(first); c != nil && failover == nil {
-		return &policy.Order{Kind: policy.KindDrain, Key: c.drain.Key, Clear: true}
-	}
-	return failover
+	return v.rescueFailover(down)
+}
+
+// inMetro reports whether a service has a matching endpoint in its active metro.
+func (v *view) inMetro(s Service, matches func(c Cell) bool) bool {
+	return slices.ContainsFunc(s.Cells, func(c Cell) bool { return v.site(c.Site).Metro == s.Metro && matches(c) })
 }
 
 func hasSite(s Service, site policy.SiteID) bool {

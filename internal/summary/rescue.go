@@ -12,7 +12,7 @@ import (
 // is none. A failover that helps only some must not move one that has a healthy endpoint nearby.
 func (v *view) rescueFailover(down []Service) *policy.Order {
 	healthyInMetro := func(s Service) bool {
-		return slices.ContainsFunc(s.Cells, func(c Cell) bool { return v.site(c.Site).Metro == s.Metro && c.healthy && c.State != Lost })
+		return v.inMetro(s, func(c Cell) bool { return c.healthy && c.State != Lost })
 	}
 	var best *policy.Order
 	most := 0
