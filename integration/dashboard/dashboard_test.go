@@ -279,6 +279,9 @@ func TestRunOfAPlan(t *testing.T) {
 	b.shows("#dialog h2", "The run is in progress")
 	d.until("the answer is remote", func() bool { return d.dig("127.0.0.3") == "127.0.3.1" })
 	b.shows("#plans", "last run: failover")
+	if steps := d.pharos("plan", "status", "--node", "edge-r"); !strings.Contains(steps, "remote has all data that reached it") {
+		t.Errorf("the run does not say that data may be missing: %s", steps)
+	}
 }
 
 // tabTo presses the tabulator key until an element has the focus.

@@ -64,6 +64,9 @@ func (d *demo) oneCause(services int) {
 	b.shows("#verdict", fmt.Sprintf("All %d services are up", services))
 	// A hidden tab has no stream. Headless tabs are never hidden by themselves.
 	eval[bool](b, "Object.defineProperty(document, 'hidden', {value: true}) && document.dispatchEvent(new Event('visibilitychange'))")
+	if title := eval[string](b, "document.title"); title != "Pharos" {
+		d.t.Errorf("a hidden tab is not live, but has the title %q", title)
+	}
 }
 
 // TestTenTabs shows a failover to more visible tabs than a browser has HTTP/1.1 connections to one host.

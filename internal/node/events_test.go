@@ -159,3 +159,20 @@ func TestEndOfAnOutage(t *testing.T) {
 		t.Errorf("after a restart (-want +got):\n%s", diff)
 	}
 }
+
+func TestEndOfAnOutageWithQuorumIsRecorded(t *testing.T) {
+	noon := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
+	g := newEventLog()
+	var final []api.Event
+	for s := range 90 {
+		view := summary.Summary{Now: noon.Add(time.Duration(s) * time.Second), Services: []summary.Service{{Service: "shop"}}}
+		if s < 10 {
+			view.Problems = []summary.Problem{{Key: "down", Items: []summary.Item{{Key: "down/shop"}}}}
+		}
+		g.observe(view, policy.Status{HasQuorum: true})
+		final = append(final, g.takeFinal()...)
+	}
+	if len(final) != 2 || final[1].Title != "shop is no longer down" {
+		t.Errorf("found %+v for the audit, expected the outage and its end", final)
+	}
+}

@@ -2,6 +2,7 @@ package summary
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/scloudstack/pharos/policy"
@@ -34,5 +35,17 @@ func TestNextStepOfAnOverride(t *testing.T) {
 		if i := slices.IndexFunc(list, func(p Problem) bool { return p.Key == "order/override/all" }); i < 0 || list[i].Command != tc.want {
 			t.Errorf("%s: found %+v, expected %s", name, list, tc.want)
 		}
+	}
+}
+
+// Without quorum, the end of an override would restore a frozen answer that may be down.
+func TestOverrideStaysWithoutQuorum(t *testing.T) {
+	st := threeSites(1)
+	st.HasQuorum = false
+	st.Overrides, st.Services[0].Names[0].Override = []policy.OverrideStatus{{Key: "all", Problem: "it takes no traffic"}}, "all"
+	answerWith(&st, 2)
+	fail(&st, "city-a", "no answer")
+	if all := commands(New(st, nil)); strings.Contains(all, "override clear") {
+		t.Errorf("commands:\n%s", all)
 	}
 }

@@ -59,6 +59,14 @@ func TestVerdictWithoutQuorum(t *testing.T) {
 	}
 }
 
+func TestUnknownHealthAtALostSite(t *testing.T) {
+	st := threeSites(1)
+	st.Sites[0].Lost, st.Services[0].Endpoints[0].Health = true, policy.Unknown
+	if v := New(st, nil).Verdict; v.Title != "The health of s000 is unknown" {
+		t.Errorf("found %+v, expected unknown health", v)
+	}
+}
+
 func TestSiteLostKeepsTheAgeOfAnOutage(t *testing.T) {
 	st := threeSites(1)
 	fail(&st, "city-a", "no answer")

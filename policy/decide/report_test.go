@@ -94,3 +94,19 @@ func TestPreviewOfAPlan(t *testing.T) {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
 	}
 }
+
+func TestStatusHasAnyUp(t *testing.T) {
+	cfg := bigConfig(1)
+	eps := cfg.Services[0].Endpoints
+	eps[0].At[0].AnyUp = true
+	eps[2].At = append(eps[2].At, policy.EndpointSite{Site: "city-b", Targets: eps[1].At[0].Targets, AnyUp: true})
+	s, now := upState(cfg)
+	for _, ep := range s.Status(now).Services[0].Endpoints {
+		for _, site := range ep.Sites {
+			want := ep.Endpoint == eps[0].ID || ep.Endpoint == eps[2].ID && site == "city-b"
+			if ep.At(site).AnyUp != want {
+				t.Errorf("%s at %s: AnyUp is not %v", ep.Endpoint, site, want)
+			}
+		}
+	}
+}
