@@ -129,13 +129,13 @@ func (s *Server) Run(ctx context.Context) error {
 	select {
 	case <-s.ready:
 		s.mu.Unlock()
-		return errors.New("dns: already run")
+		return errors.New("already run")
 	default:
 	}
 	fresh, err := openListeners(s.cfg, nil)
 	if err != nil {
 		s.mu.Unlock()
-		return fmt.Errorf("dns: %w", err)
+		return err
 	}
 	s.listeners, s.running = fresh, true
 	for _, l := range fresh {

@@ -547,7 +547,7 @@ func TestFailingPart(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	err = n.Run(ctx)
-	if err == nil || ctx.Err() != nil || !strings.HasPrefix(err.Error(), "dns: ") || !strings.Contains(err.Error(), r.listen) {
+	if err == nil || ctx.Err() != nil || !strings.HasPrefix(err.Error(), "dns: udp ") || !strings.Contains(err.Error(), r.listen) {
 		t.Errorf("the node ended with %v", err)
 	}
 	// The folder is free again.
