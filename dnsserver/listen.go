@@ -36,8 +36,11 @@ type udpGroup struct {
 	wg     sync.WaitGroup
 }
 
-// openListener opens all sockets of an address. alone demands that nobody has
-// the address yet, which SO_REUSEPORT would not tell.
+// openListener opens all sockets of an address. With alone, it fails if the address is in use: the
+// first socket of each protocol then gets SO_REUSEPORT only after its bind.
+//
+// A separate socket can't test the address. A child process, such as that of a health check, keeps
+// a copy of it between fork and exec, and this copy would block the real sockets.
 func openListener(at netip.AddrPort, cfg Config, alone bool) (*listener, error) {
 	const tries = 16 // a free TCP port may be taken for UDP
 	for try := 1; ; try++ {
@@ -49,38 +52,27 @@ func openListener(at netip.AddrPort, cfg Config, alone bool) (*listener, error) 
 }
 
 func openOnce(at netip.AddrPort, cfg Config, alone bool) (*listener, error) {
-	if alone && at.Port() != 0 {
-		probe, err := listenTCP(at, false)
-		if err != nil {
-			return nil, err
-		}
-		probe.Close()
-	}
-	ln, err := listenTCP(at, true)
+	ln, err := listenTCP(at, alone)
 	if err != nil {
 		return nil, err
 	}
 	bound := netip.AddrPortFrom(at.Addr(), uint16(ln.Addr().(*net.TCPAddr).Port))
 	l := &listener{at: at, bound: bound, tcp: &tcpListener{Listener: ln, stop: make(chan struct{}), done: make(chan struct{})}}
-	if alone {
-		err = probeUDP(bound)
-	}
-	if err == nil {
-		l.udp, err = openGroup(bound, cfg)
-	}
-	if err != nil {
+	if l.udp, err = openGroup(bound, cfg, alone); err != nil {
 		ln.Close()
 		return nil, err
 	}
 	return l, nil
 }
 
-func listenTCP(at netip.AddrPort, share bool) (net.Listener, error) {
+func listenTCP(at netip.AddrPort, alone bool) (net.Listener, error) {
 	network := "tcp4"
 	if at.Addr().Is6() {
 		network = "tcp6"
 	}
-	lc := net.ListenConfig{Control: bindOptions(share)}
+	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
+		return control(c, func(fd int) error { return setBindOptions(fd, alone) })
+	}}
 	lc.SetMultipathTCP(false)
 	ln, err := lc.Listen(context.Background(), network, at.String())
 	if errors.Is(err, fs.ErrPermission) && at.Port() < 1024 {
@@ -88,6 +80,14 @@ func listenTCP(at netip.AddrPort, share bool) (net.Listener, error) {
 			"run 'sudo setcap cap_net_bind_service,cap_net_raw,cap_net_admin+ep %s', or use the systemd unit", at, err, executable())
 	}
 	if err != nil {
+		return nil, fmt.Errorf("tcp %v: %w", at, err)
+	}
+	c, err := ln.(*net.TCPListener).SyscallConn()
+	if err == nil {
+		err = control(c, sharePort)
+	}
+	if err != nil {
+		ln.Close()
 		return nil, fmt.Errorf("tcp %v: %w", at, err)
 	}
 	return ln, nil
@@ -102,40 +102,32 @@ func executable() string {
 	return path
 }
 
-// bindOptions returns a net.ListenConfig.Control that allows an address which the host does not
-// have yet (IP_FREEBIND works for IPv6 too) and, with share, one that has other sockets.
-func bindOptions(share bool) func(string, string, syscall.RawConn) error {
-	return func(_, _ string, c syscall.RawConn) (err error) {
-		if cerr := c.Control(func(fd uintptr) {
-			err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1)
-			if err == nil && share {
-				err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1)
-			}
-		}); cerr != nil {
-			return cerr
-		}
+// control calls f with the file descriptor of a socket.
+func control(c syscall.RawConn, f func(fd int) error) (err error) {
+	if cerr := c.Control(func(fd uintptr) { err = f(int(fd)) }); cerr != nil {
+		return cerr
+	}
+	return err
+}
+
+// setBindOptions allows an address that the host does not have yet (IP_FREEBIND works for IPv6
+// too). Without alone, it also allows an address that has other sockets.
+func setBindOptions(fd int, alone bool) error {
+	if err := unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_FREEBIND, 1); err != nil || alone {
 		return os.NewSyscallError("setsockopt", err)
 	}
+	return sharePort(fd)
 }
 
-// probeUDP returns an error if another program has the address.
-func probeUDP(at netip.AddrPort) error {
-	network := "udp4"
-	if at.Addr().Is6() {
-		network = "udp6"
-	}
-	lc := net.ListenConfig{Control: bindOptions(false)}
-	c, err := lc.ListenPacket(context.Background(), network, at.String())
-	if err != nil {
-		return fmt.Errorf("udp %v: %w", at, err)
-	}
-	return c.Close()
+// sharePort lets a socket share its address with other sockets of the same user.
+func sharePort(fd int) error {
+	return os.NewSyscallError("setsockopt", unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1))
 }
 
-func openGroup(at netip.AddrPort, cfg Config) (*udpGroup, error) {
+func openGroup(at netip.AddrPort, cfg Config, alone bool) (*udpGroup, error) {
 	g := &udpGroup{at: at, stop: -1}
-	for range cfg.Threads {
-		fd, err := openUDP(at, cfg.EDNSSize)
+	for i := range cfg.Threads {
+		fd, err := openUDP(at, cfg.EDNSSize, alone && i == 0)
 		if err != nil {
 			g.closeAll()
 			return nil, err

@@ -26,7 +26,7 @@ func TestPort53WithoutCapability(t *testing.T) {
 			failed <- err
 			return
 		}
-		_, err := listenTCP(netip.MustParseAddrPort("127.0.0.1:53"), false)
+		_, err := listenTCP(netip.MustParseAddrPort("127.0.0.1:53"), true)
 		failed <- err
 	}()
 	if err := <-failed; err == nil || !strings.Contains(err.Error(), "need the capability CAP_NET_BIND_SERVICE: run 'sudo setcap") {

@@ -3,10 +3,12 @@ package dnsserver
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -15,6 +17,7 @@ import (
 	"github.com/miekg/dns"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/zones"
 )
@@ -404,5 +407,63 @@ func TestRunRefusesTakenPort(t *testing.T) {
 	}
 	if err := s.Run(t.Context()); err == nil {
 		t.Error("two servers share a port")
+	}
+}
+
+// TestListenWhileProgramsStart checks that a child process, such as that of a health check, does not
+// make a free address look taken. A child has copies of all sockets between fork and exec.
+func TestListenWhileProgramsStart(t *testing.T) {
+	port := serve(t, Config{Listen: loopback[:1]}, Data{}).Addrs()[0].Port()
+	var programs sync.WaitGroup
+	t.Cleanup(programs.Wait)
+	for range 4 {
+		programs.Go(func() {
+			for t.Context().Err() == nil {
+				if err := exec.Command("/bin/true").Run(); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	address := netip.MustParseAddr("127.53.0.0")
+	for range 500 {
+		address = address.Next()
+		l, err := openListener(netip.AddrPortFrom(address, port), Config{Threads: 1}, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.discard()
+	}
+}
+
+// TestEverySocketReceives checks that the kernel spreads queries over all UDP sockets, including the
+// first, which gets SO_REUSEPORT after its bind. A second group must not take the address.
+func TestEverySocketReceives(t *testing.T) {
+	cfg := Config{Threads: 4}
+	for _, at := range loopback {
+		l, err := openListener(at, cfg, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.discard()
+		if _, err := openGroup(l.bound, cfg, true); !errors.Is(err, unix.EADDRINUSE) {
+			t.Errorf("%v: found the error %v for a second group, expected EADDRINUSE", l.bound, err)
+		}
+		for range 200 { // each from another port
+			c, err := net.Dial("udp", l.bound.String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = c.Write(packed(t, "www.example.", dns.TypeA))
+			if err := errors.Join(err, c.Close()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i, fd := range l.udp.fds {
+			if _, _, err := unix.Recvfrom(fd, make([]byte, 512), unix.MSG_DONTWAIT); err != nil {
+				t.Errorf("%v: socket %d has no query: %v", l.bound, i, err)
+			}
+		}
 	}
 }

@@ -29,8 +29,9 @@ const (
 	sampleEvery = 32
 )
 
-// openUDP opens one socket of a group that shares the address.
-func openUDP(at netip.AddrPort, size uint16) (fd int, err error) {
+// openUDP opens one socket of a group that shares the address. With alone, it fails if the
+// address is in use.
+func openUDP(at netip.AddrPort, size uint16, alone bool) (fd int, err error) {
 	family := unix.AF_INET
 	if at.Addr().Is6() {
 		family = unix.AF_INET6
@@ -39,16 +40,19 @@ func openUDP(at netip.AddrPort, size uint16) (fd int, err error) {
 	if err != nil {
 		return -1, fmt.Errorf("udp %v: %w", at, os.NewSyscallError("socket", err))
 	}
-	if err := setUpUDP(fd, at, size); err != nil {
+	if err := setUpUDP(fd, at, size, alone); err != nil {
 		unix.Close(fd)
 		return -1, fmt.Errorf("udp %v: %w", at, err)
 	}
 	return fd, nil
 }
 
-func setUpUDP(fd int, at netip.AddrPort, size uint16) error {
+func setUpUDP(fd int, at netip.AddrPort, size uint16, alone bool) error {
+	if err := setBindOptions(fd, alone); err != nil {
+		return err
+	}
 	type option struct{ level, name, value int }
-	set := []option{{unix.SOL_SOCKET, unix.SO_REUSEPORT, 1}, {unix.IPPROTO_IP, unix.IP_FREEBIND, 1}}
+	var set []option
 	if at.Addr().Is4() {
 		if at.Addr().IsUnspecified() {
 			set = append(set, option{unix.IPPROTO_IP, unix.IP_PKTINFO, 1})
@@ -81,7 +85,10 @@ func setUpUDP(fd int, at netip.AddrPort, size uint16) error {
 	if err != nil {
 		return err
 	}
-	return os.NewSyscallError("bind", unix.Bind(fd, sa))
+	if err := unix.Bind(fd, sa); err != nil {
+		return os.NewSyscallError("bind", err)
+	}
+	return sharePort(fd)
 }
 
 // setFragments says, for answers of that size at most, whether they may be sent
