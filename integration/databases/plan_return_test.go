@@ -37,12 +37,17 @@ func (e engineOfPlan) returnFrom(c *cluster, kind, site, back string) {
 	writes := startLoad(e.t, "return-"+kind, 20, e.followDNS())
 	writes.more(e.t)
 	reached := c.setHook("fence", waitingHook)
-	ended := make(chan struct{})
+	ended := make(chan string, 1)
 	go func() {
-		defer close(ended)
-		_, _ = c.pharos(site, "", kind, "to-remote", "--reason", "CHG-1") // it is replaced
+		out, _ := c.pharos(site, "", kind, "to-remote", "--reason", "CHG-1") // it is replaced
+		ended <- out
 	}()
-	eventually(e.t, reached)
+	eventually(e.t, func() error {
+		if len(ended) > 0 {
+			e.t.Fatalf("the %s ended before its fence:\n%s", kind, <-ended)
+		}
+		return reached()
+	})
 	c.serveApplication(site, http.StatusServiceUnavailable)
 	c.touch("go")
 	eventually(e.t, func() error {

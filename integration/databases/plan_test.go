@@ -213,10 +213,14 @@ func (c *cluster) must(site, input string, args ...string) string {
 	return out
 }
 
-// ready waits until the dry run of a plan finds no obstacles.
+// ready waits until the last run, if any, has ended and the dry run of a plan finds no obstacles.
+// A run that still rebuilds replicas can stop one of them right after a successful dry run.
 func (c *cluster) ready(site, kind string, flags ...string) {
 	c.t.Helper()
 	eventually(c.t, func() error {
+		if r, err := c.lastRun(site); err == nil && !r.ended() {
+			return fmt.Errorf("found %+v, expected that the last run has ended", r)
+		}
 		_, err := c.pharos(site, "", append([]string{kind, "to-remote", "--dry-run"}, flags...)...)
 		return err
 	})
