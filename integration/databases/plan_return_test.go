@@ -112,10 +112,7 @@ func (e engineOfPlan) returnToSurvivor(c *cluster) {
 	for _, node := range append(slices.Clone(lost), owner) {
 		c.start(node)
 	}
-	eventually(e.t, func() error {
-		_, err := c.pharos("city-b", "", "site", "readmit", "city-a", "remote", "--reason", "INC-10: dry again")
-		return err
-	})
+	c.readmit("city-b", "city-a", "remote")
 	writes := startLoad(e.t, "survivor", 20, e.at("city-b"))
 	writes.more(e.t)
 	writes.stop()
