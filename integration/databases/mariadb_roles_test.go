@@ -58,7 +58,13 @@ func (m mariadb) missing(l *load, site string) error {
 }
 
 func (m mariadb) rows(site string) []string {
-	return strings.Fields(m.sql(site, "SELECT name FROM shop.acknowledged"))
+	m.t.Helper()
+	var out string
+	eventually(m.t, func() (err error) { // a rebuild restarts the server
+		out, err = m.try(site, "SELECT name FROM shop.acknowledged")
+		return err
+	})
+	return strings.Fields(out)
 }
 
 // inspect returns the condition of a member, which must have no obstacles.
