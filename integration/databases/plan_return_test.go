@@ -34,6 +34,7 @@ func testReturn(t *testing.T, c *cluster, e engineOfPlan) {
 func (e engineOfPlan) returnFrom(c *cluster, kind, site, back string) {
 	e.t.Helper()
 	c.ready(site, kind)
+	e.removeCopies()
 	writes := startLoad(e.t, "return-"+kind, 20, e.followDNS())
 	writes.more(e.t)
 	reached := c.setHook("fence", waitingHook)
@@ -83,6 +84,7 @@ func (e engineOfPlan) returnToSurvivor(c *cluster) {
 		c.must("remote", "", "switchover", "to-remote", "--reason", "CHG-1")
 	}
 	c.ready("city-a", "failback")
+	e.removeCopies()
 	lost := []string{"remote", "city-a"}
 	for _, site := range lost {
 		for network := range networks {

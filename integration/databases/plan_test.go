@@ -289,9 +289,30 @@ func (e engineOfPlan) complete(l *load) {
 // space of the whole server.
 func (e engineOfPlan) lostNothing() {
 	e.t.Helper()
+	if copies := e.copies(); len(copies) > 0 {
+		e.t.Errorf("found the copies %q, expected none", copies)
+	}
+}
+
+// copies returns the directories in which members have kept their data for lost transactions.
+func (e engineOfPlan) copies() (all []string) {
+	e.t.Helper()
 	for _, pattern := range []string{"*.lost-*", "*/data.lost-*"} {
-		if copies, err := filepath.Glob(filepath.Join(e.dir, pattern)); err != nil || len(copies) > 0 {
-			e.t.Errorf("found the copies %q, %v, expected none", copies, err)
+		found, err := filepath.Glob(filepath.Join(e.dir, pattern))
+		if err != nil {
+			e.t.Fatal(err)
+		}
+		all = append(all, found...)
+	}
+	return all
+}
+
+// removeCopies frees the space of the copies. No rebuild may be running.
+func (e engineOfPlan) removeCopies() {
+	e.t.Helper()
+	for _, dir := range e.copies() {
+		if err := os.RemoveAll(dir); err != nil {
+			e.t.Fatal(err)
 		}
 	}
 }
