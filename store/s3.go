@@ -292,7 +292,9 @@ func (b *bucket) Put(ctx context.Context, w Write) (Object, error) {
 	}
 	opt := options(w.Header, w.If)
 	opt.DisableContentSha256 = true // the MD5 protects the content, and its header is signed
-	u, err := b.core.PutObject(ctx, b.name, w.Key, noClose(w.Body), w.Size, base64.StdEncoding.EncodeToString(w.MD5), "", opt)
+	body, release := lend(w.Body)
+	defer release()
+	u, err := b.core.PutObject(ctx, b.name, w.Key, body, w.Size, base64.StdEncoding.EncodeToString(w.MD5), "", opt)
 	if err = b.wrap("write", w.Key, err); err != nil {
 		if w.If != "" && errors.Is(err, ErrNotFound) {
 			err = fmt.Errorf("%w: %w", ErrChanged, err)
@@ -304,14 +306,6 @@ func (b *bucket) Put(ctx context.Context, w Write) (Object, error) {
 		_ = b.core.RemoveObject(ctx, b.name, w.Key, minio.RemoveObjectOptions{VersionID: w.Replaces})
 	}
 	return Object{Key: w.Key, Size: w.Size, ETag: u.ETag, Modified: time.Now(), Version: u.VersionID}, nil
-}
-
-// noClose hides the Close method of a body, which minio-go would call.
-func noClose(r io.Reader) io.Reader {
-	if s, ok := r.(io.ReadSeeker); ok {
-		return struct{ io.ReadSeeker }{s}
-	}
-	return struct{ io.Reader }{r}
 }
 
 func options(header map[string]string, condition string) minio.PutObjectOptions {
@@ -369,7 +363,9 @@ func (b *bucket) PutPart(ctx context.Context, u Upload, p Part, body io.Reader) 
 	if sum, err := hex.DecodeString(p.ETag); err == nil {
 		opt.Md5Base64 = base64.StdEncoding.EncodeToString(sum)
 	}
-	o, err := b.core.PutObjectPart(ctx, b.name, u.Key, u.ID, p.Number, noClose(body), p.Size, opt)
+	body, release := lend(body)
+	defer release()
+	o, err := b.core.PutObjectPart(ctx, b.name, u.Key, u.ID, p.Number, body, p.Size, opt)
 	p.ETag = o.ETag
 	return p, b.wrap("upload a part of", u.Key, err)
 }

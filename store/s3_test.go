@@ -1,10 +1,14 @@
 package store_test
 
 import (
+	"bytes"
 	"crypto/x509"
 	"errors"
+	"io"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -52,4 +56,40 @@ func requestErrors(t *testing.T, settings store.S3) map[string]error {
 	_, errs["stat"] = b.Stat(t.Context(), "absent")
 	_, _, errs["open"] = b.Open(t.Context(), "absent", store.Range{})
 	return errs
+}
+
+// slowEnd is a body that takes a while to report its end, so that the response arrives first.
+type slowEnd struct {
+	io.Reader
+	reading atomic.Bool
+}
+
+func (r *slowEnd) Read(p []byte) (int, error) {
+	r.reading.Store(true)
+	defer r.reading.Store(false)
+	n, err := r.Reader.Read(p)
+	if err == io.EOF {
+		<-time.After(300 * time.Millisecond)
+	}
+	return n, err
+}
+
+// TestBodyIsFreeAfterWriteS3 checks that callers can close a body as soon as its write has returned.
+func TestBodyIsFreeAfterWriteS3(t *testing.T) {
+	const size = 1 << 20
+	bucket := storetest.StartServer(t).Bucket(t, "")
+	upload, err := bucket.StartUpload(t.Context(), "parts", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	body := &slowEnd{Reader: bytes.NewReader(make([]byte, size))}
+	_, err = bucket.Put(t.Context(), store.Write{Key: "whole", Body: body, Size: size})
+	if err != nil || body.reading.Load() {
+		t.Errorf("Put: found the error %v and a running read: %t, expected neither", err, body.reading.Load())
+	}
+	body = &slowEnd{Reader: bytes.NewReader(make([]byte, size))}
+	_, err = bucket.PutPart(t.Context(), upload, store.Part{Number: 1, Size: size}, body)
+	if err != nil || body.reading.Load() {
+		t.Errorf("PutPart: found the error %v and a running read: %t, expected neither", err, body.reading.Load())
+	}
 }
