@@ -126,7 +126,10 @@ func (e engineOfPlan) returnSites(c *cluster, l *load) {
 		return err
 	})
 	writes.stop()
-	c.readmit("remote", "city-a", "city-b")
+	eventually(e.t, func() error {
+		_, err := c.pharos("remote", "", "site", "readmit", "city-a", "city-b", "--reason", "INC-9: power restored")
+		return err
+	})
 	for _, site := range sites[:2] {
 		accepted := max(0, writes.until(site).Sub(reachable[site]))
 		e.t.Logf("%s accepted writes for %v after its return", site, accepted.Round(time.Millisecond))
@@ -178,18 +181,4 @@ func testPromoted(t *testing.T, c *cluster, e engineOfPlan) {
 	}
 	writes := startLoad(t, "promoted", 1, e.at(site))
 	writes.more(t)
-}
-
-// readmit readmits lost sites as soon as a node accepts the order. Nodes that are still starting make
-// the result partial. The order is then in force, and a second one would be rejected.
-func (c *cluster) readmit(node string, lost ...string) {
-	c.t.Helper()
-	eventually(c.t, func() error {
-		out, err := c.pharos(node, "", append([]string{"site", "readmit", "--reason", "power restored"}, lost...)...)
-		if strings.Contains(out, "pharos: partially applied") {
-			c.t.Log(out)
-			return nil
-		}
-		return err
-	})
 }

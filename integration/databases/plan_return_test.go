@@ -1,6 +1,7 @@
 package databases
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"os"
@@ -119,4 +120,32 @@ func (e engineOfPlan) returnToSurvivor(c *cluster) {
 	writes.more(e.t)
 	writes.stop()
 	e.complete(writes)
+}
+
+// readmit gives the order on a node, and waits until no node has a lost site. Nodes that are still
+// starting make the result partial. The order is then in force, and a second one would be rejected.
+func (c *cluster) readmit(node string, lost ...string) {
+	c.t.Helper()
+	eventually(c.t, func() error {
+		out, err := c.pharos(node, "", append([]string{"site", "readmit", "--reason", "INC-10: dry again"}, lost...)...)
+		if strings.Contains(out, "pharos: partially applied") {
+			c.t.Log(out)
+			return nil
+		}
+		return err
+	})
+	type site struct{ State string }
+	for node := range c.nodes {
+		eventually(c.t, func() error {
+			var list []site
+			out, err := c.pharos(node, "", "site", "list", "-o", "json")
+			if err == nil {
+				err = json.Unmarshal([]byte(out), &list)
+			}
+			if err == nil && (len(list) == 0 || slices.Contains(list, site{"lost"})) {
+				err = fmt.Errorf("%s: found %s, expected no lost site", node, out)
+			}
+			return err
+		})
+	}
 }
