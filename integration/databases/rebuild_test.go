@@ -1,0 +1,60 @@
+package databases
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestRebuildWithPreallocatedLog rebuilds former primaries whose pg_wal begins with an empty segment. pg_waldump reads
+// the first file that it finds there, unless it gets the name of a segment.
+func TestRebuildWithPreallocatedLog(t *testing.T) {
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	o := &operator{postgres: p}
+	p.preallocateLog("city-a", 1)
+	o.switchover("city-a", "remote")
+	if copies := p.copies("*"); len(copies) > 0 {
+		t.Errorf("found the copies %s, expected none because no transaction was lost", copies)
+	}
+
+	// The lost transaction is in a later segment than the promotion.
+	p.sql("city-a", "SELECT pg_promote()")
+	p.sql("remote", "SET synchronous_commit = local; SELECT pg_switch_wal(); INSERT INTO t DEFAULT VALUES")
+	p.preallocateLog("remote", 2)
+	script, out := p.startRebuild("remote", "10.1.0.1:5432")
+	if err := script.How(); err != nil || strings.Contains(out.String(), "Copying all data") {
+		t.Fatalf("found %v, expected a rewind:\n%s", err, out)
+	}
+	if copies := p.copies("remote"); len(copies) != 1 {
+		t.Errorf("found the copies %s, expected one with the lost transaction", copies)
+	}
+}
+
+// preallocateLog adds empty segments to pg_wal until the directory begins with one. Its order depends on the file system,
+// so the first segment, which is no longer needed, is emptied too.
+func (p postgres) preallocateLog(site string, timeline int) {
+	p.t.Helper()
+	p.sql(site, "CHECKPOINT")
+	var empty []string
+	for n := 1; n < 10_000; n = max(n+1, 32) {
+		name := fmt.Sprintf("%08X%08X%08X", timeline, n/256, n%256)
+		empty = append(empty, name)
+		p.run(site, "dd", "if=/dev/null", "bs=1", "seek=16M", "of=segment")
+		if err := os.Rename(filepath.Join(p.dir, "segment"), filepath.Join(p.dir, site, "pg_wal", name)); err != nil {
+			p.t.Fatal(err)
+		}
+		unsorted, err := p.command("ls", "-U", site+"/pg_wal").Output()
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		segments := slices.DeleteFunc(strings.Fields(string(unsorted)), func(s string) bool { return len(s) != len(name) })
+		if slices.Contains(empty, segments[0]) {
+			return
+		}
+	}
+	p.t.Fatal("pg_wal does not begin with an empty segment")
+}
