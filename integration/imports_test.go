@@ -64,7 +64,8 @@ var mayImport = map[string][]string{
 
 	"integration/replication": {},
 
-	"integration/soak": {},
+	"integration/soak":    {},
+	"integration/testkit": {"integration/lab/host"},
 
 	"integration/simulation": {"policy", "policy/decide", "cluster", "internal/engine", "internal/summary"},
 
@@ -72,12 +73,12 @@ var mayImport = map[string][]string{
 	"integration/lab/wan":   {},
 	"integration/lab/host":  {},
 	"integration/lab/cores": {"integration/lab/host"},
-	"integration/lab/lab":   {"integration/lab/cores", "integration/lab/host", "integration/lab/wan"},
+	"integration/lab/lab":   {"integration/lab/cores", "integration/lab/host", "integration/lab/wan", "integration/testkit"},
 }
 
 // testsMayImport says what the tests of a package may import beside what the
 // package itself may: those that run whole nodes look at the parts too. No test of
-// a part needs another part.
+// a part needs another part. All tests may import integration/testkit.
 var testsMayImport = map[string][]string{
 	"store":                 {"store/storetest"},
 	"recovery":              {"store/storetest"},
@@ -167,7 +168,7 @@ func against(p imports) []string {
 			found = append(found, pkg+" imports "+imp+"; it may import only the standard library")
 		}
 	}
-	may = slices.Concat(may, testsMayImport[pkg], []string{pkg})
+	may = slices.Concat(may, testsMayImport[pkg], []string{pkg, "integration/testkit"})
 	for _, imp := range slices.Concat(p.TestImports, p.XTestImports) {
 		if ours, is := strings.CutPrefix(imp, module+"/"); is && !slices.Contains(may, ours) {
 			found = append(found, "a test of "+pkg+" imports "+ours+", against the arrows")

@@ -16,7 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Host is one network namespace. It may be used by several goroutines.
+// Host is one network namespace. It may be used by several goroutines. For Do and Start, a nil Host
+// is the namespace of this process.
 type Host struct {
 	name  string
 	ns    netns.NsHandle
@@ -116,6 +117,9 @@ func (h *Host) Path() string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(),
 
 // Do calls f on a thread that is in the namespace, and in no other goroutine.
 func (h *Host) Do(f func() error) error {
+	if h == nil {
+		return f()
+	}
 	return onThread(func() error {
 		if err := netns.Set(h.ns); err != nil {
 			return fmt.Errorf("enter host %s: %w", h.name, err)

@@ -39,12 +39,15 @@ func (h *Host) StartIn(mounts *os.File, cmd *exec.Cmd) (*Process, error) {
 	// in its turn, and the kernel gives it a processor's share of its own, as a
 	// service has one (sched(7), autogroup), whatever the test's neighbours do.
 	cmd.SysProcAttr.Setsid = true
-	p := &Process{name: h.name + ": " + cmd.String(), cmd: cmd, ended: make(chan struct{})}
+	p := &Process{name: cmd.String(), cmd: cmd, ended: make(chan struct{})}
+	if h != nil {
+		p.name = h.name + ": " + p.name
+	}
 	started := make(chan error, 1)
 	spendThread(func() {
 		defer close(p.ended)
 		err := enterMounts(mounts)
-		if err == nil {
+		if err == nil && h != nil {
 			err = netns.Set(h.ns)
 		}
 		if err == nil {
@@ -60,7 +63,7 @@ func (h *Host) StartIn(mounts *os.File, cmd *exec.Cmd) (*Process, error) {
 	})
 	if err := <-started; err != nil {
 		<-p.ended
-		return nil, fmt.Errorf("start on host %s: %w", p.name, err)
+		return nil, fmt.Errorf("start %s: %w", p.name, err)
 	}
 	return p, nil
 }

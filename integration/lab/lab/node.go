@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 const (
@@ -87,7 +88,7 @@ func (n *Node) program() string {
 	return n.lab.topology.Program
 }
 
-// Start starts the node and waits until it answers questions, be it SERVFAIL.
+// Start starts the node and waits until it is ready (testkit.Ready).
 func (n *Node) Start(args ...string) {
 	n.lab.t.Helper()
 	n.Launch(args...)
@@ -114,16 +115,23 @@ func (n *Node) Launch(args ...string) {
 }
 
 func (n *Node) awaitAnswer() error {
-	var err error
-	for begun := time.Now(); time.Since(begun) < answerWithin; <-time.After(pollEvery) {
-		if !n.Running() {
-			return fmt.Errorf("node %s has ended (%w):\n%s", n.Name(), n.process.How(), n.log())
-		}
-		if _, err = n.Ask("shop.example."); err == nil {
-			return nil
-		}
+	n.mu.Lock()
+	process := n.process
+	n.mu.Unlock()
+	if err := (testkit.Poll{For: answerWithin}).Until(testkit.WhileRunning(process, func() error { return testkit.Ready(n.Socket()) })); err != nil {
+		return fmt.Errorf("node %s: %w\n%s", n.Name(), err, n.log())
 	}
-	return fmt.Errorf("node %s does not answer: %w", n.Name(), err)
+	return nil
+}
+
+// Socket returns the path of the node's API socket. A configuration can move it from the data folder
+// to api.sock in Dir.
+func (n *Node) Socket() string {
+	moved := filepath.Join(n.Dir(), "api.sock")
+	if _, err := os.Stat(moved); err == nil {
+		return moved
+	}
+	return testkit.Socket(n.DataDir())
 }
 
 // Running reports whether the node's process is there, be it paused.
@@ -254,13 +262,7 @@ func (n *Node) EmptyDataDir() {
 // Log is all that the node has logged, over its starts.
 func (n *Node) Log() string { return n.log() }
 
-func (n *Node) log() string {
-	text, err := os.ReadFile(n.logFile())
-	if err != nil {
-		return err.Error()
-	}
-	return string(text)
-}
+func (n *Node) log() string { return testkit.Log(n.logFile()).Text() }
 
 // Output is what a command wrote, and its exit status.
 type Output struct {

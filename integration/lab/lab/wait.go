@@ -1,6 +1,10 @@
 package lab
 
-import "time"
+import (
+	"time"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+)
 
 const pollEvery = 20 * time.Millisecond
 
@@ -11,33 +15,15 @@ const grace = time.Minute
 // grace. Zero means now: it tries once.
 func (l *Lab) Eventually(within time.Duration, f func() error) {
 	l.t.Helper()
-	if within > 0 {
-		within += grace
+	if within == 0 {
+		l.must(f())
+		return
 	}
-	begun := time.Now()
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if took := time.Since(begun); took > within {
-			l.t.Fatalf("after %s: %v", took.Round(time.Millisecond), err)
-		}
-		<-time.After(pollEvery)
-	}
+	l.must(testkit.Poll{For: within + grace}.Until(f))
 }
 
 // Steady wants no error of f for a time.
 func (l *Lab) Steady(during time.Duration, f func() error) {
 	l.t.Helper()
-	begun := time.Now()
-	for {
-		if err := f(); err != nil {
-			l.t.Fatalf("after %s: %v", time.Since(begun).Round(time.Millisecond), err)
-		}
-		if time.Since(begun) > during {
-			return
-		}
-		<-time.After(pollEvery)
-	}
+	l.must(testkit.Poll{For: during, Every: pollEvery}.Always(f))
 }
