@@ -13,6 +13,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"go.uber.org/goleak"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -60,13 +62,12 @@ func TestRun(t *testing.T) {
 	defer stop()
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx) }()
-	for len(s.Status().Peers) == 0 {
-		select {
-		case err := <-ended:
-			t.Fatalf("Run ended: %v", err)
-		case <-time.After(time.Millisecond):
+	testkit.Until(t, "the speaker has peers", func() bool {
+		if len(ended) > 0 {
+			t.Fatalf("Run ended: %v", <-ended)
 		}
-	}
+		return len(s.Status().Peers) > 0
+	})
 	const want = `
 # HELP pharos_bgp_session_up 1 if the BGP session with the router is established, otherwise 0.
 # TYPE pharos_bgp_session_up gauge

@@ -7,7 +7,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -22,6 +21,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -33,15 +33,11 @@ const testTimeout = 4 * time.Minute
 // closed, and it offers nothing to wait for them by.
 func TestMain(m *testing.M) {
 	code := m.Run()
-	var left error
-	for deadline := time.Now().Add(testTimeout); code == 0 && time.Now().Before(deadline); {
-		if left = goleak.Find(); left == nil {
-			break
+	if code == 0 {
+		if err := (testkit.Poll{}).Until(func() error { return goleak.Find() }); err != nil {
+			fmt.Println(err)
+			code = 1
 		}
-	}
-	if left != nil {
-		fmt.Println(left)
-		code = 1
 	}
 	os.Exit(code)
 }
@@ -98,26 +94,19 @@ type real struct {
 
 var nextNet atomic.Int32
 
-// freeAddress is an address of loopback that nobody uses, not even another test.
-func freeAddress(t *testing.T, net24 int32, host int) string {
-	t.Helper()
-	ip := fmt.Sprintf("127.%d.%d.%d", 32+os.Getpid()%192, net24, host)
-	l, err := net.Listen("tcp", ip+":0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
+// loopback returns an address that no other test uses.
+func loopback(net24 int32, host int, port uint16) string {
+	return fmt.Sprintf("127.%d.%d.%d:%d", 32+os.Getpid()%192, net24, host, port)
 }
 
 // field is the configuration of n nodes.
 func field(t *testing.T, n int) map[policy.NodeID]Member {
 	t.Helper()
-	net24 := nextNet.Add(1)
+	net24, port := nextNet.Add(1), testkit.FreePort(t)
 	members := map[policy.NodeID]Member{}
 	for i := 1; i <= n; i++ {
 		members[policy.NodeID(fmt.Sprintf("n%d", i))] = Member{
-			Site: policy.SiteID(fmt.Sprintf("s%d", i)), Address: freeAddress(t, net24, i),
+			Site: policy.SiteID(fmt.Sprintf("s%d", i)), Address: loopback(net24, i, port),
 			PublicKey: keyOf(i).Public().(publicKey),
 		}
 	}
@@ -252,18 +241,14 @@ func (n *real) write(key string) {
 	})
 }
 
-// eventually waits until something holds.
+// eventually waits until a condition holds. After a failure, it prints the state of the nodes.
 func eventually(t *testing.T, what string, holds func() bool, nodes ...*real) {
 	t.Helper()
-	deadline := time.Now().Add(testTimeout)
-	for !holds() {
-		if time.Now().After(deadline) {
-			for _, n := range nodes {
-				t.Logf("--- %s sees %v, holds %d, %+v\n%s", n.id, n.g.Alive(), n.held.Load(), n.g.Stats(), n.logs)
-			}
-			t.Fatalf("not within %s: %s", testTimeout, what)
+	if err := (testkit.Poll{For: testTimeout, Every: 5 * time.Millisecond}).Until(testkit.True(what, holds)); err != nil {
+		for _, n := range nodes {
+			t.Logf("--- %s sees %v, holds %d, %+v\n%s", n.id, n.g.Alive(), n.held.Load(), n.g.Stats(), n.logs)
 		}
-		<-time.After(5 * time.Millisecond)
+		t.Fatal(err)
 	}
 }
 
@@ -429,7 +414,7 @@ func TestASecondNodeOfOneNameIsRefusedOnBothSides(t *testing.T) {
 	eventually(t, "they see each other", allSee(1, a, b), a, b)
 	other := map[policy.NodeID]Member{"n1": members["n1"], "n2": members["n2"]}
 	m := other["n2"]
-	m.Address = freeAddress(t, nextNet.Load(), 99)
+	m.Address = loopback(nextNet.Load(), 99, testkit.FreePort(t))
 	other["n2"] = m
 	second := startReal(t, "prod", 2, other, keys)
 	eventually(t, "n1 says so", func() bool { return a.logs.has("level=WARN", "node refused", "started as n2", m.Address) }, a, b, second)
@@ -523,7 +508,7 @@ func members4(t *testing.T, members map[policy.NodeID]Member) map[policy.NodeID]
 	for id, m := range members {
 		out[id] = m
 	}
-	out["n4"] = Member{Site: "s4", Address: freeAddress(t, nextNet.Load(), 4), PublicKey: keyOf(4).Public().(publicKey)}
+	out["n4"] = Member{Site: "s4", Address: loopback(nextNet.Load(), 4, testkit.FreePort(t)), PublicKey: keyOf(4).Public().(publicKey)}
 	return out
 }
 

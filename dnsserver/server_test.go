@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -172,12 +173,11 @@ func TestReconfigure(t *testing.T) {
 	first := s.Addrs()[0]
 	kept := dialTCP(t, s)
 
-	// One more, by a port that is known to be free now.
-	probe, err := net.Listen("tcp4", "127.0.0.1:0")
+	taken := testkit.FreeAddress(t) // free for UDP too, once it is closed
+	probe, err := net.Listen("tcp4", taken.String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	taken := probe.Addr().(*net.TCPAddr).AddrPort()
 	cfg := Config{Listen: []netip.AddrPort{loopback[0], loopback[1], taken}, Threads: 2}
 	if err := s.Reconfigure(cfg); err == nil {
 		t.Fatal("a change that can't be made was made")

@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -88,7 +89,7 @@ func benchTargetsOnce(b *testing.B, n int, c Check) {
 	p.Set(targets)
 	stop := start(b, p)
 	defer stop()
-	poll(b, "a success of each target", func() bool { return good.Load() >= int64(n) })
+	testkit.Until(b, "a success of each target", func() bool { return good.Load() >= int64(n) })
 	time.Sleep(benchWarm)
 	good.Store(0)
 	bad.Store(0)

@@ -2,6 +2,7 @@ package probe
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -9,39 +10,33 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
 // nameServer answers over UDP and TCP on one port.
 func nameServer(t *testing.T, handle dns.HandlerFunc) uint16 {
 	t.Helper()
-	for range 20 {
-		udp, err := net.ListenPacket("udp4", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		tcp, err := net.Listen("tcp4", udp.LocalAddr().String())
-		if err != nil {
-			_ = udp.Close()
-			continue
-		}
-		for _, s := range []*dns.Server{{PacketConn: udp, Handler: handle}, {Listener: tcp, Handler: handle}} {
-			started := make(chan struct{})
-			s.NotifyStartedFunc = func() { close(started) }
-			ended := make(chan error, 1)
-			go func() { ended <- s.ActivateAndServe() }()
-			<-started
-			t.Cleanup(func() {
-				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-				defer cancel()
-				_ = s.ShutdownContext(ctx)
-				<-ended
-			})
-		}
-		return udp.LocalAddr().(*net.UDPAddr).AddrPort().Port()
+	at := testkit.FreeAddress(t)
+	udp, udpErr := net.ListenPacket("udp4", at.String())
+	tcp, tcpErr := net.Listen("tcp4", at.String())
+	if err := errors.Join(udpErr, tcpErr); err != nil {
+		t.Fatal(err)
 	}
-	t.Fatal("no port that is free for UDP and TCP")
-	return 0
+	for _, s := range []*dns.Server{{PacketConn: udp, Handler: handle}, {Listener: tcp, Handler: handle}} {
+		started := make(chan struct{})
+		s.NotifyStartedFunc = func() { close(started) }
+		ended := make(chan error, 1)
+		go func() { ended <- s.ActivateAndServe() }()
+		<-started
+		t.Cleanup(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			_ = s.ShutdownContext(ctx)
+			<-ended
+		})
+	}
+	return at.Port()
 }
 
 func answerWith(t *testing.T, records ...string) func(q *dns.Msg) *dns.Msg {
@@ -118,7 +113,7 @@ func TestDNS(t *testing.T) {
 		})
 	}
 	for _, tcp := range []bool{false, true} {
-		target := Target{Check: Check{DNS: &DNS{Port: closedPort(t), Name: "x.", TCP: tcp}}, Timeout: 6 * time.Second}
+		target := Target{Check: Check{DNS: &DNS{Port: testkit.FreePort(t), Name: "x.", TCP: tcp}}, Timeout: 6 * time.Second}
 		expectation{policy.Refused, `connection refused by 127\.0\.0\.1:\d+ after .*`}.check(t, once(t, target))
 	}
 }

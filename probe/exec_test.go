@@ -1,7 +1,6 @@
 package probe
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -13,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -119,24 +119,7 @@ func readPids(t *testing.T, path string, n int) []int {
 func allDead(t *testing.T, path string, n int) {
 	t.Helper()
 	for _, pid := range readPids(t, path, n) {
-		poll(t, fmt.Sprintf("process %d to die", pid), func() bool {
-			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-			return errors.Is(err, os.ErrNotExist) || strings.Contains(string(stat), ") Z ") || errors.Is(err, unix.ESRCH)
-		})
-	}
-}
-
-func poll(t testing.TB, what string, done func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(30 * time.Second)
-	for !done() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("waited in vain for %s", what)
-		}
+		testkit.Within(t, 30*time.Second, testkit.Gone(pid))
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -280,14 +281,14 @@ func TestNoFileDescriptorLeft(t *testing.T) {
 	}
 	w := watchAll(t, targets[:5])
 	for _, target := range targets[:5] {
-		poll(t, "a success of "+string(target.ID), func() bool { return w.count(target.ID) > 0 })
+		testkit.Within(t, 30*time.Second, testkit.True("a success of "+string(target.ID), func() bool { return w.count(target.ID) > 0 }))
 	}
 
 	give := takeFiles(t)
 	defer give()
 	w.p.Set(targets)
 	before := w.blind(faultFiles)
-	poll(t, "checks without a descriptor", func() bool { return w.blind(faultFiles) > before+18 })
+	testkit.Within(t, 30*time.Second, testkit.True("checks without a descriptor", func() bool { return w.blind(faultFiles) > before+18 }))
 	if n := w.count("icmp"); n > 0 {
 		t.Errorf("%d observations of icmp without a socket", n)
 	}
@@ -297,7 +298,7 @@ func TestNoFileDescriptorLeft(t *testing.T) {
 		after[target.ID] = w.count(target.ID)
 	}
 	for _, target := range targets {
-		poll(t, "another success of "+string(target.ID), func() bool { return w.count(target.ID) > after[target.ID]+1 })
+		testkit.Within(t, 30*time.Second, testkit.True("another success of "+string(target.ID), func() bool { return w.count(target.ID) > after[target.ID]+1 }))
 	}
 	w.fails(t)
 }
@@ -377,14 +378,14 @@ func TestNoLocalPortLeft(t *testing.T) {
 	}
 	for i, target := range targets {
 		w := ws[i]
-		poll(t, "checks without a port: "+string(target.ID), func() bool { return w.blind(faultPorts) >= 1 })
+		testkit.Within(t, 30*time.Second, testkit.True("checks without a port: "+string(target.ID), func() bool { return w.blind(faultPorts) >= 1 }))
 		if n := w.count(target.ID); n > 0 {
 			t.Errorf("%d observations of %s without a port: %s", n, target.ID, w.seen[target.ID][0].Reason)
 		}
 	}
 	release()
 	for i, w := range ws[:2] { // nobody speaks DNS at the third
-		poll(t, "a success of "+string(targets[i].ID), func() bool { return w.count(targets[i].ID) > 0 })
+		testkit.Within(t, 30*time.Second, testkit.True("a success of "+string(targets[i].ID), func() bool { return w.count(targets[i].ID) > 0 }))
 		w.fails(t)
 	}
 }
@@ -397,7 +398,7 @@ func TestNoRightToICMP(t *testing.T) {
 	target := icmpTarget("127.0.0.1", 0)
 	target.ID, target.Timeout = "icmp", 300*time.Millisecond
 	w := watchAll(t, []Target{target})
-	poll(t, "checks without a socket", func() bool { return w.blind(faultRights) >= 2 })
+	testkit.Within(t, 30*time.Second, testkit.True("checks without a socket", func() bool { return w.blind(faultRights) >= 2 }))
 	if n := w.count("icmp"); n > 0 {
 		t.Errorf("%d observations without a socket: %s", n, w.seen["icmp"][0].Reason)
 	}

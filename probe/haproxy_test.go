@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -91,12 +92,12 @@ func TestLoadBalancerAtItsConnectionLimit(t *testing.T) {
 		clients = append(clients, c)
 	}
 	full, next := time.Now(), w.next("http")
-	poll(t, "failed checks of the full load balancer", func() bool {
+	testkit.Until(t, "failed checks of the full load balancer", func() bool {
 		seen := w.from("http", next-1)
 		return len(seen) >= fall && seen[len(seen)-fall].Outcome != policy.Success
 	})
 	t.Logf("%d checks failed within %v; interval × fall + timeout = 800ms", fall, time.Since(full).Round(time.Millisecond))
-	poll(t, "later checks", func() bool { return len(w.from("http", next)) >= fall })
+	testkit.Within(t, 30*time.Second, testkit.True("later checks", func() bool { return len(w.from("http", next)) >= fall }))
 	for _, o := range w.from("http", next) {
 		expectation{policy.Timeout, `no answer from .*`}.check(t, o)
 	}
@@ -123,7 +124,7 @@ func (w *watch) from(id policy.TargetID, n int) []policy.Observation {
 func (w *watch) awaitSuccess(t *testing.T, id policy.TargetID) {
 	t.Helper()
 	next := w.next(id)
-	poll(t, "a success of "+string(id), func() bool {
+	testkit.Until(t, "a success of "+string(id), func() bool {
 		return slices.ContainsFunc(w.from(id, next), func(o policy.Observation) bool { return o.Outcome == policy.Success })
 	})
 }

@@ -23,6 +23,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -182,7 +183,7 @@ func TestHTTPBadServers(t *testing.T) {
 		})
 	}
 	t.Run("refused", func(t *testing.T) {
-		expectation{policy.Refused, `connection refused by 127\.0\.0\.1:\d+ after .*`}.check(t, once(t, httpTarget(closedPort(t), HTTP{})))
+		expectation{policy.Refused, `connection refused by 127\.0\.0\.1:\d+ after .*`}.check(t, once(t, httpTarget(testkit.FreePort(t), HTTP{})))
 	})
 	t.Run("black hole", func(t *testing.T) {
 		e := expectation{policy.Timeout, `no answer from .* within 900 ms \(3 attempts\)`}
@@ -507,7 +508,7 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 
 // Without its files, a check can never succeed. So its failures must not count either.
 func TestCertificatesMissing(t *testing.T) {
-	port := closedPort(t)
+	port := testkit.FreePort(t)
 	missing := TLS{CAFile: filepath.Join(t.TempDir(), "ca.pem")}
 	for _, target := range []Target{
 		tcpTarget(port, TCP{TLS: &missing}),
@@ -528,7 +529,7 @@ func TestCertificatesMissing(t *testing.T) {
 func TestCertificatesStayFresh(t *testing.T) {
 	dir := t.TempDir()
 	files := newTestCA(t).write(t, dir, "www.shop.example")
-	renewed, closed := newTestCA(t), closedPort(t)
+	renewed, closed := newTestCA(t), testkit.FreePort(t)
 	synctest.Test(t, func(t *testing.T) {
 		p := New(Config{}, func(policy.Observation) {}, discard(), nil)
 		settings := TLS{CAFile: files.ca, CertFile: files.cert, KeyFile: files.key}

@@ -227,17 +227,6 @@ func listen(t *testing.T, network, address string, handle func(net.Conn)) uint16
 	return l.Addr().(*net.TCPAddr).AddrPort().Port()
 }
 
-// closedPort is a port that nobody listens on.
-func closedPort(t *testing.T) uint16 {
-	t.Helper()
-	l, err := net.Listen("tcp4", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).AddrPort().Port()
-}
-
 // blackHole is a port that drops SYNs: its queue of connections is full.
 func blackHole(t *testing.T) uint16 {
 	t.Helper()

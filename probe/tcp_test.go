@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -41,7 +42,7 @@ func TestTCP(t *testing.T) {
 			name: "connects", port: func(t *testing.T) uint16 { return listen(t, "tcp4", "127.0.0.1:0", hold) },
 			expect: expectation{policy.Success, `connected to 127\.0\.0\.1:\d+ after [\d.]+ (µs|ms)`},
 		},
-		{name: "refused", port: closedPort, expect: expectation{policy.Refused, `connection refused by 127\.0\.0\.1:\d+ after .*`}},
+		{name: "refused", port: func(t *testing.T) uint16 { return testkit.FreePort(t) }, expect: expectation{policy.Refused, `connection refused by 127\.0\.0\.1:\d+ after .*`}},
 		{name: "black hole", port: blackHole, expect: expectation{policy.Timeout, `no answer from 127\.0\.0\.1:\d+ within 900 ms \(3 attempts\)`}},
 		{
 			name: "expected banner", port: func(t *testing.T) uint16 { return listen(t, "tcp4", "127.0.0.1:0", hello) },

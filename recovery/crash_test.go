@@ -14,6 +14,7 @@ import (
 
 	"github.com/kopia/kopia/repo/maintenance"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -49,11 +50,8 @@ func TestOwnerKilled(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		for before, end := b.generation(), time.Now().Add(time.Minute); b.generation() < before+2; time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatal("the owner has made no recovery point for a minute")
-			}
-		}
+		before := b.generation()
+		testkit.Until(t, "the owner makes recovery points", func() bool { return b.generation() >= before+2 })
 		time.Sleep(rand.N(2 * time.Second))
 		_ = cmd.Process.Kill()
 		if err := cmd.Wait(); cmd.ProcessState.Exited() {

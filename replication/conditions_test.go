@@ -3,11 +3,11 @@ package replication
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -49,15 +49,7 @@ func TestTargetWithoutConditions(t *testing.T) {
 // await returns the first status that fulfils a condition.
 func await(t *testing.T, r *Replicator, fulfils func(Status) bool) Status {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		s := only(t, r)
-		if fulfils(s) {
-			return s
-		}
-		if time.Now().After(end) {
-			t.Fatalf("still %+v", s)
-		}
-	}
+	return testkit.Await(t, func() Status { return only(t, r) }, fulfils)
 }
 
 // TestSuspendedVersioning suspends the versioning of the target after the job began. Overwritten objects go to the trash.

@@ -154,13 +154,7 @@ func TestPointsOnSchedule(t *testing.T) {
 	b := &bench{cfg: Config{Active: true, Folder: t.TempDir(), Datasets: []Dataset{d}}}
 	node, stop := b.node(t, "a")
 	defer stop()
-	deadline := time.Now().Add(time.Minute)
-	for only(t, node).Condition != InSync {
-		if time.Now().After(deadline) {
-			t.Fatalf("%+v", only(t, node))
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
+	await(t, node, func(s Status) bool { return s.Condition == InSync })
 	if s := only(t, node); time.Since(s.CompleteTo) > time.Minute || s.Next.Sub(s.Started) != time.Hour {
 		t.Errorf("%+v", s)
 	}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -100,18 +99,12 @@ func putAll(t *testing.T, to Settings, count int, text string) {
 // runNow orders a run with this number, and returns the state after its end.
 func runNow(t *testing.T, r *Replicator, number uint64) Status {
 	t.Helper()
-	var s Status
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		s = only(t, r)
-		if s.Done == number && s.Condition != Copying && s.Condition != Waiting {
-			return s
-		}
+	return await(t, r, func(s Status) bool {
 		if s.Done < number && s.Condition != Copying {
 			_ = r.Order(t.Context(), "photos", "", func(o *Orders) { o.Run = number }) // fails while the job starts
 		}
-	}
-	t.Fatalf("run %d did not end: %+v", number, s)
-	return s
+		return s.Done == number && s.Condition != Copying && s.Condition != Waiting
+	})
 }
 
 // TestDestroyedSource removes a source while it is copied. The run must not look complete.

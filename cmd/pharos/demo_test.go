@@ -16,6 +16,8 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -27,35 +29,20 @@ const (
 
 // running is a demo that a test has started.
 type running struct {
-	t    *testing.T
-	cmd  *exec.Cmd
-	dir  string
-	port int
-	out  bytes.Buffer
-	node *api.Client
+	t       *testing.T
+	process *host.Process
+	dir     string
+	port    int
+	node    *api.Client
 }
 
 // startDemo starts the demo, and waits until it answers.
-func startDemo(t *testing.T, dir string) *running {
+func startDemo(t *testing.T) *running {
 	t.Helper()
-	port, err := freePort()
-	if err != nil {
-		t.Fatal(err)
-	}
-	r := &running{t: t, dir: dir, port: port, node: api.NewSocketClient(api.SocketPath(filepath.Join(dir, asked)))}
-	r.cmd = exec.Command("pharos", "demo", "--data-dir", dir, "--port", strconv.Itoa(port))
-	r.cmd.Stdout, r.cmd.Stderr = &r.out, &r.out
-	if err := r.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		r.node.Close()
-		_ = r.cmd.Process.Kill()
-		_ = r.cmd.Wait()
-		if t.Failed() {
-			t.Logf("the demo said:\n%s", &r.out)
-		}
-	})
+	port := int(testkit.FreePort(t))
+	demo := testkit.StartDemo(t, nil, "pharos", "--port", strconv.Itoa(port))
+	r := &running{t: t, process: demo.Process, dir: demo.Dir, port: port, node: api.NewSocketClient(api.SocketPath(filepath.Join(demo.Dir, asked)))}
+	t.Cleanup(r.node.Close)
 	r.until(func() error {
 		_, err := r.ask()
 		return err
@@ -66,13 +53,7 @@ func startDemo(t *testing.T, dir string) *running {
 // until tries until f returns no error.
 func (r *running) until(f func() error) {
 	r.t.Helper()
-	var err error
-	for end := time.Now().Add(testTimeout); time.Now().Before(end); <-time.After(5 * time.Millisecond) {
-		if err = f(); err == nil {
-			return
-		}
-	}
-	r.t.Fatalf("not within %s: %v", testTimeout, err)
+	testkit.Within(r.t, testTimeout, f)
 }
 
 // ask asks for the steered name, over UDP.
@@ -107,12 +88,10 @@ func (r *running) answers(want string) func() error {
 
 // always wants one answer until then.
 func (r *running) always(want string, end time.Time) error {
-	for ; time.Now().Before(end); <-time.After(2 * time.Millisecond) {
-		if err := r.answers(want)(); err != nil {
-			return err
-		}
+	if time.Now().After(end) {
+		return nil
 	}
-	return nil
+	return testkit.Poll{For: time.Until(end), Every: 2 * time.Millisecond}.Always(r.answers(want))
 }
 
 func (r *running) demo(verb, site string) {
@@ -142,16 +121,6 @@ func (r *running) nodePID() int {
 	return pid
 }
 
-func demoDir(t *testing.T) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("/tmp", "ph") // short: a socket's path has 107 characters
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	return filepath.Join(dir, "d")
-}
-
 // TestDemoFailsOverAndBack checks that after a failure every answer is the other city's, and that
 // the first city returns only after rise successes. Checks that time out on a busy machine can spoil a
 // run, so one of three must succeed.
@@ -159,7 +128,7 @@ func TestDemoFailsOverAndBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
-	r := startDemo(t, demoDir(t))
+	r := startDemo(t)
 	var err error
 	for range 3 {
 		if err = r.failAndHeal(); err == nil {
@@ -199,15 +168,12 @@ func TestDemoDiesWhole(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
-	r := startDemo(t, demoDir(t))
+	r := startDemo(t)
 	pid := r.nodePID()
-	if err := r.cmd.Process.Signal(syscall.SIGKILL); err != nil {
+	if err := r.process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	_ = r.cmd.Wait()
-	if err := waitGone(pid); err != nil {
-		t.Error(err)
-	}
+	r.until(testkit.Gone(pid))
 	if left := processesIn(t, r.dir); len(left) > 0 {
 		t.Errorf("still there: %q", left)
 	}
@@ -237,7 +203,7 @@ func TestNodeKeepsItsStateOverKill9(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
-	r := startDemo(t, demoDir(t))
+	r := startDemo(t)
 	r.demo("fail", "city-b")
 	r.until(func() error { return r.health("127.0.2.1", policy.Down) })
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
@@ -253,9 +219,7 @@ func TestNodeKeepsItsStateOverKill9(t *testing.T) {
 	if err := syscall.Kill(before, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	if err := waitGone(before); err != nil {
-		t.Fatal(err)
-	}
+	r.until(testkit.Gone(before))
 	r.until(r.answers("127.0.3.1")) // the first answer, and every one after it
 	if err := r.always("127.0.3.1", time.Now().Add(time.Second)); err != nil {
 		t.Error(err)

@@ -3,8 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +15,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 	"go.uber.org/goleak"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // quickExit spares each program under the race detector a second at its end,
@@ -58,11 +58,7 @@ func TestScripts(t *testing.T) {
 		RequireUniqueNames:  true,
 		Setup: func(env *testscript.Env) error {
 			for _, name := range []string{"PORT", "GOSSIP"} {
-				port, err := freePort()
-				if err != nil {
-					return err
-				}
-				env.Setenv(name, strconv.Itoa(port))
+				env.Setenv(name, strconv.Itoa(int(testkit.FreePort(t))))
 			}
 			env.Setenv("PHAROS_DATA_DIR", filepath.Join(env.WorkDir, "d"))
 			env.Setenv("HOME", env.WorkDir)
@@ -85,26 +81,6 @@ func TestScripts(t *testing.T) {
 			"different": cmdDifferent,
 		},
 	})
-}
-
-// freePort finds a port that is free for TCP and UDP on all addresses. It is below those that the kernel gives to
-// connections, so that none of them takes it before it is used.
-func freePort() (port int, err error) {
-	for range 20 {
-		port = 10000 + rand.IntN(20000)
-		address := fmt.Sprintf(":%d", port)
-		var l net.Listener
-		if l, err = net.Listen("tcp", address); err != nil {
-			continue
-		}
-		var u net.PacketConn
-		u, err = net.ListenPacket("udp", address)
-		_ = l.Close()
-		if err == nil {
-			return port, u.Close()
-		}
-	}
-	return 0, err
 }
 
 // cmdExits runs a command that has to end with a code: exits CODE CMD ARGS...
@@ -135,18 +111,17 @@ func cmdUntil(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	want, err := regexp.Compile("(?m)" + args[0])
 	ts.Check(err)
-	var out []byte
-	for end := time.Now().Add(testTimeout); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
+	ts.Check(testkit.Poll{For: testTimeout}.Until(func() error {
 		cmd := exec.Command(args[1], args[2:]...) // not ts.Exec, which logs every try
 		cmd.Dir = ts.MkAbs(".")
 		for _, name := range []string{"PATH", "HOME", "TZ", "GORACE", "PHAROS_DATA_DIR"} {
 			cmd.Env = append(cmd.Env, name+"="+ts.Getenv(name))
 		}
-		if out, err = cmd.CombinedOutput(); err == nil && want.Match(out) {
-			return
+		if out, err := cmd.CombinedOutput(); err != nil || !want.Match(out) {
+			return fmt.Errorf("found no %q, %v, in\n%s", args[0], err, out)
 		}
-	}
-	ts.Fatalf("no %q within %s; the last output:\n%s", args[0], testTimeout, out)
+		return nil
+	}))
 }
 
 // cmdSubst replaces words in a file: subst FILE OLD NEW... A NEW of @FILE is
@@ -183,24 +158,7 @@ func cmdKill9(ts *testscript.TestScript, neg bool, args []string) {
 	pid, err := strconv.Atoi(args[0])
 	ts.Check(err)
 	ts.Check(syscall.Kill(pid, syscall.SIGKILL))
-	ts.Check(waitGone(pid))
-}
-
-// waitGone waits until a process is no more, or only its parent's to bury. Its first thread may be that before the
-// others are, which hold its sockets open.
-func waitGone(pid int) error {
-	for end := time.Now().Add(testTimeout); time.Now().Before(end); <-time.After(10 * time.Millisecond) {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil {
-			return nil
-		}
-		if _, rest, ok := strings.Cut(string(stat), ") "); ok && strings.HasPrefix(rest, "Z") {
-			if threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)); err != nil || len(threads) <= 1 {
-				return nil
-			}
-		}
-	}
-	return fmt.Errorf("process %d is still there after %s", pid, testTimeout)
+	ts.Check(testkit.Poll{For: testTimeout}.Until(testkit.Gone(pid)))
 }
 
 // cmdDifferent wants two words to differ: different A B

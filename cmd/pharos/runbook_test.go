@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -46,7 +46,7 @@ func TestRunbooks(t *testing.T) {
 		}
 		ran++
 		t.Run(strings.TrimSuffix(filepath.Base(f), ".md"), func(t *testing.T) {
-			r := startDemo(t, demoDir(t))
+			r := startDemo(t)
 			r.until(r.wholeDemo)
 			for _, s := range steps {
 				r.step(s)
@@ -200,7 +200,7 @@ func (r *running) step(s runbookStep) {
 	r.t.Helper()
 	command := strings.ReplaceAll(s.command, "-p 5300", "-p "+strconv.Itoa(r.port))
 	command = strings.ReplaceAll(command, "~/.local/share/pharos-demo", r.dir)
-	for begun := time.Now(); ; <-time.After(50 * time.Millisecond) {
+	r.until(func() error {
 		cmd := exec.Command("sh", "-c", command)
 		cmd.Env = append(os.Environ(), "PHAROS_DATA_DIR="+r.dir, "TZ=UTC")
 		out, err := cmd.CombinedOutput()
@@ -208,12 +208,14 @@ func (r *running) step(s runbookStep) {
 			out = append(out, '\n')
 		}
 		if code := cmd.ProcessState.ExitCode(); code == s.exit && s.match.Match(out) {
-			return
+			return nil
 		}
-		if !s.looks || time.Since(begun) > testTimeout {
-			r.t.Fatalf("line %d: %s\n%s(%v)\nwant, with exit code %d:\n%s", s.line, s.command, out, err, s.exit, s.want)
+		err = fmt.Errorf("line %d: %s\n%s(%v)\nwant, with exit code %d:\n%s", s.line, s.command, out, err, s.exit, s.want)
+		if !s.looks {
+			return testkit.Final(err)
 		}
-	}
+		return err
+	})
 }
 
 // TestLoosely holds the rule to what it is to accept, and to refuse.

@@ -3,6 +3,8 @@ package testkit
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"encoding/base64"
 	"fmt"
 	"io"
 	"net"
@@ -91,6 +93,21 @@ func (n *Node) Launch() {
 func (n *Node) AwaitReady() {
 	n.t.Helper()
 	Eventually(n.t, WhileRunning(n.process, func() error { return Ready(Socket(n.DataDir)) }))
+}
+
+// NewKey creates the key of the node in its data folder, and returns the public key.
+func (n *Node) NewKey() string {
+	n.t.Helper()
+	out, err := n.Command("cluster", "key", "new").Output()
+	must(n.t, err)
+	return strings.TrimSpace(string(out))
+}
+
+// NewGossipKey returns the contents of a file for cluster.keys_file.
+func NewGossipKey() string {
+	key := make([]byte, 32)
+	_, _ = rand.Read(key) // it never fails
+	return base64.StdEncoding.EncodeToString(key) + "\n"
 }
 
 // Process returns the process of the last start, or nil before the first.

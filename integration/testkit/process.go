@@ -94,6 +94,16 @@ func ShortDir(t TB) string {
 	return dir
 }
 
+// WriteFiles writes texts to files below a folder, by their relative paths.
+func WriteFiles(t TB, dir string, texts map[string]string) {
+	t.Helper()
+	for name, text := range texts {
+		path := filepath.Join(dir, name)
+		must(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		must(t, os.WriteFile(path, []byte(text), 0o600))
+	}
+}
+
 // Program returns the path of pharos: that in $PHAROS, or the result of 'make build'.
 func Program(t TB) string {
 	t.Helper()

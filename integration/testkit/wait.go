@@ -63,6 +63,12 @@ func Eventually(t TB, check func() error) {
 	must(t, Poll{}.Until(check))
 }
 
+// Within is Eventually with another limit, for tests in which the time matters.
+func Within(t TB, limit time.Duration, check func() error) {
+	t.Helper()
+	must(t, Poll{For: limit}.Until(check))
+}
+
 // Until waits until a condition is true. The text names the expected state.
 func Until(t TB, expected string, condition func() bool) {
 	t.Helper()

@@ -14,6 +14,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 func newFeed(t *testing.T) (f *Feed, run func() (stop func())) {
@@ -54,7 +56,7 @@ func TestFeedWaitsForItsReceiver(t *testing.T) {
 			t.Fatalf("got %q, want record %d", got, i)
 		}
 	}
-	eventually(t, "all are counted", func() bool { return testutil.ToFloat64(f.sent) == 20 })
+	testkit.Until(t, "all are counted", func() bool { return testutil.ToFloat64(f.sent) == 20 })
 	if got := testutil.ToFloat64(f.lost); got != 0 {
 		t.Errorf("%v lost", got)
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 func TestHeartbeatWhileHealthy(t *testing.T) {
@@ -13,7 +15,7 @@ func TestHeartbeatWhileHealthy(t *testing.T) {
 	const every = 20 * time.Millisecond
 	r := newRig(t, Config{Heartbeat: h.URL, HeartbeatEvery: every}).run()
 	r.SetHealthy(true)
-	eventually(t, "it beats", func() bool { return len(h.got()) >= 3 })
+	testkit.Until(t, "it beats", func() bool { return len(h.got()) >= 3 })
 	if h.got()[0] != "GET " {
 		t.Errorf("got %q", h.got()[0])
 	}
@@ -23,13 +25,13 @@ func TestHeartbeatWhileHealthy(t *testing.T) {
 	other := newHook(t, nil)
 	clock := newRig(t, Config{Heartbeat: other.URL, HeartbeatEvery: every}).run()
 	clock.SetHealthy(true)
-	eventually(t, "time passes", func() bool { return len(other.got()) >= 10 })
+	testkit.Until(t, "time passes", func() bool { return len(other.got()) >= 10 })
 	after := len(h.got())
 	if after > before+1 {
 		t.Errorf("%d beats although all is not well", after-before)
 	}
 	r.SetHealthy(true)
-	eventually(t, "it beats again", func() bool { return len(h.got()) > after+1 })
+	testkit.Until(t, "it beats again", func() bool { return len(h.got()) > after+1 })
 }
 
 // Heartbeats stop if a node hangs after its last report was a healthy one.
@@ -73,7 +75,7 @@ func TestFailedHeartbeatsAreCounted(t *testing.T) {
 	})
 	r := newRig(t, Config{Heartbeat: h.URL, HeartbeatEvery: 10 * time.Millisecond}).run()
 	r.SetHealthy(true)
-	eventually(t, "it fails once and is taken", func() bool {
+	testkit.Until(t, "it fails once and is taken", func() bool {
 		return testutil.ToFloat64(r.metrics.beats.WithLabelValues("failed")) == 1 && testutil.ToFloat64(r.metrics.beats.WithLabelValues("sent")) >= 2
 	})
 }

@@ -116,14 +116,3 @@ func (h *hook) got() []string {
 	defer h.mu.Unlock()
 	return append([]string(nil), h.bodies...)
 }
-
-// eventually waits until a condition holds.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(testTimeout); time.Now().Before(end); <-time.After(5 * time.Millisecond) {
-		if ok() {
-			return
-		}
-	}
-	t.Fatalf("never: %s", what)
-}

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 func TestWebhookIsSentTheEvent(t *testing.T) {
@@ -91,7 +93,7 @@ func TestRejectedEventIsNotRepeated(t *testing.T) {
 			if len(h.got()) != 1 {
 				t.Errorf("asked %d times", len(h.got()))
 			}
-			eventually(t, "what is refused again and again has the sender say so", func() bool {
+			testkit.Until(t, "what is refused again and again has the sender say so", func() bool {
 				r.Send(fire)
 				r.delivery()
 				mute, why := r.Failing()
@@ -195,7 +197,7 @@ func TestFailing(t *testing.T) {
 		t.Errorf("before it has tried: %q", why)
 	}
 	r.run().Send(fire)
-	eventually(t, "it says what the webhook says", func() bool {
+	testkit.Until(t, "it says what the webhook says", func() bool {
 		mute, why := r.Failing()
 		return mute && strings.HasPrefix(why, "webhook: ") && strings.Contains(why, "502")
 	})
@@ -205,13 +207,13 @@ func TestFailing(t *testing.T) {
 	}
 	r.Set(Config{Webhook: h.URL, Syslog: syslog})
 	taken.Store(true)
-	eventually(t, "it can tell again", func() bool { mute, why := r.Failing(); return !mute && why == "" })
+	testkit.Until(t, "it can tell again", func() bool { mute, why := r.Failing(); return !mute && why == "" })
 
 	taken.Store(false)
 	r = newRig(t, Config{Webhook: h.URL})
 	r.timing.retry = 0
 	r.run().Send(fire)
-	eventually(t, "it says why and would try another event", func() bool { mute, why := r.Failing(); return !mute && why != "" })
+	testkit.Until(t, "it says why and would try another event", func() bool { mute, why := r.Failing(); return !mute && why != "" })
 }
 
 // TestUnwantedEventIsNotTriedAgain takes an event back that another node has sent meanwhile.
@@ -238,7 +240,7 @@ func TestNewReceiverGetsPendingEvents(t *testing.T) {
 	good := newHook(t, nil)
 	r := newRig(t, Config{Webhook: bad.URL}).run()
 	r.Send(fire)
-	eventually(t, "the bad one is asked", func() bool { return len(bad.got()) > 0 })
+	testkit.Until(t, "the bad one is asked", func() bool { return len(bad.got()) > 0 })
 	r.Set(Config{Webhook: good.URL})
 	if d := r.delivery(); d.Err != nil || len(good.got()) != 1 {
 		t.Errorf("got %+v", d)
@@ -286,7 +288,7 @@ func TestProgramIsKilledWithItsGroup(t *testing.T) {
 	r := newRig(t, Config{Exec: []string{"/bin/sh", "-c", `sleep 600 & echo $! > "$0"; echo waits; wait`, pidFile}})
 	r.timing.attempt, r.timing.expiry = time.Second, 0
 	r.run()
-	eventually(t, "it is killed after it started its child", func() bool {
+	testkit.Until(t, "it is killed after it started its child", func() bool {
 		r.Send(fire)
 		err := r.delivery().Err
 		return err != nil && strings.Contains(err.Error(), "was killed: it took too long: waits")
@@ -299,7 +301,7 @@ func TestProgramIsKilledWithItsGroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "its child is gone", func() bool { return gone(pid) })
+	testkit.Until(t, "its child is gone", func() bool { return gone(pid) })
 }
 
 // gone reports whether a process has ended, even if its parent has not waited for it.

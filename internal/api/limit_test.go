@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // Unauthenticated clients can't use up the file descriptors of the node.
@@ -52,13 +54,10 @@ func TestConnectionsAreBounded(t *testing.T) {
 		c.Close()
 	}
 	reader := x.client(t, readToken, "")
-	for end := time.Now().Add(time.Minute); ; <-time.After(10 * time.Millisecond) {
-		if _, err := reader.Status(deadline(t)); err == nil {
-			break
-		} else if time.Now().After(end) {
-			t.Fatalf("places are not given back: %v", err)
-		}
-	}
+	testkit.Within(t, time.Minute, func() error { // until the places are given back
+		_, err := reader.Status(deadline(t))
+		return err
+	})
 }
 
 // TestRemovedAuthority: a connection that stays open does not outlive the

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 func shell(script string) Program { return Program{Argv: []string{"/bin/sh", "-c", script}} }
@@ -129,20 +131,7 @@ func started(t *testing.T, path string, n int) []int {
 // wantDead waits until the processes are gone, or zombies that wait for init.
 func wantDead(t *testing.T, path string, n int) {
 	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(30 * time.Second)
 	for _, pid := range started(t, path, n) {
-		for {
-			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-			if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ESRCH) || strings.Contains(string(stat), ") Z ") {
-				break
-			}
-			select {
-			case <-tick.C:
-			case <-deadline:
-				t.Fatalf("process %d lives on", pid)
-			}
-		}
+		testkit.Within(t, 30*time.Second, testkit.Gone(pid))
 	}
 }

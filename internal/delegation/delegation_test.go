@@ -3,7 +3,6 @@ package delegation
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -17,6 +16,7 @@ import (
 	"github.com/miekg/dns"
 	"go.uber.org/goleak"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -112,12 +112,7 @@ func TestMissingGlue(t *testing.T) {
 }
 
 func TestNobodyAnswers(t *testing.T) {
-	closed, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	at := closed.LocalAddr().(*net.UDPAddr).AddrPort()
-	_ = closed.Close()
+	at := testkit.FreeAddress(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	report := Resolver{Address: at}.Check(ctx, parse(t, "shop.example.", "@ IN NS ns.elsewhere.test.\n"))
@@ -146,7 +141,7 @@ func startKnot(t *testing.T, served map[string]string) netip.AddrPort {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	at := freeAddress(t)
+	at := testkit.FreeAddress(t)
 	conf := fmt.Sprintf("server:\n  rundir: %s\n  listen: %s@%d\ndatabase:\n  storage: %s\ntemplate:\n- id: default\n  storage: %s\n  zonefile-load: whole\n  journal-content: none\nzone:\n",
 		dir, at.Addr(), at.Port(), dir, dir)
 	for name, text := range served {
@@ -160,35 +155,11 @@ func startKnot(t *testing.T, served map[string]string) netip.AddrPort {
 	if err := os.WriteFile(path, []byte(conf), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	var said strings.Builder
 	cmd := exec.Command("knotd", "-c", path)
-	cmd.Stdout, cmd.Stderr = &said, &said
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-		if t.Failed() {
-			t.Log(said.String())
-		}
-	})
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
+	server := testkit.Start(t, nil, cmd, testkit.NewLog(t, "knotd"))
+	testkit.Eventually(t, testkit.WhileRunning(server, testkit.True("knotd answers", func() bool {
 		m, err := ask(context.Background(), at, "example.", dns.TypeSOA, false)
-		if err == nil && m.Rcode == dns.RcodeSuccess {
-			return at
-		}
-	}
-	t.Fatalf("knotd does not answer:\n%s", said.String())
+		return err == nil && m.Rcode == dns.RcodeSuccess
+	})))
 	return at
-}
-
-func freeAddress(t *testing.T) netip.AddrPort {
-	t.Helper()
-	u, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = u.Close() }()
-	return u.LocalAddr().(*net.UDPAddr).AddrPort()
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -164,10 +165,10 @@ func TestDiskMergesByKind(t *testing.T) {
 func TestDiskWritesUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // its clock does not run while the disk writes
 		d := startDisk(t, t.TempDir())
-		waitUntil(t, "the disk is open", func() bool { return d.State().Pending == 0 && d.State().Trouble() == nil })
+		testkit.Until(t, "the disk is open", func() bool { return d.State().Pending == 0 && d.State().Trouble() == nil })
 		begun := time.Now()
 		d.Keep(sealed(t, entry(policy.KindMove, "shop/0", 1, "")), nil, nil)
-		waitUntil(t, "the move is written", func() bool {
+		testkit.Until(t, "the move is written", func() bool {
 			d.Keep(nil, nil, []policy.HealthEntry{{Target: "flapping", Since: time.Now()}})
 			return d.State().Entries[policy.KindMove] > 0
 		})
@@ -381,7 +382,7 @@ func TestDiskRecovers(t *testing.T) {
 	if err := os.Remove(dir); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil(t, "the disk writes again", func() bool { return d.State().Failing == nil })
+	testkit.Until(t, "the disk writes again", func() bool { return d.State().Failing == nil })
 	if err := d.order(t, entry(policy.KindOverride, "taken", 1, "t")); err != nil {
 		t.Fatal(err)
 	}
@@ -447,7 +448,7 @@ func TestDiskFull(t *testing.T) {
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil(t, "the disk writes again", func() bool { return d.State().Failing == nil })
+	testkit.Until(t, "the disk writes again", func() bool { return d.State().Failing == nil })
 	if err := d.order(t, entry(policy.KindOverride, "after", 3, "a")); err != nil {
 		t.Fatal(err)
 	}
@@ -498,16 +499,6 @@ func TestCopyFile(t *testing.T) {
 	}
 	if _, err := os.Stat(part); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a part is left of a copy that failed: %v", err)
-	}
-}
-
-// waitUntil polls until ok, for as long as a busy machine may need.
-func waitUntil(t *testing.T, state string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within a minute: %s", state)
-		}
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -177,7 +178,7 @@ func TestNodeWithDroppedPrivileges(t *testing.T) {
 	}
 	r.override("city-b")
 	r.wantAnswer(addrB)
-	eventually(t, "the icmp check succeeds", func() bool {
+	testkit.Until(t, "the icmp check succeeds", func() bool {
 		for _, s := range r.status().Decision.Services {
 			if s.Service == "ping" {
 				return s.Endpoints[0].Health == policy.Up

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"crypto/ed25519"
 	"fmt"
 	"maps"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
@@ -35,7 +35,7 @@ func newTestCluster(t *testing.T) testCluster {
 	base.write("gossip.keys", key+"\n")
 	c := testCluster{}
 	var nodes []string
-	port := freeGossipPort(t)
+	port := testkit.FreePort(t)
 	for i, name := range []string{"a1", "b1", "r1"} {
 		r := &rig{t: t, dir: base.dir, data: filepath.Join(base.dir, name), port: base.port}
 		r.opt = Options{Log: quiet(t).With("node", name), Version: api.Version{Version: "test"}}
@@ -72,74 +72,22 @@ services:
 	return c
 }
 
-// freeGossipPort is one that is free on the three addresses.
-func freeGossipPort(t *testing.T) int {
-	t.Helper()
-	for range 100 {
-		first, err := net.Listen("tcp", "127.62.1.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		port := first.Addr().(*net.TCPAddr).Port
-		open := []net.Listener{first}
-		for i := 2; i <= 3 && err == nil; i++ {
-			var l net.Listener
-			if l, err = net.Listen("tcp", fmt.Sprintf("127.62.%d.1:%d", i, port)); err == nil {
-				open = append(open, l)
-			}
-		}
-		for _, l := range open {
-			l.Close()
-		}
-		if err == nil {
-			return port
-		}
-	}
-	t.Fatal("no port is free on three addresses")
-	return 0
-}
-
 // start starts nodes beside one another: each may wait for the others.
 func (c testCluster) start(t *testing.T, names ...string) {
 	t.Helper()
+	var waits []func()
 	for _, name := range names {
-		r := c[name]
-		n, err := r.make()
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(context.Background())
-		done := make(chan error, 1)
-		go func() { done <- n.Run(ctx) }()
-		r.node = n
-		ended := false
-		r.stop = func() error {
-			cancel()
-			if ended {
-				return nil
-			}
-			ended = true
-			return <-done
-		}
-		t.Cleanup(func() {
-			if err := r.stop(); err != nil {
-				t.Errorf("%s ended with %v", name, err)
-			}
-		})
+		waits = append(waits, c[name].launch())
 	}
-	for _, name := range names {
-		select {
-		case <-c[name].node.ready:
-		case <-time.After(testTimeout):
-			t.Fatalf("%s does not open", name)
-		}
+	for _, awaitReady := range waits {
+		awaitReady()
 	}
 }
 
 func (c testCluster) all(t *testing.T, want string, names ...string) {
 	t.Helper()
 	for _, name := range names {
-		eventually(t, name+" answers "+want, func() bool { return c[name].answer() == want })
+		testkit.Until(t, name+" answers "+want, func() bool { return c[name].answer() == want })
 	}
 }
 
@@ -154,7 +102,7 @@ func TestCluster(t *testing.T) {
 	everybody := []string{"a1", "b1", "r1"}
 	c.all(t, addrA, everybody...)
 	digest := func(name string) string { return c[name].status().Node.Revision.Digest }
-	eventually(t, "one digest", func() bool { return digest("a1") == digest("b1") && digest("b1") == digest("r1") })
+	testkit.Until(t, "one digest", func() bool { return digest("a1") == digest("b1") && digest("b1") == digest("r1") })
 
 	// All nodes use the balancers of the first rig.
 	res, err := c["r1"].order(policy.Order{Kind: policy.KindOverride, Key: "service/shop", Override: &policy.Override{Site: "city-b"}})
@@ -173,7 +121,7 @@ func TestCluster(t *testing.T) {
 	c.all(t, addrB, everybody...)
 
 	// Each node shows the reports of the others.
-	eventually(t, "a1 shows the version of b1", func() bool {
+	testkit.Until(t, "a1 shows the version of b1", func() bool {
 		status, err := c["a1"].node.ClusterStatus(t.Context())
 		return err == nil && slices.ContainsFunc(status.Members, func(m api.Member) bool { return m.Node == "b1" && m.Version == "test" })
 	})
@@ -182,7 +130,7 @@ func TestCluster(t *testing.T) {
 	if err := c["a1"].stop(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "b1 misses a1", func() bool { return strings.Contains(c["b1"].status().Decision.Quorum, "1 of 3 sites unreachable") })
+	testkit.Until(t, "b1 misses a1", func() bool { return strings.Contains(c["b1"].status().Decision.Quorum, "1 of 3 sites unreachable") })
 	res, err = c["b1"].order(policy.Order{Kind: policy.KindOverride, Key: "service/shop", Clear: true})
 	if err != nil || !strings.Contains(res.Partial, "a1 in city-a") {
 		t.Errorf("an order with a node missing: %+v, %v", res, err)
@@ -206,7 +154,7 @@ func TestCluster(t *testing.T) {
 		if _, err := c[name].node.ZoneReload(t.Context(), "shop.example.", false, "root"); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the zones of b1 and r1 differ, and then not", func() bool { return differ() == (name == "b1") })
+		testkit.Until(t, "the zones of b1 and r1 differ, and then not", func() bool { return differ() == (name == "b1") })
 		c.all(t, addrA, "b1", "r1")
 	}
 
@@ -317,7 +265,7 @@ func TestAuditOfOrders(t *testing.T) {
 	r := newRig(t)
 	r.start()
 	r.override("city-b")
-	eventually(t, "the order is in the audit", func() bool {
+	testkit.Until(t, "the order is in the audit", func() bool {
 		page, err := r.node.Audit(t.Context(), api.AuditQuery{Limit: 100})
 		return err == nil && slices.ContainsFunc(page.Records, func(a api.AuditRecord) bool {
 			return a.Kind == "order" && a.Author == "root" && a.Subject == "override set service shop site city-b" && a.Why == "test"
@@ -345,7 +293,7 @@ func TestAuditOfLoads(t *testing.T) {
 	if err := r.reload(100 * time.Millisecond); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the configuration goes back", func() bool { return slices.Contains(r.alarms(), "went-back") })
+	testkit.Until(t, "the configuration goes back", func() bool { return slices.Contains(r.alarms(), "went-back") })
 
 	of := func(kind, author, subject, why string) *api.AuditRecord {
 		page, err := r.node.Audit(t.Context(), api.AuditQuery{Limit: 100})
@@ -367,7 +315,7 @@ func TestAuditOfLoads(t *testing.T) {
 		{"configuration", "root", r.configPath(), "on trial until", "new.shop.example. ", "new.shop.example. " + addrA},
 		{"configuration", "", r.configPath(), "not confirmed", "new.shop.example. " + addrA, "new.shop.example. "},
 	} {
-		eventually(t, tt.kind+" by "+tt.author+" is in the audit", func() bool { return of(tt.kind, tt.author, tt.subject, tt.why) != nil })
+		testkit.Until(t, tt.kind+" by "+tt.author+" is in the audit", func() bool { return of(tt.kind, tt.author, tt.subject, tt.why) != nil })
 		if a := of(tt.kind, tt.author, tt.subject, tt.why); !strings.HasPrefix(a.Before, tt.before) || !strings.HasPrefix(a.After, tt.after) {
 			t.Errorf("%s by %q: %s → %s", tt.kind, tt.author, a.Before, a.After)
 		}
@@ -397,7 +345,7 @@ func TestRolesStartOnlyTheirParts(t *testing.T) {
 			if there := r.node.probes.prober != nil; there != tt.probes {
 				t.Errorf("there is a prober: %v", there)
 			}
-			eventually(t, "what the role says is probed", func() bool { return !tt.probes || r.cityA.asks.Load() > 1 })
+			testkit.Until(t, "what the role says is probed", func() bool { return !tt.probes || r.cityA.asks.Load() > 1 })
 			if n := r.cityA.asks.Load(); n > 0 && !tt.probes {
 				t.Errorf("the balancer was asked %d times", n)
 			}
@@ -473,7 +421,7 @@ func TestSyslogGetsCompleteAudit(t *testing.T) {
 	defer open.Close()
 	ended := make(chan error, 1)
 	go func() { ended <- r.stop() }()
-	eventually(t, "the node stops", func() bool { return r.node.state().stopping })
+	testkit.Until(t, "the node stops", func() bool { return r.node.state().stopping })
 	for _, site := range []policy.SiteID{"city-b", "city-a", "city-b"} {
 		r.override(site)
 		note()
@@ -521,7 +469,7 @@ func TestVoidOrderStaysVoid(t *testing.T) {
 		}
 	}
 	stop("a1")
-	eventually(t, "b1 can't reach a1", func() bool { return strings.Contains(c["b1"].status().Decision.Quorum, "1 of 3 sites unreachable") })
+	testkit.Until(t, "b1 can't reach a1", func() bool { return strings.Contains(c["b1"].status().Decision.Quorum, "1 of 3 sites unreachable") })
 	give("b1", policy.Order{Kind: policy.KindSiteLost, Key: "city-a"})
 	give("b1", policy.Order{Kind: policy.KindOverride, Key: "service/shop", Override: &policy.Override{Site: "city-b"}})
 	c.all(t, addrB, "b1", "r1")
@@ -530,12 +478,12 @@ func TestVoidOrderStaysVoid(t *testing.T) {
 	give("a1", policy.Order{Kind: policy.KindOverride, Key: "service/shop", Override: &policy.Override{Site: "city-a"}})
 	c["a1"].wantAnswer(addrA)
 	c.start(t, "b1", "r1")
-	eventually(t, "a1 knows of its loss", func() bool { return strings.Contains(c["a1"].status().Decision.Quorum, "declared lost") })
+	testkit.Until(t, "a1 knows of its loss", func() bool { return strings.Contains(c["a1"].status().Decision.Quorum, "declared lost") })
 	if res, err := c["a1"].order(policy.Order{Kind: policy.KindSiteLost, Key: "city-a", Clear: true}); err != nil || res.Partial != "" {
 		t.Fatalf("%+v, %v", res, err)
 	}
 	c.all(t, addrB, "a1", "b1", "r1")
-	eventually(t, "a1 reports its order", func() bool {
+	testkit.Until(t, "a1 reports its order", func() bool {
 		return slices.ContainsFunc(c["a1"].node.findings.alarms(), func(a policy.AlarmStatus) bool { return a.Cause == "entries/set-aside/a1" })
 	})
 	stop("a1")
@@ -570,7 +518,7 @@ func TestReadmitTwoSites(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, number := range before {
-		eventually(t, name+" has copied the entries", func() bool {
+		testkit.Until(t, name+" has copied the entries", func() bool {
 			copied, err := queryLoop(t.Context(), c[name].node.loop, func(l *loop, _ time.Time) bool { return l.refill == nil })
 			return copied && err == nil
 		})

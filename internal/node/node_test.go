@@ -15,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/policy"
@@ -33,7 +34,7 @@ func TestFailoverAndReturn(t *testing.T) {
 
 	before := r.cityA.asks.Load()
 	r.cityA.down.Store(true)
-	eventually(t, "city-b answers", func() bool { return r.answer() == addrB })
+	testkit.Until(t, "city-b answers", func() bool { return r.answer() == addrB })
 	if asks := r.cityA.asks.Load() - before; asks < rigFall {
 		t.Errorf("failover after %d checks, want %d at least", asks, rigFall)
 	}
@@ -43,7 +44,7 @@ func TestFailoverAndReturn(t *testing.T) {
 
 	before = r.cityA.asks.Load()
 	r.cityA.down.Store(false)
-	eventually(t, "city-a answers again", func() bool { return r.answer() == addrA })
+	testkit.Until(t, "city-a answers again", func() bool { return r.answer() == addrA })
 	if asks := r.cityA.asks.Load() - before; asks < rigRise {
 		t.Errorf("city-a is back after %d checks, want %d at least", asks, rigRise)
 	}
@@ -89,7 +90,7 @@ func TestHealthSurvivesRestart(t *testing.T) {
 	r := newRig(t)
 	r.start()
 	r.cityA.down.Store(true)
-	eventually(t, "city-b answers", func() bool { return r.answer() == addrB })
+	testkit.Until(t, "city-b answers", func() bool { return r.answer() == addrB })
 	since := r.endpoint("city-a").Since
 	if err := r.stop(); err != nil {
 		t.Fatal(err)
@@ -100,7 +101,7 @@ func TestHealthSurvivesRestart(t *testing.T) {
 		t.Errorf("city-a is %v since %v after a restart, want down since %v", e.Health, e.Since, since)
 	}
 	r.cityA.down.Store(false)
-	eventually(t, "city-a answers again", func() bool { return r.answer() == addrA })
+	testkit.Until(t, "city-a answers again", func() bool { return r.answer() == addrA })
 }
 
 func TestInvalidOrders(t *testing.T) {
@@ -139,7 +140,7 @@ func TestInvalidOrders(t *testing.T) {
 func TestReload(t *testing.T) {
 	r := newRig(t)
 	r.start()
-	eventually(t, "city-a is up", func() bool { return r.endpoint("city-a").Health == policy.Up })
+	testkit.Until(t, "city-a is up", func() bool { return r.endpoint("city-a").Health == policy.Up })
 	before, addrs := r.endpoint("city-a"), r.node.Addrs()
 
 	r.extraNames = ", new.shop.example."
@@ -255,8 +256,8 @@ func TestUnconfirmedReloadIsRolledBack(t *testing.T) {
 	try(time.Hour)
 	r.wantAlarm("unconfirmed", true)
 	r.endTrial()
-	eventually(t, "the configuration goes back", func() bool { return newName() == "NXDOMAIN" })
-	eventually(t, "the trial's alarm ends", func() bool { return !slices.Contains(r.alarms(), "unconfirmed") })
+	testkit.Until(t, "the configuration goes back", func() bool { return newName() == "NXDOMAIN" })
+	testkit.Until(t, "the trial's alarm ends", func() bool { return !slices.Contains(r.alarms(), "unconfirmed") })
 	r.wantAlarm("went-back", true)
 	r.wantAnswer(addrA)
 
@@ -316,7 +317,7 @@ func TestHangupReloads(t *testing.T) {
 	r.extraNames = ", new.shop.example."
 	r.writeConfig()
 	hangup <- os.Interrupt
-	eventually(t, "the new name answers", func() bool {
+	testkit.Until(t, "the new name answers", func() bool {
 		return liveText(r.ask("new.shop.example.", dns.TypeA), dns.TypeA) == addrA
 	})
 }
@@ -384,7 +385,7 @@ func TestDiskGone(t *testing.T) {
 			r.wantAnswer(addrA)
 			r.cityA.down.Store(true)
 			r.cityB.down.Store(true)
-			eventually(t, "deciding goes on", func() bool { return r.endpoint("city-a").Health == policy.Down })
+			testkit.Until(t, "deciding goes on", func() bool { return r.endpoint("city-a").Health == policy.Down })
 			r.cityA.down.Store(false)
 		}
 		r.wantAlarm("disk", true)
@@ -393,7 +394,7 @@ func TestDiskGone(t *testing.T) {
 		if err := errors.Join(os.Remove(r.data), os.Rename(r.data+".gone", r.data)); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the disk writes again", func() bool { return r.node.disk.State().Trouble() == nil })
+		testkit.Until(t, "the disk writes again", func() bool { return r.node.disk.State().Trouble() == nil })
 		r.wantAlarm("disk", false)
 		r.restart()
 		want := policy.SiteID("city-a")
@@ -411,7 +412,7 @@ func TestDiskGone(t *testing.T) {
 func TestHostCanCheckNothing(t *testing.T) {
 	r := newRig(t)
 	r.start()
-	eventually(t, "all are up", func() bool { return r.endpoint("remote").Health == policy.Up })
+	testkit.Until(t, "all are up", func() bool { return r.endpoint("remote").Health == policy.Up })
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		t.Fatal(err)
@@ -427,12 +428,12 @@ func TestHostCanCheckNothing(t *testing.T) {
 	}
 	set(unix.Rlimit{Cur: 0, Max: limit.Max}) // those that are open stay
 	alarmed := func() bool { return slices.Contains(r.alarms(), "probes") }
-	eventually(t, "the alarm", alarmed)
+	testkit.Until(t, "the alarm", alarmed)
 	if got := r.endpoint("city-a").Health; got != policy.Up {
 		t.Errorf("city-a is %v", got)
 	}
 	set(limit)
-	eventually(t, "the alarm ends", func() bool { return !alarmed() })
+	testkit.Until(t, "the alarm ends", func() bool { return !alarmed() })
 	r.wantAnswer(addrA)
 }
 
@@ -459,15 +460,15 @@ func TestOrderWhileTheDiskHangs(t *testing.T) {
 		given <- err
 	}()
 	r.cityA.down.Store(true)
-	eventually(t, "deciding goes on", func() bool { return r.answer() == addrB })
+	testkit.Until(t, "deciding goes on", func() bool { return r.answer() == addrB })
 	r.cityA.down.Store(false)
-	eventually(t, "deciding goes on", func() bool { return r.answer() == addrA })
+	testkit.Until(t, "deciding goes on", func() bool { return r.answer() == addrA })
 	if err := <-given; !errors.Is(err, api.ErrUnavailable) || !strings.Contains(err.Error(), "not answered") {
 		t.Errorf("the order got %v", err)
 	}
 	r.wantAnswer(addrA)
 	release <- struct{}{}
-	eventually(t, "the order counts", func() bool { return r.answer() == addrB })
+	testkit.Until(t, "the order counts", func() bool { return r.answer() == addrB })
 	if (disk.State{Busy: time.Now().Add(-time.Minute), At: time.Now()}).Trouble() == nil {
 		t.Error("a write of a minute ago is no trouble")
 	}
@@ -485,15 +486,15 @@ func TestStartWithoutADisk(t *testing.T) {
 	r.start()
 	r.wantAnswer(addrA)
 	r.wantAlarm("disk", true)
-	eventually(t, "the API's fault is said", func() bool { return strings.Contains(strings.Join(r.alarms(), " "), "api") })
+	testkit.Until(t, "the API's fault is said", func() bool { return strings.Contains(strings.Join(r.alarms(), " "), "api") })
 	if err := os.Remove(r.data); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the API opens", func() bool {
+	testkit.Until(t, "the API opens", func() bool {
 		_, err := os.Stat(filepath.Join(r.data, api.SocketName))
 		return err == nil
 	})
-	eventually(t, "the alarms end", func() bool { return len(r.alarms()) == 0 })
+	testkit.Until(t, "the alarms end", func() bool { return len(r.alarms()) == 0 })
 	r.override("city-b")
 	r.wantAnswer(addrB)
 }
@@ -518,7 +519,7 @@ func TestStartWithoutAPIFiles(t *testing.T) {
 	if _, err := r.node.Reload(t.Context(), api.ReloadRequest{}, "root"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the alarm ends", func() bool { return !slices.Contains(r.alarms(), "api") })
+	testkit.Until(t, "the alarm ends", func() bool { return !slices.Contains(r.alarms(), "api") })
 }
 
 func TestSecondNodeInFolder(t *testing.T) {

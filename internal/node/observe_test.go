@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/miekg/dns"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -41,7 +43,7 @@ func TestObserveBesideAnotherNode(t *testing.T) {
 	if got := r.node.Addrs(); len(got) != 0 {
 		t.Errorf("a node that observes listens on %v", got)
 	}
-	eventually(t, "both have seen city-a", func() bool {
+	testkit.Until(t, "both have seen city-a", func() bool {
 		return r.endpoint("city-a").Health == policy.Up && live.endpoint("city-a").Health == policy.Up
 	})
 	s := r.compareNow()
@@ -93,12 +95,7 @@ func startKnot(t *testing.T, r *rig) string {
 	if err != nil {
 		t.Fatalf("knotd is needed (Debian package knot): %v", err)
 	}
-	probe, err := net.ListenPacket("udp", "127.61.9.4:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	at := probe.LocalAddr().String()
-	probe.Close()
+	at := fmt.Sprintf("127.61.9.4:%d", testkit.FreePort(t))
 	host, port, err := net.SplitHostPort(at)
 	if err != nil {
 		t.Fatal(err)
@@ -135,7 +132,7 @@ zone:
 	q := new(dns.Msg)
 	q.SetQuestion("shop.example.", dns.TypeSOA)
 	client := &dns.Client{Timeout: time.Second}
-	eventually(t, "knotd answers", func() bool {
+	testkit.Until(t, "knotd answers", func() bool {
 		reply, _, err := client.Exchange(q, at)
 		return err == nil && reply.Rcode == dns.RcodeSuccess && len(reply.Answer) == 1
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -127,14 +128,14 @@ func TestCanceledOrder(t *testing.T) {
 		_, err := r.node.Order(ctx, o, api.OrderOptions{Wait: api.WaitLocal, WaitFor: api.DefaultWaitFor})
 		answer <- err
 	}()
-	eventually(t, "the order waits for the disk", func() bool { return r.node.disk.State().Orders > 0 })
+	testkit.Until(t, "the order waits for the disk", func() bool { return r.node.disk.State().Orders > 0 })
 	cancel()
 	if err := <-answer; !errors.Is(err, context.Canceled) || errors.Is(err, api.ErrUnavailable) {
 		t.Errorf("got %v", err)
 	}
 	r.wantAnswer(addrA)
 	release()
-	eventually(t, "the order counts", func() bool { return r.answer() == addrB })
+	testkit.Until(t, "the order counts", func() bool { return r.answer() == addrB })
 	r.flushDisk()
 	if diff := cmp.Diff([]string{"override set service shop site city-b"}, r.ordersOnRecord()); diff != "" {
 		t.Error(diff)

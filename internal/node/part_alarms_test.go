@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/summary"
@@ -99,7 +100,7 @@ func TestReceiverWithoutItsFile(t *testing.T) {
 	r.write("hook.url", web.URL)
 	r.node.readMissing(t.Context()) // as every few seconds
 	r.wantAlarm("files/alarms", false)
-	eventually(t, "the webhook gets the rejected reload", func() bool { return web.has("a1/reload raised") })
+	testkit.Until(t, "the webhook gets the rejected reload", func() bool { return web.has("a1/reload raised") })
 }
 
 // TestNotificationIsSentUntilTaken has the webhook reject an alarm: it is sent again while the problem lasts. Syslog
@@ -119,18 +120,18 @@ func TestNotificationIsSentUntilTaken(t *testing.T) {
 	if err := r.reload(0); err == nil {
 		t.Fatal("an invalid configuration was loaded")
 	}
-	eventually(t, "the alarm is rejected twice", func() bool {
+	testkit.Until(t, "the alarm is rejected twice", func() bool {
 		web.mu.Lock()
 		defer web.mu.Unlock()
 		return web.refused >= 2
 	})
 	web.acceptAll()
-	eventually(t, "the alarm is taken", func() bool { return web.has("a1/reload raised") })
+	testkit.Until(t, "the alarm is taken", func() bool { return web.has("a1/reload raised") })
 	r.writeConfig()
 	if err := r.reload(0); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "its end is sent", func() bool { return web.has("a1/reload cleared") })
+	testkit.Until(t, "its end is sent", func() bool { return web.has("a1/reload cleared") })
 	web.mu.Lock()
 	defer web.mu.Unlock()
 	if want := []string{"a1/reload raised", "a1/reload cleared"}; !slices.Equal(web.taken, want) {
@@ -171,7 +172,7 @@ func TestOtherNodeTakesOver(t *testing.T) {
 		defer a.node.notifier.mu.Unlock()
 		return len(a.node.notifier.events)
 	}
-	eventually(t, "a1 sends the alarm", func() bool { return waiting() > 0 })
+	testkit.Until(t, "a1 sends the alarm", func() bool { return waiting() > 0 })
 	// The sender reports this by itself after 30 s.
 	if _, err := queryLoop(t.Context(), a.node.loop, func(l *loop, _ time.Time) bool {
 		l.step(decide.NotifierStatus{Failing: true, Reason: "webhook: 404"})
@@ -179,9 +180,9 @@ func TestOtherNodeTakesOver(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a1 drops the alarm", func() bool { return waiting() == 0 })
+	testkit.Until(t, "a1 drops the alarm", func() bool { return waiting() == 0 })
 	web.acceptAll()
-	eventually(t, "b1 sends the alarm", func() bool { return web.has("a1/reload raised") })
+	testkit.Until(t, "b1 sends the alarm", func() bool { return web.has("a1/reload raised") })
 }
 
 // TestProblemEndsWhileItIsSent has a problem end while a slow receiver takes its notification: the
@@ -200,14 +201,14 @@ func TestProblemEndsWhileItIsSent(t *testing.T) {
 	if err := r.reload(0); err == nil {
 		t.Fatal("an invalid configuration was loaded")
 	}
-	eventually(t, "the alarm is sent", web.asked.Load)
+	testkit.Until(t, "the alarm is sent", web.asked.Load)
 	r.writeConfig()
 	if err := r.reload(0); err != nil {
 		t.Fatal(err)
 	}
 	release()
-	eventually(t, "the alarm is taken", func() bool { return web.has("a1/reload raised") })
-	eventually(t, "its end is sent", func() bool { return web.has("a1/reload cleared") })
+	testkit.Until(t, "the alarm is taken", func() bool { return web.has("a1/reload raised") })
+	testkit.Until(t, "its end is sent", func() bool { return web.has("a1/reload cleared") })
 }
 
 func TestFailoverAndReturnAreReported(t *testing.T) {
@@ -219,9 +220,9 @@ func TestFailoverAndReturnAreReported(t *testing.T) {
 	r := notifying(t, web, "")
 	r.wantAnswer(addrA)
 	r.cityA.down.Store(true)
-	eventually(t, "the failover is reported", func() bool { return web.has("failover happened") })
+	testkit.Until(t, "the failover is reported", func() bool { return web.has("failover happened") })
 	r.cityA.down.Store(false)
-	eventually(t, "the return is reported", func() bool { return web.has("return happened") })
+	testkit.Until(t, "the return is reported", func() bool { return web.has("return happened") })
 	web.mu.Lock()
 	defer web.mu.Unlock()
 	texts := strings.Join(web.texts, "\n")
@@ -286,17 +287,17 @@ alarms: {webhook: %q}
 	}
 	r.cityA.down.Store(true)
 	r.cityB.down.Store(true)
-	eventually(t, "both outages are sent", func() bool { return sent("shop").Number == 1 && sent("pay").Number == 1 })
+	testkit.Until(t, "both outages are sent", func() bool { return sent("shop").Number == 1 && sent("pay").Number == 1 })
 	r.cityB.down.Store(false)
-	eventually(t, "the return of shop is recorded", func() bool { return sent("shop").Cleared })
+	testkit.Until(t, "the return of shop is recorded", func() bool { return sent("shop").Cleared })
 	r.cityB.down.Store(true)
-	eventually(t, "the second outage of shop is sent", func() bool { return sent("shop").Number == 2 })
+	testkit.Until(t, "the second outage of shop is sent", func() bool { return sent("shop").Number == 2 })
 	if web.has("down cleared") {
 		t.Error("the end was sent while pay was down")
 	}
 	r.cityA.down.Store(false)
 	r.cityB.down.Store(false)
-	eventually(t, "the end is recorded", func() bool { return sent("shop").Cleared && sent("pay").Cleared })
+	testkit.Until(t, "the end is recorded", func() bool { return sent("shop").Cleared && sent("pay").Cleared })
 	web.mu.Lock()
 	defer web.mu.Unlock()
 	if n := len(slices.DeleteFunc(slices.Clone(web.taken), func(e string) bool { return e != "down cleared" })); n != 1 {

@@ -10,6 +10,8 @@ import (
 	"runtime/pprof"
 	"strings"
 	"testing"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // TestViewersLeaveNoGoroutine opens event streams, each with its own connection, and closes them.
@@ -40,7 +42,7 @@ func TestViewersLeaveNoGoroutine(t *testing.T) {
 		t.Fatalf("found %d goroutines for %d viewers", n, viewers)
 	}
 	leave()
-	eventually(t, "no goroutine of a viewer remains", func() bool {
+	testkit.Until(t, "no goroutine of a viewer remains", func() bool {
 		client.CloseIdleConnections() // it can keep one despite request.Close
 		return viewerGoroutines(t) == 0
 	})

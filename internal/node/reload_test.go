@@ -16,6 +16,7 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/policy"
@@ -152,7 +153,7 @@ func TestZoneLoadedDuringATrialStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.endTrial()
-	eventually(t, "the configuration goes back", func() bool {
+	testkit.Until(t, "the configuration goes back", func() bool {
 		return liveText(r.ask("new.shop.example.", dns.TypeA), dns.TypeA) == "NXDOMAIN"
 	})
 	if got := liveText(r.ask("urgent.shop.example.", dns.TypeA), dns.TypeA); got != "192.0.2.99" {
@@ -176,7 +177,7 @@ func TestTrialIsMarkedBeforeItRuns(t *testing.T) {
 	}
 	done := make(chan error, 1)
 	go func() { done <- r.reload(time.Hour) }()
-	eventually(t, "the trial is marked", marked)
+	testkit.Until(t, "the trial is marked", marked)
 	r.node.deploying.unlock()
 	if err := <-done; err != nil {
 		t.Fatal(err)

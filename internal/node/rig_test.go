@@ -20,6 +20,7 @@ import (
 	"github.com/miekg/dns"
 	"go.uber.org/goleak"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
@@ -29,14 +30,11 @@ import (
 // shutdown.
 func TestMain(m *testing.M) {
 	code := m.Run()
-	deadline := time.Now().Add(testTimeout)
-	left := goleak.Find()
-	for left != nil && time.Now().Before(deadline) {
-		left = goleak.Find()
-	}
-	if left != nil && code == 0 {
-		fmt.Fprintln(os.Stderr, left)
-		code = 1
+	if code == 0 {
+		if err := (testkit.Poll{}).Until(func() error { return goleak.Find() }); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			code = 1
+		}
 	}
 	os.Exit(code)
 }
@@ -112,34 +110,15 @@ func newRig(t *testing.T) *rig {
 // openBalancers gives the three sites one port.
 func (r *rig) openBalancers() {
 	r.t.Helper()
-	servers := []*balancer{&r.cityA, &r.cityB, &r.remote}
-	for try := 0; ; try++ {
-		var open []net.Listener
-		port := 0
-		for i := range servers {
-			l, err := net.Listen("tcp", fmt.Sprintf("127.61.%d.1:%d", i+1, port))
-			if err != nil {
-				break // the port is in use
-			}
-			port = l.Addr().(*net.TCPAddr).Port
-			open = append(open, l)
+	r.port = int(testkit.FreePort(r.t))
+	for i, b := range []*balancer{&r.cityA, &r.cityB, &r.remote} {
+		l, err := net.Listen("tcp", fmt.Sprintf("127.61.%d.1:%d", i+1, r.port))
+		if err != nil {
+			r.t.Fatal(err)
 		}
-		if len(open) < len(servers) {
-			for _, l := range open {
-				l.Close()
-			}
-			if try == 100 {
-				r.t.Fatal("no port is free on three addresses")
-			}
-			continue
-		}
-		r.port = port
-		for i, l := range open {
-			server := &http.Server{Handler: servers[i], ReadHeaderTimeout: time.Second}
-			go server.Serve(l)
-			r.t.Cleanup(func() { server.Close() })
-		}
-		return
+		server := &http.Server{Handler: b, ReadHeaderTimeout: time.Second}
+		go server.Serve(l)
+		r.t.Cleanup(func() { server.Close() })
 	}
 }
 
@@ -203,8 +182,14 @@ func (r *rig) make() (*Node, error) {
 	return n, err
 }
 
-// start runs a node until stop, and waits until everything is open.
+// start runs a node until stop, and waits until it is ready.
 func (r *rig) start() {
+	r.t.Helper()
+	r.launch()()
+}
+
+// launch runs a node until stop. The result waits until it is ready.
+func (r *rig) launch() (awaitReady func()) {
 	r.t.Helper()
 	n, err := r.make()
 	if err != nil {
@@ -228,13 +213,16 @@ func (r *rig) start() {
 			r.t.Errorf("the node ended with %v", err)
 		}
 	})
-	select {
-	case <-n.ready:
-	case err := <-done:
-		ended = true
-		r.t.Fatalf("the node ended with %v", err)
-	case <-time.After(testTimeout):
-		r.t.Fatal("the node does not open")
+	return func() {
+		r.t.Helper()
+		select {
+		case <-n.ready:
+		case err := <-done:
+			ended = true
+			r.t.Fatalf("the node ended with %v", err)
+		case <-time.After(testTimeout):
+			r.t.Fatal("the node is not ready")
+		}
 	}
 }
 
@@ -406,20 +394,6 @@ func (w *testWriter) Write(p []byte) (int, error) {
 		w.t.Log(strings.TrimSpace(string(p)))
 	}
 	return len(p), nil
-}
-
-// eventually polls until ok, for as long as a loaded machine may need.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(testTimeout)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		if time.Now().After(deadline) {
-			t.Fatalf("not so within %v: %s", testTimeout, what)
-		}
-		<-tick.C
-	}
 }
 
 func inside(name string) bool { return os.Getenv("PHAROS_TEST_INSIDE") == name }

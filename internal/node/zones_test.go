@@ -15,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -170,7 +171,7 @@ func TestZoneBrokenAtReload(t *testing.T) {
 // wantKept waits until so many versions of shop.example are kept.
 func (r *rig) wantKept(want int) {
 	r.t.Helper()
-	eventually(r.t, "versions are kept", func() bool { return len(r.zone("shop.example.").Versions) == want })
+	testkit.Until(r.t, "versions are kept", func() bool { return len(r.zone("shop.example.").Versions) == want })
 }
 
 // A slow disk does not delay the first answers, and the status lists zones that could not be
@@ -200,7 +201,7 @@ func TestDNSOpensBeforeZonesAreSaved(t *testing.T) {
 	told := func() bool {
 		return slices.ContainsFunc(r.zone("shop.example.").Warnings, func(p policy.Problem) bool { return strings.Contains(p.Text, "no copy of the zone is kept") })
 	}
-	eventually(t, "it is told that nothing is kept", told)
+	testkit.Until(t, "it is told that nothing is kept", told)
 	if s := r.status().Zones[0]; len(s.Warnings) == 0 {
 		t.Errorf("the status does not tell: %+v", s)
 	}

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // BenchmarkLinks reports the CPU time and memory of a node with 10 and 100 links, which sends and
@@ -18,7 +20,7 @@ func BenchmarkLinks(b *testing.B) {
 	for _, count := range []int{10, 100} {
 		b.Run(fmt.Sprint(count), func(b *testing.B) {
 			before := heap()
-			m := New(Config{Address: self, Port: freePort(b, self)}, slog.New(slog.DiscardHandler), nil)
+			m := New(Config{Address: self, Port: testkit.FreePort(b)}, slog.New(slog.DiscardHandler), nil)
 			plan := Plan{Links: map[string]Target{}}
 			for i := range count {
 				plan.Links[fmt.Sprint(i)] = Target{Reflectors: []netip.Addr{self}}

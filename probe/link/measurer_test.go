@@ -3,26 +3,16 @@ package link
 import (
 	"context"
 	"log/slog"
-	"net"
 	"net/netip"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// freePort returns a UDP port that is free on an address.
-func freePort(t testing.TB, a netip.Addr) uint16 {
-	t.Helper()
-	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 0)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	return uint16(c.LocalAddr().(*net.UDPAddr).Port)
-}
 
 // run runs a measurer until the test ends.
 func run(t *testing.T, m *Measurer) (stop func()) {
@@ -45,18 +35,10 @@ func run(t *testing.T, m *Measurer) (stop func()) {
 	return stop
 }
 
-// eventually waits until the state of the link x fulfills a condition.
-func eventually(t *testing.T, m *Measurer, condition func(Status) bool) Status {
+// awaitStatus waits until the state of the link x fulfills a condition.
+func awaitStatus(t *testing.T, m *Measurer, condition func(Status) bool) Status {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		s := m.Status()["x"]
-		if condition(s) {
-			return s
-		}
-		if time.Now().After(end) {
-			t.Fatalf("found %+v", s)
-		}
-	}
+	return testkit.Await(t, func() Status { return m.Status()["x"] }, condition)
 }
 
 // TestTwoNodes measures a link over loopback between two nodes. If the reflector in use stops, the
@@ -66,7 +48,7 @@ func TestTwoNodes(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 	a, b1, b2 := netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.3")
-	port := freePort(t, a)
+	port := testkit.FreePort(t)
 	measurer := func(at netip.Addr) *Measurer {
 		m := New(Config{Address: at, Port: port}, slog.New(slog.DiscardHandler), nil)
 		m.Set(Plan{Nodes: []netip.Addr{a, b1, b2}})
@@ -77,7 +59,7 @@ func TestTwoNodes(t *testing.T) {
 	run(t, measurer(b2))
 	m.Set(Plan{Nodes: []netip.Addr{b1, b2}, Links: map[string]Target{"x": {Reflectors: []netip.Addr{b1, b2}, Budget: Budget{RTT: time.Second}}}})
 	run(t, m)
-	s := eventually(t, m, func(s Status) bool {
+	s := awaitStatus(t, m, func(s Status) bool {
 		return s.State == OK && s.Last10s.Replies >= 20 && s.Last10s.P50 > 0 && s.Error > 0
 	})
 	if s.Userspace || s.Unreliable || s.Last10s.P50 > 100*time.Millisecond {
@@ -87,7 +69,7 @@ func TestTwoNodes(t *testing.T) {
 
 	stop()
 	replies := s.Last10s.Replies
-	eventually(t, m, func(s Status) bool {
+	awaitStatus(t, m, func(s Status) bool {
 		if s.State == Down {
 			t.Fatalf("the link is down, although a reflector answers: %+v", s)
 		}
@@ -95,7 +77,7 @@ func TestTwoNodes(t *testing.T) {
 	})
 
 	m.Set(Plan{Links: map[string]Target{"x": {Reflectors: []netip.Addr{b1, b2}}}}) // both are blocked
-	eventually(t, m, func(s Status) bool { return s.State == Down })
+	awaitStatus(t, m, func(s Status) bool { return s.State == Down })
 	m.Set(Plan{Nodes: []netip.Addr{b2}, Links: map[string]Target{"x": {Reflectors: []netip.Addr{b1, b2}}}})
-	eventually(t, m, func(s Status) bool { return s.State == OK })
+	awaitStatus(t, m, func(s Status) bool { return s.State == OK })
 }

@@ -6,13 +6,15 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // TestReflectorRules sends packets that a reflector must not answer, and then one that it must. The
 // only reply belongs to the last one, and is not larger.
 func TestReflectorRules(t *testing.T) {
 	self, node, stranger := netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.3")
-	port := freePort(t, self)
+	port := testkit.FreePort(t)
 	m := New(Config{Address: self, Port: port}, slog.New(slog.DiscardHandler), nil)
 	m.Set(Plan{Nodes: []netip.Addr{node}})
 	run(t, m)
@@ -32,23 +34,19 @@ func TestReflectorRules(t *testing.T) {
 	request := appendRequest(nil, 1, 1, 1)
 	good, unknown, reflector := listen(node, 0), listen(stranger, 0), listen(node, port)
 	b := make([]byte, 2000)
-	for end := time.Now().Add(time.Minute); ; { // until the socket is open
+	testkit.Eventually(t, func() error { // until the socket is open
 		send(unknown, request)
 		send(reflector, request)
 		send(good, request[:baseSize-1])
 		send(good, make([]byte, maxPacket+1))
 		send(good, appendRequest(nil, 2, 1, 1))
 		_ = good.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
-		if n, err := good.Read(b); err == nil {
-			if r, ok := parseReply(b[:n]); !ok || r.request != 2 || n != len(request) {
-				t.Fatalf("found a reply of %d octets to request %d", n, r.request)
-			}
-			break
+		n, err := good.Read(b)
+		if r, ok := parseReply(b[:n]); err == nil && (!ok || r.request != 2 || n != len(request)) {
+			t.Fatalf("found a reply of %d octets to request %d", n, r.request)
 		}
-		if time.Now().After(end) {
-			t.Fatal("no reply")
-		}
-	}
+		return err
+	})
 	for _, c := range []*net.UDPConn{good, unknown, reflector} { // all replies have arrived: loopback keeps their order
 		_ = c.SetReadDeadline(time.Now().Add(time.Millisecond))
 		if n, err := c.Read(b); err == nil {

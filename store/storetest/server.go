@@ -4,8 +4,8 @@
 package storetest
 
 import (
-	"bytes"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -15,15 +15,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/signer"
 
+	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -42,9 +42,8 @@ type Server struct {
 
 	address string
 	options []string
-	log     *bytes.Buffer
-	process *os.Process
-	ended   chan struct{}
+	log     testkit.Log
+	process *host.Process
 }
 
 // StartServer starts the server, which ends with the test. The options are those of versitygw's POSIX backend.
@@ -58,7 +57,7 @@ func StartServer(t testing.TB, options ...string) *Server {
 func newServer(t testing.TB, options []string) *Server {
 	t.Helper()
 	dir := t.TempDir()
-	s := &Server{Dir: filepath.Join(dir, "buckets"), CredentialsFile: filepath.Join(dir, "credentials"), address: freeAddress(t), options: options}
+	s := &Server{Dir: filepath.Join(dir, "buckets"), CredentialsFile: filepath.Join(dir, "credentials"), address: testkit.FreeAddress(t).String(), options: options}
 	s.URL = "http://" + s.address
 	if err := os.Mkdir(s.Dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -66,14 +65,7 @@ func newServer(t testing.TB, options []string) *Server {
 	if err := os.WriteFile(s.CredentialsFile, []byte(AccessKey+" "+SecretKey+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		if s.process != nil {
-			s.Kill()
-		}
-		if t.Failed() {
-			t.Logf("S3 server:\n%s", s.log)
-		}
-	})
+	s.log = testkit.NewLog(t, "the S3 server")
 	return s
 }
 
@@ -87,11 +79,7 @@ func (s *Server) Restart(t testing.TB) {
 // command returns the command that runs the server.
 func (s *Server) command(t testing.TB) *exec.Cmd {
 	t.Helper()
-	module, err := exec.Command("go", "env", "GOMOD").Output()
-	if err != nil {
-		t.Fatalf("go env GOMOD: %v", err)
-	}
-	peers, certs := filepath.Join(filepath.Dir(string(module)), "integration/peers"), filepath.Dir(s.CAFile)
+	peers, certs := testkit.Path(t, "integration/peers"), filepath.Dir(s.CAFile)
 	if os.Getenv("PHAROS_S3") == "minio" {
 		cmd := exec.Command(filepath.Join(peers, "minio"), "server", "--quiet", "--address", s.address, s.Dir)
 		cmd.Env = append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey, "MINIO_DOMAIN="+domain)
@@ -109,33 +97,12 @@ func (s *Server) command(t testing.TB) *exec.Cmd {
 
 func (s *Server) start(t testing.TB) {
 	t.Helper()
-	cmd := s.command(t)
-	s.log, s.ended = &bytes.Buffer{}, make(chan struct{})
-	cmd.Stdout, cmd.Stderr = s.log, s.log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	started := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // Pdeathsig is sent when this thread ends
-		defer runtime.UnlockOSThread()
-		defer close(s.ended)
-		err := cmd.Start()
-		started <- err
-		if err == nil {
-			_ = cmd.Wait()
-		}
-	}()
-	if err := <-started; err != nil {
-		t.Fatalf("S3 server: %v", err)
-	}
-	s.process = cmd.Process
+	s.process = testkit.Start(t, nil, s.command(t), s.log)
 	s.wait(t)
 }
 
 // Kill kills the server with SIGKILL. Restart starts it again.
-func (s *Server) Kill() {
-	_ = s.process.Kill()
-	<-s.ended
-}
+func (s *Server) Kill() { _ = s.process.Kill() }
 
 // Unreliable returns the URL of a proxy for the server. It breaks each connection after so many bytes from the server.
 func (s *Server) Unreliable(t testing.TB, bytes int64) string {
@@ -186,30 +153,17 @@ func (s *Server) WithoutConditions(t testing.TB) string {
 func (s *Server) wait(t testing.TB) {
 	t.Helper()
 	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
-	for end := time.Now().Add(15 * time.Minute); time.Now().Before(end); {
-		if resp, err := client.Get(s.URL); err == nil {
-			_ = resp.Body.Close()
-			if resp.StatusCode != http.StatusServiceUnavailable { // MinIO is still starting
-				return
-			}
+	testkit.Within(t, 15*time.Minute, testkit.WhileRunning(s.process, func() error {
+		resp, err := client.Get(s.URL)
+		if err != nil {
+			return err
 		}
-		select {
-		case <-s.ended:
-			t.Fatalf("the S3 server ended:\n%s", s.log)
-		case <-time.After(20 * time.Millisecond):
+		_ = resp.Body.Close()
+		if resp.StatusCode == http.StatusServiceUnavailable {
+			return errors.New("the S3 server is still starting")
 		}
-	}
-	t.Fatal("the S3 server does not answer")
-}
-
-func freeAddress(t testing.TB) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
+		return nil
+	}))
 }
 
 // Bucket creates a bucket that is named after the test and the given word, and returns it.
