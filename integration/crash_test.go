@@ -5,20 +5,18 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // TestKilledWhileOrdersAreGiven kills a node with SIGKILL at random moments,
@@ -39,14 +37,14 @@ func TestKilledWhileOrdersAreGiven(t *testing.T) {
 	}
 	early := 0
 	for range kills {
-		n.start()
+		n.Launch()
 		if chance.IntN(4) == 0 {
 			early++
 			after(t, time.Duration(chance.IntN(60))*time.Millisecond)
-			n.kill()
-			n.start()
+			n.Kill()
+			n.Launch()
 		}
-		n.await()
+		n.AwaitReady()
 		n.check(all)
 		ctx, cancel := context.WithCancel(t.Context())
 		var giving sync.WaitGroup
@@ -54,14 +52,13 @@ func TestKilledWhileOrdersAreGiven(t *testing.T) {
 			giving.Go(func() { o.give(ctx) })
 		}
 		after(t, time.Duration(50+chance.IntN(700))*time.Millisecond)
-		n.kill()
+		n.Kill()
 		cancel()
 		giving.Wait()
 	}
-	n.start()
-	n.await()
+	n.Start()
 	n.check(all)
-	n.kill()
+	n.Kill()
 
 	acknowledged := 0
 	for _, o := range all {
@@ -120,23 +117,16 @@ func (o *orders) holds(address string) bool {
 
 // crashNode is a node that is killed and started again with the same data.
 type crashNode struct {
-	t      *testing.T
-	binary string
-	dir    string
-	dns    string
-	cmd    *exec.Cmd
+	*testkit.Node
+	t   *testing.T
+	dir string
+	dns string
 }
 
 func newCrashNode(t *testing.T, names int) *crashNode {
 	t.Helper()
-	binary, err := filepath.Abs("../bin/pharos")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(binary); err != nil {
-		t.Fatalf("%v; make build makes it", err)
-	}
-	n := &crashNode{t: t, binary: binary, dir: t.TempDir(), dns: freeDNSPort(t)}
+	dir := t.TempDir()
+	n := &crashNode{Node: testkit.NewNode(t, nil, dir, ""), t: t, dir: dir, dns: testkit.FreeAddress(t).String()}
 	var list []string
 	for i := range names {
 		list = append(list, fmt.Sprintf("host%d.shop.example.", i))
@@ -153,18 +143,7 @@ services:
     endpoints: [{site: city-a, address: 192.0.2.10, check_address: 127.0.0.1}]
     check: {tcp: {port: 1}}
 `, filepath.Join(n.dir, "data"), n.dns, strings.Join(list, ", ")))
-	t.Cleanup(n.kill)
 	return n
-}
-
-func freeDNSPort(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 func (n *crashNode) write(name, text string) {
@@ -176,46 +155,7 @@ func (n *crashNode) write(name, text string) {
 
 // pharos runs a command on the node.
 func (n *crashNode) pharos(args ...string) ([]byte, error) {
-	return exec.Command(n.binary, append(args, "--data-dir", filepath.Join(n.dir, "data"))...).Output()
-}
-
-func (n *crashNode) start() {
-	n.t.Helper()
-	log, err := os.OpenFile(filepath.Join(n.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	defer log.Close()
-	n.cmd = exec.Command(n.binary, "serve", "--config", filepath.Join(n.dir, "pharos.yaml"))
-	n.cmd.Stdout, n.cmd.Stderr = log, log
-	if err := n.cmd.Start(); err != nil {
-		n.t.Fatal(err)
-	}
-}
-
-func (n *crashNode) kill() {
-	if n.cmd == nil {
-		return
-	}
-	_ = n.cmd.Process.Signal(syscall.SIGKILL)
-	_ = n.cmd.Wait()
-	n.cmd = nil
-}
-
-// await waits until the node takes orders.
-func (n *crashNode) await() {
-	n.t.Helper()
-	for end := time.Now().Add(30 * time.Second); ; {
-		_, err := n.pharos("status")
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			log, _ := os.ReadFile(filepath.Join(n.dir, "log"))
-			n.t.Fatalf("the node does not come back: %v\n%s", err, log[max(0, len(log)-4000):])
-		}
-		after(n.t, 20*time.Millisecond)
-	}
+	return n.Command(args...).Output()
 }
 
 // check compares what the node holds and answers with what it was told.

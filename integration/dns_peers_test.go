@@ -1,19 +1,18 @@
 package integration
 
 import (
-	"bytes"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // zoneFile is a zone that a server loads from a file.
@@ -80,12 +79,7 @@ controls {};
 func startPeer(t *testing.T, zs []zoneFile, zone, head string, command ...string) netip.AddrPort {
 	t.Helper()
 	dir := t.TempDir()
-	ln, err := net.Listen("tcp4", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	at := ln.Addr().(*net.TCPAddr).AddrPort()
-	ln.Close()
+	at := testkit.FreeAddress(t)
 	var text strings.Builder
 	fmt.Fprintf(&text, head, at.Port(), dir)
 	for _, z := range zs {
@@ -95,42 +89,17 @@ func startPeer(t *testing.T, zs []zoneFile, zone, head string, command ...string
 	if err := os.WriteFile(conf, []byte(text.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	var log bytes.Buffer
-	cmd := exec.Command(command[0], append(command[1:], conf)...)
-	cmd.Stderr = &log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	t.Cleanup(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		select {
-		case <-ended:
-		case <-time.After(10 * time.Second):
-			_ = cmd.Process.Kill()
-			<-ended
-		}
-	})
+	server := testkit.Start(t, nil, exec.Command(command[0], append(command[1:], conf)...), testkit.NewLog(t, command[0]))
+	t.Cleanup(func() { _ = server.Stop(10 * time.Second) }) // it ends its own processes
 	c := dns.Client{Timeout: time.Second}
-	for deadline := time.Now().Add(20 * time.Second); ; {
+	testkit.Eventually(t, testkit.WhileRunning(server, func() error {
 		r, _, err := c.Exchange(new(dns.Msg).SetQuestion(zs[len(zs)-1].name, dns.TypeSOA), at.String())
-		if err == nil && r.Rcode == dns.RcodeSuccess {
-			return at
+		if err != nil || r.Rcode != dns.RcodeSuccess {
+			return fmt.Errorf("%s does not answer: %v %v", command[0], r, err)
 		}
-		select {
-		case err := <-ended:
-			ended <- err
-			t.Fatalf("%s ended: %v\n%s", command[0], err, &log)
-		case <-time.After(20 * time.Millisecond):
-		}
-		if time.Now().After(deadline) {
-			_ = cmd.Process.Kill()
-			<-ended
-			ended <- nil
-			t.Fatalf("%s does not answer: %v %v\n%s", command[0], r, err, &log)
-		}
-	}
+		return nil
+	}))
+	return at
 }
 
 // dnsPeer is a DNS server that is asked over one TCP connection, so that no answer is truncated.

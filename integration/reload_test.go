@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // TestReloadsLeaveNothing reloads a node again and again, between configurations
@@ -24,10 +25,9 @@ func TestReloadsLeaveNothing(t *testing.T) {
 	reloads := soak.Number(t, "PHAROS_RELOADS", 20)
 	n := newCrashNode(t, 1)
 	n.write("more.zone", "$TTL 60\n@ IN SOA ns1 hostmaster 1 3600 600 86400 60\n@ IN NS ns1\nns1 IN A 192.0.2.1\n")
-	configs := []string{reloadConfig(n, false, ""), reloadConfig(n, true, freeDNSPort(t))}
+	configs := []string{reloadConfig(n, false, ""), reloadConfig(n, true, testkit.FreeAddress(t).String())}
 	n.write("pharos.yaml", configs[0])
-	n.start()
-	n.await()
+	n.Start()
 
 	const first = 10 // reloads after which all has been used once
 	var before usage
@@ -41,14 +41,13 @@ func TestReloadsLeaveNothing(t *testing.T) {
 		}
 	}
 	// What a reload replaces may end a little later.
-	now := usageOf(n)
-	for end := time.Now().Add(30 * time.Second); !now.within(before) && time.Now().Before(end); now = usageOf(n) {
-		after(t, 200*time.Millisecond)
-	}
-	t.Logf("%d reloads: %v → %v", reloads, before, now)
-	if !now.within(before) {
-		t.Errorf("%d reloads left something behind: %v → %v", reloads, before, now)
-	}
+	testkit.Within(t, 30*time.Second, func() error {
+		if now := usageOf(n); !now.within(before) {
+			return fmt.Errorf("%d reloads left something behind: %v → %v", reloads, before, now)
+		}
+		return nil
+	})
+	t.Logf("%d reloads: %v → %v", reloads, before, usageOf(n))
 }
 
 // reloadConfig is a configuration of the node; one with more has another zone,

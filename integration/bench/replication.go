@@ -8,7 +8,6 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,6 +20,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/store"
 )
@@ -37,9 +37,10 @@ type s3Server struct {
 
 // startS3 starts integration/peers/KIND, which ends with this process.
 func startS3(ctx context.Context, kind, dir string) *s3Server {
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
-	address := l.Addr().String()
-	_ = l.Close()
+	port, release, err := testkit.ReservePort()
+	check(err)
+	defer release()
+	address := fmt.Sprintf("127.0.0.1:%d", port)
 	check(os.MkdirAll(dir, 0o755))
 	args := map[string][]string{
 		"versitygw": {"--access", accessKey, "--secret", secretKey, "--port", address, "--quiet", "posix", dir},
@@ -51,15 +52,16 @@ func startS3(ctx context.Context, kind, dir string) *s3Server {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	check(cmd.Start())
 	client := must(minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(accessKey, secretKey, ""), Region: "us-east-1"}))
-	for end := time.Now().Add(15 * time.Minute); ; time.Sleep(50 * time.Millisecond) { // the first start builds it
-		_, err := client.ListBuckets(ctx)
-		if err == nil {
-			return &s3Server{client, "http://" + address, dir}
+	check(testkit.Poll{For: 15 * time.Minute}.Until(func() error { // the first start builds it
+		if ctx.Err() != nil {
+			return testkit.Final(ctx.Err())
 		}
-		if ctx.Err() != nil || time.Now().After(end) {
-			check(fmt.Errorf("%s does not answer: %w", kind, err))
+		if _, err := client.ListBuckets(ctx); err != nil {
+			return fmt.Errorf("%s does not answer: %w", kind, err)
 		}
-	}
+		return nil
+	}))
+	return &s3Server{client, "http://" + address, dir}
 }
 
 // fill writes objects with random content.

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // zoneFile is one zone that a server is given.
@@ -66,7 +68,10 @@ var servers = []peer{
 func start(ctx context.Context, o options, name, base string, w workload) (*server, time.Duration) {
 	dir := filepath.Join(base, name)
 	check(os.MkdirAll(dir, 0o755))
-	port := freePort()
+	reserved, release, err := testkit.ReservePort()
+	check(err)
+	defer release()
+	port := int(reserved)
 	i := slices.IndexFunc(servers, func(s peer) bool { return s.name == name })
 	argv := servers[i].configure(o, dir, port, w)
 	s := &server{name: name, port: port, dir: dir, log: filepath.Join(dir, "log")}
@@ -87,24 +92,19 @@ func start(ctx context.Context, o options, name, base string, w workload) (*serv
 
 // await polls until the server answers name and type with NOERROR and an answer.
 func (s *server) await(ctx context.Context, name string, typ uint16) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
 	c := dns.Client{Timeout: 200 * time.Millisecond}
-	for {
-		m := new(dns.Msg)
-		m.SetQuestion(name, typ)
-		if r, _, err := c.ExchangeContext(ctx, m, s.addr()); err == nil && r.Rcode == dns.RcodeSuccess && len(r.Answer) > 0 {
+	return testkit.Poll{Every: 5 * time.Millisecond}.Until(func() error {
+		r, _, err := c.ExchangeContext(ctx, new(dns.Msg).SetQuestion(name, typ), s.addr())
+		switch {
+		case err == nil && r.Rcode == dns.RcodeSuccess && len(r.Answer) > 0:
 			return nil
+		case ctx.Err() != nil:
+			return testkit.Final(ctx.Err())
+		case syscall.Kill(s.cmd.Process.Pid, 0) != nil:
+			return testkit.Final(errors.New("ended before it answered"))
 		}
-		if err := syscall.Kill(s.cmd.Process.Pid, 0); err != nil {
-			return errors.New("ended before it answered")
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("no answer for %s: %w", name, ctx.Err())
-		case <-time.After(5 * time.Millisecond):
-		}
-	}
+		return fmt.Errorf("no answer for %s", name)
+	})
 }
 
 func (s *server) addr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port)) }
@@ -170,12 +170,6 @@ func (s *server) memory() int64 {
 		}
 	}
 	return sum
-}
-
-func freePort() int {
-	c := must(net.ListenPacket("udp4", "127.0.0.1:0"))
-	defer c.Close()
-	return c.LocalAddr().(*net.UDPAddr).Port
 }
 
 func lastLines(b []byte, n int) string {

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // traced is how many of the slowest answers are laid beside the trace.
@@ -35,13 +37,15 @@ func startTrace(path string) (*trace, error) {
 		return nil, fmt.Errorf("trace: %w", err)
 	}
 	// It records once it has written something.
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		if f, err := os.Stat(path); err == nil && f.Size() > 0 {
-			return t, nil
-		}
+	err := testkit.Poll{For: 10 * time.Second}.Until(testkit.True("perf records", func() bool {
+		f, err := os.Stat(path)
+		return err == nil && f.Size() > 0
+	}))
+	if err != nil {
+		_, stopErr := t.stop(context.Background())
+		return nil, fmt.Errorf("trace: %w", errors.Join(err, stopErr))
 	}
-	_, err := t.stop(context.Background())
-	return nil, errors.Join(errors.New("trace: perf records nothing"), err)
+	return t, nil
 }
 
 // stop ends the record and reads it.

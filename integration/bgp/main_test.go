@@ -26,10 +26,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
-		_ = os.Remove(programPath)
-		os.Exit(code)
-	}))
+	goleak.VerifyTestMain(m)
 }
 
 // speakerVariable makes this test program a speaker: a network namespace belongs to a process.

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/bgp"
 	"github.com/scloudstack/pharos/integration/lab/cores"
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // network is two sites as in deploy/cores: each has an Ethernet network with two nodes and a core
@@ -199,21 +199,10 @@ func (n *network) accept(address string) func() map[string]int {
 	}
 }
 
-// eventually polls until a condition holds. The deadline is far beyond the usual time.
+// eventually waits until a condition holds, for less time than a usual hold time of BGP.
 func eventually(t *testing.T, condition func() error) {
 	t.Helper()
-	deadline := time.After(60 * time.Second)
-	for {
-		err := condition()
-		if err == nil {
-			return
-		}
-		select {
-		case <-deadline:
-			t.Fatal(err)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+	testkit.Within(t, time.Minute, condition)
 }
 
 const examples = "../../deploy/cores/"
@@ -251,29 +240,17 @@ func (n *network) run(r *cores.Router, err error) *cores.Router {
 
 func (n *network) start(h *host.Host, name string, args ...string) *host.Process {
 	n.t.Helper()
-	cmd := exec.Command(name, args...)
-	cmd.Stdout = logTo(n.t, h.Name())
-	cmd.Stderr = cmd.Stdout
-	p, err := h.Start(cmd)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	return p
+	return testkit.Start(n.t, h, exec.Command(name, args...), testkit.NewLog(n.t, name+" on "+h.Name()))
 }
 
 // logTo returns a file whose content is shown if the test fails.
 func logTo(t *testing.T, name string) *os.File {
 	t.Helper()
-	f, err := os.Create(filepath.Join(t.TempDir(), name))
+	f, err := os.OpenFile(string(testkit.NewLog(t, name)), os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		if text, err := os.ReadFile(f.Name()); t.Failed() && err == nil && len(text) > 0 {
-			t.Logf("output on %s:\n%s", name, text)
-		}
-		_ = f.Close()
-	})
+	t.Cleanup(func() { _ = f.Close() })
 	return f
 }
 

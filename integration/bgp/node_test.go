@@ -1,16 +1,13 @@
 package bgp
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -18,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/integration/lab/cores"
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // nodeConfig is the configuration of two sites with one node and one load balancer each.
@@ -83,9 +81,10 @@ frontend pay
 // pharosNode is a running node with a load balancer on its host.
 type pharosNode struct {
 	*host.Host
-	n                 *network
-	program, dir      string
-	process, balancer *host.Process
+	n        *network
+	dir      string // of the configuration
+	node     *testkit.Node
+	balancer *host.Process
 }
 
 // pharos runs a command on the node's host until it succeeds: the node may not have all check results
@@ -93,65 +92,37 @@ type pharosNode struct {
 func (p *pharosNode) pharos(args ...string) (out string) {
 	p.n.t.Helper()
 	eventually(p.n.t, func() (err error) {
-		out, err = p.Run(p.n.t.Context(), p.program, append(args, "--socket", filepath.Join(p.dir, "pharos.sock"))...)
+		out, err = p.node.Run(args...)
 		return err
 	})
 	return out
 }
 
-func (p *pharosNode) serve() {
-	p.n.t.Helper()
-	p.process = p.n.start(p.Host, p.program, "serve", "--config", filepath.Join(filepath.Dir(p.dir), "pharos.yaml"), "--node", p.Name(), "--data-dir", p.dir)
-}
-
 func (p *pharosNode) startBalancer() {
 	p.n.t.Helper()
-	p.balancer = p.n.start(p.Host, "haproxy", "-db", "-f", filepath.Join(filepath.Dir(p.dir), "haproxy.cfg"))
+	p.balancer = p.n.start(p.Host, "haproxy", "-db", "-f", filepath.Join(p.dir, "haproxy.cfg"))
 }
-
-var programPath = filepath.Join(os.TempDir(), fmt.Sprintf("pharos-bgp-%d", os.Getpid()))
-
-// buildPharos builds the program for all tests, and returns its path. TestMain removes it.
-var buildPharos = sync.OnceValues(func() (string, error) {
-	out, err := exec.Command("go", "build", "-o", programPath, "../../cmd/pharos").CombinedOutput()
-	if err != nil {
-		err = fmt.Errorf("go build: %w\n%s", err, out)
-	}
-	return programPath, err
-})
 
 // startNodes starts a cluster with a node and a load balancer in each site.
 func startNodes(t *testing.T, n *network, config string) (a, b *pharosNode) {
 	t.Helper()
 	dir := t.TempDir()
-	program, err := buildPharos()
-	if err != nil {
-		t.Fatal(err)
-	}
-	run := func(args ...string) string {
-		out, err := exec.Command(program, args...).Output()
-		if err != nil {
-			t.Fatalf("pharos %s: %v", strings.Join(args, " "), err)
-		}
-		return string(bytes.TrimSpace(out))
-	}
-	files := map[string]string{"shop.zone": zone, "bgp.key": "change-me\n", "haproxy.cfg": haproxyConfig, "gossip.keys": run("cluster", "keys", "new") + "\n"}
+	files := map[string]string{"shop.zone": zone, "bgp.key": "change-me\n", "haproxy.cfg": haproxyConfig, "gossip.keys": testkit.NewGossipKey()}
 	var all []*pharosNode
 	for _, name := range []string{"edge-a1", "edge-b1"} {
-		data := filepath.Join(dir, name)
-		config = strings.Replace(config, "KEY-"+name[5:], run("cluster", "key", "new", "--data-dir", data), 1)
-		all = append(all, &pharosNode{Host: n.node(name), n: n, program: program, dir: data})
+		p := &pharosNode{Host: n.node(name), n: n, dir: dir}
+		p.node = testkit.NewNode(t, p.Host, dir, name)
+		config = strings.Replace(config, "KEY-"+name[5:], p.node.NewKey(), 1)
+		all = append(all, p)
 	}
 	files["pharos.yaml"] = config
-	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+	testkit.WriteFiles(t, dir, files)
+	for _, p := range all {
+		p.startBalancer()
+		p.node.Launch()
 	}
 	for _, p := range all {
-		t.Cleanup(func() { _, _ = p.balancer.Kill(), p.process.Kill() })
-		p.startBalancer()
-		p.serve()
+		p.node.AwaitReady()
 	}
 	return all[0], all[1]
 }
@@ -228,11 +199,11 @@ func TestNode(t *testing.T) {
 // startWithoutPassword starts a node while the password of its core routers can't be read. The node answers DNS queries.
 func (p *pharosNode) startWithoutPassword() {
 	p.n.t.Helper()
-	key := filepath.Join(filepath.Dir(p.dir), "bgp.key")
+	key := filepath.Join(p.dir, "bgp.key")
 	if err := os.Rename(key, key+".away"); err != nil {
 		p.n.t.Fatal(err)
 	}
-	p.serve()
+	p.node.Start()
 	eventually(p.n.t, func() error {
 		return p.Do(func() error { _, _, err := resolve("pay.shop.example.", "10.1.0.5"); return err })
 	})
@@ -280,9 +251,7 @@ func (n *network) restartRouter(p *pharosNode, restarts, stays *cores.Router, ho
 func (n *network) stopInOrder(p *pharosNode, core *cores.Router) {
 	n.t.Helper()
 	client := n.client()
-	if err := p.process.Signal(syscall.SIGTERM); err != nil {
-		n.t.Fatal(err)
-	}
+	p.node.Signal(syscall.SIGTERM)
 	eventually(n.t, func() error {
 		unanswered := client.Do(func() error { _, _, err := resolve("pay.shop.example.", "10.1.0.5"); return err })
 		hops, err := core.NextHops(vip)
@@ -294,7 +263,5 @@ func (n *network) stopInOrder(p *pharosNode, core *cores.Router) {
 		}
 		return errors.New("the route is not withdrawn")
 	})
-	if err := p.process.Stop(stopTime); err != nil {
-		n.t.Error(err)
-	}
+	p.node.Stop(stopTime)
 }

@@ -45,11 +45,9 @@ func TestRequests(t *testing.T) {
 	}
 
 	pay := startClients(t, client, "pay.shop.example.")
-	if err := a.process.Stop(stopTime); err != nil {
-		t.Fatal(err)
-	}
+	a.node.Stop(stopTime)
 	routed(vip, hopB)
-	a.serve()
+	a.node.Start()
 	routed(vip, hopA, hopB)
 	sent, rate, failures = pay.stop()
 	t.Logf("node restarted: %d requests, %.0f per second, %d failed: %v", sent, rate, len(failures), errors.Join(failures...))

@@ -6,13 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -20,6 +17,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // patience limits each wait. No test depends on the speed of the machine.
@@ -41,24 +39,9 @@ func startDemo(t *testing.T) *demo {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = h.Close() })
-	program, err := filepath.Abs("../../bin/pharos")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir, err := os.MkdirTemp("/tmp", "ph") // short: the path of a socket has 107 characters
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	d := &demo{t: t, host: h, program: program, dir: filepath.Join(dir, "demo")}
-	d.start(exec.Command(program, "demo", "--data-dir", d.dir))
+	d := &demo{t: t, host: h, program: testkit.Program(t)}
+	d.dir = testkit.StartDemo(t, h, d.program).Dir
 	d.until("the demo answers", func() bool { return d.dig("127.0.0.1") == "127.0.1.1" })
-	for _, node := range []string{"edge-a", "edge-b", "edge-r"} {
-		d.until(node+" takes commands", func() bool {
-			_, err := h.Run(t.Context(), program, "version", "--running", "--data-dir", d.dir, "--node", node)
-			return err == nil
-		})
-	}
 	return d
 }
 
@@ -69,14 +52,7 @@ func (d *demo) start(cmd *exec.Cmd) {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	d.t.Cleanup(func() {
-		_ = p.Signal(syscall.SIGTERM)
-		select {
-		case <-p.Ended():
-		case <-time.After(patience):
-			_ = p.Kill()
-		}
-	})
+	d.t.Cleanup(func() { _ = p.Stop(patience) })
 }
 
 func (d *demo) run(name string, args ...string) string {
@@ -109,11 +85,7 @@ func (d *demo) dig(node string) string {
 
 func (d *demo) until(event string, happened func() bool) {
 	d.t.Helper()
-	for end := time.Now().Add(patience); !happened(); <-time.After(50 * time.Millisecond) {
-		if time.Now().After(end) {
-			d.t.Fatalf("not within %s: %s", patience, event)
-		}
-	}
+	testkit.Within(d.t, patience, testkit.True(event, happened))
 }
 
 // dashboard runs 'pharos dashboard' for a node, and returns the address to open.
@@ -236,13 +208,12 @@ func (b *tab) text(selector string) string {
 // shows waits until the text of an element contains a string.
 func (b *tab) shows(selector, want string) {
 	b.t.Helper()
-	got := ""
-	for end := time.Now().Add(patience); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
-		if got = b.text(selector); strings.Contains(got, want) {
-			return
+	testkit.Within(b.t, patience, func() error {
+		if got := b.text(selector); !strings.Contains(got, want) {
+			return fmt.Errorf("%s shows %q, want %q", selector, got, want)
 		}
-	}
-	b.t.Fatalf("%s shows %q, want %q", selector, got, want)
+		return nil
+	})
 }
 
 // firstPaint returns the milliseconds until the first contentful paint of a tab.

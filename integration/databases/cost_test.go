@@ -22,9 +22,7 @@ func measureCost(t *testing.T, start func(databases int) *node) {
 			before := e.cpu()
 			time.Sleep(20 * time.Second)
 			t.Logf("%d databases: %.2f %% of a core, %d MB", databases, (e.cpu()-before).Seconds()/20*100, e.memory())
-			if err := e.process.Kill(); err != nil {
-				t.Fatal(err)
-			}
+			e.Kill()
 		}
 	}
 }
@@ -52,7 +50,7 @@ func (e *node) memory() int {
 
 func (e *node) proc(name string) []string {
 	e.t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", e.process.PID, name))
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", e.Process().PID, name))
 	if err != nil {
 		e.t.Fatal(err)
 	}

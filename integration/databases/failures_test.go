@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/probe/lag"
 )
 
@@ -308,7 +309,7 @@ func TestFailures(t *testing.T) {
 		}
 		for _, s := range subjects {
 			var m map[string]lag.Member
-			eventually(t, func() (err error) {
+			testkit.Eventually(t, func() (err error) {
 				elapsed := time.Since(began[s])
 				if m, err = e.members(s.name); err == nil {
 					err = f.want(m, elapsed.Seconds())
@@ -321,8 +322,8 @@ func TestFailures(t *testing.T) {
 			t.Logf("%s | %s | %.1f s | common query: %s | received %s, applied %s %s", f.name, s.name, time.Since(began[s]).Seconds(),
 				s.common(f.site), show(m[f.site].Received), show(m[f.site].Applied), m[f.site].Reason)
 		}
-		eventually(t, func() error {
-			out, err := e.pharos("status")
+		testkit.Eventually(t, func() error {
+			out, err := e.Run("status")
 			for _, text := range f.status {
 				if err == nil && !strings.Contains(out, text) {
 					err = fmt.Errorf("%s: found no %q in the status:\n%s", f.name, text, out)
@@ -337,7 +338,7 @@ func TestFailures(t *testing.T) {
 			f.repair(s)
 		}
 		for _, s := range subjects {
-			eventually(t, func() error {
+			testkit.Eventually(t, func() error {
 				m, err := e.members(s.name)
 				if err == nil && !m["city-a"].Unconfirmed.IsZero() {
 					err = fmt.Errorf("%s: found %+v, expected that a replica confirms the commits", s.name, m["city-a"])

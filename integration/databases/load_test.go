@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // load writes rows to the primary, and remembers those that were acknowledged.
@@ -139,7 +141,7 @@ func (l *load) more(t *testing.T) {
 		return len(l.rows)
 	}
 	before := count()
-	eventually(t, func() error {
+	testkit.Eventually(t, func() error {
 		if n := count(); n < before+20 {
 			return fmt.Errorf("%d rows were written, expected 20", n-before)
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // control opens a session of the documented account for changes of roles.
@@ -60,7 +61,7 @@ func (m mariadb) missing(l *load, site string) error {
 func (m mariadb) rows(site string) []string {
 	m.t.Helper()
 	var out string
-	eventually(m.t, func() (err error) { // a rebuild restarts the server
+	testkit.Eventually(m.t, func() (err error) { // a rebuild restarts the server
 		out, err = m.try(site, "SELECT name FROM shop.acknowledged")
 		return err
 	})
@@ -98,7 +99,7 @@ func (m mariadb) switchover(from, to string) {
 	if source.Writable {
 		m.t.Fatalf("found %+v, expected a fenced server", source)
 	}
-	eventually(m.t, func() error {
+	testkit.Eventually(m.t, func() error {
 		if target := inspect(m.t, all[to]); !target.Applied.Covers(source.Written) {
 			return fmt.Errorf("%s has applied %s, expected %s", to, target.Applied, source.Written)
 		}
@@ -171,7 +172,7 @@ func (m mariadb) fenceWithoutReplica(primary, replica *database.Control) {
 	m.sql("city-a", "SET GLOBAL rpl_semi_sync_master_timeout = 86400000")
 	m.network.unplug("city-b", "clients")
 	l := startLoad(m.t, "waiting", 4, m.inTurn)
-	eventually(m.t, func() error {
+	testkit.Eventually(m.t, func() error {
 		if out := m.sql("city-a", "SHOW PROCESSLIST"); !strings.Contains(out, "Waiting for semi-sync ACK") {
 			return fmt.Errorf("found no waiting commit:\n%s", out)
 		}
@@ -194,7 +195,7 @@ func (m mariadb) loseLock(frozen *database.Control) {
 	if err := next.Lock(m.t.Context()); !errors.Is(err, database.ErrLocked) || !strings.Contains(err.Error(), "pharos_admin from 10.2.0.4") {
 		m.t.Fatalf("found %v, expected the owner of the lock", err)
 	}
-	eventually(m.t, func() error { return next.Lock(m.t.Context()) })
+	testkit.Eventually(m.t, func() error { return next.Lock(m.t.Context()) })
 	if err := frozen.Open(m.t.Context()); err == nil || inspect(m.t, next).Writable {
 		m.t.Fatalf("a late command opened the server: %v", err)
 	}
@@ -282,7 +283,7 @@ func (m mariadb) failover() {
 	ctx := m.t.Context()
 	all := m.locked(sites...)
 	m.sql("city-a", "SET GLOBAL rpl_semi_sync_master_timeout = 86400000")
-	eventually(m.t, func() error {
+	testkit.Eventually(m.t, func() error {
 		if found := inspect(m.t, all["city-a"]); !found.Waiting {
 			return fmt.Errorf("found %+v, expected semi-synchronous replication", found)
 		}
@@ -332,7 +333,7 @@ func (m mariadb) rejoin(primary string, l *load) {
 	m.sql("city-b", "INSERT INTO shop.acknowledged VALUES ('new')")
 	l.acknowledged("new")
 	for _, site := range sites {
-		eventually(m.t, func() error { return m.missing(l, site) })
+		testkit.Eventually(m.t, func() error { return m.missing(l, site) })
 	}
 	if err := m.missing(&load{rows: []row{{name: "lost"}}}, "city-a"); err == nil {
 		m.t.Fatal("city-a still has the lost transaction")
@@ -363,7 +364,7 @@ func (m mariadb) createAccounts() (statements string) {
 	m.sql("city-a", string(text)+"CREATE TABLE shop.acknowledged (name VARCHAR(40) PRIMARY KEY); "+
 		"CREATE USER app IDENTIFIED BY 'secret'; GRANT SELECT, INSERT ON shop.* TO app;")
 	for _, site := range sites[1:] {
-		eventually(m.t, func() error { // the procedure is replicated
+		testkit.Eventually(m.t, func() error { // the procedure is replicated
 			_, err := m.try(site, "SET GLOBAL read_only = 1; CALL pharos.keep_fence(TRUE)")
 			return err
 		})
@@ -383,7 +384,7 @@ func TestMariaDBRoles(t *testing.T) {
 	l.more(t)
 	l.stop()
 	for _, site := range sites {
-		eventually(t, func() error { return m.missing(l, site) })
+		testkit.Eventually(t, func() error { return m.missing(l, site) })
 	}
 
 	all := m.locked("city-a", "city-b")

@@ -3,7 +3,6 @@ package databases
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -87,21 +86,4 @@ func (n *network) plug(name, bridge string) {
 		bridge += "-far"
 	}
 	n.ip(n.switches, "link set", device, "master", bridge)
-}
-
-// eventually waits until condition returns nil.
-func eventually(t *testing.T, condition func() error) {
-	t.Helper()
-	deadline := time.After(3 * time.Minute)
-	for {
-		err := condition()
-		if err == nil {
-			return
-		}
-		select {
-		case <-deadline:
-			t.Fatal(err)
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
 }

@@ -4,11 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 
-	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/probe/lag"
 )
 
@@ -32,21 +31,14 @@ const databaseConfig = `
 
 // node is a running Pharos node on the host edge.
 type node struct {
-	t            *testing.T
-	host         *host.Host
-	program, dir string
-	process      *host.Process
+	*testkit.Node
+	t *testing.T
 }
 
 // startNode starts a node that connects to the servers over TLS. The directories have their certificates.
 func startNode(t *testing.T, n *network, databases int, postgresDir, mariadbDir string) *node {
 	t.Helper()
 	dir := t.TempDir()
-	program, err := filepath.Abs("../../bin/pharos") // make build
-	if err != nil {
-		t.Fatal(err)
-	}
-	e := &node{t: t, host: n.hosts["edge"], program: program, dir: dir}
 	text := config
 	if databases > 0 {
 		text += "databases:"
@@ -71,37 +63,15 @@ func startNode(t *testing.T, n *network, databases int, postgresDir, mariadbDir 
 		files["pg"+last+".dsn"] = "host=10.2.0." + last + " dbname=postgres user=pharos password=change-me sslmode=verify-full sslrootcert=" + dir + "/pg.crt"
 		files["my"+last+".dsn"] = "pharos:change-me@tcp(10.2.0." + last + ":3306)/?ssl_ca=" + dir + "/my.crt"
 	}
-	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	cmd := exec.Command(e.program, "serve", "--config", filepath.Join(dir, "pharos.yaml"), "--data-dir", filepath.Join(dir, "data"))
-	log, err := os.Create(filepath.Join(dir, "log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer log.Close()
-	cmd.Stdout, cmd.Stderr = log, log
-	if e.process, err = e.host.Start(cmd); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = e.process.Kill()
-		if text, err := os.ReadFile(log.Name()); t.Failed() && err == nil {
-			t.Logf("pharos:\n%s", text)
-		}
-	})
+	testkit.WriteFiles(t, dir, files)
+	e := &node{testkit.NewNode(t, n.hosts["edge"], dir, ""), t}
+	e.Start()
 	return e
-}
-
-func (e *node) pharos(args ...string) (string, error) {
-	return e.host.Run(e.t.Context(), e.program, append(args, "--data-dir", filepath.Join(e.dir, "data"))...)
 }
 
 // members returns the state of each server of a database by its site.
 func (e *node) members(database string) (map[string]lag.Member, error) {
-	out, err := e.pharos("databases", database, "-o", "json")
+	out, err := e.Run("databases", database, "-o", "json")
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // addDataset adds the dataset photos to the plan. remove removes it: a planned run would wait for copies.
@@ -48,7 +50,7 @@ func (c *cluster) changePhoto(site, text string) {
 // waitForPhoto waits until both sites have a version of the object.
 func (c *cluster) waitForPhoto(want string) {
 	c.t.Helper()
-	eventually(c.t, func() error {
+	testkit.Eventually(c.t, func() error {
 		for _, site := range []string{"city-a", "remote"} {
 			text, err := os.ReadFile(filepath.Join(c.photos(site), "photo"))
 			if err != nil || string(text) != want {

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // fault stops a run before its promotion.
@@ -138,7 +140,7 @@ func testMistakes(t *testing.T, c *cluster, e engineOfPlan) {
 // listFault checks that the dry run shows a fault.
 func (e engineOfPlan) listFault(c *cluster, f fault) {
 	e.t.Helper()
-	eventually(e.t, func() error {
+	testkit.Eventually(e.t, func() error {
 		out, err := c.pharos("remote", "", "switchover", "to-remote", "--dry-run")
 		if !strings.Contains(out, f.visible) {
 			return fmt.Errorf("%s: the dry run does not list it: %v\n%s", f.name, err, out)
@@ -163,12 +165,12 @@ func (e engineOfPlan) testFault(c *cluster, f fault, end string) time.Duration {
 	run("switchover", "to-remote", "--reason", f.name)
 	writes := startLoad(e.t, fmt.Sprintf("fault-%d", time.Now().Unix()), 2, e.at("city-a"))
 	if f.hook == "" {
-		eventually(e.t, reached)
+		testkit.Eventually(e.t, reached)
 		f.cause()
 		c.touch("go")
 	}
 	var r planRun
-	eventually(e.t, func() (err error) {
+	testkit.Eventually(e.t, func() (err error) {
 		r, err = c.lastRun("remote")
 		if err == nil && (r.Step != f.step || !strings.Contains(r.Problem, f.reason)) {
 			err = fmt.Errorf("%s: found %+v, expected that step %s fails: %s", f.name, r, f.step, f.reason)
@@ -182,7 +184,7 @@ func (e engineOfPlan) testFault(c *cluster, f fault, end string) time.Duration {
 		e.t.Fatalf("%s: writes were never blocked", f.name)
 	}
 	var first time.Time
-	eventually(e.t, func() error {
+	testkit.Eventually(e.t, func() error {
 		if first = writes.firstAfter(from); first.IsZero() {
 			return fmt.Errorf("%s: city-a accepts no writes", f.name)
 		}
@@ -195,7 +197,7 @@ func (e engineOfPlan) testFault(c *cluster, f fault, end string) time.Duration {
 	if f.repair != nil {
 		f.repair()
 	}
-	eventually(e.t, func() error {
+	testkit.Eventually(e.t, func() error {
 		r, err := c.lastRun("remote")
 		if err == nil && r.State != "rolled back" {
 			err = fmt.Errorf("%s: found %+v, expected that it is rolled back", f.name, r)
@@ -245,7 +247,7 @@ func mountDisk(t *testing.T, dir string) {
 // resizeDisk changes the size of a file system. With 0, nothing more fits on it.
 func resizeDisk(t *testing.T, dir string, size int64) {
 	t.Helper()
-	eventually(t, func() error {
+	testkit.Eventually(t, func() error {
 		var s unix.Statfs_t
 		if err := unix.Statfs(dir, &s); err != nil {
 			return err

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // confirmAfter is the time that operators take to confirm a failover in the tests. An earlier owner of the sessions at
@@ -64,14 +66,12 @@ func (e engineOfPlan) loseSites(c *cluster, round int) *load {
 	e.network.plug("remote", "replicas")
 	for _, site := range sites[:2] {
 		e.killServer(site)
-		if err := c.nodes[site].Kill(); err != nil {
-			e.t.Fatal(err)
-		}
+		c.nodes[site].Kill()
 	}
 	l.stop()
 	accept := []string{"--break-glass", "data-loss"} // on a busy machine, replication has stopped long before
 	c.ready("remote", "failover", accept...)
-	out, err := c.pharosWith("remote", late{strings.NewReader("yes\nyes\n"), time.Now().Add(confirmAfter)}, append([]string{"failover", "to-remote", "--reason", "INC-9: fire"}, accept...)...)
+	out, err := c.nodes["remote"].RunWith(late{strings.NewReader("yes\nyes\n"), time.Now().Add(confirmAfter)}, append([]string{"failover", "to-remote", "--reason", "INC-9: fire"}, accept...)...)
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || exit.ExitCode() != 3 { // some nodes are unreachable, and the data has no copy
 		e.t.Fatalf("%v, expected exit code 3\n%s", err, out)
@@ -116,9 +116,9 @@ func (e engineOfPlan) returnSites(c *cluster, l *load) {
 			e.network.plug(site, network)
 		}
 		reachable[site] = time.Now()
-		c.start(site)
+		c.nodes[site].Launch()
 	}
-	eventually(e.t, func() error {
+	testkit.Eventually(e.t, func() error {
 		out, err := c.pharos("remote", "", "plan", "status")
 		if err == nil && !strings.Contains(out, "partially done") { // some nodes were unreachable
 			err = errors.New(out)
@@ -126,7 +126,7 @@ func (e engineOfPlan) returnSites(c *cluster, l *load) {
 		return err
 	})
 	writes.stop()
-	eventually(e.t, func() error {
+	testkit.Eventually(e.t, func() error {
 		_, err := c.pharos("remote", "", "site", "readmit", "city-a", "city-b", "--reason", "INC-9: power restored")
 		return err
 	})
@@ -169,7 +169,7 @@ func testPromoted(t *testing.T, c *cluster, e engineOfPlan) {
 	c.ready(site, strings.Replace(kind[0], "failover", "switchover", 1))
 	e.sql(site, e.statements.promote)
 	text := site + " was promoted outside a plan. To keep its data, and replace that of "
-	eventually(t, func() error {
+	testkit.Eventually(t, func() error {
 		out, err := c.pharos(site, "", "status")
 		if !strings.Contains(out, text) || !strings.Contains(out, "pharos "+strings.Join(kind, " ")) {
 			err = fmt.Errorf("found no %q with the command %q, %v, in\n%s", text, kind, err, out)

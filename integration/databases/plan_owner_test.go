@@ -8,7 +8,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // moments are those at which the owner of a run fails: before and after each change. They are texts of its log.
@@ -37,13 +37,13 @@ type ownerFault struct {
 var ownerFaults = []ownerFault{
 	{
 		"killed",
-		func(c *cluster, node string) error { return c.nodes[node].Kill() },
-		func(c *cluster, node string) error { c.start(node); return nil }, true,
+		func(c *cluster, node string) error { return c.nodes[node].Process().Kill() },
+		func(c *cluster, node string) error { c.nodes[node].Launch(); return nil }, true,
 	},
 	{
 		"frozen",
-		func(c *cluster, node string) error { return c.nodes[node].Signal(syscall.SIGSTOP) },
-		func(c *cluster, node string) error { return c.nodes[node].Signal(syscall.SIGCONT) }, false,
+		func(c *cluster, node string) error { return c.nodes[node].Process().Signal(syscall.SIGSTOP) },
+		func(c *cluster, node string) error { return c.nodes[node].Process().Signal(syscall.SIGCONT) }, false,
 	},
 	{
 		"cut off",
@@ -96,7 +96,7 @@ const observer = "city-b"
 func (c *cluster) moveBefore(kind string, writes *checker) {
 	c.t.Helper()
 	var site string
-	eventually(c.t, func() (err error) {
+	testkit.Eventually(c.t, func() (err error) {
 		site, err = writes.writable()
 		return err
 	})
@@ -139,7 +139,7 @@ func (c *cluster) failOwner(kind, moment string, fault ownerFault, chance *rand.
 	duration := 5*time.Second + time.Duration(chance.IntN(25000))*time.Millisecond
 	failed, commands := true, []string{}
 	var r planRun
-	eventually(c.t, func() (err error) {
+	testkit.Eventually(c.t, func() (err error) {
 		if failed && !fault.lasts && time.Since(began) > duration {
 			failed = false
 			if err := fault.end(c, node); err != nil {
@@ -164,7 +164,7 @@ func (c *cluster) failOwner(kind, moment string, fault ownerFault, chance *rand.
 	if r.State != "rolled back" {
 		source = r.To
 	}
-	eventually(c.t, func() error {
+	testkit.Eventually(c.t, func() error {
 		site, err := writes.writable()
 		if err == nil && site != source {
 			err = fmt.Errorf("%s accepts writes after run %s, expected %s", site, r.ID, source)
@@ -264,7 +264,7 @@ func (c *cluster) watchLogs() *logs {
 	c.t.Helper()
 	l := &logs{c, map[string]*os.File{}, map[string][]byte{}}
 	for node := range c.nodes {
-		f, err := os.Open(filepath.Join(c.dir, node+".log"))
+		f, err := os.Open(string(c.nodes[node].Log))
 		if err == nil {
 			_, err = f.Seek(0, io.SeekEnd)
 		}
@@ -284,7 +284,8 @@ func (l *logs) owner(moment string) string {
 			_ = f.Close()
 		}
 	}()
-	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	var found string
+	err := testkit.Poll{Every: time.Millisecond}.Until(func() error {
 		for node, f := range l.files {
 			next, err := io.ReadAll(f)
 			if err != nil {
@@ -295,12 +296,16 @@ func (l *logs) owner(moment string) string {
 			}
 			l.text[node] = append(l.text[node], next...)
 			if bytes.Contains(l.text[node], []byte(moment)) {
-				return node
+				found = node
+				return nil
 			}
 		}
+		return fmt.Errorf("no run reached %q", moment)
+	})
+	if err != nil {
+		l.c.t.Fatal(err)
 	}
-	l.c.t.Fatalf("no run reached %q", moment)
-	return ""
+	return found
 }
 
 // attempt is a write that a server has accepted. It took effect between the two times.

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // begin starts a planned run, and returns a function that waits for its end.
@@ -26,7 +28,7 @@ func (c *cluster) begin(site, kind string) (wait func()) {
 // protecting waits until the last run names a problem in its last step.
 func (c *cluster) protecting(problem string) {
 	c.t.Helper()
-	eventually(c.t, func() error {
+	testkit.Eventually(c.t, func() error {
 		r, err := c.lastRun(observer)
 		if err == nil && (r.ended() || r.Step != "protect" || !strings.Contains(r.Problem, problem)) {
 			err = fmt.Errorf("found %+v, expected step protect with the problem %q", r, problem)
@@ -63,7 +65,7 @@ func (e engineOfPlan) disturbPostgreSQL(c *cluster) (repair func()) {
 	return func() {
 		c.protecting("rebuild in progress")
 		e.sql("city-b", e.statements.breakReplication)
-		eventually(e.t, func() error {
+		testkit.Eventually(e.t, func() error {
 			conninfo := e.sql("city-b", "SELECT setting FROM pg_file_settings WHERE name = 'primary_conninfo' ORDER BY seqno DESC LIMIT 1")
 			if strings.Contains(conninfo, "10.1.0.99") {
 				return fmt.Errorf("city-b still replicates with %q", conninfo)

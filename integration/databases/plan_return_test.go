@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // testReturn returns from a site where the service fails after the promotion, with the command that the run offers. The
@@ -44,7 +45,7 @@ func (e engineOfPlan) returnFrom(c *cluster, kind, site, back string) {
 		out, _ := c.pharos(site, "", kind, "to-remote", "--reason", "CHG-1") // it is replaced
 		ended <- out
 	}()
-	eventually(e.t, func() error {
+	testkit.Eventually(e.t, func() error {
 		if len(ended) > 0 {
 			e.t.Fatalf("the %s ended before its fence:\n%s", kind, <-ended)
 		}
@@ -52,7 +53,7 @@ func (e engineOfPlan) returnFrom(c *cluster, kind, site, back string) {
 	})
 	c.serveApplication(site, http.StatusServiceUnavailable)
 	c.touch("go")
-	eventually(e.t, func() error {
+	testkit.Eventually(e.t, func() error {
 		out, err := c.pharos(site, "", "plan", "status")
 		if err == nil && !strings.Contains(out, "pharos "+back) {
 			err = fmt.Errorf("found no command to return in\n%s", out)
@@ -94,14 +95,12 @@ func (e engineOfPlan) returnToSurvivor(c *cluster) {
 		e.killServer(site)
 	}
 	for _, node := range append(slices.Clone(lost), owner) { // clients still run on the host of the owner
-		if err := c.nodes[node].Kill(); err != nil {
-			e.t.Fatal(err)
-		}
+		c.nodes[node].Kill()
 	}
 	flags := []string{"--unplanned", "--break-glass", "data-loss"}
 	c.ready("city-b", "failback", flags...)
 	input := late{strings.NewReader("yes\nyes\n"), time.Now().Add(confirmAfter)}
-	out, err := c.pharosWith("city-b", input, append([]string{"failback", "to-remote", "--reason", "INC-10: flood"}, flags...)...)
+	out, err := c.nodes["city-b"].RunWith(input, append([]string{"failback", "to-remote", "--reason", "INC-10: flood"}, flags...)...)
 	if !strings.Contains(out, "shop: now at city-b") {
 		e.t.Fatalf("expected that shop is at city-b, found %v\n%s", err, out)
 	}
@@ -113,7 +112,7 @@ func (e engineOfPlan) returnToSurvivor(c *cluster) {
 		}
 	}
 	for _, node := range append(slices.Clone(lost), owner) {
-		c.start(node)
+		c.nodes[node].Launch()
 	}
 	c.readmit("city-b", "city-a", "remote")
 	writes := startLoad(e.t, "survivor", 20, e.at("city-b"))
@@ -126,7 +125,7 @@ func (e engineOfPlan) returnToSurvivor(c *cluster) {
 // starting make the result partial. The order is then in force, and a second one would be rejected.
 func (c *cluster) readmit(node string, lost ...string) {
 	c.t.Helper()
-	eventually(c.t, func() error {
+	testkit.Eventually(c.t, func() error {
 		out, err := c.pharos(node, "", append([]string{"site", "readmit", "--reason", "INC-10: dry again"}, lost...)...)
 		if strings.Contains(out, "pharos: partially applied") {
 			c.t.Log(out)
@@ -136,7 +135,7 @@ func (c *cluster) readmit(node string, lost ...string) {
 	})
 	type site struct{ State string }
 	for node := range c.nodes {
-		eventually(c.t, func() error {
+		testkit.Eventually(c.t, func() error {
 			var list []site
 			out, err := c.pharos(node, "", "site", "list", "-o", "json")
 			if err == nil {

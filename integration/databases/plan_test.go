@@ -1,21 +1,18 @@
 package databases
 
 import (
-	"bytes"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 const planConfig = `
@@ -85,58 +82,40 @@ const owner = "edge"
 type cluster struct {
 	t            *testing.T
 	network      *network
-	program, dir string
-	nodes        map[string]*host.Process
+	dir          string
+	nodes        map[string]*testkit.Node
 	applications map[string]*http.Server
 }
 
 // startCluster starts the nodes. dsn returns the contents of the DSN files of a site.
 func startCluster(t *testing.T, n *network, engine string, dsn func(site string) (measure, admin string)) *cluster {
 	t.Helper()
-	program, err := filepath.Abs("../../bin/pharos") // make build
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &cluster{t: t, network: n, program: program, dir: t.TempDir(), nodes: map[string]*host.Process{}, applications: map[string]*http.Server{}}
-	run := func(args ...string) string {
-		out, err := exec.Command(program, args...).Output()
-		if err != nil {
-			t.Fatalf("pharos %s: %v", strings.Join(args, " "), err)
-		}
-		return string(bytes.TrimSpace(out))
-	}
+	c := &cluster{t: t, network: n, dir: t.TempDir(), nodes: map[string]*testkit.Node{}, applications: map[string]*http.Server{}}
 	c.setHook("start", "")
 	c.setHook("fence", "")
 	mountDisk(t, filepath.Join(c.dir, owner))
 	config := strings.NewReplacer("ENGINE", engine, "DIR", c.dir).Replace(planConfig)
-	files := map[string]string{"shop.zone": planZone, "gossip.keys": run("cluster", "keys", "new") + "\n", "rebuild": strings.ReplaceAll(rebuildScript, "DIR", c.dir)}
-	nodes := append(slices.Clone(sites), owner)
-	for _, node := range nodes {
-		config = strings.Replace(config, "KEY-"+node, run("cluster", "key", "new", "--data-dir", filepath.Join(c.dir, node)), 1)
+	files := map[string]string{"shop.zone": planZone, "gossip.keys": testkit.NewGossipKey(), "rebuild": strings.ReplaceAll(rebuildScript, "DIR", c.dir)}
+	for name := range addresses {
+		c.nodes[name] = testkit.NewNode(t, n.hosts[name], c.dir, name)
+		config = strings.Replace(config, "KEY-"+name, c.nodes[name].NewKey(), 1)
 	}
 	for _, site := range sites {
 		files[addresses[site]+".dsn"], files[addresses[site]+"-admin.dsn"] = dsn(site)
 	}
 	files["pharos.yaml"] = config
-	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(c.dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
+	testkit.WriteFiles(t, c.dir, files)
 	for _, site := range sites {
 		c.serveApplication(site, http.StatusOK)
 		if err := os.MkdirAll(c.photos(site), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, node := range nodes {
-		c.start(node)
+	for _, node := range c.nodes {
+		node.Launch()
 	}
-	for _, node := range nodes {
-		eventually(t, func() error { // then it has read the configuration
-			_, err := c.pharos(node, "", "version", "--running")
-			return err
-		})
+	for _, node := range c.nodes {
+		node.AwaitReady()
 	}
 	return c
 }
@@ -161,45 +140,9 @@ func (c *cluster) serveApplication(site string, status int) {
 	c.t.Cleanup(func() { _ = server.Close() })
 }
 
-func (c *cluster) start(site string) {
-	c.t.Helper()
-	log, err := os.OpenFile(filepath.Join(c.dir, site+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	defer log.Close()
-	cmd := exec.Command(c.program, "serve", "--config", filepath.Join(c.dir, "pharos.yaml"), "--node", site, "--data-dir", filepath.Join(c.dir, site))
-	cmd.Stdout, cmd.Stderr = log, log
-	p, err := c.network.hosts[site].Start(cmd)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	c.nodes[site] = p
-	c.t.Cleanup(func() {
-		_ = p.Kill()
-		if text, err := os.ReadFile(log.Name()); c.t.Failed() && err == nil {
-			c.t.Logf("%s:\n%s", site, text[max(0, len(text)-6000):])
-		}
-	})
-}
-
 // pharos runs a command on the node of a site. input answers its questions.
 func (c *cluster) pharos(site, input string, args ...string) (string, error) {
-	return c.pharosWith(site, strings.NewReader(input), args...)
-}
-
-func (c *cluster) pharosWith(site string, input io.Reader, args ...string) (string, error) {
-	cmd := exec.Command(c.program, append(args, "--data-dir", filepath.Join(c.dir, site))...)
-	cmd.Stdin = input
-	var out []byte
-	err := c.network.hosts[site].Do(func() (err error) {
-		out, err = cmd.CombinedOutput()
-		return err
-	})
-	if err != nil {
-		err = fmt.Errorf("pharos %s: %w\n%s", strings.Join(args, " "), err, out)
-	}
-	return string(out), err
+	return c.nodes[site].RunWith(strings.NewReader(input), args...)
 }
 
 // must runs a command that must succeed.
@@ -217,7 +160,7 @@ func (c *cluster) must(site, input string, args ...string) string {
 // A run that still rebuilds replicas can stop one of them right after a successful dry run.
 func (c *cluster) ready(site, kind string, flags ...string) {
 	c.t.Helper()
-	eventually(c.t, func() error {
+	testkit.Eventually(c.t, func() error {
 		if r, err := c.lastRun(site); err == nil && !r.ended() {
 			return fmt.Errorf("found %+v, expected that the last run has ended", r)
 		}
@@ -281,7 +224,7 @@ type engineOfPlan struct {
 func (e engineOfPlan) complete(l *load) {
 	e.t.Helper()
 	for _, site := range sites {
-		eventually(e.t, func() error { return l.missing(e.rows(site)) })
+		testkit.Eventually(e.t, func() error { return l.missing(e.rows(site)) })
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // control opens a session of the documented administrator.
@@ -29,7 +30,7 @@ func (p postgres) control(site string) *database.Control {
 		p.t.Fatal(err)
 	}
 	var control *database.Control
-	eventually(p.t, func() error {
+	testkit.Eventually(p.t, func() error {
 		return p.network.hosts["edge"].Do(func() (err error) {
 			control, err = database.Connect(p.t.Context(), database.PostgreSQL, file)
 			return err
@@ -79,7 +80,7 @@ func (p postgres) crashRebuild(site, primary string) {
 	p.t.Helper()
 	script, _ := p.startRebuild(site, primary)
 	data := filepath.Join(p.dir, site)
-	eventually(p.t, func() error {
+	testkit.Eventually(p.t, func() error {
 		_, err := os.Stat(data + ".incomplete")
 		return err
 	})
@@ -98,7 +99,7 @@ func (p postgres) crashRebuild(site, primary string) {
 func (p postgres) rows(site string) []string {
 	p.t.Helper()
 	var out string
-	eventually(p.t, func() (err error) { // a replica accepts clients a little later than its primary
+	testkit.Eventually(p.t, func() (err error) { // a replica accepts clients a little later than its primary
 		out, err = p.try(site, "\\c shop\nSELECT * FROM orders")
 		return err
 	})
@@ -121,7 +122,7 @@ func (o *operator) lock(sites ...string) {
 	for _, site := range sites {
 		c := o.control(site)
 		o.members[site] = c
-		eventually(o.t, func() error { return c.Lock(ctx) })
+		testkit.Eventually(o.t, func() error { return c.Lock(ctx) })
 		pings.Go(func() {
 			for tick := time.NewTicker(time.Second); ctx.Err() == nil; {
 				select {
@@ -145,7 +146,7 @@ func (o *operator) lock(sites ...string) {
 func (o *operator) waitFor(site, text string, met func(database.Condition) bool) database.Condition {
 	o.t.Helper()
 	var found database.Condition
-	eventually(o.t, func() error {
+	testkit.Eventually(o.t, func() error {
 		var err error
 		found, err = o.members[site].Inspect(o.t.Context())
 		if err == nil && !met(found) {
@@ -264,7 +265,7 @@ func (p postgres) testFrozenOwner(frozen *database.Control) {
 	p.t.Helper()
 	next := p.control("remote")
 	defer next.Close()
-	eventually(p.t, func() error {
+	testkit.Eventually(p.t, func() error {
 		if err := next.Lock(p.t.Context()); !errors.Is(err, database.ErrLocked) {
 			return err
 		}
@@ -300,7 +301,7 @@ func (o *operator) testPlanned() {
 func (p postgres) deleteLog(site string) {
 	p.t.Helper()
 	p.sql(site, "ALTER SYSTEM SET wal_keep_size = 0; SELECT pg_reload_conf(); SELECT pg_switch_wal();")
-	eventually(p.t, func() error {
+	testkit.Eventually(p.t, func() error {
 		if p.sql(site, "SELECT count(*) FROM pg_stat_replication WHERE flush_lsn < pg_current_wal_lsn()") != "0" {
 			return errors.New("a replica is behind")
 		}
@@ -370,7 +371,7 @@ func (o *operator) testFence() {
 		o.t.Fatal(err)
 	}
 	const waiting = "SELECT count(*) >= 4 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
-	eventually(o.t, func() error {
+	testkit.Eventually(o.t, func() error {
 		if o.sql("city-a", waiting) != "t" {
 			return errors.New("fewer than 4 commits wait for a replica")
 		}
@@ -442,7 +443,7 @@ func (o *operator) testLoss() {
 	o.network.unplug("remote", "replicas")
 	l.more(o.t)
 	l.stop()
-	eventually(o.t, func() error { return l.missing(o.rows("city-b")) })
+	testkit.Eventually(o.t, func() error { return l.missing(o.rows("city-b")) })
 	// The kernel of city-a would send the rest of the log to remote, even after its server is killed.
 	if err := errors.Join(o.processes["city-a"].Kill(), o.processes["remote"].Kill()); err != nil {
 		o.t.Fatal(err)
@@ -456,7 +457,7 @@ func (o *operator) testLoss() {
 		o.t.Fatal(err)
 	}
 	primary := o.members["remote"].Address()
-	eventually(o.t, func() error { // city-b has more transactions than remote
+	testkit.Eventually(o.t, func() error { // city-b has more transactions than remote
 		if err := o.members["city-b"].Follow(o.t.Context(), primary); !errors.Is(err, database.ErrRebuild) {
 			return fmt.Errorf("found %v, expected that city-b needs a rebuild", err)
 		}
@@ -492,7 +493,7 @@ func (o *operator) testRejected() {
 	o.t.Helper()
 	o.network.unplug("city-a", "replicas")
 	end := strings.Fields(o.sql("remote", "SELECT pg_switch_wal(); CHECKPOINT; SELECT pg_current_wal_lsn()"))[1]
-	eventually(o.t, func() error {
+	testkit.Eventually(o.t, func() error {
 		if o.sql("city-b", "SELECT pg_last_wal_replay_lsn() >= '"+end+"'") != "t" {
 			return fmt.Errorf("city-b has not applied the log up to %s", end)
 		}
@@ -507,7 +508,7 @@ func (o *operator) testRejected() {
 	if err := o.members["city-a"].Promote(o.t.Context()); err != nil {
 		o.t.Fatal(err)
 	}
-	eventually(o.t, func() error {
+	testkit.Eventually(o.t, func() error {
 		err := o.members["city-b"].Follow(o.t.Context(), o.members["city-a"].Address())
 		if !errors.Is(err, database.ErrRebuild) {
 			return fmt.Errorf("found %v, expected that city-b needs a rebuild", err)

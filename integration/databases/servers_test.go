@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // sites are the hosts of the servers. The first one starts as the primary, the second as its synchronous replica.
@@ -48,6 +49,7 @@ type servers struct {
 	dir       string
 	owner     *syscall.Credential // nil: the user of this test
 	processes map[string]*host.Process
+	logs      map[string]testkit.Log
 	// client returns a program that runs the statements from its standard input as the administrator.
 	client func(site string) *exec.Cmd
 	// application returns a client on a host, which writes to the server at an address.
@@ -62,7 +64,7 @@ func newServers(t *testing.T, n *network, name string) *servers {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	s := &servers{t: t, network: n, dir: dir, processes: map[string]*host.Process{}}
+	s := &servers{t: t, network: n, dir: dir, processes: map[string]*host.Process{}, logs: map[string]testkit.Log{}}
 	u, err := user.Lookup(name)
 	if err != nil {
 		t.Fatal(err)
@@ -120,7 +122,7 @@ func (s *servers) launch(site, name string, args ...string) {
 func (s *servers) answers(sites ...string) {
 	s.t.Helper()
 	for _, site := range sites {
-		eventually(s.t, func() error {
+		testkit.Eventually(s.t, func() error {
 			_, err := s.try(site, "SELECT 1")
 			return err
 		})
@@ -130,25 +132,10 @@ func (s *servers) answers(sites ...string) {
 // begin starts a server.
 func (s *servers) begin(site, name string, args ...string) {
 	s.t.Helper()
-	cmd := s.command(name, args...)
-	log, err := os.OpenFile(filepath.Join(s.dir, site+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		s.t.Fatal(err)
+	if s.logs[site] == "" {
+		s.logs[site] = testkit.NewLog(s.t, "the database server at "+site)
 	}
-	defer log.Close()
-	cmd.Stdout, cmd.Stderr = log, log
-	p, err := s.network.hosts[site].Start(cmd)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.processes[site] = p
-	s.t.Cleanup(func() {
-		_ = p.Kill()
-		if s.t.Failed() {
-			text, _ := os.ReadFile(log.Name())
-			s.t.Logf("%s:\n%s", log.Name(), text[max(0, len(text)-2000):])
-		}
-	})
+	s.processes[site] = testkit.Start(s.t, s.network.hosts[site], s.command(name, args...), s.logs[site])
 }
 
 // sql runs statements, and returns a line for each row of the results.

@@ -9,7 +9,6 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -21,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 const addressConfig = `
@@ -33,17 +33,14 @@ dns: {%szones: [{name: shop.example., file: shop.zone}]}
 // lateHost is a node on a host whose addresses come and go.
 type lateHost struct {
 	*host.Host
-	t           *testing.T
-	binary, dir string
+	t    *testing.T
+	dir  string
+	node *testkit.Node
 }
 
 func newLateHost(t *testing.T) *lateHost {
 	t.Helper()
-	binary, err := filepath.Abs("../../bin/pharos")
-	if err != nil {
-		t.Fatal(err)
-	}
-	h := &lateHost{t: t, binary: binary, dir: t.TempDir()}
+	h := &lateHost{t: t, dir: t.TempDir()}
 	var ends [2]host.End
 	for i, name := range []string{"node", "switch"} {
 		on, err := host.New(name)
@@ -58,6 +55,7 @@ func newLateHost(t *testing.T) *lateHost {
 		ends[i] = host.End{Host: on, Device: "eth0"}
 	}
 	h.Host = ends[0].Host
+	h.node = testkit.NewNode(t, h.Host, h.dir, "")
 	if err := host.Cable(1, ends[0], ends[1]); err != nil {
 		t.Fatal(err)
 	}
@@ -121,27 +119,10 @@ func (h *lateHost) accepts(at string) func() error {
 }
 
 // serve runs a node until the test ends.
-func (h *lateHost) serve(cmd *exec.Cmd) {
+func (h *lateHost) serve() {
 	h.t.Helper()
-	log, err := os.Create(filepath.Join(h.dir, "log"))
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	defer log.Close()
-	cmd.Stdout, cmd.Stderr = log, log
-	node, err := h.Start(cmd)
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	h.t.Cleanup(func() {
-		if err := node.Stop(20 * time.Second); err != nil {
-			h.t.Error(err)
-		}
-	})
-}
-
-func (h *lateHost) pharos(args ...string) ([]byte, error) {
-	return exec.CommandContext(h.t.Context(), h.binary, append(args, "--data-dir", filepath.Join(h.dir, "data"))...).CombinedOutput()
+	h.node.Start()
+	h.t.Cleanup(func() { h.node.Stop(20 * time.Second) })
 }
 
 // answers, for eventually: the node answers at an address over UDP and TCP.
@@ -168,12 +149,12 @@ func (h *lateHost) answers(at string) func() error {
 // alarms returns a check that the node has exactly the alarms with these keys, each with the text in its title.
 func (h *lateHost) alarms(title string, keys ...string) func() error {
 	return func() error {
-		out, err := h.pharos("alarm", "list", "-o", "json")
+		out, err := h.node.Run("alarm", "list", "-o", "json")
 		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
+			return err
 		}
 		var list []alarm
-		if err := json.Unmarshal(out, &list); err != nil {
+		if err := json.Unmarshal([]byte(out), &list); err != nil {
 			return err
 		}
 		if len(list) != len(keys) {
@@ -190,20 +171,7 @@ func (h *lateHost) alarms(title string, keys ...string) func() error {
 
 func (h *lateHost) eventually(check func() error) {
 	h.t.Helper()
-	for end := time.Now().Add(30 * time.Second); ; {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			log, _ := os.ReadFile(filepath.Join(h.dir, "log"))
-			h.t.Fatalf("%v\n%s", err, log)
-		}
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-h.t.Context().Done():
-		}
-	}
+	testkit.Within(h.t, 30*time.Second, check)
 }
 
 // TestListenAddressAppearsLater starts a node before its host has all listen addresses: it answers
@@ -217,7 +185,7 @@ func TestListenAddressAppearsLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.listen(fmt.Sprintf("%q, %q, %q, %q", first, late, late6, loopback), "")
-	h.serve(exec.Command(h.binary, "serve", "--config", filepath.Join(h.dir, "pharos.yaml")))
+	h.serve()
 	h.eventually(h.answers(first))
 	h.eventually(h.answers(loopback))
 	// Hosts with keepalived often have this. Every bind succeeds then, which must not hide the
@@ -241,8 +209,8 @@ func TestListenAddressAppearsLater(t *testing.T) {
 	h.eventually(h.answers(late))
 
 	h.listen(fmt.Sprintf("%q, %q", first, added), "")
-	out, err := h.pharos("reload")
-	if want := "this host does not have the address 10.0.0.90, so DNS queries are not answered there; it has 10.0.0.1, 10.0.0.9"; err != nil || !strings.Contains(string(out), want) {
+	out, err := h.node.Run("reload")
+	if want := "this host does not have the address 10.0.0.90, so DNS queries are not answered there; it has 10.0.0.1, 10.0.0.9"; err != nil || !strings.Contains(out, want) {
 		t.Errorf("reload: %v, want a warning with %q in\n%s", err, want, out)
 	}
 	h.eventually(h.answers(first))
@@ -258,7 +226,7 @@ func TestAPIAddressAppearsLater(t *testing.T) {
 	h := newLateHost(t)
 	h.writeCertificate()
 	h.listen("", "10.0.0.9:8443")
-	h.serve(exec.Command(h.binary, "serve", "--config", filepath.Join(h.dir, "pharos.yaml")))
+	h.serve()
 	h.eventually(h.answers("10.0.0.1:53"))
 	h.eventually(h.alarms("the API is not reachable there", "a1/listen/10.0.0.9"))
 	h.add("10.0.0.9")
@@ -304,9 +272,8 @@ func TestNoIPv6(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(self, h.binary, "serve", "--config", filepath.Join(h.dir, "pharos.yaml"))
-	cmd.Env = append(os.Environ(), noIPv6Variable+"=1")
-	h.serve(cmd)
+	h.node.Wrapper, h.node.Env = []string{self}, []string{noIPv6Variable + "=1"}
+	h.serve()
 	h.eventually(h.answers("10.0.0.1:53"))
 	h.eventually(h.accepts("10.0.0.1:8443"))
 	h.eventually(h.alarms(""))

@@ -3,17 +3,15 @@ package faults
 import (
 	"crypto/rand"
 	"encoding/base64"
-	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/node"
 )
 
@@ -118,32 +116,18 @@ func second(t *testing.T, l *lab.Lab, n *lab.Node) {
 			t.Fatal(err)
 		}
 	}
-	log, err := os.Create(filepath.Join(dir, "log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer log.Close()
-	cmd := exec.Command(l.Topology().Program, "serve", "--config", filepath.Join(dir, "pharos.yaml"), "--data-dir", filepath.Join(dir, "data"))
-	cmd.Stdout, cmd.Stderr = log, log
-	p, err := n.Site().Clients().Start(cmd)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := p.Kill(); err != nil {
-			t.Error(err)
-		}
-	}()
-	l.Eventually(20*time.Second, said(p, log.Name(), "gossip: node refused", "its name is that of this node: two nodes were started as edge-b1"))
+	twin := testkit.NewNode(t, n.Site().Clients(), dir, "")
+	twin.Start()
+	defer twin.Kill()
+	l.Eventually(20*time.Second, func() error {
+		return lineWith("the log of the second node", twin.Log.Text(), []string{"gossip: node refused", "its name is that of this node: two nodes were started as edge-b1"})
+	})
 	l.Eventually(20*time.Second, logged(l.Node("edge-a1"), "gossip: node refused", "node=edge-b1", "two nodes may be started as edge-b1"))
 	before := alarmKeys(t, l.Node("edge-a1"))
-	l.Eventually(20*time.Second, func() error { // once its API is open
-		pharos := exec.Command(l.Topology().Program, "override", "set", steered, "198.18.1.2", "--unlisted", "--reason", "of the second", "--data-dir", filepath.Join(dir, "data"))
-		if out, err := pharos.CombinedOutput(); pharos.ProcessState.ExitCode() != 3 {
-			return fmt.Errorf("an order given on the second: %w\n%s", err, out)
-		}
-		return nil
-	})
+	order := twin.Command("override", "set", steered, "198.18.1.2", "--unlisted", "--reason", "of the second")
+	if out, err := order.CombinedOutput(); order.ProcessState.ExitCode() != 3 {
+		t.Fatalf("an order given on the second: %v\n%s", err, out)
+	}
 	l.Steady(3*time.Second, l.Answers(steered, "203.0.113.10"))
 	l.Steady(time.Second, state(l.Node("edge-a1"), "edge-b1", "alive"))
 	if after := alarmKeys(t, l.Node("edge-a1")); !slices.Equal(after, before) {
@@ -162,20 +146,6 @@ func alarmKeys(t *testing.T, n *lab.Node) (list []string) {
 		list = append(list, a.Key)
 	}
 	return list
-}
-
-// said, for Eventually: a program that runs has logged a line with all of these.
-func said(p *host.Process, file string, words ...string) func() error {
-	return func() error {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			return err
-		}
-		if !p.Running() {
-			return p.How()
-		}
-		return lineWith(file, string(text), words)
-	}
 }
 
 func zone(t *testing.T, n *lab.Node) []byte {

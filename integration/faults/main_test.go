@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -45,14 +44,8 @@ func read(n *lab.Node, into any, args ...string) error {
 	return nil
 }
 
-// socket has a command reach a node also where its socket is not in its data folder.
-func socket(n *lab.Node) []string {
-	path := filepath.Join(n.Dir(), "api.sock")
-	if _, err := os.Stat(path); err != nil {
-		return nil
-	}
-	return []string{"--socket", path}
-}
+// socket returns the flag with which a command reaches a node whose socket is not in its data folder.
+func socket(n *lab.Node) []string { return []string{"--socket", n.Socket()} }
 
 // pins are the addresses of all overrides that a node holds, by key.
 func pins(n *lab.Node) (map[string]string, error) {

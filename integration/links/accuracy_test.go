@@ -16,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/probe/link"
 )
 
@@ -93,15 +94,14 @@ func (l *line) measure(replies int) (link.Status, time.Duration) {
 
 func (l *line) eventually(condition func(link.Status) bool) link.Status {
 	l.t.Helper()
-	for end := time.Now().Add(12 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		s := l.near.Status()["dwdm"]
-		if condition(s) {
-			return s
+	var s link.Status
+	testkit.Within(l.t, 12*time.Minute, func() error { // the long form has a step after ten minutes
+		if s = l.near.Status()["dwdm"]; !condition(s) {
+			return fmt.Errorf("found %+v", s)
 		}
-		if time.Now().After(end) {
-			l.t.Fatalf("found %+v", s)
-		}
-	}
+		return nil
+	})
+	return s
 }
 
 // TestRoundTripTime compares the median with the delay of the emulator, and in the long form with
@@ -147,19 +147,15 @@ func TestRoundTripTime(t *testing.T) {
 
 // measureWithin repeats a measurement until its error is at most maxError, because other tests keep
 // the host busy. It shows that such a result is possible, and not how often.
-func (l *line) measureWithin(replies int) (link.Status, time.Duration) {
+func (l *line) measureWithin(replies int) (s link.Status, recorded time.Duration) {
 	l.t.Helper()
-	for end := time.Now().Add(3 * time.Minute); ; {
-		s, recorded := l.measure(replies)
-		diff := s.Last10s.P50 - recorded
-		if diff.Abs() <= maxError {
-			return s, recorded
+	testkit.Eventually(l.t, func() error {
+		if s, recorded = l.measure(replies); (s.Last10s.P50 - recorded).Abs() > maxError {
+			return fmt.Errorf("the median is %s, the emulator recorded %s", s.Last10s.P50, recorded)
 		}
-		l.t.Logf("the median is %s, the emulator recorded %s", s.Last10s.P50, recorded)
-		if time.Now().After(end) {
-			l.t.Fatalf("no measurement within %s", maxError)
-		}
-	}
+		return nil
+	})
+	return s, recorded
 }
 
 // occupy keeps all CPU cores busy until the test ends.

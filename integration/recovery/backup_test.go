@@ -11,6 +11,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
@@ -121,7 +122,7 @@ func (b *backup) base() recovery.Point {
 		b.t.Fatal(err)
 	}
 	point, err := b.repository.Backup(b.t.Context(), recovery.Output(replication.BaseName, base, base.Position, func(ctx context.Context) error {
-		eventually(b.t, func() error {
+		testkit.Eventually(b.t, func() error {
 			stored, err := b.log.Covers(ctx, base.Position, base.End)
 			if err == nil && !stored {
 				err = errors.New("the log of the base backup is not stored")
@@ -140,7 +141,7 @@ func (b *backup) base() recovery.Point {
 func (b *backup) wait() {
 	b.t.Helper()
 	now := time.Now()
-	eventually(b.t, func() error {
+	testkit.Eventually(b.t, func() error {
 		if !b.complete.Load().After(now) {
 			return errors.New("the log is not stored")
 		}

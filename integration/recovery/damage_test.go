@@ -50,7 +50,7 @@ databases: {stock: {engine: postgresql, members: [{site: local, dsn_file: none.d
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &node{t: t, dir: b.dir}
+	n := nodeIn(t, b.dir)
 	out, err := n.restore("stock", "--to", "damaged")
 	hint := regexp.MustCompile(`recovery point [-0-9: ]+: base\.tar: damaged at the target[^\n]*\n.* --base "([^"]+)"`).FindStringSubmatch(out)
 	if err == nil || hint == nil {

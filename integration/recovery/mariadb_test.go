@@ -13,6 +13,7 @@ import (
 
 	_ "github.com/go-sql-driver/mysql"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
@@ -59,7 +60,7 @@ func (m *mariadb) rotate() { m.sql("FLUSH BINARY LOGS") }
 func (m *mariadb) moment() time.Time {
 	m.t.Helper()
 	next := time.Unix(time.Now().Unix()+1, 0)
-	eventually(m.t, func() error {
+	testkit.Eventually(m.t, func() error {
 		if time.Now().Before(next) {
 			return errors.New("the clock has stopped")
 		}

@@ -3,10 +3,8 @@ package recovery
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,27 +16,35 @@ import (
 	"filippo.io/age"
 
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // node is a pharos process that stores an image, a PostgreSQL and a MariaDB database in a bucket.
 type node struct {
+	*testkit.Node
 	t     *testing.T
 	dir   string
-	cmd   *exec.Cmd
 	vault *storetest.Server
+}
+
+// nodeIn returns a node that is not running, with its configuration in a folder.
+func nodeIn(t *testing.T, dir string) *node {
+	t.Helper()
+	return &node{Node: testkit.NewNode(t, nil, dir, ""), t: t, dir: dir}
 }
 
 // newNode starts a node.
 func newNode(t *testing.T, orders postgresql, stock *mariadb) *node {
 	t.Helper()
-	n := &node{t: t, dir: t.TempDir(), vault: storetest.StartServer(t)}
+	n := nodeIn(t, t.TempDir())
+	n.vault = storetest.StartServer(t)
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
 	}
 	bucket := n.vault.Settings(t, "vault")
-	for name, text := range map[string]string{
+	testkit.WriteFiles(t, n.dir, map[string]string{
 		"images/a.raw": strings.Repeat("image", 1<<20),
 		"recovery.key": identity.String(),
 		"orders.dsn":   orders.dsn(),
@@ -55,61 +61,10 @@ datasets:
 databases:
   orders: {engine: postgresql, members: [{site: local, dsn_file: orders.dsn, backup_dsn_file: orders.dsn}]}
   stock: {engine: mariadb, members: [{site: local, dsn_file: stock.dsn, backup_dsn_file: stock.dsn}]}
-`, freeAddress(t), bucket.Endpoint, bucket.Bucket, bucket.CredentialsFile),
-	} {
-		path := filepath.Join(n.dir, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	n.start()
-	t.Cleanup(func() {
-		n.kill()
-		if log, _ := os.ReadFile(filepath.Join(n.dir, "log")); t.Failed() {
-			t.Logf("%s", log[max(0, len(log)-4000):])
-		}
+`, testkit.FreeAddress(t), bucket.Endpoint, bucket.Bucket, bucket.CredentialsFile),
 	})
+	n.Start()
 	return n
-}
-
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
-}
-
-func (n *node) pharos(args ...string) *exec.Cmd {
-	n.t.Helper()
-	program, err := filepath.Abs("../../bin/pharos")
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	cmd := exec.Command(program, args...)
-	cmd.Dir, cmd.Env = n.dir, append(os.Environ(), "PHAROS_DATA_DIR="+filepath.Join(n.dir, "data"))
-	return cmd
-}
-
-func (n *node) start() {
-	n.t.Helper()
-	log, err := os.OpenFile(filepath.Join(n.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	defer func() { _ = log.Close() }()
-	n.cmd = n.pharos("serve", "--config", "pharos.yaml")
-	n.cmd.Stderr = log
-	if err := n.cmd.Start(); err != nil {
-		n.t.Fatal(err)
-	}
-}
-
-func (n *node) kill() {
-	_ = n.cmd.Process.Kill()
-	_ = n.cmd.Wait()
 }
 
 // status is the part of 'pharos replication status' that the tests need.
@@ -123,7 +78,7 @@ type status struct {
 }
 
 func (n *node) status() (map[string]status, error) {
-	out, err := n.pharos("replication", "status", "-o", "json").Output()
+	out, err := n.Command("replication", "status", "-o", "json").Output()
 	var all []status
 	if err == nil {
 		err = json.Unmarshal(out, &all)
@@ -143,7 +98,7 @@ func (n *node) complete() status {
 	n.t.Helper()
 	now := time.Now()
 	var all map[string]status
-	eventually(n.t, func() (err error) {
+	testkit.Eventually(n.t, func() (err error) {
 		all, err = n.status()
 		for name, s := range all {
 			if name == "vms" && s.CompleteTo.IsZero() || name != "vms" && !s.CompleteTo.After(now) {
@@ -158,8 +113,8 @@ func (n *node) complete() status {
 // alarm waits for an alarm with a text.
 func (n *node) alarm(text string) {
 	n.t.Helper()
-	eventually(n.t, func() error {
-		out, err := n.pharos("alarm", "list").CombinedOutput()
+	testkit.Eventually(n.t, func() error {
+		out, err := n.Command("alarm", "list").CombinedOutput()
 		if err == nil && !strings.Contains(string(out), text) {
 			err = fmt.Errorf("found the alarms %s, want %q", out, text)
 		}
@@ -173,7 +128,7 @@ func (n *node) synchronous(p postgresql, standbys string) {
 	n.t.Helper()
 	p.sql("ALTER SYSTEM SET synchronous_standby_names = '" + standbys + "'")
 	p.sql("SELECT pg_reload_conf()")
-	eventually(n.t, func() error {
+	testkit.Eventually(n.t, func() error {
 		all, err := n.status()
 		streams := p.sql("SELECT count(*) FROM pg_stat_replication WHERE application_name LIKE 'pharos%'")
 		if s := all["orders"]; err == nil && (s.Condition != "blocked" || streams != "0" || !strings.Contains(s.Reason, fmt.Sprintf("synchronous_standby_names is %q", standbys))) {
@@ -201,7 +156,7 @@ func (n *node) breakConnections() {
 
 // restore runs the command that restores a dataset, with the configuration and without a running node.
 func (n *node) restore(dataset string, args ...string) (string, error) {
-	out, err := n.pharos(append([]string{"replication", "restore", dataset, "--config", "pharos.yaml"}, args...)...).CombinedOutput()
+	out, err := n.Command(append([]string{"replication", "restore", dataset, "--config", "pharos.yaml"}, args...)...).CombinedOutput()
 	return string(out), err
 }
 
@@ -238,9 +193,9 @@ func TestOnlyTheStoreIsLeft(t *testing.T) {
 	loads := []*load{newLoad(t, p, 50), newLoad(t, m, 50)}
 	for range soak.Number(t, "PHAROS_KILLS", 1) {
 		time.Sleep(rand.N(2 * time.Second))
-		n.kill()
+		n.Kill()
 		killed := time.Now()
-		n.start()
+		n.Start()
 		n.complete()
 		t.Logf("killed the owner; the log was complete again after %v", time.Since(killed))
 	}
@@ -262,7 +217,7 @@ func TestOnlyTheStoreIsLeft(t *testing.T) {
 	if s := n.complete(); len(s.LogEnds) > 0 {
 		t.Errorf("the log has gaps at %v", s.LogEnds)
 	}
-	n.kill()
+	n.Kill()
 	p.kill()
 	m.kill()
 	n.breakConnections()
@@ -276,7 +231,7 @@ func TestOnlyTheStoreIsLeft(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(orders.dir, "new/data"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	orders.operate(documented(t, "runbooks/only-the-copy-is-left.md", "images and databases"), "pharos replication", n.pharos("replication").String(),
+	orders.operate(documented(t, "runbooks/only-the-copy-is-left.md", "images and databases"), "pharos replication", n.Command("replication").String(),
 		"/etc/pharos", n.dir, "new.dsn", n.dir+"/new.dsn", "/var/lib/images", n.dir+"/restored", "/run/mysqld/mysqld.sock", stock.dir+"/sock")
 	if out, err := exec.Command("diff", "-r", filepath.Join(n.dir, "images"), filepath.Join(n.dir, "restored")).CombinedOutput(); err != nil {
 		t.Errorf("the images differ: %s", out)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
@@ -83,7 +84,7 @@ func (p postgresql) operate(commands string, names ...string) {
 		p.t.Fatalf("%s: %v: %s", commands, err, out)
 	}
 	p.t.Cleanup(func() { p.run(postgresBin+"pg_ctl", "-D", "new/data", "-m", "immediate", "stop") })
-	eventually(p.t, func() error {
+	testkit.Eventually(p.t, func() error {
 		_, err := p.try("CREATE TABLE committed ()") // without standbys
 		return err
 	})

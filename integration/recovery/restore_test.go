@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 )
@@ -53,7 +54,7 @@ func TestPointInTime(t *testing.T) {
 				ends := b.ends.Load()
 				s.kill()
 				killed, complete := time.Now(), *b.complete.Load()
-				eventually(t, func() error { // as if the server were lost
+				testkit.Eventually(t, func() error { // as if the server were lost
 					if b.ends.Load() == ends {
 						return errors.New("the end of the server was not noticed")
 					}
@@ -134,7 +135,7 @@ func TestPostgreSQLFailover(t *testing.T) {
 				b.stop() // the new primary must have the end of the former timeline
 			}
 			rows(primary, 20)
-			eventually(t, func() error {
+			testkit.Eventually(t, func() error {
 				if n := replica.sql("SELECT count(*) FROM stock.t"); n != "30" {
 					return errors.New("the replica has " + n + " rows")
 				}

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 )
@@ -101,7 +102,7 @@ func (s *server) run(name string, args ...string) {
 // launch starts the server, again if it ends because processes of a killed one still run, until ready returns nil.
 func (s *server) launch(ready func() error, name string, args ...string) {
 	s.t.Helper()
-	eventually(s.t, func() error {
+	testkit.Eventually(s.t, func() error {
 		if s.cmd == nil || s.ended() {
 			_ = os.Remove(filepath.Join(s.dir, "data/postmaster.pid")) // of a killed server
 			log, err := os.OpenFile(filepath.Join(s.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -183,20 +184,6 @@ func (s *server) sql(text string) string {
 		s.t.Fatal(err)
 	}
 	return out
-}
-
-// eventually repeats a check until it returns nil, for at most two minutes.
-func eventually(t *testing.T, check func() error) {
-	t.Helper()
-	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
-	}
 }
 
 // documented returns the code below a comment on a page of docs.

@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/lab/lab"
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -37,8 +38,8 @@ func TestBandwidth(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := newNode(t, "edge-a1", store.S3{}, target, "")
-	n.host = l.Site("city-a").Router()
-	if err := n.host.Set(map[string]string{"net/ipv4/tcp_congestion_control": "reno"}); err != nil { // always there
+	n.Host = l.Site("city-a").Router()
+	if err := n.Host.Set(map[string]string{"net/ipv4/tcp_congestion_control": "reno"}); err != nil { // always there
 		t.Fatal(err)
 	}
 	seconds := time.Duration(soak.Number(t, "PHAROS_LINE_SECONDS", 0)) * time.Second
@@ -46,21 +47,25 @@ func TestBandwidth(t *testing.T) {
 	if seconds > 0 {
 		least, soon = 0.85, 2*time.Second
 	}
-	client := api.NewSocketClient(filepath.Join(n.dir, "pharos.sock"))
+	client := api.NewSocketClient(filepath.Join(n.DataDir, "pharos.sock"))
 	defer client.Close()
 	for i, limit := range []int{80, 20, 80} {
 		n.configure("edge-a1", "{dir: "+files+"}", bucket(target), fmt.Sprintf("to: target, incremental: 1s, bandwidth: %dMbit/s", limit))
 		if i == 0 {
-			n.start()
+			n.Start()
 		} else {
 			n.pharos("reload")
 		}
 		inLimits := func(rate float64) bool { return rate >= least*float64(limit) && rate <= 1.2*float64(limit) }
 		changed := time.Now()
-		for now := 0.0; !inLimits(now); now = rate(t, client, 200*time.Millisecond) {
-			if time.Since(changed) > time.Minute {
-				t.Fatalf("%.1f Mbit/s, expected %d", now, limit)
+		err := testkit.Poll{For: time.Minute, Every: time.Millisecond}.Until(func() error {
+			if now := rate(t, client, 200*time.Millisecond); !inLimits(now) {
+				return fmt.Errorf("%.1f Mbit/s, expected %d", now, limit)
 			}
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
 		reached := time.Since(changed)
 		if i > 0 && reached > soon { // at first the node starts
@@ -103,19 +108,14 @@ func serveBucket(t *testing.T, at *host.Host, address netip.Addr) store.S3 {
 		t.Fatal(err)
 	}
 	listen := netip.AddrPortFrom(address, 7070).String()
-	server, err := at.Start(exec.Command("../peers/versitygw", "--access", storetest.AccessKey, "--secret", storetest.SecretKey, "--port", listen, "--quiet", "posix", dir))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = server.Kill() })
-	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+	cmd := exec.Command("../peers/versitygw", "--access", storetest.AccessKey, "--secret", storetest.SecretKey, "--port", listen, "--quiet", "posix", dir)
+	server := testkit.Start(t, at, cmd, testkit.NewLog(t, "versitygw"))
+	testkit.Eventually(t, testkit.WhileRunning(server, func() error {
 		c, err := at.Dial(t.Context(), "tcp", listen)
-		if err == nil {
-			_ = c.Close()
-			return store.S3{Endpoint: "http://" + listen, Bucket: "copies", CredentialsFile: credentials}
+		if err != nil {
+			return err
 		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
-	}
+		return c.Close()
+	}))
+	return store.S3{Endpoint: "http://" + listen, Bucket: "copies", CredentialsFile: credentials}
 }

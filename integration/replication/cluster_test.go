@@ -5,35 +5,29 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/store"
 )
 
+// timeout limits the waits. Some of them last until a lease has expired.
+const timeout = 5 * time.Minute
+
 // node is a pharos process that replicates the dataset "all" from one store to another.
 type node struct {
-	t      *testing.T
-	dir    string
-	config string
-	host   *host.Host // nil: this one
-	cmd    *exec.Cmd
+	*testkit.Node
+	t *testing.T
 }
 
 // newNode writes the configuration of a node that copies one bucket to a folder of another. All nodes share the buckets.
 func newNode(t *testing.T, name string, source, target store.S3, folder string) *node {
-	n := &node{t: t, dir: t.TempDir()}
-	n.config = filepath.Join(n.dir, "pharos.yaml")
+	n := &node{testkit.NewNode(t, nil, t.TempDir(), name), t}
 	n.configure(name, bucket(source), bucket(target), "to: target/"+folder+", incremental: 1s, deletes: propagate, max_change: 100%")
-	t.Cleanup(n.kill)
 	return n
 }
 
@@ -49,51 +43,8 @@ func (n *node) configure(name, source, target, dataset string) {
 dns: {listen: ["127.0.0.1:%d"]}
 stores: {source: %s, target: %s}
 datasets: {all: {from: source, %s}}
-`, name, freePort(), source, target, dataset)
-	if err := os.WriteFile(n.config, []byte(text), 0o600); err != nil {
-		n.t.Fatal(err)
-	}
-}
-
-// freePort returns a port below those that the kernel gives to connections.
-func freePort() int {
-	for {
-		port := 10000 + rand.IntN(20000)
-		if c, err := net.ListenPacket("udp4", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
-			_ = c.Close()
-			return port
-		}
-	}
-}
-
-func (n *node) start() {
-	n.t.Helper()
-	n.cmd = exec.Command("../../bin/pharos", "serve", "--config", n.config, "--data-dir", n.dir)
-	if n.host != nil {
-		n.cmd = exec.Command("nsenter", append([]string{"--net=" + n.host.Path()}, n.cmd.Args...)...)
-	}
-	log, err := os.OpenFile(filepath.Join(n.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	defer func() { _ = log.Close() }()
-	n.cmd.Stdout, n.cmd.Stderr = log, log
-	if err := n.cmd.Start(); err != nil {
-		n.t.Fatal(err)
-	}
-}
-
-func (n *node) kill() {
-	if n.cmd != nil {
-		_ = n.cmd.Process.Kill()
-		_ = n.cmd.Wait()
-		n.cmd = nil
-	}
-}
-
-func (n *node) signal(s syscall.Signal) {
-	n.t.Helper()
-	if err := n.cmd.Process.Signal(s); err != nil {
+`, name, testkit.FreePort(n.t), source, target, dataset)
+	if err := os.WriteFile(n.Config, []byte(text), 0o600); err != nil {
 		n.t.Fatal(err)
 	}
 }
@@ -115,8 +66,8 @@ type status struct {
 }
 
 // statuses returns the state of all datasets: of a running node, or from the leases.
-func statuses(from ...string) (all []status, err error) {
-	out, err := exec.Command("../../bin/pharos", append([]string{"replication", "status", "-o", "json"}, from...)...).Output()
+func (n *node) statuses(from ...string) (all []status, err error) {
+	out, err := n.Command(append([]string{"replication", "status", "-o", "json"}, from...)...).Output()
 	if err == nil {
 		err = json.Unmarshal(out, &all)
 	}
@@ -129,27 +80,25 @@ func statuses(from ...string) (all []status, err error) {
 // until waits until the state of the only dataset fulfils a condition. It is read from the lease.
 func (n *node) until(what string, ok func(status) bool) status {
 	n.t.Helper()
-	return n.wait(what, func(all []status) bool { return len(all) == 1 && ok(all[0]) }, "--config", n.config)[0]
+	return n.wait(what, func(all []status) bool { return len(all) == 1 && ok(all[0]) }, "--config", n.Config)[0]
 }
 
 // shows waits until this node shows states that fulfil a condition.
 func (n *node) shows(what string, ok func([]status) bool) []status {
 	n.t.Helper()
-	return n.wait(what, ok, "--data-dir", n.dir)
+	return n.wait(what, ok, "--data-dir", n.DataDir)
 }
 
 func (n *node) wait(what string, ok func([]status) bool, from ...string) []status {
 	n.t.Helper()
-	var last []status
-	var err error
-	for end := time.Now().Add(5 * time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if last, err = statuses(from...); err == nil && ok(last) {
-			return last
+	var all []status
+	testkit.Within(n.t, timeout, func() (err error) {
+		if all, err = n.statuses(from...); err != nil || !ok(all) {
+			return fmt.Errorf("%s: the state is %+v, %v", what, all, err)
 		}
-	}
-	log, _ := os.ReadFile(filepath.Join(n.dir, "log"))
-	n.t.Fatalf("%s: the state is %+v, %v\n%s", what, last, err, log[max(0, len(log)-3000):])
-	return nil
+		return nil
+	})
+	return all
 }
 
 // complete waits for a complete run that begins now or later.
@@ -162,7 +111,7 @@ func (n *node) complete() {
 // compare reads all objects of both sides and fails the test if they differ.
 func (n *node) compare() {
 	n.t.Helper()
-	out, err := exec.Command("../../bin/pharos", "replication", "compare", "all", "--contents", "--config", n.config).CombinedOutput()
+	out, err := n.Command("replication", "compare", "all", "--contents", "--config", n.Config).CombinedOutput()
 	if err != nil {
 		n.t.Errorf("compare: %v\n%s", err, out[:min(len(out), 3000)])
 	}
@@ -176,15 +125,12 @@ func (n *node) identical(target store.S3) {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(100 * time.Millisecond) {
-		uploads, err := b.Uploads(n.t.Context(), "")
-		if err == nil && len(uploads) == 0 {
-			return
+	testkit.Within(n.t, 20*time.Second, func() error { // the test of a store has one for a moment
+		if uploads, err := b.Uploads(n.t.Context(), ""); err != nil || len(uploads) > 0 {
+			return fmt.Errorf("unfinished uploads: %+v, %v", uploads, err)
 		}
-		if time.Now().After(end) { // not the test of a store, which takes a moment
-			n.t.Fatalf("unfinished uploads: %+v, %v", uploads, err)
-		}
-	}
+		return nil
+	})
 }
 
 // link is a TCP proxy whose connections can be cut.

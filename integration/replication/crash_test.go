@@ -50,7 +50,7 @@ func TestCrashes(t *testing.T) {
 	target := direct
 	target.Endpoint = "http://" + wan.Addr().String()
 	n := newNode(t, "edge-a1", source, target, "copies/")
-	n.start()
+	n.Start()
 	n.complete()
 	at := openBucket(t, source)
 	joining := map[string]bool{} // objects whose parts the server was joining when it was killed: it may have lost them
@@ -70,8 +70,8 @@ func TestCrashes(t *testing.T) {
 			time.Sleep(mathrand.N(2 * time.Second))
 			wan.cut(false)
 		default:
-			n.kill()
-			n.start()
+			n.Kill()
+			n.Start()
 		}
 	}
 	n.complete()
@@ -104,7 +104,7 @@ func TestSuspendedOwner(t *testing.T) {
 		through := target
 		through.Endpoint = proxies[name].URL
 		nodes[name] = newNode(t, name, source, through, "")
-		nodes[name].start()
+		nodes[name].Start()
 	}
 	at, some := openBucket(t, source), nodes["edge-a1"]
 	writeObjects(t, at, 0)
@@ -121,14 +121,14 @@ func TestSuspendedOwner(t *testing.T) {
 		proxy.delay()
 		former.pharos("replication", "resume", "all")
 		until(t, "writes of all workers", func() bool { return proxy.waiting() == 16 })
-		former.signal(syscall.SIGSTOP)
+		former.Signal(syscall.SIGSTOP)
 		writeObjects(t, at, (round+1)/2) // newer content under the same keys
 		now := time.Now()
 		next := some.until("another owner", func(s status) bool { return s.Owner != owner && s.CompleteTo.After(now) }).Owner
 		pause(next) // so that nobody repairs older content
 		proxy.release()
 		until(t, "answers to the late writes", func() bool { return proxy.waiting() == 0 })
-		former.signal(syscall.SIGCONT)
+		former.Signal(syscall.SIGCONT)
 		follows := func(since time.Time) time.Time {
 			return former.shows("the new owner", func(all []status) bool {
 				return len(all) == 1 && all[0].Owner == next && all[0].Read.After(since)

@@ -1,12 +1,10 @@
 package replication
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,12 +14,13 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 const clusterConfig = `
-cluster: {port: %d, keys_file: %s}
+cluster: {port: %d, keys_file: gossip.keys}
 sites: {city-a: {metro: city}, city-b: {metro: city}, remote: {metro: far, role: standby}}
 nodes:
   edge-a1: {site: city-a, address: 127.64.1.1, roles: [dns, replicate], public_key: "KEY-edge-a1"}
@@ -35,32 +34,18 @@ dns: {listen: ["{address}:%d"]}
 func startCluster(t *testing.T, rest string) (nodes []*node) {
 	t.Helper()
 	dir := t.TempDir()
-	run := func(args ...string) string {
-		out, err := exec.Command("../../bin/pharos", args...).Output()
-		if err != nil {
-			t.Fatalf("pharos %s: %v", strings.Join(args, " "), err)
-		}
-		return string(bytes.TrimSpace(out))
-	}
-	keys := filepath.Join(dir, "gossip.keys")
-	files := map[string]string{keys: run("cluster", "keys", "new") + "\n"}
-	config := fmt.Sprintf(clusterConfig, freePort(), keys, freePort()) + rest
+	config := fmt.Sprintf(clusterConfig, testkit.FreePort(t), testkit.FreePort(t)) + rest
 	for _, name := range []string{"edge-a1", "edge-b1", "edge-r1"} {
-		n := &node{t: t, dir: filepath.Join(dir, name), config: filepath.Join(dir, name+".yaml")}
-		config = strings.Replace(config, "KEY-"+name, run("cluster", "key", "new", "--data-dir", n.dir), 1)
+		n := &node{testkit.NewNode(t, nil, dir, name), t}
+		config = strings.Replace(config, "KEY-"+name, n.NewKey(), 1)
 		nodes = append(nodes, n)
 	}
+	testkit.WriteFiles(t, dir, map[string]string{"pharos.yaml": config, "gossip.keys": testkit.NewGossipKey()})
 	for _, n := range nodes {
-		files[n.config] = "node: {name: " + filepath.Base(n.dir) + "}" + config
-	}
-	for path, text := range files {
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		n.Launch()
 	}
 	for _, n := range nodes {
-		t.Cleanup(n.kill)
-		n.start()
+		n.AwaitReady()
 	}
 	return nodes
 }
@@ -189,10 +174,10 @@ func loseSources(t *testing.T, sources []*source, target store.S3, wait time.Dur
 		})
 	}
 	completeTo := func(n *node, dataset string) time.Time {
-		all, err := statuses("--data-dir", n.dir)
+		all, err := n.statuses("--data-dir", n.DataDir)
 		i := slices.IndexFunc(all, func(s status) bool { return s.Dataset == dataset })
 		if err != nil || i < 0 {
-			t.Errorf("%s: %+v, %v", n.dir, all, err)
+			t.Errorf("%s: %+v, %v", n.DataDir, all, err)
 			return time.Time{}
 		}
 		return all[i].CompleteTo
@@ -221,7 +206,7 @@ func loseSources(t *testing.T, sources []*source, target store.S3, wait time.Dur
 		for i, n := range nodes {
 			rpos = append(rpos, fmt.Sprintf("%.1f s", s.destroyed.Sub(s.shown[i]).Seconds()))
 			if later := completeTo(n, s.name); lost.Before(s.shown[i]) || lost.Before(later) {
-				t.Errorf("%s: %s showed that all was copied up to %v, and later up to %v, but a write at %v is lost", s.name, filepath.Base(n.dir), s.shown[i], later, lost)
+				t.Errorf("%s: %s showed that all was copied up to %v, and later up to %v, but a write at %v is lost", s.name, n.Name, s.shown[i], later, lost)
 			}
 		}
 		t.Logf("%d writes, the last %.1f s are lost; RPO on the nodes: %s", len(s.written), s.destroyed.Sub(lost).Seconds(), strings.Join(rpos, ", "))

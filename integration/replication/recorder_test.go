@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -154,13 +155,11 @@ func (p *recorder) waiting() int {
 	return p.delayed
 }
 
-// until waits until a condition is fulfilled.
+// until returns within a millisecond after a condition is fulfilled, so that a failure hits that moment.
 func until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(5 * time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%s: not within 5 minutes", what)
-		}
+	if err := (testkit.Poll{For: timeout, Every: time.Millisecond}).Until(testkit.True(what, ok)); err != nil {
+		t.Fatal(err)
 	}
 }
 

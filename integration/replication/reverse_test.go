@@ -3,7 +3,6 @@ package replication
 import (
 	"fmt"
 	mathrand "math/rand/v2"
-	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -19,12 +18,12 @@ func TestReturningSource(t *testing.T) {
 	t.Parallel()
 	for name, failure := range map[string]struct{ fail, resume func(*node, *link) }{
 		"killed": {
-			func(n *node, l *link) { n.kill(); l.cut(true) },
-			func(n *node, l *link) { l.cut(false); n.start() },
+			func(n *node, l *link) { n.Kill(); l.cut(true) },
+			func(n *node, l *link) { l.cut(false); n.Start() },
 		},
 		"frozen": {
-			func(n *node, _ *link) { n.signal(syscall.SIGSTOP) },
-			func(n *node, _ *link) { n.signal(syscall.SIGCONT) },
+			func(n *node, _ *link) { n.Signal(syscall.SIGSTOP) },
+			func(n *node, _ *link) { n.Signal(syscall.SIGCONT) },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -38,9 +37,9 @@ func TestReturningSource(t *testing.T) {
 			here, there := openBucket(t, direct), openBucket(t, target)
 
 			writeObjects(t, here, 0)
-			owner.start()
+			owner.Start()
 			owner.complete()
-			successor.start()
+			successor.Start()
 			writeObjects(t, here, 1)
 			time.Sleep(mathrand.N(1500 * time.Millisecond)) // the copy begins within a second
 			failure.fail(owner, wan)
@@ -101,8 +100,7 @@ func (n *node) reverse(from string) {
 // pharos runs a command on this node.
 func (n *node) pharos(args ...string) {
 	n.t.Helper()
-	cmd := exec.Command("../../bin/pharos", append(args, "--data-dir", n.dir)...)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		n.t.Fatalf("pharos %s: %v\n%s", strings.Join(args, " "), err, out)
+	if _, err := n.Run(args...); err != nil {
+		n.t.Fatal(err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // startWithin is far longer than a daemon needs to open its terminal.
@@ -107,11 +108,10 @@ func (r *Router) startFRR() error {
 }
 
 func awaitFile(name string) error {
-	for start := time.Now(); ; <-time.After(10 * time.Millisecond) {
-		if _, err := os.Stat(name); err == nil || time.Since(start) > startWithin {
-			return err
-		}
-	}
+	return testkit.Poll{For: startWithin}.Until(func() error {
+		_, err := os.Stat(name)
+		return err
+	})
 }
 
 // Kill ends all daemons by SIGKILL. The routes stay in the kernel.

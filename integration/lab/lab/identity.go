@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // goneWithin is how long the kernel may take to end a lab's processes and threads.
@@ -54,11 +55,12 @@ func (id Identity) Traces() []string {
 // awaitNone waits for the kernel to end what was told to, and returns what it
 // did not.
 func (id Identity) awaitNone() []string {
-	for begun := time.Now(); ; <-time.After(pollEvery) {
-		if traces := id.Traces(); len(traces) == 0 || time.Since(begun) > goneWithin {
-			return traces
-		}
-	}
+	var traces []string
+	_ = testkit.Poll{For: goneWithin}.Until(testkit.True("no traces", func() bool {
+		traces = id.Traces()
+		return len(traces) == 0
+	}))
+	return traces
 }
 
 // has says whether a namespace of the lab has, or had, an inode.

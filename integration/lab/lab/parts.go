@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/lab/wan"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 const (
@@ -149,14 +150,7 @@ func (p *part) end() error {
 func keep(dir string) error {
 	signal.Ignore(syscall.SIGINT, syscall.SIGHUP, syscall.SIGTERM)
 	_, _ = io.Copy(io.Discard, os.Stdin)
-	var err error
-	for range 50 {
-		if err = os.RemoveAll(dir); err == nil {
-			return nil
-		}
-		<-time.After(pollEvery)
-	}
-	return err
+	return testkit.Poll{For: time.Second}.Until(func() error { return os.RemoveAll(dir) })
 }
 
 // startKeeper starts the keeper of the lab's folder.
