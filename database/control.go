@@ -71,7 +71,7 @@ type controller interface {
 // Connect opens a session with the address and credentials in a file. After LockExpiry without a command,
 // the server closes it: call Ping every few seconds.
 func Connect(ctx context.Context, engine Engine, adminDSNFile string) (*Control, error) {
-	dsn, err := readDSN(adminDSNFile)
+	dsn, err := ReadDSN(adminDSNFile)
 	if err != nil {
 		return nil, err
 	}

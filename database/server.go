@@ -133,7 +133,7 @@ func (s *Server) Read(ctx context.Context) (State, error) {
 
 // connect reads the DSN file each time, so that a new password needs no reload.
 func (s *Server) connect(ctx context.Context) error {
-	dsn, err := readDSN(s.dsnFile)
+	dsn, err := ReadDSN(s.dsnFile)
 	if err != nil {
 		return err
 	}
@@ -149,8 +149,8 @@ func (s *Server) connect(ctx context.Context) error {
 	return nil
 }
 
-// readDSN returns the content of a DSN file. The error is fs.ErrNotExist or of type *Error.
-func readDSN(file string) (string, error) {
+// ReadDSN returns the content of a DSN file. The error is fs.ErrNotExist or of type *Error.
+func ReadDSN(file string) (string, error) {
 	text, err := bounded.ReadFile(file, maxDSN, 0o027)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		err = &Error{InvalidDSN, err}

@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,23 +42,15 @@ type databaseServer interface {
 	Stream(ctx context.Context, started func()) error
 }
 
-// server returns the primary.
-func (d Dataset) server(ctx context.Context, target, folder string, to dblog.Destination) (databaseServer, error) {
+// server returns the member with the DSN in a file.
+func (d Dataset) server(dsnFile, target, folder string, to dblog.Destination) (databaseServer, error) {
 	db := d.Points.Database
-	if db.Engine == database.MariaDB {
-		dsn, err := db.mariaPrimary(ctx)
-		if err != nil {
-			return nil, fmt.Errorf("database %s: %w", db.Name, err)
-		}
-		return &dblog.MariaDB{DSN: dsn, Folder: filepath.Join(folder, "binlog", d.Name, target), Limit: db.SlotLimit, Destination: to}, nil
-	}
-	dsns, err := db.dsns()
+	dsn, err := database.ReadDSN(dsnFile)
 	if err != nil {
 		return nil, err
 	}
-	dsn, _, err := dblog.Primary(ctx, dsns)
-	if err != nil {
-		return nil, fmt.Errorf("database %s: %w", db.Name, err)
+	if db.Engine == database.MariaDB {
+		return &dblog.MariaDB{DSN: dsn, Folder: filepath.Join(folder, "binlog", d.Name, target), Limit: db.SlotLimit, Destination: to}, nil
 	}
 	return &dblog.Postgres{DSN: dsn, Slot: slotName(d.Name, target), Destination: to}, nil
 }
@@ -68,29 +59,13 @@ func (d Dataset) server(ctx context.Context, target, folder string, to dblog.Des
 func (db Database) dsns() ([]string, error) {
 	var all []string
 	for _, name := range db.DSNFiles {
-		text, err := os.ReadFile(name)
+		dsn, err := database.ReadDSN(name)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, strings.TrimSpace(string(text)))
+		all = append(all, dsn)
 	}
 	return all, nil
-}
-
-// mariaPrimary returns the DSN of the server that accepts writes.
-func (db Database) mariaPrimary(ctx context.Context) (string, error) {
-	var all error
-	for _, name := range db.DSNFiles {
-		s := database.NewServer(database.MariaDB, name)
-		state, err := s.Read(ctx)
-		s.Close()
-		if err == nil && state.Role == database.Primary {
-			text, err := os.ReadFile(name)
-			return strings.TrimSpace(string(text)), err
-		}
-		all = errors.Join(all, err)
-	}
-	return "", fmt.Errorf("no primary: %w", cmp.Or(all, errors.New("all members are replicas")))
 }
 
 // slotName returns a valid name of a replication slot.
@@ -126,60 +101,20 @@ func (s *State) finishBase(err error, complete, oldest time.Time) {
 	s.LogEnds = slices.DeleteFunc(slices.Clone(s.LogEnds), oldest.After)
 }
 
-// streamLog stores the log of the database until ctx ends. It starts again after errors.
-func (j *job) streamLog(ctx context.Context, target Place) {
-	const shortest, longest = time.Second, 30 * time.Second
-	pause := shortest
-	for ; ctx.Err() == nil; pause = min(2*pause, longest) {
-		err := j.streamOnce(ctx, target, func() {
-			pause = shortest
-			j.report((*State).startLog)
-			j.wake()
-		})
-		if ctx.Err() != nil {
-			return
-		}
-		j.log.Warn("the log of the database is not stored", "error", err)
-		j.report(func(s *State) {
-			s.LogError, s.LogBlocked = err.Error(), errors.Is(err, dblog.ErrSynchronous)
-			if errors.Is(err, dblog.ErrGap) {
-				s.loseLog()
-			}
-		})
-		j.wake() // a base backup may be due
-		_ = sleep(ctx, pause)
-	}
-}
-
-func (j *job) streamOnce(ctx context.Context, target Place, started func()) error {
-	log, err := j.dataset.Log(target)
-	if err != nil {
-		return err
-	}
-	to := dblog.Destination{Log: log, Complete: j.setComplete, AfterGap: j.status().Base.IsZero()}
-	server, err := j.dataset.server(ctx, j.target.Name, j.cfg.Folder, to)
-	if err != nil {
-		return err
-	}
-	return server.Stream(ctx, started)
-}
-
-// setComplete notes that the log is stored up to a time. It has no value before the end of the base backup.
-func (j *job) setComplete(t time.Time) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if !j.state.Base.IsZero() && t.After(j.state.Base) {
-		j.state.CompleteTo = t
-	}
-}
-
 // baseBackup makes a recovery point of the database.
 func (r *run) baseBackup(ctx context.Context, points *recovery.Repository) (recovery.Point, error) {
 	log, err := r.dataset.Log(r.to)
 	if err != nil {
 		return recovery.Point{}, err
 	}
-	server, err := r.dataset.server(ctx, r.target, r.spoolDir, dblog.Destination{Log: log})
+	db := r.dataset.database()
+	members := database.NewMembers(ctx, db.Engine, db.DSNFiles)
+	primary, err := members.Writer()
+	members.Close()
+	if err != nil {
+		return recovery.Point{}, fmt.Errorf("database %s: %w", db.Name, err)
+	}
+	server, err := r.dataset.server(primary.DSNFile, r.target, r.spoolDir, dblog.Destination{Log: log})
 	if err != nil {
 		return recovery.Point{}, err
 	}

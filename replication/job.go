@@ -189,7 +189,7 @@ func (j *job) copyInTurn(ctx context.Context, home target) {
 		j.log.Info("this node replicates the dataset now")
 		var logs sync.WaitGroup
 		if j.dataset.database() != nil {
-			logs.Go(func() { j.streamLog(ctx, home.Place) })
+			logs.Go(func() { j.followPrimary(ctx, home.Place) })
 		}
 		if !j.work(ctx, home) {
 			release()
@@ -263,6 +263,8 @@ func (j *job) status() Status {
 	switch {
 	case s.LogBlocked:
 		s.Condition, s.Reason = Held, s.LogError
+	case s.NoPrimary != "" && s.Condition != Paused:
+		s.Condition, s.Reason = Failing, s.NoPrimary
 	case s.LogError != "" && s.Condition == InSync:
 		s.Condition, s.Reason = Failing, s.LogError
 	}

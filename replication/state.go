@@ -78,6 +78,8 @@ type State struct {
 	// Base is the end of the first base backup of a database since which its log has no gap; zero if there is none.
 	Base     time.Time `json:"base,omitzero"`
 	LogError string    `json:"log_error,omitempty"` // the reason why the log is not stored
+	// NoPrimary is the reason why the primary of a database is not known; empty if it is.
+	NoPrimary string `json:"no_primary,omitempty"`
 	// LogBlocked reports that the log is not stored until an operator changes a setting of the server.
 	LogBlocked bool `json:"log_blocked,omitempty"`
 	// LogEnds are the times before which the log is complete until its next gap. If Base is zero, the last gap continues.
@@ -90,10 +92,10 @@ type Kept struct {
 	First []string `json:"first"` // "- KEY" is missing at the new source, "* KEY" is older there
 }
 
-// startLog notes that the log is being stored. A base backup that was blocked is due.
+// startLog notes that the log is being stored. A base backup is due if it was blocked, or if it failed and there is none.
 func (s *State) startLog() {
 	s.LogError, s.LogBlocked = "", false
-	if s.Condition == Held {
+	if s.Condition == Held || s.Condition == Failing && s.Base.IsZero() {
 		s.Condition = Waiting
 	}
 }

@@ -2,7 +2,6 @@ package dblog
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,34 +16,6 @@ import (
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
 )
-
-// Primary returns the DSN of the server that accepts writes, and its timeline. After a failover, a former primary can accept
-// them too, but its timeline is older.
-func Primary(ctx context.Context, dsns []string) (primary, newest string, err error) {
-	var all error
-	for _, dsn := range dsns {
-		s := &stream{Postgres: &Postgres{DSN: dsn}}
-		err := s.connectSQL(ctx)
-		var timeline string
-		if err == nil {
-			timeline, err = s.timeline(ctx)
-		}
-		s.close()
-		if timeline > newest {
-			primary, newest = dsn, timeline
-		}
-		all = errors.Join(all, err)
-	}
-	if primary == "" {
-		return "", "", fmt.Errorf("no primary: %w", cmp.Or(all, errors.New("all members are replicas")))
-	}
-	return primary, newest, nil
-}
-
-// timeline returns the timeline of a server that accepts writes, or "" for a replica.
-func (s *stream) timeline(ctx context.Context) (string, error) {
-	return s.value(ctx, "SELECT CASE WHEN pg_is_in_recovery() THEN '' ELSE left(pg_walfile_name(pg_current_wal_lsn()), 8) END")
-}
 
 // BaseBackup is the output of the program that copies a database.
 type BaseBackup struct {

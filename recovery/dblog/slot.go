@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strconv"
 	"time"
+
+	"github.com/scloudstack/pharos/database"
 )
 
 // Slot is the state of a replication slot, which retains the log on the server until it is stored.
@@ -20,7 +22,7 @@ type Slot struct {
 // Check updates the state of a slot, and drops it at the limit: a backup must never fill the disk of a database. It also
 // drops the slots of former primaries. It needs neither the store nor a lease.
 func (s *Slot) Check(ctx context.Context, dsns []string, name string) error {
-	_, newest, err := Primary(ctx, dsns)
+	newest, err := newestTimeline(ctx, dsns)
 	if err != nil {
 		return err
 	}
@@ -29,6 +31,30 @@ func (s *Slot) Check(ctx context.Context, dsns []string, name string) error {
 		all = errors.Join(all, s.check(ctx, dsn, name, newest))
 	}
 	return all
+}
+
+// newestTimeline returns the newest timeline of the servers that accept writes.
+func newestTimeline(ctx context.Context, dsns []string) (newest string, err error) {
+	var all error
+	for _, dsn := range dsns {
+		s := &stream{Postgres: &Postgres{DSN: dsn}}
+		err := s.connectSQL(ctx)
+		var timeline string
+		if err == nil {
+			timeline, err = s.timeline(ctx)
+		}
+		s.close()
+		newest, all = max(newest, timeline), errors.Join(all, err)
+	}
+	if newest == "" {
+		return "", errors.Join(errors.New("no member accepts writes"), all)
+	}
+	return newest, nil
+}
+
+// timeline returns the timeline of a server that accepts writes, or "" for a replica or a fenced server.
+func (s *stream) timeline(ctx context.Context) (string, error) {
+	return s.value(ctx, "SELECT CASE WHEN "+database.PostgreSQLWritable+" THEN left(pg_walfile_name(pg_current_wal_lsn()), 8) ELSE '' END")
 }
 
 func (s *Slot) check(ctx context.Context, dsn, name, newest string) error {

@@ -1,0 +1,143 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/recovery/dblog"
+)
+
+// primaryInterval is the longest time between two searches for the primary. Each piece of the log causes one too.
+const primaryInterval = 1500 * time.Millisecond
+
+// logStream stores the log of one server.
+type logStream struct {
+	primary database.Writer
+	stored  chan time.Time // all commits of the server before these times are in the store
+	stop    func()         // returns when the stream has ended
+}
+
+// followPrimary stores the log of the member that accepts writes, until ctx ends. While that member is not known, the stream
+// of the last one continues, because a fence may be lifted again.
+//
+// The log is complete to a time only if its server was still the only primary afterwards.
+func (j *job) followPrimary(ctx context.Context, target Place) {
+	db := j.dataset.database()
+	members := database.NewMembers(ctx, db.Engine, db.DSNFiles)
+	defer members.Close()
+	stream := logStream{stop: func() {}}
+	defer func() { stream.stop() }()
+	for stored := (time.Time{}); ; {
+		primary, err := members.Writer()
+		if ctx.Err() != nil {
+			return
+		}
+		if err == nil && primary != stream.primary {
+			stream.stop()
+			if stream.primary != (database.Writer{}) {
+				j.restartBaseBackup()
+			}
+			stream, stored = j.startStream(ctx, target, primary), time.Time{}
+		}
+		j.setPrimary(stored, err)
+		select {
+		case <-ctx.Done():
+			return
+		case stored = <-stream.stored:
+		case <-time.After(primaryInterval):
+		}
+	}
+}
+
+// setPrimary notes the result of a search for the primary, whose log was stored up to a time before the search. That time
+// has no value before the end of the base backup.
+func (j *job) setPrimary(stored time.Time, err error) {
+	reason := ""
+	if err != nil {
+		reason = fmt.Sprintf("database %s: %v", j.dataset.database().Name, err)
+	}
+	j.mu.Lock()
+	s := &j.state
+	changed := (s.NoPrimary == "") != (err == nil)
+	s.NoPrimary = reason
+	if err == nil && !s.Base.IsZero() && stored.After(s.Base) {
+		s.CompleteTo = stored
+	}
+	j.mu.Unlock()
+	if !changed {
+		return
+	}
+	if j.poke(); err != nil {
+		j.log.Warn("the primary of the database is not known", "error", err)
+	}
+}
+
+// restartBaseBackup interrupts a running base backup, because the log of another server does not continue it.
+func (j *job) restartBaseBackup() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.active != nil {
+		j.cancel()
+	}
+}
+
+func (j *job) startStream(ctx context.Context, target Place, primary database.Writer) logStream {
+	j.log.Info("storing the log of the primary", "dsn_file", primary.DSNFile)
+	ctx, cancel := context.WithCancel(ctx)
+	stored, ended := make(chan time.Time, 1), make(chan struct{})
+	go func() {
+		defer close(ended)
+		j.streamLog(ctx, target, primary.DSNFile, func(t time.Time) {
+			select {
+			case <-stored: // a search takes long: replace the former time
+			default:
+			}
+			stored <- t
+		})
+	}()
+	return logStream{primary, stored, func() {
+		cancel()
+		<-ended
+	}}
+}
+
+// streamLog stores the log of a server until ctx ends. It starts again after errors.
+func (j *job) streamLog(ctx context.Context, target Place, dsnFile string, complete func(time.Time)) {
+	const shortest, longest = time.Second, 30 * time.Second
+	pause := shortest
+	for ; ctx.Err() == nil; pause = min(2*pause, longest) {
+		err := j.streamOnce(ctx, target, dsnFile, complete, func() {
+			pause = shortest
+			j.report((*State).startLog)
+			j.wake()
+		})
+		if ctx.Err() != nil {
+			return
+		}
+		j.log.Warn("the log of the database is not stored", "error", err)
+		j.report(func(s *State) {
+			s.LogError, s.LogBlocked = err.Error(), errors.Is(err, dblog.ErrSynchronous)
+			if errors.Is(err, dblog.ErrGap) {
+				s.loseLog()
+			}
+		})
+		j.wake() // a base backup may be due
+		_ = sleep(ctx, pause)
+	}
+}
+
+func (j *job) streamOnce(ctx context.Context, target Place, dsnFile string, complete func(time.Time), started func()) error {
+	log, err := j.dataset.Log(target)
+	if err != nil {
+		return err
+	}
+	to := dblog.Destination{Log: log, Complete: complete, AfterGap: j.status().Base.IsZero()}
+	server, err := j.dataset.server(dsnFile, j.target.Name, j.cfg.Folder, to)
+	if err != nil {
+		return err
+	}
+	return server.Stream(ctx, started)
+}
