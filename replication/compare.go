@@ -224,7 +224,8 @@ func restoreMarker(copied, to Place, prefix string) string {
 // skipped, so an interrupted restore continues. Objects with another content are kept unless overwrite is set.
 func Restore(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *Progress) (Restored, error) {
 	var result Restored
-	r := &run{copier: newCopier(copied, to, false, newLimiter(0), progress), failed: map[string]attempt{}, restores: true}
+	r := &run{copier: newCopier(copied, to, false, newLimiter(0), progress), failed: map[string]attempt{}}
+	r.restores = true
 	marker, err := to.Store.Put(ctx, store.Write{Key: restoreMarker(copied, to, prefix), Body: strings.NewReader("")})
 	if err != nil {
 		return result, err

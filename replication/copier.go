@@ -38,7 +38,9 @@ type copier struct {
 	// plain reports that the ETags of the target are MD5 sums.
 	plain bool
 	// turned reports that the source may be a copy of the target, because the direction was changed.
-	turned   bool
+	turned bool
+	// restores reports that it copies back. The objects then get no copyMark.
+	restores bool
 	limiter  *limiter
 	progress *Progress
 	copied   atomic.Int64 // objects, also deleted ones
@@ -138,7 +140,7 @@ func (c *copier) copy(ctx context.Context, source store.Object, condition string
 	if inParts(o) { // it has grown, or the listing did not show its encryption
 		return c.upload(ctx, key, to, condition, growing)
 	}
-	w := store.Write{Key: to, Size: o.Size, MD5: o.MD5(), Header: c.header(o), If: condition}
+	w := store.Write{Key: to, Size: o.Size, MD5: o.MD5(), If: condition}
 	w.Body = limited{body, ctx, c.limiter, &c.progress.DoneBytes}
 	if o.Size <= largestSmall {
 		buffer := c.buffers.Get().(*[]byte)
@@ -148,6 +150,7 @@ func (c *copier) copy(ctx context.Context, source store.Object, condition string
 			return store.Object{}, fmt.Errorf("read %s: %w", key, err)
 		}
 	}
+	w.Header = c.header(to, o, w.MD5)
 	written, err := c.to.Store.Put(ctx, w)
 	if err != nil {
 		return store.Object{}, err
@@ -175,15 +178,21 @@ func (c *copier) fill(w *store.Write, buffer []byte) error {
 	return nil
 }
 
-// header returns the header of the copy.
-func (c *copier) header(o store.Object) map[string]string {
-	header := maps.Clone(o.Header)
+// header returns the header of the copy with the key to. sum is its MD5, or nil if it is uploaded in parts.
+func (c *copier) header(to string, o store.Object, sum []byte) map[string]string {
+	header := map[string]string{}
+	maps.Copy(header, o.Header)
 	delete(header, sourceETag)
+	delete(header, copyMark)
 	if !c.plain || o.MD5() == nil {
-		if header == nil {
-			header = map[string]string{}
-		}
 		header[sourceETag] = o.ETag
+	}
+	etag := ""
+	if c.plain {
+		etag = hex.EncodeToString(sum)
+	}
+	if !c.restores {
+		header[copyMark] = mark(strings.TrimPrefix(to, c.to.Prefix), etag)
 	}
 	return header
 }
@@ -219,7 +228,7 @@ func (c *copier) upload(ctx context.Context, key, to, condition string, growing 
 	count := max(1, (source.Size+size-1)/size)
 	u, have, err := c.resume(ctx, to, count > 1)
 	if err == nil && u.ID == "" {
-		u, err = c.to.Store.StartUpload(ctx, to, c.header(source))
+		u, err = c.to.Store.StartUpload(ctx, to, c.header(to, source, nil))
 	}
 	if err != nil {
 		return written, err

@@ -21,6 +21,8 @@ type Direction struct {
 	Source string `json:"source,omitempty"` // name of the store; empty: the configured source
 	// Since is the time of the last change in UTC, and later than that of all earlier changes that were known then.
 	Since time.Time `json:"since,omitzero"`
+	// Diverged is the time from which programs wrote to both the former source and a target; zero if no run found that.
+	Diverged time.Time `json:"diverged,omitzero"`
 }
 
 func (d Direction) newer(than Direction) bool { return d.Since.After(than.Since) }
@@ -77,7 +79,7 @@ func readDirection(ctx context.Context, at store.Store, dataset string) (Directi
 func writeDirection(ctx context.Context, at store.Store, dataset string, d Direction) error {
 	return changeOrders(ctx, at, dataset, func(o *Orders) {
 		if d.newer(o.Direction) {
-			o.Direction = d
+			o.Direction, o.Discard = d, false // that order was given for another target
 		}
 	})
 }
@@ -190,7 +192,7 @@ func (r *Replicator) SetSource(ctx context.Context, dataset, name string) (Direc
 		return now, err
 	}
 	if now.Source != name {
-		now = Direction{name, latest(time.Now(), now.Since.Add(time.Millisecond)).UTC()}
+		now = Direction{name, latest(time.Now(), now.Since.Add(time.Millisecond)).UTC(), d.diverged(ctx, unread)}
 	}
 	if now.Since.IsZero() {
 		return now, nil // the configured direction was never changed
@@ -222,6 +224,36 @@ func (r *Replicator) SetSource(ctx context.Context, dataset, name string) (Direc
 	return now, nil
 }
 
+// diverged returns the earliest time from which another program may have changed a target, or zero if no run found such a
+// change. It skips the stores with an error in unread.
+func (d Dataset) diverged(ctx context.Context, unread []error) time.Time {
+	found := make([]time.Time, len(unread))
+	d.eachStore(ctx, func(ctx context.Context, i int, at store.Store) error {
+		if unread[i] != nil {
+			return unread[i]
+		}
+		s, err := readState(ctx, at, d.Name)
+		if s.Foreign != nil {
+			found[i] = latest(s.History.Checked, time.Unix(0, 0)).UTC()
+		}
+		return err
+	})
+	if found = slices.DeleteFunc(found, time.Time.IsZero); len(found) == 0 {
+		return time.Time{}
+	}
+	return slices.MinFunc(found, time.Time.Compare)
+}
+
+// readState returns the state in the lease of a store.
+func readState(ctx context.Context, at store.Store, dataset string) (State, error) {
+	lease, _, err := store.ReadLease(ctx, at, leaseKey(dataset))
+	var s State
+	if err == nil && len(lease.State) > 0 {
+		err = json.Unmarshal(lease.State, &s)
+	}
+	return s, err
+}
+
 func latest(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a
@@ -241,7 +273,7 @@ func (r *Replicator) RunNow(ctx context.Context, dataset, target string) (uint64
 	var number uint64
 	err := r.Order(ctx, dataset, target, func(o *Orders) {
 		o.Run++
-		o.Full, o.Accept = false, false
+		o.Full, o.Accept, o.Discard = false, false, false
 		number = o.Run
 	})
 	return number, err
@@ -258,11 +290,7 @@ func (r *Replicator) RunResult(ctx context.Context, dataset, target string, orde
 	if err != nil {
 		return RunResult{}, err
 	}
-	lease, _, err := store.ReadLease(ctx, at.Store, leaseKey(dataset))
-	var s State
-	if err == nil && len(lease.State) > 0 {
-		err = json.Unmarshal(lease.State, &s)
-	}
+	s, err := readState(ctx, at.Store, dataset)
 	if err != nil {
 		return RunResult{}, err
 	}
@@ -289,7 +317,7 @@ func (j *job) connect(ctx context.Context, r *run, home target) error {
 		if err != nil {
 			return err
 		}
-		if to.Name == j.target.Name {
+		if r.written = to.Name; to.Name == j.target.Name {
 			r.from, err = from.Open()
 			other = r.from
 		} else if written, err = j.open(ctx, to); err == nil {

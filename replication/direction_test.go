@@ -133,6 +133,8 @@ func TestFailoverOfDataset(t *testing.T) {
 			t.Errorf("kept (-want +got):\n%s", diff)
 		}
 		order(t, r, func(o *Orders) { o.Run, o.Accept = o.Run+1, true })
+		f.expect(t, "here", "a=2 b=never copied c=1 lost=1 new=2")
+		order(t, r, func(o *Orders) { o.Run, o.Accept, o.Discard = o.Run+1, false, true })
 		f.expect(t, "here", "a=2 b=1 new=2")
 		f.expect(t, "cloud", "a=2 b=1 new=2")
 

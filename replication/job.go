@@ -353,7 +353,7 @@ func (j *job) wait(ctx context.Context, failures int) (*run, error) {
 				state.Rest = nil // it begins again
 			}
 			r.full = orders.Full || orders.Accept && state.Rest != nil // which may have been blocked
-			r.accept, r.order = orders.Accept, orders.Run
+			r.accept, r.discard, r.order = orders.Accept, orders.Discard, orders.Run
 		}
 		delay := time.Until(at)
 		if ordered || delay <= 0 && !orders.Paused {
@@ -498,10 +498,8 @@ func (j *job) setResult(s *State, r *run, err error, start time.Time) {
 	}
 	if err == nil {
 		s.Reason, s.Copied = r.warning, r.copied.Load()
-		if s.Kept = r.kept; r.kept == nil {
-			s.KeepBefore = time.Time{}
-		}
 	}
+	r.finishKept(s, err, start)
 	if j.dataset.database() != nil {
 		s.finishBase(err, before, r.oldest)
 	}

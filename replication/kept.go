@@ -2,17 +2,27 @@ package replication
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
+
+	"github.com/scloudstack/pharos/store"
 )
 
 // clockError is the possible error of Object.Modified.
 const clockError = 2 * time.Second
 
-// protect sets the changes that a run must keep at the former source after the direction was changed: those that were
-// never copied from there. start is the start of the run.
+// protect sets the objects that a run must keep at the target. After the direction was changed, these include the changes
+// that were never copied from the former source. start is the start of the run.
 func (r *run) protect(s *State, start time.Time) {
 	s.Features = r.features
+	if r.dataset.Points != nil {
+		return
+	}
+	if s.History.Store != r.written {
+		s.History = newHistory(r.written, r.direction, start)
+	}
+	r.history = s.History
 	if r.direction.Since.IsZero() {
 		return
 	}
@@ -20,33 +30,118 @@ func (r *run) protect(s *State, start time.Time) {
 	if r.first && s.KeepBefore.IsZero() {
 		s.KeepBefore = start.Add(clockError)
 	}
-	if r.first || !r.accept {
-		r.keepBefore = s.KeepBefore
-	}
+	r.keepBefore = s.KeepBefore
 }
 
-// keep reports whether the target of a pair must be kept, and notes it for the operator.
-func (r *run) keep(p pair) bool {
-	sign := "- "
-	switch {
-	case !r.first && !p.target.Modified.Before(r.keepBefore):
-		return false // it is a copy that an earlier run in this direction made
-	case !p.extra() && !p.target.Modified.After(p.source.Modified):
+// awaitDirection returns when a new object can no longer look older than the change of the direction. Otherwise, an object
+// that is written after the first listing could count as a copy.
+func (r *run) awaitDirection(ctx context.Context) error {
+	if wait := time.Until(r.direction.Since.Add(clockError)); r.first && wait > 0 {
+		return sleep(ctx, min(wait, clockError))
+	}
+	return nil
+}
+
+// predates reports whether the target of a pair is from before the change of the direction, and the new source lacks it.
+func (r *run) predates(p pair) bool {
+	if !r.first && !p.target.Modified.Before(r.keepBefore) {
 		return false
-	case !p.extra():
-		sign = "* "
+	}
+	return p.extra() || p.target.Modified.After(p.source.Modified)
+}
+
+// keep notes for the operator that the target of a pair is neither overwritten nor deleted. If the operator has ordered
+// that, it notes the change instead.
+func (r *run) keep(p pair) error {
+	if r.discard {
+		if p.extra() && !r.dataset.Deletes {
+			return nil
+		}
+		r.discarded.Add(1)
+		return r.changes.add(p)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	old := p.target.Modified.Before(latest(r.history.Since, r.direction.Since))
+	r.keptOld = r.keptOld || old
+	if r.predates(p) || p.target.Modified.Before(r.keepBefore) || old && p.extra() {
+		r.kept = r.kept.add(p)
+		return nil
+	}
+	if r.foreign = r.foreign.add(p); !p.extra() {
+		r.conflicts++
+	}
+	return nil
+}
+
+// add returns the list with one more object. k may be nil.
+func (k *Kept) add(p pair) *Kept {
+	if k == nil {
+		k = &Kept{}
+	}
+	sign := "* "
+	if p.extra() {
+		sign = "- "
+	}
+	k.Count++
+	k.First = append(k.First, sign+p.key)
+	sortChanges(k.First) // workers finish in any order
+	k.First = k.First[:min(sampled, len(k.First))]
+	return k
+}
+
+// handleExtra notes the delete of an object that only the target has, or keeps it. Its error ends the run.
+func (r *run) handleExtra(ctx context.Context, p pair) error {
+	if r.predates(p) {
+		return r.keep(p)
+	}
+	foreign, err := r.isForeign(ctx, p)
+	switch {
+	case errors.Is(err, store.ErrChanged), errors.Is(err, store.ErrNotFound):
+		return nil // the next run lists the change
+	case err != nil:
+		return r.fail(ctx, p.key, attempt{err: err, compares: true, again: func(ctx context.Context) error { return r.handleExtra(ctx, p) }})
+	case foreign:
+		return r.keep(p)
+	case r.dataset.Deletes:
+		return r.changes.add(p)
+	}
+	return nil
+}
+
+// keptWarning describes the objects that the run has kept, or is empty.
+func (r *run) keptWarning() string {
+	switch {
+	case r.foreign != nil:
+		return fmt.Sprintf("kept objects that another program wrote to the target: %d", r.foreign.Count)
+	case r.kept != nil && r.turned:
+		return fmt.Sprintf("kept changes of the former source: %d", r.kept.Count)
+	case r.kept != nil:
+		return fmt.Sprintf("kept objects that the target had before the first run: %d", r.kept.Count)
+	}
+	return ""
+}
+
+// finishKept sets the objects that a run has kept. err is its result.
+func (r *run) finishKept(s *State, err error, start time.Time) {
+	if r.foreign != nil || r.scanned && !r.discard || err == nil {
+		s.Foreign = r.foreign
+	}
+	if r.kept != nil || err == nil {
+		s.Kept = r.kept
+	}
+	if err != nil || r.dataset.Points != nil {
+		return
+	}
 	if r.kept == nil {
-		r.kept = &Kept{}
+		s.KeepBefore = time.Time{}
 	}
-	if r.kept.Count++; len(r.kept.First) < sampled {
-		r.kept.First = append(r.kept.First, sign+p.key)
-		sortChanges(r.kept.First)
+	if r.foreign == nil {
+		s.History.Checked = start.Add(-clockError)
 	}
-	r.warning = fmt.Sprintf("kept changes of the former source: %d", r.kept.Count)
-	return true
+	if !r.keptOld && !s.History.Adopted {
+		s.History.Since, s.History.Adopted = latest(s.History.Since, r.direction.Since), true
+	}
 }
 
 // confirm returns an error if the direction was changed after the run began. All objects that were listed before have

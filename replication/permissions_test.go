@@ -40,7 +40,7 @@ func TestSourceLimitedToFolder(t *testing.T) {
 		return !strings.Contains(r.URL.Path+r.URL.Query().Get("prefix"), "photos/")
 	})
 	storetest.Put(t, server.Bucket(t, ""), "photos/a", "new")
-	storetest.Put(t, b.target, "a", "old")
+	putCopy(t, b.target, "a", "old")
 	r, stop := b.node(t, "a")
 	defer stop()
 	if s := await(t, r, hasResult); s.Condition != InSync || storetest.Content(t, b.target, "a") != "new" {

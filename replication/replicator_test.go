@@ -91,6 +91,7 @@ func TestSchedule(t *testing.T) {
 		want := Status{Dataset: "photos", Source: "here", Target: "there", Lease: "there", Goal: 180, Owner: "a", Read: s.Read, State: State{
 			Condition: InSync, CompleteTo: begin.Add(time.Minute), Copied: s.Copied, Started: begin.Add(time.Minute), Next: begin.Add(2 * time.Minute),
 			Features: store.Features{ConditionalWrites: true, ConditionalUploads: true, Checksums: true, PlainETags: true}, Folders: s.Folders,
+			History: TargetHistory{Store: "there", Since: begin.Add(-clockError), Adopted: true, Checked: begin.Add(time.Minute - clockError)},
 		}}
 		if diff := cmp.Diff(want, s); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
@@ -486,7 +487,7 @@ func TestCompareAndRestore(t *testing.T) {
 func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 	source, target := Place{openDir(t, t.TempDir()), ""}, Place{openDir(t, t.TempDir()), ""}
 	for i := range 40 { // more than are copied at the same time
-		storetest.Put(t, target.Store, fmt.Sprint(i), "the only copy")
+		putCopy(t, target.Store, fmt.Sprint(i), "the only copy")
 	}
 	before := contents(t, target)
 	ctx, cancel := context.WithCancel(t.Context())

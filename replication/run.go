@@ -8,7 +8,6 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,22 +25,26 @@ type run struct {
 	features store.Features
 	full     bool   // also compare the contents
 	accept   bool   // apply the changes that would block the run
-	restores bool   // it copies back
+	discard  bool   // also overwrite and delete the objects that would be kept
 	order    uint64 // the last order of an operator that was carried out, with this run
 	spoolDir string
 	warning  string      // about a complete run
 	logEnds  []time.Time // see State.LogEnds
 	oldest   time.Time   // end of the oldest base backup
 
+	written    string // name of the store that is written to in this direction
+	history    TargetHistory
 	direction  Direction
 	first      bool      // the first run after a change of the direction
 	keepBefore time.Time // see State.KeepBefore
 
 	sources, targets int  // objects in the listings
 	partial          bool // the listings lack objects, so nothing may be deleted
+	scanned          bool // all objects of the listings were compared
 	changes          *changes
-	trash            string      // folder for the objects that are overwritten or deleted
-	vanished         atomic.Bool // a listed object was missing at the source when it was copied
+	discarded        atomic.Int64 // changes that the order to discard has added
+	trash            string       // folder for the objects that are overwritten or deleted
+	vanished         atomic.Bool  // a listed object was missing at the source when it was copied
 
 	comparing           time.Duration // how long a full run compares objects; 0: no limit
 	rest                Rest          // of the full run when this run began
@@ -53,7 +56,10 @@ type run struct {
 	failed     map[string]attempt // by key; they are tried again
 	rejected   Failed             // objects for which another attempt is useless
 	unverified *Failed            // see State.Unverified
-	kept       *Kept              // nil if there are none
+	kept       *Kept              // see State.Kept
+	foreign    *Kept              // see State.Foreign
+	conflicts  int                // objects in foreign that the source has too
+	keptOld    bool               // an object from before the store was a target is kept
 }
 
 // attempt is a failed copy of an object, or a failed comparison.
@@ -113,14 +119,17 @@ func (r *run) do(ctx context.Context) error {
 	if r.dataset.Points != nil {
 		return r.makePoint(ctx)
 	}
+	if err := r.awaitDirection(ctx); err != nil {
+		return err
+	}
 	blocked, err := r.transfer(ctx)
-	if r.sources == 0 {
+	if r.warning = r.keptWarning(); r.sources == 0 {
 		r.warning = cmp.Or(r.warning, "source is empty") // perhaps its folder is misspelled
 	}
 	var failed *Failed
 	switch {
 	case blocked == nil:
-		return r.clean(ctx, err)
+		return firstError(r.clean(ctx, err), r.conflict())
 	case err == nil, errors.As(err, &failed):
 		return errors.Join(blocked, err)
 	}
@@ -146,6 +155,7 @@ func (r *run) transfer(ctx context.Context) (*Blocked, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.scanned = true
 	r.replaceUnreadable()
 	r.trash = trashPrefix(r.dataset.Name) + time.Now().UTC().Format(trashTime) + "/"
 	if r.partial {
@@ -236,7 +246,7 @@ func (r *run) pairs(ctx context.Context, below string) iter.Seq2[pair, error] {
 	}
 }
 
-// scan lists both sides. It notes the deletes, and returns the objects that must be copied or compared.
+// scan lists both sides. It returns the objects that must be copied or compared, and those that the source lacks.
 func (r *run) scan(ctx context.Context) iter.Seq2[pair, error] {
 	return func(yield func(pair, error) bool) {
 		comparing := 0 // objects
@@ -256,17 +266,16 @@ func (r *run) scan(ctx context.Context) iter.Seq2[pair, error] {
 				comparing++
 			}
 			switch {
-			case p.extra() && r.keep(p):
-			case p.extra() && r.dataset.Deletes:
-				if err := r.changes.add(p); err != nil {
-					yield(p, err)
-					return
-				}
-			case !p.extra() && (verifies || p.missing() || !same(p.source, p.target)):
+			case p.extra() && !r.dataset.Deletes && !r.predates(p) && p.target.Modified.Before(r.history.Checked):
+				continue // an earlier run has examined it
+			case p.extra():
+			case verifies || p.missing() || !same(p.source, p.target) || r.recent(p):
 				r.progress.find(p.source, verifies || p.missing())
-				if !yield(p, nil) {
-					return
-				}
+			default:
+				continue
+			}
+			if !yield(p, nil) {
+				return
 			}
 		}
 		r.startLimit()
@@ -278,7 +287,16 @@ func (r *run) handle(ctx context.Context, p pair) error {
 	if p.missing() {
 		return r.try(ctx, p, r.copying(p))
 	}
+	if p.extra() {
+		return r.handleExtra(ctx, p)
+	}
 	d, err := r.compare(ctx, p)
+	foreign := false
+	if err == nil && (d != equal || r.verifies(p.key) || r.recent(p)) {
+		if foreign, err = r.isForeign(ctx, p); foreign {
+			d = different
+		}
+	}
 	if p.compared = err == nil && d == equal && r.verifies(p.key) && !r.postpone(p.key, 0); p.compared {
 		d, err = r.compareContents(ctx, p)
 	}
@@ -304,8 +322,11 @@ func (r *run) handle(ctx context.Context, p pair) error {
 	if p.compared {
 		r.compared.Add(1)
 	}
-	if d == equal || r.keep(p) {
+	if d == equal {
 		return nil
+	}
+	if foreign || r.predates(p) {
+		return r.keep(p)
 	}
 	if p.compared {
 		r.differing.Add(1)
@@ -416,66 +437,6 @@ func (r *run) fail(ctx context.Context, key string, a attempt) error {
 		return r.failure()
 	}
 	return nil
-}
-
-// pending describes the changes that were noted.
-func (r *run) pending() *Blocked {
-	b := &Blocked{Overwrites: r.changes.overwrites, Deletes: r.changes.deletes, Sample: r.changes.sample}
-	sortChanges(b.Sample)
-	return b
-}
-
-// sortChanges sorts lines such as "* KEY" and "- KEY" by their keys.
-func sortChanges(lines []string) {
-	slices.SortFunc(lines, func(a, b string) int { return strings.Compare(a[2:], b[2:]) })
-}
-
-// duringRestore returns a reason not to apply the changes if a restore to the source has not finished. Otherwise the
-// run would delete objects from the copy that are not restored yet.
-func (r *run) duringRestore(ctx context.Context) (*Blocked, error) {
-	b := r.pending()
-	if b.Overwrites+b.Deletes == 0 {
-		return nil, nil
-	}
-	for o, err := range r.from.Store.List(ctx, restoring, "") {
-		if errors.Is(err, store.ErrCredentials) {
-			break // permission for the folder of the dataset is enough
-		}
-		if err != nil {
-			return nil, err
-		}
-		folder := o.Key[len(restoring) : strings.LastIndexByte(o.Key, '/')+1]
-		if strings.HasPrefix(folder, r.from.Prefix) || strings.HasPrefix(r.from.Prefix, folder) {
-			b.Reason = fmt.Sprintf("a restore to the source has not finished; if it was given up, delete %s/%s", r.from.Store, o.Key)
-			return b, nil
-		}
-	}
-	return nil, nil
-}
-
-// judge returns the reason not to apply the changes, or nil.
-func (r *run) judge() *Blocked {
-	b := r.pending()
-	count, found := int64(b.Overwrites+b.Deletes), r.found()
-	if r.rest.Accepted {
-		count, found.Differing = count-r.differing.Load(), 0
-	}
-	tooMany := func(some, all int64) bool {
-		return all >= countedFrom && float64(some) > r.dataset.MaxChange*float64(all)
-	}
-	switch {
-	case r.accept:
-		return nil
-	case r.sources == 0 && r.targets > 0:
-		b.Reason = "source is empty, nothing deleted"
-	case tooMany(count, int64(r.targets)):
-		b.Reason = fmt.Sprintf("%d of %d objects would be overwritten or deleted, more than max_change %.0f%%", count, r.targets, 100*r.dataset.MaxChange)
-	case tooMany(found.Differing, found.Compared): // a part of a full run finds only some of the damage
-		b.Reason = fmt.Sprintf("the contents of %d of %d compared objects differ, more than max_change %.0f%%", found.Differing, found.Compared, 100*r.dataset.MaxChange)
-	default:
-		return nil
-	}
-	return b
 }
 
 // apply overwrites and deletes. The former objects go to the trash.

@@ -252,7 +252,7 @@ func (b broken) Put(ctx context.Context, w store.Write) (store.Object, error) {
 	return o, err
 }
 
-// TestForeignFilesAtTheTarget replaces and deletes files that another program wrote to a target.
+// TestForeignFilesAtTheTarget discards files that another program wrote to a target.
 func TestForeignFilesAtTheTarget(t *testing.T) {
 	root := t.TempDir()
 	source, target := Place{openDir(t, t.TempDir()), ""}, Place{openDir(t, root), ""}
@@ -262,7 +262,7 @@ func TestForeignFilesAtTheTarget(t *testing.T) {
 		}
 	}
 	storetest.Put(t, source.Store, "x", "own")
-	if err := pass(t, source, target, nil); err != nil {
+	if err := pass(t, source, target, func(r *run) { r.discard = true }); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(map[string]string{"x": "own"}, contents(t, target)); diff != "" {

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -72,9 +73,13 @@ type State struct {
 	// Direction is that of the runs to which the state belongs.
 	Direction Direction `json:"direction,omitzero"`
 	// KeepBefore is the start of the first run after the direction was changed. Objects at the target that are older, and
-	// were never copied to the new source, are kept until an operator accepts their loss. It is zero if there are none.
+	// were never copied to the new source, are kept until an operator discards them. It is zero if there are none.
 	KeepBefore time.Time `json:"keep_before,omitzero"`
-	Kept       *Kept     `json:"kept,omitempty"`
+	// Kept are objects from before the first run in this direction that the source lacks; nil if there are none.
+	Kept *Kept `json:"kept,omitempty"`
+	// Foreign are objects that another program created or changed at the target later; nil if there are none.
+	Foreign *Kept         `json:"foreign,omitempty"`
+	History TargetHistory `json:"history,omitzero"`
 	// Base is the end of the first base backup of a database since which its log has no gap; zero if there is none.
 	Base     time.Time `json:"base,omitzero"`
 	LogError string    `json:"log_error,omitempty"` // the reason why the log is not stored
@@ -86,10 +91,10 @@ type State struct {
 	LogEnds []time.Time `json:"log_ends,omitempty"`
 }
 
-// Kept are objects that the former source has and the new one has not.
+// Kept are objects at the target that runs neither overwrite nor delete.
 type Kept struct {
 	Count int      `json:"count"`
-	First []string `json:"first"` // "- KEY" is missing at the new source, "* KEY" is older there
+	First []string `json:"first"` // "- KEY" is missing at the source, "* KEY" differs there
 }
 
 // startLog notes that the log is being stored. A base backup is due if it was blocked, or if it failed and there is none.
@@ -107,10 +112,15 @@ const brief = 3
 func (s Status) Brief() Status {
 	s.Pending, s.Failed, s.Unverified = s.Pending[:min(brief, len(s.Pending))], s.Failed.brief(), s.Unverified.brief()
 	s.Rest = nil
-	if s.Kept != nil {
-		s.Kept = &Kept{s.Kept.Count, s.Kept.First[:min(brief, len(s.Kept.First))]}
-	}
+	s.Kept, s.Foreign = s.Kept.brief(), s.Foreign.brief()
 	return s
+}
+
+func (k *Kept) brief() *Kept {
+	if k == nil {
+		return nil
+	}
+	return &Kept{k.Count, k.First[:min(brief, len(k.First))]}
 }
 
 func (f *Failed) brief() *Failed {
@@ -140,10 +150,14 @@ func (s State) LostLog() time.Time {
 	return s.LogEnds[len(s.LogEnds)-1]
 }
 
-// turn begins a new state if the direction was changed.
+// turn begins a new state if the direction was changed. A store that remains a target keeps its history.
 func (s *State) turn(to Direction) {
-	if to.newer(s.Direction) {
-		s.begin(to)
+	if !to.newer(s.Direction) {
+		return
+	}
+	history := s.History
+	if s.begin(to); history.Store != to.Source {
+		s.History = history
 	}
 }
 
@@ -155,6 +169,8 @@ type Orders struct {
 	Run    uint64 `json:"run,omitempty"` // grows with each order to run now
 	Full   bool   `json:"full,omitempty"`
 	Accept bool   `json:"accept,omitempty"` // apply the changes that block the dataset, once
+	// Discard also overwrites and deletes the objects in State.Kept and State.Foreign, once.
+	Discard bool `json:"discard,omitempty"`
 	// Direction is also stored beside the lease in all other stores of the dataset.
 	Direction Direction `json:"direction,omitzero"`
 }
@@ -173,6 +189,11 @@ type Status struct {
 	// Slot is the replication slot of a PostgreSQL database; nil if this node has not checked it.
 	Slot *dblog.Slot `json:"slot,omitempty"`
 	State
+}
+
+// ReverseCommand returns the command that makes the target the source.
+func (s Status) ReverseCommand() string {
+	return fmt.Sprintf("pharos replication reverse %s --from %s", s.Dataset, s.Target)
 }
 
 // RPO returns the time for which changes would be lost if the source were destroyed now. It is false if no run was

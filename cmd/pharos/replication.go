@@ -127,6 +127,10 @@ func (a *app) replicationRunCmd() *cobra.Command {
 --dry-run lists the changes instead: "+" is copied, "*" overwritten, "-" deleted.
 --accept applies the overwrites and deletes that block the dataset, once.
 
+Objects that another program wrote to a target are kept, also with --accept.
+'pharos replication status DATASET' lists them. --discard gives them up, once:
+they are overwritten or deleted like copies, and go to the trash.
+
 Exit codes: 0 everything was copied to the ordered targets · 1 failed or blocked.`,
 		Example: `  pharos replication run photos
   pharos replication run photos --dry-run
@@ -143,8 +147,10 @@ Exit codes: 0 everything was copied to the ordered targets · 1 failed or blocke
 	cmd.Flags().StringVar(&order.Target, "to", "", "only to the `store` (default: all targets)")
 	cmd.Flags().BoolVar(&order.Full, "full", false, "also read and compare the contents of unchanged objects")
 	cmd.Flags().BoolVar(&order.Accept, "accept", false, "apply the overwrites and deletes that block the dataset")
+	cmd.Flags().BoolVar(&order.Discard, "discard", false, "also overwrite and delete the objects that another program wrote to the target")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "list the changes, and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "accept")
+	cmd.MarkFlagsMutuallyExclusive("dry-run", "discard")
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "full")
 	return cmd
 }
@@ -165,6 +171,7 @@ func (a *app) dryRun(ctx context.Context, name, target string) error {
 	_, err = a.compareCopies(ctx, d, target, false, func(p *page, to string, f differences) {
 		p.linef("Dry run: %s to copy, %d to overwrite, %d %s. Nothing was changed.", count(f.counts["+"], "object"), f.counts["*"], f.counts["-"], deleted)
 		if f.counts["*"]+f.counts["-"] > 0 {
+			p.linef("Of these objects, a run keeps those that another program wrote to the target.")
 			p.linef("If the dataset is blocked although these changes are intended: pharos replication run %s%s --accept", name, to)
 		}
 	})

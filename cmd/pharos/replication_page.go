@@ -31,6 +31,9 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 			due = clockTime(now, s.Next)
 		}
 		t.add(c(s.Dataset), c(cmp.Or(s.Source, "-")), c(s.Target), condition(s.Condition), rpo(s, now), c(goal), c(complete), c(due), c(backlog(s)))
+		if s.Foreign != nil {
+			next = s.ReverseCommand()
+		}
 		if s.Condition == replication.Held && s.Overwrites+s.Deletes > 0 && next == "" {
 			next = fmt.Sprintf("pharos replication run %s --to %s --dry-run", s.Dataset, s.Target)
 		}
@@ -74,9 +77,15 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 		p.samples(lines, s.Failed.Count)
 	}
 	if s.Kept != nil {
-		p.linef("  %s only at %s (-), or newer there (*). To replace them by the data of %s: pharos replication run %s --accept",
-			count(s.Kept.Count, "object"), s.Target, s.Source, s.Dataset)
+		p.linef("  %s only at %s (-), or in another version there (*), from before the first run in this direction:", count(s.Kept.Count, "object"), s.Target)
 		p.samples(s.Kept.First, s.Kept.Count)
+	}
+	if s.Foreign != nil {
+		p.linef("  %s created (-) or changed (*) at %s by another program:", count(s.Foreign.Count, "object"), s.Target)
+		p.samples(s.Foreign.First, s.Foreign.Count)
+	}
+	if s.Kept != nil || s.Foreign != nil {
+		p.linef("  They are kept. To give them up for the data of %s: pharos replication run %s --to %s --discard", s.Source, s.Dataset, s.Target)
 	}
 	if len(s.Pending) > 0 {
 		p.linef("  %s pending:", count(s.Overwrites+s.Deletes, "change"))

@@ -67,7 +67,7 @@ func TestReturningSource(t *testing.T) {
 			if list := fmt.Sprint(s.Kept.First); !strings.Contains(list, "- once/0-3") || s.Kept.Count < 3 { // also lost and once/0-1
 				t.Errorf("kept: %+v", s.Kept)
 			}
-			successor.pharos("replication", "run", "all", "--accept", "--to", "source")
+			successor.pharos("replication", "run", "all", "--discard", "--to", "source")
 			successor.identical(direct)
 		})
 	}

@@ -19,11 +19,12 @@ type ReplicationBackend interface {
 
 // ReplicationOrder is an order of an operator for one dataset.
 type ReplicationOrder struct {
-	Action string `json:"action" enum:"run,pause,resume,reverse"`
-	Target string `json:"target,omitempty" maxLength:"63" doc:"the store of one copy; none: all"`
-	Source string `json:"source,omitempty" maxLength:"63" doc:"reverse: the store from which all others are copied"`
-	Full   bool   `json:"full,omitempty" doc:"run: also compare the contents"`
-	Accept bool   `json:"accept,omitempty" doc:"run: apply the overwrites and deletes that block the dataset, once"`
+	Action  string `json:"action" enum:"run,pause,resume,reverse"`
+	Target  string `json:"target,omitempty" maxLength:"63" doc:"the store of one copy; none: all"`
+	Source  string `json:"source,omitempty" maxLength:"63" doc:"reverse: the store from which all others are copied"`
+	Full    bool   `json:"full,omitempty" doc:"run: also compare the contents"`
+	Accept  bool   `json:"accept,omitempty" doc:"run: apply the overwrites and deletes that block the dataset, once"`
+	Discard bool   `json:"discard,omitempty" doc:"run: also overwrite and delete the objects that another program wrote to the target, once"`
 }
 
 func (h handlers) registerReplication(api huma.API) {
@@ -36,8 +37,8 @@ func (h handlers) registerReplication(api huma.API) {
 	register(api, newOperation(Operate, http.MethodPost, "/v1/replication/{dataset}", "replication-order",
 		"Run, pause, resume or reverse a dataset", "The node that copies the dataset carries the order out within 5 seconds.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *input) (ReplicationOrder, error) {
-			if in.Body.Action != "run" && (in.Body.Full || in.Body.Accept) {
-				return in.Body, newError(http.StatusUnprocessableEntity, "full and accept belong to the action run, found %s", in.Body.Action)
+			if in.Body.Action != "run" && (in.Body.Full || in.Body.Accept || in.Body.Discard) {
+				return in.Body, newError(http.StatusUnprocessableEntity, "full, accept and discard belong to the action run, found %s", in.Body.Action)
 			}
 			if (in.Body.Action == "reverse") != (in.Body.Source != "") {
 				return in.Body, newError(http.StatusUnprocessableEntity, "source belongs to the action reverse, which needs it")

@@ -29,7 +29,8 @@ func (n *Node) replicatePart(b *builder) (part, error) {
 		apply: infallible(func(s *config.Settings) { r.Reconfigure(s.Replication) }),
 		alarms: func() []policy.AlarmStatus {
 			own := r.Status()
-			return append(slotAlarms(own), replicationAlarms(n.newestReplication(own), clock())...)
+			all := n.newestReplication(own)
+			return slices.Concat(slotAlarms(own), foreignAlarms(all), replicationAlarms(all, clock()))
 		},
 		metrics: func(out scrape) { replicationMetrics(n.newestReplication(r.Status()), clock(), out) },
 		report:  func() any { return ownReplication(r.Status(), string(b.settings.Node.Name)) },
@@ -129,6 +130,9 @@ func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.Repli
 	if o.Accept {
 		text += " --accept"
 	}
+	if o.Discard {
+		text += " --discard"
+	}
 	n.record(ctx, cluster.Record{Who: author, What: "replication", Subject: text})
 	return err
 }
@@ -142,7 +146,7 @@ func (n *Node) orderReplication(ctx context.Context, dataset string, o api.Repli
 		switch o.Action {
 		case "run":
 			to.Run++
-			to.Full, to.Accept = o.Full, o.Accept
+			to.Full, to.Accept, to.Discard = o.Full, o.Accept, o.Discard
 		case "pause":
 			to.Paused = true
 		case "resume":
@@ -195,6 +199,22 @@ func replicationAlarms(all []replication.Status, now time.Time) []policy.AlarmSt
 			a.Text += fmt.Sprintf(" (changes of %s would be lost, the goal is %s)", rpo.Round(time.Second), api.Duration(goal))
 		}
 		alarms = append(alarms, a)
+	}
+	return alarms
+}
+
+// foreignAlarms returns the alarms about targets to which other programs have written.
+func foreignAlarms(all []replication.Status) []policy.AlarmStatus {
+	var alarms []policy.AlarmStatus
+	for _, s := range all {
+		if s.Foreign == nil {
+			continue
+		}
+		alarms = append(alarms, policy.AlarmStatus{
+			Cause: "replication-foreign/" + s.Dataset + "/" + s.Target, Shared: true, Stage: 1, Command: s.ReverseCommand(),
+			Text: fmt.Sprintf("another program wrote to the copy of %s in %s (objects kept: %d): if the application uses that store now, make it the source",
+				s.Dataset, s.Target, s.Foreign.Count),
+		})
 	}
 	return alarms
 }

@@ -1,0 +1,71 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/scloudstack/pharos/store"
+)
+
+// pending describes the changes that were noted.
+func (r *run) pending() *Blocked {
+	b := &Blocked{Overwrites: r.changes.overwrites, Deletes: r.changes.deletes, Sample: r.changes.sample}
+	sortChanges(b.Sample)
+	return b
+}
+
+// sortChanges sorts lines such as "* KEY" and "- KEY" by their keys.
+func sortChanges(lines []string) {
+	slices.SortFunc(lines, func(a, b string) int { return strings.Compare(a[2:], b[2:]) })
+}
+
+// duringRestore returns a reason not to apply the changes if a restore to the source has not finished. Otherwise the
+// run would delete objects from the copy that are not restored yet.
+func (r *run) duringRestore(ctx context.Context) (*Blocked, error) {
+	b := r.pending()
+	if b.Overwrites+b.Deletes == 0 {
+		return nil, nil
+	}
+	for o, err := range r.from.Store.List(ctx, restoring, "") {
+		if errors.Is(err, store.ErrCredentials) {
+			break // permission for the folder of the dataset is enough
+		}
+		if err != nil {
+			return nil, err
+		}
+		folder := o.Key[len(restoring) : strings.LastIndexByte(o.Key, '/')+1]
+		if strings.HasPrefix(folder, r.from.Prefix) || strings.HasPrefix(r.from.Prefix, folder) {
+			b.Reason = fmt.Sprintf("a restore to the source has not finished; if it was given up, delete %s/%s", r.from.Store, o.Key)
+			return b, nil
+		}
+	}
+	return nil, nil
+}
+
+// judge returns the reason not to apply the changes, or nil.
+func (r *run) judge() *Blocked {
+	b := r.pending()
+	count, found := int64(b.Overwrites+b.Deletes)-r.discarded.Load(), r.found()
+	if r.rest.Accepted {
+		count, found.Differing = count-r.differing.Load(), 0
+	}
+	tooMany := func(some, all int64) bool {
+		return all >= countedFrom && float64(some) > r.dataset.MaxChange*float64(all)
+	}
+	switch {
+	case r.accept:
+		return nil
+	case r.sources == 0 && r.targets > 0:
+		b.Reason = "source is empty, nothing deleted"
+	case tooMany(count, int64(r.targets)):
+		b.Reason = fmt.Sprintf("%d of %d objects would be overwritten or deleted, more than max_change %.0f%%", count, r.targets, 100*r.dataset.MaxChange)
+	case tooMany(found.Differing, found.Compared): // a part of a full run finds only some of the damage
+		b.Reason = fmt.Sprintf("the contents of %d of %d compared objects differ, more than max_change %.0f%%", found.Differing, found.Compared, 100*r.dataset.MaxChange)
+	default:
+		return nil
+	}
+	return b
+}

@@ -1,0 +1,98 @@
+package replication
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/scloudstack/pharos/store"
+)
+
+// copyMark is the metadata that distinguishes a copy from an object that another program wrote. See ADR 25.
+const copyMark = "X-Amz-Meta-Pharos-Copy"
+
+// mark returns the value of copyMark. It depends on the key and the ETag, because programs that rename or edit an object
+// can preserve its metadata. etag is empty if it is not known before the write.
+func mark(key, etag string) string {
+	return fmt.Sprintf("%x", md5.Sum([]byte(etag+" "+key)))
+}
+
+// TargetHistory has the times that a run needs to judge the objects without a copyMark.
+type TargetHistory struct {
+	Store string `json:"store"`
+	// Since is the time from which the store is a target. Later objects without a mark are kept.
+	Since time.Time `json:"since"`
+	// Adopted reports that all older objects were equal to the source once. They count as copies.
+	Adopted bool `json:"adopted,omitempty"`
+	// Checked is the time before which no other program has changed the target; zero before the first complete run.
+	Checked time.Time `json:"checked,omitzero"`
+}
+
+// newHistory returns the history of a store before its first run as a target.
+func newHistory(name string, d Direction, start time.Time) TargetHistory {
+	switch {
+	case !d.Diverged.IsZero():
+		return TargetHistory{Store: name, Since: d.Diverged}
+	case !d.Since.IsZero():
+		return TargetHistory{Store: name, Since: d.Since}
+	}
+	return TargetHistory{Store: name, Since: start.Add(-clockError)}
+}
+
+// recent reports whether another program may have written a target since the last complete run, although the listings
+// show no difference: they compare a file with its copy only by size and time.
+func (r *run) recent(p pair) bool {
+	checked := r.history.Checked
+	return !p.source.Hashed() && !checked.IsZero() && !p.target.Modified.Before(checked)
+}
+
+// isForeign reports whether the target of a pair has content that another program wrote, and that the source never had.
+func (r *run) isForeign(ctx context.Context, p pair) (bool, error) {
+	old := p.target.Modified.Before(r.history.Since)
+	superseded := !p.extra() && !p.target.Modified.After(p.source.Modified)
+	if old && (r.history.Adopted || superseded) || p.source.ETag == p.target.ETag {
+		return false, nil
+	}
+	if p.target.Hashed() { // otherwise it is a file that was changed after it got its attributes
+		now, err := r.to.Store.Stat(ctx, r.to.Prefix+p.key)
+		if err == nil && now.ETag != p.target.ETag {
+			err = store.ErrChanged
+		}
+		if m := now.Header[copyMark]; err != nil || m == mark(p.key, now.ETag) || m == mark(p.key, "") {
+			return false, err
+		}
+	}
+	if p.extra() || p.source.Size != p.target.Size || r.plain && p.source.MD5() != nil && p.target.MD5() != nil {
+		return true, nil
+	}
+	return r.contentsDiffer(ctx, p)
+}
+
+// contentsDiffer reads both objects of a pair.
+func (r *run) contentsDiffer(ctx context.Context, p pair) (bool, error) {
+	var source, target []byte
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() (err error) {
+		source, err = r.contentSum(ctx, r.from, p.source, newLimiter(0), &atomic.Int64{})
+		return err
+	})
+	group.Go(func() (err error) {
+		target, err = r.contentSum(ctx, r.to, p.target, r.limiter, &atomic.Int64{})
+		return err
+	})
+	err := group.Wait()
+	return err == nil && !bytes.Equal(source, target), err
+}
+
+// conflict returns an error if objects of the source are not at the target, because another program changed them there.
+func (r *run) conflict() error {
+	if r.conflicts == 0 {
+		return nil
+	}
+	return &Blocked{Reason: fmt.Sprintf("objects that are not copied, because another program changed them at the target: %d", r.conflicts)}
+}
