@@ -27,12 +27,8 @@ func (s *stream) check(ctx context.Context) error {
 	if err := checkClient(ctx, version); err != nil {
 		return err
 	}
-	tablespaces, err := s.value(ctx, "SELECT coalesce(string_agg(spcname, ', '), '') FROM pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global')")
-	if err != nil {
+	if err := s.checkTablespaces(ctx); err != nil {
 		return err
-	}
-	if tablespaces != "" {
-		return fmt.Errorf("found the tablespace %s, expected only pg_default", tablespaces)
 	}
 	size, err := s.value(ctx, "SHOW wal_segment_size")
 	if err != nil {
@@ -42,6 +38,15 @@ func (s *stream) check(ctx context.Context) error {
 		return fmt.Errorf("found wal_segment_size = %s, expected %s", size, segment)
 	}
 	return s.checkSynchronous(ctx)
+}
+
+// checkTablespaces returns an error if the server has additional tablespaces, which a base backup can't contain.
+func (s *stream) checkTablespaces(ctx context.Context) error {
+	names, err := s.value(ctx, "SELECT coalesce(string_agg(spcname, ', '), '') FROM pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global')")
+	if err == nil && names != "" {
+		err = fmt.Errorf("found the tablespace %s, expected only pg_default: move its tables there and drop it", names)
+	}
+	return err
 }
 
 var clientVersion = regexp.MustCompile(`\(PostgreSQL\) (\d+)`)

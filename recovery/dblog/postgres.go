@@ -299,6 +299,9 @@ func (s *stream) store(ctx context.Context) error {
 		}
 		s.mark, s.markAt = now, at
 	}
+	if err := s.checkTablespaces(ctx); err != nil { // after the mark, so that the log is not complete to a later time
+		return err
+	}
 	if len(s.data) > 0 {
 		if err := s.add(ctx); err != nil {
 			return err

@@ -5,12 +5,14 @@ import (
 	"time"
 )
 
-// commits finds the times of commits in PostgreSQL's WAL, page by page. The format is that of
-// src/include/access/xlogrecord.h and xlog_internal.h, and the same in PostgreSQL 15 to 18.
+// commits finds the times of commits in PostgreSQL's WAL, and the records that create tablespaces, page by page. The format
+// is that of src/include/access/xlogrecord.h and xlog_internal.h, and the same in PostgreSQL 15 to 18.
 type commits struct {
 	started bool
-	record  []byte // the beginning of the current record
-	missing int    // bytes of it on later pages
+	record  []byte  // the beginning of the current record
+	missing int     // bytes of it on later pages
+	start   uint64  // its position
+	patches []patch // see withoutLocation
 }
 
 const (
@@ -32,7 +34,7 @@ type scanner struct {
 func (s *scanner) scan(data []byte, found func(end uint64, t time.Time)) {
 	s.buffer = append(s.buffer, data...)
 	for len(s.buffer) >= pageSize {
-		s.page(s.buffer[:pageSize], func(end int, t time.Time) { found(s.next+uint64(end), t) })
+		s.page(s.next, s.buffer[:pageSize], func(end int, t time.Time) { found(s.next+uint64(end), t) })
 		s.buffer, s.next = s.buffer[pageSize:], s.next+pageSize
 	}
 }
@@ -42,8 +44,8 @@ func (s *scanner) finish(found func(end uint64, t time.Time)) {
 	s.scan(make([]byte, pageSize-len(s.buffer)), found)
 }
 
-// page reads the next page and calls found for each commit in it, with the offset of its end.
-func (c *commits) page(p []byte, found func(end int, t time.Time)) {
+// page reads the page at a position and calls found for each commit in it, with the offset of its end.
+func (c *commits) page(position uint64, p []byte, found func(end int, t time.Time)) {
 	if binary.LittleEndian.Uint16(p) == 0 {
 		return
 	}
@@ -52,6 +54,7 @@ func (c *commits) page(p []byte, found func(end int, t time.Time)) {
 	if flags&longHeader != 0 {
 		at = 40
 	}
+	header := at
 	if flags&continued == 0 {
 		c.missing = 0 // the server stopped while it wrote the last record of the page before
 	} else if !c.started {
@@ -66,13 +69,14 @@ func (c *commits) page(p []byte, found func(end int, t time.Time)) {
 			if c.missing = int(binary.LittleEndian.Uint32(p[at:])); c.missing == 0 {
 				return
 			}
-			c.record = c.record[:0]
+			c.record, c.start = c.record[:0], position+uint64(at)
 		}
 		n := min(c.missing, pageSize-at)
-		const enough = 64
+		const enough = 1100 // for the longest location of a tablespace
 		c.record = append(c.record, p[at:at+min(n, max(0, enough-len(c.record)))]...)
 		at, c.missing = (at+n+7)&^7, c.missing-n
 		if c.missing == 0 {
+			c.relocate(header)
 			if t, is := commitTime(c.record); is {
 				found(at, t)
 			}
@@ -91,26 +95,29 @@ func commitTime(r []byte) (time.Time, bool) {
 	if len(r) < recordHeader || r[17] != transactions || r[16]&operation != commit && r[16]&operation != commitPrepared {
 		return time.Time{}, false
 	}
+	data := mainData(r)
+	if len(data) < 8 {
+		return time.Time{}, false
+	}
+	micro := int64(binary.LittleEndian.Uint64(data))
+	return time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).Add(time.Duration(micro) * time.Microsecond), true
+}
+
+// mainData returns the data after the headers of a record, or nil if the record refers to blocks.
+func mainData(r []byte) []byte {
 	for at := recordHeader; at < len(r); {
 		switch r[at] {
 		case 252: // ID of the top-level transaction
 			at += 5
-			continue
 		case 253: // replication origin
 			at += 3
-			continue
 		case 254: // long data
-			at += 5
+			return r[min(at+5, len(r)):]
 		case 255: // short data
-			at += 2
+			return r[min(at+2, len(r)):]
 		default:
-			return time.Time{}, false
+			return nil
 		}
-		if at+8 > len(r) {
-			break
-		}
-		micro := int64(binary.LittleEndian.Uint64(r[at:]))
-		return time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).Add(time.Duration(micro) * time.Microsecond), true
 	}
-	return time.Time{}, false
+	return nil
 }

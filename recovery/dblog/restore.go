@@ -52,7 +52,26 @@ func RestorePostgres(ctx context.Context, base io.Reader, log Log, from, dir str
 	if !w.later { // otherwise the server waits for a transaction after at, and fails
 		at = time.Time{}
 	}
+	if err := removePaths(root); err != nil {
+		return err
+	}
 	return configure(root, w.timeline, at)
+}
+
+var pathSetting = regexp.MustCompile(`(?im)^[ \t]*(data_directory|external_pid_file|log_directory)\b`)
+
+// removePaths disables the settings with which the restored server would write to the files of the live one.
+func removePaths(root *os.Root) error {
+	for _, name := range []string{"postgresql.conf", "postgresql.auto.conf"} {
+		text, err := root.ReadFile(name)
+		if err == nil {
+			err = root.WriteFile(name, pathSetting.ReplaceAll(text, []byte("# disabled by the restore: $1")), 0o600)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 func extract(ctx context.Context, base io.Reader, root *os.Root, progress func(bytes int)) error {
@@ -127,6 +146,7 @@ type segments struct {
 	next     uint64 // position
 	later    bool   // a commit after at was found
 	scanner  scanner
+	patches  []patch // of all timelines until now
 }
 
 // restore writes the log from the start of the backup to its end, or to the first commit after the time to restore.
@@ -161,7 +181,10 @@ func (s *segments) restore(ctx context.Context, log Log, from string) error {
 	}
 	s.next = uint64(start)
 	for _, b := range line {
-		if err := s.branch(ctx, log, system, b); err != nil || s.later || s.next < b.end {
+		if err := s.branch(ctx, log, system, b); err != nil {
+			return err
+		}
+		if err := s.applyPatches(); err != nil || s.later || s.next < b.end {
 			return err
 		}
 	}
@@ -183,19 +206,26 @@ func (s *segments) branch(ctx context.Context, log Log, system string, b branch)
 		data = data[:min(uint64(len(data)), b.end-s.next)]
 		s.progress(len(data))
 		s.scanner.scan(data, found)
-		if err := s.write(data); err != nil || s.later || s.next == b.end {
+		if err := s.write(data); err != nil {
 			return err
+		}
+		if s.later || s.next == b.end {
+			break
 		}
 	}
 	s.scanner.finish(found)
 	return nil
 }
 
+// segmentName returns the file of the current timeline with a position.
+func (s *segments) segmentName(position uint64) string {
+	return fmt.Sprintf("pg_wal/%08X%08X%08X", s.timeline, position>>32, uint32(position)/Segment)
+}
+
 func (s *segments) write(data []byte) error {
 	for len(data) > 0 {
 		n := min(uint64(len(data)), Segment-s.next%Segment)
-		name := fmt.Sprintf("pg_wal/%08X%08X%08X", s.timeline, s.next>>32, uint32(s.next)/Segment)
-		f, err := s.root.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o600)
+		f, err := s.root.OpenFile(s.segmentName(s.next), os.O_WRONLY|os.O_CREATE, 0o600)
 		if err != nil {
 			return err
 		}
@@ -239,6 +269,7 @@ recovery_target_action = 'promote' # until recovered
 recovery_target_timeline = '%d' # until recovered
 recovery_target_time = '%s' # until recovered
 hot_standby = off # until recovered
+allow_in_place_tablespaces = on # until recovered
 recovery_end_command = 'sed -i "/# until recovered/d" postgresql.auto.conf' # until recovered
 `
 
