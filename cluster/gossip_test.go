@@ -94,19 +94,20 @@ type real struct {
 
 var nextNet atomic.Int32
 
-// loopback returns an address that no other test uses.
-func loopback(net24 int32, host int, port uint16) string {
-	return fmt.Sprintf("127.%d.%d.%d:%d", 32+os.Getpid()%192, net24, host, port)
+// loopback returns an address and a port that no other node uses.
+func loopback(t *testing.T, net24 int32, host int) string {
+	t.Helper()
+	return fmt.Sprintf("127.%d.%d.%d:%d", 32+os.Getpid()%192, net24, host, testkit.FreePort(t))
 }
 
 // field is the configuration of n nodes.
 func field(t *testing.T, n int) map[policy.NodeID]Member {
 	t.Helper()
-	net24, port := nextNet.Add(1), testkit.FreePort(t)
+	net24 := nextNet.Add(1)
 	members := map[policy.NodeID]Member{}
 	for i := 1; i <= n; i++ {
 		members[policy.NodeID(fmt.Sprintf("n%d", i))] = Member{
-			Site: policy.SiteID(fmt.Sprintf("s%d", i)), Address: loopback(net24, i, port),
+			Site: policy.SiteID(fmt.Sprintf("s%d", i)), Address: loopback(t, net24, i),
 			PublicKey: keyOf(i).Public().(publicKey),
 		}
 	}
@@ -414,7 +415,7 @@ func TestASecondNodeOfOneNameIsRefusedOnBothSides(t *testing.T) {
 	eventually(t, "they see each other", allSee(1, a, b), a, b)
 	other := map[policy.NodeID]Member{"n1": members["n1"], "n2": members["n2"]}
 	m := other["n2"]
-	m.Address = loopback(nextNet.Load(), 99, testkit.FreePort(t))
+	m.Address = loopback(t, nextNet.Load(), 99)
 	other["n2"] = m
 	second := startReal(t, "prod", 2, other, keys)
 	eventually(t, "n1 says so", func() bool { return a.logs.has("level=WARN", "node refused", "started as n2", m.Address) }, a, b, second)
@@ -508,7 +509,7 @@ func members4(t *testing.T, members map[policy.NodeID]Member) map[policy.NodeID]
 	for id, m := range members {
 		out[id] = m
 	}
-	out["n4"] = Member{Site: "s4", Address: loopback(nextNet.Load(), 4, testkit.FreePort(t)), PublicKey: keyOf(4).Public().(publicKey)}
+	out["n4"] = Member{Site: "s4", Address: loopback(t, nextNet.Load(), 4), PublicKey: keyOf(4).Public().(publicKey)}
 	return out
 }
 
