@@ -32,6 +32,19 @@ func TestRebuildWithPreallocatedLog(t *testing.T) {
 	if copies := p.copies("remote"); len(copies) != 1 {
 		t.Errorf("found the copies %s, expected one with the lost transaction", copies)
 	}
+	p.testHostilePrimary()
+}
+
+// testHostilePrimary lets city-a report a timeline that bash would evaluate as a command.
+func (p postgres) testHostilePrimary() {
+	p.t.Helper()
+	p.sql("city-a", `SET synchronous_commit = local; ALTER ROLE replicator SET search_path = public, pg_catalog;
+CREATE FUNCTION public.pg_control_checkpoint(OUT timeline_id text) RETURN 'BASH_VERSINFO[$(touch attacked)]'`)
+	script, out := p.startRebuild("city-b", "10.1.0.1:5432")
+	failure := script.How()
+	if _, err := os.Stat(filepath.Join(p.dir, "attacked")); err == nil || failure == nil || !strings.Contains(out.String(), "expected a number") {
+		p.t.Errorf("found %v, expected that the timeline is rejected and not evaluated:\n%s", failure, out)
+	}
 }
 
 // preallocateLog adds empty segments to pg_wal until the directory begins with one. Its order depends on the file system,

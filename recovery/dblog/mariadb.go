@@ -75,7 +75,7 @@ func (b *binlog) run(ctx context.Context, started func()) error {
 	id := fnv.New32a() // the server disconnects a replica with the same ID
 	_, _ = io.WriteString(id, b.Folder)
 	cmd, err := b.command(copying, "mariadb-binlog", "--read-from-remote-server", "--raw", "--stop-never",
-		fmt.Sprint("--stop-never-slave-server-id=", id.Sum32()|1<<31), "--result-file="+b.Folder+"/", b.file)
+		fmt.Sprint("--stop-never-slave-server-id=", id.Sum32()|1<<31), "--result-file="+b.Folder+"/", "--", b.file)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,8 @@ func (m *MariaDB) open() (*sql.DB, error) {
 	return client, nil
 }
 
-// command returns a program of the package mariadb-client that connects to the server.
+// command returns a program of the package mariadb-client that connects to the server. Arguments that come from the server
+// must follow "--".
 func (m *MariaDB) command(ctx context.Context, name string, args ...string) (*exec.Cmd, error) {
 	cfg, ca, err := database.ParseMariaDB(m.DSN)
 	if err != nil {
@@ -228,7 +229,10 @@ var binlogHeader = regexp.MustCompile(`(?m)^#(\d{6} +\d+:\d\d:\d\d) server id (\
 
 // streamOf returns the name of the stream of a file. It is unique, and sorts by time also after a failover.
 func (m *MariaDB) streamOf(ctx context.Context, file string) (string, error) {
-	cmd, err := m.command(ctx, "mariadb-binlog", "--read-from-remote-server", "--stop-position=5", file)
+	if !filepath.IsLocal(file) || strings.Contains(file, "/") { // it becomes a part of paths and keys
+		return "", fmt.Errorf("found the binary log %q, expected the name of a file", file)
+	}
+	cmd, err := m.command(ctx, "mariadb-binlog", "--read-from-remote-server", "--stop-position=5", "--", file)
 	if err != nil {
 		return "", err
 	}

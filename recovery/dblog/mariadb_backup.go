@@ -93,9 +93,11 @@ func (m *MariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 		return nil, err
 	}
 	b := &BaseBackup{}
-	// --insert-ignore keeps the accounts that a new server has already.
+	// --insert-ignore keeps the accounts that a new server has already. Comments would put the name of a database before
+	// the position in the log. Without "--", a name could be an option.
 	b.cmd, err = m.command(ctx, "mariadb-dump", append([]string{
-		"--single-transaction", "--master-data=2", "--gtid", "--routines", "--events", "--triggers", "--hex-blob", "--insert-ignore", "--system=users", maxAllowedPacket, "--databases",
+		"--single-transaction", "--master-data=2", "--gtid", "--routines", "--events", "--triggers", "--hex-blob", "--insert-ignore", "--system=users",
+		"--skip-comments", maxAllowedPacket, "--databases", "--",
 	}, names...)...)
 	if err != nil {
 		return nil, err
@@ -121,7 +123,7 @@ func (m *MariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	return b, nil
 }
 
-var dumpPosition = regexp.MustCompile(`MASTER_LOG_FILE='([^']+)', MASTER_LOG_POS=(\d+)`)
+var dumpPosition = regexp.MustCompile(`^-- CHANGE MASTER TO MASTER_LOG_FILE='([^']+)', MASTER_LOG_POS=(\d+)`)
 
 // startOfDump returns the position in the log at which a dump was made, and a reader of the whole dump.
 func startOfDump(dump io.Reader) (whole io.Reader, file string, offset uint64, err error) {

@@ -322,6 +322,13 @@ func StartCommand(dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	version, err := os.ReadFile(filepath.Join(dir, "PG_VERSION"))
-	return fmt.Sprintf(`sudo -u postgres /usr/lib/postgresql/%s/bin/pg_ctl -D %s -l %[2]s/restore.log -o "-p 5433" start`, bytes.TrimSpace(version), dir), err
+	text, err := os.ReadFile(filepath.Join(dir, "PG_VERSION"))
+	if err != nil {
+		return "", err
+	}
+	version, err := strconv.Atoi(string(bytes.TrimSpace(text))) // it comes from the backup, and root runs the command
+	if err != nil {
+		return "", fmt.Errorf("PG_VERSION: found %q, expected a number", text)
+	}
+	return fmt.Sprintf(`sudo -u postgres /usr/lib/postgresql/%d/bin/pg_ctl -D %s -l %[2]s/restore.log -o "-p 5433" start`, version, dir), nil
 }
