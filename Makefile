@@ -14,7 +14,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build quick test setup lint comments unit integration sim fuzz lab lab-accuracy bench-dns bench-zones bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
+.PHONY: run build quick test setup lint comments unit integration sim fuzz lab lab-accuracy bench-dns bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -117,6 +117,14 @@ bench-replication: bench-setup
 bench-recovery: bench-setup
 	$(GO) run ./integration/bench -rounds 3 -size 1073741824 recovery
 
+# The dashboard with 1,000 services and 50 viewers: processor time, and the time of DNS answers.
+bench-dashboard: build
+	$(GO) run ./integration/bench -rounds 9 -seconds 5 viewers
+
+# Processor time and memory of a node that measures the lag of ten databases.
+bench-databases: build
+	$(GO) run ./integration/bench -rounds 3 -seconds 20 databases
+
 bench-probe:
 	$(TEST) -run '^$$' -bench Targets -benchtime 1x ./probe
 
@@ -178,9 +186,9 @@ soak-sim:
 soak-bgp:
 	PHAROS_BFD_LOAD=10m $(TEST) -run TestBFDUnderLoad -timeout 0 -count=1 -v ./integration/bgp
 
-# The dashboard with 1,000 services and 50 viewers: processor time, and the time of DNS answers.
+# The dashboard with 1,000 services.
 soak-dashboard: build
-	PHAROS_SOAK=1 $(TEST) -run TestViewers -timeout 0 -count=1 -v ./integration/dashboard
+	PHAROS_SOAK=1 $(TEST) -run TestOneCause -timeout 0 -count=1 -v ./integration/dashboard
 
 clean:
 	rm -rf bin

@@ -52,7 +52,7 @@ var mayImport = map[string][]string{
 	"internal/delegation":   {"zones"},
 	"cmd/pharos":            {"policy", "plan", "database", "probe/lag", "recovery", "recovery/dblog", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/summary", "internal/web"},
 	"integration":           {},
-	"integration/bench":     {"recovery", "replication", "store", "integration/testkit"},
+	"integration/bench":     {"recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/testkit"},
 	"integration/bgp":       {},
 	"integration/dashboard": {},
 	"integration/faults":    {},

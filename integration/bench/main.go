@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-const usage = `usage: bench [flags] dns|zones|reload|replication|files|recovery
+const usage = `usage: bench [flags] dns|zones|reload|replication|files|recovery|viewers|databases
 
   dns     server CPU a query and p99 latency of knotd, nsd, gdnsd and pharos
   zones   load time, memory and the answer times beside a reload
@@ -21,6 +21,8 @@ const usage = `usage: bench [flags] dns|zones|reload|replication|files|recovery
   replication  time, CPU and memory of copies beside rclone, on two servers of versitygw and of MinIO
   files   the same of copies from one directory to another, with all files in one folder
   recovery  time, CPU and memory of backups and restores of an image beside restic, on versitygw
+  viewers  CPU and answer times of a node with 1,000 services, without and with 50 viewers of its dashboard (as root)
+  databases  CPU and memory of a node without databases and with ten (as root)
 `
 
 // options of a run.
@@ -91,6 +93,10 @@ func main() {
 		benchFiles(ctx, o)
 	case "recovery":
 		benchRecovery(ctx, o)
+	case "viewers":
+		benchViewers(ctx, o)
+	case "databases":
+		benchDatabases(ctx, o)
 	case "recover-once": // a process of benchRecovery
 		check(recoverOnce(ctx))
 	case "replicate-once": // a process of benchReplication

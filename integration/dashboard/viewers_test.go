@@ -1,34 +1,23 @@
 package dashboard
 
 import (
+	"encoding/json"
 	"fmt"
-	"os"
 	"path/filepath"
-	"regexp"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/chromedp/chromedp"
+
+	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/internal/api"
 )
 
 // addServices gives all nodes more services with the endpoints of the shop, and with a number of different health checks.
 func (d *demo) addServices(n, checks int) {
 	d.t.Helper()
-	var text strings.Builder
-	text.WriteString("\nservices:\n")
-	for i := range n {
-		fmt.Fprintf(&text, `  s%d:
-    names: [s%d.shop.example.]
-    ttl: 5s
-    ttl_floor: 1s
-    endpoints: [{site: city-a, address: 127.0.1.1}, {site: city-b, address: 127.0.2.1}, {site: remote, address: 127.0.3.1}]
-    check: {http: {url: "http://{address}:18080/healthz?%d", host: www.shop.example, expect: 200}, interval: 500ms, timeout: 400ms, fall: 3, rise: 4}
-    return: {policy: hold, hold: 0s, after_site_loss: same}
-`, i, i, i%checks)
-	}
-	d.reload(strings.Replace(d.read("pharos.yaml"), "\nservices:\n", text.String(), 1))
+	d.reload(testkit.WithServices(d.read("pharos.yaml"), n, checks))
 }
 
 // reload gives all nodes another configuration.
@@ -40,32 +29,38 @@ func (d *demo) reload(config string) {
 	}
 }
 
-// oneCause shows the failure of a site with all services as one problem with one command, and as one event, although their
-// checks fail at different times.
-func (d *demo) oneCause(services int) {
-	d.t.Helper()
+// TestOneCause shows the failure of a site with all services as one problem with one command, and as one event, although their
+// checks fail at different times. With PHAROS_SOAK=1, it has 1,000 services with PHAROS_CHECKS different health checks.
+func TestOneCause(t *testing.T) {
+	services, checks := 200, 1
+	if soak.Long() {
+		services, checks = 1000, soak.Number(t, "PHAROS_CHECKS", 20)
+	}
+	d := startDemo(t)
+	d.addServices(services-1, checks)
 	b := d.open(d.dashboard("edge-b"))
 	b.shows("#verdict", fmt.Sprintf("All %d services are up", services))
-	d.t.Logf("first contentful paint with %d services after %.0f ms", services, d.firstPaint(b))
+	t.Logf("first contentful paint with %d services after %.0f ms", services, d.firstPaint(b))
 	d.pharos("demo", "fail", "city-a")
 	b.shows("#history", "services failed over from city-a to city-b")
 	b.shows("#problems", "503 from 127.0.1.1")
 	d.until("one command is left", func() bool {
 		return eval[int](b, "document.querySelectorAll('#verdict code, #problems code').length") == 1
 	})
-	if os.Getenv("PHAROS_SOAK") != "" { // on a busy machine, the checks take longer than failovers with one cause
+	if soak.Long() { // on a busy machine, the checks take longer than failovers with one cause
 		b.shows("#history", fmt.Sprintf("%d services failed over from city-a to city-b", services))
 		time.Sleep(5 * time.Second) // an alarm would follow after 3 s
 		if n := eval[int](b, "[...document.querySelectorAll('#history ol li')].filter(e => e.textContent.includes('city-a')).length"); n != 1 {
-			d.t.Errorf("%d events for one failed site: %s", n, b.text("#history"))
+			t.Errorf("%d events for one failed site: %s", n, b.text("#history"))
 		}
 	}
 	d.pharos("demo", "repair", "city-a")
 	b.shows("#verdict", fmt.Sprintf("All %d services are up", services))
+	d.until("all services have returned", func() bool { return d.status("edge-b").Summary.Sites[0].Answers == services })
 	// A hidden tab has no stream. Headless tabs are never hidden by themselves.
 	eval[bool](b, "Object.defineProperty(document, 'hidden', {value: true}) && document.dispatchEvent(new Event('visibilitychange'))")
 	if title := eval[string](b, "document.title"); title != "Pharos" {
-		d.t.Errorf("a hidden tab is not live, but has the title %q", title)
+		t.Errorf("a hidden tab is not live, but has the title %q", title)
 	}
 }
 
@@ -89,23 +84,6 @@ func TestTenTabs(t *testing.T) {
 
 func (d *demo) socket(node string) string { return filepath.Join(d.dir, node, "pharos.sock") }
 
-// metric returns a value of edge-b.
-func (d *demo) metric(name string) float64 {
-	d.t.Helper()
-	metrics := d.run("curl", "--silent", "--unix-socket", d.socket("edge-b"), "http://node/metrics")
-	found := regexp.MustCompile(`(?m)^` + name + ` (\S+)$`).FindStringSubmatch(metrics)
-	if found == nil {
-		d.t.Fatalf("no %s in the metrics: %.200s", name, metrics)
-	}
-	v, err := strconv.ParseFloat(found[1], 64)
-	if err != nil {
-		d.t.Fatal(err)
-	}
-	return v
-}
-
-func (d *demo) goroutines() int { return int(d.metric("go_goroutines")) }
-
 // An explanation has buttons for its service, so it must never appear below another one.
 func TestExplanationStaysWithItsRow(t *testing.T) {
 	d := startDemo(t)
@@ -122,4 +100,12 @@ func TestExplanationStaysWithItsRow(t *testing.T) {
 	d.until("the filter hides both rows", func() bool { return eval[int](b, visible) == 0 })
 	eval[bool](b, "document.querySelector('#s-shop a').click(), true") // like the link in a problem
 	d.until("both rows are visible again", func() bool { return eval[int](b, visible) == 2 })
+}
+
+func (d *demo) status(node string) (status api.Status) {
+	d.t.Helper()
+	if err := json.Unmarshal([]byte(d.pharos("status", "--node", node, "-o", "json")), &status); err != nil {
+		d.t.Fatal(err)
+	}
+	return status
 }

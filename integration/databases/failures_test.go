@@ -298,9 +298,7 @@ func TestFailures(t *testing.T) {
 		s.write()
 		t.Cleanup(func() { s.stop() })
 	}
-	start := func(databases int) *node { return startNode(t, n, databases, p.dir, m.dir) }
-	measureCost(t, start)
-	e := start(2)
+	e := startNode(t, n, p.dir, m.dir)
 	for _, f := range failures {
 		began := map[*subject]time.Time{}
 		for _, s := range subjects {

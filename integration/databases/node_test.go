@@ -30,26 +30,13 @@ const databaseConfig = `
 `
 
 // node is a running Pharos node on the host edge.
-type node struct {
-	*testkit.Node
-	t *testing.T
-}
+type node struct{ *testkit.Node }
 
 // startNode starts a node that connects to the servers over TLS. The directories have their certificates.
-func startNode(t *testing.T, n *network, databases int, postgresDir, mariadbDir string) *node {
+func startNode(t *testing.T, n *network, postgresDir, mariadbDir string) *node {
 	t.Helper()
 	dir := t.TempDir()
-	text := config
-	if databases > 0 {
-		text += "databases:"
-	}
-	for i := range databases {
-		if i%2 == 0 {
-			text += fmt.Sprintf(databaseConfig, fmt.Sprintf("orders%d", i/2), "postgresql", "pg")
-		} else {
-			text += fmt.Sprintf(databaseConfig, fmt.Sprintf("stock%d", i/2), "mariadb", "my")
-		}
-	}
+	text := config + "databases:" + fmt.Sprintf(databaseConfig, "orders0", "postgresql", "pg") + fmt.Sprintf(databaseConfig, "stock0", "mariadb", "my")
 	files := map[string]string{"pharos.yaml": text}
 	for name, from := range map[string]string{"pg.crt": postgresDir, "my.crt": mariadbDir} {
 		certificate, err := os.ReadFile(filepath.Join(from, "server.crt"))
@@ -64,7 +51,7 @@ func startNode(t *testing.T, n *network, databases int, postgresDir, mariadbDir 
 		files["my"+last+".dsn"] = "pharos:change-me@tcp(10.2.0." + last + ":3306)/?ssl_ca=" + dir + "/my.crt"
 	}
 	testkit.WriteFiles(t, dir, files)
-	e := &node{testkit.NewNode(t, n.hosts["edge"], dir, ""), t}
+	e := &node{testkit.NewNode(t, n.hosts["edge"], dir, "")}
 	e.Start()
 	return e
 }

@@ -20,3 +20,6 @@ func Number(t testing.TB, variable string, usual int) int {
 	}
 	return n
 }
+
+// Long reports whether PHAROS_SOAK selects the long forms of the tests.
+func Long() bool { return os.Getenv("PHAROS_SOAK") != "" }

@@ -176,3 +176,21 @@ func StartDemo(t TB, on *host.Host, program string, args ...string) Demo {
 	}
 	return d
 }
+
+// WithServices adds the services s0, s1 … to the configuration of the demo. They have the endpoints of
+// the shop, and a number of different health checks.
+func WithServices(config string, services, checks int) string {
+	var text strings.Builder
+	text.WriteString("\nservices:\n")
+	for i := range services {
+		fmt.Fprintf(&text, `  s%d:
+    names: [s%d.shop.example.]
+    ttl: 5s
+    ttl_floor: 1s
+    endpoints: [{site: city-a, address: 127.0.1.1}, {site: city-b, address: 127.0.2.1}, {site: remote, address: 127.0.3.1}]
+    check: {http: {url: "http://{address}:18080/healthz?%d", host: www.shop.example, expect: 200}, interval: 500ms, timeout: 400ms, fall: 3, rise: 4}
+    return: {policy: hold, hold: 0s, after_site_loss: same}
+`, i, i, i%checks)
+	}
+	return strings.Replace(config, "\nservices:\n", text.String(), 1)
+}
