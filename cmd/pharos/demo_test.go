@@ -125,6 +125,7 @@ func (r *running) nodePID() int {
 // the first city returns only after rise successes. Checks that time out on a busy machine can spoil a
 // run, so one of three must succeed.
 func TestDemoFailsOverAndBack(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -165,6 +166,7 @@ func (r *running) failAndHeal() error {
 // TestDemoDiesWhole kills the demo as it can't defend itself against: nothing
 // may stay behind.
 func TestDemoDiesWhole(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -200,6 +202,7 @@ func processesIn(t *testing.T, dir string) []string {
 // and the health before its own probes could have told, from what it kept and
 // from the votes of the others.
 func TestNodeKeepsItsStateOverKill9(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}

@@ -49,6 +49,7 @@ func (l leakChecked) Run() int {
 // sockets and real nodes. Each has a free DNS port in $PORT, one for gossip in $GOSSIP, and a data folder
 // of its own in $PHAROS_DATA_DIR.
 func TestScripts(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}

@@ -21,6 +21,7 @@ import (
 // TestRunbooks runs every command of docs/runbooks on a demo and compares what it
 // prints with what stands there, by the rules that the README beside them tells.
 func TestRunbooks(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -46,6 +47,7 @@ func TestRunbooks(t *testing.T) {
 		}
 		ran++
 		t.Run(strings.TrimSuffix(filepath.Base(f), ".md"), func(t *testing.T) {
+			t.Parallel()
 			r := startDemo(t)
 			r.until(r.wholeDemo)
 			for _, s := range steps {

@@ -9,6 +9,7 @@ import (
 
 // TestAliasOfASteeredName explains and overrides a name whose CNAME records lead to a steered name.
 func TestAliasOfASteeredName(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.writeZone(1, "alias IN CNAME other\nother IN CNAME www\nloop IN CNAME loop2\nloop2 IN CNAME loop\n")
 	r.start()

@@ -94,6 +94,7 @@ func (c testCluster) all(t *testing.T, want string, names ...string) {
 // A cluster agrees on answers and stores each order on all nodes, while one node stops and
 // returns.
 func TestCluster(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -168,6 +169,7 @@ func TestCluster(t *testing.T) {
 
 // A node with a new key keeps its earlier orders.
 func TestFormerKey(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	r.override("city-b")
@@ -193,6 +195,7 @@ func TestFormerKey(t *testing.T) {
 // The alarm identity appears when a configuration or a key file has another key for the node, and
 // clears when that is corrected.
 func TestIdentityAlarm(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t)
 	a := c["a1"]
 	right, err := os.ReadFile(a.configPath())
@@ -248,6 +251,7 @@ func TestIdentityAlarm(t *testing.T) {
 
 // TestUnreadableKey checks that the advice for a damaged key file is not to configure the temporary key.
 func TestUnreadableKey(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t)
 	a := c["a1"]
 	a.write("a1/node.key", "damaged\n")
@@ -262,6 +266,7 @@ func TestUnreadableKey(t *testing.T) {
 
 // The audit contains orders, moves and health changes.
 func TestAuditOfOrders(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	r.override("city-b")
@@ -276,6 +281,7 @@ func TestAuditOfOrders(t *testing.T) {
 // The audit contains each load of a configuration or zone with its author and effect, the rollback
 // of a trial, and acknowledgments of the node's own alarms.
 func TestAuditOfLoads(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	r.writeZone(2, "new IN A 192.0.2.7\n")
@@ -324,6 +330,7 @@ func TestAuditOfLoads(t *testing.T) {
 
 // A node opens DNS sockets only with the role dns, and checks targets only with the role probe.
 func TestRolesStartOnlyTheirParts(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		roles       string
 		dns, probes bool
@@ -358,6 +365,7 @@ func TestRolesStartOnlyTheirParts(t *testing.T) {
 
 // The syslog receiver gets each audit record after the reload that configures it.
 func TestAuditGoesToSyslog(t *testing.T) {
+	t.Parallel()
 	receiver, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -394,6 +402,7 @@ func TestAuditGoesToSyslog(t *testing.T) {
 // The syslog receiver gets all audit records, including those from the start and the stop of the
 // node.
 func TestSyslogGetsCompleteAudit(t *testing.T) {
+	t.Parallel()
 	receiver, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -450,6 +459,7 @@ func TestSyslogGetsCompleteAudit(t *testing.T) {
 // for them: once the site is readmitted, by an order given there, the node reports its order and
 // answers as the others do, also after a restart.
 func TestVoidOrderStaysVoid(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -497,6 +507,7 @@ func TestVoidOrderStaysVoid(t *testing.T) {
 // TestReadmitTwoSites readmits two sites with one order. Both copy their entries from the remote
 // site, not from each other, so no answer changes.
 func TestReadmitTwoSites(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}

@@ -18,6 +18,7 @@ import (
 // A missing database raises an alarm if the folder was used before. A new or emptied folder, or
 // one with only a key, raises none.
 func TestDatabaseMissing(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	r.override("city-b")
@@ -56,6 +57,7 @@ func TestDatabaseMissing(t *testing.T) {
 
 // FIFOs in place of the files of the data folder do not block a start.
 func TestFIFOsInDataFolder(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	if err := r.stop(); err != nil {

@@ -34,6 +34,7 @@ func (r *rig) metrics() string {
 }
 
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.withOther()
 	r.write("other.zone", "this is no zone\n")

@@ -22,6 +22,7 @@ import (
 )
 
 func TestFailoverAndReturn(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -51,6 +52,7 @@ func TestFailoverAndReturn(t *testing.T) {
 }
 
 func TestFirstAnswerUsesHealth(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.cityA.down.Store(true)
 	r.start()
@@ -58,6 +60,7 @@ func TestFirstAnswerUsesHealth(t *testing.T) {
 }
 
 func TestOverrideSurvivesRestart(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	dry, err := r.node.Order(t.Context(), policy.Order{
@@ -84,6 +87,7 @@ func TestOverrideSurvivesRestart(t *testing.T) {
 }
 
 func TestHealthSurvivesRestart(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -105,6 +109,7 @@ func TestHealthSurvivesRestart(t *testing.T) {
 }
 
 func TestInvalidOrders(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	tests := map[string]struct {
@@ -138,6 +143,7 @@ func TestInvalidOrders(t *testing.T) {
 }
 
 func TestReload(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	testkit.Until(t, "city-a is up", func() bool { return r.endpoint("city-a").Health == policy.Up })
@@ -201,6 +207,7 @@ func TestReload(t *testing.T) {
 }
 
 func TestReloadChangesListenersAtomically(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	before := r.node.Addrs()[0]
@@ -236,6 +243,7 @@ func TestReloadChangesListenersAtomically(t *testing.T) {
 }
 
 func TestUnconfirmedReloadIsRolledBack(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	if _, err := r.node.Confirm(t.Context(), "root"); !errors.Is(err, api.ErrConflict) {
@@ -310,6 +318,7 @@ func TestUnconfirmedReloadIsRolledBack(t *testing.T) {
 }
 
 func TestHangupReloads(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	hangup := make(chan os.Signal, 1)
 	r.opt.Hangup = hangup
@@ -324,6 +333,7 @@ func TestHangupReloads(t *testing.T) {
 
 // A signal does not confirm a trial, which is then rolled back. A reload by an operator ends one.
 func TestHangupDuringTrial(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	hangup := make(chan os.Signal) // taken only by one that waits for the next
 	r.opt.Hangup = hangup
@@ -361,6 +371,7 @@ func TestHangupDuringTrial(t *testing.T) {
 // Without its data folder, a node continues to answer and decide. It rejects orders, or accepts
 // them in memory with --volatile.
 func TestDiskGone(t *testing.T) {
+	t.Parallel()
 	for _, volatile := range []bool{false, true} {
 		r := newRig(t)
 		r.opt.Volatile = volatile
@@ -440,6 +451,7 @@ func TestHostCanCheckNothing(t *testing.T) {
 // While the disk hangs, an order gets an error and nothing else waits. If the disk still stores
 // it, it takes effect.
 func TestOrderWhileTheDiskHangs(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -476,6 +488,7 @@ func TestOrderWhileTheDiskHangs(t *testing.T) {
 
 // A data folder that is no folder must not keep DNS from starting.
 func TestStartWithoutADisk(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -501,6 +514,7 @@ func TestStartWithoutADisk(t *testing.T) {
 
 // Files of the API that can't be read must not keep DNS from starting.
 func TestStartWithoutAPIFiles(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.extra = "api: {listen: \"127.0.0.1:0\", tls: {cert_file: missing.crt, key_file: missing.key}}\n"
 	r.writeConfig()
@@ -523,6 +537,7 @@ func TestStartWithoutAPIFiles(t *testing.T) {
 }
 
 func TestSecondNodeInFolder(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	if _, err := r.make(); !errors.Is(err, disk.ErrInUse) {
@@ -533,6 +548,7 @@ func TestSecondNodeInFolder(t *testing.T) {
 
 // A part that can't do its work ends the node, with its name, and in order.
 func TestFailingPart(t *testing.T) {
+	t.Parallel()
 	taken, err := net.ListenPacket("udp", "127.61.9.3:0")
 	if err != nil {
 		t.Fatal(err)

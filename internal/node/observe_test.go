@@ -36,6 +36,7 @@ func (r *rig) compareNow() api.ObserveStatus {
 }
 
 func TestObserveBesideAnotherNode(t *testing.T) {
+	t.Parallel()
 	live := newRig(t)
 	live.start()
 	server := live.node.Addrs()[0].String()

@@ -71,6 +71,7 @@ func (r *rig) flushDisk() {
 // An order that was applied in memory is not applied or recorded again when the disk stores it
 // later.
 func TestVolatileOrderStoredLate(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -99,6 +100,7 @@ func TestVolatileOrderStoredLate(t *testing.T) {
 
 // A restart restores an order that was only in memory here, if other nodes have stored it.
 func TestVolatileOrderRestoredByPeers(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -117,6 +119,7 @@ func TestVolatileOrderRestoredByPeers(t *testing.T) {
 // If the client disconnects while the disk is slow, the order is not accepted in memory. It takes
 // effect once, when the disk has stored it.
 func TestCanceledOrder(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.opt.Volatile = true
 	r.start()
@@ -170,6 +173,7 @@ func TestReasonsForMissingAcks(t *testing.T) {
 
 // An order with the digest of its dry run is rejected if its effect has changed since.
 func TestOrderNeedsTheExpectedEffect(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	o := policy.Order{Kind: policy.KindOverride, Key: "service/shop", Override: &policy.Override{Site: "city-b"}, Author: "ann", Reason: "test"}

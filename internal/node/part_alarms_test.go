@@ -85,6 +85,7 @@ func notifying(t *testing.T, web *chat, more string) *rig {
 // TestReceiverWithoutItsFile starts a node while the file with the URL of the webhook is empty. The node answers, raises
 // an alarm, and uses the file once it has a URL.
 func TestReceiverWithoutItsFile(t *testing.T) {
+	t.Parallel()
 	web := newChat(t)
 	web.acceptAll()
 	r := newRig(t)
@@ -151,6 +152,7 @@ func TestNotificationIsSentUntilTaken(t *testing.T) {
 // TestOtherNodeTakesOver has the webhook reject an alarm of a1 until b1 sends the notifications: a1 drops the alarm.
 // Otherwise, it would send it after the end of the problem.
 func TestOtherNodeTakesOver(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -263,6 +265,7 @@ func TestWorseProblemIsSentAgain(t *testing.T) {
 // TestOutageOfSeveralServicesHasOneEnd has one of two services return and fail again, and then both return: the end of
 // the outage is sent once, when no service is down.
 func TestOutageOfSeveralServicesHasOneEnd(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -306,6 +309,7 @@ alarms: {webhook: %q}
 }
 
 func TestPollingDoesNotSpeedUpNotifier(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	rounds, start := map[time.Time]bool{}, time.Now()

@@ -16,6 +16,7 @@ import (
 
 // TestViewersLeaveNoGoroutine opens event streams, each with its own connection, and closes them.
 func TestViewersLeaveNoGoroutine(t *testing.T) {
+	t.Parallel()
 	const viewers, token = 50, "0123456789abcdef0123456789abcdef"
 	r := newRig(t)
 	r.write("tokens", token+" read wall\n")

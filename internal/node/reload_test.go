@@ -29,6 +29,7 @@ func (r *rig) reload(confirm time.Duration) error {
 
 // An order does not wait for a large zone, or for a file on a disk that hangs.
 func TestOrderDuringLoad(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	if err := r.node.loading.lock(t.Context()); err != nil { // as a load that takes its time
@@ -45,6 +46,7 @@ func TestOrderDuringLoad(t *testing.T) {
 
 // A FIFO as a configuration or zone file is rejected without blocking the node.
 func TestReloadOfFIFO(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{"pharos.yaml", "shop.zone"} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
@@ -72,6 +74,7 @@ func TestReloadOfFIFO(t *testing.T) {
 
 // Zones of a rejected reload are neither served nor compared with the next ones.
 func TestRejectedReloadIsForgotten(t *testing.T) {
+	t.Parallel()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -116,6 +119,7 @@ func hosts(n int) string {
 
 // A confirmation does not cover changes of the file during the trial.
 func TestConfirmationIgnoresLaterChanges(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	answers := func(name string) string { return liveText(r.ask(name, dns.TypeA), dns.TypeA) }
@@ -141,6 +145,7 @@ func TestConfirmationIgnoresLaterChanges(t *testing.T) {
 
 // The rollback of a configuration does not affect zones that were loaded separately.
 func TestZoneLoadedDuringATrialStays(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	r.extraNames = ", new.shop.example."
@@ -164,6 +169,7 @@ func TestZoneLoadedDuringATrialStays(t *testing.T) {
 
 // A configuration that crashes the process is not used after the restart.
 func TestTrialIsMarkedBeforeItRuns(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	marked := func() bool {
@@ -218,6 +224,7 @@ func TestTrialIsMarkedBeforeItRuns(t *testing.T) {
 // A trial is rejected if a restart would keep its configuration, unless the node runs with
 // --volatile.
 func TestTrialNeedsWritableDisk(t *testing.T) {
+	t.Parallel()
 	for _, volatile := range []bool{false, true} {
 		r := newRig(t)
 		r.opt.Volatile = volatile
@@ -250,6 +257,7 @@ func TestTrialNeedsWritableDisk(t *testing.T) {
 // If the saved configuration names another data folder, the node starts with the one on disk and
 // logs the reason.
 func TestSavedConfigurationOfAnotherFolder(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	r.extraNames = ", new.shop.example."

@@ -64,6 +64,7 @@ func (r *rig) zone(name string) api.Zone {
 }
 
 func TestOneBadZoneAmongOthers(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.withOther()
 	r.write("other.zone", "this is no zone\n")
@@ -124,6 +125,7 @@ func TestOneBadZoneAmongOthers(t *testing.T) {
 
 // The alarm has one sentence; the status of the zone has all faults.
 func TestAlarmOfAZoneWithSeveralFaults(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.withOther()
 	r.writeOther(1, "x IN A nonsense\ny IN A nonsense\nz IN A nonsense\n")
@@ -138,6 +140,7 @@ func TestAlarmOfAZoneWithSeveralFaults(t *testing.T) {
 }
 
 func TestZoneBrokenAtReload(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.withOther()
 	r.start()
@@ -177,6 +180,7 @@ func (r *rig) wantKept(want int) {
 // A slow disk does not delay the first answers, and the status lists zones that could not be
 // saved.
 func TestDNSOpensBeforeZonesAreSaved(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	if err := os.MkdirAll(filepath.Join(r.data, "zones"), 0o700); err != nil {
 		t.Fatal(err)
@@ -215,6 +219,7 @@ func TestDNSOpensBeforeZonesAreSaved(t *testing.T) {
 
 // A rejected rollback changes neither the saved versions nor the served one.
 func TestRejectedRollbackChangesNothing(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.writeZone(1, "www IN CNAME mail\n") // a start serves it anyway
 	r.start()
@@ -239,6 +244,7 @@ func TestRejectedRollbackChangesNothing(t *testing.T) {
 // A zone that no longer lets a name be steered is refused, also when the zone
 // alone is loaded again.
 func TestZoneThatDoesNotFitTheSteeredNames(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	r.writeZone(2, "www IN CNAME mail\n")
@@ -287,6 +293,7 @@ func TestZoneThatDoesNotFitTheSteeredNames(t *testing.T) {
 }
 
 func TestZoneAcceptDiffRollback(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.withOther()
 	r.writeOther(10, "a IN A 192.0.2.1\nb IN A 192.0.2.2\nc IN A 192.0.2.3\n")
@@ -335,6 +342,7 @@ func TestZoneAcceptDiffRollback(t *testing.T) {
 
 // A start serves a zone whose address hints bypass the steering, and raises an alarm.
 func TestAddressHintsBypassSteering(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.writeZone(1, "www IN HTTPS 1 . ipv4hint=192.0.2.7\n")
 	r.start()
@@ -352,6 +360,7 @@ func TestAddressHintsBypassSteering(t *testing.T) {
 
 // Only one comparison at a time has files in memory.
 func TestOneComparisonAtATime(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.start()
 	ask := map[string]func(context.Context) error{
@@ -379,6 +388,7 @@ func TestOneComparisonAtATime(t *testing.T) {
 // A diff counts all changes, even if it does not list them all, and distinguishes a zone that is
 // not served.
 func TestDifferenceCountsAll(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.withOther()
 	r.write("other.zone", "this is no zone\n")
@@ -412,6 +422,7 @@ func TestDifferenceCountsAll(t *testing.T) {
 // TestSteeredHostsNeedNoAddress expects a warning about an MX record only if its host is not
 // steered.
 func TestSteeredHostsNeedNoAddress(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.writeZone(1, "a IN MX 10 www\nb IN MX 10 missing\n")
 	r.start()
