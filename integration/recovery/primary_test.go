@@ -7,12 +7,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // newBackupNode starts a node that stores the database "stock", with a member for each DSN, in a directory.
 func newBackupNode(t *testing.T, engine string, dsns ...string) *node {
 	t.Helper()
-	n := &node{t: t, dir: t.TempDir()}
+	n := nodeIn(t, t.TempDir())
 	newKey(t, n.dir)
 	files := map[string]string{}
 	var members []string
@@ -30,22 +32,9 @@ encryption: {key_file: recovery.key}
 stores: {vault: {dir: %s}}
 datasets: {stock: {from: {database: stock}, to: vault, incremental: daily}}
 databases: {stock: {engine: %s, members: [%s]}}
-`, freeAddress(t), t.TempDir(), engine, strings.Join(members, ", "))
-	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(n.dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if out, err := n.pharos("check", "--config", "pharos.yaml").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	n.start()
-	t.Cleanup(func() {
-		n.kill()
-		if log, _ := os.ReadFile(filepath.Join(n.dir, "log")); t.Failed() {
-			t.Logf("%s", log[max(0, len(log)-4000):])
-		}
-	})
+`, testkit.FreeAddress(t), t.TempDir(), engine, strings.Join(members, ", "))
+	testkit.WriteFiles(t, n.dir, files)
+	n.Start()
 	return n
 }
 
@@ -53,7 +42,7 @@ databases: {stock: {engine: %s, members: [%s]}}
 func (n *node) failsWith(reason string) {
 	n.t.Helper()
 	since := time.Now()
-	eventually(n.t, func() error {
+	testkit.Eventually(n.t, func() error {
 		all, err := n.status()
 		s := all["stock"]
 		if s.CompleteTo.After(since) {

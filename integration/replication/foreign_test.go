@@ -1,9 +1,7 @@
 package replication
 
 import (
-	"os/exec"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/scloudstack/pharos/store/storetest"
@@ -18,18 +16,17 @@ func TestUploadsAtTheTarget(t *testing.T) {
 	here, there := openBucket(t, source), openBucket(t, target)
 	n := newNode(t, "edge-a1", source, target, "")
 	storetest.Put(t, here, "changed", "before")
-	n.start()
+	n.Start()
 	n.complete()
-	n.signal(syscall.SIGTERM) // it releases its lease
-	_ = n.cmd.Wait()
+	n.Stop(timeout) // it releases its lease
 
 	storetest.Put(t, there, "changed", "after the failover")
 	storetest.Put(t, there, "upload", "after the failover")
-	n.start()
+	n.Start()
 	const command = "pharos replication reverse all --from target"
 	n.until("the alarm "+command, func(status) bool {
-		out, _ := exec.Command("../../bin/pharos", "status", "--data-dir", n.dir).CombinedOutput() // it fails if there are problems
-		return strings.Contains(string(out), command)
+		out, _ := n.Run("status") // it fails if there are problems
+		return strings.Contains(out, command)
 	})
 	n.pharos(strings.Fields(command)[1:]...)
 	s := n.until("a copy in the other direction", func(s status) bool { return s.Source == "target" && s.State == "in sync" })
