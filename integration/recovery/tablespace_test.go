@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -18,19 +17,26 @@ func TestTablespaceAfterBaseBackup(t *testing.T) {
 
 	// The node misses the first tablespace, so its records reach the store.
 	create := "CREATE TABLESPACE extra LOCATION '" + live.dir + "/extra'"
-	fill := "CREATE TABLE stock.far TABLESPACE extra AS SELECT generate_series(1, 1000) AS n"
-	n.freeze(func() {
-		for _, statement := range []string{create, fill, "ALTER TABLE stock.far SET TABLESPACE pg_default", "CHECKPOINT", "DROP TABLESPACE extra"} {
-			live.sql(statement)
-		}
-	})
+	fill := "CREATE TABLE stock.far WITH (autovacuum_enabled = off) TABLESPACE extra AS SELECT generate_series(1, 1000) AS n"
+	n.Signal(syscall.SIGSTOP)
+	for _, statement := range []string{create, fill, "ALTER TABLE stock.far SET TABLESPACE pg_default", "CHECKPOINT", "DROP TABLESPACE extra"} {
+		live.sql(statement)
+	}
+	n.Signal(syscall.SIGCONT)
 	n.complete()
 
 	live.sql(create)
 	n.failsWith("found the tablespace extra")
 	n.alarm("found the tablespace extra")
 	live.sql("ALTER TABLE stock.far SET TABLESPACE extra")
-	live.sql("INSERT INTO stock.far SELECT generate_series(1001, 2000); CHECKPOINT")
+	folders := func() string { // their times change with each file that is created or deleted
+		out, err := live.command("find", "extra", "-type", "d", "-printf", "%p %T@\n").Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(out)
+	}
+	before := folders()
 
 	restored := newPostgreSQL(t)
 	out, err := n.restore("stock", "--to", filepath.Join(restored.dir, "new/data"))
@@ -42,25 +48,7 @@ func TestTablespaceAfterBaseBackup(t *testing.T) {
 	if got := restored.sql("SELECT count(*) FROM stock.far"); got != "1000" {
 		t.Errorf("restored %s rows, want 1000", got)
 	}
-	if files, err := filepath.Glob(live.dir + "/extra/*/*/*"); err != nil || len(files) == 0 {
-		t.Errorf("the live tablespace has no files: %v", err)
+	if after := folders(); after != before {
+		t.Errorf("the restore changed the live tablespace from\n%s to\n%s", before, after)
 	}
-	live.kill() // it must read its files again
-	live.start()
-	if got := live.sql("SELECT count(*) FROM stock.far"); got != "2000" {
-		t.Errorf("the live server has %s rows, want 2000", got)
-	}
-}
-
-// freeze stops the node during a function.
-func (n *node) freeze(during func()) {
-	n.t.Helper()
-	signal := func(s os.Signal) {
-		if err := n.cmd.Process.Signal(s); err != nil {
-			n.t.Fatal(err)
-		}
-	}
-	signal(syscall.SIGSTOP)
-	defer signal(syscall.SIGCONT)
-	during()
 }
