@@ -63,6 +63,7 @@ type Gossip struct {
 type gossipSettings struct {
 	members map[policy.NodeID]Member
 	addrs   map[policy.NodeID]netip.AddrPort
+	hosts   map[netip.Addr]bool // of addrs
 	own     netip.AddrPort
 	order   []policy.NodeID // without self
 }
@@ -124,7 +125,7 @@ func NewGossip(cfg GossipConfig) (*Gossip, error) {
 				return nil, fmt.Errorf("gossip: listen %q: host:port expected: %w", cfg.Listen, err)
 			}
 		}
-		if transport, err = listen(at, &g.blocked, &g.stats, g.log); err != nil {
+		if transport, err = listen(at, &g.blocked, g.filter(), &g.stats, g.log); err != nil {
 			return nil, err
 		}
 	}
@@ -141,13 +142,13 @@ func NewGossip(cfg GossipConfig) (*Gossip, error) {
 }
 
 func readSettings(self policy.NodeID, members map[policy.NodeID]Member) (*gossipSettings, error) {
-	s := &gossipSettings{members: members, addrs: map[policy.NodeID]netip.AddrPort{}}
+	s := &gossipSettings{members: members, addrs: map[policy.NodeID]netip.AddrPort{}, hosts: map[netip.Addr]bool{}}
 	for id, m := range members {
 		addr, err := netip.ParseAddrPort(m.Address)
 		if err != nil {
 			return nil, fmt.Errorf("gossip: address %q of node %s: host:port expected: %w", m.Address, id, err)
 		}
-		s.addrs[id] = unmapped(addr)
+		s.addrs[id], s.hosts[hostOf(addr)] = unmapped(addr), true
 		if id != self {
 			s.order = append(s.order, id)
 		}

@@ -304,7 +304,7 @@ func (l *lineCount) Write(p []byte) (int, error) {
 // An error of the socket that stays is looked at a few times a second, and packets are read when it has gone.
 func TestAnErrorOfTheSocketDoesNotSpin(t *testing.T) {
 	lines := &lineCount{}
-	n, err := listen(netip.MustParseAddrPort("127.0.0.1:0"), &atomic.Pointer[blockList]{}, &counters{}, slog.New(slog.NewTextHandler(lines, nil)))
+	n, err := listen(netip.MustParseAddrPort("127.0.0.1:0"), &atomic.Pointer[blockList]{}, anySender, &counters{}, slog.New(slog.NewTextHandler(lines, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -316,12 +316,13 @@ func TestAnErrorOfTheSocketDoesNotSpin(t *testing.T) {
 		t.Errorf("three errors in %s", took)
 	}
 	n.udp.SetReadDeadline(time.Time{})
-	if _, err := n.WriteTo([]byte("x"), n.addr.String()); err != nil {
+	message := bytes.Repeat([]byte{encryptionVersion}, shortestMessage)
+	if _, err := n.WriteTo(message, n.addr.String()); err != nil {
 		t.Fatal(err)
 	}
 	select {
 	case p := <-n.PacketCh():
-		if string(p.Buf) != "x" {
+		if !bytes.Equal(p.Buf, message) {
 			t.Errorf("read %q", p.Buf)
 		}
 	case <-time.After(testTimeout):
@@ -356,7 +357,7 @@ func TestFirewallDropsUDP(t *testing.T) {
 	a := startReal(t, "prod", 1, members, keys)
 	at := netip.MustParseAddrPort(members["n2"].Address)
 	log := slog.New(slog.DiscardHandler)
-	behind, err := listen(at, new(atomic.Pointer[blockList]), new(counters), log)
+	behind, err := listen(at, new(atomic.Pointer[blockList]), anySender, new(counters), log)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -415,7 +416,7 @@ func TestASecondNodeOfOneNameIsRefusedOnBothSides(t *testing.T) {
 	eventually(t, "they see each other", allSee(1, a, b), a, b)
 	other := map[policy.NodeID]Member{"n1": members["n1"], "n2": members["n2"]}
 	m := other["n2"]
-	m.Address = loopback(t, nextNet.Load(), 99)
+	m.Address = loopback(t, nextNet.Load(), 2) // with another port; messages from another host would be dropped
 	other["n2"] = m
 	second := startReal(t, "prod", 2, other, keys)
 	eventually(t, "n1 says so", func() bool { return a.logs.has("level=WARN", "node refused", "started as n2", m.Address) }, a, b, second)
@@ -431,6 +432,10 @@ func TestANodeOfNoConfigurationIsRefused(t *testing.T) {
 	keys := keysFile(t, 1)
 	one := map[policy.NodeID]Member{"n1": members["n1"]}
 	a, b := startReal(t, "prod", 1, one, keys), startReal(t, "prod", 2, members, keys)
+	eventually(t, "n1 drops its messages", func() bool { return a.logs.has("messages are dropped", errStranger.Error()) }, a, b)
+	if err := a.g.SetMembers(map[policy.NodeID]Member{"n1": members["n1"], "n3": members["n2"]}); err != nil { // its address has another name
+		t.Fatal(err)
+	}
 	eventually(t, "n1 says so", func() bool { return a.logs.has("node refused", "n2", "no node of this name") }, a, b)
 	if len(a.g.Alive()) > 0 {
 		t.Errorf("n1 sees %v", a.g.Alive())

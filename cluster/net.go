@@ -16,6 +16,7 @@ import (
 
 // network is memberlist's transport over UDP and TCP on one address. Unlike memberlist's own it reads into one buffer instead
 // of one of 64 KiB for each packet, dials from the address that it is bound to, keeps away addresses that are blocked,
+// passes on only the messages that its filter allows,
 // bounds the streams that are open, and closes those that are left when it ends.
 type network struct {
 	addr     netip.AddrPort
@@ -24,6 +25,7 @@ type network struct {
 	packets  chan *memberlist.Packet
 	incoming chan net.Conn
 	blocked  *atomic.Pointer[blockList]
+	filter   filter
 	log      *slog.Logger
 	stats    *counters
 
@@ -43,7 +45,7 @@ const (
 	errorPause = 100 * time.Millisecond // udpBuffer stores packets meanwhile
 )
 
-func listen(addr netip.AddrPort, blocked *atomic.Pointer[blockList], stats *counters, log *slog.Logger) (*network, error) {
+func listen(addr netip.AddrPort, blocked *atomic.Pointer[blockList], allowed filter, stats *counters, log *slog.Logger) (*network, error) {
 	udp, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(addr))
 	if err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
@@ -58,7 +60,7 @@ func listen(addr netip.AddrPort, blocked *atomic.Pointer[blockList], stats *coun
 		log.Debug("gossip receive buffer", "err", err)
 	}
 	n := &network{
-		addr: unmapped(bound), udp: udp, tcp: tcp, blocked: blocked, log: log, stats: stats,
+		addr: unmapped(bound), udp: udp, tcp: tcp, blocked: blocked, filter: allowed, log: log, stats: stats,
 		packets: make(chan *memberlist.Packet, 256), incoming: make(chan net.Conn),
 		streams: map[net.Conn]struct{}{},
 	}
@@ -84,7 +86,7 @@ func (n *network) readPackets() {
 				return
 			}
 			continue
-		case size == 0 || n.blocked.Load().hasAddr(from):
+		case n.blocked.Load().hasAddr(from) || !n.filter.allowsDatagram(from, buf[:size]):
 			continue
 		}
 		n.stats.received.Add(uint64(size))
@@ -112,8 +114,12 @@ func (n *network) accept() {
 			continue
 		}
 		from := conn.RemoteAddr().(*net.TCPAddr).AddrPort()
-		s, ok := n.track(conn)
-		if !ok || n.blocked.Load().hasAddr(from) {
+		if n.blocked.Load().hasAddr(from) || !n.filter.allowsSender(from) {
+			conn.Close()
+			continue
+		}
+		s, ok := n.track(conn, from)
+		if !ok {
 			s.Close()
 			continue
 		}
@@ -139,13 +145,15 @@ func (n *network) pause() bool {
 // stream is a connection that the network knows of until it is closed.
 type stream struct {
 	net.Conn
-	n    *network
-	once sync.Once
+	n      *network
+	frames frameReader
+	once   sync.Once
 }
 
 // track has a connection closed at the end; ok is false where there are too many or the end has come.
-func (n *network) track(conn net.Conn) (s *stream, ok bool) {
+func (n *network) track(conn net.Conn, peer netip.AddrPort) (s *stream, ok bool) {
 	s = &stream{Conn: conn, n: n}
+	s.frames = frameReader{stream: conn, reject: func() { n.filter.dropped(hostOf(peer), errEncryption) }}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	select {
@@ -174,7 +182,7 @@ func (s *stream) Close() error {
 }
 
 func (s *stream) Read(b []byte) (int, error) {
-	n, err := s.Conn.Read(b)
+	n, err := s.frames.Read(b)
 	s.n.stats.received.Add(uint64(n))
 	return n, err
 }
@@ -224,7 +232,7 @@ func (n *network) DialTimeout(addr string, timeout time.Duration) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	s, ok := n.track(conn)
+	s, ok := n.track(conn, to)
 	if !ok {
 		conn.Close()
 		return nil, errors.New("too many gossip streams are open")

@@ -119,10 +119,7 @@ func second(t *testing.T, l *lab.Lab, n *lab.Node) {
 	twin := testkit.NewNode(t, n.Site().Clients(), dir, "")
 	twin.Start()
 	defer twin.Kill()
-	l.Eventually(20*time.Second, func() error {
-		return lineWith("the log of the second node", twin.Log.Text(), []string{"gossip: node refused", "its name is that of this node: two nodes were started as edge-b1"})
-	})
-	l.Eventually(20*time.Second, logged(l.Node("edge-a1"), "gossip: node refused", "node=edge-b1", "two nodes may be started as edge-b1"))
+	l.Eventually(20*time.Second, logged(l.Node("edge-a1"), "gossip: messages are dropped", "from="+at.String(), "no node in the configuration has this address"))
 	before := alarmKeys(t, l.Node("edge-a1"))
 	order := twin.Command("override", "set", steered, "198.18.1.2", "--unlisted", "--reason", "of the second")
 	if out, err := order.CombinedOutput(); order.ProcessState.ExitCode() != 3 {

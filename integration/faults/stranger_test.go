@@ -51,7 +51,7 @@ func beStranger(file string) error {
 		return err
 	}
 	c := memberlist.DefaultLANConfig()
-	c.Name, c.BindAddr, c.BindPort, c.SecretKey, c.EnableCompression = "stranger", l.From, gossipPort, l.Key, false
+	c.Name, c.BindAddr, c.BindPort, c.SecretKey, c.EnableCompression = "stranger", l.From, gossipPort+1, l.Key, false
 	m, err := memberlist.Create(c)
 	if err != nil {
 		return err
@@ -70,14 +70,14 @@ func beStranger(file string) error {
 	return m.Shutdown()
 }
 
-// send has a stranger in the network of a site's clients send packets to all nodes.
+// send has a stranger on the host of a site's first node send packets to all nodes. They drop those of other hosts.
 func send(t *testing.T, l *lab.Lab, from *lab.Site, packets [][]byte) {
 	t.Helper()
 	key, err := os.ReadFile(filepath.Join(l.Dir(), "gossip.keys"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	out := letter{From: clients(from).String(), Packets: packets}
+	out := letter{From: from.Nodes()[0].Address().String(), Packets: packets}
 	if out.Key, err = base64.StdEncoding.DecodeString(strings.TrimSpace(string(key))); err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func send(t *testing.T, l *lab.Lab, from *lab.Site, packets [][]byte) {
 	cmd.Env = append(os.Environ(), strangerVariable+"="+file)
 	var said bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &said, &said
-	p, err := from.Clients().Start(cmd)
+	p, err := from.Nodes()[0].Host().Start(cmd)
 	if err == nil {
 		err = p.How()
 	}
@@ -347,10 +347,11 @@ func payload(ip []byte) []byte {
 	return ip[head+8 : total]
 }
 
-// replay sends recorded datagrams to all nodes that run, unaltered.
+// replay sends recorded datagrams to all nodes that run, unaltered. They come from the address of a node.
 func replay(t *testing.T, l *lab.Lab, heard [][]byte) {
 	t.Helper()
-	conn, err := l.Site("city-b").Clients().ListenPacket("udp4", ":0")
+	from := l.Node("edge-r1")
+	conn, err := from.Host().ListenPacket("udp4", netip.AddrPortFrom(from.Address(), 0).String())
 	if err != nil {
 		t.Fatal(err)
 	}
