@@ -3,17 +3,15 @@ package databases
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/scloudstack/pharos/integration/testkit"
 )
 
-// addDataset adds the dataset photos to the plan. remove removes it: a planned run would wait for copies.
-func (c *cluster) addDataset() (remove func()) {
+// addDataset adds the dataset photos to the plan. Other scenarios do not have it: a planned run would wait for copies.
+func (c *cluster) addDataset() {
 	c.t.Helper()
 	file := filepath.Join(c.dir, "pharos.yaml")
 	before, err := os.ReadFile(file)
@@ -22,7 +20,6 @@ func (c *cluster) addDataset() (remove func()) {
 	}
 	const services = "    services: [shop]\n"
 	c.reload(strings.Replace(string(before), services, services+"    datasets: [photos]\n", 1), "remote", owner) // others are restarted
-	return func() { c.reload(string(before), slices.Collect(maps.Keys(c.nodes))...) }
 }
 
 // reload changes the configuration of nodes.

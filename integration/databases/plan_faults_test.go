@@ -134,7 +134,6 @@ func testMistakes(t *testing.T, c *cluster, e engineOfPlan) {
 		c.reload(m.change.Replace(string(config)), "remote")
 		e.listFault(c, fault{name: "mistake", visible: m.visible})
 	}
-	c.reload(string(config), "remote")
 }
 
 // listFault checks that the dry run shows a fault.

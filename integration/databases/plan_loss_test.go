@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
 )
 
@@ -161,11 +162,16 @@ func (e engineOfPlan) returnSites(c *cluster, l *load) {
 }
 
 // testPromoted promotes a replica by hand while the primary works. The command in the alarm keeps its data.
+// The long form repeats this in the other direction.
 func testPromoted(t *testing.T, c *cluster, e engineOfPlan) {
-	kind, site := []string{"failover", "to-remote"}, "remote"
-	if c.atRemote() {
-		kind, site = []string{"failback", "to-remote", "--unplanned"}, "city-a"
+	promoteByHand(t, c, e, "remote", "failover", "to-remote")
+	if soak.Long() {
+		promoteByHand(t, c, e, "city-a", "failback", "to-remote", "--unplanned")
 	}
+}
+
+// promoteByHand promotes the replica at a site, and runs the command that the alarm must suggest.
+func promoteByHand(t *testing.T, c *cluster, e engineOfPlan, site string, kind ...string) {
 	c.ready(site, strings.Replace(kind[0], "failover", "switchover", 1))
 	e.sql(site, e.statements.promote)
 	text := site + " was promoted outside a plan. To keep its data, and replace that of "
@@ -179,6 +185,7 @@ func testPromoted(t *testing.T, c *cluster, e engineOfPlan) {
 	if out, err := c.pharos(site, "yes\n", append(kind, "--reason", "promoted by hand")...); !strings.Contains(out, "shop: now at "+site) {
 		t.Fatalf("%v, expected that shop is at %s", err, site)
 	}
-	writes := startLoad(t, "promoted", 1, e.at(site))
+	writes := startLoad(t, "promoted-"+site, 1, e.at(site))
 	writes.more(t)
+	writes.stop()
 }

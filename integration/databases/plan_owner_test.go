@@ -60,18 +60,15 @@ func (c *cluster) link(node string, change func(name, bridge string)) error {
 }
 
 // testOwnerFails moves the service by plan while the owner of the run fails. PHAROS_OWNER_FAULTS is the number of runs. There
-// are 48 kinds, and PHAROS_SEED (1 to 24) selects the first one. Two members never accept writes at the same time, no
+// are 48 kinds, and PHAROS_SEED (1 to 48) selects the first one. Two members never accept writes at the same time, no
 // acknowledged row is lost, and each run ends. If it waits, the command in its alarm ends it.
 func testOwnerFails(t *testing.T, c *cluster, e engineOfPlan) {
 	pairs := len(moments) * len(ownerFaults)
-	runs, seed := soak.Number(t, "PHAROS_OWNER_FAULTS", 1), soak.Number(t, "PHAROS_SEED", 1+rand.IntN(pairs))
+	runs, seed := soak.Number(t, "PHAROS_OWNER_FAULTS", 1), soak.Number(t, "PHAROS_SEED", 1+rand.IntN(2*pairs))
 	t.Logf("PHAROS_OWNER_FAULTS=%d PHAROS_SEED=%d", runs, seed)
 	chance := rand.New(rand.NewPCG(uint64(seed), 0))
 	writes := startChecker(t, e, "owner")
-	first := 0
-	if c.atRemote() {
-		first = 1 // begin with a failback
-	}
+	first := (seed - 1) / pairs % 2 // 1 begins with a failback
 	for i := first; i < first+runs; i++ {
 		kind, pair := "switchover", seed+i/2
 		if i%2 == 1 {

@@ -260,18 +260,37 @@ func (e engineOfPlan) removeCopies() {
 	}
 }
 
-// testPlan moves a service with its database to another site and back by command.
-func testPlan(t *testing.T, e engineOfPlan) {
-	e.network.distance(roundTrip)
-	c := startCluster(t, e.network, e.name, e.dsn)
-	c.rebuildMembers(e.rebuild)
-	t.Run("mistakes", func(t *testing.T) { testMistakes(t, c, e) })
-	t.Run("faults", func(t *testing.T) { testFaults(t, c, e) })
-	t.Run("planned", func(t *testing.T) { testPlanned(t, c, e) })
-	t.Run("loss", func(t *testing.T) { testLoss(t, c, e) })
-	t.Run("owner", func(t *testing.T) { testOwnerFails(t, c, e) })
-	t.Run("promoted", func(t *testing.T) { testPromoted(t, c, e) })
-	t.Run("return", func(t *testing.T) { testReturn(t, c, e) })
+// scenarios move a service with its database to another site and back by command. Without PHAROS_SOAK, each runs only
+// with the named engines. integration/shop has a short form of the loss of both cities.
+var scenarios = []struct {
+	name    string
+	test    func(t *testing.T, c *cluster, e engineOfPlan)
+	engines string
+}{
+	{"planned", testPlanned, "postgresql mariadb"},
+	{"owner", testOwnerFails, "postgresql"},
+	{"return", testReturn, "mariadb"},
+	{"faults", testFaults, "mariadb"},
+	{"promoted", testPromoted, "postgresql"},
+	{"mistakes", testMistakes, "postgresql"},
+	{"loss", testLoss, ""},
+}
+
+// testPlan runs the scenarios of an engine. Each has its own network, servers and nodes, with city-a as the primary.
+func testPlan(t *testing.T, engine string, create func(t *testing.T) engineOfPlan) {
+	t.Parallel()
+	for _, s := range scenarios {
+		if !soak.Long() && !strings.Contains(s.engines, engine) {
+			continue
+		}
+		t.Run(s.name, func(t *testing.T) {
+			e := create(t)
+			e.network.distance(roundTrip)
+			c := startCluster(t, e.network, e.name, e.dsn)
+			c.rebuildMembers(e.rebuild)
+			s.test(t, c, e)
+		})
+	}
 }
 
 // testPlanned moves the service to the remote site and back while clients write. The short form also causes a fault.
@@ -336,7 +355,7 @@ func median(list []time.Duration) time.Duration {
 // testLoss moves the service after the loss of both production sites.
 func testLoss(t *testing.T, c *cluster, e engineOfPlan) {
 	losses := soak.Number(t, "PHAROS_LOSSES", 1)
-	defer c.addDataset()()
+	c.addDataset()
 	for round := range losses {
 		c.changePhoto("city-a", fmt.Sprintf("old %d", round))
 		c.waitForPhoto(fmt.Sprintf("old %d", round))
@@ -366,7 +385,9 @@ func testLoss(t *testing.T, c *cluster, e engineOfPlan) {
 	e.complete(again)
 }
 
-func TestPostgreSQLPlan(t *testing.T) {
+func TestPostgreSQLPlan(t *testing.T) { testPlan(t, "postgresql", createPostgreSQLPlan) }
+
+func createPostgreSQLPlan(t *testing.T) engineOfPlan {
 	p := newPostgres(t, newNetwork(t))
 	p.limitDisk("remote")
 	p.create()
@@ -378,7 +399,7 @@ func TestPostgreSQLPlan(t *testing.T) {
 		fill:         "DROP TABLE IF EXISTS filler; CREATE TABLE filler AS SELECT repeat('x', 1000) FROM generate_series(1, 30000)",
 	}
 	e.disturb = e.disturbPostgreSQL
-	testPlan(t, e)
+	return e
 }
 
 // planDSN returns the contents of the DSN files of a site.
@@ -387,7 +408,9 @@ func (p postgres) planDSN(site string) (measure, admin string) {
 	return at + "user=pharos password=change-me", at + "user=pharos_admin"
 }
 
-func TestMariaDBPlan(t *testing.T) {
+func TestMariaDBPlan(t *testing.T) { testPlan(t, "mariadb", createMariaDBPlan) }
+
+func createMariaDBPlan(t *testing.T) engineOfPlan {
 	m := newMariaDB(t, newNetwork(t))
 	m.limitDisk("remote")
 	m.create()
@@ -407,5 +430,5 @@ func TestMariaDBPlan(t *testing.T) {
 		fill: "CREATE OR REPLACE TABLE shop.filler AS SELECT REPEAT('x', 1000) AS x FROM shop.seq_1_to_30000",
 	}
 	e.disturb = e.disturbMariaDB
-	testPlan(t, e)
+	return e
 }
