@@ -14,7 +14,7 @@ const Timeout = 3 * time.Minute
 type Poll struct {
 	For time.Duration // 0: Timeout
 
-	// Every is the pause between two checks. With 0 it is 10 to 100 ms, and longer after a slow
+	// Every is the pause between two checks. With 0 it is 20 to 200 ms, and longer after a slow
 	// check: a check that starts a program would otherwise occupy a processor.
 	Every time.Duration
 }
@@ -31,7 +31,7 @@ func (p Poll) Until(check func() error) error {
 		if took := time.Since(begun); took > cmp.Or(p.For, Timeout) {
 			return fmt.Errorf("after %s: %w", took.Round(time.Millisecond), err)
 		}
-		time.Sleep(cmp.Or(p.Every, min(max(3*time.Since(checked), 10*time.Millisecond), 100*time.Millisecond)))
+		time.Sleep(cmp.Or(p.Every, min(max(8*time.Since(checked), 20*time.Millisecond), 200*time.Millisecond)))
 	}
 }
 

@@ -6,8 +6,6 @@ import (
 	"github.com/scloudstack/pharos/integration/testkit"
 )
 
-const pollEvery = 20 * time.Millisecond
-
 // grace is added to every deadline, because other programs may keep the machine busy.
 const grace = time.Minute
 
@@ -25,5 +23,5 @@ func (l *Lab) Eventually(within time.Duration, f func() error) {
 // Steady wants no error of f for a time.
 func (l *Lab) Steady(during time.Duration, f func() error) {
 	l.t.Helper()
-	l.must(testkit.Poll{For: during, Every: pollEvery}.Always(f))
+	l.must(testkit.Poll{For: during}.Always(f))
 }
