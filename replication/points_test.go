@@ -1,3 +1,7 @@
+//go:build !race
+
+// The derivation of keys would take most of a minute under the race detector.
+
 package replication
 
 import (
