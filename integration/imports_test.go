@@ -91,7 +91,7 @@ var testsMayImport = map[string][]string{
 	"integration/dashboard": {"integration/lab/host", "integration/soak", "internal/api"},
 	"integration/recovery":  {"integration/soak", "store", "store/storetest", "recovery", "recovery/dblog", "replication"},
 	"integration/faults":    {"integration/soak", "policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
-	"integration/stories":   {"integration/lab/lab", "integration/lab/wan"},
+	"integration/stories":   {"integration/soak", "integration/lab/lab", "integration/lab/wan"},
 
 	"integration/simulation": {"integration/soak"},
 
@@ -102,7 +102,7 @@ var testsMayImport = map[string][]string{
 
 // buildTags are the sets of tags that packages are looked at with: each file
 // belongs to one of them.
-var buildTags = []string{"", "simulation", "skew"}
+var buildTags = []string{"", "simulation", "skew", "soak"}
 
 // imports is what go list says of a package.
 type imports struct {

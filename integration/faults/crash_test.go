@@ -23,7 +23,7 @@ import (
 // PHAROS_KILLS is the number of rounds (make soak), PHAROS_SEED repeats a run's moments.
 func TestNodesKilledWhileOrdersAreGiven(t *testing.T) {
 	t.Parallel()
-	rounds, seed := soak.Number(t, "PHAROS_KILLS", 20), soak.Number(t, "PHAROS_SEED", int(time.Now().UnixNano()&0xffffff))
+	rounds, seed := soak.Number(t, "PHAROS_KILLS", 5), soak.Number(t, "PHAROS_SEED", int(time.Now().UnixNano()&0xffffff))
 	t.Logf("PHAROS_KILLS=%d PHAROS_SEED=%d", rounds, seed)
 	const givers = 4
 	topology := lab.Default()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
 	"github.com/scloudstack/pharos/integration/lab/wan"
+	"github.com/scloudstack/pharos/integration/soak"
 )
 
 const (
@@ -28,7 +29,7 @@ type bounds struct {
 
 // allowed are the bounds that a quiet machine has to keep, where that is measured, else what a busy one keeps too.
 func allowed() bounds {
-	if soaking() {
+	if soak.Long() {
 		return bounds{median: 800 * time.Millisecond, worst: 1200 * time.Millisecond, follow: 150 * time.Millisecond}
 	}
 	return bounds{median: time.Minute, worst: time.Minute, follow: time.Minute}
@@ -37,6 +38,7 @@ func allowed() bounds {
 // TestFailover measures how long after a death each node that lives answers otherwise, and
 // how long after the vote that decides. It prints, and asserts what allowed says.
 func TestFailover(t *testing.T) {
+	t.Parallel()
 	for _, death := range []struct {
 		name string
 		die  func(*lab.Site)
@@ -46,6 +48,9 @@ func TestFailover(t *testing.T) {
 		{"site", (*lab.Site).Kill, mendSite},
 	} {
 		t.Run(death.name, func(t *testing.T) {
+			if !soak.Long() { // the long form needs a quiet machine
+				t.Parallel()
+			}
 			l := lab.New(t, topology())
 			var f figures
 			for range scaled().runs {
@@ -66,7 +71,7 @@ func TestFailover(t *testing.T) {
 // topology has the lab's usual checks, and quicker ones on the quiet machine of a soak.
 func topology() lab.Topology {
 	top := lab.Default()
-	if soaking() {
+	if soak.Long() {
 		top.Check = lab.Check{Interval: 200 * time.Millisecond, Timeout: 150 * time.Millisecond, Fall: 3, Rise: 3}
 		top.Mode = wan.Precise
 	}
@@ -208,10 +213,10 @@ func TestASoakKeepsTheBoundsOfAQuietMachine(t *testing.T) {
 		return all
 	}
 	slow := figures{nodes: map[string][]time.Duration{"edge-a1": ms(100, 900, 900), "edge-b1": ms(100, 500, 1300)}, all: ms(900, 1300), votes: ms(20, 160)}
-	for soak, want := range map[string]int{"": 0, "1": 3} {
-		t.Setenv("PHAROS_SOAK", soak)
+	for value, want := range map[string]int{"": 0, "1": 3} {
+		t.Setenv("PHAROS_SOAK", value)
 		if got := slow.beyond(allowed()); len(got) != want {
-			t.Errorf("PHAROS_SOAK=%q: %q, want %d", soak, got, want)
+			t.Errorf("PHAROS_SOAK=%q: %q, want %d", value, got, want)
 		}
 	}
 }

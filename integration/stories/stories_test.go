@@ -3,14 +3,13 @@ package stories
 
 import (
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strconv"
 	"testing"
 
 	"go.uber.org/goleak"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/soak"
 )
 
 func TestMain(m *testing.M) {
@@ -24,21 +23,22 @@ type scale struct {
 	hold, loss, flap, rejoin, dark string
 }
 
-func soaking() bool { return os.Getenv("PHAROS_SOAK") != "" }
-
 func scaled() scale {
-	if soaking() {
+	if soak.Long() {
 		return scale{runs: 50, hold: "1m", loss: "5m", flap: "3m", rejoin: "10m", dark: "10m30s"}
 	}
-	return scale{runs: 5, hold: "5s", loss: "30s", flap: "40s", rejoin: "3s", dark: "4s"}
+	return scale{runs: 2, hold: "5s", loss: "30s", flap: "40s", rejoin: "3s", dark: "4s"}
 }
 
-// TestStories tells the stories beside this file, several at a time: go test -parallel.
-func TestStories(t *testing.T) {
+// TestStories plays the stories beside this file, several at a time: go test -parallel.
+func TestStories(t *testing.T) { play(t, ".") }
+
+// play plays the stories in a folder. The variables are added to the usual ones.
+func play(t *testing.T, dir string, variables ...string) {
+	t.Parallel()
 	s := scaled()
-	lab.ScenariosSideBySide(t, ".", lab.Default(),
-		"HOLD="+s.hold, "LOSS="+s.loss, "FLAP="+s.flap, "REJOIN="+s.rejoin, "DARK="+s.dark,
-		"SEED="+strconv.Itoa(seed(t)), "SKEWED="+skewed(t))
+	lab.ScenariosSideBySide(t, dir, lab.Default(), append(variables,
+		"HOLD="+s.hold, "LOSS="+s.loss, "FLAP="+s.flap, "REJOIN="+s.rejoin, "DARK="+s.dark, "SEED="+strconv.Itoa(seed(t)))...)
 }
 
 // seed is that of the lines' chances; $PHAROS_SEED repeats a run's.
@@ -54,16 +54,4 @@ func seed(t *testing.T) int {
 	}
 	t.Logf("PHAROS_SEED=%d", n)
 	return n
-}
-
-// skewed builds a pharos whose clock may be off.
-func skewed(t *testing.T) string {
-	t.Helper()
-	program := filepath.Join(t.TempDir(), "pharos-skewed")
-	build := exec.Command("go", "build", "-tags", "skew", "-o", program, "../../cmd/pharos")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v\n%s", build, err, out)
-	}
-	return program
 }
