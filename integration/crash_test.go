@@ -26,6 +26,7 @@ import (
 // PHAROS_KILLS is the number of kills (make soak-crash), PHAROS_SEED repeats
 // a run's moments.
 func TestKilledWhileOrdersAreGiven(t *testing.T) {
+	t.Parallel()
 	kills, seed := soak.Number(t, "PHAROS_KILLS", 5), soak.Number(t, "PHAROS_SEED", int(time.Now().UnixNano()&0xffffff))
 	t.Logf("PHAROS_KILLS=%d PHAROS_SEED=%d", kills, seed)
 	chance := rand.New(rand.NewPCG(uint64(seed), 1))

@@ -22,6 +22,7 @@ import (
 //
 // PHAROS_RELOADS is the number of reloads (make soak-reload).
 func TestReloadsLeaveNothing(t *testing.T) {
+	t.Parallel()
 	reloads := soak.Number(t, "PHAROS_RELOADS", 20)
 	n := newCrashNode(t, 1)
 	n.write("more.zone", "$TTL 60\n@ IN SOA ns1 hostmaster 1 3600 600 86400 60\n@ IN NS ns1\nns1 IN A 192.0.2.1\n")

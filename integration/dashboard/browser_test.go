@@ -31,9 +31,11 @@ type demo struct {
 	dir     string
 }
 
-// startDemo starts the demo in its own network namespace and waits until it answers.
+// startDemo starts the demo in its own network namespace and waits until it answers. The test then
+// runs beside others.
 func startDemo(t *testing.T) *demo {
 	t.Helper()
+	t.Parallel()
 	h, err := host.New(t.Name())
 	if err != nil {
 		t.Fatal(err)

@@ -33,6 +33,7 @@ func bare() Topology {
 const steered = "www.shop.example."
 
 func TestSoloNodesFollowTheirProbes(t *testing.T) {
+	t.Parallel()
 	l := New(t, solo())
 	l.Eventually(10*time.Second, l.Answers(steered, "203.0.113.10"))
 

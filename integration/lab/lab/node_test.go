@@ -13,6 +13,7 @@ import (
 )
 
 func TestNode(t *testing.T) {
+	t.Parallel()
 	topology := solo()
 	topology.Sites = topology.Sites[:1]
 	topology.Links = nil

@@ -7,7 +7,10 @@ import (
 	"testing"
 )
 
-func TestScenarios(t *testing.T) { Scenarios(t, "testdata", Default()) }
+func TestScenarios(t *testing.T) {
+	t.Parallel()
+	ScenariosSideBySide(t, "testdata", Default())
+}
 
 // TestEveryWordIsTold wants every word in a story of testdata, so that each is known to work.
 func TestEveryWordIsTold(t *testing.T) {
