@@ -14,7 +14,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build quick test setup lint comments unit integration sim fuzz lab lab-accuracy bench-dns bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
+.PHONY: run build quick test setup lint comments unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -33,7 +33,7 @@ test: setup build lint unit integration sim
 # take seconds and skip themselves with -short. Many tests wait, so four packages run at a time. make test runs everything.
 quick:
 	$(GO) vet ./...
-	$(TEST) -short -p 4 $$($(GO) list ./... | grep -v /integration) ./integration/simulation
+	$(TEST) -short -p 4 -parallel 6 $$($(GO) list ./... | grep -v /integration) ./integration/simulation
 
 # Packages whose comments must name things (CONTRIBUTING.md, "How we write").
 PLAIN := bgp cluster cmd/pharos database dnsserver plan policy policy/decide probe probe/lag probe/link recovery recovery/dblog replication store zones \
@@ -48,25 +48,49 @@ comments:
 lint: comments
 	$(GO) vet ./...
 	$(GO) vet -tags simulation ./cluster ./integration/simulation
+	$(GO) vet -tags soak ./integration/faults ./integration/stories
+	$(GO) vet -tags skew ./internal/node ./cmd/pharos
 	$(GO) tool staticcheck ./...
 	@out=$$($(GO) tool gofumpt -l .); test -z "$$out" || { echo "not formatted (go tool gofumpt -w .):"; echo "$$out"; exit 1; }
 	$(GO) mod verify >/dev/null
 
-# Every package with the race detector, but for those without goroutines; and, without it, the tests that count allocations.
-# With it, the long tests of two packages would take five times as long, and run the same goroutines as the short ones.
-LONG := ./cluster ./recovery
+# Runs two targets at a time, each to its end.
+BOTH := --no-print-directory --jobs=2 --keep-going
+
+# The race detector runs only where tests share memory between goroutines. It leaves out the packages in NO_RACE, the long
+# tests of those in SHORT_RACE, and files with the tag !race, which are in SOME_RACE. The nodes of cmd/pharos are those of
+# internal/node.
+NO_RACE    := ./cmd/pharos ./policy/... ./internal/config ./internal/engine ./internal/summary
+SHORT_RACE := ./cluster ./recovery
+SOME_RACE  := ./replication ./probe/link
 unit:
-	$(RACE) -p 4 -timeout 15m $$($(GO) list ./... | grep -v -e /integration -e /policy -e '/cluster$$' -e '/recovery$$')
-	$(RACE) -timeout 15m -short $(LONG)
-	$(TEST) -timeout 10m $(LONG) ./policy/...
+	@$(MAKE) $(BOTH) unit-race unit-plain
+
+# The slowest packages come first.
+unit-race:
+	$(RACE) -p 4 -parallel 6 -timeout 10m ./probe ./internal/node ./replication ./store \
+	  $$($(GO) list ./... | grep -v /integration | grep -vxF "$$($(GO) list $(NO_RACE) $(SHORT_RACE))")
+	$(RACE) -timeout 10m -short $(SHORT_RACE)
+
+# make soak-sim has more random meshes. The tests that count allocations need a program without the race detector.
+unit-plain:
+	$(TEST) -p 3 -parallel 6 -timeout 10m -skip TestMeshProperties $(SHORT_RACE) $(NO_RACE) $(SOME_RACE)
+	$(TEST) -timeout 10m -run TestMeshProperties ./policy/decide -rapid.checks=20
 	$(TEST) -timeout 10m -run Alloc ./dnsserver
 
-# Most of these tests wait: several at a time. Those of databases start up to six servers each.
+# Tests with database servers or a browser keep the processors busy, so these packages run one after the other. All others
+# mostly wait, and run beside them.
+BUSY := ./integration/databases ./integration/recovery ./integration/dashboard
 integration: build
-	$(TEST) -timeout 20m -count=1 -parallel 6 $$($(GO) list ./integration/... | grep -v -e /stories -e /bgp -e /databases)
-	$(TEST) -timeout 20m -count=1 -parallel 8 ./integration/bgp
-	$(TEST) -timeout 20m -count=1 -parallel 2 ./integration/databases
-	$(TEST) -timeout 20m -count=1 -parallel 4 ./integration/stories
+	@$(MAKE) $(BOTH) integration-busy integration-waiting
+
+integration-busy:
+	$(TEST) -p 1 -parallel 4 -timeout 15m -count=1 $(BUSY)
+
+# The slowest packages come first.
+integration-waiting:
+	$(TEST) -p 2 -parallel 6 -timeout 15m -count=1 ./integration/faults ./integration/stories ./integration/replication \
+	  $$($(GO) list ./integration/... | grep -v /integration/shop | grep -vxF "$$($(GO) list $(BUSY))")
 
 # Random schedules of cuts, crashes and orders on the real deciding and the real exchange, with quick stand-ins for
 # signatures; with real ones a few are among the tests of integration.
@@ -128,8 +152,8 @@ bench-databases: build
 bench-probe:
 	$(TEST) -run '^$$' -bench Targets -benchtime 1x ./probe
 
-# kill -9 at random moments while orders are given, of one node and of the nodes of a cluster; make test does 5 and
-# 20 rounds. PHAROS_SEED=N repeats a run's moments.
+# kill -9 at random moments while orders are given, of one node and of the nodes of a cluster; make test does 5
+# rounds. PHAROS_SEED=N repeats a run's moments.
 soak-crash: build
 	PHAROS_KILLS=$(KILLS) $(TEST) -run TestKilled -count=1 -timeout 0 -v ./integration
 	PHAROS_KILLS=$(KILLS) $(TEST) -run TestNodesKilled -count=1 -timeout 0 -v ./integration/faults
@@ -147,13 +171,16 @@ soak-replication: build
 	done
 	PHAROS_S3=minio $(TEST) -run 'S3$$|Large|DamagedCopies|DifficultKeys|BadSource' -count=1 -timeout 0 ./store ./replication
 
-# The owner of a run is killed, frozen and cut off, before and after each change, for both engines: half an hour. make test
-# does two of the 48 kinds. Then all faults before the promotion, ten switchovers and failbacks, and ten losses of both cities.
+# All scenarios of plans with both engines; make test has most of them with one. The owner of a run is killed, frozen and cut
+# off, before and after each change: half an hour. make test does one of the 48 kinds. Then all faults before the promotion,
+# ten switchovers and failbacks, and ten losses of both cities.
+PLANS := PHAROS_SOAK=1 $(TEST) -count=1 -timeout 0 -v ./integration/databases
 soak-plans: build
-	PHAROS_SEED=1 PHAROS_OWNER_FAULTS=48 $(TEST) -run '(PostgreSQL|MariaDB)Plan/owner' -parallel 2 -count=1 -timeout 0 -v ./integration/databases
-	PHAROS_FAULTS=1 $(TEST) -run '(PostgreSQL|MariaDB)Plan/faults' -parallel 1 -count=1 -timeout 0 -v ./integration/databases
-	PHAROS_RETURNS=4 $(TEST) -run '(PostgreSQL|MariaDB)Plan/return' -parallel 1 -count=1 -timeout 0 -v ./integration/databases
-	PHAROS_SWITCHOVERS=10 PHAROS_LOSSES=10 $(TEST) -run '(PostgreSQL|MariaDB)Plan/(planned|loss)' -parallel 1 -count=1 -timeout 0 -v ./integration/databases
+	PHAROS_SEED=1 PHAROS_OWNER_FAULTS=48 $(PLANS) -parallel 2 -run 'Plan/owner'
+	PHAROS_FAULTS=1 $(PLANS) -parallel 1 -run 'Plan/faults'
+	PHAROS_RETURNS=4 $(PLANS) -parallel 1 -run 'Plan/return'
+	PHAROS_SWITCHOVERS=10 PHAROS_LOSSES=10 $(PLANS) -parallel 1 -run 'Plan/(planned|loss)'
+	$(PLANS) -parallel 2 -run 'Plan/(mistakes|promoted)'
 
 # Recovery points while the owner, the database servers and the store fail: half an hour.
 soak-recovery: build
@@ -164,9 +191,10 @@ soak-recovery: build
 # The long forms of the tests, one after the other: hours.
 soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-replication soak-bgp soak-dashboard soak-plans soak-recovery
 
-# The stories of integration/stories with holds of a minute and losses of five. PHAROS_SEED=N repeats a run's losses.
+# The stories of integration/stories, also those in long, with holds of a minute and losses of five.
+# PHAROS_SEED=N repeats a run's losses.
 soak-stories: build
-	PHAROS_SOAK=1 $(TEST) -parallel 4 -count=1 -timeout 0 -v -run TestStories ./integration/stories
+	PHAROS_SOAK=1 $(TEST) -tags soak -parallel 4 -count=1 -timeout 0 -v -run Stories ./integration/stories
 
 # How fast the nodes move, 50 runs, with the emulator's better mode: on a machine that does nothing else.
 soak-failover: build
@@ -176,11 +204,12 @@ soak-failover: build
 # on a machine that does nothing else.
 soak-scale: build
 	PHAROS_SCALE=3,30,100,300 $(TEST) -run TestScale -count=1 -timeout 0 -v ./cluster
-	PHAROS_RUNS=10 $(TEST) -run Thousand -count=1 -timeout 0 -v ./integration/faults
+	PHAROS_RUNS=10 $(TEST) -tags soak -run Thousand -count=1 -timeout 0 -v ./integration/faults
 
-# SCHEDULES random schedules from PHAROS_SEED (1) on.
+# SCHEDULES random schedules from PHAROS_SEED (1) on, and random meshes of the decision alone.
 soak-sim:
 	PHAROS_SCHEDULES=$(SCHEDULES) $(TEST) -tags simulation -timeout 0 -count=1 -v -run Schedules ./integration/simulation
+	$(TEST) -timeout 0 -count=1 -run TestMeshProperties ./policy/decide -rapid.checks=500
 
 # BFD for 10 minutes beside DNS at its full rate, with all processors busy.
 soak-bgp:
