@@ -35,6 +35,7 @@ func (s *session) Helper()                           {}
 func (s *session) Cleanup(f func())                  { s.cleanups = append(s.cleanups, f) }
 func (s *session) Failed() bool                      { return s.failed }
 func (s *session) Logf(format string, args ...any)   { fmt.Fprintf(os.Stderr, format+"\n", args...) }
+func (s *session) Errorf(format string, args ...any) { s.Logf(format, args...) }
 func (s *session) Fatalf(format string, args ...any) { check(fmt.Errorf(format, args...)) }
 
 // cpuTime returns the processor time of a process. Unlike a request for metrics, it costs a node nothing.

@@ -8,12 +8,13 @@
 // no part of Pharos, so the tests of every package may use it.
 package testkit
 
-// TB is the part of testing.TB that this package needs. The lab also runs outside of tests.
+// TB is the part of testing.TB that this package and the lab need. Both also run outside of tests.
 type TB interface {
 	Helper()
 	Cleanup(func())
 	Failed() bool
 	Logf(format string, args ...any)
+	Errorf(format string, args ...any)
 	Fatalf(format string, args ...any)
 }
 
