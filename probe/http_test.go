@@ -253,8 +253,11 @@ func TestHTTPKeepsItsConnection(t *testing.T) {
 		{"by default", page(0), HTTP{}, 4},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
 			port, conns := counted(t, nil, tc.handle)
-			for _, o := range several(t, httpTarget(port, tc.http), 4) {
+			target := httpTarget(port, tc.http)
+			target.Interval = time.Second // a stall of half an interval counts as a check that hangs
+			for _, o := range several(t, target, 4) {
 				expectation{policy.Success, "200 from .*"}.check(t, o)
 			}
 			if got := conns.Load(); got < tc.conns || tc.conns == 1 && got > 1 {
