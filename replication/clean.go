@@ -37,7 +37,11 @@ func (r *run) clean(ctx context.Context, err error) error {
 }
 
 // abortUploads removes interrupted uploads, except for the newest of each object, which the next run continues.
+// It removes none while another program writes to the target: they can't be distinguished from the uploads of that program.
 func (r *run) abortUploads(ctx context.Context) error {
+	if r.foreign != nil {
+		return nil
+	}
 	uploads, err := r.to.Store.Uploads(ctx, r.to.Prefix)
 	uploads = slices.DeleteFunc(uploads, func(u store.Upload) bool {
 		return r.unfinished[u.Key].ID == u.ID

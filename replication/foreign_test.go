@@ -51,6 +51,11 @@ func TestWritesToTarget(t *testing.T) {
 			t.Fatal(err)
 		}
 
+		upload, err := target.Store.StartUpload(t.Context(), "copy/large", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+
 		want := map[string]string{"changed": "app", "created": "app", "edited": "app", "renamed": "one", "updated": "two"}
 		for _, full := range []bool{false, true} {
 			var r *run
@@ -64,6 +69,9 @@ func TestWritesToTarget(t *testing.T) {
 			if diff := cmp.Diff(&Kept{4, []string{"* changed", "- created", "* edited", "- renamed"}}, r.foreign); diff != "" {
 				t.Errorf("full %v: reported (-want +got):\n%s", full, diff)
 			}
+		}
+		if _, err := target.Store.Parts(t.Context(), upload); err != nil {
+			t.Errorf("the upload of the application was aborted: %v", err)
 		}
 		if err := pass(t, source, target, func(r *run) { r.discard = true }); err != nil {
 			t.Fatal(err)

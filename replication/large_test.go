@@ -112,7 +112,7 @@ func TestFailures(t *testing.T) {
 	source, target := Place{openDir(t, t.TempDir()), ""}, Place{openDir(t, t.TempDir()), ""}
 	storetest.Upload(t, source.Store, "big", make([]byte, 13<<20), 5<<20, 5<<20, 3<<20)
 	storetest.Put(t, source.Store, "x", "a file")
-	storetest.Put(t, target.Store, "x/y", "a folder of the same name")
+	putCopy(t, target.Store, "x/y", "a folder of the same name")
 	for _, key := range []string{"big", "big", "orphan"} {
 		if _, err := target.Store.StartUpload(t.Context(), key, nil); err != nil {
 			t.Fatal(err)
