@@ -514,7 +514,7 @@ func members4(t *testing.T, members map[policy.NodeID]Member) map[policy.NodeID]
 	for id, m := range members {
 		out[id] = m
 	}
-	out["n4"] = Member{Site: "s4", Address: loopback(t, nextNet.Load(), 4), PublicKey: keyOf(4).Public().(publicKey)}
+	out["n4"] = Member{Site: "s4", Address: loopback(t, nextNet.Load(), 3), PublicKey: keyOf(4).Public().(publicKey)} // messages from another host would be dropped
 	return out
 }
 
