@@ -154,7 +154,8 @@ func TestMessagesOfStrangersAreDropped(t *testing.T) {
 	udp, err := net.ListenUDP("udp", &net.UDPAddr{IP: stranger.AsSlice()})
 	must(t, err)
 	defer udp.Close()
-	a.sendDatagram(t, udp, datagram)
+	_, err = udp.WriteToUDPAddrPort(datagram, a.at) // the pings of sendDatagram would be counted too
+	must(t, err)
 	a.sendStream(t, stranger, frame)
 	testkit.Until(t, "two refused messages", func() bool { return a.victim.Stats().Refused == 2 })
 	if !a.logs.has("messages are dropped", "from=127.0.0.99", errStranger.Error()) || a.logs.has("packet refused") {
