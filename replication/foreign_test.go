@@ -104,7 +104,9 @@ func TestWriteOfSameSize(t *testing.T) {
 	}
 	f.remove(t, "here", "gone")
 	bucket.requests.Store(0)
-	err := pass(t, source, target, func(r *run) { r.dataset.Deletes, r.history.Checked = false, time.Now().Add(time.Minute) })
+	err := pass(t, source, target, func(r *run) {
+		r.dataset.Deletes, r.history.Adopted, r.history.Checked = false, true, time.Now().Add(time.Minute)
+	})
 	if n := bucket.requests.Load(); err != nil || n > 0 {
 		t.Errorf("found %v and %d requests for unchanged objects, want none", err, n)
 	}
@@ -179,7 +181,7 @@ func TestFailoverWithoutReverse(t *testing.T) {
 		if s := r.Status()[0]; s.ReverseCommand() != "pharos replication reverse photos --from here" {
 			t.Errorf("found the command %q", s.ReverseCommand())
 		}
-		expectKept(t, r, "here in sync {1 [* both]} {1 [- stray]}; cloud in sync none none")
+		expectKept(t, r, "here blocked {1 [* both]} {1 [- stray]}; cloud in sync none none")
 
 		order(t, r, func(o *Orders) { o.Run, o.Full, o.Accept, o.Discard = o.Run+1, false, false, true })
 		f.remove(t, "there", "c") // the former source has the originals of these
@@ -189,6 +191,22 @@ func TestFailoverWithoutReverse(t *testing.T) {
 			f.expect(t, name, "a=2 both=at there upload=2")
 		}
 		expectKept(t, r, "here in sync none none; cloud in sync none none")
+	})
+}
+
+// TestEarlierObjectsWithoutDeletes checks that runs which delete nothing do not turn an unknown object into a copy.
+func TestEarlierObjectsWithoutDeletes(t *testing.T) {
+	b, real := newBench(t), time.Now()
+	f := newFolders(t, b)
+	b.cfg.Datasets[0].Deletes = false
+	synctest.Test(t, func(t *testing.T) {
+		now(real.Add(time.Hour))
+		f.writeNow(t, "here", "a", "1")
+		f.writeNow(t, "there", "unknown", "1")
+		r, stop := b.node(t, "a")
+		defer stop()
+		time.Sleep(2 * twoRuns)
+		expectKept(t, r, "there in sync {1 [- unknown]} none; cloud in sync none none")
 	})
 }
 

@@ -26,8 +26,8 @@ func (r *run) protect(s *State, start time.Time) {
 	if r.direction.Since.IsZero() {
 		return
 	}
-	r.turned, r.first = true, s.CompleteTo.IsZero()
-	if r.first && s.KeepBefore.IsZero() {
+	r.turned, r.first = true, s.CompleteTo.IsZero() && s.KeepBefore.IsZero()
+	if r.first {
 		s.KeepBefore = start.Add(clockError)
 	}
 	r.keepBefore = s.KeepBefore
@@ -50,6 +50,11 @@ func (r *run) predates(p pair) bool {
 	return p.extra() || p.target.Modified.After(p.source.Modified)
 }
 
+// examined reports whether an earlier run has found that the target of a pair is a copy.
+func (r *run) examined(p pair) bool {
+	return r.history.Adopted && !r.predates(p) && p.target.Modified.Before(r.history.Checked)
+}
+
 // keep notes for the operator that the target of a pair is neither overwritten nor deleted. If the operator has ordered
 // that, it notes the change instead.
 func (r *run) keep(p pair) error {
@@ -65,7 +70,9 @@ func (r *run) keep(p pair) error {
 	old := p.target.Modified.Before(latest(r.history.Since, r.direction.Since))
 	r.keptOld = r.keptOld || old
 	if r.predates(p) || p.target.Modified.Before(r.keepBefore) || old && p.extra() {
-		r.kept = r.kept.add(p)
+		if r.kept = r.kept.add(p); !p.extra() && !r.predates(p) {
+			r.conflicts++ // the copy lacks a newer version
+		}
 		return nil
 	}
 	if r.foreign = r.foreign.add(p); !p.extra() {

@@ -266,8 +266,8 @@ func (r *run) scan(ctx context.Context) iter.Seq2[pair, error] {
 				comparing++
 			}
 			switch {
-			case p.extra() && !r.dataset.Deletes && !r.predates(p) && p.target.Modified.Before(r.history.Checked):
-				continue // an earlier run has examined it
+			case p.extra() && !r.dataset.Deletes && r.examined(p):
+				continue
 			case p.extra():
 			case verifies || p.missing() || !same(p.source, p.target) || r.recent(p):
 				r.progress.find(p.source, verifies || p.missing())
