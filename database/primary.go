@@ -18,7 +18,7 @@ type Writer struct {
 // observation is the answer of one member to the question whether it accepts writes.
 type observation struct {
 	Writer
-	writable bool // it is no replica, and neither read-only nor fenced
+	writable bool // it does not replicate, and is neither read-only nor fenced
 	// serverID and sourceID are the server_id of a MariaDB server, and that of the server from which it receives changes.
 	serverID, sourceID string
 	err                error
@@ -39,7 +39,9 @@ func observeMariaDB(ctx context.Context, s session) (observation, error) {
 		return observation{}, err
 	}
 	r, err := one(s.query(ctx, "SELECT @@read_only AS fenced, @@server_id AS server, concat_ws(' ', @@server_id, @@hostname, @@datadir) AS id"))
-	o := observation{Writer: Writer{ID: r["id"]}, writable: len(sources) == 0 && r["fenced"] == "0", serverID: r["server"]}
+	// A promotion by hand may omit RESET SLAVE ALL.
+	replicates := slices.ContainsFunc(sources, func(s row) bool { return s["Slave_IO_Running"] != "No" || s["Slave_SQL_Running"] != "No" })
+	o := observation{Writer: Writer{ID: r["id"]}, writable: !replicates && r["fenced"] == "0", serverID: r["server"]}
 	if len(sources) > 0 && sources[0]["Slave_IO_Running"] == "Yes" {
 		o.sourceID = sources[0]["Master_Server_Id"]
 	}

@@ -79,7 +79,7 @@ func TestBackupFollowsMariaDBPrimary(t *testing.T) {
 	b.sql(rows)
 	expect("20")
 
-	a.sql("SET GLOBAL read_only = 0")
+	a.sql("CHANGE MASTER TO MASTER_HOST = '127.0.0.1'; SET GLOBAL read_only = 0") // like a promotion without RESET SLAVE ALL
 	n.failsWith("both accept writes")
 	b.sql("SET GLOBAL read_only = 1")
 	a.sql(rows + ";" + rows)
