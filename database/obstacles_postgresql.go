@@ -25,7 +25,9 @@ FROM ` + pgSessions + ` s WHERE protected AND NOT pg_is_in_recovery() GROUP BY u
 UNION ALL
 SELECT format('%s sessions of %s use database postgres, which a fence leaves open: move the data to another database', count(*), usename)
 FROM pg_stat_activity WHERE datname = 'postgres' AND backend_type = 'client backend' AND NOT pg_is_in_recovery()
-  AND usename <> current_user AND NOT pg_has_role(usesysid, 'pg_read_all_stats', 'usage') GROUP BY usename -- others are administrators and monitoring
+  AND usename <> current_user AND NOT pg_has_role(usesysid, 'pg_read_all_stats', 'usage') -- administrators and monitoring
+  AND usesysid NOT IN (SELECT oid FROM pg_roles WHERE rolreplication) -- backups and rebuilds
+  GROUP BY usename
 UNION ALL
 SELECT format('%s controls this server and would undo a fence: this is not supported yet', application_name)
 FROM pg_stat_activity WHERE application_name ~* '^(patroni|repmgr|pg_auto_failover)' GROUP BY application_name
