@@ -382,7 +382,9 @@ func TestEndangered(t *testing.T) {
 		"this run ends in time":             {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: Amount{Left: 9 * 60}}, false},
 		"this run ends too late":            {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: Amount{Left: 11 * 60}}, true},
 		"this run began, as long as before": {State{Condition: Copying, CompleteTo: at(-20), Started: now, Took: 11 * 60}, true},
+		"the rate of the first seconds":     {State{Condition: Copying, CompleteTo: at(-20), Started: now.Add(-2 * time.Second), Amount: Amount{Left: 11 * 60}}, false},
 		"missed already":                    {State{Condition: Copying, CompleteTo: at(-31), Started: now, Took: 11 * 60}, false},
+		"the log of a database is stored":   {State{Condition: InSync, CompleteTo: now, Base: at(-60), Next: at(23 * 60)}, false},
 		"nothing is known":                  {State{Condition: Waiting}, false},
 	} {
 		if got := (Status{Goal: 30 * 60, State: tt.state}).Endangered(now); got != tt.want {

@@ -209,9 +209,14 @@ func (s Status) Missed(now time.Time) bool {
 }
 
 // Endangered reports whether the goal will be missed before the current or the next run ends, at the current rate.
+// The log of a database is stored all the time, so its RPO does not depend on the next run.
 func (s Status) Endangered(now time.Time) bool {
-	return !s.Missed(now) && s.Missed(s.end(now))
+	return s.Base.IsZero() && !s.Missed(now) && s.Missed(s.end(now))
 }
+
+// steadyAfter is the time after which the rate of a run predicts its end. Before, the listing and the
+// first connections dominate it.
+const steadyAfter = 15 * time.Second
 
 // end returns when the current or the next run will probably end.
 func (s Status) end(now time.Time) time.Time {
@@ -219,7 +224,7 @@ func (s Status) end(now time.Time) time.Time {
 	switch {
 	case s.Condition != Copying:
 		return s.Next.Add(took)
-	case s.Left > 0:
+	case s.Left > 0 && now.Sub(s.Started) >= steadyAfter:
 		end := now.Add(time.Duration(s.Left) * time.Second)
 		if s.Until.IsZero() || end.Before(s.Until) {
 			return end
