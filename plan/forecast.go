@@ -124,19 +124,28 @@ func (r *Runner) checkPlans(ctx context.Context) {
 }
 
 // checkPlan returns the dry run of the next planned run. While a site is lost there is none, because that
-// is an alarm already.
+// is an alarm already. There is none during a run either: its obstacles would outlast the run.
 func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 	status, err := r.cluster.State(ctx)
 	if err != nil || slices.ContainsFunc(status.Sites, func(s policy.SiteStatus) bool { return siteLost(status, s.Site) }) {
 		return Forecast{}, err
 	}
-	kind := Switchover
+	began, kind := time.Now(), Switchover
 	x := r.execution(p, &Run{To: p.To}, false, r.log)
 	defer x.members.close()
 	if x.members.inspect(ctx) == nil && (checkStep{execution: x}).arrived(ctx, status) {
 		kind = Failback
 	}
-	return r.DryRun(ctx, Request{Plan: p.Name, Kind: kind, Author: "machine", Reason: "regular check"})
+	f, err := r.DryRun(ctx, Request{Plan: p.Name, Kind: kind, Author: "machine", Reason: "regular check"})
+	if err != nil {
+		return f, err
+	}
+	all, err := readRecords(ctx, r.cluster)
+	overlaps := func(run Run) bool { return !run.State.Final() || run.Ended.After(began) }
+	if slices.ContainsFunc(all.runs, func(run Run) bool { return overlaps(run) && p.shares(r.config().find(run.Plan)) }) {
+		return Forecast{}, err
+	}
+	return f, err
 }
 
 // abandoned reports whether the owner of a run is unreachable, and no other node continues the run.

@@ -10,7 +10,8 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// TestDryRunDuringRun checks that a dry run shows the run which would reject the next one.
+// TestDryRunDuringRun checks that a dry run shows the run which would reject the next one, and that the
+// regular check keeps no such obstacle.
 func TestDryRunDuringRun(t *testing.T) {
 	current := entry(t, policy.KindRun, Run{ID: "p-1", Request: Request{Plan: "p", Kind: Switchover}, To: "remote", State: Running, Step: StepSync})
 	cluster := Cluster{
@@ -24,5 +25,8 @@ func TestDryRunDuringRun(t *testing.T) {
 	f, err := r.DryRun(t.Context(), Request{Plan: "p", Kind: Switchover})
 	if want := "switchover p-1 is running in step sync: see pharos plan status p-1"; err != nil || !slices.Contains(f.Obstacles, want) {
 		t.Errorf("found the obstacles %q, %v, expected %q", f.Obstacles, err, want)
+	}
+	if f, err := r.checkPlan(t.Context(), plan); err != nil || len(f.Obstacles) > 0 {
+		t.Errorf("regular check: found the obstacles %q, %v, expected none", f.Obstacles, err)
 	}
 }
