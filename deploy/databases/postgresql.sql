@@ -9,7 +9,7 @@ GRANT ALTER SYSTEM ON PARAMETER primary_conninfo, primary_slot_name, synchronous
 -- Repeat this for the owner of each database. If that is a superuser, use ALTER DATABASE shop OWNER TO pharos_admin.
 GRANT shop TO pharos_admin;
 
--- rebuild-member: copies data from the new primary to the former one. All members can also use this role for replication.
+-- rebuild-postgresql: copies data from the new primary to the former one. All members can also use this role for replication.
 CREATE ROLE replicator LOGIN REPLICATION PASSWORD 'change-me';
 GRANT pg_checkpoint TO replicator;
 GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean),

@@ -96,7 +96,7 @@ databases:
     engine: postgresql
     rpo: 5s
     synchronous: true
-    rebuild: [/usr/bin/ssh, "db.{site}", rebuild-member]
+    rebuild: [/usr/bin/ssh, "db.{site}", rebuild-postgresql]
     members:
       - {site: city-a, dsn_file: orders-a.dsn, admin_dsn_file: orders-a-admin.dsn, backup_dsn_file: orders-a-backup.dsn}
       - {site: remote, dsn_file: orders-r.dsn, admin_dsn_file: orders-r-admin.dsn}
