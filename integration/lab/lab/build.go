@@ -89,6 +89,9 @@ func (l *Lab) buildSite(spec SiteSpec) {
 	l.must(s.router.Forward())
 	l.must(s.router.AddAddress("lo", spec.router()))
 	s.buildUplink()
+	if l.topology.Bare {
+		return
+	}
 	s.buildBalancers()
 	s.buildClients()
 	s.buildNodes()
@@ -100,7 +103,7 @@ func host32(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) 
 
 func (s *Site) buildUplink() {
 	inside := neighbour{host.End{Host: s.router, Device: deviceUplink}, s.spec.router()}
-	outside := neighbour{host.End{Host: s.lab.internet, Device: fmt.Sprintf("site%d", s.spec.Number)}, s.spec.outside()}
+	outside := neighbour{host.End{Host: s.lab.internet, Device: s.spec.uplinkDevice()}, s.spec.outside()}
 	s.uplink = &Link{lab: s.lab, name: "uplink of " + s.Name(), wire: "uplink/" + s.Name(), ends: [2]string{s.Name(), ""}}
 	s.lab.wire(s.uplink.wire, inside, outside, Impairment{})
 	s.lab.must(s.lab.internet.AddAddress(outside.Device, outside.address))

@@ -46,6 +46,8 @@ type Lab struct {
 	links []*Link
 	nodes []*Node
 	cores []*cores.Router
+
+	machines []*Machine
 }
 
 // New brings up a lab that is taken away when the test ends.
@@ -63,6 +65,9 @@ func New(t TB, topology Topology) *Lab {
 	l.startKeeper()
 	l.build()
 	l.startEmulator()
+	if topology.Bare {
+		return l
+	}
 	l.startCores()
 	for _, s := range l.sites {
 		l.must(s.healBalancers())
@@ -106,6 +111,9 @@ func (l *Lab) close() error {
 	}
 	for _, r := range l.cores {
 		errs = append(errs, r.Kill())
+	}
+	for _, m := range l.machines {
+		errs = append(errs, m.init.end())
 	}
 	if l.wan != nil {
 		errs = append(errs, l.wan.Close())

@@ -25,6 +25,7 @@ const (
 	partBalancer = "balancer" // NAME ADDRESS
 	partKeeper   = "keeper"   // FOLDER
 	partDisk     = "disk"     // FOLDER SIZE
+	partMachine  = "machine"  // NAME FOLDER
 
 	partsLog = "parts.log"
 
@@ -58,6 +59,8 @@ func runPart(part string, args []string) error {
 		return keep(args[0])
 	case part == partDisk && len(args) == 2:
 		return runDisk(args[0], args[1])
+	case part == partMachine && len(args) == 2:
+		return runMachine(args[0], args[1])
 	}
 	return fmt.Errorf("no such part, or other arguments than these: %q", args)
 }
@@ -92,8 +95,11 @@ func (l *Lab) startPart(h *host.Host, name string, args ...string) (*part, error
 		return nil, err
 	}
 	cmd.Stderr = log
-	if name == partDisk {
+	switch name {
+	case partDisk:
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS}
+	case partMachine:
+		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC | syscall.CLONE_NEWUTS}
 	}
 	p := &part{log: log}
 	var out io.ReadCloser

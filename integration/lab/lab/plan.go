@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"fmt"
 	"net/netip"
 	"strings"
 )
@@ -33,6 +34,9 @@ func (s SiteSpec) balancers() netip.Prefix     { return netip.PrefixFrom(at(s.Nu
 func (s SiteSpec) clients() netip.Addr         { return at(s.Number, 9, 1) }
 func (s SiteSpec) nodeAccess(i int) netip.Addr { return at(s.Number, 10, 5+i) }
 func (s SiteSpec) outside() netip.Addr         { return netip.AddrFrom4([4]byte{192, 0, 2, byte(s.Number)}) }
+
+// uplinkDevice is the end of the site's uplink in the Internet.
+func (s SiteSpec) uplinkDevice() string { return fmt.Sprintf("site%d", s.Number) }
 
 // linkEnd is the address of one end of the i-th link, in the network of the
 // links themselves.

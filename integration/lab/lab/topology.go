@@ -19,6 +19,7 @@ type Topology struct {
 	Seed    uint64   // of its chances
 	Reroute bool     // traffic goes the other way round while a link is cut
 	Cores   bool     // core routers, to which the nodes of production sites announce VIPs over BGP
+	Bare    bool     // only the network, without nodes and programs: the test adds machines
 
 	Solo   bool   // every node knows itself alone, not the others
 	Silent bool   // no node is started; tests start them
