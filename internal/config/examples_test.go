@@ -1,6 +1,8 @@
 package config
 
 import (
+	"errors"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -15,6 +17,11 @@ func TestExamples(t *testing.T) {
 	}
 	for _, path := range paths {
 		t.Run(filepath.Base(filepath.Dir(path)), func(t *testing.T) {
+			dir := t.TempDir() // the password for BGP is not in the repository
+			if err := errors.Join(os.CopyFS(dir, os.DirFS(filepath.Dir(path))), os.WriteFile(filepath.Join(dir, "bgp.key"), []byte("secret"), 0o600)); err != nil {
+				t.Fatal(err)
+			}
+			path := filepath.Join(dir, "pharos.yaml")
 			first := load(t, path, Options{Getenv: noEnv})
 			for _, node := range first.Nodes {
 				s := load(t, path, Options{Node: string(node.Name), Getenv: noEnv})

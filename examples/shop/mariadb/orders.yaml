@@ -1,0 +1,10 @@
+databases:
+  orders:
+    engine: mariadb
+    rpo: 5s
+    synchronous: true             # inside the city
+    rebuild: [/usr/bin/ssh, "db.{site}", rebuild-mariadb]
+    members:
+      - {site: city-a, dsn_file: orders-1.dsn, admin_dsn_file: orders-1-admin.dsn, backup_dsn_file: orders-1-backup.dsn}
+      - {site: city-b, dsn_file: orders-2.dsn, admin_dsn_file: orders-2-admin.dsn, backup_dsn_file: orders-2-backup.dsn}
+      - {site: remote, dsn_file: orders-9.dsn, admin_dsn_file: orders-9-admin.dsn, backup_dsn_file: orders-9-backup.dsn}
