@@ -7,6 +7,7 @@ FUZZTIME ?= 20000x
 KILLS    ?= 200
 RELOADS  ?= 500
 SCHEDULES ?= 200000
+ENGINE   ?= postgresql
 LDFLAGS  := -s -w -X main.version=$(VERSION)
 PEERS    := integration/peers
 
@@ -14,13 +15,16 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build quick test setup lint comments unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
+.PHONY: run build shop shop-program soak-shop quick test setup lint comments unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
 
 run: build
 	./bin/pharos demo
 
 build:
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/pharos ./cmd/pharos
+
+shop-program:
+	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w' -o bin/shop ./examples/shop/app
 
 setup:
 	$(PEERS)/install --lab $(PEERS)/packages.txt $(PEERS)/packages-lab.txt
@@ -79,10 +83,11 @@ unit-plain:
 	$(TEST) -timeout 10m -run Alloc ./dnsserver
 
 # Tests with database servers or a browser keep the processors busy, so these packages run one after the other. All others
-# mostly wait, and run beside them.
+# mostly wait, and run beside them. The shop runs alone: its judge must not see the load of other tests.
 BUSY := ./integration/databases ./integration/recovery ./integration/dashboard
 integration: build
 	@$(MAKE) $(BOTH) integration-busy integration-waiting
+	$(TEST) -timeout 15m -count=1 ./integration/shop/...
 
 integration-busy:
 	$(TEST) -p 1 -parallel 4 -timeout 15m -count=1 $(BUSY)
@@ -110,6 +115,10 @@ fuzz:
 lab: build
 	$(PEERS)/install --lab $(PEERS)/packages-lab.txt
 	$(GO) run ./integration/lab
+
+# examples/shop on this machine, with a customer and a prompt (docs/shop.md). As root.
+shop: setup build
+	$(GO) run ./integration/shop -engine $(ENGINE)
 
 # How exactly the emulator of the lab's lines holds 2 ms.
 lab-accuracy: build
@@ -188,8 +197,12 @@ soak-recovery: build
 	PHAROS_KILLS=20 PHAROS_RESTORES=20 $(TEST) -run TestPointInTime -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_KILLS=20 PHAROS_OUTAGES=5 PHAROS_OUTAGE_SECONDS=60 $(TEST) -run TestOnlyTheStoreIsLeft -count=1 -timeout 0 -v ./integration/recovery
 
+# All fixed nights of the shop with both engines, and 20 random ones from PHAROS_SEED (1) on: 35 minutes.
+soak-shop: setup build
+	PHAROS_ALL_NIGHTS=1 PHAROS_NIGHTS=20 $(TEST) -count=1 -timeout 0 -v ./integration/shop
+
 # The long forms of the tests, one after the other: hours.
-soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-replication soak-bgp soak-dashboard soak-plans soak-recovery
+soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-replication soak-bgp soak-dashboard soak-plans soak-recovery soak-shop
 
 # The stories of integration/stories, also those in long, with holds of a minute and losses of five.
 # PHAROS_SEED=N repeats a run's losses.

@@ -69,6 +69,10 @@ var mayImport = map[string][]string{
 
 	"integration/simulation": {"policy", "policy/decide", "cluster", "internal/engine", "internal/summary"},
 
+	"examples/shop/app":      {},
+	"integration/shop":       {"recovery", "replication", "internal/alert", "internal/api", "internal/summary", "integration/lab/lab", "integration/testkit", "integration/shop/judge"},
+	"integration/shop/judge": {"plan", "database", "probe/lag", "replication", "internal/alert", "internal/summary"},
+
 	"integration/lab":       {"integration/lab/lab"},
 	"integration/lab/wan":   {},
 	"integration/lab/host":  {},
@@ -93,6 +97,7 @@ var testsMayImport = map[string][]string{
 	"integration/faults":    {"integration/soak", "policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
 	"integration/stories":   {"integration/soak", "integration/lab/lab", "integration/lab/wan"},
 
+	"integration/shop":       {"plan", "integration/soak"},
 	"integration/simulation": {"integration/soak"},
 
 	"integration/databases": {"integration/soak", "database", "probe/lag", "integration/lab/host", "integration/lab/wan"},

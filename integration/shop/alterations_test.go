@@ -1,0 +1,115 @@
+package main
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/shop/judge"
+	"github.com/scloudstack/pharos/internal/summary"
+	"github.com/scloudstack/pharos/plan"
+)
+
+// alterations prove that the judge can fail. Each changes one statement in the record of a real night.
+var alterations = []struct {
+	night, text string
+	rule        judge.Rule
+	alter       func(r *judge.Record)
+}{
+	{"both-cities-lost", "the shop is always up", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Title = "shop is up" })},
+	{"both-cities-lost", "no alarm is critical", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Level = summary.Warning })},
+	{"both-cities-lost", "the webhook received nothing", judge.UpInOutage, func(r *judge.Record) { r.Notifications = nil }},
+
+	{"quiet", "a file left the complete copy", judge.LossCopy, func(r *judge.Record) {
+		for i := range r.Files["remote"].Inspections {
+			r.Files["remote"].Inspections[i].Gone = []int{r.Orders[0].ID}
+		}
+	}},
+	{"quiet", "the copies are always complete", judge.LossCopy, eachView(func(v *judge.View) {
+		for i := range v.Datasets {
+			v.Datasets[i].CompleteTo = v.Asked
+		}
+	})},
+	{"dwdm-cut-mariadb", "the replica at city-b has no lag", judge.LossLag, eachView(func(v *judge.View) { v.Databases[0].Members[1].Applied = new(0.0) })},
+
+	{"quiet", "a restore failed", judge.RestoreFailed, func(r *judge.Record) { r.Restores[0].Error = "exit status 1" }},
+	{"quiet", "a later time was restored", judge.RestoreContent, shiftRestore(4 * time.Second)},
+	{"quiet", "an earlier time was restored", judge.RestoreContent, shiftRestore(-4 * time.Second)},
+
+	{"switchover", "the fence began earlier", judge.EvidenceServers, inStep(plan.StepFence, func(s *plan.StepRecord) { s.Ended = s.Started.Add(-5 * time.Second) })},
+	{"switchover", "the nodes answer with another site", judge.EvidenceDNS, inStep(plan.StepRedirect, func(s *plan.StepRecord) {
+		s.Evidence = strings.Replace(s.Evidence, "with remote", "with city-b", 1)
+	})},
+	{"both-cities-lost", "the outage began with the redirection", judge.EvidenceOutage, func(r *judge.Record) {
+		r.Runs[0].Outage.Failed = r.Runs[0].Moved
+	}},
+
+	{"both-cities-lost", "a suggested command failed", judge.CommandFailed, func(r *judge.Record) {
+		r.Commands[slices.IndexFunc(r.Commands, func(c judge.Command) bool { return strings.Contains(c.Text, "pharos failback") })].Exit = 1
+	}},
+	{"both-cities-lost", "a suggested command caused the outage", judge.CommandWorse, func(r *judge.Record) {
+		off := r.Steps[0].At
+		r.Steps, r.Commands[0].Period = nil, judge.Period{From: off.Add(-3 * time.Second), To: off.Add(3 * time.Second)}
+	}},
+
+	{"quiet", "a row is gone", judge.SilentRow, func(r *judge.Record) { r.Morning.Rows = without(r.Morning.Rows, r.Orders[0].ID) }},
+	{"quiet", "a file is gone", judge.SilentFile, func(r *judge.Record) { r.Morning.Files = without(r.Morning.Files, r.Orders[0].ID) }},
+	{"quiet", "a replica acknowledged an order", judge.SilentWriters, func(r *judge.Record) { r.Orders[0].Row = "city-b" }},
+	{"quiet", "a node showed an alarm", judge.SilentAlarm, func(r *judge.Record) {
+		i := slices.IndexFunc(r.Views, func(v judge.View) bool { return v.Asked.After(r.Healthy[0].From) })
+		r.Views[i].Summary.Problems = []summary.Problem{{Key: "quorum"}}
+	}},
+}
+
+// testAlterations expects a new violation after each alteration of a night.
+func testAlterations(t *testing.T, night string, record *judge.Record) {
+	t.Helper()
+	text, err := json.Marshal(record)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before := record.Violations()
+	for _, a := range alterations {
+		if !strings.HasPrefix(night, a.night) {
+			continue
+		}
+		var altered judge.Record
+		if err := json.Unmarshal(text, &altered); err != nil {
+			t.Fatal(err)
+		}
+		a.alter(&altered)
+		if !slices.ContainsFunc(altered.Violations(), func(v judge.Violation) bool {
+			return v.Rule == a.rule && !slices.ContainsFunc(before, func(b judge.Violation) bool { return b.String() == v.String() })
+		}) {
+			t.Errorf("%s: found no new violation of %s", a.text, a.rule)
+		}
+	}
+}
+
+func eachView(alter func(*judge.View)) func(*judge.Record) {
+	return func(r *judge.Record) {
+		for i := range r.Views {
+			alter(&r.Views[i])
+		}
+	}
+}
+
+func shiftRestore(d time.Duration) func(*judge.Record) {
+	return func(r *judge.Record) {
+		r.Restores[0].Period = judge.Period{From: r.Restores[0].From.Add(d), To: r.Restores[0].To.Add(d)}
+	}
+}
+
+// inStep alters a step of the first run.
+func inStep(step plan.Step, alter func(*plan.StepRecord)) func(*judge.Record) {
+	return func(r *judge.Record) {
+		steps := r.Runs[0].Steps
+		alter(&steps[slices.IndexFunc(steps, func(s plan.StepRecord) bool { return s.Step == step })])
+	}
+}
+
+func without(orders []int, id int) []int {
+	return slices.DeleteFunc(orders, func(other int) bool { return other == id })
+}

@@ -1,0 +1,318 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/testkit"
+)
+
+// deployment is examples/shop in the lab.
+type deployment struct {
+	t        lab.TB
+	engine   engine
+	lab      *lab.Lab
+	sites    []*site
+	internet *lab.Machine // of the customer, the resolver and the receiver of alarms
+	readme   string
+}
+
+// site has the machines of one data center.
+type site struct {
+	name, node, store string
+	number            int
+	address           netip.Addr   // of the shop
+	edge, database    *lab.Machine // see examples/shop/README.md
+	router            *lab.Machine // nil at remote
+}
+
+// webhook is the address in the configuration of the example.
+var webhook = netip.MustParseAddrPort("192.0.2.100:8080")
+
+// deploy builds the network and the machines, and sets the shop up as its README says.
+func deploy(t lab.TB, e engine, seed uint64) *deployment {
+	t.Helper()
+	topology := lab.Default()
+	topology.Bare, topology.Cores, topology.Seed = true, true, seed
+	topology.Links[0].To.Delay = 150 * time.Microsecond // 30 km of fiber
+	d := &deployment{t: t, engine: e, lab: lab.New(t, topology), readme: document(t, "examples/shop/README.md")}
+	for _, spec := range topology.Sites {
+		d.addSite(spec)
+	}
+	d.internet = d.lab.AddInternetMachine("internet", webhook.Addr())
+	t.Cleanup(d.printLogs)
+	d.copyRepository()
+	d.must(d.step(d.internet, nil, "secrets"))
+	d.must(parallel(d.installDatabases, d.installEdges, d.installResolver))
+	d.must(d.forSites(d.sites, func(s *site) error { return d.step(s.edge, s, "node") }))
+	d.awaitNodes(d.sites...)
+	return d
+}
+
+func (d *deployment) addSite(spec lab.SiteSpec) {
+	at, node := d.lab.Site(spec.Name), spec.Nodes[0].Name
+	letter := node[len("edge-") : len(node)-1]
+	s := &site{name: spec.Name, node: node, store: "files-" + letter, number: spec.Number, address: netip.MustParseAddr(spec.Public)}
+	s.edge, s.database = at.AddMachine(node, 5), at.AddMachine("db-"+letter, 20)
+	if spec.Role == "production" {
+		s.router = at.AddCoreMachine("core-" + letter)
+		at.Publish(s.address, s.router)
+	} else {
+		at.Publish(s.address, s.edge)
+	}
+	d.sites = append(d.sites, s)
+}
+
+// site returns the site with a name, or that of a node.
+func (d *deployment) site(name string) (*site, error) {
+	for _, s := range d.sites {
+		if s.name == name || s.node == name {
+			return s, nil
+		}
+	}
+	return nil, fmt.Errorf("found %q, expected city-a, city-b or remote", name)
+}
+
+func (s *site) machines() []*lab.Machine {
+	if s.router == nil {
+		return []*lab.Machine{s.edge, s.database}
+	}
+	return []*lab.Machine{s.edge, s.database, s.router}
+}
+
+func (s *site) socket() string { return testkit.Socket(s.edge.Path("/var/lib/pharos")) }
+
+func (d *deployment) awaitNodes(sites ...*site) {
+	d.t.Helper()
+	for _, s := range sites {
+		testkit.Eventually(d.t, func() error { return testkit.Ready(s.socket()) })
+	}
+}
+
+// buildShop builds the program of the shop once, and returns its path.
+var buildShop = sync.OnceValues(func() (string, error) {
+	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
+	if err != nil {
+		return "", err
+	}
+	build := exec.Command("make", "shop-program")
+	build.Dir = string(bytes.TrimSpace(out))
+	if out, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("%s: %w\n%s", build, err, out)
+	}
+	return filepath.Join(build.Dir, "bin", "shop"), nil
+})
+
+// copyRepository copies the example and the programs to the folder of the lab, which all machines share.
+func (d *deployment) copyRepository() {
+	d.t.Helper()
+	shop, err := buildShop()
+	d.must(err)
+	copier := exec.Command("sh", "-ec", `
+		mkdir -m 755 bin examples
+		cp -R "$1/deploy" . && cp -R "$1/examples/shop" examples/ && chmod -R a+rX deploy examples
+		install "$1/integration/shop/systemctl" bin/
+		share() { ln "$1" "bin/$2" || install "$1" "bin/$2"; } # all labs then use the same pages of memory
+		share "$("$1/integration/peers/versitygw" --which)" versitygw; share "$2" shop; share "$3" pharos`, "sh", testkit.Path(d.t, "."), shop, testkit.Program(d.t))
+	copier.Dir = d.lab.Dir()
+	if out, err := copier.CombinedOutput(); err != nil {
+		d.t.Fatalf("copy the repository: %v\n%s", err, out)
+	}
+	all := []*lab.Machine{d.internet}
+	for _, s := range d.sites {
+		all = append(all, s.machines()...)
+	}
+	for _, m := range all {
+		_, err := run(m, `ln -s `+d.lab.Dir()+`/bin/* /usr/local/bin/
+			rm -f /etc/hosts /etc/resolv.conf; echo "127.0.0.1 localhost $HOSTNAME" >/etc/hosts`)
+		d.must(err)
+	}
+}
+
+// installDatabases sets up the primary and its replicas.
+func (d *deployment) installDatabases() error {
+	primary, replicas := d.sites[:1], d.sites[1:]
+	err := d.forSites(d.sites, func(s *site) error {
+		_, err := run(s.database, "mount -t tmpfs -o mode=755 disk /var/lib; systemctl start ssh\n"+d.engine.install)
+		return err
+	})
+	for _, step := range []struct {
+		name string
+		at   []*site
+	}{{"host", d.sites}, {"primary", primary}, {"replica", replicas}, {"synchronous", primary}} {
+		if err != nil {
+			return err
+		}
+		err = d.forSites(step.at, func(s *site) error { return d.step(s.database, s, d.engine.name+" "+step.name) })
+	}
+	return err
+}
+
+// installEdges sets up the core routers and the applications, and enters the keys of the nodes into
+// the configuration.
+func (d *deployment) installEdges() error {
+	file := filepath.Join(d.lab.Dir(), "examples/shop/pharos.yaml")
+	config, err := os.ReadFile(file)
+	for _, s := range d.sites {
+		if err == nil && s.router != nil {
+			err = d.step(s.router, s, "router")
+		}
+		if err != nil {
+			return err
+		}
+		var key string
+		key, err = d.installEdge(s)
+		config = regexp.MustCompile(`(`+s.node+`: .*public_key: ")[^"]*`).ReplaceAll(config, []byte("${1}"+key))
+	}
+	return errors.Join(err, os.WriteFile(file, config, 0o644))
+}
+
+// installEdge installs Pharos as docs/operations.md says, and the application. It returns the node's
+// public key. The node and the store each have a disk of their own.
+func (d *deployment) installEdge(s *site) (key string, err error) {
+	_, err = run(s.edge, `
+		id pharos || useradd --system --user-group --home-dir /var/lib/pharos --shell /usr/sbin/nologin pharos
+		mkdir -p /var/lib/pharos /etc/pharos
+		mount -t tmpfs -o mode=750,uid=pharos,gid=pharos disk /var/lib/pharos
+		mount -t tmpfs -o mode=755 disk /srv
+		install -m 644 `+d.lab.Dir()+`/deploy/pharos.service /etc/systemd/system/`)
+	if err == nil && unix.Setxattr(s.edge.Path("/srv"), "user.test", nil, 0) != nil { // tmpfs before Linux 6.6
+		_, err = run(s.edge, `install -d -m 777 /srv/metadata; sed -i '1a export VGW_META_SIDECAR=/srv/metadata' --follow-symlinks /usr/local/bin/systemctl`)
+	}
+	if err == nil {
+		err = d.step(s.edge, s, "application")
+	}
+	if err != nil {
+		return "", err
+	}
+	out, err := run(s.edge, d.script(s, "key"))
+	return regexp.MustCompile(`ed25519:\S+`).FindString(out), err
+}
+
+// installResolver starts Unbound, to which shop.example is delegated.
+func (d *deployment) installResolver() error {
+	config := `server:
+  interface: 127.0.0.1
+  module-config: iterator
+  do-ip6: no
+  use-syslog: no
+  username: ""
+  chroot: ""
+stub-zone:
+  name: shop.example
+`
+	for _, s := range d.sites {
+		config += fmt.Sprintf("  stub-addr: %s\n", s.edge.Address)
+	}
+	if err := os.WriteFile(d.internet.Path("/etc/unbound/unbound.conf"), []byte(config), 0o644); err != nil {
+		return err
+	}
+	_, err := run(d.internet, "systemctl start unbound")
+	return err
+}
+
+// script returns a step of the README, with the variables of a site. The site may be nil.
+func (d *deployment) script(s *site, step string) string {
+	variables := "ENGINE=" + d.engine.name
+	if s != nil {
+		variables += fmt.Sprintf(" SITE=%s N=%d NODE=%s", s.name, s.number, s.node)
+	}
+	return fmt.Sprintf("cd %s/examples/shop; %s\n%s", d.lab.Dir(), variables, codeBlock(d.readme, "step: "+step))
+}
+
+// step runs a step of the README.
+func (d *deployment) step(m *lab.Machine, s *site, name string) error {
+	_, err := run(m, d.script(s, name))
+	return err
+}
+
+// codeBlock returns the block of code below a comment in a document. If there is none, it returns a
+// script that fails.
+func codeBlock(document, comment string) string {
+	m := regexp.MustCompile("(?s)<!-- " + regexp.QuoteMeta(comment) + " -->\n```[a-z]*\n(.*?)```").FindStringSubmatch(document)
+	if m == nil {
+		return fmt.Sprintf("echo 'the document has no block %s'; false", comment)
+	}
+	return m[1]
+}
+
+// document returns a file of the repository.
+func document(t lab.TB, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(testkit.Path(t, name))
+	if err != nil {
+		t.Fatalf("%v", err)
+	}
+	return string(text)
+}
+
+// run runs a script on a machine, and returns its standard output.
+func run(m *lab.Machine, script string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.Timeout)
+	defer cancel()
+	var stdout, stderr strings.Builder
+	cmd := m.Command(ctx, script)
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	if err := cmd.Run(); err != nil {
+		return stdout.String(), fmt.Errorf("%s: %w: %s%s\nin: %s", m.Name(), err, &stdout, &stderr, strings.TrimSpace(script))
+	}
+	return stdout.String(), nil
+}
+
+// forSites calls a function for some sites at the same time.
+func (d *deployment) forSites(sites []*site, do func(*site) error) error {
+	var all errgroup.Group
+	for _, s := range sites {
+		all.Go(func() error { return do(s) })
+	}
+	return all.Wait()
+}
+
+// parallel calls some functions at the same time.
+func parallel(functions ...func() error) error {
+	var all errgroup.Group
+	for _, f := range functions {
+		all.Go(f)
+	}
+	return all.Wait()
+}
+
+func (d *deployment) must(err error) {
+	d.t.Helper()
+	if err != nil {
+		d.t.Fatalf("%v", err)
+	}
+}
+
+// logs returns the logs of the nodes and the database servers, by name.
+func (d *deployment) logs() map[string]testkit.Log {
+	all := map[string]testkit.Log{}
+	for _, s := range d.sites {
+		all[s.node] = testkit.Log(s.edge.Path("/var/log/pharos.log"))
+		all[s.store] = testkit.Log(s.edge.Path("/var/log/versitygw.log"))
+		all[s.database.Name()] = testkit.Log(s.database.Path(d.engine.log))
+	}
+	return all
+}
+
+func (d *deployment) printLogs() {
+	if d.t.Failed() {
+		for name, log := range d.logs() {
+			log.Print(d.t, name)
+		}
+	}
+}

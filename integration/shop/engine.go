@@ -1,0 +1,79 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"net"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+)
+
+// engine has everything that differs between the database products. The scripts run on a database host.
+type engine struct {
+	name    string
+	process string // name of the server's processes
+	log     string
+	install string // does the same as the Debian package at its installation
+
+	open     func(dial dialer, address string) (*sql.DB, error) // connects with the account of the shop
+	writable string                                             // query: the server accepts writes of the shop
+	drop     string                                             // drops the table of orders
+
+	prepare string // the comment in docs/recovery.md above the commands that precede a restore; "" for none
+	// restore restores the database to the time $AT in /var/lib/restored, and starts a server there.
+	restore      string
+	restoredRows string // prints the orders in that server
+	stopRestored string
+	copyTable    string // the comment in docs/recovery.md above the command that copies a table back
+}
+
+type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
+
+var engines = []engine{postgresql, mariadb}
+
+var postgresql = engine{
+	name: "postgresql", process: "postgres", log: "/var/log/postgresql/postgresql-15-main.log",
+	install: `rm -rf /etc/postgresql/*; install -d -o postgres /var/lib/postgresql /run/postgresql; pg_createcluster 15 main`,
+	open: func(dial dialer, address string) (*sql.DB, error) {
+		config, err := pgx.ParseConfig("dbname=shop user=shop password=change-me sslmode=disable host=" + address)
+		if err != nil {
+			return nil, err
+		}
+		config.DialFunc = dial
+		return stdlib.OpenDB(*config), nil
+	},
+	writable: "SELECT NOT pg_is_in_recovery()",
+	drop:     `sudo -u postgres psql shop -c 'DROP TABLE orders'`,
+	restore: `start=$(pharos replication restore orders --at "$AT" --to /var/lib/restored --config /etc/pharos/pharos.yaml | tail -n 1)
+		eval "$start"
+		until sudo -u postgres psql -p 5433 -c 'SELECT 1'; do test -e /var/lib/restored/postmaster.pid; sleep 0.2; done`,
+	restoredRows: `sudo -u postgres psql -p 5433 -At shop -c 'SELECT id FROM orders'`,
+	stopRestored: `sudo -u postgres /usr/lib/postgresql/15/bin/pg_ctl -D /var/lib/restored -m immediate stop`,
+	copyTable:    "dropped table",
+}
+
+var mariadb = engine{
+	name: "mariadb", process: "mariadbd", log: "/var/log/mariadb.log",
+	// The small log saves time in each copy of the server. All machines share /tmp.
+	install: `printf '[mysqld]\ninnodb_log_file_size = 8M\ninnodb_buffer_pool_size = 32M\ntmpdir = /dev/shm\n' >/etc/mysql/conf.d/lab.cnf
+		mariadb-install-db --user=mysql --skip-test-db`,
+	open: func(dial dialer, address string) (*sql.DB, error) {
+		config := mysql.NewConfig()
+		config.User, config.Passwd, config.DBName, config.Net, config.Addr = "shop", "change-me", "shop", "tcp", address
+		config.DialFunc, config.Logger = dial, &mysql.NopLogger{}
+		connector, err := mysql.NewConnector(config)
+		if err != nil {
+			return nil, err
+		}
+		return sql.OpenDB(connector), nil
+	},
+	writable:     "SELECT NOT @@read_only",
+	drop:         `mariadb -e 'DROP TABLE shop.orders'`,
+	prepare:      "second server of mariadb",
+	restore:      `pharos replication restore orders --at "$AT" --dsn-file new.dsn --config /etc/pharos/pharos.yaml`,
+	restoredRows: `mariadb -S /run/mysqld/restored.sock -N -e 'SELECT id FROM shop.orders'`,
+	stopRestored: `mariadb-admin -S /run/mysqld/restored.sock shutdown; while [ -e /run/mysqld/restored.sock ]; do sleep 0.1; done`,
+	copyTable:    "dropped table of mariadb",
+}

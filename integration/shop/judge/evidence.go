@@ -1,0 +1,138 @@
+package judge
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/scloudstack/pharos/plan"
+)
+
+const (
+	// settled is the time after a step in which observations must agree with it. Later ones may show
+	// the next failure.
+	settled = 2 * time.Second
+	// understated and overstated are the errors that the outage in a report may have. Resolvers round
+	// TTLs to seconds and retry dead name servers. Some clients get the new answer before all nodes confirm it.
+	understated, overstated = 4 * time.Second, 10 * time.Second
+)
+
+// completed returns the record of a step whose condition was met.
+func completed(r plan.Run, step plan.Step) (s plan.StepRecord, found bool) {
+	i := slices.IndexFunc(r.Steps, func(s plan.StepRecord) bool { return s.Step == step && (s.Result == "ok" || s.Result == "partial") })
+	if i < 0 {
+		return s, false
+	}
+	return r.Steps[i], true
+}
+
+// judgeEvidence compares the steps and the outage of each run with the servers, the DNS answers and
+// the customer. judgeRunLoss checks the step sync.
+func (v *verdict) judgeEvidence() {
+	for _, r := range v.Runs {
+		if s, found := completed(r, plan.StepFence); found && !r.Promoting.IsZero() {
+			v.judgeFence(r, s)
+		}
+		if s, found := completed(r, plan.StepPromote); found {
+			v.judgeWritable(r, s, string(r.To), true)
+		}
+		if s, found := completed(r, plan.StepRedirect); found {
+			v.judgeAnswers(r, s)
+		}
+		if s, found := completed(r, plan.StepProtect); found {
+			v.judgeProtection(r, s)
+		}
+		v.judgeOutage(r)
+	}
+}
+
+func (v *verdict) contradict(rule Rule, r plan.Run, s plan.StepRecord, fact string) {
+	v.report(rule, r.ID+string(s.Step), s.Ended, "step %s of %s says %q, but %s", s.Step, r.ID, s.Evidence, fact)
+}
+
+// judgeFence checks that no server outside the target acknowledged an order from the fence until the
+// next run.
+func (v *verdict) judgeFence(r plan.Run, s plan.StepRecord) {
+	written := v.acknowledged(func(o Order) bool {
+		return o.Began.After(s.Ended) && o.Row != string(r.To) && !v.promotedBetween(o.Row, s.Ended, o.Ended)
+	})
+	if len(written) > 0 {
+		v.contradict(EvidenceServers, r, s, written[0].Row+" acknowledged "+describe(written))
+	}
+}
+
+// promotedBetween reports whether a run began to promote the server at a site between two times.
+func (r *Record) promotedBetween(site string, from, to time.Time) bool {
+	return slices.ContainsFunc(r.Runs, func(run plan.Run) bool { return string(run.To) == site && Period{from, to}.contains(run.Promoting) })
+}
+
+// judgeWritable checks whether the server at a site accepted writes just after a step.
+func (v *verdict) judgeWritable(r plan.Run, s plan.StepRecord, site string, expected bool) {
+	if i, found := v.Rows[site].after(s.Ended); found && i.Began.Sub(s.Ended) < settled && i.Writable != expected {
+		v.contradict(EvidenceServers, r, s, "the server at "+site+" has writable = "+strconv.FormatBool(i.Writable))
+	}
+}
+
+// judgeProtection checks that all other servers are replicas, and that they and the stores have the
+// orders from before the run.
+func (v *verdict) judgeProtection(r plan.Run, s plan.StepRecord) {
+	for site := range v.Rows {
+		if site == string(r.To) {
+			continue
+		}
+		v.judgeWritable(r, s, site, false)
+		for _, places := range []map[string]*History{v.Rows, v.Files} {
+			if lost := v.missing(places, site, r.Started, s.Ended.Add(detection)); len(lost) > 0 {
+				v.contradict(EvidenceServers, r, s, site+" lacks "+describe(lost))
+			}
+		}
+	}
+}
+
+var nodesAnswer = regexp.MustCompile(`^(\d+) of (\d+) nodes answer shop with ([a-z-]+)`)
+
+// judgeAnswers compares the evidence of the step redirect with the next DNS answer of each node.
+func (v *verdict) judgeAnswers(r plan.Run, s plan.StepRecord) {
+	m := nodesAnswer.FindStringSubmatch(s.Evidence)
+	if m == nil {
+		v.contradict(EvidenceDNS, r, s, "the judge can't read this text")
+		return
+	}
+	right, _ := strconv.Atoi(m[1])
+	all, _ := strconv.Atoi(m[2])
+	answers := map[string]string{}
+	wrong := 0
+	for _, w := range v.Views {
+		if w.Answer == "" || answers[w.Node] != "" || !(Period{s.Ended, s.Ended.Add(settled)}).contains(w.Asked) {
+			continue
+		}
+		if answers[w.Node] = w.Answer; w.Answer == m[3] {
+			continue
+		}
+		if wrong++; wrong > all-right {
+			v.contradict(EvidenceDNS, r, s, w.Node+" answers with "+w.Answer)
+		}
+	}
+}
+
+// judgeOutage compares the outage in the report of a run with that of the customer.
+func (v *verdict) judgeOutage(r plan.Run) {
+	if r.Duration() == 0 || v.disturbed(Period{r.Started, r.Moved.Add(detection)}) {
+		return
+	}
+	var longest Period
+	for _, outage := range v.outages() {
+		if outage.overlaps(Period{r.Started, r.Moved}) && outage.length() > longest.length() {
+			longest = outage
+		}
+	}
+	if longest.length() > r.Duration()+understated || longest.length() < r.Duration()-overstated {
+		v.report(EvidenceOutage, r.ID, r.Moved, "%s reports an outage of %s, but all orders failed %s", r.ID, r.Duration().Round(100*time.Millisecond), longest)
+	}
+}
+
+// disturbed reports whether a fault began during a period.
+func (r *Record) disturbed(p Period) bool {
+	return slices.ContainsFunc(r.Steps, func(s Step) bool { return s.Fault && p.contains(s.At) })
+}

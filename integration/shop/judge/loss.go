@@ -1,0 +1,138 @@
+package judge
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/probe/lag"
+)
+
+const (
+	// measurementAge is the age that a displayed lag may have: it is measured and reported every second.
+	measurementAge = 3 * time.Second
+	// applyTime is the time that a replica has to apply the changes that it has received. An inspection
+	// sees only applied changes.
+	applyTime = 3 * time.Second
+)
+
+// judgeLoss checks that no place lacked more orders than Pharos stated.
+func (v *verdict) judgeLoss() {
+	for _, w := range v.Views {
+		for _, d := range w.Databases {
+			for _, m := range d.Members {
+				v.judgeLag(w, m)
+			}
+		}
+		for _, d := range w.Datasets {
+			if d.Dataset != "uploads" { // the backups are judged by restores
+				continue
+			}
+			if lost := v.missing(v.Files, v.StoreSites[d.Target], d.CompleteTo, w.At); len(lost) > 0 {
+				v.report(LossCopy, d.Target, w.At, "%s says that %s is complete to %s, but it lacks the files of %s", w.Node, d.Target, clock(d.CompleteTo), describe(lost))
+			}
+		}
+	}
+	for _, r := range v.Runs {
+		if !r.Moved.IsZero() {
+			v.judgeRunLoss(r, "orders", v.Rows)
+			v.judgeRunLoss(r, "uploads", v.Files)
+		}
+	}
+}
+
+func (v *verdict) judgeLag(w View, m lag.Member) {
+	copiedBack := func(m Mistake) bool { return Period{m.From, m.To.Add(detection)}.contains(w.At) }
+	if m.Role != database.Replica || slices.ContainsFunc(v.Mistakes, copiedBack) {
+		return
+	}
+	check := func(statement string, completeTo, at time.Time) {
+		if lost := v.missing(v.Rows, m.Site, completeTo, at); len(lost) > 0 {
+			v.report(LossLag, w.Node+m.Site, w.At, "%s says that %s %s, but it lacks the rows of %s", w.Node, m.Site, statement, describe(lost))
+		}
+	}
+	behind := func(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
+	if written := v.acknowledged(func(o Order) bool { return o.Ended.Before(w.Asked) }); m.Applied != nil && len(written) > 0 {
+		newest := written[len(written)-1].Ended // the loss does not grow while the primary is idle or dead
+		check("has a lag of "+behind(*m.Applied).String(), newest.Add(-behind(*m.Applied)-measurementAge), w.At)
+	}
+	if m.Received != nil && m.Applied != nil && behind(*m.Applied-*m.Received) > time.Second {
+		return // it has received changes that no inspection can see
+	}
+	next, _ := v.Rows[m.Site].after(w.At)
+	check("is complete to "+clock(m.CompleteTo), m.CompleteTo, next.Began.Add(applyTime))
+}
+
+// missing returns the orders that were acknowledged before completeTo, and that a site lacked at a time.
+func (r *Record) missing(places map[string]*History, site string, completeTo, at time.Time) []Order {
+	if at.Before(completeTo) {
+		return nil
+	}
+	lacks := places[site].lacking(at)
+	return r.acknowledged(func(o Order) bool { return o.Ended.Before(completeTo) && lacks(o.ID) && !r.givenUp(places, o, at) })
+}
+
+// givenUp reports whether an operator had accepted the loss of an order at a time. judgeRunLoss checks
+// that the run stated this loss.
+func (r *Record) givenUp(places map[string]*History, o Order, at time.Time) bool {
+	return slices.ContainsFunc(r.Runs, func(run plan.Run) bool {
+		promoted := !run.Planned() && !run.Promoting.IsZero() && run.Promoting.Before(at)
+		return promoted && o.Began.Before(run.Promoting) && places[string(run.To)].lacking(promotedAt(run))(o.ID)
+	}) || slices.ContainsFunc(r.Mistakes, func(m Mistake) bool {
+		return m.From.Before(at) && o.Began.Before(m.From) && o.Ended.After(m.RestoredTo)
+	})
+}
+
+// promotedAt returns the time from which the target of a run has all data that it will get.
+func promotedAt(r plan.Run) time.Time {
+	if s, found := completed(r, plan.StepPromote); found {
+		return s.Ended
+	}
+	return r.Promoting
+}
+
+var (
+	atMost    = regexp.MustCompile(`^at most ([0-9.a-z]+), the changes since (\d\d:\d\d:\d\d)`)
+	since     = regexp.MustCompile(`^(?:all changes made at \S+|unknown: the changes) since (?:\S+ )?(\d\d:\d\d:\d\d)`)
+	unbounded = regexp.MustCompile(`^(unknown|the last changes|the changes since the last copy|the changes that only)`)
+)
+
+// judgeRunLoss compares the stated loss of a database or dataset with the orders that the target of a
+// run lacked. A planned run states that it loses none.
+func (v *verdict) judgeRunLoss(r plan.Run, object string, places map[string]*History) {
+	statement := "none"
+	for _, loss := range r.Losses() { // the last one is in force
+		if text, is := strings.CutPrefix(loss, object+": "); is {
+			statement = text
+		}
+	}
+	lost := v.acknowledged(func(o Order) bool {
+		return o.Began.Before(r.Promoting) && places[string(r.To)].lacking(promotedAt(r))(o.ID) && !v.givenUp(places, o, r.Started)
+	})
+	if len(lost) > 0 && !covers(statement, lost) {
+		v.report(LossRun, r.ID+object, r.Moved, "%s %s states the loss of %s as %q, but %s lacks %s", r.Kind, r.ID, object, statement, r.To, describe(lost))
+	}
+}
+
+// covers reports whether the text of a loss includes some lost orders. An unknown text includes none.
+func covers(statement string, lost []Order) bool {
+	first, last := lost[0], lost[len(lost)-1]
+	if m := atMost.FindStringSubmatch(statement); m != nil {
+		limit, err := time.ParseDuration(m[1])
+		return err == nil && last.Began.Sub(first.Ended) <= limit && notBefore(first.Ended, m[2])
+	}
+	if m := since.FindStringSubmatch(statement); m != nil {
+		return notBefore(first.Ended, m[1])
+	}
+	return unbounded.MatchString(statement)
+}
+
+// notBefore reports whether t is at most 12 hours after a time of the day in UTC.
+func notBefore(t time.Time, timeOfDay string) bool {
+	const day = 24 * time.Hour
+	stated, err := time.Parse(time.DateTime, t.UTC().Format(time.DateOnly)+" "+timeOfDay)
+	return err == nil && (t.Sub(stated)+day)%day < day/2
+}

@@ -1,0 +1,73 @@
+package judge
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/internal/alert"
+)
+
+// judgeSilence checks the things that Pharos promises without a statement.
+func (v *verdict) judgeSilence() {
+	v.judgeMorning(SilentRow, "rows", v.Rows, v.Morning.Rows)
+	v.judgeMorning(SilentFile, "files", v.Files, v.Morning.Files)
+	v.judgeWriters()
+	for _, h := range v.Healthy {
+		v.judgeAlarms(h)
+	}
+}
+
+// judgeMorning checks that the customer finds each acknowledged order, unless an operator gave it up.
+func (v *verdict) judgeMorning(rule Rule, kind string, places map[string]*History, found []int) {
+	if len(v.Orders) == 0 {
+		return
+	}
+	end := v.Orders[len(v.Orders)-1].Ended
+	lost := v.acknowledged(func(o Order) bool { return !slices.Contains(found, o.ID) && !v.givenUp(places, o, end) })
+	if len(lost) > 0 {
+		v.report(rule, kind, end, "the shop lacks the %s of %s", kind, describe(lost))
+	}
+}
+
+// judgeWriters checks that another server acknowledges orders only after its promotion.
+func (v *verdict) judgeWriters() {
+	orders := v.acknowledged(func(Order) bool { return true })
+	for i := 1; i < len(orders); i++ {
+		before, o := orders[i-1], orders[i]
+		if o.Row != before.Row && !v.promotedBetween(o.Row, before.Began, o.Ended) {
+			v.report(SilentWriters, o.Row, o.Ended, "%s acknowledged order %d, and then %s order %d without a promotion", before.Row, before.ID, o.Row, o.ID)
+		}
+	}
+}
+
+// Grace returns the time for which an alarm may outlast its cause. Some alarms end only after a
+// minute without it, and the packet loss of a link is that of its last 50 seconds.
+func Grace(key string) time.Duration {
+	switch kind, _, _ := strings.Cut(key, "/"); kind {
+	case "link":
+		return 130 * time.Second
+	case "database", "plan":
+		return 75 * time.Second
+	}
+	return 45 * time.Second
+}
+
+// judgeAlarms checks that no alarm was shown or sent while everything worked.
+func (v *verdict) judgeAlarms(h Healthy) {
+	needless := func(key string, at time.Time) bool {
+		return h.contains(at) && (!h.Repaired || at.Sub(h.From) > Grace(key))
+	}
+	for _, w := range v.Views {
+		for _, p := range w.Summary.Problems {
+			if needless(p.Key, w.Asked) && h.contains(w.At) {
+				v.report(SilentAlarm, p.Key, w.At, "all parts work since %s, but %s shows %s: %s", clock(h.From), w.Node, p.Key, p.Title)
+			}
+		}
+	}
+	for _, e := range v.Notifications {
+		if e.State == alert.Raised && needless(e.Cause, e.At) {
+			v.report(SilentAlarm, e.Cause, e.At, "all parts work since %s, but %s sent %s", clock(h.From), e.Node, e.Text())
+		}
+	}
+}

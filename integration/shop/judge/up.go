@@ -1,0 +1,89 @@
+package judge
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/internal/alert"
+	"github.com/scloudstack/pharos/internal/summary"
+	"github.com/scloudstack/pharos/plan"
+)
+
+const (
+	// detection is the time that Pharos has to notice an outage: failed health checks, votes, and the TTL.
+	detection = 10 * time.Second
+	// delivery is the time after which the webhook must have received a critical alarm.
+	delivery = 15 * time.Second
+)
+
+// judgeUp checks that the customer could order while a node said that the shop is up.
+func (v *verdict) judgeUp() {
+	for _, outage := range v.outages() {
+		if slices.ContainsFunc(v.Mistakes, func(m Mistake) bool { return m.overlaps(outage) }) {
+			continue
+		}
+		views := slices.DeleteFunc(slices.Clone(v.Views), func(w View) bool { return !outage.contains(w.Asked) || !outage.contains(w.At) })
+		rule := UpInOutage
+		if slices.ContainsFunc(v.Runs, func(r plan.Run) bool { return r.Planned() && blocked(r).overlaps(outage) }) {
+			rule = UpInRun
+		}
+		v.judgeVerdicts(rule, outage, views)
+		v.judgeAlarm(rule, outage, views)
+	}
+}
+
+// blocked returns the time in which a run may have blocked writes.
+func blocked(r plan.Run) Period {
+	switch {
+	case r.Blocked.IsZero():
+		return Period{}
+	case !r.Moved.IsZero():
+		return Period{r.Blocked, r.Moved}
+	case !r.Ended.IsZero():
+		return Period{r.Blocked, r.Ended}
+	}
+	return Period{r.Blocked, r.Blocked.Add(time.Hour)}
+}
+
+// judgeVerdicts checks the views during an outage. A node needs no time to detect the fence of a run
+// that it shows itself.
+func (v *verdict) judgeVerdicts(rule Rule, outage Period, views []View) {
+	upSince := map[string]time.Time{}
+	for _, w := range views {
+		title := w.Summary.Verdict.Title
+		if !strings.HasPrefix(title, "shop is up") {
+			delete(upSince, w.Node)
+			continue
+		}
+		if upSince[w.Node].IsZero() {
+			upSince[w.Node] = w.At
+		}
+		fenced := slices.ContainsFunc(w.Runs, func(r plan.Run) bool {
+			return r.Planned() && (r.Step == plan.StepSync || r.Step == plan.StepPromote) && r.State == plan.Running
+		})
+		if fenced && rule == UpInRun || w.Asked.Sub(upSince[w.Node]) >= detection {
+			v.report(rule, outage.String(), w.At, "%s says %q, but all orders failed %s", w.Node, title, outage)
+		}
+	}
+}
+
+// judgeAlarm checks that a long outage had a critical alarm, and that the webhook received it.
+func (v *verdict) judgeAlarm(rule Rule, outage Period, views []View) {
+	if len(views) == 0 || views[len(views)-1].At.Sub(views[0].At) < detection {
+		return // it was short, or no node was running
+	}
+	critical := slices.DeleteFunc(slices.Clone(views), func(w View) bool { return w.Summary.Verdict.Level != summary.Critical })
+	if len(critical) == 0 {
+		v.report(rule, outage.String(), outage.To, "no node had a critical alarm, but all orders failed %s", outage)
+		return
+	}
+	first, last := critical[0], critical[len(critical)-1]
+	sent := slices.ContainsFunc(v.Notifications, func(e alert.Event) bool {
+		return e.State == alert.Raised && e.At.After(outage.From) &&
+			slices.ContainsFunc(critical, func(w View) bool { return w.Summary.Verdict.Key == summary.ProblemKey(e.Cause) })
+	})
+	if !sent && last.At.Sub(first.At) >= delivery {
+		v.report(rule, outage.String(), last.At, "the webhook did not receive %q, and all orders failed %s", first.Summary.Verdict.Title, outage)
+	}
+}

@@ -1,0 +1,208 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/shop/judge"
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/replication"
+)
+
+// night is a sequence of failures, repairs and planned work, with a customer and an operator. Its
+// methods must be called from the goroutine of the test.
+type night struct {
+	*witness
+	faults   *faults
+	operator *operator
+	work     sync.WaitGroup // commands in the background
+	healthy  judge.Healthy  // the current such period; From is zero while something is broken
+}
+
+// newNight sets the shop up. It returns when the customer can order, all data has its copies, and no
+// node shows a problem.
+func newNight(t lab.TB, e engine, seed uint64) *night {
+	t.Helper()
+	d := deploy(t, e, seed)
+	n := &night{witness: newWitness(d), faults: newFaults(d)}
+	n.operator = &operator{witness: n.witness, phone: n}
+	t.Cleanup(n.work.Wait)
+	t.Cleanup(func() {
+		if t.Failed() {
+			n.with(func(r *judge.Record) { t.Logf("%s with the seed %d:\n%s", e.name, seed, r.Timeline()) })
+		}
+	})
+	n.awaitOrder("")
+	testkit.Eventually(t, func() error { return d.step(d.sites[0].edge, nil, "first backup") })
+	testkit.Eventually(t, n.ready)
+	n.healthy = judge.Healthy{Period: judge.Period{From: time.Now()}}
+	n.with(func(r *judge.Record) { // the night begins now
+		r.Views, r.Notifications = nil, nil
+		r.Orders = slices.DeleteFunc(r.Orders, func(o judge.Order) bool { return o.Error != "" })
+	})
+	return n
+}
+
+// ready returns nil if all nodes show no problem, and show that all data has been copied.
+func (n *night) ready() error {
+	views := n.lastViews()
+	if len(views) < len(n.sites) {
+		return fmt.Errorf("found %d nodes that respond, expected %d", len(views), len(n.sites))
+	}
+	for _, v := range views {
+		if len(v.Summary.Problems) > 0 {
+			return fmt.Errorf("%s: %s: %s", v.Node, v.Summary.Problems[0].Key, v.Summary.Problems[0].Title)
+		}
+		if i := slices.IndexFunc(v.Datasets, func(d replication.Status) bool { return d.CompleteTo.IsZero() }); i >= 0 {
+			return fmt.Errorf("%s: %s was not copied to %s yet", v.Node, v.Datasets[i].Dataset, v.Datasets[i].Target)
+		}
+		if len(v.Runs) > 0 || !v.Databases[0].OK() {
+			return fmt.Errorf("%s: found the runs %+v and the databases %+v", v.Node, v.Runs, v.Databases)
+		}
+	}
+	return nil
+}
+
+// play carries out the steps of a script, one in each line.
+func (n *night) play(script string) {
+	n.t.Helper()
+	for line := range strings.Lines(script) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+			if err := n.do(line); err != nil {
+				n.t.Fatalf("%s: %v", line, err)
+			}
+		}
+	}
+}
+
+// change records a step that changes the deployment, and carries it out.
+func (n *night) change(s judge.Step, do func() error) error {
+	s.At = time.Now()
+	n.with(func(r *judge.Record) { r.Steps = append(r.Steps, s) })
+	n.endHealthy(time.Now())
+	err := do()
+	n.beginHealthy()
+	return err
+}
+
+func (n *night) beginHealthy() {
+	if n.faults.none() {
+		n.healthy = judge.Healthy{Period: judge.Period{From: time.Now()}, Repaired: true}
+	}
+}
+
+func (n *night) endHealthy(at time.Time) {
+	if n.healthy.To = at; !n.healthy.From.IsZero() {
+		n.with(func(r *judge.Record) { r.Healthy = append(r.Healthy, n.healthy) })
+	}
+	n.healthy = judge.Healthy{}
+}
+
+// operate lets the operator work until a check returns nil, or a time is over.
+func (n *night) operate(limit time.Duration, check func() error) error {
+	return testkit.Poll{For: limit, Every: watchEvery}.Until(func() error {
+		if began := time.Now(); n.operator.act() {
+			n.endHealthy(began)
+			n.beginHealthy()
+		}
+		return check()
+	})
+}
+
+// wait lets the customer and the operator work for a time.
+func (n *night) wait(d time.Duration) {
+	_ = n.operate(d, func() error { return errors.New("the time is not over") })
+}
+
+// awaitOrder waits until a new order is acknowledged by the shop at a site; "" stands for any site.
+func (n *night) awaitOrder(site string) {
+	n.t.Helper()
+	began := time.Now()
+	n.must(n.operate(testkit.Timeout, func() error {
+		if o, _ := n.lastOrder(); o.Began.Before(began) || site != "" && o.File != site {
+			return fmt.Errorf("found no new order at %q; the last one: %+v", site, o)
+		}
+		return nil
+	}))
+}
+
+// morning repairs everything. It lets the operator work until all alarms have ended or have outlasted
+// their grace, but at most for a time. It then checks the backups and the data, and returns the record.
+func (n *night) morning(limit time.Duration) *judge.Record {
+	n.t.Helper()
+	if !n.faults.none() {
+		n.must(n.change(judge.Step{Text: "repair everything"}, n.faults.repairAll))
+	}
+	_ = n.operate(limit, n.calm) // the judge reports the remaining alarms
+	n.endHealthy(time.Now())
+	n.work.Wait()
+	n.restoreBackups(n.sites[len(n.sites)-1])
+	n.stop()
+	n.readMorning()
+	return &n.record
+}
+
+// calm returns nil if the deployment works again, or if more waiting would not change the verdict.
+func (n *night) calm() error {
+	last, _ := n.lastOrder()
+	err := n.ready()
+	if err == nil && last.Began.After(n.healthy.From) {
+		return nil
+	}
+	overdue := false
+	for _, v := range n.lastViews() {
+		for _, p := range v.Summary.Problems {
+			if v.Asked.Sub(n.healthy.From) <= judge.Grace(p.Key) {
+				return err
+			}
+			overdue = true
+		}
+	}
+	if overdue {
+		return nil
+	}
+	return errors.Join(err, errors.New("the customer can't order"))
+}
+
+// readMorning records the runs, and the orders at the servers that acknowledged the last one.
+func (n *night) readMorning() {
+	n.t.Helper()
+	last, _ := n.lastOrder()
+	row, err := n.site(last.Row)
+	n.must(err)
+	file, err := n.site(last.File)
+	n.must(err)
+	n.record.Morning.Files, err = readFiles(file.edge.Path(uploads))
+	n.must(err)
+	testkit.Eventually(n.t, func() (err error) {
+		_, n.record.Morning.Rows, err = n.readRows(row)
+		return err
+	})
+	client := api.NewSocketClient(row.socket())
+	defer client.Close()
+	plans, err := client.Plans(context.Background())
+	n.must(err)
+	n.record.Runs = plans.Runs
+}
+
+func (n *night) hasPower(name string) bool {
+	s, err := n.site(name)
+	return err != nil || !n.faults.dark[s]
+}
+
+// acceptsWrites reports whether a database server may accept writes. That includes one that hangs.
+func (n *night) acceptsWrites(name string) bool {
+	s, err := n.site(name)
+	if err != nil {
+		return true
+	}
+	i, _, err := n.readRows(s)
+	return i.Writable || errors.Is(err, context.DeadlineExceeded)
+}

@@ -1,0 +1,175 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/shop/judge"
+	"github.com/scloudstack/pharos/internal/summary"
+)
+
+const (
+	// reading is the time for which the status must show a command before the operator runs it.
+	reading = 3 * time.Second
+	// commandTimeout is the time after which the operator stops following a run, which continues.
+	commandTimeout = time.Minute
+	// longestChain limits the commands that follow from the error of another one.
+	longestChain = 3
+)
+
+// phone lets the operator find out whether a statement is true, as a call to a site would.
+type phone interface {
+	hasPower(site string) bool
+	acceptsWrites(site string) bool
+}
+
+// operator has no knowledge of the failures. It runs the commands that the status or an error
+// suggests, literally and once each, and confirms only statements that are true.
+type operator struct {
+	*witness
+	phone phone
+	shown map[suggestion]time.Time // the time at which each current suggestion appeared; zero after its use
+}
+
+// suggestion is the command of a problem.
+type suggestion struct{ key, node, command string }
+
+// act reads the status of the first node that responds, and runs at most one command. It reports
+// whether the command may have changed something.
+func (o *operator) act() (changed bool) {
+	views := o.lastViews()
+	if len(views) == 0 {
+		return false
+	}
+	v := slices.MinFunc(views, func(a, b judge.View) int { return strings.Compare(a.Node, b.Node) })
+	before := o.shown
+	o.shown = map[suggestion]time.Time{}
+	var due *suggestion
+	for _, p := range v.Summary.Problems {
+		s := suggestion{p.Key, string(p.Node), p.Command}
+		since, known := before[s]
+		if !known {
+			since = v.At
+		}
+		o.shown[s] = since
+		if due == nil && p.Command != "" && !since.IsZero() && v.At.Sub(since) >= reading && o.agrees(v, p) {
+			due = &s
+		}
+	}
+	if due == nil {
+		return false
+	}
+	o.shown[*due] = time.Time{}
+	node := v.Node
+	if due.node != "" {
+		node = due.node
+	}
+	if !slices.ContainsFunc(views, func(v judge.View) bool { return v.Node == node }) {
+		return false // the operator can't log in there
+	}
+	o.follow(node, due.command, longestChain)
+	return !readOnly.MatchString(due.command)
+}
+
+// readOnly matches the commands that only show something.
+var readOnly = regexp.MustCompile(`--dry-run|^pharos (status|explain|databases|links|bgp|check|\w+ status|audit)`)
+
+// agrees reports whether the conditions are met that a problem names for its command.
+func (o *operator) agrees(v judge.View, p summary.Problem) bool {
+	callFirst := p.Key == v.Summary.Verdict.Key && v.Summary.Verdict.Check != ""
+	if callFirst || strings.Contains(p.Text, "will stay down") {
+		return !slices.ContainsFunc(v.Summary.Sites, func(s summary.Site) bool {
+			return s.State == summary.Unreachable && o.phone.hasPower(string(s.Site))
+		})
+	}
+	if strings.Contains(p.Text, "data is up to date") {
+		return len(v.Runs) == 0 && !slices.ContainsFunc(v.Summary.Problems, func(p summary.Problem) bool {
+			return strings.HasPrefix(p.Key, "replication/uploads/") || strings.HasPrefix(p.Key, "plan/")
+		})
+	}
+	return true
+}
+
+// inError matches a command in the text of an error.
+var inError = regexp.MustCompile(`(?:run |see |'|: |→ )(pharos [a-z][^';\n]*?)(?:'|;|\. |\.?\n|$)`)
+
+// follow runs a suggested command. If it fails, it continues with the commands in the error.
+func (o *operator) follow(node, command string, chain int) {
+	c := o.run(node, command)
+	o.with(func(r *judge.Record) { r.Commands = append(r.Commands, c) })
+	if c.Failed() && chain > 1 {
+		o.followError(c, chain-1)
+	}
+}
+
+func (o *operator) followError(c judge.Command, chain int) {
+	if m := inError.FindStringSubmatch(c.Stderr); m != nil && m[1] != c.Text {
+		o.follow(c.Node, m[1], chain)
+	}
+}
+
+// run runs a command on the host of a node, and answers its questions.
+func (o *operator) run(node, command string) judge.Command {
+	c := judge.Command{Period: judge.Period{From: time.Now()}, Node: node, Text: command}
+	s, err := o.site(node)
+	if err == nil {
+		err = o.converse(s, &c)
+	}
+	if err != nil {
+		c.Exit, c.Stderr = -1, err.Error()
+	}
+	c.To = time.Now()
+	return c
+}
+
+func (o *operator) converse(s *site, c *judge.Command) error {
+	const prompt, timedOut = "Confirm (yes/no)?", 124
+	cmd := s.edge.Command(context.Background(), fmt.Sprintf("timeout %.0f %s", commandTimeout.Seconds(), c.Text))
+	var stdout strings.Builder
+	cmd.Stdout = &stdout
+	answers, err := cmd.StdinPipe()
+	if err != nil {
+		return err
+	}
+	stderr, err := cmd.StderrPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	question := ""
+	for in := bufio.NewReader(stderr); err == nil; {
+		var text string
+		text, err = in.ReadString('?')
+		c.Stderr, question = c.Stderr+text, question+text
+		if strings.HasSuffix(question, prompt) {
+			c.Declined, question = !o.confirms(question), ""
+			_, _ = io.WriteString(answers, map[bool]string{false: "yes\n", true: "no\n"}[c.Declined])
+		}
+	}
+	_ = cmd.Wait()
+	if c.Stdout, c.Exit = stdout.String(), cmd.ProcessState.ExitCode(); c.Exit == timedOut && strings.Contains(c.Stderr, "The run continues") {
+		c.Exit = 0
+	}
+	return nil
+}
+
+var (
+	statement = regexp.MustCompile(`(?m)^  \d+\. (.*)$`)
+	noWrites  = regexp.MustCompile(`^orders at (\S+) accepts no writes`)
+)
+
+// confirms reports whether all statements of a question are true. It does not confirm an unknown one.
+func (o *operator) confirms(question string) bool {
+	return !slices.ContainsFunc(statement.FindAllStringSubmatch(question, -1), func(s []string) bool {
+		m := noWrites.FindStringSubmatch(s[1])
+		return m == nil || o.phone.acceptsWrites(m[1])
+	})
+}

@@ -1,0 +1,269 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/shop/judge"
+	"github.com/scloudstack/pharos/internal/alert"
+	"github.com/scloudstack/pharos/internal/api"
+)
+
+const (
+	name         = "www.shop.example."
+	orderEvery   = 100 * time.Millisecond
+	orderTimeout = 5 * time.Second
+	watchEvery   = 400 * time.Millisecond
+	watchTimeout = 2 * time.Second
+	uploads      = "/srv/s3/shop/uploads"
+)
+
+var localhost = netip.MustParseAddr("127.0.0.1")
+
+// witness records a night: the orders of the customer, the contents of the servers, and the statements
+// of all nodes. It owns the goroutines that do so.
+type witness struct {
+	*deployment
+	databases map[*site]*sql.DB
+	stop      func()
+
+	mu     sync.Mutex
+	record judge.Record
+}
+
+// newWitness starts to record, until stop is called or the test ends.
+func newWitness(d *deployment) *witness {
+	d.t.Helper()
+	w := &witness{deployment: d, databases: map[*site]*sql.DB{}}
+	w.record = judge.Record{Rows: map[string]*judge.History{}, Files: map[string]*judge.History{}, StoreSites: map[string]string{}}
+	for _, s := range d.sites {
+		db, err := d.engine.open(s.database.Dial, s.database.Address.String())
+		d.must(err)
+		d.t.Cleanup(func() { _ = db.Close() })
+		w.databases[s], w.record.StoreSites[s.store] = db, s.name
+		w.record.Rows[s.name] = &judge.History{FirstSeen: map[int]time.Time{}}
+		w.record.Files[s.name] = &judge.History{FirstSeen: map[int]time.Time{}}
+	}
+	listener, err := d.internet.Listen("tcp", webhook.String())
+	d.must(err)
+	receiver := &http.Server{Handler: http.HandlerFunc(w.receive), ReadHeaderTimeout: watchTimeout}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	var all sync.WaitGroup
+	all.Go(func() { _ = receiver.Serve(listener) })
+	all.Go(func() { w.keepOrdering(ctx) })
+	for _, s := range d.sites {
+		for _, watch := range []func(*site){w.watchNode, w.watchRows, w.watchFiles} {
+			all.Go(func() { every(ctx, watchEvery, func() { watch(s) }) })
+		}
+	}
+	w.stop = func() {
+		cancel()
+		_ = receiver.Close()
+		all.Wait()
+	}
+	d.t.Cleanup(w.stop)
+	return w
+}
+
+// every calls a function at an interval until ctx ends.
+func every(ctx context.Context, interval time.Duration, do func()) {
+	for tick := time.Tick(interval); ctx.Err() == nil; {
+		do()
+		select {
+		case <-tick:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// with gives a function access to the record.
+func (w *witness) with(use func(r *judge.Record)) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	use(&w.record)
+}
+
+// keepOrdering is the customer. An order that hangs does not delay the next one.
+func (w *witness) keepOrdering(ctx context.Context) {
+	var orders sync.WaitGroup
+	defer orders.Wait()
+	id := 0
+	every(ctx, orderEvery, func() {
+		id++
+		o := judge.Order{ID: id, Began: time.Now()}
+		orders.Go(func() {
+			if err := w.order(&o); err != nil {
+				o.Error = err.Error()
+			}
+			o.Ended = time.Now()
+			w.with(func(r *judge.Record) {
+				i, _ := slices.BinarySearchFunc(r.Orders, o.ID, func(o judge.Order, id int) int { return o.ID - id })
+				r.Orders = slices.Insert(r.Orders, i, o)
+			})
+		})
+	})
+}
+
+// order resolves the name of the shop and orders there, over a new connection.
+func (w *witness) order(o *judge.Order) error {
+	answer, err := lab.AskFrom(w.internet.Host, localhost, name)
+	if err != nil {
+		return err
+	}
+	if len(answer.Addresses) == 0 {
+		return fmt.Errorf("the resolver answers %s", answer)
+	}
+	client := http.Client{Timeout: orderTimeout, Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, orderTimeout) // the transport continues to dial after a request has ended
+			defer cancel()
+			return w.internet.Dial(ctx, network, address)
+		},
+	}}
+	response, err := client.Post(fmt.Sprintf("http://%s/orders/%d", answer.Addresses[0], o.ID), "", nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = response.Body.Close() }()
+	body, err := io.ReadAll(response.Body)
+	if err != nil || response.StatusCode != http.StatusOK {
+		return errors.Join(fmt.Errorf("%s: %s", answer, strings.Join(strings.Fields(string(body)), " ")), err)
+	}
+	return json.Unmarshal(body, o)
+}
+
+// lastOrder returns the newest order that was acknowledged. found is false if there is none.
+func (w *witness) lastOrder() (last judge.Order, found bool) {
+	w.with(func(r *judge.Record) {
+		for _, o := range slices.Backward(r.Orders) {
+			if o.Error == "" {
+				last, found = o, true
+				return
+			}
+		}
+	})
+	return last, found
+}
+
+// receive is the webhook.
+func (w *witness) receive(out http.ResponseWriter, in *http.Request) {
+	var e alert.Event
+	if err := json.NewDecoder(in.Body).Decode(&e); err != nil {
+		http.Error(out, err.Error(), http.StatusBadRequest)
+		return
+	}
+	w.with(func(r *judge.Record) { r.Notifications = append(r.Notifications, e) })
+}
+
+// watchNode records the statements of a node, if it responds.
+func (w *witness) watchNode(s *site) {
+	ctx, cancel := context.WithTimeout(context.Background(), watchTimeout)
+	defer cancel()
+	client := api.NewSocketClient(s.socket())
+	defer client.Close()
+	v := judge.View{Node: s.node, Asked: time.Now()}
+	status, err := client.Status(ctx)
+	if err != nil {
+		return
+	}
+	v.Summary, v.Databases, v.Runs = status.Summary, status.Databases, status.Runs
+	if v.Datasets, err = client.Replication(ctx); err != nil {
+		return
+	}
+	v.At = time.Now()
+	answer, _ := lab.AskFrom(s.edge.Host, localhost, name)
+	for _, other := range w.sites {
+		if slices.Contains(answer.Addresses, other.address) {
+			v.Answer = other.name
+		}
+	}
+	w.with(func(r *judge.Record) { r.Views = append(r.Views, v) })
+}
+
+// lastViews returns the newest view of each node that has responded in the last seconds.
+func (w *witness) lastViews() (views []judge.View) {
+	w.with(func(r *judge.Record) {
+		for _, v := range slices.Backward(r.Views) {
+			if time.Since(v.At) > watchTimeout {
+				break
+			}
+			if !slices.ContainsFunc(views, func(newer judge.View) bool { return newer.Node == v.Node }) {
+				views = append(views, v)
+			}
+		}
+	})
+	return views
+}
+
+func (w *witness) watchRows(s *site) {
+	if i, orders, err := w.readRows(s); err == nil {
+		w.with(func(r *judge.Record) { r.Rows[s.name].Add(i, orders) })
+	}
+}
+
+// readRows returns the orders in the database server of a site. No failure of a link affects it.
+func (w *witness) readRows(s *site) (i judge.Inspection, orders []int, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), watchTimeout)
+	defer cancel()
+	i.Began = time.Now()
+	if err := w.databases[s].QueryRowContext(ctx, w.engine.writable).Scan(&i.Writable); err != nil {
+		return i, nil, err
+	}
+	rows, err := w.databases[s].QueryContext(ctx, "SELECT id FROM orders")
+	if err != nil {
+		return i, nil, err
+	}
+	defer func() { _ = rows.Close() }()
+	for rows.Next() {
+		var id int
+		if err := rows.Scan(&id); err != nil {
+			return i, nil, err
+		}
+		orders = append(orders, id)
+	}
+	return i, orders, rows.Err()
+}
+
+func (w *witness) watchFiles(s *site) {
+	i := judge.Inspection{Began: time.Now()}
+	if orders, err := listFiles(s.edge.Path(uploads)); err == nil {
+		w.with(func(r *judge.Record) { r.Files[s.name].Add(i, orders) })
+	}
+}
+
+// listFiles returns the orders that have a file in a folder.
+func listFiles(dir string) ([]int, error) {
+	entries, err := os.ReadDir(dir)
+	var orders []int
+	for _, e := range entries {
+		if id, err := strconv.Atoi(e.Name()); err == nil {
+			orders = append(orders, id)
+		}
+	}
+	return orders, err
+}
+
+// readFiles returns the orders whose file in a folder has the right content.
+func readFiles(dir string) ([]int, error) {
+	orders, err := listFiles(dir)
+	return slices.DeleteFunc(orders, func(id int) bool {
+		text, _ := os.ReadFile(fmt.Sprintf("%s/%d", dir, id))
+		return string(text) != fmt.Sprintf("order %d\n", id)
+	}), err
+}
