@@ -41,7 +41,7 @@ func (h *Host) StartIn(mounts *os.File, cmd *exec.Cmd) (*Process, error) {
 	cmd.SysProcAttr.Setsid = true
 	p := &Process{name: cmd.String(), cmd: cmd, ended: make(chan struct{})}
 	if h != nil {
-		p.name = h.name + ": " + p.name
+		p.name += " on host " + h.name
 	}
 	started := make(chan error, 1)
 	spendThread(func() {
