@@ -47,7 +47,7 @@ type faults struct {
 	dark     map[*site]bool // without power
 	cut      map[*lab.Link]bool
 	impaired map[*lab.Link]bool
-	broken   map[part]bool
+	broken   map[part]bool // true if it is full
 }
 
 func newFaults(d *deployment) *faults {
@@ -146,7 +146,9 @@ func (f *faults) repairLink(link *lab.Link) {
 }
 
 func (f *faults) signal(p part, s syscall.Signal) error {
-	f.broken[p] = true
+	if _, known := f.broken[p]; !known {
+		f.broken[p] = false
+	}
 	return p.machine.Signal(p.process, s)
 }
 
@@ -158,9 +160,14 @@ func (f *faults) fill(p part) error {
 
 // repairPart ends all faults of a part, and starts it if its site has power.
 func (f *faults) repairPart(p part) error {
+	signal := syscall.SIGCONT
+	if f.broken[p] && p.unit == f.engine.name {
+		signal = syscall.SIGKILL // MariaDB would notice the free space only after a minute
+	}
 	delete(f.broken, p)
-	_, err := run(p.machine, p.free)
-	err = errors.Join(err, p.machine.Signal(p.process, syscall.SIGCONT))
+	err := p.machine.Signal(p.process, signal)
+	_, failed := run(p.machine, p.free)
+	err = errors.Join(err, failed)
 	for s := range f.dark {
 		if slices.Contains(s.machines(), p.machine) {
 			return err
@@ -170,7 +177,7 @@ func (f *faults) repairPart(p part) error {
 		f.startDatabase(p.machine)
 		return err
 	}
-	_, failed := run(p.machine, "systemctl start "+p.unit)
+	_, failed = run(p.machine, "systemctl start "+p.unit)
 	return errors.Join(err, failed)
 }
 

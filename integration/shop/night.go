@@ -152,7 +152,7 @@ func (n *night) morning(limit time.Duration) *judge.Record {
 // calm returns nil if the deployment works again, or if more waiting would not change the verdict.
 func (n *night) calm() error {
 	last, _ := n.lastOrder()
-	err := n.ready()
+	err := errors.Join(n.ready(), n.copied())
 	if err == nil && last.Began.After(n.healthy.From) {
 		return nil
 	}
@@ -160,7 +160,7 @@ func (n *night) calm() error {
 	for _, v := range n.lastViews() {
 		for _, p := range v.Summary.Problems {
 			if v.Asked.Sub(n.healthy.From) <= judge.Grace(p.Key) {
-				return err
+				return fmt.Errorf("%s shows %s", v.Node, p.Key)
 			}
 			overdue = true
 		}
@@ -169,6 +169,19 @@ func (n *night) calm() error {
 		return nil
 	}
 	return errors.Join(err, errors.New("the customer can't order"))
+}
+
+// copied returns nil if the uploads were copied after the last change, and after the TTL of its DNS answer.
+func (n *night) copied() error {
+	settled := n.healthy.From.Add(3 * time.Second)
+	for _, v := range n.lastViews() {
+		for _, d := range v.Datasets {
+			if d.Dataset == "uploads" && (d.CompleteTo.Before(settled) || d.Foreign != nil) {
+				return fmt.Errorf("%s: %s is complete to %s, with the foreign objects %v", v.Node, d.Target, d.CompleteTo, d.Foreign)
+			}
+		}
+	}
+	return nil
 }
 
 // readMorning records the runs, and the orders at the servers that acknowledged the last one.

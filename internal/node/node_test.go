@@ -400,7 +400,6 @@ func TestDiskGone(t *testing.T) {
 			r.cityA.down.Store(false)
 		}
 		r.wantAlarm("disk", true)
-
 		// It comes back, with all that is in memory.
 		if err := errors.Join(os.Remove(r.data), os.Rename(r.data+".gone", r.data)); err != nil {
 			t.Fatal(err)

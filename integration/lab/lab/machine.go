@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // Machine is a host with its own processes and its own /etc, /var/lib and similar folders, like a
@@ -158,19 +159,27 @@ func (m *Machine) Command(ctx context.Context, script string) *exec.Cmd {
 	return cmd
 }
 
-// Signal sends a signal to all processes of the machine that have a name.
+// Signal sends a signal to all processes of the machine that have a name. After SIGKILL, it waits until
+// they have exited.
 func (m *Machine) Signal(name string, s syscall.Signal) error {
 	own, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", m.init.PID))
 	if err != nil {
 		return err
 	}
+	var killed []int
 	all, err := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range all {
 		namespace, _ := os.Readlink(dir + "/ns/pid") // the process may have ended
 		comm, _ := os.ReadFile(dir + "/comm")
 		if pid, _ := strconv.Atoi(filepath.Base(dir)); namespace == own && strings.TrimSpace(string(comm)) == name {
 			_ = syscall.Kill(pid, s)
+			if s == syscall.SIGKILL {
+				killed = append(killed, pid)
+			}
 		}
+	}
+	for _, pid := range killed {
+		err = errors.Join(err, testkit.Poll{}.Until(testkit.Gone(pid)))
 	}
 	return err
 }
