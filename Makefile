@@ -30,7 +30,10 @@ setup:
 	$(PEERS)/install --lab $(PEERS)/packages.txt $(PEERS)/packages-lab.txt
 	$(PEERS)/versitygw --version
 
-test: setup build lint unit integration sim
+# The simulation uses the core that the last unit tests leave free.
+test: setup build lint
+	@$(MAKE) $(BOTH) unit-race unit-plain sim
+	@$(MAKE) --no-print-directory integration
 	@echo "all passed"
 
 # The fast tests of all packages, for between edits: without the race detector, and without tests that
@@ -118,7 +121,7 @@ lab: build
 
 # examples/shop on this machine, with a customer and a prompt (docs/shop.md). As root.
 shop: setup build
-	$(GO) run ./integration/shop -engine $(ENGINE)
+	CGO_ENABLED=0 $(GO) run ./integration/shop -engine $(ENGINE)
 
 # How exactly the emulator of the lab's lines holds 2 ms.
 lab-accuracy: build
