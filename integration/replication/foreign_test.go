@@ -3,6 +3,7 @@ package replication
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -16,8 +17,9 @@ func TestUploadsAtTheTarget(t *testing.T) {
 	here, there := openBucket(t, source), openBucket(t, target)
 	n := newNode(t, "edge-a1", source, target, "")
 	storetest.Put(t, here, "changed", "before")
+	settled := time.Now().Add(3 * time.Second) // clocks can differ by 2 s: a younger object may be a change that was not copied
 	n.Start()
-	n.complete()
+	n.until("a run long after the write", func(s status) bool { return s.CompleteTo.After(settled) })
 	n.Stop(timeout) // it releases its lease
 
 	storetest.Put(t, there, "changed", "after the failover")
@@ -34,7 +36,7 @@ func TestUploadsAtTheTarget(t *testing.T) {
 	if got := storetest.Content(t, there, "changed") + ", " + storetest.Content(t, there, "upload"); got != "after the failover, after the failover" {
 		t.Errorf("the target has %q", got)
 	}
-	if got := storetest.Content(t, here, "upload"); got != "after the failover" {
+	if got := storetest.Content(t, here, "changed") + ", " + storetest.Content(t, here, "upload"); got != "after the failover, after the failover" {
 		t.Errorf("the former source has %q, and keeps %v", got, s.Kept)
 	}
 }
