@@ -85,12 +85,14 @@ unit-plain:
 	$(TEST) -timeout 10m -run TestMeshProperties ./policy/decide -rapid.checks=20
 	$(TEST) -timeout 10m -run Alloc ./dnsserver
 
-# Tests with database servers or a browser keep the processors busy, so these packages run one after the other. All others
-# mostly wait, and run beside them. The shop runs alone: its judge must not see the load of other tests.
-BUSY := ./integration/databases ./integration/recovery ./integration/dashboard
+# The tests of databases run alone: beside others, their servers wait so long for a processor that locks expire. So does
+# the shop, whose judge must not see the load of other tests. The packages in BUSY keep the processors busy, and run one after
+# the other. All others mostly wait, and run beside them.
+ALONE := ./integration/databases ./integration/shop/...
+BUSY  := ./integration/recovery ./integration/dashboard
 integration: build
+	$(TEST) -p 1 -parallel 3 -timeout 15m -count=1 $(ALONE)
 	@$(MAKE) $(BOTH) integration-busy integration-waiting
-	$(TEST) -timeout 15m -count=1 ./integration/shop/...
 
 integration-busy:
 	$(TEST) -p 1 -parallel 4 -timeout 15m -count=1 $(BUSY)
@@ -98,7 +100,7 @@ integration-busy:
 # The slowest packages come first.
 integration-waiting:
 	$(TEST) -p 2 -parallel 6 -timeout 15m -count=1 ./integration/faults ./integration/stories ./integration/replication \
-	  $$($(GO) list ./integration/... | grep -v /integration/shop | grep -vxF "$$($(GO) list $(BUSY))")
+	  $$($(GO) list ./integration/... | grep -vxF "$$($(GO) list $(ALONE) $(BUSY))")
 
 # Random schedules of cuts, crashes and orders on the real deciding and the real exchange, with quick stand-ins for
 # signatures; with real ones a few are among the tests of integration.
