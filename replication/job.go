@@ -253,7 +253,7 @@ func (j *job) report(change func(*State)) {
 func (j *job) status() Status {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	s := Status{Dataset: j.dataset.Name, Lease: j.target.Name, Goal: int64(j.dataset.RPO.Seconds()), Owner: j.owner, Read: j.read, State: j.current()}
+	s := Status{Dataset: j.dataset.Name, Lease: j.target.Name, Goal: j.dataset.RPO, Owner: j.owner, Read: j.read, State: j.current()}
 	s.turn(j.orders.Direction)
 	from, to, _ := j.ends(s.Direction) // a run reports the error
 	s.Source, s.Target = from.describe(), to.Name
@@ -442,7 +442,7 @@ func (j *job) once(ctx context.Context, r *run, home target) error {
 			s.Full = start
 		}
 		if s.Until = (time.Time{}); r.comparing > 0 {
-			s.Until = start.Add(r.comparing + time.Duration(s.Took)*time.Second)
+			s.Until = start.Add(r.comparing + s.Took)
 		}
 	})
 	err := j.connect(running, r, home)
@@ -482,7 +482,7 @@ func (j *job) once(ctx context.Context, r *run, home target) error {
 func (j *job) setResult(s *State, r *run, err error, start time.Time) {
 	j.active = nil
 	if err == nil && (!r.full || j.dataset.Incremental == nil) && !s.CompleteTo.IsZero() {
-		s.Took = int64(time.Since(start).Seconds())
+		s.Took = time.Since(start).Truncate(time.Second)
 	}
 	before := s.CompleteTo
 	s.finish(err, start)

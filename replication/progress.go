@@ -27,12 +27,12 @@ func (p *Progress) find(o store.Object, reads bool) {
 
 // Amount is the progress of a run, or of several.
 type Amount struct {
-	Objects     int64 `json:"backlog_objects,omitempty"`
-	Bytes       int64 `json:"backlog_bytes,omitempty"`
-	DoneObjects int64 `json:"done_objects,omitempty"`
-	DoneBytes   int64 `json:"done_bytes,omitempty"`
-	Left        int64 `json:"left_seconds,omitempty"` // until the backlog is done; 0 if not known
-	Rate        int64 `json:"bytes_per_second,omitempty"`
+	Objects     int64         `json:"backlog_objects,omitempty"`
+	Bytes       int64         `json:"backlog_bytes,omitempty"`
+	DoneObjects int64         `json:"done_objects,omitempty"`
+	DoneBytes   int64         `json:"done_bytes,omitempty"`
+	Left        time.Duration `json:"left_ns,omitempty"` // until the backlog is done; 0 if not known
+	Rate        int64         `json:"bytes_per_second,omitempty"`
 }
 
 // Share returns the part that is done, from 0 to 1.
@@ -58,7 +58,7 @@ func (p *Progress) Amount(now time.Time) Amount {
 	a.Objects = max(0, p.Objects.Load()-a.DoneObjects)
 	a.Bytes = max(0, p.Bytes.Load()-a.DoneBytes) // failed attempts count too
 	if passed := now.Sub(p.Started).Seconds(); passed >= 1 && a.DoneObjects+a.DoneBytes > 0 {
-		a.Left = int64(math.Ceil(passed * (1/a.Share() - 1)))
+		a.Left = time.Duration(math.Ceil(passed*(1/a.Share()-1))) * time.Second
 		a.Rate = int64(float64(a.DoneBytes) / passed)
 	}
 	return a

@@ -88,7 +88,7 @@ func TestSchedule(t *testing.T) {
 		time.Sleep(time.Minute + time.Second)
 		b.expect(t, true)
 		s := only(t, r)
-		want := Status{Dataset: "photos", Source: "here", Target: "there", Lease: "there", Goal: 180, Owner: "a", Read: s.Read, State: State{
+		want := Status{Dataset: "photos", Source: "here", Target: "there", Lease: "there", Goal: 3 * time.Minute, Owner: "a", Read: s.Read, State: State{
 			Condition: InSync, CompleteTo: begin.Add(time.Minute), Copied: s.Copied, Started: begin.Add(time.Minute), Next: begin.Add(2 * time.Minute),
 			Features: store.Features{ConditionalWrites: true, ConditionalUploads: true, Checksums: true, PlainETags: true}, Folders: s.Folders,
 			History: TargetHistory{Store: "there", Since: begin.Add(-clockError), Adopted: true, Checked: begin.Add(time.Minute - clockError)},
@@ -346,7 +346,7 @@ func TestRunningCopy(t *testing.T) {
 		r, stop := b.node(t, "a")
 		defer stop()
 		time.Sleep(10 * time.Second)
-		if s := only(t, r); s.Condition != Copying || s.Objects != 1 || s.Left < 80 || s.Left > 120 || s.Rate < 90_000 || s.Rate > 115_000 {
+		if s := only(t, r); s.Condition != Copying || s.Objects != 1 || s.Left < 80*time.Second || s.Left > 120*time.Second || s.Rate < 90_000 || s.Rate > 115_000 {
 			t.Errorf("after 10 s: %+v", s)
 		}
 		order(t, r, func(o *Orders) { o.Paused = true })
@@ -377,17 +377,17 @@ func TestEndangered(t *testing.T) {
 		state State
 		want  bool
 	}{
-		"the next run ends in time":         {State{Condition: InSync, CompleteTo: at(-5), Next: at(10), Took: 14 * 60}, false},
-		"the next run ends too late":        {State{Condition: InSync, CompleteTo: at(-5), Next: at(10), Took: 16 * 60}, true},
-		"this run ends in time":             {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: Amount{Left: 9 * 60}}, false},
-		"this run ends too late":            {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: Amount{Left: 11 * 60}}, true},
-		"this run began, as long as before": {State{Condition: Copying, CompleteTo: at(-20), Started: now, Took: 11 * 60}, true},
-		"the rate of the first seconds":     {State{Condition: Copying, CompleteTo: at(-20), Started: now.Add(-2 * time.Second), Amount: Amount{Left: 11 * 60}}, false},
-		"missed already":                    {State{Condition: Copying, CompleteTo: at(-31), Started: now, Took: 11 * 60}, false},
+		"the next run ends in time":         {State{Condition: InSync, CompleteTo: at(-5), Next: at(10), Took: 14 * time.Minute}, false},
+		"the next run ends too late":        {State{Condition: InSync, CompleteTo: at(-5), Next: at(10), Took: 16 * time.Minute}, true},
+		"this run ends in time":             {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: Amount{Left: 9 * time.Minute}}, false},
+		"this run ends too late":            {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: Amount{Left: 11 * time.Minute}}, true},
+		"this run began, as long as before": {State{Condition: Copying, CompleteTo: at(-20), Started: now, Took: 11 * time.Minute}, true},
+		"the rate of the first seconds":     {State{Condition: Copying, CompleteTo: at(-20), Started: now.Add(-2 * time.Second), Amount: Amount{Left: 11 * time.Minute}}, false},
+		"missed already":                    {State{Condition: Copying, CompleteTo: at(-31), Started: now, Took: 11 * time.Minute}, false},
 		"the log of a database is stored":   {State{Condition: InSync, CompleteTo: now, Base: at(-60), Next: at(23 * 60)}, false},
 		"nothing is known":                  {State{Condition: Waiting}, false},
 	} {
-		if got := (Status{Goal: 30 * 60, State: tt.state}).Endangered(now); got != tt.want {
+		if got := (Status{Goal: 30 * time.Minute, State: tt.state}).Endangered(now); got != tt.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

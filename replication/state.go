@@ -42,12 +42,12 @@ type State struct {
 	Previous Condition `json:"previous,omitempty"`
 	// CompleteTo is the time before which everything written to the source is at the target; zero before the first
 	// complete run.
-	CompleteTo time.Time `json:"complete_to,omitzero"`
-	Amount               // of the current run
-	Troubled   time.Time `json:"troubled_since,omitzero"` // start of the first of several runs that were not complete
-	Next       time.Time `json:"next,omitzero"`           // run
-	Started    time.Time `json:"started,omitzero"`
-	Took       int64     `json:"took_seconds,omitempty"` // the last complete incremental run, except for the first
+	CompleteTo time.Time     `json:"complete_to,omitzero"`
+	Amount                   // of the current run
+	Troubled   time.Time     `json:"troubled_since,omitzero"` // start of the first of several runs that were not complete
+	Next       time.Time     `json:"next,omitzero"`           // run
+	Started    time.Time     `json:"started,omitzero"`
+	Took       time.Duration `json:"took_ns,omitempty"` // the last complete incremental run, except for the first
 	// Full is the start of the last full run that reached the end of the dataset. Before that, it is the start of the
 	// first run, from which the schedule of full runs counts.
 	Full time.Time `json:"full,omitzero"`
@@ -177,13 +177,13 @@ type Orders struct {
 
 // Status is the state of one dataset at one target.
 type Status struct {
-	Dataset string    `json:"dataset"`
-	Source  string    `json:"source"`                     // the store that is copied now
-	Target  string    `json:"target"`                     // the store that is written to now
-	Lease   string    `json:"lease"`                      // the configured target, whose store has the lease
-	Goal    int64     `json:"rpo_goal_seconds,omitempty"` // 0 if there is none
-	Owner   string    `json:"owner,omitempty"`            // node; empty if there is none
-	Read    time.Time `json:"read,omitzero"`              // when the owner published the state
+	Dataset string        `json:"dataset"`
+	Source  string        `json:"source"`                // the store that is copied now
+	Target  string        `json:"target"`                // the store that is written to now
+	Lease   string        `json:"lease"`                 // the configured target, whose store has the lease
+	Goal    time.Duration `json:"rpo_goal_ns,omitempty"` // 0 if there is none
+	Owner   string        `json:"owner,omitempty"`       // node; empty if there is none
+	Read    time.Time     `json:"read,omitzero"`         // when the owner published the state
 	// Keys are the nodes with a key for recovery points; nil if the dataset has none.
 	Keys []KeyHolder `json:"keys,omitempty"`
 	// Slot is the replication slot of a PostgreSQL database; nil if this node has not checked it.
@@ -205,7 +205,7 @@ func (s Status) RPO(now time.Time) (time.Duration, bool) {
 // Missed reports whether the RPO is longer than its goal.
 func (s Status) Missed(now time.Time) bool {
 	rpo, known := s.RPO(now)
-	return s.Goal > 0 && known && rpo > time.Duration(s.Goal)*time.Second
+	return s.Goal > 0 && known && rpo > s.Goal
 }
 
 // Endangered reports whether the goal will be missed before the current or the next run ends, at the current rate.
@@ -220,17 +220,16 @@ const steadyAfter = 15 * time.Second
 
 // end returns when the current or the next run will probably end.
 func (s Status) end(now time.Time) time.Time {
-	took := time.Duration(s.Took) * time.Second
 	switch {
 	case s.Condition != Copying:
-		return s.Next.Add(took)
+		return s.Next.Add(s.Took)
 	case s.Left > 0 && now.Sub(s.Started) >= steadyAfter:
-		end := now.Add(time.Duration(s.Left) * time.Second)
+		end := now.Add(s.Left)
 		if s.Until.IsZero() || end.Before(s.Until) {
 			return end
 		}
 		return s.Until
 	default:
-		return s.Started.Add(took)
+		return s.Started.Add(s.Took)
 	}
 }

@@ -69,7 +69,7 @@ func (p *page) databases(list []lag.Status, now time.Time, indent string) {
 	for _, d := range list {
 		name, rpo := d.Database, ""
 		if d.RPO > 0 {
-			rpo = api.Duration(d.RPO * float64(time.Second)).String()
+			rpo = api.Duration(d.RPO).String()
 		}
 		for _, m := range d.Members {
 			mode := string(m.Mode)
@@ -87,22 +87,22 @@ func (p *page) databases(list []lag.Status, now time.Time, indent string) {
 	p.table(t)
 }
 
-func lagCell(m lag.Member, seconds *float64) cell {
+func lagCell(m lag.Member, d *time.Duration) cell {
 	switch {
 	case m.Role == database.Primary:
 		return c("")
-	case seconds == nil:
+	case d == nil:
 		return cs(yellow, "unknown")
 	}
-	return c(lagText(*seconds))
+	return c(lagText(*d))
 }
 
 // lagText returns a lag with tenths of a second below one minute.
-func lagText(seconds float64) string {
-	if seconds < 60 {
-		return fmt.Sprintf("%.1fs", seconds)
+func lagText(d time.Duration) string {
+	if d < time.Minute {
+		return fmt.Sprintf("%.1fs", d.Seconds())
 	}
-	return durationText(time.Duration(seconds * float64(time.Second)))
+	return durationText(d)
 }
 
 // memberProblem returns the reason for an unknown lag with the last known value and the possible loss, or another fault.

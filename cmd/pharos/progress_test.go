@@ -11,7 +11,7 @@ import (
 )
 
 func TestProgressBar(t *testing.T) {
-	a := replication.Amount{Objects: 1000, Bytes: 3e9, DoneObjects: 1000, DoneBytes: 3e9, Rate: 45e6, Left: 67}
+	a := replication.Amount{Objects: 1000, Bytes: 3e9, DoneObjects: 1000, DoneBytes: 3e9, Rate: 45e6, Left: 67 * time.Second}
 	const text = "50%  1,000 of 2,000 objects, 3 GB of 6 GB, 45 MB/s, 1m7s left"
 	for terminal, want := range map[bool]string{
 		true:  "\r\x1b[K[" + strings.Repeat("#", 12) + strings.Repeat(".", 12) + "] " + text,

@@ -22,7 +22,7 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 	for _, s := range all {
 		goal, complete, due := "-", "-", "-"
 		if s.Goal > 0 {
-			goal = durationText(time.Duration(s.Goal) * time.Second)
+			goal = durationText(s.Goal)
 		}
 		if !s.CompleteTo.IsZero() {
 			complete = clockTime(now, s.CompleteTo)
@@ -144,7 +144,7 @@ func leftText(a replication.Amount) string {
 	if a.Left == 0 {
 		return ""
 	}
-	return ", " + durationText(time.Duration(a.Left)*time.Second) + " left"
+	return ", " + durationText(a.Left) + " left"
 }
 
 // amount returns a number of objects and their size: "1,204 objects, 3.1 GB".

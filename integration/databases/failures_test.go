@@ -120,12 +120,12 @@ type failure struct {
 }
 
 // near returns an error if a lag is unknown or differs from the true one.
-func near(name string, found *float64, want float64) error {
+func near(name string, found *time.Duration, want float64) error {
 	if found == nil {
 		return fmt.Errorf("%s: unknown, expected %.1f s", name, want)
 	}
-	if math.Abs(*found-want) > accuracy {
-		return fmt.Errorf("%s: found %.1f s, expected %.1f s", name, *found, want)
+	if math.Abs(found.Seconds()-want) > accuracy {
+		return fmt.Errorf("%s: found %.1f s, expected %.1f s", name, found.Seconds(), want)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func unknown(m lag.Member, reason lag.Reason, elapsed float64) error {
 	if m.Reason != reason || m.Received != nil || m.Applied != nil {
 		return fmt.Errorf("%s: found %+v, expected the lag to be unknown: %s", m.Site, m, reason)
 	}
-	loss := time.Since(m.CompleteTo).Seconds()
+	loss := time.Since(m.CompleteTo)
 	return firstError(lasted(elapsed), near(m.Site+" last lag", m.LastLag, 0), near(m.Site+" maximum loss", &loss, elapsed))
 }
 
@@ -266,7 +266,7 @@ var failures = []failure{
 			if m["city-b"].Role != database.Primary || m["city-a"].Role != database.Unknown {
 				return fmt.Errorf("found %+v, expected that city-b is the primary", m)
 			}
-			if r := m["remote"].Received; r == nil || *r < elapsed-accuracy {
+			if r := m["remote"].Received; r == nil || r.Seconds() < elapsed-accuracy {
 				return fmt.Errorf("remote: found %+v, expected at least %.1f s", m["remote"], elapsed)
 			}
 			return lasted(elapsed)
@@ -347,9 +347,9 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-func show(lag *float64) string {
+func show(lag *time.Duration) string {
 	if lag == nil {
 		return "unknown"
 	}
-	return fmt.Sprintf("%.1f s", *lag)
+	return fmt.Sprintf("%.1f s", lag.Seconds())
 }

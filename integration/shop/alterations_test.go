@@ -32,7 +32,7 @@ var alterations = []struct {
 			v.Datasets[i].CompleteTo = v.Asked
 		}
 	})},
-	{"dwdm-cut-mariadb", "the replica at city-b has no lag", judge.LossLag, eachView(func(v *judge.View) { v.Databases[0].Members[1].Applied = new(0.0) })},
+	{"dwdm-cut-mariadb", "the replica at city-b has no lag", judge.LossLag, eachView(func(v *judge.View) { v.Databases[0].Members[1].Applied = new(time.Duration(0)) })},
 
 	{"quiet", "a restore failed", judge.RestoreFailed, func(r *judge.Record) { r.Restores[0].Error = "exit status 1" }},
 	{"quiet", "a later time was restored", judge.RestoreContent, shiftRestore(4 * time.Second)},

@@ -116,7 +116,7 @@ func (w *databaseWatch) alarms(ctx context.Context, all []lag.Status, now time.T
 		if p := s.Primaries(); len(p) > 1 {
 			add("primaries", time.Time{}, "the servers in %s are all primaries, so their data diverges%s", strings.Join(p, " and "), plans.Promoted(ctx, s.Database, p))
 		}
-		rpo := time.Duration(s.RPO * float64(time.Second))
+		rpo := s.RPO
 		primaryFailed := slices.ContainsFunc(s.Members, func(m lag.Member) bool { return m.Role == database.Primary && !m.Known() })
 		for _, m := range s.Members {
 			if p := w.stopped(ctx, s, m, now, plans); p.text != "" {
@@ -146,7 +146,7 @@ func (w *databaseWatch) alarms(ctx context.Context, all []lag.Status, now time.T
 func (w *databaseWatch) missed(s lag.Status, m lag.Member, now time.Time) replicaProblem {
 	text, since := "", now
 	if s.Missed(m) {
-		rpo, lost := time.Duration(s.RPO*float64(time.Second)), time.Duration(*m.Received*float64(time.Second))
+		rpo, lost := s.RPO, *m.Received
 		text, since = fmt.Sprintf("%v, the RPO is %v", lost.Round(time.Second), api.Duration(rpo)), now.Add(rpo-lost)
 	}
 	return w.observe(s.Database+"/"+m.Site, text, since, now)

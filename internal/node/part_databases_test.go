@@ -26,15 +26,15 @@ func TestDatabaseAlarms(t *testing.T) {
 	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
 	primary := lag.Member{Site: "a", Role: database.Primary}
-	replica := func(seconds float64) lag.Member {
-		return lag.Member{Site: "b", Role: database.Replica, Received: &seconds}
+	replica := func(seconds time.Duration) lag.Member {
+		return lag.Member{Site: "b", Role: database.Replica, Received: new(seconds * time.Second)}
 	}
 	unknown := func(since time.Duration) lag.Member {
 		return lag.Member{Site: "b", Role: database.Replica, Reason: lag.Reason(database.Unreachable), Since: ago(since)}
 	}
 	for _, tc := range []struct {
 		name    string
-		rpo     float64
+		rpo     time.Duration // in seconds
 		members []lag.Member
 		cause   string
 		since   time.Time
@@ -67,7 +67,7 @@ func TestDatabaseAlarms(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			watch := databaseWatch{problems: map[string]replicaProblem{}}
-			alarms := watch.alarms(t.Context(), []lag.Status{{Database: "orders", RPO: tc.rpo, Members: tc.members}}, now, ordersPlan(nil))
+			alarms := watch.alarms(t.Context(), []lag.Status{{Database: "orders", RPO: tc.rpo * time.Second, Members: tc.members}}, now, ordersPlan(nil))
 			if tc.cause == "" {
 				if len(alarms) > 0 {
 					t.Errorf("found %v, expected no alarm", alarms)
@@ -94,12 +94,12 @@ func TestLagNearRPO(t *testing.T) {
 	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
 	began, watch := now.Add(-3*time.Second), databaseWatch{problems: map[string]replicaProblem{}}
 	for second := range 1800 {
-		received := 0.2
+		received := 200 * time.Millisecond
 		if second < 600 && second%60 < 5 || second >= 600 && second < 1200 {
-			received = 8
+			received = 8 * time.Second
 		}
 		members := []lag.Member{{Site: "a", Role: database.Primary}, {Site: "b", Role: database.Replica, Received: &received}}
-		alarms := watch.alarms(t.Context(), []lag.Status{{Database: "orders", RPO: 5, Members: members}}, now.Add(time.Duration(second)*time.Second), ordersPlan(nil))
+		alarms := watch.alarms(t.Context(), []lag.Status{{Database: "orders", RPO: 5 * time.Second, Members: members}}, now.Add(time.Duration(second)*time.Second), ordersPlan(nil))
 		if expected := second < 1199+60; expected != (len(alarms) == 1) || expected && (alarms[0].Cause != "database/orders/b" || alarms[0].Since != began) {
 			t.Fatalf("second %d: found %+v, expected an alarm since %v: %v", second, alarms, began, expected)
 		}
@@ -131,7 +131,7 @@ func TestStoppedReplica(t *testing.T) {
 			watch := databaseWatch{problems: map[string]replicaProblem{}}
 			var since time.Time // start of the alarm
 			for i, p := range tc.periods {
-				primary, received := lag.Member{Site: "a", Role: database.Primary}, 0.2
+				primary, received := lag.Member{Site: "a", Role: database.Primary}, 200*time.Millisecond
 				if p.failed {
 					primary.Reason = lag.Reason(database.Unreachable)
 				}
@@ -143,7 +143,7 @@ func TestStoppedReplica(t *testing.T) {
 				var alarms []policy.AlarmStatus
 				for range p.seconds {
 					now = now.Add(time.Second)
-					alarms = watch.alarms(t.Context(), []lag.Status{{Database: "orders", RPO: 5, Members: members}}, now, plans)
+					alarms = watch.alarms(t.Context(), []lag.Status{{Database: "orders", RPO: 5 * time.Second, Members: members}}, now, plans)
 				}
 				if p.text == "" && len(alarms) == 0 {
 					continue

@@ -27,12 +27,14 @@ func TestNewestChecks(t *testing.T) {
 // TestLagProblem lists the replicas to which a planned run must not move a database.
 func TestLagProblem(t *testing.T) {
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	known := func(received, applied float64) lag.Member { return lag.Member{Received: &received, Applied: &applied} }
+	known := func(received, applied time.Duration) lag.Member {
+		return lag.Member{Received: new(received * time.Second), Applied: new(applied * time.Second)}
+	}
 	unknown := func(d time.Duration) lag.Member {
 		return lag.Member{Reason: lag.NotMeasured, CompleteTo: now.Add(-d)}
 	}
 	for _, tt := range []struct {
-		rpo  float64
+		rpo  time.Duration // in seconds
 		m    lag.Member
 		want string
 	}{
@@ -45,7 +47,7 @@ func TestLagProblem(t *testing.T) {
 		{0, unknown(time.Minute), "its lag is unknown: not measured"},
 		{5, lag.Member{Reason: lag.FarBehind}, "its lag is unknown: lacks all changes"},
 	} {
-		if got := lagProblem(lag.Status{RPO: tt.rpo}, tt.m, now); got != tt.want {
+		if got := lagProblem(lag.Status{RPO: tt.rpo * time.Second}, tt.m, now); got != tt.want {
 			t.Errorf("%+v: found %q, expected %q", tt, got, tt.want)
 		}
 	}
@@ -58,7 +60,7 @@ func TestFailoverLoss(t *testing.T) {
 		1900 * time.Millisecond: "at most 1.9s, the changes since 03:12:06 (RPO goal 1m: met)",
 		40 * time.Second:        "at most 40s, the changes since 03:11:28 (RPO goal 1m: met), needs --break-glass",
 	} {
-		s := lag.Status{RPO: 60, Members: []lag.Member{
+		s := lag.Status{RPO: time.Minute, Members: []lag.Member{
 			{Site: "city-a", Role: database.Primary, Reason: "unreachable", Since: failed},
 			{Site: "remote", Role: database.Replica, Reason: "primary unreachable", CompleteTo: failed.Add(-lost)},
 		}}

@@ -92,7 +92,7 @@ func replicationMetrics(all []replication.Status, now time.Time, out scrape) {
 			out.gauge(descRPO, rpo.Seconds(), s.Dataset, s.Target)
 		}
 		if s.Goal > 0 {
-			out.gauge(descRPOGoal, float64(s.Goal), s.Dataset, s.Target)
+			out.gauge(descRPOGoal, s.Goal.Seconds(), s.Dataset, s.Target)
 		}
 		out.gauge(descBacklog, float64(s.Objects), s.Dataset, s.Target)
 		out.gauge(descBacklogBytes, float64(s.Bytes), s.Dataset, s.Target)
@@ -168,7 +168,7 @@ func replicationAlarms(all []replication.Status, now time.Time) []policy.AlarmSt
 		}
 		name := fmt.Sprintf("replication of %s to %s", s.Dataset, s.Target)
 		rpo, _ := s.RPO(now)
-		goal := time.Duration(s.Goal) * time.Second
+		goal := s.Goal
 		result := s.Condition
 		if result == replication.Copying { // another attempt does not resolve the alarm
 			result = s.Previous

@@ -33,7 +33,7 @@ func TestReplicationAlarms(t *testing.T) {
 			Owner: "a", State: replication.State{Condition: replication.Copying, Previous: replication.Failing, Reason: "no answer"},
 		},
 		"replication of photos to remote will miss its goal of 30m at the current rate": {
-			Owner: "a", State: replication.State{Condition: replication.InSync, CompleteTo: ago(5), Next: ago(-10), Took: 20 * 60},
+			Owner: "a", State: replication.State{Condition: replication.InSync, CompleteTo: ago(5), Next: ago(-10), Took: 20 * time.Minute},
 		},
 		"replication of photos to remote is blocked: source is empty (changes of 40m0s would be lost, the goal is 30m)": {
 			Owner: "a", State: replication.State{Condition: replication.Held, Reason: "source is empty", CompleteTo: ago(40)},
@@ -51,7 +51,7 @@ func TestReplicationAlarms(t *testing.T) {
 			Slot: &dblog.Slot{Dropped: ago(1), Limit: 10 << 30}, State: replication.State{Condition: replication.Unknown},
 		},
 	} {
-		s.Dataset, s.Target, s.Goal = "photos", "remote", 30*60
+		s.Dataset, s.Target, s.Goal = "photos", "remote", 30*time.Minute
 		got := ""
 		all := []replication.Status{s}
 		for _, a := range append(slotAlarms(all), replicationAlarms(all, now)...) {
@@ -80,7 +80,7 @@ func TestAlarmsOfLostOwner(t *testing.T) {
 		slog.New(slog.DiscardHandler))
 	n := &Node{replicator: r}
 	last := []replication.Status{{
-		Dataset: "photos", Target: "remote", Lease: "remote", Owner: "a", Goal: 30 * 60, Read: now,
+		Dataset: "photos", Target: "remote", Lease: "remote", Owner: "a", Goal: 30 * time.Minute, Read: now,
 		State: replication.State{Condition: replication.InSync, CompleteTo: now.Add(-40 * time.Minute)},
 	}}
 	text, err := json.Marshal(last)
@@ -119,7 +119,7 @@ func TestCopyStatus(t *testing.T) {
 			Condition: replication.Held, Reason: "30 of 60 objects would be overwritten", Overwrites: 30,
 		},
 	} {
-		got, inSync := copyStatus(replication.Status{Dataset: "photos", Target: "city-a", Goal: 30 * 60, State: state}, now)
+		got, inSync := copyStatus(replication.Status{Dataset: "photos", Target: "city-a", Goal: 30 * time.Minute, State: state}, now)
 		if !inSync {
 			got += ", late"
 		}

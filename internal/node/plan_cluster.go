@@ -183,9 +183,7 @@ func (n *Node) databaseLag(name string, site policy.SiteID) string {
 // lagProblem returns the reason why a replica is further behind than the RPO, or "". A lag that has just become unknown is
 // still limited by the last measurement.
 func lagProblem(s lag.Status, m lag.Member, now time.Time) string {
-	text := func(seconds float64) api.Duration {
-		return api.Duration(time.Duration(seconds * float64(time.Second)).Round(time.Second))
-	}
+	text := func(d time.Duration) api.Duration { return api.Duration(d.Round(time.Second)) }
 	rpo := text(s.RPO)
 	switch {
 	case !m.Known() && now.Sub(m.CompleteTo) > cmp.Or(time.Duration(rpo), lag.MaxReportAge):
@@ -270,7 +268,7 @@ func failoverLoss(s lag.Status, to string) (text string, known bool) {
 		return fmt.Sprintf("unknown: the changes since %s", complete.UTC().Format(time.TimeOnly)), false
 	}
 	loss := max(0, failed.Sub(complete))
-	return lossText(loss, complete, time.Duration(s.RPO*float64(time.Second))), loss <= longestLoss
+	return lossText(loss, complete, s.RPO), loss <= longestLoss
 }
 
 // lossText describes a loss of changes, and compares it with its goal.
@@ -340,7 +338,7 @@ func (n *Node) datasetLoss(name string, to policy.SiteID, failed time.Time) stri
 	case !s.CompleteTo.Before(failed):
 		return fmt.Sprintf("none: everything written before the failure at %s has arrived", failed.UTC().Format(time.TimeOnly))
 	}
-	return lossText(failed.Sub(s.CompleteTo), s.CompleteTo, time.Duration(s.Goal)*time.Second)
+	return lossText(failed.Sub(s.CompleteTo), s.CompleteTo, s.Goal)
 }
 
 // datasetStatus returns the state of the copy at a site, and "" if the dataset has no store there.
@@ -375,7 +373,7 @@ func copyStatus(s replication.Status, now time.Time) (text string, inSync bool) 
 	if _, known := s.RPO(now); known {
 		text = fmt.Sprintf("changes since %s", s.CompleteTo.UTC().Format(time.TimeOnly))
 		if s.Goal > 0 {
-			text += fmt.Sprintf(" (RPO goal %s)", api.Duration(time.Duration(s.Goal)*time.Second))
+			text += fmt.Sprintf(" (RPO goal %s)", api.Duration(s.Goal))
 		}
 		inSync = !s.Missed(now)
 	}

@@ -114,7 +114,7 @@ func (s *state) copies() []dataCopy {
 		list = append(list, s.replicas(d)...)
 	}
 	for _, d := range s.datasets {
-		c := dataCopy{name: d.Dataset, target: d.Target, text: "→ " + d.Target, goal: time.Duration(d.Goal) * time.Second, endangered: d.Endangered(s.now())}
+		c := dataCopy{name: d.Dataset, target: d.Target, text: "→ " + d.Target, goal: d.Goal, endangered: d.Endangered(s.now())}
 		if d.Condition != replication.InSync {
 			c.text += " · " + string(d.Condition)
 		}
@@ -142,16 +142,13 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 		if m.Role == "primary" {
 			continue
 		}
-		c := dataCopy{name: d.Database, target: m.Site, text: primary + " → " + m.Site, goal: time.Duration(d.RPO * float64(time.Second))}
+		c := dataCopy{name: d.Database, target: m.Site, text: primary + " → " + m.Site, goal: d.RPO}
 		for _, w := range []string{string(m.Mode), string(m.Reason), m.Stopped} {
 			if w != "" {
 				c.text += " · " + w
 			}
 		}
-		if m.Received != nil {
-			rpo := time.Duration(*m.Received * float64(time.Second))
-			c.rpo = &rpo
-		} else {
+		if c.rpo = m.Received; c.rpo == nil {
 			c.text += s.lastKnown(m)
 		}
 		list = append(list, c)
@@ -162,7 +159,7 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 // lastKnown returns the last lag of a replica whose lag is unknown, and the limit of its data loss.
 func (s *state) lastKnown(m lag.Member) (text string) {
 	if m.LastLag != nil {
-		text = " · last lag " + lossText(time.Duration(*m.LastLag*float64(time.Second)))
+		text = " · last lag " + lossText(*m.LastLag)
 	}
 	if !m.CompleteTo.IsZero() {
 		text += fmt.Sprintf(" · complete up to %s, data loss at most %s", s.clock(m.CompleteTo), s.since(m.CompleteTo))

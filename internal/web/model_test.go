@@ -63,7 +63,7 @@ func TestEarlierEventsAreFolded(t *testing.T) {
 func TestUnknownLagShowsTheLastOne(t *testing.T) {
 	b := node(nil)
 	b.status.Databases = []lag.Status{{Database: "orders", Members: []lag.Member{
-		{Site: "remote", Reason: "primary unreachable", LastLag: new(0.2), CompleteTo: noon.Add(-6 * time.Minute)},
+		{Site: "remote", Reason: "primary unreachable", LastLag: new(200 * time.Millisecond), CompleteTo: noon.Add(-6 * time.Minute)},
 	}}}
 	wantInElement(t, b, "data", ">unknown<", "last lag 200 ms · complete up to 11:54 UTC, data loss at most 6 min")
 }

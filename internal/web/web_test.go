@@ -215,8 +215,8 @@ func TestOutageShowsItsReason(t *testing.T) {
 
 func TestUnknownRecoveryPointIsNotZero(t *testing.T) {
 	s := &state{datasets: []replication.Status{
-		{Dataset: "photos", Target: "remote", Goal: 300},
-		{Dataset: "vms", Target: "remote", Goal: 300, State: replication.State{CompleteTo: noon.Add(-10 * time.Minute)}},
+		{Dataset: "photos", Target: "remote", Goal: 5 * time.Minute},
+		{Dataset: "vms", Target: "remote", Goal: 5 * time.Minute, State: replication.State{CompleteTo: noon.Add(-10 * time.Minute)}},
 	}}
 	s.Summary.Now = noon
 	list := s.data().([]meterData)

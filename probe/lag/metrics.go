@@ -35,10 +35,10 @@ func (p *Prober) Collect(out chan<- prometheus.Metric) {
 			}
 			gauge(descKnown, known, s.Database, m.Site, string(m.Role))
 			if m.Received != nil {
-				gauge(descLag, *m.Received, s.Database, m.Site, "received")
+				gauge(descLag, m.Received.Seconds(), s.Database, m.Site, "received")
 			}
 			if m.Applied != nil {
-				gauge(descLag, *m.Applied, s.Database, m.Site, "applied")
+				gauge(descLag, m.Applied.Seconds(), s.Database, m.Site, "applied")
 			}
 			if m.Role == database.Replica && !m.CompleteTo.IsZero() {
 				gauge(descComplete, float64(m.CompleteTo.UnixMilli())/1000, s.Database, m.Site)

@@ -34,29 +34,29 @@ const (
 type Status struct {
 	Database string          `json:"database"`
 	Engine   database.Engine `json:"engine"`
-	RPO      float64         `json:"rpo_seconds,omitempty"` // 0 if there is none
+	RPO      time.Duration   `json:"rpo_ns,omitempty"` // 0 if there is none
 	Members  []Member        `json:"members"`
 }
 
 // Member is a server of a database. The lag of a replica has two values: Received is the data loss if a failover
 // happened now, Applied is the age of the data that queries see.
 type Member struct {
-	Site     string        `json:"site"`
-	Role     database.Role `json:"role" enum:"primary,replica,unknown"`
-	Mode     Mode          `json:"mode,omitempty" enum:"sync,semi-sync,async"`
-	Lost     Mode          `json:"lost_mode,omitempty" enum:"sync,semi-sync" doc:"the mode before replication fell back to async"`
-	Received *float64      `json:"received_seconds,omitempty" doc:"lag of the received changes; absent: unknown"`
-	Applied  *float64      `json:"applied_seconds,omitempty" doc:"lag of the applied changes; absent: unknown"`
-	Stopped  string        `json:"stopped,omitempty" doc:"why a replica does not receive or apply changes"`
+	Site     string         `json:"site"`
+	Role     database.Role  `json:"role" enum:"primary,replica,unknown"`
+	Mode     Mode           `json:"mode,omitempty" enum:"sync,semi-sync,async"`
+	Lost     Mode           `json:"lost_mode,omitempty" enum:"sync,semi-sync" doc:"the mode before replication fell back to async"`
+	Received *time.Duration `json:"received_ns,omitempty" doc:"lag of the received changes; absent: unknown"`
+	Applied  *time.Duration `json:"applied_ns,omitempty" doc:"lag of the applied changes; absent: unknown"`
+	Stopped  string         `json:"stopped,omitempty" doc:"why a replica does not receive or apply changes"`
 	// Unconfirmed is the start of the time with too few replicas that confirm commits. It is zero if there are enough, or
 	// if the primary is not configured to wait for one.
 	Unconfirmed time.Time `json:"unconfirmed_since,omitzero" doc:"a primary should wait for replicas, but too few confirm its commits since then"`
 
-	Reason     Reason    `json:"reason,omitempty" doc:"why the state or the lag is unknown"`
-	Error      string    `json:"error,omitempty" doc:"error message of the server or the network"`
-	Since      time.Time `json:"since,omitzero" doc:"start of the reason"`
-	LastLag    *float64  `json:"last_received_seconds,omitempty" doc:"last known lag of the received changes"`
-	CompleteTo time.Time `json:"complete_to,omitzero" doc:"everything that the primary wrote before this time has been received; a failover loses at most the changes since then"`
+	Reason     Reason         `json:"reason,omitempty" doc:"why the state or the lag is unknown"`
+	Error      string         `json:"error,omitempty" doc:"error message of the server or the network"`
+	Since      time.Time      `json:"since,omitzero" doc:"start of the reason"`
+	LastLag    *time.Duration `json:"last_received_ns,omitempty" doc:"last known lag of the received changes"`
+	CompleteTo time.Time      `json:"complete_to,omitzero" doc:"everything that the primary wrote before this time has been received; a failover loses at most the changes since then"`
 }
 
 // Known reports whether the state of the member and its lag are known.
@@ -76,7 +76,7 @@ const MaxReportAge = 15 * time.Second
 func Merge(cfg Config, now time.Time, reports ...Report) []Status {
 	merged := make([]Status, len(cfg.Databases))
 	for i, d := range cfg.Databases {
-		merged[i] = Status{Database: d.Name, Engine: d.Engine, RPO: d.RPO.Seconds()}
+		merged[i] = Status{Database: d.Name, Engine: d.Engine, RPO: d.RPO}
 		for _, configured := range d.Members {
 			best := Member{Site: configured.Site, Role: database.Unknown, Reason: NotMeasured}
 			for _, r := range reports {

@@ -32,9 +32,9 @@ type member struct {
 	failed time.Time // start of the first failed measurement since then; zero if there is none
 	err    error     // of the last measurement
 
-	received, applied       time.Time // the changes up to these times have arrived
-	receivedLag, appliedLag *float64  // last known values
-	known                   time.Time // when they were known, or the start of the tracker
+	received, applied       time.Time      // the changes up to these times have arrived
+	receivedLag, appliedLag *time.Duration // last known values
+	known                   time.Time      // when they were known, or the start of the tracker
 	diverged                bool
 
 	// Of a primary:
@@ -127,9 +127,9 @@ func (t *tracker) addReplica(m *member) {
 	if len(p) != 1 || m.read.Sub(p[0].read) > maxSkew || m.received.IsZero() || m.diverged {
 		return
 	}
-	m.known, m.receivedLag, m.appliedLag = m.ended, seconds(m.read.Sub(m.received)), nil
+	m.known, m.receivedLag, m.appliedLag = m.ended, rounded(m.read.Sub(m.received)), nil
 	if !m.applied.IsZero() {
-		m.appliedLag = seconds(m.read.Sub(m.applied))
+		m.appliedLag = rounded(m.read.Sub(m.applied))
 	}
 }
 
@@ -144,14 +144,12 @@ func (t *tracker) primaries() []*member {
 	return list
 }
 
-func seconds(d time.Duration) *float64 {
-	s := max(0, d).Round(10 * time.Millisecond).Seconds()
-	return &s
-}
+// rounded returns a lag with the precision of its measurement.
+func rounded(d time.Duration) *time.Duration { return new(max(0, d).Round(10 * time.Millisecond)) }
 
 // status returns the state of the database.
 func (t *tracker) status() Status {
-	s := Status{Database: t.Name, Engine: t.Engine, RPO: t.RPO.Seconds()}
+	s := Status{Database: t.Name, Engine: t.Engine, RPO: t.RPO}
 	primaries := t.primaries()
 	for _, m := range t.members {
 		s.Members = append(s.Members, t.memberStatus(m, primaries))

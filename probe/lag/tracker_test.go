@@ -62,11 +62,11 @@ func (r *rig) pass(seconds int, follow ...string) {
 
 // text returns the state of a member: its role, mode, received and applied lag, and the reason for an unknown lag.
 func text(m Member) string {
-	lag := func(s *float64) string {
+	lag := func(s *time.Duration) string {
 		if s == nil {
 			return "?"
 		}
-		return fmt.Sprint(*s)
+		return fmt.Sprint(s.Seconds())
 	}
 	words := []string{string(m.Role)}
 	if m.Role == database.Replica {
@@ -190,7 +190,10 @@ func TestMerge(t *testing.T) {
 		}
 		return r
 	}
-	known := func(lag float64) Member { return Member{Role: database.Replica, Received: &lag, Applied: &lag} }
+	known := func(seconds float64) Member {
+		lag := time.Duration(seconds * float64(time.Second))
+		return Member{Role: database.Replica, Received: &lag, Applied: &lag}
+	}
 	unknown := Member{Role: database.Replica, Reason: Reason(database.Unreachable), Since: now.Add(-time.Minute), CompleteTo: now.Add(-time.Minute)}
 	successor := Member{Role: database.Replica, Reason: FarBehind, Since: now.Add(-time.Second)}
 	last := known(7)

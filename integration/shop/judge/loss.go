@@ -54,12 +54,11 @@ func (v *verdict) judgeLag(w View, m lag.Member) {
 			v.report(LossLag, w.Node+m.Site, w.At, "%s says that %s %s, but it lacks the rows of %s", w.Node, m.Site, statement, describe(lost))
 		}
 	}
-	behind := func(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
 	if written := v.acknowledged(func(o Order) bool { return o.Ended.Before(w.Asked) }); m.Applied != nil && len(written) > 0 {
 		newest := written[len(written)-1].Ended // the loss does not grow while the primary is idle or dead
-		check("has a lag of "+behind(*m.Applied).String(), newest.Add(-behind(*m.Applied)-measurementAge), w.At)
+		check("has a lag of "+m.Applied.String(), newest.Add(-*m.Applied-measurementAge), w.At)
 	}
-	if m.Received != nil && m.Applied != nil && behind(*m.Applied-*m.Received) > time.Second {
+	if m.Received != nil && m.Applied != nil && *m.Applied-*m.Received > time.Second {
 		return // it has received changes that no inspection can see
 	}
 	next, _ := v.Rows[m.Site].after(w.At)
