@@ -23,7 +23,8 @@ type Cluster struct {
 	// CheckHealth runs the health checks of a service at a site three times in a row.
 	CheckHealth func(context.Context, policy.ServiceID, policy.SiteID) error
 	// Failover makes the metro of a site answer for services. First it declares sites lost.
-	Failover func(ctx context.Context, o Redirection) error
+	// A dry run returns the effect of these orders.
+	Failover func(ctx context.Context, o Redirection) (policy.Preview, error)
 	// Member describes a member that is unreachable, such as "primary, unreachable since 03:12:08".
 	Member func(database string, at policy.SiteID) string
 	// Lag returns the reason why a replica is too far behind for a planned run, or "" if it is not.

@@ -23,6 +23,8 @@ type Forecast struct {
 	To    policy.SiteID   `json:"to"`
 	Lost  []policy.SiteID `json:"lost,omitempty"` // sites that the run declares lost
 	Steps []ForecastStep  `json:"steps"`
+	// Preview is the effect of the run's orders on the answers. It is empty if they are rejected.
+	Preview policy.Preview `json:"preview"`
 	// Obstacles must be removed before the run can start.
 	Obstacles []string `json:"obstacles"`
 	// Outage is the time without writes in the last planned run, LastRun. Without such a run, it is the
@@ -71,7 +73,9 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	if err != nil {
 		return f, err
 	}
-	f.Lost = x.redirection(status, true).Lost
+	redirection := x.redirection(status, true)
+	f.Lost = redirection.Lost
+	f.Preview, _ = r.cluster.Failover(ctx, redirection) // the first step lists the error as an obstacle
 	if run.Planned() {
 		f.expectOutage(all, plan)
 	} else {

@@ -14,17 +14,22 @@ import (
 // regular check keeps no such obstacle.
 func TestDryRunDuringRun(t *testing.T) {
 	current := entry(t, policy.KindRun, Run{ID: "p-1", Request: Request{Plan: "p", Kind: Switchover}, To: "remote", State: Running, Step: StepSync})
+	preview := policy.Preview{Names: []policy.PreviewName{{Name: "www.shop.example.", Changed: true}}}
 	cluster := Cluster{
 		State:       func(context.Context) (policy.Status, error) { return policy.Status{HasQuorum: true}, nil },
 		Entries:     func(context.Context) ([]policy.Entry, error) { return []policy.Entry{current}, nil },
 		Balancers:   func(policy.ServiceID, policy.SiteID) []netip.AddrPort { return nil },
 		CheckHealth: func(context.Context, policy.ServiceID, policy.SiteID) error { return nil },
+		Failover:    func(context.Context, Redirection) (policy.Preview, error) { return preview, nil },
 	}
 	plan := Plan{Name: "p", From: []policy.SiteID{"city-a"}, To: "remote", Services: []policy.ServiceID{"shop"}}
 	r := New(Config{Node: "edge-r", Nodes: []Node{{"edge-r", "remote"}}, Plans: []Plan{plan}}, cluster, slog.New(slog.DiscardHandler))
 	f, err := r.DryRun(t.Context(), Request{Plan: "p", Kind: Switchover})
 	if want := "switchover p-1 is running in step sync: see pharos plan status p-1"; err != nil || !slices.Contains(f.Obstacles, want) {
 		t.Errorf("found the obstacles %q, %v, expected %q", f.Obstacles, err, want)
+	}
+	if !slices.Equal(f.Preview.Names, preview.Names) {
+		t.Errorf("found the answers %v, expected %v", f.Preview.Names, preview.Names)
 	}
 	if f, err := r.checkPlan(t.Context(), plan); err != nil || len(f.Obstacles) > 0 {
 		t.Errorf("regular check: found the obstacles %q, %v, expected none", f.Obstacles, err)

@@ -53,7 +53,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 	obstacles = append(obstacles, s.targetObstacles(ctx, all)...)
 	question := s.losses(status, all)
 	if s.answeredElsewhere(status) {
-		if err := s.cluster.Failover(ctx, s.redirection(status, true)); err != nil {
+		if _, err := s.cluster.Failover(ctx, s.redirection(status, true)); err != nil {
 			obstacles = append(obstacles, strings.TrimPrefix(err.Error(), "invalid: "))
 		}
 	}

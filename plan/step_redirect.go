@@ -74,7 +74,8 @@ func (s redirectStep) apply(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.cluster.Failover(ctx, s.redirection(status, false))
+	_, err = s.cluster.Failover(ctx, s.redirection(status, false))
+	return err
 }
 
 // redirection returns the order of this step. Without quorum, it declares unreachable sites lost.

@@ -68,7 +68,6 @@ type Order struct {
 	Clear      bool        // end the order: override clear, undrain, site readmit, cluster unblock
 	Sites      []SiteID    // for site-lost: several sites instead of Key
 	Metro      MetroID     // for active-metro: the destination
-	Services   []ServiceID // for active-metro: limits the key all to these services; nil for no limit
 	Override   *Override
 	ReturnTo   SiteID // for return: site of the endpoint; "" for the first endpoint that waits for its return
 	GateOpen   bool
@@ -76,8 +75,6 @@ type Order struct {
 	Reason     string
 	For        time.Duration // 0: no expiry
 	BreakGlass []string      // names of the safety rules to bypass
-	// After is an order that a dry run assumes to be given first; nil if there is none.
-	After *Order
 }
 
 // Query selects the name and the client for an Explanation.

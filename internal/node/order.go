@@ -196,9 +196,16 @@ func (n *Node) previewOrder(ctx context.Context, o policy.Order) (policy.Preview
 			}
 		}
 	}
+	preview, err := n.dryRun(ctx, func(s *decide.State, now time.Time) (policy.Preview, error) { return s.PreviewOrder(o, now) })
+	preview.Warnings = slices.Concat(notes, preview.Warnings, n.clockWarnings(o))
+	return preview, err
+}
+
+// dryRun calls judge in the loop. An error of judge that is no *policy.Refusal wraps api.ErrInvalid.
+func (n *Node) dryRun(ctx context.Context, judge func(*decide.State, time.Time) (policy.Preview, error)) (policy.Preview, error) {
 	var rejected error
 	preview, err := queryState(ctx, n.loop, func(s *decide.State, now time.Time) (p policy.Preview) {
-		p, rejected = s.PreviewOrder(o, now)
+		p, rejected = judge(s, now)
 		return p
 	})
 	if err != nil {
@@ -208,7 +215,6 @@ func (n *Node) previewOrder(ctx context.Context, o policy.Order) (policy.Preview
 	if rejected != nil && !errors.As(rejected, &refusal) {
 		rejected = fmt.Errorf("%w: %w", api.ErrInvalid, rejected)
 	}
-	preview.Warnings = slices.Concat(notes, preview.Warnings, n.clockWarnings(o))
 	return preview, rejected
 }
 

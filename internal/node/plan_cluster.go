@@ -143,29 +143,32 @@ func (n *Node) checkHealth(ctx context.Context, id policy.ServiceID, site policy
 	return nil
 }
 
-// redirect gives the orders of a run: it declares sites lost, and then fails services over.
-func (n *Node) redirect(ctx context.Context, r plan.Redirection) error {
+// redirect gives the orders of a run: it declares sites lost, and then fails services over. A dry run
+// returns their effect on the services of the run, and on other answers that change.
+func (n *Node) redirect(ctx context.Context, r plan.Redirection) (policy.Preview, error) {
 	set := n.state().running.settings.Policy
 	i := slices.IndexFunc(set.Sites, func(s policy.Site) bool { return s.ID == r.To })
 	if i < 0 {
-		return fmt.Errorf("site %s is not configured", r.To)
+		return policy.Preview{}, fmt.Errorf("site %s is not configured", r.To)
 	}
-	give := func(o policy.Order) error {
-		o.Author, o.Reason = r.Author, r.Reason
-		_, err := n.Order(ctx, o, api.OrderOptions{DryRun: r.DryRun, Wait: api.WaitReachable, WaitFor: api.DefaultWaitFor})
-		return err
-	}
+	var orders []policy.Order
 	if len(r.Lost) > 0 {
-		if err := give(policy.Order{Kind: policy.KindSiteLost, Sites: r.Lost}); err != nil {
-			return err
-		}
+		orders = append(orders, policy.Order{Kind: policy.KindSiteLost, Sites: r.Lost, Author: r.Author, Reason: r.Reason})
 	}
 	for _, s := range r.Services {
-		if err := give(policy.Order{Kind: policy.KindActiveMetro, Key: "service/" + string(s), Metro: set.Sites[i].Metro}); err != nil {
-			return err
+		orders = append(orders, policy.Order{Kind: policy.KindActiveMetro, Key: "service/" + string(s), Metro: set.Sites[i].Metro, Author: r.Author, Reason: r.Reason})
+	}
+	if r.DryRun {
+		p, err := n.dryRun(ctx, func(s *decide.State, now time.Time) (policy.Preview, error) { return s.PreviewOrders(orders, now) })
+		p.Names = slices.DeleteFunc(p.Names, func(name policy.PreviewName) bool { return !name.Changed && !slices.Contains(r.Services, name.Service) })
+		return p, err
+	}
+	for _, o := range orders {
+		if _, err := n.Order(ctx, o, api.OrderOptions{Wait: api.WaitReachable, WaitFor: api.DefaultWaitFor}); err != nil {
+			return policy.Preview{}, err
 		}
 	}
-	return nil
+	return policy.Preview{}, nil
 }
 
 // databaseLag returns the reason why a replica is too far behind for a planned run, or "".

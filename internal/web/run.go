@@ -13,7 +13,6 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
-	"github.com/scloudstack/pharos/policy"
 )
 
 // Parameters of the forms about runs of recovery plans. The others are the same as for orders.
@@ -190,8 +189,7 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 	if err != nil {
 		return form, err
 	}
-	i := slices.IndexFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan })
-	if i < 0 { // the name comes from the URL, so it must not reach a command unchecked
+	if !slices.ContainsFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan }) { // the name comes from the URL, so it must not reach a command unchecked
 		return form, fmt.Errorf("%w: there is no plan %q", api.ErrNotFound, q.Plan)
 	}
 	forecast, err := d.backend.DryRunPlan(ctx, q)
@@ -204,9 +202,8 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 		form.Problem, form.Warn, form.Remedy = "The run can't start because of the obstacles below.", forecast.Obstacles, run.DryRunCommand()
 		return form, nil
 	}
-	effect := d.previewRun(ctx, caller, s, forecast, s.plans.Plans[i].Services)
-	s.describeEffect(&form, effect)
-	form.Digest = api.EffectDigest(effect)
+	s.describeEffect(&form, forecast.Preview)
+	form.Digest = api.EffectDigest(forecast.Preview)
 	form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", summary.Join(forecast.From), forecast.To, form.Effect)
 	for _, step := range forecast.Steps {
 		if step.Now.Question != nil {
@@ -217,24 +214,6 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 		form.Confirm = s.notServing("users of these services", func(site summary.Site) bool { return slices.Contains(forecast.From, site.Site) })
 	}
 	return form, nil
-}
-
-// previewRun returns the effect of the orders that a run gives for its services.
-func (d *Dashboard) previewRun(ctx context.Context, caller api.Caller, s *state, f plan.Forecast, services []policy.ServiceID) policy.Preview {
-	order := policy.Order{Kind: policy.KindActiveMetro, Key: "all", Services: services, Author: caller.Author}
-	if len(f.Lost) > 0 { // this suspends overrides to these sites
-		order.After = &policy.Order{Kind: policy.KindSiteLost, Sites: f.Lost, Author: caller.Author, Reason: "dry run"}
-	}
-	for _, site := range s.Summary.Sites {
-		if site.Site == f.To {
-			order.Metro = site.Metro
-		}
-	}
-	result, err := d.backend.Order(ctx, order, api.OrderOptions{DryRun: true})
-	if err != nil {
-		result.Preview.Warnings = append(result.Preview.Warnings, sentence(api.ToError(err).Detail))
-	}
-	return result.Preview
 }
 
 // questionForm returns the form that answers the question of a run.

@@ -16,9 +16,6 @@ import (
 // rejects the order, or another error if the order is invalid. It does not change the state: the
 // caller stores Preview.Entries and then calls Step with an Ordered event.
 func (s *State) PreviewOrder(o policy.Order, now time.Time) (policy.Preview, error) {
-	if o.After != nil {
-		return s.previewSequence(o, now)
-	}
 	if err := o.CheckText(); err != nil {
 		return policy.Preview{}, err
 	}
@@ -49,18 +46,12 @@ func (s *State) PreviewOrder(o policy.Order, now time.Time) (policy.Preview, err
 		if e.Kind == policy.KindBlock && !e.Deleted { // a block has a single entry
 			p.Cuts = base.blockEffect(e)
 		}
-		for _, w := range base.warnings(e, after) {
-			if !slices.Contains(p.Warnings, w) {
-				p.Warnings = append(p.Warnings, w)
-			}
-		}
+		p.Warnings = appendNew(p.Warnings, base.warnings(e, after)...)
 		for _, broken := range base.violations(e, after) {
 			if !broken.Bypassable || !slices.Contains(o.BreakGlass, broken.Rule) {
 				return p, broken
 			}
-			if !slices.Contains(passed, broken.Rule) {
-				passed = append(passed, broken.Rule)
-			}
+			passed = appendNew(passed, broken.Rule)
 		}
 	}
 	p.Warnings = append(p.Warnings, base.suspendWarnings(after, list)...)
@@ -72,11 +63,7 @@ func (s *State) PreviewOrder(o policy.Order, now time.Time) (policy.Preview, err
 		}
 	}
 	for i := range list {
-		for _, rule := range passed {
-			if !slices.Contains(list[i].BreakGlass, rule) {
-				list[i].BreakGlass = append(list[i].BreakGlass, rule)
-			}
-		}
+		list[i].BreakGlass = appendNew(list[i].BreakGlass, passed...)
 	}
 	p.Entries = list
 	return p, nil

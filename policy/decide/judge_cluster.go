@@ -48,9 +48,6 @@ func (s *State) splitOrder(o policy.Order) (list []policy.Order, notes []string,
 	case o.Kind == policy.KindActiveMetro && o.Key == "all":
 		for svc := range s.ix.services {
 			id := s.ix.services[svc].ID
-			if o.Services != nil && !slices.Contains(o.Services, id) {
-				continue
-			}
 			if why := s.failoverObstacle(svc, o.Metro); why != "" {
 				notes = append(notes, fmt.Sprintf("does not apply to service %s: %s", id, why))
 				continue

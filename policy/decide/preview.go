@@ -50,25 +50,37 @@ func (s *State) drainAffects(e policy.Entry, in *serviceInfo) bool {
 	return false
 }
 
-// previewSequence returns the effect of o.After and o together on the names of o. The result has no
-// entries, because it is only for dry runs.
-func (s *State) previewSequence(o policy.Order, now time.Time) (policy.Preview, error) {
-	first, err := s.PreviewOrder(*o.After, now)
-	if err != nil {
-		return policy.Preview{}, err
-	}
-	between := s.fork()
-	Step(between, Ordered(first.Entries), now)
-	o.After = nil
-	p, err := between.PreviewOrder(o, now)
-	for i := range p.Names {
-		n := &p.Names[i]
-		if k := slices.IndexFunc(first.Names, func(f policy.PreviewName) bool { return f.Name == n.Name }); k >= 0 {
-			n.Before, n.Changed = first.Names[k].Before, n.Changed || first.Names[k].Changed
+// PreviewOrders is the dry run of orders that are given one after the other. It returns the answers
+// before the first order and after the last, and all warnings. It stops at the first rejected order.
+func (s *State) PreviewOrders(orders []policy.Order, now time.Time) (policy.Preview, error) {
+	base := s.fork()
+	Step(base, Tick{}, now)
+	after := base.fork()
+	var all policy.Preview
+	var scope []nameRef
+	for _, o := range orders {
+		p, err := after.PreviewOrder(o, now)
+		if err != nil {
+			return policy.Preview{}, err
+		}
+		Step(after, Ordered(p.Entries), now)
+		all.Warnings = appendNew(all.Warnings, p.Warnings...)
+		for _, e := range p.Entries {
+			scope = append(scope, base.scopeOf(e)...)
 		}
 	}
-	p.Entries, p.Warnings = nil, append(first.Warnings, p.Warnings...)
-	return p, err
+	all.Names = base.compareAnswers(after, scope)
+	return all, nil
+}
+
+// appendNew appends the texts that list does not contain yet.
+func appendNew(list []string, texts ...string) []string {
+	for _, text := range texts {
+		if !slices.Contains(list, text) {
+			list = append(list, text)
+		}
+	}
+	return list
 }
 
 // replacedBy returns the overrides and drains that have the same key as an entry of an order.

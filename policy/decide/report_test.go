@@ -73,7 +73,7 @@ func TestFailoverToDrainedMetroWarns(t *testing.T) {
 	cfg.Sites[1].Metro = "far"
 	s, now := upState(cfg)
 	drain := policy.Order{Kind: policy.KindDrain, Key: "site/city-b", Author: "ann", Reason: "patching"}
-	p, err := s.PreviewOrder(policy.Order{Kind: policy.KindActiveMetro, Key: "all", Metro: "far", Author: "bob", Reason: "flood", After: &drain}, now)
+	p, err := s.PreviewOrders([]policy.Order{drain, {Kind: policy.KindActiveMetro, Key: "all", Metro: "far", Author: "bob", Reason: "flood"}}, now)
 	if want := []string{"service s0000 has no eligible endpoint in metro far: site city-b is drained"}; err != nil || !cmp.Equal(p.Warnings, want) {
 		t.Errorf("warnings %q, %v; want %q", p.Warnings, err, want)
 	}
@@ -86,9 +86,7 @@ func TestPreviewOfAPlan(t *testing.T) {
 	cfg.Sites[1].Metro = "far"
 	s, now := upState(cfg)
 	first := policy.Order{Kind: policy.KindOverride, Key: "service/s0001", Override: &policy.Override{Site: "city-b"}, Author: "ann", Reason: "test"}
-	p, err := s.PreviewOrder(policy.Order{
-		Kind: policy.KindActiveMetro, Key: "all", Services: []policy.ServiceID{"s0001"}, Metro: "far", Author: "ann", Reason: "test", After: &first,
-	}, now)
+	p, err := s.PreviewOrders([]policy.Order{first, {Kind: policy.KindActiveMetro, Key: "service/s0001", Metro: "far", Author: "ann", Reason: "test"}}, now)
 	want := []policy.PreviewName{{Name: "s0001.example.", Service: "s0001", Before: "10.0.0.1 (city-a, up)", After: "10.1.0.1 (city-b, up)", Changed: true}}
 	if diff := cmp.Diff(want, p.Names); err != nil || diff != "" {
 		t.Errorf("%v (-want +got):\n%s", err, diff)

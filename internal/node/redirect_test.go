@@ -1,0 +1,46 @@
+package node
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// The loss of a site suspends the override to it, so the failover after that changes the answer.
+func TestDryRunOfRedirectionWithLostSites(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	c := newTestCluster(t)
+	c.start(t, "a1", "b1", "r1")
+	if _, err := c["r1"].order(policy.Order{Kind: policy.KindOverride, Key: "service/shop", Override: &policy.Override{Site: "city-b"}}); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"a1", "b1"} {
+		if err := c[name].stop(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := plan.Redirection{
+		Services: []policy.ServiceID{"shop"}, To: "remote", Lost: []policy.SiteID{"city-a", "city-b"}, Author: "ann", Reason: "flood", DryRun: true,
+	}
+	var p policy.Preview
+	testkit.Until(t, "both sites can be declared lost", func() bool {
+		var err error
+		p, err = c["r1"].node.redirect(t.Context(), r)
+		return err == nil
+	})
+	if len(p.Names) != 1 || !strings.HasPrefix(p.Names[0].Before, addrB) || !strings.HasPrefix(p.Names[0].After, addrR) {
+		t.Errorf("found %+v, expected a change from %s to %s", p.Names, addrB, addrR)
+	}
+	c.all(t, addrB, "r1")
+	r.DryRun = false
+	if _, err := c["r1"].node.redirect(t.Context(), r); err != nil {
+		t.Fatal(err)
+	}
+	c.all(t, addrR, "r1")
+}
