@@ -20,10 +20,11 @@ const module = "github.com/scloudstack/pharos"
 
 // mayImport says which of our packages each may import (ARCHITECTURE.md, "Imports
 // point one way"). A package that is not listed fails the test, so that a new
-// one is placed on purpose.
+// package is placed on purpose. All packages may import policy/words.
 var mayImport = map[string][]string{
 	"policy":                {},
 	"policy/decide":         {"policy"},
+	"policy/words":          {},
 	"zones":                 {"policy"},
 	"probe":                 {"policy", "internal/bounded"},
 	"probe/link":            {},
@@ -165,6 +166,7 @@ func against(p imports) []string {
 	if !ok {
 		return []string{"package " + pkg + " has no place in this test: which of ours may it import?"}
 	}
+	may = append(slices.Clone(may), "policy/words")
 	var found []string
 	for _, imp := range p.Imports {
 		if ours, is := strings.CutPrefix(imp, module+"/"); is && !slices.Contains(may, ours) {

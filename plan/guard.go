@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const guardInterval = time.Second
@@ -141,7 +142,7 @@ func (r *Runner) unprotected(all records) []policy.AlarmStatus {
 			continue
 		}
 		text := fmt.Sprintf("database %s runs at %s since %s; %s has no replica of it yet. To return, run pharos %s %s",
-			name, p.Site, p.Run, names(p.Replaced), run.opposite(), run.Plan)
+			name, p.Site, p.Run, words.Join(p.Replaced, ", "), run.opposite(), run.Plan)
 		if run.State.Final() {
 			text += ". For a new replica, run " + run.withoutSource()
 		}
@@ -178,7 +179,7 @@ func (r *Runner) Promoted(ctx context.Context, name string, primaries []string) 
 	if len(promoted) == 0 {
 		return ""
 	}
-	text := fmt.Sprintf(". %s was promoted outside a plan", names(promoted))
+	text := fmt.Sprintf(". %s was promoted outside a plan", words.Join(promoted, ", "))
 	switch {
 	case slices.Contains(promoted, p.To):
 		text += fmt.Sprintf(". To keep its data, and replace that of the others, run pharos failover %s", p.Name)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const (
@@ -206,7 +207,7 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 		m.deadline = now.Add(m.timeout)
 	}
 	if !c.Met {
-		c.Text += prefix(": ", m.failure)
+		c.Text += words.Prefix(": ", m.failure)
 	}
 	r.Evidence, m.Question = c.Text, c.Question
 	if c.Change != "" {
@@ -368,6 +369,6 @@ func (m *Machine) Obey(c Command, stamp policy.Stamp, now time.Time) {
 		m.record(m.Step).Result = "skipped"
 		m.end(Partial, "the data is not protected: "+m.Problem, now)
 	default:
-		m.rollBack("aborted by "+c.Author+prefix(": ", c.Reason), now)
+		m.rollBack("aborted by "+c.Author+words.Prefix(": ", c.Reason), now)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const (
@@ -111,7 +112,7 @@ func (s protectStep) replicationProblem(m *member) string {
 		text = m.problem()
 	}
 	if m.rejoin.err == nil {
-		return text + prefix(": ", m.state.Stopped)
+		return text + words.Prefix(": ", m.state.Stopped)
 	}
 	text += ": " + m.rejoin.err.Error()
 	if m.rejoin.failed == maxCopies {

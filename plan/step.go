@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // step checks and changes the condition of one Step.
@@ -100,7 +101,7 @@ func (x *execution) runProgram(ctx context.Context, argv []string) error {
 	x.log.Info("running a program", "program", argv)
 	output, err := bounded.Program{Argv: argv}.Run(ctx)
 	if err != nil {
-		return fmt.Errorf("%s: %w%s", strings.Join(argv, " "), err, prefix(": ", output))
+		return fmt.Errorf("%s: %w%s", strings.Join(argv, " "), err, words.Prefix(": ", output))
 	}
 	return nil
 }
@@ -113,22 +114,6 @@ func (x *execution) arguments(program []string, from, site policy.SiteID) []stri
 		argv[i] = r.Replace(arg)
 	}
 	return argv
-}
-
-func prefix(with, text string) string {
-	if text == "" {
-		return ""
-	}
-	return with + text
-}
-
-// names joins the names of objects.
-func names[T ~string](list []T) string {
-	texts := make([]string, len(list))
-	for i, v := range list {
-		texts[i] = string(v)
-	}
-	return strings.Join(texts, ", ")
 }
 
 func (x *execution) databaseNames() string {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // checkStep finds everything that would stop the run later. It changes nothing.
@@ -37,7 +38,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 		return Condition{Text: err.Error()}
 	}
 	if s.arrived(ctx, status) && !s.unprotected(ctx, all) {
-		text := fmt.Sprintf("%s already runs at %s: to return, run pharos %s %s", names(s.plan.Services), s.run.To, s.run.opposite(), s.run.Plan)
+		text := fmt.Sprintf("%s already runs at %s: to return, run pharos %s %s", words.Join(s.plan.Services, ", "), s.run.To, s.run.opposite(), s.run.Plan)
 		return Condition{Text: text, Obstacles: []string{text}}
 	}
 	obstacles := s.sharedServers()
@@ -241,7 +242,7 @@ func (s checkStep) losses(status policy.Status, all records) Question {
 		q.Losses = append(q.Losses, d+": "+s.cluster.DatasetLoss(d, s.run.To, failed))
 	}
 	if lost := unreachableSites(status); !status.HasQuorum && len(lost) > 0 {
-		q.Effects = append(q.Effects, "There is no quorum, so the run declares "+names(lost)+" lost")
+		q.Effects = append(q.Effects, "There is no quorum, so the run declares "+words.Join(lost, ", ")+" lost")
 	}
 	q.Statements = s.unreachable()
 	return q

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // lostSourceTimeout limits the program of the hook fence in unplanned runs.
@@ -20,7 +21,7 @@ func (s fenceStep) condition() string {
 	if len(s.plan.Databases) == 0 {
 		return "no database needs a fence"
 	}
-	return fmt.Sprintf("%s accepts no writes at %s", s.databaseNames(), names(s.sitesOutside()))
+	return fmt.Sprintf("%s accepts no writes at %s", s.databaseNames(), words.Join(s.sitesOutside(), ", "))
 }
 
 func (s fenceStep) check(ctx context.Context) Condition {
@@ -199,7 +200,7 @@ func (s fenceStep) revert(ctx context.Context) Condition {
 	}
 	c := unmet(reasons, "", "")
 	if c.Met && len(opened) > 0 {
-		c.Text = names(opened) + " accepts writes"
+		c.Text = words.Join(opened, ", ") + " accepts writes"
 		if !s.run.Blocked.IsZero() {
 			c.Text += fmt.Sprintf(" again, after %s", time.Since(s.run.Blocked).Round(100*time.Millisecond))
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // promoteStep makes the databases at the target accept writes, and the datasets there the source of
@@ -34,7 +35,7 @@ func (s promoteStep) check(ctx context.Context) Condition {
 		case there.err != nil:
 			missing, change = append(missing, there.problem()), ""
 		case !there.state.Open:
-			missing = append(missing, fmt.Sprintf("%s is a %s", there, there.state.Role)+prefix(" of ", there.state.Follows))
+			missing = append(missing, fmt.Sprintf("%s is a %s", there, there.state.Role)+words.Prefix(" of ", there.state.Follows))
 		}
 	}
 	for _, d := range s.plan.Datasets {

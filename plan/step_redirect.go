@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // redirectStep makes DNS answer with the target.
@@ -16,7 +17,7 @@ type redirectStep struct {
 }
 
 func (s redirectStep) condition() string {
-	return fmt.Sprintf("all nodes answer %s with %s", names(s.plan.Services), s.run.To)
+	return fmt.Sprintf("all nodes answer %s with %s", words.Join(s.plan.Services, ", "), s.run.To)
 }
 
 func (s redirectStep) check(ctx context.Context) Condition {
@@ -42,7 +43,7 @@ func (s redirectStep) check(ctx context.Context) Condition {
 			late = append(late, fmt.Sprintf("%s still has other answers", m.Node))
 		}
 	}
-	c := unmet(late, fmt.Sprintf("%d of %d nodes answer %s with %s", len(status.Members)-len(unreachable), len(status.Members), names(s.plan.Services), s.run.To), "")
+	c := unmet(late, fmt.Sprintf("%d of %d nodes answer %s with %s", len(status.Members)-len(unreachable), len(status.Members), words.Join(s.plan.Services, ", "), s.run.To), "")
 	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
 	if c.Met && len(unreachable) > 0 {
 		c.Partial = true

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // syncStep waits until the target has all data that exists.
@@ -46,7 +47,7 @@ func (s syncStep) check(ctx context.Context) Condition {
 			}
 		}
 	}
-	return unmet(behind, s.condition()+prefix(": ", strings.Join(evidence, ", ")), change)
+	return unmet(behind, s.condition()+words.Prefix(": ", strings.Join(evidence, ", ")), change)
 }
 
 // behind returns the position that the target must reach, and the reason if it has not.
@@ -71,7 +72,7 @@ func (s syncStep) behind(there *member, others []*member) (database.Position, st
 	if there.state.Applied.Covers(goal) {
 		return goal, ""
 	}
-	return goal, fmt.Sprintf("%s is at %v, expected %v%s", there, there.state.Applied, goal, prefix(": ", there.state.Stopped))
+	return goal, fmt.Sprintf("%s is at %v, expected %v%s", there, there.state.Applied, goal, words.Prefix(": ", there.state.Stopped))
 }
 
 // copied reports whether a copy that started after the fence found no changes.

@@ -3,6 +3,8 @@ package plan
 import (
 	"context"
 	"fmt"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // verifyStep proves that the services work at the target, before clients are sent there.
@@ -12,7 +14,7 @@ type verifyStep struct {
 }
 
 func (s verifyStep) condition() string {
-	return fmt.Sprintf("%s is healthy at %s", names(s.plan.Services), s.run.To)
+	return fmt.Sprintf("%s is healthy at %s", words.Join(s.plan.Services, ", "), s.run.To)
 }
 
 func (s verifyStep) check(ctx context.Context) Condition {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (a *app) auditCmd() *cobra.Command {
@@ -92,9 +93,9 @@ func auditText(r api.AuditRecord) string {
 		text += ": " + cmp.Or(r.Before, "none") + " → " + cmp.Or(r.After, "none")
 	}
 	if r.Folded > 0 {
-		text += " (and " + count(int(r.Folded), "more change") + ")"
+		text += " (and " + words.Count(int(r.Folded), "more change") + ")"
 	}
-	return text + withPrefix(" · ", r.Why)
+	return text + words.Prefix(" · ", r.Why)
 }
 
 func (a *app) auditVerifyCmd() *cobra.Command {
@@ -129,7 +130,7 @@ func (p *page) auditVerdict(v api.AuditVerdict) {
 	}
 	p.table(t)
 	if v.Good {
-		p.linef("%s %s verified.", p.paint(green, "OK:"), count(len(v.Chains), "chain"))
+		p.linef("%s %s verified.", p.paint(green, "OK:"), words.Count(len(v.Chains), "chain"))
 	} else {
 		p.linef("%s", p.paint(red, "Damaged: records are missing, altered or duplicated."))
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (a *app) bgpCmd() *cobra.Command {
@@ -37,7 +38,7 @@ func (p *page) bgp(s *api.BGPStatus, now time.Time) {
 	peers := newTable("", "PEER", "ASN", "STATE", "BFD", "ROUTES")
 	for _, peer := range s.Peers {
 		if !peer.Up {
-			peers.add(c(peer.Address.String()), cf("%d", peer.ASN), cs(red, "down for "+since(now, peer.Since)+withPrefix(": ", peer.LastError)))
+			peers.add(c(peer.Address.String()), cf("%d", peer.ASN), cs(red, "down for "+since(now, peer.Since)+words.Prefix(": ", peer.LastError)))
 			continue
 		}
 		peers.add(c(peer.Address.String()), cf("%d", peer.ASN), cs(green, "established for "+since(now, peer.Since)), c(peer.BFD), cf("%d sent", peer.RoutesSent))
@@ -50,8 +51,8 @@ func (p *page) bgp(s *api.BGPStatus, now time.Time) {
 func (p *page) vips(indent string, list []api.VIPStatus, now time.Time) {
 	vips := newTable(indent, "VIP", "SERVICE", "THIS NODE", "OTHER NODES")
 	for _, v := range list {
-		state := fmt.Sprintf("%s for %s%s", v.State, since(now, v.Since), withPrefix(": ", v.Reason))
-		vips.add(c(v.Address.String()), c(joinNames(v.Services, ", ")), cs(routeStyles[v.State], state), c(otherNodes(v.Others, now)))
+		state := fmt.Sprintf("%s for %s%s", v.State, since(now, v.Since), words.Prefix(": ", v.Reason))
+		vips.add(c(v.Address.String()), c(words.Join(v.Services, ", ")), cs(routeStyles[v.State], state), c(otherNodes(v.Others, now)))
 	}
 	p.table(vips)
 }
@@ -78,7 +79,7 @@ func (p *page) vipProblems(s *api.BGPStatus, now time.Time) {
 		p.linef("  %d more that a node does not announce. See 'pharos bgp'.", len(list)-most)
 	}
 	if healthy := len(s.VIPs) - len(list); healthy > 0 {
-		p.linef("  %s announced by all nodes", count(healthy, "VIP"))
+		p.linef("  %s announced by all nodes", words.Count(healthy, "VIP"))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (p *page) checked(c *checked) {
@@ -21,17 +22,17 @@ func (p *page) checked(c *checked) {
 	}
 	if !c.Good {
 		p.linef("%s %s, %s. A running node would reject it and keep its configuration.",
-			p.paint(red, c.Config+" is invalid:"), count(len(c.Errors), "error"), count(len(c.Warnings), "warning"))
+			p.paint(red, c.Config+" is invalid:"), words.Count(len(c.Errors), "error"), words.Count(len(c.Warnings), "warning"))
 		return
 	}
 	s := c.settings
 	valid := p.paint(green, c.Config+" is valid:")
 	if c.Absent > 0 {
-		valid = p.paint(yellow, fmt.Sprintf("%s is valid except for %s:", c.Config, count(c.Absent, "file")))
+		valid = p.paint(yellow, fmt.Sprintf("%s is valid except for %s:", c.Config, words.Count(c.Absent, "file")))
 	}
 	p.linef("%s %s, %s, %s, %s%s.", valid,
-		count(len(s.Policy.Sites), "site"), count(len(s.Policy.Services), "service"), count(len(s.Zones), "zone"),
-		count(len(s.Targets), "health check"), withPrefix(", ", warned(c.Warnings)))
+		words.Count(len(s.Policy.Sites), "site"), words.Count(len(s.Policy.Services), "service"), words.Count(len(s.Zones), "zone"),
+		words.Count(len(s.Targets), "health check"), words.Prefix(", ", warned(c.Warnings)))
 	if len(c.Answers) > 0 {
 		p.heading("ANSWERS WHILE ALL ENDPOINTS ARE UP")
 		p.ifAllUp(c.Answers)
@@ -44,7 +45,7 @@ func (p *page) checked(c *checked) {
 	}
 	if c.Absent > 0 {
 		p.linef("\n%s (see the warnings). A node starts without the parts that need them.",
-			p.paint(yellow, count(c.Absent, "file")+" can't be used on this host"))
+			p.paint(yellow, words.Count(c.Absent, "file")+" can't be used on this host"))
 	}
 }
 
@@ -52,13 +53,13 @@ func warned(all policy.Problems) string {
 	if len(all) == 0 {
 		return ""
 	}
-	return count(len(all), "warning")
+	return words.Count(len(all), "warning")
 }
 
 func (p *page) ifAllUp(all []ifAllUp) {
 	t := newTable("  ", "NAME", "CLIENTS", "TTL", "ANSWER")
 	for _, a := range all {
-		t.add(c(a.Name), c(cmp.Or(withPrefix("near ", string(a.Group)), "all")), c(a.TTL.String()), c(a.Answer))
+		t.add(c(a.Name), c(cmp.Or(words.Prefix("near ", string(a.Group)), "all")), c(a.TTL.String()), c(a.Answer))
 	}
 	p.table(t)
 }
@@ -72,10 +73,10 @@ func (p *page) diff(d api.DiffResult) {
 	}
 	p.preview(d.Names)
 	for _, u := range d.Unjudged {
-		p.linef("service %s is decided after the first results of its %s", u.Service, count(u.Targets, "new check"))
+		p.linef("service %s is decided after the first results of its %s", u.Service, words.Count(u.Targets, "new check"))
 	}
 	for _, z := range d.Zones {
-		p.linef("%s %s%s", z.Name, zoneDiffText(z), withPrefix("; would be rejected: ", z.Refused))
+		p.linef("%s %s%s", z.Name, zoneDiffText(z), words.Prefix("; would be rejected: ", z.Refused))
 	}
 	for _, n := range d.Notes {
 		p.linef("%s", n)

@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (a *app) clusterCmd() *cobra.Command {
@@ -130,7 +131,7 @@ func (p *page) cluster(s api.ClusterStatus) {
 
 // quorum prints whether enough sites are reachable to decide.
 func (p *page) quorum(m summary.Quorum) {
-	reach := fmt.Sprintf("%d of %s reachable, %d needed", m.Have, count(m.Of, "site"), m.Need)
+	reach := fmt.Sprintf("%d of %s reachable, %d needed", m.Have, words.Count(m.Of, "site"), m.Need)
 	switch {
 	case m.Margin < 0:
 		p.linef("%s %s", p.paint(red, "quorum lost:"), reach)
@@ -150,7 +151,7 @@ func (p *page) votingSites(s api.ClusterStatus) {
 		case site.Lost:
 			state = cs(dim, "declared lost, does not vote")
 		case !site.Reachable:
-			state = cs(red, "unreachable"+withPrefix(" for ", since(s.Now, site.UnreachableSince)))
+			state = cs(red, "unreachable"+words.Prefix(" for ", since(s.Now, site.UnreachableSince)))
 		case site.Isolated:
 			state = cs(yellow, "isolated, does not vote")
 		}
@@ -199,7 +200,7 @@ func memberState(m api.Member) cell {
 	case m.State == api.Alive:
 		return cs(green, "reachable")
 	case m.State == api.MemberUnreachable:
-		return cs(red, "unreachable for "+durationText(m.Age))
+		return cs(red, "unreachable for "+words.Duration(m.Age))
 	}
 	return cs(red, "never reachable")
 }
@@ -242,9 +243,9 @@ func (p *page) drills(all []policy.BlockStatus, now time.Time) {
 	}
 	for _, b := range all {
 		if b.Ignored {
-			p.linef("  %s does not block %s, because cluster.drills is false (%s left, by %s: %s)", p.paint(yellow, string(b.Node)), b.Site, durationText(b.Expires.Sub(now)), b.Author, b.Reason)
+			p.linef("  %s does not block %s, because cluster.drills is false (%s left, by %s: %s)", p.paint(yellow, string(b.Node)), b.Site, words.Duration(b.Expires.Sub(now)), b.Author, b.Reason)
 			continue
 		}
-		p.linef("  %s blocks %s for %s more, by %s: %s", p.paint(yellow, string(b.Node)), b.Site, durationText(b.Expires.Sub(now)), b.Author, b.Reason)
+		p.linef("  %s blocks %s for %s more, by %s: %s", p.paint(yellow, string(b.Node)), b.Site, words.Duration(b.Expires.Sub(now)), b.Author, b.Reason)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (a *app) completionCmd() *cobra.Command {
@@ -43,30 +44,30 @@ func (a *app) completionCmd() *cobra.Command {
 const completeTimeout = time.Second
 
 // complete completes the first argument with words from the node's status.
-func (a *app) complete(words func(api.Status) []string) cobra.CompletionFunc {
-	return completion(a, (*api.Client).Status, words, 1)
+func (a *app) complete(candidates func(api.Status) []string) cobra.CompletionFunc {
+	return completion(a, (*api.Client).Status, candidates, 1)
 }
 
 // completeAll completes every argument with words from the node's status.
-func (a *app) completeAll(words func(api.Status) []string) cobra.CompletionFunc {
-	return completion(a, (*api.Client).Status, words, math.MaxInt)
+func (a *app) completeAll(candidates func(api.Status) []string) cobra.CompletionFunc {
+	return completion(a, (*api.Client).Status, candidates, math.MaxInt)
 }
 
 // completePlans completes the first argument with words from the node's plans and runs.
-func (a *app) completePlans(words func(api.Plans) []string) cobra.CompletionFunc {
-	return completion(a, (*api.Client).Plans, words, 1)
+func (a *app) completePlans(candidates func(api.Plans) []string) cobra.CompletionFunc {
+	return completion(a, (*api.Client).Plans, candidates, 1)
 }
 
 // completeFlag completes the value of a flag with words from the node's status.
-func (a *app) completeFlag(cmd *cobra.Command, flag string, words func(api.Status) []string) {
-	if err := cmd.RegisterFlagCompletionFunc(flag, a.completeAll(words)); err != nil {
+func (a *app) completeFlag(cmd *cobra.Command, flag string, candidates func(api.Status) []string) {
+	if err := cmd.RegisterFlagCompletionFunc(flag, a.completeAll(candidates)); err != nil {
 		panic(fmt.Sprintf("completion of --%s: %v", flag, err)) // there is no such flag
 	}
 }
 
 // completion completes the first arguments with words from an answer of the node. Words that are
 // already arguments are left out.
-func completion[T any](a *app, get func(*api.Client, context.Context) (T, error), words func(T) []string, arguments int) cobra.CompletionFunc {
+func completion[T any](a *app, get func(*api.Client, context.Context) (T, error), candidates func(T) []string, arguments int) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		if len(args) >= arguments {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -82,37 +83,37 @@ func completion[T any](a *app, get func(*api.Client, context.Context) (T, error)
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}
-		left := slices.DeleteFunc(words(answer), func(w string) bool { return slices.Contains(args, w) })
+		left := slices.DeleteFunc(candidates(answer), func(w string) bool { return slices.Contains(args, w) })
 		return left, cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
 func sites(s api.Status) []string {
-	return texts(s.Decision.Sites, func(site policy.SiteStatus) string { return string(site.Site) })
+	return words.Each(s.Decision.Sites, func(site policy.SiteStatus) string { return string(site.Site) })
 }
 
 func lostSites(s api.Status) []string {
 	lost := slices.DeleteFunc(s.Decision.Sites, func(site policy.SiteStatus) bool { return !site.Lost })
-	return texts(lost, func(site policy.SiteStatus) string { return string(site.Site) })
+	return words.Each(lost, func(site policy.SiteStatus) string { return string(site.Site) })
 }
 
 func metros(s api.Status) []string {
-	all := texts(s.Decision.Sites, func(site policy.SiteStatus) string { return string(site.Metro) })
+	all := words.Each(s.Decision.Sites, func(site policy.SiteStatus) string { return string(site.Metro) })
 	slices.Sort(all)
 	return slices.Compact(all)
 }
 
 func blockedSites(s api.Status) []string {
 	own := slices.DeleteFunc(s.Decision.Blocks, func(b policy.BlockStatus) bool { return string(b.Node) != s.Node.Name })
-	return texts(own, func(b policy.BlockStatus) string { return string(b.Site) })
+	return words.Each(own, func(b policy.BlockStatus) string { return string(b.Site) })
 }
 
 func planNames(all api.Plans) []string {
-	return texts(all.Plans, func(p plan.Overview) string { return p.Name })
+	return words.Each(all.Plans, func(p plan.Overview) string { return p.Name })
 }
 
 func runIDs(all api.Plans) []string {
-	return texts(all.Runs, func(r plan.Run) string { return r.ID })
+	return words.Each(all.Runs, func(r plan.Run) string { return r.ID })
 }
 
 func openRunIDs(all api.Plans) []string {
@@ -120,46 +121,46 @@ func openRunIDs(all api.Plans) []string {
 	return runIDs(all)
 }
 
-func steeredNames(s api.Status) (words []string) {
+func steeredNames(s api.Status) (candidates []string) {
 	for _, svc := range s.Decision.Services {
-		words = append(words, texts(svc.Names, func(n policy.NameStatus) string { return n.Name })...)
+		candidates = append(candidates, words.Each(svc.Names, func(n policy.NameStatus) string { return n.Name })...)
 	}
-	return words
+	return candidates
 }
 
-func overriddenNames(s api.Status) (words []string) {
+func overriddenNames(s api.Status) (candidates []string) {
 	for _, o := range s.Decision.Overrides {
 		if name, ok := strings.CutPrefix(o.Key, "name/"); ok {
-			words = append(words, name)
+			candidates = append(candidates, name)
 		}
 	}
-	return words
+	return candidates
 }
 
 func services(s api.Status) []string {
-	return texts(s.Decision.Services, func(svc policy.ServiceStatus) string { return string(svc.Service) })
+	return words.Each(s.Decision.Services, func(svc policy.ServiceStatus) string { return string(svc.Service) })
 }
 
 func drainable(s api.Status) []string {
-	words := texts(sites(s), func(site string) string { return "site/" + site })
+	candidates := words.Each(sites(s), func(site string) string { return "site/" + site })
 	for _, svc := range s.Decision.Services {
 		for _, e := range svc.Endpoints {
-			words = append(words, texts(e.Sites, func(site policy.SiteID) string { return "endpoint/" + string(svc.Service) + "/" + string(site) })...)
+			candidates = append(candidates, words.Each(e.Sites, func(site policy.SiteID) string { return "endpoint/" + string(svc.Service) + "/" + string(site) })...)
 		}
 	}
-	return words
+	return candidates
 }
 
 func drained(s api.Status) []string {
-	return texts(s.Decision.Drains, func(d policy.DrainStatus) string { return d.Key })
+	return words.Each(s.Decision.Drains, func(d policy.DrainStatus) string { return d.Key })
 }
 
 func gates(s api.Status) []string {
-	return texts(s.Decision.Gates, func(g policy.GateStatus) string { return g.Gate })
+	return words.Each(s.Decision.Gates, func(g policy.GateStatus) string { return g.Gate })
 }
 
 func problemKeys(s api.Status) []string { return s.Summary.AlarmKeys() }
 
 func zoneNames(s api.Status) []string {
-	return texts(s.Zones, func(z api.Zone) string { return z.Name })
+	return words.Each(s.Zones, func(z api.Zone) string { return z.Name })
 }

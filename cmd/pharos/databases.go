@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
 )
 
@@ -94,15 +94,7 @@ func lagCell(m lag.Member, d *time.Duration) cell {
 	case d == nil:
 		return cs(yellow, "unknown")
 	}
-	return c(lagText(*d))
-}
-
-// lagText returns a lag with tenths of a second below one minute.
-func lagText(d time.Duration) string {
-	if d < time.Minute {
-		return fmt.Sprintf("%.1fs", d.Seconds())
-	}
-	return durationText(d)
+	return c(words.Lag(*d))
 }
 
 // memberProblem returns the reason for an unknown lag with the last known value and the possible loss, or another fault.
@@ -115,10 +107,10 @@ func memberProblem(m lag.Member, now time.Time) string {
 		}
 		parts = append(parts, text)
 		if m.LastLag != nil {
-			parts = append(parts, "last lag "+lagText(*m.LastLag))
+			parts = append(parts, "last lag "+words.Lag(*m.LastLag))
 		}
 		if !m.CompleteTo.IsZero() {
-			parts = append(parts, "data loss at most "+durationText(now.Sub(m.CompleteTo)))
+			parts = append(parts, "data loss at most "+words.Duration(now.Sub(m.CompleteTo)))
 		}
 	}
 	if m.Stopped != "" {

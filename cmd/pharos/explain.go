@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (a *app) explainCmd() *cobra.Command {
@@ -55,7 +56,7 @@ func (p *page) explanation(e policy.Explanation) {
 	}
 	t.add(cs(dim, "service"), cf("%s, %s, active metro %s", e.Service, e.Steer, e.Metro))
 	if e.Client != "" {
-		t.add(cs(dim, "client"), cf("%s, %s", e.Client, cmp.Or(withPrefix("group ", string(e.Group)), "no group")))
+		t.add(cs(dim, "client"), cf("%s, %s", e.Client, cmp.Or(words.Prefix("group ", string(e.Group)), "no group")))
 	}
 	t.add(cs(dim, "rule"), c(e.Rule))
 	t.add(cs(dim, "ttl"), cf("%ds, %s", e.TTL, e.TTLWhy))
@@ -116,8 +117,8 @@ func (p *page) endpoints(e policy.Explanation) {
 			mark = p.paint(green, "*")
 		}
 		h := healthCell(ep.Health)
-		p.linef("%s %s in %s · %s%s · %s", mark, p.paint(bold, strings.Join(ep.Addresses, " ")), joinNames(ep.Sites, "+"),
-			p.cell(h), withPrefix(" for ", since(e.Now, ep.Since)), p.cell(eligible))
+		p.linef("%s %s in %s · %s%s · %s", mark, p.paint(bold, strings.Join(ep.Addresses, " ")), words.Join(ep.Sites, "+"),
+			p.cell(h), words.Prefix(" for ", since(e.Now, ep.Since)), p.cell(eligible))
 		t := newTable("      ")
 		for _, target := range ep.Targets {
 			t.add(targetCells(target, e.Now)...)
@@ -164,7 +165,7 @@ func voteTable(s policy.TargetStatus) *table {
 		for _, n := range site.Nodes {
 			age := "now"
 			if n.Age > 0 {
-				age = durationText(n.Age) + " old"
+				age = words.Duration(n.Age) + " old"
 			}
 			t.add(name, vote, c(string(n.Node)), healthCell(n.State), cs(dim, age), c(voteReason(n)))
 			name, vote = c(""), c("")
@@ -177,7 +178,7 @@ func voteTable(s policy.TargetStatus) *table {
 // result.
 func voteReason(n policy.NodeVote) string {
 	if n.Why != "" {
-		return n.Why + withPrefix(" · ", n.Reason)
+		return n.Why + words.Prefix(" · ", n.Reason)
 	}
 	return n.Reason
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // healthCell returns a health state in its color.
@@ -19,19 +20,6 @@ func healthCell(h policy.HealthState) cell {
 	default:
 		return cs(yellow, h.String())
 	}
-}
-
-// texts returns the text of each element of a list.
-func texts[T any](list []T, text func(T) string) []string {
-	all := make([]string, len(list))
-	for i, one := range list {
-		all[i] = text(one)
-	}
-	return all
-}
-
-func joinNames[T ~string](names []T, separator string) string {
-	return strings.Join(texts(names, func(name T) string { return string(name) }), separator)
 }
 
 // overrideText returns the site, addresses and TTL that an override sets.
@@ -57,18 +45,10 @@ func orderOrigin(author, reason string, given, expires, now time.Time, suspended
 	case expired:
 		s += ", expired but still in effect"
 	case !expires.IsZero():
-		s += ", ends in " + durationText(expires.Sub(now))
+		s += ", ends in " + words.Duration(expires.Sub(now))
 	}
 	if suspended {
 		s += ", suspended"
 	}
-	return c(s + withPrefix(": ", reason))
-}
-
-// withPrefix returns prefix+s, or "" if s is empty.
-func withPrefix(prefix, s string) string {
-	if s == "" {
-		return ""
-	}
-	return prefix + s
+	return c(s + words.Prefix(": ", reason))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // orderCmd makes cmd give an order. The key of the order is the first argument, and flags set other
@@ -195,7 +196,7 @@ func (p *page) preview(names []policy.PreviewName) {
 	}
 	p.table(t)
 	if unchanged > maxUnchangedNames {
-		p.linef("%s", p.paint(dim, fmt.Sprintf("%s unchanged", count(unchanged, "name"))))
+		p.linef("%s", p.paint(dim, fmt.Sprintf("%s unchanged", words.Count(unchanged, "name"))))
 	}
 }
 
@@ -237,9 +238,9 @@ func orderText(r api.OrderRequest) string {
 		return "gate " + r.Key + " closed"
 	case policy.KindReturn:
 		if r.Key == "all" {
-			return "all waiting services returned" + withPrefix(" to ", string(r.ReturnTo))
+			return "all waiting services returned" + words.Prefix(" to ", string(r.ReturnTo))
 		}
-		return "service " + r.Key + " returned" + withPrefix(" to ", string(r.ReturnTo))
+		return "service " + r.Key + " returned" + words.Prefix(" to ", string(r.ReturnTo))
 	default:
 		if r.Clear {
 			return string(r.Kind) + " of " + scopeText(r.Key) + " cleared"

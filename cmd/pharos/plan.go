@@ -17,6 +17,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (a *app) planCmd() *cobra.Command {
@@ -400,7 +401,7 @@ at the target has started, a run can't be canceled: return with 'pharos failback
 			err = a.followRun(ctx, c, run.ID)
 			if run, found := findRun(ctx, c, run.ID); found == nil && run.State == plan.RolledBack {
 				return a.printResult(run, func(p *page) {
-					p.linef("The %s was rolled back: %s did not move.", run.Kind, joinNames(run.Services, ", "))
+					p.linef("The %s was rolled back: %s did not move.", run.Kind, words.Join(run.Services, ", "))
 				})
 			}
 			return err

@@ -9,16 +9,17 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // forecast prints the result of a dry run.
 func (p *page) forecast(f plan.Forecast) {
-	p.linef("%s of %s from %s to %s", strings.ToUpper(string(f.Kind[:1]))+string(f.Kind[1:]), f.Plan, joinNames(f.From, ", "), f.To)
+	p.linef("%s of %s from %s to %s", words.Capital(string(f.Kind)), f.Plan, words.Join(f.From, ", "), f.To)
 	t := newTable("", "STEP", "CONDITION", "NOW", "ACTION")
 	for _, s := range f.Steps {
 		now := cs(green, "yes")
 		if n := len(s.Now.Obstacles); n > 0 {
-			now = cs(red, "no: "+count(n, "obstacle"))
+			now = cs(red, "no: "+words.Count(n, "obstacle"))
 		} else if !s.Now.Met {
 			now = cell{p.wrap("no: "+s.Now.Text, 0, 0), yellow}
 		}
@@ -67,7 +68,7 @@ func (p *page) openRuns(runs []plan.Run, now time.Time) {
 	}
 	p.heading("PLANS")
 	for _, r := range runs {
-		p.linef("  %s of %s to %s is %s in step %s%s", r.Kind, joinNames(r.Services, ", "), r.To, r.State, r.Step, withPrefix(": ", r.Problem))
+		p.linef("  %s of %s to %s is %s in step %s%s", r.Kind, words.Join(r.Services, ", "), r.To, r.State, r.Step, words.Prefix(": ", r.Problem))
 		p.linef("    by %s %s: %s", r.Author, ago(now, r.Started), r.Reason)
 		p.linef("    → pharos plan status %s", r.ID)
 	}
@@ -114,7 +115,7 @@ func outageText(d time.Duration) string {
 	if d < time.Minute {
 		return d.Round(100 * time.Millisecond).String()
 	}
-	return durationText(d)
+	return words.Duration(d)
 }
 
 func (p *page) movedText(run plan.Run) {
@@ -130,7 +131,7 @@ func (p *page) movedText(run plan.Run) {
 	case run.Planned(): // applications can write files after the last copy
 		text += fmt.Sprintf(" Data loss: none, except files of %s that were written after the last copy: see step protect.", strings.Join(run.Datasets, ", "))
 	}
-	p.linef("%s: now at %s. %s", joinNames(run.Services, ", "), run.To, text)
+	p.linef("%s: now at %s. %s", words.Join(run.Services, ", "), run.To, text)
 	for _, loss := range run.Losses() {
 		p.linef("Data loss: %s", loss)
 	}
@@ -160,7 +161,7 @@ func (p *page) plans(all api.Plans) {
 				last = r.ID + ", " + string(r.State) + ", " + ago(time.Now(), latestOf(r.Started, r.Ended))
 			}
 		}
-		t.add(c(s.Name), c(joinNames(s.From, ", ")), c(string(s.To)), c(joinNames(s.Services, ", ")), c(cmp.Or(joinNames(s.Databases, ", "), "-")), c(cmp.Or(joinNames(s.Datasets, ", "), "-")), c(last))
+		t.add(c(s.Name), c(words.Join(s.From, ", ")), c(string(s.To)), c(words.Join(s.Services, ", ")), c(cmp.Or(words.Join(s.Databases, ", "), "-")), c(cmp.Or(words.Join(s.Datasets, ", "), "-")), c(last))
 	}
 	p.table(t)
 	for _, s := range all.Plans {
@@ -190,7 +191,7 @@ func (p *page) run(r plan.Run) {
 }
 
 func (p *page) runSteps(r plan.Run) {
-	p.linef("%s %s from %s to %s: %s", r.Kind, r.ID, joinNames(r.From, ", "), r.To, p.paint(bold, string(r.State)))
+	p.linef("%s %s from %s to %s: %s", r.Kind, r.ID, words.Join(r.From, ", "), r.To, p.paint(bold, string(r.State)))
 	p.linef("Started %s by %s: %s", r.Started.Local().Format(time.DateTime), r.Author, r.Reason)
 	for _, s := range r.Steps {
 		p.step(s)
@@ -201,7 +202,7 @@ func (p *page) runSteps(r plan.Run) {
 func (p *page) report(r plan.Run) {
 	p.runSteps(r)
 	if !r.Ended.IsZero() {
-		p.linef("Ended %s, after %s%s", r.Ended.Local().Format(time.DateTime), outageText(r.Ended.Sub(r.Started)), withPrefix(": ", r.Problem))
+		p.linef("Ended %s, after %s%s", r.Ended.Local().Format(time.DateTime), outageText(r.Ended.Sub(r.Started)), words.Prefix(": ", r.Problem))
 	}
 	if !r.Moved.IsZero() {
 		p.movedText(r)

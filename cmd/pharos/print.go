@@ -12,6 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // style is the parameter of an ANSI escape sequence (SGR).
@@ -185,29 +186,6 @@ func (p *page) table(t *table) {
 	}
 }
 
-// durationText returns d with at most two units, such as "1h5m". Negative durations count as 0.
-func durationText(d time.Duration) string {
-	switch d = max(0, d); {
-	case d < time.Second:
-		return fmt.Sprintf("%dms", d.Milliseconds())
-	case d < time.Minute:
-		return fmt.Sprintf("%ds", int(d.Seconds()))
-	case d < time.Hour:
-		return twoUnits(int(d.Minutes()), "m", int(d.Seconds())%60, "s")
-	case d < 48*time.Hour:
-		return twoUnits(int(d.Hours()), "h", int(d.Minutes())%60, "m")
-	default:
-		return twoUnits(int(d.Hours())/24, "d", int(d.Hours())%24, "h")
-	}
-}
-
-func twoUnits(big int, bigUnit string, small int, smallUnit string) string {
-	if small == 0 {
-		return fmt.Sprintf("%d%s", big, bigUnit)
-	}
-	return fmt.Sprintf("%d%s%d%s", big, bigUnit, small, smallUnit)
-}
-
 // since returns the time from t to now, or "" if t is zero. Both are times of the node's clock, but
 // t may come from another node whose clock is ahead.
 func since(now, t time.Time) string {
@@ -215,17 +193,17 @@ func since(now, t time.Time) string {
 	case t.IsZero():
 		return ""
 	case t.Sub(now) >= clockTolerance:
-		return "0s, from a clock that is " + durationText(t.Sub(now)) + " ahead"
+		return "0s, from a clock that is " + words.Duration(t.Sub(now)) + " ahead"
 	}
-	return durationText(now.Sub(t))
+	return words.Duration(now.Sub(t))
 }
 
 // ago returns the age of t, such as "5m ago", by the node's clock.
 func ago(now, t time.Time) string {
 	if t.Sub(now) >= clockTolerance {
-		return durationText(t.Sub(now)) + " ahead of this clock"
+		return words.Duration(t.Sub(now)) + " ahead of this clock"
 	}
-	return durationText(now.Sub(t)) + " ago"
+	return words.Duration(now.Sub(t)) + " ago"
 }
 
 // clockTolerance is the difference at which another node's clock is reported as ahead. Synchronized
@@ -238,12 +216,4 @@ func clockTime(now, t time.Time) string {
 		return t.Local().Format(time.TimeOnly)
 	}
 	return t.Local().Format(time.DateTime)
-}
-
-// count returns a number with its noun: "1 zone", "3 zones".
-func count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/term"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
@@ -62,10 +63,10 @@ func progressText(a replication.Amount) string {
 	if a.Objects+a.DoneObjects == 0 {
 		return "comparing"
 	}
-	text := fmt.Sprintf("%2.0f%%  %s of %s objects, %s of %s", 100*a.Share(), thousands(a.DoneObjects), thousands(a.Objects+a.DoneObjects),
-		byteSize(float64(a.DoneBytes)), byteSize(float64(a.Bytes+a.DoneBytes)))
+	text := fmt.Sprintf("%2.0f%%  %s of %s objects, %s of %s", 100*a.Share(), words.Thousands(a.DoneObjects), words.Thousands(a.Objects+a.DoneObjects),
+		words.Bytes(float64(a.DoneBytes)), words.Bytes(float64(a.Bytes+a.DoneBytes)))
 	if a.Rate > 0 {
-		text += ", " + byteSize(float64(a.Rate)) + "/s"
+		text += ", " + words.Bytes(float64(a.Rate)) + "/s"
 	}
 	return text + leftText(a)
 }
@@ -134,12 +135,12 @@ func (b *progressBar) keep(p *phase, now time.Time) {
 
 func (p *phase) text(now time.Time) string {
 	a := p.Amount(now)
-	text := p.name + "  " + byteSize(float64(a.DoneBytes))
+	text := p.name + "  " + words.Bytes(float64(a.DoneBytes))
 	if a.Bytes > 0 {
-		text += " of " + byteSize(float64(a.Bytes+a.DoneBytes))
+		text += " of " + words.Bytes(float64(a.Bytes+a.DoneBytes))
 	}
 	if a.Rate > 0 {
-		text += ", " + byteSize(float64(a.Rate)) + "/s"
+		text += ", " + words.Bytes(float64(a.Rate)) + "/s"
 	}
-	return text + ", " + durationText(now.Sub(p.Started))
+	return text + ", " + words.Duration(now.Sub(p.Started))
 }

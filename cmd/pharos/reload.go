@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (a *app) reloadCmd() *cobra.Command {
@@ -90,7 +91,7 @@ func (p *page) reloaded(r api.ReloadResult, confirm time.Duration) {
 		p.zones(r.Zones)
 	}
 	if !r.ConfirmBy.IsZero() {
-		p.linef("%s", p.paint(yellow, "The previous configuration returns at "+r.ConfirmBy.Local().Format(time.TimeOnly)+", in "+durationText(confirm)+", unless you confirm:"))
+		p.linef("%s", p.paint(yellow, "The previous configuration returns at "+r.ConfirmBy.Local().Format(time.TimeOnly)+", in "+words.Duration(confirm)+", unless you confirm:"))
 		p.linef("  → pharos reload confirm")
 	}
 }

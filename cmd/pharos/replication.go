@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -110,7 +111,7 @@ func (a *app) replicationStatus(ctx context.Context, path, dataset string) ([]re
 	if err != nil || dataset == "" {
 		return all, err
 	}
-	names := texts(all, func(s replication.Status) string { return s.Dataset })
+	names := words.Each(all, func(s replication.Status) string { return s.Dataset })
 	if !slices.Contains(names, dataset) {
 		return nil, fmt.Errorf("unknown dataset %q: expected one of %s", dataset, cmp.Or(strings.Join(names, ", "), "the section datasets, which is empty"))
 	}
@@ -169,7 +170,7 @@ func (a *app) dryRun(ctx context.Context, name, target string) error {
 		deleted = "kept at the target (deletes: keep)"
 	}
 	_, err = a.compareCopies(ctx, d, target, false, func(p *page, to string, f differences) {
-		p.linef("Dry run: %s to copy, %d to overwrite, %d %s. Nothing was changed.", count(f.counts["+"], "object"), f.counts["*"], f.counts["-"], deleted)
+		p.linef("Dry run: %s to copy, %d to overwrite, %d %s. Nothing was changed.", words.Count(f.counts["+"], "object"), f.counts["*"], f.counts["-"], deleted)
 		if f.counts["*"]+f.counts["-"] > 0 {
 			p.linef("Of these objects, a run keeps those that another program wrote to the target.")
 			p.linef("If the dataset is blocked although these changes are intended: pharos replication run %s%s --accept", name, to)
@@ -220,7 +221,7 @@ Exit codes: 0 no differences · 1 failed · 3 differences.`,
 			}
 			differ, err := a.compareCopies(cmd.Context(), d, target, contents, func(p *page, _ string, f differences) {
 				p.linef("%s at the source: %d missing at the target, %d missing at the source, %d different, %d unreadable.",
-					count(f.objects, "object"), f.counts["+"], f.counts["-"], f.counts["*"], f.counts["!"])
+					words.Count(f.objects, "object"), f.counts["+"], f.counts["-"], f.counts["*"], f.counts["!"])
 			})
 			if err == nil && differ {
 				return differError{}
@@ -316,7 +317,7 @@ func (a *app) compareDataset(ctx context.Context, from, to replication.Location,
 			found.all = append(found.all, one)
 			return
 		}
-		p.linef("%s %s%s", one.Kind, one.Key, withPrefix(": ", one.Error))
+		p.linef("%s %s%s", one.Kind, one.Key, words.Prefix(": ", one.Error))
 	})
 	return found, err
 }
@@ -434,7 +435,7 @@ func (a *app) restoreDataset(ctx context.Context, cfg replication.Config, d repl
 		p.linef("Restored %s to %s; %d were there already.", amount(int64(result.Copied), result.Bytes), destination, result.Present)
 	})
 	if err == nil && result.Conflicts > 0 {
-		return &partialError{fmt.Sprintf("kept %s with another content: %s; add --overwrite to replace them", count(result.Conflicts, "object"), strings.Join(result.First, ", "))}
+		return &partialError{fmt.Sprintf("kept %s with another content: %s; add --overwrite to replace them", words.Count(result.Conflicts, "object"), strings.Join(result.First, ", "))}
 	}
 	return err
 }

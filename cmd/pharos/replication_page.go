@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -22,7 +22,7 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 	for _, s := range all {
 		goal, complete, due := "-", "-", "-"
 		if s.Goal > 0 {
-			goal = durationText(s.Goal)
+			goal = words.Duration(s.Goal)
 		}
 		if !s.CompleteTo.IsZero() {
 			complete = clockTime(now, s.CompleteTo)
@@ -63,13 +63,13 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 		p.linef("  %s supports %s", s.Target, text)
 	}
 	if s.Slot != nil {
-		p.linef("  the server retains %s of log that is not stored yet, at most %s", byteSize(float64(s.Slot.Retained)), byteSize(float64(s.Slot.Limit)))
+		p.linef("  the server retains %s of log that is not stored yet, at most %s", words.Bytes(float64(s.Slot.Retained)), words.Bytes(float64(s.Slot.Limit)))
 	}
 	if s.Skipped > 0 {
-		p.linef("  %s skipped, because the previous one was still running", count(s.Skipped, "run"))
+		p.linef("  %s skipped, because the previous one was still running", words.Count(s.Skipped, "run"))
 	}
 	if s.Failed != nil {
-		p.linef("  %s failed:", count(s.Failed.Count, "object"))
+		p.linef("  %s failed:", words.Count(s.Failed.Count, "object"))
 		var lines []string
 		for _, key := range slices.Sorted(maps.Keys(s.Failed.First)) {
 			lines = append(lines, fmt.Sprintf("! %s: %s", key, s.Failed.First[key]))
@@ -77,18 +77,18 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 		p.samples(lines, s.Failed.Count)
 	}
 	if s.Kept != nil {
-		p.linef("  %s only at %s (-), or in another version there (*), from before the first run in this direction:", count(s.Kept.Count, "object"), s.Target)
+		p.linef("  %s only at %s (-), or in another version there (*), from before the first run in this direction:", words.Count(s.Kept.Count, "object"), s.Target)
 		p.samples(s.Kept.First, s.Kept.Count)
 	}
 	if s.Foreign != nil {
-		p.linef("  %s created (-) or changed (*) at %s by another program:", count(s.Foreign.Count, "object"), s.Target)
+		p.linef("  %s created (-) or changed (*) at %s by another program:", words.Count(s.Foreign.Count, "object"), s.Target)
 		p.samples(s.Foreign.First, s.Foreign.Count)
 	}
 	if s.Kept != nil || s.Foreign != nil {
 		p.linef("  They are kept. To give them up for the data of %s: pharos replication run %s --to %s --discard", s.Source, s.Dataset, s.Target)
 	}
 	if len(s.Pending) > 0 {
-		p.linef("  %s pending:", count(s.Overwrites+s.Deletes, "change"))
+		p.linef("  %s pending:", words.Count(s.Overwrites+s.Deletes, "change"))
 		p.samples(s.Pending, s.Overwrites+s.Deletes)
 	}
 }
@@ -120,9 +120,9 @@ func rpo(s replication.Status, now time.Time) cell {
 	case !known:
 		return c("unknown")
 	case s.Missed(now):
-		return cs(red, durationText(age)+"!")
+		return cs(red, words.Duration(age)+"!")
 	}
-	return c(durationText(age))
+	return c(words.Duration(age))
 }
 
 // backlog returns the rest of the current run, or the reason why the last one was not complete.
@@ -144,32 +144,11 @@ func leftText(a replication.Amount) string {
 	if a.Left == 0 {
 		return ""
 	}
-	return ", " + durationText(a.Left) + " left"
+	return ", " + words.Duration(a.Left) + " left"
 }
 
 // amount returns a number of objects and their size: "1,204 objects, 3.1 GB".
 func amount(objects, bytes int64) string {
-	noun := "objects"
-	if objects == 1 {
-		noun = "object"
-	}
-	return fmt.Sprintf("%s %s, %s", thousands(objects), noun, byteSize(float64(bytes)))
-}
-
-func thousands(n int64) string {
-	s := fmt.Sprint(n)
-	for i := len(s) - 3; i > 0; i -= 3 {
-		s = s[:i] + "," + s[i:]
-	}
-	return s
-}
-
-func byteSize(n float64) string {
-	for _, unit := range []string{"B", "kB", "MB", "GB"} {
-		if n < 1000 {
-			return strings.TrimSuffix(fmt.Sprintf("%.1f", n), ".0") + " " + unit
-		}
-		n /= 1000
-	}
-	return fmt.Sprintf("%.1f TB", n)
+	noun := words.Plural(int(objects), "object", "objects")
+	return fmt.Sprintf("%s %s, %s", words.Thousands(objects), noun, words.Bytes(float64(bytes)))
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
@@ -103,8 +104,8 @@ func (p *page) points(points []recovery.Point, ranges []replication.Range, now t
 		case one.Verified:
 			state = cs(green, "verified")
 		}
-		t.add(c(one.Time.UTC().Format(time.DateTime)), c(durationText(now.Sub(one.Time))), c(thousands(one.Files)),
-			c(byteSize(float64(one.Size))), c(byteSize(float64(one.Sent))), state)
+		t.add(c(one.Time.UTC().Format(time.DateTime)), c(words.Duration(now.Sub(one.Time))), c(words.Thousands(one.Files)),
+			c(words.Bytes(float64(one.Size))), c(words.Bytes(float64(one.Sent))), state)
 	}
 	p.table(t)
 	for _, r := range ranges {
@@ -218,7 +219,7 @@ func (a *app) restoreFrom(ctx context.Context, r *recovery.Repository, p recover
 	}
 	name := p.Time.UTC().Format(time.DateTime)
 	err = a.printResult(result, func(page *page) {
-		page.linef("Restored %s of the recovery point %s to %s; %d were there already.", count(int(result.Files), "file"), name, to, result.Present)
+		page.linef("Restored %s of the recovery point %s to %s; %d were there already.", words.Count(int(result.Files), "file"), name, to, result.Present)
 	})
 	switch {
 	case err != nil:
@@ -227,7 +228,7 @@ func (a *app) restoreFrom(ctx context.Context, r *recovery.Repository, p recover
 		return fmt.Errorf("recovery point %s is damaged at the target: %s. The readable parts are in files that end with %s. Try an earlier recovery point or another target",
 			name, strings.Join(result.Damaged, ", "), recovery.Partial)
 	case len(result.Conflicts) > 0:
-		return &partialError{fmt.Sprintf("kept %s with another content: %s; add --overwrite to replace them", count(len(result.Conflicts), "file"), strings.Join(result.Conflicts[:min(len(result.Conflicts), 10)], ", "))}
+		return &partialError{fmt.Sprintf("kept %s with another content: %s; add --overwrite to replace them", words.Count(len(result.Conflicts), "file"), strings.Join(result.Conflicts[:min(len(result.Conflicts), 10)], ", "))}
 	}
 	return nil
 }

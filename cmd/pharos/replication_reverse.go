@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -80,7 +81,7 @@ func (a *app) dryReverse(ctx context.Context, d, next replication.Dataset) error
 	}
 	_, err = a.compareCopies(ctx, next, to, false, func(p *page, _ string, f differences) {
 		p.linef("Dry run: %s only at %s, %d only at %s, %d different. Nothing was changed.",
-			count(f.counts["+"], "object"), from, f.counts["-"], to, f.counts["*"])
+			words.Count(f.counts["+"], "object"), from, f.counts["-"], to, f.counts["*"])
 	})
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -36,9 +37,9 @@ func (r *orderedRun) over(s replication.Status, now time.Time) bool {
 func (r *orderedRun) failure(s replication.Status) string {
 	switch {
 	case r.stalled:
-		return fmt.Sprintf("the run to %s waits for a node that can use both stores%s", s.Target, withPrefix(": ", s.Reason))
+		return fmt.Sprintf("the run to %s waits for a node that can use both stores%s", s.Target, words.Prefix(": ", s.Reason))
 	case s.Condition == replication.Copying: // the next run
-		return fmt.Sprintf("the run to %s was not complete%s", s.Target, withPrefix(": ", s.Reason))
+		return fmt.Sprintf("the run to %s was not complete%s", s.Target, words.Prefix(": ", s.Reason))
 	}
 	return ""
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // defaultConfig is the path of the configuration if no flag sets it.
@@ -171,7 +172,7 @@ func findNamed[T any](kind, name string, list []T, nameOf func(T) string) (T, er
 		}
 	}
 	var none T
-	return none, usagef("there is no %s %s; the configuration has %s", kind, name, strings.Join(texts(list, nameOf), ", "))
+	return none, usagef("there is no %s %s; the configuration has %s", kind, name, strings.Join(words.Each(list, nameOf), ", "))
 }
 
 // callNode runs f with a client. If the node is unreachable, the error has a hint.

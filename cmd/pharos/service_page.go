@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // service prints the answers of the service's names, then its endpoints. An asterisk marks the
 // endpoints that are in the answers.
 func (p *page) service(s policy.ServiceStatus, now time.Time) {
 	head := p.paint(bold, "SERVICE "+string(s.Service))
-	p.linef("\n%s · %s%s", head, s.Steer, withPrefix(" · active metro ", string(s.ActiveMetro)))
+	p.linef("\n%s · %s%s", head, s.Steer, words.Prefix(" · active metro ", string(s.ActiveMetro)))
 	names := newTable("  ")
 	for _, n := range s.Names {
 		answer := c(n.Answer)
@@ -29,13 +30,13 @@ func (p *page) service(s policy.ServiceStatus, now time.Time) {
 		if answered(s.Names, e.Addresses) {
 			mark = cs(green, "*")
 		}
-		t.add(mark, c(strings.Join(e.Addresses, " ")), c(joinNames(e.Sites, "+")), healthCell(e.Health), c(since(now, e.Since)), c(endpointNotes(e)))
+		t.add(mark, c(strings.Join(e.Addresses, " ")), c(words.Join(e.Sites, "+")), healthCell(e.Health), c(since(now, e.Since)), c(endpointNotes(e)))
 	}
 	p.table(t)
 	for _, w := range s.Waiting {
 		until := ""
 		if !w.Until.IsZero() {
-			until = ", returns in " + durationText(w.Until.Sub(now))
+			until = ", returns in " + words.Duration(w.Until.Sub(now))
 		}
 		p.linef("  %s waits to return: %s%s", p.paint(yellow, string(w.Site)), w.Why, until)
 	}

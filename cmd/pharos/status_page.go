@@ -8,6 +8,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 var levelStyles = map[summary.Level]style{summary.OK: green, summary.Warning: yellow, summary.Critical: red}
@@ -85,7 +86,7 @@ func (p *page) problem(problem summary.Problem, now time.Time) {
 	p.linef("%s%s", p.paint(look, levelMarks[problem.Level]+" "+problem.Title), lasting(now, problem.Since))
 	p.details(problem.Text, "", problem.CommandText())
 	if a := problem.Ack; a != nil {
-		p.linef("  acknowledged by %s %s%s", a.Author, ago(now, a.Given), withPrefix(": ", a.Reason))
+		p.linef("  acknowledged by %s %s%s", a.Author, ago(now, a.Given), words.Prefix(": ", a.Reason))
 	}
 	p.items(problem, now)
 }
@@ -110,7 +111,7 @@ func (p *page) items(problem summary.Problem, now time.Time) {
 
 func (p *page) unconfirmed(n api.NodeStatus) {
 	if !n.ConfirmBy.IsZero() {
-		p.linef("\n%s", p.paint(yellow, fmt.Sprintf("The previous configuration is restored in %s unless you confirm the new one:", durationText(n.ConfirmBy.Sub(n.Now)))))
+		p.linef("\n%s", p.paint(yellow, fmt.Sprintf("The previous configuration is restored in %s unless you confirm the new one:", words.Duration(n.ConfirmBy.Sub(n.Now)))))
 		p.linef("  → pharos reload confirm")
 	}
 }
@@ -121,7 +122,7 @@ func (p *page) siteTable(s summary.Summary, now time.Time) {
 		state := cs(green, string(site.State))
 		switch site.State {
 		case summary.Unreachable:
-			state = cs(red, "unreachable"+withPrefix(" for ", since(now, site.Since)))
+			state = cs(red, "unreachable"+words.Prefix(" for ", since(now, site.Since)))
 		case summary.SiteDown, summary.SiteLost:
 			state.style = red
 		case summary.SiteDrained:
@@ -131,7 +132,7 @@ func (p *page) siteTable(s summary.Summary, now time.Time) {
 		}
 		answers := cs(dim, "nothing")
 		if site.Answers > 0 {
-			answers = c(count(site.Answers, "service"))
+			answers = c(words.Count(site.Answers, "service"))
 		}
 		t.add(c(string(site.Site)), c(string(site.Metro)), c(site.Role.String()), state, cf("%d of %d up", site.Up, site.Endpoints), answers)
 	}
@@ -170,7 +171,7 @@ func (p *page) serviceTable(s summary.Summary) {
 		p.linef("  %d more with a note", hidden)
 	}
 	if healthy > 0 {
-		p.linef("  %s. See 'pharos status SERVICE'.", count(healthy, "healthy service"))
+		p.linef("  %s. See 'pharos status SERVICE'.", words.Count(healthy, "healthy service"))
 	}
 }
 
@@ -188,7 +189,7 @@ func (p *page) nodeTable(s summary.Summary, now time.Time) {
 		state, sync := cs(green, "reachable"), cs(green, "in sync")
 		switch {
 		case !n.Reachable:
-			state, sync = cs(red, "unreachable"+withPrefix(" for ", since(now, n.Since))), cs(dim, "unknown")
+			state, sync = cs(red, "unreachable"+words.Prefix(" for ", since(now, n.Since))), cs(dim, "unknown")
 		case n.Waiting:
 			state, sync = cs(yellow, "waits for peers"), cs(yellow, "SERVFAIL for steered names")
 		case n.Isolated:
@@ -216,7 +217,7 @@ func (p *page) footer(s api.Status) {
 	} else if !n.Readiness.Ready {
 		parts = append(parts, "not ready: "+n.Readiness.Why)
 	}
-	parts = append(parts, "up "+since(n.Now, n.Started), count(len(s.Zones), "zone"))
+	parts = append(parts, "up "+since(n.Now, n.Started), words.Count(len(s.Zones), "zone"))
 	p.linef("\n%s", p.paint(dim, strings.Join(parts, " · ")))
 }
 
@@ -234,7 +235,7 @@ func (p *page) observe(o *api.ObserveStatus, now time.Time) {
 	case o.Compared.IsZero():
 		p.linef("  not compared yet")
 	case len(o.Differ) == 0:
-		p.linef("  %s", p.paint(green, fmt.Sprintf("%s answered as this node would, %s", count(o.Names, "name"), ago(now, o.Compared))))
+		p.linef("  %s", p.paint(green, fmt.Sprintf("%s answered as this node would, %s", words.Count(o.Names, "name"), ago(now, o.Compared))))
 	default:
 		t := newTable("  ", "NAME", "TYPE", "SERVER", "LIVE", "OURS")
 		for _, d := range o.Differ {

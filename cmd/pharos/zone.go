@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (a *app) zoneCmd() *cobra.Command {
@@ -228,7 +229,7 @@ func (p *page) zoneDiff(d api.ZoneDiff) {
 // zoneDiffText returns the old and new serial and the number of changed records.
 func zoneDiffText(d api.ZoneDiff) string {
 	if d.Unserved {
-		return fmt.Sprintf("not served (SERVFAIL) → serial %d: %s", d.To, count(d.AddedCount, "record"))
+		return fmt.Sprintf("not served (SERVFAIL) → serial %d: %s", d.To, words.Count(d.AddedCount, "record"))
 	}
-	return fmt.Sprintf("serial %d → %d: %s added, %d removed", d.From, d.To, count(d.AddedCount, "record"), d.RemovedCount)
+	return fmt.Sprintf("serial %d → %d: %s added, %d removed", d.From, d.To, words.Count(d.AddedCount, "record"), d.RemovedCount)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // State is the change that an event reports.
@@ -35,16 +36,9 @@ type Event struct {
 func (e Event) Text() string {
 	s := "[" + e.Cluster + "] "
 	if e.State == Cleared {
-		return s + "cleared: " + e.Cause + withPrefix(": ", e.Alarm)
+		return s + "cleared: " + e.Cause + words.Prefix(": ", e.Alarm)
 	}
-	return s + e.Cause + withPrefix(": ", e.Alarm) + withPrefix(" → ", e.Command)
-}
-
-func withPrefix(prefix, s string) string {
-	if s == "" {
-		return ""
-	}
-	return prefix + s
+	return s + e.Cause + words.Prefix(": ", e.Alarm) + words.Prefix(" → ", e.Command)
 }
 
 // MarshalJSON adds the field text, which chat servers show.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // execReceiver runs a program for each event, with the event as JSON on standard input.
@@ -31,7 +32,7 @@ func (p execReceiver) send(ctx context.Context, e Event) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, ctx.Err()):
-		return fmt.Errorf("%s was killed: it took too long%s", p.argv[0], withPrefix(": ", output))
+		return fmt.Errorf("%s was killed: it took too long%s", p.argv[0], words.Prefix(": ", output))
 	}
-	return fmt.Errorf("%s: %w%s", p.argv[0], err, withPrefix(": ", output))
+	return fmt.Errorf("%s: %w%s", p.argv[0], err, words.Prefix(": ", output))
 }

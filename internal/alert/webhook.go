@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // maxExcerpt limits the part of a response in an error, in bytes.
@@ -73,5 +75,5 @@ func doRequest(client *http.Client, req *http.Request) error {
 
 func responseError(req *http.Request, resp *http.Response, text []byte) error {
 	line := strings.Join(strings.Fields(strings.ToValidUTF8(string(text), "?")), " ")
-	return fmt.Errorf("%s answered %s%s", req.URL.Host, resp.Status, withPrefix(": ", line))
+	return fmt.Errorf("%s answered %s%s", req.URL.Host, resp.Status, words.Prefix(": ", line))
 }

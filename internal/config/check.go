@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
 )
 
@@ -110,7 +111,7 @@ func (r *settingsReader) readCheck(c *check, kinds []key) *check {
 	case len(given) == 0:
 		r.errorf(c.at, "is incomplete: expected one of %s", orList(checkKinds))
 	case len(given) > 1:
-		r.errorf(c.at, "found %s, expected exactly one of %s", andList(given), orList(checkKinds))
+		r.errorf(c.at, "found %s, expected exactly one of %s", words.And(given), orList(checkKinds))
 	}
 	r.setTimes(c, timeout, jitter)
 	if c.Kind() == "" || len(given) != 1 || len(r.errors) > before {

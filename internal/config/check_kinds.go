@@ -8,6 +8,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
 )
 
@@ -157,7 +158,7 @@ func dnsWord[T any](r *settingsReader, dst *string, object string, table map[str
 			*dst = word
 			return
 		}
-		if w := suggest(word, slices.Sorted(maps.Keys(table))); w != "" {
+		if w := words.Suggest(word, slices.Sorted(maps.Keys(table))); w != "" {
 			hint = ": did you mean " + w + "?"
 		}
 		r.errorf(n, "unknown %s %s%s", object, n.describe(), hint)

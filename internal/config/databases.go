@@ -7,6 +7,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
 )
 
@@ -53,7 +54,7 @@ func (r *settingsReader) databaseMember(d *lag.Database, control *plan.Database,
 func (r *settingsReader) databaseRef(dst *string) decodeFunc {
 	return func(n *yamlNode) {
 		if r.name(dst, "database")(n); *dst != "" && len(r.s.Databases.Databases) > 0 {
-			r.knows(n, "database", *dst, texts(r.s.Databases.Databases, func(d lag.Database) string { return d.Name }))
+			r.knows(n, "database", *dst, words.Each(r.s.Databases.Databases, func(d lag.Database) string { return d.Name }))
 		}
 	}
 }

@@ -37,10 +37,10 @@ dns: {zones: [{name: shop.example, file: shop.zone}]}
 			fmt.Sprintf("`fall` failures in a row (default %d)", target.Fall),
 			fmt.Sprintf("`rise` successes in a row (default %d)", target.Rise),
 			fmt.Sprintf("`observers` nodes per site (default %d)", p.Observers),
-			fmt.Sprintf("after `vote_ttl` (default %s)", words(p.VoteTTL)),
-			fmt.Sprintf("`ttl` (%s) to `ttl_floor` (%s)", words(svc.TTL), words(svc.TTLFloor)),
-			fmt.Sprintf("after it has been up for `hold` (%s)", words(svc.Return.Hold)),
-			fmt.Sprintf("older than `rejoin_after` (%s)", words(p.RejoinAfter)),
+			fmt.Sprintf("after `vote_ttl` (default %s)", inProse(p.VoteTTL)),
+			fmt.Sprintf("`ttl` (%s) to `ttl_floor` (%s)", inProse(svc.TTL), inProse(svc.TTLFloor)),
+			fmt.Sprintf("after it has been up for `hold` (%s)", inProse(svc.Return.Hold)),
+			fmt.Sprintf("older than `rejoin_after` (%s)", inProse(p.RejoinAfter)),
 		} {
 			if !strings.Contains(doc, want) {
 				t.Errorf("docs/how-it-decides.md lacks %q", want)
@@ -52,8 +52,8 @@ dns: {zones: [{name: shop.example, file: shop.zone}]}
 	}
 }
 
-// words returns a duration as the documentation writes it, such as "5 min".
-func words(d time.Duration) string {
+// inProse returns a duration as the documentation writes it, such as "5 min".
+func inProse(d time.Duration) string {
 	if d >= time.Minute {
 		return fmt.Sprintf("%d min", d/time.Minute)
 	}

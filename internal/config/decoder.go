@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // decodeFunc reads the value of a node into a variable, or reports an error.
@@ -51,9 +53,9 @@ func (d *decoder) expected(n *yamlNode, form string) {
 
 // knows reports whether a name is one of those that the configuration defines. If not, that is an
 // error.
-func (d *decoder) knows(n *yamlNode, object, name string, words []string) bool {
-	if !slices.Contains(words, name) {
-		d.errorf(n, "%s", unknownNameText(object, name, words))
+func (d *decoder) knows(n *yamlNode, object, name string, names []string) bool {
+	if !slices.Contains(names, name) {
+		d.errorf(n, "%s", unknownNameText(object, name, names))
 		return false
 	}
 	return true
@@ -66,43 +68,24 @@ func (d *decoder) reject(n *yamlNode, key string, is bool, format string, args .
 	}
 }
 
-// texts returns the text of each element of a list.
-func texts[T any](list []T, text func(T) string) []string {
-	all := make([]string, len(list))
-	for i, one := range list {
-		all[i] = text(one)
-	}
-	return all
-}
-
-func unknownNameText(object, found string, words []string) string {
+func unknownNameText(object, found string, names []string) string {
 	text := fmt.Sprintf("unknown %s %q", object, abbreviate(found))
-	if w := suggest(found, words); w != "" {
+	if w := words.Suggest(found, names); w != "" {
 		return text + fmt.Sprintf(": did you mean %q?", w)
 	}
-	if len(words) == 0 {
+	if len(names) == 0 {
 		return text + ": none is configured"
 	}
-	return text + ": expected " + orList(words)
+	return text + ": expected " + orList(names)
 }
 
-// orList returns "a, b or c".
-func orList(words []string) string {
+// orList returns "a, b or c", or only the first names of a long list.
+func orList(names []string) string {
 	const most = 24
-	if len(words) > most {
-		return strings.Join(words[:most], ", ") + " ..."
+	if len(names) > most {
+		return strings.Join(names[:most], ", ") + " ..."
 	}
-	return joinList(words, "or")
-}
-
-// andList returns "a, b and c".
-func andList(words []string) string { return joinList(words, "and") }
-
-func joinList(words []string, last string) string {
-	if len(words) < 2 {
-		return strings.Join(words, "")
-	}
-	return strings.Join(words[:len(words)-1], ", ") + " " + last + " " + words[len(words)-1]
+	return words.Or(names)
 }
 
 // object reads a mapping with fixed keys, in the order of keys. schema is the name of the mapping
@@ -114,7 +97,7 @@ func (d *decoder) object(n *yamlNode, schema string, keys ...key) bool {
 		d.keys[strings.TrimPrefix(schema+"."+k.name, ".")] = true
 	}
 	if n.kind != mapping {
-		d.expected(n, "a mapping with "+andList(names))
+		d.expected(n, "a mapping with "+words.And(names))
 		return false
 	}
 	for _, k := range keys {
@@ -143,7 +126,7 @@ func (d *decoder) object(n *yamlNode, schema string, keys ...key) bool {
 // accepts.
 func misspelled(n *yamlNode, name string, names []string) bool {
 	return !n.has(name) && slices.ContainsFunc(n.fields, func(f field) bool {
-		return !slices.Contains(names, f.key) && suggest(f.key, names) == name
+		return !slices.Contains(names, f.key) && words.Suggest(f.key, names) == name
 	})
 }
 
@@ -208,11 +191,4 @@ func (d *decoder) eachItem(n *yamlNode, items string, single bool, read decodeFu
 	default:
 		d.expected(n, "a list of "+items)
 	}
-}
-
-func plural(n int, one, many string) string {
-	if n == 1 {
-		return one
-	}
-	return many
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -92,7 +93,7 @@ func (r *settingsReader) validateZone(n *yamlNode, name string) {
 		if i > 0 && name[i-1] != '.' {
 			continue
 		}
-		if z := suggest(name[i:], r.zoneNames); z != "" {
+		if z := words.Suggest(name[i:], r.zoneNames); z != "" {
 			r.errorf(n, "%s is not in a configured zone: did you mean %q?", name, name[:i]+z)
 			return
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // announcement lists the sites that announce an address.
@@ -131,7 +132,7 @@ func (r *settingsReader) recordAnnouncement(n *yamlNode, service policy.ServiceI
 	if !known {
 		first = announcement{sites: mine, at: n.at}
 	} else if !slices.Equal(first.sites, mine) {
-		r.errorf(n, "%s is announced by %s here and by %s at %s: expected the same sites", a, siteList(mine), siteList(first.sites), first.at)
+		r.errorf(n, "%s is announced by %s here and by %s at %s: expected the same sites", a, words.And(mine), words.And(first.sites), first.at)
 	}
 	first.services = append(first.services, service)
 	r.announcements[a] = first
@@ -168,7 +169,7 @@ func (r *settingsReader) readCheckAddressesBySite(n *yamlNode, e *policy.Endpoin
 		id := policy.SiteID(f.key)
 		switch {
 		case !slices.Contains(sites, id):
-			words := texts(sites, func(s policy.SiteID) string { return string(s) })
+			words := words.Each(sites, func(s policy.SiteID) string { return string(s) })
 			r.errors = append(r.errors, finding{f.at, withPath(n, unknownNameText("site", f.key, words)+" (of this endpoint)")})
 		case f.value.kind == null:
 			r.errorf(f.value, "has no value")
@@ -223,7 +224,7 @@ func (r *settingsReader) validateCheckAddresses() {
 	for _, c := range r.checkAddresses {
 		if o, known := r.announcements[c.address]; known && len(o.sites) > 1 {
 			r.errorf(c.at, "%s is announced by several sites (%s, at %s), so a check may reach the load balancer of the wrong site: "+
-				"set check_address to an address of this load balancer only", c.address, siteList(o.sites), o.at)
+				"set check_address to an address of this load balancer only", c.address, words.And(o.sites), o.at)
 			continue
 		}
 		if other, known := first[c.address]; known && other.site != c.site {
@@ -231,7 +232,7 @@ func (r *settingsReader) validateCheckAddresses() {
 			continue
 		}
 		if o, known := r.announcements[c.address]; known && !slices.Contains(o.sites, c.site) {
-			r.errorf(c.at, "%s is checked for the site %s, but belongs to %s (%s)", c.address, c.site, siteList(o.sites), o.at)
+			r.errorf(c.at, "%s is checked for the site %s, but belongs to %s (%s)", c.address, c.site, words.And(o.sites), o.at)
 			continue
 		}
 		first[c.address] = c

@@ -455,19 +455,6 @@ func nested(levels int) string {
 	return b.String() + strings.Repeat(" ", levels) + "b: 1\n"
 }
 
-func TestNearest(t *testing.T) {
-	words := []string{"failover", "active-active", "weighted", "nearest", "ttl", "ttl_floor"}
-	for found, want := range map[string]string{
-		"failvoer": "failover", "Failover": "failover", "fail-over": "failover", "active_active": "active-active",
-		"wieghted": "weighted", "near": "", "tll": "ttl", "ttlfloor": "ttl_floor", "x": "", "": "", "round-robin": "",
-		strings.Repeat("a", 1000): "",
-	} {
-		if got := suggest(found, words); got != want {
-			t.Errorf("nearest(%.20q) = %q, want %q", found, got, want)
-		}
-	}
-}
-
 // TestAddressPlaceholder reads one file as two nodes on the same host.
 func TestAddressPlaceholder(t *testing.T) {
 	const text = "sites: {a: {metro: m}}\nnodes: {a1: {site: a, address: 127.0.0.1}, a2: {site: a, address: 127.0.0.2}}\ndns: {listen: [\"{address}:5300\", \"[::1]:53\"]}\n"

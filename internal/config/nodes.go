@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Node is one node of the cluster: a running pharos serve.
@@ -107,7 +108,7 @@ func (r *settingsReader) validateNodeAddresses(root *yamlNode) {
 
 // roles reads a list of roles.
 func (r *settingsReader) roles(dst *Roles) decodeFunc {
-	all := texts(dst.choices(), func(c choice[*bool]) string { return c.text })
+	all := words.Each(dst.choices(), func(c choice[*bool]) string { return c.text })
 	return func(n *yamlNode) {
 		*dst = Roles{}
 		r.eachItem(n, "roles: "+strings.Join(all, ", "), false, func(v *yamlNode) {

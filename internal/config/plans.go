@@ -8,6 +8,7 @@ import (
 
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -55,7 +56,7 @@ func (r *settingsReader) hook(h *plan.Hook) decodeFunc {
 // serviceRef reads the name of a service.
 func (r *settingsReader) serviceRef(dst *policy.ServiceID) decodeFunc {
 	return r.withText(func(n *yamlNode, name string) {
-		if r.serviceNodes[name] != nil || r.knows(n, "service", name, texts(r.s.Policy.Services, func(s policy.Service) string { return string(s.ID) })) {
+		if r.serviceNodes[name] != nil || r.knows(n, "service", name, words.Each(r.s.Policy.Services, func(s policy.Service) string { return string(s.ID) })) {
 			*dst = policy.ServiceID(name)
 		}
 	})
@@ -66,7 +67,7 @@ func (r *settingsReader) copiedDataset(dst *string) decodeFunc {
 	return r.withText(func(n *yamlNode, name string) {
 		d, _ := r.s.Replication.Find(name)
 		switch {
-		case !r.knows(n, "dataset", name, texts(r.s.Replication.Datasets, func(d replication.Dataset) string { return d.Name })):
+		case !r.knows(n, "dataset", name, words.Each(r.s.Replication.Datasets, func(d replication.Dataset) string { return d.Name })):
 		case d.Points != nil:
 			r.errorf(n, "found %s, which has recovery points, expected a dataset of objects or files", name)
 		default:

@@ -8,6 +8,7 @@ import (
 	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/link"
 	"github.com/scloudstack/pharos/replication"
 )
@@ -66,7 +67,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 		Observers:   defaultObservers,
 		Digest:      [8]byte(r.s.digest[:8]),
 	}
-	r.sitesInvalid = slices.ContainsFunc(root.fields, func(f field) bool { return suggest(f.key, []string{"sites"}) != "" })
+	r.sitesInvalid = slices.ContainsFunc(root.fields, func(f field) bool { return words.Suggest(f.key, []string{"sites"}) != "" })
 	r.addStandaloneDefaults(root)
 	r.object(root, "",
 		optional("node", r.node),

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // safety reads the rules that orders must pass.
@@ -33,7 +34,7 @@ func (r *settingsReader) assertion(rule *policy.Rule, n *yamlNode) {
 		return
 	}
 	if most := r.maxInService(rule.Service); most > 0 && rule.AtLeast > most {
-		r.errorf(n.get("at_least"), "found %d, but %s has at most %d %s in service", rule.AtLeast, rule.Service, most, plural(most, "endpoint", "endpoints"))
+		r.errorf(n.get("at_least"), "found %d, but %s has at most %d %s in service", rule.AtLeast, rule.Service, most, words.Plural(most, "endpoint", "endpoints"))
 	}
 }
 

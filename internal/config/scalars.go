@@ -14,8 +14,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // text reads any scalar as written.
@@ -93,7 +93,7 @@ func integer[T ~int | ~uint8 | ~uint16 | ~uint32](d *decoder, dst *T, least, mos
 	}
 }
 
-// choice is one of the words that a key accepts, and its value.
+// choice is a word that a key accepts, and its value.
 type choice[T any] struct {
 	text  string
 	value T
@@ -109,10 +109,10 @@ func values[T any](all ...T) []choice[T] {
 }
 
 // oneOf reads one of a few words.
-func oneOf[T any](d *decoder, dst *T, words ...choice[T]) decodeFunc {
+func oneOf[T any](d *decoder, dst *T, choices ...choice[T]) decodeFunc {
 	return func(n *yamlNode) {
-		texts := make([]string, len(words))
-		for i, w := range words {
+		texts := make([]string, len(choices))
+		for i, w := range choices {
 			texts[i] = w.text
 			if n.kind == scalar && n.text == w.text {
 				*dst = w.value
@@ -120,7 +120,7 @@ func oneOf[T any](d *decoder, dst *T, words ...choice[T]) decodeFunc {
 			}
 		}
 		if n.kind == scalar {
-			if w := suggest(n.text, texts); w != "" {
+			if w := words.Suggest(n.text, texts); w != "" {
 				d.errorf(n, "found %s, expected %s: did you mean %q?", n.describe(), orList(texts), w)
 				return
 			}
@@ -167,7 +167,7 @@ func formatDuration(v time.Duration) string {
 	if v >= 24*time.Hour && v%(24*time.Hour) == 0 {
 		return fmt.Sprintf("%dd", v/(24*time.Hour))
 	}
-	return api.Duration(v).String()
+	return words.Exact(v)
 }
 
 // address reads the IP address of one host.

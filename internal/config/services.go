@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const (
@@ -182,7 +183,7 @@ func (r *settingsReader) validateEndpoints(n *yamlNode, s *policy.Service) {
 	for _, site := range order {
 		if in[site] < s.MinHealthy {
 			r.errorf(cmp.Or(n.get("min_healthy"), n), "found %d, but the site %s has only %d %s",
-				s.MinHealthy, site, in[site], plural(in[site], "endpoint", "endpoints"))
+				s.MinHealthy, site, in[site], words.Plural(in[site], "endpoint", "endpoints"))
 		}
 	}
 }
@@ -207,6 +208,6 @@ func (r *settingsReader) warnService(n *yamlNode, s policy.Service) {
 	}
 	if len(blind) > 0 {
 		r.warnf(n.get("all_down"), "%s does not apply on the nodes in %s: without requires, they can't distinguish an outage of all endpoints from their own isolation, and keep the last answer",
-			n.get("all_down").describe(), siteList(blind))
+			n.get("all_down").describe(), words.And(blind))
 	}
 }

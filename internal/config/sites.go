@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (r *settingsReader) sitesSection(n *yamlNode) {
@@ -99,7 +100,7 @@ func (r *settingsReader) warnQuorum(root *yamlNode) {
 	voting := r.votingSites()
 	if len(voting) == 2 {
 		r.warnf(root.get("nodes"), "only %s have nodes with the role probe, so the quorum needs both: if one is unreachable, answers are frozen; "+
-			"add a node in a third site (role: witness is enough)", siteList(voting))
+			"add a node in a third site (role: witness is enough)", words.And(voting))
 	}
 	for _, id := range r.siteOrder {
 		if v := root.get("sites").get(string(id)).get("requires"); v != nil && !slices.Contains(voting, id) {
@@ -114,8 +115,4 @@ func (r *settingsReader) site(id policy.SiteID) policy.Site {
 		return *s
 	}
 	return policy.Site{}
-}
-
-func siteList(sites []policy.SiteID) string {
-	return andList(texts(sites, func(s policy.SiteID) string { return string(s) }))
 }

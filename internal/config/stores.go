@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/store"
 )
@@ -47,7 +48,7 @@ func (r *settingsReader) nodeRef(dst *string) decodeFunc {
 }
 
 func (r *settingsReader) nodeNames() []string {
-	return texts(r.s.Nodes, func(m Node) string { return string(m.Name) })
+	return words.Each(r.s.Nodes, func(m Node) string { return string(m.Name) })
 }
 
 func (r *settingsReader) s3(s *store.S3, n *yamlNode) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -168,9 +169,5 @@ func list(addrs []netip.Addr) string {
 	if len(addrs) == 0 {
 		return "without address"
 	}
-	words := make([]string, len(addrs))
-	for i, a := range addrs {
-		words[i] = a.String()
-	}
-	return strings.Join(words, " ")
+	return strings.Join(words.Each(addrs, netip.Addr.String), " ")
 }

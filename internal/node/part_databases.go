@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
 )
 
@@ -147,7 +148,7 @@ func (w *databaseWatch) missed(s lag.Status, m lag.Member, now time.Time) replic
 	text, since := "", now
 	if s.Missed(m) {
 		rpo, lost := s.RPO, *m.Received
-		text, since = fmt.Sprintf("%v, the RPO is %v", lost.Round(time.Second), api.Duration(rpo)), now.Add(rpo-lost)
+		text, since = fmt.Sprintf("%v, the RPO is %v", words.Lag(lost), api.Duration(rpo)), now.Add(rpo-lost)
 	}
 	return w.observe(s.Database+"/"+m.Site, text, since, now)
 }

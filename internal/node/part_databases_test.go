@@ -41,7 +41,7 @@ func TestDatabaseAlarms(t *testing.T) {
 		text    string
 	}{
 		{"within the RPO", 5, []lag.Member{primary, replica(4)}, "", time.Time{}, ""},
-		{"beyond the RPO", 5, []lag.Member{primary, replica(12)}, "b", ago(7 * time.Second), "a failover to b would lose the changes of 12s, the RPO is 5s"},
+		{"beyond the RPO", 5, []lag.Member{primary, replica(12)}, "b", ago(7 * time.Second), "a failover to b would lose the changes of 12.0s, the RPO is 5s"},
 		{"no RPO", 0, []lag.Member{primary, replica(12), unknown(time.Hour)}, "", time.Time{}, ""},
 		{"unknown for a short time", 5, []lag.Member{primary, unknown(4 * time.Second)}, "", time.Time{}, ""},
 		{"unknown for a long time", 5, []lag.Member{primary, unknown(time.Minute)}, "b", ago(time.Minute), "the lag of b is unknown: unreachable"},

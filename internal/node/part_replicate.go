@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -196,7 +197,7 @@ func replicationAlarms(all []replication.Status, now time.Time) []policy.AlarmSt
 		}
 		if s.Missed(now) {
 			a.Stage = 2
-			a.Text += fmt.Sprintf(" (changes of %s would be lost, the goal is %s)", rpo.Round(time.Second), api.Duration(goal))
+			a.Text += fmt.Sprintf(" (changes of %s would be lost, the goal is %s)", words.Duration(rpo), api.Duration(goal))
 		}
 		alarms = append(alarms, a)
 	}

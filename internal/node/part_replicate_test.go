@@ -35,10 +35,10 @@ func TestReplicationAlarms(t *testing.T) {
 		"replication of photos to remote will miss its goal of 30m at the current rate": {
 			Owner: "a", State: replication.State{Condition: replication.InSync, CompleteTo: ago(5), Next: ago(-10), Took: 20 * time.Minute},
 		},
-		"replication of photos to remote is blocked: source is empty (changes of 40m0s would be lost, the goal is 30m)": {
+		"replication of photos to remote is blocked: source is empty (changes of 40m would be lost, the goal is 30m)": {
 			Owner: "a", State: replication.State{Condition: replication.Held, Reason: "source is empty", CompleteTo: ago(40)},
 		},
-		"replication of photos to remote is late (changes of 40m0s would be lost, the goal is 30m)": {
+		"replication of photos to remote is late (changes of 40m would be lost, the goal is 30m)": {
 			Owner: "b", Read: ago(39), State: replication.State{Condition: replication.InSync, CompleteTo: ago(40)},
 		},
 		"replication of photos to remote: the log of the database has a gap from 2026-12-17 13:55:00 on until a new base backup is complete": {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const (
@@ -335,9 +336,5 @@ func addrsText(addrs []netip.Addr) string {
 	if len(addrs) == 0 {
 		return "no addresses"
 	}
-	texts := make([]string, len(addrs))
-	for i, a := range addrs {
-		texts[i] = a.String()
-	}
-	return strings.Join(texts, " ")
+	return strings.Join(words.Each(addrs, netip.Addr.String), " ")
 }

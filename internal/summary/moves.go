@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // MoveText describes a failover or return of services that left the same sites for the same other ones:
@@ -20,15 +21,15 @@ func MoveText(services []policy.ServiceStatus) string {
 	var text string
 	switch {
 	case first.Reason == policy.MoveReturn && len(from) == 0:
-		text = fmt.Sprintf("%s returned to %s", subject, Join(to))
+		text = fmt.Sprintf("%s returned to %s", subject, words.And(to))
 	case first.Reason == policy.MoveReturn:
-		text = fmt.Sprintf("%s returned from %s to %s", subject, Join(from), Join(to))
+		text = fmt.Sprintf("%s returned from %s to %s", subject, words.And(from), words.And(to))
 	case len(from) == 0: // an address of the same site replaces another
-		text = fmt.Sprintf("%s changed its endpoint in %s", subject, Join(first.To))
+		text = fmt.Sprintf("%s changed its endpoint in %s", subject, words.And(first.To))
 	case len(to) == 0:
-		text = fmt.Sprintf("%s left %s and is answered from %s", subject, Join(from), Join(first.To))
+		text = fmt.Sprintf("%s left %s and is answered from %s", subject, words.And(from), words.And(first.To))
 	default:
-		text = fmt.Sprintf("%s failed over from %s to %s", subject, Join(from), Join(to))
+		text = fmt.Sprintf("%s failed over from %s to %s", subject, words.And(from), words.And(to))
 	}
 	if first.Evidence != "" {
 		text += ": " + first.Evidence
@@ -45,5 +46,5 @@ func MoveText(services []policy.ServiceStatus) string {
 
 // ResolvedText describes the end of an outage: "shop is no longer down".
 func ResolvedText(services []string) string {
-	return fmt.Sprintf("%s %s no longer down", shorten(services), pick(len(services), "is", "are"))
+	return fmt.Sprintf("%s %s no longer down", shorten(services), words.Plural(len(services), "is", "are"))
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // orderProblems reports orders that end soon, have no effect, or are suspended.
@@ -29,7 +30,7 @@ func (v *view) orderProblems() []Problem {
 	}
 	for _, o := range v.Suspended {
 		add(o.Kind, o.Key, fmt.Sprintf("The %s of %s by %s is suspended", kindText(o.Kind), object(o.Key), o.Author),
-			capital(o.Why)+". Clear it, or give it again to apply it.", &policy.Order{Kind: o.Kind, Key: o.Key, Clear: true}, o.Stamp.Time())
+			words.Capital(o.Why)+". Clear it, or give it again to apply it.", &policy.Order{Kind: o.Kind, Key: o.Key, Clear: true}, o.Stamp.Time())
 	}
 	return list
 }
@@ -54,16 +55,16 @@ func (v *view) overrideProblem(o policy.OverrideStatus) Problem {
 		p.Title, p.Text = subject+" expires at "+at, fmt.Sprintf("%s: %s.", o.Author, strings.TrimSuffix(o.Reason, "."))
 	case o.Expired && len(services) > 0:
 		p.Title, p.Since = subject+" expired at "+at+" but stays in force", o.Expires
-		p.Text = capital(o.Problem) + ". It ends once there is quorum and the automatic answer is healthy."
+		p.Text = words.Capital(o.Problem) + ". It ends once there is quorum and the automatic answer is healthy."
 	default:
-		p.Title, p.Text = fmt.Sprintf("%s by %s needs attention", subject, o.Author), capital(o.Problem)+"."
+		p.Title, p.Text = fmt.Sprintf("%s by %s needs attention", subject, o.Author), words.Capital(o.Problem)+"."
 		if fallback {
 			p.next = &policy.Order{Kind: policy.KindOverride, Key: o.Key, Clear: true}
 		}
 		return p
 	}
 	if works {
-		p.Text = sentence(p.Text, "Set it again to extend it.")
+		p.Text = addSentence(p.Text, "Set it again to extend it.")
 		p.next = &policy.Order{Kind: policy.KindOverride, Key: o.Key, Override: &o.Override, For: 4 * time.Hour}
 	}
 	return p
@@ -140,7 +141,7 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 			p := Problem{Key: string(r.Node) + "/" + f.Cause, Level: Warning, Stage: f.Stage, Since: f.Since, Title: fmt.Sprintf("%s: %s", r.Node, f.Text), Command: f.Command}
 			p.causesOthers = f.Rejected
 			if f.Advice != "" {
-				p.Text = capital(f.Advice) + "."
+				p.Text = words.Capital(f.Advice) + "."
 			}
 			switch {
 			case f.Rejected && f.Peer == "":
@@ -150,7 +151,7 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 				p.Title = fmt.Sprintf("The other nodes reject messages of %s", f.Peer)
 				p.Text = fmt.Sprintf("If its key or disk was replaced, copy its new key to nodes.%s.public_key on every node, and reload. Reason: %s.", f.Peer, f.Text)
 			case f.Shared:
-				p.Key, p.Title = f.Cause, capital(f.Text)
+				p.Key, p.Title = f.Cause, words.Capital(f.Text)
 			case r.Node != v.Node && f.Command != "":
 				p.Node = r.Node
 			}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // ProblemKey returns the key of the problem that an item belongs to: "down" for "down/shop". A problem without
@@ -76,7 +77,7 @@ func (v *view) failedSites() map[policy.SiteID]siteFailure {
 					parts, since = append(parts, r.Name), latest(since, r.Target.Since)
 				}
 			}
-			failed[s.Site] = siteFailure{fmt.Sprintf("%s is down", s.Site), fmt.Sprintf("Its requirement %s fails.", Join(parts)), since}
+			failed[s.Site] = siteFailure{fmt.Sprintf("%s is down", s.Site), fmt.Sprintf("Its requirement %s fails.", words.And(parts)), since}
 		case Unreachable:
 			if all > 0 && down == all {
 				failed[s.Site] = siteFailure{fmt.Sprintf("%s is down", s.Site), "Neither its nodes nor its endpoints respond.", latest(since, s.UnreachableSince)}
@@ -127,12 +128,12 @@ func (v *view) lostSites() []Problem {
 	if len(lost) == 0 {
 		return nil
 	}
-	p.Title = fmt.Sprintf("%s %s declared lost", Join(lost), pick(len(lost), "is", "are"))
-	p.Text = fmt.Sprintf("No votes from there count and no endpoint there gets traffic until you readmit %s.", pick(len(lost), "it", "them"))
+	p.Title = fmt.Sprintf("%s %s declared lost", words.And(lost), words.Plural(len(lost), "is", "are"))
+	p.Text = fmt.Sprintf("No votes from there count and no endpoint there gets traffic until you readmit %s.", words.Plural(len(lost), "it", "them"))
 	if len(back) > 0 {
 		p.next = &policy.Order{Kind: policy.KindSiteLost, Sites: back, Clear: true}
 	} else {
-		p.Text = sentence(p.Text, fmt.Sprintf("Do so once %s reachable and repaired.", pick(len(lost), "it is", "they are")))
+		p.Text = addSentence(p.Text, fmt.Sprintf("Do so once %s reachable and repaired.", words.Plural(len(lost), "it is", "they are")))
 	}
 	return []Problem{p}
 }
@@ -152,24 +153,24 @@ func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []Node
 				p.Stage = 2
 			}
 			if n := v.affected(s.Site, failed); n > 0 {
-				p.Text = sentence(p.Text, fmt.Sprintf("%s without redundancy.", count(n, "service is", "services are")))
+				p.Text = addSentence(p.Text, fmt.Sprintf("%s %s without redundancy.", words.Count(n, "service"), words.Plural(n, "is", "are")))
 			}
 		case v.siteState(s) == Unreachable && v.rejectsAll(s.Site): // that is a problem of its own
 			continue
 		case v.siteState(s) == Unreachable && v.HasQuorum:
 			p.Title, p.Since = fmt.Sprintf("%s does not respond", s.Site), s.UnreachableSince
-			p.Text, p.Command = fmt.Sprintf("No vote from %s.", Join(v.nodesOf(s.Site))), "pharos cluster status"
+			p.Text, p.Command = fmt.Sprintf("No vote from %s.", words.And(v.nodesOf(s.Site))), "pharos cluster status"
 			if f, found := isolatingFault(reports, s.Site); found { // only the link has failed
-				p.Key, p.Stage, p.Title, p.Command = f.Cause, f.Stage, capital(f.Text), f.Command
+				p.Key, p.Stage, p.Title, p.Command = f.Cause, f.Stage, words.Capital(f.Text), f.Command
 			}
 			if v.allUpAt(s.Site) {
-				p.Text = sentence(p.Text, "Its endpoints are up, so no traffic moves.")
+				p.Text = addSentence(p.Text, "Its endpoints are up, so no traffic moves.")
 			}
 		default:
 			continue
 		}
 		if v.siteState(s) == Unreachable && v.HasQuorum && v.quorum.Margin == 0 {
-			p.Text = sentence(p.Text, "Quorum at risk: if one more site fails, automatic failover stops.")
+			p.Text = addSentence(p.Text, "Quorum at risk: if one more site fails, automatic failover stops.")
 		}
 		list = append(list, p)
 	}
@@ -262,9 +263,9 @@ func (v *view) lostQuorum(ownKey bool) []Problem {
 	case ownKey, len(v.rejected) > 0, v.WaitingForPeers != "", !v.IsolatedSince.IsZero(), v.quorum.Have == 0, len(gone) == 0:
 		// Such a node can't judge whether the others are lost. It has a problem of its own, with the next step.
 	case len(working) > 0:
-		p.Text = sentence(p.Text, fmt.Sprintf("The endpoints in %s respond: start the nodes there, or repair the links to them.", Join(working)))
+		p.Text = addSentence(p.Text, fmt.Sprintf("The endpoints in %s respond: start the nodes there, or repair the links to them.", words.And(working)))
 	case !critical:
-		p.Text = fmt.Sprintf("Automatic failover is off until another site is reachable. Declare %s lost only if %s will stay down.", Join(gone), pick(len(gone), "it", "they"))
+		p.Text = fmt.Sprintf("Automatic failover is off until another site is reachable. Declare %s lost only if %s will stay down.", words.And(gone), words.Plural(len(gone), "it", "they"))
 		p.next = &policy.Order{Kind: policy.KindSiteLost, Sites: gone}
 	}
 	return []Problem{p}
@@ -283,9 +284,9 @@ func (v *view) waitingNodes(ownKey bool) []Problem {
 		}
 		if m.Node == v.Node {
 			p.Level, p.Node, p.Command = Critical, "", "pharos cluster status"
-			p.Text = fmt.Sprintf("Reason: %s. It may have missed a failover, so it must first exchange entries with %s.", v.WaitingForPeers, Join(v.WaitsFor))
+			p.Text = fmt.Sprintf("Reason: %s. It may have missed a failover, so it must first exchange entries with %s.", v.WaitingForPeers, words.And(v.WaitsFor))
 			if !ownKey {
-				p.Text = sentence(p.Text, "Start the nodes there, or repair the links to them.")
+				p.Text = addSentence(p.Text, "Start the nodes there, or repair the links to them.")
 			}
 		}
 		list = append(list, p)
@@ -323,7 +324,7 @@ func (v *view) downServices() []Problem {
 	gone, _ := v.unreachableSites()
 	if !v.decides() && len(gone) > 0 {
 		state = "unreachable"
-		p.Text = fmt.Sprintf("%s %s not respond to %s.", Join(gone), pick(len(gone), "does", "do"), v.ownSite)
+		p.Text = fmt.Sprintf("%s %s not respond to %s.", words.And(gone), words.Plural(len(gone), "does", "do"), v.ownSite)
 	}
 	switch {
 	case len(down) == 1:
@@ -333,23 +334,23 @@ func (v *view) downServices() []Problem {
 	default:
 		p.Title = fmt.Sprintf("%d of %d services are %s", len(down), len(v.services), state)
 	}
-	p.Text = sentence(p.Text, "The last answers stay in DNS.")
+	p.Text = addSentence(p.Text, "The last answers stay in DNS.")
 	p.next, p.Command = v.rescue(down), explain(down) // New replaces the command if there is an order
 	if c := v.drainedStandby(down[0]); c != nil && p.next == nil && len(v.rejected) == 0 {
 		p.next = &policy.Order{Kind: policy.KindDrain, Key: c.drain.Key, Clear: true}
-		p.Text = sentence(p.Text, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
+		p.Text = addSentence(p.Text, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
 	}
 	if len(v.rejected) > 0 {
-		p.Text = sentence(p.Text, fmt.Sprintf("%s runs, but its messages are rejected: repair that first.", Join(v.rejected)))
+		p.Text = addSentence(p.Text, fmt.Sprintf("%s runs, but its messages are rejected: repair that first.", words.And(v.rejected)))
 	}
 	if v.allFail {
-		p.Text = sentence(p.Text, "All health checks fail, so the network of the nodes may be the cause.")
+		p.Text = addSentence(p.Text, "All health checks fail, so the network of the nodes may be the cause.")
 	}
 	if p.movesTraffic() {
-		p.Text = sentence(p.Text, v.orderEffect(*p.next, down))
+		p.Text = addSentence(p.Text, v.orderEffect(*p.next, down))
 	}
 	if p.next != nil && p.next.Kind == policy.KindActiveMetro {
-		p.Text = sentence(p.Text, "Pharos never moves traffic to another metro by itself.")
+		p.Text = addSentence(p.Text, "Pharos never moves traffic to another metro by itself.")
 	}
 	return []Problem{p}
 }
@@ -369,7 +370,7 @@ func (v *view) cellText(c Cell) string {
 	if c.drain != nil {
 		return fmt.Sprintf("%s is drained by %s: %s", c.Site, c.drain.Author, c.drain.Reason)
 	}
-	text := fmt.Sprintf("%s is %s%s", c.Site, c.State, after(": ", c.Reason, ""))
+	text := fmt.Sprintf("%s is %s%s", c.Site, c.State, words.Prefix(": ", c.Reason))
 	if c.Own {
 		text += fmt.Sprintf(" (seen from %s)", v.ownSite)
 	}
@@ -554,7 +555,7 @@ func (v *view) manualReturns() []Problem {
 		}
 		p := Problem{
 			Key: "return/" + string(site.Site), Level: Warning,
-			Title: fmt.Sprintf("%s %s for your order to return to %s", count(len(services), "service", "services"), pick(len(services), "waits", "wait"), site.Site),
+			Title: fmt.Sprintf("%s %s for your order to return to %s", words.Count(len(services), "service"), words.Plural(len(services), "waits", "wait"), site.Site),
 			Text:  "The endpoints are up again. They get no traffic until you return them.",
 			next:  &policy.Order{Kind: policy.KindReturn, Key: "all", ReturnTo: site.Site},
 		}

@@ -61,8 +61,8 @@ func (v *view) planEffect(plan string, to policy.MetroID) string {
 		}
 	}
 	text := after("The plan also moves services that are up: ", shorten(healthy), ".")
-	text = sentence(text, after("The plan does not include ", shorten(omitted), "."))
-	return sentence(text, after(fmt.Sprintf("No endpoint in %s is healthy for ", to), shorten(stranded), "."))
+	text = addSentence(text, after("The plan does not include ", shorten(omitted), "."))
+	return addSentence(text, after(fmt.Sprintf("No endpoint in %s is healthy for ", to), shorten(stranded), "."))
 }
 
 // orderEffect describes the services that stay down after an order, or that its plan moves although
@@ -83,7 +83,7 @@ func (v *view) orderEffect(o policy.Order, down []Service) string {
 	case !one || len(down)-len(stranded) == 1:
 		return text
 	case len(stranded) > 0:
-		return sentence(text, fmt.Sprintf("The command is for %s alone. Repeat it for each service that is up in %s.", service, o.Metro))
+		return addSentence(text, fmt.Sprintf("The command is for %s alone. Repeat it for each service that is up in %s.", service, o.Metro))
 	}
 	return fmt.Sprintf("The command is for %s alone, because other services are up. Repeat it for each service below.", service)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 var noon = time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
@@ -358,7 +359,7 @@ func TestUnreachableBehindLink(t *testing.T) {
 	cutOff(&st, "city-a")
 	link := policy.AlarmStatus{Cause: "link/dwdm", Shared: true, Site: "city-a", Stage: 2, Text: "link dwdm down; city-a is up, reachable from remote", Command: "pharos links dwdm"}
 	p := New(st, []NodeReport{{Node: "edge-b", Faults: []policy.AlarmStatus{link}}}).Problems
-	if len(p) != 1 || p[0].Key != link.Cause || p[0].Stage != link.Stage || p[0].Title != capital(link.Text) || !strings.Contains(p[0].Text, "Quorum at risk") {
+	if len(p) != 1 || p[0].Key != link.Cause || p[0].Stage != link.Stage || p[0].Title != words.Capital(link.Text) || !strings.Contains(p[0].Text, "Quorum at risk") {
 		t.Errorf("problems %+v", p)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // verdict answers whether all services are up. If a problem is critical, the verdict has its text.
@@ -17,7 +18,7 @@ func (v *view) verdict(s Summary) Verdict {
 	}
 	out := Verdict{Level: OK, Title: v.allUp(), Text: v.answeredFrom()}
 	if v.quorum.Of > 1 && v.decides() {
-		out.Text = sentence(out.Text, fmt.Sprintf("Quorum: %d of %d sites; %d more can fail.", v.quorum.Have, v.quorum.Of, v.quorum.Margin))
+		out.Text = addSentence(out.Text, fmt.Sprintf("Quorum: %d of %d sites; %d more can fail.", v.quorum.Have, v.quorum.Of, v.quorum.Margin))
 	}
 	bare, unknown := 0, []string{}
 	for _, svc := range v.services {
@@ -75,7 +76,7 @@ func (v *view) answeredFrom() string {
 	case 1:
 		return fmt.Sprintf("Answered from %s.", only)
 	}
-	return "Answered from " + Join(parts) + "."
+	return "Answered from " + words.And(parts) + "."
 }
 
 // movesTraffic reports whether the next command sends traffic to other sites.
@@ -90,5 +91,5 @@ func (v *view) check(p Problem) string {
 		return ""
 	}
 	return fmt.Sprintf("If only the links of %s are down, %s still %s users. Call someone there before you fail over.",
-		policy.SiteID(v.ownSite), Join(gone), pick(len(gone), "serves", "serve"))
+		policy.SiteID(v.ownSite), words.And(gone), words.Plural(len(gone), "serves", "serve"))
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 type explanationData struct {
@@ -76,7 +77,7 @@ func (s *state) endpoint(svc summary.Service, ep policy.EndpointStatus) []endpoi
 			reasons = append(reasons, t.Reason)
 		}
 	}
-	return []endpointData{line(summary.Join(ep.Sites), ep.Health.String(), ep.Since, strings.Join(reasons, "; "))}
+	return []endpointData{line(words.And(ep.Sites), ep.Health.String(), ep.Since, strings.Join(reasons, "; "))}
 }
 
 // renderExplanation renders the row with the reasons for a service's answers. list has all of its names.

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // showLogin sends the form for a token. problem is the reason why the last one was rejected; "" if there was none.
@@ -16,7 +17,7 @@ func (d *Dashboard) signIn(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	if err := d.server.SignIn(w, r, r.PostFormValue("token")); err != nil {
 		e := api.ToError(err)
-		d.showLogin(w, r, e.Status, sentence(e.Detail))
+		d.showLogin(w, r, e.Status, words.Sentence(e.Detail))
 		return
 	}
 	http.Redirect(w, r, "/", http.StatusSeeOther)

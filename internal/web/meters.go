@@ -7,6 +7,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/probe/link"
 	"github.com/scloudstack/pharos/replication"
@@ -89,10 +90,11 @@ func linkMeter(l api.LinkStatus) meterData {
 // dataCopy is a replica of a database or a copy of a dataset.
 type dataCopy struct {
 	name, target string
-	text         string         // source, target and condition
-	rpo          *time.Duration // data loss if the source failed now; nil if unknown
-	goal         time.Duration  // 0 if there is none
-	endangered   bool           // the goal will be missed
+	text         string                     // source, target and condition
+	rpo          *time.Duration             // data loss if the source failed now; nil if unknown
+	goal         time.Duration              // 0 if there is none
+	endangered   bool                       // the goal will be missed
+	format       func(time.Duration) string // formats rpo as the command line does
 }
 
 func (c dataCopy) key() string { return "copy/" + c.name + "/" + c.target }
@@ -102,7 +104,7 @@ func (s *state) data() any {
 	var list []meterData
 	for _, c := range s.copies() {
 		m := recoveryPoint(c)
-		m.Chart = s.chart(c.key(), c.goal, lossText)
+		m.Chart = s.chart(c.key(), c.goal, c.format)
 		list = append(list, m)
 	}
 	return list
@@ -114,7 +116,7 @@ func (s *state) copies() []dataCopy {
 		list = append(list, s.replicas(d)...)
 	}
 	for _, d := range s.datasets {
-		c := dataCopy{name: d.Dataset, target: d.Target, text: "→ " + d.Target, goal: d.Goal, endangered: d.Endangered(s.now())}
+		c := dataCopy{format: words.Duration, name: d.Dataset, target: d.Target, text: "→ " + d.Target, goal: d.Goal, endangered: d.Endangered(s.now())}
 		if d.Condition != replication.InSync {
 			c.text += " · " + string(d.Condition)
 		}
@@ -142,7 +144,7 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 		if m.Role == "primary" {
 			continue
 		}
-		c := dataCopy{name: d.Database, target: m.Site, text: primary + " → " + m.Site, goal: d.RPO}
+		c := dataCopy{format: words.Lag, name: d.Database, target: m.Site, text: primary + " → " + m.Site, goal: d.RPO}
 		for _, w := range []string{string(m.Mode), string(m.Reason), m.Stopped} {
 			if w != "" {
 				c.text += " · " + w
@@ -159,10 +161,10 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 // lastKnown returns the last lag of a replica whose lag is unknown, and the limit of its data loss.
 func (s *state) lastKnown(m lag.Member) (text string) {
 	if m.LastLag != nil {
-		text = " · last lag " + lossText(*m.LastLag)
+		text = " · last lag " + words.Lag(*m.LastLag)
 	}
 	if !m.CompleteTo.IsZero() {
-		text += fmt.Sprintf(" · complete up to %s, data loss at most %s", s.clock(m.CompleteTo), s.since(m.CompleteTo))
+		text += fmt.Sprintf(" · complete up to %s, data loss at most %s", s.clock(m.CompleteTo), words.Duration(s.now().Sub(m.CompleteTo)))
 	}
 	return text
 }
@@ -170,10 +172,10 @@ func (s *state) lastKnown(m lag.Member) (text string) {
 func recoveryPoint(c dataCopy) meterData {
 	m := meterData{Name: c.name, Text: c.text, Value: "unknown", Level: summary.Warning}
 	if c.goal > 0 {
-		m.Limit = "of " + lossText(c.goal)
+		m.Limit = "of " + words.Duration(c.goal)
 	}
 	if c.rpo != nil {
-		m.Value, m.Level = lossText(*c.rpo), ""
+		m.Value, m.Level = c.format(*c.rpo), ""
 		m.fill(*c.rpo, c.goal)
 	}
 	if m.Level == "" && c.endangered {
@@ -185,12 +187,4 @@ func recoveryPoint(c dataCopy) meterData {
 		m.Text += " · objective at risk"
 	}
 	return m
-}
-
-// lossText is like durationText, but does not show a small loss of data as none.
-func lossText(d time.Duration) string {
-	if 0 < d && d < time.Second {
-		return milliseconds(d)
-	}
-	return durationText(d)
 }

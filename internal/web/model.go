@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -32,12 +33,12 @@ func (s *state) process() string {
 	return s.Node.Name + " " + s.Node.Started.UTC().Format(time.RFC3339Nano)
 }
 
-// since returns a duration such as "6 min", or "" if the start is unknown.
+// since returns a duration such as "6m", or "" if the start is unknown.
 func (s *state) since(start time.Time) string {
 	if start.IsZero() {
 		return ""
 	}
-	return durationText(s.now().Sub(start))
+	return words.Age(s.now().Sub(start))
 }
 
 type verdictData struct {
@@ -357,19 +358,6 @@ func (s *state) foot() any {
 		}
 	}
 	return d
-}
-
-// durationText returns a duration in its largest sensible unit.
-func durationText(d time.Duration) string {
-	switch {
-	case d < 90*time.Second:
-		return fmt.Sprintf("%d s", max(0, int(d.Seconds())))
-	case d < 90*time.Minute:
-		return fmt.Sprintf("%d min", int(d.Round(time.Minute).Minutes()))
-	case d < 36*time.Hour:
-		return fmt.Sprintf("%d h", int(d.Round(time.Hour).Hours()))
-	}
-	return fmt.Sprintf("%d d", int((d+12*time.Hour).Hours())/24)
 }
 
 // clock returns a time of day, with its date if it is not near: all times on the page are UTC.

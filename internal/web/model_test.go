@@ -8,6 +8,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
 )
 
@@ -36,18 +37,19 @@ func TestOlderItemsShowTheirAge(t *testing.T) {
 	b.status.Summary.Problems = []summary.Problem{{Key: "down", Since: noon, Items: []summary.Item{
 		{Name: "shop", Text: "old", Since: noon.Add(-3 * time.Hour)}, {Name: "mail", Text: "new", Since: noon},
 	}}}
-	wantInElement(t, b, "problems", "old · for 3 h<", "new<")
+	wantInElement(t, b, "problems", "old · for 3h<", "new<")
 }
 
 func TestRecoveryPointInWords(t *testing.T) {
 	for rpo, want := range map[time.Duration]string{
-		0:                        "0 s",
-		99700 * time.Microsecond: "100 ms",
-		900 * time.Millisecond:   "900 ms",
-		290 * time.Second:        "5 min · objective at risk",
-		325 * time.Second:        "5 min · objective missed",
+		0:                        "0.0s",
+		20 * time.Millisecond:    "0.1s",
+		99700 * time.Microsecond: "0.1s",
+		900 * time.Millisecond:   "0.9s",
+		290 * time.Second:        "4m50s · objective at risk",
+		325 * time.Second:        "5m25s · objective missed",
 	} {
-		if m := recoveryPoint(dataCopy{rpo: &rpo, goal: 5 * time.Minute}); m.Value+m.Text != want {
+		if m := recoveryPoint(dataCopy{format: words.Lag, rpo: &rpo, goal: 5 * time.Minute}); m.Value+m.Text != want {
 			t.Errorf("%v is shown as %q, want %q", rpo, m.Value+m.Text, want)
 		}
 	}
@@ -65,7 +67,7 @@ func TestUnknownLagShowsTheLastOne(t *testing.T) {
 	b.status.Databases = []lag.Status{{Database: "orders", Members: []lag.Member{
 		{Site: "remote", Reason: "primary unreachable", LastLag: new(200 * time.Millisecond), CompleteTo: noon.Add(-6 * time.Minute)},
 	}}}
-	wantInElement(t, b, "data", ">unknown<", "last lag 200 ms · complete up to 11:54 UTC, data loss at most 6 min")
+	wantInElement(t, b, "data", ">unknown<", "last lag 0.2s · complete up to 11:54 UTC, data loss at most 6m")
 }
 
 func TestLostSiteShowsItsOutage(t *testing.T) {

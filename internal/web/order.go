@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // The parameters of an order are the same in the links of the page and in the form.
@@ -280,7 +280,7 @@ func (d *Dashboard) sendDialog(w http.ResponseWriter, r *http.Request, f url.Val
 // reject shows why the node does not accept an order, and the next step. It never offers to skip a safety rule.
 func (f *formData) reject(err error) {
 	e := api.ToError(err)
-	f.Problem, f.Remedy = sentence(e.Detail), e.Command
+	f.Problem, f.Remedy = words.Sentence(e.Detail), e.Command
 }
 
 // form returns the form of an order without its effect. If the link leaves a choice open, it selects a site.
@@ -298,7 +298,7 @@ func (s *state) form(r *api.OrderRequest) formData {
 	if hasExpiry(*r) {
 		for _, hours := range []int{1, 4, 24, 24 * 7} {
 			d := api.Duration(time.Duration(hours) * time.Hour)
-			f.Expiry = append(f.Expiry, optionData{Value: d.String(), Text: durationText(time.Duration(d)), Selected: d == r.For})
+			f.Expiry = append(f.Expiry, optionData{Value: d.String(), Text: words.Duration(time.Duration(d)), Selected: d == r.For})
 		}
 		f.Expiry = append(f.Expiry, optionData{Value: noExpiry, Text: "until it is ended", Selected: r.For == 0})
 	}
@@ -432,10 +432,10 @@ func (s *state) notServing(users string, left func(summary.Site) bool) []string 
 	}
 	var statements []string
 	if len(unreachable) > 0 {
-		statements = append(statements, fmt.Sprintf("I have confirmed that no %s are served at %s.", users, summary.Join(unreachable)))
+		statements = append(statements, fmt.Sprintf("I have confirmed that no %s are served at %s.", users, words.And(unreachable)))
 	}
 	if len(reachable) > 0 {
-		statements = append(statements, fmt.Sprintf("After this failover, %s will no longer serve %s.", summary.Join(reachable), users))
+		statements = append(statements, fmt.Sprintf("After this failover, %s will no longer serve %s.", words.And(reachable), users))
 	}
 	return statements
 }
@@ -487,10 +487,4 @@ func (s *state) waitText(w summary.Wait) string {
 		return fmt.Sprintf("%s then %s for your order to return to %s: %s.", subject, waits, w.Site, w.Why)
 	}
 	return fmt.Sprintf("%s %s to %s at %s.", subject, returns, w.Site, s.clock(w.Until))
-}
-
-// sentence turns the text of an error into a sentence.
-func sentence(text string) string {
-	first, size := utf8.DecodeRuneInString(text)
-	return string(unicode.ToUpper(first)) + strings.TrimSuffix(text[size:], ".") + "."
 }

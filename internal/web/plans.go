@@ -3,12 +3,11 @@ package web
 import (
 	"fmt"
 	"net/url"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
-	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // runData is a run of a disaster-recovery plan that has not ended.
@@ -89,7 +88,7 @@ const maxCheckAge = 25 * time.Minute
 func (s *state) recoveryPlans() any {
 	var list []planData
 	for _, p := range s.plans.Plans {
-		d := planData{Name: p.Name, Text: sitesText(p.From) + " → " + string(p.To), Obstacles: p.Obstacles, Last: "never executed"}
+		d := planData{Name: p.Name, Text: words.Join(p.From, ", ") + " → " + string(p.To), Obstacles: p.Obstacles, Last: "never executed"}
 		for _, r := range s.plans.Runs { // the newest is the last one
 			if r.Plan == p.Name {
 				d.Last = fmt.Sprintf("last run: %s, %s, %s", r.Kind, r.State, s.clock(r.Started))
@@ -108,12 +107,4 @@ func (s *state) recoveryPlans() any {
 		list = append(list, d)
 	}
 	return list
-}
-
-func sitesText(sites []policy.SiteID) string {
-	texts := make([]string, len(sites))
-	for i, site := range sites {
-		texts[i] = string(site)
-	}
-	return strings.Join(texts, ", ")
 }

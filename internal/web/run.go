@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Parameters of the forms about runs of recovery plans. The others are the same as for orders.
@@ -204,7 +205,7 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 	}
 	s.describeEffect(&form, forecast.Preview)
 	form.Digest = api.EffectDigest(forecast.Preview)
-	form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", summary.Join(forecast.From), forecast.To, form.Effect)
+	form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", words.And(forecast.From), forecast.To, form.Effect)
 	for _, step := range forecast.Steps {
 		if step.Now.Question != nil {
 			form.Warn = append(form.Warn, consequences(*step.Now.Question)...)

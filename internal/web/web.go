@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -166,7 +167,7 @@ func (d *Dashboard) showError(w http.ResponseWriter, r *http.Request, err error)
 	d.send(w, r, e.Status, "error", struct {
 		Assets, Text string
 		SignIn       bool
-	}{assetsVersion, sentence(e.Detail), e.Status == http.StatusForbidden && r.TLS != nil})
+	}{assetsVersion, words.Sentence(e.Detail), e.Status == http.StatusForbidden && r.TLS != nil})
 }
 
 // send renders a template, compressed if the browser accepts that.

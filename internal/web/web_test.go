@@ -223,7 +223,7 @@ func TestUnknownRecoveryPointIsNotZero(t *testing.T) {
 	if d := list[0]; d.Value != "unknown" || d.Width != 0 {
 		t.Errorf("never copied: %+v", d)
 	}
-	if d := list[1]; d.Value != "10 min" || d.Level != summary.Critical || d.Width != 100 {
+	if d := list[1]; d.Value != "10m" || d.Level != summary.Critical || d.Width != 100 {
 		t.Errorf("missed: %+v", d)
 	}
 }

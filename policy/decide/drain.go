@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // drainedEndpoint is an endpoint that becomes eligible within a bound when a drain ends.
@@ -101,6 +102,6 @@ func (st *step) logEndedDrains(before *orders) {
 		if d.suspended != "" {
 			was = "suspended"
 		}
-		st.logChange("drain", d.Key, was, "ended", fmt.Sprintf("expired; given by %s for %s", d.Author, durationText(d.Expires.Sub(d.Stamp.Time()).Round(time.Second))))
+		st.logChange("drain", d.Key, was, "ended", fmt.Sprintf("expired; given by %s for %s", d.Author, words.Exact(d.Expires.Sub(d.Stamp.Time()).Round(time.Second))))
 	}
 }

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Explain returns the reasons for the answer of a name. For an unknown name, the error suggests the
@@ -136,13 +136,13 @@ func (s *State) explainSteps(ref nameRef, a *policy.Answer, d decision, group in
 		say("This node waits for peers: %s. It does not answer steered names until it has exchanged entries with the others.", why)
 	}
 	if why := s.quorumText(s.now); why != "" {
-		say("%s.", sentence(why))
+		say("%s.", words.Capital(why))
 	}
 	if why := s.isolationText(); why != "" {
 		say("This node is isolated: %s. It makes no moves.", why)
 	}
 	for _, o := range s.orders.suspended {
-		say("%s by %s is suspended: %s.", sentence(OrderText([]policy.Entry{o.Entry})), o.Author, o.suspended)
+		say("%s by %s is suspended: %s.", words.Capital(OrderText([]policy.Entry{o.Entry})), o.Author, o.suspended)
 	}
 	other := ""
 	for ; d.override != nil && d.override.site < 0; d = *d.otherFamily {
@@ -170,7 +170,7 @@ func (s *State) explainSteps(ref nameRef, a *policy.Answer, d decision, group in
 		if d.fallback == "" {
 			say("There is no endpoint to answer with.")
 		} else {
-			say("%s.", sentence(d.fallback))
+			say("%s.", words.Capital(d.fallback))
 		}
 		return list
 	}
@@ -183,7 +183,7 @@ func (s *State) explainSteps(ref nameRef, a *policy.Answer, d decision, group in
 		say("No endpoint was up then, so %s applies.", d.rule)
 	}
 	if d.fallback != "" {
-		say("%s.", sentence(d.fallback))
+		say("%s.", words.Capital(d.fallback))
 	}
 	if !a.Fail && d.steer == in.Steer && !(d.allDown && in.AllDown == policy.AllDownPrimary) && d.fallback == "" {
 		say("%s", s.steerText(in, a, group))
@@ -197,9 +197,6 @@ func (s *State) explainSteps(ref nameRef, a *policy.Answer, d decision, group in
 	}
 	return list
 }
-
-// sentence returns text with its first letter in upper case.
-func sentence(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
 
 // decidingEntry returns the stored entry that determines a decision: an override with addresses, or
 // the newest move. It returns nil if there is none.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // PreviewOrder is the dry run of an order. It returns the effect, a *policy.Refusal if a safety rule
@@ -216,7 +217,7 @@ func (s *State) overrideEntry(o policy.Order, e *policy.Entry) error {
 	case v.Site == "" && len(v.Addresses) == 0:
 		return errors.New("an override needs addresses or a site")
 	case v.TTL < 0 || v.TTL > 0 && v.TTL < time.Second || v.TTL > maxTTL:
-		return fmt.Errorf("found a TTL of %v, expected 1s to %s", v.TTL, durationText(maxTTL))
+		return fmt.Errorf("found a TTL of %v, expected 1s to %s", v.TTL, words.Exact(maxTTL))
 	case v.TTL%time.Second != 0:
 		return fmt.Errorf("found a TTL of %v, expected whole seconds", v.TTL)
 	case v.Site != "" && (v.KeepOther || v.Unlisted):

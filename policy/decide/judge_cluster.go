@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // entriesOf returns the entries of an order, and notes about services that it does not affect. An
@@ -241,7 +242,7 @@ func (s *State) blockEntry(o policy.Order, e *policy.Entry) error {
 	case o.For == 0:
 		return errors.New("a block needs a duration")
 	case o.For > policy.MaxBlock:
-		return fmt.Errorf("found a duration of %s, expected at most %.0fh for a block", durationText(o.For), policy.MaxBlock.Hours())
+		return fmt.Errorf("found a duration of %s, expected at most %.0fh for a block", words.Exact(o.For), policy.MaxBlock.Hours())
 	}
 	return nil
 }

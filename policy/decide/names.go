@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (s *State) names() []string { return slices.Sorted(maps.Keys(s.ix.nameOf)) }
@@ -39,34 +40,9 @@ func unknownNameError(what, got string, known []string) error {
 	if len(known) == 0 {
 		return fmt.Errorf("unknown %s %q: there is none", what, got)
 	}
-	best, least := "", len(got)/2+2
-	for _, k := range known {
-		if d := editDistance(got, k); d < least {
-			best, least = k, d
-		}
-	}
+	best := words.Suggest(got, known)
 	if best == "" {
 		return fmt.Errorf("unknown %s %q", what, got)
 	}
 	return fmt.Errorf("unknown %s %q: did you mean %q?", what, got, best)
-}
-
-// editDistance returns the Levenshtein distance of two strings, in octets.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := 1
-			if a[i] == b[j] {
-				cost = 0
-			}
-			diagonal, row[j+1] = row[j+1], min(row[j+1]+1, row[j]+1, diagonal+cost)
-		}
-	}
-	return row[len(b)]
 }

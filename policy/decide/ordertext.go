@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // maxNamedKeys limits the keys in the text of an order. The audit truncates long texts, which would
@@ -43,7 +44,7 @@ func OrderText(list []policy.Entry) string {
 		text += " alone"
 	}
 	if !e.Expires.IsZero() && !e.Deleted {
-		text += " for " + durationText(e.Expires.Sub(e.Stamp.Time()).Round(time.Second))
+		text += " for " + words.Exact(e.Expires.Sub(e.Stamp.Time()).Round(time.Second))
 	}
 	return text
 }
@@ -101,7 +102,7 @@ func overrideText(v policy.Override) string {
 		b.WriteString(" " + a.String())
 	}
 	if v.TTL > 0 {
-		b.WriteString(" ttl " + durationText(v.TTL))
+		b.WriteString(" ttl " + words.Exact(v.TTL))
 	}
 	if v.KeepOther {
 		b.WriteString(" keep-other")
@@ -110,16 +111,4 @@ func overrideText(v policy.Override) string {
 		b.WriteString(" unlisted")
 	}
 	return b.String()
-}
-
-// durationText returns a duration without trailing zero units: "10m" instead of "10m0s".
-func durationText(d time.Duration) string {
-	text := d.String()
-	if strings.HasSuffix(text, "m0s") {
-		text = strings.TrimSuffix(text, "0s")
-	}
-	if strings.HasSuffix(text, "h0m") {
-		text = strings.TrimSuffix(text, "0m")
-	}
-	return text
 }

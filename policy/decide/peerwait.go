@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // peerWait is the state of a node that waits for peers: it was away for so long that it may have
@@ -36,7 +37,7 @@ func (s *State) WaitingForPeers() string {
 	case s.peerWait.lastServed.After(s.peerWait.since):
 		return "it started with a clock behind " + last + ", when it last served"
 	}
-	return "it started after more than " + durationText(s.rejoinAfter()) + " without serving, last at " + last
+	return "it started after more than " + words.Exact(s.rejoinAfter()) + " without serving, last at " + last
 }
 
 func (s *State) rejoinAfter() time.Duration {

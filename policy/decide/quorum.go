@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // siteReachable reports whether a voting node of the site is reachable.
@@ -158,11 +159,11 @@ func (s *State) quorumText(now time.Time) string {
 		return ""
 	}
 	if d := now.Sub(s.started); d < contactGrace && !s.quorum {
-		return fmt.Sprintf("started %s ago, reaches %d of %d sites so far", ago(d), s.votingSiteCount-unreachable, s.votingSiteCount)
+		return fmt.Sprintf("started %s ago, reaches %d of %d sites so far", words.Age(d), s.votingSiteCount-unreachable, s.votingSiteCount)
 	}
 	text := "no node of this site is reachable"
 	if unreachable > 0 {
-		text = fmt.Sprintf("%d of %d sites unreachable for %s", unreachable, s.votingSiteCount, ago(now.Sub(since)))
+		text = fmt.Sprintf("%d of %d sites unreachable for %s", unreachable, s.votingSiteCount, words.Age(now.Sub(since)))
 	}
 	if s.quorum {
 		text += ", the others have a quorum"
@@ -179,15 +180,4 @@ func (s *State) serving() string {
 		return ""
 	}
 	return fmt.Sprintf(", serving revision %d", s.rev.Number)
-}
-
-// ago returns a duration in seconds, minutes, or hours and minutes.
-func ago(d time.Duration) string {
-	switch {
-	case d < time.Minute:
-		return fmt.Sprintf("%ds", int(d/time.Second))
-	case d < time.Hour:
-		return fmt.Sprintf("%dm", int(d/time.Minute))
-	}
-	return fmt.Sprintf("%dh%dm", int(d/time.Hour), int(d%time.Hour/time.Minute))
 }

@@ -101,7 +101,8 @@ function contact() {
   const silent = Math.round((Date.now() - heard) / 1000);
   const stale = silent >= 5 && !document.hidden;
   page.classList.toggle('stale', stale);
-  $('live').textContent = stale ? `no contact for ${silent} s, last known state of ${shown}` : `live · ${shown}`;
+  const age = silent < 60 ? `${silent}s` : `${Math.floor(silent / 60)}m`;
+  $('live').textContent = stale ? `no contact for ${age}, last known state of ${shown}` : `live · ${shown}`;
   document.title = document.hidden ? 'Pharos' : `${stale ? '? No contact' : $('verdict').dataset.title} · Pharos`; // a hidden tab has no stream
 }
 

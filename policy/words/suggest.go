@@ -1,17 +1,17 @@
-package config
+package words
 
 import "strings"
 
-// suggest returns the word that the user probably meant, or "" if none is similar. It accepts one
-// typing error per three letters.
-func suggest(found string, words []string) string {
+// Suggest returns the known name that the user probably meant, or "" if none is similar. It accepts
+// one typing error per three letters.
+func Suggest(found string, known []string) string {
 	const longest = 64
 	a := []rune(strings.ToLower(found))
 	if len(a) > longest {
 		return ""
 	}
 	best, least := "", 1+max(1, len(a)/3)
-	for _, w := range words {
+	for _, w := range known {
 		b := []rune(strings.ToLower(w))
 		if len(b) > longest || w == found {
 			continue
