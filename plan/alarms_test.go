@@ -87,7 +87,7 @@ func TestAlarms(t *testing.T) {
 			if len(got) == 0 && tt.text == "" {
 				return
 			}
-			if len(got) != 1 || !strings.Contains(got[0].Text, tt.text) || got[0].Command != tt.command {
+			if len(got) != 1 || !strings.Contains(got[0].Headline(), tt.text) || got[0].Command != tt.command {
 				t.Errorf("found %+v, expected %q with the command %s", got, tt.text, tt.command)
 			}
 		})

@@ -196,8 +196,8 @@ func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
 	}
 	var list []policy.AlarmStatus
 	for _, run := range open {
-		if text, command := run.alarm(cfg, status); text != "" {
-			list = append(list, policy.AlarmStatus{Cause: "plan/run/" + run.ID, Shared: true, Since: run.Started, Command: command, Text: text})
+		if a := run.alarm(cfg, status); a.Code != "" {
+			list = append(list, a)
 		}
 	}
 	list = append(list, r.unprotected(all)...)
@@ -207,36 +207,39 @@ func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
 		busy := slices.ContainsFunc(open, func(run Run) bool { return p.shares(cfg.find(run.Plan)) })
 		if f := r.checks[p.Name]; len(f.Obstacles) > 0 && !busy {
 			list = append(list, policy.AlarmStatus{
-				Cause: "plan/" + p.Name, Shared: true, Since: f.failing, Command: fmt.Sprintf("pharos %s %s --dry-run", f.Kind, p.Name),
-				Text: fmt.Sprintf("a %s of plan %s would fail: %s", f.Kind, p.Name, f.Obstacles[0]),
+				Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing,
+				Command: fmt.Sprintf("pharos %s %s --dry-run", f.Kind, p.Name),
+				Title:   fmt.Sprintf("a %s of plan %s would fail", f.Kind, p.Name), Detail: fmt.Sprint(f.Obstacles[0]),
 			})
 		}
 	}
 	return list
 }
 
-// alarm returns the text of the alarm about a run that has not ended, and its command. The text is empty if there is none.
-func (r *Run) alarm(cfg Config, status policy.Status) (text, command string) {
-	text, command = fmt.Sprintf("%s %s ", r.Kind, r.ID), "pharos plan status "+r.ID
-	options := ""
+// alarm returns the alarm about a run that has not ended. Its code is empty if there is none.
+func (r *Run) alarm(cfg Config, status policy.Status) policy.AlarmStatus {
+	a := policy.AlarmStatus{Severity: policy.Warning, Cause: "plan/run/" + r.ID, Shared: true, Since: r.Started, Command: "pharos plan status " + r.ID}
+	name, options := fmt.Sprintf("%s %s", r.Kind, r.ID), ""
 	for _, o := range r.Options() {
 		options += fmt.Sprintf(". To %s: %s", o.Effect, o.Command)
 	}
 	switch {
 	case r.Question != nil:
-		return text + "waits for a confirmation", command
+		a.Code, a.Title = policy.AlarmRunWaiting, name+" waits for a confirmation"
 	case r.State == Paused:
-		return text + fmt.Sprintf("is paused in step %s: %s", r.Step, r.Problem) + options, command
+		a.Code, a.Title, a.Detail = policy.AlarmRunPaused, fmt.Sprintf("%s is paused in step %s", name, r.Step), r.Problem+options
 	case abandoned(cfg, status, *r):
-		text += fmt.Sprintf("stopped in step %s: no node at %s can continue it. Continue it on this node", r.Step, r.To)
+		a.Code, a.Title = policy.AlarmRunAbandoned, fmt.Sprintf("%s stopped in step %s", name, r.Step)
+		a.Detail, a.Command = fmt.Sprintf("no node at %s can continue it. Continue it on this node", r.To), "pharos plan resume "+r.ID
 		if r.Permits(Command{Action: "abort"}) == nil {
-			text += ", or undo it: pharos plan abort " + r.ID
+			a.Detail += ", or undo it: pharos plan abort " + r.ID
 		}
-		return text, "pharos plan resume " + r.ID
 	case r.stuck(status.Now):
-		return text + fmt.Sprintf("can't be rolled back: %s. Repair this, or complete the move: %s", r.record(r.Step).Evidence, r.withoutSource()), command
+		a.Code, a.Title = policy.AlarmRunStuck, name+" can't be rolled back"
+		a.Detail = fmt.Sprintf("%s. Repair this, or complete the move: %s", r.record(r.Step).Evidence, r.withoutSource())
 	case r.blocksWrites(status.Now):
-		return text + fmt.Sprintf("blocks writes since %s, and waits in step %s: %s", r.Blocked.UTC().Format(time.TimeOnly), r.Step, r.Problem) + options, command
+		a.Code, a.Detail = policy.AlarmRunBlocksWrites, r.Problem+options
+		a.Title = fmt.Sprintf("%s blocks writes since %s, and waits in step %s", name, r.Blocked.UTC().Format(time.TimeOnly), r.Step)
 	}
-	return "", ""
+	return a
 }

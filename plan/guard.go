@@ -141,8 +141,8 @@ func (r *Runner) unprotected(all records) []policy.AlarmStatus {
 		if len(p.Replaced) == 0 || err != nil || run.Moved.IsZero() {
 			continue
 		}
-		text := fmt.Sprintf("database %s runs at %s since %s; %s has no replica of it yet. To return, run pharos %s %s",
-			name, p.Site, p.Run, words.Join(p.Replaced, ", "), run.opposite(), run.Plan)
+		title := fmt.Sprintf("database %s runs at %s since %s; %s has no replica of it yet", name, p.Site, p.Run, words.Join(p.Replaced, ", "))
+		text := fmt.Sprintf("To return, run pharos %s %s", run.opposite(), run.Plan)
 		if run.State.Final() {
 			text += ". For a new replica, run " + run.withoutSource()
 		}
@@ -153,7 +153,8 @@ func (r *Runner) unprotected(all records) []policy.AlarmStatus {
 		}
 		r.mu.Unlock()
 		list = append(list, policy.AlarmStatus{
-			Cause: "plan/primary/" + name, Shared: true, Since: run.Moved, Command: "pharos plan status " + p.Run, Text: text,
+			Code: policy.AlarmNoReplica, Severity: policy.Warning, Cause: "plan/primary/" + name, Shared: true, Since: run.Moved,
+			Title: title, Separator: ". ", Detail: text, Command: "pharos plan status " + p.Run,
 		})
 	}
 	return list

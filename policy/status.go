@@ -272,22 +272,6 @@ type GateStatus struct {
 	Reason  string    `json:"reason,omitempty"`
 }
 
-// AlarmStatus is a fault that a node found at itself or at another node.
-type AlarmStatus struct {
-	Cause string `json:"cause"`          // identifies the fault, for example "zone/shop.example."
-	Peer  NodeID `json:"peer,omitempty"` // the other node with the fault; "" if it is the node itself
-	// Rejected reports that the messages of the node with the fault are rejected, mostly because of its key.
-	// Most of its other problems are consequences.
-	Rejected bool      `json:"rejected,omitempty"`
-	Shared   bool      `json:"shared,omitempty"` // several nodes may report the fault with this cause
-	Site     SiteID    `json:"site,omitempty"`   // the site that is unreachable because of the fault, although it is up
-	Stage    int       `json:"stage,omitempty"`  // higher once the same fault has got worse: receivers are notified again
-	Text     string    `json:"text"`             // description of the problem
-	Advice   string    `json:"advice,omitempty"` // next step that is no command, or what to do before Command
-	Command  string    `json:"command"`          // suggested next command; "" if there is none
-	Since    time.Time `json:"since"`
-}
-
 // SuspendedStatus is an order that is stored but not applied, because it contradicts an earlier
 // one.
 type SuspendedStatus struct {

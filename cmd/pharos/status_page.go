@@ -83,7 +83,7 @@ func (p *page) problem(problem summary.Problem, now time.Time) {
 	if problem.Ack != nil {
 		look = dim
 	}
-	p.linef("%s%s", p.paint(look, levelMarks[problem.Level]+" "+problem.Title), lasting(now, problem.Since))
+	p.linef("%s%s", p.paint(look, levelMarks[problem.Level]+" "+problem.Headline()), lasting(now, problem.Since))
 	p.details(problem.Text, "", problem.CommandText())
 	if a := problem.Ack; a != nil {
 		p.linef("  acknowledged by %s %s%s", a.Author, ago(now, a.Given), words.Prefix(": ", a.Reason))

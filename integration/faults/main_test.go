@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/policy"
 )
 
 func TestMain(m *testing.M) {
@@ -103,7 +104,9 @@ func agree(l *lab.Lab) func() error {
 }
 
 // alarm is a problem as 'pharos alarm list' shows it.
-type alarm struct{ Key, Title, Text, Command string }
+type alarm struct{ Key, Title, Separator, Detail, Text, Command string }
+
+func (a alarm) headline() string { return policy.Headline(a.Title, a.Separator, a.Detail) }
 
 // alarms returns the alarms that a node shows, those of other nodes included.
 func alarms(n *lab.Node) ([]alarm, error) {
@@ -119,7 +122,9 @@ func alarmed(n *lab.Node, key, text string) func() error {
 		if err != nil {
 			return err
 		}
-		if slices.ContainsFunc(list, func(a alarm) bool { return strings.Contains(a.Key, key) && strings.Contains(a.Title+" "+a.Text, text) }) {
+		if slices.ContainsFunc(list, func(a alarm) bool {
+			return strings.Contains(a.Key, key) && strings.Contains(a.headline()+" "+a.Text, text)
+		}) {
 			return nil
 		}
 		return fmt.Errorf("%s has no alarm %q with %q: %+v", n.Name(), key, text, list)

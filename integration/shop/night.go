@@ -58,7 +58,7 @@ func (n *night) ready() error {
 	}
 	for _, v := range views {
 		if len(v.Summary.Problems) > 0 {
-			return fmt.Errorf("%s: %s: %s", v.Node, v.Summary.Problems[0].Key, v.Summary.Problems[0].Title)
+			return fmt.Errorf("%s: %s: %s", v.Node, v.Summary.Problems[0].Key, v.Summary.Problems[0].Headline())
 		}
 		if i := slices.IndexFunc(v.Datasets, func(d replication.Status) bool { return d.CompleteTo.IsZero() }); i >= 0 {
 			return fmt.Errorf("%s: %s was not copied to %s yet", v.Node, v.Datasets[i].Dataset, v.Datasets[i].Target)

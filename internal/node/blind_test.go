@@ -25,12 +25,14 @@ func TestBlindAlarms(t *testing.T) {
 	}{
 		{"none", nil, false, nil},
 		{"one", []probe.Blindness{icmp("192.0.2.1", at)}, false, []policy.AlarmStatus{{
-			Cause: "probes", Since: at, Advice: "give the service CAP_NET_RAW",
-			Text: "this host can't run some of its health checks, so the state of their targets is frozen: icmp 192.0.2.1: socket: permission denied",
+			Code: policy.AlarmChecksNotRunning, Severity: policy.Warning, Cause: "probes", Since: at, Advice: "give the service CAP_NET_RAW",
+			Title: "this host can't run some of its health checks", Separator: ", ",
+			Detail: "so the state of their targets is frozen: icmp 192.0.2.1: socket: permission denied",
 		}}},
 		{"all", []probe.Blindness{icmp("192.0.2.1", at), icmp("192.0.2.2", at.Add(time.Second)), icmp("192.0.2.3", at), tcp}, true, []policy.AlarmStatus{{
-			Cause: "probes", Since: at.Add(time.Second), Advice: "give the service CAP_NET_RAW; raise the limit",
-			Text: "this host can't run any of its health checks, so the state of their targets is frozen: icmp 192.0.2.1: socket: permission denied; " +
+			Code: policy.AlarmChecksNotRunning, Severity: policy.Warning, Cause: "probes", Since: at.Add(time.Second), Advice: "give the service CAP_NET_RAW; raise the limit",
+			Title: "this host can't run any of its health checks", Separator: ", ",
+			Detail: "so the state of their targets is frozen: icmp 192.0.2.1: socket: permission denied; " +
 				"icmp 192.0.2.2: socket: permission denied; icmp 192.0.2.3: socket: permission denied; and 1 more",
 		}}},
 	} {

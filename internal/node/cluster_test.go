@@ -223,8 +223,8 @@ func TestIdentityAlarm(t *testing.T) {
 		a.wantAlarm("identity", len(want) > 0)
 		for _, alarm := range a.node.ownAlarms() {
 			for _, text := range want {
-				if alarm.Cause == "identity" && !strings.Contains(alarm.Text, text) {
-					t.Errorf("the alarm says %q, want %q in it", alarm.Text, text)
+				if alarm.Cause == "identity" && !strings.Contains(alarm.Headline(), text) {
+					t.Errorf("the alarm says %q, want %q in it", alarm.Headline(), text)
 				}
 			}
 		}

@@ -305,7 +305,7 @@ func (g *eventLog) explained(p summary.Problem, now time.Time) bool {
 
 // addAlarm adds an event for a problem. It replaces the one of a few seconds ago, since when more objects have it.
 func (g *eventLog) addAlarm(p summary.Problem, since, now time.Time) {
-	e := api.Event{At: since, Kind: api.EventAlarm, Title: p.Title}
+	e := api.Event{At: since, Kind: api.EventAlarm, Title: p.Headline()}
 	if before, exists := g.alarms[p.Key]; exists {
 		g.remove(before.Event)
 		e.At = before.At

@@ -31,11 +31,15 @@ func (f *fault) get() (since time.Time, err error) {
 	return f.since, f.err
 }
 
-// alarm returns the alarm of the fault, or nothing if there is no fault.
-func (f *fault) alarm(cause, text, advice string) []policy.AlarmStatus {
+// alarm returns a with the error as its detail, or nothing if there is no fault.
+func (f *fault) alarm(a policy.AlarmStatus) []policy.AlarmStatus {
 	since, err := f.get()
 	if err == nil {
 		return nil
 	}
-	return []policy.AlarmStatus{{Cause: cause, Since: since, Text: text + err.Error(), Advice: advice}}
+	a.Since, a.Detail = since, err.Error()
+	return []policy.AlarmStatus{a}
 }
+
+// retryAdvice is the next step for a fault of a part that starts again by itself.
+const retryAdvice = "correct the error; the node tries again every few seconds"

@@ -32,7 +32,7 @@ func TestDatabaseMissing(t *testing.T) {
 	}
 	r.start()
 	if all := r.node.ownAlarms(); !slices.ContainsFunc(all, func(a policy.AlarmStatus) bool {
-		return a.Cause == "disk-damaged" && strings.Contains(a.Text, file+" is missing") && strings.Contains(a.Text, "orders that no other node has stored are lost")
+		return a.Cause == "disk-damaged" && strings.Contains(a.Headline(), file+" is missing") && strings.Contains(a.Headline(), "orders that no other node has stored are lost")
 	}) {
 		t.Errorf("alarms %+v", all)
 	}

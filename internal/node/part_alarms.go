@@ -95,7 +95,10 @@ func (n *Node) alarmsPart(b *builder) (part, error) {
 // alarms reports that notifications from this node are not delivered.
 func (t *notifier) alarms() []policy.AlarmStatus {
 	if _, why := t.sender.Failing(); why != "" {
-		return []policy.AlarmStatus{{Cause: "receivers", Text: "notifications from this node are not delivered, so another node sends them: " + why, Command: "pharos cluster status"}}
+		return []policy.AlarmStatus{{
+			Code: policy.AlarmNotificationsFailing, Severity: policy.Warning, Cause: "receivers", Command: "pharos cluster status",
+			Title: "notifications from this node are not delivered", Separator: ", ", Detail: "so another node sends them: " + why,
+		}}
 	}
 	return nil
 }
@@ -226,7 +229,7 @@ func (t *notifier) raised(view summary.Summary, sent map[string]policy.Sent) []*
 			if item.Ack != nil || lasted < delay {
 				continue
 			}
-			news[key] = policy.Sent{Since: cmp.Or(p.Since, t.seen[key]), Title: p.Title, Number: old.Number + 1, Stage: p.Stage}
+			news[key] = policy.Sent{Since: cmp.Or(p.Since, t.seen[key]), Title: p.Headline(), Number: old.Number + 1, Stage: p.Stage}
 			if item.Name != "" {
 				items = append(items, item.Name+": "+item.Text)
 			}
@@ -248,7 +251,7 @@ func problemText(p summary.Problem, items []string) string {
 	if more := len(items) - most; more > 0 {
 		items = append(items[:most], fmt.Sprintf("%d more", more))
 	}
-	text := p.Title
+	text := p.Headline()
 	if len(items) > 0 {
 		text += " (" + strings.Join(items, "; ") + ")"
 	}

@@ -31,7 +31,10 @@ func (n *Node) apiPart(b *builder) (part, error) {
 		},
 		apply: func(s *config.Settings) error { return locateFileErrors(s, server.Reconfigure(s.API)) },
 		alarms: func() []policy.AlarmStatus {
-			return a.alarm("api", "the API is not completely available: ", "correct the error; the node tries again every few seconds")
+			return a.alarm(policy.AlarmStatus{
+				Code: policy.AlarmAPIFailing, Severity: policy.Warning, Cause: "api",
+				Title: "the API is not completely available", Advice: retryAdvice,
+			})
 		},
 	}, nil
 }

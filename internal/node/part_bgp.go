@@ -295,12 +295,14 @@ func (a *announcer) alarms(now time.Time) []policy.AlarmStatus {
 	}
 	reasons := a.reasonsNow()
 	for _, v := range s.VIPs {
-		alarm := policy.AlarmStatus{Cause: "vip/" + v.Address.String(), Since: v.Since, Command: "pharos bgp"}
+		alarm := policy.AlarmStatus{Severity: policy.Warning, Cause: "vip/" + v.Address.String(), Since: v.Since, Command: "pharos bgp"}
 		switch {
 		case v.Error != "":
-			alarm.Text = fmt.Sprintf("the VIP %s is not announced: %s", v.Address, v.Error)
+			alarm.Code, alarm.Detail = policy.AlarmVIPNotAnnounced, v.Error
+			alarm.Title = fmt.Sprintf("the VIP %s is not announced", v.Address)
 		case v.State == policy.RouteLowPreference && reasons[v.Address] != "":
-			alarm.Text = fmt.Sprintf("the VIP %s has low preference here: %s", v.Address, reasons[v.Address])
+			alarm.Code, alarm.Detail = policy.AlarmVIPLowPreference, reasons[v.Address]
+			alarm.Title = fmt.Sprintf("the VIP %s has low preference here", v.Address)
 		default:
 			continue
 		}
@@ -315,20 +317,22 @@ func peerAlarms(p bgp.PeerStatus, now time.Time) []policy.AlarmStatus {
 	switch {
 	case long && !p.Up:
 		list = append(list, policy.AlarmStatus{
-			Cause: "bgp/" + p.Address.String(), Since: p.Since, Command: "pharos bgp",
-			Text: fmt.Sprintf("the BGP session with %s is down: %s", p.Address, p.LastError),
+			Code: policy.AlarmBGPSessionDown, Severity: policy.Warning, Cause: "bgp/" + p.Address.String(), Since: p.Since, Command: "pharos bgp",
+			Title: fmt.Sprintf("the BGP session with %s is down", p.Address), Detail: p.LastError,
 		})
 	case long && p.BFD != "" && p.BFD != "up":
 		list = append(list, policy.AlarmStatus{
-			Cause: "bfd/" + p.Address.String(), Since: p.Since, Command: "pharos bgp",
-			Text: fmt.Sprintf("no BFD with %s, so that it notices a dead node only after the hold time: "+
-				"check BFD on the router, the firewall, and that both sides agree on multihop; or set bfd: off", p.Address),
+			Code: policy.AlarmBFDDown, Severity: policy.Warning, Cause: "bfd/" + p.Address.String(), Since: p.Since, Command: "pharos bgp",
+			Title: fmt.Sprintf("no BFD with %s", p.Address), Separator: ", ",
+			Detail: "so that it notices a dead node only after the hold time: " +
+				"check BFD on the router, the firewall, and that both sides agree on multihop; or set bfd: off",
 		})
 	}
 	if p.RoutesReceived > bgp.MaxReceived {
 		list = append(list, policy.AlarmStatus{
-			Cause: "bgp-routes/" + p.Address.String(), Command: "pharos bgp",
-			Text: fmt.Sprintf("the router %s sends %d routes, which take memory: configure it to send none", p.Address, p.RoutesReceived),
+			Code: policy.AlarmTooManyRoutes, Severity: policy.Warning, Cause: "bgp-routes/" + p.Address.String(), Command: "pharos bgp",
+			Title:  fmt.Sprintf("the router %s sends %d routes, which take memory", p.Address, p.RoutesReceived),
+			Detail: "configure it to send none",
 		})
 	}
 	return list

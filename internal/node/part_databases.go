@@ -108,34 +108,35 @@ func (w *databaseWatch) alarms(ctx context.Context, all []lag.Status, now time.T
 	defer w.mu.Unlock()
 	var alarms []policy.AlarmStatus
 	for _, s := range all {
-		add := func(subject string, since time.Time, format string, args ...any) {
+		add := func(code policy.AlarmCode, subject string, since time.Time, title, separator, detail string) {
 			alarms = append(alarms, policy.AlarmStatus{
-				Cause: "database/" + s.Database + "/" + subject, Shared: true, Text: "database " + s.Database + ": " + fmt.Sprintf(format, args...),
+				Code: code, Severity: policy.Warning, Cause: "database/" + s.Database + "/" + subject, Shared: true,
+				Title: "database " + s.Database + ": " + title, Separator: separator, Detail: detail,
 				Since: since, Command: "pharos databases " + s.Database,
 			})
 		}
 		if p := s.Primaries(); len(p) > 1 {
-			add("primaries", time.Time{}, "the servers in %s are all primaries, so their data diverges%s", strings.Join(p, " and "), plans.Promoted(ctx, s.Database, p))
+			add(policy.AlarmSeveralPrimaries, "primaries", time.Time{}, "the servers in "+strings.Join(p, " and ")+" are all primaries", ", ", "so their data diverges"+plans.Promoted(ctx, s.Database, p))
 		}
 		rpo := s.RPO
 		primaryFailed := slices.ContainsFunc(s.Members, func(m lag.Member) bool { return m.Role == database.Primary && !m.Known() })
 		for _, m := range s.Members {
 			if p := w.stopped(ctx, s, m, now, plans); p.text != "" {
-				add("replication/"+m.Site, p.since, "replication to %s is stopped: %s", m.Site, p.text)
+				add(policy.AlarmReplicaStopped, "replication/"+m.Site, p.since, "replication to "+m.Site+" is stopped", "", p.text)
 			}
 			missed := w.missed(s, m, now)
 			late := rpo > 0 && !m.Known() && !m.Since.IsZero() && now.Sub(m.Since) > rpo
 			switch {
 			case !m.Unconfirmed.IsZero() && s.Engine == database.PostgreSQL:
-				add("sync", m.Unconfirmed, "too few synchronous replicas confirm the commits of %s, so its writes hang", m.Site)
+				add(policy.AlarmNotSynchronous, "sync", m.Unconfirmed, "too few synchronous replicas confirm the commits of "+m.Site, ", ", "so its writes hang")
 			case !m.Unconfirmed.IsZero():
-				add("sync", m.Unconfirmed, "replication from %s fell back to asynchronous, so a failover can lose confirmed commits", m.Site)
+				add(policy.AlarmNotSynchronous, "sync", m.Unconfirmed, "replication from "+m.Site+" fell back to asynchronous", ", ", "so a failover can lose confirmed commits")
 			case late && m.Role == database.Primary:
-				add("primary", m.Since, "the primary in %s is unknown (%s), and so is the lag of its replicas", m.Site, m.Reason)
+				add(policy.AlarmPrimaryUnknown, "primary", m.Since, "the primary in "+m.Site+" is unknown", " ", fmt.Sprintf("(%s), and so is the lag of its replicas", m.Reason))
 			case late && !primaryFailed:
-				add(m.Site, m.Since, "the lag of %s is unknown: %s", m.Site, m.Reason)
+				add(policy.AlarmLagUnknown, m.Site, m.Since, "the lag of "+m.Site+" is unknown", "", string(m.Reason))
 			case missed.text != "":
-				add(m.Site, missed.since, "a failover to %s would lose the changes of %s", m.Site, missed.text)
+				add(policy.AlarmRPOMissed, m.Site, missed.since, "a failover to "+m.Site+" would lose", " ", "the changes of "+missed.text)
 				alarms[len(alarms)-1].Stage = 1 // worse than an unknown lag
 			}
 		}

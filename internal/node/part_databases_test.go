@@ -80,7 +80,7 @@ func TestDatabaseAlarms(t *testing.T) {
 			if worse := tc.name == "beyond the RPO"; (alarms[0].Stage > 0) != worse {
 				t.Errorf("found stage %d, expected a worse one than that of an unknown lag: %v", alarms[0].Stage, worse)
 			}
-			found := []any{alarms[0].Cause, alarms[0].Since, alarms[0].Text}
+			found := []any{alarms[0].Cause, alarms[0].Since, alarms[0].Headline()}
 			if diff := cmp.Diff([]any{"database/orders/" + tc.cause, tc.since, "database orders: " + tc.text}, found); diff != "" {
 				t.Error(diff)
 			}
@@ -148,7 +148,7 @@ func TestStoppedReplica(t *testing.T) {
 				if p.text == "" && len(alarms) == 0 {
 					continue
 				}
-				if len(alarms) != 1 || alarms[0].Cause != "database/orders/replication/b" || !strings.HasSuffix(alarms[0].Text, "replication to b is stopped: "+p.text) {
+				if len(alarms) != 1 || alarms[0].Cause != "database/orders/replication/b" || !strings.HasSuffix(alarms[0].Headline(), "replication to b is stopped: "+p.text) {
 					t.Fatalf("period %d: found %+v, expected the alarm %q", i, alarms, p.text)
 				}
 				if !since.IsZero() && alarms[0].Since != since {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
@@ -19,25 +20,29 @@ func (n *Node) diskAlarms() []policy.AlarmStatus {
 	all := []policy.AlarmStatus{}
 	d := n.disk.State()
 	if err := d.Trouble(); err != nil {
-		text := "the disk is not writable, and orders are rejected: "
+		title := "the disk is not writable, and orders are rejected"
 		if n.opt.Volatile {
-			text = "the disk is not writable, and orders are kept in memory only: "
+			title = "the disk is not writable, and orders are kept in memory only"
 		}
 		since := d.Since
 		if d.Failing == nil {
 			since = d.Busy
 		}
 		all = append(all, policy.AlarmStatus{
-			Cause: "disk", Since: since,
-			Text: text + err.Error(), Advice: "repair the data folder; the node tries again every few seconds",
+			Code: policy.AlarmDiskFailing, Severity: policy.Warning, Cause: "disk", Since: since,
+			Title: title, Detail: err.Error(), Advice: "repair the data folder; the node tries again every few seconds",
 		})
 	}
 	if d.Damaged != "" {
-		a := policy.AlarmStatus{Cause: "disk-damaged", Since: d.Found, Text: d.Damaged, Advice: "repeat the orders that are missing", Command: "pharos override list"}
+		a := policy.AlarmStatus{
+			Code: policy.AlarmDiskDamaged, Severity: policy.Warning, Cause: "disk-damaged", Since: d.Found,
+			Advice: "repeat the orders that are missing", Command: "pharos override list",
+		}
 		if d.Rebuilt {
-			a.Text += "; no order was lost: the database was written again from memory"
+			d.Damaged += "; no order was lost: the database was written again from memory"
 			a.Advice, a.Command = "", fmt.Sprintf("pharos alarm ack %s/disk-damaged", n.state().running.settings.Node.Name)
 		}
+		a.Title, a.Detail, _ = strings.Cut(d.Damaged, ": ")
 		all = append(all, a)
 	}
 	return all

@@ -21,8 +21,10 @@ func (n *Node) filesPart(*builder) (part, error) {
 			var all []policy.AlarmStatus
 			for _, p := range n.parts {
 				if p.missing != nil {
-					all = append(all, p.missing.alarm("files/"+p.name, "started without a file: ",
-						"make the file valid, and readable for the user of the service (no reload needed)")...)
+					all = append(all, p.missing.alarm(policy.AlarmStatus{
+						Code: policy.AlarmFileMissing, Severity: policy.Warning, Cause: "files/" + p.name, Title: "started without a file",
+						Advice: "make the file valid, and readable for the user of the service (no reload needed)",
+					})...)
 				}
 			}
 			return all

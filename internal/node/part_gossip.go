@@ -90,11 +90,13 @@ func (g *gossip) withKeys(s *config.Settings, do func(on *cluster.Gossip, path s
 }
 
 func (g *gossip) alarms() []policy.AlarmStatus {
-	next := "correct the error; the node tries again every few seconds"
+	next := retryAdvice
 	if _, err := g.fault.get(); errors.Is(err, fs.ErrNotExist) {
 		next = "copy the file from another node, with mode 0600; the node tries again every few seconds"
 	}
-	return g.fault.alarm("gossip", "no other node is reachable: ", next)
+	return g.fault.alarm(policy.AlarmStatus{
+		Code: policy.AlarmGossipFailing, Severity: policy.Warning, Cause: "gossip", Title: "no other node is reachable", Advice: next,
+	})
 }
 
 // Run exchanges messages with the other nodes until ctx ends.

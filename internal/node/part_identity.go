@@ -41,11 +41,10 @@ func (n *Node) identityPart(b *builder) (part, error) {
 			c.check()
 		}),
 		alarms: func() []policy.AlarmStatus {
-			list := c.fault.alarm("identity", "the other nodes reject its messages: ", c.remedy())
-			for i := range list {
-				list[i].Rejected = true
-			}
-			return list
+			return c.fault.alarm(policy.AlarmStatus{
+				Code: policy.AlarmKeyInvalid, Severity: policy.Critical, Cause: "identity",
+				Title: "the other nodes reject its messages", Advice: c.remedy(),
+			})
 		},
 	}, nil
 }

@@ -273,7 +273,10 @@ const linkCause = "link/"
 
 // alarms returns the alarms of the links that this node measures.
 func (l *links) alarms(now time.Time) []policy.AlarmStatus {
-	return append(l.fault.alarm("links", "can't measure the links of this site: ", "correct the error; the node tries again every few seconds"), l.view(now).alarms()...)
+	return append(l.fault.alarm(policy.AlarmStatus{
+		Code: policy.AlarmLinksNotMeasured, Severity: policy.Warning, Cause: "links",
+		Title: "can't measure the links of this site", Advice: retryAdvice,
+	}), l.view(now).alarms()...)
 }
 
 // alarms returns the alarms of the links themselves. A failed link is worse than a degraded one, and even worse if a
@@ -285,11 +288,11 @@ func (v linksView) alarms() []policy.AlarmStatus {
 			continue
 		}
 		s, far := v.link(c), otherEnd(c.Between, v.settings.Node.Site)
-		text := linkProblem(s, far, v.own.Sites, v.settings.Policy.VoteTTL, v.now)
-		if text == "" {
+		a := linkProblem(s, far, v.own.Sites, v.settings.Policy.VoteTTL, v.now)
+		if a.Code == "" {
 			continue
 		}
-		a := policy.AlarmStatus{Cause: linkCause + s.Name, Shared: true, Since: s.Since, Text: text, Command: "pharos links " + s.Name}
+		a.Severity, a.Cause, a.Shared, a.Since, a.Command = policy.Warning, linkCause+s.Name, true, s.Since, "pharos links "+s.Name
 		if s.State == link.Down {
 			a.Stage = 1
 		}
@@ -301,19 +304,24 @@ func (v linksView) alarms() []policy.AlarmStatus {
 	return alarms
 }
 
-// linkProblem returns the text of the alarm of a link, "" if there is none. If its far end is
+// linkProblem returns the alarm of a link, without a code if there is none. If its far end is
 // unreachable from everywhere, the site has failed, which is another alarm. It takes the TTL of a
 // vote until the nodes agree on that.
-func linkProblem(l api.LinkStatus, far policy.SiteID, reached []policy.SiteID, voteTTL time.Duration, now time.Time) string {
+func linkProblem(l api.LinkStatus, far policy.SiteID, reached []policy.SiteID, voteTTL time.Duration, now time.Time) policy.AlarmStatus {
 	switch {
 	case l.State == link.Degraded:
-		return fmt.Sprintf("link %s is degraded: %s", l.Name, l.Reason)
+		return policy.AlarmStatus{Code: policy.AlarmLinkDegraded, Title: "link " + l.Name + " is degraded", Detail: l.Reason}
 	case l.State != link.Down || now.Sub(l.Since) < voteTTL+time.Second:
-		return ""
 	case slices.Contains(reached, far):
-		return fmt.Sprintf("link %s: no reply to STAMP packets from %s, although its nodes are reachable: check that the firewalls allow the UDP port cluster.stamp_port", l.Name, far)
+		return policy.AlarmStatus{
+			Code: policy.AlarmLinkFiltered, Title: fmt.Sprintf("link %s: no reply to STAMP packets from %s", l.Name, far), Separator: ", ",
+			Detail: "although its nodes are reachable: check that the firewalls allow the UDP port cluster.stamp_port",
+		}
 	case len(l.UpFrom) > 0:
-		return fmt.Sprintf("link %s down; %s is up, reachable from %s", l.Name, far, l.UpFrom[0])
+		return policy.AlarmStatus{
+			Code: policy.AlarmLinkDown, Title: "link " + l.Name + " down", Separator: "; ",
+			Detail: fmt.Sprintf("%s is up, reachable from %s", far, l.UpFrom[0]),
+		}
 	}
-	return ""
+	return policy.AlarmStatus{}
 }

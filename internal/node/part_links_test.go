@@ -152,8 +152,8 @@ func TestLinkViews(t *testing.T) {
 					alarm = a
 				}
 			}
-			if !strings.HasPrefix(alarm.Text, tc.problem) || (alarm.Text == "") != (tc.problem == "") || alarm.Stage != tc.stage {
-				t.Errorf("found the alarm %q of stage %d, expected %q of stage %d", alarm.Text, alarm.Stage, tc.problem, tc.stage)
+			if !strings.HasPrefix(alarm.Headline(), tc.problem) || (alarm.Headline() == "") != (tc.problem == "") || alarm.Stage != tc.stage {
+				t.Errorf("found the alarm %q of stage %d, expected %q of stage %d", alarm.Headline(), alarm.Stage, tc.problem, tc.stage)
 			}
 		})
 	}

@@ -40,21 +40,16 @@ func (n *Node) listenPart(*builder) (part, error) {
 	}}, nil
 }
 
-func (w *addressWatch) update(texts map[netip.Addr]string, log *slog.Logger) {
+func (w *addressWatch) update(missing map[netip.Addr]policy.AlarmStatus, log *slog.Logger) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	missing := map[netip.Addr]policy.AlarmStatus{}
-	for address, text := range texts {
-		alarm, known := w.missing[address]
-		if !known {
-			alarm = policy.AlarmStatus{
-				Cause: "listen/" + address.String(), Since: clock(),
-				Advice: "add the address to an interface (no restart needed), or correct the configuration and run pharos reload",
-			}
-			log.Warn("listen address is missing", "error", text)
+	for address, alarm := range missing {
+		if before, known := w.missing[address]; known {
+			alarm.Since = before.Since
+			missing[address] = alarm
+		} else {
+			log.Warn("listen address is missing", "error", alarm.Headline())
 		}
-		alarm.Text = text
-		missing[address] = alarm
 	}
 	for address := range w.missing {
 		if _, still := missing[address]; !still {
@@ -81,21 +76,25 @@ func (w *addressWatch) alarms() []policy.AlarmStatus {
 // have.
 func addressWarnings(set *config.Settings) policy.Problems {
 	var all policy.Problems
-	for _, text := range missingAddresses(set) {
-		all = append(all, policy.Problem{File: set.Path, Text: text})
+	for _, a := range missingAddresses(set) {
+		all = append(all, policy.Problem{File: set.Path, Text: a.Headline()})
 	}
 	slices.SortFunc(all, func(a, b policy.Problem) int { return strings.Compare(a.Text, b.Text) })
 	return all
 }
 
-// missingAddresses returns the listen addresses in the settings that this host does not have, each
-// with a sentence about it.
-func missingAddresses(set *config.Settings) map[netip.Addr]string {
-	missing := map[netip.Addr]string{}
+// missingAddresses returns an alarm for each listen address that this host does not have.
+func missingAddresses(set *config.Settings) map[netip.Addr]policy.AlarmStatus {
+	missing := map[netip.Addr]policy.AlarmStatus{}
 	add := func(key, effect string, listen []netip.AddrPort) {
 		for _, l := range listen {
 			if !onHost(l.Addr()) {
-				missing[l.Addr()] = fmt.Sprintf("%s: this host does not have the address %s, so %s there; it has %s", key, l.Addr(), effect, hostAddresses(l.Addr().Is4()))
+				missing[l.Addr()] = policy.AlarmStatus{
+					Code: policy.AlarmAddressMissing, Severity: policy.Warning, Cause: "listen/" + l.Addr().String(), Since: clock(),
+					Title: fmt.Sprintf("%s: this host does not have the address %s", key, l.Addr()), Separator: ", ",
+					Detail: fmt.Sprintf("so %s there; it has %s", effect, hostAddresses(l.Addr().Is4())),
+					Advice: "add the address to an interface (no restart needed), or correct the configuration and run pharos reload",
+				}
 			}
 		}
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -96,9 +97,15 @@ func (f *findings) alarms() []policy.AlarmStatus {
 		if rejectsMessage(found.Note) && clock().Sub(found.last) > rejectionEnd {
 			continue
 		}
-		all = append(all, policy.AlarmStatus{
-			Cause: cause, Peer: found.Node, Rejected: rejectsMessage(found.Note), Shared: true, Since: found.since, Text: found.Text, Command: "pharos audit verify",
-		})
+		a := policy.AlarmStatus{
+			Code: policy.AlarmEntriesInvalid, Severity: policy.Warning, Cause: cause, Shared: true,
+			Peer: found.Node, Since: found.since, Command: "pharos audit verify",
+		}
+		a.Title, a.Detail, _ = strings.Cut(found.Text, ": ")
+		if rejectsMessage(found.Note) {
+			a.Code = policy.AlarmMessagesRejected
+		}
+		all = append(all, a)
 	}
 	return all
 }

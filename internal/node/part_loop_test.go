@@ -6,6 +6,7 @@ import (
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/policy"
 )
 
 // TestNewKeyEndsRejection checks that the alarm about rejected messages ends with the reload that has the node's new key. An
@@ -19,7 +20,7 @@ func TestNewKeyEndsRejection(t *testing.T) {
 		t.Fatalf("alarms %+v", list)
 	}
 	f.setKeys([]config.Node{{Name: "edge-b", PublicKey: ed25519.PublicKey("new")}})
-	if list := f.alarms(); len(list) != 1 || list[0].Rejected || list[0].Cause != "entries/left-out/edge-b" {
+	if list := f.alarms(); len(list) != 1 || list[0].Code != policy.AlarmEntriesInvalid || list[0].Cause != "entries/left-out/edge-b" {
 		t.Errorf("alarms %+v, expected the one about stored entries", list)
 	}
 }

@@ -132,8 +132,9 @@ func checkAlarms(p *probe.Prober) []policy.AlarmStatus {
 	list := blindAlarms(p.Blind())
 	if errs, since := p.StaleFiles(); len(errs) > 0 {
 		list = append(list, policy.AlarmStatus{
-			Cause: "check-files", Since: since,
-			Text:   "health checks use old certificates, and can't run after a restart: " + strings.Join(errs[:min(len(errs), namedBlind)], "; "),
+			Code: policy.AlarmCheckFilesStale, Severity: policy.Warning, Cause: "check-files", Since: since,
+			Title:  "health checks use old certificates, and can't run after a restart",
+			Detail: strings.Join(errs[:min(len(errs), namedBlind)], "; "),
 			Advice: "make these files valid, and readable for the user of the service (no reload needed)",
 		})
 	}
@@ -147,9 +148,12 @@ func blindAlarms(list []probe.Blindness, all bool) []policy.AlarmStatus {
 	if len(list) == 0 {
 		return nil
 	}
-	a := policy.AlarmStatus{Cause: "probes", Text: "this host can't run some of its health checks"}
+	a := policy.AlarmStatus{
+		Code: policy.AlarmChecksNotRunning, Severity: policy.Warning, Cause: "probes",
+		Title: "this host can't run some of its health checks", Separator: ", ",
+	}
 	if all {
-		a.Text = "this host can't run any of its health checks"
+		a.Title = "this host can't run any of its health checks"
 	}
 	var named, ways []string
 	for i, b := range list {
@@ -166,7 +170,7 @@ func blindAlarms(list []probe.Blindness, all bool) []policy.AlarmStatus {
 	if more := len(list) - namedBlind; more > 0 {
 		named = append(named, fmt.Sprintf("and %d more", more))
 	}
-	a.Text += ", so the state of their targets is frozen: " + strings.Join(named, "; ")
+	a.Detail = "so the state of their targets is frozen: " + strings.Join(named, "; ")
 	a.Advice = strings.Join(ways, "; ")
 	return []policy.AlarmStatus{a}
 }

@@ -117,23 +117,28 @@ func (n *Node) rollBack(ctx context.Context) error {
 func (s *nodeState) configAlarms() []policy.AlarmStatus {
 	var all []policy.AlarmStatus
 	if f := s.failure; f != nil {
-		text := "the configuration on disk was rejected; the previous one stays in use"
-		if len(f.Problems) > 0 {
-			text += ": " + f.Problems[0].String()
+		a := policy.AlarmStatus{
+			Code: policy.AlarmConfigRejected, Severity: policy.Warning, Cause: "reload", Since: f.At,
+			Title: "the configuration on disk was rejected", Separator: "; ", Detail: "the previous one stays in use",
+			Advice: "correct it, then run pharos reload", Command: "pharos check",
 		}
-		all = append(all, policy.AlarmStatus{Cause: "reload", Since: f.At, Text: text, Advice: "correct it, then run pharos reload", Command: "pharos check"})
+		if len(f.Problems) > 0 {
+			a.Detail += ": " + f.Problems[0].String()
+		}
+		all = append(all, a)
 	}
 	if !s.confirmBy.IsZero() {
 		all = append(all, policy.AlarmStatus{
-			Cause: "unconfirmed", Since: s.running.loaded,
-			Text:    "the previous configuration returns at " + s.confirmBy.Format(time.RFC3339) + " unless this one is confirmed",
+			Code: policy.AlarmConfigUnconfirmed, Severity: policy.Warning, Cause: "unconfirmed", Since: s.running.loaded,
+			Title:   "the previous configuration returns at " + s.confirmBy.Format(time.RFC3339) + " unless this one is confirmed",
 			Command: "pharos reload confirm",
 		})
 	}
 	if !s.rolledBack.IsZero() {
 		all = append(all, policy.AlarmStatus{
-			Cause: "went-back", Since: s.rolledBack,
-			Text:    "the configuration on disk was rejected or not confirmed; the previous one is in use, also after a restart",
+			Code: policy.AlarmConfigRolledBack, Severity: policy.Warning, Cause: "went-back", Since: s.rolledBack,
+			Title: "the configuration on disk was rejected or not confirmed", Separator: "; ",
+			Detail:  "the previous one is in use, also after a restart",
 			Advice:  "correct it if necessary, then run pharos reload",
 			Command: "pharos check --diff",
 		})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"kernel.org/pub/linux/libs/security/libcap/cap"
@@ -165,7 +166,7 @@ func replicationAlarms(all []replication.Status, now time.Time) []policy.AlarmSt
 			continue
 		}
 		a := policy.AlarmStatus{
-			Cause: "replication/" + s.Dataset + "/" + s.Target, Shared: true, Stage: 1, Since: s.Troubled, Command: "pharos replication status " + s.Dataset,
+			Severity: policy.Warning, Cause: "replication/" + s.Dataset + "/" + s.Target, Shared: true, Stage: 1, Since: s.Troubled, Command: "pharos replication status " + s.Dataset,
 		}
 		name := fmt.Sprintf("replication of %s to %s", s.Dataset, s.Target)
 		rpo, _ := s.RPO(now)
@@ -176,28 +177,33 @@ func replicationAlarms(all []replication.Status, now time.Time) []policy.AlarmSt
 		}
 		switch {
 		case result == replication.Held:
-			a.Text = name + " is blocked: " + s.Reason
+			a.Code, a.Title, a.Detail = policy.AlarmCopyBlocked, name+" is blocked", s.Reason
 			a.Command = blockedCommand(s)
 		case result == replication.Failing:
-			a.Text = name + " fails: " + s.Reason
+			a.Code, a.Title, a.Detail = policy.AlarmCopyFailing, name+" fails", s.Reason
 		case !s.LostLog().IsZero():
-			a.Text = name + ": the log of the database has a gap from " + s.LostLog().UTC().Format(time.DateTime) + " on until a new base backup is complete"
+			a.Code, a.Title, a.Separator = policy.AlarmLogGap, name+": the log of the database has a gap", " "
+			a.Detail = "from " + s.LostLog().UTC().Format(time.DateTime) + " on until a new base backup is complete"
 			a.Since = s.LostLog()
 		case s.Missed(now):
-			a.Text = name + " is late"
+			a.Code, a.Title = policy.AlarmCopyLate, name+" is late"
 			a.Since = s.CompleteTo.Add(goal)
 		case s.Unverified != nil:
-			a.Text = fmt.Sprintf("%s: the last full run could not verify all data (%d failed), so the source or the copy may be damaged", name, s.Unverified.Count)
+			a.Code, a.Title, a.Separator = policy.AlarmCopyUnverified, name+": the last full run could not verify all data", " "
+			a.Detail = fmt.Sprintf("(%d failed), so the source or the copy may be damaged", s.Unverified.Count)
 			a.Since = s.Full
 		case s.Endangered(now):
-			a.Text = fmt.Sprintf("%s will miss its goal of %s at the current rate", name, api.Duration(goal))
+			a.Code, a.Title = policy.AlarmCopyAtRisk, fmt.Sprintf("%s will miss its goal of %s at the current rate", name, api.Duration(goal))
 			a.Stage, a.Since = 0, s.Started // it has not missed its goal yet
 		default:
 			continue
 		}
 		if s.Missed(now) {
 			a.Stage = 2
-			a.Text += fmt.Sprintf(" (changes of %s would be lost, the goal is %s)", words.Duration(rpo), api.Duration(goal))
+			if a.Detail == "" {
+				a.Separator = " "
+			}
+			a.Detail = strings.TrimSpace(fmt.Sprintf("%s (changes of %s would be lost, the goal is %s)", a.Detail, words.Duration(rpo), api.Duration(goal)))
 		}
 		alarms = append(alarms, a)
 	}
@@ -212,9 +218,9 @@ func foreignAlarms(all []replication.Status) []policy.AlarmStatus {
 			continue
 		}
 		alarms = append(alarms, policy.AlarmStatus{
-			Cause: "replication-foreign/" + s.Dataset + "/" + s.Target, Shared: true, Stage: 1, Command: s.ReverseCommand(),
-			Text: fmt.Sprintf("another program wrote to the copy of %s in %s (objects kept: %d): if the application uses that store now, make it the source",
-				s.Dataset, s.Target, s.Foreign.Count),
+			Code: policy.AlarmForeignWrites, Severity: policy.Warning, Cause: "replication-foreign/" + s.Dataset + "/" + s.Target, Shared: true, Stage: 1, Command: s.ReverseCommand(),
+			Title:  fmt.Sprintf("another program wrote to the copy of %s in %s (objects kept: %d)", s.Dataset, s.Target, s.Foreign.Count),
+			Detail: "if the application uses that store now, make it the source",
 		})
 	}
 	return alarms
@@ -233,16 +239,18 @@ func slotAlarms(all []replication.Status) []policy.AlarmStatus {
 	const gib = 1 << 30
 	var alarms []policy.AlarmStatus
 	for _, s := range all {
-		a := policy.AlarmStatus{Cause: "replication-slot/" + s.Dataset + "/" + s.Target, Shared: true, Command: "pharos replication status " + s.Dataset}
+		a := policy.AlarmStatus{Severity: policy.Warning, Cause: "replication-slot/" + s.Dataset + "/" + s.Target, Shared: true, Command: "pharos replication status " + s.Dataset}
 		switch {
 		case s.Slot == nil:
 			continue
 		case !s.Slot.Dropped.IsZero():
-			a.Stage, a.Since = 1, s.Slot.Dropped
-			a.Text = fmt.Sprintf("the log of database %s is no longer retained for %s, because slot_limit was reached: a new base backup follows when the store is reachable", s.Dataset, s.Target)
+			a.Code, a.Stage, a.Since = policy.AlarmLogDropped, 1, s.Slot.Dropped
+			a.Title = fmt.Sprintf("the log of database %s is no longer retained for %s", s.Dataset, s.Target)
+			a.Separator, a.Detail = ", ", "because slot_limit was reached: a new base backup follows when the store is reachable"
 		case s.Slot.Retained > s.Slot.Limit/2:
-			a.Text = fmt.Sprintf("the server of database %s retains %.1f GiB of log that is not stored in %s: at %.0f GiB it is deleted, and a new base backup is needed",
-				s.Dataset, float64(s.Slot.Retained)/gib, s.Target, float64(s.Slot.Limit)/gib)
+			a.Code = policy.AlarmLogRetained
+			a.Title = fmt.Sprintf("the server of database %s retains %.1f GiB of log that is not stored in %s", s.Dataset, float64(s.Slot.Retained)/gib, s.Target)
+			a.Detail = fmt.Sprintf("at %.0f GiB it is deleted, and a new base backup is needed", float64(s.Slot.Limit)/gib)
 		default:
 			continue
 		}

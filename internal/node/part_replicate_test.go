@@ -55,7 +55,7 @@ func TestReplicationAlarms(t *testing.T) {
 		got := ""
 		all := []replication.Status{s}
 		for _, a := range append(slotAlarms(all), replicationAlarms(all, now)...) {
-			got += a.Text
+			got += a.Headline()
 			stage := 1
 			if strings.Contains(want, "will miss") || strings.Contains(want, "retains") {
 				stage = 0
@@ -63,7 +63,7 @@ func TestReplicationAlarms(t *testing.T) {
 				stage = 2 // receivers are notified again when a blocked dataset misses its goal
 			}
 			if a.Stage != stage {
-				t.Errorf("%s: found stage %d, expected %d", a.Text, a.Stage, stage)
+				t.Errorf("%s: found stage %d, expected %d", a.Headline(), a.Stage, stage)
 			}
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
@@ -90,7 +90,7 @@ func TestAlarmsOfLostOwner(t *testing.T) {
 	n.reports.byNode = map[policy.NodeID]received{"a": {report: report{Parts: map[string]json.RawMessage{"replicate": text}}}}
 	all := n.newestReplication(r.Status())
 	alarms := replicationAlarms(all, now)
-	if len(alarms) != 1 || !strings.HasPrefix(alarms[0].Text, "replication of photos to remote is late") || !alarms[0].Shared {
+	if len(alarms) != 1 || !strings.HasPrefix(alarms[0].Headline(), "replication of photos to remote is late") || !alarms[0].Shared {
 		t.Errorf("found %+v", alarms)
 	}
 	former := last[0] // the job of another target, whose state is older than the last change of the direction

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime/debug"
+	"strings"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
@@ -47,20 +48,21 @@ func (d *deployment) zoneAlarms() []policy.AlarmStatus {
 			continue
 		}
 		a := policy.AlarmStatus{
-			Cause: "zone/" + z.Spec.Name, Since: z.since,
+			Code: policy.AlarmZoneOutdated, Severity: policy.Warning, Cause: "zone/" + z.Spec.Name, Since: z.since,
 			Advice: "correct " + z.Spec.File + ", then reload the zone", Command: "pharos zone reload " + z.Spec.Name,
 		}
 		switch {
 		case z.Zone == nil:
-			a.Text = fmt.Sprintf("%s answers SERVFAIL: %v", z.Spec.Name, z.Err)
+			a.Code, a.Title, a.Detail = policy.AlarmZoneNotServed, z.Spec.Name+" answers SERVFAIL", z.Err.Error()
 		case z.overlayErr != nil:
-			a.Text = fmt.Sprintf("names in %s are not steered: %v", z.Spec.Name, z.overlayErr)
+			a.Code, a.Title, a.Detail = policy.AlarmZoneNotSteered, "names in "+z.Spec.Name+" are not steered", z.overlayErr.Error()
 		case z.hintErr != nil:
-			a.Text = z.hintErr.Error()
+			a.Code = policy.AlarmZoneNotSteered
+			a.Title, a.Detail, _ = strings.Cut(z.hintErr.Error(), ": ")
 		case z.source() == "rollback":
-			a.Text = fmt.Sprintf("%s is served from an earlier version (serial %d): %v", z.Spec.Name, z.Zone.Serial(), z.Err)
+			a.Title, a.Detail = fmt.Sprintf("%s is served from an earlier version (serial %d)", z.Spec.Name, z.Zone.Serial()), z.Err.Error()
 		default:
-			a.Text = fmt.Sprintf("%s is served from its last good version (serial %d): %v", z.Spec.Name, z.Zone.Serial(), z.Err)
+			a.Title, a.Detail = fmt.Sprintf("%s is served from its last good version (serial %d)", z.Spec.Name, z.Zone.Serial()), z.Err.Error()
 		}
 		all = append(all, a)
 	}

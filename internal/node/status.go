@@ -162,7 +162,7 @@ func (n *Node) ownAlarms() []policy.AlarmStatus {
 		}
 	}
 	for i := range all {
-		all[i].Text = firstLine(all[i].Text)
+		all[i].Title, all[i].Detail = firstLine(all[i].Title), firstLine(all[i].Detail)
 	}
 	return all
 }

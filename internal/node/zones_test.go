@@ -131,7 +131,7 @@ func TestAlarmOfAZoneWithSeveralFaults(t *testing.T) {
 	r.writeOther(1, "x IN A nonsense\ny IN A nonsense\nz IN A nonsense\n")
 	r.start()
 	alarms := r.node.ownAlarms()
-	if len(alarms) != 1 || strings.Contains(alarms[0].Text, "\n") || !strings.Contains(alarms[0].Text, "other.zone:6: ") || !strings.HasSuffix(alarms[0].Text, " (and 2 more)") {
+	if len(alarms) != 1 || strings.Contains(alarms[0].Headline(), "\n") || !strings.Contains(alarms[0].Headline(), "other.zone:6: ") || !strings.HasSuffix(alarms[0].Headline(), " (and 2 more)") {
 		t.Errorf("the alarms are %+v", alarms)
 	}
 	if z := r.zone("other.example."); strings.Count(z.Problem, "\n") != 2 {

@@ -14,8 +14,8 @@ import (
 // orderProblems reports orders that end soon, have no effect, or are suspended.
 func (v *view) orderProblems() []Problem {
 	var list []Problem
-	add := func(kind policy.Kind, key, title, text string, next *policy.Order, since time.Time) {
-		list = append(list, Problem{Key: "order/" + string(kind) + "/" + key, Level: Warning, Title: title, Text: text, next: next, Since: since})
+	add := func(code policy.AlarmCode, kind policy.Kind, key, title, text string, next *policy.Order, since time.Time) {
+		list = append(list, Problem{Code: code, Key: "order/" + string(kind) + "/" + key, Level: Warning, Title: title, Text: text, next: next, Since: since})
 	}
 	for _, o := range v.Overrides {
 		if !o.Suspended && (o.Problem != "" || o.EndsSoon) {
@@ -24,12 +24,12 @@ func (v *view) orderProblems() []Problem {
 	}
 	for _, d := range v.Drains {
 		if len(d.Frees) > 0 {
-			add(policy.KindDrain, d.Key, fmt.Sprintf("The drain of %s ends at %s", object(d.Key), d.Expires.UTC().Format(clockFormat)),
+			add(policy.AlarmOrderExpiring, policy.KindDrain, d.Key, fmt.Sprintf("The drain of %s ends at %s", object(d.Key), d.Expires.UTC().Format(clockFormat)),
 				fmt.Sprintf("Then %s can get traffic again.", shorten(d.Frees)), &policy.Order{Kind: policy.KindDrain, Key: d.Key, For: 4 * time.Hour}, d.Given)
 		}
 	}
 	for _, o := range v.Suspended {
-		add(o.Kind, o.Key, fmt.Sprintf("The %s of %s by %s is suspended", kindText(o.Kind), object(o.Key), o.Author),
+		add(policy.AlarmOrderSuspended, o.Kind, o.Key, fmt.Sprintf("The %s of %s by %s is suspended", kindText(o.Kind), object(o.Key), o.Author),
 			words.Capital(o.Why)+". Clear it, or give it again to apply it.", &policy.Order{Kind: o.Kind, Key: o.Key, Clear: true}, o.Stamp.Time())
 	}
 	return list
@@ -48,7 +48,7 @@ func (v *view) overrideProblem(o policy.OverrideStatus) Problem {
 		works = works && !slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Answered && c.State != Up })
 		fallback = fallback && v.decides() && v.inMetro(s, func(c Cell) bool { return c.State == Up })
 	}
-	p := Problem{Key: "order/override/" + o.Key, Level: Warning, Since: o.Given, Command: explain(services)}
+	p := Problem{Code: policy.AlarmOrderExpiring, Key: "order/override/" + o.Key, Level: Warning, Since: o.Given, Command: explain(services)}
 	subject, at := "The override of "+object(o.Key), o.Expires.UTC().Format(clockFormat)
 	switch {
 	case o.Problem == "":
@@ -57,6 +57,7 @@ func (v *view) overrideProblem(o policy.OverrideStatus) Problem {
 		p.Title, p.Since = subject+" expired at "+at+" but stays in force", o.Expires
 		p.Text = words.Capital(o.Problem) + ". It ends once there is quorum and the automatic answer is healthy."
 	default:
+		p.Code = policy.AlarmOrderIneffective
 		p.Title, p.Text = fmt.Sprintf("%s by %s needs attention", subject, o.Author), words.Capital(o.Problem)+"."
 		if fallback {
 			p.next = &policy.Order{Kind: policy.KindOverride, Key: o.Key, Clear: true}
@@ -85,8 +86,9 @@ func (v *view) conflictProblems() []Problem {
 			continue
 		}
 		list = append(list, Problem{
-			Key: key, Level: Warning, Since: c.Since, Items: []Item{item}, Title: fmt.Sprintf("Two operators gave different orders for %s", object(c.Key)),
-			Text: fmt.Sprintf("In force: %s. Give the replaced order again if it is needed.", c.Winner), next: &policy.Order{Kind: policy.KindAck, Key: key},
+			Code: policy.AlarmOrderConflict, Key: key, Level: Warning, Since: c.Since, Items: []Item{item},
+			Title: fmt.Sprintf("Two operators gave different orders for %s", object(c.Key)),
+			Text:  fmt.Sprintf("In force: %s. Give the replaced order again if it is needed.", c.Winner), next: &policy.Order{Kind: policy.KindAck, Key: key},
 		})
 	}
 	return list
@@ -97,7 +99,7 @@ func (v *view) nodeProblems() []Problem {
 	var list []Problem
 	if !v.IsolatedSince.IsZero() && !v.allFail {
 		list = append(list, Problem{
-			Key: "isolated/" + string(v.Node), Level: Warning, Since: v.IsolatedSince, Title: fmt.Sprintf("All health checks of %s fail", v.Node),
+			Code: policy.AlarmNodeIsolated, Key: "isolated/" + string(v.Node), Level: Warning, Since: v.IsolatedSince, Title: fmt.Sprintf("All health checks of %s fail", v.Node),
 			Text: "The fault is probably its own network. Its votes do not count until a check succeeds.", Command: explain(v.services),
 		})
 	}
@@ -107,7 +109,7 @@ func (v *view) nodeProblems() []Problem {
 		}
 		if m.Isolated && !v.allFail {
 			list = append(list, Problem{
-				Key: "isolated/" + string(m.Node), Level: Warning, Title: fmt.Sprintf("All health checks of %s fail", m.Node),
+				Code: policy.AlarmNodeIsolated, Key: "isolated/" + string(m.Node), Level: Warning, Title: fmt.Sprintf("All health checks of %s fail", m.Node),
 				Text: "The fault is probably its own network. Its votes do not count until a check succeeds.", Node: m.Node, Command: "pharos status",
 			})
 		}
@@ -117,7 +119,7 @@ func (v *view) nodeProblems() []Problem {
 		}{{"configuration", "configurations", m.SameConfig}, {"zones", "zones", m.SameZones}} {
 			if !files.same {
 				list = append(list, Problem{
-					Key: "differs/" + files.key, Level: Warning, Title: fmt.Sprintf("%s and %s have different %s", v.Node, m.Node, files.name),
+					Code: policy.AlarmFilesDiffer, Key: "differs/" + files.key, Level: Warning, Title: fmt.Sprintf("%s and %s have different %s", v.Node, m.Node, files.name),
 					Text: "Copy the same files to every node, then reload.", Command: "pharos reload",
 				})
 			}
@@ -125,7 +127,7 @@ func (v *view) nodeProblems() []Problem {
 	}
 	for _, n := range v.ClocksAhead {
 		list = append(list, Problem{
-			Key: "clock/" + string(n), Level: Warning, Title: fmt.Sprintf("The clocks of %s and %s differ by more than a minute", n, v.Node),
+			Code: policy.AlarmClockSkew, Key: "clock/" + string(n), Level: Warning, Title: fmt.Sprintf("The clocks of %s and %s differ by more than a minute", n, v.Node),
 			Text: "Orders with an expiry end at the wrong time. Check the time synchronization on both.", Command: "timedatectl status",
 		})
 	}
@@ -138,20 +140,24 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 	var list []Problem
 	for _, r := range reports {
 		for _, f := range r.Faults {
-			p := Problem{Key: string(r.Node) + "/" + f.Cause, Level: Warning, Stage: f.Stage, Since: f.Since, Title: fmt.Sprintf("%s: %s", r.Node, f.Text), Command: f.Command}
-			p.causesOthers = f.Rejected
+			p := Problem{
+				Code: f.Code, Key: string(r.Node) + "/" + f.Cause, Level: Warning, Stage: f.Stage, Since: f.Since, Command: f.Command,
+				Title: fmt.Sprintf("%s: %s", r.Node, f.Title), Separator: f.Separator, Detail: f.Detail,
+				causesOthers: f.Code == policy.AlarmKeyInvalid || f.Code == policy.AlarmMessagesRejected,
+			}
+			if f.Severity == Critical { // a report of another node may have any value
+				p.Level = Critical
+			}
 			if f.Advice != "" {
 				p.Text = words.Capital(f.Advice) + "."
 			}
 			switch {
-			case f.Rejected && f.Peer == "":
-				p.Level = Critical
-			case f.Rejected:
+			case f.Code == policy.AlarmMessagesRejected:
 				p.Key, p.Node, p.Command = f.Cause, f.Peer, "pharos cluster key show"
-				p.Title = fmt.Sprintf("The other nodes reject messages of %s", f.Peer)
-				p.Text = fmt.Sprintf("If its key or disk was replaced, copy its new key to nodes.%s.public_key on every node, and reload. Reason: %s.", f.Peer, f.Text)
+				p.Title, p.Detail = fmt.Sprintf("The other nodes reject messages of %s", f.Peer), ""
+				p.Text = fmt.Sprintf("If its key or disk was replaced, copy its new key to nodes.%s.public_key on every node, and reload. Reason: %s.", f.Peer, f.Headline())
 			case f.Shared:
-				p.Key, p.Title = f.Cause, words.Capital(f.Text)
+				p.Key, p.Title = f.Cause, words.Capital(f.Title)
 			case r.Node != v.Node && f.Command != "":
 				p.Node = r.Node
 			}
@@ -159,7 +165,7 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 		}
 	}
 	slices.SortFunc(list, func(a, b Problem) int { // of the same problem, the first report of the worst stage remains
-		return cmp.Or(strings.Compare(a.Key, b.Key), cmp.Compare(b.Stage, a.Stage), a.Since.Compare(b.Since), strings.Compare(a.Title, b.Title))
+		return cmp.Or(strings.Compare(a.Key, b.Key), cmp.Compare(b.Stage, a.Stage), a.Since.Compare(b.Since), strings.Compare(a.Headline(), b.Headline()))
 	})
 	return slices.CompactFunc(list, func(a, b Problem) bool { return a.Key == b.Key })
 }

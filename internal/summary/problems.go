@@ -22,7 +22,7 @@ func ProblemKey(item string) string {
 
 func (v *view) problems(reports []NodeReport) []Problem {
 	ownKey := slices.ContainsFunc(reports, func(r NodeReport) bool {
-		return r.Node == v.Node && slices.ContainsFunc(r.Faults, func(a policy.AlarmStatus) bool { return a.Rejected && a.Peer == "" })
+		return r.Node == v.Node && slices.ContainsFunc(r.Faults, func(a policy.AlarmStatus) bool { return a.Code == policy.AlarmKeyInvalid })
 	})
 	failed := v.failedSites()
 	sites := v.siteProblems(failed, reports)
@@ -109,7 +109,7 @@ func (v *view) explained(s Service, failed map[policy.SiteID]siteFailure) bool {
 // lostSites reports all sites that are declared lost. Its command readmits only reachable ones, because the others would
 // count for the quorum without a vote.
 func (v *view) lostSites() []Problem {
-	p := Problem{Key: "lost", Level: Warning, Command: "pharos cluster status"}
+	p := Problem{Code: policy.AlarmSiteLost, Key: "lost", Level: Warning, Command: "pharos cluster status"}
 	var lost, back []policy.SiteID
 	for _, s := range v.Sites {
 		if !s.Lost {
@@ -141,14 +141,14 @@ func (v *view) lostSites() []Problem {
 func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []NodeReport) []Problem {
 	var list []Problem
 	for _, s := range v.Sites {
-		p := Problem{Key: "site/" + string(s.Site), Level: Warning}
+		p := Problem{Code: policy.AlarmSiteUnreachable, Key: "site/" + string(s.Site), Level: Warning}
 		failure, is := failed[s.Site]
 		switch {
 		case s.Lost: // see lostSites
 			continue
 		case is && !(v.siteState(s) == Unreachable && !v.HasQuorum): // lostQuorum has the others
 			p.Title, p.Text, p.Since, p.Command = failure.title, failure.text, failure.since, v.explainAt(s.Site)
-			p.Stage = 1 // worse than a site that only does not respond
+			p.Code, p.Stage = policy.AlarmSiteDown, 1 // worse than a site that only does not respond
 			if v.siteState(s) == Unreachable {
 				p.Stage = 2
 			}
@@ -161,7 +161,8 @@ func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []Node
 			p.Title, p.Since = fmt.Sprintf("%s does not respond", s.Site), s.UnreachableSince
 			p.Text, p.Command = fmt.Sprintf("No vote from %s.", words.And(v.nodesOf(s.Site))), "pharos cluster status"
 			if f, found := isolatingFault(reports, s.Site); found { // only the link has failed
-				p.Key, p.Stage, p.Title, p.Command = f.Cause, f.Stage, words.Capital(f.Text), f.Command
+				p.Code, p.Key, p.Stage, p.Command = f.Code, f.Cause, f.Stage, f.Command
+				p.Title, p.Separator, p.Detail = words.Capital(f.Title), f.Separator, f.Detail
 			}
 			if v.allUpAt(s.Site) {
 				p.Text = addSentence(p.Text, "Its endpoints are up, so no traffic moves.")
@@ -249,7 +250,8 @@ func (v *view) lostQuorum(ownKey bool) []Problem {
 	}
 	gone, since := v.unreachableSites()
 	p := Problem{
-		Key: "quorum", Level: Warning, Since: since, Title: fmt.Sprintf("Quorum lost: %d of %d sites reachable", v.quorum.Have, v.quorum.Of),
+		Code: policy.AlarmQuorumLost, Key: "quorum", Level: Warning, Since: since,
+		Title: "Quorum lost", Detail: fmt.Sprintf("%d of %d sites reachable", v.quorum.Have, v.quorum.Of),
 		Text: "Automatic failover is off and answers are frozen. Your orders work as usual.", Command: "pharos cluster status",
 	}
 	var working []policy.SiteID // their endpoints respond
@@ -279,8 +281,9 @@ func (v *view) waitingNodes(ownKey bool) []Problem {
 			continue
 		}
 		p := Problem{
-			Key: "waiting/" + string(m.Node), Level: Warning, Since: m.Since, Title: fmt.Sprintf("%s waits for peers and answers steered names with SERVFAIL", m.Node),
-			Node: m.Node, Command: "pharos status",
+			Code: policy.AlarmNodeWaiting, Key: "waiting/" + string(m.Node), Level: Warning, Since: m.Since,
+			Title: fmt.Sprintf("%s waits for peers and answers steered names with SERVFAIL", m.Node),
+			Node:  m.Node, Command: "pharos status",
 		}
 		if m.Node == v.Node {
 			p.Level, p.Node, p.Command = Critical, "", "pharos cluster status"
@@ -299,7 +302,7 @@ func (v *view) downServices() []Problem {
 	if v.WaitingForPeers != "" {
 		return nil // this node answers SERVFAIL, the others do not
 	}
-	p := Problem{Key: "down", Level: Critical}
+	p := Problem{Code: policy.AlarmServiceDown, Key: "down", Level: Critical}
 	var down []Service
 	for _, s := range v.services {
 		if s.Level != Critical {
@@ -477,7 +480,7 @@ func (v *view) repairedMetro(services []Service) policy.MetroID {
 }
 
 func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure) []Problem {
-	p := Problem{Key: "redundancy", Level: Warning}
+	p := Problem{Code: policy.AlarmNoRedundancy, Key: "redundancy", Level: Warning}
 	var affected []Service
 	for _, s := range v.services {
 		if s.Level != Warning || v.explained(s, failed) {
@@ -512,7 +515,7 @@ func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure) []Problem
 
 // standbyProblem reports endpoints in other metros that are down: an operator could not fail over to them.
 func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
-	p := Problem{Key: "standby", Level: Warning}
+	p := Problem{Code: policy.AlarmStandbyDown, Key: "standby", Level: Warning}
 	var affected []Service
 	var site policy.SiteID
 	for _, s := range v.services {
@@ -554,7 +557,7 @@ func (v *view) manualReturns() []Problem {
 			continue
 		}
 		p := Problem{
-			Key: "return/" + string(site.Site), Level: Warning,
+			Code: policy.AlarmReturnWaiting, Key: "return/" + string(site.Site), Level: Warning,
 			Title: fmt.Sprintf("%s %s for your order to return to %s", words.Count(len(services), "service"), words.Plural(len(services), "waits", "wait"), site.Site),
 			Text:  "The endpoints are up again. They get no traffic until you return them.",
 			next:  &policy.Order{Kind: policy.KindReturn, Key: "all", ReturnTo: site.Site},

@@ -16,14 +16,14 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Level is the severity of a problem.
-type Level string
+// Level is the severity of a problem, a service or the whole cluster.
+type Level = policy.Severity
 
 // The levels, the least severe first.
 const (
-	OK       Level = "ok"
-	Warning  Level = "warning"
-	Critical Level = "critical"
+	OK       = policy.OK
+	Warning  = policy.Warning
+	Critical = policy.Critical
 )
 
 // Summary is the state of a cluster as one node sees it.
@@ -53,11 +53,14 @@ type Verdict struct {
 
 // Problem is one cause, with all services that it affects.
 type Problem struct {
-	Key     string `json:"key"` // the same on every node, as long as the cause lasts
-	Level   Level  `json:"level"`
-	Title   string `json:"title"`
-	Text    string `json:"text,omitempty"`
-	Command string `json:"command,omitempty"`
+	Code      policy.AlarmCode `json:"code"`
+	Key       string           `json:"key"` // the same on every node, as long as the cause lasts
+	Level     Level            `json:"level"`
+	Title     string           `json:"title"`
+	Detail    string           `json:"detail,omitempty"`
+	Separator string           `json:"separator,omitempty"` // see policy.Headline
+	Text      string           `json:"text,omitempty"`
+	Command   string           `json:"command,omitempty"`
 	// Node is the node on which Command must be run; "" for any.
 	Node  policy.NodeID `json:"node,omitempty"`
 	Since time.Time     `json:"since,omitzero"` // zero if unknown
@@ -69,6 +72,9 @@ type Problem struct {
 	run          *Run          // that Command starts instead of next; nil if there is no plan for it
 	causesOthers bool          // most other problems are consequences
 }
+
+// Headline returns the title and the detail as one line.
+func (p Problem) Headline() string { return policy.Headline(p.Title, p.Separator, p.Detail) }
 
 // CommandText returns Command for readers: "on edge-b: pharos status" if it must be run on a certain node.
 func (p Problem) CommandText() string {

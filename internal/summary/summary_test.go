@@ -140,7 +140,7 @@ func TestBothSitesLost(t *testing.T) {
 	if text := s.Problems[0].Items[0].Text; text != "city-a is down: no answer (seen from remote); city-b is down: no answer (seen from remote)" {
 		t.Errorf("found %q", text)
 	}
-	if len(s.Problems) != 2 || s.Problems[1].Title != "Quorum lost: 1 of 3 sites reachable" || s.Problems[1].Command != "pharos cluster status" {
+	if len(s.Problems) != 2 || s.Problems[1].Headline() != "Quorum lost: 1 of 3 sites reachable" || s.Problems[1].Command != "pharos cluster status" {
 		t.Errorf("problems %+v", s.Problems)
 	}
 
@@ -194,7 +194,7 @@ func TestNewKeyComesFirst(t *testing.T) {
 	st.Services[0].Names[0] = policy.NameStatus{Name: "s000.example.", Fail: true}
 	cutOff(&st, "city-a")
 	cutOff(&st, "city-b")
-	s := New(st, []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{{Cause: "identity", Rejected: true, Text: "the other nodes reject its messages"}}}})
+	s := New(st, []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{{Code: policy.AlarmKeyInvalid, Severity: Critical, Cause: "identity", Title: "the other nodes reject its messages"}}}})
 	if s.Verdict.Key != "edge-r/identity" || s.Problems[0].Key != "edge-r/identity" {
 		t.Errorf("verdict %+v, problems %+v", s.Verdict, s.Problems)
 	}
@@ -357,9 +357,9 @@ func TestUnreachableBehindLink(t *testing.T) {
 	st := threeSites(1)
 	answerWith(&st, 1)
 	cutOff(&st, "city-a")
-	link := policy.AlarmStatus{Cause: "link/dwdm", Shared: true, Site: "city-a", Stage: 2, Text: "link dwdm down; city-a is up, reachable from remote", Command: "pharos links dwdm"}
+	link := policy.AlarmStatus{Cause: "link/dwdm", Shared: true, Site: "city-a", Stage: 2, Title: "link dwdm down", Separator: "; ", Detail: "city-a is up, reachable from remote", Command: "pharos links dwdm"}
 	p := New(st, []NodeReport{{Node: "edge-b", Faults: []policy.AlarmStatus{link}}}).Problems
-	if len(p) != 1 || p[0].Key != link.Cause || p[0].Stage != link.Stage || p[0].Title != words.Capital(link.Text) || !strings.Contains(p[0].Text, "Quorum at risk") {
+	if len(p) != 1 || p[0].Key != link.Cause || p[0].Stage != link.Stage || p[0].Headline() != words.Capital(link.Headline()) || !strings.Contains(p[0].Text, "Quorum at risk") {
 		t.Errorf("problems %+v", p)
 	}
 }
@@ -402,7 +402,7 @@ func TestRejectedNodeIsNotLost(t *testing.T) {
 	cutOff(&st, "city-a")
 	cutOff(&st, "city-b")
 	st.HasQuorum = false
-	report := NodeReport{Node: "edge-r", Faults: []policy.AlarmStatus{{Cause: "entries/refused/edge-b", Peer: "edge-b", Rejected: true, Text: "wrong key"}}}
+	report := NodeReport{Node: "edge-r", Faults: []policy.AlarmStatus{{Cause: "entries/refused/edge-b", Peer: "edge-b", Code: policy.AlarmMessagesRejected, Title: "wrong key"}}}
 	if s := New(st, []NodeReport{report}); strings.Contains(commands(s), "site lost") || strings.Contains(commands(s), "failover") {
 		t.Errorf("commands:\n%s", commands(s))
 	}
@@ -486,7 +486,7 @@ func TestEveryProblemHasNextStep(t *testing.T) {
 	} {
 		st := threeSites(2)
 		change(&st)
-		s := New(st, []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{{Cause: "entries/refused/edge-b", Peer: "edge-b", Rejected: true}}}})
+		s := New(st, []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{{Cause: "entries/refused/edge-b", Peer: "edge-b", Code: policy.AlarmMessagesRejected}}}})
 		if len(s.Problems) < 2 {
 			t.Errorf("%s: found the problems %+v", name, s.Problems)
 		}
@@ -500,7 +500,7 @@ func TestEveryProblemHasNextStep(t *testing.T) {
 
 // The next step against a fault of another node is run there.
 func TestFaultOfAnotherNode(t *testing.T) {
-	fault := []policy.AlarmStatus{{Cause: "reload", Text: "the configuration was rejected", Advice: "correct it", Command: "pharos check"}}
+	fault := []policy.AlarmStatus{{Cause: "reload", Title: "the configuration was rejected", Advice: "correct it", Command: "pharos check"}}
 	for _, p := range New(threeSites(1), []NodeReport{{Node: "edge-b", Faults: fault}, {Node: "edge-r", Faults: fault}}).Problems {
 		want := map[string]string{"edge-b/reload": "on edge-b: pharos check", "edge-r/reload": "pharos check"}[p.Key]
 		if got := p.CommandText(); got != want || p.Text != "Correct it." {

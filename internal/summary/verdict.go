@@ -13,7 +13,7 @@ func (v *view) verdict(s Summary) Verdict {
 	if len(s.Problems) > 0 {
 		if i := slices.IndexFunc(s.Problems, func(p Problem) bool { return p.Level == Critical }); i >= 0 {
 			p := s.Problems[i]
-			return Verdict{Key: p.Key, Level: Critical, Title: p.Title, Text: p.Text, Check: v.check(p), Command: p.Command, Since: p.Since}
+			return Verdict{Key: p.Key, Level: Critical, Title: p.Headline(), Text: p.Text, Check: v.check(p), Command: p.Command, Since: p.Since}
 		}
 	}
 	out := Verdict{Level: OK, Title: v.allUp(), Text: v.answeredFrom()}

@@ -25,7 +25,7 @@ func newView(st policy.Status, reports []NodeReport) *view {
 	v := &view{Status: st, quorum: NewQuorum(st.Sites), allFail: st.Isolated != ""}
 	for _, r := range reports {
 		for _, f := range r.Faults {
-			if f.Rejected && f.Peer != "" && r.Node == st.Node {
+			if f.Code == policy.AlarmMessagesRejected && r.Node == st.Node {
 				v.rejected = append(v.rejected, f.Peer)
 			}
 		}

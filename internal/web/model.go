@@ -112,7 +112,7 @@ func (s *state) problems() any {
 			continue
 		}
 		d := problemData{
-			Key: p.Key, Level: p.Level, Title: p.Title, Text: p.Text, Next: s.problemStep(p, p.Command),
+			Key: p.Key, Level: p.Level, Title: p.Headline(), Text: p.Text, Next: s.problemStep(p, p.Command),
 			For: s.since(p.Since), Since: s.clock(p.Since), itemsData: s.items(p),
 		}
 		d.Ack, d.AckURL = s.ack(p)

@@ -61,7 +61,7 @@ func (v *verdict) judgeAlarms(h Healthy) {
 	for _, w := range v.Views {
 		for _, p := range w.Summary.Problems {
 			if needless(p.Key, w.Asked) && h.contains(w.At) {
-				v.report(SilentAlarm, p.Key, w.At, "all parts work since %s, but %s shows %s: %s", clock(h.From), w.Node, p.Key, p.Title)
+				v.report(SilentAlarm, p.Key, w.At, "all parts work since %s, but %s shows %s: %s", clock(h.From), w.Node, p.Key, p.Headline())
 			}
 		}
 	}

@@ -1,0 +1,127 @@
+package policy
+
+import (
+	"cmp"
+	"time"
+)
+
+// Severity is the urgency of an alarm, or of the state of a service.
+type Severity string
+
+// The severities, the least urgent first. No alarm has OK.
+const (
+	OK       Severity = "ok"
+	Warning  Severity = "warning"
+	Critical Severity = "critical"
+)
+
+// AlarmStatus is a fault that a node found at itself, at another node or in a shared object.
+type AlarmStatus struct {
+	Code      AlarmCode `json:"code"`
+	Severity  Severity  `json:"severity"`
+	Cause     string    `json:"cause"` // identifies the object with the fault: "zone/shop.example."
+	Title     string    `json:"title"` // names the object and its state: "link dwdm is degraded"
+	Detail    string    `json:"detail,omitempty"`
+	Separator string    `json:"separator,omitempty"` // see Headline
+	Advice    string    `json:"advice,omitempty"`    // next step that is no command, or precedes Command
+	Command   string    `json:"command"`             // suggested next command; "" if there is none
+	Since     time.Time `json:"since"`               // zero if unknown
+	Stage     int       `json:"stage,omitempty"`     // higher once the fault is worse: receivers are notified again
+
+	Shared bool   `json:"shared,omitempty"` // several nodes may report the fault with this cause
+	Peer   NodeID `json:"peer,omitempty"`   // the other node with the fault; "" if there is none
+	Site   SiteID `json:"site,omitempty"`   // the site that is up, but unreachable because of the fault
+}
+
+// Headline returns the title and the detail as one line.
+func (a AlarmStatus) Headline() string { return Headline(a.Title, a.Separator, a.Detail) }
+
+// Headline joins the title and the detail of an alarm. An empty separator means ": ".
+func Headline(title, separator, detail string) string {
+	if detail == "" {
+		return title
+	}
+	return title + cmp.Or(separator, ": ") + detail
+}
+
+// AlarmCode identifies a kind of fault. Alert rules depend on the codes, so they never change.
+type AlarmCode string
+
+// The codes of all alarms.
+const (
+	AlarmServiceDown   AlarmCode = "service-down"
+	AlarmNoRedundancy  AlarmCode = "service-no-redundancy"
+	AlarmStandbyDown   AlarmCode = "service-standby-down"
+	AlarmReturnWaiting AlarmCode = "service-return-waiting"
+
+	AlarmSiteDown        AlarmCode = "site-down"
+	AlarmSiteUnreachable AlarmCode = "site-unreachable"
+	AlarmSiteLost        AlarmCode = "site-lost"
+	AlarmQuorumLost      AlarmCode = "quorum-lost"
+
+	AlarmOrderExpiring    AlarmCode = "order-expiring"
+	AlarmOrderIneffective AlarmCode = "order-ineffective"
+	AlarmOrderSuspended   AlarmCode = "order-suspended"
+	AlarmOrderConflict    AlarmCode = "order-conflict"
+
+	AlarmNodeWaiting      AlarmCode = "node-waiting"
+	AlarmNodeIsolated     AlarmCode = "node-isolated"
+	AlarmFilesDiffer      AlarmCode = "node-files-differ"
+	AlarmClockSkew        AlarmCode = "node-clock-skew"
+	AlarmKeyInvalid       AlarmCode = "node-key-invalid"
+	AlarmMessagesRejected AlarmCode = "node-messages-rejected"
+	AlarmEntriesInvalid   AlarmCode = "node-entries-invalid"
+
+	AlarmDiskFailing          AlarmCode = "disk-failing"
+	AlarmDiskDamaged          AlarmCode = "disk-damaged"
+	AlarmConfigRejected       AlarmCode = "config-rejected"
+	AlarmConfigUnconfirmed    AlarmCode = "config-unconfirmed"
+	AlarmConfigRolledBack     AlarmCode = "config-rolled-back"
+	AlarmAddressMissing       AlarmCode = "address-missing"
+	AlarmFileMissing          AlarmCode = "file-missing"
+	AlarmGossipFailing        AlarmCode = "gossip-failing"
+	AlarmAPIFailing           AlarmCode = "api-failing"
+	AlarmNotificationsFailing AlarmCode = "notifications-failing"
+	AlarmChecksNotRunning     AlarmCode = "checks-not-running"
+	AlarmCheckFilesStale      AlarmCode = "checks-files-stale"
+
+	AlarmZoneNotServed  AlarmCode = "zone-not-served"
+	AlarmZoneNotSteered AlarmCode = "zone-not-steered"
+	AlarmZoneOutdated   AlarmCode = "zone-outdated"
+
+	AlarmLinkDegraded     AlarmCode = "link-degraded"
+	AlarmLinkDown         AlarmCode = "link-down"
+	AlarmLinkFiltered     AlarmCode = "link-filtered"
+	AlarmLinksNotMeasured AlarmCode = "link-not-measured"
+
+	AlarmBGPSessionDown   AlarmCode = "bgp-session-down"
+	AlarmBFDDown          AlarmCode = "bgp-bfd-down"
+	AlarmTooManyRoutes    AlarmCode = "bgp-too-many-routes"
+	AlarmVIPNotAnnounced  AlarmCode = "vip-not-announced"
+	AlarmVIPLowPreference AlarmCode = "vip-low-preference"
+
+	AlarmSeveralPrimaries AlarmCode = "database-several-primaries"
+	AlarmPrimaryUnknown   AlarmCode = "database-primary-unknown"
+	AlarmLagUnknown       AlarmCode = "database-lag-unknown"
+	AlarmRPOMissed        AlarmCode = "database-rpo-missed"
+	AlarmReplicaStopped   AlarmCode = "database-replica-stopped"
+	AlarmNotSynchronous   AlarmCode = "database-not-synchronous"
+	AlarmNoReplica        AlarmCode = "database-no-replica"
+
+	AlarmCopyBlocked    AlarmCode = "replication-blocked"
+	AlarmCopyFailing    AlarmCode = "replication-failing"
+	AlarmCopyLate       AlarmCode = "replication-late"
+	AlarmCopyAtRisk     AlarmCode = "replication-at-risk"
+	AlarmCopyUnverified AlarmCode = "replication-unverified"
+	AlarmForeignWrites  AlarmCode = "replication-foreign-writes"
+	AlarmLogGap         AlarmCode = "replication-log-gap"
+	AlarmLogRetained    AlarmCode = "replication-log-retained"
+	AlarmLogDropped     AlarmCode = "replication-log-dropped"
+
+	AlarmPlanWouldFail   AlarmCode = "plan-would-fail"
+	AlarmRunWaiting      AlarmCode = "run-waiting"
+	AlarmRunPaused       AlarmCode = "run-paused"
+	AlarmRunAbandoned    AlarmCode = "run-abandoned"
+	AlarmRunStuck        AlarmCode = "run-stuck"
+	AlarmRunBlocksWrites AlarmCode = "run-blocks-writes"
+)
