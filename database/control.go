@@ -12,6 +12,9 @@ import (
 // releases its lock. The late command of an owner that froze then has no effect.
 const LockExpiry = 10 * time.Second
 
+// connectTimeout is the time in which a replica usually connects to its primary.
+const connectTimeout = 2 * time.Second
+
 // Errors that callers of a Control distinguish.
 var (
 	// ErrLocked is the error of Lock while another session has the lock.

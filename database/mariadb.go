@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/go-sql-driver/mysql"
@@ -176,4 +177,19 @@ func stoppedReplication(r row) string {
 		return "not connected to a primary"
 	}
 	return ""
+}
+
+func observeMariaDB(ctx context.Context, s session) (observation, error) {
+	sources, err := s.query(ctx, mariaReplication)
+	if err != nil {
+		return observation{}, err
+	}
+	r, err := one(s.query(ctx, "SELECT @@read_only AS fenced, @@server_id AS server, concat_ws(' ', @@server_id, @@hostname, @@datadir) AS id"))
+	// A promotion by hand may omit RESET SLAVE ALL.
+	replicates := slices.ContainsFunc(sources, func(s row) bool { return s["Slave_IO_Running"] != "No" || s["Slave_SQL_Running"] != "No" })
+	o := observation{Writer: Writer{ID: r["id"]}, writable: !replicates && r["fenced"] == "0", serverID: r["server"]}
+	if len(sources) > 0 && sources[0]["Slave_IO_Running"] == "Yes" {
+		o.sourceID = sources[0]["Master_Server_Id"]
+	}
+	return o, err
 }

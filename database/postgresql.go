@@ -188,3 +188,11 @@ func standbyName(conninfo, cluster string) string {
 	}
 	return strings.Trim(name, "'")
 }
+
+// PostgreSQLWritable is an SQL expression that is true on a primary without a fence.
+const PostgreSQLWritable = `(NOT pg_is_in_recovery() AND (SELECT coalesce(bool_or(datallowconn), true) FROM ` + pgApplications + ` d))`
+
+func observePostgreSQL(ctx context.Context, s session) (observation, error) {
+	r, err := one(s.query(ctx, "SELECT extract(epoch FROM pg_postmaster_start_time()) AS id, "+PostgreSQLWritable+" AS writable"))
+	return observation{Writer: Writer{ID: r["id"]}, writable: r["writable"] == "t"}, err
+}

@@ -25,29 +25,6 @@ type observation struct {
 	slow               bool // the error came late, as it does from a lost site
 }
 
-// PostgreSQLWritable is an SQL expression that is true on a primary without a fence.
-const PostgreSQLWritable = `(NOT pg_is_in_recovery() AND (SELECT coalesce(bool_or(datallowconn), true) FROM ` + pgApplications + ` d))`
-
-func observePostgreSQL(ctx context.Context, s session) (observation, error) {
-	r, err := one(s.query(ctx, "SELECT extract(epoch FROM pg_postmaster_start_time()) AS id, "+PostgreSQLWritable+" AS writable"))
-	return observation{Writer: Writer{ID: r["id"]}, writable: r["writable"] == "t"}, err
-}
-
-func observeMariaDB(ctx context.Context, s session) (observation, error) {
-	sources, err := s.query(ctx, mariaReplication)
-	if err != nil {
-		return observation{}, err
-	}
-	r, err := one(s.query(ctx, "SELECT @@read_only AS fenced, @@server_id AS server, concat_ws(' ', @@server_id, @@hostname, @@datadir) AS id"))
-	// A promotion by hand may omit RESET SLAVE ALL.
-	replicates := slices.ContainsFunc(sources, func(s row) bool { return s["Slave_IO_Running"] != "No" || s["Slave_SQL_Running"] != "No" })
-	o := observation{Writer: Writer{ID: r["id"]}, writable: !replicates && r["fenced"] == "0", serverID: r["server"]}
-	if len(sources) > 0 && sources[0]["Slave_IO_Running"] == "Yes" {
-		o.sourceID = sources[0]["Master_Server_Id"]
-	}
-	return o, err
-}
-
 // observe connects if there is no connection, and closes it after a failure.
 func (s *Server) observe(ctx context.Context) observation {
 	timeout, read := 2*time.Second, observePostgreSQL

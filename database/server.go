@@ -29,6 +29,13 @@ const (
 	Unknown Role = "unknown"
 )
 
+// Position is a place in the transaction log of a database.
+type Position interface {
+	// Covers reports whether a server at this position has everything up to another one.
+	Covers(other Position) bool
+	String() string
+}
+
 // State is the state of a server at one moment.
 type State struct {
 	Role Role

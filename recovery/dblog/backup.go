@@ -2,19 +2,11 @@ package dblog
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"fmt"
 	"io"
-	"net/url"
-	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
-
-	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // BaseBackup is the output of the program that copies a database.
@@ -27,47 +19,6 @@ type BaseBackup struct {
 	Position string
 	End      uint64
 	end      func() (uint64, error) // nil if End is set
-}
-
-// StartBaseBackup starts a base backup. The slot retains the log that it needs.
-func (p *Postgres) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
-	s := &stream{Postgres: p}
-	defer s.close()
-	if err := s.connect(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.check(ctx); err != nil {
-		return nil, err
-	}
-	system, err := pglogrepl.IdentifySystem(ctx, s.replication)
-	if err == nil {
-		err = s.createSlot(ctx)
-	}
-	if err != nil {
-		return nil, err
-	}
-	name, err := systemName(system)
-	if err != nil {
-		return nil, err
-	}
-	dsn, password, err := withoutPassword(p.DSN)
-	if err != nil {
-		return nil, err
-	}
-	b := &BaseBackup{
-		Position: position(walStream(name, system.Timeline), uint64(system.XLogPos)&^(Segment-1)),
-		end:      func() (uint64, error) { return p.flushed(ctx) },
-	}
-	b.cmd = exec.CommandContext(ctx, "pg_basebackup", "--dbname", dsn, "--format", "tar", "--wal-method", "none", "--pgdata", "-", "--checkpoint", "fast", "--no-password")
-	b.cmd.Env = append(os.Environ(), "PGPASSWORD="+password) // other users can read arguments
-	b.cmd.Stderr = &b.errors
-	if b.Reader, err = b.cmd.StdoutPipe(); err != nil {
-		return nil, err
-	}
-	if err := b.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("pg_basebackup: %w", err)
-	}
-	return b, nil
 }
 
 // Read returns io.EOF only if the program has succeeded. Otherwise a truncated backup would look complete.
@@ -87,16 +38,6 @@ func (b *BaseBackup) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// flushed returns the end of the log on the server.
-func (p *Postgres) flushed(ctx context.Context) (uint64, error) {
-	s := &stream{Postgres: p}
-	defer s.close()
-	if err := s.connectSQL(ctx); err != nil {
-		return 0, err
-	}
-	return s.position(ctx, "SELECT pg_current_wal_flush_lsn()")
-}
-
 // Close ends the program if it still runs.
 func (b *BaseBackup) Close() error {
 	if b.cmd.ProcessState == nil {
@@ -104,35 +45,4 @@ func (b *BaseBackup) Close() error {
 		_ = b.cmd.Wait()
 	}
 	return nil
-}
-
-var passwordSetting = regexp.MustCompile(`(^|\s)password\s*=\s*('(?:[^'\\]|\\.)*'|\S+)`)
-
-func withoutPassword(dsn string) (rest, password string, err error) {
-	cfg, err := pgconn.ParseConfig(dsn)
-	if err != nil {
-		return "", "", err
-	}
-	if u, err := url.Parse(dsn); err == nil && u.User != nil {
-		u.User = url.User(u.User.Username())
-		return u.String(), cfg.Password, nil
-	}
-	return passwordSetting.ReplaceAllString(dsn, ""), cfg.Password, nil
-}
-
-// createSlot creates the slot if there is none, or if the server has invalidated it because of max_slot_wal_keep_size.
-func (s *stream) createSlot(ctx context.Context) error {
-	const duplicate = "42710"
-	invalid, err := s.value(ctx, "SELECT count(*) FROM pg_replication_slots WHERE restart_lsn IS NULL AND slot_name = '"+s.Slot+"'")
-	if err == nil && invalid != "0" {
-		err = s.drop(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	_, err = pglogrepl.CreateReplicationSlot(ctx, s.replication, s.Slot, "", pglogrepl.CreateReplicationSlotOptions{Mode: pglogrepl.PhysicalReplication, SnapshotAction: "RESERVE_WAL"})
-	if known := new(pgconn.PgError); errors.As(err, &known) && known.Code == duplicate {
-		err = nil
-	}
-	return err
 }

@@ -9,16 +9,6 @@ import (
 	"github.com/scloudstack/pharos/database"
 )
 
-// Slot is the state of a replication slot, which retains the log on the server until it is stored.
-type Slot struct {
-	Retained uint64 `json:"retained_bytes"`
-	Limit    uint64 `json:"limit_bytes"`
-	// Unlimited reports that the server itself has no limit: max_slot_wal_keep_size is -1.
-	Unlimited bool `json:"unlimited,omitempty"`
-	// Dropped is the time at which the limit was reached, or zero.
-	Dropped time.Time `json:"dropped,omitzero"`
-}
-
 // Check updates the state of a slot, and drops it at the limit: a backup must never fill the disk of a database. It also
 // drops the slots of former primaries. It needs neither the store nor a lease.
 func (s *Slot) Check(ctx context.Context, dsns []string, name string) error {

@@ -15,29 +15,11 @@ import (
 // Segment is the size of a WAL segment file.
 const Segment = 16 << 20
 
-const (
-	interval = time.Second // between two pieces
-	largest  = 8 << 20     // bytes of a piece
-	replies  = 10 * time.Second
-)
-
-// ErrGap is the error of a log of which the server has deleted a part that is not stored. A new base backup is needed.
-var ErrGap = errors.New("the server has deleted a part of its log that was not stored")
-
 // Postgres streams the WAL of a PostgreSQL server.
 type Postgres struct {
 	DSN  string // of a user with the attribute REPLICATION
 	Slot string
 	Destination
-}
-
-// Destination is the store of a log.
-type Destination struct {
-	Log Log
-	// AfterGap starts with the log that the server has now, because a new base backup will follow.
-	AfterGap bool
-	// Complete receives times before which all commits are in the store.
-	Complete func(time.Time)
 }
 
 // stream is one connection.

@@ -2,16 +2,12 @@ package dblog
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
 )
-
-// ErrSynchronous is the error of a server whose commits would wait for the store.
-var ErrSynchronous = errors.New("commits would wait for the store")
 
 // check returns an error if base backups or restores of the server would fail, or if its commits would wait for the store.
 func (s *stream) check(ctx context.Context) error {

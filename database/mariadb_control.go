@@ -165,9 +165,6 @@ func (c mariaControl) open(ctx context.Context) error {
 // default, it waits 5 s if that is unreachable.
 const mariaQuickStop = "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1;"
 
-// connectTimeout is the time in which a replica usually connects to its primary.
-const connectTimeout = 2 * time.Second
-
 func (c mariaControl) follow(ctx context.Context, primary string) error {
 	sources, err := c.query(ctx, mariaReplication)
 	if err != nil {
