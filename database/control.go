@@ -74,31 +74,16 @@ type controller interface {
 // Connect opens a session with the address and credentials in a file. After LockExpiry without a command,
 // the server closes it: call Ping every few seconds.
 func Connect(ctx context.Context, engine Engine, adminDSNFile string) (*Control, error) {
-	dsn, err := ReadDSN(adminDSNFile)
+	dsn, err := engine.readDSN(adminDSNFile)
 	if err != nil {
 		return nil, err
 	}
-	control := controlPostgreSQL
-	if engine == MariaDB {
-		control = controlMariaDB
-	}
-	server, err := control(ctx, dsn)
+	server, err := engine.protocol.control(ctx, dsn)
 	if err != nil {
 		return nil, connectError(ctx, err)
 	}
 	return &Control{server: server, close: server.close}, nil
 }
-
-// RepointsFirst reports whether the other replicas must follow the new primary before its promotion.
-// Otherwise, they follow it afterwards.
-func (e Engine) RepointsFirst() bool { return e == PostgreSQL }
-
-// AppliesOnPromotion reports whether a promotion first applies everything that the replica has
-// received. The end of the received log can be an incomplete record, which is never applied.
-func (e Engine) AppliesOnPromotion() bool { return e == PostgreSQL }
-
-// PromotesLate reports whether a promotion that has failed or was interrupted can still happen later.
-func (e Engine) PromotesLate() bool { return e == PostgreSQL }
 
 // Address returns the host and port at which the other members reach this server.
 func (c *Control) Address() string { return c.server.address() }
@@ -155,7 +140,7 @@ func (c *Control) Follow(ctx context.Context, primary string) error {
 	return c.change(func() error { return c.server.follow(ctx, primary) })
 }
 
-// Promote makes a replica the primary. If the former primary was fenced, so is the new one, until Open.
+// Promote makes a replica the primary. If the former primary was fenced, so is the new primary, until Open.
 // After ErrPending, repeat it until Inspect finds a primary.
 func (c *Control) Promote(ctx context.Context) error {
 	return c.change(func() error { return c.server.promote(ctx) })

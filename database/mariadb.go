@@ -15,6 +15,14 @@ import (
 	"github.com/go-sql-driver/mysql"
 )
 
+// MariaDB is MariaDB 10.11 or newer, with replication by global transaction IDs.
+var MariaDB = Engine{
+	Name:             "mariadb",
+	Title:            "MariaDB",
+	RestoresToServer: true,
+	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB},
+}
+
 // mariaSession is a connection to MariaDB.
 type mariaSession struct{ conn driver.Conn }
 
@@ -179,15 +187,15 @@ func stoppedReplication(r row) string {
 	return ""
 }
 
-func observeMariaDB(ctx context.Context, s session) (observation, error) {
+func observeMariaDB(ctx context.Context, s session) (Observed, error) {
 	sources, err := s.query(ctx, mariaReplication)
 	if err != nil {
-		return observation{}, err
+		return Observed{}, err
 	}
 	r, err := one(s.query(ctx, "SELECT @@read_only AS fenced, @@server_id AS server, concat_ws(' ', @@server_id, @@hostname, @@datadir) AS id"))
 	// A promotion by hand may omit RESET SLAVE ALL.
 	replicates := slices.ContainsFunc(sources, func(s row) bool { return s["Slave_IO_Running"] != "No" || s["Slave_SQL_Running"] != "No" })
-	o := observation{Writer: Writer{ID: r["id"]}, writable: !replicates && r["fenced"] == "0", serverID: r["server"]}
+	o := Observed{ID: r["id"], Primary: !replicates && r["fenced"] == "0", serverID: r["server"]}
 	if len(sources) > 0 && sources[0]["Slave_IO_Running"] == "Yes" {
 		o.sourceID = sources[0]["Master_Server_Id"]
 	}

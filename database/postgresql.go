@@ -11,6 +11,17 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
+// PostgreSQL is PostgreSQL 15 or newer, with streaming replication.
+var PostgreSQL = Engine{
+	Name:               "postgresql",
+	Title:              "PostgreSQL",
+	RepointsFirst:      true,
+	AppliesOnPromotion: true,
+	PromotesLate:       true,
+	SyncBlocksWrites:   true,
+	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL},
+}
+
 // pgSession is a connection to PostgreSQL.
 type pgSession struct {
 	conn *pgconn.PgConn
@@ -124,7 +135,7 @@ func readPostgreSQL(ctx context.Context, s session) (State, error) {
 	if err != nil {
 		return State{}, err
 	}
-	state := State{Role: Primary, Required: required, Waiting: required > 0}
+	state := State{Role: Primary, Required: required}
 	if state.Written, err = walPosition(uint32(timeline), r["written"]); err != nil {
 		return State{}, err
 	}
@@ -192,7 +203,7 @@ func standbyName(conninfo, cluster string) string {
 // PostgreSQLWritable is an SQL expression that is true on a primary without a fence.
 const PostgreSQLWritable = `(NOT pg_is_in_recovery() AND (SELECT coalesce(bool_or(datallowconn), true) FROM ` + pgApplications + ` d))`
 
-func observePostgreSQL(ctx context.Context, s session) (observation, error) {
+func observePostgreSQL(ctx context.Context, s session) (Observed, error) {
 	r, err := one(s.query(ctx, "SELECT extract(epoch FROM pg_postmaster_start_time()) AS id, "+PostgreSQLWritable+" AS writable"))
-	return observation{Writer: Writer{ID: r["id"]}, writable: r["writable"] == "t"}, err
+	return Observed{ID: r["id"], Primary: r["writable"] == "t"}, err
 }

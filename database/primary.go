@@ -1,143 +1,89 @@
 package database
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 )
 
-// Writer is the server of a database that accepts writes.
-type Writer struct {
-	DSNFile string
-	ID      string // differs between servers. Several DSNs can lead to the same server
-}
+// Observed is a member of a database at one moment, as far as it matters for the choice of the primary.
+type Observed struct {
+	Name string // in errors: the site or the DSN file of the member
+	Err  error  // nil if the member has answered; otherwise the fields below are ignored
+	// Primary reports whether the server does not replicate. A caller that needs a server for writes
+	// leaves it false while the server is read-only or fenced.
+	Primary bool
+	// ID is the same for members that lead to the same server; "" if the server is not identified.
+	ID string
 
-// observation is the answer of one member to the question whether it accepts writes.
-type observation struct {
-	Writer
-	writable bool // it does not replicate, and is neither read-only nor fenced
-	// serverID and sourceID are the server_id of a MariaDB server, and that of the server from which it receives changes.
+	// serverID identifies the server in replication, and sourceID the server from which it receives
+	// changes. They are "" if the engine does not report them.
 	serverID, sourceID string
-	err                error
-	slow               bool // the error came late, as it does from a lost site
 }
 
-// observe connects if there is no connection, and closes it after a failure.
-func (s *Server) observe(ctx context.Context) observation {
-	timeout, read := 2*time.Second, observePostgreSQL
-	if s.session == nil {
-		timeout = 5 * time.Second
-	}
-	if s.engine == MariaDB {
-		read = observeMariaDB
-	}
-	start := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	var o observation
-	var err error
-	if s.session == nil {
-		err = s.connect(ctx)
-	}
-	if err == nil {
-		o, err = read(ctx, s.session)
-	}
-	if err != nil {
-		s.Close()
-		o = observation{err: withoutTimeout(ctx, err), slow: time.Since(start) > time.Second}
-	}
-	o.DSNFile = s.dsnFile
-	return o
+// NoPrimaryError is the error of CurrentPrimary if none of the members that have answered is a primary.
+type NoPrimaryError struct {
+	Failed []Observed // members that have not answered
 }
 
-// onlyWriter returns the member that accepts writes. It returns an error if there is none, or if there may be another one.
-func onlyWriter(all []observation) (Writer, error) {
-	var writers []Writer
-	var failures []string
-	for _, o := range all {
+func (e *NoPrimaryError) Error() string {
+	if len(e.Failed) == 0 {
+		return "no member accepts writes: all are replicas, read-only or fenced"
+	}
+	return "no reachable member accepts writes: " + failures(e.Failed)
+}
+
+// AmbiguousError is the error of CurrentPrimary if there are several primaries, or if there may be.
+type AmbiguousError struct {
+	Primaries []string // names, in the order of the members
+	// Replica names a member that follows none of the members that have answered; "" if there are several Primaries.
+	Replica string
+	Failed  []Observed // members that have not answered
+}
+
+func (e *AmbiguousError) Error() string {
+	if e.Replica != "" {
+		return fmt.Sprintf("the server of %s accepts writes, but that of %s replicates from an unreachable server: %s", e.Primaries[0], e.Replica, failures(e.Failed))
+	}
+	return fmt.Sprintf("the servers of %s and %s both accept writes: make the former primary read-only, or stop it", e.Primaries[0], e.Primaries[1])
+}
+
+func failures(failed []Observed) string {
+	var texts []string
+	for _, o := range failed {
+		texts = append(texts, o.Name+": "+o.Err.Error())
+	}
+	return strings.Join(texts, "; ")
+}
+
+// CurrentPrimary returns the only primary among the members of a database. It never guesses: the error
+// is a *NoPrimaryError or an *AmbiguousError. A member that has not answered does not count as a
+// primary, unless a replica may be following it.
+func CurrentPrimary(members []Observed) (Observed, error) {
+	var primaries, failed []Observed
+	var names []string
+	for _, o := range members {
 		switch {
-		case o.err != nil:
-			failures = append(failures, o.DSNFile+": "+o.err.Error())
-		case o.writable && !slices.ContainsFunc(writers, func(w Writer) bool { return w.ID == o.ID }):
-			writers = append(writers, o.Writer)
+		case o.Err != nil:
+			failed = append(failed, o)
+		case o.Primary && !slices.ContainsFunc(primaries, o.SameServer):
+			primaries, names = append(primaries, o), append(names, o.Name)
 		}
 	}
 	switch {
-	case len(writers) > 1:
-		return Writer{}, fmt.Errorf("the servers of %s and %s both accept writes: make the former primary read-only, or stop it", writers[0].DSNFile, writers[1].DSNFile)
-	case len(writers) == 0 && len(failures) > 0:
-		return Writer{}, errors.New("no reachable member accepts writes: " + strings.Join(failures, "; "))
-	case len(writers) == 0:
-		return Writer{}, errors.New("no member accepts writes: all are replicas, read-only or fenced")
+	case len(primaries) == 0:
+		return Observed{}, &NoPrimaryError{failed}
+	case len(primaries) > 1:
+		return Observed{}, &AmbiguousError{Primaries: names, Failed: failed}
 	}
-	for _, replica := range all {
-		isSource := func(o observation) bool { return o.serverID == replica.sourceID }
-		if len(failures) > 0 && replica.sourceID != "" && !slices.ContainsFunc(all, isSource) {
-			return Writer{}, fmt.Errorf("the server of %s accepts writes, but that of %s replicates from an unreachable server: %s", writers[0].DSNFile, replica.DSNFile, strings.Join(failures, "; "))
+	for _, replica := range members {
+		isSource := func(o Observed) bool { return o.serverID == replica.sourceID }
+		if len(failed) > 0 && replica.sourceID != "" && !slices.ContainsFunc(members, isSource) {
+			return Observed{}, &AmbiguousError{names, replica.Name, failed}
 		}
 	}
-	return writers[0], nil
+	return primaries[0], nil
 }
 
-// Members has a connection to each server of a database. Its methods must not be called concurrently.
-type Members struct {
-	all  []*member
-	stop context.CancelFunc
-	ctx  context.Context // of all queries, which can outlast a call of Writer
-}
-
-// member is a server with its last observation.
-type member struct {
-	server  *Server
-	pending chan observation // gets the result of the running query; nil if there is none
-	last    observation
-}
-
-// NewMembers returns the servers whose addresses and credentials are in these files. They are usable until ctx ends.
-func NewMembers(ctx context.Context, engine Engine, dsnFiles []string) *Members {
-	m := &Members{}
-	m.ctx, m.stop = context.WithCancel(ctx)
-	for _, file := range dsnFiles {
-		m.all = append(m.all, &member{server: NewServer(engine, file)})
-	}
-	return m
-}
-
-// Writer asks all members, and returns the only one that accepts writes. It never guesses: if that is ambiguous, it returns
-// an error. It waits only once for a member at a lost site, and then asks it in the background until it answers.
-func (m *Members) Writer() (Writer, error) {
-	for _, s := range m.all {
-		if len(s.pending) > 0 {
-			s.wait()
-		}
-		if s.pending == nil {
-			result := make(chan observation, 1)
-			s.pending = result
-			go func() { result <- s.server.observe(m.ctx) }()
-		}
-	}
-	var all []observation
-	for _, s := range m.all {
-		if !s.last.slow {
-			s.wait()
-		}
-		all = append(all, s.last)
-	}
-	return onlyWriter(all)
-}
-
-func (s *member) wait() { s.last, s.pending = <-s.pending, nil }
-
-// Close closes all connections.
-func (m *Members) Close() {
-	m.stop()
-	for _, s := range m.all {
-		if s.pending != nil {
-			s.wait()
-		}
-		s.server.Close()
-	}
-}
+// SameServer reports whether two members are known to lead to the same server.
+func (o Observed) SameServer(other Observed) bool { return o.ID != "" && o.ID == other.ID }

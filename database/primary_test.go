@@ -2,35 +2,40 @@ package database
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 )
 
-func TestOnlyWriter(t *testing.T) {
-	primary := func(name string) observation {
-		return observation{Writer: Writer{name + ".dsn", name}, writable: true, serverID: name}
+func TestCurrentPrimary(t *testing.T) {
+	primary := func(name string) Observed {
+		return Observed{Name: name + ".dsn", ID: name, Primary: true, serverID: name}
 	}
-	replica := func(name, source string) observation {
-		return observation{Writer: Writer{name + ".dsn", name}, serverID: name, sourceID: source}
+	replica := func(name, source string) Observed {
+		return Observed{Name: name + ".dsn", ID: name, serverID: name, sourceID: source}
 	}
-	fenced, lost := replica("a", ""), observation{Writer: Writer{DSNFile: "b.dsn"}, err: errors.New("no response in time")}
+	fenced, lost := replica("a", ""), Observed{Name: "b.dsn", Err: errors.New("no response in time")}
+	const none, ambiguous = "*database.NoPrimaryError: ", "*database.AmbiguousError: "
 	for name, c := range map[string]struct {
-		members []observation
-		want    string // the file of the writer, or the beginning of the error
+		members []Observed
+		want    string // the name of the primary, or the type and the beginning of the error
 	}{
-		"former primary first":      {[]observation{fenced, primary("b")}, "b.dsn"},
-		"two DSNs of one server":    {[]observation{primary("a"), primary("a")}, "a.dsn"},
-		"lost replica":              {[]observation{primary("a"), lost, replica("c", "a")}, "a.dsn"},
-		"relay that is no member":   {[]observation{primary("a"), replica("c", "relay")}, "a.dsn"},
-		"two primaries":             {[]observation{primary("a"), primary("b")}, "the servers of a.dsn and b.dsn both accept writes"},
-		"fence":                     {[]observation{fenced, replica("b", "a")}, "no member accepts writes"},
-		"fence and a lost member":   {[]observation{fenced, lost}, "no reachable member accepts writes: b.dsn: no response"},
-		"replica of a lost primary": {[]observation{primary("a"), lost, replica("c", "b")}, "the server of a.dsn accepts writes, but that of c.dsn"},
+		"former primary first":      {[]Observed{fenced, primary("b")}, "b.dsn"},
+		"two DSNs of one server":    {[]Observed{primary("a"), primary("a")}, "a.dsn"},
+		"lost replica":              {[]Observed{primary("a"), lost, replica("c", "a")}, "a.dsn"},
+		"relay that is no member":   {[]Observed{primary("a"), replica("c", "relay")}, "a.dsn"},
+		"lost former primary":       {[]Observed{{Name: "a", Primary: true, Err: lost.Err}, {Name: "b", Primary: true}}, "b"},
+		"two primaries":             {[]Observed{primary("a"), primary("b")}, ambiguous + "the servers of a.dsn and b.dsn both accept writes"},
+		"two primaries without IDs": {[]Observed{{Name: "a", Primary: true}, {Name: "b", Primary: true}}, ambiguous + "the servers of a and b both"},
+		"replica of a lost primary": {[]Observed{primary("a"), lost, replica("c", "b")}, ambiguous + "the server of a.dsn accepts writes, but that of c.dsn"},
+		"fence":                     {[]Observed{fenced, replica("b", "a")}, none + "no member accepts writes"},
+		"fence and a lost member":   {[]Observed{fenced, lost}, none + "no reachable member accepts writes: b.dsn: no response"},
+		"no members":                {nil, none},
 	} {
-		w, err := onlyWriter(c.members)
-		got := w.DSNFile
+		p, err := CurrentPrimary(c.members)
+		got := p.Name
 		if err != nil {
-			got = err.Error()
+			got = fmt.Sprintf("%T: %v", err, err)
 		}
 		if !strings.HasPrefix(got, c.want) {
 			t.Errorf("%s: found %q, want %q", name, got, c.want)

@@ -10,15 +10,6 @@ import (
 	"github.com/scloudstack/pharos/internal/bounded"
 )
 
-// Engine is the product that a database runs on.
-type Engine string
-
-// The supported engines.
-const (
-	PostgreSQL Engine = "postgresql"
-	MariaDB    Engine = "mariadb"
-)
-
 // Role is the part that a server has in replication.
 type Role string
 
@@ -31,7 +22,7 @@ const (
 
 // Position is a place in the transaction log of a database.
 type Position interface {
-	// Covers reports whether a server at this position has everything up to another one.
+	// Covers reports whether a server at this position has everything up to the other position.
 	Covers(other Position) bool
 	String() string
 }
@@ -44,16 +35,17 @@ type State struct {
 	Written Position
 	// Required is the number of replicas for which a primary is configured to wait before it confirms a commit.
 	Required int
-	// Waiting reports whether the primary really waits. MariaDB stops after a timeout, without an error.
+	// Waiting reports whether a primary that lists no Standbys really waits for a replica that Confirms.
+	// That is semi-synchronous replication, which ends after a timeout, without an error.
 	Waiting bool
-	// Standbys are the replicas that are connected to a primary. Only PostgreSQL lists them.
+	// Standbys are the replicas that are connected to a primary, if its engine lists them.
 	Standbys []Standby
 
 	// Received and Applied are the positions of a replica.
 	Received, Applied Position
-	// Name identifies a replica among the Standbys of its primary. Only PostgreSQL has it.
+	// Name identifies a replica among the Standbys of its primary; "" if there are none.
 	Name string
-	// Confirms reports whether a replica of MariaDB confirms that it has received a transaction.
+	// Confirms reports whether a semi-synchronous replica confirms that it has received a transaction.
 	Confirms bool
 	// Stopped is the reason why a replica does not receive or apply changes; empty if it does both.
 	Stopped string
@@ -122,11 +114,7 @@ func (s *Server) Read(ctx context.Context) (State, error) {
 			return State{}, err
 		}
 	}
-	read := readPostgreSQL
-	if s.engine == MariaDB {
-		read = readMariaDB
-	}
-	state, err := read(ctx, s.session)
+	state, err := s.engine.protocol.read(ctx, s.session)
 	if err == nil {
 		return state, nil
 	}
@@ -140,15 +128,11 @@ func (s *Server) Read(ctx context.Context) (State, error) {
 
 // connect reads the DSN file each time, so that a new password needs no reload.
 func (s *Server) connect(ctx context.Context) error {
-	dsn, err := ReadDSN(s.dsnFile)
+	dsn, err := s.engine.readDSN(s.dsnFile)
 	if err != nil {
 		return err
 	}
-	open := openPostgreSQL
-	if s.engine == MariaDB {
-		open = openMariaDB
-	}
-	next, err := open(ctx, dsn)
+	next, err := s.engine.protocol.open(ctx, dsn)
 	if err != nil {
 		return connectError(ctx, err)
 	}
@@ -181,7 +165,7 @@ func withoutTimeout(ctx context.Context, err error) error {
 	return err
 }
 
-// Close closes the connection. The next Read opens another one.
+// Close closes the connection. The next Read opens a new connection.
 func (s *Server) Close() {
 	if s.session != nil {
 		s.session.close()

@@ -28,7 +28,7 @@ var mayImport = map[string][]string{
 	"zones":                 {"policy"},
 	"probe":                 {"policy", "internal/bounded"},
 	"probe/link":            {},
-	"database":              {"internal/bounded"},
+	"database":              {"policy", "internal/bounded"},
 	"probe/lag":             {"database"},
 	"cluster":               {"policy", "internal/bounded"},
 	"dnsserver":             {"policy", "zones"},

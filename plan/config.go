@@ -43,21 +43,12 @@ type Hook struct {
 	Timeout time.Duration // for each call
 }
 
-// Database is a replicated database with one server at each site.
-type Database struct {
-	Name    string
-	Engine  database.Engine
-	Members []Member // in the order of their sites' names
-	Rebuild []string // program that turns a former primary into a replica; nil if there is none
-	// Synchronous makes a primary wait for a replica in the same metro.
-	Synchronous bool
-}
-
-// Member is the server of a database at one site.
-type Member struct {
-	Site    policy.SiteID
-	DSNFile string // with the administrator's credentials
-}
+type (
+	// Database is a database that a plan moves. Its members are in the order of their sites' names.
+	Database = database.Config
+	// Member is the server of a database at one site.
+	Member = database.Member
+)
 
 // find returns the plan with this name, or nil.
 func (c Config) find(name string) *Plan {

@@ -111,7 +111,7 @@ func (r *Runner) removeReplaced(ctx context.Context, p Primary, remove func(poli
 func (r *Runner) fenceReplaced(ctx context.Context, m *member, p Primary) {
 	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
 	defer cancel()
-	control, err := database.Connect(ctx, m.database.Engine, m.DSNFile)
+	control, err := database.Connect(ctx, m.database.Engine, m.AdminDSNFile)
 	if err != nil {
 		return // the next inspection reports it
 	}

@@ -158,7 +158,7 @@ func (a *members) connect(ctx context.Context, m *member) {
 		go func() {
 			defer close(d.done)
 			defer stop()
-			d.control, d.err = database.Connect(limited, m.database.Engine, m.DSNFile)
+			d.control, d.err = database.Connect(limited, m.database.Engine, m.AdminDSNFile)
 		}()
 	}
 	if m.err != nil {

@@ -137,7 +137,7 @@ func (x *execution) blockWrites(ctx context.Context) error {
 // pending reports whether a member can become a primary at any time, because another run has started to
 // promote it.
 func (m *member) pending(all records) bool {
-	return m.database.Engine.PromotesLate() && m.state.Role == database.Replica && all.promoting(m.database.Name, m.Site)
+	return m.database.Engine.PromotesLate && m.state.Role == database.Replica && all.promoting(m.database.Name, m.Site)
 }
 
 // revert opens the former primary again, unless a promotion has started.

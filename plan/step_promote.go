@@ -86,7 +86,7 @@ func (s promoteStep) promote(ctx context.Context, db *Database) error {
 	if _, reason := (syncStep{s.execution}).behind(there, others); reason != "" {
 		return errors.New(reason)
 	}
-	if db.Engine.RepointsFirst() && there.state.Role == database.Replica {
+	if db.Engine.RepointsFirst && there.state.Role == database.Replica {
 		for _, m := range others {
 			if m.err == nil && m.state.Role == database.Replica {
 				if err := m.control.Follow(ctx, there.control.Address()); err != nil {

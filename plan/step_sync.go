@@ -59,7 +59,7 @@ func (s syncStep) behind(there *member, others []*member) (database.Position, st
 		return there.state.Written, ""
 	}
 	goal := there.state.Received
-	if !s.run.Planned() && there.database.Engine.AppliesOnPromotion() {
+	if !s.run.Planned() && there.database.Engine.AppliesOnPromotion {
 		return goal, ""
 	}
 	if s.run.Planned() {

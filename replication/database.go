@@ -109,12 +109,12 @@ func (r *run) baseBackup(ctx context.Context, points *recovery.Repository) (reco
 	}
 	db := r.dataset.database()
 	members := database.NewMembers(ctx, db.Engine, db.DSNFiles)
-	primary, err := members.Writer()
+	primary, err := database.CurrentPrimary(members.Observe())
 	members.Close()
 	if err != nil {
 		return recovery.Point{}, fmt.Errorf("database %s: %w", db.Name, err)
 	}
-	server, err := r.dataset.server(primary.DSNFile, r.target, r.spoolDir, dblog.Destination{Log: log})
+	server, err := r.dataset.server(primary.Name, r.target, r.spoolDir, dblog.Destination{Log: log})
 	if err != nil {
 		return recovery.Point{}, err
 	}

@@ -15,7 +15,7 @@ const primaryInterval = 1500 * time.Millisecond
 
 // logStream stores the log of one server.
 type logStream struct {
-	primary database.Writer
+	primary database.Observed
 	stored  chan time.Time // all commits of the server before these times are in the store
 	stop    func()         // returns when the stream has ended
 }
@@ -31,13 +31,13 @@ func (j *job) followPrimary(ctx context.Context, target Place) {
 	stream := logStream{stop: func() {}}
 	defer func() { stream.stop() }()
 	for stored := (time.Time{}); ; {
-		primary, err := members.Writer()
+		primary, err := database.CurrentPrimary(members.Observe())
 		if ctx.Err() != nil {
 			return
 		}
-		if err == nil && primary != stream.primary {
+		if err == nil && (primary.Name != stream.primary.Name || !primary.SameServer(stream.primary)) {
 			stream.stop()
-			if stream.primary != (database.Writer{}) {
+			if stream.primary.Name != "" {
 				j.restartBaseBackup()
 			}
 			stream, stored = j.startStream(ctx, target, primary), time.Time{}
@@ -84,13 +84,13 @@ func (j *job) restartBaseBackup() {
 	}
 }
 
-func (j *job) startStream(ctx context.Context, target Place, primary database.Writer) logStream {
-	j.log.Info("storing the log of the primary", "dsn_file", primary.DSNFile)
+func (j *job) startStream(ctx context.Context, target Place, primary database.Observed) logStream {
+	j.log.Info("storing the log of the primary", "dsn_file", primary.Name)
 	ctx, cancel := context.WithCancel(ctx)
 	stored, ended := make(chan time.Time, 1), make(chan struct{})
 	go func() {
 		defer close(ended)
-		j.streamLog(ctx, target, primary.DSNFile, func(t time.Time) {
+		j.streamLog(ctx, target, primary.Name, func(t time.Time) {
 			select {
 			case <-stored: // a search takes long: replace the former time
 			default:

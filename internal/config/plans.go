@@ -129,7 +129,7 @@ func (r *settingsReader) planDatabase(n *yamlNode, p *plan.Plan, name string) {
 	if slices.ContainsFunc(p.Databases, func(d plan.Database) bool { return d.Name == name }) {
 		return
 	}
-	d, there := r.controlled[name]
+	d, there := r.findDatabase(name)
 	if !there {
 		r.errorf(n.get("services"), "need the database %s: add it to the section databases, with admin_dsn_file for each member", name)
 		return
@@ -137,11 +137,11 @@ func (r *settingsReader) planDatabase(n *yamlNode, p *plan.Plan, name string) {
 	for _, site := range append(slices.Clone(p.From), p.To) {
 		if i := slices.IndexFunc(d.Members, func(m plan.Member) bool { return m.Site == site }); i < 0 {
 			r.errorf(n, "the database %s has no member at %s", name, site)
-		} else if d.Members[i].DSNFile == "" {
+		} else if d.Members[i].AdminDSNFile == "" {
 			r.errorf(n, "databases.%s.members: admin_dsn_file of %s is missing", name, site)
 		}
 	}
-	slices.SortFunc(d.Members, func(a, b plan.Member) int { return cmp.Compare(a.Site, b.Site) })
+	d.Members = slices.SortedFunc(slices.Values(d.Members), func(a, b plan.Member) int { return cmp.Compare(a.Site, b.Site) })
 	p.Databases = append(p.Databases, d)
 }
 

@@ -46,13 +46,15 @@ func (r *settingsReader) origin(n *yamlNode, d *replication.Dataset) {
 func (r *settingsReader) backupSource(n *yamlNode) *replication.Database {
 	d := &replication.Database{SlotLimit: defaultSlotLimit}
 	r.databaseRef(&d.Name)(n)
-	if d.DSNFiles = r.backupDSNs[d.Name]; d.Name != "" && len(d.DSNFiles) == 0 {
-		r.errorf(n, "needs databases.%s.members.backup_dsn_file: see docs/recovery.md", d.Name)
-	}
-	for _, o := range r.s.Databases.Databases {
-		if o.Name == d.Name {
-			d.Engine = o.Engine
+	configured, _ := r.findDatabase(d.Name)
+	d.Engine = configured.Engine
+	for _, m := range configured.Members {
+		if m.BackupDSNFile != "" {
+			d.DSNFiles = append(d.DSNFiles, m.BackupDSNFile)
 		}
+	}
+	if d.Name != "" && len(d.DSNFiles) == 0 {
+		r.errorf(n, "needs databases.%s.members.backup_dsn_file: see docs/recovery.md", d.Name)
 	}
 	return d
 }

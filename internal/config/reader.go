@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/alert"
-	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/link"
@@ -39,8 +38,6 @@ type settingsReader struct {
 	addressChecks    map[netip.Addr][]*check // checks of the services with an endpoint address
 	storeNames       []string
 	keyFile          string                        // encryption.key_file
-	backupDSNs       map[string][]string           // by database: members.backup_dsn_file
-	controlled       map[string]plan.Database      // databases with the settings for plans
 	needed           map[policy.ServiceID][]string // names of databases
 }
 
@@ -52,8 +49,6 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.addressChecks = make(map[netip.Addr][]*check)
 	r.serviceNodes = make(map[string]*yamlNode)
 	r.zoneSet = make(map[string]bool)
-	r.backupDSNs = make(map[string][]string)
-	r.controlled = make(map[string]plan.Database)
 	r.needed = make(map[policy.ServiceID][]string)
 	r.s.Replication.Stores = make(map[string]replication.Settings)
 	r.s.Cluster = Cluster{Port: defaultClusterPort, StampPort: link.DefaultPort}

@@ -86,7 +86,7 @@ const (
 	// problemPause is the time without a problem of a replica after which the problem has ended. After a shorter pause, it
 	// continues: each new start would send a notification and end an acknowledgment.
 	problemPause = time.Minute
-	// stoppedAlarmAfter is longer than the default pause of MariaDB between two attempts to connect, which is 60 s.
+	// stoppedAlarmAfter is longer than the default pause of a replica between two attempts to connect, which is up to 60 s.
 	stoppedAlarmAfter = 2 * time.Minute
 )
 
@@ -127,7 +127,7 @@ func (w *databaseWatch) alarms(ctx context.Context, all []lag.Status, now time.T
 			missed := w.missed(s, m, now)
 			late := rpo > 0 && !m.Known() && !m.Since.IsZero() && now.Sub(m.Since) > rpo
 			switch {
-			case !m.Unconfirmed.IsZero() && s.Engine == database.PostgreSQL:
+			case !m.Unconfirmed.IsZero() && s.SyncBlocksWrites:
 				add(policy.AlarmNotSynchronous, "sync", m.Unconfirmed, "too few synchronous replicas confirm the commits of "+m.Site, ", ", "so its writes hang")
 			case !m.Unconfirmed.IsZero():
 				add(policy.AlarmNotSynchronous, "sync", m.Unconfirmed, "replication from "+m.Site+" fell back to asynchronous", ", ", "so a failover can lose confirmed commits")

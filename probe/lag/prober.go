@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"reflect"
 	"sync"
 	"time"
 
@@ -22,18 +21,7 @@ const (
 )
 
 // Config has the databases of all sites.
-type Config struct{ Databases []Database }
-
-// Database is a database with a server in several sites.
-type Database struct {
-	Name    string
-	Engine  database.Engine
-	RPO     time.Duration // 0 if there is none
-	Members []Server
-}
-
-// Server is the server of a database in one site.
-type Server struct{ Site, DSNFile string }
+type Config struct{ Databases []database.Config }
 
 // Prober measures the databases whose DSN files exist on this node.
 type Prober struct {
@@ -52,7 +40,7 @@ func New(cfg Config, log *slog.Logger) *Prober {
 	return p
 }
 
-// Reconfigure replaces the databases. Those that did not change keep their measurements.
+// Reconfigure replaces the databases. Those with the same servers keep their measurements.
 func (p *Prober) Reconfigure(cfg Config) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -60,8 +48,8 @@ func (p *Prober) Reconfigure(cfg Config) {
 	for i, d := range cfg.Databases {
 		next[i] = newTracker(d, time.Now())
 		for _, old := range p.trackers {
-			if reflect.DeepEqual(old.Database, d) {
-				next[i] = old
+			if old.measures(d) {
+				old.Config, next[i] = d, old
 			}
 		}
 	}
@@ -78,7 +66,7 @@ func (p *Prober) SetStandby(standby bool) {
 	p.standby = standby
 	next := make([]*tracker, len(p.trackers))
 	for i, t := range p.trackers {
-		next[i] = newTracker(t.Database, time.Now())
+		next[i] = newTracker(t.Config, time.Now())
 	}
 	p.replace(next)
 }
@@ -98,7 +86,7 @@ func (p *Prober) Files() int {
 	n := 0
 	for _, t := range p.trackers {
 		for _, m := range t.Members {
-			if _, err := os.Stat(m.DSNFile); err == nil {
+			if _, err := os.Stat(m.MonitorDSNFile); err == nil {
 				n++
 			}
 		}
@@ -147,7 +135,8 @@ func (p *Prober) startPolls(ctx context.Context) *sync.WaitGroup {
 	}
 	for _, t := range p.trackers {
 		for i, m := range t.members {
-			polls.Go(func() { p.poll(ctx, t, m, database.NewServer(t.Engine, t.Members[i].DSNFile)) })
+			server := database.NewServer(t.Engine, t.Members[i].MonitorDSNFile)
+			polls.Go(func() { p.poll(ctx, t, m, server) })
 		}
 	}
 	return &polls

@@ -2,6 +2,7 @@ package lag
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"time"
 
@@ -32,10 +33,17 @@ const (
 
 // Status is the state of a database.
 type Status struct {
-	Database string          `json:"database"`
-	Engine   database.Engine `json:"engine"`
-	RPO      time.Duration   `json:"rpo_ns,omitempty"` // 0 if there is none
-	Members  []Member        `json:"members"`
+	Database string        `json:"database"`
+	Engine   string        `json:"engine"`
+	RPO      time.Duration `json:"rpo_ns,omitempty"` // 0 if there is none
+	Members  []Member      `json:"members"`
+	// SyncBlocksWrites is that of the engine. Each node takes it from its configuration.
+	SyncBlocksWrites bool `json:"-"`
+}
+
+// newStatus returns the state of a database without its members.
+func newStatus(d database.Config) Status {
+	return Status{Database: d.Name, Engine: d.Engine.Name, RPO: d.RPO, SyncBlocksWrites: d.Engine.SyncBlocksWrites}
 }
 
 // Member is a server of a database. The lag of a replica has two values: Received is the data loss if a failover
@@ -76,11 +84,11 @@ const MaxReportAge = 15 * time.Second
 func Merge(cfg Config, now time.Time, reports ...Report) []Status {
 	merged := make([]Status, len(cfg.Databases))
 	for i, d := range cfg.Databases {
-		merged[i] = Status{Database: d.Name, Engine: d.Engine, RPO: d.RPO}
+		merged[i] = newStatus(d)
 		for _, configured := range d.Members {
-			best := Member{Site: configured.Site, Role: database.Unknown, Reason: NotMeasured}
+			best := Member{Site: string(configured.Site), Role: database.Unknown, Reason: NotMeasured}
 			for _, r := range reports {
-				if m, found := r.member(d.Name, configured.Site, now); found && better(m, best) {
+				if m, found := r.member(d.Name, best.Site, now); found && better(m, best) {
 					best = m
 				}
 			}
@@ -160,14 +168,18 @@ func (s Status) OK() bool {
 	})
 }
 
-// Primaries returns the sites whose member is a primary.
+// Primaries returns the site of the primary. If that is ambiguous, it returns the sites of all primaries, sorted.
 func (s Status) Primaries() []string {
-	var sites []string
+	var observed []database.Observed
 	for _, m := range s.Members {
-		if m.Role == database.Primary && m.Known() {
-			sites = append(sites, m.Site)
-		}
+		observed = append(observed, database.Observed{Name: m.Site, Primary: m.Role == database.Primary && m.Known()})
 	}
-	slices.Sort(sites)
-	return sites
+	p, err := database.CurrentPrimary(observed)
+	if several, is := errors.AsType[*database.AmbiguousError](err); is {
+		return slices.Sorted(slices.Values(several.Primaries))
+	}
+	if err != nil {
+		return nil
+	}
+	return []string{p.Name}
 }

@@ -18,7 +18,7 @@ const (
 
 // tracker calculates the state of one database from the states of its servers. It has no clock: all times are arguments.
 type tracker struct {
-	Database
+	database.Config
 	history history
 	members []*member
 }
@@ -45,12 +45,18 @@ type member struct {
 
 var errNotMeasured = errors.New("no measurement yet")
 
-func newTracker(d Database, now time.Time) *tracker {
-	t := &tracker{Database: d}
+func newTracker(d database.Config, now time.Time) *tracker {
+	t := &tracker{Config: d}
 	for _, m := range d.Members {
-		t.members = append(t.members, &member{site: m.Site, failed: now, known: now, err: errNotMeasured})
+		t.members = append(t.members, &member{site: string(m.Site), failed: now, known: now, err: errNotMeasured})
 	}
 	return t
+}
+
+// measures reports whether the tracker measures the servers of a database.
+func (t *tracker) measures(d database.Config) bool {
+	same := func(a, b database.Member) bool { return a.Site == b.Site && a.MonitorDSNFile == b.MonitorDSNFile }
+	return t.Name == d.Name && t.Engine == d.Engine && slices.EqualFunc(t.Members, d.Members, same)
 }
 
 // add records the result of a measurement that started and ended at the given times.
@@ -73,7 +79,7 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 func (t *tracker) addPrimary(p *member) {
 	t.history.add(p.read, p.state.Written)
 	confirming := 0 // number of replicas
-	if t.Engine == database.MariaDB && p.state.Waiting {
+	if p.state.Waiting {
 		confirming = 1 // one is enough
 	}
 	for _, s := range p.state.Standbys {
@@ -90,7 +96,7 @@ func (t *tracker) addPrimary(p *member) {
 		}
 		mode := Async
 		switch {
-		case t.Engine == database.MariaDB && p.state.Waiting && m.state.Confirms:
+		case p.state.Waiting && m.state.Confirms:
 			mode = SemiSync
 		case slices.ContainsFunc(p.state.Standbys, func(s database.Standby) bool { return s.Name == m.state.Name && t.confirms(p, s) }):
 			mode = Sync
@@ -111,7 +117,7 @@ func (t *tracker) addPrimary(p *member) {
 	}
 }
 
-// confirms reports whether commits wait for a standby and it confirms them. PostgreSQL lists a standby behind a dead link
+// confirms reports whether commits wait for a standby and it confirms them. A primary lists a standby behind a dead link
 // as synchronous, so its last confirmed position must be recent.
 func (t *tracker) confirms(p *member, s database.Standby) bool {
 	last := t.history.reached(s.Confirmed)
@@ -123,8 +129,9 @@ func (t *tracker) confirms(p *member, s database.Standby) bool {
 
 func (t *tracker) addReplica(m *member) {
 	m.received, m.applied = t.history.reached(m.state.Received), t.history.reached(m.state.Applied)
-	p := t.primaries()
-	if len(p) != 1 || m.read.Sub(p[0].read) > maxSkew || m.received.IsZero() || m.diverged {
+	p, err := t.primary()
+	measured := err == nil && m.read.Sub(p.read) <= maxSkew
+	if !measured || m.received.IsZero() || m.diverged {
 		return
 	}
 	m.known, m.receivedLag, m.appliedLag = m.ended, rounded(m.read.Sub(m.received)), nil
@@ -133,15 +140,18 @@ func (t *tracker) addReplica(m *member) {
 	}
 }
 
-// primaries returns the reachable members that are primaries.
-func (t *tracker) primaries() []*member {
-	var list []*member
+// primary returns the member that the replicas should follow, also while it is fenced. The errors are those of
+// database.CurrentPrimary.
+func (t *tracker) primary() (*member, error) {
+	var observed []database.Observed
 	for _, m := range t.members {
-		if m.failed.IsZero() && m.state.Role == database.Primary {
-			list = append(list, m)
-		}
+		observed = append(observed, database.Observed{Name: m.site, Err: m.err, Primary: m.state.Role == database.Primary})
 	}
-	return list
+	p, err := database.CurrentPrimary(observed)
+	if err != nil {
+		return nil, err
+	}
+	return t.members[slices.Index(observed, p)], nil
 }
 
 // rounded returns a lag with the precision of its measurement.
@@ -149,21 +159,23 @@ func rounded(d time.Duration) *time.Duration { return new(max(0, d).Round(10 * t
 
 // status returns the state of the database.
 func (t *tracker) status() Status {
-	s := Status{Database: t.Name, Engine: t.Engine, RPO: t.RPO}
-	primaries := t.primaries()
+	s := newStatus(t.Config)
+	_, err := t.primary()
 	for _, m := range t.members {
-		s.Members = append(s.Members, t.memberStatus(m, primaries))
+		s.Members = append(s.Members, t.memberStatus(m, err))
 	}
 	return s
 }
 
-func (t *tracker) memberStatus(m *member, primaries []*member) Member {
+// memberStatus returns the state of a member. primaryErr is the error of primary.
+func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 	s := Member{Site: m.site, Role: m.state.Role}
-	s.Reason, s.Since = t.unknown(m, primaries)
+	s.Reason, s.Since = t.unknown(m, primaryErr)
 	if m.err != nil {
 		s.Error = m.err.Error()
 	}
-	if m.read.IsZero() || !m.failed.IsZero() && s.Role == database.Primary && len(primaries) > 0 {
+	replaced := m.err != nil && s.Role == database.Primary && !noPrimary(primaryErr)
+	if m.read.IsZero() || replaced {
 		s.Role = database.Unknown // a primary that failed may return as a replica
 	}
 	switch {
@@ -184,16 +196,16 @@ func (t *tracker) memberStatus(m *member, primaries []*member) Member {
 }
 
 // unknown returns the reason why the state of a member is unknown, and its start. The reason is empty if it is known.
-func (t *tracker) unknown(m *member, primaries []*member) (Reason, time.Time) {
+func (t *tracker) unknown(m *member, primaryErr error) (Reason, time.Time) {
 	switch {
 	case m.err != nil:
 		return reasonOf(m.err), m.failed
 	case m.state.Role == database.Primary:
 		return "", time.Time{}
-	case len(primaries) > 1:
-		return SeveralPrimaries, m.known
-	case len(primaries) == 0:
+	case noPrimary(primaryErr):
 		return t.missingPrimary(m)
+	case primaryErr != nil:
+		return SeveralPrimaries, m.known
 	case m.diverged:
 		return Diverged, m.known
 	case m.received.IsZero():
@@ -203,6 +215,8 @@ func (t *tracker) unknown(m *member, primaries []*member) (Reason, time.Time) {
 	}
 	return "", time.Time{}
 }
+
+func noPrimary(err error) bool { return errors.As(err, new(*database.NoPrimaryError)) }
 
 func reasonOf(err error) Reason {
 	var e *database.Error

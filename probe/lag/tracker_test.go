@@ -3,6 +3,7 @@ package lag
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,7 +24,7 @@ type rig struct {
 
 func newRig() *rig {
 	start := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
-	d := Database{Name: "orders", Engine: database.PostgreSQL, RPO: 5 * time.Second, Members: []Server{{Site: "a"}, {Site: "b"}, {Site: "c"}}}
+	d := database.Config{Name: "orders", Engine: database.PostgreSQL, RPO: 5 * time.Second, Members: []database.Member{{Site: "a"}, {Site: "b"}, {Site: "c"}}}
 	r := &rig{tracker: newTracker(d, start), now: start, errs: map[string]error{}, states: map[string]*database.State{
 		"a": {Role: database.Primary, Written: database.WAL{Timeline: 1, LSN: 1000}},
 	}}
@@ -181,7 +182,7 @@ func TestHistory(t *testing.T) {
 
 func TestMerge(t *testing.T) {
 	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
-	cfg := Config{[]Database{{Name: "orders", Members: []Server{{Site: "b"}}}}}
+	cfg := Config{[]database.Config{{Name: "orders", Members: []database.Member{{Site: "b"}}}}}
 	report := func(age time.Duration, m Member) Report {
 		m.Site = "b"
 		r := Report{Databases: []Status{{Database: "orders", Members: []Member{m}}}}
@@ -225,11 +226,12 @@ func TestUnconfirmed(t *testing.T) {
 		r := newRig()
 		r.Engine = engine
 		primary, replica := r.states["a"], r.states["b"]
-		primary.Required, primary.Waiting, replica.Confirms = 1, true, true
+		semiSync := engine == database.MariaDB
+		primary.Required, primary.Waiting, replica.Confirms = 1, semiSync, semiSync
 		pass := func(seconds int, follow ...string) {
 			for range seconds {
 				primary.Standbys = []database.Standby{{Name: "b", Sync: true, Confirmed: replica.Received}}
-				if engine == database.MariaDB {
+				if semiSync {
 					primary.Standbys = nil
 				}
 				r.pass(1, follow...)
@@ -248,7 +250,7 @@ func TestUnconfirmed(t *testing.T) {
 		primary.Waiting = false // MariaDB has fallen back
 		pass(3, "c")
 		check("link cut", Async, mode, true)
-		primary.Waiting = true
+		primary.Waiting = semiSync
 		pass(2, "b", "c")
 		check("repaired", mode, "", false)
 		primary.Required, primary.Waiting, replica.Confirms = 0, false, false
@@ -262,7 +264,7 @@ func TestUnconfirmed(t *testing.T) {
 func TestTwoRequired(t *testing.T) {
 	r := newRig()
 	primary := r.states["a"]
-	primary.Required, primary.Waiting = 2, true
+	primary.Required = 2
 	for _, tc := range []struct {
 		follow      []string
 		unconfirmed bool
@@ -303,5 +305,23 @@ pharos_database_lag_seconds{changes="received",database="orders",site="b"} 0.2
 `
 	if err := testutil.CollectAndCompare(&Prober{trackers: []*tracker{r.tracker}}, strings.NewReader(want)); err != nil {
 		t.Error(err)
+	}
+}
+
+// A reload during an outage must not forget the time to which the replicas are complete.
+func TestReconfigureKeepsMeasurements(t *testing.T) {
+	r := newRig()
+	r.pass(5, "b", "c")
+	p := &Prober{trackers: []*tracker{r.tracker}}
+	d := r.Config
+	d.Members = slices.Clone(d.Members)
+	d.Rebuild, d.Members[0].AdminDSNFile = []string{"rebuild"}, "admin.dsn"
+	if p.Reconfigure(Config{[]database.Config{d}}); p.Status()[0].Members[1].CompleteTo.IsZero() {
+		t.Error("settings for plans have reset the measurements")
+	}
+	d.Members = slices.Clone(d.Members)
+	d.Members[1].MonitorDSNFile = "other.dsn"
+	if p.Reconfigure(Config{[]database.Config{d}}); !p.Status()[0].Members[1].CompleteTo.IsZero() {
+		t.Error("another server has the measurements of the former server")
 	}
 }

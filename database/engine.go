@@ -1,0 +1,56 @@
+package database
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+// Engine is the product that a database runs on. The files that are named after an engine define its value.
+// Other code reads its fields, and never compares it with a particular engine.
+type Engine struct {
+	Name  string // in the configuration, such as "postgresql"
+	Title string // in sentences, such as "PostgreSQL"
+
+	// RepointsFirst reports whether the other replicas must follow the new primary before its promotion.
+	// Otherwise, they follow it afterwards.
+	RepointsFirst bool
+	// AppliesOnPromotion reports whether a promotion first applies everything that the replica has
+	// received. The end of the received log can be an incomplete record, which is never applied.
+	AppliesOnPromotion bool
+	// PromotesLate reports whether a promotion that has failed or was interrupted can still happen later.
+	PromotesLate bool
+	// SyncBlocksWrites reports whether commits hang while too few replicas confirm them. Otherwise,
+	// the primary falls back to asynchronous replication.
+	SyncBlocksWrites bool
+	// RestoresToServer reports whether a backup is loaded into an empty server. Otherwise, a restore
+	// creates a data directory.
+	RestoresToServer bool
+
+	protocol *protocol // nil in a value that is not one of Engines
+}
+
+// protocol has the functions that talk to the servers of an engine.
+type protocol struct {
+	open    func(ctx context.Context, dsn string) (session, error)
+	read    func(context.Context, session) (State, error)
+	observe func(context.Context, session) (Observed, error)
+	control func(ctx context.Context, dsn string) (controller, error)
+}
+
+// Engines returns all supported engines.
+func Engines() []Engine { return []Engine{PostgreSQL, MariaDB} }
+
+// ErrUnknownEngine is the error of any use of an engine that is not one of Engines.
+var ErrUnknownEngine = errors.New("unknown database engine")
+
+// String returns the name of the engine.
+func (e Engine) String() string { return e.Name }
+
+// readDSN returns the content of a DSN file for a server of this engine, or ErrUnknownEngine.
+func (e Engine) readDSN(file string) (string, error) {
+	if e.protocol == nil {
+		return "", &Error{InvalidDSN, fmt.Errorf("%w %q", ErrUnknownEngine, e)}
+	}
+	return ReadDSN(file)
+}

@@ -1,0 +1,27 @@
+package database
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestUnknownEngine(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "dsn")
+	if err := os.WriteFile(file, []byte("host=127.0.0.1 port=1"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, engine := range []Engine{{}, {Name: "mysql"}} {
+		_, connect := Connect(t.Context(), engine, file)
+		_, read := NewServer(engine, file).Read(t.Context())
+		members := NewMembers(t.Context(), engine, []string{file})
+		observe := members.Observe()[0].Err
+		members.Close()
+		for name, err := range map[string]error{"Connect": connect, "Read": read, "Observe": observe} {
+			if !errors.Is(err, ErrUnknownEngine) {
+				t.Errorf("%s with the engine %q: found %v, want %v", name, engine, err, ErrUnknownEngine)
+			}
+		}
+	}
+}

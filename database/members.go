@@ -1,0 +1,97 @@
+package database
+
+import (
+	"context"
+	"time"
+)
+
+// Members has a connection to each server of a database. Its methods must not be called concurrently.
+type Members struct {
+	all  []*member
+	stop context.CancelFunc
+	ctx  context.Context // of all queries, which can outlast a call of Observe
+}
+
+// member is a server with its last observation.
+type member struct {
+	server  *Server
+	pending chan observation // gets the result of the running query; nil if there is none
+	last    observation
+}
+
+// observation is the result of one query.
+type observation struct {
+	Observed
+	slow bool // the error came late, as it does from a lost site
+}
+
+// NewMembers returns the servers whose addresses and credentials are in these files. They are usable until ctx ends.
+func NewMembers(ctx context.Context, engine Engine, dsnFiles []string) *Members {
+	m := &Members{}
+	m.ctx, m.stop = context.WithCancel(ctx)
+	for _, file := range dsnFiles {
+		m.all = append(m.all, &member{server: NewServer(engine, file)})
+	}
+	return m
+}
+
+// Observe asks all members whether they accept writes. The name of each is its DSN file. It waits only
+// once for a member at a lost site, and then asks that member in the background until it answers.
+func (m *Members) Observe() []Observed {
+	for _, s := range m.all {
+		if len(s.pending) > 0 {
+			s.wait()
+		}
+		if s.pending == nil {
+			result := make(chan observation, 1)
+			s.pending = result
+			go func() { result <- s.server.observe(m.ctx) }()
+		}
+	}
+	var all []Observed
+	for _, s := range m.all {
+		if !s.last.slow {
+			s.wait()
+		}
+		all = append(all, s.last.Observed)
+	}
+	return all
+}
+
+func (s *member) wait() { s.last, s.pending = <-s.pending, nil }
+
+// Close closes all connections.
+func (m *Members) Close() {
+	m.stop()
+	for _, s := range m.all {
+		if s.pending != nil {
+			s.wait()
+		}
+		s.server.Close()
+	}
+}
+
+// observe connects if there is no connection, and closes it after a failure.
+func (s *Server) observe(ctx context.Context) observation {
+	timeout := 2 * time.Second
+	if s.session == nil {
+		timeout = 5 * time.Second
+	}
+	start := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var o observation
+	var err error
+	if s.session == nil {
+		err = s.connect(ctx)
+	}
+	if err == nil {
+		o.Observed, err = s.engine.protocol.observe(ctx, s.session)
+	}
+	if err != nil {
+		s.Close()
+		o = observation{Observed{Err: withoutTimeout(ctx, err)}, time.Since(start) > time.Second}
+	}
+	o.Name = s.dsnFile
+	return o
+}
