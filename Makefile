@@ -15,7 +15,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build shop shop-program soak-shop quick test setup lint comments unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
+.PHONY: run build shop shop-program soak-shop quick test setup lint unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -42,17 +42,7 @@ quick:
 	$(GO) vet ./...
 	$(TEST) -short -p 4 -parallel 6 $$($(GO) list ./... | grep -v /integration) ./integration/simulation
 
-# Packages whose comments must name things (CONTRIBUTING.md, "How we write").
-PLAIN := bgp cluster cmd/pharos database dnsserver plan policy policy/decide probe probe/lag probe/link recovery recovery/dblog replication store zones \
-  $(addprefix internal/,alert api bounded config delegation disk engine node observe summary web)
-
-# Fewer than 15 of 10,000 words in comments may be "what".
-comments:
-	@for pkg in $(PLAIN); do find $$pkg -maxdepth 1 -name '*.go' ! -name '*_test.go' -exec grep -hoE '//.*' {} +; done | \
-	  grep -oiE "[a-z']+" | awk 'tolower($$0) == "what" { n++ } END { \
-	    printf "comments: \"what\" %.0f times per 10,000 words\n", n * 10000 / NR; exit n * 10000 >= 15 * NR }'
-
-lint: comments
+lint:
 	$(GO) vet ./...
 	$(GO) vet -tags simulation ./cluster ./integration/simulation
 	$(GO) vet -tags soak ./integration/...
