@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/errgroup"
 
@@ -348,13 +349,13 @@ func (g *Gossip) rejoinNow() {
 // rejoin joins every node of the configuration that the membership does not see, for ever: memberlist itself forgets a
 // dead side. The time between two attempts grows, and falls back when a packet shows that someone is there.
 func (g *Gossip) rejoin(ctx context.Context) {
-	pause := time.Duration(0)
-	for {
+	pauses := backoff.ExponentialBackOff{InitialInterval: rejoinLeast, Multiplier: 2, MaxInterval: rejoinMost}
+	for pause := time.Duration(0); ; pause = pauses.NextBackOff() {
 		select {
 		case <-ctx.Done():
 			return
 		case <-g.kick:
-			pause = 0
+			pauses.Reset()
 			select {
 			case <-time.After(g.kickPause()): // kicks come in swarms
 			case <-ctx.Done():
@@ -363,7 +364,6 @@ func (g *Gossip) rejoin(ctx context.Context) {
 		case <-time.After(pause + time.Duration(rand.Int64N(int64(pause/4+50*time.Millisecond)))):
 		}
 		g.joinMissing(ctx)
-		pause = min(max(2*pause, rejoinLeast), rejoinMost)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/cenkalti/backoff/v5"
 )
 
 const (
@@ -266,23 +268,22 @@ type tcpListener struct {
 // accept runs until the listener is closed.
 func (l *tcpListener) accept(t *tcpServer) {
 	defer close(l.done)
-	pause := time.Millisecond
+	pauses := backoff.ExponentialBackOff{InitialInterval: time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
 	for {
 		conn, err := l.Accept()
 		if err != nil {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			// Out of file descriptors, most likely. Some come back.
+			// Most likely the process is out of file descriptors until other connections close.
 			select {
-			case <-time.After(pause):
-				pause = min(2*pause, time.Second)
+			case <-time.After(pauses.NextBackOff()):
 			case <-l.stop:
 				return
 			}
 			continue
 		}
-		pause = time.Millisecond
+		pauses.Reset()
 		a := conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap().WithZone("")
 		t.admit(&tcpConn{Conn: conn, owner: l, source: sourceOf(a)})
 	}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/cenkalti/backoff/v5"
 )
 
 // WithRetries returns a store for long tasks, which continue after broken connections and short outages. Listings, and
@@ -26,9 +28,10 @@ var permanent = []error{ErrNotFound, ErrChanged, ErrKey, ErrCredentials, ErrBuck
 
 // repeat repeats a request until it succeeds, or until it has failed for too long.
 func (s *retrying) repeat(ctx context.Context, request func() error) error {
-	const patience, longest = 5 * time.Minute, 5 * time.Second
+	const patience = 5 * time.Minute // from the first failure: the request itself may take longer
+	pauses := backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 2, MaxInterval: 5 * time.Second}
 	var end time.Time
-	for pause := 100 * time.Millisecond; ; pause = min(2*pause, longest) {
+	for {
 		err := request()
 		if err == nil {
 			s.reached.Store(true)
@@ -43,7 +46,7 @@ func (s *retrying) repeat(ctx context.Context, request func() error) error {
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(pause):
+		case <-time.After(pauses.NextBackOff()):
 		}
 	}
 }

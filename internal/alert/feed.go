@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"github.com/prometheus/client_golang/prometheus"
 )
 
@@ -81,7 +82,7 @@ func (f *Feed) Send(m Message) {
 
 // Run sends messages until ctx ends. It then tries once to send the pending ones.
 func (f *Feed) Run(ctx context.Context) error {
-	pause := f.firstPause
+	pauses := backoff.ExponentialBackOff{InitialInterval: f.firstPause, Multiplier: 2, MaxInterval: f.maxPause}
 	failing := false
 	for ctx.Err() == nil {
 		err := f.drain(ctx)
@@ -89,7 +90,8 @@ func (f *Feed) Run(ctx context.Context) error {
 			if failing {
 				f.log.Info("syslog accepts the audit again")
 			}
-			pause, failing = f.firstPause, false
+			pauses.Reset()
+			failing = false
 			select {
 			case <-f.changed:
 			case <-ctx.Done():
@@ -101,10 +103,9 @@ func (f *Feed) Run(ctx context.Context) error {
 			failing = true
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(pauses.NextBackOff()):
 		case <-ctx.Done():
 		}
-		pause = min(2*pause, f.maxPause)
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), feedFlush)
 	defer cancel()

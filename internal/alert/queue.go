@@ -3,9 +3,10 @@ package alert
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/cenkalti/backoff/v5"
 )
 
 // queue holds the events for one receiver.
@@ -102,12 +103,10 @@ func (l *queue) run(ctx context.Context) {
 // deliver repeats an event until the receiver accepts or rejects it, it expires, or it is no
 // longer wanted.
 func (l *queue) deliver(ctx context.Context, w queuedEvent) {
-	pause := l.sender.timing.firstPause
-	for {
-		if !w.wanted() {
-			l.sender.log.Info("an alarm is no longer sent: it is resolved, or another node sends it", "receiver", l.name, "cause", w.event.Cause)
-			return
-		}
+	// The random part of a pause prevents nodes from trying again at the same time.
+	timing := l.sender.timing
+	pauses := backoff.ExponentialBackOff{InitialInterval: timing.firstPause, Multiplier: 2, MaxInterval: timing.maxPause, RandomizationFactor: 0.5}
+	for w.wanted() {
 		err := l.attempt(ctx, w.event)
 		if err != nil && ctx.Err() != nil {
 			return
@@ -119,11 +118,15 @@ func (l *queue) deliver(ctx context.Context, w queuedEvent) {
 			l.finish(w, err)
 			return
 		}
+		pause := pauses.NextBackOff()
 		l.sender.metrics.failed.WithLabelValues(l.name).Inc()
-		l.sender.log.Warn("can't send an alarm; trying again", "receiver", l.name, "cause", w.event.Cause, "in", pause, "error", err)
-		l.sleep(ctx, pause)
-		pause = min(2*pause, l.sender.timing.maxPause)
+		l.sender.log.Warn("can't send an alarm; trying again", "receiver", l.name, "cause", w.event.Cause, "in", pause.Round(time.Millisecond), "error", err)
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
 	}
+	l.sender.log.Info("an alarm is no longer sent: it is resolved, or another node sends it", "receiver", l.name, "cause", w.event.Cause)
 }
 
 // noteResult updates the failure times of the receiver.
@@ -150,14 +153,6 @@ func (l *queue) failure() (reason string, retry bool) {
 		return "", false
 	}
 	return l.reason, time.Since(l.lastFailure) >= l.sender.timing.retry
-}
-
-// sleep waits for about d. The random part prevents nodes from trying again at the same time.
-func (l *queue) sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d/2 + rand.N(d)):
-	case <-ctx.Done():
-	}
 }
 
 func (l *queue) attempt(ctx context.Context, e Event) error {
