@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// MaxReceived is the number of routes from one peer above which an alarm is due: the speaker needs
+// maxReceived is the number of routes from one peer above which an alarm is due: the speaker needs
 // none, and each takes memory.
-const MaxReceived = 10_000
+const maxReceived = 10_000
 
 // Status is the state of a speaker.
 type Status struct {
@@ -45,7 +45,7 @@ type PeerStatus struct {
 	BFD       string    `json:"bfd,omitempty"`        // "up", "init", "down" or "admin down"; empty without BFD or session
 
 	RoutesSent     int `json:"routes_sent"`
-	RoutesReceived int `json:"routes_received"` // all of them are rejected; see MaxReceived
+	RoutesReceived int `json:"routes_received"` // all of them are rejected; see maxReceived
 }
 
 // VIPStatus is the state of a VIP on this node.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"net/netip"
 	"path/filepath"
@@ -28,8 +27,6 @@ const (
 
 	// bgpStopWithin allows for the steps of a withdrawal, which take 2 s.
 	bgpStopWithin = 10 * time.Second
-	// sessionAlarmAfter is the time after which a BGP session that is down is an alarm.
-	sessionAlarmAfter = 30 * time.Second
 )
 
 // announcer decides the routes of this node's VIPs. They follow the revision, like the DNS answers,
@@ -81,9 +78,9 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 		return a.speaker.Reconfigure(speaker)
 	}
 	p.alarms = func() []policy.AlarmStatus {
-		list := a.alarms(time.Now())
+		list := bgp.Alarms(a.speaker.Status(), a.reasonsNow(), time.Now())
 		if n.probes.prober == nil { // else the part probe reports them: it runs the same checks
-			list = append(list, checkAlarms(a.prober)...)
+			list = append(list, a.prober.Alarms()...)
 		}
 		return list
 	}
@@ -283,57 +280,4 @@ func (a *announcer) reasonsNow() map[netip.Addr]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return maps.Clone(a.reasons)
-}
-
-// alarms reports sessions that are down, peers that send too many routes, and VIPs that are not
-// fully announced.
-func (a *announcer) alarms(now time.Time) []policy.AlarmStatus {
-	var list []policy.AlarmStatus
-	s := a.speaker.Status()
-	for _, p := range s.Peers {
-		list = append(list, peerAlarms(p, now)...)
-	}
-	reasons := a.reasonsNow()
-	for _, v := range s.VIPs {
-		alarm := policy.AlarmStatus{Severity: policy.Warning, Cause: "vip/" + v.Address.String(), Since: v.Since, Command: "pharos bgp"}
-		switch {
-		case v.Error != "":
-			alarm.Code, alarm.Detail = policy.AlarmVIPNotAnnounced, v.Error
-			alarm.Title = fmt.Sprintf("the VIP %s is not announced", v.Address)
-		case v.State == policy.RouteLowPreference && reasons[v.Address] != "":
-			alarm.Code, alarm.Detail = policy.AlarmVIPLowPreference, reasons[v.Address]
-			alarm.Title = fmt.Sprintf("the VIP %s has low preference here", v.Address)
-		default:
-			continue
-		}
-		list = append(list, alarm)
-	}
-	return list
-}
-
-func peerAlarms(p bgp.PeerStatus, now time.Time) []policy.AlarmStatus {
-	var list []policy.AlarmStatus
-	long := now.Sub(p.Since) >= sessionAlarmAfter
-	switch {
-	case long && !p.Up:
-		list = append(list, policy.AlarmStatus{
-			Code: policy.AlarmBGPSessionDown, Severity: policy.Warning, Cause: "bgp/" + p.Address.String(), Since: p.Since, Command: "pharos bgp",
-			Title: fmt.Sprintf("the BGP session with %s is down", p.Address), Detail: p.LastError,
-		})
-	case long && p.BFD != "" && p.BFD != "up":
-		list = append(list, policy.AlarmStatus{
-			Code: policy.AlarmBFDDown, Severity: policy.Warning, Cause: "bfd/" + p.Address.String(), Since: p.Since, Command: "pharos bgp",
-			Title: fmt.Sprintf("no BFD with %s", p.Address), Separator: ", ",
-			Detail: "so that it notices a dead node only after the hold time: " +
-				"check BFD on the router, the firewall, and that both sides agree on multihop; or set bfd: off",
-		})
-	}
-	if p.RoutesReceived > bgp.MaxReceived {
-		list = append(list, policy.AlarmStatus{
-			Code: policy.AlarmTooManyRoutes, Severity: policy.Warning, Cause: "bgp-routes/" + p.Address.String(), Command: "pharos bgp",
-			Title:  fmt.Sprintf("the router %s sends %d routes, which take memory", p.Address, p.RoutesReceived),
-			Detail: "configure it to send none",
-		})
-	}
-	return list
 }

@@ -60,7 +60,7 @@ func (n *Node) linksPart(b *builder) (part, error) {
 		l.measurer = link.New(link.Config{Address: b.settings.Node.Address, Port: b.settings.Cluster.StampPort}, n.log.With("part", "links"), b.reg)
 	}
 	p.run = func(ctx context.Context) error { return l.run(ctx, n.loop) }
-	p.alarms = func() []policy.AlarmStatus { return l.alarms(clock()) }
+	p.alarms = l.alarms
 	p.report = func() any { return l.report(clock()) }
 	return p, nil
 }
@@ -267,61 +267,24 @@ func (v linksView) sitesWithBoth(between [2]policy.SiteID) []policy.SiteID {
 	return sites
 }
 
-// linkCause begins the cause of the alarm of a link. It is the same on all nodes, so that a link has
-// one alarm in the whole cluster.
-const linkCause = "link/"
-
 // alarms returns the alarms of the links that this node measures.
-func (l *links) alarms(now time.Time) []policy.AlarmStatus {
-	return append(l.fault.alarm(policy.AlarmStatus{
+func (l *links) alarms() []policy.AlarmStatus {
+	v := l.view(clock())
+	own := l.fault.alarm(policy.AlarmStatus{
 		Code: policy.AlarmLinksNotMeasured, Severity: policy.Warning, Cause: "links",
 		Title: "can't measure the links of this site", Advice: retryAdvice,
-	}), l.view(now).alarms()...)
+	})
+	return append(own, link.Alarms(v.measured(), v.settings.Policy.VoteTTL, v.now)...)
 }
 
-// alarms returns the alarms of the links themselves. A failed link is worse than a degraded one, and even worse if a
-// site is unreachable because of it.
-func (v linksView) alarms() []policy.AlarmStatus {
-	var alarms []policy.AlarmStatus
+// measured returns the links that this node measures.
+func (v linksView) measured() []link.Measured {
+	var list []link.Measured
 	for _, c := range v.settings.Links {
-		if _, here := v.own.Links[c.Name]; !here {
-			continue
-		}
-		s, far := v.link(c), otherEnd(c.Between, v.settings.Node.Site)
-		a := linkProblem(s, far, v.own.Sites, v.settings.Policy.VoteTTL, v.now)
-		if a.Code == "" {
-			continue
-		}
-		a.Severity, a.Cause, a.Shared, a.Since, a.Command = policy.Warning, linkCause+s.Name, true, s.Since, "pharos links "+s.Name
-		if s.State == link.Down {
-			a.Stage = 1
-		}
-		if len(s.UpFrom) > 0 && !slices.Contains(v.own.Sites, far) {
-			a.Site, a.Stage = far, 2
-		}
-		alarms = append(alarms, a)
-	}
-	return alarms
-}
-
-// linkProblem returns the alarm of a link, without a code if there is none. If its far end is
-// unreachable from everywhere, the site has failed, which is another alarm. It takes the TTL of a
-// vote until the nodes agree on that.
-func linkProblem(l api.LinkStatus, far policy.SiteID, reached []policy.SiteID, voteTTL time.Duration, now time.Time) policy.AlarmStatus {
-	switch {
-	case l.State == link.Degraded:
-		return policy.AlarmStatus{Code: policy.AlarmLinkDegraded, Title: "link " + l.Name + " is degraded", Detail: l.Reason}
-	case l.State != link.Down || now.Sub(l.Since) < voteTTL+time.Second:
-	case slices.Contains(reached, far):
-		return policy.AlarmStatus{
-			Code: policy.AlarmLinkFiltered, Title: fmt.Sprintf("link %s: no reply to STAMP packets from %s", l.Name, far), Separator: ", ",
-			Detail: "although its nodes are reachable: check that the firewalls allow the UDP port cluster.stamp_port",
-		}
-	case len(l.UpFrom) > 0:
-		return policy.AlarmStatus{
-			Code: policy.AlarmLinkDown, Title: "link " + l.Name + " down", Separator: "; ",
-			Detail: fmt.Sprintf("%s is up, reachable from %s", far, l.UpFrom[0]),
+		if _, here := v.own.Links[c.Name]; here {
+			s, far := v.link(c), otherEnd(c.Between, v.settings.Node.Site)
+			list = append(list, link.Measured{Name: c.Name, Status: s.Status, Far: far, FarReachable: slices.Contains(v.own.Sites, far), UpFrom: s.UpFrom})
 		}
 	}
-	return policy.AlarmStatus{}
+	return list
 }

@@ -147,7 +147,7 @@ func TestLinkViews(t *testing.T) {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 			var alarm policy.AlarmStatus // of dwdm
-			for _, a := range v.alarms() {
+			for _, a := range link.Alarms(v.measured(), v.settings.Policy.VoteTTL, now) {
 				if a.Cause == "link/dwdm" {
 					alarm = a
 				}

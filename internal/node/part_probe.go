@@ -2,9 +2,7 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -41,7 +39,7 @@ func (n *Node) probePart(b *builder) (part, error) {
 	}
 	if b.settings.Node.Roles.Probe {
 		a.prober = probe.New(probe.Config{Observer: b.settings.Node.Name}, func(o policy.Observation) { n.loop.Observe(o) }, n.log.With("part", "probe"), b.reg)
-		p.run, p.alarms = a.run, a.alarms
+		p.run, p.alarms = a.run, a.prober.Alarms
 		if hasICMP(b.settings) {
 			p.capabilities = []cap.Value{cap.NET_RAW} // not needed if the kernel offers ping sockets (net.ipv4.ping_group_range)
 		}
@@ -122,57 +120,6 @@ func (a *probes) updateProber() {
 	a.mu.Unlock()
 	a.prober.Cut(cut)
 	a.prober.Set(targets)
-}
-
-func (a *probes) alarms() []policy.AlarmStatus { return checkAlarms(a.prober) }
-
-// checkAlarms reports targets that a prober can't check because of a fault of this host, and
-// certificate files that it could not read after a restart.
-func checkAlarms(p *probe.Prober) []policy.AlarmStatus {
-	list := blindAlarms(p.Blind())
-	if errs, since := p.StaleFiles(); len(errs) > 0 {
-		list = append(list, policy.AlarmStatus{
-			Code: policy.AlarmCheckFilesStale, Severity: policy.Warning, Cause: "check-files", Since: since,
-			Title:  "health checks use old certificates, and can't run after a restart",
-			Detail: strings.Join(errs[:min(len(errs), namedBlind)], "; "),
-			Advice: "make these files valid, and readable for the user of the service (no reload needed)",
-		})
-	}
-	return list
-}
-
-// namedBlind limits the targets or files that an alarm names.
-const namedBlind = 3
-
-func blindAlarms(list []probe.Blindness, all bool) []policy.AlarmStatus {
-	if len(list) == 0 {
-		return nil
-	}
-	a := policy.AlarmStatus{
-		Code: policy.AlarmChecksNotRunning, Severity: policy.Warning, Cause: "probes",
-		Title: "this host can't run some of its health checks", Separator: ", ",
-	}
-	if all {
-		a.Title = "this host can't run any of its health checks"
-	}
-	var named, ways []string
-	for i, b := range list {
-		if b.Since.After(a.Since) {
-			a.Since = b.Since
-		}
-		if i < namedBlind {
-			named = append(named, b.Target+": "+b.Reason)
-		}
-		if !slices.Contains(ways, b.Remedy) {
-			ways = append(ways, b.Remedy)
-		}
-	}
-	if more := len(list) - namedBlind; more > 0 {
-		named = append(named, fmt.Sprintf("and %d more", more))
-	}
-	a.Detail = "so the state of their targets is frozen: " + strings.Join(named, "; ")
-	a.Advice = strings.Join(ways, "; ")
-	return []policy.AlarmStatus{a}
 }
 
 // canPing reports whether the process may send ICMP echo requests.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"kernel.org/pub/linux/libs/security/libcap/cap"
@@ -14,7 +13,6 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -31,8 +29,7 @@ func (n *Node) replicatePart(b *builder) (part, error) {
 		apply: infallible(func(s *config.Settings) { r.Reconfigure(s.Replication) }),
 		alarms: func() []policy.AlarmStatus {
 			own := r.Status()
-			all := n.newestReplication(own)
-			return slices.Concat(slotAlarms(own), foreignAlarms(all), replicationAlarms(all, clock()))
+			return replication.Alarms(n.newestReplication(own), own, clock())
 		},
 		metrics: func(out scrape) { replicationMetrics(n.newestReplication(r.Status()), clock(), out) },
 		report:  func() any { return ownReplication(r.Status(), string(b.settings.Node.Name)) },
@@ -155,106 +152,4 @@ func (n *Node) orderReplication(ctx context.Context, dataset string, o api.Repli
 			to.Paused = false
 		}
 	})
-}
-
-// replicationAlarms returns the alarms of all datasets. All nodes report them, so that they remain if the owner of a dataset
-// dies: it may have been the only node that can copy.
-func replicationAlarms(all []replication.Status, now time.Time) []policy.AlarmStatus {
-	var alarms []policy.AlarmStatus
-	for _, s := range all {
-		if s.Condition == replication.Unknown {
-			continue
-		}
-		a := policy.AlarmStatus{
-			Severity: policy.Warning, Cause: "replication/" + s.Dataset + "/" + s.Target, Shared: true, Stage: 1, Since: s.Troubled, Command: "pharos replication status " + s.Dataset,
-		}
-		name := fmt.Sprintf("replication of %s to %s", s.Dataset, s.Target)
-		rpo, _ := s.RPO(now)
-		goal := s.Goal
-		result := s.Condition
-		if result == replication.Copying { // another attempt does not resolve the alarm
-			result = s.Previous
-		}
-		switch {
-		case result == replication.Held:
-			a.Code, a.Title, a.Detail = policy.AlarmCopyBlocked, name+" is blocked", s.Reason
-			a.Command = blockedCommand(s)
-		case result == replication.Failing:
-			a.Code, a.Title, a.Detail = policy.AlarmCopyFailing, name+" fails", s.Reason
-		case !s.LostLog().IsZero():
-			a.Code, a.Title, a.Separator = policy.AlarmLogGap, name+": the log of the database has a gap", " "
-			a.Detail = "from " + s.LostLog().UTC().Format(time.DateTime) + " on until a new base backup is complete"
-			a.Since = s.LostLog()
-		case s.Missed(now):
-			a.Code, a.Title = policy.AlarmCopyLate, name+" is late"
-			a.Since = s.CompleteTo.Add(goal)
-		case s.Unverified != nil:
-			a.Code, a.Title, a.Separator = policy.AlarmCopyUnverified, name+": the last full run could not verify all data", " "
-			a.Detail = fmt.Sprintf("(%d failed), so the source or the copy may be damaged", s.Unverified.Count)
-			a.Since = s.Full
-		case s.Endangered(now):
-			a.Code, a.Title = policy.AlarmCopyAtRisk, fmt.Sprintf("%s will miss its goal of %s at the current rate", name, api.Duration(goal))
-			a.Stage, a.Since = 0, s.Started // it has not missed its goal yet
-		default:
-			continue
-		}
-		if s.Missed(now) {
-			a.Stage = 2
-			if a.Detail == "" {
-				a.Separator = " "
-			}
-			a.Detail = strings.TrimSpace(fmt.Sprintf("%s (changes of %s would be lost, the goal is %s)", a.Detail, words.Duration(rpo), api.Duration(goal)))
-		}
-		alarms = append(alarms, a)
-	}
-	return alarms
-}
-
-// foreignAlarms returns the alarms about targets to which other programs have written.
-func foreignAlarms(all []replication.Status) []policy.AlarmStatus {
-	var alarms []policy.AlarmStatus
-	for _, s := range all {
-		if s.Foreign == nil {
-			continue
-		}
-		alarms = append(alarms, policy.AlarmStatus{
-			Code: policy.AlarmForeignWrites, Severity: policy.Warning, Cause: "replication-foreign/" + s.Dataset + "/" + s.Target, Shared: true, Stage: 1, Command: s.ReverseCommand(),
-			Title:  fmt.Sprintf("another program wrote to the copy of %s in %s (objects kept: %d)", s.Dataset, s.Target, s.Foreign.Count),
-			Detail: "if the application uses that store now, make it the source",
-		})
-	}
-	return alarms
-}
-
-// blockedCommand returns the command that lists the changes which block a copy, or the reason if there are none.
-func blockedCommand(s replication.Status) string {
-	if s.Overwrites+s.Deletes == 0 {
-		return "pharos replication status " + s.Dataset
-	}
-	return fmt.Sprintf("pharos replication run %s --to %s --dry-run", s.Dataset, s.Target)
-}
-
-// slotAlarms returns the alarms about the log that PostgreSQL servers retain because it is not stored.
-func slotAlarms(all []replication.Status) []policy.AlarmStatus {
-	const gib = 1 << 30
-	var alarms []policy.AlarmStatus
-	for _, s := range all {
-		a := policy.AlarmStatus{Severity: policy.Warning, Cause: "replication-slot/" + s.Dataset + "/" + s.Target, Shared: true, Command: "pharos replication status " + s.Dataset}
-		switch {
-		case s.Slot == nil:
-			continue
-		case !s.Slot.Dropped.IsZero():
-			a.Code, a.Stage, a.Since = policy.AlarmLogDropped, 1, s.Slot.Dropped
-			a.Title = fmt.Sprintf("the log of database %s is no longer retained for %s", s.Dataset, s.Target)
-			a.Separator, a.Detail = ", ", "because slot_limit was reached: a new base backup follows when the store is reachable"
-		case s.Slot.Retained > s.Slot.Limit/2:
-			a.Code = policy.AlarmLogRetained
-			a.Title = fmt.Sprintf("the server of database %s retains %.1f GiB of log that is not stored in %s", s.Dataset, float64(s.Slot.Retained)/gib, s.Target)
-			a.Detail = fmt.Sprintf("at %.0f GiB it is deleted, and a new base backup is needed", float64(s.Slot.Limit)/gib)
-		default:
-			continue
-		}
-		alarms = append(alarms, a)
-	}
-	return alarms
 }

@@ -2,9 +2,7 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"runtime/debug"
-	"strings"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
@@ -44,27 +42,7 @@ func (d *deployment) zoneAlarms() []policy.AlarmStatus {
 	var all []policy.AlarmStatus
 	for i := range d.zones {
 		z := &d.zones[i]
-		if z.Err == nil && z.overlayErr == nil && z.hintErr == nil {
-			continue
-		}
-		a := policy.AlarmStatus{
-			Code: policy.AlarmZoneOutdated, Severity: policy.Warning, Cause: "zone/" + z.Spec.Name, Since: z.since,
-			Advice: "correct " + z.Spec.File + ", then reload the zone", Command: "pharos zone reload " + z.Spec.Name,
-		}
-		switch {
-		case z.Zone == nil:
-			a.Code, a.Title, a.Detail = policy.AlarmZoneNotServed, z.Spec.Name+" answers SERVFAIL", z.Err.Error()
-		case z.overlayErr != nil:
-			a.Code, a.Title, a.Detail = policy.AlarmZoneNotSteered, "names in "+z.Spec.Name+" are not steered", z.overlayErr.Error()
-		case z.hintErr != nil:
-			a.Code = policy.AlarmZoneNotSteered
-			a.Title, a.Detail, _ = strings.Cut(z.hintErr.Error(), ": ")
-		case z.source() == "rollback":
-			a.Title, a.Detail = fmt.Sprintf("%s is served from an earlier version (serial %d)", z.Spec.Name, z.Zone.Serial()), z.Err.Error()
-		default:
-			a.Title, a.Detail = fmt.Sprintf("%s is served from its last good version (serial %d)", z.Spec.Name, z.Zone.Serial()), z.Err.Error()
-		}
-		all = append(all, a)
+		all = append(all, zones.Alarms(z.Loaded, z.overlayErr, z.hintErr, z.since)...)
 	}
 	return all
 }

@@ -382,7 +382,7 @@ func copyStatus(s replication.Status, now time.Time) (text string, inSync bool) 
 	}
 	switch s.Condition {
 	case replication.Held:
-		return fmt.Sprintf("%s: blocked: %s: see '%s'", text, s.Reason, blockedCommand(s)), false
+		return fmt.Sprintf("%s: blocked: %s: see '%s'", text, s.Reason, s.BlockedCommand()), false
 	case replication.Failing:
 		return text + ": " + s.Reason, false
 	}

@@ -1,4 +1,4 @@
-package node
+package probe
 
 import (
 	"testing"
@@ -7,29 +7,28 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe"
 )
 
 // The alarm lists the targets that can't be checked, and each remedy once.
 func TestBlindAlarms(t *testing.T) {
 	at := time.Unix(1700000000, 0)
-	icmp := func(address string, since time.Time) probe.Blindness {
-		return probe.Blindness{Target: "icmp " + address, Since: since, Reason: "socket: permission denied", Remedy: "give the service CAP_NET_RAW"}
+	icmp := func(address string, since time.Time) Blindness {
+		return Blindness{Target: "icmp " + address, Since: since, Reason: "socket: permission denied", Remedy: "give the service CAP_NET_RAW"}
 	}
-	tcp := probe.Blindness{Target: "tcp 192.0.2.9", Since: at, Reason: "socket: too many open files", Remedy: "raise the limit"}
+	tcp := Blindness{Target: "tcp 192.0.2.9", Since: at, Reason: "socket: too many open files", Remedy: "raise the limit"}
 	for _, tc := range []struct {
 		name   string
-		list   []probe.Blindness
+		list   []Blindness
 		all    bool
 		expect []policy.AlarmStatus
 	}{
 		{"none", nil, false, nil},
-		{"one", []probe.Blindness{icmp("192.0.2.1", at)}, false, []policy.AlarmStatus{{
+		{"one", []Blindness{icmp("192.0.2.1", at)}, false, []policy.AlarmStatus{{
 			Code: policy.AlarmChecksNotRunning, Severity: policy.Warning, Cause: "probes", Since: at, Advice: "give the service CAP_NET_RAW",
 			Title: "this host can't run some of its health checks", Separator: ", ",
 			Detail: "so the state of their targets is frozen: icmp 192.0.2.1: socket: permission denied",
 		}}},
-		{"all", []probe.Blindness{icmp("192.0.2.1", at), icmp("192.0.2.2", at.Add(time.Second)), icmp("192.0.2.3", at), tcp}, true, []policy.AlarmStatus{{
+		{"all", []Blindness{icmp("192.0.2.1", at), icmp("192.0.2.2", at.Add(time.Second)), icmp("192.0.2.3", at), tcp}, true, []policy.AlarmStatus{{
 			Code: policy.AlarmChecksNotRunning, Severity: policy.Warning, Cause: "probes", Since: at.Add(time.Second), Advice: "give the service CAP_NET_RAW; raise the limit",
 			Title: "this host can't run any of its health checks", Separator: ", ",
 			Detail: "so the state of their targets is frozen: icmp 192.0.2.1: socket: permission denied; " +

@@ -1,0 +1,60 @@
+package bgp
+
+import (
+	"fmt"
+	"net/netip"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// sessionAlarmAfter is the time after which a BGP or BFD session that is down is an alarm.
+const sessionAlarmAfter = 30 * time.Second
+
+// Alarms returns the alarms of sessions and VIPs. reasons has the cause of the low preference of
+// each VIP; a low preference without a cause is intended.
+func Alarms(s Status, reasons map[netip.Addr]string, now time.Time) []policy.AlarmStatus {
+	var list []policy.AlarmStatus
+	add := func(a policy.AlarmStatus) {
+		a.Severity, a.Command = policy.Warning, "pharos bgp"
+		list = append(list, a)
+	}
+	for _, p := range s.Peers {
+		peer, lasts := p.Address.String(), now.Sub(p.Since) >= sessionAlarmAfter
+		switch {
+		case lasts && !p.Up:
+			add(policy.AlarmStatus{
+				Code: policy.AlarmBGPSessionDown, Cause: "bgp/" + peer, Since: p.Since,
+				Title: "the BGP session with " + peer + " is down", Detail: p.LastError,
+			})
+		case lasts && p.BFD != "" && p.BFD != "up":
+			add(policy.AlarmStatus{
+				Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since, Title: "no BFD with " + peer, Separator: ", ",
+				Detail: "so that it notices a dead node only after the hold time: " +
+					"check BFD on the router, the firewall, and that both sides agree on multihop; or set bfd: off",
+			})
+		}
+		if p.RoutesReceived > maxReceived {
+			add(policy.AlarmStatus{
+				Code: policy.AlarmTooManyRoutes, Cause: "bgp-routes/" + peer, Detail: "configure it to send none",
+				Title: fmt.Sprintf("the router %s sends %d routes, which take memory", peer, p.RoutesReceived),
+			})
+		}
+	}
+	for _, v := range s.VIPs {
+		vip := v.Address.String()
+		switch {
+		case v.Error != "":
+			add(policy.AlarmStatus{
+				Code: policy.AlarmVIPNotAnnounced, Cause: "vip/" + vip, Since: v.Since,
+				Title: "the VIP " + vip + " is not announced", Detail: v.Error,
+			})
+		case v.State == policy.RouteLowPreference && reasons[v.Address] != "":
+			add(policy.AlarmStatus{
+				Code: policy.AlarmVIPLowPreference, Cause: "vip/" + vip, Since: v.Since,
+				Title: "the VIP " + vip + " has low preference here", Detail: reasons[v.Address],
+			})
+		}
+	}
+	return list
+}

@@ -1,0 +1,140 @@
+package lag
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+const (
+	// problemPause is the time without a problem of a replica after which the problem has ended.
+	// After a shorter pause, it continues: each new start would send a notification and end an
+	// acknowledgment.
+	problemPause = time.Minute
+	// stoppedAlarmAfter is longer than the 60 s that MariaDB waits between two attempts to connect.
+	stoppedAlarmAfter = 2 * time.Minute
+)
+
+// PlanState is the state of the disaster-recovery plans of a database.
+type PlanState struct {
+	Moving   bool   // an open run moves the database
+	Promoted string // sentences about members that were promoted outside a plan, after ". "; or ""
+}
+
+// Problems has the recent problems of replicas, by the cause of their alarm.
+type Problems map[string]problem
+
+// problem is a problem of a replica that may end and return.
+type problem struct {
+	since, last time.Time // first and last time at which it was there
+	text        string    // "" if there is no problem
+}
+
+// Alarms returns the alarms of databases, and the value of before for the next call. It is nil in
+// the first call. plans is indexed by the name of the database.
+func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.Time) ([]policy.AlarmStatus, Problems) {
+	var list []policy.AlarmStatus
+	recent := Problems{}
+	maps.Copy(recent, before)
+	for _, s := range all {
+		found := []policy.AlarmStatus{s.primariesAlarm(plans[s.Database])}
+		for _, m := range s.Members {
+			found = append(found, recent.stoppedAlarm(s, m, plans[s.Database], now), s.memberAlarm(m, recent.missed(s, m, now), now))
+		}
+		for _, a := range found {
+			if a.Code != "" {
+				a.Cause, a.Title = "database/"+s.Database+"/"+a.Cause, "database "+s.Database+": "+a.Title
+				a.Severity, a.Shared, a.Command = policy.Warning, true, "pharos databases "+s.Database
+				list = append(list, a)
+			}
+		}
+	}
+	return list, recent
+}
+
+// primariesAlarm returns the alarm about several primaries, or the zero value.
+func (s Status) primariesAlarm(plan PlanState) policy.AlarmStatus {
+	if len(s.Primaries()) < 2 {
+		return policy.AlarmStatus{}
+	}
+	return policy.AlarmStatus{
+		Code: policy.AlarmSeveralPrimaries, Cause: "primaries",
+		Title: "the servers in " + words.Join(s.Primaries(), " and ") + " are all primaries", Separator: ", ", Detail: "so their data diverges" + plan.Promoted,
+	}
+}
+
+// memberAlarm returns the alarm about the commits or the lag of a member, or the zero value.
+func (s Status) memberAlarm(m Member, missed problem, now time.Time) policy.AlarmStatus {
+	primaryFailed := slices.ContainsFunc(s.Members, func(m Member) bool { return m.Role == database.Primary && !m.Known() })
+	unknown := !m.Known() && !m.Since.IsZero()
+	overdue := unknown && s.RPO > 0 && now.Sub(m.Since) > s.RPO
+	switch {
+	case !m.Unconfirmed.IsZero():
+		a := policy.AlarmStatus{Code: policy.AlarmNotSynchronous, Cause: "sync", Since: m.Unconfirmed, Separator: ", "}
+		a.Title, a.Detail = "replication from "+m.Site+" fell back to asynchronous", "so a failover can lose confirmed commits"
+		if s.SyncBlocksWrites {
+			a.Title, a.Detail = "too few synchronous replicas confirm the commits of "+m.Site, "so its writes hang"
+		}
+		return a
+	case overdue && m.Role == database.Primary:
+		return policy.AlarmStatus{
+			Code: policy.AlarmPrimaryUnknown, Cause: "primary", Since: m.Since,
+			Title: "the primary in " + m.Site + " is unknown", Separator: " ", Detail: fmt.Sprintf("(%s), and so is the lag of its replicas", m.Reason),
+		}
+	case overdue && !primaryFailed:
+		return policy.AlarmStatus{Code: policy.AlarmLagUnknown, Cause: m.Site, Since: m.Since, Title: "the lag of " + m.Site + " is unknown", Detail: string(m.Reason)}
+	case missed.text != "":
+		return policy.AlarmStatus{
+			Code: policy.AlarmRPOMissed, Cause: m.Site, Since: missed.since, Stage: 1, // worse than an unknown lag
+			Title: "a failover to " + m.Site + " would lose the changes", Separator: " ", Detail: "of " + missed.text,
+		}
+	}
+	return policy.AlarmStatus{}
+}
+
+// missed returns the problem of a replica whose lag exceeds the RPO.
+func (recent Problems) missed(s Status, m Member, now time.Time) problem {
+	text, since := "", now
+	if s.Missed(m) {
+		text, since = words.Lag(*m.Received)+", the RPO is "+words.Exact(s.RPO), now.Add(s.RPO-*m.Received)
+	}
+	return recent.observe(s.Database+"/"+m.Site, text, since, now)
+}
+
+// stoppedAlarm returns the alarm about a replica that has not received or applied changes for some
+// time, or the zero value.
+func (recent Problems) stoppedAlarm(s Status, m Member, plan PlanState, now time.Time) policy.AlarmStatus {
+	key := s.Database + "/replication/" + m.Site
+	if p := recent.observe(key, m.Stopped, now, now); p.last.Sub(p.since) >= stoppedAlarmAfter {
+		return policy.AlarmStatus{
+			Code: policy.AlarmReplicaStopped, Cause: "replication/" + m.Site, Since: p.since,
+			Title: "replication to " + m.Site + " is stopped", Detail: p.text,
+		}
+	}
+	// Without a primary, no replica is connected. A run of a plan can take hours to rebuild a replica.
+	if m.Stopped != "" && (len(s.Primaries()) == 0 || plan.Moving) {
+		delete(recent, key)
+	}
+	return policy.AlarmStatus{}
+}
+
+// observe records whether a replica has a problem now: text is empty if not. It returns the problem
+// until it has ended. since is the start of a new problem.
+func (recent Problems) observe(key, text string, since, now time.Time) problem {
+	p := recent[key]
+	if now.Sub(p.last) >= problemPause {
+		p = problem{since: since}
+	}
+	if text != "" {
+		p.last, p.text = now, text
+		recent[key] = p
+	} else if p.text != "" {
+		p.text += " (last seen less than a minute ago)"
+	}
+	return p
+}

@@ -1,0 +1,146 @@
+package lag
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+)
+
+func TestAlarms(t *testing.T) {
+	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
+	ago := func(d time.Duration) time.Time { return now.Add(-d) }
+	primary := Member{Site: "a", Role: database.Primary}
+	replica := func(seconds time.Duration) Member {
+		return Member{Site: "b", Role: database.Replica, Received: new(seconds * time.Second)}
+	}
+	unknown := func(since time.Duration) Member {
+		return Member{Site: "b", Role: database.Replica, Reason: Reason(database.Unreachable), Since: ago(since)}
+	}
+	for _, tc := range []struct {
+		name    string
+		rpo     time.Duration // in seconds
+		members []Member
+		cause   string
+		since   time.Time
+		text    string
+	}{
+		{"within the RPO", 5, []Member{primary, replica(4)}, "", time.Time{}, ""},
+		{"beyond the RPO", 5, []Member{primary, replica(12)}, "b", ago(7 * time.Second), "a failover to b would lose the changes of 12.0s, the RPO is 5s"},
+		{"no RPO", 0, []Member{primary, replica(12), unknown(time.Hour)}, "", time.Time{}, ""},
+		{"unknown for a short time", 5, []Member{primary, unknown(4 * time.Second)}, "", time.Time{}, ""},
+		{"unknown for a long time", 5, []Member{primary, unknown(time.Minute)}, "b", ago(time.Minute), "the lag of b is unknown: unreachable"},
+		{
+			"no synchronous replica", 0,
+			[]Member{{Site: "a", Role: database.Primary, Unconfirmed: ago(time.Second)}, replica(0)},
+			"sync", ago(time.Second),
+			"replication from a fell back to asynchronous, so a failover can lose confirmed commits",
+		},
+		{
+			"primary unknown", 5,
+			[]Member{{Site: "a", Role: database.Primary, Reason: Reason(database.Unreachable), Since: ago(time.Minute)}, unknown(time.Minute)},
+			"primary", ago(time.Minute), "the primary in a is unknown (unreachable), and so is the lag of its replicas",
+		},
+		{
+			"two primaries", 0,
+			[]Member{primary, {Site: "b", Role: database.Primary}},
+			"primaries",
+			time.Time{},
+			"the servers in a and b are all primaries, so their data diverges. b was promoted outside a plan",
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			alarms, _ := Alarms([]Status{{Database: "orders", RPO: tc.rpo * time.Second, Members: tc.members}}, map[string]PlanState{"orders": {Promoted: ". b was promoted outside a plan"}}, nil, now)
+			if tc.cause == "" {
+				if len(alarms) > 0 {
+					t.Errorf("found %v, expected no alarm", alarms)
+				}
+				return
+			}
+			if len(alarms) != 1 {
+				t.Fatalf("found %v, expected one alarm", alarms)
+			}
+			if worse := tc.name == "beyond the RPO"; (alarms[0].Stage > 0) != worse {
+				t.Errorf("found stage %d, expected a worse one than that of an unknown lag: %v", alarms[0].Stage, worse)
+			}
+			found := []any{alarms[0].Cause, alarms[0].Since, alarms[0].Headline()}
+			if diff := cmp.Diff([]any{"database/orders/" + tc.cause, tc.since, "database orders: " + tc.text}, found); diff != "" {
+				t.Error(diff)
+			}
+		})
+	}
+}
+
+// A lag that exceeds the RPO for some seconds of every minute is one alarm. So is a steady lag: a later start would end its
+// acknowledgment.
+func TestLagNearRPO(t *testing.T) {
+	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
+	began, recent := now.Add(-3*time.Second), Problems{}
+	for second := range 1800 {
+		received := 200 * time.Millisecond
+		if second < 600 && second%60 < 5 || second >= 600 && second < 1200 {
+			received = 8 * time.Second
+		}
+		members := []Member{{Site: "a", Role: database.Primary}, {Site: "b", Role: database.Replica, Received: &received}}
+		var alarms []policy.AlarmStatus
+		alarms, recent = Alarms([]Status{{Database: "orders", RPO: 5 * time.Second, Members: members}}, nil, recent, now.Add(time.Duration(second)*time.Second))
+		if expected := second < 1199+60; expected != (len(alarms) == 1) || expected && (alarms[0].Cause != "database/orders/b" || alarms[0].Since != began) {
+			t.Fatalf("second %d: found %+v, expected an alarm since %v: %v", second, alarms, began, expected)
+		}
+	}
+}
+
+// A replica that is connected and applies nothing has no lag of received changes, so it needs an alarm of its own.
+func TestStoppedReplica(t *testing.T) {
+	const broken, last = "replication is broken: Duplicate entry", " (last seen less than a minute ago)"
+	type period struct {
+		seconds int
+		stopped string // reason
+		failed  bool   // the primary is unreachable
+		run     string // state of a run that moves the database
+		text    string // of the alarm at the end; "" if there is none
+	}
+	for _, tc := range []struct {
+		name    string
+		periods []period
+	}{
+		{"broken", []period{{seconds: 110, stopped: broken}, {seconds: 3600, stopped: broken, text: broken}, {seconds: 50, text: broken + last}, {seconds: 20}}},
+		{"reconnects", []period{{seconds: 90, stopped: "not connected"}, {seconds: 50}, {seconds: 60}, {seconds: 90, stopped: "not connected"}}},
+		{"primary fails", []period{{seconds: 600, stopped: "not connected", failed: true}, {seconds: 60, stopped: "not connected"}, {seconds: 90}}},
+		{"broken before the primary fails", []period{{seconds: 130, stopped: broken, text: broken}, {seconds: 600, stopped: broken, failed: true, text: broken}}},
+		{"rebuilt by a run", []period{{seconds: 7200, stopped: broken, run: "running"}, {seconds: 110, stopped: broken, run: "done"}, {seconds: 20, stopped: broken, run: "done", text: broken}}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
+			recent := Problems{}
+			var since time.Time // start of the alarm
+			for i, p := range tc.periods {
+				primary, received := Member{Site: "a", Role: database.Primary}, 200*time.Millisecond
+				if p.failed {
+					primary.Reason = Reason(database.Unreachable)
+				}
+				members := []Member{primary, {Site: "b", Role: database.Replica, Received: &received, Stopped: p.stopped}}
+				plans := map[string]PlanState{"orders": {Moving: p.run == "running"}}
+				var alarms []policy.AlarmStatus
+				for range p.seconds {
+					now = now.Add(time.Second)
+					alarms, recent = Alarms([]Status{{Database: "orders", RPO: 5 * time.Second, Members: members}}, plans, recent, now)
+				}
+				if p.text == "" && len(alarms) == 0 {
+					continue
+				}
+				if len(alarms) != 1 || alarms[0].Cause != "database/orders/replication/b" || !strings.HasSuffix(alarms[0].Headline(), "replication to b is stopped: "+p.text) {
+					t.Fatalf("period %d: found %+v, expected the alarm %q", i, alarms, p.text)
+				}
+				if !since.IsZero() && alarms[0].Since != since {
+					t.Errorf("period %d: the alarm began at %v, and before at %v", i, alarms[0].Since, since)
+				}
+				since = alarms[0].Since
+			}
+		})
+	}
+}

@@ -1,0 +1,104 @@
+package replication
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Alarms returns the alarms of datasets. all has the newest state of each dataset from any node, so
+// that its alarms remain if its owner dies. own has the states of this node, with their slots.
+func Alarms(all, own []Status, now time.Time) []policy.AlarmStatus {
+	var list []policy.AlarmStatus
+	add := func(s Status, kind string, a policy.AlarmStatus) {
+		if a.Code != "" {
+			a.Severity, a.Shared, a.Cause = policy.Warning, true, kind+"/"+s.Dataset+"/"+s.Target
+			a.Command = cmp.Or(a.Command, "pharos replication status "+s.Dataset)
+			list = append(list, a)
+		}
+	}
+	for _, s := range own {
+		add(s, "replication-slot", s.slotAlarm())
+	}
+	for _, s := range all {
+		add(s, "replication-foreign", s.foreignAlarm())
+		add(s, "replication", s.copyAlarm(now))
+	}
+	return list
+}
+
+// copyAlarm returns the alarm about the copy itself, without a code if there is none.
+func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
+	a := policy.AlarmStatus{Stage: 1, Since: s.Troubled}
+	name := fmt.Sprintf("replication of %s to %s", s.Dataset, s.Target)
+	result := s.Condition
+	if result == Copying { // another attempt does not resolve the alarm
+		result = s.Previous
+	}
+	switch {
+	case s.Condition == Unknown:
+	case result == Held:
+		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyBlocked, name+" is blocked", s.Reason, s.BlockedCommand()
+	case result == Failing:
+		a.Code, a.Title, a.Detail = policy.AlarmCopyFailing, name+" fails", s.Reason
+	case !s.LostLog().IsZero():
+		a.Code, a.Title, a.Since = policy.AlarmLogGap, name+": the log of the database has a gap", s.LostLog()
+		a.Separator, a.Detail = " ", "from "+s.LostLog().UTC().Format(time.DateTime)+" on until a new base backup is complete"
+	case s.Missed(now):
+		a.Code, a.Title, a.Separator, a.Since = policy.AlarmCopyLate, name+" is late", " ", s.CompleteTo.Add(s.Goal)
+	case s.Unverified != nil:
+		a.Code, a.Title, a.Since = policy.AlarmCopyUnverified, name+": the last full run could not verify all data", s.Full
+		a.Separator, a.Detail = " ", fmt.Sprintf("(%d failed), so the source or the copy may be damaged", s.Unverified.Count)
+	case s.Endangered(now):
+		a.Code, a.Title = policy.AlarmCopyAtRisk, fmt.Sprintf("%s will miss its goal of %s at the current rate", name, words.Exact(s.Goal))
+		a.Stage, a.Since = 0, s.Started // it has not missed its goal yet
+	}
+	if rpo, _ := s.RPO(now); s.Missed(now) {
+		a.Stage = 2
+		a.Detail = strings.TrimSpace(fmt.Sprintf("%s (changes of %s would be lost, the goal is %s)", a.Detail, words.Duration(rpo), words.Exact(s.Goal)))
+	}
+	return a
+}
+
+// BlockedCommand returns the command that lists the changes which block a copy. If there are none,
+// the command shows the reason.
+func (s Status) BlockedCommand() string {
+	if s.Overwrites+s.Deletes == 0 {
+		return "pharos replication status " + s.Dataset
+	}
+	return fmt.Sprintf("pharos replication run %s --to %s --dry-run", s.Dataset, s.Target)
+}
+
+// foreignAlarm returns the alarm about a target to which other programs wrote, or the zero value.
+func (s Status) foreignAlarm() policy.AlarmStatus {
+	if s.Foreign == nil {
+		return policy.AlarmStatus{}
+	}
+	return policy.AlarmStatus{
+		Code: policy.AlarmForeignWrites, Stage: 1, Command: s.ReverseCommand(),
+		Title:  fmt.Sprintf("another program wrote to the copy of %s in %s (objects kept: %d)", s.Dataset, s.Target, s.Foreign.Count),
+		Detail: "if the application uses that store now, make it the source",
+	}
+}
+
+// slotAlarm returns the alarm about log that a server retains because it is not stored, or the zero
+// value.
+func (s Status) slotAlarm() (a policy.AlarmStatus) {
+	const gib = 1 << 30
+	switch {
+	case s.Slot == nil:
+	case !s.Slot.Dropped.IsZero():
+		a.Code, a.Stage, a.Since = policy.AlarmLogDropped, 1, s.Slot.Dropped
+		a.Title = fmt.Sprintf("the log of database %s is no longer retained for %s", s.Dataset, s.Target)
+		a.Separator, a.Detail = ", ", "because slot_limit was reached: a new base backup follows when the store is reachable"
+	case s.Slot.Retained > s.Slot.Limit/2:
+		a.Code = policy.AlarmLogRetained
+		a.Title = fmt.Sprintf("the server of database %s retains %.1f GiB of log that is not stored in %s", s.Dataset, float64(s.Slot.Retained)/gib, s.Target)
+		a.Detail = fmt.Sprintf("at %.0f GiB it is deleted, and a new base backup is needed", float64(s.Slot.Limit)/gib)
+	}
+	return a
+}

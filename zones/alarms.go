@@ -1,0 +1,40 @@
+package zones
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// Alarms returns the alarm of a zone that is not served as configured. overlayErr is the reason why
+// some of its names are not steered. hintErr names records whose address hints bypass the steering.
+func Alarms(z Loaded, overlayErr, hintErr error, since time.Time) []policy.AlarmStatus {
+	if z.Err == nil && overlayErr == nil && hintErr == nil {
+		return nil
+	}
+	name := z.Spec.Name
+	a := policy.AlarmStatus{
+		Severity: policy.Warning, Cause: "zone/" + name, Since: since,
+		Advice: "correct " + z.Spec.File + ", then reload the zone", Command: "pharos zone reload " + name,
+	}
+	switch {
+	case z.Zone == nil:
+		a.Code, a.Title, a.Detail = policy.AlarmZoneNotServed, name+" answers SERVFAIL", z.Err.Error()
+	case overlayErr != nil:
+		a.Code, a.Title, a.Detail = policy.AlarmZoneNotSteered, "names in "+name+" are not steered", overlayErr.Error()
+	case hintErr != nil:
+		a.Code = policy.AlarmZoneNotSteered
+		a.Title, a.Detail, _ = strings.Cut(hintErr.Error(), ": ")
+	default:
+		version := "its last good version"
+		if errors.Is(z.Err, ErrRolledBack) {
+			version = "an earlier version"
+		}
+		a.Code, a.Detail = policy.AlarmZoneOutdated, z.Err.Error()
+		a.Title = fmt.Sprintf("%s is served from %s (serial %d)", name, version, z.Zone.Serial())
+	}
+	return []policy.AlarmStatus{a}
+}
