@@ -51,7 +51,7 @@ var mayImport = map[string][]string{
 	"internal/node":         {"policy", "plan", "database", "probe/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/config", "internal/api", "internal/alert", "internal/disk", "internal/engine", "internal/observe", "internal/summary", "internal/web", "cluster"},
 	"internal/demo":         {"policy", "internal/config", "internal/api"},
 	"internal/delegation":   {"zones"},
-	"cmd/pharos":            {"policy", "plan", "database", "probe/lag", "recovery", "recovery/dblog", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/summary", "internal/web"},
+	"cmd/pharos":            {"policy", "plan", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/summary", "internal/web"},
 	"integration":           {},
 	"integration/bench":     {"recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/testkit"},
 	"integration/bgp":       {},
@@ -93,7 +93,7 @@ var testsMayImport = map[string][]string{
 	"integration/bgp":       {"integration/soak", "bgp", "integration/lab/cores", "integration/lab/host"},
 	"integration/links":     {"probe/link", "integration/lab/lab"},
 	"integration/dashboard": {"integration/lab/host", "integration/soak", "internal/api"},
-	"integration/recovery":  {"integration/soak", "store", "store/storetest", "recovery", "recovery/dblog", "replication"},
+	"integration/recovery":  {"integration/soak", "database", "store", "store/storetest", "recovery", "recovery/dblog", "replication"},
 	"integration/faults":    {"integration/soak", "policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
 	"integration/stories":   {"integration/soak", "integration/lab/lab", "integration/lab/wan"},
 

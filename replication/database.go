@@ -5,10 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -21,8 +18,7 @@ type Database struct {
 	Name     string
 	Engine   database.Engine
 	DSNFiles []string // one for each member; its user may replicate
-	// SlotLimit is the log in bytes that is retained while the store is unreachable: on the server by PostgreSQL, on this
-	// node for MariaDB.
+	// SlotLimit is the log in bytes that is retained while the store is unreachable.
 	SlotLimit uint64
 }
 
@@ -35,47 +31,14 @@ func (d Dataset) Log(target Place) (dblog.Log, error) {
 	return dblog.Log{Store: target.Store, Prefix: target.Prefix + "log/", Key: key}, err
 }
 
-// databaseServer copies a database and its log.
-type databaseServer interface {
-	StartBaseBackup(ctx context.Context) (*dblog.BaseBackup, error)
-	// Stream stores the log until ctx ends or an error occurs. It calls started when it begins.
-	Stream(ctx context.Context, started func()) error
-}
-
 // server returns the member with the DSN in a file.
-func (d Dataset) server(dsnFile, target, folder string, to dblog.Destination) (databaseServer, error) {
-	db := d.Points.Database
+func (d Dataset) server(dsnFile string, o dblog.Options) (dblog.Server, error) {
 	dsn, err := database.ReadDSN(dsnFile)
 	if err != nil {
 		return nil, err
 	}
-	if db.Engine == database.MariaDB {
-		return &dblog.MariaDB{DSN: dsn, Folder: filepath.Join(folder, "binlog", d.Name, target), Limit: db.SlotLimit, Destination: to}, nil
-	}
-	return &dblog.Postgres{DSN: dsn, Slot: slotName(d.Name, target), Destination: to}, nil
-}
-
-// dsns returns the address and credentials of each member.
-func (db Database) dsns() ([]string, error) {
-	var all []string
-	for _, name := range db.DSNFiles {
-		dsn, err := database.ReadDSN(name)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, dsn)
-	}
-	return all, nil
-}
-
-// slotName returns a valid name of a replication slot.
-func slotName(dataset, target string) string {
-	return strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
-			return r
-		}
-		return '_'
-	}, strings.ToLower("pharos_"+dataset+"_"+target))
+	o.DSN, o.Dataset, o.Limit = dsn, d.Name, d.database().SlotLimit
+	return dblog.New(d.database().Engine, o)
 }
 
 // database returns nil if the source is none.
@@ -114,7 +77,7 @@ func (r *run) baseBackup(ctx context.Context, points *recovery.Repository) (reco
 	if err != nil {
 		return recovery.Point{}, fmt.Errorf("database %s: %w", db.Name, err)
 	}
-	server, err := r.dataset.server(primary.Name, r.target, r.spoolDir, dblog.Destination{Log: log})
+	server, err := r.dataset.server(primary.Name, dblog.Options{Target: r.target, Folder: r.spoolDir, Log: log})
 	if err != nil {
 		return recovery.Point{}, err
 	}
@@ -160,29 +123,19 @@ func (r *run) expireLog(ctx context.Context, points *recovery.Repository) error 
 	return log.DeleteBefore(ctx, all[len(all)-1].Position)
 }
 
-// RestoreDatabase restores a base backup and the log after it. If at is zero, all of the log is used. The destination is a
-// new data directory of PostgreSQL, or a file with the DSN of an empty MariaDB server.
-func (d Dataset) RestoreDatabase(ctx context.Context, points *recovery.Repository, base recovery.Point, target Location, to string, at time.Time, progress *Progress) error {
+// RestoreDatabase restores a base backup and the log after it. See dblog.Restore for the arguments.
+func (d Dataset) RestoreDatabase(ctx context.Context, points *recovery.Repository, base recovery.Point, target Location, to string, at time.Time, progress *Progress) (start string, err error) {
 	log, err := d.Log(Place{points.Store(), target.Prefix})
 	if err != nil {
-		return err
+		return "", err
+	}
+	server, err := dblog.New(d.database().Engine, dblog.Options{Log: log})
+	if err != nil {
+		return "", err
 	}
 	r, w := io.Pipe()
 	defer func() { _ = r.Close() }()
 	go func() { w.CloseWithError(points.CopyFile(ctx, base, BaseName, w)) }()
 	done := func(bytes int) { progress.DoneBytes.Add(int64(bytes)) }
-	if d.Points.Database.Engine != database.MariaDB {
-		return dblog.RestorePostgres(ctx, r, log, base.Position, to, at, done)
-	}
-	dsn, err := os.ReadFile(to)
-	if err != nil {
-		return err
-	}
-	folder, err := os.MkdirTemp("", "pharos-restore-")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.RemoveAll(folder) }()
-	server := &dblog.MariaDB{DSN: strings.TrimSpace(string(dsn)), Folder: folder, Destination: dblog.Destination{Log: log}}
-	return server.Restore(ctx, r, base.Position, at, done)
+	return server.Restore(ctx, dblog.Restore{Base: r, Position: base.Position, To: to, At: at, Progress: done})
 }

@@ -4,13 +4,12 @@ import (
 	"context"
 	"time"
 
-	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
 const slotInterval = 10 * time.Second
 
-// checkSlots limits the log that PostgreSQL servers retain until it is stored. All nodes with the credentials do that,
+// checkSlots limits the log that database servers retain until it is stored. All nodes with the credentials do that,
 // because the owner of a dataset loses its lease while the store is unreachable.
 func (r *Replicator) checkSlots(ctx context.Context) {
 	for sleep(ctx, slotInterval) == nil {
@@ -20,20 +19,21 @@ func (r *Replicator) checkSlots(ctx context.Context) {
 		now := map[string]dblog.Slot{}
 		for _, d := range datasets {
 			db := d.database()
-			if db == nil || db.Engine == database.MariaDB {
+			if db == nil {
 				continue
 			}
 			for _, t := range d.Targets {
-				slot := before[d.Name+"/"+t.Name]
-				slot.Limit = db.SlotLimit
-				dsns, err := db.dsns()
+				var slot *dblog.Slot
+				server, err := dblog.New(db.Engine, dblog.Options{Dataset: d.Name, Target: t.Name, Limit: db.SlotLimit})
 				if err == nil {
-					err = slot.Check(ctx, dsns, slotName(d.Name, t.Name))
+					slot, err = server.LimitLog(ctx, db.DSNFiles, before[d.Name+"/"+t.Name])
 				}
 				if err != nil { // the owner reports that it can't copy the log
 					r.log.Debug("can't check a replication slot", "dataset", d.Name, "target", t.Name, "error", err)
 				}
-				now[d.Name+"/"+t.Name] = slot
+				if slot != nil {
+					now[d.Name+"/"+t.Name] = *slot
+				}
 			}
 		}
 		r.mu.Lock()

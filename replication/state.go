@@ -186,7 +186,7 @@ type Status struct {
 	Read    time.Time     `json:"read,omitzero"`         // when the owner published the state
 	// Keys are the nodes with a key for recovery points; nil if the dataset has none.
 	Keys []KeyHolder `json:"keys,omitempty"`
-	// Slot is the replication slot of a PostgreSQL database; nil if this node has not checked it.
+	// Slot is the replication slot of a database; nil if its engine has none, or if this node has not checked it.
 	Slot *dblog.Slot `json:"slot,omitempty"`
 	State
 }

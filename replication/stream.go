@@ -134,8 +134,7 @@ func (j *job) streamOnce(ctx context.Context, target Place, dsnFile string, comp
 	if err != nil {
 		return err
 	}
-	to := dblog.Destination{Log: log, Complete: complete, AfterGap: j.status().Base.IsZero()}
-	server, err := j.dataset.server(dsnFile, j.target.Name, j.cfg.Folder, to)
+	server, err := j.dataset.server(dsnFile, dblog.Options{Target: j.target.Name, Folder: j.cfg.Folder, Log: log, Complete: complete, AfterGap: j.status().Base.IsZero()})
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy/words"
@@ -357,17 +356,17 @@ were kept: see --overwrite.`,
 			}
 			store, _, _ := strings.Cut(to, "/")
 			_, named := cfg.Stores[store]
-			switch mariadb := d.Points != nil && d.Points.Database != nil && d.Points.Database.Engine == database.MariaDB; {
+			switch toServer := d.Points != nil && d.Points.Database != nil && d.Points.Database.Engine.RestoresToServer; {
 			case d.Points != nil && prefix != "":
 				return usagef("--prefix is for objects: the recovery points of %s are restored completely", d.Name)
 			case base != "" && (d.Points == nil || d.Points.Database == nil):
-				return usagef("--base is for databases, and dataset %s is none", d.Name)
-			case mariadb && (dsnFile == "" || to != ""):
-				return usagef("expected --dsn-file instead of --to: %s is a MariaDB database, which is restored to an empty server", d.Name)
-			case mariadb:
+				return usagef("dataset %s is not a database: remove --base", d.Name)
+			case toServer && (dsnFile == "" || to != ""):
+				return usagef("expected --dsn-file instead of --to: %s is a %s database, which is restored to an empty server", d.Name, d.Points.Database.Engine.Title)
+			case toServer:
 				to = dsnFile
 			case dsnFile != "":
-				return usagef("--dsn-file is for MariaDB databases, and dataset %s is none", d.Name)
+				return usagef("dataset %s is not restored to a database server: remove --dsn-file", d.Name)
 			case to == "":
 				return usagef("--to is missing: expected a directory, or a store and a folder")
 			case d.Points != nil && named:

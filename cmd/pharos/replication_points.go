@@ -10,10 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -171,9 +169,10 @@ func (a *app) restoreDatabase(ctx context.Context, d replication.Dataset, from s
 	}
 	p := points[0]
 	progress := newDatabaseProgress(p, at)
+	var start string
 	r.Copying = progress.count
 	a.drawRestore(ctx, progress.draw, func(ctx context.Context) {
-		err = d.RestoreDatabase(ctx, r, p, target, to, at, &progress.log.Progress)
+		start, err = d.RestoreDatabase(ctx, r, p, target, to, at, &progress.log.Progress)
 	})
 	if err == nil {
 		progress.end(a.progressBar(), time.Now())
@@ -189,20 +188,15 @@ func (a *app) restoreDatabase(ctx context.Context, d replication.Dataset, from s
 	result := struct {
 		Base  time.Time `json:"base_backup"`
 		To    string    `json:"to"`
-		Start string    `json:"start,omitempty"` // the command that starts PostgreSQL
-	}{Base: p.Time, To: to}
-	if d.Points.Database.Engine == database.PostgreSQL {
-		if result.Start, err = dblog.StartCommand(to); err != nil {
-			return err
-		}
-	}
+		Start string    `json:"start,omitempty"` // the command that starts the server
+	}{p.Time, to, start}
 	return a.printResult(result, func(page *page) {
 		page.linef("Restored the base backup of %s and the log after it.", p.Time.UTC().Format(time.DateTime))
 		if n := len(ranges); n > 0 && (at.IsZero() || at.After(ranges[n-1].To)) {
 			page.linef("The log is complete to %s. Later transactions may be missing.", ranges[n-1].To.UTC().Format(time.DateTime))
 		}
 		if result.Start != "" {
-			page.linef("Start PostgreSQL. It accepts connections when it has recovered:\n%s", result.Start)
+			page.linef("Start %s. It accepts connections when it has recovered:\n%s", d.Points.Database.Engine.Title, start)
 		}
 	})
 }

@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 
 	"filippo.io/age"
 
+	db "github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
@@ -49,7 +51,7 @@ type backup struct {
 	log        dblog.Log
 	repository *recovery.Repository
 	complete   atomic.Pointer[time.Time] // all commits before it are stored
-	server     source
+	server     dblog.Server
 	stop       func()
 	ends       atomic.Int64 // of streams
 }
@@ -79,7 +81,7 @@ func newBackup(t *testing.T) *backup {
 func (b *backup) stream(server database, gap bool) {
 	b.t.Helper()
 	b.stop()
-	to := dblog.Destination{Log: b.log, Complete: func(at time.Time) { b.complete.Store(&at) }}
+	to := dblog.Options{Log: b.log, Complete: func(at time.Time) { b.complete.Store(&at) }}
 	b.server = server.source(to)
 	if gap {
 		if err := b.server.Stream(b.t.Context(), func() {}); !errors.Is(err, dblog.ErrGap) {
@@ -147,4 +149,37 @@ func (b *backup) wait() {
 		}
 		return nil
 	})
+}
+
+// newSource returns the part of Pharos that copies a server.
+func newSource(t *testing.T, engine db.Engine, dsn string, o dblog.Options) dblog.Server {
+	t.Helper()
+	o.DSN, o.Dataset, o.Target, o.Folder, o.Limit = dsn, "stock", "vault", t.TempDir(), 1<<30
+	server, err := dblog.New(engine, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return server
+}
+
+// dsnFile returns a new file with a DSN.
+func dsnFile(t *testing.T, dsn string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "dsn")
+	if err := os.WriteFile(file, []byte(dsn), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+// restore restores a base backup and the log to a destination.
+func (b *backup) restore(engine db.Engine, point recovery.Point, at time.Time, to string) {
+	t := b.t
+	t.Helper()
+	r, w := io.Pipe()
+	go func() { w.CloseWithError(b.repository.CopyFile(t.Context(), point, replication.BaseName, w)) }()
+	restore := dblog.Restore{Base: r, Position: point.Position, To: to, At: at, Progress: func(int) {}}
+	if _, err := newSource(t, engine, "", dblog.Options{Log: b.log}).Restore(t.Context(), restore); err != nil {
+		t.Fatal(err)
+	}
 }

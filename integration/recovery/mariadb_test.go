@@ -4,8 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"io"
-	"path/filepath"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -13,10 +11,10 @@ import (
 
 	_ "github.com/go-sql-driver/mysql"
 
+	db "github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
-	"github.com/scloudstack/pharos/replication"
 )
 
 type mariadb struct {
@@ -89,19 +87,14 @@ func (m *mariadb) connect(ctx context.Context) (run func(string) error, end func
 
 func (m *mariadb) background() (stop func()) { return func() {} }
 
-func (m *mariadb) source(to dblog.Destination) source {
-	return &dblog.MariaDB{DSN: m.dsn("pharos_backup:change-me"), Folder: filepath.Join(m.t.TempDir(), "binlog"), Limit: 1 << 30, Destination: to}
+func (m *mariadb) source(to dblog.Options) dblog.Server {
+	return newSource(m.t, db.MariaDB, m.dsn("pharos_backup:change-me"), to)
 }
 
 func (m *mariadb) restored(b *backup, point recovery.Point, at time.Time) database {
 	t := b.t
 	t.Helper()
 	restored := newMariaDB(t)
-	r, w := io.Pipe()
-	go func() { w.CloseWithError(b.repository.CopyFile(t.Context(), point, replication.BaseName, w)) }()
-	to := &dblog.MariaDB{DSN: restored.dsn("root"), Folder: filepath.Join(t.TempDir(), "binlog"), Destination: dblog.Destination{Log: b.log}}
-	if err := to.Restore(t.Context(), r, point.Position, at, func(int) {}); err != nil {
-		t.Fatal(err)
-	}
+	b.restore(db.MariaDB, point, at, dsnFile(t, restored.dsn("root")))
 	return restored
 }

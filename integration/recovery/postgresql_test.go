@@ -3,7 +3,6 @@ package recovery
 import (
 	"context"
 	"errors"
-	"io"
 	"os/exec"
 	"path/filepath"
 	"strconv"
@@ -13,10 +12,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	db "github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
-	"github.com/scloudstack/pharos/replication"
 )
 
 const postgresBin = "/usr/lib/postgresql/15/bin/"
@@ -106,7 +105,7 @@ func TestUnsupportedPostgreSQL(t *testing.T) {
 	p.sql(documented(t, "recovery.md", "grants of postgresql"))
 	rejected := func(want string) {
 		t.Helper()
-		server := p.source(dblog.Destination{})
+		server := p.source(dblog.Options{})
 		_, backup := server.StartBaseBackup(t.Context())
 		for _, err := range []error{backup, server.Stream(t.Context(), func() {})} {
 			if err == nil || !strings.Contains(err.Error(), want) {
@@ -180,19 +179,15 @@ func (p postgresql) background() (stop func()) {
 	}
 }
 
-func (p postgresql) source(to dblog.Destination) source {
-	return &dblog.Postgres{DSN: p.dsn(), Slot: "pharos_test", Destination: to}
+func (p postgresql) source(to dblog.Options) dblog.Server {
+	return newSource(p.t, db.PostgreSQL, p.dsn(), to)
 }
 
 func (p postgresql) restored(b *backup, point recovery.Point, at time.Time) database {
 	p.t.Helper()
 	t := b.t
 	restored := newPostgreSQL(t)
-	r, w := io.Pipe()
-	go func() { w.CloseWithError(b.repository.CopyFile(t.Context(), point, replication.BaseName, w)) }()
-	if err := dblog.RestorePostgres(t.Context(), r, b.log, point.Position, filepath.Join(restored.dir, "data"), at, func(int) {}); err != nil {
-		t.Fatal(err)
-	}
+	b.restore(db.PostgreSQL, point, at, filepath.Join(restored.dir, "data"))
 	restored.start()
 	return restored
 }

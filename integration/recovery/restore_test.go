@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	db "github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
@@ -160,19 +161,34 @@ func TestPostgreSQLFailover(t *testing.T) {
 			restored.(postgresql).replica().kill()
 			last := rows(restored, 1000)
 			b.wait()
-			dsn := restored.(postgresql).dsn()
-			slot := dblog.Slot{Limit: 1 << 30}
-			if err := slot.Check(t.Context(), []string{replica.dsn(), dsn, dsn}, "pharos_test"); err != nil {
-				t.Error(err)
-			}
-			for s, want := range map[database]string{replica: "0", restored: "1"} {
-				if got := s.sql("SELECT count(*) FROM pg_replication_slots"); got != want {
-					t.Errorf("found %s replication slots, want %s", got, want)
-				}
-			}
+			checkSlots(t, replica, restored.(postgresql))
 			b.check(restored, point, after, "130")
 			b.check(restored, point, last, "1010")
 			b.check(restored, b.base(), time.Time{}, "1010")
 		})
+	}
+}
+
+// checkSlots expects that the slot of a former primary stays while it is not known which server is the primary. It must be
+// dropped after the fence.
+func checkSlots(t *testing.T, former, primary postgresql) {
+	t.Helper()
+	files := []string{dsnFile(t, former.dsn()), dsnFile(t, primary.dsn()), dsnFile(t, primary.dsn())}
+	check := func(want string) error {
+		t.Helper()
+		_, err := primary.source(dblog.Options{}).LimitLog(t.Context(), files, dblog.Slot{})
+		const count = "SELECT count(*) FROM pg_replication_slots"
+		if got := former.sql(count) + " and " + primary.sql(count); got != want {
+			t.Errorf("found %s replication slots, want %s", got, want)
+		}
+		return err
+	}
+	former.sql("CREATE DATABASE application") // a fence closes all databases but postgres
+	if err := check("1 and 1"); !errors.As(err, new(*db.AmbiguousError)) {
+		t.Errorf("found %v, want that the primary is ambiguous", err)
+	}
+	former.sql("ALTER DATABASE application ALLOW_CONNECTIONS false")
+	if err := check("0 and 1"); err != nil {
+		t.Error(err)
 	}
 }

@@ -36,15 +36,9 @@ type database interface {
 	// background starts other transactions.
 	background() (stop func())
 	// source returns the part of Pharos that copies the server.
-	source(to dblog.Destination) source
+	source(to dblog.Options) dblog.Server
 	// restored returns a new server with the state of this one at a time, or the last state if that is zero.
 	restored(b *backup, point recovery.Point, at time.Time) database
-}
-
-// source is the part of a server that Pharos copies.
-type source interface {
-	StartBaseBackup(ctx context.Context) (*dblog.BaseBackup, error)
-	Stream(ctx context.Context, started func()) error
 }
 
 // server is the common part of both engines: a process with a socket in its folder.

@@ -9,7 +9,7 @@ import (
 
 func TestBinlogNameIsNoPath(t *testing.T) {
 	for _, name := range []string{"../../node.key", "/etc/passwd", "..", ""} {
-		if _, err := (&MariaDB{}).streamOf(t.Context(), name); err == nil || !strings.Contains(err.Error(), "expected the name of a file") {
+		if _, err := (&mariaDB{}).streamOf(t.Context(), name); err == nil || !strings.Contains(err.Error(), "expected the name of a file") {
 			t.Errorf("%q: found %v, want it rejected", name, err)
 		}
 	}
@@ -20,7 +20,7 @@ func TestVersionIsNoCommand(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "PG_VERSION"), []byte("15; reboot\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if command, err := StartCommand(dir); err == nil {
+	if command, err := startCommand(dir); err == nil {
 		t.Errorf("found the command %q, want an error", command)
 	}
 }

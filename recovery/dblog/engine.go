@@ -1,8 +1,13 @@
 package dblog
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"io"
 	"time"
+
+	"github.com/scloudstack/pharos/database"
 )
 
 const (
@@ -17,13 +22,58 @@ var ErrGap = errors.New("the server has deleted a part of its log that was not s
 // ErrSynchronous is the error of a server whose commits would wait for the store.
 var ErrSynchronous = errors.New("commits would wait for the store")
 
-// Destination is the store of a log.
-type Destination struct {
-	Log Log
+// Server copies a database server and its log to a store, and restores them. Each engine has one implementation, in the
+// files that are named after it.
+type Server interface {
+	// StartBaseBackup starts a copy of all data. Stream must store the log meanwhile.
+	StartBaseBackup(ctx context.Context) (*BaseBackup, error)
+	// Stream stores the log until ctx ends or an error occurs. It calls started when it begins.
+	Stream(ctx context.Context, started func()) error
+	// LimitLog keeps the log that the members of a database retain for Stream below Options.Limit. It needs neither
+	// Options.DSN nor the store. It returns the successor of last, also with an error, or nil if servers retain no log.
+	LimitLog(ctx context.Context, dsnFiles []string, last Slot) (*Slot, error)
+	// Restore restores a base backup and the log after it. It needs only Options.Log. It returns the command that
+	// starts the restored server, or "" if that is running.
+	Restore(ctx context.Context, r Restore) (start string, err error)
+}
+
+// engines has the constructor of the Server of each engine.
+var engines = map[database.Engine]func(Options) Server{
+	database.PostgreSQL: newPostgreSQL,
+	database.MariaDB:    newMariaDB,
+}
+
+// New returns a Server without connecting to it, or database.ErrUnknownEngine.
+func New(engine database.Engine, o Options) (Server, error) {
+	newServer, known := engines[engine]
+	if !known {
+		return nil, fmt.Errorf("%w %q", database.ErrUnknownEngine, engine)
+	}
+	return newServer(o), nil
+}
+
+// Options describe the copy of a database in one store.
+type Options struct {
+	DSN             string // of the primary, with a user that may replicate
+	Dataset, Target string // distinguish this copy from other copies of the server
+	Log             Log
+	Folder          string // on this node, for the log that is not stored yet
+	// Limit is the size in bytes of the log that may wait for the store, on the server or in Folder.
+	Limit uint64
 	// AfterGap starts with the log that the server has now, because a new base backup will follow.
 	AfterGap bool
 	// Complete receives times before which all commits are in the store.
 	Complete func(time.Time)
+}
+
+// Restore describes the restore of a database.
+type Restore struct {
+	Base     io.Reader // the content of a BaseBackup
+	Position string    // see BaseBackup.Position
+	// To is a new data directory. With database.Engine.RestoresToServer, it is the DSN file of an empty server.
+	To       string
+	At       time.Time       // later transactions are left out; zero: all of the log is used
+	Progress func(bytes int) // called for each part of the log
 }
 
 // Slot is the state of a replication slot, which retains the log on the server until it is stored.

@@ -26,19 +26,20 @@ import (
 	"github.com/scloudstack/pharos/database"
 )
 
-// MariaDB copies the binary log of a MariaDB server with mariadb-binlog.
-type MariaDB struct {
-	DSN string // of the primary
-	// Folder has the files of the log until they are stored. Its name distinguishes this copy from others.
-	Folder string
-	// Limit is the size in bytes that the folder may reach while the store is unreachable.
-	Limit uint64
-	Destination
+// mariaDB copies the binary log of a server with mariadb-binlog. Its Folder belongs to this copy alone.
+type mariaDB struct{ Options }
+
+func newMariaDB(o Options) Server {
+	o.Folder = filepath.Join(o.Folder, "binlog", o.Dataset, o.Target)
+	return &mariaDB{o}
 }
+
+// LimitLog does nothing: the log waits for the store on this node, and the server deletes it by its own settings.
+func (*mariaDB) LimitLog(context.Context, []string, Slot) (*Slot, error) { return nil, nil }
 
 // binlog is a running copy of the log.
 type binlog struct {
-	*MariaDB
+	*mariaDB
 	client *sql.DB
 	stop   context.CancelFunc // ends mariadb-binlog
 
@@ -51,13 +52,13 @@ type binlog struct {
 }
 
 // Stream stores the log until ctx ends or an error occurs.
-func (m *MariaDB) Stream(ctx context.Context, started func()) error {
+func (m *mariaDB) Stream(ctx context.Context, started func()) error {
 	client, err := m.open()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = client.Close() }()
-	b := &binlog{MariaDB: m, client: client}
+	b := &binlog{mariaDB: m, client: client}
 	if err := b.resume(ctx); err != nil {
 		return err
 	}
@@ -105,7 +106,7 @@ func (b *binlog) run(ctx context.Context, started func()) error {
 }
 
 // open returns a client of the server.
-func (m *MariaDB) open() (*sql.DB, error) {
+func (m *mariaDB) open() (*sql.DB, error) {
 	cfg, _, err := database.ParseMariaDB(m.DSN)
 	if err != nil {
 		return nil, err
@@ -122,7 +123,7 @@ func (m *MariaDB) open() (*sql.DB, error) {
 
 // command returns a program of the package mariadb-client that connects to the server. Arguments that come from the server
 // must follow "--".
-func (m *MariaDB) command(ctx context.Context, name string, args ...string) (*exec.Cmd, error) {
+func (m *mariaDB) command(ctx context.Context, name string, args ...string) (*exec.Cmd, error) {
 	cfg, ca, err := database.ParseMariaDB(m.DSN)
 	if err != nil {
 		return nil, err
@@ -146,7 +147,7 @@ func (m *MariaDB) command(ctx context.Context, name string, args ...string) (*ex
 }
 
 // resume finds the end of the stored log. If a new base backup will follow a gap, it begins a new file: streams are sorted
-// by the time of their file, and this one must come after those of a former primary.
+// by the time of their file, and the new stream must come after those of a former primary.
 func (b *binlog) resume(ctx context.Context) error {
 	files, err := b.files(ctx)
 	if err != nil {
@@ -173,8 +174,8 @@ type binlogFile struct {
 	size uint64
 }
 
-// files returns the files of the log. The last one is the current one.
-func (m *MariaDB) files(ctx context.Context) ([]binlogFile, error) {
+// files returns the files of the log. The last file is the current file.
+func (m *mariaDB) files(ctx context.Context) ([]binlogFile, error) {
 	client, err := m.open()
 	if err != nil {
 		return nil, err
@@ -228,7 +229,7 @@ func (b *binlog) find(ctx context.Context, files []binlogFile) (err error) {
 var binlogHeader = regexp.MustCompile(`(?m)^#(\d{6} +\d+:\d\d:\d\d) server id (\d+) .*Start: binlog`)
 
 // streamOf returns the name of the stream of a file. It is unique, and sorts by time also after a failover.
-func (m *MariaDB) streamOf(ctx context.Context, file string) (string, error) {
+func (m *mariaDB) streamOf(ctx context.Context, file string) (string, error) {
 	if !filepath.IsLocal(file) || strings.Contains(file, "/") { // it becomes a part of paths and keys
 		return "", fmt.Errorf("found the binary log %q, expected the name of a file", file)
 	}
@@ -327,7 +328,7 @@ func (b *binlog) storeNext(ctx context.Context) (bool, error) {
 	return true, os.Remove(path)
 }
 
-// next returns the file after the current one, or "".
+// next returns the file after the current file, or "".
 func (b *binlog) next() (string, error) {
 	list, err := os.ReadDir(b.Folder)
 	next := ""

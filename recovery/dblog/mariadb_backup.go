@@ -17,7 +17,7 @@ const userDatabases = `SELECT schema_name FROM information_schema.schemata
 WHERE schema_name NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') ORDER BY 1`
 
 // databases returns the names of all databases that are not part of the server itself.
-func (m *MariaDB) databases(ctx context.Context) ([]string, error) {
+func (m *mariaDB) databases(ctx context.Context) ([]string, error) {
 	client, err := m.open()
 	if err != nil {
 		return nil, err
@@ -41,7 +41,7 @@ func (m *MariaDB) databases(ctx context.Context) ([]string, error) {
 
 // waitForStream begins a new file of the log, and returns when it is being stored. Otherwise, the log of a base backup
 // could begin after it.
-func (m *MariaDB) waitForStream(ctx context.Context) error {
+func (m *mariaDB) waitForStream(ctx context.Context) error {
 	const patience = time.Minute
 	client, err := m.open()
 	if err == nil {
@@ -81,7 +81,7 @@ const largestPacket = 1 << 30
 var maxAllowedPacket = fmt.Sprint("--max-allowed-packet=", largestPacket)
 
 // StartBaseBackup starts a dump of all databases and accounts, while Stream stores the log.
-func (m *MariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
+func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err := m.waitForStream(ctx); err != nil {
 		return nil, err
 	}

@@ -13,11 +13,22 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/scloudstack/pharos/database"
 )
 
-// Restore loads a dump into an empty server, and replays all transactions of the log that began before at, or all if
-// at is zero. The dump's file of the log is at from. Times in the log have a resolution of one second.
-func (m *MariaDB) Restore(ctx context.Context, dump io.Reader, from string, at time.Time, progress func(bytes int)) error {
+// Restore loads a dump into an empty server, and replays all transactions of the log that began before r.At. Times in the
+// log have a resolution of one second.
+func (m *mariaDB) Restore(ctx context.Context, r Restore) (start string, err error) {
+	dsn, err := database.ReadDSN(r.To)
+	if err != nil {
+		return "", err
+	}
+	empty := &mariaDB{Options{DSN: dsn, Log: m.Log}}
+	return "", empty.load(ctx, r)
+}
+
+func (m *mariaDB) load(ctx context.Context, r Restore) error {
 	names, err := m.databases(ctx)
 	if err != nil {
 		return err
@@ -25,7 +36,7 @@ func (m *MariaDB) Restore(ctx context.Context, dump io.Reader, from string, at t
 	if len(names) > 0 {
 		return fmt.Errorf("the server has the databases %s: expected an empty one", strings.Join(names, ", "))
 	}
-	dump, _, offset, err := startOfDump(dump)
+	dump, _, offset, err := startOfDump(r.Base)
 	if err != nil {
 		return err
 	}
@@ -47,13 +58,13 @@ func (m *MariaDB) Restore(ctx context.Context, dump io.Reader, from string, at t
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("mariadb: %w: install the package mariadb-client", err)
 	}
-	// The transactions have the numbers of the former server, which this one may have used for others.
+	// The transactions have the numbers of the former server, which this server may have used for others.
 	_, err = io.WriteString(in, "SET SESSION sql_log_bin = 0;\n")
 	if err == nil {
-		_, err = io.Copy(counted{in, progress}, dump)
+		_, err = io.Copy(in, dump)
 	}
 	if err == nil {
-		err = m.replay(ctx, in, from, offset, at)
+		err = m.replay(ctx, in, r, offset)
 	}
 	err = errors.Join(err, in.Close())
 	if failed := cmd.Wait(); failed != nil { // it is the cause of the others
@@ -62,8 +73,8 @@ func (m *MariaDB) Restore(ctx context.Context, dump io.Reader, from string, at t
 	return err
 }
 
-// limitPackets sets the limit of new connections to the server, and returns the former one.
-func (m *MariaDB) limitPackets(ctx context.Context, limit int) (before int, err error) {
+// limitPackets sets the limit of new connections to the server, and returns the former limit.
+func (m *mariaDB) limitPackets(ctx context.Context, limit int) (before int, err error) {
 	client, err := m.open()
 	if err != nil {
 		return 0, err
@@ -78,28 +89,17 @@ func (m *MariaDB) limitPackets(ctx context.Context, limit int) (before int, err 
 	return before, nil
 }
 
-// counted reports the number of written bytes.
-type counted struct {
-	io.Writer
-	progress func(bytes int)
-}
-
-func (c counted) Write(p []byte) (int, error) {
-	n, err := c.Writer.Write(p)
-	c.progress(n)
-	return n, err
-}
-
-// replay writes the transactions of the log as SQL, file by file.
-func (m *MariaDB) replay(ctx context.Context, to io.Writer, from string, offset uint64, at time.Time) error {
-	if err := os.MkdirAll(m.Folder, 0o700); err != nil {
+// replay writes the transactions of the log as SQL, file by file. It begins at an offset in the first file.
+func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, offset uint64) error {
+	folder, err := os.MkdirTemp("", "pharos-restore-")
+	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(m.Folder) }()
-	stream, _, _ := strings.Cut(from, "/")
+	defer func() { _ = os.RemoveAll(folder) }()
+	path, at := filepath.Join(folder, "binlog"), r.At
+	stream, _, _ := strings.Cut(r.Position, "/")
 	for stream != "" {
-		path := filepath.Join(m.Folder, "binlog")
-		next, err := m.fetch(ctx, stream, path)
+		next, err := m.fetch(ctx, stream, path, r.Progress)
 		if err == nil {
 			err = convert(ctx, path, offset, at, to)
 		}
@@ -114,8 +114,8 @@ func (m *MariaDB) replay(ctx context.Context, to io.Writer, from string, offset 
 	return nil
 }
 
-// fetch writes a file of the log, and returns the stream of the next one, or "" if that is not stored.
-func (m *MariaDB) fetch(ctx context.Context, stream, path string) (next string, err error) {
+// fetch writes a file of the log, and returns the stream of the next file, or "" if that is not stored.
+func (m *mariaDB) fetch(ctx context.Context, stream, path string, progress func(bytes int)) (next string, err error) {
 	f, err := os.Create(path)
 	if err != nil {
 		return "", err
@@ -128,6 +128,7 @@ func (m *MariaDB) fetch(ctx context.Context, stream, path string) (next string, 
 		if _, err := f.Write(data); err != nil {
 			return "", err
 		}
+		progress(len(data))
 	}
 	const afterSlash = "0"
 	for p, err := range m.Log.list(ctx, m.Log.Prefix, m.Log.Prefix+stream+afterSlash) {
@@ -139,7 +140,7 @@ func (m *MariaDB) fetch(ctx context.Context, stream, path string) (next string, 
 	return "", nil
 }
 
-// follows reports whether a stream continues another one: same server, and the next number.
+// follows reports whether a stream continues another stream: same server, and the next number.
 func follows(next, stream string) bool {
 	number := func(s string) (prefix string, n int) {
 		i := strings.LastIndexByte(s, '.')

@@ -11,6 +11,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
 )
@@ -46,7 +47,7 @@ func TestFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(t.Context())
-	b := &binlog{MariaDB: &MariaDB{Folder: folder, Limit: 1 << 30, Destination: Destination{Log: log}}, stop: stop}
+	b := &binlog{mariaDB: &mariaDB{Options{Folder: folder, Limit: 1 << 30, Log: log}}, stop: stop}
 	if b.full() {
 		t.Error("the disk is full before the test")
 	}
@@ -57,5 +58,16 @@ func TestFullDisk(t *testing.T) {
 	}
 	if err := b.add(ctx, piece); err == nil || ctx.Err() == nil {
 		t.Errorf("the copy of the log continues: %v", err)
+	}
+}
+
+func TestRestoreChecksDSNFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "new.dsn")
+	if err := errors.Join(os.WriteFile(file, []byte("root:secret@tcp(127.0.0.1:1)/"), 0o600), os.Chmod(file, 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	_, err := newMariaDB(Options{}).Restore(t.Context(), Restore{To: file})
+	if known, is := errors.AsType[*database.Error](err); !is || known.Fault != database.InvalidDSN {
+		t.Errorf("found %v, want that a file that all users can read is rejected", err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pglogrepl"
@@ -15,16 +16,25 @@ import (
 // Segment is the size of a WAL segment file.
 const Segment = 16 << 20
 
-// Postgres streams the WAL of a PostgreSQL server.
-type Postgres struct {
-	DSN  string // of a user with the attribute REPLICATION
-	Slot string
-	Destination
+// postgreSQL streams the WAL of a server through a replication slot.
+type postgreSQL struct {
+	Options
+	slot string
+}
+
+func newPostgreSQL(o Options) Server {
+	valid := func(r rune) rune {
+		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
+			return r
+		}
+		return '_'
+	}
+	return &postgreSQL{o, strings.Map(valid, strings.ToLower("pharos_"+o.Dataset+"_"+o.Target))}
 }
 
 // stream is one connection.
 type stream struct {
-	*Postgres
+	*postgreSQL
 	replication, sql *pgconn.PgConn
 	name             string // of the stream in the store
 
@@ -35,11 +45,11 @@ type stream struct {
 	markAt   uint64
 }
 
-// errBranch is the error of a timeline whose end is stored. The next one follows.
+// errBranch is the error of a timeline whose end is stored. The next timeline follows.
 var errBranch = errors.New("end of the timeline")
 
 // Stream stores the WAL until ctx ends or an error occurs.
-func (p *Postgres) Stream(ctx context.Context, started func()) error {
+func (p *postgreSQL) Stream(ctx context.Context, started func()) error {
 	for afterGap := false; ; {
 		err := p.stream(ctx, afterGap, started)
 		switch {
@@ -52,8 +62,8 @@ func (p *Postgres) Stream(ctx context.Context, started func()) error {
 	}
 }
 
-func (p *Postgres) stream(ctx context.Context, afterGap bool, started func()) error {
-	s := &stream{Postgres: p}
+func (p *postgreSQL) stream(ctx context.Context, afterGap bool, started func()) error {
+	s := &stream{postgreSQL: p}
 	defer s.close()
 	if err := s.connect(ctx); err != nil {
 		return err
@@ -113,7 +123,7 @@ func (s *stream) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	cfg.RuntimeParams["application_name"], cfg.RuntimeParams["replication"] = s.Slot, "true"
+	cfg.RuntimeParams["application_name"], cfg.RuntimeParams["replication"] = s.slot, "true"
 	ctx, cancel := context.WithTimeout(ctx, replies)
 	defer cancel()
 	s.replication, err = pgconn.ConnectConfig(ctx, cfg)
@@ -177,7 +187,7 @@ func (s *stream) start(ctx context.Context, afterGap bool) error {
 		}
 	}
 	s.name, s.stored, s.received = walStream(name, timeline), end, end
-	return checkGap(pglogrepl.StartReplication(ctx, s.replication, s.Slot, pglogrepl.LSN(end), pglogrepl.StartReplicationOptions{Mode: pglogrepl.PhysicalReplication, Timeline: timeline}))
+	return checkGap(pglogrepl.StartReplication(ctx, s.replication, s.slot, pglogrepl.LSN(end), pglogrepl.StartReplicationOptions{Mode: pglogrepl.PhysicalReplication, Timeline: timeline}))
 }
 
 // checkGap adds ErrGap to the error of a server that has deleted the requested log.
@@ -206,7 +216,7 @@ func (s *stream) line(ctx context.Context, system string, timeline int32) ([]bra
 }
 
 // end returns the end of the stored log and its timeline, or ErrGap if nothing is stored. If the timeline is stored
-// completely, that is the beginning of the next one.
+// completely, that is the beginning of the next timeline.
 func (s *stream) end(ctx context.Context, system string, line []branch, newest uint64) (int32, uint64, error) {
 	for i, b := range slices.Backward(line) {
 		end, err := s.Log.last(ctx, walStream(system, b.timeline), min(b.end, newest))
@@ -225,7 +235,7 @@ func (s *stream) end(ctx context.Context, system string, line []branch, newest u
 
 // begin returns the first complete segment that the slot retains of the current timeline.
 func (s *stream) begin(ctx context.Context, line []branch) (uint64, error) {
-	retained, err := s.position(ctx, "SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = '"+s.Slot+"'")
+	retained, err := s.position(ctx, "SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = '"+s.slot+"'")
 	if err != nil {
 		return 0, err
 	}
@@ -247,7 +257,7 @@ func (s *stream) receive(ctx context.Context, deadline time.Time) error {
 		return err
 	}
 	switch m := m.(type) {
-	case *pgproto3.ErrorResponse: // it is no err
+	case *pgproto3.ErrorResponse: // ReceiveMessage returns no error for it
 		return checkGap(pgconn.ErrorResponseToPgError(m))
 	case *pgproto3.CopyDone:
 		return errors.Join(errBranch, s.store(ctx))
@@ -297,7 +307,7 @@ func (s *stream) store(ctx context.Context) error {
 	return pglogrepl.SendStandbyStatusUpdate(ctx, s.replication, pglogrepl.StandbyStatusUpdate{WALWritePosition: pglogrepl.LSN(s.stored)})
 }
 
-// add stores a piece. While the store is unreachable, the server retains the log: see Slot.Check.
+// add stores a piece. While the store is unreachable, the server retains the log: see LimitLog.
 func (s *stream) add(ctx context.Context) error {
 	for wait := interval; ; wait = min(2*wait, replies) {
 		err := s.Log.Add(ctx, Piece{Stream: s.name, From: s.stored, To: s.received}, s.data)

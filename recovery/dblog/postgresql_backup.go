@@ -14,8 +14,8 @@ import (
 )
 
 // StartBaseBackup starts a base backup. The slot retains the log that it needs.
-func (p *Postgres) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
-	s := &stream{Postgres: p}
+func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
+	s := &stream{postgreSQL: p}
 	defer s.close()
 	if err := s.connect(ctx); err != nil {
 		return nil, err
@@ -55,8 +55,8 @@ func (p *Postgres) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 }
 
 // flushed returns the end of the log on the server.
-func (p *Postgres) flushed(ctx context.Context) (uint64, error) {
-	s := &stream{Postgres: p}
+func (p *postgreSQL) flushed(ctx context.Context) (uint64, error) {
+	s := &stream{postgreSQL: p}
 	defer s.close()
 	if err := s.connectSQL(ctx); err != nil {
 		return 0, err
@@ -81,14 +81,14 @@ func withoutPassword(dsn string) (rest, password string, err error) {
 // createSlot creates the slot if there is none, or if the server has invalidated it because of max_slot_wal_keep_size.
 func (s *stream) createSlot(ctx context.Context) error {
 	const duplicate = "42710"
-	invalid, err := s.value(ctx, "SELECT count(*) FROM pg_replication_slots WHERE restart_lsn IS NULL AND slot_name = '"+s.Slot+"'")
+	invalid, err := s.value(ctx, "SELECT count(*) FROM pg_replication_slots WHERE restart_lsn IS NULL AND slot_name = '"+s.slot+"'")
 	if err == nil && invalid != "0" {
 		err = s.drop(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	_, err = pglogrepl.CreateReplicationSlot(ctx, s.replication, s.Slot, "", pglogrepl.CreateReplicationSlotOptions{Mode: pglogrepl.PhysicalReplication, SnapshotAction: "RESERVE_WAL"})
+	_, err = pglogrepl.CreateReplicationSlot(ctx, s.replication, s.slot, "", pglogrepl.CreateReplicationSlotOptions{Mode: pglogrepl.PhysicalReplication, SnapshotAction: "RESERVE_WAL"})
 	if known := new(pgconn.PgError); errors.As(err, &known) && known.Code == duplicate {
 		err = nil
 	}

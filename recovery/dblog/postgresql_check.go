@@ -71,7 +71,7 @@ func (s *stream) checkSynchronous(ctx context.Context) error {
 	}
 	separator := func(r rune) bool { return strings.ContainsRune(`(,)" `, r) }
 	for name := range strings.FieldsFuncSeq(names, separator) {
-		if name == "*" || strings.EqualFold(name, s.Slot) {
+		if name == "*" || strings.EqualFold(name, s.slot) {
 			return fmt.Errorf("%w, because synchronous_standby_names is %q: name the standbys in it", ErrSynchronous, names)
 		}
 	}

@@ -20,47 +20,49 @@ import (
 	"github.com/jackc/pglogrepl"
 )
 
-// RestorePostgres creates a data directory from the output of pg_basebackup and the log, which begins at from. When the
-// server starts, it recovers all transactions that were committed until at, or all if at is zero.
-func RestorePostgres(ctx context.Context, base io.Reader, log Log, from, dir string, at time.Time, progress func(bytes int)) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil { // the server's user must be able to enter the folders above
-		return err
-	}
-	if list, err := os.ReadDir(dir); err != nil || len(list) > 0 {
-		return errors.Join(err, fmt.Errorf("%s is not empty: a database needs a directory of its own", dir))
-	}
-	root, err := os.OpenRoot(dir)
+// Restore creates a data directory from the output of pg_basebackup and the log. When the server starts, it recovers all
+// transactions that were committed until r.At.
+func (p *postgreSQL) Restore(ctx context.Context, r Restore) (start string, err error) {
+	root, err := newDataDirectory(r.To)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer func() { _ = root.Close() }()
-	if err := root.Chmod(".", 0o700); err != nil { // the server refuses to start if others can read it
-		return err
-	}
-	if err := extract(ctx, base, root, progress); err != nil {
-		return fmt.Errorf("base backup: %w", err)
+	if err := extract(ctx, r.Base, root); err != nil {
+		return "", fmt.Errorf("base backup: %w", err)
 	}
 	info, err := root.Stat("backup_label")
 	if err != nil {
-		return err
+		return "", err
 	}
-	w := &segments{root: root, at: at, progress: progress}
-	w.uid, w.gid = ownerOf(info)
-	if err := w.restore(ctx, log, from); err != nil {
-		return fmt.Errorf("WAL: %w", err)
+	owner := info.Sys().(*syscall.Stat_t)
+	w := &segments{root: root, uid: int(owner.Uid), gid: int(owner.Gid), at: r.At, progress: r.Progress}
+	if err := w.restore(ctx, p.Log, r.Position); err != nil {
+		return "", fmt.Errorf("WAL: %w", err)
 	}
-	if !w.later { // otherwise the server waits for a transaction after at, and fails
-		at = time.Time{}
+	if err := errors.Join(removePaths(root), w.configure()); err != nil {
+		return "", err
 	}
-	if err := removePaths(root); err != nil {
-		return err
+	return startCommand(r.To)
+}
+
+// newDataDirectory creates and opens a directory, which must be empty if it exists.
+func newDataDirectory(dir string) (*os.Root, error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil { // the server's user must be able to enter the folders above
+		return nil, err
 	}
-	return configure(root, w.timeline, at)
+	if list, err := os.ReadDir(dir); err != nil || len(list) > 0 {
+		return nil, errors.Join(err, fmt.Errorf("%s is not empty: a database needs a directory of its own", dir))
+	}
+	if err := os.Chmod(dir, 0o700); err != nil { // the server refuses to start if others can read it
+		return nil, err
+	}
+	return os.OpenRoot(dir)
 }
 
 var pathSetting = regexp.MustCompile(`(?im)^[ \t]*(data_directory|external_pid_file|log_directory)\b`)
 
-// removePaths disables the settings with which the restored server would write to the files of the live one.
+// removePaths disables the settings with which the restored server would write to the files of the live server.
 func removePaths(root *os.Root) error {
 	for _, name := range []string{"postgresql.conf", "postgresql.auto.conf"} {
 		text, err := root.ReadFile(name)
@@ -74,7 +76,7 @@ func removePaths(root *os.Root) error {
 	return nil
 }
 
-func extract(ctx context.Context, base io.Reader, root *os.Root, progress func(bytes int)) error {
+func extract(ctx context.Context, base io.Reader, root *os.Root) error {
 	for r := tar.NewReader(base); ; {
 		h, err := r.Next()
 		if err == io.EOF {
@@ -91,7 +93,7 @@ func extract(ctx context.Context, base io.Reader, root *os.Root, progress func(b
 		case tar.TypeDir:
 			err = root.MkdirAll(h.Name, mode)
 		case tar.TypeReg:
-			err = write(root, h.Name, mode, r, progress)
+			err = write(root, h.Name, mode, r)
 		default:
 			err = errors.New("expected files and folders: additional tablespaces are not supported")
 		}
@@ -105,7 +107,7 @@ func extract(ctx context.Context, base io.Reader, root *os.Root, progress func(b
 	}
 }
 
-// owner returns the IDs that the owner of a file has on this host. Those in the backup are of the lost one.
+// owner returns the IDs that the owner of a file has on this host. Those in the backup are those of the lost host.
 func owner(h *tar.Header) (uid, gid int) {
 	u, err := user.Lookup(h.Uname)
 	if err != nil {
@@ -119,19 +121,13 @@ func owner(h *tar.Header) (uid, gid int) {
 	return uid, gid
 }
 
-func write(root *os.Root, name string, mode fs.FileMode, from io.Reader, progress func(bytes int)) error {
+func write(root *os.Root, name string, mode fs.FileMode, from io.Reader) error {
 	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
 	if err != nil {
 		return err
 	}
-	n, err := io.Copy(f, from)
-	progress(int(n))
+	_, err = io.Copy(f, from)
 	return errors.Join(err, f.Close())
-}
-
-func ownerOf(info fs.FileInfo) (uid, gid int) {
-	s := info.Sys().(*syscall.Stat_t)
-	return int(s.Uid), int(s.Gid)
 }
 
 var startOfBackup = regexp.MustCompile(`START WAL LOCATION: ([0-9A-F]+/[0-9A-F]+) \(file ([0-9A-F]{8})`)
@@ -191,7 +187,7 @@ func (s *segments) restore(ctx context.Context, log Log, from string) error {
 	return nil
 }
 
-// branch writes the log of a timeline. The segment in which the timeline begins also has the end of the former one.
+// branch writes the log of a timeline. The segment in which the timeline begins also has the end of the former timeline.
 func (s *segments) branch(ctx context.Context, log Log, system string, b branch) error {
 	s.timeline, s.next = b.timeline, s.next&^(Segment-1)
 	s.scanner = scanner{next: s.next}
@@ -238,8 +234,8 @@ func (s *segments) write(data []byte) error {
 	return nil
 }
 
-// writeHistories writes the history files of all timelines, so that the server begins one with a new number. It looks for
-// the first number without a file.
+// writeHistories writes the history files of all timelines, so that the server begins a timeline with a new number. It looks
+// for the first number without a file.
 func (s *segments) writeHistories(all []history) error {
 	texts := map[int32][]byte{}
 	last := int32(1)
@@ -257,7 +253,7 @@ func (s *segments) writeHistories(all []history) error {
 
 // recoverySettings end with those that the server removes when it has recovered. Otherwise its replicas would have them
 // too, and be promoted at once. Without its standbys, the first commit would wait forever. With hot_standby, the server
-// does not start if the former one had a larger max_connections.
+// does not start if the former server had a larger max_connections.
 const recoverySettings = `
 # Written by pharos replication restore.
 synchronous_standby_names = ''
@@ -274,12 +270,12 @@ recovery_end_command = 'sed -i "/# until recovered/d" postgresql.auto.conf' # un
 `
 
 // configure makes the server recover at its next start.
-func configure(root *os.Root, timeline int32, at time.Time) error {
+func (s *segments) configure() error {
 	target := "" // also in place of that of an earlier restore
-	if !at.IsZero() {
-		target = at.UTC().Format("2006-01-02 15:04:05.999999-07")
+	if s.later { // otherwise the server waits for a transaction after that time, and fails
+		target = s.at.UTC().Format("2006-01-02 15:04:05.999999-07")
 	}
-	text := fmt.Sprintf(recoverySettings, timeline, target)
+	text := fmt.Sprintf(recoverySettings, s.timeline, target)
 	// Debian keeps the configuration in /etc, outside of the data directory.
 	files := map[string]string{
 		"recovery.signal": "",
@@ -288,14 +284,14 @@ func configure(root *os.Root, timeline int32, at time.Time) error {
 		"pg_ident.conf":   "",
 	}
 	for name, content := range files {
-		if _, err := root.Stat(name); err == nil {
+		if _, err := s.root.Stat(name); err == nil {
 			continue
 		}
-		if err := root.WriteFile(name, []byte(content), 0o600); err != nil {
+		if err := s.root.WriteFile(name, []byte(content), 0o600); err != nil {
 			return err
 		}
 	}
-	f, err := root.OpenFile("postgresql.auto.conf", os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	f, err := s.root.OpenFile("postgresql.auto.conf", os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
@@ -303,21 +299,16 @@ func configure(root *os.Root, timeline int32, at time.Time) error {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	info, err := root.Stat("backup_label")
-	if err != nil {
-		return err
-	}
-	uid, gid := ownerOf(info)
 	for _, name := range []string{".", "recovery.signal", "postgresql.conf", "pg_hba.conf", "pg_ident.conf", "postgresql.auto.conf"} {
-		if err := root.Chown(name, uid, gid); err != nil {
+		if err := s.root.Chown(name, s.uid, s.gid); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// StartCommand returns the command that starts a restored PostgreSQL server on Debian, beside one on the default port.
-func StartCommand(dir string) (string, error) {
+// startCommand returns the command that starts a restored PostgreSQL server on Debian, beside a server on the default port.
+func startCommand(dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return "", err

@@ -9,88 +9,79 @@ import (
 	"github.com/scloudstack/pharos/database"
 )
 
-// Check updates the state of a slot, and drops it at the limit: a backup must never fill the disk of a database. It also
-// drops the slots of former primaries. It needs neither the store nor a lease.
-func (s *Slot) Check(ctx context.Context, dsns []string, name string) error {
-	newest, err := newestTimeline(ctx, dsns)
+// LimitLog drops the slot at the limit: a backup must never fill the disk of a database. Once the primary is known, it also
+// drops the slots of former primaries.
+func (p *postgreSQL) LimitLog(ctx context.Context, dsnFiles []string, slot Slot) (*Slot, error) {
+	members := database.NewMembers(ctx, database.PostgreSQL, dsnFiles)
+	observed := members.Observe()
+	members.Close()
+	slot.Limit = p.Limit
+	primary, all := database.CurrentPrimary(observed)
+	known := all == nil
+	for _, m := range observed {
+		err := m.Err
+		if err == nil {
+			err = p.checkSlot(ctx, m.Name, known && !m.SameServer(primary), &slot)
+		}
+		all = errors.Join(all, err)
+	}
+	return &slot, all
+}
+
+// checkSlot updates s with the slot of one member. replaced reports that another server is the primary.
+func (p *postgreSQL) checkSlot(ctx context.Context, dsnFile string, replaced bool, s *Slot) error {
+	dsn, err := database.ReadDSN(dsnFile)
 	if err != nil {
 		return err
 	}
-	var all error
-	for _, dsn := range dsns {
-		all = errors.Join(all, s.check(ctx, dsn, name, newest))
-	}
-	return all
-}
-
-// newestTimeline returns the newest timeline of the servers that accept writes.
-func newestTimeline(ctx context.Context, dsns []string) (newest string, err error) {
-	var all error
-	for _, dsn := range dsns {
-		s := &stream{Postgres: &Postgres{DSN: dsn}}
-		err := s.connectSQL(ctx)
-		var timeline string
-		if err == nil {
-			timeline, err = s.timeline(ctx)
-		}
-		s.close()
-		newest, all = max(newest, timeline), errors.Join(all, err)
-	}
-	if newest == "" {
-		return "", errors.Join(errors.New("no member accepts writes"), all)
-	}
-	return newest, nil
-}
-
-// timeline returns the timeline of a server that accepts writes, or "" for a replica or a fenced server.
-func (s *stream) timeline(ctx context.Context) (string, error) {
-	return s.value(ctx, "SELECT CASE WHEN "+database.PostgreSQLWritable+" THEN left(pg_walfile_name(pg_current_wal_lsn()), 8) ELSE '' END")
-}
-
-func (s *Slot) check(ctx context.Context, dsn, name, newest string) error {
-	c := &stream{Postgres: &Postgres{DSN: dsn, Slot: name}}
+	c := &stream{postgreSQL: &postgreSQL{Options{DSN: dsn}, p.slot}}
 	defer c.close()
 	if err := c.connectSQL(ctx); err != nil {
 		return err
 	}
-	timeline, err := c.timeline(ctx)
-	if err != nil {
-		return err
-	}
-	if timeline < newest { // not just another DSN: several can lead to the primary
+	writable, err := c.value(ctx, "SELECT "+database.PostgreSQLWritable) // it may have been promoted meanwhile
+	if writable == "f" && replaced {
 		return c.drop(ctx)
 	}
-	retained, err := c.value(ctx, "SELECT coalesce(max(pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)), -1)::bigint FROM pg_replication_slots WHERE slot_name = '"+name+"'")
+	if writable != "t" {
+		return err
+	}
+	return c.limitSlot(ctx, s)
+}
+
+// limitSlot updates state with the slot of a server that accepts writes, and drops the slot at the limit.
+func (s *stream) limitSlot(ctx context.Context, state *Slot) error {
+	text, err := s.value(ctx, "SELECT coalesce(max(pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)), -1)::bigint FROM pg_replication_slots WHERE slot_name = '"+s.slot+"'")
 	if err != nil {
 		return err
 	}
-	bytes, err := strconv.ParseInt(retained, 10, 64)
+	retained, err := strconv.ParseInt(text, 10, 64) // -1 without a slot
 	if err != nil {
 		return err
 	}
-	own, err := c.value(ctx, "SHOW max_slot_wal_keep_size")
+	own, err := s.value(ctx, "SHOW max_slot_wal_keep_size")
 	if err != nil {
 		return err
 	}
-	s.Retained, s.Unlimited = uint64(max(bytes, 0)), own == "-1"
+	state.Retained, state.Unlimited = uint64(max(retained, 0)), own == "-1"
 	switch {
-	case s.Retained > s.Limit:
-		if err := c.drop(ctx); err != nil {
+	case state.Retained > state.Limit:
+		if err := s.drop(ctx); err != nil {
 			return err
 		}
-		s.Retained, s.Dropped = 0, time.Now()
-	case bytes >= 0:
-		s.Dropped = time.Time{} // there is a new slot
+		state.Retained, state.Dropped = 0, time.Now()
+	case retained >= 0:
+		state.Dropped = time.Time{} // there is a new slot
 	}
 	return nil
 }
 
-// drop removes the slot if there is one, so that the server can delete its log.
+// drop removes the slot if it exists, so that the server can delete its log.
 func (s *stream) drop(ctx context.Context) error {
 	const slot = " FROM pg_replication_slots WHERE slot_name = '"
-	_, err := s.value(ctx, "SELECT count(pg_terminate_backend(active_pid, 5000))"+slot+s.Slot+"'")
+	_, err := s.value(ctx, "SELECT count(pg_terminate_backend(active_pid, 5000))"+slot+s.slot+"'")
 	if err == nil {
-		_, err = s.value(ctx, "SELECT count(pg_drop_replication_slot(slot_name))"+slot+s.Slot+"'")
+		_, err = s.value(ctx, "SELECT count(pg_drop_replication_slot(slot_name))"+slot+s.slot+"'")
 	}
 	return err
 }

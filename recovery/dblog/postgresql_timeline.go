@@ -14,10 +14,10 @@ import (
 	"github.com/jackc/pglogrepl"
 )
 
-// branch is a timeline of a PostgreSQL server. Each promotion of a replica, and each restore, begins a new one.
+// branch is a timeline of a PostgreSQL server. Each promotion of a replica, and each restore, begins a new timeline.
 type branch struct {
 	timeline int32
-	end      uint64 // where the next one begins, or math.MaxUint64
+	end      uint64 // where the next timeline begins, or math.MaxUint64
 }
 
 // walStream returns the name of the stream of a timeline. The identifier of a database system begins with the time of its
@@ -30,7 +30,7 @@ func systemName(s pglogrepl.IdentifySystemResult) (string, error) {
 	return fmt.Sprintf("%016X", id), err
 }
 
-// parseHistory returns the timelines that lead to one, and that one itself.
+// parseHistory returns a timeline after all timelines that lead to it.
 func parseHistory(text []byte, timeline int32) ([]branch, error) {
 	var all []branch
 	for line := range bytes.Lines(text) {
@@ -103,7 +103,7 @@ func (l Log) addHistory(ctx context.Context, system string, now history) error {
 	return l.Add(ctx, Piece{Stream: historyStream(system), From: from, To: from + uint64(len(now.text))}, now.text)
 }
 
-// branches returns the timelines from a position to the state at a time, or to the latest one if at is zero. That is the
+// branches returns the timelines from a position to the state at a time, or to the latest state if at is zero. That is the
 // last timeline with a commit until then, because a server that was replaced can have transactions of its own.
 func (l Log) branches(ctx context.Context, system string, timeline int32, from uint64, at time.Time, all []history) ([]branch, error) {
 	result := []branch{{timeline, math.MaxUint64}}
