@@ -41,7 +41,7 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 	}
 	switch {
 	case s.Condition == Unknown:
-	case result == Held:
+	case result == Blocked:
 		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyBlocked, name+" is blocked", s.Reason, s.BlockedCommand()
 	case result == Failing:
 		a.Code, a.Title, a.Detail = policy.AlarmCopyFailing, name+" fails", s.Reason

@@ -16,13 +16,13 @@ func TestAlarms(t *testing.T) {
 	ago := func(minutes int) time.Time { return now.Add(-time.Duration(minutes) * time.Minute) }
 	for want, s := range map[string]Status{
 		"": {Owner: "a", State: State{Condition: InSync, CompleteTo: ago(5), Next: ago(-10)}},
-		"replication of photos to remote is blocked: source is empty": {Owner: "a", State: State{Condition: Held, Reason: "source is empty"}},
+		"replication of photos to remote is blocked: source is empty": {Owner: "a", State: State{Condition: Blocked, Reason: "source is empty"}},
 		"replication of photos to remote fails: the store is full":    {Owner: "a", State: State{Condition: Failing, Reason: "the store is full"}},
 		"replication of photos to remote: the last full run could not verify all data (2 failed), so the source or the copy may be damaged": {
 			Owner: "a", State: State{Condition: InSync, CompleteTo: ago(5), Next: ago(-10), Unverified: &Failed{Count: 2}},
 		},
 		"replication of photos to remote is blocked: too many changes": {
-			Owner: "a", State: State{Condition: Copying, Previous: Held, Reason: "too many changes"},
+			Owner: "a", State: State{Condition: Copying, Previous: Blocked, Reason: "too many changes"},
 		},
 		"replication of photos to remote fails: no answer": {
 			Owner: "a", State: State{Condition: Copying, Previous: Failing, Reason: "no answer"},
@@ -31,7 +31,7 @@ func TestAlarms(t *testing.T) {
 			Owner: "a", State: State{Condition: InSync, CompleteTo: ago(5), Next: ago(-10), Took: 20 * time.Minute},
 		},
 		"replication of photos to remote is blocked: source is empty (changes of 40m would be lost, the goal is 30m)": {
-			Owner: "a", State: State{Condition: Held, Reason: "source is empty", CompleteTo: ago(40)},
+			Owner: "a", State: State{Condition: Blocked, Reason: "source is empty", CompleteTo: ago(40)},
 		},
 		"replication of photos to remote is late (changes of 40m would be lost, the goal is 30m)": {
 			Owner: "b", Read: ago(39), State: State{Condition: InSync, CompleteTo: ago(40)},

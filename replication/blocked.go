@@ -11,8 +11,8 @@ import (
 )
 
 // pending describes the changes that were noted.
-func (r *run) pending() *Blocked {
-	b := &Blocked{Overwrites: r.changes.overwrites, Deletes: r.changes.deletes, Sample: r.changes.sample}
+func (r *run) pending() *BlockedError {
+	b := &BlockedError{Overwrites: r.changes.overwrites, Deletes: r.changes.deletes, Sample: r.changes.sample}
 	sortChanges(b.Sample)
 	return b
 }
@@ -24,7 +24,7 @@ func sortChanges(lines []string) {
 
 // duringRestore returns a reason not to apply the changes if a restore to the source has not finished. Otherwise the
 // run would delete objects from the copy that are not restored yet.
-func (r *run) duringRestore(ctx context.Context) (*Blocked, error) {
+func (r *run) duringRestore(ctx context.Context) (*BlockedError, error) {
 	b := r.pending()
 	if b.Overwrites+b.Deletes == 0 {
 		return nil, nil
@@ -45,11 +45,11 @@ func (r *run) duringRestore(ctx context.Context) (*Blocked, error) {
 	return nil, nil
 }
 
-// judge returns the reason not to apply the changes, or nil.
-func (r *run) judge() *Blocked {
+// blockReason returns the reason not to apply the changes, or nil.
+func (r *run) blockReason() *BlockedError {
 	b := r.pending()
 	count, found := int64(b.Overwrites+b.Deletes)-r.discarded.Load(), r.found()
-	if r.rest.Accepted {
+	if r.remainder.Accepted {
 		count, found.Differing = count-r.differing.Load(), 0
 	}
 	tooMany := func(some, all int64) bool {

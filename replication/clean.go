@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -33,7 +34,7 @@ func (r *run) clean(ctx context.Context, err error) error {
 	if cleaned == nil {
 		cleaned = r.expireTrash(ctx)
 	}
-	return firstError(err, cleaned)
+	return cmp.Or(err, cleaned)
 }
 
 // abortUploads removes interrupted uploads, except for the newest of each object, which the next run continues.
@@ -80,5 +81,5 @@ func (r *run) expireTrash(ctx context.Context) error {
 		}
 		pool.Go(func() error { return r.to.Store.Delete(ctx, o.Key, o.ETag) })
 	}
-	return firstError(pool.Wait(), listing)
+	return cmp.Or(pool.Wait(), listing)
 }

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"errors"
@@ -126,7 +127,7 @@ type Difference struct {
 // With contents it reads all objects of both sides. It changes nothing.
 func Compare(ctx context.Context, source, target Place, contents bool, found func(Difference)) (int, error) {
 	c := newCopier(source, target, true, newLimiter(0), &Progress{})
-	c.turned = true // perhaps
+	c.reversed = true // perhaps
 	objects := 0
 	batch := make([]pair, 0, 64*workers)
 	flush := func() error {
@@ -251,7 +252,7 @@ func Restore(ctx context.Context, copied, to Place, prefix string, overwrite boo
 		return result, err
 	}
 	slices.Sort(result.First)
-	if err := firstError(r.retry(ctx, false), r.failure()); err != nil {
+	if err := cmp.Or(r.retry(ctx, false), r.failure()); err != nil {
 		errors.As(err, &result.Failed)
 		return result, err
 	}

@@ -26,7 +26,7 @@ func TestTargetWithoutConditions(t *testing.T) {
 		t.Helper()
 		return await(t, r, func(s Status) bool { return s.Condition == want })
 	}
-	if s := expect(Held); !strings.HasSuffix(s.Reason, "set datasets.photos.run_on to one node") {
+	if s := expect(Blocked); !strings.HasSuffix(s.Reason, "set datasets.photos.run_on to one node") {
 		t.Errorf("without run_on: %s", s.Reason)
 	}
 	next := b.cfg

@@ -37,8 +37,8 @@ type copier struct {
 	from, to Place
 	// plain reports that the ETags of the target are MD5 sums.
 	plain bool
-	// turned reports that the source may be a copy of the target, because the direction was changed.
-	turned bool
+	// reversed reports that the source may be a copy of the target, because the direction was changed.
+	reversed bool
 	// restores reports that it copies back. The objects then get no copyMark.
 	restores bool
 	limiter  *limiter
@@ -85,7 +85,7 @@ func (c *copier) compare(ctx context.Context, p pair) (difference, error) {
 		return equal, nil
 	}
 	// A copy is newer than its source. The time of a file can be set, so it proves nothing.
-	changed := !c.turned && p.source.Hashed() && p.source.Modified.Add(-2*clockError).After(p.target.Modified)
+	changed := !c.reversed && p.source.Hashed() && p.source.Modified.Add(-2*clockError).After(p.target.Modified)
 	if p.source.Size != p.target.Size || changed {
 		return different, nil
 	}
@@ -98,7 +98,7 @@ func (c *copier) compare(ctx context.Context, p pair) (difference, error) {
 	case copied:
 		return equal, nil
 	}
-	if c.turned {
+	if c.reversed {
 		copied, err = isCopy(ctx, c.from, p.source, p.target)
 	}
 	if copied {

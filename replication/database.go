@@ -83,7 +83,7 @@ func (r *run) baseBackup(ctx context.Context, points *recovery.Repository) (reco
 	}
 	base, err := server.StartBaseBackup(ctx)
 	if errors.Is(err, dblog.ErrSynchronous) {
-		err = &Blocked{Reason: err.Error()}
+		err = &BlockedError{Reason: err.Error()}
 	}
 	if err != nil {
 		return recovery.Point{}, err

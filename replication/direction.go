@@ -61,10 +61,10 @@ func (d Dataset) From(name string) (Dataset, error) {
 	return d, nil
 }
 
-// turnedError ends a run whose direction was changed after it began.
-type turnedError struct{ to Direction }
+// reversedError ends a run whose direction was changed after it began.
+type reversedError struct{ to Direction }
 
-func (e *turnedError) Error() string { return "the source is now the store " + e.to.Source }
+func (e *reversedError) Error() string { return "the source is now the store " + e.to.Source }
 
 func readDirection(ctx context.Context, at store.Store, dataset string) (Direction, error) {
 	r, _, err := store.ReadLease(ctx, at, leaseKey(dataset))
@@ -304,9 +304,9 @@ func (r *Replicator) RunResult(ctx context.Context, dataset, target string, orde
 // ends returns the locations between which the job copies: those of its dataset and target, or the reverse. If another
 // target is the source, that is copied to the job's target.
 func (j *job) ends(d Direction) (from, to Location, err error) {
-	turned, err := j.dataset.From(d.Source)
+	reversed, err := j.dataset.From(d.Source)
 	i := slices.IndexFunc(j.dataset.Targets, func(t Location) bool { return t.Name == j.target.Name })
-	return turned.Source, turned.Targets[i], err
+	return reversed.Source, reversed.Targets[i], err
 }
 
 // connect opens the stores of a run. The one with the lease is open already.
@@ -354,7 +354,7 @@ func (j *job) agree(ctx context.Context, now Direction, home, other store.Store)
 		if err := writeDirection(ctx, home, j.dataset.Name, there); err != nil {
 			return err
 		}
-		return &turnedError{there}
+		return &reversedError{there}
 	}
 	return nil
 }

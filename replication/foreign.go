@@ -94,5 +94,5 @@ func (r *run) conflict() error {
 	if r.conflicts == 0 {
 		return nil
 	}
-	return &Blocked{Reason: fmt.Sprintf("objects that are not copied, because another program changed them at the target: %d", r.conflicts)}
+	return &BlockedError{Reason: fmt.Sprintf("objects that are not copied, because another program changed them at the target: %d", r.conflicts)}
 }

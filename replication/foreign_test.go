@@ -60,7 +60,7 @@ func TestWritesToTarget(t *testing.T) {
 		for _, full := range []bool{false, true} {
 			var r *run
 			err := pass(t, source, target, func(next *run) { r, next.full, next.accept = next, full, true })
-			if _, blocked := errors.AsType[*Blocked](err); !blocked {
+			if _, blocked := errors.AsType[*BlockedError](err); !blocked {
 				t.Errorf("full %v: found %v, want a blocked run", full, err)
 			}
 			if diff := cmp.Diff(want, contents(t, target)); diff != "" {
@@ -116,7 +116,7 @@ func TestWriteOfSameSize(t *testing.T) {
 		"full":        func(r *run) { r.full = true },
 	} {
 		err := pass(t, source, target, change)
-		if _, blocked := errors.AsType[*Blocked](err); !blocked || storetest.Content(t, bucket, "a") != "app" {
+		if _, blocked := errors.AsType[*BlockedError](err); !blocked || storetest.Content(t, bucket, "a") != "app" {
 			t.Errorf("%s run: found %v, want a blocked run that keeps the object", name, err)
 		}
 	}

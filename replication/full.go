@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Rest is the part of a full run that is still to be done. Its next part begins there, also after an interruption.
-type Rest struct {
+// Remainder is the part of a full run that is still to be done. Its next part begins there, also after an interruption.
+type Remainder struct {
 	Started    time.Time `json:"started"`        // the full run
 	From       []byte    `json:"from,omitempty"` // the first key whose object was not compared
 	Unverified *Failed   `json:"unverified,omitempty"`
@@ -23,7 +23,7 @@ type Found struct {
 
 // found returns the result of the full run until now.
 func (r *run) found() Found {
-	return Found{r.rest.Compared + r.compared.Load(), r.rest.Differing + r.differing.Load()}
+	return Found{r.remainder.Compared + r.compared.Load(), r.remainder.Differing + r.differing.Load()}
 }
 
 // mostCompared is the number of objects that one part compares at most. They wait for the workers in a file that has enough
@@ -33,12 +33,12 @@ var mostCompared = mostWaiting / 2
 // startFull continues with the rest of a full run, or begins a new one if rest is nil. If incremental runs wait for the end,
 // it compares for half of their interval. The second half is left for copying, or a change right after the listing would wait
 // for two intervals.
-func (r *run) startFull(rest *Rest, othersWait bool) {
+func (r *run) startFull(rest *Remainder, othersWait bool) {
 	now := time.Now()
-	if r.rest = (Rest{Started: now}); rest != nil {
-		r.rest, r.unverified = *rest, rest.Unverified.clone()
+	if r.remainder = (Remainder{Started: now}); rest != nil {
+		r.remainder, r.unverified = *rest, rest.Unverified.clone()
 	}
-	r.rest.Accepted = r.rest.Accepted || r.accept
+	r.remainder.Accepted = r.remainder.Accepted || r.accept
 	if incremental := r.dataset.Incremental; othersWait && incremental != nil && r.dataset.Points == nil {
 		r.comparing = incremental.Next(now).Sub(now) / 2
 	}
@@ -46,7 +46,7 @@ func (r *run) startFull(rest *Rest, othersWait bool) {
 
 // verifies reports whether the run compares the contents of an object.
 func (r *run) verifies(key string) bool {
-	if !r.full || key < string(r.rest.From) {
+	if !r.full || key < string(r.remainder.From) {
 		return false
 	}
 	r.mu.Lock()
@@ -83,19 +83,19 @@ const longestVerifyRetry = 24 * time.Hour
 
 // finishFull sets the result of a full run, or of a part of it. If it was blocked or failed as a whole, it is repeated.
 func (r *run) finishFull(s *State, err error) {
-	if s.Condition == Held || err != nil && s.Failed == nil {
+	if s.Condition == Blocked || err != nil && s.Failed == nil {
 		if r.dataset.Points != nil {
-			rest := r.rest
+			rest := r.remainder
 			pause := max(time.Since(rest.Started), firstRetry) // it grows, because each attempt reads all data
 			rest.Retry = time.Now().Add(min(pause, longestVerifyRetry))
-			s.Rest, s.Unverified = &rest, &Failed{1, map[string]string{"recovery point": err.Error()}}
+			s.Remainder, s.Unverified = &rest, &Failed{1, map[string]string{"recovery point": err.Error()}}
 		}
 		return
 	}
 	if r.next != "" {
-		s.Rest = &Rest{Started: r.rest.Started, From: []byte(r.next), Unverified: r.unverified, Accepted: r.rest.Accepted, Found: r.found()}
+		s.Remainder = &Remainder{Started: r.remainder.Started, From: []byte(r.next), Unverified: r.unverified, Accepted: r.remainder.Accepted, Found: r.found()}
 	} else {
-		s.Rest, s.Full = nil, r.rest.Started
+		s.Remainder, s.Full = nil, r.remainder.Started
 	}
 	if r.next == "" || r.unverified != nil {
 		s.Unverified = r.unverified

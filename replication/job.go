@@ -94,7 +94,7 @@ func (j *job) open(ctx context.Context, l Location) (target, error) {
 		return target{}, fmt.Errorf("test of store %s: %w", l.Name, err)
 	}
 	if !f.ConditionalWrites && j.dataset.RunOn == "" {
-		err = &Blocked{Reason: fmt.Sprintf("store %s ignores conditions on writes, so two nodes could overwrite each other's changes: set datasets.%s.run_on to one node", l.Name, j.dataset.Name)}
+		err = &BlockedError{Reason: fmt.Sprintf("store %s ignores conditions on writes, so two nodes could overwrite each other's changes: set datasets.%s.run_on to one node", l.Name, j.dataset.Name)}
 	}
 	return target{Place{conditional{at.Store, f, new(sync.Mutex)}, at.Prefix}, f}, err
 }
@@ -149,7 +149,7 @@ func (c conditional) FinishUpload(ctx context.Context, u store.Upload, parts []s
 // own copies whenever this node has the lease. If it can't read the source, another eligible node gets a turn.
 func (j *job) own(ctx context.Context, home target) {
 	for ctx.Err() == nil {
-		j.copyInTurn(ctx, home)
+		j.copyWithLease(ctx, home)
 		for sleep(ctx, repeatOpen) == nil {
 			_ = j.readLease(ctx) // the direction may have changed
 			if j.readSource(ctx) == nil {
@@ -159,9 +159,9 @@ func (j *job) own(ctx context.Context, home target) {
 	}
 }
 
-// copyInTurn waits for the lease and copies while it is held. It returns when ctx ends, or when this node can't read the
+// copyWithLease waits for the lease and copies while it is held. It returns when ctx ends, or when this node can't read the
 // source. The lease is free then.
-func (j *job) copyInTurn(ctx context.Context, home target) {
+func (j *job) copyWithLease(ctx context.Context, home target) {
 	ctx, release := context.WithCancel(ctx)
 	defer release()
 	delay := time.Duration(0)
@@ -254,7 +254,7 @@ func (j *job) status() Status {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	s := Status{Dataset: j.dataset.Name, Lease: j.target.Name, Goal: j.dataset.RPO, Owner: j.owner, Read: j.read, State: j.current()}
-	s.turn(j.orders.Direction)
+	s.setDirection(j.orders.Direction)
 	from, to, _ := j.ends(s.Direction) // a run reports the error
 	s.Source, s.Target = from.describe(), to.Name
 	if j.orders.Paused && s.Condition != Copying {
@@ -262,7 +262,7 @@ func (j *job) status() Status {
 	}
 	switch {
 	case s.LogBlocked:
-		s.Condition, s.Reason = Held, s.LogError
+		s.Condition, s.Reason = Blocked, s.LogError
 	case s.NoPrimary != "" && s.Condition != Paused:
 		s.Condition, s.Reason = Failing, s.NoPrimary
 	case s.LogError != "" && s.Condition == InSync:
@@ -322,7 +322,7 @@ func (j *job) work(ctx context.Context, home target) bool {
 func (j *job) readSource(ctx context.Context) error {
 	j.mu.Lock()
 	now := j.state
-	now.turn(j.orders.Direction)
+	now.setDirection(j.orders.Direction)
 	j.mu.Unlock()
 	from, _, err := j.ends(now.Direction)
 	if err != nil {
@@ -339,7 +339,7 @@ func (j *job) readSource(ctx context.Context) error {
 func (j *job) wait(ctx context.Context, failures int) (*run, error) {
 	for {
 		j.mu.Lock()
-		j.state.turn(j.orders.Direction)
+		j.state.setDirection(j.orders.Direction)
 		state, orders := j.state, j.orders
 		j.mu.Unlock()
 		at, full := j.due(state, failures)
@@ -350,15 +350,15 @@ func (j *job) wait(ctx context.Context, failures int) (*run, error) {
 		ordered := orders.Run > state.Done
 		if ordered {
 			if orders.Full {
-				state.Rest = nil // it begins again
+				state.Remainder = nil // it begins again
 			}
-			r.full = orders.Full || orders.Accept && state.Rest != nil // which may have been blocked
+			r.full = orders.Full || orders.Accept && state.Remainder != nil // which may have been blocked
 			r.accept, r.discard, r.order = orders.Accept, orders.Discard, orders.Run
 		}
 		delay := time.Until(at)
 		if ordered || delay <= 0 && !orders.Paused {
 			if r.full {
-				r.startFull(state.Rest, !orders.Paused)
+				r.startFull(state.Remainder, !orders.Paused)
 			}
 			return r, nil
 		}
@@ -401,9 +401,9 @@ func (j *job) due(s State, failures int) (at time.Time, full bool) {
 	}
 	var next time.Time // full run
 	switch {
-	case s.Rest != nil && s.Condition == InSync:
-		next = s.Rest.Retry
-	case s.Rest != nil:
+	case s.Remainder != nil && s.Condition == InSync:
+		next = s.Remainder.Retry
+	case s.Remainder != nil:
 		return at, j.dataset.Points == nil // a new recovery point comes first
 	case j.dataset.Full != nil:
 		next = j.dataset.Full.Next(cmp.Or(s.Full, s.Started))
@@ -429,7 +429,7 @@ func (j *job) once(ctx context.Context, r *run, home target) error {
 	j.report(func(s *State) {
 		j.active, j.cancel = r, cancel
 		if r.full {
-			s.Rest = &r.rest
+			s.Remainder = &r.remainder
 			if r.order > s.Done {
 				s.FullOrder = r.order
 			}
@@ -450,19 +450,19 @@ func (j *job) once(ctx context.Context, r *run, home target) error {
 		j.report(func(s *State) { r.protect(s, start) })
 		err = r.do(running)
 	}
-	var turned *turnedError
-	if running.Err() != nil || errors.As(err, &turned) {
+	var reversed *reversedError
+	if running.Err() != nil || errors.As(err, &reversed) {
 		j.report(func(s *State) {
 			j.active = nil
-			if turned != nil {
-				j.orders.Direction = turned.to
+			if reversed != nil {
+				j.orders.Direction = reversed.to
 			}
 		}) // it remains Copying, so this owner or the next one sees that it did not end
 		return ctx.Err()
 	}
 	j.report(func(s *State) { j.setResult(s, r, err, start) })
 	log := j.log.With("full", r.full, "objects", r.sources, "copied", r.copied.Load(), "bytes", r.progress.DoneBytes.Load(), "took", time.Since(start).Round(time.Millisecond))
-	var blocked *Blocked
+	var blocked *BlockedError
 	if errors.As(err, &blocked) {
 		log.Warn("replication is blocked", "reason", blocked.Reason)
 		if j.dataset.database() == nil {
@@ -489,7 +489,7 @@ func (j *job) setResult(s *State, r *run, err error, start time.Time) {
 	if r.full {
 		r.finishFull(s, err)
 	}
-	if err != nil || s.Rest == nil {
+	if err != nil || s.Remainder == nil {
 		s.FullOrder = 0
 	}
 	s.Ended = r.order
@@ -519,12 +519,12 @@ func (s *State) finish(err error, start time.Time) {
 	} else if s.Troubled.IsZero() {
 		s.Troubled = start
 	}
-	var blocked *Blocked
+	var blocked *BlockedError
 	switch {
 	case err == nil:
 		s.CompleteTo = start
 	case errors.As(err, &blocked):
-		s.Condition, s.Reason = Held, blocked.Reason
+		s.Condition, s.Reason = Blocked, blocked.Reason
 		s.Overwrites, s.Deletes, s.Pending = blocked.Overwrites, blocked.Deletes, blocked.Sample
 	default:
 		s.Condition, s.Reason = Failing, err.Error()

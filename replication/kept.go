@@ -26,7 +26,7 @@ func (r *run) protect(s *State, start time.Time) {
 	if r.direction.Since.IsZero() {
 		return
 	}
-	r.turned, r.first = true, s.CompleteTo.IsZero() && s.KeepBefore.IsZero()
+	r.reversed, r.first = true, s.CompleteTo.IsZero() && s.KeepBefore.IsZero()
 	if r.first {
 		s.KeepBefore = start.Add(clockError)
 	}
@@ -121,7 +121,7 @@ func (r *run) keptWarning() string {
 	switch {
 	case r.foreign != nil:
 		return fmt.Sprintf("kept objects that another program wrote to the target: %d", r.foreign.Count)
-	case r.kept != nil && r.turned:
+	case r.kept != nil && r.reversed:
 		return fmt.Sprintf("kept changes of the former source: %d", r.kept.Count)
 	case r.kept != nil:
 		return fmt.Sprintf("kept objects that the target had before the first run: %d", r.kept.Count)
@@ -156,7 +156,7 @@ func (r *run) finishKept(s *State, err error, start time.Time) {
 func (r *run) confirm(ctx context.Context) error {
 	now, err := readDirection(ctx, r.to.Store, r.dataset.Name)
 	if err == nil && now.newer(r.direction) {
-		err = &turnedError{now}
+		err = &reversedError{now}
 	}
 	return err
 }

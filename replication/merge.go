@@ -91,7 +91,7 @@ func merge(source, target iter.Seq2[store.Object, error]) iter.Seq2[pair, error]
 		s, errS, moreS := nextSource()
 		first.Wait()
 		for moreS || moreT {
-			if err := firstError(errS, errT); err != nil {
+			if err := cmp.Or(errS, errT); err != nil {
 				if !yield(pair{}, err) || unlisted(err) == nil {
 					return
 				}
@@ -120,13 +120,4 @@ func merge(source, target iter.Seq2[store.Object, error]) iter.Seq2[pair, error]
 			}
 		}
 	}
-}
-
-func firstError(errs ...error) error {
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

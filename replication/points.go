@@ -117,7 +117,7 @@ func (r *run) backup(ctx context.Context, points *recovery.Repository) (recovery
 		if errors.Is(err, recovery.ErrEmpty) {
 			reason += ": mount it, or accept that with 'pharos replication run " + r.dataset.Name + " --accept'"
 		}
-		return &Blocked{Reason: reason}
+		return &BlockedError{Reason: reason}
 	})
 	return point, err
 }

@@ -80,7 +80,7 @@ func TestRecoveryPoints(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, reason := range []string{"source is empty", "source is unreadable"} {
-		var blocked *Blocked
+		var blocked *BlockedError
 		if err := r.do(t.Context()); !errors.As(err, &blocked) || !strings.HasPrefix(blocked.Reason, reason) {
 			t.Errorf("got %v, want %q", err, reason)
 		}

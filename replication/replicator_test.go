@@ -98,7 +98,7 @@ func TestSchedule(t *testing.T) {
 		}
 		b.put(t, 0, 30, "encrypted")
 		time.Sleep(5 * time.Minute)
-		if s := only(t, r); s.Condition != Held || !s.Missed(time.Now()) || s.Overwrites != 30 || len(s.Pending) != sampled {
+		if s := only(t, r); s.Condition != Blocked || !s.Missed(time.Now()) || s.Overwrites != 30 || len(s.Pending) != sampled {
 			t.Errorf("after 30 of 60 objects were overwritten: %+v", s)
 		}
 		order(t, r, func(o *Orders) { o.Run, o.Accept = o.Run+1, true })
@@ -169,10 +169,10 @@ func TestRepeatedFullRun(t *testing.T) {
 		{Failing, Every(5 * minute), 1, minute},
 		{Failing, Every(5 * minute), 9, 5 * minute},
 		{Failing, nil, 9, time.Hour},
-		{Held, Every(5 * minute), 0, 5 * minute},
-		{Held, nil, 0, week},
+		{Blocked, Every(5 * minute), 0, 5 * minute},
+		{Blocked, nil, 0, week},
 	} {
-		state := State{Condition: c.condition, Started: started, Full: started.Add(-week), Rest: &Rest{}}
+		state := State{Condition: c.condition, Started: started, Full: started.Add(-week), Remainder: &Remainder{}}
 		j := job{dataset: Dataset{Incremental: c.incremental, Full: Every(week)}}
 		if at, full := j.due(state, c.failures); at.Sub(started) != c.want || !full {
 			t.Errorf("%s after %d failures: full run %v after %v, expected a full one after %v", c.condition, c.failures, full, at.Sub(started), c.want)
@@ -191,7 +191,7 @@ func TestRepeatedVerification(t *testing.T) {
 	j := job{dataset: Dataset{Incremental: Every(interval), Full: Every(7 * 24 * time.Hour), Points: &Points{}}}
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
-		s := State{Rest: &Rest{Started: begin}}
+		s := State{Remainder: &Remainder{Started: begin}}
 		attempts := 0
 		for time.Since(begin) < 24*time.Hour {
 			s.finish(nil, time.Now())
@@ -204,7 +204,7 @@ func TestRepeatedVerification(t *testing.T) {
 			if full {
 				attempts++
 				r := &run{dataset: j.dataset, full: true}
-				r.startFull(s.Rest, true)
+				r.startFull(s.Remainder, true)
 				time.Sleep(interval)
 				s.finish(errBroken, time.Now())
 				r.finishFull(&s, errBroken)
@@ -503,7 +503,7 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 	if _, err := Restore(ctx, target, interrupted, "", false, &Progress{}); err == nil {
 		t.Fatal("the restore was not interrupted")
 	}
-	var blocked *Blocked
+	var blocked *BlockedError
 	other := Place{openDir(t, t.TempDir()), ""}
 	for _, to := range []Place{source, {source.Store, "elsewhere/"}} { // parallel restores that finish first
 		if _, err := Restore(t.Context(), other, to, "", false, &Progress{}); err != nil {

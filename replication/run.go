@@ -47,7 +47,7 @@ type run struct {
 	vanished         atomic.Bool  // a listed object was missing at the source when it was copied
 
 	comparing           time.Duration // how long a full run compares objects; 0: no limit
-	rest                Rest          // of the full run when this run began
+	remainder           Remainder     // of the full run when this run began
 	compared, differing atomic.Int64  // objects whose contents were compared, and those of them that must be replaced
 
 	mu         sync.Mutex
@@ -73,14 +73,14 @@ type attempt struct {
 	unverified bool
 }
 
-// Blocked is the reason why a run did not apply its overwrites and deletes.
-type Blocked struct {
+// BlockedError is the reason why a run did not apply its overwrites and deletes.
+type BlockedError struct {
 	Reason              string
 	Overwrites, Deletes int
 	Sample              []string // "* KEY" is overwritten, "- KEY" deleted
 }
 
-func (b *Blocked) Error() string { return b.Reason }
+func (b *BlockedError) Error() string { return b.Reason }
 
 // Failed are the objects that a run could not copy.
 type Failed struct {
@@ -129,7 +129,7 @@ func (r *run) do(ctx context.Context) error {
 	var failed *Failed
 	switch {
 	case blocked == nil:
-		return firstError(r.clean(ctx, err), r.conflict())
+		return cmp.Or(r.clean(ctx, err), r.conflict())
 	case err == nil, errors.As(err, &failed):
 		return errors.Join(blocked, err)
 	}
@@ -137,7 +137,7 @@ func (r *run) do(ctx context.Context) error {
 }
 
 // transfer copies the dataset. It also returns the reason why overwrites and deletes were not applied, or nil.
-func (r *run) transfer(ctx context.Context) (*Blocked, error) {
+func (r *run) transfer(ctx context.Context) (*BlockedError, error) {
 	pending, err := newSpool(r.spoolDir)
 	if err != nil {
 		return nil, err
@@ -161,7 +161,7 @@ func (r *run) transfer(ctx context.Context) (*Blocked, error) {
 	if r.partial {
 		r.changes.dropDeletes()
 	}
-	blocked := r.judge()
+	blocked := r.blockReason()
 	if blocked == nil && !r.accept {
 		if blocked, err = r.duringRestore(ctx); err != nil {
 			return nil, err
@@ -175,10 +175,10 @@ func (r *run) transfer(ctx context.Context) (*Blocked, error) {
 			return nil, err
 		}
 	}
-	if err := firstError(r.retry(ctx, false), r.failure()); err != nil {
+	if err := cmp.Or(r.retry(ctx, false), r.failure()); err != nil {
 		return blocked, err
 	}
-	return blocked, firstError(r.checkSource(ctx), r.to.Store.Sync(ctx))
+	return blocked, cmp.Or(r.checkSource(ctx), r.to.Store.Sync(ctx))
 }
 
 // checkSource returns an error if objects vanished while they were copied, and none are left: they were not deleted, but
@@ -217,8 +217,8 @@ func (r *run) each(ctx context.Context, list func(context.Context) iter.Seq2[pai
 		}
 	}
 	for p, err := range waiting.all() { // also after an incomplete listing: new objects are good
-		if err = firstError(err, poolCtx.Err()); err != nil {
-			listing = firstError(listing, err)
+		if err = cmp.Or(err, poolCtx.Err()); err != nil {
+			listing = cmp.Or(listing, err)
 			break
 		}
 		pool.Go(func() error { return handle(poolCtx, p) })
@@ -376,7 +376,7 @@ func (r *run) noteUnverified() {
 func (r *run) outage(ctx context.Context) error {
 	for _, a := range r.failed {
 		if a.compares && unreachable(a.err) {
-			return firstError(r.from.check(ctx), r.to.check(ctx))
+			return cmp.Or(r.from.check(ctx), r.to.check(ctx))
 		}
 	}
 	return nil

@@ -191,7 +191,7 @@ func TestBlockedRun(t *testing.T) {
 	storetest.Put(t, source.Store, "new", "new")
 	before["new"] = "new"
 	want := "13 of 60 objects would be overwritten or deleted, more than max_change 20%"
-	var blocked *Blocked
+	var blocked *BlockedError
 	if err := pass(t, source, target, nil); !errors.As(err, &blocked) || blocked.Reason != want || blocked.Sample[0] != "* k00" {
 		t.Fatalf("%v, %+v", err, blocked)
 	}

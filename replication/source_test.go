@@ -38,12 +38,12 @@ func TestBadSource(t *testing.T) {
 				t.Fatal(err)
 			}
 		}},
-		"source is empty, nothing deleted": {Held, func(t *testing.T, _ *Settings, root string) {
+		"source is empty, nothing deleted": {Blocked, func(t *testing.T, _ *Settings, root string) {
 			if err := os.RemoveAll(filepath.Join(root, "photos")); err != nil {
 				t.Fatal(err)
 			}
 		}},
-		"54 of 60 objects would be overwritten or deleted, more than max_change 20%": {Held, func(t *testing.T, source *Settings, _ string) {
+		"54 of 60 objects would be overwritten or deleted, more than max_change 20%": {Blocked, func(t *testing.T, source *Settings, _ string) {
 			putAll(t, *source, 54, "encrypted by ransomware")
 		}},
 	} {

@@ -28,7 +28,7 @@ const (
 	Waiting Condition = "waiting" // for its first run
 	Copying Condition = "copying"
 	InSync  Condition = "in sync" // the last run was complete
-	Held    Condition = "blocked" // the last run did not apply its overwrites and deletes
+	Blocked Condition = "blocked" // the last run did not apply its overwrites and deletes
 	Failing Condition = "failed"  // the last run was not complete
 	Paused  Condition = "paused"
 	Unknown Condition = "unknown" // this node has no information
@@ -37,7 +37,7 @@ const (
 // State is published by the owner of a job. It is part of the lease.
 type State struct {
 	Condition Condition `json:"condition"`
-	Reason    string    `json:"reason,omitempty"` // of Held and Failing
+	Reason    string    `json:"reason,omitempty"` // of Blocked and Failing
 	// Previous is the condition before the current run. It is only valid during Copying.
 	Previous Condition `json:"previous,omitempty"`
 	// CompleteTo is the time before which everything written to the source is at the target; zero before the first
@@ -53,8 +53,8 @@ type State struct {
 	Full time.Time `json:"full,omitzero"`
 	// Unverified are the objects that the last full run could not compare, mostly because the source is damaged, and the
 	// damaged copies that it could not replace. For recovery points, it is the error of the last verification.
-	Unverified *Failed `json:"unverified,omitempty"`
-	Rest       *Rest   `json:"rest,omitempty"` // of a full run that has not ended; else nil
+	Unverified *Failed    `json:"unverified,omitempty"`
+	Remainder  *Remainder `json:"rest,omitempty"` // of a full run that has not ended; else nil
 	// Until is the time at which the current run is expected to leave the rest to the next one, or zero.
 	Until      time.Time      `json:"until,omitzero"`
 	Skipped    int            `json:"skipped,omitempty"`            // runs that were due while another one ran
@@ -100,7 +100,7 @@ type Kept struct {
 // startLog notes that the log is being stored. A base backup is due if it was blocked, or if it failed and there is none.
 func (s *State) startLog() {
 	s.LogError, s.LogBlocked = "", false
-	if s.Condition == Held || s.Condition == Failing && s.Base.IsZero() {
+	if s.Condition == Blocked || s.Condition == Failing && s.Base.IsZero() {
 		s.Condition = Waiting
 	}
 }
@@ -111,7 +111,7 @@ const brief = 3
 // Brief returns the status with the first keys of each list, for the reports to other nodes.
 func (s Status) Brief() Status {
 	s.Pending, s.Failed, s.Unverified = s.Pending[:min(brief, len(s.Pending))], s.Failed.brief(), s.Unverified.brief()
-	s.Rest = nil
+	s.Remainder = nil
 	s.Kept, s.Foreign = s.Kept.brief(), s.Foreign.brief()
 	return s
 }
@@ -150,8 +150,8 @@ func (s State) LostLog() time.Time {
 	return s.LogEnds[len(s.LogEnds)-1]
 }
 
-// turn begins a new state if the direction was changed. A store that remains a target keeps its history.
-func (s *State) turn(to Direction) {
+// setDirection begins a new state if the direction was changed. A store that remains a target keeps its history.
+func (s *State) setDirection(to Direction) {
 	if !to.newer(s.Direction) {
 		return
 	}

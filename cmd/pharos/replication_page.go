@@ -34,7 +34,7 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 		if s.Foreign != nil {
 			next = s.ReverseCommand()
 		}
-		if s.Condition == replication.Held && s.Overwrites+s.Deletes > 0 && next == "" {
+		if s.Condition == replication.Blocked && s.Overwrites+s.Deletes > 0 && next == "" {
 			next = fmt.Sprintf("pharos replication run %s --to %s --dry-run", s.Dataset, s.Target)
 		}
 	}
@@ -107,7 +107,7 @@ func condition(c replication.Condition) cell {
 	switch c {
 	case replication.InSync:
 		return cs(green, string(c))
-	case replication.Held, replication.Failing:
+	case replication.Blocked, replication.Failing:
 		return cs(red, string(c))
 	default:
 		return cs(yellow, string(c))

@@ -381,7 +381,7 @@ func copyStatus(s replication.Status, now time.Time) (text string, inSync bool) 
 		inSync = !s.Missed(now)
 	}
 	switch s.Condition {
-	case replication.Held:
+	case replication.Blocked:
 		return fmt.Sprintf("%s: blocked: %s: see '%s'", text, s.Reason, s.BlockedCommand()), false
 	case replication.Failing:
 		return text + ": " + s.Reason, false

@@ -43,7 +43,7 @@ func TestLongFullRun(t *testing.T) {
 		if took := time.Since(ordered); took < 3*time.Minute || took > 6*time.Minute {
 			t.Errorf("the full run took %v", took)
 		}
-		if s := only(t, r); s.Complete != 1 || s.Rest != nil || s.Full.Before(begin.Add(58*time.Minute)) {
+		if s := only(t, r); s.Complete != 1 || s.Remainder != nil || s.Full.Before(begin.Add(58*time.Minute)) {
 			t.Errorf("after the full run: %+v", s)
 		}
 		b.expect(t, true)
@@ -60,7 +60,7 @@ func TestInterruptedFullRun(t *testing.T) {
 		full := func(o *Orders) { o.Run, o.Full = o.Run+1, true }
 		repaired := func(order uint64) {
 			t.Helper()
-			if s := only(t, r); s.Complete != order || s.FullOrder != 0 || s.Rest != nil {
+			if s := only(t, r); s.Complete != order || s.FullOrder != 0 || s.Remainder != nil {
 				t.Errorf("after the full run: %+v", s)
 			}
 			b.expect(t, true)
@@ -87,7 +87,7 @@ func TestInterruptedFullRun(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		resumed := time.Now()
 		order(t, r, func(o *Orders) { o.Paused = false })
-		if s := only(t, r); s.CompleteTo.Before(resumed) || s.Rest == nil {
+		if s := only(t, r); s.CompleteTo.Before(resumed) || s.Remainder == nil {
 			t.Errorf("after the dataset was resumed: %+v", s)
 		}
 		order(t, r, func(o *Orders) { o.Paused = true })
@@ -114,11 +114,11 @@ func TestBlockedFullRun(t *testing.T) {
 		}
 		order(t, r, func(o *Orders) { o.Run, o.Full = o.Run+1, true })
 		time.Sleep(10 * time.Minute)
-		if s := only(t, r); s.Condition != Held || s.Overwrites != 20 || !s.Full.IsZero() {
+		if s := only(t, r); s.Condition != Blocked || s.Overwrites != 20 || !s.Full.IsZero() {
 			t.Errorf("after the full run: %+v", s)
 		}
 		order(t, r, func(o *Orders) { o.Run, o.Full, o.Accept = o.Run+1, false, true })
-		if s := only(t, r); s.Condition != InSync || s.Complete != 2 || s.Rest != nil {
+		if s := only(t, r); s.Condition != InSync || s.Complete != 2 || s.Remainder != nil {
 			t.Errorf("after the changes were accepted: %+v", s)
 		}
 		b.expect(t, true)
@@ -150,7 +150,7 @@ func TestBlockedPart(t *testing.T) {
 		}
 		order(t, r, func(o *Orders) { o.Run, o.Full, o.Accept = o.Run+1, false, true })
 		time.Sleep(time.Second)
-		if s := only(t, r); s.Condition != InSync || s.Rest != nil {
+		if s := only(t, r); s.Condition != InSync || s.Remainder != nil {
 			t.Errorf("after the changes were accepted: %+v", s)
 		}
 		b.expect(t, true)
@@ -190,7 +190,7 @@ func TestRunAfterBlockedRun(t *testing.T) {
 		r, stop = b.node(t, "a")
 		defer stop()
 		time.Sleep(time.Second)
-		if s := only(t, r); s.Condition != Copying || s.Previous != Held || s.Reason == "" || s.Troubled.IsZero() {
+		if s := only(t, r); s.Condition != Copying || s.Previous != Blocked || s.Reason == "" || s.Troubled.IsZero() {
 			t.Errorf("during the run: %+v", s)
 		}
 		time.Sleep(40 * time.Second)
