@@ -4,13 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/policy/words"
 )
 
 // PreviewOrder is the dry run of an order. It returns the effect, a *policy.Refusal if a safety rule
@@ -185,332 +183,86 @@ func (s *State) ordersOfKind(kind policy.Kind) []policy.Entry {
 	return list
 }
 
-func (s *State) overrideEntry(o policy.Order, e *policy.Entry) error {
-	key, svc, err := s.overrideKey(o.Key)
-	if o.Clear && err != nil { // allow overrides of objects that are no longer configured
-		for _, v := range s.orders.overrides {
-			if v.unmatched != "" && (v.Key == o.Key || v.Key == "name/"+canonical(strings.TrimPrefix(o.Key, "name/"))) {
-				key, err = v.Key, nil
-			}
-		}
-	}
+// entriesOf returns the entries of an order, and notes about services that it does not affect. An
+// order has one entry for each site or service that it names.
+func (s *State) entriesOf(o policy.Order) ([]policy.Entry, []string, error) {
+	orders, notes, err := s.splitOrder(o)
 	if err != nil {
-		name := strings.TrimSuffix(strings.TrimPrefix(o.Key, "name/"), ".")
-		if _, ok := s.ix.svcOf[policy.ServiceID(name)]; ok {
-			o.Key = "service/" + name
-			return &policy.InvalidOrder{Text: err.Error(), Meant: o}
+		return nil, nil, err
+	}
+	var list []policy.Entry
+	for _, one := range orders {
+		e, err := s.orderEntry(one)
+		if err != nil {
+			return nil, nil, err
 		}
-		return err
+		list = append(list, e)
 	}
-	e.Key = key
-	if o.Clear {
-		return s.endOrder(e)
+	return list, notes, nil
+}
+
+func (s *State) splitOrder(o policy.Order) (list []policy.Order, notes []string, err error) {
+	one := func(key string) {
+		c := o
+		c.Key, c.Sites = key, nil
+		list = append(list, c)
 	}
-	if o.Override == nil {
-		return errors.New("an override needs addresses or a site")
-	}
-	v := *o.Override
-	v.Addresses = slices.Clone(v.Addresses)
 	switch {
-	case v.Site != "" && len(v.Addresses) > 0:
-		return errors.New("an override takes either addresses or a site, not both")
-	case v.Site == "" && len(v.Addresses) == 0:
-		return errors.New("an override needs addresses or a site")
-	case v.TTL < 0 || v.TTL > 0 && v.TTL < time.Second || v.TTL > maxTTL:
-		return fmt.Errorf("found a TTL of %v, expected 1s to %s", v.TTL, words.Exact(maxTTL))
-	case v.TTL%time.Second != 0:
-		return fmt.Errorf("found a TTL of %v, expected whole seconds", v.TTL)
-	case v.Site != "" && (v.KeepOther || v.Unlisted):
-		return errors.New("the options keep-other and unlisted apply only to addresses, not to a site")
-	case v.Site != "":
-		err = s.checkSite(v.Site, svc)
-	default:
-		err = s.checkAddresses(&v, svc)
-	}
-	e.Value = encodeValue(v)
-	return err
-}
-
-const maxTTL = 24 * time.Hour
-
-// overrideKey validates a key "name/NAME", "service/SERVICE" or "all". It returns the canonical key
-// and the service, or -1 for all services.
-func (s *State) overrideKey(key string) (string, int, error) {
-	scope, rest, _ := strings.Cut(key, "/")
-	switch scope {
-	case "all":
-		return "all", -1, nil
-	case "name":
-		name := canonical(rest)
-		ref, ok := s.ix.nameOf[name]
-		if !ok {
-			return "", 0, s.unknownSteeredName(name)
+	case o.Kind == policy.KindSiteLost && len(o.Sites) > 0:
+		if o.Key != "" {
+			return nil, nil, errors.New("site lost: name the sites either in key or in sites, not in both")
 		}
-		return "name/" + name, ref.svc, nil
-	case "service":
-		i, err := s.service(policy.ServiceID(rest))
-		return key, i, err
-	}
-	return "", 0, fmt.Errorf("override of %q: expected name/NAME, service/SERVICE or all", key)
-}
-
-// unknownSteeredName returns the error for a name that is not steered. It may be that of a service.
-func (s *State) unknownSteeredName(name string) error {
-	if svc, ok := s.ix.svcOf[policy.ServiceID(strings.TrimSuffix(name, "."))]; ok {
-		in := &s.ix.services[svc]
-		return fmt.Errorf("%s is a service, not a name: its name is %s", in.ID, in.Names[0])
-	}
-	return unknownNameError("steered name", name, s.names())
-}
-
-func canonical(name string) string {
-	return strings.TrimSuffix(strings.ToLower(name), ".") + "."
-}
-
-// checkSite returns an error if the service has no endpoint at the site. With svc -1, one service
-// with an endpoint there is enough.
-func (s *State) checkSite(id policy.SiteID, svc int) error {
-	site, err := s.site(id)
-	if err != nil {
-		return err
-	}
-	if s.ix.sites[site].Role == policy.Witness {
-		return fmt.Errorf("site %s is a witness and has no endpoints", id)
-	}
-	for i := range s.ix.services {
-		if svc < 0 || svc == i {
-			if slices.ContainsFunc(s.ix.services[i].eps, func(ep endpointInfo) bool { return ep.inSite(site) }) {
-				return nil
+		for i, id := range o.Sites {
+			if slices.Contains(o.Sites[:i], id) {
+				return nil, nil, fmt.Errorf("site %s is given twice", id)
+			}
+			one(string(id))
+		}
+	case o.Kind == policy.KindActiveMetro && o.Key == "all":
+		for svc := range s.ix.services {
+			id := s.ix.services[svc].ID
+			if why := s.failoverObstacle(svc, o.Metro); why != "" {
+				notes = append(notes, fmt.Sprintf("does not apply to service %s: %s", id, why))
+				continue
+			}
+			one("service/" + string(id))
+		}
+		if len(list) == 0 {
+			if err := s.checkMetro(o.Metro); err != nil {
+				return nil, nil, err
+			}
+			return nil, nil, fmt.Errorf("no service can fail over to metro %s: %s", o.Metro, strings.Join(notes, "; "))
+		}
+	case o.Kind == policy.KindReturn && o.Key == "all" && !o.Clear:
+		if o.ReturnTo != "" {
+			if _, err := s.site(o.ReturnTo); err != nil {
+				return nil, nil, err
 			}
 		}
+		for svc := range s.ix.services {
+			id := string(s.ix.services[svc].ID)
+			if s.returnEntry(policy.Order{Key: id, ReturnTo: o.ReturnTo}, &policy.Entry{}) == nil {
+				one(id)
+			}
+		}
+		if len(list) == 0 {
+			return nil, nil, s.suggestFailback(o, errors.New("no service has an endpoint that waits for its return"))
+		}
+	default:
+		list = []policy.Order{o}
 	}
-	if svc < 0 {
-		return fmt.Errorf("no service has an endpoint at site %s", id)
-	}
-	return fmt.Errorf("service %s has no endpoint at site %s, only at %s", s.ix.services[svc].ID, id, s.sitesOf(svc))
+	return list, notes, nil
 }
 
-func (s *State) sitesOf(svc int) string {
+// nodeWarnings lists problems of this node that can affect the order.
+func (s *State) nodeWarnings() []string {
 	var list []string
-	for _, ep := range s.ix.services[svc].eps {
-		for _, at := range ep.At {
-			if !slices.Contains(list, string(at.Site)) {
-				list = append(list, string(at.Site))
-			}
-		}
+	if s.peerWait != nil {
+		list = append(list, fmt.Sprintf("node %s waits for peers (%s): the order is stored, but not applied until the wait ends", s.ix.cfg.Self, s.WaitingForPeers()))
 	}
-	return strings.Join(list, ", ")
-}
-
-// checkAddresses returns an error if there are too many addresses for an answer or, to detect
-// typing errors, if one belongs to no endpoint.
-func (s *State) checkAddresses(v *policy.Override, svc int) error {
-	if v4, v6 := splitFamilies(v.Addresses); max(len(v4), len(v6)) > policy.MaxAddresses {
-		return fmt.Errorf("found %d IPv4 and %d IPv6 addresses, expected at most %d per family, so that they fit into an answer",
-			len(v4), len(v6), policy.MaxAddresses)
+	if e := s.orders.stampedAhead; e != nil && e.Stamp.Node != s.ix.cfg.Self {
+		list = append(list, fmt.Sprintf("an order of node %s is dated %s ahead of this node's clock: is this clock right?",
+			e.Stamp.Node, e.Stamp.Time().Sub(s.now).Round(time.Second)))
 	}
-	for i, a := range v.Addresses {
-		if !a.IsValid() || a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() {
-			return fmt.Errorf("address %v can't be used in an answer", a)
-		}
-		a = a.Unmap()
-		if slices.Contains(v.Addresses[:i], a) {
-			return fmt.Errorf("address %v is given twice", a)
-		}
-		v.Addresses[i] = a
-		if !v.Unlisted && !s.isEndpointAddress(a, svc) {
-			return s.notEndpointError(a, svc)
-		}
-	}
-	if v4, v6 := splitFamilies(v.Addresses); v.KeepOther && len(v4) > 0 && len(v6) > 0 {
-		return errors.New("keep-other needs addresses of one family, found IPv4 and IPv6")
-	}
-	return nil
-}
-
-func (s *State) isEndpointAddress(a netip.Addr, svc int) bool {
-	for i := range s.ix.services {
-		if (svc < 0 || svc == i) && s.ix.services[i].endpointAt(a) >= 0 {
-			return true
-		}
-	}
-	return false
-}
-
-func (s *State) notEndpointError(a netip.Addr, svc int) error {
-	if svc < 0 {
-		return fmt.Errorf("address %v is not an endpoint of any service; use the option unlisted to answer with it anyway", a)
-	}
-	var have []string
-	for _, ep := range s.ix.services[svc].eps {
-		for _, addr := range ep.Addresses {
-			have = append(have, addr.String())
-		}
-	}
-	return fmt.Errorf("address %v is not an endpoint of service %s, which has %s; use the option unlisted to answer with it anyway",
-		a, s.ix.services[svc].ID, strings.Join(have, ", "))
-}
-
-func (s *State) drainEntry(o policy.Order, e *policy.Entry) error {
-	scope, rest, _ := strings.Cut(o.Key, "/")
-	e.Key = o.Key
-	switch scope {
-	case "site":
-		if o.Clear {
-			break // also for sites that are no longer configured
-		}
-		site, err := s.site(policy.SiteID(rest))
-		if err != nil {
-			return err
-		}
-		if s.ix.sites[site].Role == policy.Witness {
-			return fmt.Errorf("site %s is a witness and has no endpoints", rest)
-		}
-	case "endpoint":
-		id, site, _ := strings.Cut(rest, "/")
-		if o.Clear {
-			break
-		}
-		svc, err := s.service(policy.ServiceID(id))
-		if err != nil {
-			return err
-		}
-		if err := s.checkSite(policy.SiteID(site), svc); err != nil {
-			return err
-		}
-	case "vip":
-		key, err := s.parseVIP(rest)
-		if err != nil {
-			return err
-		}
-		e.Key = "vip/" + key
-	default:
-		return fmt.Errorf("drain of %q: expected site/NAME, endpoint/SERVICE/SITE or vip/PREFIX", o.Key)
-	}
-	if o.Clear {
-		return s.endOrder(e)
-	}
-	e.Value = encodeValue(policy.Drain{})
-	return nil
-}
-
-// parseVIP returns the key of a VIP, given as an address or as a prefix with a single address.
-func (s *State) parseVIP(text string) (string, error) {
-	a, err := netip.ParseAddr(text)
-	if err != nil {
-		p, perr := netip.ParsePrefix(text)
-		if perr != nil || !p.IsSingleIP() {
-			return "", fmt.Errorf("vip %q: expected an address or a prefix with one address, such as 203.0.113.10/32", text)
-		}
-		a = p.Addr()
-	}
-	a = a.Unmap()
-	if !s.isEndpointAddress(a, -1) {
-		return "", fmt.Errorf("vip %v is not an endpoint of any service", a)
-	}
-	return vipKey(a), nil
-}
-
-func (s *State) returnEntry(o policy.Order, e *policy.Entry) error {
-	if o.Clear {
-		return errors.New("a return can't be cleared; drain the endpoint instead")
-	}
-	svc, err := s.service(policy.ServiceID(o.Key))
-	if err != nil {
-		return err
-	}
-	e.Key = o.Key
-	in := &s.ix.services[svc]
-	c := s.svcs[svc].main
-	views := s.viewEndpoints(svc, s.mainBound(s.orders, svc), c)
-	to := o.ReturnTo
-	if to == "" {
-		for _, n := range in.preference {
-			if v := &views[n]; v.eligible && !v.inSet && v.health == policy.Up && v.preferred {
-				to = in.eps[n].At[0].Site
-				break
-			}
-		}
-		if to == "" {
-			return fmt.Errorf("service %s has no endpoint that waits for its return%s", in.ID, s.otherEndpoints(svc))
-		}
-	}
-	if err := s.checkSite(to, svc); err != nil {
-		return err
-	}
-	e.Value = encodeValue(policy.ReturnOrder{To: to})
-	return s.checkReturn(in, s.ix.siteOf[to], views)
-}
-
-// lastExit returns when the endpoints of a return order last left the answer or their site was
-// readmitted.
-func (s *State) lastExit(e policy.Entry) time.Time {
-	var last time.Time
-	v, _ := decodeValue[policy.ReturnOrder](e)
-	svc, site := s.ix.svcOf[policy.ServiceID(e.Key)], s.ix.siteOf[v.To]
-	in := &s.ix.services[svc]
-	for i := range in.eps {
-		ep := &in.eps[i]
-		if !ep.inSite(site) {
-			continue
-		}
-		for _, at := range []time.Time{s.svcs[svc].main.history(ep.ID).Left, s.orders.readmittedAt(ep)} {
-			if at.After(last) {
-				last = at
-			}
-		}
-	}
-	return last
-}
-
-// checkReturn returns an error if no endpoint at the site can return to service.
-func (s *State) checkReturn(in *serviceInfo, site int, views []endpointView) error {
-	var why error
-	for e := range in.eps {
-		v := &views[e]
-		if !in.eps[e].inSite(site) {
-			continue
-		}
-		name := in.endpointName(e)
-		switch {
-		case v.inSet && v.eligible:
-			why = fmt.Errorf("%s is already in service", name)
-		case v.inactiveReason != "":
-			why = fmt.Errorf("%s can't return: %s", name, v.inactiveReason)
-		case !v.eligible:
-			why = fmt.Errorf("%s can't return: it is outside the active metro", name)
-		case v.health != policy.Up:
-			why = fmt.Errorf("%s can't return: it is %s", name, v.health)
-		case !v.preferred:
-			why = fmt.Errorf("%s does not wait for its return: a preferred endpoint is in service", name)
-		default:
-			return nil
-		}
-	}
-	return why
-}
-
-func (s *State) gateEntry(o policy.Order, e *policy.Entry) error {
-	if _, ok := s.ix.gates[o.Key]; !ok {
-		var names []string
-		for _, r := range s.ix.cfg.Rules {
-			if r.Service == "" {
-				names = append(names, r.Name)
-			}
-		}
-		return unknownNameError("gate", o.Key, names)
-	}
-	if o.Clear {
-		return errors.New("a gate is opened or closed, not cleared")
-	}
-	e.Key, e.Value = o.Key, encodeValue(policy.Gate{Open: o.GateOpen})
-	return nil
-}
-
-func (s *State) ackEntry(o policy.Order, e *policy.Entry) error {
-	e.Key = o.Key
-	if o.Clear {
-		return s.endOrder(e)
-	}
-	return nil
+	return list
 }

@@ -3,7 +3,9 @@ package decide
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -45,4 +47,52 @@ func unknownNameError(what, got string, known []string) error {
 		return fmt.Errorf("unknown %s %q", what, got)
 	}
 	return fmt.Errorf("unknown %s %q: did you mean %q?", what, got, best)
+}
+
+func canonical(name string) string {
+	return strings.TrimSuffix(strings.ToLower(name), ".") + "."
+}
+
+// checkSite returns an error if the service has no endpoint at the site. With svc -1, one service
+// with an endpoint there is enough.
+func (s *State) checkSite(id policy.SiteID, svc int) error {
+	site, err := s.site(id)
+	if err != nil {
+		return err
+	}
+	if s.ix.sites[site].Role == policy.Witness {
+		return fmt.Errorf("site %s is a witness and has no endpoints", id)
+	}
+	for i := range s.ix.services {
+		if svc < 0 || svc == i {
+			if slices.ContainsFunc(s.ix.services[i].eps, func(ep endpointInfo) bool { return ep.inSite(site) }) {
+				return nil
+			}
+		}
+	}
+	if svc < 0 {
+		return fmt.Errorf("no service has an endpoint at site %s", id)
+	}
+	return fmt.Errorf("service %s has no endpoint at site %s, only at %s", s.ix.services[svc].ID, id, s.sitesOf(svc))
+}
+
+func (s *State) sitesOf(svc int) string {
+	var list []string
+	for _, ep := range s.ix.services[svc].eps {
+		for _, at := range ep.At {
+			if !slices.Contains(list, string(at.Site)) {
+				list = append(list, string(at.Site))
+			}
+		}
+	}
+	return strings.Join(list, ", ")
+}
+
+func (s *State) isEndpointAddress(a netip.Addr, svc int) bool {
+	for i := range s.ix.services {
+		if (svc < 0 || svc == i) && s.ix.services[i].endpointAt(a) >= 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -5,7 +5,6 @@ import (
 	"iter"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -193,76 +192,6 @@ func (s *State) readOrder(o *orders, e policy.Entry) {
 	}
 }
 
-// readOverride adds an override to o, even after its expiry, until an entry records its end.
-func (s *State) readOverride(o *orders, e policy.Entry) {
-	if e.Deleted {
-		return
-	}
-	if _, fallen := s.entries[policy.EntryKey{Kind: policy.KindOverrideEnd, Key: e.Stamp.String()}]; fallen {
-		return
-	}
-	v, ok := decodeValue[policy.Override](e)
-	if !ok || !v.Valid() {
-		return
-	}
-	ov := &override{order: order{Entry: e}, Override: v, svc: -1, name: -1, site: -1}
-	if !s.resolveScope(ov) {
-		ov.unmatched = strings.Replace(e.Key, "/", " ", 1) + " is not configured"
-	} else if v.Site != "" {
-		if ov.site, ok = s.ix.siteOf[v.Site]; !ok {
-			ov.site, ov.unmatched = -1, "site "+string(v.Site)+" is not configured"
-		}
-	}
-	o.overrides = append(o.overrides, ov)
-	if !e.Expires.IsZero() {
-		o.wakeAt(s.now, expiryWarning(e), e.Expires)
-	}
-}
-
-// resolveScope finds the service and the name that an override is for. It reports false if they are
-// not configured.
-func (s *State) resolveScope(ov *override) bool {
-	scope, rest, _ := strings.Cut(ov.Key, "/")
-	switch scope {
-	case "all":
-		return true
-	case "service":
-		i, ok := s.ix.svcOf[policy.ServiceID(rest)]
-		ov.svc = i
-		return ok
-	case "name":
-		ref, ok := s.ix.nameOf[rest]
-		ov.svc, ov.name = ref.svc, ref.name
-		return ok
-	}
-	return false
-}
-
-func (o *orders) addOverride(ix *index, v *override) {
-	switch {
-	case v.svc < 0:
-		o.overrideForAll = v
-	case v.name < 0:
-		o.overrideByService[ix.services[v.svc].ID] = v
-	default:
-		o.overrideByName[ix.services[v.svc].Names[v.name]] = v
-	}
-}
-
-func (o *orders) addDrain(key string) {
-	scope, rest, _ := strings.Cut(key, "/")
-	switch scope {
-	case "site":
-		o.drainedSites[policy.SiteID(rest)] = true
-	case "endpoint":
-		o.drainedEndpoints[rest] = true
-	case "vip":
-		if p, err := netip.ParsePrefix(rest); err == nil && p.IsSingleIP() {
-			o.drainedVIPs[p.Addr()] = true
-		}
-	}
-}
-
 // overrideFor returns the most specific override for a name, or nil. With below, it returns the
 // next less specific one after that.
 func (s *State) overrideFor(svc, name int, below *override) *override {
@@ -393,14 +322,4 @@ func (o *orders) readmittedAt(ep *endpointInfo) time.Time {
 		}
 	}
 	return last
-}
-
-// closedGate returns the first closed gate in the order of the configuration, or "".
-func (s *State) closedGate() string {
-	for _, r := range s.ix.cfg.Rules {
-		if open, ok := s.orders.gates[r.Name]; ok && !open {
-			return r.Name
-		}
-	}
-	return ""
 }

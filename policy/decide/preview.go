@@ -2,7 +2,6 @@ package decide
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -241,146 +240,6 @@ func (s *State) warnings(e policy.Entry, after *State) []string {
 	return nil
 }
 
-// overrideWarnings is called on the state after the order.
-func (s *State) overrideWarnings(e policy.Entry) []string {
-	v := s.overrideOf(e)
-	if v == nil {
-		return nil
-	}
-	list := s.overrideExceptions(v)
-	for svc, in := range s.servicesInScope(v) {
-		if !s.overrideApplies(v, svc) {
-			continue
-		}
-		list = append(list, s.answerWarnings(in, v)...)
-		list = append(list, s.familyWarnings(svc, v)...)
-	}
-	return list
-}
-
-// overrideExceptions lists the services and names in the scope of an override that it does not
-// determine, with the reason.
-func (s *State) overrideExceptions(v *override) []string {
-	var list []string
-	for svc, in := range s.servicesInScope(v) {
-		if !s.overrideApplies(v, svc) {
-			what := "has none of its addresses"
-			if v.site >= 0 {
-				what = "has no endpoint at site " + string(v.Override.Site)
-			}
-			list = append(list, fmt.Sprintf("does not apply to service %s: it %s", in.ID, what))
-			continue
-		}
-		for n, name := range in.Names {
-			if v.name >= 0 && v.name != n {
-				continue
-			}
-			switch w := s.overrideFor(svc, n, nil); {
-			case w == nil || w == v:
-			case s.overrideDecides(svc, n, v):
-				list = append(list, fmt.Sprintf("applies only to one address family of %s: override %s determines the other", name, w.Key))
-			default:
-				list = append(list, fmt.Sprintf("does not apply to %s: override %s is more specific", name, w.Key))
-			}
-		}
-	}
-	return list
-}
-
-// answerWarnings lists endpoints in the answer that are not healthy, or for which routing selects
-// the site.
-func (s *State) answerWarnings(in *serviceInfo, v *override) []string {
-	var list []string
-	for e := range in.eps {
-		ep := &in.eps[e]
-		named := v.site >= 0 && ep.inSite(v.site)
-		if v.site < 0 {
-			named = slices.ContainsFunc(ep.Addresses, func(a netip.Addr) bool { return slices.Contains(v.Addresses, a) })
-		}
-		if !named {
-			continue
-		}
-		if health, _ := s.bestHealth(ep); health != policy.Up {
-			list = append(list, fmt.Sprintf("%s of service %s is %s", in.endpointName(e), in.ID, health))
-		}
-		if s.orders.inactiveBy(in, ep) != nil {
-			list = append(list, fmt.Sprintf("%s of service %s receives no traffic: %s", in.endpointName(e), in.ID, s.inactiveReason(in, e)))
-		}
-		if v.site >= 0 && len(ep.at) > 1 {
-			list = append(list, fmt.Sprintf("%s of service %s is shared by several sites: its DNS answer stays, and routing selects the site",
-				in.endpointName(e), in.ID))
-		}
-	}
-	return list
-}
-
-// familyWarnings lists names that lose all addresses of a family.
-func (s *State) familyWarnings(svc int, v *override) []string {
-	var list []string
-	in := &s.ix.services[svc]
-	have4, have6 := false, false
-	for _, ep := range in.eps {
-		v4, v6 := splitFamilies(ep.Addresses)
-		have4, have6 = have4 || len(v4) > 0, have6 || len(v6) > 0
-	}
-	for n, name := range in.Names {
-		if s.overrideFor(svc, n, nil) != v || s.svcs[svc].answers[n].Fail {
-			continue
-		}
-		a4, a6 := addresses(s.svcs[svc].answers[n].Choices[0])
-		if have4 && len(a4) == 0 {
-			list = append(list, name+" will have no A records (NODATA)")
-		}
-		if have6 && len(a6) == 0 {
-			list = append(list, name+" will have no AAAA records (NODATA)")
-		}
-	}
-	return list
-}
-
-// drainWarnings is called on the state after the order.
-func (s *State) drainWarnings(e policy.Entry) []string {
-	var list []string
-	off := span{kind: e.Kind, key: e.Key}
-	for svc := range s.ix.services {
-		in := &s.ix.services[svc]
-		for i := range in.eps {
-			ep := &in.eps[i]
-			covered, free := 0, 0
-			for _, at := range ep.At {
-				if off.covers(in, ep, at.Site) {
-					covered++
-				} else if s.orders.inactiveReason(in, ep, at.Site) == "" {
-					free++
-				}
-			}
-			if covered > 0 && free > 0 {
-				list = append(list, fmt.Sprintf("%s of service %s is shared by several sites: its DNS answer stays, and routing selects the site",
-					in.endpointName(i), in.ID))
-			}
-		}
-		for n, name := range in.Names {
-			if v := s.overrideFor(svc, n, nil); v != nil && v.site < 0 && s.pinsDrained(in, v, off) {
-				list = append(list, fmt.Sprintf("does not apply to %s: override %s sets its address", name, v.Key))
-			}
-		}
-	}
-	return list
-}
-
-func (s *State) pinsDrained(in *serviceInfo, v *override, off span) bool {
-	for _, a := range v.Addresses {
-		if e := in.endpointAt(a); e >= 0 {
-			for _, at := range in.eps[e].At {
-				if off.covers(in, &in.eps[e], at.Site) {
-					return true
-				}
-			}
-		}
-	}
-	return false
-}
-
 // endpointsWaitingAfter returns the endpoints that the end of a drain or of a loss makes eligible, but
 // that wait for their return. It is called on the state after the order.
 func (s *State) endpointsWaitingAfter(order []policy.Entry) []policy.PreviewWait {
@@ -398,39 +257,6 @@ func (s *State) endpointsWaitingAfter(order []policy.Entry) []policy.PreviewWait
 			if slices.ContainsFunc(order, freed) {
 				list = append(list, policy.PreviewWait{Service: in.ID, WaitStatus: w})
 			}
-		}
-	}
-	return list
-}
-
-// drainedMetroWarnings lists the reasons if all endpoints in the new metro of a service are out of
-// service. It is called on the state after the failover.
-func (s *State) drainedMetroWarnings(e policy.Entry) (list []string) {
-	svc := s.ix.svcOf[policy.ServiceID(e.Key)]
-	in, metro := &s.ix.services[svc], s.mainBound(s.orders, svc).metro
-	for i := range in.eps {
-		for _, at := range in.eps[i].at {
-			if site := s.ix.sites[at.site]; site.Metro == metro {
-				reason := s.orders.inactiveReason(in, &in.eps[i], site.ID)
-				if reason == "" {
-					return nil
-				}
-				list = append(list, fmt.Sprintf("service %s has no eligible endpoint in metro %s: %s", in.ID, metro, reason))
-			}
-		}
-	}
-	return list
-}
-
-func (s *State) returnWarnings(e policy.Entry) []string {
-	svc, ok := s.ix.svcOf[policy.ServiceID(e.Key)]
-	if !ok {
-		return nil
-	}
-	var list []string
-	for n, name := range s.ix.services[svc].Names {
-		if v := s.overrideFor(svc, n, nil); v != nil {
-			list = append(list, fmt.Sprintf("does not apply to %s: override %s determines its answer", name, v.Key))
 		}
 	}
 	return list

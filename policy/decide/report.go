@@ -333,14 +333,6 @@ func (s *State) overrideStatus(v *override, now time.Time) policy.OverrideStatus
 	return st
 }
 
-func (s *State) gateStatus(r policy.Rule) policy.GateStatus {
-	st := policy.GateStatus{Gate: r.Name, Open: s.orders.gates[r.Name]}
-	if e, ok := s.entries[policy.EntryKey{Kind: policy.KindGate, Key: r.Name}]; ok && !e.Deleted {
-		st.Changed, st.Author, st.Reason = e.Stamp.Time(), e.Author, e.Reason
-	}
-	return st
-}
-
 func (s *State) failedRequirements(site int) string {
 	var parts []string
 	for _, k := range s.ix.siteRequirements[site] {

@@ -2,7 +2,6 @@ package decide
 
 import (
 	"encoding/hex"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -84,16 +83,4 @@ func (s *State) nodeVote(n, i int) policy.NodeVote {
 		v.Why = "from before this node's first failing probe"
 	}
 	return v
-}
-
-func (s *State) blockStatus() []policy.BlockStatus {
-	list := []policy.BlockStatus{}
-	for _, e := range s.orders.blocks {
-		node, site, _ := strings.Cut(e.Key, "/")
-		list = append(list, policy.BlockStatus{
-			Node: policy.NodeID(node), Site: policy.SiteID(site), Author: e.Author, Reason: e.Reason, Given: e.Stamp.Time(), Expires: e.Expires,
-			Ignored: !s.ix.cfg.Drills,
-		})
-	}
-	return list
 }

@@ -64,19 +64,6 @@ func (s *State) violations(e policy.Entry, after *State) []*policy.Refusal {
 	return list
 }
 
-// reachableSite rejects the loss of a site with a reachable node. The rules for a drain then apply
-// too, because its endpoints may have traffic.
-func (s *State) reachableSite(e policy.Entry) []*policy.Refusal {
-	if e.Kind != policy.KindSiteLost || e.Deleted || !s.siteReachable(s.ix.siteOf[policy.SiteID(e.Key)]) {
-		return nil
-	}
-	return []*policy.Refusal{{
-		Rule: policy.RuleReachableSite, Bypassable: true,
-		Text:   fmt.Sprintf("site %s has a reachable node, so it is not lost; a drain takes its traffic away", e.Key),
-		Remedy: &policy.Order{Kind: policy.KindDrain, Key: "site/" + e.Key},
-	}}
-}
-
 // endOf returns the order that ends another one. It is nil for the loss of a site that is still
 // unreachable: its readmission would send traffic there.
 func (s *State) endOf(o *order) *policy.Order {
@@ -124,104 +111,9 @@ func (s *State) siteInUse(e policy.Entry) []*policy.Refusal {
 	return nil
 }
 
-// overrideToInactive rejects an override if its endpoints are drained or lost for all of its
-// services. If this applies only to some services, there is a warning instead. It is called on the
-// state after the order.
-func (s *State) overrideToInactive(e policy.Entry) []*policy.Refusal {
-	v := s.overrideOf(e)
-	if v == nil || v.site >= 0 && (s.IsLost(v.Override.Site) || s.orders.drainedSites[v.Override.Site]) { // siteInUse covers these cases
-		return nil
-	}
-	var first *policy.Refusal
-	for svc := range s.ix.services {
-		in := &s.ix.services[svc]
-		if !s.overrideApplies(v, svc) {
-			continue
-		}
-		ep, by := s.inactiveEndpoint(in, v)
-		if by == nil {
-			return nil
-		}
-		if rule := siteRule(by.Kind); first == nil {
-			first = &policy.Refusal{
-				Rule: rule, Bypassable: true,
-				Text: fmt.Sprintf("%s of service %s receives no traffic: %s, by %s (%s)",
-					in.endpointName(ep), in.ID, s.inactiveReason(in, ep), by.Author, by.Reason),
-				Remedy: s.endOf(by),
-			}
-		}
-	}
-	if first == nil {
-		return nil
-	}
-	return []*policy.Refusal{first}
-}
-
-// overrideOf returns the override that an entry sets, or nil if it is not in effect.
-func (s *State) overrideOf(e policy.Entry) *override {
-	for _, v := range s.orders.overrides {
-		if v.Key == e.Key && v.Stamp == e.Stamp && v.inEffect() && e.Kind == policy.KindOverride {
-			return v
-		}
-	}
-	return nil
-}
-
-// inactiveEndpoint returns an endpoint in the answer of an override that is drained or lost, and
-// the order responsible for it. For an override to a site, all endpoints there must be inactive.
-// The order is nil if there is no such endpoint.
-func (s *State) inactiveEndpoint(in *serviceInfo, v *override) (int, *order) {
-	if v.site < 0 {
-		for _, a := range v.Addresses {
-			if e := in.endpointAt(a); e >= 0 {
-				if by := s.orders.inactiveBy(in, &in.eps[e]); by != nil {
-					return e, by
-				}
-			}
-		}
-		return 0, nil
-	}
-	first, why := 0, (*order)(nil)
-	for e := range in.eps {
-		if !in.eps[e].inSite(v.site) {
-			continue
-		}
-		by := s.orders.inactiveBy(in, &in.eps[e])
-		if by == nil {
-			return 0, nil
-		}
-		if why == nil {
-			first, why = e, by
-		}
-	}
-	return first, why
-}
-
 // inactiveReason returns why an endpoint is inactive at its first site.
 func (s *State) inactiveReason(in *serviceInfo, e int) string {
 	return s.orders.inactiveReason(in, &in.eps[e], in.eps[e].At[0].Site)
-}
-
-// drainsLast rejects a drain or loss that leaves a service without a healthy endpoint, or without any
-// eligible endpoint. The second also applies while an override answers with another site, because the
-// override will end.
-func (s *State) drainsLast(after *State) []*policy.Refusal {
-	for svc := range s.ix.services {
-		had, has := s.healthyCount(svc), after.healthyCount(svc)
-		removesAll := after.eligibleCount(svc) == 0 && s.eligibleCount(svc) > 0
-		text := "the order would remove the last healthy endpoint of service %s%s"
-		switch {
-		case has > 0 && removesAll:
-			text = "the order would leave service %s without an endpoint when its override ends%s"
-		case has > 0 || had == 0 && !removesAll:
-			continue
-		}
-		return []*policy.Refusal{{
-			Rule: policy.RuleLastEndpoint, Bypassable: true,
-			Text: fmt.Sprintf(text, s.ix.services[svc].ID, after.otherEndpoints(svc)),
-		}}
-	}
-	return nil
 }
 
 // otherEndpoints describes the state of all endpoints of a service.

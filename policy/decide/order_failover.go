@@ -1,0 +1,99 @@
+package decide
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// activeMetroEntry validates a failover. The entry starts a new epoch of the service.
+func (s *State) activeMetroEntry(o policy.Order, e *policy.Entry) error {
+	if o.Clear {
+		return errors.New("a failover can't be cleared; fail over to another metro instead")
+	}
+	id, ok := strings.CutPrefix(o.Key, "service/")
+	if !ok {
+		return fmt.Errorf("failover of %q: expected service/SERVICE or all", o.Key)
+	}
+	svc, err := s.service(policy.ServiceID(id))
+	if err != nil {
+		return err
+	}
+	if err := s.checkMetro(o.Metro); err != nil {
+		return err
+	}
+	if why := s.failoverObstacle(svc, o.Metro); why != "" {
+		return fmt.Errorf("service %s can't fail over to metro %s: %s", id, o.Metro, why)
+	}
+	e.Key, e.Value = id, encodeValue(policy.ActiveMetro{Metro: o.Metro})
+	return nil
+}
+
+func (s *State) checkMetro(metro policy.MetroID) error {
+	var known []string
+	for _, site := range s.ix.sites {
+		if site.Metro == metro {
+			return nil
+		}
+		if !slices.Contains(known, string(site.Metro)) {
+			known = append(known, string(site.Metro))
+		}
+	}
+	return unknownNameError("metro", string(metro), known)
+}
+
+// failoverObstacle returns the reason why a service can't fail over to a metro, or "".
+func (s *State) failoverObstacle(svc int, metro policy.MetroID) string {
+	if s.mainBound(s.orders, svc).metro == metro {
+		return fmt.Sprintf("%s is already its active metro", metro)
+	}
+	for _, ep := range s.ix.services[svc].eps {
+		for _, at := range ep.at {
+			if site := s.ix.sites[at.site]; site.Metro == metro && site.Role != policy.Witness {
+				return ""
+			}
+		}
+	}
+	return fmt.Sprintf("it has no endpoint in metro %s, only at %s", metro, s.sitesOf(svc))
+}
+
+// failoverWarnings lists unreachable nodes in the previous metro, which may keep the old answer. It
+// is called on the state before the order.
+func (s *State) failoverWarnings(e policy.Entry) []string {
+	svc := s.ix.svcOf[policy.ServiceID(e.Key)]
+	old := s.mainBound(s.orders, svc).metro
+	var unreachable []string
+	for n, node := range s.ix.nodes {
+		if n != s.ix.self && node.site >= 0 && s.ix.sites[node.site].Metro == old && !s.peers[n].reachable {
+			unreachable = append(unreachable, string(node.ID))
+		}
+	}
+	if len(unreachable) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("unreachable in metro %s: %s; these nodes keep the old answer while they run, and may still give it if they restart before %s",
+		old, strings.Join(unreachable, ", "), s.now.Add(s.rejoinAfter()).UTC().Format(time.DateTime))}
+}
+
+// drainedMetroWarnings lists the reasons if all endpoints in the new metro of a service are out of
+// service. It is called on the state after the failover.
+func (s *State) drainedMetroWarnings(e policy.Entry) (list []string) {
+	svc := s.ix.svcOf[policy.ServiceID(e.Key)]
+	in, metro := &s.ix.services[svc], s.mainBound(s.orders, svc).metro
+	for i := range in.eps {
+		for _, at := range in.eps[i].at {
+			if site := s.ix.sites[at.site]; site.Metro == metro {
+				reason := s.orders.inactiveReason(in, &in.eps[i], site.ID)
+				if reason == "" {
+					return nil
+				}
+				list = append(list, fmt.Sprintf("service %s has no eligible endpoint in metro %s: %s", in.ID, metro, reason))
+			}
+		}
+	}
+	return list
+}

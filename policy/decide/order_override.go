@@ -1,0 +1,357 @@
+package decide
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+func (s *State) overrideEntry(o policy.Order, e *policy.Entry) error {
+	key, svc, err := s.overrideKey(o.Key)
+	if o.Clear && err != nil { // allow overrides of objects that are no longer configured
+		for _, v := range s.orders.overrides {
+			if v.unmatched != "" && (v.Key == o.Key || v.Key == "name/"+canonical(strings.TrimPrefix(o.Key, "name/"))) {
+				key, err = v.Key, nil
+			}
+		}
+	}
+	if err != nil {
+		name := strings.TrimSuffix(strings.TrimPrefix(o.Key, "name/"), ".")
+		if _, ok := s.ix.svcOf[policy.ServiceID(name)]; ok {
+			o.Key = "service/" + name
+			return &policy.InvalidOrder{Text: err.Error(), Meant: o}
+		}
+		return err
+	}
+	e.Key = key
+	if o.Clear {
+		return s.endOrder(e)
+	}
+	if o.Override == nil {
+		return errors.New("an override needs addresses or a site")
+	}
+	v := *o.Override
+	v.Addresses = slices.Clone(v.Addresses)
+	switch {
+	case v.Site != "" && len(v.Addresses) > 0:
+		return errors.New("an override takes either addresses or a site, not both")
+	case v.Site == "" && len(v.Addresses) == 0:
+		return errors.New("an override needs addresses or a site")
+	case v.TTL < 0 || v.TTL > 0 && v.TTL < time.Second || v.TTL > maxTTL:
+		return fmt.Errorf("found a TTL of %v, expected 1s to %s", v.TTL, words.Exact(maxTTL))
+	case v.TTL%time.Second != 0:
+		return fmt.Errorf("found a TTL of %v, expected whole seconds", v.TTL)
+	case v.Site != "" && (v.KeepOther || v.Unlisted):
+		return errors.New("the options keep-other and unlisted apply only to addresses, not to a site")
+	case v.Site != "":
+		err = s.checkSite(v.Site, svc)
+	default:
+		err = s.checkAddresses(&v, svc)
+	}
+	e.Value = encodeValue(v)
+	return err
+}
+
+const maxTTL = 24 * time.Hour
+
+// overrideKey validates a key "name/NAME", "service/SERVICE" or "all". It returns the canonical key
+// and the service, or -1 for all services.
+func (s *State) overrideKey(key string) (string, int, error) {
+	scope, rest, _ := strings.Cut(key, "/")
+	switch scope {
+	case "all":
+		return "all", -1, nil
+	case "name":
+		name := canonical(rest)
+		ref, ok := s.ix.nameOf[name]
+		if !ok {
+			return "", 0, s.unknownSteeredName(name)
+		}
+		return "name/" + name, ref.svc, nil
+	case "service":
+		i, err := s.service(policy.ServiceID(rest))
+		return key, i, err
+	}
+	return "", 0, fmt.Errorf("override of %q: expected name/NAME, service/SERVICE or all", key)
+}
+
+// unknownSteeredName returns the error for a name that is not steered. It may be that of a service.
+func (s *State) unknownSteeredName(name string) error {
+	if svc, ok := s.ix.svcOf[policy.ServiceID(strings.TrimSuffix(name, "."))]; ok {
+		in := &s.ix.services[svc]
+		return fmt.Errorf("%s is a service, not a name: its name is %s", in.ID, in.Names[0])
+	}
+	return unknownNameError("steered name", name, s.names())
+}
+
+// checkAddresses returns an error if there are too many addresses for an answer or, to detect
+// typing errors, if one belongs to no endpoint.
+func (s *State) checkAddresses(v *policy.Override, svc int) error {
+	if v4, v6 := splitFamilies(v.Addresses); max(len(v4), len(v6)) > policy.MaxAddresses {
+		return fmt.Errorf("found %d IPv4 and %d IPv6 addresses, expected at most %d per family, so that they fit into an answer",
+			len(v4), len(v6), policy.MaxAddresses)
+	}
+	for i, a := range v.Addresses {
+		if !a.IsValid() || a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() {
+			return fmt.Errorf("address %v can't be used in an answer", a)
+		}
+		a = a.Unmap()
+		if slices.Contains(v.Addresses[:i], a) {
+			return fmt.Errorf("address %v is given twice", a)
+		}
+		v.Addresses[i] = a
+		if !v.Unlisted && !s.isEndpointAddress(a, svc) {
+			return s.notEndpointError(a, svc)
+		}
+	}
+	if v4, v6 := splitFamilies(v.Addresses); v.KeepOther && len(v4) > 0 && len(v6) > 0 {
+		return errors.New("keep-other needs addresses of one family, found IPv4 and IPv6")
+	}
+	return nil
+}
+
+func (s *State) notEndpointError(a netip.Addr, svc int) error {
+	if svc < 0 {
+		return fmt.Errorf("address %v is not an endpoint of any service; use the option unlisted to answer with it anyway", a)
+	}
+	var have []string
+	for _, ep := range s.ix.services[svc].eps {
+		for _, addr := range ep.Addresses {
+			have = append(have, addr.String())
+		}
+	}
+	return fmt.Errorf("address %v is not an endpoint of service %s, which has %s; use the option unlisted to answer with it anyway",
+		a, s.ix.services[svc].ID, strings.Join(have, ", "))
+}
+
+// readOverride adds an override to o, even after its expiry, until an entry records its end.
+func (s *State) readOverride(o *orders, e policy.Entry) {
+	if e.Deleted {
+		return
+	}
+	if _, fallen := s.entries[policy.EntryKey{Kind: policy.KindOverrideEnd, Key: e.Stamp.String()}]; fallen {
+		return
+	}
+	v, ok := decodeValue[policy.Override](e)
+	if !ok || !v.Valid() {
+		return
+	}
+	ov := &override{order: order{Entry: e}, Override: v, svc: -1, name: -1, site: -1}
+	if !s.resolveScope(ov) {
+		ov.unmatched = strings.Replace(e.Key, "/", " ", 1) + " is not configured"
+	} else if v.Site != "" {
+		if ov.site, ok = s.ix.siteOf[v.Site]; !ok {
+			ov.site, ov.unmatched = -1, "site "+string(v.Site)+" is not configured"
+		}
+	}
+	o.overrides = append(o.overrides, ov)
+	if !e.Expires.IsZero() {
+		o.wakeAt(s.now, expiryWarning(e), e.Expires)
+	}
+}
+
+// resolveScope finds the service and the name that an override is for. It reports false if they are
+// not configured.
+func (s *State) resolveScope(ov *override) bool {
+	scope, rest, _ := strings.Cut(ov.Key, "/")
+	switch scope {
+	case "all":
+		return true
+	case "service":
+		i, ok := s.ix.svcOf[policy.ServiceID(rest)]
+		ov.svc = i
+		return ok
+	case "name":
+		ref, ok := s.ix.nameOf[rest]
+		ov.svc, ov.name = ref.svc, ref.name
+		return ok
+	}
+	return false
+}
+
+func (o *orders) addOverride(ix *index, v *override) {
+	switch {
+	case v.svc < 0:
+		o.overrideForAll = v
+	case v.name < 0:
+		o.overrideByService[ix.services[v.svc].ID] = v
+	default:
+		o.overrideByName[ix.services[v.svc].Names[v.name]] = v
+	}
+}
+
+// overrideToInactive rejects an override if its endpoints are drained or lost for all of its
+// services. If this applies only to some services, there is a warning instead. It is called on the
+// state after the order.
+func (s *State) overrideToInactive(e policy.Entry) []*policy.Refusal {
+	v := s.overrideOf(e)
+	if v == nil || v.site >= 0 && (s.IsLost(v.Override.Site) || s.orders.drainedSites[v.Override.Site]) { // siteInUse covers these cases
+		return nil
+	}
+	var first *policy.Refusal
+	for svc := range s.ix.services {
+		in := &s.ix.services[svc]
+		if !s.overrideApplies(v, svc) {
+			continue
+		}
+		ep, by := s.inactiveEndpoint(in, v)
+		if by == nil {
+			return nil
+		}
+		if rule := siteRule(by.Kind); first == nil {
+			first = &policy.Refusal{
+				Rule: rule, Bypassable: true,
+				Text: fmt.Sprintf("%s of service %s receives no traffic: %s, by %s (%s)",
+					in.endpointName(ep), in.ID, s.inactiveReason(in, ep), by.Author, by.Reason),
+				Remedy: s.endOf(by),
+			}
+		}
+	}
+	if first == nil {
+		return nil
+	}
+	return []*policy.Refusal{first}
+}
+
+// overrideOf returns the override that an entry sets, or nil if it is not in effect.
+func (s *State) overrideOf(e policy.Entry) *override {
+	for _, v := range s.orders.overrides {
+		if v.Key == e.Key && v.Stamp == e.Stamp && v.inEffect() && e.Kind == policy.KindOverride {
+			return v
+		}
+	}
+	return nil
+}
+
+// inactiveEndpoint returns an endpoint in the answer of an override that is drained or lost, and
+// the order responsible for it. For an override to a site, all endpoints there must be inactive.
+// The order is nil if there is no such endpoint.
+func (s *State) inactiveEndpoint(in *serviceInfo, v *override) (int, *order) {
+	if v.site < 0 {
+		for _, a := range v.Addresses {
+			if e := in.endpointAt(a); e >= 0 {
+				if by := s.orders.inactiveBy(in, &in.eps[e]); by != nil {
+					return e, by
+				}
+			}
+		}
+		return 0, nil
+	}
+	first, why := 0, (*order)(nil)
+	for e := range in.eps {
+		if !in.eps[e].inSite(v.site) {
+			continue
+		}
+		by := s.orders.inactiveBy(in, &in.eps[e])
+		if by == nil {
+			return 0, nil
+		}
+		if why == nil {
+			first, why = e, by
+		}
+	}
+	return first, why
+}
+
+// overrideWarnings is called on the state after the order.
+func (s *State) overrideWarnings(e policy.Entry) []string {
+	v := s.overrideOf(e)
+	if v == nil {
+		return nil
+	}
+	list := s.overrideExceptions(v)
+	for svc, in := range s.servicesInScope(v) {
+		if !s.overrideApplies(v, svc) {
+			continue
+		}
+		list = append(list, s.answerWarnings(in, v)...)
+		list = append(list, s.familyWarnings(svc, v)...)
+	}
+	return list
+}
+
+// overrideExceptions lists the services and names in the scope of an override that it does not
+// determine, with the reason.
+func (s *State) overrideExceptions(v *override) []string {
+	var list []string
+	for svc, in := range s.servicesInScope(v) {
+		if !s.overrideApplies(v, svc) {
+			what := "has none of its addresses"
+			if v.site >= 0 {
+				what = "has no endpoint at site " + string(v.Override.Site)
+			}
+			list = append(list, fmt.Sprintf("does not apply to service %s: it %s", in.ID, what))
+			continue
+		}
+		for n, name := range in.Names {
+			if v.name >= 0 && v.name != n {
+				continue
+			}
+			switch w := s.overrideFor(svc, n, nil); {
+			case w == nil || w == v:
+			case s.overrideDecides(svc, n, v):
+				list = append(list, fmt.Sprintf("applies only to one address family of %s: override %s determines the other", name, w.Key))
+			default:
+				list = append(list, fmt.Sprintf("does not apply to %s: override %s is more specific", name, w.Key))
+			}
+		}
+	}
+	return list
+}
+
+// answerWarnings lists endpoints in the answer that are not healthy, or for which routing selects
+// the site.
+func (s *State) answerWarnings(in *serviceInfo, v *override) []string {
+	var list []string
+	for e := range in.eps {
+		ep := &in.eps[e]
+		named := v.site >= 0 && ep.inSite(v.site)
+		if v.site < 0 {
+			named = slices.ContainsFunc(ep.Addresses, func(a netip.Addr) bool { return slices.Contains(v.Addresses, a) })
+		}
+		if !named {
+			continue
+		}
+		if health, _ := s.bestHealth(ep); health != policy.Up {
+			list = append(list, fmt.Sprintf("%s of service %s is %s", in.endpointName(e), in.ID, health))
+		}
+		if s.orders.inactiveBy(in, ep) != nil {
+			list = append(list, fmt.Sprintf("%s of service %s receives no traffic: %s", in.endpointName(e), in.ID, s.inactiveReason(in, e)))
+		}
+		if v.site >= 0 && len(ep.at) > 1 {
+			list = append(list, fmt.Sprintf("%s of service %s is shared by several sites: its DNS answer stays, and routing selects the site",
+				in.endpointName(e), in.ID))
+		}
+	}
+	return list
+}
+
+// familyWarnings lists names that lose all addresses of a family.
+func (s *State) familyWarnings(svc int, v *override) []string {
+	var list []string
+	in := &s.ix.services[svc]
+	have4, have6 := false, false
+	for _, ep := range in.eps {
+		v4, v6 := splitFamilies(ep.Addresses)
+		have4, have6 = have4 || len(v4) > 0, have6 || len(v6) > 0
+	}
+	for n, name := range in.Names {
+		if s.overrideFor(svc, n, nil) != v || s.svcs[svc].answers[n].Fail {
+			continue
+		}
+		a4, a6 := addresses(s.svcs[svc].answers[n].Choices[0])
+		if have4 && len(a4) == 0 {
+			list = append(list, name+" will have no A records (NODATA)")
+		}
+		if have6 && len(a6) == 0 {
+			list = append(list, name+" will have no AAAA records (NODATA)")
+		}
+	}
+	return list
+}
