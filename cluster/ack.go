@@ -7,61 +7,61 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Ack is a node's word that it holds orders on its disk and has decided by them.
+// Ack confirms that a node has stored orders on its disk and has applied them.
 type Ack struct {
 	Node     policy.NodeID
 	Stamps   []policy.Stamp
-	Revision uint64  // the node's own number of the revision that it serves
-	Digest   [8]byte // of that revision, the same on nodes that decided the same
+	Revision uint64  // number of the revision that the node serves, by its own count
+	Digest   [8]byte // of that revision; equal on nodes with the same decisions
 }
 
-// AckDue are orders that a node wants acknowledged, once they are on disk and policy has decided by them.
+// AckDue lists orders to acknowledge to a node once they are on disk and applied.
 type AckDue struct {
 	Node   policy.NodeID
 	Stamps []policy.Stamp
 }
 
-// waiting is an own order that peers are to acknowledge.
-type waiting struct {
+// pendingOrder is an order of this node with the acknowledgments that it has received.
+type pendingOrder struct {
 	sealed *Sealed
 	acks   map[policy.NodeID]Ack
 	begun  time.Time
-	next   time.Time // when it is sent again to those that are silent
+	next   time.Time // time of the next retransmission to peers that have not acknowledged it
 	every  time.Duration
 }
 
 const (
-	ackPatience = 300 * time.Millisecond
-	ackAsked    = 10 * time.Second // an order is sent again for so long
-	ackAwaited  = time.Minute      // limit of the wait for acknowledgments
-	ackKept     = time.Hour        // and it is known for so long, of the newest
-	maxWaiting  = 256
+	ackTimeout    = 300 * time.Millisecond
+	ackRetransmit = 10 * time.Second // duration of retransmissions
+	ackWait       = time.Minute      // limit of the wait for acknowledgments
+	ackRetention  = time.Hour        // retention of the newest maxWaiting orders
+	maxWaiting    = 256
 )
 
 func (r *Replica) awaitAcks(list []*Sealed, now time.Time) {
-	r.hurry(now)
+	r.scheduleHousekeeping(now)
 	for _, s := range list {
-		r.waiting = append(r.waiting, &waiting{
+		r.pending = append(r.pending, &pendingOrder{
 			sealed: s, acks: map[policy.NodeID]Ack{}, begun: now,
-			next: now.Add(ackPatience), every: ackPatience,
+			next: now.Add(ackTimeout), every: ackTimeout,
 		})
 	}
 	over := 0
-	for len(r.waiting)-over > maxWaiting && now.Sub(r.waiting[over].begun) > ackAwaited {
+	for len(r.pending)-over > maxWaiting && now.Sub(r.pending[over].begun) > ackWait {
 		over++
 	}
-	r.waiting = slices.Delete(r.waiting, 0, over)
+	r.pending = slices.Delete(r.pending, 0, over)
 }
 
-// askAgain sends orders again to live peers that have not acknowledged them.
-func (r *Replica) askAgain(now time.Time) {
-	r.waiting = slices.DeleteFunc(r.waiting, func(w *waiting) bool { return now.Sub(w.begun) > ackKept })
-	var due []*waiting
-	for _, w := range r.waiting {
-		if now.Sub(w.begun) > ackAsked || len(w.acks) == len(r.order) {
+// retransmitOrders retransmits orders to live peers that have not acknowledged them.
+func (r *Replica) retransmitOrders(now time.Time) {
+	r.pending = slices.DeleteFunc(r.pending, func(w *pendingOrder) bool { return now.Sub(w.begun) > ackRetention })
+	var due []*pendingOrder
+	for _, w := range r.pending {
+		if now.Sub(w.begun) > ackRetransmit || len(w.acks) == len(r.order) {
 			continue
 		}
-		if r.hurry(now); now.Before(w.next) {
+		if r.scheduleHousekeeping(now); now.Before(w.next) {
 			continue
 		}
 		w.every *= 2
@@ -78,12 +78,12 @@ func (r *Replica) askAgain(now time.Time) {
 				list = append(list, w.sealed)
 			}
 		}
-		r.ask(node, list)
+		r.sendOrders(node, list)
 	}
 }
 
-// ask sends orders to one peer, in few packets.
-func (r *Replica) ask(node policy.NodeID, list []*Sealed) {
+// sendOrders sends orders to a peer, in as few packets as possible, and requests acknowledgments.
+func (r *Replica) sendOrders(node policy.NodeID, list []*Sealed) {
 	for len(list) > 0 {
 		n, size := 0, 0
 		for n < len(list) && size < maxTurnBytes {
@@ -95,7 +95,7 @@ func (r *Replica) ask(node policy.NodeID, list []*Sealed) {
 	}
 }
 
-// Ack sends an acknowledgement that is due, with the revision that is served now.
+// Ack sends an acknowledgment that is due, with the revision that this node serves now.
 func (r *Replica) Ack(due AckDue, revision uint64, digest [8]byte, now time.Time) Out {
 	for stamps := range slices.Chunk(due.Stamps, maxStamps) {
 		b := append(putU64(nil, revision), digest[:]...)
@@ -120,7 +120,7 @@ func readAck(r *reader) (a Ack) {
 func (r *Replica) receiveAck(a Ack) {
 	named := setOf(a.Stamps)
 	known := false
-	for _, w := range r.waiting {
+	for _, w := range r.pending {
 		if named[w.sealed.Entry.Stamp] {
 			w.acks[a.Node] = a
 			known = true
@@ -131,12 +131,12 @@ func (r *Replica) receiveAck(a Ack) {
 	}
 }
 
-// Acked returns the acknowledgments of nodes that have stored all of the given own orders, sorted
-// by node. It covers the orders of the last minute and the newest of the last hour.
+// Acked returns the acknowledgments of nodes that have stored all given orders of this node, sorted
+// by node. It covers all orders of the last minute, and the newest of the last hour.
 func (r *Replica) Acked(stamps ...policy.Stamp) []Ack {
 	asked := setOf(stamps)
 	count, last := map[policy.NodeID]int{}, map[policy.NodeID]Ack{}
-	for _, w := range r.waiting {
+	for _, w := range r.pending {
 		if !asked[w.sealed.Entry.Stamp] {
 			continue
 		}

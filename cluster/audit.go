@@ -16,30 +16,31 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Record is one thing that happened, in the audit chain of the node where it did.
+// Record is an event in the audit chain of the node where it happened.
 type Record struct {
 	Time    time.Time `json:"time"`
-	Who     string    `json:"who"`     // the person, or "machine"
+	Who     string    `json:"who"`     // the operator, or "machine"
 	What    string    `json:"what"`    // "order", "configuration", "target", "service"
 	Subject string    `json:"subject"` // changed object
 	Before  string    `json:"before,omitempty"`
 	After   string    `json:"after,omitempty"`
 	Why     string    `json:"why,omitempty"`
-	// Count is how many changes of one subject were folded into the record; Before is from before the first, at Since, and
-	// After from after the last. 0: it is one change, and Since is set only if it was recorded later.
+	// Count is the number of changes that the record combines. Since and Before describe the first
+	// change, After the last. Count is 0 for a single change, which has Since only if it was
+	// recorded late.
 	Count int       `json:"count,omitempty"`
 	Since time.Time `json:"since,omitzero"`
 	Cut   *Cut      `json:"cut,omitempty"`  // summary of deleted records
-	Prev  string    `json:"prev,omitempty"` // hash of the record before, hexadecimal; "" for the first of a chain
+	Prev  string    `json:"prev,omitempty"` // hash of the previous record, hexadecimal; "" at the start of a chain
 }
 
-// Cut sums up the records of a chain that retention took away: First to Through, and all before.
+// Cut summarizes the records that retention has deleted: First to Through, and all earlier records.
 type Cut struct {
 	First   uint64    `json:"first"`
 	Through uint64    `json:"through"`
-	Hash    string    `json:"hash"`    // of record Through, which the next one names
-	Records int       `json:"records"` // taken away since the chain began
-	From    time.Time `json:"from"`    // time of the first record of all that were
+	Hash    string    `json:"hash"`    // of the record Through; the next record has it as Prev
+	Records int       `json:"records"` // number of records deleted since the chain began
+	From    time.Time `json:"from"`    // time of the oldest deleted record
 	To      time.Time `json:"to"`
 }
 
@@ -47,13 +48,13 @@ type Cut struct {
 type AuditConfig struct {
 	Chain   string        // see NewChain; kept in the data folder
 	Clock   *Clock        // stamps the records
-	Records int           // so many are kept, in the memory of every node, at 1 to 2 KB each; 0: 5,000
-	Age     time.Duration // for so long; 0: 400 days
-	Fold    time.Duration // changes of one subject by the machine within it become one record after the first few; 0: 1 min
+	Records int           // number of records to keep; each takes 1 to 2 KB of memory on every node; 0: 5,000
+	Age     time.Duration // retention time; 0: 400 days
+	Fold    time.Duration // window in which repeated automatic changes of a subject are combined; 0: 1 min
 }
 
-// Audit writes the chain of one node: each record names the hash of the one before, so that none can be taken out or altered
-// unseen. It makes entries; the caller seals them.
+// Audit writes the hash chain of a node. Each record contains the hash of the previous record, so
+// that Verify detects removed and altered records. Audit returns entries; the caller seals them.
 type Audit struct {
 	cfg    AuditConfig
 	number uint64 // of the newest record
@@ -69,11 +70,11 @@ type kept struct {
 	hash   string
 }
 
-// fold collects changes of one subject after the first few.
+// fold combines the changes of a subject that follow the first foldAfter changes.
 type fold struct {
 	until time.Time
-	alone int    // changes that have a record of their own
-	rec   Record // Count 0: none yet
+	alone int    // number of changes that got their own records
+	rec   Record // Count is 0 if no change is pending
 }
 
 const (
@@ -82,14 +83,15 @@ const (
 	foldAfter = 4
 )
 
-// NewChain draws the name of a chain. A data folder has one from its first start on, and gets another when it was set back.
+// NewChain returns a random name for a chain. A data folder gets a name at its first start, and a
+// new name after it was restored from an older copy.
 func NewChain(node policy.NodeID) string {
 	var b [8]byte
 	rand.Read(b[:])
 	return string(node) + "/" + hex.EncodeToString(b[:])
 }
 
-// NewAudit goes on with the chain as far as it is among the entries that are held.
+// NewAudit continues the chain after its newest record in held.
 func NewAudit(cfg AuditConfig, held []policy.Entry) (*Audit, error) {
 	if cfg.Records == 0 {
 		cfg.Records = 5_000
@@ -110,7 +112,7 @@ func NewAudit(cfg AuditConfig, held []policy.Entry) (*Audit, error) {
 	return a, nil
 }
 
-// extend takes over a record that stands in the chain.
+// extend makes an existing record the head of the chain.
 func (a *Audit) extend(e policy.Entry) {
 	_, number, _ := parseRecordKey(e.Key)
 	rec, _ := decodeRecord(e)
@@ -121,8 +123,8 @@ func (a *Audit) extend(e policy.Entry) {
 	}
 }
 
-// Add returns the record of a change. Repeated automatic changes of one subject are combined: the
-// first few get their own records at once, later ones within the window share a record that Tick
+// Add returns the record of a change. Repeated automatic changes of a subject are combined: the
+// first few get their own records at once, and the others in the window share a record that Tick
 // returns.
 func (a *Audit) Add(rec Record, now time.Time) []policy.Entry {
 	rec.Time = now.UTC()
@@ -199,7 +201,8 @@ func (a *Audit) append(rec Record, now time.Time) policy.Entry {
 	return e
 }
 
-// retain cuts the oldest records, a tenth more than it must, so that there are few summaries.
+// retain deletes the oldest records. It deletes a tenth more than necessary, to write few
+// summaries.
 func (a *Audit) retain(now time.Time) []policy.Entry {
 	n := 0
 	if len(a.kept) > a.cfg.Records {
@@ -228,8 +231,9 @@ func (a *Audit) old(i int, now time.Time) bool {
 	return i < len(a.kept)-1 && now.Sub(a.kept[i].time) > a.cfg.Age
 }
 
-// SetBack says whether a record that came from a peer shows that this node's folder was set back: it is of the own chain,
-// and newer than the newest one here, or another than stands here. Restart is the way on.
+// SetBack reports whether a record from a peer proves that this node's folder was restored from an
+// older copy: the record belongs to this node's chain, but is newer than its head or differs from
+// the stored record. The caller must then call Restart.
 func (a *Audit) SetBack(e policy.Entry) bool {
 	chain, number, ok := parseRecordKey(e.Key)
 	if !ok || chain != a.cfg.Chain {
@@ -265,8 +269,8 @@ func decodeRecord(e policy.Entry) (rec Record, err error) {
 	return rec, nil
 }
 
-// IsRecordOf reports whether the field What of an audit record has one of the values. It is much
-// faster than decoding the record.
+// IsRecordOf reports whether the field What of an audit record is in kinds. It is much faster than
+// decoding the record.
 func IsRecordOf(e policy.Entry, kinds ...string) bool {
 	_, rest, _ := bytes.Cut(e.Value, []byte(`"what":"`)) // JSON escapes the quotes within texts
 	kind, _, _ := bytes.Cut(rest, []byte(`"`))
@@ -289,7 +293,8 @@ func parseRecordKey(key string) (chain string, number uint64, ok bool) {
 		return "", 0, false
 	}
 	number, err := strconv.ParseUint(key[i+1:], 10, 64)
-	if err != nil || number == 0 || strconv.FormatUint(number, 10) != key[i+1:] || !strings.Contains(key[:i], "/") {
+	canonical := err == nil && strconv.FormatUint(number, 10) == key[i+1:]
+	if !canonical || number == 0 || !strings.Contains(key[:i], "/") {
 		return "", 0, false
 	}
 	return key[:i], number, true

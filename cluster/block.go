@@ -16,13 +16,13 @@ var errBlocked = errors.New("blocked by a drill")
 type blockList struct {
 	nodes map[policy.NodeID]bool
 	addrs map[netip.AddrPort]bool // of the nodes
-	hosts map[netip.Addr]bool     // whose every port is theirs: no other node of the configuration has the address
+	hosts map[netip.Addr]bool     // addresses that only blocked nodes have; all their ports are blocked
 }
 
 func (b *blockList) hasNode(node policy.NodeID) bool { return b != nil && b.nodes[node] }
 
 // hasAddr reports whether packets from or to an address are dropped. Streams and NAT change the
-// port, so it may differ from the one in the configuration.
+// port, so it may differ from the configured port.
 func (b *blockList) hasAddr(addr netip.AddrPort) bool {
 	return b != nil && (b.addrs[unmapped(addr)] || b.hosts[addr.Addr().Unmap()])
 }
@@ -51,7 +51,7 @@ func newBlockList(members map[policy.NodeID]Member, self policy.NodeID, sites []
 	return b
 }
 
-// unmapped is an IPv4 address in its short form, also where it came by a socket for IPv6.
+// unmapped converts an IPv4-mapped IPv6 address, as dual-stack sockets report it, to IPv4.
 func unmapped(addr netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port())
 }

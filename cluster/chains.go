@@ -10,9 +10,9 @@ import (
 
 const maxForks = 256
 
-// mayTakeRecord reports whether an audit record is valid in its chain: only the owner of a chain
+// acceptsRecord reports whether an audit record is valid in its chain: only the owner of a chain
 // writes it, and deleted records must not return.
-func (r *Replica) mayTakeRecord(s *Sealed, from policy.NodeID) bool {
+func (r *Replica) acceptsRecord(s *Sealed, from policy.NodeID) bool {
 	e := s.Entry
 	chain, number, ok := parseRecordKey(e.Key)
 	if !ok || !strings.HasPrefix(chain, string(e.Stamp.Node)+"/") {
@@ -27,7 +27,7 @@ func (r *Replica) mayTakeRecord(s *Sealed, from policy.NodeID) bool {
 	return true
 }
 
-// wasCut says whether retention took a record away.
+// wasCut reports whether retention has deleted a record.
 func (r *Replica) wasCut(e policy.Entry) bool {
 	if e.Kind != policy.KindAudit {
 		return false
@@ -36,9 +36,9 @@ func (r *Replica) wasCut(e policy.Entry) bool {
 	return ok && number <= r.cuts[chain]
 }
 
-// seeCut removes the records that the owner of a chain has deleted, when their summary arrives. It
+// applyCut removes the records that the owner of a chain has deleted, when their summary arrives. It
 // removes all older records, because the summaries of earlier deletions may arrive later or never.
-func (r *Replica) seeCut(e policy.Entry) {
+func (r *Replica) applyCut(e policy.Entry) {
 	rec, err := decodeRecord(e)
 	chain, number, ok := parseRecordKey(e.Key)
 	if err != nil || !ok || rec.Cut == nil {
@@ -71,7 +71,7 @@ func (r *Replica) forgetCut() {
 	}
 }
 
-// keepFork keeps the record that did not stay of two that one node signed for one place.
+// keepFork keeps the loser of two records that a node signed with the same number.
 func (r *Replica) keepFork(loser *Sealed) {
 	if len(r.forks) == maxForks {
 		r.forks = r.forks[1:]

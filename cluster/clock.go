@@ -6,13 +6,13 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Clock is a hybrid logical clock: it stamps later than it ever stamped or saw. The zero Clock with a Node is ready.
+// Clock is a hybrid logical clock. The zero Clock with a Node is ready for use.
 type Clock struct {
 	Node policy.NodeID
 	last policy.Stamp
 }
 
-// Stamp makes a stamp by the time, later than every stamp that was made or seen.
+// Stamp returns a stamp for now that is later than every stamp that the clock has returned or seen.
 func (c *Clock) Stamp(now time.Time) policy.Stamp {
 	s := policy.Stamp{Wall: now.UnixMilli(), Node: c.Node}
 	if s.Compare(c.last) <= 0 {
@@ -25,7 +25,7 @@ func (c *Clock) Stamp(now time.Time) policy.Stamp {
 	return s
 }
 
-// See moves the clock behind a stamp, unless it is so far ahead that some clock is wrong.
+// See advances the clock to a stamp, unless the stamp is more than maxSkew ahead of now.
 func (c *Clock) See(s policy.Stamp, now time.Time) {
 	if s.Compare(c.last) > 0 && s.Wall <= now.Add(maxSkew).UnixMilli() {
 		c.last = s

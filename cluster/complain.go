@@ -10,22 +10,22 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// refuse logs why a node is not taken in, once a minute for each node and reason.
-func (g *Gossip) refuse(name, addr string, err error) {
+// logRejected logs why a node is rejected, once a minute for each node and reason.
+func (g *Gossip) logRejected(name, addr string, err error) {
 	g.stats.refused.Add(1)
-	g.complain("refused "+name+addr+err.Error(), "gossip: node refused", "node", name, "address", addr, "reason", err)
+	g.warnOnce("refused "+name+addr+err.Error(), "gossip: node refused", "node", name, "address", addr, "reason", err)
 }
 
-// complain logs a warning, the same one once a minute.
-func (g *Gossip) complain(about, msg string, args ...any) {
+// warnOnce logs a warning, at most once a minute for each value of about.
+func (g *Gossip) warnOnce(about, msg string, args ...any) {
 	now := time.Now()
 	g.mu.Lock()
-	if len(g.complaints) > 1000 {
-		clear(g.complaints)
+	if len(g.warned) > 1000 {
+		clear(g.warned)
 	}
-	again := now.Sub(g.complaints[about]) < complainLast
+	again := now.Sub(g.warned[about]) < warnInterval
 	if !again {
-		g.complaints[about] = now
+		g.warned[about] = now
 	}
 	g.mu.Unlock()
 	if !again {
@@ -39,17 +39,17 @@ const (
 	onlyTCP  = "Was able to connect to " // NODE over TCP but UDP probes failed
 )
 
-// explainJoin says why a node could not be joined.
-func (g *Gossip) explainJoin(node policy.NodeID, addr string, err error) {
+// logJoinError logs why a node could not be joined.
+func (g *Gossip) logJoinError(node policy.NodeID, addr string, err error) {
 	if strings.Contains(err.Error(), wrongKey) {
-		g.complain("key "+addr, "gossip: a node answers with a gossip key that is not installed here: compare the keys_file of both",
+		g.warnOnce("key "+addr, "gossip: a node answers with a gossip key that is not installed here: compare the keys_file of both",
 			"node", node, "address", addr, "installed", g.fingerprints())
 		return
 	}
 	g.log.Debug("gossip: node not joined", "node", node, "address", addr, "err", err)
 }
 
-// logWriter has memberlist's log lines in slog: "[WARN] memberlist: text from=ADDRESS".
+// logWriter passes memberlist's log lines to slog: "[WARN] memberlist: text from=ADDRESS".
 type logWriter struct{ g *Gossip }
 
 func (w logWriter) Write(line []byte) (int, error) {
@@ -62,14 +62,14 @@ func (w logWriter) Write(line []byte) (int, error) {
 	if strings.Contains(rest, wrongKey) {
 		_, from, _ := strings.Cut(rest, "from=")
 		host, _, _ := strings.Cut(from, ":")
-		w.g.complain("key "+host, "gossip: packets are refused that are encrypted with a key that is not installed here: compare the keys_file of both",
+		w.g.warnOnce("key "+host, "gossip: packets are refused that are encrypted with a key that is not installed here: compare the keys_file of both",
 			"from", from, "installed", w.g.fingerprints())
 		return len(line), nil
 	}
 	if _, after, found := strings.Cut(rest, onlyTCP); found {
 		id, _, _ := strings.Cut(after, " ")
 		addr := w.g.settings.Load().addrs[policy.NodeID(id)]
-		w.g.complain("udp "+id, fmt.Sprintf("gossip: node %s is reachable over TCP but not over UDP, so its votes are lost: allow UDP port %d in both directions", id, addr.Port()),
+		w.g.warnOnce("udp "+id, fmt.Sprintf("gossip: node %s is reachable over TCP but not over UDP, so its votes are lost: allow UDP port %d in both directions", id, addr.Port()),
 			"node", id, "address", addr)
 		return len(line), nil
 	}

@@ -25,60 +25,60 @@ func (d delegate) NodeMeta(limit int) []byte {
 	return b
 }
 
-// NotifyMsg takes a packet: it is decoded and verified here, and queued for the node's loop.
+// NotifyMsg decodes and verifies a packet, and queues it for the node's loop.
 func (d delegate) NotifyMsg(b []byte) { d.g.receive(append([]byte(nil), b...)) }
 
-// GetBroadcasts: entries do not go by memberlist's own gossip.
+// GetBroadcasts returns nil: entries do not use memberlist's broadcasts.
 func (d delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState: push/pull carries the membership alone.
+// LocalState returns nil: memberlist's push/pull carries only the membership.
 func (d delegate) LocalState(bool) []byte { return nil }
 
-// MergeRemoteState: see LocalState.
+// MergeRemoteState does nothing: see LocalState.
 func (d delegate) MergeRemoteState([]byte, bool) {}
 
 // NotifyAlive rejects a node that differs from the configuration.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
-	if err := d.g.judge(n); err != nil {
-		d.g.refuse(n.Name, addressOf(n), err)
+	if err := d.g.checkNode(n); err != nil {
+		d.g.logRejected(n.Name, addressOf(n), err)
 		return err
 	}
 	return nil
 }
 
-// NotifyMerge rejects a join with nodes of another cluster or protocol, and a second node with the
-// name of this one. NotifyAlive checks single nodes.
+// NotifyMerge rejects a join with nodes of another cluster or protocol, or with a second node that
+// has this node's name. NotifyAlive checks single nodes.
 func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	for _, n := range nodes {
 		if n.State != memberlist.StateAlive {
 			continue
 		}
-		if err := d.g.judgeCluster(n); err != nil {
-			d.g.refuse(n.Name, addressOf(n), err)
+		if err := d.g.checkCluster(n); err != nil {
+			d.g.logRejected(n.Name, addressOf(n), err)
 			return err
 		}
 		if n.Name == string(d.g.self) && addressOf(n) != d.g.settings.Load().own.String() {
 			err := fmt.Errorf("its name is that of this node: two nodes were started as %s", n.Name)
-			d.g.refuse(n.Name, addressOf(n), err)
+			d.g.logRejected(n.Name, addressOf(n), err)
 			return err
 		}
 	}
 	return nil
 }
 
-// NotifyConflict tells of a second node of one name; memberlist keeps the first.
+// NotifyConflict logs a second node with the same name; memberlist keeps the first node.
 func (d delegate) NotifyConflict(existing, other *memberlist.Node) {
-	d.g.refuse(other.Name, addressOf(other), fmt.Errorf("a node of this name is at %s already", addressOf(existing)))
+	d.g.logRejected(other.Name, addressOf(other), fmt.Errorf("a node of this name is at %s already", addressOf(existing)))
 }
 
-// NotifyJoin tells that a node is there.
-func (d delegate) NotifyJoin(n *memberlist.Node) { d.g.alive(n, true) }
+// NotifyJoin marks a node as up.
+func (d delegate) NotifyJoin(n *memberlist.Node) { d.g.setAlive(n, true) }
 
-// NotifyUpdate tells of new metadata.
-func (d delegate) NotifyUpdate(n *memberlist.Node) { d.g.alive(n, true) }
+// NotifyUpdate stores a node's new metadata.
+func (d delegate) NotifyUpdate(n *memberlist.Node) { d.g.setAlive(n, true) }
 
-// NotifyLeave tells that a node is gone.
-func (d delegate) NotifyLeave(n *memberlist.Node) { d.g.alive(n, false) }
+// NotifyLeave marks a node as down.
+func (d delegate) NotifyLeave(n *memberlist.Node) { d.g.setAlive(n, false) }
 
 func addressOf(n *memberlist.Node) string {
 	addr, ok := netip.AddrFromSlice(n.Addr)
@@ -88,7 +88,7 @@ func addressOf(n *memberlist.Node) string {
 	return unmapped(netip.AddrPortFrom(addr, n.Port)).String()
 }
 
-func (g *Gossip) judgeCluster(n *memberlist.Node) error {
+func (g *Gossip) checkCluster(n *memberlist.Node) error {
 	m, err := decodeMeta(n.Meta)
 	switch {
 	case err != nil:
@@ -101,8 +101,8 @@ func (g *Gossip) judgeCluster(n *memberlist.Node) error {
 	return nil
 }
 
-func (g *Gossip) judge(n *memberlist.Node) error {
-	if err := g.judgeCluster(n); err != nil {
+func (g *Gossip) checkNode(n *memberlist.Node) error {
+	if err := g.checkCluster(n); err != nil {
 		return err
 	}
 	s := g.settings.Load()
@@ -117,7 +117,7 @@ func (g *Gossip) judge(n *memberlist.Node) error {
 		return fmt.Errorf("its key does not match nodes.%s.public_key", n.Name)
 	}
 	if meta.site != member.Site {
-		g.complain("site "+n.Name, "gossip: a node and the configuration disagree about its site",
+		g.warnOnce("site "+n.Name, "gossip: a node and the configuration disagree about its site",
 			"node", n.Name, "its_word", meta.site, "configured", member.Site)
 	}
 	return nil

@@ -7,23 +7,23 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// session is an exchange with one peer, seen from one side.
+// session is the state of an exchange with a peer on this node.
 type session struct {
-	mine, yours uint64 // random number of each side
-	opened      opened // by which packet, where the peer began it
-	step        uint64 // of the last turn that was sent
-	last        []byte // that turn, to be sent again when no answer comes
-	ended       bool   // it said that nothing was left
-	unanswered  bool   // that turn, within its patience
+	mine, yours uint64 // nonces of this node and of the peer
+	opened      opened // the first packet, if the peer began the session
+	step        uint64 // of the last sent turn
+	last        []byte // the last sent turn, for retransmission
+	ended       bool   // the last sent turn had nothing to request or to send
+	unanswered  bool   // the last sent turn has timed out
 	partial     bool
-	through     uint64    // seq when it began
-	again       time.Time // when last is sent again
-	patience    time.Duration
+	through     uint64    // Replica.seq at the start of the session
+	again       time.Time // time of the next retransmission
+	timeout     time.Duration
 	touched     time.Time
 }
 
-// opened identifies the packet with which a peer began a session. The later one of two is valid,
-// in whatever order they arrive.
+// opened identifies the packet with which a peer began a session. The later of two sessions is
+// valid, in whatever order their packets arrive.
 type opened struct{ incarnation, counter uint64 }
 
 func (o opened) after(m *Message) bool {
@@ -31,29 +31,27 @@ func (o opened) after(m *Message) bool {
 }
 
 const (
-	turnPatience = 400 * time.Millisecond
-	bulkPatience = 2 * time.Second
-	maxPatience  = 8 * time.Second // between two attempts; then the exchange is given up
-	retryLeast   = 500 * time.Millisecond
-	retryMost    = time.Second
-	heldPatience = 900 * time.Millisecond // a digest that differs for so long is looked into
-	hintLeast    = 300 * time.Millisecond
-	// where there are many nodes, news take a while
-	heldPatienceOfMany = 5 * time.Second
-	sessionIdle        = time.Minute
+	turnTimeout = 400 * time.Millisecond
+	bulkTimeout = 2 * time.Second
+	maxTimeout  = 8 * time.Second // longest wait for an answer; after that the exchange is abandoned
+	retryLeast  = 500 * time.Millisecond
+	retryMost   = time.Second
+	digestGrace = 900 * time.Millisecond // a digest that differs for this long starts an exchange
+	hintLeast   = 300 * time.Millisecond
+	// New entries need longer to reach all nodes of a large cluster.
+	digestGraceOfMany = 5 * time.Second
+	sessionIdle       = time.Minute
 )
 
-// begin starts an exchange.
-func (r *Replica) begin(node policy.NodeID, p *peer, now time.Time) {
+func (r *Replica) startExchange(node policy.NodeID, p *peer, now time.Time) {
 	r.open++
 	p.out = &session{mine: r.rand.Uint64() | 1, through: r.seq}
 	first := turn{}
-	r.sum(prefix{}, &first)
-	r.say(node, p.out, first, 0, now)
+	r.addSums(prefix{}, &first)
+	r.sendTurn(node, p.out, first, 0, now)
 }
 
-// say sends a turn.
-func (r *Replica) say(node policy.NodeID, s *session, t turn, step uint64, now time.Time) {
+func (r *Replica) sendTurn(node policy.NodeID, s *session, t turn, step uint64, now time.Time) {
 	t.mine, t.yours, t.step, t.held = s.mine, s.yours, step, r.tree.root.total
 	t.partial = t.partial || s.partial
 	if t.empty() && step > 0 {
@@ -61,16 +59,16 @@ func (r *Replica) say(node policy.NodeID, s *session, t turn, step uint64, now t
 	}
 	s.step, s.last, s.partial, s.unanswered = step, t.append(nil), t.partial, false
 	s.touched = now
-	r.hurry(now)
-	s.patience = turnPatience
-	if len(t.entries)+len(t.want)+len(t.all) > 0 { // it, or the answer, takes a while on a thin line
-		s.patience = bulkPatience
+	r.scheduleHousekeeping(now)
+	s.timeout = turnTimeout
+	if len(t.entries)+len(t.want)+len(t.all) > 0 { // the turn or its answer may be slow on a narrow link
+		s.timeout = bulkTimeout
 	}
-	s.again = now.Add(s.patience)
+	s.again = now.Add(s.timeout)
 	r.send(node, r.signedPacket(typeExchange, node, s.last))
 }
 
-func (r *Replica) repeat(node policy.NodeID, s *session) {
+func (r *Replica) retransmitTurn(node policy.NodeID, s *session) {
 	r.send(node, r.signedPacket(typeExchange, node, s.last))
 }
 
@@ -83,32 +81,32 @@ func (r *Replica) resumeExchange(node policy.NodeID, p *peer, now time.Time) {
 	if s == nil {
 		return
 	}
-	if r.hurry(now); now.Before(s.again) {
+	if r.scheduleHousekeeping(now); now.Before(s.again) {
 		return
 	}
-	if s.patience *= 2; s.patience > maxPatience || !r.live(p, now) {
+	if s.timeout *= 2; s.timeout > maxTimeout || !r.live(p, now) {
 		p.out = nil
 		p.retry = now.Add(r.jitter(retryLeast, retryMost))
 		return
 	}
-	s.again, s.unanswered = now.Add(s.patience), true
-	r.repeat(node, s)
+	s.again, s.unanswered = now.Add(s.timeout), true
+	r.retransmitTurn(node, s)
 }
 
 func (r *Replica) receiveTurn(m *Message, p *peer, now time.Time) {
 	t := &m.exchange
 	var s *session
 	if t.step%2 == 0 {
-		s = r.openedThere(m, p, now)
+		s = r.incomingSession(m, p, now)
 	} else if s = p.out; s == nil || t.yours != s.mine || t.step != s.step+1 {
-		return // of an exchange that is over
+		return // the turn belongs to a finished exchange
 	}
 	if s == nil {
 		return
 	}
-	r.refuse(m.refused)
+	r.noteRefused(m.refused)
 	for _, e := range m.entries {
-		r.takeMessage(m, e, now)
+		r.mergeReceived(m, e, now)
 	}
 	r.dropCollected(t.collected)
 	s.yours = t.mine
@@ -116,15 +114,16 @@ func (r *Replica) receiveTurn(m *Message, p *peer, now time.Time) {
 	r.reply(m.From, p, s, t, now)
 }
 
-// openedThere finds the session to a turn of a peer that began it; nil: it was answered already, or is of no session.
-func (r *Replica) openedThere(m *Message, p *peer, now time.Time) *session {
+// incomingSession returns the session of a turn in an exchange that the peer began. It returns nil if
+// the turn was already answered or belongs to no session.
+func (r *Replica) incomingSession(m *Message, p *peer, now time.Time) *session {
 	t := &m.exchange
 	switch s := p.in; {
 	case s != nil && t.mine == s.yours && t.step+1 == s.step:
-		r.repeat(m.From, s) // the answer was lost
+		r.retransmitTurn(m.From, s) // the answer was lost
 		return nil
 	case t.step == 0 && s != nil && s.opened.after(m):
-		return nil // the peer has begun anew since
+		return nil // the peer has begun a newer session
 	case t.step == 0:
 		p.in = &session{mine: r.rand.Uint64() | 1, opened: opened{m.incarnation, m.counter}, through: r.seq, touched: now}
 		return p.in
@@ -135,8 +134,8 @@ func (r *Replica) openedThere(m *Message, p *peer, now time.Time) *session {
 	}
 }
 
-// reply answers a turn. A side is through when its own number came back to it (step 0 may be an old packet) and nothing is
-// left to say; the one that began has the last word.
+// reply answers a turn. A side has finished when the peer has echoed its nonce (step 0 may be a
+// replay) and it has nothing to request or to send. The initiator ends the exchange.
 func (r *Replica) reply(node policy.NodeID, p *peer, s *session, t *turn, now time.Time) {
 	if p.out == s && s.ended && t.end {
 		p.out = nil
@@ -144,45 +143,46 @@ func (r *Replica) reply(node policy.NodeID, p *peer, s *session, t *turn, now ti
 		return
 	}
 	answer := r.answer(t)
-	if r.defers(node, &answer, now) {
-		return // the turn comes again, and by then less is lacking
+	if r.defersBulkRequest(node, &answer, now) {
+		return // the peer retransmits the turn, and by then fewer entries are missing
 	}
 	through := t.step > 0 && answer.empty()
-	r.say(node, s, answer, t.step+1, now)
+	r.sendTurn(node, s, answer, t.step+1, now)
 	if !through {
 		return
 	}
 	if s.partial {
 		if p.out == s {
 			p.out = nil
-			r.begin(node, p, now)
+			r.startExchange(node, p, now)
 		}
 		return
 	}
-	r.completed(node, p, s, t)
+	r.completeExchange(node, p, s, t)
 }
 
-// defers has one peer at a time asked for much: several would send the same.
-func (r *Replica) defers(node policy.NodeID, answer *turn, now time.Time) bool {
+// defersBulkRequest reports whether a bulk request must wait for the bulk request to another peer, because
+// both peers would send the same entries.
+func (r *Replica) defersBulkRequest(node policy.NodeID, answer *turn, now time.Time) bool {
 	other := r.pull.node != node && now.Before(r.pull.until)
 	switch {
-	case answer.asksMuch() && other:
+	case answer.isBulkRequest() && other:
 		return true
-	case answer.asksMuch():
-		r.pull = pull{node, now.Add(bulkPatience)}
+	case answer.isBulkRequest():
+		r.pull = pull{node, now.Add(bulkTimeout)}
 	case r.pull.node == node:
 		r.pull = pull{}
 	}
 	return false
 }
 
-// pull is which peer is being asked for much, and until when that is believed.
+// pull names the peer that serves a bulk request, and the timeout of the request.
 type pull struct {
 	node  policy.NodeID
 	until time.Time
 }
 
-func (r *Replica) completed(node policy.NodeID, p *peer, s *session, t *turn) {
+func (r *Replica) completeExchange(node policy.NodeID, p *peer, s *session, t *turn) {
 	if t.held == r.tree.root.total {
 		p.synced = max(p.synced, s.through)
 	}
@@ -195,8 +195,8 @@ func (r *Replica) completed(node policy.NodeID, p *peer, s *session, t *turn) {
 	r.countVote(node, p)
 }
 
-// exchangeWithOne compares all entries with one peer, to find those that were lost in transit.
-func (r *Replica) exchangeWithOne(now time.Time) {
+// exchangeWithRandomPeer compares all entries with a random peer, to find entries lost in transit.
+func (r *Replica) exchangeWithRandomPeer(now time.Time) {
 	var free []policy.NodeID
 	for _, id := range r.livePeers(now) {
 		if r.peers[id].out == nil {
@@ -205,25 +205,26 @@ func (r *Replica) exchangeWithOne(now time.Time) {
 	}
 	if len(free) > 0 {
 		node := free[r.rand.IntN(len(free))]
-		r.begin(node, r.peers[node], now)
+		r.startExchange(node, r.peers[node], now)
 	}
 }
 
-// compareHeld looks into a digest in a peer's vote that has differed for a while: something was lost on the way.
-func (r *Replica) compareHeld(node policy.NodeID, p *peer, held total, now time.Time) {
+// compareDigest starts an exchange if the digest in a peer's votes has differed for a while: an entry
+// was lost in transit.
+func (r *Replica) compareDigest(node policy.NodeID, p *peer, held total, now time.Time) {
 	switch {
 	case held == r.tree.root.total:
 		p.differs = time.Time{}
 	case p.differs.IsZero():
 		p.differs = now
-	case now.Sub(p.differs) >= r.heldPatience() && now.Sub(r.hinted) >= hintLeast && !r.exchanging():
+	case now.Sub(p.differs) >= r.digestGrace() && now.Sub(r.hinted) >= hintLeast && !r.exchanging():
 		p.differs, r.hinted = time.Time{}, now
-		r.begin(node, p, now)
+		r.startExchange(node, p, now)
 	}
 }
 
-// exchanging reports whether an exchange that this node began is under way. One with a peer that
-// does not answer does not count: its entries arrive through other nodes.
+// exchanging reports whether an exchange that this node began is in progress. It ignores peers that
+// do not answer: their entries arrive through other nodes.
 func (r *Replica) exchanging() bool {
 	return slices.ContainsFunc(r.order, func(id policy.NodeID) bool {
 		s := r.peers[id].out
@@ -231,10 +232,11 @@ func (r *Replica) exchanging() bool {
 	})
 }
 
-// heldPatience is longer in a large cluster, where news take a while, and all would turn to the few that vote.
-func (r *Replica) heldPatience() time.Duration {
+// digestGrace returns how long a digest may differ. It is longer in a large cluster, where entries
+// spread slowly and all nodes would start exchanges with the few voting nodes.
+func (r *Replica) digestGrace() time.Duration {
 	if len(r.order) > r.cfg.Direct {
-		return heldPatienceOfMany
+		return digestGraceOfMany
 	}
-	return heldPatience
+	return digestGrace
 }

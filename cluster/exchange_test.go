@@ -174,7 +174,7 @@ func TestTheLaterOfTwoBeginningsCounts(t *testing.T) {
 	g.write(a, g.entry(a, policy.KindDrain, "site/s1", "x"))
 	a.r.peers["n2"].up = true // b begins none
 	for range 2 {
-		a.r.begin("n2", a.r.peers["n2"], g.now)
+		a.r.startExchange("n2", a.r.peers["n2"], g.now)
 	}
 	begun := a.r.done()
 	slices.Reverse(begun.Send)

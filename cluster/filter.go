@@ -11,8 +11,9 @@ import (
 // The format of memberlist's encrypted messages. A datagram is one message. On a stream, each message follows the byte
 // encryptedFrame and its length in four bytes.
 //
-// The first byte of a message is its version, which is not authenticated. memberlist removes a padding from version 0
-// without a check of its length, so a recorded message with this one byte changed makes it panic.
+// The first byte of a message is its version, which is not authenticated. memberlist removes the
+// padding of version 0 without checking its length, so a recorded message with a changed first byte
+// makes it panic.
 const (
 	encryptionVersion = 1
 	shortestMessage   = 1 + 12 + 1 + 16 // version, nonce, type of the content, tag
@@ -35,7 +36,8 @@ type filter struct {
 // hostOf returns an address in the form in which hosts are compared.
 func hostOf(addr netip.AddrPort) netip.Addr { return addr.Addr().Unmap().WithZone("") }
 
-// allowsSender reports whether an address is that of a node. The port does not count: streams have any.
+// allowsSender reports whether an address belongs to a node. It ignores the port, which streams
+// choose freely.
 func (f filter) allowsSender(from netip.AddrPort) bool {
 	if !f.isNode(hostOf(from)) {
 		f.dropped(hostOf(from), errStranger)
@@ -95,7 +97,7 @@ func (g *Gossip) filter() filter {
 		dropped: func(from netip.Addr, reason error) {
 			g.stats.refused.Add(1)
 			// One line per minute for all senders, because the addresses of datagrams can be forged.
-			g.complain("dropped "+reason.Error(), "gossip: messages are dropped", "from", from, "reason", reason)
+			g.warnOnce("dropped "+reason.Error(), "gossip: messages are dropped", "from", from, "reason", reason)
 		},
 	}
 }

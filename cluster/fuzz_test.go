@@ -31,7 +31,7 @@ type sample struct {
 func samplePackets(t testing.TB) (out []sample) {
 	g := newRig(t, 2, 1)
 	a := g.nodes["n1"]
-	a.r.takeOwn(sampleEntries(t))
+	a.r.mergeOwn(sampleEntries(t))
 	g.fill(stock(t, g, 300, 20), "n2")
 	g.tap = func(from, to policy.NodeID, p Packet) {
 		if from == "n1" {

@@ -23,21 +23,21 @@ import (
 type GossipConfig struct {
 	Cluster  string
 	Self     policy.NodeID
-	Members  map[policy.NodeID]Member // of the configuration, Self among them; addresses as host:port
+	Members  map[policy.NodeID]Member // all configured nodes, including Self; addresses are host:port
 	Listen   string                   // "": Self's address
 	KeysFile string                   // gossip keys, see `pharos cluster keys`
-	Blocked  []policy.SiteID          // as of Block, before anything is heard
+	Blocked  []policy.SiteID          // sites that are blocked from the start, as with Block
 	Decoder  *Decoder
 	Log      *slog.Logger
 
-	// Transport stands in the place of UDP and TCP, for many nodes in one process; nil: UDP and TCP.
+	// Transport replaces UDP and TCP if it is not nil, to run many nodes in one process.
 	Transport memberlist.Transport
 
-	tune func(*memberlist.Config) // for tests with more nodes than the machine has room for
+	tune func(*memberlist.Config) // for tests with more nodes than the host can run with the defaults
 }
 
-// Gossip carries packets between the nodes of a cluster, over memberlist: encrypted, to those that the configuration names
-// and to nobody else. Run owns the goroutines; the node's loop sends by Send, and receives from Messages and Changed.
+// Gossip carries encrypted packets between the configured nodes of a cluster, over memberlist. Run
+// owns the goroutines. The node's loop calls Send, and receives from Messages and Changed.
 type Gossip struct {
 	cluster  string
 	self     policy.NodeID
@@ -54,10 +54,10 @@ type Gossip struct {
 	changed  chan struct{}
 	kick     chan struct{}
 
-	mu         sync.Mutex // guards the fields below, and keeps settings and blocked consistent
-	up         map[policy.NodeID]meta
-	complaints map[string]time.Time
-	cutOff     []policy.SiteID // sites of the last call of Block
+	mu     sync.Mutex // guards the fields below, and keeps settings and blocked consistent
+	up     map[policy.NodeID]meta
+	warned map[string]time.Time
+	cutOff []policy.SiteID // sites of the last call of Block
 }
 
 // gossipSettings are the settings that a reload changes.
@@ -74,33 +74,33 @@ type counters struct{ received, sent, messages, refused, dropped, failed atomic.
 // GossipStats are counters since the start.
 type GossipStats struct {
 	ReceivedBytes, SentBytes uint64 // as on the wire, without UDP and TCP headers
-	Messages                 uint64 // packets that were good
-	Refused                  uint64 // packets, and nodes, that were not
-	Dropped                  uint64 // for want of room in a queue
+	Messages                 uint64 // valid packets
+	Refused                  uint64 // rejected packets and nodes
+	Dropped                  uint64 // packets that found a queue full
 	Failed                   uint64 // packets that could not be sent
 }
 
 const (
-	messageQueue = 4096
-	tcpTimeout   = 3 * time.Second
-	leaveTimeout = time.Second
-	tellTimeout  = 3 * time.Second // for new metadata
-	rejoinLeast  = time.Second
-	rejoinMost   = 10 * time.Second
-	rejoinAtOnce = 8
-	manyNodes    = 50 // from here on a join is dear: it brings the whole membership both ways
-	rejoinOfMany = 2
-	kickOfFew    = 200 * time.Millisecond
-	kickOfMany   = time.Second
-	complainLast = time.Minute
+	messageQueue    = 4096
+	tcpTimeout      = 3 * time.Second
+	leaveTimeout    = time.Second
+	announceTimeout = 3 * time.Second // for announcing new metadata
+	rejoinLeast     = time.Second
+	rejoinMost      = 10 * time.Second
+	rejoinAtOnce    = 8
+	manyNodes       = 50 // above this size a join is expensive: both sides send the whole membership
+	rejoinOfMany    = 2
+	kickOfFew       = 200 * time.Millisecond
+	kickOfMany      = time.Second
+	warnInterval    = time.Minute
 )
 
-// NewGossip opens the sockets and reads the keys. It joins nobody before Run; where Run is never called, Close it.
+// NewGossip opens the sockets and reads the keys. The caller must call either Run or Close.
 func NewGossip(cfg GossipConfig) (*Gossip, error) {
 	g := &Gossip{
 		cluster: cfg.Cluster, self: cfg.Self, log: cfg.Log, decoder: cfg.Decoder,
 		messages: make(chan Message, messageQueue), changed: make(chan struct{}, 1), kick: make(chan struct{}, 1),
-		up: map[policy.NodeID]meta{}, complaints: map[string]time.Time{}, cutOff: cfg.Blocked,
+		up: map[policy.NodeID]meta{}, warned: map[string]time.Time{}, cutOff: cfg.Blocked,
 	}
 	s, err := readSettings(cfg.Self, cfg.Members)
 	if err != nil {
@@ -174,12 +174,12 @@ func (g *Gossip) memberlistConfig(transport memberlist.Transport, own netip.Addr
 	c.Logger = log.New(logWriter{g}, "", 0)
 	c.TCPTimeout = tcpTimeout
 	c.EnableCompression = false
-	c.DeadNodeReclaimTime = time.Second // a node's address changes with the configuration alone, see judge
+	c.DeadNodeReclaimTime = time.Second // only the configuration changes a node's address: see checkNode
 	c.DNSConfigPath = ""
 	return c
 }
 
-// SetMembers takes the nodes of a new configuration. After an error nothing has changed.
+// SetMembers applies the nodes of a new configuration. After an error nothing has changed.
 func (g *Gossip) SetMembers(members map[policy.NodeID]Member) error {
 	s, err := readSettings(g.self, members)
 	if err != nil {
@@ -187,14 +187,14 @@ func (g *Gossip) SetMembers(members map[policy.NodeID]Member) error {
 	}
 	g.mu.Lock()
 	g.settings.Store(s)
-	g.blocked.Store(newBlockList(s.members, g.self, g.cutOff)) // its nodes may have moved, or be others
+	g.blocked.Store(newBlockList(s.members, g.self, g.cutOff)) // the blocked sites may have other nodes or addresses now
 	g.mu.Unlock()
 	g.rejoinNow()
 	return nil
 }
 
-// Run takes part in the cluster until the context ends; then it leaves, and waits for every goroutine. (Save for a probe of
-// memberlist's that is under way: without sockets it ends by itself within seconds, and there is nothing to wait for it by.)
+// Run takes part in the cluster until ctx ends. It then leaves and waits for its goroutines. A
+// running probe of memberlist can't be awaited; without sockets it ends within seconds.
 func (g *Gossip) Run(ctx context.Context) error {
 	work, stop := context.WithCancel(context.WithoutCancel(ctx))
 	group, _ := errgroup.WithContext(work)
@@ -209,14 +209,14 @@ func (g *Gossip) Run(ctx context.Context) error {
 	return g.Close()
 }
 
-// Close shuts the sockets without leaving; Run does it by itself.
+// Close closes the sockets without leaving the cluster. Run calls it.
 func (g *Gossip) Close() error {
 	err := g.list.Shutdown()
 	g.sender.close()
 	return err
 }
 
-// Send has packets sent. It never waits.
+// Send queues packets. It never blocks.
 func (g *Gossip) Send(packets []Packet) {
 	s := g.settings.Load()
 	blocked := g.blocked.Load()
@@ -256,7 +256,7 @@ func (g *Gossip) receive(packet []byte) {
 	m, err := g.decoder.Decode(packet)
 	if err != nil {
 		g.stats.refused.Add(1)
-		g.complain("packet "+string(m.From), "gossip packet refused", "err", err)
+		g.warnOnce("packet "+string(m.From), "gossip packet refused", "err", err)
 		return
 	}
 	if g.blocked.Load().hasNode(m.From) {
@@ -264,23 +264,23 @@ func (g *Gossip) receive(packet []byte) {
 	}
 	g.stats.messages.Add(1)
 	if m.kind != typeEntries && !g.isUp(m.From) {
-		g.rejoinNow() // it can be reached again
+		g.rejoinNow() // the sender is reachable again
 	}
 	select {
 	case g.messages <- m:
 	default:
 		g.stats.dropped.Add(1)
-		g.complain("queue", "gossip packets dropped: the node's loop does not keep up")
+		g.warnOnce("queue", "gossip packets dropped: the node's loop does not keep up")
 	}
 }
 
-// Messages are packets of peers, decoded and verified.
+// Messages returns the decoded and verified packets of peers.
 func (g *Gossip) Messages() <-chan Message { return g.messages }
 
-// Changed tells that Alive has changed since it was last read.
+// Changed signals that the result of Alive has changed.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
-// Alive are the other nodes that the membership sees, by name.
+// Alive returns the other nodes that memberlist reports as up, sorted by name.
 func (g *Gossip) Alive() []policy.NodeID {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -299,8 +299,8 @@ func (g *Gossip) isUp(node policy.NodeID) bool {
 	return ok
 }
 
-// alive takes the membership's word. It is called under memberlist's lock.
-func (g *Gossip) alive(n *memberlist.Node, up bool) {
+// setAlive records a change of the membership. It is called under memberlist's lock.
+func (g *Gossip) setAlive(n *memberlist.Node, up bool) {
 	id := policy.NodeID(n.Name)
 	if id == g.self {
 		return
@@ -322,13 +322,14 @@ func (g *Gossip) alive(n *memberlist.Node, up bool) {
 	}
 }
 
-// Stats are counters since the start.
+// Stats returns the counters since the start.
 func (g *Gossip) Stats() GossipStats {
 	c := &g.stats
 	return GossipStats{c.received.Load(), c.sent.Load(), c.messages.Load(), c.refused.Load(), c.dropped.Load(), c.failed.Load()}
 }
 
-// Block drops all gossip of the nodes of some sites, both ways, and nothing else; none ends it. It is for drills.
+// Block drops all gossip from and to the nodes of some sites, for drills. An empty list ends the
+// block.
 func (g *Gossip) Block(sites []policy.SiteID) {
 	g.mu.Lock()
 	g.cutOff = sites
@@ -346,8 +347,8 @@ func (g *Gossip) rejoinNow() {
 	}
 }
 
-// rejoin joins every node of the configuration that the membership does not see, for ever: memberlist itself forgets a
-// dead side. The time between two attempts grows, and falls back when a packet shows that someone is there.
+// rejoin joins the configured nodes that are down until ctx ends, because memberlist forgets the
+// other side of a partition. It backs off between attempts until rejoinNow is called.
 func (g *Gossip) rejoin(ctx context.Context) {
 	pauses := backoff.ExponentialBackOff{InitialInterval: rejoinLeast, Multiplier: 2, MaxInterval: rejoinMost}
 	for pause := time.Duration(0); ; pause = pauses.NextBackOff() {
@@ -357,7 +358,7 @@ func (g *Gossip) rejoin(ctx context.Context) {
 		case <-g.kick:
 			pauses.Reset()
 			select {
-			case <-time.After(g.kickPause()): // kicks come in swarms
+			case <-time.After(g.kickPause()): // combines a burst of kicks
 			case <-ctx.Done():
 				return
 			}
@@ -388,11 +389,11 @@ func (g *Gossip) joinMissing(ctx context.Context) {
 	if len(s.order) > manyNodes {
 		atOnce = rejoinOfMany
 	}
-	for _, id := range missing[:min(len(missing), atOnce)] { // each brings those that it sees
+	for _, id := range missing[:min(len(missing), atOnce)] { // each join also brings the nodes that the peer sees
 		group.Go(func() error {
 			addr := s.addrs[id].String()
 			if _, err := g.list.Join([]string{string(id) + "/" + addr}); err != nil && ctx.Err() == nil {
-				g.explainJoin(id, addr, err)
+				g.logJoinError(id, addr, err)
 			}
 			return nil
 		})

@@ -402,7 +402,7 @@ func TestProtocolVersions(t *testing.T) {
 		"\x00\x00\x04prodan earlier attempt": "it supports the protocol versions 0 to 0, this node 1 to 1",
 	} {
 		at := netip.MustParseAddrPort(members["n2"].Address)
-		err := own.g.judge(&memberlist.Node{Name: "n2", Addr: at.Addr().AsSlice(), Port: at.Port(), Meta: []byte(said)})
+		err := own.g.checkNode(&memberlist.Node{Name: "n2", Addr: at.Addr().AsSlice(), Port: at.Port(), Meta: []byte(said)})
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, %q expected", said, err, want)
 		}

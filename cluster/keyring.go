@@ -18,17 +18,17 @@ type Member struct {
 	PublicKey ed25519.PublicKey
 }
 
-// Keyring holds the keys by which one configuration judges signatures. It is never changed.
+// Keyring holds the public keys of a configuration, to verify signatures. It is immutable.
 type Keyring struct {
 	cluster string
 	keys    map[policy.NodeID]ed25519.PublicKey
 	origins map[policy.NodeID]origin
-	home    origin // of the cluster, without an address
+	home    origin // origin of the cluster, without an address
 }
 
 // origin identifies a node by its own settings: the first 4 bytes of the SHA-256 of the cluster's
-// name, and of its address. It reveals a node that was started by mistake as a copy of another
-// one, or with the name of another cluster, but has valid keys.
+// name, and of its address. It reveals a node with valid keys that was started by mistake as a copy
+// of another node, or with the name of another cluster.
 type origin [8]byte
 
 func originOf(cluster, address string) (o origin) {
@@ -41,9 +41,9 @@ func originOf(cluster, address string) (o origin) {
 	return o
 }
 
-// expects returns an error if the origin in a packet does not match the node. For an unknown node
+// checkOrigin returns an error if the origin in a packet does not match the node. For an unknown node
 // it checks only the cluster.
-func (k *Keyring) expects(node policy.NodeID, from origin) error {
+func (k *Keyring) checkOrigin(node policy.NodeID, from origin) error {
 	want, known := k.origins[node]
 	if !known {
 		want = k.home
@@ -59,13 +59,13 @@ func (k *Keyring) expects(node policy.NodeID, from origin) error {
 	return nil
 }
 
-// head begins a packet.
+// head returns the header of a packet.
 func (k *Keyring) head(kind uint8, self policy.NodeID) []byte {
 	from := k.origins[self]
 	return append(putBytes([]byte{protocolVersion, kind}, self), from[:]...)
 }
 
-// NewKeyring makes the keyring of a configuration.
+// NewKeyring returns the keyring of a configuration.
 func NewKeyring(cluster string, members map[policy.NodeID]Member) (*Keyring, error) {
 	k := &Keyring{
 		cluster: cluster, keys: make(map[policy.NodeID]ed25519.PublicKey, len(members)),
@@ -98,7 +98,7 @@ func (k *Keyring) check(s *Sealed, seen *seenSet) error {
 	}
 	if !verifies(author, statement, s.sig[:]) {
 		if s.countBy != s.Entry.Stamp.Node && k.checkCounter(s) == nil {
-			return nil // of a key that its author had before, says a node that held it then
+			return nil // signed with a former key of the author, and countersigned by another node
 		}
 		return errSignature
 	}
@@ -117,7 +117,7 @@ func (k *Keyring) checkCounter(s *Sealed) error {
 	return nil
 }
 
-// seenSet remembers the last hashes that were put into it. Goroutines of the transport share it.
+// seenSet is a set of the most recently added hashes. It is safe for concurrent use.
 type seenSet struct {
 	mu   sync.Mutex
 	set  map[hash]struct{}
@@ -126,8 +126,9 @@ type seenSet struct {
 	size int
 }
 
-// maxSeen is how many good signatures are remembered, so that the second entry of a batch, and a batch that comes again, cost
-// a hash and no more; maxSeenPackets how many packets of news, which come several times where there are many nodes.
+// maxSeen is the number of cached valid signatures: further entries of a batch then cost only a
+// hash. maxSeenPackets is the number of cached packets of entries, which gossip delivers
+// repeatedly.
 const (
 	maxSeen        = 8192
 	maxSeenPackets = 1024

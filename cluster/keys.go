@@ -65,8 +65,8 @@ func (g *Gossip) CheckKeys(path string) error {
 	return err
 }
 
-// ReloadKeys changes the gossip keys to those of a keys_file, and returns once the other nodes have been told. It
-// refuses a change after which this node and a reachable one could not decrypt each other's messages.
+// ReloadKeys installs the gossip keys of a keys_file, and announces them to the other nodes. It
+// refuses a change after which this node and a reachable peer could not decrypt each other.
 func (g *Gossip) ReloadKeys(path string) error {
 	next, err := g.nextKeys(path)
 	if err != nil {
@@ -81,7 +81,7 @@ func (g *Gossip) ReloadKeys(path string) error {
 		return nil
 	}
 	g.log.Info("gossip keys changed", "before", before, "now", now)
-	if err := g.list.UpdateNode(tellTimeout); err != nil {
+	if err := g.list.UpdateNode(announceTimeout); err != nil {
 		g.log.Warn("gossip: other nodes may not know the new keys of this node yet", "error", err)
 	}
 	return nil
@@ -97,7 +97,7 @@ func installKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	if err := ring.UseKey(keys[0]); err != nil {
 		return err
 	}
-	for _, key := range slices.Backward(ring.GetKeys()) { // RemoveKey moves the keys behind the removed one
+	for _, key := range slices.Backward(ring.GetKeys()) { // RemoveKey moves the keys that follow the removed key
 		if !hasKey(keys, key) {
 			if err := ring.RemoveKey(key); err != nil {
 				return err
@@ -117,8 +117,8 @@ func (g *Gossip) nextKeys(path string) ([][]byte, error) {
 	return keys, checkKeyChange(g.fingerprints(), fingerprintsOf(keys), peers)
 }
 
-// checkKeyChange reports why a node must not change its keys yet. peers has the keys of the reachable nodes. In each
-// list, the first key is the one that the node encrypts with.
+// checkKeyChange reports why a node must not change its keys yet. peers has the keys of the
+// reachable nodes. Each node encrypts with the first key of its list.
 func checkKeyChange(before, next []Fingerprint, peers map[policy.NodeID][]Fingerprint) error {
 	var lacking, sending []string
 	for node, keys := range peers {
@@ -143,7 +143,7 @@ func checkKeyChange(before, next []Fingerprint, peers map[policy.NodeID][]Finger
 	return nil
 }
 
-// fingerprints returns the keys of this node. It encrypts with the first one.
+// fingerprints returns the fingerprints of this node's keys. It encrypts with the first key.
 func (g *Gossip) fingerprints() []Fingerprint { return fingerprintsOf(g.keys.GetKeys()) }
 
 func fingerprintsOf(keys [][]byte) []Fingerprint {
@@ -154,8 +154,8 @@ func fingerprintsOf(keys [][]byte) []Fingerprint {
 	return list
 }
 
-// KeysByNode returns the fingerprints of the gossip keys of this node and of every reachable one. The first key is the
-// one that the node encrypts with.
+// KeysByNode returns the fingerprints of the gossip keys of this node and of every reachable node.
+// Each node encrypts with the first key of its list.
 func (g *Gossip) KeysByNode() map[policy.NodeID][]Fingerprint {
 	out := map[policy.NodeID][]Fingerprint{g.self: g.fingerprints()}
 	g.mu.Lock()

@@ -6,29 +6,30 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// An entry as it is signed, kept and carried ("leaf"). All integers are big endian, a string is its length (uvarint) and
-// its octets, a stamp is wall (8), logical (4), node (string), a time is seconds since 1970 (8) and nanoseconds (4).
+// A leaf is an entry as it is signed, stored and sent. Integers are big endian. A string is its
+// length (uvarint) and its octets. A stamp is wall (8), logical (4), node (string). A time is
+// seconds since 1970 (8) and nanoseconds (4).
 //
 //	head, the same in every format:
 //	  format (1) · merge rule (1) · rank (uvarint) · kind · key · stamp
 //	format 1:
-//	  flags (1) · author · reason · expires, if flagged · ends, if flagged · over, if flagged ·
+//	  flags (1) · author · reason · expires, if flagged · ends, if flagged · replaces, if flagged ·
 //	  break-glass rules (count, strings) · value (string)
 //
-// A later format keeps the head, so that a node that does not know it can still merge, keep and pass on.
+// A later format keeps the head, so that older nodes can still merge, store and forward the entry.
 const leafFormat = 1
 
 const (
 	flagDeleted = 1 << iota
 	flagExpires
 	flagEnds
-	flagOver
+	flagReplaces
 	flagsKnown = 1<<iota - 1
 )
 
-// encodeLeaf writes an entry, or says which field is too long to travel.
+// encodeLeaf encodes an entry. Its error names the field that exceeds its limit.
 func encodeLeaf(e policy.Entry) ([]byte, error) {
-	if err := fits(e); err != nil {
+	if err := checkLimits(e); err != nil {
 		return nil, err
 	}
 	b := make([]byte, 0, 96+len(e.Key)+len(e.Reason)+len(e.Value))
@@ -67,12 +68,12 @@ func leafFlags(e policy.Entry) (f uint8) {
 		f |= flagEnds
 	}
 	if e.Replaces != (policy.Stamp{}) {
-		f |= flagOver
+		f |= flagReplaces
 	}
 	return f
 }
 
-func fits(e policy.Entry) error {
+func checkLimits(e policy.Entry) error {
 	for _, f := range []struct {
 		what      string
 		len, most int
@@ -91,7 +92,7 @@ func fits(e policy.Entry) error {
 			return fmt.Errorf("entry %s %.80q: %s: %d long, at most %d expected", e.Kind, e.Key, f.what, f.len, f.most)
 		}
 	}
-	if !tellable(e.Stamp.Time()) || !tellable(e.Expires.UTC()) {
+	if !validYear(e.Stamp.Time()) || !validYear(e.Expires.UTC()) {
 		return fmt.Errorf("entry %s %.80q: stamped %d ms since 1970, expires %s: the years 1 to 9999 expected", e.Kind, e.Key, e.Stamp.Wall, e.Expires)
 	}
 	for _, rule := range e.BreakGlass {
@@ -102,7 +103,8 @@ func fits(e policy.Entry) error {
 	return nil
 }
 
-// decodeLeaf reads a leaf. Of a later format only the head is known, and later is true. The entry's value is a part of b.
+// decodeLeaf decodes a leaf. For a later format it decodes only the head, and later is true. The
+// entry's value aliases b.
 func decodeLeaf(b []byte) (e policy.Entry, rule policy.Merge, later bool, err error) {
 	r := reader{b: b}
 	format := r.u8("entry format")
@@ -143,7 +145,7 @@ func decodeRest(r *reader, e *policy.Entry) {
 	if flags&flagEnds != 0 {
 		e.Ends = r.stamp("ended stamp")
 	}
-	if flags&flagOver != 0 {
+	if flags&flagReplaces != 0 {
 		e.Replaces = r.stamp("stamp given over")
 	}
 	for n := r.count(maxBreakGlass, 1, "break-glass rules"); n > 0; n-- {

@@ -10,7 +10,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// load takes in a stored entry.
+// load merges an entry from the disk.
 func (r *Replica) load(s *Sealed) {
 	if r.wasCut(s.Entry) {
 		r.out.Forget = append(r.out.Forget, s.Entry.EntryKey())
@@ -22,11 +22,11 @@ func (r *Replica) load(s *Sealed) {
 	r.put(s)
 }
 
-// put stores an entry and replaces the previous one with its key.
+// put stores an entry in place of the previous entry with its key.
 func (r *Replica) put(s *Sealed) {
 	key := s.Entry.EntryKey()
 	if held := r.entries.get(key); held != nil {
-		r.takeOut(held)
+		r.unindex(held)
 	}
 	r.entries.put(s)
 	r.tree.add(itemOf(s))
@@ -37,12 +37,12 @@ func (r *Replica) put(s *Sealed) {
 		r.tombs[key] = r.seq
 	}
 	if s.Entry.Kind == policy.KindAudit && !s.later {
-		r.seeCut(s.Entry)
+		r.applyCut(s.Entry)
 	}
 }
 
-// takeOut reverts the counts of put.
-func (r *Replica) takeOut(held *Sealed) {
+// unindex reverts the counts of put.
+func (r *Replica) unindex(held *Sealed) {
 	r.tree.remove(itemOf(held))
 	if r.authors[held.Entry.Stamp.Node]--; r.authors[held.Entry.Stamp.Node] == 0 {
 		delete(r.authors, held.Entry.Stamp.Node)
@@ -51,16 +51,16 @@ func (r *Replica) takeOut(held *Sealed) {
 
 func (r *Replica) forget(key policy.EntryKey) {
 	if held := r.entries.get(key); held != nil {
-		r.takeOut(held)
+		r.unindex(held)
 		r.entries.remove(key)
 		delete(r.tombs, key)
 		r.out.Forget = append(r.out.Forget, key)
 	}
 }
 
-// takeOwn merges entries that were sealed here, and returns those that stay. It drops audit
-// records that retention has deleted: they come from a restored data folder.
-func (r *Replica) takeOwn(sealed []*Sealed) (taken []*Sealed) {
+// mergeOwn merges entries that this node has sealed, and returns the winners. It drops audit records
+// that retention has deleted: they come from a restored data folder.
+func (r *Replica) mergeOwn(sealed []*Sealed) (taken []*Sealed) {
 	for _, s := range sealed {
 		if held := r.entries.get(s.Entry.EntryKey()); held != nil && !s.Beats(held) || r.wasCut(s.Entry) {
 			continue
@@ -71,38 +71,38 @@ func (r *Replica) takeOwn(sealed []*Sealed) (taken []*Sealed) {
 	return taken
 }
 
-// takeMessage merges an entry from a packet, and reports whether the entry, or a newer one with
-// its key, is stored.
-func (r *Replica) takeMessage(m *Message, s *Sealed, now time.Time) bool {
+// mergeReceived merges an entry from a packet, and reports whether it or a newer entry with its key
+// is stored.
+func (r *Replica) mergeReceived(m *Message, s *Sealed, now time.Time) bool {
 	if m.unknown[s] {
 		r.park(s, m.From)
 		return false
 	}
-	return r.take(s, m.From, now)
+	return r.mergeEntry(s, m.From, now)
 }
 
-func (r *Replica) take(s *Sealed, from policy.NodeID, now time.Time) bool {
+func (r *Replica) mergeEntry(s *Sealed, from policy.NodeID, now time.Time) bool {
 	key := s.Entry.EntryKey()
 	held := r.entries.get(key)
 	switch {
 	case held != nil && held.hash == s.hash:
 		return true
 	case held != nil && !s.Beats(held):
-		r.lose(s, held, from)
+		r.noteLoser(s, held, from)
 		return true
 	case r.collected.has(short(s.hash)):
 		return true
-	case !r.mayTake(s, from):
+	case !r.accepts(s, from):
 		return false
 	}
 	if held != nil {
-		r.lose(held, s, from)
+		r.noteLoser(held, s, from)
 	}
 	r.put(s)
 	r.noteSkew(s, from, now)
 	r.out.Keep = append(r.out.Keep, s)
 	switch {
-	case !s.told():
+	case !s.understood():
 	case s.Entry.Kind == policy.KindAudit:
 		r.out.Audit = append(r.out.Audit, s.Entry)
 	default:
@@ -111,7 +111,7 @@ func (r *Replica) take(s *Sealed, from policy.NodeID, now time.Time) bool {
 	return true
 }
 
-func (r *Replica) mayTake(s *Sealed, from policy.NodeID) bool {
+func (r *Replica) accepts(s *Sealed, from policy.NodeID) bool {
 	if r.cfg.Void(s.Entry) {
 		return false
 	}
@@ -119,7 +119,7 @@ func (r *Replica) mayTake(s *Sealed, from policy.NodeID) bool {
 		return true
 	}
 	if s.Entry.Kind == policy.KindAudit {
-		return r.mayTakeRecord(s, from)
+		return r.acceptsRecord(s, from)
 	}
 	if r.cfg.Obsolete(s.Entry) {
 		r.unwanted.add(itemOf(s))
@@ -128,8 +128,8 @@ func (r *Replica) mayTake(s *Sealed, from policy.NodeID) bool {
 	return true
 }
 
-// lose takes note of an entry that gives way to another.
-func (r *Replica) lose(loser, winner *Sealed, from policy.NodeID) {
+// noteLoser reports an entry that has lost against another entry with its key.
+func (r *Replica) noteLoser(loser, winner *Sealed, from policy.NodeID) {
 	a, b := loser.Entry.Stamp, winner.Entry.Stamp
 	record := loser.Entry.Kind == policy.KindAudit
 	if record {
@@ -144,7 +144,7 @@ func (r *Replica) lose(loser, winner *Sealed, from policy.NodeID) {
 			Text: fmt.Sprintf("%s and %s were both signed for one place: the folder of %s was set back, or its key is in use twice", loser, winner, a.Node),
 		})
 	}
-	if loser.told() && !record {
+	if loser.understood() && !record {
 		r.out.Lost = append(r.out.Lost, loser.Entry)
 	}
 }
@@ -173,9 +173,9 @@ func (r *Replica) vouchForDeparted() {
 	r.keepVouched(vouched)
 }
 
-// refuse reports rejected entries. It ignores one that is already stored with a valid signature: a
-// peer may not know the new key of the author yet and send the entry with the former signature.
-func (r *Replica) refuse(list []refusal) {
+// noteRefused reports rejected entries, unless they are already stored with a valid signature: a peer
+// may not have the author's new key yet, and send the entry with the former signature.
+func (r *Replica) noteRefused(list []refusal) {
 	for _, f := range list {
 		if held := r.entries.get(f.note.Key); held == nil || held.hash != f.hash {
 			r.note(f.note)
@@ -202,7 +202,7 @@ func (r *Replica) vouchForRekeyed(old *Keyring) {
 	r.keepVouched(vouched)
 }
 
-// keepVouched has entries that are held go on with this node's countersignature.
+// keepVouched replaces stored entries by their countersigned copies, also on disk.
 func (r *Replica) keepVouched(vouched []*Sealed) {
 	for _, v := range vouched {
 		r.replace(r.entries.get(v.Entry.EntryKey()), v)
@@ -210,7 +210,7 @@ func (r *Replica) keepVouched(vouched []*Sealed) {
 	r.out.Keep = append(r.out.Keep, vouched...)
 }
 
-// vouched is the entry as it can be given to a peer.
+// vouched returns s, countersigned if neither its author nor its countersigner is configured.
 func (r *Replica) vouched(s *Sealed) *Sealed {
 	if _, present := r.ring.keys[s.Entry.Stamp.Node]; present {
 		return s
@@ -221,14 +221,14 @@ func (r *Replica) vouched(s *Sealed) *Sealed {
 	return s.countersign(r.cfg.Cluster, r.cfg.Self, r.cfg.Key)
 }
 
-// replace swaps a held entry for the same one with other proof.
+// replace swaps a stored entry for the same entry with another countersignature.
 func (r *Replica) replace(old, new *Sealed) {
 	r.tree.remove(itemOf(old))
 	r.entries.put(new)
 	r.tree.add(itemOf(new))
 }
 
-// parking keeps entries of unknown authors until a configuration knows them.
+// parking holds entries of unknown authors until the configuration has their keys.
 type parking struct {
 	list  []*Sealed
 	bytes int
@@ -239,15 +239,15 @@ const (
 	maxParkedBytes = 1 << 20
 )
 
-// park keeps an entry of an unknown author until the configuration has its key. Peers already have
-// the entries of nodes that left the configuration; new ones under their names are rejected.
+// park keeps an entry of an unknown author until the configuration has its key. New entries of
+// nodes that have left the configuration are rejected: peers already have their valid entries.
 func (r *Replica) park(s *Sealed, from policy.NodeID) {
 	it := itemOf(s)
-	if held := r.entries.get(s.Entry.EntryKey()); held != nil && held.hash == s.hash || r.unwanted.has(it.hash) {
+	if r.holds(s) || r.unwanted.has(it.hash) {
 		return
 	}
 	r.unwanted.add(it)
-	if r.authors[s.Entry.Stamp.Node] > 0 { // it has left
+	if r.authors[s.Entry.Stamp.Node] > 0 { // the author has left the configuration
 		r.note(Note{
 			Kind: NoteRefused, Node: s.Entry.Stamp.Node, From: from, Key: s.Entry.EntryKey(),
 			Text: fmt.Sprintf("%s rejected: %s is no longer in the configuration, and no current node has countersigned it", s, s.Entry.Stamp.Node),
@@ -269,11 +269,11 @@ func (r *Replica) park(s *Sealed, from policy.NodeID) {
 func (r *Replica) unpark(now time.Time) {
 	list := r.parked.list
 	r.parked = parking{}
-	r.unwanted = newMemory(cap(r.unwanted.ring)) // it may be wanted by now
+	r.unwanted = newRecentEntries(cap(r.unwanted.ring)) // the new configuration may accept these entries
 	for _, s := range list {
 		switch err := r.ring.check(s, r.seen); err {
 		case nil:
-			r.take(s, s.Entry.Stamp.Node, now)
+			r.mergeEntry(s, s.Entry.Stamp.Node, now)
 		case errUnknownAuthor:
 			r.parked.list = append(r.parked.list, s)
 			r.parked.bytes += len(s.leaf)
@@ -284,26 +284,26 @@ func (r *Replica) unpark(now time.Time) {
 	}
 }
 
-// Parked is the number of entries of unknown authors that are kept aside.
+// Parked returns the number of parked entries, whose authors are unknown.
 func (r *Replica) Parked() int { return len(r.parked.list) }
 
-// memory remembers the hashes of the last entries that were put into it.
-type memory struct {
+// recentEntries is a set of the hashes of the most recently added entries.
+type recentEntries struct {
 	places map[uint64]uint64 // entry hash → key hash
 	ring   []uint64
 	next   int
 }
 
-func newMemory(size int) *memory {
-	return &memory{places: map[uint64]uint64{}, ring: make([]uint64, 0, size)}
+func newRecentEntries(size int) *recentEntries {
+	return &recentEntries{places: map[uint64]uint64{}, ring: make([]uint64, 0, size)}
 }
 
-func (m *memory) has(hash uint64) bool {
+func (m *recentEntries) has(hash uint64) bool {
 	_, ok := m.places[hash]
 	return ok
 }
 
-func (m *memory) add(it item) {
+func (m *recentEntries) add(it item) {
 	if m.has(it.hash) {
 		return
 	}
@@ -317,8 +317,8 @@ func (m *memory) add(it item) {
 	m.places[it.hash] = it.key
 }
 
-// under returns the remembered entries under a prefix.
-func (m *memory) under(p prefix) (out []pair) {
+// under returns the entries of the set under a prefix.
+func (m *recentEntries) under(p prefix) (out []pair) {
 	for hash, key := range m.places {
 		if p.has(key) {
 			out = append(out, pair{key, hash})

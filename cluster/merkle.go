@@ -5,8 +5,8 @@ import (
 	"math/bits"
 )
 
-// Trees over the leaves of a batch, as RFC 9162 section 2.1 builds them: a leaf is hashed behind 0x00, an inner node behind
-// 0x01, and the left half of n leaves are the largest power of two below n.
+// Merkle trees over the leaves of a batch (RFC 9162, section 2.1). Leaves are hashed with the
+// prefix 0x00, inner nodes with 0x01. The left subtree has the largest power of two below n leaves.
 
 type hash = [sha256.Size]byte
 
@@ -50,7 +50,7 @@ func subtree(leaves []hash, paths [][]byte) hash {
 	return hashInner(left, right)
 }
 
-// pathLength is the number of siblings on the path of leaf i of n.
+// pathLength returns the number of siblings on the path of leaf i of n.
 func pathLength(i, n int) (length int) {
 	for n > 1 {
 		if k := leftHalf(n); i < k {
@@ -63,7 +63,7 @@ func pathLength(i, n int) (length int) {
 	return length
 }
 
-// pathRoot is the root that a leaf and its path lead to; path has pathLength(i, n) hashes.
+// pathRoot returns the root for a leaf and its path, which must have pathLength(i, n) hashes.
 func pathRoot(leaf hash, i, n int, path []byte) hash {
 	if n <= 1 {
 		return leaf

@@ -10,30 +10,29 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// A packet between replicas, the same as a datagram and on a stream:
+// The format of a packet between replicas, as a datagram and on a stream:
 //
 //	protocol version (1) · type (1) · sender (string) · origin (8) · body                         entries: their authors sign
 //	protocol version (1) · type (1) · sender (string) · origin (8) · recipient (string, empty: all) ·
 //	  incarnation (8) · counter (8) · body · signature of all this by the sender (64)             everything else
 //
-// Origin identifies the sender's own settings: see the type. Incarnation and counter only grow, which
-// reveals replayed packets. A release with a newer protocol version uses it only for packets to nodes
-// whose metadata includes that version.
+// The type origin explains that field. Incarnation and counter only grow, which reveals replayed
+// packets. A newer protocol version is used only for nodes whose metadata includes it.
 const (
-	oldestProtocol  = 1 // of those that this node speaks
-	protocolVersion = 1 // the newest
+	oldestProtocol  = 1 // oldest supported version
+	protocolVersion = 1 // newest supported version
 )
 
 const (
-	typeEntries  = 1 + iota // entries that are new
-	typeVote                // a node's vote, or that it still stands
-	typeVoteAsk             // send me your whole vote
+	typeEntries  = 1 + iota // new entries
+	typeVote                // a node's vote, or its refresh
+	typeVoteAsk             // request for the complete vote
 	typeReasons             // evidence of a vote
 	typeExchange            // one message of an exchange
-	typeAck                 // these orders are on my disk
-	typeListAsk             // which targets does this digest stand for
-	typeList                // these
-	typeStale               // this is behind the newest packet that I know of you
+	typeAck                 // acknowledgment of orders
+	typeListAsk             // request for the targets that a digest stands for
+	typeList                // answer to typeListAsk
+	typeStale               // the recipient's counters are behind its earlier packets
 	typeReport              // state of a node, for status and alarms
 	typeEnd
 )
@@ -49,7 +48,7 @@ const (
 
 // Message is a decoded packet with verified signatures.
 type Message struct {
-	From policy.NodeID // of entries not proven: their authors are
+	From policy.NodeID // not authenticated in packets of entries, which their authors sign
 
 	kind        uint8
 	to          policy.NodeID
@@ -58,40 +57,40 @@ type Message struct {
 	size        int
 	packet      []byte
 
-	entries []*Sealed // good, or of unknown authors; in unknown is which
+	entries []*Sealed // valid entries, and those in unknown, whose authors have no key here
 	unknown map[*Sealed]bool
 	refused []refusal
 	wantAck bool
 
 	vote     voteBody
-	value    []byte // reasons, list
+	value    []byte // reasons, list or report
 	digest   [32]byte
 	ack      Ack
 	exchange turn
-	newest   newest // that the sender knows of this node
+	newest   newest // newest packet that the sender has received from this node
 
 	ring *Keyring
 }
 
-// Decoder reads packets; goroutines of a transport may share it.
+// Decoder decodes and verifies packets. It is safe for concurrent use.
 type Decoder struct {
 	self policy.NodeID
 	ring atomic.Pointer[Keyring]
-	seen *seenSet // signatures that were good
-	news *seenSet // packets of entries that were read
+	seen *seenSet // valid signatures
+	news *seenSet // packets of entries that were already decoded
 }
 
-// NewDecoder makes the decoder of one node.
+// NewDecoder returns the decoder of the node self.
 func NewDecoder(self policy.NodeID, ring *Keyring) *Decoder {
 	d := &Decoder{self: self, seen: newSeenSet(maxSeen), news: newSeenSet(maxSeenPackets)}
 	d.ring.Store(ring)
 	return d
 }
 
-// SetKeyring has the next packets judged by another configuration.
+// SetKeyring replaces the keys that verify the next packets.
 func (d *Decoder) SetKeyring(ring *Keyring) { d.ring.Store(ring) }
 
-// Decode reads a packet and checks its signatures. The message keeps the packet.
+// Decode decodes a packet and verifies its signatures. The message aliases the packet.
 func (d *Decoder) Decode(packet []byte) (Message, error) {
 	m, err := d.decode(packet)
 	if err != nil {
@@ -123,7 +122,7 @@ func (d *Decoder) decode(packet []byte) (m Message, err error) {
 	if copy(from[:], r.take(len(from), "origin")); r.err != nil {
 		return m, r.err
 	}
-	if err := m.ring.expects(m.From, from); err != nil {
+	if err := m.ring.checkOrigin(m.From, from); err != nil {
 		return m, err
 	}
 	var news hash
@@ -132,14 +131,14 @@ func (d *Decoder) decode(packet []byte) (m Message, err error) {
 			return m, err
 		}
 	} else if news = sha256.Sum256(packet); d.news.has(news) {
-		return m, nil // of no entries: they are known
+		return m, nil // a duplicate: its entries are already known
 	}
 	carried := m.readBody(&r)
 	if err := r.end("body"); err != nil {
 		return m, err
 	}
 	for _, s := range carried {
-		m.judge(s, d.seen)
+		m.verifyEntry(s, d.seen)
 	}
 	if m.kind == typeEntries && !m.wantAck && len(m.unknown)+len(m.refused) == 0 {
 		d.news.add(news)
@@ -201,8 +200,8 @@ func (m *Message) readBody(r *reader) []*Sealed {
 	return nil
 }
 
-// readEntries reads: flags (1: an acknowledgement is asked for) · batches (count, each signature, count, leaves) ·
-// entries by themselves (count, sealed).
+// readEntries reads: flags (1: acknowledgment requested) · batches (count, each signature, count,
+// leaves) · single entries (count, sealed).
 func (m *Message) readEntries(r *reader) (all []*Sealed) {
 	m.wantAck = r.u8("flags")&1 != 0
 	for n := r.count(maxPacket, 64, "batches"); n > 0 && r.err == nil; n-- {
@@ -214,8 +213,8 @@ func (m *Message) readEntries(r *reader) (all []*Sealed) {
 	return all
 }
 
-// judge puts an entry where its signature leads it.
-func (m *Message) judge(s *Sealed, seen *seenSet) {
+// verifyEntry verifies an entry, and adds it to the valid, the unknown or the refused entries.
+func (m *Message) verifyEntry(s *Sealed, seen *seenSet) {
 	switch err := m.ring.check(s, seen); err {
 	case nil:
 		m.entries = append(m.entries, s)
@@ -233,13 +232,13 @@ func (m *Message) judge(s *Sealed, seen *seenSet) {
 	}
 }
 
-// refusal is why an entry is not taken.
+// refusal is a rejected entry with the reason.
 type refusal struct {
 	hash hash
 	note Note
 }
 
-// entriesPacket carries whole batches and entries by themselves.
+// entriesPacket returns a packet of complete batches.
 func (k *Keyring) entriesPacket(self policy.NodeID, batches [][]*Sealed, wantAck bool) []byte {
 	b := append(k.head(typeEntries, self), bit(wantAck))
 	b = putUvarint(b, uint64(len(batches)))
@@ -249,7 +248,7 @@ func (k *Keyring) entriesPacket(self policy.NodeID, batches [][]*Sealed, wantAck
 	return putUvarint(b, 0)
 }
 
-// singlesPacket carries entries by themselves.
+// singlesPacket returns a packet of entries that each carry their Merkle path.
 func (k *Keyring) singlesPacket(self policy.NodeID, list []*Sealed, wantAck bool) []byte {
 	b := append(k.head(typeEntries, self), bit(wantAck), 0)
 	b = putUvarint(b, uint64(len(list)))
@@ -266,7 +265,7 @@ func bit(v bool) byte {
 	return 0
 }
 
-// signedPacket makes a packet that the replica signs; every one has a counter of its own.
+// signedPacket returns a packet with this node's signature and the next counter.
 func (r *Replica) signedPacket(kind uint8, to policy.NodeID, body []byte) []byte {
 	r.counter++
 	b := putBytes(slices.Grow(r.ring.head(kind, r.cfg.Self), len(body)+len(to)+96), to)

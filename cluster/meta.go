@@ -12,8 +12,8 @@ import (
 //	protocol versions, least and most (1, 1) · cluster (string) · site (string) · fingerprint of the node's public key (8) ·
 //	gossip keys: count, each fingerprint (8); the node encrypts with the first
 //
-// A later protocol version keeps all this in its place and adds behind it; one that shares no version with
-// this node keeps the versions and the cluster's name.
+// A later protocol version keeps these fields and appends its own. If it shares no version with
+// this node, it keeps at least the versions and the cluster's name.
 type meta struct {
 	least   uint8
 	most    uint8
@@ -31,7 +31,7 @@ func (f Fingerprint) String() string { return hex.EncodeToString(f[:]) }
 // MarshalText returns the same text as String, for logs in JSON.
 func (f Fingerprint) MarshalText() ([]byte, error) { return []byte(f.String()), nil }
 
-// FingerprintOf names a key.
+// FingerprintOf returns the fingerprint of a gossip key.
 func FingerprintOf(key []byte) Fingerprint {
 	h := sha256.Sum256(append([]byte("pharos gossip key\x00"), key...))
 	return Fingerprint(h[:8])
@@ -75,5 +75,5 @@ func decodeMeta(b []byte) (m meta, err error) {
 	return m, r.end("metadata")
 }
 
-// understood says that the node speaks a version that this one speaks.
+// understood reports whether the node and this node share a protocol version.
 func (m meta) understood() bool { return m.least <= protocolVersion && m.most >= oldestProtocol }

@@ -14,10 +14,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// network is memberlist's transport over UDP and TCP on one address. Unlike memberlist's own it reads into one buffer instead
-// of one of 64 KiB for each packet, dials from the address that it is bound to, keeps away addresses that are blocked,
-// passes on only the messages that its filter allows,
-// bounds the streams that are open, and closes those that are left when it ends.
+// network is memberlist's transport over UDP and TCP on one address. Unlike memberlist's default
+// transport, it reuses a single read buffer, dials from its bound address, and drops blocked and
+// filtered messages. It limits the open streams, and closes them in Shutdown.
 type network struct {
 	addr     netip.AddrPort
 	udp      *net.UDPConn
@@ -42,7 +41,7 @@ const (
 	maxStreams = 512
 	maxUDP     = 65535
 	udpBuffer  = 4 << 20
-	errorPause = 100 * time.Millisecond // udpBuffer stores packets meanwhile
+	errorPause = 100 * time.Millisecond // the socket's buffer stores packets meanwhile
 )
 
 func listen(addr netip.AddrPort, blocked *atomic.Pointer[blockList], allowed filter, stats *counters, log *slog.Logger) (*network, error) {
@@ -80,7 +79,7 @@ func (n *network) readPackets() {
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
-		case err != nil: // of an earlier packet that nobody took, or of the socket, where it comes again at once
+		case err != nil: // an ICMP error for an earlier packet, or a lasting error of the socket
 			n.log.Warn("gossip packet not read", "err", err)
 			if !n.pause() {
 				return
@@ -106,7 +105,7 @@ func (n *network) accept() {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // no file descriptors: they come back
+		if err != nil { // out of file descriptors until other connections close
 			n.log.Warn("gossip stream not accepted", "err", err)
 			if !n.pause() {
 				return
@@ -132,7 +131,7 @@ func (n *network) accept() {
 	}
 }
 
-// pause lets a moment pass after an error, so that one that stays costs nothing. It is false when the network ends.
+// pause waits after an error, to prevent a busy loop. It returns false after Shutdown.
 func (n *network) pause() bool {
 	select {
 	case <-time.After(errorPause):
@@ -142,7 +141,7 @@ func (n *network) pause() bool {
 	}
 }
 
-// stream is a connection that the network knows of until it is closed.
+// stream is a connection that the network tracks until it is closed.
 type stream struct {
 	net.Conn
 	n      *network
@@ -150,7 +149,7 @@ type stream struct {
 	once   sync.Once
 }
 
-// track has a connection closed at the end; ok is false where there are too many or the end has come.
+// track registers a connection for Shutdown. ok is false at maxStreams, and after Shutdown.
 func (n *network) track(conn net.Conn, peer netip.AddrPort) (s *stream, ok bool) {
 	s = &stream{Conn: conn, n: n}
 	s.frames = frameReader{stream: conn, reject: func() { n.filter.dropped(hostOf(peer), errEncryption) }}
@@ -193,7 +192,7 @@ func (s *stream) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// FinalAdvertiseAddr is memberlist's question for the address to tell others.
+// FinalAdvertiseAddr returns the address that memberlist announces to other nodes.
 func (n *network) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return n.addr.Addr().AsSlice(), int(n.addr.Port()), nil
 }
@@ -212,7 +211,7 @@ func (n *network) WriteTo(b []byte, addr string) (time.Time, error) {
 	return time.Now(), err
 }
 
-// PacketCh is where datagrams arrive.
+// PacketCh returns the received datagrams.
 func (n *network) PacketCh() <-chan *memberlist.Packet { return n.packets }
 
 // DialTimeout opens a stream.
@@ -240,7 +239,7 @@ func (n *network) DialTimeout(addr string, timeout time.Duration) (net.Conn, err
 	return s, nil
 }
 
-// StreamCh is where streams arrive.
+// StreamCh returns the accepted streams.
 func (n *network) StreamCh() <-chan net.Conn { return n.incoming }
 
 // Shutdown closes all sockets and waits for their readers.

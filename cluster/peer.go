@@ -10,17 +10,17 @@ import (
 // peer is the state of another node of the configuration.
 type peer struct {
 	Member
-	window window
-	up     bool      // as the membership sees it
-	met    bool      // all was exchanged, both ways, since it was last silent
-	heard  time.Time // the last vote
-	vote   *heldVote
-	ask    time.Time // no whole vote is asked for before
-	told   time.Time // when it was last told that a packet of it is stale
+	window      window
+	up          bool      // according to memberlist
+	met         bool      // all entries were exchanged in both directions since it was last unreachable
+	lastVote    time.Time // arrival of its last vote
+	vote        *heldVote
+	nextVoteAsk time.Time // earliest time of the next request for its complete vote
+	staleSent   time.Time // time of the last typeStale packet to it
 
-	differs time.Time // since when its votes name another digest than this node's
+	differs time.Time // time since which the digest in its votes differs from this node's
 
-	out, in *session // exchanges that were begun here, and there
+	out, in *session // exchanges that this node began, and that the peer began
 	retry   time.Time
 	synced  uint64 // value of seq up to which the peer has all entries of this replica
 }
@@ -29,9 +29,9 @@ type peer struct {
 type Peer struct {
 	Node        policy.NodeID
 	Site        policy.SiteID
-	Up          bool      // by the membership
-	Met         bool      // its votes count
-	Heard       time.Time // the last vote; zero: never
+	Up          bool      // according to memberlist
+	Met         bool      // all entries were exchanged, so its votes count
+	Heard       time.Time // arrival of its last vote; zero if there was none
 	Incarnation uint64
 }
 
@@ -56,19 +56,19 @@ func (r *Replica) configurePeers() {
 	slices.Sort(r.order)
 }
 
-// Peers lists the other nodes of the configuration, by name.
+// Peers returns the other configured nodes, sorted by name.
 func (r *Replica) Peers() []Peer {
 	out := make([]Peer, 0, len(r.order))
 	for _, id := range r.order {
 		p := r.peers[id]
-		out = append(out, Peer{id, p.Site, p.up, p.met, p.heard, p.window.incarnation})
+		out = append(out, Peer{id, p.Site, p.up, p.met, p.lastVote, p.window.incarnation})
 	}
 	return out
 }
 
-// live says whether a peer can be reached, by the membership or by its own votes.
+// live reports whether a peer is reachable, according to memberlist or to its recent votes.
 func (r *Replica) live(p *peer, now time.Time) bool {
-	return p.up || p.vote != nil && now.Sub(p.heard) <= r.cfg.VoteTTL
+	return p.up || p.vote != nil && now.Sub(p.lastVote) <= r.cfg.VoteTTL
 }
 
 func (r *Replica) livePeers(now time.Time) []policy.NodeID {
@@ -81,19 +81,19 @@ func (r *Replica) livePeers(now time.Time) []policy.NodeID {
 	return out
 }
 
-// Up tells that the membership sees a node. Entries are exchanged with it at once.
+// Up records that memberlist reports a node as up, and starts an exchange with it.
 func (r *Replica) Up(node policy.NodeID, now time.Time) Out {
 	if p := r.peers[node]; p != nil && !p.up {
 		p.up = true
-		if r.cfg.Self > node { // the other begins
-			p.retry = now.Add(meetPatience)
+		if r.cfg.Self > node { // the node with the lower name begins
+			p.retry = now.Add(meetDelay)
 		}
 		r.meet(node, p, now)
 	}
 	return r.done()
 }
 
-// Down tells that the membership lost a node. Its votes, as long as they come, still count.
+// Down records that memberlist reports a node as down. Its votes count as long as they arrive.
 func (r *Replica) Down(node policy.NodeID, now time.Time) Out {
 	if p := r.peers[node]; p != nil {
 		p.up = false
@@ -104,32 +104,32 @@ func (r *Replica) Down(node policy.NodeID, now time.Time) Out {
 	return r.done()
 }
 
-// timers say when there is something to do.
+// timers holds the next time of each periodic task.
 type timers struct {
-	vote     time.Time // refresh of the own vote
-	exchange time.Time // the next digest exchange
-	house    time.Time // silences, exchanges that had no answer, acknowledgements, rumors
-	tombs    time.Time
+	vote         time.Time // refresh of this node's vote
+	exchange     time.Time // exchange with a random peer
+	housekeeping time.Time // expiry of votes, retransmissions, rumors
+	tombs        time.Time
 }
 
 const (
-	refreshEvery  = time.Second
-	exchangeLeast = 2 * time.Second
-	exchangeMost  = 5 * time.Second
-	houseEvery    = 100 * time.Millisecond // while something is under way
-	houseIdle     = time.Second
-	tombsEvery    = time.Minute
-	meetPatience  = 250 * time.Millisecond
-	meetFew       = 8
-	maxOpen       = 16 // exchanges begun here at a time
+	refreshEvery     = time.Second
+	exchangeLeast    = 2 * time.Second
+	exchangeMost     = 5 * time.Second
+	housekeepingBusy = 100 * time.Millisecond // while an exchange, an order or a rumor is in progress
+	housekeepingIdle = time.Second
+	tombsEvery       = time.Minute
+	meetDelay        = 250 * time.Millisecond
+	meetFew          = 8
+	maxOpen          = 16 // concurrent exchanges that this node began
 )
 
 func (r *Replica) startTimers(now time.Time) {
-	r.timers = timers{vote: now.Add(r.refresh()), exchange: now.Add(r.jitter(exchangeLeast, exchangeMost)), house: now, tombs: now.Add(tombsEvery)}
+	r.timers = timers{vote: now.Add(r.voteInterval()), exchange: now.Add(r.jitter(exchangeLeast, exchangeMost)), housekeeping: now, tombs: now.Add(tombsEvery)}
 }
 
-// refresh is often enough for two lost packets not to be silence.
-func (r *Replica) refresh() time.Duration { return min(refreshEvery, r.cfg.VoteTTL/3) }
+// voteInterval returns the interval of votes. A vote does not expire if two packets are lost.
+func (r *Replica) voteInterval() time.Duration { return min(refreshEvery, r.cfg.VoteTTL/3) }
 
 func (r *Replica) jitter(least, most time.Duration) time.Duration {
 	return least + time.Duration(r.rand.Int64N(int64(most-least)))
@@ -137,7 +137,7 @@ func (r *Replica) jitter(least, most time.Duration) time.Duration {
 
 func (t *timers) next() time.Time {
 	next := t.vote
-	for _, at := range []time.Time{t.exchange, t.house, t.tombs} {
+	for _, at := range []time.Time{t.exchange, t.housekeeping, t.tombs} {
 		if at.Before(next) {
 			next = at
 		}
@@ -145,26 +145,26 @@ func (t *timers) next() time.Time {
 	return next
 }
 
-// hurry has the house kept soon: something is under way.
-func (r *Replica) hurry(now time.Time) {
-	if soon := now.Add(houseEvery); soon.Before(r.timers.house) {
-		r.timers.house = soon
+// scheduleHousekeeping schedules the next housekeeping soon, because something is in progress.
+func (r *Replica) scheduleHousekeeping(now time.Time) {
+	if soon := now.Add(housekeepingBusy); soon.Before(r.timers.housekeeping) {
+		r.timers.housekeeping = soon
 	}
 }
 
 // Tick sends everything that is due.
 func (r *Replica) Tick(now time.Time) Out {
-	if !now.Before(r.timers.house) {
-		r.timers.house = now.Add(houseIdle)
-		r.keepHouse(now)
+	if !now.Before(r.timers.housekeeping) {
+		r.timers.housekeeping = now.Add(housekeepingIdle)
+		r.housekeeping(now)
 	}
 	if !now.Before(r.timers.vote) {
-		r.timers.vote = now.Add(r.refresh())
+		r.timers.vote = now.Add(r.voteInterval())
 		r.refreshVote()
 	}
 	if !now.Before(r.timers.exchange) {
 		r.timers.exchange = now.Add(r.jitter(exchangeLeast, exchangeMost))
-		r.exchangeWithOne(now)
+		r.exchangeWithRandomPeer(now)
 	}
 	if !now.Before(r.timers.tombs) {
 		r.timers.tombs = now.Add(tombsEvery)
@@ -173,31 +173,34 @@ func (r *Replica) Tick(now time.Time) Out {
 	return r.done()
 }
 
-// meet begins an exchange with a peer that can be reached and was not met: with every one in a small cluster; in a large one
-// with those that vote, and with a few to be filled by. A few at a time.
+// meet starts the first exchange with a reachable peer, at most maxOpen at a time. In a large
+// cluster it does so only with voting peers and with meetFew others.
 func (r *Replica) meet(node policy.NodeID, p *peer, now time.Time) {
-	if p.met || p.out != nil || !r.live(p, now) || p.vote == nil && len(r.order) > r.cfg.Direct && r.met >= meetFew {
+	if p.met || p.out != nil || !r.live(p, now) {
+		return
+	}
+	if large := len(r.order) > r.cfg.Direct; large && p.vote == nil && r.met >= meetFew {
 		return
 	}
 	if now.Before(p.retry) || r.open >= maxOpen {
-		r.hurry(now)
+		r.scheduleHousekeeping(now)
 		return
 	}
-	r.begin(node, p, now)
+	r.startExchange(node, p, now)
 }
 
-// fallSilent forgets the vote of a peer that did not refresh it.
-func (r *Replica) fallSilent(p *peer, now time.Time) {
-	if p.vote != nil && now.Sub(p.heard) > r.cfg.VoteTTL {
+// expireVote forgets the vote of a peer that did not refresh it within VoteTTL.
+func (r *Replica) expireVote(p *peer, now time.Time) {
+	if p.vote != nil && now.Sub(p.lastVote) > r.cfg.VoteTTL {
 		p.vote, p.met = nil, false
 	}
 }
 
-func (r *Replica) keepHouse(now time.Time) {
+func (r *Replica) housekeeping(now time.Time) {
 	r.open, r.met = 0, 0
 	for _, id := range r.order {
 		p := r.peers[id]
-		r.fallSilent(p, now)
+		r.expireVote(p, now)
 		r.resumeExchange(id, p, now)
 		r.open += int(bit(p.out != nil))
 		r.met += int(bit(p.met))
@@ -205,6 +208,6 @@ func (r *Replica) keepHouse(now time.Time) {
 	for _, id := range r.order {
 		r.meet(id, r.peers[id], now)
 	}
-	r.askAgain(now)
+	r.retransmitOrders(now)
 	r.spreadRumors(now)
 }

@@ -1,7 +1,6 @@
 package cluster
 
-// window tells packets that were not seen before from replayed ones, although the network reorders: the last counters below
-// the highest are remembered one by one (RFC 6479 does the same).
+// window detects replayed packets, also if the network reorders packets (RFC 6479).
 type window struct {
 	incarnation uint64
 	top         uint64
@@ -10,22 +9,22 @@ type window struct {
 
 const windowSize = 1024
 
-// verdict of a window on a packet.
+// verdict is the result of checking a packet against a window.
 type verdict uint8
 
 const (
 	fresh verdict = iota
 	replayed
-	stale // of an earlier incarnation, or too far behind to be remembered
+	stale // of an earlier incarnation, or older than the window
 )
 
-func (w *window) judge(incarnation, counter uint64) verdict {
+func (w *window) check(incarnation, counter uint64) verdict {
 	switch {
 	case incarnation < w.incarnation:
 		return stale
 	case incarnation > w.incarnation:
 		*w = window{incarnation: incarnation}
-	case w.top >= windowSize && counter <= w.top-windowSize: // sent again, or the node was started again by the same number
+	case w.top >= windowSize && counter <= w.top-windowSize: // a replay, or a restart with the same incarnation
 		return stale
 	}
 	if counter > w.top {

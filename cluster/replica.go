@@ -18,19 +18,19 @@ type Config struct {
 	Self        policy.NodeID
 	Key         ed25519.PrivateKey
 	Former      map[policy.NodeID][]ed25519.PublicKey // former keys of nodes: their signatures are accepted only on this node's disk
-	Members     map[policy.NodeID]Member              // the nodes of the configuration, Self among them
-	Incarnation uint64                                // higher than at any earlier start; raised by itself where peers know a higher one
-	Void        func(policy.Entry) bool               // written in a site while it was declared lost, not to be taken in for now; nil: none
-	Obsolete    func(policy.Entry) bool               // of no effect any more, not to be taken in again; nil: none
-	Needed      func(policy.Entry) bool               // a tombstone that still decides, not to be collected; nil: none
-	VoteTTL     time.Duration                         // a vote not refreshed for so long is silence; 0: 3 s
-	Tombstones  time.Duration                         // the least age at which a tombstone is collected; 0: 90 days
-	Direct      int                                   // up to so many live peers are told of news at once, more by gossip; 0: 50
+	Members     map[policy.NodeID]Member              // all configured nodes, including Self
+	Incarnation uint64                                // higher than at any earlier start; raised automatically if peers have seen a higher number
+	Void        func(policy.Entry) bool               // rejects, for now, entries that a site wrote while it was declared lost; may be nil
+	Obsolete    func(policy.Entry) bool               // rejects entries that have no effect anymore; may be nil
+	Needed      func(policy.Entry) bool               // protects tombstones that still affect decisions from collection; may be nil
+	VoteTTL     time.Duration                         // a vote expires unless it is refreshed within this time; 0: 3 s
+	Tombstones  time.Duration                         // minimum age of a tombstone before it is collected; 0: 90 days
+	Direct      int                                   // up to this many live peers get new entries directly, more get them by gossip; 0: 50
 	Rand        *rand.Rand                            // nil: seeded by the runtime
 }
 
-// Replica holds the entries of one node, and brings them and those of its peers together. It is a state machine: it has no
-// clock, no socket and no goroutine, and one goroutine calls it.
+// Replica holds the entries of a node and synchronizes them with its peers. It is a state machine
+// without clock, socket or goroutine, and is not safe for concurrent use.
 type Replica struct {
 	cfg  Config
 	ring *Keyring
@@ -39,57 +39,57 @@ type Replica struct {
 
 	entries   entrySet
 	tree      tree
-	authors   map[policy.NodeID]int      // how many entries each wrote that are held
+	authors   map[policy.NodeID]int      // number of stored entries by author
 	seq       uint64                     // number of merged entries
-	tombs     map[policy.EntryKey]uint64 // tombstones, with seq when they came
-	unwanted  *memory                    // entries that are not taken: parked, obsolete
-	collected *memory                    // tombstones that every node held
+	tombs     map[policy.EntryKey]uint64 // tombstones, with the value of seq at their arrival
+	unwanted  *recentEntries             // parked and obsolete entries
+	collected *recentEntries             // tombstones that were removed because every node had them
 	parked    parking
-	forks     []*Sealed         // audit records that came second to a place of a chain, oldest first
-	cuts      map[string]uint64 // audit chains: the highest number that was cut
+	forks     []*Sealed         // audit records that lost against another record with their number, oldest first
+	cuts      map[string]uint64 // highest deleted number of each audit chain
 
 	peers   map[policy.NodeID]*peer
-	open    int // exchanges under way that were begun here, about
+	open    int // approximate number of running exchanges that this node began
 	pull    pull
-	met     int             // peers that were met, about: keepHouse counts
-	order   []policy.NodeID // of peers, sorted, so that every run of one seed is the same
-	waiting []*waiting
+	met     int             // approximate number of met peers; housekeeping recounts both numbers
+	order   []policy.NodeID // peers, sorted so that runs with the same seed are equal
+	pending []*pendingOrder
 	rumors  []*rumor
 
 	incarnation uint64
 	counter     uint64
 	vote        ownVote
 	timers      timers
-	hinted      time.Time // when a vote's digest last had an exchange begun
+	hinted      time.Time // last time that the digest in a vote started an exchange
 
 	out Out
 }
 
 // Out lists the caller's duties after a call. Empty slices are nil.
 type Out struct {
-	Keep     []*Sealed         // write to disk. An order's author waits for the disk before Commit
-	Forget   []policy.EntryKey // remove from disk
-	Merged   []policy.Entry    // taken in from peers: to policy
+	Keep     []*Sealed         // entries to write to disk; orders must be on disk before Commit
+	Forget   []policy.EntryKey // entries to remove from disk
+	Merged   []policy.Entry    // new entries of peers, for the decision
 	Audit    []policy.Entry    // new audit records of peers
-	Lost     []policy.Entry    // came from peers and did not stay beside a newer one: for conflicts
-	Votes    []RawVote         // votes that count: to policy
-	Met      []policy.NodeID   // all entries were exchanged with these, both ways: to policy
+	Lost     []policy.Entry    // entries that lost a merge, to report conflicts
+	Votes    []RawVote         // votes that count, for the decision
+	Met      []policy.NodeID   // peers with which all entries were exchanged in both directions
 	Reasons  []RawValue        // evidence of a peer's vote
 	Reports  []RawValue        // newest reports of peers
-	ListAsks []ListAsk         // peers that want a target list: SendList
-	Lists    []RawValue        // target lists that were asked for
-	AckDue   []AckDue          // orders to be acknowledged once they are on disk: Ack
-	Acks     []Ack             // acknowledgements of own orders
+	ListAsks []ListAsk         // requests for a target list: answer with SendList
+	Lists    []RawValue        // answers to AskList
+	AckDue   []AckDue          // orders to acknowledge with Ack once they are on disk
+	Acks     []Ack             // acknowledgments of this node's orders
 	Notes    []Note            // for the log, alarms and audit
-	Send     []Packet          // to the transport
+	Send     []Packet          // packets for the transport
 	Wake     time.Time         // call Tick at this time at the latest
 }
 
-// Packet is to be sent.
+// Packet is a packet for the transport to send.
 type Packet struct {
-	To       policy.NodeID // "": every node of the configuration but this one
-	Reliable bool          // by a stream: it is too large for a datagram, or must not be lost
-	Vote     bool          // goes before all others, and makes older votes in the queue needless
+	To       policy.NodeID // "": all other configured nodes
+	Reliable bool          // needs a stream: it is too large for a datagram, or must not be lost
+	Vote     bool          // is sent first, and replaces older votes in the queue
 	Data     []byte
 }
 
@@ -101,13 +101,13 @@ type RawVote struct {
 	Value       []byte
 }
 
-// RawValue is something of a peer that policy reads.
+// RawValue is a value from a peer that only the caller decodes.
 type RawValue struct {
 	Node  policy.NodeID
 	Value []byte
 }
 
-// ListAsk is a peer's question which targets a digest stands for.
+// ListAsk is a peer's request for the targets that a digest stands for.
 type ListAsk struct {
 	Node   policy.NodeID
 	Digest [32]byte
@@ -118,18 +118,18 @@ type NoteKind string
 
 const (
 	NoteRefused     NoteKind = "refused"     // an invalid signature, or an author without the right to write the entry
-	NoteParked      NoteKind = "parked"      // of an unknown author: kept aside until the configuration knows it
-	NoteFork        NoteKind = "fork"        // one node signed two different records for one place of a chain, or two entries with one stamp
+	NoteParked      NoteKind = "parked"      // an entry of an unknown author, kept until the configuration has its key
+	NoteFork        NoteKind = "fork"        // a node signed two different records with the same number, or two entries with the same stamp
 	NoteSkew        NoteKind = "skew"        // a stamp is far ahead of this node's clock
-	NoteIncarnation NoteKind = "incarnation" // peers knew a later start of this node than itself
+	NoteIncarnation NoteKind = "incarnation" // peers have seen a higher incarnation of this node
 )
 
-// Note is something that people should know.
+// Note is an event that operators should see.
 type Note struct {
 	Kind NoteKind
-	Node policy.NodeID   // whose entry or packet it was
+	Node policy.NodeID   // author of the entry or packet
 	From policy.NodeID   // sender of the entry
-	Key  policy.EntryKey // zero: about no entry
+	Key  policy.EntryKey // zero if the note is not about an entry
 	Text string
 }
 
@@ -141,7 +141,7 @@ const maxSkew = time.Minute
 func New(cfg Config, stored []*Sealed, now time.Time) (*Replica, Out, error) {
 	r := &Replica{
 		entries: entrySet{}, tombs: map[policy.EntryKey]uint64{},
-		unwanted: newMemory(4096), collected: newMemory(65536), cuts: map[string]uint64{}, authors: map[policy.NodeID]int{},
+		unwanted: newRecentEntries(4096), collected: newRecentEntries(65536), cuts: map[string]uint64{}, authors: map[policy.NodeID]int{},
 		peers: map[policy.NodeID]*peer{}, seen: newSeenSet(maxSeen), incarnation: max(cfg.Incarnation, 1),
 	}
 	if err := r.configure(cfg); err != nil {
@@ -173,7 +173,7 @@ func New(cfg Config, stored []*Sealed, now time.Time) (*Replica, Out, error) {
 	return r, r.done(), nil
 }
 
-// byFormerKey says whether the author of an entry signed it with a key that it had before.
+// byFormerKey reports whether an entry is signed with a former key of its author.
 func (r *Replica) byFormerKey(s *Sealed) bool {
 	author := s.Entry.Stamp.Node
 	if s.later {
@@ -188,7 +188,7 @@ func (r *Replica) byFormerKey(s *Sealed) bool {
 	return false
 }
 
-// sealAgain signs entries that have the signature of a former key with the present one.
+// sealAgain signs this node's entries with its current key, after the key has changed.
 func (r *Replica) sealAgain(entries []policy.Entry) error {
 	sealed, err := seal(r.cfg.Cluster, r.cfg.Key, entries)
 	for _, s := range sealed {
@@ -258,8 +258,8 @@ func (r *Replica) Reconfigure(cfg Config, now time.Time) (Out, error) {
 // Reconfigure.
 func (r *Replica) Keyring() *Keyring { return r.ring }
 
-// Seal signs entries of this node, in batches. They are not taken in: see Commit. An entry too long to travel is an error,
-// and nothing is sealed.
+// Seal signs entries of this node in batches, but does not merge them: see Commit. If an entry
+// exceeds a limit, Seal returns an error and no entries.
 func (r *Replica) Seal(entries []policy.Entry) ([]*Sealed, error) {
 	for _, e := range entries {
 		if e.Stamp.Node != r.cfg.Self {
@@ -269,21 +269,21 @@ func (r *Replica) Seal(entries []policy.Entry) ([]*Sealed, error) {
 	return seal(r.cfg.Cluster, r.cfg.Key, entries)
 }
 
-// Commit takes in orders that were sealed here and are on disk, sends them, and asks for acknowledgements.
+// Commit merges and sends orders that are sealed and on disk, and requests acknowledgments.
 func (r *Replica) Commit(sealed []*Sealed, now time.Time) Out {
-	taken := r.takeOwn(sealed)
+	taken := r.mergeOwn(sealed)
 	r.spread(taken, true, now)
 	r.awaitAcks(taken, now)
 	return r.done()
 }
 
-// Write seals entries of the machine's own, takes them in, has them kept and sends them.
+// Write seals, merges and sends automatic entries. The caller must store them (Out.Keep).
 func (r *Replica) Write(entries []policy.Entry, now time.Time) (Out, error) {
 	sealed, err := r.Seal(entries)
 	if err != nil {
 		return Out{}, err
 	}
-	taken := r.takeOwn(sealed)
+	taken := r.mergeOwn(sealed)
 	r.out.Keep = append(r.out.Keep, taken...)
 	r.spread(taken, false, now)
 	return r.done(), nil
@@ -292,7 +292,7 @@ func (r *Replica) Write(entries []policy.Entry, now time.Time) (Out, error) {
 // Publish merges and sends entries that were sealed here and are on disk. It requests no
 // acknowledgments.
 func (r *Replica) Publish(sealed []*Sealed, now time.Time) Out {
-	r.spread(r.takeOwn(sealed), false, now)
+	r.spread(r.mergeOwn(sealed), false, now)
 	return r.done()
 }
 
@@ -329,9 +329,9 @@ func (r *Replica) receive(m Message, now time.Time) {
 	if p == nil {
 		return
 	}
-	switch p.window.judge(m.incarnation, m.counter) {
+	switch p.window.check(m.incarnation, m.counter) {
 	case stale:
-		r.tellStale(m.From, p, now)
+		r.sendStale(m.From, p, now)
 	case fresh:
 		r.dispatch(&m, p, now)
 	}
@@ -362,13 +362,13 @@ func (r *Replica) dispatch(m *Message, p *peer, now time.Time) {
 }
 
 func (r *Replica) receiveEntries(m *Message, now time.Time) {
-	r.refuse(m.refused)
+	r.noteRefused(m.refused)
 	before := r.seq
 	due := map[policy.NodeID][]policy.Stamp{}
 	for _, s := range m.entries {
 		held := r.holds(s)
 		if !held && !r.stale(s, now) {
-			held = r.takeMessage(m, s, now)
+			held = r.mergeReceived(m, s, now)
 		}
 		if held && m.wantAck {
 			due[s.Entry.Stamp.Node] = append(due[s.Entry.Stamp.Node], s.Entry.Stamp)
@@ -380,7 +380,7 @@ func (r *Replica) receiveEntries(m *Message, now time.Time) {
 		}
 	}
 	if r.seq != before && r.gossiping(now) {
-		r.passOn(m.packet, now)
+		r.startRumor(m.packet, now)
 	}
 }
 
@@ -410,7 +410,7 @@ func (r *Replica) send(to policy.NodeID, data []byte) {
 	r.out.Send = append(r.out.Send, Packet{To: to, Reliable: len(data) > datagram, Data: data})
 }
 
-// Get returns the entry that is held for a key.
+// Get returns the stored entry with a key.
 func (r *Replica) Get(key policy.EntryKey) (*Sealed, bool) {
 	s := r.entries.get(key)
 	return s, s != nil
@@ -453,15 +453,15 @@ func (r *Replica) Entries(kinds ...policy.Kind) iter.Seq[*Sealed] {
 func (r *Replica) Told() []policy.Entry {
 	var out []policy.Entry
 	for s := range r.Entries() {
-		if s.told() && s.Entry.Kind != policy.KindAudit {
+		if s.understood() && s.Entry.Kind != policy.KindAudit {
 			out = append(out, s.Entry)
 		}
 	}
 	return out
 }
 
-// Digest is the same on two replicas that hold the same.
+// Digest returns the number and the hash sum of all entries. Equal replicas have equal digests.
 func (r *Replica) Digest() (entries int, sum uint64) { return r.tree.root.count, r.tree.root.sum }
 
-// Incarnation is this node's, which a later start must exceed.
+// Incarnation returns this node's incarnation, which its next start must exceed.
 func (r *Replica) Incarnation() uint64 { return r.incarnation }

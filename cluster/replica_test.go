@@ -169,7 +169,7 @@ func TestAnOrderOfManyEntriesIsAcknowledged(t *testing.T) {
 		g.now = g.now.Add(time.Second)
 		g.order1(a, g.entry(a, policy.KindDrain, "site/s2", "{}"))
 	}
-	if n := len(a.r.waiting); n > 2*maxWaiting {
+	if n := len(a.r.pending); n > 2*maxWaiting {
 		t.Errorf("%d orders are remembered", n)
 	}
 }

@@ -11,12 +11,12 @@ import (
 )
 
 // Sealed is an entry with the signature of its author node. The signature covers the root of a hash
-// tree with the entry as a leaf. A Sealed never changes; a countersignature makes a new one.
+// tree with the entry as a leaf. A Sealed is immutable; a countersignature makes a copy.
 //
 // Bytes writes, DecodeSealed reads:
 //
-//	1 (format) · leaf (string) · leaves in the tree (uvarint) · place of this one (uvarint) · path (32 each) ·
-//	signature (64) · countersigner (string, empty for none) · countersignature (64, where there is one)
+//	1 (format) · leaf (string) · leaves in the tree (uvarint) · index of this leaf (uvarint) · path (32 each) ·
+//	signature (64) · countersigner (string, empty for none) · countersignature (64, if there is a countersigner)
 type Sealed struct {
 	// Entry is the signed entry. If it has a later format than this release, only Kind, Key, Rank
 	// and Stamp are set.
@@ -27,9 +27,9 @@ type Sealed struct {
 	leaf     []byte
 	hash     hash
 	count    uint32 // leaves in the tree
-	index    uint32 // place of this one
+	index    uint32 // index of this leaf
 	path     []byte
-	sig      *signature // one for all leaves of the tree
+	sig      *signature // shared by all leaves of the tree
 	countBy  policy.NodeID
 	countSig *signature
 }
@@ -39,7 +39,7 @@ type signature = [ed25519.SignatureSize]byte
 const (
 	sealedFormat = 1
 	maxBatch     = 64   // leaves under one signature
-	datagram     = 1200 // octets that a packet may have to go as a datagram
+	datagram     = 1200 // largest packet that is sent as a datagram, in octets
 	fewDatagrams = 4    // up to this number of datagrams, a stream is not needed
 	batchRoom    = datagram - 160
 )
@@ -65,7 +65,7 @@ func seal(cluster string, key ed25519.PrivateKey, entries []policy.Entry) ([]*Se
 	}
 	for rest := out; len(rest) > 0; {
 		n, size := 0, 0
-		for n < len(rest) && n < maxBatch && (n == 0 || size+len(rest[n].leaf) <= room) {
+		for n < min(len(rest), maxBatch) && (n == 0 || size+len(rest[n].leaf) <= room) {
 			size += len(rest[n].leaf) + 2
 			n++
 		}
@@ -96,8 +96,8 @@ func batchStatement(cluster string, count int, root hash) []byte {
 	return append(b, root[:]...)
 }
 
-// counterStatement returns the bytes that a present node signs for an entry whose author has left
-// the configuration.
+// counterStatement returns the bytes that a configured node signs for an entry whose author has
+// left the configuration.
 func counterStatement(cluster string, leaf hash) []byte {
 	b := append(make([]byte, 0, 128), "pharos countersigned entry\x00"...)
 	b = append(b, sealedFormat)
@@ -105,7 +105,7 @@ func counterStatement(cluster string, leaf hash) []byte {
 	return append(b, leaf[:]...)
 }
 
-// countersign returns the entry vouched for by a present node.
+// countersign returns a copy of the entry with the countersignature of the node by.
 func (s *Sealed) countersign(cluster string, by policy.NodeID, key ed25519.PrivateKey) *Sealed {
 	c := *s
 	sig := signature(signs(key, counterStatement(cluster, s.hash)))
@@ -135,10 +135,11 @@ func (s *Sealed) Beats(held *Sealed) bool {
 	return order > 0 || order == 0 && bytes.Compare(s.hash[:], held.hash[:]) > 0
 }
 
-// told says whether policy merges the entry as this package does: of a later format or an unknown kind it may not.
-func (s *Sealed) told() bool { return !s.later && s.rule == s.Entry.Kind.Merge() }
+// understood reports whether this release knows the entry's format and merge rule. Only then does the
+// decision merge the entry as this package does.
+func (s *Sealed) understood() bool { return !s.later && s.rule == s.Entry.Kind.Merge() }
 
-// Bytes is the sealed entry by itself, for the disk and for peers.
+// Bytes encodes the sealed entry for the disk and for peers.
 func (s *Sealed) Bytes() []byte { return s.append(make([]byte, 0, len(s.leaf)+len(s.path)+160)) }
 
 func (s *Sealed) append(b []byte) []byte {
@@ -204,7 +205,7 @@ func readSignature(r *reader) *signature {
 	return &sig
 }
 
-// appendBatch writes the whole tree of one signature: the peer finds the root and the paths itself.
+// appendBatch encodes all leaves of a signature. The peer computes the root and the paths.
 func appendBatch(b []byte, batch []*Sealed) []byte {
 	b = append(b, batch[0].sig[:]...)
 	b = putUvarint(b, uint64(len(batch)))
@@ -254,5 +255,5 @@ func (s *Sealed) String() string {
 	return fmt.Sprintf("%s %.80q of %s", s.Entry.Kind, s.Entry.Key, s.Entry.Stamp)
 }
 
-// short is the part of a hash by which entries are compared and summed.
+// short returns the part of a hash by which entries are compared and summed.
 func short(h hash) uint64 { return binary.BigEndian.Uint64(h[:]) }

@@ -21,7 +21,7 @@ type sender struct {
 
 	mu      sync.Mutex // guards the fields below
 	votes   map[policy.NodeID][]byte
-	turns   []policy.NodeID // of votes
+	turns   []policy.NodeID // recipients of the pending votes, in order
 	grams   []outgoing
 	streams map[policy.NodeID]*streamQueue
 	closed  bool

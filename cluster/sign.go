@@ -4,7 +4,8 @@ package cluster
 
 import "crypto/ed25519"
 
-// signs and verifies are all of this package's signatures (RFC 8032). A build for the simulation has others in their place.
+// signs and verifies make and check all signatures of this package (RFC 8032). Builds for the
+// simulation replace them.
 
 func signs(key ed25519.PrivateKey, statement []byte) []byte { return ed25519.Sign(key, statement) }
 

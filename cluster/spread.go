@@ -23,7 +23,8 @@ func (r *Replica) spread(list []*Sealed, wantAck bool, now time.Time) {
 		for _, s := range batch {
 			n += len(s.leaf) + 3
 		}
-		if few := size+n <= batchRoom+96; !few && size <= batchRoom+96 && n <= batchRoom+96 || size+n > maxTurnBytes {
+		fitOnlyApart := max(size, n) <= batchRoom+96 && size+n > batchRoom+96 // into datagrams
+		if fitOnlyApart || size+n > maxTurnBytes {
 			flush()
 		}
 		packet, size = append(packet, batch), size+n
@@ -51,20 +52,20 @@ func batches(list []*Sealed) (whole [][]*Sealed, rest []*Sealed) {
 	return whole, rest
 }
 
-// deliver sends a packet to every live peer, or, where there are many, to a few that pass it on.
+// deliver sends a packet to every peer or, in a large cluster, to a few peers that forward it.
 func (r *Replica) deliver(packet []byte, now time.Time) {
 	if !r.gossiping(now) {
 		r.send("", packet)
 		return
 	}
-	r.passOn(packet, now)
+	r.startRumor(packet, now)
 }
 
 func (r *Replica) gossiping(now time.Time) bool {
 	return len(r.order) > r.cfg.Direct && len(r.livePeers(now)) > r.cfg.Direct
 }
 
-// rumor is a packet of news that is told to a few peers, a few times.
+// rumor is a packet of new entries that is sent to rumorPeers random peers, rumorTimes times.
 type rumor struct {
 	packet []byte
 	left   int
@@ -78,7 +79,7 @@ const (
 	maxRumors  = 128
 )
 
-func (r *Replica) passOn(packet []byte, now time.Time) {
+func (r *Replica) startRumor(packet []byte, now time.Time) {
 	if len(r.rumors) == maxRumors {
 		r.rumors = r.rumors[1:] // the exchange delivers the rest
 	}
@@ -90,7 +91,7 @@ func (r *Replica) spreadRumors(now time.Time) {
 	if len(r.rumors) == 0 {
 		return
 	}
-	r.hurry(now)
+	r.scheduleHousekeeping(now)
 	live := r.livePeers(now)
 	kept := r.rumors[:0]
 	for _, u := range r.rumors {
@@ -109,7 +110,7 @@ func (r *Replica) spreadRumors(now time.Time) {
 	r.rumors = kept
 }
 
-// choose draws n of a list, which it reorders.
+// choose returns n random nodes of a list, which it reorders.
 func (r *Replica) choose(list []policy.NodeID, n int) []policy.NodeID {
 	n = min(n, len(list))
 	for i := range n {

@@ -9,8 +9,8 @@ import (
 
 // collectTombstones removes tombstones that every configured node has, including those of lost
 // sites, as completed exchanges have shown. No node can then restore the entry. Tombstones also
-// have a minimum age, because a node's folder may be restored from an older copy. They are few: each
-// object of an order has at most one.
+// have a minimum age, because a node's folder may be restored from an older copy. They are few: at
+// most one for each object of an order.
 func (r *Replica) collectTombstones(now time.Time) {
 	if len(r.tombs) == 0 {
 		return
@@ -37,7 +37,7 @@ func (r *Replica) collect(s *Sealed) {
 	r.forget(s.Entry.EntryKey())
 }
 
-// dropCollected removes tombstones that a peer says every node held.
+// dropCollected removes the tombstones that a peer has collected.
 func (r *Replica) dropCollected(hashes []uint64) {
 	if len(hashes) == 0 {
 		return
@@ -55,11 +55,13 @@ func (r *Replica) Unseen(aside []*Sealed) []policy.Entry {
 	var out []policy.Entry
 	for _, s := range aside {
 		e := s.Entry
-		if e.Stamp.Node != r.cfg.Self || e.Author == machine || e.Kind == policy.KindAudit || s.later {
+		isOrder := e.Author != machine && e.Kind != policy.KindAudit && !s.later
+		if !isOrder || e.Stamp.Node != r.cfg.Self {
 			continue
 		}
 		held := r.entries.get(e.EntryKey())
-		if held != nil && (held.hash == s.hash || held.Entry.Replaces.Compare(e.Stamp) >= 0 || held.Entry.Ends == e.Stamp) {
+		superseded := held != nil && (held.Entry.Replaces.Compare(e.Stamp) >= 0 || held.Entry.Ends == e.Stamp)
+		if superseded || r.holds(s) {
 			continue
 		}
 		out = append(out, e)

@@ -10,7 +10,7 @@ type tree struct{ root branch }
 type branch struct {
 	total
 	kids  *[fan]branch
-	items []item // where there are no kids
+	items []item // only in branches without kids
 }
 
 // total is the number of entries under a prefix and the sum of their hashes, which replicas
@@ -21,7 +21,7 @@ type total struct {
 }
 
 type item struct {
-	key    uint64 // hash of the entry's key: its place
+	key    uint64 // hash of the entry's key, which is its position in the tree
 	hash   uint64 // of the entry
 	sealed *Sealed
 }
@@ -78,7 +78,7 @@ func (b *branch) add(it item, depth int) {
 	}
 }
 
-// remove takes out an item that is there.
+// remove removes an item, which must be in the tree.
 func (t *tree) remove(it item) {
 	for b, depth := &t.root, 0; ; depth++ {
 		b.count--
@@ -104,7 +104,7 @@ func (t *tree) remove(it item) {
 	}
 }
 
-// at is the branch that holds everything under a prefix; it may hold more.
+// at returns the branch with all items under a prefix. The branch may have other items too.
 func (t *tree) at(p prefix) *branch {
 	b := &t.root
 	for depth := 0; depth < p.depth && b.kids != nil; depth++ {
@@ -136,7 +136,7 @@ func (b *branch) walk(yield func(item) bool) bool {
 	return true
 }
 
-// totals are those of a prefix's children. p is not at the bottom.
+// totals returns the totals of the children of p, whose depth must be less than maxDepth.
 func (t *tree) totals(p prefix) (out [fan]total) {
 	b := &t.root
 	depth := 0

@@ -440,7 +440,7 @@ func TestWindow(t *testing.T) {
 		{7, 1<<64 - 1, fresh},
 		{7, 1<<64 - 2, fresh},
 	} {
-		if got := w.judge(c.incarnation, c.counter); got != c.want {
+		if got := w.check(c.incarnation, c.counter); got != c.want {
 			t.Errorf("step %d: %d, %d expected", i, got, c.want)
 		}
 	}
@@ -471,7 +471,7 @@ func TestWhatALostSiteWritesIsNotTaken(t *testing.T) {
 	}
 	for _, s := range sealed {
 		want := s.Entry.Key != "meanwhile"
-		if got := g.nodes["n1"].r.take(s, "n2", g.now); got != want {
+		if got := g.nodes["n1"].r.mergeEntry(s, "n2", g.now); got != want {
 			t.Errorf("%s: taken %v, want %v", s, got, want)
 		}
 	}

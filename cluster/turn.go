@@ -1,7 +1,7 @@
 package cluster
 
-// turn is one side's word in an exchange. The initiator speaks in even steps, the other in odd ones; each answers all that
-// the other's last turn asked, so an exchange has ended when both say that nothing is left.
+// turn is a message of an exchange. The initiator sends the even steps, the peer the odd steps.
+// Each turn answers all requests of the previous turn. The exchange ends when both sides set end.
 //
 //	mine (8) · yours (8) · step (uvarint) · flags (1) · held: count (uvarint), sum (8) ·
 //	sums: count, each prefix, 16 × {count (uvarint), sum (8) if count > 0} ·
@@ -10,18 +10,18 @@ package cluster
 //
 // A prefix is its depth (1) and its digits (8).
 type turn struct {
-	mine, yours uint64 // a number that each side drew, so that an old packet is known as one
+	mine, yours uint64 // nonces of the sender and the recipient, which reveal old packets
 	step        uint64
-	end         bool  // nothing to ask or to give
-	partial     bool  // more differs than was looked at: exchange again
-	held        total // all that the sender holds
+	end         bool  // the sender has nothing to request or to send
+	partial     bool  // not all differences fit into the turn: another exchange must follow
+	held        total // all entries of the sender
 
 	sums      []sums    // sums of the sender below these prefixes
-	lists     []list    // these are the entries that I hold under these prefixes
-	want      []uint64  // give me the entries of these keys
-	all       []prefix  // give me everything under these
-	collected []uint64  // these tombstones went, since every node held them
-	entries   []*Sealed // here
+	lists     []list    // the sender's entries under these prefixes
+	want      []uint64  // requests the entries with these key hashes
+	all       []prefix  // requests all entries under these prefixes
+	collected []uint64  // tombstones that the sender has collected
+	entries   []*Sealed // requested or missing entries
 	size      int       // octets of entries
 }
 
@@ -46,11 +46,11 @@ const (
 	maxTurnSums = 2048
 	maxTurnList = 4096
 	maxTurnWant = 65536
-	// maxTurnBytes limits the entries of a message; one that is larger is sent alone. memberlist closes a stream tcpTimeout
-	// after it was accepted, so a message must arrive within that time on a thin line too.
+	// maxTurnBytes limits the entries of a message; a larger entry is sent alone. memberlist closes
+	// a stream after tcpTimeout, so a message must arrive in that time on a narrow link too.
 	maxTurnBytes = 64 << 10
-	maxUnasked   = 64 // entries that are given without being asked for
-	listBelow    = 64 // entries on both sides, up to which they are listed instead of summed
+	maxUnasked   = 64 // entries that a turn sends without a request
+	listBelow    = 64 // up to this many entries on both sides are listed instead of summed
 )
 
 func (t *turn) empty() bool {
@@ -167,11 +167,11 @@ func (r *Replica) answer(in *turn) (out turn) {
 	for _, key := range in.want {
 		p := prefix{key, maxDepth}
 		for it := range r.tree.under(p) {
-			r.give(it, &out)
+			r.addEntry(it, &out)
 		}
 	}
 	for _, p := range in.all {
-		r.giveAll(p, &out)
+		r.addEntries(p, &out)
 	}
 	for _, s := range in.entries {
 		if r.collected.has(short(s.hash)) {
@@ -188,9 +188,9 @@ func (r *Replica) answerSums(theirs sums, out *turn) {
 		switch {
 		case kid == mine[i]:
 		case kid.count == 0 && len(out.entries)+mine[i].count <= maxUnasked:
-			r.giveAll(p, out)
+			r.addEntries(p, out)
 		case kid.count+mine[i].count <= listBelow || p.depth == maxDepth:
-			r.list(p, out)
+			r.addList(p, out)
 		case mine[i].count == 0:
 			if len(out.all) < maxTurnList {
 				out.all = append(out.all, p)
@@ -198,7 +198,7 @@ func (r *Replica) answerSums(theirs sums, out *turn) {
 				out.partial = true
 			}
 		default:
-			r.sum(p, out)
+			r.addSums(p, out)
 		}
 	}
 }
@@ -215,9 +215,9 @@ func (r *Replica) answerList(theirs list, out *turn) {
 		switch {
 		case has[p]:
 		case len(out.entries) < maxUnasked:
-			r.give(it, out)
+			r.addEntry(it, out)
 		default:
-			r.name(it, out)
+			r.offerEntry(it, out)
 		}
 		delete(has, p)
 	}
@@ -235,7 +235,7 @@ func (r *Replica) answerList(theirs list, out *turn) {
 	}
 }
 
-func (r *Replica) sum(p prefix, out *turn) {
+func (r *Replica) addSums(p prefix, out *turn) {
 	if len(out.sums) == maxTurnSums {
 		out.partial = true
 		return
@@ -243,9 +243,9 @@ func (r *Replica) sum(p prefix, out *turn) {
 	out.sums = append(out.sums, sums{p, r.tree.totals(p)})
 }
 
-// list lists the stored and the unwanted entries under a prefix, so that the peer does not send
+// addList lists the stored and the unwanted entries under a prefix, so that the peer does not send
 // them again.
-func (r *Replica) list(p prefix, out *turn) {
+func (r *Replica) addList(p prefix, out *turn) {
 	if len(out.lists) == maxTurnList {
 		out.partial = true
 		return
@@ -262,10 +262,10 @@ func (r *Replica) list(p prefix, out *turn) {
 	out.lists = append(out.lists, l)
 }
 
-// give puts an entry into a turn. One that has no room is named instead, so that the peer asks for it.
-func (r *Replica) give(it item, out *turn) {
+// addEntry adds an entry to a turn. If the turn is full, it offers the entry instead.
+func (r *Replica) addEntry(it item, out *turn) {
 	if out.size >= maxTurnBytes {
-		r.name(it, out)
+		r.offerEntry(it, out)
 		return
 	}
 	s := r.vouched(it.sealed)
@@ -273,8 +273,8 @@ func (r *Replica) give(it item, out *turn) {
 	out.size += len(s.leaf) + len(s.path) + 160
 }
 
-// name tells of an entry, so that a peer that lacks it asks for it.
-func (r *Replica) name(it item, out *turn) {
+// offerEntry lists the hash of an entry, so that the peer can request the entry.
+func (r *Replica) offerEntry(it item, out *turn) {
 	if len(out.lists) == maxTurnList {
 		out.partial = true
 		return
@@ -282,25 +282,25 @@ func (r *Replica) name(it item, out *turn) {
 	out.lists = append(out.lists, list{prefix{it.key, maxDepth}, []pair{{it.key, it.hash}}})
 }
 
-// asksMuch says whether a turn asks for so much that it should not be asked of several peers at once.
-func (t *turn) asksMuch() bool { return len(t.all) > 0 || len(t.want) > maxUnasked }
+// isBulkRequest reports whether a turn is a bulk request, which only one peer at a time should get.
+func (t *turn) isBulkRequest() bool { return len(t.all) > 0 || len(t.want) > maxUnasked }
 
-// giveAll sends all entries under a prefix. If there is no room, it sends the sums, so that the
-// peer requests the missing ones.
-func (r *Replica) giveAll(p prefix, out *turn) {
+// addEntries sends all entries under a prefix. If there is no room, it sends the sums, so that the
+// peer requests the missing entries.
+func (r *Replica) addEntries(p prefix, out *turn) {
 	if out.size >= maxTurnBytes && p.depth < maxDepth {
-		r.sum(p, out)
+		r.addSums(p, out)
 		return
 	}
 	if p.depth < maxDepth && r.tree.at(p).count > listBelow {
 		for i, kid := range r.tree.totals(p) {
 			if kid.count > 0 {
-				r.giveAll(p.child(i), out)
+				r.addEntries(p.child(i), out)
 			}
 		}
 		return
 	}
 	for it := range r.tree.under(p) {
-		r.give(it, out)
+		r.addEntry(it, out)
 	}
 }

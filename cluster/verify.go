@@ -9,15 +9,16 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Listed is a record in its place.
+// Listed is a record with its position in a chain.
 type Listed struct {
 	Chain  string
 	Number uint64
-	Hash   string // which the next record names
+	Hash   string // the next record has it as Prev
 	Record
 }
 
-// Records lists the audit records among entries, by time; those that can't be read are left to Verify.
+// Records returns the audit records in held, sorted by time. It skips records that can't be
+// decoded; Verify reports them.
 func Records(held []policy.Entry) []Listed {
 	var out []Listed
 	for _, e := range held {
@@ -38,21 +39,21 @@ func Records(held []policy.Entry) []Listed {
 // Verdict is the result of Verify for one chain.
 type Verdict struct {
 	Chain       string
-	Records     int       // that are there
-	First, Last uint64    // their numbers
-	Head        string    // hash of the last
-	From, To    time.Time // of these
+	Records     int       // number of stored records
+	First, Last uint64    // numbers of the first and the last stored record
+	Head        string    // hash of the last record
+	From, To    time.Time // times of the first and the last record
 	Cut         *Cut      // summary of deleted records before First
-	Breaks      []Break   // none: every record is there and as it was written
+	Breaks      []Break   // empty if no record is missing or altered
 }
 
-// Break is a place where a chain does not hold.
+// Break is a missing, altered or unreadable record of a chain.
 type Break struct {
 	Number uint64
 	Text   string
 }
 
-// Verify checks every chain among entries, by name.
+// Verify checks every chain in held, and returns the results sorted by name.
 func Verify(held []policy.Entry) []Verdict {
 	chains := map[string]bool{}
 	for _, e := range held {
@@ -68,7 +69,7 @@ func Verify(held []policy.Entry) []Verdict {
 	return out
 }
 
-// chainOf picks the records of one chain, by number.
+// chainOf returns the records of a chain, sorted by number.
 func chainOf(chain string, held []policy.Entry) []policy.Entry {
 	var out []policy.Entry
 	for _, e := range held {
@@ -107,7 +108,7 @@ func verifyChain(chain string, list []policy.Entry) Verdict {
 		n := recordNumber(e)
 		switch {
 		case n <= number:
-			continue // it was cut, and is still here
+			continue // retention has deleted it, but it is still stored here
 		case n == number+2:
 			v.breakAt(number+1, "it is missing")
 		case n > number+1:

@@ -49,13 +49,13 @@ func readVote(r *reader) (v voteBody) {
 
 func voteHash(value []byte) uint64 { return short(sha256.Sum256(value)) }
 
-// SetVote makes value this node's vote: it is sent at once, and refreshed until the next one.
+// SetVote sets this node's vote. The vote is sent at once, and refreshed until it changes.
 func (r *Replica) SetVote(value []byte, now time.Time) (Out, error) {
 	if len(value) > maxVote {
 		return Out{}, fmt.Errorf("vote of %d octets, at most %d expected", len(value), maxVote)
 	}
 	r.vote = ownVote{set: true, value: value}
-	r.timers.vote = now.Add(r.refresh())
+	r.timers.vote = now.Add(r.voteInterval())
 	r.sendVote("", true)
 	return r.done(), nil
 }
@@ -84,24 +84,25 @@ func (r *Replica) sendVoteTo(node policy.NodeID) {
 }
 
 func (r *Replica) receiveVote(m *Message, p *peer, now time.Time) {
-	r.fallSilent(p, now)
+	r.expireVote(p, now)
 	old := p.vote
 	if old != nil && m.incarnation == old.incarnation && m.counter <= old.counter {
-		return // it was overtaken on the way
+		return // a newer vote has already arrived
 	}
 	v := &heldVote{incarnation: m.incarnation, counter: m.counter, hash: m.vote.hash, value: m.vote.value, whole: m.vote.whole}
-	if !v.whole && old != nil && old.whole && old.hash == v.hash {
+	known := old != nil && old.whole && old.hash == v.hash
+	if known && !v.whole {
 		v.value, v.whole = old.value, true
 	}
 	if old != nil && old.incarnation != v.incarnation {
-		p.met = false // it was started again
+		p.met = false // the peer has restarted
 	}
 	if old == nil && !p.met { // the peer is reachable again: start a new exchange at once
 		p.out, p.retry = nil, time.Time{}
 	}
-	p.vote, p.heard = v, now
-	if !v.whole && !now.Before(p.ask) {
-		p.ask = now.Add(refreshEvery / 2)
+	p.vote, p.lastVote = v, now
+	if !v.whole && !now.Before(p.nextVoteAsk) {
+		p.nextVoteAsk = now.Add(refreshEvery / 2)
 		r.send(m.From, r.signedPacket(typeVoteAsk, m.From, nil))
 	}
 	if !p.met {
@@ -109,7 +110,7 @@ func (r *Replica) receiveVote(m *Message, p *peer, now time.Time) {
 		return
 	}
 	r.countVote(m.From, p)
-	r.compareHeld(m.From, p, m.vote.held, now)
+	r.compareDigest(m.From, p, m.vote.held, now)
 }
 
 func (r *Replica) countVote(node policy.NodeID, p *peer) {
@@ -136,7 +137,7 @@ func (r *Replica) SendReport(value []byte, now time.Time) (Out, error) {
 	return r.done(), nil
 }
 
-// AskList asks a node which targets a digest stands for; the answer comes as Out.Lists.
+// AskList requests the targets that a digest stands for. The answer arrives in Out.Lists.
 func (r *Replica) AskList(node policy.NodeID, digest [32]byte, now time.Time) Out {
 	r.send(node, r.signedPacket(typeListAsk, node, digest[:]))
 	return r.done()
@@ -151,22 +152,21 @@ func (r *Replica) SendList(node policy.NodeID, value []byte, now time.Time) (Out
 	return r.done(), nil
 }
 
-// newest is the newest packet that a peer knows of a node.
+// newest identifies the newest packet that a peer has received from a node.
 type newest struct{ incarnation, counter uint64 }
 
-// tellStale sends a node the newest counters that peers have seen from it. They reject packets of
+// sendStale sends a node the newest counters that peers have seen from it. They reject packets of
 // an earlier incarnation and those with much older counters. The node's clock or folder may have
 // been set back, or an attacker replayed a packet.
-func (r *Replica) tellStale(node policy.NodeID, p *peer, now time.Time) {
-	if now.Sub(p.told) < refreshEvery {
+func (r *Replica) sendStale(node policy.NodeID, p *peer, now time.Time) {
+	if now.Sub(p.staleSent) < refreshEvery {
 		return
 	}
-	p.told = now
+	p.staleSent = now
 	r.send(node, r.signedPacket(typeStale, node, putU64(putU64(nil, p.window.incarnation), p.window.top)))
 }
 
-// receiveStale continues with higher counters if a peer has seen higher ones than this node has
-// sent.
+// receiveStale raises the incarnation if a peer has seen higher counters than this node has sent.
 func (r *Replica) receiveStale(m *Message) {
 	known := m.newest
 	sent := known.incarnation < r.incarnation || known.incarnation == r.incarnation && known.counter <= r.counter

@@ -22,7 +22,7 @@ const (
 	maxLeaf       = maxValue + 32<<10
 )
 
-// reader takes a packet apart. The first error stays, and everything after it reads as zero.
+// reader decodes a packet. It keeps the first error, after which all reads return zero values.
 type reader struct {
 	b   []byte
 	err error
@@ -86,7 +86,8 @@ func (r *reader) uvarint(limit uint64, what string) uint64 {
 	return v
 }
 
-// count reads how many items of at least size octets follow, so that nothing is made for items that can't be there.
+// count reads the number of the following items, which have at least size octets each. It rejects a
+// number that the packet has no room for, so that a forged number allocates nothing.
 func (r *reader) count(limit, size int, what string) int {
 	n := int(r.uvarint(uint64(limit), what))
 	if n*size > len(r.b) {
@@ -107,15 +108,15 @@ func (r *reader) node(what string) policy.NodeID { return policy.NodeID(r.str(ma
 
 func (r *reader) stamp(what string) policy.Stamp {
 	s := policy.Stamp{Wall: int64(r.u64(what)), Logical: r.u32(what), Node: r.node(what)}
-	if !tellable(s.Time()) {
+	if !validYear(s.Time()) {
 		r.fail("%s: found %d ms since 1970, the years 1 to 9999 expected", what, s.Wall)
 	}
 	return s
 }
 
-// tellable says whether a time is of the years that JSON can tell: one that is not would keep people from the status of
-// every node that holds it.
-func tellable(t time.Time) bool { return 1 <= t.Year() && t.Year() <= 9999 }
+// validYear reports whether JSON can encode the year of t. Any other year would break the status of
+// every node that has the entry.
+func validYear(t time.Time) bool { return 1 <= t.Year() && t.Year() <= 9999 }
 
 func (r *reader) time(what string) time.Time {
 	sec, nsec := int64(r.u64(what)), r.u32(what)
@@ -124,13 +125,13 @@ func (r *reader) time(what string) time.Time {
 		return time.Time{}
 	}
 	t := time.Unix(sec, int64(nsec)).UTC()
-	if !tellable(t) {
+	if !validYear(t) {
 		r.fail("%s: found %d s since 1970, the years 1 to 9999 expected", what, sec)
 	}
 	return t
 }
 
-// end says whether all went well and nothing is left over.
+// end returns the first error, or an error if unread octets remain.
 func (r *reader) end(what string) error {
 	if r.err == nil && len(r.b) > 0 {
 		r.fail("%s: %d octets too many", what, len(r.b))
