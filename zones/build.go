@@ -13,22 +13,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// builder collects a zone's records in any order, sorts and checks them, and
-// lays them out as a Zone. Until then a record is, in a chunk,
+// builder collects a zone's records in any order, sorts and checks them, and lays them out as a
+// Zone. Until then it stores each record in a chunk:
 //
 //	length of the key, type (2 octets each), TTL (4), length of the rdata,
 //	file (2 each), line (4), the key, the rdata
 //
-// the key being the owner's; see appendKey. All chunks but the first, which is
-// small, are memory of their own that goes back to the system when the zone is
-// built: a large zone is loaded beside its running version without doubling
-// the heap, and the garbage collector has nothing to do with it.
+// The key is the owner's sort key: see appendKey. All chunks but the small first chunk are mapped
+// outside the Go heap, and unmapped when the zone is built. A large zone therefore loads beside its
+// running version without doubling the heap.
 type builder struct {
 	apex   []byte
 	pace   *pacer
 	report report
 	chunks [][]byte
-	at     []uint32 // offsets of the records: chunk, then place in it
+	at     []uint32 // positions of the records: index of the chunk, then offset
 	key    []byte
 
 	soa []byte // rdata
@@ -41,7 +40,7 @@ const (
 	headSize   = 16
 )
 
-// newChunk makes room for records. The small one is of the heap.
+// newChunk allocates a chunk: a small chunk on the heap, all others with mmap.
 func newChunk(small bool) ([]byte, error) {
 	if small {
 		return make([]byte, 0, smallChunk), nil
@@ -53,7 +52,7 @@ func newChunk(small bool) ([]byte, error) {
 	return c[:0], nil
 }
 
-// release gives the chunks back. Nothing that points into them may be left.
+// release unmaps the chunks. The caller must not keep slices of them.
 func (b *builder) release() {
 	for _, c := range b.chunks {
 		if cap(c) == chunkSize {
@@ -65,27 +64,27 @@ func (b *builder) release() {
 
 func newBuilder(apex []byte, pace *pacer) *builder { return &builder{apex: apex, pace: pace} }
 
-// held is a record in a chunk.
-type held []byte
+// chunkRecord is a record in a chunk.
+type chunkRecord []byte
 
-func (h held) keyLen() int { return int(binary.BigEndian.Uint16(h)) }
-func (h held) typ() uint16 { return binary.BigEndian.Uint16(h[2:]) }
-func (h held) ttl() uint32 { return binary.BigEndian.Uint32(h[4:]) }
-func (h held) key() []byte { return h[headSize : headSize+h.keyLen()] }
-func (h held) rdata() []byte {
+func (h chunkRecord) keyLen() int { return int(binary.BigEndian.Uint16(h)) }
+func (h chunkRecord) typ() uint16 { return binary.BigEndian.Uint16(h[2:]) }
+func (h chunkRecord) ttl() uint32 { return binary.BigEndian.Uint32(h[4:]) }
+func (h chunkRecord) key() []byte { return h[headSize : headSize+h.keyLen()] }
+func (h chunkRecord) rdata() []byte {
 	at := headSize + h.keyLen()
 	return h[at : at+int(binary.BigEndian.Uint16(h[8:]))]
 }
 
-func (h held) place() place {
+func (h chunkRecord) place() place {
 	return place{binary.BigEndian.Uint16(h[10:]), binary.BigEndian.Uint32(h[12:])}
 }
 
-func (b *builder) held(at uint32) held {
-	return held(b.chunks[at>>chunkBits][at&(chunkSize-1):])
+func (b *builder) recordAt(at uint32) chunkRecord {
+	return chunkRecord(b.chunks[at>>chunkBits][at&(chunkSize-1):])
 }
 
-// add takes one record.
+// add appends a record to the last chunk.
 func (b *builder) add(r record, from place) {
 	rel, ok := below(r.owner, b.apex)
 	if !ok {
@@ -124,7 +123,7 @@ func (b *builder) add(r record, from place) {
 	b.chunks[last] = append(c, r.rdata...)
 }
 
-// build gives the zone, or nil when something was found wrong.
+// build returns the zone, or nil if the report has errors.
 func (b *builder) build() *Zone {
 	if b.report.full() {
 		return nil
@@ -152,11 +151,11 @@ func (b *builder) build() *Zone {
 	return z
 }
 
-// sort orders the records by owner, type and rdata, equal ones as they came.
+// sort orders the records by owner, type and rdata. Equal records keep their order.
 func (b *builder) sort() {
 	slices.SortFunc(b.at, func(x, y uint32) int {
 		b.pace.tick()
-		p, q := b.held(x), b.held(y)
+		p, q := b.recordAt(x), b.recordAt(y)
 		if c := bytes.Compare(p.key(), q.key()); c != 0 {
 			return c
 		}
@@ -170,7 +169,7 @@ func (b *builder) sort() {
 	})
 }
 
-// group is the RRsets of one owner.
+// group holds the RRsets of an owner.
 type group struct {
 	key  []byte
 	sets []groupSet
@@ -179,13 +178,12 @@ type group struct {
 type groupSet struct {
 	typ  uint16
 	ttl  uint32
-	recs []held // without duplicates
-	size int    // octets of the records with their lengths
+	recs []chunkRecord // without duplicates
+	size int           // octets of the records with their lengths
 }
 
-// layout goes through the sorted records, owner by owner, empty non-terminals
-// among them. With a checker it checks; with a zone it fills it. It returns
-// the octets and the nodes that the zone takes.
+// layout visits all owners in order, including empty non-terminals. It checks them if c is not nil,
+// and appends them to z if z is not nil. It returns the zone's octets and nodes.
 func (b *builder) layout(c *checker, z *Zone) (size uint64, nodes int) {
 	var (
 		prev  []byte
@@ -195,8 +193,8 @@ func (b *builder) layout(c *checker, z *Zone) (size uint64, nodes int) {
 	)
 	for i := 0; i < len(b.at); {
 		i = b.group(&g, i, c)
-		// Ancestors that own nothing: the key begins with theirs, and those
-		// that the key before begins with as well have been seen.
+		// Add the empty non-terminals. The keys of ancestors are prefixes of g.key; those that are
+		// also prefixes of the previous key were already visited.
 		for n, same := 0, commonPrefix(prev, g.key); n < len(g.key)-1; n++ {
 			if g.key[n] == 0 && n >= same {
 				rel = appendRel(rel[:0], g.key[:n+1])
@@ -224,12 +222,11 @@ func (b *builder) layout(c *checker, z *Zone) (size uint64, nodes int) {
 	return size, nodes
 }
 
-// group reads the records of one owner, from the i-th on, and returns where
-// the next owner's begin.
+// group reads the records of an owner, starting at index i, and returns the next owner's index.
 func (b *builder) group(g *group, i int, c *checker) int {
-	g.key, g.sets = b.held(b.at[i]).key(), g.sets[:0]
+	g.key, g.sets = b.recordAt(b.at[i]).key(), g.sets[:0]
 	for ; i < len(b.at); i++ {
-		h := b.held(b.at[i])
+		h := b.recordAt(b.at[i])
 		if !bytes.Equal(h.key(), g.key) {
 			break
 		}
@@ -257,11 +254,11 @@ func (b *builder) group(g *group, i int, c *checker) int {
 	return i
 }
 
-// chooseTTL settles the one TTL of an RRset: the lowest, as a resolver has to
-// (RFC 2181 §5.2); named takes the first, Knot the last, NSD all of them. A
-// record without any has the SOA record's MINIMUM (RFC 1035 §3.3.13).
+// chooseTTL sets the TTL of an RRset to the lowest of its records, as resolvers must (RFC 2181
+// §5.2). named uses the first TTL, Knot the last, NSD all. A record without a TTL gets the SOA
+// record's MINIMUM (RFC 1035 §3.3.13).
 func (b *builder) chooseTTL(s *groupSet, c *checker) {
-	ttl := func(h held) uint32 {
+	ttl := func(h chunkRecord) uint32 {
 		if t := h.ttl(); t != noTTL {
 			return t
 		}
@@ -274,18 +271,18 @@ func (b *builder) chooseTTL(s *groupSet, c *checker) {
 			s.ttl, odd = min(s.ttl, t), i
 		}
 	}
-	if c != nil && odd > 0 && s.typ != dns.TypeRRSIG { // each has the TTL of the records that it covers, RFC 4034 §3
+	if c != nil && odd > 0 && s.typ != dns.TypeRRSIG { // an RRSIG has the TTL of the records that it covers (RFC 4034 §3)
 		c.warnf(s.recs[odd], "%s records of %s with different TTLs: the lowest counts, %d (RFC 2181 §5.2)",
-			typeText(s.typ), b.text(s.recs[odd]), s.ttl)
+			typeText(s.typ), b.ownerText(s.recs[odd]), s.ttl)
 	}
 }
 
-// minimum is the SOA record's MINIMUM field.
+// minimum returns the SOA record's MINIMUM field, or 0 if there is no SOA record.
 func (b *builder) minimum() uint32 {
 	if b.soa == nil && len(b.at) > 0 {
 		b.soa = []byte{}
 		for _, at := range b.at {
-			h := b.held(at)
+			h := b.recordAt(at)
 			if h.keyLen() > 0 || h.typ() > typeSOA {
 				break
 			}
@@ -303,7 +300,7 @@ func (b *builder) minimum() uint32 {
 
 // occlusion tracks, in canonical order, the names below zone cuts and DNAMEs.
 type occlusion struct {
-	cut, dname []byte // keys of the latest
+	cut, dname []byte // keys of the last zone cut and the last DNAME
 }
 
 // flags returns a node's flags and updates the state for the nodes after it.
@@ -359,7 +356,7 @@ func uvarintLen(n int) int {
 	return l
 }
 
-// appendNode writes a node; see node.go for the form.
+// appendNode writes a node in the format of node.go.
 func (z *Zone) appendNode(rel []byte, flags NodeFlags, g *group) {
 	z.index.add(rel, uint32(len(z.data)))
 	d := append(z.data, uint8(len(rel)))

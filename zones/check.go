@@ -2,15 +2,16 @@ package zones
 
 import (
 	"bytes"
+	"cmp"
 	"sort"
 
 	"github.com/miekg/dns"
 )
 
-// All checks follow one rule. A zone that named, knotd and nsd reject, each with its own checker, is
-// rejected. A zone that one of them loads is loaded, with a warning if another rejects it or warns.
-// Exceptions, which are always rejected: more than one SOA record, or one below the apex; no NS record
-// at the apex; signed zones; and text that one of the servers silently reads as something else.
+// All checks follow the checkers of named, knotd and nsd. A zone that all three reject is rejected.
+// A zone that any of them loads is loaded, with a warning if another server rejects it or warns.
+// These are always rejected: several SOA records, an SOA record below the apex, no NS record at the
+// apex, signed zones, and text that a server silently misreads.
 
 // signedApex are the types that every signed zone has at its apex, and an unsigned zone has not
 // (RFC 4035 §2, RFC 5155 §4). DS, CDS and CDNSKEY records are valid in unsigned zones too.
@@ -22,29 +23,29 @@ const signedZone = "the zone is signed with DNSSEC (%s record of %s), but Pharos
 	"validating resolvers would reject its answers. Remove the DS record at the parent, " +
 	"wait until its TTL has passed, then load the unsigned zone file"
 
-// checker looks at every owner's records before the zone is laid out.
+// checker checks each owner's records before the zone is laid out.
 type checker struct {
 	b *builder
 }
 
-func (c *checker) errorf(h held, format string, args ...any) {
+func (c *checker) errorf(h chunkRecord, format string, args ...any) {
 	c.b.report.errorf(h.place(), format, args...)
 }
 
-func (c *checker) warnf(h held, format string, args ...any) {
+func (c *checker) warnf(h chunkRecord, format string, args ...any) {
 	c.b.report.warnf(h.place(), format, args...)
 }
 
-// text is a record's owner in presentation form.
-func (b *builder) text(h held) string {
+// ownerText returns a record's owner in presentation form.
+func (b *builder) ownerText(h chunkRecord) string {
 	return NameText(append(appendRel(nil, h.key()), b.apex...))
 }
 
-func (c *checker) duplicate(h, first held) {
-	c.warnf(h, "%s record of %s stands twice, first in line %d: it counts once", typeText(h.typ()), c.b.text(h), first.place().line)
+func (c *checker) duplicate(h, first chunkRecord) {
+	c.warnf(h, "%s record of %s stands twice, first in line %d: it counts once", typeText(h.typ()), c.b.ownerText(h), first.place().line)
 }
 
-// check checks the combination of records at one name.
+// check checks the combination of records at a name.
 func (c *checker) check(g *group, rel []byte, flags NodeFlags) {
 	var cname, dname, ns, other, old *groupSet
 	for i := range g.sets {
@@ -59,9 +60,9 @@ func (c *checker) check(g *group, rel []byte, flags NodeFlags) {
 			ns = s
 		case typeSOA:
 			c.checkSOA(s, flags)
-		case dns.TypeRRSIG, dns.TypeNSEC: // may stand beside a CNAME, RFC 4035 §2.5
+		case dns.TypeRRSIG, dns.TypeNSEC: // allowed beside a CNAME (RFC 4035 §2.5)
 			continue
-		case dns.TypeSIG, dns.TypeNXT, dns.TypeKEY: // might, RFC 2535 §2.3.5
+		case dns.TypeSIG, dns.TypeNXT, dns.TypeKEY: // formerly allowed (RFC 2535 §2.3.5)
 			old = s
 			continue
 		}
@@ -70,30 +71,30 @@ func (c *checker) check(g *group, rel []byte, flags NodeFlags) {
 	}
 	for _, s := range []*groupSet{cname, dname} {
 		if s != nil && len(s.recs) > 1 {
-			c.errorf(s.recs[1], "another %s record of %s: expected one", typeText(s.typ), c.b.text(s.recs[0]))
+			c.errorf(s.recs[1], "another %s record of %s: expected one", typeText(s.typ), c.b.ownerText(s.recs[0]))
 		}
 	}
 	switch {
 	case cname != nil && other != nil:
 		c.errorf(cname.recs[0], "CNAME record of %s, which has %s records (line %d): expected no other data beside a CNAME (RFC 1034 §3.6.2)",
-			c.b.text(cname.recs[0]), typeText(other.typ), other.recs[0].place().line)
+			c.b.ownerText(cname.recs[0]), typeText(other.typ), other.recs[0].place().line)
 	case cname != nil && old != nil:
-		c.warnf(cname.recs[0], "CNAME record of %s beside %s records, which Knot and NSD refuse", c.b.text(cname.recs[0]), typeText(old.typ))
+		c.warnf(cname.recs[0], "CNAME record of %s beside %s records, which Knot and NSD refuse", c.b.ownerText(cname.recs[0]), typeText(old.typ))
 	case dname != nil && ns != nil && flags&FlagApex == 0:
-		c.warnf(dname.recs[0], "DNAME record of %s beside NS records, which Knot refuses (RFC 6672 §2.3)", c.b.text(dname.recs[0]))
+		c.warnf(dname.recs[0], "DNAME record of %s beside NS records, which Knot refuses (RFC 6672 §2.3)", c.b.ownerText(dname.recs[0]))
 	}
 	c.checkNode(g, rel, flags)
 }
 
-// checkNode judges where the name stands.
+// checkNode warns of a name below a DNAME record, and of an asterisk inside a name.
 func (c *checker) checkNode(g *group, rel []byte, flags NodeFlags) {
 	first := g.sets[0].recs[0]
 	if flags&FlagBelowDNAME != 0 {
-		c.warnf(first, "%s is below a DNAME record: it is never answered, and Knot and NSD refuse it (RFC 6672 §2.4)", c.b.text(first))
+		c.warnf(first, "%s is below a DNAME record: it is never answered, and Knot and NSD refuse it (RFC 6672 §2.4)", c.b.ownerText(first))
 	}
 	for i := 0; i < len(rel); i += 1 + int(rel[i]) {
 		if i > 0 && isWildcard(rel[i:]) {
-			c.warnf(first, "%s has an asterisk inside: that is no wildcard (RFC 4592 §2.1.1)", c.b.text(first))
+			c.warnf(first, "%s has an asterisk inside: that is no wildcard (RFC 4592 §2.1.1)", c.b.ownerText(first))
 			break
 		}
 	}
@@ -101,7 +102,7 @@ func (c *checker) checkNode(g *group, rel []byte, flags NodeFlags) {
 
 func (c *checker) checkSOA(s *groupSet, flags NodeFlags) {
 	if flags&FlagApex == 0 {
-		c.errorf(s.recs[0], "SOA record of %s: expected it at %s only", c.b.text(s.recs[0]), NameText(c.b.apex))
+		c.errorf(s.recs[0], "SOA record of %s: expected it at %s only", c.b.ownerText(s.recs[0]), NameText(c.b.apex))
 	} else if len(s.recs) > 1 {
 		c.errorf(s.recs[1], "another SOA record of %s: expected one", NameText(c.b.apex))
 	}
@@ -116,30 +117,30 @@ func (c *checker) checkSet(s *groupSet, rel []byte, flags NodeFlags) {
 	h := s.recs[0]
 	if size := s.size + 10*len(s.recs); size > maxAnswer { // owner (a pointer), type, class, TTL, length and rdata
 		c.warnf(h, "%d %s records of %s, which take up to %d octets of an answer: one holds %d, and what does not fit is answered with no record (TC), over TCP too",
-			len(s.recs), typeText(s.typ), c.b.text(h), size, maxAnswer)
+			len(s.recs), typeText(s.typ), c.b.ownerText(h), size, maxAnswer)
 	}
 	switch s.typ {
 	case typeA, typeAAAA, dns.TypeMX:
 		if !isHostname(rel, true) {
-			c.warnf(h, "%s record of %s: expected a host name of letters, digits and hyphens (RFC 1123 §2.1)", typeText(s.typ), c.b.text(h))
+			c.warnf(h, "%s record of %s: expected a host name of letters, digits and hyphens (RFC 1123 §2.1)", typeText(s.typ), c.b.ownerText(h))
 		}
 	case typeNS:
 		if flags&(FlagWildcard|FlagApex) == FlagWildcard {
-			c.warnf(h, "NS record of the wildcard %s, which named refuses (RFC 4592 §4.2)", c.b.text(h))
+			c.warnf(h, "NS record of the wildcard %s, which named refuses (RFC 4592 §4.2)", c.b.ownerText(h))
 		}
 	case dns.TypeCDS, dns.TypeCDNSKEY:
 		if flags&FlagApex != 0 && !deletesDS(s.typ, h.rdata()) {
 			c.warnf(h, "%s record of %s: the parent may publish a DS record for it (RFC 7344), and validating resolvers would then reject the unsigned zone",
-				typeText(s.typ), c.b.text(h))
+				typeText(s.typ), c.b.ownerText(h))
 		}
 	case typeDS:
 		if flags&FlagApex != 0 {
-			c.warnf(h, "DS record of %s, which named refuses: expected it in the parent zone", c.b.text(h))
+			c.warnf(h, "DS record of %s, which named refuses: expected it in the parent zone", c.b.ownerText(h))
 		}
 		for _, h := range s.recs {
 			if d := h.rdata(); len(d) > 4 {
 				if want := map[uint8]int{1: 20, 2: 32, 4: 48}[d[3]]; want != 0 && len(d)-4 != want {
-					c.warnf(h, "DS record of %s with a digest of %d octets, which named and Knot refuse: expected %d", c.b.text(h), len(d)-4, want)
+					c.warnf(h, "DS record of %s with a digest of %d octets, which named and Knot refuse: expected %d", c.b.ownerText(h), len(d)-4, want)
 				}
 			}
 		}
@@ -155,8 +156,8 @@ func deletesDS(typ uint16, rdata []byte) bool {
 	return len(rdata) > algorithm && rdata[algorithm] == 0
 }
 
-// isHostname says whether a name has letters, digits and hyphens only, hyphens
-// neither first nor last in a label. An owner may be a wildcard.
+// isHostname reports whether a name has only letters, digits and hyphens, and no hyphen at the
+// start or end of a label. An owner may be a wildcard.
 func isHostname(name []byte, owner bool) bool {
 	if owner && isWildcard(name) {
 		name = name[2:]
@@ -165,7 +166,7 @@ func isHostname(name []byte, owner bool) bool {
 		n := 1 + int(name[0])
 		label := name[1:n]
 		for _, c := range label {
-			if !('a' <= c && c <= 'z') && !isDigit(c) && c != '-' {
+			if letter := 'a' <= c && c <= 'z'; !letter && !isDigit(c) && c != '-' {
 				return false
 			}
 		}
@@ -177,11 +178,11 @@ func isHostname(name []byte, owner bool) bool {
 	return true
 }
 
-// checkApex wants an SOA and an NS record.
+// checkApex requires an SOA and an NS record at the apex.
 func (b *builder) checkApex() {
 	var soa, ns bool
 	for _, at := range b.at {
-		h := b.held(at)
+		h := b.recordAt(at)
 		if h.keyLen() > 0 {
 			break
 		}
@@ -196,8 +197,7 @@ func (b *builder) checkApex() {
 	}
 }
 
-// checkTargets looks at the name servers, mail exchangers and services that
-// the zone names, as far as they are in it.
+// checkTargets checks the targets of NS, MX and SRV records that are inside the zone.
 func (b *builder) checkTargets(z *Zone) {
 	t := targets{b: b, z: z, hosts: map[string]bool{}}
 	z.Walk(func(owner []byte, sets []RRset, flags NodeFlags) bool {
@@ -224,10 +224,10 @@ func (b *builder) checkTargets(z *Zone) {
 type targets struct {
 	b     *builder
 	z     *Zone
-	hosts map[string]bool // of MX and SRV records, that a warning was given for
+	hosts map[string]bool // targets of MX and SRV records that already have a warning
 }
 
-// check judges one target, in canonical wire form.
+// check checks a target, which is in canonical wire form.
 func (t targets) check(s RRset, flags NodeFlags, rdata, target []byte) {
 	at := func() place { return t.b.find(s, t.z.apex, rdata) }
 	name := func() string {
@@ -251,8 +251,8 @@ func (t targets) check(s RRset, flags NodeFlags, rdata, target []byte) {
 	}
 }
 
-// fault describes why a target has no address; "" if it has one, or is in another zone. It is fatal
-// for the zone's own name servers.
+// fault returns why a target has no address; "" if it has an address or is in another zone. A fatal
+// fault is an error for the zone's own name servers.
 func (t targets) fault(typ uint16, target []byte) (text string, fatal bool) {
 	r := t.z.Lookup(target, typeA)
 	aaaa := t.z.Lookup(target, typeAAAA)
@@ -274,17 +274,16 @@ func (t targets) fault(typ uint16, target []byte) (text string, fatal bool) {
 	return "which has no A or AAAA record in the zone", false
 }
 
-// find gives the place of a record that is in the zone.
+// find returns the file and line of a record of the zone.
 func (b *builder) find(s RRset, apex, rdata []byte) place {
 	rel, _ := below(s.Owner, apex)
 	key := appendKey(nil, rel)
 	i := sort.Search(len(b.at), func(i int) bool {
-		h := b.held(b.at[i])
-		c := bytes.Compare(h.key(), key)
-		return c > 0 || c == 0 && (h.typ() > s.Type || h.typ() == s.Type && bytes.Compare(h.rdata(), rdata) >= 0)
+		h := b.recordAt(b.at[i])
+		return cmp.Or(bytes.Compare(h.key(), key), cmp.Compare(h.typ(), s.Type), bytes.Compare(h.rdata(), rdata)) >= 0
 	})
 	if i == len(b.at) {
 		return place{}
 	}
-	return b.held(b.at[i]).place()
+	return b.recordAt(b.at[i]).place()
 }

@@ -12,12 +12,12 @@ type Difference struct {
 	To           uint32   `json:"to"`
 	Removed      []string `json:"removed,omitempty"` // lines of a master file in canonical order, the first 10,000
 	Added        []string `json:"added,omitempty"`
-	RemovedCount int      `json:"removed_count"` // all of them
+	RemovedCount int      `json:"removed_count"` // including those that are not listed
 	AddedCount   int      `json:"added_count"`
 }
 
-// Diff compares the records of two zones; steered names do not count. With a
-// nil every record of b is added, and From is 0.
+// Diff compares the records of two zones, and ignores steered names. If a is nil, all records of b
+// are added, and From is 0.
 func Diff(a, b *Zone) Difference {
 	d := Difference{To: b.serial}
 	if a != nil {
@@ -56,13 +56,13 @@ func (d *Difference) add(c *cursor) {
 	}
 }
 
-// cursor goes through a zone's records in canonical order.
+// cursor iterates over a zone's records in canonical order.
 type cursor struct {
 	z     *Zone
-	rest  []byte // nodes to come
-	sets  int    // of the present node, to come
-	data  []byte // of the present node, to come
-	recs  []byte // of the present RRset, to come
+	rest  []byte // remaining nodes
+	sets  int    // number of remaining RRsets of the current node
+	data  []byte // remaining RRsets of the current node
+	recs  []byte // remaining records of the current RRset
 	key   []byte
 	rel   []byte
 	set   RRset
@@ -98,7 +98,7 @@ func (c *cursor) next() {
 	c.rdata, c.recs, c.ok = c.recs[2:n], c.recs[n:], true
 }
 
-// compare orders two records by owner, type and rdata; the end is last.
+// compare orders two records by owner, type and rdata. An exhausted cursor sorts last.
 func (c *cursor) compare(o *cursor) int {
 	switch {
 	case !c.ok:

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// maxEntry bounds one record in a master file, its comments and line ends
-// included. The longest rdata, every octet written as \DDD, takes 262,140.
+// maxEntry limits a record in a master file, including comments and newlines. The longest rdata
+// takes 262,140 bytes if every octet is written as \DDD.
 const maxEntry = 1 << 20
 
 // Errors of unreadable entries. After the first two, the next entry can't be found.
@@ -23,13 +23,12 @@ var (
 	errBOM       = errors.New("the file begins with a byte order mark: expected plain text")
 )
 
-// entry is a line of a master file, or several held together by parentheses
-// (RFC 1035 §5.1). Cutting the file into entries tells an error in one apart
-// from the next, and gives every record its line.
+// entry is a line of a master file, or several lines in parentheses (RFC 1035 §5.1). Splitting the
+// file into entries confines each error to its entry, and gives each record a line number.
 type entry struct {
-	text []byte // ended by a newline
-	line int    // its first
-	look look
+	text   []byte // ends with a newline
+	line   int    // number of its first line
+	syntax lineScan
 }
 
 // entries reads the entries of a file.
@@ -40,8 +39,7 @@ type entries struct {
 	cut  bool   // the last line had no newline
 }
 
-// next returns the next entry that is not blank; its text is valid until the
-// call after. At the end of the file the error is io.EOF.
+// next returns the next entry that is not blank, or io.EOF. Its text is valid until the next call.
 func (e *entries) next() (entry, error) {
 	for {
 		e.text = e.text[:0]
@@ -57,15 +55,15 @@ func (e *entries) next() (entry, error) {
 			if e.line == 1 && bytes.HasPrefix(e.text, []byte("\ufeff")) {
 				return n, errBOM
 			}
-			if err := n.look.scan(e.text[at:]); err != nil {
+			if err := n.syntax.scan(e.text[at:]); err != nil {
 				return n, err
 			}
-			if n.look.parens == 0 {
+			if n.syntax.parens == 0 {
 				break
 			}
 		}
 		switch n.text = e.text; {
-		case !n.look.something:
+		case !n.syntax.hasContent:
 			continue
 		case n.text[0] == '(':
 			return n, errLeadParen
@@ -74,7 +72,7 @@ func (e *entries) next() (entry, error) {
 	}
 }
 
-// readLine appends a line to e.text; the file's last one is given a newline.
+// readLine appends a line to e.text. It adds a newline if the file ends without it.
 func (e *entries) readLine() error {
 	begun := false
 	for {
@@ -97,30 +95,30 @@ func (e *entries) readLine() error {
 	}
 }
 
-// look is the result of scanning an entry.
-type look struct {
-	something bool // more than blanks and comments
-	parens    int  // open ones
-	grouped   bool // there are parentheses
-	nested    bool // parentheses in parentheses
-	glued     bool // a quoted string without a blank before or after it
-	odd       bool // octets other than printable ASCII
-	cr        bool // carriage returns
+// lineScan is the result of scanning an entry.
+type lineScan struct {
+	hasContent  bool // more than blanks and comments
+	parens      int  // number of open parentheses
+	grouped     bool // there are parentheses
+	nested      bool // parentheses in parentheses
+	glued       bool // a quoted string without a blank before or after it
+	unprintable bool // octets other than printable ASCII
+	cr          bool // carriage returns
 }
 
-// scan goes over one line.
-func (s *look) scan(line []byte) error {
+// scan updates s with the next line of the entry.
+func (s *lineScan) scan(line []byte) error {
 	quoted := false
 	for i := 0; i < len(line); i++ {
 		switch c := line[i]; c {
 		case '\\':
-			s.something = true
+			s.hasContent = true
 			if !goodEscape(line[i+1:]) {
 				return errEscape
 			}
 			i++
 		case '"':
-			s.something = true
+			s.hasContent = true
 			if quoted = !quoted; quoted {
 				s.glued = s.glued || i > 0 && strings.IndexByte(" \t(=", line[i-1]) < 0
 			} else {
@@ -132,7 +130,7 @@ func (s *look) scan(line []byte) error {
 			}
 		case '(':
 			if !quoted {
-				s.something = true
+				s.hasContent = true
 				s.parens++
 				s.grouped = true
 				s.nested = s.nested || s.parens > 1
@@ -151,8 +149,8 @@ func (s *look) scan(line []byte) error {
 			s.cr = true
 		case ' ', '\t':
 		default:
-			s.something = true
-			s.odd = s.odd || c < ' ' || c > '~'
+			s.hasContent = true
+			s.unprintable = s.unprintable || c < ' ' || c > '~'
 		}
 	}
 	return nil
@@ -163,7 +161,8 @@ func goodEscape(b []byte) bool {
 	if len(b) == 0 || !isDigit(b[0]) {
 		return true
 	}
-	return len(b) >= 3 && isDigit(b[1]) && isDigit(b[2]) && int(b[0]-'0')*100+int(b[1]-'0')*10+int(b[2]-'0') <= 255
+	threeDigits := len(b) >= 3 && isDigit(b[1]) && isDigit(b[2])
+	return threeDigits && int(b[0]-'0')*100+int(b[1]-'0')*10+int(b[2]-'0') <= 255
 }
 
 func isDigit(c byte) bool { return '0' <= c && c <= '9' }

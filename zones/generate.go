@@ -7,12 +7,11 @@ import (
 	"strings"
 )
 
-// maxSteps bounds one $GENERATE directive.
+// maxSteps limits the records of a $GENERATE directive.
 const maxSteps = 1 << 16
 
-// generate obeys $GENERATE START-STOP[/STEP] NAME [TTL] [CLASS] TYPE DATA, as
-// BIND has it: a dollar is the number, ${OFFSET[,WIDTH[,BASE]]} the number
-// changed, $$ or \$ a dollar.
+// generate executes BIND's $GENERATE START-STOP[/STEP] NAME [TTL] [CLASS] TYPE DATA. $ is the
+// number, ${OFFSET[,WIDTH[,BASE]]} the formatted number, and $$ or \$ a literal dollar sign.
 func (s *source) generate(args []string) {
 	if len(args) < 4 {
 		s.errorf("$GENERATE with %d arguments: expected START-STOP[/STEP] NAME [TTL] [CLASS] TYPE DATA", len(args))
@@ -40,7 +39,7 @@ func (s *source) generate(args []string) {
 			return
 		}
 		e := entry{text: line}
-		if err := e.look.scan(line); err != nil {
+		if err := e.syntax.scan(line); err != nil {
 			s.errorf("$GENERATE: %v", err)
 			return
 		}
@@ -62,8 +61,9 @@ func generateRange(arg string) (start, stop, step int, err error) {
 	from, to, _ := strings.Cut(span, "-")
 	start, err1 := strconv.Atoi(from)
 	stop, err2 := strconv.Atoi(to)
+	ordered := 0 <= start && start <= stop && stop <= maxTTL
 	switch {
-	case err1 != nil || err2 != nil || start < 0 || stop < start || stop > maxTTL:
+	case err1 != nil || err2 != nil || !ordered:
 		return 0, 0, 0, fmt.Errorf("expected START-STOP[/STEP], whole numbers from 0 to %d, the first not above the second", maxTTL)
 	case (stop-start)/step >= maxSteps:
 		return 0, 0, 0, fmt.Errorf("makes %d records: expected at most %d", (stop-start)/step+1, maxSteps)
@@ -71,7 +71,7 @@ func generateRange(arg string) (start, stop, step int, err error) {
 	return start, stop, step, nil
 }
 
-// expand appends the template with the number n put in.
+// expand appends the template with the number n substituted.
 func expand(line, template []byte, n int) ([]byte, error) {
 	for i := 0; i < len(template); i++ {
 		c := template[i]
@@ -91,7 +91,7 @@ func expand(line, template []byte, n int) ([]byte, error) {
 			if end < 0 {
 				return nil, fmt.Errorf(`"${" is not closed: expected "}"`)
 			}
-			number, err := modified(string(template[i+2:i+end]), n)
+			number, err := applyModifier(string(template[i+2:i+end]), n)
 			if err != nil {
 				return nil, err
 			}
@@ -106,8 +106,8 @@ func expand(line, template []byte, n int) ([]byte, error) {
 	return line, nil
 }
 
-// modified gives the number as OFFSET[,WIDTH[,BASE]] asks for it.
-func modified(mod string, n int) (string, error) {
+// applyModifier formats n according to the modifier OFFSET[,WIDTH[,BASE]].
+func applyModifier(mod string, n int) (string, error) {
 	parts := strings.Split(mod, ",")
 	offset, err := strconv.Atoi(parts[0])
 	width, base := 0, "d"
@@ -117,7 +117,9 @@ func modified(mod string, n int) (string, error) {
 	if len(parts) > 2 {
 		base = parts[2]
 	}
-	if err != nil || len(parts) > 3 || width < 0 || width > 255 || !strings.Contains("doxXnN", base) || len(base) != 1 {
+	validNumbers := err == nil && 0 <= width && width <= 255
+	validBase := len(base) == 1 && strings.Contains("doxXnN", base)
+	if len(parts) > 3 || !validNumbers || !validBase {
 		return "", fmt.Errorf("${%s}: expected ${OFFSET[,WIDTH[,BASE]]}, the width at most 255, the base one of d, o, x, X, n, N", mod)
 	}
 	if n += offset; n < 0 || n > maxTTL {
@@ -129,8 +131,8 @@ func modified(mod string, n int) (string, error) {
 	return fmt.Sprintf("%0*"+base, width, n), nil
 }
 
-// nibbles writes a number as in ip6.arpa: hexadecimal digits, the lowest
-// first, parted by dots. The width counts digits and dots.
+// nibbles formats a number as in ip6.arpa: hexadecimal digits, the lowest first, separated by dots.
+// The width counts digits and dots.
 func nibbles(n, width int, upper bool) string {
 	digits := "0123456789abcdef"
 	if upper {

@@ -11,13 +11,13 @@ import (
 // head holds the fields of a record before its data.
 type head struct {
 	hasTTL bool
-	bad    string // a word that is no good TTL: miekg's parser takes "www" for no weeks, and 2^64 + 1 for 1
-	alone  bool   // there is nothing after the owner; miekg's parser takes that for a type
-	typ    uint16 // 0: none that is known
-	end    int    // where the type ends
+	bad    string // an invalid TTL that miekg's parser would accept: "www" as 0 weeks, 2^64 + 1 as 1
+	alone  bool   // nothing follows the owner, which miekg's parser would read as a type
+	typ    uint16 // 0 if the type is unknown
+	end    int    // offset after the type
 }
 
-// readHead looks at the words between the owner and the data of a record.
+// readHead parses the words between the owner and the data of a record.
 func readHead(text []byte) (h head) {
 	i := 0
 	if !isBlank(text[0]) {
@@ -49,7 +49,7 @@ func readHead(text []byte) (h head) {
 	return h
 }
 
-// readType reads the name of a type, TYPE65280 too; 0: it is none.
+// readType returns the type with a name such as MX or TYPE65280, or 0 if there is none.
 func readType(w []byte) uint16 {
 	var up [16]byte
 	if len(w) > len(up) {
@@ -94,12 +94,11 @@ func isClass(w []byte) bool {
 	return len(w) > 5 && strings.EqualFold(string(w[:5]), "CLASS")
 }
 
-// noNumber is readTTL's for a word that only looks like a TTL.
+// noNumber is the result of readTTL for a word that only looks like a TTL.
 const noNumber = math.MaxUint64
 
 // readTTL parses seconds, or numbers with units: 3600, 1h30m, 1W. like reports whether miekg's
-// parser would treat the word as a TTL at all. ttl exceeds 32 bits if the word must not be used as
-// one.
+// parser would treat the word as a TTL at all. ttl exceeds 32 bits if the word is no valid TTL.
 func readTTL(w []byte) (ttl uint64, like bool) {
 	var total, n uint64
 	digits, good := false, true

@@ -6,18 +6,18 @@ import (
 	"math/bits"
 )
 
-// index finds nodes by their names below the apex: an open-addressed hash
-// table with linear probing. A tag is one octet of the hash; comparing tags
-// first leaves a search that finds nothing within one or two cache lines.
+// index finds nodes by their names below the apex: an open-addressed hash table with linear
+// probing. A tag is an octet of the hash. Tags are compared first, so a miss touches only one or
+// two cache lines.
 type index struct {
-	slots []uint32 // offset of the node plus one; 0: free
+	slots []uint32 // offset of the node + 1; 0 for a free slot
 	tags  []uint8
 }
 
-// seed is the process's own, so that nobody can choose names that collide.
+// seed is random for each process, so that nobody can choose names that collide.
 var seed = maphash.MakeSeed()
 
-// newIndex makes a table for n nodes, filled to four fifths.
+// newIndex returns a table for n nodes, with a load factor of 0.8.
 func newIndex(n int) index {
 	size := n + n/4 + 1
 	return index{slots: make([]uint32, size), tags: make([]uint8, size)}
@@ -29,7 +29,7 @@ func (x *index) start(rel []byte) (slot uint64, tag uint8) {
 	return slot, uint8(h)
 }
 
-// add enters a node that is not yet in the table.
+// add inserts a node, which must not be in the table yet.
 func (x *index) add(rel []byte, off uint32) {
 	i, tag := x.start(rel)
 	for x.slots[i] != 0 {

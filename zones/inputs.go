@@ -10,31 +10,31 @@ import (
 	"syscall"
 )
 
-// inputs are the files that a zone was read from, by the hash of their bytes:
-// size and time of change say too little about a file that was deployed anew.
+// inputs holds the hashes of the files that a zone was read from. Size and modification time do not
+// reliably show whether a redeployed file has changed.
 type inputs struct {
-	file  string                       // the zone's own
+	file  string                       // the zone's main file
 	sums  map[string][sha256.Size]byte // by file name
 	mixed bool                         // a file changed while it was read, or was not read to its end
 }
 
-// summed hashes all data that is read through it.
-type summed struct {
+// hashingReader hashes all data that is read through it.
+type hashingReader struct {
 	r     io.Reader
 	sum   hash.Hash
-	ended bool // all of it was read
+	ended bool // the reader has reached io.EOF
 }
 
-func (s *summed) Read(p []byte) (int, error) {
+func (s *hashingReader) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
 	s.sum.Write(p[:n])
 	s.ended = s.ended || err == io.EOF
 	return n, err
 }
 
-func (in *inputs) begin(r io.Reader) *summed { return &summed{r: r, sum: sha256.New()} }
+func (in *inputs) begin(r io.Reader) *hashingReader { return &hashingReader{r: r, sum: sha256.New()} }
 
-func (in *inputs) end(name string, s *summed) {
+func (in *inputs) end(name string, s *hashingReader) {
 	sum := [sha256.Size]byte(s.sum.Sum(nil))
 	if before, twice := in.sums[name]; !s.ended || twice && before != sum {
 		in.mixed = true
@@ -45,7 +45,7 @@ func (in *inputs) end(name string, s *summed) {
 	in.sums[name] = sum
 }
 
-// unchanged says whether a zone read from file now would be read from the same bytes.
+// unchanged reports whether file and its included files still have the same content.
 func (in *inputs) unchanged(file string, opt Options) bool {
 	if in.mixed || in.file != file || len(in.sums) == 0 {
 		return false
@@ -70,7 +70,7 @@ func (in *inputs) hash(name string, pace *pacer) (sum [sha256.Size]byte, err err
 		return sum, err
 	}
 	defer f.Close()
-	h, chunk := sha256.New(), make([]byte, 8<<10) // 16 of them, between two looks at the pace, take some 100 µs
+	h, chunk := sha256.New(), make([]byte, 8<<10) // 16 chunks, between two checks of the pacer, take about 100 µs
 	for {
 		n, err := f.Read(chunk)
 		h.Write(chunk[:n])

@@ -13,39 +13,39 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Source says where the zone that is served comes from.
+// Source is the origin of the served version of a zone.
 type Source uint8
 
 const (
-	None     Source = iota // nowhere: the zone answers SERVFAIL
-	File                   // its file
+	None     Source = iota // no version: the zone answers SERVFAIL
+	File                   // the zone's file
 	Running                // the previous version: the file was rejected
-	LastGood               // the last good copy on disk: the file was refused
+	LastGood               // the last good copy on disk: the file was rejected
 )
 
-// String gives "none", "file", "running" or "last-good".
+// String returns "none", "file", "running" or "last-good".
 func (s Source) String() string {
 	return [...]string{"none", "file", "running", "last-good"}[s]
 }
 
-// MarshalText is for JSON.
+// MarshalText implements encoding.TextMarshaler.
 func (s Source) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// Loaded is the result of loading one configured zone.
+// Loaded is the result of loading a configured zone.
 type Loaded struct {
 	Spec     Spec
-	Zone     *Zone // nil: SERVFAIL. The same pointer as before where nothing changed
+	Zone     *Zone // nil: SERVFAIL. The same pointer as before if nothing changed
 	Source   Source
 	Err      error           // reason why the file is not served: Problems, or an error that names the way to accept it
 	Warnings policy.Problems // about the file, and about copies that can't be read
 
 	reading    *reading   // files that Zone was read from; nil for a copy
-	refuses    [][32]byte // contents that were rolled back from
-	rolledBack            // zero: it is no rollback
+	refuses    [][32]byte // digests of the versions that were rolled back
+	rolledBack            // zero unless Zone comes from a rollback
 }
 
-// Reasons why a file that is good in itself is not taken. Load and Rollback
-// wrap them; each is passed by accepting the zone.
+// Reasons why a valid file is rejected. Load and Rollback wrap them. Accepting the zone explicitly
+// overrides each of them.
 var (
 	ErrCutOff     = errors.New("the file seems to be cut off: its last line has no newline, and it has fewer records than before")
 	ErrShrunk     = errors.New("the zone lost more than 20 % of its records")
@@ -61,11 +61,11 @@ type Keeper struct {
 	now   func() time.Time
 
 	mu     sync.Mutex
-	served map[string]Loaded // by name, those that have a zone; never changed, only replaced. nil before the first Take
-	unkept map[string]error  // by name; never changed, only replaced
+	served map[string]Loaded // copy on write; only entries with a zone, by name; nil before the first Take
+	unkept map[string]error  // copy on write; errors of the last Save, by name
 
 	saving sync.Mutex
-	saved  map[string]*Zone // by name, the newest version on the disk as far as it is known; guarded by saving
+	saved  map[string]*Zone // newest known version on disk, by name; guarded by saving
 }
 
 // reading identifies the files that a zone was read from, so that unchanged files are not parsed
@@ -89,8 +89,8 @@ func OpenKeeper(dir string) (*Keeper, error) {
 // Take it runs at full speed, because no query is answered yet; later it pauses every 200 µs (see
 // Pause).
 //
-// During a reload the old and the new zones are in memory. Besides them, Load needs up to about twice
-// the size of the largest zone, because it loads one after the other.
+// During a reload the old and the new zones are in memory. Besides them, Load needs up to about
+// twice the size of the largest zone, because it loads the zones sequentially.
 func (k *Keeper) Load(specs []Spec, accept map[string]bool) []Loaded {
 	served := k.current()
 	var opt Options
@@ -140,11 +140,11 @@ func (k *Keeper) Save(ctx context.Context) {
 	served := k.current()
 	found, listErr := k.store.list()
 	saved := make(map[string]*Zone, len(served))
-	var save []*saving
+	var save []*pendingVersion
 	for name, l := range served {
 		kept := found[fileName(name)]
 		switch {
-		case l.Source == LastGood && l.refuses == nil: // it is one of the versions
+		case l.Source == LastGood && l.refuses == nil: // it was loaded from a saved version
 		case len(kept) > 0 && (k.saved[name] == l.Zone || kept[0].holds(&l)):
 			saved[name] = l.Zone
 		default:
@@ -152,7 +152,7 @@ func (k *Keeper) Save(ctx context.Context) {
 			if h.copyOf == 0 {
 				h.before = newest(kept)
 			}
-			save = append(save, &saving{zone: l.Zone, kept: kept, header: h})
+			save = append(save, &pendingVersion{zone: l.Zone, kept: kept, header: h})
 		}
 	}
 	k.store.save(ctx, save, listErr)
@@ -170,8 +170,7 @@ func (k *Keeper) Save(ctx context.Context) {
 	k.unkept = unkept
 }
 
-// Unkept says why the last Save could not keep a zone's version, by name. It is
-// not to be changed.
+// Unkept returns the errors of the last Save, by zone name. The caller must not modify the map.
 func (k *Keeper) Unkept() map[string]error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -182,7 +181,7 @@ func (k *Keeper) Unkept() map[string]error {
 // nil.
 func (k *Keeper) Judge(z *Zone) error {
 	found, _ := k.store.list() // versions that can't be listed are not compared
-	return judge(z, before(k.current()[z.name], found[fileName(z.name)]), false)
+	return checkReplacement(z, previousVersion(k.current()[z.name], found[fileName(z.name)]), false)
 }
 
 // readAgain reads the zone's files. If they are unchanged, it returns the served zone instead.
@@ -196,14 +195,14 @@ func readAgain(spec Spec, served *Loaded, opt Options) (*Zone, *reading, error) 
 	return z, now, err
 }
 
-// load decides about one zone.
+// load selects the version of a zone to serve.
 func (k *Keeper) load(spec Spec, served Loaded, kept []Version, accept bool, opt Options) Loaded {
 	l := Loaded{Spec: spec}
 	z, now, err := readAgain(spec, &served, opt)
 	l.Warnings = now.warnings
-	before := before(served, kept)
+	before := previousVersion(served, kept)
 	if err == nil {
-		err = judge(z, before, accept)
+		err = checkReplacement(z, before, accept)
 	}
 	if err != nil {
 		l.Err = err
@@ -229,11 +228,11 @@ type previous struct {
 	serial  uint32
 	records int
 	digest  [32]byte
-	refused [][32]byte // contents that were rolled back from
+	refused [][32]byte // digests of the versions that were rolled back
 }
 
-// before returns the served version, or the last one served before the start.
-func before(served Loaded, kept []Version) previous {
+// previousVersion returns the served version, or the last version that was served before the start.
+func previousVersion(served Loaded, kept []Version) previous {
 	var p previous
 	if len(kept) > 0 {
 		v := kept[0].head()
@@ -248,8 +247,8 @@ func before(served Loaded, kept []Version) previous {
 	return p
 }
 
-// judge returns an error if a valid file must not replace the previous version.
-func judge(z *Zone, before previous, accept bool) error {
+// checkReplacement returns an error if a valid file must not replace the previous version.
+func checkReplacement(z *Zone, before previous, accept bool) error {
 	const how = "; `pharos zone reload --accept %s` takes it"
 	switch {
 	case accept || !before.known || z.digest == before.digest:
@@ -266,8 +265,7 @@ func judge(z *Zone, before previous, accept bool) error {
 	return nil
 }
 
-// serialBack says whether new is before old, or neither before nor after it
-// (RFC 1982 §3.2).
+// serialBack reports whether new is before old, or their order is undefined (RFC 1982 §3.2).
 func serialBack(old, new uint32) bool { return old != new && new-old >= 1<<31 }
 
 // fallBack selects the version to serve instead of a rejected file.
@@ -297,9 +295,9 @@ func (k *Keeper) LastGood(l Loaded, err error) Loaded {
 	return last
 }
 
-// Kept lists the saved versions of all zones once, as there may be thousands. The returned
-// function gives the versions of one zone, newest first. It does not wait for a load: a version is
-// complete or missing.
+// Kept lists the saved versions of all zones once, as there may be thousands. The returned function
+// gives the versions of a zone, newest first. It does not wait for a load: a version is complete or
+// missing.
 func (k *Keeper) Kept() func(name string) []Version {
 	found, _ := k.store.list()
 	return func(name string) []Version {
@@ -316,9 +314,10 @@ func (k *Keeper) Kept() func(name string) []Version {
 	}
 }
 
-// Rollback returns the saved version that was served before the present one, and an older one each
-// time. Once it is served and saved, its copy is the newest version and replaces the copy of an
-// earlier rollback. The file is not loaded again until it changes or is accepted.
+// Rollback returns the saved version that was served before the current version; each further
+// rollback goes back further. Once it is served and saved, its copy is the newest version and
+// replaces the copy of an earlier rollback. The file is not loaded again until it changes or is
+// accepted.
 func (k *Keeper) Rollback(name string) (Loaded, error) {
 	found, err := k.store.list()
 	if err != nil {
@@ -326,7 +325,7 @@ func (k *Keeper) Rollback(name string) (Loaded, error) {
 	}
 	kept := found[fileName(name)]
 	served := k.current()[name]
-	left := before(served, kept)
+	left := previousVersion(served, kept)
 	if !left.known {
 		return Loaded{}, fmt.Errorf("no version of the zone %s is kept", name)
 	}
@@ -356,18 +355,17 @@ func (k *Keeper) Rollback(name string) (Loaded, error) {
 	return Loaded{}, errors.Join(append(errs, fmt.Errorf("no earlier version of the zone %s is kept", name))...)
 }
 
-// servedBefore is the highest number that a version served before a content can have.
+// servedBefore returns the highest number of a version that was served before a digest.
 func servedBefore(kept []Version, digest [32]byte) uint64 {
 	for i := range kept {
 		if kept[i].head().Digest == digest {
 			return kept[i].before
 		}
 	}
-	return newest(kept) // the content is not kept
+	return newest(kept) // no saved version has the digest
 }
 
-// newest is the number of the version that is served by the newest one: its own,
-// or of a rollback that of the original.
+// newest returns the number of the newest version or, after a rollback, of its original.
 func newest(kept []Version) uint64 {
 	if len(kept) == 0 {
 		return 0

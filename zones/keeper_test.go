@@ -139,7 +139,7 @@ func TestBadFileLeavesWhatRan(t *testing.T) {
 func TestOneBadZoneAmongMany(t *testing.T) {
 	kt := newKeeperTest(t)
 	var specs []Spec
-	for i := range fewSavings + 4 { // enough to be synced together
+	for i := range maxSingleSyncs + 4 { // enough to be synced together
 		s := Spec{Name: fmt.Sprintf("z%d.example.", i), File: filepath.Join(t.TempDir(), "zone")}
 		if err := os.WriteFile(s.File, []byte("@ 60 SOA a. b. 1 2 3 4 5\n@ 60 NS c.\n"), 0o600); err != nil {
 			t.Fatal(err)

@@ -18,35 +18,34 @@ type Kind uint8
 
 const (
 	Outside    Kind = iota // the name is not in the zone
-	Success                // RRset is the answer; for ANY, Each gives all of them
+	Success                // RRset is the answer; for ANY, Each yields all RRsets
 	NoData                 // the name exists, without that type (RFC 2308 §2.2)
 	NXDomain               // the name does not exist (RFC 2308 §2.1)
 	Delegation             // RRset is the NS set of the zone cut at or above the name: not authoritative
 	CNAME                  // RRset is the name's CNAME, to be followed
 	DNAME                  // RRset is the DNAME of an ancestor, to be followed (RFC 6672)
-	Steered                // one of WithNames, asked for A, AAAA or ANY; for ANY, Each gives the static rest
+	Steered                // a name of WithNames with the type A, AAAA or ANY; for ANY, Each yields the static RRsets
 )
 
 // Result is the result of Lookup. It refers to data of the zone and of the requested name.
 type Result struct {
 	Kind Kind
-	// RRset is the answer, the NS set of the cut, the CNAME or the DNAME. Its
-	// Owner is (part of) the name asked for, also where a wildcard matched.
+	// RRset is the answer, the NS set of the cut, the CNAME or the DNAME. Its Owner is the queried
+	// name or a suffix of it, also if a wildcard matched.
 	RRset RRset
-	// Wildcard says that the answer (or the NODATA) comes from a wildcard, the
-	// asterisk label below Encloser (RFC 4592 §3.3.1): the name itself is not
-	// in the zone.
+	// Wildcard is true if the answer or the NODATA comes from the wildcard below Encloser (RFC 4592
+	// §3.3.1). The name itself is not in the zone.
 	Wildcard bool
-	// Encloser is the closest encloser (RFC 4592 §3.3.1): the longest existing
-	// ancestor, or the name itself; part of the name asked for. Nil for Outside.
+	// Encloser is the closest encloser (RFC 4592 §3.3.1): the queried name, or its longest existing
+	// ancestor. It is nil for Outside.
 	Encloser []byte
 
 	node    node
 	steered bool
 }
 
-// Each calls f with every RRset at the node that matched, steered types not
-// included, until f returns false. It is of use for Success, NoData and Steered.
+// Each calls f with every RRset of the matched node, except steered types, until f returns false.
+// It applies to Success, NoData and Steered.
 func (r *Result) Each(f func(RRset) bool) {
 	d := r.node.data
 	for range r.node.sets {
@@ -64,14 +63,14 @@ func (r *Result) Each(f func(RRset) bool) {
 
 func isAddress(typ uint16) bool { return typ == typeA || typ == typeAAAA }
 
-// spot is a place in the tree: a node of the file, a steered name, an empty
-// non-terminal over a steered name, or several of these at once.
+// spot is a name in the tree: a node of the file, a steered name, an empty non-terminal above a
+// steered name, or several of these at once.
 type spot struct {
 	node
 	flags NodeFlags
 }
 
-// spot finds a name; ok says whether it exists.
+// spot looks up a relative name, and reports whether it exists.
 func (z *Zone) spot(rel []byte) (s spot, ok bool) {
 	if off, found := z.index.get(z.data, rel); found {
 		s.node = nodeAt(z.data, off)
@@ -157,8 +156,8 @@ func answer(qname []byte, s spot, qtype uint16, r Result) Result {
 	return r
 }
 
-// redirected returns the highest zone cut or DNAME at or above a name that is known to have one.
-// It hides all names below it.
+// redirected returns the highest zone cut or DNAME at or above a name, which hides all names below
+// it. The caller must have found such a cut or DNAME.
 func (z *Zone) redirected(qname, rel []byte) Result {
 	var at [129]uint8 // starts of the labels, and the apex
 	n := 0
@@ -187,8 +186,8 @@ func (z *Zone) redirected(qname, rel []byte) Result {
 	return Result{}
 }
 
-// RRset is the RRset of exactly that owner and type, also below zone cuts, as
-// is needed for glue. Addresses of a steered name are not found.
+// RRset returns the RRset with exactly that owner and type, also below zone cuts, for glue. It does
+// not return the addresses of a steered name.
 func (z *Zone) RRset(owner []byte, typ uint16) (RRset, bool) {
 	rel, ok := below(owner, z.apex)
 	if !ok {

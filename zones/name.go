@@ -22,7 +22,7 @@ func NameToWire(name string) ([]byte, error) {
 		return nil, fmt.Errorf("%q is not a domain name", name)
 	}
 	lower(buf[:n])
-	return append([]byte(nil), buf[:n]...), nil // kept with each zone: no longer than it is
+	return append([]byte(nil), buf[:n]...), nil // a copy of the exact size, because each zone keeps its name
 }
 
 // NameText turns a name in wire form into presentation form, with the final dot.
@@ -34,8 +34,8 @@ func NameText(wire []byte) string {
 	return s
 }
 
-// lower turns a name in wire form into lower case. Lengths of labels are below
-// any letter, so every octet may be looked at alike.
+// lower converts a name in wire form to lower case. Label lengths are below 'A', so they need no
+// special handling.
 func lower(wire []byte) {
 	for i, c := range wire {
 		if 'A' <= c && c <= 'Z' {
@@ -44,8 +44,7 @@ func lower(wire []byte) {
 	}
 }
 
-// below says whether a name lies at or below apex, and returns its labels
-// above it, without the root.
+// below reports whether a name is at or below apex, and returns its labels without the apex.
 func below(name, apex []byte) (rel []byte, ok bool) {
 	n := len(name) - len(apex)
 	if n < 0 || !bytes.Equal(name[n:], apex) {
@@ -84,7 +83,7 @@ func appendKey(key, rel []byte) []byte {
 	return key
 }
 
-// appendRel appends the relative name that a key was made of.
+// appendRel appends the relative name of a key. It is the inverse of appendKey.
 func appendRel(rel, key []byte) []byte {
 	var at [129]uint16 // starts of labels in key
 	n := 0
@@ -111,5 +110,5 @@ func appendRel(rel, key []byte) []byte {
 	return rel
 }
 
-// isWildcard says whether the first label is an asterisk.
+// isWildcard reports whether the first label is an asterisk.
 func isWildcard(rel []byte) bool { return len(rel) >= 2 && rel[0] == 1 && rel[1] == '*' }

@@ -8,7 +8,7 @@ import "encoding/binary"
 //	that name: wire form, without the apex and the root
 //	flags (1 octet)
 //	number of RRsets (varint)
-//	the RRsets, by rising type, each as
+//	the RRsets, sorted by type, each as
 //	    type (2 octets), TTL (4 octets)
 //	    number of records (varint), octets of all records (varint)
 //	    the records, in canonical order: length (2 octets), rdata
@@ -18,7 +18,7 @@ type node struct {
 	rel   []byte
 	flags NodeFlags
 	sets  int
-	data  []byte // the RRsets, and whatever follows them
+	data  []byte // the RRsets, and the following nodes
 }
 
 // nodeAt reads the head of the node at an offset.

@@ -15,9 +15,9 @@ import (
 // shape is the required form of the data of a type, for types where miekg's parser accepts less,
 // more or something else.
 type shape struct {
-	least, most int // words; no most: 0
-	// normalize brings the words into the one form that the parser reads, warns or refuses.
-	normalize func(words []textWord) (odd string, err error)
+	least, most int // number of words; most is 0 if there is no limit
+	// normalize rewrites the words for miekg's parser. It returns a warning or an error.
+	normalize func(words []textWord) (warning string, err error)
 }
 
 var shapes = map[uint16]shape{
@@ -64,10 +64,9 @@ var shapes = map[uint16]shape{
 	dns.TypeZONEMD:     {least: 4},
 }
 
-// normalize brings the data of a record into the shape of its type. data begins
-// after the type; normalized is empty where nothing has to change, odd is to be
-// warned of.
-func normalize(typ uint16, data []byte) (normalized, odd string, err error) {
+// normalize rewrites the data of a record, which begins after the type, for miekg's parser.
+// normalized is empty if the data can stay as it is; warning is a warning, or empty.
+func normalize(typ uint16, data []byte) (normalized, warning string, err error) {
 	sh, ok := shapes[typ]
 	if !ok {
 		return "", "", nil
@@ -82,7 +81,7 @@ func normalize(typ uint16, data []byte) (normalized, odd string, err error) {
 	if sh.normalize == nil {
 		return "", "", nil
 	}
-	if odd, err = sh.normalize(words); err != nil {
+	if warning, err = sh.normalize(words); err != nil {
 		return "", "", err
 	}
 	var b strings.Builder
@@ -95,14 +94,14 @@ func normalize(typ uint16, data []byte) (normalized, odd string, err error) {
 		}
 	}
 	b.WriteByte('\n')
-	return b.String(), odd, nil
+	return b.String(), warning, nil
 }
 
 func warnOf(what string) func([]textWord) (string, error) {
 	return func([]textWord) (string, error) { return what, nil }
 }
 
-// normalizeSOA refuses numbers that the parser would wrap, and words for numbers.
+// normalizeSOA rejects numbers that would overflow in the parser, and words in place of numbers.
 func normalizeSOA(words []textWord) (string, error) {
 	for _, w := range words[2:] {
 		if ttl, like := readTTL([]byte(w.text)); !like || ttl > math.MaxUint32 {
@@ -127,13 +126,13 @@ func normalizeAlgorithm(words []textWord) (string, error) {
 	return "", nil
 }
 
-func normalizeGPOS(words []textWord) (odd string, _ error) {
+func normalizeGPOS(words []textWord) (warning string, _ error) {
 	for i := range words {
 		if words[i].quoted {
-			words[i].quoted, odd = false, "GPOS data in quotes, which Knot and NSD refuse"
+			words[i].quoted, warning = false, "GPOS data in quotes, which Knot and NSD refuse"
 		}
 	}
-	return odd, nil
+	return warning, nil
 }
 
 func normalizeX25(words []textWord) (string, error) {
@@ -144,33 +143,33 @@ func normalizeX25(words []textWord) (string, error) {
 	return "", nil
 }
 
-func normalizeCAA(words []textWord) (odd string, _ error) {
+func normalizeCAA(words []textWord) (warning string, _ error) {
 	if words[1].quoted {
-		words[1].quoted, odd = false, "a CAA tag in quotes, which named refuses"
+		words[1].quoted, warning = false, "a CAA tag in quotes, which named refuses"
 	}
 	for _, c := range []byte(words[1].text) {
 		if !isDigit(c) && (c|0x20 < 'a' || c|0x20 > 'z') {
-			odd = "a CAA tag of more than letters and digits, which named and NSD refuse (RFC 8659 §4.1)"
+			warning = "a CAA tag of more than letters and digits, which named and NSD refuse (RFC 8659 §4.1)"
 		}
 	}
-	return odd, nil
+	return warning, nil
 }
 
-func normalizeURI(words []textWord) (odd string, _ error) {
+func normalizeURI(words []textWord) (warning string, _ error) {
 	if !words[2].quoted {
-		odd = "a URI without quotes, which named refuses"
+		warning = "a URI without quotes, which named refuses"
 	}
-	return odd, nil
+	return warning, nil
 }
 
-func normalizeGroups(words []textWord) (odd string, _ error) {
+func normalizeGroups(words []textWord) (warning string, _ error) {
 	if full := fullGroups(words[1].text); full != words[1].text {
-		words[1].text, odd = full, "groups of less than four digits, which Knot refuses"
+		words[1].text, warning = full, "groups of less than four digits, which Knot refuses"
 	}
-	return odd, nil
+	return warning, nil
 }
 
-// normalizeTimes wants times as RFC 4034 §3.2 has them: YYYYMMDDHHmmSS or seconds.
+// normalizeTimes requires times as YYYYMMDDHHmmSS or in seconds (RFC 4034 §3.2).
 func normalizeTimes(words []textWord) (string, error) {
 	for _, w := range words[4:6] {
 		if n := len(w.text); n != 14 && n != 10 {
@@ -180,8 +179,8 @@ func normalizeTimes(words []textWord) (string, error) {
 	return "", nil
 }
 
-// typesFrom wants names of types from the n-th word on, and sorts them. The parser reads any
-// word as TYPEn that has a number after its fourth octet, and rejects types out of order.
+// typesFrom requires names of types from word n on, and sorts them. The parser reads any word with
+// a number after its fourth octet as TYPEn, and rejects types that are out of order.
 func typesFrom(n int) func([]textWord) (string, error) {
 	return func(words []textWord) (string, error) {
 		types := words[min(n, len(words)):]
@@ -197,7 +196,7 @@ func typesFrom(n int) func([]textWord) (string, error) {
 	}
 }
 
-// fullGroups fills the groups between colons up to four digits.
+// fullGroups pads the groups between colons to four digits.
 func fullGroups(s string) string {
 	groups := strings.Split(s, ":")
 	for i, g := range groups {
@@ -208,9 +207,8 @@ func fullGroups(s string) string {
 	return strings.Join(groups, ":")
 }
 
-// flatten puts an entry in parentheses on one line: parentheses and comments
-// are left out, line ends become blanks. miekg's parser reads neither nested
-// parentheses nor every comment inside them.
+// flatten joins the lines of an entry, without parentheses and comments. miekg's parser fails on
+// nested parentheses, and on some comments inside parentheses.
 func flatten(flat, text []byte) []byte {
 	quoted := false
 	for i := 0; i < len(text); i++ {
@@ -236,8 +234,8 @@ func flatten(flat, text []byte) []byte {
 	return append(flat, '\n')
 }
 
-// normalizeSvcParams replaces keyNNNNN by the key's name where miekg's parser has one: it accepts only
-// that, although both forms are valid for every key (RFC 9460 §2.1).
+// normalizeSvcParams replaces keyNNNNN by the key's name. miekg's parser accepts only the name of a
+// known key, although both forms are valid (RFC 9460 §2.1).
 func normalizeSvcParams(words []textWord) (string, error) {
 	for i := 2; i < len(words); i++ {
 		param := &words[i]
@@ -301,10 +299,10 @@ func namedSvcParam(key dns.SVCBKey, value string) (string, error) {
 	return fmt.Sprintf(`%s="%s"`, key, rr.(*dns.HTTPS).Value[0]), nil
 }
 
-// checkSvcParams rejects what packing accepts: a parameter without the value that it needs, and a
+// checkSvcParams rejects errors that dns.PackRR accepts: a parameter without its value, and a
 // mandatory key that is missing or listed twice (RFC 9460 §8). It warns of no-default-alpn without
 // alpn (§7.1.1) and of a dohpath that named rejects.
-func checkSvcParams(rdata []byte) (odd string, err error) {
+func checkSvcParams(rdata []byte) (warning string, err error) {
 	d := rdata[min(2, len(rdata)):]
 	for len(d) > 0 && d[0] != 0 {
 		d = d[min(1+int(d[0]), len(d)):]
@@ -320,7 +318,7 @@ func checkSvcParams(rdata []byte) (odd string, err error) {
 			return "", fmt.Errorf("the parameter %s without a value: expected %s=VALUE", key, key)
 		}
 	}
-	var last uint16 // mandatory itself is none
+	var last uint16 // starting at 0 also rejects mandatory (key 0) in its own list
 	for m := params[0]; len(m) >= 2; m = m[2:] {
 		key := uint16(m[0])<<8 | uint16(m[1])
 		if _, ok := params[key]; !ok || key <= last {
@@ -330,10 +328,10 @@ func checkSvcParams(rdata []byte) (odd string, err error) {
 	}
 	_, bare := params[uint16(dns.SVCB_NO_DEFAULT_ALPN)]
 	if _, alpn := params[uint16(dns.SVCB_ALPN)]; bare && !alpn {
-		odd = "no-default-alpn without alpn, which named refuses"
+		warning = "no-default-alpn without alpn, which named refuses"
 	}
 	if path, ok := params[uint16(dns.SVCB_DOHPATH)]; ok && !bytes.Contains(path, []byte("dns}")) {
-		odd = "a dohpath without the variable dns, which named refuses (RFC 9461 §5)"
+		warning = "a dohpath without the variable dns, which named refuses (RFC 9461 §5)"
 	}
-	return odd, nil
+	return warning, nil
 }

@@ -12,18 +12,17 @@ import (
 
 // overlay holds the names that WithNames adds to a zone.
 type overlay struct {
-	names  map[string]bool // by relative wire name: true is steered, false an empty non-terminal over one
-	keys   [][]byte        // the sort keys of those that are no node of the zone, in canonical order
+	names  map[string]bool // by relative wire name: true if steered, false for an empty non-terminal
+	keys   [][]byte        // sort keys of the names that have no node in the zone, in canonical order
 	hidden []string
 }
 
-// WithNames returns a zone that shares z's data and in which exactly these
-// names (in presentation form; a wildcard is one, too) are steered: they exist,
-// as do their ancestors, and their A and AAAA records come from elsewhere. The
-// zone keeps the rest.
+// WithNames returns a zone that shares z's data and steers exactly these names, which are in
+// presentation form and may be wildcards. The names and their ancestors exist, and their A and AAAA
+// records come from steering. All other records stay.
 //
-// It refuses, all at once, names outside the zone, at or below a delegation,
-// below a DNAME, and at a CNAME.
+// Its error lists all names that are outside the zone, at or below a delegation, below a DNAME, or
+// at a CNAME.
 func (z *Zone) WithNames(names ...string) (*Zone, error) {
 	c := *z
 	c.overlay = nil
@@ -81,7 +80,7 @@ func (z *Zone) Relevant(warnings policy.Problems, steered []string) policy.Probl
 	})
 }
 
-// steerable gives the relative name, or says why a name can't be steered.
+// steerable returns the relative name, or the reason why the name can't be steered.
 func (z *Zone) steerable(name string) ([]byte, error) {
 	wire, err := NameToWire(name)
 	if err != nil {
@@ -119,7 +118,7 @@ func (z *Zone) Hidden() []string {
 	return slices.Clone(z.overlay.hidden)
 }
 
-// absolute makes the full name of a relative one.
+// absolute appends the apex to a relative name.
 func (z *Zone) absolute(rel []byte) []byte {
 	return append(append(make([]byte, 0, len(rel)+len(z.apex)), rel...), z.apex...)
 }

@@ -2,10 +2,10 @@ package zones
 
 import "time"
 
-// slice is how long loading keeps a core before it yields.
-const slice = 200 * time.Microsecond
+// timeSlice is the time for which loading uses a core before it yields.
+const timeSlice = 200 * time.Microsecond
 
-// pacer calls yield about every slice of work.
+// pacer calls yield after about each timeSlice of work.
 type pacer struct {
 	yield func()
 	last  time.Time
@@ -14,12 +14,12 @@ type pacer struct {
 
 func newPacer(yield func()) *pacer { return &pacer{yield: yield, last: time.Now()} }
 
-// tick is called once for a record or so; one costs up to a few µs.
+// tick must be called after each few microseconds of work, such as a record.
 func (p *pacer) tick() {
 	if p.ticks++; p.ticks%16 != 0 || p.yield == nil {
 		return
 	}
-	if time.Since(p.last) >= slice {
+	if time.Since(p.last) >= timeSlice {
 		p.yield()
 		p.last = time.Now()
 	}

@@ -15,10 +15,10 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Options say how a file is read.
+// Options control how a file is read.
 type Options struct {
-	// Yield, when set, is called about every 200 µs of work, so that loading
-	// does not keep a core from the threads that answer; see Pause.
+	// Yield, if not nil, is called after about each 200 µs of work, so that loading does not starve
+	// the threads that answer queries: see Pause.
 	Yield func()
 }
 
@@ -28,12 +28,11 @@ const (
 	maxGenerated    = 1 << 20 // records made by all $GENERATE directives of a zone
 )
 
-// ParseFile reads the master file of the zone origin and checks it. $INCLUDE
-// reaches files in and below the file's own folder, symbolic links that lead
-// out of it excepted.
+// ParseFile reads and checks the master file of the zone origin. $INCLUDE may name files in and
+// below the file's folder, but no symbolic links that lead out of it.
 //
-// The Problems returned with a Zone are warnings. The error, where it is not
-// nil, is of type Problems: everything that was found wrong.
+// The Problems returned with a Zone are warnings. An error has the type Problems, and lists all
+// errors that were found.
 func ParseFile(origin, path string, opt Options) (*Zone, policy.Problems, error) {
 	return parseFile(origin, path, nil, opt)
 }
@@ -49,8 +48,7 @@ func parseFile(origin, path string, in *inputs, opt Options) (*Zone, policy.Prob
 	return parse(origin, f, path, true, in, opt)
 }
 
-// openFile opens a zone's own file. A FIFO, which would hold its reader for as
-// long as nobody writes to it, is refused with all else that is no file.
+// openFile opens a zone's main file, which must be regular: a FIFO would block its reader.
 func openFile(path string) (*os.File, error) {
 	return regular(os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0))
 }
@@ -101,8 +99,8 @@ type parser struct {
 	dir      string  // the zone's folder
 	inputs   *inputs // records the files that are read; may be nil
 	b        *builder
-	generate int    // how many records $GENERATE may still make
-	ttl      uint32 // of the last $TTL directive in any file; noTTL: there was none
+	generate int    // number of records that $GENERATE may still make
+	ttl      uint32 // of the last $TTL directive in any file; noTTL if there was none
 	cut      bool   // as in Zone
 }
 
@@ -126,12 +124,12 @@ type buffer struct {
 	wire []byte // a record
 }
 
-// buffers lets thousands of small zones share a few.
+// buffers is shared, so that thousands of small zones do not allocate 128 KiB each.
 var buffers = sync.Pool{New: func() any {
 	return &buffer{in: bufio.NewReaderSize(nil, 64<<10), wire: make([]byte, 1<<16+512)}
 }}
 
-// file reads one zone file.
+// file reads a zone file.
 func (p *parser) file(r io.Reader, name, origin string, ttl uint32, depth int) {
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
@@ -173,7 +171,7 @@ func (p *parser) file(r io.Reader, name, origin string, ttl uint32, depth int) {
 	}
 }
 
-// source is one file that is being read.
+// source is a file that is being read.
 type source struct {
 	p      *parser
 	name   string
@@ -183,7 +181,7 @@ type source struct {
 	in     entries
 	origin string
 	rr     *recordParser
-	told   struct{ cr, noTTL, inherited, otherTTL bool } // warned of once a file
+	warned struct{ cr, noTTL, inherited, otherTTL bool } // warnings that are given once per file
 }
 
 func (s *source) errorf(format string, args ...any) {
@@ -194,27 +192,27 @@ func (s *source) warnf(format string, args ...any) {
 	s.p.b.report.warnf(place{s.file, uint32(s.line)}, format, args...)
 }
 
-// entry reads one entry, and warns of syntax that some servers can't read.
+// entry parses an entry, and warns of syntax that some servers can't read.
 func (s *source) entry(e entry) {
 	if e.text[0] == '$' {
 		s.directive(e.text)
 	} else {
 		s.record(e)
 	}
-	switch l := e.look; {
-	case l.cr && !s.told.cr:
-		s.told.cr = true
+	switch l := e.syntax; {
+	case l.cr && !s.warned.cr:
+		s.warned.cr = true
 		s.warnf("lines end with a carriage return, which Knot does not read")
 	case l.nested:
 		s.warnf("parentheses inside parentheses, which Knot and NSD do not read")
 	case l.glued:
 		s.warnf("a quoted string without a blank before or after it, which Knot does not read")
-	case l.odd:
+	case l.unprintable:
 		s.warnf("octets that are not printable ASCII, which Knot does not read: \\DDD writes them")
 	}
 }
 
-// record reads one record.
+// record parses a record and adds it to the zone.
 func (s *source) record(e entry) {
 	if isBlank(e.text[0]) && s.rr.owner == "" {
 		s.warnf("a record without an owner name before any other: taken for %s", s.origin)
@@ -227,25 +225,25 @@ func (s *source) record(e entry) {
 	}
 	switch {
 	case s.rr.ttl != s.p.ttl && !s.rr.ownTTL:
-		if !s.told.otherTTL {
-			s.told.otherTTL = true
+		if !s.warned.otherTTL {
+			s.warned.otherTTL = true
 			s.warnf("a record without a TTL after an included file with $TTL %d, which does not apply here, unlike in named: "+
 				"repeat $TTL after the $INCLUDE", s.p.ttl)
 		}
-	case rec.ttl == noTTL && !s.told.noTTL:
-		s.told.noTTL = true
+	case rec.ttl == noTTL && !s.warned.noTTL:
+		s.warned.noTTL = true
 		s.warnf("a record without a TTL, and no $TTL before it: it has the SOA record's MINIMUM")
-	case s.rr.inherited && !s.told.inherited:
-		s.told.inherited = true
+	case s.rr.inherited && !s.warned.inherited:
+		s.warned.inherited = true
 		s.warnf("a record without a TTL, and no $TTL before it: it has that of the record before (RFC 1035 §5.1)")
 	}
-	if rec.odd != "" {
-		s.warnf("%s", rec.odd)
+	if rec.warning != "" {
+		s.warnf("%s", rec.warning)
 	}
 	s.p.b.add(rec, place{s.file, uint32(s.line)})
 }
 
-// directive obeys a line that begins with a dollar (RFC 1035 §5.1, RFC 2308 §4).
+// directive executes a line that begins with a dollar sign (RFC 1035 §5.1, RFC 2308 §4).
 func (s *source) directive(text []byte) {
 	args := fields(text)
 	switch word, args := strings.ToUpper(args[0]), args[1:]; word {
@@ -297,8 +295,8 @@ func (s *source) ttlDirective(args []string) {
 	s.p.ttl = uint32(ttl)
 }
 
-// include reads another file, for which the origin may be given. Origin, owner
-// and default TTL are the same after it as before it.
+// include reads another file, with an optional origin. The included file does not change the
+// origin, the owner or the default TTL of s.
 func (s *source) include(args []string) {
 	if len(args) != 1 && len(args) != 2 {
 		s.errorf("$INCLUDE with %d arguments: expected a file name, and perhaps an origin", len(args))

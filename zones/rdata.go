@@ -46,7 +46,7 @@ func canonicalRdata(typ uint16, rdata []byte) {
 	}
 }
 
-// rdataForms is how the data of the usual types is written, for messages.
+// rdataForms describes the data of common types, for error messages.
 var rdataForms = map[uint16]string{
 	dns.TypeA:      "an IPv4 address",
 	dns.TypeAAAA:   "an IPv6 address",

@@ -11,41 +11,40 @@ import (
 	"github.com/miekg/dns"
 )
 
-// record is one resource record. Its slices are only valid until the next.
+// record is a resource record. Its slices are valid until the next record is parsed.
 type record struct {
-	owner []byte // canonical wire form
-	typ   uint16
-	ttl   uint32 // noTTL: the file gives none
-	rdata []byte // canonical wire form
-	odd   string // warning; empty if there is none
+	owner   []byte // canonical wire form
+	typ     uint16
+	ttl     uint32 // noTTL if the file has none
+	rdata   []byte // canonical wire form
+	warning string // warning; empty if there is none
 }
 
-// noTTL stands for a TTL that a file leaves out before it has given any. TTLs
-// end at maxTTL.
+// noTTL marks a record without a TTL in a file without a default. Valid TTLs end at maxTTL.
 const noTTL = 1<<32 - 1
 
-// recordParser turns entries into records by miekg's parser, which reads them
-// one by one from feed. After an error, where that parser stays stuck, the
-// next entry gets a new one that is told owner, origin and default TTL again.
+// recordParser turns entries into records with miekg's parser, which reads them from feed. That
+// parser can't continue after an error, so the next entry gets a new parser with the same owner,
+// origin and default TTL.
 type recordParser struct {
-	zp     *dns.ZoneParser
-	feed   feed
-	origin string
-	ttl    uint32 // of $TTL; noTTL: not given
-	owner  string // of the last record; "" before the first
-	last   uint32 // the last TTL that a record gave; noTTL: none did
-	stuck  bool
-	lead   []byte // directives to be read before the next entry
-	buf    []byte // a record in wire form
-	flat   []byte // an entry put on one line
+	zp           *dns.ZoneParser
+	feed         feed
+	origin       string
+	ttl          uint32 // of $TTL; noTTL if there is none
+	owner        string // of the last record; "" before the first
+	last         uint32 // the last explicit TTL of a record; noTTL if there is none
+	needsRestart bool
+	lead         []byte // directives to be read before the next entry
+	buf          []byte // a record in wire form
+	flat         []byte // the entry without line breaks
 
-	ownTTL    bool // the last record gave its TTL
-	inherited bool // the last record had its TTL from one before
+	ownTTL    bool // the last record had an explicit TTL
+	inherited bool // the last record inherited the TTL of an earlier record
 }
 
-// newRecordParser makes a parser; buf has room for the largest record.
+// newRecordParser returns a parser. buf must have room for the largest record.
 func newRecordParser(origin string, ttl uint32, buf []byte) *recordParser {
-	return &recordParser{origin: origin, ttl: ttl, last: noTTL, stuck: true, buf: buf}
+	return &recordParser{origin: origin, ttl: ttl, last: noTTL, needsRestart: true, buf: buf}
 }
 
 func (p *recordParser) setOrigin(name string) {
@@ -60,13 +59,13 @@ func (p *recordParser) setTTL(ttl uint32) {
 
 func (p *recordParser) setOwner(name string) {
 	p.owner = name
-	p.stuck = true
+	p.needsRestart = true
 }
 
 // feed is the input of miekg's parser: lead, then the entry.
 type feed struct {
 	lead, text []byte
-	ended      bool // was asked for more
+	ended      bool // the parser has read past the entry
 }
 
 func (f *feed) ReadByte() (c byte, err error) {
@@ -82,38 +81,38 @@ func (f *feed) ReadByte() (c byte, err error) {
 	return c, nil
 }
 
-// Read is never used, since there is ReadByte.
+// Read is never called: the parser prefers ReadByte.
 func (f *feed) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
-// entryError is an error in an entry. Lines count from its first.
+// entryError is an error in an entry. line counts from 0 at the entry's first line.
 type entryError struct {
 	line int
 	text string
 }
 
-// parse reads the one record in an entry.
+// parse parses the record of an entry.
 func (p *recordParser) parse(e entry) (record, *entryError) {
 	text := e.text
-	if e.look.grouped {
+	if e.syntax.grouped {
 		p.flat = flatten(p.flat[:0], text)
 		text = p.flat
 	}
 	h := readHead(text)
-	if err := h.refuse(text); err != nil {
+	if err := h.check(text); err != nil {
 		return record{}, err
 	}
 	p.ownTTL = h.hasTTL
 	p.inherited = !h.hasTTL && p.ttl == noTTL && p.last != noTTL
-	if p.stuck {
+	if p.needsRestart {
 		p.restart(text)
 	}
-	var odd string
+	var warning string
 	if h.typ != 0 && !isAddress(h.typ) {
 		normalized, what, err := normalize(h.typ, text[h.end:])
 		if err != nil {
 			return record{}, &entryError{text: fmt.Sprintf("%s record: %v", typeText(h.typ), err)}
 		}
-		if odd = what; normalized != "" {
+		if warning = what; normalized != "" {
 			text = append(text[:h.end:h.end], normalized...)
 		}
 	}
@@ -121,16 +120,16 @@ func (p *recordParser) parse(e entry) (record, *entryError) {
 	rr, ok := p.zp.Next()
 	p.lead = p.lead[:0]
 	if !ok {
-		p.stuck = true
+		p.needsRestart = true
 		if err := p.zp.Err(); err != nil {
-			return record{}, explain(err, e.text, h.typ)
+			return record{}, rewriteParseError(err, e.text, h.typ)
 		}
 		return record{}, &entryError{text: "expected a record: NAME [TTL] [CLASS] TYPE DATA"}
 	}
 	p.owner = rr.Header().Name
-	p.stuck = p.feed.ended // some types' parsers look beyond the newline
+	p.needsRestart = p.feed.ended // some types' parsers look beyond the newline
 	if len(p.feed.text) > 0 {
-		p.stuck = true
+		p.needsRestart = true
 		return record{}, &entryError{text: "expected one record on a line"}
 	}
 	rec, err := p.pack(rr, text)
@@ -141,26 +140,26 @@ func (p *recordParser) parse(e entry) (record, *entryError) {
 	case !h.hasTTL && p.ttl == noTTL:
 		rec.ttl = p.last
 	case rec.ttl > maxTTL:
-		odd = fmt.Sprintf("TTL %d is above %d: it counts as 0 (RFC 2181 §8)", rec.ttl, maxTTL)
+		warning = fmt.Sprintf("TTL %d is above %d: it counts as 0 (RFC 2181 §8)", rec.ttl, maxTTL)
 		rec.ttl = 0
 	}
 	if h.hasTTL {
 		p.last = rec.ttl
 	}
-	if odd != "" {
-		rec.odd = odd
+	if warning != "" {
+		rec.warning = warning
 	}
 	return rec, nil
 }
 
-// refuse returns an error for an invalid head that miekg's parser would accept.
-func (h head) refuse(text []byte) *entryError {
+// check returns an error for an invalid head that miekg's parser would accept.
+func (h head) check(text []byte) *entryError {
 	switch {
 	case h.bad != "":
 		return &entryError{text: fmt.Sprintf("found %s: expected a TTL of at most %d, a class or a record type", describe(h.bad), maxTTL)}
 	case h.alone:
 		return &entryError{text: fmt.Sprintf("found %s alone: expected NAME [TTL] [CLASS] TYPE DATA", describe(string(bytes.TrimSpace(text))))}
-	case h.typ == 0: // the parser finds words for it
+	case h.typ == 0: // miekg's parser reports the unknown type
 		return nil
 	case isMeta(h.typ):
 		return &entryError{text: typeText(h.typ) + " record: expected a type that a zone can hold"}
@@ -170,15 +169,15 @@ func (h head) refuse(text []byte) *entryError {
 	return nil
 }
 
-// hasData says whether there is more than blanks and a comment.
+// hasData reports whether text has more than blanks and a comment.
 func hasData(text []byte) bool {
 	text = bytes.TrimLeft(text, " \t\r\n")
 	return len(text) > 0 && text[0] != ';'
 }
 
-// restart makes a new parser in the state of the old one.
+// restart replaces miekg's parser, and restores its origin, default TTL and owner.
 func (p *recordParser) restart(text []byte) {
-	p.stuck = false
+	p.needsRestart = false
 	p.zp = dns.NewZoneParser(&p.feed, p.origin, "")
 	p.zp.SetDefaultTTL(noTTL)
 	p.lead = p.lead[:0]
@@ -221,10 +220,10 @@ func (p *recordParser) pack(rr dns.RR, text []byte) (record, error) {
 			strings.TrimPrefix(err.Error(), "dns: "), rdataForm(h.Rrtype))
 	}
 	if len(rec.rdata) > maxName && rec.typ == dns.TypeTXT && countStrings(rec.rdata) > countData(fields(text)) {
-		rec.odd = "a string longer than 255 octets is split, which named and NSD refuse"
+		rec.warning = "a string longer than 255 octets is split, which named and NSD refuse"
 	}
 	if rec.typ == dns.TypeSVCB || rec.typ == dns.TypeHTTPS {
-		if rec.odd, err = checkSvcParams(rec.rdata); err != nil {
+		if rec.warning, err = checkSvcParams(rec.rdata); err != nil {
 			return record{}, err
 		}
 	}
@@ -233,12 +232,12 @@ func (p *recordParser) pack(rr dns.RR, text []byte) (record, error) {
 	return rec, nil
 }
 
-// checkWire wants the record of n octets in p.buf to be read and written again
-// as the same. Packing minds neither names that are too long nor lengths that
-// the data of some types does not have.
+// checkWire requires that the record of n octets in p.buf survives unpacking and packing.
+// dns.PackRR accepts names that are too long, and wrong lengths in the data of some types.
 func (p *recordParser) checkWire(rec record, n int) error {
-	if (plain[rec.typ] || isAddress(rec.typ) || rec.typ == dns.TypeTXT) && len(rec.rdata) <= maxName {
-		return nil // too short for a name that is too long
+	simple := plain[rec.typ] || isAddress(rec.typ) || rec.typ == dns.TypeTXT
+	if simple && len(rec.rdata) <= maxName {
+		return nil // too short to contain an overlong name
 	}
 	rr, end, err := dns.UnpackRR(p.buf[:n], 0)
 	if err != nil {
@@ -269,10 +268,11 @@ func checkLength(rec record, text []byte) error {
 		}
 	}
 	_, known := dns.TypeToRR[rec.typ]
+	needsData := known && rec.typ != dns.TypeAPL && rec.typ != dns.TypeNULL
 	switch {
 	case said >= 0 && said != len(rec.rdata):
 		return fmt.Errorf(`\# with %d octets, of which %d were understood: expected %s`, said, len(rec.rdata), rdataForm(rec.typ))
-	case len(rec.rdata) == 0 && known && rec.typ != dns.TypeAPL && rec.typ != dns.TypeNULL:
+	case len(rec.rdata) == 0 && needsData:
 		return fmt.Errorf("no data: expected %s", rdataForm(rec.typ))
 	}
 	return nil
@@ -296,9 +296,10 @@ func countData(words []string) int {
 	return len(words)
 }
 
-// isMeta says whether a type is none of a zone's data (RFC 6895 §3.1).
+// isMeta reports whether a type is reserved, a meta type or a query type (RFC 6895 §3.1).
 func isMeta(typ uint16) bool {
-	return typ == 0 || typ == dns.TypeOPT || typ >= 128 && typ <= 255
+	inMetaRange := 128 <= typ && typ <= 255
+	return typ == 0 || typ == dns.TypeOPT || inMetaRange
 }
 
 func typeText(typ uint16) string {
@@ -308,12 +309,12 @@ func typeText(typ uint16) string {
 	return dns.Type(typ).String()
 }
 
-// explain puts an error of miekg's parser, which reads
+// rewriteParseError rewrites an error of miekg's parser, which has the form
 //
 //	dns: MESSAGE: "TOKEN" at line: LINE:COLUMN
 //
-// into words of found and expected. typ is the record's, where it has one.
-func explain(err error, text []byte, typ uint16) *entryError {
+// as "found X: expected Y". typ is the record's type, or 0 if it is unknown.
+func rewriteParseError(err error, text []byte, typ uint16) *entryError {
 	e := &entryError{}
 	msg := strings.TrimPrefix(err.Error(), "dns: ")
 	if i := strings.LastIndex(msg, " at line: "); i >= 0 {
@@ -353,7 +354,7 @@ func explain(err error, text []byte, typ uint16) *entryError {
 	return e
 }
 
-// lineOf finds the line that a word stands in, counted from the entry's first.
+// lineOf returns the line of a word, counted from 0 at the entry's first line.
 func lineOf(word string, text []byte) int {
 	if i := bytes.Index(text, []byte(word)); i > 0 && strings.TrimSpace(word) != "" {
 		return bytes.Count(text[:i], []byte{'\n'})
@@ -361,7 +362,7 @@ func lineOf(word string, text []byte) int {
 	return 0
 }
 
-// describe shows a token to people.
+// describe returns a token as error messages show it.
 func describe(token string) string {
 	switch token {
 	case "", "\n":

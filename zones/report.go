@@ -8,21 +8,21 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// maxProblems limits the errors and the warnings of one zone.
+// maxProblems limits the errors and the warnings of a zone.
 const maxProblems = 50
 
-// place is a line of one of a zone's files.
+// place is a line in a file of a zone.
 type place struct {
 	file uint16
 	line uint32
 }
 
-// report collects the errors and warnings of one zone.
+// report collects the errors and warnings of a zone.
 type report struct {
 	files    []string
 	errors   []located
 	warnings []located
-	rejected bool // errors holds the one reason, and nothing else counts
+	rejected bool // errors holds only the reason given to reject
 }
 
 type located struct {
@@ -32,7 +32,7 @@ type located struct {
 }
 
 func (r *report) addFile(name string) uint16 {
-	r.files = append(r.files, name) // at most maxIncludes, and the zone's own
+	r.files = append(r.files, name) // at most maxIncludes, and the main file
 	return uint16(len(r.files) - 1)
 }
 
@@ -50,7 +50,7 @@ func (r *report) warn(l located) {
 	}
 }
 
-// reject replaces all errors by one that makes them irrelevant.
+// reject replaces all errors by an error that makes them irrelevant.
 func (r *report) reject(at place, format string, args ...any) {
 	r.errors = r.errors[:0]
 	r.errorf(at, format, args...)

@@ -18,25 +18,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Version is one kept version of a zone.
+// Version is a saved version of a zone.
 type Version struct {
-	Number  uint64    `json:"number"` // rises by one
+	Number  uint64    `json:"number"` // counts the saved versions
 	Serial  uint32    `json:"serial"`
 	Records int       `json:"records"`
 	Digest  [32]byte  `json:"-"`
-	Taken   time.Time `json:"taken"` // when it began to be served
-	File    string    `json:"file"`  // where it came from
+	Taken   time.Time `json:"taken"` // time at which it was first served
+	File    string    `json:"file"`  // file that it was loaded from
 
 	path    string
-	read    bool       // the head has been read: what stands above but Number, and
-	refuses [][32]byte // contents that were rolled back from
-	copyOf  uint64     // of a rollback: the number of the version that it serves again; 0: it is none
-	before  uint64     // no version above this number was served before it
-	damaged bool       // the head can't be read
+	read    bool       // the header was read; it sets all fields but Number and path
+	refuses [][32]byte // digests of the versions that were rolled back
+	copyOf  uint64     // after a rollback, the number of the original; otherwise 0
+	before  uint64     // highest number of a version that was served before it
+	damaged bool       // the header can't be read
 }
 
-// keepVersions is how many versions of a zone stay on disk. The copy that a
-// rollback serves is not counted: it goes with the next version.
+// keepVersions is the number of versions of a zone on disk. It does not count the copy made by a
+// rollback, which the next version replaces.
 const keepVersions = 5
 
 // store keeps versions of zones as master files in one folder, named
@@ -48,11 +48,11 @@ const keepVersions = 5
 //	; digest 9f86d0...
 //	; taken 2026-11-23T16:41:07Z
 //	; file /etc/pharos/shop.example.zone
-//	; refuses 60303a...     (after a rollback: a content rolled back from)
-//	; copy 12               (of a rollback: the number of the version that is served again)
-//	; before 11             (the version before has this number or less; without: the one below)
+//	; refuses 60303a...     (after a rollback: digest of a version that was rolled back)
+//	; copy 12               (after a rollback: the number of the version that is served again)
+//	; before 11             (highest number of the previous version; default: NUMBER - 1)
 //
-// A version is written aside, synced and renamed, so it is whole or not there.
+// A version is written to a temporary file, synced and renamed, so it is complete or missing.
 type store struct{ dir string }
 
 type header struct {
@@ -67,15 +67,15 @@ type rolledBack struct {
 	copyOf, before uint64 // as in Version
 }
 
-// saving is a version to be written.
-type saving struct {
+// pendingVersion is a version to be written.
+type pendingVersion struct {
 	zone   *Zone
 	kept   []Version
 	header header
-	err    error // why it is not kept
+	err    error // reason why it was not saved
 }
 
-// fileName is a zone's name as part of a file's.
+// fileName escapes a zone's name for use in a file name.
 func fileName(zone string) string {
 	var b strings.Builder
 	for i := range len(zone) {
@@ -93,8 +93,8 @@ func (s store) path(zone string, number uint64) string {
 	return filepath.Join(s.dir, fmt.Sprintf("%s@%06d.zone", fileName(zone), number))
 }
 
-// list finds all versions, by fileName, the newest first. Their heads are read
-// where they are needed: there may be thousands.
+// list returns all versions by fileName, newest first. It does not read their headers, because
+// there may be thousands: see Version.head.
 func (s store) list() (map[string][]Version, error) {
 	entries, err := os.ReadDir(s.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -118,7 +118,7 @@ func (s store) list() (map[string][]Version, error) {
 	return found, err
 }
 
-// head reads the comment on top of a version, once.
+// head reads the version's header at its first call, and returns v.
 func (v *Version) head() *Version {
 	if !v.read {
 		v.read = true
@@ -171,7 +171,7 @@ func (v *Version) readHead() {
 	}
 }
 
-// holds reports whether the version equals the one that would be written for a zone.
+// holds reports whether the version already has the content that Save would write for l.
 func (v *Version) holds(l *Loaded) bool {
 	v.head()
 	return !v.damaged && v.Digest == l.Zone.digest && len(l.refuses) <= len(v.refuses)
@@ -189,27 +189,27 @@ func (s store) open(name string, v *Version, opt Options) (*Zone, error) {
 	return z, nil
 }
 
-// fewSavings is up to how many files are synced one by one; more are synced
-// together with their file system.
-const fewSavings = 16
+// maxSingleSyncs is the highest number of files that are synced individually. For more files, their
+// whole file system is synced.
+const maxSingleSyncs = 16
 
 // save writes versions and removes those that are too old. It records errors: a full disk must not
 // prevent a good zone from being served.
-func (s store) save(ctx context.Context, all []*saving, listErr error) {
+func (s store) save(ctx context.Context, all []*pendingVersion, listErr error) {
 	if len(all) == 0 {
 		return
 	}
-	fail := func(v *saving, err error) {
+	fail := func(v *pendingVersion, err error) {
 		if err != nil && v.err == nil {
 			v.err = fmt.Errorf("no copy of the zone is kept: %w", err)
 		}
 	}
 	err := cmp.Or(listErr, os.MkdirAll(s.dir, 0o750))
-	written := map[*saving]string{}
+	written := map[*pendingVersion]string{}
 	for _, v := range all {
 		tmp, err := "", cmp.Or(err, ctx.Err())
 		if err == nil {
-			tmp, err = s.writeAside(v, len(all) <= fewSavings)
+			tmp, err = s.writeTemporary(v, len(all) <= maxSingleSyncs)
 		}
 		if err != nil {
 			fail(v, err)
@@ -220,7 +220,7 @@ func (s store) save(ctx context.Context, all []*saving, listErr error) {
 	dir, err := os.Open(s.dir)
 	if err == nil {
 		defer dir.Close()
-		if len(all) > fewSavings {
+		if len(all) > maxSingleSyncs {
 			err = unix.Syncfs(int(dir.Fd()))
 		}
 	}
@@ -251,9 +251,9 @@ func (s store) save(ctx context.Context, all []*saving, listErr error) {
 	}
 }
 
-// obsolete returns the saved versions to delete when another one is written, newest first: copies
-// of rollbacks and, unless the new one is such a copy, those beyond keepVersions. Versions that a
-// rollback can return to stay longest.
+// obsolete returns the saved versions to delete when a new version is written: copies made by
+// rollbacks and, unless the new version is such a copy, the versions beyond keepVersions. kept is
+// sorted newest first. Versions that a rollback can return to stay longest.
 func obsolete(kept []Version, next rolledBack) []Version {
 	var line, aside, gone []Version
 	limit := next.before
@@ -274,8 +274,8 @@ func obsolete(kept []Version, next rolledBack) []Version {
 	return append(gone, stay[min(len(stay), keepVersions-1):]...)
 }
 
-// writeAside writes a version under a name that list does not find.
-func (s store) writeAside(v *saving, sync bool) (tmp string, err error) {
+// writeTemporary writes a version to a temporary file, which list ignores.
+func (s store) writeTemporary(v *pendingVersion, sync bool) (tmp string, err error) {
 	tmp = filepath.Join(s.dir, fileName(v.zone.name)+".tmp")
 	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
 	if err != nil {

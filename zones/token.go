@@ -7,7 +7,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// maxTTL is the largest TTL there is (RFC 2181 §8).
+// maxTTL is the largest valid TTL (RFC 2181 §8).
 const maxTTL = math.MaxInt32
 
 // textWord is a word of an entry: escapes are kept as they are.
@@ -17,8 +17,7 @@ type textWord struct {
 	glued  bool // there is no blank before it
 }
 
-// splitWords splits an entry into words, parted by blanks, parentheses and
-// quotes. Comments are left out.
+// splitWords splits an entry at blanks, parentheses and quotes. It drops comments.
 func splitWords(text []byte) []textWord {
 	var (
 		words  []textWord
@@ -76,8 +75,8 @@ func fields(text []byte) []string {
 	return fs
 }
 
-// absoluteName completes a name in presentation form by the origin, which has
-// the final dot.
+// absoluteName appends the origin, which must end with a dot, to a relative name in presentation
+// form. It reports whether the result is a valid name.
 func absoluteName(name, origin string) (string, bool) {
 	if name == "@" {
 		return origin, true

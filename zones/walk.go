@@ -2,10 +2,9 @@ package zones
 
 import "bytes"
 
-// Walk calls f with every owner name in canonical order (RFC 4034 §6.1), empty
-// non-terminals and occluded names too, until f returns false. Static
-// addresses of steered names are left out. owner and sets are only valid
-// during the call; the rdata that sets point to stays.
+// Walk calls f with every owner name in canonical order (RFC 4034 §6.1), including empty
+// non-terminals and occluded names, until f returns false. It omits the static addresses of steered
+// names. owner and sets are valid only during the call; the rdata remains valid.
 func (z *Zone) Walk(f func(owner []byte, sets []RRset, flags NodeFlags) bool) {
 	var (
 		sets  []RRset
@@ -16,7 +15,7 @@ func (z *Zone) Walk(f func(owner []byte, sets []RRset, flags NodeFlags) bool) {
 	if z.overlay != nil {
 		extra = z.overlay.keys
 	}
-	// visitExtra shows the overlay's own names before a key, or all the rest.
+	// visitExtra visits the names in extra that sort before a key, or all of them if rest is true.
 	visitExtra := func(before []byte, rest bool) bool {
 		for len(extra) > 0 && (rest || bytes.Compare(extra[0], before) < 0) {
 			owner = appendRel(owner[:0], extra[0])

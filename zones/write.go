@@ -9,14 +9,14 @@ import (
 	"io"
 	"net/netip"
 	"strconv"
+	"strings"
 
 	"github.com/miekg/dns"
 )
 
-// WriteTo writes the zone as a master file, in canonical order with the SOA
-// record first, one record on a line, all names absolute. Parsed again it
-// gives a zone of the same digest. Steered names are not part of it, static
-// addresses that steering hides are.
+// WriteTo writes the zone as a master file: the SOA record first, then one record per line in
+// canonical order, with absolute names. Parsing the file gives a zone with the same digest. It
+// omits steered names, but includes the static addresses that steering hides.
 func (z *Zone) WriteTo(w io.Writer) (int64, error) { return z.write(w, newPacer(nil)) }
 
 func (z *Zone) write(w io.Writer, pace *pacer) (int64, error) {
@@ -71,14 +71,14 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// RecordText is one record as a line of a master file, without the line's end.
+// RecordText returns a record as a line of a master file, without the newline.
 func RecordText(owner []byte, typ uint16, ttl uint32, rdata []byte) string {
 	return string(appendLine(nil, NameText(owner), typ, ttl, rdata))
 }
 
 func appendLine(b []byte, owner string, typ uint16, ttl uint32, rdata []byte) []byte {
-	if owner[0] == '$' || owner[0] == '@' && len(owner) > 1 && owner[1] == '.' {
-		b = append(b, '\\') // no directive, not the origin
+	if owner[0] == '$' || strings.HasPrefix(owner, "@.") {
+		b = append(b, '\\') // or it would be read as a directive or as the origin
 	}
 	b = append(b, owner...)
 	b = append(b, '\t')
@@ -89,8 +89,8 @@ func appendLine(b []byte, owner string, typ uint16, ttl uint32, rdata []byte) []
 	return appendRdata(b, typ, rdata)
 }
 
-// appendRdata appends the rdata as its type writes it. Where miekg's parser
-// would read that back differently, it is written as RFC 3597 §5 has it.
+// appendRdata appends the rdata in the presentation form of its type, or in the generic form (RFC
+// 3597 §5) if miekg's parser would read it back differently.
 func appendRdata(b []byte, typ uint16, rdata []byte) []byte {
 	switch {
 	case typ == typeA && len(rdata) == 4, typ == typeAAAA && len(rdata) == 16:

@@ -2,15 +2,14 @@ package zones
 
 import "iter"
 
-// Spec is one configured zone.
+// Spec is a configured zone.
 type Spec struct {
 	Name string `json:"name"` // canonical: lower case, with the final dot
-	File string `json:"file"` // the master file; relative to the working directory where it is not absolute
+	File string `json:"file"` // the master file; a relative path starts at the working directory
 }
 
-// Zone is one immutable, checked zone. It keeps its nodes in canonical order
-// (RFC 4034 §6.1) in one array of bytes, and finds them by a hash table of
-// offsets, so that the garbage collector has nothing to walk.
+// Zone is an immutable, checked zone. It keeps its nodes in canonical order (RFC 4034 §6.1) in a
+// single byte array, with a hash table of offsets. The garbage collector has no pointers to scan.
 //
 // Owner names, and the names inside the rdata of the types that RFC 4034 §6.2
 // lists, are in lower case; RRsets are in canonical order, without duplicates.
@@ -24,32 +23,32 @@ type Zone struct {
 	negTTL  uint32
 	digest  [32]byte
 	overlay *overlay // nil: no steered names
-	cut     bool     // the last line of one of its files has no newline
+	cut     bool     // a file of the zone does not end with a newline
 }
 
-// Name is the zone's name in canonical presentation form: "shop.example.".
+// Name returns the zone's name in canonical presentation form: "shop.example.".
 func (z *Zone) Name() string { return z.name }
 
-// Apex is the zone's name in canonical wire form. It must not be changed.
+// Apex returns the zone's name in canonical wire form. It must not be changed.
 func (z *Zone) Apex() []byte { return z.apex }
 
-// Serial is the SOA record's.
+// Serial returns the serial of the SOA record.
 func (z *Zone) Serial() uint32 { return z.serial }
 
-// Records counts the resource records, steered ones not included.
+// Records returns the number of resource records, without steered addresses.
 func (z *Zone) Records() int { return z.records }
 
-// Digest is the SHA-256 of the zone's records in canonical form and order (as
+// Digest returns the SHA-256 of the zone's records in canonical form and order (as
 // RFC 8976 §3.3.1, without its exceptions). Files that differ only in how they
 // are written (comments, order, letter case, TTL units) have the same digest.
 // Steered names are not part of it.
 func (z *Zone) Digest() [32]byte { return z.digest }
 
-// NegativeTTL is how long a negative answer may be cached: the lesser of the
+// NegativeTTL returns how long a negative answer may be cached: the lesser of the
 // SOA record's TTL and its MINIMUM field (RFC 2308 §5), in seconds.
 func (z *Zone) NegativeTTL() uint32 { return z.negTTL }
 
-// SOA is the zone's SOA record, with its own TTL.
+// SOA returns the zone's SOA record, with its own TTL.
 func (z *Zone) SOA() RRset {
 	s, _ := z.RRset(z.apex, typeSOA)
 	return s
@@ -66,20 +65,19 @@ const (
 	FlagBelowDNAME                       // below a node with a DNAME record: occluded
 	FlagWildcard                         // the first label is an asterisk (RFC 4592)
 	FlagEmpty                            // an empty non-terminal (RFC 4592 §2.2.2): neither records nor steering
-	FlagSteered                          // one of WithNames: A and AAAA come from steering
+	FlagSteered                          // a name of WithNames: A and AAAA come from steering
 )
 
-// RRset is a set of records of one owner and type. It is a view into a Zone:
-// nothing in it may be changed.
+// RRset is a set of records with the same owner and type. It is a read-only view into a Zone.
 type RRset struct {
-	Owner []byte // canonical wire form. From Lookup and Zone.RRset it is (part of) the name that was asked for
+	Owner []byte // canonical wire form; Lookup and Zone.RRset return the queried name or a suffix of it
 	Type  uint16
 	TTL   uint32 // seconds
 	count int
 	data  []byte // count times: length in two octets, rdata
 }
 
-// Len is the number of records.
+// Len returns the number of records.
 func (s RRset) Len() int { return s.count }
 
 // Each calls f with the rdata of each record in uncompressed wire form, in
