@@ -65,8 +65,8 @@ func bootID() string {
 	return string(bytes.TrimSpace(text))
 }
 
-// keep adds missing addresses and removes own ones that are no longer wanted. It returns the reason
-// for each address that is still missing.
+// keep adds missing addresses and removes the addresses that it added and that are no longer
+// wanted. It returns the reason for each address that is still missing.
 func (a *addresses) keep(wanted []netip.Addr) map[netip.Addr]error {
 	lo, present, err := listAddresses()
 	missing := map[netip.Addr]error{}

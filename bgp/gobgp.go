@@ -65,7 +65,7 @@ func startServer(cfg Config, sessions *sessions, log *slog.Logger) (*server, err
 	return s, nil
 }
 
-// acceptOwnRoutesOnly sets both global policies. Without them, GoBGP passes routes from one peer
+// acceptOwnRoutesOnly sets both global policies. Without them, GoBGP passes routes from a peer
 // to the others. The import policy applies to the node's own routes too.
 func (s *server) acceptOwnRoutesOnly(ctx context.Context) error {
 	own := &api.Policy{Name: "own", Statements: []*api.Statement{{
@@ -216,7 +216,7 @@ func (s *server) status() []PeerStatus {
 	_ = s.gobgp.ListPeer(context.Background(), &api.ListPeerRequest{EnableAdvertised: true}, func(p *api.Peer) {
 		address, err := netip.ParseAddr(p.State.NeighborAddress)
 		if err != nil {
-			return // not one of configure
+			return // not a peer that configure added
 		}
 		history := s.sessions.get(address)
 		status := PeerStatus{

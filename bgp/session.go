@@ -18,14 +18,14 @@ type sessions struct {
 type session struct {
 	up    bool
 	since time.Time // of the last change of up
-	fault fault     // the last one
+	fault fault     // the last fault
 }
 
 // fault is the reason why a session ended or could not start.
 type fault struct {
 	text string
 	// vague is true if the router closed the connection without a reason. Many routers do so for a
-	// while after they named one.
+	// while after they named a reason.
 	vague bool
 }
 

@@ -42,7 +42,7 @@ func New(cfg Config, log *slog.Logger, reg prometheus.Registerer) *Speaker {
 	return s
 }
 
-// Set replaces the list of all VIPs. One that is absent loses its route, then its address.
+// Set replaces the list of all VIPs. A VIP that is absent loses its route, then its address.
 func (s *Speaker) Set(routes []Route) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

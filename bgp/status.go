@@ -15,8 +15,8 @@ type Status struct {
 	VIPs  []VIPStatus  // in the order of their addresses
 }
 
-// sessionFor reports whether a session carries routes to an address: one of the same address family is up. If none is,
-// since is the end of the last one.
+// sessionFor reports whether a session carries routes to an address: a session of the same address family is up. If none is,
+// since is the end of the last session.
 func (s Status) sessionFor(vip netip.Addr) (up bool, since time.Time) {
 	for _, p := range s.Peers {
 		if p.Address.Is4() == vip.Is4() {

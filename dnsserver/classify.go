@@ -75,7 +75,7 @@ func newClassifier(groups []policy.Group) *classifier {
 		}
 	}
 	build := func(ps []prefix) ranges {
-		// Of one prefix in two groups the first stays, being met last.
+		// If two groups have the same prefix, the first group wins, because it is visited last.
 		slices.SortFunc(ps, func(a, b prefix) int {
 			return cmp.Or(a.first.compare(b.first), cmp.Compare(a.bits, b.bits), cmp.Compare(b.group, a.group))
 		})
@@ -106,7 +106,7 @@ func newClassifier(groups []policy.Group) *classifier {
 	return &classifier{v4: build(v4), v6: build(v6)}
 }
 
-// add lets a group begin at a key that is not before the last one.
+// add starts a group at a key, which must not be before the previous key.
 func (r *ranges) add(at key, group uint16) {
 	n := len(r.start)
 	if r.start[n-1] == at {

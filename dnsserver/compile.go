@@ -9,8 +9,8 @@ import (
 	"github.com/scloudstack/pharos/zones"
 )
 
-// zoneAnswers is the compiled form of one zone. It knows no other zone and no
-// decision, so it lasts as long as the zone's pointer.
+// zoneAnswers is the compiled form of a zone. It depends on no other zone and no decision, so it is
+// valid as long as the zone's pointer is the same.
 type zoneAnswers struct {
 	zone   *zones.Zone // nil: every question fails
 	apex   []byte
@@ -34,7 +34,7 @@ type loose struct {
 	target []byte // where the chain leaves the zone; nil: it ends at a steered name
 }
 
-// compiler compiles one zone.
+// compiler compiles a zone.
 type compiler struct {
 	composer
 	z    *zoneAnswers
@@ -120,7 +120,7 @@ func below(n, apex []byte, apexLabels int) (h uint64, ok bool) {
 	return 0, false
 }
 
-// node compiles one name.
+// node compiles a name.
 func (c *compiler) node(owner []byte, sets []zones.RRset, flags zones.NodeFlags) {
 	z := c.z
 	c.name.set(owner)
@@ -175,7 +175,7 @@ func (c *compiler) negativeClashes() bool {
 	return skip > 0 && slices.Contains(c.z.clash, c.name.hash[skip-1])
 }
 
-// plain adds the answer that is one RRset of the name.
+// plain adds an answer that consists of a single RRset of the name.
 func (c *compiler) plain(owner []byte, s zones.RRset) {
 	c.msg.begin(owner, s.Type, dns.ClassINET, maxMessage)
 	c.out = outcome{aa: true}
@@ -258,9 +258,8 @@ func (c *composer) encode() answer {
 	return append(a, m.buf[m.start:]...)
 }
 
-// template encodes the composed message for questions that are longer than the
-// one it was composed for, and share the last base labels with it. self is a
-// wildcard's own name, which stands for the question's.
+// template encodes the composed message for longer questions that share its question's last base
+// labels. self is a wildcard's own name, which stands for the name in the question.
 func (c *compiler) template(self []byte, base int) answer {
 	m := &c.msg
 	a := c.encode()

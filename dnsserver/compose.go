@@ -9,16 +9,15 @@ import (
 	"github.com/scloudstack/pharos/zones"
 )
 
-// maxChain is the number of CNAMEs in one answer, synthesized ones included. The resolver follows
+// maxChain is the number of CNAMEs in an answer, including synthesized CNAMEs. The resolver follows
 // the rest of a longer chain itself. Knot DNS has the same limit.
 const maxChain = 5
 
-// maxAdditional bounds the names that one answer brings addresses for.
+// maxAdditional limits the names whose addresses an answer has in its additional section.
 const maxAdditional = 32
 
-// composer makes the answer to a question from the zones: RFC 1034 §4.3.2, and
-// over the bounds of one zone. Everything that is answered was made here,
-// either when it was compiled or when it was asked for.
+// composer builds the answer to a question by RFC 1034 §4.3.2, also across zones. It builds every
+// answer, either at compile time or on request.
 type composer struct {
 	msg message
 	cur name // the name that a chain has come to
@@ -138,7 +137,7 @@ func (c *composer) negative(z *zoneAnswers, ttl uint32) {
 	c.put(authoritySection, z.apex, ttl, z.zone.SOA())
 }
 
-// follow adds a CNAME, or a DNAME's synthesized one, and goes to its target.
+// follow adds a CNAME, which may be synthesized from a DNAME, and continues at its target.
 func (c *composer) follow(set zones.RRset, synthesized []byte) bool {
 	o := &c.out
 	target := synthesized
@@ -249,7 +248,7 @@ func (c *composer) additional(z *zoneAnswers, set zones.RRset) {
 	})
 }
 
-// once says whether a target is met for the first time, and not one too many.
+// once reports whether a target is new and within the limit.
 func (c *composer) once(target []byte) bool {
 	if len(c.targets) == maxAdditional {
 		return false

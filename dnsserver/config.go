@@ -30,12 +30,12 @@ type Config struct {
 
 // TCPConfig limits the resources of TCP clients.
 type TCPConfig struct {
-	MaxConns     int           // connections in all; past it the longest idle one is closed. 0: 1024
-	MaxPerSource int           // connections from one IPv4 address or IPv6 /64; past it its longest idle one is closed. 0: 64
+	MaxConns     int           // connections in all; past it the longest idle connection is closed. 0: 1024
+	MaxPerSource int           // connections from an IPv4 address or IPv6 /64; past it its longest idle connection is closed. 0: 64
 	Idle         time.Duration // how long a connection may wait for a whole question. 0: 10 s
 }
 
-// Data is the source of all answers: one decision and the zones below it.
+// Data is the source of all answers: a decision and the zones below it.
 type Data struct {
 	Revision *policy.Revision // nil: every steered name answers SERVFAIL
 	Zones    []*zones.Zone    // with the steered names put in by WithNames

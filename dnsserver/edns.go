@@ -43,7 +43,7 @@ func (s *slowPath) read(q *question, buf []byte, n int) (x sections, ok bool) {
 		if typ != dns.TypeOPT {
 			continue
 		}
-		// RFC 6891 §6.1.1: one, in the additional section, at the root.
+		// RFC 6891 §6.1.1: a single OPT record, in the additional section, owned by the root.
 		if x.opt != nil || i < before || buf[start] != 0 {
 			return x, false
 		}

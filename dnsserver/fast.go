@@ -7,8 +7,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// responder answers packets, one at a time. Each thread and each TCP
-// connection's turn has one of its own.
+// responder answers packets sequentially. Each UDP thread and each TCP worker has its own
+// responder.
 type responder struct {
 	counters *lane
 	via      transport
@@ -17,8 +17,8 @@ type responder struct {
 	zone     *zoneAnswers // that the fast path found last
 	steering bool         // it answered a steered name last
 
-	// The last kind of answer and how many there were: most answers are like
-	// the one before, and one addition counts them all.
+	// The kind of the last answer, and how often it was repeated. Most answers are like the
+	// previous answer, so a single addition counts them all.
 	last *counter
 	run  uint64
 }
@@ -36,7 +36,7 @@ type question struct {
 }
 
 // respond answers the packet in buf[:n] in place, and returns the length of the
-// answer, or 0 if there is to be none. buf has room for the longest one.
+// answer, or 0 if there is to be none. buf has room for the longest answer.
 func (r *responder) respond(v *view, buf []byte, n int, from *sockaddr) int {
 	if n < headerLen {
 		r.counters.drops[dropShort].Add(1)
@@ -247,7 +247,7 @@ func (r *responder) fastStar(v *view, z *zoneAnswers, nested bool, rel, skip int
 }
 
 // copy puts a compiled answer behind the question. delta is by how much the
-// question is longer than the one that it was compiled for.
+// question is longer than the question that it was compiled for.
 func (r *responder) copy(v *view, buf []byte, a answer, delta int) (n int, ok bool) {
 	q := &r.q
 	if len(a) == 0 {

@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxThreads bounds the UDP sockets of one listener.
+// maxThreads bounds the UDP sockets of a listener.
 const maxThreads = 256
 
-// listener is one configured address: a TCP socket and a group of UDP sockets.
+// listener is a configured address: a TCP socket and a group of UDP sockets.
 type listener struct {
 	at    netip.AddrPort // as configured
 	bound netip.AddrPort
@@ -27,7 +27,7 @@ type listener struct {
 	udp   *udpGroup
 }
 
-// udpGroup is the UDP sockets of one listener and their threads.
+// udpGroup is the UDP sockets of a listener and their threads.
 type udpGroup struct {
 	at     netip.AddrPort
 	fds    []int
@@ -173,9 +173,8 @@ func (g *udpGroup) end() {
 
 var lending sync.Mutex
 
-// lendP gives the Go scheduler n Ps more, or takes them back: as many as there
-// are threads that wait in the kernel with one in hand. All others still have
-// one for each core, and the kernel shares the cores out.
+// lendP raises GOMAXPROCS by n, or lowers it if n is negative. Each thread that waits in the kernel
+// holds a P, and the other goroutines must still have a P for each core.
 func lendP(n int) {
 	lending.Lock()
 	defer lending.Unlock()

@@ -24,13 +24,13 @@ type message struct {
 	limit int    // of buf's length
 	count [3]uint16
 
-	// Names that may be pointed at. The first one written wins.
+	// Targets for name compression. The first occurrence of a name wins.
 	names  [maxTargets]target
 	nnames int
 
 	// For the compiler: all written names and the positions of pointers.
 	track    bool
-	written  []byte // names in wire form, one after another
+	written  []byte // concatenated names in wire form
 	pointers []uint16
 }
 
@@ -126,7 +126,7 @@ func (m *message) reset(k mark) {
 	m.written, m.pointers = m.written[:k.written], m.pointers[:k.pointers]
 }
 
-// rr appends one record without counting it. class is always IN here.
+// rr appends a record without counting it. class is always IN here.
 func (m *message) rr(owner []byte, typ uint16, ttl uint32, rdata []byte) {
 	k := len(m.written)
 	m.name(owner, true)
@@ -174,7 +174,7 @@ func (m *message) set(s section, owner []byte, ttl uint32, set zones.RRset) bool
 	return true
 }
 
-// one is set for a single record.
+// one is like set, for a single record.
 func (m *message) one(s section, owner []byte, typ uint16, ttl uint32, rdata []byte) bool {
 	k := m.mark()
 	m.rr(owner, typ, ttl, rdata)

@@ -78,7 +78,7 @@ var latencyBounds = [...]float64{
 	1e-6, 2e-6, 5e-6, 1e-5, 2e-5, 5e-5, 1e-4, 2e-4, 5e-4, 1e-3, 2e-3, 5e-3, 1e-2, 0.1,
 }
 
-// lane holds the counters of one thread, so that threads share no cache line.
+// lane holds the counters of a thread, so that threads share no cache line.
 type lane struct {
 	_       [64]byte
 	queries [len(transportNames)][len(typeNames)][len(rcodes)]atomic.Uint64

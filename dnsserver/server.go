@@ -41,7 +41,7 @@ func New(cfg Config, log *slog.Logger, reg prometheus.Registerer) (*Server, erro
 	if err != nil {
 		return nil, fmt.Errorf("dns: %w", err)
 	}
-	// A lane for each thread and one for TCP, as a power of two.
+	// A lane for each thread and another for TCP, as a power of two.
 	lanes := 1 << bits.Len(uint(min(max(cfg.Threads, cores), 64)))
 	s := &Server{log: log, cfg: cfg, counters: newCounters(lanes), ready: make(chan struct{})}
 	s.tcp = newTCPServer(s)
@@ -202,8 +202,7 @@ func openListeners(cfg Config, old []*listener) ([]*listener, error) {
 	return slices.DeleteFunc(all, func(l *listener) bool { return l == nil }), nil
 }
 
-// overlaps says whether one of our own listeners has some of an address: then
-// it can't be free.
+// overlaps reports whether a listener of this server occupies all or part of an address.
 func overlaps(at netip.AddrPort, ls []*listener) bool {
 	for _, l := range ls {
 		a, b := at.Addr(), l.bound.Addr()
@@ -214,7 +213,7 @@ func overlaps(at netip.AddrPort, ls []*listener) bool {
 	return false
 }
 
-// Reconfigure changes the settings. Listeners that stay are not touched. If a new one can't be
+// Reconfigure changes the settings. Listeners that stay are not touched. If a new listener can't be
 // opened, nothing changes.
 func (s *Server) Reconfigure(cfg Config) error {
 	cfg, err := cfg.filled()

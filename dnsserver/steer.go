@@ -9,8 +9,8 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// steered is the compiled form of one policy.Answer, at one name of one zone. The data of most
-// answers is inside it, for the processor's cache.
+// steered is the compiled form of a policy.Answer at a name of a zone. The data of most answers is
+// inside it, for the processor's cache.
 type steered struct {
 	wire    []byte       // the name
 	zone    *zoneAnswers // that the name is in
@@ -19,17 +19,17 @@ type steered struct {
 	negTTL  uint32 // of a NODATA
 	fail    bool
 	pickBy  policy.PickBy
-	only    [1]choice // choices, where there is one
+	only    [1]choice // backing array of choices, if there is a single choice
 
 	room     [112]byte // wire, and the A records of only, where they fit
 	siteRoom [4]int32
 	from     *policy.Answer // nil: the name has none and fails
 }
 
-// choice is the answer to one client group: A, then AAAA.
+// choice is the answer to a client group: A, then AAAA.
 type choice [2]family
 
-// family is one choice's A or AAAA records.
+// family is a choice's A or AAAA records.
 type family struct {
 	records []byte  // those of all members, the owner being a pointer to the question
 	sites   []int32 // numbers of the counters of each record's site
@@ -39,7 +39,7 @@ type family struct {
 	stride  uint64
 }
 
-// member is a run of records that one answer is made of.
+// member is a run of records that an answer is made of.
 type member struct {
 	first, count int
 	upTo         uint64 // sum of the weights up to here
@@ -183,7 +183,7 @@ func (s *steered) wantsClient() bool { return s.grouped() || s.pickBy == policy.
 // selection is a run of records and where in it the answer begins.
 type selection struct{ first, count, rotate int }
 
-// pick chooses for one answer. It counts.
+// pick selects the records of an answer, and counts the selection.
 func (s *steered) pick(group, fam int, k pickKey, l *lane) (*family, selection) {
 	f := &s.choice(group)[fam]
 	if f.total == 0 && len(f.sites) < 2 {
@@ -198,7 +198,7 @@ func (s *steered) pick(group, fam int, k pickKey, l *lane) (*family, selection) 
 		m := f.weighted(s.pickBy, turn, k)
 		sel = selection{first: m.first, count: m.count}
 		if s.pickBy == policy.PickByTurn {
-			rotate = turn / f.total // the run of one member's records turns once a round
+			rotate = turn / f.total // a member's records rotate once per round
 		}
 	}
 	if sel.count > 0 {
@@ -228,10 +228,9 @@ func (f *family) weighted(by policy.PickBy, turn uint64, k pickKey) *member {
 	return &f.members[len(f.members)-1]
 }
 
-// draw is a weighted rendezvous: every member draws a lot for the client, and
-// when one leaves, only its own clients go elsewhere. It depends on nothing but
-// the client's network (all of an IPv4 address, the first 64 bits of an IPv6
-// one) and the members, so all nodes agree.
+// draw selects a member by weighted rendezvous hashing: if a member leaves, only its own clients
+// move. The result depends only on the members and the client's network (an IPv4 address, or an
+// IPv6 /64), so all nodes agree.
 func (f *family) draw(client netip.Addr) *member {
 	k := keyOf(client)
 	if !client.Is4() {

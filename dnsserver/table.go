@@ -2,7 +2,7 @@ package dnsserver
 
 import "encoding/binary"
 
-// table finds the compiled answers of one zone by name: an open-addressed hash
+// table finds the compiled answers of a zone by name: an open-addressed hash
 // table over entries in byte arenas. It holds few pointers, so a million names
 // give the garbage collector nothing to walk, and grows without ever copying
 // more than the slots.
@@ -14,9 +14,9 @@ import "encoding/binary"
 //	the answers, each as type (2 octets), length (2 octets), answer
 //
 // where type 0 is the answer to all types not listed, and an answer of length
-// zero is one that is composed each time. See answer for the rest.
+// zero is composed each time. See answer for the rest.
 type table struct {
-	slots  []uint64 // upper half of the hash; place of the entry plus one, or 0: free
+	slots  []uint64 // upper half of the hash; position of the entry + 1, or 0 for a free slot
 	chunks [][]byte
 	n      int
 	yield  func() // called every so often while the table is made
@@ -146,7 +146,7 @@ func (t *table) size() int {
 	return n
 }
 
-// entry holds the answers of one name. Data of other entries may follow.
+// entry holds the answers of a name. Data of other entries may follow.
 type entry []byte
 
 func (e entry) flags() byte { return e[1+int(e[0])] }
@@ -177,8 +177,8 @@ func (e entry) answer(typ uint16) (a answer, found bool) {
 //	the records
 //	r times 2 octets, c times 4 octets
 //
-// It was compiled for a question of the same length. To use it for another one
-// (a name below a cut or a zone's apex, or one that a wildcard matches), each
+// It was compiled for a question of the same length. To use it for another question
+// (a name below a cut or a zone's apex, or a name that a wildcard matches), each
 // pointer at a relocation is moved by the difference, provided that the label
 // below the ancestor in common is none of the clashes: names in the records
 // that could be compressed further against this question.

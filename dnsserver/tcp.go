@@ -34,13 +34,13 @@ type tcpServer struct {
 	wg      sync.WaitGroup // of connections; added to under mu while not closed
 }
 
-// tcpWorker holds the buffers for answering. A connection borrows one for each question.
+// tcpWorker holds the buffers for answering. A connection borrows a worker for each question.
 type tcpWorker struct {
 	r   responder
 	out [flushAt + 2 + maxMessage + 64]byte
 }
 
-// tcpConn is one connection.
+// tcpConn is a client's connection.
 type tcpConn struct {
 	net.Conn
 	owner  *tcpListener
@@ -63,8 +63,8 @@ func (t *tcpServer) count() int {
 	return len(t.conns)
 }
 
-// admit starts to serve a connection. At a limit it closes the one that has been idle the longest
-// for it, or the new one if none is idle.
+// admit starts to serve a connection. At a limit it closes the connection that has been idle the
+// longest, or the new connection if none is idle.
 func (t *tcpServer) admit(c *tcpConn) {
 	limits := t.limits.Load()
 	t.mu.Lock()
@@ -143,7 +143,7 @@ func (t *tcpServer) drop(of *tcpListener) {
 	}
 }
 
-// serve answers the questions of one connection, in their order.
+// serve answers the questions of a connection, in their order.
 func (t *tcpServer) serve(c *tcpConn) {
 	defer t.wg.Done()
 	defer func() {
@@ -257,7 +257,7 @@ func (t *tcpServer) write(c *tcpConn, b []byte) error {
 	return err
 }
 
-// tcpListener accepts connections at one address.
+// tcpListener accepts connections at an address.
 type tcpListener struct {
 	net.Listener
 	stopped atomic.Bool

@@ -19,17 +19,17 @@ const (
 	// bufSize takes the longest answer. It is no multiple of a page, so that
 	// the heads of the buffers do not share a set of the processor's cache.
 	bufSize    = maxUDPSize + 192
-	recvBuffer = 4 << 20 // octets of questions the kernel may hold for one socket
+	recvBuffer = 4 << 20 // octets of questions the kernel may hold for a socket
 	sendWait   = 50 * time.Millisecond
 	// recvWait is how long a thread waits for the next question with its P in
 	// hand. The kernel makes it a tick or two of its clock.
 	recvWait = time.Millisecond
 
-	// sampleEvery is how many batches of answers one is timed of.
+	// sampleEvery is the number of batches of answers for each timed batch.
 	sampleEvery = 32
 )
 
-// openUDP opens one socket of a group that shares the address. With alone, it fails if the
+// openUDP opens a socket of a group that shares the address. With alone, it fails if the
 // address is in use.
 func openUDP(at netip.AddrPort, size uint16, alone bool) (fd int, err error) {
 	family := unix.AF_INET
@@ -132,15 +132,13 @@ type mmsghdr struct {
 // controlSize holds an IP_PKTINFO or an IPV6_PKTINFO.
 const controlSize = unix.SizeofCmsghdr + 24
 
-// udpThread serves one socket, from a thread of its own.
+// udpThread serves a socket, from a thread of its own.
 //
-// It makes its system calls without telling the Go scheduler, and waits in
-// recvmmsg as a server in C would: two calls a batch, and no hand-over of the
-// P before and after each. So it holds a P while it waits, and brings one of
-// its own (see lendP). The wait is short and has a timeout, for two reasons:
-// the collector's signal ends it (without SO_RCVTIMEO the kernel would restart
-// the call), and after a tick without questions the thread goes to poll, which
-// gives the P back.
+// It makes its system calls without telling the Go scheduler, and waits in recvmmsg as a server in
+// C would: two calls per batch, and no hand-over of the P. It therefore holds a P while it waits,
+// which lendP adds. The wait has a short timeout for two reasons. Without SO_RCVTIMEO the kernel
+// would restart the call after the collector's signal. And after a tick without questions the
+// thread changes to poll, which returns the P.
 type udpThread struct {
 	fd       int
 	group    *udpGroup
@@ -219,7 +217,7 @@ const maxLast = 64
 
 // wait blocks until there is a packet to read or the group ends.
 func (t *udpThread) wait() {
-	t.r.zone = nil // it may be an old one, and this may take long
+	t.r.zone = nil // the zone may be outdated, and this may take long
 	fds := [2]unix.PollFd{{Fd: int32(t.fd), Events: unix.POLLIN}, {Fd: int32(t.group.stop), Events: unix.POLLIN}}
 	_, _ = unix.Poll(fds[:], -1) // EINTR is as good as a packet
 }
@@ -280,9 +278,9 @@ func (t *udpThread) answer(n int) {
 // warmFrom is from how many packets on it pays to warm the cache.
 const warmFrom = 4
 
-// warm loads the entries for a batch into the processor's cache. Lookups one after another would
+// warm loads the entries for a batch into the processor's cache. Sequential lookups would
 // each wait for memory several times; here the waits overlap. It assumes that all questions have
-// the form of the last one.
+// the form of the last question.
 func (t *udpThread) warm(v *view, n int) {
 	var hashes [batch]uint64
 	nm := &t.r.q.name
@@ -298,9 +296,8 @@ func (t *udpThread) warm(v *view, n int) {
 	}
 }
 
-// leaveFrom makes of the control message that came with a packet the one that
-// goes with its answer: it leaves from the address that was asked. The
-// interface is routing's choice, save for link-local addresses.
+// leaveFrom turns the control message of a received packet into that of its answer, which must
+// leave from the queried address. Routing selects the interface, except for link-local addresses.
 func leaveFrom(c *[controlSize]byte, n int) int {
 	if n < unix.SizeofCmsghdr+12 {
 		return 0
@@ -314,8 +311,7 @@ func leaveFrom(c *[controlSize]byte, n int) int {
 	return n
 }
 
-// send sends the answers from one up to another. A socket that is full is
-// waited for, a little.
+// send sends the answers from index sent to end. It waits briefly if the socket is full.
 func (t *udpThread) send(sent, end int) {
 	for sent < end {
 		done, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, uintptr(t.fd), uintptr(unsafe.Pointer(&t.headers[sent])),
@@ -327,7 +323,7 @@ func (t *udpThread) send(sent, end int) {
 		switch {
 		case errno == unix.EINTR:
 		case errno != 0:
-			// The first one can't be sent: no route, refused by a filter.
+			// The first answer can't be sent: no route, refused by a filter.
 			t.r.counters.drops[dropSend].Add(1)
 			sent++
 		default:

@@ -9,13 +9,13 @@ import (
 	"github.com/scloudstack/pharos/zones"
 )
 
-// view is the data for all answers at one time. It never changes; two views share their common
-// parts.
+// view is the data for all answers at a point in time. It never changes; two views share their
+// common parts.
 type view struct {
 	set      *settings
 	counters *counters
 	data     Data
-	zones    []*zoneAnswers // those of data, then the failed ones
+	zones    []*zoneAnswers // those of data, then the failed zones
 	index    zoneIndex
 	special  *specials
 	steered  []*steered // by number; see specials
@@ -33,7 +33,7 @@ func (v *view) find(n *name, qtype uint16) *zoneAnswers {
 
 // zoneIndex finds zones by name: an open-addressed table like that of a zone.
 type zoneIndex struct {
-	slots  []uint64 // upper half of the hash; number plus one, or 0: free
+	slots  []uint64 // upper half of the hash; index + 1, or 0 for a free slot
 	zones  []*zoneAnswers
 	nested []bool // another zone lies below
 	depths [2]uint64
@@ -86,7 +86,7 @@ func (x *zoneIndex) get(n *name, skip int) (i int, ok bool) {
 	}
 }
 
-// find returns the zone and whether another one lies below it.
+// find returns the zone and whether another zone lies below it.
 func (x *zoneIndex) find(n *name, qtype uint16) (z *zoneAnswers, nested bool) {
 	for skip := max(0, n.labels-x.top); skip <= n.labels; skip++ {
 		depth := n.labels - skip
@@ -115,7 +115,7 @@ type specials struct {
 	names   []string  // theirs, canonical
 }
 
-// special is one such name.
+// special is an entry for such a name.
 type special struct {
 	wire  []byte
 	zone  *zoneAnswers // of the steered name; nil: composed each time

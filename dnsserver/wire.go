@@ -109,8 +109,7 @@ func (n *name) set(wire []byte) {
 	}
 }
 
-// wildcardHash is the hash of the name that has an asterisk below one with the
-// hash given.
+// wildcardHash returns the hash of the wildcard below the name with the hash parent.
 func wildcardHash(parent uint64) uint64 {
 	star := mix((hashSeed+1)^'*', mulA)
 	return mix(parent^star, mulB)

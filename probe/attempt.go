@@ -10,10 +10,10 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// checker asks one target. Its attempts may run beside each other.
+// checker checks a target. Its attempts may run concurrently.
 type checker interface {
-	// attempt asks once and returns by the end of ctx. n counts the attempts of
-	// a check from 1; a later one must not share the fate of an earlier.
+	// attempt asks once and returns by the end of ctx. n counts the attempts of a check from 1. A
+	// later attempt must not depend on the connection of an earlier attempt.
 	attempt(ctx context.Context, n int) result
 	peer() string // address for messages: "203.0.113.10:443"
 	close()       // no attempt runs, and none will
@@ -40,7 +40,7 @@ func (p *Prober) newChecker(t Target) (checker, error) {
 // grace is how long after the timeout an attempt may take to return.
 const grace = 50 * time.Millisecond
 
-// result is the outcome of one attempt. Timeout means that there was no answer: it does not decide
+// result is the outcome of an attempt. Timeout means that there was no answer: it does not decide
 // the check, because other attempts may succeed.
 type result struct {
 	outcome policy.Outcome
@@ -65,12 +65,11 @@ func (r result) after(d time.Duration) string {
 	return s
 }
 
-// check is the check of one target that is under way: up to Target.Attempts
-// attempts beside each other. The first that is answered decides it, success
-// or not; where none is, the timeout does. Where a fault of this host kept the
-// first from asking, the target had less than the timeout to answer: then the
-// check ends without an observation, unless one decides it or finds the path
-// broken. When nothing of it is left, the next check of the target uses it again.
+// check is a running health check: up to Target.Attempts concurrent attempts. The first answer
+// decides it, as success or failure; without an answer the timeout does. If a fault of this host
+// prevented the first attempt, the target had less than the timeout to answer. The check then ends
+// without an observation, unless an attempt decides it or finds the path broken. After release, the
+// target's next check reuses the value.
 type check struct {
 	p *Prober
 	t *target
@@ -126,8 +125,8 @@ func (c *check) arm() {
 }
 
 // step starts another attempt. At the timeout it ends all attempts, and the last to return decides
-// the check, so that the reason is complete. If one does not return, the check is decided without
-// it.
+// the check, so that the reason is complete. If an attempt does not return, the check is decided
+// without it.
 func (c *check) step() {
 	defer c.p.wg.Done()
 	defer c.release()
@@ -246,7 +245,7 @@ func (c *check) abort() {
 	}
 }
 
-// finish ends the check and its attempts. It returns true to one caller, which owns the check
+// finish ends the check and its attempts. It returns true to a single caller, which owns the check
 // until release.
 func (c *check) finish() bool {
 	c.mu.Lock()
@@ -264,7 +263,7 @@ func (c *check) finish() bool {
 	return true
 }
 
-// release gives up one hold; the last one frees the target.
+// release drops a reference. The last release frees the target.
 func (c *check) release() {
 	c.mu.Lock()
 	c.holds--
@@ -275,8 +274,8 @@ func (c *check) release() {
 	}
 }
 
-// hung reports that the next check is due while attempts of this one, long
-// decided, have still not returned (a program in an uninterruptible wait).
+// hung reports that the next check is due while attempts of this decided check have still not
+// returned, such as a program in an uninterruptible wait.
 func (c *check) hung() {
 	c.mu.Lock()
 	hangs := c.holds > 0 && !c.over.IsZero() && time.Since(c.over) >= c.t.Interval/2

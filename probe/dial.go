@@ -16,7 +16,7 @@ import (
 )
 
 // conn is a TCP connection that one attempt uses at a time. When the context of that attempt ends,
-// its reads and writes fail. Opening one needs few system calls: net.Dialer makes some ten, for a
+// its reads and writes fail. Opening it needs few system calls: net.Dialer makes some ten, for a
 // connection that is open for a millisecond.
 type conn struct {
 	*os.File // the socket, under the runtime's poller
@@ -88,7 +88,7 @@ func wait(ctx context.Context, fd int, to netip.AddrPort) (*conn, error) {
 	return c, nil
 }
 
-// connected waits until the handshake has ended, one way or the other.
+// connected waits until the handshake has succeeded or failed.
 func (c *conn) connected() error {
 	var failed error
 	err := c.raw.Write(func(fd uintptr) bool {

@@ -82,7 +82,7 @@ func (c *dnsChecker) attempt(ctx context.Context, _ int) result {
 	return c.judge(reply)
 }
 
-// exchange sends one query and returns its answer. It ignores other datagrams, which may be forged
+// exchange sends a query and returns its answer. It ignores other datagrams, which may be forged
 // or late.
 func (c *dnsChecker) exchange(ctx context.Context, network string) (*dns.Msg, error) {
 	var dialer net.Dialer

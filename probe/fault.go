@@ -134,8 +134,7 @@ type Blindness struct {
 	Remedy string // instruction for the operator
 }
 
-// blindness is of one target, from the first check that could not be made to
-// the next that could.
+// blindness is the period in which this host can't run the checks of a target.
 type blindness struct {
 	since  time.Time
 	fault  fault
@@ -143,8 +142,8 @@ type blindness struct {
 	checks int // that could not be made
 }
 
-// blindAfter is how many checks in a row it takes to call a target unchecked:
-// a shortage that lasts for one is no news.
+// blindAfter is the number of impossible checks in a row after which a target counts as unchecked.
+// A brief shortage is not reported.
 const blindAfter = 3
 
 // Blind lists the targets that faults of this host keep from being checked, by

@@ -27,9 +27,9 @@ import (
 
 const (
 	maxHeader    = 32 << 10 // octets of an answer's header
-	maxInterim   = 5        // answers 1xx before the real one
+	maxInterim   = 5        // 1xx responses before the final response
 	maxRedirects = 10
-	// keepFor limits the use of a connection, and of a TLS session: clients open new ones, so checks
+	// keepFor limits the use of a connection, and of a TLS session: clients open new connections and sessions, so checks
 	// must test that too.
 	keepFor = time.Minute
 	// drainFor is how long the rest of a body may take for its connection to be kept.
@@ -50,7 +50,7 @@ type httpChecker struct {
 	kept *httpConn // not in use
 }
 
-// hop is one request: the configured one, or one that a redirect led to.
+// hop is a request to the configured URL, or to the target of a redirect.
 type hop struct {
 	url     *url.URL
 	host    string // the Host header
@@ -250,9 +250,8 @@ func (c *httpChecker) judge(a answer, name string) result {
 	return success(what)
 }
 
-// ask makes one request, on the kept connection where there is one. A kept
-// connection may end under the request, which says nothing: then it is made
-// again on a new one (RFC 9112 §9.3.1).
+// ask makes a request, on the kept connection if there is any. The server may close a kept
+// connection during the request; ask then repeats it on a new connection (RFC 9112 §9.3.1).
 func (c *httpChecker) ask(ctx context.Context, h *hop, reuse bool) (answer, error) {
 	if reuse {
 		if kept := c.take(); kept != nil {
@@ -294,7 +293,7 @@ func (c *httpChecker) open(ctx context.Context, h *hop) (*httpConn, error) {
 	return fresh, nil
 }
 
-// take returns the kept connection, if it still is one.
+// take returns the kept connection, or nil if there is no usable connection.
 func (c *httpChecker) take() *httpConn {
 	c.mu.Lock()
 	kept := c.kept
@@ -412,7 +411,7 @@ func judgeHTTP(err error, name string) result {
 // deadliner is the part of a connection that draining a body needs.
 type deadliner interface{ SetReadDeadline(time.Time) error }
 
-// answerReader reads one answer, of bounded length.
+// answerReader reads an answer, of bounded length.
 type answerReader struct {
 	src    io.Reader
 	left   int // octets that may still be read from src

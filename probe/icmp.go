@@ -63,7 +63,7 @@ func (c *icmpChecker) attempt(ctx context.Context, _ int) result {
 	}
 }
 
-// pings owns the ICMP sockets, one a family, opened when first needed.
+// pings owns the ICMP sockets, one per address family, opened when first needed.
 type pings struct {
 	wg *sync.WaitGroup
 
@@ -130,7 +130,7 @@ type pingSocket struct {
 	expected map[uint64]*echo
 }
 
-// echo is one request that a reply is expected to.
+// echo is a request that awaits its reply.
 type echo struct {
 	addr    netip.Addr
 	message []byte // as sent; of a reply only type, checksum and a ping socket's id differ
@@ -271,7 +271,7 @@ func (s *pingSocket) take(m []byte, from netip.Addr) {
 
 var errNotOurs = errors.New("no reply to this socket")
 
-// parse returns the token in an echo reply to one of the socket's requests.
+// parse returns the token in an echo reply to a request of the socket.
 func (s *pingSocket) parse(m []byte) (uint64, error) {
 	want := byte(ipv4.ICMPTypeEchoReply)
 	if s.six {

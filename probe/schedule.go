@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// tick is how fine the schedule is: checks that are due within one tick
-	// start together, so that many targets do not wake the process each.
+	// tick is the resolution of the schedule. Checks that are due in the same tick start together,
+	// so that the process wakes less often.
 	tick = 4 * time.Millisecond
 	// An interval has a slot for every perSlot targets, but at least minSlots.
 	// Waking an idle process costs more than a check, so checks start in batches.
@@ -40,9 +40,8 @@ const (
 // Config holds the settings of a Prober, besides its targets.
 type Config struct {
 	Observer policy.NodeID // stands in every observation
-	// Workers bounds the checks under way at once; one that has to wait is
-	// counted as late. 0: one a target, so that none waits. A check that hangs
-	// beyond its timeout holds no worker.
+	// Workers limits the concurrent checks; a check that has to wait is counted as late. 0 means a
+	// worker for each target. A check that hangs beyond its timeout holds no worker.
 	Workers int
 }
 
@@ -58,9 +57,9 @@ type Prober struct {
 	make    func(Target) (checker, error)
 	epoch   time.Time     // schedule times count from here, by the monotonic clock
 	seed    maphash.Seed  // of the jitter
-	wake    chan struct{} // tells the schedule of earlier work; holds one
+	wake    chan struct{} // signals earlier work to the schedule; capacity 1
 
-	setting sync.Mutex                               // one Set at a time
+	setting sync.Mutex                               // serializes Set
 	cut     atomic.Pointer[map[policy.TargetID]bool] // by a drill; nil: none
 
 	mu      sync.Mutex      // guards the fields below
@@ -85,7 +84,7 @@ type target struct {
 
 	next  time.Duration // when the next check is due
 	grid  time.Duration // the same without jitter
-	first bool          // the next check is the first one
+	first bool          // the target was not checked yet
 	index int           // in the heap; -1: not in it
 	check check
 	blind atomic.Pointer[blindness] // nil: the newest check could be made
@@ -119,12 +118,11 @@ func New(cfg Config, report func(policy.Observation), log *slog.Logger, reg prom
 	return p
 }
 
-// Set gives the whole list of wanted targets. Those that did not change keep
-// their schedule and their connections. New ones are checked at once, though some
-// 10,000 a second (with TLS or programs, 1,000). The check under way of one that is gone ends
-// without an observation. A target with invalid settings (see Target.Problems)
-// is logged and never observed. Certificate files that changed are read again, as every
-// refreshEvery.
+// Set replaces the list of targets. Unchanged targets keep their schedule and connections. New
+// targets are checked at once, up to about 10,000 a second (1,000 with TLS or programs). The
+// running check of a removed target ends without an observation. A target with invalid settings
+// (see Target.Problems) is logged and never observed. Changed certificate files are read again, as
+// they are every refreshEvery.
 func (p *Prober) Set(targets []Target) {
 	p.setting.Lock()
 	defer p.setting.Unlock()
@@ -178,8 +176,8 @@ func (p *Prober) Set(targets []Target) {
 	p.rouse()
 }
 
-// Cut gives the whole list of targets that a drill cuts off: nothing is sent to
-// them, and each check of one times out, until another list comes.
+// Cut replaces the list of targets that a drill cuts off. Nothing is sent to these targets, and
+// their checks time out.
 func (p *Prober) Cut(targets []policy.TargetID) {
 	cut := make(map[policy.TargetID]bool, len(targets))
 	for _, id := range targets {
@@ -247,9 +245,8 @@ func (p *Prober) place(fresh []*target) {
 	}
 }
 
-// advance sets the due time after the one that has come. The second check
-// comes after half an interval to a whole one, at random, so that targets that
-// started together part. It is aligned to a slot that several targets share.
+// advance sets the next due time. The second check follows after a random half to whole interval,
+// to spread targets that started together. It is aligned to a slot that several targets share.
 func (t *target) advance(now time.Duration, targets int, seed maphash.Seed) {
 	slot := t.Interval / time.Duration(max(minSlots, targets/perSlot))
 	if t.Check.dear() { // in a batch, handshakes and programs would delay each other
@@ -346,8 +343,7 @@ func (p *Prober) startDue() time.Duration {
 	return time.Hour
 }
 
-// startOne starts the check of t that is due. Where the one before it is still
-// under way, it starts when that has ended.
+// startOne starts the due check of t, or defers it until the previous check has ended.
 func (p *Prober) startOne(t *target, now time.Duration) {
 	switch {
 	case t.busy:
@@ -383,8 +379,7 @@ func (p *Prober) start(t *target) {
 	}
 }
 
-// worker runs checks. A goroutine that ran one before has its stack grown
-// already, so some are kept.
+// worker runs checks. Some idle workers are kept, because their stacks have already grown.
 func (p *Prober) worker(c *check) {
 	for {
 		p.unrun.Add(-1)
@@ -403,7 +398,7 @@ func (p *Prober) worker(c *check) {
 }
 
 // freeWorker takes the worker from a check that is over and gives it to the
-// one that waits longest.
+// check that waits longest.
 func (p *Prober) freeWorker() {
 	p.metrics.running.Dec()
 	p.mu.Lock()

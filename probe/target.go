@@ -18,17 +18,17 @@ const (
 	DefaultAttempts = 3
 )
 
-// Target is one check of one address.
+// Target is a health check of an address.
 type Target struct {
 	ID      policy.TargetID // names the target in observations: Hash of its settings
 	Label   string          // for people and logs: "http 10.1.8.10"; no part of the identity
 	Address netip.Addr
 	Check   Check
 
-	Interval time.Duration // from the start of one check to the start of the next; 0: DefaultInterval
+	Interval time.Duration // time between the starts of two checks; 0: DefaultInterval
 	Timeout  time.Duration // of a check, all its attempts included; 0: DefaultTimeout
 	Jitter   time.Duration // each check starts up to this much after its due time, at random
-	Attempts int           // at most, within a check; 0: DefaultAttempts. Exec always has one
+	Attempts int           // limit for each check; 0: DefaultAttempts. Exec makes a single attempt
 }
 
 // Check is the request and the condition for success. Exactly one field is set.
@@ -56,7 +56,7 @@ type HTTP struct {
 	// FollowRedirects is how many redirects are followed. 0: a redirect is judged
 	// by Expect like any other answer.
 	FollowRedirects int `json:"follow_redirects,omitempty"`
-	// KeepAlive uses one connection for many checks. It costs less, but hides for
+	// KeepAlive reuses a connection for many checks. It costs less, but hides for
 	// up to a minute that the target accepts no new connections.
 	KeepAlive bool `json:"keep_alive,omitempty"`
 }

@@ -23,7 +23,7 @@ import (
 )
 
 // tlsFiles holds the contents of certificate files, read once for all targets that name the same
-// ones. Its zero value, with a log, is ready for use.
+// files. Its zero value, with a log, is ready for use.
 type tlsFiles struct {
 	log *slog.Logger
 	mu  sync.Mutex
@@ -124,7 +124,7 @@ func (e *tlsEntry) get() (*tls.Config, error) {
 }
 
 // StaleFiles returns the errors of certificate files that this host can't read any more, and the
-// time of the first one. Checks go on with the previous contents. A renewal takes a moment, so
+// time of the first error. Checks go on with the previous contents. A renewal takes a moment, so
 // errors count after two attempts.
 func (p *Prober) StaleFiles() (errs []string, since time.Time) {
 	p.mu.Lock()
@@ -166,7 +166,7 @@ func (t TLS) stamps() [3]fileStamp {
 	return s
 }
 
-// path returns the path of one of the files.
+// path returns the path of a file.
 func (t TLS) path(name string) string {
 	if filepath.IsAbs(name) {
 		return name
@@ -241,7 +241,7 @@ func (t TLS) loadPair() (tls.Certificate, error) {
 // maxFile is how large a file of certificates or a key may be, in bytes.
 const maxFile = 4 << 20
 
-// tlsClient makes the TLS configuration of one target's connections. Sessions
+// tlsClient makes the TLS configuration of a target's connections. Sessions
 // are resumed within the target only: another address of the same name may be
 // another machine. The server sends no certificate when it resumes a session, so
 // sessions are forgotten after keepFor at most: the next handshake verifies the

@@ -23,7 +23,7 @@ import (
 )
 
 // directory stores each object as a file. Files are written under a temporary name and renamed, so readers never see
-// a part of one. The ETag, the content type and the metadata are extended attributes.
+// a partial file. The ETag, the content type and the metadata are extended attributes.
 type directory struct {
 	root string // absolute path
 	mu   sync.Mutex
@@ -293,7 +293,7 @@ func (f file) setAttributes() error {
 	}
 	for name, value := range attributes {
 		err := unix.Fsetxattr(int(f.Fd()), name, value, 0)
-		if err != nil && !errors.Is(err, unix.ENOTSUP) { // without attributes the file is as one of another program
+		if err != nil && !errors.Is(err, unix.ENOTSUP) { // without attributes the file looks like a file of another program
 			return fmt.Errorf("extended attribute %s: %w", name, err)
 		}
 	}

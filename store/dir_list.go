@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// listing is one run through a directory.
+// listing is a run through a directory.
 type listing struct {
 	ctx           context.Context
 	root          string
@@ -138,7 +138,7 @@ func (l *listing) file(key string) (more bool, err error) {
 // namesAtOnce is the number of names in a folder that are held in memory. A larger folder is read several times.
 const namesAtOnce = 1 << 16
 
-// readNames returns the first names in a folder after the given one, up to half more than atOnce, and whether there are
+// readNames returns the first names in a folder after the given name, up to half more than atOnce, and whether there are
 // more. Those of folders have "/" at the end. They are in the order of the keys: the folder "a" comes after the file
 // "a.txt", because "/" is greater than ".".
 func readNames(path, after string, atOnce int) (names []string, more bool, err error) {

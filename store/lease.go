@@ -239,7 +239,7 @@ func ReadLease(ctx context.Context, s Store, key string) (LeaseRecord, Object, e
 	return r, o, nil
 }
 
-// writeLease replaces the object of a lease. Its former version is deleted, because there is one every few seconds.
+// writeLease replaces the object of a lease. Its former version is deleted, because a version is written every few seconds.
 func writeLease(ctx context.Context, s Store, key string, r LeaseRecord, former Object) (Object, error) {
 	data, err := json.Marshal(r)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 // WithRetries returns a store for long tasks, which continue after broken connections and short outages. Listings, and
-// reads, writes and deletes of whole objects are repeated for up to 5 minutes. Until the first one has succeeded, all
+// reads, writes and deletes of whole objects are repeated for up to 5 minutes. Until the first request has succeeded, all
 // errors are returned at once, because the address may be wrong.
 func WithRetries(s Store) Store { return &retrying{Store: s} }
 

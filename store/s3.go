@@ -44,7 +44,7 @@ type bucket struct {
 const (
 	responseTimeout = 30 * time.Second // until the response headers arrive
 	copyTimeout     = time.Hour        // the same if the server may copy a whole object before
-	tries           = 4                // of one request, if its body can be sent again
+	tries           = 4                // of a request, if its body can be sent again
 )
 
 // OpenS3 returns the bucket. It does not connect.
@@ -123,7 +123,7 @@ func (p patient) RoundTrip(req *http.Request) (*http.Response, error) {
 const longLine = 5 * time.Millisecond
 
 // dial connects to a server. Over a long line it uses BBR if the kernel has it. Other algorithms take each lost packet
-// for congestion: with 1 % loss and 40 ms, one connection would reach only some Mbit/s.
+// for congestion: with 1 % loss and 40 ms, a connection would reach only some Mbit/s.
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	d := net.Dialer{Timeout: responseTimeout}
 	conn, err := d.DialContext(ctx, network, address)
@@ -215,7 +215,7 @@ type skew struct {
 }
 
 // RoundTrip compares the date of the response with the times of the request and of the response. The difference is only
-// known to lie between two limits. The one that is nearer to zero counts, or zero if that lies between them.
+// known to lie between two limits. The limit that is nearer to zero counts, or zero if that lies between them.
 func (s *skew) RoundTrip(req *http.Request) (*http.Response, error) {
 	sent := time.Now()
 	resp, err := s.next.RoundTrip(req)

@@ -77,7 +77,7 @@ func (b *bucket) listed(ctx context.Context, prefix, after string) iter.Seq2[Obj
 	}
 }
 
-// requestPages requests the pages of a listing until the last one or an error.
+// requestPages requests the pages of a listing until the last page or an error.
 func (b *bucket) requestPages(ctx context.Context, prefix, after string, pages chan<- page) {
 	defer close(pages)
 	query := url.Values{"list-type": {"2"}, "encoding-type": {"url"}, "prefix": {prefix}}

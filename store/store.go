@@ -31,7 +31,7 @@ var (
 	ErrUnavailable = errors.New("the proxy of the store reaches no server")
 )
 
-// UnlistedError is the error of one object, or of all objects in a folder, that a listing leaves out.
+// UnlistedError is the error of an object, or of all objects in a folder, that a listing leaves out.
 type UnlistedError struct {
 	Key string // as far as it is known
 	Err error
@@ -41,7 +41,7 @@ func (e *UnlistedError) Error() string { return e.Err.Error() }
 
 func (e *UnlistedError) Unwrap() error { return e.Err }
 
-// Object is one object of a store.
+// Object is an object of a store.
 type Object struct {
 	Key  string
 	Size int64 // bytes
@@ -101,7 +101,7 @@ type Upload struct {
 	Started time.Time
 }
 
-// Part is one part of a multipart upload.
+// Part is a part of a multipart upload.
 type Part struct {
 	Number int   // from 1
 	Offset int64 // of the part in the object; not known of listed parts

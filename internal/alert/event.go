@@ -50,7 +50,7 @@ func (e Event) MarshalJSON() ([]byte, error) {
 	}{e.Text(), fields(e)})
 }
 
-// Delivery is the result of sending an event to one receiver.
+// Delivery is the result of sending an event to a receiver.
 type Delivery struct {
 	Event    Event
 	Receiver string // webhook, exec or syslog

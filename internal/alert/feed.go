@@ -16,7 +16,7 @@ const (
 )
 
 // Feed sends a stream of messages, such as the audit, to syslog in order. While the receiver
-// fails, messages wait in a queue. If that is full, new ones are dropped and counted.
+// fails, messages wait in a queue. If that is full, new messages are dropped and counted.
 type Feed struct {
 	host                 string
 	log                  *slog.Logger
@@ -80,7 +80,7 @@ func (f *Feed) Send(m Message) {
 	}
 }
 
-// Run sends messages until ctx ends. It then tries once to send the pending ones.
+// Run sends messages until ctx ends. It then tries once to send the pending messages.
 func (f *Feed) Run(ctx context.Context) error {
 	pauses := backoff.ExponentialBackOff{InitialInterval: f.firstPause, Multiplier: 2, MaxInterval: f.maxPause}
 	failing := false

@@ -82,7 +82,7 @@ func (h *heartbeat) run(ctx context.Context) {
 	}
 }
 
-// beat sends one heartbeat and reports whether it failed. It logs only the first failure.
+// beat sends a heartbeat and reports whether it failed. It logs only the first failure.
 func (h *heartbeat) beat(ctx context.Context, url string, failing bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, h.timeout)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 )
 
-// queue holds the events for one receiver.
+// queue holds the events for a receiver.
 type queue struct {
 	sender  *Sender
 	name    string
@@ -52,7 +52,7 @@ func (l *queue) set(to receiver) {
 	signal(l.changed)
 }
 
-// push adds an event. If the queue is full, it drops the oldest one.
+// push adds an event. If the queue is full, it drops the oldest event.
 func (l *queue) push(w queuedEvent) {
 	l.mu.Lock()
 	if l.receiver == nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// maxQueue limits the events that wait for one receiver. The oldest one is dropped.
+// maxQueue limits the events that wait for a receiver. The oldest event is dropped.
 const maxQueue = 256
 
 // Reasons for dropping an event, besides the errors of a receiver.
@@ -21,14 +21,14 @@ var (
 	ErrRemoved   = errors.New("the receiver was removed from the configuration")
 )
 
-// timing holds the delays of a sender. Tests use shorter ones.
+// timing holds the delays of a sender. Tests use shorter delays.
 type timing struct {
-	attempt    time.Duration // limit of one attempt
+	attempt    time.Duration // limit of an attempt
 	firstPause time.Duration // before the second attempt; doubles after each
 	maxPause   time.Duration // limit of the pause
 	expiry     time.Duration // age from which an event is dropped
 	handOver   time.Duration // duration of failures after which another node should send
-	retry      time.Duration // time without attempts after which an event is worth one
+	retry      time.Duration // time without attempts after which an event is worth a new attempt
 }
 
 func defaultTiming() timing {
@@ -100,7 +100,7 @@ func nilUnless(there bool, make func() receiver) receiver {
 
 func (s *Sender) queues() []*queue { return []*queue{s.webhook, s.exec, s.syslog} }
 
-// primary returns the queues of the receivers that decide whether an event was delivered. Syslog is one of them
+// primary returns the queues of the receivers that decide whether an event was delivered. Syslog counts
 // only if there is no other: it accepts every event, because UDP does not confirm a delivery.
 func (s *Sender) primary() []*queue {
 	if s.webhook.configured() || s.exec.configured() {
@@ -135,7 +135,7 @@ func (s *Sender) Failing() (failing bool, reason string) {
 	return failing, strings.Join(failures, "; ")
 }
 
-// Send queues an event for each receiver, or only for the primary ones if it was sent before. It never blocks.
+// Send queues an event for each receiver, or only for the primary receivers if it was sent before. It never blocks.
 // Before each attempt it calls wanted; if that returns false, the event is dropped without a report. Otherwise it
 // calls done with the result for each primary receiver. Both functions run on any goroutine and must not block.
 func (s *Sender) Send(e Event, again bool, wanted func() bool, done func(Delivery)) {

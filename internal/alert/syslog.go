@@ -32,7 +32,7 @@ const (
 	appName     = "pharos"
 )
 
-// Message is one syslog message.
+// Message is a syslog message.
 type Message struct {
 	Facility int
 	Severity int

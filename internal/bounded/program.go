@@ -23,8 +23,8 @@ const (
 	// result first, but scripts print an error last.
 	maxShown = 200
 
-	// linger is how long the output of a dead program is waited for, where one
-	// that left its process group holds it open.
+	// linger limits the wait for the output of a dead program, which a child that left its process
+	// group may hold open.
 	linger = 100 * time.Millisecond
 )
 
@@ -42,11 +42,10 @@ type StartError struct{ Err error }
 func (e *StartError) Error() string { return "can't be run: " + e.Err.Error() }
 func (e *StartError) Unwrap() error { return e.Err }
 
-// Run runs the program to its end, or to that of ctx, and then kills the rest
-// of its process group. The output, of both streams, is on one line, without control
-// characters; of a long one, only the beginning and the end remain. The error is nil
-// for exit status 0; else a StartError, ctx's where its end killed the program, an
-// *exec.ExitError, or that of handing over input and output.
+// Run runs the program until it exits or ctx ends, and then kills the rest of its process group. It
+// returns stdout and stderr on a single line without control characters; long output is shortened
+// in the middle. The error is nil for exit status 0. Otherwise it is a StartError, the error of ctx
+// if that killed the program, an *exec.ExitError, or an error of input or output.
 func (p Program) Run(ctx context.Context) (output string, err error) {
 	var out excerpt
 	cmd := exec.Cmd{

@@ -28,7 +28,7 @@ type BGPPeer struct {
 	PasswordKey  string // position for Settings.FileProblem
 }
 
-// ReadPassword sets Password to the content of PasswordFile, if there is one.
+// ReadPassword sets Password to the content of PasswordFile, if that is set.
 func (p *BGPPeer) ReadPassword() error {
 	if p.PasswordFile == "" {
 		return nil
@@ -146,7 +146,7 @@ func (r *settingsReader) bgpSite(own *BGP, peers map[policy.SiteID][]BGPPeer, na
 }
 
 // vip reads an address that nodes announce. It must be an endpoint with a check of each load
-// balancer: a node has the VIP on its own host, so a check of the VIP always reaches its own one.
+// balancer: a node has the VIP on its own host, so a check of the VIP always reaches that host.
 func (r *settingsReader) vip(vips []netip.Addr, n *yamlNode) []netip.Addr {
 	var a netip.Addr
 	r.address(&a)(n)

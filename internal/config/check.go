@@ -177,7 +177,8 @@ func (r *settingsReader) jitter(dst *time.Duration, c *check) decodeFunc {
 	}
 }
 
-// target adds the target for a check of an address, unless an equal one exists, and returns its ID.
+// target adds the target for a check of an address, unless an equal target exists, and returns its
+// ID.
 func (r *settingsReader) target(c *check, address netip.Addr, site policy.SiteID) policy.TargetID {
 	t := c.of(address)
 	if !c.validated {
@@ -227,7 +228,7 @@ func (r *settingsReader) unusableFile(at *yamlNode, text, effect string) {
 	}
 }
 
-// key returns the value with a problem, or the closest one that contains it.
+// key returns the value with a problem, or the closest value that contains it.
 func (c *check) key(p probe.Problem) *yamlNode {
 	at := c.at
 	for word := range strings.SplitSeq(p.Key, ".") {

@@ -11,7 +11,7 @@ import (
 // decodeFunc reads the value of a node into a variable, or reports an error.
 type decodeFunc func(*yamlNode)
 
-// key is one key of a mapping.
+// key is a key of a mapping.
 type key struct {
 	name     string
 	required bool
@@ -51,8 +51,7 @@ func (d *decoder) expected(n *yamlNode, form string) {
 	d.errorf(n, "found %s, expected %s", n.describe(), form)
 }
 
-// knows reports whether a name is one of those that the configuration defines. If not, that is an
-// error.
+// knows reports whether the configuration defines a name. If not, it adds an error.
 func (d *decoder) knows(n *yamlNode, object, name string, names []string) bool {
 	if !slices.Contains(names, name) {
 		d.errorf(n, "%s", unknownNameText(object, name, names))
@@ -172,7 +171,7 @@ func nameProblem(s string) string {
 	return ""
 }
 
-// eachItem calls read for each item of a list. With single set, one value without brackets counts
+// eachItem calls read for each item of a list. With single set, a value without brackets counts
 // as a list.
 func (d *decoder) eachItem(n *yamlNode, items string, single bool, read decodeFunc) {
 	switch {

@@ -24,7 +24,7 @@ type checkedAddress struct {
 
 var endpointKeys = []string{"site", "sites", "address", "addresses", "check_address", "up_if", "weight"}
 
-// endpoint reads one endpoint of a service. taken has the addresses of the endpoints before it.
+// endpoint reads an endpoint of a service. taken has the addresses of the endpoints before it.
 func (r *settingsReader) endpoint(s *policy.Service, taken map[netip.Addr]bool, c *check, n *yamlNode) {
 	e := policy.Endpoint{Weight: 1}
 	anyUp := false

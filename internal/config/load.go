@@ -15,7 +15,7 @@ import (
 	"github.com/scloudstack/pharos/zones"
 )
 
-// Limits for all files of one configuration together.
+// Limits for all files of a configuration together.
 const (
 	maxFiles = 2000
 	maxSize  = 32 << 20
@@ -49,7 +49,7 @@ func newLoader(opt Options) *loader {
 	return &loader{decoder: decoder{keys: make(map[string]bool)}, opt: opt}
 }
 
-// loader reads the files of one configuration.
+// loader reads the files of a configuration.
 type loader struct {
 	decoder
 	opt   Options
@@ -105,7 +105,7 @@ func (l *loader) open(path string) (name, base string, err error) {
 	return name, filepath.ToSlash(filepath.Dir(name)), nil
 }
 
-// readTree parses one file. shown is its name in messages.
+// readTree parses a file. shown is its name in messages.
 func (l *loader) readTree(name, shown string) *yamlNode {
 	f := &file{name: shown, order: len(l.files)}
 	l.files = append(l.files, f)

@@ -11,7 +11,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// Node is one node of the cluster: a running pharos serve.
+// Node is a node of the cluster: a running pharos serve.
 type Node struct {
 	Name      policy.NodeID
 	Site      policy.SiteID

@@ -68,7 +68,7 @@ func (r *settingsReader) slotLimit(n *yamlNode, p *replication.Points) {
 	}
 }
 
-// folder returns the folder of a copy for which none is configured. Recovery points have one of their own.
+// folder returns the folder of a copy for which none is configured. Recovery points have their own folder.
 func folder(d replication.Dataset) string {
 	if d.Points != nil {
 		return d.Name

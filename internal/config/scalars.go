@@ -42,7 +42,7 @@ func (d *decoder) withText(read func(n *yamlNode, text string)) decodeFunc {
 	}
 }
 
-// distinct returns a decodeFunc for a list of different values. single allows one value without a
+// distinct returns a decodeFunc for a list of different values. single allows a value without a
 // list.
 func distinct[T comparable](d *decoder, dst *[]T, items string, single bool, read func(*T) decodeFunc) decodeFunc {
 	return func(n *yamlNode) {
@@ -170,7 +170,7 @@ func formatDuration(v time.Duration) string {
 	return words.Exact(v)
 }
 
-// address reads the IP address of one host.
+// address reads the IP address of a host.
 func (d *decoder) address(dst *netip.Addr) decodeFunc {
 	return func(n *yamlNode) {
 		const form = "an IP address"

@@ -31,7 +31,7 @@ func (r *settingsReader) servicesSection(n *yamlNode) {
 	r.eachNamed(n, "service", r.service)
 }
 
-// service reads one service.
+// service reads a service.
 func (r *settingsReader) service(name string, n *yamlNode) {
 	s := policy.Service{ID: policy.ServiceID(name), TTL: defaultTTL, MinHealthy: 1, Return: policy.Return{Hold: defaultHold}}
 	r.serviceNodes[name] = n

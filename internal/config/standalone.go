@@ -39,8 +39,8 @@ func (r *settingsReader) addStandaloneDefaults(root *yamlNode) {
 	root.addMapping("nodes").addMapping(name).addText("site", standaloneSite)
 }
 
-// addEndpointSite adds the sites that an endpoint names. An endpoint without a site gets one of its
-// own, named after its address.
+// addEndpointSite adds the sites that an endpoint names. An endpoint without a site gets its own
+// site, named after its address.
 func addEndpointSite(sites, endpoint *yamlNode) {
 	if endpoint.kind == mapping && !endpoint.has("site") && !endpoint.has("sites") {
 		endpoint.addText("site", addressSite(endpoint))
@@ -52,7 +52,7 @@ func addEndpointSite(sites, endpoint *yamlNode) {
 	}
 }
 
-// addressSite returns the name of the site for an endpoint without one. Names have no colons, so the
+// addressSite returns the name of the site for an endpoint that names no site. Names have no colons, so the
 // site of 2001:db8::10 is 2001-db8--10.
 func addressSite(endpoint *yamlNode) string {
 	for _, v := range append(endpoint.get("addresses").itemsOf(), endpoint.get("address")) {

@@ -14,20 +14,20 @@ import (
 	"github.com/goccy/go-yaml/token"
 )
 
-// Limits for one file. They are far above any real configuration and protect the process from
+// Limits for each file. They are far above any real configuration and protect the process from
 // goccy's parser. It recurses for each level and for each key of a block mapping, needs quadratic
-// time for the keys of one mapping and for consecutive empty lines, and stores a path for each
+// time for the keys of a mapping and for consecutive empty lines, and stores a path for each
 // node.
 const (
 	maxFileSize   = 4 << 20
 	maxDepth      = 16
 	maxIndent     = 200   // columns before a block key
 	maxKeyLength  = 100   // bytes
-	maxEntries    = 20000 // entries of one mapping or list
+	maxEntries    = 20000 // entries of a mapping or list
 	maxEmptyLines = 100   // consecutive empty lines
 )
 
-// file is one file of the configuration.
+// file is a file of the configuration.
 type file struct {
 	name    string // for messages, relative to the path given to Load
 	order   int    // index in loader.files

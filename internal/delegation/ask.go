@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	askTimeout = 3 * time.Second // for one question to one server
+	askTimeout = 3 * time.Second // for each query
 	ednsSize   = 1232
 )
 
@@ -23,7 +23,7 @@ type Resolver struct {
 	Port    uint16         // where the parent's servers listen; 0: 53
 }
 
-// ask puts one question to one server, again over TCP where UDP was too small.
+// ask sends a query to a server, and repeats it over TCP if the answer was truncated.
 func ask(ctx context.Context, server netip.AddrPort, name string, qtype uint16, recurse bool) (*dns.Msg, error) {
 	q := new(dns.Msg).SetQuestion(name, qtype)
 	q.RecursionDesired = recurse
@@ -79,7 +79,7 @@ func (r Resolver) parentOf(ctx context.Context, zone string) (parent, error) {
 	return parent{}, fmt.Errorf("the resolver %s knows no zone above %s", r.Address, zone)
 }
 
-// addresses finds where hosts listen. One address of one host is enough.
+// addresses resolves the addresses of hosts. A single address of any host is enough.
 func (r Resolver) addresses(ctx context.Context, hosts []string) ([]netip.AddrPort, error) {
 	port := cmp.Or(r.Port, 53)
 	var found []netip.AddrPort

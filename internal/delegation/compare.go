@@ -88,7 +88,7 @@ func ofZone(z *zones.Zone) referral {
 	return own
 }
 
-// referralFrom asks one server of the parent. It answers with a referral, or
+// referralFrom asks a server of the parent. It answers with a referral, or
 // with its own authority where it serves the child too.
 func referralFrom(ctx context.Context, server netip.AddrPort, zone string) (referral, error) {
 	m, err := ask(ctx, server, zone, dns.TypeNS, false)

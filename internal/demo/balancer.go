@@ -69,8 +69,8 @@ func (b *balancer) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// openBalancers starts all load balancers on one port: port want if it is free on all addresses,
-// otherwise another.
+// openBalancers starts all load balancers on the same port: port want if it is free on all
+// addresses, otherwise another.
 func openBalancers(want uint16) ([]*balancer, uint16, error) {
 	const tries = 20
 	var err error
@@ -95,7 +95,7 @@ func openAll(port uint16) ([]*balancer, error) {
 			return nil, err
 		}
 		all = append(all, b)
-		port = b.port // if port was 0, all use the one that the first got
+		port = b.port // if port was 0, all use the port of the first balancer
 	}
 	return all, nil
 }

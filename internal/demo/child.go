@@ -15,7 +15,7 @@ import (
 
 const stopWithin = 10 * time.Second // for the node to end after SIGTERM
 
-// child is one run of the node.
+// child is a run of the node.
 type child struct {
 	pid   int
 	ended chan struct{} // closed when the process is gone

@@ -29,7 +29,7 @@ const (
 // Demo runs a cluster of three sites on this machine. All exported fields are required.
 type Demo struct {
 	Dir     string // absolute path of its folder
-	Port    int    // for DNS; 0 selects the port of the last run, or a free one
+	Port    int    // for DNS; 0 selects the port of the last run, or a free port
 	Program string // path of pharos
 	Say     string // command that starts pharos, for the examples that are printed
 	Out     io.Writer
@@ -268,7 +268,7 @@ func (d *Demo) tellCuts(ctx context.Context, e *edge, blocks []policy.BlockStatu
 	}
 }
 
-// oneReady counts a node that has become ready, and prints the examples after the last one.
+// oneReady counts a node that has become ready, and prints the examples after the last node.
 func (d *Demo) oneReady() {
 	d.mu.Lock()
 	d.ready++

@@ -22,7 +22,7 @@ const (
 	cutReason      = "the demo's links"     // marks the drills that the demo started
 )
 
-// edge runs the node of one site and restarts it when it dies.
+// edge runs the node of a site and restarts it when it dies.
 type edge struct {
 	site
 	d *Demo

@@ -40,7 +40,7 @@ type state struct {
 	Broken    []string          `json:"broken"`    // sites whose balancer answers 503
 	Killed    []string          `json:"killed"`    // sites whose node and load balancer do not run
 	Cut       []string          `json:"cut"`       // links
-	Written   map[string]string `json:"written"`   // SHA-256 of each generated file, to know one that was edited
+	Written   map[string]string `json:"written"`   // SHA-256 of each generated file, to detect edits
 }
 
 // openFolder creates the folder, or reads the state of an earlier demo. It returns an error if the

@@ -256,7 +256,7 @@ func (d *Disk) Keep(entries []*cluster.Sealed, drop []policy.EntryKey, health []
 	})
 }
 
-// change adds automatic changes to the pending ones.
+// change adds automatic changes to the pending batch.
 func (d *Disk) change(f func(b *batch)) {
 	d.mu.Lock()
 	f(&d.pending)

@@ -14,8 +14,7 @@ import (
 	"github.com/scloudstack/pharos/internal/bounded"
 )
 
-// Marks are values that one start of the node leaves for the next one. Mark does not change those
-// that are zero.
+// Marks are values that a start of the node leaves for the next start. Mark ignores zero fields.
 type Marks struct {
 	Incarnation uint64 // of the last start
 	Chain       string // name of the node's audit chain

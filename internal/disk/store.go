@@ -73,14 +73,14 @@ type contents struct {
 	invalid int // number of ignored values with a wrong checksum or format
 }
 
-// batch is the input of one transaction.
+// batch is the input of a transaction.
 type batch struct {
 	forget  map[policy.EntryKey]bool // entries to remove, before entries are written
 	entries map[policy.EntryKey]*cluster.Sealed
 	kinds   map[policy.Kind]int // number of entries of each kind
 	health  map[policy.TargetID]policy.HealthEntry
-	stamp   time.Time // zero leaves the stored one
-	marks   Marks     // zero fields leave the stored ones
+	stamp   time.Time // zero leaves the stored stamp
+	marks   Marks     // zero fields leave the stored marks
 }
 
 func newBatch() batch {
@@ -96,7 +96,7 @@ func (b batch) clone() batch {
 	return b
 }
 
-// drop removes an entry, here and in the file. A new one may follow: the one in the file may be
+// drop removes an entry, here and in the file. A new entry may follow: the entry in the file may be
 // void and still have a later stamp.
 func (b *batch) drop(k policy.EntryKey) {
 	if b.entries[k] != nil {
@@ -106,7 +106,7 @@ func (b *batch) drop(k policy.EntryKey) {
 	b.forget[k] = true
 }
 
-// put adds an entry, unless the batch has a later one.
+// put adds an entry, unless the batch has a later entry with its key.
 func (b *batch) put(s *cluster.Sealed) {
 	k := s.Entry.EntryKey()
 	old, ok := b.entries[k]
@@ -195,8 +195,8 @@ func boltOptions(how openMode) *bolt.Options {
 	}
 }
 
-// openFile prevents bbolt from blocking on a FIFO and from treating an empty file as a new one,
-// which would hide the loss of its contents.
+// openFile prevents bbolt from blocking on a FIFO and from treating an empty file as a new
+// database, which would hide the loss of its contents.
 func openFile(path string, flag int, mode os.FileMode, how openMode) (*os.File, error) {
 	flag &^= os.O_CREATE
 	if how == openCreate {
@@ -305,7 +305,7 @@ func (c *contents) readEntries(tx *bolt.Tx) error {
 	})
 }
 
-// write runs one transaction. It returns nil once that is on disk.
+// write runs a transaction. It returns nil once that is on disk.
 func (s *store) write(b *batch) (err error) {
 	defer catchFault(&err, &s.faulted)()
 	err = s.db.Update(func(tx *bolt.Tx) error {
@@ -406,7 +406,7 @@ func (s *store) close() {
 }
 
 // rebuildStore writes a new database with the contents c and renames it to path. After a crash there
-// is the old file or the new one.
+// is the old file or the new file.
 func rebuildStore(path string, c *batch) (*store, error) {
 	temp := path + ".new"
 	if err := os.Remove(temp); err != nil && !errors.Is(err, os.ErrNotExist) {

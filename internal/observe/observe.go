@@ -24,7 +24,7 @@ import (
 
 const (
 	compareEvery   = 10 * time.Second
-	compareTimeout = 2 * time.Second // for one query
+	compareTimeout = 2 * time.Second // for each query
 	compareTries   = 2               // before a server counts as unreachable in this round
 )
 
@@ -143,7 +143,7 @@ func (o *Observer) logChanges(before, after *api.ObserveStatus) {
 	}
 }
 
-// serverResult is the result of comparing one server.
+// serverResult is the result of comparing a server.
 type serverResult struct {
 	differ []api.Difference
 	err    error // nil if the server answered all queries
@@ -171,7 +171,7 @@ func (o *Observer) compareOne(ctx context.Context, at netip.AddrPort, rev *polic
 	return c
 }
 
-// liveServer sends queries to one server over one UDP socket.
+// liveServer sends queries to a server over one UDP socket.
 type liveServer struct {
 	at    string
 	conn  *dns.Conn
@@ -229,10 +229,10 @@ func (s *liveServer) exchange(ctx context.Context, q *dns.Msg) (*dns.Msg, error)
 	return reply, err
 }
 
-// expected is the answer of this node, which is any one of the sets.
+// expected is the answer of this node, which is any of the sets.
 type expected struct {
 	fail bool
-	sets [][]netip.Addr // sorted; an empty one is NODATA
+	sets [][]netip.Addr // sorted; an empty set is NODATA
 }
 
 // expectedAnswer returns the answer of this node for a client with the given address.

@@ -8,7 +8,7 @@
 //
 // All four timestamps come from the kernel (socket.go). The reflector's transmit time is known only
 // after its reply has left, so the next reply carries it (packet.go, RFC 8972 §4.7). A track holds
-// the results of one link, and derives its state from them and the time (track.go).
+// the results of a link, and derives its state from them and the time (track.go).
 //
 // Run owns three goroutines: one sends, and one reads each socket.
 package link

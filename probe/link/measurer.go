@@ -208,7 +208,7 @@ func (m *Measurer) send(ctx context.Context, from *socket) {
 	}
 }
 
-// sendPacket sends the next packet of a track. One that can't be sent counts as lost.
+// sendPacket sends the next packet of a track. A packet that can't be sent counts as lost.
 func (m *Measurer) sendPacket(from *socket, t *track, b []byte, now time.Time) {
 	s, seq := t.send(now)
 	if !m.nodes[s.to.Addr()] {

@@ -115,7 +115,7 @@ func eachField(b []byte, f func(header, value []byte)) {
 	}
 }
 
-// reflection is the state of a reflector for one session.
+// reflection is the state of a reflector for a session.
 type reflection struct {
 	count    uint32 // number of replies
 	followed uint32 // the last reply whose transmit time is known

@@ -11,7 +11,7 @@ const (
 	sessionIdle = time.Minute
 )
 
-// reflector answers the requests of other nodes, each with one packet of the same size. Only the
+// reflector answers the requests of other nodes, each with a packet of the same size. Only the
 // goroutine that reads its socket uses it.
 type reflector struct {
 	sessions map[reflectorKey]*reflectorSession
@@ -77,7 +77,7 @@ func (r *reflector) removeIdle(now time.Time) {
 	}
 }
 
-// left records the transmit time of a reply, for the next one of its session.
+// left records the transmit time of a reply, for the next reply of its session.
 func (r *reflector) left(number uint32, at int64) {
 	if l := r.leaving[number%uint32(len(r.leaving))]; l.session != nil && l.number == number {
 		l.session.followed, l.session.sent = l.count, at

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// result is the outcome of one test packet: one of the constants, or the round-trip time in
+// result is the outcome of a test packet: one of the constants, or the round-trip time in
 // nanoseconds, at most 2.1 s. The highest bit marks a time that rests on a userspace timestamp.
 type result uint32
 
@@ -49,7 +49,7 @@ func (r *results) set(slot uint64, v result) {
 	}
 }
 
-// buffer is memory for the round-trip times of one sample.
+// buffer is memory for the round-trip times of a sample.
 type buffer []uint32
 
 // sample has the outcomes of the newest packets. It is valid until its buffer is used again.

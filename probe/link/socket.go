@@ -108,7 +108,7 @@ func (s *socket) read(received func(packet), sent func(number uint32, at int64))
 	}
 }
 
-// readSent reads one transmit time, and reports whether there was one.
+// readSent reads a transmit time. It returns false if none is queued.
 func (s *socket) readSent(fd int, buffer, control []byte, sent func(uint32, int64)) bool {
 	_, n, _, _, err := unix.Recvmsg(fd, buffer, control, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
 	if err != nil {
@@ -121,7 +121,7 @@ func (s *socket) readSent(fd int, buffer, control []byte, sent func(uint32, int6
 	return true
 }
 
-// readPacket reads one packet, and reports whether there was one.
+// readPacket reads a packet. It returns false if none is queued.
 func (s *socket) readPacket(fd int, buffer, control []byte, received func(packet)) bool {
 	size, n, _, from, err := unix.Recvmsg(fd, buffer, control, unix.MSG_DONTWAIT)
 	if err != nil {

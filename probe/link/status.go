@@ -20,7 +20,7 @@ type Budget struct {
 	Loss   float64       `json:"loss,omitempty" doc:"for the last 1,000 packets in each direction, as a fraction of 1"`
 }
 
-// Status has the results of one link, measured from one of its ends.
+// Status has the results of a link, measured from one of its ends.
 type Status struct {
 	State  State     `json:"state" enum:"ok,degraded,down,unknown"`
 	Since  time.Time `json:"since,omitzero" doc:"time of the last change of state"`

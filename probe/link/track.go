@@ -20,7 +20,7 @@ const (
 	lossPackets = 1000 // for the limit of the loss
 )
 
-// track measures one link. Its methods are pure functions of their arguments and earlier calls, with
+// track measures a link. Its methods are pure functions of their arguments and earlier calls, with
 // times as arguments.
 type track struct {
 	budget   Budget
@@ -39,7 +39,7 @@ type track struct {
 	minutes   time.Time // time of the last update of Status.Last10m
 }
 
-// session is a test session with one reflector.
+// session is a test session with a reflector.
 type session struct {
 	track *track
 	to    netip.AddrPort
@@ -75,7 +75,7 @@ func newTrack(now time.Time) *track {
 	return &track{results: newResults(packetsIn(10 * time.Minute)), started: now, status: Status{State: Unknown, Since: now}}
 }
 
-// setReflectors replaces the reflectors at the far end. Sessions with the same ones continue.
+// setReflectors replaces the reflectors at the far end. Sessions with the same reflectors continue.
 func (t *track) setReflectors(to []netip.AddrPort) {
 	old, current := t.sessions, netip.AddrPort{}
 	if len(old) > 0 {
@@ -97,7 +97,7 @@ func (t *track) setReflectors(to []netip.AddrPort) {
 }
 
 // send adds a packet that is sent now, and returns its session and sequence number. After a short
-// silence, packets alternate between all reflectors, because the one in use may have died.
+// silence, packets alternate between all reflectors, because the reflector in use may have died.
 func (t *track) send(now time.Time) (*session, uint32) {
 	s := t.sessions[t.current]
 	if len(t.sessions) > 1 && now.Sub(latest(t.started, s.replied)) >= silence {
@@ -134,7 +134,7 @@ func (s *session) receive(r reply, back int64, now time.Time) {
 	s.replied, t.lastReply = now, now
 	switch {
 	case silent || r.count <= s.lastCount && r.request > s.last.request:
-		// The first reply, the first one after an outage, or from a restarted reflector: the packets
+		// The first reply, the first reply after an outage, or from a restarted reflector: the packets
 		// before it are no sign of packet loss.
 		s.last, s.lastCount = r, r.count
 	case r.request > s.last.request:
@@ -156,7 +156,7 @@ func (t *track) useSession(s *session) {
 	}
 }
 
-// finishPending computes the round-trip time of the previous reply with the data of the next one.
+// finishPending computes the round-trip time of the previous reply with the data of the next reply.
 func (t *track) finishPending(s *session, next reply) {
 	p := s.pending
 	sent, kernel := p.sent, false

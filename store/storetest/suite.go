@@ -16,7 +16,7 @@ import (
 	"github.com/scloudstack/pharos/store"
 )
 
-// Run tests a store. open returns an empty one, named after its test.
+// Run tests a store. open returns an empty store, named after its test.
 func Run(t *testing.T, want store.Features, open func(t *testing.T) store.Store) {
 	for _, c := range []struct {
 		name string
