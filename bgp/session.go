@@ -76,7 +76,10 @@ func (s *sessions) failed(peer netip.Addr, f fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	is := s.all[peer]
-	if is == nil || f == is.fault || f.vague && is.fault.text != "" {
+	if is == nil {
+		return
+	}
+	if lessPrecise := f.vague && is.fault.text != ""; lessPrecise || f == is.fault {
 		return
 	}
 	is.fault = f

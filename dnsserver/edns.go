@@ -27,7 +27,8 @@ func (s *slowPath) read(q *question, buf []byte, n int) (x sections, ok bool) {
 	q.end = end + 4
 	// A question has no answer. IXFR's has an SOA record in the authority section.
 	an, ns := binary.BigEndian.Uint16(buf[6:]), binary.BigEndian.Uint16(buf[8:])
-	if an != 0 || ns != 0 && (ns != 1 || q.qtype != dns.TypeIXFR) {
+	ixfrSOA := ns == 1 && q.qtype == dns.TypeIXFR
+	if an != 0 || ns != 0 && !ixfrSOA {
 		return x, false
 	}
 	before, extra := int(ns), int(binary.BigEndian.Uint16(buf[10:]))

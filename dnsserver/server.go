@@ -206,7 +206,8 @@ func openListeners(cfg Config, old []*listener) ([]*listener, error) {
 func overlaps(at netip.AddrPort, ls []*listener) bool {
 	for _, l := range ls {
 		a, b := at.Addr(), l.bound.Addr()
-		if l.bound.Port() == at.Port() && a.Is4() == b.Is4() && (a == b || a.IsUnspecified() || b.IsUnspecified()) {
+		sameHost := a == b || a.IsUnspecified() || b.IsUnspecified()
+		if l.bound.Port() == at.Port() && a.Is4() == b.Is4() && sameHost {
 			return true
 		}
 	}

@@ -107,7 +107,8 @@ func (t *tcpServer) replace(c *tcpConn, source netip.Addr) bool {
 	var since int64
 	for o := range t.conns {
 		at := o.idle.Load()
-		if at != 0 && (oldest == nil || at < since) && (!source.IsValid() || o.source == source) {
+		fromSource := !source.IsValid() || o.source == source
+		if at != 0 && (oldest == nil || at < since) && fromSource {
 			oldest, since = o, at
 		}
 	}

@@ -115,7 +115,7 @@ type specials struct {
 	names   []string  // theirs, canonical
 }
 
-// special is an entry for such a name.
+// special is a name in specials.
 type special struct {
 	wire  []byte
 	zone  *zoneAnswers // of the steered name; nil: composed each time
@@ -395,7 +395,9 @@ func (v *view) compileAnswers(x *specials, answers map[string]*policy.Answer) []
 	all := make([]*steered, len(x.names))
 	for i, n := range x.names {
 		a, at := answers[n], &x.entries[i]
-		if s := old(i); s != nil && s.from == a && s.zone == at.zone && string(s.wire) == string(at.wire) {
+		s := old(i)
+		sameName := s != nil && s.zone == at.zone && string(s.wire) == string(at.wire)
+		if sameName && s.from == a {
 			all[i] = s
 		} else {
 			all[i] = compileSteered(at.wire, at.zone, a, v.counters)

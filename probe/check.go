@@ -45,7 +45,7 @@ func (t Target) Problems() []Problem {
 	if !t.Address.IsValid() {
 		add("address", "no address to probe")
 	}
-	if t.Interval < 0 || t.Timeout < 0 || t.Jitter < 0 || t.Attempts < 0 {
+	if min(t.Interval, t.Timeout, t.Jitter) < 0 || t.Attempts < 0 {
 		add("interval", "interval, timeout, jitter and attempts can't be negative")
 	}
 	set := 0

@@ -216,5 +216,6 @@ func timedOut(err error) bool {
 // fromNetwork reports whether an error comes from reading, not from the data.
 func fromNetwork(err error) bool {
 	var errno syscall.Errno
-	return timedOut(err) || errors.As(err, &errno) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	closed := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	return closed || timedOut(err) || errors.As(err, &errno)
 }

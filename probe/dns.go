@@ -70,7 +70,8 @@ func (c *dnsChecker) attempt(ctx context.Context, _ int) result {
 		network = "tcp"
 	}
 	reply, err := c.exchange(ctx, network)
-	if err == nil && reply.Truncated && network == "udp" && len(c.answer) > 0 {
+	truncated := err == nil && reply.Truncated && network == "udp"
+	if truncated && len(c.answer) > 0 {
 		reply, err = c.exchange(ctx, "tcp")
 	}
 	switch {

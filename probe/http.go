@@ -318,7 +318,8 @@ func (c *httpChecker) exchange(conn *httpConn, h *hop) (a answer, started bool, 
 	if _, err = conn.stream.Write(h.request); err == nil {
 		a, err = r.answer(h.read, c.body != nil, conn)
 	}
-	if err != nil || !a.keep || h != c.first || !c.h.KeepAlive || !conn.free() {
+	reusable := a.keep && h == c.first && c.h.KeepAlive
+	if err != nil || !reusable || !conn.free() {
 		conn.drop()
 		return a, r.begun, err
 	}
@@ -339,7 +340,8 @@ func (c *httpChecker) follow(ctx context.Context, h *hop, a answer) (*hop, error
 	if err == nil {
 		u.Host, err = asciiHost(u.Host)
 	}
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || port(u) == 0 {
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Hostname() == "" || port(u) == 0 {
 		return nil, fmt.Errorf("%w: redirect to %q", errMalformed, a.location)
 	}
 	method := h.method

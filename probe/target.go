@@ -135,7 +135,9 @@ func (t Target) Port() uint16 {
 
 // dear says whether a check costs a TLS handshake, sometimes at least, or a process.
 func (c Check) dear() bool {
-	return c.Exec != nil || c.TCP != nil && c.TCP.TLS != nil || c.HTTP != nil && strings.HasPrefix(c.HTTP.URL, "https:")
+	https := c.HTTP != nil && strings.HasPrefix(c.HTTP.URL, "https:")
+	tcpWithTLS := c.TCP != nil && c.TCP.TLS != nil
+	return c.Exec != nil || tcpWithTLS || https
 }
 
 // Hash returns a name for the target that is the same wherever its settings

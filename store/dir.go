@@ -190,7 +190,8 @@ func sizeBefore(etag string, now Object) (size int64, grown bool) {
 	var file, nowFile uint64
 	_, err := fmt.Sscanf(etag, format, &size, &modified, &changed, &file)
 	_, errNow := fmt.Sscanf(now.ETag, format, &nowSize, &modified, &changed, &nowFile)
-	return size, err == nil && errNow == nil && file == nowFile && nowSize > size
+	sameFile := err == nil && errNow == nil && file == nowFile
+	return size, sameFile && nowSize > size
 }
 
 // reader reads a part of a file. Instead of io.EOF it returns ErrChanged if the file changed meanwhile.
@@ -207,7 +208,9 @@ func (r *reader) Read(p []byte) (int, error) {
 		return n, err
 	}
 	now, statErr := describe(r.file, r.begun.Key)
-	if _, grown := sizeBefore(r.begun.ETag, now); statErr != nil || now.ETag != r.begun.ETag && !(r.growing && grown) {
+	_, grown := sizeBefore(r.begun.ETag, now)
+	unchanged := now.ETag == r.begun.ETag || r.growing && grown
+	if statErr != nil || !unchanged {
 		return n, fmt.Errorf("%s: %w while it was read", r.begun.Key, ErrChanged)
 	}
 	return n, io.EOF

@@ -106,13 +106,15 @@ func (l *listing) entry(key string) (more bool, err error) {
 // skips reports whether neither the key nor, if it is a folder, any key below it belongs to the listing.
 func (l *listing) skips(key string) bool {
 	below := strings.HasSuffix(key, "/")
-	if !strings.HasPrefix(key, l.prefix) && !(below && strings.HasPrefix(l.prefix, key)) || hidden(key, l.prefix) {
+	inPrefix := strings.HasPrefix(key, l.prefix) || below && strings.HasPrefix(l.prefix, key)
+	if !inPrefix || hidden(key, l.prefix) {
 		return true
 	}
 	if key == temporary || key == uploads || key == lockFile { // they are no objects
 		return true
 	}
-	return l.after != "" && key <= l.after && !(below && strings.HasPrefix(l.after, key))
+	containsAfter := below && strings.HasPrefix(l.after, key)
+	return l.after != "" && key <= l.after && !containsAfter
 }
 
 func (l *listing) file(key string) (more bool, err error) {
@@ -155,7 +157,8 @@ func readNames(path, after string, atOnce int) (names []string, more bool, err e
 			if e.IsDir() {
 				name += "/"
 			}
-			if (e.IsDir() || e.Type().IsRegular()) && name > after && (!more || name < names[atOnce-1]) {
+			inRange := name > after && (!more || name < names[atOnce-1])
+			if (e.IsDir() || e.Type().IsRegular()) && inRange {
 				names = append(names, name)
 			}
 		}

@@ -50,7 +50,8 @@ const (
 // OpenS3 returns the bucket. It does not connect.
 func OpenS3(cfg S3) (Store, error) {
 	u, err := url.Parse(cfg.Endpoint)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Host == "" {
 		return nil, fmt.Errorf("endpoint %q: expected a URL such as https://s3.example:9000", cfg.Endpoint)
 	}
 	key := credentials.New(&credentialsFile{path: cfg.CredentialsFile})
@@ -202,7 +203,8 @@ func (f *credentialsFile) Retrieve() (credentials.Value, error) {
 // IsExpired reports whether the file has changed.
 func (f *credentialsFile) IsExpired() bool {
 	now, err := os.Stat(f.path)
-	return err != nil || !os.SameFile(now, f.read) || !now.ModTime().Equal(f.read.ModTime()) || now.Size() != f.read.Size()
+	replaced := err != nil || !os.SameFile(now, f.read)
+	return replaced || !now.ModTime().Equal(f.read.ModTime()) || now.Size() != f.read.Size()
 }
 
 // maxSkew is the largest difference of the clocks with which S3 servers accept a signature.

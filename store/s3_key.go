@@ -17,7 +17,9 @@ import (
 // their listings, so the next run would not find the object.
 func (b *bucket) checkKey(ctx context.Context, key string) error {
 	for _, r := range key {
-		if r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == utf8.RuneError || r == '\uFFFE' || r == '\uFFFF' {
+		control := r < ' ' && !strings.ContainsRune("\t\n\r", r)
+		invalid := r == utf8.RuneError || r == '\uFFFE' || r == '\uFFFF'
+		if control || invalid {
 			return fmt.Errorf("%s: write %q: %w: XML listings cannot contain all its characters", b.where, key, ErrKey)
 		}
 	}

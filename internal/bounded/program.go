@@ -12,6 +12,7 @@ import (
 	"sync"
 	"syscall"
 	"time"
+	"unicode"
 
 	"golang.org/x/sys/unix"
 )
@@ -106,7 +107,7 @@ func (x *excerpt) String() string {
 	defer x.mu.Unlock()
 	line := strings.Join(strings.Fields(strings.ToValidUTF8(string(x.text), "?")), " ")
 	line = strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f || r >= 0x80 && r < 0xa0 {
+		if unicode.IsControl(r) {
 			return '?'
 		}
 		return r

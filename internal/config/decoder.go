@@ -163,7 +163,7 @@ func nameProblem(s string) string {
 	for i, r := range s {
 		switch {
 		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
-		case i > 0 && (r == '-' || r == '_' || r == '.'):
+		case i > 0 && strings.ContainsRune("-_.", r):
 		default:
 			return fmt.Sprintf("expected letters, digits, - _ . (and a letter or digit first), found %q", r)
 		}

@@ -56,7 +56,8 @@ func (r *settingsReader) linksSection(n *yamlNode) {
 					r.siteRef(&id)(v)
 					ends = append(ends, id)
 				})
-				if v.kind == list && (len(ends) != 2 || ends[0] == ends[1] && ends[0] != "") {
+				twoSites := len(ends) == 2 && (ends[0] != ends[1] || ends[0] == "")
+				if v.kind == list && !twoSites {
 					r.expected(v, "two different sites")
 				}
 			}),

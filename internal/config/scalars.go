@@ -265,7 +265,8 @@ func (d *decoder) percent(dst *float64) decodeFunc {
 	return func(n *yamlNode) {
 		text, ok := strings.CutSuffix(n.text, "%")
 		v, err := strconv.ParseFloat(text, 64)
-		if n.kind != scalar || !ok || err != nil || v < 0 || v > 100 {
+		isPercentage := n.kind == scalar && ok && err == nil
+		if !isPercentage || v < 0 || v > 100 {
 			d.expected(n, "a percentage from 0% to 100%, such as 0.1%")
 			return
 		}

@@ -127,7 +127,7 @@ func findInvalidText(text []byte) (line, column int, message string) {
 			return line, column, fmt.Sprintf("contains the control character %U", r)
 		}
 		column++
-		blank = blank && (r == ' ' || r == '\t' || r == '\r' || r == '\n')
+		blank = blank && strings.ContainsRune(" \t\r\n", r)
 		if r == '\n' {
 			if !blank {
 				empty = 0
@@ -182,7 +182,7 @@ func findUnsupportedSyntax(tokens token.Tokens) (*token.Token, string) {
 		}
 		key := tk.NextType() == token.MappingValueType
 		block := flow == 0 && (key || tk.Type == token.SequenceEntryType)
-		if flow > maxDepth || dashes > maxDepth || block && p.Column > maxIndent {
+		if max(flow, dashes) > maxDepth || block && p.Column > maxIndent {
 			return tk, fmt.Sprintf("is nested too deeply (at most %d levels)", maxDepth)
 		}
 		if key && len(tk.Value) > maxKeyLength {

@@ -130,8 +130,9 @@ func (e *edge) follow(ctx context.Context, node *child) error {
 			responding = true
 			e.d.tellCuts(ctx, e, s.Decision.Blocks)
 		}
+		overdue := !ready && ctx.Err() == nil && time.Since(begun) > startWithin
 		switch {
-		case err != nil && !ready && ctx.Err() == nil && time.Since(begun) > startWithin:
+		case err != nil && overdue:
 			return fmt.Errorf("%s is not ready after %s: %w; see %s", e.node, startWithin, err, filepath.Join(e.dir(), logFile))
 		case err != nil || (!ready && !s.Node.Readiness.Ready):
 			continue

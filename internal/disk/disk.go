@@ -377,7 +377,8 @@ func (d *Disk) collect(stamp bool) (automatic batch, orders []storedOrder, all b
 			all.put(s)
 		}
 	}
-	if d.serving && (stamp || d.servingChanged || len(all.entries) > 0) {
+	stampDue := stamp || d.servingChanged || len(all.entries) > 0
+	if d.serving && stampDue {
 		all.stamp, d.servingChanged = d.now(), false
 	}
 	d.state.Busy = d.now()

@@ -234,7 +234,9 @@ func (m *Measurer) receive(p packet) {
 	r, ok := parseReply(p.data)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if s := m.sessions[r.session]; ok && s != nil && s.to == p.from && m.nodes[p.from.Addr()] {
+	s := m.sessions[r.session]
+	fromReflector := s != nil && s.to == p.from && m.nodes[p.from.Addr()]
+	if ok && fromReflector {
 		s.receive(r, p.at, time.Now())
 	}
 }

@@ -91,7 +91,8 @@ func parseReply(b []byte) (reply, bool) {
 		received: fromNTP(binary.BigEndian.Uint64(b[16:])), request: binary.BigEndian.Uint32(b[24:]),
 	}
 	eachField(b, func(header, value []byte) {
-		if header[1] == typeFollowUp && header[0]&(flagUnrecognized|flagMalformed) == 0 && len(value) == followSize && value[12] == methodKernel {
+		isFollowUp := header[1] == typeFollowUp && header[0]&(flagUnrecognized|flagMalformed) == 0
+		if isFollowUp && len(value) == followSize && value[12] == methodKernel {
 			r.followed, r.followSent = binary.BigEndian.Uint32(value), fromNTP(binary.BigEndian.Uint64(value[4:]))
 		}
 	})

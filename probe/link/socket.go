@@ -158,12 +158,15 @@ func parseControl(b []byte) controlData {
 			break
 		}
 		b = rest
-		switch level, kind := header.Level, header.Type; {
+		level, kind := header.Level, header.Type
+		isTTL := level == unix.SOL_IP && kind == unix.IP_TTL || level == unix.SOL_IPV6 && kind == unix.IPV6_HOPLIMIT
+		isError := level == unix.SOL_IP && kind == unix.IP_RECVERR || level == unix.SOL_IPV6 && kind == unix.IPV6_RECVERR
+		switch {
 		case level == unix.SOL_SOCKET && kind == unix.SO_TIMESTAMPING && len(data) >= 16:
 			c.at = int64(binary.NativeEndian.Uint64(data))*int64(time.Second) + int64(binary.NativeEndian.Uint64(data[8:]))
-		case level == unix.SOL_IP && kind == unix.IP_TTL && len(data) >= 4, level == unix.SOL_IPV6 && kind == unix.IPV6_HOPLIMIT && len(data) >= 4:
+		case isTTL && len(data) >= 4:
 			c.ttl = byte(binary.NativeEndian.Uint32(data))
-		case (level == unix.SOL_IP && kind == unix.IP_RECVERR || level == unix.SOL_IPV6 && kind == unix.IPV6_RECVERR) && len(data) >= 16:
+		case isError && len(data) >= 16:
 			// struct sock_extended_err: errno (4), origin (1), type, code, padding, info (4), data (4)
 			c.sent, c.number = data[4] == unix.SO_EE_ORIGIN_TIMESTAMPING, binary.NativeEndian.Uint32(data[12:])
 		}
