@@ -27,11 +27,13 @@ type fixedNode struct {
 	datasets []replication.Status
 }
 
-func (n fixedNode) Status(context.Context) (api.Status, error)                { return n.status, nil }
+func (n fixedNode) Status(context.Context) (api.Status, error) { return n.status, nil }
+
 func (n fixedNode) Replication(context.Context) ([]replication.Status, error) { return n.datasets, nil }
-func (fixedNode) Plans(context.Context) (api.Plans, error)                    { return api.Plans{}, nil }
-func (fixedNode) Dashboards() []web.Link                                      { return nil }
-func (fixedNode) Version() api.Version                                        { return api.Version{} }
+
+func (fixedNode) Plans(context.Context) (api.Plans, error) { return api.Plans{}, nil }
+func (fixedNode) Dashboards() []web.Link                   { return nil }
+func (fixedNode) Version() api.Version                     { return api.Version{} }
 
 func (fixedNode) Events(context.Context, time.Time, time.Time) ([]api.Event, error) {
 	return nil, nil
