@@ -49,6 +49,8 @@ type AlarmCode string
 
 // The codes of all alarms.
 const (
+	AlarmFailover      AlarmCode = "service-failed-over" // only in notifications
+	AlarmReturn        AlarmCode = "service-returned"    // only in notifications
 	AlarmServiceDown   AlarmCode = "service-down"
 	AlarmNoRedundancy  AlarmCode = "service-no-redundancy"
 	AlarmStandbyDown   AlarmCode = "service-standby-down"

@@ -230,11 +230,20 @@ type Gate struct {
 
 // Sent is the value of KindSent: the last state of an alarm that was sent to the receivers.
 type Sent struct {
-	Since   time.Time `json:"since"`             // Since of the alarm
-	Title   string    `json:"title,omitempty"`   // as it was sent, to name the alarm when it is cleared
-	Number  int64     `json:"number,omitempty"`  // distinguishes this alarm from earlier ones with the same key
-	Stage   int       `json:"stage,omitempty"`   // of the alarm: see AlarmStatus
-	Cleared bool      `json:"cleared,omitempty"` // the end of the alarm was sent too
+	Problem  string    `json:"problem,omitempty"`  // key of the whole alarm; "" for a failover or return
+	Item     string    `json:"item,omitempty"`     // name of the service or site, if the alarm has several
+	Reporter NodeID    `json:"reporter,omitempty"` // the only node that can report the alarm; "" if there is none
+	Since    time.Time `json:"since"`              // Since of the alarm
+	Number   int64     `json:"number,omitempty"`   // distinguishes this alarm from earlier ones with the same key
+	Stage    int       `json:"stage,omitempty"`    // of the alarm: see AlarmStatus
+	Cleared  bool      `json:"cleared,omitempty"`  // the end of the alarm was sent too
+
+	// These fields name the alarm when it is cleared.
+	Code      AlarmCode `json:"code,omitempty"`
+	Severity  Severity  `json:"severity,omitempty"`
+	Title     string    `json:"title,omitempty"`
+	Separator string    `json:"separator,omitempty"`
+	Detail    string    `json:"detail,omitempty"`
 }
 
 // Expired reports whether the entry has an expiry time and now is not before it.

@@ -26,10 +26,16 @@ type Event struct {
 	Node    policy.NodeID `json:"node"` // sender
 	Cause   string        `json:"cause"`
 	State   State         `json:"state"`
-	Alarm   string        `json:"alarm"`         // text of the alarm
-	Command string        `json:"way,omitempty"` // next command for the operator
-	Since   time.Time     `json:"since"`         // start of the problem
-	At      time.Time     `json:"at"`            // time of the event
+
+	Code     policy.AlarmCode `json:"code"`
+	Severity policy.Severity  `json:"severity"` // if the alarm is cleared: as it was raised
+	Title    string           `json:"title"`
+	Detail   string           `json:"detail,omitempty"`
+	Advice   string           `json:"advice,omitempty"`  // consequences, and next steps that are no command
+	Alarm    string           `json:"alarm"`             // title, detail and advice as one line
+	Command  string           `json:"command,omitempty"` // next command for the operator
+	Since    time.Time        `json:"since"`             // start of the problem
+	At       time.Time        `json:"at"`                // time of the event
 }
 
 // Text returns the event as a sentence.

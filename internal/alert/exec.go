@@ -24,8 +24,11 @@ func (p execReceiver) send(ctx context.Context, e Event) error {
 		return permanentError{err}
 	}
 	output, err := bounded.Program{
-		Argv:  p.argv,
-		Env:   []string{"PHAROS_CAUSE=" + policy.Printable(e.Cause), "PHAROS_STATE=" + string(e.State), "PHAROS_CLUSTER=" + e.Cluster},
+		Argv: p.argv,
+		Env: []string{
+			"PHAROS_CAUSE=" + policy.Printable(e.Cause), "PHAROS_STATE=" + string(e.State), "PHAROS_CLUSTER=" + e.Cluster,
+			"PHAROS_CODE=" + policy.Printable(string(e.Code)), "PHAROS_SEVERITY=" + string(e.Severity),
+		},
 		Input: append(content, '\n'),
 	}.Run(ctx)
 	switch {

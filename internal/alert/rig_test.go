@@ -81,6 +81,7 @@ var (
 	came = time.Date(2026, 11, 23, 17, 0, 0, 0, time.UTC)
 	fire = Event{
 		ID: "1.0.edge-b1", Cluster: "prod", Node: "edge-a1", Cause: "all-down/shop", State: Raised,
+		Code: "service-down", Severity: "critical", Title: "shop is down", Detail: "503",
 		Alarm: "none of its endpoints is up", Command: "pharos override set --service shop --site remote", Since: came, At: came,
 	}
 )

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/scloudstack/pharos/policy"
 )
 
 // maxQueue limits the events that wait for a receiver. The oldest event is dropped.
@@ -133,6 +135,18 @@ func (s *Sender) Failing() (failing bool, reason string) {
 		failing = failing && !retry
 	}
 	return failing, strings.Join(failures, "; ")
+}
+
+// Alarms reports that the receivers accept no notification from this node.
+func (s *Sender) Alarms() []policy.AlarmStatus {
+	_, reason := s.Failing()
+	if reason == "" {
+		return nil
+	}
+	return []policy.AlarmStatus{{
+		Code: policy.AlarmNotificationsFailing, Severity: policy.Warning, Cause: "receivers", Command: "pharos cluster status",
+		Title: "notifications from this node are not delivered", Separator: ", ", Detail: "so another node sends them: " + reason,
+	}}
 }
 
 // Send queues an event for each receiver, or only for the primary receivers if it was sent before. It never blocks.

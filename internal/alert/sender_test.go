@@ -36,6 +36,7 @@ func TestWebhookIsSentTheEvent(t *testing.T) {
 	for key, want := range map[string]any{
 		"text": "[prod] all-down/shop: none of its endpoints is up → pharos override set --service shop --site remote",
 		"id":   "1.0.edge-b1", "cluster": "prod", "node": "edge-a1", "cause": "all-down/shop", "state": "raised",
+		"code": "service-down", "severity": "critical", "title": "shop is down", "detail": "503", "command": fire.Command,
 		"since": "2026-11-23T17:00:00Z",
 	} {
 		if sent[key] != want {
@@ -255,7 +256,7 @@ func TestNewReceiverGetsPendingEvents(t *testing.T) {
 
 func TestProgramReadsTheEvent(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
-	r := newRig(t, Config{Exec: []string{"/bin/sh", "-c", `{ cat; echo "$PHAROS_STATE $PHAROS_CAUSE"; } > "$0"`, out}}).run()
+	r := newRig(t, Config{Exec: []string{"/bin/sh", "-c", `{ cat; echo "$PHAROS_STATE $PHAROS_CAUSE $PHAROS_CODE $PHAROS_SEVERITY"; } > "$0"`, out}}).run()
 	r.Send(fire)
 	if d := r.delivery(); d.Err != nil {
 		t.Fatal(d.Err)
@@ -266,7 +267,7 @@ func TestProgramReadsTheEvent(t *testing.T) {
 	if err := json.Unmarshal([]byte(line), &sent); err != nil || sent != fire {
 		t.Errorf("read %s: %v", text, err)
 	}
-	if rest != "raised all-down/shop\n" {
+	if rest != "raised all-down/shop service-down critical\n" {
 		t.Errorf("environment: %q", rest)
 	}
 }

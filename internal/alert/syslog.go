@@ -1,6 +1,7 @@
 package alert
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -38,6 +39,7 @@ type Message struct {
 	Severity int
 	Time     time.Time
 	ID       string // MSGID, the kind of message, such as alarm or audit
+	Data     string // STRUCTURED-DATA, encoded; "" if there is none
 	Text     string
 }
 
@@ -111,7 +113,7 @@ func (s *Syslog) write(ctx context.Context, packet []byte) error {
 	return err
 }
 
-// format encodes the message (RFC 5424, section 6) without structured data. The text is UTF-8
+// format encodes the message (RFC 5424, section 6). The text is UTF-8
 // without a BOM, which many receivers would show. Line breaks are replaced, so that one message
 // can't look like two.
 func (m Message) format(head string) []byte {
@@ -124,7 +126,7 @@ func (m Message) format(head string) []byte {
 	b = append(b, head...)
 	b = append(b, ' ')
 	b = append(b, headerField(m.ID, 32)...)
-	b = append(b, " - "...)
+	b = append(b, " "+cmp.Or(policy.Printable(m.Data), "-")+" "...)
 	b = append(b, policy.Printable(m.Text)...)
 	return truncate(b)
 }
@@ -157,6 +159,9 @@ func truncate(b []byte) []byte {
 	return append(b[:end], mark...)
 }
 
+// escapeParam encodes a value of structured data (RFC 5424, section 6.3.3).
+var escapeParam = strings.NewReplacer(`"`, `\"`, `\`, `\\`, `]`, `\]`).Replace
+
 // syslogReceiver sends events as syslog messages.
 type syslogReceiver struct{ to *Syslog }
 
@@ -164,6 +169,8 @@ func (r syslogReceiver) close() { r.to.Close() }
 
 func (r syslogReceiver) send(ctx context.Context, e Event) error {
 	m := Message{Facility: FacilityDaemon, Severity: SeverityError, Time: e.At, ID: "alarm", Text: e.Text()}
+	m.Data = fmt.Sprintf(`[alarm@32473 code="%s" severity="%s" state="%s" cause="%s"]`,
+		escapeParam(string(e.Code)), escapeParam(string(e.Severity)), e.State, escapeParam(e.Cause))
 	if e.State == Cleared {
 		m.Severity = SeverityNotice
 	}

@@ -40,13 +40,16 @@ func TestSyslogOverUDP(t *testing.T) {
 	c := listen(t, "udp", "127.0.0.1:0")
 	r := newRig(t, Config{Syslog: c.LocalAddr().String()}).run()
 	cleared := fire
-	cleared.State = Cleared
+	cleared.State, cleared.Cause = Cleared, `a"]\`
 	r.Send(fire)
 	r.Send(cleared)
 	for _, want := range []string{
-		fmt.Sprintf("<27>1 2026-11-23T17:00:00.000000Z edge-a1 pharos %d alarm - "+
+		fmt.Sprintf("<27>1 2026-11-23T17:00:00.000000Z edge-a1 pharos %d alarm "+
+			`[alarm@32473 code="service-down" severity="critical" state="raised" cause="all-down/shop"] `+
 			"[prod] all-down/shop: none of its endpoints is up → pharos override set --service shop --site remote", os.Getpid()),
-		fmt.Sprintf("<29>1 2026-11-23T17:00:00.000000Z edge-a1 pharos %d alarm - [prod] cleared: all-down/shop: none of its endpoints is up", os.Getpid()),
+		fmt.Sprintf("<29>1 2026-11-23T17:00:00.000000Z edge-a1 pharos %d alarm "+
+			`[alarm@32473 code="service-down" severity="critical" state="cleared" cause="a\"\]\\"] `+
+			`[prod] cleared: a"]\: none of its endpoints is up`, os.Getpid()),
 	} {
 		if got := hear(t, c); got != want {
 			t.Errorf("got  %q\nwant %q", got, want)

@@ -53,7 +53,7 @@ func TestMetrics(t *testing.T) {
 		"pharos_zone_records ",
 		`pharos_zone_source{source="none",zone="other.example."} 1`,
 		`pharos_zone_serial{zone="shop.example."} 1`,
-		`pharos_alarm{acknowledged="false",alarm="a1/zone/other.example.",level="warning"} 1`,
+		`pharos_alarm{acknowledged="false",alarm="a1/zone/other.example.",code="zone-not-served",level="warning"} 1`,
 		fmt.Sprintf("pharos_decision_revision %d\n", r.status().Node.Revision.Number),
 		`pharos_target_up{check="`,
 		"pharos_observations_lost_total 0",

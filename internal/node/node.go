@@ -69,8 +69,7 @@ type Node struct {
 	links      *links
 	findings   findings
 	reports    reports
-	notifier   *notifier
-	events     *eventLog
+	notifier   *Notifier
 	feed       *alert.Feed       // audit records to syslog
 	gossip     *gossip           // nil if there are no other nodes
 	dns        *dnsserver.Server // nil in mode observe, and without the dns role
@@ -93,7 +92,6 @@ func New(settings *config.Settings, opt Options) (*Node, error) {
 	n := &Node{
 		opt: opt, log: opt.Log, started: clock(),
 		manager: newServiceManager(opt.Log), loading: newMutex(), deploying: newMutex(), comparing: newMutex(), ready: make(chan struct{}),
-		events: newEventLog(),
 	}
 	n.trial.init()
 	d, st, err := disk.Open(settings.DataDir, clock, n.log)

@@ -3,7 +3,6 @@ package node
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -11,14 +10,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/alert"
-	"github.com/scloudstack/pharos/internal/config"
-	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 )
@@ -26,13 +22,11 @@ import (
 // chat is a webhook server. It rejects events until accepts is set.
 type chat struct {
 	*httptest.Server
-	slow    chan struct{} // delays the answers to raised alarms until it is closed; nil for no delay
-	asked   atomic.Bool   // an answer was delayed
 	mu      sync.Mutex
 	accepts bool
-	refused int
-	taken   []string // cause and state
-	texts   []string // of the same events
+	refused []policy.NodeID // the sender of each rejected event
+	taken   []string        // cause and state
+	texts   []string        // of the same events
 }
 
 func newChat(t *testing.T) *chat {
@@ -42,14 +36,10 @@ func newChat(t *testing.T) *chat {
 		if err := json.NewDecoder(r.Body).Decode(&e); err != nil {
 			t.Errorf("the webhook is sent what is no event: %v", err)
 		}
-		if c.slow != nil && e.State == alert.Raised {
-			c.asked.Store(true)
-			<-c.slow
-		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if !c.accepts {
-			c.refused++
+			c.refused = append(c.refused, e.Node)
 			w.WriteHeader(http.StatusNotFound) // a refusal: it is not tried again within the 15 minutes
 			return
 		}
@@ -124,7 +114,7 @@ func TestNotificationIsSentUntilTaken(t *testing.T) {
 	testkit.Until(t, "the alarm is rejected twice", func() bool {
 		web.mu.Lock()
 		defer web.mu.Unlock()
-		return web.refused >= 2
+		return len(web.refused) >= 2
 	})
 	web.acceptAll()
 	testkit.Until(t, "the alarm is taken", func() bool { return web.has("a1/reload raised") })
@@ -149,8 +139,7 @@ func TestNotificationIsSentUntilTaken(t *testing.T) {
 	}
 }
 
-// TestOtherNodeTakesOver has the webhook reject an alarm of a1 until b1 sends the notifications: a1 drops the alarm.
-// Otherwise, it would send it after the end of the problem.
+// TestOtherNodeTakesOver has the webhook reject an alarm of a1 until b1 sends the notifications.
 func TestOtherNodeTakesOver(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -169,12 +158,14 @@ func TestOtherNodeTakesOver(t *testing.T) {
 	if err := a.reload(0); err == nil {
 		t.Fatal("an invalid configuration was loaded")
 	}
-	waiting := func() int {
-		a.node.notifier.mu.Lock()
-		defer a.node.notifier.mu.Unlock()
-		return len(a.node.notifier.events)
+	refused := func(node policy.NodeID) func() bool {
+		return func() bool {
+			web.mu.Lock()
+			defer web.mu.Unlock()
+			return slices.Contains(web.refused, node)
+		}
 	}
-	testkit.Until(t, "a1 sends the alarm", func() bool { return waiting() > 0 })
+	testkit.Until(t, "a1 sends the alarm", refused("a1"))
 	// The sender reports this by itself after 30 s.
 	if _, err := queryLoop(t.Context(), a.node.loop, func(l *loop, _ time.Time) bool {
 		l.step(decide.NotifierStatus{Failing: true, Reason: "webhook: 404"})
@@ -182,35 +173,9 @@ func TestOtherNodeTakesOver(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Until(t, "a1 drops the alarm", func() bool { return waiting() == 0 })
+	testkit.Until(t, "b1 sends the alarm", refused("b1"))
 	web.acceptAll()
-	testkit.Until(t, "b1 sends the alarm", func() bool { return web.has("a1/reload raised") })
-}
-
-// TestProblemEndsWhileItIsSent has a problem end while a slow receiver takes its notification: the
-// end is sent too, also after a restart.
-func TestProblemEndsWhileItIsSent(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-	web := newChat(t)
-	web.slow = make(chan struct{})
-	web.acceptAll()
-	release := sync.OnceFunc(func() { close(web.slow) })
-	t.Cleanup(release) // before the server closes, which waits for its answers
-	r := notifying(t, web, "")
-	r.write("pharos.yaml", "nonsense: 1\n")
-	if err := r.reload(0); err == nil {
-		t.Fatal("an invalid configuration was loaded")
-	}
-	testkit.Until(t, "the alarm is sent", web.asked.Load)
-	r.writeConfig()
-	if err := r.reload(0); err != nil {
-		t.Fatal(err)
-	}
-	release()
 	testkit.Until(t, "the alarm is taken", func() bool { return web.has("a1/reload raised") })
-	testkit.Until(t, "its end is sent", func() bool { return web.has("a1/reload cleared") })
 }
 
 func TestFailoverAndReturnAreReported(t *testing.T) {
@@ -232,94 +197,5 @@ func TestFailoverAndReturnAreReported(t *testing.T) {
 		if strings.Count(texts, want) != 1 {
 			t.Errorf("expected %q once in\n%s", want, texts)
 		}
-	}
-}
-
-// TestWorseProblemIsSentAgain has a problem get worse: that is sent at once. If it gets better, that is sent only once it
-// has lasted, and if it changes all the time, nothing is sent.
-func TestWorseProblemIsSentAgain(t *testing.T) {
-	n := &Node{}
-	n.updateState(func(s *nodeState) { s.running = &deployment{settings: &config.Settings{Policy: &policy.Config{}}} })
-	notifier := &notifier{n: n, seen: map[string]time.Time{}}
-	sent, ids := map[string]policy.Sent{}, map[string]bool{}
-	for i, step := range []struct {
-		stage int
-		ease  time.Duration
-		want  bool
-	}{{0, time.Hour, true}, {0, 0, false}, {1, time.Hour, true}, {0, time.Hour, false}, {1, time.Hour, false}, {0, time.Hour, false}, {0, 0, true}, {1, time.Hour, true}} {
-		notifier.delays.ease = step.ease
-		events := notifier.raised(summary.Summary{Problems: []summary.Problem{{Key: "link/dwdm", Stage: step.stage}}}, sent)
-		if (len(events) == 1) != step.want {
-			t.Errorf("step %d: found %d events, expected one: %v", i, len(events), step.want)
-		}
-		for _, e := range events {
-			if ids[e.ID] {
-				t.Errorf("step %d: the event has the ID of an earlier one", i)
-			}
-			ids[e.ID] = true
-			maps.Copy(sent, e.sent)
-		}
-	}
-}
-
-// TestOutageOfSeveralServicesHasOneEnd has one of two services return and fail again, and then both return: the end of
-// the outage is sent once, when no service is down.
-func TestOutageOfSeveralServicesHasOneEnd(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-	web := newChat(t)
-	web.acceptAll()
-	r := newRig(t)
-	r.extra = fmt.Sprintf(`  pay:
-    names: [mail.shop.example.]
-    endpoints: [{site: city-a, address: 203.0.113.30, check_address: 127.61.1.1}]
-    check: %s
-alarms: {webhook: %q}
-`, rigCheck(r.port), web.URL)
-	r.writeConfig()
-	r.start()
-	r.wantAnswer(addrA)
-	sent := func(service string) policy.Sent {
-		s, err := queryState(t.Context(), r.node.loop, func(s *decide.State, _ time.Time) policy.Sent { return s.Notified()["down/"+service] })
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	}
-	r.cityA.down.Store(true)
-	r.cityB.down.Store(true)
-	testkit.Until(t, "both outages are sent", func() bool { return sent("shop").Number == 1 && sent("pay").Number == 1 })
-	r.cityB.down.Store(false)
-	testkit.Until(t, "the return of shop is recorded", func() bool { return sent("shop").Cleared })
-	r.cityB.down.Store(true)
-	testkit.Until(t, "the second outage of shop is sent", func() bool { return sent("shop").Number == 2 })
-	if web.has("down cleared") {
-		t.Error("the end was sent while pay was down")
-	}
-	r.cityA.down.Store(false)
-	r.cityB.down.Store(false)
-	testkit.Until(t, "the end is recorded", func() bool { return sent("shop").Cleared && sent("pay").Cleared })
-	web.mu.Lock()
-	defer web.mu.Unlock()
-	if n := len(slices.DeleteFunc(slices.Clone(web.taken), func(e string) bool { return e != "down cleared" })); n != 1 {
-		t.Errorf("the end was sent %d times: %q", n, web.taken)
-	}
-}
-
-func TestPollingDoesNotSpeedUpNotifier(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.start()
-	rounds, start := map[time.Time]bool{}, time.Now()
-	for range 500 {
-		r.status()
-		r.node.events.mu.Lock()
-		rounds[r.node.events.last] = true
-		r.node.events.mu.Unlock()
-	}
-	if limit := 5 + 2*int(time.Since(start)/notifyInterval); len(rounds) > limit {
-		t.Errorf("the notifier ran %d times, want at most %d", len(rounds), limit)
 	}
 }

@@ -177,7 +177,9 @@ func (r *rig) make() (*Node, error) {
 	}
 	n, err := New(settings, r.opt)
 	if err == nil {
-		n.notifier.delays = notifyDelays{raise: time.Millisecond, clear: time.Millisecond, ease: time.Millisecond, start: time.Millisecond, retry: time.Millisecond}
+		rules := &n.notifier.Rules
+		rules.Raise, rules.Clear, rules.Ease, rules.Start = time.Millisecond, time.Millisecond, time.Millisecond, time.Millisecond
+		n.notifier.Retry = time.Millisecond
 	}
 	return n, err
 }

@@ -69,7 +69,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 			p.status(&status)
 		}
 	}
-	n.notifier.offer(status)
+	n.notifier.Offer(view, decision)
 	return status, nil
 }
 

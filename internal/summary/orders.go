@@ -159,7 +159,9 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 			case f.Shared:
 				p.Key, p.Title = f.Cause, words.Capital(f.Title)
 			case r.Node != v.Node && f.Command != "":
-				p.Node = r.Node
+				p.Reporter, p.Node = r.Node, r.Node
+			default:
+				p.Reporter = r.Node
 			}
 			list = append(list, p)
 		}

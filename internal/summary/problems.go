@@ -11,15 +11,6 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// ProblemKey returns the key of the problem that an item belongs to: "down" for "down/shop". A problem without
-// items is its own item.
-func ProblemKey(item string) string {
-	if group, _, _ := strings.Cut(item, "/"); group == "down" || group == "redundancy" || group == "standby" || group == "lost" {
-		return group
-	}
-	return item
-}
-
 func (v *view) problems(reports []NodeReport) []Problem {
 	ownKey := slices.ContainsFunc(reports, func(r NodeReport) bool {
 		return r.Node == v.Node && slices.ContainsFunc(r.Faults, func(a policy.AlarmStatus) bool { return a.Code == policy.AlarmKeyInvalid })
@@ -141,7 +132,7 @@ func (v *view) lostSites() []Problem {
 func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []NodeReport) []Problem {
 	var list []Problem
 	for _, s := range v.Sites {
-		p := Problem{Code: policy.AlarmSiteUnreachable, Key: "site/" + string(s.Site), Level: Warning}
+		p := Problem{Code: policy.AlarmSiteUnreachable, Key: "site/" + string(s.Site), Level: Warning, Site: s.Site}
 		failure, is := failed[s.Site]
 		switch {
 		case s.Lost: // see lostSites
@@ -161,7 +152,7 @@ func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []Node
 			p.Title, p.Since = fmt.Sprintf("%s does not respond", s.Site), s.UnreachableSince
 			p.Text, p.Command = fmt.Sprintf("No vote from %s.", words.And(v.nodesOf(s.Site))), "pharos cluster status"
 			if f, found := isolatingFault(reports, s.Site); found { // only the link has failed
-				p.Code, p.Key, p.Stage, p.Command = f.Code, f.Cause, f.Stage, f.Command
+				p.Code, p.Key, p.Stage, p.Command, p.Site = f.Code, f.Cause, f.Stage, f.Command, ""
 				p.Title, p.Separator, p.Detail = words.Capital(f.Title), f.Separator, f.Detail
 			}
 			if v.allUpAt(s.Site) {

@@ -68,6 +68,9 @@ type Problem struct {
 	Ack   *Ack          `json:"ack,omitempty"` // nil if nobody has acknowledged it, or only some of its items
 	Stage int           `json:"-"`             // higher once the same problem has got worse
 
+	Site     policy.SiteID `json:"-"` // that has failed as a whole; "" for other problems
+	Reporter policy.NodeID `json:"-"` // the only node that can report the problem; "" if there is none
+
 	next         *policy.Order // Command in other words; nil if there is none or it is no order
 	run          *Run          // that Command starts instead of next; nil if there is no plan for it
 	causesOthers bool          // most other problems are consequences

@@ -81,7 +81,7 @@ func (v *verdict) judgeAlarm(rule Rule, outage Period, views []View) {
 	first, last := critical[0], critical[len(critical)-1]
 	sent := slices.ContainsFunc(v.Notifications, func(e alert.Event) bool {
 		return e.State == alert.Raised && e.At.After(outage.From) &&
-			slices.ContainsFunc(critical, func(w View) bool { return w.Summary.Verdict.Key == summary.ProblemKey(e.Cause) })
+			slices.ContainsFunc(critical, func(w View) bool { return w.Summary.Verdict.Key == e.Cause })
 	})
 	if !sent && last.At.Sub(first.At) >= delivery {
 		v.report(rule, outage.String(), last.At, "the webhook did not receive %q, and all orders failed %s", first.Summary.Verdict.Title, outage)

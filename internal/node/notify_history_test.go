@@ -7,15 +7,29 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
 )
 
+// observer is a history with its tracker. The time is that of the summaries.
+type observer struct {
+	*History
+	tracker tracker
+}
+
+func newObserver() *observer { return &observer{History: newHistory()} }
+
+func (o *observer) observe(view summary.Summary, decision policy.Status) {
+	o.tracker.observe(view, decision, o.state.Reported)
+	o.update(&o.tracker)
+}
+
 // A failed site is one event, also if it has many services whose checks fail at different times, and if it is observed often.
 func TestOneEventForOneCause(t *testing.T) {
 	noon := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
-	g := newEventLog()
+	g := newObserver()
 	observe := func(at time.Duration, moved time.Time, site summary.SiteState, problems ...summary.Problem) {
 		decision := policy.Status{}
 		for i, name := range []policy.ServiceID{"shop", "api", "mail"} {
@@ -29,10 +43,10 @@ func TestOneEventForOneCause(t *testing.T) {
 		}
 		g.observe(summary.Summary{Now: noon.Add(at), Sites: []summary.Site{{Site: "city-a", State: site}}, Problems: problems}, decision)
 	}
-	g.Moved = map[policy.ServiceID]time.Time{"shop": noon, "api": noon, "mail": noon}
+	g.state.Reported = records{"move/shop": {Since: noon}, "move/api": {Since: noon}, "move/mail": {Since: noon}}
 	observe(0, noon.Add(-time.Hour), summary.Reachable)
 	for s := range 10 {
-		observe(time.Duration(s+1)*time.Second, noon.Add(time.Second), summary.Unreachable, summary.Problem{Key: "site/city-a", Title: "city-a is down"})
+		observe(time.Duration(s+1)*time.Second, noon.Add(time.Second), summary.Unreachable, summary.Problem{Key: "site/city-a", Site: "city-a", Title: "city-a is down"})
 	}
 	observe(10*time.Second, noon.Add(time.Second), summary.SiteLost)
 	observe(11*time.Second, noon.Add(time.Second), summary.Reachable)
@@ -40,31 +54,31 @@ func TestOneEventForOneCause(t *testing.T) {
 		{At: noon.Add(time.Second), Kind: api.EventFailover, Title: "3 services failed over from city-a to city-b (shop, api and mail)"},
 		{At: noon.Add(11 * time.Second), Kind: api.EventSite, Title: "city-a is reachable again"},
 	}
-	if diff := cmp.Diff(want, g.List); diff != "" {
+	if diff := cmp.Diff(want, g.state.Events); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 
 	var text []byte
 	g.save(func(saved []byte) { text = saved })
 	g.save(func([]byte) { t.Error("saved again without a change") })
-	g = newEventLog()
-	if err := g.restore(text, noon.Add(12*time.Second)); err != nil {
+	g = newObserver()
+	if err := g.Restore(text); err != nil {
 		t.Fatal(err)
 	}
 	observe(12*time.Second, noon.Add(time.Second), summary.Reachable) // the same state
-	if diff := cmp.Diff(want, g.List); diff != "" {
+	if diff := cmp.Diff(want, g.state.Events); diff != "" {
 		t.Errorf("after a restart (-want +got):\n%s", diff)
 	}
 	g.observe(summary.Summary{Now: noon.Add(25 * time.Hour)}, policy.Status{})
-	if len(g.List) != 0 {
-		t.Errorf("%d events after a day", len(g.List))
+	if len(g.state.Events) != 0 {
+		t.Errorf("%d events after a day", len(g.state.Events))
 	}
 }
 
 // A problem that affects another service later, or gets worse, is another event.
 func TestEventsOfOneProblem(t *testing.T) {
 	noon := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
-	g := newEventLog()
+	g := newObserver()
 	problem := summary.Problem{Key: "down", Since: noon}
 	for s := range 60 {
 		now := noon.Add(time.Duration(s) * time.Second)
@@ -89,7 +103,7 @@ func TestEventsOfOneProblem(t *testing.T) {
 		{At: noon.Add(29 * time.Second), Kind: api.EventAlarm, Title: "3 services are down"},
 		{At: noon.Add(50 * time.Second), Kind: api.EventAlarm, Title: "3 services are down, and their copies too"},
 	}
-	if diff := cmp.Diff(want, g.List); diff != "" {
+	if diff := cmp.Diff(want, g.state.Events); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
@@ -97,7 +111,7 @@ func TestEventsOfOneProblem(t *testing.T) {
 // With checks every 30 s, the services of a failed site move one by one for half a minute.
 func TestOneEventForSlowChecks(t *testing.T) {
 	noon := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
-	g := newEventLog()
+	g := newObserver()
 	var decision policy.Status
 	for i := range 30 {
 		now := noon.Add(time.Duration(i) * time.Second)
@@ -106,19 +120,19 @@ func TestOneEventForSlowChecks(t *testing.T) {
 		})
 		g.observe(summary.Summary{Now: now}, decision)
 	}
-	if len(g.List) != 1 || !g.failedOver("city-a", noon.Add(35*time.Second)) {
-		t.Errorf("found %+v, expected one recent failover", g.List)
+	if len(g.state.Events) != 1 || !g.failedOver("city-a", noon.Add(35*time.Second)) {
+		t.Errorf("found %+v, expected one recent failover", g.state.Events)
 	}
 }
 
 // Two services are down, then their health is unknown, and then they are up one after the other.
 func TestEndOfAnOutage(t *testing.T) {
 	noon := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
-	g := newEventLog()
+	g := newObserver()
 	var saved []byte
 	for s := range 180 {
 		view := summary.Summary{Now: noon.Add(time.Duration(s) * time.Second)}
-		outage := summary.Problem{Key: "down", Title: "All 2 services are down", Since: noon}
+		outage := summary.Problem{Code: policy.AlarmServiceDown, Key: "down", Title: "All 2 services are down", Since: noon}
 		for i, name := range []string{"api", "shop"} {
 			cell := summary.Cell{Answered: true, State: summary.Up}
 			switch {
@@ -126,7 +140,7 @@ func TestEndOfAnOutage(t *testing.T) {
 				cell.State = summary.Unknown
 			case s <= 100+2*i:
 				cell.State = summary.Down
-				outage.Items = append(outage.Items, summary.Item{Key: "down/" + name})
+				outage.Items = append(outage.Items, summary.Item{Key: "down/" + name, Name: name})
 			}
 			view.Services = append(view.Services, summary.Service{Service: policy.ServiceID(name), Cells: []summary.Cell{cell}})
 		}
@@ -142,7 +156,7 @@ func TestEndOfAnOutage(t *testing.T) {
 		{At: noon, Kind: api.EventAlarm, Title: "All 2 services are down"},
 		{At: noon.Add(102 * time.Second), Kind: api.EventResolved, Title: "api and shop are no longer down"},
 	}
-	if diff := cmp.Diff(want, g.List); diff != "" {
+	if diff := cmp.Diff(want, g.state.Events); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if _, forAudit := g.recent[want[1]]; forAudit {
@@ -150,29 +164,31 @@ func TestEndOfAnOutage(t *testing.T) {
 	}
 
 	// A node that stopped during the outage can't tell when it ended.
-	g = newEventLog()
-	if err := g.restore(saved, noon.Add(time.Hour)); err != nil {
+	g = newObserver()
+	if err := g.Restore(saved); err != nil {
 		t.Fatal(err)
 	}
-	g.observe(summary.Summary{Now: noon.Add(2 * time.Hour), Services: []summary.Service{{Service: "shop"}}}, policy.Status{})
-	if diff := cmp.Diff(want[:1], g.List); diff != "" {
+	for _, at := range []time.Duration{time.Hour, 2 * time.Hour} {
+		g.observe(summary.Summary{Now: noon.Add(at), Services: []summary.Service{{Service: "shop"}}}, policy.Status{})
+	}
+	if diff := cmp.Diff(want[:1], g.state.Events); diff != "" {
 		t.Errorf("after a restart (-want +got):\n%s", diff)
 	}
 }
 
 func TestEndOfAnOutageWithQuorumIsRecorded(t *testing.T) {
 	noon := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
-	g := newEventLog()
-	var final []api.Event
+	g := newObserver()
+	var final []cluster.Record
 	for s := range 90 {
 		view := summary.Summary{Now: noon.Add(time.Duration(s) * time.Second), Services: []summary.Service{{Service: "shop"}}}
 		if s < 10 {
-			view.Problems = []summary.Problem{{Key: "down", Items: []summary.Item{{Key: "down/shop"}}}}
+			view.Problems = []summary.Problem{outage("shop")}
 		}
 		g.observe(view, policy.Status{HasQuorum: true})
-		final = append(final, g.takeFinal()...)
+		final = append(final, g.takeFinal(time.Time{}, view.Now)...)
 	}
-	if len(final) != 2 || final[1].Title != "shop is no longer down" {
+	if len(final) != 2 || final[1].Subject != "shop is no longer down" {
 		t.Errorf("found %+v for the audit, expected the outage and its end", final)
 	}
 }

@@ -1,0 +1,227 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/internal/alert"
+	"github.com/scloudstack/pharos/internal/summary"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// causeTime is the longest time between two failovers with one cause: health checks run at
+// different times.
+const causeTime = 10 * time.Second
+
+// Rules select the changes that are worth a report.
+type Rules struct {
+	Raise   time.Duration // a problem must last so long: new votes take a while to reach all nodes
+	Ease    time.Duration // a problem must be less severe so long
+	Clear   time.Duration // a problem must be gone so long
+	Start   time.Duration // nothing is cleared so long after a start: reports of other nodes are missing
+	MoveAge time.Duration // an older failover is not reported
+	Acks    bool          // acknowledged problems are not reported
+}
+
+// records has the last report about each problem, or each of its items, and about the moves of each
+// service.
+type records map[string]policy.Sent
+
+// change is a difference between the state of the cluster and a set of records.
+type change struct {
+	state   alert.State
+	records records   // replace the former records once the change is reported
+	since   time.Time // start of the raised problem or of its new stage
+
+	problem  summary.Problem        // if it is raised; it has only the new items
+	partial  bool                   // if it is cleared: the problem continues with other items
+	services []policy.ServiceStatus // if they moved
+}
+
+// tracker measures how long each problem has been present or gone.
+type tracker struct {
+	started   time.Time
+	view      summary.Summary // the newest observation
+	decision  policy.Status
+	services  map[string]*summary.Service // of view, by name
+	sightings map[string]sighting         // by the key of the item
+}
+
+// sighting is an item of a problem that is present, or that has a record which is not cleared.
+type sighting struct {
+	first  time.Time // first observation without a gap since; zero if the item is absent
+	began  time.Time // as the item states it, but not before the last observation without it
+	stage  int
+	staged time.Time // first observation of this stage
+	last   time.Time // last observation in which it was present, or its state unknown
+	gone   time.Time // first observation after last; zero if there is none
+
+	observed   bool // it was present since the start of this process
+	withQuorum bool // this node had quorum while it was present
+}
+
+// itemsOf returns the items of a problem, or the problem itself as its only item.
+func itemsOf(p summary.Problem) []summary.Item {
+	if len(p.Items) > 0 {
+		return p.Items
+	}
+	return []summary.Item{{Key: p.Key, Ack: p.Ack}}
+}
+
+// open reports whether a record is that of a problem whose end was not reported.
+func open(r policy.Sent) bool { return r.Problem != "" && !r.Cleared }
+
+// observe takes the present state. reported has all sets of records that changes will be called with.
+func (t *tracker) observe(view summary.Summary, decision policy.Status, reported ...records) {
+	now, previous, before := view.Now, t.view.Now, t.sightings
+	*t = tracker{t.started, view, decision, map[string]*summary.Service{}, map[string]sighting{}}
+	for i, s := range view.Services {
+		t.services[string(s.Service)] = &view.Services[i]
+	}
+	for _, p := range view.Problems {
+		for _, item := range itemsOf(p) {
+			s := before[item.Key]
+			if s.first.IsZero() {
+				s.first, s.staged, s.began = now, now, latest(cmp.Or(item.Since, p.Since, now), previous)
+			} else if s.stage != p.Stage {
+				s.staged = now
+			}
+			s.stage, s.last, s.gone = p.Stage, now, time.Time{}
+			s.observed, s.withQuorum = true, s.withQuorum || decision.HasQuorum
+			t.sightings[item.Key] = s
+		}
+	}
+	for _, set := range reported {
+		for key, r := range set {
+			if _, tracked := t.sightings[key]; tracked || !open(r) {
+				continue
+			}
+			s := before[key]
+			s.first, s.gone = time.Time{}, cmp.Or(s.gone, now)
+			if t.unknown(r) {
+				s.last, s.gone = now, time.Time{}
+			}
+			t.sightings[key] = s
+		}
+	}
+}
+
+func latest(a, b time.Time) time.Time {
+	if a.Before(b) {
+		return b
+	}
+	return a
+}
+
+// unknown reports whether an absent problem may still exist: the node that reported it is
+// unreachable, or the service that was down is not known to be up.
+func (t *tracker) unknown(r policy.Sent) bool {
+	if r.Code == policy.AlarmServiceDown {
+		s := t.services[r.Item]
+		return s != nil && (s.Level == summary.Critical || s.Unknown())
+	}
+	return r.Reporter != t.decision.Node && slices.ContainsFunc(t.decision.Members, func(m policy.MemberStatus) bool {
+		return m.Node == r.Reporter && !m.Reachable
+	})
+}
+
+// changes returns the changes that the records lack, until they are recorded. Failovers come first,
+// because they explain the problems of sites.
+func (t *tracker) changes(reported records, rules Rules) []change {
+	return slices.Concat(t.moved(reported, rules), t.raised(reported, rules), t.cleared(reported, rules))
+}
+
+// raised returns the problems with new items or a new stage. A problem that gets better must stay
+// so, so that a problem that changes all the time is reported once.
+func (t *tracker) raised(reported records, rules Rules) []change {
+	var list []change
+	for _, p := range t.view.Problems {
+		c := change{state: alert.Raised, problem: p, records: records{}}
+		c.problem.Items = nil
+		for _, item := range itemsOf(p) {
+			s, old := t.sightings[item.Key], reported[item.Key]
+			since, first, delay := s.began, s.first, rules.Raise
+			switch {
+			case item.Ack != nil && rules.Acks, open(old) && p.Stage == old.Stage:
+				continue
+			case open(old) && p.Stage > old.Stage:
+				since, first = s.staged, s.staged
+			case open(old):
+				since, first, delay = s.staged, s.staged, rules.Ease
+			}
+			if t.view.Now.Sub(first) < delay {
+				continue
+			}
+			c.since, c.problem.Items = since, append(c.problem.Items, item)
+			c.records[item.Key] = policy.Sent{
+				Problem: p.Key, Item: item.Name, Reporter: p.Reporter, Since: cmp.Or(p.Since, s.first), Number: old.Number + 1, Stage: p.Stage,
+				Code: p.Code, Severity: p.Level, Title: p.Title, Separator: p.Separator, Detail: p.Detail,
+			}
+		}
+		if len(c.records) > 0 {
+			list = append(list, c)
+		}
+	}
+	return list
+}
+
+// cleared returns the reported problems with items that are gone.
+func (t *tracker) cleared(reported records, rules Rules) []change {
+	if t.view.Now.Sub(t.started) < rules.Start {
+		return nil
+	}
+	gone, continues := map[string]records{}, map[string]bool{} // by problem
+	for key, r := range reported {
+		switch s := t.sightings[key]; {
+		case !open(r):
+		case s.gone.IsZero() || t.view.Now.Sub(s.gone) < rules.Clear:
+			continues[r.Problem] = true
+		default:
+			if gone[r.Problem] == nil {
+				gone[r.Problem] = records{}
+			}
+			r.Cleared = true
+			gone[r.Problem][key] = r
+		}
+	}
+	var list []change
+	for _, problem := range slices.Sorted(maps.Keys(gone)) {
+		list = append(list, change{state: alert.Cleared, records: gone[problem], partial: continues[problem]})
+	}
+	return list
+}
+
+// moved returns new failovers and returns, one change for each moveGroup.
+func (t *tracker) moved(reported records, rules Rules) []change {
+	groups := map[string]change{}
+	for _, s := range t.decision.Services {
+		key := "move/" + string(s.Service)
+		done := s.Reason != "" && !s.Pending
+		if !done || !s.Moved.After(reported[key].Since) || t.view.Now.Sub(s.Moved) > rules.MoveAge {
+			continue
+		}
+		c, exists := groups[moveGroup(s)]
+		if !exists {
+			c = change{state: alert.Happened, records: records{}}
+		}
+		c.services, c.records[key] = append(c.services, s), policy.Sent{Since: s.Moved, Number: s.Moved.UnixMilli()}
+		groups[moveGroup(s)] = c
+	}
+	var list []change
+	for _, group := range slices.Sorted(maps.Keys(groups)) {
+		list = append(list, groups[group])
+	}
+	return list
+}
+
+// moveGroup returns the same value for all services that left the same sites for the same sites.
+func moveGroup(s policy.ServiceStatus) string { return fmt.Sprint(s.Reason, s.From, s.To) }
+
+// moveTimes returns the times of the oldest and the newest move in a group.
+func moveTimes(services []policy.ServiceStatus) (first, last time.Time) {
+	byTime := func(a, b policy.ServiceStatus) int { return a.Moved.Compare(b.Moved) }
+	return slices.MinFunc(services, byTime).Moved, slices.MaxFunc(services, byTime).Moved
+}
