@@ -19,6 +19,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/disk"
+	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/internal/observe"
 	"github.com/scloudstack/pharos/internal/web"
 	"github.com/scloudstack/pharos/plan"
@@ -69,7 +70,7 @@ type Node struct {
 	links      *links
 	findings   findings
 	reports    reports
-	notifier   *Notifier
+	notifier   *notify.Notifier
 	feed       *alert.Feed       // audit records to syslog
 	gossip     *gossip           // nil if there are no other nodes
 	dns        *dnsserver.Server // nil in mode observe, and without the dns role

@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/disk"
+	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 )
@@ -31,7 +32,7 @@ func (n *Node) alarmsPart(b *builder) (part, error) {
 	}
 	r := &receivers{loop: n.loop, sender: sender}
 	r.setConfig(b.settings)
-	n.notifier = newNotifier(Host{
+	n.notifier = notify.New(notify.Host{
 		Status: n.summarize, Sync: r.sync, Send: sender.Send, Audit: n.record,
 		Save: func(history []byte) { n.disk.Mark(disk.Marks{Events: history}) },
 	}, n.started)
@@ -56,14 +57,14 @@ func (r *receivers) setConfig(s *config.Settings) {
 }
 
 // sync passes the delivered notifications and the state of the receivers to the loop.
-func (r *receivers) sync(ctx context.Context, delivered map[string]policy.Sent) (Role, error) {
+func (r *receivers) sync(ctx context.Context, delivered map[string]policy.Sent) (notify.Role, error) {
 	var status decide.NotifierStatus
 	status.Failing, status.Reason = r.sender.Failing()
 	if _, missing := r.files.get(); missing != nil {
 		status = decide.NotifierStatus{Failing: true, Reason: firstLine(missing.Error())}
 	}
 	configured := r.sender.Configured()
-	return queryLoop(ctx, r.loop, func(l *loop, now time.Time) Role {
+	return queryLoop(ctx, r.loop, func(l *loop, now time.Time) notify.Role {
 		if status != r.status {
 			r.status = status
 			l.step(status)
@@ -74,7 +75,7 @@ func (r *receivers) sync(ctx context.Context, delivered map[string]policy.Sent) 
 		first, decides := l.State.SendsNotifications(now), l.State.MakesMoves()
 		r.sender.SetHealthy(decides)
 		// Without quorum, this node may be cut off, so its events are not those of the cluster.
-		return Role{Sent: l.State.Notified(), Sends: first && configured, Audits: first && decides}
+		return notify.Role{Sent: l.State.Notified(), Sends: first && configured, Audits: first && decides}
 	})
 }
 
@@ -82,7 +83,7 @@ func (r *receivers) sync(ctx context.Context, delivered map[string]policy.Sent) 
 func (n *Node) Events(ctx context.Context, since, until time.Time) ([]api.Event, error) {
 	audit, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) (list []policy.Entry) {
 		for s := range l.Replica.Entries(policy.KindAudit) {
-			if !s.Entry.Stamp.Time().Before(since) && cluster.IsRecordOf(s.Entry, "order", "plan", AuditKind) {
+			if !s.Entry.Stamp.Time().Before(since) && cluster.IsRecordOf(s.Entry, "order", "plan", notify.AuditKind) {
 				list = append(list, s.Entry)
 			}
 		}

@@ -1,4 +1,4 @@
-package node
+package notify
 
 import (
 	"context"
@@ -64,7 +64,7 @@ func (w *world) start() {
 		defer w.mu.Unlock()
 		f()
 	}
-	w.notifier = newNotifier(Host{
+	w.notifier = New(Host{
 		Status: func(context.Context) (view summary.Summary, decision policy.Status, _ error) {
 			locked(func() { view, decision, view.Now = w.view, w.decision, time.Now() })
 			return view, decision, nil

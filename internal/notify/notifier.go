@@ -1,4 +1,4 @@
-package node
+package notify
 
 import (
 	"context"
@@ -56,8 +56,8 @@ type status struct {
 	decision policy.Status
 }
 
-// newNotifier returns a notifier with an empty history. started is the start time of the node.
-func newNotifier(host Host, started time.Time) *Notifier {
+// New returns a notifier with an empty history. started is the start time of the node.
+func New(host Host, started time.Time) *Notifier {
 	return &Notifier{
 		History: newHistory(), Retry: time.Minute,
 		Rules: Rules{Raise: 3 * time.Second, Ease: 5 * time.Minute, Clear: 5 * time.Second, Start: 30 * time.Second, MoveAge: 15 * time.Minute, Acks: true},
