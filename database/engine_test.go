@@ -15,9 +15,7 @@ func TestUnknownEngine(t *testing.T) {
 	for _, engine := range []Engine{{}, {Name: "mysql"}} {
 		_, connect := Connect(t.Context(), engine, file)
 		_, read := NewServer(engine, file).Read(t.Context())
-		members := NewMembers(t.Context(), engine, []string{file})
-		observe := members.Observe()[0].Err
-		members.Close()
+		observe := Observe(t.Context(), engine, []string{file})[0].Err
 		for name, err := range map[string]error{"Connect": connect, "Read": read, "Observe": observe} {
 			if !errors.Is(err, ErrUnknownEngine) {
 				t.Errorf("%s with the engine %q: found %v, want %v", name, engine, err, ErrUnknownEngine)

@@ -58,6 +58,13 @@ func (m *Members) Observe() []Observed {
 	return all
 }
 
+// Observe asks the servers with these DSN files once, like Members.Observe.
+func Observe(ctx context.Context, engine Engine, dsnFiles []string) []Observed {
+	members := NewMembers(ctx, engine, dsnFiles)
+	defer members.Close()
+	return members.Observe()
+}
+
 func (s *member) wait() { s.last, s.pending = <-s.pending, nil }
 
 // Close closes all connections.

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -48,8 +49,6 @@ type Repository struct {
 	storage *storage
 	kopia   repo.DirectRepository
 	damage  error // of the index, or nil
-	// Copying, if set, is called for each part that CopyFile has written, and then with io.EOF or its error.
-	Copying func(bytes int, err error)
 }
 
 // Open returns ErrNone if there is no repository yet.
@@ -192,16 +191,24 @@ func (r *Repository) Points(ctx context.Context) ([]Point, error) {
 	return points, nil
 }
 
-// ReadablePoints returns the recovery points that can be listed, and the damage if there may be others. A process that also
-// owns repositories must not call it: it would delete the data of the others.
-func (r *Repository) ReadablePoints(ctx context.Context) (points []Point, damage, err error) {
-	damage = r.damage
-	if points, err = r.Points(ctx); errors.Is(err, ErrDamaged) {
+// ReadablePoints returns the recovery points that can be listed, and passes the damage to skipDamaged if there may be others.
+// If skipDamaged is nil, damage is an error. A process that also owns repositories must pass nil: it would delete the data
+// of the skipped recovery points.
+func (r *Repository) ReadablePoints(ctx context.Context, skipDamaged func(error)) ([]Point, error) {
+	damage := r.damage
+	points, err := r.Points(ctx)
+	if skipDamaged == nil {
+		return points, cmp.Or(err, damage)
+	}
+	if errors.Is(err, ErrDamaged) {
 		damage = err
 		_ = os.Setenv("KOPIA_IGNORE_MALFORMED_MANIFEST_CONTENTS", "true")
 		points, err = r.Points(ctx)
 	}
-	return points, damage, err
+	if err == nil && damage != nil {
+		skipDamaged(damage)
+	}
+	return points, err
 }
 
 func newPoint(m *snapshot.Manifest) Point {

@@ -370,9 +370,6 @@ func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.
 		if err != nil {
 			err = fmt.Errorf("%s: %s: %w", p.name(), name, err)
 		}
-		if r.Copying != nil {
-			r.Copying(0, cmp.Or(err, io.EOF))
-		}
 	}()
 	list, err := r.list(ctx, p.manifest.RootEntry.ObjectID)
 	if err != nil {
@@ -413,9 +410,6 @@ func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.
 		}
 		if _, err := out.Write(block.data); err != nil {
 			return err
-		}
-		if r.Copying != nil {
-			r.Copying(len(block.data), nil)
 		}
 	}
 	return ctx.Err()

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -195,7 +196,7 @@ func TestBlockDevice(t *testing.T) {
 	to := device(random(2, size))
 	r := b.open()
 	p := b.backup(r, false)
-	if _, err := r.Restore(t.Context(), p, to, false, &counts{}); err == nil || !strings.Contains(err.Error(), "--overwrite") {
+	if _, err := r.Restore(t.Context(), p, to, false, &counts{}); !errors.Is(err, ErrDevice) {
 		t.Errorf("without overwrite: %v", err)
 	}
 	if _, err := r.Restore(t.Context(), p, to, true, &counts{}); err != nil {

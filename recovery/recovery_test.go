@@ -488,7 +488,12 @@ func TestDamagedLists(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		points, damage, err := r.ReadablePoints(t.Context())
+		_, strict := r.ReadablePoints(t.Context(), nil)
+		var damage error
+		points, err := r.ReadablePoints(t.Context(), func(err error) { damage = err })
+		if damage != nil && !errors.Is(strict, ErrDamaged) {
+			t.Errorf("%s: found %v although damage must not be skipped, want %v", object, strict, damage)
+		}
 		if err != nil || len(points) == 0 || len(points) < 2 && !errors.Is(damage, ErrDamaged) {
 			t.Errorf("%s: listed %d recovery points, damage %v, error %v", object, len(points), damage, err)
 		}

@@ -20,6 +20,9 @@ type Restored struct {
 	Damaged   []string `json:"damaged,omitempty"` // files of which parts are lost
 }
 
+// ErrDevice is the error of a restore to a block device without the permission to overwrite it.
+var ErrDevice = errors.New("a block device")
+
 // Partial ends the name of a file that is not restored completely.
 const Partial = ".pharos-partial"
 
@@ -62,7 +65,7 @@ func (r *restore) open(p Point, to string) error {
 	if now, err := os.Stat(to); p.Single && (err != nil || !now.IsDir()) {
 		if err == nil && now.Mode()&fs.ModeDevice != 0 {
 			if !r.overwrite {
-				return fmt.Errorf("%s is a block device: add --overwrite to replace its content", to)
+				return fmt.Errorf("%s is %w", to, ErrDevice)
 			}
 			r.device = true
 			if to, err = filepath.EvalSymlinks(to); err != nil {

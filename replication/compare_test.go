@@ -69,8 +69,8 @@ func TestBitRotWithoutMD5(t *testing.T) {
 			if err := pass(t, source, target, nil); err != nil {
 				t.Fatal(err)
 			}
-			var r *run
-			full := func(next *run) { r, next.full = next, true }
+			var r *objectRun
+			full := func(next *objectRun) { r, next.full = next, true }
 			if err := pass(t, source, Place{rotten{c.target}, ""}, full); err != nil || r.copied.Load() != 2 {
 				t.Errorf("damaged copies: %d replaced, %v", r.copied.Load(), err)
 			}

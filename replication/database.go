@@ -1,10 +1,10 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -25,59 +25,117 @@ type Database struct {
 // BaseName is the name of the base backup in a recovery point.
 const BaseName = "base.tar"
 
-// Log returns the log of the database at a target.
-func (d Dataset) Log(target Place) (dblog.Log, error) {
-	key, err := recovery.ReadKey(d.Points.KeyFile)
-	return dblog.Log{Store: target.Store, Prefix: target.Prefix + "log/", Key: key}, err
+// The folders of a database at a target.
+const baseFolder, logFolder = "base/", "log/"
+
+// databaseMethod stores base backups as recovery points, and the log all the time.
+type databaseMethod struct {
+	pointMethod
+	db Database
 }
 
-// server returns the member with the DSN in a file.
-func (d Dataset) server(dsnFile string, o dblog.Options) (dblog.Server, error) {
-	dsn, err := database.ReadDSN(dsnFile)
-	if err != nil {
-		return nil, err
-	}
-	o.DSN, o.Dataset, o.Limit = dsn, d.Name, d.database().SlotLimit
-	return dblog.New(d.database().Engine, o)
+// LogState is the part of a State that only databases have.
+type LogState struct {
+	// Base is the end of the first base backup of a database since which its log has no gap; zero if there is none.
+	Base     time.Time `json:"base,omitzero"`
+	LogError string    `json:"log_error,omitempty"` // the reason why the log is not stored
+	// NoPrimary is the reason why the primary of a database is not known; empty if it is.
+	NoPrimary string `json:"no_primary,omitempty"`
+	// LogBlocked reports that the log is not stored until an operator changes a setting of the server.
+	LogBlocked bool `json:"log_blocked,omitempty"`
+	// LogEnds are the times before which the log is complete until its next gap. If Base is zero, the last gap continues.
+	LogEnds []time.Time `json:"log_ends,omitempty"`
 }
 
-// database returns nil if the source is none.
-func (d Dataset) database() *Database {
-	if d.Points == nil {
-		return nil
+// startLog notes that the log is being stored. A base backup is due if it was blocked, or if it failed and there is none.
+func (s *State) startLog() {
+	s.LogError, s.LogBlocked = "", false
+	if s.Condition == Blocked || s.Condition == Failing && s.Base.IsZero() {
+		s.Condition = Waiting
 	}
-	return d.Points.Database
 }
 
-// needsBase reports whether the database has no base backup that its log continues.
-func (j *job) needsBase(s State) bool { return j.dataset.database() != nil && s.Base.IsZero() }
-
-// finishBase sets the result of a base backup. The log determines the time to which the copy is complete.
-func (s *State) finishBase(err error, complete, oldest time.Time) {
-	s.CompleteTo = complete
-	if err != nil {
-		return
-	}
-	if s.Base.IsZero() {
-		s.Base = time.Now()
-	}
+// finishBase notes a complete base backup, and forgets the gaps before the end of the oldest base backup.
+func (s *LogState) finishBase(oldest time.Time) {
+	s.Base = cmp.Or(s.Base, time.Now())
 	s.LogEnds = slices.DeleteFunc(slices.Clone(s.LogEnds), oldest.After)
 }
 
-// baseBackup makes a recovery point of the database.
-func (r *run) baseBackup(ctx context.Context, points *recovery.Repository) (recovery.Point, error) {
-	log, err := r.dataset.Log(r.to)
+// loseLog notes a gap in the log of a database. A new base backup is needed.
+func (s *State) loseLog() {
+	if !s.Base.IsZero() && !s.CompleteTo.IsZero() {
+		s.LogEnds = append(slices.Clone(s.LogEnds), s.CompleteTo)
+	}
+	s.Base = time.Time{}
+}
+
+// LostLog returns the time at which a gap in the log of a database begins that no base backup has ended yet, or zero.
+func (s LogState) LostLog() time.Time {
+	if !s.Base.IsZero() || len(s.LogEnds) == 0 {
+		return time.Time{}
+	}
+	return s.LogEnds[len(s.LogEnds)-1]
+}
+
+func (m databaseMethod) own(ctx context.Context, j *job, home target) bool {
+	stop := start(ctx, logCopy{j, m, home.Place}.followPrimary)
+	defer stop()
+	return j.work(ctx, home, nil)
+}
+
+// due starts a base backup at once if the log continues none.
+func (m databaseMethod) due(s State, failures int) (time.Time, bool) {
+	if s.Base.IsZero() && failures == 0 {
+		return time.Time{}, false
+	}
+	return m.pointMethod.due(s, failures)
+}
+
+// run makes a base backup. The log determines the time to which the copy is complete.
+func (m databaseMethod) run(ctx context.Context, j *job, r request, p *Progress) result {
+	source := &baseBackup{databaseMethod: m}
+	res := m.makePoint(ctx, &pointRun{request: r, job: j, progress: PointProgress{p}}, source)
+	updatePoints := res.update
+	res.retryBlocked, res.update = true, func(s *State) {
+		if updatePoints(s); res.err == nil {
+			s.finishBase(source.oldest)
+		}
+	}
+	return res
+}
+
+// log returns the log of the database at a target.
+func (m databaseMethod) log(target Place) (dblog.Log, error) {
+	key, err := recovery.ReadKey(m.Points.KeyFile)
+	return dblog.Log{Store: target.Store, Prefix: target.Prefix + logFolder, Key: key}, err
+}
+
+// server returns the member with the DSN in a file, for the copy that a job makes. It completes the options.
+func (m databaseMethod) server(j *job, dsnFile string, o dblog.Options) (_ dblog.Server, err error) {
+	if o.DSN, err = database.ReadDSN(dsnFile); err != nil {
+		return nil, err
+	}
+	o.Dataset, o.Target, o.Folder, o.Limit = m.Name, j.target.Name, j.cfg.Folder, m.db.SlotLimit
+	return dblog.New(m.db.Engine, o)
+}
+
+// baseBackup is the pointSource of a database.
+type baseBackup struct {
+	databaseMethod
+	oldest time.Time // the end of the oldest base backup, after expire
+}
+
+// backup makes a base backup of the primary.
+func (m *baseBackup) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
+	log, err := m.log(Place{r.points.Store(), r.home.Prefix})
 	if err != nil {
 		return recovery.Point{}, err
 	}
-	db := r.dataset.database()
-	members := database.NewMembers(ctx, db.Engine, db.DSNFiles)
-	primary, err := database.CurrentPrimary(members.Observe())
-	members.Close()
+	primary, err := database.CurrentPrimary(database.Observe(ctx, m.db.Engine, m.db.DSNFiles))
 	if err != nil {
-		return recovery.Point{}, fmt.Errorf("database %s: %w", db.Name, err)
+		return recovery.Point{}, fmt.Errorf("database %s: %w", m.db.Name, err)
 	}
-	server, err := r.dataset.server(primary.Name, dblog.Options{Target: r.target, Folder: r.spoolDir, Log: log})
+	server, err := m.server(r.job, primary.Name, dblog.Options{Log: log})
 	if err != nil {
 		return recovery.Point{}, err
 	}
@@ -89,17 +147,15 @@ func (r *run) baseBackup(ctx context.Context, points *recovery.Repository) (reco
 		return recovery.Point{}, err
 	}
 	defer func() { _ = base.Close() }()
-	logStored := func(ctx context.Context) error { return r.waitForLog(ctx, base) }
-	return points.Backup(ctx, recovery.Output(BaseName, base, base.Position, logStored), r.full, PointProgress{r.progress})
+	logStored := func(ctx context.Context) error { return waitForLog(ctx, log, base) }
+	return r.points.Backup(ctx, recovery.Output(BaseName, base, base.Position, logStored), r.full, r.progress)
 }
 
 // waitForLog returns when the log that a base backup needs is stored.
-func (r *run) waitForLog(ctx context.Context, base *dblog.BaseBackup) error {
+func waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) (err error) {
 	const patience = time.Minute
-	log, err := r.dataset.Log(r.to)
 	for end := time.Now().Add(patience); err == nil; err = sleep(ctx, time.Second) {
-		var there bool
-		if there, err = log.Covers(ctx, base.Position, base.End); there || err != nil {
+		if there, err := log.Covers(ctx, base.Position, base.End); there || err != nil {
 			return err
 		}
 		if time.Now().After(end) {
@@ -109,33 +165,19 @@ func (r *run) waitForLog(ctx context.Context, base *dblog.BaseBackup) error {
 	return err
 }
 
-// expireLog deletes the log before the oldest base backup.
-func (r *run) expireLog(ctx context.Context, points *recovery.Repository) error {
-	all, err := points.Points(ctx)
+// expire deletes the expired base backups, and the log before the oldest remaining base backup.
+func (m *baseBackup) expire(ctx context.Context, r *pointRun) error {
+	if err := r.points.Expire(ctx, m.Points.Retention, r.job.status().LogEnds...); err != nil {
+		return err
+	}
+	all, err := r.points.Points(ctx)
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	log, err := r.dataset.Log(r.to)
+	log, err := m.log(Place{r.points.Store(), r.home.Prefix})
 	if err != nil {
 		return err
 	}
-	r.oldest = all[len(all)-1].End
+	m.oldest = all[len(all)-1].End
 	return log.DeleteBefore(ctx, all[len(all)-1].Position)
-}
-
-// RestoreDatabase restores a base backup and the log after it. See dblog.Restore for the arguments.
-func (d Dataset) RestoreDatabase(ctx context.Context, points *recovery.Repository, base recovery.Point, target Location, to string, at time.Time, progress *Progress) (start string, err error) {
-	log, err := d.Log(Place{points.Store(), target.Prefix})
-	if err != nil {
-		return "", err
-	}
-	server, err := dblog.New(d.database().Engine, dblog.Options{Log: log})
-	if err != nil {
-		return "", err
-	}
-	r, w := io.Pipe()
-	defer func() { _ = r.Close() }()
-	go func() { w.CloseWithError(points.CopyFile(ctx, base, BaseName, w)) }()
-	done := func(bytes int) { progress.DoneBytes.Add(int64(bytes)) }
-	return server.Restore(ctx, dblog.Restore{Base: r, Position: base.Position, To: to, At: at, Progress: done})
 }

@@ -18,15 +18,15 @@ func (r *Replicator) checkSlots(ctx context.Context) {
 		r.mu.Unlock()
 		now := map[string]dblog.Slot{}
 		for _, d := range datasets {
-			db := d.database()
-			if db == nil {
+			m, isDatabase := d.method().(databaseMethod)
+			if !isDatabase {
 				continue
 			}
 			for _, t := range d.Targets {
 				var slot *dblog.Slot
-				server, err := dblog.New(db.Engine, dblog.Options{Dataset: d.Name, Target: t.Name, Limit: db.SlotLimit})
+				server, err := dblog.New(m.db.Engine, dblog.Options{Dataset: d.Name, Target: t.Name, Limit: m.db.SlotLimit})
 				if err == nil {
-					slot, err = server.LimitLog(ctx, db.DSNFiles, before[d.Name+"/"+t.Name])
+					slot, err = server.LimitLog(ctx, m.db.DSNFiles, before[d.Name+"/"+t.Name])
 				}
 				if err != nil { // the owner reports that it can't copy the log
 					r.log.Debug("can't check a replication slot", "dataset", d.Name, "target", t.Name, "error", err)

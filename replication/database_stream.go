@@ -6,12 +6,21 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
+
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
-// primaryInterval is the longest time between two searches for the primary. Each piece of the log causes one too.
+// primaryInterval is the longest time between two searches for the primary. Each piece of the log causes a search too.
 const primaryInterval = 1500 * time.Millisecond
+
+// logCopy stores the log of a database while a job has the lease.
+type logCopy struct {
+	*job
+	method databaseMethod
+	to     Place
+}
 
 // logStream stores the log of one server.
 type logStream struct {
@@ -21,12 +30,11 @@ type logStream struct {
 }
 
 // followPrimary stores the log of the member that accepts writes, until ctx ends. While that member is not known, the stream
-// of the last one continues, because a fence may be lifted again.
+// of the last primary continues, because a fence may be lifted again.
 //
 // The log is complete to a time only if its server was still the only primary afterwards.
-func (j *job) followPrimary(ctx context.Context, target Place) {
-	db := j.dataset.database()
-	members := database.NewMembers(ctx, db.Engine, db.DSNFiles)
+func (j logCopy) followPrimary(ctx context.Context) {
+	members := database.NewMembers(ctx, j.method.db.Engine, j.method.db.DSNFiles)
 	defer members.Close()
 	stream := logStream{stop: func() {}}
 	defer func() { stream.stop() }()
@@ -40,7 +48,7 @@ func (j *job) followPrimary(ctx context.Context, target Place) {
 			if stream.primary.Name != "" {
 				j.restartBaseBackup()
 			}
-			stream, stored = j.startStream(ctx, target, primary), time.Time{}
+			stream, stored = j.startStream(ctx, primary), time.Time{}
 		}
 		j.setPrimary(stored, err)
 		select {
@@ -54,10 +62,10 @@ func (j *job) followPrimary(ctx context.Context, target Place) {
 
 // setPrimary notes the result of a search for the primary, whose log was stored up to a time before the search. That time
 // has no value before the end of the base backup.
-func (j *job) setPrimary(stored time.Time, err error) {
+func (j logCopy) setPrimary(stored time.Time, err error) {
 	reason := ""
 	if err != nil {
-		reason = fmt.Sprintf("database %s: %v", j.dataset.database().Name, err)
+		reason = fmt.Sprintf("database %s: %v", j.method.db.Name, err)
 	}
 	j.mu.Lock()
 	s := &j.state
@@ -76,41 +84,35 @@ func (j *job) setPrimary(stored time.Time, err error) {
 }
 
 // restartBaseBackup interrupts a running base backup, because the log of another server does not continue it.
-func (j *job) restartBaseBackup() {
+func (j logCopy) restartBaseBackup() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.active != nil {
-		j.cancel()
+		j.active.cancel()
 	}
 }
 
-func (j *job) startStream(ctx context.Context, target Place, primary database.Observed) logStream {
+func (j logCopy) startStream(ctx context.Context, primary database.Observed) logStream {
 	j.log.Info("storing the log of the primary", "dsn_file", primary.Name)
-	ctx, cancel := context.WithCancel(ctx)
-	stored, ended := make(chan time.Time, 1), make(chan struct{})
-	go func() {
-		defer close(ended)
-		j.streamLog(ctx, target, primary.Name, func(t time.Time) {
+	stored := make(chan time.Time, 1)
+	stop := start(ctx, func(ctx context.Context) {
+		j.streamLog(ctx, primary.Name, func(t time.Time) {
 			select {
 			case <-stored: // a search takes long: replace the former time
 			default:
 			}
 			stored <- t
 		})
-	}()
-	return logStream{primary, stored, func() {
-		cancel()
-		<-ended
-	}}
+	})
+	return logStream{primary, stored, stop}
 }
 
 // streamLog stores the log of a server until ctx ends. It starts again after errors.
-func (j *job) streamLog(ctx context.Context, target Place, dsnFile string, complete func(time.Time)) {
-	const shortest, longest = time.Second, 30 * time.Second
-	pause := shortest
-	for ; ctx.Err() == nil; pause = min(2*pause, longest) {
-		err := j.streamOnce(ctx, target, dsnFile, complete, func() {
-			pause = shortest
+func (j logCopy) streamLog(ctx context.Context, dsnFile string, complete func(time.Time)) {
+	pauses := backoff.ExponentialBackOff{InitialInterval: time.Second, Multiplier: 2, MaxInterval: 30 * time.Second}
+	for ctx.Err() == nil {
+		err := j.streamOnce(ctx, dsnFile, complete, func() {
+			pauses.Reset()
 			j.report((*State).startLog)
 			j.wake()
 		})
@@ -125,16 +127,16 @@ func (j *job) streamLog(ctx context.Context, target Place, dsnFile string, compl
 			}
 		})
 		j.wake() // a base backup may be due
-		_ = sleep(ctx, pause)
+		_ = sleep(ctx, pauses.NextBackOff())
 	}
 }
 
-func (j *job) streamOnce(ctx context.Context, target Place, dsnFile string, complete func(time.Time), started func()) error {
-	log, err := j.dataset.Log(target)
+func (j logCopy) streamOnce(ctx context.Context, dsnFile string, complete func(time.Time), started func()) error {
+	log, err := j.method.log(j.to)
 	if err != nil {
 		return err
 	}
-	server, err := j.dataset.server(dsnFile, dblog.Options{Target: j.target.Name, Folder: j.cfg.Folder, Log: log, Complete: complete, AfterGap: j.status().Base.IsZero()})
+	server, err := j.method.server(j.job, dsnFile, dblog.Options{Log: log, Complete: complete, AfterGap: j.status().Base.IsZero()})
 	if err != nil {
 		return err
 	}

@@ -75,7 +75,7 @@ func readDirection(ctx context.Context, at store.Store, dataset string) (Directi
 	return o.Direction, err
 }
 
-// writeDirection stores a direction unless the store has a newer one.
+// writeDirection stores a direction unless the store has a newer direction.
 func writeDirection(ctx context.Context, at store.Store, dataset string, d Direction) error {
 	return changeOrders(ctx, at, dataset, func(o *Orders) {
 		if d.newer(o.Direction) {
@@ -142,10 +142,11 @@ func (d Dataset) readDirection(ctx context.Context) (Direction, []error, error) 
 	return newest, errs, nil
 }
 
-// Current returns the dataset in its current direction, as far as its stores answer.
+// Current returns the dataset in its current direction, as far as its stores answer. It returns ErrNoObjects for a dataset
+// with recovery points.
 func (d Dataset) Current(ctx context.Context) (Dataset, error) {
 	if d.Points != nil {
-		return d, nil
+		return d, ErrNoObjects
 	}
 	now, _, err := d.readDirection(ctx)
 	if err != nil {
@@ -166,9 +167,7 @@ func (r *Replicator) Direction(ctx context.Context, dataset string) (Direction, 
 
 // active returns the settings of a dataset if this node replicates.
 func (r *Replicator) active(dataset string) (Config, Dataset, error) {
-	r.mu.Lock()
-	cfg := r.cfg
-	r.mu.Unlock()
+	cfg := r.config()
 	d, err := cfg.Find(dataset)
 	if err == nil && !cfg.Active {
 		err = cfg.elsewhere(d, ErrElsewhere)
@@ -309,37 +308,7 @@ func (j *job) ends(d Direction) (from, to Location, err error) {
 	return reversed.Source, reversed.Targets[i], err
 }
 
-// connect opens the stores of a run. The one with the lease is open already.
-func (j *job) connect(ctx context.Context, r *run, home target) error {
-	written, other := home, Place{}
-	if j.dataset.Points == nil {
-		from, to, err := j.ends(r.direction)
-		if err != nil {
-			return err
-		}
-		if r.written = to.Name; to.Name == j.target.Name {
-			r.from, err = from.Open()
-			other = r.from
-		} else if written, err = j.open(ctx, to); err == nil {
-			r.from, other = home.Place, written.Place
-		}
-		if err != nil {
-			return err
-		}
-		if err := j.agree(ctx, r.direction, home.Store, other.Store); err != nil {
-			return err
-		}
-	}
-	r.to, r.features, r.plain = written.Place, written.features, written.features.PlainETags
-	var err error // versioning can be suspended at any time, and then overwritten objects go to the trash
-	r.features.Versioning, err = written.Store.Versioned(ctx)
-	if errors.Is(err, store.ErrCredentials) {
-		return nil // the trash is safe with and without versioning
-	}
-	return err
-}
-
-// agree stores the direction of a run in the store without the lease. If that has a newer one, agree stores it with the
+// agree stores the direction of a run in the store without the lease. If that has a newer direction, agree stores it with the
 // lease and returns it as an error.
 func (j *job) agree(ctx context.Context, now Direction, home, other store.Store) error {
 	there, err := readDirection(ctx, other, j.dataset.Name)

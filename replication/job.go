@@ -28,13 +28,19 @@ type job struct {
 	orders  Orders
 	owner   string
 	read    time.Time
-	err     error  // of the last access to the lease
-	active  *run   // the current run, or nil
-	cancel  func() // of the current run
+	err     error      // of the last access to the lease
+	active  *activeRun // nil between runs
 	lease   *store.Lease
 	changed chan struct{} // see wake
 
 	saved time.Time // State.CompleteTo in the node's data folder. Only run and its callees use it
+}
+
+// activeRun is the current run of a job.
+type activeRun struct {
+	full     bool
+	progress *Progress
+	cancel   func()
 }
 
 const (
@@ -42,7 +48,6 @@ const (
 	firstRetry    = time.Minute      // after a failed run, doubled each time
 	longestRetry  = time.Hour
 	priorityDelay = 10 * time.Second // of nodes outside of the source's site
-	mostFailures  = 3                // in a row, until an owner that can't read the source leaves the lease to others
 )
 
 func leaseKey(dataset string) string { return store.Folder + "lease/" + dataset }
@@ -58,11 +63,6 @@ func newJob(cfg Config, d Dataset, target Location, log *slog.Logger) *job {
 // run runs the job until ctx ends.
 func (j *job) run(ctx context.Context) {
 	j.loadState()
-	if p := j.dataset.Points; p != nil {
-		if err := p.removeLeftSnapshot(ctx, snapshotMark(j.cfg.Folder, j.dataset.Name)); err != nil {
-			j.log.Warn("can't remove the snapshot of an interrupted run", "error", err)
-		}
-	}
 	for {
 		home, err := j.open(ctx, j.target)
 		if err == nil {
@@ -97,6 +97,15 @@ func (j *job) open(ctx context.Context, l Location) (target, error) {
 		err = &BlockedError{Reason: fmt.Sprintf("store %s ignores conditions on writes, so two nodes could overwrite each other's changes: set datasets.%s.run_on to one node", l.Name, j.dataset.Name)}
 	}
 	return target{Place{conditional{at.Store, f, new(sync.Mutex)}, at.Prefix}, f}, err
+}
+
+// currentFeatures returns the features with the versioning of this moment: it can be suspended at any time.
+func (t target) currentFeatures(ctx context.Context) (f store.Features, err error) {
+	f = t.features
+	if f.Versioning, err = t.Store.Versioned(ctx); errors.Is(err, store.ErrCredentials) {
+		return f, nil // the trash is safe with and without versioning
+	}
+	return f, err
 }
 
 // conditional is a store that is asked only for those conditions that it supports. The others are tested just before the
@@ -146,7 +155,7 @@ func (c conditional) FinishUpload(ctx context.Context, u store.Upload, parts []s
 	return c.Store.FinishUpload(ctx, u, parts, condition)
 }
 
-// own copies whenever this node has the lease. If it can't read the source, another eligible node gets a turn.
+// own copies whenever this node has the lease. If it can't read the source, it leaves the lease to another eligible node.
 func (j *job) own(ctx context.Context, home target) {
 	for ctx.Err() == nil {
 		j.copyWithLease(ctx, home)
@@ -187,14 +196,9 @@ func (j *job) copyWithLease(ctx context.Context, home target) {
 	j.mu.Unlock()
 	lease.Run(ctx, func(ctx context.Context) {
 		j.log.Info("this node replicates the dataset now")
-		var logs sync.WaitGroup
-		if j.dataset.database() != nil {
-			logs.Go(func() { j.followPrimary(ctx, home.Place) })
-		}
-		if !j.work(ctx, home) {
+		if !j.dataset.method().own(ctx, j, home) {
 			release()
 		}
-		logs.Wait()
 	})
 }
 
@@ -205,7 +209,7 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 	if j.err = err; err != nil {
 		return
 	}
-	if r.Owner == "" || r.Owner != j.cfg.Node || j.owner != r.Owner { // at first also the state of this node's former process
+	if stillOwner := r.Owner != "" && r.Owner == j.cfg.Node && r.Owner == j.owner; !stillOwner { // at first also the state of this node's former process
 		state := State{Condition: Waiting}
 		if len(r.State) > 0 && json.Unmarshal(r.State, &state) != nil {
 			state = State{Condition: Unknown, Reason: "the owner runs another release"}
@@ -219,7 +223,7 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 	before := j.orders
 	j.orders, _ = parseOrders(r.Orders) // an error means a later release
 	if j.active != nil && j.interrupts(before) {
-		j.cancel()
+		j.active.cancel()
 	}
 	if j.orders != before {
 		j.wake()
@@ -230,8 +234,9 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 // holds mu.
 func (j *job) interrupts(before Orders) bool {
 	now := j.orders
-	return now.Direction.newer(j.state.Direction) || now.Paused && !before.Paused ||
-		j.active.full && (now.Run > j.state.Done || before.Paused && !now.Paused)
+	paused, resumed := now.Paused && !before.Paused, before.Paused && !now.Paused
+	othersWait := now.Run > j.state.Done || resumed
+	return now.Direction.newer(j.state.Direction) || paused || j.active.full && othersWait
 }
 
 // wake makes wait check again whether a run is due.
@@ -294,24 +299,19 @@ func (j *job) current() State {
 	return s
 }
 
-// work runs the dataset when it is due, until ctx ends. It returns false before that if this node can't read the source.
-func (j *job) work(ctx context.Context, home target) bool {
+// work runs the dataset when it is due, until ctx ends. It returns false before that if giveUp, which may be nil, returns
+// true for the number of failures in a row.
+func (j *job) work(ctx context.Context, home target, giveUp func(failures int) bool) bool {
 	failures := 0
 	for ctx.Err() == nil {
 		r, err := j.wait(ctx, failures)
 		if err != nil {
 			break
 		}
-		if err := j.once(ctx, r, home); err == nil {
+		r.home = home
+		if err := j.once(ctx, r); err == nil {
 			failures = 0
-		} else {
-			failures++
-		}
-		if failures < mostFailures || j.dataset.Points != nil {
-			continue
-		}
-		if err := j.readSource(ctx); err != nil && ctx.Err() == nil {
-			j.log.Warn("this node can't read the source and leaves the dataset to other nodes", "error", err)
+		} else if failures++; giveUp != nil && giveUp(failures) {
 			return false
 		}
 	}
@@ -336,31 +336,16 @@ func (j *job) readSource(ctx context.Context) error {
 }
 
 // wait returns the next run when it is due or ordered.
-func (j *job) wait(ctx context.Context, failures int) (*run, error) {
+func (j *job) wait(ctx context.Context, failures int) (request, error) {
 	for {
 		j.mu.Lock()
 		j.state.setDirection(j.orders.Direction)
 		state, orders := j.state, j.orders
 		j.mu.Unlock()
-		at, full := j.due(state, failures)
-		r := &run{
-			copier:  newCopier(Place{}, Place{}, false, j.limiter, &Progress{Started: time.Now()}),
-			dataset: j.dataset, target: j.target.Name, direction: state.Direction, full: full, order: state.Done, spoolDir: j.cfg.Folder, logEnds: state.LogEnds,
-		}
-		ordered := orders.Run > state.Done
-		if ordered {
-			if orders.Full {
-				state.Remainder = nil // it begins again
-			}
-			r.full = orders.Full || orders.Accept && state.Remainder != nil // which may have been blocked
-			r.accept, r.discard, r.order = orders.Accept, orders.Discard, orders.Run
-		}
+		at, full := j.dataset.method().due(state, failures)
 		delay := time.Until(at)
-		if ordered || delay <= 0 && !orders.Paused {
-			if r.full {
-				r.startFull(state.Remainder, !orders.Paused)
-			}
-			return r, nil
+		if orders.Run > state.Done || delay <= 0 && !orders.Paused {
+			return newRequest(state, orders, full), nil
 		}
 		if orders.Paused {
 			delay = time.Hour // until an order arrives
@@ -372,144 +357,113 @@ func (j *job) wait(ctx context.Context, failures int) (*run, error) {
 				}
 			})
 		}
-		timer := time.NewTimer(delay)
 		select {
 		case <-ctx.Done():
-			timer.Stop()
-			return nil, ctx.Err()
+			return request{}, ctx.Err()
 		case <-j.changed:
-			timer.Stop()
-		case <-timer.C:
+		case <-time.After(delay):
 		}
 	}
 }
 
-// due returns the time of the next run, and whether it is a full one. A run that was missed is due at once.
-func (j *job) due(s State, failures int) (at time.Time, full bool) {
-	if s.Condition == Waiting || s.Condition == Copying || j.needsBase(s) && failures == 0 { // the last run did not finish
-		return time.Time{}, false
-	}
-	schedule := j.dataset.Incremental
-	if schedule == nil {
-		schedule = j.dataset.Full
-	}
-	at = schedule.Next(s.Started)
-	if failures > 0 || s.Condition == Failing { // for this owner, or for the last one
-		if retry := s.retryAt(failures); retry.Before(at) {
-			at = retry
+// newRequest returns the run that an operator has ordered, or else the scheduled run. A full run continues with the
+// remainder of an earlier full run.
+func newRequest(s State, orders Orders, full bool) request {
+	r := request{direction: s.Direction, order: s.Done, full: full, paused: orders.Paused}
+	if orders.Run > s.Done {
+		if orders.Full {
+			s.Remainder = nil // it begins again
 		}
+		r.full = orders.Full || orders.Accept && s.Remainder != nil // which may have been blocked
+		r.accept, r.discard, r.order = orders.Accept, orders.Discard, orders.Run
 	}
-	var next time.Time // full run
-	switch {
-	case s.Remainder != nil && s.Condition == InSync:
-		next = s.Remainder.Retry
-	case s.Remainder != nil:
-		return at, j.dataset.Points == nil // a new recovery point comes first
-	case j.dataset.Full != nil:
-		next = j.dataset.Full.Next(cmp.Or(s.Full, s.Started))
-	default:
-		return at, false
+	if r.full {
+		r.remainder = *cmp.Or(s.Remainder, &Remainder{Started: time.Now()})
+		r.remainder.Accepted = r.remainder.Accepted || r.accept
 	}
-	if next.After(at) {
-		return at, false
-	}
-	return next, true
+	return r
 }
 
-// retryAt returns the time of the next run after some failures in a row.
-func (s State) retryAt(failures int) time.Time {
-	return s.Started.Add(min(firstRetry<<min(max(failures, 1)-1, 10), longestRetry))
-}
-
-// once carries out a run and publishes its result. A blocked run is no failure, but that of a database is tried again.
-func (j *job) once(ctx context.Context, r *run, home target) error {
+// once carries out a run and publishes its result. It returns the error of a run that must be repeated soon.
+func (j *job) once(ctx context.Context, r request) error {
 	start := time.Now()
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
+	progress := &Progress{Started: start}
 	j.report(func(s *State) {
-		j.active, j.cancel = r, cancel
-		if r.full {
-			s.Remainder = &r.remainder
-			if r.order > s.Done {
-				s.FullOrder = r.order
-			}
-		}
-		if s.Condition != Copying { // else the last run was interrupted
-			s.Previous = s.Condition
-		}
-		s.Condition, s.Next, s.Started, s.Done = Copying, time.Time{}, start, r.order
-		if s.Full.IsZero() && j.dataset.Full != nil {
-			s.Full = start
-		}
-		if s.Until = (time.Time{}); r.comparing > 0 {
-			s.Until = start.Add(r.comparing + s.Took)
-		}
+		j.active = &activeRun{r.full, progress, cancel}
+		j.setStart(s, r, start)
 	})
-	err := j.connect(running, r, home)
-	if err == nil {
-		j.report(func(s *State) { r.protect(s, start) })
-		err = r.do(running)
-	}
-	var reversed *reversedError
-	if running.Err() != nil || errors.As(err, &reversed) {
-		j.report(func(s *State) {
+	res := j.dataset.method().run(running, j, r, progress)
+	reversed, _ := errors.AsType[*reversedError](res.err)
+	if running.Err() != nil || reversed != nil {
+		j.report(func(*State) {
 			j.active = nil
 			if reversed != nil {
 				j.orders.Direction = reversed.to
 			}
-		}) // it remains Copying, so this owner or the next one sees that it did not end
+		}) // it remains Copying, so this owner or the next owner sees that it did not end
 		return ctx.Err()
 	}
-	j.report(func(s *State) { j.setResult(s, r, err, start) })
-	log := j.log.With("full", r.full, "objects", r.sources, "copied", r.copied.Load(), "bytes", r.progress.DoneBytes.Load(), "took", time.Since(start).Round(time.Millisecond))
-	var blocked *BlockedError
-	if errors.As(err, &blocked) {
+	j.report(func(s *State) { j.setResult(s, r, res, start) })
+	log := j.log.With("full", r.full, "objects", res.objects, "copied", res.copied, "bytes", progress.DoneBytes.Load(), "took", time.Since(start).Round(time.Millisecond))
+	switch blocked, is := errors.AsType[*BlockedError](res.err); {
+	case is:
 		log.Warn("replication is blocked", "reason", blocked.Reason)
-		if j.dataset.database() == nil {
+		if !res.retryBlocked {
 			return nil
 		}
-		return err
+	case res.err != nil:
+		log.Warn("replication failed", "error", res.err)
+	default:
+		log.Info("replicated")
 	}
-	if err != nil {
-		log.Warn("replication failed", "error", err)
-		return err
+	return res.err
+}
+
+// setStart notes the start of a run.
+func (j *job) setStart(s *State, r request, start time.Time) {
+	if r.full {
+		s.Remainder = &r.remainder
+		if r.order > s.Done {
+			s.FullOrder = r.order
+		}
 	}
-	log.Info("replicated")
-	return nil
+	if s.Condition != Copying { // else the last run was interrupted
+		s.Previous = s.Condition
+	}
+	s.Condition, s.Next, s.Until, s.Started, s.Done = Copying, time.Time{}, time.Time{}, start, r.order
+	if s.Full.IsZero() && j.dataset.Full != nil {
+		s.Full = start
+	}
 }
 
 // setResult sets the result of a run that was not interrupted.
-func (j *job) setResult(s *State, r *run, err error, start time.Time) {
+func (j *job) setResult(s *State, r request, res result, start time.Time) {
 	j.active = nil
-	if err == nil && (!r.full || j.dataset.Incremental == nil) && !s.CompleteTo.IsZero() {
-		s.Took = time.Since(start).Truncate(time.Second)
-	}
-	before := s.CompleteTo
-	s.finish(err, start)
-	if r.full {
-		r.finishFull(s, err)
-	}
-	if err != nil || s.Remainder == nil {
+	s.finish(res.err, start)
+	res.update(s)
+	if res.err != nil || s.Remainder == nil {
 		s.FullOrder = 0
 	}
 	s.Ended = r.order
-	if err == nil && r.unverified == nil && s.FullOrder < r.order {
-		s.Complete = r.order
-	}
-	if err == nil {
-		s.Reason, s.Copied = r.warning, r.copied.Load()
-	}
-	r.finishKept(s, err, start)
-	if j.dataset.database() != nil {
-		s.finishBase(err, before, r.oldest)
-	}
 	if j.dataset.Incremental != nil {
 		_, skipped := next(j.dataset.Incremental, start, time.Now())
 		s.Skipped += skipped
 	}
+	if res.err != nil {
+		return
+	}
+	if usual := !r.full || j.dataset.Incremental == nil; usual && !s.CompleteTo.IsZero() {
+		s.Took = time.Since(start).Truncate(time.Second)
+	}
+	s.CompleteTo, s.Reason, s.Copied = cmp.Or(res.completeTo, s.CompleteTo), res.warning, res.copied
+	if !res.unverified && s.FullOrder < r.order {
+		s.Complete = r.order
+	}
 }
 
-// finish sets the result of a run.
+// finish sets the condition after a run.
 func (s *State) finish(err error, start time.Time) {
 	s.Condition, s.Previous, s.Reason, s.Failed = InSync, "", "", nil
 	s.Overwrites, s.Deletes, s.Pending = 0, 0, nil
@@ -522,7 +476,6 @@ func (s *State) finish(err error, start time.Time) {
 	var blocked *BlockedError
 	switch {
 	case err == nil:
-		s.CompleteTo = start
 	case errors.As(err, &blocked):
 		s.Condition, s.Reason = Blocked, blocked.Reason
 		s.Overwrites, s.Deletes, s.Pending = blocked.Overwrites, blocked.Deletes, blocked.Sample

@@ -11,7 +11,7 @@ import (
 )
 
 // pending describes the changes that were noted.
-func (r *run) pending() *BlockedError {
+func (r *objectRun) pending() *BlockedError {
 	b := &BlockedError{Overwrites: r.changes.overwrites, Deletes: r.changes.deletes, Sample: r.changes.sample}
 	sortChanges(b.Sample)
 	return b
@@ -24,7 +24,7 @@ func sortChanges(lines []string) {
 
 // duringRestore returns a reason not to apply the changes if a restore to the source has not finished. Otherwise the
 // run would delete objects from the copy that are not restored yet.
-func (r *run) duringRestore(ctx context.Context) (*BlockedError, error) {
+func (r *objectRun) duringRestore(ctx context.Context) (*BlockedError, error) {
 	b := r.pending()
 	if b.Overwrites+b.Deletes == 0 {
 		return nil, nil
@@ -46,7 +46,7 @@ func (r *run) duringRestore(ctx context.Context) (*BlockedError, error) {
 }
 
 // blockReason returns the reason not to apply the changes, or nil.
-func (r *run) blockReason() *BlockedError {
+func (r *objectRun) blockReason() *BlockedError {
 	b := r.pending()
 	count, found := int64(b.Overwrites+b.Deletes)-r.discarded.Load(), r.found()
 	if r.remainder.Accepted {

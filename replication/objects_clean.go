@@ -20,9 +20,9 @@ func trashPrefix(dataset string) string { return store.Folder + "trash/" + datas
 
 // clean removes data at the target that is no longer needed, and returns the error of the run or its own. A run that
 // failed for single objects, or because the target is full, must not keep the rest from being removed. This is safe: the
-// trash never has the only current version of an object, because the target keeps the former one until the new one is
-// complete.
-func (r *run) clean(ctx context.Context, err error) error {
+// trash never has the only current version of an object, because the target keeps the former version until the new
+// version is complete.
+func (r *objectRun) clean(ctx context.Context, err error) error {
 	var failed *Failed
 	var cleaned error
 	switch {
@@ -39,7 +39,7 @@ func (r *run) clean(ctx context.Context, err error) error {
 
 // abortUploads removes interrupted uploads, except for the newest of each object, which the next run continues.
 // It removes none while another program writes to the target: they can't be distinguished from the uploads of that program.
-func (r *run) abortUploads(ctx context.Context) error {
+func (r *objectRun) abortUploads(ctx context.Context) error {
 	if r.foreign != nil {
 		return nil
 	}
@@ -62,7 +62,7 @@ func (r *run) abortUploads(ctx context.Context) error {
 }
 
 // expireTrash deletes several objects at the same time, because the run is not complete before.
-func (r *run) expireTrash(ctx context.Context) error {
+func (r *objectRun) expireTrash(ctx context.Context) error {
 	prefix := trashPrefix(r.dataset.Name)
 	pool, ctx := errgroup.WithContext(ctx)
 	pool.SetLimit(workers)

@@ -22,7 +22,7 @@ func mark(key, etag string) string {
 	return fmt.Sprintf("%x", md5.Sum([]byte(etag+" "+key)))
 }
 
-// TargetHistory has the times that a run needs to judge the objects without a copyMark.
+// TargetHistory has the times that a run needs to classify the objects without a copyMark.
 type TargetHistory struct {
 	Store string `json:"store"`
 	// Since is the time from which the store is a target. Later objects without a mark are kept.
@@ -46,13 +46,13 @@ func newHistory(name string, d Direction, start time.Time) TargetHistory {
 
 // recent reports whether another program may have written a target since the last complete run, although the listings
 // show no difference: they compare a file with its copy only by size and time.
-func (r *run) recent(p pair) bool {
+func (r *objectRun) recent(p pair) bool {
 	checked := r.history.Checked
 	return !p.source.Hashed() && !checked.IsZero() && !p.target.Modified.Before(checked)
 }
 
 // isForeign reports whether the target of a pair has content that another program wrote, and that the source never had.
-func (r *run) isForeign(ctx context.Context, p pair) (bool, error) {
+func (r *objectRun) isForeign(ctx context.Context, p pair) (bool, error) {
 	old := p.target.Modified.Before(r.history.Since)
 	superseded := !p.extra() && !p.target.Modified.After(p.source.Modified)
 	if old && (r.history.Adopted || superseded) || p.source.ETag == p.target.ETag {
@@ -74,7 +74,7 @@ func (r *run) isForeign(ctx context.Context, p pair) (bool, error) {
 }
 
 // contentsDiffer reads both objects of a pair.
-func (r *run) contentsDiffer(ctx context.Context, p pair) (bool, error) {
+func (r *objectRun) contentsDiffer(ctx context.Context, p pair) (bool, error) {
 	var source, target []byte
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() (err error) {
@@ -90,7 +90,7 @@ func (r *run) contentsDiffer(ctx context.Context, p pair) (bool, error) {
 }
 
 // conflict returns an error if objects of the source are not at the target, because another program changed them there.
-func (r *run) conflict() error {
+func (r *objectRun) conflict() error {
 	if r.conflicts == 0 {
 		return nil
 	}

@@ -5,16 +5,6 @@ import (
 	"time"
 )
 
-// Remainder is the part of a full run that is still to be done. Its next part begins there, also after an interruption.
-type Remainder struct {
-	Started    time.Time `json:"started"`        // the full run
-	From       []byte    `json:"from,omitempty"` // the first key whose object was not compared
-	Unverified *Failed   `json:"unverified,omitempty"`
-	Retry      time.Time `json:"retry,omitzero"`     // when recovery points are verified again
-	Accepted   bool      `json:"accepted,omitempty"` // an operator accepted that contents differ
-	Found
-}
-
 // Found counts the objects whose contents a full run has compared, and those of them that had to be replaced.
 type Found struct {
 	Compared  int64 `json:"compared,omitempty"`
@@ -22,7 +12,7 @@ type Found struct {
 }
 
 // found returns the result of the full run until now.
-func (r *run) found() Found {
+func (r *objectRun) found() Found {
 	return Found{r.remainder.Compared + r.compared.Load(), r.remainder.Differing + r.differing.Load()}
 }
 
@@ -30,22 +20,17 @@ func (r *run) found() Found {
 // room for them and for new objects, so that the listing does not wait. Only tests change it.
 var mostCompared = mostWaiting / 2
 
-// startFull continues with the rest of a full run, or begins a new one if rest is nil. If incremental runs wait for the end,
-// it compares for half of their interval. The second half is left for copying, or a change right after the listing would wait
-// for two intervals.
-func (r *run) startFull(rest *Remainder, othersWait bool) {
-	now := time.Now()
-	if r.remainder = (Remainder{Started: now}); rest != nil {
-		r.remainder, r.unverified = *rest, rest.Unverified.clone()
-	}
-	r.remainder.Accepted = r.remainder.Accepted || r.accept
-	if incremental := r.dataset.Incremental; othersWait && incremental != nil && r.dataset.Points == nil {
-		r.comparing = incremental.Next(now).Sub(now) / 2
+// startFull prepares a part of a full run. If incremental runs wait for its end, it compares for half of their interval. The
+// second half is left for copying, or a change right after the listing would wait for two intervals.
+func (r *objectRun) startFull() {
+	r.unverified = r.remainder.Unverified.clone()
+	if now := time.Now(); !r.paused && r.dataset.Incremental != nil {
+		r.comparing = r.dataset.Incremental.Next(now).Sub(now) / 2
 	}
 }
 
 // verifies reports whether the run compares the contents of an object.
-func (r *run) verifies(key string) bool {
+func (r *objectRun) verifies(key string) bool {
 	if !r.full || key < string(r.remainder.From) {
 		return false
 	}
@@ -55,8 +40,8 @@ func (r *run) verifies(key string) bool {
 }
 
 // startLimit notes that the listing is complete. Only then are all objects compared in the order of their keys, so each
-// run gets further than the last one. It compares for at least as long as it listed.
-func (r *run) startLimit() {
+// run gets further than the last run. It compares for at least as long as it listed.
+func (r *objectRun) startLimit() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.comparing > 0 {
@@ -64,12 +49,13 @@ func (r *run) startLimit() {
 	}
 }
 
-// postpone leaves an object and all later ones to the next run if the time for comparing is over, or if enough objects are
+// postpone leaves an object and all later objects to the next run if the time for comparing is over, or if enough objects are
 // waiting. It reports whether it did.
-func (r *run) postpone(key string, waiting int) bool {
+func (r *objectRun) postpone(key string, waiting int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if (r.until.IsZero() || time.Now().Before(r.until)) && (r.comparing == 0 || waiting < mostCompared) {
+	hasTime, hasRoom := r.until.IsZero() || time.Now().Before(r.until), r.comparing == 0 || waiting < mostCompared
+	if hasTime && hasRoom {
 		return false
 	}
 	if r.next == "" || key < r.next {
@@ -78,18 +64,9 @@ func (r *run) postpone(key string, waiting int) bool {
 	return true
 }
 
-// longestVerifyRetry is the longest pause between attempts to verify recovery points.
-const longestVerifyRetry = 24 * time.Hour
-
 // finishFull sets the result of a full run, or of a part of it. If it was blocked or failed as a whole, it is repeated.
-func (r *run) finishFull(s *State, err error) {
+func (r *objectRun) finishFull(s *State, err error) {
 	if s.Condition == Blocked || err != nil && s.Failed == nil {
-		if r.dataset.Points != nil {
-			rest := r.remainder
-			pause := max(time.Since(rest.Started), firstRetry) // it grows, because each attempt reads all data
-			rest.Retry = time.Now().Add(min(pause, longestVerifyRetry))
-			s.Remainder, s.Unverified = &rest, &Failed{1, map[string]string{"recovery point": err.Error()}}
-		}
 		return
 	}
 	if r.next != "" {

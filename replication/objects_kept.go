@@ -12,13 +12,15 @@ import (
 // clockError is the possible error of Object.Modified.
 const clockError = 2 * time.Second
 
+// Kept are objects at the target that runs neither overwrite nor delete.
+type Kept struct {
+	Count int      `json:"count"`
+	First []string `json:"first"` // "- KEY" is missing at the source, "* KEY" differs there
+}
+
 // protect sets the objects that a run must keep at the target. After the direction was changed, these include the changes
 // that were never copied from the former source. start is the start of the run.
-func (r *run) protect(s *State, start time.Time) {
-	s.Features = r.features
-	if r.dataset.Points != nil {
-		return
-	}
+func (r *objectRun) protect(s *State, start time.Time) {
 	if s.History.Store != r.written {
 		s.History = newHistory(r.written, r.direction, start)
 	}
@@ -35,7 +37,7 @@ func (r *run) protect(s *State, start time.Time) {
 
 // awaitDirection returns when a new object can no longer look older than the change of the direction. Otherwise, an object
 // that is written after the first listing could count as a copy.
-func (r *run) awaitDirection(ctx context.Context) error {
+func (r *objectRun) awaitDirection(ctx context.Context) error {
 	if wait := time.Until(r.direction.Since.Add(clockError)); r.first && wait > 0 {
 		return sleep(ctx, min(wait, clockError))
 	}
@@ -43,7 +45,7 @@ func (r *run) awaitDirection(ctx context.Context) error {
 }
 
 // predates reports whether the target of a pair is from before the change of the direction, and the new source lacks it.
-func (r *run) predates(p pair) bool {
+func (r *objectRun) predates(p pair) bool {
 	if !r.first && !p.target.Modified.Before(r.keepBefore) {
 		return false
 	}
@@ -51,13 +53,13 @@ func (r *run) predates(p pair) bool {
 }
 
 // examined reports whether an earlier run has found that the target of a pair is a copy.
-func (r *run) examined(p pair) bool {
+func (r *objectRun) examined(p pair) bool {
 	return r.history.Adopted && !r.predates(p) && p.target.Modified.Before(r.history.Checked)
 }
 
 // keep notes for the operator that the target of a pair is neither overwritten nor deleted. If the operator has ordered
 // that, it notes the change instead.
-func (r *run) keep(p pair) error {
+func (r *objectRun) keep(p pair) error {
 	if r.discard {
 		if p.extra() && !r.dataset.Deletes {
 			return nil
@@ -69,7 +71,8 @@ func (r *run) keep(p pair) error {
 	defer r.mu.Unlock()
 	old := p.target.Modified.Before(latest(r.history.Since, r.direction.Since))
 	r.keptOld = r.keptOld || old
-	if r.predates(p) || p.target.Modified.Before(r.keepBefore) || old && p.extra() {
+	fromFormerSource := r.predates(p) || p.target.Modified.Before(r.keepBefore)
+	if fromFormerSource || old && p.extra() {
 		if r.kept = r.kept.add(p); !p.extra() && !r.predates(p) {
 			r.conflicts++ // the copy lacks a newer version
 		}
@@ -98,7 +101,7 @@ func (k *Kept) add(p pair) *Kept {
 }
 
 // handleExtra notes the delete of an object that only the target has, or keeps it. Its error ends the run.
-func (r *run) handleExtra(ctx context.Context, p pair) error {
+func (r *objectRun) handleExtra(ctx context.Context, p pair) error {
 	if r.predates(p) {
 		return r.keep(p)
 	}
@@ -117,7 +120,7 @@ func (r *run) handleExtra(ctx context.Context, p pair) error {
 }
 
 // keptWarning describes the objects that the run has kept, or is empty.
-func (r *run) keptWarning() string {
+func (r *objectRun) keptWarning() string {
 	switch {
 	case r.foreign != nil:
 		return fmt.Sprintf("kept objects that another program wrote to the target: %d", r.foreign.Count)
@@ -130,14 +133,14 @@ func (r *run) keptWarning() string {
 }
 
 // finishKept sets the objects that a run has kept. err is its result.
-func (r *run) finishKept(s *State, err error, start time.Time) {
+func (r *objectRun) finishKept(s *State, err error, start time.Time) {
 	if r.foreign != nil || r.scanned && !r.discard || err == nil {
 		s.Foreign = r.foreign
 	}
 	if r.kept != nil || err == nil {
 		s.Kept = r.kept
 	}
-	if err != nil || r.dataset.Points != nil {
+	if err != nil {
 		return
 	}
 	if r.kept == nil {
@@ -153,7 +156,7 @@ func (r *run) finishKept(s *State, err error, start time.Time) {
 
 // confirm returns an error if the direction was changed after the run began. All objects that were listed before have
 // ETags of that time, so later changes at the new source cannot be overwritten.
-func (r *run) confirm(ctx context.Context) error {
+func (r *objectRun) confirm(ctx context.Context) error {
 	now, err := readDirection(ctx, r.to.Store, r.dataset.Name)
 	if err == nil && now.newer(r.direction) {
 		err = &reversedError{now}

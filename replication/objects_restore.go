@@ -7,38 +7,134 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/scloudstack/pharos/store"
 )
 
-// Restored is the result of a restore.
-type Restored struct {
-	Objects   int      `json:"objects"`          // of the copy that was restored
-	Copied    int      `json:"copied"`           //
+// RestoredObjects is the result of a restore of objects.
+type RestoredObjects struct {
+	Objects   int      `json:"objects"` // of the copy that was restored
+	Copied    int      `json:"copied"`
 	Bytes     int64    `json:"bytes"`            // of the copied objects
 	Present   int      `json:"present"`          // were there already
 	Conflicts int      `json:"conflicts"`        // exist with another content and were not overwritten
 	First     []string `json:"first,omitempty"`  // keys of some conflicts
 	Failed    *Failed  `json:"failed,omitempty"` // nil if all were copied
+	To        string   `json:"-"`                // the folder that was written to
+}
+
+func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
+	if err := cmp.Or(rejectIf(!r.Base.IsZero(), ErrNoDatabase), r.checkTo(), rejectIf(!r.At.IsZero(), ErrNoPoints)); err != nil {
+		return Restored{}, err
+	}
+	if now, err := m.Current(ctx); err == nil { // else no store answers with a direction
+		m.Dataset = now
+	}
+	copied, destination, err := m.restorePlaces(r)
+	if err != nil {
+		return Restored{}, err
+	}
+	result, err := restoreObjects(ctx, copied, destination, r.Prefix, r.Overwrite, p)
+	if err != nil {
+		return Restored{}, &IncompleteError{err}
+	}
+	if result.Objects == 0 {
+		return Restored{}, fmt.Errorf("%w in %s%s", ErrEmptyCopy, copied, r.Prefix)
+	}
+	result.To = destination.String()
+	return Restored{Objects: &result}, nil
+}
+
+// restorePlaces opens the copy to read and the destination. Without From, the copy is the first target, or the source if
+// that target is the destination: it is the former source after 'reverse'.
+func (d Dataset) restorePlaces(r RestoreRequest) (copied, destination Place, err error) {
+	l := d.Source
+	if r.From == "" || r.From != l.Name {
+		l, err = d.Target(r.From)
+	}
+	if err == nil {
+		copied, err = l.Open()
+	}
+	if err == nil {
+		destination, err = d.openDestination(r.Stores, r.To)
+	}
+	if err == nil && r.From == "" && copied.String() == destination.String() {
+		copied, err = d.Source.Open()
+	}
+	return copied, destination, err
+}
+
+// openDestination opens STORE/FOLDER if the store is configured, else a directory, which it creates. A directory inside a
+// store is opened as a folder of it, because the jobs look there for restores that have not finished.
+func (d Dataset) openDestination(stores map[string]Settings, to string) (Place, error) {
+	name, folder, _ := strings.Cut(to, "/")
+	if settings, there := stores[name]; there {
+		if folder != "" {
+			folder = strings.TrimSuffix(folder, "/") + "/"
+		}
+		return Location{Name: name, Settings: settings, Prefix: folder}.Open()
+	}
+	if err := os.MkdirAll(to, 0o755); err != nil {
+		return Place{}, errors.Join(errors.New("create the destination"), err)
+	}
+	path, err := filepath.Abs(to)
+	if err == nil {
+		path, err = filepath.EvalSymlinks(path)
+	}
+	if err != nil {
+		return Place{}, err
+	}
+	locations := d.Stores()
+	for name, settings := range stores {
+		locations = append(locations, Location{Name: name, Settings: settings})
+	}
+	for _, l := range locations {
+		if folder, inside := folderIn(l.Dir, path); inside {
+			l.Prefix = folder
+			return l.Open()
+		}
+	}
+	return Location{Name: to, Settings: Settings{Dir: to}}.Open()
+}
+
+// folderIn returns the part of an absolute path below root, with "/" at the end, or "" for root itself. It also recognizes
+// root under the path of a bind mount.
+func folderIn(root, path string) (folder string, inside bool) {
+	top, err := os.Stat(root)
+	if err != nil {
+		return "", false // a bucket, or a directory of another host
+	}
+	for {
+		if info, err := os.Stat(path); err == nil && os.SameFile(info, top) {
+			return folder, true
+		}
+		if path == "/" {
+			return "", false
+		}
+		folder = filepath.Base(path) + "/" + folder
+		path = filepath.Dir(path)
+	}
 }
 
 // restoring is the folder of the markers of restores that have not finished. See duringRestore.
 const restoring = store.Folder + "restoring/"
 
 // restoreMarker returns the key of a restore's marker: the folder that is restored, and a name that is different for each
-// copy and prefix. So parallel restores have their own markers, and a restore that is started again uses the same one.
+// copy and prefix. So parallel restores have their own markers, and a restore that is started again uses the same marker.
 func restoreMarker(copied, to Place, prefix string) string {
 	folder := prefix[:strings.LastIndexByte(prefix, '/')+1]
 	return restoring + to.Prefix + folder + fmt.Sprintf("%x", md5.Sum([]byte(copied.String()+prefix)))
 }
 
-// Restore copies the objects of a copy whose keys begin with prefix back to a place. Objects that are there already are
+// restoreObjects copies the objects of a copy whose keys begin with prefix back to a place. Objects that are there already are
 // skipped, so an interrupted restore continues. Objects with another content are kept unless overwrite is set.
-func Restore(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *Progress) (Restored, error) {
-	var result Restored
-	r := &run{copier: newCopier(copied, to, false, newLimiter(0), progress), failed: map[string]attempt{}}
+func restoreObjects(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *Progress) (RestoredObjects, error) {
+	var result RestoredObjects
+	r := &objectRun{copier: newCopier(copied, to, false, newLimiter(0), progress), failed: map[string]attempt{}}
 	r.restores = true
 	marker, err := to.Store.Put(ctx, store.Write{Key: restoreMarker(copied, to, prefix), Body: strings.NewReader("")})
 	if err != nil {
@@ -75,7 +171,7 @@ func Restore(ctx context.Context, copied, to Place, prefix string, overwrite boo
 	return result, to.Store.Delete(ctx, marker.Key, marker.ETag)
 }
 
-func (r *run) restore(ctx context.Context, p pair, overwrite bool, result *Restored) error {
+func (r *objectRun) restore(ctx context.Context, p pair, overwrite bool, result *RestoredObjects) error {
 	if !p.missing() {
 		d, err := r.compare(ctx, p)
 		if err == nil && d == different && p.source.Size == p.target.Size && !p.target.Hashed() {

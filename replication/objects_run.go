@@ -4,37 +4,29 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/scloudstack/pharos/store"
 )
 
-// run is one pass over a dataset and one of its targets.
-type run struct {
+// objectRun is one pass over the objects of a dataset and one of its targets.
+type objectRun struct {
+	request
 	*copier
 	dataset  Dataset
-	target   string // name of the store
 	features store.Features
-	full     bool   // also compare the contents
-	accept   bool   // apply the changes that would block the run
-	discard  bool   // also overwrite and delete the objects that would be kept
-	order    uint64 // the last order of an operator that was carried out, with this run
 	spoolDir string
-	warning  string      // about a complete run
-	logEnds  []time.Time // see State.LogEnds
-	oldest   time.Time   // end of the oldest base backup
+	warning  string // about a complete run
 
 	written    string // name of the store that is written to in this direction
 	history    TargetHistory
-	direction  Direction
 	first      bool      // the first run after a change of the direction
 	keepBefore time.Time // see State.KeepBefore
 
@@ -47,7 +39,6 @@ type run struct {
 	vanished         atomic.Bool  // a listed object was missing at the source when it was copied
 
 	comparing           time.Duration // how long a full run compares objects; 0: no limit
-	remainder           Remainder     // of the full run when this run began
 	compared, differing atomic.Int64  // objects whose contents were compared, and those of them that must be replaced
 
 	mu         sync.Mutex
@@ -73,38 +64,6 @@ type attempt struct {
 	unverified bool
 }
 
-// BlockedError is the reason why a run did not apply its overwrites and deletes.
-type BlockedError struct {
-	Reason              string
-	Overwrites, Deletes int
-	Sample              []string // "* KEY" is overwritten, "- KEY" deleted
-}
-
-func (b *BlockedError) Error() string { return b.Reason }
-
-// Failed are the objects that a run could not copy.
-type Failed struct {
-	Count int
-	First map[string]string // errors by key
-}
-
-func (f *Failed) Error() string {
-	key := slices.Min(slices.Collect(maps.Keys(f.First)))
-	if f.Count == 1 {
-		return key + ": " + f.First[key]
-	}
-	return fmt.Sprintf("%d objects failed; %s: %s", f.Count, key, f.First[key])
-}
-
-func (f *Failed) add(key string, err error) {
-	if f.First == nil {
-		f.First = map[string]string{}
-	}
-	if f.Count++; len(f.First) < sampled {
-		f.First[key] = err.Error()
-	}
-}
-
 const (
 	countedFrom  = 50        // objects at the target from which max_change applies
 	mostWaiting  = 1_000_000 // new objects; then the listing waits for the workers
@@ -115,10 +74,7 @@ const (
 )
 
 // do returns nil if everything that was at the source when it began is at the target.
-func (r *run) do(ctx context.Context) error {
-	if r.dataset.Points != nil {
-		return r.makePoint(ctx)
-	}
+func (r *objectRun) do(ctx context.Context) error {
 	if err := r.awaitDirection(ctx); err != nil {
 		return err
 	}
@@ -137,7 +93,7 @@ func (r *run) do(ctx context.Context) error {
 }
 
 // transfer copies the dataset. It also returns the reason why overwrites and deletes were not applied, or nil.
-func (r *run) transfer(ctx context.Context) (*BlockedError, error) {
+func (r *objectRun) transfer(ctx context.Context) (*BlockedError, error) {
 	pending, err := newSpool(r.spoolDir)
 	if err != nil {
 		return nil, err
@@ -183,7 +139,7 @@ func (r *run) transfer(ctx context.Context) (*BlockedError, error) {
 
 // checkSource returns an error if objects vanished while they were copied, and none are left: they were not deleted, but
 // the source was destroyed or unmounted.
-func (r *run) checkSource(ctx context.Context) error {
+func (r *objectRun) checkSource(ctx context.Context) error {
 	if !r.vanished.Load() {
 		return nil
 	}
@@ -195,7 +151,7 @@ func (r *run) checkSource(ctx context.Context) error {
 
 // each calls handle for the pairs of a listing, several at the same time. Pairs for which no worker is free wait in a
 // file, so that the listing ends early and the backlog is known.
-func (r *run) each(ctx context.Context, list func(context.Context) iter.Seq2[pair, error], handle func(context.Context, pair) error) error {
+func (r *objectRun) each(ctx context.Context, list func(context.Context) iter.Seq2[pair, error], handle func(context.Context, pair) error) error {
 	waiting, err := newSpool(r.spoolDir)
 	if err != nil {
 		return err
@@ -230,7 +186,7 @@ func (r *run) each(ctx context.Context, list func(context.Context) iter.Seq2[pai
 }
 
 // pairs lists both sides. Objects that a listing leaves out count as failed.
-func (r *run) pairs(ctx context.Context, below string) iter.Seq2[pair, error] {
+func (r *objectRun) pairs(ctx context.Context, below string) iter.Seq2[pair, error] {
 	return func(yield func(pair, error) bool) {
 		for p, err := range merge(r.from.list(ctx, below), r.to.list(ctx, below)) {
 			if u := unlisted(err); u != nil {
@@ -247,7 +203,7 @@ func (r *run) pairs(ctx context.Context, below string) iter.Seq2[pair, error] {
 }
 
 // scan lists both sides. It returns the objects that must be copied or compared, and those that the source lacks.
-func (r *run) scan(ctx context.Context) iter.Seq2[pair, error] {
+func (r *objectRun) scan(ctx context.Context) iter.Seq2[pair, error] {
 	return func(yield func(pair, error) bool) {
 		comparing := 0 // objects
 		for p, err := range r.pairs(ctx, "") {
@@ -261,7 +217,8 @@ func (r *run) scan(ctx context.Context) iter.Seq2[pair, error] {
 			if !p.missing() {
 				r.targets++
 			}
-			verifies := !p.extra() && !p.missing() && r.verifies(p.key) && !r.postpone(p.key, comparing)
+			onBothSides := !p.extra() && !p.missing()
+			verifies := onBothSides && r.verifies(p.key) && !r.postpone(p.key, comparing)
 			if verifies {
 				comparing++
 			}
@@ -269,8 +226,10 @@ func (r *run) scan(ctx context.Context) iter.Seq2[pair, error] {
 			case p.extra() && !r.dataset.Deletes && r.examined(p):
 				continue
 			case p.extra():
-			case verifies || p.missing() || !same(p.source, p.target) || r.recent(p):
-				r.progress.find(p.source, verifies || p.missing())
+			case verifies || p.missing():
+				r.progress.find(p.source, true)
+			case !same(p.source, p.target) || r.recent(p):
+				r.progress.find(p.source, false)
 			default:
 				continue
 			}
@@ -283,7 +242,7 @@ func (r *run) scan(ctx context.Context) iter.Seq2[pair, error] {
 }
 
 // handle copies a new object, or notes another change. Its error ends the run.
-func (r *run) handle(ctx context.Context, p pair) error {
+func (r *objectRun) handle(ctx context.Context, p pair) error {
 	if p.missing() {
 		return r.try(ctx, p, r.copying(p))
 	}
@@ -336,7 +295,7 @@ func (r *run) handle(ctx context.Context, p pair) error {
 
 // copying returns the function that copies the source of a pair over its target. If a file changes meanwhile, it is
 // copied again at once.
-func (r *run) copying(p pair) func(ctx context.Context) error {
+func (r *objectRun) copying(p pair) func(ctx context.Context) error {
 	condition := store.Absent
 	if !p.missing() {
 		condition = p.target.ETag
@@ -354,7 +313,7 @@ func (r *run) copying(p pair) func(ctx context.Context) error {
 }
 
 // replaceUnreadable lets the next attempts replace the copies that can't be read.
-func (r *run) replaceUnreadable() {
+func (r *objectRun) replaceUnreadable() {
 	for key, a := range r.failed {
 		if a.replace != nil {
 			r.failed[key] = attempt{err: a.err, again: a.replace, unverified: true}
@@ -363,7 +322,7 @@ func (r *run) replaceUnreadable() {
 }
 
 // noteUnverified notes the copies that may still be damaged at the end of a full run.
-func (r *run) noteUnverified() {
+func (r *objectRun) noteUnverified() {
 	for key, a := range r.failed {
 		if a.unverified {
 			r.unverify(key, a.err)
@@ -373,7 +332,7 @@ func (r *run) noteUnverified() {
 
 // outage returns an error if objects could not be compared because a store does not answer. That is no sign of damage, so
 // a full run is still due: the error is no *Failed. If the store answers, the fault belongs to the objects.
-func (r *run) outage(ctx context.Context) error {
+func (r *objectRun) outage(ctx context.Context) error {
 	for _, a := range r.failed {
 		if a.compares && unreachable(a.err) {
 			return cmp.Or(r.from.check(ctx), r.to.check(ctx))
@@ -383,7 +342,7 @@ func (r *run) outage(ctx context.Context) error {
 }
 
 // unverify notes an object that a full run could not compare, or whose damaged copy it could not replace.
-func (r *run) unverify(key string, err error) {
+func (r *objectRun) unverify(key string, err error) {
 	if !r.full {
 		return
 	}
@@ -394,7 +353,7 @@ func (r *run) unverify(key string, err error) {
 }
 
 // try copies an object. Its error ends the run.
-func (r *run) try(ctx context.Context, p pair, copyObject func(ctx context.Context) error) error {
+func (r *objectRun) try(ctx context.Context, p pair, copyObject func(ctx context.Context) error) error {
 	err := copyObject(ctx)
 	if errors.Is(err, store.ErrChanged) || errors.Is(err, store.ErrNotFound) {
 		err = r.arrived(ctx, p.key, err)
@@ -413,7 +372,7 @@ func (r *run) try(ctx context.Context, p pair, copyObject func(ctx context.Conte
 }
 
 // fail notes an object, for another attempt if that may help. It returns an error if the run must end.
-func (r *run) fail(ctx context.Context, key string, a attempt) error {
+func (r *objectRun) fail(ctx context.Context, key string, a attempt) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -422,7 +381,8 @@ func (r *run) fail(ctx context.Context, key string, a attempt) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if a.again == nil || errors.Is(a.err, store.ErrKey) || errors.Is(a.err, store.ErrCredentials) && !a.compares {
+	refused := errors.Is(a.err, store.ErrKey) || errors.Is(a.err, store.ErrCredentials) && !a.compares
+	if a.again == nil || refused {
 		r.rejected.add(key, a.err)
 		if a.unverified {
 			r.unverify(key, a.err)
@@ -432,7 +392,7 @@ func (r *run) fail(ctx context.Context, key string, a attempt) error {
 	r.failed[key] = a
 	if len(r.failed) > mostFailed {
 		if unreachable(a.err) {
-			return a.err // the run did not reach the end, so a full one is still due
+			return a.err // the run did not reach the end, so a full run is still due
 		}
 		return r.failure()
 	}
@@ -440,7 +400,7 @@ func (r *run) fail(ctx context.Context, key string, a attempt) error {
 }
 
 // apply overwrites and deletes. The former objects go to the trash.
-func (r *run) apply(ctx context.Context) error {
+func (r *objectRun) apply(ctx context.Context) error {
 	r.progress.Objects.Add(int64(r.changes.count))
 	r.progress.Bytes.Add(r.changes.bytes)
 	pool, poolCtx := errgroup.WithContext(ctx)
@@ -458,12 +418,12 @@ func (r *run) apply(ctx context.Context) error {
 }
 
 // replace returns the function that applies a change. The trash may not get a copy that can't be read.
-func (r *run) replace(p pair, unreadable bool) func(ctx context.Context) error {
+func (r *objectRun) replace(p pair, unreadable bool) func(ctx context.Context) error {
 	former := p.target
 	former.Key = r.to.Prefix + p.key
 	saved, copyObject := r.features.Versioning, r.copying(p)
 	return func(ctx context.Context) error {
-		if !saved { // a second time it could replace the former object in the trash by the new one
+		if !saved { // a second time it could replace the former object in the trash by its successor
 			err := r.to.Store.Copy(ctx, former, r.trash+p.key)
 			if err != nil && !unreadable {
 				return err
@@ -482,7 +442,7 @@ func (r *run) replace(p pair, unreadable bool) func(ctx context.Context) error {
 }
 
 // retryable removes and returns the failed copies, or comparisons, that may succeed later.
-func (r *run) retryable(comparisons bool) map[string]attempt {
+func (r *objectRun) retryable(comparisons bool) map[string]attempt {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	some := map[string]attempt{}
@@ -496,17 +456,16 @@ func (r *run) retryable(comparisons bool) map[string]attempt {
 }
 
 // retry repeats failed copies, or comparisons, with exponential backoff. Its error ends the run.
-func (r *run) retry(ctx context.Context, comparisons bool) error {
-	backoff := firstBackoff
+func (r *objectRun) retry(ctx context.Context, comparisons bool) error {
+	pauses := backoff.ExponentialBackOff{InitialInterval: firstBackoff, Multiplier: 2, MaxInterval: time.Minute}
 	for range retries {
 		failed := r.retryable(comparisons)
 		if len(failed) == 0 {
 			break
 		}
-		if err := sleep(ctx, backoff); err != nil {
+		if err := sleep(ctx, pauses.NextBackOff()); err != nil {
 			return err
 		}
-		backoff *= 2
 		pool, poolCtx := errgroup.WithContext(ctx)
 		pool.SetLimit(workers)
 		for _, a := range failed {
@@ -521,7 +480,7 @@ func (r *run) retry(ctx context.Context, comparisons bool) error {
 
 // arrived returns nil if both sides agree on an object now, else the cause: an earlier attempt may have succeeded
 // although its answer was lost, or the object may have been deleted at the source. A restore has lost such an object.
-func (r *run) arrived(ctx context.Context, key string, cause error) error {
+func (r *objectRun) arrived(ctx context.Context, key string, cause error) error {
 	source, err := r.from.Store.Stat(ctx, r.from.Prefix+key)
 	gone := errors.Is(err, store.ErrNotFound)
 	if err != nil && !gone {
@@ -543,7 +502,7 @@ func (r *run) arrived(ctx context.Context, key string, cause error) error {
 }
 
 // failure returns the failed objects as an error, or nil if there are none. The caller holds mu, or no worker runs.
-func (r *run) failure() error {
+func (r *objectRun) failure() error {
 	f := &Failed{r.rejected.Count, maps.Clone(r.rejected.First)}
 	for key, a := range r.failed {
 		f.add(key, a.err)

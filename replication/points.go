@@ -1,11 +1,15 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
@@ -17,29 +21,6 @@ type Points struct {
 	Pre, Post []string  // programs that make and remove a snapshot, or nil
 	Retention recovery.Retention
 	KeyFile   string // see recovery.ReadKey
-}
-
-// OpenPoints opens the recovery points at a target for reading.
-func (d Dataset) OpenPoints(ctx context.Context, target Location) (*recovery.Repository, error) {
-	o, err := d.pointOptions(target, "")
-	if err != nil {
-		return nil, err
-	}
-	at, err := target.Open()
-	if err != nil {
-		return nil, err
-	}
-	o.Store = store.WithRetries(at.Store)
-	return recovery.Open(ctx, o)
-}
-
-func (d Dataset) pointOptions(target Location, folder string) (recovery.Options, error) {
-	key, err := recovery.ReadKey(d.Points.KeyFile)
-	prefix := target.Prefix
-	if d.database() != nil {
-		prefix += "base/" // beside the log
-	}
-	return recovery.Options{Prefix: prefix, Key: key, Folder: folder}, err
 }
 
 // PointProgress counts files of recovery points as objects.
@@ -57,63 +38,204 @@ func (p PointProgress) Done(files, bytes int64) {
 	p.DoneBytes.Add(bytes)
 }
 
-// makePoint stores a recovery point and deletes the expired ones. A full run also verifies it.
-func (r *run) makePoint(ctx context.Context) error {
-	o, err := r.dataset.pointOptions(Location{Prefix: r.to.Prefix}, filepath.Join(r.spoolDir, "recovery", r.dataset.Name, r.target))
-	if err != nil {
-		return err
-	}
-	r.to.Store = store.WithRetries(limitedStore{r.to.Store, r.limiter})
-	o.Store = r.to.Store
-	points, err := recovery.Create(ctx, o)
-	if err != nil {
-		return err
-	}
-	defer points.Close()
-	progress := PointProgress{r.progress}
-	point, err := r.backup(ctx, points)
-	if err == nil && r.full {
-		err = points.Verify(ctx, point, progress)
-		if errors.Is(err, recovery.ErrDamaged) { // store the damaged blocks again
-			if point, err = r.backup(ctx, points); err == nil {
-				err = points.Verify(ctx, point, progress)
-			}
-		}
-	}
-	if err != nil {
-		return err
-	}
-	if !point.Consistent() {
-		r.warning = "inconsistent: " + point.Changed[0] + " changed while it was read"
-	}
-	if err := points.Expire(ctx, r.dataset.Points.Retention, r.logEnds...); err != nil || r.dataset.database() == nil {
-		return err
-	}
-	return r.expireLog(ctx, points)
+// pointMethod stores a path as recovery points.
+type pointMethod struct {
+	Dataset
+	folder string // of the recovery points, inside of the target's folder
 }
 
-// backup makes a recovery point, of a snapshot if there are commands for one.
-func (r *run) backup(ctx context.Context, points *recovery.Repository) (recovery.Point, error) {
-	if r.dataset.database() != nil {
-		return r.baseBackup(ctx, points)
-	}
+func (pointMethod) own(ctx context.Context, j *job, home target) bool { return j.work(ctx, home, nil) }
+
+// due repeats a failed verification only after a new recovery point was made.
+func (m pointMethod) due(s State, failures int) (time.Time, bool) {
+	at, full := m.scheduled(s, failures)
+	return at, full && (s.Remainder == nil || s.Condition == InSync)
+}
+
+func (m pointMethod) run(ctx context.Context, j *job, r request, p *Progress) result {
+	res := m.makePoint(ctx, &pointRun{request: r, job: j, progress: PointProgress{p}}, m)
+	res.completeTo = p.Started
+	return res
+}
+
+// pointRun makes one recovery point.
+type pointRun struct {
+	request
+	job      *job
+	progress PointProgress
+	points   *recovery.Repository // nil until it is open
+}
+
+// pointSource is the part of a pointRun that differs between paths and databases.
+type pointSource interface {
+	backup(context.Context, *pointRun) (recovery.Point, error)
+	expire(context.Context, *pointRun) error // deletes the data that the retention does not keep
+}
+
+// makePoint stores a recovery point and deletes the expired recovery points.
+func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSource) result {
 	var point recovery.Point
-	err := r.dataset.Points.withSnapshot(ctx, snapshotMark(r.spoolDir, r.dataset.Name), func() error {
-		from, err := recovery.OpenSource(r.dataset.Source.Dir)
+	err := m.create(ctx, r)
+	if err == nil {
+		defer r.points.Close()
+		point, err = r.backup(ctx, source)
+	}
+	if err == nil {
+		err = source.expire(ctx, r)
+	}
+	res := result{err: err, update: func(s *State) { r.finishFull(s, err) }}
+	if !point.Consistent() {
+		res.warning = "inconsistent: " + point.Changed[0] + " changed while it was read"
+	}
+	return res
+}
+
+// create opens the repository of a run for writing. It creates the repository in the first run.
+func (m pointMethod) create(ctx context.Context, r *pointRun) error {
+	features, err := r.home.currentFeatures(ctx)
+	if err != nil {
+		return err
+	}
+	r.job.report(func(s *State) { s.Features = features })
+	o, err := m.options(Place{limitedStore{r.home.Store, r.job.limiter}, r.home.Prefix})
+	if err != nil {
+		return err
+	}
+	o.Folder = filepath.Join(r.job.cfg.Folder, "recovery", m.Name, r.job.target.Name)
+	r.points, err = recovery.Create(ctx, o)
+	return err
+}
+
+func (m pointMethod) options(target Place) (recovery.Options, error) {
+	key, err := recovery.ReadKey(m.Points.KeyFile)
+	return recovery.Options{Store: store.WithRetries(target.Store), Prefix: target.Prefix + m.folder, Key: key}, err
+}
+
+// backup makes a recovery point. A full run also verifies it.
+func (r *pointRun) backup(ctx context.Context, source pointSource) (recovery.Point, error) {
+	point, err := source.backup(ctx, r)
+	if err != nil || !r.full {
+		return point, err
+	}
+	if err = r.points.Verify(ctx, point, r.progress); errors.Is(err, recovery.ErrDamaged) { // store the damaged blocks again
+		if point, err = source.backup(ctx, r); err == nil {
+			err = r.points.Verify(ctx, point, r.progress)
+		}
+	}
+	return point, err
+}
+
+// longestVerifyRetry is the longest pause between attempts to verify recovery points.
+const longestVerifyRetry = 24 * time.Hour
+
+// finishFull sets the result of the verification if the run is a full run. After an error, it is repeated.
+func (r *pointRun) finishFull(s *State, err error) {
+	switch {
+	case !r.full:
+	case err == nil:
+		s.Remainder, s.Full, s.Unverified = nil, r.remainder.Started, nil
+	default:
+		pause := max(time.Since(r.remainder.Started), firstRetry) // it grows, because each attempt reads all data
+		r.remainder.Retry = time.Now().Add(min(pause, longestVerifyRetry))
+		s.Remainder, s.Unverified = new(r.remainder), &Failed{1, map[string]string{"recovery point": err.Error()}}
+	}
+}
+
+// backup makes a recovery point of the path, or of a snapshot if there are commands for snapshots.
+func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Point, err error) {
+	err = m.Points.withSnapshot(ctx, snapshotMark(r.job.cfg.Folder, m.Name), func() error {
+		from, err := recovery.OpenSource(m.Source.Dir)
 		from.AcceptEmpty = r.accept
 		if err == nil || r.accept && errors.Is(err, recovery.ErrEmpty) {
-			point, err = points.Backup(ctx, from, r.full, PointProgress{r.progress})
+			point, err = r.points.Backup(ctx, from, r.full, r.progress)
 			if !errors.Is(err, recovery.ErrEmpty) {
 				return err
 			}
 		}
 		reason := err.Error()
 		if errors.Is(err, recovery.ErrEmpty) {
-			reason += ": mount it, or accept that with 'pharos replication run " + r.dataset.Name + " --accept'"
+			reason += ": mount it, or accept that with 'pharos replication run " + m.Name + " --accept'"
 		}
 		return &BlockedError{Reason: reason}
 	})
 	return point, err
+}
+
+func (m pointMethod) expire(ctx context.Context, r *pointRun) error {
+	return r.points.Expire(ctx, m.Points.Retention)
+}
+
+// storedPoints are the recovery points at one target, opened for reading.
+type storedPoints struct {
+	*recovery.Repository
+	target Location
+	list   []recovery.Point // the latest first
+}
+
+// open opens the recovery points for reading. The caller must close them. See Dataset.Restorable for the arguments.
+func (m pointMethod) open(ctx context.Context, from string, skipDamaged func(error)) (s storedPoints, err error) {
+	if s.target, err = m.Target(from); err != nil {
+		return s, err
+	}
+	at, err := s.target.Open()
+	if err != nil {
+		return s, err
+	}
+	o, err := m.options(at)
+	if err == nil {
+		s.Repository, err = recovery.Open(ctx, o)
+	}
+	if err != nil {
+		return s, err
+	}
+	if s.list, err = s.ReadablePoints(ctx, skipDamaged); err != nil {
+		s.Close()
+	}
+	return s, err
+}
+
+func (m pointMethod) restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error) {
+	stored, err := m.open(ctx, from, skipDamaged)
+	if err == nil {
+		stored.Close()
+	}
+	return Restorable{Points: stored.list}, err
+}
+
+// RestoredFiles is the result of a restore of a recovery point.
+type RestoredFiles struct {
+	recovery.Restored
+	Point time.Time `json:"-"`
+}
+
+func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
+	if err := cmp.Or(rejectIf(r.Prefix != "", ErrNoObjects), rejectIf(!r.Base.IsZero(), ErrNoDatabase), r.checkPath()); err != nil {
+		return Restored{}, err
+	}
+	stored, err := m.open(ctx, r.From, r.SkipDamaged)
+	if err != nil {
+		return Restored{}, err
+	}
+	defer stored.Close()
+	limit := orLatest(r.At)
+	i := slices.IndexFunc(stored.list, func(p recovery.Point) bool { return !p.Time.After(limit) })
+	if i < 0 {
+		return Restored{}, m.noPointBefore(limit)
+	}
+	files, err := stored.Restore(ctx, stored.list[i], r.To, r.Overwrite, PointProgress{p})
+	if err != nil {
+		return Restored{}, &IncompleteError{err}
+	}
+	return Restored{Files: &RestoredFiles{files, stored.list[i].Time}}, nil
+}
+
+// orLatest returns t, or a time after the latest recovery point if t is zero.
+func orLatest(t time.Time) time.Time {
+	return cmp.Or(t, time.Now().Add(time.Hour)) // clocks differ
+}
+
+func (m pointMethod) noPointBefore(limit time.Time) error {
+	return fmt.Errorf("there is no recovery point of %s before %s: see 'pharos replication points %[1]s'", m.Name, limit.UTC().Format(time.DateTime))
 }
 
 // limitedStore limits the bandwidth of a store.
@@ -139,28 +261,27 @@ type KeyHolder struct {
 	Fingerprint string `json:"fingerprint"`
 }
 
+// withPoints returns the datasets that are stored as recovery points.
+func (c Config) withPoints() []Dataset {
+	return slices.DeleteFunc(slices.Clone(c.Datasets), func(d Dataset) bool { return d.Points == nil })
+}
+
 // OwnKey returns the key of this node, or nil if it has none or needs none.
 func (r *Replicator) OwnKey() *KeyHolder {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, d := range r.cfg.Datasets {
-		if d.Points == nil || !r.cfg.Active {
-			continue
+	cfg := r.config()
+	if datasets := cfg.withPoints(); cfg.Active && len(datasets) > 0 {
+		if key, err := recovery.ReadKey(datasets[0].Points.KeyFile); err == nil { // all datasets have the same key
+			return &KeyHolder{cfg.Node, cfg.Site, key.Fingerprint()}
 		}
-		if key, err := recovery.ReadKey(d.Points.KeyFile); err == nil {
-			return &KeyHolder{r.cfg.Node, r.cfg.Site, key.Fingerprint()}
-		}
-		break // all datasets have the same key
 	}
 	return nil
 }
 
 // AddKeys adds the nodes with a key to the datasets with recovery points.
 func (r *Replicator) AddKeys(all []Status, keys []KeyHolder) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for i := range all {
-		if d, err := r.cfg.Find(all[i].Dataset); err == nil && d.Points != nil {
+	datasets := r.config().withPoints()
+	for i, s := range all {
+		if slices.ContainsFunc(datasets, func(d Dataset) bool { return d.Name == s.Dataset }) {
 			all[i].Keys = keys
 		}
 	}

@@ -5,7 +5,9 @@
 package replication
 
 import (
+	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,11 +16,24 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
 )
 
-// pointRun returns a run for recovery points of a new folder, and the folder.
-func pointRun(t *testing.T) (*run, string) {
+// pointRig makes recovery points without a lease.
+type pointRig struct {
+	*job
+	request
+	progress *Progress
+}
+
+func (r *pointRig) do(ctx context.Context) error {
+	return r.dataset.method().run(ctx, r.job, r.request, r.progress).err
+}
+
+// newPointRig returns a rig for recovery points of a new folder, and the folder.
+func newPointRig(t *testing.T) (*pointRig, string) {
 	t.Helper()
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -34,34 +49,26 @@ func pointRun(t *testing.T) (*run, string) {
 		Points: &Points{KeyFile: key, Retention: recovery.Retention{Daily: 1}},
 	}
 	to := Place{openDir(t, t.TempDir()), "vms/"}
-	return &run{copier: newCopier(Place{}, to, true, newLimiter(0), &Progress{Started: time.Now()}), dataset: d, target: "there", spoolDir: t.TempDir()}, source
+	d.Targets = []Location{{Name: "there", Settings: Settings{Dir: to.Store.String()}, Prefix: to.Prefix}}
+	j := newJob(Config{Folder: t.TempDir()}, d, d.Targets[0], slog.New(slog.DiscardHandler))
+	return &pointRig{j, request{home: target{Place: to}}, &Progress{Started: time.Now()}}, source
 }
 
 // points returns the number of recovery points at the target.
-func (r *run) points(t *testing.T) int {
+func (r *pointRig) points(t *testing.T) int {
 	t.Helper()
-	o, err := r.dataset.pointOptions(Location{Prefix: r.to.Prefix}, "")
+	found, err := r.dataset.Restorable(t.Context(), "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Store = r.to.Store
-	repository, err := recovery.Open(t.Context(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer repository.Close()
-	all, err := repository.Points(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return len(all)
+	return len(found.Points)
 }
 
 func TestRecoveryPoints(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
-	r, source := pointRun(t)
+	r, source := newPointRig(t)
 	if err := r.do(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +105,7 @@ func TestSnapshotCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
-	r, source := pointRun(t)
+	r, source := newPointRig(t)
 	log := filepath.Join(t.TempDir(), "log")
 	say := func(text string) []string { return []string{"/bin/sh", "-c", text} }
 	p := r.dataset.Points
@@ -134,7 +141,7 @@ func TestSnapshotCommands(t *testing.T) {
 	expect("pre post")
 
 	// The node was killed while the snapshot existed.
-	mark := snapshotMark(r.spoolDir, "vms")
+	mark := snapshotMark(r.cfg.Folder, "vms")
 	if err := os.WriteFile(mark, []byte("exists\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -151,10 +158,9 @@ func TestPointsOnSchedule(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
-	r, _ := pointRun(t)
+	r, _ := newPointRig(t)
 	d := r.dataset
 	d.Incremental, d.RPO = Every(time.Hour), 2*time.Hour
-	d.Targets = []Location{{Name: "there", Settings: Settings{Dir: r.to.Store.String()}, Prefix: r.to.Prefix}}
 	b := &bench{cfg: Config{Active: true, Folder: t.TempDir(), Datasets: []Dataset{d}}}
 	node, stop := b.node(t, "a")
 	defer stop()
@@ -165,4 +171,42 @@ func TestPointsOnSchedule(t *testing.T) {
 	if n := r.points(t); n != 1 {
 		t.Errorf("%d recovery points", n)
 	}
+}
+
+// TestRestorePoint restores a recovery point without the command line. As a base backup of an unknown engine, it is rejected.
+func TestRestorePoint(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	r, _ := newPointRig(t)
+	d := r.dataset
+	d.Targets[0].Prefix, r.home.Prefix = baseFolder, baseFolder
+	if err := r.do(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	to := t.TempDir()
+	result, err := d.Restore(t.Context(), RestoreRequest{To: to}, &Progress{})
+	if content, _ := os.ReadFile(filepath.Join(to, "image")); err != nil || result.Files.Files != 1 || string(content) != "content" {
+		t.Errorf("restored %q, %v", content, err)
+	}
+	d.Targets[0].Prefix, d.Points.Database = "", &Database{Engine: database.Engine{Name: "mysql"}}
+	if _, err := d.Restore(t.Context(), RestoreRequest{To: t.TempDir()}, &Progress{}); !errors.Is(err, database.ErrUnknownEngine) {
+		t.Errorf("found %v, want %v", err, database.ErrUnknownEngine)
+	}
+}
+
+// TestLeftSnapshot starts a node that was killed while a snapshot existed. It removes the snapshot without any store.
+func TestLeftSnapshot(t *testing.T) {
+	folder := t.TempDir()
+	mark, removed := snapshotMark(folder, "vms"), filepath.Join(folder, "removed")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(mark), 0o700), os.WriteFile(mark, []byte("exists\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	d := Dataset{Name: "vms", Points: &Points{Post: []string{"/usr/bin/touch", removed}}}
+	r := New(Config{Active: true, Folder: folder, Datasets: []Dataset{d}}, slog.New(slog.DiscardHandler))
+	defer start(t.Context(), func(ctx context.Context) { _ = r.Run(ctx) })()
+	testkit.Eventually(t, func() error {
+		_, err := os.Stat(removed)
+		return err
+	})
 }

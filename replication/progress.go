@@ -15,6 +15,21 @@ type Progress struct {
 	Objects, Bytes         atomic.Int64
 	DoneObjects, DoneBytes atomic.Int64
 	Started                time.Time
+	// Next is set when the work continues with another phase, which then does the counting.
+	Next atomic.Pointer[Phase]
+}
+
+// Phase is a part of the restore of a database: first the base backup, then the log, whose size is not known.
+type Phase struct {
+	Log  bool
+	Time time.Time // of the base backup, or to which the log is restored; zero for all of the log
+	Progress
+}
+
+// continueWith starts the next phase.
+func (p *Progress) continueWith(next *Phase) {
+	next.Started = time.Now()
+	p.Next.Store(next)
 }
 
 // find counts an object, and its size if its content must be read.
@@ -130,12 +145,10 @@ func sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
 	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-timer.C:
+	case <-time.After(d):
 		return nil
 	}
 }

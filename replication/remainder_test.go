@@ -163,7 +163,7 @@ func TestFullRunOfManyObjects(t *testing.T) {
 	mostCompared = 100
 	defer func() { mostCompared = before }()
 	at := Place{many{nil, mostCompared + 10}, ""}
-	r := &run{copier: newCopier(at, at, true, newLimiter(0), &Progress{Started: time.Now()}), full: true, comparing: time.Minute}
+	r := &objectRun{copier: newCopier(at, at, true, newLimiter(0), &Progress{Started: time.Now()}), request: request{full: true}, comparing: time.Minute}
 	found := 0
 	for _, err := range r.scan(t.Context()) {
 		if err != nil {

@@ -47,11 +47,25 @@ func (r *Replicator) Reconfigure(cfg Config) {
 	}
 }
 
+func (r *Replicator) config() Config {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.cfg
+}
+
 // Run copies until ctx ends.
 func (r *Replicator) Run(ctx context.Context) error {
-	var slots sync.WaitGroup
-	slots.Go(func() { r.checkSlots(ctx) })
-	defer slots.Wait()
+	var upkeep sync.WaitGroup // needs no lease
+	defer upkeep.Wait()
+	upkeep.Go(func() { r.checkSlots(ctx) })
+	cfg := r.config()
+	for _, d := range cfg.withPoints() {
+		upkeep.Go(func() {
+			if err := d.Points.removeLeftSnapshot(ctx, snapshotMark(cfg.Folder, d.Name)); err != nil {
+				r.log.Warn("can't remove the snapshot of an interrupted run", "dataset", d.Name, "error", err)
+			}
+		})
+	}
 	r.checkBandwidth()
 	for {
 		r.reconcile(ctx)
@@ -67,10 +81,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 
 // checkBandwidth logs a warning if a configured bandwidth may not be reached.
 func (r *Replicator) checkBandwidth() {
-	r.mu.Lock()
-	datasets := r.cfg.Datasets
-	r.mu.Unlock()
-	if !slices.ContainsFunc(datasets, func(d Dataset) bool { return d.Bandwidth > 0 }) {
+	if !slices.ContainsFunc(r.config().Datasets, func(d Dataset) bool { return d.Bandwidth > 0 }) {
 		return
 	}
 	if err := store.CheckBBR(); err != nil {
@@ -78,7 +89,7 @@ func (r *Replicator) checkBandwidth() {
 	}
 }
 
-// reconcile stops the jobs that are no longer configured and starts the new ones.
+// reconcile stops the jobs that are no longer configured and starts the new jobs.
 func (r *Replicator) reconcile(ctx context.Context) {
 	r.mu.Lock()
 	wanted := map[string]*job{}
@@ -109,7 +120,7 @@ func (r *Replicator) reconcile(ctx context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for name, j := range wanted {
-		r.jobs[name] = start(ctx, j)
+		r.jobs[name] = &running{j, start(ctx, j.run)}
 	}
 }
 
@@ -120,17 +131,15 @@ func (j *job) sameWork(other *job) bool {
 	return reflect.DeepEqual(a, b) && reflect.DeepEqual(j.target, other.target)
 }
 
-func start(ctx context.Context, j *job) *running {
+// start calls run in a goroutine. stop ends its context and waits for it.
+func start(ctx context.Context, run func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		j.run(ctx)
-	}()
-	return &running{j, func() {
+	var done sync.WaitGroup
+	done.Go(func() { run(ctx) })
+	return func() {
 		cancel()
-		<-done
-	}}
+		done.Wait()
+	}
 }
 
 // Status returns the state of each dataset at each target. It is Unknown if this node cannot use the stores.

@@ -91,7 +91,7 @@ func TestSchedule(t *testing.T) {
 		want := Status{Dataset: "photos", Source: "here", Target: "there", Lease: "there", Goal: 3 * time.Minute, Owner: "a", Read: s.Read, State: State{
 			Condition: InSync, CompleteTo: begin.Add(time.Minute), Copied: s.Copied, Started: begin.Add(time.Minute), Next: begin.Add(2 * time.Minute),
 			Features: store.Features{ConditionalWrites: true, ConditionalUploads: true, Checksums: true, PlainETags: true}, Folders: s.Folders,
-			History: TargetHistory{Store: "there", Since: begin.Add(-clockError), Adopted: true, Checked: begin.Add(time.Minute - clockError)},
+			ObjectState: ObjectState{History: TargetHistory{Store: "there", Since: begin.Add(-clockError), Adopted: true, Checked: begin.Add(time.Minute - clockError)}},
 		}}
 		if diff := cmp.Diff(want, s); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
@@ -174,11 +174,11 @@ func TestRepeatedFullRun(t *testing.T) {
 	} {
 		state := State{Condition: c.condition, Started: started, Full: started.Add(-week), Remainder: &Remainder{}}
 		j := job{dataset: Dataset{Incremental: c.incremental, Full: Every(week)}}
-		if at, full := j.due(state, c.failures); at.Sub(started) != c.want || !full {
+		if at, full := j.dataset.method().due(state, c.failures); at.Sub(started) != c.want || !full {
 			t.Errorf("%s after %d failures: full run %v after %v, expected a full one after %v", c.condition, c.failures, full, at.Sub(started), c.want)
 		}
 		j.dataset.Points = &Points{}
-		if _, full := j.due(state, c.failures); full {
+		if _, full := j.dataset.method().due(state, c.failures); full {
 			t.Errorf("%s after %d failures: the next recovery point is verified", c.condition, c.failures)
 		}
 	}
@@ -196,15 +196,14 @@ func TestRepeatedVerification(t *testing.T) {
 		for time.Since(begin) < 24*time.Hour {
 			s.finish(nil, time.Now())
 			s.Started = time.Now()
-			at, full := j.due(s, 0)
+			at, full := j.dataset.method().due(s, 0)
 			if at.Sub(s.Started) > interval {
 				t.Fatalf("the next run is %v later", at.Sub(s.Started))
 			}
 			time.Sleep(time.Until(at))
 			if full {
 				attempts++
-				r := &run{dataset: j.dataset, full: true}
-				r.startFull(s.Remainder, true)
+				r := &pointRun{request: newRequest(s, Orders{}, true)}
 				time.Sleep(interval)
 				s.finish(errBroken, time.Now())
 				r.finishFull(&s, errBroken)
@@ -384,7 +383,7 @@ func TestEndangered(t *testing.T) {
 		"this run began, as long as before": {State{Condition: Copying, CompleteTo: at(-20), Started: now, Took: 11 * time.Minute}, true},
 		"the rate of the first seconds":     {State{Condition: Copying, CompleteTo: at(-20), Started: now.Add(-2 * time.Second), Amount: Amount{Left: 11 * time.Minute}}, false},
 		"missed already":                    {State{Condition: Copying, CompleteTo: at(-31), Started: now, Took: 11 * time.Minute}, false},
-		"the log of a database is stored":   {State{Condition: InSync, CompleteTo: now, Base: at(-60), Next: at(23 * 60)}, false},
+		"the log of a database is stored":   {State{Condition: InSync, CompleteTo: now, LogState: LogState{Base: at(-60)}, Next: at(23 * 60)}, false},
 		"nothing is known":                  {State{Condition: Waiting}, false},
 	} {
 		if got := (Status{Goal: 30 * time.Minute, State: tt.state}).Endangered(now); got != tt.want {
@@ -463,17 +462,17 @@ func TestCompareAndRestore(t *testing.T) {
 			}
 		}
 		one := Place{source.Store, "one/"}
-		if result, err := Restore(t.Context(), target, one, "sub/c", false, &Progress{}); err != nil || result.Copied != 1 {
+		if result, err := restoreObjects(t.Context(), target, one, "sub/c", false, &Progress{}); err != nil || result.Copied != 1 {
 			t.Errorf("one object: %+v, %v", result, err)
 		}
 		back := Place{source.Store, "back/"}
 		storetest.Put(t, back.Store, "back/sub/d", "kept")
-		result, err := Restore(t.Context(), target, back, "sub", false, &Progress{})
-		if diff := cmp.Diff(Restored{Objects: 2, Copied: 1, Bytes: 5, Conflicts: 1, First: []string{"sub/d"}}, result); diff != "" || err != nil {
+		result, err := restoreObjects(t.Context(), target, back, "sub", false, &Progress{})
+		if diff := cmp.Diff(RestoredObjects{Objects: 2, Copied: 1, Bytes: 5, Conflicts: 1, First: []string{"sub/d"}}, result); diff != "" || err != nil {
 			t.Errorf("%v (-want +got):\n%s", err, diff)
 		}
-		result, err = Restore(t.Context(), target, back, "", true, &Progress{})
-		if diff := cmp.Diff(Restored{Objects: 5, Copied: 4, Bytes: 8, Present: 1}, result); diff != "" || err != nil {
+		result, err = restoreObjects(t.Context(), target, back, "", true, &Progress{})
+		if diff := cmp.Diff(RestoredObjects{Objects: 5, Copied: 4, Bytes: 8, Present: 1}, result); diff != "" || err != nil {
 			t.Errorf("%v (-want +got):\n%s", err, diff)
 		}
 		if diff := cmp.Diff(contents(t, target), contents(t, back)); diff != "" {
@@ -500,13 +499,13 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 		}
 		return ctx.Err() != nil
 	}}
-	if _, err := Restore(ctx, target, interrupted, "", false, &Progress{}); err == nil {
+	if _, err := restoreObjects(ctx, target, interrupted, "", false, &Progress{}); err == nil {
 		t.Fatal("the restore was not interrupted")
 	}
 	var blocked *BlockedError
 	other := Place{openDir(t, t.TempDir()), ""}
 	for _, to := range []Place{source, {source.Store, "elsewhere/"}} { // parallel restores that finish first
-		if _, err := Restore(t.Context(), other, to, "", false, &Progress{}); err != nil {
+		if _, err := restoreObjects(t.Context(), other, to, "", false, &Progress{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -516,7 +515,7 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 	if diff := cmp.Diff(before, contents(t, target)); diff != "" {
 		t.Errorf("the copy changed (-want +got):\n%s", diff)
 	}
-	if _, err := Restore(t.Context(), target, source, "", false, &Progress{}); err != nil {
+	if _, err := restoreObjects(t.Context(), target, source, "", false, &Progress{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := pass(t, source, target, nil); err != nil {
@@ -542,7 +541,7 @@ func TestRestoreOfDeletedObject(t *testing.T) {
 		return true
 	}}
 	synctest.Test(t, func(t *testing.T) { // the backoff takes no time
-		if result, err := Restore(t.Context(), copied, to, "", false, &Progress{}); err == nil || result.Failed == nil || result.Failed.Count != 1 {
+		if result, err := restoreObjects(t.Context(), copied, to, "", false, &Progress{}); err == nil || result.Failed == nil || result.Failed.Count != 1 {
 			t.Errorf("%+v, %v", result, err)
 		}
 	})

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -39,4 +40,41 @@ func next(s Schedule, start, end time.Time) (at time.Time, skipped int) {
 		skipped++
 	}
 	return at, skipped
+}
+
+// scheduled returns the time of the next run, and whether it is a full run. A run that was missed is due at once.
+func (d Dataset) scheduled(s State, failures int) (at time.Time, full bool) {
+	if s.Condition == Waiting || s.Condition == Copying { // the last run did not finish
+		return time.Time{}, false
+	}
+	schedule := d.Incremental
+	if schedule == nil {
+		schedule = d.Full
+	}
+	at = schedule.Next(s.Started)
+	if failures > 0 || s.Condition == Failing { // for this owner, or for the last owner
+		if retry := s.retryAt(failures); retry.Before(at) {
+			at = retry
+		}
+	}
+	var next time.Time // full run
+	switch {
+	case s.Remainder != nil && s.Condition == InSync:
+		next = s.Remainder.Retry
+	case s.Remainder != nil:
+		return at, true
+	case d.Full != nil:
+		next = d.Full.Next(cmp.Or(s.Full, s.Started))
+	default:
+		return at, false
+	}
+	if next.After(at) {
+		return at, false
+	}
+	return next, true
+}
+
+// retryAt returns the time of the next run after some failures in a row.
+func (s State) retryAt(failures int) time.Time {
+	return s.Started.Add(min(firstRetry<<min(max(failures, 1)-1, 10), longestRetry))
 }

@@ -55,53 +55,63 @@ type State struct {
 	// damaged copies that it could not replace. For recovery points, it is the error of the last verification.
 	Unverified *Failed    `json:"unverified,omitempty"`
 	Remainder  *Remainder `json:"rest,omitempty"` // of a full run that has not ended; else nil
-	// Until is the time at which the current run is expected to leave the rest to the next one, or zero.
-	Until      time.Time      `json:"until,omitzero"`
-	Skipped    int            `json:"skipped,omitempty"`            // runs that were due while another one ran
-	Overwrites int            `json:"pending_overwrites,omitempty"` // of a blocked run
-	Deletes    int            `json:"pending_deletes,omitempty"`
-	Pending    []string       `json:"pending,omitempty"` // some of them: "* KEY" is overwritten, "- KEY" deleted
-	Failed     *Failed        `json:"failed,omitempty"`
-	Features   store.Features `json:"features"`             // of the target
-	Done       uint64         `json:"done,omitempty"`       // number of the last order whose run has begun
-	Ended      uint64         `json:"ended,omitempty"`      // number of the last order whose run has ended
-	Complete   uint64         `json:"complete,omitempty"`   // number of the last order whose run, or a later one, was complete
-	FullOrder  uint64         `json:"full_order,omitempty"` // number of the order whose full run has a rest; else 0
-	Copied     int64          `json:"copied,omitempty"`     // objects that the last complete run copied, overwrote or deleted
+	// Until is the time at which the current run is expected to leave a remainder to the next run, or zero.
+	Until     time.Time      `json:"until,omitzero"`
+	Skipped   int            `json:"skipped,omitempty"` // runs that were due during another run
+	Failed    *Failed        `json:"failed,omitempty"`
+	Features  store.Features `json:"features"`             // of the target
+	Done      uint64         `json:"done,omitempty"`       // number of the last order whose run has begun
+	Ended     uint64         `json:"ended,omitempty"`      // number of the last order whose run has ended
+	Complete  uint64         `json:"complete,omitempty"`   // number of the last order whose run, or a later run, was complete
+	FullOrder uint64         `json:"full_order,omitempty"` // number of the order whose full run has a remainder; else 0
+	Copied    int64          `json:"copied,omitempty"`     // objects that the last complete run copied, overwrote or deleted
 	// Folders are the source and the target to which the state belongs. If they are changed, it begins again.
 	Folders string `json:"folders,omitempty"`
 	// Direction is that of the runs to which the state belongs.
 	Direction Direction `json:"direction,omitzero"`
-	// KeepBefore is the start of the first run after the direction was changed. Objects at the target that are older, and
-	// were never copied to the new source, are kept until an operator discards them. It is zero if there are none.
-	KeepBefore time.Time `json:"keep_before,omitzero"`
-	// Kept are objects from before the first run in this direction that the source lacks; nil if there are none.
-	Kept *Kept `json:"kept,omitempty"`
-	// Foreign are objects that another program created or changed at the target later; nil if there are none.
-	Foreign *Kept         `json:"foreign,omitempty"`
-	History TargetHistory `json:"history,omitzero"`
-	// Base is the end of the first base backup of a database since which its log has no gap; zero if there is none.
-	Base     time.Time `json:"base,omitzero"`
-	LogError string    `json:"log_error,omitempty"` // the reason why the log is not stored
-	// NoPrimary is the reason why the primary of a database is not known; empty if it is.
-	NoPrimary string `json:"no_primary,omitempty"`
-	// LogBlocked reports that the log is not stored until an operator changes a setting of the server.
-	LogBlocked bool `json:"log_blocked,omitempty"`
-	// LogEnds are the times before which the log is complete until its next gap. If Base is zero, the last gap continues.
-	LogEnds []time.Time `json:"log_ends,omitempty"`
+	ObjectState
+	LogState
 }
 
-// Kept are objects at the target that runs neither overwrite nor delete.
-type Kept struct {
-	Count int      `json:"count"`
-	First []string `json:"first"` // "- KEY" is missing at the source, "* KEY" differs there
+// Remainder is the part of a full run that is still to be done. Its next part begins there, also after an interruption.
+type Remainder struct {
+	Started    time.Time `json:"started"`        // of the full run
+	From       []byte    `json:"from,omitempty"` // the first key whose object was not compared
+	Unverified *Failed   `json:"unverified,omitempty"`
+	Retry      time.Time `json:"retry,omitzero"`     // when recovery points are verified again
+	Accepted   bool      `json:"accepted,omitempty"` // an operator accepted that contents differ
+	Found
 }
 
-// startLog notes that the log is being stored. A base backup is due if it was blocked, or if it failed and there is none.
-func (s *State) startLog() {
-	s.LogError, s.LogBlocked = "", false
-	if s.Condition == Blocked || s.Condition == Failing && s.Base.IsZero() {
-		s.Condition = Waiting
+// BlockedError is the reason why a run did not apply its overwrites and deletes.
+type BlockedError struct {
+	Reason              string
+	Overwrites, Deletes int
+	Sample              []string // "* KEY" is overwritten, "- KEY" deleted
+}
+
+func (b *BlockedError) Error() string { return b.Reason }
+
+// Failed are the objects that a run could not copy.
+type Failed struct {
+	Count int
+	First map[string]string // errors by key
+}
+
+func (f *Failed) Error() string {
+	key := slices.Min(slices.Collect(maps.Keys(f.First)))
+	if f.Count == 1 {
+		return key + ": " + f.First[key]
+	}
+	return fmt.Sprintf("%d objects failed; %s: %s", f.Count, key, f.First[key])
+}
+
+func (f *Failed) add(key string, err error) {
+	if f.First == nil {
+		f.First = map[string]string{}
+	}
+	if f.Count++; len(f.First) < sampled {
+		f.First[key] = err.Error()
 	}
 }
 
@@ -132,22 +142,6 @@ func (f *Failed) brief() *Failed {
 		first[key] = f.First[key]
 	}
 	return &Failed{f.Count, first}
-}
-
-// loseLog notes a gap in the log of a database. A new base backup is needed.
-func (s *State) loseLog() {
-	if !s.Base.IsZero() && !s.CompleteTo.IsZero() {
-		s.LogEnds = append(slices.Clone(s.LogEnds), s.CompleteTo)
-	}
-	s.Base = time.Time{}
-}
-
-// LostLog returns the time at which a gap in the log of a database begins that no base backup has ended yet, or zero.
-func (s State) LostLog() time.Time {
-	if !s.Base.IsZero() || len(s.LogEnds) == 0 {
-		return time.Time{}
-	}
-	return s.LogEnds[len(s.LogEnds)-1]
 }
 
 // setDirection begins a new state if the direction was changed. A store that remains a target keeps its history.

@@ -1,19 +1,15 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/term"
 
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -47,11 +43,6 @@ func (b *progressBar) drawText(share float64, text string, now time.Time) {
 	}
 }
 
-// drawObjects returns a function that draws the progress of copying.
-func drawObjects(progress *replication.Progress) func(b *progressBar, now time.Time) {
-	return func(b *progressBar, now time.Time) { b.draw(progress.Amount(now), now) }
-}
-
 // end removes the bar.
 func (b *progressBar) end() {
 	if b.terminal {
@@ -71,71 +62,54 @@ func progressText(a replication.Amount) string {
 	return text + leftText(a)
 }
 
-// databaseProgress is the progress of a restore: first of the base backup, then of the log.
-type databaseProgress struct {
-	base, log phase
-	copied    atomic.Bool           // the base backup
-	shown     sync.Once             // its last state
-	damage    atomic.Pointer[error] // of the base backup
+// restoreBar shows the progress of a restore.
+type restoreBar struct {
+	*progressBar
+	progress *replication.Progress // of the current phase, if there is a phase
+	phase    *replication.Phase    // nil unless a database is restored
 }
 
-// phase is a part of a restore. Its size may be unknown.
-type phase struct {
-	name string
-	replication.Progress
-}
-
-func newDatabaseProgress(base recovery.Point, at time.Time) *databaseProgress {
-	p := &databaseProgress{base: phase{name: "base backup " + base.Time.UTC().Format(time.DateTime)}, log: phase{name: "log"}}
-	if !at.IsZero() {
-		p.log.name += " to " + at.UTC().Format(time.DateTime)
-	}
-	p.base.Started = time.Now()
-	p.base.Bytes.Store(base.Size)
-	return p
-}
-
-// count counts the base backup. The restore counts the files of the database in log, so that begins again afterwards.
-func (p *databaseProgress) count(bytes int, err error) {
-	p.base.DoneBytes.Add(int64(bytes))
-	switch {
-	case err == io.EOF:
-		p.log.DoneBytes.Store(0)
-		p.log.Started = time.Now()
-		p.copied.Store(true)
-	case errors.Is(err, recovery.ErrDamaged):
-		p.damage.Store(&err)
+func (b *restoreBar) draw(now time.Time) {
+	b.advance()
+	switch a := b.progress.Amount(now); {
+	case b.phase != nil:
+		b.drawText(a.Share(), phaseText(b.phase, now), now)
+	case a.Objects+a.DoneObjects > 0: // before, it opens the copy
+		b.progressBar.draw(a, now)
 	}
 }
 
-func (p *databaseProgress) draw(b *progressBar, now time.Time) {
-	current := &p.base
-	if p.copied.Load() {
-		p.shown.Do(func() { b.keep(&p.base, p.log.Started) })
-		current = &p.log
-	}
-	b.drawText(current.Amount(now).Share(), current.text(now), now)
-}
-
-// end shows the last state of both phases.
-func (p *databaseProgress) end(b *progressBar, now time.Time) {
-	if p.copied.Load() {
-		p.shown.Do(func() { b.keep(&p.base, p.log.Started) })
-		b.keep(&p.log, now)
+// advance continues with the latest phase.
+func (b *restoreBar) advance() {
+	for next := b.progress.Next.Load(); next != nil; next = next.Next.Load() {
+		b.keep(next.Started)
+		b.phase, b.progress = next, &next.Progress
 	}
 }
 
-// keep prints the last state of a phase, unless it was short and there is no terminal.
-func (b *progressBar) keep(p *phase, now time.Time) {
-	b.end()
-	if b.terminal || now.Sub(p.Started) >= linesEvery {
-		fmt.Fprintln(b.w, p.text(now))
+// finish shows the last state of the remaining phases.
+func (b *restoreBar) finish(now time.Time) {
+	b.advance()
+	b.keep(now)
+}
+
+// keep prints the last state of the current phase, unless it was short and there is no terminal.
+func (b *restoreBar) keep(now time.Time) {
+	if b.phase != nil && (b.terminal || now.Sub(b.phase.Started) >= linesEvery) {
+		b.end()
+		fmt.Fprintln(b.w, phaseText(b.phase, now))
 	}
 }
 
-func (p *phase) text(now time.Time) string {
+func phaseText(p *replication.Phase, now time.Time) string {
+	text := "base backup " + p.Time.UTC().Format(time.DateTime)
+	if p.Log && p.Time.IsZero() {
+		text = "log"
+	} else if p.Log {
+		text = "log to " + p.Time.UTC().Format(time.DateTime)
+	}
 	a := p.Amount(now)
-	text := p.name + "  " + words.Bytes(float64(a.DoneBytes))
+	text += "  " + words.Bytes(float64(a.DoneBytes))
 	if a.Bytes > 0 {
 		text += " of " + words.Bytes(float64(a.Bytes+a.DoneBytes))
 	}

@@ -1,12 +1,10 @@
 package main
 
 import (
-	"io"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -35,8 +33,10 @@ func TestProgressBar(t *testing.T) {
 // TestDatabaseProgress restores a base backup of 6 GB and then its log.
 func TestDatabaseProgress(t *testing.T) {
 	var out strings.Builder
-	b := &progressBar{w: &out, terminal: true}
-	p := newDatabaseProgress(recovery.Point{Time: noon, Size: 6e9}, noon.Add(time.Hour))
+	b := &restoreBar{progressBar: &progressBar{w: &out, terminal: true}, progress: &replication.Progress{}}
+	first, second := &replication.Phase{Time: noon}, &replication.Phase{Log: true, Time: noon.Add(time.Hour)}
+	first.Started, second.Started = noon, noon.Add(2*time.Minute)
+	first.Bytes.Store(6e9)
 	expect := func(want string) {
 		t.Helper()
 		if got := out.String(); got != want {
@@ -46,17 +46,18 @@ func TestDatabaseProgress(t *testing.T) {
 	}
 	const erase = "\r\x1b[K"
 	base := "base backup " + noon.UTC().Format(time.DateTime)
-	p.count(3e9, nil)
-	p.log.DoneBytes.Add(2e9) // files of the base backup
-	p.draw(b, p.base.Started.Add(time.Minute))
+	b.draw(noon)
+	expect("")
+	b.progress.Next.Store(first)
+	first.DoneBytes.Add(3e9)
+	b.draw(first.Started.Add(time.Minute))
 	expect(erase + "[" + strings.Repeat("#", 12) + strings.Repeat(".", 12) + "] " + base + "  3 GB of 6 GB, 50 MB/s, 1m")
-	p.count(3e9, nil)
-	p.count(0, io.EOF)
-	p.base.Started = p.log.Started.Add(-2 * time.Minute)
-	p.log.DoneBytes.Add(1e9)
-	p.draw(b, p.log.Started.Add(10*time.Second))
+	first.DoneBytes.Add(3e9)
+	first.Next.Store(second)
+	second.DoneBytes.Add(1e9)
+	b.draw(second.Started.Add(10 * time.Second))
 	log := "log to " + noon.Add(time.Hour).UTC().Format(time.DateTime) + "  1 GB, 100 MB/s, 10s"
 	expect(erase + base + "  6 GB, 50 MB/s, 2m\n" + erase + "[" + strings.Repeat("#", 24) + "] " + log)
-	p.end(b, p.log.Started.Add(10*time.Second))
+	b.finish(second.Started.Add(10 * time.Second))
 	expect(erase + log + "\n")
 }

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -249,13 +247,13 @@ type differences struct {
 // currentDataset returns a dataset in its current direction. It has objects to compare.
 func currentDataset(ctx context.Context, cfg replication.Config, name string) (replication.Dataset, error) {
 	d, err := cfg.Find(name)
-	if err == nil && d.Points != nil {
+	if err == nil {
+		d, err = d.Current(ctx)
+	}
+	if errors.Is(err, replication.ErrNoObjects) {
 		err = fmt.Errorf("dataset %s has recovery points, which have no objects to compare. To verify them: pharos replication run %s --full", name, name)
 	}
-	if err != nil {
-		return d, err
-	}
-	return d.Current(ctx)
+	return d, err
 }
 
 // compareCopies compares a dataset with the copy at one target, or with all if target is empty, and reports whether any
@@ -319,192 +317,4 @@ func (a *app) compareDataset(ctx context.Context, from, to replication.Location,
 		p.linef("%s %s%s", one.Kind, one.Key, words.Prefix(": ", one.Error))
 	})
 	return found, err
-}
-
-func (a *app) replicationRestoreCmd() *cobra.Command {
-	var path, from, to, prefix, at, base, dsnFile string
-	var overwrite bool
-	cmd := &cobra.Command{
-		Use:   "restore DATASET --to DIR|STORE/FOLDER",
-		Short: "Copy a dataset back from one of its copies",
-		Long: `Copy a dataset from one of its targets to a directory, or to a store of the
-configuration. The command reads the copy directly, so only the copy, the
-configuration and the credentials must have survived. Objects that are there
-already are skipped: start an interrupted restore again to continue it. After
-'pharos replication reverse' the targets are those of the new direction.
-
-A dataset with recovery points is restored from the latest one, or from the last
-one before --at, to a directory, a file or a block device. A MariaDB database is
-restored to an empty server: see --dsn-file.
-
-Exit codes: 0 restored · 1 failed · 3 some objects exist with another content and
-were kept: see --overwrite.`,
-		Example: `  pharos replication restore photos --to /srv/photos
-  pharos replication restore photos --from cloud --to city-b/photos/
-  pharos replication restore photos --to /tmp/check --prefix 2026/12 --config pharos.yaml
-  pharos replication restore vms --at "2026-12-17 16:00" --to /var/lib/images
-  pharos replication restore stock --at "2026-12-17 16:00" --dsn-file new.dsn`,
-		Args: requireArgs("DATASET"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg, err := a.replicationConfig(cmd.Context(), path)
-			if err != nil {
-				return err
-			}
-			d, err := cfg.Find(args[0])
-			if err != nil {
-				return err
-			}
-			store, _, _ := strings.Cut(to, "/")
-			_, named := cfg.Stores[store]
-			switch toServer := d.Points != nil && d.Points.Database != nil && d.Points.Database.Engine.RestoresToServer; {
-			case d.Points != nil && prefix != "":
-				return usagef("--prefix is for objects: the recovery points of %s are restored completely", d.Name)
-			case base != "" && (d.Points == nil || d.Points.Database == nil):
-				return usagef("dataset %s is not a database: remove --base", d.Name)
-			case toServer && (dsnFile == "" || to != ""):
-				return usagef("expected --dsn-file instead of --to: %s is a %s database, which is restored to an empty server", d.Name, d.Points.Database.Engine.Title)
-			case toServer:
-				to = dsnFile
-			case dsnFile != "":
-				return usagef("dataset %s is not restored to a database server: remove --dsn-file", d.Name)
-			case to == "":
-				return usagef("--to is missing: expected a directory, or a store and a folder")
-			case d.Points != nil && named:
-				return usagef("--to: found the store %s, expected a directory, file or block device, such as ./%s", store, to)
-			}
-			if d.Points != nil {
-				return a.restorePoint(cmd.Context(), d, from, to, at, base, overwrite)
-			}
-			if at != "" {
-				return usagef("--at is for recovery points: dataset %s has none", d.Name)
-			}
-			return a.restoreDataset(cmd.Context(), cfg, d, from, to, prefix, overwrite)
-		},
-	}
-	configFlag(cmd, &path)
-	cmd.Flags().StringVar(&to, "to", "", "`destination`: a directory, or STORE/FOLDER")
-	cmd.Flags().StringVar(&dsnFile, "dsn-file", "", "`file` with the address and credentials of an empty MariaDB server")
-	cmd.Flags().StringVar(&from, "from", "", "the `store` to read (default: the first target)")
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only the objects whose keys begin with this `text`: a folder, or one file")
-	cmd.Flags().StringVar(&at, "at", "", "the state at this `time`, in UTC unless it has an offset (default: the latest)")
-	cmd.Flags().StringVar(&base, "base", "", "restore a database from its last base backup until this `time`, if a later one is damaged")
-	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace objects that have another content")
-	return cmd
-}
-
-// restorePlaces opens the copy to read and the destination. Without from, the copy is the first target, or the source if
-// that target is the destination: it is the former source after 'reverse'.
-func restorePlaces(cfg replication.Config, d replication.Dataset, from, to string) (copied, destination replication.Place, err error) {
-	l := d.Source
-	if from == "" || from != l.Name {
-		l, err = d.Target(from)
-	}
-	if err == nil {
-		copied, err = l.Open()
-	}
-	if err == nil {
-		destination, err = openDestination(cfg, d, to)
-	}
-	if err == nil && from == "" && copied.String() == destination.String() {
-		copied, err = d.Source.Open()
-	}
-	return copied, destination, err
-}
-
-func (a *app) restoreDataset(ctx context.Context, cfg replication.Config, d replication.Dataset, from, to, prefix string, overwrite bool) error {
-	if now, err := d.Current(ctx); err == nil { // else no store answers with a direction
-		d = now
-	}
-	copied, destination, err := restorePlaces(cfg, d, from, to)
-	if err != nil {
-		return err
-	}
-	progress := &replication.Progress{Started: time.Now()}
-	var result replication.Restored
-	a.drawRestore(ctx, drawObjects(progress), func(ctx context.Context) {
-		result, err = replication.Restore(ctx, copied, destination, prefix, overwrite, progress)
-	})
-	if err != nil {
-		return fmt.Errorf("%w\nStart the command again to continue", err)
-	}
-	if result.Objects == 0 {
-		return fmt.Errorf("found no objects in %s%s: see 'pharos replication status %s' for other stores, and name one with --from", copied, prefix, d.Name)
-	}
-	err = a.printResult(result, func(p *page) {
-		p.linef("Restored %s to %s; %d were there already.", amount(int64(result.Copied), result.Bytes), destination, result.Present)
-	})
-	if err == nil && result.Conflicts > 0 {
-		return &partialError{fmt.Sprintf("kept %s with another content: %s; add --overwrite to replace them", words.Count(result.Conflicts, "object"), strings.Join(result.First, ", "))}
-	}
-	return err
-}
-
-// drawRestore shows the progress of restore until it returns.
-func (a *app) drawRestore(ctx context.Context, draw func(b *progressBar, now time.Time), restore func(ctx context.Context)) {
-	drawing, stop := context.WithCancel(ctx)
-	drawn := make(chan struct{})
-	bar := a.progressBar()
-	go func() {
-		defer close(drawn)
-		for drawing.Err() == nil {
-			draw(bar, time.Now())
-			sleep(drawing, 200*time.Millisecond)
-		}
-		bar.end()
-	}()
-	restore(ctx)
-	stop()
-	<-drawn
-}
-
-// openDestination opens STORE/FOLDER if the store is configured, else a directory, which it creates. A directory inside a
-// store is opened as a folder of it, because the jobs look there for restores that have not finished.
-func openDestination(cfg replication.Config, d replication.Dataset, to string) (replication.Place, error) {
-	name, folder, _ := strings.Cut(to, "/")
-	if settings, there := cfg.Stores[name]; there {
-		if folder != "" {
-			folder = strings.TrimSuffix(folder, "/") + "/"
-		}
-		return replication.Location{Name: name, Settings: settings, Prefix: folder}.Open()
-	}
-	if err := os.MkdirAll(to, 0o755); err != nil {
-		return replication.Place{}, errors.Join(errors.New("create the destination"), err)
-	}
-	path, err := filepath.Abs(to)
-	if err == nil {
-		path, err = filepath.EvalSymlinks(path)
-	}
-	if err != nil {
-		return replication.Place{}, err
-	}
-	locations := d.Stores()
-	for name, settings := range cfg.Stores {
-		locations = append(locations, replication.Location{Name: name, Settings: settings})
-	}
-	for _, l := range locations {
-		if folder, inside := folderIn(l.Dir, path); inside {
-			l.Prefix = folder
-			return l.Open()
-		}
-	}
-	return replication.Location{Name: to, Settings: replication.Settings{Dir: to}}.Open()
-}
-
-// folderIn returns the part of an absolute path below root, with "/" at the end, or "" for root itself. It also recognizes
-// root under the path of a bind mount.
-func folderIn(root, path string) (folder string, inside bool) {
-	top, err := os.Stat(root)
-	if err != nil {
-		return "", false // a bucket, or a directory of another host
-	}
-	for {
-		if info, err := os.Stat(path); err == nil && os.SameFile(info, top) {
-			return folder, true
-		}
-		if path == "/" {
-			return "", false
-		}
-		folder = filepath.Base(path) + "/" + folder
-		path = filepath.Dir(path)
-	}
 }

@@ -12,9 +12,7 @@ import (
 // LimitLog drops the slot at the limit: a backup must never fill the disk of a database. Once the primary is known, it also
 // drops the slots of former primaries.
 func (p *postgreSQL) LimitLog(ctx context.Context, dsnFiles []string, slot Slot) (*Slot, error) {
-	members := database.NewMembers(ctx, database.PostgreSQL, dsnFiles)
-	observed := members.Observe()
-	members.Close()
+	observed := database.Observe(ctx, database.PostgreSQL, dsnFiles)
 	slot.Limit = p.Limit
 	primary, all := database.CurrentPrimary(observed)
 	known := all == nil

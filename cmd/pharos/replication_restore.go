@@ -1,0 +1,181 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication"
+)
+
+func (a *app) replicationRestoreCmd() *cobra.Command {
+	var path, at, base string
+	r := replication.RestoreRequest{SkipDamaged: a.warnOfDamage}
+	cmd := &cobra.Command{
+		Use:   "restore DATASET --to DIR|STORE/FOLDER",
+		Short: "Copy a dataset back from one of its copies",
+		Long: `Copy a dataset from one of its targets to a directory, or to a store of the
+configuration. The command reads the copy directly, so only the copy, the
+configuration and the credentials must have survived. Objects that are there
+already are skipped: start an interrupted restore again to continue it. After
+'pharos replication reverse' the targets are those of the new direction.
+
+A dataset with recovery points is restored from the latest one, or from the last
+one before --at, to a directory, a file or a block device. A MariaDB database is
+restored to an empty server: see --dsn-file.
+
+Exit codes: 0 restored · 1 failed · 3 some objects exist with another content and
+were kept: see --overwrite.`,
+		Example: `  pharos replication restore photos --to /srv/photos
+  pharos replication restore photos --from cloud --to city-b/photos/
+  pharos replication restore photos --to /tmp/check --prefix 2026/12 --config pharos.yaml
+  pharos replication restore vms --at "2026-12-17 16:00" --to /var/lib/images
+  pharos replication restore stock --at "2026-12-17 16:00" --dsn-file new.dsn`,
+		Args: requireArgs("DATASET"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cfg, err := a.replicationConfig(cmd.Context(), path)
+			if err != nil {
+				return err
+			}
+			d, err := cfg.Find(args[0])
+			if err != nil {
+				return err
+			}
+			r.Stores = cfg.Stores
+			if r.At, err = parseTime("at", at); err != nil {
+				return err
+			}
+			if r.Base, err = parseTime("base", base); err != nil {
+				return err
+			}
+			return a.restore(cmd.Context(), d, r)
+		},
+	}
+	configFlag(cmd, &path)
+	cmd.Flags().StringVar(&r.To, "to", "", "`destination`: a directory, or STORE/FOLDER")
+	cmd.Flags().StringVar(&r.DSNFile, "dsn-file", "", "`file` with the address and credentials of an empty MariaDB server")
+	cmd.Flags().StringVar(&r.From, "from", "", "the `store` to read (default: the first target)")
+	cmd.Flags().StringVar(&r.Prefix, "prefix", "", "only the objects whose keys begin with this `text`: a folder, or one file")
+	cmd.Flags().StringVar(&at, "at", "", "the state at this `time`, in UTC unless it has an offset (default: the latest)")
+	cmd.Flags().StringVar(&base, "base", "", "restore a database from its last base backup until this `time`, if a later one is damaged")
+	cmd.Flags().BoolVar(&r.Overwrite, "overwrite", false, "replace objects that have another content")
+	return cmd
+}
+
+// parseTime reads the time of a flag, in UTC or with an offset. It is zero if the flag is empty.
+func parseTime(flag, text string) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	for _, layout := range []string{time.RFC3339Nano, "2006-01-02 15:04:05Z07:00", "2006-01-02 15:04:05 Z07:00", time.DateTime, "2006-01-02T15:04:05", "2006-01-02 15:04", time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil {
+			return t, nil
+		}
+	}
+	return time.Time{}, usagef("--%s: found %q, expected a time in UTC such as \"2026-12-17 16:01:59\", or with an offset such as 2026-12-17T17:01:59+01:00", flag, text)
+}
+
+// restore restores a dataset, and shows the progress and the result.
+func (a *app) restore(ctx context.Context, d replication.Dataset, r replication.RestoreRequest) error {
+	bar := &restoreBar{progressBar: a.progressBar(), progress: &replication.Progress{Started: time.Now()}}
+	drawing, stop := context.WithCancel(ctx)
+	var drawn sync.WaitGroup
+	drawn.Go(func() {
+		for ; drawing.Err() == nil; sleep(drawing, 200*time.Millisecond) {
+			bar.draw(time.Now())
+		}
+		bar.end()
+	})
+	result, err := d.Restore(ctx, r, bar.progress)
+	stop()
+	drawn.Wait()
+	switch {
+	case err != nil:
+		return restoreError(err, d, r)
+	case result.Objects != nil:
+		return a.restoredObjects(result.Objects)
+	case result.Files != nil:
+		return a.restoredFiles(result.Files, r.To)
+	}
+	bar.finish(time.Now())
+	return a.restoredDatabase(result.Database, d.Points.Database.Engine.Title)
+}
+
+// restoreError adds the flag or the next step to the error of a restore.
+func restoreError(err error, d replication.Dataset, r replication.RestoreRequest) error {
+	if errors.Is(err, recovery.ErrDevice) {
+		err = fmt.Errorf("%w: add --overwrite to replace its content", err)
+	}
+	var damaged *replication.DamagedBaseError
+	switch {
+	case errors.Is(err, replication.ErrNoObjects):
+		return usagef("--prefix is for objects: the recovery points of %s are restored completely", d.Name)
+	case errors.Is(err, replication.ErrNoPoints):
+		return usagef("--at is for recovery points: dataset %s has none", d.Name)
+	case errors.Is(err, replication.ErrNoDatabase):
+		return usagef("dataset %s is not a database: remove --base", d.Name)
+	case errors.Is(err, replication.ErrNeedsServer):
+		return usagef("expected --dsn-file instead of --to: %s is a %s database, which is restored to an empty server", d.Name, d.Points.Database.Engine.Title)
+	case errors.Is(err, replication.ErrToServer):
+		return usagef("dataset %s is not restored to a database server: remove --dsn-file", d.Name)
+	case errors.Is(err, replication.ErrNoDestination):
+		return usagef("--to is missing: expected a directory, or a store and a folder")
+	case errors.Is(err, replication.ErrToStore):
+		store, _, _ := strings.Cut(r.To, "/")
+		return usagef("--to: found the store %s, expected a directory, file or block device, such as ./%s", store, r.To)
+	case errors.Is(err, replication.ErrEmptyCopy):
+		return fmt.Errorf("%w: see 'pharos replication status %s' for other stores, and name one with --from", err, d.Name)
+	case errors.As(err, &damaged):
+		return fmt.Errorf("%w\nTo restore from the base backup before it, start the command again with an empty destination and --base %q", err, damaged.Earlier.UTC().Format(time.DateTime))
+	case errors.As(err, new(*replication.IncompleteError)):
+		return fmt.Errorf("%w\nStart the command again to continue", err)
+	}
+	return err
+}
+
+func (a *app) restoredObjects(result *replication.RestoredObjects) error {
+	err := a.printResult(result, func(p *page) {
+		p.linef("Restored %s to %s; %d were there already.", amount(int64(result.Copied), result.Bytes), result.To, result.Present)
+	})
+	return cmp.Or(err, conflictError(result.Conflicts, "object", result.First))
+}
+
+func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error {
+	name := result.Point.UTC().Format(time.DateTime)
+	err := a.printResult(result, func(p *page) {
+		p.linef("Restored %s of the recovery point %s to %s; %d were there already.", words.Count(int(result.Files), "file"), name, to, result.Present)
+	})
+	if err == nil && len(result.Damaged) > 0 {
+		err = fmt.Errorf("recovery point %s is damaged at the target: %s. The readable parts are in files that end with %s. Try an earlier recovery point or another target",
+			name, strings.Join(result.Damaged, ", "), recovery.Partial)
+	}
+	return cmp.Or(err, conflictError(len(result.Conflicts), "file", result.Conflicts[:min(len(result.Conflicts), 10)]))
+}
+
+// conflictError returns the error of a restore that kept n objects or files, or nil if n is 0.
+func conflictError(n int, noun string, first []string) error {
+	if n == 0 {
+		return nil
+	}
+	return &partialError{fmt.Sprintf("kept %s with another content: %s; add --overwrite to replace them", words.Count(n, noun), strings.Join(first, ", "))}
+}
+
+func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine string) error {
+	return a.printResult(result, func(p *page) {
+		p.linef("Restored the base backup of %s and the log after it.", result.Base.UTC().Format(time.DateTime))
+		if !result.LogEnd.IsZero() {
+			p.linef("The log is complete to %s. Later transactions may be missing.", result.LogEnd.UTC().Format(time.DateTime))
+		}
+		if result.Start != "" {
+			p.linef("Start %s. It accepts connections when it has recovered:\n%s", engine, result.Start)
+		}
+	})
+}

@@ -1,0 +1,59 @@
+package replication
+
+import (
+	"context"
+	"time"
+)
+
+// method is the part of a job that differs between the kinds of datasets. The job keeps the lease, the schedule and the
+// retries. The files that are named after a kind have its method.
+type method interface {
+	// own calls job.work while the job has the lease, and does the other work of an owner meanwhile. It returns the
+	// result of work.
+	own(ctx context.Context, j *job, home target) (keepLease bool)
+	// due returns the time of the next run after some failures in a row, and whether it is a full run.
+	due(s State, failures int) (at time.Time, full bool)
+	// run copies the dataset once. It starts at p.Started.
+	run(ctx context.Context, j *job, r request, p *Progress) result
+	// restorable and restore implement the exported methods of Dataset.
+	restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error)
+	restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error)
+}
+
+// method returns the method for the kind of the dataset. It is the only list of the kinds.
+func (d Dataset) method() method {
+	switch {
+	case d.Points == nil:
+		return objectMethod{d}
+	case d.Points.Database == nil:
+		return pointMethod{Dataset: d}
+	default:
+		return databaseMethod{pointMethod{d, baseFolder}, *d.Points.Database}
+	}
+}
+
+// request describes a run that is due or ordered.
+type request struct {
+	home      target // the store with the lease
+	direction Direction
+	order     uint64    // the last order of an operator that was carried out, with this run
+	full      bool      // also verify the contents
+	remainder Remainder // of the full run when this run begins
+	accept    bool      // apply the changes that would block the run
+	discard   bool      // also overwrite and delete the objects that would be kept
+	paused    bool      // no scheduled run waits for this run
+}
+
+// result is the result of a run.
+type result struct {
+	err        error     // nil if the run was complete
+	warning    string    // about a complete run
+	completeTo time.Time // of a complete run; zero if runs do not determine State.CompleteTo
+	objects    int       // at the source
+	copied     int64     // see State.Copied
+	unverified bool      // a full run could not verify all data
+	// retryBlocked repeats a blocked run like a failed run. Otherwise the next run is on schedule.
+	retryBlocked bool
+	// update sets the fields of the state that depend on the kind. The condition is set already.
+	update func(*State)
+}

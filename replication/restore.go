@@ -1,0 +1,102 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/recovery"
+)
+
+// RestoreRequest describes a restore. Only the destination is required.
+type RestoreRequest struct {
+	From string // the store with the copy; empty: the first target
+	// To is a directory. For objects it can also be STORE/FOLDER, for a recovery point a file or a block device.
+	To string
+	// DSNFile has the address and credentials of an empty server. It replaces To if the engine RestoresToServer.
+	DSNFile   string
+	Stores    map[string]Settings // all configured stores
+	Prefix    string              // only the objects whose keys begin with it
+	At        time.Time           // the state at this time; zero: the latest state
+	Base      time.Time           // use the last base backup until this time; zero: no limit
+	Overwrite bool                // replace objects and files that have another content
+	// SkipDamaged has the meaning that it has for Dataset.Restorable.
+	SkipDamaged func(error)
+}
+
+// Errors of requests that do not fit the kind of the dataset. Nothing was written.
+var (
+	ErrNoObjects     = errors.New("the dataset has recovery points instead of objects")
+	ErrNoPoints      = errors.New("the dataset has no recovery points")
+	ErrNoDatabase    = errors.New("the dataset is not a database")
+	ErrNoDestination = errors.New("the destination is missing")
+	ErrToStore       = errors.New("a recovery point can't be restored to a store")
+	ErrToServer      = errors.New("the dataset can't be restored to a database server")
+	ErrNeedsServer   = errors.New("the database can only be restored to an empty server")
+)
+
+// ErrEmptyCopy is the error of a restore that found no objects.
+var ErrEmptyCopy = errors.New("found no objects")
+
+// IncompleteError is the error of a restore that continues if it is started again.
+type IncompleteError struct{ error }
+
+// Unwrap returns the cause.
+func (e *IncompleteError) Unwrap() error { return e.error }
+
+// Restored is the result of a restore. The field for the kind of the dataset is set, and the others are nil.
+type Restored struct {
+	Objects  *RestoredObjects
+	Files    *RestoredFiles
+	Database *RestoredDatabase
+}
+
+// Restore copies the dataset back from one of its copies. It needs no running node and no lease. Conflicts and damaged
+// files are no errors: the result lists them. The restore of a database has phases: see Progress.Next.
+func (d Dataset) Restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
+	return d.method().restore(ctx, r, p)
+}
+
+// Restorable are the states to which a dataset can be restored.
+type Restorable struct {
+	Points []recovery.Point `json:"points"`           // the latest first
+	Ranges []Range          `json:"ranges,omitempty"` // of a database
+}
+
+// Restorable returns the recovery points in a store, by default in the first target. For objects it returns ErrNoPoints.
+//
+// If skipDamaged is not nil, damage to the list of recovery points is passed to it instead of being an error. A running node
+// must pass nil: see recovery.Repository.ReadablePoints.
+func (d Dataset) Restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error) {
+	return d.method().restorable(ctx, from, skipDamaged)
+}
+
+// checkTo returns an error unless the destination is To.
+func (r RestoreRequest) checkTo() error {
+	switch {
+	case r.DSNFile != "":
+		return ErrToServer
+	case r.To == "":
+		return ErrNoDestination
+	}
+	return nil
+}
+
+// checkPath returns an error unless the destination is a path on this host.
+func (r RestoreRequest) checkPath() error {
+	name, _, _ := strings.Cut(r.To, "/")
+	if _, isStore := r.Stores[name]; isStore {
+		return cmp.Or(r.checkTo(), ErrToStore)
+	}
+	return r.checkTo()
+}
+
+// rejectIf returns err if a condition is true, else nil.
+func rejectIf(condition bool, err error) error {
+	if condition {
+		return err
+	}
+	return nil
+}
