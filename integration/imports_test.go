@@ -72,8 +72,8 @@ var mayImport = map[string][]string{
 	"integration/simulation": {"policy", "policy/decide", "cluster", "internal/engine", "internal/summary"},
 
 	"examples/shop/app":      {},
-	"integration/shop":       {"recovery", "replication", "internal/alert", "internal/api", "internal/summary", "integration/lab/lab", "integration/testkit", "integration/shop/judge"},
-	"integration/shop/judge": {"plan", "database", "probe/lag", "replication", "internal/alert", "internal/summary"},
+	"integration/shop":       {"policy", "recovery", "replication", "internal/alert", "internal/api", "internal/summary", "integration/lab/lab", "integration/testkit", "integration/shop/judge"},
+	"integration/shop/judge": {"policy", "plan", "database", "probe/lag", "replication", "internal/alert", "internal/summary"},
 
 	"integration/lab":       {"integration/lab/lab"},
 	"integration/lab/wan":   {},

@@ -230,7 +230,7 @@ type Gate struct {
 
 // Sent is the value of KindSent: the last state of an alarm that was sent to the receivers.
 type Sent struct {
-	Problem  string    `json:"problem,omitempty"`  // key of the whole alarm; "" for a failover or return
+	Problem  string    `json:"problem,omitempty"`  // cause of the whole alarm; "" for a failover or return
 	Item     string    `json:"item,omitempty"`     // name of the service or site, if the alarm has several
 	Reporter NodeID    `json:"reporter,omitempty"` // the only node that can report the alarm; "" if there is none
 	Since    time.Time `json:"since"`              // Since of the alarm

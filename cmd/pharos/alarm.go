@@ -35,7 +35,7 @@ func (a *app) alarmListCmd() *cobra.Command {
 					p.linef("No alarms.")
 				}
 				for _, problem := range s.Problems {
-					p.linef("%s", p.paint(bold, problem.Key))
+					p.linef("%s", p.paint(bold, problem.Cause))
 					p.problem(problem, s.Now)
 				}
 			})

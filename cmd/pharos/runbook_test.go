@@ -91,7 +91,7 @@ func (r *running) wholeDemo() error {
 			}
 		}
 		if len(s.Summary.Problems) > 0 {
-			return fmt.Errorf("%s has the alarm %s", name, s.Summary.Problems[0].Key)
+			return fmt.Errorf("%s has the alarm %s", name, s.Summary.Problems[0].Cause)
 		}
 	}
 	return nil

@@ -11,9 +11,9 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-var levelStyles = map[summary.Level]style{summary.OK: green, summary.Warning: yellow, summary.Critical: red}
+var levelStyles = map[policy.Severity]style{policy.OK: green, policy.Warning: yellow, policy.Critical: red}
 
-var levelMarks = map[summary.Level]string{summary.OK: "✓", summary.Warning: "!", summary.Critical: "✕"}
+var levelMarks = map[policy.Severity]string{policy.OK: "✓", policy.Warning: "!", policy.Critical: "✕"}
 
 // status prints the verdict and the problems first. Healthy services are only counted, so that it fits on a screen.
 func (p *page) status(s api.Status) {
@@ -66,12 +66,12 @@ func lasting(now, start time.Time) string {
 // problems prints all problems but the one that the verdict repeats.
 func (p *page) problems(s summary.Summary, now time.Time) {
 	for _, problem := range s.Problems {
-		if problem.Key == s.Verdict.Key {
+		if problem.Cause == s.Verdict.Cause {
 			p.items(problem, now)
 		}
 	}
 	for _, problem := range s.Problems {
-		if problem.Key != s.Verdict.Key {
+		if problem.Cause != s.Verdict.Cause {
 			p.linef("")
 			p.problem(problem, now)
 		}
@@ -79,12 +79,12 @@ func (p *page) problems(s summary.Summary, now time.Time) {
 }
 
 func (p *page) problem(problem summary.Problem, now time.Time) {
-	look := levelStyles[problem.Level]
+	look := levelStyles[problem.Severity]
 	if problem.Ack != nil {
 		look = dim
 	}
-	p.linef("%s%s", p.paint(look, levelMarks[problem.Level]+" "+problem.Headline()), lasting(now, problem.Since))
-	p.details(problem.Text, "", problem.CommandText())
+	p.linef("%s%s", p.paint(look, levelMarks[problem.Severity]+" "+problem.Headline()), lasting(now, problem.Since))
+	p.details(problem.Advice, "", problem.CommandText())
 	if a := problem.Ack; a != nil {
 		p.linef("  acknowledged by %s %s%s", a.Author, ago(now, a.Given), words.Prefix(": ", a.Reason))
 	}
@@ -151,7 +151,7 @@ func (p *page) serviceTable(s summary.Summary) {
 	hidden, healthy := 0, 0
 	for _, svc := range s.Services {
 		switch {
-		case svc.Level == summary.OK && svc.Note == "" && !few:
+		case svc.Level == policy.OK && svc.Note == "" && !few:
 			healthy++
 			continue
 		case len(t.rows) >= most:

@@ -19,15 +19,15 @@ func TestStatusPage(t *testing.T) {
 		Summary: summary.Summary{
 			Now: noon,
 			Verdict: summary.Verdict{
-				Key: "site/city-a", Level: summary.Critical, Title: "Site city-a is down", Text: "All services are answered from city-b.",
+				Cause: "site/city-a", Level: policy.Critical, Title: "Site city-a is down", Text: "All services are answered from city-b.",
 				Command: "pharos explain www.shop.example.", Since: down,
 			},
 			Problems: []summary.Problem{
-				{Key: "site/city-a", Level: summary.Critical, Title: "Site city-a is down", Since: down, Items: []summary.Item{{Name: "shop", Text: "connection refused", Since: down}}},
-				{Key: "clock/edge-r1", Level: summary.Warning, Title: "The clocks differ", Ack: &summary.Ack{Author: "ann", Reason: "known", Given: down}},
+				{Cause: "site/city-a", Severity: policy.Critical, Title: "Site city-a is down", Since: down, Items: []summary.Item{{Name: "shop", Text: "connection refused", Since: down}}},
+				{Cause: "clock/edge-r1", Severity: policy.Warning, Title: "The clocks differ", Ack: &summary.Ack{Author: "ann", Reason: "known", Given: down}},
 			},
 			Sites:    []summary.Site{{Site: "city-a", Metro: "city", State: summary.SiteDown, Endpoints: 1}, {Site: "city-b", Metro: "city", State: summary.Reachable, Up: 1, Endpoints: 1, Answers: 1}},
-			Services: []summary.Service{{Service: "shop", Names: []string{"www.shop.example."}, Level: summary.Warning, Note: "no other healthy endpoint", Cells: []summary.Cell{cell}}},
+			Services: []summary.Service{{Service: "shop", Names: []string{"www.shop.example."}, Level: policy.Warning, Note: "no other healthy endpoint", Cells: []summary.Cell{cell}}},
 		},
 		Decision: policy.Status{Drains: []policy.DrainStatus{{Key: "site/city-a", Author: "bob", Reason: "repair", Given: down}}},
 	}
@@ -59,7 +59,7 @@ edge-b1 in city-b · up 1h · 0 zones
 func TestStatusFitsOnScreen(t *testing.T) {
 	s := api.Status{Summary: summary.Summary{Now: noon, Sites: make([]summary.Site, 3), Nodes: make([]summary.Node, 3), Services: make([]summary.Service, 200)}}
 	for i := range s.Summary.Services {
-		s.Summary.Services[i].Level = summary.OK
+		s.Summary.Services[i].Level = policy.OK
 	}
 	page := printed(func(p *page) { p.status(s) })
 	if lines := strings.Count(page, "\n"); lines > 24 || !strings.Contains(page, "200 healthy services") {

@@ -231,14 +231,14 @@ func (c *cluster) command(node, run string) string {
 	out, err := c.pharos(node, "", "status", "-o", "json")
 	var status struct {
 		Summary struct {
-			Problems []struct{ Key, Command string }
+			Problems []struct{ Cause, Command string }
 		}
 	}
 	if err != nil || json.Unmarshal([]byte(out), &status) != nil {
 		return ""
 	}
 	for _, p := range status.Summary.Problems {
-		if p.Key != "plan/run/"+run {
+		if p.Cause != "plan/run/"+run {
 			continue
 		}
 		if strings.HasPrefix(p.Command, "pharos plan status") {

@@ -161,7 +161,7 @@ func (h *lateHost) alarms(title string, keys ...string) func() error {
 			return fmt.Errorf("alarms %+v, expected %q", list, keys)
 		}
 		for i, a := range list {
-			if a.Key != keys[i] || !strings.Contains(a.headline(), title) {
+			if a.Cause != keys[i] || !strings.Contains(a.headline(), title) {
 				return fmt.Errorf("alarm %+v, expected %s with %q", a, keys[i], title)
 			}
 		}

@@ -76,7 +76,7 @@ func noFaults(n *lab.Node) func() error {
 			return err
 		}
 		for _, a := range list {
-			if strings.HasPrefix(a.Key, n.Name()+"/disk") || strings.HasPrefix(a.Key, "entries/") {
+			if strings.HasPrefix(a.Cause, n.Name()+"/disk") || strings.HasPrefix(a.Cause, "entries/") {
 				return fmt.Errorf("%s has an alarm after its last start: %+v", n.Name(), a)
 			}
 		}

@@ -140,7 +140,7 @@ func alarmKeys(t *testing.T, n *lab.Node) (list []string) {
 		t.Fatal(err)
 	}
 	for _, a := range all {
-		list = append(list, a.Key)
+		list = append(list, a.Cause)
 	}
 	return list
 }

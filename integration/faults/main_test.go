@@ -104,7 +104,7 @@ func agree(l *lab.Lab) func() error {
 }
 
 // alarm is a problem as 'pharos alarm list' shows it.
-type alarm struct{ Key, Title, Separator, Detail, Text, Command string }
+type alarm struct{ Cause, Title, Separator, Detail, Advice, Command string }
 
 func (a alarm) headline() string { return policy.Headline(a.Title, a.Separator, a.Detail) }
 
@@ -123,7 +123,7 @@ func alarmed(n *lab.Node, key, text string) func() error {
 			return err
 		}
 		if slices.ContainsFunc(list, func(a alarm) bool {
-			return strings.Contains(a.Key, key) && strings.Contains(a.headline()+" "+a.Text, text)
+			return strings.Contains(a.Cause, key) && strings.Contains(a.headline()+" "+a.Advice, text)
 		}) {
 			return nil
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/integration/shop/judge"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
 )
 
 // alterations prove that the judge can fail. Each changes one statement in the record of a real night.
@@ -19,7 +20,7 @@ var alterations = []struct {
 	alter       func(r *judge.Record)
 }{
 	{"both-cities-lost", "the shop is always up", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Title = "shop is up" })},
-	{"both-cities-lost", "no alarm is critical", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Level = summary.Warning })},
+	{"both-cities-lost", "no alarm is critical", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Level = policy.Warning })},
 	{"both-cities-lost", "the webhook received nothing", judge.UpInOutage, func(r *judge.Record) { r.Notifications = nil }},
 
 	{"quiet", "a file left the complete copy", judge.LossCopy, func(r *judge.Record) {
@@ -59,7 +60,7 @@ var alterations = []struct {
 	{"quiet", "a replica acknowledged an order", judge.SilentWriters, func(r *judge.Record) { r.Orders[0].Row = "city-b" }},
 	{"quiet", "a node showed an alarm", judge.SilentAlarm, func(r *judge.Record) {
 		i := slices.IndexFunc(r.Views, func(v judge.View) bool { return v.Asked.After(r.Healthy[0].From) })
-		r.Views[i].Summary.Problems = []summary.Problem{{Key: "quorum"}}
+		r.Views[i].Summary.Problems = []summary.Problem{{Code: policy.AlarmQuorumLost, Cause: "quorum"}}
 	}},
 }
 

@@ -58,7 +58,7 @@ func (n *night) ready() error {
 	}
 	for _, v := range views {
 		if len(v.Summary.Problems) > 0 {
-			return fmt.Errorf("%s: %s: %s", v.Node, v.Summary.Problems[0].Key, v.Summary.Problems[0].Headline())
+			return fmt.Errorf("%s: %s: %s", v.Node, v.Summary.Problems[0].Cause, v.Summary.Problems[0].Headline())
 		}
 		if i := slices.IndexFunc(v.Datasets, func(d replication.Status) bool { return d.CompleteTo.IsZero() }); i >= 0 {
 			return fmt.Errorf("%s: %s was not copied to %s yet", v.Node, v.Datasets[i].Dataset, v.Datasets[i].Target)
@@ -159,8 +159,8 @@ func (n *night) calm() error {
 	overdue := false
 	for _, v := range n.lastViews() {
 		for _, p := range v.Summary.Problems {
-			if v.Asked.Sub(n.healthy.From) <= judge.Grace(p.Key) {
-				return fmt.Errorf("%s shows %s", v.Node, p.Key)
+			if v.Asked.Sub(n.healthy.From) <= judge.Grace(p.Code) {
+				return fmt.Errorf("%s shows %s", v.Node, p.Cause)
 			}
 			overdue = true
 		}

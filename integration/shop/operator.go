@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/shop/judge"
 	"github.com/scloudstack/pharos/internal/summary"
+	"github.com/scloudstack/pharos/policy"
 )
 
 const (
@@ -52,7 +53,7 @@ func (o *operator) act() (changed bool) {
 	o.shown = map[suggestion]time.Time{}
 	var due *suggestion
 	for _, p := range v.Summary.Problems {
-		s := suggestion{p.Key, string(p.Node), p.Command}
+		s := suggestion{p.Cause, string(p.Node), p.Command}
 		since, known := before[s]
 		if !known {
 			since = v.At
@@ -82,15 +83,16 @@ var readOnly = regexp.MustCompile(`--dry-run|^pharos (status|explain|databases|l
 
 // agrees reports whether the conditions are met that a problem names for its command.
 func (o *operator) agrees(v judge.View, p summary.Problem) bool {
-	callFirst := p.Key == v.Summary.Verdict.Key && v.Summary.Verdict.Check != ""
-	if callFirst || strings.Contains(p.Text, "will stay down") {
+	callFirst := p.Cause == v.Summary.Verdict.Cause && v.Summary.Verdict.Check != ""
+	isOrder := !readOnly.MatchString(p.Command)
+	if callFirst || isOrder && p.Code == policy.AlarmQuorumLost { // only if the sites will stay down
 		return !slices.ContainsFunc(v.Summary.Sites, func(s summary.Site) bool {
 			return s.State == summary.Unreachable && o.phone.hasPower(string(s.Site))
 		})
 	}
-	if strings.Contains(p.Text, "data is up to date") {
+	if isOrder && p.Code == policy.AlarmNoRedundancy { // a failback, once the data is up to date
 		return len(v.Runs) == 0 && !slices.ContainsFunc(v.Summary.Problems, func(p summary.Problem) bool {
-			return strings.HasPrefix(p.Key, "replication/uploads/") || strings.HasPrefix(p.Key, "plan/")
+			return strings.HasPrefix(p.Cause, "replication/uploads/") || slices.Contains(judge.PlanAlarms, p.Code)
 		})
 	}
 	return true

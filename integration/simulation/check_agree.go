@@ -68,7 +68,7 @@ func (c *checker) judgeHeld(n *node) {
 		return
 	}
 	for _, p := range summary.New(n.State.Status(n.time()), nil).Problems {
-		if p.Key == "waiting/"+string(n.id) && p.Text != "" {
+		if p.Cause == "waiting/"+string(n.id) && p.Advice != "" {
 			return
 		}
 	}
@@ -211,7 +211,7 @@ func (c *checker) lookSuspended(n *node) {
 	st := n.State.Status(n.time())
 	told := map[string]bool{}
 	for _, p := range summary.New(st, nil).Problems {
-		told[p.Key] = p.Command != ""
+		told[p.Cause] = p.Command != ""
 	}
 	untold := map[string]time.Duration{}
 	for _, s := range st.Suspended {

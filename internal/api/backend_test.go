@@ -71,7 +71,7 @@ func (b *recorded) Explain(_ context.Context, q policy.Query) (policy.Explanatio
 }
 
 func (b *recorded) Summary(context.Context) (summary.Summary, error) {
-	return summary.Summary{Problems: []summary.Problem{{Key: "down/shop"}}}, b.note("summary")
+	return summary.Summary{Problems: []summary.Problem{{Cause: "down/shop"}}}, b.note("summary")
 }
 
 func (b *recorded) Diff(_ context.Context, path string) (DiffResult, error) {

@@ -105,6 +105,6 @@ func (n *Node) alarmMetrics(out scrape) {
 		return // the node is stopping, or the loop is too busy
 	}
 	for _, p := range view.Problems {
-		out.gauge(descAlarm, 1, p.Key, string(p.Code), string(p.Level), strconv.FormatBool(p.Ack != nil))
+		out.gauge(descAlarm, 1, p.Cause, string(p.Code), string(p.Severity), strconv.FormatBool(p.Ack != nil))
 	}
 }

@@ -294,10 +294,10 @@ func (r *rig) alarms() []string {
 	var causes []string
 	s := r.status()
 	for _, p := range s.Summary.Problems {
-		causes = append(causes, strings.TrimPrefix(p.Key, s.Node.Name+"/"))
+		causes = append(causes, strings.TrimPrefix(p.Cause, s.Node.Name+"/"))
 		program, _, _ := strings.Cut(p.Command, " ")
 		if !slices.Contains([]string{"", "pharos", "timedatectl"}, program) || strings.ContainsAny(p.Command, ",;") {
-			r.t.Errorf("alarm %s: the next step %q is no command", p.Key, p.Command)
+			r.t.Errorf("alarm %s: the next step %q is no command", p.Cause, p.Command)
 		}
 	}
 	return causes

@@ -209,11 +209,11 @@ func (h *History) addAlarm(p summary.Problem, since, now time.Time) {
 		return
 	}
 	e := api.Event{At: since, Kind: api.EventAlarm, Title: p.Headline()}
-	if before, exists := h.alarms[p.Key]; exists {
+	if before, exists := h.alarms[p.Cause]; exists {
 		h.remove(before.Event)
 		e.At = before.At
 	}
-	h.alarms[p.Key] = addedEvent{e, now}
+	h.alarms[p.Cause] = addedEvent{e, now}
 	h.add(e)
 }
 

@@ -46,7 +46,7 @@ func TestOneEventForOneCause(t *testing.T) {
 	g.state.Reported = records{"move/shop": {Since: noon}, "move/api": {Since: noon}, "move/mail": {Since: noon}}
 	observe(0, noon.Add(-time.Hour), summary.Reachable)
 	for s := range 10 {
-		observe(time.Duration(s+1)*time.Second, noon.Add(time.Second), summary.Unreachable, summary.Problem{Key: "site/city-a", Site: "city-a", Title: "city-a is down"})
+		observe(time.Duration(s+1)*time.Second, noon.Add(time.Second), summary.Unreachable, summary.Problem{Cause: "site/city-a", Site: "city-a", Title: "city-a is down"})
 	}
 	observe(10*time.Second, noon.Add(time.Second), summary.SiteLost)
 	observe(11*time.Second, noon.Add(time.Second), summary.Reachable)
@@ -79,16 +79,16 @@ func TestOneEventForOneCause(t *testing.T) {
 func TestEventsOfOneProblem(t *testing.T) {
 	noon := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
 	g := newObserver()
-	problem := summary.Problem{Key: "down", Since: noon}
+	problem := summary.Problem{Cause: "down", Since: noon}
 	for s := range 60 {
 		now := noon.Add(time.Duration(s) * time.Second)
 		switch s {
 		case 0:
-			problem.Title, problem.Items = "shop is down", []summary.Item{{Key: "down/shop", Since: now}}
+			problem.Title, problem.Items = "shop is down", []summary.Item{{Cause: "down/shop", Since: now}}
 		case 2: // at once, but for the time of its check
-			problem.Title, problem.Items = "shop and api are down", append(problem.Items, summary.Item{Key: "down/api", Since: now})
+			problem.Title, problem.Items = "shop and api are down", append(problem.Items, summary.Item{Cause: "down/api", Since: now})
 		case 30:
-			problem.Title, problem.Items = "3 services are down", append(problem.Items, summary.Item{Key: "down/mail", Since: noon}) // it had another problem before
+			problem.Title, problem.Items = "3 services are down", append(problem.Items, summary.Item{Cause: "down/mail", Since: noon}) // it had another problem before
 		case 50:
 			problem.Title, problem.Stage = "3 services are down, and their copies too", 1
 		}
@@ -132,7 +132,7 @@ func TestEndOfAnOutage(t *testing.T) {
 	var saved []byte
 	for s := range 180 {
 		view := summary.Summary{Now: noon.Add(time.Duration(s) * time.Second)}
-		outage := summary.Problem{Code: policy.AlarmServiceDown, Key: "down", Title: "All 2 services are down", Since: noon}
+		outage := summary.Problem{Code: policy.AlarmServiceDown, Cause: "down", Title: "All 2 services are down", Since: noon}
 		for i, name := range []string{"api", "shop"} {
 			cell := summary.Cell{Answered: true, State: summary.Up}
 			switch {
@@ -140,7 +140,7 @@ func TestEndOfAnOutage(t *testing.T) {
 				cell.State = summary.Unknown
 			case s <= 100+2*i:
 				cell.State = summary.Down
-				outage.Items = append(outage.Items, summary.Item{Key: "down/" + name, Name: name})
+				outage.Items = append(outage.Items, summary.Item{Cause: "down/" + name, Name: name})
 			}
 			view.Services = append(view.Services, summary.Service{Service: policy.ServiceID(name), Cells: []summary.Cell{cell}})
 		}

@@ -125,16 +125,16 @@ func (w *world) has(problems ...summary.Problem) { w.view.Problems = problems }
 
 // outage returns the problem of services that are down.
 func outage(services ...string) summary.Problem {
-	p := summary.Problem{Code: policy.AlarmServiceDown, Level: summary.Critical, Key: "down", Title: "Services are down"}
+	p := summary.Problem{Code: policy.AlarmServiceDown, Severity: policy.Critical, Cause: "down", Title: "Services are down"}
 	for _, name := range services {
-		p.Items = append(p.Items, summary.Item{Key: "down/" + name, Name: name, Text: "503"})
+		p.Items = append(p.Items, summary.Item{Cause: "down/" + name, Name: name, Text: "503"})
 	}
 	return p
 }
 
 var lossyLink = summary.Problem{
-	Code: policy.AlarmLinkDegraded, Level: summary.Warning, Key: "link/dwdm",
-	Title: "Link dwdm is degraded", Detail: "loss 1 %", Text: "Call the carrier.", Command: "pharos links dwdm",
+	Code: policy.AlarmLinkDegraded, Severity: policy.Warning, Cause: "link/dwdm",
+	Title: "Link dwdm is degraded", Detail: "loss 1 %", Advice: "Call the carrier.", Command: "pharos links dwdm",
 }
 
 func TestFieldsOfEvents(t *testing.T) {
@@ -218,7 +218,7 @@ func TestWorseProblemIsSentAgain(t *testing.T) {
 			{0, time.Second, true},
 			{1, 4 * time.Second, true},
 		} {
-			w.has(summary.Problem{Key: "link/dwdm", Stage: step.stage})
+			w.has(summary.Problem{Cause: "link/dwdm", Stage: step.stage})
 			if !step.sent {
 				w.expect(step.lasts)
 				continue
@@ -256,7 +256,7 @@ func TestUnknownIsNotCleared(t *testing.T) {
 		health := func(state summary.CellState) {
 			w.view.Services = []summary.Service{{Service: "shop", Cells: []summary.Cell{{Answered: true, State: state}}}}
 		}
-		w.has(outage("shop"), summary.Problem{Key: "b1/disk", Reporter: "b1"})
+		w.has(outage("shop"), summary.Problem{Cause: "b1/disk", Reporter: "b1"})
 		w.expect(time.Minute, "raised down", "raised b1/disk")
 		w.has()
 		health(summary.Unknown)

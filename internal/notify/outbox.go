@@ -116,12 +116,12 @@ func (c change) event(view summary.Summary) alert.Event {
 	switch c.state {
 	case alert.Raised:
 		p, items := c.problem, itemsText(c.problem.Items)
-		e.Code, e.Severity, e.Cause, e.Since = p.Code, p.Level, p.Key, cmp.Or(p.Since, view.Now)
-		e.Title, e.Detail, e.Advice, e.Command = p.Title, cmp.Or(p.Detail, items), p.Text, p.CommandText()
+		e.Code, e.Severity, e.Cause, e.Since = p.Code, p.Severity, p.Cause, cmp.Or(p.Since, view.Now)
+		e.Title, e.Detail, e.Advice, e.Command = p.Title, cmp.Or(p.Detail, items), p.Advice, p.CommandText()
 		if e.Alarm = p.Headline(); items != "" {
 			e.Alarm += " (" + items + ")"
 		}
-		e.Alarm += words.Prefix(". ", p.Text)
+		e.Alarm += words.Prefix(". ", p.Advice)
 	case alert.Cleared:
 		r := slices.MaxFunc(slices.Collect(maps.Values(c.records)), func(a, b policy.Sent) int { return a.Since.Compare(b.Since) })
 		e.Code, e.Severity, e.Cause, e.Since = r.Code, r.Severity, r.Problem, r.Since

@@ -68,7 +68,7 @@ func itemsOf(p summary.Problem) []summary.Item {
 	if len(p.Items) > 0 {
 		return p.Items
 	}
-	return []summary.Item{{Key: p.Key, Ack: p.Ack}}
+	return []summary.Item{{Cause: p.Cause, Ack: p.Ack}}
 }
 
 // open reports whether a record is that of a problem whose end was not reported.
@@ -83,7 +83,7 @@ func (t *tracker) observe(view summary.Summary, decision policy.Status, reported
 	}
 	for _, p := range view.Problems {
 		for _, item := range itemsOf(p) {
-			s := before[item.Key]
+			s := before[item.Cause]
 			if s.first.IsZero() {
 				s.first, s.staged, s.began = now, now, latest(cmp.Or(item.Since, p.Since, now), previous)
 			} else if s.stage != p.Stage {
@@ -91,7 +91,7 @@ func (t *tracker) observe(view summary.Summary, decision policy.Status, reported
 			}
 			s.stage, s.last, s.gone = p.Stage, now, time.Time{}
 			s.observed, s.withQuorum = true, s.withQuorum || decision.HasQuorum
-			t.sightings[item.Key] = s
+			t.sightings[item.Cause] = s
 		}
 	}
 	for _, set := range reported {
@@ -121,7 +121,7 @@ func latest(a, b time.Time) time.Time {
 func (t *tracker) unknown(r policy.Sent) bool {
 	if r.Code == policy.AlarmServiceDown {
 		s := t.services[r.Item]
-		return s != nil && (s.Level == summary.Critical || s.Unknown())
+		return s != nil && (s.Level == policy.Critical || s.Unknown())
 	}
 	return r.Reporter != t.decision.Node && slices.ContainsFunc(t.decision.Members, func(m policy.MemberStatus) bool {
 		return m.Node == r.Reporter && !m.Reachable
@@ -142,7 +142,7 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 		c := change{state: alert.Raised, problem: p, records: records{}}
 		c.problem.Items = nil
 		for _, item := range itemsOf(p) {
-			s, old := t.sightings[item.Key], reported[item.Key]
+			s, old := t.sightings[item.Cause], reported[item.Cause]
 			since, first, delay := s.began, s.first, rules.Raise
 			switch {
 			case item.Ack != nil && rules.Acks, open(old) && p.Stage == old.Stage:
@@ -156,9 +156,9 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 				continue
 			}
 			c.since, c.problem.Items = since, append(c.problem.Items, item)
-			c.records[item.Key] = policy.Sent{
-				Problem: p.Key, Item: item.Name, Reporter: p.Reporter, Since: cmp.Or(p.Since, s.first), Number: old.Number + 1, Stage: p.Stage,
-				Code: p.Code, Severity: p.Level, Title: p.Title, Separator: p.Separator, Detail: p.Detail,
+			c.records[item.Cause] = policy.Sent{
+				Problem: p.Cause, Item: item.Name, Reporter: p.Reporter, Since: cmp.Or(p.Since, s.first), Number: old.Number + 1, Stage: p.Stage,
+				Code: p.Code, Severity: p.Severity, Title: p.Title, Separator: p.Separator, Detail: p.Detail,
 			}
 		}
 		if len(c.records) > 0 {

@@ -15,7 +15,7 @@ import (
 func (v *view) orderProblems() []Problem {
 	var list []Problem
 	add := func(code policy.AlarmCode, kind policy.Kind, key, title, text string, next *policy.Order, since time.Time) {
-		list = append(list, Problem{Code: code, Key: "order/" + string(kind) + "/" + key, Level: Warning, Title: title, Text: text, next: next, Since: since})
+		list = append(list, Problem{Code: code, Cause: "order/" + string(kind) + "/" + key, Severity: policy.Warning, Title: title, Advice: text, next: next, Since: since})
 	}
 	for _, o := range v.Overrides {
 		if !o.Suspended && (o.Problem != "" || o.EndsSoon) {
@@ -48,24 +48,24 @@ func (v *view) overrideProblem(o policy.OverrideStatus) Problem {
 		works = works && !slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Answered && c.State != Up })
 		fallback = fallback && v.decides() && v.inMetro(s, func(c Cell) bool { return c.State == Up })
 	}
-	p := Problem{Code: policy.AlarmOrderExpiring, Key: "order/override/" + o.Key, Level: Warning, Since: o.Given, Command: explain(services)}
+	p := Problem{Code: policy.AlarmOrderExpiring, Cause: "order/override/" + o.Key, Severity: policy.Warning, Since: o.Given, Command: explain(services)}
 	subject, at := "The override of "+object(o.Key), o.Expires.UTC().Format(clockFormat)
 	switch {
 	case o.Problem == "":
-		p.Title, p.Text = subject+" expires at "+at, fmt.Sprintf("%s: %s.", o.Author, strings.TrimSuffix(o.Reason, "."))
+		p.Title, p.Advice = subject+" expires at "+at, fmt.Sprintf("%s: %s.", o.Author, strings.TrimSuffix(o.Reason, "."))
 	case o.Expired && len(services) > 0:
 		p.Title, p.Since = subject+" expired at "+at+" but stays in force", o.Expires
-		p.Text = words.Capital(o.Problem) + ". It ends once there is quorum and the automatic answer is healthy."
+		p.Advice = words.Capital(o.Problem) + ". It ends once there is quorum and the automatic answer is healthy."
 	default:
 		p.Code = policy.AlarmOrderIneffective
-		p.Title, p.Text = fmt.Sprintf("%s by %s needs attention", subject, o.Author), words.Capital(o.Problem)+"."
+		p.Title, p.Advice = fmt.Sprintf("%s by %s needs attention", subject, o.Author), words.Capital(o.Problem)+"."
 		if fallback {
 			p.next = &policy.Order{Kind: policy.KindOverride, Key: o.Key, Clear: true}
 		}
 		return p
 	}
 	if works {
-		p.Text = addSentence(p.Text, "Set it again to extend it.")
+		p.Advice = addSentence(p.Advice, "Set it again to extend it.")
 		p.next = &policy.Order{Kind: policy.KindOverride, Key: o.Key, Override: &o.Override, For: 4 * time.Hour}
 	}
 	return p
@@ -80,15 +80,15 @@ func (v *view) conflictProblems() []Problem {
 		if ackOf(v.Status, key, c.Since) != nil {
 			continue
 		}
-		item := Item{Key: key, Name: "replaced", Text: c.Loser, Since: c.Since}
-		if i := slices.IndexFunc(list, func(p Problem) bool { return p.Key == key }); i >= 0 {
+		item := Item{Cause: key, Name: "replaced", Text: c.Loser, Since: c.Since}
+		if i := slices.IndexFunc(list, func(p Problem) bool { return p.Cause == key }); i >= 0 {
 			list[i].Items, list[i].Since = append(list[i].Items, item), latest(list[i].Since, c.Since)
 			continue
 		}
 		list = append(list, Problem{
-			Code: policy.AlarmOrderConflict, Key: key, Level: Warning, Since: c.Since, Items: []Item{item},
-			Title: fmt.Sprintf("Two operators gave different orders for %s", object(c.Key)),
-			Text:  fmt.Sprintf("In force: %s. Give the replaced order again if it is needed.", c.Winner), next: &policy.Order{Kind: policy.KindAck, Key: key},
+			Code: policy.AlarmOrderConflict, Cause: key, Severity: policy.Warning, Since: c.Since, Items: []Item{item},
+			Title:  fmt.Sprintf("Two operators gave different orders for %s", object(c.Key)),
+			Advice: fmt.Sprintf("In force: %s. Give the replaced order again if it is needed.", c.Winner), next: &policy.Order{Kind: policy.KindAck, Key: key},
 		})
 	}
 	return list
@@ -99,8 +99,8 @@ func (v *view) nodeProblems() []Problem {
 	var list []Problem
 	if !v.IsolatedSince.IsZero() && !v.allFail {
 		list = append(list, Problem{
-			Code: policy.AlarmNodeIsolated, Key: "isolated/" + string(v.Node), Level: Warning, Since: v.IsolatedSince, Title: fmt.Sprintf("All health checks of %s fail", v.Node),
-			Text: "The fault is probably its own network. Its votes do not count until a check succeeds.", Command: explain(v.services),
+			Code: policy.AlarmNodeIsolated, Cause: "isolated/" + string(v.Node), Severity: policy.Warning, Since: v.IsolatedSince, Title: fmt.Sprintf("All health checks of %s fail", v.Node),
+			Advice: "The fault is probably its own network. Its votes do not count until a check succeeds.", Command: explain(v.services),
 		})
 	}
 	for _, m := range v.Members {
@@ -109,8 +109,8 @@ func (v *view) nodeProblems() []Problem {
 		}
 		if m.Isolated && !v.allFail {
 			list = append(list, Problem{
-				Code: policy.AlarmNodeIsolated, Key: "isolated/" + string(m.Node), Level: Warning, Title: fmt.Sprintf("All health checks of %s fail", m.Node),
-				Text: "The fault is probably its own network. Its votes do not count until a check succeeds.", Node: m.Node, Command: "pharos status",
+				Code: policy.AlarmNodeIsolated, Cause: "isolated/" + string(m.Node), Severity: policy.Warning, Title: fmt.Sprintf("All health checks of %s fail", m.Node),
+				Advice: "The fault is probably its own network. Its votes do not count until a check succeeds.", Node: m.Node, Command: "pharos status",
 			})
 		}
 		for _, files := range []struct {
@@ -119,20 +119,20 @@ func (v *view) nodeProblems() []Problem {
 		}{{"configuration", "configurations", m.SameConfig}, {"zones", "zones", m.SameZones}} {
 			if !files.same {
 				list = append(list, Problem{
-					Code: policy.AlarmFilesDiffer, Key: "differs/" + files.key, Level: Warning, Title: fmt.Sprintf("%s and %s have different %s", v.Node, m.Node, files.name),
-					Text: "Copy the same files to every node, then reload.", Command: "pharos reload",
+					Code: policy.AlarmFilesDiffer, Cause: "differs/" + files.key, Severity: policy.Warning, Title: fmt.Sprintf("%s and %s have different %s", v.Node, m.Node, files.name),
+					Advice: "Copy the same files to every node, then reload.", Command: "pharos reload",
 				})
 			}
 		}
 	}
 	for _, n := range v.ClocksAhead {
 		list = append(list, Problem{
-			Code: policy.AlarmClockSkew, Key: "clock/" + string(n), Level: Warning, Title: fmt.Sprintf("The clocks of %s and %s differ by more than a minute", n, v.Node),
-			Text: "Orders with an expiry end at the wrong time. Check the time synchronization on both.", Command: "timedatectl status",
+			Code: policy.AlarmClockSkew, Cause: "clock/" + string(n), Severity: policy.Warning, Title: fmt.Sprintf("The clocks of %s and %s differ by more than a minute", n, v.Node),
+			Advice: "Orders with an expiry end at the wrong time. Check the time synchronization on both.", Command: "timedatectl status",
 		})
 	}
-	slices.SortFunc(list, func(a, b Problem) int { return strings.Compare(a.Key, b.Key) })
-	return slices.CompactFunc(list, func(a, b Problem) bool { return a.Key == b.Key })
+	slices.SortFunc(list, func(a, b Problem) int { return strings.Compare(a.Cause, b.Cause) })
+	return slices.CompactFunc(list, func(a, b Problem) bool { return a.Cause == b.Cause })
 }
 
 // faultProblems reports the faults of single nodes.
@@ -141,23 +141,23 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 	for _, r := range reports {
 		for _, f := range r.Faults {
 			p := Problem{
-				Code: f.Code, Key: string(r.Node) + "/" + f.Cause, Level: Warning, Stage: f.Stage, Since: f.Since, Command: f.Command,
+				Code: f.Code, Cause: string(r.Node) + "/" + f.Cause, Severity: policy.Warning, Stage: f.Stage, Since: f.Since, Command: f.Command,
 				Title: fmt.Sprintf("%s: %s", r.Node, f.Title), Separator: f.Separator, Detail: f.Detail,
 				causesOthers: f.Code == policy.AlarmKeyInvalid || f.Code == policy.AlarmMessagesRejected,
 			}
-			if f.Severity == Critical { // a report of another node may have any value
-				p.Level = Critical
+			if f.Severity == policy.Critical { // a report of another node may have any value
+				p.Severity = policy.Critical
 			}
 			if f.Advice != "" {
-				p.Text = words.Capital(f.Advice) + "."
+				p.Advice = words.Capital(f.Advice) + "."
 			}
 			switch {
 			case f.Code == policy.AlarmMessagesRejected:
-				p.Key, p.Node, p.Command = f.Cause, f.Peer, "pharos cluster key show"
+				p.Cause, p.Node, p.Command = f.Cause, f.Peer, "pharos cluster key show"
 				p.Title, p.Detail = fmt.Sprintf("The other nodes reject messages of %s", f.Peer), ""
-				p.Text = fmt.Sprintf("If its key or disk was replaced, copy its new key to nodes.%s.public_key on every node, and reload. Reason: %s.", f.Peer, f.Headline())
+				p.Advice = fmt.Sprintf("If its key or disk was replaced, copy its new key to nodes.%s.public_key on every node, and reload. Reason: %s.", f.Peer, f.Headline())
 			case f.Shared:
-				p.Key, p.Title = f.Cause, words.Capital(f.Title)
+				p.Cause, p.Title = f.Cause, words.Capital(f.Title)
 			case r.Node != v.Node && f.Command != "":
 				p.Reporter, p.Node = r.Node, r.Node
 			default:
@@ -167,9 +167,9 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 		}
 	}
 	slices.SortFunc(list, func(a, b Problem) int { // of the same problem, the first report of the worst stage remains
-		return cmp.Or(strings.Compare(a.Key, b.Key), cmp.Compare(b.Stage, a.Stage), a.Since.Compare(b.Since), strings.Compare(a.Headline(), b.Headline()))
+		return cmp.Or(strings.Compare(a.Cause, b.Cause), cmp.Compare(b.Stage, a.Stage), a.Since.Compare(b.Since), strings.Compare(a.Headline(), b.Headline()))
 	})
-	return slices.CompactFunc(list, func(a, b Problem) bool { return a.Key == b.Key })
+	return slices.CompactFunc(list, func(a, b Problem) bool { return a.Cause == b.Cause })
 }
 
 // ReplacedText describes an order that another one ends or replaces: "the drain of city-a by ann, without expiry: power".

@@ -32,7 +32,7 @@ func TestNextStepOfAnOverride(t *testing.T) {
 			fail(&st, site, "no answer")
 		}
 		list := New(st, nil).Problems
-		if i := slices.IndexFunc(list, func(p Problem) bool { return p.Key == "order/override/all" }); i < 0 || list[i].Command != tc.want {
+		if i := slices.IndexFunc(list, func(p Problem) bool { return p.Cause == "order/override/all" }); i < 0 || list[i].Command != tc.want {
 			t.Errorf("%s: found %+v, expected %s", name, list, tc.want)
 		}
 	}

@@ -18,7 +18,7 @@ func (v *view) problems(reports []NodeReport) []Problem {
 	failed := v.failedSites()
 	sites := v.siteProblems(failed, reports)
 	faults := slices.DeleteFunc(v.faultProblems(reports), func(f Problem) bool {
-		return slices.ContainsFunc(sites, func(s Problem) bool { return s.Key == f.Key })
+		return slices.ContainsFunc(sites, func(s Problem) bool { return s.Cause == f.Cause })
 	})
 	list := slices.Concat(
 		v.waitingNodes(ownKey), v.downServices(), v.lostQuorum(ownKey), v.lostSites(), sites, v.redundancyProblem(failed), v.standbyProblem(failed), v.manualReturns(),
@@ -32,7 +32,7 @@ func rank(p Problem) int {
 	switch {
 	case p.causesOthers:
 		return 0
-	case p.Level == Critical:
+	case p.Severity == policy.Critical:
 		return 1
 	}
 	return 2
@@ -100,7 +100,7 @@ func (v *view) explained(s Service, failed map[policy.SiteID]siteFailure) bool {
 // lostSites reports all sites that are declared lost. Its command readmits only reachable ones, because the others would
 // count for the quorum without a vote.
 func (v *view) lostSites() []Problem {
-	p := Problem{Code: policy.AlarmSiteLost, Key: "lost", Level: Warning, Command: "pharos cluster status"}
+	p := Problem{Code: policy.AlarmSiteLost, Cause: "lost", Severity: policy.Warning, Command: "pharos cluster status"}
 	var lost, back []policy.SiteID
 	for _, s := range v.Sites {
 		if !s.Lost {
@@ -112,7 +112,7 @@ func (v *view) lostSites() []Problem {
 		}
 		lost, p.Since = append(lost, s.Site), latest(p.Since, s.LostBy.Given)
 		p.Items = append(p.Items, Item{
-			Key: "lost/" + string(s.Site), Name: string(s.Site), Since: s.LostBy.Given,
+			Cause: "lost/" + string(s.Site), Name: string(s.Site), Since: s.LostBy.Given,
 			Text: fmt.Sprintf("%s, declared lost by %s: %s", state, s.LostBy.Author, s.LostBy.Reason),
 		})
 	}
@@ -120,11 +120,11 @@ func (v *view) lostSites() []Problem {
 		return nil
 	}
 	p.Title = fmt.Sprintf("%s %s declared lost", words.And(lost), words.Plural(len(lost), "is", "are"))
-	p.Text = fmt.Sprintf("No votes from there count and no endpoint there gets traffic until you readmit %s.", words.Plural(len(lost), "it", "them"))
+	p.Advice = fmt.Sprintf("No votes from there count and no endpoint there gets traffic until you readmit %s.", words.Plural(len(lost), "it", "them"))
 	if len(back) > 0 {
 		p.next = &policy.Order{Kind: policy.KindSiteLost, Sites: back, Clear: true}
 	} else {
-		p.Text = addSentence(p.Text, fmt.Sprintf("Do so once %s reachable and repaired.", words.Plural(len(lost), "it is", "they are")))
+		p.Advice = addSentence(p.Advice, fmt.Sprintf("Do so once %s reachable and repaired.", words.Plural(len(lost), "it is", "they are")))
 	}
 	return []Problem{p}
 }
@@ -132,37 +132,37 @@ func (v *view) lostSites() []Problem {
 func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []NodeReport) []Problem {
 	var list []Problem
 	for _, s := range v.Sites {
-		p := Problem{Code: policy.AlarmSiteUnreachable, Key: "site/" + string(s.Site), Level: Warning, Site: s.Site}
+		p := Problem{Code: policy.AlarmSiteUnreachable, Cause: "site/" + string(s.Site), Severity: policy.Warning, Site: s.Site}
 		failure, is := failed[s.Site]
 		switch {
 		case s.Lost: // see lostSites
 			continue
 		case is && !(v.siteState(s) == Unreachable && !v.HasQuorum): // lostQuorum has the others
-			p.Title, p.Text, p.Since, p.Command = failure.title, failure.text, failure.since, v.explainAt(s.Site)
+			p.Title, p.Advice, p.Since, p.Command = failure.title, failure.text, failure.since, v.explainAt(s.Site)
 			p.Code, p.Stage = policy.AlarmSiteDown, 1 // worse than a site that only does not respond
 			if v.siteState(s) == Unreachable {
 				p.Stage = 2
 			}
 			if n := v.affected(s.Site, failed); n > 0 {
-				p.Text = addSentence(p.Text, fmt.Sprintf("%s %s without redundancy.", words.Count(n, "service"), words.Plural(n, "is", "are")))
+				p.Advice = addSentence(p.Advice, fmt.Sprintf("%s %s without redundancy.", words.Count(n, "service"), words.Plural(n, "is", "are")))
 			}
 		case v.siteState(s) == Unreachable && v.rejectsAll(s.Site): // that is a problem of its own
 			continue
 		case v.siteState(s) == Unreachable && v.HasQuorum:
 			p.Title, p.Since = fmt.Sprintf("%s does not respond", s.Site), s.UnreachableSince
-			p.Text, p.Command = fmt.Sprintf("No vote from %s.", words.And(v.nodesOf(s.Site))), "pharos cluster status"
+			p.Advice, p.Command = fmt.Sprintf("No vote from %s.", words.And(v.nodesOf(s.Site))), "pharos cluster status"
 			if f, found := isolatingFault(reports, s.Site); found { // only the link has failed
-				p.Code, p.Key, p.Stage, p.Command, p.Site = f.Code, f.Cause, f.Stage, f.Command, ""
+				p.Code, p.Cause, p.Stage, p.Command, p.Site = f.Code, f.Cause, f.Stage, f.Command, ""
 				p.Title, p.Separator, p.Detail = words.Capital(f.Title), f.Separator, f.Detail
 			}
 			if v.allUpAt(s.Site) {
-				p.Text = addSentence(p.Text, "Its endpoints are up, so no traffic moves.")
+				p.Advice = addSentence(p.Advice, "Its endpoints are up, so no traffic moves.")
 			}
 		default:
 			continue
 		}
 		if v.siteState(s) == Unreachable && v.HasQuorum && v.quorum.Margin == 0 {
-			p.Text = addSentence(p.Text, "Quorum at risk: if one more site fails, automatic failover stops.")
+			p.Advice = addSentence(p.Advice, "Quorum at risk: if one more site fails, automatic failover stops.")
 		}
 		list = append(list, p)
 	}
@@ -218,7 +218,7 @@ func (v *view) affected(site policy.SiteID, failed map[policy.SiteID]siteFailure
 	n := 0
 	for _, s := range v.services {
 		at := slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Site == site && c.State != Up && v.site(site).Metro == s.Metro })
-		if s.Level == Warning && at && v.explained(s, failed) {
+		if s.Level == policy.Warning && at && v.explained(s, failed) {
 			n++
 		}
 	}
@@ -241,9 +241,9 @@ func (v *view) lostQuorum(ownKey bool) []Problem {
 	}
 	gone, since := v.unreachableSites()
 	p := Problem{
-		Code: policy.AlarmQuorumLost, Key: "quorum", Level: Warning, Since: since,
+		Code: policy.AlarmQuorumLost, Cause: "quorum", Severity: policy.Warning, Since: since,
 		Title: "Quorum lost", Detail: fmt.Sprintf("%d of %d sites reachable", v.quorum.Have, v.quorum.Of),
-		Text: "Automatic failover is off and answers are frozen. Your orders work as usual.", Command: "pharos cluster status",
+		Advice: "Automatic failover is off and answers are frozen. Your orders work as usual.", Command: "pharos cluster status",
 	}
 	var working []policy.SiteID // their endpoints respond
 	for _, s := range v.sites {
@@ -251,14 +251,14 @@ func (v *view) lostQuorum(ownKey bool) []Problem {
 			working = append(working, s.Site)
 		}
 	}
-	critical := slices.ContainsFunc(v.services, func(s Service) bool { return s.Level == Critical })
+	critical := slices.ContainsFunc(v.services, func(s Service) bool { return s.Level == policy.Critical })
 	switch {
 	case ownKey, len(v.rejected) > 0, v.WaitingForPeers != "", !v.IsolatedSince.IsZero(), v.quorum.Have == 0, len(gone) == 0:
 		// Such a node can't judge whether the others are lost. It has a problem of its own, with the next step.
 	case len(working) > 0:
-		p.Text = addSentence(p.Text, fmt.Sprintf("The endpoints in %s respond: start the nodes there, or repair the links to them.", words.And(working)))
+		p.Advice = addSentence(p.Advice, fmt.Sprintf("The endpoints in %s respond: start the nodes there, or repair the links to them.", words.And(working)))
 	case !critical:
-		p.Text = fmt.Sprintf("Automatic failover is off until another site is reachable. Declare %s lost only if %s will stay down.", words.And(gone), words.Plural(len(gone), "it", "they"))
+		p.Advice = fmt.Sprintf("Automatic failover is off until another site is reachable. Declare %s lost only if %s will stay down.", words.And(gone), words.Plural(len(gone), "it", "they"))
 		p.next = &policy.Order{Kind: policy.KindSiteLost, Sites: gone}
 	}
 	return []Problem{p}
@@ -272,15 +272,15 @@ func (v *view) waitingNodes(ownKey bool) []Problem {
 			continue
 		}
 		p := Problem{
-			Code: policy.AlarmNodeWaiting, Key: "waiting/" + string(m.Node), Level: Warning, Since: m.Since,
+			Code: policy.AlarmNodeWaiting, Cause: "waiting/" + string(m.Node), Severity: policy.Warning, Since: m.Since,
 			Title: fmt.Sprintf("%s waits for peers and answers steered names with SERVFAIL", m.Node),
 			Node:  m.Node, Command: "pharos status",
 		}
 		if m.Node == v.Node {
-			p.Level, p.Node, p.Command = Critical, "", "pharos cluster status"
-			p.Text = fmt.Sprintf("Reason: %s. It may have missed a failover, so it must first exchange entries with %s.", v.WaitingForPeers, words.And(v.WaitsFor))
+			p.Severity, p.Node, p.Command = policy.Critical, "", "pharos cluster status"
+			p.Advice = fmt.Sprintf("Reason: %s. It may have missed a failover, so it must first exchange entries with %s.", v.WaitingForPeers, words.And(v.WaitsFor))
 			if !ownKey {
-				p.Text = addSentence(p.Text, "Start the nodes there, or repair the links to them.")
+				p.Advice = addSentence(p.Advice, "Start the nodes there, or repair the links to them.")
 			}
 		}
 		list = append(list, p)
@@ -293,14 +293,14 @@ func (v *view) downServices() []Problem {
 	if v.WaitingForPeers != "" {
 		return nil // this node answers SERVFAIL, the others do not
 	}
-	p := Problem{Code: policy.AlarmServiceDown, Key: "down", Level: Critical}
+	p := Problem{Code: policy.AlarmServiceDown, Cause: "down", Severity: policy.Critical}
 	var down []Service
 	for _, s := range v.services {
-		if s.Level != Critical {
+		if s.Level != policy.Critical {
 			continue
 		}
 		down = append(down, s)
-		item := Item{Key: "down/" + string(s.Service), Name: string(s.Service), Text: v.outage(s)}
+		item := Item{Cause: "down/" + string(s.Service), Name: string(s.Service), Text: v.outage(s)}
 		if s.override != "" {
 			item.Text = after("", item.Text, "; ") + v.overrideNote(s.override)
 		}
@@ -318,7 +318,7 @@ func (v *view) downServices() []Problem {
 	gone, _ := v.unreachableSites()
 	if !v.decides() && len(gone) > 0 {
 		state = "unreachable"
-		p.Text = fmt.Sprintf("%s %s not respond to %s.", words.And(gone), words.Plural(len(gone), "does", "do"), v.ownSite)
+		p.Advice = fmt.Sprintf("%s %s not respond to %s.", words.And(gone), words.Plural(len(gone), "does", "do"), v.ownSite)
 	}
 	switch {
 	case len(down) == 1:
@@ -328,23 +328,23 @@ func (v *view) downServices() []Problem {
 	default:
 		p.Title = fmt.Sprintf("%d of %d services are %s", len(down), len(v.services), state)
 	}
-	p.Text = addSentence(p.Text, "The last answers stay in DNS.")
+	p.Advice = addSentence(p.Advice, "The last answers stay in DNS.")
 	p.next, p.Command = v.rescue(down), explain(down) // New replaces the command if there is an order
 	if c := v.drainedStandby(down[0]); c != nil && p.next == nil && len(v.rejected) == 0 {
 		p.next = &policy.Order{Kind: policy.KindDrain, Key: c.drain.Key, Clear: true}
-		p.Text = addSentence(p.Text, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
+		p.Advice = addSentence(p.Advice, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
 	}
 	if len(v.rejected) > 0 {
-		p.Text = addSentence(p.Text, fmt.Sprintf("%s runs, but its messages are rejected: repair that first.", words.And(v.rejected)))
+		p.Advice = addSentence(p.Advice, fmt.Sprintf("%s runs, but its messages are rejected: repair that first.", words.And(v.rejected)))
 	}
 	if v.allFail {
-		p.Text = addSentence(p.Text, "All health checks fail, so the network of the nodes may be the cause.")
+		p.Advice = addSentence(p.Advice, "All health checks fail, so the network of the nodes may be the cause.")
 	}
 	if p.movesTraffic() {
-		p.Text = addSentence(p.Text, v.orderEffect(*p.next, down))
+		p.Advice = addSentence(p.Advice, v.orderEffect(*p.next, down))
 	}
 	if p.next != nil && p.next.Kind == policy.KindActiveMetro {
-		p.Text = addSentence(p.Text, "Pharos never moves traffic to another metro by itself.")
+		p.Advice = addSentence(p.Advice, "Pharos never moves traffic to another metro by itself.")
 	}
 	return []Problem{p}
 }
@@ -471,13 +471,13 @@ func (v *view) repairedMetro(services []Service) policy.MetroID {
 }
 
 func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure) []Problem {
-	p := Problem{Code: policy.AlarmNoRedundancy, Key: "redundancy", Level: Warning}
+	p := Problem{Code: policy.AlarmNoRedundancy, Cause: "redundancy", Severity: policy.Warning}
 	var affected []Service
 	for _, s := range v.services {
-		if s.Level != Warning || v.explained(s, failed) {
+		if s.Level != policy.Warning || v.explained(s, failed) {
 			continue
 		}
-		item := Item{Key: "redundancy/" + string(s.Service), Name: string(s.Service), Text: v.outage(s)}
+		item := Item{Cause: "redundancy/" + string(s.Service), Name: string(s.Service), Text: v.outage(s)}
 		for _, c := range s.Cells {
 			if c.State != Up && v.site(c.Site).Metro == s.Metro {
 				item.Since = latest(item.Since, c.Since)
@@ -498,7 +498,7 @@ func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure) []Problem
 	}
 	p.Command = explain(affected)
 	if metro := v.repairedMetro(affected); metro != "" {
-		p.Text = fmt.Sprintf("The production sites in %s work again. Fail back once their data is up to date.", metro)
+		p.Advice = fmt.Sprintf("The production sites in %s work again. Fail back once their data is up to date.", metro)
 		p.next = v.failover(affected, metro)
 	}
 	return []Problem{p}
@@ -506,7 +506,7 @@ func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure) []Problem
 
 // standbyProblem reports endpoints in other metros that are down: an operator could not fail over to them.
 func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
-	p := Problem{Code: policy.AlarmStandbyDown, Key: "standby", Level: Warning}
+	p := Problem{Code: policy.AlarmStandbyDown, Cause: "standby", Severity: policy.Warning}
 	var affected []Service
 	var site policy.SiteID
 	for _, s := range v.services {
@@ -515,7 +515,7 @@ func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
 				continue
 			}
 			affected, site = append(affected, s), c.Site
-			p.Items = append(p.Items, Item{Key: fmt.Sprintf("standby/%s/%s", s.Service, c.Site), Name: string(s.Service), Text: v.cellText(c), Since: c.Since})
+			p.Items = append(p.Items, Item{Cause: fmt.Sprintf("standby/%s/%s", s.Service, c.Site), Name: string(s.Service), Text: v.cellText(c), Since: c.Since})
 			p.Since = latest(p.Since, c.Since)
 		}
 	}
@@ -526,7 +526,7 @@ func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
 	if len(p.Items) == 1 {
 		p.Title = fmt.Sprintf("The standby of %s at %s is down", p.Items[0].Name, site)
 	}
-	p.Text = "A failover there would not help."
+	p.Advice = "A failover there would not help."
 	p.Command = explain(affected)
 	return []Problem{p}
 }
@@ -548,10 +548,10 @@ func (v *view) manualReturns() []Problem {
 			continue
 		}
 		p := Problem{
-			Code: policy.AlarmReturnWaiting, Key: "return/" + string(site.Site), Level: Warning,
-			Title: fmt.Sprintf("%s %s for your order to return to %s", words.Count(len(services), "service"), words.Plural(len(services), "waits", "wait"), site.Site),
-			Text:  "The endpoints are up again. They get no traffic until you return them.",
-			next:  &policy.Order{Kind: policy.KindReturn, Key: "all", ReturnTo: site.Site},
+			Code: policy.AlarmReturnWaiting, Cause: "return/" + string(site.Site), Severity: policy.Warning,
+			Title:  fmt.Sprintf("%s %s for your order to return to %s", words.Count(len(services), "service"), words.Plural(len(services), "waits", "wait"), site.Site),
+			Advice: "The endpoints are up again. They get no traffic until you return them.",
+			next:   &policy.Order{Kind: policy.KindReturn, Key: "all", ReturnTo: site.Site},
 		}
 		if len(services) == 1 {
 			p.Title = fmt.Sprintf("%s waits for your order to return to %s", services[0], site.Site)

@@ -51,9 +51,9 @@ func (v *view) planEffect(plan string, to policy.MetroID) string {
 	for i, s := range v.services {
 		planned := v.Services[i].Plan.Name == plan
 		switch {
-		case planned && s.Level != Critical:
+		case planned && s.Level != policy.Critical:
 			healthy = append(healthy, string(s.Service))
-		case !planned && s.Level == Critical:
+		case !planned && s.Level == policy.Critical:
 			omitted = append(omitted, string(s.Service))
 		}
 		if planned && s.Metro != to && !v.canFailOver(s, to) {

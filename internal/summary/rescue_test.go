@@ -33,8 +33,8 @@ func TestFailoverOfSomeServices(t *testing.T) {
 			cutOff(&st, site)
 		}
 		tc.change(st.Services)
-		if p := New(st, nil).Problems[0]; p.Command != tc.command || !strings.Contains(p.Text, tc.text) {
-			t.Errorf("%s: found %s and %q, expected %s and %q", tc.name, p.Command, p.Text, tc.command, tc.text)
+		if p := New(st, nil).Problems[0]; p.Command != tc.command || !strings.Contains(p.Advice, tc.text) {
+			t.Errorf("%s: found %s and %q, expected %s and %q", tc.name, p.Command, p.Advice, tc.command, tc.text)
 		}
 	}
 }

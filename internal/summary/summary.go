@@ -16,16 +16,6 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Level is the severity of a problem, a service or the whole cluster.
-type Level = policy.Severity
-
-// The levels, the least severe first.
-const (
-	OK       = policy.OK
-	Warning  = policy.Warning
-	Critical = policy.Critical
-)
-
 // Summary is the state of a cluster as one node sees it.
 type Summary struct {
 	Now      time.Time     `json:"now"`
@@ -42,24 +32,25 @@ type Summary struct {
 
 // Verdict answers whether all services are up.
 type Verdict struct {
-	Key     string    `json:"key,omitempty"` // of the problem that it repeats; "" if none is critical
-	Level   Level     `json:"level"`
-	Title   string    `json:"title"`
-	Text    string    `json:"text,omitempty"`
-	Check   string    `json:"check,omitempty"`   // to find out before the command is run
-	Command string    `json:"command,omitempty"` // next step; "" if there is none that is safe
-	Since   time.Time `json:"since,omitzero"`
+	Cause   string          `json:"cause,omitempty"` // of the problem that it repeats; "" if none is critical
+	Level   policy.Severity `json:"level"`
+	Title   string          `json:"title"`
+	Text    string          `json:"text,omitempty"`
+	Check   string          `json:"check,omitempty"`   // to find out before the command is run
+	Command string          `json:"command,omitempty"` // next step; "" if there is none that is safe
+	Since   time.Time       `json:"since,omitzero"`
 }
 
-// Problem is one cause, with all services that it affects.
+// Problem is an alarm as operators see it: one cause, with all services that it affects. Its fields
+// are those of policy.AlarmStatus.
 type Problem struct {
 	Code      policy.AlarmCode `json:"code"`
-	Key       string           `json:"key"` // the same on every node, as long as the cause lasts
-	Level     Level            `json:"level"`
+	Severity  policy.Severity  `json:"severity"`
+	Cause     string           `json:"cause"` // the key of the alarm: the same on every node, as long as it lasts
 	Title     string           `json:"title"`
 	Detail    string           `json:"detail,omitempty"`
 	Separator string           `json:"separator,omitempty"` // see policy.Headline
-	Text      string           `json:"text,omitempty"`
+	Advice    string           `json:"advice,omitempty"`    // consequences and next steps, in full sentences
 	Command   string           `json:"command,omitempty"`
 	// Node is the node on which Command must be run; "" for any.
 	Node  policy.NodeID `json:"node,omitempty"`
@@ -100,7 +91,7 @@ func (p Problem) Run() *Run { return p.run }
 
 // Item is one object with the problem.
 type Item struct {
-	Key   string    `json:"key"` // the same on every node
+	Cause string    `json:"cause"` // the same on every node
 	Name  string    `json:"name"`
 	Text  string    `json:"text"`
 	Since time.Time `json:"since,omitzero"`
@@ -184,7 +175,7 @@ type Service struct {
 	Service  policy.ServiceID `json:"service"`
 	Names    []string         `json:"names"`
 	Metro    policy.MetroID   `json:"metro"`
-	Level    Level            `json:"level"`
+	Level    policy.Severity  `json:"level"`
 	Note     string           `json:"note,omitempty"`
 	Answered []policy.SiteID  `json:"answered"`
 	TTL      uint32           `json:"ttl_seconds"`
@@ -271,11 +262,11 @@ func New(st policy.Status, reports []NodeReport) Summary {
 func (s *Summary) acknowledge(st policy.Status) {
 	for i := range s.Problems {
 		p := &s.Problems[i]
-		p.Ack = ackOf(st, p.Key, p.Since)
+		p.Ack = ackOf(st, p.Cause, p.Since)
 		open := 0
 		for n := range p.Items {
 			item := &p.Items[n]
-			if item.Ack = cmp.Or(p.Ack, ackOf(st, item.Key, item.Since)); item.Ack == nil {
+			if item.Ack = cmp.Or(p.Ack, ackOf(st, item.Cause, item.Since)); item.Ack == nil {
 				open++
 			}
 		}
@@ -306,10 +297,10 @@ func ackOf(st policy.Status, key string, since time.Time) *Ack {
 func (s *Summary) AlarmKeys() []string {
 	var keys []string
 	for _, p := range s.Problems {
-		keys = append(keys, p.Key)
+		keys = append(keys, p.Cause)
 		for _, i := range p.Items {
-			if !slices.Contains(keys, i.Key) {
-				keys = append(keys, i.Key)
+			if !slices.Contains(keys, i.Cause) {
+				keys = append(keys, i.Cause)
 			}
 		}
 	}

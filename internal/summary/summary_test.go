@@ -79,7 +79,7 @@ func commands(s Summary) string {
 
 func TestHealthy(t *testing.T) {
 	s := New(threeSites(18), nil)
-	if s.Verdict.Level != OK || s.Verdict.Title != "All 18 services are up" || len(s.Problems) > 0 {
+	if s.Verdict.Level != policy.OK || s.Verdict.Title != "All 18 services are up" || len(s.Problems) > 0 {
 		t.Errorf("verdict %+v, problems %+v", s.Verdict, s.Problems)
 	}
 	if want := "Answered from city-a. Quorum: 3 of 3 sites; 1 more can fail."; s.Verdict.Text != want {
@@ -93,10 +93,10 @@ func TestFailedSiteIsOneProblem(t *testing.T) {
 	fail(&st, "city-a", "connection refused")
 	answerWith(&st, 1)
 	s := New(st, nil)
-	if len(s.Problems) != 1 || s.Problems[0].Title != "All 200 endpoints in city-a are down" || !strings.Contains(s.Problems[0].Text, "200 services are without redundancy") {
+	if len(s.Problems) != 1 || s.Problems[0].Title != "All 200 endpoints in city-a are down" || !strings.Contains(s.Problems[0].Advice, "200 services are without redundancy") {
 		t.Errorf("problems %+v", s.Problems)
 	}
-	if s.Verdict.Level != Warning || s.Verdict.Title != "All 200 services are up, without redundancy" {
+	if s.Verdict.Level != policy.Warning || s.Verdict.Title != "All 200 services are up, without redundancy" {
 		t.Errorf("verdict %+v", s.Verdict)
 	}
 }
@@ -107,7 +107,7 @@ func TestLostRedundancyNamesTheService(t *testing.T) {
 	ep := &st.Services[3].Endpoints[1]
 	ep.Health, ep.Targets[0] = policy.Down, policy.TargetStatus{Health: policy.Down, Reason: "503 from 10.2.0.3:443"}
 	s := New(st, nil)
-	if len(s.Problems) != 1 || s.Problems[0].Items[0].Text != "city-b is down: 503 from 10.2.0.3:443" || s.Problems[0].Items[0].Key != "redundancy/s003" {
+	if len(s.Problems) != 1 || s.Problems[0].Items[0].Text != "city-b is down: 503 from 10.2.0.3:443" || s.Problems[0].Items[0].Cause != "redundancy/s003" {
 		t.Errorf("problems %+v", s.Problems)
 	}
 }
@@ -120,7 +120,7 @@ func TestFailedStandby(t *testing.T) {
 	if len(s.Problems) != 1 || s.Problems[0].Title != "The standby of s000 at remote is down" || s.Problems[0].Items[0].Text != "remote is down: connection refused" {
 		t.Errorf("problems %+v", s.Problems)
 	}
-	if s.Verdict.Level != Warning || s.Verdict.Title != "s000 is up" {
+	if s.Verdict.Level != policy.Warning || s.Verdict.Title != "s000 is up" {
 		t.Errorf("verdict %+v", s.Verdict)
 	}
 }
@@ -152,7 +152,7 @@ func TestBothSitesLost(t *testing.T) {
 		lost.Sites[i].Lost, lost.Sites[i].Voting = true, false
 	}
 	s = New(lost, nil)
-	if s.Verdict.Level != Critical || s.Verdict.Command != `pharos failover --all --to far --reason "…"` {
+	if s.Verdict.Level != policy.Critical || s.Verdict.Command != `pharos failover --all --to far --reason "…"` {
 		t.Errorf("verdict %+v", s.Verdict)
 	}
 
@@ -164,7 +164,7 @@ func TestBothSitesLost(t *testing.T) {
 	}
 	answerWith(&st, 2)
 	s = New(st, nil)
-	if s.Verdict.Level != Warning || s.Verdict.Title != "All 18 services are up, with no site left to fail over to" {
+	if s.Verdict.Level != policy.Warning || s.Verdict.Title != "All 18 services are up, with no site left to fail over to" {
 		t.Errorf("verdict %+v", s.Verdict)
 	}
 	if all := commands(s); strings.Contains(all, "--to city") || !strings.Contains(all, "pharos site lost city-a city-b") {
@@ -177,7 +177,7 @@ func testLostSites(t *testing.T, st policy.Status) {
 	t.Helper()
 	st.Members = slices.Clone(st.Members)
 	for _, want := range []string{"pharos cluster status", `pharos site readmit city-a --reason "…"`, `pharos site readmit city-a city-b --reason "…"`} {
-		list := slices.DeleteFunc(New(st, nil).Problems, func(p Problem) bool { return p.Key != "lost" })
+		list := slices.DeleteFunc(New(st, nil).Problems, func(p Problem) bool { return p.Cause != "lost" })
 		if len(list) != 1 || len(list[0].Items) != 2 || list[0].Title != "city-a and city-b are declared lost" || list[0].Command != want {
 			t.Errorf("found %+v, expected one problem with the command %s", list, want)
 		}
@@ -194,8 +194,8 @@ func TestNewKeyComesFirst(t *testing.T) {
 	st.Services[0].Names[0] = policy.NameStatus{Name: "s000.example.", Fail: true}
 	cutOff(&st, "city-a")
 	cutOff(&st, "city-b")
-	s := New(st, []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{{Code: policy.AlarmKeyInvalid, Severity: Critical, Cause: "identity", Title: "the other nodes reject its messages"}}}})
-	if s.Verdict.Key != "edge-r/identity" || s.Problems[0].Key != "edge-r/identity" {
+	s := New(st, []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{{Code: policy.AlarmKeyInvalid, Severity: policy.Critical, Cause: "identity", Title: "the other nodes reject its messages"}}}})
+	if s.Verdict.Cause != "edge-r/identity" || s.Problems[0].Cause != "edge-r/identity" {
 		t.Errorf("verdict %+v, problems %+v", s.Verdict, s.Problems)
 	}
 	if all := commands(s); strings.Contains(all, "site lost") || strings.Contains(all, "failover") {
@@ -309,7 +309,7 @@ func TestAcknowledgmentEndsConflict(t *testing.T) {
 	if len(p) != 1 || p[0].Command != "pharos alarm ack conflict/override/name/s000.example." {
 		t.Fatalf("problems %+v", p)
 	}
-	st.Acks = []policy.AckStatus{{Key: p[0].Key, Author: "ann", Given: noon}}
+	st.Acks = []policy.AckStatus{{Key: p[0].Cause, Author: "ann", Given: noon}}
 	if p := New(st, nil).Problems; len(p) > 0 {
 		t.Errorf("problems %+v", p)
 	}
@@ -329,7 +329,7 @@ func TestUnreachableSite(t *testing.T) {
 		answerWith(&tc.st, 1)
 		cutOff(&tc.st, "city-a")
 		p := New(tc.st, nil).Problems[0]
-		if p.Title != "city-a does not respond" || strings.Contains(p.Text, "endpoints are up") != tc.want {
+		if p.Title != "city-a does not respond" || strings.Contains(p.Advice, "endpoints are up") != tc.want {
 			t.Errorf("found %+v, expected endpoints that are up: %v", p, tc.want)
 		}
 	}
@@ -346,7 +346,7 @@ func TestStagesOfSite(t *testing.T) {
 		if stage > 0 {
 			fail(&st, "city-a", "timeout")
 		}
-		if p := New(st, nil).Problems[0]; p.Key != "site/city-a" || p.Title != title || p.Stage != stage {
+		if p := New(st, nil).Problems[0]; p.Cause != "site/city-a" || p.Title != title || p.Stage != stage {
 			t.Errorf("found %+v, expected %q at stage %d", p, title, stage)
 		}
 	}
@@ -359,7 +359,7 @@ func TestUnreachableBehindLink(t *testing.T) {
 	cutOff(&st, "city-a")
 	link := policy.AlarmStatus{Cause: "link/dwdm", Shared: true, Site: "city-a", Stage: 2, Title: "link dwdm down", Separator: "; ", Detail: "city-a is up, reachable from remote", Command: "pharos links dwdm"}
 	p := New(st, []NodeReport{{Node: "edge-b", Faults: []policy.AlarmStatus{link}}}).Problems
-	if len(p) != 1 || p[0].Key != link.Cause || p[0].Stage != link.Stage || p[0].Headline() != words.Capital(link.Headline()) || !strings.Contains(p[0].Text, "Quorum at risk") {
+	if len(p) != 1 || p[0].Cause != link.Cause || p[0].Stage != link.Stage || p[0].Headline() != words.Capital(link.Headline()) || !strings.Contains(p[0].Advice, "Quorum at risk") {
 		t.Errorf("problems %+v", p)
 	}
 }
@@ -374,7 +374,7 @@ func TestAllChecksFail(t *testing.T) {
 	for i := range st.Services[0].Endpoints {
 		st.Services[0].Endpoints[i].Health = policy.Unknown
 	}
-	if s := New(st, nil); s.Verdict.Level != Critical || s.Verdict.Title != "s000 is down" || s.Verdict.Command != "pharos explain s000.example" {
+	if s := New(st, nil); s.Verdict.Level != policy.Critical || s.Verdict.Title != "s000 is down" || s.Verdict.Command != "pharos explain s000.example" {
 		t.Errorf("verdict %+v", s.Verdict)
 	}
 }
@@ -390,7 +390,7 @@ func TestLeastChangeFirst(t *testing.T) {
 		st := threeSites(1)
 		fail(&st, "city-a", "connection refused")
 		change(&st)
-		if s := New(st, nil); s.Verdict.Level != Critical || !strings.HasPrefix(s.Verdict.Command, want) {
+		if s := New(st, nil); s.Verdict.Level != policy.Critical || !strings.HasPrefix(s.Verdict.Command, want) {
 			t.Errorf("expected %s, got %+v", want, s.Verdict)
 		}
 	}
@@ -451,7 +451,7 @@ func TestAgeOfLostRedundancy(t *testing.T) {
 		}
 		change(&st)
 		list := New(st, nil).Problems
-		i := slices.IndexFunc(list, func(p Problem) bool { return p.Key == "redundancy" })
+		i := slices.IndexFunc(list, func(p Problem) bool { return p.Cause == "redundancy" })
 		if i < 0 || !list[i].Items[0].Since.Equal(recent) {
 			t.Errorf("%s: found %+v, expected a problem since %v", name, list, recent)
 		}
@@ -502,9 +502,9 @@ func TestEveryProblemHasNextStep(t *testing.T) {
 func TestFaultOfAnotherNode(t *testing.T) {
 	fault := []policy.AlarmStatus{{Cause: "reload", Title: "the configuration was rejected", Advice: "correct it", Command: "pharos check"}}
 	for _, p := range New(threeSites(1), []NodeReport{{Node: "edge-b", Faults: fault}, {Node: "edge-r", Faults: fault}}).Problems {
-		want := map[string]string{"edge-b/reload": "on edge-b: pharos check", "edge-r/reload": "pharos check"}[p.Key]
-		if got := p.CommandText(); got != want || p.Text != "Correct it." {
-			t.Errorf("found %q after %q, expected %q", got, p.Text, want)
+		want := map[string]string{"edge-b/reload": "on edge-b: pharos check", "edge-r/reload": "pharos check"}[p.Cause]
+		if got := p.CommandText(); got != want || p.Advice != "Correct it." {
+			t.Errorf("found %q after %q, expected %q", got, p.Advice, want)
 		}
 	}
 }
@@ -564,7 +564,7 @@ func TestSitesWithHealthyEndpointsAreNotLost(t *testing.T) {
 	cutOff(&st, "city-a")
 	cutOff(&st, "city-b")
 	s := New(st, nil)
-	if all := commands(s); strings.Contains(all, "lost") || strings.Contains(all, "failover") || !strings.Contains(s.Problems[0].Text, "start the nodes there") {
+	if all := commands(s); strings.Contains(all, "lost") || strings.Contains(all, "failover") || !strings.Contains(s.Problems[0].Advice, "start the nodes there") {
 		t.Errorf("problems %+v", s.Problems)
 	}
 }

@@ -11,18 +11,18 @@ import (
 // verdict answers whether all services are up. If a problem is critical, the verdict has its text.
 func (v *view) verdict(s Summary) Verdict {
 	if len(s.Problems) > 0 {
-		if i := slices.IndexFunc(s.Problems, func(p Problem) bool { return p.Level == Critical }); i >= 0 {
+		if i := slices.IndexFunc(s.Problems, func(p Problem) bool { return p.Severity == policy.Critical }); i >= 0 {
 			p := s.Problems[i]
-			return Verdict{Key: p.Key, Level: Critical, Title: p.Headline(), Text: p.Text, Check: v.check(p), Command: p.Command, Since: p.Since}
+			return Verdict{Cause: p.Cause, Level: policy.Critical, Title: p.Headline(), Text: p.Advice, Check: v.check(p), Command: p.Command, Since: p.Since}
 		}
 	}
-	out := Verdict{Level: OK, Title: v.allUp(), Text: v.answeredFrom()}
+	out := Verdict{Level: policy.OK, Title: v.allUp(), Text: v.answeredFrom()}
 	if v.quorum.Of > 1 && v.decides() {
 		out.Text = addSentence(out.Text, fmt.Sprintf("Quorum: %d of %d sites; %d more can fail.", v.quorum.Have, v.quorum.Of, v.quorum.Margin))
 	}
 	bare, unknown := 0, []string{}
 	for _, svc := range v.services {
-		if svc.Level == Warning {
+		if svc.Level == policy.Warning {
 			bare++
 		}
 		if svc.Unknown() {
@@ -31,7 +31,7 @@ func (v *view) verdict(s Summary) Verdict {
 	}
 	switch {
 	case len(unknown) > 0:
-		out.Level, out.Title = Warning, fmt.Sprintf("The health of %s is unknown", shorten(unknown))
+		out.Level, out.Title = policy.Warning, fmt.Sprintf("The health of %s is unknown", shorten(unknown))
 	case bare > 0 && bare == len(v.services) && v.lastSite():
 		out.Title += ", with no site left to fail over to"
 	case bare > 0 && bare == len(v.services):
@@ -40,7 +40,7 @@ func (v *view) verdict(s Summary) Verdict {
 		out.Title += fmt.Sprintf(", %d without redundancy", bare)
 	}
 	if len(s.Problems) > 0 {
-		out.Level = Warning
+		out.Level = policy.Warning
 	}
 	return out
 }

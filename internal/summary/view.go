@@ -121,7 +121,7 @@ func (v *view) nodeList(reports []NodeReport) []Node {
 }
 
 func (v *view) service(s *policy.ServiceStatus) Service {
-	out := Service{Service: s.Service, Metro: s.ActiveMetro, Level: OK, Answered: []policy.SiteID{}, failedOver: s.MovedBy.Given}
+	out := Service{Service: s.Service, Metro: s.ActiveMetro, Level: policy.OK, Answered: []policy.SiteID{}, failedOver: s.MovedBy.Given}
 	out.Cells = make([]Cell, 0, len(s.Endpoints))
 	for e := range s.Endpoints {
 		ep := &s.Endpoints[e]
@@ -145,13 +145,13 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 	redundant, designed := v.redundancy(out)
 	switch {
 	case failed:
-		out.Level, out.Note = Critical, "SERVFAIL"
+		out.Level, out.Note = policy.Critical, "SERVFAIL"
 	case unhealthy:
-		out.Level, out.Note = Critical, "down"
+		out.Level, out.Note = policy.Critical, "down"
 	case override != "":
 		out.Note = v.overrideNote(override)
 	case designed && !redundant:
-		out.Level, out.Note = Warning, "no redundancy"
+		out.Level, out.Note = policy.Warning, "no redundancy"
 	case len(s.Waiting) > 0 && !s.Waiting[0].Until.IsZero():
 		out.Note = "returns to " + string(s.Waiting[0].Site) + " at " + s.Waiting[0].Until.UTC().Format(clockFormat)
 	case len(s.Waiting) > 0:

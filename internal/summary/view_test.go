@@ -53,7 +53,7 @@ func TestVerdictWithoutQuorum(t *testing.T) {
 			ep := &st.Services[0].Endpoints[i]
 			ep.Health, ep.Targets, ep.AnyUp = policy.Unknown, tc.targets, tc.anyUp
 		}
-		if v := New(st, nil).Verdict; v.Title != tc.want || v.Level == OK {
+		if v := New(st, nil).Verdict; v.Title != tc.want || v.Level == policy.OK {
 			t.Errorf("%s: found %+v, expected %q", name, v, tc.want)
 		}
 	}
@@ -73,7 +73,7 @@ func TestSiteLostKeepsTheAgeOfAnOutage(t *testing.T) {
 	failed := noon.Add(-time.Hour)
 	st.Services[0].Endpoints[0].Targets[0].OwnSince = failed
 	st.Sites[0].Lost, st.Sites[0].LostBy.Given = true, noon
-	if v := New(st, nil).Verdict; v.Level != Critical || !v.Since.Equal(failed) {
+	if v := New(st, nil).Verdict; v.Level != policy.Critical || !v.Since.Equal(failed) {
 		t.Errorf("found %+v, expected an outage since %v", v, failed)
 	}
 }

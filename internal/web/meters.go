@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
-	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
@@ -17,7 +16,7 @@ import (
 type meterData struct {
 	Name, Text   string
 	Value, Limit string // Limit is "" if there is none
-	Level        summary.Level
+	Level        policy.Severity
 	Width        int        // of the bar, in percent of the limit
 	Chart        *chartData // instead of the bar; nil if the node has just started
 }
@@ -30,9 +29,9 @@ func (m *meterData) fill(value, limit time.Duration) {
 	m.Width = int(min(100, max(0, 100*value/limit)))
 	switch {
 	case value > limit:
-		m.Level = summary.Critical
+		m.Level = policy.Critical
 	case m.Width > 80:
-		m.Level = summary.Warning
+		m.Level = policy.Warning
 	}
 }
 
@@ -64,7 +63,7 @@ func (s *state) routes() any {
 			m.Value += fmt.Sprintf(", %d unknown", unknown)
 		}
 		if announced < nodes {
-			m.Level = summary.Warning
+			m.Level = policy.Warning
 		}
 		list = append(list, m)
 	}
@@ -80,7 +79,7 @@ func linkMeter(l api.LinkStatus) meterData {
 	if loss := 100 * max(l.Last10s.LossIn, l.Last10s.LossOut); l.Last10s.Replies > 0 && loss > 0 {
 		m.Value += fmt.Sprintf(" · %.2g %% loss", loss)
 	}
-	m.Level = map[link.State]summary.Level{link.Degraded: summary.Warning, link.Unknown: summary.Warning, link.Down: summary.Critical}[l.State]
+	m.Level = map[link.State]policy.Severity{link.Degraded: policy.Warning, link.Unknown: policy.Warning, link.Down: policy.Critical}[l.State]
 	if l.Reason != "" {
 		m.Text += " · " + l.Reason
 	}
@@ -170,7 +169,7 @@ func (s *state) lastKnown(m lag.Member) (text string) {
 }
 
 func recoveryPoint(c dataCopy) meterData {
-	m := meterData{Name: c.name, Text: c.text, Value: "unknown", Level: summary.Warning}
+	m := meterData{Name: c.name, Text: c.text, Value: "unknown", Level: policy.Warning}
 	if c.goal > 0 {
 		m.Limit = "of " + words.Duration(c.goal)
 	}
@@ -179,11 +178,11 @@ func recoveryPoint(c dataCopy) meterData {
 		m.fill(*c.rpo, c.goal)
 	}
 	if m.Level == "" && c.endangered {
-		m.Level = summary.Warning
+		m.Level = policy.Warning
 	}
-	if m.Level == summary.Critical {
+	if m.Level == policy.Critical {
 		m.Text += " · objective missed"
-	} else if m.Level == summary.Warning && c.rpo != nil {
+	} else if m.Level == policy.Warning && c.rpo != nil {
 		m.Text += " · objective at risk"
 	}
 	return m

@@ -42,7 +42,7 @@ func (s *state) since(start time.Time) string {
 }
 
 type verdictData struct {
-	Level             summary.Level
+	Level             policy.Severity
 	Mark, Title, Text string
 	Check             string
 	Next              stepData
@@ -52,7 +52,7 @@ type verdictData struct {
 }
 
 // levelMarks begin the title of the browser's tab.
-var levelMarks = map[summary.Level]string{summary.OK: "✓", summary.Warning: "!", summary.Critical: "✕"}
+var levelMarks = map[policy.Severity]string{policy.OK: "✓", policy.Warning: "!", policy.Critical: "✕"}
 
 func (s *state) verdict() any {
 	v := s.Summary.Verdict
@@ -61,7 +61,7 @@ func (s *state) verdict() any {
 		For: s.since(v.Since), Since: s.clock(v.Since),
 	}
 	for _, p := range s.Summary.Problems {
-		if p.Key == v.Key {
+		if p.Cause == v.Cause {
 			d.Next = s.problemStep(p, v.Command)
 			d.Ack, d.AckURL = s.ack(p)
 			d.itemsData = s.items(p)
@@ -75,12 +75,12 @@ func (s *state) ack(p summary.Problem) (text, url string) {
 	if p.Ack != nil {
 		return strings.TrimSuffix(p.Ack.Author+": "+p.Ack.Reason, ": "), ""
 	}
-	return "", s.orderURL(policy.Order{Kind: policy.KindAck, Key: p.Key})
+	return "", s.orderURL(policy.Order{Kind: policy.KindAck, Key: p.Cause})
 }
 
 type problemData struct {
 	Key         string
-	Level       summary.Level
+	Level       policy.Severity
 	Title, Text string
 	Ack, AckURL string
 	Next        stepData
@@ -108,11 +108,11 @@ const maxItems = 5
 func (s *state) problems() any {
 	var list []problemData
 	for _, p := range s.Summary.Problems {
-		if p.Key == s.Summary.Verdict.Key {
+		if p.Cause == s.Summary.Verdict.Cause {
 			continue
 		}
 		d := problemData{
-			Key: p.Key, Level: p.Level, Title: p.Headline(), Text: p.Text, Next: s.problemStep(p, p.Command),
+			Key: p.Cause, Level: p.Severity, Title: p.Headline(), Text: p.Advice, Next: s.problemStep(p, p.Command),
 			For: s.since(p.Since), Since: s.clock(p.Since), itemsData: s.items(p),
 		}
 		d.Ack, d.AckURL = s.ack(p)
@@ -160,7 +160,7 @@ func (s *state) servicesHead() any {
 type rowData struct {
 	Service, Names, Note string
 	Hidden               string // all names, for the filter; "" if Names has them
-	Level                summary.Level
+	Level                policy.Severity
 	Quiet                bool // healthy, without a note
 	Sites                [][]cellData
 }
@@ -175,7 +175,7 @@ type cellData struct {
 func (s *state) row(svc summary.Service) rowData {
 	d := rowData{
 		Service: string(svc.Service), Names: svc.NameText(), Note: svc.Note, Level: svc.Level,
-		Quiet: svc.Level == summary.OK && svc.Note == "", Sites: make([][]cellData, len(s.Summary.Sites)),
+		Quiet: svc.Level == policy.OK && svc.Note == "", Sites: make([][]cellData, len(s.Summary.Sites)),
 	}
 	if slices.ContainsFunc(svc.Names, func(name string) bool { return !strings.Contains(d.Names, name) }) {
 		d.Hidden = strings.Join(svc.Names, " ")
@@ -204,9 +204,9 @@ func (s *state) rowOrder() []string {
 	var critical, warning, noted, quiet []string
 	for _, svc := range s.Summary.Services {
 		switch id := rowID(string(svc.Service)); {
-		case svc.Level == summary.Critical:
+		case svc.Level == policy.Critical:
 			critical = append(critical, id)
-		case svc.Level == summary.Warning:
+		case svc.Level == policy.Warning:
 			warning = append(warning, id)
 		case svc.Note != "":
 			noted = append(noted, id)

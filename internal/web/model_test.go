@@ -34,7 +34,7 @@ func TestUnreachableSiteStaysDrained(t *testing.T) {
 
 func TestOlderItemsShowTheirAge(t *testing.T) {
 	b := node(nil)
-	b.status.Summary.Problems = []summary.Problem{{Key: "down", Since: noon, Items: []summary.Item{
+	b.status.Summary.Problems = []summary.Problem{{Cause: "down", Since: noon, Items: []summary.Item{
 		{Name: "shop", Text: "old", Since: noon.Add(-3 * time.Hour)}, {Name: "mail", Text: "new", Since: noon},
 	}}}
 	wantInElement(t, b, "problems", "old · for 3h<", "new<")
@@ -74,6 +74,6 @@ func TestLostSiteShowsItsOutage(t *testing.T) {
 	b := node(services(1))
 	b.status.Summary.Sites[0].State, b.status.Summary.Sites[0].Answers = summary.SiteLost, 1
 	svc := &b.status.Summary.Services[0]
-	svc.Level, svc.Cells[0].State = summary.Critical, summary.Lost
+	svc.Level, svc.Cells[0].State = policy.Critical, summary.Lost
 	wantInElement(t, b, "sites", "1 service, 1 down")
 }

@@ -5,8 +5,8 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -76,7 +76,7 @@ func (s *state) runs() any {
 
 type planData struct {
 	Name, Text, Last string
-	Level            summary.Level
+	Level            policy.Severity
 	State            string
 	Obstacles        []string
 }
@@ -98,11 +98,11 @@ func (s *state) recoveryPlans() any {
 		case p.Checked.IsZero():
 			d.State = "not checked yet"
 		case s.now().Sub(p.Checked) > maxCheckAge:
-			d.Level, d.State = summary.Warning, "not checked since "+s.clock(p.Checked)
+			d.Level, d.State = policy.Warning, "not checked since "+s.clock(p.Checked)
 		case len(p.Obstacles) > 0:
-			d.Level, d.State = summary.Warning, "a run would fail"
+			d.Level, d.State = policy.Warning, "a run would fail"
 		default:
-			d.Level, d.State = summary.OK, "ready"
+			d.Level, d.State = policy.OK, "ready"
 		}
 		list = append(list, d)
 	}

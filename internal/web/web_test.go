@@ -51,7 +51,7 @@ func services(n int) []summary.Service {
 	list := make([]summary.Service, n)
 	for i := range list {
 		name := fmt.Sprintf("service-%04d", i)
-		list[i] = summary.Service{Service: policy.ServiceID(name), Names: []string{name + ".example"}, Level: summary.OK, Cells: []summary.Cell{
+		list[i] = summary.Service{Service: policy.ServiceID(name), Names: []string{name + ".example"}, Level: policy.OK, Cells: []summary.Cell{
 			{Site: "city-a", Address: "192.0.2.1", State: summary.Up, Answered: true}, {Site: "city-b", Address: "192.0.2.2", State: summary.Up},
 		}}
 	}
@@ -60,7 +60,7 @@ func services(n int) []summary.Service {
 
 func node(services []summary.Service) *fixed {
 	return &fixed{status: api.Status{Summary: summary.Summary{
-		Now: noon, Cluster: "prod", Verdict: summary.Verdict{Level: summary.OK, Title: "All services are up"}, Services: services,
+		Now: noon, Cluster: "prod", Verdict: summary.Verdict{Level: policy.OK, Title: "All services are up"}, Services: services,
 		Sites: []summary.Site{{Site: "city-a", Metro: "city"}, {Site: "city-b", Metro: "city"}},
 	}}}
 }
@@ -93,7 +93,7 @@ func TestOnlyChangedElementsAreSent(t *testing.T) {
 		t.Errorf("nothing changed, but was sent: %s", u.changes)
 	}
 	b.status.Summary.Services = services(3)
-	b.status.Summary.Services[2].Level = summary.Critical
+	b.status.Summary.Services[2].Level = policy.Critical
 	u := next(t, v, first.version)
 	if text := string(u.changes); strings.Count(text, "<tr") != 0 || strings.Count(text, "s-service-0002") == 0 ||
 		!strings.Contains(text, `"rows":["s-service-0002","s-service-0000","s-service-0001"]`) || strings.Contains(text, `"s-service-0000":`) {
@@ -131,7 +131,7 @@ func TestForeignTextIsOnlyText(t *testing.T) {
 	list := services(1)
 	list[0].Note, list[0].Cells[1].Reason, list[0].Cells[1].State = hostile, hostile, summary.Down
 	b := node(list)
-	b.status.Summary.Problems = []summary.Problem{{Key: "x", Title: hostile, Text: hostile, Command: hostile, Items: []summary.Item{{Name: hostile, Text: hostile}}}}
+	b.status.Summary.Problems = []summary.Problem{{Cause: "x", Title: hostile, Advice: hostile, Command: hostile, Items: []summary.Item{{Name: hostile, Text: hostile}}}}
 	b.status.Decision.Drains = []policy.DrainStatus{{Key: "site/" + hostile, Author: hostile, Reason: hostile}}
 	b.plans.Plans = []plan.Overview{{Name: hostile, Obstacles: []string{hostile}}}
 	b.plans.Runs = []plan.Run{{ID: "to-remote-1", State: plan.Running, Problem: hostile, Steps: []plan.StepRecord{{Evidence: hostile}}}}
@@ -201,8 +201,8 @@ func TestOutageShowsItsReason(t *testing.T) {
 	list[0].Cells[0].State = summary.Down
 	b := node(list)
 	b.status.Summary.Sites[0].Answers = 2
-	b.status.Summary.Verdict = summary.Verdict{Key: "down", Level: summary.Critical, Title: "1 of 2 services are down"}
-	b.status.Summary.Problems = []summary.Problem{{Key: "down", Items: []summary.Item{{Name: "service-0000", Text: "503 from 192.0.2.1"}}}}
+	b.status.Summary.Verdict = summary.Verdict{Cause: "down", Level: policy.Critical, Title: "1 of 2 services are down"}
+	b.status.Summary.Problems = []summary.Problem{{Cause: "down", Items: []summary.Item{{Name: "service-0000", Text: "503 from 192.0.2.1"}}}}
 	v := newView(b)
 	next(t, v, 0)
 	if text := string(v.elements["verdict"].html); !strings.Contains(text, "service-0000</a> 503 from 192.0.2.1") {
@@ -223,7 +223,7 @@ func TestUnknownRecoveryPointIsNotZero(t *testing.T) {
 	if d := list[0]; d.Value != "unknown" || d.Width != 0 {
 		t.Errorf("never copied: %+v", d)
 	}
-	if d := list[1]; d.Value != "10m" || d.Level != summary.Critical || d.Width != 100 {
+	if d := list[1]; d.Value != "10m" || d.Level != policy.Critical || d.Width != 100 {
 		t.Errorf("missed: %+v", d)
 	}
 }
@@ -236,10 +236,10 @@ func TestOldReportsProveNothing(t *testing.T) {
 	s.BGP = &api.BGPStatus{VIPs: []api.VIPStatus{{RouteStatus: announced, Others: []api.VIPOnNode{
 		{Node: "edge-a2", Received: noon.Add(-5 * time.Second), RouteStatus: announced}, {Node: "edge-b1", Received: noon.Add(-time.Minute), RouteStatus: announced},
 	}}}}
-	if m := s.routes().([]meterData)[0]; m.Value != "announced by 2 of 3 nodes, 1 unknown" || m.Level != summary.Warning {
+	if m := s.routes().([]meterData)[0]; m.Value != "announced by 2 of 3 nodes, 1 unknown" || m.Level != policy.Warning {
 		t.Errorf("routes: %+v", m)
 	}
-	if p := s.recoveryPlans().([]planData)[0]; p.State != "not checked since 11:00 UTC" || p.Level != summary.Warning {
+	if p := s.recoveryPlans().([]planData)[0]; p.State != "not checked since 11:00 UTC" || p.Level != policy.Warning {
 		t.Errorf("plan: %+v", p)
 	}
 }
@@ -475,7 +475,7 @@ func BenchmarkUpdate(b *testing.B) {
 	v := newView(n)
 	for i := 0; b.Loop(); i++ {
 		n.status.Summary.Services = services(1000)
-		n.status.Summary.Services[i%1000].Level = summary.Critical
+		n.status.Summary.Services[i%1000].Level = policy.Critical
 		v.read = time.Time{}
 		if _, err := v.update(b.Context(), v.version); err != nil {
 			b.Fatal(err)

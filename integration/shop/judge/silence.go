@@ -2,10 +2,10 @@ package judge
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/alert"
+	"github.com/scloudstack/pharos/policy"
 )
 
 // judgeSilence checks the things that Pharos promises without a statement.
@@ -41,13 +41,23 @@ func (v *verdict) judgeWriters() {
 	}
 }
 
+// PlanAlarms are the codes of the alarms about plans and their runs.
+var PlanAlarms = []policy.AlarmCode{
+	policy.AlarmPlanWouldFail, policy.AlarmNoReplica, policy.AlarmRunWaiting, policy.AlarmRunPaused,
+	policy.AlarmRunAbandoned, policy.AlarmRunStuck, policy.AlarmRunBlocksWrites,
+}
+
 // Grace returns the time for which an alarm may outlast its cause. Some alarms end only after a
 // minute without it, and the packet loss of a link is that of its last 50 seconds.
-func Grace(key string) time.Duration {
-	switch kind, _, _ := strings.Cut(key, "/"); kind {
-	case "link":
+func Grace(code policy.AlarmCode) time.Duration {
+	switch code {
+	case policy.AlarmLinkDegraded, policy.AlarmLinkDown, policy.AlarmLinkFiltered:
 		return 130 * time.Second
-	case "database", "plan":
+	case policy.AlarmSeveralPrimaries, policy.AlarmPrimaryUnknown, policy.AlarmLagUnknown, policy.AlarmRPOMissed,
+		policy.AlarmReplicaStopped, policy.AlarmNotSynchronous:
+		return 75 * time.Second
+	}
+	if slices.Contains(PlanAlarms, code) {
 		return 75 * time.Second
 	}
 	return 45 * time.Second
@@ -55,18 +65,18 @@ func Grace(key string) time.Duration {
 
 // judgeAlarms checks that no alarm was shown or sent while everything worked.
 func (v *verdict) judgeAlarms(h Healthy) {
-	needless := func(key string, at time.Time) bool {
-		return h.contains(at) && (!h.Repaired || at.Sub(h.From) > Grace(key))
+	needless := func(code policy.AlarmCode, at time.Time) bool {
+		return h.contains(at) && (!h.Repaired || at.Sub(h.From) > Grace(code))
 	}
 	for _, w := range v.Views {
 		for _, p := range w.Summary.Problems {
-			if needless(p.Key, w.Asked) && h.contains(w.At) {
-				v.report(SilentAlarm, p.Key, w.At, "all parts work since %s, but %s shows %s: %s", clock(h.From), w.Node, p.Key, p.Headline())
+			if needless(p.Code, w.Asked) && h.contains(w.At) {
+				v.report(SilentAlarm, p.Cause, w.At, "all parts work since %s, but %s shows %s: %s", clock(h.From), w.Node, p.Cause, p.Headline())
 			}
 		}
 	}
 	for _, e := range v.Notifications {
-		if e.State == alert.Raised && needless(e.Cause, e.At) {
+		if e.State == alert.Raised && needless(e.Code, e.At) {
 			v.report(SilentAlarm, e.Cause, e.At, "all parts work since %s, but %s sent %s", clock(h.From), e.Node, e.Text())
 		}
 	}

@@ -79,11 +79,11 @@ func (r *Record) statusLines(add func(at time.Time, source, text string)) {
 		}
 		shown := map[string]bool{}
 		for _, p := range w.Summary.Problems {
-			if shown[p.Key] = true; len(shownBy[p.Key]) == 0 {
-				add(w.At, w.Node, fmt.Sprintf("+ %s: %s → %s", p.Key, p.Headline(), p.CommandText()))
+			if shown[p.Cause] = true; len(shownBy[p.Cause]) == 0 {
+				add(w.At, w.Node, fmt.Sprintf("+ %s: %s → %s", p.Cause, p.Headline(), p.CommandText()))
 			}
-			if !slices.Contains(shownBy[p.Key], w.Node) {
-				shownBy[p.Key] = append(shownBy[p.Key], w.Node)
+			if !slices.Contains(shownBy[p.Cause], w.Node) {
+				shownBy[p.Cause] = append(shownBy[p.Cause], w.Node)
 			}
 		}
 		for key, nodes := range shownBy {

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/alert"
-	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
 )
 
 const (
@@ -73,7 +73,7 @@ func (v *verdict) judgeAlarm(rule Rule, outage Period, views []View) {
 	if len(views) == 0 || views[len(views)-1].At.Sub(views[0].At) < detection {
 		return // it was short, or no node was running
 	}
-	critical := slices.DeleteFunc(slices.Clone(views), func(w View) bool { return w.Summary.Verdict.Level != summary.Critical })
+	critical := slices.DeleteFunc(slices.Clone(views), func(w View) bool { return w.Summary.Verdict.Level != policy.Critical })
 	if len(critical) == 0 {
 		v.report(rule, outage.String(), outage.To, "no node had a critical alarm, but all orders failed %s", outage)
 		return
@@ -81,7 +81,7 @@ func (v *verdict) judgeAlarm(rule Rule, outage Period, views []View) {
 	first, last := critical[0], critical[len(critical)-1]
 	sent := slices.ContainsFunc(v.Notifications, func(e alert.Event) bool {
 		return e.State == alert.Raised && e.At.After(outage.From) &&
-			slices.ContainsFunc(critical, func(w View) bool { return w.Summary.Verdict.Key == e.Cause })
+			slices.ContainsFunc(critical, func(w View) bool { return w.Summary.Verdict.Cause == e.Cause })
 	})
 	if !sent && last.At.Sub(first.At) >= delivery {
 		v.report(rule, outage.String(), last.At, "the webhook did not receive %q, and all orders failed %s", first.Summary.Verdict.Title, outage)
