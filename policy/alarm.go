@@ -47,7 +47,7 @@ func Headline(title, separator, detail string) string {
 // AlarmCode identifies a kind of fault. Alert rules depend on the codes, so they never change.
 type AlarmCode string
 
-// The codes of all alarms.
+// The codes of all alarms. docs/alarms.md explains each, and a test compares both lists.
 const (
 	AlarmFailover      AlarmCode = "service-failed-over" // only in notifications
 	AlarmReturn        AlarmCode = "service-returned"    // only in notifications
