@@ -33,7 +33,7 @@ func encodeLeaf(e policy.Entry) ([]byte, error) {
 		return nil, err
 	}
 	b := make([]byte, 0, 96+len(e.Key)+len(e.Reason)+len(e.Value))
-	b = append(b, leafFormat, uint8(e.Kind.Merge()))
+	b = append(b, leafFormat, uint8(e.Kind.Info().Merge))
 	b = putUvarint(b, e.Rank)
 	b = putBytes(b, e.Kind)
 	b = putBytes(b, e.Key)
@@ -124,7 +124,7 @@ func decodeLeaf(b []byte) (e policy.Entry, rule policy.Merge, later bool, err er
 	}
 	decodeRest(&r, &e)
 	if r.err == nil {
-		if own := e.Kind.Merge(); own != policy.MergeLater && own != rule {
+		if own := e.Kind.Info().Merge; own != policy.MergeLater && own != rule {
 			r.fail("entry %s: merge rule %d, %d expected", e.Kind, rule, own)
 		}
 	}

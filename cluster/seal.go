@@ -57,7 +57,7 @@ func seal(cluster string, key ed25519.PrivateKey, entries []policy.Entry) ([]*Se
 			return nil, err
 		}
 		total += len(leaf)
-		out = append(out, &Sealed{Entry: e, rule: e.Kind.Merge(), leaf: leaf, hash: hashLeaf(leaf)})
+		out = append(out, &Sealed{Entry: e, rule: e.Kind.Info().Merge, leaf: leaf, hash: hashLeaf(leaf)})
 	}
 	room := 1 << 30
 	if total <= fewDatagrams*batchRoom {
@@ -137,7 +137,7 @@ func (s *Sealed) Beats(held *Sealed) bool {
 
 // understood reports whether this release knows the entry's format and merge rule. Only then does the
 // decision merge the entry as this package does.
-func (s *Sealed) understood() bool { return !s.later && s.rule == s.Entry.Kind.Merge() }
+func (s *Sealed) understood() bool { return !s.later && s.rule == s.Entry.Kind.Info().Merge }
 
 // Bytes encodes the sealed entry for the disk and for peers.
 func (s *Sealed) Bytes() []byte { return s.append(make([]byte, 0, len(s.leaf)+len(s.path)+160)) }

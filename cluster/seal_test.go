@@ -54,7 +54,7 @@ func TestAnEntryIsReadAsItWasWritten(t *testing.T) {
 			rt.Fatal(err)
 		}
 		got, rule, later, err := decodeLeaf(leaf)
-		if err != nil || later || rule != e.Kind.Merge() {
+		if err != nil || later || rule != e.Kind.Info().Merge {
 			rt.Fatalf("rule %d, later %v, %v", rule, later, err)
 		}
 		if diff := cmp.Diff(e, got); diff != "" {

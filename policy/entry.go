@@ -4,7 +4,10 @@ import (
 	"encoding/json"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Stamp orders the entries of all nodes. It is a hybrid logical clock with the node's name as the
@@ -16,31 +19,6 @@ type Stamp struct {
 	Logical uint32 `json:"logical"` // orders the stamps of one millisecond
 	Node    NodeID `json:"node"`
 }
-
-// Kind is the type of an entry. It determines the format of Key and Value, and which of two entries
-// with the same key is kept.
-type Kind string
-
-const (
-	KindOverride    Kind = "override"     // key: name/NAME, service/SERVICE or all
-	KindDrain       Kind = "drain"        // key: site/SITE, endpoint/SERVICE/SITE or vip/PREFIX
-	KindActiveMetro Kind = "active-metro" // key: the service
-	KindSiteLost    Kind = "site-lost"    // key: the site
-	KindReturn      Kind = "return"       // key: the service
-	KindGate        Kind = "gate"         // key: the gate
-	KindAck         Kind = "ack"          // key: the alarm
-	KindRejoin      Kind = "rejoin"       // a node stopped waiting for peers; key: the node
-	KindBlock       Kind = "block"        // a simulated link failure between a node and a site; key: NODE/SITE
-	KindMove        Kind = "move"         // key: service and epoch, or service and override; rank: number of the move
-	KindOverrideEnd Kind = "fall"         // end of an expired override; key: the override's stamp
-	KindRun         Kind = "run"          // a run of a disaster-recovery plan; key: the run; rank: the version of the record
-	KindRunCommand  Kind = "run-command"  // an operator changed a run; key: the run
-	KindPrimary     Kind = "primary"      // a run promoted a member of a database; key: the database; rank: the version of the record
-	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
-	// KindAudit is a record of a node's audit chain; key: NODE/CHAIN/NUMBER. It does not affect
-	// decisions.
-	KindAudit Kind = "audit"
-)
 
 // Entry is one replicated record: an operator order, a move, an alarm and so on. Value is the JSON
 // of the type that belongs to Kind (Override, Drain, Move, ...). A tombstone (Deleted) records the
@@ -97,30 +75,10 @@ const (
 	MergeHighest              // the higher rank; for equal ranks the earlier stamp
 )
 
-// Merge returns the merge rule of a kind.
-func (k Kind) Merge() Merge {
-	switch k {
-	case KindMove, KindRun, KindPrimary:
-		return MergeHighest
-	case KindOverrideEnd, KindAudit:
-		return MergeFirst
-	}
-	return MergeLater
-}
-
-// AboutNodes reports whether entries of this kind concern nodes and sites instead of answers.
-func (k Kind) AboutNodes() bool {
-	switch k {
-	case KindAudit, KindSiteLost, KindRejoin, KindBlock:
-		return true
-	}
-	return false
-}
-
 // Supersedes reports whether e replaces stored, an entry with the same key.
 func (e Entry) Supersedes(stored Entry) bool {
 	order := e.Stamp.Compare(stored.Stamp)
-	switch e.Kind.Merge() {
+	switch e.Kind.Info().Merge {
 	case MergeHighest:
 		return e.Rank > stored.Rank || e.Rank == stored.Rank && order < 0
 	case MergeFirst:
@@ -257,4 +215,22 @@ func (v Override) Valid() bool {
 		return len(v.Addresses) == 0
 	}
 	return len(v.Addresses) > 0 && !slices.ContainsFunc(v.Addresses, func(a netip.Addr) bool { return !a.IsValid() })
+}
+
+// Text returns the answer and the options of an override: "site city-b ttl 30s".
+func (v Override) Text() string {
+	parts := words.Each(v.Addresses, netip.Addr.String)
+	if v.Site != "" {
+		parts = append(parts, "site "+string(v.Site))
+	}
+	if v.TTL > 0 {
+		parts = append(parts, "ttl "+words.Exact(v.TTL))
+	}
+	if v.KeepOther {
+		parts = append(parts, "keep-other")
+	}
+	if v.Unlisted {
+		parts = append(parts, "unlisted")
+	}
+	return strings.Join(parts, " ")
 }

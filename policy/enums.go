@@ -1,8 +1,6 @@
 package policy
 
-import (
-	"fmt"
-)
+import "fmt"
 
 // valueName returns the name of v, or a number if v is out of range.
 func valueName(v uint8, names []string) string {
@@ -24,7 +22,7 @@ func parseValueName(text []byte, names []string) (uint8, error) {
 var (
 	healthNames   = []string{"unknown", "up", "down"}
 	outcomeNames  = []string{"success", "refused", "timeout", "unable"}
-	roleNames     = []string{"production", "standby", "witness"}
+	siteRoleNames = []string{"production", "standby", "witness"}
 	steeringNames = []string{"failover", "active-active", "weighted", "nearest"}
 	allDownNames  = []string{"last", "all", "primary", "servfail"}
 	pickNames     = []string{"turn", "query-id", "client"}
@@ -33,7 +31,7 @@ var (
 
 func (h HealthState) String() string  { return valueName(uint8(h), healthNames) }
 func (o Outcome) String() string      { return valueName(uint8(o), outcomeNames) }
-func (r SiteRole) String() string     { return valueName(uint8(r), roleNames) }
+func (r SiteRole) String() string     { return valueName(uint8(r), siteRoleNames) }
 func (s Steering) String() string     { return valueName(uint8(s), steeringNames) }
 func (a AllDown) String() string      { return valueName(uint8(a), allDownNames) }
 func (p PickBy) String() string       { return valueName(uint8(p), pickNames) }
@@ -54,7 +52,7 @@ func (r SiteRole) MarshalText() ([]byte, error) { return []byte(r.String()), nil
 
 // UnmarshalText parses the result of MarshalText.
 func (r *SiteRole) UnmarshalText(text []byte) error {
-	v, err := parseValueName(text, roleNames)
+	v, err := parseValueName(text, siteRoleNames)
 	*r = SiteRole(v)
 	return err
 }

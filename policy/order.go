@@ -61,13 +61,13 @@ func (e *InvalidOrder) Error() string { return e.Text }
 
 // Order is a request of an operator.
 type Order struct {
-	Kind Kind // override, drain, return, gate, ack, site-lost, active-metro, rejoin or block
+	Kind Kind // with KindInfo.Order
 	// Key depends on Kind, see there. It is service/SERVICE or all for active-metro. For block,
 	// SITE means this node and that site.
 	Key        string
-	Clear      bool        // end the order: override clear, undrain, site readmit, cluster unblock
-	Sites      []SiteID    // for site-lost: several sites instead of Key
-	Metro      MetroID     // for active-metro: the destination
+	Clear      bool     // end the order: override clear, undrain, site readmit, cluster unblock
+	Sites      []SiteID // for site-lost: several sites instead of Key
+	Metro      MetroID  // for active-metro: the destination
 	Override   *Override
 	ReturnTo   SiteID // for return: site of the endpoint; "" for the first endpoint that waits for its return
 	GateOpen   bool

@@ -50,7 +50,7 @@ func TestOpenAPI(t *testing.T) {
 			if op.OperationID == "" || op.Summary == "" || op.Description == "" {
 				t.Errorf("%s %s: not described: %+v", method, path, op)
 			}
-			if _, err := ParseRole(op.Role); err != nil {
+			if _, err := policy.ParseRole(op.Role); err != nil {
 				t.Errorf("%s %s: %v", method, path, err)
 			}
 			if method == "post" && op.Role == "read" && op.OperationID != "audit-verify" { // it only computes

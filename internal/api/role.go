@@ -1,34 +1,12 @@
 package api
 
-import (
-	"fmt"
-	"strings"
-)
+import "github.com/scloudstack/pharos/policy"
 
-// Role is the set of operations that a caller may use. Each role includes the ones before it.
-type Role uint8
+// Role is the set of operations that a caller may use.
+type Role = policy.Role
 
-const (
-	NoRole  Role = iota
-	Read         // read everything
-	Operate      // execute orders: overrides, drains, returns, acknowledgments; reload zones
-	Approve      // override safety rules: break glass, gates; declare sites lost, fail over to another metro
-	Admin        // load another configuration
-)
-
-var roleNames = [...]string{"none", "read", "operate", "approve", "admin"}
-
-func (r Role) String() string { return roleNames[r] }
-
-// ParseRole returns the role with this name, except "none".
-func ParseRole(s string) (Role, error) {
-	for i := int(Read); i < len(roleNames); i++ {
-		if roleNames[i] == s {
-			return Role(i), nil
-		}
-	}
-	return NoRole, fmt.Errorf("unknown role %q: expected %s", s, strings.Join(roleNames[Read:], ", "))
-}
+// Each role includes the roles before it.
+const NoRole, Read, Operate, Approve, Admin = policy.NoRole, policy.Read, policy.Operate, policy.Approve, policy.Admin
 
 // Caller is the authenticated client of a request.
 type Caller struct {

@@ -69,7 +69,7 @@ func parseToken(line string) (*token, error) {
 	if len(fields[0]) < minTokenLength {
 		return nil, fmt.Errorf("the token has %d characters: expected %d or more (openssl rand -hex 32)", len(fields[0]), minTokenLength)
 	}
-	role, err := ParseRole(fields[1])
+	role, err := policy.ParseRole(fields[1])
 	if err != nil {
 		return nil, err
 	}

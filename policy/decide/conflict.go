@@ -22,12 +22,9 @@ type conflict struct {
 // detectConflict records a conflict if two entries with the same key are operator orders and the
 // author of the winner did not know the loser.
 func (st *step) detectConflict(won, lost policy.Entry) {
-	switch won.Kind {
-	case policy.KindOverride, policy.KindDrain, policy.KindActiveMetro, policy.KindSiteLost, policy.KindReturn, policy.KindGate:
-	default:
-		return
-	}
-	if won.Stamp.Node == lost.Stamp.Node || won.Replaces.Compare(lost.Stamp) >= 0 || won.Ends == lost.Stamp || won.Author == machine || lost.Author == machine {
+	byOperators := won.Kind.Info().Conflicts && won.Author != machine && lost.Author != machine
+	seen := won.Stamp.Node == lost.Stamp.Node || won.Replaces.Compare(lost.Stamp) >= 0 || won.Ends == lost.Stamp
+	if !byOperators || seen {
 		return
 	}
 	if won.Deleted == lost.Deleted && bytes.Equal(won.Value, lost.Value) && won.Expires.Equal(lost.Expires) {
@@ -44,7 +41,7 @@ func (s *State) Conflicts() []policy.ConflictStatus {
 	list := []policy.ConflictStatus{}
 	for key, conflicts := range s.conflicts {
 		for _, c := range conflicts {
-			list = append(list, policy.ConflictStatus{Kind: key.Kind, Key: key.Key, Winner: orderText(c.winner), Loser: orderText(c.loser), Since: c.since})
+			list = append(list, policy.ConflictStatus{Kind: key.Kind, Key: key.Key, Winner: contender(c.winner), Loser: contender(c.loser), Since: c.since})
 		}
 	}
 	slices.SortFunc(list, func(a, b policy.ConflictStatus) int {
@@ -53,26 +50,9 @@ func (s *State) Conflicts() []policy.ConflictStatus {
 	return list
 }
 
-// orderText describes an order with its author and time.
-func orderText(e policy.Entry) string {
-	text := "the setting"
-	switch v, _ := decodeValue[policy.Override](e); {
-	case e.Deleted:
-		text = "the clearing"
-	case e.Kind == policy.KindOverride && v.Site != "":
-		text = "site " + string(v.Site)
-	case e.Kind == policy.KindOverride:
-		text = fmt.Sprintf("addresses %v", v.Addresses)
-	case e.Kind == policy.KindActiveMetro:
-		m, _ := decodeValue[policy.ActiveMetro](e)
-		text = "metro " + string(m.Metro)
-	case e.Kind == policy.KindReturn:
-		r, _ := decodeValue[policy.ReturnOrder](e)
-		text = "return to " + string(r.To)
-	case e.Kind == policy.KindGate:
-		g, _ := decodeValue[policy.Gate](e)
-		text = map[bool]string{true: "open", false: "closed"}[g.Open]
-	}
+// contender describes one side of a conflict: the operator's choice, with author and time.
+func contender(e policy.Entry) string {
+	text := verb(e, orderKinds[e.Kind].choice(e), "the clearing")
 	if !e.Expires.IsZero() {
 		text += " until " + e.Expires.UTC().Format(time.DateTime)
 	}

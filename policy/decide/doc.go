@@ -10,7 +10,7 @@
 // move.go writes moves, answer.go answers).
 //
 // Votes are counted by site (peers.go, votecount.go, quorum.go). PreviewOrder is the
-// dry run of an order. Explain and Status return the reasons. There are no
-// sockets, clocks, goroutines, files or globals, so every failure can be
-// replayed in a test; testdata has the transcripts.
+// dry run of an order; kinds.go lists the files of its kinds. Explain and Status
+// return the reasons. There are no sockets, clocks, goroutines, files or mutable globals,
+// so every failure can be replayed in a test; testdata has the transcripts.
 package decide

@@ -61,21 +61,25 @@ func (st *step) applyEntries(list []policy.Entry, given bool) {
 	ends := false
 	for _, e := range list {
 		st.observeStamp(e.Stamp, st.now)
-		if !st.mergeEntry(e) {
+		if !st.mergeEntry(e) || !e.Kind.Info().Decides {
 			continue
 		}
 		switch e.Kind {
 		case policy.KindMove:
 			st.followMove(e)
-		case policy.KindRejoin:
-			if given && e.Key == string(st.ix.cfg.Self) && !e.Deleted {
-				st.endPeerWait("ended by " + e.Author + " (" + e.Reason + ")")
+			continue
+		case policy.KindOverrideEnd:
+			st.touchAll()
+		case policy.KindRun:
+			v, _ := decodeValue[policy.RunEffect](e)
+			for _, id := range v.Services {
+				st.touchService(id)
 			}
 		default:
-			st.ordersChanged = true
-			st.touchOrdered(e)
-			ends = ends || e.Kind == policy.KindActiveMetro || e.Kind == policy.KindOverride || e.Kind == policy.KindOverrideEnd
+			orderKinds[e.Kind].merged(st, e, given)
 		}
+		st.ordersChanged = true
+		ends = ends || e.Kind == policy.KindActiveMetro || e.Kind == policy.KindOverride || e.Kind == policy.KindOverrideEnd
 	}
 	if ends {
 		st.dropObsolete(false)
@@ -99,29 +103,6 @@ func (st *step) followMove(e policy.Entry) {
 	st.touch(svc)
 	if _, ok := st.svcs[svc].inOverride[m.Override]; !ok && m.Override != (policy.Stamp{}) {
 		st.svcs[svc].inOverride[m.Override] = chain{move: m}
-	}
-}
-
-// touchOrdered touches the services that an order can affect.
-func (st *step) touchOrdered(e policy.Entry) {
-	scope, rest, _ := strings.Cut(e.Key, "/")
-	switch {
-	case e.Kind == policy.KindAck, e.Kind == policy.KindSent, e.Kind == policy.KindBlock, e.Kind == policy.KindRejoin, e.Kind == policy.KindRunCommand, e.Kind == policy.KindPrimary:
-	case e.Kind == policy.KindOverride && scope == "name":
-		if ref, ok := st.ix.nameOf[rest]; ok {
-			st.touch(ref.svc)
-		}
-	case e.Kind == policy.KindOverride && scope == "service":
-		st.touchService(policy.ServiceID(rest))
-	case e.Kind == policy.KindReturn, e.Kind == policy.KindActiveMetro:
-		st.touchService(policy.ServiceID(e.Key))
-	case e.Kind == policy.KindRun:
-		v, _ := decodeValue[policy.RunEffect](e)
-		for _, id := range v.Services {
-			st.touchService(id)
-		}
-	default: // one drain can suspend another, whatever their objects are
-		st.touchAll()
 	}
 }
 

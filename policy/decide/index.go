@@ -2,6 +2,7 @@ package decide
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"sort"
 	"strings"
@@ -32,11 +33,11 @@ type index struct {
 	gates              map[string]policy.Rule
 	nodes              []nodeInfo // in the order of the configuration
 	nodeOf             map[policy.NodeID]int
-	self               int              // index in nodes; -1 if this node is not configured
-	voters             [][]int          // site → nodes in the probe role; a site without any is no voting site
-	nodesOf            [][]int          // site → nodes
-	singleVoter        bool             // no other node votes
-	vipServices        map[string][]int // services of each VIP; nil if this node announces none
+	self               int                  // index in nodes; -1 if this node is not configured
+	voters             [][]int              // site → nodes in the probe role; a site without any is no voting site
+	nodesOf            [][]int              // site → nodes
+	singleVoter        bool                 // no other node votes
+	vipServices        map[netip.Addr][]int // services of each VIP; nil if this node announces none
 }
 
 // requirementInfo is a requirement of a site, which only the site's own nodes check.

@@ -37,6 +37,15 @@ func (s *State) site(id policy.SiteID) (int, error) {
 	return 0, unknownNameError("site", string(id), known)
 }
 
+// servingSite returns the index of a site that can have endpoints.
+func (s *State) servingSite(id policy.SiteID) (int, error) {
+	site, err := s.site(id)
+	if err == nil && s.ix.sites[site].Role == policy.Witness {
+		err = fmt.Errorf("site %s is a witness and has no endpoints", id)
+	}
+	return site, err
+}
+
 // unknownNameError returns an error for an unknown name. It suggests the most similar known one.
 func unknownNameError(what, got string, known []string) error {
 	if len(known) == 0 {
@@ -56,19 +65,9 @@ func canonical(name string) string {
 // checkSite returns an error if the service has no endpoint at the site. With svc -1, one service
 // with an endpoint there is enough.
 func (s *State) checkSite(id policy.SiteID, svc int) error {
-	site, err := s.site(id)
-	if err != nil {
+	site, err := s.servingSite(id)
+	if err != nil || slices.ContainsFunc(s.ix.bySite[site], func(i int) bool { return svc < 0 || svc == i }) {
 		return err
-	}
-	if s.ix.sites[site].Role == policy.Witness {
-		return fmt.Errorf("site %s is a witness and has no endpoints", id)
-	}
-	for i := range s.ix.services {
-		if svc < 0 || svc == i {
-			if slices.ContainsFunc(s.ix.services[i].eps, func(ep endpointInfo) bool { return ep.inSite(site) }) {
-				return nil
-			}
-		}
 	}
 	if svc < 0 {
 		return fmt.Errorf("no service has an endpoint at site %s", id)
@@ -77,15 +76,11 @@ func (s *State) checkSite(id policy.SiteID, svc int) error {
 }
 
 func (s *State) sitesOf(svc int) string {
-	var list []string
+	var list []policy.SiteID
 	for _, ep := range s.ix.services[svc].eps {
-		for _, at := range ep.At {
-			if !slices.Contains(list, string(at.Site)) {
-				list = append(list, string(at.Site))
-			}
-		}
+		list = appendNew(list, ep.sites...)
 	}
-	return strings.Join(list, ", ")
+	return words.Join(list, ", ")
 }
 
 func (s *State) isEndpointAddress(a netip.Addr, svc int) bool {

@@ -67,22 +67,11 @@ func (st *step) recordSent(list Delivered) {
 	}
 }
 
-func (s *State) acknowledgments() []policy.Entry {
-	var list []policy.Entry
-	for key, e := range s.entries {
-		if key.Kind == policy.KindAck && !e.Deleted {
-			list = append(list, e)
-		}
-	}
-	slices.SortFunc(list, func(a, b policy.Entry) int { return cmp.Compare(a.Key, b.Key) })
-	return list
-}
-
 // ackStatus returns the acknowledgments of alarms that have lasted since then. The next alarm with the same key is new. That of
 // a conflict ends the alarm, so it remains.
 func (s *State) ackStatus() []policy.AckStatus {
 	list := []policy.AckStatus{}
-	for _, e := range s.acknowledgments() {
+	for _, e := range s.ordersOfKind(policy.KindAck) {
 		if strings.HasPrefix(e.Key, "conflict/") || !s.endedSince(e) {
 			list = append(list, policy.AckStatus{Key: e.Key, Author: e.Author, Reason: e.Reason, Given: e.Stamp.Time()})
 		}

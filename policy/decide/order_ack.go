@@ -2,10 +2,16 @@ package decide
 
 import "github.com/scloudstack/pharos/policy"
 
-func (s *State) ackEntry(o policy.Order, e *policy.Entry) error {
-	e.Key = o.Key
+// ackKind acknowledges an alarm. The node checks whether the alarm exists.
+type ackKind struct{ plainKind }
+
+func (ackKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if o.Clear {
-		return s.endOrder(e)
+		return s.endOrder(e, "alarm "+e.Key+" is not acknowledged", "no alarms are acknowledged", "acknowledged alarms")
 	}
 	return nil
+}
+
+func (ackKind) text(e policy.Entry, keys string) string {
+	return verb(e, "alarm ack ", "alarm ack clear ") + keys
 }

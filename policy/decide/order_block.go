@@ -10,26 +10,24 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// blockEntry validates an order that simulates a link failure between a node and a site.
-func (s *State) blockEntry(o policy.Order, e *policy.Entry) error {
+// blockKind simulates a link failure between a node and a site.
+type blockKind struct{ plainKind }
+
+func (blockKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	node, site, both := strings.Cut(o.Key, "/")
 	if !both {
 		node, site = string(s.ix.cfg.Self), o.Key
 	}
 	e.Key = node + "/" + site
 	if o.Clear {
-		return s.endOrder(e)
+		return s.endOrder(e, e.Key+" is not blocked", "no blocks are active", "active blocks")
 	}
 	if !s.ix.cfg.Drills {
 		return errors.New("simulated link failures are disabled; set cluster.drills: true to enable them")
 	}
 	n, ok := s.ix.nodeOf[policy.NodeID(node)]
 	if !ok {
-		var known []string
-		for _, have := range s.ix.nodes {
-			known = append(known, string(have.ID))
-		}
-		return unknownNameError("node", node, known)
+		return unknownNameError("node", node, words.Each(s.ix.nodes, func(n nodeInfo) string { return string(n.ID) }))
 	}
 	at, err := s.site(policy.SiteID(site))
 	switch {
@@ -45,16 +43,30 @@ func (s *State) blockEntry(o policy.Order, e *policy.Entry) error {
 	return nil
 }
 
+func (blockKind) read(s *State, o *orders, e policy.Entry) {
+	if !e.Deleted && !e.Expired(s.now) {
+		o.blocks = append(o.blocks, e)
+		o.wakeAt(s.now, e.Expires)
+	}
+}
+
+func (blockKind) describe(before, _ *State, e policy.Entry, p *policy.Preview) {
+	if !e.Deleted {
+		p.Cuts = before.blockEffect(e)
+	}
+}
+
+func (blockKind) text(e policy.Entry, keys string) string {
+	return verb(e, "cluster block ", "cluster unblock ") + keys
+}
+
 // blockEffect describes the nodes and checks that a block affects. The checks of other nodes are
 // not known here.
 func (s *State) blockEffect(block policy.Entry) string {
 	node, site, _ := strings.Cut(block.Key, "/")
 	far := "site " + site + ", which has no nodes"
 	if at := s.ix.nodesOf[s.ix.siteOf[policy.SiteID(site)]]; len(at) > 0 {
-		var names []string
-		for _, n := range at {
-			names = append(names, string(s.ix.nodes[n].ID))
-		}
+		names := words.Each(at, func(n int) string { return string(s.ix.nodes[n].ID) })
 		far = strings.Join(names, ", ") + " in " + site
 	}
 	if node != string(s.ix.cfg.Self) {

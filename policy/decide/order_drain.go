@@ -2,87 +2,115 @@ package decide
 
 import (
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-func (s *State) drainEntry(o policy.Order, e *policy.Entry) error {
-	scope, rest, _ := strings.Cut(o.Key, "/")
-	e.Key = o.Key
-	switch scope {
-	case "site":
-		if o.Clear {
-			break // also for sites that are no longer configured
-		}
-		site, err := s.site(policy.SiteID(rest))
-		if err != nil {
-			return err
-		}
-		if s.ix.sites[site].Role == policy.Witness {
-			return fmt.Errorf("site %s is a witness and has no endpoints", rest)
-		}
-	case "endpoint":
-		id, site, _ := strings.Cut(rest, "/")
-		if o.Clear {
-			break
-		}
-		svc, err := s.service(policy.ServiceID(id))
-		if err != nil {
-			return err
-		}
-		if err := s.checkSite(policy.SiteID(site), svc); err != nil {
-			return err
-		}
-	case "vip":
-		key, err := s.parseVIP(rest)
-		if err != nil {
-			return err
-		}
-		e.Key = "vip/" + key
-	default:
-		return fmt.Errorf("drain of %q: expected site/NAME, endpoint/SERVICE/SITE or vip/PREFIX", o.Key)
-	}
-	if o.Clear {
-		return s.endOrder(e)
+// drainKind takes a site, the endpoints of a service at a site, or a VIP out of service.
+type drainKind struct{ plainKind }
+
+func (drainKind) entry(s *State, o policy.Order, e *policy.Entry) error {
+	scope := policy.ParseScope(o.Key)
+	e.Key = scope.String()
+	if o.Clear { // also for objects that are no longer configured
+		return s.endOrder(e, e.Key+" is not drained", "no drains are active", "active drains")
 	}
 	e.Value = encodeValue(policy.Drain{})
-	return nil
+	switch scope.Type {
+	case policy.ScopeSite:
+		_, err := s.servingSite(scope.Site)
+		return err
+	case policy.ScopeEndpoint:
+		svc, err := s.service(scope.Service)
+		if err != nil {
+			return err
+		}
+		return s.checkSite(scope.Site, svc)
+	case policy.ScopeVIP:
+		if !scope.VIP.IsValid() {
+			return fmt.Errorf("vip %q: expected an address or a prefix with one address, such as 203.0.113.10/32", scope.Name)
+		}
+		if !s.isEndpointAddress(scope.VIP, -1) {
+			return fmt.Errorf("vip %v is not an endpoint of any service", scope.VIP)
+		}
+		return nil
+	}
+	return fmt.Errorf("drain of %q: expected site/NAME, endpoint/SERVICE/SITE or vip/PREFIX", o.Key)
 }
 
-// parseVIP returns the key of a VIP, given as an address or as a prefix with a single address.
-func (s *State) parseVIP(text string) (string, error) {
-	a, err := netip.ParseAddr(text)
-	if err != nil {
-		p, perr := netip.ParsePrefix(text)
-		if perr != nil || !p.IsSingleIP() {
-			return "", fmt.Errorf("vip %q: expected an address or a prefix with one address, such as 203.0.113.10/32", text)
-		}
-		a = p.Addr()
+func (drainKind) read(s *State, o *orders, e policy.Entry) {
+	switch scope := policy.ParseScope(e.Key); {
+	case e.Deleted:
+		o.undrained[scope] = later(o.undrained[scope], e.Stamp.Time())
+	case e.Expired(s.now):
+		o.undrained[scope] = later(o.undrained[scope], e.Expires)
+	default:
+		o.drains = append(o.drains, &order{Entry: e})
+		o.wakeAtExpiry(s.now, e)
 	}
-	a = a.Unmap()
-	if !s.isEndpointAddress(a, -1) {
-		return "", fmt.Errorf("vip %v is not an endpoint of any service", a)
-	}
-	return vipKey(a), nil
 }
 
-func (o *orders) addDrain(key string) {
-	scope, rest, _ := strings.Cut(key, "/")
-	switch scope {
-	case "site":
-		o.drainedSites[policy.SiteID(rest)] = true
-	case "endpoint":
-		o.drainedEndpoints[rest] = true
-	case "vip":
-		if p, err := netip.ParsePrefix(rest); err == nil && p.IsSingleIP() {
-			o.drainedVIPs[p.Addr()] = true
+// merged touches all services, because a drain can suspend a drain of any other object.
+func (drainKind) merged(st *step, _ policy.Entry, _ bool) { st.touchAll() }
+
+func (drainKind) inScope(e policy.Entry, in *serviceInfo, _ string) bool {
+	return in.hasEndpointIn(offScope(e))
+}
+
+// rules rejects a drain of a site that an override uses, and of the last endpoint of a service.
+func (drainKind) rules(before, after *State, e policy.Entry) []*policy.Refusal {
+	if e.Deleted {
+		return before.configuredRules(after)
+	}
+	var list []*policy.Refusal
+	for _, v := range before.orders.overrides {
+		if v.inEffect() && offScope(e) == policy.SiteScope(v.Override.Site) {
+			list = append(list, &policy.Refusal{
+				Rule: policy.RuleDrainedSite, Bypassable: true,
+				Text: fmt.Sprintf("override %s by %s uses site %s", v.Key, v.Author, v.Override.Site), Remedy: before.endOf(&v.order),
+			})
 		}
 	}
+	return slices.Concat(list, before.drainsLast(after), before.configuredRules(after))
+}
+
+func (drainKind) describe(before, after *State, e policy.Entry, p *policy.Preview) {
+	if old, ok := before.standing(e.EntryKey()); ok {
+		p.Replaced = append(p.Replaced, old)
+	}
+	if !e.Deleted {
+		p.Warnings = append(p.Warnings, after.drainWarnings(offScope(e))...)
+	}
+}
+
+func (drainKind) text(e policy.Entry, keys string) string {
+	return verb(e, "drain ", "undrain ") + keys
+}
+
+// drainScopes returns the scopes of all drains that would apply to an endpoint at a site.
+func drainScopes(in *serviceInfo, ep *endpointInfo, site policy.SiteID) iter.Seq[policy.Scope] {
+	return func(yield func(policy.Scope) bool) {
+		more := yield(policy.SiteScope(site)) && yield(policy.EndpointScope(in.ID, site))
+		for _, a := range ep.Addresses {
+			more = more && yield(policy.VIPScope(a))
+		}
+	}
+}
+
+// hasEndpointIn reports whether the scope of a drain or a loss covers an endpoint of the service.
+func (in *serviceInfo) hasEndpointIn(off policy.Scope) bool {
+	return slices.ContainsFunc(in.eps, func(ep endpointInfo) bool { return in.endpointIn(&ep, off) })
+}
+
+// endpointIn reports whether the scope of a drain or a loss covers an endpoint at one of its sites.
+func (in *serviceInfo) endpointIn(ep *endpointInfo, off policy.Scope) bool {
+	return slices.ContainsFunc(ep.sites, func(site policy.SiteID) bool { return off.Covers(in.ID, site, ep.Addresses) })
 }
 
 // drainsLast rejects a drain or loss that leaves a service without a healthy endpoint, or without any
@@ -107,17 +135,17 @@ func (s *State) drainsLast(after *State) []*policy.Refusal {
 	return nil
 }
 
-// drainWarnings is called on the state after the order.
-func (s *State) drainWarnings(e policy.Entry) []string {
+// drainWarnings lists the endpoints and names that keep their answers in spite of a drain. It is
+// called on the state after the order.
+func (s *State) drainWarnings(off policy.Scope) []string {
 	var list []string
-	off := span{kind: e.Kind, key: e.Key}
 	for svc := range s.ix.services {
 		in := &s.ix.services[svc]
 		for i := range in.eps {
 			ep := &in.eps[i]
 			covered, free := 0, 0
 			for _, at := range ep.At {
-				if off.covers(in, ep, at.Site) {
+				if off.Covers(in.ID, at.Site, ep.Addresses) {
 					covered++
 				} else if s.orders.inactiveReason(in, ep, at.Site) == "" {
 					free++
@@ -128,26 +156,17 @@ func (s *State) drainWarnings(e policy.Entry) []string {
 					in.endpointName(i), in.ID))
 			}
 		}
+		drained := func(a netip.Addr) bool {
+			e := in.endpointAt(a)
+			return e >= 0 && in.endpointIn(&in.eps[e], off)
+		}
 		for n, name := range in.Names {
-			if v := s.overrideFor(svc, n, nil); v != nil && v.site < 0 && s.pinsDrained(in, v, off) {
+			if v := s.overrideFor(svc, n, nil); v != nil && slices.ContainsFunc(v.Addresses, drained) {
 				list = append(list, fmt.Sprintf("does not apply to %s: override %s sets its address", name, v.Key))
 			}
 		}
 	}
 	return list
-}
-
-func (s *State) pinsDrained(in *serviceInfo, v *override, off span) bool {
-	for _, a := range v.Addresses {
-		if e := in.endpointAt(a); e >= 0 {
-			for _, at := range in.eps[e].At {
-				if off.covers(in, &in.eps[e], at.Site) {
-					return true
-				}
-			}
-		}
-	}
-	return false
 }
 
 // drainedEndpoint is an endpoint that becomes eligible within a bound when a drain ends.
@@ -160,16 +179,12 @@ type drainedEndpoint struct {
 // findEndingDrains finds the drains that end soon and make endpoints eligible. It ignores drains
 // that end earlier or at the same time, because they do not prevent this.
 func (s *State) findEndingDrains(o *orders) {
-	var vips map[string][]int
+	vips := sync.OnceValue(s.ix.byVIP)
 	for _, d := range o.drains {
 		if d.suspended != "" || d.Expires.IsZero() || s.now.Before(expiryWarning(d.Entry)) {
 			continue
 		}
-		a := span{kind: d.Kind, key: d.Key}
-		if vips == nil && strings.HasPrefix(d.Key, "vip/") {
-			vips = s.ix.byVIP()
-		}
-		for _, svc := range s.affectedServices(&a, vips) {
+		for _, svc := range s.affectedServices(offScope(d.Entry), vips) {
 			in := &s.ix.services[svc]
 			for e := range in.eps {
 				free := false
@@ -201,7 +216,7 @@ func (s *State) boundsOf(o *orders, svc int) []bound {
 
 // freesEndpoint reports whether the end of drain d makes an endpoint eligible within a bound.
 func (s *State) freesEndpoint(o *orders, in *serviceInfo, ep *endpointInfo, b bound, d *order) bool {
-	inside, then, by := false, false, span{kind: d.Kind, key: d.Key}
+	inside, then, by := false, false, offScope(d.Entry)
 	for _, at := range ep.at {
 		takes, site := b.includes(s.ix, at.site), s.ix.sites[at.site].ID
 		inside = inside || takes
@@ -209,7 +224,7 @@ func (s *State) freesEndpoint(o *orders, in *serviceInfo, ep *endpointInfo, b bo
 		case !takes && b.override == nil:
 		case o.inactiveReason(in, ep, site) == "": // it is eligible already
 			return false
-		case by.covers(in, ep, site):
+		case by.Covers(in.ID, site, ep.Addresses):
 			then = then || !o.staysInactive(in, ep, site, d.Expires)
 		}
 	}
@@ -222,14 +237,12 @@ func (o *orders) staysInactive(in *serviceInfo, ep *endpointInfo, site policy.Si
 	if l := o.lost[site]; l != nil && l.suspended == "" {
 		return true
 	}
-	keys := []string{"site/" + string(site), "endpoint/" + string(in.ID) + "/" + string(site)}
-	for _, a := range ep.Addresses {
-		keys = append(keys, "vip/"+vipKey(a))
+	for scope := range drainScopes(in, ep, site) {
+		if d := o.drained[scope]; d != nil && !d.Expired(at) {
+			return true
+		}
 	}
-	return slices.ContainsFunc(keys, func(key string) bool {
-		end, drained := o.drainEnds[key]
-		return drained && (end.IsZero() || end.After(at))
-	})
+	return false
 }
 
 // logEndedDrains logs the drains that have expired since the previous orders were read.

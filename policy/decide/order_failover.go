@@ -10,16 +10,38 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// activeMetroEntry validates a failover. The entry starts a new epoch of the service.
-func (s *State) activeMetroEntry(o policy.Order, e *policy.Entry) error {
+// failoverKind selects the active metro of services. Its entry starts a new epoch of a service.
+type failoverKind struct{}
+
+func (failoverKind) split(s *State, o policy.Order) (keys, notes []string, err error) {
+	if o.Key != policy.AllServices {
+		return []string{o.Key}, nil, nil
+	}
+	if err := s.checkMetro(o.Metro); err != nil {
+		return nil, nil, err
+	}
+	for svc, in := range s.ix.services {
+		if why := s.failoverObstacle(svc, o.Metro); why != "" {
+			notes = append(notes, fmt.Sprintf("does not apply to service %s: %s", in.ID, why))
+		} else {
+			keys = append(keys, policy.ServiceScope(in.ID).String())
+		}
+	}
+	if len(keys) == 0 {
+		return nil, nil, fmt.Errorf("no service can fail over to metro %s: %s", o.Metro, strings.Join(notes, "; "))
+	}
+	return keys, notes, nil
+}
+
+func (failoverKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if o.Clear {
 		return errors.New("a failover can't be cleared; fail over to another metro instead")
 	}
-	id, ok := strings.CutPrefix(o.Key, "service/")
-	if !ok {
+	scope := policy.ParseScope(o.Key)
+	if scope.Type != policy.ScopeService {
 		return fmt.Errorf("failover of %q: expected service/SERVICE or all", o.Key)
 	}
-	svc, err := s.service(policy.ServiceID(id))
+	svc, err := s.service(scope.Service)
 	if err != nil {
 		return err
 	}
@@ -27,10 +49,42 @@ func (s *State) activeMetroEntry(o policy.Order, e *policy.Entry) error {
 		return err
 	}
 	if why := s.failoverObstacle(svc, o.Metro); why != "" {
-		return fmt.Errorf("service %s can't fail over to metro %s: %s", id, o.Metro, why)
+		return fmt.Errorf("service %s can't fail over to metro %s: %s", scope.Service, o.Metro, why)
 	}
-	e.Key, e.Value = id, encodeValue(policy.ActiveMetro{Metro: o.Metro})
+	e.Key, e.Value = string(scope.Service), encodeValue(policy.ActiveMetro{Metro: o.Metro})
 	return nil
+}
+
+func (failoverKind) read(_ *State, o *orders, e policy.Entry) {
+	if v, ok := decodeValue[policy.ActiveMetro](e); ok && !e.Deleted && v.Metro != "" {
+		o.metros[policy.ServiceID(e.Key)] = epoch{e.Stamp, v.Metro}
+	}
+}
+
+func (failoverKind) merged(st *step, e policy.Entry, _ bool) {
+	st.touchService(policy.ServiceID(e.Key))
+}
+
+func (failoverKind) inScope(e policy.Entry, in *serviceInfo, _ string) bool {
+	return e.Key == string(in.ID)
+}
+
+func (failoverKind) rules(before, after *State, _ policy.Entry) []*policy.Refusal {
+	return before.configuredRules(after)
+}
+
+func (failoverKind) describe(before, after *State, e policy.Entry, p *policy.Preview) {
+	p.Warnings = append(p.Warnings, slices.Concat(before.failoverWarnings(e), after.drainedMetroWarnings(e), after.returnWarnings(e))...)
+}
+
+func (failoverKind) text(e policy.Entry, keys string) string {
+	v, _ := decodeValue[policy.ActiveMetro](e)
+	return "failover " + keys + " to " + string(v.Metro)
+}
+
+func (failoverKind) choice(e policy.Entry) string {
+	v, _ := decodeValue[policy.ActiveMetro](e)
+	return "metro " + string(v.Metro)
 }
 
 func (s *State) checkMetro(metro policy.MetroID) error {
@@ -39,9 +93,7 @@ func (s *State) checkMetro(metro policy.MetroID) error {
 		if site.Metro == metro {
 			return nil
 		}
-		if !slices.Contains(known, string(site.Metro)) {
-			known = append(known, string(site.Metro))
-		}
+		known = append(known, string(site.Metro))
 	}
 	return unknownNameError("metro", string(metro), known)
 }

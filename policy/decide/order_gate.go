@@ -6,7 +6,10 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-func (s *State) gateEntry(o policy.Order, e *policy.Entry) error {
+// gateKind opens or closes a gate of the section safety.
+type gateKind struct{ plainKind }
+
+func (gateKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if _, ok := s.ix.gates[o.Key]; !ok {
 		var names []string
 		for _, r := range s.ix.cfg.Rules {
@@ -19,8 +22,37 @@ func (s *State) gateEntry(o policy.Order, e *policy.Entry) error {
 	if o.Clear {
 		return errors.New("a gate is opened or closed, not cleared")
 	}
-	e.Key, e.Value = o.Key, encodeValue(policy.Gate{Open: o.GateOpen})
+	e.Value = encodeValue(policy.Gate{Open: o.GateOpen})
 	return nil
+}
+
+func (gateKind) read(_ *State, o *orders, e policy.Entry) {
+	_, known := o.gates[e.Key]
+	if v, ok := decodeValue[policy.Gate](e); ok && known && !e.Deleted {
+		o.gates[e.Key] = v.Open
+	}
+}
+
+func (gateKind) merged(st *step, _ policy.Entry, _ bool) { st.touchAll() }
+
+func (k gateKind) describe(before, _ *State, e policy.Entry, p *policy.Preview) {
+	if v, _ := decodeValue[policy.Gate](e); v.Open == before.orders.gates[e.Key] {
+		p.Warnings = append(p.Warnings, "gate "+e.Key+" is already "+k.choice(e))
+	}
+}
+
+func (gateKind) text(e policy.Entry, keys string) string {
+	if v, _ := decodeValue[policy.Gate](e); v.Open {
+		return "gate open " + keys
+	}
+	return "gate close " + keys
+}
+
+func (gateKind) choice(e policy.Entry) string {
+	if v, _ := decodeValue[policy.Gate](e); v.Open {
+		return "open"
+	}
+	return "closed"
 }
 
 // closedGate returns the first closed gate in the order of the configuration, or "".

@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -12,26 +13,26 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-func (s *State) overrideEntry(o policy.Order, e *policy.Entry) error {
-	key, svc, err := s.overrideKey(o.Key)
-	if o.Clear && err != nil { // allow overrides of objects that are no longer configured
-		for _, v := range s.orders.overrides {
-			if v.unmatched != "" && (v.Key == o.Key || v.Key == "name/"+canonical(strings.TrimPrefix(o.Key, "name/"))) {
-				key, err = v.Key, nil
-			}
-		}
+// overrideKind answers a name, a service or all services with a site or with given addresses.
+type overrideKind struct{ plainKind }
+
+func (overrideKind) entry(s *State, o policy.Order, e *policy.Entry) error {
+	scope := policy.ParseScope(o.Key)
+	if _, exact := s.standing(e.EntryKey()); !exact && scope.Type == policy.ScopeName {
+		scope.Name = canonical(scope.Name)
+	}
+	e.Key = scope.String()
+	svc, err := s.overriddenService(scope)
+	if _, stands := s.standing(e.EntryKey()); o.Clear && (err == nil || stands) { // also for objects that are no longer configured
+		return s.endOrder(e, "no override is set for "+e.Key, "no overrides are active", "active overrides")
 	}
 	if err != nil {
-		name := strings.TrimSuffix(strings.TrimPrefix(o.Key, "name/"), ".")
-		if _, ok := s.ix.svcOf[policy.ServiceID(name)]; ok {
-			o.Key = "service/" + name
+		id := policy.ServiceID(strings.TrimSuffix(scope.Name, "."))
+		if _, ok := s.ix.svcOf[id]; ok {
+			o.Key = policy.ServiceScope(id).String()
 			return &policy.InvalidOrder{Text: err.Error(), Meant: o}
 		}
 		return err
-	}
-	e.Key = key
-	if o.Clear {
-		return s.endOrder(e)
 	}
 	if o.Override == nil {
 		return errors.New("an override needs addresses or a site")
@@ -60,25 +61,102 @@ func (s *State) overrideEntry(o policy.Order, e *policy.Entry) error {
 
 const maxTTL = 24 * time.Hour
 
-// overrideKey validates a key "name/NAME", "service/SERVICE" or "all". It returns the canonical key
-// and the service, or -1 for all services.
-func (s *State) overrideKey(key string) (string, int, error) {
-	scope, rest, _ := strings.Cut(key, "/")
-	switch scope {
-	case "all":
-		return "all", -1, nil
-	case "name":
-		name := canonical(rest)
-		ref, ok := s.ix.nameOf[name]
-		if !ok {
-			return "", 0, s.unknownSteeredName(name)
-		}
-		return "name/" + name, ref.svc, nil
-	case "service":
-		i, err := s.service(policy.ServiceID(rest))
-		return key, i, err
+// read adds an override even after its expiry, until an entry records its end.
+func (overrideKind) read(s *State, o *orders, e policy.Entry) {
+	v, ok := decodeValue[policy.Override](e)
+	if _, stands := s.standing(e.EntryKey()); !stands || !ok || !v.Valid() {
+		return
 	}
-	return "", 0, fmt.Errorf("override of %q: expected name/NAME, service/SERVICE or all", key)
+	ov := &override{order: order{Entry: e}, Override: v, site: -1}
+	scope := policy.ParseScope(e.Key)
+	if ov.nameRef, ok = s.ix.resolve(scope); !ok {
+		ov.unmatched = scope.Join(" ") + " is not configured"
+	} else if v.Site != "" {
+		if ov.site, ok = s.ix.siteOf[v.Site]; !ok {
+			ov.site, ov.unmatched = -1, "site "+string(v.Site)+" is not configured"
+		}
+	}
+	o.overrides = append(o.overrides, ov)
+	o.wakeAtExpiry(s.now, e)
+}
+
+// resolve returns the service and the name in the scope of an override, with -1 for all of them. It
+// reports false if they are not configured.
+func (x *index) resolve(scope policy.Scope) (nameRef, bool) {
+	switch scope.Type {
+	case policy.ScopeService:
+		svc, ok := x.svcOf[scope.Service]
+		return nameRef{svc, -1}, ok
+	case policy.ScopeName:
+		ref, ok := x.nameOf[scope.Name]
+		return ref, ok
+	}
+	return nameRef{-1, -1}, scope.Type == policy.ScopeAll
+}
+
+func (overrideKind) merged(st *step, e policy.Entry, _ bool) {
+	switch ref, ok := st.ix.resolve(policy.ParseScope(e.Key)); {
+	case ok && ref.svc >= 0:
+		st.touch(ref.svc)
+	case ok:
+		st.touchAll()
+	}
+}
+
+func (overrideKind) inScope(e policy.Entry, in *serviceInfo, name string) bool {
+	scope := policy.ParseScope(e.Key)
+	return scope.Type == policy.ScopeAll || scope.Service == in.ID || scope.Name == name
+}
+
+func (overrideKind) rules(before, after *State, e policy.Entry) []*policy.Refusal {
+	return slices.Concat(before.overrideToInactiveSite(e), after.overrideToInactive(e), before.configuredRules(after))
+}
+
+func (overrideKind) describe(before, after *State, e policy.Entry, p *policy.Preview) {
+	if old, ok := before.standing(e.EntryKey()); ok {
+		p.Replaced = append(p.Replaced, old)
+	}
+	v := after.overrideOf(e)
+	if v == nil {
+		return
+	}
+	p.Warnings = append(p.Warnings, after.overrideExceptions(v)...)
+	for svc, in := range after.servicesInScope(v) {
+		if after.overrideApplies(v, svc) {
+			p.Warnings = append(append(p.Warnings, after.answerWarnings(in, v)...), after.familyWarnings(svc, v)...)
+		}
+	}
+}
+
+func (overrideKind) text(e policy.Entry, keys string) string {
+	scope := policy.ParseScope(keys)
+	object := cmp.Or(scope.Name, scope.Join(" "))
+	if e.Deleted {
+		return "override clear " + object
+	}
+	v, _ := decodeValue[policy.Override](e)
+	return "override set " + object + words.Prefix(" ", v.Text())
+}
+
+func (overrideKind) choice(e policy.Entry) string {
+	v, _ := decodeValue[policy.Override](e)
+	return cmp.Or(words.Prefix("site ", string(v.Site)), fmt.Sprintf("addresses %v", v.Addresses))
+}
+
+// overriddenService returns the service in the scope of an override, or -1 for all services.
+func (s *State) overriddenService(scope policy.Scope) (int, error) {
+	switch scope.Type {
+	case policy.ScopeAll:
+		return -1, nil
+	case policy.ScopeService:
+		return s.service(scope.Service)
+	case policy.ScopeName:
+		if ref, ok := s.ix.nameOf[scope.Name]; ok {
+			return ref.svc, nil
+		}
+		return 0, s.unknownSteeredName(scope.Name)
+	}
+	return 0, fmt.Errorf("override of %q: expected name/NAME, service/SERVICE or all", scope)
 }
 
 // unknownSteeredName returns the error for a name that is not steered. It may be that of a service.
@@ -130,51 +208,6 @@ func (s *State) notEndpointError(a netip.Addr, svc int) error {
 		a, s.ix.services[svc].ID, strings.Join(have, ", "))
 }
 
-// readOverride adds an override to o, even after its expiry, until an entry records its end.
-func (s *State) readOverride(o *orders, e policy.Entry) {
-	if e.Deleted {
-		return
-	}
-	if _, fallen := s.entries[policy.EntryKey{Kind: policy.KindOverrideEnd, Key: e.Stamp.String()}]; fallen {
-		return
-	}
-	v, ok := decodeValue[policy.Override](e)
-	if !ok || !v.Valid() {
-		return
-	}
-	ov := &override{order: order{Entry: e}, Override: v, svc: -1, name: -1, site: -1}
-	if !s.resolveScope(ov) {
-		ov.unmatched = strings.Replace(e.Key, "/", " ", 1) + " is not configured"
-	} else if v.Site != "" {
-		if ov.site, ok = s.ix.siteOf[v.Site]; !ok {
-			ov.site, ov.unmatched = -1, "site "+string(v.Site)+" is not configured"
-		}
-	}
-	o.overrides = append(o.overrides, ov)
-	if !e.Expires.IsZero() {
-		o.wakeAt(s.now, expiryWarning(e), e.Expires)
-	}
-}
-
-// resolveScope finds the service and the name that an override is for. It reports false if they are
-// not configured.
-func (s *State) resolveScope(ov *override) bool {
-	scope, rest, _ := strings.Cut(ov.Key, "/")
-	switch scope {
-	case "all":
-		return true
-	case "service":
-		i, ok := s.ix.svcOf[policy.ServiceID(rest)]
-		ov.svc = i
-		return ok
-	case "name":
-		ref, ok := s.ix.nameOf[rest]
-		ov.svc, ov.name = ref.svc, ref.name
-		return ok
-	}
-	return false
-}
-
 func (o *orders) addOverride(ix *index, v *override) {
 	switch {
 	case v.svc < 0:
@@ -186,13 +219,32 @@ func (o *orders) addOverride(ix *index, v *override) {
 	}
 }
 
+// overrideToInactiveSite rejects an override to a drained or lost site. A drain or loss counts even
+// if it is suspended: if it is given again, it would suspend the override.
+func (s *State) overrideToInactiveSite(e policy.Entry) []*policy.Refusal {
+	v, _ := decodeValue[policy.Override](e)
+	if e.Deleted || v.Site == "" {
+		return nil
+	}
+	if l := s.orders.lost[v.Site]; l != nil {
+		text := fmt.Sprintf("site %s was declared lost by %s (%s)", v.Site, l.Author, l.Reason)
+		return []*policy.Refusal{{Rule: policy.RuleLostSite, Text: text, Remedy: s.endOf(l)}}
+	}
+	for _, d := range s.orders.drains {
+		if offScope(d.Entry) == policy.SiteScope(v.Site) {
+			return []*policy.Refusal{{Rule: policy.RuleDrainedSite, Bypassable: true, Text: fmt.Sprintf("site %s is drained", v.Site), Remedy: s.endOf(d)}}
+		}
+	}
+	return nil
+}
+
 // overrideToInactive rejects an override if its endpoints are drained or lost for all of its
 // services. If this applies only to some services, there is a warning instead. It is called on the
 // state after the order.
 func (s *State) overrideToInactive(e policy.Entry) []*policy.Refusal {
 	v := s.overrideOf(e)
-	if v == nil || v.site >= 0 && (s.IsLost(v.Override.Site) || s.orders.drainedSites[v.Override.Site]) { // siteInUse covers these cases
-		return nil
+	if v == nil || s.IsLost(v.Override.Site) || s.orders.drained[policy.SiteScope(v.Override.Site)] != nil {
+		return nil // overrideToInactiveSite has the rules for whole sites
 	}
 	var first *policy.Refusal
 	for svc := range s.ix.services {
@@ -222,7 +274,7 @@ func (s *State) overrideToInactive(e policy.Entry) []*policy.Refusal {
 // overrideOf returns the override that an entry sets, or nil if it is not in effect.
 func (s *State) overrideOf(e policy.Entry) *override {
 	for _, v := range s.orders.overrides {
-		if v.Key == e.Key && v.Stamp == e.Stamp && v.inEffect() && e.Kind == policy.KindOverride {
+		if v.Stamp == e.Stamp && v.Key == e.Key && v.inEffect() {
 			return v
 		}
 	}
@@ -257,23 +309,6 @@ func (s *State) inactiveEndpoint(in *serviceInfo, v *override) (int, *order) {
 		}
 	}
 	return first, why
-}
-
-// overrideWarnings is called on the state after the order.
-func (s *State) overrideWarnings(e policy.Entry) []string {
-	v := s.overrideOf(e)
-	if v == nil {
-		return nil
-	}
-	list := s.overrideExceptions(v)
-	for svc, in := range s.servicesInScope(v) {
-		if !s.overrideApplies(v, svc) {
-			continue
-		}
-		list = append(list, s.answerWarnings(in, v)...)
-		list = append(list, s.familyWarnings(svc, v)...)
-	}
-	return list
 }
 
 // overrideExceptions lists the services and names in the scope of an override that it does not

@@ -7,9 +7,31 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
-func (s *State) returnEntry(o policy.Order, e *policy.Entry) error {
+// returnKind returns the endpoints of a service at one site to service.
+type returnKind struct{}
+
+func (returnKind) split(s *State, o policy.Order) (keys, notes []string, err error) {
+	if o.Key != policy.AllServices || o.Clear {
+		return []string{o.Key}, nil, nil
+	}
+	if _, err := s.site(o.ReturnTo); err != nil && o.ReturnTo != "" {
+		return nil, nil, err
+	}
+	for svc, in := range s.ix.services {
+		if _, err := s.returnSite(svc, o.ReturnTo); err == nil {
+			keys = append(keys, string(in.ID))
+		}
+	}
+	if len(keys) == 0 {
+		return nil, nil, s.suggestFailback(o, errors.New("no service has an endpoint that waits for its return"))
+	}
+	return keys, nil, nil
+}
+
+func (returnKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if o.Clear {
 		return errors.New("a return can't be cleared; drain the endpoint instead")
 	}
@@ -17,88 +39,113 @@ func (s *State) returnEntry(o policy.Order, e *policy.Entry) error {
 	if err != nil {
 		return err
 	}
-	e.Key = o.Key
-	in := &s.ix.services[svc]
-	c := s.svcs[svc].main
-	views := s.viewEndpoints(svc, s.mainBound(s.orders, svc), c)
-	to := o.ReturnTo
-	if to == "" {
-		for _, n := range in.preference {
-			if v := &views[n]; v.eligible && !v.inSet && v.health == policy.Up && v.preferred {
-				to = in.eps[n].At[0].Site
-				break
-			}
-		}
-		if to == "" {
-			return fmt.Errorf("service %s has no endpoint that waits for its return%s", in.ID, s.otherEndpoints(svc))
-		}
-	}
-	if err := s.checkSite(to, svc); err != nil {
-		return err
+	to, err := s.returnSite(svc, o.ReturnTo)
+	if err != nil {
+		return s.suggestFailback(o, err)
 	}
 	e.Value = encodeValue(policy.ReturnOrder{To: to})
-	return s.checkReturn(in, s.ix.siteOf[to], views)
+	e.Stamp.Wall = s.lastExit(svc, s.ix.siteOf[to]).UnixMilli() + 1 // later than the exit, even if the clock was ahead then
+	return nil
 }
 
-// lastExit returns when the endpoints of a return order last left the answer or their site was
-// readmitted.
-func (s *State) lastExit(e policy.Entry) time.Time {
-	var last time.Time
+func (returnKind) read(_ *State, o *orders, e policy.Entry) {
+	if v, ok := decodeValue[policy.ReturnOrder](e); ok && !e.Deleted {
+		o.returns[policy.ServiceID(e.Key)] = returnOrder{v.To, e.Stamp.Time()}
+	}
+}
+
+func (returnKind) merged(st *step, e policy.Entry, _ bool) { st.touchService(policy.ServiceID(e.Key)) }
+
+func (returnKind) inScope(e policy.Entry, in *serviceInfo, _ string) bool {
+	return e.Key == string(in.ID)
+}
+
+func (returnKind) rules(before, after *State, _ policy.Entry) []*policy.Refusal {
+	return before.configuredRules(after)
+}
+
+func (returnKind) describe(_, after *State, e policy.Entry, p *policy.Preview) {
+	p.Warnings = append(p.Warnings, after.returnWarnings(e)...)
+}
+
+func (returnKind) text(e policy.Entry, keys string) string {
 	v, _ := decodeValue[policy.ReturnOrder](e)
-	svc, site := s.ix.svcOf[policy.ServiceID(e.Key)], s.ix.siteOf[v.To]
+	return "return " + keys + words.Prefix(" to ", string(v.To))
+}
+
+func (returnKind) choice(e policy.Entry) string {
+	v, _ := decodeValue[policy.ReturnOrder](e)
+	return "return to " + string(v.To)
+}
+
+// returnSite returns the site to which a service can return: to, or for "" the first site that waits.
+func (s *State) returnSite(svc int, to policy.SiteID) (policy.SiteID, error) {
 	in := &s.ix.services[svc]
-	for i := range in.eps {
-		ep := &in.eps[i]
-		if !ep.inSite(site) {
+	views := s.viewEndpoints(svc, s.mainBound(s.orders, svc), s.svcs[svc].main)
+	if to == "" {
+		first := slices.IndexFunc(in.preference, func(e int) bool { return returnObstacle(views[e]) == "" })
+		if first < 0 {
+			return "", fmt.Errorf("service %s has no endpoint that waits for its return%s", in.ID, s.otherEndpoints(svc))
+		}
+		to = in.eps[in.preference[first]].At[0].Site
+	}
+	err := s.checkSite(to, svc)
+	if err != nil {
+		return "", err
+	}
+	for e := range in.eps {
+		if !in.eps[e].inSite(s.ix.siteOf[to]) {
 			continue
 		}
-		for _, at := range []time.Time{s.svcs[svc].main.history(ep.ID).Left, s.orders.readmittedAt(ep)} {
-			if at.After(last) {
-				last = at
-			}
+		why := returnObstacle(views[e])
+		if why == "" {
+			return to, nil
+		}
+		err = fmt.Errorf("%s %s", in.endpointName(e), why)
+	}
+	return "", err
+}
+
+// returnObstacle returns why an endpoint can't return to service, or "". The text follows its name.
+func returnObstacle(v endpointView) string {
+	switch {
+	case v.inSet && v.eligible:
+		return "is already in service"
+	case v.inactiveReason != "":
+		return "can't return: " + v.inactiveReason
+	case !v.eligible:
+		return "can't return: it is outside the active metro"
+	case v.health != policy.Up:
+		return "can't return: it is " + v.health.String()
+	case !v.preferred:
+		return "does not wait for its return: a preferred endpoint is in service"
+	}
+	return ""
+}
+
+// lastExit returns when the endpoints of a service at a site last left the answer, or their site was
+// readmitted.
+func (s *State) lastExit(svc, site int) time.Time {
+	var last time.Time
+	for i := range s.ix.services[svc].eps {
+		if ep := &s.ix.services[svc].eps[i]; ep.inSite(site) {
+			last = later(last, later(s.svcs[svc].main.history(ep.ID).Left, s.orders.readmittedAt(ep)))
 		}
 	}
 	return last
 }
 
-// checkReturn returns an error if no endpoint at the site can return to service.
-func (s *State) checkReturn(in *serviceInfo, site int, views []endpointView) error {
-	var why error
-	for e := range in.eps {
-		v := &views[e]
-		if !in.eps[e].inSite(site) {
-			continue
-		}
-		name := in.endpointName(e)
-		switch {
-		case v.inSet && v.eligible:
-			why = fmt.Errorf("%s is already in service", name)
-		case v.inactiveReason != "":
-			why = fmt.Errorf("%s can't return: %s", name, v.inactiveReason)
-		case !v.eligible:
-			why = fmt.Errorf("%s can't return: it is outside the active metro", name)
-		case v.health != policy.Up:
-			why = fmt.Errorf("%s can't return: it is %s", name, v.health)
-		case !v.preferred:
-			why = fmt.Errorf("%s does not wait for its return: a preferred endpoint is in service", name)
-		default:
-			return nil
-		}
-	}
-	return why
-}
-
 // suggestFailback adds to the error of a return the failover to the metro that the services came from. A return never leaves
-// the active metro. It returns err alone if no service is away, or one would have no healthy endpoint after the failover.
+// the active metro. It returns err alone if all services are in their first metro, or a service would have no healthy endpoint after the failover.
 func (s *State) suggestFailback(o policy.Order, err error) error {
-	failback := policy.Order{Kind: policy.KindActiveMetro, Key: "all"}
-	if o.Key != "all" {
-		failback.Key = "service/" + o.Key
+	failback := policy.Order{Kind: policy.KindActiveMetro, Key: policy.AllServices}
+	if o.Key != policy.AllServices {
+		failback.Key = policy.ServiceScope(policy.ServiceID(o.Key)).String()
 	}
 	away := false
 	for svc := range s.ix.services {
 		in := &s.ix.services[svc]
-		if o.Key != "all" && o.Key != string(in.ID) {
+		if o.Key != policy.AllServices && o.Key != string(in.ID) {
 			continue
 		}
 		if failback.Metro != "" && failback.Metro != in.metro {
@@ -132,6 +179,7 @@ func (s *State) worksAtHome(svc int) bool {
 	return false
 }
 
+// returnWarnings lists the names of the service of an entry whose answers an override determines.
 func (s *State) returnWarnings(e policy.Entry) []string {
 	svc, ok := s.ix.svcOf[policy.ServiceID(e.Key)]
 	if !ok {

@@ -1,17 +1,36 @@
 package decide
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
 
-// siteLostEntry validates an order that declares a site lost or readmits it.
-func (s *State) siteLostEntry(o policy.Order, e *policy.Entry) error {
-	e.Key = o.Key
+// siteLostKind declares sites lost, or readmits them.
+type siteLostKind struct{ plainKind }
+
+func (siteLostKind) split(_ *State, o policy.Order) (keys, notes []string, err error) {
+	if len(o.Sites) == 0 {
+		return []string{o.Key}, nil, nil
+	}
+	if o.Key != "" {
+		return nil, nil, errors.New("site lost: name the sites either in key or in sites, not in both")
+	}
+	for _, id := range o.Sites {
+		if slices.Contains(keys, string(id)) {
+			return nil, nil, fmt.Errorf("site %s is given twice", id)
+		}
+		keys = append(keys, string(id))
+	}
+	return keys, nil, nil
+}
+
+func (siteLostKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if o.Clear {
-		return s.endOrder(e)
+		return s.endOrder(e, "site "+e.Key+" is not declared lost", "no sites are declared lost", "lost sites")
 	}
 	site, err := s.site(policy.SiteID(o.Key))
 	if err != nil {
@@ -26,24 +45,46 @@ func (s *State) siteLostEntry(o policy.Order, e *policy.Entry) error {
 	return nil
 }
 
-// reachableSite rejects the loss of a site with a reachable node. The rules for a drain then apply
-// too, because its endpoints may have traffic.
-func (s *State) reachableSite(e policy.Entry) []*policy.Refusal {
-	if e.Kind != policy.KindSiteLost || e.Deleted || !s.siteReachable(s.ix.siteOf[policy.SiteID(e.Key)]) {
-		return nil
+func (siteLostKind) read(_ *State, o *orders, e policy.Entry) {
+	if e.Deleted {
+		o.readmitted[policy.SiteID(e.Key)] = e.Stamp.Time()
+	} else {
+		o.lost[policy.SiteID(e.Key)] = &order{Entry: e}
 	}
-	return []*policy.Refusal{{
-		Rule: policy.RuleReachableSite, Bypassable: true,
-		Text:   fmt.Sprintf("site %s has a reachable node, so it is not lost; a drain takes its traffic away", e.Key),
-		Remedy: &policy.Order{Kind: policy.KindDrain, Key: "site/" + e.Key},
-	}}
 }
 
-// lostWarnings is called on the state before the order.
-func (s *State) lostWarnings() []string {
-	if s.quorum {
-		return nil
+func (siteLostKind) merged(st *step, _ policy.Entry, _ bool) { st.touchAll() }
+
+func (siteLostKind) inScope(e policy.Entry, in *serviceInfo, _ string) bool {
+	return in.hasEndpointIn(offScope(e))
+}
+
+// rules rejects the loss of the last voting site, and of a site with a reachable node. The rules for
+// a drain apply to a reachable site too, because its endpoints may have traffic.
+func (siteLostKind) rules(before, after *State, e policy.Entry) []*policy.Refusal {
+	site := policy.SiteID(e.Key)
+	if l := after.orders.lost[site]; l != nil && l.suspended != "" {
+		return []*policy.Refusal{{Rule: policy.RuleLastVotingSite, Text: "without site " + e.Key + ", there would be no voting site"}}
 	}
-	return []string{fmt.Sprintf("this node reaches only %d of %d sites: if the other side declares this site lost too, the earlier order wins when they reconnect",
-		s.reachableSiteCount(), s.votingSiteCount)}
+	if e.Deleted || !before.siteReachable(before.ix.siteOf[site]) {
+		return before.configuredRules(after)
+	}
+	reachable := []*policy.Refusal{{
+		Rule: policy.RuleReachableSite, Bypassable: true,
+		Text:   fmt.Sprintf("site %s has a reachable node, so it is not lost; a drain takes its traffic away", site),
+		Remedy: &policy.Order{Kind: policy.KindDrain, Key: policy.SiteScope(site).String()},
+	}}
+	return slices.Concat(reachable, before.drainsLast(after), before.configuredRules(after))
+}
+
+func (siteLostKind) describe(before, _ *State, e policy.Entry, p *policy.Preview) {
+	if !e.Deleted && !before.quorum {
+		p.Warnings = append(p.Warnings, fmt.Sprintf(
+			"this node reaches only %d of %d sites: if the other side declares this site lost too, the earlier order wins when they reconnect",
+			before.reachableSiteCount(), before.votingSiteCount))
+	}
+}
+
+func (siteLostKind) text(e policy.Entry, keys string) string {
+	return verb(e, "site lost ", "site readmit ") + keys
 }

@@ -19,23 +19,19 @@ type orders struct {
 	overrideForAll    *override
 	drains            []*order // in force or suspended; by stamp
 	lost              map[policy.SiteID]*order
-	// End of the last drain, by its key, and of the last loss of a site.
-	undrained        map[string]time.Time
-	readmitted       map[policy.SiteID]time.Time
-	drainedSites     map[policy.SiteID]bool
-	drainedEndpoints map[string]bool // by "SERVICE/SITE"
-	drainedVIPs      map[netip.Addr]bool
-	drainEnds        map[string]time.Time       // expiry of the drains in force; zero if there is none
-	endingDrains     map[drainedEndpoint]string // key of the drain whose end makes the endpoint eligible soon
-	freedByDrain     map[string][]string        // these endpoints, as text, by the key of the drain
-	metros           map[policy.ServiceID]epoch
-	returns          map[policy.ServiceID]returnOrder
-	gates            map[string]bool             // true if open
-	runs             map[policy.ServiceID]string // runs of plans that lower the TTL of a service
-	blocks           []policy.Entry              // by key
-	suspended        []*order
-	stampedAhead     *policy.Entry // an order with a timestamp too far ahead of this node's clock; nil if there is none
-	wakes            []time.Time   // future expiries and notices of them
+	drained           map[policy.Scope]*order     // the drains in force
+	undrained         map[policy.Scope]time.Time  // end of the last drain
+	readmitted        map[policy.SiteID]time.Time // end of the last loss
+	endingDrains      map[drainedEndpoint]string  // key of the drain whose end makes the endpoint eligible soon
+	freedByDrain      map[string][]string         // these endpoints, as text, by the key of the drain
+	metros            map[policy.ServiceID]epoch
+	returns           map[policy.ServiceID]returnOrder
+	gates             map[string]bool             // true if open
+	runs              map[policy.ServiceID]string // runs of plans that lower the TTL of a service
+	blocks            []policy.Entry              // by key
+	suspended         []*order
+	stampedAhead      *policy.Entry // an order with a timestamp too far ahead of this node's clock; nil if there is none
+	wakes             []time.Time   // future expiries and notices of them
 }
 
 // order is an operator order, with the reason if it is suspended.
@@ -47,9 +43,8 @@ type order struct {
 type override struct {
 	order
 	policy.Override
-	svc  int // -1 if it is for all services
-	name int // index of the name; -1 if it is for all names
-	site int // -1 if it names addresses
+	nameRef     // svc is -1 if it is for all services, and name is -1 if it is for all names
+	site    int // -1 if it names addresses
 	// unmatched is the reason why an override matches no configured object, or "". It stays stored
 	// and applies again when the object is back in the configuration.
 	unmatched string
@@ -101,13 +96,20 @@ func (o *orders) wakeAt(now time.Time, times ...time.Time) {
 	}
 }
 
+// wakeAtExpiry adds the expiry of an order, if any, and the warning before it.
+func (o *orders) wakeAtExpiry(now time.Time, e policy.Entry) {
+	if !e.Expires.IsZero() {
+		o.wakeAt(now, expiryWarning(e), e.Expires)
+	}
+}
+
 // readOrders returns the orders in force at s.now.
 func (s *State) readOrders() *orders {
 	o := &orders{
 		overrideByName: map[string]*override{}, overrideByService: map[policy.ServiceID]*override{},
-		lost: map[policy.SiteID]*order{}, undrained: map[string]time.Time{}, readmitted: map[policy.SiteID]time.Time{},
-		drainedSites: map[policy.SiteID]bool{}, drainedEndpoints: map[string]bool{}, drainedVIPs: map[netip.Addr]bool{},
-		drainEnds: map[string]time.Time{}, endingDrains: map[drainedEndpoint]string{}, freedByDrain: map[string][]string{},
+		lost: map[policy.SiteID]*order{}, readmitted: map[policy.SiteID]time.Time{},
+		drained: map[policy.Scope]*order{}, undrained: map[policy.Scope]time.Time{},
+		endingDrains: map[drainedEndpoint]string{}, freedByDrain: map[string][]string{},
 		metros: map[policy.ServiceID]epoch{}, returns: map[policy.ServiceID]returnOrder{}, gates: map[string]bool{}, runs: map[policy.ServiceID]string{},
 	}
 	for name, r := range s.ix.gates {
@@ -128,67 +130,32 @@ func (s *State) readOrders() *orders {
 	}
 	for _, d := range o.drains {
 		if d.suspended == "" {
-			o.addDrain(d.Key)
-			o.drainEnds[d.Key] = d.Expires
+			o.drained[policy.ParseScope(d.Key)] = d
 		}
 	}
 	s.findEndingDrains(o)
 	return o
 }
 
+// readOrder adds an order, or the effect of a run, to o. It ignores all other entries.
 func (s *State) readOrder(o *orders, e policy.Entry) {
-	if over := e.Stamp.Time().Add(-maxSkew); over.After(s.now) && e.Kind != policy.KindMove && e.Kind != policy.KindOverrideEnd && e.Kind != policy.KindRejoin {
-		if o.stampedAhead == nil || o.stampedAhead.Stamp.Compare(e.Stamp) < 0 {
-			o.stampedAhead = &e
-		}
-		o.wakeAt(s.now, over)
-	}
-	switch e.Kind {
-	case policy.KindOverride:
-		s.readOverride(o, e)
-	case policy.KindDrain:
-		switch {
-		case e.Deleted:
-			o.undrained[e.Key] = e.Stamp.Time()
-		case e.Expired(s.now):
-			o.undrained[e.Key] = e.Expires
-		default:
-			o.drains = append(o.drains, &order{Entry: e})
-			if !e.Expires.IsZero() {
-				o.wakeAt(s.now, expiryWarning(e), e.Expires)
-			}
-		}
-	case policy.KindSiteLost:
-		if e.Deleted {
-			o.readmitted[policy.SiteID(e.Key)] = e.Stamp.Time()
-		} else {
-			o.lost[policy.SiteID(e.Key)] = &order{Entry: e}
-		}
-	case policy.KindBlock:
-		if !e.Deleted && !e.Expired(s.now) {
-			o.blocks = append(o.blocks, e)
-			o.wakeAt(s.now, e.Expires)
-		}
-	case policy.KindActiveMetro:
-		if v, ok := decodeValue[policy.ActiveMetro](e); ok && !e.Deleted && v.Metro != "" {
-			o.metros[policy.ServiceID(e.Key)] = epoch{e.Stamp, v.Metro}
-		}
-	case policy.KindReturn:
-		if v, ok := decodeValue[policy.ReturnOrder](e); ok && !e.Deleted {
-			o.returns[policy.ServiceID(e.Key)] = returnOrder{v.To, e.Stamp.Time()}
-		}
-	case policy.KindRun:
+	switch kind, isOrder := orderKinds[e.Kind]; {
+	case isOrder:
+		kind.read(s, o, e)
+	case e.Kind == policy.KindRun:
 		if v, ok := decodeValue[policy.RunEffect](e); ok && v.LowTTL {
 			for _, id := range v.Services {
 				o.runs[id] = e.Key
 			}
 		}
-	case policy.KindGate:
-		if v, ok := decodeValue[policy.Gate](e); ok && !e.Deleted {
-			if _, known := o.gates[e.Key]; known {
-				o.gates[e.Key] = v.Open
-			}
+	default:
+		return
+	}
+	if over := e.Stamp.Time().Add(-maxSkew); over.After(s.now) && e.Author != machine {
+		if o.stampedAhead == nil || o.stampedAhead.Stamp.Compare(e.Stamp) < 0 {
+			o.stampedAhead = &e
 		}
+		o.wakeAt(s.now, over)
 	}
 }
 
@@ -243,83 +210,74 @@ func (in *serviceInfo) endpointAt(a netip.Addr) int {
 	return slices.IndexFunc(in.eps, func(ep endpointInfo) bool { return slices.Contains(ep.Addresses, a) })
 }
 
-// inactiveReason returns why an endpoint is inactive at one of its sites, that is drained or lost.
-// It returns "" if the endpoint is not.
-func (o *orders) inactiveReason(in *serviceInfo, ep *endpointInfo, site policy.SiteID) string {
+// inactiveAt returns the loss or the drain that makes an endpoint inactive at one of its sites, or
+// nil if the endpoint is active there.
+func (o *orders) inactiveAt(in *serviceInfo, ep *endpointInfo, site policy.SiteID) *order {
 	if l := o.lost[site]; l != nil && l.suspended == "" {
-		return "site " + string(site) + " is declared lost"
+		return l
 	}
-	if o.drainedSites[site] {
-		return "site " + string(site) + " is drained"
+	if len(o.drained) == 0 {
+		return nil
 	}
-	if len(o.drainedEndpoints) > 0 && o.drainedEndpoints[string(in.ID)+"/"+string(site)] {
-		return "drained in " + string(site)
-	}
-	if len(o.drainedVIPs) > 0 {
-		for _, a := range ep.Addresses {
-			if o.drainedVIPs[a] {
-				return "VIP " + a.String() + " is drained"
-			}
+	for scope := range drainScopes(in, ep, site) {
+		if d := o.drained[scope]; d != nil {
+			return d
 		}
 	}
-	return ""
+	return nil
 }
 
-// inactiveBy returns an order that makes an endpoint inactive, or nil if the endpoint is active at
-// one of its sites.
+// inactiveReason returns why an endpoint is inactive at one of its sites, or "" if it is active there.
+func (o *orders) inactiveReason(in *serviceInfo, ep *endpointInfo, site policy.SiteID) string {
+	by := o.inactiveAt(in, ep, site)
+	if by == nil {
+		return ""
+	}
+	switch scope := policy.ParseScope(by.Key); {
+	case by == o.lost[site]:
+		return "site " + string(site) + " is declared lost"
+	case scope.Type == policy.ScopeSite:
+		return "site " + string(site) + " is drained"
+	case scope.Type == policy.ScopeVIP:
+		return "VIP " + scope.VIP.String() + " is drained"
+	}
+	return "drained in " + string(site)
+}
+
+// inactiveBy returns the order that makes an endpoint inactive at its first site, or nil if the
+// endpoint is active at any of its sites.
 func (o *orders) inactiveBy(in *serviceInfo, ep *endpointInfo) *order {
 	var first *order
 	for _, at := range ep.At {
-		if o.inactiveReason(in, ep, at.Site) == "" {
+		by := o.inactiveAt(in, ep, at.Site)
+		if by == nil {
 			return nil
 		}
-		if first != nil {
-			continue
-		}
-		if l := o.lost[at.Site]; l != nil && l.suspended == "" {
-			first = l
-			continue
-		}
-		for _, d := range o.drains {
-			if a := (span{kind: d.Kind, key: d.Key}); d.suspended == "" && a.covers(in, ep, at.Site) {
-				first = d
-				break
-			}
-		}
+		first = cmp.Or(first, by)
 	}
 	return first
 }
 
-// undrainedAt returns the end of the last drain of an endpoint, and the key of that drain.
-func (o *orders) undrainedAt(in *serviceInfo, ep *endpointInfo) (last time.Time, drain string) {
+// undrainedAt returns the end of the last drain of an endpoint, and the scope of that drain.
+func (o *orders) undrainedAt(in *serviceInfo, ep *endpointInfo) (last time.Time, drain policy.Scope) {
 	if len(o.undrained) == 0 {
-		return last, ""
-	}
-	keep := func(key string) {
-		if t := o.undrained[key]; t.After(last) {
-			last, drain = t, key
-		}
+		return last, drain
 	}
 	for _, at := range ep.At {
-		keep("site/" + string(at.Site))
-		keep("endpoint/" + string(in.ID) + "/" + string(at.Site))
-	}
-	for _, a := range ep.Addresses {
-		keep("vip/" + vipKey(a))
+		for scope := range drainScopes(in, ep, at.Site) {
+			if t := o.undrained[scope]; t.After(last) {
+				last, drain = t, scope
+			}
+		}
 	}
 	return last, drain
 }
-
-// vipKey returns the prefix under which an address is announced.
-func vipKey(a netip.Addr) string { return netip.PrefixFrom(a, a.BitLen()).String() }
 
 // readmittedAt returns when the last of an endpoint's lost sites was readmitted.
 func (o *orders) readmittedAt(ep *endpointInfo) time.Time {
 	var last time.Time
 	for _, at := range ep.At {
-		if t := o.readmitted[at.Site]; t.After(last) {
-			last = t
-		}
+		last = later(last, o.readmitted[at.Site])
 	}
 	return last
 }

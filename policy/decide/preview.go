@@ -9,103 +9,16 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// scopeOf returns the names in the scope of an order, even if their answers do not change.
-func (s *State) scopeOf(e policy.Entry) []nameRef {
-	var list []nameRef
-	scope, rest, _ := strings.Cut(e.Key, "/")
-	for svc := range s.ix.services {
-		in := &s.ix.services[svc]
-		for n, name := range in.Names {
-			about := false
-			switch {
-			case e.Kind == policy.KindOverride && scope == "name":
-				about = name == rest
-			case e.Kind == policy.KindOverride && scope == "service":
-				about = string(in.ID) == rest
-			case e.Kind == policy.KindOverride:
-				about = true
-			case e.Kind == policy.KindReturn, e.Kind == policy.KindActiveMetro:
-				about = string(in.ID) == e.Key
-			case e.Kind == policy.KindDrain, e.Kind == policy.KindSiteLost:
-				about = s.drainAffects(e, in)
-			}
-			if about {
-				list = append(list, nameRef{svc, n})
-			}
-		}
-	}
-	return list
-}
-
-func (s *State) drainAffects(e policy.Entry, in *serviceInfo) bool {
-	a := span{kind: e.Kind, key: e.Key}
-	for i := range in.eps {
-		for _, at := range in.eps[i].At {
-			if a.covers(in, &in.eps[i], at.Site) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// PreviewOrders is the dry run of orders that are given one after the other. It returns the answers
-// before the first order and after the last, and all warnings. It stops at the first rejected order.
-func (s *State) PreviewOrders(orders []policy.Order, now time.Time) (policy.Preview, error) {
-	base := s.fork()
-	Step(base, Tick{}, now)
-	after := base.fork()
-	var all policy.Preview
-	var scope []nameRef
-	for _, o := range orders {
-		p, err := after.PreviewOrder(o, now)
-		if err != nil {
-			return policy.Preview{}, err
-		}
-		Step(after, Ordered(p.Entries), now)
-		all.Warnings = appendNew(all.Warnings, p.Warnings...)
-		for _, e := range p.Entries {
-			scope = append(scope, base.scopeOf(e)...)
-		}
-	}
-	all.Names = base.compareAnswers(after, scope)
-	return all, nil
-}
-
-// appendNew appends the texts that list does not contain yet.
-func appendNew(list []string, texts ...string) []string {
-	for _, text := range texts {
-		if !slices.Contains(list, text) {
-			list = append(list, text)
-		}
-	}
-	return list
-}
-
-// replacedBy returns the overrides and drains that have the same key as an entry of an order.
-func (s *State) replacedBy(order []policy.Entry) (list []policy.Entry) {
-	for _, e := range order {
-		if e.Kind != policy.KindOverride && e.Kind != policy.KindDrain {
-			continue
-		}
-		for _, old := range s.ordersOfKind(e.Kind) {
-			if old.Key == e.Key {
-				list = append(list, old)
-			}
-		}
-	}
-	return list
-}
-
 // compareAnswers returns the answers before (s) and after an order, for the names in its scope and
 // all others that change.
-func (s *State) compareAnswers(after *State, scope []nameRef) []policy.PreviewName {
+func (s *State) compareAnswers(after *State, order []policy.Entry) []policy.PreviewName {
 	var list []policy.PreviewName
 	for svc := range s.ix.services {
 		in := &s.ix.services[svc]
 		for n, name := range in.Names {
 			changed := s.svcs[svc].digests[n] != after.svcs[svc].digests[n]
-			if !changed && !slices.Contains(scope, nameRef{svc, n}) {
+			inScope := func(e policy.Entry) bool { return orderKinds[e.Kind].inScope(e, in, name) }
+			if !changed && !slices.ContainsFunc(order, inScope) {
 				continue
 			}
 			p := policy.PreviewName{
@@ -217,29 +130,6 @@ func unionSorted(a, b []string) []string {
 	return slices.Compact(list)
 }
 
-// warnings lists names that an order does not affect, and side effects.
-func (s *State) warnings(e policy.Entry, after *State) []string {
-	switch {
-	case e.Kind == policy.KindOverride && e.Deleted:
-		return nil
-	case e.Kind == policy.KindOverride:
-		return after.overrideWarnings(e)
-	case e.Kind == policy.KindDrain && !e.Deleted:
-		return after.drainWarnings(e)
-	case e.Kind == policy.KindReturn:
-		return after.returnWarnings(e)
-	case e.Kind == policy.KindSiteLost && !e.Deleted:
-		return s.lostWarnings()
-	case e.Kind == policy.KindActiveMetro:
-		return slices.Concat(s.failoverWarnings(e), after.drainedMetroWarnings(e), after.returnWarnings(e))
-	case e.Kind == policy.KindGate:
-		if v, _ := decodeValue[policy.Gate](e); v.Open == s.orders.gates[e.Key] {
-			return []string{"gate " + e.Key + " is already " + map[bool]string{true: "open", false: "closed"}[v.Open]}
-		}
-	}
-	return nil
-}
-
 // endpointsWaitingAfter returns the endpoints that the end of a drain or of a loss makes eligible, but
 // that wait for their return. It is called on the state after the order.
 func (s *State) endpointsWaitingAfter(order []policy.Entry) []policy.PreviewWait {
@@ -251,8 +141,7 @@ func (s *State) endpointsWaitingAfter(order []policy.Entry) []policy.PreviewWait
 		in := &s.ix.services[svc]
 		for _, w := range s.waitingEndpoints(svc) {
 			freed := func(e policy.Entry) bool {
-				ended := span{kind: e.Kind, key: e.Key}
-				return e.Deleted && (e.Kind == policy.KindDrain || e.Kind == policy.KindSiteLost) && ended.covers(in, &in.eps[in.epOf[w.Endpoint]], w.Site)
+				return e.Deleted && offScope(e).Covers(in.ID, w.Site, in.eps[in.epOf[w.Endpoint]].Addresses)
 			}
 			if slices.ContainsFunc(order, freed) {
 				list = append(list, policy.PreviewWait{Service: in.ID, WaitStatus: w})

@@ -43,7 +43,7 @@ func (s *State) HasCurrentEntries(site policy.SiteID) bool {
 // its readmission.
 func (s *State) WrittenWhileLost(e policy.Entry) bool {
 	n, ok := s.ix.nodeOf[e.Stamp.Node]
-	if !ok || e.Kind.AboutNodes() || s.ix.nodes[n].site < 0 || s.ix.nodes[n].site == s.ix.ownSite() {
+	if !ok || e.Kind.Info().AboutNodes || s.ix.nodes[n].site < 0 || s.ix.nodes[n].site == s.ix.ownSite() {
 		return false
 	}
 	site := s.ix.sites[s.ix.nodes[n].site].ID

@@ -65,7 +65,7 @@ func (s *State) siteStatus(i int) policy.SiteStatus {
 	health, _ := s.siteHealth(i)
 	st := policy.SiteStatus{
 		Site: site.ID, Metro: site.Metro, Role: site.Role, Health: health,
-		Drained: s.orders.drainedSites[site.ID], Lost: s.IsLost(site.ID),
+		Drained: s.orders.drained[policy.SiteScope(site.ID)] != nil, Lost: s.IsLost(site.ID),
 		Loss: s.paths[i].loss(), Fall: s.paths[i].fall(),
 	}
 	if l := s.orders.lost[site.ID]; st.Lost && l != nil {

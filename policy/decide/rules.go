@@ -2,43 +2,15 @@ package decide
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/scloudstack/pharos/policy"
 )
 
-// checkRuleName returns an error if there is no rule with this name.
-func (s *State) checkRuleName(name string) error {
-	known := policy.BuiltinRules()
-	for _, r := range s.ix.cfg.Rules {
-		known = append(known, r.Name)
-	}
-	if slices.Contains(known, name) {
-		return nil
-	}
-	return unknownNameError("rule", name, known)
-}
-
-// violations returns the safety rules that an order breaks. The receiver is the state before the
-// order.
-func (s *State) violations(e policy.Entry, after *State) []*policy.Refusal {
-	switch e.Kind {
-	case policy.KindOverride, policy.KindDrain, policy.KindReturn, policy.KindSiteLost, policy.KindActiveMetro:
-	default:
-		return nil
-	}
+// configuredRules returns the rules of the section safety that an order breaks: closed gates, and
+// minimums of healthy endpoints. The receiver is the state before the order.
+func (s *State) configuredRules(after *State) []*policy.Refusal {
 	var list []*policy.Refusal
-	if l := after.orders.lost[policy.SiteID(e.Key)]; e.Kind == policy.KindSiteLost && !e.Deleted && l != nil && l.suspended != "" {
-		return append(list, &policy.Refusal{Rule: policy.RuleLastVotingSite, Text: "without site " + e.Key + ", there would be no voting site"})
-	}
-	list = append(list, s.siteInUse(e)...)
-	list = append(list, after.overrideToInactive(e)...)
-	reachable := s.reachableSite(e)
-	list = append(list, reachable...)
-	if e.Kind == policy.KindDrain && !e.Deleted || len(reachable) > 0 {
-		list = append(list, s.drainsLast(after)...)
-	}
 	for _, r := range s.ix.cfg.Rules {
 		if r.Service == "" {
 			if !s.orders.gates[r.Name] {
@@ -71,44 +43,6 @@ func (s *State) endOf(o *order) *policy.Order {
 		return nil
 	}
 	return &policy.Order{Kind: o.Kind, Key: o.Key, Clear: true}
-}
-
-// siteInUse rejects an override to a drained or lost site, and a drain of a site that an override
-// uses.
-func (s *State) siteInUse(e policy.Entry) []*policy.Refusal {
-	if e.Deleted {
-		return nil
-	}
-	if v, ok := decodeValue[policy.Override](e); e.Kind == policy.KindOverride && ok && v.Site != "" {
-		// A drain or loss counts even if it is suspended. If it is given again, it would suspend
-		// the override.
-		if l := s.orders.lost[v.Site]; l != nil {
-			return []*policy.Refusal{{
-				Rule: policy.RuleLostSite,
-				Text: fmt.Sprintf("site %s was declared lost by %s (%s)", v.Site, l.Author, l.Reason), Remedy: s.endOf(l),
-			}}
-		}
-		drained := func(d *order) bool { return d.Key == "site/"+string(v.Site) }
-		if i := slices.IndexFunc(s.orders.drains, drained); i >= 0 {
-			return []*policy.Refusal{{
-				Rule: policy.RuleDrainedSite, Bypassable: true,
-				Text: fmt.Sprintf("site %s is drained", v.Site), Remedy: s.endOf(s.orders.drains[i]),
-			}}
-		}
-	}
-	site, ok := strings.CutPrefix(e.Key, "site/")
-	if !ok || e.Kind != policy.KindDrain {
-		return nil
-	}
-	for _, v := range s.orders.overrides {
-		if v.inEffect() && v.Override.Site == policy.SiteID(site) {
-			return []*policy.Refusal{{
-				Rule: policy.RuleDrainedSite, Bypassable: true,
-				Text: fmt.Sprintf("override %s by %s uses site %s", v.Key, v.Author, site), Remedy: s.endOf(&v.order),
-			}}
-		}
-	}
-	return nil
 }
 
 // inactiveReason returns why an endpoint is inactive at its first site.

@@ -3,8 +3,9 @@ package decide
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -15,8 +16,8 @@ import (
 type span struct {
 	kind       policy.Kind
 	key        string
-	site       policy.SiteID // of an override
-	svc        int
+	site       policy.SiteID // of an override; "" for a drain or a loss
+	off        policy.Scope  // of a drain or a loss, see offScope
 	from       policy.Stamp
 	until      policy.Stamp // zero if the order is still in force
 	expiry     time.Time
@@ -30,7 +31,7 @@ func (a *span) text() string {
 	if a.order != nil {
 		return OrderText([]policy.Entry{a.order.Entry})
 	}
-	return verb(policy.Entry{Kind: a.kind}) + " " + orderKey(a.kind, a.key)
+	return OrderText([]policy.Entry{{Kind: a.kind, Key: a.key}})
 }
 
 func (a *span) inForceAt(b policy.Stamp) bool {
@@ -49,17 +50,14 @@ func (a *span) bypassed(rules ...string) bool {
 // partition.
 func (s *State) suspendConflicting(o *orders) {
 	spans := s.spans(o)
-	before := earlierSpans{endpoints: map[policy.ServiceID][]*span{}, vips: map[string][]*span{}}
-	var vips map[string][]int
+	before := earlierSpans{endpoints: map[policy.ServiceID][]*span{}, vips: map[netip.Addr][]*span{}}
+	vips := sync.OnceValue(s.ix.byVIP)
 	for i := range spans {
 		later := &spans[i]
 		for _, earlier := range before.opposing(later) {
 			if !later.suspended && !earlier.suspended && earlier.inForceAt(later.from) {
 				s.suspendPair(o, earlier, later)
 			}
-		}
-		if vips == nil && strings.HasPrefix(later.key, "vip/") {
-			vips = s.ix.byVIP()
 		}
 		switch {
 		case later.suspended:
@@ -77,21 +75,19 @@ func (s *State) suspendConflicting(o *orders) {
 type earlierSpans struct {
 	overrides, sites []*span
 	endpoints        map[policy.ServiceID][]*span
-	vips             map[string][]*span
+	vips             map[netip.Addr][]*span
 }
 
 func (m *earlierSpans) add(a *span) {
-	scope, rest, _ := strings.Cut(a.key, "/")
 	switch {
-	case a.kind == policy.KindOverride:
+	case a.site != "":
 		m.overrides = append(m.overrides, a)
-	case a.offSite() != "":
+	case a.off.Type == policy.ScopeSite:
 		m.sites = append(m.sites, a)
-	case scope == "endpoint":
-		svc, _, _ := strings.Cut(rest, "/")
-		m.endpoints[policy.ServiceID(svc)] = append(m.endpoints[policy.ServiceID(svc)], a)
-	case scope == "vip":
-		m.vips[rest] = append(m.vips[rest], a)
+	case a.off.Type == policy.ScopeEndpoint:
+		m.endpoints[a.off.Service] = append(m.endpoints[a.off.Service], a)
+	case a.off.Type == policy.ScopeVIP:
+		m.vips[a.off.VIP] = append(m.vips[a.off.VIP], a)
 	}
 }
 
@@ -99,9 +95,9 @@ func (m *earlierSpans) add(a *span) {
 // versa.
 func (m *earlierSpans) opposing(a *span) []*span {
 	switch {
-	case a.kind == policy.KindOverride:
+	case a.site != "":
 		return m.sites
-	case a.offSite() != "":
+	case a.off.Type == policy.ScopeSite:
 		return m.overrides
 	}
 	return nil
@@ -122,7 +118,7 @@ func (m *earlierSpans) removing(in *serviceInfo, later *span) []*span {
 	if len(m.vips) > 0 {
 		for e := range in.eps {
 			for _, addr := range in.eps[e].Addresses {
-				keep(m.vips[vipKey(addr)])
+				keep(m.vips[addr])
 			}
 		}
 	}
@@ -130,31 +126,28 @@ func (m *earlierSpans) removing(in *serviceInfo, later *span) []*span {
 }
 
 // byVIP returns the services of each VIP.
-func (x *index) byVIP() map[string][]int {
-	of := map[string][]int{}
+func (x *index) byVIP() map[netip.Addr][]int {
+	of := map[netip.Addr][]int{}
 	for i := range x.services {
 		for e := range x.services[i].eps {
 			for _, addr := range x.services[i].eps[e].Addresses {
-				of[vipKey(addr)] = addOnce(of[vipKey(addr)], i)
+				of[addr] = addOnce(of[addr], i)
 			}
 		}
 	}
 	return of
 }
 
-// affectedServices returns the services whose endpoints a drain or the loss of a site can affect.
-func (s *State) affectedServices(a *span, vips map[string][]int) []int {
-	scope, rest, _ := strings.Cut(a.key, "/")
-	switch site, ok := s.ix.siteOf[a.offSite()]; {
-	case ok:
+// affectedServices returns the services with endpoints in the scope of a drain or a loss.
+func (s *State) affectedServices(off policy.Scope, vips func() map[netip.Addr][]int) []int {
+	if site, ok := s.ix.siteOf[off.Site]; ok && off.Type == policy.ScopeSite {
 		return s.ix.bySite[site]
-	case a.kind == policy.KindDrain && scope == "endpoint":
-		id, _, _ := strings.Cut(rest, "/")
-		if svc, ok := s.ix.svcOf[policy.ServiceID(id)]; ok {
-			return []int{svc}
-		}
-	case a.kind == policy.KindDrain && scope == "vip":
-		return vips[rest]
+	}
+	if svc, ok := s.ix.svcOf[off.Service]; ok && off.Type == policy.ScopeEndpoint {
+		return []int{svc}
+	}
+	if off.Type == policy.ScopeVIP {
+		return vips()[off.VIP]
 	}
 	return nil
 }
@@ -165,17 +158,14 @@ func (s *State) spans(o *orders) []span {
 	var list []span
 	for _, v := range o.overrides {
 		if v.site >= 0 {
-			list = append(list, span{
-				kind: v.Kind, key: v.Key, site: v.Override.Site, svc: v.svc,
-				from: v.Stamp, breakGlass: v.BreakGlass, order: &v.order,
-			})
+			list = append(list, span{kind: v.Kind, key: v.Key, site: v.Override.Site, from: v.Stamp, breakGlass: v.BreakGlass, order: &v.order})
 		}
 	}
 	for _, d := range o.drains {
-		list = append(list, span{kind: d.Kind, key: d.Key, from: d.Stamp, expiry: d.Expires, breakGlass: d.BreakGlass, order: d})
+		list = append(list, span{kind: d.Kind, key: d.Key, off: offScope(d.Entry), from: d.Stamp, expiry: d.Expires, breakGlass: d.BreakGlass, order: d})
 	}
 	for site, l := range o.lost {
-		list = append(list, span{kind: l.Kind, key: string(site), from: l.Stamp, breakGlass: l.BreakGlass, order: l})
+		list = append(list, span{kind: l.Kind, key: l.Key, off: policy.SiteScope(site), from: l.Stamp, breakGlass: l.BreakGlass, order: l})
 	}
 	for _, e := range s.entries {
 		if e.Kind == policy.KindMove { // most entries
@@ -208,7 +198,7 @@ func (s *State) NeedsTombstone(e policy.Entry) bool {
 // endedSpan returns the span of an order that a tombstone or its expiry ended. It reports false for
 // all other entries.
 func (s *State) endedSpan(e policy.Entry) (span, bool) {
-	a := span{kind: e.Kind, key: e.Key, from: e.Stamp, expiry: e.Expires, breakGlass: e.BreakGlass}
+	a := span{kind: e.Kind, key: e.Key, off: offScope(e), from: e.Stamp, expiry: e.Expires, breakGlass: e.BreakGlass}
 	switch fall, fallen := s.entries[policy.EntryKey{Kind: policy.KindOverrideEnd, Key: e.Stamp.String()}]; {
 	case e.Deleted && e.Ends != policy.Stamp{}:
 		a.from, a.until, a.expiry = e.Ends, e.Stamp, time.Time{}
@@ -220,15 +210,12 @@ func (s *State) endedSpan(e policy.Entry) (span, bool) {
 	default:
 		return a, false
 	}
-	switch e.Kind {
-	case policy.KindOverride:
+	if e.Kind == policy.KindOverride {
 		v, ok := decodeValue[policy.Override](e)
 		a.site = v.Site
 		return a, ok && v.Site != ""
-	case policy.KindDrain, policy.KindSiteLost:
-		return a, true
 	}
-	return a, false
+	return a, a.off.Type != ""
 }
 
 // sameSuspended reports whether the same orders are suspended in a and b.
@@ -257,29 +244,29 @@ func (s *State) suspendWarnings(after *State, given []policy.Entry) []string {
 	return list
 }
 
-// offSite returns the site that a drain or a loss makes inactive, or "".
-func (a *span) offSite() policy.SiteID {
-	if a.kind == policy.KindSiteLost {
-		return policy.SiteID(a.key)
+// offScope returns the endpoints that a drain or a loss makes inactive. It is zero for other entries.
+func offScope(e policy.Entry) policy.Scope {
+	switch e.Kind {
+	case policy.KindSiteLost:
+		return policy.SiteScope(policy.SiteID(e.Key))
+	case policy.KindDrain:
+		return policy.ParseScope(e.Key)
 	}
-	if site, ok := strings.CutPrefix(a.key, "site/"); ok && a.kind == policy.KindDrain {
-		return policy.SiteID(site)
-	}
-	return ""
+	return policy.Scope{}
 }
 
 // suspendPair suspends the later of an override and a drain of its site. The loss of a site is a
 // fact, so it always suspends the override.
 func (s *State) suspendPair(o *orders, earlier, later *span) {
-	off, over := earlier, later
-	if earlier.kind == policy.KindOverride {
-		off, over = later, earlier
+	removal, over := earlier, later
+	if earlier.site != "" {
+		removal, over = later, earlier
 	}
-	rule := siteRule(off.kind)
+	rule := siteRule(removal.kind)
 	switch {
-	case off.offSite() != over.site:
+	case removal.off.Site != over.site:
 		return
-	case off.kind == policy.KindSiteLost:
+	case removal.kind == policy.KindSiteLost:
 		o.markSuspended(over, fmt.Sprintf("site %s was declared lost (rule %s)", over.site, rule))
 		return
 	case later.bypassed(rule, policy.RuleLastEndpoint):
@@ -311,11 +298,11 @@ func (s *State) suspendLastSite(o *orders, before *earlierSpans, later *span) {
 
 // suspendLastEndpoint suspends a drain that leaves a service without an eligible endpoint, but only
 // because of earlier drains and losses. A single drain that does so was given with --break-glass.
-func (s *State) suspendLastEndpoint(o *orders, before *earlierSpans, later *span, vips map[string][]int) {
+func (s *State) suspendLastEndpoint(o *orders, before *earlierSpans, later *span, vips func() map[netip.Addr][]int) {
 	if later.bypassed(policy.RuleLastEndpoint) {
 		return
 	}
-	for _, i := range s.affectedServices(later, vips) {
+	for _, i := range s.affectedServices(later.off, vips) {
 		off := before.removing(&s.ix.services[i], later)
 		if len(off) == 0 || s.removesAll(o, i, off) {
 			continue
@@ -339,31 +326,12 @@ func (s *State) removesAll(o *orders, svc int, off []*span) bool {
 				continue
 			}
 			some = true
-			if !slices.ContainsFunc(off, func(a *span) bool { return a.covers(in, &in.eps[e], s.ix.sites[at.site].ID) }) {
+			if !slices.ContainsFunc(off, func(a *span) bool { return a.off.Covers(in.ID, s.ix.sites[at.site].ID, in.eps[e].Addresses) }) {
 				return false
 			}
 		}
 	}
 	return some
-}
-
-// covers reports whether a drain or a loss makes an endpoint inactive at a site.
-func (a *span) covers(in *serviceInfo, ep *endpointInfo, site policy.SiteID) bool {
-	if off := a.offSite(); off != "" {
-		return off == site
-	}
-	scope, rest, _ := strings.Cut(a.key, "/")
-	switch scope {
-	case "endpoint":
-		return rest == string(in.ID)+"/"+string(site)
-	case "vip":
-		for _, addr := range ep.Addresses {
-			if vipKey(addr) == rest {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 func (o *orders) markSuspended(a *span, why string) {

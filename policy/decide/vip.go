@@ -24,7 +24,7 @@ func (st *step) nextVIPs(force bool) (vips []policy.VIP, changed bool) {
 
 // announcedAt reports whether a VIP is an endpoint of the site.
 func (s *State) announcedAt(a netip.Addr, site int) bool {
-	return slices.ContainsFunc(s.ix.vipServices[vipKey(a)], func(svc int) bool {
+	return slices.ContainsFunc(s.ix.vipServices[a], func(svc int) bool {
 		in := &s.ix.services[svc]
 		return in.eps[in.endpointAt(a)].inSite(site)
 	})
@@ -39,7 +39,7 @@ func (s *State) vip(a netip.Addr, site int) policy.VIP {
 		v.Withdrawn = "waits for peers: " + why
 		return v
 	}
-	for _, svc := range s.ix.vipServices[vipKey(a)] {
+	for _, svc := range s.ix.vipServices[a] {
 		in := &s.ix.services[svc]
 		ep := &in.eps[in.endpointAt(a)]
 		if !ep.inSite(site) {

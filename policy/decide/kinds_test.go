@@ -2,7 +2,10 @@ package decide
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -59,5 +62,44 @@ func TestOrderTextOfManyServices(t *testing.T) {
 		if got := OrderText(list[:n]); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
+	}
+}
+
+func TestEachKindOfOrderHasItsBehavior(t *testing.T) {
+	want := policy.Kinds(func(k policy.KindInfo) bool { return k.Order })
+	if got := slices.Sorted(maps.Keys(orderKinds)); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		t.Errorf("found %v, expected %v", got, want)
+	}
+}
+
+// Entries that the decision does not read, also those of a later release, are kept and cost nothing.
+func TestOnlyDecidingKindsCauseWork(t *testing.T) {
+	for _, kind := range append(policy.Kinds(func(policy.KindInfo) bool { return true }), "of-tomorrow") {
+		s, now := upState(bigConfig(3))
+		e := policy.Entry{Kind: kind, Key: "all", Stamp: policy.Stamp{Wall: now.UnixMilli(), Node: "other"}}
+		st := s.begin(now)
+		st.applyEntries([]policy.Entry{e}, false)
+		if !kind.Info().Decides && (st.ordersChanged || len(st.touchedServices) > 0) {
+			t.Errorf("%s: orders are read again: %v; %d services are evaluated", kind, st.ordersChanged, len(st.touchedServices))
+		}
+		if _, kept := s.entries[e.EntryKey()]; !kept {
+			t.Errorf("%s: the entry is not kept", kind)
+		}
+	}
+}
+
+func TestReadmissionNeedsAReason(t *testing.T) {
+	s, now := upState(bigConfig(1))
+	_, err := s.PreviewOrder(policy.Order{Kind: policy.KindSiteLost, Key: "city-b", Clear: true, Author: "ann"}, now)
+	if err == nil || !strings.Contains(err.Error(), "needs a reason") {
+		t.Errorf("found %v, expected the demand for a reason", err)
+	}
+}
+
+func TestUndrainOfAVIPThatIsNoLongerConfigured(t *testing.T) {
+	s, now := upState(bigConfig(1))
+	Step(s, Merged{{Kind: policy.KindDrain, Key: "vip/192.0.2.1/32", Author: "ann", Stamp: policy.Stamp{Wall: now.UnixMilli(), Node: "other"}}}, now)
+	if _, err := s.PreviewOrder(policy.Order{Kind: policy.KindDrain, Key: "vip/192.0.2.1", Clear: true, Author: "ann"}, now); err != nil {
+		t.Error(err)
 	}
 }

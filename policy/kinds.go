@@ -1,0 +1,114 @@
+package policy
+
+import (
+	"fmt"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Kind is the type of an entry. It determines the format of Key and Value, and which of two entries
+// with the same key is kept.
+type Kind string
+
+const (
+	KindOverride    Kind = "override"     // key: name/NAME, service/SERVICE or all
+	KindDrain       Kind = "drain"        // key: site/SITE, endpoint/SERVICE/SITE or vip/PREFIX
+	KindActiveMetro Kind = "active-metro" // key: the service
+	KindSiteLost    Kind = "site-lost"    // key: the site
+	KindReturn      Kind = "return"       // key: the service
+	KindGate        Kind = "gate"         // key: the gate
+	KindAck         Kind = "ack"          // key: the alarm
+	KindRejoin      Kind = "rejoin"       // a node stopped waiting for peers; key: the node
+	KindBlock       Kind = "block"        // a simulated link failure between a node and a site; key: NODE/SITE
+	KindMove        Kind = "move"         // key: service and epoch, or service and override; rank: number of the move
+	KindOverrideEnd Kind = "fall"         // end of an expired override; key: the override's stamp
+	KindRun         Kind = "run"          // a run of a disaster-recovery plan; key: the run; rank: the version of the record
+	KindRunCommand  Kind = "run-command"  // an operator changed a run; key: the run
+	KindPrimary     Kind = "primary"      // a run promoted a member of a database; key: the database; rank: the version of the record
+	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
+	// KindAudit is a record of a node's audit chain; key: NODE/CHAIN/NUMBER. It does not affect
+	// decisions.
+	KindAudit Kind = "audit"
+)
+
+// KindInfo has the properties of a kind of entry.
+type KindInfo struct {
+	Kind    Kind
+	Merge   Merge
+	Decides bool // the decision reads it; other entries are only stored and forwarded
+	// AboutNodes is set if the entry concerns nodes and sites instead of answers. It then counts
+	// even if it was written at a lost site.
+	AboutNodes bool
+
+	Order     bool // an operator gives it; the other fields apply only to orders
+	Role      Role // lowest role that may give or end it
+	Expires   bool // it can have a duration
+	Reason    bool // it needs a reason
+	EndReason bool // its end needs a reason too
+	Conflicts bool // an alarm reports different orders for one key from two sides of a partition
+}
+
+// kinds is the only list of the kinds of entries.
+var kinds = []KindInfo{
+	{Kind: KindOverride, Decides: true, Order: true, Role: Operate, Expires: true, Reason: true, Conflicts: true},
+	{Kind: KindDrain, Decides: true, Order: true, Role: Operate, Expires: true, Reason: true, Conflicts: true},
+	{Kind: KindReturn, Decides: true, Order: true, Role: Operate, Reason: true, Conflicts: true},
+	{Kind: KindGate, Decides: true, Order: true, Role: Approve, Reason: true, Conflicts: true},
+	{Kind: KindAck, Decides: true, Order: true, Role: Operate},
+	{Kind: KindSiteLost, Decides: true, AboutNodes: true, Order: true, Role: Approve, Reason: true, EndReason: true, Conflicts: true},
+	{Kind: KindActiveMetro, Decides: true, Order: true, Role: Approve, Reason: true, Conflicts: true},
+	{Kind: KindRejoin, Decides: true, AboutNodes: true, Order: true, Role: Approve, Reason: true},
+	{Kind: KindBlock, Decides: true, AboutNodes: true, Order: true, Role: Approve, Expires: true, Reason: true},
+	{Kind: KindMove, Merge: MergeHighest, Decides: true},
+	{Kind: KindOverrideEnd, Merge: MergeFirst, Decides: true},
+	{Kind: KindRun, Merge: MergeHighest, Decides: true},
+	{Kind: KindRunCommand},
+	{Kind: KindPrimary, Merge: MergeHighest},
+	{Kind: KindSent},
+	{Kind: KindAudit, Merge: MergeFirst, AboutNodes: true},
+}
+
+// Info returns the properties of a kind. They are all zero for a kind of a later release, whose
+// entries are stored and forwarded, but have no effect.
+func (k Kind) Info() KindInfo {
+	for _, info := range kinds {
+		if info.Kind == k {
+			return info
+		}
+	}
+	return KindInfo{}
+}
+
+// Kinds returns the kinds whose properties match.
+func Kinds(match func(KindInfo) bool) []Kind {
+	var list []Kind
+	for _, info := range kinds {
+		if match(info) {
+			list = append(list, info.Kind)
+		}
+	}
+	return list
+}
+
+// Terms are the conditions for an order that do not depend on the state of the cluster.
+type Terms struct {
+	Role        Role // lowest role that may give it; its effect can need a higher role, see Preview
+	NeedsReason bool
+	CanExpire   bool
+}
+
+// Terms returns the conditions for the order, or an error if its kind is no kind of order.
+func (o Order) Terms() (Terms, error) {
+	info := o.Kind.Info()
+	if !info.Order {
+		return Terms{}, fmt.Errorf("unknown kind of order %q: expected %s", o.Kind, words.Or(Kinds(func(k KindInfo) bool { return k.Order })))
+	}
+	t := Terms{Role: info.Role, NeedsReason: info.Reason, CanExpire: info.Expires}
+	if o.Clear {
+		t.NeedsReason, t.CanExpire = info.EndReason, false
+	}
+	if len(o.BreakGlass) > 0 {
+		t.Role = max(t.Role, Approve)
+	}
+	return t, nil
+}

@@ -1,0 +1,49 @@
+package policy
+
+import (
+	"os"
+	"regexp"
+	"testing"
+)
+
+func TestTerms(t *testing.T) {
+	for _, tt := range []struct {
+		order Order
+		want  Terms
+	}{
+		{Order{Kind: KindDrain}, Terms{Role: Operate, NeedsReason: true, CanExpire: true}},
+		{Order{Kind: KindDrain, Clear: true}, Terms{Role: Operate}},
+		{Order{Kind: KindReturn, BreakGlass: []string{"freeze"}}, Terms{Role: Approve, NeedsReason: true}},
+		{Order{Kind: KindAck}, Terms{Role: Operate}},
+		{Order{Kind: KindSiteLost, Clear: true}, Terms{Role: Approve, NeedsReason: true}},
+	} {
+		if got, err := tt.order.Terms(); err != nil || got != tt.want {
+			t.Errorf("%+v: found %+v, %v, expected %+v", tt.order, got, err, tt.want)
+		}
+	}
+	for _, kind := range []Kind{"", KindMove, "of-tomorrow"} {
+		if got, err := (Order{Kind: kind}).Terms(); err == nil {
+			t.Errorf("%q: found %+v, expected an error", kind, got)
+		}
+	}
+	if wrong := Kinds(func(k KindInfo) bool { return k.Order && (k.Role < Operate || !k.Decides) }); len(wrong) > 0 {
+		t.Errorf("orders without a role, or that the decision ignores: %v", wrong)
+	}
+}
+
+// A kind that is missing in the table would be treated like a kind of a later release.
+func TestEachKindIsInTheTable(t *testing.T) {
+	source, err := os.ReadFile("kinds.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	declared := regexp.MustCompile(`Kind = "(.*?)"`).FindAllSubmatch(source, -1)
+	for _, m := range declared {
+		if kind := Kind(m[1]); kind.Info().Kind != kind {
+			t.Errorf("%s is not in the table", kind)
+		}
+	}
+	if len(declared) != len(kinds) {
+		t.Errorf("found %d constants and %d lines in the table", len(declared), len(kinds))
+	}
+}
