@@ -1,8 +1,11 @@
 package policy
 
 import (
+	"fmt"
 	"net/netip"
 	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Preview is the result of a dry run: the effect of an order.
@@ -17,6 +20,26 @@ type Preview struct {
 	Warnings []string `json:"warnings,omitempty"` // for example names that the order does not affect
 	// Waiting has the endpoints that the order makes eligible again, but that wait for their return.
 	Waiting []PreviewWait `json:"waiting,omitempty"`
+	// Role is the lowest role that may give the order, by its kind and its effect.
+	Role Role `json:"role"`
+	// Metro is the other metro to which the order sends users; "" if they stay in the active metro.
+	Metro MetroID `json:"metro,omitempty"`
+	// Confirm has the statements that the operator must confirm before users are sent there.
+	Confirm []string `json:"confirm,omitempty"`
+}
+
+// NotServing returns the statements that an operator must confirm before users are sent away from
+// sites. Two sites would serve the same users otherwise, and only a person at an unreachable site can
+// check that.
+func NotServing(users string, reachable, unreachable []SiteID) []string {
+	var list []string
+	if len(unreachable) > 0 {
+		list = append(list, fmt.Sprintf("I have confirmed that no %s are served at %s.", users, words.And(unreachable)))
+	}
+	if len(reachable) > 0 {
+		list = append(list, fmt.Sprintf("After this failover, %s will no longer serve %s.", words.And(reachable), users))
+	}
+	return list
 }
 
 // PreviewWait is an endpoint of a service that waits for its return to service after an order.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -130,8 +129,8 @@ func steeredNames(s api.Status) (candidates []string) {
 
 func overriddenNames(s api.Status) (candidates []string) {
 	for _, o := range s.Decision.Overrides {
-		if name, ok := strings.CutPrefix(o.Key, "name/"); ok {
-			candidates = append(candidates, name)
+		if scope := policy.ParseScope(o.Key); scope.Type == policy.ScopeName {
+			candidates = append(candidates, scope.Name)
 		}
 	}
 	return candidates
@@ -142,10 +141,10 @@ func services(s api.Status) []string {
 }
 
 func drainable(s api.Status) []string {
-	candidates := words.Each(sites(s), func(site string) string { return "site/" + site })
+	candidates := words.Each(sites(s), func(site string) string { return policy.SiteScope(policy.SiteID(site)).String() })
 	for _, svc := range s.Decision.Services {
 		for _, e := range svc.Endpoints {
-			candidates = append(candidates, words.Each(e.Sites, func(site policy.SiteID) string { return "endpoint/" + string(svc.Service) + "/" + string(site) })...)
+			candidates = append(candidates, words.Each(e.Sites, func(site policy.SiteID) string { return policy.EndpointScope(svc.Service, site).String() })...)
 		}
 	}
 	return candidates

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -70,7 +69,7 @@ to the service's return policy, with 'pharos return', or at once with
 // returnDrained returns the services that wait for their return to the endpoints that order has
 // undrained. It continues if an order is not stored on all nodes, and returns a partialError then.
 func (a *app) returnDrained(ctx context.Context, order api.OrderRequest) error {
-	key := order.Key
+	scope := policy.ParseScope(order.Key)
 	order.Kind, order.Clear = policy.KindReturn, false
 	return a.callNode(ctx, func(ctx context.Context, c *api.Client) error {
 		s, err := c.Status(ctx)
@@ -80,7 +79,7 @@ func (a *app) returnDrained(ctx context.Context, order api.OrderRequest) error {
 		var partial error
 		for _, svc := range s.Decision.Services {
 			for _, w := range svc.Waiting {
-				if key == "site/"+string(w.Site) || key == "endpoint/"+string(svc.Service)+"/"+string(w.Site) || strings.HasPrefix(key, "vip/") {
+				if scope.Type == policy.ScopeVIP || scope.Covers(svc.Service, w.Site, nil) {
 					order.Key, order.ReturnTo = string(svc.Service), w.Site
 					switch err := a.sendOrder(ctx, c, order); {
 					case isPartial(err):
@@ -100,18 +99,12 @@ func checkDrain(args []string) error {
 	if len(args) != 1 {
 		return usagef("expected one of site/SITE, endpoint/SERVICE/SITE and vip/ADDRESS")
 	}
-	words := strings.Split(args[0], "/")
-	for _, w := range words {
-		if w == "" {
-			return usagef("%q: expected site/SITE, endpoint/SERVICE/SITE or vip/ADDRESS", args[0])
-		}
-	}
-	switch {
-	case words[0] == "site" && len(words) == 2, words[0] == "vip" && len(words) == 2, words[0] == "endpoint" && len(words) == 3:
+	switch policy.ParseScope(args[0]).Type {
+	case policy.ScopeSite, policy.ScopeEndpoint, policy.ScopeVIP:
 		return nil
-	case len(words) == 1:
-		return usagef("%q: did you mean site/%s?", args[0], args[0])
-	default:
-		return usagef("%q: expected site/SITE, endpoint/SERVICE/SITE or vip/ADDRESS", args[0])
 	}
+	if meant := policy.SiteScope(policy.SiteID(args[0])); policy.ParseScope(meant.String()) == meant {
+		return usagef("%q: did you mean %s?", args[0], meant)
+	}
+	return usagef("%q: expected site/SITE, endpoint/SERVICE/SITE or vip/ADDRESS", args[0])
 }

@@ -69,7 +69,7 @@ func (p *page) explanation(e policy.Explanation) {
 		t.add(cs(dim, "entry"), cf("%s %s, from %s at %s", r.Kind, r.Key, r.Stamp.Node, clockTime(e.Now, r.Stamp.Time())))
 	}
 	if o := e.Override; o != nil {
-		t.add(cs(dim, "override"), cf("%s: %s", o.Key, overrideText(o.Override)))
+		t.add(cs(dim, "override"), cf("%s: %s", o.Key, o.Override.Text()))
 		t.add(c(""), orderOrigin(o.Author, o.Reason, o.Given, o.Expires, e.Now, o.Suspended, o.Expired))
 	}
 	p.table(t)
@@ -87,7 +87,7 @@ func (p *page) explanation(e policy.Explanation) {
 	}
 	for _, w := range e.Waiting {
 		p.linef("  %s waits to return: %s", p.paint(yellow, string(w.Site)), w.Why)
-		p.linef("    → %s", summary.Command(summary.ReturnOrder(e.Service, w)))
+		p.linef("    → %s", summary.Describe(summary.ReturnOrder(e.Service, w)).Command)
 	}
 }
 

@@ -30,7 +30,7 @@ old answer, and until when. Needs the role approve.`,
   pharos failover --all --to far --reason "both sites of the city are lost" --dry-run
   pharos failover --service shop --to far --reason "INC-9: fire"`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			order.Key = "service/" + service
+			order.Key = policy.ServiceScope(policy.ServiceID(service)).String()
 			switch {
 			case len(args) == 1 && service == "" && !all && order.Metro == "":
 				f := runFlags{Request: plan.Request{Kind: plan.Failover, Reason: order.Reason}, dryRun: order.DryRun, breakGlass: order.BreakGlass}
@@ -38,7 +38,7 @@ old answer, and until when. Needs the role approve.`,
 			case len(args) > 0:
 				return usagef("unexpected %q: expected a plan, --service SERVICE or --all", strings.Join(args, " "))
 			case all:
-				order.Key = "all"
+				order.Key = policy.AllServices
 			case service == "":
 				return usagef("expected a plan, --service SERVICE or --all")
 			}

@@ -2,10 +2,8 @@ package main
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -20,21 +18,6 @@ func healthCell(h policy.HealthState) cell {
 	default:
 		return cs(yellow, h.String())
 	}
-}
-
-// overrideText returns the site, addresses and TTL that an override sets.
-func overrideText(o policy.Override) string {
-	var words []string
-	if o.Site != "" {
-		words = append(words, "site "+string(o.Site))
-	}
-	for _, a := range o.Addresses {
-		words = append(words, a.String())
-	}
-	if o.TTL > 0 {
-		words = append(words, "ttl "+api.Duration(o.TTL).String())
-	}
-	return strings.Join(words, " ")
 }
 
 // orderOrigin returns the author, age, remaining time and reason of an order. expires is zero if

@@ -59,8 +59,10 @@ func addExpiry(cmd *cobra.Command, order *api.OrderRequest, without string) {
 // checkOrder validates the flags before the order is sent.
 func checkOrder(r api.OrderRequest) error {
 	reason := utf8.RuneCountInString(r.Reason)
-	switch {
-	case reason == 0 && !r.DryRun && summary.NeedsReason(r.Kind, r.Clear):
+	switch terms, err := r.Order("").Terms(); {
+	case err != nil:
+		return err
+	case reason == 0 && !r.DryRun && terms.NeedsReason:
 		return usagef("an order needs a reason: --reason \"INC-7: disks of city-a\"")
 	case reason > api.MaxReason:
 		return usagef("--reason: found %d characters, expected %d at most", reason, api.MaxReason)
@@ -116,18 +118,30 @@ func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
 		}
 	}
 	p.waiting(res.Preview.Waiting)
+	done := summary.Describe(r.Order("")).Done
 	switch {
 	case res.DryRun:
+		p.approval(res.Preview)
 		p.linef("%s Nothing was changed.", p.paint(bold, "Dry run."))
 	case res.Revision == 0:
-		p.linef("Stored, but not served yet: %s by %s.", orderText(r), res.Author)
+		p.linef("Stored, but not served yet: %s by %s.", done, res.Author)
 	default:
-		p.linef("%s %s by %s in revision %d.", p.paint(green, "Done:"), orderText(r), res.Author, res.Revision)
+		p.linef("%s %s by %s in revision %d.", p.paint(green, "Done:"), done, res.Author, res.Revision)
 	}
 	if r.Kind == policy.KindAck && !r.Clear && !res.DryRun && strings.HasPrefix(r.Key, "conflict/") {
 		p.linef("The audit has both orders: pharos audit list --kind order")
 	}
 	p.storedOn(res.Nodes)
+}
+
+// approval prints the statements that an operator must confirm before an order, and its role if operate is too low.
+func (p *page) approval(preview policy.Preview) {
+	for _, statement := range preview.Confirm {
+		p.linef("%s %s", p.paint(yellow, "confirm:"), statement)
+	}
+	if preview.Role > api.Operate {
+		p.linef("The order needs the role %s.", preview.Role)
+	}
 }
 
 // waiting lists endpoints that wait for their return after an order, with the command that returns them at once. Services
@@ -143,7 +157,7 @@ func (p *page) waiting(list []policy.PreviewWait) {
 			until = ", until " + w.Until.UTC().Format(time.TimeOnly) + " UTC"
 		}
 		p.linef("%s %s to return to %s: %s%s. To return at once:", p.paint(yellow, "note:"), subject, w.Site, w.Why, until)
-		p.linef("  → %s", summary.Command(w.Order()))
+		p.linef("  → %s", summary.Describe(w.Order()).Command)
 	}
 }
 
@@ -198,65 +212,4 @@ func (p *page) preview(names []policy.PreviewName) {
 	if unchanged > maxUnchangedNames {
 		p.linef("%s", p.paint(dim, fmt.Sprintf("%s unchanged", words.Count(unchanged, "name"))))
 	}
-}
-
-// orderText describes an order that was carried out; the author follows.
-func orderText(r api.OrderRequest) string {
-	switch r.Kind {
-	case policy.KindSiteLost:
-		sites := strings.Join(append([]string{r.Key}, r.Also...), ", ")
-		if r.Clear && len(r.Also) > 0 {
-			return "sites " + sites + " readmitted"
-		}
-		if r.Clear {
-			return "site " + sites + " readmitted"
-		}
-		return sites + " declared lost"
-	case policy.KindActiveMetro:
-		return scopeText(r.Key) + " failed over to metro " + string(r.Metro)
-	case policy.KindRejoin:
-		return "wait for peers on " + r.Key + " ended"
-	case policy.KindBlock:
-		if r.Clear {
-			return "site " + r.Key + " unblocked"
-		}
-		return fmt.Sprintf("site %s blocked for %s", r.Key, r.For)
-	case policy.KindAck:
-		if r.Clear {
-			return "acknowledgement of alarm " + r.Key + " removed"
-		}
-		return "alarm " + r.Key + " acknowledged"
-	case policy.KindDrain:
-		if r.Clear {
-			return r.Key + " undrained"
-		}
-		return r.Key + " drained"
-	case policy.KindGate:
-		if r.GateOpen {
-			return "gate " + r.Key + " opened"
-		}
-		return "gate " + r.Key + " closed"
-	case policy.KindReturn:
-		if r.Key == "all" {
-			return "all waiting services returned" + words.Prefix(" to ", string(r.ReturnTo))
-		}
-		return "service " + r.Key + " returned" + words.Prefix(" to ", string(r.ReturnTo))
-	default:
-		if r.Clear {
-			return string(r.Kind) + " of " + scopeText(r.Key) + " cleared"
-		}
-		return string(r.Kind) + " of " + scopeText(r.Key) + " set"
-	}
-}
-
-// scopeText returns the names that an order with this key applies to: "all services", "service
-// shop" or a domain name.
-func scopeText(key string) string {
-	if key == "all" {
-		return "all services"
-	}
-	if service, ok := strings.CutPrefix(key, "service/"); ok {
-		return "service " + service
-	}
-	return strings.TrimPrefix(key, "name/")
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -48,8 +49,21 @@ func TestOrderText(t *testing.T) {
 		"override of www.shop.example. set":     {Kind: policy.KindOverride, Key: "name/www.shop.example."},
 		"override of all services cleared":      {Kind: policy.KindOverride, Key: "all", Clear: true},
 	} {
-		if got := orderText(r); got != want {
+		if got := summary.Describe(r.Order("")).Done; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestDryRunShowsRoleAndStatements(t *testing.T) {
+	res := api.OrderResult{DryRun: true, Preview: policy.Preview{Role: api.Approve, Confirm: policy.NotServing("users", nil, []policy.SiteID{"city-a"})}}
+	const want = "confirm: I have confirmed that no users are served at city-a.\nThe order needs the role approve.\nDry run. Nothing was changed.\n"
+	wantPage(t, want, func(p *page) { p.orderResult(api.OrderRequest{Kind: policy.KindOverride, Key: "all"}, res) })
+}
+
+// The status and the completion show the drain of a VIP with the length of its prefix.
+func TestDrainAcceptsAPrefix(t *testing.T) {
+	if err := checkDrain([]string{"vip/203.0.113.10/32"}); err != nil {
+		t.Error(err)
 	}
 }

@@ -43,16 +43,16 @@ func (f *scopeFlags) add(cmd *cobra.Command) {
 func (f *scopeFlags) key(args []string) (key string, rest []string, err error) {
 	switch {
 	case f.all:
-		return "all", args, nil
+		return policy.AllServices, args, nil
 	case f.service != "":
-		return "service/" + f.service, args, nil
+		return policy.ServiceScope(policy.ServiceID(f.service)).String(), args, nil
 	case len(args) == 0:
 		return "", nil, usagef("expected a NAME, --service SERVICE or --all")
 	default:
 		if _, err := netip.ParseAddr(args[0]); err == nil {
 			return "", nil, usagef("%s is an address: expected a NAME before it, --service SERVICE or --all", args[0])
 		}
-		return "name/" + api.Canonical(args[0]), args[1:], nil
+		return policy.NameScope(api.Canonical(args[0])).String(), args[1:], nil
 	}
 }
 
@@ -134,7 +134,7 @@ func (p *page) overrides(all []policy.OverrideStatus, now time.Time) {
 		if i > 0 {
 			p.linef("")
 		}
-		p.linef("%s  %s", p.paint(bold, o.Key), overrideText(o.Override))
+		p.linef("%s  %s", p.paint(bold, o.Key), o.Override.Text())
 		p.linef("  %s", orderOrigin(o.Author, o.Reason, o.Given, o.Expires, now, o.Suspended, o.Expired).text)
 		p.linef("  names: %s", cmp.Or(strings.Join(o.Names, " "), "none at the moment"))
 		if len(o.Exceptions) > 0 {

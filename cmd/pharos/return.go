@@ -24,7 +24,7 @@ stay inside their active metro: use 'pharos failover' to change it.`,
 		case all && len(args) > 0, !all && len(args) != 1:
 			return usagef("expected either SERVICE or --all")
 		case all:
-			order.Key = "all"
+			order.Key = policy.AllServices
 		}
 		return nil
 	})

@@ -255,11 +255,11 @@ func (p *page) orders(d policy.Status, now time.Time) {
 	}
 	for _, s := range d.Services {
 		if w := s.MovedBy; !w.Given.IsZero() {
-			t.add(cs(yellow, "failover"), c("service/"+string(s.Service)), c("to "+string(s.ActiveMetro)), orderOrigin(w.Author, w.Reason, w.Given, time.Time{}, now, false, false))
+			t.add(cs(yellow, "failover"), c(policy.ServiceScope(s.Service).String()), c("to "+string(s.ActiveMetro)), orderOrigin(w.Author, w.Reason, w.Given, time.Time{}, now, false, false))
 		}
 	}
 	for _, o := range d.Overrides {
-		t.add(cs(yellow, "override"), c(o.Key), c(overrideText(o.Override)), orderOrigin(o.Author, o.Reason, o.Given, o.Expires, now, o.Suspended, o.Expired))
+		t.add(cs(yellow, "override"), c(o.Key), c(o.Override.Text()), orderOrigin(o.Author, o.Reason, o.Given, o.Expires, now, o.Suspended, o.Expired))
 	}
 	for _, o := range d.Drains {
 		t.add(cs(yellow, "drain"), c(o.Key), c(""), orderOrigin(o.Author, o.Reason, o.Given, o.Expires, now, o.Suspended, false))

@@ -66,7 +66,7 @@ func ToError(err error) *Error {
 		e := newError(http.StatusConflict, "%s", refusal.Text)
 		e.Rule, e.BreakGlass = refusal.Rule, refusal.Bypassable
 		if refusal.Remedy != nil {
-			e.Command = summary.Command(*refusal.Remedy)
+			e.Command = summary.Describe(*refusal.Remedy).Command
 		}
 		return e
 	case errors.As(err, &rejected):
@@ -78,7 +78,7 @@ func ToError(err error) *Error {
 	case errors.Is(err, ErrInvalid):
 		e := newError(http.StatusUnprocessableEntity, "%s", trimSentinel(err, ErrInvalid))
 		if errors.As(err, &invalid) {
-			e.Command = summary.Command(invalid.Meant)
+			e.Command = summary.Describe(invalid.Meant).Command
 		}
 		return e
 	case errors.Is(err, ErrConflict):

@@ -46,7 +46,7 @@ type OrderRequest struct {
 	ReturnTo   policy.SiteID  `json:"return_to,omitempty" doc:"site of the endpoint to return to; empty: the first that waits for its return"`
 	Metro      policy.MetroID `json:"metro,omitempty" doc:"active-metro: the metro that takes over"`
 	GateOpen   bool           `json:"gate_open,omitempty"`
-	Reason     string         `json:"reason,omitempty" doc:"reason for the order; required except for acknowledgments, dry runs and orders that end another one" maxLength:"500"`
+	Reason     string         `json:"reason,omitempty" doc:"reason for the order; required except for acknowledgments, dry runs and the end of an override, a drain or a block" maxLength:"500"`
 	For        Duration       `json:"for,omitzero" doc:"time after which the order expires; 0: never. Required for a block, 24h at most"`
 	BreakGlass []string       `json:"break_glass,omitempty" doc:"names of safety rules to ignore; needs the role approve"`
 	DryRun     bool           `json:"dry_run,omitempty" doc:"show the effect without changing anything"`
@@ -83,6 +83,7 @@ type OrderOptions struct {
 	Expect  string        // digest that the effect must have; "" for any effect
 	Wait    Wait          // never empty
 	WaitFor time.Duration // more than 0
+	Caller  Caller        // must have the role that the effect needs, except for a dry run
 }
 
 // Options returns the options of the request, with the defaults filled in.
@@ -94,18 +95,6 @@ func (r OrderRequest) Options() (OrderOptions, error) {
 		return g, newError(422, "wait_for %s: expected up to %s", r.WaitFor, Duration(MaxWaitFor))
 	}
 	return g, nil
-}
-
-// RequiredRole returns the role that the order needs.
-func (r OrderRequest) RequiredRole() Role {
-	switch r.Kind {
-	case policy.KindGate, policy.KindSiteLost, policy.KindActiveMetro, policy.KindRejoin, policy.KindBlock:
-		return Approve
-	}
-	if len(r.BreakGlass) > 0 {
-		return Approve
-	}
-	return Operate
 }
 
 // OverrideBody selects a site, or addresses (a pin).
@@ -143,7 +132,8 @@ type OrderCopy struct {
 	Note     string        `json:"note,omitempty" doc:"reason why the node has not stored the order" example:"unreachable for 4m"`
 }
 
-// EffectDigest returns a digest of the answers before and after an order, and of the orders that it replaces.
+// EffectDigest returns a digest of the answers before and after an order, the orders that it replaces, and the
+// statements to confirm.
 func EffectDigest(p policy.Preview) string {
 	h := sha256.New()
 	for _, n := range p.Names {
@@ -152,20 +142,20 @@ func EffectDigest(p policy.Preview) string {
 	for _, e := range p.Replaced {
 		fmt.Fprintln(h, e.Stamp)
 	}
-	fmt.Fprintf(h, "%q", p.Cuts)
+	fmt.Fprintf(h, "%q %q", p.Cuts, p.Confirm)
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
 // OrderBackend executes operator orders.
 type OrderBackend interface {
-	// Order previews an order and, unless it is a dry run, stores and applies it. It waits for
-	// other nodes as the options say.
+	// Order previews an order and, unless it is a dry run, stores and applies it. It rejects the order
+	// if the caller lacks the role of the preview, and waits for other nodes as the options say.
 	Order(ctx context.Context, o policy.Order, options OrderOptions) (OrderResult, error)
 }
 
 func (h handlers) registerOrders(api huma.API) {
 	register(api, newOperation(Operate, http.MethodPost, "/v1/orders", "order",
-		"Execute an order", "Checks, stores and applies an order, and waits for other nodes. The result lists the changed answers and the nodes that stored the order. With dry_run nothing changes. A rejected order (409) has the name of the safety rule. break_glass, gates, site-lost, active-metro, rejoin and block need the role approve.",
+		"Execute an order", "Checks, stores and applies an order, and waits for other nodes. The result lists the changed answers and the nodes that stored the order. With dry_run nothing changes. A rejected order (409) has the name of the safety rule. break_glass, gates, site-lost, active-metro, rejoin and block need the role approve, and so does an override that sends traffic outside the active metro. The preview has the required role, and the statements that the operator must confirm first.",
 		http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *body[OrderRequest]) (OrderResult, error) {
 			return GiveOrder(ctx, h.backend, caller, in.Body)
@@ -173,8 +163,14 @@ func (h handlers) registerOrders(api huma.API) {
 }
 
 // GiveOrder executes an order if the role of the caller permits it. A dry run needs the role operate.
+// The backend checks the role that depends on the effect.
 func GiveOrder(ctx context.Context, b OrderBackend, caller Caller, r OrderRequest) (OrderResult, error) {
-	need, action := r.RequiredRole(), "break-glass, gate, site lost, site readmit, failover, cluster rejoin and cluster block"
+	order := r.Order(caller.Author)
+	terms, err := order.Terms()
+	if err != nil {
+		return OrderResult{}, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	need, action := terms.Role, "break-glass, gate, site lost, site readmit, failover, cluster rejoin and cluster block"
 	if need == Operate || r.DryRun {
 		need, action = Operate, "an order"
 	}
@@ -185,7 +181,8 @@ func GiveOrder(ctx context.Context, b OrderBackend, caller Caller, r OrderReques
 	if err != nil {
 		return OrderResult{}, err
 	}
-	result, err := b.Order(ctx, r.Order(caller.Author), options)
+	options.Caller = caller
+	result, err := b.Order(ctx, order, options)
 	result.Digest = EffectDigest(result.Preview)
 	return result, err
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func TestEveryCallReachesTheNode(t *testing.T) {
@@ -83,7 +85,7 @@ func TestOrderArrivesWhole(t *testing.T) {
 	if diff := cmp.Diff(want, b.orders[0], cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
 		t.Error(diff)
 	}
-	if want := (OrderOptions{DryRun: true, Wait: WaitReachable, WaitFor: DefaultWaitFor}); b.given[0] != want {
+	if want := (OrderOptions{DryRun: true, Wait: WaitReachable, WaitFor: DefaultWaitFor, Caller: b.given[0].Caller}); b.given[0] != want {
 		t.Errorf("given as %+v, want %+v", b.given[0], want)
 	}
 }
@@ -100,7 +102,8 @@ func TestOrderOptions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := (OrderOptions{Wait: WaitAll, WaitFor: 10 * time.Second}); b.given[0] != want {
+	caller := Caller{Author: userName(s.credentials.Load().uid), Role: Admin, RoleSource: b.given[0].Caller.RoleSource}
+	if want := (OrderOptions{Wait: WaitAll, WaitFor: 10 * time.Second, Caller: caller}); b.given[0] != want {
 		t.Errorf("given as %+v, want %+v", b.given[0], want)
 	}
 	want := policy.Order{
@@ -280,5 +283,12 @@ func TestDurationText(t *testing.T) {
 	}
 	if err := new(Duration).UnmarshalText([]byte("2w")); err == nil {
 		t.Error("weeks are read")
+	}
+}
+
+func TestRequestsAcceptEachKindOfOrder(t *testing.T) {
+	field, _ := reflect.TypeFor[OrderRequest]().FieldByName("Kind")
+	if got, want := field.Tag.Get("enum"), words.Join(policy.Kinds(func(k policy.KindInfo) bool { return k.Order }), ","); got != want {
+		t.Errorf("found %s, expected %s", got, want)
 	}
 }

@@ -187,15 +187,3 @@ func kindText(kind policy.Kind) string {
 	}
 	return string(kind)
 }
-
-// object returns the object of an order's key: "city-a" for "site/city-a".
-func object(key string) string {
-	scope, rest, found := strings.Cut(key, "/")
-	switch {
-	case scope == "all":
-		return "all services"
-	case !found:
-		return key
-	}
-	return strings.TrimSuffix(rest, ".")
-}

@@ -49,3 +49,14 @@ func TestOverrideStaysWithoutQuorum(t *testing.T) {
 		t.Errorf("commands:\n%s", all)
 	}
 }
+
+func TestEachKindOfOrderHasItsWords(t *testing.T) {
+	for _, kind := range policy.Kinds(func(k policy.KindInfo) bool { return k.Order }) {
+		if w := Describe(policy.Order{Kind: kind}); w.Command == "" || w.Done == "" {
+			t.Errorf("%s: found %+v", kind, w)
+		}
+	}
+	if w := Describe(policy.Order{Kind: "of-tomorrow", Key: "shop"}); w != (Wording{}) {
+		t.Errorf("an unknown kind reads %+v", w)
+	}
+}

@@ -429,9 +429,9 @@ func (v *view) scope(services []Service, changes func(s Service) bool) string {
 		}
 	}
 	if n > len(services) {
-		return "service/" + string(services[0].Service)
+		return policy.ServiceScope(services[0].Service).String()
 	}
-	return "all"
+	return policy.AllServices
 }
 
 func (v *view) metros() []policy.MetroID {
@@ -551,7 +551,7 @@ func (v *view) manualReturns() []Problem {
 			Code: policy.AlarmReturnWaiting, Cause: "return/" + string(site.Site), Severity: policy.Warning,
 			Title:  fmt.Sprintf("%s %s for your order to return to %s", words.Count(len(services), "service"), words.Plural(len(services), "waits", "wait"), site.Site),
 			Advice: "The endpoints are up again. They get no traffic until you return them.",
-			next:   &policy.Order{Kind: policy.KindReturn, Key: "all", ReturnTo: site.Site},
+			next:   &policy.Order{Kind: policy.KindReturn, Key: policy.AllServices, ReturnTo: site.Site},
 		}
 		if len(services) == 1 {
 			p.Title = fmt.Sprintf("%s waits for your order to return to %s", services[0], site.Site)

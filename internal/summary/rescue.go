@@ -3,7 +3,6 @@ package summary
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -68,7 +67,7 @@ func (v *view) planEffect(plan string, to policy.MetroID) string {
 // orderEffect describes the services that stay down after an order, or that its plan moves although
 // they are up; "" if there are none.
 func (v *view) orderEffect(o policy.Order, down []Service) string {
-	if run := Planned(v.Services, o); run != nil {
+	if run := Planned(v.Services, o.Key, o.Metro); run != nil {
 		return v.planEffect(run.Plan, o.Metro)
 	}
 	var stranded []string
@@ -78,9 +77,9 @@ func (v *view) orderEffect(o policy.Order, down []Service) string {
 		}
 	}
 	text := after("", shorten(stranded), fmt.Sprintf(" can't fail over: no healthy endpoint in %s.", o.Metro))
-	service, one := strings.CutPrefix(o.Key, "service/")
+	service := policy.ParseScope(o.Key).Service
 	switch {
-	case !one || len(down)-len(stranded) == 1:
+	case service == "" || len(down)-len(stranded) == 1:
 		return text
 	case len(stranded) > 0:
 		return addSentence(text, fmt.Sprintf("The command is for %s alone. Repeat it for each service that is up in %s.", service, o.Metro))

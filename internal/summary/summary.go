@@ -246,8 +246,8 @@ func New(st policy.Status, reports []NodeReport) Summary {
 	s.Problems = append(s.Problems, v.problems(reports)...)
 	for i, p := range s.Problems {
 		if p.next != nil {
-			s.Problems[i].Command = Command(*p.next)
-			if run := Planned(st.Services, *p.next); run != nil {
+			s.Problems[i].Command = Describe(*p.next).Command
+			if run := Planned(st.Services, p.next.Key, p.next.Metro); run != nil {
 				s.Problems[i].Command, s.Problems[i].run = run.Command(), run
 			}
 		}

@@ -523,7 +523,7 @@ func TestCommand(t *testing.T) {
 		`pharos return --all --to city-a --reason "…"`:                  {Kind: policy.KindReturn, Key: "all", ReturnTo: "city-a"},
 		`pharos gate open freeze --reason "…"`:                          {Kind: policy.KindGate, Key: "freeze", GateOpen: true},
 	} {
-		if got := Command(o); got != want {
+		if got := Describe(o).Command; got != want {
 			t.Errorf("found %s, expected %s", got, want)
 		}
 	}

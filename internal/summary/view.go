@@ -2,7 +2,6 @@ package summary
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -252,33 +251,13 @@ func decisiveTarget(at policy.EndpointSiteStatus) (decisive policy.TargetStatus)
 // drain returns the drain of an endpoint at a site, nil if there is none.
 func (v *view) drain(service policy.ServiceID, ep *policy.EndpointStatus, site policy.SiteID) *policy.DrainStatus {
 	for i, d := range v.Drains {
-		scope, rest, _ := strings.Cut(d.Key, "/")
-		covers := false
-		switch scope {
-		case "site":
-			covers = rest == string(site)
-		case "endpoint":
-			covers = rest == string(service)+"/"+string(site)
-		case "vip":
-			covers = slices.ContainsFunc(ep.Addresses, func(a string) bool { return inPrefix(a, rest) })
-		}
+		scope := policy.ParseScope(d.Key)
+		covers := scope.Covers(service, site, nil) || scope.VIP.IsValid() && slices.Contains(ep.Addresses, scope.VIP.String())
 		if covers && !d.Suspended {
 			return &v.Drains[i]
 		}
 	}
 	return nil
-}
-
-func inPrefix(address, prefix string) bool {
-	a, err := netip.ParseAddr(address)
-	if err != nil {
-		return false
-	}
-	if p, err := netip.ParsePrefix(prefix); err == nil {
-		return p.Contains(a)
-	}
-	p, err := netip.ParseAddr(prefix)
-	return err == nil && p == a
 }
 
 // redundancy reports whether automation could fail a service over to another healthy endpoint, and whether the configuration

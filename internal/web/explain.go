@@ -104,13 +104,13 @@ func renderExplanation(s *state, svc summary.Service, list []policy.Explanation)
 			text = fmt.Sprintf("%s is up again and returns to service at %s.", w.Site, s.clock(w.Until))
 		}
 		order := summary.ReturnOrder(svc.Service, w)
-		d.Waiting = append(d.Waiting, waitingData{text, s.nextStep(&order, summary.Command(order))})
+		d.Waiting = append(d.Waiting, waitingData{text, s.nextStep(&order, summary.Describe(order).Command)})
 		if n := s.waitingFor(w.Site); order.Kind == policy.KindReturn && n > 1 {
-			order.Key = "all"
-			d.Waiting = append(d.Waiting, waitingData{fmt.Sprintf("%d services wait to return to %s.", n, w.Site), s.nextStep(&order, summary.Command(order))})
+			order.Key = policy.AllServices
+			d.Waiting = append(d.Waiting, waitingData{fmt.Sprintf("%d services wait to return to %s.", n, w.Site), s.nextStep(&order, summary.Describe(order).Command)})
 		}
 	}
-	key := "service/" + string(svc.Service)
+	key := policy.ServiceScope(svc.Service).String()
 	for _, step := range []stepData{
 		{URL: s.orderURL(policy.Order{Kind: policy.KindOverride, Key: key}), Label: "Override…"},
 		{URL: s.orderURL(policy.Order{Kind: policy.KindDrain, Key: key}), Label: "Drain an endpoint…"},

@@ -266,7 +266,7 @@ func (s *state) orders() any {
 		add("failover", f.services[0], object+" to "+string(f.metro), w.Author, w.Reason, time.Time{}, false)
 	}
 	for _, o := range s.Decision.Overrides {
-		object := objectText(o.Key)
+		object := policy.ParseScope(o.Key).Object()
 		if o.Override.Site != "" {
 			object += " to " + string(o.Override.Site)
 		}
@@ -274,7 +274,7 @@ func (s *state) orders() any {
 		list[len(list)-1].EndURL = s.orderURL(policy.Order{Kind: policy.KindOverride, Key: o.Key, Clear: true})
 	}
 	for _, o := range s.Decision.Drains {
-		add("drain", o.Key, objectText(o.Key), o.Author, o.Reason, o.Expires, o.Suspended)
+		add("drain", o.Key, policy.ParseScope(o.Key).Object(), o.Author, o.Reason, o.Expires, o.Suspended)
 		list[len(list)-1].EndURL = s.orderURL(policy.Order{Kind: policy.KindDrain, Key: o.Key, Clear: true})
 	}
 	for _, g := range s.Decision.Gates {
@@ -283,17 +283,6 @@ func (s *state) orders() any {
 		}
 	}
 	return list
-}
-
-// objectText returns the object of an order's key: "search/city-b" for "endpoint/search/city-b".
-func objectText(key string) string {
-	if key == "all" {
-		return "all services"
-	}
-	if _, rest, ok := strings.Cut(key, "/"); ok {
-		key = rest
-	}
-	return strings.TrimSuffix(key, ".")
 }
 
 type historyData struct {

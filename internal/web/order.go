@@ -2,6 +2,7 @@ package web
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -39,8 +40,8 @@ var errNotConfirmed = fmt.Errorf("%w: confirm all statements", api.ErrInvalid)
 // reject.
 func reasonOf(f url.Values) string { return strings.Join(strings.Fields(f.Get(paramReason)), " ") }
 
-func checkReason(reason string) error {
-	if n := utf8.RuneCountInString(reason); n == 0 || n > api.MaxReason {
+func checkReason(reason string, needed bool) error {
+	if n := utf8.RuneCountInString(reason); n == 0 && needed || n > api.MaxReason {
 		return fmt.Errorf("%w: the reason has %d characters, expected 1 to %d", api.ErrInvalid, n, api.MaxReason)
 	}
 	return nil
@@ -54,7 +55,7 @@ const maxAnswers = 1000
 
 // orderURL returns the address of the form for an order, or "" if the role does not permit it.
 func (s *state) orderURL(o policy.Order) string {
-	if s.role < (api.OrderRequest{Kind: o.Kind}).RequiredRole() {
+	if terms, err := o.Terms(); err != nil || s.role < terms.Role {
 		return ""
 	}
 	q := url.Values{paramKind: {string(o.Kind)}, paramKey: {o.Key}}
@@ -81,14 +82,14 @@ type stepData struct {
 // nextStep returns the next step of a problem. next is nil if the command is no order.
 func (s *state) nextStep(next *policy.Order, command string) stepData {
 	d := stepData{Command: command}
-	if next == nil || !offered(next.Kind) {
+	if next == nil || summary.Describe(*next).Title == "" {
 		return d
 	}
-	if v := next.Override; v != nil && (v.Site == "" || v.TTL != 0 || strings.HasPrefix(next.Key, "name/")) {
+	if v := next.Override; v != nil && (v.Site == "" || v.TTL != 0 || policy.ParseScope(next.Key).Type == policy.ScopeName) {
 		return d // the form has no fields for addresses, a TTL or a single name
 	}
 	if d.URL = s.orderURL(*next); d.URL != "" {
-		d.Label = orderTitle(*next) + "…"
+		d.Label = summary.Describe(*next).Title + "…"
 		if next.Override != nil && next.For == 0 {
 			d.URL += "&" + paramFor + "=" + noExpiry
 		}
@@ -96,37 +97,15 @@ func (s *state) nextStep(next *policy.Order, command string) stepData {
 	return d
 }
 
-// offered reports whether the dashboard has orders of this kind. The others stay in the command line.
-func offered(kind policy.Kind) bool {
-	return slices.Contains([]policy.Kind{policy.KindAck, policy.KindDrain, policy.KindOverride, policy.KindReturn, policy.KindActiveMetro}, kind)
-}
-
-// orderTitle returns an order in words.
-func orderTitle(o policy.Order) string {
-	object := objectText(o.Key)
-	switch {
-	case o.Kind == policy.KindAck:
-		return "Acknowledge " + o.Key
-	case o.Clear:
-		return fmt.Sprintf("End the %s of %s", o.Kind, object)
-	case o.Kind == policy.KindOverride:
-		return fmt.Sprintf("Answer %s from %s", object, o.Override.Site)
-	case o.Kind == policy.KindReturn:
-		return fmt.Sprintf("Return %s to %s", object, o.ReturnTo)
-	case o.Kind == policy.KindActiveMetro:
-		return fmt.Sprintf("Fail over %s to %s", object, o.Metro)
-	}
-	return "Drain " + object
-}
-
-// readOrder returns the order of a form.
-func readOrder(f url.Values) (api.OrderRequest, error) {
+// readOrder returns the order of a form, and its conditions.
+func readOrder(f url.Values) (api.OrderRequest, policy.Terms, error) {
 	r := api.OrderRequest{
 		Kind: policy.Kind(f.Get(paramKind)), Key: f.Get(paramKey), Clear: f.Has(paramClear),
 		Reason: reasonOf(f), Expect: f.Get(paramEffect),
 	}
-	if !offered(r.Kind) {
-		return r, fmt.Errorf("%w: the dashboard has no orders of the kind %q: use the command line", api.ErrInvalid, r.Kind)
+	terms, err := r.Order("").Terms()
+	if err != nil || summary.Describe(r.Order("")).Title == "" {
+		return r, terms, fmt.Errorf("%w: the dashboard has no orders of the kind %q: use the command line", api.ErrInvalid, r.Kind)
 	}
 	site := policy.SiteID(f.Get(paramSite))
 	switch {
@@ -137,39 +116,35 @@ func readOrder(f url.Values) (api.OrderRequest, error) {
 	case r.Kind == policy.KindActiveMetro:
 		r.Metro = policy.MetroID(f.Get(paramMetro))
 	}
-	if text := cmp.Or(f.Get(paramFor), defaultExpiry); text != noExpiry && hasExpiry(r) {
+	if text := cmp.Or(f.Get(paramFor), defaultExpiry); text != noExpiry && terms.CanExpire {
 		if err := r.For.UnmarshalText([]byte(text)); err != nil {
-			return r, fmt.Errorf("%w: %w", api.ErrInvalid, err)
+			return r, terms, fmt.Errorf("%w: %w", api.ErrInvalid, err)
 		}
 	}
-	return r, nil
-}
-
-// hasExpiry reports whether the order may end by itself.
-func hasExpiry(r api.OrderRequest) bool {
-	return !r.Clear && (r.Kind == policy.KindDrain || r.Kind == policy.KindOverride)
+	return r, terms, nil
 }
 
 // formData is the dialog of an order.
 type formData struct {
-	Assets  string
-	Action  string // address that receives the form
-	Title   string
-	Problem string // why the order was rejected; "" if it was not
-	Remedy  string // command that removes the reason; "" if there is none
-	Fields  []fieldData
-	Choices *choiceData // nil if the link determines the order
-	Expiry  []optionData
-	Reason  string
-	Effect  string // summary of the dry run
-	Answers []answerData
-	More    int // answers that are not listed
-	Warn    []string
-	Confirm []string // statements to be confirmed
-	Digest  string   // "" if the order can't be given
-	Command string
-	Danger  bool
-	Review  bool // the operator must read the form first: Enter does nothing
+	Assets         string
+	Action         string // address that receives the form
+	Title          string
+	Problem        string // why the order was rejected; "" if it was not
+	Remedy         string // command that removes the reason; "" if there is none
+	Fields         []fieldData
+	Choices        *choiceData // nil if the link determines the order
+	Expiry         []optionData
+	Reason         string
+	ReasonOptional bool
+	Effect         string // summary of the dry run
+	Answers        []answerData
+	More           int // answers that are not listed
+	Warn           []string
+	Confirm        []string // statements to be confirmed
+	Digest         string   // "" if the order can't be given
+	Command        string
+	Danger         bool
+	Review         bool // the operator must read the form first: Enter does nothing
 }
 
 type fieldData struct{ Name, Value string }
@@ -198,23 +173,7 @@ func (d *Dashboard) giveOrder(w http.ResponseWriter, r *http.Request, caller api
 		d.showError(w, r, fmt.Errorf("%w: %w", api.ErrInvalid, err))
 		return
 	}
-	order, err := readOrder(r.PostForm)
-	if err == nil {
-		err = checkReason(order.Reason)
-	}
-	if err == nil && order.Expect == "" {
-		err = fmt.Errorf("%w: the form has no dry run", api.ErrInvalid)
-	}
-	if err == nil && (order.Kind == policy.KindActiveMetro || order.Override != nil) {
-		var s *state
-		if s, err = readState(r.Context(), d.backend, caller.Role); err == nil && !slices.Equal(r.PostForm[paramConfirm], s.abandoned(order)) {
-			err = errNotConfirmed
-		}
-	}
-	var result api.OrderResult
-	if err == nil {
-		result, err = api.GiveOrder(r.Context(), d.backend, caller, order)
-	}
+	result, err := d.giveConfirmed(r.Context(), caller, r.PostForm)
 	if err != nil {
 		d.sendForm(w, r, caller, r.PostForm, err)
 		return
@@ -225,14 +184,39 @@ func (d *Dashboard) giveOrder(w http.ResponseWriter, r *http.Request, caller api
 	}{assetsVersion, "Done", result})
 }
 
+// giveConfirmed executes the order of a form, if the operator has confirmed the statements of its dry run.
+func (d *Dashboard) giveConfirmed(ctx context.Context, caller api.Caller, f url.Values) (api.OrderResult, error) {
+	order, terms, err := readOrder(f)
+	if err = cmp.Or(err, checkReason(order.Reason, terms.NeedsReason)); err != nil {
+		return api.OrderResult{}, err
+	}
+	if order.Expect == "" {
+		return api.OrderResult{}, fmt.Errorf("%w: the form has no dry run", api.ErrInvalid)
+	}
+	p, err := d.dryRun(ctx, caller, order)
+	if err != nil {
+		return api.OrderResult{}, err
+	}
+	if !slices.Equal(f[paramConfirm], p.Confirm) {
+		return api.OrderResult{}, errNotConfirmed
+	}
+	return api.GiveOrder(ctx, d.backend, caller, order) // Expect covers the statements, if they have changed since
+}
+
+// dryRun returns the effect of an order. An invalid reason must not hide the effect and the field to correct it.
+func (d *Dashboard) dryRun(ctx context.Context, caller api.Caller, order api.OrderRequest) (policy.Preview, error) {
+	order.DryRun, order.Expect, order.Reason = true, "", ""
+	result, err := api.GiveOrder(ctx, d.backend, caller, order)
+	if err != nil {
+		return policy.Preview{}, err
+	}
+	return result.Preview, caller.Authorize(result.Preview.Role, "this order")
+}
+
 // sendForm sends the form of an order. rejected is the reason why the node did not accept it; nil before the first attempt.
 func (d *Dashboard) sendForm(w http.ResponseWriter, r *http.Request, caller api.Caller, f url.Values, rejected error) {
-	order, err := readOrder(f)
-	if err != nil {
-		d.showError(w, r, err)
-		return
-	}
-	if err := caller.Authorize(order.RequiredRole(), "this order"); err != nil {
+	order, terms, err := readOrder(f)
+	if err = cmp.Or(err, caller.Authorize(terms.Role, "this order")); err != nil {
 		d.showError(w, r, err)
 		return
 	}
@@ -241,22 +225,20 @@ func (d *Dashboard) sendForm(w http.ResponseWriter, r *http.Request, caller api.
 		d.showError(w, r, err)
 		return
 	}
-	form := s.form(&order)
-	order.DryRun, order.Expect, order.Reason = true, "", "" // an invalid reason must not hide the effect and the field to correct it
-	result, previewErr := api.GiveOrder(r.Context(), d.backend, caller, order)
-	if previewErr != nil { // the answer to a dry run, not a failed request
-		form.reject(previewErr)
+	form := s.form(&order, terms)
+	if p, err := d.dryRun(r.Context(), caller, order); err != nil { // the answer to a dry run, not a failed request
+		form.reject(err)
 	} else {
-		form.Digest = result.Digest
-		s.describeEffect(&form, result.Preview)
+		form.Digest, form.Confirm, form.Danger = api.EffectDigest(p), p.Confirm, p.Metro != ""
+		s.describeEffect(&form, p)
 		verb := "This replaces "
 		if order.Clear {
 			verb = "This ends "
 		}
-		for _, e := range result.Preview.Replaced {
+		for _, e := range p.Replaced {
 			form.Warn = append(form.Warn, verb+summary.ReplacedText(e))
 		}
-		if run := summary.Planned(s.Decision.Services, s.asFailover(order).Order("")); run != nil {
+		if run := summary.Planned(s.Decision.Services, order.Key, p.Metro); run != nil {
 			form.Warn = append(form.Warn, "This changes only DNS. To move the data too, run "+run.Command())
 		}
 	}
@@ -284,26 +266,23 @@ func (f *formData) reject(err error) {
 }
 
 // form returns the form of an order without its effect. If the link leaves a choice open, it selects a site.
-func (s *state) form(r *api.OrderRequest) formData {
-	f := formData{Assets: assetsVersion, Action: "/order", Reason: r.Reason}
-	service := serviceOfKey(r.Key)
-	switch {
-	case r.Clear:
-	case r.Kind == policy.KindDrain && (service != "" || strings.HasPrefix(r.Key, "endpoint/")):
-		f.Choices = s.endpointChoice(r)
-	case r.Kind == policy.KindOverride:
-		f.Choices = s.siteChoice(service, r.Override)
+func (s *state) form(r *api.OrderRequest, terms policy.Terms) formData {
+	f := formData{Assets: assetsVersion, Action: "/order", Reason: r.Reason, ReasonOptional: !terms.NeedsReason}
+	switch scope := policy.ParseScope(r.Key); {
+	case r.Override != nil:
+		f.Choices = s.siteChoice(scope.Service, r.Override)
+	case r.Kind == policy.KindDrain && !r.Clear && scope.Service != "":
+		f.Choices = s.endpointChoice(scope, r)
 	}
-	f.Confirm, f.Danger = s.abandoned(*r), s.asFailover(*r).Kind == policy.KindActiveMetro
-	if hasExpiry(*r) {
+	if terms.CanExpire {
 		for _, hours := range []int{1, 4, 24, 24 * 7} {
 			d := api.Duration(time.Duration(hours) * time.Hour)
 			f.Expiry = append(f.Expiry, optionData{Value: d.String(), Text: words.Duration(time.Duration(d)), Selected: d == r.For})
 		}
 		f.Expiry = append(f.Expiry, optionData{Value: noExpiry, Text: "until it is ended", Selected: r.For == 0})
 	}
-	order := r.Order("")
-	f.Title, f.Command = orderTitle(order), summary.Command(order)
+	wording := summary.Describe(r.Order(""))
+	f.Title, f.Command = wording.Title, wording.Command
 	for _, field := range []fieldData{{paramKind, string(r.Kind)}, {paramKey, r.Key}, {paramMetro, string(r.Metro)}, {paramSite, string(r.ReturnTo)}} {
 		if field.Value != "" && (f.Choices == nil || f.Choices.Name != field.Name) {
 			f.Fields = append(f.Fields, field)
@@ -315,133 +294,57 @@ func (s *state) form(r *api.OrderRequest) formData {
 	return f
 }
 
-// endpointChoice offers the endpoints of a service for a drain.
-func (s *state) endpointChoice(r *api.OrderRequest) *choiceData {
-	parts := strings.Split(r.Key, "/")
+// endpointChoice offers the endpoints of a service for a drain. If the scope is the whole service, it selects the first.
+func (s *state) endpointChoice(scope policy.Scope, r *api.OrderRequest) *choiceData {
 	c := &choiceData{Name: paramKey, Label: "Endpoint"}
-	for _, site := range s.sitesOf(parts[1]) {
-		key := "endpoint/" + parts[1] + "/" + site
-		if parts[0] == "service" && len(c.Options) == 0 {
+	for i, site := range s.sitesOf(scope.Service) {
+		key := policy.EndpointScope(scope.Service, site).String()
+		if i == 0 && scope.Site == "" {
 			r.Key = key
 		}
-		c.Options = append(c.Options, optionData{Value: key, Text: site, Selected: key == r.Key})
+		c.Options = append(c.Options, optionData{Value: key, Text: string(site), Selected: key == r.Key})
 	}
 	return c
 }
 
 // siteChoice offers the sites of a service for an override, or all sites if service is "".
-// The default is in the active metro, if the services have the same one.
-func (s *state) siteChoice(service string, o *api.OverrideBody) *choiceData {
+// The default is in the active metro, if the services have the same metro.
+func (s *state) siteChoice(service policy.ServiceID, o *api.OverrideBody) *choiceData {
 	c := &choiceData{Name: paramSite, Label: "Answer from"}
 	sites := s.sitesOf(service)
 	if o.Site == "" && len(sites) > 0 {
-		near := slices.IndexFunc(sites, func(site string) bool { return s.otherMetro(service, policy.SiteID(site)) == "" })
-		o.Site = policy.SiteID(sites[max(0, near)])
+		o.Site = sites[max(0, slices.IndexFunc(sites, func(site policy.SiteID) bool { return s.inActiveMetro(service, site) }))]
 	}
 	for _, site := range sites {
-		c.Options = append(c.Options, optionData{Value: site, Text: site, Selected: site == string(o.Site)})
+		c.Options = append(c.Options, optionData{Value: string(site), Text: string(site), Selected: site == o.Site})
 	}
 	return c
 }
 
-// sitesOf returns the sites with an endpoint of a service, the ones that are not answered first. "" stands for all services.
-func (s *state) sitesOf(service string) []string {
-	var idle, answered []string
+// sitesOf returns the sites with an endpoint of a service, with the answered sites last. "" stands for all services.
+func (s *state) sitesOf(service policy.ServiceID) []policy.SiteID {
+	var idle, answered []policy.SiteID
 	for _, svc := range s.Summary.Services {
 		for _, c := range svc.Cells {
-			site := string(c.Site)
 			switch {
-			case service != "" && string(svc.Service) != service, slices.Contains(idle, site), slices.Contains(answered, site):
+			case service != "" && svc.Service != service, slices.Contains(idle, c.Site), slices.Contains(answered, c.Site):
 			case c.Answered:
-				answered = append(answered, site)
+				answered = append(answered, c.Site)
 			default:
-				idle = append(idle, site)
+				idle = append(idle, c.Site)
 			}
 		}
 	}
 	return append(idle, answered...)
 }
 
-// otherMetro returns the metro of a site if a service with an endpoint there is active in another
-// one, else "". The service "" stands for all services.
-func (s *state) otherMetro(service string, id policy.SiteID) policy.MetroID {
-	for _, site := range s.Summary.Sites {
-		if site.Site == id && slices.ContainsFunc(s.Summary.Services, func(svc summary.Service) bool {
-			return (service == "" || string(svc.Service) == service) && svc.Metro != site.Metro &&
-				slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool { return c.Site == id })
-		}) {
-			return site.Metro
-		}
-	}
-	return ""
-}
-
-// asFailover returns an override to another metro as the failover with the same risks, and any
-// other order unchanged.
-func (s *state) asFailover(r api.OrderRequest) api.OrderRequest {
-	if r.Override != nil {
-		if metro := s.otherMetro(serviceOfKey(r.Key), r.Override.Site); metro != "" {
-			return api.OrderRequest{Kind: policy.KindActiveMetro, Key: r.Key, Metro: metro}
-		}
-	}
-	return r
-}
-
-// serviceOfKey returns the service in the key of an order, "" if the key has another scope.
-func serviceOfKey(key string) string {
-	if service, ok := strings.CutPrefix(key, "service/"); ok {
-		return service
-	}
-	return ""
-}
-
-// abandoned returns the statements that the operator must confirm before an order sends users to
-// another metro, nil for other orders.
-func (s *state) abandoned(r api.OrderRequest) []string {
-	if r = s.asFailover(r); r.Kind != policy.KindActiveMetro {
-		return nil
-	}
-	users := "users"
-	service, one := strings.CutPrefix(r.Key, "service/")
-	if one {
-		users += " of " + service
-	}
-	target := func(c summary.Cell) bool {
-		return slices.ContainsFunc(s.Summary.Sites, func(site summary.Site) bool { return site.Site == c.Site && site.Metro == r.Metro })
-	}
-	return s.notServing(users, func(site summary.Site) bool {
-		return site.Metro != r.Metro && slices.ContainsFunc(s.Summary.Services, func(svc summary.Service) bool {
-			moves := (!one || string(svc.Service) == service) && slices.ContainsFunc(svc.Cells, target)
-			return moves && slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool { return c.Site == site.Site && (c.Answered || cutOff(site)) })
-		})
+// inActiveMetro reports whether a site is in the active metro of a service, or for "" in that of all services.
+func (s *state) inActiveMetro(service policy.ServiceID, id policy.SiteID) bool {
+	i := slices.IndexFunc(s.Summary.Sites, func(site summary.Site) bool { return site.Site == id })
+	return i >= 0 && !slices.ContainsFunc(s.Summary.Services, func(svc summary.Service) bool {
+		there := slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool { return c.Site == id })
+		return there && (service == "" || svc.Service == service) && svc.Metro != s.Summary.Sites[i].Metro
 	})
-}
-
-// notServing returns the statements that the operator must confirm before an unplanned failover away from sites: two sites would
-// serve the same users otherwise. Only someone at an unreachable site can tell whether it does.
-func (s *state) notServing(users string, left func(summary.Site) bool) []string {
-	var reachable, unreachable []policy.SiteID
-	for _, site := range s.Summary.Sites {
-		switch {
-		case !left(site):
-		case cutOff(site):
-			unreachable = append(unreachable, site.Site)
-		default:
-			reachable = append(reachable, site.Site)
-		}
-	}
-	var statements []string
-	if len(unreachable) > 0 {
-		statements = append(statements, fmt.Sprintf("I have confirmed that no %s are served at %s.", users, words.And(unreachable)))
-	}
-	if len(reachable) > 0 {
-		statements = append(statements, fmt.Sprintf("After this failover, %s will no longer serve %s.", words.And(reachable), users))
-	}
-	return statements
-}
-
-func cutOff(site summary.Site) bool {
-	return site.State == summary.Unreachable || site.State == summary.SiteLost
 }
 
 // describeEffect adds the changed answers of a dry run to the form.

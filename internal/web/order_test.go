@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -67,45 +66,35 @@ func TestDialogShowsTheRemedy(t *testing.T) {
 	}
 }
 
-// A failover is confirmed for the sites that serve the affected users now, and for those that may do so without contact. If one of
-// them has become unreachable since, its statement is another one.
+// submit posts the form of an order, and returns the status.
+func submit(b Backend, role api.Role, form string) int {
+	r, w := httptest.NewRequest(http.MethodPost, "/order", strings.NewReader(form+"&effect=digest")), httptest.NewRecorder()
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	New(b, slog.New(slog.DiscardHandler), nil, nil).giveOrder(w, r, api.Caller{Author: "ann", Role: role})
+	return w.Code
+}
+
+// The operator must confirm exactly the statements of the dry run.
 func TestFailoverNeedsConfirmation(t *testing.T) {
-	b := judged{fixed: node(services(3)), preview: policy.Preview{Names: make([]policy.PreviewName, 1)}}
-	all := b.status.Summary.Services
-	all[2].Cells = []summary.Cell{{Site: "city-b", Answered: true}} // it can't fail over
-	all[1].Cells = all[1].Cells[:1]                                 // it has no endpoint at city-b
-	for i := range 2 {
-		all[i].Cells = append(slices.Clip(all[i].Cells), summary.Cell{Site: "remote"})
-	}
-	sites := []summary.Site{{Site: "city-a", Metro: "city"}, {Site: "city-b", Metro: "city"}, {Site: "remote", Metro: "far"}}
-	b.status.Summary.Sites = sites
-	const leaves, called = "After this failover, city-a will no longer serve users", "I have confirmed that no users"
-	for _, tc := range []struct {
-		key  string
-		gone summary.SiteState // state of city-b
-		want []string
-	}{
-		{"all", summary.Reachable, []string{leaves + "."}},
-		{"all", summary.Unreachable, []string{called + " are served at city-b.", leaves + "."}},
-		{"service/service-0000", summary.Unreachable, []string{called + " of service-0000 are served at city-b.", leaves + " of service-0000."}},
-		{"service/service-0001", summary.Unreachable, []string{leaves + " of service-0001."}},
-	} {
-		sites[1].State = tc.gone
-		query := "kind=active-metro&metro=far&key=" + tc.key
-		got := dialog(t, b, query)
-		for _, statement := range tc.want {
-			if !strings.Contains(got, ">"+statement+"<") || strings.Count(got, `name="confirm"`) != len(tc.want) {
-				t.Errorf("%s, city-b is %s: want %q, got %s", tc.key, tc.gone, tc.want, got)
-			}
+	want := policy.NotServing("users", []policy.SiteID{"city-a"}, []policy.SiteID{"city-b"})
+	b := judged{fixed: node(services(3)), preview: policy.Preview{Role: api.Approve, Metro: "far", Confirm: want}}
+	const query = "kind=active-metro&metro=far&key=all"
+	got := dialog(t, b, query)
+	for _, statement := range want {
+		if !strings.Contains(got, ">"+statement+"<") || strings.Count(got, `name="confirm"`) != len(want) {
+			t.Errorf("want %q, got %s", want, got)
 		}
-		for confirmed, status := range map[int]int{len(tc.want): http.StatusOK, len(tc.want) - 1: http.StatusUnprocessableEntity} {
-			body := url.Values{paramConfirm: tc.want[:confirmed], paramReason: {"INC-1"}, paramEffect: {"digest"}}.Encode()
-			r, w := httptest.NewRequest(http.MethodPost, "/order", strings.NewReader(query+"&"+body)), httptest.NewRecorder()
-			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-			New(b, slog.New(slog.DiscardHandler), nil, nil).giveOrder(w, r, api.Caller{Author: "ann", Role: api.Approve})
-			if w.Code != status {
-				t.Errorf("%s with %d of %d statements: status %d, want %d: %s", tc.key, confirmed, len(tc.want), w.Code, status, w.Body)
-			}
+	}
+	for _, tc := range []struct {
+		confirmed []string
+		status    int
+	}{
+		{want, http.StatusOK},
+		{want[:1], http.StatusUnprocessableEntity},
+		{[]string{want[0], "After this failover, city-b will no longer serve users."}, http.StatusUnprocessableEntity},
+	} {
+		if got := submit(b, api.Approve, query+"&reason=INC-1&"+url.Values{paramConfirm: tc.confirmed}.Encode()); got != tc.status {
+			t.Errorf("%q: status %d, want %d", tc.confirmed, got, tc.status)
 		}
 	}
 }
@@ -126,19 +115,34 @@ func TestOverrideToAnotherMetro(t *testing.T) {
 	if got := dialog(t, b, query); !strings.Contains(got, `"city-a" selected`) || strings.Contains(got, `name="confirm"`) || strings.Contains(got, "only DNS") {
 		t.Errorf("want city-a without a confirmation or a warning, got %s", got)
 	}
+	if got := submit(b, api.Operate, query+"&reason=INC-1&site=city-b"); got != http.StatusOK {
+		t.Errorf("in the same metro: status %d", got)
+	}
+	b.preview = policy.Preview{Role: api.Approve, Metro: "far", Confirm: []string{statement}}
 	if got := dialog(t, b, query+"&site=remote"); !strings.Contains(got, statement) || !strings.Contains(got, "only DNS") {
 		t.Errorf("want a confirmation and a warning, got %s", got)
 	}
-	for fields, status := range map[string]int{
-		"site=city-b": http.StatusOK,
-		"site=remote": http.StatusUnprocessableEntity,
-		"site=remote&confirm=" + url.QueryEscape(statement): http.StatusOK,
+	for _, tc := range []struct {
+		role   api.Role
+		fields string
+		status int
+	}{
+		{api.Approve, "", http.StatusUnprocessableEntity},
+		{api.Approve, "&confirm=" + url.QueryEscape(statement), http.StatusOK},
+		{api.Operate, "&confirm=" + url.QueryEscape(statement), http.StatusForbidden},
 	} {
-		r, w := httptest.NewRequest(http.MethodPost, "/order", strings.NewReader(query+"&reason=INC-1&effect=digest&"+fields)), httptest.NewRecorder()
-		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-		New(b, slog.New(slog.DiscardHandler), nil, nil).giveOrder(w, r, api.Caller{Author: "ann", Role: api.Approve})
-		if w.Code != status {
-			t.Errorf("%s: status %d, want %d", fields, w.Code, status)
+		if got := submit(b, tc.role, query+"&reason=INC-1&site=remote"+tc.fields); got != tc.status {
+			t.Errorf("%s%s: status %d, want %d", tc.role, tc.fields, got, tc.status)
+		}
+	}
+}
+
+func TestReasonIsNeededAsInTheCommandLine(t *testing.T) {
+	b := judged{fixed: node(services(1))}
+	for query, needed := range map[string]bool{"kind=drain&key=site/city-a": true, "kind=drain&key=site/city-a&clear=yes": false, "kind=ack&key=down": false} {
+		required, rejected := strings.Contains(dialog(t, b, query), `maxlength="500" required`), submit(b, api.Operate, query) != http.StatusOK
+		if required != needed || rejected != needed {
+			t.Errorf("%s: the field is required: %v; rejected without it: %v", query, required, rejected)
 		}
 	}
 }
@@ -155,7 +159,7 @@ func TestButtonEqualsCommand(t *testing.T) {
 	for _, expiry := range []time.Duration{0, 4 * time.Hour} {
 		order := policy.Order{Kind: policy.KindOverride, Key: "all", Override: &policy.Override{Site: "city-b"}, For: expiry}
 		got := dialog(t, judged{fixed: node(services(1))}, strings.TrimPrefix(s.nextStep(&order, "").URL, "/order?"))
-		if want := ">" + summary.Command(order) + "<"; !strings.Contains(html.UnescapeString(got), want) {
+		if want := ">" + summary.Describe(order).Command + "<"; !strings.Contains(html.UnescapeString(got), want) {
 			t.Errorf("the dialog does not show %s: %s", want, got)
 		}
 		order.Override.TTL = time.Minute

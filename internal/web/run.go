@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -104,7 +105,7 @@ func (d *Dashboard) confirmRun(ctx context.Context, caller api.Caller, f url.Val
 // startRun starts a run. It returns the ID of the run if that waits for a confirmation, else "".
 func (d *Dashboard) startRun(ctx context.Context, caller api.Caller, f url.Values) (asks string, err error) {
 	q := runRequest(f, caller)
-	if err := checkReason(q.Reason); err != nil {
+	if err := checkReason(q.Reason, true); err != nil {
 		return "", err
 	}
 	form, err := d.startForm(ctx, caller, q)
@@ -212,9 +213,24 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 		}
 	}
 	if q.Kind == plan.Failover {
-		form.Confirm = s.notServing("users of these services", func(site summary.Site) bool { return slices.Contains(forecast.From, site.Site) })
+		form.Confirm = s.notServing(forecast.From)
 	}
 	return form, nil
+}
+
+// notServing returns the statements that the operator must confirm before an unplanned run moves services away from sites.
+func (s *state) notServing(from []policy.SiteID) []string {
+	var reachable, unreachable []policy.SiteID
+	for _, site := range s.Summary.Sites {
+		switch {
+		case !slices.Contains(from, site.Site):
+		case site.State == summary.Unreachable || site.State == summary.SiteLost:
+			unreachable = append(unreachable, site.Site)
+		default:
+			reachable = append(reachable, site.Site)
+		}
+	}
+	return policy.NotServing("users of these services", reachable, unreachable)
 }
 
 // questionForm returns the form that answers the question of a run.

@@ -88,7 +88,7 @@ func (s *state) sites() any {
 	d.Links, bottom = s.lines(d.Sites, bottom)
 	for i := range d.Metros {
 		if len(d.Metros) > 1 {
-			d.Metros[i].URL = s.orderURL(policy.Order{Kind: policy.KindActiveMetro, Key: "all", Metro: policy.MetroID(d.Metros[i].Name)})
+			d.Metros[i].URL = s.orderURL(policy.Order{Kind: policy.KindActiveMetro, Key: policy.AllServices, Metro: policy.MetroID(d.Metros[i].Name)})
 		}
 	}
 	d.Width = 2*mapMargin + max(1, len(d.Metros)-1)*metroStep + siteWidth // one metro is not drawn larger than two
@@ -197,7 +197,7 @@ func (s *state) siteBox(site summary.Site) siteData {
 	}
 	box.Drained = slices.ContainsFunc(s.Decision.Sites, func(d policy.SiteStatus) bool { return d.Site == site.Site && d.Drained })
 	if site.State != summary.SiteLost {
-		box.URL = s.orderURL(policy.Order{Kind: policy.KindDrain, Key: "site/" + box.Site, Clear: box.Drained})
+		box.URL = s.orderURL(policy.Order{Kind: policy.KindDrain, Key: policy.SiteScope(policy.SiteID(box.Site)).String(), Clear: box.Drained})
 	}
 	services := "1 service"
 	if site.Answers > 1 {

@@ -64,6 +64,7 @@ func (s *State) previewTogether(orders []policy.Order) (policy.Preview, error) {
 	o, after := orders[0], s.fork()
 	Step(after, Ordered(dry), s.now)
 	p.Names, p.Waiting = s.compareAnswers(after, list), after.endpointsWaitingAfter(list)
+	s.addApproval(after, o, &p)
 	var passed []string
 	for _, e := range list {
 		orderKinds[e.Kind].describe(s, after, e, &p)
