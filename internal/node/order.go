@@ -39,7 +39,7 @@ func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (a
 		return result, err
 	}
 	recorded := make(chan struct{}, 1)
-	sealed, err := n.commitOrder(ctx, o, g.Expect, &result, recorded)
+	sealed, err := n.commitOrder(ctx, o, g, &result, recorded)
 	if err != nil {
 		return result, err
 	}
@@ -58,10 +58,10 @@ func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (a
 }
 
 // commitOrder previews, stores and applies an order while no other order or deployment runs. It
-// rejects an order that does not have the expected effect, unless that is "". It does not wait for
+// rejects an order whose effect needs a higher role, or differs from g.Expect. It does not wait for
 // other nodes, which would delay the next order. recorded is signaled once the audit record is on
 // disk.
-func (n *Node) commitOrder(ctx context.Context, o policy.Order, expect string, result *api.OrderResult, recorded chan struct{}) ([]*cluster.Sealed, error) {
+func (n *Node) commitOrder(ctx context.Context, o policy.Order, g api.OrderOptions, result *api.OrderResult, recorded chan struct{}) ([]*cluster.Sealed, error) {
 	if err := n.deploying.lock(ctx); err != nil {
 		return nil, err
 	}
@@ -71,7 +71,10 @@ func (n *Node) commitOrder(ctx context.Context, o policy.Order, expect string, r
 		return nil, err
 	}
 	result.Preview = preview
-	if expect != "" && expect != api.EffectDigest(preview) {
+	if err := g.Caller.Authorize(preview.Role, "an order that sends traffic to another metro, a standby site or an unlisted address"); err != nil {
+		return nil, err
+	}
+	if g.Expect != "" && g.Expect != api.EffectDigest(preview) {
 		return nil, fmt.Errorf("%w: the effect of the order has changed since its dry run; nothing was changed", api.ErrConflict)
 	}
 	return n.commitEntries(ctx, preview.Entries, result, []cluster.Record{orderRecord(o, preview)}, recorded)
@@ -188,11 +191,11 @@ func (n *Node) checkAck(ctx context.Context, o policy.Order) error {
 // previewOrder returns the effect of an order without changing anything.
 func (n *Node) previewOrder(ctx context.Context, o policy.Order) (policy.Preview, error) {
 	var notes []string
-	if name, ok := strings.CutPrefix(o.Key, "name/"); ok && o.Kind == policy.KindOverride {
+	if scope := policy.ParseScope(o.Key); scope.Type == policy.ScopeName && o.Kind == policy.KindOverride {
 		if s := n.state(); s.revision != nil {
-			if target := s.running.followAliases(s.revision, name); target != "" {
-				o.Key = "name/" + target
-				notes = append(notes, fmt.Sprintf("%s is a CNAME of %s: the order applies to that name, with all its aliases", name, target))
+			if target := s.running.followAliases(s.revision, scope.Name); target != "" {
+				o.Key = policy.NameScope(target).String()
+				notes = append(notes, fmt.Sprintf("%s is a CNAME of %s: the order applies to that name, with all its aliases", scope.Name, target))
 			}
 		}
 	}

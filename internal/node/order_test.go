@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/netip"
 	"strings"
 	"sync"
 	"testing"
@@ -128,7 +130,7 @@ func TestCanceledOrder(t *testing.T) {
 	answer := make(chan error, 1)
 	go func() {
 		o := policy.Order{Kind: policy.KindOverride, Key: "service/shop", Override: &policy.Override{Site: "city-b"}, Author: "root", Reason: "test"}
-		_, err := r.node.Order(ctx, o, api.OrderOptions{Wait: api.WaitLocal, WaitFor: api.DefaultWaitFor})
+		_, err := r.node.Order(ctx, o, api.OrderOptions{Caller: api.Caller{Role: api.Approve}, Wait: api.WaitLocal, WaitFor: api.DefaultWaitFor})
 		answer <- err
 	}()
 	testkit.Until(t, "the order waits for the disk", func() bool { return r.node.disk.State().Orders > 0 })
@@ -177,7 +179,7 @@ func TestOrderNeedsTheExpectedEffect(t *testing.T) {
 	r := newRig(t)
 	r.start()
 	o := policy.Order{Kind: policy.KindOverride, Key: "service/shop", Override: &policy.Override{Site: "city-b"}, Author: "ann", Reason: "test"}
-	options := api.OrderOptions{Wait: api.WaitLocal, WaitFor: time.Second, Expect: "another effect"}
+	options := api.OrderOptions{Caller: api.Caller{Role: api.Approve}, Wait: api.WaitLocal, WaitFor: time.Second, Expect: "another effect"}
 	if _, err := r.node.Order(t.Context(), o, options); !errors.Is(err, api.ErrConflict) {
 		t.Errorf("another effect: %v", err)
 	}
@@ -203,4 +205,35 @@ func TestOrderNeedsTheExpectedEffect(t *testing.T) {
 	if _, err := r.node.Order(t.Context(), o, options); !errors.Is(err, api.ErrConflict) {
 		t.Errorf("after the order of another operator: %v", err)
 	}
+}
+
+// The node checks the role by the effect of an order, for each front end.
+func TestOverrideToAnotherMetroNeedsApproval(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.start()
+	give := func(role api.Role, dryRun bool, to api.OverrideBody) (api.OrderResult, error) {
+		request := api.OrderRequest{Kind: policy.KindOverride, Key: "all", Override: &to, Reason: "test", DryRun: dryRun}
+		return api.GiveOrder(t.Context(), r.node, api.Caller{Author: "ann", Role: role}, request)
+	}
+	if _, err := give(api.Operate, false, api.OverrideBody{Site: "city-b"}); err != nil {
+		t.Fatal(err)
+	}
+	for _, to := range []api.OverrideBody{
+		{Site: "remote"},
+		{Addresses: []netip.Addr{netip.MustParseAddr(addrR)}},
+		{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Unlisted: true},
+	} {
+		if res, err := give(api.Operate, true, to); err != nil || res.Preview.Role != api.Approve {
+			t.Errorf("dry run to %+v: found the role %s, %v", to, res.Preview.Role, err)
+		}
+		if _, err := give(api.Operate, false, to); err == nil || api.ToError(err).Status != http.StatusForbidden {
+			t.Errorf("to %+v: found %v, expected status 403", to, err)
+		}
+		r.wantAnswer(addrB)
+	}
+	if _, err := give(api.Approve, false, api.OverrideBody{Site: "remote"}); err != nil {
+		t.Fatal(err)
+	}
+	r.wantAnswer(addrR)
 }

@@ -156,7 +156,7 @@ func (n *Node) redirect(ctx context.Context, r plan.Redirection) (policy.Preview
 		orders = append(orders, policy.Order{Kind: policy.KindSiteLost, Sites: r.Lost, Author: r.Author, Reason: r.Reason})
 	}
 	for _, s := range r.Services {
-		orders = append(orders, policy.Order{Kind: policy.KindActiveMetro, Key: "service/" + string(s), Metro: set.Sites[i].Metro, Author: r.Author, Reason: r.Reason})
+		orders = append(orders, policy.Order{Kind: policy.KindActiveMetro, Key: policy.ServiceScope(s).String(), Metro: set.Sites[i].Metro, Author: r.Author, Reason: r.Reason})
 	}
 	if r.DryRun {
 		p, err := n.dryRun(ctx, func(s *decide.State, now time.Time) (policy.Preview, error) { return s.PreviewOrders(orders, now) })
@@ -164,7 +164,7 @@ func (n *Node) redirect(ctx context.Context, r plan.Redirection) (policy.Preview
 		return p, err
 	}
 	for _, o := range orders {
-		if _, err := n.Order(ctx, o, api.OrderOptions{Wait: api.WaitReachable, WaitFor: api.DefaultWaitFor}); err != nil {
+		if _, err := n.Order(ctx, o, api.OrderOptions{Caller: api.Caller{Role: api.Approve}, Wait: api.WaitReachable, WaitFor: api.DefaultWaitFor}); err != nil {
 			return policy.Preview{}, err
 		}
 	}

@@ -270,7 +270,7 @@ func (r *rig) wantAnswer(want string) {
 
 func (r *rig) order(o policy.Order) (api.OrderResult, error) {
 	o.Author, o.Reason = "root", "test"
-	return r.node.Order(r.t.Context(), o, api.OrderOptions{Wait: api.WaitReachable, WaitFor: api.DefaultWaitFor})
+	return r.node.Order(r.t.Context(), o, api.OrderOptions{Caller: api.Caller{Role: api.Approve}, Wait: api.WaitReachable, WaitFor: api.DefaultWaitFor})
 }
 
 func (r *rig) override(site policy.SiteID) {
