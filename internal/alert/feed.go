@@ -31,18 +31,16 @@ type Feed struct {
 }
 
 // NewFeed returns a Feed without a receiver; see Set. host is the name of the node.
-func NewFeed(host string, log *slog.Logger, reg prometheus.Registerer) (*Feed, error) {
+func NewFeed(host string, log *slog.Logger, reg prometheus.Registerer) *Feed {
 	count := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "pharos_audit_syslog_total",
 		Help: "Audit records for syslog by result: sent or lost.",
 	}, []string{"result"})
-	if err := reg.Register(count); err != nil {
-		return nil, err
-	}
+	reg.MustRegister(count)
 	return &Feed{
 		host: host, log: log, sent: count.WithLabelValues("sent"), lost: count.WithLabelValues("lost"),
 		firstPause: time.Second, maxPause: 30 * time.Second, changed: make(chan struct{}, 1),
-	}, nil
+	}
 }
 
 // Set changes the receiver: "local", an address and UDP port, or "" for none.

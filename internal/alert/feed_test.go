@@ -20,10 +20,7 @@ import (
 
 func newFeed(t *testing.T) (f *Feed, run func() (stop func())) {
 	t.Helper()
-	f, err := NewFeed("edge-a1", slog.New(slog.NewTextHandler(io.Discard, nil)), prometheus.NewRegistry())
-	if err != nil {
-		t.Fatal(err)
-	}
+	f = NewFeed("edge-a1", slog.New(slog.NewTextHandler(io.Discard, nil)), prometheus.NewRegistry())
 	f.firstPause, f.maxPause = 5*time.Millisecond, 10*time.Millisecond
 	return f, func() func() {
 		ctx, cancel := context.WithCancel(context.Background())

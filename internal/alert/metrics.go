@@ -9,9 +9,7 @@ type metrics struct {
 	beats      *prometheus.CounterVec
 }
 
-func queueNames() []string { return []string{"webhook", "exec", "syslog"} }
-
-func newMetrics(reg prometheus.Registerer) (*metrics, error) {
+func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		deliveries: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "pharos_alert_deliveries_total",
@@ -30,17 +28,13 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 			Help: "Heartbeats by result: sent or failed.",
 		}, []string{"result"}),
 	}
-	for _, c := range []prometheus.Collector{m.deliveries, m.failed, m.waiting, m.beats} {
-		if err := reg.Register(c); err != nil {
-			return nil, err
-		}
-	}
-	for _, l := range queueNames() { // so that the series exist from the start
+	reg.MustRegister(m.deliveries, m.failed, m.waiting, m.beats)
+	for _, l := range []string{"webhook", "exec", "syslog"} { // so that the series exist from the start
 		m.deliveries.WithLabelValues(l, "sent")
 		m.deliveries.WithLabelValues(l, "given-up")
 		m.failed.WithLabelValues(l)
 	}
 	m.beats.WithLabelValues("sent")
 	m.beats.WithLabelValues("failed")
-	return m, nil
+	return m
 }

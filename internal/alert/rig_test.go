@@ -33,10 +33,7 @@ func newRig(t *testing.T, cfg Config) *rig {
 	t.Helper()
 	r := &rig{t: t, done: make(chan Delivery, 4*maxQueue)}
 	log := slog.New(slog.NewTextHandler(io.Discard, nil))
-	s, err := New(cfg, "edge-a1", log, prometheus.NewRegistry())
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := New(cfg, "edge-a1", log, prometheus.NewRegistry())
 	s.timing = timing{attempt: testTimeout, firstPause: 5 * time.Millisecond, maxPause: 20 * time.Millisecond, expiry: testTimeout, handOver: 50 * time.Millisecond, retry: time.Minute}
 	r.Sender = s
 	return r

@@ -64,16 +64,13 @@ type Sender struct {
 }
 
 // New returns a sender. host is the name of the node in syslog messages.
-func New(cfg Config, host string, log *slog.Logger, reg prometheus.Registerer) (*Sender, error) {
-	m, err := newMetrics(reg)
-	if err != nil {
-		return nil, err
-	}
+func New(cfg Config, host string, log *slog.Logger, reg prometheus.Registerer) *Sender {
+	m := newMetrics(reg)
 	s := &Sender{log: log, timing: defaultTiming(), host: host, metrics: m}
 	s.webhook, s.exec, s.syslog = s.newQueue("webhook"), s.newQueue("exec"), s.newQueue("syslog")
 	s.beat = newHeartbeat(log, m)
 	s.Set(cfg)
-	return s, nil
+	return s
 }
 
 // Set changes the receivers. Pending events go to the new ones.

@@ -7,10 +7,7 @@ import (
 
 // auditPart sends audit records to syslog, if one is configured.
 func (n *Node) auditPart(b *builder) (part, error) {
-	feed, err := alert.NewFeed(string(b.settings.Node.Name), n.log.With("part", "audit"), b.reg)
-	if err != nil {
-		return part{}, err
-	}
+	feed := alert.NewFeed(string(b.settings.Node.Name), n.log.With("part", "audit"), b.reg)
 	n.feed = feed
 	set := infallible(func(s *config.Settings) { feed.Set(s.Audit.Syslog) })
 	return part{
