@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"sync"
 	"time"
 
@@ -14,14 +15,15 @@ type fault struct {
 	since time.Time
 }
 
-// set changes the error; nil ends the fault.
-func (f *fault) set(err error) {
+// set changes the error; nil ends the fault. It reports whether the text of the error has changed.
+func (f *fault) set(err error) (changed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err == nil || err == nil {
 		f.since = clock()
 	}
-	f.err = err
+	changed, f.err = fmt.Sprint(err) != fmt.Sprint(f.err), err
+	return changed
 }
 
 // get returns the error, nil if there is no fault.

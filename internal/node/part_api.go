@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"sync"
 
 	"github.com/scloudstack/pharos/internal/api"
@@ -15,11 +14,19 @@ func (n *Node) apiPart(b *builder) (part, error) {
 	server := api.New(b.settings.API, n, n.log.With("part", "api"), b.reg)
 	n.dashboard.Register(server)
 	tried := make(chan struct{})
-	a := &apiFault{log: n.log, tried: sync.OnceFunc(func() { close(tried) })}
+	startNext := sync.OnceFunc(func() { close(tried) })
+	// Files of the API, an occupied port or the data folder must not stop DNS.
+	var incomplete fault
+	attempted := func(err error) {
+		if incomplete.set(err) && err != nil {
+			n.log.Error("can't open the API completely; DNS continues", "error", err)
+		}
+		startNext()
+	}
 	return part{
 		name: "api", ready: tried,
 		run: func(ctx context.Context) error {
-			server.Run(ctx, a.report)
+			server.Run(ctx, attempted)
 			return nil
 		},
 		fixed: func(s *config.Settings) []setting { return []setting{{"api.socket", s.API.Socket}} },
@@ -31,7 +38,7 @@ func (n *Node) apiPart(b *builder) (part, error) {
 		},
 		apply: func(s *config.Settings) error { return locateFileErrors(s, server.Reconfigure(s.API)) },
 		alarms: func() []policy.AlarmStatus {
-			return a.alarm(policy.AlarmStatus{
+			return incomplete.alarm(policy.AlarmStatus{
 				Code: policy.AlarmAPIFailing, Severity: policy.Warning, Cause: "api",
 				Title: "the API is not completely available", Advice: retryAdvice,
 			})
@@ -47,21 +54,4 @@ func locateFileErrors(s *config.Settings, err error) error {
 		return s.FileProblems(files)
 	}
 	return err
-}
-
-// apiFault is the reason why the API is not completely open. The node starts without it: files of
-// the API, an occupied port or the data folder must not stop DNS.
-type apiFault struct {
-	fault
-	log   *slog.Logger
-	tried func() // after the first attempt to open the API, the next part starts
-}
-
-// report records the result of an attempt to open the API.
-func (a *apiFault) report(err error) {
-	if _, before := a.get(); err != nil && (before == nil || before.Error() != err.Error()) {
-		a.log.Error("can't open the API completely; DNS continues", "error", err)
-	}
-	a.set(err)
-	a.tried()
 }

@@ -81,13 +81,12 @@ func (c *identityCheck) check() {
 }
 
 func (c *identityCheck) report(err error) {
-	switch _, before := c.fault.get(); {
-	case err == nil && before != nil:
+	switch changed := c.fault.set(err); {
+	case changed && err == nil:
 		c.log.Info("the node's key matches the configuration again")
-	case err != nil && (before == nil || before.Error() != err.Error()):
+	case changed:
 		c.log.Error("the node's key is not valid: other nodes reject its messages", "error", err)
 	}
-	c.fault.set(err)
 }
 
 // identityRetry is the interval between two checks after a failure.

@@ -41,7 +41,7 @@ func (h *History) Between(since, until time.Time, audit []cluster.Listed) []api.
 	return list[:min(len(list), maxEvents)]
 }
 
-// mergeEvents appends the orders of the audit to a node's own events, and the events that it missed.
+// mergeEvents appends orders and missed events from the audit to the events of this node.
 // Nodes observe an event at slightly different times and with different evidence, so only the kind
 // and the approximate time identify it.
 func mergeEvents(own []api.Event, audit []cluster.Listed) []api.Event {

@@ -52,8 +52,8 @@ type tracker struct {
 
 // sighting is an item of a problem that is present, or that has a record which is not cleared.
 type sighting struct {
-	first  time.Time // first observation without a gap since; zero if the item is absent
-	began  time.Time // as the item states it, but not before the last observation without it
+	first  time.Time // first of the consecutive observations with the item; zero if the item is absent
+	began  time.Time // start of the item, but not before the last observation without it
 	stage  int
 	staged time.Time // first observation of this stage
 	last   time.Time // last observation in which it was present, or its state unknown
@@ -74,7 +74,7 @@ func itemsOf(p summary.Problem) []summary.Item {
 // open reports whether a record is that of a problem whose end was not reported.
 func open(r policy.Sent) bool { return r.Problem != "" && !r.Cleared }
 
-// observe takes the present state. reported has all sets of records that changes will be called with.
+// observe updates the sightings. reported has all sets of records that are later passed to changes.
 func (t *tracker) observe(view summary.Summary, decision policy.Status, reported ...records) {
 	now, previous, before := view.Now, t.view.Now, t.sightings
 	*t = tracker{t.started, view, decision, map[string]*summary.Service{}, map[string]sighting{}}

@@ -143,7 +143,6 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 			p := Problem{
 				Code: f.Code, Cause: string(r.Node) + "/" + f.Cause, Severity: policy.Warning, Stage: f.Stage, Since: f.Since, Command: f.Command,
 				Title: fmt.Sprintf("%s: %s", r.Node, f.Title), Separator: f.Separator, Detail: f.Detail,
-				causesOthers: f.Code == policy.AlarmKeyInvalid || f.Code == policy.AlarmMessagesRejected,
 			}
 			if f.Severity == policy.Critical { // a report of another node may have any value
 				p.Severity = policy.Critical

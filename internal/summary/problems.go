@@ -30,7 +30,7 @@ func (v *view) problems(reports []NodeReport) []Problem {
 
 func rank(p Problem) int {
 	switch {
-	case p.causesOthers:
+	case p.Code == policy.AlarmKeyInvalid, p.Code == policy.AlarmMessagesRejected: // most other problems are consequences
 		return 0
 	case p.Severity == policy.Critical:
 		return 1

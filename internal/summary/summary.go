@@ -62,9 +62,8 @@ type Problem struct {
 	Site     policy.SiteID `json:"-"` // that has failed as a whole; "" for other problems
 	Reporter policy.NodeID `json:"-"` // the only node that can report the problem; "" if there is none
 
-	next         *policy.Order // Command in other words; nil if there is none or it is no order
-	run          *Run          // that Command starts instead of next; nil if there is no plan for it
-	causesOthers bool          // most other problems are consequences
+	next *policy.Order // Command in other words; nil if there is none or it is no order
+	run  *Run          // that Command starts instead of next; nil if there is no plan for it
 }
 
 // Headline returns the title and the detail as one line.
