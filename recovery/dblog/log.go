@@ -10,7 +10,9 @@ import (
 	"iter"
 	"strconv"
 	"strings"
+	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sync/errgroup"
 
@@ -65,6 +67,22 @@ func (l Log) Add(ctx context.Context, p Piece, data []byte) error {
 		err = l.Store.Sync(ctx)
 	}
 	return err
+}
+
+// addUntilStored repeats Add with exponential backoff. After each failure it calls keepAlive, whose error ends the attempts.
+func (l Log) addUntilStored(ctx context.Context, p Piece, data []byte, keepAlive func() error) error {
+	pauses := backoff.ExponentialBackOff{InitialInterval: interval, Multiplier: 2, MaxInterval: replies}
+	for l.Add(ctx, p, data) != nil {
+		if err := keepAlive(); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pauses.NextBackOff()):
+		}
+	}
+	return nil
 }
 
 // Read returns the data of a piece.

@@ -356,17 +356,7 @@ func (b *binlog) add(ctx context.Context, data []byte) error {
 	ctx, stored := context.WithCancel(ctx)
 	defer stored()
 	watch.Go(func() { b.watchFolder(ctx) })
-	for wait := interval; ; wait = min(2*wait, replies) {
-		err := b.Log.Add(ctx, Piece{Stream: b.stream, From: b.stored, To: b.stored + uint64(len(data))}, data)
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(wait):
-		}
-	}
+	return b.Log.addUntilStored(ctx, Piece{Stream: b.stream, From: b.stored, To: b.stored + uint64(len(data))}, data, ctx.Err)
 }
 
 // watchFolder ends mariadb-binlog when the folder is full.

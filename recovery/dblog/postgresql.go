@@ -304,28 +304,20 @@ func (s *stream) store(ctx context.Context) error {
 		s.Complete(s.mark)
 		s.mark = time.Time{}
 	}
-	return pglogrepl.SendStandbyStatusUpdate(ctx, s.replication, pglogrepl.StandbyStatusUpdate{WALWritePosition: pglogrepl.LSN(s.stored)})
+	return s.confirm(ctx)
 }
 
 // add stores a piece. While the store is unreachable, the server retains the log: see LimitLog.
 func (s *stream) add(ctx context.Context) error {
-	for wait := interval; ; wait = min(2*wait, replies) {
-		err := s.Log.Add(ctx, Piece{Stream: s.name, From: s.stored, To: s.received}, s.data)
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
+	return s.Log.addUntilStored(ctx, Piece{Stream: s.name, From: s.stored, To: s.received}, s.data, func() error {
 		if err := s.checkSynchronous(ctx); err != nil {
 			return err
 		}
-		if err := pglogrepl.SendStandbyStatusUpdate(ctx, s.replication, pglogrepl.StandbyStatusUpdate{WALWritePosition: pglogrepl.LSN(s.stored)}); err != nil {
-			return err
-		}
-		timer := time.NewTimer(wait)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return ctx.Err()
-		case <-timer.C:
-		}
-	}
+		return s.confirm(ctx)
+	})
+}
+
+// confirm sends the server the position up to which its log is stored.
+func (s *stream) confirm(ctx context.Context) error {
+	return pglogrepl.SendStandbyStatusUpdate(ctx, s.replication, pglogrepl.StandbyStatusUpdate{WALWritePosition: pglogrepl.LSN(s.stored)})
 }
