@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"path/filepath"
 	"slices"
@@ -363,9 +364,6 @@ func (v *verification) finish(f file, damaged bool) error {
 
 // CopyFile writes a file at the top of a recovery point to out, in its order. It reads ahead.
 func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.Writer) (err error) {
-	const ahead = 8 // blocks
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("%s: %s: %w", p.name(), name, err)
@@ -383,34 +381,46 @@ func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.
 	if err != nil {
 		return err
 	}
-	type result struct {
-		data []byte
-		err  error
+	var reads []Read
+	for _, b := range blocks {
+		reads = append(reads, func(ctx context.Context) ([]byte, error) { return r.content(ctx, b.id) })
 	}
-	queue := make(chan chan result, ahead)
-	go func() {
-		defer close(queue)
-		for _, b := range blocks {
-			next := make(chan result, 1)
-			select {
-			case queue <- next:
-			case <-ctx.Done():
-				return
-			}
-			go func() {
-				data, err := r.content(ctx, b.id)
-				next <- result{data, err}
-			}()
+	for data, err := range ReadAhead(ctx, slices.Values(reads)) {
+		if err == nil {
+			_, err = out.Write(data)
 		}
-	}()
-	for next := range queue {
-		block := <-next
-		if block.err != nil {
-			return block.err
-		}
-		if _, err := out.Write(block.data); err != nil {
+		if err != nil {
 			return err
 		}
 	}
-	return ctx.Err()
+	return nil
+}
+
+// Read reads a part of some data from a store.
+type Read func(context.Context) ([]byte, error)
+
+// ReadAhead returns the results of the reads in their order, up to the first error. It runs several reads at the same time.
+func ReadAhead(ctx context.Context, reads iter.Seq[Read]) iter.Seq2[[]byte, error] {
+	const ahead = 8
+	return func(yield func([]byte, error) bool) {
+		var running sync.WaitGroup
+		defer running.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var queue []func() ([]byte, error) // each waits for the result of a read
+		next := func() bool {
+			data, err := queue[0]()
+			queue = slices.Delete(queue, 0, 1)
+			return yield(data, err) && err == nil
+		}
+		for read := range reads {
+			result := sync.OnceValues(func() ([]byte, error) { return read(ctx) })
+			running.Go(func() { _, _ = result() })
+			if queue = append(queue, result); len(queue) > ahead && !next() {
+				return
+			}
+		}
+		for len(queue) > 0 && next() {
+		}
+	}
 }

@@ -119,56 +119,32 @@ var errMissing = errors.New("a part of the log is missing")
 
 // data returns the log from a position to its end, or to errMissing. It reads ahead.
 func (l Log) data(ctx context.Context, stream string, from uint64) iter.Seq2[[]byte, error] {
-	const ahead = 8 // pieces
-	type result struct {
-		data []byte
-		err  error
-	}
-	return func(yield func([]byte, error) bool) {
-		ctx, cancel := context.WithCancel(ctx)
-		queue := make(chan chan result, ahead)
-		defer func() {
-			cancel()
-			for range queue { // until it is closed
+	return recovery.ReadAhead(ctx, func(yield func(recovery.Read) bool) {
+		next := from
+		for p, err := range l.Pieces(ctx, stream, from-min(from, 2*largest)) {
+			if err == nil && p.To <= next {
+				continue // before the position, or stored twice because the owner changed
 			}
-		}()
-		go func() {
-			defer close(queue)
-			next := from
-			for p, err := range l.Pieces(ctx, stream, from-min(from, 2*largest)) {
-				if err == nil && p.To <= next {
-					continue // before the position, or stored twice because the owner changed
-				}
-				if err == nil && p.From > next {
-					err = fmt.Errorf("%w before %s", errMissing, p.key())
-				}
-				one := make(chan result, 1)
-				select {
-				case queue <- one:
-				case <-ctx.Done():
-					return
-				}
+			if err == nil && p.From > next {
+				err = fmt.Errorf("%w before %s", errMissing, p.key())
+			}
+			if err != nil {
+				yield(func(context.Context) ([]byte, error) { return nil, err })
+				return
+			}
+			skip := next - p.From
+			read := func(ctx context.Context) ([]byte, error) {
+				data, err := l.Read(ctx, p)
 				if err != nil {
-					one <- result{err: err}
-					return
+					return nil, err
 				}
-				skip := next - p.From
-				next = p.To
-				go func() {
-					data, err := l.Read(ctx, p)
-					if err == nil {
-						data = data[skip:]
-					}
-					one <- result{data, err}
-				}()
+				return data[skip:], nil
 			}
-		}()
-		for one := range queue {
-			if r := <-one; !yield(r.data, r.err) || r.err != nil {
+			if next = p.To; !yield(read) {
 				return
 			}
 		}
-	}
+	})
 }
 
 // Pieces returns the pieces of a stream that begin at a position or later, in their order.

@@ -146,6 +146,16 @@ func (m *mariaDB) command(ctx context.Context, name string, args ...string) (*ex
 	return cmd, nil
 }
 
+// runProgram runs a program, and adds its messages to the error.
+func runProgram(cmd *exec.Cmd, out io.Writer) error {
+	var messages bytes.Buffer
+	cmd.Stdout, cmd.Stderr = out, &messages
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("%s: %w: %s", cmd.Args[0], err, strings.TrimSpace(messages.String()))
+	}
+	return nil
+}
+
 // resume finds the end of the stored log. If a new base backup will follow a gap, it begins a new file: streams are sorted
 // by the time of their file, and the new stream must come after those of a former primary.
 func (b *binlog) resume(ctx context.Context) error {
@@ -237,13 +247,11 @@ func (m *mariaDB) streamOf(ctx context.Context, file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	var messages bytes.Buffer
-	cmd.Stderr = &messages
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("mariadb-binlog: %w: %s", err, strings.TrimSpace(messages.String()))
+	var out bytes.Buffer
+	if err := runProgram(cmd, &out); err != nil {
+		return "", err
 	}
-	found := binlogHeader.FindSubmatch(out)
+	found := binlogHeader.FindSubmatch(out.Bytes())
 	if found == nil {
 		return "", fmt.Errorf("%s has no header", file)
 	}

@@ -167,12 +167,7 @@ func convert(ctx context.Context, path string, offset uint64, at time.Time, to i
 	}
 	cmd := exec.CommandContext(ctx, "mariadb-binlog", append(args, path)...)
 	cmd.Env = append(os.Environ(), "TZ=UTC")
-	var messages bytes.Buffer
-	cmd.Stdout, cmd.Stderr = to, &messages
-	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("mariadb-binlog: %w: %s", err, strings.TrimSpace(messages.String()))
-	}
-	return nil
+	return runProgram(cmd, to)
 }
 
 // truncate removes an incomplete event from the end of a file, and returns the new size.
