@@ -88,7 +88,7 @@ func Connect(ctx context.Context, engine Engine, adminDSNFile string) (*Control,
 // Address returns the host and port at which the other members reach this server.
 func (c *Control) Address() string { return c.server.address() }
 
-// Lock takes the lock of the server. There is only one, because replication covers all its databases.
+// Lock takes the lock of the server. Its databases share it, because replication covers all of them.
 func (c *Control) Lock(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,11 +19,11 @@ type mariaControl struct {
 	session
 	host string // host:port
 	// replication has options of CHANGE MASTER TO: the account with which this server replicates from another
-	// one. "" if the file has none.
+	// server. "" if the file has none.
 	replication string
 }
 
-// controlMariaDB opens a session. The first line of text is a DSN, the second one has the options for replication.
+// controlMariaDB opens a session. The first line of text is a DSN, the second line has the options for replication.
 func controlMariaDB(ctx context.Context, text string) (controller, error) {
 	dsn, replication, _ := strings.Cut(text, "\n")
 	cfg, _, err := ParseMariaDB(strings.TrimSpace(dsn))
@@ -250,7 +250,7 @@ func (c mariaControl) promote(ctx context.Context) error {
 	if err := c.applyReceived(ctx, sources[0]); err != nil {
 		return err
 	}
-	// The new primary would wait for replicas that still follow the former one.
+	// The new primary would wait for replicas that still follow the former primary.
 	_, err = c.query(ctx, `
 BEGIN NOT ATOMIC
   SET GLOBAL read_only = 1;

@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// pgControl controls a PostgreSQL server from database postgres. That is the only one that stays open
+// pgControl controls a PostgreSQL server from database postgres. That is the only database that stays open
 // during a fence, and a lock exists only in one database.
 type pgControl struct {
 	session

@@ -110,7 +110,7 @@ func Create(ctx context.Context, o Options) (*Repository, error) {
 }
 
 // writeConfig writes the file that kopia reads to open a repository. It has no secrets. Without a folder, it is the only
-// file in a temporary one.
+// file in a temporary folder.
 func writeConfig(folder string, partly bool) (file string, err error) {
 	registerStorage()
 	config := repo.LocalConfig{
@@ -299,7 +299,7 @@ func (r *Repository) Expire(ctx context.Context, keep Retention, gaps ...time.Ti
 		}
 		expired := keep.expired(points, gaps)
 		for _, m := range all {
-			interrupted := m.IncompleteReason != "" // and followed by a complete one
+			interrupted := m.IncompleteReason != "" // and followed by a complete recovery point
 			if interrupted || slices.ContainsFunc(expired, func(p Point) bool { return p.manifest.ID == m.ID }) {
 				if err := w.DeleteManifest(ctx, m.ID); err != nil {
 					return err

@@ -338,7 +338,7 @@ func (r *Repository) Verify(ctx context.Context, p Point, progress Progress) err
 	})
 }
 
-// verification counts the files of a recovery point, and notes the damaged ones.
+// verification counts the files of a recovery point, and notes the damaged files.
 type verification struct {
 	progress Progress
 	mu       sync.Mutex

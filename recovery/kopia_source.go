@@ -30,7 +30,7 @@ type reading struct {
 	cancel func()
 
 	mu      sync.Mutex // guards the fields below
-	err     error      // the first one
+	err     error      // the first error
 	changed []string   // files that changed while they were read, see note
 }
 

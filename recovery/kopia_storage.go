@@ -96,7 +96,7 @@ func (s *storage) GetBlob(ctx context.Context, id blob.ID, offset, length int64,
 const formatCopy = format.KopiaRepositoryBlobID + ".copy"
 
 // readFormat reads the copy if the original is lost or damaged. Without it, the owner would make a new repository, and
-// delete all data of this one.
+// delete all existing data.
 func (s *storage) readFormat(ctx context.Context, out blob.OutputBuffer) error {
 	text, err := s.readAll(ctx, format.KopiaRepositoryBlobID)
 	if errors.Is(err, store.ErrNotFound) || err == nil && !json.Valid(text) {

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Retention is the number of recovery points to keep: the last one of each of the latest hours, days and so on that have
+// Retention is the number of recovery points to keep: the last point of each of the latest hours, days and so on that have
 // any. Calendar days and weeks are those of UTC.
 type Retention struct {
 	Hourly, Daily, Weekly, Monthly, Yearly int
 }
 
-// expired returns the recovery points to delete. The latest one and the latest consistent one always stay, and so does the
-// last one of a period before a gap in the log of a database. The points are sorted, the latest first.
+// expired returns the recovery points to delete. The latest point and the latest consistent point always stay, and so does
+// the last point of a period before a gap in the log of a database. The points are sorted, the latest first.
 func (r Retention) expired(points []Point, gaps []time.Time) []Point {
 	keep := make([]bool, len(points))
 	for _, period := range []struct {

@@ -81,7 +81,7 @@ func (l Location) Open() (Place, error) {
 	return Place{s, l.Prefix}, nil
 }
 
-// Target returns the target in the store with this name, or the first one if the name is empty.
+// Target returns the target in the store with this name, or the first target if the name is empty.
 func (d Dataset) Target(name string) (Location, error) {
 	names := make([]string, len(d.Targets))
 	for i, t := range d.Targets {

@@ -107,7 +107,7 @@ func (c *copier) compare(ctx context.Context, p pair) (difference, error) {
 	return different, err
 }
 
-// isCopy reports whether an object was copied from another one, which has not changed since.
+// isCopy reports whether an object was copied from another object, which has not changed since.
 func isCopy(ctx context.Context, at Place, o, of store.Object) (bool, error) {
 	if !o.Hashed() {
 		return false, nil // changed by another program
@@ -291,7 +291,7 @@ func combinedETag(parts []store.Part) string {
 	return fmt.Sprintf("%x-%d", all.Sum(nil), len(parts))
 }
 
-// partSize returns the part size of the source, so that the copy has the same ETag, or another one if it has none.
+// partSize returns the part size of the source, so that the copy has the same ETag, or a default size if it has none.
 func (c *copier) partSize(ctx context.Context, key string, source store.Object) (int64, error) {
 	own := max(ownPartSize, (source.Size+mostParts-1)/mostParts)
 	if !source.Hashed() || source.MD5() != nil {

@@ -55,7 +55,8 @@ func (r *objectRun) recent(p pair) bool {
 func (r *objectRun) isForeign(ctx context.Context, p pair) (bool, error) {
 	old := p.target.Modified.Before(r.history.Since)
 	superseded := !p.extra() && !p.target.Modified.After(p.source.Modified)
-	if old && (r.history.Adopted || superseded) || p.source.ETag == p.target.ETag {
+	countsAsCopy := old && (r.history.Adopted || superseded)
+	if countsAsCopy || p.source.ETag == p.target.ETag {
 		return false, nil
 	}
 	if p.target.Hashed() { // otherwise it is a file that was changed after it got its attributes
@@ -67,7 +68,8 @@ func (r *objectRun) isForeign(ctx context.Context, p pair) (bool, error) {
 			return false, err
 		}
 	}
-	if p.extra() || p.source.Size != p.target.Size || r.plain && p.source.MD5() != nil && p.target.MD5() != nil {
+	sumsDiffer := r.plain && p.source.MD5() != nil && p.target.MD5() != nil // the ETags differ, and are MD5 sums
+	if p.extra() || p.source.Size != p.target.Size || sumsDiffer {
 		return true, nil
 	}
 	return r.contentsDiffer(ctx, p)

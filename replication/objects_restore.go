@@ -174,8 +174,9 @@ func restoreObjects(ctx context.Context, copied, to Place, prefix string, overwr
 func (r *objectRun) restore(ctx context.Context, p pair, overwrite bool, result *RestoredObjects) error {
 	if !p.missing() {
 		d, err := r.compare(ctx, p)
-		if err == nil && d == different && p.source.Size == p.target.Size && !p.target.Hashed() {
-			d, err = r.compareContents(ctx, p) // a file system without extended attributes
+		mayBeEqual := p.source.Size == p.target.Size && !p.target.Hashed() // a file system without extended attributes
+		if err == nil && d == different && mayBeEqual {
+			d, err = r.compareContents(ctx, p)
 		}
 		if err != nil {
 			return err

@@ -251,7 +251,7 @@ func (r *objectRun) handle(ctx context.Context, p pair) error {
 	}
 	d, err := r.compare(ctx, p)
 	foreign := false
-	if err == nil && (d != equal || r.verifies(p.key) || r.recent(p)) {
+	if mayDiffer := d != equal || r.verifies(p.key) || r.recent(p); err == nil && mayDiffer {
 		if foreign, err = r.isForeign(ctx, p); foreign {
 			d = different
 		}

@@ -31,7 +31,7 @@ func (p *Points) withSnapshot(ctx context.Context, mark string, use func() error
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	defer func() { _ = f.Close() }()
-	// It fails if a former process was killed before it had made the snapshot. If there is one, pre fails.
+	// It fails if a former process was killed before it had made the snapshot. If the snapshot exists, pre fails.
 	_ = p.removeSnapshot(ctx, f)
 	if _, err := f.WriteString("exists\n"); err != nil {
 		return fmt.Errorf("snapshot: %w", err)

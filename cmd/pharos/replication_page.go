@@ -125,7 +125,7 @@ func rpo(s replication.Status, now time.Time) cell {
 	return c(words.Duration(age))
 }
 
-// backlog returns the rest of the current run, or the reason why the last one was not complete.
+// backlog returns the rest of the current run, or the reason why the last run was not complete.
 func backlog(s replication.Status) string {
 	if s.Condition == replication.Copying {
 		return backlogText(s.Amount)

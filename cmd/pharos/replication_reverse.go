@@ -69,7 +69,7 @@ func (a *app) reverse(ctx context.Context, name, from string, dryRun bool) error
 	})
 }
 
-// dryReverse compares the next source of a dataset with the current one.
+// dryReverse compares the next source of a dataset with the current source.
 func (a *app) dryReverse(ctx context.Context, d, next replication.Dataset) error {
 	now, err := d.Current(ctx)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 )
 
-// Mode is the effective mode of replication, which can differ from the configured one.
+// Mode is the effective mode of replication, which can differ from the configured mode.
 type Mode string
 
 // The modes of replication.
@@ -80,7 +80,7 @@ type Report struct {
 const MaxReportAge = 15 * time.Second
 
 // Merge returns the state of the configured databases from the measurements of all nodes. A node that can't reach a
-// server does not hide the measurement of another one.
+// server does not hide the measurement of another node.
 func Merge(cfg Config, now time.Time, reports ...Report) []Status {
 	merged := make([]Status, len(cfg.Databases))
 	for i, d := range cfg.Databases {

@@ -156,7 +156,7 @@ func (l Log) Pieces(ctx context.Context, stream string, from uint64) iter.Seq2[P
 	return l.list(ctx, l.Prefix+stream+"/", after)
 }
 
-// all returns the pieces of a stream and those of all later ones, in their order.
+// all returns the pieces of a stream and those of all later streams, in their order.
 func (l Log) all(ctx context.Context, stream string) iter.Seq2[Piece, error] {
 	return l.list(ctx, l.Prefix, l.Prefix+stream+"/")
 }

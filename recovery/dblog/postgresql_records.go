@@ -84,7 +84,7 @@ func (c *commits) page(position uint64, p []byte, found func(end int, t time.Tim
 	}
 }
 
-// commitTime returns the time of a commit if the record is one.
+// commitTime returns the time of a record, and whether it is a commit.
 func commitTime(r []byte) (time.Time, bool) {
 	const (
 		transactions   = 1 // resource manager

@@ -17,7 +17,7 @@ type patch struct {
 
 // withoutLocation returns a record that creates a tablespace with an empty location, or nil for all other records.
 //
-// The original record makes the restored server use the directory of the live one, and overwrite its files. With an empty
+// The original record makes the restored server use the directory of the live server, and overwrite its files. With an empty
 // location, PostgreSQL 15 and later create the tablespace inside of the data directory.
 func withoutLocation(record []byte) []byte {
 	const (
@@ -60,7 +60,7 @@ func (c *commits) relocate(header int) {
 	}
 }
 
-// applyPatches changes the segments of the current timeline. Its first one repeats the end of the former timeline, so
+// applyPatches changes the segments of the current timeline. Its first segment repeats the end of the former timeline, so
 // earlier patches are applied again.
 func (s *segments) applyPatches() error {
 	s.patches = append(s.patches, s.scanner.patches...)
