@@ -1,0 +1,49 @@
+package lag
+
+import (
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// Member returns the member at a site. Its lag is not measured if the database has no member there.
+func (s Status) Member(site string) Member {
+	if i := slices.IndexFunc(s.Members, func(m Member) bool { return m.Site == site }); i >= 0 {
+		return s.Members[i]
+	}
+	return Member{Site: site, Role: database.Unknown, Reason: NotMeasured}
+}
+
+// Loss returns the changes that a failover to the member at a site would lose now.
+func (s Status) Loss(to string) policy.Loss {
+	loss := policy.Loss{Object: s.Database}
+	primaries := s.Primaries()
+	for _, site := range primaries {
+		if site != to {
+			loss.Sites = append(loss.Sites, policy.SiteID(site))
+		}
+	}
+	var failed time.Time
+	for _, m := range s.Members {
+		if m.Role == database.Primary && !m.Known() {
+			failed = m.Since
+		}
+	}
+	switch isPrimary, complete := slices.Contains(primaries, to), s.Member(to).CompleteTo; {
+	case isPrimary && len(loss.Sites) == 0:
+		loss.Condition, loss.Known = policy.LossIsPrimary, true
+	case isPrimary:
+		loss.Condition = policy.LossDiverged
+	case complete.IsZero():
+		loss.Condition = policy.LossNeverMeasured
+	case len(primaries) > 0:
+		loss.Condition = policy.LossPrimaryWorks
+	case failed.IsZero():
+		loss.Condition, loss.Since = policy.LossNoPrimary, complete.UTC().Truncate(time.Second)
+	default:
+		return policy.LossBetween(s.Database, complete, failed, s.RPO)
+	}
+	return loss
+}
