@@ -38,7 +38,7 @@ var mayImport = map[string][]string{
 	"recovery":              {"store"},
 	"recovery/dblog":        {"store", "recovery", "database"},
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "internal/bounded"},
-	"plan":                  {"policy", "database", "internal/bounded"},
+	"plan":                  {"policy", "database", "probe/lag", "replication", "internal/bounded"},
 	"internal/bounded":      {},
 	"internal/engine":       {"policy", "policy/decide", "cluster"},
 	"internal/disk":         {"policy", "cluster", "internal/bounded"},
@@ -87,6 +87,7 @@ var mayImport = map[string][]string{
 // a part needs another part. All tests may import integration/testkit.
 var testsMayImport = map[string][]string{
 	"store":                 {"store/storetest"},
+	"plan":                  {"integration/soak"},
 	"recovery":              {"store/storetest"},
 	"replication":           {"store/storetest"},
 	"cmd/pharos":            {"integration/lab/host"},

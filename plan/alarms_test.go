@@ -24,7 +24,7 @@ func TestAlarms(t *testing.T) {
 	started := now.Add(-time.Minute)
 	run := func(change func(*Run)) policy.Entry {
 		r := Run{
-			ID: "p-1", Request: Request{Plan: "p", Kind: Switchover}, To: "remote", Owner: "edge-r", State: Running, Step: StepSync, Started: started,
+			ID: "p-1", Request: Request{Plan: "p", Kind: Switchover}, To: "remote", Owner: "edge-r", Sequence: moveSequence, State: Running, Step: StepSync, Started: started,
 			Steps: []StepRecord{{Step: StepSync, Ended: started, Evidence: "the primary of orders is unreachable"}},
 		}
 		change(&r)

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // Config has all plans of the cluster.
@@ -28,7 +28,7 @@ type Plan struct {
 	To            policy.SiteID   // a site in another metro
 	Services      []policy.ServiceID
 	Databases     []Database
-	Datasets      []string
+	Datasets      []replication.Dataset
 	TTLFloor      time.Duration // the highest ttl_floor of the services
 	RTO           time.Duration // the goal; 0 if there is none
 	RollbackAfter time.Duration // limit for blocked writes in a planned run
@@ -36,24 +36,22 @@ type Plan struct {
 	Start, Fence  Hook
 }
 
-// Hook is a program that runs before a step makes its own change. It must allow repeated calls.
-type Hook struct {
-	Exec    []string      // program and arguments; {from} and {to} are replaced by sites; nil if there is none
-	Undo    []string      // for a rollback; nil if there is none
-	Timeout time.Duration // for each call
-}
-
-type (
-	// Database is a database that a plan moves. Its members are in the order of their sites' names.
-	Database = database.Config
-	// Member is the server of a database at one site.
-	Member = database.Member
-)
-
 // find returns the plan with this name, or nil.
 func (c Config) find(name string) *Plan {
 	if i := slices.IndexFunc(c.Plans, func(p Plan) bool { return p.Name == name }); i >= 0 {
 		return &c.Plans[i]
 	}
 	return nil
+}
+
+// sites returns all sites of the plan, the target last.
+func (p *Plan) sites() []policy.SiteID { return append(slices.Clone(p.From), p.To) }
+
+// shares reports whether two plans move the same service or database. o may be nil.
+func (p *Plan) shares(o *Plan) bool {
+	return o != nil && (overlap(p.Services, o.Services) || overlap(p.databaseNames(), o.databaseNames()))
+}
+
+func overlap[T comparable](a, b []T) bool {
+	return slices.ContainsFunc(a, func(v T) bool { return slices.Contains(b, v) })
 }

@@ -1,10 +1,11 @@
 // Package plan moves services with their databases and datasets to another site: planned
 // (switchover, failback) or after a loss (failover).
 //
-// Every run has the same eight steps. Each is a condition: the run checks it, makes the change if it
-// is not met, and checks again. Machine decides the next task without a clock, sockets or databases.
-// Runner is the part of a node that executes the tasks. It owns one goroutine for each run and one
-// that fences replaced primaries.
+// A run has a sequence of steps. Each step is a condition: the run checks it, makes the change if
+// it is not met, and checks again. A step asks the resources of the plan (hooks, databases,
+// datasets) for their parts of the condition. Machine decides the next task without a clock,
+// sockets or databases. Runner is the part of a node that executes the tasks. It owns one goroutine
+// for each run, one for the regular dry runs, and one that fences replaced primaries.
 //
 // The record of a run is a replicated entry, so another node can continue the run. Locks in all
 // database servers prevent that two nodes change them at the same time.

@@ -17,46 +17,25 @@ const (
 	copyPause     = 5 * time.Second // the same while the target already works
 )
 
-// Condition is the result of a check.
-type Condition struct {
-	Met bool `json:"met"`
-	// Text is the evidence, or the reason why the condition is not met.
-	Text string `json:"text"`
-	// Change describes the change that would meet the condition; "" if it is only a matter of time.
-	Change string `json:"change,omitempty"`
-	// Partial reports that some nodes or members are unreachable, although the condition is met.
-	Partial bool `json:"partial,omitempty"`
-	// Rebuild lists the servers that the change rebuilds, such as "orders at city-a, stock at city-a".
-	Rebuild string `json:"rebuild,omitempty"`
-	// Obstacles prevent that the condition can be met. Each names its remedy.
-	Obstacles []string `json:"obstacles,omitempty"`
-	// Failed is the time of the first failed check after which the services had no healthy endpoint at the source, and
-	// Detected the time at which they counted as failed. Both are zero if they have one.
-	Failed   time.Time `json:"failed,omitzero"`
-	Detected time.Time `json:"detected,omitzero"`
-	// Question must be confirmed before the condition can be met; nil if there is none.
-	Question *Question `json:"question,omitempty"`
-}
-
 // Task is the next duty of a run's owner.
 type Task struct {
-	Do   Action
+	Do   TaskKind
 	Step Step
 	// Until is the time at which the task must end: the owner then calls Next again. It is zero if
 	// only a command can change the run.
 	Until time.Time
 }
 
-// Action is the kind of a task.
-type Action string
+// TaskKind is the kind of a task.
+type TaskKind string
 
 // The kinds of tasks.
 const (
-	Wait   Action = "wait"
-	Check  Action = "check"  // then call Checked
-	Apply  Action = "apply"  // then call Applied
-	Revert Action = "revert" // then call Reverted
-	End    Action = "end"
+	Wait   TaskKind = "wait"
+	Check  TaskKind = "check"  // then call Checked
+	Apply  TaskKind = "apply"  // then call Applied
+	Revert TaskKind = "revert" // then call Reverted
+	End    TaskKind = "end"
 )
 
 // Machine decides the next task of a run. It has no clock and no side effects: the owner stores Run
@@ -110,25 +89,25 @@ func newMachine(r Run, p Plan) *Machine {
 }
 
 // lastStep returns the index of the last step that may need a rollback. After a takeover, the current
-// step can be an earlier one.
+// step can be an earlier step.
 func (m *Machine) lastStep() int {
-	last := slices.Index(steps, m.Step)
+	last := m.position(m.Step)
 	if m.mayBeFenced() {
-		last = max(last, slices.Index(steps, StepFence))
+		last = max(last, m.position(StepFence))
 	}
 	return last
 }
 
-// TakeOver makes another node the owner. It repeats the steps since the last one that can't be
+// TakeOver makes another node the owner. It repeats the steps since the last step that can't be
 // reverted, because their conditions may have changed.
 func (m *Machine) TakeOver(node policy.NodeID) {
 	m.Owner, m.Term, m.Version = node, m.Term+1, 0
-	first := StepStart
+	first := 1 // the first step changes nothing
 	if !m.Promoting.IsZero() {
-		first = StepPromote
+		first = max(first, m.position(StepPromote))
 	}
-	if m.State == Running && slices.Index(steps, m.Step) > slices.Index(steps, first) {
-		m.Step = first
+	if m.State == Running && m.position(m.Step) > first {
+		m.Step = m.Sequence[first]
 	}
 }
 
@@ -163,7 +142,7 @@ func (m *Machine) Next(now time.Time) Task {
 			task.Until = m.next
 		}
 	case m.State == RollingBack:
-		task = Task{Do: Revert, Step: steps[m.undo], Until: now.Add(revertTimeout)}
+		task = Task{Do: Revert, Step: m.Sequence[m.undo], Until: now.Add(revertTimeout)}
 	case m.apply:
 		task.Do, m.next = Apply, now
 		m.pause = 0 // the first check after a change comes soon, because writes may be blocked
@@ -188,7 +167,9 @@ func (m *Machine) begin(now time.Time) {
 
 // rollbackAt returns the time of the automatic rollback, or zero if there will be none.
 func (m *Machine) rollbackAt() time.Time {
-	if !m.Planned() || m.Blocked.IsZero() || !m.Promoting.IsZero() || m.rollbackAfter == 0 || m.State != Running && m.State != Paused {
+	blocking := !m.Blocked.IsZero() && m.Promoting.IsZero()
+	limited := m.Planned() && m.rollbackAfter > 0
+	if active := m.State == Running || m.State == Paused; !active || !blocking || !limited {
 		return time.Time{}
 	}
 	return m.Blocked.Add(m.rollbackAfter)
@@ -209,10 +190,7 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	if !c.Met {
 		c.Text += words.Prefix(": ", m.failure)
 	}
-	r.Evidence, m.Question = c.Text, c.Question
-	if c.Change != "" {
-		r.Rebuild = c.Rebuild
-	}
+	r.Evidence, r.Rebuild, m.Question = c.Text, c.Rebuild, c.Question
 	if m.Outage.Failed.IsZero() {
 		m.Outage.Failed, m.Outage.Detected = c.Failed, c.Detected
 	}
@@ -236,7 +214,7 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	}
 }
 
-// current returns the record of the current step. It begins a new one if the step is repeated.
+// current returns the record of the current step. It begins a new record if the step is repeated.
 func (m *Machine) current(now time.Time) *StepRecord {
 	r := m.record(m.Step)
 	if r == nil {
@@ -263,17 +241,17 @@ func (m *Machine) wait(now time.Time) {
 	m.next = now.Add(m.pause)
 }
 
-// finish ends the current step and begins the next one.
+// finish ends the current step and begins the next step.
 func (m *Machine) finish(result string, now time.Time) {
 	r := m.record(m.Step)
 	r.Result, r.Ended = result, now
 	if m.Step == StepRedirect && m.Moved.IsZero() {
 		m.Moved = now
 	}
-	i := slices.Index(steps, m.Step) + 1
-	if i < len(steps) {
+	i := m.position(m.Step) + 1
+	if i < len(m.Sequence) {
 		m.State, m.Problem, m.Question = Running, "", nil
-		m.begins(steps[i])
+		m.begins(m.Sequence[i])
 		return
 	}
 	state := Done
@@ -333,14 +311,16 @@ func (m *Machine) Reverted(c Condition, now time.Time) {
 
 // Permits returns an error if a command has no effect on the run in its current state.
 func (r *Run) Permits(c Command) error {
+	skippable := r.State != RollingBack && (r.Step == StepStart || r.Step == StepVerify)
+	answers := r.Question != nil && c.Question != nil && c.Question.covers(*r.Question)
 	switch {
 	case r.State.Final():
 		return fmt.Errorf("run %s has ended: %s", r.ID, r.State)
-	case (c.Action == "confirm" || c.Question != nil) && (r.Question == nil || c.Question == nil || !reflect.DeepEqual(*r.Question, *c.Question)):
+	case (c.Action == "confirm" || c.Question != nil) && !answers:
 		return fmt.Errorf("run %s asks for another confirmation by now: see pharos plan status %s", r.ID, r.ID)
 	case c.Action == "resume" && r.State != Paused:
 		return fmt.Errorf("run %s is %s, not paused", r.ID, r.State)
-	case c.Action == "skip" && (r.State == RollingBack || r.Step != StepStart && r.Step != StepVerify):
+	case c.Action == "skip" && !skippable:
 		return fmt.Errorf("run %s is %s in step %s: only the steps start and verify can be skipped", r.ID, r.State, r.Step)
 	case c.Action == "abort" && r.State == RollingBack:
 		return fmt.Errorf("run %s is already being rolled back", r.ID)

@@ -76,7 +76,7 @@ func transcript(t *testing.T, script string) string {
 			}
 			now = now.Add(passed)
 		} else if word == "switchover" || word == "failover" {
-			run := Run{ID: "p-1", Request: Request{Plan: "p", Kind: Kind(word)}, From: []policy.SiteID{"city-a"}, To: "remote", State: Running, Step: StepCheck, Started: now}
+			run := Run{ID: "p-1", Request: Request{Plan: "p", Kind: Kind(word)}, From: []policy.SiteID{"city-a"}, To: "remote", Sequence: moveSequence, State: Running, Step: StepCheck, Started: now}
 			m = newMachine(run, Plan{RollbackAfter: 5 * time.Minute, Timeout: 5 * time.Minute})
 		} else if !execute(m, word, text, now) {
 			t.Fatalf("unknown command %q", line)
@@ -97,6 +97,11 @@ func transcript(t *testing.T, script string) string {
 	return b.String()
 }
 
+// statement returns a question whose only statement is about an instance with this name.
+func statement(name string) *Question {
+	return &Question{Statements: []Statement{{Instance: Instance{Object: name}}}}
+}
+
 // execute carries out one command of a transcript. It reports false if the command is unknown.
 func execute(m *Machine, word, text string, now time.Time) bool {
 	switch word {
@@ -110,7 +115,7 @@ func execute(m *Machine, word, text string, now time.Time) bool {
 	case "obstacle":
 		m.Checked(Condition{Text: text, Obstacles: []string{text}}, now)
 	case "ask":
-		m.Checked(Condition{Question: &Question{Statements: []string{text}}}, now)
+		m.Checked(Condition{Question: statement(text)}, now)
 	case "applied":
 		var err error
 		if text != "" {
@@ -122,7 +127,7 @@ func execute(m *Machine, word, text string, now time.Time) bool {
 	case "stuck":
 		m.Reverted(Condition{Text: text}, now)
 	case "confirm":
-		m.Obey(Command{Action: word, Question: &Question{Statements: []string{text}}}, policy.Stamp{}, now)
+		m.Obey(Command{Action: word, Question: statement(text)}, policy.Stamp{}, now)
 	case "resume", "skip", "abort":
 		m.Obey(Command{Action: word, Author: "alice"}, policy.Stamp{}, now)
 	case "collides":
@@ -135,25 +140,10 @@ func execute(m *Machine, word, text string, now time.Time) bool {
 	return true
 }
 
-// TestInterruptedRebuild checks that another owner repeats a rebuild, although the server is stopped by then.
-func TestInterruptedRebuild(t *testing.T) {
-	now := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
-	m := newMachine(Run{State: Running, Step: StepProtect, Promoting: now}, Plan{})
-	m.Checked(Condition{Text: "not a replica", Change: "replicate", Rebuild: "orders at city-a, stock at city-a"}, now)
-	m.Applied(errors.New("the program was killed"), now)
-	m.Checked(Condition{Text: "orders at city-a is unreachable"}, now)
-	m.TakeOver("edge-r2")
-	members := []Member{{Site: "city-a"}, {Site: "city-b"}}
-	next := (&Runner{}).execution(Plan{Databases: []Database{{Name: "orders", Members: members}, {Name: "stock", Members: members}}}, &m.Run, true, nil)
-	if got, want := next.members.rebuilds(), "orders at city-a, stock at city-a"; got != want {
-		t.Errorf("the new owner rebuilds %q, want %q", got, want)
-	}
-}
-
 // TestRollbackLimitsFence limits the first change of a fence too, because its program can hang.
 func TestRollbackLimitsFence(t *testing.T) {
 	now := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
-	m := newMachine(Run{Request: Request{Kind: Switchover}, State: Running, Step: StepFence}, Plan{RollbackAfter: time.Minute, Timeout: time.Minute})
+	m := newMachine(Run{Request: Request{Kind: Switchover}, Sequence: moveSequence, State: Running, Step: StepFence}, Plan{RollbackAfter: time.Minute, Timeout: time.Minute})
 	m.Checked(Condition{Change: "stop the applications"}, now)
 	if task := m.Next(now); task.Do != Apply || !task.Until.Equal(now.Add(time.Minute)) {
 		t.Errorf("found %+v, expected a change that ends after one minute", task)

@@ -8,7 +8,7 @@ type Option struct {
 	Effect  string
 }
 
-// Options returns the commands that an operator can give now. The first one continues the run.
+// Options returns the commands that an operator can give now. The first command continues the run.
 func (r *Run) Options() []Option {
 	var list []Option
 	add := func(c Command, command, effect string) {
@@ -29,7 +29,8 @@ func (r *Run) Options() []Option {
 		return list
 	}
 	add(Command{Action: "abort"}, "pharos plan abort "+r.ID, "undo all steps")
-	moved := r.Step == StepVerify || r.Step == StepRedirect || r.Step == StepPromote && r.State == Paused && len(r.Databases) > 0
+	halfPromoted := r.Step == StepPromote && r.State == Paused && len(r.Databases) > 0
+	moved := r.Step == StepVerify || r.Step == StepRedirect || halfPromoted
 	if moved && !r.State.Final() {
 		effect := "move everything back"
 		if len(r.Databases) > 0 {

@@ -11,7 +11,7 @@ import (
 // Step is one condition of a run.
 type Step string
 
-// The steps of every run, in their order.
+// The steps of runs.
 const (
 	StepCheck    Step = "check"    // both sides are ready
 	StepStart    Step = "start"    // the load balancers at the target accept connections
@@ -23,7 +23,8 @@ const (
 	StepProtect  Step = "protect"  // the data is copied from the target to the other sites
 )
 
-var steps = []Step{StepCheck, StepStart, StepFence, StepSync, StepPromote, StepVerify, StepRedirect, StepProtect}
+// moveSequence has the steps of a switchover, a failover and a failback.
+var moveSequence = []Step{StepCheck, StepStart, StepFence, StepSync, StepPromote, StepVerify, StepRedirect, StepProtect}
 
 // Kind is the kind of a run.
 type Kind string
@@ -73,11 +74,11 @@ type Run struct {
 	Author string          `json:"author"`
 	From   []policy.SiteID `json:"from"` // sites that the services leave
 	To     policy.SiteID   `json:"to"`
-	// Databases and Datasets are the names of those that the run moves.
+	// Databases and Datasets name the data that the run moves.
 	Databases []string `json:"databases,omitempty"`
 	Datasets  []string `json:"datasets,omitempty"`
 
-	// Replaces are the IDs of the unfinished runs that this one has ended. Other nodes may not know their end yet.
+	// Replaces are the IDs of the unfinished runs that this run has ended. Other nodes may not know their end yet.
 	Replaces []string `json:"replaces,omitempty"`
 
 	Owner policy.NodeID `json:"owner"`
@@ -86,10 +87,12 @@ type Run struct {
 	Version uint32       `json:"version"`          // number of this record within the term
 	Command policy.Stamp `json:"command,omitzero"` // newest command that was carried out
 
-	State   State        `json:"state"`
-	Step    Step         `json:"step"`              // the current one, or the last one
-	Problem string       `json:"problem,omitempty"` // reason why the current condition is not met, or the run ended early
-	Steps   []StepRecord `json:"steps"`             // steps that have begun, in order
+	// Sequence has all steps of the run, in order. The first step only checks, and changes nothing.
+	Sequence []Step       `json:"sequence"`
+	State    State        `json:"state"`
+	Step     Step         `json:"step"`              // the current step, or the last step
+	Problem  string       `json:"problem,omitempty"` // reason why the current condition is not met, or the run ended early
+	Steps    []StepRecord `json:"steps"`             // steps that have begun, in order
 	// Question is set while the run waits for a confirmation.
 	Question  *Question      `json:"question,omitempty"`
 	Confirmed []Confirmation `json:"confirmed,omitempty"`
@@ -104,13 +107,13 @@ type Run struct {
 
 // StepRecord is the result of one step.
 type StepRecord struct {
-	Step     Step      `json:"step"`
-	Result   string    `json:"result"`            // "", "ok", "partial", "failed" or "skipped"
-	Evidence string    `json:"evidence"`          // the last check
-	Changed  bool      `json:"changed,omitempty"` // the run made a change, or tried to
-	Rebuild  string    `json:"rebuild,omitempty"` // as in Condition: another owner repeats an interrupted rebuild
-	Started  time.Time `json:"started"`
-	Ended    time.Time `json:"ended,omitzero"`
+	Step     Step       `json:"step"`
+	Result   string     `json:"result"`            // "", "ok", "partial", "failed" or "skipped"
+	Evidence string     `json:"evidence"`          // the last check
+	Changed  bool       `json:"changed,omitempty"` // the run made a change, or tried to
+	Rebuild  []Instance `json:"rebuild,omitempty"` // another owner repeats these rebuilds
+	Started  time.Time  `json:"started"`
+	Ended    time.Time  `json:"ended,omitzero"`
 }
 
 // Outage has the figures of the report.
@@ -124,28 +127,14 @@ type Outage struct {
 	Goal     time.Duration `json:"goal_ns,omitempty"` // RTO of the plan when the run started; 0 if it has none
 }
 
-// Question asks an operator for a confirmation.
-type Question struct {
-	Losses     []string `json:"losses,omitempty"`     // possible loss of each database and dataset
-	Effects    []string `json:"effects,omitempty"`    // other consequences
-	Statements []string `json:"statements,omitempty"` // that the run can't check
-}
-
-// Confirmation is an answer to a question.
-type Confirmation struct {
-	Question
-	Author string    `json:"author"`
-	At     time.Time `json:"at"`
-}
-
 // Command changes a run.
 type Command struct {
 	Run    string `json:"run"`
 	Action string `json:"action" enum:"resume,skip,abort,confirm"`
 	Author string `json:"author"`
 	Reason string `json:"reason,omitempty"`
-	// Question is the one that Action answers: it confirms the question, or aborts the run. The command has no effect
-	// if the run asks another one by now.
+	// Question is the question that Action answers: it confirms the question, or aborts the run.
+	// The command has no effect if the run asks for more by now.
 	Question *Question `json:"question,omitempty"`
 }
 
@@ -213,36 +202,18 @@ func (r *Run) mayBeFenced() bool { return !r.Blocked.IsZero() || r.Term > 1 }
 // rank orders the records of a run.
 func (r *Run) rank() uint64 { return uint64(r.Term)<<32 | uint64(r.Version) }
 
-// confirmed reports whether operators have confirmed all effects and statements of a question.
-func (r *Run) confirmed(q Question) bool {
-	var effects []string
-	for _, c := range r.Confirmed {
-		effects = append(effects, c.Effects...)
+// executable reports whether this node can continue a run with a plan, which may be nil. The
+// configuration may have changed since its start, or a later release may have started it.
+func (r *Run) executable(p *Plan) bool {
+	if r.State.Final() || p == nil || !slices.Contains(p.sites(), r.To) {
+		return false
 	}
-	return subset(q.Losses, r.Losses()) && subset(q.Effects, effects) && subset(q.Statements, r.statements())
+	unknown := slices.ContainsFunc(r.Sequence, func(s Step) bool { return steps[s] == nil })
+	return !unknown && r.position(r.Step) >= 0 && len(r.From) > 0
 }
 
-// statements returns the confirmed statements.
-func (r *Run) statements() []string {
-	var list []string
-	for _, c := range r.Confirmed {
-		list = append(list, c.Statements...)
-	}
-	return list
-}
-
-// Losses returns the losses of data that operators have accepted.
-func (r *Run) Losses() []string {
-	var list []string
-	for _, c := range r.Confirmed {
-		list = append(list, c.Losses...)
-	}
-	return list
-}
-
-func subset(list, of []string) bool {
-	return !slices.ContainsFunc(list, func(s string) bool { return !slices.Contains(of, s) })
-}
+// position returns the index of a step in Sequence, or -1 if the run does not have it.
+func (r *Run) position(s Step) int { return slices.Index(r.Sequence, s) }
 
 // record returns the record of a step, or nil if it has not begun.
 func (r *Run) record(s Step) *StepRecord {
@@ -255,7 +226,8 @@ func (r *Run) record(s Step) *StepRecord {
 // Waiting returns the current step if its condition has not been met for some seconds, else nil.
 func (r *Run) Waiting(now time.Time) *StepRecord {
 	s := r.record(r.Step)
-	if r.State != Running || r.Problem == "" || s == nil || s.Result != "" || now.Sub(s.Started) < 3*time.Second {
+	unmet := r.State == Running && r.Problem != ""
+	if begun := s != nil && s.Result == ""; !unmet || !begun || now.Sub(s.Started) < 3*time.Second {
 		return nil
 	}
 	return s

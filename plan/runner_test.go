@@ -11,7 +11,7 @@ import (
 // TestConfirmDuringCheck confirms a question while the run checks it again, which takes seconds if a site is lost. The
 // result of the interrupted check must not replace the question.
 func TestConfirmDuringCheck(t *testing.T) {
-	q := &Question{Statements: []string{"orders at city-a accepts no writes"}}
+	q := statement("orders")
 	confirm := entry(t, policy.KindRunCommand, Command{Run: "p-1", Action: "confirm", Question: q})
 	confirm.Stamp.Wall = 1
 	r := New(Config{}, Cluster{
@@ -22,14 +22,14 @@ func TestConfirmDuringCheck(t *testing.T) {
 		},
 	}, nil)
 	m := newMachine(Run{ID: "p-1", Request: Request{Kind: Failover}, State: Running, Step: StepCheck, Question: q}, Plan{})
-	r.execute(t.Context(), m, r.execution(Plan{}, &m.Run, false, nil), Task{Do: Check, Step: StepCheck})
+	r.execute(t.Context(), m, r.dryExecution(Plan{}, &m.Run), Task{Do: Check, Step: StepCheck})
 	if m.Question == nil {
 		t.Errorf("the question was lost: %+v", m.Run)
 	}
 }
 
 func TestLateAnswersHaveNoEffect(t *testing.T) {
-	q := Question{Statements: []string{"orders at city-a accepts no writes"}}
+	q := *statement("orders")
 	run := Run{ID: "p-1", State: Running, Step: StepProtect, Promoting: time.Unix(1, 0)} // another operator has confirmed it
 	for _, action := range []string{"confirm", "abort"} {
 		if run.Permits(Command{Action: action, Question: &q}) == nil {

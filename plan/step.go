@@ -3,19 +3,14 @@ package plan
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
-	"sync"
-	"time"
 
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/policy/words"
 )
 
-// step checks and changes the condition of one Step.
+// step checks and changes the condition of one Step. It asks the resources of the plan, and does
+// not depend on their kinds.
 type step interface {
 	// condition returns the text of the condition, such as "shop is healthy at remote".
 	condition() string
@@ -27,165 +22,79 @@ type step interface {
 	revert(ctx context.Context) Condition
 }
 
-// execution has everything that the steps of one run use.
+// work is the state of every step. Unless a step has its own apply and revert, it has those of
+// the actions.
+type work struct {
+	*execution
+	actions
+}
+
+// steps has the code of all steps.
+var steps = map[Step]func(work) step{
+	StepCheck:    func(w work) step { return checkStep(w) },
+	StepStart:    func(w work) step { return startStep(w) },
+	StepFence:    func(w work) step { return fenceStep(w) },
+	StepSync:     func(w work) step { return syncStep(w) },
+	StepPromote:  func(w work) step { return promoteStep(w) },
+	StepVerify:   func(w work) step { return verifyStep(w) },
+	StepRedirect: func(w work) step { return redirectStep(w) },
+	StepProtect:  func(w work) step { return protectStep(w) },
+}
+
+// execution has everything that the steps and the resources of one run use.
 type execution struct {
-	plan    Plan
-	run     *Run // the current record; read-only for steps
-	cluster Cluster
-	members *members
-	log     *slog.Logger
-	copies  map[string]uint64 // the last copy of each dataset since the fence
-	ran     map[Step]bool     // steps whose program has run
-	// hookError is the error of the hook fence in an unplanned run; nil if it has succeeded.
-	hookError error
+	host
+	plan      Plan
+	run       *Run // the current record; read-only for steps and resources
+	cluster   Cluster
+	log       *slog.Logger
+	resources []resource
+	// owns returns an error if another node may have continued the run. It is nil in a dry run,
+	// which takes no locks.
+	owns func(context.Context) error
 }
 
-// unchangeable is the part of steps that change nothing.
-type unchangeable struct{ permanent }
+// step returns the code of a step, which must be a key of steps.
+func (x *execution) step(s Step) step { return steps[s](x.work(s)) }
 
-func (unchangeable) apply(context.Context) error { return nil }
-
-// permanent is the part of steps without anything to revert.
-type permanent struct{}
-
-func (permanent) revert(context.Context) Condition { return Condition{Met: true} }
-
-// step returns the code of a step.
-func (x *execution) step(s Step) step {
-	switch s {
-	case StepCheck:
-		return checkStep{x, unchangeable{}}
-	case StepStart:
-		return startStep{x}
-	case StepFence:
-		return fenceStep{x}
-	case StepSync:
-		return syncStep{x}
-	case StepPromote:
-		return promoteStep{x, permanent{}}
-	case StepVerify:
-		return verifyStep{x, unchangeable{}}
-	case StepRedirect:
-		return redirectStep{x, permanent{}}
-	}
-	return protectStep{x, permanent{}}
-}
-
-// runHook runs the program of a hook, if there is one. If its arguments have {from}, it runs for all sites that the
-// services leave, at the same time.
-func (x *execution) runHook(ctx context.Context, program []string, timeout time.Duration) error {
-	if len(program) == 0 {
-		return nil
-	}
-	limited, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	var all sync.WaitGroup
-	failed := make([]error, len(x.run.From))
-	for i, from := range x.run.From {
-		argv := x.arguments(program, from, x.run.To)
-		if i > 0 && slices.Equal(argv, x.arguments(program, x.run.From[0], x.run.To)) {
-			break
+// work returns the actions of all resources in a step.
+func (x *execution) work(s Step) work {
+	w := work{execution: x}
+	for _, r := range x.resources {
+		if a := r.action(s); a != nil {
+			w.actions = append(w.actions, a)
 		}
-		all.Go(func() {
-			failed[i] = x.runProgram(limited, argv)
-			if failed[i] != nil && ctx.Err() == nil && limited.Err() != nil {
-				failed[i] = fmt.Errorf("%s did not end within %s", strings.Join(argv, " "), timeout)
-			}
-		})
 	}
-	all.Wait()
-	return errors.Join(failed...)
+	return w
 }
 
-func (x *execution) runProgram(ctx context.Context, argv []string) error {
-	x.log.Info("running a program", "program", argv)
-	output, err := bounded.Program{Argv: argv}.Run(ctx)
-	if err != nil {
-		return fmt.Errorf("%s: %w%s", strings.Join(argv, " "), err, words.Prefix(": ", output))
+func (x *execution) close() {
+	for _, r := range x.resources {
+		r.close()
 	}
-	return nil
-}
-
-// arguments replaces {from}, {to} and {site} in the arguments of a program.
-func (x *execution) arguments(program []string, from, site policy.SiteID) []string {
-	r := strings.NewReplacer("{from}", string(from), "{to}", string(x.run.To), "{site}", string(site))
-	argv := make([]string, len(program))
-	for i, arg := range program {
-		argv[i] = r.Replace(arg)
-	}
-	return argv
-}
-
-func (x *execution) databaseNames() string {
-	list := make([]string, len(x.plan.Databases))
-	for i, d := range x.plan.Databases {
-		list[i] = d.Name
-	}
-	return strings.Join(list, ", ")
-}
-
-// unmet returns a condition with reasons; it is met if there are none.
-func unmet(reasons []string, evidence, change string) Condition {
-	if len(reasons) == 0 {
-		return Condition{Met: true, Text: evidence}
-	}
-	return Condition{Text: strings.Join(reasons, "; "), Change: change}
 }
 
 // ask returns a condition that waits for a confirmation, or nil if there is nothing to confirm.
 func (x *execution) ask(q Question) *Condition {
-	if x.run.confirmed(q) {
+	if x.run.Accepted().covers(q) {
 		return nil
 	}
 	return &Condition{Text: "waiting for a confirmation", Question: &q}
 }
 
-// service returns the state of a service.
-func service(s policy.Status, id policy.ServiceID) policy.ServiceStatus {
-	i := slices.IndexFunc(s.Services, func(v policy.ServiceStatus) bool { return v.Service == id })
-	if i < 0 {
-		return policy.ServiceStatus{Service: id}
+// mayChange returns an error if a planned run has no quorum, or if another node continues the run.
+func (x *execution) mayChange(ctx context.Context) error {
+	status, err := x.cluster.State(ctx)
+	if err != nil {
+		return err
 	}
-	return s.Services[i]
+	if x.run.Planned() && !status.HasQuorum {
+		return errors.New(status.Quorum)
+	}
+	return x.owns(ctx)
 }
 
-// metro returns the metro of a site.
-func metro(s policy.Status, site policy.SiteID) policy.MetroID {
-	i := slices.IndexFunc(s.Sites, func(v policy.SiteStatus) bool { return v.Site == site })
-	if i < 0 {
-		return ""
-	}
-	return s.Sites[i].Metro
-}
-
-// siteLost reports whether a site was declared lost, or is unreachable.
-func siteLost(s policy.Status, site policy.SiteID) bool {
-	return slices.ContainsFunc(s.Sites, func(v policy.SiteStatus) bool { return v.Site == site && (v.Lost || v.Voting && !v.Reachable) })
-}
-
-// failedSince returns the time of the first failed check after which the services had no healthy endpoint at the sites, and
-// the time at which they counted as failed. Both are zero if they have one.
-func failedSince(status policy.Status, services []policy.ServiceID, sites []policy.SiteID) (first, detected time.Time) {
-	for _, id := range services {
-		var last policy.TargetStatus // of the endpoint that failed last
-		for _, e := range service(status, id).Endpoints {
-			if !slices.ContainsFunc(e.Sites, func(s policy.SiteID) bool { return slices.Contains(sites, s) }) {
-				continue
-			}
-			i := slices.IndexFunc(e.Targets, func(t policy.TargetStatus) bool { return t.Own == policy.Down })
-			if i < 0 {
-				return time.Time{}, time.Time{}
-			}
-			if t := e.Targets[i]; t.OwnSince.After(last.OwnSince) {
-				last = t
-			}
-		}
-		if detected.IsZero() || last.OwnSince.Before(detected) {
-			first, detected = last.FailingSince, last.OwnSince
-		}
-	}
-	if first.IsZero() || first.After(detected) { // this node has started again
-		first = detected
-	}
-	return first, detected
+// sitesOutside returns the sites of the plan except the target, in the order of the configuration.
+func (x *execution) sitesOutside() []policy.SiteID {
+	return slices.DeleteFunc(x.plan.sites(), func(s policy.SiteID) bool { return s == x.run.To })
 }

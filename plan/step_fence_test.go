@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"slices"
@@ -32,7 +33,8 @@ func TestRevertWithoutSource(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			run := &Run{Request: Request{Kind: tt.kind}, To: "remote", Term: 2, Blocked: tt.blocked}
-			x := (&Runner{cluster: cluster}).execution(plan, run, false, nil)
+			x := New(Config{}, cluster, nil).dryExecution(plan, run)
+			defer x.close()
 			if c := x.step(StepFence).revert(t.Context()); c.Met != tt.ends {
 				t.Errorf("got %+v, want an end: %t", c, tt.ends)
 			}
@@ -46,7 +48,6 @@ func TestFenceHookOfLostSource(t *testing.T) {
 		State:   func(context.Context) (policy.Status, error) { return policy.Status{HasQuorum: true}, nil },
 		Entries: func(context.Context) ([]policy.Entry, error) { return nil, nil },
 	}, slog.New(slog.DiscardHandler))
-	r.notice(time.Now())
 	for _, tt := range []struct {
 		script, want string
 		timeout      time.Duration
@@ -58,7 +59,7 @@ func TestFenceHookOfLostSource(t *testing.T) {
 		{"exit 7", "exit status 7", time.Minute, Switchover, false},
 	} {
 		run := &Run{Request: Request{Kind: tt.kind}, From: []policy.SiteID{"city-a"}, To: "remote"}
-		x := r.execution(Plan{Fence: Hook{Exec: []string{"/bin/sh", "-c", tt.script}, Timeout: tt.timeout}}, run, true, r.log)
+		x := r.dryExecution(Plan{Fence: Hook{Exec: []string{"/bin/sh", "-c", tt.script}, Timeout: tt.timeout}}, run)
 		err := x.step(StepFence).apply(t.Context())
 		c := x.step(StepFence).check(t.Context())
 		text := c.Text
@@ -71,24 +72,33 @@ func TestFenceHookOfLostSource(t *testing.T) {
 	}
 }
 
-// TestOpenedElsewhere checks that a rollback does not open a second primary.
-func TestOpenedElsewhere(t *testing.T) {
-	all := newMembers([]Database{{Name: "orders", Members: []Member{{Site: "city-a"}, {Site: "city-b"}, {Site: "remote"}}}}, false)
-	former, replica := all.list[0], all.list[1]
-	former.state.Role, replica.state.Role = database.Primary, database.Replica
-	if reason := all.openedElsewhere(former); reason != "" {
-		t.Errorf("found %q, expected that city-a can be opened", reason)
-	}
-	replica.state.Role, replica.state.Writable = database.Primary, true // promoted by hand
-	if got, want := all.openedElsewhere(former), "orders at city-a must not accept writes, because orders at city-b does: stop that server"; got != want {
-		t.Errorf("found %q, expected %q", got, want)
+// TestReopenOnlyOnePrimary checks that a rollback neither opens a second primary nor guesses.
+func TestReopenOnlyOnePrimary(t *testing.T) {
+	plan := Plan{Databases: []Database{{Name: "orders", Members: []Member{{Site: "city-a"}, {Site: "city-b"}, {Site: "remote"}}}}}
+	open := database.Condition{State: database.State{Role: database.Primary}, Writable: true, Open: true}
+	fenced, replica := database.Condition{State: open.State}, database.Condition{State: database.State{Role: database.Replica}}
+	for _, tt := range []struct {
+		a, b database.Condition
+		want string
+	}{
+		{open, replica, "orders at city-a <nil>"},
+		{fenced, open, "<nil> orders at city-a must not accept writes, because orders at city-b does: stop that server"},
+		{open, fenced, "<nil> orders at city-b must not accept writes, because orders at city-a does: stop that server"},
+		{fenced, fenced, "<nil> orders has 2 primaries outside remote, expected 1"},
+	} {
+		r := newDatabases(&execution{plan: plan, run: &Run{To: "remote"}}).(*databases)
+		r.sets[0].others[0].state, r.sets[0].others[1].state = tt.a, tt.b
+		if m, err := r.reopenSource(t.Context(), r.sets[0], nil); fmt.Sprint(m, err) != tt.want {
+			t.Errorf("found %v, %v, expected %s", m, err, tt.want)
+		}
+		r.close()
 	}
 }
 
 // TestHookOfEachSite stops applications at all sites that the services leave.
 func TestHookOfEachSite(t *testing.T) {
 	run := &Run{From: []policy.SiteID{"city-a", "city-b"}, To: "remote"}
-	x := (&Runner{}).execution(Plan{}, run, false, slog.New(slog.DiscardHandler))
+	x := hooks{execution: New(Config{}, Cluster{}, slog.New(slog.DiscardHandler)).dryExecution(Plan{}, run)}
 	for argument, want := range map[string][]string{"{from}-{to}": {"city-a-remote", "city-b-remote"}, "{to}": {"remote"}} {
 		dir := t.TempDir()
 		if err := x.runHook(t.Context(), []string{"/bin/mkdir", dir + "/" + argument}, time.Minute); err != nil { // a second call would fail

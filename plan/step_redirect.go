@@ -11,10 +11,7 @@ import (
 )
 
 // redirectStep makes DNS answer with the target.
-type redirectStep struct {
-	*execution
-	permanent
-}
+type redirectStep work
 
 func (s redirectStep) condition() string {
 	return fmt.Sprintf("all nodes answer %s with %s", words.Join(s.plan.Services, ", "), s.run.To)
@@ -23,15 +20,9 @@ func (s redirectStep) condition() string {
 func (s redirectStep) check(ctx context.Context) Condition {
 	status, err := s.cluster.State(ctx)
 	if err != nil {
-		return Condition{Text: err.Error()}
+		return unchecked(err)
 	}
-	var other []string
-	for _, id := range s.plan.Services {
-		if now := answeredElsewhere(status, id, s.run.To); now != "" {
-			other = append(other, string(id)+" is answered with "+now)
-		}
-	}
-	if len(other) > 0 {
+	if other := s.otherAnswers(status); len(other) > 0 {
 		return unmet(other, "", fmt.Sprintf("fail over to metro %s", metro(status, s.run.To)))
 	}
 	var late, unreachable []string
@@ -43,13 +34,25 @@ func (s redirectStep) check(ctx context.Context) Condition {
 			late = append(late, fmt.Sprintf("%s still has other answers", m.Node))
 		}
 	}
-	c := unmet(late, fmt.Sprintf("%d of %d nodes answer %s with %s", len(status.Members)-len(unreachable), len(status.Members), words.Join(s.plan.Services, ", "), s.run.To), "")
+	answered := fmt.Sprintf("%d of %d nodes answer %s with %s", len(status.Members)-len(unreachable), len(status.Members), words.Join(s.plan.Services, ", "), s.run.To)
+	c := join(answered, ": ", append(s.checkEach(ctx), unmet(late, "", "")))
 	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
 	if c.Met && len(unreachable) > 0 {
 		c.Partial = true
 		c.Text += "; unreachable: " + strings.Join(unreachable, ", ")
 	}
 	return c
+}
+
+// otherAnswers describes the services that are not answered with the target.
+func (x *execution) otherAnswers(status policy.Status) []string {
+	var list []string
+	for _, id := range x.plan.Services {
+		if now := answeredElsewhere(status, id, x.run.To); now != "" {
+			list = append(list, string(id)+" is answered with "+now)
+		}
+	}
+	return list
 }
 
 // answeredElsewhere returns the answer of the first name of a service that has an address outside a
@@ -63,7 +66,7 @@ func answeredElsewhere(s policy.Status, id policy.ServiceID, site policy.SiteID)
 		}
 	}
 	for _, n := range v.Names {
-		if n.Fail || len(n.A)+len(n.AAAA) == 0 || !subset(n.A, right) || !subset(n.AAAA, right) {
+		if addresses := slices.Concat(n.A, n.AAAA); n.Fail || len(addresses) == 0 || !subset(addresses, right) {
 			return n.Answer
 		}
 	}
@@ -72,10 +75,12 @@ func answeredElsewhere(s policy.Status, id policy.ServiceID, site policy.SiteID)
 
 func (s redirectStep) apply(ctx context.Context) error {
 	status, err := s.cluster.State(ctx)
-	if err != nil {
-		return err
+	if err == nil {
+		err = s.actions.apply(ctx)
 	}
-	_, err = s.cluster.Failover(ctx, s.redirection(status, false))
+	if err == nil && len(s.otherAnswers(status)) > 0 {
+		_, err = s.cluster.Failover(ctx, s.redirection(status, false))
+	}
 	return err
 }
 

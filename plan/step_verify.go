@@ -8,10 +8,7 @@ import (
 )
 
 // verifyStep proves that the services work at the target, before clients are sent there.
-type verifyStep struct {
-	*execution
-	unchangeable
-}
+type verifyStep work
 
 func (s verifyStep) condition() string {
 	return fmt.Sprintf("%s is healthy at %s", words.Join(s.plan.Services, ", "), s.run.To)
@@ -24,5 +21,5 @@ func (s verifyStep) check(ctx context.Context) Condition {
 			failed = append(failed, fmt.Sprintf("%s at %s: %v", service, s.run.To, err))
 		}
 	}
-	return unmet(failed, s.condition()+": 3 of 3 checks passed", "")
+	return join(s.condition(), ": ", append(s.checkEach(ctx), unmet(failed, "3 of 3 checks passed", "")))
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -23,7 +22,7 @@ type stamped struct {
 	stamp policy.Stamp
 }
 
-// readRecords returns the stored entries. It skips those that a later release wrote.
+// readRecords returns the stored entries. It skips entries that a later release wrote.
 func readRecords(ctx context.Context, c Cluster) (records, error) {
 	all := records{commands: map[string]stamped{}, primaries: map[string]Primary{}}
 	list, err := c.Entries(ctx)
@@ -50,33 +49,15 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 	return all, err
 }
 
-// promoting reports whether a run has started to promote the member of a database at a site, and has
-// not finished. The promotion may then take effect at any time.
-func (r records) promoting(db string, site policy.SiteID) bool {
-	p := r.primaries[db]
-	run, err := r.find(p.Run)
-	if err != nil || p.Site != site {
-		return false
-	}
-	promotion := run.record(StepPromote)
-	return promotion == nil || promotion.Result == ""
+// open returns the runs that have not ended.
+func (r records) open() []Run {
+	return slices.DeleteFunc(slices.Clone(r.runs), func(run Run) bool { return run.State.Final() })
 }
 
-// Primary is the value of policy.KindPrimary: the member of a database that a run has promoted.
-type Primary struct {
-	Database string          `json:"database"`
-	Site     policy.SiteID   `json:"site"`
-	Run      string          `json:"run"`
-	Started  time.Time       `json:"started"`  // start of the run: the record of the latest run wins
-	Version  uint16          `json:"version"`  // number of this record within the run
-	Replaced []policy.SiteID `json:"replaced"` // sites whose members are not replicas yet
-}
-
-// store replaces the stored record, unless that is newer than the one from which p was derived.
-func (p Primary) store(ctx context.Context, c Cluster, author string, everywhere bool) error {
-	p.Version++
-	rank := uint64(p.Started.UnixMilli())<<16 | uint64(p.Version)
-	return storeRecord(ctx, c, policy.KindPrimary, p.Database, p, rank, author, p.Run, everywhere)
+// newCommand returns the newest command for a run, and whether the run has not carried it out yet.
+func (r records) newCommand(run Run) (stamped, bool) {
+	c, given := r.commands[run.ID]
+	return c, given && c.stamp.Compare(run.Command) > 0
 }
 
 // earlier returns the ID of an unfinished run that moves the same services and started before r, or "".
@@ -96,7 +77,7 @@ func (r records) earlier(run Run, p Plan, cfg Config) string {
 func (r records) find(id string) (Run, error) {
 	i := slices.IndexFunc(r.runs, func(x Run) bool { return x.ID == id })
 	if i < 0 {
-		return Run{}, fmt.Errorf("%w: there is no run %s: see pharos plan list", ErrUnknown, id)
+		return Run{}, refuse(ErrUnknown, "there is no run %s: see pharos plan list", id)
 	}
 	return r.runs[i], nil
 }

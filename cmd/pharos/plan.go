@@ -257,10 +257,7 @@ func readLine(ctx context.Context, from *bufio.Reader) (string, error) {
 
 func questionText(q plan.Question) string {
 	var b strings.Builder
-	for _, loss := range q.Losses {
-		fmt.Fprintf(&b, "Data loss: %s\n", loss)
-	}
-	for _, e := range q.Effects {
+	for _, e := range q.Consequences() {
 		fmt.Fprintf(&b, "%s\n", e)
 	}
 	if len(q.Statements) > 0 {

@@ -77,7 +77,8 @@ func (p *page) openRuns(runs []plan.Run, now time.Time) {
 // newSteps prints the steps that have ended since the last call, and returns all of them.
 func (p *page) newSteps(run plan.Run, shown []plan.StepRecord) []plan.StepRecord {
 	for _, s := range run.Steps {
-		if s.Result != "" && !slices.Contains(shown, s) {
+		same := func(o plan.StepRecord) bool { return o.Step == s.Step && o.Ended.Equal(s.Ended) }
+		if s.Result != "" && !slices.ContainsFunc(shown, same) {
 			p.step(s)
 			shown = append(shown, s)
 			if s.Step == plan.StepRedirect && !run.Moved.IsZero() {
@@ -121,7 +122,7 @@ func outageText(d time.Duration) string {
 func (p *page) movedText(run plan.Run) {
 	text := "No outage."
 	if d := run.Duration(); d > 0 {
-		text = "Outage: " + outageText(d) + run.OutageParts() + goalText(d, run.Outage.Goal) + "."
+		text = "Outage: " + outageText(d) + run.OutageParts() + plan.GoalText("RTO", d, run.Outage.Goal) + "."
 	} else if !run.Planned() {
 		text = "The start of the outage is unknown."
 	}
@@ -132,20 +133,9 @@ func (p *page) movedText(run plan.Run) {
 		text += fmt.Sprintf(" Data loss: none, except files of %s that were written after the last copy: see step protect.", strings.Join(run.Datasets, ", "))
 	}
 	p.linef("%s: now at %s. %s", words.Join(run.Services, ", "), run.To, text)
-	for _, loss := range run.Losses() {
-		p.linef("Data loss: %s", loss)
+	for _, loss := range (plan.Question{Losses: run.Accepted().Losses}).Consequences() {
+		p.linef("%s", loss)
 	}
-}
-
-// goalText compares an outage with the RTO.
-func goalText(d, goal time.Duration) string {
-	switch {
-	case goal == 0:
-		return ""
-	case d > goal:
-		return " (RTO goal " + api.Duration(goal).String() + ": missed)"
-	}
-	return " (RTO goal " + api.Duration(goal).String() + ": met)"
 }
 
 func (p *page) plans(all api.Plans) {
@@ -208,7 +198,7 @@ func (p *page) report(r plan.Run) {
 		p.movedText(r)
 	}
 	for _, done := range r.Confirmed {
-		for _, s := range slices.Concat(done.Losses, done.Effects, done.Statements) {
+		for _, s := range done.Sentences() {
 			p.linef("Confirmed by %s at %s: %s", done.Author, done.At.Local().Format(time.TimeOnly), s)
 		}
 	}

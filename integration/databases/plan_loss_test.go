@@ -86,14 +86,10 @@ func (e engineOfPlan) loseSites(c *cluster, round int) *load {
 	if err != nil || len(r.Confirmed) == 0 {
 		e.t.Fatalf("%+v, %v", r, err)
 	}
-	var stated time.Duration
-	if _, text, found := strings.Cut(r.Confirmed[0].Losses[0], "at most "); found {
-		text, _, _ = strings.Cut(text, ",")
-		stated, err = time.ParseDuration(text)
-	}
+	stated := r.Confirmed[0].Losses[0].AtMost
 	rows, lost := l.lost(e.rows("remote"))
-	if err != nil || len(rows) == 0 || lost > stated {
-		e.t.Errorf("%d rows of the last %v are missing, %v, expected some, and %q", len(rows), lost, err, r.Confirmed[0].Losses[0])
+	if printed := fmt.Sprintf("orders: at most %s,", stated); len(rows) == 0 || lost > stated || !strings.Contains(out, printed) {
+		e.t.Errorf("%d rows of the last %v are missing, expected some, and %q in\n%s", len(rows), lost, printed, out)
 	}
 	executed := r.Moved.Sub(r.Confirmed[len(r.Confirmed)-1].At)
 	limit(e.t, "PHAROS_LOSSES", "from the confirmation until DNS answers with remote", executed, 10*time.Second)

@@ -190,8 +190,10 @@ type planRun struct {
 		Ended time.Time `json:"ended"`
 	} `json:"steps"`
 	Confirmed []struct {
-		Losses []string  `json:"losses"`
-		At     time.Time `json:"at"`
+		Losses []struct {
+			AtMost time.Duration `json:"at_most_ns"`
+		} `json:"losses"`
+		At time.Time `json:"at"`
 	} `json:"confirmed"`
 }
 

@@ -22,12 +22,13 @@ const (
 func (r *settingsReader) plansSection(n *yamlNode) {
 	r.eachNamed(n, "plan", func(name string, v *yamlNode) {
 		before := len(r.errors)
+		var datasets []string
 		p := plan.Plan{Name: name, RollbackAfter: defaultRollbackAfter, Timeout: defaultStepTimeout}
 		r.object(v, "plans.NAME",
 			required("from", distinct(r.decoder, &p.From, "sites of one metro", true, r.siteRef)),
 			required("to", r.siteRef(&p.To)),
 			required("services", distinct(r.decoder, &p.Services, "names of services", true, r.serviceRef)),
-			optional("datasets", distinct(r.decoder, &p.Datasets, "names of datasets", true, r.copiedDataset)),
+			optional("datasets", distinct(r.decoder, &datasets, "names of datasets", true, r.copiedDataset)),
 			optional("rto", r.duration(&p.RTO, time.Second, 365*24*time.Hour)),
 			optional("rollback_after", r.duration(&p.RollbackAfter, 10*time.Second, 24*time.Hour)),
 			optional("timeout", r.duration(&p.Timeout, 10*time.Second, 24*time.Hour)),
@@ -36,6 +37,10 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 			}),
 		)
 		if len(r.errors) == before {
+			for _, name := range datasets {
+				d, _ := r.s.Replication.Find(name)
+				p.Datasets = append(p.Datasets, d)
+			}
 			r.validatePlan(v, &p)
 		}
 		r.s.Plans.Plans = append(r.s.Plans.Plans, p)
@@ -106,9 +111,9 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 			}
 		}
 	}
-	for _, name := range p.Datasets {
-		if d, _ := r.s.Replication.Find(name); d.StoreAt(string(p.To)) == "" {
-			r.errorf(n.get("datasets"), "%s has no store at %s", name, p.To)
+	for _, d := range p.Datasets {
+		if d.StoreAt(string(p.To)) == "" {
+			r.errorf(n.get("datasets"), "%s has no store at %s", d.Name, p.To)
 		}
 	}
 	for _, site := range append(slices.Clone(p.From), p.To) {

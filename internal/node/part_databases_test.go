@@ -26,7 +26,7 @@ func TestDatabasePlans(t *testing.T) {
 	const promoted = ". b was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover shop. " +
 		"Otherwise, stop this server, and set it up as a new replica"
 	for state, moving := range map[string]bool{"running": true, "done": false} {
-		plans := ordersPlan([]policy.Entry{{Kind: policy.KindRun, Value: []byte(`{"plan": "shop", "state": "` + state + `"}`)}})
+		plans := ordersPlan([]policy.Entry{{Kind: policy.KindRun, Value: []byte(`{"plan": "shop", "databases": ["orders"], "state": "` + state + `"}`)}})
 		if diff := cmp.Diff(lag.PlanState{Moving: moving, Promoted: promoted}, databasePlans(all, plans)["orders"]); diff != "" {
 			t.Errorf("the run is %s (-want +got):\n%s", state, diff)
 		}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/cluster"
@@ -71,7 +70,7 @@ func (n *Node) CommandPlan(ctx context.Context, c plan.Command) error {
 	if err == nil {
 		r := cluster.Record{Who: c.Author, What: "plan", Subject: c.Action + " " + c.Run, Why: c.Reason}
 		if c.Question != nil {
-			r.After = fmt.Sprint(slices.Concat(c.Question.Effects, c.Question.Statements))
+			r.After = fmt.Sprint(c.Question.Sentences())
 		}
 		n.record(ctx, r)
 	}
@@ -120,7 +119,7 @@ func planNodes(c plan.Config) string {
 func planError(err error) error {
 	for known, status := range map[error]error{plan.ErrUnknown: api.ErrNotFound, plan.ErrConflict: api.ErrConflict} {
 		if errors.Is(err, known) {
-			return fmt.Errorf("%w: %s", status, strings.TrimPrefix(err.Error(), known.Error()+": "))
+			return fmt.Errorf("%w: %w", status, err)
 		}
 	}
 	return err

@@ -47,25 +47,3 @@ pharos_replication_rpo_seconds{dataset="photos",target="remote"} 2400
 		t.Error(err)
 	}
 }
-
-// TestCopyStatus compares the text that runs of plans show while they wait for a copy.
-func TestCopyStatus(t *testing.T) {
-	now := time.Date(2026, 12, 17, 14, 0, 0, 0, time.UTC)
-	for want, state := range map[string]replication.State{
-		"changes since 13:50:00 (RPO goal 30m)":                          {Condition: replication.InSync, CompleteTo: now.Add(-10 * time.Minute)},
-		"changes since 13:20:00 (RPO goal 30m), late":                    {Condition: replication.InSync, CompleteTo: now.Add(-40 * time.Minute)},
-		"never copied completely, late":                                  {Condition: replication.Copying},
-		"never copied completely: test of store city-a: no answer, late": {Condition: replication.Failing, Reason: "test of store city-a: no answer"},
-		"never copied completely: blocked: 30 of 60 objects would be overwritten: see 'pharos replication run photos --to city-a --dry-run', late": {
-			Condition: replication.Blocked, Reason: "30 of 60 objects would be overwritten", ObjectState: replication.ObjectState{Overwrites: 30},
-		},
-	} {
-		got, inSync := copyStatus(replication.Status{Dataset: "photos", Target: "city-a", Goal: 30 * time.Minute, State: state}, now)
-		if !inSync {
-			got += ", late"
-		}
-		if got != want {
-			t.Errorf("found    %s\nexpected %s", got, want)
-		}
-	}
-}

@@ -53,7 +53,7 @@ func (s *state) runs() any {
 			By: r.Author, Reason: r.Reason, Problem: r.Problem, Next: s.runStep(r),
 		}
 		if r.Question != nil {
-			d.Questions = append(consequences(*r.Question), r.Question.Statements...)
+			d.Questions = append(r.Question.Consequences(), words.Each(r.Question.Statements, plan.Statement.String)...)
 		}
 		if needsOperator(r) {
 			d.Mark = "warning"

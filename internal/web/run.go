@@ -209,7 +209,7 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 	form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", words.And(forecast.From), forecast.To, form.Effect)
 	for _, step := range forecast.Steps {
 		if step.Now.Question != nil {
-			form.Warn = append(form.Warn, consequences(*step.Now.Question)...)
+			form.Warn = append(form.Warn, step.Now.Question.Consequences()...)
 		}
 	}
 	if q.Kind == plan.Failover {
@@ -246,23 +246,15 @@ func (d *Dashboard) questionForm(ctx context.Context, id string) (formData, erro
 	return formData{
 		Assets: assetsVersion, Action: "/run", Title: "Confirm " + id, Reason: run.Reason, Danger: true,
 		Fields: []fieldData{{paramRun, id}}, Digest: string(question), Command: "pharos plan resume " + id,
-		Effect: "The run has started and waits for this confirmation.", Warn: consequences(*run.Question), Confirm: confirmations(*run.Question),
+		Effect: "The run has started and waits for this confirmation.", Warn: run.Question.Consequences(), Confirm: confirmations(*run.Question),
 	}, err
-}
-
-// consequences returns the data loss and other effects that a run asks to accept.
-func consequences(q plan.Question) []string {
-	var list []string
-	for _, loss := range q.Losses {
-		list = append(list, "Data loss: "+loss)
-	}
-	return append(list, q.Effects...)
 }
 
 // confirmations returns the statements that an operator must confirm one by one.
 func confirmations(q plan.Question) []string {
-	if len(consequences(q)) == 0 {
-		return q.Statements
+	statements := words.Each(q.Statements, plan.Statement.String)
+	if len(q.Consequences()) == 0 {
+		return statements
 	}
-	return append([]string{"I accept these consequences."}, q.Statements...)
+	return append([]string{"I accept these consequences."}, statements...)
 }

@@ -179,7 +179,7 @@ func TestRunOfAPlan(t *testing.T) {
 	b := node(services(1))
 	run := plan.Run{
 		ID: "to-remote-7f3a", Request: plan.Request{Plan: "to-remote", Kind: plan.Failover, Reason: "INC-2: flood"}, To: "remote",
-		State: plan.Running, Started: noon.Add(-5 * time.Minute), Question: &plan.Question{Statements: []string{"city-a accepts no writes"}},
+		State: plan.Running, Started: noon.Add(-5 * time.Minute), Question: &plan.Question{Statements: []plan.Statement{{Instance: plan.Instance{Object: "orders", Site: "city-a"}}}},
 		Steps: []plan.StepRecord{{Step: plan.StepCheck, Result: "ok", Evidence: "no obstacles"}, {Step: plan.StepFence, Evidence: "city-a is unreachable"}},
 	}
 	b.plans.Runs = []plan.Run{{ID: "old", State: plan.Done}, run}

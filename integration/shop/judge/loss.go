@@ -1,13 +1,12 @@
 package judge
 
 import (
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
 )
 
@@ -93,45 +92,28 @@ func promotedAt(r plan.Run) time.Time {
 	return r.Promoting
 }
 
-var (
-	atMost    = regexp.MustCompile(`^at most ([0-9.a-z]+), the changes since (\d\d:\d\d:\d\d)`)
-	since     = regexp.MustCompile(`^(?:all changes made at \S+|unknown: the changes) since (?:\S+ )?(\d\d:\d\d:\d\d)`)
-	unbounded = regexp.MustCompile(`^(unknown|the last changes|the changes since the last copy|the changes that only)`)
-)
-
 // judgeRunLoss compares the stated loss of a database or dataset with the orders that the target of a
 // run lacked. A planned run states that it loses none.
 func (v *verdict) judgeRunLoss(r plan.Run, object string, places map[string]*History) {
-	statement := "none"
-	for _, loss := range r.Losses() { // the last one is in force
-		if text, is := strings.CutPrefix(loss, object+": "); is {
-			statement = text
+	stated, statement := policy.Loss{Known: true}, "none"
+	for _, loss := range r.Accepted().Losses { // the last loss is in force
+		if loss.Object == object {
+			stated, statement = loss, plan.Question{Losses: []policy.Loss{loss}}.Sentences()[0]
 		}
 	}
 	lost := v.acknowledged(func(o Order) bool {
 		return o.Began.Before(r.Promoting) && places[string(r.To)].lacking(promotedAt(r))(o.ID) && !v.givenUp(places, o, r.Started)
 	})
-	if len(lost) > 0 && !covers(statement, lost) {
+	if len(lost) > 0 && !covers(stated, lost) {
 		v.report(LossRun, r.ID+object, r.Moved, "%s %s states the loss of %s as %q, but %s lacks %s", r.Kind, r.ID, object, statement, r.To, describe(lost))
 	}
 }
 
-// covers reports whether the text of a loss includes some lost orders. An unknown text includes none.
-func covers(statement string, lost []Order) bool {
+// covers reports whether a stated loss includes some lost orders.
+func covers(stated policy.Loss, lost []Order) bool {
 	first, last := lost[0], lost[len(lost)-1]
-	if m := atMost.FindStringSubmatch(statement); m != nil {
-		limit, err := time.ParseDuration(m[1])
-		return err == nil && last.Began.Sub(first.Ended) <= limit && notBefore(first.Ended, m[2])
+	if stated.Known && (stated.AtMost == 0 || last.Began.Sub(first.Ended) > stated.AtMost) {
+		return false
 	}
-	if m := since.FindStringSubmatch(statement); m != nil {
-		return notBefore(first.Ended, m[1])
-	}
-	return unbounded.MatchString(statement)
-}
-
-// notBefore reports whether t is at most 12 hours after a time of the day in UTC.
-func notBefore(t time.Time, timeOfDay string) bool {
-	const day = 24 * time.Hour
-	stated, err := time.Parse(time.DateTime, t.UTC().Format(time.DateOnly)+" "+timeOfDay)
-	return err == nil && (t.Sub(stated)+day)%day < day/2
+	return !first.Ended.Before(stated.Since)
 }

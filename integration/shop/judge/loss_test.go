@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
 )
 
 // failover returns a night with one order in each second from 23:59:50 on. The failover to remote loses the
 // rows of the last five, from 00:00:05 to 00:00:09, and states a loss.
-func failover(statement string) *Record {
+func failover(stated policy.Loss) *Record {
 	start := time.Date(2026, 12, 17, 23, 59, 50, 0, time.UTC)
 	at := func(second int) time.Time { return start.Add(time.Duration(second) * time.Second) }
 	r := &Record{Rows: map[string]*History{"remote": {FirstSeen: map[int]time.Time{}}}, Files: map[string]*History{"remote": {}}}
@@ -22,33 +23,39 @@ func failover(statement string) *Record {
 	r.Rows["remote"].Add(Inspection{Began: at(40)}, r.Morning.Rows)
 	r.Runs = []plan.Run{{
 		Request: plan.Request{Kind: plan.Failover}, To: "remote", Started: at(30), Promoting: at(31), Moved: at(32),
-		Confirmed: []plan.Confirmation{{Question: plan.Question{Losses: []string{"orders: " + statement}}}},
+		Confirmed: []plan.Confirmation{{Question: plan.Question{Losses: []policy.Loss{stated}}}},
 	}}
 	return r
 }
 
 func TestLossOfRun(t *testing.T) {
-	for statement, violated := range map[string]bool{
-		"at most 5s, the changes since 00:00:05 (RPO goal 5s: met)":    false,
-		"at most 20s, the changes since 23:59:55":                      false,
-		"unknown: the changes since 00:00:04":                          false,
-		"all changes made at city-a since 2026-12-17 23:00:00 UTC":     false,
-		"unknown: its lag was never measured":                          false,
-		"at most 1.1s, the changes since 00:00:05":                     true,
-		"at most 5s, the changes since 00:00:06":                       true,
-		"unknown: the changes since 00:00:06":                          true,
-		"none: it is the primary":                                      true,
-		"a sentence that the judge has not seen, and can't understand": true,
+	midnight := time.Date(2026, 12, 18, 0, 0, 0, 0, time.UTC)
+	const s = time.Second
+	for _, tt := range []struct {
+		stated   policy.Loss
+		violated bool
+	}{
+		{policy.Loss{Known: true, AtMost: 5 * s, Since: midnight.Add(5 * s)}, false},
+		{policy.Loss{Known: true, AtMost: 20 * s, Since: midnight.Add(-5 * s)}, false},
+		{policy.Loss{Condition: policy.LossNoPrimary, Since: midnight.Add(4 * s)}, false},
+		{policy.Loss{Condition: policy.LossMoved, Since: midnight.Add(-time.Hour)}, false},
+		{policy.Loss{Condition: policy.LossNeverMeasured}, false},
+		{policy.Loss{Known: true, AtMost: 1100 * time.Millisecond, Since: midnight.Add(5 * s)}, true},
+		{policy.Loss{Known: true, AtMost: 5 * s, Since: midnight.Add(6 * s)}, true},
+		{policy.Loss{Condition: policy.LossNoPrimary, Since: midnight.Add(6 * s)}, true},
+		{policy.Loss{Condition: policy.LossIsPrimary, Known: true}, true},
+		{policy.Loss{Condition: policy.LossCopyComplete, Known: true, Since: midnight}, true},
 	} {
-		violations := failover(statement).Violations()
-		if slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == LossRun }) != violated {
-			t.Errorf("%q: found %v, expected a violation: %t", statement, violations, violated)
+		tt.stated.Object = "orders"
+		violations := failover(tt.stated).Violations()
+		if slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == LossRun }) != tt.violated {
+			t.Errorf("%+v: found %v, expected a violation: %t", tt.stated, violations, tt.violated)
 		}
 	}
 }
 
 func TestPlannedRunLosesNothing(t *testing.T) {
-	r := failover("")
+	r := failover(policy.Loss{})
 	r.Runs[0].Kind, r.Runs[0].Confirmed = plan.Switchover, nil
 	if violations := r.Violations(); !slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == LossRun }) {
 		t.Errorf("found %v, expected %s", violations, LossRun)

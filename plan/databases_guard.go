@@ -3,7 +3,6 @@ package plan
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -12,13 +11,12 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/policy/words"
 )
 
 const guardInterval = time.Second
 
-// guarded is a replaced member. Each has a session of its own, so that one which is unreachable does not
-// delay the fence of another one.
+// guarded is a replaced member. Each has its own session, so that an unreachable member does not
+// delay the fence of the others.
 type guarded struct {
 	*members
 	busy atomic.Bool
@@ -56,7 +54,7 @@ func (r *Runner) guard(ctx context.Context) {
 				}
 				if g == nil {
 					db.Members = []Member{m}
-					g = &guarded{members: newMembers([]Database{db}, false)}
+					g = &guarded{members: newMembers([]Database{db}, r.host, nil)}
 					all[m] = g
 				}
 				if g.busy.CompareAndSwap(false, true) {
@@ -90,7 +88,7 @@ func (r *Runner) guardMember(ctx context.Context, s *members, p Primary) {
 	case m.err != nil:
 	case m.state.Writable:
 		r.fenceReplaced(ctx, m, p)
-	case m.state.Role == database.Replica && m.state.Stopped == "":
+	case m.is(database.Replica) && m.state.Stopped == "":
 		r.removeReplaced(ctx, p, func(site policy.SiteID) bool { return site == m.Site })
 	}
 }
@@ -111,7 +109,7 @@ func (r *Runner) removeReplaced(ctx context.Context, p Primary, remove func(poli
 func (r *Runner) fenceReplaced(ctx context.Context, m *member, p Primary) {
 	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
 	defer cancel()
-	control, err := database.Connect(ctx, m.database.Engine, m.AdminDSNFile)
+	control, err := r.host.connect(ctx, m.database, m.Member)
 	if err != nil {
 		return // the next inspection reports it
 	}
@@ -130,64 +128,4 @@ func (r *Runner) fenceReplaced(ctx context.Context, m *member, p Primary) {
 		defer r.mu.Unlock()
 		r.fenced[p.Database] = m.Site
 	}
-}
-
-// unprotected returns an alarm for each database with members that are not replicas of its primary.
-func (r *Runner) unprotected(all records) []policy.AlarmStatus {
-	var list []policy.AlarmStatus
-	for _, name := range slices.Sorted(maps.Keys(all.primaries)) {
-		p := all.primaries[name]
-		run, err := all.find(p.Run)
-		if len(p.Replaced) == 0 || err != nil || run.Moved.IsZero() {
-			continue
-		}
-		title := fmt.Sprintf("database %s runs at %s since %s; %s has no replica of it yet", name, p.Site, p.Run, words.Join(p.Replaced, ", "))
-		text := fmt.Sprintf("To return, run pharos %s %s", run.opposite(), run.Plan)
-		if run.State.Final() {
-			text += ". For a new replica, run " + run.withoutSource()
-		}
-		r.mu.Lock()
-		if site := r.fenced[name]; slices.Contains(p.Replaced, site) {
-			back := Run{Request: Request{Kind: run.opposite(), Plan: run.Plan}}
-			text += fmt.Sprintf(". Writes were blocked at %s, which accepted them after its return. If %s is lost, run %s", site, p.Site, back.withoutSource())
-		}
-		r.mu.Unlock()
-		list = append(list, policy.AlarmStatus{
-			Code: policy.AlarmNoReplica, Severity: policy.Warning, Cause: "plan/primary/" + name, Shared: true, Since: run.Moved,
-			Title: title, Separator: ". ", Detail: text, Command: "pharos plan status " + p.Run,
-		})
-	}
-	return list
-}
-
-// Promoted names the members of a database that were promoted outside a plan, and the next steps. It returns "" if there
-// are none: a run makes the replaced members replicas.
-func (r *Runner) Promoted(ctx context.Context, name string, primaries []string) string {
-	all, err := readRecords(ctx, r.cluster)
-	last, recorded := all.primaries[name]
-	plans := r.config().Plans
-	i := slices.IndexFunc(plans, func(p Plan) bool {
-		return slices.ContainsFunc(p.Databases, func(d Database) bool { return d.Name == name })
-	})
-	if err != nil || i < 0 {
-		return ""
-	}
-	p := plans[i]
-	promoted := slices.DeleteFunc(append(slices.Clone(p.From), p.To), func(s policy.SiteID) bool {
-		expected := recorded && s == last.Site || !recorded && s != p.To || slices.Contains(last.Replaced, s)
-		return expected || !slices.Contains(primaries, string(s))
-	})
-	if len(promoted) == 0 {
-		return ""
-	}
-	text := fmt.Sprintf(". %s was promoted outside a plan", words.Join(promoted, ", "))
-	switch {
-	case slices.Contains(promoted, p.To):
-		text += fmt.Sprintf(". To keep its data, and replace that of the others, run pharos failover %s", p.Name)
-	case last.Site == p.To:
-		text += fmt.Sprintf(". To keep its data, and replace that of %s, run pharos failback %s --unplanned", p.To, p.Name)
-	default:
-		return text + ". Stop this server, and set it up as a new replica"
-	}
-	return text + ". Otherwise, stop this server, and set it up as a new replica"
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/policy"
 )
 
 const (
@@ -24,13 +23,36 @@ const (
 	lockExpiry = 15 * time.Second
 )
 
+// control is the session of an administrator on one server. database.Control documents the methods.
+type control interface {
+	Address() string
+	Lock(context.Context) error
+	Ping(context.Context) error
+	Close()
+	Inspect(context.Context) (database.Condition, error)
+	Fence(context.Context) (disconnected int, err error)
+	Open(context.Context) error
+	Follow(ctx context.Context, primary string) error
+	Promote(context.Context) error
+	Protect(ctx context.Context, replicas ...database.State) error
+	NeedsRebuild(ctx context.Context, replica database.State) (bool, error)
+}
+
+func connectMember(ctx context.Context, d *Database, m Member) (control, error) {
+	c, err := database.Connect(ctx, d.Engine, m.AdminDSNFile)
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
 // member is one database server in a run or a check.
 type member struct {
 	database *Database
 	Member
-	control *database.Control // nil while there is no session
-	dialing *dialing          // nil unless the next session is being opened
-	locked  time.Time         // when this session took the lock; zero if it has not
+	control control   // nil while there is no session
+	dialing *dialing  // nil unless the next session is being opened
+	locked  time.Time // when this session took the lock; zero if it has not
 	state   database.Condition
 	err     error // of the last inspection; nil if state is known
 	rejoin  rejoin
@@ -40,16 +62,36 @@ type member struct {
 type dialing struct {
 	stop    context.CancelFunc
 	done    chan struct{} // closed when the fields below are set
-	control *database.Control
+	control control
 	err     error
 }
 
-func (m *member) String() string { return fmt.Sprintf("%s at %s", m.database.Name, m.Site) }
+func (m *member) instance() Instance { return Instance{m.database.Name, m.Site} }
+
+func (m *member) String() string { return m.instance().String() }
+
+// is reports whether the member is reachable and has a role.
+func (m *member) is(role database.Role) bool { return m.err == nil && m.state.Role == role }
+
+// open reports whether the member is known to accept the writes of all applications.
+func (m *member) open() bool { return m.err == nil && m.state.Open }
+
+func (m *member) writablePrimary() bool { return m.is(database.Primary) && m.state.Writable }
+
+// replaced reports whether the member is a former primary that is not a replica yet.
+func (m *member) replaced(all records) bool {
+	return m.is(database.Primary) && slices.Contains(all.primaries[m.database.Name].Replaced, m.Site)
+}
+
+// follows reports whether the member is a working replica of a reachable primary.
+func (m *member) follows(primary *member) bool {
+	works := m.is(database.Replica) && m.state.Stopped == ""
+	return works && primary.err == nil && m.state.Follows == primary.control.Address()
+}
 
 // problem describes the error of a member.
 func (m *member) problem() string {
-	var known *database.Error
-	if errors.As(m.err, &known) && known.Fault == database.Unreachable {
+	if known, is := errors.AsType[*database.Error](m.err); is && known.Fault == database.Unreachable {
 		return m.String() + " is unreachable"
 	}
 	return fmt.Sprintf("%s: %v", m, m.err)
@@ -59,68 +101,29 @@ func (m *member) problem() string {
 // They are used by one goroutine, besides that of keepAlive.
 type members struct {
 	list []*member
-	lock bool // take the locks: required for changes
-	// permitted returns an error if another owner may have had the locks that were just taken.
+	host host
+	// permitted returns an error if another owner may have had the locks that were just taken. If it
+	// is nil, no locks are taken, so the servers can't be changed.
 	permitted func(context.Context) error
 
-	mu sync.Mutex // guards the field control of all members
+	pings     sync.WaitGroup
+	stopPings context.CancelFunc
+	mu        sync.Mutex // guards the field control of all members
 }
 
-func newMembers(databases []Database, lock bool) *members {
-	all := &members{lock: lock}
+// newMembers returns members without sessions. The caller must close them.
+func newMembers(databases []Database, h host, permitted func(context.Context) error) *members {
+	ctx, stop := context.WithCancel(context.Background())
+	all := &members{host: h, permitted: permitted, stopPings: stop}
 	for i := range databases {
 		for _, m := range databases[i].Members {
 			all.list = append(all.list, &member{database: &databases[i], Member: m})
 		}
 	}
+	if permitted != nil {
+		all.pings.Go(func() { all.keepAlive(ctx) })
+	}
 	return all
-}
-
-// of returns the members of one database at a site (there), and all others.
-func (a *members) of(db *Database, site policy.SiteID) (there *member, others []*member) {
-	for _, m := range a.list {
-		switch {
-		case m.database.Name != db.Name:
-		case m.Site == site:
-			there = m
-		default:
-			others = append(others, m)
-		}
-	}
-	return there, others
-}
-
-// outside returns the members of all databases that are not at a site.
-func (a *members) outside(site policy.SiteID) []*member {
-	var list []*member
-	for _, m := range a.list {
-		if m.Site != site {
-			list = append(list, m)
-		}
-	}
-	return list
-}
-
-// former returns the primary of a database that was replaced, and has been fenced since then. It returns nil if that is a
-// replica by now, or unreachable.
-func (a *members) former(db string, all records) *member {
-	i := slices.IndexFunc(a.list, func(m *member) bool {
-		return m.database.Name == db && m.err == nil && m.state.Role == database.Primary && slices.Contains(all.primaries[db].Replaced, m.Site)
-	})
-	if i < 0 {
-		return nil
-	}
-	return a.list[i]
-}
-
-// openedElsewhere returns the reason why a former primary must stay fenced, or "": another one accepts writes.
-func (a *members) openedElsewhere(former *member) string {
-	for _, m := range a.list {
-		if m != former && m.database.Name == former.database.Name && m.err == nil && m.state.Role == database.Primary && m.state.Writable {
-			return fmt.Sprintf("%s must not accept writes, because %s does: stop that server", former, m)
-		}
-	}
-	return ""
 }
 
 // inspect reads the state of all members at the same time. It connects to those without a session,
@@ -158,7 +161,7 @@ func (a *members) connect(ctx context.Context, m *member) {
 		go func() {
 			defer close(d.done)
 			defer stop()
-			d.control, d.err = database.Connect(limited, m.database.Engine, m.AdminDSNFile)
+			d.control, d.err = a.host.connect(limited, m.database, m.Member)
 		}()
 	}
 	if m.err != nil {
@@ -182,7 +185,7 @@ func (a *members) connect(ctx context.Context, m *member) {
 func (a *members) takeLocks(ctx context.Context) error {
 	taken := false
 	for _, m := range a.list {
-		if !a.lock || m.control == nil || !m.locked.IsZero() {
+		if a.permitted == nil || m.control == nil || !m.locked.IsZero() {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
@@ -223,6 +226,8 @@ func (a *members) drop(m *member) {
 
 // close ends everything that runs in the background, and all sessions.
 func (a *members) close() {
+	a.stopPings()
+	a.pings.Wait()
 	a.stopRebuilds()
 	a.disconnect()
 }
@@ -254,14 +259,7 @@ func (a *members) lockedSince() time.Time {
 
 // keepAlive pings all sessions until ctx ends, because the servers end those that are idle for 10 s.
 func (a *members) keepAlive(ctx context.Context) {
-	tick := time.NewTicker(pingInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for sleep(ctx, pingInterval) {
 		a.each(func(m *member) {
 			a.mu.Lock()
 			control := m.control

@@ -1,0 +1,102 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// rollbackPatience is the time after which a rollback that has not ended raises an alarm.
+const rollbackPatience = 10 * time.Second
+
+// blockedPatience is the time after which a step that waits while writes are blocked raises an alarm.
+const blockedPatience = 15 * time.Second
+
+// Alarms returns paused runs, questions to operators, and the obstacles of plans.
+func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
+	all, err := readRecords(ctx, r.cluster)
+	var status policy.Status
+	if err == nil && len(all.open()) > 0 { // it is costly with many services
+		status, err = r.cluster.State(ctx)
+	}
+	if err != nil {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return append(alarms(r.cfg, all.open(), status, r.checks), all.unprotected(r.fenced)...)
+}
+
+// alarms returns the alarms about the runs that have not ended, and about the regular dry runs.
+func alarms(cfg Config, open []Run, status policy.Status, checks map[string]Forecast) []policy.AlarmStatus {
+	var list []policy.AlarmStatus
+	for _, run := range open {
+		if a := run.alarm(cfg, status); a.Code != "" {
+			list = append(list, a)
+		}
+	}
+	for _, p := range cfg.Plans {
+		busy := slices.ContainsFunc(open, func(run Run) bool { return p.shares(cfg.find(run.Plan)) })
+		if f := checks[p.Name]; len(f.Obstacles) > 0 && !busy {
+			list = append(list, policy.AlarmStatus{
+				Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing,
+				Title: fmt.Sprintf("a %s of plan %s would fail", f.Kind, p.Name), Detail: f.Obstacles[0],
+				Command: fmt.Sprintf("pharos %s %s --dry-run", f.Kind, p.Name),
+			})
+		}
+	}
+	return list
+}
+
+// abandoned reports whether the owner of a run is unreachable, and no other node continues the run.
+func abandoned(cfg Config, status policy.Status, run Run) bool {
+	if run.Owner == cfg.Node || !unreachable(status, run.Owner) {
+		return false
+	}
+	_, err := cfg.owner(status, run.To)
+	return err != nil
+}
+
+// stuck reports whether a rollback has not ended in the time in which it usually does.
+func (r *Run) stuck(now time.Time) bool {
+	last := r.record(r.Step)
+	return r.State == RollingBack && last != nil && now.Sub(last.Ended) > rollbackPatience
+}
+
+// blocksWrites reports whether no database accepts writes, and the current step has not continued for some time.
+func (r *Run) blocksWrites(now time.Time) bool {
+	s := r.Waiting(now)
+	blocked := !r.Blocked.IsZero() && r.position(r.Step) <= r.position(StepPromote)
+	return s != nil && blocked && min(now.Sub(s.Started), now.Sub(r.Blocked)) > blockedPatience
+}
+
+// alarm returns the alarm about a run that has not ended. Its code is empty if there is none.
+func (r *Run) alarm(cfg Config, status policy.Status) policy.AlarmStatus {
+	a := policy.AlarmStatus{Severity: policy.Warning, Cause: "plan/run/" + r.ID, Shared: true, Since: r.Started, Command: "pharos plan status " + r.ID}
+	name, options := fmt.Sprintf("%s %s", r.Kind, r.ID), ""
+	for _, o := range r.Options() {
+		options += fmt.Sprintf(". To %s: %s", o.Effect, o.Command)
+	}
+	switch {
+	case r.Question != nil:
+		a.Code, a.Title = policy.AlarmRunWaiting, name+" waits for a confirmation"
+	case r.State == Paused:
+		a.Code, a.Title, a.Detail = policy.AlarmRunPaused, fmt.Sprintf("%s is paused in step %s", name, r.Step), r.Problem+options
+	case abandoned(cfg, status, *r):
+		a.Code, a.Title = policy.AlarmRunAbandoned, fmt.Sprintf("%s stopped in step %s", name, r.Step)
+		a.Detail, a.Command = fmt.Sprintf("no node at %s can continue it. Continue it on this node", r.To), "pharos plan resume "+r.ID
+		if r.Permits(Command{Action: "abort"}) == nil {
+			a.Detail += ", or undo it: pharos plan abort " + r.ID
+		}
+	case r.stuck(status.Now):
+		a.Code, a.Title = policy.AlarmRunStuck, name+" can't be rolled back"
+		a.Detail = fmt.Sprintf("%s. Repair this, or complete the move: %s", r.record(r.Step).Evidence, r.withoutSource())
+	case r.blocksWrites(status.Now):
+		a.Code, a.Detail = policy.AlarmRunBlocksWrites, r.Problem+options
+		a.Title = fmt.Sprintf("%s blocks writes since %s, and waits in step %s", name, timeOfDay(r.Blocked), r.Step)
+	}
+	return a
+}

@@ -1,0 +1,66 @@
+package plan
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Condition is the result of a check.
+type Condition struct {
+	Met bool `json:"met"`
+	// Text is the evidence, or the reason why the condition is not met.
+	Text string `json:"text"`
+	// Change describes the change that would meet the condition; "" if it is only a matter of time.
+	Change string `json:"change,omitempty"`
+	// Partial reports that some nodes or members are unreachable, although the condition is met.
+	Partial bool `json:"partial,omitempty"`
+	// Rebuild lists the instances whose rebuild is necessary and has not succeeded yet.
+	Rebuild []Instance `json:"rebuild,omitempty"`
+	// Obstacles prevent that the condition can be met. Each names its remedy.
+	Obstacles []string `json:"obstacles,omitempty"`
+	// Failed is the time of the first failed check after which the services had no healthy endpoint
+	// at the source. At Detected, they counted as failed. Both are zero if they are healthy there.
+	Failed   time.Time `json:"failed,omitzero"`
+	Detected time.Time `json:"detected,omitzero"`
+	// Question must be confirmed before the condition can be met; nil if there is none.
+	Question *Question `json:"question,omitempty"`
+
+	remarks []string // sentences that follow the evidence of a step
+}
+
+// unmet returns a condition with reasons; it is met if there are none.
+func unmet(reasons []string, evidence, change string) Condition {
+	if len(reasons) == 0 {
+		return Condition{Met: true, Text: evidence}
+	}
+	return Condition{Text: strings.Join(reasons, "; "), Change: change}
+}
+
+// unchecked returns the condition after a check that has failed.
+func unchecked(err error) Condition { return Condition{Text: err.Error()} }
+
+// join returns the state of a step from the states of its parts. If all are met, the text is that
+// of the condition, a separator, and the evidence of the parts.
+func join(condition, separator string, parts []Condition) Condition {
+	var all Condition
+	var reasons, evidence, remarks []string
+	for _, p := range parts {
+		if !p.Met {
+			reasons = append(reasons, p.Text)
+		} else if p.Text != "" {
+			evidence = append(evidence, p.Text)
+		}
+		all.Change, all.Question = cmp.Or(all.Change, p.Change), cmp.Or(all.Question, p.Question)
+		all.Partial = all.Partial || p.Partial
+		all.Rebuild, remarks = append(all.Rebuild, p.Rebuild...), append(remarks, p.remarks...)
+	}
+	if len(reasons) > 0 {
+		all.Text, all.Partial = strings.Join(reasons, "; "), false
+		return all
+	}
+	text := condition + words.Prefix(separator, strings.Join(evidence, ", ")) + words.Prefix(". ", strings.Join(remarks, ". "))
+	return Condition{Met: true, Text: text, Partial: all.Partial}
+}

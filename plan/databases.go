@@ -1,0 +1,155 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+type (
+	// Database is a database that a plan moves. Its members are in the order of their sites' names.
+	Database = database.Config
+	// Member is the server of a database at one site.
+	Member = database.Member
+)
+
+func (p *Plan) databaseNames() []string {
+	return words.Each(p.Databases, func(d Database) string { return d.Name })
+}
+
+// databases is the resource of all databases of a plan. They are one resource, because the locks of
+// all their servers are taken in one order.
+type databases struct {
+	*execution
+	members *members
+	sets    []replicaSet
+}
+
+// replicaSet has the members of one database.
+type replicaSet struct {
+	*Database
+	target *member // at the site to which the run moves
+	others []*member
+}
+
+func newDatabases(x *execution) resource {
+	if len(x.plan.Databases) == 0 {
+		return nil
+	}
+	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.host, x.owns)}
+	for i := range x.plan.Databases {
+		set := replicaSet{Database: &x.plan.Databases[i]}
+		for _, m := range r.members.list {
+			if m.database == set.Database && m.Site == x.run.To {
+				set.target = m
+			} else if m.database == set.Database {
+				set.others = append(set.others, m)
+			}
+		}
+		r.sets = append(r.sets, set)
+	}
+	if earlier := x.run.record(StepProtect); earlier != nil {
+		for _, m := range r.members.list { // an earlier owner may have left the server stopped
+			m.rejoin.rebuild = slices.Contains(earlier.Rebuild, m.instance())
+		}
+	}
+	return r
+}
+
+func (r *databases) action(s Step) *action {
+	names := r.plan.databaseNames()
+	switch s {
+	case StepFence:
+		return &action{names, r.checkFenced, r.fence, r.reopen}
+	case StepSync:
+		return &action{check: r.checkSynced}
+	case StepPromote:
+		return &action{objects: names, check: r.checkOpen, apply: r.promote}
+	case StepProtect:
+		return &action{objects: names, check: r.checkReplicas, apply: r.protect}
+	}
+	return nil
+}
+
+func (r *databases) close() { r.members.close() }
+
+// inspect reads the state of all members, and then the stored records. With the locks, no other
+// owner can start a promotion after that.
+func (r *databases) inspect(ctx context.Context) (records, error) {
+	if err := r.members.inspect(ctx); err != nil {
+		return records{}, err
+	}
+	return readRecords(ctx, r.cluster)
+}
+
+// outside returns the members of all databases that are not at the target.
+func (r *databases) outside() []*member {
+	return slices.DeleteFunc(slices.Clone(r.members.list), func(m *member) bool { return m.Site == r.run.To })
+}
+
+// source returns the only primary outside the target, without the members at some sites. The error
+// is that of database.CurrentPrimary.
+func (s replicaSet) source(without ...policy.SiteID) (*member, error) {
+	var observed []database.Observed
+	for _, m := range s.others {
+		if !slices.Contains(without, m.Site) {
+			observed = append(observed, database.Observed{Name: string(m.Site), Err: m.err, Primary: m.is(database.Primary)})
+		}
+	}
+	primary, err := database.CurrentPrimary(observed)
+	if err != nil {
+		return nil, err
+	}
+	return s.others[slices.IndexFunc(s.others, func(m *member) bool { return string(m.Site) == primary.Name })], nil
+}
+
+// noSource returns the reason for an error of source.
+func (s replicaSet) noSource(err error) string {
+	if primaries(err) > 0 {
+		return s.wrongPrimaries(err)
+	}
+	return fmt.Sprintf("the primary of %s is unreachable", s.Name)
+}
+
+func (s replicaSet) wrongPrimaries(err error) string {
+	return fmt.Sprintf("%s has %d primaries outside %s, expected 1", s.Name, primaries(err), s.target.Site)
+}
+
+// primaries returns the number of primaries after an error of database.CurrentPrimary.
+func primaries(err error) int {
+	if several, is := errors.AsType[*database.AmbiguousError](err); is {
+		return len(several.Primaries)
+	}
+	return 0
+}
+
+// prefer returns the sites at which all members are reachable. The best sites accept writes, because
+// their members were promoted by hand. Then follow the former primaries, if no clients were sent to
+// the current site yet, then the replicas of the current site, and then the sites that lose little.
+func (r *databases) prefer(ctx context.Context, sites []policy.SiteID) []policy.SiteID {
+	all, _ := r.inspect(ctx) // it takes no locks, so it fails only while the node stops
+	losesLittle := func(m *member) bool { return tolerable(r.loss(m, all)) }
+	qualities := []func(*member) bool{
+		func(m *member) bool { return m.state.Open },
+		func(m *member) bool { return m.replaced(all) && losesLittle(m) },
+		func(m *member) bool {
+			return slices.ContainsFunc(r.sets, func(s replicaSet) bool { return s.Database == m.database && m.follows(s.target) })
+		},
+		losesLittle,
+		func(*member) bool { return true },
+	}
+	rank := func(site policy.SiteID) int {
+		return slices.IndexFunc(qualities, func(has func(*member) bool) bool {
+			return !slices.ContainsFunc(r.members.list, func(m *member) bool { return m.Site == site && (m.err != nil || !has(m)) })
+		})
+	}
+	sites = slices.DeleteFunc(sites, func(site policy.SiteID) bool { return rank(site) < 0 })
+	slices.SortStableFunc(sites, func(a, b policy.SiteID) int { return cmp.Compare(rank(a), rank(b)) })
+	return sites
+}

@@ -1,0 +1,150 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// checkFenced proves that no database outside the target accepts writes. Members that can't be
+// checked need a confirmation. It takes effect once an earlier owner has lost its sessions there.
+func (r *databases) checkFenced(ctx context.Context) Condition {
+	all, err := r.inspect(ctx)
+	if err != nil {
+		return unchecked(err)
+	}
+	var open, unknown []string
+	for _, m := range r.outside() {
+		switch {
+		case m.err != nil:
+			unknown = append(unknown, m.problem())
+		case m.pending(all):
+			open = append(open, fmt.Sprintf("the promotion of %s by %s can still take effect", m, all.primaries[m.database.Name].Run))
+		case m.state.Writable:
+			open = append(open, fmt.Sprintf("%s accepts writes of %d clients", m, m.state.Clients))
+		}
+	}
+	switch {
+	case len(open) > 0:
+		return unmet(open, "", "block writes, disconnect clients")
+	case len(unknown) == 0, r.run.Planned():
+		return unmet(unknown, "", "")
+	}
+	if c := r.ask(Question{Statements: r.statements()}); c != nil {
+		return *c
+	}
+	if wait := time.Until(r.members.lockedSince().Add(lockExpiry)); wait > 0 {
+		return Condition{Text: fmt.Sprintf("an earlier run may still have a session at an unreachable site for %s", wait.Round(time.Second))}
+	}
+	return Condition{Met: true, Text: "partly by confirmation"}
+}
+
+func (r *databases) fence(ctx context.Context) error {
+	// Without quorum, this node may have missed that another node has canceled the run.
+	if err := r.mayChange(ctx); err != nil {
+		return err
+	}
+	if err := r.members.inspect(ctx); err != nil {
+		return err
+	}
+	return r.blockWrites(ctx)
+}
+
+// blockWrites fences all reachable members outside the target that accept writes.
+func (r *databases) blockWrites(ctx context.Context) error {
+	all, failed := readRecords(ctx, r.cluster)
+	for _, m := range r.outside() {
+		if m.err != nil || !m.state.Writable && !m.pending(all) {
+			continue
+		}
+		clients, err := 0, error(nil)
+		if m.pending(all) { // it can't be canceled, and only a primary can be fenced
+			err = m.control.Promote(ctx)
+		}
+		if err == nil {
+			clients, err = m.control.Fence(ctx)
+		}
+		if err != nil {
+			failed = errors.Join(failed, fmt.Errorf("%s: %w", m, err))
+		}
+		r.log.Info("blocked writes", "database", m.database.Name, "site", m.Site, "disconnected", clients, "error", err)
+	}
+	return failed
+}
+
+// pending reports whether a member can become a primary at any time, because another run has started to
+// promote it.
+func (m *member) pending(all records) bool {
+	return m.database.Engine.PromotesLate && m.state.Role == database.Replica && all.promoting(m.database.Name, m.Site)
+}
+
+// reopen opens the former primaries again, unless a promotion has started.
+func (r *databases) reopen(ctx context.Context) Condition {
+	status, err := r.cluster.State(ctx)
+	if err != nil {
+		return unchecked(err)
+	}
+	all, err := r.inspect(ctx)
+	if err != nil {
+		return unchecked(err)
+	}
+	var closed Question
+	for _, s := range r.sets {
+		if s.target.open() || all.promoting(s.Name, r.run.To) {
+			return Condition{Text: fmt.Sprintf("the promotion of %s has started", s.target)}
+		}
+		closed.Statements = append(closed.Statements, Statement{Instance: s.target.instance()})
+	}
+	// Without quorum, this node may have missed that a failover has promoted the other side.
+	if !status.HasQuorum && r.ask(closed) != nil {
+		return Condition{Text: status.Quorum, Question: &closed}
+	}
+	var reasons, opened []string
+	for _, s := range r.sets {
+		if m, err := r.reopenSource(ctx, s, all.primaries[s.Name].Replaced); err != nil {
+			reasons = append(reasons, err.Error())
+		} else if m != nil {
+			opened = append(opened, m.String())
+		}
+	}
+	if len(reasons) > 0 || len(opened) == 0 {
+		return unmet(reasons, "", "")
+	}
+	text := words.Join(opened, ", ") + " accepts writes"
+	if !r.run.Blocked.IsZero() {
+		text += fmt.Sprintf(" again, after %s", time.Since(r.run.Blocked).Round(100*time.Millisecond))
+	}
+	return Condition{Met: true, Text: text}
+}
+
+// reopenSource opens and returns the primary outside the target, or returns nil if it needs no
+// change. The members at the replaced sites stay fenced, because they lack data.
+func (r *databases) reopenSource(ctx context.Context, s replicaSet, replaced []policy.SiteID) (*member, error) {
+	if i := slices.IndexFunc(s.others, (*member).writablePrimary); i >= 0 {
+		for _, m := range s.others {
+			fenced := m != s.others[i] && m.is(database.Primary) && !m.state.Open
+			if fenced && !slices.Contains(replaced, m.Site) {
+				return nil, fmt.Errorf("%s must not accept writes, because %s does: stop that server", m, s.others[i])
+			}
+		}
+	}
+	m, err := s.source(replaced...)
+	switch {
+	case err != nil && !r.run.Planned() && r.run.Blocked.IsZero():
+		return nil, nil // it was lost before this run, so no owner has fenced it
+	case err != nil:
+		return nil, errors.New(s.noSource(err))
+	case m.state.Open:
+		return m, nil
+	}
+	if err := m.control.Open(ctx); err != nil {
+		return nil, fmt.Errorf("%s: %w", m, err)
+	}
+	return m, nil
+}

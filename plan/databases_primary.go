@@ -1,0 +1,112 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// promoting reports whether a run has started to promote the member of a database at a site, and has
+// not finished. The promotion may then take effect at any time.
+func (r records) promoting(db string, site policy.SiteID) bool {
+	p := r.primaries[db]
+	run, err := r.find(p.Run)
+	if err != nil || p.Site != site {
+		return false
+	}
+	promotion := run.record(StepPromote)
+	return promotion == nil || promotion.Result == ""
+}
+
+// promotionStarted reports whether the promotion of any database of a plan at a site has started.
+func (r records) promotionStarted(p Plan, site policy.SiteID) bool {
+	return slices.ContainsFunc(p.Databases, func(d Database) bool { return r.promoting(d.Name, site) })
+}
+
+// Primary is the value of policy.KindPrimary: the member of a database that a run has promoted.
+type Primary struct {
+	Database string          `json:"database"`
+	Site     policy.SiteID   `json:"site"`
+	Run      string          `json:"run"`
+	Started  time.Time       `json:"started"`  // start of the run: the record of the latest run wins
+	Version  uint16          `json:"version"`  // number of this record within the run
+	Replaced []policy.SiteID `json:"replaced"` // sites whose members are not replicas yet
+}
+
+// store replaces the stored record, unless that is newer than the record from which p was derived.
+func (p Primary) store(ctx context.Context, c Cluster, author string, everywhere bool) error {
+	p.Version++
+	rank := uint64(p.Started.UnixMilli())<<16 | uint64(p.Version)
+	return storeRecord(ctx, c, policy.KindPrimary, p.Database, p, rank, author, p.Run, everywhere)
+}
+
+// unprotected returns an alarm for each database with members that are not replicas of its primary.
+// fenced has the last former primary of each database that this node has fenced after its return.
+func (r records) unprotected(fenced map[string]policy.SiteID) []policy.AlarmStatus {
+	var list []policy.AlarmStatus
+	for _, name := range slices.Sorted(maps.Keys(r.primaries)) {
+		p := r.primaries[name]
+		run, err := r.find(p.Run)
+		if len(p.Replaced) == 0 || err != nil || run.Moved.IsZero() {
+			continue
+		}
+		title := fmt.Sprintf("database %s runs at %s since %s; %s has no replica of it yet", name, p.Site, p.Run, words.Join(p.Replaced, ", "))
+		text := fmt.Sprintf("To return, run pharos %s %s", run.opposite(), run.Plan)
+		if run.State.Final() {
+			text += ". For a new replica, run " + run.withoutSource()
+		}
+		if site := fenced[name]; slices.Contains(p.Replaced, site) {
+			back := Run{Request: Request{Kind: run.opposite(), Plan: run.Plan}}
+			text += fmt.Sprintf(". Writes were blocked at %s, which accepted them after its return. If %s is lost, run %s", site, p.Site, back.withoutSource())
+		}
+		list = append(list, policy.AlarmStatus{
+			Code: policy.AlarmNoReplica, Severity: policy.Warning, Cause: "plan/primary/" + name, Shared: true, Since: run.Moved,
+			Title: title, Separator: ". ", Detail: text, Command: "pharos plan status " + p.Run,
+		})
+	}
+	return list
+}
+
+// Promoted names the members of a database that were promoted outside a plan, and the next steps. It returns "" if there
+// are none: a run makes the replaced members replicas.
+func (r *Runner) Promoted(ctx context.Context, name string, primaries []string) string {
+	all, err := readRecords(ctx, r.cluster)
+	last, recorded := all.primaries[name]
+	plans := r.config().Plans
+	i := slices.IndexFunc(plans, func(p Plan) bool { return slices.Contains(p.databaseNames(), name) })
+	if err != nil || i < 0 {
+		return ""
+	}
+	p := plans[i]
+	promoted := slices.DeleteFunc(p.sites(), func(s policy.SiteID) bool {
+		expected := s == last.Site || slices.Contains(last.Replaced, s)
+		if !recorded {
+			expected = s != p.To
+		}
+		return expected || !slices.Contains(primaries, string(s))
+	})
+	if len(promoted) == 0 {
+		return ""
+	}
+	text := fmt.Sprintf(". %s was promoted outside a plan", words.Join(promoted, ", "))
+	switch {
+	case slices.Contains(promoted, p.To):
+		text += fmt.Sprintf(". To keep its data, and replace that of the others, run pharos failover %s", p.Name)
+	case last.Site == p.To:
+		text += fmt.Sprintf(". To keep its data, and replace that of %s, run pharos failback %s --unplanned", p.To, p.Name)
+	default:
+		return text + ". Stop this server, and set it up as a new replica"
+	}
+	return text + ". Otherwise, stop this server, and set it up as a new replica"
+}
+
+// Moves reports whether a run that has not ended moves a database.
+func (r *Runner) Moves(ctx context.Context, database string) bool {
+	runs, _ := r.Runs(ctx) // fails only while the node stops
+	return slices.ContainsFunc(runs, func(run Run) bool { return !run.State.Final() && slices.Contains(run.Databases, database) })
+}

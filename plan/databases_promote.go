@@ -1,0 +1,153 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// checkSynced is met if the members at the target have all data that they can get.
+func (r *databases) checkSynced(ctx context.Context) Condition {
+	if err := r.members.inspect(ctx); err != nil {
+		return unchecked(err)
+	}
+	var behind, evidence []string
+	for _, s := range r.sets {
+		position, reason := r.behind(s)
+		if reason != "" {
+			behind = append(behind, reason)
+		}
+		evidence = append(evidence, fmt.Sprintf("%s up to %v", s.Name, position))
+	}
+	return unmet(behind, strings.Join(evidence, ", "), "")
+}
+
+// behind returns the position that the target must reach, and the reason if it has not.
+func (r *databases) behind(s replicaSet) (database.Position, string) {
+	m := s.target
+	goal := m.state.Received
+	switch {
+	case m.err != nil:
+		return nil, m.problem()
+	case m.state.Role == database.Primary:
+		return m.state.Written, ""
+	case r.run.Planned():
+		primary, err := s.source()
+		if err != nil {
+			return nil, s.noSource(err)
+		}
+		goal = primary.state.Written
+	case s.Engine.AppliesOnPromotion:
+		return goal, ""
+	}
+	if m.state.Applied.Covers(goal) {
+		return goal, ""
+	}
+	return goal, fmt.Sprintf("%s is at %v, expected %v%s", m, m.state.Applied, goal, words.Prefix(": ", m.state.Stopped))
+}
+
+// checkOpen is met if the members at the target accept writes.
+func (r *databases) checkOpen(ctx context.Context) Condition {
+	if err := r.members.inspect(ctx); err != nil {
+		return unchecked(err)
+	}
+	var missing []string
+	change := promotion
+	for _, s := range r.sets {
+		switch m := s.target; {
+		case m.err != nil:
+			missing, change = append(missing, m.problem()), ""
+		case !m.state.Open:
+			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.state.Role)+words.Prefix(" of ", m.state.Follows))
+		}
+	}
+	return unmet(missing, "", change)
+}
+
+func (r *databases) promote(ctx context.Context) error {
+	var failed error
+	for _, s := range r.sets {
+		if err := r.promoteTarget(ctx, s); err != nil {
+			failed = errors.Join(failed, fmt.Errorf("%s: %w", s.Name, err))
+		}
+	}
+	return failed
+}
+
+// promoteTarget opens the member at the target. All nodes first store that it replaces the others,
+// so that they can fence a former primary which returns.
+func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
+	m := s.target
+	if m.state.Open {
+		return nil
+	}
+	if err := r.storePrimary(ctx, s); err != nil {
+		return err
+	}
+	// Storing takes time, and the restart of a server can end its fence.
+	if c := r.checkFenced(ctx); !c.Met {
+		return errors.Join(errors.New(c.Text), r.blockWrites(ctx))
+	}
+	if m.err != nil {
+		return m.err
+	}
+	if _, reason := r.behind(s); reason != "" {
+		return errors.New(reason)
+	}
+	if s.Engine.RepointsFirst && m.is(database.Replica) {
+		r.repoint(ctx, s)
+	}
+	prepare := m.control.Promote
+	if m.is(database.Primary) { // its commits must not wait for replicas that have left
+		prepare = func(ctx context.Context) error { return m.control.Protect(ctx) }
+	}
+	if err := prepare(ctx); err != nil {
+		return err
+	}
+	return m.control.Open(ctx)
+}
+
+// repoint makes the other replicas follow the target. The step protect repeats a failed attempt.
+func (r *databases) repoint(ctx context.Context, s replicaSet) {
+	for _, m := range s.others {
+		if !m.is(database.Replica) {
+			continue
+		}
+		if err := m.control.Follow(ctx, s.target.control.Address()); err != nil {
+			r.log.Warn("a replica does not follow the new primary yet", "database", s.Name, "site", m.Site, "error", err)
+		}
+	}
+}
+
+// storePrimary records the new primary on all reachable nodes. A planned run needs quorum before and
+// after that: otherwise, a rollback on the other side of a partition could miss the record.
+func (r *databases) storePrimary(ctx context.Context, s replicaSet) error {
+	if err := r.mayChange(ctx); err != nil {
+		return err
+	}
+	all, err := readRecords(ctx, r.cluster)
+	if err != nil {
+		return err
+	}
+	next := Primary{Database: s.Name, Site: r.run.To, Run: r.run.ID, Started: r.run.Started}
+	if last := all.primaries[s.Name]; last.Run == next.Run {
+		next.Version = last.Version
+	}
+	for _, m := range s.others {
+		next.Replaced = append(next.Replaced, m.Site)
+	}
+	if err := next.store(ctx, r.cluster, r.run.Author, true); err != nil {
+		return err
+	}
+	if all, err = readRecords(ctx, r.cluster); err != nil {
+		return err
+	}
+	if last := all.primaries[s.Name]; last.Run != r.run.ID {
+		return fmt.Errorf("the later run %s has moved %s to %s", last.Run, s.Name, last.Site)
+	}
+	return r.mayChange(ctx)
+}

@@ -1,0 +1,232 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+)
+
+// Replicator changes the copies of datasets. replication.Replicator documents the methods.
+type Replicator interface {
+	Direction(ctx context.Context, dataset string) (replication.Direction, error)
+	SetSource(ctx context.Context, dataset, store string) (replication.Direction, error)
+	RunNow(ctx context.Context, dataset, target string) (uint64, error)
+	RunResult(ctx context.Context, dataset, target string, order uint64) (replication.RunResult, error)
+}
+
+// datasets is the resource of all copies of objects and files. Their direction follows the services.
+type datasets struct {
+	*execution
+	ordered map[string]uint64 // by dataset: the number of the last copy since the fence
+}
+
+func newDatasets(x *execution) resource {
+	if len(x.plan.Datasets) == 0 {
+		return nil
+	}
+	return &datasets{x, map[string]uint64{}}
+}
+
+func (p *Plan) datasetNames() []string {
+	return words.Each(p.Datasets, func(d replication.Dataset) string { return d.Name })
+}
+
+func (r *datasets) action(s Step) *action {
+	switch {
+	case s == StepSync && r.run.Planned():
+		return &action{check: r.checkSynced, apply: r.sync}
+	case s == StepPromote:
+		return &action{check: r.checkReversed, apply: r.reverse}
+	case s == StepProtect:
+		return &action{objects: r.plan.datasetNames(), check: r.checkCopiedBack}
+	}
+	return nil
+}
+
+func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment, error) {
+	var a assessment
+	failed, _ := failedSince(status, r.plan.Services, r.run.From)
+	for _, d := range r.plan.Datasets {
+		source, err := r.source(ctx, d)
+		a.elsewhere = a.elsewhere || source != r.run.To
+		at := r.copyAt(d, r.run.To)
+		a.question.Losses = append(a.question.Losses, at.Loss(failed))
+		switch text, inSync := copyText(at, time.Now()); {
+		case !r.run.Planned():
+		case err != nil:
+			a.obstacles = append(a.obstacles, err.Error())
+		case source == r.run.To:
+			a.obstacles = append(a.obstacles, fmt.Sprintf("%s is already copied from %s: first run pharos %s %s", d.Name, r.run.To, r.run.opposite(), r.run.Plan))
+		case !inSync:
+			a.obstacles = append(a.obstacles, fmt.Sprintf("%s at %s: %s", d.Name, r.run.To, text))
+		}
+	}
+	return a, nil
+}
+
+// prefer returns the sites at which all datasets have a store.
+func (r *datasets) prefer(_ context.Context, sites []policy.SiteID) []policy.SiteID {
+	return slices.DeleteFunc(sites, func(site policy.SiteID) bool {
+		return slices.ContainsFunc(r.plan.Datasets, func(d replication.Dataset) bool { return d.StoreAt(string(site)) == "" })
+	})
+}
+
+func (r *datasets) close() {}
+
+// source returns the site of the store that is copied to the others, or "" and an error.
+func (r *datasets) source(ctx context.Context, d replication.Dataset) (policy.SiteID, error) {
+	now, err := r.cluster.Replicator.Direction(ctx, d.Name)
+	if err == nil {
+		var current replication.Dataset
+		if current, err = d.From(now.Source); err == nil {
+			return policy.SiteID(current.Source.Site), nil
+		}
+	}
+	return "", fmt.Errorf("%s: %w", d.Name, err)
+}
+
+// copyAt returns the state of the copy at a site. It has no target if nothing is copied there.
+func (r *datasets) copyAt(d replication.Dataset, site policy.SiteID) replication.Status {
+	for _, s := range r.cluster.Copies() {
+		if s.Dataset == d.Name && s.Target == d.StoreAt(string(site)) {
+			return s
+		}
+	}
+	return replication.Status{Dataset: d.Name}
+}
+
+// copyText describes a copy, and reports whether it is complete and meets its RPO goal.
+func copyText(s replication.Status, now time.Time) (text string, inSync bool) {
+	if s.Target == "" {
+		return "not copied there", false
+	}
+	text = "never copied completely"
+	if _, known := s.RPO(now); known {
+		text, inSync = "changes since "+timeOfDay(s.CompleteTo), !s.Missed(now)
+		if s.Goal > 0 {
+			text += fmt.Sprintf(" (RPO goal %s)", words.Exact(s.Goal))
+		}
+	}
+	switch s.Condition {
+	case replication.Blocked:
+		return fmt.Sprintf("%s: blocked: %s: see '%s'", text, s.Reason, s.BlockedCommand()), false
+	case replication.Failing:
+		return text + ": " + s.Reason, false
+	}
+	return text, inSync
+}
+
+func (r *datasets) checkSynced(ctx context.Context) Condition {
+	var list []Condition
+	for _, d := range r.plan.Datasets {
+		list = append(list, r.synced(ctx, d))
+	}
+	return join("", "", list)
+}
+
+// synced is met if a copy that started after the fence found no changes.
+func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition {
+	const change = "copy the changes"
+	number, ordered := r.ordered[d.Name]
+	if !ordered {
+		text, _ := copyText(r.copyAt(d, r.run.To), time.Now())
+		return Condition{Text: d.Name + ": " + text, Change: change}
+	}
+	result, err := r.cluster.Replicator.RunResult(ctx, d.Name, d.StoreAt(string(r.run.To)), number)
+	switch {
+	case err != nil:
+		return Condition{Text: fmt.Sprintf("%s: %v", d.Name, err)}
+	case !result.Complete && result.Reason != "":
+		return Condition{Text: d.Name + ": " + strings.TrimSpace(result.Reason)}
+	case !result.Complete:
+		return Condition{Text: d.Name + " is being copied"}
+	case result.Copied > 0:
+		return Condition{Text: fmt.Sprintf("%s had %d changed objects", d.Name, result.Copied), Change: change}
+	}
+	return Condition{Met: true, Text: d.Name}
+}
+
+func (r *datasets) sync(ctx context.Context) error {
+	for _, d := range r.plan.Datasets {
+		if r.synced(ctx, d).Change == "" {
+			continue
+		}
+		store, err := r.targetStore(d)
+		var number uint64
+		if err == nil {
+			number, err = r.cluster.Replicator.RunNow(ctx, d.Name, store)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", d.Name, err)
+		}
+		r.ordered[d.Name] = number
+	}
+	return nil
+}
+
+// targetStore returns the name of the store at the target. A failback may lead to a site without
+// a store. The empty name must not reach the replicator, where it means all stores.
+func (r *datasets) targetStore(d replication.Dataset) (string, error) {
+	if store := d.StoreAt(string(r.run.To)); store != "" {
+		return store, nil
+	}
+	return "", fmt.Errorf("dataset %s has no store at %s", d.Name, r.run.To)
+}
+
+// checkReversed is met if all datasets are copied from the target.
+func (r *datasets) checkReversed(ctx context.Context) Condition {
+	var reasons []string
+	for _, d := range r.plan.Datasets {
+		if source, err := r.source(ctx, d); err != nil {
+			reasons = append(reasons, err.Error())
+		} else if source != r.run.To {
+			reasons = append(reasons, fmt.Sprintf("%s is copied from %s", d.Name, source))
+		}
+	}
+	return unmet(reasons, "", promotion)
+}
+
+func (r *datasets) reverse(ctx context.Context) error {
+	var failed error
+	for _, d := range r.plan.Datasets {
+		store, err := r.targetStore(d)
+		if err == nil {
+			_, err = r.cluster.Replicator.SetSource(ctx, d.Name, store)
+		}
+		if err != nil {
+			failed = errors.Join(failed, fmt.Errorf("%s: %w", d.Name, err))
+		}
+	}
+	return failed
+}
+
+// checkCopiedBack is met if the other sites have complete copies from the target. It remarks on
+// the objects that were written at the former source after the last copy.
+func (r *datasets) checkCopiedBack(ctx context.Context) Condition {
+	if c := r.checkReversed(ctx); !c.Met {
+		return Condition{Text: c.Text}
+	}
+	var behind, late []string
+	for _, d := range r.plan.Datasets {
+		for _, site := range r.sitesOutside() {
+			at := r.copyAt(d, site)
+			if text, inSync := copyText(at, time.Now()); !inSync && d.StoreAt(string(site)) != "" {
+				behind = append(behind, fmt.Sprintf("%s at %s: %s", d.Name, site, text))
+			}
+			if at.Kept != nil && at.Kept.Count > 0 {
+				late = append(late, fmt.Sprintf("%d objects of %s at %s were written after the last copy, so %s lacks them: see pharos replication status %s",
+					at.Kept.Count, d.Name, site, r.run.To, d.Name))
+			}
+		}
+	}
+	c := unmet(behind, "", "")
+	c.remarks = late
+	return c
+}

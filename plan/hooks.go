@@ -1,0 +1,137 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// lostSourceTimeout limits the program of the hook fence in unplanned runs.
+const lostSourceTimeout = 10 * time.Second
+
+// Hook is a program that runs before a step makes its own change. It must allow repeated calls.
+type Hook struct {
+	Exec    []string      // program and arguments; {from} and {to} are replaced by sites; nil if there is none
+	Undo    []string      // for a rollback; nil if there is none
+	Timeout time.Duration // for each call
+}
+
+// hooks is the resource that starts applications at the target, and stops them at the source.
+type hooks struct {
+	*execution
+	stopped   bool  // the program of the hook fence has run
+	stopError error // of that program in an unplanned run; nil if it has succeeded
+}
+
+func newHooks(x *execution) resource { return &hooks{execution: x} }
+
+func (h *hooks) action(s Step) *action {
+	switch {
+	case s == StepStart && len(h.plan.Start.Exec) > 0:
+		return &action{check: h.offerStart, apply: h.start, revert: h.undoStart}
+	case s == StepFence && len(h.plan.Fence.Exec) > 0:
+		return &action{check: h.checkStopped, apply: h.stop, revert: h.undoStop}
+	}
+	return nil
+}
+
+func (h *hooks) assess(context.Context, policy.Status) (assessment, error) {
+	return assessment{needed: len(h.plan.Start.Exec) > 0}, nil
+}
+
+func (h *hooks) prefer(_ context.Context, sites []policy.SiteID) []policy.SiteID { return sites }
+
+func (h *hooks) close() {}
+
+// offerStart has no condition of its own: the program runs only if the step's condition is not met.
+func (h *hooks) offerStart(context.Context) Condition {
+	return Condition{Met: true, Change: "run " + h.commandLine(h.plan.Start.Exec)}
+}
+
+func (h *hooks) start(ctx context.Context) error {
+	return h.runHook(ctx, h.plan.Start.Exec, h.plan.Start.Timeout)
+}
+
+func (h *hooks) undoStart(ctx context.Context) Condition {
+	r := h.run.record(StepStart)
+	if r == nil || !r.Changed || len(h.plan.Start.Undo) == 0 {
+		return Condition{Met: true}
+	}
+	if err := h.runHook(ctx, h.plan.Start.Undo, h.plan.Start.Timeout); err != nil {
+		return unchecked(err)
+	}
+	return Condition{Met: true, Text: h.commandLine(h.plan.Start.Undo) + " has run"}
+}
+
+func (h *hooks) checkStopped(context.Context) Condition {
+	switch {
+	case !h.stopped:
+		return Condition{Text: "applications at the source are running", Change: "stop them, and block writes"}
+	case h.stopError != nil:
+		return Condition{Met: true, Partial: true, remarks: []string{"Applications there may still run: " + h.stopError.Error()}}
+	}
+	return Condition{Met: true}
+}
+
+// stop runs the program of the hook fence until it has succeeded. An unplanned run tries only once,
+// because the program may not reach a lost source.
+func (h *hooks) stop(ctx context.Context) error {
+	if h.stopped {
+		return nil
+	}
+	timeout := h.plan.Fence.Timeout
+	if !h.run.Planned() {
+		timeout = min(timeout, lostSourceTimeout)
+	}
+	err := h.runHook(ctx, h.plan.Fence.Exec, timeout)
+	if err != nil && (h.run.Planned() || ctx.Err() != nil) {
+		return err
+	}
+	if h.stopped, h.stopError = true, err; err != nil {
+		h.log.Warn("the run continues without the hook fence", "error", err)
+	}
+	return nil
+}
+
+func (h *hooks) undoStop(ctx context.Context) Condition {
+	if len(h.plan.Fence.Undo) > 0 {
+		if err := h.runHook(ctx, h.plan.Fence.Undo, h.plan.Fence.Timeout); err != nil {
+			return unchecked(err)
+		}
+	}
+	return Condition{Met: true}
+}
+
+// commandLine returns a program with its arguments for the first site that the services leave.
+func (h *hooks) commandLine(program []string) string {
+	return strings.Join(h.arguments(program, h.run.From[0], h.run.To), " ")
+}
+
+// runHook runs the program of a hook. If its arguments have {from}, it runs for all sites that the
+// services leave, at the same time.
+func (h *hooks) runHook(ctx context.Context, program []string, timeout time.Duration) error {
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var all sync.WaitGroup
+	failed := make([]error, len(h.run.From))
+	for i, from := range h.run.From {
+		argv := h.arguments(program, from, h.run.To)
+		if i > 0 && slices.Equal(argv, h.arguments(program, h.run.From[0], h.run.To)) {
+			break
+		}
+		all.Go(func() {
+			failed[i] = h.runProgram(limited, argv)
+			if failed[i] != nil && ctx.Err() == nil && limited.Err() != nil {
+				failed[i] = fmt.Errorf("%s did not end within %s", strings.Join(argv, " "), timeout)
+			}
+		})
+	}
+	all.Wait()
+	return errors.Join(failed...)
+}

@@ -1,0 +1,150 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Question asks an operator for a confirmation.
+type Question struct {
+	Losses     []policy.Loss   `json:"losses,omitempty"`     // of each database and dataset
+	Lost       []policy.SiteID `json:"lost,omitempty"`       // sites that the run declares lost
+	Statements []Statement     `json:"statements,omitempty"` // that the run can't check
+}
+
+// Confirmation is an answer to a question.
+type Confirmation struct {
+	Question
+	Author string    `json:"author"`
+	At     time.Time `json:"at"`
+}
+
+// Instance is an object of a plan at one site, such as the server of a database.
+type Instance struct {
+	Object string        `json:"object"`
+	Site   policy.SiteID `json:"site"`
+}
+
+func (i Instance) String() string { return fmt.Sprintf("%s at %s", i.Object, i.Site) }
+
+// Statement says that an instance accepts no writes. Its other fields help the operator to find
+// out whether that is true; a confirmation does not depend on them.
+type Statement struct {
+	Instance
+	Role  string    `json:"role,omitempty"`  // the last known role; "" if there is none
+	Fault string    `json:"fault,omitempty"` // why the state is unknown; "" if no fault was measured
+	Since time.Time `json:"since,omitzero"`  // start of the fault
+}
+
+// String returns a text such as "orders at city-a accepts no writes (primary, unreachable since 03:12:08)".
+func (s Statement) String() string {
+	var state []string
+	if s.Role != "" {
+		state = append(state, s.Role)
+	}
+	if s.Fault != "" {
+		state = append(state, s.Fault+" since "+timeOfDay(s.Since))
+	}
+	if len(state) == 0 {
+		return fmt.Sprintf("%s accepts no writes", s.Instance)
+	}
+	return fmt.Sprintf("%s accepts no writes (%s)", s.Instance, words.Join(state, ", "))
+}
+
+func timeOfDay(t time.Time) string { return t.UTC().Format(time.TimeOnly) }
+
+// Consequences returns a sentence for each loss of data, and for the sites that are declared lost.
+func (q Question) Consequences() []string {
+	return append(words.Each(q.Losses, func(l policy.Loss) string { return "Data loss: " + lossText(l) }), q.effects()...)
+}
+
+// Sentences returns all parts of the question, for a record of its confirmation.
+func (q Question) Sentences() []string {
+	return slices.Concat(words.Each(q.Losses, lossText), q.effects(), words.Each(q.Statements, Statement.String))
+}
+
+func (q Question) effects() []string {
+	if len(q.Lost) == 0 {
+		return nil
+	}
+	return []string{"There is no quorum, so the run declares " + words.Join(q.Lost, ", ") + " lost"}
+}
+
+// lossText describes a loss, such as "orders: at most 1.9s, the changes since 03:12:06".
+func lossText(l policy.Loss) string { return l.Object + ": " + lostChanges(l) }
+
+func lostChanges(l policy.Loss) string {
+	const planned = "and 'pharos switchover' loses nothing"
+	since, sites := timeOfDay(l.Since), words.And(l.Sites)
+	switch l.Condition {
+	case policy.LossSourceFailed:
+		return fmt.Sprintf("at most %s, the changes since %s%s", l.AtMost, since, GoalText("RPO", l.AtMost, l.Goal))
+	case policy.LossCopyComplete:
+		return fmt.Sprintf("none: everything written before the failure at %s has arrived", since)
+	case policy.LossIsPrimary:
+		return "none: it is the primary"
+	case policy.LossNeverMeasured:
+		return "unknown: its lag was never measured"
+	case policy.LossNeverCopied:
+		return "unknown: it was never copied completely"
+	case policy.LossNoPrimary:
+		return "unknown: the changes since " + since
+	case policy.LossPrimaryWorks:
+		return fmt.Sprintf("the last changes: the primary at %s still works, %s", sites, planned)
+	case policy.LossServicesWork:
+		return "the changes since the last copy: the services still work, " + planned
+	case policy.LossDiverged:
+		return fmt.Sprintf("the changes that only %s has accepted", sites)
+	case policy.LossPromoted, policy.LossMoved:
+		return fmt.Sprintf("all changes made at %s since %s UTC", sites, l.Since.UTC().Format(time.DateTime))
+	}
+	return "unknown"
+}
+
+// GoalText compares a result with the goal for an objective: " (RTO goal 15m: met)". It returns ""
+// if the goal is 0.
+func GoalText(objective string, result, goal time.Duration) string {
+	switch {
+	case goal == 0:
+		return ""
+	case result > goal:
+		return fmt.Sprintf(" (%s goal %s: missed)", objective, words.Exact(goal))
+	}
+	return fmt.Sprintf(" (%s goal %s: met)", objective, words.Exact(goal))
+}
+
+// covers reports whether the confirmation of q answers a later question too.
+func (q Question) covers(later Question) bool {
+	sameInstance := func(a, b Statement) bool { return a.Instance == b.Instance }
+	return coverAll(q.Losses, later.Losses, policy.Loss.Covers) && subset(later.Lost, q.Lost) &&
+		coverAll(q.Statements, later.Statements, sameInstance)
+}
+
+// coverAll reports whether each later value is covered by a confirmed value.
+func coverAll[T any](confirmed, later []T, covers func(confirmed, later T) bool) bool {
+	return !slices.ContainsFunc(later, func(l T) bool {
+		return !slices.ContainsFunc(confirmed, func(c T) bool { return covers(c, l) })
+	})
+}
+
+func subset[T comparable](list, of []T) bool {
+	return coverAll(of, list, func(a, b T) bool { return a == b })
+}
+
+// and returns a question with the parts of both questions.
+func (q Question) and(o Question) Question {
+	return Question{slices.Concat(q.Losses, o.Losses), slices.Concat(q.Lost, o.Lost), slices.Concat(q.Statements, o.Statements)}
+}
+
+// Accepted returns everything that operators have confirmed, the oldest first.
+func (r *Run) Accepted() Question {
+	var all Question
+	for _, c := range r.Confirmed {
+		all = all.and(c.Question)
+	}
+	return all
+}

@@ -1,0 +1,187 @@
+package plan
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// Errors of requests, for errors.Is. Their text is not a part of the error that a request returns.
+var (
+	ErrUnknown  = errors.New("not found")
+	ErrConflict = errors.New("not possible now")
+)
+
+// refusal is the error of a request.
+type refusal struct {
+	kind error // ErrUnknown or ErrConflict
+	text string
+}
+
+func refuse(kind error, format string, args ...any) error {
+	return refusal{kind, fmt.Sprintf(format, args...)}
+}
+
+func (r refusal) Error() string { return r.text }
+func (r refusal) Unwrap() error { return r.kind }
+
+// Start checks a request and stores a run. Its owner is a node at the new site, which begins at once.
+func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
+	cfg := r.config()
+	plan, run, err := r.newRun(ctx, cfg, q)
+	if err != nil {
+		return run, err
+	}
+	all, err := readRecords(ctx, r.cluster)
+	if err != nil {
+		return run, err
+	}
+	if err := run.mayBegin(all, cfg); err != nil {
+		return run, err
+	}
+	// A run that is rejected later would have replaced an earlier run that still copies data.
+	if c := r.ready(ctx, *plan, run); len(c.Obstacles) > 0 {
+		return run, refuse(ErrConflict, "%s", c.Text)
+	}
+	status, err := r.cluster.State(ctx)
+	if err != nil {
+		return run, err
+	}
+	if run.Owner, err = cfg.owner(status, run.To); err != nil {
+		return run, err
+	}
+	run.ID = plan.Name + "-" + strings.ToLower(rand.Text()[:4])
+	for _, other := range all.runs {
+		if !other.State.Final() && plan.shares(cfg.find(other.Plan)) {
+			if other.To == run.To {
+				run.Blocked = other.Blocked // a rollback of this run must lift the fence
+			}
+			run.Replaces = append(run.Replaces, other.ID)
+			other.Term, other.Version = other.Term+1, 0
+			other.State, other.Problem, other.Ended, other.LowTTL = Replaced, "replaced by "+run.ID, run.Started, false
+			if err := storeRecord(ctx, r.cluster, policy.KindRun, other.ID, other, other.rank(), q.Author, q.Reason, false); err != nil {
+				return run, err
+			}
+		}
+	}
+	return run, storeRecord(ctx, r.cluster, policy.KindRun, run.ID, run, run.rank(), q.Author, q.Reason, false)
+}
+
+// ready checks the first condition of a run without taking locks.
+func (r *Runner) ready(ctx context.Context, plan Plan, run Run) Condition {
+	x := r.dryExecution(plan, &run)
+	defer x.close()
+	return x.step(StepCheck).check(ctx)
+}
+
+// newRun returns the record of a run that has not started.
+func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run, error) {
+	run := Run{Request: q, Author: q.Author, Sequence: moveSequence, State: Running, Step: StepCheck, Started: time.Now().UTC().Truncate(time.Millisecond)}
+	plan := cfg.find(q.Plan)
+	if plan == nil {
+		return nil, run, refuse(ErrUnknown, "there is no plan %s: see pharos plan list", q.Plan)
+	}
+	status, err := r.cluster.State(ctx)
+	if err != nil {
+		return nil, run, err
+	}
+	run.From, run.To = plan.From, plan.To
+	if q.Kind == Failback {
+		run.From, run.To = []policy.SiteID{plan.To}, r.returnsTo(ctx, plan, status)
+	}
+	run.Databases, run.Datasets = plan.databaseNames(), plan.datasetNames()
+	run.setTTL(status, plan)
+	run.Outage.Goal = plan.RTO
+	return plan, run, nil
+}
+
+// setTTL records the TTLs of the answers. A planned run lowers them before it begins.
+func (r *Run) setTTL(status policy.Status, p *Plan) {
+	for _, id := range p.Services {
+		for _, n := range service(status, id).Names {
+			r.Outage.OldTTL = max(r.Outage.OldTTL, time.Duration(n.TTL)*time.Second)
+		}
+	}
+	r.Services, r.LowTTL = p.Services, r.Planned()
+	r.Outage.TTL = r.Outage.OldTTL
+	if r.Planned() {
+		r.Outage.TTL = min(r.Outage.TTL, p.TTLFloor)
+	}
+}
+
+// returnsTo returns the site of a failback: the site of From that is not lost, and that the
+// resources prefer. If there is no such site, the check of the first site names the obstacles.
+func (r *Runner) returnsTo(ctx context.Context, p *Plan, status policy.Status) policy.SiteID {
+	sites := slices.DeleteFunc(slices.Clone(p.From), func(site policy.SiteID) bool { return siteLost(status, site) })
+	x := r.dryExecution(*p, &Run{From: p.From, To: p.To})
+	defer x.close()
+	for _, res := range x.resources {
+		sites = res.prefer(ctx, sites)
+	}
+	return append(sites, p.From[0])[0]
+}
+
+// mayBegin returns an error if another run must end before.
+func (r *Run) mayBegin(all records, cfg Config) error {
+	for _, other := range all.runs {
+		if err := r.replaces(&other, cfg); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replaces returns an error if another run of the same services must end before r can begin. An
+// unplanned run replaces any run. Every run replaces a run that only waits for copies. A failback
+// also replaces a run whose services do not work at the target, unless that run has moved databases.
+func (r *Run) replaces(other *Run, cfg Config) error {
+	plan := cfg.find(r.Plan)
+	back := r.Plan == other.Plan && slices.Contains(other.From, r.To)
+	switch {
+	case other.State.Final(), !plan.shares(cfg.find(other.Plan)), !r.Planned(), other.Step == StepProtect:
+		return nil
+	case back && len(plan.Databases) == 0 && (other.Step == StepVerify || other.Step == StepRedirect):
+		return nil
+	case back && other.Step == StepVerify:
+		return refuse(ErrConflict, "the former primary is not a replica of %s yet. To return without the changes that were made there since the promotion, run %s", other.To, other.back())
+	}
+	return refuse(ErrConflict, "%s %s is %s in step %s: see pharos plan status %s", other.Kind, other.ID, other.State, other.Step, other.ID)
+}
+
+// Command stores a command for the owner of a run.
+func (r *Runner) Command(ctx context.Context, c Command) error {
+	all, err := readRecords(ctx, r.cluster)
+	if err != nil {
+		return err
+	}
+	run, err := all.find(c.Run)
+	if err != nil {
+		return err
+	}
+	status, err := r.cluster.State(ctx)
+	if err != nil {
+		return err
+	}
+	cfg := r.config()
+	takesOver := abandoned(cfg, status, run) // this node, with any command
+	if takesOver && !slices.ContainsFunc(cfg.Nodes, func(n Node) bool { return n.Name == cfg.Node }) {
+		return refuse(ErrConflict, "no node at %s can continue run %s: run the command on a node with the role plan", run.To, run.ID)
+	}
+	resumesHere := takesOver && c.Action == "resume" && !run.State.Final()
+	if err := run.Permits(c); err != nil && !resumesHere {
+		return refuse(ErrConflict, "%v", err)
+	}
+	return storeRecord(ctx, r.cluster, policy.KindRunCommand, c.Run, c, 0, c.Author, c.Reason, false)
+}
+
+// Runs returns all runs, the oldest first.
+func (r *Runner) Runs(ctx context.Context) ([]Run, error) {
+	all, err := readRecords(ctx, r.cluster)
+	return all.runs, err
+}

@@ -1,0 +1,75 @@
+package plan
+
+import (
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// service returns the state of a service.
+func service(s policy.Status, id policy.ServiceID) policy.ServiceStatus {
+	i := slices.IndexFunc(s.Services, func(v policy.ServiceStatus) bool { return v.Service == id })
+	if i < 0 {
+		return policy.ServiceStatus{Service: id}
+	}
+	return s.Services[i]
+}
+
+// metro returns the metro of a site.
+func metro(s policy.Status, site policy.SiteID) policy.MetroID {
+	i := slices.IndexFunc(s.Sites, func(v policy.SiteStatus) bool { return v.Site == site })
+	if i < 0 {
+		return ""
+	}
+	return s.Sites[i].Metro
+}
+
+// siteLost reports whether a site was declared lost, or is unreachable.
+func siteLost(s policy.Status, site policy.SiteID) bool {
+	return slices.ContainsFunc(s.Sites, func(v policy.SiteStatus) bool { return v.Site == site && (v.Lost || v.Voting && !v.Reachable) })
+}
+
+// failedSince returns the time of the first failed check after which the services had no healthy endpoint at the sites, and
+// the time at which they counted as failed. Both are zero if they have a healthy endpoint there.
+func failedSince(status policy.Status, services []policy.ServiceID, sites []policy.SiteID) (first, detected time.Time) {
+	for _, id := range services {
+		var last policy.TargetStatus // of the endpoint that failed last
+		for _, e := range service(status, id).Endpoints {
+			if !slices.ContainsFunc(e.Sites, func(s policy.SiteID) bool { return slices.Contains(sites, s) }) {
+				continue
+			}
+			i := slices.IndexFunc(e.Targets, func(t policy.TargetStatus) bool { return t.Own == policy.Down })
+			if i < 0 {
+				return time.Time{}, time.Time{}
+			}
+			if t := e.Targets[i]; t.OwnSince.After(last.OwnSince) {
+				last = t
+			}
+		}
+		if detected.IsZero() || last.OwnSince.Before(detected) {
+			first, detected = last.FailingSince, last.OwnSince
+		}
+	}
+	if first.IsZero() || first.After(detected) { // this node has started again
+		first = detected
+	}
+	return first, detected
+}
+
+// unreachableSites returns the sites that a failover without quorum must declare lost.
+func unreachableSites(s policy.Status) []policy.SiteID {
+	var list []policy.SiteID
+	for _, site := range s.Sites {
+		if site.Voting && !site.Reachable && !site.Lost {
+			list = append(list, site.Site)
+		}
+	}
+	return list
+}
+
+// unreachable reports whether a node has been unreachable for so long that another node continues its runs.
+func unreachable(status policy.Status, node policy.NodeID) bool {
+	i := slices.IndexFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == node })
+	return i < 0 || !status.Members[i].Reachable && status.Now.Sub(status.Members[i].Since) >= ownerTimeout
+}
