@@ -202,8 +202,7 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	case c.Question != nil:
 		m.Problem, m.next, m.deadline = "", now.Add(maxPause), time.Time{}
 	case m.Step == StepCheck && len(c.Obstacles) > 0 && m.Blocked.IsZero():
-		r.Result, r.Ended = "failed", now
-		m.end(Rejected, c.Text, now)
+		m.reject(c.Text, now)
 	case m.Step != StepProtect && !now.Before(m.deadline):
 		m.State, m.Problem = Paused, c.Text
 	default:
@@ -211,6 +210,17 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 		if !m.apply {
 			m.wait(now)
 		}
+	}
+}
+
+// reject ends a run whose first step has found obstacles. After a takeover, they can be the effect of
+// an earlier owner that could not send its records. Its changes must then be undone, or completed.
+func (m *Machine) reject(reason string, now time.Time) {
+	m.rollBack(reason, now)
+	if !m.mayBeFenced() {
+		m.end(Rejected, reason, now)
+	} else if !m.Promoting.IsZero() {
+		m.PromotionStarted(m.Promoting)
 	}
 }
 
@@ -243,7 +253,7 @@ func (m *Machine) wait(now time.Time) {
 
 // finish ends the current step and begins the next step.
 func (m *Machine) finish(result string, now time.Time) {
-	r := m.record(m.Step)
+	r := m.current(now)
 	r.Result, r.Ended = result, now
 	if m.Step == StepRedirect && m.Moved.IsZero() {
 		m.Moved = now
@@ -346,7 +356,7 @@ func (m *Machine) Obey(c Command, stamp policy.Stamp, now time.Time) {
 	case c.Action == "skip":
 		m.finish("skipped", now)
 	case m.Step == StepProtect: // abort: the services run at the target already
-		m.record(m.Step).Result = "skipped"
+		m.current(now).Result = "skipped"
 		m.end(Partial, "the data is not protected: "+m.Problem, now)
 	default:
 		m.rollBack("aborted by "+c.Author+words.Prefix(": ", c.Reason), now)

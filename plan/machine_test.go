@@ -28,6 +28,7 @@ var update = flag.Bool("update", false, "rewrite the golden transcripts under te
 //	reverted [TEXT] | stuck TEXT       result of an attempt to revert a step
 //	confirm STATEMENT | resume | skip | abort
 //	takeover NODE | collides RUN
+//	promoting                          the record of a new primary arrives
 //	+DURATION                          time passes
 func TestTranscripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
@@ -130,6 +131,8 @@ func execute(m *Machine, word, text string, now time.Time) bool {
 		m.Obey(Command{Action: word, Question: statement(text)}, policy.Stamp{}, now)
 	case "resume", "skip", "abort":
 		m.Obey(Command{Action: word, Author: "alice"}, policy.Stamp{}, now)
+	case "promoting":
+		m.PromotionStarted(now)
 	case "collides":
 		m.Collides(text)
 	case "takeover":
