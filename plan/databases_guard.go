@@ -53,14 +53,15 @@ func (r *Runner) guard(ctx context.Context) {
 					continue
 				}
 				if g == nil {
-					db.Members = []Member{m}
-					g = &guarded{members: newMembers([]Database{db}, r.host, nil)}
+					only := db
+					only.Members = []Member{m}
+					g = &guarded{members: newMembers([]Database{only}, r.host, nil)}
 					all[m] = g
 				}
 				if g.busy.CompareAndSwap(false, true) {
 					group.Go(func() {
 						defer g.busy.Store(false)
-						r.guardMember(ctx, g.members, p)
+						r.guardMember(ctx, g.members, db, records)
 					})
 				}
 			}
@@ -80,25 +81,49 @@ func (c Config) databases() []Database {
 }
 
 // guardMember fences a replaced member that accepts writes.
-func (r *Runner) guardMember(ctx context.Context, s *members, p Primary) {
-	m := s.list[0]
+func (r *Runner) guardMember(ctx context.Context, s *members, db Database, all records) {
+	m, p := s.list[0], all.primaries[db.Name]
 	m.err = nil        // wait until it is reachable
 	_ = s.inspect(ctx) // fails only for locks
 	switch {
 	case m.err != nil:
 	case m.state.Writable:
-		r.fenceReplaced(ctx, m, p)
+		if !all.promoting(db.Name, p.Site) || r.promoted(ctx, db, all) {
+			r.fenceReplaced(ctx, m, p)
+		}
 	case m.is(database.Replica) && m.state.Stopped == "":
 		r.removeReplaced(ctx, p, func(site policy.SiteID) bool { return site == m.Site })
 	}
 }
 
+// promoted reports whether an unfinished promotion may have taken effect. Its record can arrive after
+// another owner has rolled the run back. A fence would then leave no primary, so the record is revoked.
+func (r *Runner) promoted(ctx context.Context, db Database, all records) bool {
+	p := all.primaries[db.Name]
+	db.Members = slices.DeleteFunc(slices.Clone(db.Members), func(m Member) bool { return m.Site != p.Site })
+	target := newMembers([]Database{db}, r.host, nil)
+	defer target.close()
+	_ = target.inspect(ctx) // fails only for locks
+	is := func(role database.Role) bool { return len(target.list) == 1 && target.list[0].is(role) }
+	if run, _ := all.find(p.Run); run.State != RolledBack {
+		return !is(database.Replica)
+	}
+	if is(database.Replica) {
+		p.Site, p.Replaced = "", nil
+		r.storeGuarded(ctx, p)
+	}
+	return is(database.Primary)
+}
+
 // removeReplaced removes sites from the record of a primary, if there are any to remove.
 func (r *Runner) removeReplaced(ctx context.Context, p Primary, remove func(policy.SiteID) bool) {
 	before := len(p.Replaced)
-	if p.Replaced = slices.DeleteFunc(slices.Clone(p.Replaced), remove); len(p.Replaced) == before {
-		return
+	if p.Replaced = slices.DeleteFunc(slices.Clone(p.Replaced), remove); len(p.Replaced) < before {
+		r.storeGuarded(ctx, p)
 	}
+}
+
+func (r *Runner) storeGuarded(ctx context.Context, p Primary) {
 	if err := p.store(ctx, r.cluster, "machine", false); err != nil {
 		r.log.Warn("can't store the members of a database", "database", p.Database, "error", err)
 	}
