@@ -58,7 +58,7 @@ BOTH := --no-print-directory --jobs=2 --keep-going
 # tests of those in SHORT_RACE, and files with the tag !race, which are in SOME_RACE. The nodes of cmd/pharos are those of
 # internal/node.
 NO_RACE    := ./cmd/pharos ./policy/... ./internal/config ./internal/engine ./internal/summary
-SHORT_RACE := ./cluster ./recovery
+SHORT_RACE := ./cluster ./recovery ./plan
 SOME_RACE  := ./replication ./probe/link
 unit:
 	@$(MAKE) $(BOTH) unit-race unit-plain
@@ -177,9 +177,10 @@ soak-replication: build
 
 # All scenarios of plans with both engines; make test has most of them with one. The owner of a run is killed, frozen and cut
 # off, before and after each change: half an hour. make test does one of the 48 kinds. Then all faults before the promotion,
-# ten switchovers and failbacks, and ten losses of both cities.
+# ten switchovers and failbacks, and ten losses of both cities. Before all that, 5,000 simulated nights: a quarter of an hour.
 PLANS := PHAROS_SOAK=1 $(TEST) -count=1 -timeout 0 -v ./integration/databases
 soak-plans: build
+	PHAROS_SCHEDULES=5000 $(TEST) -count=1 -timeout 0 -run Schedules ./plan
 	PHAROS_SEED=1 PHAROS_OWNER_FAULTS=48 $(PLANS) -parallel 2 -run 'Plan/owner'
 	PHAROS_FAULTS=1 $(PLANS) -parallel 1 -run 'Plan/faults'
 	PHAROS_RETURNS=4 $(PLANS) -parallel 1 -run 'Plan/return'

@@ -1,0 +1,160 @@
+package plan
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// These tests are chosen nights in the world of the simulation.
+
+// TestEvidence compares the texts that the steps join from the parts of the resources.
+func TestEvidence(t *testing.T) {
+	for kind, want := range map[Kind][]string{
+		Switchover: {
+			"done: ",
+			"check ok: no obstacles",
+			"start ok: load balancers at remote accept connections",
+			"fence ok: orders accepts no writes at city-a, city-b",
+			"sync ok: remote has all data: orders up to N, photos",
+			"promote ok: orders accepts writes at remote",
+			"verify ok: shop is healthy at remote: 3 of 3 checks passed",
+			"redirect ok: 4 of 4 nodes answer shop with remote",
+			"protect ok: orders, photos copied from remote",
+		},
+		Failover: {
+			"orders: at most 200ms, the changes since 00:00:01 (RPO goal 5s: met)",
+			"photos: at most 1s, the changes since 00:00:00 (RPO goal 1m: met)",
+			"There is no quorum, so the run declares city-a, city-b lost",
+			"orders at city-a accepts no writes (primary, unreachable since 00:00:01)",
+			"orders at city-b accepts no writes (replica, unreachable since 00:00:01)",
+			"partially done: ",
+			"check ok: no obstacles",
+			"start ok: load balancers at remote accept connections",
+			"fence partial: orders accepts no writes at city-a, city-b, partly by confirmation. Applications there may still run: pause city-a: no route to host\npause city-b: no route to host",
+			"sync ok: remote has all data that reached it: orders up to N",
+			"promote ok: orders accepts writes at remote",
+			"verify ok: shop is healthy at remote: 3 of 3 checks passed",
+			"redirect partial: 2 of 4 nodes answer shop with remote; unreachable: edge-a, edge-b",
+			"protect ok: orders, photos copied from remote",
+		},
+	} {
+		var got []string
+		w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+			if kind == Failover {
+				w.locked(func() { w.switchOff("city-a"); w.switchOff("city-b") })
+				time.Sleep(voteExpiry + tick)
+			}
+			for _, text := range recordTexts(w.execute(ctx, Request{Kind: kind})) {
+				got = append(got, regexp.MustCompile(`up to \d+`).ReplaceAllString(text, "up to N"))
+			}
+		})
+		w.expect(t, nil)
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", kind, diff)
+		}
+	}
+}
+
+// TestOwnSequence executes the steps that the record of a run has, and never an unknown step.
+func TestOwnSequence(t *testing.T) {
+	five := []Step{StepCheck, StepFence, StepSync, StepPromote, StepProtect}
+	for _, tt := range []struct{ stored, executed []Step }{{five, five}, {[]Step{StepCheck, "drill"}, nil}, {nil, nil}} {
+		var executed []Step
+		simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+			r := w.console()
+			_, run, _ := r.newRun(ctx, r.config(), Request{Plan: "p", Kind: Switchover})
+			run.ID, run.Owner, run.Sequence = "p-1", "edge-r1", tt.stored
+			if err := storeRecord(ctx, r.cluster, policy.KindRun, run.ID, run, run.rank(), "", "", true); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(time.Minute)
+			runs, _ := r.Runs(ctx)
+			for _, s := range runs[0].Steps {
+				if s.Result == "ok" {
+					executed = append(executed, s.Step)
+				}
+			}
+		})
+		if !slices.Equal(executed, tt.executed) {
+			t.Errorf("%s: found the steps %s, expected %s", tt.stored, executed, tt.executed)
+		}
+	}
+}
+
+// TestInterruptedRebuild checks that another owner repeats a rebuild, although the server is stopped by then.
+func TestInterruptedRebuild(t *testing.T) {
+	var run Run
+	w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
+		w.running.Go(func() {
+			for stopped := false; !stopped && sleep(ctx, time.Second); {
+				w.locked(func() {
+					if stopped = !w.sites["city-a"].up(); stopped {
+						w.nodes[2].downUntil = time.Now().Add(time.Hour)
+						w.nodes[2].crash()
+					}
+				})
+			}
+		})
+		run = w.execute(ctx, Request{Kind: Switchover})
+	})
+	w.expect(t, recordTexts(run), "done: ")
+	if run.Owner != "edge-r2" || w.calls["rebuild"] != 2 {
+		t.Errorf("found the owner %s and %d rebuilds, expected edge-r2 and 2", run.Owner, w.calls["rebuild"])
+	}
+}
+
+// TestFailoverReplacesSwitchover loses the source while its writes are blocked.
+func TestFailoverReplacesSwitchover(t *testing.T) {
+	var texts []string
+	stall := fault{call: "fence", number: 1, effect: "stall", site: "remote", length: 20 * time.Second}
+	w := simulate(t, schedule{engine: database.PostgreSQL, faults: []fault{stall}}, nil, func(ctx context.Context, w *world) {
+		if _, err := w.console().Start(ctx, Request{Plan: "p", Kind: Switchover}); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(10 * time.Second)
+		w.locked(func() { w.switchOff("city-a") })
+		time.Sleep(voteExpiry + tick)
+		run := w.execute(ctx, Request{Kind: Failover})
+		w.locked(func() { w.judge(run, "city-a") })
+		runs, _ := w.console().Runs(ctx)
+		texts = append(recordTexts(runs[0]), recordTexts(run)...)
+	})
+	w.expect(t, texts, "replaced: replaced by p-", "promote ok: orders accepts writes at remote", "protect ok")
+}
+
+// TestLateRecordOfPrimary freezes the owner just before it records the new primary. The next owner
+// rolls the run back, so the record must not cause a fence, or prevent the rollback of a later run.
+func TestLateRecordOfPrimary(t *testing.T) {
+	faults := []fault{
+		{call: "store primary", number: 1, effect: "freeze", length: 30 * time.Second},
+		{call: "store primary", number: 1, effect: "abort", length: 10 * time.Second},
+	}
+	var texts []string
+	w := simulate(t, schedule{engine: database.PostgreSQL, faults: faults}, nil, func(ctx context.Context, w *world) {
+		run := w.execute(ctx, Request{Kind: Switchover})
+		w.locked(func() { w.judge(run, "city-a") })
+		if all, _ := readRecords(ctx, w.console().cluster); len(all.primaries) > 0 {
+			t.Errorf("found the records %v, expected none", all.primaries)
+		}
+		texts = recordTexts(run)
+	})
+	w.expect(t, texts, "rolled back: aborted by ann")
+}
+
+// TestRemedy names the program that repairs a replica with transactions of its own.
+func TestRemedy(t *testing.T) {
+	var f Forecast
+	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		w.locked(func() { w.commit(w.sites["remote"].server, false) })
+		f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
+	})
+	w.expect(t, f.Obstacles, "orders at remote: it has transactions that the primary lacks. It can't catch up from the log of city-a: run rebuild remote city-a")
+}

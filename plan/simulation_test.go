@@ -1,0 +1,394 @@
+package plan
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// schedule is one simulated night: a run to the remote site and a failback, with faults.
+type schedule struct {
+	seed    int
+	engine  database.Engine
+	kind    Kind            // of the first run
+	lost    []policy.SiteID // sites that lose their power before a failover
+	faults  []fault
+	without protection // that this world lacks; "" if it has all
+}
+
+// protection is a rule on which runs depend.
+type protection string
+
+const (
+	withoutFence         protection = "fence"          // a fenced server accepts writes
+	withoutDurableFence  protection = "durable fence"  // a restart ends the fence
+	withoutLock          protection = "lock"           // any session can change a server
+	withoutPrimaryRecord protection = "primary record" // other nodes do not learn of a promotion
+)
+
+// fault starts just before a node makes a call to its surroundings.
+type fault struct {
+	call   string
+	number int // of the call
+	effect string
+	length time.Duration
+	site   policy.SiteID // for an effect on a site or a server
+	used   bool
+}
+
+var (
+	// faultCalls has the kinds of calls, and how many of each kind a night has at least.
+	faultCalls = []fault{
+		{call: "store run", number: 30}, {call: "store run", number: 12}, {call: "store primary", number: 2}, {call: "lock", number: 6},
+		{call: "start", number: 1}, {call: "pause", number: 3}, {call: "fence", number: 2}, {call: "fence", number: 1}, {call: "copy", number: 3},
+		{call: "promote", number: 2}, {call: "open", number: 2}, {call: "follow", number: 4}, {call: "reverse", number: 2},
+		{call: "verify", number: 2}, {call: "redirect", number: 2}, {call: "rebuild", number: 2},
+	}
+	faultEffects = []string{"freeze", "crash", "cut", "blind", "slow", "pending", "isolate", "restart", "stall", "abort", "abort"}
+)
+
+func randomSchedule(seed int) schedule {
+	r := rand.New(rand.NewPCG(uint64(seed), 27))
+	s := schedule{seed: seed, engine: database.Engines()[r.IntN(len(database.Engines()))], kind: Switchover}
+	if r.IntN(3) == 0 {
+		s.kind, s.lost = Failover, allSites[:r.IntN(3)]
+	}
+	if r.IntN(2) == 0 {
+		s.faults = twoOwners(r)
+	}
+	for range r.IntN(3) {
+		at := faultCalls[r.IntN(len(faultCalls))]
+		at.number = 1 + r.IntN(at.number)
+		for range 1 + r.IntN(3) { // faults that begin together are the worst
+			at.effect, at.site = faultEffects[r.IntN(len(faultEffects))], allSites[r.IntN(len(allSites))]
+			at.length = time.Duration(r.Int64N(int64([]time.Duration{5 * time.Second, 30 * time.Second, 50 * time.Second}[r.IntN(3)])))
+			s.faults = append(s.faults, at)
+		}
+	}
+	return s
+}
+
+// twoOwners returns faults that let another node continue a run while its owner is about to change a
+// server. The operator cancels the run meanwhile.
+func twoOwners(r *rand.Rand) (faults []fault) {
+	call := []string{"fence", "fence", "store primary", "promote", "open"}[r.IntN(5)]
+	length := ownerTimeout + voteExpiry + time.Duration(r.Int64N(int64(20*time.Second)))
+	for _, effect := range [][]string{{"freeze"}, {"cut", "slow"}, {"cut", "pending"}, {"crash"}}[r.IntN(4)] {
+		faults = append(faults, fault{call: call, number: 1, effect: effect, length: length})
+	}
+	return append(faults, fault{call: call, number: 1, effect: "abort", length: time.Duration(r.Int64N(int64(length)))})
+}
+
+// trigger starts the faults that are due at a call of a process.
+func (w *world) trigger(p *process, call string) {
+	if call == "" || p.process != p {
+		return
+	}
+	w.calls[call]++
+	for _, f := range w.faults {
+		if f.call != call || f.number != w.calls[call] {
+			continue
+		}
+		w.logf("FAULT before %s by %s: %s for %.1fs (%s)", call, p.Name, f.effect, f.length.Seconds(), f.site)
+		until, at := time.Now().Add(f.length), w.sites[f.site]
+		if until.After(w.quietFrom) {
+			w.quietFrom = until
+		}
+		switch f.effect {
+		case "freeze":
+			p.frozenUntil = until
+		case "crash":
+			p.downUntil = until
+			p.crash()
+		case "cut":
+			p.cutUntil = until
+		case "blind":
+			p.blindUntil = until
+		case "isolate":
+			at.cutUntil = until
+		case "restart":
+			if at.up() {
+				at.shutDown(until)
+			}
+		case "stall":
+			at.stallsUntil = until
+		case "abort":
+			w.running.Go(func() { w.abortAfter(f.length) })
+		}
+	}
+}
+
+// delay returns the time that a command takes, or that a promotion stays pending.
+func (w *world) delay(call string) time.Duration {
+	effect := "slow"
+	if call == "pending" {
+		call, effect = "promote", "pending"
+	}
+	for i, f := range w.faults {
+		if due := f.call == call && f.number <= w.calls[call]; due && f.effect == effect && !f.used {
+			w.faults[i].used = true
+			return f.length
+		}
+	}
+	return 0
+}
+
+func (w *world) logRecord(by policy.NodeID, e policy.Entry) {
+	var r Run
+	if e.Kind == policy.KindRun && json.Unmarshal(e.Value, &r) == nil {
+		w.logf("%s: %s %s, term %d: %s at %s: %s", by, r.Kind, r.ID, r.Term, r.State, r.Step, r.Problem)
+	} else {
+		w.logf("%s: %s %s", by, e.Kind, e.Value)
+	}
+}
+
+// locked runs f with the lock of the world.
+func (w *world) locked(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
+// console returns the runner of the node with the most contacts, at which the operator works.
+func (w *world) console() *Runner {
+	for {
+		var best *Runner
+		w.locked(func() {
+			most := 0
+			for _, n := range w.nodes {
+				contacts := len(slices.DeleteFunc(slices.Clone(w.nodes), func(other *node) bool { return !n.reaches(other) }))
+				if n.awake() && contacts > most {
+					best, most = n.process.runner, contacts
+				}
+			}
+		})
+		if best != nil {
+			return best
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+func (w *world) abortAfter(d time.Duration) {
+	time.Sleep(d)
+	r := w.console()
+	if runs, err := r.Runs(context.Background()); err == nil && len(runs) > 0 {
+		_ = r.Command(context.Background(), Command{Run: runs[len(runs)-1].ID, Action: "abort", Author: "ann"}) // it may be too late
+	}
+}
+
+// execute starts a run as soon as that is possible, and attends it to its end.
+func (w *world) execute(ctx context.Context, q Request) (run Run) {
+	q.Plan, q.Author = "p", "ann"
+	var err error
+	for end := time.Now().Add(10 * time.Minute); !past(end) && !w.failed(); time.Sleep(time.Second) {
+		r := w.console()
+		if run.ID == "" {
+			if run, err = w.start(ctx, r, q); err != nil {
+				run.ID = ""
+			}
+			continue
+		}
+		if all, _ := readRecords(ctx, r.cluster); slices.ContainsFunc(all.runs, func(x Run) bool { return x.ID == run.ID }) {
+			run, _ = all.find(run.ID)
+			w.attend(ctx, r, run)
+		}
+		if run.State.Final() && w.quiet() {
+			return run
+		}
+	}
+	w.locked(func() { w.violate("%s does not end: %s at %s: %s %v", q.Kind, run.State, run.Step, run.Problem, err) })
+	return run
+}
+
+// start starts a run if its dry run has no obstacles. The operator accepts any loss of data.
+func (w *world) start(ctx context.Context, r *Runner, q Request) (Run, error) {
+	f, err := r.DryRun(ctx, q)
+	if err == nil && len(f.Obstacles) > 0 && !q.DataLoss {
+		q.DataLoss = true
+		f, err = r.DryRun(ctx, q)
+	}
+	if err != nil || len(f.Obstacles) > 0 {
+		return Run{}, fmt.Errorf("obstacles %q, %v", f.Obstacles, err)
+	}
+	return r.Start(ctx, q)
+}
+
+// attend is the operator, who acts only on alarms. Before the operator confirms that a server
+// accepts no writes, it is switched off. A rollback without quorum is never confirmed.
+func (w *world) attend(ctx context.Context, r *Runner, run Run) {
+	if !run.Moved.IsZero() || run.State != Running && run.State != Paused {
+		w.locked(w.repair)
+	}
+	for _, a := range r.Alarms(ctx) {
+		c := Command{Run: run.ID, Action: "resume", Author: "ann"}
+		switch {
+		case a.Code == policy.AlarmRunWaiting && run.Question != nil && run.State == Running:
+			c.Action, c.Question = "confirm", run.Question
+			w.locked(func() {
+				w.accepted = append(w.accepted, run.Question.Losses...)
+				for _, s := range run.Question.Statements {
+					w.switchOff(s.Site)
+				}
+			})
+		case a.Code != policy.AlarmRunPaused && a.Code != policy.AlarmRunAbandoned:
+			continue
+		}
+		_ = r.Command(ctx, c) // the run may have changed
+	}
+}
+
+func (w *world) switchOff(id policy.SiteID) {
+	s := w.sites[id]
+	if !s.off.IsZero() {
+		return
+	}
+	w.logf("%s is switched off", id)
+	s.off, s.unfenced = time.Now(), s.source == "" && !s.fenced
+	s.shutDown(time.Now())
+	for _, n := range w.nodes {
+		if n.Site == id {
+			n.crash()
+		}
+	}
+}
+
+// repair switches all sites on, and readmits those that are back.
+func (w *world) repair() {
+	for _, s := range w.sites {
+		s.declaredLost = s.declaredLost && !s.off.IsZero()
+		if !s.off.IsZero() {
+			w.logf("%s is switched on", s.id)
+			s.off, w.quietFrom = time.Time{}, slices.MaxFunc([]time.Time{w.quietFrom, time.Now()}, time.Time.Compare)
+		}
+	}
+}
+
+// quiet reports whether all faults have ended, and their late effects have had time to appear.
+func (w *world) quiet() (quiet bool) {
+	w.locked(func() { quiet = past(w.quietFrom.Add(8 * time.Second)) })
+	return quiet
+}
+
+func (w *world) failed() (failed bool) {
+	w.locked(func() { failed = len(w.violations) > 0 })
+	return failed
+}
+
+// judge compares the end of a run with the servers. It reports whether all members are replicas.
+func (w *world) judge(run Run, before policy.SiteID) (protected bool) {
+	expected := before
+	if run.State == Done || run.State == Partial {
+		expected = run.To
+	}
+	protected = true
+	for _, id := range allSites {
+		s := w.sites[id]
+		if s.writable() != (id == expected) {
+			w.violate("the %s is %s, but %s accepts writes: %t", run.Kind, run.State, id, s.writable())
+		}
+		protected = protected && (id == expected || s.source == expected && w.replicationFault(s) == "")
+	}
+	if w.answer != expected || w.files.source != expected {
+		w.violate("the %s is %s, but DNS answers with %s, and files are copied from %s", run.Kind, run.State, w.answer, w.files.source)
+	}
+	if run.State == Done && !protected {
+		w.violate("the %s is done, but not all members are replicas of %s", run.Kind, expected)
+	}
+	for id, x := range w.written {
+		_, has := slices.BinarySearch(w.sites[expected].log, id)
+		stated := slices.ContainsFunc(w.accepted, func(l policy.Loss) bool {
+			return l.Object == "orders" && !x.at.Before(l.Since) && (!l.Known || l.AtMost > 0)
+		})
+		if x.acknowledged && !has && !stated {
+			w.violate("the %s is %s, but %s lacks the write at %s", run.Kind, run.State, expected, x.at.Sub(w.began))
+		}
+	}
+	return protected
+}
+
+// simulate runs nodes while night acts as the operator. It returns the world for its violations.
+func simulate(t *testing.T, s schedule, prepare func(*world), night func(context.Context, *world)) (w *world) {
+	synctest.Test(t, func(t *testing.T) {
+		w = newWorld(s)
+		if prepare != nil {
+			prepare(w)
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		w.running.Go(func() { w.run(ctx) })
+		time.Sleep(time.Second + tick/2) // the operator acts between two writes
+		night(ctx, w)
+		stop()
+		w.running.Wait()
+	})
+	return w
+}
+
+// thereAndBack moves the shop to the remote site and back, unless a run is canceled.
+func thereAndBack(ctx context.Context, w *world) {
+	w.locked(func() {
+		for _, id := range w.lost {
+			w.switchOff(id)
+		}
+	})
+	time.Sleep(voteExpiry + tick)
+	before := policy.SiteID("city-a")
+	for _, kind := range []Kind{w.kind, Failback} {
+		run, protected := w.execute(ctx, Request{Kind: kind}), false
+		w.locked(func() { protected = w.judge(run, before) })
+		if run.Moved.IsZero() || !protected {
+			return
+		}
+		before = run.To
+	}
+}
+
+func (w *world) report() string {
+	return fmt.Sprintf("seed %d, %s: %s\n%s", w.seed, w.engine, w.violations[0], strings.Join(w.history, "\n"))
+}
+
+// TestSchedules runs the real steps under random faults. No two servers may accept writes, no write
+// may be lost that an operator has not given up, and each run must end with a true result.
+// PHAROS_SEED=N PHAROS_SCHEDULES=1 repeats the faults of a night.
+func TestSchedules(t *testing.T) {
+	first := soak.Number(t, "PHAROS_SEED", 1)
+	count := soak.Number(t, "PHAROS_SCHEDULES", 100)
+	if testing.Short() {
+		count = 8
+	}
+	for seed := first; seed < first+count; seed++ {
+		if w := simulate(t, randomSchedule(seed), nil, thereAndBack); len(w.violations) > 0 {
+			t.Error(w.report())
+		}
+	}
+}
+
+// TestProtectionsAreNeeded proves that the random schedules find the removal of each protection.
+func TestProtectionsAreNeeded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	for _, without := range []protection{withoutFence, withoutDurableFence, withoutLock, withoutPrimaryRecord} {
+		t.Run(string(without), func(t *testing.T) {
+			for seed := 1; seed <= 300; seed++ {
+				s := randomSchedule(seed)
+				s.without = without
+				if w := simulate(t, s, nil, thereAndBack); len(w.violations) > 0 {
+					t.Logf("seed %d: %s", seed, w.violations[0])
+					return
+				}
+			}
+			t.Error("found no violation")
+		})
+	}
+}

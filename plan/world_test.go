@@ -1,0 +1,329 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/replication"
+)
+
+// The world of the simulation has three sites, each with a database server and a store, and four
+// nodes with a real Runner. Only the surroundings of the runners are simulated: this file has the
+// nodes and their network, servers_test.go the data.
+
+const (
+	tick       = 250 * time.Millisecond // between two writes of clients, and two exchanges of entries
+	voteExpiry = 3 * time.Second        // until a node counts as unreachable
+)
+
+var (
+	allSites = []policy.SiteID{"city-a", "city-b", "remote"}
+	allNodes = []Node{{"edge-a", "city-a"}, {"edge-b", "city-b"}, {"edge-r1", "remote"}, {"edge-r2", "remote"}}
+)
+
+type world struct {
+	schedule
+	plan    Plan
+	kinds   []func(*execution) resource
+	began   time.Time
+	running sync.WaitGroup // all goroutines
+
+	mu         sync.Mutex // guards the fields below, and all nodes and servers
+	nodes      []*node
+	sites      map[policy.SiteID]*site
+	answer     policy.SiteID // of DNS
+	files      files
+	written    []write
+	accepted   []policy.Loss  // by the operator
+	calls      map[string]int // number of calls of each kind
+	stamps     uint32
+	quietFrom  time.Time // end of the last fault
+	history    []string
+	violations []string
+}
+
+type site struct {
+	*server
+	id           policy.SiteID
+	off          time.Time // start of a power failure; zero if the site has power
+	declaredLost bool
+	balancer     bool // it accepts connections
+	cutUntil     time.Time
+}
+
+// node keeps its entries when its process crashes.
+type node struct {
+	Node
+	entries map[policy.EntryKey]policy.Entry
+	seen    map[policy.NodeID]time.Time // last exchange with each other node
+	process *process                    // nil while it is down
+
+	downUntil, frozenUntil time.Time
+	cutUntil               time.Time // it reaches no other node
+	blindUntil             time.Time // it reaches no server
+}
+
+// process is one life of a node.
+type process struct {
+	*node
+	w      *world
+	runner *Runner
+	stop   context.CancelFunc
+}
+
+func newWorld(s schedule) *world {
+	w := &world{schedule: s, kinds: resourceKinds, began: time.Now(), sites: map[policy.SiteID]*site{}, answer: "city-a", calls: map[string]int{}}
+	db := Database{Name: "orders", Engine: s.engine, Rebuild: []string{"rebuild", "{site}"}, Synchronous: true}
+	photos := replication.Dataset{Name: "photos", Source: storeAt("city-a"), Targets: []replication.Location{storeAt("city-b"), storeAt("remote")}}
+	for _, id := range allSites {
+		db.Members = append(db.Members, Member{Site: id})
+		w.sites[id] = &site{id: id, server: &server{source: "city-a", fenced: !s.engine.PromotesLate}, balancer: id != "remote"}
+	}
+	w.sites["city-a"].source, w.sites["city-a"].fenced, w.files.source = "", false, "city-a"
+	w.plan = Plan{
+		Name: "p", From: allSites[:2:2], To: "remote", Services: []policy.ServiceID{"shop"}, Databases: []Database{db}, Datasets: []replication.Dataset{photos},
+		TTLFloor: time.Second, RollbackAfter: 40 * time.Second, Timeout: 30 * time.Second,
+		Start: Hook{Exec: []string{"start", "{to}"}, Undo: []string{"stop", "{to}"}, Timeout: time.Minute},
+		Fence: Hook{Exec: []string{"pause", "{from}"}, Undo: []string{"continue", "{from}"}, Timeout: time.Minute},
+	}
+	for _, n := range allNodes {
+		w.nodes = append(w.nodes, &node{Node: n, entries: map[policy.EntryKey]policy.Entry{}, seen: map[policy.NodeID]time.Time{}})
+	}
+	return w
+}
+
+// run lets time pass until ctx ends, and then stops all nodes.
+func (w *world) run(ctx context.Context) {
+	for more := true; more; more = sleep(ctx, tick) {
+		w.mu.Lock()
+		for _, n := range w.nodes {
+			if n.process == nil && past(n.downUntil) && w.sites[n.Site].off.IsZero() {
+				w.boot(ctx, n)
+			}
+		}
+		w.exchange()
+		w.replicate()
+		w.write()
+		w.mu.Unlock()
+	}
+}
+
+func past(t time.Time) bool { return !time.Now().Before(t) }
+
+func (w *world) logf(format string, args ...any) {
+	w.history = append(w.history, fmt.Sprintf("%8.3f ", time.Since(w.began).Seconds())+fmt.Sprintf(format, args...))
+}
+
+func (w *world) violate(format string, args ...any) {
+	if len(w.violations) == 0 { // the others are its consequences
+		w.violations = append(w.violations, fmt.Sprintf(format, args...))
+		w.logf("VIOLATION: "+format, args...)
+	}
+}
+
+func (w *world) boot(ctx context.Context, n *node) {
+	p := &process{node: n, w: w}
+	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}}, Cluster{
+		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
+		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p,
+	}, slog.New(slog.DiscardHandler))
+	p.runner.host, p.runner.kinds = host{p.connect, p.dial, p.exec}, w.kinds
+	for _, other := range w.nodes {
+		n.seen[other.Name] = time.Now().Add(-voteExpiry)
+	}
+	ctx, p.stop = context.WithCancel(ctx)
+	n.process = p
+	w.running.Go(func() { _ = p.runner.Run(ctx) }) // it has no errors
+}
+
+func (n *node) crash() {
+	if n.process != nil {
+		n.process.stop()
+		n.process = nil
+	}
+}
+
+func (n *node) awake() bool { return n.process != nil && past(n.frozenUntil) }
+
+// linked reports whether the network between two sites works.
+func (w *world) linked(a, b policy.SiteID) bool {
+	return a == b || past(w.sites[a].cutUntil) && past(w.sites[b].cutUntil)
+}
+
+// exchange sends the entries of each node to the nodes that it reaches.
+func (w *world) exchange() {
+	for _, from := range w.nodes {
+		for _, to := range w.nodes {
+			if connected := past(from.cutUntil) && past(to.cutUntil) && w.linked(from.Site, to.Site); connected && from.awake() && to.awake() {
+				to.seen[from.Name] = time.Now()
+				for _, e := range from.entries {
+					if w.without != withoutPrimaryRecord || e.Kind != policy.KindPrimary {
+						to.merge(e)
+					}
+				}
+			}
+		}
+	}
+}
+
+func (n *node) merge(e policy.Entry) {
+	if stored, there := n.entries[e.EntryKey()]; !there || e.Supersedes(stored) {
+		n.entries[e.EntryKey()] = e
+	}
+}
+
+func (n *node) reaches(other *node) bool {
+	return n == other || time.Since(n.seen[other.Name]) < voteExpiry
+}
+
+var errCrashed = errors.New("the node has crashed")
+
+// do is one call of the process to its surroundings. It starts the faults that are due at a call of
+// this kind, and waits while the process is frozen. Then it runs f, even if the caller's time has
+// ended meanwhile: a process can freeze just before it sends a command.
+func (p *process) do(call string, f func() error) error {
+	p.w.mu.Lock()
+	defer p.w.mu.Unlock()
+	p.w.trigger(p, call)
+	for p.process == p && !past(p.frozenUntil) {
+		p.pause(context.Background(), time.Until(p.frozenUntil))
+	}
+	if p.process != p {
+		return errCrashed
+	}
+	return f()
+}
+
+// pause lets time pass during a call. It returns false if ctx ended first.
+func (p *process) pause(ctx context.Context, d time.Duration) bool {
+	p.w.mu.Unlock()
+	defer p.w.mu.Lock()
+	return sleep(ctx, d)
+}
+
+func (p *process) readEntries(context.Context) (list []policy.Entry, err error) {
+	err = p.do("", func() error {
+		list = slices.Collect(maps.Values(p.entries))
+		return nil
+	})
+	return list, err
+}
+
+func (p *process) store(ctx context.Context, e policy.Entry, everywhere bool) error {
+	return p.do("store "+string(e.Kind), func() error {
+		p.w.stamps++
+		e.Stamp = policy.Stamp{Wall: int64(p.w.stamps), Node: p.Name}
+		p.merge(e)
+		p.w.logRecord(p.Name, e)
+		lacks := func(n *node) bool {
+			stored, there := n.entries[e.EntryKey()]
+			return p.reaches(n) && (!there || e.Supersedes(stored))
+		}
+		for everywhere && p.w.without != withoutPrimaryRecord && slices.ContainsFunc(p.w.nodes, lacks) {
+			if !p.pause(ctx, tick) {
+				return ctx.Err()
+			}
+		}
+		return nil
+	})
+}
+
+func addressAt(id policy.SiteID) string {
+	return fmt.Sprintf("192.0.2.%d", 1+slices.Index(allSites, id))
+}
+
+func (p *process) state(context.Context) (s policy.Status, err error) {
+	err = p.do("", func() error {
+		s = policy.Status{Now: time.Now(), Quorum: "quorum lost"}
+		for _, n := range p.w.nodes {
+			s.Members = append(s.Members, policy.MemberStatus{Node: n.Name, Site: n.Site, Reachable: p.reaches(n), Since: p.seen[n.Name].Add(voteExpiry), SameAnswers: true})
+		}
+		shop := policy.ServiceStatus{Service: "shop", Names: []policy.NameStatus{{Answer: string(p.w.answer), A: []string{addressAt(p.w.answer)}, TTL: 2}}}
+		margin := 0 // reachable voting sites, less the unreachable sites
+		for _, id := range allSites {
+			at := p.w.sites[id]
+			reachable := slices.ContainsFunc(s.Members, func(m policy.MemberStatus) bool { return m.Site == id && m.Reachable })
+			s.Sites = append(s.Sites, policy.SiteStatus{Site: id, Metro: policy.MetroID(id[:4]), Voting: !at.declaredLost, Reachable: reachable, Lost: at.declaredLost})
+			if !at.declaredLost {
+				margin += map[bool]int{true: 1, false: -1}[reachable]
+			}
+			target := policy.TargetStatus{Own: policy.Up}
+			if !at.off.IsZero() {
+				target = policy.TargetStatus{Own: policy.Down, FailingSince: at.off, OwnSince: at.off}
+			}
+			shop.Endpoints = append(shop.Endpoints, policy.EndpointStatus{Sites: []policy.SiteID{id}, Addresses: []string{addressAt(id)}, Targets: []policy.TargetStatus{target}})
+		}
+		s.HasQuorum, s.Services = margin > 0, []policy.ServiceStatus{shop}
+		return nil
+	})
+	return s, err
+}
+
+func (p *process) balancers(_ policy.ServiceID, at policy.SiteID) []netip.AddrPort {
+	return []netip.AddrPort{netip.MustParseAddrPort(addressAt(at) + ":443")}
+}
+
+func (p *process) dial(_ context.Context, _, address string) (net.Conn, error) {
+	conn, _ := net.Pipe()
+	return conn, p.do("", func() error {
+		if i := slices.IndexFunc(allSites, func(id policy.SiteID) bool { return addressAt(id)+":443" == address }); !p.w.sites[allSites[i]].balancer {
+			return errors.New("connection refused")
+		}
+		return nil
+	})
+}
+
+func (p *process) checkHealth(_ context.Context, _ policy.ServiceID, at policy.SiteID) error {
+	return p.do("verify", func() error {
+		if !p.w.sites[at].writable() {
+			return errors.New("503 Service Unavailable")
+		}
+		return nil
+	})
+}
+
+func (p *process) redirect(_ context.Context, r Redirection) (policy.Preview, error) {
+	if r.DryRun {
+		return policy.Preview{}, nil
+	}
+	return policy.Preview{}, p.do("redirect", func() error {
+		for _, id := range r.Lost {
+			p.w.sites[id].declaredLost = true
+		}
+		p.w.answer = r.To
+		p.w.logf("%s: DNS answers with %s", p.Name, r.To)
+		return nil
+	})
+}
+
+// exec runs the programs of the plan. Their first argument is a site.
+func (p *process) exec(program bounded.Program, ctx context.Context) (string, error) {
+	name, at := program.Argv[0], p.w.sites[policy.SiteID(program.Argv[1])]
+	return "", p.do(name, func() error {
+		p.w.logf("%s: %s", p.Name, program.Argv)
+		if !at.off.IsZero() || !p.w.linked(p.Site, at.id) {
+			return errors.New("no route to host")
+		}
+		switch name {
+		case "start", "stop":
+			at.balancer = name == "start"
+		case "rebuild":
+			return p.rebuild(ctx, at, policy.SiteID(program.Argv[2]))
+		}
+		return nil
+	})
+}
+
+var unreachableServer = &database.Error{Fault: database.Unreachable, Err: errors.New("no response in time")}
