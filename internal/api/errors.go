@@ -13,14 +13,32 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// A Backend returns errors that wrap one of these, *policy.Refusal (409, with the name of the
-// safety rule) or *Rejected (422, with positions). Other errors are failures of the node (500).
-var (
-	ErrNotFound    = errors.New("not found")               // 404: there is no such name, zone or alarm
-	ErrInvalid     = errors.New("invalid")                 // 422: the text names the expected values
-	ErrConflict    = errors.New("conflict")                // 409: valid, but not possible now
-	ErrUnavailable = errors.New("temporarily unavailable") // 503: the disk is not writable, or the node is stopping
+// ErrorKind selects the status of a response. A Backend returns errors that wrap an ErrorKind,
+// *policy.Refusal (409, with the name of the safety rule) or *Rejected (422, with positions). Other
+// errors are failures of the node (500).
+type ErrorKind string
+
+// The kinds of errors.
+const (
+	ErrNotFound    ErrorKind = "not found"               // 404: there is no such name, zone or alarm
+	ErrInvalid     ErrorKind = "invalid"                 // 422: the text names the expected values
+	ErrConflict    ErrorKind = "conflict"                // 409: valid, but not possible now
+	ErrUnavailable ErrorKind = "temporarily unavailable" // 503: the disk is not writable, or the node is stopping
 )
+
+func (k ErrorKind) Error() string { return string(k) }
+
+// Errorf is like fmt.Errorf, but the error also wraps k, which is not a part of its text.
+func (k ErrorKind) Errorf(format string, args ...any) error {
+	return kindError{fmt.Errorf(format, args...), k}
+}
+
+type kindError struct {
+	error
+	kind ErrorKind
+}
+
+func (e kindError) Unwrap() []error { return []error{e.error, e.kind} }
 
 // Error is the body of every error response: problem details (RFC 9457) with the fields of this
 // API.
@@ -74,17 +92,17 @@ func ToError(err error) *Error {
 		e.Problems = rejected.Problems
 		return e
 	case errors.Is(err, ErrNotFound):
-		return newError(http.StatusNotFound, "%s", trimSentinel(err, ErrNotFound))
+		return newError(http.StatusNotFound, "%s", err)
 	case errors.Is(err, ErrInvalid):
-		e := newError(http.StatusUnprocessableEntity, "%s", trimSentinel(err, ErrInvalid))
+		e := newError(http.StatusUnprocessableEntity, "%s", err)
 		if errors.As(err, &invalid) {
 			e.Command = summary.Describe(invalid.Meant).Command
 		}
 		return e
 	case errors.Is(err, ErrConflict):
-		return newError(http.StatusConflict, "%s", trimSentinel(err, ErrConflict))
+		return newError(http.StatusConflict, "%s", err)
 	case errors.Is(err, ErrUnavailable):
-		return newError(http.StatusServiceUnavailable, "%s", trimSentinel(err, ErrUnavailable))
+		return newError(http.StatusServiceUnavailable, "%s", err)
 	case errors.Is(err, context.Canceled):
 		return newError(http.StatusServiceUnavailable, "the request was canceled: %s", err)
 	case errors.Is(err, context.DeadlineExceeded):
@@ -92,12 +110,6 @@ func ToError(err error) *Error {
 	default:
 		return newError(http.StatusInternalServerError, "%s", err)
 	}
-}
-
-// trimSentinel returns the text of an error without that of the sentinel, which the status
-// repeats.
-func trimSentinel(err, sentinel error) string {
-	return strings.TrimPrefix(err.Error(), sentinel.Error()+": ")
 }
 
 // Rejected is the error for input that was rejected completely. It lists all problems.

@@ -168,7 +168,7 @@ func GiveOrder(ctx context.Context, b OrderBackend, caller Caller, r OrderReques
 	order := r.Order(caller.Author)
 	terms, err := order.Terms()
 	if err != nil {
-		return OrderResult{}, fmt.Errorf("%w: %w", ErrInvalid, err)
+		return OrderResult{}, ErrInvalid.Errorf("%w", err)
 	}
 	need, action := terms.Role, "break-glass, gate, site lost, site readmit, failover, cluster rejoin and cluster block"
 	if need == Operate || r.DryRun {

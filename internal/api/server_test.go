@@ -153,9 +153,9 @@ func TestFaultsOfTheNode(t *testing.T) {
 			"422 configuration x.yaml was rejected; the previous one stays in use",
 		},
 		{fmt.Errorf("zone x.: %w", ErrNotFound), Error{}, "404 zone x.: not found"},
-		{fmt.Errorf("%w: no such site", ErrInvalid), Error{}, "422 no such site"},
-		{fmt.Errorf("%w: nothing to confirm", ErrConflict), Error{}, "409 nothing to confirm"},
-		{fmt.Errorf("%w: disk", ErrUnavailable), Error{}, "503 disk"},
+		{ErrInvalid.Errorf("no such site"), Error{}, "422 no such site"},
+		{ErrConflict.Errorf("nothing to confirm"), Error{}, "409 nothing to confirm"},
+		{ErrUnavailable.Errorf("disk"), Error{}, "503 disk"},
 		{context.DeadlineExceeded, Error{}, "503 the node did not answer in time: context deadline exceeded"},
 		{errors.New("boom"), Error{}, "500 boom"},
 	} {

@@ -167,7 +167,7 @@ func checkAuditQuery(all []cluster.Listed, nodes []config.Node, q api.AuditQuery
 			continue
 		}
 		slices.Sort(filter.known)
-		return fmt.Errorf("%w: no %s %q in the audit: expected one of %s", api.ErrInvalid, filter.name, filter.value,
+		return api.ErrInvalid.Errorf("no %s %q in the audit: expected one of %s", filter.name, filter.value,
 			strings.Join(slices.Compact(filter.known), ", "))
 	}
 	return nil

@@ -26,7 +26,7 @@ const orderWait = 5 * time.Second
 func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (api.OrderResult, error) {
 	result := api.OrderResult{DryRun: g.DryRun, Author: o.Author}
 	if err := o.CheckText(); err != nil {
-		return result, fmt.Errorf("%w: %w", api.ErrInvalid, err)
+		return result, api.ErrInvalid.Errorf("%w", err)
 	}
 	o.Reason = strings.TrimSpace(o.Reason)
 	if err := n.checkAck(ctx, o); err != nil {
@@ -75,7 +75,7 @@ func (n *Node) commitOrder(ctx context.Context, o policy.Order, g api.OrderOptio
 		return nil, err
 	}
 	if g.Expect != "" && g.Expect != api.EffectDigest(preview) {
-		return nil, fmt.Errorf("%w: the effect of the order has changed since its dry run; nothing was changed", api.ErrConflict)
+		return nil, api.ErrConflict.Errorf("the effect of the order has changed since its dry run; nothing was changed")
 	}
 	return n.commitEntries(ctx, preview.Entries, result, []cluster.Record{orderRecord(o, preview)}, recorded)
 }
@@ -101,7 +101,7 @@ func (n *Node) commitEntries(ctx context.Context, entries []policy.Entry, result
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", api.ErrUnavailable, err)
+		return nil, api.ErrUnavailable.Errorf("%w", err)
 	}
 	result.Revision = rev.Number
 	return sealed, nil
@@ -183,9 +183,9 @@ func (n *Node) checkAck(ctx context.Context, o policy.Order) error {
 		return nil
 	}
 	if len(keys) == 0 {
-		return fmt.Errorf("%w: there is no alarm %s; no alarms are active", api.ErrNotFound, o.Key)
+		return api.ErrNotFound.Errorf("there is no alarm %s; no alarms are active", o.Key)
 	}
-	return fmt.Errorf("%w: there is no alarm %s; active alarms are %s", api.ErrNotFound, o.Key, strings.Join(keys, ", "))
+	return api.ErrNotFound.Errorf("there is no alarm %s; active alarms are %s", o.Key, strings.Join(keys, ", "))
 }
 
 // previewOrder returns the effect of an order without changing anything.
@@ -216,7 +216,7 @@ func (n *Node) dryRun(ctx context.Context, judge func(*decide.State, time.Time) 
 	}
 	var refusal *policy.Refusal
 	if rejected != nil && !errors.As(rejected, &refusal) {
-		rejected = fmt.Errorf("%w: %w", api.ErrInvalid, rejected)
+		rejected = api.ErrInvalid.Errorf("%w", rejected)
 	}
 	return preview, rejected
 }
@@ -317,7 +317,7 @@ func (t mutex) lock(ctx context.Context) error {
 	case t <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: another order, reload, zone load or comparison is under way: %w", api.ErrUnavailable, ctx.Err())
+		return api.ErrUnavailable.Errorf("another order, reload, zone load or comparison is under way: %w", ctx.Err())
 	}
 }
 

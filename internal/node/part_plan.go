@@ -101,7 +101,7 @@ func (n *Node) executesPlans() error {
 	if set.Node.Roles.Plan {
 		return nil
 	}
-	return fmt.Errorf("%w: node %s does not have the role plan: run the command on %s", api.ErrConflict, set.Node.Name, planNodes(set.Plans))
+	return api.ErrConflict.Errorf("node %s does not have the role plan: run the command on %s", set.Node.Name, planNodes(set.Plans))
 }
 
 func planNodes(c plan.Config) string {
@@ -117,9 +117,9 @@ func planNodes(c plan.Config) string {
 
 // planError adds the status code of an error.
 func planError(err error) error {
-	for known, status := range map[error]error{plan.ErrUnknown: api.ErrNotFound, plan.ErrConflict: api.ErrConflict} {
+	for known, status := range map[error]api.ErrorKind{plan.ErrUnknown: api.ErrNotFound, plan.ErrConflict: api.ErrConflict} {
 		if errors.Is(err, known) {
-			return fmt.Errorf("%w: %w", status, err)
+			return status.Errorf("%w", err)
 		}
 	}
 	return err

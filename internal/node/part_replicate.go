@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -109,9 +108,9 @@ func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.Repli
 	err := n.orderReplication(ctx, dataset, o)
 	switch {
 	case errors.Is(err, replication.ErrUnknown):
-		return fmt.Errorf("%w: %w", api.ErrNotFound, err)
+		return api.ErrNotFound.Errorf("%w", err)
 	case errors.Is(err, replication.ErrPartial), errors.Is(err, replication.ErrElsewhere):
-		err = fmt.Errorf("%w: %w", api.ErrConflict, err)
+		err = api.ErrConflict.Errorf("%w", err)
 	}
 	if err != nil && !errors.Is(err, replication.ErrPartial) {
 		return err

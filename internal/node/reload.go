@@ -49,8 +49,8 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 	before := n.state().running
 	result := api.ReloadResult{Config: before.settings.Path}
 	if r.UnlessTrial && n.trial.previous != nil {
-		return result, fmt.Errorf("%w: a configuration is on trial. Run 'pharos reload confirm' to keep it, or 'pharos reload' to load the present files; "+
-			"otherwise the previous one returns at %s", api.ErrConflict, n.state().confirmBy.UTC().Format(time.DateTime))
+		return result, api.ErrConflict.Errorf("a configuration is on trial. Run 'pharos reload confirm' to keep it, or 'pharos reload' to load the present files; "+
+			"otherwise the previous one returns at %s", n.state().confirmBy.UTC().Format(time.DateTime))
 	}
 	next, err := n.loadNext(before)
 	var rev *policy.Revision
@@ -173,7 +173,7 @@ func (n *Node) apply(ctx context.Context, next, before *deployment) (*policy.Rev
 	rev, err := n.deploy(context.WithoutCancel(ctx), next, true)
 	if err != nil {
 		n.restoreParts(len(n.parts), before.settings)
-		return nil, fmt.Errorf("%w: %w", api.ErrUnavailable, err)
+		return nil, api.ErrUnavailable.Errorf("%w", err)
 	}
 	return rev, nil
 }
@@ -187,7 +187,7 @@ func (n *Node) Confirm(ctx context.Context, author string) (api.ReloadResult, er
 	s := n.state()
 	result := api.ReloadResult{Config: s.running.settings.Path, Revision: s.revision.Number}
 	if n.trial.previous == nil {
-		return result, fmt.Errorf("%w: no configuration is on trial", api.ErrConflict)
+		return result, api.ErrConflict.Errorf("no configuration is on trial")
 	}
 	n.trial.previous = nil
 	n.updateState(func(s *nodeState) { s.confirmBy = time.Time{} })

@@ -122,8 +122,8 @@ func (n *Node) markTrial(next *deployment) error {
 	case n.opt.Volatile:
 		n.log.Warn("a restart would keep the unconfirmed configuration", "error", err)
 	default:
-		return fmt.Errorf("%w: not loaded on trial, because a restart would keep the unconfirmed configuration: %w; "+
-			"repair the disk, reload without --confirm, or start the node with --volatile", api.ErrUnavailable, err)
+		return api.ErrUnavailable.Errorf("not loaded on trial, because a restart would keep the unconfirmed configuration: %w; "+
+			"repair the disk, reload without --confirm, or start the node with --volatile", err)
 	}
 	return nil
 }

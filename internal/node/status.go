@@ -115,7 +115,7 @@ func (n *Node) Explain(ctx context.Context, q policy.Query) (policy.Explanation,
 		return e
 	})
 	if unknown != nil {
-		err = fmt.Errorf("%w: %w", api.ErrNotFound, unknown)
+		err = api.ErrNotFound.Errorf("%w", unknown)
 	}
 	if err != nil {
 		return policy.Explanation{}, err

@@ -42,7 +42,7 @@ func (z *zoneState) versions(kept func(name string) []zones.Version) []api.ZoneV
 func (n *Node) configuredZone(name string) (*zoneState, error) {
 	z := n.state().running.zone(name)
 	if z == nil {
-		return nil, fmt.Errorf("%w: no zone %s is configured; see pharos zone list", api.ErrNotFound, name)
+		return nil, api.ErrNotFound.Errorf("no zone %s is configured; see pharos zone list", name)
 	}
 	return z, nil
 }
@@ -54,7 +54,7 @@ func (n *Node) ZoneDump(_ context.Context, name string, w io.Writer) error {
 		return err
 	}
 	if z.Zone == nil {
-		return fmt.Errorf("%w: zone %s is not served: %w", api.ErrNotFound, name, z.Err)
+		return api.ErrNotFound.Errorf("zone %s is not served: %w", name, z.Err)
 	}
 	_, err = z.Zone.WriteTo(w)
 	return err
@@ -169,14 +169,14 @@ func (n *Node) ZoneRollback(ctx context.Context, name string, author string) (ap
 	}
 	loaded, err := n.keeper.Rollback(name)
 	if err != nil {
-		return api.Zone{}, fmt.Errorf("%w: %w", api.ErrConflict, err)
+		return api.Zone{}, api.ErrConflict.Errorf("%w", err)
 	}
 	loaded.Spec = old.Spec
 	before := n.state().running
 	next := before.withZone(loaded)
 	next.rejectUnfit(before)
 	if z := next.zone(name); z.Zone == old.Zone {
-		return api.Zone{}, fmt.Errorf("%w: can't serve the previous version: %w", api.ErrConflict, cmp.Or(z.Err, errors.New("it is served already")))
+		return api.Zone{}, api.ErrConflict.Errorf("can't serve the previous version: %w", cmp.Or(z.Err, errors.New("it is served already")))
 	}
 	next.overlayNames(before)
 	if err := n.deployZones(ctx, next); err != nil {

@@ -34,7 +34,7 @@ const (
 // Values of paramFor.
 const defaultExpiry, noExpiry = "4h", "unlimited"
 
-var errNotConfirmed = fmt.Errorf("%w: confirm all statements", api.ErrInvalid)
+var errNotConfirmed = api.ErrInvalid.Errorf("confirm all statements")
 
 // reasonOf returns the reason of a form. Text from a chat or a ticket often has line breaks and non-breaking spaces, which orders
 // reject.
@@ -42,7 +42,7 @@ func reasonOf(f url.Values) string { return strings.Join(strings.Fields(f.Get(pa
 
 func checkReason(reason string, needed bool) error {
 	if n := utf8.RuneCountInString(reason); n == 0 && needed || n > api.MaxReason {
-		return fmt.Errorf("%w: the reason has %d characters, expected 1 to %d", api.ErrInvalid, n, api.MaxReason)
+		return api.ErrInvalid.Errorf("the reason has %d characters, expected 1 to %d", n, api.MaxReason)
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func readOrder(f url.Values) (api.OrderRequest, policy.Terms, error) {
 	}
 	terms, err := r.Order("").Terms()
 	if err != nil || summary.Describe(r.Order("")).Title == "" {
-		return r, terms, fmt.Errorf("%w: the dashboard has no orders of the kind %q: use the command line", api.ErrInvalid, r.Kind)
+		return r, terms, api.ErrInvalid.Errorf("the dashboard has no orders of the kind %q: use the command line", r.Kind)
 	}
 	site := policy.SiteID(f.Get(paramSite))
 	switch {
@@ -118,7 +118,7 @@ func readOrder(f url.Values) (api.OrderRequest, policy.Terms, error) {
 	}
 	if text := cmp.Or(f.Get(paramFor), defaultExpiry); text != noExpiry && terms.CanExpire {
 		if err := r.For.UnmarshalText([]byte(text)); err != nil {
-			return r, terms, fmt.Errorf("%w: %w", api.ErrInvalid, err)
+			return r, terms, api.ErrInvalid.Errorf("%w", err)
 		}
 	}
 	return r, terms, nil
@@ -170,7 +170,7 @@ func (d *Dashboard) showOrder(w http.ResponseWriter, r *http.Request, caller api
 func (d *Dashboard) giveOrder(w http.ResponseWriter, r *http.Request, caller api.Caller) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	if err := r.ParseForm(); err != nil {
-		d.showError(w, r, fmt.Errorf("%w: %w", api.ErrInvalid, err))
+		d.showError(w, r, api.ErrInvalid.Errorf("%w", err))
 		return
 	}
 	result, err := d.giveConfirmed(r.Context(), caller, r.PostForm)
@@ -191,7 +191,7 @@ func (d *Dashboard) giveConfirmed(ctx context.Context, caller api.Caller, f url.
 		return api.OrderResult{}, err
 	}
 	if order.Expect == "" {
-		return api.OrderResult{}, fmt.Errorf("%w: the form has no dry run", api.ErrInvalid)
+		return api.OrderResult{}, api.ErrInvalid.Errorf("the form has no dry run")
 	}
 	p, err := d.dryRun(ctx, caller, order)
 	if err != nil {

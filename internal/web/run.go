@@ -94,7 +94,7 @@ func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api
 func (d *Dashboard) confirmRun(ctx context.Context, caller api.Caller, f url.Values) error {
 	c := plan.Command{Run: f.Get(paramRun), Action: "confirm", Author: caller.Author, Reason: reasonOf(f)}
 	if err := json.Unmarshal([]byte(f.Get(paramEffect)), &c.Question); err != nil || c.Question == nil {
-		return fmt.Errorf("%w: the form has no question", api.ErrInvalid)
+		return api.ErrInvalid.Errorf("the form has no question")
 	}
 	if len(f[paramConfirm]) < len(confirmations(*c.Question)) {
 		return errNotConfirmed
@@ -113,7 +113,7 @@ func (d *Dashboard) startRun(ctx context.Context, caller api.Caller, f url.Value
 		return "", err
 	}
 	if form.Digest == "" || form.Digest != f.Get(paramEffect) {
-		return "", fmt.Errorf("%w: the effect of the run has changed since its dry run; nothing was changed", api.ErrConflict)
+		return "", api.ErrConflict.Errorf("the effect of the run has changed since its dry run; nothing was changed")
 	}
 	if !slices.Equal(f[paramConfirm], form.Confirm) {
 		return "", errNotConfirmed
@@ -157,7 +157,7 @@ func (d *Dashboard) run(ctx context.Context, id string) (plan.Run, error) {
 	}
 	i := slices.IndexFunc(all.Runs, func(r plan.Run) bool { return r.ID == id })
 	if i < 0 {
-		return plan.Run{}, fmt.Errorf("%w: there is no run %s", api.ErrNotFound, id)
+		return plan.Run{}, api.ErrNotFound.Errorf("there is no run %s", id)
 	}
 	return all.Runs[i], nil
 }
@@ -192,7 +192,7 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 		return form, err
 	}
 	if !slices.ContainsFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan }) { // the name comes from the URL, so it must not reach a command unchecked
-		return form, fmt.Errorf("%w: there is no plan %q", api.ErrNotFound, q.Plan)
+		return form, api.ErrNotFound.Errorf("there is no plan %q", q.Plan)
 	}
 	forecast, err := d.backend.DryRunPlan(ctx, q)
 	if err != nil {
@@ -240,7 +240,7 @@ func (d *Dashboard) questionForm(ctx context.Context, id string) (formData, erro
 		return formData{}, err
 	}
 	if run.Question == nil {
-		return formData{}, fmt.Errorf("%w: run %s waits for no confirmation", api.ErrConflict, id)
+		return formData{}, api.ErrConflict.Errorf("run %s waits for no confirmation", id)
 	}
 	question, err := json.Marshal(run.Question)
 	return formData{

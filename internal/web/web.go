@@ -207,5 +207,5 @@ func (d *Dashboard) explain(ctx context.Context, role api.Role, service string) 
 		}
 		return renderExplanation(&state{Status: status, role: role}, svc, list)
 	}
-	return "", fmt.Errorf("%w: there is no service %s", api.ErrNotFound, service)
+	return "", api.ErrNotFound.Errorf("there is no service %s", service)
 }
