@@ -45,18 +45,19 @@ type KindInfo struct {
 	Expires   bool // it can have a duration
 	Reason    bool // it needs a reason
 	EndReason bool // its end needs a reason too
+	Guarded   bool // the gates and rules of the section safety apply to it
 	Conflicts bool // an alarm reports different orders for one key from two sides of a partition
 }
 
 // kinds is the only list of the kinds of entries.
 var kinds = []KindInfo{
-	{Kind: KindOverride, Decides: true, Order: true, Role: Operate, Expires: true, Reason: true, Conflicts: true},
-	{Kind: KindDrain, Decides: true, Order: true, Role: Operate, Expires: true, Reason: true, Conflicts: true},
-	{Kind: KindReturn, Decides: true, Order: true, Role: Operate, Reason: true, Conflicts: true},
+	{Kind: KindOverride, Decides: true, Order: true, Role: Operate, Expires: true, Reason: true, Guarded: true, Conflicts: true},
+	{Kind: KindDrain, Decides: true, Order: true, Role: Operate, Expires: true, Reason: true, Guarded: true, Conflicts: true},
+	{Kind: KindReturn, Decides: true, Order: true, Role: Operate, Reason: true, Guarded: true, Conflicts: true},
 	{Kind: KindGate, Decides: true, Order: true, Role: Approve, Reason: true, Conflicts: true},
 	{Kind: KindAck, Decides: true, Order: true, Role: Operate},
-	{Kind: KindSiteLost, Decides: true, AboutNodes: true, Order: true, Role: Approve, Reason: true, EndReason: true, Conflicts: true},
-	{Kind: KindActiveMetro, Decides: true, Order: true, Role: Approve, Reason: true, Conflicts: true},
+	{Kind: KindSiteLost, Decides: true, AboutNodes: true, Order: true, Role: Approve, Reason: true, EndReason: true, Guarded: true, Conflicts: true},
+	{Kind: KindActiveMetro, Decides: true, Order: true, Role: Approve, Reason: true, Guarded: true, Conflicts: true},
 	{Kind: KindRejoin, Decides: true, AboutNodes: true, Order: true, Role: Approve, Reason: true},
 	{Kind: KindBlock, Decides: true, AboutNodes: true, Order: true, Role: Approve, Expires: true, Reason: true},
 	{Kind: KindMove, Merge: MergeHighest, Decides: true},

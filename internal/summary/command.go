@@ -51,7 +51,7 @@ func ReturnOrder(service policy.ServiceID, w policy.WaitStatus) policy.Order {
 
 // Wait is the wait of services for their return to a site, for the same reason.
 type Wait struct {
-	policy.WaitStatus // of the last one that returns
+	policy.WaitStatus // of the service that returns last
 	Services          []policy.ServiceID
 }
 

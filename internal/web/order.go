@@ -245,7 +245,7 @@ func (d *Dashboard) sendForm(w http.ResponseWriter, r *http.Request, caller api.
 	d.sendDialog(w, r, f, form, rejected)
 }
 
-// sendDialog sends a form. f has the fields of the form before it, and rejected the reason why the node did not accept that one:
+// sendDialog sends a form. f has the fields of the form before it, and rejected the reason why the node did not accept that form:
 // nil before the first attempt.
 func (d *Dashboard) sendDialog(w http.ResponseWriter, r *http.Request, f url.Values, form formData, rejected error) {
 	status := http.StatusOK

@@ -76,6 +76,7 @@ func (st *step) applyEntries(list []policy.Entry, given bool) {
 				st.touchService(id)
 			}
 		default:
+			st.touchScope(orderKinds[e.Kind].scope(e))
 			orderKinds[e.Kind].merged(st, e, given)
 		}
 		st.ordersChanged = true
@@ -103,6 +104,15 @@ func (st *step) followMove(e policy.Entry) {
 	st.touch(svc)
 	if _, ok := st.svcs[svc].inOverride[m.Override]; !ok && m.Override != (policy.Stamp{}) {
 		st.svcs[svc].inOverride[m.Override] = chain{move: m}
+	}
+}
+
+// touchScope touches the services that an order with this scope can affect.
+func (st *step) touchScope(scope policy.Scope) {
+	if ref, ok := st.ix.resolve(scope); ok && ref.svc >= 0 {
+		st.touch(ref.svc)
+	} else if scope.Type != "" { // a drain can suspend a drain of any other object
+		st.touchAll()
 	}
 }
 

@@ -65,15 +65,20 @@ func (s *State) previewTogether(orders []policy.Order) (policy.Preview, error) {
 	Step(after, Ordered(dry), s.now)
 	p.Names, p.Waiting = s.compareAnswers(after, list), after.endpointsWaitingAfter(list)
 	s.addApproval(after, o, &p)
-	var passed []string
+	var refusals []*policy.Refusal
 	for _, e := range list {
 		orderKinds[e.Kind].describe(s, after, e, &p)
-		for _, broken := range orderKinds[e.Kind].rules(s, after, e) {
-			if !broken.Bypassable || !slices.Contains(o.BreakGlass, broken.Rule) {
-				return p, broken
-			}
-			passed = appendNew(passed, broken.Rule)
+		refusals = append(refusals, orderKinds[e.Kind].rules(s, after, e)...)
+	}
+	if o.Kind.Info().Guarded {
+		refusals = append(refusals, s.configuredRules(after)...)
+	}
+	var passed []string
+	for _, broken := range refusals {
+		if !broken.Bypassable || !slices.Contains(o.BreakGlass, broken.Rule) {
+			return p, broken
 		}
+		passed = appendNew(passed, broken.Rule)
 	}
 	p.Warnings = slices.Concat(appendNew(nil, p.Warnings...), s.suspendWarnings(after, list), after.nodeWarnings(), s.routeWarnings(after))
 	for _, rule := range o.BreakGlass {

@@ -249,7 +249,7 @@ func TestRepeatedOverrideWithSuspendedDrain(t *testing.T) {
 	if err := give(); !errors.As(err, &refused) || refused.Rule != policy.RuleDrainedSite {
 		t.Errorf("%v, want a refusal by %s", err, policy.RuleDrainedSite)
 	}
-	if v := s.orders.overrideForAll; v == nil || !v.inEffect() {
+	if v := s.orders.overrideOn[nameRef{-1, -1}]; v == nil || !v.inEffect() {
 		t.Errorf("the override is not followed: %+v", v)
 	}
 }
@@ -259,7 +259,7 @@ func TestRepeatedOverrideWithSuspendedDrain(t *testing.T) {
 func TestLostSiteSuspendsOverride(t *testing.T) {
 	s, now, give := overriddenSite(t)
 	Step(s, Merged{metOrder(policy.KindSiteLost, "city-b", now)}, now)
-	if v := s.orders.overrideForAll; !s.IsLost("city-b") || v != nil && v.inEffect() {
+	if v := s.orders.overrideOn[nameRef{-1, -1}]; !s.IsLost("city-b") || v != nil && v.inEffect() {
 		t.Errorf("lost: %v, override: %+v", s.IsLost("city-b"), v)
 	}
 	var refused *policy.Refusal

@@ -32,11 +32,12 @@ type orderKind interface {
 	entry(s *State, o policy.Order, e *policy.Entry) error
 	// read adds an entry to the orders in force. An entry of a peer can have any key and value.
 	read(s *State, o *orders, e policy.Entry)
-	// merged touches the services that a new entry can affect. given is set for orders of this node.
+	// scope returns the object of an entry; zero if it concerns no service. Its services are
+	// evaluated when the entry arrives, and the dry run lists their names.
+	scope(e policy.Entry) policy.Scope
+	// merged does the remaining work for a new entry. given is set for orders of this node.
 	merged(st *step, e policy.Entry, given bool)
-	// inScope reports whether the dry run lists a name, even if its answer does not change.
-	inScope(e policy.Entry, in *serviceInfo, name string) bool
-	// rules returns the safety rules that an entry breaks.
+	// rules returns the built-in safety rules that an entry breaks.
 	rules(before, after *State, e policy.Entry) []*policy.Refusal
 	// describe adds the warnings and side effects of an entry to the result of the dry run.
 	describe(before, after *State, e policy.Entry, p *policy.Preview)
@@ -54,7 +55,7 @@ func (plainKind) split(_ *State, o policy.Order) (keys, notes []string, err erro
 }
 func (plainKind) read(*State, *orders, policy.Entry)                      {}
 func (plainKind) merged(*step, policy.Entry, bool)                        {}
-func (plainKind) inScope(policy.Entry, *serviceInfo, string) bool         { return false }
+func (plainKind) scope(policy.Entry) policy.Scope                         { return policy.Scope{} }
 func (plainKind) rules(_, _ *State, _ policy.Entry) []*policy.Refusal     { return nil }
 func (plainKind) describe(_, _ *State, _ policy.Entry, _ *policy.Preview) {}
 func (plainKind) choice(policy.Entry) string                              { return "the setting" }

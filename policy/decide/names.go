@@ -14,27 +14,17 @@ import (
 func (s *State) names() []string { return slices.Sorted(maps.Keys(s.ix.nameOf)) }
 
 func (s *State) service(id policy.ServiceID) (int, error) {
-	i, ok := s.ix.svcOf[id]
-	if ok {
+	if i, ok := s.ix.svcOf[id]; ok {
 		return i, nil
 	}
-	var known []string
-	for _, in := range s.ix.services {
-		known = append(known, string(in.ID))
-	}
-	return 0, unknownNameError("service", string(id), known)
+	return 0, unknownNameError("service", string(id), words.Each(s.ix.services, func(in serviceInfo) string { return string(in.ID) }))
 }
 
 func (s *State) site(id policy.SiteID) (int, error) {
-	i, ok := s.ix.siteOf[id]
-	if ok {
+	if i, ok := s.ix.siteOf[id]; ok {
 		return i, nil
 	}
-	var known []string
-	for _, site := range s.ix.sites {
-		known = append(known, string(site.ID))
-	}
-	return 0, unknownNameError("site", string(id), known)
+	return 0, unknownNameError("site", string(id), words.Each(s.ix.sites, func(site policy.Site) string { return string(site.ID) }))
 }
 
 // servingSite returns the index of a site that can have endpoints.
@@ -46,16 +36,16 @@ func (s *State) servingSite(id policy.SiteID) (int, error) {
 	return site, err
 }
 
-// unknownNameError returns an error for an unknown name. It suggests the most similar known one.
-func unknownNameError(what, got string, known []string) error {
+// unknownNameError returns an error for an unknown name. It suggests the most similar known name.
+func unknownNameError(noun, got string, known []string) error {
 	if len(known) == 0 {
-		return fmt.Errorf("unknown %s %q: there is none", what, got)
+		return fmt.Errorf("unknown %s %q: there is none", noun, got)
 	}
 	best := words.Suggest(got, known)
 	if best == "" {
-		return fmt.Errorf("unknown %s %q", what, got)
+		return fmt.Errorf("unknown %s %q", noun, got)
 	}
-	return fmt.Errorf("unknown %s %q: did you mean %q?", what, got, best)
+	return fmt.Errorf("unknown %s %q: did you mean %q?", noun, got, best)
 }
 
 func canonical(name string) string {
@@ -90,4 +80,13 @@ func (s *State) isEndpointAddress(a netip.Addr, svc int) bool {
 		}
 	}
 	return false
+}
+
+// unknownSteeredName returns the error for a name that is not steered. It may be that of a service.
+func (s *State) unknownSteeredName(name string) error {
+	if svc, ok := s.ix.svcOf[policy.ServiceID(strings.TrimSuffix(name, "."))]; ok {
+		in := &s.ix.services[svc]
+		return fmt.Errorf("%s is a service, not a name: its name is %s", in.ID, in.Names[0])
+	}
+	return unknownNameError("steered name", name, s.names())
 }

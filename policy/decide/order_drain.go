@@ -56,17 +56,12 @@ func (drainKind) read(s *State, o *orders, e policy.Entry) {
 	}
 }
 
-// merged touches all services, because a drain can suspend a drain of any other object.
-func (drainKind) merged(st *step, _ policy.Entry, _ bool) { st.touchAll() }
-
-func (drainKind) inScope(e policy.Entry, in *serviceInfo, _ string) bool {
-	return in.hasEndpointIn(offScope(e))
-}
+func (drainKind) scope(e policy.Entry) policy.Scope { return policy.ParseScope(e.Key) }
 
 // rules rejects a drain of a site that an override uses, and of the last endpoint of a service.
 func (drainKind) rules(before, after *State, e policy.Entry) []*policy.Refusal {
 	if e.Deleted {
-		return before.configuredRules(after)
+		return nil
 	}
 	var list []*policy.Refusal
 	for _, v := range before.orders.overrides {
@@ -77,7 +72,7 @@ func (drainKind) rules(before, after *State, e policy.Entry) []*policy.Refusal {
 			})
 		}
 	}
-	return slices.Concat(list, before.drainsLast(after), before.configuredRules(after))
+	return slices.Concat(list, before.drainsLast(after))
 }
 
 func (drainKind) describe(before, after *State, e policy.Entry, p *policy.Preview) {
@@ -101,11 +96,6 @@ func drainScopes(in *serviceInfo, ep *endpointInfo, site policy.SiteID) iter.Seq
 			more = more && yield(policy.VIPScope(a))
 		}
 	}
-}
-
-// hasEndpointIn reports whether the scope of a drain or a loss covers an endpoint of the service.
-func (in *serviceInfo) hasEndpointIn(off policy.Scope) bool {
-	return slices.ContainsFunc(in.eps, func(ep endpointInfo) bool { return in.endpointIn(&ep, off) })
 }
 
 // endpointIn reports whether the scope of a drain or a loss covers an endpoint at one of its sites.

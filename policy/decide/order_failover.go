@@ -8,10 +8,11 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // failoverKind selects the active metro of services. Its entry starts a new epoch of a service.
-type failoverKind struct{}
+type failoverKind struct{ plainKind }
 
 func (failoverKind) split(s *State, o policy.Order) (keys, notes []string, err error) {
 	if o.Key != policy.AllServices {
@@ -61,16 +62,8 @@ func (failoverKind) read(_ *State, o *orders, e policy.Entry) {
 	}
 }
 
-func (failoverKind) merged(st *step, e policy.Entry, _ bool) {
-	st.touchService(policy.ServiceID(e.Key))
-}
-
-func (failoverKind) inScope(e policy.Entry, in *serviceInfo, _ string) bool {
-	return e.Key == string(in.ID)
-}
-
-func (failoverKind) rules(before, after *State, _ policy.Entry) []*policy.Refusal {
-	return before.configuredRules(after)
+func (failoverKind) scope(e policy.Entry) policy.Scope {
+	return policy.ServiceScope(policy.ServiceID(e.Key))
 }
 
 func (failoverKind) describe(before, after *State, e policy.Entry, p *policy.Preview) {
@@ -88,12 +81,9 @@ func (failoverKind) choice(e policy.Entry) string {
 }
 
 func (s *State) checkMetro(metro policy.MetroID) error {
-	var known []string
-	for _, site := range s.ix.sites {
-		if site.Metro == metro {
-			return nil
-		}
-		known = append(known, string(site.Metro))
+	known := words.Each(s.ix.sites, func(site policy.Site) string { return string(site.Metro) })
+	if slices.Contains(known, string(metro)) {
+		return nil
 	}
 	return unknownNameError("metro", string(metro), known)
 }

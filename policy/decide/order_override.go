@@ -26,20 +26,15 @@ func (overrideKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if _, stands := s.standing(e.EntryKey()); o.Clear && (err == nil || stands) { // also for objects that are no longer configured
 		return s.endOrder(e, "no override is set for "+e.Key, "no overrides are active", "active overrides")
 	}
-	if err != nil {
-		id := policy.ServiceID(strings.TrimSuffix(scope.Name, "."))
-		if _, ok := s.ix.svcOf[id]; ok {
-			o.Key = policy.ServiceScope(id).String()
-			return &policy.InvalidOrder{Text: err.Error(), Meant: o}
-		}
-		return err
+	if i, ok := s.ix.svcOf[policy.ServiceID(scope.Object())]; ok && err != nil {
+		o.Key = policy.ServiceScope(s.ix.services[i].ID).String()
+		return &policy.InvalidOrder{Text: err.Error(), Meant: o}
 	}
-	if o.Override == nil {
-		return errors.New("an override needs addresses or a site")
-	}
-	v := *o.Override
+	v := *cmp.Or(o.Override, &policy.Override{})
 	v.Addresses = slices.Clone(v.Addresses)
 	switch {
+	case err != nil:
+		return err
 	case v.Site != "" && len(v.Addresses) > 0:
 		return errors.New("an override takes either addresses or a site, not both")
 	case v.Site == "" && len(v.Addresses) == 0:
@@ -94,22 +89,10 @@ func (x *index) resolve(scope policy.Scope) (nameRef, bool) {
 	return nameRef{-1, -1}, scope.Type == policy.ScopeAll
 }
 
-func (overrideKind) merged(st *step, e policy.Entry, _ bool) {
-	switch ref, ok := st.ix.resolve(policy.ParseScope(e.Key)); {
-	case ok && ref.svc >= 0:
-		st.touch(ref.svc)
-	case ok:
-		st.touchAll()
-	}
-}
-
-func (overrideKind) inScope(e policy.Entry, in *serviceInfo, name string) bool {
-	scope := policy.ParseScope(e.Key)
-	return scope.Type == policy.ScopeAll || scope.Service == in.ID || scope.Name == name
-}
+func (overrideKind) scope(e policy.Entry) policy.Scope { return policy.ParseScope(e.Key) }
 
 func (overrideKind) rules(before, after *State, e policy.Entry) []*policy.Refusal {
-	return slices.Concat(before.overrideToInactiveSite(e), after.overrideToInactive(e), before.configuredRules(after))
+	return slices.Concat(before.overrideToInactiveSite(e), after.overrideToInactive(e))
 }
 
 func (overrideKind) describe(before, after *State, e policy.Entry, p *policy.Preview) {
@@ -159,17 +142,8 @@ func (s *State) overriddenService(scope policy.Scope) (int, error) {
 	return 0, fmt.Errorf("override of %q: expected name/NAME, service/SERVICE or all", scope)
 }
 
-// unknownSteeredName returns the error for a name that is not steered. It may be that of a service.
-func (s *State) unknownSteeredName(name string) error {
-	if svc, ok := s.ix.svcOf[policy.ServiceID(strings.TrimSuffix(name, "."))]; ok {
-		in := &s.ix.services[svc]
-		return fmt.Errorf("%s is a service, not a name: its name is %s", in.ID, in.Names[0])
-	}
-	return unknownNameError("steered name", name, s.names())
-}
-
 // checkAddresses returns an error if there are too many addresses for an answer or, to detect
-// typing errors, if one belongs to no endpoint.
+// typing errors, if an address belongs to no endpoint.
 func (s *State) checkAddresses(v *policy.Override, svc int) error {
 	if v4, v6 := splitFamilies(v.Addresses); max(len(v4), len(v6)) > policy.MaxAddresses {
 		return fmt.Errorf("found %d IPv4 and %d IPv6 addresses, expected at most %d per family, so that they fit into an answer",
@@ -200,23 +174,10 @@ func (s *State) notEndpointError(a netip.Addr, svc int) error {
 	}
 	var have []string
 	for _, ep := range s.ix.services[svc].eps {
-		for _, addr := range ep.Addresses {
-			have = append(have, addr.String())
-		}
+		have = append(have, ep.addressTexts...)
 	}
 	return fmt.Errorf("address %v is not an endpoint of service %s, which has %s; use the option unlisted to answer with it anyway",
 		a, s.ix.services[svc].ID, strings.Join(have, ", "))
-}
-
-func (o *orders) addOverride(ix *index, v *override) {
-	switch {
-	case v.svc < 0:
-		o.overrideForAll = v
-	case v.name < 0:
-		o.overrideByService[ix.services[v.svc].ID] = v
-	default:
-		o.overrideByName[ix.services[v.svc].Names[v.name]] = v
-	}
 }
 
 // overrideToInactiveSite rejects an override to a drained or lost site. A drain or loss counts even
@@ -246,9 +207,8 @@ func (s *State) overrideToInactive(e policy.Entry) []*policy.Refusal {
 	if v == nil || s.IsLost(v.Override.Site) || s.orders.drained[policy.SiteScope(v.Override.Site)] != nil {
 		return nil // overrideToInactiveSite has the rules for whole sites
 	}
-	var first *policy.Refusal
-	for svc := range s.ix.services {
-		in := &s.ix.services[svc]
+	var list []*policy.Refusal
+	for svc, in := range s.servicesInScope(v) {
 		if !s.overrideApplies(v, svc) {
 			continue
 		}
@@ -256,19 +216,15 @@ func (s *State) overrideToInactive(e policy.Entry) []*policy.Refusal {
 		if by == nil {
 			return nil
 		}
-		if rule := siteRule(by.Kind); first == nil {
-			first = &policy.Refusal{
-				Rule: rule, Bypassable: true,
-				Text: fmt.Sprintf("%s of service %s receives no traffic: %s, by %s (%s)",
-					in.endpointName(ep), in.ID, s.inactiveReason(in, ep), by.Author, by.Reason),
-				Remedy: s.endOf(by),
-			}
-		}
+		text := fmt.Sprintf("%s of service %s receives no traffic: %s, by %s (%s)", in.endpointName(ep), in.ID, s.inactiveReason(in, ep), by.Author, by.Reason)
+		list = append(list, &policy.Refusal{Rule: siteRule(by.Kind), Bypassable: true, Text: text, Remedy: s.endOf(by)})
 	}
-	if first == nil {
-		return nil
-	}
-	return []*policy.Refusal{first}
+	return list[:min(1, len(list))]
+}
+
+// answersWith reports whether an endpoint is at the site of an override, or has one of its addresses.
+func (v *override) answersWith(ep *endpointInfo) bool {
+	return v.site >= 0 && ep.inSite(v.site) || slices.ContainsFunc(ep.Addresses, func(a netip.Addr) bool { return slices.Contains(v.Addresses, a) })
 }
 
 // overrideOf returns the override that an entry sets, or nil if it is not in effect.
@@ -285,23 +241,13 @@ func (s *State) overrideOf(e policy.Entry) *override {
 // the order responsible for it. For an override to a site, all endpoints there must be inactive.
 // The order is nil if there is no such endpoint.
 func (s *State) inactiveEndpoint(in *serviceInfo, v *override) (int, *order) {
-	if v.site < 0 {
-		for _, a := range v.Addresses {
-			if e := in.endpointAt(a); e >= 0 {
-				if by := s.orders.inactiveBy(in, &in.eps[e]); by != nil {
-					return e, by
-				}
-			}
-		}
-		return 0, nil
-	}
 	first, why := 0, (*order)(nil)
 	for e := range in.eps {
-		if !in.eps[e].inSite(v.site) {
+		if !v.answersWith(&in.eps[e]) {
 			continue
 		}
 		by := s.orders.inactiveBy(in, &in.eps[e])
-		if by == nil {
+		if by == nil && v.site >= 0 {
 			return 0, nil
 		}
 		if why == nil {
@@ -317,11 +263,11 @@ func (s *State) overrideExceptions(v *override) []string {
 	var list []string
 	for svc, in := range s.servicesInScope(v) {
 		if !s.overrideApplies(v, svc) {
-			what := "has none of its addresses"
+			lack := "has none of its addresses"
 			if v.site >= 0 {
-				what = "has no endpoint at site " + string(v.Override.Site)
+				lack = "has no endpoint at site " + string(v.Override.Site)
 			}
-			list = append(list, fmt.Sprintf("does not apply to service %s: it %s", in.ID, what))
+			list = append(list, fmt.Sprintf("does not apply to service %s: it %s", in.ID, lack))
 			continue
 		}
 		for n, name := range in.Names {
@@ -346,11 +292,7 @@ func (s *State) answerWarnings(in *serviceInfo, v *override) []string {
 	var list []string
 	for e := range in.eps {
 		ep := &in.eps[e]
-		named := v.site >= 0 && ep.inSite(v.site)
-		if v.site < 0 {
-			named = slices.ContainsFunc(ep.Addresses, func(a netip.Addr) bool { return slices.Contains(v.Addresses, a) })
-		}
-		if !named {
+		if !v.answersWith(ep) {
 			continue
 		}
 		if health, _ := s.bestHealth(ep); health != policy.Up {

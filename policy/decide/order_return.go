@@ -11,7 +11,7 @@ import (
 )
 
 // returnKind returns the endpoints of a service at one site to service.
-type returnKind struct{}
+type returnKind struct{ plainKind }
 
 func (returnKind) split(s *State, o policy.Order) (keys, notes []string, err error) {
 	if o.Key != policy.AllServices || o.Clear {
@@ -54,14 +54,8 @@ func (returnKind) read(_ *State, o *orders, e policy.Entry) {
 	}
 }
 
-func (returnKind) merged(st *step, e policy.Entry, _ bool) { st.touchService(policy.ServiceID(e.Key)) }
-
-func (returnKind) inScope(e policy.Entry, in *serviceInfo, _ string) bool {
-	return e.Key == string(in.ID)
-}
-
-func (returnKind) rules(before, after *State, _ policy.Entry) []*policy.Refusal {
-	return before.configuredRules(after)
+func (returnKind) scope(e policy.Entry) policy.Scope {
+	return policy.ServiceScope(policy.ServiceID(e.Key))
 }
 
 func (returnKind) describe(_, after *State, e policy.Entry, p *policy.Preview) {

@@ -53,11 +53,7 @@ func (siteLostKind) read(_ *State, o *orders, e policy.Entry) {
 	}
 }
 
-func (siteLostKind) merged(st *step, _ policy.Entry, _ bool) { st.touchAll() }
-
-func (siteLostKind) inScope(e policy.Entry, in *serviceInfo, _ string) bool {
-	return in.hasEndpointIn(offScope(e))
-}
+func (siteLostKind) scope(e policy.Entry) policy.Scope { return policy.SiteScope(policy.SiteID(e.Key)) }
 
 // rules rejects the loss of the last voting site, and of a site with a reachable node. The rules for
 // a drain apply to a reachable site too, because its endpoints may have traffic.
@@ -67,14 +63,14 @@ func (siteLostKind) rules(before, after *State, e policy.Entry) []*policy.Refusa
 		return []*policy.Refusal{{Rule: policy.RuleLastVotingSite, Text: "without site " + e.Key + ", there would be no voting site"}}
 	}
 	if e.Deleted || !before.siteReachable(before.ix.siteOf[site]) {
-		return before.configuredRules(after)
+		return nil
 	}
 	reachable := []*policy.Refusal{{
 		Rule: policy.RuleReachableSite, Bypassable: true,
 		Text:   fmt.Sprintf("site %s has a reachable node, so it is not lost; a drain takes its traffic away", site),
 		Remedy: &policy.Order{Kind: policy.KindDrain, Key: policy.SiteScope(site).String()},
 	}}
-	return slices.Concat(reachable, before.drainsLast(after), before.configuredRules(after))
+	return slices.Concat(reachable, before.drainsLast(after))
 }
 
 func (siteLostKind) describe(before, _ *State, e policy.Entry, p *policy.Preview) {

@@ -13,25 +13,23 @@ import (
 // orders has the operator orders in force at one moment. It is immutable and is replaced when an
 // order arrives or expires.
 type orders struct {
-	overrides         []*override // in force, suspended or without effect; by stamp
-	overrideByName    map[string]*override
-	overrideByService map[policy.ServiceID]*override
-	overrideForAll    *override
-	drains            []*order // in force or suspended; by stamp
-	lost              map[policy.SiteID]*order
-	drained           map[policy.Scope]*order     // the drains in force
-	undrained         map[policy.Scope]time.Time  // end of the last drain
-	readmitted        map[policy.SiteID]time.Time // end of the last loss
-	endingDrains      map[drainedEndpoint]string  // key of the drain whose end makes the endpoint eligible soon
-	freedByDrain      map[string][]string         // these endpoints, as text, by the key of the drain
-	metros            map[policy.ServiceID]epoch
-	returns           map[policy.ServiceID]returnOrder
-	gates             map[string]bool             // true if open
-	runs              map[policy.ServiceID]string // runs of plans that lower the TTL of a service
-	blocks            []policy.Entry              // by key
-	suspended         []*order
-	stampedAhead      *policy.Entry // an order with a timestamp too far ahead of this node's clock; nil if there is none
-	wakes             []time.Time   // future expiries and notices of them
+	overrides    []*override           // in force, suspended or without effect; by stamp
+	overrideOn   map[nameRef]*override // the overrides in effect, by their scope
+	drains       []*order              // in force or suspended; by stamp
+	lost         map[policy.SiteID]*order
+	drained      map[policy.Scope]*order     // the drains in force
+	undrained    map[policy.Scope]time.Time  // end of the last drain
+	readmitted   map[policy.SiteID]time.Time // end of the last loss
+	endingDrains map[drainedEndpoint]string  // key of the drain whose end makes the endpoint eligible soon
+	freedByDrain map[string][]string         // these endpoints, as text, by the key of the drain
+	metros       map[policy.ServiceID]epoch
+	returns      map[policy.ServiceID]returnOrder
+	gates        map[string]bool             // true if open
+	runs         map[policy.ServiceID]string // runs of plans that lower the TTL of a service
+	blocks       []policy.Entry              // by key
+	suspended    []*order
+	stampedAhead *policy.Entry // an order with a timestamp too far ahead of this node's clock; nil if there is none
+	wakes        []time.Time   // future expiries and notices of them
 }
 
 // order is an operator order, with the reason if it is suspended.
@@ -106,8 +104,7 @@ func (o *orders) wakeAtExpiry(now time.Time, e policy.Entry) {
 // readOrders returns the orders in force at s.now.
 func (s *State) readOrders() *orders {
 	o := &orders{
-		overrideByName: map[string]*override{}, overrideByService: map[policy.ServiceID]*override{},
-		lost: map[policy.SiteID]*order{}, readmitted: map[policy.SiteID]time.Time{},
+		overrideOn: map[nameRef]*override{}, lost: map[policy.SiteID]*order{}, readmitted: map[policy.SiteID]time.Time{},
 		drained: map[policy.Scope]*order{}, undrained: map[policy.Scope]time.Time{},
 		endingDrains: map[drainedEndpoint]string{}, freedByDrain: map[string][]string{},
 		metros: map[policy.ServiceID]epoch{}, returns: map[policy.ServiceID]returnOrder{}, gates: map[string]bool{}, runs: map[policy.ServiceID]string{},
@@ -125,7 +122,7 @@ func (s *State) readOrders() *orders {
 	s.suspendConflicting(o)
 	for _, v := range o.overrides {
 		if v.inEffect() {
-			o.addOverride(s.ix, v)
+			o.overrideOn[v.nameRef] = v
 		}
 	}
 	for _, d := range o.drains {
@@ -160,10 +157,10 @@ func (s *State) readOrder(o *orders, e policy.Entry) {
 }
 
 // overrideFor returns the most specific override for a name, or nil. With below, it returns the
-// next less specific one after that.
+// next less specific override after that.
 func (s *State) overrideFor(svc, name int, below *override) *override {
-	in := &s.ix.services[svc]
-	list := []*override{s.orders.overrideByName[in.Names[name]], s.orders.overrideByService[in.ID], s.orders.overrideForAll}
+	on := s.orders.overrideOn
+	list := []*override{on[nameRef{svc, name}], on[nameRef{svc, -1}], on[nameRef{-1, -1}]}
 	if below != nil {
 		list = list[slices.Index(list, below)+1:]
 	}
@@ -196,13 +193,8 @@ func (s *State) overrideApplies(v *override, svc int) bool {
 	if v.svc >= 0 && v.svc != svc {
 		return false
 	}
-	if v.site >= 0 {
-		return slices.ContainsFunc(in.eps, func(ep endpointInfo) bool { return ep.inSite(v.site) })
-	}
-	if v.svc >= 0 || v.Unlisted {
-		return true
-	}
-	return slices.ContainsFunc(v.Addresses, func(a netip.Addr) bool { return in.endpointAt(a) >= 0 })
+	anyAddress := v.site < 0 && (v.svc >= 0 || v.Unlisted)
+	return anyAddress || slices.ContainsFunc(in.eps, func(ep endpointInfo) bool { return v.answersWith(&ep) })
 }
 
 // endpointAt returns the endpoint with an address, or -1.

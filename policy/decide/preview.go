@@ -7,57 +7,76 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // compareAnswers returns the answers before (s) and after an order, for the names in its scope and
 // all others that change.
 func (s *State) compareAnswers(after *State, order []policy.Entry) []policy.PreviewName {
+	var scopes []policy.Scope
+	for _, e := range order {
+		scopes = append(scopes, orderKinds[e.Kind].scope(e))
+	}
 	var list []policy.PreviewName
 	for svc := range s.ix.services {
 		in := &s.ix.services[svc]
 		for n, name := range in.Names {
 			changed := s.svcs[svc].digests[n] != after.svcs[svc].digests[n]
-			inScope := func(e policy.Entry) bool { return orderKinds[e.Kind].inScope(e, in, name) }
-			if !changed && !slices.ContainsFunc(order, inScope) {
-				continue
+			if changed || slices.ContainsFunc(scopes, func(scope policy.Scope) bool { return in.nameIn(name, scope) }) {
+				list = append(list, s.compareName(after, name))
 			}
-			p := policy.PreviewName{
-				Name: name, Service: in.ID, Changed: changed,
-				Before: s.answerText(s.svcs[svc].answers[n]), After: after.answerText(after.svcs[svc].answers[n]),
-			}
-			addDifferences(&p, s, after, nameRef{svc, n}, nameRef{svc, n})
-			list = append(list, p)
 		}
 	}
 	return list
 }
 
-// addDifferences adds the settings that differ to the texts, if the texts are otherwise equal.
-func addDifferences(p *policy.PreviewName, s, after *State, was, is nameRef) {
-	if p.Before != p.After {
-		return
+// nameIn reports whether a scope has a name of the service, or any of its endpoints.
+func (in *serviceInfo) nameIn(name string, scope policy.Scope) bool {
+	if scope.Type == policy.ScopeService {
+		return scope.Service == in.ID
+	}
+	covered := func(ep endpointInfo) bool { return in.endpointIn(&ep, scope) }
+	return scope.Type == policy.ScopeAll || scope.Name == name || slices.ContainsFunc(in.eps, covered)
+}
+
+// compareName returns the answer of a name before (s) and after a change. If both read the same, it
+// adds the settings that differ.
+func (s *State) compareName(after *State, name string) policy.PreviewName {
+	p := policy.PreviewName{Name: name, Before: "nothing", After: "nothing", Changed: true}
+	was, had := s.ix.nameOf[name]
+	is, has := after.ix.nameOf[name]
+	var a, b *policy.Answer
+	if had {
+		a = s.svcs[was.svc].answers[was.name]
+		p.Service, p.Before = s.ix.services[was.svc].ID, s.answerText(a)
+	}
+	if has {
+		b = after.svcs[is.svc].answers[is.name]
+		p.Service, p.After = after.ix.services[is.svc].ID, after.answerText(b)
+	}
+	if had && has {
+		p.Changed = s.svcs[was.svc].digests[was.name] != after.svcs[is.svc].digests[is.name]
+	}
+	if !had || !has || p.Before != p.After {
+		return p
 	}
 	add := func(format string, before, then any) {
 		if a, b := fmt.Sprintf(format, before), fmt.Sprintf(format, then); a != b {
 			p.Before, p.After = p.Before+", "+a, p.After+", "+b
 		}
 	}
-	a, b := s.svcs[was.svc].answers[was.name], after.svcs[is.svc].answers[is.name]
 	add("service %s", a.Service, b.Service)
 	add("TTL %d s", s.svcs[was.svc].ttls[was.name], after.svcs[is.svc].ttls[is.name])
 	add("pick_by %s", a.PickBy, b.PickBy)
 	if x, y := weights(a.Choices[0]), weights(b.Choices[0]); len(x) > 1 && len(y) > 1 {
 		add("weights %s", weightText(x), weightText(y))
 	}
+	return p
 }
 
 // weightText returns the weights of an answer's members, such as "2:1".
 func weightText(members []policy.WeightStatus) string {
-	var list []string
-	for _, w := range members {
-		list = append(list, fmt.Sprint(w.Weight))
-	}
-	return strings.Join(list, ":")
+	return strings.Join(words.Each(members, func(w policy.WeightStatus) string { return fmt.Sprint(w.Weight) }), ":")
 }
 
 // PreviewConfig is the dry run of a reload. It returns the names whose answers change, appear or
@@ -68,26 +87,10 @@ func (s *State) PreviewConfig(cfg *policy.Config, now time.Time) []policy.Previe
 	after := base.fork()
 	Step(after, Reconfigured{cfg}, now)
 	var list []policy.PreviewName
-	for _, name := range unionSorted(base.names(), after.names()) {
-		before, was := base.ix.nameOf[name]
-		then, is := after.ix.nameOf[name]
-		p := policy.PreviewName{Name: name, Before: "nothing", After: "nothing", Changed: true}
-		var had, has [32]byte
-		if was {
-			p.Service, p.Before = base.ix.services[before.svc].ID, base.answerText(base.svcs[before.svc].answers[before.name])
-			had = base.svcs[before.svc].digests[before.name]
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(append(base.names(), after.names()...)))) {
+		if p := base.compareName(after, name); p.Changed {
+			list = append(list, p)
 		}
-		if is {
-			p.Service, p.After = after.ix.services[then.svc].ID, after.answerText(after.svcs[then.svc].answers[then.name])
-			has = after.svcs[then.svc].digests[then.name]
-		}
-		if had == has {
-			continue
-		}
-		if was && is {
-			addDifferences(&p, base, after, before, then)
-		}
-		list = append(list, p)
 	}
 	return list
 }
@@ -122,12 +125,6 @@ func (s *State) UncheckedServices(cfg *policy.Config) []policy.UncheckedService 
 func (s *State) healthKnown(i int) bool {
 	return s.targetHealth[i].state != policy.Unknown ||
 		slices.ContainsFunc(s.ix.targetRequirements[i], func(k int) bool { return s.requirementHealth[k].state != policy.Unknown })
-}
-
-func unionSorted(a, b []string) []string {
-	list := slices.Concat(a, b)
-	slices.Sort(list)
-	return slices.Compact(list)
 }
 
 // endpointsWaitingAfter returns the endpoints that the end of a drain or of a loss makes eligible, but

@@ -36,7 +36,7 @@ func (s *State) configuredRules(after *State) []*policy.Refusal {
 	return list
 }
 
-// endOf returns the order that ends another one. It is nil for the loss of a site that is still
+// endOf returns the order that ends a drain, a loss or an override. It is nil for the loss of a site that is still
 // unreachable: its readmission would send traffic there.
 func (s *State) endOf(o *order) *policy.Order {
 	if o.Kind == policy.KindSiteLost && !s.siteReachable(s.ix.siteOf[policy.SiteID(o.Key)]) {

@@ -45,7 +45,7 @@ func (a *span) bypassed(rules ...string) bool {
 	return slices.ContainsFunc(rules, func(r string) bool { return slices.Contains(a.breakGlass, r) })
 }
 
-// suspendConflicting suspends orders that contradict an earlier one. PreviewOrder rejects such orders, so
+// suspendConflicting suspends orders that contradict an earlier order. PreviewOrder rejects such orders, so
 // they come only from nodes that did not know each other's orders, for example during a network
 // partition.
 func (s *State) suspendConflicting(o *orders) {
@@ -182,7 +182,7 @@ func (s *State) spans(o *orders) []span {
 }
 
 // NeedsTombstone reports whether a tombstone still affects decisions and must be kept. An order can
-// be suspended because of one that has ended since. And after a readmission of a site, its
+// be suspended because of an order that has ended since. After the readmission of a site, its
 // endpoints return only manually.
 func (s *State) NeedsTombstone(e policy.Entry) bool {
 	switch e.Kind {
@@ -223,7 +223,7 @@ func sameSuspended(a, b *orders) bool {
 	return slices.EqualFunc(a.suspended, b.suspended, func(x, y *order) bool { return x.Kind == y.Kind && x.Stamp == y.Stamp })
 }
 
-// suspendWarnings lists other orders that the given ones suspend or bring into force. A failover
+// suspendWarnings lists other orders that the given entries suspend or bring into force. A failover
 // can do both, because the last endpoint of a service depends on the active metro.
 func (s *State) suspendWarnings(after *State, given []policy.Entry) []string {
 	other := func(o *order, in *orders) bool {
@@ -246,13 +246,10 @@ func (s *State) suspendWarnings(after *State, given []policy.Entry) []string {
 
 // offScope returns the endpoints that a drain or a loss makes inactive. It is zero for other entries.
 func offScope(e policy.Entry) policy.Scope {
-	switch e.Kind {
-	case policy.KindSiteLost:
-		return policy.SiteScope(policy.SiteID(e.Key))
-	case policy.KindDrain:
-		return policy.ParseScope(e.Key)
+	if e.Kind != policy.KindDrain && e.Kind != policy.KindSiteLost {
+		return policy.Scope{}
 	}
-	return policy.Scope{}
+	return orderKinds[e.Kind].scope(e)
 }
 
 // suspendPair suspends the later of an override and a drain of its site. The loss of a site is a
