@@ -291,6 +291,9 @@ func (w *world) judge(run Run, before policy.SiteID) (protected bool) {
 	if run.State == Done || run.State == Partial {
 		expected = run.To
 	}
+	if len(w.faults) == 0 && expected != run.To {
+		w.violate("the %s is %s without any fault: %s", run.Kind, run.State, run.Problem)
+	}
 	protected = true
 	for _, id := range allSites {
 		s := w.sites[id]
