@@ -20,7 +20,7 @@ func (r records) promoting(db string, site policy.SiteID) bool {
 		return false
 	}
 	promotion := run.record(StepPromote)
-	return promotion == nil || promotion.Result == ""
+	return promotion == nil || promotion.Result == "" || promotion.Result == "failed"
 }
 
 // promotionStarted reports whether the promotion of any database of a plan at a site has started.

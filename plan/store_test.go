@@ -6,6 +6,19 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
+// TestPromoting counts the promotion of an earlier owner, also if the next owner has left that step for a rollback.
+func TestPromoting(t *testing.T) {
+	for result, want := range map[string]bool{"": true, "failed": true, "ok": false} {
+		all := records{
+			runs:      []Run{{ID: "p-1", Steps: []StepRecord{{Step: StepPromote, Result: result}}}},
+			primaries: map[string]Primary{"orders": {Site: "remote", Run: "p-1"}},
+		}
+		if got := all.promoting("orders", "remote"); got != want {
+			t.Errorf("result %q: found %t, expected %t", result, got, want)
+		}
+	}
+}
+
 func TestEarlierRun(t *testing.T) {
 	plans := []Plan{{Name: "all", Services: []policy.ServiceID{"shop", "pay"}}, {Name: "shop", Services: []policy.ServiceID{"shop"}}, {Name: "mail", Services: []policy.ServiceID{"mail"}}}
 	run := func(id string, s State) Run { return Run{ID: id + "-1", Request: Request{Plan: id}, State: s} }
