@@ -87,6 +87,11 @@ func (s redirectStep) apply(ctx context.Context) error {
 // redirection returns the order of this step. Without quorum, it declares unreachable sites lost.
 func (x *execution) redirection(status policy.Status, dryRun bool) Redirection {
 	r := Redirection{Services: x.plan.Services, To: x.run.To, Author: x.run.Author, Reason: x.run.Reason + " (" + x.run.ID + ")", DryRun: dryRun}
+	// The order for a service that has moved already would be rejected, and hold up the others.
+	moved := func(id policy.ServiceID) bool { return service(status, id).ActiveMetro == metro(status, x.run.To) }
+	if rest := slices.DeleteFunc(slices.Clone(r.Services), moved); len(rest) > 0 {
+		r.Services = rest
+	}
 	if !x.run.Planned() && !status.HasQuorum {
 		r.Lost = unreachableSites(status)
 	}
