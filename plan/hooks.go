@@ -85,11 +85,7 @@ func (h *hooks) stop(ctx context.Context) error {
 	if h.stopped {
 		return nil
 	}
-	timeout := h.plan.Fence.Timeout
-	if !h.run.Planned() {
-		timeout = min(timeout, lostSourceTimeout)
-	}
-	err := h.runHook(ctx, h.plan.Fence.Exec, timeout)
+	err := h.runHook(ctx, h.plan.Fence.Exec, h.fenceTimeout(!h.run.Planned()))
 	if err != nil && (h.run.Planned() || ctx.Err() != nil) {
 		return err
 	}
@@ -100,12 +96,21 @@ func (h *hooks) stop(ctx context.Context) error {
 }
 
 func (h *hooks) undoStop(ctx context.Context) Condition {
-	if len(h.plan.Fence.Undo) > 0 {
-		if err := h.runHook(ctx, h.plan.Fence.Undo, h.plan.Fence.Timeout); err != nil {
-			return unchecked(err)
-		}
+	if len(h.plan.Fence.Undo) == 0 {
+		return Condition{Met: true}
+	}
+	lostBefore := !h.run.Planned() && h.run.Blocked.IsZero() // the program may not reach the source
+	if err := h.runHook(ctx, h.plan.Fence.Undo, h.fenceTimeout(lostBefore)); err != nil && !lostBefore {
+		return unchecked(err)
 	}
 	return Condition{Met: true}
+}
+
+func (h *hooks) fenceTimeout(sourceLost bool) time.Duration {
+	if sourceLost {
+		return min(h.plan.Fence.Timeout, lostSourceTimeout)
+	}
+	return h.plan.Fence.Timeout
 }
 
 // commandLine returns a program with its arguments for the first site that the services leave.
