@@ -16,11 +16,7 @@ import (
 func (r records) promoting(db string, site policy.SiteID) bool {
 	p := r.primaries[db]
 	run, err := r.find(p.Run)
-	if err != nil || p.Site != site {
-		return false
-	}
-	promotion := run.record(StepPromote)
-	return promotion == nil || promotion.Result == "" || promotion.Result == "failed"
+	return err == nil && p.Site == site && !run.promoted()
 }
 
 // promotionStarted reports whether the promotion of any database of a plan at a site has started.

@@ -326,6 +326,10 @@ func (r *Run) Permits(c Command) error {
 	switch {
 	case r.State.Final():
 		return fmt.Errorf("run %s has ended: %s", r.ID, r.State)
+	case !slices.Contains([]string{"resume", "skip", "abort", "confirm"}, c.Action):
+		return fmt.Errorf("found the command %q, expected resume, skip, abort or confirm", c.Action)
+	case c.Action == "skip" && c.Step != "" && c.Step != r.Step:
+		return fmt.Errorf("run %s has left step %s", r.ID, c.Step)
 	case (c.Action == "confirm" || c.Question != nil) && !answers:
 		return fmt.Errorf("run %s asks for another confirmation by now: see pharos plan status %s", r.ID, r.ID)
 	case c.Action == "resume" && r.State != Paused:

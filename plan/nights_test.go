@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"fmt"
 	"regexp"
 	"slices"
 	"testing"
@@ -116,7 +117,7 @@ func TestFailoverReplacesSwitchover(t *testing.T) {
 	var texts []string
 	stall := fault{call: "fence", number: 1, effect: "stall", site: "remote", length: 20 * time.Second}
 	w := simulate(t, schedule{engine: database.PostgreSQL, faults: []fault{stall}}, nil, func(ctx context.Context, w *world) {
-		if _, err := w.console().Start(ctx, Request{Plan: "p", Kind: Switchover}); err != nil {
+		if _, err := w.console().Start(ctx, Request{Plan: "p", Kind: Switchover, Reason: "a drill"}); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(10 * time.Second)
@@ -147,6 +148,57 @@ func TestLateRecordOfPrimary(t *testing.T) {
 		texts = recordTexts(run)
 	})
 	w.expect(t, texts, "rolled back: aborted by ann")
+}
+
+// TestInvalidRequests are rejected by the node, and not only by the command line.
+func TestInvalidRequests(t *testing.T) {
+	var texts []string
+	stall := fault{call: "fence", number: 1, effect: "stall", site: "remote", length: time.Minute}
+	w := simulate(t, schedule{engine: database.PostgreSQL, faults: []fault{stall}}, nil, func(ctx context.Context, w *world) {
+		for _, q := range []Request{
+			{Kind: Switchover}, {Kind: Switchover, Unplanned: true, Reason: "r"}, {Kind: Switchover, Reason: "r"},
+			{Kind: Failback, Unplanned: true, Reason: "r"}, // its rollback would leave city-a fenced
+		} {
+			q.Plan = "p"
+			_, err := w.console().Start(ctx, q)
+			texts = append(texts, fmt.Sprint(err))
+			time.Sleep(10 * time.Second)
+		}
+	})
+	w.expect(t, texts, "a switchover needs a reason", "found an unplanned switchover", "<nil>", "has not promoted remote yet. To return without a loss, run pharos plan abort p-")
+}
+
+// TestDeclinedFailover answers the question of a failover with an abort, which must end the run.
+func TestDeclinedFailover(t *testing.T) {
+	for name, before := range map[string]func(context.Context, *world){
+		"it replaces a run that has promoted": func(ctx context.Context, w *world) {
+			w.faults = []fault{{call: "redirect", number: 1, effect: "restart", site: "city-b", length: time.Hour}}
+			_, _ = w.console().Start(ctx, Request{Plan: "p", Kind: Switchover, Reason: "r"})
+			time.Sleep(30 * time.Second)
+			w.locked(func() { w.answer = "city-a" })
+		},
+		"the source is lost, and the owner has changed": func(_ context.Context, w *world) {
+			w.faults = []fault{{call: "store run", number: 3, effect: "crash", length: time.Hour}}
+			w.locked(func() { w.switchOff("city-a") })
+			time.Sleep(voteExpiry + tick)
+		},
+	} {
+		var last Run
+		simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+			before(ctx, w)
+			run, err := w.console().Start(ctx, Request{Plan: "p", Kind: Failover, Reason: "r", DataLoss: true})
+			if err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+			w.abortAfter(30 * time.Second)
+			time.Sleep(30 * time.Second)
+			all, _ := readRecords(ctx, w.console().cluster)
+			last, _ = all.find(run.ID)
+		})
+		if last.State != RolledBack {
+			t.Errorf("%s: found %q, expected a rollback", name, recordTexts(last))
+		}
+	}
 }
 
 // TestRemedy names the program that repairs a replica with transactions of its own.

@@ -15,12 +15,13 @@ import (
 // Errors of requests, for errors.Is. Their text is not a part of the error that a request returns.
 var (
 	ErrUnknown  = errors.New("not found")
+	ErrInvalid  = errors.New("invalid")
 	ErrConflict = errors.New("not possible now")
 )
 
 // refusal is the error of a request.
 type refusal struct {
-	kind error // ErrUnknown or ErrConflict
+	kind error // ErrUnknown, ErrInvalid or ErrConflict
 	text string
 }
 
@@ -33,6 +34,9 @@ func (r refusal) Unwrap() error { return r.kind }
 
 // Start checks a request and stores a run. Its owner is a node at the new site, which begins at once.
 func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
+	if strings.TrimSpace(q.Reason) == "" {
+		return Run{}, refuse(ErrInvalid, "a %s needs a reason", q.Kind)
+	}
 	cfg := r.config()
 	plan, run, err := r.newRun(ctx, cfg, q)
 	if err != nil {
@@ -59,7 +63,7 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 	run.ID = plan.Name + "-" + strings.ToLower(rand.Text()[:4])
 	for _, other := range all.runs {
 		if !other.State.Final() && plan.shares(cfg.find(other.Plan)) {
-			if other.To == run.To {
+			if other.To == run.To && !other.promoted() {
 				run.Blocked = other.Blocked // a rollback of this run must lift the fence
 			}
 			run.Replaces = append(run.Replaces, other.ID)
@@ -86,6 +90,9 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 	plan := cfg.find(q.Plan)
 	if plan == nil {
 		return nil, run, refuse(ErrUnknown, "there is no plan %s: see pharos plan list", q.Plan)
+	}
+	if q.Unplanned && q.Kind != Failback {
+		return nil, run, refuse(ErrInvalid, "found an unplanned %s, expected a failback: only that has both forms", q.Kind)
 	}
 	status, err := r.cluster.State(ctx)
 	if err != nil {
@@ -138,13 +145,18 @@ func (r *Run) mayBegin(all records, cfg Config) error {
 }
 
 // replaces returns an error if another run of the same services must end before r can begin. An
-// unplanned run replaces any run. Every run replaces a run that only waits for copies. A failback
+// unplanned run replaces any run, unless an abort has the same result. Every run replaces a run that only waits for copies. A failback
 // also replaces a run whose services do not work at the target, unless that run has moved databases.
 func (r *Run) replaces(other *Run, cfg Config) error {
 	plan := cfg.find(r.Plan)
 	back := r.Plan == other.Plan && slices.Contains(other.From, r.To)
+	cancelable := other.State != RollingBack && !other.Blocked.IsZero() && other.Promoting.IsZero()
 	switch {
-	case other.State.Final(), !plan.shares(cfg.find(other.Plan)), !r.Planned(), other.Step == StepProtect:
+	case other.State.Final(), !plan.shares(cfg.find(other.Plan)), other.Step == StepProtect:
+		return nil
+	case back && cancelable && !r.Planned(): // a rollback of r would not lift the fence of the other run
+		return refuse(ErrConflict, "%s %s has not promoted %s yet. To return without a loss, run pharos plan abort %s", other.Kind, other.ID, other.To, other.ID)
+	case !r.Planned():
 		return nil
 	case back && len(plan.Databases) == 0 && (other.Step == StepVerify || other.Step == StepRedirect):
 		return nil
@@ -177,6 +189,7 @@ func (r *Runner) Command(ctx context.Context, c Command) error {
 	if err := run.Permits(c); err != nil && !resumesHere {
 		return refuse(ErrConflict, "%v", err)
 	}
+	c.Step = run.Step
 	return storeRecord(ctx, r.cluster, policy.KindRunCommand, c.Run, c, 0, c.Author, c.Reason, false)
 }
 

@@ -133,6 +133,7 @@ type Command struct {
 	Action string `json:"action" enum:"resume,skip,abort,confirm"`
 	Author string `json:"author"`
 	Reason string `json:"reason,omitempty"`
+	Step   Step   `json:"step,omitempty" readOnly:"true"` // of the run at that time: a late skip must not skip a later step
 	// Question is the question that Action answers: it confirms the question, or aborts the run.
 	// The command has no effect if the run asks for more by now.
 	Question *Question `json:"question,omitempty"`
@@ -209,7 +210,14 @@ func (r *Run) executable(p *Plan) bool {
 		return false
 	}
 	unknown := slices.ContainsFunc(r.Sequence, func(s Step) bool { return steps[s] == nil })
+	unknown = unknown || !slices.Contains([]Kind{Switchover, Failover, Failback}, r.Kind)
 	return !unknown && r.position(r.Step) >= 0 && len(r.From) > 0
+}
+
+// promoted reports whether the step promote is complete.
+func (r *Run) promoted() bool {
+	s := r.record(StepPromote)
+	return s != nil && (s.Result == "ok" || s.Result == "partial")
 }
 
 // position returns the index of a step in Sequence, or -1 if the run does not have it.

@@ -36,6 +36,12 @@ func TestLateAnswersHaveNoEffect(t *testing.T) {
 			t.Errorf("%s: the run accepted the answer to an earlier question", action)
 		}
 	}
+	if run.Permits(Command{Action: "pause"}) == nil {
+		t.Error("the run accepted an unknown command")
+	}
+	if verifying := (Run{State: Running, Step: StepVerify}); verifying.Permits(Command{Action: "skip", Step: StepStart}) == nil {
+		t.Error("the run accepted a skip of an earlier step")
+	}
 	if err := run.Permits(Command{Action: "abort"}); err != nil {
 		t.Error(err)
 	}

@@ -189,7 +189,7 @@ func (w *world) abortAfter(d time.Duration) {
 
 // execute starts a run as soon as that is possible, and attends it to its end.
 func (w *world) execute(ctx context.Context, q Request) (run Run) {
-	q.Plan, q.Author = "p", "ann"
+	q.Plan, q.Author, q.Reason = "p", "ann", "a drill"
 	var err error
 	for end := time.Now().Add(10 * time.Minute); !past(end) && !w.failed(); time.Sleep(time.Second) {
 		r := w.console()

@@ -117,7 +117,7 @@ func planNodes(c plan.Config) string {
 
 // planError adds the status code of an error.
 func planError(err error) error {
-	for known, status := range map[error]api.ErrorKind{plan.ErrUnknown: api.ErrNotFound, plan.ErrConflict: api.ErrConflict} {
+	for known, status := range map[error]api.ErrorKind{plan.ErrUnknown: api.ErrNotFound, plan.ErrInvalid: api.ErrInvalid, plan.ErrConflict: api.ErrConflict} {
 		if errors.Is(err, known) {
 			return status.Errorf("%w", err)
 		}
