@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/miekg/dns"
+	"golang.org/x/net/http/httpguts"
 )
 
 // Problem is a setting that can't be used.
@@ -86,7 +87,7 @@ func (h *HTTP) problems(t Target, add func(key, format string, args ...any)) {
 	case u.Scheme == "http" && h.TLS != TLS{} && h.FollowRedirects == 0:
 		add("http.tls", "TLS settings on an http URL, expected https")
 	}
-	if h.Method != "" && !isToken(h.Method) {
+	if h.Method != "" && !httpguts.ValidHeaderFieldName(h.Method) { // both are tokens (RFC 9110 §5.6.2)
 		add("http.method", "%q is no HTTP method", h.Method)
 	}
 	if strings.ContainsAny(h.Host, " \t\r\n/") {
@@ -95,7 +96,7 @@ func (h *HTTP) problems(t Target, add func(key, format string, args ...any)) {
 		add("http.host", "%v", err)
 	}
 	for name, value := range h.Headers {
-		if !isToken(name) || strings.ContainsAny(value, "\r\n\x00") {
+		if !httpguts.ValidHeaderFieldName(name) || strings.ContainsAny(value, "\r\n\x00") {
 			add("http.headers", "%q: %q is no HTTP header", name, value)
 		}
 		switch strings.ToLower(name) {
@@ -183,15 +184,4 @@ func (e *Exec) unreadable(add func(key, format string, args ...any)) {
 	case info.IsDir() || info.Mode()&0o111 == 0:
 		add("exec.argv", "%q is not executable", e.Argv[0])
 	}
-}
-
-// isToken says whether s is a token of RFC 9110 §5.6.2.
-func isToken(s string) bool {
-	for _, r := range s {
-		alnum := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
-		if !alnum && !strings.ContainsRune("!#$%&'*+-.^_`|~", r) {
-			return false
-		}
-	}
-	return s != ""
 }

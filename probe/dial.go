@@ -173,12 +173,10 @@ func judge(err error, peer string) result {
 	if timedOut(err) {
 		return noAnswer("")
 	}
-	var file *fileError
-	if errors.As(err, &file) {
+	if file, ok := errors.AsType[*fileError](err); ok {
 		return unasked(faultSetup, file.Error())
 	}
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		switch errno {
 		case syscall.ECONNREFUSED:
 			return refused("connection refused by "+peer, "")
@@ -201,8 +199,7 @@ func judge(err error, peer string) result {
 // errorText returns the innermost text of an error, because the reason already contains the
 // address.
 func errorText(err error) string {
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno.Error()
 	}
 	return err.Error()
@@ -215,7 +212,7 @@ func timedOut(err error) bool {
 
 // fromNetwork reports whether an error comes from reading, not from the data.
 func fromNetwork(err error) bool {
-	var errno syscall.Errno
+	_, system := errors.AsType[syscall.Errno](err)
 	closed := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
-	return closed || timedOut(err) || errors.As(err, &errno)
+	return closed || timedOut(err) || system
 }

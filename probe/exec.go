@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // execChecker runs a program.
@@ -48,7 +49,7 @@ func judgeExec(err error, program, out string) result {
 	case errors.As(err, &start):
 		return unasked(execFault(err), program+" can't be run: "+errorText(start.Err))
 	case timedOut(err):
-		return noAnswer(detail("killed", out))
+		return noAnswer("killed" + words.Prefix(", output: ", out))
 	case errors.As(err, &exit):
 		return refused(exit.String()+" of "+program, out)
 	}
@@ -64,11 +65,4 @@ func execFault(err error) fault {
 		return faultSetup
 	}
 	return cmp.Or(faultOf(err), faultSetup)
-}
-
-func detail(what, more string) string {
-	if more == "" {
-		return what
-	}
-	return what + ", output: " + more
 }

@@ -3,6 +3,7 @@ package probe
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -49,8 +50,7 @@ func faultOf(err error) fault {
 	if errors.Is(err, errNoPort) {
 		return faultPorts
 	}
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		switch errno {
 		case syscall.EMFILE, syscall.ENFILE:
 			return faultFiles
@@ -61,8 +61,7 @@ func faultOf(err error) fault {
 		}
 		return ""
 	}
-	var lookup *net.DNSError // keeps only the text
-	if errors.As(err, &lookup) {
+	if lookup, ok := errors.AsType[*net.DNSError](err); ok { // keeps only the text
 		for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EPERM} {
 			if strings.HasSuffix(lookup.Err, errno.Error()) {
 				return faultOf(errno)
@@ -77,16 +76,10 @@ func portFault(err error, network string, to netip.AddrPort) error {
 	switch {
 	case network == "udp" && errors.Is(err, syscall.EAGAIN),
 		network == "tcp" && errors.Is(err, syscall.EADDRNOTAVAIL) && hasSource(to):
-		return &noPortError{err}
+		return fmt.Errorf("%w: %w", errNoPort, err)
 	}
 	return err
 }
-
-// noPortError is errNoPort with the error of the system.
-type noPortError struct{ err error }
-
-func (e *noPortError) Error() string   { return errNoPort.Error() + ": " + e.err.Error() }
-func (e *noPortError) Unwrap() []error { return []error{errNoPort, e.err} }
 
 // hasSource says whether this host has an address to reach to from. To have
 // none is another reason for EADDRNOTAVAIL, and like no route a fault of the

@@ -374,11 +374,7 @@ func (c *httpChecker) follow(ctx context.Context, h *hop, a answer) (*hop, error
 }
 
 func isCredential(header string) bool {
-	switch strings.ToLower(header) {
-	case "authorization", "cookie", "proxy-authorization":
-		return true
-	}
-	return false
+	return slices.Contains([]string{"authorization", "cookie", "proxy-authorization"}, strings.ToLower(header))
 }
 
 // resolve finds the address of a host that a redirect named. Go's own resolver
