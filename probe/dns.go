@@ -36,9 +36,7 @@ func newDNSChecker(t Target) (*dnsChecker, error) {
 	c.query.SetQuestion(dns.Fqdn(d.Name), dns.StringToType[strings.ToUpper(d.Type)])
 	c.query.RecursionDesired = false
 	c.query.SetEdns0(1232, false)
-	if d.Rcode != "" {
-		c.rcode = dns.StringToRcode[strings.ToUpper(d.Rcode)]
-	}
+	c.rcode = dns.StringToRcode[strings.ToUpper(cmp.Or(d.Rcode, "NOERROR"))]
 	var err error
 	if c.packed, err = c.query.Pack(); err != nil {
 		return nil, err

@@ -111,9 +111,6 @@ func (l *faultLog) tell(f fault, t *target, detail string) {
 	if now.Before(l.next[f]) {
 		return
 	}
-	if l.next == nil {
-		l.next = map[fault]time.Time{}
-	}
 	l.next[f] = now.Add(time.Minute)
 	l.log.Warn("this host can't make checks, so the health of their targets stays as it was",
 		"fault", string(f), "error", detail, "target", t.Label, "peer", t.checker.peer(), "remedy", remedies[f])

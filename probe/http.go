@@ -85,9 +85,7 @@ func newHTTPChecker(t Target, files *tlsFiles) (*httpChecker, error) {
 		return nil, err
 	}
 	method := cmp.Or(h.Method, http.MethodGet)
-	if c.first, err = c.newHop(u, host, method, h.Headers); err != nil {
-		return nil, err
-	}
+	c.first = c.newHop(u, host, method, h.Headers)
 	c.first.addr = netip.AddrPortFrom(t.Address, port(u))
 	c.name = c.first.addr.String()
 	if c.tls, err = newTLSClient(h.TLS, hostname(host), files, "http/1.1"); err != nil {
@@ -172,7 +170,7 @@ func hostname(host string) string {
 	return strings.Trim(host, "[]")
 }
 
-func (c *httpChecker) newHop(u *url.URL, host, method string, headers map[string]string) (*hop, error) {
+func (c *httpChecker) newHop(u *url.URL, host, method string, headers map[string]string) *hop {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nHost: %s\r\n", method, u.RequestURI(), host)
 	set := map[string]bool{}
@@ -197,7 +195,7 @@ func (c *httpChecker) newHop(u *url.URL, host, method string, headers map[string
 	return &hop{
 		url: u, host: host, method: method, request: []byte(b.String()),
 		read: &http.Request{Method: method},
-	}, nil
+	}
 }
 
 func (c *httpChecker) peer() string { return c.name }
@@ -356,10 +354,7 @@ func (c *httpChecker) follow(ctx context.Context, h *hop, a answer) (*hop, error
 	} else if strings.EqualFold(u.Host, c.first.url.Host) {
 		host = c.first.host
 	}
-	next, err := c.newHop(u, host, method, headers)
-	if err != nil {
-		return nil, err
-	}
+	next := c.newHop(u, host, method, headers)
 	addr := c.served
 	if !own {
 		if next.tls, err = c.tls.elsewhere(u.Hostname()); err != nil {

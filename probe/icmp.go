@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -255,10 +254,10 @@ func source(a net.Addr) netip.Addr {
 
 // take gives a reply to the request that it answers, in every octet.
 func (s *pingSocket) take(m []byte, from netip.Addr) {
-	token, err := s.parse(m)
-	if err != nil {
+	if !s.isReply(m) {
 		return
 	}
+	token := binary.BigEndian.Uint64(m[echoHeader+len(s.cookie):])
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.expected[token]
@@ -269,25 +268,17 @@ func (s *pingSocket) take(m []byte, from netip.Addr) {
 	close(e.replied)
 }
 
-var errNotOurs = errors.New("no reply to this socket")
-
-// parse returns the token in an echo reply to a request of the socket.
-func (s *pingSocket) parse(m []byte) (uint64, error) {
+// isReply reports whether m is an echo reply to a request of the socket.
+func (s *pingSocket) isReply(m []byte) bool {
 	want := byte(ipv4.ICMPTypeEchoReply)
 	if s.six {
 		want = byte(ipv6.ICMPTypeEchoReply)
 	}
-	switch {
-	case len(m) < echoHeader+minPayload:
-		return 0, fmt.Errorf("%w: %d octets", errNotOurs, len(m))
-	case m[0] != want || m[1] != 0:
-		return 0, fmt.Errorf("%w: type %d", errNotOurs, m[0])
-	case s.raw && binary.BigEndian.Uint16(m[4:]) != s.id:
-		return 0, fmt.Errorf("%w: identifier", errNotOurs)
-	case !bytes.Equal(m[echoHeader:echoHeader+len(s.cookie)], s.cookie[:]):
-		return 0, fmt.Errorf("%w: payload", errNotOurs)
+	if len(m) < echoHeader+minPayload || m[0] != want || m[1] != 0 {
+		return false
 	}
-	return binary.BigEndian.Uint64(m[echoHeader+len(s.cookie):]), nil
+	ownID := !s.raw || binary.BigEndian.Uint16(m[4:]) == s.id
+	return ownID && bytes.Equal(m[echoHeader:echoHeader+len(s.cookie)], s.cookie[:])
 }
 
 // checksum is that of RFC 1071.

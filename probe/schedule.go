@@ -105,6 +105,7 @@ func New(cfg Config, report func(policy.Observation), log *slog.Logger, reg prom
 		report:  report,
 		log:     log,
 		metrics: newMetrics(reg),
+		faults:  faultLog{log: log, next: map[fault]time.Time{}},
 		epoch:   time.Now(),
 		seed:    maphash.MakeSeed(),
 		wake:    make(chan struct{}, 1),
@@ -112,7 +113,6 @@ func New(cfg Config, report func(policy.Observation), log *slog.Logger, reg prom
 		targets: map[policy.TargetID]*target{},
 	}
 	p.files.log = log
-	p.faults.log = log
 	p.pings = &pings{wg: &p.wg}
 	p.make = p.newChecker
 	return p
