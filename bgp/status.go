@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// maxReceived is the number of routes from one peer above which an alarm is due: the speaker needs
+// maxReceived is the number of routes from a peer above which an alarm is due: the speaker needs
 // none, and each takes memory.
 const maxReceived = 10_000
 
