@@ -11,7 +11,7 @@ type (
 	MetroID   string
 	NodeID    string
 	ServiceID string
-	// TargetID identifies one check of one address. It is a hash of all settings of the check, so
+	// TargetID identifies a check of an address. It is a hash of all settings of the check, so
 	// identical checks have the same ID on every node.
 	TargetID string
 	// EndpointID identifies an endpoint within its service: its first address.
@@ -57,13 +57,13 @@ const (
 	ColdStartServe
 )
 
-// Site is one data center.
+// Site is a data center.
 type Site struct {
 	ID       SiteID
 	Metro    MetroID
 	Role     SiteRole
 	Networks []netip.Prefix // client networks, for Nearest
-	Requires []Requirement  // the site is down if one of these is down
+	Requires []Requirement  // the site is down if any of these is down
 }
 
 // Requirement is a target that a site depends on. Only the site's own nodes check it.
@@ -72,7 +72,7 @@ type Requirement struct {
 	Target TargetID
 }
 
-// Node is one instance of pharos serve.
+// Node is an instance of pharos serve.
 type Node struct {
 	ID     NodeID
 	Site   SiteID
@@ -110,7 +110,7 @@ const (
 	AllDownServfail
 )
 
-// PickBy determines the choice of a weighted endpoint for one answer.
+// PickBy determines the choice of a weighted endpoint for an answer.
 type PickBy uint8
 
 const (
@@ -119,7 +119,7 @@ const (
 	PickByClient                // by the client's address or its ECS network
 )
 
-// MaxAddresses limits the addresses of one family in an answer. This applies to the endpoints of a
+// MaxAddresses limits the addresses of a family in an answer. This applies to the endpoints of a
 // service and to an override. 256 IPv6 addresses take 7 KiB of a DNS message.
 const MaxAddresses = 256
 
@@ -147,7 +147,7 @@ type Plan struct {
 	To   MetroID `json:"to"`
 }
 
-// Endpoint is the address of a service's load balancer, at one site or at several sites that share
+// Endpoint is the address of a service's load balancer, at a site or at several sites that share
 // a VIP.
 type Endpoint struct {
 	ID        EndpointID
@@ -160,7 +160,7 @@ type Endpoint struct {
 type EndpointSite struct {
 	Site    SiteID
 	Targets []TargetID // one per checked address. An endpoint without targets counts as up
-	AnyUp   bool       // one target that is up is sufficient; otherwise all must be up
+	AnyUp   bool       // a target that is up is sufficient; otherwise all must be up
 }
 
 // ReturnPolicy determines when an endpoint that is up again returns to service.

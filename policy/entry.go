@@ -16,11 +16,11 @@ type Stamp struct {
 	// Wall is in ms since 1970 by the author's clock, but never earlier than a stamp that the
 	// author has seen.
 	Wall    int64  `json:"wall"`
-	Logical uint32 `json:"logical"` // orders the stamps of one millisecond
+	Logical uint32 `json:"logical"` // orders the stamps of the same millisecond
 	Node    NodeID `json:"node"`
 }
 
-// Entry is one replicated record: an operator order, a move, an alarm and so on. Value is the JSON
+// Entry is a replicated record: an operator order, a move, an alarm and so on. Value is the JSON
 // of the type that belongs to Kind (Override, Drain, Move, ...). A tombstone (Deleted) records the
 // end of an order, for example by undrain. Its Value may be empty.
 type Entry struct {
@@ -96,12 +96,12 @@ type EntryKey struct {
 // EntryKey returns the key that identifies e.
 func (e Entry) EntryKey() EntryKey { return EntryKey{e.Kind, e.Key} }
 
-// Override makes a name, a service or all services answer with one site or with given addresses.
+// Override makes a name, a service or all services answer with a site or with given addresses.
 type Override struct {
 	Site      SiteID        `json:"site,omitempty"`
 	Addresses []netip.Addr  `json:"addresses,omitempty"` // at most MaxAddresses per family
 	TTL       time.Duration `json:"ttl_ns,omitempty"`    // 0: the TTL of the service
-	// KeepOther applies to addresses of one family. The other family is answered as if there
+	// KeepOther applies to addresses of a single family. The other family is answered as if there
 	// were no override, instead of with NODATA.
 	KeepOther bool `json:"keep_other,omitempty"`
 	Unlisted  bool `json:"unlisted,omitempty"` // allow addresses that belong to no endpoint of the service
@@ -152,7 +152,7 @@ type MoveReason string
 // The reasons for a move. A move without a reason follows an operator order or a new configuration.
 const (
 	MoveFailover MoveReason = "failover" // an endpoint went down
-	MoveReturn   MoveReason = "return"   // an endpoint is up again, or a preferred one is
+	MoveReturn   MoveReason = "return"   // an endpoint is up again, or a preferred endpoint is
 )
 
 // OverrideEnd is the value of KindOverrideEnd.
@@ -175,7 +175,7 @@ type RunEffect struct {
 	LowTTL   bool        `json:"low_ttl,omitempty"` // answer the services with ttl_floor
 }
 
-// ReturnOrder is the value of KindReturn. It returns the endpoints of a service at one site to
+// ReturnOrder is the value of KindReturn. It returns the endpoints of a service at a site to
 // service.
 type ReturnOrder struct {
 	To SiteID `json:"to"`
@@ -192,7 +192,7 @@ type Sent struct {
 	Item     string    `json:"item,omitempty"`     // name of the service or site, if the alarm has several
 	Reporter NodeID    `json:"reporter,omitempty"` // the only node that can report the alarm; "" if there is none
 	Since    time.Time `json:"since"`              // Since of the alarm
-	Number   int64     `json:"number,omitempty"`   // distinguishes this alarm from earlier ones with the same key
+	Number   int64     `json:"number,omitempty"`   // distinguishes this alarm from earlier alarms with the same key
 	Stage    int       `json:"stage,omitempty"`    // of the alarm: see AlarmStatus
 	Cleared  bool      `json:"cleared,omitempty"`  // the end of the alarm was sent too
 

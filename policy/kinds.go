@@ -46,7 +46,7 @@ type KindInfo struct {
 	Reason    bool // it needs a reason
 	EndReason bool // its end needs a reason too
 	Guarded   bool // the gates and rules of the section safety apply to it
-	Conflicts bool // an alarm reports different orders for one key from two sides of a partition
+	Conflicts bool // an alarm reports different orders for the same key from two sides of a partition
 }
 
 // kinds is the only list of the kinds of entries.

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Loss is the data of one database or dataset that a failover would lose now.
+// Loss is the data of a database or dataset that a failover would lose now.
 type Loss struct {
 	Object    string        `json:"object"` // name of the database or dataset
 	Condition LossCondition `json:"condition"`

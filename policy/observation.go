@@ -2,7 +2,7 @@ package policy
 
 import "time"
 
-// Outcome is the result of one check.
+// Outcome is the result of a check.
 type Outcome uint8
 
 const (
@@ -12,7 +12,7 @@ const (
 	Unable          // the node could not make the check, so it has no result
 )
 
-// Observation is the result of one check by one node.
+// Observation is the result of a check by a node.
 type Observation struct {
 	Target   TargetID
 	Observer NodeID

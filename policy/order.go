@@ -48,7 +48,7 @@ type PreviewWait struct {
 	WaitStatus
 }
 
-// PreviewName has the answer of one name before and after an order.
+// PreviewName has the answer of a name before and after an order.
 type PreviewName struct {
 	Name    string    `json:"name"`
 	Service ServiceID `json:"service"`
@@ -74,10 +74,10 @@ type Refusal struct {
 
 func (r *Refusal) Error() string { return r.Text + " (rule " + r.Rule + ")" }
 
-// InvalidOrder is the error for an invalid order that resembles a valid one.
+// InvalidOrder is the error for an invalid order that resembles a valid order.
 type InvalidOrder struct {
 	Text  string
-	Meant Order // the valid one
+	Meant Order // the valid order
 }
 
 func (e *InvalidOrder) Error() string { return e.Text }

@@ -39,7 +39,7 @@ func (ps Problems) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// ProblemsOf returns the problems of an error, or one with its text.
+// ProblemsOf returns the problems of an error, or a single problem with its text.
 func ProblemsOf(err error) Problems {
 	var ps Problems
 	if errors.As(err, &ps) {

@@ -27,7 +27,7 @@ type Group struct {
 	Prefixes []netip.Prefix
 }
 
-// Answer has the A and AAAA records of one steered name.
+// Answer has the A and AAAA records of a steered name.
 type Answer struct {
 	Name    string // canonical name
 	Service ServiceID
@@ -40,7 +40,7 @@ type Answer struct {
 	Choices []Choice
 }
 
-// Choice has the records for one client group.
+// Choice has the records for a client group.
 //
 // If all weights of a family are zero, the answer has the addresses of all members, in rotating
 // order. Otherwise, each answer has the addresses of one member, selected by weight. If that member
@@ -50,7 +50,7 @@ type Choice struct {
 	A, AAAA []Member
 }
 
-// Member is one endpoint of a choice.
+// Member is an endpoint of a choice.
 type Member struct {
 	Site   SiteID // to count answers per site; "" for an address that belongs to no endpoint
 	Weight uint32
@@ -78,7 +78,7 @@ func (r *Revision) Next(changed map[string]*Answer) *Revision {
 	return next
 }
 
-// AnswerChange has the answers of one name in two revisions.
+// AnswerChange has the answers of a name in two revisions.
 type AnswerChange struct {
 	Name   string
 	Before *Answer // nil if the name is new

@@ -2,7 +2,7 @@ package policy
 
 import "time"
 
-// Status is the state of a cluster as one node sees it.
+// Status is the state of a cluster as a node sees it.
 type Status struct {
 	Now      time.Time `json:"now"`
 	Cluster  string    `json:"cluster"`
@@ -16,7 +16,7 @@ type Status struct {
 	// WaitingForPeers is the reason why the node waits for peers; "" if it does not.
 	WaitingForPeers string   `json:"waiting_for_peers,omitempty"`
 	WaitsFor        []SiteID `json:"waits_for,omitempty"` // voting sites that it has not exchanged entries with
-	// Quorum describes the unreachable voting sites in one sentence; "" if all are reachable.
+	// Quorum describes the unreachable voting sites in a sentence; "" if all are reachable.
 	Quorum    string            `json:"quorum,omitempty"`
 	HasQuorum bool              `json:"has_quorum"`
 	Members   []MemberStatus    `json:"members"`
@@ -33,7 +33,7 @@ type Status struct {
 	ClocksAhead []NodeID `json:"clocks_ahead,omitempty"`
 }
 
-// SiteStatus is the state of one site.
+// SiteStatus is the state of a site.
 type SiteStatus struct {
 	Site  SiteID   `json:"site"`
 	Metro MetroID  `json:"metro"`
@@ -63,13 +63,13 @@ type OrderOrigin struct {
 	Given  time.Time `json:"given"`
 }
 
-// RequirementStatus is the state of one requirement of a site.
+// RequirementStatus is the state of a requirement of a site.
 type RequirementStatus struct {
 	Name   string       `json:"name"`
 	Target TargetStatus `json:"target"`
 }
 
-// TargetStatus is the state of one health check.
+// TargetStatus is the state of a health check.
 type TargetStatus struct {
 	Target TargetID    `json:"target"`
 	Label  string      `json:"label"`
@@ -92,7 +92,7 @@ type TargetStatus struct {
 	FailingSince time.Time `json:"failing_since,omitzero"`
 }
 
-// SiteVote is the combined vote of one site on a target.
+// SiteVote is the combined vote of a site on a target.
 type SiteVote struct {
 	Site SiteID `json:"site"`
 	// Vote is that of the majority of the site's nodes with a result; unknown if there is none.
@@ -101,7 +101,7 @@ type SiteVote struct {
 	Nodes  []NodeVote  `json:"nodes"`
 }
 
-// NodeVote is the vote of one node on a target.
+// NodeVote is the vote of a node on a target.
 type NodeVote struct {
 	Node      NodeID        `json:"node"`
 	State     HealthState   `json:"state"`
@@ -112,7 +112,7 @@ type NodeVote struct {
 	Since     time.Time     `json:"since,omitzero"`   // time of that result
 }
 
-// MemberStatus is the state of one configured node, as this node sees it.
+// MemberStatus is the state of a configured node, as this node sees it.
 type MemberStatus struct {
 	Node      NodeID        `json:"node"`
 	Site      SiteID        `json:"site"`
@@ -133,7 +133,7 @@ type MemberStatus struct {
 	SameZones   bool      `json:"same_zones"`
 }
 
-// BlockStatus is one simulated link failure.
+// BlockStatus is a simulated link failure.
 type BlockStatus struct {
 	Node    NodeID    `json:"node"`
 	Site    SiteID    `json:"site"`
@@ -146,7 +146,7 @@ type BlockStatus struct {
 	Ignored bool `json:"ignored,omitempty"`
 }
 
-// ServiceStatus is the state of one service.
+// ServiceStatus is the state of a service.
 type ServiceStatus struct {
 	Service     ServiceID   `json:"service"`
 	Steer       Steering    `json:"steer"`
@@ -169,7 +169,7 @@ type ServiceStatus struct {
 	Plan      Plan             `json:"plan,omitzero"`
 }
 
-// EndpointStatus is the state of one endpoint of a service.
+// EndpointStatus is the state of an endpoint of a service.
 type EndpointStatus struct {
 	Endpoint  EndpointID  `json:"endpoint"`
 	Sites     []SiteID    `json:"sites"`
@@ -186,7 +186,7 @@ type EndpointStatus struct {
 	Percent int            `json:"percent,omitempty"` // percentage of the full weight during a ramp; 0 without a ramp
 	Targets []TargetStatus `json:"targets"`
 	AnyUp   bool           `json:"any_up,omitempty"` // one healthy target is enough
-	// BySite has the state of a shared address at each of its Sites; nil if there is only one.
+	// BySite has the state of a shared address at each of its Sites; nil if it has a single site.
 	BySite []EndpointSiteStatus `json:"by_site,omitempty"`
 }
 
@@ -209,7 +209,7 @@ func (e EndpointStatus) At(site SiteID) EndpointSiteStatus {
 	return EndpointSiteStatus{Site: site, Health: e.Health, Since: e.Since, Targets: e.Targets, AnyUp: e.AnyUp}
 }
 
-// NameStatus is the current answer of one name.
+// NameStatus is the current answer of a name.
 type NameStatus struct {
 	Name     string   `json:"name"`
 	Answer   string   `json:"answer"` // for example "203.0.113.10 (city-a, up)"
@@ -231,7 +231,7 @@ type WaitStatus struct {
 	Gate string `json:"gate,omitempty"` // closed gate that prevents the return
 }
 
-// OverrideStatus is the state of one override.
+// OverrideStatus is the state of an override.
 type OverrideStatus struct {
 	Key        string    `json:"key"`
 	Override   Override  `json:"override"`
@@ -250,7 +250,7 @@ type OverrideStatus struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// DrainStatus is the state of one drain.
+// DrainStatus is the state of a drain.
 type DrainStatus struct {
 	Key       string        `json:"key"`
 	Stamp     Stamp         `json:"stamp"`
@@ -263,7 +263,7 @@ type DrainStatus struct {
 	Frees     []string      `json:"frees,omitempty"` // endpoints that become eligible when it ends soon
 }
 
-// GateStatus is the state of one gate.
+// GateStatus is the state of a gate.
 type GateStatus struct {
 	Gate    string    `json:"gate"`
 	Open    bool      `json:"open"`
@@ -273,7 +273,7 @@ type GateStatus struct {
 }
 
 // SuspendedStatus is an order that is stored but not applied, because it contradicts an earlier
-// one.
+// order.
 type SuspendedStatus struct {
 	Kind   Kind   `json:"kind"`
 	Key    string `json:"key"`
@@ -282,7 +282,8 @@ type SuspendedStatus struct {
 	Why    string `json:"why"`
 }
 
-// ConflictStatus is an order that lost against a later one for the same object. The author of neither knew the other.
+// ConflictStatus is an order that lost against a later order for the same object. Neither author
+// had seen the other order.
 type ConflictStatus struct {
 	Kind   Kind      `json:"kind"`
 	Key    string    `json:"key"`
@@ -299,7 +300,7 @@ type AckStatus struct {
 	Given  time.Time `json:"given"`
 }
 
-// Explanation has all reasons for the answer of one name to one client.
+// Explanation has all reasons for the answer of a name to a client.
 type Explanation struct {
 	Name     string          `json:"name"`
 	Alias    string          `json:"alias,omitempty"` // name of the query, if it is a CNAME of Name
@@ -334,7 +335,7 @@ type Explanation struct {
 	Entry *Entry `json:"entry,omitempty"`
 }
 
-// WeightStatus is the share of the answers that one member gets.
+// WeightStatus is the share of the answers that a member gets.
 type WeightStatus struct {
 	Site   SiteID `json:"site"`
 	Weight uint32 `json:"weight"`

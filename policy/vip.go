@@ -43,7 +43,7 @@ func (s *RouteState) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// RouteStatus is the state of a VIP's route on one node.
+// RouteStatus is the state of a VIP's route on a node.
 type RouteStatus struct {
 	State  RouteState `json:"state" enum:"withdrawn,low preference,announced"`
 	Reason string     `json:"reason,omitempty" doc:"why it is not announced with normal attributes"`

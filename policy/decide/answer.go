@@ -111,7 +111,7 @@ func (in *serviceInfo) firstMatching(views []endpointView, ok func(*endpointView
 	return set
 }
 
-// share is the weight of one endpoint in an answer.
+// share is the weight of an endpoint in an answer.
 type share struct {
 	ep     int
 	weight uint32 // if all weights are zero, each answer has all endpoints
@@ -211,9 +211,9 @@ func gcd(a, b uint32) uint32 {
 	return a
 }
 
-// placeShares returns the endpoints of one place: the clients' own site if it is in the set,
+// placeShares returns the endpoints of a place: the clients' own site if it is in the set,
 // otherwise the most preferred place. During a ramp, that place shares the queries with the next
-// one.
+// place.
 func (s *State) placeShares(in *serviceInfo, d decision, site int) []share {
 	var places [][]int
 	for _, place := range in.places {
@@ -332,7 +332,7 @@ func seconds(d time.Duration) uint32 {
 	return max(uint32(d/time.Second), 1)
 }
 
-// buildAnswer returns the answer of one name, and its TTL without a pending change. The parameter
+// buildAnswer returns the answer of a name, and its TTL without a pending change. The parameter
 // main has the choices that apply without an override.
 func (s *State) buildAnswer(svc, name int, d decision, main []policy.Choice) (*policy.Answer, uint32) {
 	in := &s.ix.services[svc]

@@ -20,7 +20,7 @@ func (b bound) overrideStamp() policy.Stamp {
 	return b.override.Stamp
 }
 
-// endpointView is the state of one endpoint for a choice within a bound.
+// endpointView is the state of an endpoint for a choice within a bound.
 type endpointView struct {
 	health         policy.HealthState
 	since          time.Time // last change of health
@@ -134,9 +134,9 @@ type choice struct {
 }
 
 // chooseEndpoints returns the set that should follow the newest move of c. An endpoint leaves the
-// set only if it is down or not eligible, or another one is preferred. It enters the set only if it
-// is up and its return policy allows it. An unknown endpoint is tried only if all endpoints in the
-// set are down and none is up.
+// set only if it is down or not eligible, or another endpoint is preferred. It enters the set only
+// if it is up and its return policy allows it. An unknown endpoint is tried only if all endpoints
+// in the set are down and none is up.
 func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
 	in := &s.ix.services[svc]
 	fresh := !anyInSet(views) // there is no move yet, or its endpoints are no longer configured
@@ -200,7 +200,7 @@ func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
 	return ch
 }
 
-// placesInService reports for each place whether one of its endpoints is in the set, eligible and
+// placesInService reports for each place whether any of its endpoints is in the set, eligible and
 // not down.
 func (in *serviceInfo) placesInService(views []endpointView) []bool {
 	list := make([]bool, len(in.places))

@@ -10,7 +10,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// maxConflicts limits the conflicts that are kept for one object.
+// maxConflicts limits the conflicts that are kept for an object.
 const maxConflicts = 16
 
 // conflict is a pair of orders for the same object, given without knowledge of each other.
@@ -50,7 +50,7 @@ func (s *State) Conflicts() []policy.ConflictStatus {
 	return list
 }
 
-// contender describes one side of a conflict: the operator's choice, with author and time.
+// contender describes a side of a conflict: the operator's choice, with author and time.
 func contender(e policy.Entry) string {
 	text := verb(e, orderKinds[e.Kind].choice(e), "the clearing")
 	if !e.Expires.IsZero() {

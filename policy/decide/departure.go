@@ -97,7 +97,7 @@ func (x *index) metrosOf(sites []int) (list []policy.MetroID) {
 	return list
 }
 
-// excludesAny reports whether one of the places has no site within the bound.
+// excludesAny reports whether any of the places has no site within the bound.
 func (b bound) excludesAny(x *index, places [][]int) bool {
 	return slices.ContainsFunc(places, func(sites []int) bool {
 		return !slices.ContainsFunc(sites, func(site int) bool { return b.includes(x, site) })

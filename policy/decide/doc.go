@@ -1,6 +1,6 @@
 // Package decide is the decision state machine of a node. It turns the
 // configuration, operator orders, check results and the votes of other nodes
-// into one policy.Revision: the answer for every steered name.
+// into a policy.Revision: the answer for every steered name.
 //
 // Start and Step take events with the time as an argument and return Effects:
 // a new revision, entries to store and send, the node's own vote, and when to

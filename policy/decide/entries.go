@@ -239,7 +239,7 @@ func decodeValue[T any](e policy.Entry) (T, bool) {
 	return v, json.Unmarshal(e.Value, &v) == nil
 }
 
-// chainKey returns the key of the moves of a service in one epoch ("SERVICE/EPOCH") or within one
+// chainKey returns the key of the moves of a service in an epoch ("SERVICE/EPOCH") or within a
 // site override ("SERVICE/in/STAMP").
 func chainKey(id policy.ServiceID, epoch, override policy.Stamp) string {
 	if override != (policy.Stamp{}) {

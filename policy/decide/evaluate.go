@@ -9,7 +9,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// evaluateService updates the moves, answers and alarms of one service, and the next time at which
+// evaluateService updates the moves, answers and alarms of a service, and the next time at which
 // it must be evaluated again.
 func (st *step) evaluateService(svc int) {
 	sv := &st.svcs[svc]
@@ -165,7 +165,7 @@ func (v *endpointView) awaitsReturn() bool {
 }
 
 // pendingEndpoint returns the reason why an endpoint can change a decision at any moment, or "". An
-// endpoint in the answer may fail or has a ramp. Another one may recover, or its drain ends.
+// endpoint in the answer may fail or has a ramp. Another endpoint may recover, or its drain ends.
 func (s *State) pendingEndpoint(in *serviceInfo, e int, d decision) string {
 	v := &d.views[e]
 	switch {

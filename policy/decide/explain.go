@@ -12,7 +12,7 @@ import (
 )
 
 // Explain returns the reasons for the answer of a name. For an unknown name, the error suggests the
-// most similar known one.
+// most similar known name.
 func (s *State) Explain(q policy.Query, now time.Time) (policy.Explanation, error) {
 	name := canonical(q.Name)
 	ref, ok := s.ix.nameOf[name]

@@ -6,7 +6,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// healthAt returns the health of an endpoint at one of its sites. It is down if the site or one of
+// healthAt returns the health of an endpoint at one of its sites. It is down if the site or any of
 // its targets is down, and up if all of them are up. With AnyUp, the best target counts.
 func (s *State) healthAt(at endpointAtSite) (policy.HealthState, time.Time) {
 	health, since := policy.Up, time.Time{}
@@ -65,7 +65,7 @@ func worse(a, b policy.HealthState) policy.HealthState {
 	return a
 }
 
-// siteHealth returns the health of a site by its requirements. It is down if one is down and up if
+// siteHealth returns the health of a site by its requirements. It is down if any is down and up if
 // all are up. It is unknown if the site has no requirements or none of its nodes checks them.
 func (s *State) siteHealth(site int) (policy.HealthState, time.Time) {
 	health, since, known := policy.Up, time.Time{}, false

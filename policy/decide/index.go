@@ -78,7 +78,7 @@ type endpointInfo struct {
 type endpointAtSite struct {
 	site    int
 	targets []int // -1 if the target is not configured; its health is then unknown
-	anyUp   bool  // one target that is up is sufficient
+	anyUp   bool  // a target that is up is sufficient
 }
 
 func newIndex(cfg *policy.Config) *index {

@@ -23,8 +23,8 @@ func (s *State) PreviewOrder(o policy.Order, now time.Time) (policy.Preview, err
 
 // PreviewOrders is the dry run of orders that are given one after the other. It returns the answers
 // before the first order and after the last, and all warnings. It stops at the first rejected order.
-// Consecutive orders of one kind must differ only in their keys: they are checked together, because
-// each check copies the state.
+// Consecutive orders of the same kind must differ only in their keys: they are checked together,
+// because each check copies the state.
 func (s *State) PreviewOrders(orders []policy.Order, now time.Time) (policy.Preview, error) {
 	before := s.fork()
 	Step(before, Tick{}, now)

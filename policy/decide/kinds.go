@@ -27,7 +27,7 @@ var orderKinds = map[policy.Kind]orderKind{
 type orderKind interface {
 	// split returns a key for each entry of an order, and notes about the objects that it omits.
 	split(s *State, o policy.Order) (keys, notes []string, err error)
-	// entry validates an order for one key, and sets the key and the value of its entry. It may set
+	// entry validates an order for a key, and sets the key and the value of its entry. It may set
 	// Stamp.Wall to the earliest time that the entry may have.
 	entry(s *State, o policy.Order, e *policy.Entry) error
 	// read adds an entry to the orders in force. An entry of a peer can have any key and value.

@@ -25,7 +25,7 @@ func (c chain) history(id policy.EndpointID) policy.EndpointHistory {
 // It is also the time that votes may need to arrive after a move.
 const writeDelay = time.Second
 
-// writersBefore returns how many reachable nodes write moves before this one.
+// writersBefore returns how many reachable nodes write moves before this node.
 func (s *State) writersBefore() int {
 	n := 0
 	for i := range s.peers {
@@ -41,7 +41,7 @@ func (s *State) writersBefore() int {
 //
 // The first node by name stores it at once. Any other node stores it only if it is still missing
 // after its own delay. After a move from another node, this node waits before it makes a different
-// one, because the votes for that move may still be in transit. The parameter current is the chain
+// move, because the votes for that move may still be in transit. The parameter current is the chain
 // that was in effect until now.
 func (st *step) advanceChain(svc int, b bound, current chain) (chain, []endpointView) {
 	in := &st.ix.services[svc]
@@ -179,7 +179,7 @@ func (st *step) logFollowedMove(svc int, b bound, current, base chain) {
 }
 
 // previousChain returns current or, if it has no move yet, the chain that was in effect before:
-// that of the override that b replaces, if there is one, otherwise the service's main chain.
+// that of the override that b replaces, if any, otherwise the service's main chain.
 func (st *step) previousChain(svc int, b bound, current chain) chain {
 	if current.move != nil {
 		return current

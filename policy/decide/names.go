@@ -52,7 +52,7 @@ func canonical(name string) string {
 	return strings.TrimSuffix(strings.ToLower(name), ".") + "."
 }
 
-// checkSite returns an error if the service has no endpoint at the site. With svc -1, one service
+// checkSite returns an error if the service has no endpoint at the site. With svc -1, any service
 // with an endpoint there is enough.
 func (s *State) checkSite(id policy.SiteID, svc int) error {
 	site, err := s.servingSite(id)

@@ -222,7 +222,7 @@ func (s *State) overrideToInactive(e policy.Entry) []*policy.Refusal {
 	return list[:min(1, len(list))]
 }
 
-// answersWith reports whether an endpoint is at the site of an override, or has one of its addresses.
+// answersWith reports whether an endpoint is at the site of an override, or has any of its addresses.
 func (v *override) answersWith(ep *endpointInfo) bool {
 	return v.site >= 0 && ep.inSite(v.site) || slices.ContainsFunc(ep.Addresses, func(a netip.Addr) bool { return slices.Contains(v.Addresses, a) })
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// returnKind returns the endpoints of a service at one site to service.
+// returnKind returns the endpoints of a service at a site to service.
 type returnKind struct{ plainKind }
 
 func (returnKind) split(s *State, o policy.Order) (keys, notes []string, err error) {

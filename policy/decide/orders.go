@@ -10,7 +10,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// orders has the operator orders in force at one moment. It is immutable and is replaced when an
+// orders has the operator orders in force at a moment. It is immutable and is replaced when an
 // order arrives or expires.
 type orders struct {
 	overrides    []*override           // in force, suspended or without effect; by stamp

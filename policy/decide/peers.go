@@ -14,7 +14,7 @@ const (
 	listRequestInterval = 3 * time.Second // time between two requests for the same target list
 )
 
-// peer is the state of one node, including this one, from its votes.
+// peer is the state of a node, which may be this node, from its votes.
 type peer struct {
 	reachable  bool      // its last vote has not expired
 	since      time.Time // last change of reachable
@@ -59,7 +59,8 @@ func (s *State) TargetList() (digest [32]byte, list []policy.TargetID) {
 	return s.ix.targetListDigest, list
 }
 
-// startPeers creates the peers of a new configuration. Nodes of the previous one keep their state.
+// startPeers creates the peers of a new configuration. Nodes of the previous configuration keep
+// their state.
 func (s *State) startPeers(old *index, peers []peer) {
 	s.peers = make([]peer, len(s.ix.nodes))
 	for n := range s.peers {
@@ -88,8 +89,8 @@ func (s *State) startPeers(old *index, peers []peer) {
 	s.dropUnusedLists()
 }
 
-// receiveVotes applies the votes of peers. A vote that is not newer than the last one does not make
-// its node reachable.
+// receiveVotes applies the votes of peers. A vote that is not newer than the last vote does not
+// make its node reachable.
 func (st *step) receiveVotes(list []Vote) {
 	for _, v := range list {
 		n, ok := st.ix.nodeOf[v.Node]

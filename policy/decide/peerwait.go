@@ -15,7 +15,7 @@ import (
 type peerWait struct {
 	since        time.Time
 	lastServed   time.Time    // zero if the data directory was empty
-	waitingPeers map[int]bool // nodes that also waited for peers since this one started
+	waitingPeers map[int]bool // nodes that also waited for peers since this node started
 	coldSince    time.Time    // a quorum is reachable and all of its nodes wait since this time; zero otherwise
 }
 
@@ -106,7 +106,7 @@ func (st *step) checkPeerWait() {
 	st.peerWait.coldSince = time.Time{}
 }
 
-// steadyPeers returns one steady peer for the active metro of each service, or nil if one of these
+// steadyPeers returns a steady peer for the active metro of each service, or nil if any of these
 // metros has none.
 func (s *State) steadyPeers() []string {
 	var names []string
@@ -129,7 +129,7 @@ func (s *State) steadyPeers() []string {
 }
 
 // isSteady reports whether this node has exchanged entries with a node that has served since before
-// this one stopped.
+// this node stopped.
 func (s *State) isSteady(n int) bool {
 	p := &s.peers[n]
 	if n == s.ix.self || !p.synced || !p.reachable || p.vote.WaitingForPeers {

@@ -36,7 +36,7 @@ func (s *State) members(now time.Time) []policy.MemberStatus {
 	return list
 }
 
-// sameDigest reports whether two digests are equal or one of them is unknown.
+// sameDigest reports whether two digests are equal or either of them is unknown.
 func sameDigest(a, b [8]byte) bool { return a == b || a == [8]byte{} || b == [8]byte{} }
 
 // voteStatus returns the votes on target i by site. If only is not -1, it returns only the votes of

@@ -112,7 +112,7 @@ func (in *serviceInfo) isPreferred(e int, views []endpointView) bool {
 	return in.Steer != policy.Failover || in.eps[e].place <= in.currentPlace(views)
 }
 
-// currentPlace returns the place that a failover service is answered with: the most preferred one
+// currentPlace returns the place that a failover service is answered with: the most preferred place
 // with a working endpoint in the set. If there is none, it returns the number of places.
 func (in *serviceInfo) currentPlace(views []endpointView) int {
 	for p, place := range in.places {

@@ -11,7 +11,7 @@ import (
 // defaultRejoinAfter is the default of policy.Config.RejoinAfter.
 const defaultRejoinAfter = 10 * time.Minute
 
-// State is the decision state of one node. It is not safe for concurrent use.
+// State is the decision state of a node. It is not safe for concurrent use.
 type State struct {
 	ix      *index
 	now     time.Time // of the current or last step
@@ -27,7 +27,7 @@ type State struct {
 	isolatedSince time.Time        // zero if this node is not isolated
 
 	// Votes of all nodes, and the health that results from them.
-	peers             []peer // by node, including this one
+	peers             []peer // by node, including this node
 	targetLists       targetLists
 	voteExpiry        time.Time        // no vote expires earlier
 	targetHealth      []combinedHealth // by target
@@ -53,17 +53,17 @@ type State struct {
 	moves           map[string]*policy.Move    // newest readable move of each chain, by key
 	unreadable      map[string]uint64          // number of the newest move of a chain, if a later release wrote it
 	endingOverrides map[policy.Stamp]time.Time // expired overrides that may end, and since when
-	overrideEndDue  time.Time                  // time to end one of them; zero if there is none
+	overrideEndDue  time.Time                  // time to end the next of them; zero if there is none
 	rev             *policy.Revision
 	answersDigest   [32]byte
 
 	// Status and notifications.
-	conflicts   map[policy.EntryKey][]conflict // orders that lost against a later one, since the start
+	conflicts   map[policy.EntryKey][]conflict // orders that lost against a later order, since the start
 	zonesDigest [8]byte                        // of the zones that this node serves
 	notifier    NotifierStatus
 }
 
-// service is the state of one service between steps.
+// service is the state of a service between steps.
 type service struct {
 	main       chain
 	inOverride map[policy.Stamp]chain // by the stamp of the site override
@@ -73,7 +73,7 @@ type service struct {
 	status     *policy.ServiceStatus // cached until the next evaluation, without check results; immutable
 }
 
-// chain is the newest move of a service in one epoch or within one site override.
+// chain is the newest move of a service in an epoch or within a site override.
 type chain struct {
 	move *policy.Move // nil if there is none yet
 	// madeAt is the time at which this node made the move; zero if the move is stored. A move takes
@@ -84,7 +84,7 @@ type chain struct {
 	receivedAt      time.Time    // arrival of the newest stored move; zero if this node wrote that move
 }
 
-// step is one call of Step or Start: the state and the effects so far.
+// step is a call of Step or Start: the state and the effects so far.
 type step struct {
 	*State
 	fx              Effects
@@ -128,7 +128,7 @@ func Start(cfg *policy.Config, stored Stored, now time.Time) (*State, Effects) {
 	return s, st.finish(true)
 }
 
-// Step applies one event and returns its effects. The time of a state never goes backwards: if now
+// Step applies an event and returns its effects. The time of a state never goes backwards: if now
 // is earlier than in the last call, the last time applies. Times of time.Now are compared by their
 // monotonic reading, so Step follows a wall clock that is set back.
 func Step(s *State, e Event, now time.Time) Effects {

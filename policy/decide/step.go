@@ -50,7 +50,7 @@ type (
 		Node policy.NodeID
 		List []Reason
 	}
-	// TargetListReceived has the response to one of Effects.ListRequests.
+	// TargetListReceived has the response to a request in Effects.ListRequests.
 	TargetListReceived struct {
 		Node    policy.NodeID
 		Targets []policy.TargetID
@@ -96,7 +96,7 @@ type ListRequest struct {
 	Digest [32]byte
 }
 
-// Change is one log record about a change of the state.
+// Change is a log record about a change of the state.
 type Change struct {
 	Kind    string // drain, node, override, service, target or vote (that of this node)
 	Subject string // for example "shop" or "http 10.1.8.10"

@@ -17,7 +17,7 @@ const (
 	needsFall                 // it was up before an isolation: up after one success, down after fall failures
 )
 
-// target is the health of one target by this node's checks.
+// target is the health of a target by this node's checks.
 type target struct {
 	state        policy.HealthState
 	recovery     recovery  // only for an unknown state
@@ -55,7 +55,7 @@ const maxFall = 15
 // falseDown is the accepted probability that lost packets alone mark a target down.
 const falseDown = 1e-4
 
-// path measures the packet loss on the way to one site, with the last results of all targets there.
+// path measures the packet loss on the way to a site, with the last results of all targets there.
 // Timeouts count as loss only if a success of the same target follows. Otherwise, the target may be
 // down.
 type path struct {
@@ -63,7 +63,7 @@ type path struct {
 	next int
 }
 
-// pathResult is one result on a path.
+// pathResult is a result on a path.
 type pathResult uint8
 
 const (
@@ -116,7 +116,7 @@ func (p *path) addSuccess(missing int) {
 	p.addResult(arrived)
 }
 
-// countResult applies one result. If blind is set, it never marks the target down: no check of this
+// countResult applies a result. If blind is set, it never marks the target down: no check of this
 // node succeeds, so the fault may be its own.
 func (t *target) countResult(o policy.Observation, cfg policy.Target, fall int, isolated bool) {
 	t.lastResult, t.latency, t.reason = o.At, o.Latency, o.Reason

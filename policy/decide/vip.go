@@ -9,7 +9,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// nextVIPs returns the VIPs of the next revision, and whether they differ from the present ones.
+// nextVIPs returns the VIPs of the next revision, and whether they differ from the current VIPs.
 func (st *step) nextVIPs(force bool) (vips []policy.VIP, changed bool) {
 	if st.rev != nil && !force && !st.vipsChanged {
 		return st.rev.VIPs, false

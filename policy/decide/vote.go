@@ -12,7 +12,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Vote is the result of one node's checks and the state of the node. Node, Incarnation and Counter
+// Vote is the result of a node's checks and the state of the node. Node, Incarnation and Counter
 // are not part of the encoding: they are in the signed header of the cluster protocol.
 type Vote struct {
 	Node                 policy.NodeID
@@ -76,7 +76,7 @@ func TargetListDigest(list []policy.TargetID) [32]byte {
 //	         revision (8); digest of the answers (8), the configuration (8) and the zones (8)
 //	octets   4: length of the states, then the states
 //
-// Later releases may extend the header. Earlier ones skip the additional fields.
+// Later releases may extend the header. Earlier releases skip the additional fields.
 const (
 	voteVersion = 1
 	voteHeader  = 1 + 32 + 8 + 8 + 8 + 8 + 8
@@ -138,7 +138,7 @@ func DecodeVote(data []byte) (Vote, error) {
 	return v, nil
 }
 
-// Reason is the reason for one state in a vote.
+// Reason is the reason for a state in a vote.
 type Reason struct {
 	Target policy.TargetID    `json:"target"`
 	State  policy.HealthState `json:"state"`

@@ -16,7 +16,7 @@ type combinedHealth struct {
 	known bool // for a requirement: the site's nodes check it
 }
 
-// tally counts the votes of one site's nodes.
+// tally counts the votes of a site's nodes.
 type tally struct{ up, down, unsure int }
 
 // majority returns the vote of the majority of the nodes with a result, or Unknown for a tie.
@@ -180,7 +180,7 @@ func (st *step) recountChanged(a, b States) {
 	}
 }
 
-// recountVoted updates the health of all targets on which one of the votes has a state.
+// recountVoted updates the health of all targets on which any of the votes has a state.
 func (st *step) recountVoted(lists ...States) {
 	for i := range st.targets {
 		for _, states := range lists {
@@ -230,8 +230,8 @@ func (s *State) voteSummary(i int) string {
 	return strings.Join(parts, "; ")
 }
 
-// targetReason returns the reason why a target is down: from this node's check if it has one,
-// otherwise from a peer.
+// targetReason returns the reason why a target is down: from this node's check if that has a
+// reason, otherwise from a peer.
 func (s *State) targetReason(i int) string {
 	if t := &s.targets[i]; t.reason != "" && (t.state == policy.Down || s.ix.singleVoter) {
 		return t.reason
