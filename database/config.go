@@ -17,7 +17,7 @@ type Config struct {
 	Synchronous bool
 }
 
-// Member is the server of a database at one site. Each file has its address and the credentials of one account.
+// Member is the server of a database at a site. Each file has its address and the credentials of one account.
 type Member struct {
 	Site           policy.SiteID
 	MonitorDSNFile string // reads the replication lag

@@ -41,7 +41,7 @@ type Condition struct {
 	Obstacles []string
 }
 
-// Control is a session with the rights of an administrator on one server. It can change the role of the
+// Control is a session with the rights of an administrator on a server. It can change the role of the
 // server only while it holds the server's lock, which ends with the session.
 //
 // The changes are idempotent, and can be repeated after a failure halfway. Success proves nothing: call
@@ -55,7 +55,7 @@ type Control struct {
 	locked bool
 }
 
-// controller controls the server of one engine. The methods have the meaning of those of Control. Its
+// controller controls the server of an engine. The methods have the meaning of those of Control. Its
 // queries return errors of type *Error, and close may be called during a query.
 type controller interface {
 	session

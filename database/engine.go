@@ -27,7 +27,7 @@ type Engine struct {
 	// creates a data directory.
 	RestoresToServer bool
 
-	protocol *protocol // nil in a value that is not one of Engines
+	protocol *protocol // nil in a value that is not in Engines
 }
 
 // protocol has the functions that talk to the servers of an engine.
@@ -41,7 +41,7 @@ type protocol struct {
 // Engines returns all supported engines.
 func Engines() []Engine { return []Engine{PostgreSQL, MariaDB} }
 
-// ErrUnknownEngine is the error of any use of an engine that is not one of Engines.
+// ErrUnknownEngine is the error of any use of an engine that is not in Engines.
 var ErrUnknownEngine = errors.New("unknown database engine")
 
 // String returns the name of the engine.

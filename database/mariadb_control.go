@@ -119,8 +119,8 @@ func mariaPrimary(sources []row) string {
 }
 
 // mariaFence runs on the server as a whole, so that no client can connect between its statements. SET GLOBAL read_only
-// waits for commits, which can wait for a semi-synchronous replica. It gives up after lock_wait_timeout. The last
-// statement but one makes the fence survive a restart.
+// waits for commits, which can wait for a semi-synchronous replica. It gives up after lock_wait_timeout. The second to last
+// statement makes the fence survive a restart.
 const mariaFence = `
 BEGIN NOT ATOMIC
   DECLARE disconnected INT DEFAULT 0;

@@ -47,7 +47,7 @@ func (p GTIDs) String() string {
 	return strings.Join(texts, ",")
 }
 
-// parseGTIDs reads a list of GTIDs. Of several in one domain, the last transaction remains: a replica
+// parseGTIDs reads a list of GTIDs. Of several in the same domain, the last transaction remains: a replica
 // lists them by the source that they came from.
 func parseGTIDs(text string) (GTIDs, error) {
 	list := GTIDs{}

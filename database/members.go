@@ -19,7 +19,7 @@ type member struct {
 	last    observation
 }
 
-// observation is the result of one query.
+// observation is the result of a query.
 type observation struct {
 	Observed
 	slow bool // the error came late, as it does from a lost site

@@ -88,7 +88,7 @@ WHERE l.locktype = 'object' AND l.classid = 'pg_database'::regclass
   AND NOT EXISTS (SELECT FROM pg_stat_activity a WHERE a.pid = l.pid AND a.datid IS NOT NULL)`
 
 // settle waits until the sessions that are just starting are listed, or have ended. If the databases are closed, later
-// ones can't write. Clients that connect again and again must not count as writers.
+// sessions can't write. Clients that connect again and again must not count as writers.
 func (c pgControl) settle(ctx context.Context) error {
 	var before map[string]bool
 	for {

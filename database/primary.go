@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Observed is a member of a database at one moment, as far as it matters for the choice of the primary.
+// Observed is a member of a database at a moment, as far as it matters for the choice of the primary.
 type Observed struct {
 	Name string // in errors: the site or the DSN file of the member
 	Err  error  // nil if the member has answered; otherwise the fields below are ignored

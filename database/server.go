@@ -27,7 +27,7 @@ type Position interface {
 	String() string
 }
 
-// State is the state of a server at one moment.
+// State is the state of a server at a moment.
 type State struct {
 	Role Role
 
@@ -81,7 +81,7 @@ func (e *Error) Error() string { return string(e.Fault) + ": " + e.Err.Error() }
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Server is one database server. Its methods must not be called concurrently.
+// Server is a database server. Its methods must not be called concurrently.
 type Server struct {
 	engine  Engine
 	dsnFile string

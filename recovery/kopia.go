@@ -32,7 +32,7 @@ type Options struct {
 	Store  store.Store
 	Prefix string // of the keys; empty, or ends with "/"
 	Key    Key
-	// Folder on this machine for a cache of the index. It belongs to this repository. Without one, the repository can
+	// Folder on this machine for a cache of the index. It belongs to this repository. Without it, the repository can
 	// only be read, also if a part is damaged, and the index is in memory: 50 MB for 100 GB of images.
 	Folder string
 }
@@ -43,7 +43,7 @@ var (
 	ErrKey  = errors.New("the recovery points were encrypted with another key")
 )
 
-// Repository holds the recovery points of one dataset at one target.
+// Repository holds the recovery points of a dataset at a target.
 type Repository struct {
 	options Options
 	storage *storage
@@ -149,7 +149,7 @@ func (r *Repository) Store() store.Store { return r.options.Store }
 // Close frees the resources of the repository.
 func (r *Repository) Close() { _ = r.kopia.Close(context.Background()) }
 
-// Point is one restorable state.
+// Point is a restorable state.
 type Point struct {
 	Time  time.Time `json:"time"` // when reading began
 	End   time.Time `json:"end"`

@@ -241,7 +241,7 @@ func (r *Repository) blocks(ctx context.Context, f file) ([]block, error) {
 }
 
 // read calls use with the data of each block, or with ErrDamaged, concurrently and in any order. It reads a pack with one
-// request, because one for each block makes a restore many times slower.
+// request, because a request for each block makes a restore many times slower.
 func (r *Repository) read(ctx context.Context, all []block, use func(block, []byte, error) error) error {
 	const (
 		parallel = 8

@@ -21,8 +21,8 @@ import (
 	"github.com/kopia/kopia/snapshot/upload"
 )
 
-// reading is one run through the source. kopia reads it through the methods of directory, link and file, because its own
-// ones skip block devices and files with certain names.
+// reading is a run through the source. kopia reads it through the methods of directory, link and file, because its own
+// types skip block devices and files with certain names.
 type reading struct {
 	upload.NullUploadProgress
 	Progress

@@ -26,7 +26,7 @@ var ErrDevice = errors.New("a block device")
 // Partial ends the name of a file that is not restored completely.
 const Partial = ".pharos-partial"
 
-// restore writes one recovery point.
+// restore writes a recovery point.
 type restore struct {
 	root      *os.Root
 	single    string // the new name of the only file, or empty

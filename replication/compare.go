@@ -110,7 +110,7 @@ func (c *copier) contentSum(ctx context.Context, at Place, o store.Object, l *li
 	return sum.Sum(nil), errors.Join(err, body.Close())
 }
 
-// Difference is one object that differs between a source and its copy.
+// Difference is an object that differs between a source and its copy.
 type Difference struct {
 	// Kind is "+" if the object is missing at the target, "-" at the source, "*" if it differs, "!" if it is unreadable.
 	Kind   string `json:"kind"`

@@ -34,7 +34,7 @@ type Dataset struct {
 	Full        Schedule      // nil: only incremental runs
 	RPO         time.Duration // the goal; 0 if there is none
 	Deletes     bool          // propagate deletes
-	MaxChange   float64       // share of the target that one run may overwrite or delete
+	MaxChange   float64       // share of the target that a run may overwrite or delete
 	Trash       time.Duration // how long overwritten and deleted objects are kept
 	Bandwidth   uint64        // bits per second; 0: no limit
 	RunOn       string        // the only node that copies; empty: any
@@ -97,7 +97,7 @@ func (d Dataset) Eligible(target Location, node, site string) bool {
 	return d.Source.Usable(node, site) && target.Usable(node, site) && (d.RunOn == "" || d.RunOn == node)
 }
 
-// Eligible returns the names of the nodes that may copy a dataset to one of these targets.
+// Eligible returns the names of the nodes that may copy a dataset to any of these targets.
 func (c Config) Eligible(d Dataset, targets ...Location) []string {
 	var names []string
 	for _, n := range c.Nodes {

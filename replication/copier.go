@@ -43,7 +43,7 @@ type copier struct {
 	restores bool
 	limiter  *limiter
 	progress *Progress
-	copied   atomic.Int64 // objects, also deleted ones
+	copied   atomic.Int64 // objects, including deletions
 
 	buffers sync.Pool // *[]byte for small objects; they grow
 
@@ -125,7 +125,7 @@ func inParts(o store.Object) bool {
 	return o.Size > largestSmall && (o.MD5() == nil || o.Size > largestPut)
 }
 
-// copy copies one object, whose target must fulfil the condition of store.Write. It returns the copy also with an error
+// copy copies an object, whose target must fulfil the condition of store.Write. It returns the copy also with an error
 // that occurred later. growing is that of store.Range.
 func (c *copier) copy(ctx context.Context, source store.Object, condition string, growing bool) (store.Object, error) {
 	key, to := c.from.Prefix+source.Key, c.to.Prefix+source.Key
@@ -264,7 +264,7 @@ func (c *copier) postpone(u store.Upload) {
 	c.unfinished[u.Key] = u
 }
 
-// sendParts copies an object in parts of one size, several at the same time.
+// sendParts copies an object in parts of equal size, several at the same time.
 func (c *copier) sendParts(ctx context.Context, source store.Object, growing bool, u store.Upload, size int64, have map[int]store.Part, verify bool) ([]store.Part, error) {
 	parts := make([]store.Part, max(1, (source.Size+size-1)/size))
 	group, ctx := errgroup.WithContext(ctx)
@@ -339,7 +339,7 @@ func (c *copier) resume(ctx context.Context, to string, earlier bool) (store.Upl
 	return u, have, err
 }
 
-// part copies one part unless the target has one of the same size. With verify, the checksums are compared too.
+// part copies a part unless the target has a part of the same size. With verify, the checksums are compared too.
 func (c *copier) part(ctx context.Context, source store.Object, growing bool, u store.Upload, p, have store.Part, verify bool) (store.Part, error) {
 	read := func(use func(io.Reader) error) (string, error) {
 		body, _, err := c.from.Store.Open(ctx, source.Key, store.Range{Offset: p.Offset, Length: p.Size, ETag: source.ETag, Growing: growing})

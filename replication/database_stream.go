@@ -22,7 +22,7 @@ type logCopy struct {
 	to     Place
 }
 
-// logStream stores the log of one server.
+// logStream stores the log of a server.
 type logStream struct {
 	primary database.Observed
 	stored  chan time.Time // all commits of the server before these times are in the store

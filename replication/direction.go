@@ -267,7 +267,7 @@ type RunResult struct {
 	Reason   string // why the latest run was not complete
 }
 
-// RunNow orders a run to one target and returns the number of the order.
+// RunNow orders a run to a target and returns the number of the order.
 func (r *Replicator) RunNow(ctx context.Context, dataset, target string) (uint64, error) {
 	var number uint64
 	err := r.Order(ctx, dataset, target, func(o *Orders) {
@@ -278,7 +278,7 @@ func (r *Replicator) RunNow(ctx context.Context, dataset, target string) (uint64
 	return number, err
 }
 
-// RunResult returns the result of the last complete run to one target, which counts if it started after an order of
+// RunResult returns the result of the last complete run to a target, which counts if it started after an order of
 // RunNow.
 func (r *Replicator) RunResult(ctx context.Context, dataset, target string, order uint64) (RunResult, error) {
 	jobs, err := r.find(ctx, dataset, target)

@@ -14,7 +14,7 @@ import (
 	"github.com/scloudstack/pharos/store"
 )
 
-// job copies between the source of a dataset and one target while this node owns the lease, and reads the state of the
+// job copies between the source of a dataset and a target while this node owns the lease, and reads the state of the
 // owner otherwise. See ends for the direction.
 type job struct {
 	cfg     Config

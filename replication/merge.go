@@ -28,7 +28,7 @@ func (p Place) list(ctx context.Context, below string) iter.Seq2[store.Object, e
 		for o, err := range p.Store.List(ctx, p.Prefix+below, "") {
 			if err == nil {
 				o.Key = strings.TrimPrefix(o.Key, p.Prefix)
-				if last >= o.Key && last != "" { // the merge would take other objects for deleted ones
+				if last >= o.Key && last != "" { // the merge would treat other objects as deleted
 					err = fmt.Errorf("%s: lists %q after %q, expected the byte order of the keys", p, o.Key, last)
 				}
 				last = o.Key
@@ -64,7 +64,7 @@ func unlisted(err error) *store.UnlistedError {
 	return u
 }
 
-// pair is one key with its objects on both sides. A side without the key has an empty Key.
+// pair is a key with its objects on both sides. A side without the key has an empty Key.
 type pair struct {
 	key            string
 	source, target store.Object

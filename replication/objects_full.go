@@ -16,7 +16,7 @@ func (r *objectRun) found() Found {
 	return Found{r.remainder.Compared + r.compared.Load(), r.remainder.Differing + r.differing.Load()}
 }
 
-// mostCompared is the number of objects that one part compares at most. They wait for the workers in a file that has enough
+// mostCompared is the number of objects that a part compares at most. They wait for the workers in a file that has enough
 // room for them and for new objects, so that the listing does not wait. Only tests change it.
 var mostCompared = mostWaiting / 2
 

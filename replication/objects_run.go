@@ -16,7 +16,7 @@ import (
 	"github.com/scloudstack/pharos/store"
 )
 
-// objectRun is one pass over the objects of a dataset and one of its targets.
+// objectRun is a pass over the objects of a dataset and one of its targets.
 type objectRun struct {
 	request
 	*copier

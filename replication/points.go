@@ -58,7 +58,7 @@ func (m pointMethod) run(ctx context.Context, j *job, r request, p *Progress) re
 	return res
 }
 
-// pointRun makes one recovery point.
+// pointRun makes a recovery point.
 type pointRun struct {
 	request
 	job      *job
@@ -165,7 +165,7 @@ func (m pointMethod) expire(ctx context.Context, r *pointRun) error {
 	return r.points.Expire(ctx, m.Points.Retention)
 }
 
-// storedPoints are the recovery points at one target, opened for reading.
+// storedPoints are the recovery points at a target, opened for reading.
 type storedPoints struct {
 	*recovery.Repository
 	target Location

@@ -166,14 +166,14 @@ func (r *Replicator) Status() []Status {
 	return all
 }
 
-// reached is the job of one target. If it does not run on this node, it can still give orders to the owner.
+// reached is the job of a target. If it does not run on this node, it can still give orders to the owner.
 type reached struct {
 	*job
 	to     string // the store that is written to now
 	unread error  // the reason why it can't give orders, or nil
 }
 
-// find returns the job that copies a dataset to one target, or those of all targets if target is empty. It must be able to
+// find returns the job that copies a dataset to a target, or those of all targets if target is empty. It must be able to
 // read a lease, because the direction determines which stores are targets.
 func (r *Replicator) find(ctx context.Context, dataset, target string) ([]reached, error) {
 	r.mu.Lock()
@@ -228,7 +228,7 @@ func (j *job) readOwner(ctx context.Context) error {
 	return nil
 }
 
-// Order changes the orders of a dataset at one target, or at all if target is empty. The error names the targets whose
+// Order changes the orders of a dataset at a target, or at all if target is empty. The error names the targets whose
 // owners do not get the order, and is an ErrPartial if others do.
 func (r *Replicator) Order(ctx context.Context, dataset, target string, change func(*Orders)) error {
 	jobs, err := r.find(ctx, dataset, target)

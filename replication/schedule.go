@@ -33,7 +33,7 @@ func ParseCron(text string) (Schedule, error) {
 	return s, nil
 }
 
-// next returns the time of the run after one that started at start and ended at end, and the number of runs that were
+// next returns the time of the run after a run that started at start and ended at end, and the number of runs that were
 // due in between. They are skipped.
 func next(s Schedule, start, end time.Time) (at time.Time, skipped int) {
 	for at = s.Next(start); !at.After(end) && !at.IsZero(); at = s.Next(at) {

@@ -169,7 +169,7 @@ type Orders struct {
 	Direction Direction `json:"direction,omitzero"`
 }
 
-// Status is the state of one dataset at one target.
+// Status is the state of a dataset at a target.
 type Status struct {
 	Dataset string        `json:"dataset"`
 	Source  string        `json:"source"`                // the store that is copied now

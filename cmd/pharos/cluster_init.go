@@ -126,8 +126,8 @@ func nodeAddresses(args []string) ([]netip.Addr, error) {
 	return all, nil
 }
 
-// createCluster writes the configuration and the gossip keys, or neither if one of them exists. It
-// uses the key of this node if there is one.
+// createCluster writes the configuration and the gossip keys, unless either file exists. It uses
+// the key of this node if that exists.
 func createCluster(config, dataDir string, addresses []netip.Addr) (newCluster, error) {
 	c := newCluster{Config: config, KeysFile: filepath.Join(dataDir, "gossip.keys"), KeyFile: filepath.Join(dataDir, keyFile)}
 	for _, path := range []*string{&c.Config, &c.KeysFile, &c.KeyFile} {

@@ -43,7 +43,7 @@ func (a *app) nodeFolder() (string, error) {
 	return dir, nil
 }
 
-// checkNode returns an error if --node names another node than the only one of the data folder.
+// checkNode returns an error if --node names another node than the only node in the data folder.
 func (a *app) checkNode(ctx context.Context, c *api.Client) error {
 	dir, _ := a.dataFolder()
 	if a.node == "" || exists(filepath.Join(dir, a.node)) {

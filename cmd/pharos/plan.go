@@ -129,7 +129,7 @@ func (a *app) runPlan(ctx context.Context, name string, f runFlags) error {
 func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 	p := a.page()
 	var shown []plan.StepRecord
-	var waiting plan.Step // the last one that was shown as waiting
+	var waiting plan.Step // the last step that was shown as waiting
 	answers := bufio.NewReader(os.Stdin)
 	for {
 		run, err := findRun(ctx, c, id)
@@ -311,7 +311,7 @@ func (a *app) planReportCmd() *cobra.Command {
 	}
 }
 
-// selectRun returns the run in the arguments, or the last one.
+// selectRun returns the run in the arguments, or the last run.
 func selectRun(ctx context.Context, c *api.Client, args []string) (plan.Run, error) {
 	if len(args) > 0 {
 		return findRun(ctx, c, args[0])
@@ -326,7 +326,7 @@ func selectRun(ctx context.Context, c *api.Client, args []string) (plan.Run, err
 	return all.Runs[len(all.Runs)-1], nil
 }
 
-// openRun returns the run in the arguments, or the only one that has not ended.
+// openRun returns the run in the arguments, or the only run that has not ended.
 func openRun(ctx context.Context, c *api.Client, args []string) (plan.Run, error) {
 	if len(args) > 0 {
 		return findRun(ctx, c, args[0])

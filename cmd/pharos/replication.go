@@ -90,7 +90,7 @@ objects and pending changes.`,
 	return cmd
 }
 
-// replicationStatus returns the state of one dataset, or of all if the name is empty.
+// replicationStatus returns the state of a dataset, or of all if the name is empty.
 func (a *app) replicationStatus(ctx context.Context, path, dataset string) ([]replication.Status, error) {
 	var all []replication.Status
 	var err error
@@ -237,7 +237,7 @@ type differError struct{}
 
 func (differError) Error() string { return "" }
 
-// differences are those between a source and one copy.
+// differences are those between a source and a copy.
 type differences struct {
 	objects int                      // at the source
 	counts  map[string]int           // by kind
@@ -256,7 +256,7 @@ func currentDataset(ctx context.Context, cfg replication.Config, name string) (r
 	return d, err
 }
 
-// compareCopies compares a dataset with the copy at one target, or with all if target is empty, and reports whether any
+// compareCopies compares a dataset with the copy at a target, or with all if target is empty, and reports whether any
 // differs. After the differences of each copy it calls summarize with the flag --to, which is empty if there is one copy.
 func (a *app) compareCopies(ctx context.Context, d replication.Dataset, target string, contents bool, summarize func(p *page, to string, f differences)) (bool, error) {
 	targets := d.Targets
@@ -295,7 +295,7 @@ func (a *app) compareCopies(ctx context.Context, d replication.Dataset, target s
 	return differ, failed
 }
 
-// compareDataset compares a source with one of its copies and prints the differences as they are found.
+// compareDataset compares a source with a copy and prints the differences as they are found.
 func (a *app) compareDataset(ctx context.Context, from, to replication.Location, contents bool) (differences, error) {
 	found := differences{counts: map[string]int{}}
 	source, err := from.Open()

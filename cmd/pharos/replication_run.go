@@ -13,7 +13,7 @@ import (
 	"github.com/scloudstack/pharos/replication"
 )
 
-// orderedRun follows the run to one target that an operator ordered.
+// orderedRun follows the run to a target that an operator ordered.
 type orderedRun struct {
 	last    uint64    // State.Done before the order
 	read    time.Time // Status.Read of the newest state

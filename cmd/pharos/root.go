@@ -17,7 +17,7 @@ import (
 // defaultConfig is the path of the configuration if no flag sets it.
 const defaultConfig = "/etc/pharos/pharos.yaml"
 
-// app has the output streams and global flags of one command.
+// app has the output streams and global flags of a command.
 type app struct {
 	out, err io.Writer
 	getenv   func(string) string
@@ -189,7 +189,7 @@ func (a *app) callNode(ctx context.Context, f func(ctx context.Context, c *api.C
 }
 
 // commandGroup adds subcommands to a command that does nothing else. The error for an unknown
-// subcommand suggests a similar one.
+// subcommand suggests a similar name.
 func commandGroup(c *cobra.Command, subs ...*cobra.Command) *cobra.Command {
 	c.AddCommand(subs...)
 	c.Args = cobra.ArbitraryArgs

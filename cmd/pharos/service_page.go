@@ -60,7 +60,7 @@ func endpointNotes(e policy.EndpointStatus) string {
 	return strings.Join(notes, " · ")
 }
 
-// answered says whether a name is answered with one of the addresses now.
+// answered reports whether a name is answered with any of the addresses now.
 func answered(names []policy.NameStatus, addresses []string) bool {
 	return slices.ContainsFunc(addresses, func(a string) bool {
 		return slices.ContainsFunc(names, func(n policy.NameStatus) bool {

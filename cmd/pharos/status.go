@@ -82,7 +82,7 @@ func (a *app) redrawStatus(s api.Status, service string, unreachable error) erro
 	})
 }
 
-// printStatus prints the status of all services, or the names and endpoints of one.
+// printStatus prints the status of all services, or the names and endpoints of a service.
 func (a *app) printStatus(s api.Status, service string) error {
 	if service == "" {
 		return a.printResult(s, func(p *page) { p.status(s) })

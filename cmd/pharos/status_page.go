@@ -63,7 +63,7 @@ func lasting(now, start time.Time) string {
 	return "  for " + since(now, start)
 }
 
-// problems prints all problems but the one that the verdict repeats.
+// problems prints all problems except the problem that the verdict repeats.
 func (p *page) problems(s summary.Summary, now time.Time) {
 	for _, problem := range s.Problems {
 		if problem.Cause == s.Verdict.Cause {

@@ -26,7 +26,7 @@ type AuditPage struct {
 	More    bool          `json:"more,omitempty" doc:"there are older records"`
 }
 
-// AuditRecord is one link of a node's hash chain.
+// AuditRecord is a link of a node's hash chain.
 type AuditRecord struct {
 	Node    policy.NodeID `json:"node" doc:"owner of the chain"`
 	Chain   string        `json:"chain" doc:"name of the chain, NODE/RANDOM; a node starts a new one with an empty data folder"`

@@ -174,7 +174,7 @@ func (a *credentials) unixCaller(p peerCredentials) Caller {
 	return c
 }
 
-// bearerToken returns the token in the Authorization header, and whether there is one.
+// bearerToken returns the token in the Authorization header, and whether the header has a token.
 func bearerToken(r *http.Request) (string, bool) {
 	scheme, given, ok := strings.Cut(r.Header.Get("Authorization"), " ")
 	return strings.TrimSpace(given), ok && strings.EqualFold(scheme, "bearer")

@@ -22,7 +22,7 @@ import (
 // maxAnswer limits the size of an answer in memory, in bytes.
 const maxAnswer = 64 << 20
 
-// Client sends requests to one node. Its errors are *Error if the node answered, or *Unreachable.
+// Client sends requests to a node. Its errors are *Error if the node answered, or *Unreachable.
 type Client struct {
 	address string // socket path or URL, for error messages
 	base    string

@@ -10,7 +10,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// ClusterStatus is the state of the cluster as one node sees it.
+// ClusterStatus is the state of the cluster as a node sees it.
 type ClusterStatus struct {
 	Name        string               `json:"name" doc:"name of the cluster"`
 	Node        policy.NodeID        `json:"node" doc:"node that sent this status"`

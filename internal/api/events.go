@@ -9,7 +9,7 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 )
 
-// Event is something that happened to the cluster, one for all services with the same cause.
+// Event is something that happened to the cluster. Services with the same cause share an event.
 // Orders come from the replicated audit, and so do the events that a node missed.
 type Event struct {
 	At     time.Time `json:"at"`

@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// Limits of the connections to one TLS listener. Clients open them before they authenticate, and
+// Limits of the connections to a TLS listener. Clients open them before they authenticate, and
 // each needs a file descriptor, as health checks and DNS over TCP do.
 const (
-	maxConns       = 256 // the kernel queues further ones
-	maxConnsSource = 64  // of one source address; further ones are closed
+	maxConns       = 256 // the kernel queues further connections
+	maxConnsSource = 64  // for each source address; further connections are closed
 )
 
 // limitedListener enforces these limits.

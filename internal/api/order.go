@@ -18,7 +18,7 @@ import (
 // Wait is the set of nodes that must have stored an order before the request returns.
 type Wait string
 
-// Each value includes the ones before it.
+// Each value includes the values before it.
 const (
 	WaitLocal     Wait = "local"     // this node's disk
 	WaitReachable Wait = "reachable" // the reachable nodes

@@ -17,7 +17,7 @@ type ReplicationBackend interface {
 	OrderReplication(ctx context.Context, dataset string, o ReplicationOrder, author string) error
 }
 
-// ReplicationOrder is an order of an operator for one dataset.
+// ReplicationOrder is an order of an operator for a dataset.
 type ReplicationOrder struct {
 	Action  string `json:"action" enum:"run,pause,resume,reverse"`
 	Target  string `json:"target,omitempty" maxLength:"63" doc:"the store of one copy; none: all"`

@@ -28,7 +28,7 @@ func newMux(b Backend, log *slog.Logger, gatherer prometheus.Gatherer) *http.Ser
 	})
 	mux.Handle("GET /metrics", requireRole(Read, "metrics", promhttp.HandlerFor(gatherer, promhttp.HandlerOpts{
 		ErrorLog:      slog.NewLogLogger(log.Handler(), slog.LevelWarn),
-		ErrorHandling: promhttp.ContinueOnError, // one wrong metric may not hide the others
+		ErrorHandling: promhttp.ContinueOnError, // a wrong metric must not hide the others
 	})))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if allow := allowedMethods(mux, r); allow != "" {
@@ -54,7 +54,7 @@ func allowedMethods(mux *http.ServeMux, r *http.Request) string {
 	return strings.Join(all, ", ")
 }
 
-// serve identifies the caller and logs each request that changes something, failed ones as
+// serve identifies the caller and logs each request that changes something, failed requests as
 // warnings.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	identify := func() context.Context { return s.credentials.Load().identify(r) }

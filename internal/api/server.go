@@ -32,7 +32,7 @@ const (
 	maxHeader     = 16 << 10
 )
 
-// Server is the API of one node.
+// Server is the API of a node.
 type Server struct {
 	log         *slog.Logger
 	mux         *http.ServeMux
@@ -272,7 +272,7 @@ func (s *Server) tlsConfig() *tls.Config {
 	latest := func(*tls.ClientHelloInfo) (*tls.Config, error) { return s.credentials.Load().tls, nil }
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS12,
-		Certificates:       s.credentials.Load().tls.Certificates, // ServeTLS requires one here
+		Certificates:       s.credentials.Load().tls.Certificates, // ServeTLS requires a certificate here
 		GetConfigForClient: latest,
 	}
 }

@@ -23,7 +23,7 @@ const (
 	readTime      = 30 * 24 * time.Hour // of the role read, for wall screens
 
 	signInWindow   = time.Minute
-	signInFailures = 10 // of one source address in a window
+	signInFailures = 10 // of a source address in a window
 )
 
 // newSession returns the value of the cookie for a token.
@@ -64,7 +64,7 @@ func (a *credentials) sessionToken(r *http.Request, now time.Time) (token, bool)
 	return token{}, false
 }
 
-// checkToken returns the token that a caller sent, and counts and logs unknown ones. After too many,
+// checkToken returns the token that a caller sent, and counts and logs unknown tokens. After too many,
 // it rejects valid tokens from that source too: otherwise guessing could continue.
 func (s *Server) checkToken(source netip.Addr, presented string) (token, error) {
 	if !s.failures.allowed(source, time.Now()) {

@@ -23,8 +23,8 @@ const (
 // SocketPath returns the path of the socket of the node with this data folder.
 func SocketPath(dataDir string) string { return filepath.Join(dataDir, SocketName) }
 
-// listenUnix opens the socket. It replaces one that a crashed node left, but not one that is in
-// use.
+// listenUnix opens the socket. It replaces a socket that a crashed node left, but not a socket that
+// is in use.
 func listenUnix(path string) (*net.UnixListener, error) {
 	if len(path) > maxSocketPath {
 		return nil, fmt.Errorf("socket %s: the path has %d characters, expected up to %d: choose a shorter data folder", path, len(path), maxSocketPath)

@@ -61,7 +61,7 @@ type ZoneBackend interface {
 	ZoneDump(ctx context.Context, name string, w io.Writer) error
 	// ZoneDiff compares the served zone with its file.
 	ZoneDiff(ctx context.Context, name string) (ZoneDiff, error)
-	// ZoneReload loads the file of one zone, or of all (""). It rejects a zone that shrank,
+	// ZoneReload loads the file of a zone, or of all (""). It rejects a zone that shrank,
 	// whose serial decreased, or whose file seems to be cut off, unless accept is set.
 	ZoneReload(ctx context.Context, name string, accept bool, author string) ([]Zone, error)
 	// ZoneRollback serves the previous version of a zone.
@@ -211,7 +211,7 @@ func (c *Client) ZoneDiff(ctx context.Context, name string) (ZoneDiff, error) {
 	return get[ZoneDiff](ctx, c, "/v1/zones/"+url.PathEscape(name)+"/diff", nil)
 }
 
-// ZoneReload loads the file of one zone, or of all ("").
+// ZoneReload loads the file of a zone, or of all ("").
 func (c *Client) ZoneReload(ctx context.Context, name string, accept bool) ([]Zone, error) {
 	return post[[]Zone](ctx, c, "/v1/zones/reload", map[string]any{"zone": name, "accept": accept})
 }

@@ -9,7 +9,7 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 )
 
-// dropPrivileges permanently drops all capabilities except the needed ones, in all threads. It
+// dropPrivileges permanently drops all capabilities except those in need, in all threads. It
 // also clears the ambient and bounding sets and sets no_new_privs, so that set-user-ID programs of
 // exec checks gain nothing. A node started as root keeps its user ID, but can't read files of
 // other users unless they are readable by all.

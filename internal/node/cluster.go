@@ -76,7 +76,7 @@ func nodeAddress(m config.Node, self, gossips bool) (address, problem string) {
 	return address, problem
 }
 
-// votingSites returns the sites with a node that runs health checks, including lost ones.
+// votingSites returns the sites with a node that runs health checks, including lost sites.
 func votingSites(d policy.Status) []policy.SiteStatus {
 	list := []policy.SiteStatus{}
 	for _, s := range d.Sites {
@@ -92,7 +92,7 @@ func isLost(d policy.Status, site policy.SiteID) bool {
 	return slices.ContainsFunc(d.Sites, func(s policy.SiteStatus) bool { return s.Site == site && s.Lost })
 }
 
-// keysByNode returns the gossip keys of this node and of the reachable ones, nil without gossip.
+// keysByNode returns the gossip keys of this node and of the reachable nodes, nil without gossip.
 func (g *gossip) keysByNode() map[policy.NodeID][]cluster.Fingerprint {
 	if on := g.current(); on != nil {
 		return on.KeysByNode()

@@ -90,7 +90,7 @@ func (d *deployment) loadedZones() []zones.Loaded {
 	return all
 }
 
-// withZone returns a copy of the deployment with one zone replaced.
+// withZone returns a copy of the deployment with a zone replaced.
 func (d *deployment) withZone(l zones.Loaded) *deployment {
 	next := *d
 	next.zones = slices.Clone(d.zones)
@@ -139,7 +139,7 @@ func (n *Node) restoreSteering(settings *config.Settings, z *zoneState) {
 	}
 }
 
-// nextDeployment loads the zones of a reload. It returns *api.Rejected if one of them has a new
+// nextDeployment loads the zones of a reload. It returns *api.Rejected if any of them has a new
 // fault. Zones that were not served from their files before do not prevent the reload.
 func (n *Node) nextDeployment(settings *config.Settings, before *deployment) (*deployment, error) {
 	d := &deployment{settings: settings, loaded: clock()}

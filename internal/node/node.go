@@ -50,7 +50,7 @@ type Options struct {
 	Hangup <-chan os.Signal
 }
 
-// Node is one running node.
+// Node is a running node.
 type Node struct {
 	opt       Options
 	log       *slog.Logger
@@ -144,7 +144,7 @@ func (n *Node) serve(r *policy.Revision, d *deployment) {
 	n.updateState(func(s *nodeState) { s.revision = r })
 }
 
-// Run starts the parts and stops them when ctx ends or one of them fails.
+// Run starts the parts and stops them when ctx ends or any of them fails.
 func (n *Node) Run(ctx context.Context) error {
 	if n.opt.DropPrivileges {
 		if err := dropPrivileges(n.capabilities(), n.log); err != nil {

@@ -21,8 +21,8 @@ import (
 const orderWait = 5 * time.Second
 
 // Order previews an order and, unless it is a dry run, stores and applies it before it returns.
-// Orders and deployments run one at a time, so each is checked against the result of the one
-// before. An order never waits while zones or configuration are read.
+// Orders and deployments are serialized, so each is checked against the result of its predecessor.
+// An order never waits while zones or configuration are read.
 func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (api.OrderResult, error) {
 	result := api.OrderResult{DryRun: g.DryRun, Author: o.Author}
 	if err := o.CheckText(); err != nil {

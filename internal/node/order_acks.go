@@ -16,8 +16,8 @@ import (
 // ackInterval is the time between two checks for acknowledgments.
 const ackInterval = 20 * time.Millisecond
 
-// orderAcks are the acknowledgments of an order and the state of the nodes that may still send
-// one.
+// orderAcks are the acknowledgments of an order, and the state of the nodes that may still
+// acknowledge it.
 type orderAcks struct {
 	now   time.Time
 	ttl   time.Duration // lifetime of a vote

@@ -5,7 +5,7 @@ import (
 	"github.com/scloudstack/pharos/internal/config"
 )
 
-// auditPart sends audit records to syslog, if one is configured.
+// auditPart sends audit records to syslog, if that is configured.
 func (n *Node) auditPart(b *builder) (part, error) {
 	feed := alert.NewFeed(string(b.settings.Node.Name), n.log.With("part", "audit"), b.reg)
 	n.feed = feed

@@ -175,7 +175,7 @@ func (a *announcer) run(ctx context.Context) error {
 	return a.speaker.Run(ctx)
 }
 
-// setRoutes gives the speaker all routes whenever one may have changed.
+// setRoutes gives the speaker all routes whenever a route may have changed.
 func (a *announcer) setRoutes(ctx context.Context) {
 	for ctx.Err() == nil {
 		next := a.decide(time.Now())

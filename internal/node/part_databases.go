@@ -55,7 +55,7 @@ func (n *Node) databases() []lag.Status {
 	return lag.Merge(n.state().running.settings.Databases, clock(), reports...)
 }
 
-// measureDatabases runs the prober. Of the nodes of a site, the one with the most DSN files measures.
+// measureDatabases runs the prober. Of the nodes of a site, the node with the most DSN files measures.
 func (n *Node) measureDatabases(ctx context.Context, prober *lag.Prober) error {
 	done := make(chan error)
 	go func() { done <- prober.Run(ctx) }()
@@ -70,7 +70,7 @@ func (n *Node) measureDatabases(ctx context.Context, prober *lag.Prober) error {
 	}
 }
 
-// otherMeasures reports whether another node of this site has more DSN files than this one, or as many and an earlier
+// otherMeasures reports whether another node of this site has more DSN files than this node, or as many and an earlier
 // name.
 func (n *Node) otherMeasures(files int) bool {
 	settings := n.state().running.settings

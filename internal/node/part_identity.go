@@ -49,7 +49,7 @@ func (n *Node) identityPart(b *builder) (part, error) {
 	}, nil
 }
 
-// remedy returns the next step that makes other nodes accept the key. A node that can't read its key has a temporary one, which
+// remedy returns the next step that makes other nodes accept the key. A node that can't read its key has a temporary key, which
 // must not get into the configuration.
 func (c *identityCheck) remedy() string {
 	c.mu.Lock()
@@ -113,7 +113,7 @@ type configuredKeyError struct{ text string }
 
 func (e *configuredKeyError) Error() string { return e.text }
 
-// checkConfiguredKey returns a *configuredKeyError if the key is not the one in the configuration.
+// checkConfiguredKey returns a *configuredKeyError if the key is not the key in the configuration.
 func checkConfiguredKey(settings *config.Settings, key ed25519.PrivateKey) error {
 	public := key.Public().(ed25519.PublicKey)
 	if want := settings.Node.PublicKey; len(want) > 0 && !want.Equal(public) {

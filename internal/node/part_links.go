@@ -138,7 +138,7 @@ func linkPlan(s *config.Settings, reachable []policy.NodeID, blocked []policy.Si
 	return plan
 }
 
-// otherEnd returns the other end of a link, "" if the site is not at one of its ends.
+// otherEnd returns the other end of a link, "" if the site is not at either end.
 func otherEnd(between [2]policy.SiteID, site policy.SiteID) policy.SiteID {
 	switch site {
 	case between[0]:
@@ -179,7 +179,7 @@ func (l *links) ownReport() linksReport {
 	return r
 }
 
-// linksView combines the results of all nodes at one time.
+// linksView combines the results of all nodes at a point in time.
 type linksView struct {
 	settings *config.Settings
 	own      linksReport
@@ -202,7 +202,7 @@ func (v linksView) status() []api.LinkStatus {
 	return all
 }
 
-// link returns the state of one link: as measured here, or by the node with the newest results.
+// link returns the state of a link: as measured here, or by the node with the newest results.
 func (v linksView) link(c config.Link) api.LinkStatus {
 	s := api.LinkStatus{Name: c.Name, Between: c.Between, Kind: c.Kind, Budget: c.Budget}
 	if active := v.settings.Links[slices.IndexFunc(v.settings.Links, c.SameSites)]; active.Name != c.Name {
@@ -218,7 +218,7 @@ func (v linksView) link(c config.Link) api.LinkStatus {
 	return s
 }
 
-// setResult sets the result of a node at one end of the link.
+// setResult sets the result of a node at an end of the link.
 func setResult(to *api.LinkStatus, from config.Node, result link.Status, received time.Time) {
 	if from.Site == to.Between[1] {
 		result = result.Reversed()
@@ -240,7 +240,7 @@ func (v linksView) setNewestResult(to *api.LinkStatus) {
 	}
 }
 
-// reportOf returns the report of a node, or an empty one.
+// reportOf returns the report of a node, or an empty report.
 func (v linksView) reportOf(node policy.NodeID) section[linksReport] {
 	if node == v.settings.Node.Name {
 		return section[linksReport]{node, v.now, v.own}

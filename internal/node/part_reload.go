@@ -15,8 +15,8 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// reloadPart reloads the configuration on SIGHUP, and restores the previous one if a trial isn't
-// confirmed.
+// reloadPart reloads the configuration on SIGHUP, and restores the previous configuration if a
+// trial isn't confirmed.
 func (n *Node) reloadPart(*builder) (part, error) {
 	return part{
 		name: "reload", stopWithin: stopWithin,
@@ -45,7 +45,7 @@ type trial struct {
 func (t *trial) init() { t.changed = make(chan struct{}, 1) }
 
 // keepZones prevents a rollback of a zone ("" means all) that was loaded during the trial: its
-// reload was a separate request, and a serial must not decrease without one.
+// reload was a separate request, and a serial must not decrease without such a request.
 func (t *trial) keepZones(now *deployment, name string) {
 	if t.previous == nil {
 		return

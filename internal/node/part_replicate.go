@@ -58,7 +58,7 @@ func (n *Node) Replication(context.Context) ([]replication.Status, error) {
 	return all, nil
 }
 
-// newestReplication replaces states of this node by newer ones from the reports of the others.
+// newestReplication replaces states of this node by newer states from the reports of the others.
 func (n *Node) newestReplication(own []replication.Status) []replication.Status {
 	var others [][]replication.Status
 	for _, s := range sections[[]replication.Status](&n.reports, "replicate") {
@@ -77,7 +77,7 @@ var (
 )
 
 // replicationMetrics sends the metrics of all datasets. All nodes have them, so that they remain if the owner dies. After
-// a change of the direction, two states may have the same target until the older one is updated. Only the newer one counts.
+// a change of the direction, two states may have the same target until the older state is updated. Only the newer state counts.
 func replicationMetrics(all []replication.Status, now time.Time, out scrape) {
 	sent := map[[2]string]bool{}
 	for _, s := range slices.SortedStableFunc(slices.Values(all), func(a, b replication.Status) int { return b.Read.Compare(a.Read) }) {

@@ -18,7 +18,7 @@ import (
 
 const (
 	reportInterval = time.Second     // between two checks for changes
-	reportRefresh  = 5 * time.Second // between two reports without a change, in case one was lost
+	reportRefresh  = 5 * time.Second // between two reports without a change, in case a report was lost
 )
 
 // report is the state of a node for status and alarms on other nodes. It never affects a decision.
@@ -41,7 +41,7 @@ type received struct {
 	at time.Time
 }
 
-// section is one part's section of another node's report.
+// section is a part's section of another node's report.
 type section[T any] struct {
 	Node     policy.NodeID
 	Received time.Time

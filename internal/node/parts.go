@@ -17,7 +17,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// part is one capability of a node. Each part_NAME.go returns one. Unused fields are nil.
+// part is a capability of a node, built by a file part_NAME.go. Unused fields are nil.
 type part struct {
 	name string
 
@@ -55,7 +55,7 @@ type part struct {
 	report func() any
 }
 
-// setting is one value of the configuration.
+// setting is a value of the configuration.
 type setting struct {
 	name  string
 	value any

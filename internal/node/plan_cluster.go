@@ -98,7 +98,7 @@ func (n *Node) balancers(id policy.ServiceID, site policy.SiteID) []netip.AddrPo
 // healthyChecks is the number of successful checks in a row that prove the health of a service.
 const healthyChecks = 3
 
-// checkHealth runs the checks of a service at a site until each has succeeded three times, or one has
+// checkHealth runs the checks of a service at a site until each has succeeded three times, or any has
 // failed. Checks of the past would not show the effect of a promotion.
 func (n *Node) checkHealth(ctx context.Context, id policy.ServiceID, site policy.SiteID) error {
 	ctx, cancel := context.WithCancelCause(ctx)

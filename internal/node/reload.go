@@ -18,8 +18,8 @@ import (
 	"github.com/scloudstack/pharos/zones"
 )
 
-// Reload loads the configuration again, completely or not at all. With r.Confirm, the previous one
-// returns after that time, or after a restart, unless Confirm is called first.
+// Reload loads the configuration again, completely or not at all. With r.Confirm, the previous
+// configuration returns after that time, or after a restart, unless Confirm is called first.
 func (n *Node) Reload(ctx context.Context, r api.ReloadRequest, author string) (api.ReloadResult, error) {
 	if err := n.loading.lock(ctx); err != nil {
 		return api.ReloadResult{}, err

@@ -50,9 +50,9 @@ func (k savedConfig) load(dataDir string, opt config.Options) (*config.Settings,
 	return settings, err
 }
 
-// startSettings returns the settings to start with. They are the given ones, unless these were
-// rejected, or on trial and never confirmed: then it returns the last confirmed ones, and the time
-// when they were saved.
+// startSettings returns the settings to start with. If the given settings were rejected, or on
+// trial and never confirmed, it returns the last confirmed settings and the time when they were
+// saved.
 func (n *Node) startSettings(given *config.Settings) (*config.Settings, time.Time) {
 	path := filepath.Join(given.DataDir, disk.ConfigurationFile)
 	onDisk, err := takeSnapshot(given)

@@ -14,7 +14,7 @@ import (
 	"github.com/scloudstack/pharos/internal/config"
 )
 
-// snapshot has the files of one configuration, by absolute path. The configuration can be loaded
+// snapshot has the files of a configuration, by absolute path. The configuration can be loaded
 // from it after the files on disk changed.
 type snapshot map[string][]byte
 

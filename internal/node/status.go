@@ -15,7 +15,7 @@ import (
 	"github.com/scloudstack/pharos/policy/decide"
 )
 
-// nodeState is the state of the node at one moment, except its decision.
+// nodeState is the state of the node at a moment, except its decision.
 type nodeState struct {
 	running         *deployment
 	revision        *policy.Revision

@@ -92,7 +92,7 @@ func zoneDiff(name string, from, to *zones.Zone) api.ZoneDiff {
 	}
 }
 
-// ZoneReload loads the file of one zone, or of all (""). Each zone is accepted or rejected on its
+// ZoneReload loads the file of a zone, or of all (""). Each zone is accepted or rejected on its
 // own; Problem has the reason.
 func (n *Node) ZoneReload(ctx context.Context, name string, accept bool, author string) ([]api.Zone, error) {
 	if err := n.loading.lock(ctx); err != nil {
@@ -212,7 +212,7 @@ func (n *Node) deployZones(ctx context.Context, next *deployment) error {
 	return err
 }
 
-// prepare compiles the zones of a deployment, so that the loop does not wait for large ones.
+// prepare compiles the zones of a deployment, so that the loop does not wait for large zones.
 func (n *Node) prepare(next *deployment) {
 	if n.dns != nil {
 		n.dns.Prepare(next.data(nil).Zones)

@@ -23,7 +23,7 @@ type outbox struct {
 	delivered records
 }
 
-// delivery is the state of one notification.
+// delivery is the state of a notification.
 type delivery struct {
 	id       string
 	records  records

@@ -12,7 +12,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// causeTime is the longest time between two failovers with one cause: health checks run at
+// causeTime is the longest time between two failovers with the same cause: health checks run at
 // different times.
 const causeTime = 10 * time.Second
 

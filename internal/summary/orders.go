@@ -171,7 +171,7 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 	return slices.CompactFunc(list, func(a, b Problem) bool { return a.Cause == b.Cause })
 }
 
-// ReplacedText describes an order that another one ends or replaces: "the drain of city-a by ann, without expiry: power".
+// ReplacedText describes an order that another order ends or replaces: "the drain of city-a by ann, without expiry: power".
 func ReplacedText(e policy.Entry) string {
 	end := "without expiry"
 	if !e.Expires.IsZero() {

@@ -97,7 +97,7 @@ func (v *view) explained(s Service, failed map[policy.SiteID]siteFailure) bool {
 	return some
 }
 
-// lostSites reports all sites that are declared lost. Its command readmits only reachable ones, because the others would
+// lostSites reports all sites that are declared lost. Its command readmits only reachable sites, because the others would
 // count for the quorum without a vote.
 func (v *view) lostSites() []Problem {
 	p := Problem{Code: policy.AlarmSiteLost, Cause: "lost", Severity: policy.Warning, Command: "pharos cluster status"}
@@ -213,7 +213,7 @@ func (v *view) nodesOf(site policy.SiteID) []string {
 	return list
 }
 
-// affected counts the services that lack redundancy only because of failed sites, one of them the given site.
+// affected counts the services that lack redundancy only because of failed sites, including the given site.
 func (v *view) affected(site policy.SiteID, failed map[policy.SiteID]siteFailure) int {
 	n := 0
 	for _, s := range v.services {
@@ -444,7 +444,7 @@ func (v *view) metros() []policy.MetroID {
 	return list
 }
 
-// repairedMetro returns the metro with healthy production sites for services that are in another one without production sites,
+// repairedMetro returns the metro with healthy production sites for services that are in another metro without production sites,
 // mostly after a disaster. It is "" if there is none, or a service would have no redundancy there.
 func (v *view) repairedMetro(services []Service) policy.MetroID {
 	production := func(s Service, metro policy.MetroID) (healthy, all int) {

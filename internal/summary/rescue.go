@@ -8,7 +8,8 @@ import (
 )
 
 // rescueFailover returns the failover that makes the most services reachable again, nil if there
-// is none. A failover that helps only some must not move one that has a healthy endpoint nearby.
+// is none. A failover that helps only some services must not move a service that has a healthy
+// endpoint nearby.
 func (v *view) rescueFailover(down []Service) *policy.Order {
 	healthyInMetro := func(s Service) bool {
 		return v.inMetro(s, func(c Cell) bool { return c.healthy && c.State != Lost })

@@ -1,4 +1,4 @@
-// Package summary turns the state of a cluster into one verdict, a list of
+// Package summary turns the state of a cluster into a verdict, a list of
 // problems grouped by cause, and the state of each service per site.
 //
 // 'pharos status', notifications and the API use the same summary. All functions
@@ -16,7 +16,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Summary is the state of a cluster as one node sees it.
+// Summary is the state of a cluster as a node sees it.
 type Summary struct {
 	Now      time.Time     `json:"now"`
 	Cluster  string        `json:"cluster"`
@@ -88,7 +88,7 @@ func (p Problem) Next() *policy.Order {
 // Run returns the run of a plan that Command starts, nil if it starts none.
 func (p Problem) Run() *Run { return p.run }
 
-// Item is one object with the problem.
+// Item is an object with the problem.
 type Item struct {
 	Cause string    `json:"cause"` // the same on every node
 	Name  string    `json:"name"`
@@ -129,14 +129,14 @@ func NewQuorum(sites []policy.SiteStatus) Quorum {
 	return q
 }
 
-// Site is one site of the configuration.
+// Site is a site of the configuration.
 type Site struct {
 	Site      policy.SiteID   `json:"site"`
 	Metro     policy.MetroID  `json:"metro"`
 	Role      policy.SiteRole `json:"role"`
 	State     SiteState       `json:"state"`
 	Since     time.Time       `json:"since,omitzero"` // of an unreachable site
-	Up        int             `json:"up"`             // healthy endpoints, drained and lost ones included
+	Up        int             `json:"up"`             // healthy endpoints, including those that are drained or lost
 	Endpoints int             `json:"endpoints"`
 	Answers   int             `json:"answers"` // services that are answered with an endpoint of the site
 	Nodes     []policy.NodeID `json:"nodes"`
@@ -156,7 +156,7 @@ const (
 	NoNodes     SiteState = "no nodes" // the site has no voting node, so only its endpoints are checked
 )
 
-// Node is one configured node.
+// Node is a configured node.
 type Node struct {
 	Node      policy.NodeID `json:"node"`
 	Site      policy.SiteID `json:"site"`
@@ -169,7 +169,7 @@ type Node struct {
 	Self      bool          `json:"self,omitempty"`
 }
 
-// Service is one service with its endpoints by site.
+// Service is a service with its endpoints by site.
 type Service struct {
 	Service  policy.ServiceID `json:"service"`
 	Names    []string         `json:"names"`
@@ -201,7 +201,7 @@ func (s Service) Unknown() (unknown bool) {
 	return unknown
 }
 
-// Cell is the endpoint of a service at one site.
+// Cell is the endpoint of a service at a site.
 type Cell struct {
 	Site     policy.SiteID `json:"site"`
 	Address  string        `json:"address"`
@@ -235,7 +235,8 @@ type NodeReport struct {
 	Faults  []policy.AlarmStatus
 }
 
-// New returns the summary of a cluster. reports has one report for each node that sent one, this one included.
+// New returns the summary of a cluster. reports has the last report of each node that sent any,
+// including this node.
 func New(st policy.Status, reports []NodeReport) Summary {
 	v := newView(st, reports)
 	s := Summary{

@@ -230,7 +230,7 @@ func (v *view) cell(service policy.ServiceID, ep *policy.EndpointStatus, site po
 func localHealth(t policy.TargetStatus) policy.HealthState { return cmp.Or(t.Own, t.Local) }
 
 // decisiveTarget returns the target that determines the health of an endpoint without quorum: the
-// worst one, or with AnyUp the best one. It is the zero value if no target has a result.
+// worst target, or with AnyUp the best. It is the zero value if no target has a result.
 func decisiveTarget(at policy.EndpointSiteStatus) (decisive policy.TargetStatus) {
 	sufficient := policy.Down
 	if at.AnyUp {

@@ -23,7 +23,7 @@ type explanationData struct {
 	Orders    []stepData // that the role permits
 }
 
-// answersData is the answer to names with the same one.
+// answersData is an answer, with all names that have it.
 type answersData struct {
 	Names  string
 	Answer string

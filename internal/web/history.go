@@ -39,7 +39,7 @@ type historyValues struct {
 	Series map[string][]float64
 }
 
-// add records values, and reports whether a minute has begun. The value of a minute is its worst one: unknown, or else the largest.
+// add records values, and reports whether a minute has begun. The value of a minute is its worst sample: unknown, or else the largest.
 func (h *history) add(now time.Time, values map[string]float64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -49,7 +49,7 @@ func (h *history) add(now time.Time, values map[string]float64) bool {
 	for key, value := range values {
 		s := old[key]
 		if last := len(s) - 1; last >= 0 && begun == 0 {
-			s[last] = max(s[last], value) // unknown if one of them is
+			s[last] = max(s[last], value) // unknown if either of them is
 		} else {
 			if last >= 0 && begun > 1 { // the node did not run
 				s = append(s, slices.Repeat([]float64{unknown}, int(begun-1))...)

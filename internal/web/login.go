@@ -7,7 +7,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// showLogin sends the form for a token. problem is the reason why the last one was rejected; "" if there was none.
+// showLogin sends the form for a token. problem is the reason why the last token was rejected; "" if there was none.
 func (d *Dashboard) showLogin(w http.ResponseWriter, r *http.Request, status int, problem string) {
 	d.send(w, r, status, "login", struct{ Assets, Problem string }{assetsVersion, problem})
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // state is everything that a page shows. The functions below turn it into the data of one element each. This data has only
-// texts, so that an element is rendered again only if one of its texts changed.
+// texts, so that an element is rendered again only if any of its texts changed.
 type state struct {
 	api.Status
 	datasets []replication.Status
@@ -28,7 +28,7 @@ type state struct {
 
 func (s *state) now() time.Time { return s.Summary.Now }
 
-// process identifies the running node. The versions of a page mean nothing to another one, so the page loads itself again.
+// process identifies the running node. The versions of a page mean nothing to another process, so the page loads itself again.
 func (s *state) process() string {
 	return s.Node.Name + " " + s.Node.Started.UTC().Format(time.RFC3339Nano)
 }
@@ -101,10 +101,10 @@ type itemData struct {
 	For     string // "" unless it is much older than the problem, which begins with its newest item
 }
 
-// maxItems limits the items of one problem. The table of services has all of them.
+// maxItems limits the items of a problem. The table of services has all of them.
 const maxItems = 5
 
-// problems returns all problems except the one that the verdict repeats.
+// problems returns all problems except the problem that the verdict repeats.
 func (s *state) problems() any {
 	var list []problemData
 	for _, p := range s.Summary.Problems {
@@ -146,7 +146,7 @@ type headData struct {
 	Fold  bool // only services with a problem or a note are shown at first, and at most 30
 }
 
-// foldAbove is the number of services above which the healthy ones are folded.
+// foldAbove is the number of services above which the healthy services are folded.
 const foldAbove = 30
 
 func (s *state) servicesHead() any {
@@ -199,7 +199,7 @@ func sameRow(a, b *summary.Service) bool {
 	return a.Service == b.Service && a.Level == b.Level && a.Note == b.Note && slices.Equal(a.Names, b.Names) && slices.Equal(a.Cells, b.Cells)
 }
 
-// rowOrder returns the ids of the services' rows, the ones with problems first.
+// rowOrder returns the ids of the services' rows, those with problems first.
 func (s *state) rowOrder() []string {
 	var critical, warning, noted, quiet []string
 	for _, svc := range s.Summary.Services {
@@ -286,10 +286,10 @@ func (s *state) orders() any {
 }
 
 type historyData struct {
-	Events []eventData // the newest ones
-	Folded []eventData // the ones before them
+	Events []eventData // the newest events
+	Folded []eventData // the earlier events
 	More   int         // events that are not listed
-	Marks  []markData  // of all events, on a line of 60 minutes; the newest one of a minute covers the others
+	Marks  []markData  // of all events, on a line of 60 minutes; the newest event of a minute covers the others
 	Lanes  []laneData  // of the sites, below that line
 }
 

@@ -89,7 +89,7 @@ func (s *state) recoveryPlans() any {
 	var list []planData
 	for _, p := range s.plans.Plans {
 		d := planData{Name: p.Name, Text: words.Join(p.From, ", ") + " → " + string(p.To), Obstacles: p.Obstacles, Last: "never executed"}
-		for _, r := range s.plans.Runs { // the newest is the last one
+		for _, r := range s.plans.Runs { // the newest run is last
 			if r.Plan == p.Name {
 				d.Last = fmt.Sprintf("last run: %s, %s, %s", r.Kind, r.State, s.clock(r.Started))
 			}

@@ -44,7 +44,7 @@ func (s *state) problemStep(p summary.Problem, command string) stepData {
 	}
 	for _, r := range s.plans.Runs {
 		if !r.State.Final() && r.Plan == run.Plan && string(r.Kind) == run.Kind {
-			return s.runStep(r) // a second run would replace this one
+			return s.runStep(r) // a second run would replace this run
 		}
 	}
 	d := stepData{Command: command, URL: s.runURL(url.Values{paramPlan: {run.Plan}, paramKind: {run.Kind}})}
@@ -186,7 +186,7 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 		Fields:  []fieldData{{paramPlan, q.Plan}, {paramKind, string(q.Kind)}},
 		Command: run.Command(),
 	}
-	q.Reason = "" // an invalid one must not hide the effect and the field to correct it
+	q.Reason = "" // an invalid reason must not hide the effect and the field to correct it
 	s, err := readState(ctx, d.backend, caller.Role)
 	if err != nil {
 		return form, err

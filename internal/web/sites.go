@@ -161,7 +161,7 @@ func roundTrip(l api.LinkStatus) string {
 	return milliseconds(l.Last10s.P50)
 }
 
-// measured reports whether the link has a round-trip time now. A link that has just failed still has earlier ones.
+// measured reports whether the link has a round-trip time now. A link that has just failed still has earlier results.
 func measured(l api.LinkStatus) bool {
 	return l.Last10s.Replies > 0 && l.State != link.Down && l.State != link.Unknown
 }

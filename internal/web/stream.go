@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	streamInterval  = time.Second      // minimum time between two messages to one tab
+	streamInterval  = time.Second      // minimum time between two messages to a tab
 	heartbeat       = 2 * time.Second  // maximum time; the page turns gray after 5 s without a message
 	messageDeadline = 10 * time.Second // for a slow connection
 )
@@ -120,7 +120,7 @@ func reload(w http.ResponseWriter) {
 	_, _ = io.WriteString(w, "data: {\"reload\":true}\n\n") // fails only if the client disconnected
 }
 
-// send writes one message. It moves the deadlines of the connection, which are meant for short requests.
+// send writes a message. It moves the deadlines of the connection, which are meant for short requests.
 func (u update) send(w http.ResponseWriter, connection *http.ResponseController) error {
 	if err := connection.SetReadDeadline(time.Time{}); err != nil {
 		return err

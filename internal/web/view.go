@@ -23,7 +23,7 @@ const eventsFreshFor = 3 * time.Second
 
 const clockFormat = "15:04:05 UTC"
 
-// view has the elements of the page for the callers with one role. It is filled by the requests of its viewers, so it costs
+// view has the elements of the page for the callers with a role. It is filled by the requests of its viewers, so it costs
 // nothing without any.
 type view struct {
 	backend Backend
@@ -183,7 +183,7 @@ type page struct {
 // Element returns the HTML of an element.
 func (p page) Element(id string) template.HTML { return p.elements[id] }
 
-// snapshot returns the current page, with the explanation of one service open unless it is "".
+// snapshot returns the current page, with the explanation of a service open unless it is "".
 func (v *view) snapshot(ctx context.Context, caller api.Caller, open string, explanation template.HTML) (page, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -142,7 +142,7 @@ func (p *Prober) startPolls(ctx context.Context) *sync.WaitGroup {
 	return &polls
 }
 
-// poll measures one server until ctx ends.
+// poll measures a server until ctx ends.
 func (p *Prober) poll(ctx context.Context, t *tracker, m *member, server *database.Server) {
 	defer server.Close()
 	tick := time.Tick(interval)

@@ -19,7 +19,7 @@ const (
 	Async    Mode = "async"
 )
 
-// Reason is the reason why a lag is unknown: one of these or a database.Fault.
+// Reason is the reason why a lag is unknown: a constant below, or a database.Fault.
 type Reason string
 
 // The reasons for an unknown lag.
@@ -57,7 +57,7 @@ type Member struct {
 	Applied  *time.Duration `json:"applied_ns,omitempty" doc:"lag of the applied changes; absent: unknown"`
 	Stopped  string         `json:"stopped,omitempty" doc:"why a replica does not receive or apply changes"`
 	// Unconfirmed is the start of the time with too few replicas that confirm commits. It is zero if there are enough, or
-	// if the primary is not configured to wait for one.
+	// if the primary is not configured to wait for replicas.
 	Unconfirmed time.Time `json:"unconfirmed_since,omitzero" doc:"a primary should wait for replicas, but too few confirm its commits since then"`
 
 	Reason     Reason         `json:"reason,omitempty" doc:"why the state or the lag is unknown"`
@@ -70,7 +70,7 @@ type Member struct {
 // Known reports whether the state of the member and its lag are known.
 func (m Member) Known() bool { return m.Reason == "" }
 
-// Report is the measurement of one node.
+// Report is the measurement of a node.
 type Report struct {
 	Databases []Status
 	Received  time.Time // zero for the own node
@@ -116,7 +116,7 @@ func (r Report) member(name, site string, now time.Time) (Member, bool) {
 	return Member{}, false
 }
 
-// completed adds the newest time to which any node, also one that failed, found the replica complete: a node that takes
+// completed adds the newest time to which any node, even a node that failed, found the replica complete: a node that takes
 // over has no history.
 func (m Member) completed(reports []Report, name string, now time.Time) Member {
 	for _, r := range reports {

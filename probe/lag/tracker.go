@@ -16,7 +16,7 @@ const (
 	confirmWithin = 1900 * time.Millisecond
 )
 
-// tracker calculates the state of one database from the states of its servers. It has no clock: all times are arguments.
+// tracker calculates the state of a database from the states of its servers. It has no clock: all times are arguments.
 type tracker struct {
 	database.Config
 	history history

@@ -52,7 +52,7 @@ func New(engine database.Engine, o Options) (Server, error) {
 	return newServer(o), nil
 }
 
-// Options describe the copy of a database in one store.
+// Options describe the copy of a database in a store.
 type Options struct {
 	DSN             string // of the primary, with a user that may replicate
 	Dataset, Target string // distinguish this copy from other copies of the server

@@ -305,7 +305,7 @@ func (b *binlog) storeAll(ctx context.Context) error {
 // compareFiles compares names such as bin.000012. The number can have more digits.
 func compareFiles(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
-// storeNext stores one piece. It returns false at the end of the log.
+// storeNext stores a piece. It returns false at the end of the log.
 func (b *binlog) storeNext(ctx context.Context) (bool, error) {
 	next, err := b.next() // before the current file is read, which is then complete
 	if err != nil {

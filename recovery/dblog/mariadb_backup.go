@@ -74,7 +74,7 @@ func (m *mariaDB) waitForStream(ctx context.Context) error {
 	}
 }
 
-// largestPacket is the largest limit that MariaDB has for a statement. A dump has one for each large row, in which binary
+// largestPacket is the largest limit that MariaDB has for a statement. A dump has a statement for each large row, in which binary
 // values need twice their size.
 const largestPacket = 1 << 30
 

@@ -32,7 +32,7 @@ func newPostgreSQL(o Options) Server {
 	return &postgreSQL{o, strings.Map(valid, strings.ToLower("pharos_"+o.Dataset+"_"+o.Target))}
 }
 
-// stream is one connection.
+// stream is a connection.
 type stream struct {
 	*postgreSQL
 	replication, sql *pgconn.PgConn
@@ -245,7 +245,7 @@ func (s *stream) begin(ctx context.Context, line []branch) (uint64, error) {
 	return retained &^ (Segment - 1), nil
 }
 
-// receive reads one message, or none until the deadline.
+// receive reads a message, or none until the deadline.
 func (s *stream) receive(ctx context.Context, deadline time.Time) error {
 	limited, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()

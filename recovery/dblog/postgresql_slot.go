@@ -26,7 +26,7 @@ func (p *postgreSQL) LimitLog(ctx context.Context, dsnFiles []string, slot Slot)
 	return &slot, all
 }
 
-// checkSlot updates s with the slot of one member. replaced reports that another server is the primary.
+// checkSlot updates s with the slot of a member. replaced reports that another server is the primary.
 func (p *postgreSQL) checkSlot(ctx context.Context, dsnFile string, replaced bool, s *Slot) error {
 	dsn, err := database.ReadDSN(dsnFile)
 	if err != nil {
