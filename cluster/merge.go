@@ -141,7 +141,8 @@ func (r *Replica) noteLoser(loser, winner *Sealed, from policy.NodeID) {
 	if record || a == b {
 		r.note(Note{
 			Kind: NoteFork, Node: a.Node, From: from, Key: loser.Entry.EntryKey(),
-			Text: fmt.Sprintf("%s and %s were both signed for one place: the folder of %s was set back, or its key is in use twice", loser, winner, a.Node),
+			Title:  fmt.Sprintf("%s and %s were both signed for one place", loser, winner),
+			Detail: fmt.Sprintf("the folder of %s was set back, or its key is in use twice", a.Node),
 		})
 	}
 	if loser.understood() && !record {
@@ -153,7 +154,7 @@ func (r *Replica) noteSkew(s *Sealed, from policy.NodeID, now time.Time) {
 	if ahead := s.Entry.Stamp.Time().Sub(now); ahead > maxSkew {
 		r.note(Note{
 			Kind: NoteSkew, Node: s.Entry.Stamp.Node, From: from, Key: s.Entry.EntryKey(),
-			Text: fmt.Sprintf("%s is stamped %s ahead of this node's clock", s, ahead.Round(time.Second)),
+			Title: fmt.Sprintf("%s is stamped %s ahead of this node's clock", s, ahead.Round(time.Second)),
 		})
 	}
 }
@@ -250,7 +251,8 @@ func (r *Replica) park(s *Sealed, from policy.NodeID) {
 	if r.authors[s.Entry.Stamp.Node] > 0 { // the author has left the configuration
 		r.note(Note{
 			Kind: NoteRefused, Node: s.Entry.Stamp.Node, From: from, Key: s.Entry.EntryKey(),
-			Text: fmt.Sprintf("%s rejected: %s is no longer in the configuration, and no current node has countersigned it", s, s.Entry.Stamp.Node),
+			Title:  fmt.Sprintf("%s rejected", s),
+			Detail: fmt.Sprintf("%s is no longer in the configuration, and no current node has countersigned it", s.Entry.Stamp.Node),
 		})
 		return
 	}
@@ -262,7 +264,7 @@ func (r *Replica) park(s *Sealed, from policy.NodeID) {
 	r.parked.bytes += len(s.leaf)
 	r.note(Note{
 		Kind: NoteParked, Node: s.Entry.Stamp.Node, From: from, Key: s.Entry.EntryKey(),
-		Text: fmt.Sprintf("%s kept aside: %s is no node of the configuration", s, s.Entry.Stamp.Node),
+		Title: fmt.Sprintf("%s kept aside", s), Detail: fmt.Sprintf("%s is no node of the configuration", s.Entry.Stamp.Node),
 	})
 }
 
@@ -279,7 +281,7 @@ func (r *Replica) unpark(now time.Time) {
 			r.parked.bytes += len(s.leaf)
 			r.unwanted.add(itemOf(s))
 		default:
-			r.note(Note{Kind: NoteRefused, Node: s.Entry.Stamp.Node, Key: s.Entry.EntryKey(), Text: fmt.Sprintf("parked entry %s refused: %v", s, err)})
+			r.note(Note{Kind: NoteRefused, Node: s.Entry.Stamp.Node, Key: s.Entry.EntryKey(), Title: fmt.Sprintf("parked entry %s refused", s), Detail: err.Error()})
 		}
 	}
 }

@@ -227,7 +227,7 @@ func (m *Message) verifyEntry(s *Sealed, seen *seenSet) {
 	default:
 		m.refused = append(m.refused, refusal{s.hash, Note{
 			Kind: NoteRefused, Node: s.Entry.Stamp.Node, Key: s.Entry.EntryKey(), From: m.From,
-			Text: fmt.Sprintf("entry %s, sent by %q, refused: %v", s, m.From, err),
+			Title: fmt.Sprintf("entry %s, sent by %q, refused", s, m.From), Detail: err.Error(),
 		}})
 	}
 }

@@ -130,8 +130,13 @@ type Note struct {
 	Node policy.NodeID   // author of the entry or packet
 	From policy.NodeID   // sender of the entry
 	Key  policy.EntryKey // zero if the note is not about an entry
-	Text string
+
+	Title  string // names the entry or node, and its state
+	Detail string // the reason; "" if there is none
 }
+
+// Text returns the title and the detail as one line.
+func (n Note) Text() string { return policy.Headline(n.Title, "", n.Detail) }
 
 const maxSkew = time.Minute
 
@@ -162,7 +167,7 @@ func New(cfg Config, stored []*Sealed, now time.Time) (*Replica, Out, error) {
 			r.load(v)
 			r.out.Keep = append(r.out.Keep, v)
 		default:
-			r.note(Note{Kind: NoteRefused, Node: s.Entry.Stamp.Node, Key: s.Entry.EntryKey(), Text: fmt.Sprintf("stored entry %s left out: %v", s, err)})
+			r.note(Note{Kind: NoteRefused, Node: s.Entry.Stamp.Node, Key: s.Entry.EntryKey(), Title: fmt.Sprintf("stored entry %s left out", s), Detail: err.Error()})
 		}
 	}
 	if err := r.sealAgain(again); err != nil {

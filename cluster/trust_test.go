@@ -39,7 +39,7 @@ func TestForgedEntriesAreRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		notes := b.notes(NoteRefused)
-		if len(notes) != 1 || notes[0].Node != "n1" || notes[0].From != "n3" || !strings.Contains(notes[0].Text, "site/s2") {
+		if len(notes) != 1 || notes[0].Node != "n1" || notes[0].From != "n3" || !strings.Contains(notes[0].Text(), "site/s2") {
 			t.Errorf("%s: notes %v", name, b.out.Notes)
 		}
 		if n, _ := b.r.Digest(); n != 0 || len(b.out.Keep) != 0 {
@@ -203,7 +203,7 @@ func TestFarOffStampsAreTakenAndNoted(t *testing.T) {
 	if !ok || s.Entry.Stamp != e.Stamp {
 		t.Errorf("held: %v", s)
 	}
-	if notes := b.notes(NoteSkew); len(notes) != 1 || notes[0].Node != "n1" || !strings.Contains(notes[0].Text, "1h0m0s ahead") {
+	if notes := b.notes(NoteSkew); len(notes) != 1 || notes[0].Node != "n1" || !strings.Contains(notes[0].Text(), "1h0m0s ahead") {
 		t.Errorf("notes %v", b.out.Notes)
 	}
 }

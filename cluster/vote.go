@@ -176,7 +176,7 @@ func (r *Replica) receiveStale(m *Message) {
 	r.incarnation = known.incarnation + 1
 	r.note(Note{
 		Kind: NoteIncarnation, Node: r.cfg.Self, From: m.From,
-		Text: "a later start of this node is known to " + string(m.From) + ": its clock or its data folder was set back",
+		Title: "a later start of this node is known to " + string(m.From), Detail: "its clock or its data folder was set back",
 	})
 	r.refreshVote()
 }

@@ -44,6 +44,16 @@ func Headline(title, separator, detail string) string {
 	return title + cmp.Or(separator, ": ") + detail
 }
 
+// Fault is an error with a title and a detail, so that an alarm can have both as separate fields.
+type Fault struct {
+	Title     string
+	Separator string // see Headline
+	Detail    string // "" if there is none
+}
+
+// Error returns the title and the detail as one line.
+func (f Fault) Error() string { return Headline(f.Title, f.Separator, f.Detail) }
+
 // AlarmCode identifies a kind of fault. Alert rules depend on the codes, so they never change.
 type AlarmCode string
 

@@ -3,16 +3,15 @@ package zones
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
 
 // Alarms returns the alarm of a zone that is not served as configured. overlayErr is the reason why
-// some of its names are not steered. hintErr names records whose address hints bypass the steering.
-func Alarms(z Loaded, overlayErr, hintErr error, since time.Time) []policy.AlarmStatus {
-	if z.Err == nil && overlayErr == nil && hintErr == nil {
+// some of its names are not steered. hints are the records whose address hints bypass the steering.
+func Alarms(z Loaded, overlayErr error, hints []policy.Fault, since time.Time) []policy.AlarmStatus {
+	if z.Err == nil && overlayErr == nil && len(hints) == 0 {
 		return nil
 	}
 	name := z.Spec.Name
@@ -25,9 +24,11 @@ func Alarms(z Loaded, overlayErr, hintErr error, since time.Time) []policy.Alarm
 		a.Code, a.Title, a.Detail = policy.AlarmZoneNotServed, name+" answers SERVFAIL", z.Err.Error()
 	case overlayErr != nil:
 		a.Code, a.Title, a.Detail = policy.AlarmZoneNotSteered, "names in "+name+" are not steered", overlayErr.Error()
-	case hintErr != nil:
-		a.Code = policy.AlarmZoneNotSteered
-		a.Title, a.Detail, _ = strings.Cut(hintErr.Error(), ": ")
+	case len(hints) > 0:
+		a.Code, a.Title, a.Detail = policy.AlarmZoneNotSteered, hints[0].Title, hints[0].Detail
+		if len(hints) > 1 {
+			a.Detail += fmt.Sprintf(" (and %d more)", len(hints)-1)
+		}
 	default:
 		version := "its last good version"
 		if errors.Is(z.Err, ErrRolledBack) {

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/policy"
 )
 
 func TestAlarms(t *testing.T) {
@@ -13,21 +15,24 @@ func TestAlarms(t *testing.T) {
 		t.Fatal(err)
 	}
 	invalid := errors.New("shop.zone:3: invalid")
+	hint := policy.Fault{Title: "www has hints", Detail: "remove them"}
 	for _, tc := range []struct {
-		loaded        Loaded
-		overlay, hint error
-		want          string
+		loaded  Loaded
+		overlay error
+		hints   []policy.Fault
+		want    string
 	}{
 		{loaded: Loaded{Zone: zone}},
 		{loaded: Loaded{Err: invalid}, want: "zone-not-served shop.example. answers SERVFAIL: shop.zone:3: invalid"},
 		{loaded: Loaded{Zone: zone, Err: invalid}, want: "zone-outdated shop.example. is served from its last good version (serial 7): shop.zone:3: invalid"},
 		{loaded: Loaded{Zone: zone, Err: ErrRolledBack}, want: "zone-outdated shop.example. is served from an earlier version (serial 7): " + ErrRolledBack.Error()},
 		{loaded: Loaded{Zone: zone, Err: invalid}, overlay: errors.New("www has a CNAME"), want: "zone-not-steered names in shop.example. are not steered: www has a CNAME"},
-		{loaded: Loaded{Zone: zone}, hint: errors.New("www has hints: remove them"), want: "zone-not-steered www has hints: remove them"},
+		{loaded: Loaded{Zone: zone}, hints: []policy.Fault{hint}, want: "zone-not-steered www has hints: remove them"},
+		{loaded: Loaded{Zone: zone}, hints: []policy.Fault{hint, hint}, want: "zone-not-steered www has hints: remove them (and 1 more)"},
 	} {
 		tc.loaded.Spec.Name = "shop.example."
 		got := ""
-		for _, a := range Alarms(tc.loaded, tc.overlay, tc.hint, time.Time{}) {
+		for _, a := range Alarms(tc.loaded, tc.overlay, tc.hints, time.Time{}) {
 			got += string(a.Code) + " " + a.Headline()
 		}
 		if got != tc.want {

@@ -233,9 +233,9 @@ func (c *checker) siteConf(id policy.SiteID) policy.Site {
 
 // noted takes what the replica wonders about. Nobody forges anything here.
 func (c *checker) noted(n *node, note cluster.Note) {
-	c.w.say("%s %s: %s", n.id, note.Kind, note.Text)
+	c.w.say("%s %s: %s", n.id, note.Kind, note.Text())
 	if note.Kind == cluster.NoteRefused || note.Kind == cluster.NoteParked {
-		c.w.fail("form", "%s: %s: %s", n.id, note.Kind, note.Text)
+		c.w.fail("form", "%s: %s: %s", n.id, note.Kind, note.Text())
 	}
 }
 

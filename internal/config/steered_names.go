@@ -69,8 +69,8 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 				errs = append(errs, finding{at, err.Error()})
 				continue
 			}
-			if err := CheckAddressHints(z, name); err != nil {
-				errs = append(errs, finding{at, err.Error()})
+			for _, hint := range CheckAddressHints(z, name) {
+				errs = append(errs, finding{at, hint.Error()})
 			}
 			if len(steered.Hidden()) > 0 {
 				warns = append(warns, finding{at, fmt.Sprintf("%s is steered: its A and AAAA records in the zone %s are ignored", name, zone)})
@@ -83,13 +83,19 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 	return sortFindings(warns), nil
 }
 
-// CheckAddressHints returns an error if the zone has a record with address hints at a steered name.
-func CheckAddressHints(z *zones.Zone, name string) error {
-	if typ := typeWithAddressHint(z, name); typ != "" {
-		return fmt.Errorf("%s is steered, but its %s record in the zone %s has address hints, which clients would use instead: remove ipv4hint and ipv6hint",
-			name, typ, z.Name())
+// CheckAddressHints returns a fault for each steered name at which the zone has a record with address
+// hints.
+func CheckAddressHints(z *zones.Zone, names ...string) []policy.Fault {
+	var faults []policy.Fault
+	for _, name := range names {
+		if typ := typeWithAddressHint(z, name); typ != "" {
+			faults = append(faults, policy.Fault{
+				Title:  fmt.Sprintf("%s is steered, but its %s record in the zone %s has address hints, which clients would use instead", name, typ, z.Name()),
+				Detail: "remove ipv4hint and ipv6hint",
+			})
+		}
 	}
-	return nil
+	return faults
 }
 
 // typeWithAddressHint returns the type of a record at name that has address hints, or "" if there

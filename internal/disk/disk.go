@@ -71,9 +71,9 @@ type State struct {
 	Path    string
 	Failing error // of the last write; nil if it succeeded
 	Since   time.Time
-	Damaged string // the damage that was found and the path of the damaged file; "" if there is none
-	Lossy   bool   // it was found at the start, so the contents of the damaged file are lost
-	Rebuilt bool   // it was found later, and the database was written again from memory
+	Damaged *policy.Fault // the damage that was found and the path of the damaged file; nil if there is none
+	Lossy   bool          // it was found at the start, so the contents of the damaged file are lost
+	Rebuilt bool          // it was found later, and the database was written again from memory
 	Found   time.Time
 	Entries map[policy.Kind]int
 	Pending int       // writes that wait, without orders
@@ -206,13 +206,13 @@ func (d *Disk) moveDamaged(why error) error {
 	if err := os.Rename(d.path, aside); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("rename the damaged %s: %w", d.path, err)
 	}
-	d.noteDamage(fmt.Sprintf("%v; it was renamed to %s", why, aside))
+	d.noteDamage(policy.Fault{Title: why.Error(), Separator: "; ", Detail: "it was renamed to " + aside})
 	return nil
 }
 
 func (d *Disk) noteInvalid(n int) {
 	if n > 0 {
-		d.noteDamage(fmt.Sprintf("%d entries in %s have a wrong checksum and were ignored", n, d.path))
+		d.noteDamage(policy.Fault{Title: fmt.Sprintf("%d entries in %s have a wrong checksum and were ignored", n, d.path)})
 	}
 }
 
@@ -224,16 +224,18 @@ func (d *Disk) noteMissing() {
 		signs = []string{filepath.Join(d.dir, ConfigurationFile)}
 	}
 	if len(signs) > 0 {
-		d.noteDamage(fmt.Sprintf("%s is missing, although this node ran before (see %s): orders that no other node has stored are lost, "+
-			"unless you restore a copy of the file while the node is stopped", d.path, signs[0]))
+		d.noteDamage(policy.Fault{
+			Title:  fmt.Sprintf("%s is missing, although this node ran before (see %s)", d.path, signs[0]),
+			Detail: "orders that no other node has stored are lost, unless you restore a copy of the file while the node is stopped",
+		})
 	}
 }
 
-func (d *Disk) noteDamage(text string) {
-	d.log.Error("the data folder is damaged", "damage", text)
+func (d *Disk) noteDamage(damage policy.Fault) {
+	d.log.Error("the data folder is damaged", "damage", damage.Error())
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.state.Damaged, d.state.Found = text, d.now()
+	d.state.Damaged, d.state.Found = &damage, d.now()
 	d.state.Lossy = d.state.Lossy || !d.opened
 }
 
@@ -488,7 +490,7 @@ func (d *Disk) report() {
 func (d *Disk) noteRebuilt() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.state.Rebuilt = d.state.Damaged != "" && !d.state.Lossy
+	d.state.Rebuilt = d.state.Damaged != nil && !d.state.Lossy
 }
 
 // signal wakes the receiver of c, or makes it run once more if it is busy.

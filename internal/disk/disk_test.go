@@ -273,7 +273,7 @@ func TestDamagedDatabaseIsRenamed(t *testing.T) {
 
 			d = startDisk(t, dir)
 			state := d.State()
-			if state.Damaged == "" || state.Failing != nil || state.Rebuilt {
+			if state.Damaged == nil || state.Failing != nil || state.Rebuilt {
 				t.Errorf("damage %q, failing %v, made good %v: want the damage said and a disk that writes", state.Damaged, state.Failing, state.Rebuilt)
 			}
 			aside, err := filepath.Glob(filepath.Join(dir, DatabaseFile+".damaged-*"))
@@ -313,7 +313,7 @@ func TestCorruptValuesAreIgnored(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{"override good": "reason of good"}, reasons(d.stored)); diff != "" {
 		t.Error(diff)
 	}
-	if d.State().Damaged == "" {
+	if d.State().Damaged == nil {
 		t.Error("nothing is said of the damage")
 	}
 }
@@ -343,7 +343,7 @@ func TestDiskRebuildsDatabase(t *testing.T) {
 			if err := d.order(t, entry(policy.KindOverride, "after", 2, "a")); err != nil {
 				t.Fatal(err)
 			}
-			if s := d.State(); s.Damaged != "" && (!s.Rebuilt || !strings.Contains(s.Damaged, "was it truncated")) {
+			if s := d.State(); s.Damaged != nil && (!s.Rebuilt || !strings.Contains(s.Damaged.Error(), "was it truncated")) {
 				t.Errorf("damage %q, made good: %v", s.Damaged, s.Rebuilt)
 			}
 			if _, _, err := Open(dir, time.Now, slog.New(slog.DiscardHandler)); !errors.Is(err, ErrInUse) {

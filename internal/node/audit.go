@@ -134,7 +134,7 @@ func (l *loop) checkChain(list []policy.Entry) {
 		l.log.Error("the data folder is older than this node's audit records on its peers", "record", e.Key, "chain", chain)
 		l.alert(cluster.Note{
 			Kind: cluster.NoteFork, Node: e.Stamp.Node, Key: e.EntryKey(),
-			Text: "this node's data folder is older than its audit records on its peers: it was restored from a copy",
+			Title: "this node's data folder is older than its audit records on its peers", Detail: "it was restored from a copy",
 		})
 		l.disk.Mark(disk.Marks{Chain: chain})
 		l.writeAudit(l.audit.Restart(chain, "peers have "+e.Key+", which is missing here", clock()))

@@ -29,11 +29,11 @@ type deployment struct {
 // zoneState is a configured zone and the content that is served.
 type zoneState struct {
 	zones.Loaded
-	served     *zones.Zone // Zone with the steered names; nil if queries get SERVFAIL
-	names      []string    // steered names in the zone
-	overlayErr error       // why some names are not steered
-	hintErr    error       // HTTPS or SVCB records whose address hints bypass the steering
-	since      time.Time   // start of this state
+	served     *zones.Zone    // Zone with the steered names; nil if queries get SERVFAIL
+	names      []string       // steered names in the zone
+	overlayErr error          // why some names are not steered
+	hints      []policy.Fault // HTTPS or SVCB records whose address hints bypass the steering
+	since      time.Time      // start of this state
 }
 
 // source returns the origin of the served zone, as the API names it.
@@ -188,7 +188,7 @@ func (d *deployment) overlayNames(before *deployment) {
 		z := &d.zones[i]
 		if before != nil {
 			if old := before.zone(z.Spec.Name); old != nil && old.Zone == z.Zone && slices.Equal(old.names, z.names) {
-				z.served, z.overlayErr, z.hintErr, z.since = old.served, old.overlayErr, old.hintErr, old.since
+				z.served, z.overlayErr, z.hints, z.since = old.served, old.overlayErr, old.hints, old.since
 				continue
 			}
 		}
@@ -198,13 +198,11 @@ func (d *deployment) overlayNames(before *deployment) {
 
 // overlayNames adds the steered names to the zone, except those that do not fit.
 func (z *zoneState) overlayNames() {
-	z.served, z.overlayErr, z.hintErr = z.Zone, nil, nil
+	z.served, z.overlayErr, z.hints = z.Zone, nil, nil
 	if z.Zone == nil || len(z.names) == 0 {
 		return
 	}
-	for _, name := range z.names {
-		z.hintErr = errors.Join(z.hintErr, config.CheckAddressHints(z.Zone, name))
-	}
+	z.hints = config.CheckAddressHints(z.Zone, z.names...)
 	served, err := z.Zone.WithNames(z.names...)
 	if err == nil {
 		z.served = served
@@ -223,7 +221,13 @@ func (z *zoneState) overlayNames() {
 }
 
 // steeringErr returns why the steering of some names has no effect or is bypassed, or nil.
-func (z *zoneState) steeringErr() error { return errors.Join(z.overlayErr, z.hintErr) }
+func (z *zoneState) steeringErr() error {
+	errs := []error{z.overlayErr}
+	for _, hint := range z.hints {
+		errs = append(errs, hint)
+	}
+	return errors.Join(errs...)
+}
 
 // zoneStatus returns the status of each zone. unkept has the errors of saving zones to disk;
 // versions may be nil.

@@ -2,7 +2,6 @@ package node
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
@@ -33,16 +32,16 @@ func (n *Node) diskAlarms() []policy.AlarmStatus {
 			Title: title, Detail: err.Error(), Advice: "repair the data folder; the node tries again every few seconds",
 		})
 	}
-	if d.Damaged != "" {
+	if d.Damaged != nil {
 		a := policy.AlarmStatus{
 			Code: policy.AlarmDiskDamaged, Severity: policy.Warning, Cause: "disk-damaged", Since: d.Found,
+			Title: d.Damaged.Title, Separator: d.Damaged.Separator, Detail: d.Damaged.Detail,
 			Advice: "repeat the orders that are missing", Command: "pharos override list",
 		}
 		if d.Rebuilt {
-			d.Damaged += "; no order was lost: the database was written again from memory"
+			a.Detail += "; no order was lost: the database was written again from memory"
 			a.Advice, a.Command = "", fmt.Sprintf("pharos alarm ack %s/disk-damaged", n.state().running.settings.Node.Name)
 		}
-		a.Title, a.Detail, _ = strings.Cut(d.Damaged, ": ")
 		all = append(all, a)
 	}
 	return all
@@ -62,7 +61,7 @@ func (n *Node) diskMetrics(out scrape) {
 		out.gauge(descEntries, float64(count), string(kind))
 	}
 	out.gauge(descDiskFailing, boolValue(d.Trouble() != nil))
-	out.gauge(descDiskDamaged, boolValue(d.Damaged != ""))
+	out.gauge(descDiskDamaged, boolValue(d.Damaged != nil))
 	out.gauge(descDiskPending, float64(d.Pending))
 	out.gauge(descDiskBytes, float64(d.Size))
 }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -66,7 +65,7 @@ func (f *findings) add(note cluster.Note) {
 	defer f.mu.Unlock()
 	now := clock()
 	next := finding{note, now, now}
-	if old := f.byCause[cause]; old.Text == note.Text || rejectsMessage(old.Note) && rejectsMessage(note) {
+	if old := f.byCause[cause]; old.Text() == note.Text() || rejectsMessage(old.Note) && rejectsMessage(note) {
 		next = finding{old.Note, old.since, now}
 	}
 	if f.byCause == nil {
@@ -99,9 +98,8 @@ func (f *findings) alarms() []policy.AlarmStatus {
 		}
 		a := policy.AlarmStatus{
 			Code: policy.AlarmEntriesInvalid, Severity: policy.Warning, Cause: cause, Shared: true,
-			Peer: found.Node, Since: found.since, Command: "pharos audit verify",
+			Peer: found.Node, Since: found.since, Title: found.Title, Detail: found.Detail, Command: "pharos audit verify",
 		}
-		a.Title, a.Detail, _ = strings.Cut(found.Text, ": ")
 		if rejectsMessage(found.Note) {
 			a.Code = policy.AlarmMessagesRejected
 		}

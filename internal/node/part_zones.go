@@ -42,7 +42,7 @@ func (d *deployment) zoneAlarms() []policy.AlarmStatus {
 	var all []policy.AlarmStatus
 	for i := range d.zones {
 		z := &d.zones[i]
-		all = append(all, zones.Alarms(z.Loaded, z.overlayErr, z.hintErr, z.since)...)
+		all = append(all, zones.Alarms(z.Loaded, z.overlayErr, z.hints, z.since)...)
 	}
 	return all
 }
