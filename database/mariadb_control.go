@@ -54,7 +54,8 @@ func controlMariaDB(ctx context.Context, text string) (controller, error) {
 func checkMariaVersion(version string) error {
 	var major, minor int
 	_, err := fmt.Sscanf(version, "%d.%d", &major, &minor)
-	if err != nil || !strings.Contains(version, "MariaDB") || major < 10 || major == 10 && minor < 11 {
+	tooOld := major < 10 || major == 10 && minor < 11
+	if err != nil || !strings.Contains(version, "MariaDB") || tooOld {
 		return &Error{StatementFailed, fmt.Errorf("found version %s, expected MariaDB 10.11 or newer", version)}
 	}
 	return nil

@@ -42,7 +42,8 @@ func (r Retention) expired(points []Point, gaps []time.Time) []Point {
 	var expired []Point
 	consistent := false
 	for i, p := range points {
-		if !keep[i] && i > 0 && (consistent || !p.Consistent()) {
+		expendable := consistent || !p.Consistent()
+		if !keep[i] && i > 0 && expendable {
 			expired = append(expired, p)
 		}
 		consistent = consistent || p.Consistent()

@@ -144,7 +144,8 @@ func Compare(ctx context.Context, source, target Place, contents bool, found fun
 		if !p.extra() {
 			objects++
 		}
-		if !contents && !p.extra() && !p.missing() && same(p.source, p.target) {
+		onBothSides := !p.extra() && !p.missing()
+		if !contents && onBothSides && same(p.source, p.target) {
 			continue
 		}
 		if batch = append(batch, p); len(batch) == cap(batch) {

@@ -63,7 +63,8 @@ type Settings struct {
 
 // Usable reports whether a node can reach the store.
 func (s Settings) Usable(node, site string) bool {
-	return s.Dir == "" || s.Shared || (s.Node == "" || s.Node == node) && (s.Site == "" || s.Site == site)
+	local := (s.Node == "" || s.Node == node) && (s.Site == "" || s.Site == site)
+	return s.Dir == "" || s.Shared || local
 }
 
 // Open opens the store.
@@ -94,7 +95,8 @@ func (d Dataset) Target(name string) (Location, error) {
 
 // Eligible reports whether a node may copy the dataset to the target.
 func (d Dataset) Eligible(target Location, node, site string) bool {
-	return d.Source.Usable(node, site) && target.Usable(node, site) && (d.RunOn == "" || d.RunOn == node)
+	allowed := d.RunOn == "" || d.RunOn == node
+	return d.Source.Usable(node, site) && target.Usable(node, site) && allowed
 }
 
 // Eligible returns the names of the nodes that may copy a dataset to any of these targets.

@@ -487,7 +487,8 @@ func (r *objectRun) arrived(ctx context.Context, key string, cause error) error 
 		return err
 	}
 	target, err := r.to.Store.Stat(ctx, r.to.Prefix+key)
-	if gone && !r.restores && (errors.Is(err, store.ErrNotFound) || errors.Is(cause, store.ErrNotFound)) {
+	notFound := errors.Is(err, store.ErrNotFound) || errors.Is(cause, store.ErrNotFound)
+	if gone && !r.restores && notFound {
 		r.vanished.Store(true)
 		return nil
 	}

@@ -30,7 +30,9 @@ func (r *orderedRun) over(s replication.Status, now time.Time) bool {
 		r.read, r.changed = s.Read, now
 	}
 	r.stalled = now.Sub(r.changed) > ownerPatience
-	return s.Ended > r.last && s.FullOrder <= r.last || s.Done > r.last && s.Condition == replication.Paused || r.stalled
+	paused := s.Done > r.last && s.Condition == replication.Paused
+	ended := s.Ended > r.last && s.FullOrder <= r.last
+	return ended || paused || r.stalled
 }
 
 // failure returns the reason why the run did not copy everything. It is empty if the status shows the reason.

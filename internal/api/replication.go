@@ -37,7 +37,8 @@ func (h handlers) registerReplication(api huma.API) {
 	register(api, newOperation(Operate, http.MethodPost, "/v1/replication/{dataset}", "replication-order",
 		"Run, pause, resume or reverse a dataset", "The node that copies the dataset carries the order out within 5 seconds.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *input) (ReplicationOrder, error) {
-			if in.Body.Action != "run" && (in.Body.Full || in.Body.Accept || in.Body.Discard) {
+			hasRunOptions := in.Body.Full || in.Body.Accept || in.Body.Discard
+			if in.Body.Action != "run" && hasRunOptions {
 				return in.Body, newError(http.StatusUnprocessableEntity, "full, accept and discard belong to the action run, found %s", in.Body.Action)
 			}
 			if (in.Body.Action == "reverse") != (in.Body.Source != "") {

@@ -64,7 +64,8 @@ func deployRecords(author, why string, before, next *deployment, names []policy.
 		if was == nil {
 			was = &zoneState{}
 		}
-		if z.Zone == was.Zone || z.Zone != nil && was.Zone != nil && z.Zone.Digest() == was.Zone.Digest() {
+		sameContent := z.Zone != nil && was.Zone != nil && z.Zone.Digest() == was.Zone.Digest()
+		if z.Zone == was.Zone || sameContent {
 			continue
 		}
 		subject = append(subject, z.Spec.Name)
@@ -178,7 +179,9 @@ func auditPage(all []cluster.Listed, q api.AuditQuery) api.AuditPage {
 	page := api.AuditPage{Records: []api.AuditRecord{}}
 	for _, r := range slices.Backward(all) {
 		node, _, _ := strings.Cut(r.Chain, "/")
-		if q.Node != "" && string(q.Node) != node || q.Kind != "" && q.Kind != r.What || r.Time.Before(q.Since) {
+		otherNode := q.Node != "" && string(q.Node) != node
+		otherKind := q.Kind != "" && q.Kind != r.What
+		if otherNode || otherKind || r.Time.Before(q.Since) {
 			continue
 		}
 		if len(page.Records) == q.Limit {

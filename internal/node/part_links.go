@@ -124,7 +124,8 @@ func linkPlan(s *config.Settings, reachable []policy.NodeID, blocked []policy.Si
 		}
 	}
 	first := slices.IndexFunc(s.Nodes, func(m config.Node) bool {
-		return m.Site == s.Node.Site && m.Roles.Probe && (m.Name == s.Node.Name || slices.Contains(reachable, m.Name))
+		up := m.Name == s.Node.Name || slices.Contains(reachable, m.Name)
+		return m.Site == s.Node.Site && m.Roles.Probe && up
 	})
 	if first < 0 || s.Nodes[first].Name != s.Node.Name {
 		return plan
@@ -260,7 +261,9 @@ func (v linksView) sitesWithBoth(between [2]policy.SiteID) []policy.SiteID {
 	for _, m := range v.settings.Nodes {
 		r := v.reportOf(m.Name)
 		both := slices.Contains(r.Value.Sites, between[0]) && slices.Contains(r.Value.Sites, between[1])
-		if both && slices.Contains(v.own.Sites, m.Site) && v.now.Sub(r.Received) <= linksExpiry && !slices.Contains(between[:], m.Site) && !slices.Contains(sites, m.Site) {
+		reached := slices.Contains(v.own.Sites, m.Site) && v.now.Sub(r.Received) <= linksExpiry
+		newThirdSite := !slices.Contains(between[:], m.Site) && !slices.Contains(sites, m.Site)
+		if both && reached && newThirdSite {
 			sites = append(sites, m.Site)
 		}
 	}

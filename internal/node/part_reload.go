@@ -54,7 +54,8 @@ func (t *trial) keepZones(now *deployment, name string) {
 	restored.zones = slices.Clone(restored.zones)
 	for i := range restored.zones {
 		z := &restored.zones[i]
-		if loaded := now.zone(z.Spec.Name); loaded != nil && loaded.Spec == z.Spec && (name == "" || name == z.Spec.Name) {
+		named := name == "" || name == z.Spec.Name
+		if loaded := now.zone(z.Spec.Name); loaded != nil && loaded.Spec == z.Spec && named {
 			z.Loaded, z.since = loaded.Loaded, loaded.since
 		}
 	}

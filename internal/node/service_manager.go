@@ -34,7 +34,8 @@ func newServiceManager(log *slog.Logger) serviceManager {
 		return n
 	}
 	n.addr = &net.UnixAddr{Name: path, Net: "unixgram"}
-	if uerr == nil && usec > 0 && (pid == "" || pid == strconv.Itoa(os.Getpid())) {
+	thisProcess := pid == "" || pid == strconv.Itoa(os.Getpid())
+	if uerr == nil && usec > 0 && thisProcess {
 		n.watchdog = time.Duration(usec) * time.Microsecond
 	}
 	return n

@@ -33,7 +33,8 @@ func newView(st policy.Status, reports []NodeReport) *view {
 		if m.Node == st.Node {
 			v.ownSite = m.Site
 		}
-		v.allFail = v.allFail && (m.Isolated || !m.Reachable || !m.Probes || m.Node == st.Node)
+		votingPeer := m.Reachable && m.Probes && m.Node != st.Node
+		v.allFail = v.allFail && (m.Isolated || !votingPeer)
 	}
 	v.services = slices.Grow(v.services, len(st.Services))
 	for i := range st.Services {

@@ -62,7 +62,8 @@ func (s *state) endpoint(svc summary.Service, ep policy.EndpointStatus) []endpoi
 	}
 	var local []endpointData
 	for _, c := range svc.Cells {
-		if c.Own && (c.State == summary.Up || c.State == summary.Down) && slices.Contains(ep.Addresses, c.Address) {
+		known := c.State == summary.Up || c.State == summary.Down
+		if c.Own && known && slices.Contains(ep.Addresses, c.Address) {
 			d := line(string(c.Site), string(c.State), c.Since, c.Reason)
 			d.State += fmt.Sprintf(" (seen from %s)", s.Summary.Site)
 			local = append(local, d)

@@ -343,7 +343,8 @@ func (s *state) inActiveMetro(service policy.ServiceID, id policy.SiteID) bool {
 	i := slices.IndexFunc(s.Summary.Sites, func(site summary.Site) bool { return site.Site == id })
 	return i >= 0 && !slices.ContainsFunc(s.Summary.Services, func(svc summary.Service) bool {
 		there := slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool { return c.Site == id })
-		return there && (service == "" || svc.Service == service) && svc.Metro != s.Summary.Sites[i].Metro
+		selected := service == "" || svc.Service == service
+		return there && selected && svc.Metro != s.Summary.Sites[i].Metro
 	})
 }
 

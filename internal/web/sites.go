@@ -182,7 +182,8 @@ func milliseconds(d time.Duration) string {
 func (s *state) downAt(site policy.SiteID) (n int) {
 	for _, svc := range s.Summary.Services {
 		if slices.ContainsFunc(svc.Cells, func(c summary.Cell) bool {
-			return c.Site == site && c.Answered && (c.State == summary.Down || c.State != summary.Up && svc.Level == policy.Critical)
+			failing := c.State == summary.Down || c.State != summary.Up && svc.Level == policy.Critical
+			return c.Site == site && c.Answered && failing
 		}) {
 			n++
 		}

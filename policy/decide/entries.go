@@ -156,7 +156,8 @@ func (st *step) dropObsolete(start bool) {
 	}
 	var over []policy.EntryKey
 	for key, e := range st.entries {
-		if start && key.Kind == policy.KindOverrideEnd && !there[key.Key] || st.Obsolete(e) {
+		orphan := start && key.Kind == policy.KindOverrideEnd && !there[key.Key]
+		if orphan || st.Obsolete(e) {
 			over = append(over, key)
 		}
 	}

@@ -185,7 +185,8 @@ func (s *State) explainSteps(ref nameRef, a *policy.Answer, d decision, group in
 	if d.fallback != "" {
 		say("%s.", words.Capital(d.fallback))
 	}
-	if !a.Fail && d.steer == in.Steer && !(d.allDown && in.AllDown == policy.AllDownPrimary) && d.fallback == "" {
+	fallsToPrimary := d.allDown && in.AllDown == policy.AllDownPrimary
+	if !a.Fail && d.steer == in.Steer && !fallsToPrimary && d.fallback == "" {
 		say("%s", s.steerText(in, a, group))
 	}
 	for _, w := range s.waitingEndpoints(ref.svc) {

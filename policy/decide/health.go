@@ -286,7 +286,8 @@ func (s *State) loadHealth(stored Stored, now time.Time) {
 	keep := s.rejoinAfter()
 	for _, h := range stored.Health {
 		i, ok := s.ix.targetOf[h.Target]
-		if !ok || !s.probed[i] || h.State == policy.Unknown && h.LastResult.IsZero() {
+		neverChecked := h.State == policy.Unknown && h.LastResult.IsZero()
+		if !ok || !s.probed[i] || neverChecked {
 			continue
 		}
 		last := h.LastResult

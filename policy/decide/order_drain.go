@@ -197,7 +197,8 @@ func (s *State) findEndingDrains(o *orders) {
 func (s *State) boundsOf(o *orders, svc int) []bound {
 	list := []bound{s.mainBound(o, svc)}
 	for _, v := range o.overrides {
-		if v.inEffect() && v.site >= 0 && (v.svc < 0 || v.svc == svc) {
+		coversService := v.svc < 0 || v.svc == svc
+		if v.inEffect() && v.site >= 0 && coversService {
 			list = append(list, bound{override: v})
 		}
 	}

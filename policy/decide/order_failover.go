@@ -110,7 +110,8 @@ func (s *State) failoverWarnings(e policy.Entry) []string {
 	old := s.mainBound(s.orders, svc).metro
 	var unreachable []string
 	for n, node := range s.ix.nodes {
-		if n != s.ix.self && node.site >= 0 && s.ix.sites[node.site].Metro == old && !s.peers[n].reachable {
+		inOldMetro := node.site >= 0 && s.ix.sites[node.site].Metro == old
+		if n != s.ix.self && inOldMetro && !s.peers[n].reachable {
 			unreachable = append(unreachable, string(node.ID))
 		}
 	}

@@ -52,7 +52,8 @@ func (s *State) rejoinAfter() time.Duration {
 func (s *State) startPeerWait(stamped, now time.Time) {
 	elsewhere := slices.ContainsFunc(s.ix.nodes, func(n nodeInfo) bool { return n.site != s.ix.ownSite() })
 	age := now.Sub(stamped)
-	if !elsewhere || !stamped.IsZero() && age >= 0 && age <= s.rejoinAfter() {
+	recent := !stamped.IsZero() && age >= 0 && age <= s.rejoinAfter()
+	if !elsewhere || recent {
 		return
 	}
 	s.peerWait = &peerWait{since: now, lastServed: stamped, waitingPeers: map[int]bool{}}

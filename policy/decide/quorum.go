@@ -51,7 +51,9 @@ func (s *State) WrittenWhileLost(e policy.Entry) bool {
 		return l.suspended == "" && e.Stamp.Compare(l.Stamp) > 0
 	}
 	readmission, ok := s.entries[policy.EntryKey{Kind: policy.KindSiteLost, Key: string(site)}]
-	return ok && readmission.Deleted && readmission.Ends != (policy.Stamp{}) && e.Stamp.Compare(readmission.Ends) > 0 && e.Stamp.Compare(readmission.Stamp) < 0
+	duringLoss := e.Stamp.Compare(readmission.Ends) > 0 && e.Stamp.Compare(readmission.Stamp) < 0
+	readmitted := ok && readmission.Deleted && readmission.Ends != (policy.Stamp{})
+	return readmitted && duringLoss
 }
 
 // updateVotingSites determines the voting sites. If they changed, it recounts all votes.

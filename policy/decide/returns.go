@@ -40,7 +40,8 @@ func (s *State) checkReadmission(in *serviceInfo, e int, c chain, views []endpoi
 	// An endpoint that never left needs no hold, unless a failover service would leave a working
 	// place for it.
 	at := in.currentPlace(views)
-	newcomer := m.Left.IsZero() && (in.Steer != policy.Failover || at == ep.place || at == len(in.places))
+	placeFits := in.Steer != policy.Failover || at == ep.place || at == len(in.places)
+	newcomer := m.Left.IsZero() && placeFits
 	switch {
 	case m.SiteLoss && !in.Return.AfterSiteLossSame:
 		r.manual, r.why = true, "its whole site was down or lost, and return after that is manual"

@@ -151,7 +151,8 @@ func (t *target) countResult(o policy.Observation, cfg policy.Target, fall int, 
 	}
 	need := max(cfg.Fall, 1)
 	first := t.state == policy.Unknown && t.recovery == anyResult
-	if !isolated && (first || t.refusals >= need || t.fails >= max(need, fall)) {
+	failed := first || t.refusals >= need || t.fails >= max(need, fall)
+	if !isolated && failed {
 		t.setState(policy.Down, anyResult, o.At)
 		t.fails, t.refusals, t.timeouts = 0, 0, 0
 	}

@@ -130,7 +130,8 @@ func (st *step) recount(i int, quiet bool) {
 		}
 		st.requirementHealth[k].state, st.requirementHealth[k].known = state, known
 		st.touch(st.ix.byTarget[i]...)
-		if !quiet && state != was.state && !(st.ix.singleVoter && st.ix.checksEndpoint[i]) {
+		loggedByCheck := st.ix.singleVoter && st.ix.checksEndpoint[i]
+		if !quiet && state != was.state && !loggedByCheck {
 			label := st.ix.targets[i].Label
 			if !st.ix.singleVoter {
 				label += " of site " + string(st.ix.sites[st.ix.requirements[k].site].ID)

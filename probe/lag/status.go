@@ -121,7 +121,8 @@ func (r Report) member(name, site string, now time.Time) (Member, bool) {
 func (m Member) completed(reports []Report, name string, now time.Time) Member {
 	for _, r := range reports {
 		last, found := r.member(name, m.Site, now)
-		if found && last.Role == database.Replica && m.Role != database.Primary && last.CompleteTo.After(m.CompleteTo) {
+		wasReplica := found && last.Role == database.Replica
+		if wasReplica && m.Role != database.Primary && last.CompleteTo.After(m.CompleteTo) {
 			m.CompleteTo, m.LastLag = last.CompleteTo, last.LastLag
 		}
 	}
@@ -155,7 +156,8 @@ func better(a, b Member) bool {
 	if a.Received != nil && b.Received != nil { // each is an upper bound
 		return *a.Received < *b.Received
 	}
-	return a.CompleteTo.After(b.CompleteTo) || a.CompleteTo.Equal(b.CompleteTo) && a.Role != database.Unknown && b.Role == database.Unknown
+	betterKnown := a.Role != database.Unknown && b.Role == database.Unknown
+	return a.CompleteTo.After(b.CompleteTo) || a.CompleteTo.Equal(b.CompleteTo) && betterKnown
 }
 
 // Missed reports whether a failover to a member would lose the changes of a longer time than the RPO.
