@@ -68,7 +68,7 @@ func (r Resolver) parentOf(ctx context.Context, zone string) (parent, error) {
 		var hosts []string
 		for _, rr := range answer.Answer {
 			if ns, ok := rr.(*dns.NS); ok && strings.EqualFold(ns.Hdr.Name, name) {
-				hosts = append(hosts, canonical(ns.Ns))
+				hosts = append(hosts, dns.CanonicalName(ns.Ns))
 			}
 		}
 		if len(hosts) > 0 {
@@ -106,7 +106,7 @@ func (r Resolver) addresses(ctx context.Context, hosts []string) ([]netip.AddrPo
 func addressesIn(rrs []dns.RR, host string) []netip.Addr {
 	var all []netip.Addr
 	for _, rr := range rrs {
-		if canonical(rr.Header().Name) != host {
+		if dns.CanonicalName(rr.Header().Name) != host {
 			continue
 		}
 		switch v := rr.(type) {
@@ -122,5 +122,3 @@ func addressesIn(rrs []dns.RR, host string) []netip.Addr {
 	}
 	return all
 }
-
-func canonical(name string) string { return dns.CanonicalName(name) }

@@ -1,6 +1,7 @@
 package delegation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,7 +71,7 @@ func ofZone(z *zones.Zone) referral {
 	own := referral{glue: map[string][]netip.Addr{}}
 	set, _ := z.RRset(z.Apex(), dns.TypeNS)
 	for rdata := range set.All() {
-		host := canonical(zones.NameText(rdata))
+		host := dns.CanonicalName(zones.NameText(rdata))
 		own.hosts = append(own.hosts, host)
 		owner, err := zones.NameToWire(host)
 		if err != nil || !dns.IsSubDomain(z.Name(), host) {
@@ -97,8 +98,8 @@ func referralFrom(ctx context.Context, server netip.AddrPort, zone string) (refe
 	}
 	theirs := referral{glue: map[string][]netip.Addr{}}
 	for _, rr := range append(slices.Clone(m.Ns), m.Answer...) {
-		if ns, ok := rr.(*dns.NS); ok && canonical(ns.Hdr.Name) == zone {
-			theirs.hosts = append(theirs.hosts, canonical(ns.Ns))
+		if ns, ok := rr.(*dns.NS); ok && dns.CanonicalName(ns.Hdr.Name) == zone {
+			theirs.hosts = append(theirs.hosts, dns.CanonicalName(ns.Ns))
 		}
 	}
 	if len(theirs.hosts) == 0 {
@@ -166,8 +167,5 @@ func sorted(addrs []netip.Addr) []netip.Addr {
 }
 
 func list(addrs []netip.Addr) string {
-	if len(addrs) == 0 {
-		return "without address"
-	}
-	return strings.Join(words.Each(addrs, netip.Addr.String), " ")
+	return cmp.Or(strings.Join(words.Each(addrs, netip.Addr.String), " "), "without address")
 }

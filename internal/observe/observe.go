@@ -3,6 +3,7 @@
 package observe
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -10,12 +11,12 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/miekg/dns"
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
@@ -33,7 +34,6 @@ type Observer struct {
 	log      *slog.Logger
 	servers  func() []netip.AddrPort
 	revision func() *policy.Revision
-	every    time.Duration
 
 	last    atomic.Pointer[api.ObserveStatus]
 	differ  *prometheus.GaugeVec
@@ -44,7 +44,7 @@ type Observer struct {
 // New returns an Observer. servers returns the live servers, revision the newest revision or nil.
 func New(servers func() []netip.AddrPort, revision func() *policy.Revision, log *slog.Logger, reg prometheus.Registerer) (*Observer, error) {
 	o := &Observer{
-		log: log, servers: servers, revision: revision, every: compareEvery,
+		log: log, servers: servers, revision: revision,
 		differ: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "pharos_observe_differences",
 			Help: "Answers for steered names, by name and type, that differ between a live server and this node.",
@@ -58,6 +58,7 @@ func New(servers func() []netip.AddrPort, revision func() *policy.Revision, log 
 			Help: "Answers of live servers that were compared.",
 		}),
 	}
+	o.last.Store(&api.ObserveStatus{Servers: []api.ObservedServer{}, Differ: []api.Difference{}})
 	for _, m := range []prometheus.Collector{o.differ, o.failed, o.checked} {
 		if err := reg.Register(m); err != nil {
 			return nil, err
@@ -68,7 +69,7 @@ func New(servers func() []netip.AddrPort, revision func() *policy.Revision, log 
 
 // Run compares all answers every 10 seconds until ctx ends.
 func (o *Observer) Run(ctx context.Context) error {
-	tick := time.Tick(o.every)
+	tick := time.Tick(compareEvery)
 	for {
 		o.Compare(ctx)
 		select {
@@ -80,12 +81,7 @@ func (o *Observer) Run(ctx context.Context) error {
 }
 
 // Status returns the result of the last comparison.
-func (o *Observer) Status() *api.ObserveStatus {
-	if s := o.last.Load(); s != nil {
-		return s
-	}
-	return &api.ObserveStatus{Servers: []api.ObservedServer{}, Differ: []api.Difference{}}
-}
+func (o *Observer) Status() *api.ObserveStatus { return o.last.Load() }
 
 // Compare asks all servers for every steered name and updates Status.
 func (o *Observer) Compare(ctx context.Context) {
@@ -95,14 +91,11 @@ func (o *Observer) Compare(ctx context.Context) {
 	}
 	names := slices.Sorted(maps.Keys(rev.Answers))
 	results := make([]serverResult, len(servers))
-	var group errgroup.Group
+	var group sync.WaitGroup
 	for i, at := range servers {
-		group.Go(func() error {
-			results[i] = o.compareOne(ctx, at, rev, names)
-			return nil
-		})
+		group.Go(func() { results[i] = o.compareOne(ctx, at, rev, names) })
 	}
-	_ = group.Wait() // the errors are in the results
+	group.Wait()
 	if ctx.Err() != nil {
 		return
 	}
@@ -127,9 +120,6 @@ func (o *Observer) Compare(ctx context.Context) {
 
 // logChanges logs new differences and those that are gone.
 func (o *Observer) logChanges(before, after *api.ObserveStatus) {
-	if before == nil {
-		before = &api.ObserveStatus{}
-	}
 	for _, d := range after.Differ {
 		if !slices.Contains(before.Differ, d) {
 			o.log.Info("live answer differs", "server", d.Server, "name", d.Name, "type", d.Type, "live", d.Live, "ours", d.Ours)
@@ -185,8 +175,7 @@ func (s *liveServer) close() {
 }
 
 func (s *liveServer) ask(ctx context.Context, name string, qtype uint16) (*dns.Msg, error) {
-	q := new(dns.Msg)
-	q.SetQuestion(name, qtype)
+	q := new(dns.Msg).SetQuestion(name, qtype)
 	q.RecursionDesired = false
 	q.SetEdns0(1232, false)
 	var err error
@@ -327,14 +316,9 @@ func liveAddrs(reply *dns.Msg, qtype uint16) []netip.Addr {
 }
 
 func sortedAddrs(addrs []netip.Addr) []netip.Addr {
-	sorted := slices.Clone(addrs)
-	slices.SortFunc(sorted, netip.Addr.Compare)
-	return slices.Compact(sorted)
+	return slices.Compact(slices.SortedFunc(slices.Values(addrs), netip.Addr.Compare))
 }
 
 func addrsText(addrs []netip.Addr) string {
-	if len(addrs) == 0 {
-		return "no addresses"
-	}
-	return strings.Join(words.Each(addrs, netip.Addr.String), " ")
+	return cmp.Or(strings.Join(words.Each(addrs, netip.Addr.String), " "), "no addresses")
 }
