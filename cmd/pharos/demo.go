@@ -92,7 +92,7 @@ func (a *app) demoControlCmd(verb, arg, short string) *cobra.Command {
 func (a *app) demoDir() (string, error) {
 	dir, explicit := a.dataFolder()
 	if !explicit {
-		dir = demoFolder()
+		dir = demo.DefaultDir()
 	}
 	abs, err := filepath.Abs(dir)
 	if err != nil {
@@ -100,8 +100,6 @@ func (a *app) demoDir() (string, error) {
 	}
 	return abs, nil
 }
-
-func demoFolder() string { return demo.DefaultDir(os.Getenv) }
 
 // commandName returns the command that starts this program, for examples that can be pasted.
 func commandName() string {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/demo"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -185,7 +186,7 @@ func (a *app) explainUnreachable(err error) error {
 			hint += "\n" + dir + " has the nodes " + strings.Join(nodes, ", ") + ": select one with --node"
 		}
 		if !explicit && a.socket == "" && demoRunning() {
-			hint += "\nA demo is running: add --data-dir " + demoFolder()
+			hint += "\nA demo is running: add --data-dir " + demo.DefaultDir()
 		}
 	}
 	return fmt.Errorf("%w\n%s", err, hint)

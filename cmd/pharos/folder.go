@@ -8,6 +8,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/internal/demo"
 )
 
 // dataFolder returns the data folder, and whether a flag or the environment selects it.
@@ -78,8 +79,8 @@ func exists(path string) bool {
 
 // demoRunning reports whether a demo runs in its default folder.
 func demoRunning() bool {
-	for _, name := range nodesIn(demoFolder()) {
-		if exists(api.SocketPath(filepath.Join(demoFolder(), name))) {
+	for _, name := range nodesIn(demo.DefaultDir()) {
+		if exists(api.SocketPath(filepath.Join(demo.DefaultDir(), name))) {
 			return true
 		}
 	}

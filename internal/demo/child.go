@@ -3,7 +3,6 @@ package demo
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -62,10 +61,6 @@ func startChild(ctx context.Context, program, demo, dir, name string) (*child, e
 
 // how describes the end of the child, such as "exit status 1".
 func (c *child) how() string {
-	var exit *exec.ExitError
-	if errors.As(c.err, &exit) {
-		return exit.Error()
-	}
 	if c.err != nil {
 		return c.err.Error()
 	}

@@ -14,25 +14,37 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const controlTimeout = 5 * time.Second
 
-// verbs maps each control command of the demo to the names that it accepts.
-var verbs = map[string]struct{ sites, links bool }{
-	"fail": {sites: true}, "repair": {sites: true},
-	"kill": {sites: true}, "revive": {sites: true},
-	"cut": {links: true}, "isolate": {sites: true}, "reconnect": {sites: true, links: true},
+// verbs has the names that each control command accepts, and its effect.
+var verbs = map[string]struct {
+	sites, links bool
+	effect       string
+}{
+	"fail":      {sites: true, effect: "the load balancer answers 503."},
+	"repair":    {sites: true, effect: "the load balancer works again."},
+	"kill":      {sites: true, effect: "the node was killed and the load balancer does not listen."},
+	"revive":    {sites: true, effect: "the node and the load balancer are running again."},
+	"cut":       {links: true, effect: "cut. The sites at its ends can't reach each other."},
+	"isolate":   {sites: true, effect: "all links are cut."},
+	"reconnect": {sites: true, links: true, effect: "reconnected."},
 }
+
+// done describes the effect of a control command.
+func done(verb, name string) string { return name + ": " + verbs[verb].effect }
 
 // Names returns the sites and links that a verb accepts.
 func Names(verb string) []string {
 	var names []string
 	if verbs[verb].sites {
-		names = append(names, Sites()...)
+		names = words.Each(sites, func(s site) string { return s.name })
 	}
 	if verbs[verb].links {
-		names = append(names, Links()...)
+		names = append(names, words.Each(links, func(l link) string { return l.Name })...)
 	}
 	return names
 }

@@ -83,10 +83,9 @@ func (d *Demo) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	want := cmp.Or(d.state.Balancers, defaultBalancers)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	all, port, err := openBalancers(want)
+	all, port, err := openBalancers(cmp.Or(d.state.Balancers, defaultBalancers))
 	if err != nil {
 		return err
 	}
@@ -97,7 +96,7 @@ func (d *Demo) prepare(ctx context.Context) error {
 		if killed {
 			b.close()
 		}
-		d.edges = append(d.edges, newEdge(d, b.site, killed))
+		d.edges = append(d.edges, &edge{site: b.site, d: d, killed: killed, turned: make(chan struct{}, 1)})
 	}
 	if err := makeStores(d.Dir); err != nil {
 		return err
@@ -189,19 +188,6 @@ func (d *Demo) do(ctx context.Context, verb, name string) error {
 	}
 	d.sayf("%s  %s\n", clock(), done(verb, name))
 	return errors.Join(err, d.state.save(d.Dir))
-}
-
-// done describes the effect of a control command.
-func done(verb, name string) string {
-	return map[string]string{
-		"fail":      name + ": the load balancer answers 503.",
-		"repair":    name + ": the load balancer works again.",
-		"kill":      name + ": the node was killed and the load balancer does not listen.",
-		"revive":    name + ": the node and the load balancer are running again.",
-		"cut":       name + ": cut. The sites at its ends can't reach each other.",
-		"reconnect": name + ": reconnected.",
-		"isolate":   name + ": all links are cut.",
-	}[verb]
 }
 
 func (d *Demo) siteIndex(name string) int {
@@ -345,18 +331,18 @@ Move the shop with its files to the remote site, and return:
 
 // dirFlag returns the flag that the demo's commands need to find its folder, or "" for the default.
 func (d *Demo) dirFlag() string {
-	if d.Dir == DefaultDir(os.Getenv) {
+	if d.Dir == DefaultDir() {
 		return ""
 	}
 	return " --data-dir " + d.Dir
 }
 
 // DefaultDir returns the folder of a demo if no flag selects another.
-func DefaultDir(getenv func(string) string) string {
-	if data := getenv("XDG_DATA_HOME"); filepath.IsAbs(data) {
+func DefaultDir() string {
+	if data := os.Getenv("XDG_DATA_HOME"); filepath.IsAbs(data) {
 		return filepath.Join(data, "pharos-demo")
 	}
-	if home := getenv("HOME"); filepath.IsAbs(home) {
+	if home := os.Getenv("HOME"); filepath.IsAbs(home) {
 		return filepath.Join(home, ".local", "share", "pharos-demo")
 	}
 	return filepath.Join(os.TempDir(), fmt.Sprintf("pharos-demo-%d", os.Getuid()))

@@ -34,10 +34,6 @@ type edge struct {
 	turned chan struct{}
 }
 
-func newEdge(d *Demo, s site, killed bool) *edge {
-	return &edge{site: s, d: d, killed: killed, turned: make(chan struct{}, 1)}
-}
-
 func (e *edge) dir() string { return e.d.nodeDir(e.node) }
 
 // set kills the node, or lets it run again.

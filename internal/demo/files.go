@@ -86,10 +86,7 @@ func (s state) save(dir string) error {
 // replace because they were edited.
 func (s *state) generate(dir string, keys map[string]string) (edited []string, err error) {
 	var config bytes.Buffer
-	t, err := template.New(configFile).Parse(configText)
-	if err != nil {
-		return nil, fmt.Errorf("demo configuration: %w", err)
-	}
+	t := template.Must(template.New(configFile).Parse(configText))
 	type namedNode struct{ Name, Site, Address, Key string }
 	values := struct {
 		Port, Balancers, Gossip, Stamp uint16

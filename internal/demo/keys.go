@@ -47,8 +47,7 @@ func (d *Demo) makeKeys(ctx context.Context) (map[string]string, error) {
 func (d *Demo) pharos(ctx context.Context, args ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, d.Program, args...).Output()
 	if err != nil {
-		var exit *exec.ExitError
-		if errors.As(err, &exit) {
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 			err = fmt.Errorf("%w: %s", err, strings.TrimSpace(string(exit.Stderr)))
 		}
 		return "", fmt.Errorf("pharos %s: %w", strings.Join(args, " "), err)

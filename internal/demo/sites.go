@@ -34,24 +34,6 @@ var links = []link{
 	{"lease-2", "leased-line", [2]string{"city-b", "remote"}},
 }
 
-// Sites returns the names of the demo's sites.
-func Sites() []string {
-	var names []string
-	for _, s := range sites {
-		names = append(names, s.name)
-	}
-	return names
-}
-
-// Links returns the names of the demo's links.
-func Links() []string {
-	var names []string
-	for _, l := range links {
-		names = append(names, l.Name)
-	}
-	return names
-}
-
 // linksOf returns the link with this name, or all links of the site with this name.
 func linksOf(name string) []string {
 	var found []string
