@@ -113,9 +113,7 @@ func overrideArgs(v policy.Override) string {
 	for _, a := range v.Addresses {
 		fmt.Fprintf(&b, " %s", a)
 	}
-	if v.Site != "" {
-		fmt.Fprintf(&b, " --site %s", v.Site)
-	}
+	b.WriteString(words.Prefix(" --site ", string(v.Site)))
 	if v.TTL > 0 {
 		fmt.Fprintf(&b, " --ttl %s", v.TTL)
 	}

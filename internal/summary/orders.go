@@ -29,7 +29,8 @@ func (v *view) orderProblems() []Problem {
 		}
 	}
 	for _, o := range v.Suspended {
-		add(policy.AlarmOrderSuspended, o.Kind, o.Key, fmt.Sprintf("The %s of %s by %s is suspended", kindText(o.Kind), object(o.Key), o.Author),
+		noun := either(o.Kind == policy.KindSiteLost, "loss", string(o.Kind))
+		add(policy.AlarmOrderSuspended, o.Kind, o.Key, fmt.Sprintf("The %s of %s by %s is suspended", noun, object(o.Key), o.Author),
 			words.Capital(o.Why)+". Clear it, or give it again to apply it.", &policy.Order{Kind: o.Kind, Key: o.Key, Clear: true}, o.Stamp.Time())
 	}
 	return list
@@ -178,11 +179,4 @@ func ReplacedText(e policy.Entry) string {
 		end = "until " + e.Expires.UTC().Format("2006-01-02 "+clockFormat)
 	}
 	return fmt.Sprintf("the %s of %s by %s, %s: %s", e.Kind, object(e.Key), e.Author, end, e.Reason)
-}
-
-func kindText(kind policy.Kind) string {
-	if kind == policy.KindSiteLost {
-		return "loss"
-	}
-	return string(kind)
 }

@@ -12,16 +12,13 @@ import (
 )
 
 func (v *view) problems(reports []NodeReport) []Problem {
-	ownKey := slices.ContainsFunc(reports, func(r NodeReport) bool {
-		return r.Node == v.Node && slices.ContainsFunc(r.Faults, func(a policy.AlarmStatus) bool { return a.Code == policy.AlarmKeyInvalid })
-	})
 	failed := v.failedSites()
 	sites := v.siteProblems(failed, reports)
 	faults := slices.DeleteFunc(v.faultProblems(reports), func(f Problem) bool {
 		return slices.ContainsFunc(sites, func(s Problem) bool { return s.Cause == f.Cause })
 	})
 	list := slices.Concat(
-		v.waitingNodes(ownKey), v.downServices(), v.lostQuorum(ownKey), v.lostSites(), sites, v.redundancyProblem(failed), v.standbyProblem(failed), v.manualReturns(),
+		v.waitingNodes(), v.downServices(), v.lostQuorum(), v.lostSites(), sites, v.redundancyProblem(failed), v.standbyProblem(failed), v.manualReturns(),
 		v.orderProblems(), v.conflictProblems(), v.nodeProblems(), faults,
 	)
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(rank(a), rank(b)) })
@@ -131,37 +128,37 @@ func (v *view) lostSites() []Problem {
 
 func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []NodeReport) []Problem {
 	var list []Problem
-	for _, s := range v.Sites {
+	for _, s := range v.sites {
 		p := Problem{Code: policy.AlarmSiteUnreachable, Cause: "site/" + string(s.Site), Severity: policy.Warning, Site: s.Site}
 		failure, is := failed[s.Site]
 		switch {
-		case s.Lost: // see lostSites
+		case s.State == SiteLost: // see lostSites
 			continue
-		case is && !(v.siteState(s) == Unreachable && !v.HasQuorum): // lostQuorum has the others
+		case is && !(s.State == Unreachable && !v.HasQuorum): // lostQuorum has the others
 			p.Title, p.Advice, p.Since, p.Command = failure.title, failure.text, failure.since, v.explainAt(s.Site)
 			p.Code, p.Stage = policy.AlarmSiteDown, 1 // worse than a site that only does not respond
-			if v.siteState(s) == Unreachable {
+			if s.State == Unreachable {
 				p.Stage = 2
 			}
 			if n := v.affected(s.Site, failed); n > 0 {
 				p.Advice = addSentence(p.Advice, fmt.Sprintf("%s %s without redundancy.", words.Count(n, "service"), words.Plural(n, "is", "are")))
 			}
-		case v.siteState(s) == Unreachable && v.rejectsAll(s.Site): // that is a problem of its own
+		case s.State == Unreachable && v.rejectsAll(s.Site): // that is a problem of its own
 			continue
-		case v.siteState(s) == Unreachable && v.HasQuorum:
-			p.Title, p.Since = fmt.Sprintf("%s does not respond", s.Site), s.UnreachableSince
-			p.Advice, p.Command = fmt.Sprintf("No vote from %s.", words.And(v.nodesOf(s.Site))), "pharos cluster status"
+		case s.State == Unreachable && v.HasQuorum:
+			p.Title, p.Since = fmt.Sprintf("%s does not respond", s.Site), s.Since
+			p.Advice, p.Command = fmt.Sprintf("No vote from %s.", words.And(s.Nodes)), "pharos cluster status"
 			if f, found := isolatingFault(reports, s.Site); found { // only the link has failed
 				p.Code, p.Cause, p.Stage, p.Command, p.Site = f.Code, f.Cause, f.Stage, f.Command, ""
 				p.Title, p.Separator, p.Detail = words.Capital(f.Title), f.Separator, f.Detail
 			}
-			if v.allUpAt(s.Site) {
+			if s.Endpoints > 0 && s.Up == s.Endpoints {
 				p.Advice = addSentence(p.Advice, "Its endpoints are up, so no traffic moves.")
 			}
 		default:
 			continue
 		}
-		if v.siteState(s) == Unreachable && v.HasQuorum && v.quorum.Margin == 0 {
+		if s.State == Unreachable && v.HasQuorum && v.quorum.Margin == 0 {
 			p.Advice = addSentence(p.Advice, "Quorum at risk: if one more site fails, automatic failover stops.")
 		}
 		list = append(list, p)
@@ -193,24 +190,8 @@ func (v *view) rejectsAll(site policy.SiteID) bool {
 	return !slices.ContainsFunc(v.Members, func(m policy.MemberStatus) bool { return m.Site == site && !slices.Contains(v.rejected, m.Node) })
 }
 
-// allUpAt reports whether a site has endpoints and all are healthy.
-func (v *view) allUpAt(id policy.SiteID) bool {
-	i := slices.IndexFunc(v.sites, func(s Site) bool { return s.Site == id })
-	return v.sites[i].Endpoints > 0 && v.sites[i].Up == v.sites[i].Endpoints
-}
-
 func (v *view) anyReachable(site policy.SiteID) bool {
 	return slices.ContainsFunc(v.Members, func(m policy.MemberStatus) bool { return m.Site == site && m.Reachable })
-}
-
-func (v *view) nodesOf(site policy.SiteID) []string {
-	var list []string
-	for _, m := range v.Members {
-		if m.Site == site {
-			list = append(list, string(m.Node))
-		}
-	}
-	return list
 }
 
 // affected counts the services that lack redundancy only because of failed sites, including the given site.
@@ -227,15 +208,15 @@ func (v *view) affected(site policy.SiteID, failed map[policy.SiteID]siteFailure
 
 // unreachableSites returns the voting sites without a reachable node.
 func (v *view) unreachableSites() (list []policy.SiteID, since time.Time) {
-	for _, s := range v.Sites {
-		if v.siteState(s) == Unreachable {
-			list, since = append(list, s.Site), latest(since, s.UnreachableSince)
+	for _, s := range v.sites {
+		if s.State == Unreachable {
+			list, since = append(list, s.Site), latest(since, s.Since)
 		}
 	}
 	return list, since
 }
 
-func (v *view) lostQuorum(ownKey bool) []Problem {
+func (v *view) lostQuorum() []Problem {
 	if v.decides() || v.quorum.Of == 0 || v.quorum.Margin >= 0 && v.site(v.ownSite).Lost { // only the others decide
 		return nil
 	}
@@ -253,7 +234,7 @@ func (v *view) lostQuorum(ownKey bool) []Problem {
 	}
 	critical := slices.ContainsFunc(v.services, func(s Service) bool { return s.Level == policy.Critical })
 	switch {
-	case ownKey, len(v.rejected) > 0, v.WaitingForPeers != "", !v.IsolatedSince.IsZero(), v.quorum.Have == 0, len(gone) == 0:
+	case v.keyInvalid, len(v.rejected) > 0, v.WaitingForPeers != "", !v.IsolatedSince.IsZero(), v.quorum.Have == 0, len(gone) == 0:
 		// Such a node can't judge whether the others are lost. It has a problem of its own, with the next step.
 	case len(working) > 0:
 		p.Advice = addSentence(p.Advice, fmt.Sprintf("The endpoints in %s respond: start the nodes there, or repair the links to them.", words.And(working)))
@@ -265,7 +246,7 @@ func (v *view) lostQuorum(ownKey bool) []Problem {
 }
 
 // waitingNodes reports the nodes that do not answer steered names yet.
-func (v *view) waitingNodes(ownKey bool) []Problem {
+func (v *view) waitingNodes() []Problem {
 	var list []Problem
 	for _, m := range v.Members {
 		if !m.WaitingForPeers || m.Node != v.Node && !m.Reachable {
@@ -279,7 +260,7 @@ func (v *view) waitingNodes(ownKey bool) []Problem {
 		if m.Node == v.Node {
 			p.Severity, p.Node, p.Command = policy.Critical, "", "pharos cluster status"
 			p.Advice = fmt.Sprintf("Reason: %s. It may have missed a failover, so it must first exchange entries with %s.", v.WaitingForPeers, words.And(v.WaitsFor))
-			if !ownKey {
+			if !v.keyInvalid {
 				p.Advice = addSentence(p.Advice, "Start the nodes there, or repair the links to them.")
 			}
 		}

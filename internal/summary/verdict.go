@@ -10,11 +10,9 @@ import (
 
 // verdict answers whether all services are up. If a problem is critical, the verdict has its text.
 func (v *view) verdict(s Summary) Verdict {
-	if len(s.Problems) > 0 {
-		if i := slices.IndexFunc(s.Problems, func(p Problem) bool { return p.Severity == policy.Critical }); i >= 0 {
-			p := s.Problems[i]
-			return Verdict{Cause: p.Cause, Level: policy.Critical, Title: p.Headline(), Text: p.Advice, Check: v.check(p), Command: p.Command, Since: p.Since}
-		}
+	if i := slices.IndexFunc(s.Problems, func(p Problem) bool { return p.Severity == policy.Critical }); i >= 0 {
+		p := s.Problems[i]
+		return Verdict{Cause: p.Cause, Level: policy.Critical, Title: p.Headline(), Text: p.Advice, Check: v.check(p), Command: p.Command, Since: p.Since}
 	}
 	out := Verdict{Level: policy.OK, Title: v.allUp(), Text: v.answeredFrom()}
 	if v.quorum.Of > 1 && v.decides() {

@@ -12,20 +12,25 @@ import (
 // view is a status with the state of each service and site that follows from it.
 type view struct {
 	policy.Status
-	ownSite  policy.SiteID
-	quorum   Quorum
-	services []Service
-	sites    []Site
-	allFail  bool            // all health checks of all reachable nodes fail
-	rejected []policy.NodeID // nodes that run, but whose messages are rejected
+	ownSite    policy.SiteID
+	quorum     Quorum
+	services   []Service
+	sites      []Site
+	allFail    bool            // all health checks of all reachable nodes fail
+	rejected   []policy.NodeID // nodes that run, but whose messages are rejected
+	keyInvalid bool            // this node reports that its own key is invalid
 }
 
 func newView(st policy.Status, reports []NodeReport) *view {
 	v := &view{Status: st, quorum: NewQuorum(st.Sites), allFail: st.Isolated != ""}
 	for _, r := range reports {
 		for _, f := range r.Faults {
-			if f.Code == policy.AlarmMessagesRejected && r.Node == st.Node {
+			switch {
+			case r.Node != st.Node:
+			case f.Code == policy.AlarmMessagesRejected:
 				v.rejected = append(v.rejected, f.Peer)
+			case f.Code == policy.AlarmKeyInvalid:
+				v.keyInvalid = true
 			}
 		}
 	}
@@ -129,7 +134,7 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 			out.Cells = append(out.Cells, v.cell(s.Service, ep, site))
 		}
 	}
-	failed, unhealthy, override := false, false, ""
+	failed, unhealthy := false, false
 	for i, n := range s.Names {
 		out.Names = append(out.Names, strings.TrimSuffix(n.Name, "."))
 		if i == 0 {
@@ -137,19 +142,16 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		}
 		failed = failed || n.Fail
 		unhealthy = v.markAnswered(&out, s, n) || unhealthy
-		if n.Override != "" {
-			override = n.Override
-		}
+		out.override = cmp.Or(n.Override, out.override)
 	}
-	out.override = override
 	redundant, designed := v.redundancy(out)
 	switch {
 	case failed:
 		out.Level, out.Note = policy.Critical, "SERVFAIL"
 	case unhealthy:
 		out.Level, out.Note = policy.Critical, "down"
-	case override != "":
-		out.Note = v.overrideNote(override)
+	case out.override != "":
+		out.Note = v.overrideNote(out.override)
 	case designed && !redundant:
 		out.Level, out.Note = policy.Warning, "no redundancy"
 	case len(s.Waiting) > 0 && !s.Waiting[0].Until.IsZero():
