@@ -85,13 +85,7 @@ func (h handlers) registerAudit(api huma.API) {
 
 // Audit returns the records that match the query, newest first.
 func (c *Client) Audit(ctx context.Context, a AuditQuery) (AuditPage, error) {
-	q := url.Values{"limit": {strconv.Itoa(a.Limit)}}
-	if a.Node != "" {
-		q.Set("node", string(a.Node))
-	}
-	if a.Kind != "" {
-		q.Set("kind", a.Kind)
-	}
+	q := url.Values{"node": {string(a.Node)}, "kind": {a.Kind}, "limit": {strconv.Itoa(a.Limit)}}
 	if !a.Since.IsZero() {
 		q.Set("since", a.Since.UTC().Format(time.RFC3339Nano))
 	}

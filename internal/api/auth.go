@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // credentials decide the role of a caller. They are read from the configuration and its files, and
@@ -45,13 +47,7 @@ func (e FileError) Unavailable() bool {
 // FileErrors lists all files that can't be used, in the order of their keys in Config.
 type FileErrors []FileError
 
-func (e FileErrors) Error() string {
-	lines := make([]string, len(e))
-	for i := range e {
-		lines[i] = e[i].Error()
-	}
-	return strings.Join(lines, "; ")
-}
+func (e FileErrors) Error() string { return strings.Join(words.Each(e, FileError.Error), "; ") }
 
 // files reads the files of the configuration and collects the errors.
 type files struct {
@@ -128,18 +124,7 @@ func highestRole(g Grants, is func(name string) bool) (Role, string) {
 }
 
 func namesWithRole(g Grants, role Role) []string {
-	switch role {
-	case Read:
-		return g.Read
-	case Operate:
-		return g.Operate
-	case Approve:
-		return g.Approve
-	case Admin:
-		return g.Admin
-	default:
-		return nil
-	}
+	return map[Role][]string{Read: g.Read, Operate: g.Operate, Approve: g.Approve, Admin: g.Admin}[role]
 }
 
 // describeGrants lists the names with their roles, for error messages.
@@ -150,10 +135,7 @@ func describeGrants(g Grants) string {
 			all = append(all, name+" ("+role.String()+")")
 		}
 	}
-	if len(all) == 0 {
-		return "none"
-	}
-	return strings.Join(all, ", ")
+	return cmp.Or(strings.Join(all, ", "), "none")
 }
 
 // unixCaller returns the caller behind the Unix socket. Root has the role admin, because it can
@@ -270,7 +252,7 @@ func (a *credentials) identify(r *http.Request) context.Context {
 // The Unix socket ignores tokens.
 func (s *Server) authenticate(r *http.Request) context.Context {
 	if given, ok := bearerToken(r); ok && r.Context().Value(peerKey{}) == nil {
-		if _, err := s.checkToken(requestSource(r), given); err != nil {
+		if _, err := s.checkToken(sourceOf(r.RemoteAddr), given); err != nil {
 			return context.WithValue(r.Context(), callerKey{}, err)
 		}
 	}
@@ -309,7 +291,6 @@ func Stopping(ctx context.Context) <-chan struct{} {
 // would keep HTTPS closed, or nil.
 func CheckFiles(cfg Config) FileErrors {
 	_, err := readCredentials(cfg)
-	var found FileErrors
-	errors.As(err, &found)
+	found, _ := errors.AsType[FileErrors](err)
 	return found
 }

@@ -188,8 +188,7 @@ func (c *Client) send(ctx context.Context, method, path string, q url.Values, in
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }}
 	resp, err := c.http.Do(req.WithContext(httptrace.WithClientTrace(ctx, trace)))
 	if err != nil {
-		var u *url.Error
-		if errors.As(err, &u) {
+		if u, ok := errors.AsType[*url.Error](err); ok {
 			err = u.Err // without the URL, which is made up for sockets
 		}
 		return nil, &Unreachable{Where: c.address, Sent: sent.Load(), Err: err}

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -54,9 +53,4 @@ func (h handlers) registerEvents(api huma.API) {
 			}
 			return h.backend.Events(ctx, in.Since, in.Until)
 		})
-}
-
-// Events returns the events since a time, the newest first.
-func (c *Client) Events(ctx context.Context, since time.Time) ([]Event, error) {
-	return get[[]Event](ctx, c, "/v1/events", url.Values{"since": {since.UTC().Format(time.RFC3339Nano)}})
 }

@@ -40,7 +40,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 			<-l.slots
 			return nil, err
 		}
-		source := sourceAddress(c)
+		source := sourceOf(c.RemoteAddr().String())
 		if !l.acquire(source) {
 			_ = c.Close()
 			<-l.slots
@@ -74,18 +74,11 @@ func (l *limitedListener) release(source netip.Addr) {
 	<-l.slots
 }
 
-// sourceAddress returns the address by which connections are counted: an IPv4 address or an IPv6
-// /64.
-func sourceAddress(c net.Conn) netip.Addr {
-	a, ok := c.RemoteAddr().(*net.TCPAddr)
-	if !ok {
-		return netip.Addr{}
-	}
-	return sourceOf(a)
-}
-
-func sourceOf(a *net.TCPAddr) netip.Addr {
-	source := a.AddrPort().Addr().Unmap().WithZone("")
+// sourceOf returns the address by which the connections and failed sign-ins of a client are
+// counted: an IPv4 address or an IPv6 /64. It is the zero address for the Unix socket.
+func sourceOf(remote string) netip.Addr {
+	at, _ := netip.ParseAddrPort(remote)
+	source := at.Addr().Unmap().WithZone("")
 	if source.Is6() {
 		p, _ := source.Prefix(64)
 		source = p.Addr()

@@ -88,9 +88,8 @@ type OrderOptions struct {
 
 // Options returns the options of the request, with the defaults filled in.
 func (r OrderRequest) Options() (OrderOptions, error) {
-	g := OrderOptions{DryRun: r.DryRun, Expect: r.Expect, Wait: r.Wait, WaitFor: time.Duration(r.WaitFor)}
-	g.Wait = cmp.Or(g.Wait, WaitReachable)
-	g.WaitFor = cmp.Or(g.WaitFor, DefaultWaitFor)
+	g := OrderOptions{DryRun: r.DryRun, Expect: r.Expect, Wait: cmp.Or(r.Wait, WaitReachable)}
+	g.WaitFor = cmp.Or(time.Duration(r.WaitFor), DefaultWaitFor)
 	if g.WaitFor < 0 || g.WaitFor > MaxWaitFor {
 		return g, newError(422, "wait_for %s: expected up to %s", r.WaitFor, Duration(MaxWaitFor))
 	}

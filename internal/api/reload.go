@@ -96,11 +96,7 @@ func (h handlers) registerConfig(api huma.API) {
 // Diff returns the changes that the configuration at an absolute path would make. An empty path is
 // the node's own file.
 func (c *Client) Diff(ctx context.Context, config string) (DiffResult, error) {
-	q := url.Values{}
-	if config != "" {
-		q.Set("config", config)
-	}
-	return get[DiffResult](ctx, c, "/v1/diff", q)
+	return get[DiffResult](ctx, c, "/v1/diff", url.Values{"config": {config}})
 }
 
 // Reload loads the configuration again.

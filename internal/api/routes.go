@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"log/slog"
 	"net/http"
@@ -100,10 +99,7 @@ func requireRole(role Role, subject string, next http.Handler) http.Handler {
 
 // writeError sends an error as problem details.
 func writeError(w http.ResponseWriter, err error) {
-	var e *Error
-	if !errors.As(err, &e) {
-		e = newError(http.StatusInternalServerError, "%s", err)
-	}
+	e := ToError(err)
 	if e.Status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="pharos"`)
 	}

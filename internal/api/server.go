@@ -96,7 +96,7 @@ func (s *Server) listenAndServe(ctx context.Context, report func(error)) error {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	local := &listener{listener: unix, http: s.newHTTP()}
+	local := &listener{listener: unix}
 	s.mu.Lock()
 	s.run = group
 	s.start(local)
@@ -173,13 +173,9 @@ func (s *Server) configure(cfg Config) error {
 		s.credentials.Store(before)
 		return err
 	}
-	keep := map[netip.AddrPort]bool{}
-	for _, at := range cfg.Listen {
-		keep[at] = true
-	}
 	for at, sv := range s.listeners {
 		switch {
-		case !keep[at]:
+		case !slices.Contains(cfg.Listen, at):
 			// Without waiting, because the reload may be a request on this listener.
 			s.run.Go(func() error { sv.close(s.log); return nil })
 			delete(s.listeners, at)
@@ -249,9 +245,7 @@ func listenTCP(at netip.AddrPort) (net.Listener, error) {
 
 // start serves a listener until it is closed.
 func (s *Server) start(sv *listener) {
-	if sv.http == nil {
-		sv.http = s.newHTTP()
-	}
+	sv.http = s.newHTTP()
 	s.run.Go(func() error {
 		var err error
 		if _, ok := sv.listener.(*net.UnixListener); ok {

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/base64"
-	"net"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -82,7 +81,7 @@ func (s *Server) checkToken(source netip.Addr, presented string) (token, error) 
 
 // SignIn exchanges a token for a session cookie.
 func (s *Server) SignIn(w http.ResponseWriter, r *http.Request, presented string) error {
-	source := requestSource(r)
+	source := sourceOf(r.RemoteAddr)
 	t, err := s.checkToken(source, presented)
 	if err != nil {
 		return err
@@ -103,15 +102,6 @@ func setSession(w http.ResponseWriter, value string, maxAge int) {
 	http.SetCookie(w, &http.Cookie{
 		Name: sessionCookie, Value: value, MaxAge: maxAge, Path: "/", HttpOnly: true, Secure: true, SameSite: http.SameSiteStrictMode,
 	})
-}
-
-// requestSource returns the address by which failed sign-ins are counted.
-func requestSource(r *http.Request) netip.Addr {
-	a, err := netip.ParseAddrPort(r.RemoteAddr)
-	if err != nil {
-		return netip.Addr{} // the Unix socket
-	}
-	return sourceOf(net.TCPAddrFromAddrPort(a))
 }
 
 // failedSignIns has the hashes of unknown tokens by source in the current window. Each counts once,

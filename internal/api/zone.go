@@ -135,13 +135,12 @@ func (h handlers) registerZones(api huma.API) {
 // streamZone sends a zone of any size.
 func (h handlers) streamZone(ctx huma.Context, name string) {
 	r, w := humago.Unwrap(ctx)
+	w.Header().Set("Content-Type", "text/dns; charset=utf-8")
 	out := &zoneWriter{w: w, control: http.NewResponseController(w)}
 	err := h.backend.ZoneDump(r.Context(), name, out)
 	switch {
-	case err == nil && !out.started:
-		out.start()
 	case err != nil && !out.started:
-		writeError(w, ToError(err))
+		writeError(w, err)
 	case err != nil:
 		// The header was sent: only a broken connection can report that the rest is missing.
 		panic(http.ErrAbortHandler)
@@ -156,15 +155,8 @@ type zoneWriter struct {
 	started bool
 }
 
-func (p *zoneWriter) start() {
-	p.w.Header().Set("Content-Type", "text/dns; charset=utf-8")
-	p.started = true
-}
-
 func (p *zoneWriter) Write(b []byte) (int, error) {
-	if !p.started {
-		p.start()
-	}
+	p.started = true
 	if err := p.control.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return 0, err
 	}
