@@ -42,13 +42,8 @@ func (s *state) since(start time.Time) string {
 }
 
 type verdictData struct {
-	Level             policy.Severity
-	Mark, Title, Text string
-	Check             string
-	Next              stepData
-	For, Since        string
-	Ack, AckURL       string
-	itemsData
+	problemData
+	Mark, Check string
 }
 
 // levelMarks begin the title of the browser's tab.
@@ -56,26 +51,11 @@ var levelMarks = map[policy.Severity]string{policy.OK: "✓", policy.Warning: "!
 
 func (s *state) verdict() any {
 	v := s.Summary.Verdict
-	d := verdictData{
-		Level: v.Level, Mark: levelMarks[v.Level], Title: v.Title, Text: v.Text, Check: v.Check, Next: stepData{Command: v.Command},
-		For: s.since(v.Since), Since: s.clock(v.Since),
+	d := problemData{Level: v.Level, Title: v.Title, Text: v.Text}
+	if i := slices.IndexFunc(s.Summary.Problems, func(p summary.Problem) bool { return p.Cause == v.Cause }); i >= 0 {
+		d = s.problem(s.Summary.Problems[i])
 	}
-	for _, p := range s.Summary.Problems {
-		if p.Cause == v.Cause {
-			d.Next = s.problemStep(p, v.Command)
-			d.Ack, d.AckURL = s.ack(p)
-			d.itemsData = s.items(p)
-		}
-	}
-	return d
-}
-
-// ack returns the acknowledgment of a problem, or else the address of the form for it.
-func (s *state) ack(p summary.Problem) (text, url string) {
-	if p.Ack != nil {
-		return strings.TrimSuffix(p.Ack.Author+": "+p.Ack.Reason, ": "), ""
-	}
-	return "", s.orderURL(policy.Order{Kind: policy.KindAck, Key: p.Cause})
+	return verdictData{d, levelMarks[v.Level], v.Check}
 }
 
 type problemData struct {
@@ -85,13 +65,8 @@ type problemData struct {
 	Ack, AckURL string
 	Next        stepData
 	For, Since  string
-	itemsData
-}
-
-// itemsData are the affected services or other objects of a problem, each with the reason.
-type itemsData struct {
-	Items []itemData
-	More  int // items that are not listed
+	Items       []itemData // the affected services or other objects, each with the reason
+	More        int        // items that are not listed
 }
 
 type itemData struct {
@@ -108,21 +83,23 @@ const maxItems = 5
 func (s *state) problems() any {
 	var list []problemData
 	for _, p := range s.Summary.Problems {
-		if p.Cause == s.Summary.Verdict.Cause {
-			continue
+		if p.Cause != s.Summary.Verdict.Cause {
+			list = append(list, s.problem(p))
 		}
-		d := problemData{
-			Key: p.Cause, Level: p.Severity, Title: p.Headline(), Text: p.Advice, Next: s.problemStep(p, p.Command),
-			For: s.since(p.Since), Since: s.clock(p.Since), itemsData: s.items(p),
-		}
-		d.Ack, d.AckURL = s.ack(p)
-		list = append(list, d)
 	}
 	return list
 }
 
-func (s *state) items(p summary.Problem) itemsData {
-	d := itemsData{More: max(0, len(p.Items)-maxItems)}
+func (s *state) problem(p summary.Problem) problemData {
+	d := problemData{
+		Key: p.Cause, Level: p.Severity, Title: p.Headline(), Text: p.Advice, Next: s.problemStep(p),
+		For: s.since(p.Since), Since: s.clock(p.Since), More: max(0, len(p.Items)-maxItems),
+	}
+	if p.Ack != nil {
+		d.Ack = strings.TrimSuffix(p.Ack.Author+": "+p.Ack.Reason, ": ")
+	} else {
+		d.AckURL = s.orderURL(policy.Order{Kind: policy.KindAck, Key: p.Cause})
+	}
 	for _, item := range p.Items[:len(p.Items)-d.More] {
 		i := itemData{Name: item.Name, Text: item.Text}
 		if p.Since.Sub(item.Since) > time.Minute {

@@ -35,10 +35,10 @@ func (s *state) runURL(q url.Values) string {
 }
 
 // problemStep returns the next step of a problem.
-func (s *state) problemStep(p summary.Problem, command string) stepData {
+func (s *state) problemStep(p summary.Problem) stepData {
 	run := p.Run()
 	if run == nil {
-		d := s.nextStep(p.Next(), command)
+		d := s.nextStep(p.Next(), p.Command)
 		d.Node = string(p.Node)
 		return d
 	}
@@ -47,7 +47,7 @@ func (s *state) problemStep(p summary.Problem, command string) stepData {
 			return s.runStep(r) // a second run would replace this run
 		}
 	}
-	d := stepData{Command: command, URL: s.runURL(url.Values{paramPlan: {run.Plan}, paramKind: {run.Kind}})}
+	d := stepData{Command: p.Command, URL: s.runURL(url.Values{paramPlan: {run.Plan}, paramKind: {run.Kind}})}
 	if d.URL != "" {
 		d.Label = runTitle(plan.Kind(run.Kind), run.Plan) + "…"
 	}
