@@ -91,13 +91,12 @@ func (h *history) copy() map[string][]float64 {
 
 // Run records the history until ctx ends.
 func (d *Dashboard) Run(ctx context.Context) error {
-	tick := time.NewTicker(sampleInterval)
-	defer tick.Stop()
+	tick := time.Tick(sampleInterval)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-tick:
 		}
 		s, err := readState(ctx, d.backend, 0)
 		if err != nil {

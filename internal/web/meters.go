@@ -80,9 +80,7 @@ func linkMeter(l api.LinkStatus) meterData {
 		m.Value += fmt.Sprintf(" · %.2g %% loss", loss)
 	}
 	m.Level = map[link.State]policy.Severity{link.Degraded: policy.Warning, link.Unknown: policy.Warning, link.Down: policy.Critical}[l.State]
-	if l.Reason != "" {
-		m.Text += " · " + l.Reason
-	}
+	m.Text += words.Prefix(" · ", l.Reason)
 	return m
 }
 
@@ -145,9 +143,7 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 		}
 		c := dataCopy{format: words.Lag, name: d.Database, target: m.Site, text: primary + " → " + m.Site, goal: d.RPO}
 		for _, w := range []string{string(m.Mode), string(m.Reason), m.Stopped} {
-			if w != "" {
-				c.text += " · " + w
-			}
+			c.text += words.Prefix(" · ", w)
 		}
 		if c.rpo = m.Received; c.rpo == nil {
 			c.text += s.lastKnown(m)

@@ -243,10 +243,7 @@ func (s *state) orders() any {
 		add("failover", f.services[0], object+" to "+string(f.metro), w.Author, w.Reason, time.Time{}, false)
 	}
 	for _, o := range s.Decision.Overrides {
-		object := policy.ParseScope(o.Key).Object()
-		if o.Override.Site != "" {
-			object += " to " + string(o.Override.Site)
-		}
+		object := policy.ParseScope(o.Key).Object() + words.Prefix(" to ", string(o.Override.Site))
 		add("override", o.Key, object, o.Author, o.Reason, o.Expires, o.Suspended)
 		list[len(list)-1].EndURL = s.orderURL(policy.Order{Kind: policy.KindOverride, Key: o.Key, Clear: true})
 	}
@@ -275,10 +272,6 @@ type eventData struct {
 	Time, Title, By, Why string
 }
 
-func newEventData(e api.Event) eventData {
-	return eventData{e.Kind, e.At.UTC().Format("15:04"), e.Title, e.Author, e.Reason}
-}
-
 type markData struct {
 	Kind   api.EventKind
 	Minute int
@@ -291,11 +284,12 @@ const maxShown, maxListed = 8, 50
 func (s *state) history() any {
 	d := historyData{Lanes: s.lanes()}
 	for i, e := range s.events {
+		event := eventData{e.Kind, e.At.UTC().Format("15:04"), e.Title, e.Author, e.Reason}
 		switch {
 		case i < maxShown:
-			d.Events = append(d.Events, newEventData(e))
+			d.Events = append(d.Events, event)
 		case i < maxListed:
-			d.Folded = append(d.Folded, newEventData(e))
+			d.Folded = append(d.Folded, event)
 		default:
 			d.More++
 		}

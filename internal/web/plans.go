@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"time"
@@ -59,14 +60,7 @@ func (s *state) runs() any {
 			d.Mark = "warning"
 		}
 		for _, step := range r.Steps {
-			mark, known := stepMarks[step.Result]
-			if !known {
-				mark = "warning"
-			}
-			result := step.Result
-			if result == "" {
-				result = "in progress"
-			}
+			mark, result := cmp.Or(stepMarks[step.Result], "warning"), cmp.Or(step.Result, "in progress")
 			d.Steps = append(d.Steps, runStepData{mark, string(step.Step), result, step.Evidence})
 		}
 		list = append(list, d)

@@ -8,6 +8,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/link"
 )
 
@@ -200,10 +201,7 @@ func (s *state) siteBox(site summary.Site) siteData {
 	if site.State != summary.SiteLost {
 		box.URL = s.orderURL(policy.Order{Kind: policy.KindDrain, Key: policy.SiteScope(policy.SiteID(box.Site)).String(), Clear: box.Drained})
 	}
-	services := "1 service"
-	if site.Answers > 1 {
-		services = fmt.Sprintf("%d services", site.Answers)
-	}
+	services := words.Count(site.Answers, "service")
 	switch down := s.downAt(site.Site); {
 	case down > 0: // a longer text has no space in the box
 		box.Count, box.Answers = "fails", fmt.Sprintf("%s, %d down", services, down)
@@ -220,9 +218,6 @@ func (s *state) siteBox(site summary.Site) siteData {
 		box.Text = fmt.Sprintf("%d of %d endpoints up", site.Up, site.Endpoints)
 		return box
 	}
-	box.Text = box.State
-	if since := s.since(site.Since); since != "" {
-		box.Text += " for " + since
-	}
+	box.Text = box.State + words.Prefix(" for ", s.since(site.Since))
 	return box
 }

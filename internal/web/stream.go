@@ -28,10 +28,10 @@ type changes struct {
 
 // update is a message of the event stream.
 type update struct {
-	since, version int64
-	time           string
-	process        string
-	changes        []byte // JSON; nil if nothing changed
+	version int64
+	time    string
+	process string
+	changes []byte // JSON; nil if nothing changed
 }
 
 // update returns the elements that changed since a version. Viewers with the same version share the result.
@@ -41,7 +41,7 @@ func (v *view) update(ctx context.Context, since int64) (update, error) {
 	if err := v.refresh(ctx); err != nil {
 		return update{}, err
 	}
-	u := update{since: since, version: v.version, time: v.state.now().UTC().Format(clockFormat), process: v.state.process()}
+	u := update{version: v.version, time: v.state.now().UTC().Format(clockFormat), process: v.state.process()}
 	if since >= v.version {
 		return u, nil
 	}
