@@ -83,7 +83,7 @@ func (d *Dashboard) stream(w http.ResponseWriter, r *http.Request) {
 	// All streams continue at the same moments, so the node wakes once and each gets a fresh state.
 	tick := time.NewTicker(2*streamInterval - time.Since(d.started)%streamInterval)
 	defer tick.Stop()
-	v, ctx, sent := d.view(caller.Role), r.Context(), time.Time{}
+	v, ctx, sent := d.views[caller.Role], r.Context(), time.Time{}
 	for {
 		u, err := v.update(ctx, since)
 		if err != nil {

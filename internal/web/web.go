@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
@@ -43,15 +42,16 @@ type Dashboard struct {
 	started time.Time
 	history history
 	save    func(charts []byte)
-
-	mu    sync.Mutex         // guards views
-	views map[api.Role]*view // by the role of their viewers
+	views   map[api.Role]*view // by the role of their viewers
 }
 
 // New returns the dashboard of a node. Each minute it passes the values of its charts to save; saved are those of the last
 // process, nil if there was none.
 func New(b Backend, log *slog.Logger, saved []byte, save func(charts []byte)) *Dashboard {
 	d := &Dashboard{backend: b, log: log, started: time.Now(), save: save, views: map[api.Role]*view{}}
+	for role := api.Read; role <= api.Admin; role++ {
+		d.views[role] = &view{backend: b, history: &d.history, role: role, elements: map[string]*element{}, updates: map[int64]update{}}
+	}
 	if err := d.history.decode(saved); err != nil {
 		log.Warn("charts start anew", "error", err)
 	}
@@ -120,16 +120,6 @@ func refresh(w http.ResponseWriter, content string) {
 	_, _ = fmt.Fprintf(w, `<!doctype html><meta http-equiv="refresh" content="%s"><link rel="icon" href="/assets/icon.svg"><title>Pharos</title>`, content) // fails only if the client disconnected
 }
 
-// view returns the view of all callers with the given role.
-func (d *Dashboard) view(role api.Role) *view {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.views[role] == nil {
-		d.views[role] = &view{backend: d.backend, history: &d.history, role: role, elements: map[string]*element{}, updates: map[int64]update{}}
-	}
-	return d.views[role]
-}
-
 // showPage sends the complete page. The parameter open names the service whose explanation is shown.
 func (d *Dashboard) showPage(w http.ResponseWriter, r *http.Request, caller api.Caller) {
 	var explanation template.HTML
@@ -141,7 +131,7 @@ func (d *Dashboard) showPage(w http.ResponseWriter, r *http.Request, caller api.
 			return
 		}
 	}
-	p, err := d.view(caller.Role).snapshot(r.Context(), caller, open, explanation)
+	p, err := d.views[caller.Role].snapshot(r.Context(), caller, open, explanation)
 	if err != nil {
 		d.showError(w, r, err)
 		return
