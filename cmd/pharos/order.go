@@ -213,3 +213,19 @@ func (p *page) preview(names []policy.PreviewName) {
 		p.linef("%s", p.paint(dim, fmt.Sprintf("%s unchanged", words.Count(unchanged, "name"))))
 	}
 }
+
+// orderOrigin returns the author, age, remaining time and reason of an order. expires is zero if
+// the order has no time limit.
+func orderOrigin(author, reason string, given, expires, now time.Time, suspended, expired bool) cell {
+	s := fmt.Sprintf("by %s %s", author, ago(now, given))
+	switch {
+	case expired:
+		s += ", expired but still in effect"
+	case !expires.IsZero():
+		s += ", ends in " + words.Duration(expires.Sub(now))
+	}
+	if suspended {
+		s += ", suspended"
+	}
+	return c(s + words.Prefix(": ", reason))
+}

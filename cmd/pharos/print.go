@@ -217,3 +217,15 @@ func clockTime(now, t time.Time) string {
 	}
 	return t.Local().Format(time.DateTime)
 }
+
+// healthCell returns a health state in its color.
+func healthCell(h policy.HealthState) cell {
+	switch h {
+	case policy.Up:
+		return cs(green, h.String())
+	case policy.Down:
+		return cs(red, h.String())
+	default:
+		return cs(yellow, h.String())
+	}
+}
