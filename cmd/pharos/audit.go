@@ -113,7 +113,7 @@ was removed or altered.`,
 			if err := show(a, (*page).auditVerdict)(v, err); err != nil || v.Good {
 				return err
 			}
-			return printedError{}
+			return printedError{exitFailed}
 		}),
 	}
 }

@@ -218,12 +218,12 @@ func resolverAddress(given string) (netip.AddrPort, error) {
 // verdict returns the error that sets the exit code. The result has been printed.
 func (c *checked) verdict() error {
 	if !c.Good || c.Diff != nil && len(c.Diff.Refused) > 0 {
-		return printedError{}
+		return printedError{exitFailed}
 	}
 	var unanswered []string
 	for _, d := range c.Delegation {
 		if len(d.Findings) > 0 {
-			return printedError{}
+			return printedError{exitFailed}
 		}
 		if d.Error != "" {
 			unanswered = append(unanswered, d.Zone)

@@ -39,7 +39,7 @@ func (e *partialError) Error() string { return e.text }
 func isPartial(err error) bool { return errors.As(err, new(*partialError)) }
 
 // printedError is a failure whose details have been printed.
-type printedError struct{}
+type printedError struct{ code int } // the exit code
 
 func (printedError) Error() string { return "" }
 
@@ -66,25 +66,19 @@ func wrapRunErrors(cmd *cobra.Command) {
 
 // reportError prints err with the next step and returns the exit code.
 func (a *app) reportError(cmd *cobra.Command, err error) int {
-	var (
-		run     *commandError
-		usage   *usageError
-		partial *partialError
-		printed printedError
-		differs differError
-	)
+	var printed printedError
 	switch {
 	case err == nil:
 		return exitDone
-	case errors.As(err, &usage), !errors.As(err, &run):
+	case errors.As(err, new(*usageError)), !errors.As(err, new(*commandError)):
 		fmt.Fprintf(a.err, "pharos: %s\nSee '%s --help'.\n", safeLines(err), cmd.CommandPath())
 		return exitUsage
-	case errors.As(err, &partial):
+	case isPartial(err):
 		fmt.Fprintf(a.err, "pharos: partially applied: %s\n", escaped{err})
 		return exitPartial
-	case errors.As(err, &differs):
-		return exitPartial
-	case errors.As(err, &printed), errors.Is(err, context.Canceled): // Ctrl-C needs no message
+	case errors.As(err, &printed):
+		return printed.code
+	case errors.Is(err, context.Canceled): // Ctrl-C needs no message
 		return exitFailed
 	default:
 		a.printError(cmd, err)
@@ -93,11 +87,8 @@ func (a *app) reportError(cmd *cobra.Command, err error) int {
 }
 
 func (a *app) printError(cmd *cobra.Command, err error) {
-	var (
-		answer  *api.Error
-		invalid policy.Problems
-	)
-	fromNode := errors.As(err, &answer)
+	answer, fromNode := errors.AsType[*api.Error](err)
+	invalid, inFiles := errors.AsType[policy.Problems](err)
 	if a.output == "json" {
 		if !fromNode {
 			answer = &api.Error{}
@@ -115,7 +106,7 @@ func (a *app) printError(cmd *cobra.Command, err error) {
 			fmt.Fprintf(a.err, "  %s\n", escaped{p})
 		}
 		a.printHint(cmd, answer)
-	case errors.As(err, &invalid):
+	case inFiles:
 		fmt.Fprintf(a.err, "%s\n", safeLines(invalid))
 	default:
 		fmt.Fprintf(a.err, "pharos: %s\n", safeLines(err))
@@ -153,8 +144,8 @@ func (a *app) printHint(cmd *cobra.Command, e *api.Error) {
 // mayBeApplied adds a warning to the error of a change if the request was sent but not answered:
 // the node may have applied the change.
 func mayBeApplied(err error) error {
-	var u *api.Unreachable
-	if !errors.As(err, &u) || !u.Sent {
+	u, unreachable := errors.AsType[*api.Unreachable](err)
+	if !unreachable || !u.Sent {
 		return err
 	}
 	text := u.Error()
@@ -167,14 +158,12 @@ func mayBeApplied(err error) error {
 // explainUnreachable adds the likely cause and the next step to the error of a node that does not
 // answer. It returns other errors unchanged.
 func (a *app) explainUnreachable(err error) error {
-	var u *api.Unreachable
-	if !errors.As(err, &u) {
+	u, unreachable := errors.AsType[*api.Unreachable](err)
+	if !unreachable || u.Sent || errors.Is(err, context.Canceled) {
 		return err
 	}
 	var hint string
 	switch {
-	case errors.Is(err, context.Canceled), u.Sent:
-		return err
 	case a.remote.URL != "":
 		hint = "Check the URL, api.listen in the node's configuration, and --ca."
 	case errors.Is(err, fs.ErrPermission):

@@ -115,7 +115,7 @@ func (a *app) runPlan(ctx context.Context, name string, f runFlags) error {
 			if err := a.printResult(forecast, func(p *page) { p.forecast(forecast) }); err != nil || len(forecast.Obstacles) == 0 {
 				return err
 			}
-			return printedError{}
+			return printedError{exitFailed}
 		}
 		run, err := c.StartPlan(ctx, f.Request)
 		if err != nil {
@@ -155,11 +155,11 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 			}
 		case run.State == plan.Paused:
 			if a.output == "json" {
-				return errors.Join(a.printJSON(run), printedError{})
+				return errors.Join(a.printJSON(run), printedError{exitFailed})
 			}
 			p.linef("%s %s is paused in step %s. Repair the cause, then continue:", run.Kind, id, run.Step)
 			p.options(run)
-			return printedError{}
+			return printedError{exitFailed}
 		case run.State.Final():
 			return a.endRun(run)
 		case !run.Moved.IsZero() && !run.Planned() && run.Problem != "":

@@ -221,7 +221,7 @@ Exit codes: 0 no differences · 1 failed · 3 differences.`,
 					words.Count(f.objects, "object"), f.counts["+"], f.counts["-"], f.counts["*"], f.counts["!"])
 			})
 			if err == nil && differ {
-				return differError{}
+				return printedError{exitPartial}
 			}
 			return err
 		},
@@ -231,11 +231,6 @@ Exit codes: 0 no differences · 1 failed · 3 differences.`,
 	cmd.Flags().BoolVar(&contents, "contents", false, "read and compare the contents of all objects")
 	return cmd
 }
-
-// differError ends a comparison that found differences and has printed them.
-type differError struct{}
-
-func (differError) Error() string { return "" }
 
 // differences are those between a source and a copy.
 type differences struct {

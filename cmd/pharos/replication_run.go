@@ -110,7 +110,7 @@ func (a *app) ranDataset(all []replication.Status, runs map[string]*orderedRun) 
 	case complete:
 		return nil
 	case len(failures) == 0:
-		return printedError{}
+		return printedError{exitFailed}
 	}
 	return errors.New(strings.Join(failures, "\n"))
 }

@@ -54,8 +54,7 @@ func (a *app) watchStatus(ctx context.Context, c *api.Client, service string, ev
 		if ctx.Err() != nil {
 			return nil
 		}
-		var unreachable *api.Unreachable
-		if err != nil && !errors.As(err, &unreachable) {
+		if err != nil && !errors.As(err, new(*api.Unreachable)) {
 			return err
 		}
 		if err := a.redrawStatus(s, service, err); err != nil {
