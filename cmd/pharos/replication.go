@@ -52,6 +52,15 @@ func (a *app) replicationConfig(ctx context.Context, path string) (replication.C
 	return s.Replication, nil
 }
 
+// findDataset returns a dataset of the configuration at path, or of the running node if path is empty.
+func (a *app) findDataset(ctx context.Context, path, name string) (replication.Dataset, error) {
+	cfg, err := a.replicationConfig(ctx, path)
+	if err != nil {
+		return replication.Dataset{}, err
+	}
+	return cfg.Find(name)
+}
+
 func (a *app) replicationStatusCmd() *cobra.Command {
 	var path string
 	var watch bool
@@ -154,11 +163,7 @@ Exit codes: 0 everything was copied to the ordered targets · 1 failed or blocke
 }
 
 func (a *app) dryRun(ctx context.Context, name, target string) error {
-	cfg, err := a.replicationConfig(ctx, "")
-	if err != nil {
-		return err
-	}
-	d, err := currentDataset(ctx, cfg, name)
+	d, err := a.currentDataset(ctx, "", name)
 	if err != nil {
 		return err
 	}
@@ -208,11 +213,7 @@ Exit codes: 0 no differences · 1 failed · 3 differences.`,
   pharos replication compare photos --contents --config /etc/pharos/pharos.yaml`,
 		Args: requireArgs("DATASET"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg, err := a.replicationConfig(cmd.Context(), path)
-			if err != nil {
-				return err
-			}
-			d, err := currentDataset(cmd.Context(), cfg, args[0])
+			d, err := a.currentDataset(cmd.Context(), path, args[0])
 			if err != nil {
 				return err
 			}
@@ -240,8 +241,8 @@ type differences struct {
 }
 
 // currentDataset returns a dataset in its current direction. It has objects to compare.
-func currentDataset(ctx context.Context, cfg replication.Config, name string) (replication.Dataset, error) {
-	d, err := cfg.Find(name)
+func (a *app) currentDataset(ctx context.Context, path, name string) (replication.Dataset, error) {
+	d, err := a.findDataset(ctx, path, name)
 	if err == nil {
 		d, err = d.Current(ctx)
 	}

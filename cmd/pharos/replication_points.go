@@ -28,11 +28,7 @@ time in the ranges below the list.`,
   pharos replication points vms --from cloud --config /etc/pharos/pharos.yaml`,
 		Args: requireArgs("DATASET"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg, err := a.replicationConfig(cmd.Context(), path)
-			if err != nil {
-				return err
-			}
-			d, err := cfg.Find(args[0])
+			d, err := a.findDataset(cmd.Context(), path, args[0])
 			if err != nil {
 				return err
 			}

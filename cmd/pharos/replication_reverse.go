@@ -41,11 +41,7 @@ former one, "*" differs.`,
 }
 
 func (a *app) reverse(ctx context.Context, name, from string, dryRun bool) error {
-	cfg, err := a.replicationConfig(ctx, "")
-	if err != nil {
-		return err
-	}
-	d, err := cfg.Find(name)
+	d, err := a.findDataset(ctx, "", name)
 	if err != nil {
 		return err
 	}
