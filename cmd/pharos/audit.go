@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,8 +26,8 @@ Each node appends to its own hash chain, and all nodes store all chains.`,
 }
 
 func (a *app) auditListCmd() *cobra.Command {
-	var of, kind, from string
-	var limit int
+	var q api.AuditQuery
+	var from string
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the records, newest last",
@@ -39,19 +40,19 @@ func (a *app) auditListCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if limit < 1 || limit > 10_000 {
-				return usagef("--limit %d: expected 1 to 10000", limit)
+			if q.Limit < 1 || q.Limit > 10_000 {
+				return usagef("--limit %d: expected 1 to 10000", q.Limit)
 			}
-			q := api.AuditQuery{Node: policy.NodeID(of), Kind: kind, Since: since, Limit: limit}
+			q.Since = since
 			return a.callNode(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				return show(a, (*page).audit)(c.Audit(ctx, q))
 			})
 		},
 	}
-	cmd.Flags().StringVar(&of, "of", "", "only records from this `node`")
-	cmd.Flags().StringVar(&kind, "kind", "", "only records of this `kind`, such as order")
+	cmd.Flags().StringVar((*string)(&q.Node), "of", "", "only records from this `node`")
+	cmd.Flags().StringVar(&q.Kind, "kind", "", "only records of this `kind`, such as order")
 	cmd.Flags().StringVar(&from, "since", "", "only records since this `time`, such as 24h (ago) or 2026-11-23T17:00:00Z")
-	cmd.Flags().IntVar(&limit, "limit", 100, "maximum `number` of records; the newest are listed")
+	cmd.Flags().IntVar(&q.Limit, "limit", 100, "maximum `number` of records; the newest are listed")
 	return cmd
 }
 
@@ -79,8 +80,7 @@ func (p *page) audit(records api.AuditPage) {
 		p.linef("%s", p.paint(dim, "There are older records: use --limit to see more."))
 	}
 	t := newTable("", "TIME", "NODE", "BY", "KIND", "CHANGE")
-	for i := len(records.Records) - 1; i >= 0; i-- {
-		r := records.Records[i]
+	for _, r := range slices.Backward(records.Records) {
 		t.add(c(r.At.Local().Format(time.DateTime)), cf("%s/%d", r.Node, r.Number), c(cmp.Or(r.Author, "automation")), c(r.Kind), c(auditText(r)))
 	}
 	p.table(t)

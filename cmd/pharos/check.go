@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/miekg/dns"
 	"github.com/spf13/cobra"
@@ -243,5 +242,3 @@ type ifAllUp struct {
 	Answer  string           `json:"answer"`
 	TTL     api.Duration     `json:"ttl"`
 }
-
-func seconds(n uint32) api.Duration { return api.Duration(time.Duration(n) * time.Second) }

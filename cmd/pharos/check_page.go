@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
@@ -114,7 +115,7 @@ func answersIfAllUp(cfg *policy.Config) []ifAllUp {
 	var all []ifAllUp
 	for _, name := range slices.Sorted(maps.Keys(rev.Answers)) {
 		answer := rev.Answers[name]
-		line := ifAllUp{Name: name, Service: answer.Service, TTL: seconds(answer.TTL)}
+		line := ifAllUp{Name: name, Service: answer.Service, TTL: api.Duration(time.Duration(answer.TTL) * time.Second)}
 		if answer.Fail || len(answer.Choices) == 0 {
 			line.Answer = "SERVFAIL"
 			all = append(all, line)
@@ -155,8 +156,5 @@ func choiceWord(choice policy.Choice) string {
 			}
 		}
 	}
-	if len(words) == 0 {
-		return "no address"
-	}
-	return strings.Join(words, ", ")
+	return cmp.Or(strings.Join(words, ", "), "no address")
 }

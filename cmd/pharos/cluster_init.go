@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/scloudstack/pharos/internal/node"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // newCluster describes a cluster for clusterTemplate and the remaining steps.
@@ -180,10 +181,7 @@ func writeConfig(c newCluster) error {
 
 // clusterSteps lists the steps until the cluster runs.
 func (p *page) clusterSteps(c newCluster) {
-	var others []string
-	for _, n := range c.Nodes[1:] {
-		others = append(others, fmt.Sprintf("%s (%s)", n.Name, n.Address))
-	}
+	others := words.Each(c.Nodes[1:], func(n newNode) string { return fmt.Sprintf("%s (%s)", n.Name, n.Address) })
 	dir := filepath.Dir(c.KeyFile)
 	p.linef("Wrote %s, %s and %s.", c.Config, c.KeysFile, c.KeyFile)
 	p.linef("This node is %s (%s).", c.Nodes[0].Name, c.Nodes[0].Address)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/scloudstack/pharos/internal/api"
@@ -79,10 +80,6 @@ func exists(path string) bool {
 
 // demoRunning reports whether a demo runs in its default folder.
 func demoRunning() bool {
-	for _, name := range nodesIn(demo.DefaultDir()) {
-		if exists(api.SocketPath(filepath.Join(demo.DefaultDir(), name))) {
-			return true
-		}
-	}
-	return false
+	dir := demo.DefaultDir()
+	return slices.ContainsFunc(nodesIn(dir), func(name string) bool { return exists(api.SocketPath(filepath.Join(dir, name))) })
 }

@@ -183,17 +183,16 @@ func findRun(ctx context.Context, c *api.Client, id string) (plan.Run, error) {
 
 // endRun prints the result of a run and returns its exit code as an error.
 func (a *app) endRun(run plan.Run) error {
-	if a.output == "json" {
-		if err := a.printJSON(run); err != nil {
-			return err
-		}
-	}
-	p := a.page()
-	switch run.State {
-	case plan.Done:
-		if a.output != "json" {
+	err := a.printResult(run, func(p *page) {
+		if run.State == plan.Done {
 			p.linef("%s Report: pharos plan report %s", p.paint(green, "Done."), run.ID)
 		}
+	})
+	if err != nil {
+		return err
+	}
+	switch run.State {
+	case plan.Done:
 		return nil
 	case plan.Partial:
 		return &partialError{cmp.Or(run.Problem, incompleteSteps(run)) + ". Report: pharos plan report " + run.ID}

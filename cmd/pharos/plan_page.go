@@ -91,11 +91,12 @@ func (p *page) newSteps(run plan.Run, shown []plan.StepRecord) []plan.StepRecord
 
 func (p *page) step(s plan.StepRecord) {
 	styles := map[string]style{"ok": green, "partial": yellow, "skipped": yellow, "failed": red, "": blue}
+	result := fmt.Sprintf("%-7s", cmp.Or(s.Result, "waiting"))
 	took := "-"
 	if !s.Ended.IsZero() {
 		took = outageText(s.Ended.Sub(s.Started))
 	}
-	p.linef("%s  %-8s  %s  %-6s  %s", s.Started.Local().Format(time.TimeOnly), s.Step, p.paint(styles[s.Result], padded(cmp.Or(s.Result, "waiting"), 7)), took, s.Evidence)
+	p.linef("%s  %-8s  %s  %-6s  %s", s.Started.Local().Format(time.TimeOnly), s.Step, p.paint(styles[s.Result], result), took, s.Evidence)
 }
 
 // options prints the commands that change a run now.
@@ -105,10 +106,6 @@ func (p *page) options(r plan.Run) {
 		t.add(c("→ "+o.Command), c(o.Effect))
 	}
 	p.table(t)
-}
-
-func padded(text string, width int) string {
-	return text + strings.Repeat(" ", max(0, width-len(text)))
 }
 
 // outageText returns a duration with tenths of a second below one minute.
@@ -148,7 +145,8 @@ func (p *page) plans(all api.Plans) {
 		last := "never executed"
 		for _, r := range all.Runs {
 			if r.Plan == s.Name {
-				last = r.ID + ", " + string(r.State) + ", " + ago(time.Now(), latestOf(r.Started, r.Ended))
+				changed := slices.MaxFunc([]time.Time{r.Started, r.Ended}, time.Time.Compare)
+				last = r.ID + ", " + string(r.State) + ", " + ago(time.Now(), changed)
 			}
 		}
 		t.add(c(s.Name), c(words.Join(s.From, ", ")), c(string(s.To)), c(words.Join(s.Services, ", ")), c(cmp.Or(words.Join(s.Databases, ", "), "-")), c(cmp.Or(words.Join(s.Datasets, ", "), "-")), c(last))
@@ -159,13 +157,6 @@ func (p *page) plans(all api.Plans) {
 			p.linef("%s %s: %s", p.paint(yellow, "obstacle:"), s.Name, o)
 		}
 	}
-}
-
-func latestOf(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // run prints the state of a run and the commands that change it.

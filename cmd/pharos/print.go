@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -36,7 +37,7 @@ type page struct {
 }
 
 func (a *app) page() *page {
-	p := &page{w: a.out, color: a.colored()}
+	p := &page{w: a.out, color: a.terminal() && a.getenv("NO_COLOR") == ""} // https://no-color.org
 	if f, ok := a.out.(*os.File); ok && a.terminal() {
 		p.width, _, _ = term.GetSize(int(f.Fd()))
 	}
@@ -48,9 +49,6 @@ func (a *app) terminal() bool {
 	f, ok := a.out.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd())) && a.getenv("TERM") != "dumb"
 }
-
-// colored reports whether to print colors (https://no-color.org).
-func (a *app) colored() bool { return a.terminal() && a.getenv("NO_COLOR") == "" }
 
 func (a *app) printJSON(v any) error {
 	enc := json.NewEncoder(a.out)
@@ -218,14 +216,6 @@ func clockTime(now, t time.Time) string {
 	return t.Local().Format(time.DateTime)
 }
 
-// healthCell returns a health state in its color.
-func healthCell(h policy.HealthState) cell {
-	switch h {
-	case policy.Up:
-		return cs(green, h.String())
-	case policy.Down:
-		return cs(red, h.String())
-	default:
-		return cs(yellow, h.String())
-	}
-}
+var healthStyles = map[policy.HealthState]style{policy.Up: green, policy.Down: red}
+
+func healthCell(h policy.HealthState) cell { return cs(cmp.Or(healthStyles[h], yellow), h.String()) }

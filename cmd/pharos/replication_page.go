@@ -30,7 +30,8 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 		if !s.Next.IsZero() {
 			due = clockTime(now, s.Next)
 		}
-		t.add(c(s.Dataset), c(cmp.Or(s.Source, "-")), c(s.Target), condition(s.Condition), rpo(s, now), c(goal), c(complete), c(due), c(backlog(s)))
+		state := cs(cmp.Or(conditionStyles[s.Condition], yellow), string(s.Condition))
+		t.add(c(s.Dataset), c(cmp.Or(s.Source, "-")), c(s.Target), state, rpo(s, now), c(goal), c(complete), c(due), c(backlog(s)))
 		if s.Foreign != nil {
 			next = s.ReverseCommand()
 		}
@@ -103,16 +104,7 @@ func (p *page) samples(lines []string, number int) {
 	}
 }
 
-func condition(c replication.Condition) cell {
-	switch c {
-	case replication.InSync:
-		return cs(green, string(c))
-	case replication.Blocked, replication.Failing:
-		return cs(red, string(c))
-	default:
-		return cs(yellow, string(c))
-	}
-}
+var conditionStyles = map[replication.Condition]style{replication.InSync: green, replication.Blocked: red, replication.Failing: red}
 
 func rpo(s replication.Status, now time.Time) cell {
 	age, known := s.RPO(now)
@@ -127,17 +119,13 @@ func rpo(s replication.Status, now time.Time) cell {
 
 // backlog returns the rest of the current run, or the reason why the last run was not complete.
 func backlog(s replication.Status) string {
-	if s.Condition == replication.Copying {
-		return backlogText(s.Amount)
-	}
-	return cmp.Or(s.Reason, "-")
-}
-
-func backlogText(a replication.Amount) string {
-	if a.Objects == 0 {
+	switch {
+	case s.Condition != replication.Copying:
+		return cmp.Or(s.Reason, "-")
+	case s.Objects == 0:
 		return "comparing"
 	}
-	return amount(a.Objects, a.Bytes) + leftText(a)
+	return amount(s.Objects, s.Bytes) + leftText(s.Amount)
 }
 
 func leftText(a replication.Amount) string {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -56,12 +57,7 @@ func (p *page) details(text, check, command string) {
 	}
 }
 
-func lasting(now, start time.Time) string {
-	if start.IsZero() {
-		return ""
-	}
-	return "  for " + since(now, start)
-}
+func lasting(now, start time.Time) string { return words.Prefix("  for ", since(now, start)) }
 
 // problems prints all problems except the problem that the verdict repeats.
 func (p *page) problems(s summary.Summary, now time.Time) {
@@ -164,7 +160,7 @@ func (p *page) serviceTable(s summary.Summary) {
 				from = append(from, cell.Address+" ("+string(cell.Site)+")")
 			}
 		}
-		t.add(c(string(svc.Service)), c(svc.NameText()), c(strings.Join(from, ", ")), cs(levelStyles[svc.Level], noteOf(svc)))
+		t.add(c(string(svc.Service)), c(svc.NameText()), c(strings.Join(from, ", ")), cs(levelStyles[svc.Level], cmp.Or(svc.Note, "up")))
 	}
 	p.table(t)
 	if hidden > 0 {
@@ -173,13 +169,6 @@ func (p *page) serviceTable(s summary.Summary) {
 	if healthy > 0 {
 		p.linef("  %s. See 'pharos status SERVICE'.", words.Count(healthy, "healthy service"))
 	}
-}
-
-func noteOf(s summary.Service) string {
-	if s.Note == "" {
-		return "up"
-	}
-	return s.Note
 }
 
 func (p *page) nodeTable(s summary.Summary, now time.Time) {

@@ -79,9 +79,7 @@ func buildVersion() api.Version {
 		case "vcs.revision":
 			v.Commit = s.Value[:min(12, len(s.Value))]
 		case "vcs.time":
-			if t, err := time.Parse(time.RFC3339, s.Value); err == nil {
-				v.Built = t
-			}
+			v.Built, _ = time.Parse(time.RFC3339, s.Value) // zero if it is invalid
 		}
 	}
 	return v

@@ -173,11 +173,10 @@ func (p *page) zones(zones []api.Zone) {
 	p.table(t)
 	for _, z := range zones {
 		if z.Problem != "" {
-			first, rest, more := strings.Cut(z.Problem, "\n")
-			p.linef("  %s %s", p.paint(red, z.Name), first)
-			for more {
-				first, rest, more = strings.Cut(rest, "\n")
-				p.linef("    %s", first)
+			lines := strings.Split(z.Problem, "\n")
+			p.linef("  %s %s", p.paint(red, z.Name), lines[0])
+			for _, line := range lines[1:] {
+				p.linef("    %s", line)
 			}
 		}
 		for _, w := range z.Warnings {
