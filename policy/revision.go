@@ -3,8 +3,6 @@ package policy
 import (
 	"maps"
 	"net/netip"
-	"slices"
-	"sort"
 	"time"
 )
 
@@ -16,9 +14,6 @@ type Revision struct {
 	Groups  []Group            // client groups; Groups[i] has the number i+1, and 0 stands for all other clients
 	Answers map[string]*Answer // by canonical name; unchanged answers are the same pointers as in the previous revision
 	VIPs    []VIP              // VIPs of this node's site, in the order of Config.VIPs
-
-	self, after *byte    // identify the previous revision without keeping it in memory
-	changed     []string // names whose answers differ from the previous revision
 }
 
 // Group is a set of clients with their own answers.
@@ -60,13 +55,9 @@ type Member struct {
 // Next returns the revision after r. It has the changed answers, by name, and all other answers of
 // r. A nil answer removes the name. If r is nil, Next returns the first revision.
 func (r *Revision) Next(changed map[string]*Answer) *Revision {
-	next := &Revision{Number: 1, self: new(byte)}
-	if r == nil {
-		next.Answers = make(map[string]*Answer, len(changed))
-	} else {
-		next.Number, next.after = r.Number+1, r.self
-		next.Answers = maps.Clone(r.Answers)
-		next.changed = slices.Collect(maps.Keys(changed))
+	next := &Revision{Number: 1, Answers: map[string]*Answer{}}
+	if r != nil {
+		next.Number, next.Answers = r.Number+1, maps.Clone(r.Answers)
 	}
 	for name, answer := range changed {
 		if answer == nil {
@@ -76,45 +67,4 @@ func (r *Revision) Next(changed map[string]*Answer) *Revision {
 		}
 	}
 	return next
-}
-
-// AnswerChange has the answers of a name in two revisions.
-type AnswerChange struct {
-	Name   string
-	Before *Answer // nil if the name is new
-	After  *Answer // nil if the name was removed
-}
-
-// Changes returns the names whose answers differ from those of prev, sorted by name. A nil prev has
-// no answers. The cost depends on the number of changes if prev is the previous revision, otherwise
-// on the number of names.
-func (r *Revision) Changes(prev *Revision) []AnswerChange {
-	var list []AnswerChange
-	add := func(name string) {
-		before, after := (*Answer)(nil), r.Answers[name]
-		if prev != nil {
-			before = prev.Answers[name]
-		}
-		if before != after {
-			list = append(list, AnswerChange{name, before, after})
-		}
-	}
-	if prev != nil && r.after != nil && r.after == prev.self {
-		for _, name := range r.changed {
-			add(name)
-		}
-	} else {
-		for name := range r.Answers {
-			add(name)
-		}
-		if prev != nil {
-			for name := range prev.Answers {
-				if _, ok := r.Answers[name]; !ok {
-					add(name)
-				}
-			}
-		}
-	}
-	sort.Slice(list, func(i, j int) bool { return list[i].Name < list[j].Name })
-	return list
 }

@@ -140,7 +140,7 @@ func (w *world) step(e Event) {
 	fx := Step(w.s, e, w.now)
 	again := Step(twin, e, w.now)
 	opts := cmp.Options{
-		cmpopts.IgnoreUnexported(policy.Revision{}), cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty(),
+		cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty(),
 	}
 	if diff := cmp.Diff(fx, again, opts); diff != "" {
 		w.t.Fatalf("same state and event, different effects:\n%s", diff)
@@ -151,22 +151,14 @@ func (w *world) step(e Event) {
 	}
 }
 
-// checkRevision checks that unchanged answers are the same pointers and that Changes lists the
-// others.
+// checkRevision checks that unchanged answers are the same pointers.
 func (w *world) checkRevision(before, after *policy.Revision) {
 	if after.Number != before.Number+1 {
 		w.t.Fatalf("revision %d follows %d", after.Number, before.Number)
 	}
-	changed := map[string]bool{}
-	for _, c := range after.Changes(before) {
-		changed[c.Name] = true
-		if c.Before != nil && c.After != nil && equalAnswers(c.Before, c.After) && before.Digest == after.Digest {
-			w.t.Fatalf("%s did not change and has a new pointer", c.Name)
-		}
-	}
 	for name, a := range after.Answers {
-		if (before.Answers[name] != a) != changed[name] {
-			w.t.Fatalf("Changes says %v of %s", changed[name], name)
+		if old := before.Answers[name]; old != nil && old != a && equalAnswers(old, a) && before.Digest == after.Digest {
+			w.t.Fatalf("%s did not change and has a new pointer", name)
 		}
 	}
 }

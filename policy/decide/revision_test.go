@@ -49,7 +49,7 @@ func TestIfAllUp(t *testing.T) {
 	}
 }
 
-// A revision keeps unchanged answers and lists the others. Lowered TTLs do not change its digest.
+// A revision keeps unchanged answers. Lowered TTLs do not change its digest.
 func TestRevisionChanges(t *testing.T) {
 	cfg := bigConfig(50)
 	s, now := upState(cfg)
@@ -75,22 +75,17 @@ func TestRevisionChanges(t *testing.T) {
 			t.Errorf("%s: pointer changed: %v", name, a != first.Answers[name])
 		}
 	}
-	for _, prev := range []*policy.Revision{first, lowered} {
-		changes := moved.Changes(prev)
-		if len(changes) != 1 || changes[0].Name != "s0007.example." || changes[0].After != moved.Answers["s0007.example."] ||
-			changes[0].Before != prev.Answers["s0007.example."] {
-			t.Errorf("changes since %d: %+v", prev.Number, changes)
-		}
-	}
-	if n := len(moved.Changes(nil)); n != 50 {
-		t.Errorf("%d changes since nothing", n)
-	}
 	names := func(r *policy.Revision) []string {
 		var list []string
-		for _, c := range r.Changes(moved) {
-			list = append(list, c.Name)
+		for _, service := range cfg.Services {
+			if name := service.Names[0]; r.Answers[name] != moved.Answers[name] {
+				list = append(list, name)
+			}
 		}
 		return list
+	}
+	if !slices.Equal(names(lowered), []string{"s0007.example."}) || len(moved.Answers) != 50 {
+		t.Errorf("%d answers, changed by the move: %v", len(moved.Answers), names(lowered))
 	}
 	smaller := *cfg
 	smaller.Services = slices.Clone(cfg.Services[:49])
