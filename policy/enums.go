@@ -1,6 +1,9 @@
 package policy
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // valueName returns the name of v, or a number if v is out of range.
 func valueName(v uint8, names []string) string {
@@ -10,13 +13,14 @@ func valueName(v uint8, names []string) string {
 	return fmt.Sprintf("unknown value %d", v)
 }
 
-func parseValueName(text []byte, names []string) (uint8, error) {
-	for i, n := range names {
-		if n == string(text) {
-			return uint8(i), nil
-		}
+// parseValueName sets v to the value with the name in text.
+func parseValueName[T ~uint8](v *T, text []byte, names []string) error {
+	i := slices.Index(names, string(text))
+	if i < 0 {
+		return fmt.Errorf("found %q, expected one of %q", text, names)
 	}
-	return 0, fmt.Errorf("found %q, expected one of %q", text, names)
+	*v = T(i)
+	return nil
 }
 
 var (
@@ -41,28 +45,16 @@ func (r ReturnPolicy) String() string { return valueName(uint8(r), returnNames) 
 func (h HealthState) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
 // UnmarshalText parses the result of MarshalText.
-func (h *HealthState) UnmarshalText(text []byte) error {
-	v, err := parseValueName(text, healthNames)
-	*h = HealthState(v)
-	return err
-}
+func (h *HealthState) UnmarshalText(text []byte) error { return parseValueName(h, text, healthNames) }
 
 // MarshalText returns the name that the configuration and JSON use.
 func (r SiteRole) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
 // UnmarshalText parses the result of MarshalText.
-func (r *SiteRole) UnmarshalText(text []byte) error {
-	v, err := parseValueName(text, siteRoleNames)
-	*r = SiteRole(v)
-	return err
-}
+func (r *SiteRole) UnmarshalText(text []byte) error { return parseValueName(r, text, siteRoleNames) }
 
 // MarshalText returns the name that the configuration and JSON use.
 func (s Steering) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // UnmarshalText parses the result of MarshalText.
-func (s *Steering) UnmarshalText(text []byte) error {
-	v, err := parseValueName(text, steeringNames)
-	*s = Steering(v)
-	return err
-}
+func (s *Steering) UnmarshalText(text []byte) error { return parseValueName(s, text, steeringNames) }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Problem is an error or a warning about a file, with its position.
@@ -31,18 +33,11 @@ func (p Problem) String() string {
 type Problems []Problem
 
 // Error returns one line for each problem.
-func (ps Problems) Error() string {
-	lines := make([]string, len(ps))
-	for i, p := range ps {
-		lines[i] = p.String()
-	}
-	return strings.Join(lines, "\n")
-}
+func (ps Problems) Error() string { return strings.Join(words.Each(ps, Problem.String), "\n") }
 
 // ProblemsOf returns the problems of an error, or a single problem with its text.
 func ProblemsOf(err error) Problems {
-	var ps Problems
-	if errors.As(err, &ps) {
+	if ps, ok := errors.AsType[Problems](err); ok {
 		return ps
 	}
 	return Problems{{Text: err.Error()}}

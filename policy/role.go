@@ -2,6 +2,7 @@ package policy
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -22,10 +23,8 @@ func (r Role) String() string { return roleNames[r] }
 
 // ParseRole returns the role with this name, except "none".
 func ParseRole(s string) (Role, error) {
-	for i := int(Read); i < len(roleNames); i++ {
-		if roleNames[i] == s {
-			return Role(i), nil
-		}
+	if i := slices.Index(roleNames[:], s); i >= int(Read) {
+		return Role(i), nil
 	}
 	return NoRole, fmt.Errorf("unknown role %q: expected %s", s, strings.Join(roleNames[Read:], ", "))
 }
@@ -34,8 +33,4 @@ func ParseRole(s string) (Role, error) {
 func (r Role) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
 // UnmarshalText parses the result of MarshalText.
-func (r *Role) UnmarshalText(text []byte) error {
-	v, err := parseValueName(text, roleNames[:])
-	*r = Role(v)
-	return err
-}
+func (r *Role) UnmarshalText(text []byte) error { return parseValueName(r, text, roleNames[:]) }

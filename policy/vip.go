@@ -25,20 +25,17 @@ const (
 	RouteAnnounced
 )
 
-func (s RouteState) String() string {
-	return [...]string{RouteWithdrawn: "withdrawn", RouteLowPreference: "low preference", RouteAnnounced: "announced"}[s]
-}
+var routeNames = []string{"withdrawn", "low preference", "announced"}
+
+func (s RouteState) String() string { return routeNames[s] }
 
 // MarshalText returns the name of the state.
 func (s RouteState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // UnmarshalText accepts the name of a state. Unknown names of later releases count as withdrawn.
 func (s *RouteState) UnmarshalText(text []byte) error {
-	*s = RouteWithdrawn
-	for _, known := range []RouteState{RouteLowPreference, RouteAnnounced} {
-		if known.String() == string(text) {
-			*s = known
-		}
+	if parseValueName(s, text, routeNames) != nil {
+		*s = RouteWithdrawn
 	}
 	return nil
 }
