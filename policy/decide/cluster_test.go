@@ -39,7 +39,7 @@ func TestUnknownTargetList(t *testing.T) {
 	if fx := Step(s, VotesReceived{v}, now.Add(time.Second)); len(fx.ListRequests) != 0 {
 		t.Errorf("asks %v again within a second", fx.ListRequests)
 	}
-	Step(s, TargetListReceived{"edge-b", []policy.TargetID{"some", "other"}}, now.Add(time.Second))
+	Step(s, TargetListReceived{"some", "other"}, now.Add(time.Second))
 	v.Counter++
 	if fx := Step(s, VotesReceived{v}, now.Add(listRequestInterval)); len(fx.ListRequests) != 1 {
 		t.Fatalf("asks %v after %v without an answer", fx.ListRequests, listRequestInterval)
@@ -49,7 +49,7 @@ func TestUnknownTargetList(t *testing.T) {
 			t.Fatalf("%s is %s without a list", s.ix.targets[i].ID, s.targetHealth[i].state)
 		}
 	}
-	Step(s, TargetListReceived{"edge-b", list}, now.Add(time.Second))
+	Step(s, TargetListReceived(list), now.Add(time.Second))
 	for i := range s.targetHealth {
 		want := policy.Unknown
 		if i == 1 || i == 3 {

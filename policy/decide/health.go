@@ -204,7 +204,7 @@ func (st *step) updateOwnVote(i int) {
 	own := &st.peers[st.ix.self]
 	if v := st.targets[i].vote(); v != own.states.raw(i) {
 		own.states.set(i, v)
-		own.changed, st.voteChanged = st.now, true
+		st.voteChanged = true
 		st.recount(i, false)
 	}
 }

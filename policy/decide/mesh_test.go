@@ -191,7 +191,7 @@ func (m *mesh) carry(n *member, fx Effects) {
 		for _, ask := range fx.ListRequests {
 			if ask.Node == p.id {
 				_, list := p.s.TargetList()
-				n.queue = append(n.queue, delivery{p.id, TargetListReceived{p.id, list}})
+				n.queue = append(n.queue, delivery{p.id, TargetListReceived(list)})
 			}
 		}
 	}

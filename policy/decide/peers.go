@@ -22,7 +22,6 @@ type peer struct {
 	vote       Vote
 	// States of its vote, in the order of this node's targets. Immutable, except for this node.
 	states        States
-	changed       time.Time // last change of states
 	isolatedSince time.Time // zero if it does not consider itself isolated
 	reasons       []Reason
 	synced        bool // this node has exchanged all entries with it since the start
@@ -64,7 +63,7 @@ func (s *State) TargetList() (digest [32]byte, list []policy.TargetID) {
 func (s *State) startPeers(old *index, peers []peer) {
 	s.peers = make([]peer, len(s.ix.nodes))
 	for n := range s.peers {
-		s.peers[n].since, s.peers[n].changed = s.now, s.now
+		s.peers[n].since = s.now
 		if old == nil {
 			continue
 		}
@@ -109,7 +108,7 @@ func (st *step) receiveVote(n int, v Vote) {
 	last, lastVoteAt, old := p.vote, p.lastVoteAt, p.states
 	p.vote, p.lastVoteAt = v, st.now
 	if !p.reachable {
-		p.reachable, p.since, p.changed = true, st.now, st.now
+		p.reachable, p.since = true, st.now
 		last, old = Vote{}, nil
 		st.peersChanged = true
 		st.logChange("node", string(v.Node), "unreachable", "reachable", "")
@@ -135,9 +134,6 @@ func (st *step) receiveVote(n int, v Vote) {
 		return
 	}
 	p.states = st.mapStates(v)
-	if !bytes.Equal(old, p.states) {
-		p.changed = st.now
-	}
 	if v.Isolated != last.Isolated {
 		st.recountVoted(p.states, old)
 		return
@@ -193,7 +189,6 @@ func (st *step) receiveTargetList(list []policy.TargetID) {
 		}
 		old := p.states
 		p.states = st.mapStates(p.vote)
-		p.changed = st.now
 		st.recountChanged(old, p.states)
 	}
 	st.dropUnusedLists()

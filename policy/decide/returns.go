@@ -20,7 +20,6 @@ const (
 type readmission struct {
 	ready     bool
 	until     time.Time // end of the hold; zero if there is none
-	manual    bool      // it needs a return order
 	preferred bool      // it would be chosen if it were ready
 	why       string
 	gate      string // closed gate that delays it; "" if there is none
@@ -44,14 +43,14 @@ func (s *State) checkReadmission(in *serviceInfo, e int, c chain, views []endpoi
 	newcomer := m.Left.IsZero() && placeFits
 	switch {
 	case m.SiteLoss && !in.Return.AfterSiteLossSame:
-		r.manual, r.why = true, "its whole site was down or lost, and return after that is manual"
+		r.why = "its whole site was down or lost, and return after that is manual"
 	case readmitted.After(m.Left):
-		r.manual, r.why = true, "its site was readmitted, and return after that is manual"
+		r.why = "its site was readmitted, and return after that is manual"
 	case newcomer && !freed.After(m.Left):
 		r.ready = true
 		return r
 	case in.Return.Policy == policy.ReturnManual:
-		r.manual, r.why = true, "return is manual"
+		r.why = "return is manual"
 	default:
 		hold := in.holdFor(m, s.now)
 		from := views[e].since

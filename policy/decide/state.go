@@ -156,7 +156,7 @@ func Step(s *State, e Event, now time.Time) Effects {
 	case ReasonsReceived:
 		st.receiveReasons(e)
 	case TargetListReceived:
-		st.receiveTargetList(e.Targets)
+		st.receiveTargetList(e)
 	case TombstonesRemoved:
 		st.removeTombstones(e)
 	case Resynced:

@@ -51,10 +51,7 @@ type (
 		List []Reason
 	}
 	// TargetListReceived has the response to a request in Effects.ListRequests.
-	TargetListReceived struct {
-		Node    policy.NodeID
-		Targets []policy.TargetID
-	}
+	TargetListReceived []policy.TargetID
 )
 
 func (Observed) event()           {}

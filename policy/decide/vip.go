@@ -97,8 +97,7 @@ type LocalCheck struct {
 	Fall, Rise int // results in a row that mark the VIP down or up
 
 	Health policy.HealthState
-	Since  time.Time // of the last change of Health
-	Reason string    // of the last result
+	Reason string // of the last result
 
 	different int // results in a row that differ from Health
 }
@@ -121,7 +120,7 @@ func (c *LocalCheck) Add(o policy.Observation) {
 		return
 	}
 	if c.different++; c.different >= need {
-		c.Health, c.Since, c.different = next, o.At, 0
+		c.Health, c.different = next, 0
 	}
 }
 
