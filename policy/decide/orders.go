@@ -29,7 +29,7 @@ type orders struct {
 	blocks       []policy.Entry              // by key
 	suspended    []*order
 	stampedAhead *policy.Entry // an order with a timestamp too far ahead of this node's clock; nil if there is none
-	wakes        []time.Time   // future expiries and notices of them
+	nextChange   time.Time     // next expiry, or notice of an expiry; zero if there is none
 }
 
 // order is an operator order, with the reason if it is suspended.
@@ -74,22 +74,10 @@ func expiryWarning(e policy.Entry) time.Time {
 	return half
 }
 
-// nextChange returns the next time at which the orders in force may change.
-func (o *orders) nextChange() time.Time {
-	if o == nil {
-		return time.Time{}
-	}
-	var next time.Time
-	for _, at := range o.wakes {
-		next = sooner(next, at)
-	}
-	return next
-}
-
 func (o *orders) wakeAt(now time.Time, times ...time.Time) {
 	for _, at := range times {
 		if at.After(now) {
-			o.wakes = append(o.wakes, at)
+			o.nextChange = sooner(o.nextChange, at)
 		}
 	}
 }

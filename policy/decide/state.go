@@ -101,7 +101,7 @@ type step struct {
 func newState(cfg *policy.Config, now time.Time) *State {
 	s := &State{
 		entries: map[policy.EntryKey]policy.Entry{}, moves: map[string]*policy.Move{}, unreadable: map[string]uint64{}, now: now, started: now,
-		conflicts: map[policy.EntryKey][]conflict{}, endingOverrides: map[policy.Stamp]time.Time{},
+		conflicts: map[policy.EntryKey][]conflict{}, endingOverrides: map[policy.Stamp]time.Time{}, orders: &orders{},
 		targetLists: targetLists{map[[32]byte][]policy.TargetID{}, map[[32]byte]time.Time{}}, reservedStamps: map[policy.EntryKey]policy.Stamp{},
 	}
 	s.useIndex(newIndex(cfg))
@@ -115,16 +115,9 @@ func Start(cfg *policy.Config, stored Stored, now time.Time) (*State, Effects) {
 	s := newState(cfg, now)
 	st := s.begin(now)
 	st.assignTargets(true)
-	for _, e := range stored.Entries {
-		s.observeStamp(e.Stamp, now)
-		st.mergeEntry(e)
-	}
-	st.dropObsolete(true)
+	st.replaceEntries(stored.Entries)
 	s.startPeerWait(stored.LastServed, now)
 	s.loadHealth(stored, now)
-	s.loadChains()
-	st.ordersChanged = true
-	st.touchAll()
 	return s, st.finish(true)
 }
 
@@ -253,7 +246,7 @@ func (st *step) touchAll() {
 // caller sets force to publish a revision even if no answer changed.
 func (st *step) finish(force bool) Effects {
 	st.expireVotes()
-	if st.due(st.orders.nextChange()) {
+	if st.due(st.orders.nextChange) {
 		st.ordersChanged = true
 		st.touchAll()
 	}
@@ -300,14 +293,12 @@ func (st *step) rereadOrders() {
 	before := st.orders
 	st.orders = st.readOrders()
 	st.vipsChanged = true
-	if before != nil && !sameSuspended(before, st.orders) {
+	if !sameSuspended(before, st.orders) {
 		st.touchAll()
 	}
-	if before != nil {
-		st.logEndedDrains(before)
-	}
+	st.logEndedDrains(before)
 	st.updateVotingSites()
-	if now := st.BlockedSites(); before == nil && len(now) > 0 || before != nil && !slices.Equal(now, st.blocked) {
+	if now := st.BlockedSites(); !slices.Equal(now, st.blocked) {
 		st.blocked, st.fx.Block = now, now
 	}
 }
@@ -332,7 +323,7 @@ func (st *step) evaluateTouched() bool {
 
 // nextWake returns the next time at which something changes without an event, or the zero time.
 func (st *step) nextWake() time.Time {
-	next := st.orders.nextChange()
+	next := st.orders.nextChange
 	for _, at := range []time.Time{st.voteExpiry, st.nextServiceDue, st.coldStartDue(), st.overrideEndDue} {
 		next = sooner(next, at)
 	}
