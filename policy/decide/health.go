@@ -9,33 +9,35 @@ import (
 // healthAt returns the health of an endpoint at one of its sites. It is down if the site or any of
 // its targets is down, and up if all of them are up. With AnyUp, the best target counts.
 func (s *State) healthAt(at endpointAtSite) (policy.HealthState, time.Time) {
-	health, since := policy.Up, time.Time{}
-	if !s.requirementsUnknown(at.site) {
-		health, since = s.siteHealth(at.site)
-	}
-	if health == policy.Down {
-		return policy.Down, since
+	h := s.siteHealth(at.site)
+	if h.state == policy.Down {
+		return policy.Down, h.since
 	}
 	if at.anyUp {
 		best, changed := s.bestTargetHealth(at.targets)
-		if worse(health, best) != health {
+		if worse(h.state, best) != h.state {
 			return best, changed
 		}
-		return health, later(since, changed)
+		return h.state, later(h.since, changed)
 	}
 	for _, i := range at.targets {
 		if i < 0 {
-			health = worse(health, policy.Unknown)
+			h.state = worse(h.state, policy.Unknown)
 			continue
 		}
-		v := &s.targetHealth[i]
-		if w := worse(health, v.state); w != health {
-			health, since = w, v.since
-		} else if v.state == health && v.since.After(since) {
-			since = v.since
-		}
+		h.require(s.targetHealth[i].state, s.targetHealth[i].since)
 	}
-	return health, since
+	return h.state, h.since
+}
+
+// require adds the health of a part that must be up. The worst state counts, with the latest time
+// at which a part entered it.
+func (h *combinedHealth) require(state policy.HealthState, since time.Time) {
+	if state == h.state {
+		h.since = later(h.since, since)
+	} else if worse(h.state, state) == state {
+		h.state, h.since = state, since
+	}
 }
 
 // bestTargetHealth returns the health of the best of several targets.
@@ -66,36 +68,17 @@ func worse(a, b policy.HealthState) policy.HealthState {
 }
 
 // siteHealth returns the health of a site by its requirements. It is down if any is down and up if
-// all are up. It is unknown if the site has no requirements or none of its nodes checks them.
-func (s *State) siteHealth(site int) (policy.HealthState, time.Time) {
-	health, since, known := policy.Up, time.Time{}, false
+// all are up. If none of its nodes checks a requirement, it is up but not known: then only the checks
+// of its endpoints count.
+func (s *State) siteHealth(site int) combinedHealth {
+	h := combinedHealth{state: policy.Up}
 	for _, k := range s.ix.siteRequirements[site] {
-		v := &s.requirementHealth[k]
-		if !v.known {
-			continue
-		}
-		known = true
-		if w := worse(health, v.state); w != health {
-			health, since = w, v.since
-		} else if v.state == health && v.since.After(since) {
-			since = v.since
+		if v := &s.requirementHealth[k]; v.known {
+			h.known = true
+			h.require(v.state, v.since)
 		}
 	}
-	if !known {
-		return policy.Unknown, time.Time{}
-	}
-	return health, since
-}
-
-// requirementsUnknown reports whether there are no votes on the requirements of a site. Then only
-// the checks of its endpoints count.
-func (s *State) requirementsUnknown(site int) bool {
-	for _, k := range s.ix.siteRequirements[site] {
-		if s.requirementHealth[k].known {
-			return false
-		}
-	}
-	return true
+	return h
 }
 
 // applyResults applies the results of this node's checks. It first determines whether any check
@@ -158,17 +141,13 @@ func (st *step) applyResult(i int, o policy.Observation) {
 	if o.At.IsZero() || o.At.After(st.now) {
 		o.At = st.now
 	}
-	var p *path
-	if n, ok := st.ix.siteOf[cfg.Site]; ok {
-		p = &st.paths[n]
-	}
 	before, wasChanging := tg.state, tg.isChanging()
 	fall := 0
-	if p != nil {
+	if site, ok := st.ix.siteOf[cfg.Site]; ok {
 		if o.Outcome == policy.Success {
-			p.addSuccess(tg.timeouts)
+			st.paths[site].addSuccess(tg.timeouts)
 		} else {
-			fall = p.fall()
+			fall = st.paths[site].fall()
 		}
 	}
 	tg.countResult(o, cfg, fall, st.checks.succeeding == 0)
@@ -270,13 +249,10 @@ func (st *step) setIsolated(is bool) {
 	}
 	own := &st.peers[st.ix.self]
 	own.vote.Isolated, st.peersChanged, st.voteChanged = is, true, true
-	if own.isolatedSince = (time.Time{}); is {
-		own.isolatedSince = st.now
-	}
+	own.isolatedSince = time.Time{}
 	if is {
-		for i := range st.targets {
-			own.states.set(i, st.targets[i].vote())
-		}
+		own.isolatedSince = st.now
+		st.resetOwnVote()
 	}
 	st.recountAll()
 }

@@ -311,7 +311,7 @@ func (st *step) wholeSiteLost(ep *endpointInfo) bool {
 		if st.IsLost(st.ix.sites[at.site].ID) || st.siteUnreachable(at.site) {
 			continue
 		}
-		if health, _ := st.siteHealth(at.site); health != policy.Down {
+		if st.siteHealth(at.site).state != policy.Down {
 			return false
 		}
 	}

@@ -62,14 +62,16 @@ func (s *State) isolationText() string {
 
 func (s *State) siteStatus(i int) policy.SiteStatus {
 	site := s.ix.sites[i]
-	health, _ := s.siteHealth(i)
 	st := policy.SiteStatus{
-		Site: site.ID, Metro: site.Metro, Role: site.Role, Health: health,
+		Site: site.ID, Metro: site.Metro, Role: site.Role,
 		Drained: s.orders.drained[policy.SiteScope(site.ID)] != nil, Lost: s.IsLost(site.ID),
 		Loss: s.paths[i].loss(), Fall: s.paths[i].fall(),
 	}
-	if l := s.orders.lost[site.ID]; st.Lost && l != nil {
-		st.LostBy = originOf(l.Entry)
+	if h := s.siteHealth(i); h.known {
+		st.Health = h.state
+	}
+	if st.Lost {
+		st.LostBy = originOf(s.orders.lost[site.ID].Entry)
 	}
 	for _, stand := range s.votingContacts() {
 		if stand.site == i {
@@ -209,7 +211,7 @@ func (s *State) resultsAt(sites []endpointAtSite, targetStatus func(int) policy.
 	var details []string
 	for _, at := range sites {
 		site := s.ix.sites[at.site].ID
-		if health, _ := s.siteHealth(at.site); health == policy.Down {
+		if s.siteHealth(at.site).state == policy.Down {
 			details = append(details, "site "+string(site)+" is down: "+s.failedRequirements(at.site))
 		}
 		first := len(r.targets)
