@@ -1,10 +1,11 @@
 package decide
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
-	"sort"
 	"strings"
 
 	"github.com/scloudstack/pharos/policy"
@@ -16,7 +17,8 @@ type index struct {
 	cfg                *policy.Config
 	sites              []policy.Site
 	siteOf             map[policy.SiteID]int
-	targets            []policy.Target // by ID, so that the order is the same on all nodes
+	targets            []policy.Target   // by ID, so that the order is the same on all nodes
+	targetIDs          []policy.TargetID // in that order
 	targetOf           map[policy.TargetID]int
 	services           []serviceInfo
 	svcOf              map[policy.ServiceID]int
@@ -30,8 +32,8 @@ type index struct {
 	targetRequirements [][]int            // target → requirements
 	siteRequirements   [][]int            // site → requirements
 	groups             []policy.Group
-	gates              map[string]policy.Rule
-	nodes              []nodeInfo // in the order of the configuration
+	gates              []policy.Rule // in the order of the configuration
+	nodes              []nodeInfo    // in the order of the configuration
 	nodeOf             map[policy.NodeID]int
 	self               int                  // index in nodes; -1 if this node is not configured
 	voters             [][]int              // site → nodes in the probe role; a site without any is no voting site
@@ -85,7 +87,7 @@ func newIndex(cfg *policy.Config) *index {
 	x := &index{
 		cfg: cfg, sites: cfg.Sites,
 		siteOf: map[policy.SiteID]int{}, targetOf: map[policy.TargetID]int{}, svcOf: map[policy.ServiceID]int{}, nameOf: map[string]nameRef{},
-		gates: map[string]policy.Rule{}, nodeOf: map[policy.NodeID]int{}, self: -1,
+		nodeOf: map[policy.NodeID]int{}, self: -1,
 	}
 	for i, site := range cfg.Sites {
 		x.siteOf[site.ID] = i
@@ -93,15 +95,12 @@ func newIndex(cfg *policy.Config) *index {
 			x.groups = append(x.groups, policy.Group{Site: site.ID, Prefixes: site.Networks})
 		}
 	}
-	for _, t := range cfg.Targets {
-		x.targets = append(x.targets, t)
-	}
-	sort.Slice(x.targets, func(i, j int) bool { return x.targets[i].ID < x.targets[j].ID })
-	ids := make([]policy.TargetID, len(x.targets))
+	x.targets = slices.SortedFunc(maps.Values(cfg.Targets), func(a, b policy.Target) int { return cmp.Compare(a.ID, b.ID) })
 	for i, t := range x.targets {
-		x.targetOf[t.ID], ids[i] = i, t.ID
+		x.targetOf[t.ID] = i
+		x.targetIDs = append(x.targetIDs, t.ID)
 	}
-	x.targetListDigest = TargetListDigest(ids)
+	x.targetListDigest = TargetListDigest(x.targetIDs)
 	x.addNodes()
 	x.byTarget = make([][]int, len(x.targets))
 	x.bySite = make([][]int, len(x.sites))
@@ -115,7 +114,7 @@ func newIndex(cfg *policy.Config) *index {
 	}
 	for _, r := range cfg.Rules {
 		if r.Service == "" {
-			x.gates[r.Name] = r
+			x.gates = append(x.gates, r)
 		}
 	}
 	x.addRequirements()

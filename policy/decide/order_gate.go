@@ -2,21 +2,18 @@ package decide
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // gateKind opens or closes a gate of the section safety.
 type gateKind struct{ plainKind }
 
 func (gateKind) entry(s *State, o policy.Order, e *policy.Entry) error {
-	if _, ok := s.ix.gates[o.Key]; !ok {
-		var names []string
-		for _, r := range s.ix.cfg.Rules {
-			if r.Service == "" {
-				names = append(names, r.Name)
-			}
-		}
+	names := words.Each(s.ix.gates, func(r policy.Rule) string { return r.Name })
+	if !slices.Contains(names, o.Key) {
 		return unknownNameError("gate", o.Key, names)
 	}
 	if o.Clear {
@@ -57,8 +54,8 @@ func (gateKind) choice(e policy.Entry) string {
 
 // closedGate returns the first closed gate in the order of the configuration, or "".
 func (s *State) closedGate() string {
-	for _, r := range s.ix.cfg.Rules {
-		if open, ok := s.orders.gates[r.Name]; ok && !open {
+	for _, r := range s.ix.gates {
+		if !s.orders.gates[r.Name] {
 			return r.Name
 		}
 	}

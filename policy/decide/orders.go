@@ -97,8 +97,8 @@ func (s *State) readOrders() *orders {
 		endingDrains: map[drainedEndpoint]string{}, freedByDrain: map[string][]string{},
 		metros: map[policy.ServiceID]epoch{}, returns: map[policy.ServiceID]returnOrder{}, gates: map[string]bool{}, runs: map[policy.ServiceID]string{},
 	}
-	for name, r := range s.ix.gates {
-		o.gates[name] = r.GateOpen
+	for _, r := range s.ix.gates {
+		o.gates[r.Name] = r.GateOpen
 	}
 	for _, e := range s.entries {
 		s.readOrder(o, e)

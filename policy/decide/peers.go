@@ -3,6 +3,7 @@ package decide
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -52,10 +53,7 @@ func (s *State) voteTTL() time.Duration {
 // TargetList returns the targets of this node's votes, in order. Peers with another configuration
 // request it.
 func (s *State) TargetList() (digest [32]byte, list []policy.TargetID) {
-	for _, t := range s.ix.targets {
-		list = append(list, t.ID)
-	}
-	return s.ix.targetListDigest, list
+	return s.ix.targetListDigest, slices.Clone(s.ix.targetIDs)
 }
 
 // startPeers creates the peers of a new configuration. Nodes of the previous configuration keep
@@ -72,11 +70,7 @@ func (s *State) startPeers(old *index, peers []peer) {
 		}
 	}
 	if old != nil && old.targetListDigest != s.ix.targetListDigest {
-		list := make([]policy.TargetID, len(old.targets))
-		for i, t := range old.targets {
-			list[i] = t.ID
-		}
-		s.targetLists.known[old.targetListDigest] = list
+		s.targetLists.known[old.targetListDigest] = old.targetIDs
 	}
 	for n := range s.peers {
 		if p := &s.peers[n]; n == s.ix.self {

@@ -34,10 +34,8 @@ func (s *State) Status(now time.Time) policy.Status {
 			Age: now.Sub(d.Stamp.Time()), Expires: d.Expires, Suspended: d.suspended != "", Frees: s.orders.freedByDrain[d.Key],
 		})
 	}
-	for _, r := range s.ix.cfg.Rules {
-		if r.Service == "" {
-			st.Gates = append(st.Gates, s.gateStatus(r))
-		}
+	for _, r := range s.ix.gates {
+		st.Gates = append(st.Gates, s.gateStatus(r))
 	}
 	for _, o := range s.orders.suspended {
 		st.Suspended = append(st.Suspended, policy.SuspendedStatus{
