@@ -25,7 +25,7 @@ func digestAnswer(a *policy.Answer, ttl uint32) [32]byte {
 	return [32]byte(h.Sum(nil))
 }
 
-func digestGroups(groups []policy.Group) [32]byte {
+func digestGroups(groups []policy.Group) []byte {
 	h := digester{sha256.New()}
 	for _, g := range groups {
 		h.text(string(g.Site))
@@ -34,7 +34,7 @@ func digestGroups(groups []policy.Group) [32]byte {
 			h.text(p.String())
 		}
 	}
-	return [32]byte(h.Sum(nil))
+	return h.Sum(nil)
 }
 
 type digester struct{ hash.Hash }

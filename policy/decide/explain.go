@@ -204,8 +204,7 @@ func (s *State) explainSteps(ref nameRef, a *policy.Answer, d decision, group in
 func (s *State) decidingEntry(d decision) *policy.Entry {
 	switch {
 	case d.override != nil && d.override.site < 0:
-		e := d.override.Entry
-		return &e
+		return new(d.override.Entry)
 	case d.chain.move == nil || !d.chain.madeAt.IsZero():
 		return nil
 	}

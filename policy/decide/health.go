@@ -169,9 +169,7 @@ func (st *step) trackFailing(i int) {
 		delete(st.failing, i)
 	} else if _, ok := st.failing[i]; !ok {
 		st.failing[i] = struct{}{}
-		if at.After(st.lastFailure) {
-			st.lastFailure = at
-		}
+		st.lastFailure = later(st.lastFailure, at)
 	}
 }
 
@@ -266,10 +264,7 @@ func (s *State) loadHealth(stored Stored, now time.Time) {
 		if !ok || !s.probed[i] || neverChecked {
 			continue
 		}
-		last := h.LastResult
-		if stored.LastServed.After(last) {
-			last = stored.LastServed
-		}
+		last := later(h.LastResult, stored.LastServed)
 		if age := now.Sub(last); age >= 0 && age <= keep {
 			s.targets[i] = restoreTarget(h)
 		}

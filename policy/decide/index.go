@@ -6,9 +6,9 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // index has a configuration with all names resolved to numbers, so that no event needs a search. It
@@ -131,12 +131,9 @@ func (x *index) addService(i int) {
 	for e := range s.Endpoints {
 		ep := &s.Endpoints[e]
 		in.epOf[ep.ID] = e
-		info := endpointInfo{Endpoint: ep}
+		info := endpointInfo{Endpoint: ep, addressTexts: words.Each(ep.Addresses, netip.Addr.String)}
 		for _, at := range ep.At {
 			info.at, info.sites = append(info.at, x.resolveAt(at, i)), append(info.sites, at.Site)
-		}
-		for _, a := range ep.Addresses {
-			info.addressTexts = append(info.addressTexts, a.String())
 		}
 		in.eps[e] = info
 	}
@@ -209,15 +206,11 @@ func (x *index) addPlaces(in *serviceInfo) {
 	}
 	known := map[string]int{}
 	for _, e := range order {
-		var key strings.Builder
-		for _, at := range in.eps[e].At {
-			key.WriteString(string(at.Site))
-			key.WriteByte('\n')
-		}
-		p, ok := known[key.String()]
+		key := words.Join(in.eps[e].sites, "\n")
+		p, ok := known[key]
 		if !ok {
 			p = len(in.places)
-			known[key.String()] = p
+			known[key] = p
 			in.places = append(in.places, nil)
 		}
 		in.places[p] = append(in.places[p], e)
@@ -281,11 +274,7 @@ func (x *index) addRequirements() {
 			x.siteRequirements[i] = append(x.siteRequirements[i], len(x.requirements))
 			x.targetRequirements[t] = append(x.targetRequirements[t], len(x.requirements))
 			x.requirements = append(x.requirements, requirementInfo{r.Name, i, t})
-			for _, svc := range x.bySite[i] {
-				if !slices.Contains(x.byTarget[t], svc) {
-					x.byTarget[t] = append(x.byTarget[t], svc)
-				}
-			}
+			x.byTarget[t] = appendNew(x.byTarget[t], x.bySite[i]...)
 		}
 	}
 }
@@ -295,19 +284,8 @@ func (in *serviceInfo) endpointName(e int) string {
 	return string(in.eps[e].ID) + " (" + in.eps[e].where() + ")"
 }
 
-func (ep endpointInfo) where() string {
-	var names []string
-	for _, at := range ep.At {
-		names = append(names, string(at.Site))
-	}
-	return strings.Join(names, "+")
-}
+func (ep endpointInfo) where() string { return words.Join(ep.sites, "+") }
 
 func (ep endpointInfo) inSite(site int) bool {
-	for _, at := range ep.at {
-		if at.site == site {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(ep.at, func(at endpointAtSite) bool { return at.site == site })
 }

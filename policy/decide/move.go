@@ -139,9 +139,7 @@ func (st *step) nextMove(in *serviceInfo, svc int, b bound, c chain, views []end
 	if b.override != nil {
 		next.Epoch, next.Override, next.OverrideKey = policy.Stamp{}, b.override.Stamp, b.override.Key
 	}
-	for _, m := range history {
-		next.Ramp = next.Ramp || m.Ramp
-	}
+	next.Ramp = slices.ContainsFunc(history, func(m policy.EndpointHistory) bool { return m.Ramp })
 	if c.move != nil {
 		last = max(last, c.move.Number)
 	}
@@ -350,8 +348,7 @@ func (st *step) moveCause(svc int, b bound, c chain, views []endpointView, ch ch
 		parts = append(parts, st.firstCause(svc, b))
 	case !anyInSet(views):
 		parts = append(parts, "the endpoints are no longer configured")
-	}
-	if c.move != nil && anyInSet(views) {
+	default:
 		for _, id := range c.move.Set {
 			if _, ok := in.epOf[id]; !ok {
 				parts = append(parts, string(id)+" is no longer configured")

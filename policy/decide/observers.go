@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"cmp"
 	"hash/fnv"
 	"slices"
 
@@ -22,10 +23,7 @@ func (st *step) assignTargets(anew bool) {
 			rivals = append(rivals, st.ix.nodes[n].ID)
 		}
 	}
-	observers := st.ix.cfg.Observers
-	if observers <= 0 {
-		observers = defaultObservers
-	}
+	observers := cmp.Or(st.ix.cfg.Observers, defaultObservers)
 	here := make([]bool, len(st.targets))
 	for i := range here {
 		here[i] = st.ix.checksEndpoint[i] && isObserver(st.ix.cfg.Self, rivals, st.ix.targets[i].ID, observers) ||

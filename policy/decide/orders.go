@@ -68,10 +68,7 @@ const expiryNotice = 15 * time.Minute
 // first half of the order's time, so that a short order does not start with a warning.
 func expiryWarning(e policy.Entry) time.Time {
 	half := e.Expires.Add(-e.Expires.Sub(e.Stamp.Time()) / 2)
-	if at := e.Expires.Add(-expiryNotice); at.After(half) {
-		return at
-	}
-	return half
+	return later(half, e.Expires.Add(-expiryNotice))
 }
 
 func (o *orders) wakeAt(now time.Time, times ...time.Time) {

@@ -2,7 +2,9 @@ package decide
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -43,12 +45,7 @@ type targetLists struct {
 	requested map[[32]byte]time.Time
 }
 
-func (s *State) voteTTL() time.Duration {
-	if ttl := s.ix.cfg.VoteTTL; ttl > 0 {
-		return ttl
-	}
-	return defaultVoteTTL
-}
+func (s *State) voteTTL() time.Duration { return cmp.Or(s.ix.cfg.VoteTTL, defaultVoteTTL) }
 
 // TargetList returns the targets of this node's votes, in order. Peers with another configuration
 // request it.
@@ -196,16 +193,8 @@ func (s *State) dropUnusedLists() {
 			named[s.peers[n].vote.TargetList] = true
 		}
 	}
-	for digest := range s.targetLists.known {
-		if !named[digest] {
-			delete(s.targetLists.known, digest)
-		}
-	}
-	for digest := range s.targetLists.requested {
-		if !named[digest] {
-			delete(s.targetLists.requested, digest)
-		}
-	}
+	maps.DeleteFunc(s.targetLists.known, func(digest [32]byte, _ []policy.TargetID) bool { return !named[digest] })
+	maps.DeleteFunc(s.targetLists.requested, func(digest [32]byte, _ time.Time) bool { return !named[digest] })
 }
 
 // expireVotes marks nodes as unreachable if their last vote has expired.

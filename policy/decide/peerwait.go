@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,10 +42,7 @@ func (s *State) WaitingForPeers() string {
 }
 
 func (s *State) rejoinAfter() time.Duration {
-	if keep := s.ix.cfg.RejoinAfter; keep > 0 {
-		return keep
-	}
-	return defaultRejoinAfter
+	return cmp.Or(s.ix.cfg.RejoinAfter, defaultRejoinAfter)
 }
 
 // startPeerWait makes the node wait for peers if it has not served for too long. In a cluster with

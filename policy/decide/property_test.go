@@ -448,7 +448,7 @@ func TestProperties(t *testing.T) {
 	})
 }
 
-func digestBytes(a, b [32]byte) []byte { return append(a[:], b[:]...) }
+func digestBytes(a [32]byte, b []byte) []byte { return append(a[:], b...) }
 
 // An endpoint that flaps at a site with fewer endpoints than min_healthy causes only few moves.
 func TestFlappingBelowMinHealthy(t *testing.T) {

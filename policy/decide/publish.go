@@ -22,7 +22,7 @@ func (st *step) publish(force bool) {
 	}
 	slices.Sort(st.changedNames)
 	st.changedNames = slices.Compact(st.changedNames) // a service can be evaluated twice
-	digest := sha256.Sum256(slices.Concat(st.answersDigest[:], digestSlice(digestGroups(groups))))
+	digest := sha256.Sum256(slices.Concat(st.answersDigest[:], digestGroups(groups)))
 	if st.rev != nil {
 		st.changedNames = slices.DeleteFunc(st.changedNames, func(name string) bool {
 			ref := st.ix.nameOf[name]
@@ -44,8 +44,6 @@ func (st *step) publish(force bool) {
 	rev.Made, rev.Groups, rev.Digest, rev.VIPs = st.now, groups, digest, vips
 	st.rev, st.fx.Revision = rev, rev
 }
-
-func digestSlice(d [32]byte) []byte { return d[:] }
 
 func equalGroups(a, b []policy.Group) bool {
 	return slices.EqualFunc(a, b, func(x, y policy.Group) bool { return x.Site == y.Site && slices.Equal(x.Prefixes, y.Prefixes) })

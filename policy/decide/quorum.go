@@ -2,6 +2,7 @@ package decide
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -10,12 +11,7 @@ import (
 
 // siteReachable reports whether a voting node of the site is reachable.
 func (s *State) siteReachable(site int) bool {
-	for _, n := range s.ix.voters[site] {
-		if s.peers[n].reachable {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.ix.voters[site], func(n int) bool { return s.peers[n].reachable })
 }
 
 // isVotingSite reports whether a site has a node in the probe role and is not declared lost.
@@ -58,18 +54,13 @@ func (s *State) WrittenWhileLost(e policy.Entry) bool {
 
 // updateVotingSites determines the voting sites. If they changed, it recounts all votes.
 func (st *step) updateVotingSites() {
-	changed := st.votingSites == nil
-	if changed {
-		st.votingSites = make([]bool, len(st.ix.sites))
-	}
 	voting, count := make([]bool, len(st.ix.sites)), 0
 	for i := range st.ix.sites {
 		if voting[i] = st.isVotingSite(i); voting[i] {
 			count++
 		}
-		changed = changed || voting[i] != st.votingSites[i]
 	}
-	if changed {
+	if st.votingSites == nil || !slices.Equal(voting, st.votingSites) {
 		st.votingSites, st.votingSiteCount = voting, count
 		st.peersChanged = true
 		st.recountAll()

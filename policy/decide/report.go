@@ -141,7 +141,7 @@ func (s *State) serviceStatus(svc int) policy.ServiceStatus {
 	if c.move != nil {
 		st.Move, st.Cause, st.Moved, st.NoneUp = c.move.Number, c.move.Cause, c.move.Changed, c.move.NoneUp
 		st.Pending = !c.madeAt.IsZero()
-		st.From, st.To, st.Reason, st.Evidence = s.sitesOfEndpoints(in, c.move.From), s.sitesOfEndpoints(in, c.move.Set), c.move.Reason, c.move.Evidence
+		st.From, st.To, st.Reason, st.Evidence = in.sitesOfEndpoints(c.move.From), in.sitesOfEndpoints(c.move.Set), c.move.Reason, c.move.Evidence
 	}
 	main := s.resolveAnswer(svc, b, c, views)
 	for n := range in.Names {
@@ -155,17 +155,11 @@ func (s *State) serviceStatus(svc int) policy.ServiceStatus {
 }
 
 // sitesOfEndpoints returns the sites of the endpoints that are still configured, without duplicates.
-func (s *State) sitesOfEndpoints(in *serviceInfo, ids []policy.EndpointID) []policy.SiteID {
+func (in *serviceInfo) sitesOfEndpoints(ids []policy.EndpointID) []policy.SiteID {
 	var list []policy.SiteID
 	for _, id := range ids {
-		e, ok := in.epOf[id]
-		if !ok {
-			continue
-		}
-		for _, at := range in.eps[e].at {
-			if site := s.ix.sites[at.site].ID; !slices.Contains(list, site) {
-				list = append(list, site)
-			}
+		if e, ok := in.epOf[id]; ok {
+			list = appendNew(list, in.eps[e].sites...)
 		}
 	}
 	return list
@@ -261,10 +255,7 @@ func (in *serviceInfo) waitingAmong(views []endpointView) []policy.WaitStatus {
 			continue
 		}
 		site := in.eps[e].At[0].Site
-		w := policy.WaitStatus{
-			Endpoint: in.eps[e].ID, Site: site, Until: v.until, Why: v.why, Gate: v.gate,
-		}
-		list = append(list, w)
+		list = append(list, policy.WaitStatus{Endpoint: in.eps[e].ID, Site: site, Until: v.until, Why: v.why, Gate: v.gate})
 	}
 	return list
 }

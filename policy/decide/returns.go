@@ -53,10 +53,7 @@ func (s *State) checkReadmission(in *serviceInfo, e int, c chain, views []endpoi
 		r.why = "return is manual"
 	default:
 		hold := in.holdFor(m, s.now)
-		from := views[e].since
-		if freed.After(from) {
-			from = freed
-		}
+		from := later(views[e].since, freed)
 		if until := from.Add(hold); s.now.Before(until) {
 			r.until, r.why = until, fmt.Sprintf("hold of %v", hold)
 			return r
@@ -97,11 +94,7 @@ func (in *serviceInfo) holdFor(m policy.EndpointHistory, now time.Time) time.Dur
 // failedReturns returns how many returns of an endpoint did not last. A day without a failure
 // resets it to 0.
 func failedReturns(m policy.EndpointHistory, now time.Time) int {
-	last := m.Left
-	if m.Returned.After(last) {
-		last = m.Returned
-	}
-	if now.Sub(last) >= failureMemory {
+	if now.Sub(later(m.Left, m.Returned)) >= failureMemory {
 		return 0
 	}
 	return m.FailedReturns
