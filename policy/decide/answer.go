@@ -51,16 +51,15 @@ func (s *State) resolveAnswer(svc int, b bound, c chain, views []endpointView) d
 	if b.override != nil {
 		d.rule = "site override"
 	}
-	eligible := func(v *endpointView) bool { return v.eligible }
-	if d.allDown && in.AllDown != policy.AllDownLast && anyView(views, eligible) {
+	if d.allDown && in.AllDown != policy.AllDownLast && anyView(views, isEligible) {
 		d.rule = "all_down: " + in.AllDown.String()
 		switch in.AllDown {
 		case policy.AllDownServfail:
 			d.fail = true
 		case policy.AllDownAll:
-			d.set, d.steer = filterViews(views, eligible), policy.ActiveActive
+			d.set, d.steer = filterViews(views, isEligible), policy.ActiveActive
 		case policy.AllDownPrimary:
-			d.set = in.firstMatching(views, eligible)
+			d.set = in.firstMatching(views, isEligible)
 		}
 		return d
 	}
@@ -71,19 +70,21 @@ func (s *State) resolveAnswer(svc int, b bound, c chain, views []endpointView) d
 	if slices.Contains(d.set, true) {
 		return d
 	}
+	inBound := func(v *endpointView) bool { return v.inBound }
+	keptInBound := func(v *endpointView) bool { return v.inSet && v.inBound }
 	switch {
-	case c.move == nil && anyView(views, eligible):
-		d.set, d.fallback = in.firstMatching(views, eligible), "no move yet: answering with the first eligible endpoint"
-	case anyView(views, eligible):
-		d.set, d.fallback = in.firstMatching(views, eligible), "no endpoint of the last move is eligible: answering with the first eligible one"
-	case anyView(views, func(v *endpointView) bool { return v.inSet && v.inBound }):
-		d.set = filterViews(views, func(v *endpointView) bool { return v.inSet && v.inBound })
+	case c.move == nil && anyView(views, isEligible):
+		d.set, d.fallback = in.firstMatching(views, isEligible), "no move yet: answering with the first eligible endpoint"
+	case anyView(views, isEligible):
+		d.set, d.fallback = in.firstMatching(views, isEligible), "no endpoint of the last move is eligible: answering with the first eligible one"
+	case anyView(views, keptInBound):
+		d.set = filterViews(views, keptInBound)
 		d.fallback = "all endpoints are drained or lost: still serving the last answer"
-	case anyView(views, func(v *endpointView) bool { return v.inBound }):
-		d.set = in.firstMatching(views, func(v *endpointView) bool { return v.inBound })
+	case anyView(views, inBound):
+		d.set = in.firstMatching(views, inBound)
 		d.fallback = "all endpoints are drained or lost: answering with the first one"
-	case anyView(views, func(v *endpointView) bool { return v.inSet }):
-		d.set = filterViews(views, func(v *endpointView) bool { return v.inSet })
+	case anyView(views, isInSet):
+		d.set = filterViews(views, isInSet)
 		d.fallback = "the endpoints are no longer in the configuration: still serving the last answer"
 	default:
 		d.fail, d.rule, d.allDown = true, "no endpoint", false
@@ -125,10 +126,10 @@ func (s *State) answerChoices(in *serviceInfo, d decision) []policy.Choice {
 	case d.fail:
 		return []policy.Choice{{}}
 	}
-	if d.steer != policy.Nearest {
-		return []policy.Choice{in.choice(s.shares(in, d, -1))}
-	}
 	list := []policy.Choice{in.choice(s.shares(in, d, -1))}
+	if d.steer != policy.Nearest {
+		return list
+	}
 	same := true
 	for _, g := range s.ix.groups {
 		c := in.choice(s.shares(in, d, s.ix.siteOf[g.Site]))
@@ -185,13 +186,13 @@ func (s *State) weightedShares(in *serviceInfo, d decision) []share {
 	eps := in.members(d.set)
 	heavy := slices.DeleteFunc(slices.Clone(eps), func(e int) bool { return in.eps[e].Weight == 0 })
 	if len(heavy) == 0 {
-		return s.reduceWeights(s.rampShares(in, d, eps, func(int) uint32 { return 1 }))
+		return reduceWeights(s.rampShares(in, d, eps, func(int) uint32 { return 1 }))
 	}
-	return s.reduceWeights(s.rampShares(in, d, heavy, func(e int) uint32 { return in.eps[e].Weight }))
+	return reduceWeights(s.rampShares(in, d, heavy, func(e int) uint32 { return in.eps[e].Weight }))
 }
 
 // reduceWeights divides all weights by their greatest common divisor.
-func (s *State) reduceWeights(list []share) []share {
+func reduceWeights(list []share) []share {
 	var g uint32
 	for _, m := range list {
 		g = gcd(g, m.weight)
@@ -245,10 +246,10 @@ func (s *State) placeShares(in *serviceInfo, d decision, site int) []share {
 			if s.rampPercent(in, d.chain.history(in.eps[next[0]].ID)) < 100 {
 				continue
 			}
-			return s.reduceWeights(mixPlaces(first, next, uint32(percent)))
+			return reduceWeights(mixPlaces(first, next, uint32(percent)))
 		}
 	}
-	return s.reduceWeights(s.rampShares(in, d, first, func(int) uint32 { return 1 }))
+	return reduceWeights(s.rampShares(in, d, first, func(int) uint32 { return 1 }))
 }
 
 // mixPlaces gives the first place the given percentage of the answers and the next place the rest.
@@ -356,8 +357,8 @@ func (s *State) buildAnswer(svc, name int, d decision, main []policy.Choice) (*p
 
 // pendingChange returns the change of a name's answer that is likely soon.
 func (s *State) pendingChange(d decision) change {
-	if why := s.pendingExpiry(d.override); why != "" {
-		return change{why: why}
+	if v := d.override; v != nil && expiresSoon(v.Entry, s.now) {
+		return change{why: "override " + v.Key + " expires soon"}
 	}
 	if d.otherFamily != nil {
 		return s.pendingChange(*d.otherFamily)
@@ -385,13 +386,8 @@ func (s *State) answerText(a *policy.Answer) string {
 func (s *State) choiceText(a *policy.Answer, c policy.Choice) string {
 	in := &s.ix.services[s.ix.svcOf[a.Service]]
 	var total uint32
-	for _, m := range c.A {
-		total += m.Weight
-	}
-	for i := range c.AAAA {
-		if len(c.A) == 0 {
-			total += c.AAAA[i].Weight
-		}
+	if list := weights(c); len(list) > 0 {
+		total = list[0].Of
 	}
 	var parts []string
 	for _, m := range slices.Concat(c.A, c.AAAA) {

@@ -139,7 +139,7 @@ type choice struct {
 // in the set are down and none is up.
 func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
 	in := &s.ix.services[svc]
-	fresh := !anyInSet(views) // there is no move yet, or its endpoints are no longer configured
+	fresh := !anyView(views, isInSet) // there is no move yet, or its endpoints are no longer configured
 	stays := func(v *endpointView) bool { return v.eligible && v.health != policy.Down && (v.inSet || fresh) }
 	keptOrReady := func(v *endpointView) bool { return stays(v) || v.eligible && v.health == policy.Up && v.ready }
 	up := func(v *endpointView) bool { return v.eligible && v.health == policy.Up }
@@ -154,7 +154,7 @@ func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
 		// all of its endpoints are down and another may be up.
 		stays = func(*endpointView) bool { return false }
 		keptOrReady = up
-		if anyView(views, func(v *endpointView) bool { return v.inSet && v.eligible && v.health != policy.Down }) {
+		if anyView(views, isInService) {
 			unknown = stays
 		}
 	}
@@ -189,23 +189,22 @@ func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
 		}
 		return ch
 	}
-	eligible := func(v *endpointView) bool { return v.eligible }
-	if !anyView(views, eligible) { // nothing to choose from: the last set stays
-		return choice{set: currentSet(views), noneUp: wasNone, ramp: make([]bool, len(views))}
+	ch := choice{set: filterViews(views, isInSet), noneUp: true, ramp: make([]bool, len(views))}
+	if !anyView(views, isEligible) { // nothing to choose from: the last set stays
+		ch.noneUp = wasNone
+		return ch
 	}
-	ch := choice{set: currentSet(views), noneUp: true, ramp: make([]bool, len(views))}
 	if fresh {
-		ch.set, _ = in.pickPlaces(views, eligible, 1)
+		ch.set, _ = in.pickPlaces(views, isEligible, 1)
 	}
 	return ch
 }
 
-// placesInService reports for each place whether any of its endpoints is in the set, eligible and
-// not down.
+// placesInService reports for each place whether any of its endpoints is in service.
 func (in *serviceInfo) placesInService(views []endpointView) []bool {
 	list := make([]bool, len(in.places))
 	for e := range views {
-		if v := &views[e]; v.inSet && v.eligible && v.health != policy.Down {
+		if v := &views[e]; isInService(v) {
 			list[v.place] = true
 		}
 	}
@@ -274,14 +273,8 @@ func anyView(views []endpointView, f func(*endpointView) bool) bool {
 	return false
 }
 
-func anyInSet(views []endpointView) bool {
-	return anyView(views, func(v *endpointView) bool { return v.inSet })
-}
+func isEligible(v *endpointView) bool { return v.eligible }
+func isInSet(v *endpointView) bool    { return v.inSet }
 
-func currentSet(views []endpointView) []bool {
-	set := make([]bool, len(views))
-	for e := range views {
-		set[e] = views[e].inSet
-	}
-	return set
-}
+// isInService reports whether an endpoint is in the set, eligible and not down.
+func isInService(v *endpointView) bool { return v.inSet && v.eligible && v.health != policy.Down }

@@ -197,14 +197,6 @@ func nextTTLChange(in *serviceInfo, until, now time.Time) time.Time {
 	return until.Add(time.Millisecond - left)
 }
 
-// pendingExpiry returns a text if an override is about to expire, or "".
-func (s *State) pendingExpiry(v *override) string {
-	if v == nil || v.Expires.IsZero() || s.now.Before(expiryWarning(v.Entry)) || v.Expired(s.now) {
-		return ""
-	}
-	return "override " + v.Key + " expires soon"
-}
-
 // awaitingVotes returns until when this node expects further votes on a target that is down only by
 // its own checks; zero if it expects none.
 func (s *State) awaitingVotes(i int) time.Time {

@@ -45,11 +45,7 @@ func (st *step) endExpiredOverrides() bool {
 // endObstacle returns why an expired override must stay in force, or "". Without it, a name would
 // get an answer that is unhealthy or outside the active metro.
 func (s *State) endObstacle(v *override) string {
-	for svc := range s.ix.services {
-		if v.svc >= 0 && v.svc != svc {
-			continue
-		}
-		in := &s.ix.services[svc]
+	for svc, in := range s.servicesInScope(v) {
 		for n := range in.Names {
 			if v.name >= 0 && v.name != n || !s.overrideDecides(svc, n, v) {
 				continue

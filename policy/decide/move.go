@@ -346,7 +346,7 @@ func (st *step) moveCause(svc int, b bound, c chain, views []endpointView, ch ch
 	switch {
 	case c.move == nil:
 		parts = append(parts, st.firstCause(svc, b))
-	case !anyInSet(views):
+	case !anyView(views, isInSet):
 		parts = append(parts, "the endpoints are no longer configured")
 	default:
 		for _, id := range c.move.Set {

@@ -171,7 +171,7 @@ type drainedEndpoint struct {
 func (s *State) findEndingDrains(o *orders) {
 	vips := sync.OnceValue(s.ix.byVIP)
 	for _, d := range o.drains {
-		if d.suspended != "" || d.Expires.IsZero() || s.now.Before(expiryWarning(d.Entry)) {
+		if d.suspended != "" || !expiresSoon(d.Entry, s.now) {
 			continue
 		}
 		for _, svc := range s.affectedServices(offScope(d.Entry), vips) {

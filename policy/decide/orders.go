@@ -71,6 +71,11 @@ func expiryWarning(e policy.Entry) time.Time {
 	return later(half, e.Expires.Add(-expiryNotice))
 }
 
+// expiresSoon reports whether now is between the warning of an order's expiry and the expiry.
+func expiresSoon(e policy.Entry, now time.Time) bool {
+	return !e.Expires.IsZero() && !now.Before(expiryWarning(e)) && !e.Expired(now)
+}
+
 func (o *orders) wakeAt(now time.Time, times ...time.Time) {
 	for _, at := range times {
 		if at.After(now) {

@@ -308,7 +308,7 @@ func (s *State) overrideStatus(v *override, now time.Time) policy.OverrideStatus
 	st := policy.OverrideStatus{
 		Key: v.Key, Override: v.Override, Stamp: v.Stamp, Author: v.Author, Reason: v.Reason, Given: v.Stamp.Time(),
 		Expires: v.Expires, Expired: v.Expired(now), Suspended: v.suspended != "", Names: []string{},
-		EndsSoon: !v.Expires.IsZero() && !now.Before(expiryWarning(v.Entry)) && now.Before(v.Expires), Problem: s.overrideProblem(v, now),
+		EndsSoon: expiresSoon(v.Entry, now), Problem: s.overrideProblem(v, now),
 	}
 	if !v.inEffect() {
 		return st

@@ -110,7 +110,7 @@ func (in *serviceInfo) isPreferred(e int, views []endpointView) bool {
 func (in *serviceInfo) currentPlace(views []endpointView) int {
 	for p, place := range in.places {
 		for _, e := range place {
-			if v := &views[e]; v.inSet && v.eligible && v.health != policy.Down {
+			if isInService(&views[e]) {
 				return p
 			}
 		}
