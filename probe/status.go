@@ -61,18 +61,3 @@ func (s Statuses) Has(code int) bool {
 	}
 	return false
 }
-
-// String is the form that ParseStatuses reads.
-func (s Statuses) String() string {
-	if len(s) == 0 {
-		return "200-299"
-	}
-	parts := make([]string, len(s))
-	for i, r := range s {
-		parts[i] = strconv.Itoa(r.First)
-		if r.Last != r.First {
-			parts[i] += "-" + strconv.Itoa(r.Last)
-		}
-	}
-	return strings.Join(parts, ",")
-}

@@ -150,9 +150,6 @@ func TestStatuses(t *testing.T) {
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("%q (-want +got):\n%s", text, diff)
 		}
-		if again, err := ParseStatuses(got.String()); err != nil || !cmp.Equal(again, got) {
-			t.Errorf("%q does not survive String: %v, %v", text, again, err)
-		}
 	}
 	for _, text := range []string{"", "20", "2xx", "299-200", "200,", "1000", "099", "-200", "+20"} {
 		if got, err := ParseStatuses(text); err == nil {
