@@ -49,7 +49,6 @@ type Condition struct {
 // session is closed.
 type Control struct {
 	server controller
-	close  func()
 
 	mu     sync.Mutex // held during a command
 	locked bool
@@ -82,7 +81,7 @@ func Connect(ctx context.Context, engine Engine, adminDSNFile string) (*Control,
 	if err != nil {
 		return nil, connectError(ctx, err)
 	}
-	return &Control{server: server, close: server.close}, nil
+	return &Control{server: server}, nil
 }
 
 // Address returns the host and port at which the other members reach this server.
@@ -112,7 +111,7 @@ func (c *Control) Ping(ctx context.Context) error {
 }
 
 // Close ends the session and releases its lock. It may be called during another command, which then fails.
-func (c *Control) Close() { c.close() }
+func (c *Control) Close() { c.server.close() }
 
 // Inspect returns the condition of the server. It changes nothing and needs no lock.
 func (c *Control) Inspect(ctx context.Context) (Condition, error) {

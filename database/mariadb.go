@@ -1,6 +1,7 @@
 package database
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -162,9 +163,7 @@ func mariaState(ctx context.Context, s session, sources []row) (State, error) {
 	received := positions["applied"] // Gtid_IO_Pos is empty until the replica has connected
 	for _, r := range sources {
 		received += "," + r["Gtid_IO_Pos"]
-		if state.Stopped == "" {
-			state.Stopped = stoppedReplication(r)
-		}
+		state.Stopped = cmp.Or(state.Stopped, stoppedReplication(r))
 	}
 	state.Received, err = parseGTIDs(received)
 	return state, err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -88,8 +89,7 @@ WHERE user NOT IN ('system user', 'event_scheduler', substring_index(user(), '@'
 
 func (c mariaControl) inspect(ctx context.Context) (Condition, error) {
 	sources, err := c.query(ctx, mariaReplication)
-	var known *Error
-	if errors.As(err, &known) && known.Fault == PrivilegeMissing {
+	if known, is := errors.AsType[*Error](err); is && known.Fault == PrivilegeMissing {
 		obstacles, err := c.privileges(ctx)
 		return Condition{State: State{Role: Unknown}, Writable: true, Obstacles: obstacles}, err
 	}
@@ -286,13 +286,8 @@ func (c mariaControl) applyReceived(ctx context.Context, source row) error {
 }
 
 func (c mariaControl) protect(ctx context.Context, replicas []State) error {
-	wait := "0"
-	for _, r := range replicas {
-		if r.Confirms {
-			wait = "1"
-		}
-	}
-	_, err := c.query(ctx, "SET GLOBAL rpl_semi_sync_master_enabled = "+wait)
+	wait := slices.ContainsFunc(replicas, func(r State) bool { return r.Confirms })
+	_, err := c.query(ctx, fmt.Sprintf("SET GLOBAL rpl_semi_sync_master_enabled = %t", wait))
 	return err
 }
 
@@ -303,8 +298,7 @@ func (c mariaControl) needsRebuild(_ context.Context, replica State) (bool, erro
 
 // withoutPassword removes the text of a syntax error, which quotes the statement.
 func withoutPassword(err error) error {
-	var e *mysql.MySQLError
-	if errors.As(err, &e) && e.Number == 1064 { // ER_PARSE_ERROR
+	if e, is := errors.AsType[*mysql.MySQLError](err); is && e.Number == 1064 { // ER_PARSE_ERROR
 		return &Error{InvalidDSN, errors.New("the second line of admin_dsn_file has invalid options for CHANGE MASTER TO")}
 	}
 	return err

@@ -80,8 +80,7 @@ WHERE grantee = concat("'", replace(current_user(), '@', "'@'"), "'")`)
 // fenceGaps returns the ways to write to a fenced server: exempt accounts and events, and a restart.
 func (c mariaControl) fenceGaps(ctx context.Context) ([]string, error) {
 	r, err := one(c.query(ctx, "SELECT pharos.fence_gaps() AS list"))
-	var e *mysql.MySQLError
-	if errors.As(err, &e) && (e.Number == 1305 || e.Number == 1370) { // there is no such function, or no privilege
+	if e, is := errors.AsType[*mysql.MySQLError](err); is && (e.Number == 1305 || e.Number == 1370) { // there is no such function, or no privilege
 		return []string{"the fence has gaps that are not visible: run deploy/databases/mariadb.sql"}, nil
 	}
 	if err != nil || r["list"] == "" {

@@ -187,14 +187,11 @@ func walPosition(timeline uint32, lsn string) (Position, error) {
 // synchronous_standby_names).
 func standbyName(conninfo, cluster string) string {
 	name := cluster
-	for field := range strings.FieldsSeq(conninfo) {
-		if value, is := strings.CutPrefix(field, "fallback_application_name="); is {
-			name = value
-		}
-	}
-	for field := range strings.FieldsSeq(conninfo) {
-		if value, is := strings.CutPrefix(field, "application_name="); is {
-			name = value
+	for _, key := range []string{"fallback_application_name=", "application_name="} { // the last wins
+		for field := range strings.FieldsSeq(conninfo) {
+			if value, is := strings.CutPrefix(field, key); is {
+				name = value
+			}
 		}
 	}
 	return strings.Trim(name, "'")
