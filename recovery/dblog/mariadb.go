@@ -88,14 +88,13 @@ func (b *binlog) run(ctx context.Context, started func()) error {
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	started()
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
+	tick := time.Tick(interval)
 	for {
 		select {
 		case err := <-ended:
 			err = fmt.Errorf("mariadb-binlog: %w: %s", cmp.Or(err, io.EOF), strings.TrimSpace(messages.String()))
 			return errors.Join(err, b.storeAll(ctx)) // the server may be lost
-		case <-tick.C:
+		case <-tick:
 		}
 		if err := b.store(ctx); err != nil {
 			stop()
@@ -159,7 +158,7 @@ func runProgram(cmd *exec.Cmd, out io.Writer) error {
 // resume finds the end of the stored log. If a new base backup will follow a gap, it begins a new file: streams are sorted
 // by the time of their file, and the new stream must come after those of a former primary.
 func (b *binlog) resume(ctx context.Context) error {
-	files, err := b.files(ctx)
+	files, err := binlogFiles(ctx, b.client)
 	if err != nil {
 		return err
 	}
@@ -170,7 +169,7 @@ func (b *binlog) resume(ctx context.Context) error {
 	if _, err := b.client.ExecContext(ctx, "FLUSH BINARY LOGS"); err != nil {
 		return err
 	}
-	if files, err = b.files(ctx); err != nil {
+	if files, err = binlogFiles(ctx, b.client); err != nil {
 		return err
 	}
 	b.file, b.stored = files[len(files)-1].name, 0
@@ -184,13 +183,8 @@ type binlogFile struct {
 	size uint64
 }
 
-// files returns the files of the log. The last file is the current file.
-func (m *mariaDB) files(ctx context.Context) ([]binlogFile, error) {
-	client, err := m.open()
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = client.Close() }()
+// binlogFiles returns the files of the log. The last file is the current file.
+func binlogFiles(ctx context.Context, client *sql.DB) ([]binlogFile, error) {
 	rows, err := client.QueryContext(ctx, "SHOW BINARY LOGS")
 	if err != nil {
 		return nil, err
@@ -270,15 +264,9 @@ func streamName(created uint32, server, file string) string {
 func (b *binlog) store(ctx context.Context) error {
 	if b.mark.IsZero() {
 		now := time.Now()
-		var ignored sql.RawBytes
-		rows, err := b.client.QueryContext(ctx, "SHOW MASTER STATUS")
-		if err != nil {
-			return err
-		}
-		for rows.Next() {
-			err = rows.Scan(&b.markFile, &b.markAt, &ignored, &ignored)
-		}
-		if err := errors.Join(err, rows.Close(), rows.Err()); err != nil {
+		var ignored any
+		status := b.client.QueryRowContext(ctx, "SHOW MASTER STATUS")
+		if err := status.Scan(&b.markFile, &b.markAt, &ignored, &ignored); err != nil {
 			return err
 		}
 		b.mark = now
@@ -369,13 +357,12 @@ func (b *binlog) add(ctx context.Context, data []byte) error {
 
 // watchFolder ends mariadb-binlog when the folder is full.
 func (b *binlog) watchFolder(ctx context.Context) {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
+	tick := time.Tick(interval)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-tick:
 		}
 		if b.full() {
 			b.stop()

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"io"
@@ -17,12 +18,7 @@ const userDatabases = `SELECT schema_name FROM information_schema.schemata
 WHERE schema_name NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') ORDER BY 1`
 
 // databases returns the names of all databases that are not part of the server itself.
-func (m *mariaDB) databases(ctx context.Context) ([]string, error) {
-	client, err := m.open()
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = client.Close() }()
+func databases(ctx context.Context, client *sql.DB) ([]string, error) {
 	rows, err := client.QueryContext(ctx, userDatabases)
 	if err != nil {
 		return nil, err
@@ -41,18 +37,13 @@ func (m *mariaDB) databases(ctx context.Context) ([]string, error) {
 
 // waitForStream begins a new file of the log, and returns when it is being stored. Otherwise, the log of a base backup
 // could begin after it.
-func (m *mariaDB) waitForStream(ctx context.Context) error {
+func (m *mariaDB) waitForStream(ctx context.Context, client *sql.DB) error {
 	const patience = time.Minute
-	client, err := m.open()
-	if err == nil {
-		_, err = client.ExecContext(ctx, "FLUSH BINARY LOGS")
-		err = errors.Join(err, client.Close())
-	}
-	if err != nil {
+	if _, err := client.ExecContext(ctx, "FLUSH BINARY LOGS"); err != nil {
 		return err
 	}
 	for end := time.Now().Add(patience); ; {
-		files, err := m.files(ctx)
+		files, err := binlogFiles(ctx, client)
 		if err != nil {
 			return err
 		}
@@ -82,10 +73,15 @@ var maxAllowedPacket = fmt.Sprint("--max-allowed-packet=", largestPacket)
 
 // StartBaseBackup starts a dump of all databases and accounts, while Stream stores the log.
 func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
-	if err := m.waitForStream(ctx); err != nil {
+	client, err := m.open()
+	if err != nil {
 		return nil, err
 	}
-	names, err := m.databases(ctx)
+	defer func() { _ = client.Close() }()
+	if err := m.waitForStream(ctx, client); err != nil {
+		return nil, err
+	}
+	names, err := databases(ctx, client)
 	if err == nil && len(names) == 0 {
 		err = errors.New("the server has no databases")
 	}

@@ -3,6 +3,7 @@ package dblog
 import (
 	"bytes"
 	"context"
+	"database/sql"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -29,7 +30,13 @@ func (m *mariaDB) Restore(ctx context.Context, r Restore) (start string, err err
 }
 
 func (m *mariaDB) load(ctx context.Context, r Restore) error {
-	names, err := m.databases(ctx)
+	client, err := m.open()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = client.Close() }()
+	client.SetMaxIdleConns(0) // a restore can take hours
+	names, err := databases(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -40,11 +47,11 @@ func (m *mariaDB) load(ctx context.Context, r Restore) error {
 	if err != nil {
 		return err
 	}
-	limit, err := m.limitPackets(ctx, largestPacket)
+	limit, err := limitPackets(ctx, client, largestPacket)
 	if err != nil {
 		return err
 	}
-	defer func() { _, _ = m.limitPackets(context.WithoutCancel(ctx), limit) }()
+	defer func() { _, _ = limitPackets(context.WithoutCancel(ctx), client, limit) }()
 	cmd, err := m.command(ctx, "mariadb", "--binary-mode", maxAllowedPacket)
 	if err != nil {
 		return err
@@ -74,12 +81,7 @@ func (m *mariaDB) load(ctx context.Context, r Restore) error {
 }
 
 // limitPackets sets the limit of new connections to the server, and returns the former limit.
-func (m *mariaDB) limitPackets(ctx context.Context, limit int) (before int, err error) {
-	client, err := m.open()
-	if err != nil {
-		return 0, err
-	}
-	defer func() { _ = client.Close() }()
+func limitPackets(ctx context.Context, client *sql.DB, limit int) (before int, err error) {
 	if err := client.QueryRowContext(ctx, "SELECT @@GLOBAL.max_allowed_packet").Scan(&before); err != nil {
 		return 0, err
 	}
