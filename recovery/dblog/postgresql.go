@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -65,9 +66,6 @@ func (p *postgreSQL) Stream(ctx context.Context, started func()) error {
 func (p *postgreSQL) stream(ctx context.Context, afterGap bool, started func()) error {
 	s := &stream{postgreSQL: p}
 	defer s.close()
-	if err := s.connect(ctx); err != nil {
-		return err
-	}
 	if err := s.start(ctx, afterGap); err != nil {
 		return err
 	}
@@ -130,6 +128,22 @@ func (s *stream) connect(ctx context.Context) error {
 	return err
 }
 
+// open connects to the server and checks it. name is the identifier of its database system as it is
+// used in the names of streams.
+func (s *stream) open(ctx context.Context) (system pglogrepl.IdentifySystemResult, name string, err error) {
+	if err := s.connect(ctx); err != nil {
+		return system, "", err
+	}
+	if err := s.check(ctx); err != nil {
+		return system, "", err
+	}
+	if system, err = pglogrepl.IdentifySystem(ctx, s.replication); err != nil {
+		return system, "", err
+	}
+	id, err := strconv.ParseUint(system.SystemID, 10, 64)
+	return system, fmt.Sprintf("%016X", id), err
+}
+
 // value returns the result of a query with one value.
 func (s *stream) value(ctx context.Context, query string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, replies) // the server may be unreachable
@@ -154,17 +168,10 @@ func (s *stream) position(ctx context.Context, query string) (uint64, error) {
 	return uint64(at), err
 }
 
-// start creates the slot if there is none, and starts at the end of the stored log, or after a gap at the beginning
-// of the server's log.
+// start connects, creates the slot if there is none, and starts at the end of the stored log, or
+// after a gap at the beginning of the server's log.
 func (s *stream) start(ctx context.Context, afterGap bool) error {
-	if err := s.check(ctx); err != nil {
-		return err
-	}
-	system, err := pglogrepl.IdentifySystem(ctx, s.replication)
-	if err != nil {
-		return err
-	}
-	name, err := systemName(system)
+	system, name, err := s.open(ctx)
 	if err != nil {
 		return err
 	}

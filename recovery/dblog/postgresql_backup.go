@@ -17,20 +17,10 @@ import (
 func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	s := &stream{postgreSQL: p}
 	defer s.close()
-	if err := s.connect(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.check(ctx); err != nil {
-		return nil, err
-	}
-	system, err := pglogrepl.IdentifySystem(ctx, s.replication)
+	system, name, err := s.open(ctx)
 	if err == nil {
 		err = s.createSlot(ctx)
 	}
-	if err != nil {
-		return nil, err
-	}
-	name, err := systemName(system)
 	if err != nil {
 		return nil, err
 	}

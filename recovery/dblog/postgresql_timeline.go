@@ -24,12 +24,6 @@ type branch struct {
 // creation, so streams sort by time.
 func walStream(system string, timeline int32) string { return system + fmt.Sprintf("-%08X", timeline) }
 
-// systemName returns the identifier of a database system as it is used in names.
-func systemName(s pglogrepl.IdentifySystemResult) (string, error) {
-	id, err := strconv.ParseUint(s.SystemID, 10, 64)
-	return fmt.Sprintf("%016X", id), err
-}
-
 // parseHistory returns a timeline after all timelines that lead to it.
 func parseHistory(text []byte, timeline int32) ([]branch, error) {
 	var all []branch
