@@ -5,9 +5,12 @@ import (
 	"time"
 )
 
-// commits finds the times of commits in PostgreSQL's WAL, and the records that create tablespaces, page by page. The format
+// scanner finds the times of commits, and the records that create tablespaces, in WAL that arrives in pieces. The format
 // is that of src/include/access/xlogrecord.h and xlog_internal.h, and the same in PostgreSQL 15 to 18.
-type commits struct {
+type scanner struct {
+	next   uint64 // position of the next page
+	buffer []byte // the part of it that has arrived
+
 	started bool
 	record  []byte  // the beginning of the current record
 	missing int     // bytes of it on later pages
@@ -23,18 +26,11 @@ const (
 	longHeader = 2
 )
 
-// scanner finds commits in WAL that arrives in pieces.
-type scanner struct {
-	commits
-	next   uint64 // position of the next page
-	buffer []byte // the part of it that has arrived
-}
-
 // scan calls found for each commit with the position of its end.
 func (s *scanner) scan(data []byte, found func(end uint64, t time.Time)) {
 	s.buffer = append(s.buffer, data...)
 	for len(s.buffer) >= pageSize {
-		s.page(s.next, s.buffer[:pageSize], func(end int, t time.Time) { found(s.next+uint64(end), t) })
+		s.page(s.buffer[:pageSize], found)
 		s.buffer, s.next = s.buffer[pageSize:], s.next+pageSize
 	}
 }
@@ -44,8 +40,8 @@ func (s *scanner) finish(found func(end uint64, t time.Time)) {
 	s.scan(make([]byte, pageSize-len(s.buffer)), found)
 }
 
-// page reads the page at a position and calls found for each commit in it, with the offset of its end.
-func (c *commits) page(position uint64, p []byte, found func(end int, t time.Time)) {
+// page scans the complete page at the position s.next.
+func (s *scanner) page(p []byte, found func(end uint64, t time.Time)) {
 	if binary.LittleEndian.Uint16(p) == 0 {
 		return
 	}
@@ -56,29 +52,29 @@ func (c *commits) page(position uint64, p []byte, found func(end int, t time.Tim
 	}
 	header := at
 	if flags&continued == 0 {
-		c.missing = 0 // the server stopped while it wrote the last record of the page before
-	} else if !c.started {
+		s.missing = 0 // the server stopped while it wrote the last record of the page before
+	} else if !s.started {
 		at += (rest + 7) &^ 7
 		if at >= pageSize {
 			return
 		}
 	}
-	c.started = true
+	s.started = true
 	for at < pageSize {
-		if c.missing == 0 {
-			if c.missing = int(binary.LittleEndian.Uint32(p[at:])); c.missing == 0 {
+		if s.missing == 0 {
+			if s.missing = int(binary.LittleEndian.Uint32(p[at:])); s.missing == 0 {
 				return
 			}
-			c.record, c.start = c.record[:0], position+uint64(at)
+			s.record, s.start = s.record[:0], s.next+uint64(at)
 		}
-		n := min(c.missing, pageSize-at)
+		n := min(s.missing, pageSize-at)
 		const enough = 1100 // for the longest location of a tablespace
-		c.record = append(c.record, p[at:at+min(n, max(0, enough-len(c.record)))]...)
-		at, c.missing = (at+n+7)&^7, c.missing-n
-		if c.missing == 0 {
-			c.relocate(header)
-			if t, is := commitTime(c.record); is {
-				found(at, t)
+		s.record = append(s.record, p[at:at+min(n, max(0, enough-len(s.record)))]...)
+		at, s.missing = (at+n+7)&^7, s.missing-n
+		if s.missing == 0 {
+			s.relocate(header)
+			if t, is := commitTime(s.record); is {
+				found(s.next+uint64(at), t)
 			}
 		}
 	}

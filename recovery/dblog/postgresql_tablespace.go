@@ -48,14 +48,14 @@ func checksum(record []byte) uint32 {
 
 // relocate notes the patches for the current record if it creates a tablespace. header is the size of the header of the
 // page on which it ends. Such a record is shorter than a page.
-func (c *commits) relocate(header int) {
-	for i, value := range withoutLocation(c.record) {
-		position := c.start + uint64(i)
-		if position/pageSize != c.start/pageSize {
+func (s *scanner) relocate(header int) {
+	for i, value := range withoutLocation(s.record) {
+		position := s.start + uint64(i)
+		if position/pageSize != s.start/pageSize {
 			position += uint64(header)
 		}
-		if value != c.record[i] {
-			c.patches = append(c.patches, patch{position, value})
+		if value != s.record[i] {
+			s.patches = append(s.patches, patch{position, value})
 		}
 	}
 }
