@@ -252,9 +252,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		}
 		m.Pins = []string{identity} // kopia deletes others by its own rules, even during a backup
 		p.note = note{Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
-		if err := p.describe(); err != nil {
-			return err
-		}
+		p.describe()
 		if from.finish != nil {
 			if err := from.finish(ctx); err != nil {
 				return err
@@ -267,10 +265,9 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 }
 
 // describe writes the note into the manifest.
-func (p Point) describe() error {
-	text, err := json.Marshal(p.note)
+func (p Point) describe() {
+	text, _ := json.Marshal(p.note) // it has only plain fields
 	p.manifest.Description = string(text)
-	return err
 }
 
 // write runs change and returns when its result is in the store.

@@ -331,9 +331,7 @@ func (r *Repository) Verify(ctx context.Context, p Point, progress Progress) err
 	}
 	return r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		p.Verified = true
-		if err := p.describe(); err != nil {
-			return err
-		}
+		p.describe()
 		return snapshot.UpdateSnapshot(ctx, w, p.manifest)
 	})
 }

@@ -1,6 +1,8 @@
 package recovery
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 )
 
@@ -82,12 +83,7 @@ func (r *restore) open(p Point, to string) error {
 }
 
 // path returns the new path of a file.
-func (r *restore) path(f file) string {
-	if r.single != "" {
-		return r.single
-	}
-	return f.path
-}
+func (r *restore) path(f file) string { return cmp.Or(r.single, f.path) }
 
 func (r *restore) note(list *[]string, path string) {
 	r.mu.Lock()
@@ -145,12 +141,12 @@ func (r *restore) present(f file, now fs.FileInfo) bool {
 // write implements receiver.
 func (r *restore) write(f file, offset int64, data []byte) error {
 	path := r.path(f)
-	if !r.device {
-		path += Partial
-	}
 	r.progress.Done(0, int64(len(data)))
-	if !r.device && zero(data) {
-		return nil // it stays a hole
+	if !r.device {
+		if bytes.Count(data, []byte{0}) == len(data) {
+			return nil // it stays a hole
+		}
+		path += Partial
 	}
 	w, err := r.root.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
@@ -159,19 +155,6 @@ func (r *restore) write(f file, offset int64, data []byte) error {
 	_, err = w.WriteAt(data, offset)
 	return errors.Join(err, w.Close())
 }
-
-func zero(data []byte) bool {
-	for len(data) > 0 {
-		n := min(len(data), len(zeros))
-		if string(data[:n]) != zeros[:n] {
-			return false
-		}
-		data = data[n:]
-	}
-	return true
-}
-
-var zeros = strings.Repeat("\x00", 4096)
 
 // finish implements receiver. A complete file gets its attributes and its name.
 func (r *restore) finish(f file, damaged bool) error {
