@@ -143,8 +143,8 @@ func writeConfig(folder string, partly bool) (file string, err error) {
 	return file, nil
 }
 
-// Store returns the store of the repository.
-func (r *Repository) Store() store.Store { return r.options.Store }
+// Options returns the options with which the repository was opened.
+func (r *Repository) Options() Options { return r.options }
 
 // Close frees the resources of the repository.
 func (r *Repository) Close() { _ = r.kopia.Close(context.Background()) }

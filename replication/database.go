@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -93,21 +94,20 @@ func (m databaseMethod) due(s State, failures int) (time.Time, bool) {
 
 // run makes a base backup. The log determines the time to which the copy is complete.
 func (m databaseMethod) run(ctx context.Context, j *job, r request, p *Progress) result {
-	source := &baseBackup{databaseMethod: m}
-	res := m.makePoint(ctx, &pointRun{request: r, job: j, progress: PointProgress{p}}, source)
+	run := &pointRun{request: r, job: j, progress: p}
+	res := m.makePoint(ctx, run, m)
 	updatePoints := res.update
 	res.retryBlocked, res.update = true, func(s *State) {
 		if updatePoints(s); res.err == nil {
-			s.finishBase(source.oldest)
+			s.finishBase(run.oldest)
 		}
 	}
 	return res
 }
 
-// log returns the log of the database at a target.
-func (m databaseMethod) log(target Place) (dblog.Log, error) {
-	key, err := recovery.ReadKey(m.Points.KeyFile)
-	return dblog.Log{Store: target.Store, Prefix: target.Prefix + logFolder, Key: key}, err
+// logAt returns the log of a database, which is stored beside its base backups.
+func logAt(base recovery.Options) dblog.Log {
+	return dblog.Log{Store: base.Store, Prefix: strings.TrimSuffix(base.Prefix, baseFolder) + logFolder, Key: base.Key}
 }
 
 // server returns the member with the DSN in a file, for the copy that a job makes. It completes the options.
@@ -119,18 +119,9 @@ func (m databaseMethod) server(j *job, dsnFile string, o dblog.Options) (_ dblog
 	return dblog.New(m.db.Engine, o)
 }
 
-// baseBackup is the pointSource of a database.
-type baseBackup struct {
-	databaseMethod
-	oldest time.Time // the end of the oldest base backup, after expire
-}
-
 // backup makes a base backup of the primary.
-func (m *baseBackup) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
-	log, err := m.log(Place{r.points.Store(), r.home.Prefix})
-	if err != nil {
-		return recovery.Point{}, err
-	}
+func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
+	log := logAt(r.points.Options())
 	primary, err := database.CurrentPrimary(database.Observe(ctx, m.db.Engine, m.db.DSNFiles))
 	if err != nil {
 		return recovery.Point{}, fmt.Errorf("database %s: %w", m.db.Name, err)
@@ -166,7 +157,7 @@ func waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) (err
 }
 
 // expire deletes the expired base backups, and the log before the oldest remaining base backup.
-func (m *baseBackup) expire(ctx context.Context, r *pointRun) error {
+func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
 	if err := r.points.Expire(ctx, m.Points.Retention, r.job.status().LogEnds...); err != nil {
 		return err
 	}
@@ -174,10 +165,6 @@ func (m *baseBackup) expire(ctx context.Context, r *pointRun) error {
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	log, err := m.log(Place{r.points.Store(), r.home.Prefix})
-	if err != nil {
-		return err
-	}
-	m.oldest = all[len(all)-1].End
-	return log.DeleteBefore(ctx, all[len(all)-1].Position)
+	r.oldest = all[len(all)-1].End
+	return logAt(r.points.Options()).DeleteBefore(ctx, all[len(all)-1].Position)
 }

@@ -95,11 +95,7 @@ func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ra
 
 // restoreBase restores base backup i and the log after it. It completes r.
 func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i int, r dblog.Restore, p *Progress) (command string, err error) {
-	log, err := m.log(Place{stored.Store(), stored.target.Prefix})
-	if err != nil {
-		return "", err
-	}
-	server, err := dblog.New(m.db.Engine, dblog.Options{Log: log})
+	server, err := dblog.New(m.db.Engine, dblog.Options{Log: logAt(stored.Options())})
 	if err != nil {
 		return "", err
 	}
@@ -163,9 +159,7 @@ func ranges(points []recovery.Point, s State) []Range {
 func checkRange(all []Range, at time.Time) error {
 	after := slices.IndexFunc(all, func(r Range) bool { return !at.After(r.To) })
 	switch {
-	case after < 0:
-		return nil
-	case !at.Before(all[after].From):
+	case after < 0, !at.Before(all[after].From):
 		return nil
 	case after == 0:
 		return fmt.Errorf("the first base backup ended at %s: restore to that time or a later one", all[0].first())

@@ -132,10 +132,12 @@ func (j logCopy) streamLog(ctx context.Context, dsnFile string, complete func(ti
 }
 
 func (j logCopy) streamOnce(ctx context.Context, dsnFile string, complete func(time.Time), started func()) error {
-	log, err := j.method.log(j.to)
+	base, err := j.method.options(j.to)
 	if err != nil {
 		return err
 	}
+	log := logAt(base)
+	log.Store = j.to.Store // without retries: the stream repeats failed writes itself
 	server, err := j.method.server(j.job, dsnFile, dblog.Options{Log: log, Complete: complete, AfterGap: j.status().Base.IsZero()})
 	if err != nil {
 		return err

@@ -23,21 +23,6 @@ type Points struct {
 	KeyFile   string // see recovery.ReadKey
 }
 
-// PointProgress counts files of recovery points as objects.
-type PointProgress struct{ *Progress }
-
-// Found implements recovery.Progress.
-func (p PointProgress) Found(files, bytes int64) {
-	p.Objects.Store(p.DoneObjects.Load() + files)
-	p.Bytes.Store(p.DoneBytes.Load() + bytes)
-}
-
-// Done implements recovery.Progress.
-func (p PointProgress) Done(files, bytes int64) {
-	p.DoneObjects.Add(files)
-	p.DoneBytes.Add(bytes)
-}
-
 // pointMethod stores a path as recovery points.
 type pointMethod struct {
 	Dataset
@@ -53,7 +38,7 @@ func (m pointMethod) due(s State, failures int) (time.Time, bool) {
 }
 
 func (m pointMethod) run(ctx context.Context, j *job, r request, p *Progress) result {
-	res := m.makePoint(ctx, &pointRun{request: r, job: j, progress: PointProgress{p}}, m)
+	res := m.makePoint(ctx, &pointRun{request: r, job: j, progress: p}, m)
 	res.completeTo = p.Started
 	return res
 }
@@ -62,8 +47,9 @@ func (m pointMethod) run(ctx context.Context, j *job, r request, p *Progress) re
 type pointRun struct {
 	request
 	job      *job
-	progress PointProgress
+	progress *Progress
 	points   *recovery.Repository // nil until it is open
+	oldest   time.Time            // the end of the oldest base backup of a database, after expire
 }
 
 // pointSource is the part of a pointRun that differs between paths and databases.
@@ -222,7 +208,7 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress)
 	if i < 0 {
 		return Restored{}, m.noPointBefore(limit)
 	}
-	files, err := stored.Restore(ctx, stored.list[i], r.To, r.Overwrite, PointProgress{p})
+	files, err := stored.Restore(ctx, stored.list[i], r.To, r.Overwrite, p)
 	if err != nil {
 		return Restored{}, &IncompleteError{err}
 	}

@@ -40,6 +40,18 @@ func (p *Progress) find(o store.Object, reads bool) {
 	}
 }
 
+// Found implements recovery.Progress. Files count as objects.
+func (p *Progress) Found(files, bytes int64) {
+	p.Objects.Store(p.DoneObjects.Load() + files)
+	p.Bytes.Store(p.DoneBytes.Load() + bytes)
+}
+
+// Done implements recovery.Progress.
+func (p *Progress) Done(files, bytes int64) {
+	p.DoneObjects.Add(files)
+	p.DoneBytes.Add(bytes)
+}
+
 // Amount is the progress of a run, or of several.
 type Amount struct {
 	Objects     int64         `json:"backlog_objects,omitempty"`

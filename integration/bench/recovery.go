@@ -100,7 +100,7 @@ func recoverOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o, progress := recovery.Options{Store: bucket, Key: key}, replication.PointProgress{Progress: &replication.Progress{}}
+	o, progress := recovery.Options{Store: bucket, Key: key}, &replication.Progress{}
 	if restore == "" {
 		o.Folder = filepath.Join(dir, "cache-"+flag.Arg(3))
 	}
