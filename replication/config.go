@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,9 +46,6 @@ type Location struct {
 	Settings
 	Prefix string // empty, or ends with "/"
 }
-
-// describe returns the name of the store, or the path if the location is in none.
-func (l Location) describe() string { return cmp.Or(l.Name, l.Dir) }
 
 // Settings describe a store.
 type Settings struct {

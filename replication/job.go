@@ -22,6 +22,7 @@ type job struct {
 	target  Location // its store has the lease
 	log     *slog.Logger
 	limiter *limiter
+	stop    func() // returns when the job has ended; nil if it does not run on this node
 
 	mu      sync.Mutex // guards the fields below
 	state   State
@@ -260,8 +261,8 @@ func (j *job) status() Status {
 	defer j.mu.Unlock()
 	s := Status{Dataset: j.dataset.Name, Lease: j.target.Name, Goal: j.dataset.RPO, Owner: j.owner, Read: j.read, State: j.current()}
 	s.setDirection(j.orders.Direction)
-	from, to, _ := j.ends(s.Direction) // a run reports the error
-	s.Source, s.Target = from.describe(), to.Name
+	from, to, _ := j.ends(s.Direction)                        // a run reports the error
+	s.Source, s.Target = cmp.Or(from.Name, from.Dir), to.Name // a path may be in no store
 	if j.orders.Paused && s.Condition != Copying {
 		s.Condition, s.Next = Paused, time.Time{}
 	}

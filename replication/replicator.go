@@ -21,19 +21,14 @@ type Replicator struct {
 
 	mu      sync.Mutex // guards the fields below
 	cfg     Config
-	jobs    map[string]*running // by dataset and target
+	jobs    map[string]*job // by dataset and target
 	slots   map[string]dblog.Slot
 	changed chan struct{}
 }
 
-type running struct {
-	*job
-	stop func() // returns when the job has ended
-}
-
 // New returns a replicator that does nothing until Run.
 func New(cfg Config, log *slog.Logger) *Replicator {
-	return &Replicator{log: log, cfg: cfg, jobs: map[string]*running{}, changed: make(chan struct{}, 1)}
+	return &Replicator{log: log, cfg: cfg, jobs: map[string]*job{}, changed: make(chan struct{}, 1)}
 }
 
 // Reconfigure replaces the settings. Jobs with changed settings start again.
@@ -100,10 +95,10 @@ func (r *Replicator) reconcile(ctx context.Context) {
 			}
 		}
 	}
-	var old []*running
+	var old []*job
 	for name, now := range r.jobs {
 		next := wanted[name]
-		if next != nil && next.sameWork(now.job) {
+		if next != nil && next.sameWork(now) {
 			now.limiter.rate.Store(next.dataset.Bandwidth)
 			delete(wanted, name)
 			continue
@@ -120,7 +115,8 @@ func (r *Replicator) reconcile(ctx context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for name, j := range wanted {
-		r.jobs[name] = &running{j, start(ctx, j.run)}
+		j.stop = start(ctx, j.run)
+		r.jobs[name] = j
 	}
 }
 
@@ -149,14 +145,12 @@ func (r *Replicator) Status() []Status {
 	all := []Status{}
 	for _, d := range r.cfg.Datasets {
 		for _, t := range d.Targets {
-			var s Status
-			if j := r.jobs[d.Name+"/"+t.Name]; j != nil {
-				s = j.status()
-			} else {
-				j := newJob(r.cfg, d, t, r.log)
+			j := r.jobs[d.Name+"/"+t.Name]
+			if j == nil {
+				j = newJob(r.cfg, d, t, r.log)
 				j.state.Condition = Unknown
-				s = j.status()
 			}
+			s := j.status()
 			if slot, checked := r.slots[d.Name+"/"+t.Name]; checked {
 				s.Slot = &slot
 			}
@@ -186,9 +180,8 @@ func (r *Replicator) find(ctx context.Context, dataset, target string) ([]reache
 	var now Direction
 	all := make([]reached, len(d.Targets))
 	for i, t := range d.Targets {
-		if j := running[d.Name+"/"+t.Name]; j != nil {
-			all[i].job = j.job
-		} else {
+		all[i].job = running[d.Name+"/"+t.Name]
+		if all[i].job == nil {
 			all[i].job = newJob(cfg, d, t, r.log)
 			all[i].unread = all[i].readOwner(ctx)
 		}
@@ -319,12 +312,10 @@ func (j *job) readLease(ctx context.Context) error {
 // Newest returns, for each dataset and target, the state that was published last.
 func Newest(own []Status, others ...[]Status) []Status {
 	own = slices.Clone(own)
-	for i, s := range own {
-		for _, list := range others {
-			for _, o := range list {
-				if o.Dataset == s.Dataset && o.Lease == s.Lease && o.Read.After(own[i].Read) {
-					own[i] = o
-				}
+	for _, o := range slices.Concat(others...) {
+		for i, s := range own {
+			if o.Dataset == s.Dataset && o.Lease == s.Lease && o.Read.After(s.Read) {
+				own[i] = o
 			}
 		}
 	}
