@@ -26,7 +26,7 @@ func (c *copier) compareContents(ctx context.Context, p pair) (difference, error
 	})
 	group.Go(func() (err error) {
 		if target, err = c.contentSum(groupCtx, c.to, p.target, c.limiter, &atomic.Int64{}); err != nil {
-			err = &unreadableError{err}
+			err = fmt.Errorf("%w: %w", errUnreadable, err)
 		}
 		return err
 	})
@@ -85,19 +85,14 @@ func (c *copier) matchesParts(ctx context.Context, p pair) (bool, error) {
 	return combinedETag(parts) == p.target.ETag, nil
 }
 
-var errDamagedSource = errors.New("the source is damaged, its copy is good")
-
-// unreadableError is the reason why a copy can't be read.
-type unreadableError struct{ error }
-
-func (e *unreadableError) Error() string { return "the copy can't be read: " + e.error.Error() }
-
-func (e *unreadableError) Unwrap() error { return e.error }
+var (
+	errDamagedSource = errors.New("the source is damaged, its copy is good")
+	errUnreadable    = errors.New("the copy can't be read")
+)
 
 // unreachable reports whether a server did not answer. The error says nothing about the object.
 func unreachable(err error) bool {
-	var request *url.Error
-	return errors.As(err, &request) || errors.Is(err, store.ErrUnavailable)
+	return errors.As(err, new(*url.Error)) || errors.Is(err, store.ErrUnavailable)
 }
 
 func (c *copier) contentSum(ctx context.Context, at Place, o store.Object, l *limiter, done *atomic.Int64) ([]byte, error) {

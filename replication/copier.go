@@ -237,11 +237,7 @@ func (c *copier) upload(ctx context.Context, key, to, condition string, growing 
 	proof := c.plain && strings.HasSuffix(source.ETag, fmt.Sprintf("-%d", count))
 	parts, err := c.sendParts(ctx, source, growing, u, size, have, !proof)
 	if err == nil && proof && combinedETag(parts) != source.ETag { // a part is damaged, or they differ in size
-		have = map[int]store.Part{}
-		for _, p := range parts {
-			have[p.Number] = p
-		}
-		parts, err = c.sendParts(ctx, source, growing, u, size, have, true)
+		parts, err = c.sendParts(ctx, source, growing, u, size, parts, true)
 	}
 	if err == nil {
 		written, err = c.to.Store.FinishUpload(ctx, u, parts, condition)
@@ -265,16 +261,19 @@ func (c *copier) postpone(u store.Upload) {
 }
 
 // sendParts copies an object in parts of equal size, several at the same time.
-func (c *copier) sendParts(ctx context.Context, source store.Object, growing bool, u store.Upload, size int64, have map[int]store.Part, verify bool) ([]store.Part, error) {
+func (c *copier) sendParts(ctx context.Context, source store.Object, growing bool, u store.Upload, size int64, have []store.Part, verify bool) ([]store.Part, error) {
+	byNumber := map[int]store.Part{}
+	for _, p := range have {
+		byNumber[p.Number] = p
+	}
 	parts := make([]store.Part, max(1, (source.Size+size-1)/size))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(partsAtOnce)
 	for i := range parts {
 		offset := int64(i) * size
 		p := store.Part{Number: i + 1, Offset: offset, Size: min(size, source.Size-offset)}
-		group.Go(func() error {
-			var err error
-			parts[i], err = c.part(ctx, source, growing, u, p, have[p.Number], verify)
+		group.Go(func() (err error) {
+			parts[i], err = c.part(ctx, source, growing, u, p, byNumber[p.Number], verify)
 			return err
 		})
 	}
@@ -304,9 +303,9 @@ func (c *copier) partSize(ctx context.Context, key string, source store.Object) 
 	return size, nil
 }
 
-// resume returns an interrupted upload and its parts by number, or a zero Upload. With earlier, it also finds those of
+// resume returns an interrupted upload and its parts, or a zero Upload. With earlier, it also finds those of
 // earlier runs.
-func (c *copier) resume(ctx context.Context, to string, earlier bool) (store.Upload, map[int]store.Part, error) {
+func (c *copier) resume(ctx context.Context, to string, earlier bool) (store.Upload, []store.Part, error) {
 	c.mu.Lock()
 	u := c.unfinished[to]
 	delete(c.unfinished, to)
@@ -325,16 +324,12 @@ func (c *copier) resume(ctx context.Context, to string, earlier bool) (store.Upl
 	if u.ID == "" {
 		return u, nil, nil
 	}
-	list, err := c.to.Store.Parts(ctx, u)
+	have, err := c.to.Store.Parts(ctx, u)
 	if errors.Is(err, store.ErrNotFound) {
 		return store.Upload{}, nil, nil
 	}
 	if err != nil {
 		c.postpone(u)
-	}
-	have := map[int]store.Part{}
-	for _, p := range list {
-		have[p.Number] = p
 	}
 	return u, have, err
 }
@@ -373,8 +368,7 @@ func (c *copier) part(ctx context.Context, source store.Object, growing bool, u 
 		}
 	}
 	var sent store.Part
-	sum, err := read(func(r io.Reader) error {
-		var err error
+	sum, err := read(func(r io.Reader) (err error) {
 		sent, err = c.to.Store.PutPart(ctx, u, p, limited{r, ctx, c.limiter, &c.progress.DoneBytes})
 		return err
 	})

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -50,10 +51,7 @@ func (d Dataset) From(name string) (Dataset, error) {
 	}
 	i := slices.IndexFunc(d.Targets, func(t Location) bool { return t.Name == name })
 	if i < 0 {
-		var names []string
-		for _, l := range d.Stores() {
-			names = append(names, l.Name)
-		}
+		names := words.Each(d.Stores(), func(l Location) string { return l.Name })
 		return d, fmt.Errorf("dataset %s has no store %q: expected %s", d.Name, name, strings.Join(names, " or "))
 	}
 	d.Targets = slices.Clone(d.Targets)

@@ -59,8 +59,7 @@ func (p Place) check(ctx context.Context) error {
 
 // unlisted returns an error that concerns single objects of a listing, or nil if err ends the listing.
 func unlisted(err error) *store.UnlistedError {
-	var u *store.UnlistedError
-	errors.As(err, &u)
+	u, _ := errors.AsType[*store.UnlistedError](err)
 	return u
 }
 

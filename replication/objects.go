@@ -40,8 +40,6 @@ func (objectMethod) own(ctx context.Context, j *job, home target) bool {
 	})
 }
 
-func (m objectMethod) due(s State, failures int) (time.Time, bool) { return m.scheduled(s, failures) }
-
 func (m objectMethod) run(ctx context.Context, j *job, req request, p *Progress) result {
 	r := &objectRun{request: req, copier: newCopier(Place{}, Place{}, false, j.limiter, p), dataset: m.Dataset, spoolDir: j.cfg.Folder}
 	if r.full {
@@ -63,7 +61,7 @@ func (m objectMethod) run(ctx context.Context, j *job, req request, p *Progress)
 		}
 		r.finishKept(s, err, p.Started)
 	}
-	return result{err: err, warning: r.warning, completeTo: p.Started, objects: r.sources, copied: r.copied.Load(), unverified: r.unverified != nil, update: update}
+	return result{err: err, warning: r.warning(), completeTo: p.Started, objects: r.sources, copied: r.copied.Load(), unverified: r.unverified != nil, update: update}
 }
 
 // connect opens the stores of a run. The store with the lease is open already.

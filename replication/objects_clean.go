@@ -23,10 +23,9 @@ func trashPrefix(dataset string) string { return store.Folder + "trash/" + datas
 // trash never has the only current version of an object, because the target keeps the former version until the new
 // version is complete.
 func (r *objectRun) clean(ctx context.Context, err error) error {
-	var failed *Failed
 	var cleaned error
 	switch {
-	case err == nil, errors.As(err, &failed):
+	case err == nil, errors.As(err, new(*Failed)):
 		cleaned = r.abortUploads(ctx)
 	case !errors.Is(err, store.ErrFull): // then the next run continues the uploads
 		return err

@@ -119,8 +119,8 @@ func (r *objectRun) handleExtra(ctx context.Context, p pair) error {
 	return nil
 }
 
-// keptWarning describes the objects that the run has kept, or is empty.
-func (r *objectRun) keptWarning() string {
+// warning returns the remark about a complete run, or "".
+func (r *objectRun) warning() string {
 	switch {
 	case r.foreign != nil:
 		return fmt.Sprintf("kept objects that another program wrote to the target: %d", r.foreign.Count)
@@ -128,6 +128,8 @@ func (r *objectRun) keptWarning() string {
 		return fmt.Sprintf("kept changes of the former source: %d", r.kept.Count)
 	case r.kept != nil:
 		return fmt.Sprintf("kept objects that the target had before the first run: %d", r.kept.Count)
+	case r.sources == 0:
+		return "source is empty" // perhaps its folder is misspelled
 	}
 	return ""
 }

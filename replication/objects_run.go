@@ -23,7 +23,6 @@ type objectRun struct {
 	dataset  Dataset
 	features store.Features
 	spoolDir string
-	warning  string // about a complete run
 
 	written    string // name of the store that is written to in this direction
 	history    TargetHistory
@@ -79,14 +78,10 @@ func (r *objectRun) do(ctx context.Context) error {
 		return err
 	}
 	blocked, err := r.transfer(ctx)
-	if r.warning = r.keptWarning(); r.sources == 0 {
-		r.warning = cmp.Or(r.warning, "source is empty") // perhaps its folder is misspelled
-	}
-	var failed *Failed
 	switch {
 	case blocked == nil:
 		return cmp.Or(r.clean(ctx, err), r.conflict())
-	case err == nil, errors.As(err, &failed):
+	case err == nil, errors.As(err, new(*Failed)):
 		return errors.Join(blocked, err)
 	}
 	return err
@@ -260,9 +255,8 @@ func (r *objectRun) handle(ctx context.Context, p pair) error {
 		d, err = r.compareContents(ctx, p)
 	}
 	failed := attempt{err: err, compares: true, unverified: true, again: func(ctx context.Context) error { return r.handle(ctx, p) }}
-	var unreadable *unreadableError
 	switch {
-	case errors.As(err, &unreadable) && !errors.Is(err, store.ErrCredentials):
+	case errors.Is(err, errUnreadable) && !errors.Is(err, store.ErrCredentials):
 		replace := r.replace(p, true)
 		failed.replace = func(ctx context.Context) error { return r.try(ctx, p, replace) }
 		return r.fail(ctx, p.key, failed)

@@ -33,7 +33,7 @@ func (pointMethod) own(ctx context.Context, j *job, home target) bool { return j
 
 // due repeats a failed verification only after a new recovery point was made.
 func (m pointMethod) due(s State, failures int) (time.Time, bool) {
-	at, full := m.scheduled(s, failures)
+	at, full := m.Dataset.due(s, failures)
 	return at, full && (s.Remainder == nil || s.Condition == InSync)
 }
 

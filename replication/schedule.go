@@ -42,16 +42,12 @@ func next(s Schedule, start, end time.Time) (at time.Time, skipped int) {
 	return at, skipped
 }
 
-// scheduled returns the time of the next run, and whether it is a full run. A run that was missed is due at once.
-func (d Dataset) scheduled(s State, failures int) (at time.Time, full bool) {
+// due returns the time of the next run, and whether it is a full run. A run that was missed is due at once.
+func (d Dataset) due(s State, failures int) (at time.Time, full bool) {
 	if s.Condition == Waiting || s.Condition == Copying { // the last run did not finish
 		return time.Time{}, false
 	}
-	schedule := d.Incremental
-	if schedule == nil {
-		schedule = d.Full
-	}
-	at = schedule.Next(s.Started)
+	at = cmp.Or(d.Incremental, d.Full).Next(s.Started)
 	if failures > 0 || s.Condition == Failing { // for this owner, or for the last owner
 		if retry := s.retryAt(failures); retry.Before(at) {
 			at = retry
