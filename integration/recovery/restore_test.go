@@ -174,9 +174,10 @@ func TestPostgreSQLFailover(t *testing.T) {
 func checkSlots(t *testing.T, former, primary postgresql) {
 	t.Helper()
 	files := []string{dsnFile(t, former.dsn()), dsnFile(t, primary.dsn()), dsnFile(t, primary.dsn())}
-	check := func(want string) error {
+	var slot *dblog.Slot
+	check := func(want string) (err error) {
 		t.Helper()
-		_, err := primary.source(dblog.Options{}).LimitLog(t.Context(), files, dblog.Slot{})
+		slot, err = primary.source(dblog.Options{}).LimitLog(t.Context(), files, dblog.Slot{})
 		const count = "SELECT count(*) FROM pg_replication_slots"
 		if got := former.sql(count) + " and " + primary.sql(count); got != want {
 			t.Errorf("found %s replication slots, want %s", got, want)
@@ -186,6 +187,9 @@ func checkSlots(t *testing.T, former, primary postgresql) {
 	former.sql("CREATE DATABASE application") // a fence closes all databases but postgres
 	if err := check("1 and 1"); !errors.As(err, new(*db.AmbiguousError)) {
 		t.Errorf("found %v, want that the primary is ambiguous", err)
+	}
+	if slot.Retained < 1<<20 { // the log of the new database
+		t.Errorf("found %d retained bytes, want the megabytes of the former primary", slot.Retained)
 	}
 	former.sql("ALTER DATABASE application ALLOW_CONNECTIONS false")
 	if err := check("0 and 1"); err != nil {

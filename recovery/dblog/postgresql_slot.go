@@ -1,8 +1,10 @@
 package dblog
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"time"
 
@@ -16,35 +18,41 @@ func (p *postgreSQL) LimitLog(ctx context.Context, dsnFiles []string, slot Slot)
 	slot.Limit = p.Limit
 	primary, all := database.CurrentPrimary(observed)
 	known := all == nil
+	var measured []Slot
 	for _, m := range observed {
-		err := m.Err
+		own, writable, err := slot, false, m.Err
 		if err == nil {
-			err = p.checkSlot(ctx, m.Name, known && !m.SameServer(primary), &slot)
+			writable, err = p.checkSlot(ctx, m.Name, known && !m.SameServer(primary), &own)
 		}
-		all = errors.Join(all, err)
+		if all = errors.Join(all, err); writable {
+			measured = append(measured, own)
+		}
+	}
+	if len(measured) > 0 { // of several servers that accept writes, the worst state counts
+		slot = slices.MaxFunc(measured, func(a, b Slot) int { return cmp.Or(a.Dropped.Compare(b.Dropped), cmp.Compare(a.Retained, b.Retained)) })
 	}
 	return &slot, all
 }
 
-// checkSlot updates s with the slot of a member. replaced reports that another server is the primary.
-func (p *postgreSQL) checkSlot(ctx context.Context, dsnFile string, replaced bool, s *Slot) error {
+// checkSlot updates s with the slot of a member that accepts writes. replaced reports that another server is the primary.
+func (p *postgreSQL) checkSlot(ctx context.Context, dsnFile string, replaced bool, s *Slot) (writable bool, err error) {
 	dsn, err := database.ReadDSN(dsnFile)
 	if err != nil {
-		return err
+		return false, err
 	}
 	c := &stream{postgreSQL: &postgreSQL{Options{DSN: dsn}, p.slot}}
 	defer c.close()
 	if err := c.connectSQL(ctx); err != nil {
-		return err
+		return false, err
 	}
-	writable, err := c.value(ctx, "SELECT "+database.PostgreSQLWritable) // it may have been promoted meanwhile
-	if writable == "f" && replaced {
-		return c.drop(ctx)
+	answer, err := c.value(ctx, "SELECT "+database.PostgreSQLWritable) // it may have been promoted meanwhile
+	if answer == "f" && replaced {
+		return false, c.drop(ctx)
 	}
-	if writable != "t" {
-		return err
+	if answer != "t" {
+		return false, err
 	}
-	return c.limitSlot(ctx, s)
+	return true, c.limitSlot(ctx, s)
 }
 
 // limitSlot updates state with the slot of a server that accepts writes, and drops the slot at the limit.
