@@ -2,6 +2,7 @@ package web
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
@@ -131,14 +132,13 @@ func (s *state) copies() []dataCopy {
 // replicas returns the copies of a database.
 func (s *state) replicas(d lag.Status) []dataCopy {
 	primary := "unknown"
-	for _, m := range d.Members {
-		if m.Role == "primary" {
-			primary = m.Site
-		}
+	isPrimary := func(m lag.Member) bool { return m.Role == "primary" }
+	if i := slices.IndexFunc(d.Members, isPrimary); i >= 0 && !slices.ContainsFunc(d.Members[i+1:], isPrimary) {
+		primary = d.Members[i].Site // also while it is unreachable
 	}
 	var list []dataCopy
 	for _, m := range d.Members {
-		if m.Role == "primary" {
+		if isPrimary(m) {
 			continue
 		}
 		c := dataCopy{format: words.Lag, name: d.Database, target: m.Site, text: primary + " → " + m.Site, goal: d.RPO}

@@ -70,6 +70,14 @@ func TestUnknownLagShowsTheLastOne(t *testing.T) {
 	wantInElement(t, b, "data", ">unknown<", "last lag 0.2s · complete up to 11:54 UTC, data loss at most 6m")
 }
 
+func TestTwoPrimariesAreNoSource(t *testing.T) {
+	b := node(nil)
+	b.status.Databases = []lag.Status{{Database: "orders", Members: []lag.Member{
+		{Site: "city-a", Role: "primary"}, {Site: "city-b", Role: "replica"}, {Site: "remote", Role: "primary"},
+	}}}
+	wantInElement(t, b, "data", "unknown → city-b")
+}
+
 func TestLostSiteShowsItsOutage(t *testing.T) {
 	b := node(services(1))
 	b.status.Summary.Sites[0].State, b.status.Summary.Sites[0].Answers = summary.SiteLost, 1
