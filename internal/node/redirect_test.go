@@ -37,6 +37,9 @@ func TestDryRunOfRedirectionWithLostSites(t *testing.T) {
 	if len(p.Names) != 1 || !strings.HasPrefix(p.Names[0].Before, addrB) || !strings.HasPrefix(p.Names[0].After, addrR) {
 		t.Errorf("found %+v, expected a change from %s to %s", p.Names, addrB, addrR)
 	}
+	if p.Role != policy.Approve || len(p.Confirm) == 0 || !strings.Contains(p.Confirm[0], "city-b") {
+		t.Errorf("found the role %s and the statements %q, expected approve and a statement about city-b", p.Role, p.Confirm)
+	}
 	c.all(t, addrB, "r1")
 	r.DryRun = false
 	if _, err := c["r1"].node.redirect(t.Context(), r); err != nil {

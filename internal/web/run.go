@@ -13,7 +13,6 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
-	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -213,24 +212,9 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 		}
 	}
 	if q.Kind == plan.Failover {
-		form.Confirm = s.notServing(forecast.From)
+		form.Confirm = forecast.Preview.Confirm
 	}
 	return form, nil
-}
-
-// notServing returns the statements that the operator must confirm before an unplanned run moves services away from sites.
-func (s *state) notServing(from []policy.SiteID) []string {
-	var reachable, unreachable []policy.SiteID
-	for _, site := range s.Summary.Sites {
-		switch {
-		case !slices.Contains(from, site.Site):
-		case site.State == summary.Unreachable || site.State == summary.SiteLost:
-			unreachable = append(unreachable, site.Site)
-		default:
-			reachable = append(reachable, site.Site)
-		}
-	}
-	return policy.NotServing("users of these services", reachable, unreachable)
 }
 
 // questionForm returns the form that answers the question of a run.

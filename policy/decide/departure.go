@@ -15,11 +15,9 @@ type departure struct {
 	metros []policy.MetroID // of all sites that get the users; nil for unknown addresses
 }
 
-// addApproval adds the role and the statements that an order needs. Each departure needs the role of
+// addApproval raises the role and adds the statements for an order. Each departure needs the role of
 // a failover, whichever kind of order causes it. The receiver is the state before the order.
-func (s *State) addApproval(after *State, o policy.Order, p *policy.Preview) {
-	terms, _ := o.Terms() // the order is valid
-	p.Role = terms.Role
+func (s *State) addApproval(after *State, users string, p *policy.Preview) {
 	left := make([]bool, len(s.ix.sites))
 	for _, d := range s.departures(after) {
 		p.Role = max(p.Role, policy.KindActiveMetro.Info().Role)
@@ -37,11 +35,15 @@ func (s *State) addApproval(after *State, o policy.Order, p *policy.Preview) {
 			reachable = append(reachable, site.ID)
 		}
 	}
-	users := "users"
-	if scope := policy.ParseScope(o.Key); scope.Type == policy.ScopeService || scope.Type == policy.ScopeName {
-		users += " of " + scope.Object()
-	}
 	p.Confirm = policy.NotServing(users, reachable, unreachable)
+}
+
+// usersOf names the users whom an order concerns.
+func usersOf(o policy.Order) string {
+	if scope := policy.ParseScope(o.Key); scope.Type == policy.ScopeService || scope.Type == policy.ScopeName {
+		return "users of " + scope.Object()
+	}
+	return "users"
 }
 
 // departures returns the failovers between two states, and the overrides that take effect outside

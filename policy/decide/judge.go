@@ -22,7 +22,8 @@ func (s *State) PreviewOrder(o policy.Order, now time.Time) (policy.Preview, err
 }
 
 // PreviewOrders is the dry run of orders that are given one after the other. It returns the answers
-// before the first order and after the last, and all warnings. It stops at the first rejected order.
+// before the first order and after the last, and all warnings and approvals.
+// It stops at the first rejected order.
 // Consecutive orders of the same kind must differ only in their keys: they are checked together,
 // because each check copies the state.
 func (s *State) PreviewOrders(orders []policy.Order, now time.Time) (policy.Preview, error) {
@@ -30,7 +31,7 @@ func (s *State) PreviewOrders(orders []policy.Order, now time.Time) (policy.Prev
 	Step(before, Tick{}, now)
 	after := before.fork()
 	var entries []policy.Entry
-	var warnings []string
+	var all policy.Preview
 	for len(orders) > 0 {
 		n := 1
 		for n < len(orders) && orders[n].Kind == orders[0].Kind {
@@ -41,9 +42,12 @@ func (s *State) PreviewOrders(orders []policy.Order, now time.Time) (policy.Prev
 			return policy.Preview{}, err
 		}
 		Step(after, Ordered(p.Entries), now)
-		orders, entries, warnings = orders[n:], append(entries, p.Entries...), appendNew(warnings, p.Warnings...)
+		orders, entries = orders[n:], append(entries, p.Entries...)
+		all.Role, all.Warnings = max(all.Role, p.Role), appendNew(all.Warnings, p.Warnings...)
 	}
-	return policy.Preview{Names: before.compareAnswers(after, entries), Warnings: warnings}, nil
+	all.Names = before.compareAnswers(after, entries)
+	before.addApproval(after, "users of these services", &all)
+	return all, nil
 }
 
 // previewTogether is the dry run of orders that differ only in their keys.
@@ -64,7 +68,9 @@ func (s *State) previewTogether(orders []policy.Order) (policy.Preview, error) {
 	o, after := orders[0], s.fork()
 	Step(after, Ordered(dry), s.now)
 	p.Names, p.Waiting = s.compareAnswers(after, list), after.endpointsWaitingAfter(list)
-	s.addApproval(after, o, &p)
+	terms, _ := o.Terms() // the order is valid
+	p.Role = terms.Role
+	s.addApproval(after, usersOf(o), &p)
 	var refusals []*policy.Refusal
 	for _, e := range list {
 		orderKinds[e.Kind].describe(s, after, e, &p)
