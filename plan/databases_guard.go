@@ -88,7 +88,7 @@ func (r *Runner) guardMember(ctx context.Context, s *members, db Database, all r
 	switch {
 	case m.err != nil:
 	case m.state.Writable:
-		if !all.promoting(db.Name, p.Site) || r.promoted(ctx, db, all) {
+		if !all.promoting(db.Name, p.Site) || r.promoted(ctx, db, all, m.Site) {
 			r.fenceReplaced(ctx, m, p)
 		}
 	case m.is(database.Replica) && m.state.Stopped == "":
@@ -97,8 +97,9 @@ func (r *Runner) guardMember(ctx context.Context, s *members, db Database, all r
 }
 
 // promoted reports whether an unfinished promotion may have taken effect. Its record can arrive after
-// another owner has rolled the run back. A fence would then leave no primary, so the record is revoked.
-func (r *Runner) promoted(ctx context.Context, db Database, all records) bool {
+// another owner has rolled the run back. A fence would then leave no primary, so the record is
+// changed back to the source.
+func (r *Runner) promoted(ctx context.Context, db Database, all records, source policy.SiteID) bool {
 	p := all.primaries[db.Name]
 	db.Members = slices.DeleteFunc(slices.Clone(db.Members), func(m Member) bool { return m.Site != p.Site })
 	target := newMembers([]Database{db}, r.host, nil)
@@ -109,7 +110,7 @@ func (r *Runner) promoted(ctx context.Context, db Database, all records) bool {
 		return !is(database.Replica)
 	}
 	if is(database.Replica) {
-		p.Site, p.Replaced = "", nil
+		p.Site, p.Run, p.Replaced = source, "", nil
 		r.storeGuarded(ctx, p)
 	}
 	return is(database.Primary)

@@ -27,8 +27,8 @@ func (r records) promotionStarted(p Plan, site policy.SiteID) bool {
 // Primary is the value of policy.KindPrimary: the member of a database that a run has promoted.
 type Primary struct {
 	Database string          `json:"database"`
-	Site     policy.SiteID   `json:"site"` // "" if the promotion was revoked
-	Run      string          `json:"run"`
+	Site     policy.SiteID   `json:"site"`
+	Run      string          `json:"run"`      // "" if the run was rolled back
 	Started  time.Time       `json:"started"`  // start of the run: the record of the latest run wins
 	Version  uint16          `json:"version"`  // number of this record within the run
 	Replaced []policy.SiteID `json:"replaced"` // sites whose members are not replicas yet

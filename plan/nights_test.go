@@ -142,8 +142,8 @@ func TestLateRecordOfPrimary(t *testing.T) {
 	w := simulate(t, schedule{engine: database.PostgreSQL, faults: faults}, nil, func(ctx context.Context, w *world) {
 		run := w.execute(ctx, Request{Kind: Switchover})
 		w.locked(func() { w.judge(run, "city-a") })
-		if all, _ := readRecords(ctx, w.console().cluster); len(all.primaries) > 0 {
-			t.Errorf("found the records %v, expected none", all.primaries)
+		if all, _ := readRecords(ctx, w.console().cluster); all.primaries["orders"].Site != "city-a" || all.promoting("orders", "city-a") {
+			t.Errorf("found the records %v, expected that city-a is the primary", all.primaries)
 		}
 		texts = recordTexts(run)
 	})

@@ -40,7 +40,7 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 			}
 		case policy.KindPrimary:
 			var p Primary
-			if json.Unmarshal(e.Value, &p) == nil && p.Site != "" {
+			if json.Unmarshal(e.Value, &p) == nil {
 				all.primaries[p.Database] = p
 			}
 		}
