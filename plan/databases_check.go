@@ -124,14 +124,13 @@ func (r *databases) remedy(ctx context.Context, s replicaSet) string {
 // lagObstacle returns the reason why a replica is further behind than the RPO, or "". A lag that has
 // just become unknown is still limited by the last measurement.
 func lagObstacle(s lag.Status, m lag.Member, now time.Time) string {
-	text := func(d time.Duration) string { return words.Exact(d.Round(time.Second)) }
 	switch {
 	case !m.Known() && now.Sub(m.CompleteTo) > cmp.Or(s.RPO, lag.MaxReportAge):
 		return fmt.Sprintf("its lag is unknown: %s", m.Reason)
 	case s.Missed(m):
-		return fmt.Sprintf("%s behind, the RPO is %s", text(*m.Received), text(s.RPO))
+		return fmt.Sprintf("%s behind, the RPO is %s", words.Lag(*m.Received), words.Exact(s.RPO))
 	case s.RPO > 0 && m.Applied != nil && *m.Applied > s.RPO:
-		return fmt.Sprintf("applies changes %s late, the RPO is %s", text(*m.Applied), text(s.RPO))
+		return fmt.Sprintf("applies changes %s late, the RPO is %s", words.Lag(*m.Applied), words.Exact(s.RPO))
 	}
 	return ""
 }

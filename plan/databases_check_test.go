@@ -23,6 +23,7 @@ func TestLagObstacle(t *testing.T) {
 		want string
 	}{
 		{5, known(4, 5), ""},
+		{5, lag.Member{Received: new(5400 * time.Millisecond)}, "5.4s behind, the RPO is 5s"},
 		{5, known(3600, 3600), "1h behind, the RPO is 5s"},
 		{5, known(0, 600), "applies changes 10m late, the RPO is 5s"},
 		{0, known(3600, 3600), ""},
