@@ -70,9 +70,26 @@ func (s checkStep) obstacles(ctx context.Context, status policy.Status, resource
 	if s.run.Planned() && !resources.needed {
 		list = append(list, s.unhealthy(status)...)
 	}
-	if len(s.otherAnswers(status)) > 0 {
-		if _, err := s.cluster.Failover(ctx, s.redirection(status, true)); err != nil {
-			list = append(list, err.Error())
+	if len(s.otherAnswers(status)) == 0 {
+		return list
+	}
+	if s.run.Planned() {
+		list = append(list, s.overridden(status)...)
+	}
+	if _, err := s.cluster.Failover(ctx, s.redirection(status, true)); err != nil {
+		list = append(list, err.Error())
+	}
+	return list
+}
+
+// overridden returns the names that an override would keep away from the target.
+func (s checkStep) overridden(status policy.Status) []string {
+	var list []string
+	for _, id := range s.plan.Services {
+		for _, n := range answeredElsewhere(status, id, s.run.To) {
+			if n.Override != "" {
+				list = append(list, fmt.Sprintf("an override answers %s with %s, also after the run: see pharos override list", n.Name, n.Answer))
+			}
 		}
 	}
 	return list

@@ -48,16 +48,15 @@ func (s redirectStep) check(ctx context.Context) Condition {
 func (x *execution) otherAnswers(status policy.Status) []string {
 	var list []string
 	for _, id := range x.plan.Services {
-		if now := answeredElsewhere(status, id, x.run.To); now != "" {
-			list = append(list, string(id)+" is answered with "+now)
+		if names := answeredElsewhere(status, id, x.run.To); len(names) > 0 {
+			list = append(list, string(id)+" is answered with "+names[0].Answer)
 		}
 	}
 	return list
 }
 
-// answeredElsewhere returns the answer of the first name of a service that has an address outside a
-// site's metro, or "".
-func answeredElsewhere(s policy.Status, id policy.ServiceID, site policy.SiteID) string {
+// answeredElsewhere returns the names of a service that are not answered with a site's metro alone.
+func answeredElsewhere(s policy.Status, id policy.ServiceID, site policy.SiteID) (names []policy.NameStatus) {
 	v := service(s, id)
 	var right []string
 	for _, e := range v.Endpoints {
@@ -67,10 +66,10 @@ func answeredElsewhere(s policy.Status, id policy.ServiceID, site policy.SiteID)
 	}
 	for _, n := range v.Names {
 		if addresses := slices.Concat(n.A, n.AAAA); n.Fail || len(addresses) == 0 || !subset(addresses, right) {
-			return n.Answer
+			names = append(names, n)
 		}
 	}
-	return ""
+	return names
 }
 
 func (s redirectStep) apply(ctx context.Context) error {
