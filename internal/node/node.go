@@ -152,11 +152,7 @@ func (n *Node) Run(ctx context.Context) error {
 			return err
 		}
 	}
-	return runParts(ctx, n.parts, hooks{
-		started:  n.open,
-		stopping: n.stopping,
-		log:      n.log,
-	})
+	return n.runParts(ctx)
 }
 
 // capabilities returns those that the node needs, also after a reload.

@@ -4,11 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/errgroup"
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/scloudstack/pharos/internal/api"
@@ -131,54 +130,30 @@ func (n *Node) restoreParts(count int, before *config.Settings) {
 	}
 }
 
-// hooks are called by runParts between starting and stopping.
-type hooks struct {
-	started  func() // every part is ready
-	stopping func()
-	log      *slog.Logger
+// runningPart is a part whose run function was called.
+type runningPart struct {
+	part
+	cancel context.CancelFunc
+	done   chan struct{} // closed when run has returned
 }
 
 // runParts starts the parts in order. When ctx ends or a part fails, it stops them in the opposite
-// order and waits for each before it stops the next. It returns the error of the part that failed.
-func runParts(ctx context.Context, parts []part, h hooks) error {
-	var group errgroup.Group
-	died := make(chan error, len(parts))
-	type running struct {
-		part
-		stop context.CancelFunc
-		done chan struct{}
-	}
-	var up []running
-	start := func(p part) {
-		pctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-		r := running{p, cancel, make(chan struct{})}
-		up = append(up, r)
-		group.Go(func() error {
-			defer close(r.done)
-			err := p.run(pctx)
-			if err == nil && pctx.Err() == nil {
-				err = errors.New("ended unexpectedly")
-			}
-			if err == nil {
-				return nil
-			}
-			err = fmt.Errorf("%s: %w", p.name, err)
-			h.log.Error("a part of the node failed", "part", p.name, "error", err)
-			died <- err
-			return err
-		})
-	}
+// order and waits for each before it stops the next. It returns the error of the first part that
+// failed, and an error for each part that did not stop.
+func (n *Node) runParts(ctx context.Context) error {
+	failed := make(chan error, len(n.parts))
+	var running []runningPart
 	var err error
-	for _, p := range parts {
+	for _, p := range n.parts {
 		if p.run == nil {
 			continue
 		}
-		start(p)
+		running = append(running, n.startPart(ctx, p, failed))
 		if p.ready != nil {
 			select {
 			case <-p.ready:
 			case <-ctx.Done():
-			case err = <-died:
+			case err = <-failed:
 			}
 		}
 		if err != nil || ctx.Err() != nil {
@@ -186,39 +161,55 @@ func runParts(ctx context.Context, parts []part, h hooks) error {
 		}
 	}
 	if err == nil && ctx.Err() == nil {
-		h.started()
+		n.open()
 		select {
 		case <-ctx.Done():
-		case err = <-died:
+		case err = <-failed:
 		}
 	}
-	h.stopping()
-	hangs := false
-	for i := len(up) - 1; i >= 0; i-- {
-		up[i].stop()
-		if up[i].stopWithin == 0 {
-			<-up[i].done
-			continue
-		}
-		select {
-		case <-up[i].done:
-		case <-time.After(up[i].stopWithin):
-			hangs = true
-			err = errors.Join(err, fmt.Errorf("%s: did not stop within %v", up[i].name, up[i].stopWithin))
-		}
+	n.stopping()
+	var hanging error
+	for _, r := range slices.Backward(running) {
+		hanging = errors.Join(hanging, r.stop())
 	}
-	if hangs {
-		return err
+	if err == nil && len(failed) > 0 {
+		err = <-failed
 	}
-	return errors.Join(err, newError(group.Wait(), err))
+	return errors.Join(err, hanging)
 }
 
-// newError returns the group's error unless it is reported already.
-func newError(err, reported error) error {
-	if err == nil || errors.Is(reported, err) {
-		return nil
+// startPart runs a part until it is stopped, also after ctx has ended. Its error goes to failed.
+func (n *Node) startPart(ctx context.Context, p part, failed chan<- error) runningPart {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		err := p.run(ctx)
+		if err == nil && ctx.Err() == nil {
+			err = errors.New("ended unexpectedly")
+		}
+		if err != nil {
+			err = fmt.Errorf("%s: %w", p.name, err)
+			n.log.Error("a part of the node failed", "part", p.name, "error", err)
+			failed <- err
+		}
+	}()
+	return runningPart{p, cancel, done}
+}
+
+// stop ends a part and waits for it, at most for stopWithin.
+func (r runningPart) stop() error {
+	r.cancel()
+	var limit <-chan time.Time
+	if r.stopWithin > 0 {
+		limit = time.After(r.stopWithin)
 	}
-	return err
+	select {
+	case <-r.done:
+		return nil
+	case <-limit:
+		return fmt.Errorf("%s: did not stop within %v", r.name, r.stopWithin)
+	}
 }
 
 // infallible returns the apply function of a part that accepts all settings.
