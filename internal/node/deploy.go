@@ -111,7 +111,7 @@ func (d *deployment) zone(name string) *zoneState {
 func (n *Node) firstDeployment(settings *config.Settings) *deployment {
 	d := &deployment{settings: settings, loaded: clock()}
 	d.setZones(n.keeper.Load(settings.Zones, nil))
-	d.overlayNames(nil)
+	d.overlayNames(&deployment{})
 	for i := range d.zones {
 		z := &d.zones[i]
 		if z.Source == zones.File && z.steeringErr() != nil {
@@ -153,7 +153,7 @@ func (n *Node) nextDeployment(settings *config.Settings, before *deployment) (*d
 		}
 	}
 	warnings, err := config.CheckZones(settings, loaded)
-	d.warnings = append(d.warnings, warnings...)
+	d.warnings = warnings
 	if err != nil {
 		rejected.Problems = append(rejected.Problems, policy.ProblemsOf(err)...)
 	}
@@ -171,8 +171,7 @@ func (d *deployment) setZones(loaded []zones.Loaded) []*zones.Zone {
 	d.byName = make(map[string]int, len(loaded))
 	for i, l := range loaded {
 		d.byName[l.Spec.Name] = i
-		names := slices.Clone(steered[l.Spec.Name])
-		slices.Sort(names)
+		names := slices.Sorted(slices.Values(steered[l.Spec.Name]))
 		d.zones = append(d.zones, zoneState{Loaded: l, names: names, since: clock()})
 		if l.Zone != nil {
 			good = append(good, l.Zone)
@@ -186,11 +185,9 @@ func (d *deployment) setZones(loaded []zones.Loaded) []*zones.Zone {
 func (d *deployment) overlayNames(before *deployment) {
 	for i := range d.zones {
 		z := &d.zones[i]
-		if before != nil {
-			if old := before.zone(z.Spec.Name); old != nil && old.Zone == z.Zone && slices.Equal(old.names, z.names) {
-				z.served, z.overlayErr, z.hints, z.since = old.served, old.overlayErr, old.hints, old.since
-				continue
-			}
+		if old := before.zone(z.Spec.Name); old != nil && old.Zone == z.Zone && slices.Equal(old.names, z.names) {
+			z.served, z.overlayErr, z.hints, z.since = old.served, old.overlayErr, old.hints, old.since
+			continue
 		}
 		z.overlayNames()
 	}
@@ -229,20 +226,17 @@ func (z *zoneState) steeringErr() error {
 	return errors.Join(errs...)
 }
 
-// zoneStatus returns the status of each zone. unkept has the errors of saving zones to disk;
-// versions may be nil.
-func (d *deployment) zoneStatus(unkept map[string]error, versions func(*zoneState) []api.ZoneVersion) []api.Zone {
+// zoneStatus returns the status of each zone. unkept has the errors of saving zones to disk. If kept
+// is nil, the status has no saved versions.
+func (d *deployment) zoneStatus(unkept map[string]error, kept func(name string) []zones.Version) []api.Zone {
 	all := make([]api.Zone, len(d.zones))
 	for i := range d.zones {
-		all[i] = d.zones[i].status(unkept)
-		if versions != nil {
-			all[i].Versions = versions(&d.zones[i])
-		}
+		all[i] = d.zones[i].status(unkept, kept)
 	}
 	return all
 }
 
-func (z *zoneState) status(unkept map[string]error) api.Zone {
+func (z *zoneState) status(unkept map[string]error, kept func(name string) []zones.Version) api.Zone {
 	s := api.Zone{
 		Name: z.Spec.Name, File: z.Spec.File, Source: z.source(), Loaded: z.since,
 		Warnings: z.Zone.Relevant(z.Warnings, z.names), Names: z.names,
@@ -250,6 +244,9 @@ func (z *zoneState) status(unkept map[string]error) api.Zone {
 	if z.Zone != nil {
 		digest := z.Zone.Digest()
 		s.Serial, s.Records, s.Digest = z.Zone.Serial(), z.Zone.Records(), fmt.Sprintf("%x", digest)
+	}
+	if kept != nil {
+		s.Versions = z.versions(kept)
 	}
 	if err := unkept[z.Spec.Name]; err != nil {
 		s.Warnings = append(s.Warnings, policy.Problem{Text: err.Error()})

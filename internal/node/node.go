@@ -93,8 +93,8 @@ func New(settings *config.Settings, opt Options) (*Node, error) {
 	n := &Node{
 		opt: opt, log: opt.Log, started: clock(),
 		manager: newServiceManager(opt.Log), loading: newMutex(), deploying: newMutex(), comparing: newMutex(), ready: make(chan struct{}),
+		trial: trial{changed: make(chan struct{}, 1)},
 	}
-	n.trial.init()
 	d, st, err := disk.Open(settings.DataDir, clock, n.log)
 	if err != nil {
 		return nil, err

@@ -3,13 +3,10 @@ package node
 import (
 	"context"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"runtime/debug"
 	"slices"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
@@ -19,20 +16,8 @@ import (
 // trial isn't confirmed.
 func (n *Node) reloadPart(*builder) (part, error) {
 	return part{
-		name: "reload", stopWithin: stopWithin,
-		run: func(ctx context.Context) error {
-			var hangup errgroup.Group
-			hangup.Go(func() error { return n.runHangup(ctx) })
-			return errors.Join(n.runTrial(ctx), hangup.Wait())
-		},
-		alarms: func() []policy.AlarmStatus {
-			s := n.state()
-			return s.configAlarms()
-		},
-		metrics: func(out scrape) {
-			s := n.state()
-			s.configMetrics(out)
-		},
+		name: "reload", run: n.runReloads, stopWithin: stopWithin,
+		alarms: n.configAlarms, metrics: n.configMetrics,
 	}, nil
 }
 
@@ -41,8 +26,6 @@ type trial struct {
 	previous *deployment   // restored if the trial is not confirmed; nil if there is no trial. Guarded by Node.loading
 	changed  chan struct{} // signals that confirmBy changed
 }
-
-func (t *trial) init() { t.changed = make(chan struct{}, 1) }
 
 // keepZones prevents a rollback of a zone ("" means all) that was loaded during the trial: its
 // reload was a separate request, and a serial must not decrease without such a request.
@@ -64,13 +47,16 @@ func (t *trial) keepZones(now *deployment, name string) {
 	t.previous = &restored
 }
 
-// runTrial rolls back a trial that is not confirmed in time.
-func (n *Node) runTrial(ctx context.Context) error {
+// runReloads reloads on SIGHUP, and rolls back a trial that is not confirmed in time.
+func (n *Node) runReloads(ctx context.Context) error {
 	var end <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-n.opt.Hangup:
+			// A signal can't tell whether to confirm a trial. The log and the status have the result.
+			_, _ = n.Reload(ctx, api.ReloadRequest{UnlessTrial: true}, "SIGHUP")
 		case <-n.trial.changed:
 			end = nil
 			if by := n.state().confirmBy; !by.IsZero() {
@@ -101,7 +87,6 @@ func (n *Node) rollBack(ctx context.Context) error {
 	restored := *n.trial.previous
 	restored.loaded = clock()
 	n.manager.reloading()
-	n.prepare(&restored)
 	rev, names, err := n.replaceDeployment(ctx, &restored, s.running)
 	if err != nil {
 		return err
@@ -115,7 +100,8 @@ func (n *Node) rollBack(ctx context.Context) error {
 	return nil
 }
 
-func (s *nodeState) configAlarms() []policy.AlarmStatus {
+func (n *Node) configAlarms() []policy.AlarmStatus {
+	s := n.state()
 	var all []policy.AlarmStatus
 	if f := s.failure; f != nil {
 		a := policy.AlarmStatus{
@@ -147,18 +133,6 @@ func (s *nodeState) configAlarms() []policy.AlarmStatus {
 	return all
 }
 
-func (n *Node) runHangup(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-n.opt.Hangup:
-			// A signal can't tell whether to confirm a trial. The log and the status have the result.
-			_, _ = n.Reload(ctx, api.ReloadRequest{UnlessTrial: true}, "SIGHUP")
-		}
-	}
-}
-
 var (
 	descConfig       = desc("config_info", "1; digest of the running configuration, equal on nodes with the same configuration.", "digest")
 	descConfigLoaded = desc("config_loaded_timestamp_seconds", "Time when the running configuration was loaded.")
@@ -166,7 +140,8 @@ var (
 	descConfirm      = desc("config_unconfirmed", "1 while the configuration waits for its confirmation.")
 )
 
-func (s *nodeState) configMetrics(out scrape) {
+func (n *Node) configMetrics(out scrape) {
+	s := n.state()
 	digest := s.running.settings.Digest()
 	out.gauge(descConfig, 1, hex.EncodeToString(digest[:]))
 	out.gauge(descConfigLoaded, seconds(s.running.loaded))

@@ -25,11 +25,6 @@ func (n *Node) Reload(ctx context.Context, r api.ReloadRequest, author string) (
 		return api.ReloadResult{}, err
 	}
 	defer n.loading.unlock()
-	return n.reloadAndLog(ctx, r, author)
-}
-
-// reloadAndLog reloads the configuration and logs the result. The caller holds Node.loading.
-func (n *Node) reloadAndLog(ctx context.Context, r api.ReloadRequest, author string) (api.ReloadResult, error) {
 	n.manager.reloading()
 	result, err := n.reload(ctx, r, author)
 	switch {
@@ -55,21 +50,18 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 	next, err := n.loadNext(before)
 	var rev *policy.Revision
 	copies := n.copies
+	if err == nil && r.Confirm > 0 {
+		err = n.markTrial(next)
+	}
 	if err == nil {
-		if r.Confirm > 0 {
-			err = n.markTrial(next)
-		}
-		if err == nil {
-			n.prepare(next)
-			rev, result.Names, err = n.replaceDeployment(ctx, next, before)
-		}
+		rev, result.Names, err = n.replaceDeployment(ctx, next, before)
 	}
 	if err != nil {
-		var rejected *api.Rejected
-		if errors.As(err, &rejected) {
+		rejected, isRejected := errors.AsType[*api.Rejected](err)
+		if isRejected {
 			n.updateState(func(s *nodeState) { s.failure = &api.ReloadFailure{At: clock(), Problems: rejected.Problems} })
 		}
-		if next == nil || rejected == nil {
+		if next == nil || !isRejected {
 			n.unmarkTrial(copies)
 		} else if unmarked := n.markTrial(next); unmarked != nil { // a node can't start with it either, for example because of a port in use
 			n.log.Warn("a restart would use the rejected configuration", "error", unmarked)
@@ -81,7 +73,7 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 	result.Warnings = slices.Clone(next.warnings)
 	for i := range next.zones {
 		if z := &next.zones[i]; z.Err != nil || z.overlayErr != nil {
-			result.Zones = append(result.Zones, z.status(n.keeper.Unkept()))
+			result.Zones = append(result.Zones, z.status(n.keeper.Unkept(), nil))
 		}
 	}
 	if r.Confirm > 0 {
@@ -149,9 +141,10 @@ func (n *Node) previewConfig(ctx context.Context, cfg *policy.Config) ([]policy.
 	return queryState(ctx, n.loop, func(s *decide.State, now time.Time) []policy.PreviewName { return s.PreviewConfig(cfg, now) })
 }
 
-// replaceDeployment applies the next deployment while no order runs, and returns the answers that
-// it changed.
+// replaceDeployment changes all parts to the next deployment, or none, while no order runs. It
+// returns the answers that it changed. Once it has begun, it continues if the client disconnects.
 func (n *Node) replaceDeployment(ctx context.Context, next, before *deployment) (*policy.Revision, []policy.PreviewName, error) {
+	n.prepare(next)
 	if err := n.deploying.lock(ctx); err != nil {
 		return nil, nil, err
 	}
@@ -160,22 +153,15 @@ func (n *Node) replaceDeployment(ctx context.Context, next, before *deployment) 
 	if err != nil {
 		return nil, nil, err
 	}
-	rev, err := n.apply(ctx, next, before)
-	return rev, names, err
-}
-
-// apply changes all parts to the next configuration, or none. It continues if the client
-// disconnects.
-func (n *Node) apply(ctx context.Context, next, before *deployment) (*policy.Revision, error) {
 	if err := n.applyParts(next.settings, before.settings); err != nil {
-		return nil, &api.Rejected{Subject: "configuration " + next.settings.Path, Problems: policy.ProblemsOf(err)}
+		return nil, nil, &api.Rejected{Subject: "configuration " + next.settings.Path, Problems: policy.ProblemsOf(err)}
 	}
-	rev, err := n.deploy(context.WithoutCancel(ctx), next, true)
+	rev, err := n.deploy(ctx, next, true)
 	if err != nil {
 		n.restoreParts(len(n.parts), before.settings)
-		return nil, api.ErrUnavailable.Errorf("%w", err)
+		return nil, nil, api.ErrUnavailable.Errorf("%w", err)
 	}
-	return rev, nil
+	return rev, names, nil
 }
 
 // Confirm ends the trial of a configuration and keeps it.

@@ -54,14 +54,13 @@ func (k savedConfig) load(dataDir string, opt config.Options) (*config.Settings,
 // trial and never confirmed, it returns the last confirmed settings and the time when they were
 // saved.
 func (n *Node) startSettings(given *config.Settings) (*config.Settings, time.Time) {
-	path := filepath.Join(given.DataDir, disk.ConfigurationFile)
 	onDisk, err := takeSnapshot(given)
 	if err != nil {
 		n.log.Warn("can't save a copy of the configuration", "error", err)
 		return given, time.Time{}
 	}
 	n.copies = configCopies{confirmed: onDisk}
-	k, err := readSavedConfig(path)
+	k, err := readSavedConfig(filepath.Join(given.DataDir, disk.ConfigurationFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.log.Error("can't read the confirmed configuration", "error", err)
 	}
@@ -75,7 +74,7 @@ func (n *Node) startSettings(given *config.Settings) (*config.Settings, time.Tim
 		}
 		n.log.Error("can't load the confirmed configuration: the node starts with the one on disk", "error", err)
 	}
-	if err := n.writeSavedConfig(path); err != nil {
+	if err := n.writeSavedConfig(given.DataDir); err != nil {
 		n.log.Warn("can't save a copy of the configuration", "error", err)
 	}
 	return given, time.Time{}
@@ -102,7 +101,7 @@ func (n *Node) saveConfig() error {
 			n.copies.rejected = ""
 		}
 	}
-	return n.writeSavedConfig(filepath.Join(s.DataDir, disk.ConfigurationFile))
+	return n.writeSavedConfig(s.DataDir)
 }
 
 // markTrial stores that a restart must not use a configuration, before it is tried: it may crash
@@ -114,7 +113,7 @@ func (n *Node) markTrial(next *deployment) error {
 		var files snapshot
 		if files, err = takeSnapshot(next.settings); err == nil {
 			n.copies.rejected = files.digest()
-			err = n.writeSavedConfig(filepath.Join(next.settings.DataDir, disk.ConfigurationFile))
+			err = n.writeSavedConfig(next.settings.DataDir)
 		}
 	}
 	switch {
@@ -134,12 +133,12 @@ func (n *Node) unmarkTrial(before configCopies) {
 		return
 	}
 	n.copies = before
-	if err := n.writeSavedConfig(filepath.Join(n.state().running.settings.DataDir, disk.ConfigurationFile)); err != nil {
+	if err := n.writeSavedConfig(n.state().running.settings.DataDir); err != nil {
 		n.log.Warn("a restart may not use the configuration on disk", "error", err)
 	}
 }
 
-func (n *Node) writeSavedConfig(path string) error {
+func (n *Node) writeSavedConfig(dataDir string) error {
 	main, err := filepath.Abs(n.mainFile)
 	if err != nil {
 		return err
@@ -148,7 +147,7 @@ func (n *Node) writeSavedConfig(path string) error {
 	if err != nil {
 		return err
 	}
-	return disk.WriteFile(path, text)
+	return disk.WriteFile(filepath.Join(dataDir, disk.ConfigurationFile), text)
 }
 
 func readSavedConfig(path string) (savedConfig, error) {

@@ -17,8 +17,7 @@ import (
 
 // Zones implements api.Backend.
 func (n *Node) Zones(context.Context) ([]api.Zone, error) {
-	kept := n.keeper.Kept()
-	return n.state().running.zoneStatus(n.keeper.Unkept(), func(z *zoneState) []api.ZoneVersion { return z.versions(kept) }), nil
+	return n.state().running.zoneStatus(n.keeper.Unkept(), n.keeper.Kept()), nil
 }
 
 // versions returns the saved versions of the zone.
@@ -116,16 +115,13 @@ func (n *Node) ZoneReload(ctx context.Context, name string, accept bool, author 
 		next = before.withZone(n.keeper.LoadOne(old.Spec, accept))
 	}
 	next.rejectUnfit(before)
-	next.overlayNames(before)
-	if err := n.deployZones(ctx, next); err != nil {
-		return nil, err
-	}
 	why := ""
 	if accept {
 		why = "accepted with --accept"
 	}
-	n.record(ctx, deployRecords(author, why, before, next, nil)...)
-	n.trial.keepZones(next, name)
+	if err := n.deployZones(ctx, next, name, author, why); err != nil {
+		return nil, err
+	}
 	kept := n.keeper.Kept()
 	var changed []api.Zone
 	for i := range next.zones {
@@ -134,9 +130,7 @@ func (n *Node) ZoneReload(ctx context.Context, name string, accept bool, author 
 			continue
 		}
 		n.log.Info("zone loaded", "zone", z.Spec.Name, "source", z.source(), "author", author, "accept", accept, "error", z.Err)
-		s := z.status(n.keeper.Unkept())
-		s.Versions = z.versions(kept)
-		changed = append(changed, s)
+		changed = append(changed, z.status(n.keeper.Unkept(), kept))
 	}
 	return changed, nil
 }
@@ -175,30 +169,27 @@ func (n *Node) ZoneRollback(ctx context.Context, name string, author string) (ap
 	before := n.state().running
 	next := before.withZone(loaded)
 	next.rejectUnfit(before)
-	if z := next.zone(name); z.Zone == old.Zone {
+	z := next.zone(name)
+	if z.Zone == old.Zone {
 		return api.Zone{}, api.ErrConflict.Errorf("can't serve the previous version: %w", cmp.Or(z.Err, errors.New("it is served already")))
 	}
-	next.overlayNames(before)
-	if err := n.deployZones(ctx, next); err != nil {
+	if err := n.deployZones(ctx, next, name, author, "rolled back"); err != nil {
 		return api.Zone{}, err
 	}
-	n.record(ctx, deployRecords(author, "rolled back", before, next, nil)...)
-	n.trial.keepZones(next, name)
-	z := next.zone(name)
 	from := uint32(0) // not served
 	if old.Zone != nil {
 		from = old.Zone.Serial()
 	}
 	n.log.Warn("zone rolled back", "zone", name, "from", from, "to", z.Zone.Serial(), "author", author)
-	s := z.status(n.keeper.Unkept())
-	s.Versions = z.versions(n.keeper.Kept())
-	return s, nil
+	return z.status(n.keeper.Unkept(), n.keeper.Kept()), nil
 }
 
-// deployZones serves a deployment that differs only in its zones, and saves their versions. It
-// continues if the client disconnects.
-func (n *Node) deployZones(ctx context.Context, next *deployment) error {
+// deployZones serves a deployment that differs only in the named zone ("" means all), saves the
+// versions and records the change. It continues if the client disconnects.
+func (n *Node) deployZones(ctx context.Context, next *deployment, name, author, why string) error {
 	ctx = context.WithoutCancel(ctx)
+	before := n.state().running
+	next.overlayNames(before)
 	n.prepare(next)
 	defer debug.FreeOSMemory() // releases the previous zones and the buffers for reading
 	if err := n.deploying.lock(ctx); err != nil {
@@ -206,10 +197,13 @@ func (n *Node) deployZones(ctx context.Context, next *deployment) error {
 	}
 	_, err := n.deploy(ctx, next, false)
 	n.deploying.unlock()
-	if err == nil {
-		n.saveZones(ctx)
+	if err != nil {
+		return err
 	}
-	return err
+	n.saveZones(ctx)
+	n.record(ctx, deployRecords(author, why, before, next, nil)...)
+	n.trial.keepZones(next, name)
+	return nil
 }
 
 // prepare compiles the zones of a deployment, so that the loop does not wait for large zones.
