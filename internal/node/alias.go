@@ -5,7 +5,6 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -14,20 +13,16 @@ const maxAliases = 5
 
 // followAliases follows the CNAME records of this node's zones from a name to a steered name. It
 // returns "" if the name is steered itself or leads to no steered name.
-func (d *deployment) followAliases(rev *policy.Revision, name string) string {
+func (s nodeState) followAliases(name string) string {
 	name = dns.CanonicalName(name)
+	if s.revision.Answers[name] != nil {
+		return ""
+	}
 	for range maxAliases {
-		if rev.Answers[name] != nil {
-			return ""
+		name = s.running.alias(name)
+		if name == "" || s.revision.Answers[name] != nil {
+			return name
 		}
-		next := d.alias(name)
-		if next == "" {
-			return ""
-		}
-		if rev.Answers[next] != nil {
-			return next
-		}
-		name = next
 	}
 	return ""
 }

@@ -28,11 +28,10 @@ var (
 
 func (n *Node) decisionMetrics(out scrape) {
 	out.gauge(descReady, boolValue(n.Ready().Ready))
-	if r := n.state().revision; r != nil {
-		out.gauge(descDecision, 1, hex.EncodeToString(r.Digest[:]))
-		out.gauge(descRevision, float64(r.Number))
-		out.gauge(descMade, seconds(r.Made))
-	}
+	r := n.state().revision
+	out.gauge(descDecision, 1, hex.EncodeToString(r.Digest[:]))
+	out.gauge(descRevision, float64(r.Number))
+	out.gauge(descMade, seconds(r.Made))
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
 	decision, err := n.decision(ctx)

@@ -71,10 +71,7 @@ func parseIdentity(text string) (ed25519.PrivateKey, error) {
 // MakeIdentity creates a node's key and its file, with the folder if needed. It never replaces a
 // file: the error is fs.ErrExist. After a crash the file is complete or missing.
 func MakeIdentity(path string) (ed25519.PrivateKey, error) {
-	_, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		return nil, fmt.Errorf("node key: %w", err)
-	}
+	_, key, _ := ed25519.GenerateKey(nil) // it never fails
 	return key, saveIdentity(path, key)
 }
 

@@ -74,6 +74,7 @@ type Node struct {
 	feed       *alert.Feed       // audit records to syslog
 	gossip     *gossip           // nil if there are no other nodes
 	dns        *dnsserver.Server // nil in mode observe, and without the dns role
+	announcer  *announcer        // nil in mode observe, and without the bgp role
 	observer   *observe.Observer // nil unless in mode observe
 	replicator *replication.Replicator
 	lag        *lag.Prober

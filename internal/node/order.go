@@ -192,11 +192,9 @@ func (n *Node) checkAck(ctx context.Context, o policy.Order) error {
 func (n *Node) previewOrder(ctx context.Context, o policy.Order) (policy.Preview, error) {
 	var notes []string
 	if scope := policy.ParseScope(o.Key); scope.Type == policy.ScopeName && o.Kind == policy.KindOverride {
-		if s := n.state(); s.revision != nil {
-			if target := s.running.followAliases(s.revision, scope.Name); target != "" {
-				o.Key = policy.NameScope(target).String()
-				notes = append(notes, fmt.Sprintf("%s is a CNAME of %s: the order applies to that name, with all its aliases", scope.Name, target))
-			}
+		if target := n.state().followAliases(scope.Name); target != "" {
+			o.Key = policy.NameScope(target).String()
+			notes = append(notes, fmt.Sprintf("%s is a CNAME of %s: the order applies to that name, with all its aliases", scope.Name, target))
 		}
 	}
 	preview, err := n.dryRun(ctx, func(s *decide.State, now time.Time) (policy.Preview, error) { return s.PreviewOrder(o, now) })

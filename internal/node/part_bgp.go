@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -69,6 +68,7 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 	}
 	a.prober = probe.New(probe.Config{Observer: b.settings.Node.Name}, a.count, log, nil)
 	a.useChecks(b.settings.BGP.VIPs)
+	n.announcer = a
 	p.run, p.stopWithin, p.capabilities = a.run, bgpStopWithin, []cap.Value{cap.NET_ADMIN} // to add VIPs to the host
 	p.follow = func(r *policy.Revision, _ *deployment) { a.follow(r.VIPs, time.Now()) }
 	p.apply = func(s *config.Settings) error {
@@ -231,7 +231,6 @@ func (a *announcer) routes() routes {
 func (a *announcer) status(others []section[routes]) *api.BGPStatus {
 	s := a.speaker.Status()
 	status := &api.BGPStatus{Peers: s.Peers}
-	slices.SortFunc(others, func(x, y section[routes]) int { return strings.Compare(string(x.Node), string(y.Node)) })
 	own := a.routes()
 	for _, v := range s.VIPs {
 		vip := api.VIPStatus{Address: v.Address, Services: a.servicesAt(v.Address), RouteStatus: own[v.Address], Since: v.Since}
@@ -250,12 +249,10 @@ func (n *Node) routesTo(endpoints []policy.EndpointStatus) []policy.NodeRoute {
 	all := slices.DeleteFunc(sections[routes](&n.reports, bgpName), func(s section[routes]) bool {
 		return !api.VIPOnNode{Received: s.Received}.Known(clock())
 	})
-	for _, p := range n.parts {
-		if p.name == bgpName && p.report != nil {
-			all = append(all, section[routes]{Node: n.state().running.settings.Node.Name, Value: p.report().(routes)})
-		}
+	if n.announcer != nil {
+		all = append(all, section[routes]{Node: n.state().running.settings.Node.Name, Value: n.announcer.routes()})
 	}
-	slices.SortFunc(all, func(x, y section[routes]) int { return strings.Compare(string(x.Node), string(y.Node)) })
+	slices.SortFunc(all, func(x, y section[routes]) int { return cmp.Compare(x.Node, y.Node) })
 	var list []policy.NodeRoute
 	for _, e := range endpoints {
 		for _, text := range e.Addresses {

@@ -31,7 +31,7 @@ type links struct {
 	mu        sync.Mutex // guards the fields below
 	settings  *config.Settings
 	blocked   []policy.SiteID
-	reachable []policy.NodeID
+	reachable []policy.NodeID // only run changes it, and reads it without the lock
 	published linksReport
 	refreshed time.Time // time of the last change of published
 }
@@ -94,19 +94,13 @@ func (l *links) run(ctx context.Context, loop *loop) error {
 	}
 	return every(ctx, linksInterval, func() {
 		reachable, err := queryState(ctx, loop, func(s *decide.State, _ time.Time) []policy.NodeID { return s.ReachableNodes() })
-		if err == nil && !slices.Equal(reachable, l.reachableNodes()) { // it fails only while the node stops
+		if err == nil && !slices.Equal(reachable, l.reachable) { // it fails only while the node stops
 			l.update(func() { l.reachable = reachable })
 		}
 		if l.measurer != nil {
 			l.fault.set(l.measurer.Fault())
 		}
 	})
-}
-
-func (l *links) reachableNodes() []policy.NodeID {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.reachable
 }
 
 // linkPlan returns the measurements of this node. It answers all nodes. It measures the links of its

@@ -107,7 +107,7 @@ func (n *Node) checkHealth(ctx context.Context, id policy.ServiceID, site policy
 	left := map[policy.TargetID]int{}
 	var targets []probe.Target
 	n.endpointsAt(id, site, func(t probe.Target) {
-		t.Interval, t.Jitter, t.Timeout = max(interval, t.Timeout), 0, min(t.Timeout, max(interval, t.Timeout))
+		t.Interval, t.Jitter = max(interval, t.Timeout), 0
 		targets, left[t.ID] = append(targets, t), healthyChecks
 	})
 	if len(targets) == 0 {

@@ -69,9 +69,6 @@ func (n serviceManager) stopping()           { n.send("STOPPING=1\nSTATUS=stoppi
 // reloading reports the start of a reload; ready reports its end. Type=notify-reload requires the
 // monotonic time (sd_notify(3)).
 func (n serviceManager) reloading() {
-	if n.addr == nil {
-		return
-	}
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
 		n.log.Warn("can't read the monotonic clock", "error", err)

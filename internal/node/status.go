@@ -18,9 +18,9 @@ import (
 // nodeState is the state of the node at a moment, except its decision.
 type nodeState struct {
 	running         *deployment
-	revision        *policy.Revision
-	ready           bool // DNS and the API are open
-	waitingForPeers bool // the node does not answer steered names yet
+	revision        *policy.Revision // never nil once New has returned
+	ready           bool             // DNS and the API are open
+	waitingForPeers bool             // the node does not answer steered names yet
 	stopping        bool
 	confirmBy       time.Time
 	failure         *api.ReloadFailure
@@ -63,7 +63,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 	if err != nil {
 		return api.Status{}, err
 	}
-	status := api.Status{Node: n.nodeStatus(n.state()), Summary: view, Decision: decision}
+	status := api.Status{Node: n.nodeStatus(), Summary: view, Decision: decision}
 	for _, p := range n.parts {
 		if p.status != nil {
 			p.status(&status)
@@ -74,40 +74,34 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 }
 
 func (n *Node) decision(ctx context.Context) (policy.Status, error) {
-	return queryState(ctx, n.loop, func(s *decide.State, now time.Time) policy.Status { return s.Status(now) })
+	return queryState(ctx, n.loop, (*decide.State).Status)
 }
 
-func (n *Node) nodeStatus(s nodeState) api.NodeStatus {
+func (n *Node) nodeStatus() api.NodeStatus {
+	s := n.state()
 	set := s.running.settings
 	mode := "serve"
 	if set.Observe {
 		mode = "observe"
 	}
-	status := api.NodeStatus{
+	return api.NodeStatus{
 		Name: string(set.Node.Name), Site: string(set.Node.Site), Mode: mode, Roles: set.Node.Roles.Names(),
 		PID: os.Getpid(), Started: n.started, Now: clock(),
 		Config: set.Path, Loaded: s.running.loaded, DataDir: set.DataDir,
 		Readiness: n.Ready(), Listen: n.Addrs(), ConfirmBy: s.confirmBy, LastReload: s.failure,
+		Revision: revisionStatus(s.revision),
 	}
-	status.Revision = revisionStatus(s.revision)
-	return status
 }
 
-// revisionStatus converts a revision; nil results in the zero value.
 func revisionStatus(r *policy.Revision) api.RevisionStatus {
-	if r == nil {
-		return api.RevisionStatus{}
-	}
 	return api.RevisionStatus{Number: r.Number, Digest: hex.EncodeToString(r.Digest[:]), Made: r.Made}
 }
 
 // Explain implements api.Backend.
 func (n *Node) Explain(ctx context.Context, q policy.Query) (policy.Explanation, error) {
 	alias := ""
-	if s := n.state(); s.revision != nil {
-		if name := s.running.followAliases(s.revision, q.Name); name != "" {
-			alias, q.Name = q.Name, name
-		}
+	if name := n.state().followAliases(q.Name); name != "" {
+		alias, q.Name = q.Name, name
 	}
 	var unknown error
 	e, err := queryState(ctx, n.loop, func(s *decide.State, now time.Time) (e policy.Explanation) {
