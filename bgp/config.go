@@ -35,13 +35,6 @@ type Peer struct {
 
 const defaultHold = 9 * time.Second
 
-func (p Peer) hold() time.Duration {
-	if p.Hold == 0 {
-		return defaultHold
-	}
-	return p.Hold
-}
-
 // routerID returns the BGP identifier: four bytes that no other node of the same ASN may have
 // (RFC 6286). An IPv6 address is hashed to get them.
 func (c Config) routerID() netip.Addr {

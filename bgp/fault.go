@@ -1,6 +1,7 @@
 package bgp
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -59,16 +60,19 @@ func faultOf(r slog.Record) fault {
 		attrs[a.Key] = a.Value.Resolve()
 		return true
 	})
-	number := func(key string) int { return int(attrs[key].Int64()) }
+	describe := func(known map[notification]string, otherwise string) fault {
+		n := notification{attrs["Code"].Int64(), attrs["Subcode"].Int64()}
+		return fault{text: cmp.Or(known[n], fmt.Sprintf(otherwise, n.code, n.subcode))}
+	}
 	switch r.Message {
 	case "failed to connect":
 		return fault{text: connectFault(attrs["Error"].String())}
 	case "outgoing connection IO error":
 		return fault{text: "the router closed the connection: check that it has this node's address and ASN as a neighbor", vague: true}
 	case "received notification":
-		return fault{text: receivedFault(number("Code"), number("Subcode"))}
+		return describe(receivedFaults, "the router ended the session with NOTIFICATION %d/%d (see RFC 4271)")
 	case "sent notification":
-		return fault{text: sentFault(number("Code"), number("Subcode"))}
+		return describe(sentFaults, "this node ended the session with NOTIFICATION %d/%d: the router violated the protocol (see RFC 4271)")
 	}
 	return fault{}
 }
@@ -93,7 +97,7 @@ func connectFault(text string) string {
 }
 
 // notification is the code and the subcode of a NOTIFICATION (RFC 4271, section 4.5).
-type notification struct{ code, subcode int }
+type notification struct{ code, subcode int64 }
 
 var receivedFaults = map[notification]string{
 	{2, 2}:  "wrong ASN: the router expects another ASN from this node",
@@ -116,18 +120,4 @@ var sentFaults = map[notification]string{
 	{6, 3}:  "this node's configuration of the session changed",
 	{6, 6}:  "this node's configuration of the session changed",
 	{6, 10}: "BFD reported that the router is unreachable",
-}
-
-func receivedFault(code, subcode int) string {
-	if text := receivedFaults[notification{code, subcode}]; text != "" {
-		return text
-	}
-	return fmt.Sprintf("the router ended the session with NOTIFICATION %d/%d (see RFC 4271)", code, subcode)
-}
-
-func sentFault(code, subcode int) string {
-	if text := sentFaults[notification{code, subcode}]; text != "" {
-		return text
-	}
-	return fmt.Sprintf("this node ended the session with NOTIFICATION %d/%d: the router violated the protocol (see RFC 4271)", code, subcode)
 }

@@ -1,6 +1,7 @@
 package bgp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -131,7 +132,7 @@ func (s *server) configure(peers []Peer) error {
 // carries only the family of its own address. An IPv6 route on an IPv4 session would have a next
 // hop that routers can't use.
 func (s *server) neighbor(p Peer) *api.Peer {
-	hold := uint64(p.hold() / time.Second)
+	hold := uint64(cmp.Or(p.Hold, defaultHold) / time.Second)
 	n := &api.Peer{
 		Conf: &api.PeerConf{NeighborAddress: p.Address.String(), PeerAsn: p.ASN, AuthPassword: p.Password},
 		Timers: &api.Timers{Config: &api.TimersConfig{

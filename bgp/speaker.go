@@ -132,16 +132,14 @@ func (s *Speaker) stopServer() {
 // Run keeps the sessions, the routes and the VIP addresses until the context ends. Then it removes
 // all VIPs in the steps of a withdrawal, which takes 2 s, and closes the sessions.
 func (s *Speaker) Run(ctx context.Context) error {
-	err := s.startServer()
-	if err == nil {
-		s.follow(ctx)
+	if err := s.startServer(); err != nil {
+		return err
 	}
+	s.follow(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.server != nil {
-		s.stopServer()
-	}
-	return err
+	s.stopServer()
+	return nil
 }
 
 // follow reconciles until the context has ended and no VIP is left.

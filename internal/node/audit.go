@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // auditInterval is the time between two checks for changes of flapping targets that were combined
@@ -152,10 +153,8 @@ var auditKinds = []string{
 // checkAuditQuery rejects an unknown kind or node, because an empty list would look as if nothing
 // had happened. All kinds and nodes on record count as known.
 func checkAuditQuery(all []cluster.Listed, nodes []config.Node, q api.AuditQuery) error {
-	kinds, names := slices.Clone(auditKinds), []string{}
-	for _, n := range nodes {
-		names = append(names, string(n.Name))
-	}
+	kinds := slices.Clone(auditKinds)
+	names := words.Each(nodes, func(n config.Node) string { return string(n.Name) })
 	for _, r := range all {
 		node, _, _ := strings.Cut(r.Chain, "/")
 		kinds, names = append(kinds, r.What), append(names, node)
@@ -208,18 +207,12 @@ func auditVerdict(list []cluster.Verdict) api.AuditVerdict {
 	v := api.AuditVerdict{Good: true, Chains: []api.AuditChain{}}
 	for _, c := range list {
 		node, _, _ := strings.Cut(c.Chain, "/")
-		to := api.AuditChain{
+		breaks := words.Each(c.Breaks, func(b cluster.Break) string { return fmt.Sprintf("at %d: %s", b.Number, b.Text) })
+		v.Good = v.Good && len(breaks) == 0
+		v.Chains = append(v.Chains, api.AuditChain{
 			Node: policy.NodeID(node), Chain: c.Chain, Records: c.Records, First: c.First, Last: c.Last,
-			Oldest: c.From, Newest: c.To, Head: c.Head,
-		}
-		for _, b := range c.Breaks {
-			v.Good = false
-			if to.Problem != "" {
-				to.Problem += "; "
-			}
-			to.Problem += fmt.Sprintf("at %d: %s", b.Number, b.Text)
-		}
-		v.Chains = append(v.Chains, to)
+			Oldest: c.From, Newest: c.To, Head: c.Head, Problem: strings.Join(breaks, "; "),
+		})
 	}
 	return v
 }

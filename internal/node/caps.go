@@ -48,7 +48,7 @@ func dropPrivileges(need []cap.Value, log *slog.Logger) error {
 }
 
 func dropBounding(need []cap.Value) error {
-	for v := cap.Value(0); v < cap.MaxBits(); v++ {
+	for v := range cap.MaxBits() {
 		if slices.Contains(need, v) {
 			continue
 		}

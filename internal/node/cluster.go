@@ -15,26 +15,21 @@ import (
 
 // ClusterStatus implements api.Backend.
 func (n *Node) ClusterStatus(ctx context.Context) (api.ClusterStatus, error) {
-	type loopStatus struct {
-		decision policy.Status
-		entries  map[policy.Kind]int
-		parked   int
-	}
-	h, err := queryLoop(ctx, n.loop, func(l *loop, now time.Time) loopStatus {
-		h := loopStatus{decision: l.State.Status(now), entries: map[policy.Kind]int{}, parked: l.Replica.Parked()}
+	entries, parked := map[policy.Kind]int{}, 0
+	d, err := queryLoop(ctx, n.loop, func(l *loop, now time.Time) policy.Status {
 		for s := range l.Replica.Entries() {
-			h.entries[s.Entry.Kind]++
+			entries[s.Entry.Kind]++
 		}
-		return h
+		parked = l.Replica.Parked()
+		return l.State.Status(now)
 	})
 	if err != nil {
 		return api.ClusterStatus{}, err
 	}
-	d := h.decision
 	return api.ClusterStatus{
 		Name: d.Cluster, Node: d.Node, Now: d.Now, QuorumText: d.Quorum,
 		Quorum: summary.NewQuorum(d.Sites), VotingSites: votingSites(d), Members: n.members(d),
-		Parked: h.parked, Entries: h.entries, Blocks: d.Blocks,
+		Parked: parked, Entries: entries, Blocks: d.Blocks,
 	}, nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // orderWait limits how long an order waits for the disk.
@@ -212,8 +213,7 @@ func (n *Node) dryRun(ctx context.Context, judge func(*decide.State, time.Time) 
 	if err != nil {
 		return preview, err
 	}
-	var refusal *policy.Refusal
-	if rejected != nil && !errors.As(rejected, &refusal) {
+	if _, refused := errors.AsType[*policy.Refusal](rejected); rejected != nil && !refused {
 		rejected = api.ErrInvalid.Errorf("%w", rejected)
 	}
 	return preview, rejected
@@ -287,11 +287,7 @@ func orderKeys(o policy.Order, p policy.Preview) string {
 	if len(p.Entries) == 0 {
 		return o.Key
 	}
-	keys := make([]string, len(p.Entries))
-	for i, e := range p.Entries {
-		keys[i] = e.Key
-	}
-	return strings.Join(keys, ", ")
+	return strings.Join(words.Each(p.Entries, func(e policy.Entry) string { return e.Key }), ", ")
 }
 
 func (n *Node) logOrder(o policy.Order, r api.OrderResult) {

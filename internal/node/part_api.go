@@ -49,8 +49,7 @@ func (n *Node) apiPart(b *builder) (part, error) {
 // locateFileErrors adds the positions in the configuration to errors in files of the API. It
 // returns any other error unchanged.
 func locateFileErrors(s *config.Settings, err error) error {
-	var files api.FileErrors
-	if errors.As(err, &files) {
+	if files, ok := errors.AsType[api.FileErrors](err); ok {
 		return s.FileProblems(files)
 	}
 	return err

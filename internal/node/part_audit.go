@@ -7,11 +7,10 @@ import (
 
 // auditPart sends audit records to syslog, if that is configured.
 func (n *Node) auditPart(b *builder) (part, error) {
-	feed := alert.NewFeed(string(b.settings.Node.Name), n.log.With("part", "audit"), b.reg)
-	n.feed = feed
-	set := infallible(func(s *config.Settings) { feed.Set(s.Audit.Syslog) })
+	n.feed = alert.NewFeed(string(b.settings.Node.Name), n.log.With("part", "audit"), b.reg)
+	set := infallible(func(s *config.Settings) { n.feed.Set(s.Audit.Syslog) })
 	return part{
-		name: "audit", run: feed.Run, apply: set,
+		name: "audit", run: n.feed.Run, apply: set,
 		fixed: func(s *config.Settings) []setting {
 			return []setting{{"audit.keep", s.Audit.Keep}, {"audit.most", s.Audit.Most}}
 		},

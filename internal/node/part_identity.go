@@ -109,15 +109,13 @@ func loadIdentity(settings *config.Settings) (ed25519.PrivateKey, error) {
 }
 
 // configuredKeyError reports that the configuration has another public key than the node.
-type configuredKeyError struct{ text string }
-
-func (e *configuredKeyError) Error() string { return e.text }
+type configuredKeyError struct{ error }
 
 // checkConfiguredKey returns a *configuredKeyError if the key is not the key in the configuration.
 func checkConfiguredKey(settings *config.Settings, key ed25519.PrivateKey) error {
 	public := key.Public().(ed25519.PublicKey)
 	if want := settings.Node.PublicKey; len(want) > 0 && !want.Equal(public) {
-		return &configuredKeyError{fmt.Sprintf("nodes.%s.public_key is %s, but the key in %s is %s",
+		return &configuredKeyError{fmt.Errorf("nodes.%s.public_key is %s, but the key in %s is %s",
 			settings.Node.Name, PublicText(want), settings.KeyFile, PublicText(public))}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"maps"
 	"net/netip"
 	"time"
 )
@@ -57,7 +58,7 @@ func (r *reflector) session(key reflectorKey, now time.Time) *reflectorSession {
 	s := r.sessions[key]
 	if s == nil {
 		if len(r.sessions) >= maxSessions {
-			r.removeIdle(now)
+			maps.DeleteFunc(r.sessions, func(_ reflectorKey, s *reflectorSession) bool { return now.Sub(s.used) > sessionIdle })
 		}
 		if len(r.sessions) >= maxSessions {
 			return nil
@@ -67,14 +68,6 @@ func (r *reflector) session(key reflectorKey, now time.Time) *reflectorSession {
 	}
 	s.used = now
 	return s
-}
-
-func (r *reflector) removeIdle(now time.Time) {
-	for key, s := range r.sessions {
-		if now.Sub(s.used) > sessionIdle {
-			delete(r.sessions, key)
-		}
-	}
 }
 
 // left records the transmit time of a reply, for the next reply of its session.

@@ -3,6 +3,7 @@ package link
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 )
@@ -125,7 +126,7 @@ func (s *session) receive(r reply, back int64, now time.Time) {
 	p.done = true
 	t.results.set(p.slot, received)
 	if s != t.sessions[t.current] && now.Sub(t.sessions[t.current].replied) >= downAfter {
-		t.useSession(s)
+		t.current = slices.Index(t.sessions, s)
 	}
 	silent := now.Sub(s.replied) >= downAfter
 	if silent { // a reflector that has started meanwhile counts from 0: then its node was down, not the link
@@ -146,14 +147,6 @@ func (s *session) receive(r reply, back int64, now time.Time) {
 		return
 	}
 	s.pending = pending{r, *p, back}
-}
-
-func (t *track) useSession(s *session) {
-	for i := range t.sessions {
-		if t.sessions[i] == s {
-			t.current = i
-		}
-	}
 }
 
 // finishPending computes the round-trip time of the previous reply with the data of the next reply.
