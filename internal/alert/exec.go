@@ -14,7 +14,7 @@ import (
 // execReceiver runs a program for each event, with the event as JSON on standard input.
 type execReceiver struct{ argv []string }
 
-func (execReceiver) close() {}
+func (execReceiver) Close() {}
 
 // send runs the program. It succeeds if the exit status is 0. On a timeout it kills the whole
 // process group.

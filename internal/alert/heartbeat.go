@@ -17,7 +17,6 @@ type heartbeat struct {
 	log     *slog.Logger
 	metrics *metrics
 	client  *http.Client
-	timeout time.Duration
 	changed chan struct{} // has capacity 1
 
 	mu      sync.Mutex // guards the fields below
@@ -29,7 +28,7 @@ type heartbeat struct {
 }
 
 func newHeartbeat(log *slog.Logger, m *metrics) *heartbeat {
-	return &heartbeat{log: log, metrics: m, client: newClient(), timeout: defaultTiming().attempt, changed: make(chan struct{}, 1)}
+	return &heartbeat{log: log, metrics: m, client: newClient(), changed: make(chan struct{}, 1)}
 }
 
 func (h *heartbeat) set(url string, every time.Duration) {
@@ -84,7 +83,7 @@ func (h *heartbeat) run(ctx context.Context) {
 
 // beat sends a heartbeat and reports whether it failed. It logs only the first failure.
 func (h *heartbeat) beat(ctx context.Context, url string, failing bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, h.timeout)
+	ctx, cancel := context.WithTimeout(ctx, defaultTiming().attempt)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err == nil {

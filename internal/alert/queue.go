@@ -47,7 +47,7 @@ func (l *queue) set(to receiver) {
 	l.receiver, l.failingSince = to, time.Time{}
 	l.mu.Unlock()
 	if before != nil {
-		before.close()
+		before.Close()
 	}
 	signal(l.changed)
 }
@@ -111,10 +111,10 @@ func (l *queue) deliver(ctx context.Context, w queuedEvent) {
 		if err != nil && ctx.Err() != nil {
 			return
 		}
-		var refused permanentError
+		_, refused := errors.AsType[permanentError](err)
 		over := err == nil || errors.Is(err, ErrRemoved)
 		l.noteResult(over, err)
-		if over || errors.As(err, &refused) || time.Now().After(w.expires) {
+		if over || refused || time.Now().After(w.expires) {
 			l.finish(w, err)
 			return
 		}

@@ -33,7 +33,8 @@ func newRig(t *testing.T, cfg Config) *rig {
 	t.Helper()
 	r := &rig{t: t, done: make(chan Delivery, 4*maxQueue)}
 	log := slog.New(slog.NewTextHandler(io.Discard, nil))
-	s := New(cfg, "edge-a1", log, prometheus.NewRegistry())
+	s := New("edge-a1", log, prometheus.NewRegistry())
+	s.Set(cfg)
 	s.timing = timing{attempt: testTimeout, firstPause: 5 * time.Millisecond, maxPause: 20 * time.Millisecond, expiry: testTimeout, handOver: 50 * time.Millisecond, retry: time.Minute}
 	r.Sender = s
 	return r

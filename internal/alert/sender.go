@@ -41,13 +41,22 @@ func defaultTiming() timing {
 // permanentError.
 type receiver interface {
 	send(ctx context.Context, e Event) error
-	close()
+	Close()
 }
 
 // permanentError is an error that repeating the request does not fix.
 type permanentError struct{ error }
 
 func (r permanentError) Unwrap() error { return r.error }
+
+// Config is the section alarms of the configuration. An empty receiver is not used.
+type Config struct {
+	Webhook        string   // URL that receives each alarm as JSON
+	Exec           []string // program and its arguments; it reads the alarm as JSON from standard input
+	Syslog         string   // "local", or the address and UDP port of a syslog server
+	Heartbeat      string   // URL that is requested every HeartbeatEvery while the cluster works
+	HeartbeatEvery time.Duration
+}
 
 // Sender sends events to all receivers of the configuration.
 type Sender struct {
@@ -63,13 +72,12 @@ type Sender struct {
 	cfg Config // guarded by mu
 }
 
-// New returns a sender. host is the name of the node in syslog messages.
-func New(cfg Config, host string, log *slog.Logger, reg prometheus.Registerer) *Sender {
+// New returns a sender without receivers; see Set. host is the name of the node in syslog messages.
+func New(host string, log *slog.Logger, reg prometheus.Registerer) *Sender {
 	m := newMetrics(reg)
 	s := &Sender{log: log, timing: defaultTiming(), host: host, metrics: m}
 	s.webhook, s.exec, s.syslog = s.newQueue("webhook"), s.newQueue("exec"), s.newQueue("syslog")
 	s.beat = newHeartbeat(log, m)
-	s.Set(cfg)
 	return s
 }
 
@@ -77,14 +85,14 @@ func New(cfg Config, host string, log *slog.Logger, reg prometheus.Registerer) *
 func (s *Sender) Set(cfg Config) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if before := s.cfg; before.Webhook != cfg.Webhook {
+	if s.cfg.Webhook != cfg.Webhook {
 		s.webhook.set(nilUnless(cfg.Webhook != "", func() receiver { return newWebhook(cfg.Webhook) }))
 	}
 	if !slices.Equal(s.cfg.Exec, cfg.Exec) {
 		s.exec.set(nilUnless(len(cfg.Exec) > 0, func() receiver { return execReceiver{argv: cfg.Exec} }))
 	}
 	if s.cfg.Syslog != cfg.Syslog {
-		s.syslog.set(nilUnless(cfg.Syslog != "", func() receiver { return syslogReceiver{NewSyslog(cfg.Syslog, s.host)} }))
+		s.syslog.set(nilUnless(cfg.Syslog != "", func() receiver { return NewSyslog(cfg.Syslog, s.host) }))
 	}
 	s.beat.set(cfg.Heartbeat, cfg.HeartbeatEvery)
 	s.cfg = cfg

@@ -117,18 +117,10 @@ func (s *Syslog) write(ctx context.Context, packet []byte) error {
 // without a BOM, which many receivers would show. Line breaks are replaced, so that one message
 // can't look like two.
 func (m Message) format(head string) []byte {
-	b := make([]byte, 0, 256)
-	b = append(b, '<')
-	b = strconv.AppendInt(b, int64(m.Facility*8+m.Severity), 10)
-	b = append(b, ">1 "...)
-	b = m.Time.UTC().AppendFormat(b, "2006-01-02T15:04:05.000000Z")
-	b = append(b, ' ')
-	b = append(b, head...)
-	b = append(b, ' ')
-	b = append(b, headerField(m.ID, 32)...)
-	b = append(b, " "+cmp.Or(policy.Printable(m.Data), "-")+" "...)
-	b = append(b, policy.Printable(m.Text)...)
-	return truncate(b)
+	priority := m.Facility*8 + m.Severity
+	timestamp := m.Time.UTC().Format("2006-01-02T15:04:05.000000Z")
+	data := cmp.Or(policy.Printable(m.Data), "-")
+	return truncate(fmt.Appendf(nil, "<%d>1 %s %s %s %s %s", priority, timestamp, head, headerField(m.ID, 32), data, policy.Printable(m.Text)))
 }
 
 // headerField returns a value of the header in visible ASCII, up to most bytes long, or "-" if it
@@ -140,10 +132,7 @@ func headerField(s string, most int) string {
 		}
 		return r
 	}, s)
-	if s == "" {
-		return "-"
-	}
-	return s[:min(len(s), most)]
+	return cmp.Or(s[:min(len(s), most)], "-")
 }
 
 // truncate shortens a packet to maxMessage at the end of a character and marks the end with "...".
@@ -162,17 +151,13 @@ func truncate(b []byte) []byte {
 // escapeParam encodes a value of structured data (RFC 5424, section 6.3.3).
 var escapeParam = strings.NewReplacer(`"`, `\"`, `\`, `\\`, `]`, `\]`).Replace
 
-// syslogReceiver sends events as syslog messages.
-type syslogReceiver struct{ to *Syslog }
-
-func (r syslogReceiver) close() { r.to.Close() }
-
-func (r syslogReceiver) send(ctx context.Context, e Event) error {
+// send implements receiver.
+func (s *Syslog) send(ctx context.Context, e Event) error {
 	m := Message{Facility: FacilityDaemon, Severity: SeverityError, Time: e.At, ID: "alarm", Text: e.Text()}
 	m.Data = fmt.Sprintf(`[alarm@32473 code="%s" severity="%s" state="%s" cause="%s"]`,
 		escapeParam(string(e.Code)), escapeParam(string(e.Severity)), e.State, escapeParam(e.Cause))
 	if e.State == Cleared {
 		m.Severity = SeverityNotice
 	}
-	return r.to.Write(ctx, m)
+	return s.Write(ctx, m)
 }

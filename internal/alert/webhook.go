@@ -34,7 +34,7 @@ func newClient() *http.Client {
 	}
 }
 
-func (h *webhook) close() { h.client.CloseIdleConnections() }
+func (h *webhook) Close() { h.client.CloseIdleConnections() }
 
 func (h *webhook) send(ctx context.Context, e Event) error {
 	content, err := json.Marshal(e)
@@ -55,25 +55,21 @@ func doRequest(client *http.Client, req *http.Request) error {
 	req.Header.Set("User-Agent", "pharos")
 	resp, err := client.Do(req)
 	if err != nil {
-		var u *url.Error
-		if errors.As(err, &u) {
+		if u, ok := errors.AsType[*url.Error](err); ok {
 			err = u.Err
 		}
 		return fmt.Errorf("%s: %w", req.URL.Host, err)
 	}
 	defer resp.Body.Close()
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxExcerpt)) // reading it all allows the connection to be reused
+	line := strings.Join(strings.Fields(strings.ToValidUTF8(string(text), "?")), " ")
+	err = fmt.Errorf("%s answered %s%s", req.URL.Host, resp.Status, words.Prefix(": ", line))
 	switch code := resp.StatusCode; {
 	case code/100 == 2:
 		return nil
 	case code/100 == 5, code == http.StatusRequestTimeout, code == http.StatusTooManyRequests:
-		return responseError(req, resp, text)
+		return err
 	default:
-		return permanentError{responseError(req, resp, text)}
+		return permanentError{err}
 	}
-}
-
-func responseError(req *http.Request, resp *http.Response, text []byte) error {
-	line := strings.Join(strings.Fields(strings.ToValidUTF8(string(text), "?")), " ")
-	return fmt.Errorf("%s answered %s%s", req.URL.Host, resp.Status, words.Prefix(": ", line))
 }

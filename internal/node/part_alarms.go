@@ -26,7 +26,7 @@ type receivers struct {
 
 // alarmsPart sends notifications and keeps the history of events.
 func (n *Node) alarmsPart(b *builder) (part, error) {
-	sender := alert.New(alert.Config{}, string(b.settings.Node.Name), n.log.With("part", "alarms"), b.reg)
+	sender := alert.New(string(b.settings.Node.Name), n.log.With("part", "alarms"), b.reg)
 	r := &receivers{loop: n.loop, sender: sender}
 	r.setConfig(b.settings)
 	n.notifier = notify.New(notify.Host{
