@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/scloudstack/pharos/cluster"
@@ -36,9 +37,10 @@ type Disk struct {
 	batched chan struct{} // signals automatic writes
 	urgent  chan struct{} // signals orders
 
+	backupFirst atomic.Bool // the file must be copied before the next write
+
 	mu             sync.Mutex
 	pending        batch // automatic changes
-	backupFirst    bool  // the file must be copied before the next write
 	orders         []storedOrder
 	serving        bool
 	servingChanged bool // serving started since the last write
@@ -126,9 +128,6 @@ func Open(dir string, now func() time.Time, log *slog.Logger) (*Disk, Stored, er
 
 // load locks the folder and reads the database, even if it can't be written.
 func (d *Disk) load() error {
-	if err := os.MkdirAll(d.dir, 0o750); err != nil {
-		return fmt.Errorf("data folder: %w", err)
-	}
 	if err := d.ensureLock(); err != nil {
 		return err
 	}
@@ -159,8 +158,11 @@ func (d *Disk) load() error {
 	return err
 }
 
-// ensureLock locks the folder. It locks it again if the lock file was deleted.
+// ensureLock creates and locks the folder. It locks it again if the lock file was deleted.
 func (d *Disk) ensureLock() error {
+	if err := os.MkdirAll(d.dir, 0o750); err != nil {
+		return fmt.Errorf("data folder: %w", err)
+	}
 	if d.lock != nil {
 		mine, err := d.lock.Stat()
 		if err != nil {
@@ -172,12 +174,9 @@ func (d *Disk) ensureLock() error {
 		d.lock.Close()
 		d.lock = nil
 	}
-	f, err := lockFolder(d.dir)
-	if err != nil {
-		return err
-	}
-	d.lock = f
-	return nil
+	var err error
+	d.lock, err = lockFolder(d.dir)
+	return err
 }
 
 // Close closes the database and unlocks the folder.
@@ -271,19 +270,7 @@ func (d *Disk) change(f func(b *batch)) {
 func (d *Disk) Mark(m Marks) { d.change(func(b *batch) { b.marks.update(m) }) }
 
 // Backup copies the database before the next write to it.
-func (d *Disk) Backup() {
-	d.mu.Lock()
-	d.backupFirst = true
-	d.mu.Unlock()
-}
-
-func (d *Disk) takeBackupRequest() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	aside := d.backupFirst
-	d.backupFirst = false
-	return aside
-}
+func (d *Disk) Backup() { d.backupFirst.Store(true) }
 
 // Store writes an order at once and calls done when it is on disk, or with an error. It does not
 // wait.
@@ -351,7 +338,7 @@ func (d *Disk) commit(stamp bool) {
 		d.finish(automatic, orders, nil)
 		return
 	}
-	if d.takeBackupRequest() {
+	if d.backupFirst.Swap(false) {
 		d.writeBackup()
 	}
 	err := d.write(&all)
@@ -430,9 +417,6 @@ func (d *Disk) write(b *batch) error {
 				return err
 			}
 		}
-	}
-	if err := os.MkdirAll(d.dir, 0o750); err != nil {
-		return fmt.Errorf("data folder: %w", err)
 	}
 	if err := d.ensureLock(); err != nil {
 		return err

@@ -38,8 +38,8 @@ func lockFolder(dir string) (*os.File, error) {
 			return nil, fmt.Errorf("lock %s: %w", path, err)
 		}
 		by := "another process"
-		if pid := readPID(f); pid != "" {
-			by = "process " + pid
+		if pid, err := readPID(f); err == nil {
+			by = "process " + strconv.Itoa(pid)
 		}
 		return nil, fmt.Errorf("%w: %s is used by %s; stop it, or start this node with another --data-dir", ErrInUse, dir, by)
 	}
@@ -52,12 +52,8 @@ func lockFolder(dir string) (*os.File, error) {
 	return f, nil
 }
 
-func readPID(f *os.File) string {
+func readPID(f *os.File) (int, error) {
 	b := make([]byte, 32)
 	n, _ := f.ReadAt(b, 0)
-	s := string(bytes.TrimSpace(b[:n]))
-	if _, err := strconv.Atoi(s); err != nil {
-		return ""
-	}
-	return s
+	return strconv.Atoi(string(bytes.TrimSpace(b[:n])))
 }

@@ -2,6 +2,7 @@ package disk
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -39,17 +40,11 @@ func (m Marks) empty() bool {
 
 // update replaces the marks that are set in n.
 func (m *Marks) update(n Marks) {
-	if n.Incarnation > 0 {
-		m.Incarnation = n.Incarnation
-	}
-	if n.Chain != "" {
-		m.Chain = n.Chain
-	}
+	m.Incarnation = cmp.Or(n.Incarnation, m.Incarnation)
+	m.Chain = cmp.Or(n.Chain, m.Chain)
+	m.Refill = cmp.Or(n.Refill, m.Refill)
 	if n.Keys != nil {
 		m.Keys = n.Keys
-	}
-	if n.Refill != 0 {
-		m.Refill = n.Refill
 	}
 	if n.Events != nil {
 		m.Events = n.Events

@@ -219,8 +219,8 @@ func openFile(path string, flag int, mode os.FileMode, how openMode) (*os.File, 
 
 // classify adds errCorrupt to errors that mean damage, not a failing disk.
 func classify(op, path string, err error) error {
-	var errno syscall.Errno
-	if errors.As(err, &errno) || errors.Is(err, bolterrors.ErrTimeout) || errors.Is(err, bounded.ErrIrregular) {
+	_, system := errors.AsType[syscall.Errno](err)
+	if system || errors.Is(err, bolterrors.ErrTimeout) || errors.Is(err, bounded.ErrIrregular) {
 		return fmt.Errorf("%s %s: %w", op, path, err)
 	}
 	return fmt.Errorf("%s %s: %w: %w", op, path, errCorrupt, err)
@@ -265,44 +265,42 @@ func (s *store) read() (contents, error) {
 			c.stamp = time.Time{} // never stamped
 		}
 		c.marks.read(meta)
-		if err := c.readEntries(tx); err != nil {
-			return err
-		}
-		if b := tx.Bucket(bucketHealth); b != nil {
-			return b.ForEach(func(k, v []byte) error {
-				var h policy.HealthEntry
-				if !decodeChecked(v, &h) || string(h.Target) != string(k) {
-					c.invalid++
-					return nil
-				}
-				c.health[h.Target] = h
-				return nil
-			})
-		}
+		c.readBucket(tx.Bucket(bucketSealed), c.readEntry)
+		c.readBucket(tx.Bucket(bucketHealth), c.readHealth)
 		return nil
 	})
 	return c, err
 }
 
-func (c *contents) readEntries(tx *bolt.Tx) error {
-	b := tx.Bucket(bucketSealed)
+// readBucket passes each key and value to read, which reports whether they are valid. b may be nil.
+func (c *contents) readBucket(b *bolt.Bucket, read func(key, value []byte) bool) {
 	if b == nil {
-		return nil
+		return
 	}
-	return b.ForEach(func(k, v []byte) error {
-		raw, ok := trimChecksum(v)
-		if !ok {
+	cursor := b.Cursor()
+	for key, summed := cursor.First(); key != nil; key, summed = cursor.Next() {
+		if value, ok := trimChecksum(summed); !ok || !read(key, value) {
 			c.invalid++
-			return nil
 		}
-		s, err := cluster.DecodeSealed(raw)
-		if err != nil || !bytes.Equal(dbKey(s.Entry.EntryKey()), k) {
-			c.invalid++
-			return nil
-		}
-		c.put(s)
-		return nil
-	})
+	}
+}
+
+func (c *contents) readEntry(key, value []byte) bool {
+	s, err := cluster.DecodeSealed(value)
+	if err != nil || !bytes.Equal(dbKey(s.Entry.EntryKey()), key) {
+		return false
+	}
+	c.put(s)
+	return true
+}
+
+func (c *contents) readHealth(key, value []byte) bool {
+	var h policy.HealthEntry
+	if json.Unmarshal(value, &h) != nil || string(h.Target) != string(key) {
+		return false
+	}
+	c.health[h.Target] = h
+	return true
 }
 
 // write runs a transaction. It returns nil once that is on disk.
@@ -375,7 +373,11 @@ func writeHealth(tx *bolt.Tx, b *batch) error {
 		return err
 	}
 	for _, h := range b.health {
-		if err := putChecked(bucket, []byte(h.Target), &h); err != nil {
+		text, err := json.Marshal(&h)
+		if err == nil {
+			err = bucket.Put([]byte(h.Target), addChecksum(text))
+		}
+		if err != nil {
 			return fmt.Errorf("health of %s: %w", h.Target, err)
 		}
 	}
@@ -444,14 +446,6 @@ func SyncFolder(dir string) error {
 	return f.Sync()
 }
 
-func putChecked(b *bolt.Bucket, key []byte, v any) error {
-	text, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	return b.Put(key, addChecksum(text))
-}
-
 // addChecksum returns a value with its checksum before it.
 func addChecksum(text []byte) []byte {
 	summed := binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(text)), crc32.Checksum(text, castagnoli))
@@ -464,11 +458,6 @@ func trimChecksum(summed []byte) ([]byte, bool) {
 		return nil, false
 	}
 	return summed[4:], true
-}
-
-func decodeChecked(summed []byte, v any) bool {
-	text, ok := trimChecksum(summed)
-	return ok && json.Unmarshal(text, v) == nil
 }
 
 // WriteFile replaces a file atomically. The new text is on disk when it returns.
