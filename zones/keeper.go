@@ -50,7 +50,7 @@ var (
 	ErrCutOff     = errors.New("the file seems to be cut off: its last line has no newline, and it has fewer records than before")
 	ErrShrunk     = errors.New("the zone lost more than 20 % of its records")
 	ErrSerialBack = errors.New("the serial went back")
-	ErrRolledBack = errors.New("the file is what was rolled back from")
+	ErrRolledBack = errors.New("the file has the version that was rolled back")
 )
 
 // Keeper decides whether the file of a configured zone may replace the served version, and keeps
