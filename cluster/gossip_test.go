@@ -304,7 +304,7 @@ func (l *lineCount) Write(p []byte) (int, error) {
 // An error of the socket that stays is looked at a few times a second, and packets are read when it has gone.
 func TestAnErrorOfTheSocketDoesNotSpin(t *testing.T) {
 	lines := &lineCount{}
-	n, err := listen(netip.MustParseAddrPort("127.0.0.1:0"), &atomic.Pointer[blockList]{}, anySender, &counters{}, slog.New(slog.NewTextHandler(lines, nil)))
+	n, err := listen(netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), testkit.FreePort(t)), &atomic.Pointer[blockList]{}, anySender, &counters{}, slog.New(slog.NewTextHandler(lines, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
