@@ -73,7 +73,7 @@ func (c *dnsChecker) attempt(ctx context.Context, _ int) result {
 		reply, err = c.exchange(ctx, "tcp")
 	}
 	switch {
-	case errors.Is(err, errMalformed):
+	case errors.As(err, new(malformedError)):
 		return refused("malformed answer from "+c.name, "")
 	case err != nil:
 		return judge(err, c.name)
@@ -117,21 +117,21 @@ func (c *dnsChecker) exchange(ctx context.Context, network string) (*dns.Msg, er
 func readReply(packet []byte, query *dns.Msg) (*dns.Msg, error) {
 	reply := new(dns.Msg)
 	if err := reply.Unpack(packet); err != nil {
-		return nil, fmt.Errorf("%w: %w", errMalformed, err)
+		return nil, malformed("%w", err)
 	}
 	if !reply.Response || reply.Id != query.Id || reply.Opcode != query.Opcode {
-		return nil, fmt.Errorf("%w: not to this question", errMalformed)
+		return nil, malformed("not to this question")
 	}
 	// Errors may come without the question (RFC 9619 §4, FORMERR).
 	if len(reply.Question) == 0 && reply.Rcode != dns.RcodeSuccess {
 		return reply, nil
 	}
 	if len(reply.Question) != 1 {
-		return nil, fmt.Errorf("%w: %d questions", errMalformed, len(reply.Question))
+		return nil, malformed("%d questions", len(reply.Question))
 	}
 	asked, got := query.Question[0], reply.Question[0]
 	if got.Qtype != asked.Qtype || got.Qclass != asked.Qclass || !strings.EqualFold(got.Name, asked.Name) {
-		return nil, fmt.Errorf("%w: not to this question", errMalformed)
+		return nil, malformed("not to this question")
 	}
 	return reply, nil
 }

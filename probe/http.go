@@ -340,7 +340,7 @@ func (c *httpChecker) follow(ctx context.Context, h *hop, a answer) (*hop, error
 	}
 	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
 	if !isHTTP || u.Hostname() == "" || port(u) == 0 {
-		return nil, fmt.Errorf("%w: redirect to %q", errMalformed, a.location)
+		return nil, malformed("redirect to %q", a.location)
 	}
 	method := h.method
 	if a.status <= http.StatusSeeOther && method != http.MethodHead {
@@ -386,17 +386,21 @@ func resolve(ctx context.Context, host string) (netip.Addr, error) {
 	return found[0].Unmap(), nil
 }
 
-var (
-	errMalformed = errors.New("malformed answer")
-	errTooLong   = errors.New("header too long")
-)
+// malformedError is the reason why an answer violates its protocol.
+type malformedError struct{ error }
+
+func (e malformedError) Unwrap() error { return e.error }
+
+func malformed(format string, args ...any) error { return malformedError{fmt.Errorf(format, args...)} }
+
+var errTooLong = errors.New("header too long")
 
 func judgeHTTP(err error, name string) result {
 	switch {
 	case errors.Is(err, errTooLong):
 		return refused("malformed answer from "+name, "header of more than "+strconv.Itoa(maxHeader)+" octets")
-	case errors.Is(err, errMalformed):
-		return refused("malformed answer from "+name, strings.TrimPrefix(err.Error(), errMalformed.Error()+": "))
+	case errors.As(err, new(malformedError)):
+		return refused("malformed answer from "+name, err.Error())
 	}
 	return judge(err, name)
 }
@@ -455,13 +459,13 @@ func (r *answerReader) answer(req *http.Request, wanted bool, conn deadliner) (a
 			return answer{}, r.failed
 		}
 		if err != nil {
-			return answer{}, fmt.Errorf("%w: %w", errMalformed, err)
+			return answer{}, malformed("%w", err)
 		}
 		if resp.StatusCode >= 200 {
 			break
 		}
 		if resp.StatusCode == http.StatusSwitchingProtocols || interim == maxInterim {
-			return answer{}, fmt.Errorf("%w: status %d", errMalformed, resp.StatusCode)
+			return answer{}, malformed("status %d", resp.StatusCode)
 		}
 	}
 	a := answer{status: resp.StatusCode, keep: !resp.Close}
@@ -478,7 +482,7 @@ func (r *answerReader) answer(req *http.Request, wanted bool, conn deadliner) (a
 		case r.failed != nil:
 			return answer{}, r.failed
 		default:
-			return answer{}, fmt.Errorf("%w: %w", errMalformed, err)
+			return answer{}, malformed("%w", err)
 		}
 		a.body = body
 		whole = err == nil && len(body) < maxBody

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // history returns the history of an endpoint in the newest move.
@@ -365,7 +366,7 @@ func (st *step) moveCause(svc int, b bound, c chain, views []endpointView, ch ch
 		v, name := &views[e], in.endpointName(e)
 		switch {
 		case ch.noneUp && v.eligible && v.health == policy.Down:
-			parts = append(parts, name+" is down"+st.endpointDownReason(in, e))
+			parts = append(parts, name+" is down"+words.Prefix(": ", st.endpointDownReason(in, e)))
 		case v.inSet && !ch.set[e]:
 			parts = append(parts, name+st.leaveReason(in, e, v))
 			if v.eligible && v.health == policy.Down && slices.ContainsFunc(history, func(m policy.EndpointHistory) bool { return m.Endpoint == in.eps[e].ID && m.SiteLoss }) {
@@ -408,7 +409,7 @@ func (st *step) moveReason(in *serviceInfo, c chain, views []endpointView, ch ch
 		v := &views[e]
 		switch {
 		case v.inSet && !ch.set[e] && v.eligible && v.health == policy.Down:
-			return policy.MoveFailover, strings.TrimPrefix(st.endpointDownReason(in, e), ": ")
+			return policy.MoveFailover, st.endpointDownReason(in, e)
 		case v.inSet && !ch.set[e] && !v.eligible:
 			return "", "" // an operator order
 		case !v.inSet && ch.set[e]:
@@ -436,7 +437,7 @@ func (st *step) leaveReason(in *serviceInfo, e int, v *endpointView) string {
 	case !v.eligible:
 		return " leaves: it is not eligible"
 	case v.health == policy.Down:
-		return " is down" + st.endpointDownReason(in, e)
+		return " is down" + words.Prefix(": ", st.endpointDownReason(in, e))
 	}
 	return " leaves: another endpoint is preferred"
 }
@@ -458,13 +459,12 @@ func (st *step) enterReason(in *serviceInfo, e int, v *endpointView, c chain, ch
 	return " is " + v.health.String() + how
 }
 
-// endpointDownReason returns the reason of the first failed check of an endpoint, with a leading
-// colon, or "".
+// endpointDownReason returns the reason of the first failed check of an endpoint, or "".
 func (s *State) endpointDownReason(in *serviceInfo, e int) string {
 	for _, at := range in.eps[e].at {
 		for _, k := range s.ix.siteRequirements[at.site] {
 			if s.requirementHealth[k].state == policy.Down {
-				return ": site " + string(s.ix.sites[at.site].ID) + " is down, " + s.targetReason(s.ix.requirements[k].target)
+				return "site " + string(s.ix.sites[at.site].ID) + " is down, " + s.targetReason(s.ix.requirements[k].target)
 			}
 		}
 		for _, i := range at.targets {
@@ -472,7 +472,7 @@ func (s *State) endpointDownReason(in *serviceInfo, e int) string {
 				continue
 			}
 			if why := s.targetReason(i); why != "" {
-				return ": " + why
+				return why
 			}
 		}
 	}
