@@ -156,7 +156,9 @@ func TestInvalidRequests(t *testing.T) {
 	stall := fault{call: "fence", number: 1, effect: "stall", site: "remote", length: time.Minute}
 	w := simulate(t, schedule{engine: database.PostgreSQL, faults: []fault{stall}}, nil, func(ctx context.Context, w *world) {
 		for _, q := range []Request{
-			{Kind: Switchover}, {Kind: Switchover, Unplanned: true, Reason: "r"}, {Kind: Switchover, Reason: "r"},
+			{Kind: Switchover},
+			{Kind: Switchover, Unplanned: true, Reason: "r"},
+			{Kind: Switchover, Reason: "r"},
 			{Kind: Failback, Unplanned: true, Reason: "r"}, // its rollback would leave city-a fenced
 		} {
 			q.Plan = "p"

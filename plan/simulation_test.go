@@ -49,10 +49,22 @@ type fault struct {
 var (
 	// faultCalls has the kinds of calls, and how many of each kind a night has at least.
 	faultCalls = []fault{
-		{call: "store run", number: 30}, {call: "store run", number: 12}, {call: "store primary", number: 2}, {call: "lock", number: 6},
-		{call: "start", number: 1}, {call: "pause", number: 3}, {call: "fence", number: 2}, {call: "fence", number: 1}, {call: "copy", number: 3},
-		{call: "promote", number: 2}, {call: "open", number: 2}, {call: "follow", number: 4}, {call: "reverse", number: 2},
-		{call: "verify", number: 2}, {call: "redirect", number: 2}, {call: "rebuild", number: 2},
+		{call: "store run", number: 30},
+		{call: "store run", number: 12},
+		{call: "store primary", number: 2},
+		{call: "lock", number: 6},
+		{call: "start", number: 1},
+		{call: "pause", number: 3},
+		{call: "fence", number: 2},
+		{call: "fence", number: 1},
+		{call: "copy", number: 3},
+		{call: "promote", number: 2},
+		{call: "open", number: 2},
+		{call: "follow", number: 4},
+		{call: "reverse", number: 2},
+		{call: "verify", number: 2},
+		{call: "redirect", number: 2},
+		{call: "rebuild", number: 2},
 	}
 	faultEffects = []string{"freeze", "crash", "cut", "blind", "slow", "pending", "isolate", "restart", "stall", "abort", "abort"}
 )
