@@ -187,7 +187,6 @@ func (r *settingsReader) readCheckAddressesBySite(n *yamlNode, e *policy.Endpoin
 // readCheckAddress reads one address or a list. If there are several, all must be up.
 func (r *settingsReader) readCheckAddress(n *yamlNode, e *policy.Endpoint, site policy.SiteID) []netip.Addr {
 	var all []netip.Addr
-	seen := make(map[netip.Addr]bool)
 	has := make(map[string]bool) // by address family
 	for _, a := range e.Addresses {
 		has[addressFamily(a)] = true
@@ -197,12 +196,11 @@ func (r *settingsReader) readCheckAddress(n *yamlNode, e *policy.Endpoint, site 
 		r.address(&a)(v)
 		switch {
 		case !a.IsValid():
-		case seen[a]:
+		case slices.Contains(all, a):
 			r.errorf(v, "found %s twice", a)
 		case !has[addressFamily(a)]:
 			r.errorf(v, "found %s, which is %s, but the endpoint has only %s addresses", a, addressFamily(a), addressFamily(e.Addresses[0]))
 		default:
-			seen[a] = true
 			all = append(all, a)
 			r.checkAddresses = append(r.checkAddresses, checkedAddress{a, site, v})
 		}

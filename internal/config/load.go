@@ -78,7 +78,7 @@ func (l *loader) load(path string) *Settings {
 		return nil // keys of an unreadable file must not be reported as missing
 	}
 	l.removeDuplicates(root)
-	s := &Settings{Path: path, steeredNames: make(map[string]position), fileNames: make(map[string]position), digest: digest(root)}
+	s := &Settings{Path: path, steeredNames: make(map[string]steeredName), fileNames: make(map[string]position), digest: digest(root)}
 	for _, f := range l.files {
 		s.Files = append(s.Files, f.name)
 		s.Texts = append(s.Texts, f.content)
@@ -153,7 +153,6 @@ func (l *loader) include(root *yamlNode, base, shownBase string) {
 	if at == nil {
 		return
 	}
-	l.keys["include"] = true
 	root.fields = slices.DeleteFunc(root.fields, func(f field) bool { return f.key == "include" })
 	seen := map[string]bool{}
 	l.eachItem(at, "file names or patterns such as services.d/*.yaml", true, func(n *yamlNode) {

@@ -23,7 +23,6 @@ type settingsReader struct {
 	nodeSection      *yamlNode // section node, or nil
 	sites            map[policy.SiteID]*policy.Site
 	siteNames        []string
-	siteOrder        []policy.SiteID
 	sitesInvalid     bool // suppresses errors about unknown sites
 	nodeRoles        *Roles
 	firstPlaceholder *yamlNode // first address to listen on with addressPlaceholder, or nil
@@ -32,10 +31,9 @@ type settingsReader struct {
 	zoneSet          map[string]bool
 	targets          []checkedTarget             // targets of all nodes, without duplicates
 	announcements    map[netip.Addr]announcement // by endpoint address
-	steeredNames     map[string]steeredName
-	serviceNodes     map[string]*yamlNode    // by service name
-	checkAddresses   []checkedAddress        // validated when all services are known
-	addressChecks    map[netip.Addr][]*check // checks of the services with an endpoint address
+	serviceNodes     map[string]*yamlNode        // by service name
+	checkAddresses   []checkedAddress            // validated when all services are known
+	addressChecks    map[netip.Addr][]*check     // checks of the services with an endpoint address
 	storeNames       []string
 	keyFile          string                        // encryption.key_file
 	needed           map[policy.ServiceID][]string // names of databases
@@ -45,7 +43,6 @@ type settingsReader struct {
 func (r *settingsReader) readAll(root *yamlNode) {
 	r.sites = make(map[policy.SiteID]*policy.Site)
 	r.announcements = make(map[netip.Addr]announcement)
-	r.steeredNames = make(map[string]steeredName)
 	r.addressChecks = make(map[netip.Addr][]*check)
 	r.serviceNodes = make(map[string]*yamlNode)
 	r.zoneSet = make(map[string]bool)
@@ -150,7 +147,7 @@ func (r *settingsReader) addWarnings(root *yamlNode) {
 	for _, s := range r.s.Policy.Services {
 		r.warnService(r.serviceNodes[string(s.ID)], s)
 	}
-	if v := root.get("cluster").get("cold_start"); v != nil && r.s.Policy.ColdStart == policy.ColdStartServe && len(r.metros()) > 1 {
+	if v := root.get("cluster").get("cold_start"); v != nil && r.s.Policy.ColdStart == policy.ColdStartServe && r.hasSeveralMetros() {
 		r.warnf(v, "serve can undo a failover by a remote site that is still unreachable when the others start")
 	}
 }

@@ -76,12 +76,11 @@ func (r *settingsReader) serviceNames(s *policy.Service, n *yamlNode) {
 		if name == "" {
 			return
 		}
-		if other, twice := r.steeredNames[name]; twice {
+		if other, twice := r.s.steeredNames[name]; twice {
 			r.errorf(v, "the name %s already belongs to the service %s (%s)", name, other.service, other.at)
 			return
 		}
-		r.steeredNames[name] = steeredName{s.ID, v.at}
-		r.s.steeredNames[name] = v.at
+		r.s.steeredNames[name] = steeredName{s.ID, v.at}
 		r.validateZone(v, name)
 		s.Names = append(s.Names, name)
 	})

@@ -70,9 +70,9 @@ type Settings struct {
 	Absent  int            // number of warnings about unusable files, with AnyNode or FS
 
 	digest       [32]byte
-	steeredNames map[string]position // by name
-	fileNames    map[string]position // positions of file names, by key
-	missingURLs  []urlFile           // files of receivers that could not be used
+	steeredNames map[string]steeredName // by name
+	fileNames    map[string]position    // positions of file names, by key
+	missingURLs  []urlFile              // files of receivers that could not be used
 }
 
 // Digest returns a hash that is equal on all nodes with the same configuration. It ignores the

@@ -14,7 +14,6 @@ func (r *settingsReader) sitesSection(n *yamlNode) {
 		site := &policy.Site{ID: policy.SiteID(name)}
 		r.sites[site.ID] = site
 		r.siteNames = append(r.siteNames, name)
-		r.siteOrder = append(r.siteOrder, site.ID)
 		r.object(v, "sites.NAME",
 			required("metro", r.name((*string)(&site.Metro), "metro")),
 			optional("role", oneOf(r.decoder, &site.Role, values(policy.Production, policy.Standby, policy.Witness)...)),
@@ -31,9 +30,10 @@ func (r *settingsReader) sitesSection(n *yamlNode) {
 		r.sitesInvalid = true
 	}
 	production := false
-	for _, id := range r.siteOrder {
-		r.s.Policy.Sites = append(r.s.Policy.Sites, *r.sites[id])
-		production = production || r.sites[id].Role == policy.Production
+	for _, name := range r.siteNames {
+		site := r.site(policy.SiteID(name))
+		r.s.Policy.Sites = append(r.s.Policy.Sites, site)
+		production = production || site.Role == policy.Production
 	}
 	if !production && !r.sitesInvalid {
 		r.errorf(n, "no site has role: production")
@@ -75,14 +75,9 @@ func (r *settingsReader) siteRef(dst *policy.SiteID) decodeFunc {
 	})
 }
 
-func (r *settingsReader) metros() []policy.MetroID {
-	var all []policy.MetroID
-	for _, s := range r.s.Policy.Sites {
-		if !slices.Contains(all, s.Metro) {
-			all = append(all, s.Metro)
-		}
-	}
-	return all
+func (r *settingsReader) hasSeveralMetros() bool {
+	sites := r.s.Policy.Sites
+	return slices.ContainsFunc(sites, func(s policy.Site) bool { return s.Metro != sites[0].Metro })
 }
 
 // votingSites returns the sites that have a node with the role probe.
@@ -102,8 +97,8 @@ func (r *settingsReader) warnQuorum(root *yamlNode) {
 		r.warnf(root.get("nodes"), "only %s have nodes with the role probe, so the quorum needs both: if one is unreachable, answers are frozen; "+
 			"add a node in a third site (role: witness is enough)", words.And(voting))
 	}
-	for _, id := range r.siteOrder {
-		if v := root.get("sites").get(string(id)).get("requires"); v != nil && !slices.Contains(voting, id) {
+	for _, name := range r.siteNames {
+		if v := root.get("sites").get(name).get("requires"); v != nil && !slices.Contains(voting, policy.SiteID(name)) {
 			r.warnf(v, "is never checked: the site has no node with the role probe")
 		}
 	}

@@ -63,7 +63,7 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 			continue
 		}
 		for _, name := range names {
-			at := s.steeredNames[name]
+			at := s.steeredNames[name].at
 			steered, err := z.WithNames(name)
 			if err != nil {
 				errs = append(errs, finding{at, err.Error()})
