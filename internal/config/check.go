@@ -50,12 +50,10 @@ func (r *settingsReader) siteCheck(n *yamlNode) (*check, netip.Addr) {
 	for i, full := range kinds {
 		kinds[i].read = func(v *yamlNode) {
 			switch {
-			case v.kind == mapping:
-				full.read(v)
-			case full.name == "icmp":
+			case v.kind != mapping && full.name == "icmp":
 				c.ICMP = &probe.ICMP{}
 				r.address(&short)(v)
-			case full.name == "tcp":
+			case v.kind != mapping && full.name == "tcp":
 				var ap netip.AddrPort
 				r.addrPort(&ap, 0)(v)
 				c.TCP = &probe.TCP{Port: ap.Port()}
@@ -102,10 +100,7 @@ func (r *settingsReader) readCheck(c *check, kinds []key) *check {
 			given = append(given, k)
 		}
 	}
-	names := make([]string, len(keys))
-	for i, k := range keys {
-		names[i] = k.name
-	}
+	names := words.Each(keys, func(k key) string { return k.name })
 	switch {
 	case len(given) == 0 && slices.ContainsFunc(checkKinds, func(k string) bool { return misspelled(c.at, k, names) }):
 	case len(given) == 0:

@@ -21,8 +21,8 @@ const (
 	maxSize  = 32 << 20
 )
 
-// Load reads the configuration at path with all included files. The error is of type Errors and
-// lists all errors. Warnings can be returned with or without an error.
+// Load reads the configuration at path with all included files. The error is of type
+// policy.Problems and lists all errors. Warnings can be returned with or without an error.
 func Load(path string, opt Options) (*Settings, policy.Problems, error) {
 	l := newLoader(opt)
 	s := l.load(path)
@@ -140,9 +140,8 @@ func (l *loader) readFile(name string) ([]byte, error) {
 
 // readError removes the operation and the path from err, because the message already has them.
 func readError(err error) error {
-	var p *fs.PathError
-	if errors.As(err, &p) {
-		return fmt.Errorf("can't be read: %w", p.Err)
+	if p, ok := errors.AsType[*fs.PathError](err); ok {
+		err = p.Err
 	}
 	return fmt.Errorf("can't be read: %w", err)
 }

@@ -36,12 +36,8 @@ func (r *settingsReader) observe(n *yamlNode) {
 
 // identifyNode determines which node this is, and its data directory.
 func (r *settingsReader) identifyNode(root *yamlNode) {
-	at := root
-	if v := r.nodeSection.get("name"); v != nil {
-		at = v
-	}
-	given := r.opt.Node
-	from := "--node"
+	at := cmp.Or(r.nodeSection.get("name"), root)
+	given, from := r.opt.Node, "--node"
 	if given == "" {
 		given, from = r.opt.Getenv("PHAROS_NODE"), "PHAROS_NODE"
 	}
@@ -86,14 +82,6 @@ func FindDataDir(path string, opt Options) string {
 	return l.opt.chooseDataDir(inFile, l.dir)
 }
 
-func (r *settingsReader) nodeNameMissing(root *yamlNode) {
-	at := root
-	if r.nodeSection != nil {
-		at = r.nodeSection
-	}
-	r.errors = append(r.errors, finding{at.at, "node.name is missing: set it, or use --node NAME or PHAROS_NODE"})
-}
-
 // findNode looks up this node in the section nodes. The name was given at the node at, or by the
 // flag or environment variable from.
 func (r *settingsReader) findNode(root, at *yamlNode, from string) {
@@ -107,7 +95,8 @@ func (r *settingsReader) findNode(root, at *yamlNode, from string) {
 	}
 	if s.Node.Name == "" {
 		if !r.opt.AnyNode || len(s.Nodes) == 0 {
-			r.nodeNameMissing(root)
+			const text = "node.name is missing: set it, or use --node NAME or PHAROS_NODE"
+			r.errors = append(r.errors, finding{cmp.Or(r.nodeSection, root).at, text})
 			return
 		}
 		s.Node.Name = s.Nodes[0].Name
@@ -117,8 +106,7 @@ func (r *settingsReader) findNode(root, at *yamlNode, from string) {
 	if i < 0 {
 		text := unknownNameText("node", string(s.Node.Name), r.nodeNames())
 		if at.parent == nil && at != root {
-			text = from + ": " + text
-			r.errors = append(r.errors, finding{text: text})
+			r.errors = append(r.errors, finding{text: from + ": " + text})
 			return
 		}
 		r.errorf(at, "%s", text)

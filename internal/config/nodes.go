@@ -69,12 +69,8 @@ func (r *settingsReader) publicKey(dst *ed25519.PublicKey) decodeFunc {
 	return func(n *yamlNode) {
 		const form = "a key as printed by 'pharos cluster key show': ed25519: and 44 characters of base64"
 		text, ok := strings.CutPrefix(n.text, "ed25519:")
-		if n.kind != scalar || !ok {
-			r.expected(n, form)
-			return
-		}
 		key, err := base64.StdEncoding.DecodeString(text)
-		if err != nil || len(key) != ed25519.PublicKeySize {
+		if !ok || err != nil || len(key) != ed25519.PublicKeySize {
 			r.expected(n, form)
 			return
 		}
@@ -84,16 +80,12 @@ func (r *settingsReader) publicKey(dst *ed25519.PublicKey) decodeFunc {
 
 // validateNodeAddresses sets default ports and reports nodes that the others can't reach.
 func (r *settingsReader) validateNodeAddresses(root *yamlNode) {
-	type at struct {
-		address netip.Addr
-		port    uint16
-	}
-	seen := map[at]position{}
+	seen := map[netip.AddrPort]position{}
 	for i := range r.s.Nodes {
 		m := &r.s.Nodes[i]
 		m.Port = cmp.Or(m.Port, r.s.Cluster.Port)
 		v := root.get("nodes").get(string(m.Name))
-		here := at{m.Address, m.Port}
+		here := netip.AddrPortFrom(m.Address, m.Port)
 		if first, twice := seen[here]; twice && m.Address.IsValid() {
 			r.errorf(v.get("address"), "found %s, which is already the address of the node at %s: set another address or port", m.Address, first)
 		}

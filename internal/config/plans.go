@@ -3,7 +3,6 @@ package config
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/plan"
@@ -167,5 +166,5 @@ func (r *settingsReader) setPlans(root *yamlNode) {
 			r.errorf(at, "the role plan needs the role replicate, because a plan has datasets")
 		}
 	}
-	slices.SortFunc(c.Nodes, func(a, b plan.Node) int { return strings.Compare(string(a.Name), string(b.Name)) })
+	slices.SortFunc(c.Nodes, func(a, b plan.Node) int { return cmp.Compare(a.Name, b.Name) })
 }

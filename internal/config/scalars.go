@@ -75,14 +75,10 @@ func (d *decoder) boolean(dst *bool) decodeFunc {
 // integer reads a whole number from least to most.
 func integer[T ~int | ~uint8 | ~uint16 | ~uint32](d *decoder, dst *T, least, most int) decodeFunc {
 	return func(n *yamlNode) {
-		form := fmt.Sprintf("a whole number from %d to %d", least, most)
-		if n.kind != scalar || n.quoted {
-			d.expected(n, form)
-			return
-		}
 		v, err := strconv.Atoi(n.text)
-		if err != nil || v < least || v > most {
-			d.expected(n, form)
+		isNumber := n.kind == scalar && !n.quoted && err == nil
+		if !isNumber || v < least || v > most {
+			d.expected(n, fmt.Sprintf("a whole number from %d to %d", least, most))
 			return
 		}
 		if plain := strconv.Itoa(v); plain != n.text { // some YAML parsers read 0443 as octal
@@ -159,8 +155,6 @@ func (d *decoder) seconds(dst *time.Duration, least, most time.Duration) decodeF
 		}
 	}
 }
-
-func quoteText(s string) string { return strconv.Quote(abbreviate(s)) }
 
 // formatDuration returns a duration as written in a configuration: 5m instead of 5m0s.
 func formatDuration(v time.Duration) string {
@@ -400,7 +394,7 @@ func domainProblem(s string) string {
 		case c > '~':
 			return "use the xn-- form of an internationalized name"
 		case c <= ' ', strings.ContainsRune(`"();@$`, c):
-			return "it contains " + quoteText(string(c))
+			return "it contains " + strconv.Quote(abbreviate(string(c)))
 		}
 	}
 	if s == "." {
@@ -433,11 +427,7 @@ func (r *settingsReader) urlWithoutTemplate(dst *string) decodeFunc {
 // syslog reads the address of a syslog server.
 func (r *settingsReader) syslog(dst *string) decodeFunc {
 	return func(n *yamlNode) {
-		if n.kind == scalar && n.text == "local" {
-			*dst = n.text
-			return
-		}
-		if n.kind != scalar || !isAddrPort(n.text) {
+		if n.text != "local" && !isAddrPort(n.text) {
 			r.expected(n, `local, or an address and UDP port such as 192.0.2.9:514`)
 			return
 		}

@@ -47,8 +47,8 @@ func closestZone(zones map[string]bool, name string) (zone string, ok bool) {
 // record, a name below a delegation, and a name whose HTTPS or SVCB records have address hints:
 // clients would use these instead of the steered addresses.
 //
-// The error has the type Errors, with the position of each name. Zones that are not in loaded,
-// because they failed to load, are not checked.
+// The error has the type policy.Problems, with the position of each name. Zones that are not in
+// loaded, because they failed to load, are not checked.
 func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 	byName := make(map[string]*zones.Zone, len(loaded))
 	for _, z := range loaded {
@@ -107,14 +107,7 @@ func typeWithAddressHint(z *zones.Zone, name string) string {
 	}
 	for _, typ := range []uint16{dns.TypeHTTPS, dns.TypeSVCB} {
 		set, ok := z.RRset(owner, typ)
-		found := false
-		if ok {
-			set.Each(func(rdata []byte) bool {
-				found = found || hasAddressHint(rdata)
-				return !found
-			})
-		}
-		if found {
+		if ok && slices.ContainsFunc(slices.Collect(set.All()), hasAddressHint) {
 			return dns.TypeToString[typ]
 		}
 	}

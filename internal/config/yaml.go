@@ -57,8 +57,7 @@ func (d *decoder) parse(f *file, text []byte) *yamlNode {
 	}
 	tree, err := parseTokens(tokens)
 	if err != nil {
-		var located yaml.Error
-		if errors.As(err, &located) && located.GetToken() != nil {
+		if located, ok := errors.AsType[yaml.Error](err); ok && located.GetToken() != nil {
 			p := located.GetToken().Position
 			return fail(p.Line, max(1, p.Column), "is not valid YAML: %s", addSyntaxHint(oneLine(located.GetMessage())))
 		}
