@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 )
 
@@ -71,10 +72,7 @@ func (l *Lease) Poke() {
 // Run waits until this node owns the lease, and runs work while it does. The context of work ends when the lease is
 // lost. Run returns when ctx ends; the lease is free then.
 func (l *Lease) Run(ctx context.Context, work func(ctx context.Context)) {
-	for ctx.Err() == nil {
-		if !l.acquire(ctx) {
-			return
-		}
+	for ctx.Err() == nil && l.acquire(ctx) {
 		l.hold(ctx, work)
 	}
 }
@@ -123,12 +121,10 @@ func (l *Lease) patience() time.Duration {
 
 // pause waits, and returns false when ctx ends.
 func pause(ctx context.Context, d time.Duration, poke <-chan struct{}) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 		return false
-	case <-timer.C:
+	case <-time.After(d):
 	case <-poke:
 	}
 	return true
@@ -138,11 +134,8 @@ func pause(ctx context.Context, d time.Duration, poke <-chan struct{}) bool {
 func (l *Lease) hold(ctx context.Context, work func(ctx context.Context)) {
 	working, stop := context.WithCancel(ctx)
 	defer stop()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		work(working)
-	}()
+	var worker sync.WaitGroup
+	worker.Go(func() { work(working) })
 	expiry := time.AfterFunc(leaseStop-time.Since(l.renewed), stop)
 	defer expiry.Stop()
 	yields := false
@@ -159,7 +152,7 @@ func (l *Lease) hold(ctx context.Context, work func(ctx context.Context)) {
 		}
 	}
 	stop()
-	<-done
+	worker.Wait()
 	if yields || ctx.Err() != nil {
 		l.release()
 	}

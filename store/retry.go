@@ -43,10 +43,8 @@ func (s *retrying) repeat(ctx context.Context, request func() error) error {
 		if !s.reached.Load() || time.Now().After(end) || slices.ContainsFunc(permanent, func(p error) bool { return errors.Is(err, p) }) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !pause(ctx, pauses.NextBackOff(), nil) {
 			return err
-		case <-time.After(pauses.NextBackOff()):
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -67,13 +68,9 @@ func OpenS3(cfg S3) (Store, error) {
 	if cfg.VirtualHost {
 		lookup = minio.BucketLookupDNS
 	}
-	region := cfg.Region
-	if region == "" {
-		region = "us-east-1"
-	}
 	core, err := minio.NewCore(u.Host, &minio.Options{
 		Creds: key, Secure: u.Scheme == "https", Transport: s,
-		Region: region, BucketLookup: lookup, MaxRetries: tries,
+		Region: cmp.Or(cfg.Region, "us-east-1"), BucketLookup: lookup, MaxRetries: tries,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %w", cfg.Endpoint, err)
@@ -449,8 +446,8 @@ func (b *bucket) Versioned(ctx context.Context) (bool, error) {
 
 // notImplemented reports whether a server does not support a request or one of its headers.
 func notImplemented(err error) bool {
-	var r minio.ErrorResponse
-	return errors.As(err, &r) && r.StatusCode == http.StatusNotImplemented
+	r, ok := errors.AsType[minio.ErrorResponse](err)
+	return ok && r.StatusCode == http.StatusNotImplemented
 }
 
 // Sync does nothing: a server acknowledges an object when it is durable.

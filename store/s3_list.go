@@ -64,8 +64,7 @@ func (b *bucket) listed(ctx context.Context, prefix, after string) iter.Seq2[Obj
 				return
 			}
 		}
-		no := false
-		opt := minio.ListObjectsOptions{Prefix: prefix, Recursive: true, StartAfter: after, FetchOwner: &no}
+		opt := minio.ListObjectsOptions{Prefix: prefix, Recursive: true, StartAfter: after, FetchOwner: new(false)}
 		for o := range b.core.ListObjectsIter(ctx, b.name, opt) {
 			if !yield(Object{Key: o.Key, Size: o.Size, ETag: o.ETag, Modified: b.local(o.LastModified)}, o.Err) || o.Err != nil {
 				return

@@ -21,9 +21,9 @@ const Absent = "*"
 // Errors that callers distinguish. They are wrapped with the store, the key and the cause.
 var (
 	ErrNotFound    = errors.New("not found")
-	ErrChanged     = errors.New("changed by another writer")               // the object does not have the expected ETag
-	ErrKey         = errors.New("the store cannot have this key")          //
-	ErrCredentials = errors.New("wrong credentials or missing permission") //
+	ErrChanged     = errors.New("changed by another writer") // the object does not have the expected ETag
+	ErrKey         = errors.New("the store cannot have this key")
+	ErrCredentials = errors.New("wrong credentials or missing permission")
 	ErrBucket      = errors.New("the bucket does not exist")
 	ErrClock       = errors.New("this node's clock differs too much from the store's")
 	ErrFull        = errors.New("the store is full")
