@@ -50,7 +50,7 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		var dump bytes.Buffer
-		if _, err := z.WriteTo(&dump); err != nil {
+		if err := z.WriteMasterFile(&dump); err != nil {
 			t.Fatal(err)
 		}
 		again, _, err := parse(dump.Bytes())

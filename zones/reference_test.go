@@ -265,7 +265,7 @@ func TestDigestAndDiff(t *testing.T) {
 			t.Fatalf("another order changes the digest\n%s", text)
 		}
 		var dump bytes.Buffer
-		if _, err := z.WriteTo(&dump); err != nil {
+		if err := z.WriteMasterFile(&dump); err != nil {
 			t.Fatal(err)
 		}
 		if parse(dump.String()).Digest() != z.Digest() {
@@ -277,7 +277,7 @@ func TestDigestAndDiff(t *testing.T) {
 				continue
 			}
 			var again bytes.Buffer
-			if _, err := steered.WriteTo(&again); err != nil || again.String() != dump.String() {
+			if err := steered.WriteMasterFile(&again); err != nil || again.String() != dump.String() {
 				t.Fatalf("with %s steered the dump is another (%v)\n%s\n%s", name, err, &dump, &again)
 			}
 		}

@@ -292,7 +292,7 @@ func (s store) writeTemporary(v *pendingVersion, sync bool) (tmp string, err err
 	}
 	head = fmt.Appendf(head, "; before %d\n", h.before)
 	if _, err = f.Write(head); err == nil {
-		_, err = z.write(f, newPacer(Pause))
+		err = z.write(f, newPacer(Pause))
 	}
 	if err == nil && sync {
 		err = f.Sync()

@@ -35,7 +35,7 @@ func TestEveryType(t *testing.T) {
 		}
 	}
 	var dump bytes.Buffer
-	if _, err := z.WriteTo(&dump); err != nil {
+	if err := z.WriteMasterFile(&dump); err != nil {
 		t.Fatal(err)
 	}
 	if again := mustParse(t, "types.example.", dump.String()); again.Digest() != z.Digest() {

@@ -14,14 +14,13 @@ import (
 	"github.com/miekg/dns"
 )
 
-// WriteTo writes the zone as a master file: the SOA record first, then one record per line in
+// WriteMasterFile writes the zone as text: the SOA record first, then one record per line in
 // canonical order, with absolute names. Parsing the file gives a zone with the same digest. It
 // omits steered names, but includes the static addresses that steering hides.
-func (z *Zone) WriteTo(w io.Writer) (int64, error) { return z.write(w, newPacer(nil)) }
+func (z *Zone) WriteMasterFile(w io.Writer) error { return z.write(w, newPacer(nil)) }
 
-func (z *Zone) write(w io.Writer, pace *pacer) (int64, error) {
-	count := &countingWriter{w: w}
-	out := bufio.NewWriterSize(count, 64<<10)
+func (z *Zone) write(w io.Writer, pace *pacer) error {
+	out := bufio.NewWriterSize(w, 64<<10)
 	var (
 		line []byte
 		err  error
@@ -54,21 +53,10 @@ func (z *Zone) write(w io.Writer, pace *pacer) (int64, error) {
 		}
 		return true
 	})
-	if err == nil {
-		err = out.Flush()
+	if err != nil {
+		return err
 	}
-	return count.n, err
-}
-
-type countingWriter struct {
-	w io.Writer
-	n int64
-}
-
-func (c *countingWriter) Write(p []byte) (int, error) {
-	n, err := c.w.Write(p)
-	c.n += int64(n)
-	return n, err
+	return out.Flush()
 }
 
 // RecordText returns a record as a line of a master file, without the newline.

@@ -37,7 +37,7 @@ func mustParse(t testing.TB, origin, text string) *Zone {
 func TestDumpLoadsAgain(t *testing.T) {
 	z := mustParse(t, "shop.example.", shop)
 	var b bytes.Buffer
-	if _, err := z.WriteTo(&b); err != nil {
+	if err := z.WriteMasterFile(&b); err != nil {
 		t.Fatal(err)
 	}
 	again := mustParse(t, "shop.example.", b.String())

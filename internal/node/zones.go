@@ -55,8 +55,7 @@ func (n *Node) ZoneDump(_ context.Context, name string, w io.Writer) error {
 	if z.Zone == nil {
 		return api.ErrNotFound.Errorf("zone %s is not served: %w", name, z.Err)
 	}
-	_, err = z.Zone.WriteTo(w)
-	return err
+	return z.Zone.WriteMasterFile(w)
 }
 
 // ZoneDiff compares the served zone with its file. One comparison runs at a time.
