@@ -229,7 +229,7 @@ type targets struct {
 
 // check checks a target, which is in canonical wire form.
 func (t targets) check(s RRset, flags NodeFlags, rdata, target []byte) {
-	at := func() place { return t.b.find(s, t.z.apex, rdata) }
+	at := func() place { return t.b.find(s, rdata) }
 	name := func() string {
 		return typeText(s.Type) + " record of " + NameText(s.Owner) + " with " + NameText(target)
 	}
@@ -275,8 +275,8 @@ func (t targets) fault(typ uint16, target []byte) (text string, fatal bool) {
 }
 
 // find returns the file and line of a record of the zone.
-func (b *builder) find(s RRset, apex, rdata []byte) place {
-	rel, _ := below(s.Owner, apex)
+func (b *builder) find(s RRset, rdata []byte) place {
+	rel, _ := below(s.Owner, b.apex)
 	key := appendKey(nil, rel)
 	i := sort.Search(len(b.at), func(i int) bool {
 		h := b.recordAt(b.at[i])

@@ -86,8 +86,7 @@ func parse(origin string, r io.Reader, filename string, includes bool, in *input
 }
 
 func fileError(what string, err error) string {
-	var pe *os.PathError
-	if errors.As(err, &pe) {
+	if pe, ok := errors.AsType[*os.PathError](err); ok {
 		err = pe.Err
 	}
 	return fmt.Sprintf("%s can't be read: %v", what, err)

@@ -2,6 +2,7 @@ package zones
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -146,9 +147,7 @@ func (p *recordParser) parse(e entry) (record, *entryError) {
 	if h.hasTTL {
 		p.last = rec.ttl
 	}
-	if warning != "" {
-		rec.warning = warning
-	}
+	rec.warning = cmp.Or(warning, rec.warning)
 	return rec, nil
 }
 
@@ -341,15 +340,12 @@ func rewriteParseError(err error, text []byte, typ uint16) *entryError {
 		e.text = fmt.Sprintf("found %s: expected a domain name", found)
 	case what == "garbage after rdata":
 		e.text = fmt.Sprintf("found %s after the record's data: expected the end of the line", found)
+	case typ == 0 || strings.HasPrefix(what, "no blank"):
+		e.text = fmt.Sprintf("found %s: expected NAME [TTL] [CLASS] TYPE DATA", found)
+	case strings.Contains(what, "dns: "): // RFC 3597 notation of a known type
+		e.text = fmt.Sprintf("%s record in RFC 3597 notation that is not its data: expected %s", typeText(typ), rdataForm(typ))
 	default:
-		switch {
-		case typ == 0 || strings.HasPrefix(what, "no blank"):
-			e.text = fmt.Sprintf("found %s: expected NAME [TTL] [CLASS] TYPE DATA", found)
-		case strings.Contains(what, "dns: "): // RFC 3597 notation of a known type
-			e.text = fmt.Sprintf("%s record in RFC 3597 notation that is not its data: expected %s", typeText(typ), rdataForm(typ))
-		default:
-			e.text = fmt.Sprintf("%s record with %s: expected %s", typeText(typ), found, rdataForm(typ))
-		}
+		e.text = fmt.Sprintf("%s record with %s: expected %s", typeText(typ), found, rdataForm(typ))
 	}
 	return e
 }

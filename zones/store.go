@@ -297,10 +297,7 @@ func (s store) writeTemporary(v *pendingVersion, sync bool) (tmp string, err err
 	if err == nil && sync {
 		err = f.Sync()
 	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	if err != nil {
+	if err = cmp.Or(err, f.Close()); err != nil {
 		os.Remove(tmp)
 		return "", err
 	}
