@@ -81,13 +81,11 @@ type Node struct {
 
 // Target has the settings of a health check that affect decisions.
 type Target struct {
-	ID       TargetID
-	Site     SiteID // site of the checked address
-	Label    string // for display, such as "http 10.1.8.10"
-	Interval time.Duration
-	Timeout  time.Duration
-	Fall     int // failures in a row that mark the target down
-	Rise     int // successes in a row that mark the target up
+	ID    TargetID
+	Site  SiteID // site of the checked address
+	Label string // for display, such as "http 10.1.8.10"
+	Fall  int    // failures in a row that mark the target down
+	Rise  int    // successes in a row that mark the target up
 }
 
 // Steering determines the choice among the eligible endpoints of a service.
@@ -136,7 +134,6 @@ type Service struct {
 	PickBy     PickBy
 	Endpoints  []Endpoint // at most MaxAddresses per family
 	Return     Return
-	NeedsDB    bool // needs a database, so Return.Policy defaults to manual
 	Plan       Plan // moves the service with its data; zero if there is none
 }
 

@@ -14,11 +14,10 @@ const (
 
 // Observation is the result of a check by a node.
 type Observation struct {
-	Target   TargetID
-	Observer NodeID
-	At       time.Time // end of the check
-	Outcome  Outcome
-	Latency  time.Duration
+	Target  TargetID
+	At      time.Time // end of the check
+	Outcome Outcome
+	Latency time.Duration
 	// Reason is for display, such as "503 from 203.0.113.10:443 after 12 ms". For Unable, it has
 	// the fault and its remedy.
 	Reason string

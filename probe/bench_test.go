@@ -72,7 +72,7 @@ func BenchmarkTargets(b *testing.B) {
 func benchTargetsOnce(b *testing.B, n int, c Check) {
 	var good, bad atomic.Int64
 	var fault atomic.Value
-	p := New(Config{Observer: "bench"}, func(o policy.Observation) {
+	p := New(Config{}, func(o policy.Observation) {
 		if o.Outcome == policy.Success {
 			good.Add(1)
 			return

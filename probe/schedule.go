@@ -39,7 +39,6 @@ const (
 
 // Config holds the settings of a Prober, besides its targets.
 type Config struct {
-	Observer policy.NodeID // stands in every observation
 	// Workers limits the concurrent checks; a check that has to wait is counted as late. 0 means a
 	// worker for each target. A check that hangs beyond its timeout holds no worker.
 	Workers int
@@ -438,7 +437,7 @@ func (p *Prober) tell(t *target, o policy.Observation) {
 	if t.blind.Load() != nil {
 		t.blind.Store(nil)
 	}
-	o.Target, o.Observer, o.At = t.ID, p.cfg.Observer, time.Now()
+	o.Target, o.At = t.ID, time.Now()
 	p.metrics.observe(t.Check.Kind(), o)
 	p.report(o)
 }
@@ -456,6 +455,6 @@ func (p *Prober) unable(t *target, f fault, detail string) {
 	p.metrics.faults[f].Inc()
 	p.faults.tell(f, t, detail)
 	p.report(policy.Observation{
-		Target: t.ID, Observer: p.cfg.Observer, At: time.Now(), Outcome: policy.Unable, Reason: detail + ": " + remedies[f],
+		Target: t.ID, At: time.Now(), Outcome: policy.Unable, Reason: detail + ": " + remedies[f],
 	})
 }

@@ -184,7 +184,7 @@ func TestAttempts(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newStage(Config{Observer: "a1"}, map[policy.TargetID]*script{"x": {ask: tc.ask}})
+				s := newStage(Config{}, map[policy.TargetID]*script{"x": {ask: tc.ask}})
 				target := plainTarget("x")
 				target.Attempts = tc.attempts
 				s.Set([]Target{target})
@@ -195,7 +195,7 @@ func TestAttempts(t *testing.T) {
 					t.Errorf("attempts began at (-want +got):\n%s", diff)
 				}
 				want := []policy.Observation{{
-					Target: "x", Observer: "a1", At: bubbleStart.Add(tc.at), Outcome: tc.outcome, Latency: tc.latency, Reason: tc.reason,
+					Target: "x", At: bubbleStart.Add(tc.at), Outcome: tc.outcome, Latency: tc.latency, Reason: tc.reason,
 				}}
 				if diff := cmp.Diff(want, s.observed("x")[:1]); diff != "" {
 					t.Errorf("observed (-want +got):\n%s", diff)

@@ -146,7 +146,7 @@ func several(t *testing.T, target Target, n int) []policy.Observation {
 		t.Fatalf("bad target: %v", found)
 	}
 	seen := make(chan policy.Observation, n)
-	p := New(Config{Observer: "test"}, func(o policy.Observation) {
+	p := New(Config{}, func(o policy.Observation) {
 		select {
 		case seen <- o:
 		default:

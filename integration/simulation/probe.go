@@ -35,7 +35,7 @@ func (n *node) check(id policy.TargetID) {
 func (n *node) try(id policy.TargetID, i int) {
 	report := func(how policy.Outcome, reason string) {
 		if n.probes[id] {
-			n.apply(n.AddResult(policy.Observation{Target: id, Observer: n.id, At: n.time(), Outcome: how, Reason: reason}, n.time()))
+			n.apply(n.AddResult(policy.Observation{Target: id, At: n.time(), Outcome: how, Reason: reason}, n.time()))
 		}
 	}
 	d, how := n.w.attempt(n, id)

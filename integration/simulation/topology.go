@@ -131,7 +131,5 @@ func (t *topology) addSite(i int, site Site, svc *policy.Service) error {
 
 func (t *topology) addTarget(id policy.TargetID, at target) {
 	t.targets[id] = at
-	t.cfg.Targets[id] = policy.Target{
-		ID: id, Site: at.site, Label: string(id), Interval: interval, Timeout: timeout, Fall: fall, Rise: rise,
-	}
+	t.cfg.Targets[id] = policy.Target{ID: id, Site: at.site, Label: string(id), Fall: fall, Rise: rise}
 }

@@ -90,7 +90,7 @@ func TestSettings(t *testing.T) {
 	if diff := cmp.Diff([]policy.Service{want}, s.Policy.Services, cmp.Comparer(same)); diff != "" {
 		t.Errorf("services (-want +got):\n%s", diff)
 	}
-	if got := s.Policy.Targets[wanID]; got.Site != "a" || got.Fall != 2 || got.Rise != 4 || got.Interval != 2*time.Second {
+	if got := s.Policy.Targets[wanID]; got.Site != "a" || got.Fall != 2 || got.Rise != 4 {
 		t.Errorf("target of the requirement: %+v", got)
 	}
 	if len(s.Policy.Targets) != 5 {

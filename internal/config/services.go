@@ -91,7 +91,7 @@ func (r *settingsReader) needs(s *policy.Service, n *yamlNode) {
 		required("databases", func(v *yamlNode) {
 			var names []string
 			distinct(r.decoder, &names, "names of databases", false, r.databaseRef)(v)
-			r.needed[s.ID], s.NeedsDB, s.Return.Policy = names, true, policy.ReturnManual
+			r.needed[s.ID], s.Return.Policy = names, policy.ReturnManual
 		}),
 	)
 }

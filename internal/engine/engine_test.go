@@ -31,7 +31,7 @@ func pair(t *testing.T) (engines map[policy.NodeID]*Engine, readies map[policy.N
 		members[policy.NodeID(id)] = cluster.Member{Site: site, Address: "127.0.0.1:7946", PublicKey: key.Public().(ed25519.PublicKey)}
 		cfg.Sites = append(cfg.Sites, policy.Site{ID: site, Metro: "city", Role: policy.Production})
 		cfg.Nodes = append(cfg.Nodes, policy.Node{ID: policy.NodeID(id), Site: site, Probes: true})
-		cfg.Targets[target] = policy.Target{ID: target, Site: site, Label: string(target), Interval: time.Second, Timeout: time.Second, Fall: 3, Rise: 3}
+		cfg.Targets[target] = policy.Target{ID: target, Site: site, Label: string(target), Fall: 3, Rise: 3}
 		svc.Endpoints = append(svc.Endpoints, policy.Endpoint{
 			ID: policy.EndpointID(address.String()), Addresses: []netip.Addr{address}, Weight: 1,
 			At: []policy.EndpointSite{{Site: site, Targets: []policy.TargetID{target}}},
@@ -148,7 +148,7 @@ func TestStartWaits(t *testing.T) {
 			e, now := engines[test.node], start
 			r := e.Begin(now)
 			for _, id := range test.results {
-				r = e.AddResult(policy.Observation{Target: id, Observer: test.node, At: now, Outcome: policy.Success}, now)
+				r = e.AddResult(policy.Observation{Target: id, At: now, Outcome: policy.Success}, now)
 			}
 			for !r.Started {
 				if r.Wake.Before(now) {

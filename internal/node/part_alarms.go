@@ -55,11 +55,9 @@ func (r *receivers) setConfig(s *config.Settings) {
 
 // sync passes the delivered notifications and the state of the receivers to the loop.
 func (r *receivers) sync(ctx context.Context, delivered map[string]policy.Sent) (notify.Role, error) {
-	var status decide.NotifierStatus
-	status.Failing, status.Reason = r.sender.Failing()
-	if _, missing := r.files.get(); missing != nil {
-		status = decide.NotifierStatus{Failing: true, Reason: firstLine(missing.Error())}
-	}
+	failing, _ := r.sender.Failing()
+	_, missing := r.files.get()
+	status := decide.NotifierStatus{Failing: failing || missing != nil}
 	configured := r.sender.Configured()
 	return queryLoop(ctx, r.loop, func(l *loop, now time.Time) notify.Role {
 		if status != r.status {

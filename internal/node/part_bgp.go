@@ -66,7 +66,7 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 		speaker: bgp.New(speaker, log, b.reg), changed: make(chan struct{}, 1),
 		answered: map[netip.Addr]time.Time{}, checks: map[policy.TargetID]*localCheck{}, reasons: map[netip.Addr]string{},
 	}
-	a.prober = probe.New(probe.Config{Observer: b.settings.Node.Name}, a.count, log, nil)
+	a.prober = probe.New(probe.Config{}, a.count, log, nil)
 	a.useChecks(b.settings.BGP.VIPs)
 	n.announcer = a
 	p.run, p.stopWithin, p.capabilities = a.run, bgpStopWithin, []cap.Value{cap.NET_ADMIN} // to add VIPs to the host

@@ -38,7 +38,7 @@ func (n *Node) probePart(b *builder) (part, error) {
 		apply: infallible(a.setConfig),
 	}
 	if b.settings.Node.Roles.Probe {
-		a.prober = probe.New(probe.Config{Observer: b.settings.Node.Name}, func(o policy.Observation) { n.loop.Observe(o) }, n.log.With("part", "probe"), b.reg)
+		a.prober = probe.New(probe.Config{}, func(o policy.Observation) { n.loop.Observe(o) }, n.log.With("part", "probe"), b.reg)
 		p.run, p.alarms = a.run, a.prober.Alarms
 		if hasICMP(b.settings) {
 			p.capabilities = []cap.Value{cap.NET_RAW} // not needed if the kernel offers ping sockets (net.ipv4.ping_group_range)

@@ -115,7 +115,7 @@ func (n *Node) checkHealth(ctx context.Context, id policy.ServiceID, site policy
 	}
 	var mu sync.Mutex // guards left
 	healthy := errors.New("healthy")
-	prober := probe.New(probe.Config{Observer: n.state().running.settings.Node.Name}, func(o policy.Observation) {
+	prober := probe.New(probe.Config{}, func(o policy.Observation) {
 		mu.Lock()
 		defer mu.Unlock()
 		if o.Outcome != policy.Success {

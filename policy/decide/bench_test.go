@@ -23,7 +23,7 @@ func bigConfig(n int) *policy.Config {
 			addr := netip.AddrFrom4([4]byte{10, byte(e), byte(i >> 8), byte(i)})
 			site := cfg.Sites[e%2].ID
 			id := policy.TargetID(addr.String())
-			cfg.Targets[id] = policy.Target{ID: id, Site: site, Label: "tcp " + addr.String(), Interval: time.Second, Fall: 3, Rise: 10}
+			cfg.Targets[id] = policy.Target{ID: id, Site: site, Label: "tcp " + addr.String(), Fall: 3, Rise: 10}
 			sv.Endpoints = append(sv.Endpoints, policy.Endpoint{
 				ID: policy.EndpointID(addr.String()), Addresses: []netip.Addr{addr}, At: []policy.EndpointSite{{Site: site, Targets: []policy.TargetID{id}}},
 			})

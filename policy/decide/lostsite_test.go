@@ -55,7 +55,7 @@ func TestWhoSendsBesideALostSite(t *testing.T) {
 			votes = append(votes, Vote{Node: n, Incarnation: 1, Counter: 1, TargetList: s.ix.targetListDigest, States: newStates(len(s.ix.targets)), CannotNotify: n == mute})
 		}
 		Step(s, votes, now)
-		Step(s, NotifierStatus{self == mute, "webhook: 502"}, now)
+		Step(s, NotifierStatus{self == mute}, now)
 		list = append(list, s.SendsNotifications(now.Add(syncWithin)))
 		Step(s, Merged{lost}, now)
 		return append(list, s.SendsNotifications(now.Add(syncWithin)))

@@ -321,7 +321,7 @@ func (m *mesh) second() {
 }
 
 func (m *mesh) look(n *member, id policy.TargetID) policy.Observation {
-	o := policy.Observation{Target: id, Observer: n.id, At: m.clock(n), Reason: "connected"}
+	o := policy.Observation{Target: id, At: m.clock(n), Reason: "connected"}
 	for _, key := range []string{string(id), string(id) + " " + string(n.id), "* " + string(n.id)} {
 		if how, ok := m.fails[key]; ok {
 			o.Outcome, o.Reason = how, map[policy.Outcome]string{policy.Timeout: "no answer in 500ms", policy.Refused: "connection refused"}[how]

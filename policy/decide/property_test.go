@@ -44,7 +44,7 @@ func genConfig(t *rapid.T) *policy.Config {
 		}
 		if rapid.IntRange(0, 3).Draw(t, "requires") == 0 {
 			id := policy.TargetID(fmt.Sprintf("need-%d", i))
-			cfg.Targets[id] = policy.Target{ID: id, Site: site.ID, Label: string(id), Interval: time.Second, Fall: 2, Rise: 2}
+			cfg.Targets[id] = policy.Target{ID: id, Site: site.ID, Label: string(id), Fall: 2, Rise: 2}
 			site.Requires = []policy.Requirement{{Name: "wan", Target: id}}
 		}
 		cfg.Sites = append(cfg.Sites, site)
@@ -91,7 +91,7 @@ func genService(t *rapid.T, cfg *policy.Config, i int) policy.Service {
 			at := policy.EndpointSite{Site: cfg.Sites[n].ID}
 			if rapid.IntRange(0, 5).Draw(t, "checked") > 0 {
 				id := policy.TargetID(fmt.Sprintf("t-%d-%d-%d", i, e, n))
-				cfg.Targets[id] = policy.Target{ID: id, Site: at.Site, Label: string(id), Interval: time.Second, Fall: 2, Rise: 2}
+				cfg.Targets[id] = policy.Target{ID: id, Site: at.Site, Label: string(id), Fall: 2, Rise: 2}
 				at.Targets = []policy.TargetID{id}
 			}
 			ep.At = append(ep.At, at)

@@ -29,11 +29,8 @@ type (
 	// Delivered has the notifications that a receiver has taken, by the key of the alarm.
 	Delivered map[string]policy.Sent
 	// NotifierStatus reports whether all alarm receivers of this node fail. Another node then sends
-	// the notifications. Reason is the last error, or "" if there is none.
-	NotifierStatus struct {
-		Failing bool
-		Reason  string
-	}
+	// the notifications.
+	NotifierStatus struct{ Failing bool }
 	// ZonesLoaded has the digest of the zones that this node now serves.
 	ZonesLoaded struct{ Digest [8]byte }
 

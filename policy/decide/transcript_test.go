@@ -215,7 +215,7 @@ func (s *story) config(f []string) bool {
 
 func (s *story) target(id string, site policy.SiteID) {
 	s.cfg.Targets[policy.TargetID(id)] = policy.Target{
-		ID: policy.TargetID(id), Site: site, Label: "tcp " + id, Interval: time.Second, Timeout: 500 * time.Millisecond, Fall: 3, Rise: 3,
+		ID: policy.TargetID(id), Site: site, Label: "tcp " + id, Fall: 3, Rise: 3,
 	}
 }
 
@@ -336,7 +336,7 @@ func (s *story) probe(f []string) {
 				}
 			}
 		}) {
-			o := policy.Observation{Target: policy.TargetID(id), Observer: "edge", At: s.now, Latency: time.Millisecond}
+			o := policy.Observation{Target: policy.TargetID(id), At: s.now, Latency: time.Millisecond}
 			switch opt[id] {
 			case "ok":
 				o.Reason = "connected"

@@ -3,7 +3,6 @@ package decide
 import (
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/scloudstack/pharos/policy"
 
@@ -27,10 +26,10 @@ func TestUncheckedServices(t *testing.T) {
 			},
 		}
 		for _, id := range slices.Concat(a, b) {
-			cfg.Targets[id] = policy.Target{ID: id, Interval: time.Second, Fall: 3, Rise: 3}
+			cfg.Targets[id] = policy.Target{ID: id, Fall: 3, Rise: 3}
 		}
 		for _, r := range requires {
-			cfg.Targets[r.Target] = policy.Target{ID: r.Target, Interval: time.Second, Fall: 3, Rise: 3}
+			cfg.Targets[r.Target] = policy.Target{ID: r.Target, Fall: 3, Rise: 3}
 		}
 		return cfg
 	}
