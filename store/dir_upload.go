@@ -140,8 +140,10 @@ func (d *directory) finish(r *os.Root, u Upload, parts []Part, condition string)
 		return Object{}, err
 	}
 	defer func() { _ = f.Close() }()
-	if info, err := f.Stat(); err != nil || info.Size() != size {
-		return Object{}, fmt.Errorf("the parts have %d bytes together, but the file has %d: %w", size, info.Size(), errors.Join(err, io.ErrShortWrite))
+	if info, err := f.Stat(); err != nil {
+		return Object{}, err
+	} else if info.Size() != size {
+		return Object{}, fmt.Errorf("the parts have %d bytes together, but the file has %d: %w", size, info.Size(), io.ErrShortWrite)
 	}
 	etag := fmt.Sprintf("%x-%d", sum.Sum(nil), len(parts))
 	return d.publish(r, file{File: f, name: name, etag: etag, header: record.Header, partSize: parts[0].Size}, u.Key, condition)
