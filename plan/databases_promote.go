@@ -50,9 +50,10 @@ func (r *databases) behind(s replicaSet) (database.Position, string) {
 	return goal, fmt.Sprintf("%s is at %v, expected %v%s", m, m.state.Applied, goal, words.Prefix(": ", m.state.Stopped))
 }
 
-// checkOpen is met if the members at the target accept writes.
+// checkOpen is met if the members at the target accept writes, and are recorded as the primaries.
 func (r *databases) checkOpen(ctx context.Context) Condition {
-	if err := r.members.inspect(ctx); err != nil {
+	all, err := r.inspect(ctx)
+	if err != nil {
 		return unchecked(err)
 	}
 	var missing []string
@@ -63,6 +64,8 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 			missing, change = append(missing, m.problem()), ""
 		case !m.state.Open:
 			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.state.Role)+words.Prefix(" of ", m.state.Follows))
+		case all.primaries[s.Name].Site != r.run.To:
+			missing = append(missing, fmt.Sprintf("%s was promoted outside a plan", m))
 		}
 	}
 	return unmet(missing, "", change)
@@ -82,10 +85,7 @@ func (r *databases) promote(ctx context.Context) error {
 // so that they can fence a former primary which returns.
 func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	m := s.target
-	if m.state.Open {
-		return nil
-	}
-	if err := r.storePrimary(ctx, s); err != nil {
+	if err := r.storePrimary(ctx, s); err != nil || m.state.Open {
 		return err
 	}
 	// Storing takes time, and the restart of a server can end its fence.

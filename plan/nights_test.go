@@ -203,6 +203,18 @@ func TestDeclinedFailover(t *testing.T) {
 	}
 }
 
+// TestFailoverToPromotedMember records a primary that needs no promotion. Otherwise, the alarm about
+// a second primary would suggest the run that discards its data.
+func TestFailoverToPromotedMember(t *testing.T) {
+	var advice string
+	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		w.locked(func() { w.sites["city-a"].fenced, w.sites["remote"].source, w.sites["remote"].fenced = true, "", false })
+		w.execute(ctx, Request{Kind: Failover})
+		advice = w.console().Promoted(ctx, "orders", []string{"city-a", "remote"})
+	})
+	w.expect(t, []string{advice}, "city-a was promoted outside a plan")
+}
+
 // TestRemedy names the program that repairs a replica with transactions of its own.
 func TestRemedy(t *testing.T) {
 	var f Forecast
