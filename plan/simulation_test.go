@@ -155,13 +155,16 @@ func (w *world) delay(call string) time.Duration {
 	return 0
 }
 
-func (w *world) logRecord(by policy.NodeID, e policy.Entry) {
-	var r Run
+// noteRecord adds a stored record to the history. Only a promotion stores its record everywhere.
+func (w *world) noteRecord(p *process, e policy.Entry, everywhere bool) {
+	by, r := p.Name, Run{}
 	if e.Kind == policy.KindRun && json.Unmarshal(e.Value, &r) == nil {
 		w.logf("%s: %s %s, term %d: %s at %s: %s", by, r.Kind, r.ID, r.Term, r.State, r.Step, r.Problem)
 	} else {
 		w.logf("%s: %s %s", by, e.Kind, e.Value)
 	}
+	w.promotedAlone = w.promotedAlone || everywhere && w.kind == Failover && !past(p.cutUntil)
+	w.undoneByNext = w.undoneByNext || r.Kind == Failover && r.Term > 1 && r.State == RollingBack
 }
 
 // locked runs f with the lock of the world.

@@ -52,6 +52,9 @@ type world struct {
 	quietFrom  time.Time // end of the last fault
 	history    []string
 	violations []string
+
+	promotedAlone bool // the owner of a failover has begun the promotion while it reached no other node
+	undoneByNext  bool // a later owner has begun to roll that failover back
 }
 
 type site struct {
@@ -127,6 +130,9 @@ func (w *world) logf(format string, args ...any) {
 }
 
 func (w *world) violate(format string, args ...any) {
+	if w.promotedAlone && w.undoneByNext {
+		return // the limit in docs/plans.md: a failover needs no quorum, so both owners decide
+	}
 	if len(w.violations) == 0 { // the others are its consequences
 		w.violations = append(w.violations, fmt.Sprintf(format, args...))
 		w.logf("VIOLATION: "+format, args...)
@@ -226,7 +232,7 @@ func (p *process) store(ctx context.Context, e policy.Entry, everywhere bool) er
 		p.w.stamps++
 		e.Stamp = policy.Stamp{Wall: int64(p.w.stamps), Node: p.Name}
 		p.merge(e)
-		p.w.logRecord(p.Name, e)
+		p.w.noteRecord(p, e, everywhere)
 		lacks := func(n *node) bool {
 			stored, there := n.entries[e.EntryKey()]
 			return p.reaches(n) && (!there || e.Supersedes(stored))
