@@ -428,6 +428,11 @@ func TestSyslogGetsCompleteAudit(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer open.Close()
+	later := api.NewSocketClient(filepath.Join(r.data, "pharos.sock"))
+	defer later.Close()
+	if _, err := later.Status(t.Context()); err != nil { // the API has accepted the earlier connection by then
+		t.Fatal(err)
+	}
 	ended := make(chan error, 1)
 	go func() { ended <- r.stop() }()
 	testkit.Until(t, "the node stops", func() bool { return r.node.state().stopping })
