@@ -396,11 +396,15 @@ func TestProtectionsAreNeeded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
+	needs := map[protection]string{withoutDurableFence: "restart", withoutLock: "freeze"} // other nights only take time
 	for _, without := range []protection{withoutFence, withoutDurableFence, withoutLock, withoutPrimaryRecord} {
 		t.Run(string(without), func(t *testing.T) {
-			for seed := 1; seed <= 300; seed++ {
+			for seed := 1; seed <= 1000; seed++ {
 				s := randomSchedule(seed)
 				s.without = without
+				if effect := needs[without]; effect != "" && !slices.ContainsFunc(s.faults, func(f fault) bool { return f.effect == effect }) {
+					continue
+				}
 				if w := simulate(t, s, nil, thereAndBack); len(w.violations) > 0 {
 					t.Logf("seed %d: %s", seed, w.violations[0])
 					return
