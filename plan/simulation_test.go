@@ -239,7 +239,7 @@ func (w *world) start(ctx context.Context, r *Runner, q Request) (Run, error) {
 	return r.Start(ctx, q)
 }
 
-// attend is the operator, who acts only on alarms. Before the operator confirms that a server
+// attend gives the commands that alarms ask for. Before the operator confirms that a server
 // accepts no writes, it is switched off. A rollback without quorum is never confirmed.
 func (w *world) attend(ctx context.Context, r *Runner, run Run) {
 	if !run.Moved.IsZero() || run.State != Running && run.State != Paused {
