@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -186,7 +187,7 @@ func TestDeclinedFailover(t *testing.T) {
 		},
 	} {
 		var last Run
-		simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
 			before(ctx, w)
 			run, err := w.console().Start(ctx, Request{Plan: "p", Kind: Failover, Reason: "r", DataLoss: true})
 			if err != nil {
@@ -198,8 +199,22 @@ func TestDeclinedFailover(t *testing.T) {
 			last, _ = all.find(run.ID)
 		})
 		if last.State != RolledBack {
-			t.Errorf("%s: found %q, expected a rollback", name, recordTexts(last))
+			t.Errorf("%s: found %q, expected a rollback\n%s", name, recordTexts(last), strings.Join(w.history, "\n"))
 		}
+	}
+}
+
+// TestEndedRunStaysEnded ends a run while the loop of its owner has an older record of it.
+func TestEndedRunStaysEnded(t *testing.T) {
+	var run Run
+	w := simulate(t, schedule{engine: database.MariaDB}, func(w *world) { w.staleReads = readInterval }, func(ctx context.Context, w *world) {
+		w.execute(ctx, Request{Kind: Switchover})
+		time.Sleep(10 * time.Second)
+		runs, _ := w.console().Runs(ctx)
+		run = runs[0]
+	})
+	if run.State != Done || run.Term != 1 {
+		t.Errorf("found the state %s in term %d, expected done in term 1\n%s", run.State, run.Term, strings.Join(w.history, "\n"))
 	}
 }
 

@@ -81,6 +81,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	defer tick.Stop()
 	for ctx.Err() == nil {
 		r.stopIfSuspended(time.Now())
+		r.forgetEnded()
 		if all, err := readRecords(ctx, r.cluster); err == nil {
 			r.follow(ctx, all)
 		}
@@ -111,6 +112,20 @@ func (r *Runner) stopIfSuspended(now time.Time) {
 		}
 	}
 	r.ticked = now
+}
+
+// forgetEnded removes the drivers that have ended. It must precede the read of the records:
+// otherwise, a run that has just ended would be continued from an older record.
+func (r *Runner) forgetEnded() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id, d := range r.driven {
+		select {
+		case <-d.done:
+			delete(r.driven, id)
+		default:
+		}
+	}
 }
 
 // owns returns an error if another node may have continued a run. An owner calls it after it has taken a
@@ -197,11 +212,6 @@ func (r *Runner) start(ctx context.Context, m *Machine, plan Plan) {
 		defer close(d.done)
 		defer cancel()
 		r.drive(ctx, m, plan)
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if r.driven[m.ID] == d {
-			delete(r.driven, m.ID)
-		}
 	}()
 }
 

@@ -39,6 +39,8 @@ type world struct {
 	kinds   []func(*execution) resource
 	began   time.Time
 	running sync.WaitGroup // all goroutines
+	// staleReads is the age of the entries when the loop of a runner gets them.
+	staleReads time.Duration
 
 	mu         sync.Mutex // guards the fields below, and all nodes and servers
 	nodes      []*node
@@ -83,6 +85,7 @@ type process struct {
 	*node
 	w      *world
 	runner *Runner
+	ctx    context.Context // of the runner's loop
 	stop   context.CancelFunc
 }
 
@@ -149,9 +152,9 @@ func (w *world) boot(ctx context.Context, n *node) {
 	for _, other := range w.nodes {
 		n.seen[other.Name] = time.Now().Add(-voteExpiry)
 	}
-	ctx, p.stop = context.WithCancel(ctx)
+	p.ctx, p.stop = context.WithCancel(ctx)
 	n.process = p
-	w.running.Go(func() { _ = p.runner.Run(ctx) }) // it has no errors
+	w.running.Go(func() { _ = p.runner.Run(p.ctx) }) // it has no errors
 }
 
 func (n *node) crash() {
@@ -219,11 +222,14 @@ func (p *process) pause(ctx context.Context, d time.Duration) bool {
 	return sleep(ctx, d)
 }
 
-func (p *process) readEntries(context.Context) (list []policy.Entry, err error) {
+func (p *process) readEntries(ctx context.Context) (list []policy.Entry, err error) {
 	err = p.do("", func() error {
 		list = slices.Collect(maps.Values(p.entries))
 		return nil
 	})
+	if p.w.staleReads > 0 && ctx == p.ctx {
+		sleep(ctx, p.w.staleReads)
+	}
 	return list, err
 }
 
