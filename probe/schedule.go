@@ -4,7 +4,6 @@ import (
 	"container/heap"
 	"context"
 	"errors"
-	"hash/maphash"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
@@ -55,7 +54,7 @@ type Prober struct {
 	faults  faultLog
 	make    func(Target) (checker, error)
 	epoch   time.Time     // schedule times count from here, by the monotonic clock
-	seed    maphash.Seed  // of the jitter
+	chance  chance        // only for the goroutine of Run
 	wake    chan struct{} // signals earlier work to the schedule; capacity 1
 
 	setting sync.Mutex                               // serializes Set
@@ -106,7 +105,7 @@ func New(cfg Config, report func(policy.Observation), log *slog.Logger, reg prom
 		metrics: newMetrics(reg),
 		faults:  faultLog{log: log, next: map[fault]time.Time{}},
 		epoch:   time.Now(),
-		seed:    maphash.MakeSeed(),
+		chance:  newChance(rand.Uint64()),
 		wake:    make(chan struct{}, 1),
 		work:    make(chan *check),
 		targets: map[policy.TargetID]*target{},
@@ -244,16 +243,34 @@ func (p *Prober) place(fresh []*target) {
 	}
 }
 
+// chance draws the random delays of a schedule. The same seed gives the same schedule.
+type chance struct {
+	seed   uint64
+	source *rand.Rand
+}
+
+func newChance(seed uint64) chance { return chance{seed, rand.New(rand.NewPCG(seed, 0))} }
+
+// below returns a new delay below limit.
+func (c chance) below(limit time.Duration) time.Duration {
+	return time.Duration(c.source.Int64N(int64(limit)))
+}
+
+// belowFor returns a delay below limit, which is the same in all calls with one time.
+func (c chance) belowFor(at, limit time.Duration) time.Duration {
+	return time.Duration(rand.NewPCG(c.seed, uint64(at)).Uint64() % uint64(limit))
+}
+
 // advance sets the next due time. The second check follows after a random half to whole interval,
 // to spread targets that started together. It is aligned to a slot that several targets share.
-func (t *target) advance(now time.Duration, targets int, seed maphash.Seed) {
+func (t *target) advance(now time.Duration, targets int, c chance) {
 	slot := t.Interval / time.Duration(max(minSlots, targets/perSlot))
 	if t.Check.dear() { // in a batch, handshakes and programs would delay each other
 		slot = min(slot, tick)
 	}
 	if t.first {
 		t.first = false
-		t.grid = (t.grid + t.Interval - rand.N(t.Interval/2-slot+1)).Truncate(slot)
+		t.grid = (t.grid + t.Interval - c.below(t.Interval/2-slot+1)).Truncate(slot)
 	} else {
 		t.grid += t.Interval
 	}
@@ -264,9 +281,9 @@ func (t *target) advance(now time.Duration, targets int, seed maphash.Seed) {
 	switch {
 	case t.Jitter <= 0:
 	case slot <= tick:
-		t.next += rand.N(t.Jitter)
+		t.next += c.below(t.Jitter)
 	default: // the same delay for the whole batch, which would otherwise be split
-		t.next += time.Duration(maphash.Comparable(seed, t.grid) % uint64(t.Jitter))
+		t.next += c.belowFor(t.grid, t.Jitter)
 	}
 }
 
@@ -336,7 +353,7 @@ func (p *Prober) startDue() time.Duration {
 			return time.Millisecond
 		}
 		p.startOne(t, now)
-		t.advance(now, len(p.targets), p.seed)
+		t.advance(now, len(p.targets), p.chance)
 		heap.Fix(&p.due, t.index)
 	}
 	return time.Hour

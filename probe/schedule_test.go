@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"net/netip"
 	"slices"
 	"strings"
@@ -74,6 +73,7 @@ func newStage(cfg Config, scripts map[policy.TargetID]*script) *stage {
 		}
 		s.seen[o.Target] = append(s.seen[o.Target], o)
 	}, discard(), prometheus.NewRegistry())
+	s.chance = newChance(1)
 	s.make = func(t Target) (checker, error) { return s.scripts[t.ID], nil }
 	return s
 }
@@ -251,11 +251,11 @@ func TestScheduleSpreads(t *testing.T) {
 func TestScheduleBatches(t *testing.T) {
 	const jitter = 100 * time.Millisecond
 	startTimes := func(check Check) int {
-		starts, seed := map[time.Duration]bool{}, maphash.MakeSeed()
+		starts, delays := map[time.Duration]bool{}, newChance(1)
 		for i := range 60 {
 			first := time.Duration(i) * pace
 			next := target{Target: Target{Check: check, Interval: time.Second, Jitter: jitter}, first: true, grid: first}
-			next.advance(first, 60, seed)
+			next.advance(first, 60, delays)
 			if gap := next.next - first; gap < time.Second/2 || gap > time.Second+jitter {
 				t.Errorf("%v between the first two checks", gap)
 			}
