@@ -13,7 +13,7 @@ const (
 	NoRole  Role = iota
 	Read         // read everything
 	Operate      // execute orders: overrides, drains, returns, acknowledgments; reload zones
-	Approve      // override safety rules: break glass, gates; declare sites lost, fail over to another metro
+	Approve      // override safety rules: break glass, gates; declare sites lost, fail over to another metro, discard data
 	Admin        // load another configuration
 )
 

@@ -137,6 +137,7 @@ func (a *app) replicationRunCmd() *cobra.Command {
 Objects that another program wrote to a target are kept, also with --accept.
 'pharos replication status DATASET' lists them. --discard gives them up, once:
 they are overwritten or deleted like copies, and go to the trash.
+--accept and --discard need the role approve.
 
 Exit codes: 0 everything was copied to the ordered targets · 1 failed or blocked.`,
 		Example: `  pharos replication run photos

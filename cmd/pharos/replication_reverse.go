@@ -23,7 +23,8 @@ source is down. When that returns, it is not copied; it receives the new data.
 
 The first run in the new direction deletes nothing. 'pharos replication status
 DATASET' lists the objects that only the former source has, or has newer. They
-are kept until 'pharos replication run DATASET --discard'.
+are kept until 'pharos replication run DATASET --discard'. Needs the role
+approve.
 
 --dry-run lists the differences: "+" only the new source has, "-" only the
 former one, "*" differs.`,

@@ -88,7 +88,8 @@ func (a *app) zoneReloadCmd() *cobra.Command {
 		Short: "Load the file of a zone, or of all zones, again",
 		Long: `A file with an error is rejected as a whole, and the node keeps serving the
 previous version. It also rejects a zone that shrinks by more than 20 %, whose
-serial goes back, or whose file seems to be cut off, unless --accept is given.`,
+serial goes back, or whose file seems to be cut off, unless --accept is given.
+--accept needs the role approve.`,
 		Example: `  pharos zone reload
   pharos zone reload shop.example --accept`,
 		Args:              cobra.MaximumNArgs(1),
@@ -127,7 +128,7 @@ func (a *app) zoneRollbackCmd() *cobra.Command {
 		Use:   "rollback ZONE",
 		Short: "Serve the previous version of a zone",
 		Long: `Each further rollback goes back one more version. The zone file stays as it is:
-correct it before the next reload.`,
+correct it before the next reload. Needs the role approve.`,
 		Example:           "  pharos zone rollback shop.example",
 		Args:              requireArgs("ZONE"),
 		ValidArgsFunction: a.complete(zoneNames),

@@ -25,7 +25,7 @@ const roleKey = "x-pharos-role"
 type handlers struct{ backend Backend }
 
 // newAPI registers all operations on the mux and returns their description.
-func newAPI(mux *http.ServeMux, b Backend) huma.API {
+func newAPI(mux *router, b Backend) huma.API {
 	config := huma.Config{
 		OpenAPI: &huma.OpenAPI{
 			OpenAPI: "3.1.0",

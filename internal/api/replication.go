@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -27,6 +28,14 @@ type ReplicationOrder struct {
 	Discard bool   `json:"discard,omitempty" doc:"run: also overwrite and delete the objects that another program wrote to the target, once"`
 }
 
+// role returns the lowest role that may give the order. Only an order that can't discard data needs less than Approve.
+func (o ReplicationOrder) role() Role {
+	if slices.Contains([]string{"run", "pause", "resume"}, o.Action) && !o.Accept && !o.Discard {
+		return Operate
+	}
+	return Approve
+}
+
 func (h handlers) registerReplication(api huma.API) {
 	registerRead(api, "/v1/replication", "replication", "The state of all datasets",
 		"The time to which each copy is complete, its backlog, and the reason if it is blocked.", h.backend.Replication)
@@ -35,8 +44,11 @@ func (h handlers) registerReplication(api huma.API) {
 		Body    ReplicationOrder
 	}
 	register(api, newOperation(Operate, http.MethodPost, "/v1/replication/{dataset}", "replication-order",
-		"Run, pause, resume or reverse a dataset", "The node that copies the dataset carries the order out within 5 seconds.", http.StatusNotFound, http.StatusConflict),
+		"Run, pause, resume or reverse a dataset", "The node that copies the dataset carries the order out within 5 seconds. reverse, accept and discard need the role approve.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *input) (ReplicationOrder, error) {
+			if err := caller.Authorize(in.Body.role(), "an order that can discard data of a dataset"); err != nil {
+				return in.Body, err
+			}
 			hasRunOptions := in.Body.Full || in.Body.Accept || in.Body.Discard
 			if in.Body.Action != "run" && hasRunOptions {
 				return in.Body, newError(http.StatusUnprocessableEntity, "full, accept and discard belong to the action run, found %s", in.Body.Action)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,9 +14,27 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
+// router is a ServeMux that lists its patterns.
+type router struct {
+	http.ServeMux
+	patterns []string
+}
+
+func (m *router) Handle(pattern string, h http.Handler) {
+	m.patterns = append(m.patterns, pattern)
+	m.ServeMux.Handle(pattern, h)
+}
+
+func (m *router) HandleFunc(pattern string, h func(http.ResponseWriter, *http.Request)) {
+	m.Handle(pattern, http.HandlerFunc(h))
+}
+
+// Routes returns the method and path of everything that the server offers. docs/roles.md must list each with its role.
+func (s *Server) Routes() []string { return slices.Clone(s.mux.patterns) }
+
 // newMux returns the operations of the API, health and metrics.
-func newMux(b Backend, log *slog.Logger, gatherer prometheus.Gatherer) *http.ServeMux {
-	mux := http.NewServeMux()
+func newMux(b Backend, log *slog.Logger, gatherer prometheus.Gatherer) *router {
+	mux := &router{}
 	newAPI(mux, b)
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok\n") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
@@ -29,7 +48,7 @@ func newMux(b Backend, log *slog.Logger, gatherer prometheus.Gatherer) *http.Ser
 		ErrorLog:      slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 		ErrorHandling: promhttp.ContinueOnError, // a wrong metric must not hide the others
 	})))
-	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+	mux.ServeMux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if allow := allowedMethods(mux, r); allow != "" {
 			w.Header().Set("Allow", allow)
 			writeError(w, newError(http.StatusMethodNotAllowed, "%s does not support %s: expected %s", r.URL.Path, r.Method, allow))
@@ -41,7 +60,7 @@ func newMux(b Backend, log *slog.Logger, gatherer prometheus.Gatherer) *http.Ser
 }
 
 // allowedMethods returns the methods of the operations with this path.
-func allowedMethods(mux *http.ServeMux, r *http.Request) string {
+func allowedMethods(mux *router, r *http.Request) string {
 	var all []string
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		other := r.Clone(r.Context())

@@ -35,7 +35,7 @@ const (
 // Server is the API of a node.
 type Server struct {
 	log         *slog.Logger
-	mux         *http.ServeMux
+	mux         *router
 	handler     http.Handler // mux with the caller of each request, without requests of foreign pages
 	credentials atomic.Pointer[credentials]
 	failures    failedSignIns

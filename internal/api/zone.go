@@ -102,12 +102,15 @@ func (h handlers) registerZones(api huma.API) {
 	type reloadInput struct {
 		Body struct {
 			Zone   string `json:"zone,omitempty" maxLength:"255" doc:"name of a zone; empty: all zones"`
-			Accept bool   `json:"accept,omitempty" doc:"accept a zone that shrank by more than 20 %, whose serial decreased, or whose file seems to be cut off"`
+			Accept bool   `json:"accept,omitempty" doc:"accept a zone that shrank by more than 20 %, whose serial decreased, or whose file seems to be cut off; needs the role approve"`
 		}
 	}
 	register(api, newOperation(Operate, http.MethodPost, "/v1/zones/reload", "zone-reload",
 		"Reload zones", "Each file is accepted or rejected as a whole. If it is rejected, the previous version stays in use.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *reloadInput) ([]Zone, error) {
+			if err := caller.Authorize(Approve, "accepting a rejected zone file"); in.Body.Accept && err != nil {
+				return nil, err
+			}
 			if in.Body.Zone == "" {
 				if in.Body.Accept {
 					return nil, newError(422, "accept: expected together with the name of one zone")
@@ -121,7 +124,7 @@ func (h handlers) registerZones(api huma.API) {
 			return h.backend.ZoneReload(ctx, name, in.Body.Accept, caller.Author)
 		})
 
-	register(api, newOperation(Operate, http.MethodPost, "/v1/zones/{zone}/rollback", "zone-rollback",
+	register(api, newOperation(Approve, http.MethodPost, "/v1/zones/{zone}/rollback", "zone-rollback",
 		"Serve the previous version", "Serves the newest saved version that differs from the served one.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *zoneInput) (Zone, error) {
 			name, err := checkZone(in.Zone)
