@@ -45,7 +45,7 @@ func newAddresses(file string, log *slog.Logger) *addresses {
 		return a
 	}
 	var f ownFile
-	text, err := bounded.ReadFile(file, 1<<20, 0)
+	text, err := bounded.ReadFile(file, 1<<20)
 	if err == nil {
 		err = json.Unmarshal(text, &f)
 	}

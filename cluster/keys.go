@@ -27,7 +27,7 @@ func CheckKeysFile(path string) error {
 // readKeys reads a keys_file: one key of 16, 24 or 32 bytes per line, in base64. The node encrypts with the first key and
 // decrypts with all. Empty lines and lines that begin with # are skipped.
 func readKeys(path string) ([][]byte, error) {
-	data, err := bounded.ReadFile(path, maxKeysFile, 0o027) // the keys give access to all gossip
+	data, err := bounded.ReadSecret(path, maxKeysFile)
 	if err != nil {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}

@@ -142,7 +142,7 @@ func (s *Server) connect(ctx context.Context) error {
 
 // ReadDSN returns the content of a DSN file. The error is fs.ErrNotExist or of type *Error.
 func ReadDSN(file string) (string, error) {
-	text, err := bounded.ReadFile(file, maxDSN, 0o027)
+	text, err := bounded.ReadSecret(file, maxDSN)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		err = &Error{InvalidDSN, err}
 	}

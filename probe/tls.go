@@ -215,7 +215,7 @@ func (t TLS) loadPool() (*x509.CertPool, error) {
 		return nil, nil
 	}
 	path := t.path(t.CAFile)
-	pem, err := bounded.ReadFile(path, maxFile, 0)
+	pem, err := bounded.ReadFile(path, maxFile)
 	if err != nil {
 		return nil, err
 	}
@@ -227,11 +227,11 @@ func (t TLS) loadPool() (*x509.CertPool, error) {
 }
 
 func (t TLS) loadPair() (tls.Certificate, error) {
-	cert, err := bounded.ReadFile(t.path(t.CertFile), maxFile, 0)
+	cert, err := bounded.ReadFile(t.path(t.CertFile), maxFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	key, err := bounded.ReadFile(t.path(t.KeyFile), maxFile, 0)
+	key, err := bounded.ReadSecret(t.path(t.KeyFile), maxFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}

@@ -1,12 +1,14 @@
 package recovery
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"filippo.io/age"
+
+	"github.com/scloudstack/pharos/internal/bounded"
 )
 
 // Key encrypts recovery points. Nothing can be restored without it.
@@ -14,13 +16,15 @@ type Key struct{ identity *age.X25519Identity }
 
 // ReadKey reads a file that age-keygen made.
 func ReadKey(path string) (Key, error) {
-	f, err := os.Open(path)
+	const maxFile = 64 << 10 // bytes
+	text, err := bounded.ReadSecret(path, maxFile)
 	if err != nil {
 		return Key{}, fmt.Errorf("encryption key: %w", err)
 	}
-	defer func() { _ = f.Close() }()
-	all, err := age.ParseIdentities(f)
-	if err == nil && len(all) != 1 {
+	all, err := age.ParseIdentities(bytes.NewReader(text))
+	if err != nil { // its text can quote the key
+		err = errors.New("expected comments and one line with a valid AGE-SECRET-KEY")
+	} else if len(all) != 1 {
 		err = fmt.Errorf("found %d keys, expected one", len(all))
 	}
 	if err != nil {

@@ -22,6 +22,8 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/internal/bounded"
 )
 
 // S3 are the settings of a bucket.
@@ -151,7 +153,8 @@ func CheckBBR() error {
 // ReadCredentials reads an access key and its secret from a file: the first two words, or the lines
 // aws_access_key_id = … and aws_secret_access_key = … of the AWS tools.
 func ReadCredentials(path string) (id, secret string, err error) {
-	data, err := os.ReadFile(path)
+	const maxFile = 1 << 20 // bytes
+	data, err := bounded.ReadSecret(path, maxFile)
 	if err != nil {
 		return "", "", fmt.Errorf("credentials: %w", err)
 	}

@@ -60,8 +60,8 @@ func (f *files) fail(key string, err error) {
 }
 
 // read returns the content of the file that a key names, or nil if it can't be read.
-func (f *files) read(key, path string) []byte {
-	data, err := bounded.ReadFile(path, maxFileSize, 0)
+func (f *files) read(key, path string, readFile func(string, int) ([]byte, error)) []byte {
+	data, err := readFile(path, maxFileSize)
 	if err != nil {
 		f.fail(key, err)
 		return nil
@@ -88,7 +88,8 @@ func readCredentials(cfg Config) (*credentials, error) {
 func (f *files) tls() *tls.Config {
 	t := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}
 	set := f.cfg.TLS
-	certPEM, keyPEM := f.read("api.tls.cert_file", set.CertFile), f.read("api.tls.key_file", set.KeyFile)
+	certPEM := f.read("api.tls.cert_file", set.CertFile, bounded.ReadFile)
+	keyPEM := f.read("api.tls.key_file", set.KeyFile, bounded.ReadSecret)
 	if certPEM != nil && keyPEM != nil {
 		cert, err := tls.X509KeyPair(certPEM, keyPEM)
 		if err != nil {
@@ -99,7 +100,7 @@ func (f *files) tls() *tls.Config {
 	if set.ClientCAFile == "" {
 		return t
 	}
-	if pem := f.read("api.tls.client_ca_file", set.ClientCAFile); pem != nil {
+	if pem := f.read("api.tls.client_ca_file", set.ClientCAFile, bounded.ReadFile); pem != nil {
 		t.ClientCAs = x509.NewCertPool()
 		if !t.ClientCAs.AppendCertsFromPEM(pem) {
 			f.fail("api.tls.client_ca_file", fmt.Errorf("%s: no certificate in it", set.ClientCAFile))

@@ -17,6 +17,8 @@ import (
 	"os"
 	"strings"
 	"sync/atomic"
+
+	"github.com/scloudstack/pharos/internal/bounded"
 )
 
 // maxAnswer limits the size of an answer in memory, in bytes.
@@ -86,7 +88,7 @@ func NewRemoteClient(r Remote) (*Client, error) {
 		return nil, errors.New("a client certificate needs both a certificate file and a key file")
 	}
 	if r.CertFile != "" {
-		cert, err := tls.LoadX509KeyPair(r.CertFile, r.KeyFile)
+		cert, err := r.certificate()
 		if err != nil {
 			return nil, fmt.Errorf("client certificate: %w", err)
 		}
@@ -96,7 +98,7 @@ func NewRemoteClient(r Remote) (*Client, error) {
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: t, ForceAttemptHTTP2: true,
 	}}}
 	if r.TokenFile != "" {
-		data, err := os.ReadFile(r.TokenFile)
+		data, err := bounded.ReadSecret(r.TokenFile, maxFileSize)
 		if err != nil {
 			return nil, fmt.Errorf("token: %w", err)
 		}
@@ -105,6 +107,19 @@ func NewRemoteClient(r Remote) (*Client, error) {
 		}
 	}
 	return c, nil
+}
+
+// certificate reads the client certificate and its key.
+func (r Remote) certificate() (tls.Certificate, error) {
+	cert, err := bounded.ReadFile(r.CertFile, maxFileSize)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := bounded.ReadSecret(r.KeyFile, maxFileSize)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
 }
 
 // ServeHTTP forwards a request to the node, with the credentials of this client.

@@ -32,7 +32,7 @@ func (t token) caller() Caller {
 func (f *files) tokens() []token {
 	const key = "api.tokens_file"
 	path := f.cfg.TokensFile
-	data, err := bounded.ReadFile(path, maxFileSize, 0o027)
+	data, err := bounded.ReadSecret(path, maxFileSize)
 	if err != nil {
 		f.fail(key, err)
 		return nil

@@ -9,30 +9,26 @@ import (
 	"syscall"
 )
 
-// ReadFile reads a regular file of at most size bytes, whose mode has none of the
-// permission bits forbidden; 0: any mode will do. All else is refused before it is
+// ReadFile reads a regular file of at most size bytes. All else is refused before it is
 // read: a FIFO would hold the reader until somebody writes to it, a device has no
 // end. A symbolic link is followed, and it is the opened file that is judged. The
 // error of a file that is not there is fs.ErrNotExist; all name the path.
-func ReadFile(path string, size int, forbidden fs.FileMode) ([]byte, error) {
+func ReadFile(path string, size int) ([]byte, error) {
 	f, err := Open(path, os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return nil, err
-	}
-	if perm := info.Mode().Perm(); perm&forbidden != 0 {
-		return nil, fmt.Errorf("%s: found mode %04o, expected %04o or stricter: others must not read or write it", path, perm, 0o666&^forbidden)
-	}
+	return readAll(f, size)
+}
+
+func readAll(f *os.File, size int) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(f, int64(size)+1))
 	if err != nil {
 		return nil, err
 	}
 	if len(text) > size {
-		return nil, fmt.Errorf("%s: found more than %d bytes, expected no more", path, size)
+		return nil, fmt.Errorf("%s: found more than %d bytes, expected no more", f.Name(), size)
 	}
 	return text, nil
 }

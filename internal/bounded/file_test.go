@@ -26,25 +26,21 @@ func TestReadFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
-		name      string
-		path      string
-		forbidden fs.FileMode
-		want      string // of the error; empty: none
+		name string
+		path string
+		want string // of the error; empty: none
 	}{
-		{"as large as it may be", good, 0o027, ""},
-		{"empty", file("empty", "", 0o600), 0o077, ""},
-		{"by a link", link, 0o027, ""},
-		{"any mode", file("open", "x", 0o666), 0, ""},
-		{"a byte too large", file("large", "123456789", 0o600), 0, "found more than 8 bytes, expected no more"},
-		{"read by others", file("others", "x", 0o644), 0o027, "found mode 0644, expected 0640 or stricter"},
-		{"written by the group", file("group", "x", 0o620), 0o027, "found mode 0620, expected 0640 or stricter"},
-		{"read by the group", good, 0o077, "found mode 0640, expected 0600 or stricter"},
-		{"a FIFO", fifo, 0, "expected a regular file, found a FIFO"},
-		{"a folder", dir, 0, "expected a regular file, found a folder"},
-		{"without end", "/dev/zero", 0, "expected a regular file, found a device"},
+		{"as large as it may be", good, ""},
+		{"empty", file("empty", "", 0o600), ""},
+		{"by a link", link, ""},
+		{"any mode", file("open", "x", 0o666), ""},
+		{"a byte too large", file("large", "123456789", 0o600), "found more than 8 bytes, expected no more"},
+		{"a FIFO", fifo, "expected a regular file, found a FIFO"},
+		{"a folder", dir, "expected a regular file, found a folder"},
+		{"without end", "/dev/zero", "expected a regular file, found a device"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			text, err := ReadFile(tc.path, 8, tc.forbidden)
+			text, err := ReadFile(tc.path, 8)
 			if tc.want == "" {
 				if want, _ := os.ReadFile(tc.path); err != nil || string(text) != string(want) {
 					t.Errorf("got %q, %v", text, err)
@@ -56,7 +52,7 @@ func TestReadFile(t *testing.T) {
 			}
 		})
 	}
-	if _, err := ReadFile(filepath.Join(dir, "none"), 8, 0); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := ReadFile(filepath.Join(dir, "none"), 8); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no file: %v", err)
 	}
 }

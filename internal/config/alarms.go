@@ -57,7 +57,7 @@ type urlFile struct {
 
 // readURL reads the URL in a file. The error does not have the text of the file, which is a secret.
 func readURL(path string, dst *string) error {
-	text, err := bounded.ReadFile(path, maxSecretFile, 0o027)
+	text, err := bounded.ReadSecret(path, maxSecretFile)
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func (p *BGPPeer) ReadPassword() error {
 	if p.PasswordFile == "" {
 		return nil
 	}
-	text, err := bounded.ReadFile(p.PasswordFile, maxSecretFile, 0)
+	text, err := bounded.ReadSecret(p.PasswordFile, maxSecretFile)
 	if err != nil {
 		return err
 	}

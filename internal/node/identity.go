@@ -36,7 +36,7 @@ func PublicText(key ed25519.PublicKey) string {
 // LoadIdentity reads a node's private key. The error is fs.ErrNotExist if there is no file. It
 // rejects a file that other users can read, because the key is the node's identity.
 func LoadIdentity(path string) (ed25519.PrivateKey, error) {
-	text, err := bounded.ReadFile(path, maxIdentity, 0o077)
+	text, err := bounded.ReadSecret(path, maxIdentity)
 	if err != nil {
 		return nil, fmt.Errorf("node key: %w", err)
 	}

@@ -152,7 +152,7 @@ func (n *Node) writeSavedConfig(dataDir string) error {
 
 func readSavedConfig(path string) (savedConfig, error) {
 	var k savedConfig
-	text, err := bounded.ReadFile(path, maxSavedConfig, 0)
+	text, err := bounded.ReadFile(path, maxSavedConfig)
 	if err != nil {
 		return k, err
 	}
