@@ -2,9 +2,13 @@ package recovery
 
 import (
 	"bytes"
+	"crypto/sha3"
+	"crypto/subtle"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"filippo.io/age"
 
@@ -37,16 +41,49 @@ func ReadKey(path string) (Key, error) {
 	return Key{identity}, nil
 }
 
-// Fingerprint returns the public key, which 'age-keygen -y FILE' prints too.
-func (k Key) Fingerprint() string { return k.identity.Recipient().String() }
-
-// Encrypt returns a writer that encrypts to out until it is closed.
-func (k Key) Encrypt(out io.Writer) (io.WriteCloser, error) {
-	return age.Encrypt(out, k.identity.Recipient())
+// derive returns a value in hexadecimal for one purpose. It reveals neither the secret nor the public key.
+func (k Key) derive(purpose string) string {
+	sum := sha3.Sum256([]byte("pharos " + purpose + "\n" + k.identity.String() + "\n"))
+	return hex.EncodeToString(sum[:])
 }
 
-// Decrypt returns the decrypted content of in.
-func (k Key) Decrypt(in io.Reader) (io.Reader, error) { return age.Decrypt(in, k.identity) }
+// Fingerprint identifies the key. It is of no use for encrypting or decrypting.
+func (k Key) Fingerprint() string { return k.derive("fingerprint")[:16] }
+
+// tagSize is the number of bytes that authenticate a sealed object.
+const tagSize = 32
+
+// tag returns the message authentication code of an object. SHA-3 needs no HMAC, because its hashes can't be extended.
+// So openssl can verify a tag without the key among its arguments.
+func (k Key) tag(name string, encrypted []byte) []byte {
+	h := sha3.New256()
+	_, _ = fmt.Fprintf(h, "%s\n%s\n", k.derive("log"), name) // it never fails
+	_, _ = h.Write(encrypted)
+	return h.Sum(nil)
+}
+
+// Seal encrypts data with age, and appends a tag that binds it to a name. Encryption alone needs only the public key.
+func (k Key) Seal(name string, data []byte) ([]byte, error) {
+	var out bytes.Buffer
+	w, err := age.Encrypt(&out, k.identity.Recipient())
+	if err != nil {
+		return nil, err
+	}
+	_, err = w.Write(data)
+	if err := errors.Join(err, w.Close()); err != nil {
+		return nil, err
+	}
+	return append(out.Bytes(), k.tag(name, out.Bytes())...), nil
+}
+
+// Unseal returns the data that was sealed under a name. It parses nothing before it has verified the tag.
+func (k Key) Unseal(name string, sealed []byte) (io.Reader, error) {
+	end := max(0, len(sealed)-tagSize)
+	if strings.Contains(name, "\n") || subtle.ConstantTimeCompare(sealed[end:], k.tag(name, sealed[:end])) != 1 {
+		return nil, fmt.Errorf("it was not stored as %q with the key %s, or was changed since", name, k.Fingerprint())
+	}
+	return age.Decrypt(bytes.NewReader(sealed[:end]), k.identity)
+}
 
 // password returns the password of the repository in kopia.
 func (k Key) password() string { return k.identity.String() }

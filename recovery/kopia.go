@@ -32,6 +32,8 @@ type Options struct {
 	Store  store.Store
 	Prefix string // of the keys; empty, or ends with "/"
 	Key    Key
+	// Dataset is stored in each recovery point. All datasets have the same key, so a store could exchange their repositories.
+	Dataset string
 	// Folder on this machine for a cache of the index. It belongs to this repository. Without it, the repository can
 	// only be read, also if a part is damaged, and the index is in memory: 50 MB for 100 GB of images.
 	Folder string
@@ -162,6 +164,7 @@ type Point struct {
 
 // note is stored as the description of a recovery point in kopia.
 type note struct {
+	Dataset  string   `json:"dataset,omitempty"` // empty if kopia's own program made it
 	Sent     int64    `json:"sent_bytes"`        // to the target
 	Verified bool     `json:"verified"`          // all data was read back from the target
 	Changed  []string `json:"changed,omitempty"` // some of the files that changed while they were read
@@ -183,9 +186,15 @@ func (r *Repository) Points(ctx context.Context) ([]Point, error) {
 	}
 	var points []Point
 	for _, m := range all {
-		if m.IncompleteReason == "" {
-			points = append(points, newPoint(m))
+		if m.IncompleteReason != "" {
+			continue
 		}
+		p := newPoint(m)
+		if p.Dataset != "" && p.Dataset != r.options.Dataset {
+			return nil, fmt.Errorf("%s: found recovery points of the dataset %s, expected %s: if the dataset was renamed, use its former name, or name another folder in \"to\"",
+				r.storage.DisplayName(), p.Dataset, r.options.Dataset)
+		}
+		points = append(points, p)
 	}
 	slices.SortFunc(points, func(a, b Point) int { return b.Time.Compare(a.Time) })
 	return points, nil
@@ -228,6 +237,9 @@ type Progress interface {
 
 // Backup makes a recovery point. Unless all is true, it skips files whose size and times have not changed.
 func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress Progress) (Point, error) {
+	if _, err := r.Points(ctx); err != nil { // the repository may be that of another dataset
+		return Point{}, err
+	}
 	sent := r.storage.sent.Load()
 	var p Point
 	err := r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
@@ -251,7 +263,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 			return err
 		}
 		m.Pins = []string{identity} // kopia deletes others by its own rules, even during a backup
-		p.note = note{Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
+		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
 		p.describe()
 		if from.finish != nil {
 			if err := from.finish(ctx); err != nil {

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"encoding/json"
@@ -78,7 +79,7 @@ func (s *storage) GetBlob(ctx context.Context, id blob.ID, offset, length int64,
 	if length < 0 {
 		r = store.Range{}
 	}
-	body, _, err := s.store.Open(ctx, s.prefix+string(id), r)
+	body, err := s.open(ctx, id, r)
 	if err != nil {
 		return translate(err)
 	}
@@ -90,6 +91,26 @@ func (s *storage) GetBlob(ctx context.Context, id blob.ID, offset, length int64,
 		return translate(err)
 	}
 	return blob.EnsureLengthExactly(out.Length(), length)
+}
+
+// sizeLimit returns the most bytes that an object of kopia can have. It is in memory before it is authenticated.
+func sizeLimit(id blob.ID) int64 {
+	switch {
+	case strings.HasPrefix(string(id), "kopia."): // settings
+		return 16 << 20
+	case strings.HasPrefix(string(id), "x"): // a part of the index, with up to 16 million blocks
+		return 1 << 30
+	}
+	return 256 << 20 // a pack has about 20 MB
+}
+
+// open reads an object up to its limit. A longer object is cut, so kopia treats it as damaged.
+func (s *storage) open(ctx context.Context, id blob.ID, r store.Range) (io.ReadCloser, error) {
+	body, _, err := s.store.Open(ctx, s.prefix+string(id), r)
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.LimitReader(body, cmp.Or(r.Length, sizeLimit(id))), body}, err
 }
 
 // formatCopy is a copy of the object without which no other can be read.
@@ -110,8 +131,8 @@ func (s *storage) readFormat(ctx context.Context, out blob.OutputBuffer) error {
 	return translate(err)
 }
 
-func (s *storage) readAll(ctx context.Context, id string) ([]byte, error) {
-	body, _, err := s.store.Open(ctx, s.prefix+id, store.Range{})
+func (s *storage) readAll(ctx context.Context, id blob.ID) ([]byte, error) {
+	body, err := s.open(ctx, id, store.Range{})
 	if err != nil {
 		return nil, err
 	}

@@ -107,7 +107,7 @@ func (m databaseMethod) run(ctx context.Context, j *job, r request, p *Progress)
 
 // logAt returns the log of a database, which is stored beside its base backups.
 func logAt(base recovery.Options) dblog.Log {
-	return dblog.Log{Store: base.Store, Prefix: strings.TrimSuffix(base.Prefix, baseFolder) + logFolder, Key: base.Key}
+	return dblog.Log{Store: base.Store, Prefix: strings.TrimSuffix(base.Prefix, baseFolder) + logFolder, Key: base.Key, Dataset: base.Dataset}
 }
 
 // server returns the member with the DSN in a file, for the copy that a job makes. It completes the options.

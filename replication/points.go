@@ -94,7 +94,7 @@ func (m pointMethod) create(ctx context.Context, r *pointRun) error {
 
 func (m pointMethod) options(target Place) (recovery.Options, error) {
 	key, err := recovery.ReadKey(m.Points.KeyFile)
-	return recovery.Options{Store: store.WithRetries(target.Store), Prefix: target.Prefix + m.folder, Key: key}, err
+	return recovery.Options{Store: store.WithRetries(target.Store), Prefix: target.Prefix + m.folder, Key: key, Dataset: m.Name}, err
 }
 
 // backup makes a recovery point. A full run also verifies it.

@@ -68,8 +68,8 @@ func newBackup(t *testing.T) *backup {
 		t.Fatal(err)
 	}
 	key := newKey(t, dir)
-	b := &backup{t: t, dir: dir, log: dblog.Log{Store: target, Prefix: "stock/log/", Key: key}, stop: func() {}}
-	if b.repository, err = recovery.Create(t.Context(), recovery.Options{Store: target, Prefix: "stock/base/", Key: key, Folder: t.TempDir()}); err != nil {
+	b := &backup{t: t, dir: dir, log: dblog.Log{Store: target, Prefix: "stock/log/", Key: key, Dataset: "stock"}, stop: func() {}}
+	if b.repository, err = recovery.Create(t.Context(), recovery.Options{Store: target, Prefix: "stock/base/", Key: key, Dataset: "stock", Folder: t.TempDir()}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(b.repository.Close)

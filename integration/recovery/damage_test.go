@@ -80,10 +80,21 @@ func TestLogWithoutPharos(t *testing.T) {
 	if err = errors.Join(err, numberErr); err != nil || len(streams) != 1 {
 		t.Fatal(streams, err)
 	}
-	names := strings.NewReplacer("/srv/vault/orders/log/68D94D3B2F0A1C5E-00000001", streams[0], "/etc/pharos", b.dir, "/tmp", b.dir,
+	names := strings.NewReplacer("/srv/vault/orders/log/68D94D3B2F0A1C5E-00000001", streams[0], "dataset=orders", "dataset=stock", "/etc/pharos", b.dir, "/tmp", b.dir,
 		"000000010000000000000003", segment, "skip=3", fmt.Sprint("skip=", number))
 	commands := names.Replace(documented(t, "recovery.md", "log without Pharos")) + "cmp --bytes " + end + " " + b.dir + "/" + segment + " " + p.dir + "/data/pg_wal/" + segment
 	if out, err := exec.Command("bash", "-ec", commands).CombinedOutput(); err != nil {
 		t.Errorf("%s: %v: %s", commands, err, out)
+	}
+	pieces, err := filepath.Glob(streams[0] + "/*")
+	if err == nil {
+		err = os.Link(pieces[0], streams[0]+"/0000000000000000-0000000000000001")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = "0000000000000000-0000000000000001 is forged or damaged"
+	if out, _ := exec.Command("bash", "-ec", commands).CombinedOutput(); !strings.Contains(string(out), want) {
+		t.Errorf("with a piece under another name: found %q, expected %q", out, want)
 	}
 }

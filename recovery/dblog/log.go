@@ -25,6 +25,8 @@ type Log struct {
 	Store  store.Store
 	Prefix string // of the keys; ends with "/"
 	Key    recovery.Key
+	// Dataset is authenticated with each piece, because all datasets have the same key.
+	Dataset string
 }
 
 // Piece is a part of a log. Its key is STREAM/FROM-TO, so pieces sort by their position.
@@ -46,23 +48,21 @@ func parsePiece(o store.Object, prefix string) (Piece, error) {
 	return Piece{stream, a, b}, nil
 }
 
+// name returns the name with which a piece is authenticated. It stays the same if the log is moved to another folder.
+func (l Log) name(p Piece) string { return l.Dataset + "/log/" + p.key() }
+
 // Add stores a piece, and returns when the store has confirmed it.
 func (l Log) Add(ctx context.Context, p Piece, data []byte) error {
-	var packed bytes.Buffer
-	encrypted, err := l.Key.Encrypt(&packed)
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		return err
 	}
-	compressed, err := zstd.NewWriter(encrypted, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
+	sealed, err := l.Key.Seal(l.name(p), encoder.EncodeAll(data, nil))
 	if err != nil {
 		return err
 	}
-	_, err = compressed.Write(data)
-	if err := errors.Join(err, compressed.Close(), encrypted.Close()); err != nil {
-		return err
-	}
-	sum := md5.Sum(packed.Bytes())
-	_, err = l.Store.Put(ctx, store.Write{Key: l.Prefix + p.key(), Body: bytes.NewReader(packed.Bytes()), Size: int64(packed.Len()), MD5: sum[:]})
+	sum := md5.Sum(sealed)
+	_, err = l.Store.Put(ctx, store.Write{Key: l.Prefix + p.key(), Body: bytes.NewReader(sealed), Size: int64(len(sealed)), MD5: sum[:]})
 	if err == nil {
 		err = l.Store.Sync(ctx)
 	}
@@ -85,33 +85,47 @@ func (l Log) addUntilStored(ctx context.Context, p Piece, data []byte, keepAlive
 	return nil
 }
 
-// Read returns the data of a piece.
+// readLimit is the most bytes of a piece that are read, and that are decompressed. A piece can exceed largest by one
+// message of the server.
+const readLimit = 2 * largest
+
+// Read returns the data of a piece. The error is recovery.ErrDamaged unless Add has stored this piece of this dataset.
 func (l Log) Read(ctx context.Context, p Piece) ([]byte, error) {
 	body, _, err := l.Store.Open(ctx, l.Prefix+p.key(), store.Range{})
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = body.Close() }()
-	packed, err := io.ReadAll(body)
+	sealed, err := io.ReadAll(io.LimitReader(body, readLimit))
 	if err != nil {
 		return nil, err
 	}
-	var data []byte
-	decrypted, err := l.Key.Decrypt(bytes.NewReader(packed))
-	if err == nil {
-		var d *zstd.Decoder
-		if d, err = zstd.NewReader(decrypted, zstd.WithDecoderConcurrency(1)); err == nil {
-			defer d.Close()
-			data, err = io.ReadAll(d)
-		}
-	}
-	if err == nil && uint64(len(data)) != p.To-p.From {
-		err = fmt.Errorf("found %d bytes, expected %d", len(data), p.To-p.From)
-	}
+	data, err := l.unpack(p, sealed)
 	if err != nil {
 		return nil, fmt.Errorf("%s%s: %w: %w", l.Prefix, p.key(), recovery.ErrDamaged, err)
 	}
 	return data, nil
+}
+
+func (l Log) unpack(p Piece, sealed []byte) ([]byte, error) {
+	compressed, err := l.Key.Unseal(l.name(p), sealed)
+	if err != nil {
+		return nil, err
+	}
+	size := p.To - p.From
+	if size > readLimit {
+		return nil, fmt.Errorf("found a piece of %d bytes, expected at most %d", size, readLimit)
+	}
+	d, err := zstd.NewReader(compressed, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(readLimit))
+	if err != nil {
+		return nil, err
+	}
+	defer d.Close()
+	data, err := io.ReadAll(io.LimitReader(d, int64(size)+1))
+	if err == nil && uint64(len(data)) != size {
+		err = fmt.Errorf("it does not have the %d bytes of its name", size)
+	}
+	return data, err
 }
 
 // errMissing is the error of a log with a gap.
