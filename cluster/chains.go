@@ -1,7 +1,7 @@
 package cluster
 
 import (
-	"fmt"
+	"errors"
 	"strconv"
 	"strings"
 
@@ -17,10 +17,7 @@ func (r *Replica) acceptsRecord(s *Sealed, from policy.NodeID) bool {
 	chain, number, ok := parseRecordKey(e.Key)
 	if !ok || !strings.HasPrefix(chain, string(e.Stamp.Node)+"/") {
 		r.unwanted.add(itemOf(s))
-		r.note(Note{
-			Kind: NoteRefused, Node: e.Stamp.Node, From: from, Key: e.EntryKey(),
-			Title: fmt.Sprintf("%s refused", s), Detail: "its key is not of a chain of its author",
-		})
+		r.refuse(s, from, errors.New("its key is not of a chain of its author"))
 		return false
 	}
 	if number <= r.cuts[chain] {

@@ -17,6 +17,7 @@ import (
 //	  break-glass rules (count, strings) · value (string)
 //
 // A later format keeps the head, so that older nodes can still merge, store and forward the entry.
+// It needs a new kind: a kind never changes its format or its merge rule.
 const leafFormat = 1
 
 const (
@@ -123,11 +124,6 @@ func decodeLeaf(b []byte) (e policy.Entry, rule policy.Merge, later bool, err er
 		return e, rule, true, nil
 	}
 	decodeRest(&r, &e)
-	if r.err == nil {
-		if own := e.Kind.Info().Merge; own != policy.MergeLater && own != rule {
-			r.fail("entry %s: merge rule %d, %d expected", e.Kind, rule, own)
-		}
-	}
 	return e, rule, false, r.end("entry")
 }
 

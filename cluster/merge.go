@@ -12,6 +12,10 @@ import (
 
 // load merges an entry from the disk.
 func (r *Replica) load(s *Sealed) {
+	if err := s.checkRule(); err != nil {
+		r.leaveOut(s, err)
+		return
+	}
 	if r.wasCut(s.Entry) {
 		r.out.Forget = append(r.out.Forget, s.Entry.EntryKey())
 		return
@@ -87,6 +91,8 @@ func (r *Replica) mergeEntry(s *Sealed, from policy.NodeID, now time.Time) bool 
 	switch {
 	case held != nil && held.hash == s.hash:
 		return true
+	case !r.withinLimits(s, from, now):
+		return false
 	case held != nil && !s.Beats(held):
 		r.noteLoser(s, held, from)
 		return true

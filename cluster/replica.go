@@ -362,7 +362,7 @@ func (r *Replica) dispatch(m *Message, p *peer, now time.Time) {
 	case typeList:
 		r.out.Lists = append(r.out.Lists, RawValue{m.From, m.value})
 	case typeStale:
-		r.receiveStale(m)
+		r.receiveStale(m, now)
 	}
 }
 

@@ -167,10 +167,10 @@ func (r *Replica) sendStale(node policy.NodeID, p *peer, now time.Time) {
 }
 
 // receiveStale raises the incarnation if a peer has seen higher counters than this node has sent.
-func (r *Replica) receiveStale(m *Message) {
+func (r *Replica) receiveStale(m *Message, now time.Time) {
 	known := m.newest
 	sent := known.incarnation < r.incarnation || known.incarnation == r.incarnation && known.counter <= r.counter
-	if sent || known.incarnation >= 1<<62 {
+	if sent || known.incarnation > policy.MaxRank(now) { // like a rank, it must leave room for a higher number
 		return
 	}
 	r.incarnation = known.incarnation + 1

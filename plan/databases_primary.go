@@ -41,6 +41,16 @@ func (p Primary) store(ctx context.Context, c Cluster, author string, everywhere
 	return storeRecord(ctx, c, policy.KindPrimary, p.Database, p, rank, author, p.Run, everywhere)
 }
 
+// precedence returns a time after the recorded primaries of a plan, or zero if start is after them.
+func (r records) precedence(p Plan, start time.Time) (after time.Time) {
+	for _, d := range p.Databases {
+		if next := r.primaries[d.Name].Started.Add(time.Millisecond); next.After(start) && next.After(after) {
+			after = next
+		}
+	}
+	return after
+}
+
 // unprotected returns an alarm for each database with members that are not replicas of its primary.
 // fenced has the last former primary of each database that this node has fenced after its return.
 func (r records) unprotected(fenced map[string]policy.SiteID) []policy.AlarmStatus {

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -133,7 +134,7 @@ func (r *databases) storePrimary(ctx context.Context, s replicaSet) error {
 	if err != nil {
 		return err
 	}
-	next := Primary{Database: s.Name, Site: r.run.To, Run: r.run.ID, Started: r.run.Started}
+	next := Primary{Database: s.Name, Site: r.run.To, Run: r.run.ID, Started: cmp.Or(r.run.Precedence, r.run.Started)}
 	if last := all.primaries[s.Name]; last.Run == next.Run {
 		next.Version = last.Version
 	}

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -149,6 +150,30 @@ func TestLateRecordOfPrimary(t *testing.T) {
 		texts = recordTexts(run)
 	})
 	w.expect(t, texts, "rolled back: aborted by ann")
+}
+
+// TestRecordsAtTheHighestRank are those of a hostile node, whose values hide their ranks. A run
+// replaces both.
+func TestRecordsAtTheHighestRank(t *testing.T) {
+	var texts []string
+	w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
+		c, rank := w.console().cluster, policy.MaxRank(time.Now())
+		forged := Run{ID: "forged", Request: Request{Plan: "p", Kind: Switchover}, State: Running, To: "remote"}
+		if err := errors.Join(
+			storeRecord(ctx, c, policy.KindPrimary, "orders", Primary{Database: "orders", Site: "city-a"}, rank, "eve", "", true),
+			storeRecord(ctx, c, policy.KindRun, forged.ID, forged, rank, "eve", "", true),
+		); err != nil {
+			t.Error(err)
+		}
+		w.locked(func() { w.switchOff("city-a") })
+		time.Sleep(voteExpiry + tick)
+		texts = recordTexts(w.execute(ctx, Request{Kind: Failover}))
+		all, _ := readRecords(ctx, w.console().cluster)
+		if forged, _ = all.find("forged"); forged.State != Replaced || all.primaries["orders"].Site != "remote" {
+			t.Errorf("found the forged run %s and the records %v, expected that both are replaced", forged.State, all.primaries)
+		}
+	})
+	w.expect(t, texts, "promote ok: orders accepts writes at remote")
 }
 
 // TestInvalidRequests are rejected by the node, and not only by the command line.

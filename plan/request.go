@@ -61,6 +61,7 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 		return run, err
 	}
 	run.ID = plan.Name + "-" + strings.ToLower(rand.Text()[:4])
+	run.Precedence = all.precedence(*plan, run.Started)
 	for _, other := range all.runs {
 		if !other.State.Final() && plan.shares(cfg.find(other.Plan)) {
 			if other.To == run.To && !other.promoted() {

@@ -81,6 +81,10 @@ type Run struct {
 	// Replaces are the IDs of the unfinished runs that this run has ended. Other nodes may not know their end yet.
 	Replaces []string `json:"replaces,omitempty"`
 
+	// Precedence replaces Started in the records of primaries, if the run found a record with a
+	// later time. A wrong clock or a hostile node wrote that record.
+	Precedence time.Time `json:"precedence,omitzero"`
+
 	Owner policy.NodeID `json:"owner"`
 	// Term increases when another node continues the run. The record with the highest term wins.
 	Term    uint32       `json:"term"`

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -31,6 +32,7 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 		case policy.KindRun:
 			var r Run
 			if json.Unmarshal(e.Value, &r) == nil {
+				r.Term, r.Version = uint32(e.Rank>>32), uint32(e.Rank) // the next record must exceed the rank
 				all.runs = append(all.runs, r)
 			}
 		case policy.KindRunCommand:
@@ -41,6 +43,7 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 		case policy.KindPrimary:
 			var p Primary
 			if json.Unmarshal(e.Value, &p) == nil {
+				p.Started, p.Version = time.UnixMilli(int64(e.Rank>>16)), uint16(e.Rank)
 				all.primaries[p.Database] = p
 			}
 		}

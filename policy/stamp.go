@@ -56,3 +56,12 @@ func (s Stamp) Next(node NodeID) Stamp {
 	}
 	return Stamp{Wall: s.Wall, Logical: s.Logical + 1, Node: node}
 }
+
+// Horizon returns the latest stamp that a node accepts from its peers. The limit rises with the
+// clock, because no entry could replace an entry at a fixed limit. It is so far ahead that nodes
+// with wrong clocks still accept each other's orders (ADR 28).
+func Horizon(now time.Time) time.Time { return now.Add(100 * 365 * 24 * time.Hour) }
+
+// MaxRank returns the highest rank that a node accepts from its peers. It rises like Horizon. The
+// term of a run is the upper half of its rank, so the highest term rises every 4 seconds.
+func MaxRank(now time.Time) uint64 { return uint64(Horizon(now).UnixMilli()) << 20 }

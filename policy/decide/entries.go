@@ -259,6 +259,10 @@ func (s *State) decodeMove(e policy.Entry) (int, *policy.Move) {
 	if !ok || !known || moveKey(&m) != e.Key || m.Number != e.Rank {
 		return 0, nil
 	}
+	// A return order must be stamped after the exit, and peers must accept that stamp.
+	if slices.ContainsFunc(m.History, func(h policy.EndpointHistory) bool { return h.Left.After(policy.Horizon(s.now)) }) {
+		return 0, nil
+	}
 	return svc, &m
 }
 
