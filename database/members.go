@@ -3,6 +3,8 @@ package database
 import (
 	"context"
 	"time"
+
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
 // Members has a connection to each server of a database. Its methods must not be called concurrently.
@@ -45,7 +47,13 @@ func (m *Members) Observe() []Observed {
 		if s.pending == nil {
 			result := make(chan observation, 1)
 			s.pending = result
-			go func() { result <- s.server.observe(m.ctx) }()
+			var seen observation
+			supervise.Go(m.ctx, func() error { seen = s.server.observe(m.ctx); return nil }, func(panicked error) {
+				if panicked != nil {
+					seen.Err = panicked
+				}
+				result <- seen
+			})
 		}
 	}
 	var all []Observed

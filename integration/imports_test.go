@@ -20,7 +20,8 @@ const module = "github.com/scloudstack/pharos"
 
 // mayImport says which of our packages each may import (ARCHITECTURE.md, "Imports
 // point one way"). A package that is not listed fails the test, so that a new
-// package is placed on purpose. All packages may import policy/words.
+// package is placed on purpose. All packages may import policy/words and
+// internal/supervise, except that policy has no goroutines.
 var mayImport = map[string][]string{
 	"policy":                {},
 	"policy/decide":         {"policy"},
@@ -39,6 +40,7 @@ var mayImport = map[string][]string{
 	"recovery/dblog":        {"store", "recovery", "database"},
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "internal/bounded"},
 	"plan":                  {"policy", "database", "probe/lag", "replication", "internal/bounded"},
+	"internal/supervise":    {},
 	"internal/bounded":      {},
 	"internal/engine":       {"policy", "policy/decide", "cluster"},
 	"internal/disk":         {"policy", "cluster", "internal/bounded"},
@@ -168,6 +170,9 @@ func against(p imports) []string {
 		return []string{"package " + pkg + " has no place in this test: which of ours may it import?"}
 	}
 	may = append(slices.Clone(may), "policy/words")
+	if !strings.HasPrefix(pkg, "policy") {
+		may = append(may, "internal/supervise")
+	}
 	var found []string
 	for _, imp := range p.Imports {
 		if ours, is := strings.CutPrefix(imp, module+"/"); is && !slices.Contains(may, ours) {
@@ -207,6 +212,34 @@ func TestPolicyHasNoCommands(t *testing.T) {
 			}
 			return true
 		})
+	}
+}
+
+// TestGoroutinesAreSupervised checks that replication, plans and the dashboard start no goroutine whose panic would end the process.
+func TestGoroutinesAreSupervised(t *testing.T) {
+	for _, pkg := range []string{"replication", "recovery", "recovery/dblog", "store", "database", "plan", "internal/web"} {
+		paths, err := filepath.Glob("../" + pkg + "/*.go")
+		if err != nil || len(paths) == 0 {
+			t.Fatalf("found no files in %s: %v", pkg, err)
+		}
+		for _, path := range slices.DeleteFunc(paths, func(p string) bool { return strings.HasSuffix(p, "_test.go") }) {
+			files := token.NewFileSet()
+			file, err := parser.ParseFile(files, path, nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ast.Inspect(file, func(n ast.Node) bool {
+				_, starts := n.(*ast.GoStmt)
+				if s, is := n.(*ast.SelectorExpr); is {
+					from, _ := s.X.(*ast.Ident)
+					starts = from != nil && (from.Name == "errgroup" || from.Name == "sync" && s.Sel.Name == "WaitGroup")
+				}
+				if starts {
+					t.Errorf("%s: found a goroutine without supervision, expected Go, WaitGroup or Group of internal/supervise", files.Position(n.Pos()))
+				}
+				return true
+			})
+		}
 	}
 }
 

@@ -5,11 +5,11 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -26,13 +26,13 @@ type guarded struct {
 // once it is a replica of the new primary.
 func (r *Runner) guard(ctx context.Context) {
 	all := map[Member]*guarded{}
-	var group sync.WaitGroup
+	var group supervise.WaitGroup
 	defer func() {
-		group.Wait()
 		for _, g := range all {
 			g.close()
 		}
 	}()
+	defer group.Wait()
 	for sleep(ctx, guardInterval) {
 		records, err := readRecords(ctx, r.cluster)
 		if err != nil {
@@ -59,7 +59,7 @@ func (r *Runner) guard(ctx context.Context) {
 					all[m] = g
 				}
 				if g.busy.CompareAndSwap(false, true) {
-					group.Go(func() {
+					group.Go(ctx, func() {
 						defer g.busy.Store(false)
 						r.guardMember(ctx, g.members, db, records)
 					})

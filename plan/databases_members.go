@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
 const (
@@ -106,22 +107,18 @@ type members struct {
 	// is nil, no locks are taken, so the servers can't be changed.
 	permitted func(context.Context) error
 
-	pings     sync.WaitGroup
-	stopPings context.CancelFunc
-	mu        sync.Mutex // guards the field control of all members
+	pings     supervise.WaitGroup
+	stopPings context.CancelFunc // nil until the pings start
+	mu        sync.Mutex         // guards the field control of all members
 }
 
 // newMembers returns members without sessions. The caller must close them.
 func newMembers(databases []Database, h host, permitted func(context.Context) error) *members {
-	ctx, stop := context.WithCancel(context.Background())
-	all := &members{host: h, permitted: permitted, stopPings: stop}
+	all := &members{host: h, permitted: permitted}
 	for i := range databases {
 		for _, m := range databases[i].Members {
 			all.list = append(all.list, &member{database: &databases[i], Member: m})
 		}
-	}
-	if permitted != nil {
-		all.pings.Go(func() { all.keepAlive(ctx) })
 	}
 	return all
 }
@@ -130,7 +127,12 @@ func newMembers(databases []Database, h host, permitted func(context.Context) er
 // and takes their locks. Unreachable members have an error; the error of inspect means that another
 // owner has a lock.
 func (a *members) inspect(ctx context.Context) error {
-	a.each(func(m *member) {
+	if a.permitted != nil && a.stopPings == nil {
+		pinging, stop := context.WithCancel(context.WithoutCancel(ctx))
+		a.stopPings = stop
+		a.pings.Go(pinging, func() { a.keepAlive(pinging) })
+	}
+	a.each(ctx, func(m *member) {
 		if m.control == nil && !m.rebuilding() {
 			a.connect(ctx, m)
 		}
@@ -139,7 +141,7 @@ func (a *members) inspect(ctx context.Context) error {
 		a.disconnect()
 		return err
 	}
-	a.each(func(m *member) {
+	a.each(ctx, func(m *member) {
 		if m.control == nil {
 			return
 		}
@@ -158,11 +160,14 @@ func (a *members) connect(ctx context.Context, m *member) {
 		limited, stop := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
 		d := &dialing{stop: stop, done: make(chan struct{})}
 		m.dialing = d
-		go func() {
-			defer close(d.done)
-			defer stop()
-			d.control, d.err = a.host.connect(limited, m.database, m.Member)
-		}()
+		supervise.Go(ctx, func() (err error) {
+			d.control, err = a.host.connect(limited, m.database, m.Member)
+			return err
+		}, func(err error) {
+			d.err = err
+			stop()
+			close(d.done)
+		})
 	}
 	if m.err != nil {
 		limited, cancel := context.WithTimeout(ctx, retryPatience)
@@ -207,10 +212,10 @@ func (a *members) takeLocks(ctx context.Context) error {
 	return nil
 }
 
-func (a *members) each(do func(*member)) {
-	var all sync.WaitGroup
+func (a *members) each(ctx context.Context, do func(*member)) {
+	var all supervise.WaitGroup
 	for _, m := range a.list {
-		all.Go(func() { do(m) })
+		all.Go(ctx, func() { do(m) })
 	}
 	all.Wait()
 }
@@ -226,10 +231,12 @@ func (a *members) drop(m *member) {
 
 // close ends everything that runs in the background, and all sessions.
 func (a *members) close() {
-	a.stopPings()
-	a.pings.Wait()
-	a.stopRebuilds()
-	a.disconnect()
+	defer a.disconnect()
+	defer a.stopRebuilds()
+	if a.stopPings != nil {
+		a.stopPings()
+		a.pings.Wait()
+	}
 }
 
 func (a *members) disconnect() {
@@ -260,7 +267,7 @@ func (a *members) lockedSince() time.Time {
 // keepAlive pings all sessions until ctx ends, because the servers end those that are idle for 10 s.
 func (a *members) keepAlive(ctx context.Context) {
 	for sleep(ctx, pingInterval) {
-		a.each(func(m *member) {
+		a.each(ctx, func(m *member) {
 			a.mu.Lock()
 			control := m.control
 			a.mu.Unlock()

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -69,7 +69,7 @@ func (r *databases) protect(ctx context.Context) error {
 		return err
 	}
 	failed := r.blockWrites(ctx) // a former primary has returned; the lock of this run keeps the guard out
-	var all sync.WaitGroup
+	var all supervise.WaitGroup
 	for _, s := range r.sets {
 		for _, m := range s.others {
 			switch {
@@ -77,7 +77,7 @@ func (r *databases) protect(ctx context.Context) error {
 			case m.rejoin.rebuild:
 				r.rebuild(ctx, m, s.target)
 			default:
-				all.Go(func() { r.replicate(ctx, m, s.target) })
+				all.Go(ctx, func() { r.replicate(ctx, m, s.target) })
 			}
 		}
 	}
@@ -237,11 +237,11 @@ func (r *databases) rebuild(ctx context.Context, m, primary *member) {
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), rebuildTimeout)
 	p := &program{started: time.Now(), stop: stop, ended: make(chan struct{})}
 	m.rejoin.program, m.err = p, fmt.Errorf("rebuild in progress since %s", p.started.UTC().Format("15:04 UTC"))
-	go func() {
-		defer close(p.ended)
-		defer stop()
-		p.err = r.runProgram(ctx, argv)
-	}()
+	supervise.Go(ctx, func() error { return r.runProgram(ctx, argv) }, func(err error) {
+		p.err = err
+		stop()
+		close(p.ended)
+	})
 }
 
 func (r *databases) rebuildProgram(m, primary *member) []string {

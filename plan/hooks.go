@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -123,14 +123,14 @@ func (h *hooks) commandLine(program []string) string {
 func (h *hooks) runHook(ctx context.Context, program []string, timeout time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var all sync.WaitGroup
+	var all supervise.WaitGroup
 	failed := make([]error, len(h.run.From))
 	for i, from := range h.run.From {
 		argv := h.arguments(program, from, h.run.To)
 		if i > 0 && slices.Equal(argv, h.arguments(program, h.run.From[0], h.run.To)) {
 			break
 		}
-		all.Go(func() {
+		all.Go(ctx, func() {
 			failed[i] = h.runProgram(limited, argv)
 			if failed[i] != nil && ctx.Err() == nil && limited.Err() != nil {
 				failed[i] = fmt.Errorf("%s did not end within %s", strings.Join(argv, " "), timeout)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -72,11 +73,15 @@ func (r *Runner) config() Config {
 	return r.cfg
 }
 
-// Run executes runs until ctx ends. Another node then continues them.
+// Run executes runs until ctx ends. Another node, or the next call, then continues them.
 func (r *Runner) Run(ctx context.Context) error {
-	var background sync.WaitGroup
-	background.Go(func() { r.checkPlans(ctx) })
-	background.Go(func() { r.guard(ctx) })
+	var background supervise.WaitGroup
+	defer background.Wait()
+	defer r.waitForDrivers()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	background.Go(ctx, func() { r.checkPlans(ctx) })
+	background.Go(ctx, func() { r.guard(ctx) })
 	tick := time.NewTicker(readInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
@@ -90,6 +95,10 @@ func (r *Runner) Run(ctx context.Context) error {
 		case <-tick.C:
 		}
 	}
+	return nil
+}
+
+func (r *Runner) waitForDrivers() {
 	r.mu.Lock()
 	left := r.driven
 	r.driven = map[string]*driver{}
@@ -97,8 +106,6 @@ func (r *Runner) Run(ctx context.Context) error {
 	for _, d := range left {
 		<-d.done
 	}
-	background.Wait()
-	return nil
 }
 
 // stopIfSuspended ends the work of this node if it was suspended. Another node may have continued the runs.
@@ -208,11 +215,10 @@ func (r *Runner) start(ctx context.Context, m *Machine, plan Plan) {
 	r.mu.Lock()
 	r.driven[m.ID] = d
 	r.mu.Unlock()
-	go func() {
-		defer close(d.done)
-		defer cancel()
-		r.drive(ctx, m, plan)
-	}()
+	supervise.Go(ctx, func() error { r.drive(ctx, m, plan); return nil }, func(error) {
+		cancel()
+		close(d.done)
+	})
 }
 
 // drive executes the tasks of a run until it ends, or until ctx ends.
@@ -299,11 +305,11 @@ func (r *Runner) execute(ctx context.Context, m *Machine, x *execution, task Tas
 		limited, cancel = context.WithDeadline(ctx, task.Until)
 	}
 	defer cancel()
-	var watching sync.WaitGroup
+	var watching supervise.WaitGroup
 	defer watching.Wait()
 	defer cancel()
 	run := m.Run
-	watching.Go(func() { r.interrupt(limited, cancel, run) })
+	watching.Go(ctx, func() { r.interrupt(limited, cancel, run) })
 	// A task that was interrupted has no result: it would say that members are unreachable.
 	step := x.step(task.Step)
 	switch task.Do {

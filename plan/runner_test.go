@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -44,5 +45,21 @@ func TestLateAnswersHaveNoEffect(t *testing.T) {
 	}
 	if err := run.Permits(Command{Action: "abort"}); err != nil {
 		t.Error(err)
+	}
+}
+
+// A run whose owner panics is continued by the restarted runner: the locks in the servers are free again, and an
+// interrupted action is repeated.
+func TestRunContinuesAfterPanic(t *testing.T) {
+	for call, number := range map[string]int{"store run": 5, "lock": 2, "pause": 1, "fence": 1, "promote": 1, "follow": 1, "rebuild": 1} {
+		var run Run
+		s := schedule{engine: database.PostgreSQL, faults: []fault{{call: call, number: number, effect: "panic"}}}
+		w := simulate(t, s, nil, func(ctx context.Context, w *world) {
+			run = w.execute(ctx, Request{Kind: Switchover})
+			w.locked(func() { w.judge(run, "city-a") })
+		})
+		if w.calls[call] <= number || run.State != Done || len(w.violations) > 0 {
+			t.Errorf("panic in %q: the run is %s\n%s", call, run.State, w.report())
+		}
 	}
 }

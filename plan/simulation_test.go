@@ -122,6 +122,8 @@ func (w *world) trigger(p *process, call string) {
 		case "crash":
 			p.downUntil = until
 			p.crash()
+		case "panic":
+			panic("bug")
 		case "cut":
 			p.cutUntil = until
 		case "blind":

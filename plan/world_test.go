@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/replication"
@@ -154,7 +155,11 @@ func (w *world) boot(ctx context.Context, n *node) {
 	}
 	p.ctx, p.stop = context.WithCancel(ctx)
 	n.process = p
-	w.running.Go(func() { _ = p.runner.Run(p.ctx) }) // it has no errors
+	run := p.runner.Run
+	if slices.ContainsFunc(w.faults, func(f fault) bool { return f.effect == "panic" }) { // in other nights a panic fails the test
+		run = func(ctx context.Context) error { return supervise.New(p.runner.log).Run(ctx, p.runner.Run) }
+	}
+	w.running.Go(func() { _ = run(p.ctx) }) // it has no errors
 }
 
 func (n *node) crash() {

@@ -93,6 +93,7 @@ const (
 	AlarmFileMissing          AlarmCode = "file-missing"
 	AlarmGossipFailing        AlarmCode = "gossip-failing"
 	AlarmAPIFailing           AlarmCode = "api-failing"
+	AlarmPanic                AlarmCode = "part-panicked"
 	AlarmNotificationsFailing AlarmCode = "notifications-failing"
 	AlarmChecksNotRunning     AlarmCode = "checks-not-running"
 	AlarmCheckFilesStale      AlarmCode = "checks-files-stale"

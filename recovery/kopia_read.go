@@ -22,7 +22,8 @@ import (
 	"github.com/kopia/kopia/repo/content"
 	"github.com/kopia/kopia/repo/object"
 	"github.com/kopia/kopia/snapshot"
-	"golang.org/x/sync/errgroup"
+
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
 // ErrDamaged is the error of data that is missing at the target or has changed there.
@@ -248,7 +249,7 @@ func (r *Repository) read(ctx context.Context, all []block, use func(block, []by
 		gap      = 1 << 20 // bytes between two blocks that are read too
 	)
 	slices.SortFunc(all, func(a, b block) int { return cmp.Or(cmp.Compare(a.pack, b.pack), cmp.Compare(a.from, b.from)) })
-	pool, poolCtx := errgroup.WithContext(ctx)
+	pool, poolCtx := supervise.WithContext(ctx)
 	pool.SetLimit(parallel)
 	for len(all) > 0 && poolCtx.Err() == nil {
 		n, end := 1, all[0].to
@@ -401,7 +402,7 @@ type Read func(context.Context) ([]byte, error)
 func ReadAhead(ctx context.Context, reads iter.Seq[Read]) iter.Seq2[[]byte, error] {
 	const ahead = 8
 	return func(yield func([]byte, error) bool) {
-		var running sync.WaitGroup
+		var running supervise.WaitGroup
 		defer running.Wait()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -413,7 +414,7 @@ func ReadAhead(ctx context.Context, reads iter.Seq[Read]) iter.Seq2[[]byte, erro
 		}
 		for read := range reads {
 			result := sync.OnceValues(func() ([]byte, error) { return read(ctx) })
-			running.Go(func() { _, _ = result() })
+			running.Go(ctx, func() { _, _ = result() })
 			if queue = append(queue, result); len(queue) > ahead && !next() {
 				return
 			}

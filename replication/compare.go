@@ -10,8 +10,7 @@ import (
 	"net/url"
 	"sync/atomic"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -19,7 +18,7 @@ import (
 // of the source.
 func (c *copier) compareContents(ctx context.Context, p pair) (difference, error) {
 	var source, target []byte
-	group, groupCtx := errgroup.WithContext(ctx)
+	group, groupCtx := supervise.WithContext(ctx)
 	group.Go(func() (err error) {
 		source, err = c.contentSum(groupCtx, c.from, p.source, newLimiter(0), &c.progress.DoneBytes)
 		return err
@@ -155,7 +154,7 @@ func Compare(ctx context.Context, source, target Place, contents bool, found fun
 // compareBatch compares some objects at the same time, and reports them in their order.
 func (c *copier) compareBatch(ctx context.Context, batch []pair, contents bool, found func(Difference)) error {
 	results := make([]Difference, len(batch))
-	var pool errgroup.Group
+	pool, _ := supervise.WithContext(ctx)
 	pool.SetLimit(workers)
 	for i, p := range batch {
 		pool.Go(func() error {

@@ -15,8 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -267,7 +266,7 @@ func (c *copier) sendParts(ctx context.Context, source store.Object, growing boo
 		byNumber[p.Number] = p
 	}
 	parts := make([]store.Part, max(1, (source.Size+size-1)/size))
-	group, ctx := errgroup.WithContext(ctx)
+	group, ctx := supervise.WithContext(ctx)
 	group.SetLimit(partsAtOnce)
 	for i := range parts {
 		offset := int64(i) * size

@@ -8,9 +8,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/store"
 )
@@ -110,9 +110,9 @@ func (d Dataset) eachStore(ctx context.Context, use func(ctx context.Context, i 
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	errs := make([]error, len(d.Targets)+1)
-	var all sync.WaitGroup
+	var all supervise.WaitGroup
 	for i, l := range d.Stores() {
-		all.Go(func() {
+		all.Go(ctx, func() {
 			at, err := l.Open()
 			if err == nil {
 				err = use(ctx, i, at.Store)

@@ -249,10 +249,10 @@ func (j *job) wake() {
 }
 
 func (j *job) report(change func(*State)) {
+	defer j.poke()
 	j.mu.Lock()
+	defer j.mu.Unlock()
 	change(&j.state)
-	j.mu.Unlock()
-	j.poke()
 }
 
 // status returns the state as this node sees it.

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"iter"
 	"strings"
-	"sync"
 
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -85,8 +85,9 @@ func merge(source, target iter.Seq2[store.Object, error]) iter.Seq2[pair, error]
 		nextTarget, stopTarget := iter.Pull2(target)
 		defer stopTarget()
 		t, errT, moreT := store.Object{}, error(nil), false
-		var first sync.WaitGroup
-		first.Go(func() { t, errT, moreT = nextTarget() }) // both listings begin at the same time
+		var first supervise.WaitGroup
+		defer first.Wait()                                                       // after a panic of the source: stopTarget must not run beside nextTarget
+		first.Go(context.Background(), func() { t, errT, moreT = nextTarget() }) // both listings begin at the same time
 		s, errS, moreS := nextSource()
 		first.Wait()
 		for moreS || moreT {

@@ -8,8 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -63,7 +62,7 @@ func (r *objectRun) abortUploads(ctx context.Context) error {
 // expireTrash deletes several objects at the same time, because the run is not complete before.
 func (r *objectRun) expireTrash(ctx context.Context) error {
 	prefix := trashPrefix(r.dataset.Name)
-	pool, ctx := errgroup.WithContext(ctx)
+	pool, ctx := supervise.WithContext(ctx)
 	pool.SetLimit(workers)
 	var listing error
 	for o, err := range r.to.Store.List(ctx, prefix, "") {

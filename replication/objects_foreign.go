@@ -8,8 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -78,7 +77,7 @@ func (r *objectRun) isForeign(ctx context.Context, p pair) (bool, error) {
 // contentsDiffer reads both objects of a pair.
 func (r *objectRun) contentsDiffer(ctx context.Context, p pair) (bool, error) {
 	var source, target []byte
-	group, ctx := errgroup.WithContext(ctx)
+	group, ctx := supervise.WithContext(ctx)
 	group.Go(func() (err error) {
 		source, err = r.contentSum(ctx, r.from, p.source, newLimiter(0), &atomic.Int64{})
 		return err

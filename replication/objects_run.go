@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
-	"golang.org/x/sync/errgroup"
 
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -152,7 +152,7 @@ func (r *objectRun) each(ctx context.Context, list func(context.Context) iter.Se
 		return err
 	}
 	defer waiting.close()
-	pool, poolCtx := errgroup.WithContext(ctx)
+	pool, poolCtx := supervise.WithContext(ctx)
 	pool.SetLimit(workers)
 	var listing error
 	for p, err := range list(poolCtx) {
@@ -397,7 +397,7 @@ func (r *objectRun) fail(ctx context.Context, key string, a attempt) error {
 func (r *objectRun) apply(ctx context.Context) error {
 	r.progress.Objects.Add(int64(r.changes.count))
 	r.progress.Bytes.Add(r.changes.bytes)
-	pool, poolCtx := errgroup.WithContext(ctx)
+	pool, poolCtx := supervise.WithContext(ctx)
 	pool.SetLimit(workers)
 	for p, err := range r.changes.all() {
 		if err != nil {
@@ -460,7 +460,7 @@ func (r *objectRun) retry(ctx context.Context, comparisons bool) error {
 		if err := sleep(ctx, pauses.NextBackOff()); err != nil {
 			return err
 		}
-		pool, poolCtx := errgroup.WithContext(ctx)
+		pool, poolCtx := supervise.WithContext(ctx)
 		pool.SetLimit(workers)
 		for _, a := range failed {
 			pool.Go(func() error { return a.again(poolCtx) })

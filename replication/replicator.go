@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/store"
 )
@@ -48,14 +49,17 @@ func (r *Replicator) config() Config {
 	return r.cfg
 }
 
-// Run copies until ctx ends.
+// Run copies until ctx ends. It may be called again.
 func (r *Replicator) Run(ctx context.Context) error {
-	var upkeep sync.WaitGroup // needs no lease
+	var upkeep supervise.WaitGroup // needs no lease
 	defer upkeep.Wait()
-	upkeep.Go(func() { r.checkSlots(ctx) })
+	defer r.reconcile(ctx, Config{})
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	upkeep.Go(ctx, func() { r.checkSlots(ctx) })
 	cfg := r.config()
 	for _, d := range cfg.withPoints() {
-		upkeep.Go(func() {
+		upkeep.Go(ctx, func() {
 			if err := d.Points.removeLeftSnapshot(ctx, snapshotMark(cfg.Folder, d.Name)); err != nil {
 				r.log.Warn("can't remove the snapshot of an interrupted run", "dataset", d.Name, "error", err)
 			}
@@ -63,11 +67,9 @@ func (r *Replicator) Run(ctx context.Context) error {
 	}
 	r.checkBandwidth()
 	for {
-		r.reconcile(ctx)
+		r.reconcile(ctx, r.config())
 		select {
 		case <-ctx.Done():
-			r.Reconfigure(Config{})
-			r.reconcile(ctx)
 			return nil
 		case <-r.changed:
 		}
@@ -85,16 +87,32 @@ func (r *Replicator) checkBandwidth() {
 }
 
 // reconcile stops the jobs that are no longer configured and starts the new jobs.
-func (r *Replicator) reconcile(ctx context.Context) {
-	r.mu.Lock()
+func (r *Replicator) reconcile(ctx context.Context, cfg Config) {
 	wanted := map[string]*job{}
-	for _, d := range r.cfg.Datasets {
+	for _, d := range cfg.Datasets {
 		for _, t := range d.Targets {
-			if r.cfg.Active && d.Eligible(t, r.cfg.Node, r.cfg.Site) {
-				wanted[d.Name+"/"+t.Name] = newJob(r.cfg, d, t, r.log)
+			if cfg.Active && d.Eligible(t, cfg.Node, cfg.Site) {
+				wanted[d.Name+"/"+t.Name] = newJob(cfg, d, t, r.log)
 			}
 		}
 	}
+	var stopping supervise.WaitGroup
+	for _, j := range r.removeUnwanted(wanted) {
+		stopping.Go(ctx, j.stop)
+	}
+	stopping.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name, j := range wanted {
+		j.stop = start(ctx, j.run)
+		r.jobs[name] = j
+	}
+}
+
+// removeUnwanted removes and returns the jobs that must stop. It deletes the other jobs from wanted.
+func (r *Replicator) removeUnwanted(wanted map[string]*job) []*job {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	var old []*job
 	for name, now := range r.jobs {
 		next := wanted[name]
@@ -106,18 +124,7 @@ func (r *Replicator) reconcile(ctx context.Context) {
 		old = append(old, now)
 		delete(r.jobs, name)
 	}
-	r.mu.Unlock()
-	var stopping sync.WaitGroup
-	for _, j := range old {
-		stopping.Go(j.stop)
-	}
-	stopping.Wait()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for name, j := range wanted {
-		j.stop = start(ctx, j.run)
-		r.jobs[name] = j
-	}
+	return old
 }
 
 // sameWork reports whether two jobs differ at most in their bandwidth.
@@ -130,8 +137,8 @@ func (j *job) sameWork(other *job) bool {
 // start calls run in a goroutine. stop ends its context and waits for it.
 func start(ctx context.Context, run func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	var done sync.WaitGroup
-	done.Go(func() { run(ctx) })
+	var done supervise.WaitGroup
+	done.Go(ctx, func() { run(ctx) })
 	return func() {
 		cancel()
 		done.Wait()
@@ -284,9 +291,9 @@ func ReadStatus(ctx context.Context, cfg Config) []Status {
 		}
 	}
 	all := make([]Status, len(jobs))
-	var reading sync.WaitGroup
+	var reading supervise.WaitGroup
 	for i, j := range jobs {
-		reading.Go(func() {
+		reading.Go(ctx, func() {
 			if err := j.readLease(ctx); err != nil {
 				j.state = State{Condition: Unknown, Reason: err.Error()}
 			}

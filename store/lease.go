@@ -9,8 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"time"
+
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
 // The times of a lease. Nobody compares the clocks of two nodes: each node measures by its own.
@@ -132,10 +133,11 @@ func pause(ctx context.Context, d time.Duration, poke <-chan struct{}) bool {
 
 // hold runs work and renews the lease until it is lost or ctx ends.
 func (l *Lease) hold(ctx context.Context, work func(ctx context.Context)) {
+	var worker supervise.WaitGroup
+	defer worker.Wait() // after a panic too: work must have ended before the lease is taken again
 	working, stop := context.WithCancel(ctx)
 	defer stop()
-	var worker sync.WaitGroup
-	worker.Go(func() { work(working) })
+	worker.Go(ctx, func() { work(working) })
 	expiry := time.AfterFunc(leaseStop-time.Since(l.renewed), stop)
 	defer expiry.Stop()
 	yields := false

@@ -16,6 +16,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/minio/minio-go/v7"
+
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
 func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
@@ -51,7 +53,7 @@ func (b *bucket) listed(ctx context.Context, prefix, after string) iter.Seq2[Obj
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		pages := make(chan page, 1)
-		go b.requestPages(ctx, prefix, after, pages)
+		supervise.Go(ctx, func() error { return b.requestPages(ctx, prefix, after, pages) }, func(error) { close(pages) })
 		for p := range pages {
 			for _, o := range p.objects {
 				after = o.Key
@@ -77,8 +79,7 @@ func (b *bucket) listed(ctx context.Context, prefix, after string) iter.Seq2[Obj
 }
 
 // requestPages requests the pages of a listing until the last page or an error.
-func (b *bucket) requestPages(ctx context.Context, prefix, after string, pages chan<- page) {
-	defer close(pages)
+func (b *bucket) requestPages(ctx context.Context, prefix, after string, pages chan<- page) error {
 	query := url.Values{"list-type": {"2"}, "encoding-type": {"url"}, "prefix": {prefix}}
 	if after != "" {
 		query.Set("start-after", after)
@@ -86,19 +87,19 @@ func (b *bucket) requestPages(ctx context.Context, prefix, after string, pages c
 	for {
 		body, err := b.requestPage(ctx, query)
 		if err != nil {
-			return
+			return err
 		}
 		p, err := decodePage(body)
 		if err != nil {
-			return
+			return err
 		}
 		select {
 		case pages <- p:
 		case <-ctx.Done():
-			return
+			return ctx.Err()
 		}
 		if p.next == "" {
-			return
+			return nil
 		}
 		query.Set("continuation-token", p.next)
 	}

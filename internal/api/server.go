@@ -20,6 +20,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
 const (
@@ -37,6 +39,7 @@ type Server struct {
 	log         *slog.Logger
 	mux         *router
 	handler     http.Handler // mux with the caller of each request, without requests of foreign pages
+	requests    *supervise.Part
 	credentials atomic.Pointer[credentials]
 	failures    failedSignIns
 
@@ -55,12 +58,12 @@ type listener struct {
 // New creates the API of a node. The metrics come from gatherer. Run reads the files of the
 // configuration and opens the listeners.
 func New(cfg Config, b Backend, log *slog.Logger, gatherer prometheus.Gatherer) *Server {
-	s := &Server{log: log, cfg: cfg, listeners: map[netip.AddrPort]*listener{}}
+	s := &Server{log: log, requests: supervise.New(log), cfg: cfg, listeners: map[netip.AddrPort]*listener{}}
 	s.credentials.Store(&credentials{uid: uint32(os.Geteuid()), groups: cfg.Groups})
 	s.mux = newMux(b, log, gatherer)
 	protection := http.NewCrossOriginProtection()
 	protection.SetDenyHandler(http.HandlerFunc(s.denyCrossOrigin))
-	s.handler = protection.Handler(http.HandlerFunc(s.serve))
+	s.handler = s.catchPanics(protection.Handler(http.HandlerFunc(s.serve)))
 	return s
 }
 

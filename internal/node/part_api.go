@@ -38,11 +38,12 @@ func (n *Node) apiPart(b *builder) (part, error) {
 		},
 		apply: func(s *config.Settings) error { return locateFileErrors(s, server.Reconfigure(s.API)) },
 		alarms: func() []policy.AlarmStatus {
-			return incomplete.alarm(policy.AlarmStatus{
+			return append(panicAlarm("api", server.Panics()), incomplete.alarm(policy.AlarmStatus{
 				Code: policy.AlarmAPIFailing, Severity: policy.Warning, Cause: "api",
 				Title: "the API is not completely available", Advice: retryAdvice,
-			})
+			})...)
 		},
+		metrics: func(out scrape) { out.counter(descPanics, server.Panics().Count, "api") },
 	}, nil
 }
 

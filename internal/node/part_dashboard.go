@@ -10,7 +10,7 @@ import (
 // dashboardPart records the history of the dashboard. The API server serves its pages.
 func (n *Node) dashboardPart(b *builder) (part, error) {
 	n.dashboard = web.New(n, n.log.With("part", "dashboard"), b.stored.Marks.Charts, func(charts []byte) { n.disk.Mark(disk.Marks{Charts: charts}) })
-	return part{name: "dashboard", run: n.dashboard.Run}, nil
+	return n.supervised(part{name: "dashboard", run: n.dashboard.Run}), nil
 }
 
 // Dashboards returns the addresses of the other nodes' dashboards. All nodes listen on the same port.

@@ -40,7 +40,7 @@ func (n *Node) planPart(b *builder) (part, error) {
 			return n.plans.Alarms(ctx)
 		}
 	}
-	return p, nil
+	return n.supervised(p), nil
 }
 
 // DryRunPlan implements api.PlanBackend.

@@ -37,7 +37,7 @@ func (n *Node) replicatePart(b *builder) (part, error) {
 		p.run = r.Run
 		p.capabilities = []cap.Value{cap.DAC_READ_SEARCH} // a reload may add recovery points of files of other users
 	}
-	return p, nil
+	return n.supervised(p), nil
 }
 
 // ownReplication returns the states that this node publishes: as the owner, or because there is none.

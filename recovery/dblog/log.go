@@ -14,8 +14,8 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 	"github.com/klauspost/compress/zstd"
-	"golang.org/x/sync/errgroup"
 
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
 )
@@ -229,7 +229,7 @@ func position(stream string, offset uint64) string { return fmt.Sprintf("%s/%016
 // DeleteBefore deletes the pieces that end before a position.
 func (l Log) DeleteBefore(ctx context.Context, limit string) error {
 	const parallel = 16 // a day has up to 86,400 pieces
-	pool, poolCtx := errgroup.WithContext(ctx)
+	pool, poolCtx := supervise.WithContext(ctx)
 	pool.SetLimit(parallel)
 	for o, err := range l.Store.List(poolCtx, l.Prefix, "") {
 		var p Piece

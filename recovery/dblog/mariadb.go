@@ -17,13 +17,13 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/go-sql-driver/mysql"
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
 // mariaDB copies the binary log of a server with mariadb-binlog. Its Folder belongs to this copy alone.
@@ -86,7 +86,7 @@ func (b *binlog) run(ctx context.Context, started func()) error {
 		return fmt.Errorf("mariadb-binlog: %w: install the package mariadb-client", err)
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
+	supervise.Go(ctx, cmd.Wait, func(err error) { ended <- err })
 	started()
 	tick := time.Tick(interval)
 	for {
@@ -347,11 +347,11 @@ func readAt(path string, offset uint64, most int64) ([]byte, error) {
 
 // add stores a piece. While the store is unreachable, it tries again, and the log grows in the folder up to the limit.
 func (b *binlog) add(ctx context.Context, data []byte) error {
-	var watch sync.WaitGroup
+	var watch supervise.WaitGroup
 	defer watch.Wait()
 	ctx, stored := context.WithCancel(ctx)
 	defer stored()
-	watch.Go(func() { b.watchFolder(ctx) })
+	watch.Go(ctx, func() { b.watchFolder(ctx) })
 	return b.Log.addUntilStored(ctx, Piece{Stream: b.stream, From: b.stored, To: b.stored + uint64(len(data))}, data, ctx.Err)
 }
 
