@@ -6,5 +6,5 @@
 // Generate draws a schedule from a seed, Shrink shortens one that fails.
 //
 // Nodes run internal/engine, as they do in production. Simulated are the sockets and memberlist (network), health checks
-// and bbolt (disk).
+// and the journal (disk).
 package simulation

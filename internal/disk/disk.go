@@ -48,10 +48,10 @@ type Disk struct {
 
 	// Used by the goroutine of Run only.
 	lock     *os.File
-	store    *store // nil if the database can't be written
-	contents batch  // writes what the database contains
-	loaded   bool   // the database was read at the start, or there was none
-	opened   bool   // Open has returned
+	store    *journal // nil if the database can't be written
+	contents batch    // writes what the database contains
+	loaded   bool     // the database was read at the start, or there was none
+	opened   bool     // Open has returned
 }
 
 // storedOrder is an order that waits for its write.
@@ -131,7 +131,7 @@ func (d *Disk) load() error {
 	if err := d.ensureLock(); err != nil {
 		return err
 	}
-	s, c, err := openStore(d.path, openWrite)
+	s, c, err := openStore(d.path, os.O_RDWR)
 	switch {
 	case errors.Is(err, errCorrupt):
 		if err := d.moveDamaged(err); err != nil {
@@ -150,7 +150,7 @@ func (d *Disk) load() error {
 		d.noteInvalid(c.invalid)
 		return nil
 	}
-	if r, c, rerr := openStore(d.path, openRead); rerr == nil {
+	if r, c, rerr := openStore(d.path, os.O_RDONLY); rerr == nil {
 		r.close()
 		d.contents, d.loaded = c.batch, true
 		d.noteInvalid(c.invalid)
@@ -211,7 +211,7 @@ func (d *Disk) moveDamaged(why error) error {
 
 func (d *Disk) noteInvalid(n int) {
 	if n > 0 {
-		d.noteDamage(policy.Fault{Title: fmt.Sprintf("%d entries in %s have a wrong checksum and were ignored", n, d.path)})
+		d.noteDamage(policy.Fault{Title: fmt.Sprintf("%s has damaged values, which count as lost (%d)", d.path, n)})
 	}
 }
 
@@ -347,6 +347,7 @@ func (d *Disk) commit(stamp bool) {
 	} else {
 		d.contents.add(&all)
 		clear(d.contents.forget)
+		d.compact()
 		d.noteSuccess()
 		d.report()
 	}
@@ -403,9 +404,9 @@ func (d *Disk) rejectOrders() {
 // new file from memory.
 func (d *Disk) write(b *batch) error {
 	if d.store != nil {
-		err := d.store.checkPath()
+		r, err := b.records(d.contents.entries)
 		if err == nil {
-			if err = d.store.write(b); err == nil {
+			if err = d.store.append(r); err == nil {
 				return nil
 			}
 		}
@@ -435,6 +436,22 @@ func (d *Disk) write(b *batch) error {
 	d.store, d.loaded = s, true
 	d.noteRebuilt()
 	return nil
+}
+
+// compact replaces a database that consists mostly of replaced records. If that fails, for example
+// on a nearly full disk, the old file stays in use.
+func (d *Disk) compact() {
+	if d.store.length < d.store.compactAt {
+		return
+	}
+	s, err := rebuildStore(d.path, &d.contents)
+	if err != nil {
+		d.log.Warn("can't compact the database", "error", err)
+		d.store.compactAt = d.store.length + mostGarbage
+		return
+	}
+	d.store.close()
+	d.store = s
 }
 
 // noteFailure records that the disk is not writable.

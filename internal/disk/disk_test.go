@@ -321,9 +321,9 @@ func TestCorruptValuesAreIgnored(t *testing.T) {
 // Damage to the file of a running node loses no order, because everything is in memory too.
 func TestDiskRebuildsDatabase(t *testing.T) {
 	faults := map[string]func(dir string) error{
-		"file truncated under the map": func(dir string) error { return os.Truncate(filepath.Join(dir, DatabaseFile), 0) },
-		"file removed":                 func(dir string) error { return os.Remove(filepath.Join(dir, DatabaseFile)) },
-		"folder removed":               os.RemoveAll,
+		"file truncated": func(dir string) error { return os.Truncate(filepath.Join(dir, DatabaseFile), 0) },
+		"file removed":   func(dir string) error { return os.Remove(filepath.Join(dir, DatabaseFile)) },
+		"folder removed": os.RemoveAll,
 		"file replaced": func(dir string) error {
 			path := filepath.Join(dir, DatabaseFile)
 			return errors.Join(os.Rename(path, path+".moved"), os.WriteFile(path, []byte("x"), 0o600))

@@ -1,7 +1,6 @@
 package disk
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
@@ -9,8 +8,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-
-	bolt "go.etcd.io/bbolt"
 
 	"github.com/scloudstack/pharos/internal/bounded"
 )
@@ -54,42 +51,47 @@ func (m *Marks) update(n Marks) {
 	}
 }
 
-func (m *Marks) read(meta *bolt.Bucket) {
-	if v := meta.Get(keyIncarnation); len(v) == 8 {
-		m.Incarnation = binary.BigEndian.Uint64(v)
-	}
-	m.Chain, m.Keys = string(meta.Get(keyChain)), bytes.Clone(meta.Get(keyKeys))
-	m.Events, m.Charts = bytes.Clone(meta.Get(keyEvents)), bytes.Clone(meta.Get(keyCharts))
-	if meta.Get(keyRefilling) != nil {
+func (m *Marks) read(key string, value []byte) {
+	switch key {
+	case keyIncarnation:
+		if len(value) == 8 {
+			m.Incarnation = binary.BigEndian.Uint64(value)
+		}
+	case keyChain:
+		m.Chain = string(value)
+	case keyKeys:
+		m.Keys = value
+	case keyEvents:
+		m.Events = value
+	case keyCharts:
+		m.Charts = value
+	case keyRefilling:
 		m.Refill = RefillBegun
 	}
 }
 
-func (m Marks) write(meta *bolt.Bucket) error {
-	var errs []error
-	put := func(key, value []byte) { errs = append(errs, meta.Put(key, value)) }
+func (m Marks) write(r *records) {
 	if m.Incarnation > 0 {
-		put(keyIncarnation, binary.BigEndian.AppendUint64(nil, m.Incarnation))
+		r.put(keyIncarnation, binary.BigEndian.AppendUint64(nil, m.Incarnation))
 	}
 	if m.Chain != "" {
-		put(keyChain, []byte(m.Chain))
+		r.put(keyChain, []byte(m.Chain))
 	}
 	if m.Keys != nil {
-		put(keyKeys, m.Keys)
+		r.put(keyKeys, m.Keys)
 	}
 	if m.Events != nil {
-		put(keyEvents, m.Events)
+		r.put(keyEvents, m.Events)
 	}
 	if m.Charts != nil {
-		put(keyCharts, m.Charts)
+		r.put(keyCharts, m.Charts)
 	}
 	switch m.Refill {
 	case RefillBegun:
-		put(keyRefilling, []byte{1})
+		r.put(keyRefilling, []byte{1})
 	case RefillEnded:
-		errs = append(errs, meta.Delete(keyRefilling))
+		r.put(keyRefilling, nil)
 	}
-	return errors.Join(errs...)
 }
 
 // writeBackup copies the database before entries of peers replace its contents.

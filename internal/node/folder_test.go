@@ -95,3 +95,19 @@ func TestEndlessSavedConfiguration(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 }
+
+// A damaged copy of the configuration is not used, although it may still be a valid configuration.
+func TestDamagedSavedConfiguration(t *testing.T) {
+	n := &Node{mainFile: "/pharos.yaml", copies: configCopies{confirmed: snapshot{"/pharos.yaml": []byte("ttl: 30")}}}
+	dir := t.TempDir()
+	path := filepath.Join(dir, disk.ConfigurationFile)
+	err := n.writeSavedConfig(dir)
+	text, readErr := os.ReadFile(path)
+	damaged := strings.Replace(string(text), "dHRsOiAzMA", "dHRsOiA5MA", 1) // ttl: 90
+	if err := errors.Join(err, readErr, os.WriteFile(path, []byte(damaged), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := readSavedConfig(path); err == nil || !strings.Contains(err.Error(), "is damaged") {
+		t.Errorf("error %v", err)
+	}
+}

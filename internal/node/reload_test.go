@@ -275,6 +275,7 @@ func TestSavedConfigurationOfAnotherFolder(t *testing.T) {
 	}
 	main := k.Files[r.configPath()]
 	k.Files[r.configPath()] = bytes.Replace(main, []byte(r.data), []byte(r.data+"-before"), 1)
+	k.Digest = k.Files.digest()
 	text, err := json.Marshal(k)
 	if err != nil {
 		t.Fatal(err)

@@ -22,6 +22,7 @@ const maxSavedConfig = 64 << 20
 type savedConfig struct {
 	Main     string    `json:"main"`              // absolute path of the main file
 	Files    snapshot  `json:"files"`             // the confirmed configuration
+	Digest   string    `json:"digest"`            // of Files, to detect damage
 	Rejected string    `json:"refused,omitempty"` // digest of the files that a restart must not use
 	Since    time.Time `json:"since"`
 }
@@ -143,7 +144,7 @@ func (n *Node) writeSavedConfig(dataDir string) error {
 	if err != nil {
 		return err
 	}
-	text, err := json.Marshal(savedConfig{Main: main, Files: n.copies.confirmed, Rejected: n.copies.rejected, Since: clock()})
+	text, err := json.Marshal(savedConfig{Main: main, Files: n.copies.confirmed, Digest: n.copies.confirmed.digest(), Rejected: n.copies.rejected, Since: clock()})
 	if err != nil {
 		return err
 	}
@@ -158,6 +159,9 @@ func readSavedConfig(path string) (savedConfig, error) {
 	}
 	if err := json.Unmarshal(text, &k); err != nil {
 		return k, fmt.Errorf("%s: %w", path, err)
+	}
+	if k.Digest != k.Files.digest() {
+		return k, fmt.Errorf("%s is damaged: its files do not match their digest", path)
 	}
 	return k, nil
 }
