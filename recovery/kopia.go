@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kopia/kopia/fs"
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
 	"github.com/kopia/kopia/repo/content"
@@ -37,6 +38,7 @@ type Options struct {
 	// Folder on this machine for a cache of the index. It belongs to this repository. Without it, the repository can
 	// only be read, also if a part is damaged, and the index is in memory: 50 MB for 100 GB of images.
 	Folder string
+	Clock  Clock
 }
 
 // Errors that callers distinguish.
@@ -243,18 +245,21 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 	sent := r.storage.sent.Load()
 	var p Point
 	err := r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
-		before, err := snapshot.FindPreviousManifests(ctx, w, source, nil)
+		start := r.date()
+		before, err := snapshot.FindPreviousManifests(ctx, w, source, &start)
 		if err != nil {
 			return err
 		}
 		files := &reading{Progress: progress}
 		if len(before) > 0 {
-			files.latest = before[0].StartTime.ToTime()
+			// It is compared with the times of files, and the system's clock may be behind the dates.
+			files.latest = before[0].StartTime.ToTime().Add(min(time.Since(start.ToTime()), 0))
 		}
 		m, err := files.upload(ctx, w, from, all, before)
 		if err != nil {
 			return err
 		}
+		m.StartTime, m.EndTime = start, max(start, r.date())
 		if p = newPoint(m); p.Files == 0 && !from.AcceptEmpty { // a new file system has the folder lost+found
 			return ErrEmpty
 		}
@@ -276,6 +281,12 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 	return p, err
 }
 
+// date returns the time for a manifest.
+func (r *Repository) date() fs.UTCTimestamp {
+	now, _ := r.options.Clock.Now()
+	return fs.UTCTimestampFromTime(now)
+}
+
 // describe writes the note into the manifest.
 func (p Point) describe() {
 	text, _ := json.Marshal(p.note) // it has only plain fields
@@ -295,12 +306,18 @@ func (r *Repository) write(ctx context.Context, change func(context.Context, rep
 var safety = maintenance.SafetyFull
 
 // Expire deletes all recovery points but those to keep, and frees their space after a day or more. The log of a database
-// has gaps that begin at the given times.
+// has gaps that begin at the given times. It deletes nothing while the clock is not trusted. Points that are dated ahead of
+// the clock stay, and do not count: they would displace the latest points.
 func (r *Repository) Expire(ctx context.Context, keep Retention, gaps ...time.Time) error {
 	points, err := r.Points(ctx)
 	if err != nil {
 		return err
 	}
+	now, trusted := r.options.Clock.Now()
+	if !trusted {
+		return nil
+	}
+	points = slices.DeleteFunc(points, func(p Point) bool { return p.Time.After(now) })
 	err = r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		all, err := snapshot.ListSnapshots(ctx, w, source)
 		if err != nil {
@@ -326,6 +343,9 @@ func (r *Repository) Expire(ctx context.Context, keep Retention, gaps ...time.Ti
 		return fmt.Errorf("delete expired recovery points: %w", err)
 	}
 	err = r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
+		if _, trusted := r.options.Clock.Now(); !trusted { // kopia reads the clock again
+			return nil
+		}
 		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, false, safety)
 	})
 	if err != nil {

@@ -5,6 +5,18 @@ import (
 	"time"
 )
 
+// Clock returns the time with which data is dated, and whether data may be deleted by that time. nil is the system's clock,
+// which is always trusted.
+type Clock func() (now time.Time, trusted bool)
+
+// Now reads the clock.
+func (c Clock) Now() (now time.Time, trusted bool) {
+	if c == nil {
+		return time.Now(), true
+	}
+	return c()
+}
+
 // Retention is the number of recovery points to keep: the last point of each of the latest hours, days and so on that have
 // any. Calendar days and weeks are those of UTC.
 type Retention struct {

@@ -166,5 +166,11 @@ func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
 		return err
 	}
 	r.oldest = all[len(all)-1].End
-	return logAt(r.points.Options()).DeleteBefore(ctx, all[len(all)-1].Position)
+	return logAt(r.points.Options()).DeleteBefore(ctx, firstPosition(all))
+}
+
+// firstPosition returns the position from which base backups need the log. It is not always that of the base backup with the
+// earliest time, because a clock may have been wrong.
+func firstPosition(points []recovery.Point) string {
+	return slices.MinFunc(points, func(a, b recovery.Point) int { return cmp.Compare(a.Position, b.Position) }).Position
 }

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -22,6 +23,7 @@ type job struct {
 	target  Location // its store has the lease
 	log     *slog.Logger
 	limiter *limiter
+	clock   recovery.Clock
 	stop    func() // returns when the job has ended; nil if it does not run on this node
 
 	mu      sync.Mutex // guards the fields below
@@ -343,7 +345,7 @@ func (j *job) wait(ctx context.Context, failures int) (request, error) {
 		j.state.setDirection(j.orders.Direction)
 		state, orders := j.state, j.orders
 		j.mu.Unlock()
-		at, full := j.dataset.method().due(state, failures)
+		at, full := j.dataset.method().due(state.withoutFuture(time.Now()), failures)
 		delay := time.Until(at)
 		if orders.Run > state.Done || delay <= 0 && !orders.Paused {
 			return newRequest(state, orders, full), nil

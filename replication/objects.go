@@ -41,7 +41,7 @@ func (objectMethod) own(ctx context.Context, j *job, home target) bool {
 }
 
 func (m objectMethod) run(ctx context.Context, j *job, req request, p *Progress) result {
-	r := &objectRun{request: req, copier: newCopier(Place{}, Place{}, false, j.limiter, p), dataset: m.Dataset, spoolDir: j.cfg.Folder}
+	r := &objectRun{request: req, copier: newCopier(Place{}, Place{}, false, j.limiter, p), dataset: m.Dataset, spoolDir: j.cfg.Folder, clock: j.clock}
 	if r.full {
 		r.startFull()
 	}

@@ -59,7 +59,8 @@ func (r *objectRun) abortUploads(ctx context.Context) error {
 	return nil
 }
 
-// expireTrash deletes several objects at the same time, because the run is not complete before.
+// expireTrash deletes several objects at the same time, because the run is not complete before. It deletes nothing
+// while the clock is not trusted.
 func (r *objectRun) expireTrash(ctx context.Context) error {
 	prefix := trashPrefix(r.dataset.Name)
 	pool, ctx := supervise.WithContext(ctx)
@@ -74,7 +75,8 @@ func (r *objectRun) expireTrash(ctx context.Context) error {
 			break
 		}
 		run, _, _ := strings.Cut(strings.TrimPrefix(o.Key, prefix), "/")
-		if at, err := time.Parse(trashTime, run); err != nil || time.Since(at) < r.dataset.Trash {
+		now, trusted := r.clock.Now()
+		if at, err := time.Parse(trashTime, run); err != nil || !trusted || now.Sub(at) < r.dataset.Trash {
 			break // all others are newer
 		}
 		pool.Go(func() error { return r.to.Store.Delete(ctx, o.Key, o.ETag) })

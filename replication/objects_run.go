@@ -13,6 +13,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -23,6 +24,7 @@ type objectRun struct {
 	dataset  Dataset
 	features store.Features
 	spoolDir string
+	clock    recovery.Clock
 
 	written    string // name of the store that is written to in this direction
 	history    TargetHistory
@@ -108,7 +110,8 @@ func (r *objectRun) transfer(ctx context.Context) (*BlockedError, error) {
 	}
 	r.scanned = true
 	r.replaceUnreadable()
-	r.trash = trashPrefix(r.dataset.Name) + time.Now().UTC().Format(trashTime) + "/"
+	date, _ := r.clock.Now()
+	r.trash = trashPrefix(r.dataset.Name) + date.UTC().Format(trashTime) + "/"
 	if r.partial {
 		r.changes.dropDeletes()
 	}

@@ -88,6 +88,7 @@ func (m pointMethod) create(ctx context.Context, r *pointRun) error {
 		return err
 	}
 	o.Folder = filepath.Join(r.job.cfg.Folder, "recovery", m.Name, r.job.target.Name)
+	o.Clock = r.job.clock
 	r.points, err = recovery.Create(ctx, o)
 	return err
 }

@@ -12,12 +12,16 @@ import (
 	"sync"
 
 	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/store"
 )
 
 // Replicator runs the jobs that this node can carry out.
 type Replicator struct {
+	// Clock dates the trash and the recovery points, and permits their expiry. It must not change once Run is called.
+	Clock recovery.Clock
+
 	log *slog.Logger
 
 	mu      sync.Mutex // guards the fields below
@@ -92,7 +96,8 @@ func (r *Replicator) reconcile(ctx context.Context, cfg Config) {
 	for _, d := range cfg.Datasets {
 		for _, t := range d.Targets {
 			if cfg.Active && d.Eligible(t, cfg.Node, cfg.Site) {
-				wanted[d.Name+"/"+t.Name] = newJob(cfg, d, t, r.log)
+				j := newJob(cfg, d, t, r.log)
+				j.clock, wanted[d.Name+"/"+t.Name] = r.Clock, j
 			}
 		}
 	}

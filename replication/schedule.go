@@ -70,6 +70,17 @@ func (d Dataset) due(s State, failures int) (at time.Time, full bool) {
 	return next, true
 }
 
+// withoutFuture returns the state with runs that are dated ahead of now as long ago. A clock that was wrong must not
+// postpone the next run.
+func (s State) withoutFuture(now time.Time) State {
+	for _, t := range []*time.Time{&s.Started, &s.Full} {
+		if t.Round(0).Sub(now) > time.Hour { // the clock of the last owner may differ
+			*t = time.Unix(0, 0)
+		}
+	}
+	return s
+}
+
 // retryAt returns the time of the next run after some failures in a row.
 func (s State) retryAt(failures int) time.Time {
 	return s.Started.Add(min(firstRetry<<min(max(failures, 1)-1, 10), longestRetry))

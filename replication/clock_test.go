@@ -1,0 +1,52 @@
+package replication
+
+import (
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/store/storetest"
+)
+
+func TestWrongClockKeepsTheTrash(t *testing.T) {
+	source, target := Place{openDir(t, t.TempDir()), ""}, Place{openDir(t, t.TempDir()), ""}
+	run := func(now time.Time, trusted bool) []string {
+		t.Helper()
+		if err := pass(t, source, target, func(r *objectRun) { r.clock = func() (time.Time, bool) { return now, trusted } }); err != nil {
+			t.Fatal(err)
+		}
+		return storetest.Keys(t, target.Store, trashPrefix("photos"))
+	}
+	noon := time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
+	storetest.Put(t, source.Store, "a", "first")
+	run(noon, true)
+	storetest.Put(t, source.Store, "a", "second")
+	if trash := run(noon, true); len(trash) != 1 || trash[0] != trashPrefix("photos")+"20261201T120000Z/a" {
+		t.Errorf("found the trash %q, expected a with the date of the node's clock", trash)
+	}
+	if trash := run(noon.AddDate(2, 0, 0), false); len(trash) != 1 {
+		t.Errorf("with a wrong clock: found the trash %q, expected a", trash)
+	}
+	if trash := run(noon.AddDate(2, 0, 0), true); len(trash) != 0 {
+		t.Errorf("after two years: found the trash %q, expected none", trash)
+	}
+}
+
+func TestMisdatedBaseBackupKeepsTheLog(t *testing.T) {
+	points := make([]recovery.Point, 3) // the last by its time was made last, with a clock that was behind
+	points[0].Position, points[1].Position, points[2].Position = "1/02", "1/01", "1/03"
+	if got := firstPosition(points); got != "1/01" {
+		t.Errorf("the log is kept from %s, expected 1/01", got)
+	}
+}
+
+func TestRunFromTheFuturePostponesNothing(t *testing.T) {
+	now := time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
+	d := Dataset{Incremental: Every(time.Hour), Full: Every(24 * time.Hour)}
+	for _, s := range []State{{Started: now.AddDate(2, 0, 0), Full: now}, {Started: now, Full: now.AddDate(2, 0, 0)}} {
+		s.Condition = InSync
+		if at, _ := d.due(s.withoutFuture(now), 0); at.After(now) {
+			t.Errorf("last run %v, last full run %v: the next is due at %v, expected at once", s.Started, s.Full, at)
+		}
+	}
+}
