@@ -30,8 +30,10 @@ type Record struct {
 	// recorded late.
 	Count int       `json:"count,omitempty"`
 	Since time.Time `json:"since,omitzero"`
-	Cut   *Cut      `json:"cut,omitempty"`  // summary of deleted records
-	Prev  string    `json:"prev,omitempty"` // hash of the previous record, hexadecimal; "" at the start of a chain
+	// ClockDoubted reports that Time may be wrong: the node did not trust its clock.
+	ClockDoubted bool   `json:"clock_doubted,omitempty"`
+	Cut          *Cut   `json:"cut,omitempty"`  // summary of deleted records
+	Prev         string `json:"prev,omitempty"` // hash of the previous record, hexadecimal; "" at the start of a chain
 }
 
 // Cut summarizes the records that retention has deleted: First to Through, and all earlier records.
@@ -51,6 +53,8 @@ type AuditConfig struct {
 	Records int           // number of records to keep; each takes 1 to 2 KB of memory on every node; 0: 5,000
 	Age     time.Duration // retention time; 0: 400 days
 	Fold    time.Duration // window in which repeated automatic changes of a subject are combined; 0: 1 min
+	// ClockTrusted reports whether records may be deleted by their age at now; nil: always.
+	ClockTrusted func(now time.Time) bool
 }
 
 // Audit writes the hash chain of a node. Each record contains the hash of the previous record, so
@@ -68,6 +72,9 @@ type kept struct {
 	number uint64
 	time   time.Time
 	hash   string
+	// ages is the time from which the age counts: that of the first record with a trusted time from
+	// this record on. It is zero until there is such a record.
+	ages time.Time
 }
 
 // fold combines the changes of a subject that follow the first foldAfter changes.
@@ -102,6 +109,9 @@ func NewAudit(cfg AuditConfig, held []policy.Entry) (*Audit, error) {
 	if cfg.Fold == 0 {
 		cfg.Fold = time.Minute
 	}
+	if cfg.ClockTrusted == nil {
+		cfg.ClockTrusted = func(time.Time) bool { return true }
+	}
 	if !strings.HasPrefix(cfg.Chain, string(cfg.Clock.Node)+"/") {
 		return nil, fmt.Errorf("audit chain %q: a name of node %s expected", cfg.Chain, cfg.Clock.Node)
 	}
@@ -117,9 +127,17 @@ func (a *Audit) extend(e policy.Entry) {
 	_, number, _ := parseRecordKey(e.Key)
 	rec, _ := decodeRecord(e)
 	a.number, a.head = number, recordHash(e)
-	a.kept = append(a.kept, kept{number, rec.Time, a.head})
+	a.keepHead(rec)
 	if rec.Cut != nil {
 		a.cut = *rec.Cut
+	}
+}
+
+// keepHead adds the newest record to those that retention deletes later.
+func (a *Audit) keepHead(rec Record) {
+	a.kept = append(a.kept, kept{number: a.number, time: rec.Time, hash: a.head})
+	for i := len(a.kept) - 1; !rec.ClockDoubted && i >= 0 && a.kept[i].ages.IsZero(); i-- {
+		a.kept[i].ages = rec.Time
 	}
 }
 
@@ -190,14 +208,14 @@ func (a *Audit) append(rec Record, now time.Time) policy.Entry {
 			*text = strings.ToValidUTF8((*text)[:maxText], "") + "…"
 		}
 	}
-	rec.Prev = a.head
+	rec.Prev, rec.ClockDoubted = a.head, !a.cfg.ClockTrusted(now)
 	a.number++
 	e := policy.Entry{
 		Kind: policy.KindAudit, Key: a.cfg.Chain + "/" + strconv.FormatUint(a.number, 10),
 		Stamp: a.cfg.Clock.Stamp(now), Author: machine, Value: encodeRecord(rec),
 	}
 	a.head = recordHash(e)
-	a.kept = append(a.kept, kept{a.number, rec.Time, a.head})
+	a.keepHead(rec)
 	return e
 }
 
@@ -208,7 +226,7 @@ func (a *Audit) retain(now time.Time) []policy.Entry {
 	if len(a.kept) > a.cfg.Records {
 		n = len(a.kept) - a.cfg.Records*9/10
 	}
-	if a.old(0, now.Add(-a.cfg.Age/10)) {
+	if a.old(0, now.Add(-a.cfg.Age/10)) && a.cfg.ClockTrusted(now) {
 		for n < len(a.kept)-1 && a.old(n, now) {
 			n++
 		}
@@ -228,7 +246,7 @@ func (a *Audit) retain(now time.Time) []policy.Entry {
 }
 
 func (a *Audit) old(i int, now time.Time) bool {
-	return i < len(a.kept)-1 && now.Sub(a.kept[i].time) > a.cfg.Age
+	return i < len(a.kept)-1 && !a.kept[i].ages.IsZero() && now.Sub(a.kept[i].ages) > a.cfg.Age
 }
 
 // SetBack reports whether a record from a peer proves that this node's folder was restored from an

@@ -13,9 +13,10 @@ type Clock struct {
 }
 
 // Stamp returns a stamp for now that is later than every stamp that the clock has returned or seen.
+// The exception is a stamp more than maxSkew ahead: it is from a time when the clock was wrong.
 func (c *Clock) Stamp(now time.Time) policy.Stamp {
 	s := policy.Stamp{Wall: now.UnixMilli(), Node: c.Node}
-	if s.Compare(c.last) <= 0 {
+	if s.Compare(c.last) <= 0 && c.last.Wall <= now.Add(maxSkew).UnixMilli() {
 		s = policy.Stamp{Wall: c.last.Wall, Logical: c.last.Logical + 1, Node: c.Node}
 		if s.Logical == 0 {
 			s.Wall++

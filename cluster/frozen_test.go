@@ -72,7 +72,7 @@ func TestProtocol1IsRead(t *testing.T) {
 		case typeEntries:
 			fmt.Fprintf(&got, "  wants an acknowledgement: %v\n", m.wantAck)
 		case typeVote:
-			fmt.Fprintf(&got, "  %x, holds %v, %v %q\n", m.vote.hash, m.vote.held, m.vote.whole, m.vote.value)
+			fmt.Fprintf(&got, "  %x, holds %v, at %d %v, %v %q\n", m.vote.hash, m.vote.held, m.vote.sent.UnixMilli(), m.vote.trusted, m.vote.whole, m.vote.value)
 		case typeReasons, typeList, typeReport:
 			fmt.Fprintf(&got, "  %q\n", m.value)
 		case typeListAsk:

@@ -160,7 +160,7 @@ func (r *Replica) Tick(now time.Time) Out {
 	}
 	if !now.Before(r.timers.vote) {
 		r.timers.vote = now.Add(r.voteInterval())
-		r.refreshVote()
+		r.refreshVote(now)
 	}
 	if !now.Before(r.timers.exchange) {
 		r.timers.exchange = now.Add(r.jitter(exchangeLeast, exchangeMost))

@@ -14,19 +14,20 @@ import (
 
 // Config holds the settings of a replica. Cluster, Self, Key and Members are required.
 type Config struct {
-	Cluster     string
-	Self        policy.NodeID
-	Key         ed25519.PrivateKey
-	Former      map[policy.NodeID][]ed25519.PublicKey // former keys of nodes: their signatures are accepted only on this node's disk
-	Members     map[policy.NodeID]Member              // all configured nodes, including Self
-	Incarnation uint64                                // higher than at any earlier start; raised automatically if peers have seen a higher number
-	Void        func(policy.Entry) bool               // rejects, for now, entries that a site wrote while it was declared lost; may be nil
-	Obsolete    func(policy.Entry) bool               // rejects entries that have no effect anymore; may be nil
-	Needed      func(policy.Entry) bool               // protects tombstones that still affect decisions from collection; may be nil
-	VoteTTL     time.Duration                         // a vote expires unless it is refreshed within this time; 0: 3 s
-	Tombstones  time.Duration                         // minimum age of a tombstone before it is collected; 0: 90 days
-	Direct      int                                   // up to this many live peers get new entries directly, more get them by gossip; 0: 50
-	Rand        *rand.Rand                            // nil: seeded by the runtime
+	Cluster      string
+	Self         policy.NodeID
+	Key          ed25519.PrivateKey
+	Former       map[policy.NodeID][]ed25519.PublicKey // former keys of nodes: their signatures are accepted only on this node's disk
+	Members      map[policy.NodeID]Member              // all configured nodes, including Self
+	Incarnation  uint64                                // higher than at any earlier start; raised automatically if peers have seen a higher number
+	Void         func(policy.Entry) bool               // rejects, for now, entries that a site wrote while it was declared lost; may be nil
+	Obsolete     func(policy.Entry) bool               // rejects entries that have no effect anymore; may be nil
+	Needed       func(policy.Entry) bool               // protects tombstones that still affect decisions from collection; may be nil
+	ClockTrusted func(now time.Time) bool              // tombstones are collected only while it is true; may be nil
+	VoteTTL      time.Duration                         // a vote expires unless it is refreshed within this time; 0: 3 s
+	Tombstones   time.Duration                         // minimum age of a tombstone before it is collected; 0: 90 days
+	Direct       int                                   // up to this many live peers get new entries directly, more get them by gossip; 0: 50
+	Rand         *rand.Rand                            // nil: seeded by the runtime
 }
 
 // Replica holds the entries of a node and synchronizes them with its peers. It is a state machine
@@ -73,6 +74,7 @@ type Out struct {
 	Audit    []policy.Entry    // new audit records of peers
 	Lost     []policy.Entry    // entries that lost a merge, to report conflicts
 	Votes    []RawVote         // votes that count, for the decision
+	Clocks   []PeerClock       // times in the votes of peers, also of those that do not count yet
 	Met      []policy.NodeID   // peers with which all entries were exchanged in both directions
 	Reasons  []RawValue        // evidence of a peer's vote
 	Reports  []RawValue        // newest reports of peers
@@ -99,6 +101,13 @@ type RawVote struct {
 	Incarnation uint64
 	Counter     uint64 // also grows when the vote is only refreshed
 	Value       []byte
+}
+
+// PeerClock is the time at which a peer sent a vote.
+type PeerClock struct {
+	Node    policy.NodeID
+	Time    time.Time
+	Trusted bool // see Config.ClockTrusted
 }
 
 // RawValue is a value from a peer that only the caller decodes.
@@ -237,6 +246,9 @@ func setDefaults(cfg *Config) {
 	if cfg.Void == nil {
 		cfg.Void = func(policy.Entry) bool { return false }
 	}
+	if cfg.ClockTrusted == nil {
+		cfg.ClockTrusted = func(time.Time) bool { return true }
+	}
 	if cfg.Needed == nil {
 		cfg.Needed = func(policy.Entry) bool { return false }
 	}
@@ -347,7 +359,7 @@ func (r *Replica) dispatch(m *Message, p *peer, now time.Time) {
 	case typeVote:
 		r.receiveVote(m, p, now)
 	case typeVoteAsk:
-		r.sendVoteTo(m.From)
+		r.sendVoteTo(m.From, now)
 	case typeReasons:
 		r.out.Reasons = append(r.out.Reasons, RawValue{m.From, m.value})
 	case typeReport:

@@ -139,7 +139,7 @@ func TestClockIsNeverBehindWhatItSaw(t *testing.T) {
 	c := Clock{Node: "n1"}
 	now := epoch
 	first := c.Stamp(now)
-	if second := c.Stamp(now.Add(-time.Hour)); second.Compare(first) <= 0 {
+	if second := c.Stamp(now.Add(-maxSkew)); second.Compare(first) <= 0 {
 		t.Errorf("%s after %s", second, first)
 	}
 	c.See(policy.Stamp{Wall: now.Add(30 * time.Second).UnixMilli(), Node: "n2"}, now)

@@ -12,7 +12,7 @@ import (
 // have a minimum age, because a node's folder may be restored from an older copy. They are few: at
 // most one for each object of an order.
 func (r *Replica) collectTombstones(now time.Time) {
-	if len(r.tombs) == 0 {
+	if len(r.tombs) == 0 || !r.cfg.ClockTrusted(now) {
 		return
 	}
 	through := r.seq

@@ -24,12 +24,15 @@ type heldVote struct {
 	whole                bool // false: the value was not received yet
 }
 
-// voteBody is: hash of the value (8) · entries held: count (uvarint), sum (8) · value follows (1) · value (string).
+// voteBody is: hash of the value (8) · entries held: count (uvarint), sum (8) ·
+// time of the sender in ms since 1970 (8) · the sender trusts its clock (1) · value follows (1) · value (string).
 type voteBody struct {
-	hash  uint64
-	held  total
-	whole bool
-	value []byte
+	hash    uint64
+	held    total
+	sent    time.Time
+	trusted bool
+	whole   bool
+	value   []byte
 }
 
 // wholeVote is the longest value that every refresh carries.
@@ -38,6 +41,8 @@ const wholeVote = datagram - 256
 func readVote(r *reader) (v voteBody) {
 	v.hash = r.u64("hash of the vote")
 	v.held = total{int(r.uvarint(1<<40, "entries held")), r.u64("sum")}
+	v.sent = time.UnixMilli(int64(r.u64("time of the vote")))
+	v.trusted = r.u8("clock is trusted") != 0
 	if v.whole = r.u8("vote follows") != 0; v.whole {
 		v.value = r.bytes(maxVote, "vote")
 		if r.err == nil && voteHash(v.value) != v.hash {
@@ -56,14 +61,15 @@ func (r *Replica) SetVote(value []byte, now time.Time) (Out, error) {
 	}
 	r.vote = ownVote{set: true, value: value}
 	r.timers.vote = now.Add(r.voteInterval())
-	r.sendVote("", true)
+	r.sendVote("", true, now)
 	return r.done(), nil
 }
 
-func (r *Replica) sendVote(to policy.NodeID, whole bool) {
+func (r *Replica) sendVote(to policy.NodeID, whole bool, now time.Time) {
 	b := putU64(nil, voteHash(r.vote.value))
 	b = putUvarint(b, uint64(r.tree.root.count))
 	b = putU64(b, r.tree.root.sum)
+	b = append(putU64(b, uint64(now.UnixMilli())), bit(r.cfg.ClockTrusted(now)))
 	if b = append(b, bit(whole)); whole {
 		b = putBytes(b, r.vote.value)
 	}
@@ -71,15 +77,15 @@ func (r *Replica) sendVote(to policy.NodeID, whole bool) {
 	r.out.Send[len(r.out.Send)-1].Vote = true
 }
 
-func (r *Replica) refreshVote() {
+func (r *Replica) refreshVote(now time.Time) {
 	if r.vote.set {
-		r.sendVote("", len(r.vote.value) <= wholeVote)
+		r.sendVote("", len(r.vote.value) <= wholeVote, now)
 	}
 }
 
-func (r *Replica) sendVoteTo(node policy.NodeID) {
+func (r *Replica) sendVoteTo(node policy.NodeID, now time.Time) {
 	if r.vote.set {
-		r.sendVote(node, true)
+		r.sendVote(node, true, now)
 	}
 }
 
@@ -89,6 +95,7 @@ func (r *Replica) receiveVote(m *Message, p *peer, now time.Time) {
 	if old != nil && m.incarnation == old.incarnation && m.counter <= old.counter {
 		return // a newer vote has already arrived
 	}
+	r.out.Clocks = append(r.out.Clocks, PeerClock{m.From, m.vote.sent, m.vote.trusted})
 	v := &heldVote{incarnation: m.incarnation, counter: m.counter, hash: m.vote.hash, value: m.vote.value, whole: m.vote.whole}
 	known := old != nil && old.whole && old.hash == v.hash
 	if known && !v.whole {
@@ -178,5 +185,5 @@ func (r *Replica) receiveStale(m *Message, now time.Time) {
 		Kind: NoteIncarnation, Node: r.cfg.Self, From: m.From,
 		Title: "a later start of this node is known to " + string(m.From), Detail: "its clock or its data folder was set back",
 	})
-	r.refreshVote()
+	r.refreshVote(now)
 }

@@ -29,8 +29,8 @@ type Status struct {
 	Suspended []SuspendedStatus `json:"suspended"`
 	Conflicts []ConflictStatus  `json:"conflicts"`
 	Acks      []AckStatus       `json:"acks"`
-	// ClocksAhead has the nodes with entries whose timestamps are ahead of this node's clock.
-	ClocksAhead []NodeID `json:"clocks_ahead,omitempty"`
+	// ClockDoubt is the reason why the node deletes and expires nothing by age; "" if it does.
+	ClockDoubt ClockDoubt `json:"clock_doubt,omitempty"`
 }
 
 // SiteStatus is the state of a site.

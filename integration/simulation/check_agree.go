@@ -44,7 +44,7 @@ func (c *checker) comparable(a, b *node) bool {
 	if a.life == nil || b.life == nil || a.stopped() || b.stopped() || !a.serving || !b.serving || a.State.WaitingForPeers() != "" || b.State.WaitingForPeers() != "" {
 		return false
 	}
-	if a.skew != b.skew { // what time changes comes at other times
+	if a.skew != b.skew || c.hasExpiry() && (a.doubtsClock() || b.doubtsClock()) { // what time changes comes at other times
 		return false
 	}
 	n, sum := a.Replica.Digest()
@@ -131,12 +131,16 @@ func (c *checker) disagreement() string {
 
 // ownTimes says that answers change with the time, and that clocks differ: a ramp and an expiry follow each node's own.
 func (c *checker) ownTimes() bool {
-	return c.clocksDiffer() && (c.w.top.cfg.Services[0].Return.Policy == policy.ReturnRamp || c.ownExpiry())
+	return c.clocksDiffer() && c.w.top.cfg.Services[0].Return.Policy == policy.ReturnRamp || c.ownExpiry()
 }
 
 // ownExpiry says that an order may be over for one node and not for another.
 func (c *checker) ownExpiry() bool {
-	return c.clocksDiffer() && slices.ContainsFunc(c.s.Actions, func(a Action) bool { return slices.Contains(a.Args, "for") })
+	return c.hasExpiry() && (c.clocksDiffer() || slices.ContainsFunc(c.w.nodes, (*node).doubtsClock))
+}
+
+func (c *checker) hasExpiry() bool {
+	return slices.ContainsFunc(c.s.Actions, func(a Action) bool { return slices.Contains(a.Args, "for") })
 }
 
 func (c *checker) clocksDiffer() bool {

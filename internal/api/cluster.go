@@ -42,7 +42,7 @@ type Member struct {
 	State   MemberState `json:"state" enum:"alive,unreachable,never reached"`
 	Lost    bool        `json:"lost,omitempty" doc:"its site is declared lost, so its votes do not count"`
 	Votes   bool        `json:"votes" doc:"its votes count"`
-	Offset  *Duration   `json:"offset,omitempty" doc:"difference between its clock and that of this node; empty if unknown"`
+	Offset  *Duration   `json:"offset,omitempty" doc:"difference between its clock and that of this node; empty if unknown or at most a minute"`
 	Keys    []string    `json:"keys,omitempty" doc:"fingerprints of its gossip keys; it sends with the first"`
 	Problem string      `json:"problem,omitempty" doc:"reason why this node can't communicate with it" example:"no public_key in the configuration"`
 }

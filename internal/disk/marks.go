@@ -20,6 +20,7 @@ type Marks struct {
 	Refill      RefillMark
 	Events      []byte // that the node has seen
 	Charts      []byte // of the dashboard
+	Clock       []byte // doubts about the clock
 }
 
 // RefillMark reports whether the node is copying all entries from its peers.
@@ -32,7 +33,7 @@ const (
 )
 
 func (m Marks) empty() bool {
-	return m.Incarnation == 0 && m.Chain == "" && m.Keys == nil && m.Refill == 0 && m.Events == nil && m.Charts == nil
+	return m.Incarnation == 0 && m.Chain == "" && m.Keys == nil && m.Refill == 0 && m.Events == nil && m.Charts == nil && m.Clock == nil
 }
 
 // update replaces the marks that are set in n.
@@ -48,6 +49,9 @@ func (m *Marks) update(n Marks) {
 	}
 	if n.Charts != nil {
 		m.Charts = n.Charts
+	}
+	if n.Clock != nil {
+		m.Clock = n.Clock
 	}
 }
 
@@ -65,6 +69,8 @@ func (m *Marks) read(key string, value []byte) {
 		m.Events = value
 	case keyCharts:
 		m.Charts = value
+	case keyClock:
+		m.Clock = value
 	case keyRefilling:
 		m.Refill = RefillBegun
 	}
@@ -85,6 +91,9 @@ func (m Marks) write(r *records) {
 	}
 	if m.Charts != nil {
 		r.put(keyCharts, m.Charts)
+	}
+	if m.Clock != nil {
+		r.put(keyClock, m.Clock)
 	}
 	switch m.Refill {
 	case RefillBegun:

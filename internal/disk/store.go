@@ -26,6 +26,7 @@ import (
 //	"keys"                     current and former public keys by node (JSON, keys in base64)
 //	"events"                   events of the last day that the node has seen (JSON)
 //	"charts"                   values of the dashboard's charts (gob, because JSON has no unknown number)
+//	"clock"                    last jump of the clock, and last time at which it was trusted (JSON)
 const (
 	// ConfigurationFile is a copy of the last confirmed configuration.
 	ConfigurationFile = "configuration.json"
@@ -43,6 +44,7 @@ const (
 	keyRefilling   = "refilling"
 	keyEvents      = "events"
 	keyCharts      = "charts"
+	keyClock       = "clock"
 )
 
 // contents are the contents of the database, as the batch that writes them.

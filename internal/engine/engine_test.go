@@ -2,6 +2,7 @@ package engine
 
 import (
 	"crypto/ed25519"
+	"math/rand/v2"
 	"net/netip"
 	"testing"
 	"time"
@@ -15,14 +16,12 @@ import (
 
 var start = time.Date(2026, 12, 1, 2, 13, 0, 0, time.UTC)
 
-// pair starts two nodes of one cluster with the endpoints 203.0.113.1 (site a) and 203.0.113.2
-// (site b).
-func pair(t *testing.T) (engines map[policy.NodeID]*Engine, readies map[policy.NodeID]Ready) {
-	t.Helper()
+// configs returns the nodes of a cluster. Each has a site of its name, with the endpoint 203.0.113.1, 203.0.113.2 and so on.
+func configs(names ...string) map[policy.NodeID]Config {
 	cfg := policy.Config{Cluster: "test", VoteTTL: 3 * time.Second, Targets: map[policy.TargetID]policy.Target{}}
 	svc := policy.Service{ID: "shop", Names: []string{"www.shop.example."}, TTL: 10 * time.Second, TTLFloor: 2 * time.Second}
 	members, keys := map[policy.NodeID]cluster.Member{}, map[policy.NodeID]ed25519.PrivateKey{}
-	for i, id := range []string{"a", "b"} {
+	for i, id := range names {
 		seed := make([]byte, ed25519.SeedSize)
 		seed[0] = byte(i)
 		key := ed25519.NewKeyFromSeed(seed)
@@ -38,14 +37,24 @@ func pair(t *testing.T) (engines map[policy.NodeID]*Engine, readies map[policy.N
 		})
 	}
 	cfg.Services = []policy.Service{svc}
-	engines, readies = map[policy.NodeID]*Engine{}, map[policy.NodeID]Ready{}
+	all := map[policy.NodeID]Config{}
 	for id := range members {
 		own := cfg
 		own.Self = id
-		e, r, err := New(Config{
-			Replica: cluster.Config{Cluster: "test", Self: id, Key: keys[id], Members: members, Incarnation: 1},
+		all[id] = Config{
+			Replica: cluster.Config{Cluster: "test", Self: id, Key: keys[id], Members: members, Incarnation: 1, Rand: rand.New(rand.NewPCG(1, 1))},
 			Policy:  &own, Stored: decide.Stored{LastServed: start},
-		}, start)
+		}
+	}
+	return all
+}
+
+// pair starts the nodes a and b.
+func pair(t *testing.T) (engines map[policy.NodeID]*Engine, readies map[policy.NodeID]Ready) {
+	t.Helper()
+	engines, readies = map[policy.NodeID]*Engine{}, map[policy.NodeID]Ready{}
+	for id, cfg := range configs("a", "b") {
+		e, r, err := New(cfg, start)
 		if err != nil {
 			t.Fatal(err)
 		}

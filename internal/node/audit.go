@@ -29,7 +29,7 @@ func (l *loop) openAudit(chain string) error {
 	clock := &cluster.Clock{Node: settings.Node.Name}
 	var err error
 	l.audit, err = cluster.NewAudit(cluster.AuditConfig{
-		Chain: chain, Clock: clock, Records: settings.Audit.Most, Age: settings.Audit.Keep,
+		Chain: chain, Clock: clock, Records: settings.Audit.Most, Age: settings.Audit.Keep, ClockTrusted: l.Clock.Trusted,
 	}, l.stored(policy.KindAudit))
 	return err
 }

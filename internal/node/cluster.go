@@ -43,6 +43,9 @@ func (n *Node) members(d policy.Status) []api.Member {
 		if to.Version = reports[m.Node].Version; to.Self {
 			to.Version = n.opt.Version.Version
 		}
+		if offset := n.loop.Clock.Offset(m.Node, d.Now); offset != 0 {
+			to.Offset = new(api.Duration(offset))
+		}
 		i := slices.IndexFunc(set.Nodes, func(c config.Node) bool { return c.Name == m.Node })
 		if i >= 0 {
 			to.Address, to.Problem = nodeAddress(set.Nodes[i], to.Self, n.gossip != nil)

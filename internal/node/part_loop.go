@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/internal/clockguard"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -48,6 +49,12 @@ type finding struct {
 // rejectionEnd is the time after the last rejected message of a node from which its key counts as correct again. Nodes
 // exchange entries every few seconds.
 const rejectionEnd = 2 * time.Minute
+
+// ended reports whether a finding that describes a passing state was last made too long ago.
+func (f finding) ended() bool {
+	age := since(f.last)
+	return rejectsMessage(f.Note) && age > rejectionEnd || f.Kind == cluster.NoteSkew && age > clockguard.Hold
+}
 
 // causeOf returns the cause of the alarm for a finding about a node.
 func causeOf(note cluster.Note) string {
@@ -93,7 +100,7 @@ func (f *findings) alarms() []policy.AlarmStatus {
 	defer f.mu.Unlock()
 	var all []policy.AlarmStatus
 	for cause, found := range f.byCause {
-		if rejectsMessage(found.Note) && clock().Sub(found.last) > rejectionEnd {
+		if found.ended() {
 			continue
 		}
 		a := policy.AlarmStatus{
@@ -117,7 +124,7 @@ func (f *findings) skewed() []string {
 	defer f.mu.Unlock()
 	var nodes []string
 	for _, found := range f.byCause {
-		if found.Kind == cluster.NoteSkew {
+		if found.Kind == cluster.NoteSkew && !found.ended() {
 			nodes = append(nodes, string(found.Node))
 		}
 	}

@@ -19,6 +19,7 @@ import (
 // others report.
 func (n *Node) replicatePart(b *builder) (part, error) {
 	r := replication.New(b.settings.Replication, n.log.With("part", "replicate"))
+	r.Clock = func() (time.Time, bool) { return n.loop.Clock.Date(clock()) }
 	n.replicator = r
 	p := part{
 		name: "replicate",

@@ -77,6 +77,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.probePart,
 		n.linksPart,
 		n.loopPart,
+		n.clockPart,
 		n.gossipPart,
 		n.dnsPart,
 		n.bgpPart, // after DNS, because routes are withdrawn before DNS stops

@@ -109,7 +109,10 @@ func (h *History) update(t *tracker) {
 	}
 	maps.DeleteFunc(h.state.Reported, func(_ string, r policy.Sent) bool { return r.Cleared })
 	maps.DeleteFunc(h.alarms, func(_ string, a addedEvent) bool { return t.view.Now.Sub(a.added) > causeTime })
-	events := slices.DeleteFunc(h.state.Events, func(e api.Event) bool { return t.view.Now.Sub(e.At) > eventsKept })
+	events := h.state.Events
+	if t.decision.ClockDoubt == "" {
+		events = slices.DeleteFunc(events, func(e api.Event) bool { return t.view.Now.Sub(e.At) > eventsKept })
+	}
 	h.state.Events = events[max(0, len(events)-maxEvents):]
 }
 

@@ -95,7 +95,7 @@ func (v *view) conflictProblems() []Problem {
 	return list
 }
 
-// nodeProblems reports nodes that are isolated or run with other settings, and wrong clocks.
+// nodeProblems reports nodes that are isolated or run with other settings.
 func (v *view) nodeProblems() []Problem {
 	var list []Problem
 	if !v.IsolatedSince.IsZero() && !v.allFail {
@@ -125,12 +125,6 @@ func (v *view) nodeProblems() []Problem {
 				})
 			}
 		}
-	}
-	for _, n := range v.ClocksAhead {
-		list = append(list, Problem{
-			Code: policy.AlarmClockSkew, Cause: "clock/" + string(n), Severity: policy.Warning, Title: fmt.Sprintf("The clocks of %s and %s differ by more than a minute", n, v.Node),
-			Advice: "Orders with an expiry end at the wrong time. Check the time synchronization on both.", Command: "timedatectl status",
-		})
 	}
 	slices.SortFunc(list, func(a, b Problem) int { return strings.Compare(a.Cause, b.Cause) })
 	return slices.CompactFunc(list, func(a, b Problem) bool { return a.Cause == b.Cause })

@@ -474,7 +474,6 @@ func TestEveryProblemHasNextStep(t *testing.T) {
 		"one endpoint": func(st *policy.Status) { st.Services[0].Endpoints[1].Health = policy.Down },
 		"nodes": func(st *policy.Status) {
 			st.Members[0].Isolated, st.Members[1].WaitingForPeers, st.Members[1].SameConfig = true, true, false
-			st.ClocksAhead = []policy.NodeID{"edge-a"}
 		},
 		"own node is isolated": func(st *policy.Status) { st.Isolated, st.IsolatedSince = "all fail", noon },
 		"orders": func(st *policy.Status) {

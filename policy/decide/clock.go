@@ -11,10 +11,10 @@ const maxSkew = time.Minute
 
 // newStamp returns the stamp for a new entry. It is later than all stamps that this node has made
 // or observed. It is also later than the stored or reserved stamp of the key, however far ahead
-// that is.
+// that is. Other keys do not inherit the stamps from a time when the clock was ahead.
 func (s *State) newStamp(key policy.EntryKey, now time.Time) policy.Stamp {
 	st := policy.Stamp{Wall: now.UnixMilli(), Node: s.ix.cfg.Self}
-	if st.Compare(s.clock) <= 0 {
+	if st.Compare(s.clock) <= 0 && s.clock.Wall <= now.Add(maxSkew).UnixMilli() {
 		st = s.clock.Next(s.ix.cfg.Self)
 	}
 	s.clock = st

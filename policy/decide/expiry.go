@@ -9,12 +9,13 @@ import (
 )
 
 // endExpiredOverrides ends overrides that have expired, if the resulting answers are healthy. This
-// needs quorum, and the nodes take turns by name. It reports whether an override ended.
+// needs quorum and a trusted clock, and the nodes take turns by name.
+// It reports whether an override ended.
 func (st *step) endExpiredOverrides() bool {
 	fell := false
 	st.overrideEndDue = time.Time{}
 	for _, v := range st.orders.overrides {
-		if !v.Expired(st.now) || !st.MakesMoves() || v.inEffect() && st.endObstacle(v) != "" {
+		if st.expiry.doubt != "" || !v.Expired(st.now) || !st.MakesMoves() || v.inEffect() && st.endObstacle(v) != "" {
 			delete(st.endingOverrides, v.Stamp)
 			continue
 		}
@@ -66,9 +67,9 @@ func (s *State) overrideProblem(v *override, now time.Time) string {
 		return v.unmatched
 	case v.suspended != "":
 		return ""
-	case v.Expired(now) && !s.quorum:
+	case s.expired(v.Entry, now) && !s.quorum:
 		return "there is no quorum"
-	case v.Expired(now):
+	case s.expired(v.Entry, now):
 		return s.endObstacle(v)
 	case v.site >= 0:
 		return ""

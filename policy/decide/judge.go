@@ -120,7 +120,7 @@ func (s *State) entriesOf(o policy.Order) ([]policy.Entry, []string, error) {
 		e.Stamp, e.Replaces = s.newStamp(e.EntryKey(), s.now), s.entries[e.EntryKey()].Stamp
 		e.Stamp.Wall = max(e.Stamp.Wall, earliest)
 		if o.For > 0 {
-			e.Expires = s.now.Add(o.For)
+			e.Expires = later(s.now, s.expiry.agreed).Add(o.For) // else the others would end it at once if this clock is behind
 		}
 		list = append(list, e)
 	}
@@ -159,7 +159,7 @@ func (s *State) checkOrder(o policy.Order) error {
 // standing returns the order with a key. It reports false if there is none, or if it has ended.
 func (s *State) standing(key policy.EntryKey) (policy.Entry, bool) {
 	e, ok := s.entries[key]
-	ended := e.Expired(s.now)
+	ended := s.expired(e, s.now)
 	if key.Kind == policy.KindOverride { // it stays after its expiry, until an entry records its end
 		ended = s.overrideEnded(e.Key, e.Stamp)
 	}
@@ -201,9 +201,8 @@ func (s *State) nodeWarnings() []string {
 	if s.peerWait != nil {
 		list = append(list, fmt.Sprintf("node %s waits for peers (%s): the order is stored, but not applied until the wait ends", s.ix.cfg.Self, s.WaitingForPeers()))
 	}
-	if e := s.orders.stampedAhead; e != nil && e.Stamp.Node != s.ix.cfg.Self {
-		list = append(list, fmt.Sprintf("an order of node %s is dated %s ahead of this node's clock: is this clock right?",
-			e.Stamp.Node, e.Stamp.Time().Sub(s.now).Round(time.Second)))
+	if d := s.expiry.doubt; d == policy.ClockDiffers || d == policy.ClockJumped {
+		list = append(list, fmt.Sprintf("the clock of node %s may be wrong: an order with an expiry may end at another time; see pharos status", s.ix.cfg.Self))
 	}
 	return list
 }

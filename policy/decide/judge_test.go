@@ -3,7 +3,6 @@ package decide
 import (
 	"errors"
 	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -165,9 +164,6 @@ func TestOrderIsLaterThanKnownOrders(t *testing.T) {
 		Stamp: policy.Stamp{Wall: s.now.Add(48 * time.Hour).UnixMilli(), Logical: 7, Node: "zz"},
 	}
 	s.effects(Step(s.state, Ordered{far}, s.now))
-	if list := s.state.Status(s.now).ClocksAhead; !slices.Equal(list, []policy.NodeID{"zz"}) {
-		t.Errorf("clocks ahead: %v", list)
-	}
 	p, err := s.state.PreviewOrder(policy.Order{Kind: policy.KindDrain, Key: "site/city-a", Clear: true, Author: "ann"}, s.now)
 	if err != nil {
 		t.Fatal(err)

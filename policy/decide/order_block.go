@@ -44,7 +44,7 @@ func (blockKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 }
 
 func (blockKind) read(s *State, o *orders, e policy.Entry) {
-	if !e.Deleted && !e.Expired(s.now) {
+	if !e.Deleted && !s.expired(e, s.now) {
 		o.blocks = append(o.blocks, e)
 		o.wakeAt(s.now, e.Expires)
 	}

@@ -48,7 +48,7 @@ func (drainKind) read(s *State, o *orders, e policy.Entry) {
 	switch scope := policy.ParseScope(e.Key); {
 	case e.Deleted:
 		o.undrained[scope] = later(o.undrained[scope], e.Stamp.Time())
-	case e.Expired(s.now):
+	case s.expired(e, s.now):
 		o.undrained[scope] = later(o.undrained[scope], e.Expires)
 	default:
 		o.drains = append(o.drains, &order{Entry: e})
@@ -239,7 +239,7 @@ func (o *orders) staysInactive(in *serviceInfo, ep *endpointInfo, site policy.Si
 // logEndedDrains logs the drains that have expired since the previous orders were read.
 func (st *step) logEndedDrains(before *orders) {
 	for _, d := range before.drains {
-		if e := st.entries[d.EntryKey()]; e.Stamp != d.Stamp || !e.Expired(st.now) {
+		if e := st.entries[d.EntryKey()]; e.Stamp != d.Stamp || !st.expired(e, st.now) {
 			continue
 		}
 		was := "in force"

@@ -28,8 +28,7 @@ type orders struct {
 	runs         map[policy.ServiceID]string // runs of plans that lower the TTL of a service
 	blocks       []policy.Entry              // by key
 	suspended    []*order
-	stampedAhead *policy.Entry // an order with a timestamp too far ahead of this node's clock; nil if there is none
-	nextChange   time.Time     // next expiry, or notice of an expiry; zero if there is none
+	nextChange   time.Time // next expiry, or notice of an expiry; zero if there is none
 }
 
 // order is an operator order, with the reason if it is suspended.
@@ -135,14 +134,6 @@ func (s *State) readOrder(o *orders, e policy.Entry) {
 				o.runs[id] = e.Key
 			}
 		}
-	default:
-		return
-	}
-	if over := e.Stamp.Time().Add(-maxSkew); over.After(s.now) && e.Author != machine {
-		if o.stampedAhead == nil || o.stampedAhead.Stamp.Compare(e.Stamp) < 0 {
-			o.stampedAhead = &e
-		}
-		o.wakeAt(s.now, over)
 	}
 }
 

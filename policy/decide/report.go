@@ -19,7 +19,8 @@ func (s *State) Status(now time.Time) policy.Status {
 		Revision: s.rev.Number, Digest: hex.EncodeToString(s.rev.Digest[:]), Made: s.rev.Made,
 		Isolated: s.isolationText(), IsolatedSince: s.isolatedSince, WaitingForPeers: s.WaitingForPeers(),
 		Quorum: s.quorumText(now), HasQuorum: s.quorum, Conflicts: s.Conflicts(), Acks: s.ackStatus(), Members: s.members(now), Blocks: s.blockStatus(),
-		Sites: make([]policy.SiteStatus, 0, len(s.ix.sites)), Services: s.servicesStatus(),
+		ClockDoubt: s.expiry.doubt,
+		Sites:      make([]policy.SiteStatus, 0, len(s.ix.sites)), Services: s.servicesStatus(),
 		Overrides: []policy.OverrideStatus{}, Drains: []policy.DrainStatus{}, Gates: []policy.GateStatus{}, Suspended: []policy.SuspendedStatus{},
 	}
 	for i := range s.ix.sites {
@@ -44,9 +45,6 @@ func (s *State) Status(now time.Time) policy.Status {
 	}
 	if s.peerWait != nil {
 		st.WaitsFor = s.unsyncedSites()
-	}
-	if e := s.orders.stampedAhead; e != nil {
-		st.ClocksAhead = []policy.NodeID{e.Stamp.Node}
 	}
 	return st
 }
@@ -307,7 +305,7 @@ func (s *State) decisionFor(svc, n int) decision {
 func (s *State) overrideStatus(v *override, now time.Time) policy.OverrideStatus {
 	st := policy.OverrideStatus{
 		Key: v.Key, Override: v.Override, Stamp: v.Stamp, Author: v.Author, Reason: v.Reason, Given: v.Stamp.Time(),
-		Expires: v.Expires, Expired: v.Expired(now), Suspended: v.suspended != "", Names: []string{},
+		Expires: v.Expires, Expired: s.expired(v.Entry, now), Suspended: v.suspended != "", Names: []string{},
 		EndsSoon: expiresSoon(v.Entry, now), Problem: s.overrideProblem(v, now),
 	}
 	if !v.inEffect() {

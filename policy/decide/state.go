@@ -41,6 +41,7 @@ type State struct {
 	// Entries, and the orders in force that result from them.
 	entries        map[policy.EntryKey]policy.Entry
 	orders         *orders // immutable; replaced on each change
+	expiry         expiryClock
 	clock          policy.Stamp
 	reservedStamps map[policy.EntryKey]policy.Stamp // of orders that are being written to disk
 	blocked        []policy.SiteID                  // last value of Effects.Block
@@ -116,6 +117,7 @@ func Start(cfg *policy.Config, stored Stored, now time.Time) (*State, Effects) {
 	st := s.begin(now)
 	st.assignTargets(true)
 	st.replaceEntries(stored.Entries)
+	st.setClock(stored.Clock)
 	s.startPeerWait(stored.LastServed, now)
 	s.loadHealth(stored, now)
 	return s, st.finish(true)
@@ -159,6 +161,8 @@ func Step(s *State, e Event, now time.Time) Effects {
 		st.recordSent(e)
 	case NotifierStatus:
 		st.notifier, st.peersChanged = e, true
+	case ClockChecked:
+		st.setClock(policy.ClockVerdict(e))
 	case Tick:
 	}
 	return st.finish(force)

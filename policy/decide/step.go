@@ -19,6 +19,8 @@ type (
 	Ordered []policy.Entry
 	// Tick reports that Effects.Wake has been reached.
 	Tick struct{}
+	// ClockChecked has a new verdict on this node's clock. It must precede other events with its time.
+	ClockChecked policy.ClockVerdict
 	// Reconfigured has a new configuration.
 	Reconfigured struct{ Config *policy.Config }
 	// TombstonesRemoved has tombstones that all nodes have stored and that are now deleted.
@@ -54,6 +56,7 @@ type (
 func (Observed) event()           {}
 func (Saving) event()             {}
 func (Ordered) event()            {}
+func (ClockChecked) event()       {}
 func (Tick) event()               {}
 func (Reconfigured) event()       {}
 func (TombstonesRemoved) event()  {}
@@ -103,5 +106,6 @@ type Change struct {
 type Stored struct {
 	Entries    []policy.Entry
 	Health     []policy.HealthEntry
-	LastServed time.Time // last timestamp that the node wrote while it served; zero if the data directory is empty
+	LastServed time.Time           // last timestamp that the node wrote while it served; zero if the data directory is empty
+	Clock      policy.ClockVerdict // at the start
 }

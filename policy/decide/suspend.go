@@ -206,7 +206,7 @@ func (s *State) endedSpan(e policy.Entry) (span, bool) {
 		return a, false
 	case e.Kind == policy.KindOverride && fallen:
 		a.until, a.expiry = fall.Stamp, time.Time{}
-	case e.Kind == policy.KindDrain && e.Expired(s.now):
+	case e.Kind == policy.KindDrain && s.expired(e, s.now):
 	default:
 		return a, false
 	}

@@ -1,0 +1,39 @@
+package clockguard
+
+import (
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// confirmPatience is the time after a start in which a node waits for its peers without an alarm.
+const confirmPatience = 5 * time.Minute
+
+// Alarms returns an alarm while the clock is not trusted.
+func (g *Guard) Alarms(now time.Time) []policy.AlarmStatus {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	a := policy.AlarmStatus{
+		Code: policy.AlarmClockSkew, Severity: policy.Warning, Cause: "clock", Command: "timedatectl status",
+		Title: "nothing expires or is deleted by age",
+	}
+	resumes := func(at time.Time) string {
+		return "check the time synchronization. If the clock is right, wait until " + at.UTC().Format("15:04 UTC")
+	}
+	switch doubt := g.check(now).Doubt; {
+	case doubt == policy.ClockDiffers:
+		a.Detail = "the clock differs by more than a minute from most reachable nodes"
+		a.Advice = "compare the clocks in 'pharos cluster status', and fix the time synchronization"
+	case doubt == policy.ClockJumped && g.jump < 0:
+		a.Detail, a.Advice = "the clock jumped back by "+words.Duration(g.jump.Abs()), resumes(g.jumped.Add(Hold))
+	case doubt == policy.ClockJumped:
+		a.Detail = "the clock jumped ahead by " + words.Duration(g.jump) + ", or the node did not run for that time"
+		a.Advice = resumes(g.jumped.Add(Hold))
+	case doubt == policy.ClockUnconfirmed && now.Sub(g.started) > confirmPatience:
+		a.Detail, a.Advice = "no other node has confirmed the clock since the start", resumes(g.confirm)
+	default:
+		return nil
+	}
+	return []policy.AlarmStatus{a}
+}
