@@ -47,12 +47,21 @@ func dialMariaDB(ctx context.Context, cfg *mysql.Config) (session, error) {
 	return mariaSession{conn}, nil
 }
 
+var errMariaDSN = errors.New("expected one line such as pharos:PASSWORD@tcp(10.1.0.20:3306)/, optionally with ?tls=true or ?ssl_ca=FILE at its end")
+
 // ParseMariaDB reads a DSN of the driver. Its last parameter can be ssl_ca, a file with the CA certificates of the
-// server, which is returned too. Errors do not contain the DSN.
+// server, which is returned too. Its errors contain no password. It rejects the mistakes that move a password into
+// another part of the DSN, which the errors of connections would show.
 func ParseMariaDB(dsn string) (cfg *mysql.Config, ca string, err error) {
 	dsn, ca, _ = strings.Cut(dsn, "ssl_ca=")
-	if cfg, err = mysql.ParseDSN(strings.TrimRight(dsn, "?&")); err != nil {
-		return nil, "", err
+	cfg, err = mysql.ParseDSN(strings.TrimRight(dsn, "?&"))
+	if err != nil { // its text can quote the password
+		return nil, "", errMariaDSN
+	}
+	knownNetwork := slices.Contains([]string{"tcp", "tcp4", "tcp6", "unix"}, cfg.Net)
+	setsVariables := len(cfg.Params) > 0 // the driver sends each unknown parameter in a statement
+	if !knownNetwork || setsVariables || strings.ContainsAny(cfg.User+cfg.DBName, " =;\n") || strings.ContainsAny(ca, "=\n") {
+		return nil, "", errMariaDSN
 	}
 	cfg.Logger = &mysql.NopLogger{}
 	if ca == "" {
@@ -66,7 +75,7 @@ func ParseMariaDB(dsn string) (cfg *mysql.Config, ca string, err error) {
 	if !roots.AppendCertsFromPEM(text) {
 		return nil, "", fmt.Errorf("ssl_ca: found no certificate in %s", ca)
 	}
-	cfg.TLS = &tls.Config{RootCAs: roots}
+	cfg.TLS, cfg.AllowFallbackToPlaintext = &tls.Config{RootCAs: roots}, false
 	return cfg, ca, nil
 }
 

@@ -31,11 +31,10 @@ func controlMariaDB(ctx context.Context, text string) (controller, error) {
 	if err != nil {
 		return nil, &Error{InvalidDSN, err}
 	}
-	if cfg.Params == nil {
-		cfg.Params = map[string]string{}
+	cfg.Params = map[string]string{
+		"wait_timeout":      strconv.Itoa(int(LockExpiry.Seconds())),
+		"lock_wait_timeout": "1", // see mariaFence
 	}
-	cfg.Params["wait_timeout"] = strconv.Itoa(int(LockExpiry.Seconds()))
-	cfg.Params["lock_wait_timeout"] = "1" // see mariaFence
 	s, err := dialMariaDB(ctx, cfg)
 	if err != nil {
 		return nil, err
@@ -296,10 +295,11 @@ func (c mariaControl) needsRebuild(_ context.Context, replica State) (bool, erro
 	return strings.Contains(replica.Stopped, "error 1236"), nil // ER_MASTER_FATAL_ERROR_READING_BINLOG
 }
 
-// withoutPassword removes the text of a syntax error, which quotes the statement.
+// withoutPassword removes the text of an error that quotes a part of the statement, such as a syntax error or a
+// password that is too long.
 func withoutPassword(err error) error {
-	if e, is := errors.AsType[*mysql.MySQLError](err); is && e.Number == 1064 { // ER_PARSE_ERROR
-		return &Error{InvalidDSN, errors.New("the second line of admin_dsn_file has invalid options for CHANGE MASTER TO")}
+	if e, is := errors.AsType[*mysql.MySQLError](err); is && strings.Contains(e.Message, "'") {
+		return &Error{InvalidDSN, fmt.Errorf("CHANGE MASTER TO failed with error %d: check its options in the second line of admin_dsn_file", e.Number)}
 	}
 	return err
 }

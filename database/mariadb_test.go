@@ -7,7 +7,7 @@ func TestParseMariaDB(t *testing.T) {
 		"pharos:a?b&c@tcp(10.1.0.20:3306)/":                        "",
 		"pharos:pw@tcp(10.1.0.20:3306)/?ssl_ca=/there/is/none":     "ssl_ca: open /there/is/none: no such file or directory",
 		"pharos:pw@tcp(10.1.0.20:3306)/?tls=true&ssl_ca=/dev/null": "ssl_ca: found no certificate in /dev/null",
-		"pharos:pw@tcp(10.1.0.20:3306)":                            "invalid DSN: missing the slash separating the database name",
+		"pharos:pw@tcp(10.1.0.20:3306)":                            errMariaDSN.Error(),
 	} {
 		cfg, _, err := ParseMariaDB(dsn)
 		found := ""

@@ -31,11 +31,11 @@ type pgSession struct {
 }
 
 func openPostgreSQL(ctx context.Context, dsn string) (session, error) {
-	cfg, err := pgconn.ParseConfig(dsn)
+	d, err := ParsePostgreSQL(dsn)
 	if err != nil {
-		return nil, &Error{InvalidDSN, err} // the driver removes the password from the text
+		return nil, &Error{InvalidDSN, err}
 	}
-	return dialPostgreSQL(ctx, cfg)
+	return dialPostgreSQL(ctx, d.Config)
 }
 
 func dialPostgreSQL(ctx context.Context, cfg *pgconn.Config) (*pgSession, error) {

@@ -11,28 +11,54 @@ var (
 	errConninfo = errors.New("primary_conninfo has another form than 'host=… user=…'")
 )
 
+// setting is a keyword of libpq with its value.
+type setting struct{ key, value string }
+
+func (s setting) isSecret() bool { return s.key == "password" || s.key == "sslpassword" }
+
 // repoint returns a primary_conninfo with another host and port. The user and all options stay.
 func repoint(conninfo, host, port string) (string, error) {
-	next := "host=" + quoteConninfo(host) + " port=" + quoteConninfo(port)
-	for rest := strings.TrimSpace(conninfo); rest != ""; rest = strings.TrimSpace(rest) {
-		key, after, found := strings.Cut(rest, "=")
-		if key = strings.TrimSpace(key); !found || strings.Trim(key, "abcdefghijklmnopqrstuvwxyz_") != "" {
-			return "", errConninfo // for example, a URI
-		}
-		value, remaining, closed := conninfoValue(strings.TrimSpace(after))
-		if !closed {
-			return "", errConninfo
-		}
-		rest = remaining
-		switch key {
-		case "host", "hostaddr", "port":
-		case "password":
+	settings, valid := parseConninfo(conninfo)
+	if !valid {
+		return "", errConninfo // for example, a URI
+	}
+	next := []setting{{"host", host}, {"port", port}}
+	for _, s := range settings {
+		if s.isSecret() {
 			return "", errPassword
-		default:
-			next += " " + key + "=" + quoteConninfo(value)
+		}
+		if s.key != "host" && s.key != "hostaddr" && s.key != "port" {
+			next = append(next, s)
 		}
 	}
-	return next, nil
+	return formatConninfo(next), nil
+}
+
+// spaces separate settings.
+const spaces = " \t\n\r\v\f"
+
+// parseConninfo reads settings of the form 'host=… user=…', and reports whether the text has this form.
+func parseConninfo(text string) (settings []setting, valid bool) {
+	for rest := strings.TrimLeft(text, spaces); rest != ""; rest = strings.TrimLeft(rest, spaces) {
+		key, after, found := strings.Cut(rest, "=")
+		if key = strings.TrimRight(key, spaces); !found || strings.Trim(key, "abcdefghijklmnopqrstuvwxyz_") != "" {
+			return nil, false
+		}
+		value, remaining, closed := conninfoValue(strings.TrimLeft(after, spaces))
+		if !closed {
+			return nil, false
+		}
+		settings, rest = append(settings, setting{key, value}), remaining
+	}
+	return settings, true
+}
+
+func formatConninfo(settings []setting) string {
+	texts := make([]string, len(settings))
+	for i, s := range settings {
+		texts[i] = s.key + "=" + quoteConninfo(s.value)
+	}
+	return strings.Join(texts, " ")
 }
 
 // conninfoValue reads a value as libpq does: in quotes or up to a space, with backslashes before
@@ -48,7 +74,7 @@ func conninfoValue(text string) (value, rest string, closed bool) {
 		case c == '\\' && i+1 < len(text):
 			i++
 			b.WriteByte(text[i])
-		case quoted && c == '\'', !quoted && (c == ' ' || c == '\t'):
+		case quoted && c == '\'', !quoted && strings.IndexByte(spaces, c) >= 0:
 			return b.String(), text[i+1:], true
 		default:
 			b.WriteByte(c)
@@ -58,7 +84,7 @@ func conninfoValue(text string) (value, rest string, closed bool) {
 }
 
 func quoteConninfo(value string) string {
-	if value != "" && !strings.ContainsAny(value, " \t'\\") {
+	if value != "" && !strings.ContainsAny(value, spaces+`'\`) {
 		return value
 	}
 	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"

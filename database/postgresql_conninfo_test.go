@@ -14,6 +14,7 @@ func TestRepoint(t *testing.T) {
 		{"host=a hostaddr=10.1.0.1 port = 1 user=replicator sslmode=verify-full", "host=10.1.0.3 port=5433 user=replicator sslmode=verify-full", nil},
 		{`user='it\'s a \\' application_name='' options=a\ b`, `host=10.1.0.3 port=5433 user='it\'s a \\' application_name='' options='a b'`, nil},
 		{"user=replicator password=secret", "", errPassword},
+		{"user=replicator sslpassword=secret", "", errPassword},
 		{"user='replicator", "", errConninfo},
 		{"user", "", errConninfo},
 		{"postgresql://replicator@10.1.0.1/?application_name=b", "", errConninfo},

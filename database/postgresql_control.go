@@ -11,8 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // pgControl controls a PostgreSQL server from database postgres. That is the only database that stays open
@@ -35,10 +33,11 @@ var pgControlSettings = map[string]string{
 }
 
 func controlPostgreSQL(ctx context.Context, dsn string) (controller, error) {
-	cfg, err := pgconn.ParseConfig(dsn)
+	d, err := ParsePostgreSQL(dsn)
 	if err != nil {
 		return nil, &Error{InvalidDSN, err}
 	}
+	cfg := d.Config
 	cfg.Database = "postgres"
 	maps.Copy(cfg.RuntimeParams, pgControlSettings)
 	s, err := dialPostgreSQL(ctx, cfg)

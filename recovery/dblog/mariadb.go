@@ -137,8 +137,13 @@ func (m *mariaDB) command(ctx context.Context, name string, args ...string) (*ex
 		}
 		options = append(options, "--protocol=tcp", "--host="+host, "--port="+port)
 	}
-	if ca != "" {
+	switch {
+	case ca != "":
 		options = append(options, "--ssl-ca="+ca, "--ssl-verify-server-cert")
+	case cfg.TLS != nil && cfg.TLS.InsecureSkipVerify:
+		options = append(options, "--ssl", "--skip-ssl-verify-server-cert")
+	case cfg.TLS != nil: // with the authorities of the system
+		options = append(options, "--ssl", "--ssl-verify-server-cert")
 	}
 	cmd := exec.CommandContext(ctx, name, append(options, args...)...)
 	cmd.Env = append(os.Environ(), "TZ=UTC", "LC_ALL=C", "MYSQL_PWD="+cfg.Passwd) // other users can read arguments

@@ -12,6 +12,8 @@ import (
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/scloudstack/pharos/database"
 )
 
 // Segment is the size of a WAL segment file.
@@ -108,8 +110,11 @@ func (s *stream) close() {
 func (s *stream) connectSQL(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replies)
 	defer cancel()
-	var err error
-	s.sql, err = pgconn.Connect(ctx, s.DSN)
+	dsn, err := database.ParsePostgreSQL(s.DSN)
+	if err != nil {
+		return err
+	}
+	s.sql, err = pgconn.ConnectConfig(ctx, dsn.Config)
 	return err
 }
 
@@ -117,10 +122,11 @@ func (s *stream) connect(ctx context.Context) error {
 	if err := s.connectSQL(ctx); err != nil {
 		return err
 	}
-	cfg, err := pgconn.ParseConfig(s.DSN)
+	dsn, err := database.ParsePostgreSQL(s.DSN)
 	if err != nil {
 		return err
 	}
+	cfg := dsn.Config
 	cfg.RuntimeParams["application_name"], cfg.RuntimeParams["replication"] = s.slot, "true"
 	ctx, cancel := context.WithTimeout(ctx, replies)
 	defer cancel()

@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"os/exec"
-	"regexp"
+	"strings"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/scloudstack/pharos/database"
 )
 
 // StartBaseBackup starts a base backup. The slot retains the log that it needs.
@@ -24,16 +25,15 @@ func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err != nil {
 		return nil, err
 	}
-	dsn, password, err := withoutPassword(p.DSN)
+	cmd, err := baseBackupCommand(ctx, p.DSN)
 	if err != nil {
 		return nil, err
 	}
 	b := &BaseBackup{
+		cmd:      cmd,
 		Position: position(walStream(name, system.Timeline), uint64(system.XLogPos)&^(Segment-1)),
 		end:      func() (uint64, error) { return p.flushed(ctx) },
 	}
-	b.cmd = exec.CommandContext(ctx, "pg_basebackup", "--dbname", dsn, "--format", "tar", "--wal-method", "none", "--pgdata", "-", "--checkpoint", "fast", "--no-password")
-	b.cmd.Env = append(os.Environ(), "PGPASSWORD="+password) // other users can read arguments
 	b.cmd.Stderr = &b.errors
 	if b.Reader, err = b.cmd.StdoutPipe(); err != nil {
 		return nil, err
@@ -54,18 +54,19 @@ func (p *postgreSQL) flushed(ctx context.Context) (uint64, error) {
 	return s.position(ctx, "SELECT pg_current_wal_flush_lsn()")
 }
 
-var passwordSetting = regexp.MustCompile(`(^|\s)password\s*=\s*('(?:[^'\\]|\\.)*'|\S+)`)
-
-func withoutPassword(dsn string) (rest, password string, err error) {
-	cfg, err := pgconn.ParseConfig(dsn)
+// baseBackupCommand returns pg_basebackup for a server. No password is an argument, because other users can read those.
+func baseBackupCommand(ctx context.Context, text string) (*exec.Cmd, error) {
+	dsn, err := database.ParsePostgreSQL(text)
 	if err != nil {
-		return "", "", err
+		return nil, err
 	}
-	if u, err := url.Parse(dsn); err == nil && u.User != nil {
-		u.User = url.User(u.User.Username())
-		return u.String(), cfg.Password, nil
+	cmd := exec.CommandContext(ctx, "pg_basebackup", "--dbname", dsn.Public, "--format", "tar", "--wal-method", "none", "--pgdata", "-", "--checkpoint", "fast", "--no-password")
+	cmd.Env = append(os.Environ(), "PGPASSWORD="+dsn.Config.Password)
+	if dsn.KeyPassword != "" { // libpq has no variable for it
+		cmd.Env = append(cmd.Env, "PGSERVICEFILE=/dev/stdin", "PGSERVICE=pharos")
+		cmd.Stdin = strings.NewReader("[pharos]\nsslpassword=" + dsn.KeyPassword + "\n")
 	}
-	return passwordSetting.ReplaceAllString(dsn, ""), cfg.Password, nil
+	return cmd, nil
 }
 
 // createSlot creates the slot if there is none, or if the server has invalidated it because of max_slot_wal_keep_size.
