@@ -103,16 +103,16 @@ func (h *HTTP) target(a netip.Addr) (*url.URL, error) {
 	raw := strings.ReplaceAll(h.URL, "[{address}]", "{address}")
 	u, err := url.Parse(strings.ReplaceAll(raw, "{address}", text))
 	switch {
-	case err != nil:
-		return nil, err
+	case err != nil: // no error quotes the URL, which can have a token
+		return nil, errors.Unwrap(err)
 	case u.Scheme != "http" && u.Scheme != "https":
-		return nil, fmt.Errorf("%q: expected an http or https URL", h.URL)
+		return nil, errors.New("expected an http or https URL")
 	case u.Hostname() == "":
-		return nil, fmt.Errorf("%q: no host in it, expected {address} or a name", h.URL)
+		return nil, errors.New("no host in it, expected {address} or a name")
 	case port(u) == 0:
-		return nil, fmt.Errorf("%q: bad port, expected 1 to 65535", h.URL)
+		return nil, errors.New("bad port, expected 1 to 65535")
 	case strings.ContainsAny(h.URL, " \t"):
-		return nil, fmt.Errorf("%q: a space in it, expected %%20", h.URL)
+		return nil, errors.New("a space in it, expected %20")
 	}
 	u.Host, err = asciiHost(u.Host)
 	return u, err

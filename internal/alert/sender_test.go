@@ -104,6 +104,24 @@ func TestRejectedEventIsNotRepeated(t *testing.T) {
 	}
 }
 
+func TestAnswerThatRepeatsTheURLIsNotShown(t *testing.T) {
+	for name, answer := range map[string]func(int, http.ResponseWriter){
+		"body": func(_ int, w http.ResponseWriter) {
+			http.Error(w, "Cannot POST %2Fsecret-tok…", http.StatusNotFound)
+		},
+		"invalid redirect": func(_ int, w http.ResponseWriter) {
+			w.Header().Set("Location", "/secret-token/%zz")
+			w.WriteHeader(http.StatusFound)
+		},
+	} {
+		h := newWebhook(newHook(t, answer).URL + "/secret-token")
+		if err := h.send(t.Context(), fire); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: got %v", name, err)
+		}
+		h.Close()
+	}
+}
+
 func TestEventExpires(t *testing.T) {
 	h := newHook(t, func(_ int, w http.ResponseWriter) { w.WriteHeader(http.StatusBadGateway) })
 	r := newRig(t, Config{Webhook: h.URL + "/secret-token"})

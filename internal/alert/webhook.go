@@ -49,8 +49,8 @@ func (h *webhook) send(ctx context.Context, e Event) error {
 	return doRequest(h.client, req)
 }
 
-// doRequest sends a request. Any status other than success is an error. Errors do not contain the
-// URL, which may contain a secret.
+// doRequest sends a request. Any status other than success is an error. Errors contain only the host
+// of the URL, because the rest may be a secret.
 func doRequest(client *http.Client, req *http.Request) error {
 	req.Header.Set("User-Agent", "pharos")
 	resp, err := client.Do(req)
@@ -58,12 +58,18 @@ func doRequest(client *http.Client, req *http.Request) error {
 		if u, ok := errors.AsType[*url.Error](err); ok {
 			err = u.Err
 		}
+		if repeatsURL(err.Error(), req.URL) { // such as the error of an invalid redirect
+			err = errors.New("the request failed, and its error repeats the URL")
+		}
 		return fmt.Errorf("%s: %w", req.URL.Host, err)
 	}
 	defer resp.Body.Close()
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxExcerpt)) // reading it all allows the connection to be reused
 	line := strings.Join(strings.Fields(strings.ToValidUTF8(string(text), "?")), " ")
-	err = fmt.Errorf("%s answered %s%s", req.URL.Host, resp.Status, words.Prefix(": ", line))
+	if repeatsURL(line, req.URL) { // such as "Cannot POST /hook/TOKEN"
+		line = ""
+	}
+	err = fmt.Errorf("%s answered %d %s%s", req.URL.Host, resp.StatusCode, http.StatusText(resp.StatusCode), words.Prefix(": ", line))
 	switch code := resp.StatusCode; {
 	case code/100 == 2:
 		return nil
@@ -72,4 +78,17 @@ func doRequest(client *http.Client, req *http.Request) error {
 	default:
 		return permanentError{err}
 	}
+}
+
+// repeatsURL reports whether a text has a part of the path or the query of a URL. It compares
+// sections, because the text may be cut off or encoded differently.
+func repeatsURL(text string, u *url.URL) bool {
+	const section = 6 // bytes
+	secret := u.RequestURI()
+	for i := 0; i+section <= len(secret); i++ {
+		if strings.Contains(text, secret[i:i+section]) {
+			return true
+		}
+	}
+	return false
 }

@@ -33,7 +33,9 @@ func (r *settingsReader) alarms(n *yamlNode) {
 func (r *settingsReader) receiverURL(dst *string) decodeFunc {
 	return func(n *yamlNode) {
 		if n.kind != mapping {
-			r.urlWithoutTemplate(dst)(n)
+			if !parseReceiverURL(n.text, dst) {
+				r.errorf(n, "expected a URL such as https://chat.example/hook, without a user name, or {url_file: FILE}")
+			}
 			return
 		}
 		var path string
@@ -61,12 +63,17 @@ func readURL(path string, dst *string) error {
 	if err != nil {
 		return err
 	}
-	r := settingsReader{decoder: &decoder{}}
-	r.urlWithoutTemplate(dst)(&yamlNode{kind: scalar, text: strings.TrimSpace(string(text))})
-	if len(r.errors) > 0 {
+	if !parseReceiverURL(strings.TrimSpace(string(text)), dst) {
 		return fmt.Errorf("%s: expected one line with a URL, such as https://chat.example/hook", path)
 	}
 	return nil
+}
+
+// parseReceiverURL reports whether a text is a URL. It returns no error, which would quote the token in the path.
+func parseReceiverURL(text string, dst *string) bool {
+	r := settingsReader{decoder: &decoder{}}
+	r.urlWithoutTemplate(dst)(&yamlNode{kind: scalar, text: text})
+	return len(r.errors) == 0
 }
 
 // Receivers returns the receivers of alarms. It reads the files again that could not be used when the configuration was

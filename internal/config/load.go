@@ -70,7 +70,7 @@ func (l *loader) load(path string) *Settings {
 		return nil
 	}
 	if root.kind != mapping {
-		l.expected(root, "a mapping with node, dns, services ...")
+		l.expectedFile(root, "a mapping with node, dns, services ...")
 		return nil
 	}
 	l.include(root, base, filepath.Dir(path))
@@ -207,6 +207,16 @@ func displayName(base, shownBase, name string) string {
 	return filepath.Join(shownBase, rel)
 }
 
+// expectedFile reports a file of the wrong form. It does not quote a text: the file may be a key
+// that a pattern of include has matched.
+func (l *loader) expectedFile(root *yamlNode, form string) {
+	if root.kind == scalar {
+		l.errorf(root, "found a text, expected %s", form)
+		return
+	}
+	l.expected(root, form)
+}
+
 // merge adds an included file to root. It combines the entries of equal sections, but not equal
 // entries: removeDuplicates reports these.
 func (l *loader) merge(root, from *yamlNode) {
@@ -214,7 +224,7 @@ func (l *loader) merge(root, from *yamlNode) {
 		return
 	}
 	if from.kind != mapping {
-		l.expected(from, "a mapping with services, sites ...")
+		l.expectedFile(from, "a mapping with services, sites ...")
 		return
 	}
 	for _, f := range from.fields {

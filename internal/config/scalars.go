@@ -313,6 +313,7 @@ func isHTTPS(url string) bool { return strings.HasPrefix(url, "https://") }
 func (r *settingsReader) url(dst *string) decodeFunc {
 	return r.withText(func(n *yamlNode, text string) {
 		u, err := url.Parse(strings.ReplaceAll(text, "{address}", "192.0.2.1"))
+		n = withoutCredentials(n)
 		switch {
 		case err != nil:
 			r.expected(n, `a URL such as "https://{address}/healthz"`)
@@ -328,6 +329,16 @@ func (r *settingsReader) url(dst *string) decodeFunc {
 			*dst = text
 		}
 	})
+}
+
+// credentials matches the parts of a URL that can have a password or a token, also in an invalid URL.
+var credentials = regexp.MustCompile(`(?s)^(\w+://)?.*@|\?.*`)
+
+// withoutCredentials returns a URL as errors may show it.
+func withoutCredentials(n *yamlNode) *yamlNode {
+	shown := *n
+	shown.text = credentials.ReplaceAllString(n.text, "${1}…")
+	return &shown
 }
 
 func (r *settingsReader) regexp(dst *string) decodeFunc {
@@ -417,7 +428,7 @@ func domainProblem(s string) string {
 func (r *settingsReader) urlWithoutTemplate(dst *string) decodeFunc {
 	return func(n *yamlNode) {
 		if strings.Contains(n.text, "{") {
-			r.expected(n, "a URL without placeholders")
+			r.expected(withoutCredentials(n), "a URL without placeholders")
 			return
 		}
 		r.url(dst)(n)
