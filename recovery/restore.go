@@ -30,6 +30,7 @@ const Partial = ".pharos-partial"
 // restore writes a recovery point.
 type restore struct {
 	root      *os.Root
+	oneFile   bool   // the recovery point has a file without its folder
 	single    string // the new name of the only file, or empty
 	device    bool   // the only file is a block device
 	overwrite bool
@@ -44,7 +45,7 @@ type restore struct {
 // already are skipped, so an interrupted restore can be started again. Other files are kept unless overwrite is true.
 func (r *Repository) Restore(ctx context.Context, p Point, to string, overwrite bool, progress Progress) (Restored, error) {
 	progress.Found(p.Files, p.Size)
-	out := &restore{overwrite: overwrite, progress: progress}
+	out := &restore{oneFile: p.Single, overwrite: overwrite, progress: progress}
 	err := out.open(p, to)
 	if err == nil {
 		defer func() { _ = out.root.Close() }()
@@ -75,11 +76,28 @@ func (r *restore) open(p Point, to string) error {
 		}
 		to, r.single = filepath.Split(to)
 	}
-	if err := os.MkdirAll(to, 0o755); err != nil {
+	if p.Single {
+		err = os.MkdirAll(to, 0o755) // the file itself is private
+	} else {
+		err = MakeDestination(to)
+	}
+	if err == nil {
+		r.root, err = os.OpenRoot(to)
+	}
+	return err
+}
+
+// MakeDestination creates a private folder for a restore, unless it exists. Missing folders above it are not private,
+// because its later owner must be able to enter them.
+func MakeDestination(folder string) error {
+	err := os.MkdirAll(filepath.Dir(filepath.Clean(folder)), 0o755)
+	if err == nil {
+		err = os.MkdirAll(folder, 0o700)
+	}
+	if err != nil {
 		return fmt.Errorf("create the destination: %w", err)
 	}
-	r.root, err = os.OpenRoot(to)
-	return err
+	return nil
 }
 
 // path returns the new path of a file.
@@ -95,11 +113,7 @@ func (r *restore) note(list *[]string, path string) {
 func (r *restore) start(f file) (wanted bool, err error) {
 	path := r.path(f)
 	if f.mode.IsDir() {
-		r.folders = append(r.folders, f)
-		if f.path == "." {
-			return false, nil
-		}
-		return false, r.root.MkdirAll(path, 0o700)
+		return false, r.startFolder(f)
 	}
 	if r.device {
 		return true, nil
@@ -122,11 +136,32 @@ func (r *restore) start(f file) (wanted bool, err error) {
 	if f.mode.Type() == fs.ModeSymlink {
 		return true, r.root.Symlink(f.link, path+Partial)
 	}
-	w, err := r.root.Create(path + Partial)
+	w, err := r.root.OpenFile(path+Partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return false, err
 	}
 	return true, errors.Join(w.Truncate(f.size), w.Close())
+}
+
+// startFolder creates a private folder. A folder that exists loses the rights that it will not have at the end, because
+// the modes of its files may rely on that.
+func (r *restore) startFolder(f file) error {
+	if r.oneFile || f.path == "." && f.modified.IsZero() {
+		return nil // it is not a folder of the source
+	}
+	r.folders = append(r.folders, f)
+	if err := r.root.MkdirAll(f.path, 0o700); err != nil {
+		return err
+	}
+	now, err := r.root.Stat(f.path)
+	if err != nil {
+		return err
+	}
+	err = r.root.Chmod(f.path, now.Mode()&(f.mode|^fs.ModePerm)|0o700)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil // finishFolders reports it after all files are restored
+	}
+	return err
 }
 
 // present reports whether a file is restored already.
@@ -176,22 +211,30 @@ func (r *restore) finish(f file, damaged bool) error {
 }
 
 func (r *restore) setAttributes(path string, f file) error {
+	mode := f.mode &^ fs.ModeType
 	err := r.root.Lchown(path, f.user, f.group) // first, because it removes the setuid bit
-	if errors.Is(err, fs.ErrPermission) {
-		err = nil // only root can give files to other users
+	if errors.Is(err, fs.ErrPermission) {       // only root can give files to other users
+		mode, err = withoutOwner(mode, r.root.Lchown(path, -1, f.group) == nil), nil
 	}
 	if err != nil || f.mode.Type() == fs.ModeSymlink {
 		return err
 	}
-	return errors.Join(r.root.Chmod(path, f.mode&^fs.ModeType), r.root.Chtimes(path, f.modified, f.modified))
+	return errors.Join(r.root.Chmod(path, mode), r.root.Chtimes(path, f.modified, f.modified))
+}
+
+// withoutOwner returns the mode of a file that belongs to the user who restores it. It must not run as that user. In
+// another group, the group and others get only the rights that both had.
+func withoutOwner(mode fs.FileMode, hasGroup bool) fs.FileMode {
+	if hasGroup {
+		return mode &^ fs.ModeSetuid
+	}
+	common := mode >> 3 & mode & 0o007
+	return mode&^(fs.ModeSetuid|fs.ModeSetgid|0o077) | common<<3 | common
 }
 
 // finishFolders gives folders their attributes, the innermost first.
 func (r *restore) finishFolders() error {
 	for _, f := range slices.Backward(r.folders) {
-		if r.single != "" || f.path == "." && f.modified.IsZero() {
-			continue
-		}
 		if err := r.setAttributes(f.path, f); err != nil {
 			return err
 		}

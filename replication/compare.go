@@ -15,9 +15,9 @@ import (
 )
 
 // compareContents reads both objects completely. The limit applies to the target, because most owners are in the site
-// of the source.
+// of the source. A good copy that is open to more users than its source is unsettled, so that it is copied again.
 func (c *copier) compareContents(ctx context.Context, p pair) (difference, error) {
-	var source, target []byte
+	var source, target content
 	group, groupCtx := supervise.WithContext(ctx)
 	group.Go(func() (err error) {
 		source, err = c.contentSum(groupCtx, c.from, p.source, newLimiter(0), &c.progress.DoneBytes)
@@ -32,12 +32,15 @@ func (c *copier) compareContents(ctx context.Context, p pair) (difference, error
 	if err := group.Wait(); err != nil {
 		return different, err
 	}
-	if bytes.Equal(source, target) {
+	if bytes.Equal(source.sum, target.sum) {
+		if store.MoreOpen(target.Object, source.Object) {
+			return unsettled, nil
+		}
 		return equal, nil
 	}
-	good, err := c.isGoodCopy(ctx, p, target)
+	good, err := c.isGoodCopy(ctx, p, target.sum)
 	if good {
-		err = fmt.Errorf("%w: the MD5 is %x, expected %x", errDamagedSource, source, target)
+		err = fmt.Errorf("%w: the MD5 is %x, expected %x", errDamagedSource, source.sum, target.sum)
 	}
 	return different, err
 }
@@ -94,14 +97,20 @@ func unreachable(err error) bool {
 	return errors.As(err, new(*url.Error)) || errors.Is(err, store.ErrUnavailable)
 }
 
-func (c *copier) contentSum(ctx context.Context, at Place, o store.Object, l *limiter, done *atomic.Int64) ([]byte, error) {
-	body, _, err := at.Store.Open(ctx, at.Prefix+o.Key, store.Range{ETag: o.ETag})
+// content is an object that was read completely.
+type content struct {
+	store.Object
+	sum []byte // MD5
+}
+
+func (c *copier) contentSum(ctx context.Context, at Place, o store.Object, l *limiter, done *atomic.Int64) (content, error) {
+	body, o, err := at.Store.Open(ctx, at.Prefix+o.Key, store.Range{ETag: o.ETag})
 	if err != nil {
-		return nil, err
+		return content{}, err
 	}
 	sum := md5.New()
 	_, err = io.Copy(sum, limited{body, ctx, l, done})
-	return sum.Sum(nil), errors.Join(err, body.Close())
+	return content{o, sum.Sum(nil)}, errors.Join(err, body.Close())
 }
 
 // Difference is an object that differs between a source and its copy.

@@ -76,7 +76,7 @@ func (r *objectRun) isForeign(ctx context.Context, p pair) (bool, error) {
 
 // contentsDiffer reads both objects of a pair.
 func (r *objectRun) contentsDiffer(ctx context.Context, p pair) (bool, error) {
-	var source, target []byte
+	var source, target content
 	group, ctx := supervise.WithContext(ctx)
 	group.Go(func() (err error) {
 		source, err = r.contentSum(ctx, r.from, p.source, newLimiter(0), &atomic.Int64{})
@@ -87,7 +87,7 @@ func (r *objectRun) contentsDiffer(ctx context.Context, p pair) (bool, error) {
 		return err
 	})
 	err := group.Wait()
-	return err == nil && !bytes.Equal(source, target), err
+	return err == nil && !bytes.Equal(source.sum, target.sum), err
 }
 
 // conflict returns an error if objects of the source are not at the target, because another program changed them there.

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -78,8 +79,8 @@ func (d Dataset) openDestination(stores map[string]Settings, to string) (Place, 
 		}
 		return Location{Name: name, Settings: settings, Prefix: folder}.Open()
 	}
-	if err := os.MkdirAll(to, 0o755); err != nil {
-		return Place{}, errors.Join(errors.New("create the destination"), err)
+	if err := recovery.MakeDestination(to); err != nil {
+		return Place{}, err
 	}
 	path, err := filepath.Abs(to)
 	if err == nil {

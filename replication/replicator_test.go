@@ -478,7 +478,8 @@ func TestCompareAndRestore(t *testing.T) {
 		if diff := cmp.Diff(contents(t, target), contents(t, back)); diff != "" {
 			t.Errorf("(-copy +restored):\n%s", diff)
 		}
-		if header := stat(t, back, "sub/c").Header; len(header) != 2 { // those of storetest.Put
+		header := stat(t, back, "sub/c").Header
+		if delete(header, store.ModeHeader); len(header) != 2 { // those of storetest.Put
 			t.Errorf("a restored object has the header %q", header)
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -85,7 +86,7 @@ func (d *directory) open(action, key string) (*os.Root, error) {
 }
 
 func (d *directory) Stat(_ context.Context, key string) (Object, error) {
-	f, o, err := d.read("read", key)
+	f, o, err := d.readWithMode("read", key)
 	if err != nil {
 		return Object{}, err
 	}
@@ -164,7 +165,7 @@ func stateOf(info fs.FileInfo) string {
 }
 
 func (d *directory) Open(_ context.Context, key string, r Range) (io.ReadCloser, Object, error) {
-	f, o, err := d.read("read", key)
+	f, o, err := d.readWithMode("read", key)
 	if err != nil {
 		return nil, Object{}, err
 	}
@@ -250,20 +251,20 @@ func (d *directory) Put(_ context.Context, w Write) (o Object, err error) {
 	return o, d.wrap("write", w.Key, err)
 }
 
-// create creates a file and its folders.
+// create creates a private file and its folders.
 func create(r *os.Root, name string) (f *os.File, err error) {
-	err = inFolder(r, name, func() error {
-		f, err = r.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o644)
+	err = inFolder(r, name, nil, func() error {
+		f, err = r.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, privateFile.mode)
 		return err
 	})
 	return f, err
 }
 
-// inFolder calls write, and once more if the folder of the name had to be created.
-func inFolder(r *os.Root, name string, write func() error) error {
+// inFolder calls write, and once more if the folder of the name had to be created. See makeFolders.
+func inFolder(r *os.Root, name string, folders []permission, write func() error) error {
 	err := write()
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = r.MkdirAll(path.Dir(name), 0o755); err == nil {
+		if err = makeFolders(r, name, folders); err == nil {
 			err = write()
 		}
 	}
@@ -286,8 +287,9 @@ func (f file) setAttributes() error {
 		return err
 	}
 	attributes := map[string][]byte{etagAttribute: []byte(f.etag + " " + stateOf(info))}
-	if len(f.header) > 0 {
-		if attributes[headerAttribute], err = json.Marshal(f.header); err != nil {
+	header := maps.Clone(f.header)
+	if delete(header, ModeHeader); len(header) > 0 { // the file itself has the mode
+		if attributes[headerAttribute], err = json.Marshal(header); err != nil {
 			return err
 		}
 	}
@@ -316,7 +318,7 @@ func (d *directory) publish(r *os.Root, f file, key, condition string) (Object, 
 	if err := d.holds(key, condition); err != nil {
 		return Object{}, err
 	}
-	if err := inFolder(r, key, func() error { return r.Rename(f.name, key) }); err != nil {
+	if err := d.rename(r, f, key); err != nil {
 		return Object{}, err
 	}
 	return describe(f.File, key)
@@ -326,8 +328,8 @@ func (d *directory) publish(r *os.Root, f file, key, condition string) (Object, 
 func (d *directory) lock(r *os.Root) (unlock func(), err error) {
 	d.mu.Lock()
 	var f *os.File
-	err = inFolder(r, lockFile, func() error {
-		f, err = r.OpenFile(lockFile, os.O_RDWR|os.O_CREATE, 0o644)
+	err = inFolder(r, lockFile, nil, func() error {
+		f, err = r.OpenFile(lockFile, os.O_RDWR|os.O_CREATE, privateFile.mode)
 		return err
 	})
 	if err == nil {
@@ -364,9 +366,10 @@ func (d *directory) holds(key, condition string) error {
 }
 
 // Copy makes a hard link, because this package replaces files and never changes them. The content of a file that another
-// program wrote is copied: that program may change it, and a link would change its ctime and so its ETag.
+// program wrote is copied: that program may change it, and a link would change its ctime and so its ETag. New folders are
+// private, because the mode of the file may rely on the folders that it had.
 func (d *directory) Copy(ctx context.Context, from Object, to string) error {
-	f, o, err := d.read("copy", from.Key)
+	f, o, err := d.readWithMode("copy", from.Key)
 	if err != nil {
 		return err
 	}
@@ -374,21 +377,24 @@ func (d *directory) Copy(ctx context.Context, from Object, to string) error {
 	if o.ETag != from.ETag {
 		return d.wrap("copy", from.Key, ErrChanged)
 	}
-	if !o.Hashed() {
-		_, err := d.Put(ctx, Write{Key: to, Body: f, Size: o.Size, Header: o.Header})
-		return err
-	}
 	r, err := d.open("copy", to)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = r.Close() }()
+	if !o.Hashed() {
+		if err := makeFolders(r, to, nil); err != nil {
+			return d.wrap("copy", from.Key, err)
+		}
+		_, err := d.Put(ctx, Write{Key: to, Body: f, Size: o.Size, Header: o.Header})
+		return err
+	}
 	unlock, err := d.lock(r)
 	if err != nil {
 		return d.wrap("copy", from.Key, err)
 	}
 	defer unlock()
-	err = inFolder(r, to, func() error { return r.Link(from.Key, to) })
+	err = inFolder(r, to, nil, func() error { return r.Link(from.Key, to) })
 	if errors.Is(err, fs.ErrExist) {
 		if err = r.Remove(to); err == nil {
 			err = r.Link(from.Key, to)

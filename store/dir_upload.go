@@ -79,7 +79,7 @@ func (d *directory) PutPart(_ context.Context, u Upload, p Part, body io.Reader)
 		return p, d.wrap("upload a part of", u.Key, err)
 	}
 	p.ETag = etag
-	done, err := r.Create(folder + fmt.Sprintf(uploadPart, p.Number, p.Offset, p.Size, p.ETag))
+	done, err := r.OpenFile(folder+fmt.Sprintf(uploadPart, p.Number, p.Offset, p.Size, p.ETag), os.O_WRONLY|os.O_CREATE, privateFile.mode)
 	if err == nil {
 		err = done.Close()
 	}

@@ -50,6 +50,7 @@ type Object struct {
 	// Modified is the time of the last change, by this node's clock.
 	Modified time.Time
 	// Header has the content type, other HTTP headers of the object, and user metadata as X-Amz-Meta-NAME.
+	// That of a file has ModeHeader.
 	// Listings leave it nil.
 	Header map[string]string
 	// Encrypted reports that the server derived the ETag from encrypted content. Listings leave it false.

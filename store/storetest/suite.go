@@ -187,6 +187,7 @@ func testRead(t *testing.T, s store.Store) {
 		Key: "folder/x", Size: 10, ETag: "781e5e245d69b566979b86e28d23f2c7", Modified: got.Modified,
 		Header: map[string]string{"Content-Type": "text/plain", "X-Amz-Meta-Owner": "ann"},
 	}
+	delete(got.Header, store.ModeHeader) // only files have it
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
