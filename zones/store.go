@@ -277,7 +277,7 @@ func obsolete(kept []Version, next rolledBack) []Version {
 // writeTemporary writes a version to a temporary file, which list ignores.
 func (s store) writeTemporary(v *pendingVersion, sync bool) (tmp string, err error) {
 	tmp = filepath.Join(s.dir, fileName(v.zone.name)+".tmp")
-	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
+	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return "", err
 	}

@@ -24,7 +24,7 @@ const lockFile = "lock"
 // locks an existing file. Any error other than ErrInUse means that there is no such file.
 func lockFolder(dir string) (*os.File, error) {
 	path := filepath.Join(dir, lockFile)
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	writable := err == nil
 	if err != nil {
 		var rerr error

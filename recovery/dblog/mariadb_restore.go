@@ -118,7 +118,7 @@ func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, offset ui
 
 // fetch writes a file of the log, and returns the stream of the next file, or "" if that is not stored.
 func (m *mariaDB) fetch(ctx context.Context, stream, path string, progress func(bytes int)) (next string, err error) {
-	f, err := os.Create(path)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return "", err
 	}
