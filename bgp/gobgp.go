@@ -14,6 +14,8 @@ import (
 	"github.com/osrg/gobgp/v4/pkg/apiutil"
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 	gobgp "github.com/osrg/gobgp/v4/pkg/server"
+
+	"github.com/scloudstack/pharos/internal/admit"
 )
 
 // Attributes of a route with low preference. Some networks compare only the MED or only the AS
@@ -40,11 +42,12 @@ type server struct {
 	stopWatch context.CancelFunc
 }
 
+// startServer starts GoBGP. Its log is limited, because BFD packets with a forged address cause warnings.
 func startServer(cfg Config, sessions *sessions, log *slog.Logger) (*server, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &server{
 		asn: cfg.ASN, address: cfg.Address,
-		gobgp:     gobgp.NewBgpServer(gobgp.LoggerOption(slog.New(&faultLog{sessions: sessions, out: log.Handler()}), nil)),
+		gobgp:     gobgp.NewBgpServer(gobgp.LoggerOption(slog.New(&faultLog{sessions: sessions, out: admit.Log(log).Handler()}), nil)),
 		peers:     map[netip.Addr]Peer{},
 		sessions:  sessions,
 		stopWatch: cancel,

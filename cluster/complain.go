@@ -1,9 +1,9 @@
 package cluster
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"strings"
 	"time"
 
@@ -41,7 +41,7 @@ const (
 
 // logJoinError logs why a node could not be joined.
 func (g *Gossip) logJoinError(node policy.NodeID, addr string, err error) {
-	if strings.Contains(err.Error(), wrongKey) {
+	if text := err.Error(); strings.Contains(text, errWrongKey.Error()) || strings.Contains(text, wrongKey) { // memberlist does not wrap errors
 		g.warnOnce("key "+addr, "gossip: a node answers with a gossip key that is not installed here: compare the keys_file of both",
 			"node", node, "address", addr, "installed", g.fingerprints())
 		return
@@ -49,8 +49,17 @@ func (g *Gossip) logJoinError(node policy.NodeID, addr string, err error) {
 	g.log.Debug("gossip: node not joined", "node", node, "address", addr, "err", err)
 }
 
+// logWrongKey logs that a message from the address of a node has an unknown key.
+func (g *Gossip) logWrongKey(host string) {
+	g.warnOnce("key "+host, "gossip: packets are refused that are encrypted with a key that is not installed here: compare the keys_file of both",
+		"from", host, "installed", g.fingerprints())
+}
+
 // logWriter passes memberlist's log lines to slog: "[WARN] memberlist: text from=ADDRESS".
-type logWriter struct{ g *Gossip }
+type logWriter struct {
+	g      *Gossip
+	errors *slog.Logger // limited, because replayed datagrams can cause errors
+}
 
 func (w logWriter) Write(line []byte) (int, error) {
 	text := strings.TrimSpace(string(line))
@@ -61,9 +70,8 @@ func (w logWriter) Write(line []byte) (int, error) {
 	rest = strings.TrimPrefix(rest, "memberlist: ")
 	if strings.Contains(rest, wrongKey) {
 		_, from, _ := strings.Cut(rest, "from=")
-		host, _, _ := strings.Cut(from, ":")
-		w.g.warnOnce("key "+host, "gossip: packets are refused that are encrypted with a key that is not installed here: compare the keys_file of both",
-			"from", from, "installed", w.g.fingerprints())
+		host, _, _ := net.SplitHostPort(from)
+		w.g.logWrongKey(host)
 		return len(line), nil
 	}
 	if _, after, found := strings.Cut(rest, onlyTCP); found {
@@ -73,17 +81,11 @@ func (w logWriter) Write(line []byte) (int, error) {
 			"node", id, "address", addr)
 		return len(line), nil
 	}
-	w.g.log.Log(context.Background(), memberlistLevel(level), "memberlist: "+rest)
-	return len(line), nil
-}
-
-// memberlistLevel returns a level one step lower than that of memberlist, because this package
-// logs the important events itself.
-func memberlistLevel(word string) slog.Level {
-	switch word {
-	case "ERR", "ERROR":
-		return slog.LevelInfo
-	default:
-		return slog.LevelDebug
+	// The levels are lower than those of memberlist, because this package logs the important events itself.
+	if level == "ERR" || level == "ERROR" {
+		w.errors.Info("memberlist: " + rest)
+	} else {
+		w.g.log.Debug("memberlist: " + rest)
 	}
+	return len(line), nil
 }

@@ -29,7 +29,8 @@ var (
 // filter selects the senders whose messages reach memberlist.
 type filter struct {
 	isNode func(netip.Addr) bool
-	// dropped is called for each datagram or stream that is rejected, with errStranger or errEncryption.
+	keys   func() [][]byte // for the handshake of streams
+	// dropped is called for each datagram or stream that is rejected.
 	dropped func(from netip.Addr, reason error)
 }
 
@@ -94,8 +95,13 @@ func (r *frameReader) nextFrame() error {
 func (g *Gossip) filter() filter {
 	return filter{
 		isNode: func(host netip.Addr) bool { return g.settings.Load().hosts[host] },
+		keys:   func() [][]byte { return *g.streamKeys.Load() },
 		dropped: func(from netip.Addr, reason error) {
 			g.stats.refused.Add(1)
+			if errors.Is(reason, errWrongKey) {
+				g.logWrongKey(from.String())
+				return
+			}
 			// One line per minute for all senders, because the addresses of datagrams can be forged.
 			g.warnOnce("dropped "+reason.Error(), "gossip: messages are dropped", "from", from, "reason", reason)
 		},

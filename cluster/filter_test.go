@@ -18,10 +18,12 @@ import (
 )
 
 // anySender is the filter of a network without a configuration.
-var anySender = filter{isNode: func(netip.Addr) bool { return true }, dropped: func(netip.Addr, error) {}}
+var anySender = filter{
+	isNode: func(netip.Addr) bool { return true }, keys: func() [][]byte { return [][]byte{gossipKey(1)} }, dropped: func(netip.Addr, error) {},
+}
 
 // attacker has the address of a node, but no key. It records the messages of a peer with the key, and sends altered ones to
-// its victim.
+// its victim. On streams it is a man in the middle: they begin with a valid handshake.
 type attacker struct {
 	victim *Gossip
 	at     netip.AddrPort // of the victim
@@ -102,6 +104,7 @@ func (a *attacker) sendStream(t testing.TB, from netip.Addr, data []byte) {
 	t.Helper()
 	conn, err := net.DialTCP("tcp", &net.TCPAddr{IP: from.AsSlice()}, net.TCPAddrFromAddrPort(a.at))
 	if err == nil { // the victim can close it at any time
+		_ = clientHandshake(conn, anySender.keys())
 		writeAndWait(conn, data)
 	}
 }
@@ -116,6 +119,7 @@ func (a *attacker) answerJoin(t testing.TB, data []byte) {
 	}()
 	conn, err := a.tcp.AcceptTCP()
 	must(t, err)
+	_ = serverHandshake(conn, anySender.keys()) // fails if the victim has timed out
 	writeAndWait(conn, data)
 	<-joined
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/scloudstack/pharos/internal/admit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -39,14 +40,15 @@ type GossipConfig struct {
 // Gossip carries encrypted packets between the configured nodes of a cluster, over memberlist. Run
 // owns the goroutines. The node's loop calls Send, and receives from Messages and Changed.
 type Gossip struct {
-	cluster  string
-	self     policy.NodeID
-	log      *slog.Logger
-	decoder  *Decoder
-	keys     *memberlist.Keyring
-	settings atomic.Pointer[gossipSettings]
-	blocked  atomic.Pointer[blockList]
-	stats    counters
+	cluster    string
+	self       policy.NodeID
+	log        *slog.Logger
+	decoder    *Decoder
+	keys       *memberlist.Keyring
+	streamKeys atomic.Pointer[[][]byte] // the same keys for handshakes: the keyring changes its list in place
+	settings   atomic.Pointer[gossipSettings]
+	blocked    atomic.Pointer[blockList]
+	stats      counters
 
 	list     *memberlist.Memberlist
 	sender   *sender
@@ -118,6 +120,7 @@ func NewGossip(cfg GossipConfig) (*Gossip, error) {
 	if g.keys, err = memberlist.NewKeyring(keys, keys[0]); err != nil {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
+	g.streamKeys.Store(&keys)
 	transport := cfg.Transport
 	if transport == nil {
 		at := s.own
@@ -171,7 +174,7 @@ func (g *Gossip) memberlistConfig(transport memberlist.Transport, own netip.Addr
 	c.AdvertiseAddr, c.AdvertisePort = own.Addr().String(), int(own.Port())
 	c.Keyring = g.keys
 	c.Delegate, c.Events, c.Alive, c.Merge, c.Conflict = d, d, d, d, d
-	c.Logger = log.New(logWriter{g}, "", 0)
+	c.Logger = log.New(logWriter{g, admit.Log(g.log)}, "", 0)
 	c.TCPTimeout = tcpTimeout
 	c.EnableCompression = false
 	c.DeadNodeReclaimTime = time.Second // only the configuration changes a node's address: see checkNode

@@ -76,6 +76,7 @@ func (g *Gossip) ReloadKeys(path string) error {
 	if err := installKeys(g.keys, next); err != nil {
 		return fmt.Errorf("gossip keys: %w", err)
 	}
+	g.streamKeys.Store(&next)
 	now := g.fingerprints()
 	if slices.Equal(now, before) {
 		return nil

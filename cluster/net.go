@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -12,15 +13,17 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/scloudstack/pharos/internal/admit"
 )
 
 // network is memberlist's transport over UDP and TCP on one address. Unlike memberlist's default
 // transport, it reuses a single read buffer, dials from its bound address, and drops blocked and
-// filtered messages. It limits the open streams, and closes them in Shutdown.
+// filtered messages. It authenticates and limits the open streams, and closes them in Shutdown.
 type network struct {
 	addr     netip.AddrPort
 	udp      *net.UDPConn
-	tcp      *net.TCPListener
+	tcp      *admit.Listener
 	packets  chan *memberlist.Packet
 	incoming chan net.Conn
 	blocked  *atomic.Pointer[blockList]
@@ -38,10 +41,10 @@ type network struct {
 }
 
 const (
-	maxStreams = 512
-	maxUDP     = 65535
-	udpBuffer  = 4 << 20
-	errorPause = 100 * time.Millisecond // the socket's buffer stores packets meanwhile
+	maxHandshakes = 512
+	maxUDP        = 65535
+	udpBuffer     = 4 << 20
+	errorPause    = 100 * time.Millisecond // the socket's buffer stores packets meanwhile
 )
 
 func listen(addr netip.AddrPort, blocked *atomic.Pointer[blockList], allowed filter, stats *counters, log *slog.Logger) (*network, error) {
@@ -59,7 +62,7 @@ func listen(addr netip.AddrPort, blocked *atomic.Pointer[blockList], allowed fil
 		log.Debug("gossip receive buffer", "err", err)
 	}
 	n := &network{
-		addr: unmapped(bound), udp: udp, tcp: tcp, blocked: blocked, filter: allowed, log: log, stats: stats,
+		addr: unmapped(bound), udp: udp, tcp: admit.Listen(tcp, maxHandshakes, log), blocked: blocked, filter: allowed, log: admit.Log(log), stats: stats,
 		packets: make(chan *memberlist.Packet, 256), incoming: make(chan net.Conn),
 		streams: map[net.Conn]struct{}{},
 	}
@@ -101,7 +104,7 @@ func (n *network) readPackets() {
 func (n *network) accept() {
 	defer n.wg.Done()
 	for {
-		conn, err := n.tcp.AcceptTCP()
+		conn, err := n.tcp.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -117,18 +120,45 @@ func (n *network) accept() {
 			conn.Close()
 			continue
 		}
-		s, ok := n.track(conn, from)
-		if !ok {
-			s.Close()
-			continue
-		}
-		select {
-		case n.incoming <- s:
-		case <-n.ctx.Done():
-			s.Close()
-			return
-		}
+		n.wg.Go(func() { n.authenticate(conn.(*admit.Conn), from) })
 	}
+}
+
+// authenticate passes an accepted stream to memberlist if its client has a gossip key.
+func (n *network) authenticate(conn *admit.Conn, from netip.AddrPort) {
+	s, err := n.open(conn, from, time.Now().Add(tcpTimeout), serverHandshake)
+	if err != nil {
+		if errors.Is(err, errHandshake) || errors.Is(err, errWrongKey) {
+			n.filter.dropped(hostOf(from), err)
+		}
+		return
+	}
+	conn.Authenticated("node at " + hostOf(from).String())
+	select {
+	case n.incoming <- s:
+	case <-n.ctx.Done():
+		s.Close()
+	}
+}
+
+// open returns the stream of a connection after its handshake. After an error it closes the connection.
+func (n *network) open(conn net.Conn, peer netip.AddrPort, deadline time.Time, handshake func(io.ReadWriter, [][]byte) error) (*stream, error) {
+	s, ok := n.track(conn, peer)
+	err := net.ErrClosed
+	if ok {
+		err = conn.SetDeadline(deadline)
+	}
+	if err == nil {
+		err = handshake(conn, n.filter.keys())
+	}
+	if err == nil {
+		err = conn.SetDeadline(time.Time{})
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
 }
 
 // pause waits after an error, to prevent a busy loop. It returns false after Shutdown.
@@ -149,7 +179,7 @@ type stream struct {
 	once   sync.Once
 }
 
-// track registers a connection for Shutdown. ok is false at maxStreams, and after Shutdown.
+// track registers a connection for Shutdown. ok is false after Shutdown.
 func (n *network) track(conn net.Conn, peer netip.AddrPort) (s *stream, ok bool) {
 	s = &stream{Conn: conn, n: n}
 	s.frames = frameReader{stream: conn, reject: func() { n.filter.dropped(hostOf(peer), errEncryption) }}
@@ -159,9 +189,6 @@ func (n *network) track(conn net.Conn, peer netip.AddrPort) (s *stream, ok bool)
 	case <-n.ctx.Done():
 		return s, false
 	default:
-	}
-	if len(n.streams) >= maxStreams {
-		return s, false
 	}
 	n.streams[conn] = struct{}{}
 	n.wg.Add(1)
@@ -223,7 +250,7 @@ func (n *network) DialTimeout(addr string, timeout time.Duration) (net.Conn, err
 	if n.blocked.Load().hasAddr(to) {
 		return nil, errBlocked
 	}
-	d := net.Dialer{Timeout: timeout}
+	d := net.Dialer{Deadline: time.Now().Add(timeout)}
 	if !n.addr.Addr().IsUnspecified() {
 		d.LocalAddr = &net.TCPAddr{IP: n.addr.Addr().AsSlice()}
 	}
@@ -231,10 +258,9 @@ func (n *network) DialTimeout(addr string, timeout time.Duration) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	s, ok := n.track(conn, to)
-	if !ok {
-		conn.Close()
-		return nil, errors.New("too many gossip streams are open")
+	s, err := n.open(conn, to, d.Deadline, clientHandshake)
+	if err != nil {
+		return nil, err
 	}
 	return s, nil
 }

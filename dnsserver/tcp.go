@@ -45,7 +45,7 @@ type tcpConn struct {
 	net.Conn
 	owner  *tcpListener
 	source netip.Addr   // address by which the connection is counted
-	idle   atomic.Int64 // since when it waits for a question, in Unix nanoseconds; 0: it does not
+	idle   atomic.Int64 // since when it waits for its client to send or to read, in Unix nanoseconds; 0: it does not
 }
 
 func newTCPServer(s *Server) *tcpServer {
@@ -251,7 +251,10 @@ func (t *tcpServer) answer(c *tcpConn, w *tcpWorker, in []byte, from *sockaddr) 
 }
 
 func (t *tcpServer) write(c *tcpConn, b []byte) error {
-	if err := c.SetWriteDeadline(time.Now().Add(min(t.limits.Load().Idle, maxWriteWait))); err != nil {
+	now := time.Now()
+	c.idle.Store(now.UnixNano()) // or clients that do not read could occupy all places
+	defer c.idle.Store(0)
+	if err := c.SetWriteDeadline(now.Add(min(t.limits.Load().Idle, maxWriteWait))); err != nil {
 		return err
 	}
 	_, err := c.Write(b)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/miekg/dns"
@@ -229,4 +230,22 @@ func TestTCPLimits(t *testing.T) {
 	}
 	s.tcp.mu.Unlock()
 	expect("connection of a source without an idle one works", works(from("127.0.0.2")), false)
+}
+
+// A client that does not read its answers has no claim to its place.
+func TestTCPSlowReaderIsDisplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := &tcpServer{conns: map[*tcpConn]struct{}{}, sources: map[netip.Addr]int{}}
+		server.limits.Store(&TCPConfig{Idle: time.Minute})
+		near, _ := net.Pipe()
+		slow, written := &tcpConn{Conn: near}, make(chan error)
+		server.conns[slow] = struct{}{}
+		go func() { written <- server.write(slow, []byte("answer")) }()
+		synctest.Wait()
+		next, _ := net.Pipe()
+		admitted := server.replace(&tcpConn{Conn: next}, netip.Addr{})
+		if err := <-written; !admitted || !errors.Is(err, io.ErrClosedPipe) {
+			t.Errorf("the new connection is admitted: %t; the write to the slow reader: %v", admitted, err)
+		}
+	})
 }

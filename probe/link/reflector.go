@@ -1,14 +1,14 @@
 package link
 
 import (
-	"maps"
 	"net/netip"
 	"time"
 )
 
 const (
-	maxSessions = 4096
-	// sessionIdle is the time without a request after which a session may be replaced.
+	maxSessions   = 4096
+	sessionSample = 8
+	// sessionIdle is the time without a request after which a session is replaced first.
 	sessionIdle = time.Minute
 )
 
@@ -43,9 +43,6 @@ func (r *reflector) answer(from *socket, p packet, now time.Time) {
 		return
 	}
 	s := r.session(reflectorKey{p.from, sessionID(p.data)}, now)
-	if s == nil {
-		return
-	}
 	count := s.count
 	s.reflect(p.data, p.ttl, p.at, time.Now().UnixNano())
 	if number, err := from.send(p.data, p.from); err == nil {
@@ -53,21 +50,36 @@ func (r *reflector) answer(from *socket, p packet, now time.Time) {
 	}
 }
 
-// session returns the session of a request, nil if there are too many.
+// session returns the session of a request. A new session always gets a place: STAMP has no
+// authentication, so forged requests could otherwise keep a restarted node from measuring.
 func (r *reflector) session(key reflectorKey, now time.Time) *reflectorSession {
 	s := r.sessions[key]
 	if s == nil {
 		if len(r.sessions) >= maxSessions {
-			maps.DeleteFunc(r.sessions, func(_ reflectorKey, s *reflectorSession) bool { return now.Sub(s.used) > sessionIdle })
-		}
-		if len(r.sessions) >= maxSessions {
-			return nil
+			delete(r.sessions, r.leastUsed(now))
 		}
 		s = &reflectorSession{}
 		r.sessions[key] = s
 	}
 	s.used = now
 	return s
+}
+
+// leastUsed returns an idle session, or else the session with the fewest requests, of a random sample.
+func (r *reflector) leastUsed(now time.Time) (least reflectorKey) {
+	sampled := 0
+	for key, s := range r.sessions {
+		if now.Sub(s.used) > sessionIdle {
+			return key
+		}
+		if sampled == 0 || s.count < r.sessions[least].count {
+			least = key
+		}
+		if sampled++; sampled == sessionSample {
+			break
+		}
+	}
+	return least
 }
 
 // left records the transmit time of a reply, for the next reply of its session.

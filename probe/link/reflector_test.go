@@ -54,3 +54,22 @@ func TestReflectorRules(t *testing.T) {
 		}
 	}
 }
+
+// Forged requests from the address of a node neither keep out a new session nor displace an old one.
+func TestForgedSessionsKeepNoNodeOut(t *testing.T) {
+	r, now := reflector{sessions: map[reflectorKey]*reflectorSession{}}, time.Now()
+	request := func(id int) uint32 {
+		s := r.session(reflectorKey{netip.MustParseAddrPort("192.0.2.1:4000"), uint16(id)}, now)
+		s.count++
+		return s.count
+	}
+	request(0)
+	request(0)
+	for id := range 3 * maxSessions {
+		request(2 + id)
+	}
+	request(1)
+	if old, fresh := request(0), request(1); old != 3 || fresh != 2 || len(r.sessions) != maxSessions {
+		t.Errorf("found %d and %d requests in %d sessions, want 3 and 2 in %d", old, fresh, len(r.sessions), maxSessions)
+	}
+}
