@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/scloudstack/pharos/internal/admit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/web"
 )
@@ -38,7 +40,7 @@ func (a *app) serveDashboard(ctx context.Context, c *api.Client, _ []string) err
 		return fmt.Errorf("dashboard: %w", err)
 	}
 	local := web.NewLocal(listener.Addr().String(), c)
-	server := &http.Server{Handler: local, ReadHeaderTimeout: 5 * time.Second}
+	server := &http.Server{Handler: local, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: 64 << 10, ConnContext: admit.ConnContext}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
 	url := local.URL()
@@ -48,7 +50,7 @@ func (a *app) serveDashboard(ctx context.Context, c *api.Client, _ []string) err
 	}); err != nil {
 		return err
 	}
-	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+	if err := server.Serve(admit.Listen(listener, 128, slog.New(slog.DiscardHandler))); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("dashboard: %w", err)
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/internal/admit"
 	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -219,15 +220,20 @@ type (
 	stopKey   struct{} // of a server: <-chan struct{}, closed when it stops
 )
 
-// withPeer adds the peer credentials of a Unix socket to the context of a connection.
-func withPeer(ctx context.Context, c net.Conn) context.Context {
-	u, ok := c.(*net.UnixConn)
+// connContext adds a connection to its context, and the peer credentials if it is a Unix socket. A
+// user with a role is authenticated before the first request.
+func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
+	ctx = admit.ConnContext(ctx, c)
+	plain, ok := c.(*admit.Conn)
 	if !ok {
-		return ctx
+		return ctx // TLS
 	}
-	p, err := readPeer(u)
+	p, err := readPeer(plain.Conn.(*net.UnixConn))
 	if err != nil {
 		return context.WithValue(ctx, peerKey{}, err)
+	}
+	if caller := s.credentials.Load().unixCaller(p); caller.Role > NoRole {
+		plain.Authenticated(caller.Author)
 	}
 	return context.WithValue(ctx, peerKey{}, p)
 }
@@ -249,11 +255,11 @@ func (a *credentials) identify(r *http.Request) context.Context {
 	return context.WithValue(r.Context(), callerKey{}, found)
 }
 
-// authenticate adds the caller of a new request to its context, and limits unknown bearer tokens.
+// authenticate adds the caller of a new request to its context, and logs unknown bearer tokens.
 // The Unix socket ignores tokens.
 func (s *Server) authenticate(r *http.Request) context.Context {
 	if given, ok := bearerToken(r); ok && r.Context().Value(peerKey{}) == nil {
-		if _, err := s.checkToken(sourceOf(r.RemoteAddr), given); err != nil {
+		if _, err := s.checkToken(r.RemoteAddr, given); err != nil {
 			return context.WithValue(r.Context(), callerKey{}, err)
 		}
 	}

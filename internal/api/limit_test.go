@@ -3,61 +3,53 @@ package api
 import (
 	"io"
 	"net"
+	"net/http/httptrace"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/scloudstack/pharos/integration/testkit"
 )
 
-// Unauthenticated clients can't use up the file descriptors of the node.
-func TestConnectionsAreBounded(t *testing.T) {
+// Unauthenticated clients at the address of an operator neither end its connection nor keep out its next one.
+func TestAnonymousConnectionsKeepNobodyOut(t *testing.T) {
 	x := serveTLS(t)
-	at := x.s.Addrs()[0].String()
-	var open []net.Conn
-	defer func() {
-		for _, c := range open {
-			c.Close()
+	operator, connections := x.client(t, readToken, ""), 0
+	status := func(c *Client) {
+		t.Helper()
+		trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+			if !info.Reused {
+				connections++
+			}
+		}}
+		if _, err := c.Status(httptrace.WithClientTrace(deadline(t), trace)); err != nil {
+			t.Fatal(err)
 		}
-	}()
-	for range maxConnsSource + 3 {
-		c, err := net.Dial("tcp", at)
+	}
+	status(operator)
+	const excess = 200
+	closed := make(chan struct{}, maxAnonymous+excess)
+	for range cap(closed) {
+		c, err := net.Dial("tcp", x.s.Addrs()[0].String())
 		if err != nil {
 			t.Fatal(err)
 		}
-		open = append(open, c)
+		defer c.Close()
+		_, _ = c.Write([]byte{22}) // the first byte of a TLS handshake
+		go func() {
+			_, _ = io.Copy(io.Discard, c)
+			closed <- struct{}{}
+		}()
 	}
-	for i, c := range open[maxConnsSource:] {
-		if err := c.SetReadDeadline(time.Now().Add(3 * time.Second)); err != nil { // before the others' header timeout
-			t.Fatal(err)
-		}
-		if n, err := c.Read(make([]byte, 1)); n != 0 || err != io.EOF && !strings.Contains(err.Error(), "reset") {
-			t.Errorf("connection %d of one source: %v, want it closed", maxConnsSource+i+1, err)
-		}
+	for range excess {
+		<-closed
 	}
-	other := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}
-	c, err := other.Dial("tcp", at)
-	if err != nil {
-		t.Fatal(err)
+	status(operator)
+	status(x.client(t, "", "alice"))
+	if connections != 2 {
+		t.Errorf("two clients needed %d connections", connections)
 	}
-	open = append(open, c)
-	if err := c.SetReadDeadline(time.Now().Add(300 * time.Millisecond)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.Read(make([]byte, 1)); err == io.EOF {
-		t.Error("another source is shut out")
-	}
-	for _, c := range open {
-		c.Close()
-	}
-	reader := x.client(t, readToken, "")
-	testkit.Within(t, time.Minute, func() error { // until the places are given back
-		_, err := reader.Status(deadline(t))
-		return err
-	})
 }
 
 // TestRemovedAuthority: a connection that stays open does not outlive the

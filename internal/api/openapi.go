@@ -87,7 +87,7 @@ func newOperation(role Role, method, path, id, summary, text string, errs ...int
 		Description:     text + " Needs the role " + role.String() + ".",
 		Extensions:      map[string]any{roleKey: role.String()},
 		Metadata:        map[string]any{roleKey: role},
-		Errors:          append([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests, http.StatusServiceUnavailable}, errs...),
+		Errors:          append([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusServiceUnavailable}, errs...),
 		MaxBodyBytes:    maxBody,
 		BodyReadTimeout: bodyTimeout,
 	}

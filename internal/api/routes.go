@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/scloudstack/pharos/internal/admit"
 )
 
 // router is a ServeMux that lists its patterns.
@@ -77,27 +80,33 @@ func allowedMethods(mux *router, r *http.Request) string {
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	identify := func() context.Context { return s.credentials.Load().identify(r) }
 	r = r.WithContext(context.WithValue(s.authenticate(r), againKey{}, identify))
+	author, log := "unknown", s.anonymous
+	if c, err := CallerOf(r.Context()); err == nil {
+		if author = c.Author; c.Role > NoRole {
+			log = s.log
+			admit.Authenticated(r.Context(), author)
+		}
+	}
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		s.mux.ServeHTTP(w, r)
 		return
 	}
 	started, rec := time.Now(), &statusRecorder{ResponseWriter: w, status: http.StatusOK}
 	s.mux.ServeHTTP(rec, r)
-	author := "unknown"
-	if c, err := CallerOf(r.Context()); err == nil {
-		author = c.Author
-	}
 	level := slog.LevelDebug // the node logs successful changes
 	if rec.status >= http.StatusBadRequest {
 		level = slog.LevelWarn
 	}
-	s.log.Log(r.Context(), level, "api request", "author", author, "operation", r.Method+" "+r.URL.Path,
+	log.Log(r.Context(), level, "api request", "author", author, "operation", operationOf(r),
 		"status", rec.status, "took", time.Since(started).Round(time.Microsecond))
 }
 
+// operationOf returns the method and path of a request for the log, with a limited length.
+func operationOf(r *http.Request) string { return fmt.Sprintf("%.20s %.300s", r.Method, r.URL.Path) }
+
 // denyCrossOrigin rejects a change that a page of another host requested, with the cookie or certificate of its reader.
 func (s *Server) denyCrossOrigin(w http.ResponseWriter, r *http.Request) {
-	s.log.Warn("request of a page of another host was rejected", "operation", r.Method+" "+r.URL.Path, "origin", r.Header.Get("Origin"))
+	s.anonymous.Warn("request of a page of another host was rejected", "operation", operationOf(r), "origin", fmt.Sprintf("%.200s", r.Header.Get("Origin")))
 	writeError(w, newError(http.StatusForbidden, "the request comes from a page of another host: %s", r.Header.Get("Origin")))
 }
 

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/internal/admit"
 	"github.com/scloudstack/pharos/internal/supervise"
 )
 
@@ -32,16 +33,21 @@ const (
 	drainTimeout  = 3 * time.Second // for requests in progress when the server stops
 	retryAfter    = 2 * time.Second // for listeners that can't be opened
 	maxHeader     = 16 << 10
+
+	// These limits bound the memory for clients without a role, on each listener.
+	maxAnonymous = 128 // connections
+	maxStreams   = 32  // requests at the same time on an HTTP/2 connection; each visible tab of the dashboard has one
+	maxFrame     = 16 << 10
 )
 
 // Server is the API of a node.
 type Server struct {
 	log         *slog.Logger
+	anonymous   *slog.Logger // for events that callers without a role can cause
 	mux         *router
 	handler     http.Handler // mux with the caller of each request, without requests of foreign pages
 	requests    *supervise.Part
 	credentials atomic.Pointer[credentials]
-	failures    failedSignIns
 
 	mu        sync.Mutex // guards the fields below
 	cfg       Config
@@ -51,14 +57,14 @@ type Server struct {
 
 // listener is an open listener with its HTTP server.
 type listener struct {
-	listener net.Listener
+	listener *admit.Listener
 	http     *http.Server
 }
 
 // New creates the API of a node. The metrics come from gatherer. Run reads the files of the
 // configuration and opens the listeners.
 func New(cfg Config, b Backend, log *slog.Logger, gatherer prometheus.Gatherer) *Server {
-	s := &Server{log: log, requests: supervise.New(log), cfg: cfg, listeners: map[netip.AddrPort]*listener{}}
+	s := &Server{log: log, anonymous: admit.Log(log), requests: supervise.New(log), cfg: cfg, listeners: map[netip.AddrPort]*listener{}}
 	s.credentials.Store(&credentials{uid: uint32(os.Geteuid()), groups: cfg.Groups})
 	s.mux = newMux(b, log, gatherer)
 	protection := http.NewCrossOriginProtection()
@@ -99,7 +105,7 @@ func (s *Server) listenAndServe(ctx context.Context, report func(error)) error {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	local := &listener{listener: unix}
+	local := &listener{listener: admit.Listen(unix, maxAnonymous, s.log)}
 	s.mu.Lock()
 	s.run = group
 	s.start(local)
@@ -226,7 +232,7 @@ func (s *Server) openTLS(want []netip.AddrPort) error {
 			}
 			return fmt.Errorf("listen on %s: %w", at, err)
 		}
-		s.listeners[at] = &listener{listener: limitConns(l)}
+		s.listeners[at] = &listener{listener: admit.Listen(l, maxAnonymous, s.log)}
 		opened = append(opened, at)
 	}
 	return nil
@@ -251,7 +257,7 @@ func (s *Server) start(sv *listener) {
 	sv.http = s.newHTTP()
 	s.run.Go(func() error {
 		var err error
-		if _, ok := sv.listener.(*net.UnixListener); ok {
+		if _, ok := sv.listener.Listener.(*net.UnixListener); ok {
 			err = sv.http.Serve(sv.listener)
 		} else {
 			sv.http.TLSConfig = s.tlsConfig()
@@ -281,13 +287,14 @@ func (s *Server) newHTTP() *http.Server {
 		BaseContext: func(net.Listener) context.Context {
 			return context.WithValue(context.Background(), stopKey{}, (<-chan struct{})(stop))
 		},
-		ConnContext:       withPeer,
+		ConnContext:       s.connContext,
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       readTimeout,
 		WriteTimeout:      writeTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeader,
-		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+		ErrorLog:          slog.NewLogLogger(admit.Log(s.log).Handler(), slog.LevelDebug),
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrame, MaxReceiveBufferPerConnection: maxBody},
 	}
 	server.RegisterOnShutdown(func() { close(stop) })
 	return server

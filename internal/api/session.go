@@ -6,11 +6,8 @@ import (
 	"crypto/subtle"
 	"encoding/base64"
 	"net/http"
-	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -20,9 +17,6 @@ const (
 	sessionCookie = "__Host-pharos" // browsers accept this prefix only over HTTPS, and for one host
 	sessionTime   = 12 * time.Hour
 	readTime      = 30 * 24 * time.Hour // of the role read, for wall screens
-
-	signInWindow   = time.Minute
-	signInFailures = 10 // of a source address in a window
 )
 
 // newSession returns the value of the cookie for a token.
@@ -63,17 +57,12 @@ func (a *credentials) sessionToken(r *http.Request, now time.Time) (token, bool)
 	return token{}, false
 }
 
-// checkToken returns the token that a caller sent, and counts and logs unknown tokens. After too many,
-// it rejects valid tokens from that source too: otherwise guessing could continue.
-func (s *Server) checkToken(source netip.Addr, presented string) (token, error) {
-	if !s.failures.allowed(source, time.Now()) {
-		return token{}, newError(http.StatusTooManyRequests, "too many unknown tokens from %s: wait a minute", source)
-	}
+// checkToken returns the token that a caller sent, and logs unknown tokens. Failures never lock out a
+// valid token, because an attacker may share the address of an operator. Tokens are too long to guess.
+func (s *Server) checkToken(source, presented string) (token, error) {
 	t, ok := findToken(s.credentials.Load().tokens, strings.TrimSpace(presented))
 	if !ok {
-		if s.failures.add(source, presented) {
-			s.log.Warn("authentication failed: unknown token", "source", source.String())
-		}
+		s.anonymous.Warn("authentication failed: unknown token", "source", source)
 		return token{}, newError(http.StatusUnauthorized, "unknown token")
 	}
 	return t, nil
@@ -81,8 +70,7 @@ func (s *Server) checkToken(source netip.Addr, presented string) (token, error) 
 
 // SignIn exchanges a token for a session cookie.
 func (s *Server) SignIn(w http.ResponseWriter, r *http.Request, presented string) error {
-	source := sourceOf(r.RemoteAddr)
-	t, err := s.checkToken(source, presented)
+	t, err := s.checkToken(r.RemoteAddr, presented)
 	if err != nil {
 		return err
 	}
@@ -91,7 +79,7 @@ func (s *Server) SignIn(w http.ResponseWriter, r *http.Request, presented string
 		valid = readTime
 	}
 	setSession(w, newSession(t, time.Now().Add(valid)), int(valid.Seconds()))
-	s.log.Info("signed in to the dashboard", "author", "token:"+t.name, "source", source.String())
+	s.log.Info("signed in to the dashboard", "author", "token:"+t.name, "source", r.RemoteAddr)
 	return nil
 }
 
@@ -102,33 +90,4 @@ func setSession(w http.ResponseWriter, value string, maxAge int) {
 	http.SetCookie(w, &http.Cookie{
 		Name: sessionCookie, Value: value, MaxAge: maxAge, Path: "/", HttpOnly: true, Secure: true, SameSite: http.SameSiteStrictMode,
 	})
-}
-
-// failedSignIns has the hashes of unknown tokens by source in the current window. Each counts once,
-// so that a script with a removed token does not lock out the operators on its host.
-type failedSignIns struct {
-	mu       sync.Mutex
-	start    time.Time // of the window
-	bySource map[netip.Addr][][sha256.Size]byte
-}
-
-func (f *failedSignIns) allowed(source netip.Addr, now time.Time) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if now.Sub(f.start) > signInWindow {
-		f.start, f.bySource = now, map[netip.Addr][][sha256.Size]byte{}
-	}
-	return len(f.bySource[source]) < signInFailures
-}
-
-// add counts an unknown token, and reports whether it is new. allowed was called before.
-func (f *failedSignIns) add(source netip.Addr, token string) bool {
-	hash := sha256.Sum256([]byte(token))
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if slices.Contains(f.bySource[source], hash) {
-		return false
-	}
-	f.bySource[source] = append(f.bySource[source], hash)
-	return true
 }

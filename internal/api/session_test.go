@@ -4,16 +4,17 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 )
 
 // signIn returns the session cookie for a token.
@@ -90,51 +91,41 @@ func TestSessionReplacesCertificate(t *testing.T) {
 	}
 }
 
-func TestFailedSignInsAreLimited(t *testing.T) {
-	x := serveTLS(t)
-	for i := range signInFailures + 1 {
-		want := http.StatusUnauthorized
-		if i == signInFailures {
-			want = http.StatusTooManyRequests
+// Guesses and other requests without a role lock out no valid token of their address, and write a bounded log.
+func TestFailuresLockNobodyOut(t *testing.T) {
+	cfg := serveTLS(t).cfg
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		s := New(cfg, &recorded{}, slog.New(slog.NewTextHandler(&log, nil)), prometheus.NewRegistry())
+		if err := s.Reconfigure(cfg); err != nil {
+			t.Fatal(err)
 		}
-		if _, err := signIn(t, x.s, fmt.Sprint("guess", i)); statusOf(err) != want {
-			t.Fatalf("guess %d: %v, want status %d", i+1, err, want)
+		expect := func(method, path, token, site string, status int) {
+			t.Helper()
+			r, w := httptest.NewRequest(method, path, nil), httptest.NewRecorder()
+			r.Header.Set("Authorization", "Bearer "+token)
+			r.Header.Set("Sec-Fetch-Site", site)
+			if s.handler.ServeHTTP(w, r); w.Code != status {
+				t.Fatalf("%s with %s: status %d, want %d", method, token, w.Code, status)
+			}
 		}
-	}
-	var e *Error
-	if _, err := signIn(t, x.s, operateToken); !errors.As(err, &e) || e.Status != http.StatusTooManyRequests {
-		t.Errorf("the right token after too many guesses: %v", err)
-	}
-}
-
-func TestWrongBearerTokensAreLimited(t *testing.T) {
-	x := serveTLS(t)
-	var log strings.Builder
-	s := &Server{mux: x.s.mux, log: slog.New(slog.NewTextHandler(&log, nil))}
-	s.credentials.Store(x.s.credentials.Load())
-	s.failures.allowed(netip.Addr{}, time.Now().Add(time.Hour)) // the window outlasts the test
-	expect := func(source, token string, status int) {
-		t.Helper()
-		r, w := httptest.NewRequest(http.MethodGet, "/v1/status", nil), httptest.NewRecorder()
-		r.RemoteAddr = source + ":1234"
-		r.Header.Set("Authorization", "Bearer "+token)
-		if s.serve(w, r); w.Code != status {
-			t.Errorf("%s from %s: status %d, want %d", token, source, w.Code, status)
+		long := "/" + strings.Repeat("x", 10_000)
+		for i := range 50 {
+			expect(http.MethodGet, "/v1/status", fmt.Sprint("guess", i), "", http.StatusUnauthorized)
+			expect(http.MethodPost, long, "guess", "", http.StatusNotFound)
+			expect(http.MethodPost, long, "guess", "cross-site", http.StatusForbidden)
+			if _, err := signIn(t, s, fmt.Sprint("guess", i)); statusOf(err) != http.StatusUnauthorized {
+				t.Fatalf("sign-in %d: %v", i, err)
+			}
 		}
-	}
-	for i := range signInFailures {
-		expect("192.0.2.2", "removed", http.StatusUnauthorized) // counts once
-		expect("192.0.2.1", readToken, http.StatusOK)
-		expect("192.0.2.1", fmt.Sprint("guess", i), http.StatusUnauthorized)
-	}
-	expect("192.0.2.1", "guess", http.StatusTooManyRequests)
-	expect("192.0.2.1", readToken, http.StatusTooManyRequests)
-	expect("192.0.2.2", readToken, http.StatusOK)
-	if got := log.String(); strings.Count(got, "source=192.0.2.1") != signInFailures || strings.Contains(got, "guess") {
-		t.Errorf("want %d lines with the source and without the token, got %s", signInFailures, got)
-	}
-	s.failures.start = time.Time{}
-	expect("192.0.2.1", readToken, http.StatusOK)
+		if got := log.String(); strings.Count(got, "\n") != 10 || len(got) > 5000 || !strings.Contains(got, "source=192.0.2.1") || strings.Contains(got, "guess") {
+			t.Errorf("want 10 short lines with the source and without the token, got %s", got)
+		}
+		expect(http.MethodGet, "/v1/status", readToken, "", http.StatusOK)
+		if _, err := signIn(t, s, operateToken); err != nil {
+			t.Errorf("the right token after many guesses: %v", err)
+		}
+	})
 }
 
 func TestForeignPagesCannotGiveOrders(t *testing.T) {

@@ -60,9 +60,8 @@ func serveAsset(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cache-Control", "public, max-age=31536000, immutable")
 	h.Set("Vary", "Accept-Encoding")
 	if !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
-		z, err := gzip.NewReader(bytes.NewReader(text))
-		if err == nil {
-			_, _ = io.Copy(w, z)
+		if plain, err := assetFiles.Open(path.Join("assets", name)); err == nil { // embedded files need no Close
+			_, _ = io.CopyBuffer(w, plain, make([]byte, 4<<10)) // a client that does not read holds only this buffer
 		}
 		return
 	}

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+
+	"github.com/scloudstack/pharos/internal/admit"
 )
 
 // Local lets one browser on this machine use a handler. The browser proves with a key that its user can read the output of
@@ -45,6 +47,7 @@ func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "This address works once, in one browser. Run 'pharos dashboard' again.", http.StatusForbidden)
 		return
 	}
+	admit.Authenticated(r.Context(), "browser")
 	l.next.ServeHTTP(w, r)
 }
 

@@ -165,7 +165,8 @@ func (d *Dashboard) send(w http.ResponseWriter, r *http.Request, status int, nam
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Vary", "Accept-Encoding")
 	var err error
-	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
+	public := name == "login" || name == "error" // anyone can request them: no compressor of 1 MB, and no line in the log
+	if !public && strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
 		w.Header().Set("Content-Encoding", "gzip")
 		w.WriteHeader(status)
 		z := gzip.NewWriter(w)
@@ -174,7 +175,7 @@ func (d *Dashboard) send(w http.ResponseWriter, r *http.Request, status int, nam
 		w.WriteHeader(status)
 		err = templates.ExecuteTemplate(w, name, data)
 	}
-	if err != nil && r.Context().Err() == nil {
+	if err != nil && !public && r.Context().Err() == nil {
 		d.log.Warn("dashboard page was not sent", "page", r.URL.Path, "error", err)
 	}
 }
@@ -205,9 +206,12 @@ func (d *Dashboard) showLogin(w http.ResponseWriter, r *http.Request, status int
 	d.send(w, r, status, "login", struct{ Assets, Problem string }{assetsVersion, problem})
 }
 
+// maxSignIn limits the form with the token, which anyone can send, in bytes.
+const maxSignIn = 4 << 10
+
 // signIn starts a session.
 func (d *Dashboard) signIn(w http.ResponseWriter, r *http.Request) {
-	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+	r.Body = http.MaxBytesReader(w, r.Body, maxSignIn)
 	if err := d.server.SignIn(w, r, r.PostFormValue("token")); err != nil {
 		e := api.ToError(err)
 		d.showLogin(w, r, e.Status, words.Sentence(e.Detail))
