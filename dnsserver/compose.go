@@ -35,6 +35,7 @@ type outcome struct {
 	aa        bool
 	truncated bool
 	end       ending
+	matched   int // see question
 
 	// For endSteered, and where the last name was looked up in a zone at all.
 	zone   *zoneAnswers
@@ -88,6 +89,9 @@ func (c *composer) step(v *view, qtype uint16) bool {
 	n := o.at.bytes()
 	o.result = z.zone.Lookup(n, qtype)
 	r := &o.result
+	if o.hops == 0 && (r.Wildcard || r.Kind == zones.DNAME) {
+		o.matched = o.at.labelsBelow(r.Encloser)
+	}
 	switch r.Kind {
 	case zones.Success:
 		if r.RRset.Type != dns.TypeDNAME || !slices.Contains(c.dnames, o.at.hash[0]) { // else it led here
@@ -168,11 +172,7 @@ func (c *composer) redirect(set zones.RRset, qtype uint16) bool {
 	o := &c.out
 	n := o.at.bytes()
 	keep := len(n) - len(set.Owner)
-	skip := 0
-	for int(o.at.at[skip]) < keep {
-		skip++
-	}
-	if owner := o.at.hash[skip]; !slices.Contains(c.dnames, owner) {
+	if owner := o.at.hash[o.at.labelsBelow(set.Owner)]; !slices.Contains(c.dnames, owner) {
 		if !c.put(answerSection, set.Owner, set.TTL, set) {
 			return false
 		}

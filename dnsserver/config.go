@@ -25,7 +25,8 @@ type Config struct {
 	EDNSSize   uint16         // most octets of a UDP answer, 512 to 4096; 0: 1232
 	ECSTrusted []netip.Prefix // sources whose EDNS Client Subnet is believed
 
-	TCP TCPConfig
+	TCP       TCPConfig
+	RateLimit RateLimit
 }
 
 // TCPConfig limits the resources of TCP clients.
@@ -58,6 +59,7 @@ func (c Config) filled() (Config, error) {
 	c.TCP.MaxConns = cmp.Or(c.TCP.MaxConns, 1024)
 	c.TCP.MaxPerSource = cmp.Or(c.TCP.MaxPerSource, 64)
 	c.TCP.Idle = cmp.Or(c.TCP.Idle, 10*time.Second)
+	c.RateLimit.Responses = cmp.Or(c.RateLimit.Responses, defaultResponses)
 	switch {
 	case c.Threads < 0 || c.Threads > maxThreads:
 		return c, fmt.Errorf("threads: %d, want 1 to %d", c.Threads, maxThreads)
@@ -65,6 +67,8 @@ func (c Config) filled() (Config, error) {
 		return c, fmt.Errorf("EDNS size: %d octets, want %d to %d", c.EDNSSize, minUDPSize, maxUDPSize)
 	case c.TCP.MaxConns < 0 || c.TCP.MaxPerSource < 0 || c.TCP.Idle < 0:
 		return c, errors.New("TCP limits: negative")
+	case c.RateLimit.Responses < 0 || c.RateLimit.Responses > MaxResponses:
+		return c, fmt.Errorf("rate limit: %d responses, want 1 to %d", c.RateLimit.Responses, MaxResponses)
 	case len(c.Version) > 255 || len(c.ServerID) > 255 || len(c.NSID) > 255:
 		return c, errors.New("version, server id or NSID: longer than 255 octets")
 	}

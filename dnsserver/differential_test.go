@@ -21,7 +21,7 @@ func newView(cfg Config, d Data) *view {
 	if err != nil {
 		panic(err)
 	}
-	v := &view{set: newSettings(cfg), counters: newCounters(1), special: &specials{}}
+	v := &view{set: newSettings(cfg, nil), counters: newCounters(1), special: &specials{}}
 	return v.next(d, func() {})
 }
 

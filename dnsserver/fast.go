@@ -33,6 +33,8 @@ type question struct {
 	edns   bool
 	do     bool
 	from   *sockaddr
+
+	matched int // leading labels that a wildcard or a DNAME has matched; 0 if the name exists
 }
 
 // respond answers the packet in buf[:n] in place, and returns the length of the
@@ -46,7 +48,7 @@ func (r *responder) respond(v *view, buf []byte, n int, from *sockaddr) int {
 		r.counters.drops[dropResponse].Add(1)
 		return 0
 	}
-	r.q.from = from
+	r.q.from, r.q.matched = from, 0
 	if r.q.read(buf, n, r.via, v.set.udpSize) && r.q.qclass == dns.ClassINET && !isRare(r.q.qtype) {
 		if n, ok := r.fast(v, buf); ok {
 			return n
@@ -212,6 +214,7 @@ func (r *responder) fastStar(v *view, z *zoneAnswers, nested bool, rel, skip int
 	q := &r.q
 	nm := &q.name
 	at := int(nm.at[skip])
+	q.matched = skip
 	var star [maxName + 2]byte
 	star[0], star[1] = 1, '*'
 	e := z.table.get(wildcardHash(nm.hash[skip]), star[:2+copy(star[2:], nm.wire[at:rel])])
@@ -359,12 +362,7 @@ func (r *responder) finish(v *view, buf []byte, n int, flags byte, rcode int) in
 	buf[2] = flagQR | flags | buf[2]&flagRD
 	buf[3] = byte(rcode)
 	if r.q.edns {
-		copy(buf[n:], v.set.opt[:])
-		if r.q.do {
-			buf[n+7] = 0x80
-		}
-		n += optLen
-		binary.BigEndian.PutUint16(buf[10:], binary.BigEndian.Uint16(buf[10:])+1)
+		n = v.set.putOPT(buf, n, r.q.do)
 	}
 	r.count(rcode)
 	return n

@@ -80,6 +80,7 @@ func FuzzPacketSlow(f *testing.F) {
 	v := newView(rulesConfig, rulesData(f))
 	seedPackets(f)
 	buf := make([]byte, 70000)
+	l := &limiter{limited: &limitedNetworks{}} // exempts nobody
 	f.Fuzz(func(t *testing.T, packet []byte, how uint8) {
 		via, from := transport(how&1), fuzzFrom[int(how>>1)%len(fuzzFrom)]
 		if len(packet) > maxUDPSize {
@@ -89,7 +90,17 @@ func FuzzPacketSlow(f *testing.F) {
 		sa.setAddr(from)
 		r := newResponder(v, via)
 		n := copy(buf, packet)
-		checkAnswer(t, packet, buf[:r.respond(v, buf, n, &sa)], via)
+		whole := buf[:r.respond(v, buf, n, &sa)]
+		checkAnswer(t, packet, whole, via)
+		if via == udp && len(whole) > 0 { // as the rate limit does
+			var p pending
+			l.classify(&p, v, &r.q, whole)
+			truncated := whole[:l.refuse(&p, sendTruncated, v, whole, r.counters)]
+			checkAnswer(t, packet, truncated, via)
+			if len(truncated) > n {
+				t.Fatalf("%x\nthe truncated answer is longer: %x", packet, truncated)
+			}
+		}
 		if len(packet) < headerLen || packet[2]&flagQR != 0 {
 			return
 		}

@@ -84,6 +84,7 @@ type lane struct {
 	queries [len(transportNames)][len(typeNames)][len(rcodes)]atomic.Uint64
 	slow    atomic.Uint64
 	drops   [numDrops]atomic.Uint64
+	limited [len(limitedNames)]atomic.Uint64
 	latency [len(latencyBounds) + 1]atomic.Uint64
 	nanos   atomic.Uint64
 	turns   growing // of steered names, A and AAAA
@@ -185,11 +186,13 @@ func (c *counters) site(service policy.ServiceID, site policy.SiteID) int32 {
 
 var (
 	queriesDesc = prometheus.NewDesc("pharos_dns_queries_total",
-		"Questions answered.", []string{"transport", "type", "rcode"}, nil)
+		"Questions answered, including those whose answer the rate limit truncated or dropped.", []string{"transport", "type", "rcode"}, nil)
 	pathDesc = prometheus.NewDesc("pharos_dns_path_total",
 		"Questions answered from compiled data (fast) and composed when asked (slow).", []string{"path"}, nil)
 	dropsDesc = prometheus.NewDesc("pharos_dns_drops_total",
 		"Packets and connections without an answer.", []string{"reason"}, nil)
+	limitedDesc = prometheus.NewDesc("pharos_dns_rate_limited_total",
+		"UDP answers above the rate limit.", []string{"action"}, nil)
 	latencyDesc = prometheus.NewDesc("pharos_dns_answer_seconds",
 		"Time from reading a packet to having handed its answer to the kernel. A sample of the UDP packets.", nil, nil)
 	sitesDesc = prometheus.NewDesc("pharos_dns_service_answers_total",
@@ -208,7 +211,7 @@ var (
 // Describe implements prometheus.Collector.
 func (c *counters) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		queriesDesc, pathDesc, dropsDesc, latencyDesc, sitesDesc, revisionDesc, ageDesc, zonesDesc, connsDesc,
+		queriesDesc, pathDesc, dropsDesc, limitedDesc, latencyDesc, sitesDesc, revisionDesc, ageDesc, zonesDesc, connsDesc,
 	} {
 		ch <- d
 	}
@@ -272,7 +275,18 @@ func (c *counters) Collect(ch chan<- prometheus.Metric) {
 	}
 	c.mu.Unlock()
 	gauge(connsDesc, float64(c.conns()))
+	c.collectLimited(count)
 	c.collectView(gauge)
+}
+
+func (c *counters) collectLimited(count func(*prometheus.Desc, uint64, ...string)) {
+	for act, name := range limitedNames {
+		var n uint64
+		for i := range c.lanes {
+			n += c.lanes[i].limited[act].Load()
+		}
+		count(limitedDesc, n, name)
+	}
 }
 
 func (c *counters) collectView(gauge func(*prometheus.Desc, float64, ...string)) {

@@ -25,6 +25,8 @@ type Server struct {
 	tcp      *tcpServer
 	view     atomic.Pointer[view]
 	ready    chan struct{}
+	limited  limitedNetworks
+	clock    func() millis // of the rate limit
 
 	setting sync.Mutex // held while a new view is made
 
@@ -46,7 +48,11 @@ func New(cfg Config, log *slog.Logger, reg prometheus.Registerer) (*Server, erro
 	s := &Server{log: log, cfg: cfg, counters: newCounters(lanes), ready: make(chan struct{})}
 	s.tcp = newTCPServer(s)
 	s.tcp.limits.Store(&cfg.TCP)
-	s.view.Store(&view{set: newSettings(cfg), counters: s.counters, special: &specials{}})
+	started := time.Now()
+	s.clock = func() millis { return millis(time.Since(started).Milliseconds()) }
+	s.limited.reported = map[network]time.Time{}
+	set := newSettings(cfg, newLimiter(cfg.RateLimit, nil, &s.limited))
+	s.view.Store(&view{set: set, counters: s.counters, special: &specials{}})
 	s.counters.view = s.view.Load
 	s.counters.conns = s.tcp.count
 	if reg != nil {
@@ -233,7 +239,7 @@ func (s *Server) Reconfigure(cfg Config) error {
 	s.setting.Lock()
 	defer s.setting.Unlock()
 	v := *s.view.Load()
-	v.set = newSettings(cfg)
+	v.set = newSettings(cfg, newLimiter(cfg.RateLimit, v.set.limiter, &s.limited))
 	s.view.Store(&v)
 	return nil
 }

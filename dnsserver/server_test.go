@@ -42,6 +42,13 @@ func serve(t testing.TB, cfg Config, d Data) *Server {
 		t.Fatal(err)
 	}
 	s.Set(d)
+	run(t, s)
+	return s
+}
+
+// run runs a server until the test ends.
+func run(t testing.TB, s *Server) {
+	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
@@ -59,7 +66,6 @@ func serve(t testing.TB, cfg Config, d Data) *Server {
 	case <-time.After(5 * time.Second):
 		t.Fatal("not ready")
 	}
-	return s
 }
 
 var loopback = []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:0"), netip.MustParseAddrPort("[::1]:0")}

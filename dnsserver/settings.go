@@ -15,11 +15,12 @@ type settings struct {
 	version  string // "": refused
 	serverID string // "": refused
 	trusted  []netip.Prefix
+	limiter  *limiter // nil: no rate limit
 }
 
-func newSettings(c Config) *settings {
+func newSettings(c Config, l *limiter) *settings {
 	s := &settings{
-		udpSize: int(c.EDNSSize), nsid: c.NSID, version: c.Version, serverID: c.ServerID, trusted: c.ECSTrusted,
+		udpSize: int(c.EDNSSize), nsid: c.NSID, version: c.Version, serverID: c.ServerID, trusted: c.ECSTrusted, limiter: l,
 	}
 	if c.HideVersion {
 		s.version = ""
@@ -27,6 +28,16 @@ func newSettings(c Config) *settings {
 	binary.BigEndian.PutUint16(s.opt[1:], dns.TypeOPT)
 	binary.BigEndian.PutUint16(s.opt[3:], c.EDNSSize)
 	return s
+}
+
+// putOPT writes an OPT without options behind the message buf[:n], and returns the new length.
+func (s *settings) putOPT(buf []byte, n int, do bool) int {
+	copy(buf[n:], s.opt[:])
+	if do {
+		buf[n+7] = 0x80
+	}
+	binary.BigEndian.PutUint16(buf[10:], binary.BigEndian.Uint16(buf[10:])+1)
+	return n + optLen
 }
 
 // trusts says whether a source's EDNS Client Subnet is believed.

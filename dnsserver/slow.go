@@ -66,6 +66,7 @@ func (s *slowPath) respond(r *responder, v *view, buf []byte, n int) int {
 		return s.finish(r, v, buf, dns.RcodeNotImplemented, 0)
 	}
 	o := s.c.compose(v, &q.name, q.qtype, q.qclass, q.limit)
+	q.matched = o.matched
 	if o.end == endSteered {
 		s.steer(r, v, o, binary.BigEndian.Uint16(buf))
 	}

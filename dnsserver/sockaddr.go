@@ -19,6 +19,14 @@ func (s *sockaddr) addr() netip.Addr {
 	return netip.AddrFrom16([16]byte(s[8:24]))
 }
 
+// ipv4 returns the address as a number, if it is an IPv4 address or one that is mapped into IPv6.
+func (s *sockaddr) ipv4() (ip uint32, ok bool) {
+	if binary.NativeEndian.Uint16(s[:]) == unix.AF_INET {
+		return binary.BigEndian.Uint32(s[4:]), true
+	}
+	return binary.BigEndian.Uint32(s[20:]), string(s[8:20]) == "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\xff\xff"
+}
+
 // setAddr keeps the address alone, for addr.
 func (s *sockaddr) setAddr(a netip.Addr) {
 	*s = sockaddr{}

@@ -151,6 +151,7 @@ type udpThread struct {
 	vectors [batch]unix.Iovec
 	from    [batch]sockaddr
 	control [batch][controlSize]byte
+	pending [batch]pending
 	packets []byte
 	batches uint
 	dirty   int  // headers that are to be made ready for receiving
@@ -253,25 +254,56 @@ func (t *udpThread) answer(n int) {
 	if n >= warmFrom {
 		t.warm(v, n)
 	}
+	t.respond(v, n)
 	first := 0 // of those not sent yet
 	for i := range n {
-		h := &t.headers[i]
-		buf := t.packets[i*bufSize : (i+1)*bufSize : (i+1)*bufSize]
-		length := t.r.respond(v, buf, int(h.len), &t.from[i])
-		if length == 0 { // rare
+		if t.vectors[i].Len == 0 {
 			t.send(first, i)
 			first = i + 1
-			continue
-		}
-		t.vectors[i].SetLen(length)
-		if t.wildcard {
-			h.hdr.SetControllen(leaveFrom(&t.control[i], int(h.hdr.Controllen)))
+		} else if h := &t.headers[i].hdr; t.wildcard {
+			h.SetControllen(leaveFrom(&t.control[i], int(h.Controllen)))
 		}
 	}
 	t.send(first, n)
 	t.r.flush()
 	if timed {
 		t.r.counters.observe(time.Since(start), n)
+	}
+}
+
+// packet returns the buffer of a packet of the batch.
+func (t *udpThread) packet(i int) []byte { return t.packets[i*bufSize : (i+1)*bufSize : (i+1)*bufSize] }
+
+// respond replaces n packets by their answers, and sets their vectors to the length; 0 for no answer.
+func (t *udpThread) respond(v *view, n int) {
+	l, count := v.set.limiter, 0
+	for i := range n {
+		buf := t.packet(i)
+		length := t.r.respond(v, buf, int(t.headers[i].len), &t.from[i])
+		t.vectors[i].SetLen(length)
+		if p := &t.pending[count]; l != nil && length > 0 && l.classify(p, v, &t.r.q, buf[:length]) {
+			p.index = i
+			count++
+		}
+	}
+	if count > 0 {
+		t.limit(v, t.pending[:count])
+	}
+}
+
+// limit applies the rate limit to answers of the batch.
+func (t *udpThread) limit(v *view, answers []pending) {
+	l := v.set.limiter
+	for i := range answers {
+		l.rates.warm(answers[i].key)
+	}
+	now := t.server.clock()
+	for i := range answers {
+		p := &answers[i]
+		if act := l.rates.count(p.key, now); act != sendWhole {
+			vector := &t.vectors[p.index]
+			vector.SetLen(l.refuse(p, act, v, t.packet(p.index)[:vector.Len], t.r.counters))
+		}
 	}
 }
 
@@ -285,7 +317,7 @@ func (t *udpThread) warm(v *view, n int) {
 	var hashes [batch]uint64
 	nm := &t.r.q.name
 	for i := range n {
-		if _, ok := nm.parse(t.packets[i*bufSize:(i+1)*bufSize], headerLen, int(t.headers[i].len)); ok {
+		if _, ok := nm.parse(t.packet(i), headerLen, int(t.headers[i].len)); ok {
 			hashes[i] = nm.hash[0]
 		}
 	}

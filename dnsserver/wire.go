@@ -42,6 +42,15 @@ func (n *name) bytes() []byte { return n.wire[:n.len] }
 // suffix is the ancestor that lacks the first skip labels.
 func (n *name) suffix(skip int) []byte { return n.wire[n.at[skip]:n.len] }
 
+// labelsBelow returns the number of labels in front of an ancestor.
+func (n *name) labelsBelow(ancestor []byte) int {
+	skip := 0
+	for int(n.at[skip]) < n.len-len(ancestor) {
+		skip++
+	}
+	return skip
+}
+
 // hashSeed is the process's own, so that nobody can choose names that collide.
 var hashSeed = rand.Uint64() | 1
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/dnsserver"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -16,6 +17,7 @@ func (r *settingsReader) dns(n *yamlNode) {
 		optional("zones", r.zonesList),
 		optional("edns_size", integer(r.decoder, &c.EDNSSize, 512, 4096)),
 		optional("tcp", r.dnsTCP),
+		optional("rate_limit", r.dnsRateLimit),
 		optional("threads", integer(r.decoder, &c.Threads, 1, 256)),
 		optional("version", r.textUpTo(&c.Version, 255)),
 		optional("hide_version", r.boolean(&c.HideVersion)),
@@ -38,6 +40,21 @@ func (r *settingsReader) dnsTCP(n *yamlNode) {
 	)
 	if c.MaxConns > 0 && c.MaxPerSource > c.MaxConns {
 		r.errorf(n.get("max_per_source"), "found %d, expected at most max_connections (%d)", c.MaxPerSource, c.MaxConns)
+	}
+}
+
+func (r *settingsReader) dnsRateLimit(n *yamlNode) {
+	c := &r.s.DNS.RateLimit
+	switch {
+	case n.kind == mapping:
+		r.object(n, "dns.rate_limit",
+			optional("responses", integer(r.decoder, &c.Responses, 1, dnsserver.MaxResponses)),
+			optional("exempt", distinct(r.decoder, &c.Exempt, "networks of clients", true, r.prefix)),
+		)
+	case n.text == "off":
+		c.Off = true
+	default:
+		r.expected(n, "off, or a mapping with responses and exempt")
 	}
 }
 

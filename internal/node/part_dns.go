@@ -3,10 +3,15 @@ package node
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/netip"
+	"sync"
+	"time"
 
 	"github.com/scloudstack/pharos/dnsserver"
+	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -22,7 +27,9 @@ func (n *Node) dnsPart(b *builder) (part, error) {
 		return part{}, err
 	}
 	n.dns = server
-	p.run, p.ready = n.runDNS, server.Ready()
+	name := cmp.Or(b.settings.Node.Name, "this node") // a plain name server needs no name
+	p.run = func(ctx context.Context) error { return n.runDNS(ctx, name) }
+	p.ready = server.Ready()
 	p.apply = func(s *config.Settings) error { return server.Reconfigure(n.dnsConfig(s)) }
 	p.follow = func(r *policy.Revision, d *deployment) { server.Set(d.data(r)) }
 	return p, nil
@@ -36,12 +43,34 @@ func (n *Node) dnsConfig(s *config.Settings) dnsserver.Config {
 }
 
 // runDNS opens the sockets once the loop allows it.
-func (n *Node) runDNS(ctx context.Context) error {
+func (n *Node) runDNS(ctx context.Context, name policy.NodeID) error {
 	select {
 	case <-n.loop.startupDone:
-		return n.dns.Run(ctx)
 	case <-ctx.Done():
 		return nil
+	}
+	var reporting sync.WaitGroup
+	defer reporting.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	reporting.Go(func() { _ = every(ctx, time.Second, func() { n.reportLimited(ctx, name) }) }) // it never fails
+	return n.dns.Run(ctx)
+}
+
+// reportLimited adds events about the networks that have exceeded the rate limit. They go into the
+// audit, because other nodes can't observe them.
+func (n *Node) reportLimited(ctx context.Context, name policy.NodeID) {
+	report := func(clients, next string) {
+		title := fmt.Sprintf("%s exceeded the DNS rate limit of %s; %s", clients, name, next)
+		n.log.Warn("DNS rate limit exceeded", "clients", clients)
+		n.record(ctx, notify.EventRecord(api.Event{At: clock(), Kind: api.EventRateLimit, Title: title}))
+	}
+	networks, others := n.dns.Limited(time.Now())
+	for _, network := range networks {
+		report(network.String(), "unless this is an attack, add the network to dns.rate_limit.exempt")
+	}
+	if others {
+		report("further networks", "the metric pharos_dns_rate_limited_total shows the size of the flood")
 	}
 }
 

@@ -11,6 +11,11 @@ import (
 // AuditKind is the kind of the audit records from which nodes restore the events that they missed.
 const AuditKind = "event"
 
+// EventRecord returns the audit record that makes all nodes list an event.
+func EventRecord(e api.Event) cluster.Record {
+	return cluster.Record{Who: "machine", What: AuditKind, Subject: e.Title, Why: string(e.Kind), Since: e.At}
+}
+
 // takeFinal returns the audit record of each event once, when no later event can replace it. It
 // skips the events before the start of this node, which it observed only in part.
 func (h *History) takeFinal(started, now time.Time) []cluster.Record {
@@ -22,7 +27,7 @@ func (h *History) takeFinal(started, now time.Time) []cluster.Record {
 		case added.IsZero():
 			h.recent[e] = now
 		case now.Sub(added) > causeTime+alarmDelay:
-			list = append(list, cluster.Record{Who: "machine", What: AuditKind, Subject: e.Title, Why: string(e.Kind), Since: e.At})
+			list = append(list, EventRecord(e))
 			delete(h.recent, e)
 		}
 	}

@@ -30,6 +30,7 @@ dns:
   zones: [{name: shop.example., file: shop.zone}]
   edns_size: 1400
   tcp: {max_connections: 100, max_per_source: 10, idle: 5s}
+  rate_limit: {responses: 200, exempt: [198.51.100.0/24]}
   threads: 2
   version: pharos
   hide_version: false
