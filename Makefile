@@ -15,7 +15,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build shop shop-program soak-shop quick test setup lint unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
+.PHONY: run build shop shop-program soak-shop quick test setup lint unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -125,6 +125,12 @@ bench-setup: build
 # CPU a query beside knotd, nsd and gdnsd.
 bench-dns: bench-setup
 	$(GO) run ./integration/bench dns
+
+# A flood from one network; then CPU a query below the rate limit, beside knotd with mod-rrl. As root.
+# BEFORE=FILE adds another binary of pharos to the comparison.
+bench-rate-limit: setup build
+	$(GO) run ./integration/bench -seconds 20 flood
+	$(GO) run ./integration/bench -rounds 11 -seconds 1 -before '$(BEFORE)' rate-limit
 
 # Load time, memory and the answer times beside a reload.
 bench-zones: bench-setup

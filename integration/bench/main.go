@@ -13,9 +13,11 @@ import (
 	"syscall"
 )
 
-const usage = `usage: bench [flags] dns|zones|reload|replication|files|recovery|viewers|databases
+const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|recovery|viewers|databases
 
   dns     server CPU a query and p99 latency of knotd, nsd, gdnsd and pharos
+  rate-limit  CPU a query below the rate limit, beside pharos without it and knotd with mod-rrl (as root)
+  flood   answers to 50,000 queries/s from one network, to a resolver there and to another client (as root)
   zones   load time, memory and the answer times beside a reload
   reload  the answer times beside a reload alone
   replication  time, CPU and memory of copies beside rclone, on two servers of versitygw and of MinIO
@@ -30,6 +32,7 @@ type options struct {
 	rounds    int
 	seconds   int
 	pharos    string
+	before    string
 	only      map[string]bool
 	cpus      [2]string // server's, load's
 	records   int
@@ -49,6 +52,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 5, "rounds; figures are medians over them")
 	flag.IntVar(&o.seconds, "seconds", 4, "seconds of load a round, server and workload")
 	flag.StringVar(&o.pharos, "pharos", "bin/pharos", "the binary to measure")
+	flag.StringVar(&o.before, "before", "", "rate-limit: another binary of pharos to compare with")
 	flag.StringVar(&o.cpus[0], "server-cpu", "0", "the core that the servers are pinned to")
 	flag.StringVar(&o.cpus[1], "load-cpu", "1", "the core that the load is pinned to")
 	flag.IntVar(&o.records, "records", 1_000_000, "zones: records of the large zone")
@@ -83,6 +87,10 @@ func main() {
 	switch flag.Arg(0) {
 	case "dns":
 		benchDNS(ctx, o)
+	case "rate-limit":
+		benchRateLimit(ctx, o)
+	case "flood":
+		benchFlood(ctx, o)
 	case "zones":
 		benchZones(ctx, o)
 	case "reload":

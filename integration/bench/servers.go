@@ -66,15 +66,18 @@ var servers = []peer{
 
 // start runs one server pinned to a core and waits until it answers for the last zone.
 func start(ctx context.Context, o options, name, base string, w workload) (*server, time.Duration) {
-	dir := filepath.Join(base, name)
+	return servers[slices.IndexFunc(servers, func(s peer) bool { return s.name == name })].start(ctx, o, base, w)
+}
+
+func (p peer) start(ctx context.Context, o options, base string, w workload) (*server, time.Duration) {
+	dir := filepath.Join(base, p.name)
 	check(os.MkdirAll(dir, 0o755))
 	reserved, release, err := testkit.ReservePort()
 	check(err)
 	defer release()
 	port := int(reserved)
-	i := slices.IndexFunc(servers, func(s peer) bool { return s.name == name })
-	argv := servers[i].configure(o, dir, port, w)
-	s := &server{name: name, port: port, dir: dir, log: filepath.Join(dir, "log")}
+	argv := p.configure(o, dir, port, w)
+	s := &server{name: p.name, port: port, dir: dir, log: filepath.Join(dir, "log")}
 	out := must(os.Create(s.log))
 	defer out.Close()
 	s.cmd = exec.Command("taskset", append([]string{"-c", o.cpus[0]}, argv...)...)
@@ -85,7 +88,7 @@ func start(ctx context.Context, o options, name, base string, w workload) (*serv
 	if err := s.await(ctx, w.zones[len(w.zones)-1].name, dns.TypeSOA); err != nil {
 		s.stop()
 		tail, _ := os.ReadFile(s.log)
-		check(fmt.Errorf("%s: %w\n%s", name, err, lastLines(tail, 15)))
+		check(fmt.Errorf("%s: %w\n%s", p.name, err, lastLines(tail, 15)))
 	}
 	return s, time.Since(begin)
 }
