@@ -94,6 +94,7 @@ const (
 	AlarmGossipFailing        AlarmCode = "gossip-failing"
 	AlarmAPIFailing           AlarmCode = "api-failing"
 	AlarmPanic                AlarmCode = "part-panicked"
+	AlarmTokenExpiring        AlarmCode = "token-expiring"
 	AlarmNotificationsFailing AlarmCode = "notifications-failing"
 	AlarmChecksNotRunning     AlarmCode = "checks-not-running"
 	AlarmCheckFilesStale      AlarmCode = "checks-files-stale"

@@ -27,7 +27,8 @@ type credentials struct {
 	groups  Grants // Unix groups
 	clients Grants // common names of certificates
 	tokens  []token
-	tls     *tls.Config // nil if there is no TLS listener
+	ended   *endedSessions // of the server: they outlast a reload
+	tls     *tls.Config    // nil if there is no TLS listener
 }
 
 // FileError reports a file of the configuration that can't be used.
@@ -171,7 +172,7 @@ func (a *credentials) tlsCaller(r *http.Request) (Caller, error) {
 		if !ok {
 			return Caller{}, newError(http.StatusUnauthorized, "unknown token")
 		}
-		return t.caller(), nil
+		return t.caller(), t.checkExpiry(time.Now())
 	}
 	if t, ok := a.sessionToken(r, time.Now()); ok {
 		c := t.caller()

@@ -48,6 +48,7 @@ type Server struct {
 	handler     http.Handler // mux with the caller of each request, without requests of foreign pages
 	requests    *supervise.Part
 	credentials atomic.Pointer[credentials]
+	ended       endedSessions
 
 	mu        sync.Mutex // guards the fields below
 	cfg       Config
@@ -171,6 +172,7 @@ func (s *Server) configure(cfg Config) error {
 	if err != nil {
 		return err
 	}
+	a.ended = &s.ended
 	if s.run == nil {
 		s.cfg = cfg
 		s.credentials.Store(a)

@@ -21,6 +21,7 @@ type Marks struct {
 	Events      []byte // that the node has seen
 	Charts      []byte // of the dashboard
 	Clock       []byte // doubts about the clock
+	SignOuts    []byte // sessions of the dashboard that were ended
 }
 
 // RefillMark reports whether the node is copying all entries from its peers.
@@ -33,7 +34,7 @@ const (
 )
 
 func (m Marks) empty() bool {
-	return m.Incarnation == 0 && m.Chain == "" && m.Keys == nil && m.Refill == 0 && m.Events == nil && m.Charts == nil && m.Clock == nil
+	return m.Incarnation == 0 && m.Chain == "" && m.Keys == nil && m.Refill == 0 && m.Events == nil && m.Charts == nil && m.Clock == nil && m.SignOuts == nil
 }
 
 // update replaces the marks that are set in n.
@@ -53,6 +54,9 @@ func (m *Marks) update(n Marks) {
 	if n.Clock != nil {
 		m.Clock = n.Clock
 	}
+	if n.SignOuts != nil {
+		m.SignOuts = n.SignOuts
+	}
 }
 
 func (m *Marks) read(key string, value []byte) {
@@ -71,6 +75,8 @@ func (m *Marks) read(key string, value []byte) {
 		m.Charts = value
 	case keyClock:
 		m.Clock = value
+	case keySignOuts:
+		m.SignOuts = value
 	case keyRefilling:
 		m.Refill = RefillBegun
 	}
@@ -94,6 +100,9 @@ func (m Marks) write(r *records) {
 	}
 	if m.Clock != nil {
 		r.put(keyClock, m.Clock)
+	}
+	if m.SignOuts != nil {
+		r.put(keySignOuts, m.SignOuts)
 	}
 	switch m.Refill {
 	case RefillBegun:

@@ -45,6 +45,7 @@ const (
 	keyEvents      = "events"
 	keyCharts      = "charts"
 	keyClock       = "clock"
+	keySignOuts    = "sign-outs"
 )
 
 // contents are the contents of the database, as the batch that writes them.

@@ -3,15 +3,19 @@ package node
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/policy"
 )
 
 func (n *Node) apiPart(b *builder) (part, error) {
 	server := api.New(b.settings.API, n, n.log.With("part", "api"), b.reg)
+	server.KeepSignOuts(b.stored.Marks.SignOuts, func(all []byte) { n.disk.Mark(disk.Marks{SignOuts: all}) })
 	n.dashboard.Register(server)
 	tried := make(chan struct{})
 	startNext := sync.OnceFunc(func() { close(tried) })
@@ -38,10 +42,16 @@ func (n *Node) apiPart(b *builder) (part, error) {
 		},
 		apply: func(s *config.Settings) error { return locateFileErrors(s, server.Reconfigure(s.API)) },
 		alarms: func() []policy.AlarmStatus {
-			return append(panicAlarm("api", server.Panics()), incomplete.alarm(policy.AlarmStatus{
+			return slices.Concat(panicAlarm("api", server.Panics()), server.TokenAlarms(clock()), incomplete.alarm(policy.AlarmStatus{
 				Code: policy.AlarmAPIFailing, Severity: policy.Warning, Cause: "api",
 				Title: "the API is not completely available", Advice: retryAdvice,
-			})...)
+			}))
+		},
+		report: func() any { // with the sign-outs of other nodes, which may be lost before all nodes have them
+			for _, s := range sections[[]api.SignOuts](&n.reports, "api") {
+				server.AddSignOuts(s.Value)
+			}
+			return server.SignOuts(time.Now())
 		},
 		metrics: func(out scrape) { out.counter(descPanics, server.Panics().Count, "api") },
 	}, nil

@@ -220,8 +220,8 @@ func (d *Dashboard) signIn(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, "/", http.StatusSeeOther)
 }
 
-// signOut ends the session of this browser.
+// signOut ends the session of this browser. Its event streams end before their next message.
 func (d *Dashboard) signOut(w http.ResponseWriter, r *http.Request) {
-	api.SignOut(w)
+	d.server.SignOut(w, r)
 	http.Redirect(w, r, "/login", http.StatusSeeOther)
 }
