@@ -8,6 +8,7 @@ KILLS    ?= 200
 RELOADS  ?= 500
 SCHEDULES ?= 200000
 ENGINE   ?= postgresql
+VULNDB   ?= https://vuln.go.dev
 LDFLAGS  := -s -w -X main.version=$(VERSION)
 PEERS    := integration/peers
 
@@ -15,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build shop shop-program soak-shop quick test setup lint unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
+.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -50,6 +51,15 @@ lint:
 	$(GO) tool staticcheck ./...
 	@out=$$($(GO) tool gofumpt -l .); test -z "$$out" || { echo "not formatted (go tool gofumpt -w .):"; echo "$$out"; exit 1; }
 	$(GO) mod verify >/dev/null
+
+# Known vulnerabilities that the program can reach. It is no part of make test: it needs the network, and can fail without a
+# change of the code. -version prints the date of the database only if it can be read.
+VULNCHECK := CGO_ENABLED=0 $(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 -db $(VULNDB)
+audit:
+	@$(VULNCHECK) -version | grep 'DB updated' || { \
+	  echo "Nothing was checked: govulncheck can't be downloaded, or can't reach its database $(VULNDB)." >&2; \
+	  echo "Run make audit on a host with Internet access, or name a copy of the database: make audit VULNDB=file:///srv/vulndb" >&2; exit 1; }
+	$(VULNCHECK) ./cmd/pharos
 
 # Runs two targets at a time, each to its end.
 BOTH := --no-print-directory --jobs=2 --keep-going
