@@ -140,7 +140,7 @@ func onLoopback(address netip.Addr) *netlink.Addr {
 func explain(address netip.Addr, err error) error {
 	command := fmt.Sprintf("ip address add %s/%d dev %s", address, address.BitLen(), device)
 	if errors.Is(err, unix.EPERM) {
-		return fmt.Errorf("%s is not on this host, and the node lacks CAP_NET_ADMIN to add it; run: %s", address, command)
+		return fmt.Errorf("%s is not on this host, and the node lacks CAP_NET_ADMIN to add it (drop-in bgp.conf of the systemd unit); run: %s", address, command)
 	}
 	return fmt.Errorf("%s is not on this host: %w; run: %s", address, err, command)
 }

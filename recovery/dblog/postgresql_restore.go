@@ -97,9 +97,11 @@ func extract(ctx context.Context, base io.Reader, root *os.Root) error {
 		default:
 			err = errors.New("expected files and folders: additional tablespaces are not supported")
 		}
-		if err == nil && os.Geteuid() == 0 {
+		if err == nil {
 			uid, gid := owner(h)
-			err = root.Lchown(h.Name, uid, gid)
+			if err = root.Lchown(h.Name, uid, gid); os.Geteuid() != 0 && errors.Is(err, fs.ErrPermission) {
+				err = nil // without CAP_CHOWN, the files belong to the user who restores them
+			}
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", h.Name, err)
