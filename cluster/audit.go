@@ -281,8 +281,8 @@ func encodeRecord(rec Record) []byte {
 }
 
 func decodeRecord(e policy.Entry) (rec Record, err error) {
-	if err := json.Unmarshal(e.Value, &rec); err != nil {
-		return rec, fmt.Errorf("audit record %s: %w", e.Key, err)
+	if err := e.Value.Decode(&rec); err != nil {
+		return Record{}, fmt.Errorf("audit record %s: %w", e.Key, err)
 	}
 	return rec, nil
 }

@@ -16,7 +16,16 @@ func entry(t *testing.T, kind policy.Kind, value any) policy.Entry {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return policy.Entry{Kind: kind, Value: text}
+	e := policy.Entry{Kind: kind, Value: text}
+	switch v := value.(type) {
+	case Run:
+		e.Key, e.Rank = v.ID, v.rank()
+	case Command:
+		e.Key = v.Run
+	case Primary:
+		e.Key = v.Database
+	}
+	return e
 }
 
 func TestAlarms(t *testing.T) {
@@ -24,7 +33,7 @@ func TestAlarms(t *testing.T) {
 	started := now.Add(-time.Minute)
 	run := func(change func(*Run)) policy.Entry {
 		r := Run{
-			ID: "p-1", Request: Request{Plan: "p", Kind: Switchover}, To: "remote", Owner: "edge-r", Sequence: moveSequence, State: Running, Step: StepSync, Started: started,
+			ID: "p-1", Request: Request{Plan: "p", Kind: Switchover}, From: allSites[:2], To: "remote", Owner: "edge-r", Sequence: moveSequence, State: Running, Step: StepSync, Started: started,
 			Steps: []StepRecord{{Step: StepSync, Ended: started, Evidence: "the primary of orders is unreachable"}},
 		}
 		change(&r)

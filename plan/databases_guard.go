@@ -40,9 +40,13 @@ func (r *Runner) guard(ctx context.Context) {
 		}
 		for _, db := range r.config().databases() {
 			p := records.primaries[db.Name]
-			r.removeReplaced(ctx, p, func(site policy.SiteID) bool { // its member was removed from the configuration
+			unknown := func(site policy.SiteID) bool {
 				return !slices.ContainsFunc(db.Members, func(m Member) bool { return m.Site == site })
-			})
+			}
+			if unknown(p.Site) {
+				p = Primary{} // a fence could leave no primary
+			}
+			r.removeReplaced(ctx, p, unknown) // their members were removed from the configuration
 			for _, m := range db.Members {
 				g := all[m]
 				if !slices.Contains(p.Replaced, m.Site) {

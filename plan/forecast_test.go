@@ -13,7 +13,7 @@ import (
 // TestDryRunDuringRun checks that a dry run shows the run which would reject the next one, and that the
 // regular check keeps no such obstacle.
 func TestDryRunDuringRun(t *testing.T) {
-	current := entry(t, policy.KindRun, Run{ID: "p-1", Request: Request{Plan: "p", Kind: Switchover}, To: "remote", State: Running, Step: StepSync})
+	current := entry(t, policy.KindRun, Run{ID: "p-1", Request: Request{Plan: "p", Kind: Switchover}, From: allSites[:1], To: "remote", State: Running, Step: StepSync})
 	preview := policy.Preview{Names: []policy.PreviewName{{Name: "www.shop.example.", Changed: true}}}
 	cluster := Cluster{
 		State:       func(context.Context) (policy.Status, error) { return policy.Status{HasQuorum: true}, nil },

@@ -69,7 +69,7 @@ func TestEvidence(t *testing.T) {
 // TestOwnSequence executes the steps that the record of a run has, and never an unknown step.
 func TestOwnSequence(t *testing.T) {
 	five := []Step{StepCheck, StepFence, StepSync, StepPromote, StepProtect}
-	for _, tt := range []struct{ stored, executed []Step }{{five, five}, {[]Step{StepCheck, "drill"}, nil}, {nil, nil}} {
+	for _, tt := range []struct{ stored, executed []Step }{{five, five}, {[]Step{StepCheck, StepFence, "drill"}, nil}, {nil, nil}} {
 		var executed []Step
 		simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
 			r := w.console()
@@ -158,7 +158,7 @@ func TestRecordsAtTheHighestRank(t *testing.T) {
 	var texts []string
 	w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
 		c, rank := w.console().cluster, policy.MaxRank(time.Now())
-		forged := Run{ID: "forged", Request: Request{Plan: "p", Kind: Switchover}, State: Running, To: "remote"}
+		forged := Run{ID: "forged", Request: Request{Plan: "p", Kind: Switchover}, State: Running, From: allSites[:2], To: "remote"}
 		if err := errors.Join(
 			storeRecord(ctx, c, policy.KindPrimary, "orders", Primary{Database: "orders", Site: "city-a"}, rank, "eve", "", true),
 			storeRecord(ctx, c, policy.KindRun, forged.ID, forged, rank, "eve", "", true),

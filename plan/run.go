@@ -207,17 +207,6 @@ func (r *Run) mayBeFenced() bool { return !r.Blocked.IsZero() || r.Term > 1 }
 // rank orders the records of a run.
 func (r *Run) rank() uint64 { return uint64(r.Term)<<32 | uint64(r.Version) }
 
-// executable reports whether this node can continue a run with a plan, which may be nil. The
-// configuration may have changed since its start, or a later release may have started it.
-func (r *Run) executable(p *Plan) bool {
-	if r.State.Final() || p == nil || !slices.Contains(p.sites(), r.To) {
-		return false
-	}
-	unknown := slices.ContainsFunc(r.Sequence, func(s Step) bool { return steps[s] == nil })
-	unknown = unknown || !slices.Contains([]Kind{Switchover, Failover, Failback}, r.Kind)
-	return !unknown && r.position(r.Step) >= 0 && len(r.From) > 0
-}
-
 // promoted reports whether the step promote is complete.
 func (r *Run) promoted() bool {
 	s := r.record(StepPromote)

@@ -23,7 +23,7 @@ type stamped struct {
 	stamp policy.Stamp
 }
 
-// readRecords returns the stored entries. It skips entries that a later release wrote.
+// readRecords returns the stored entries. It skips invalid entries, and those of a later release.
 func readRecords(ctx context.Context, c Cluster) (records, error) {
 	all := records{commands: map[string]stamped{}, primaries: map[string]Primary{}}
 	list, err := c.Entries(ctx)
@@ -31,18 +31,18 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 		switch e.Kind {
 		case policy.KindRun:
 			var r Run
-			if json.Unmarshal(e.Value, &r) == nil {
+			if e.Value.Decode(&r) == nil && r.ID == e.Key && r.valid() {
 				r.Term, r.Version = uint32(e.Rank>>32), uint32(e.Rank) // the next record must exceed the rank
 				all.runs = append(all.runs, r)
 			}
 		case policy.KindRunCommand:
 			var c Command
-			if json.Unmarshal(e.Value, &c) == nil {
+			if e.Value.Decode(&c) == nil && c.Run == e.Key {
 				all.commands[c.Run] = stamped{c, e.Stamp}
 			}
 		case policy.KindPrimary:
 			var p Primary
-			if json.Unmarshal(e.Value, &p) == nil {
+			if e.Value.Decode(&p) == nil && p.Database == e.Key && p.valid() {
 				p.Started, p.Version = time.UnixMilli(int64(e.Rank>>16)), uint16(e.Rank)
 				all.primaries[p.Database] = p
 			}

@@ -38,6 +38,7 @@ type world struct {
 	schedule
 	plan    Plan
 	kinds   []func(*execution) resource
+	observe func(bounded.Program) // is called with mu for each program; may be nil
 	began   time.Time
 	running sync.WaitGroup // all goroutines
 	// staleReads is the age of the entries when the loop of a runner gets them.
@@ -330,6 +331,9 @@ func (p *process) exec(program bounded.Program, ctx context.Context) (string, er
 	name, at := program.Argv[0], p.w.sites[policy.SiteID(program.Argv[1])]
 	return "", p.do(name, func() error {
 		p.w.logf("%s: %s", p.Name, program.Argv)
+		if p.w.observe != nil {
+			p.w.observe(program)
+		}
 		if !at.off.IsZero() || !p.w.linked(p.Site, at.id) {
 			return errors.New("no route to host")
 		}

@@ -65,6 +65,16 @@ func (v *Value) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
+// Decode decodes the JSON in v into dst. It rejects a value that can't be encoded again, such as a
+// time with the offset +24:00. That value would break each record and each response that has it.
+func (v Value) Decode(dst any) error {
+	if err := json.Unmarshal(v, dst); err != nil {
+		return err
+	}
+	_, err := json.Marshal(dst)
+	return err
+}
+
 // Merge determines which of two entries with the same key is kept. The result does not depend on
 // the order of their arrival.
 type Merge uint8
@@ -209,12 +219,21 @@ func (e Entry) Expired(now time.Time) bool {
 	return !e.Expires.IsZero() && !now.Before(e.Expires)
 }
 
-// Valid reports whether an override has either a site or valid addresses.
+// Valid reports whether an override has either a site, or valid addresses that fit into an answer.
 func (v Override) Valid() bool {
 	if v.Site != "" {
 		return len(v.Addresses) == 0
 	}
-	return len(v.Addresses) > 0 && !slices.ContainsFunc(v.Addresses, func(a netip.Addr) bool { return !a.IsValid() })
+	v4 := 0
+	for _, a := range v.Addresses {
+		if !a.IsValid() {
+			return false
+		}
+		if a.Unmap().Is4() {
+			v4++
+		}
+	}
+	return len(v.Addresses) > 0 && max(v4, len(v.Addresses)-v4) <= MaxAddresses
 }
 
 // Text returns the answer and the options of an override: "site city-b ttl 30s".

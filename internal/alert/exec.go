@@ -27,7 +27,7 @@ func (p execReceiver) send(ctx context.Context, e Event) error {
 		Argv: p.argv,
 		Env: []string{
 			"PHAROS_CAUSE=" + policy.Printable(e.Cause), "PHAROS_STATE=" + string(e.State), "PHAROS_CLUSTER=" + e.Cluster,
-			"PHAROS_CODE=" + policy.Printable(string(e.Code)), "PHAROS_SEVERITY=" + string(e.Severity),
+			"PHAROS_CODE=" + policy.Printable(string(e.Code)), "PHAROS_SEVERITY=" + policy.Printable(string(e.Severity)),
 		},
 		Input: append(content, '\n'),
 	}.Run(ctx)

@@ -102,6 +102,7 @@ func (st *step) followMove(e policy.Entry) {
 	delete(st.unreadable, e.Key)
 	st.moves[e.Key] = m
 	st.touch(svc)
+	st.ordersChanged = st.ordersChanged || st.failoverIgnored(m.Service) // see lastEpoch
 	if _, ok := st.svcs[svc].inOverride[m.Override]; !ok && m.Override != (policy.Stamp{}) {
 		st.svcs[svc].inOverride[m.Override] = chain{move: m}
 	}
@@ -203,8 +204,8 @@ func (s *State) overrideEnded(key string, stamp policy.Stamp) bool {
 // epochOf returns the current epoch of a service: the stamp of the last order for its active metro,
 // or zero.
 func (s *State) epochOf(id policy.ServiceID) policy.Stamp {
-	e, ok := s.entries[policy.EntryKey{Kind: policy.KindActiveMetro, Key: string(id)}]
-	if v, known := decodeValue[policy.ActiveMetro](e); !ok || !known || e.Deleted || v.Metro == "" {
+	e := s.entries[policy.EntryKey{Kind: policy.KindActiveMetro, Key: string(id)}]
+	if s.orderedMetro(e) == "" {
 		return policy.Stamp{}
 	}
 	return e.Stamp
@@ -237,7 +238,7 @@ func decodeValue[T any](e policy.Entry) (T, bool) {
 	if len(e.Value) == 0 {
 		return v, true
 	}
-	return v, json.Unmarshal(e.Value, &v) == nil
+	return v, e.Value.Decode(&v) == nil
 }
 
 // chainKey returns the key of the moves of a service in an epoch ("SERVICE/EPOCH") or within a
@@ -287,6 +288,11 @@ func (s *State) loadChains() {
 			s.svcs[svc].inOverride[m.Override] = chain{move: m}
 		} else if m.Epoch == s.epochOf(m.Service) {
 			s.svcs[svc].main = chain{move: m}
+		}
+	}
+	for svc := range s.svcs {
+		if id := s.ix.services[svc].ID; s.failoverIgnored(id) {
+			s.svcs[svc].main = chain{move: s.moves[chainKey(id, s.lastEpoch(id).stamp, policy.Stamp{})]}
 		}
 	}
 }

@@ -56,10 +56,44 @@ func (failoverKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	return nil
 }
 
-func (failoverKind) read(_ *State, o *orders, e policy.Entry) {
-	if v, ok := decodeValue[policy.ActiveMetro](e); ok && !e.Deleted && v.Metro != "" {
-		o.metros[policy.ServiceID(e.Key)] = epoch{e.Stamp, v.Metro}
+func (failoverKind) read(s *State, o *orders, e policy.Entry) {
+	id := policy.ServiceID(e.Key)
+	if metro := s.orderedMetro(e); metro != "" {
+		o.metros[id] = epoch{e.Stamp, metro}
+	} else if last := s.lastEpoch(id); last != (epoch{}) {
+		o.metros[id] = last
 	}
+}
+
+// orderedMetro returns the metro of a failover, or "" if the entry is invalid or its metro is not
+// configured.
+func (s *State) orderedMetro(e policy.Entry) policy.MetroID {
+	v, ok := decodeValue[policy.ActiveMetro](e)
+	if !ok || e.Deleted || !slices.ContainsFunc(s.ix.cfg.Sites, func(site policy.Site) bool { return site.Metro == v.Metro }) {
+		return ""
+	}
+	return v.Metro
+}
+
+// failoverIgnored reports whether a service has a failover that this node can't apply.
+func (s *State) failoverIgnored(id policy.ServiceID) bool {
+	e, stored := s.entries[policy.EntryKey{Kind: policy.KindActiveMetro, Key: string(id)}]
+	return stored && s.orderedMetro(e) == ""
+}
+
+// lastEpoch returns the newest epoch of a service with a move to a configured endpoint, or zero. The
+// service stays there while this node can't apply its failover.
+func (s *State) lastEpoch(id policy.ServiceID) (last epoch) {
+	for _, m := range s.moves {
+		if m.Service != id || m.Epoch.Compare(last.stamp) <= 0 || m.Override != (policy.Stamp{}) {
+			continue
+		}
+		in := &s.ix.services[s.ix.svcOf[id]]
+		if set := in.configuredIDs(m.Set); len(set) > 0 {
+			last = epoch{m.Epoch, s.ix.sites[in.eps[in.epOf[set[0]]].at[0].site].Metro}
+		}
+	}
+	return last
 }
 
 func (failoverKind) scope(e policy.Entry) policy.Scope {

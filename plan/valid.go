@@ -1,0 +1,58 @@
+package plan
+
+import (
+	"regexp"
+	"slices"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// Records come from other nodes. A record that is not valid is ignored. A valid run is shown, but
+// is executed only if all its objects are in this node's configuration.
+
+// validName matches the names of plans, runs and sites. They are a part of commands that operators
+// paste.
+var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+
+func validNames[T ~string](names ...T) bool {
+	return !slices.ContainsFunc(names, func(name T) bool { return !validName.MatchString(string(name)) })
+}
+
+// valid reports whether a record has the form of a run.
+func (r *Run) valid() bool {
+	state := r.State.Final() || slices.Contains([]State{Running, Paused, RollingBack}, r.State)
+	sites := len(r.From) > 0 && validNames(r.From...) && validNames(r.To) && !slices.Contains(r.From, r.To)
+	return state && sites && validNames(r.ID, r.Plan, string(r.Kind))
+}
+
+// valid reports whether a record has the form of a primary. A primary that replaces itself would
+// be fenced.
+func (p *Primary) valid() bool {
+	return validNames(p.Site) && validNames(p.Replaced...) && !slices.Contains(p.Replaced, p.Site) && (p.Run == "" || validNames(p.Run))
+}
+
+// executable reports whether this node can continue a run with a plan, which may be nil. The
+// configuration may have changed since its start, or a later release may have started it.
+func (r *Run) executable(p *Plan) bool {
+	return !r.State.Final() && p != nil && r.followsPlan(p) && r.knownSequence()
+}
+
+// followsPlan reports whether the plan has the sites of a run, in the direction of its kind. These
+// sites are arguments of programs.
+func (r *Run) followsPlan(p *Plan) bool {
+	target := []policy.SiteID{p.To}
+	switch r.Kind {
+	case Switchover, Failover:
+		return r.To == p.To && subset(r.From, p.From) && len(r.From) <= len(p.From)
+	case Failback:
+		return slices.Contains(p.From, r.To) && slices.Equal(r.From, target)
+	}
+	return false
+}
+
+// knownSequence reports whether a run has only known steps, each once and in their order. The steps
+// check and fence can't be left out.
+func (r *Run) knownSequence() bool {
+	ordered := slices.DeleteFunc(slices.Clone(moveSequence), func(s Step) bool { return r.position(s) < 0 })
+	return slices.Equal(ordered, r.Sequence) && subset([]Step{StepCheck, StepFence, r.Step}, r.Sequence)
+}
