@@ -284,7 +284,7 @@ func TestNobodyWritesIntoAnothersChain(t *testing.T) {
 	e := policy.Entry{Kind: policy.KindAudit, Key: "n2/aa/1", Stamp: policy.Stamp{Wall: epoch.UnixMilli(), Node: "n1"}, Value: []byte("{}")}
 	g.inject("n2", g.ring().singlesPacket("n1", sealed(t, 1, e), false))
 	b := g.nodes["n2"]
-	if n, _ := b.r.Digest(); n != 0 || len(b.notes(NoteRefused)) != 1 {
+	if n, _ := b.r.Digest(); n != 0 || len(b.notes(NoteDenied)) != 1 {
 		t.Errorf("%d held, notes %v", n, b.out.Notes)
 	}
 }

@@ -104,6 +104,7 @@ func (r *Replica) receiveTurn(m *Message, p *peer, now time.Time) {
 	if s == nil {
 		return
 	}
+	r.dropRelayed(m)
 	r.noteRefused(m.refused)
 	for _, e := range m.entries {
 		r.mergeReceived(m, e, now)
@@ -168,7 +169,7 @@ func (r *Replica) defersBulkRequest(node policy.NodeID, answer *turn, now time.T
 	switch {
 	case answer.isBulkRequest() && other:
 		return true
-	case answer.isBulkRequest():
+	case answer.isBulkRequest() && !r.exposed(node): // an exposed node could delay all other requests
 		r.pull = pull{node, now.Add(bulkTimeout)}
 	case r.pull.node == node:
 		r.pull = pull{}

@@ -16,6 +16,7 @@ type Member struct {
 	Site      policy.SiteID
 	Address   string // host:port of its gossip
 	PublicKey ed25519.PublicKey
+	Roles     policy.NodeRoles
 }
 
 // Keyring holds the public keys of a configuration, to verify signatures. It is immutable.

@@ -34,6 +34,7 @@ func (r *Replica) put(s *Sealed) {
 	}
 	r.entries.put(s)
 	r.tree.add(itemOf(s))
+	r.quota.add(s)
 	r.authors[s.Entry.Stamp.Node]++
 	r.seq++
 	delete(r.tombs, key)
@@ -48,6 +49,7 @@ func (r *Replica) put(s *Sealed) {
 // unindex reverts the counts of put.
 func (r *Replica) unindex(held *Sealed) {
 	r.tree.remove(itemOf(held))
+	r.quota.remove(held)
 	if r.authors[held.Entry.Stamp.Node]--; r.authors[held.Entry.Stamp.Node] == 0 {
 		delete(r.authors, held.Entry.Stamp.Node)
 	}
@@ -82,16 +84,16 @@ func (r *Replica) mergeReceived(m *Message, s *Sealed, now time.Time) bool {
 		r.park(s, m.From)
 		return false
 	}
-	return r.mergeEntry(s, m.From, now)
+	return r.mergeEntry(s, m.From, m.relay(), now)
 }
 
-func (r *Replica) mergeEntry(s *Sealed, from policy.NodeID, now time.Time) bool {
+func (r *Replica) mergeEntry(s *Sealed, from, relay policy.NodeID, now time.Time) bool {
 	key := s.Entry.EntryKey()
 	held := r.entries.get(key)
 	switch {
 	case held != nil && held.hash == s.hash:
 		return true
-	case !r.withinLimits(s, from, now):
+	case !r.admits(s, from, relay, now), !r.withinLimits(s, from, now):
 		return false
 	case held != nil && !s.Beats(held):
 		r.noteLoser(s, held, from)
@@ -233,6 +235,8 @@ func (r *Replica) replace(old, new *Sealed) {
 	r.tree.remove(itemOf(old))
 	r.entries.put(new)
 	r.tree.add(itemOf(new))
+	r.quota.remove(old)
+	r.quota.add(new)
 }
 
 // parking holds entries of unknown authors until the configuration has their keys.
@@ -262,7 +266,7 @@ func (r *Replica) park(s *Sealed, from policy.NodeID) {
 		})
 		return
 	}
-	if len(r.parked.list) == maxParked || r.parked.bytes+len(s.leaf) > maxParkedBytes {
+	for len(r.parked.list) == maxParked || r.parked.bytes+len(s.leaf) > maxParkedBytes {
 		r.parked.bytes -= len(r.parked.list[0].leaf)
 		r.parked.list = r.parked.list[1:]
 	}
@@ -281,7 +285,7 @@ func (r *Replica) unpark(now time.Time) {
 	for _, s := range list {
 		switch err := r.ring.check(s, r.seen); err {
 		case nil:
-			r.mergeEntry(s, s.Entry.Stamp.Node, now)
+			r.mergeEntry(s, s.Entry.Stamp.Node, "", now)
 		case errUnknownAuthor:
 			r.parked.list = append(r.parked.list, s)
 			r.parked.bytes += len(s.leaf)

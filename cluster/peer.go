@@ -29,6 +29,7 @@ type peer struct {
 type Peer struct {
 	Node        policy.NodeID
 	Site        policy.SiteID
+	Exposed     bool
 	Up          bool      // according to memberlist
 	Met         bool      // all entries were exchanged, so its votes count
 	Heard       time.Time // arrival of its last vote; zero if there was none
@@ -61,7 +62,7 @@ func (r *Replica) Peers() []Peer {
 	out := make([]Peer, 0, len(r.order))
 	for _, id := range r.order {
 		p := r.peers[id]
-		out = append(out, Peer{id, p.Site, p.up, p.met, p.lastVote, p.window.incarnation})
+		out = append(out, Peer{id, p.Site, p.Roles.Exposed, p.up, p.met, p.lastVote, p.window.incarnation})
 	}
 	return out
 }

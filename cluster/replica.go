@@ -27,6 +27,7 @@ type Config struct {
 	VoteTTL      time.Duration                         // a vote expires unless it is refreshed within this time; 0: 3 s
 	Tombstones   time.Duration                         // minimum age of a tombstone before it is collected; 0: 90 days
 	Direct       int                                   // up to this many live peers get new entries directly, more get them by gossip; 0: 50
+	AuditRecords int                                   // number of audit records that each node keeps, for their quota
 	Rand         *rand.Rand                            // nil: seeded by the runtime
 }
 
@@ -48,6 +49,10 @@ type Replica struct {
 	parked    parking
 	forks     []*Sealed         // audit records that lost against another record with their number, oldest first
 	cuts      map[string]uint64 // highest deleted number of each audit chain
+
+	quota    quota
+	denied   uint64                      // see Denied
+	deniedAt map[policy.NodeID]time.Time // of the last NoteDenied
 
 	peers   map[policy.NodeID]*peer
 	open    int // approximate number of running exchanges that this node began
@@ -127,6 +132,7 @@ type NoteKind string
 
 const (
 	NoteRefused     NoteKind = "refused"     // an invalid signature, or an author without the right to write the entry
+	NoteDenied      NoteKind = "denied"      // a valid signature of a node without the role for the entry, or with a full quota
 	NoteParked      NoteKind = "parked"      // an entry of an unknown author, kept until the configuration has its key
 	NoteFork        NoteKind = "fork"        // a node signed two different records with the same number, or two entries with the same stamp
 	NoteSkew        NoteKind = "skew"        // a stamp is far ahead of this node's clock
@@ -154,7 +160,7 @@ const maxSkew = time.Minute
 // they were stored.
 func New(cfg Config, stored []*Sealed, now time.Time) (*Replica, Out, error) {
 	r := &Replica{
-		entries: entrySet{}, tombs: map[policy.EntryKey]uint64{},
+		entries: entrySet{}, tombs: map[policy.EntryKey]uint64{}, quota: quota{}, deniedAt: map[policy.NodeID]time.Time{},
 		unwanted: newRecentEntries(4096), collected: newRecentEntries(65536), cuts: map[string]uint64{}, authors: map[policy.NodeID]int{},
 		peers: map[policy.NodeID]*peer{}, seen: newSeenSet(maxSeen), incarnation: max(cfg.Incarnation, 1),
 	}

@@ -471,7 +471,7 @@ func TestWhatALostSiteWritesIsNotTaken(t *testing.T) {
 	}
 	for _, s := range sealed {
 		want := s.Entry.Key != "meanwhile"
-		if got := g.nodes["n1"].r.mergeEntry(s, "n2", g.now); got != want {
+		if got := g.nodes["n1"].r.mergeEntry(s, "n2", "", g.now); got != want {
 			t.Errorf("%s: taken %v, want %v", s, got, want)
 		}
 	}

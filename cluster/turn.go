@@ -264,6 +264,9 @@ func (r *Replica) addList(p prefix, out *turn) {
 
 // addEntry adds an entry to a turn. If the turn is full, it offers the entry instead.
 func (r *Replica) addEntry(it item, out *turn) {
+	if !r.forwards(it.sealed) {
+		return
+	}
 	if out.size >= maxTurnBytes {
 		r.offerEntry(it, out)
 		return

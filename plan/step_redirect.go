@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -25,23 +26,38 @@ func (s redirectStep) check(ctx context.Context) Condition {
 	if other := s.otherAnswers(status); len(other) > 0 {
 		return unmet(other, "", fmt.Sprintf("fail over to metro %s", metro(status, s.run.To)))
 	}
-	var late, unreachable []string
+	var late, unreachable, exposed []string
 	for _, m := range status.Members {
 		switch {
 		case !m.Reachable:
 			unreachable = append(unreachable, string(m.Node))
-		case !m.SameAnswers && !m.WaitingForPeers:
+		case m.SameAnswers, m.WaitingForPeers:
+		case m.Exposed && s.waitedForExposed(status.Now):
+			exposed = append(exposed, string(m.Node))
+		default:
 			late = append(late, fmt.Sprintf("%s still has other answers", m.Node))
 		}
 	}
-	answered := fmt.Sprintf("%d of %d nodes answer %s with %s", len(status.Members)-len(unreachable), len(status.Members), words.Join(s.plan.Services, ", "), s.run.To)
+	answered := fmt.Sprintf("%d of %d nodes answer %s with %s", len(status.Members)-len(unreachable)-len(exposed), len(status.Members), words.Join(s.plan.Services, ", "), s.run.To)
 	c := join(answered, ": ", append(s.checkEach(ctx), unmet(late, "", "")))
 	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
 	if c.Met && len(unreachable) > 0 {
 		c.Partial = true
 		c.Text += "; unreachable: " + strings.Join(unreachable, ", ")
 	}
+	if c.Met && len(exposed) > 0 {
+		c.Partial = true
+		c.Text += "; exposed, with other answers: " + strings.Join(exposed, ", ")
+	}
 	return c
+}
+
+// exposedPatience limits the wait for exposed nodes, so that an intruder can't stop a run.
+const exposedPatience = 10 * time.Second
+
+func (s redirectStep) waitedForExposed(now time.Time) bool {
+	r := s.run.record(StepRedirect)
+	return r != nil && now.Sub(r.Started) >= exposedPatience
 }
 
 // otherAnswers describes the services that are not answered with the target.

@@ -82,6 +82,7 @@ const (
 	AlarmClockSkew        AlarmCode = "node-clock-skew"
 	AlarmKeyInvalid       AlarmCode = "node-key-invalid"
 	AlarmMessagesRejected AlarmCode = "node-messages-rejected"
+	AlarmEntriesDenied    AlarmCode = "node-entries-denied"
 	AlarmEntriesInvalid   AlarmCode = "node-entries-invalid"
 
 	AlarmDiskFailing          AlarmCode = "disk-failing"

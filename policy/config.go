@@ -77,6 +77,9 @@ type Node struct {
 	ID     NodeID
 	Site   SiteID
 	Probes bool // has the probe role, which makes its site a voting site
+	// Exposed is set for a name server in a DMZ. It follows the decisions of the other nodes, and
+	// none of them depends on it.
+	Exposed bool
 }
 
 // Target has the settings of a health check that affect decisions.

@@ -1,7 +1,9 @@
 package policy
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -31,6 +33,36 @@ const (
 	KindAudit Kind = "audit"
 )
 
+// Writers names the nodes that may write a kind of entry.
+type Writers uint8
+
+const (
+	InternalNodes Writers = iota // all nodes that are not exposed
+	PlanNodes                    // nodes with the role plan
+	OwnNode                      // each node about itself: the key is its name, or names its audit chain
+)
+
+// NodeRoles has the settings of a node that determine the kinds of entries that it may write.
+type NodeRoles struct {
+	Exposed bool
+	Plan    bool
+}
+
+// MayWrite returns an error if a node with these roles may not be the author of an entry.
+func (r NodeRoles) MayWrite(e Entry) error {
+	switch writers := e.Kind.Info().Writers; {
+	case writers == OwnNode:
+		if node := string(e.Stamp.Node); e.Key != node && (e.Kind != KindAudit || !strings.HasPrefix(e.Key, node+"/")) {
+			return errors.New("its key does not name its author")
+		}
+	case r.Exposed:
+		return errors.New("its author is exposed")
+	case writers == PlanNodes && !r.Plan:
+		return errors.New("its author does not have the role plan")
+	}
+	return nil
+}
+
 // KindInfo has the properties of a kind of entry.
 type KindInfo struct {
 	Kind    Kind
@@ -39,6 +71,7 @@ type KindInfo struct {
 	// AboutNodes is set if the entry concerns nodes and sites instead of answers. It then counts
 	// even if it was written at a lost site.
 	AboutNodes bool
+	Writers    Writers // the nodes from which others accept it
 
 	Order     bool // an operator gives it; the other fields apply only to orders
 	Role      Role // lowest role that may give or end it
@@ -58,15 +91,15 @@ var kinds = []KindInfo{
 	{Kind: KindAck, Decides: true, Order: true, Role: Operate},
 	{Kind: KindSiteLost, Decides: true, AboutNodes: true, Order: true, Role: Approve, Reason: true, EndReason: true, Guarded: true, Conflicts: true},
 	{Kind: KindActiveMetro, Decides: true, Order: true, Role: Approve, Reason: true, Guarded: true, Conflicts: true},
-	{Kind: KindRejoin, Decides: true, AboutNodes: true, Order: true, Role: Approve, Reason: true},
+	{Kind: KindRejoin, Decides: true, AboutNodes: true, Writers: OwnNode, Order: true, Role: Approve, Reason: true},
 	{Kind: KindBlock, Decides: true, AboutNodes: true, Order: true, Role: Approve, Expires: true, Reason: true},
 	{Kind: KindMove, Merge: MergeHighest, Decides: true},
 	{Kind: KindOverrideEnd, Merge: MergeFirst, Decides: true},
-	{Kind: KindRun, Merge: MergeHighest, Decides: true},
+	{Kind: KindRun, Merge: MergeHighest, Decides: true, Writers: PlanNodes},
 	{Kind: KindRunCommand},
-	{Kind: KindPrimary, Merge: MergeHighest},
+	{Kind: KindPrimary, Merge: MergeHighest, Writers: PlanNodes},
 	{Kind: KindSent},
-	{Kind: KindAudit, Merge: MergeFirst, AboutNodes: true},
+	{Kind: KindAudit, Merge: MergeFirst, AboutNodes: true, Writers: OwnNode},
 }
 
 // Info returns the properties of a kind. They are all zero for a kind of a later release, whose

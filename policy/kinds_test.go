@@ -47,3 +47,24 @@ func TestEachKindIsInTheTable(t *testing.T) {
 		t.Errorf("found %d constants and %d lines in the table", len(declared), len(kinds))
 	}
 }
+
+func TestMayWrite(t *testing.T) {
+	for _, tt := range []struct {
+		roles  NodeRoles
+		key    string
+		denied func(Kind) bool
+	}{
+		{NodeRoles{Plan: true}, "a", func(Kind) bool { return false }},
+		{NodeRoles{Plan: true}, "b", func(k Kind) bool { return k == KindRejoin || k == KindAudit }},
+		{NodeRoles{}, "a", func(k Kind) bool { return k == KindRun || k == KindPrimary }},
+		{NodeRoles{Exposed: true}, "a", func(k Kind) bool { return k != KindRejoin && k != KindAudit }},
+		{NodeRoles{Exposed: true}, "a/7c1f/1", func(k Kind) bool { return k != KindAudit }},
+		{NodeRoles{Exposed: true}, "ab/7c1f/1", func(Kind) bool { return true }},
+	} {
+		for _, kind := range append(Kinds(func(KindInfo) bool { return true }), "of-tomorrow") {
+			if err := tt.roles.MayWrite(Entry{Kind: kind, Key: tt.key, Stamp: Stamp{Node: "a"}}); (err != nil) != tt.denied(kind) {
+				t.Errorf("%s %s by node a with %+v: found the error %v, expected an error: %t", kind, tt.key, tt.roles, err, tt.denied(kind))
+			}
+		}
+	}
+}

@@ -117,6 +117,7 @@ type MemberStatus struct {
 	Node      NodeID        `json:"node"`
 	Site      SiteID        `json:"site"`
 	Probes    bool          `json:"probes"`
+	Exposed   bool          `json:"exposed,omitempty"`
 	Reachable bool          `json:"reachable"` // its last vote has not expired
 	Since     time.Time     `json:"since"`     // time of the last change of Reachable
 	Age       time.Duration `json:"age_ns"`    // time since its last vote

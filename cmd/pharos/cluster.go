@@ -212,6 +212,7 @@ func memberNotes(m api.Member) string {
 			notes = append(notes, text)
 		}
 	}
+	note(m.Exposed, "exposed")
 	note(m.Lost, "its site is declared lost")
 	if m.State == api.Alive {
 		note(m.WaitingForPeers, "waits for peers: answers steered names with SERVFAIL")

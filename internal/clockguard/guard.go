@@ -87,6 +87,9 @@ func (g *Guard) SetPeers(peers []policy.NodeID) {
 func (g *Guard) AddVote(node policy.NodeID, sent time.Time, trusted bool, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if !slices.Contains(g.peers, node) {
+		return // it is exposed
+	}
 	g.clocks[node], g.lastVote = peerClock{sent, now, trusted}, now
 	if end := now.Add(voteWindow); end.Before(g.confirm) {
 		g.confirm = end

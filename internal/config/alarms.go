@@ -40,13 +40,24 @@ func (r *settingsReader) receiverURL(dst *string) decodeFunc {
 		}
 		var path string
 		r.object(n, "alarms.URL", required("url_file", r.file(&path)))
-		if path == "" {
-			return
+		if path != "" {
+			r.urlFiles = append(r.urlFiles, urlSource{path, n.get("url_file"), dst})
 		}
-		at := n.get("url_file")
-		if err := readURL(path, dst); err != nil {
-			r.unusableFile(at, err.Error(), "nothing is sent there until it can be used")
-			r.s.missingURLs = append(r.s.missingURLs, urlFile{path, at.path()})
+	}
+}
+
+// urlSource is a key url_file.
+type urlSource struct {
+	path string
+	at   *yamlNode
+	dst  *string
+}
+
+func (r *settingsReader) readURLFiles() {
+	for _, f := range r.urlFiles {
+		if err := readURL(f.path, f.dst); err != nil {
+			r.unusableFile(f.at, err.Error(), "nothing is sent there until it can be used")
+			r.s.missingURLs = append(r.s.missingURLs, urlFile{f.path, f.at.path()})
 		}
 	}
 }

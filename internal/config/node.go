@@ -122,6 +122,10 @@ func (r *settingsReader) findNode(root, at *yamlNode, from string) {
 // applyNodeRoles applies node.roles to the entry of this node in nodes.
 func (r *settingsReader) applyNodeRoles(root *yamlNode, i int) {
 	s := r.s
+	if s.Nodes[i].Exposed {
+		r.requireOnlyDNS(r.nodeSection.get("roles"), *r.nodeRoles)
+		return
+	}
 	if v := root.get("nodes").get(string(s.Nodes[i].Name)).get("roles"); v != nil && s.Nodes[i].Roles != *r.nodeRoles {
 		r.errorf(r.nodeSection.get("roles"), "differs from the roles at %s: remove it here", v.at)
 		return

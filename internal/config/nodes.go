@@ -19,6 +19,7 @@ type Node struct {
 	Port      uint16            // for gossip
 	PublicKey ed25519.PublicKey // nil if not configured
 	Roles     Roles
+	Exposed   bool // a name server in a DMZ: other nodes accept no orders, moves or runs from it
 }
 
 // Roles lists the parts that a node runs.
@@ -55,12 +56,20 @@ func (r *settingsReader) nodesSection(n *yamlNode) {
 			optional("port", integer(r.decoder, &m.Port, 1, 65535)),
 			optional("public_key", r.publicKey(&m.PublicKey)),
 			optional("roles", r.roles(&m.Roles)),
+			optional("exposed", r.boolean(&m.Exposed)),
 		)
+		if m.Exposed {
+			r.requireOnlyDNS(v.get("roles"), m.Roles)
+			m.Roles = Roles{DNS: true}
+		}
 		r.s.Nodes = append(r.s.Nodes, m)
-		r.s.Policy.Nodes = append(r.s.Policy.Nodes, policy.Node{ID: m.Name, Site: m.Site, Probes: m.Roles.Probe})
+		r.s.Policy.Nodes = append(r.s.Policy.Nodes, policy.Node{ID: m.Name, Site: m.Site, Probes: m.Roles.Probe, Exposed: m.Exposed})
 	})
 	if len(r.s.Nodes) == 0 && n.kind == mapping {
 		r.errorf(n, "is empty: expected at least one node")
+	}
+	if len(r.s.Nodes) > 0 && len(r.s.InternalNodes()) == 0 {
+		r.errorf(n, "found only exposed nodes, expected at least one node that accepts orders")
 	}
 }
 

@@ -34,6 +34,7 @@ type settingsReader struct {
 	serviceNodes     map[string]*yamlNode        // by service name
 	checkAddresses   []checkedAddress            // validated when all services are known
 	addressChecks    map[netip.Addr][]*check     // checks of the services with an endpoint address
+	urlFiles         []urlSource                 // read once this node is known
 	storeNames       []string
 	keyFile          string                        // encryption.key_file
 	needed           map[policy.ServiceID][]string // names of databases
@@ -85,6 +86,8 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	)
 	r.validateNodeAddresses(root)
 	r.identifyNode(root)
+	r.omitSecrets()
+	r.readURLFiles()
 	r.replacePlaceholders()
 	r.setSocket(root)
 	r.setDNSDefaults(root)

@@ -24,7 +24,7 @@ func (e *Engine) checkClock(now time.Time) {
 	}
 }
 
-// peersOf returns the other nodes of a configuration.
+// peersOf returns the other nodes whose clocks count: those that are not exposed.
 func peersOf(cfg cluster.Config) []policy.NodeID {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(cfg.Members)), func(n policy.NodeID) bool { return n == cfg.Self })
+	return slices.DeleteFunc(slices.Collect(maps.Keys(cfg.Members)), func(n policy.NodeID) bool { return n == cfg.Self || cfg.Members[n].Roles.Exposed })
 }

@@ -190,3 +190,21 @@ func TestStampsRecoverFromAJump(t *testing.T) {
 		t.Errorf("the drain is dated %v, expected %v", given, c.now)
 	}
 }
+
+func TestClocksOfExposedNodesDoNotCount(t *testing.T) {
+	c := newClocks(t)
+	cfg := c.configs["a"].Replica
+	cfg.Members = maps.Clone(cfg.Members)
+	for _, id := range []policy.NodeID{"b", "c"} {
+		m := cfg.Members[id]
+		m.Roles.Exposed, c.off[id] = true, twoYears
+		cfg.Members[id] = m
+	}
+	if _, err := c.engines["a"].Reconfigure(cfg, c.time("a")); err != nil {
+		t.Fatal(err)
+	}
+	c.run(5 * time.Second)
+	if v := c.engines["a"].Clock.Check(c.time("a")); v.Doubt != "" {
+		t.Errorf("found %+v, expected that node a trusts its clock", v)
+	}
+}

@@ -546,6 +546,8 @@ func TestReadmitTwoSites(t *testing.T) {
 
 func TestReportSections(t *testing.T) {
 	var r reports
+	speaker := config.Roles{BGP: true}
+	r.setNodes(&config.Settings{Nodes: []config.Node{{Name: "a1", Roles: speaker}, {Name: "b1", Roles: speaker}, {Name: "r1", Roles: speaker}}})
 	r.receive([]cluster.RawValue{
 		{Node: "a1", Value: []byte(`{"format": 1, "parts": {"bgp": {"routes": 2}}}`)},
 		{Node: "b1", Value: []byte(`{"format": 1, "parts": {"dns": {}}}`)},
@@ -555,7 +557,7 @@ func TestReportSections(t *testing.T) {
 	if list := sections[bgp](&r, "bgp"); len(list) != 1 || list[0].Node != "a1" || list[0].Value.Routes != 2 {
 		t.Errorf("found %+v, expected the 2 routes of a1", list)
 	}
-	r.removeOthers(&config.Settings{Nodes: []config.Node{{Name: "b1"}}})
+	r.setNodes(&config.Settings{Nodes: []config.Node{{Name: "b1"}}})
 	if list := sections[bgp](&r, "bgp"); len(list) != 0 {
 		t.Errorf("a1 was removed from the configuration, but its report remains: %+v", list)
 	}

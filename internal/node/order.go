@@ -26,6 +26,9 @@ const orderWait = 5 * time.Second
 // An order never waits while zones or configuration are read.
 func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (api.OrderResult, error) {
 	result := api.OrderResult{DryRun: g.DryRun, Author: o.Author}
+	if err := n.acceptsOrders(); err != nil && o.Kind != policy.KindRejoin { // a rejoin affects only this node
+		return result, err
+	}
 	if err := o.CheckText(); err != nil {
 		return result, api.ErrInvalid.Errorf("%w", err)
 	}
@@ -56,6 +59,15 @@ func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (a
 	}
 	n.logOrder(o, result)
 	return result, nil
+}
+
+// acceptsOrders returns an error that names other nodes if this node is exposed.
+func (n *Node) acceptsOrders() error {
+	set := n.state().running.settings
+	if !set.Node.Exposed {
+		return nil
+	}
+	return api.ErrConflict.Errorf("node %s is exposed and accepts no orders: run the command on %s", set.Node.Name, words.Or(set.InternalNodes()))
 }
 
 // commitOrder previews, stores and applies an order while no other order or deployment runs. It

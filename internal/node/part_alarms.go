@@ -77,7 +77,11 @@ func (r *receivers) sync(ctx context.Context, delivered map[string]policy.Sent) 
 // Events implements api.Backend.
 func (n *Node) Events(ctx context.Context, since, until time.Time) ([]api.Event, error) {
 	audit, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) (list []policy.Entry) {
+		members := members(l.deployed.settings, l.key)
 		for s := range l.Replica.Entries(policy.KindAudit) {
+			if members[s.Entry.Stamp.Node].Roles.Exposed {
+				continue // it could invent orders and failovers
+			}
 			if !s.Entry.Stamp.Time().Before(since) && cluster.IsRecordOf(s.Entry, "order", "plan", notify.AuditKind) {
 				list = append(list, s.Entry)
 			}

@@ -26,7 +26,8 @@ func TestDatabasePlans(t *testing.T) {
 	const promoted = ". b was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover shop. " +
 		"Otherwise, stop this server, and set it up as a new replica"
 	for state, moving := range map[string]bool{"running": true, "done": false} {
-		plans := ordersPlan([]policy.Entry{{Kind: policy.KindRun, Value: []byte(`{"plan": "shop", "databases": ["orders"], "state": "` + state + `"}`)}})
+		run := `{"id": "shop-1", "plan": "shop", "kind": "failover", "from": ["a"], "to": "b", "databases": ["orders"], "state": "` + state + `"}`
+		plans := ordersPlan([]policy.Entry{{Kind: policy.KindRun, Key: "shop-1", Value: []byte(run)}})
 		if diff := cmp.Diff(lag.PlanState{Moving: moving, Promoted: promoted}, databasePlans(all, plans)["orders"]); diff != "" {
 			t.Errorf("the run is %s (-want +got):\n%s", state, diff)
 		}
@@ -36,7 +37,9 @@ func TestDatabasePlans(t *testing.T) {
 // One node of each site measures: the one with the most DSN files.
 func TestOneNodeMeasures(t *testing.T) {
 	n := &Node{}
-	settings := &config.Settings{Nodes: []config.Node{{Name: "a1", Site: "a"}, {Name: "a2", Site: "a"}, {Name: "b1", Site: "b"}}}
+	probe := config.Roles{Probe: true}
+	settings := &config.Settings{Nodes: []config.Node{{Name: "a1", Site: "a", Roles: probe}, {Name: "a2", Site: "a", Roles: probe}, {Name: "b1", Site: "b", Roles: probe}}}
+	n.reports.setNodes(settings)
 	settings.Node = settings.Nodes[1]
 	n.updateState(func(s *nodeState) { s.running = &deployment{settings: settings} })
 	if n.otherMeasures(3) {

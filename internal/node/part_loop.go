@@ -53,8 +53,11 @@ const rejectionEnd = 2 * time.Minute
 // ended reports whether a finding that describes a passing state was last made too long ago.
 func (f finding) ended() bool {
 	age := since(f.last)
-	return rejectsMessage(f.Note) && age > rejectionEnd || f.Kind == cluster.NoteSkew && age > clockguard.Hold
+	return repeats(f.Note) && age > rejectionEnd || f.Kind == cluster.NoteSkew && age > clockguard.Hold
 }
+
+// maxFindings limits the findings about unknown nodes, whose names a peer can invent.
+const maxFindings = 100
 
 // causeOf returns the cause of the alarm for a finding about a node.
 func causeOf(note cluster.Note) string {
@@ -72,7 +75,11 @@ func (f *findings) add(note cluster.Note) {
 	defer f.mu.Unlock()
 	now := clock()
 	next := finding{note, now, now}
-	if old := f.byCause[cause]; old.Text() == note.Text() || rejectsMessage(old.Note) && rejectsMessage(note) {
+	old, known := f.byCause[cause]
+	if !known && note.Kind == cluster.NoteParked && len(f.byCause) >= maxFindings {
+		return
+	}
+	if old.Text() == note.Text() || repeats(old.Note) && repeats(note) {
 		next = finding{old.Note, old.since, now}
 	}
 	if f.byCause == nil {
@@ -110,10 +117,17 @@ func (f *findings) alarms() []policy.AlarmStatus {
 		if rejectsMessage(found.Note) {
 			a.Code = policy.AlarmMessagesRejected
 		}
+		if found.Kind == cluster.NoteDenied {
+			a.Code, a.Command = policy.AlarmEntriesDenied, "pharos cluster status"
+			a.Advice = "if its roles have changed, reload on every node. Otherwise its key may be stolen: remove it from the configuration"
+		}
 		all = append(all, a)
 	}
 	return all
 }
+
+// repeats reports whether the replica repeats a note as long as its cause lasts.
+func repeats(n cluster.Note) bool { return rejectsMessage(n) || n.Kind == cluster.NoteDenied }
 
 // rejectsMessage reports whether a message of a running node was rejected, in contrast to an entry on the disk.
 func rejectsMessage(n cluster.Note) bool { return n.Kind == cluster.NoteRefused && n.From != "" }

@@ -66,6 +66,9 @@ func (n *Node) StartPlan(ctx context.Context, q plan.Request) (plan.Run, error) 
 
 // CommandPlan implements api.PlanBackend.
 func (n *Node) CommandPlan(ctx context.Context, c plan.Command) error {
+	if err := n.acceptsOrders(); err != nil {
+		return err
+	}
 	err := n.plans.Command(ctx, c)
 	if err == nil {
 		r := cluster.Record{Who: c.Author, What: "plan", Subject: c.Action + " " + c.Run, Why: c.Reason}

@@ -106,6 +106,9 @@ func replicationMetrics(all []replication.Status, now time.Time, out scrape) {
 
 // OrderReplication runs, pauses, resumes or reverses a dataset.
 func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.ReplicationOrder, author string) error {
+	if err := n.acceptsOrders(); err != nil {
+		return err
+	}
 	err := n.orderReplication(ctx, dataset, o)
 	switch {
 	case errors.Is(err, replication.ErrUnknown):

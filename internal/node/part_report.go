@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -33,6 +34,7 @@ type report struct {
 // reports holds the newest report of each other node.
 type reports struct {
 	mu     sync.Mutex
+	nodes  []config.Node
 	byNode map[policy.NodeID]received
 }
 
@@ -53,7 +55,8 @@ func (n *Node) reportPart(b *builder) (part, error) {
 	if !b.settings.Gossips() {
 		return part{name: "report"}, nil
 	}
-	return part{name: "report", run: n.sendReports, apply: infallible(n.reports.removeOthers)}, nil
+	n.reports.setNodes(b.settings)
+	return part{name: "report", run: n.sendReports, apply: infallible(n.reports.setNodes)}, nil
 }
 
 func (n *Node) sendReports(ctx context.Context) error {
@@ -93,23 +96,70 @@ func (r *reports) receive(list []cluster.RawValue) {
 	defer r.mu.Unlock()
 	for _, v := range list {
 		next := received{at: clock()}
-		if json.Unmarshal(v.Value, &next.report) != nil || next.Format != 1 {
-			continue // from a later release
+		if policy.Value(v.Value).Decode(&next.report) == nil && next.Format == 1 { // others are from a later release
+			r.keep(v.Node, next)
 		}
-		if r.byNode == nil {
-			r.byNode = map[policy.NodeID]received{}
-		}
-		r.byNode[v.Node] = next
 	}
 }
 
-// removeOthers removes the reports of nodes that are no longer configured.
-func (r *reports) removeOthers(s *config.Settings) {
+// setNodes changes the nodes and their roles, also for the reports that have arrived.
+func (r *reports) setNodes(s *config.Settings) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	maps.DeleteFunc(r.byNode, func(node policy.NodeID, _ received) bool {
-		return !slices.ContainsFunc(s.Nodes, func(n config.Node) bool { return n.Name == node })
+	before := r.byNode
+	r.nodes, r.byNode = s.Nodes, map[policy.NodeID]received{}
+	for node, last := range before {
+		r.keep(node, last)
+	}
+}
+
+// keep stores the permitted part of a report, if its node is configured.
+func (r *reports) keep(node policy.NodeID, from received) {
+	if i := slices.IndexFunc(r.nodes, func(n config.Node) bool { return n.Name == node }); i >= 0 {
+		from.report = from.permitted(r.nodes[i])
+		r.byNode[node] = from
+	}
+}
+
+// permitted returns a report without the statements for which its node has no role. Plans rely on
+// the lag of databases and copies, and nodes leave measurements to each other.
+func (r report) permitted(by config.Node) report {
+	if by.Exposed {
+		return report{Format: r.Format, Version: r.Version, Alarms: exposedAlarms(r.Alarms)}
+	}
+	roles := map[string]bool{
+		"databases": by.Roles.Probe, bgpName: by.Roles.BGP, "plan": by.Roles.Plan,
+		"replicate": by.Roles.Replicate, "recovery-key": by.Roles.Replicate,
+	}
+	r.Parts = maps.Clone(r.Parts)
+	maps.DeleteFunc(r.Parts, func(name string, _ json.RawMessage) bool {
+		has, needed := roles[name]
+		return needed && !has
 	})
+	return r
+}
+
+// Limits of the alarms of an exposed node.
+const (
+	maxExposedAlarms = 20
+	maxExposedText   = 300 // characters
+)
+
+// exposedAlarms returns the alarms of an exposed node about itself. It can't replace the alarms of
+// other nodes, and can't suggest commands to operators.
+func exposedAlarms(list []policy.AlarmStatus) []policy.AlarmStatus {
+	text := func(s string) string { return fmt.Sprintf("%.*s", maxExposedText, policy.Printable(s)) }
+	var own []policy.AlarmStatus
+	for _, a := range list {
+		if a.Shared || a.Code == policy.AlarmMessagesRejected || len(own) == maxExposedAlarms {
+			continue
+		}
+		own = append(own, policy.AlarmStatus{
+			Code: policy.AlarmCode(text(string(a.Code))), Severity: a.Severity, Cause: fmt.Sprintf("%.80s", text(a.Cause)), Since: a.Since,
+			Title: text(a.Title), Detail: text(a.Detail), Command: "pharos status",
+		})
+	}
+	return own
 }
 
 // all returns the newest report of each other node.
@@ -125,7 +175,7 @@ func sections[T any](r *reports, part string) []section[T] {
 	var list []section[T]
 	for node, from := range r.all() {
 		s := section[T]{Node: node, Received: from.at}
-		if text, there := from.Parts[part]; there && json.Unmarshal(text, &s.Value) == nil {
+		if text, there := from.Parts[part]; there && policy.Value(text).Decode(&s.Value) == nil {
 			list = append(list, s)
 		}
 	}

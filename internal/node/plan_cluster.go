@@ -36,7 +36,7 @@ func (n *Node) planEntries(ctx context.Context) ([]policy.Entry, error) {
 }
 
 // storeEntry stores an entry that is not an operator order. With everywhere, it returns an error if a
-// reachable node does not confirm in time; the entry is in effect anyway.
+// reachable node does not confirm in time; the entry is in effect anyway. Exposed nodes do not count.
 func (n *Node) storeEntry(ctx context.Context, e policy.Entry, everywhere bool) error {
 	e, err := queryState(ctx, n.loop, func(s *decide.State, now time.Time) policy.Entry { return s.Stamp(e, now) })
 	if err != nil {
@@ -56,7 +56,7 @@ func (n *Node) storeEntry(ctx context.Context, e policy.Entry, everywhere bool) 
 		}
 		i := slices.IndexFunc(acks.peers, func(p cluster.Peer) bool {
 			_, acked := acks.acks[p.Node]
-			return !acked && !acks.lost[p.Site] && acks.sendsVotes(p)
+			return !acked && !p.Exposed && !acks.lost[p.Site] && acks.sendsVotes(p)
 		})
 		if i < 0 {
 			return nil

@@ -248,6 +248,9 @@ func (x *index) addNodes() {
 	}
 }
 
+// exposed reports whether node n is exposed. n may be -1.
+func (x *index) exposed(n int) bool { return n >= 0 && x.nodes[n].Exposed }
+
 // ownSite returns the site of this node, or -1 if it has none.
 func (x *index) ownSite() int {
 	if x.self < 0 {

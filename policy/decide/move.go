@@ -322,9 +322,10 @@ func (st *step) wholeSiteLost(ep *endpointInfo) bool {
 // still valid.
 func (s *State) siteLossWindow() time.Duration { return 2 * s.voteTTL() }
 
-// siteUnreachable reports whether a site has nodes and none of them is reachable.
+// siteUnreachable reports whether a site has nodes and none of them is reachable. Exposed nodes do
+// not count.
 func (s *State) siteUnreachable(site int) bool {
-	nodes := s.ix.nodesOf[site]
+	nodes := slices.DeleteFunc(slices.Clone(s.ix.nodesOf[site]), s.ix.exposed)
 	return len(nodes) > 0 && !slices.ContainsFunc(nodes, func(n int) bool { return s.peers[n].reachable })
 }
 

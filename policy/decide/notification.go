@@ -29,11 +29,11 @@ func (s *State) Notified() map[string]policy.Sent {
 }
 
 // SendsNotifications reports whether this node sends the notifications of the cluster. This is the
-// first reachable node by name whose receivers work. Nodes at lost sites come last, because other
-// nodes ignore their records of sent notifications. After a start, the node first exchanges entries
-// with the other sites, because they may have sent its notifications in the meantime.
+// first reachable node by name that is not exposed and whose receivers work. Nodes at lost sites come
+// last, because other nodes ignore their records of sent notifications. After a start, the node first
+// exchanges entries with the other sites, because they may have sent its notifications in the meantime.
 func (s *State) SendsNotifications(now time.Time) bool {
-	if len(s.unsyncedSites()) > 0 && now.Before(s.started.Add(syncWithin)) {
+	if s.ix.exposed(s.ix.self) || len(s.unsyncedSites()) > 0 && now.Before(s.started.Add(syncWithin)) {
 		return false
 	}
 	rank := func(n int, failing bool) int {
@@ -50,7 +50,7 @@ func (s *State) SendsNotifications(now time.Time) bool {
 		own = rank(s.ix.self, s.notifier.Failing)
 	}
 	for n := range s.peers {
-		if n == s.ix.self || !s.peers[n].reachable {
+		if n == s.ix.self || !s.peers[n].reachable || s.ix.exposed(n) {
 			continue
 		}
 		if c := cmp.Compare(rank(n, s.peers[n].vote.CannotNotify), own); c < 0 || c == 0 && s.ix.nodes[n].ID < s.ix.cfg.Self {

@@ -90,6 +90,9 @@ func (st *step) receiveVotes(list []Vote) {
 		if last := &st.peers[n].vote; v.Incarnation < last.Incarnation || v.Incarnation == last.Incarnation && v.Counter <= last.Counter {
 			continue
 		}
+		if st.ix.exposed(n) { // its vote only describes itself
+			v.MakesMoves, v.TargetList, v.States = false, st.ix.targetListDigest, nil
+		}
 		st.receiveVote(n, v)
 	}
 }

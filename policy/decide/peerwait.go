@@ -57,10 +57,11 @@ func (s *State) startPeerWait(stamped, now time.Time) {
 	s.peerWait = &peerWait{since: now, lastServed: stamped, waitingPeers: map[int]bool{}}
 }
 
-// markSynced records the peers with which this node has exchanged all entries.
+// markSynced records the peers with which this node has exchanged all entries. Exposed nodes do
+// not count, because they pass on no entries.
 func (st *step) markSynced(list []policy.NodeID) {
 	for _, id := range list {
-		if n, ok := st.ix.nodeOf[id]; ok {
+		if n, ok := st.ix.nodeOf[id]; ok && !st.ix.exposed(n) {
 			st.peers[n].synced = true
 			st.peersChanged = true
 		}
@@ -142,7 +143,7 @@ func (s *State) isSteady(n int) bool {
 func (st *step) coldQuorum() bool {
 	for n := range st.peers {
 		p := &st.peers[n]
-		if n == st.ix.self || !p.reachable {
+		if n == st.ix.self || !p.reachable || st.ix.exposed(n) {
 			continue
 		}
 		if p.vote.WaitingForPeers {

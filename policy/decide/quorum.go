@@ -92,8 +92,9 @@ func (st *step) updateQuorum() {
 	}
 }
 
-// MakesMoves reports whether this node may make moves: it has quorum and does not wait for peers.
-func (s *State) MakesMoves() bool { return s.quorum && s.peerWait == nil }
+// MakesMoves reports whether this node may make moves: it has quorum, does not wait for
+// peers, and is not exposed.
+func (s *State) MakesMoves() bool { return s.quorum && s.peerWait == nil && !s.ix.exposed(s.ix.self) }
 
 // contactGrace is the time after a start in which missing votes are expected.
 const contactGrace = 3 * time.Second

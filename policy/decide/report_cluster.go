@@ -20,7 +20,7 @@ func (s *State) members(now time.Time) []policy.MemberStatus {
 			}
 		}
 		m := policy.MemberStatus{
-			Node: node.ID, Site: node.Site, Probes: node.Probes, Reachable: p.reachable, Since: p.since,
+			Node: node.ID, Site: node.Site, Probes: node.Probes, Exposed: node.Exposed, Reachable: p.reachable, Since: p.since,
 			Isolated: v.Isolated, WaitingForPeers: v.WaitingForPeers, WaitEnded: v.WaitEnded, MakesMoves: v.MakesMoves && p.reachable, Revision: v.Revision,
 			SameAnswers: v.Digest == [8]byte(s.rev.Digest[:8]),
 			SameConfig:  sameDigest(v.Config, s.ix.cfg.Digest), SameZones: sameDigest(v.Zones, s.zonesDigest),
