@@ -40,7 +40,7 @@ func (n *node) writerOf(kind policy.Kind, key string) policy.NodeID {
 // The hostile node n3 has a real key, and has given itself all roles.
 func TestEntriesWithoutTheRoleAreRejected(t *testing.T) {
 	for roles, kinds := range map[policy.NodeRoles][]policy.Kind{
-		{}:              {policy.KindRun, policy.KindPrimary},
+		{}:              {policy.KindRun, policy.KindPrimary, policy.KindDirection},
 		{Exposed: true}: append(policy.Kinds(func(k policy.KindInfo) bool { return k.Writers != policy.OwnNode }), "of-tomorrow"),
 	} {
 		g := newRig(t, 3, 1)

@@ -86,7 +86,7 @@ func newRig(t testing.TB, n int, seed uint64) *rig {
 	for i := 1; i <= n; i++ {
 		id := policy.NodeID(fmt.Sprintf("n%d", i))
 		g.keys[id] = keyOf(i)
-		g.members[id] = Member{Site: policy.SiteID(fmt.Sprintf("s%d", i)), Address: fmt.Sprintf("127.1.0.%d:7946", i), PublicKey: g.keys[id].Public().(ed25519.PublicKey), Roles: policy.NodeRoles{Plan: true}}
+		g.members[id] = Member{Site: policy.SiteID(fmt.Sprintf("s%d", i)), Address: fmt.Sprintf("127.1.0.%d:7946", i), PublicKey: g.keys[id].Public().(ed25519.PublicKey), Roles: policy.NodeRoles{Plan: true, Replicate: true}}
 		g.order = append(g.order, id)
 	}
 	for _, id := range g.order {

@@ -124,6 +124,8 @@ const (
 	AlarmNoReplica        AlarmCode = "database-no-replica"
 
 	AlarmCopyBlocked    AlarmCode = "replication-blocked"
+	AlarmCopyUntrusted  AlarmCode = "replication-record-untrusted"
+	AlarmCopyReversed   AlarmCode = "replication-direction-changed" // only in notifications
 	AlarmCopyFailing    AlarmCode = "replication-failing"
 	AlarmCopyLate       AlarmCode = "replication-late"
 	AlarmCopyAtRisk     AlarmCode = "replication-at-risk"

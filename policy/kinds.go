@@ -27,6 +27,7 @@ const (
 	KindRun         Kind = "run"          // a run of a disaster-recovery plan; key: the run; rank: the version of the record
 	KindRunCommand  Kind = "run-command"  // an operator changed a run; key: the run
 	KindPrimary     Kind = "primary"      // a run promoted a member of a database; key: the database; rank: the version of the record
+	KindDirection   Kind = "direction"    // the source of a dataset has changed; key: NODE/DATASET
 	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
 	// KindAudit is a record of a node's audit chain; key: NODE/CHAIN/NUMBER. It does not affect
 	// decisions.
@@ -37,15 +38,17 @@ const (
 type Writers uint8
 
 const (
-	InternalNodes Writers = iota // all nodes that are not exposed
-	PlanNodes                    // nodes with the role plan
-	OwnNode                      // each node about itself: the key is its name, or names its audit chain
+	InternalNodes  Writers = iota // all nodes that are not exposed
+	PlanNodes                     // nodes with the role plan
+	ReplicateNodes                // nodes with the role replicate
+	OwnNode                       // each node about itself: the key is its name, or names its audit chain
 )
 
 // NodeRoles has the settings of a node that determine the kinds of entries that it may write.
 type NodeRoles struct {
-	Exposed bool
-	Plan    bool
+	Exposed   bool
+	Plan      bool
+	Replicate bool
 }
 
 // MayWrite returns an error if a node with these roles may not be the author of an entry.
@@ -59,6 +62,8 @@ func (r NodeRoles) MayWrite(e Entry) error {
 		return errors.New("its author is exposed")
 	case writers == PlanNodes && !r.Plan:
 		return errors.New("its author does not have the role plan")
+	case writers == ReplicateNodes && !r.Replicate:
+		return errors.New("its author does not have the role replicate")
 	}
 	return nil
 }
@@ -98,6 +103,7 @@ var kinds = []KindInfo{
 	{Kind: KindRun, Merge: MergeHighest, Decides: true, Writers: PlanNodes},
 	{Kind: KindRunCommand},
 	{Kind: KindPrimary, Merge: MergeHighest, Writers: PlanNodes},
+	{Kind: KindDirection, AboutNodes: true, Writers: ReplicateNodes}, // the stores have it, even if it was written at a lost site
 	{Kind: KindSent},
 	{Kind: KindAudit, Merge: MergeFirst, AboutNodes: true, Writers: OwnNode},
 }

@@ -41,6 +41,10 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 	}
 	switch {
 	case s.Condition == Unknown:
+	case result == Blocked && s.Untrusted:
+		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyUntrusted, name+" is blocked", s.Reason, s.BlockedCommand()
+		a.Stage = 3 // it is also notified if the copy has another alarm already
+		return a
 	case result == Blocked:
 		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyBlocked, name+" is blocked", s.Reason, s.BlockedCommand()
 	case result == Failing:
@@ -65,8 +69,11 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 }
 
 // BlockedCommand returns the command that lists the changes which block a copy. If there are none,
-// the command shows the reason.
+// the command shows the reason, or renews the control record.
 func (s Status) BlockedCommand() string {
+	if s.Untrusted {
+		return renewCommand(s.Dataset)
+	}
 	if s.Overwrites+s.Deletes == 0 {
 		return "pharos replication status " + s.Dataset
 	}

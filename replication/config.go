@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,8 @@ import (
 type Config struct {
 	Node, Site string
 	Nodes      []Node // with the role replicate
+	// Signers are the nodes with a public key that are not exposed, by name.
+	Signers map[string]Signer
 	// Active is false on nodes without the role replicate. They copy nothing.
 	Active bool
 	// Folder is where pending changes are written.
@@ -38,6 +41,8 @@ type Dataset struct {
 	Bandwidth   uint64        // bits per second; 0: no limit
 	RunOn       string        // the only node that copies; empty: any
 	Points      *Points       // nil: objects are copied
+
+	trust *trust // set by Config.Find and by the Replicator
 }
 
 // Location is a folder in a configured store.
@@ -111,11 +116,13 @@ func (c Config) elsewhere(d Dataset, reason error) error {
 	return fmt.Errorf("dataset %s: %w: repeat the command on %s", d.Name, reason, strings.Join(c.Eligible(d, d.Targets...), " or "))
 }
 
-// Find returns the dataset with this name.
+// Find returns the dataset with this name. Its methods verify the records in stores with the keys in c.
 func (c Config) Find(name string) (Dataset, error) {
 	i := slices.IndexFunc(c.Datasets, func(d Dataset) bool { return d.Name == name })
 	if i < 0 {
 		return Dataset{}, fmt.Errorf("%w %q", ErrUnknown, name)
 	}
-	return c.Datasets[i], nil
+	d := c.Datasets[i]
+	d.trust = cmp.Or(d.trust, c.readOnly())
+	return d, nil
 }

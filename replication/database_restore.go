@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/store"
 )
 
 // Range is a period to any time of which a database can be restored.
@@ -124,11 +125,14 @@ func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i 
 	return "", copyErr
 }
 
-// ranges returns the ranges at a target, the earliest first. They are nil if the state of the dataset is lost.
+// ranges returns the ranges at a target, the earliest first. They are nil if the state of the dataset is lost or can't
+// be trusted.
 func (m databaseMethod) ranges(ctx context.Context, stored storedPoints) ([]Range, error) {
 	j := newJob(Config{}, m.Dataset, stored.target, slog.New(slog.DiscardHandler))
-	err := j.readLease(ctx)
-	return ranges(stored.list, j.state), err
+	if err := j.readLease(ctx); err != nil && !errors.Is(err, store.ErrUntrusted) {
+		return nil, err
+	}
+	return ranges(stored.list, j.state), nil
 }
 
 // ranges joins the base backups that the same part of the log continues. The points begin with the latest.

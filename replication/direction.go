@@ -9,13 +9,15 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/store"
 )
 
-// Direction names the source of a dataset. Each store has a record of it beside the lease, and the newest record wins.
+// Direction names the source of a dataset. Each store has a record of it beside the lease, and so has the cluster. The
+// newest record wins.
 // A run reads the record of the store that it writes to, so a source that returns after a failover cannot overwrite the
 // data of its successor.
 type Direction struct {
@@ -27,6 +29,26 @@ type Direction struct {
 }
 
 func (d Direction) newer(than Direction) bool { return d.Since.After(than.Since) }
+
+// covers reports whether another direction is this direction or an older direction.
+func (d Direction) covers(other Direction) bool {
+	return d.newer(other) || other.Since.IsZero() && other.Source == "" || other.Source == d.Source && other.Since.Equal(d.Since)
+}
+
+// valid reports whether a direction can be shown, encoded, and replaced by a later direction.
+func (d Direction) valid() bool {
+	_, err := json.Marshal(d)
+	return err == nil && d.Source != "" && !strings.ContainsFunc(d.Source, unicode.IsControl) && d.Since.Before(farFuture())
+}
+
+func newest(all ...Direction) Direction {
+	return slices.MaxFunc(all, func(a, b Direction) int { return a.Since.Compare(b.Since) })
+}
+
+// Text describes the change of a dataset to this direction.
+func (d Direction) Text(dataset string) string {
+	return fmt.Sprintf("the source of dataset %s is now the store %s", dataset, d.Source)
+}
 
 // Stores returns the source of a dataset and its targets.
 func (d Dataset) Stores() []Location { return append([]Location{d.Source}, d.Targets...) }
@@ -64,18 +86,18 @@ type reversedError struct{ to Direction }
 
 func (e *reversedError) Error() string { return "the source is now the store " + e.to.Source }
 
-func readDirection(ctx context.Context, at store.Store, dataset string) (Direction, error) {
-	r, _, err := store.ReadLease(ctx, at, leaseKey(dataset))
+func (r record) readDirection(ctx context.Context) (Direction, error) {
+	l, _, err := r.Read(ctx)
 	if err != nil {
 		return Direction{}, err
 	}
-	o, err := parseOrders(r.Orders)
+	o, err := parseOrders(l.Orders)
 	return o.Direction, err
 }
 
 // writeDirection stores a direction unless the store has a newer direction.
-func writeDirection(ctx context.Context, at store.Store, dataset string, d Direction) error {
-	return changeOrders(ctx, at, dataset, func(o *Orders) {
+func (r record) writeDirection(ctx context.Context, d Direction) error {
+	return r.changeOrders(ctx, func(o *Orders) {
 		if d.newer(o.Direction) {
 			o.Direction, o.Discard = d, false // that order was given for another target
 		}
@@ -91,11 +113,11 @@ func parseOrders(text json.RawMessage) (Orders, error) {
 	return o, err
 }
 
-func changeOrders(ctx context.Context, at store.Store, dataset string, change func(*Orders)) error {
-	return store.ChangeOrders(ctx, at, leaseKey(dataset), func(text json.RawMessage) (json.RawMessage, error) {
+func (r record) changeOrders(ctx context.Context, change func(*Orders)) error {
+	return store.ChangeOrders(ctx, r, func(text json.RawMessage) (json.RawMessage, error) {
 		o, err := parseOrders(text)
 		if err != nil {
-			return nil, fmt.Errorf("orders of dataset %s: %w", dataset, err)
+			return nil, fmt.Errorf("orders of dataset %s: %w", r.dataset.Name, err)
 		}
 		change(&o)
 		return json.Marshal(o)
@@ -105,17 +127,20 @@ func changeOrders(ctx context.Context, at store.Store, dataset string, change fu
 // patience is the time after which a store counts as unreachable for a command.
 const patience = 3 * time.Second
 
-// eachStore calls use for all stores at the same time, and returns the errors in the order of Stores.
-func (d Dataset) eachStore(ctx context.Context, use func(ctx context.Context, i int, at store.Store) error) []error {
+// eachStore calls use for the records in all stores at the same time, and returns the errors in the order of Stores.
+func (d Dataset) eachStore(ctx context.Context, use func(ctx context.Context, i int, at record) error) []error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	errs := make([]error, len(d.Targets)+1)
 	var all supervise.WaitGroup
 	for i, l := range d.Stores() {
+		if i == 0 && d.Points != nil {
+			continue // that source is no store
+		}
 		all.Go(ctx, func() {
 			at, err := l.Open()
 			if err == nil {
-				err = use(ctx, i, at.Store)
+				err = use(ctx, i, d.record(l, at.Store))
 			}
 			errs[i] = err
 		})
@@ -124,21 +149,27 @@ func (d Dataset) eachStore(ctx context.Context, use func(ctx context.Context, i 
 	return errs
 }
 
-// readDirection returns the newest direction that its stores have, and the error of each store. It is an error if none
-// answers.
+// readDirection returns the newest direction that the cluster and the stores have, and the error of each store. It is an
+// error if no store answers. A record that can't be trusted has no effect, so it can't stop a failover.
 func (d Dataset) readDirection(ctx context.Context) (Direction, []error, error) {
 	found := make([]Direction, len(d.Targets)+1)
-	errs := d.eachStore(ctx, func(ctx context.Context, i int, at store.Store) (err error) {
-		found[i], err = readDirection(ctx, at, d.Name)
+	errs := d.eachStore(ctx, func(ctx context.Context, i int, at record) (err error) {
+		if found[i], err = at.readDirection(ctx); errors.Is(err, store.ErrUntrusted) {
+			found[i] = at.memory(d.Name, at.boundTo()).get().Direction
+		}
 		return err
 	})
-	if !slices.Contains(errs, nil) {
-		return Direction{}, errs, errors.Join(errs...)
+	known, err := d.trust.direction(ctx, d)
+	if !slices.ContainsFunc(errs, answered) {
+		err = errors.Join(errs...)
 	}
-	newest := slices.MaxFunc(found, func(a, b Direction) int { return a.Since.Compare(b.Since) })
-	newest.Source = cmp.Or(newest.Source, d.Source.Name)
-	return newest, errs, nil
+	now := newest(append(found, known)...)
+	now.Source = cmp.Or(now.Source, d.Source.Name)
+	return now, errs, err
 }
+
+// answered reports whether a store has answered the request for its record.
+func answered(err error) bool { return err == nil || errors.Is(err, store.ErrUntrusted) }
 
 // Current returns the dataset in its current direction, as far as its stores answer. It returns ErrNoObjects for a dataset
 // with recovery points.
@@ -175,7 +206,7 @@ func (r *Replicator) active(dataset string) (Config, Dataset, error) {
 
 // SetSource makes a store the source of a dataset, from which all its other stores are copied. It returns when the new
 // source has the record. From then on, no run overwrites or deletes anything there. Stores that do not answer get the
-// record later.
+// record later. Records that can't be trusted are replaced.
 func (r *Replicator) SetSource(ctx context.Context, dataset, name string) (Direction, error) {
 	cfg, d, err := r.active(dataset)
 	if err != nil {
@@ -191,17 +222,21 @@ func (r *Replicator) SetSource(ctx context.Context, dataset, name string) (Direc
 	if now.Source != name {
 		now = Direction{name, latest(time.Now(), now.Since.Add(time.Millisecond)).UTC(), d.diverged(ctx, unread)}
 	}
-	if now.Since.IsZero() {
-		return now, nil // the configured direction was never changed
-	}
-	errs := d.eachStore(ctx, func(ctx context.Context, i int, at store.Store) error {
+	errs := d.eachStore(ctx, func(ctx context.Context, i int, at record) error {
 		switch {
-		case unread[i] != nil:
+		case now.Since.IsZero() && !errors.Is(unread[i], store.ErrUntrusted):
+			return nil // the configured direction was never changed
+		case !answered(unread[i]):
 			return unread[i]
 		case !d.Stores()[i].Usable(cfg.Node, cfg.Site):
 			return ErrElsewhere
 		}
-		return writeDirection(ctx, at, dataset, now)
+		at.renews = true
+		err := at.writeDirection(ctx, now)
+		if err == nil {
+			at.learn(ctx, d, now, Direction{})
+		}
+		return err
 	})
 	for i, l := range d.Stores() {
 		if errs[i] != nil && l.Name == name {
@@ -225,11 +260,11 @@ func (r *Replicator) SetSource(ctx context.Context, dataset, name string) (Direc
 // change. It skips the stores with an error in unread.
 func (d Dataset) diverged(ctx context.Context, unread []error) time.Time {
 	found := make([]time.Time, len(unread))
-	d.eachStore(ctx, func(ctx context.Context, i int, at store.Store) error {
+	d.eachStore(ctx, func(ctx context.Context, i int, at record) error {
 		if unread[i] != nil {
 			return unread[i]
 		}
-		s, err := readState(ctx, at, d.Name)
+		s, err := at.readState(ctx)
 		if s.Foreign != nil {
 			found[i] = latest(s.History.Checked, time.Unix(0, 0)).UTC()
 		}
@@ -242,8 +277,8 @@ func (d Dataset) diverged(ctx context.Context, unread []error) time.Time {
 }
 
 // readState returns the state in the lease of a store.
-func readState(ctx context.Context, at store.Store, dataset string) (State, error) {
-	lease, _, err := store.ReadLease(ctx, at, leaseKey(dataset))
+func (r record) readState(ctx context.Context) (State, error) {
+	lease, _, err := r.Read(ctx)
 	var s State
 	if err == nil && len(lease.State) > 0 {
 		err = json.Unmarshal(lease.State, &s)
@@ -283,11 +318,11 @@ func (r *Replicator) RunResult(ctx context.Context, dataset, target string, orde
 	if err != nil {
 		return RunResult{}, err
 	}
-	at, err := jobs[0].target.Open()
+	at, err := jobs[0].openRecord()
 	if err != nil {
 		return RunResult{}, err
 	}
-	s, err := readState(ctx, at.Store, dataset)
+	s, err := at.readState(ctx)
 	if err != nil {
 		return RunResult{}, err
 	}
@@ -306,22 +341,25 @@ func (j *job) ends(d Direction) (from, to Location, err error) {
 	return reversed.Source, reversed.Targets[i], err
 }
 
-// agree stores the direction of a run in the store without the lease. If that has a newer direction, agree stores it with the
-// lease and returns it as an error.
-func (j *job) agree(ctx context.Context, now Direction, home, other store.Store) error {
-	there, err := readDirection(ctx, other, j.dataset.Name)
+// agree stores the direction of a run in the store without the lease. If that has a newer direction, agree follows it.
+func agree(ctx context.Context, now Direction, home, other record) error {
+	there, err := other.readDirection(ctx)
 	switch {
 	case errors.Is(err, store.ErrCredentials) && now.Since.IsZero():
 		return nil // permission for the folder of the dataset is enough until the direction is changed
 	case err != nil:
 		return err
 	case now.newer(there):
-		return writeDirection(ctx, other, j.dataset.Name, now)
-	case there.newer(now):
-		if err := writeDirection(ctx, home, j.dataset.Name, there); err != nil {
-			return err
-		}
-		return &reversedError{there}
+		return other.writeDirection(ctx, now)
 	}
-	return nil
+	return follow(ctx, now, there, home)
+}
+
+// follow returns nil unless a direction is newer than that of a run. Then it stores it with the lease, and returns it as
+// an error.
+func follow(ctx context.Context, now, found Direction, home record) error {
+	if !found.newer(now) {
+		return nil
+	}
+	return cmp.Or[error](home.writeDirection(ctx, found), &reversedError{found})
 }

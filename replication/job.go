@@ -26,15 +26,18 @@ type job struct {
 	clock   recovery.Clock
 	stop    func() // returns when the job has ended; nil if it does not run on this node
 
-	mu      sync.Mutex // guards the fields below
-	state   State
-	orders  Orders
-	owner   string
-	read    time.Time
-	err     error      // of the last access to the lease
-	active  *activeRun // nil between runs
-	lease   *store.Lease
-	changed chan struct{} // see wake
+	mu     sync.Mutex // guards the fields below
+	state  State
+	orders Orders
+	// inherited is Orders.Run when this node got the lease. An order up to this number accepts and discards nothing,
+	// because a store can replay it to a node that has not seen the later records.
+	inherited uint64
+	owner     string
+	read      time.Time
+	err       error      // of the last access to the lease
+	active    *activeRun // nil between runs
+	lease     *store.Lease
+	changed   chan struct{} // see wake
 
 	saved time.Time // State.CompleteTo in the node's data folder. Only run and its callees use it
 }
@@ -53,8 +56,6 @@ const (
 	priorityDelay = 10 * time.Second // of nodes outside of the source's site
 )
 
-func leaseKey(dataset string) string { return store.Folder + "lease/" + dataset }
-
 func newJob(cfg Config, d Dataset, target Location, log *slog.Logger) *job {
 	return &job{
 		cfg: cfg, dataset: d, target: target, log: log.With("dataset", d.Name, "target", target.Name),
@@ -68,7 +69,7 @@ func (j *job) run(ctx context.Context) {
 	j.loadState()
 	for {
 		home, err := j.open(ctx, j.target)
-		if err == nil {
+		if err = cmp.Or(j.dataset.trust.checkKey(), err); err == nil {
 			j.own(ctx, home)
 			return
 		}
@@ -181,7 +182,7 @@ func (j *job) copyWithLease(ctx context.Context, home target) {
 		delay = priorityDelay
 	}
 	lease := store.NewLease(store.Lease{
-		Store: home.Store, Key: leaseKey(j.dataset.Name), Owner: j.cfg.Node, Delay: delay,
+		Records: j.dataset.record(j.target, home.Store), Owner: j.cfg.Node, Delay: delay,
 		State: func() json.RawMessage {
 			j.mu.Lock()
 			defer j.mu.Unlock()
@@ -209,9 +210,16 @@ func (j *job) copyWithLease(ctx context.Context, home target) {
 func (j *job) seen(r store.LeaseRecord, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	if errors.Is(err, store.ErrUntrusted) {
+		if !errors.Is(j.err, store.ErrUntrusted) {
+			j.log.Warn("replication is blocked", "reason", err)
+		}
+		j.owner, j.read = "", time.Now() // newer than the report of the last owner
+	}
 	if j.err = err; err != nil {
 		return
 	}
+	orders, _ := parseOrders(r.Orders)                                                           // an error means a later release
 	if stillOwner := r.Owner != "" && r.Owner == j.cfg.Node && r.Owner == j.owner; !stillOwner { // at first also the state of this node's former process
 		state := State{Condition: Waiting}
 		if len(r.State) > 0 && json.Unmarshal(r.State, &state) != nil {
@@ -220,11 +228,11 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 		if state.Folders != "" && state.Folders != j.folders() {
 			state.begin(state.Direction)
 		}
-		j.state = state
+		j.state, j.inherited = state, orders.Run
 	}
 	j.owner, j.read = r.Owner, r.Renewed
 	before := j.orders
-	j.orders, _ = parseOrders(r.Orders) // an error means a later release
+	j.orders = orders
 	if j.active != nil && j.interrupts(before) {
 		j.active.cancel()
 	}
@@ -280,7 +288,7 @@ func (j *job) status() Status {
 		s.Reason, s.Failed = "last full run: "+s.Unverified.Error(), s.Unverified
 	}
 	if j.err != nil {
-		s.Condition, s.Reason = Failing, j.err.Error()
+		s.fail(j.err)
 	}
 	return s
 }
@@ -344,6 +352,9 @@ func (j *job) wait(ctx context.Context, failures int) (request, error) {
 		j.mu.Lock()
 		j.state.setDirection(j.orders.Direction)
 		state, orders := j.state, j.orders
+		if orders.Run <= j.inherited {
+			orders.Accept, orders.Discard = false, false
+		}
 		j.mu.Unlock()
 		at, full := j.dataset.method().due(state.withoutFuture(time.Now()), failures)
 		delay := time.Until(at)
@@ -469,7 +480,7 @@ func (j *job) setResult(s *State, r request, res result, start time.Time) {
 // finish sets the condition after a run.
 func (s *State) finish(err error, start time.Time) {
 	s.Condition, s.Previous, s.Reason, s.Failed = InSync, "", "", nil
-	s.Overwrites, s.Deletes, s.Pending = 0, 0, nil
+	s.Overwrites, s.Deletes, s.Pending, s.Untrusted = 0, 0, nil, false
 	errors.As(err, &s.Failed)
 	if err == nil {
 		s.Troubled = time.Time{}
@@ -483,6 +494,14 @@ func (s *State) finish(err error, start time.Time) {
 		s.Condition, s.Reason = Blocked, blocked.Reason
 		s.Overwrites, s.Deletes, s.Pending = blocked.Overwrites, blocked.Deletes, blocked.Sample
 	default:
-		s.Condition, s.Reason = Failing, err.Error()
+		s.fail(err)
+	}
+}
+
+// fail sets the condition after an error.
+func (s *State) fail(err error) {
+	s.Condition, s.Reason = Failing, err.Error()
+	if s.Untrusted = errors.Is(err, store.ErrUntrusted); s.Untrusted {
+		s.Condition = Blocked
 	}
 }

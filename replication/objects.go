@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"time"
 )
@@ -70,15 +71,21 @@ func (r *objectRun) connect(ctx context.Context, j *job) error {
 	if err != nil {
 		return err
 	}
-	written, other := r.home, Place{}
+	home := j.dataset.record(j.target, r.home.Store)
+	known, err := home.direction(ctx, j.dataset)
+	if err := cmp.Or(err, follow(ctx, r.direction, known, home)); err != nil {
+		return err
+	}
+	written, other := r.home, record{}
 	if r.written = to.Name; to.Name == j.target.Name {
 		r.from, err = from.Open()
-		other = r.from
+		other, r.record = j.dataset.record(from, r.from.Store), home
 	} else if written, err = j.open(ctx, to); err == nil {
-		r.from, other = r.home.Place, written.Place
+		r.from, other = r.home.Place, j.dataset.record(to, written.Store)
+		r.record = other
 	}
 	if err == nil {
-		err = j.agree(ctx, r.direction, r.home.Store, other.Store)
+		err = agree(ctx, r.direction, home, other)
 	}
 	if err != nil {
 		return err

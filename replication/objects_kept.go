@@ -159,9 +159,13 @@ func (r *objectRun) finishKept(s *State, err error, start time.Time) {
 // confirm returns an error if the direction was changed after the run began. All objects that were listed before have
 // ETags of that time, so later changes at the new source cannot be overwritten.
 func (r *objectRun) confirm(ctx context.Context) error {
-	now, err := readDirection(ctx, r.to.Store, r.dataset.Name)
-	if err == nil && now.newer(r.direction) {
-		err = &reversedError{now}
+	stored, err := r.record.readDirection(ctx)
+	if err != nil {
+		return err
+	}
+	known, err := r.record.direction(ctx, r.dataset)
+	if now := newest(stored, known); now.newer(r.direction) {
+		return &reversedError{now}
 	}
 	return err
 }

@@ -27,6 +27,7 @@ type objectRun struct {
 	clock    recovery.Clock
 
 	written    string // name of the store that is written to in this direction
+	record     record // in that store
 	history    TargetHistory
 	first      bool      // the first run after a change of the direction
 	keepBefore time.Time // see State.KeepBefore

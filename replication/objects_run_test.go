@@ -58,6 +58,8 @@ func pass(t *testing.T, source, target Place, change func(*objectRun)) error {
 		copier:  newCopier(source, target, true, newLimiter(0), &Progress{Started: time.Now()}),
 		dataset: Dataset{Name: "photos", Deletes: true, MaxChange: 0.2, Trash: time.Hour}, spoolDir: t.TempDir(),
 	}
+	r.dataset.trust = Config{}.readOnly()
+	r.record = r.dataset.record(Location{Name: "there"}, target.Store)
 	if change != nil {
 		change(r)
 	}

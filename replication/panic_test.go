@@ -31,7 +31,7 @@ func TestCopiesContinueAfterPanic(t *testing.T) {
 		schedule := buggySchedule{Every(time.Minute), make(chan struct{}, 1)}
 		b.cfg.Node, b.cfg.Datasets[0].Incremental = "a", schedule
 		log := slog.New(slog.DiscardHandler)
-		r, part := New(b.cfg, log), supervise.New(log)
+		r, part := New(b.cfg, b.cluster.of("a"), log), supervise.New(log)
 		go func() { _ = part.Run(t.Context(), r.Run) }()
 		time.Sleep(time.Minute + time.Second)
 		schedule.bug <- struct{}{}

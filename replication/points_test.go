@@ -48,6 +48,7 @@ func newPointRig(t *testing.T) (*pointRig, string) {
 		Name: "vms", Source: Location{Settings: Settings{Dir: source}},
 		Points: &Points{KeyFile: key, Retention: recovery.Retention{Daily: 1}},
 	}
+	d.trust = Config{}.readOnly()
 	to := Place{openDir(t, t.TempDir()), "vms/"}
 	d.Targets = []Location{{Name: "there", Settings: Settings{Dir: to.Store.String()}, Prefix: to.Prefix}}
 	j := newJob(Config{Folder: t.TempDir()}, d, d.Targets[0], slog.New(slog.DiscardHandler))
@@ -161,7 +162,7 @@ func TestPointsOnSchedule(t *testing.T) {
 	r, _ := newPointRig(t)
 	d := r.dataset
 	d.Incremental, d.RPO = Every(time.Hour), 2*time.Hour
-	b := &bench{cfg: Config{Active: true, Folder: t.TempDir(), Datasets: []Dataset{d}}}
+	b := &bench{cluster: &fakeCluster{}, cfg: Config{Active: true, Folder: t.TempDir(), Datasets: []Dataset{d}}}
 	node, stop := b.node(t, "a")
 	defer stop()
 	await(t, node, func(s Status) bool { return s.Condition == InSync })
@@ -203,7 +204,7 @@ func TestLeftSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	d := Dataset{Name: "vms", Points: &Points{Post: []string{"/usr/bin/touch", removed}}}
-	r := New(Config{Active: true, Folder: folder, Datasets: []Dataset{d}}, slog.New(slog.DiscardHandler))
+	r := New(Config{Active: true, Folder: folder, Datasets: []Dataset{d}}, Cluster{}, slog.New(slog.DiscardHandler))
 	defer start(t.Context(), func(ctx context.Context) { _ = r.Run(ctx) })()
 	testkit.Eventually(t, func() error {
 		_, err := os.Stat(removed)

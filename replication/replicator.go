@@ -22,7 +22,8 @@ type Replicator struct {
 	// Clock dates the trash and the recovery points, and permits their expiry. It must not change once Run is called.
 	Clock recovery.Clock
 
-	log *slog.Logger
+	log   *slog.Logger
+	trust *trust
 
 	mu      sync.Mutex // guards the fields below
 	cfg     Config
@@ -32,14 +33,17 @@ type Replicator struct {
 }
 
 // New returns a replicator that does nothing until Run.
-func New(cfg Config, log *slog.Logger) *Replicator {
-	return &Replicator{log: log, cfg: cfg, jobs: map[string]*job{}, changed: make(chan struct{}, 1)}
+func New(cfg Config, cluster Cluster, log *slog.Logger) *Replicator {
+	r := &Replicator{log: log, jobs: map[string]*job{}, changed: make(chan struct{}, 1)}
+	r.trust = &trust{cluster: cluster, config: r.config, log: log}
+	r.cfg = cfg.withTrust(r.trust)
+	return r
 }
 
 // Reconfigure replaces the settings. Jobs with changed settings start again.
 func (r *Replicator) Reconfigure(cfg Config) {
 	r.mu.Lock()
-	r.cfg = cfg
+	r.cfg = cfg.withTrust(r.trust)
 	r.mu.Unlock()
 	select {
 	case r.changed <- struct{}{}:
@@ -135,7 +139,7 @@ func (r *Replicator) removeUnwanted(wanted map[string]*job) []*job {
 // sameWork reports whether two jobs differ at most in their bandwidth.
 func (j *job) sameWork(other *job) bool {
 	a, b := j.dataset, other.dataset
-	a.Bandwidth = b.Bandwidth
+	a.Bandwidth, a.trust = b.Bandwidth, b.trust
 	return reflect.DeepEqual(a, b) && reflect.DeepEqual(j.target, other.target)
 }
 
@@ -260,16 +264,11 @@ func (r *Replicator) Order(ctx context.Context, dataset, target string, change f
 func (j *job) order(ctx context.Context, change func(*Orders)) error {
 	ctx, cancel := context.WithTimeout(ctx, patience) // the other targets are waiting
 	defer cancel()
-	at, err := j.target.Open()
+	at, err := j.openRecord()
 	if err != nil {
 		return err
 	}
-	j.mu.Lock()
-	if j.lease != nil {
-		at.Store = j.lease.Store // whose abilities are known
-	}
-	j.mu.Unlock()
-	err = changeOrders(ctx, at.Store, j.dataset.Name, change)
+	err = at.changeOrders(ctx, change)
 	j.poke()
 	return err
 }
@@ -290,7 +289,7 @@ func ReadStatus(ctx context.Context, cfg Config) []Status {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	var jobs []*job
-	for _, d := range cfg.Datasets {
+	for _, d := range cfg.withTrust(cfg.readOnly()).Datasets {
 		for _, t := range d.Targets {
 			jobs = append(jobs, newJob(Config{}, d, t, slog.New(slog.DiscardHandler)))
 		}
@@ -309,12 +308,24 @@ func ReadStatus(ctx context.Context, cfg Config) []Status {
 	return all
 }
 
-func (j *job) readLease(ctx context.Context) error {
+// openRecord returns the record with the lease of the job.
+func (j *job) openRecord() (record, error) {
+	j.mu.Lock()
+	lease := j.lease
+	j.mu.Unlock()
+	if lease != nil {
+		return lease.Records.(record), nil // the abilities of its store are known
+	}
 	at, err := j.target.Open()
+	return j.dataset.record(j.target, at.Store), err
+}
+
+func (j *job) readLease(ctx context.Context) error {
+	at, err := j.openRecord()
 	if err != nil {
 		return err
 	}
-	r, _, err := store.ReadLease(ctx, at.Store, leaseKey(j.dataset.Name))
+	r, _, err := at.Read(ctx)
 	if err == nil {
 		j.seen(r, nil)
 	}

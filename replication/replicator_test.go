@@ -23,12 +23,13 @@ import (
 type bench struct {
 	source, target store.Store
 	cfg            Config
+	cluster        *fakeCluster
 }
 
 func newBench(t *testing.T) *bench {
 	dirs := []string{t.TempDir(), t.TempDir()}
-	return &bench{source: openDir(t, dirs[0]), target: openDir(t, dirs[1]), cfg: Config{
-		Active: true,
+	return &bench{source: openDir(t, dirs[0]), target: openDir(t, dirs[1]), cluster: &fakeCluster{}, cfg: Config{
+		Active: true, Signers: signers("a", "b", "c"),
 		Folder: t.TempDir(),
 		Datasets: []Dataset{{
 			Name: "photos", Incremental: Every(time.Minute), RPO: 3 * time.Minute, Deletes: true, MaxChange: 0.2, Trash: time.Hour,
@@ -42,7 +43,7 @@ func (b *bench) node(t *testing.T, name string) (*Replicator, func()) {
 	t.Helper()
 	cfg := b.cfg
 	cfg.Node = name
-	r := New(cfg, slog.New(slog.DiscardHandler))
+	r := New(cfg, b.cluster.of(name), slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- r.Run(ctx) }()
@@ -435,7 +436,7 @@ func TestStatusWithoutNode(t *testing.T) {
 		t.Errorf("took %v", took)
 	}
 	begin = time.Now()
-	if err := New(b.cfg, slog.New(slog.DiscardHandler)).Order(t.Context(), "photos", "", func(*Orders) {}); !errors.Is(err, ErrElsewhere) || time.Since(begin) > 25*time.Second {
+	if err := New(b.cfg, b.cluster.of("a"), slog.New(slog.DiscardHandler)).Order(t.Context(), "photos", "", func(*Orders) {}); !errors.Is(err, ErrElsewhere) || time.Since(begin) > 25*time.Second {
 		t.Errorf("order: %v after %v", err, time.Since(begin))
 	}
 	if len(all) != 3 || all[0].Condition != Unknown || all[1].Reason == "" || all[2].Condition != Waiting {

@@ -30,8 +30,14 @@ func (j *job) saveState(r store.LeaseRecord) {
 		return
 	}
 	j.saved = s.CompleteTo
-	path := j.stateFile()
-	text, err := json.Marshal(r)
+	if err := saveJSON(j.stateFile(), r); err != nil {
+		j.log.Warn("the state of a copy can't be saved", "error", err)
+	}
+}
+
+// saveJSON replaces a file in the data folder.
+func saveJSON(path string, value any) error {
+	text, err := json.Marshal(value)
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(path), 0o700)
 	}
@@ -41,7 +47,5 @@ func (j *job) saveState(r store.LeaseRecord) {
 	if err == nil {
 		err = os.Rename(path+".new", path)
 	}
-	if err != nil {
-		j.log.Warn("the state of a copy can't be saved", "error", err)
-	}
+	return err
 }

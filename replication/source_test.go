@@ -56,7 +56,7 @@ func TestBadSource(t *testing.T) {
 			putAll(t, *source, 60, "good")
 			before := contents(t, Place{openLocation(t, *source).Store, ""})
 
-			r := New(cfg, slog.New(slog.DiscardHandler))
+			r := New(cfg, b.cluster.of("a"), slog.New(slog.DiscardHandler))
 			ctx, stop := context.WithCancel(t.Context())
 			done := make(chan error)
 			go func() { done <- r.Run(ctx) }()

@@ -20,6 +20,9 @@ var ErrElsewhere = errors.New("this node cannot copy it")
 // ErrPartial is the error of an order that only some of the ordered copies got.
 var ErrPartial = errors.New("partially applied")
 
+// ErrNotRenewed is the error of Renew if there is nothing to renew, or if an operator must name the source.
+var ErrNotRenewed = errors.New("not renewed")
+
 // Condition is the state of a job in one word.
 type Condition string
 
@@ -38,6 +41,8 @@ const (
 type State struct {
 	Condition Condition `json:"condition"`
 	Reason    string    `json:"reason,omitempty"` // of Blocked and Failing
+	// Untrusted reports that the copy is blocked until a control record is renewed.
+	Untrusted bool `json:"untrusted,omitempty"`
 	// Previous is the condition before the current run. It is only valid during Copying.
 	Previous Condition `json:"previous,omitempty"`
 	// CompleteTo is the time before which everything written to the source is at the target; zero before the first
@@ -157,7 +162,7 @@ func (s *State) setDirection(to Direction) {
 
 func (s *State) begin(d Direction) { *s = State{Condition: Waiting, Direction: d, Done: s.Done} }
 
-// Orders of operators are part of the lease, so they survive a change of the owner.
+// Orders of operators are part of the lease, so they survive a change of the owner, except for Accept and Discard.
 type Orders struct {
 	Paused bool   `json:"paused,omitempty"`
 	Run    uint64 `json:"run,omitempty"` // grows with each order to run now

@@ -35,13 +35,26 @@ type LeaseRecord struct {
 
 	State  json.RawMessage `json:"state,omitempty"`  // written by the owner
 	Orders json.RawMessage `json:"orders,omitempty"` // written by operators
+
+	// These fields authenticate the record. Its Records set and check them.
+	Serial    int64  `json:"serial,omitempty"` // grows with each write
+	Signer    string `json:"signer,omitempty"`
+	Signature []byte `json:"signature,omitempty"`
+}
+
+// ErrUntrusted is the error of a record that is damaged, forged, outdated or missing. Nobody owns its lease.
+var ErrUntrusted = errors.New("the control record can't be trusted")
+
+// Records reads and writes the versions of the record of a lease. LeaseFile documents the methods.
+type Records interface {
+	Read(ctx context.Context) (LeaseRecord, Object, error)
+	Write(ctx context.Context, r LeaseRecord, former Object) (Object, error)
 }
 
 // Lease gives a task one owner in the cluster. All fields must be set.
 type Lease struct {
-	Store Store
-	Key   string
-	Owner string // this node. Two processes must not use the same name
+	Records Records
+	Owner   string // this node. Two processes must not use the same name
 	// Delay is added to the time after which this node takes over, so that others come first. Nodes without a delay have
 	// priority: the others leave the lease to them.
 	Delay time.Duration
@@ -109,7 +122,7 @@ func (l *Lease) acquire(ctx context.Context) bool {
 func (l *Lease) ask(ctx context.Context) {
 	next := l.now
 	next.Successor = l.Owner
-	_, _ = writeLease(ctx, l.Store, l.Key, next, l.stored)
+	_, _ = l.Records.Write(ctx, next, l.stored)
 }
 
 // patience returns how long this node waits for another owner.
@@ -145,8 +158,8 @@ func (l *Lease) hold(ctx context.Context, work func(ctx context.Context)) {
 		attempt, cancel := context.WithTimeout(working, leaseStop/2)
 		err := l.renew(attempt)
 		cancel()
-		if errors.Is(err, ErrChanged) {
-			break // another node took over
+		if errors.Is(err, ErrChanged) || errors.Is(err, ErrUntrusted) {
+			break // another node took over, or may have
 		}
 		yields = err == nil && l.Delay > 0 && l.now.Successor != ""
 		if err == nil && !expiry.Reset(leaseStop-time.Since(l.renewed)) {
@@ -184,13 +197,13 @@ func (l *Lease) release() {
 	defer cancel()
 	free := l.now
 	free.Owner, free.State = "", l.State()
-	if _, err := writeLease(ctx, l.Store, l.Key, free, l.stored); err != nil {
+	if _, err := l.Records.Write(ctx, free, l.stored); err != nil {
 		l.Seen(free, err) // the lease expires
 	}
 }
 
 func (l *Lease) read(ctx context.Context) error {
-	now, stored, err := ReadLease(ctx, l.Store, l.Key)
+	now, stored, err := l.Records.Read(ctx)
 	if err == nil {
 		l.now, l.stored = now, stored
 	}
@@ -202,7 +215,7 @@ func (l *Lease) write(ctx context.Context, next LeaseRecord) error {
 	next.Owner, next.State = l.Owner, l.State()
 	next.Renewal, next.Renewed, next.Yields = rand.Text(), time.Now(), l.Delay > 0
 	sent := time.Now()
-	stored, err := writeLease(ctx, l.Store, l.Key, next, l.stored)
+	stored, err := l.Records.Write(ctx, next, l.stored)
 	if err == nil {
 		l.now, l.stored, l.renewed = next, stored, sent
 	}
@@ -212,12 +225,18 @@ func (l *Lease) write(ctx context.Context, next LeaseRecord) error {
 	return err
 }
 
-// ReadLease returns the record of a lease and its object. A lease that never had an owner is an empty record, and its
-// object has the ETag Absent.
-func ReadLease(ctx context.Context, s Store, key string) (LeaseRecord, Object, error) {
+// LeaseFile is the object with the record of a lease. It authenticates nothing.
+type LeaseFile struct {
+	Store Store
+	Key   string
+}
+
+// Read returns the record of a lease and its object. A lease that never had an owner is an empty record, and its object
+// has the ETag Absent.
+func (f LeaseFile) Read(ctx context.Context) (LeaseRecord, Object, error) {
 	const longest = 1 << 20 // bytes
 	var r LeaseRecord
-	body, o, err := s.Open(ctx, key, Range{})
+	body, o, err := f.Store.Open(ctx, f.Key, Range{})
 	if errors.Is(err, ErrNotFound) {
 		return r, Object{ETag: Absent}, nil
 	}
@@ -226,38 +245,38 @@ func ReadLease(ctx context.Context, s Store, key string) (LeaseRecord, Object, e
 	}
 	data, err := io.ReadAll(io.LimitReader(body, longest))
 	if err := errors.Join(err, body.Close()); err != nil {
-		return r, o, fmt.Errorf("%s: read %s: %w", s, key, err)
+		return r, o, fmt.Errorf("%s: read %s: %w", f.Store, f.Key, err)
 	}
-	if err := json.Unmarshal(data, &r); err != nil {
-		return r, o, fmt.Errorf("%s: %s is no lease: %w", s, key, err)
+	if json.Unmarshal(data, &r) != nil {
+		return r, o, fmt.Errorf("%w: %s is damaged", ErrUntrusted, f.Key)
 	}
 	return r, o, nil
 }
 
-// writeLease replaces the object of a lease. Its former version is deleted, because a version is written every few seconds.
-func writeLease(ctx context.Context, s Store, key string, r LeaseRecord, former Object) (Object, error) {
+// Write replaces the object of a lease. Its former version is deleted, because a version is written every few seconds.
+func (f LeaseFile) Write(ctx context.Context, r LeaseRecord, former Object) (Object, error) {
 	data, err := json.Marshal(r)
 	if err != nil {
-		return Object{}, fmt.Errorf("lease %s: %w", key, err)
+		return Object{}, fmt.Errorf("lease %s: %w", f.Key, err)
 	}
 	sum := md5.Sum(data)
-	return s.Put(ctx, Write{
-		Key: key, Body: bytes.NewReader(data), Size: int64(len(data)), MD5: sum[:], If: former.ETag, Replaces: former.Version,
+	return f.Store.Put(ctx, Write{
+		Key: f.Key, Body: bytes.NewReader(data), Size: int64(len(data)), MD5: sum[:], If: former.ETag, Replaces: former.Version,
 		Header: map[string]string{"Content-Type": "application/json"},
 	})
 }
 
 // ChangeOrders replaces the orders of a lease. The owner reads them with its next renewal.
-func ChangeOrders(ctx context.Context, s Store, key string, change func(json.RawMessage) (json.RawMessage, error)) error {
+func ChangeOrders(ctx context.Context, records Records, change func(json.RawMessage) (json.RawMessage, error)) error {
 	for {
-		r, former, err := ReadLease(ctx, s, key)
+		r, former, err := records.Read(ctx)
 		if err != nil {
 			return err
 		}
 		if r.Orders, err = change(r.Orders); err != nil {
 			return err
 		}
-		if _, err = writeLease(ctx, s, key, r, former); !errors.Is(err, ErrChanged) {
+		if _, err = records.Write(ctx, r, former); !errors.Is(err, ErrChanged) {
 			return err
 		}
 	}

@@ -81,7 +81,7 @@ func (o *owners) list() []string {
 func (o *owners) node(t *testing.T, s store.Store, name string, delay time.Duration, seen func(store.LeaseRecord, error)) (*store.Lease, func()) {
 	t.Helper()
 	l := store.NewLease(store.Lease{
-		Store: s, Key: store.Folder + "lease", Owner: name, Delay: delay, Seen: seen,
+		Records: leaseFile(s), Owner: name, Delay: delay, Seen: seen,
 		State: func() json.RawMessage { return json.RawMessage(`"of ` + name + `"`) },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -94,6 +94,10 @@ func (o *owners) node(t *testing.T, s store.Store, name string, delay time.Durat
 		cancel()
 		<-done
 	}
+}
+
+func leaseFile(s store.Store) store.LeaseFile {
+	return store.LeaseFile{Store: s, Key: store.Folder + "lease"}
 }
 
 func ignore(store.LeaseRecord, error) {}
@@ -160,7 +164,7 @@ func TestLeaseOrders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		order := func(text string) {
 			t.Helper()
-			err := store.ChangeOrders(t.Context(), s, store.Folder+"lease", func(json.RawMessage) (json.RawMessage, error) {
+			err := store.ChangeOrders(t.Context(), leaseFile(s), func(json.RawMessage) (json.RawMessage, error) {
 				return json.RawMessage(text), nil
 			})
 			if err != nil {
@@ -218,7 +222,7 @@ func TestLeaseInVersionedBucket(t *testing.T) {
 			}
 			versions++
 		}
-		r, _, err := store.ReadLease(t.Context(), b, store.Folder+"lease")
+		r, _, err := leaseFile(b).Read(t.Context())
 		most := i + 2 // one more for each renewal that was interrupted by stop
 		if err != nil || r.Token != uint64(i+1) || versions > most || renewals.Load() < 10 {
 			t.Errorf("%d versions after %d renewals, want at most %d: %+v, %v", versions, renewals.Load(), most, r, err)

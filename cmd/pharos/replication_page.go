@@ -35,8 +35,8 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 		if s.Foreign != nil {
 			next = s.ReverseCommand()
 		}
-		if s.Condition == replication.Blocked && s.Overwrites+s.Deletes > 0 && next == "" {
-			next = fmt.Sprintf("pharos replication run %s --to %s --dry-run", s.Dataset, s.Target)
+		if s.Condition == replication.Blocked && (s.Untrusted || s.Overwrites+s.Deletes > 0 && next == "") {
+			next = s.BlockedCommand()
 		}
 	}
 	p.table(t)

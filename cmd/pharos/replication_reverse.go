@@ -66,6 +66,31 @@ func (a *app) reverse(ctx context.Context, name, from string, dryRun bool) error
 	})
 }
 
+func (a *app) replicationRenewCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "renew DATASET",
+		Short: "Replace the control records that block a dataset",
+		Long: `Replace the records of a dataset that are forged, outdated or missing in its
+stores, or were signed with a key that the configuration no longer has.
+Unless a key was changed, first find out who else can write to the store.
+
+The dataset keeps the direction that the cluster has. Its state begins again:
+the RPO is unknown until the next run, and a database gets a new base backup.`,
+		Example: "  pharos replication renew photos",
+		Args:    requireArgs("DATASET"),
+		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
+			order := api.ReplicationOrder{Action: "renew"}
+			if err := c.OrderReplication(ctx, args[0], order); err != nil {
+				return err
+			}
+			return a.printResult(order, func(p *page) {
+				p.linef("The records of %s are renewed.", args[0])
+				p.linef("Next: pharos replication status %s", args[0])
+			})
+		}),
+	}
+}
+
 // dryReverse compares the next source of a dataset with the current source.
 func (a *app) dryReverse(ctx context.Context, d, next replication.Dataset) error {
 	now, err := d.Current(ctx)

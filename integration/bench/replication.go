@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
 	"crypto/rand"
 	"errors"
 	"flag"
@@ -122,7 +123,8 @@ func replicateOnce(ctx context.Context) error {
 		Name: "all", Source: place("source", flag.Arg(1), flag.Arg(2)), Targets: []replication.Location{place("target", flag.Arg(3), flag.Arg(4))},
 		Incremental: replication.Every(10 * time.Millisecond), Deletes: true, MaxChange: 1, Trash: time.Hour,
 	}
-	r := replication.New(replication.Config{Node: "bench", Active: true, Datasets: []replication.Dataset{d}}, slog.New(slog.DiscardHandler))
+	_, key, _ := ed25519.GenerateKey(nil) // it never fails
+	r := replication.New(replication.Config{Node: "bench", Active: true, Datasets: []replication.Dataset{d}}, replication.Cluster{Key: key}, slog.New(slog.DiscardHandler))
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	done := make(chan error)

@@ -2,11 +2,13 @@ package replication
 
 import (
 	"context"
+	"crypto/ed25519"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net"
-	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -39,14 +41,18 @@ func bucket(s store.S3) string {
 // configure writes the configuration. The stores and the settings of the dataset are YAML.
 func (n *node) configure(name, source, target, dataset string) {
 	n.t.Helper()
-	text := fmt.Sprintf(`node: {name: %s, roles: [dns, replicate]}
+	text := fmt.Sprintf(`node: {name: %s, key_file: node.key}
 dns: {listen: ["127.0.0.1:%d"]}
 stores: {source: %s, target: %s}
 datasets: {all: {from: source, %s}}
 `, name, testkit.FreePort(n.t), source, target, dataset)
-	if err := os.WriteFile(n.Config, []byte(text), 0o600); err != nil {
-		n.t.Fatal(err)
+	text += "sites: {local: {metro: local}}\nnodes:\n" // they verify each other's records, but have no gossip
+	seed := func(node string) []byte { return fmt.Appendf(nil, "%32s", node) }
+	for _, node := range []string{"edge-a1", "edge-b1", "edge-r1"} {
+		public := ed25519.NewKeyFromSeed(seed(node)).Public().(ed25519.PublicKey)
+		text += fmt.Sprintf("  %s: {site: local, roles: [dns, replicate], public_key: \"ed25519:%s\"}\n", node, base64.StdEncoding.EncodeToString(public))
 	}
+	testkit.WriteFiles(n.t, filepath.Dir(n.Config), map[string]string{"pharos.yaml": text, "node.key": "ed25519-seed:" + base64.StdEncoding.EncodeToString(seed(name))})
 }
 
 // status is the part of 'pharos replication status' that the tests need.

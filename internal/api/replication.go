@@ -20,7 +20,7 @@ type ReplicationBackend interface {
 
 // ReplicationOrder is an order of an operator for a dataset.
 type ReplicationOrder struct {
-	Action  string `json:"action" enum:"run,pause,resume,reverse"`
+	Action  string `json:"action" enum:"run,pause,resume,reverse,renew"`
 	Target  string `json:"target,omitempty" maxLength:"63" doc:"the store of one copy; none: all"`
 	Source  string `json:"source,omitempty" maxLength:"63" doc:"reverse: the store from which all others are copied"`
 	Full    bool   `json:"full,omitempty" doc:"run: also compare the contents"`
@@ -44,7 +44,7 @@ func (h handlers) registerReplication(api huma.API) {
 		Body    ReplicationOrder
 	}
 	register(api, newOperation(Operate, http.MethodPost, "/v1/replication/{dataset}", "replication-order",
-		"Run, pause, resume or reverse a dataset", "The node that copies the dataset carries the order out within 5 seconds. reverse, accept and discard need the role approve.", http.StatusNotFound, http.StatusConflict),
+		"Run, pause, resume, reverse or renew a dataset", "The node that copies the dataset carries the order out within 5 seconds. reverse, renew, accept and discard need the role approve.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *input) (ReplicationOrder, error) {
 			if err := caller.Authorize(in.Body.role(), "an order that can discard data of a dataset"); err != nil {
 				return in.Body, err

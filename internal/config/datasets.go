@@ -119,7 +119,11 @@ func (r *settingsReader) setReplication(root *yamlNode) {
 	c := &r.s.Replication
 	c.Node, c.Site, c.Folder = string(r.s.Node.Name), string(r.s.Node.Site), r.s.DataDir
 	c.Active = r.s.Node.Roles.Replicate
+	c.Signers = map[string]replication.Signer{}
 	for _, n := range r.s.Nodes {
+		if n.PublicKey != nil && !n.Exposed {
+			c.Signers[string(n.Name)] = replication.Signer{Key: n.PublicKey, Replicates: n.Roles.Replicate}
+		}
 		if n.Roles.Replicate {
 			c.Nodes = append(c.Nodes, replication.Node{Name: string(n.Name), Site: string(n.Site)})
 		}

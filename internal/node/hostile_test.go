@@ -25,6 +25,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
+	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -179,6 +180,7 @@ var storedValues = map[policy.Kind][2]string{
 	policy.KindRun:         {"p-1", `{"id":"p-1","plan":"p","kind":"failover","from":[],"to":"remote","state":"running","services":["shop"],"low_ttl":true}`},
 	policy.KindRunCommand:  {"p-1", `{"run":"p-1","action":"confirm"}`},
 	policy.KindPrimary:     {"orders", `{"database":"orders"}`},
+	policy.KindDirection:   {"a1/photos", `{"source":"copy","since":"2020-01-01T00:00:00+24:00"}`},
 	policy.KindSent:        {"down/shop", `{"problem":"down","cleared":true}`},
 	policy.KindAudit:       {"a1/7c1f/9", `{"time":"2020-01-01T00:00:00+24:00","what":"order","cut":{"through":8}}`},
 	"of-tomorrow":          {"", "\x00"},
@@ -251,7 +253,7 @@ services:
 		}
 		server.Set(dnsserver.Data{Zones: []*zones.Zone{zone}, Revision: ready.Revision})
 		status, stored := e.State.Status(now), []policy.Entry{entry}
-		shown := []any{status, summary.New(status, nil), e.State.Notified(), auditPage(cluster.Records(stored), api.AuditQuery{Limit: 1}), auditVerdict(cluster.Verify(stored))}
+		shown := []any{status, summary.New(status, nil), e.State.Notified(), replication.Directions(stored), auditPage(cluster.Records(stored), api.AuditQuery{Limit: 1}), auditVerdict(cluster.Verify(stored))}
 		if _, err := json.Marshal(shown); err != nil {
 			t.Error(err)
 		}

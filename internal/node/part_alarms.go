@@ -30,7 +30,7 @@ func (n *Node) alarmsPart(b *builder) (part, error) {
 	r := &receivers{loop: n.loop, sender: sender}
 	r.setConfig(b.settings)
 	n.notifier = notify.New(notify.Host{
-		Status: n.summarize, Sync: r.sync, Send: sender.Send, Audit: n.record,
+		Status: n.summarize, Sync: r.sync, Send: sender.Send, Audit: n.record, Notices: n.directionNotices,
 		Save: func(history []byte) { n.disk.Mark(disk.Marks{Events: history}) },
 	}, n.started)
 	if err := n.notifier.History.Restore(b.stored.Marks.Events); err != nil {

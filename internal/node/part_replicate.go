@@ -11,14 +11,16 @@ import (
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/decide"
 	"github.com/scloudstack/pharos/replication"
 )
 
 // replicatePart copies datasets, if this node has the role replicate. Nodes without it only show the state that the
 // others report.
 func (n *Node) replicatePart(b *builder) (part, error) {
-	r := replication.New(b.settings.Replication, n.log.With("part", "replicate"))
+	r := replication.New(b.settings.Replication, replication.Cluster{Key: n.identity.key, Entries: n.directionEntries, Store: n.storeDirection}, n.log.With("part", "replicate"))
 	r.Clock = func() (time.Time, bool) { return n.loop.Clock.Date(clock()) }
 	n.replicator = r
 	p := part{
@@ -35,10 +37,49 @@ func (n *Node) replicatePart(b *builder) (part, error) {
 		report:  func() any { return ownReplication(r.Status(), string(b.settings.Node.Name)) },
 	}
 	if b.settings.Node.Roles.Replicate {
-		p.run = r.Run
+		p.run = func(ctx context.Context) error {
+			select {
+			case <-n.loop.startupDone: // the peers may have a newer direction
+				return r.Run(ctx)
+			case <-ctx.Done():
+				return nil
+			}
+		}
 		p.capabilities = []cap.Value{cap.DAC_READ_SEARCH} // a reload may add recovery points of files of other users
 	}
 	return n.supervised(p), nil
+}
+
+func (n *Node) directionEntries(ctx context.Context) ([]policy.Entry, error) {
+	return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindDirection) })
+}
+
+// storeDirection stores an entry together with its audit record.
+func (n *Node) storeDirection(ctx context.Context, e policy.Entry) error {
+	e, err := queryState(ctx, n.loop, func(s *decide.State, now time.Time) policy.Entry { return s.Stamp(e, now) })
+	if err == nil {
+		_, err = n.commitEntries(ctx, []policy.Entry{e}, &api.OrderResult{}, []cluster.Record{{Who: e.Author, What: "replication", Subject: e.Reason}}, nil)
+	}
+	return err
+}
+
+// directionNotices returns the last change of the direction of each dataset.
+func (n *Node) directionNotices(ctx context.Context) []notify.Notice {
+	datasets := n.state().running.settings.Replication.Datasets
+	if len(datasets) == 0 {
+		return nil
+	}
+	entries, _ := n.directionEntries(ctx) // fails only while the node stops
+	directions := replication.Directions(entries)
+	var list []notify.Notice
+	for _, d := range datasets {
+		if now, changed := directions[d.Name]; changed {
+			list = append(list, notify.Notice{
+				Code: policy.AlarmCopyReversed, Cause: "direction/" + d.Name, Title: now.Text(d.Name), Command: "pharos replication status " + d.Name, Since: now.Since,
+			})
+		}
+	}
+	return list
 }
 
 // ownReplication returns the states that this node publishes: as the owner, or because there is none.
@@ -104,7 +145,7 @@ func replicationMetrics(all []replication.Status, now time.Time, out scrape) {
 	}
 }
 
-// OrderReplication runs, pauses, resumes or reverses a dataset.
+// OrderReplication runs, pauses, resumes, reverses or renews a dataset.
 func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.ReplicationOrder, author string) error {
 	if err := n.acceptsOrders(); err != nil {
 		return err
@@ -113,7 +154,7 @@ func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.Repli
 	switch {
 	case errors.Is(err, replication.ErrUnknown):
 		return api.ErrNotFound.Errorf("%w", err)
-	case errors.Is(err, replication.ErrPartial), errors.Is(err, replication.ErrElsewhere):
+	case errors.Is(err, replication.ErrPartial), errors.Is(err, replication.ErrElsewhere), errors.Is(err, replication.ErrNotRenewed):
 		err = api.ErrConflict.Errorf("%w", err)
 	}
 	if err != nil && !errors.Is(err, replication.ErrPartial) {
@@ -140,9 +181,12 @@ func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.Repli
 }
 
 func (n *Node) orderReplication(ctx context.Context, dataset string, o api.ReplicationOrder) error {
-	if o.Action == "reverse" {
+	switch o.Action {
+	case "reverse":
 		_, err := n.replicator.SetSource(ctx, dataset, o.Source)
 		return err
+	case "renew":
+		return n.replicator.Renew(ctx, dataset)
 	}
 	return n.replicator.Order(ctx, dataset, o.Target, func(to *replication.Orders) {
 		switch o.Action {

@@ -18,7 +18,7 @@ import (
 func TestAlarmsOfLostOwner(t *testing.T) {
 	now := time.Now()
 	r := replication.New(replication.Config{Node: "b", Datasets: []replication.Dataset{{Name: "photos", Targets: []replication.Location{{Name: "remote"}}}}},
-		slog.New(slog.DiscardHandler))
+		replication.Cluster{}, slog.New(slog.DiscardHandler))
 	n := &Node{replicator: r}
 	last := []replication.Status{{
 		Dataset: "photos", Target: "remote", Lease: "remote", Owner: "a", Goal: 30 * time.Minute, Read: now,

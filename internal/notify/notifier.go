@@ -25,9 +25,10 @@ type Host struct {
 	// Sync replicates the records of delivered notifications, and returns the role of the node.
 	Sync func(ctx context.Context, delivered map[string]policy.Sent) (Role, error)
 	// Send is alert.Sender.Send.
-	Send  func(e alert.Event, again bool, wanted func() bool, done func(alert.Delivery))
-	Audit func(context.Context, ...cluster.Record)
-	Save  func(history []byte) // for History.Restore after the next start
+	Send    func(e alert.Event, again bool, wanted func() bool, done func(alert.Delivery))
+	Notices func(context.Context) []Notice // may be nil
+	Audit   func(context.Context, ...cluster.Record)
+	Save    func(history []byte) // for History.Restore after the next start
 }
 
 // Role is the part of a node in the notifications of its cluster.
@@ -120,6 +121,9 @@ func (n *Notifier) round(ctx context.Context, s status) {
 	var due []change // if another node sends them, the events that wait are dropped
 	if role.Sends {
 		due = n.tracker.changes(role.Sent, n.Rules)
+	}
+	if role.Sends && n.host.Notices != nil {
+		due = append(due, unsent(n.host.Notices(ctx), role.Sent, s.view.Now)...)
 	}
 	n.send(due)
 }

@@ -33,6 +33,7 @@ type world struct {
 	rounds   int
 	audit    []cluster.Record
 	saved    []byte
+	notices  []Notice
 	slow     bool // the test reports the result of each delivery
 	queue    []queued
 }
@@ -84,6 +85,10 @@ func (w *world) start() {
 					go done(alert.Delivery{})
 				}
 			})
+		},
+		Notices: func(context.Context) (list []Notice) {
+			locked(func() { list = w.notices })
+			return list
 		},
 		Audit: func(_ context.Context, list ...cluster.Record) { locked(func() { w.audit = append(w.audit, list...) }) },
 		Save:  func(history []byte) { locked(func() { w.saved = history }) },

@@ -43,7 +43,7 @@ func (n *Notifier) send(due []change) {
 			maps.Copy(o.delivered, c.records)
 			continue
 		}
-		if c.state == alert.Happened && n.moreMayMove(c.services) {
+		if len(c.services) > 0 && n.moreMayMove(c.services) {
 			continue
 		}
 		id := c.id()
@@ -127,6 +127,11 @@ func (c change) event(view summary.Summary) alert.Event {
 		e.Code, e.Severity, e.Cause, e.Since = r.Code, r.Severity, r.Problem, r.Since
 		e.Title, e.Detail, e.Alarm = r.Title, r.Detail, policy.Headline(r.Title, r.Separator, r.Detail)
 	case alert.Happened:
+		if n := c.notice; n != nil {
+			e.Code, e.Severity, e.Cause, e.Since = n.Code, policy.Warning, n.Cause, n.Since
+			e.Title, e.Alarm, e.Command = n.Title, n.Title, n.Command
+			break
+		}
 		first := c.services[0]
 		e.Code, e.Severity, e.Cause = policy.AlarmFailover, policy.Warning, string(first.Reason)
 		if first.Reason == policy.MoveReturn {

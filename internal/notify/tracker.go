@@ -39,6 +39,7 @@ type change struct {
 	problem  summary.Problem        // if it is raised; it has only the new items
 	partial  bool                   // if it is cleared: the problem continues with other items
 	services []policy.ServiceStatus // if they moved
+	notice   *Notice                // if anything else happened
 }
 
 // tracker measures how long each problem has been present or gone.

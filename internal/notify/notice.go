@@ -1,0 +1,27 @@
+package notify
+
+import (
+	"time"
+
+	"github.com/scloudstack/pharos/internal/alert"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// Notice is a change without an end that the receivers get once, such as a new direction of a dataset.
+type Notice struct {
+	Code           policy.AlarmCode
+	Cause          string // a notice replaces the former notice with this cause
+	Title, Command string
+	Since          time.Time
+}
+
+// unsent returns the notices of the last day that the records lack.
+func unsent(notices []Notice, sent records, now time.Time) []change {
+	var list []change
+	for _, n := range notices {
+		if n.Since.After(sent[n.Cause].Since) && now.Sub(n.Since) < eventsKept {
+			list = append(list, change{state: alert.Happened, notice: &n, records: records{n.Cause: {Since: n.Since, Number: n.Since.UnixMilli()}}})
+		}
+	}
+	return list
+}
