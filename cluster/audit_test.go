@@ -158,8 +158,8 @@ func TestRetentionCutsWithASummaryEverywhere(t *testing.T) {
 	}
 	// What was cut does not come back, not even after a restart.
 	old := a.kept[0].number - 1
-	if old < 1 || n.r.cuts["n1/aa"] != old {
-		t.Errorf("cut to %d, the first kept is %d", n.r.cuts["n1/aa"], old+1)
+	if cut := n.r.cuts[signedChain{"n1/aa", string(g.members["n1"].PublicKey)}]; old < 1 || cut != old {
+		t.Errorf("cut to %d, the first kept is %d", cut, old+1)
 	}
 	g.start("n2", g.nodes["n2"].disk)
 	g.upAll()

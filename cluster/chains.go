@@ -10,12 +10,21 @@ import (
 
 const maxForks = 256
 
+// signedChain names the records of a chain that a key has signed. Only that key deletes them, so a
+// stolen former key can't delete the records of the current key.
+type signedChain struct{ name, key string }
+
+func (r *Replica) chainOf(s *Sealed) (chain signedChain, number uint64, ok bool) {
+	name, number, ok := parseRecordKey(s.Entry.Key)
+	return signedChain{name, string(r.ring.signer(s))}, number, ok
+}
+
 // acceptsRecord reports whether an audit record is valid in its chain: only the owner of a chain
 // writes it, and deleted records must not return.
 func (r *Replica) acceptsRecord(s *Sealed, from policy.NodeID) bool {
 	e := s.Entry
-	chain, number, ok := parseRecordKey(e.Key)
-	if !ok || !strings.HasPrefix(chain, string(e.Stamp.Node)+"/") {
+	chain, number, ok := r.chainOf(s)
+	if !ok || !strings.HasPrefix(chain.name, string(e.Stamp.Node)+"/") {
 		r.unwanted.add(itemOf(s))
 		r.refuse(s, from, errors.New("its key is not of a chain of its author"))
 		return false
@@ -28,19 +37,19 @@ func (r *Replica) acceptsRecord(s *Sealed, from policy.NodeID) bool {
 }
 
 // wasCut reports whether retention has deleted a record.
-func (r *Replica) wasCut(e policy.Entry) bool {
-	if e.Kind != policy.KindAudit {
+func (r *Replica) wasCut(s *Sealed) bool {
+	if s.Entry.Kind != policy.KindAudit {
 		return false
 	}
-	chain, number, ok := parseRecordKey(e.Key)
+	chain, number, ok := r.chainOf(s)
 	return ok && number <= r.cuts[chain]
 }
 
 // applyCut removes the records that the owner of a chain has deleted, when their summary arrives. It
 // removes all older records, because the summaries of earlier deletions may arrive later or never.
-func (r *Replica) applyCut(e policy.Entry) {
-	rec, err := decodeRecord(e)
-	chain, number, ok := parseRecordKey(e.Key)
+func (r *Replica) applyCut(s *Sealed) {
+	rec, err := decodeRecord(s.Entry)
+	chain, number, ok := r.chainOf(s)
 	if err != nil || !ok || rec.Cut == nil {
 		return
 	}
@@ -54,7 +63,10 @@ func (r *Replica) applyCut(e policy.Entry) {
 		return
 	}
 	for n := before + 1; n <= through; n++ {
-		r.forget(policy.EntryKey{Kind: policy.KindAudit, Key: chain + "/" + strconv.FormatUint(n, 10)})
+		key := policy.EntryKey{Kind: policy.KindAudit, Key: chain.name + "/" + strconv.FormatUint(n, 10)}
+		if held := r.entries.get(key); held != nil && r.wasCut(held) {
+			r.forget(key)
+		}
 	}
 }
 
@@ -62,7 +74,7 @@ func (r *Replica) applyCut(e policy.Entry) {
 func (r *Replica) forgetCut() {
 	var over []policy.EntryKey
 	for it := range r.tree.under(prefix{}) {
-		if r.wasCut(it.sealed.Entry) {
+		if r.wasCut(it.sealed) {
 			over = append(over, it.sealed.Entry.EntryKey())
 		}
 	}

@@ -10,6 +10,8 @@
 // to every live peer at once. An exchange (anti-entropy) finds lost entries: it compares sums over
 // a hash tree (tree.go, turn.go), and its cost grows with the number of differences.
 //
+// Entries outlive the key of their author (countersign.go), unless that key is revoked (revoke.go).
+//
 // Gossip transports the packets over memberlist (gossip.go). Audit writes the hash chain of one node
 // (audit.go), and Verify checks the chains of all.
 package cluster

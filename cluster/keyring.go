@@ -86,25 +86,33 @@ var (
 	errSignature     = errors.New("the signature is not its author's")
 )
 
-// check verifies the author of an entry. It returns errUnknownAuthor if the author is not known.
+// check verifies the signature of an entry, and the countersignature if it names a former key. The
+// replica checks that its author had that key. It returns errUnknownAuthor if no key is known.
 func (k *Keyring) check(s *Sealed, seen *seenSet) error {
-	author, known := k.keys[s.Entry.Stamp.Node]
-	if !known {
-		return k.checkCounter(s)
-	}
-	statement := batchStatement(k.cluster, int(s.count), s.root())
-	key := seenKey(author, statement, s.sig)
-	if seen.has(key) {
+	key := k.signer(s)
+	switch {
+	case key == nil:
+		return errUnknownAuthor
+	case !k.signedBy(key, s, seen):
+		return errSignature
+	case key.Equal(k.keys[s.Entry.Stamp.Node]):
 		return nil
 	}
-	if !verifies(author, statement, s.sig[:]) {
-		if s.countBy != s.Entry.Stamp.Node && k.checkCounter(s) == nil {
-			return nil // signed with a former key of the author, and countersigned by another node
-		}
-		return errSignature
+	return k.checkCounter(s)
+}
+
+// signedBy reports whether an entry has the signature of a key.
+func (k *Keyring) signedBy(key ed25519.PublicKey, s *Sealed, seen *seenSet) bool {
+	statement := batchStatement(k.cluster, int(s.count), s.root())
+	id := seenKey(key, statement, s.sig)
+	if seen.has(id) {
+		return true
 	}
-	seen.add(key)
-	return nil
+	valid := verifies(key, statement, s.sig[:])
+	if valid {
+		seen.add(id)
+	}
+	return valid
 }
 
 func (k *Keyring) checkCounter(s *Sealed) error {
@@ -112,7 +120,7 @@ func (k *Keyring) checkCounter(s *Sealed) error {
 	switch {
 	case s.countSig == nil || !present:
 		return errUnknownAuthor
-	case !verifies(by, counterStatement(k.cluster, s.hash), s.countSig[:]):
+	case !verifies(by, counterStatement(k.cluster, s), s.countSig[:]):
 		return errors.New("the countersignature is not " + string(s.countBy) + "'s")
 	}
 	return nil

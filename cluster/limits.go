@@ -55,9 +55,8 @@ func (r *Replica) refuse(s *Sealed, from policy.NodeID, reason error) {
 	})
 }
 
-// leaveOut removes an entry from the disk, where it could keep a valid entry from being stored.
+// leaveOut reports that an entry on the disk is not loaded.
 func (r *Replica) leaveOut(s *Sealed, reason error) {
-	r.out.Forget = append(r.out.Forget, s.Entry.EntryKey())
 	r.note(Note{
 		Kind: NoteRefused, Node: s.Entry.Stamp.Node, Key: s.Entry.EntryKey(),
 		Title: fmt.Sprintf("stored entry %s left out", s), Detail: reason.Error(),

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -14,9 +13,10 @@ import (
 func (r *Replica) load(s *Sealed) {
 	if err := s.checkRule(); err != nil {
 		r.leaveOut(s, err)
+		r.out.Forget = append(r.out.Forget, s.Entry.EntryKey()) // on disk, it would keep valid entries out
 		return
 	}
-	if r.wasCut(s.Entry) {
+	if r.wasCut(s) {
 		r.out.Forget = append(r.out.Forget, s.Entry.EntryKey())
 		return
 	}
@@ -36,13 +36,16 @@ func (r *Replica) put(s *Sealed) {
 	r.tree.add(itemOf(s))
 	r.quota.add(s)
 	r.authors[s.Entry.Stamp.Node]++
+	if s.former != nil {
+		r.former.add(s.Entry.Stamp.Node, s.former)
+	}
 	r.seq++
 	delete(r.tombs, key)
 	if s.Entry.Deleted {
 		r.tombs[key] = r.seq
 	}
 	if s.Entry.Kind == policy.KindAudit && !s.later {
-		r.applyCut(s.Entry)
+		r.applyCut(s)
 	}
 }
 
@@ -68,11 +71,14 @@ func (r *Replica) forget(key policy.EntryKey) {
 // that retention has deleted: they come from a restored data folder.
 func (r *Replica) mergeOwn(sealed []*Sealed) (taken []*Sealed) {
 	for _, s := range sealed {
-		if held := r.entries.get(s.Entry.EntryKey()); held != nil && !s.Beats(held) || r.wasCut(s.Entry) {
+		if held := r.entries.get(s.Entry.EntryKey()); held != nil && !s.Beats(held) || r.wasCut(s) {
 			continue
 		}
 		r.put(s)
 		taken = append(taken, s)
+		if s.Entry.Kind == policy.KindRevoke {
+			r.applyRevocations()
+		}
 	}
 	return taken
 }
@@ -89,11 +95,14 @@ func (r *Replica) mergeReceived(m *Message, s *Sealed, now time.Time) bool {
 
 func (r *Replica) mergeEntry(s *Sealed, from, relay policy.NodeID, now time.Time) bool {
 	key := s.Entry.EntryKey()
+	if s.countSig != nil && r.ring.signer(s).Equal(r.ring.keys[s.Entry.Stamp.Node]) {
+		s = s.signedWith(nil) // only a former key needs a countersignature
+	}
 	held := r.entries.get(key)
 	switch {
 	case held != nil && held.hash == s.hash:
 		return true
-	case !r.admits(s, from, relay, now), !r.withinLimits(s, from, now):
+	case !r.acceptsSigner(s, from, now), !r.passesRevocations(s, from), !r.admits(s, from, relay, now), !r.withinLimits(s, from, now):
 		return false
 	case held != nil && !s.Beats(held):
 		r.noteLoser(s, held, from)
@@ -113,6 +122,8 @@ func (r *Replica) mergeEntry(s *Sealed, from, relay policy.NodeID, now time.Time
 	case !s.understood():
 	case s.Entry.Kind == policy.KindAudit:
 		r.out.Audit = append(r.out.Audit, s.Entry)
+	case s.Entry.Kind == policy.KindRevoke:
+		r.applyRevocations()
 	default:
 		r.out.Merged = append(r.out.Merged, s.Entry)
 	}
@@ -167,21 +178,6 @@ func (r *Replica) noteSkew(s *Sealed, from policy.NodeID, now time.Time) {
 	}
 }
 
-// vouchForDeparted countersigns the entries of nodes that have left the configuration, so that
-// peers without their keys accept them.
-func (r *Replica) vouchForDeparted() {
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(r.authors)), func(n policy.NodeID) bool { return r.ring.keys[n] == nil }) {
-		return
-	}
-	var vouched []*Sealed
-	for it := range r.tree.under(prefix{}) {
-		if v := r.vouched(it.sealed); v != it.sealed {
-			vouched = append(vouched, v)
-		}
-	}
-	r.keepVouched(vouched)
-}
-
 // noteRefused reports rejected entries, unless they are already stored with a valid signature: a peer
 // may not have the author's new key yet, and send the entry with the former signature.
 func (r *Replica) noteRefused(list []refusal) {
@@ -190,44 +186,6 @@ func (r *Replica) noteRefused(list []refusal) {
 			r.note(f.note)
 		}
 	}
-}
-
-// vouchForRekeyed countersigns entries whose author has a new key: their signatures were valid
-// when they arrived.
-func (r *Replica) vouchForRekeyed(old *Keyring) {
-	rekeyed := func(n policy.NodeID) bool {
-		before, now := old.keys[n], r.ring.keys[n]
-		return before != nil && now != nil && !now.Equal(before)
-	}
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(r.ring.keys)), rekeyed) {
-		return
-	}
-	var vouched []*Sealed
-	for it := range r.tree.under(prefix{}) {
-		if s := it.sealed; rekeyed(s.Entry.Stamp.Node) || rekeyed(s.countBy) {
-			vouched = append(vouched, s.countersign(r.cfg.Cluster, r.cfg.Self, r.cfg.Key))
-		}
-	}
-	r.keepVouched(vouched)
-}
-
-// keepVouched replaces stored entries by their countersigned copies, also on disk.
-func (r *Replica) keepVouched(vouched []*Sealed) {
-	for _, v := range vouched {
-		r.replace(r.entries.get(v.Entry.EntryKey()), v)
-	}
-	r.out.Keep = append(r.out.Keep, vouched...)
-}
-
-// vouched returns s, countersigned if neither its author nor its countersigner is configured.
-func (r *Replica) vouched(s *Sealed) *Sealed {
-	if _, present := r.ring.keys[s.Entry.Stamp.Node]; present {
-		return s
-	}
-	if _, present := r.ring.keys[s.countBy]; present {
-		return s
-	}
-	return s.countersign(r.cfg.Cluster, r.cfg.Self, r.cfg.Key)
 }
 
 // replace swaps a stored entry for the same entry with another countersignature.

@@ -39,6 +39,8 @@ func (n *node) writerOf(kind policy.Kind, key string) policy.NodeID {
 
 // The hostile node n3 has a real key, and has given itself all roles.
 func TestEntriesWithoutTheRoleAreRejected(t *testing.T) {
+	// These keys are valid for all kinds.
+	taken, fresh := policy.Revocation{Node: "n8", Key: publicOf(8)}.String(), policy.Revocation{Node: "n9", Key: publicOf(9)}.String()
 	for roles, kinds := range map[policy.NodeRoles][]policy.Kind{
 		{}:              {policy.KindRun, policy.KindPrimary, policy.KindDirection},
 		{Exposed: true}: append(policy.Kinds(func(k policy.KindInfo) bool { return k.Writers != policy.OwnNode }), "of-tomorrow"),
@@ -48,24 +50,24 @@ func TestEntriesWithoutTheRoleAreRejected(t *testing.T) {
 		g.upAll()
 		n1, n2, hostile := g.nodes["n1"], g.nodes["n2"], g.nodes["n3"]
 		for _, kind := range kinds {
-			g.write(n1, g.entry(n1, kind, "taken", "{}"))
+			g.write(n1, g.entry(n1, kind, taken, "{}"))
 		}
 		g.run(time.Second)
 		for _, kind := range kinds {
-			winner := g.entry(hostile, kind, "taken", "{}")
+			winner := g.entry(hostile, kind, taken, "{}")
 			switch kind.Info().Merge {
 			case policy.MergeHighest:
 				winner.Rank = 1
 			case policy.MergeFirst:
 				winner.Stamp.Wall -= 5000
 			}
-			g.write(hostile, winner, g.entry(hostile, kind, "new", "{}"))
+			g.write(hostile, winner, g.entry(hostile, kind, fresh, "{}"))
 		}
 		g.run(10 * time.Second) // several exchanges
 		for _, n := range []*node{n1, n2} {
 			for _, kind := range kinds {
-				if taken, added := n.writerOf(kind, "taken"), n.writerOf(kind, "new"); taken != "n1" || added != "" {
-					t.Errorf("%+v: %s has entries %s by %q and %q, expected only that of n1", roles, n.id, kind, taken, added)
+				if first, second := n.writerOf(kind, taken), n.writerOf(kind, fresh); first != "n1" || second != "" {
+					t.Errorf("%+v: %s has entries %s by %q and %q, expected only that of n1", roles, n.id, kind, first, second)
 				}
 			}
 			if notes := n.notes(NoteDenied); len(notes) != 1 || notes[0].Node != "n3" || n.r.Denied() == 0 || len(n.out.Lost) > 0 {
@@ -90,11 +92,12 @@ func TestCountersignatureNeedsTheRole(t *testing.T) {
 			g.setRoles("n3", tt.roles, "n1", "n2")
 			e := g.entry(g.nodes["n3"], tt.kind, strings.Replace(tt.key, "AUTHOR", string(author), 1), "{}")
 			e.Stamp.Node = author
-			sealed, err := seal("test", g.keys["n3"], []policy.Entry{e})
+			sealed, err := seal("test", keyOf(9), []policy.Entry{e})
 			if err != nil {
 				t.Fatal(err)
 			}
-			forged := sealed[0].countersign("test", "n3", g.keys["n3"])
+			g.nodes["n1"].r.cfg.Newcomer = func(time.Time) bool { return true } // other nodes refuse the key
+			forged := sealed[0].signedWith(publicOf(9)).countersign("test", "n3", g.keys["n3"])
 			g.arrive(flight{to: "n1", data: g.ring().singlesPacket("n3", []*Sealed{forged}, false)})
 			if got := g.nodes["n1"].writerOf(e.Kind, e.Key); got != "" {
 				t.Errorf("%+v: found an entry of %s, expected none", tt, got)

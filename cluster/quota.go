@@ -19,7 +19,7 @@ const (
 type quota map[account]int
 
 type account struct {
-	author policy.NodeID // "" for all countersigned entries, whose authors may be invented
+	author policy.NodeID // "" for all countersigned entries, whose authors a new node can't check
 	kind   policy.Kind   // "" for all unknown kinds
 }
 

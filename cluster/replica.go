@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"crypto/ed25519"
-	"errors"
 	"fmt"
 	"iter"
 	"math/rand/v2"
@@ -17,7 +16,9 @@ type Config struct {
 	Cluster      string
 	Self         policy.NodeID
 	Key          ed25519.PrivateKey
-	Former       map[policy.NodeID][]ed25519.PublicKey // former keys of nodes: their signatures are accepted only on this node's disk
+	Former       map[policy.NodeID][]ed25519.PublicKey // keys that earlier configurations listed
+	Unlisted     []ed25519.PublicKey                   // keys of this node that no configuration listed: their entries are signed again
+	Newcomer     func(now time.Time) bool              // reports that this node has no history, and learns former keys from its peers; may be nil
 	Members      map[policy.NodeID]Member              // all configured nodes, including Self
 	Incarnation  uint64                                // higher than at any earlier start; raised automatically if peers have seen a higher number
 	Void         func(policy.Entry) bool               // rejects, for now, entries that a site wrote while it was declared lost; may be nil
@@ -34,10 +35,12 @@ type Config struct {
 // Replica holds the entries of a node and synchronizes them with its peers. It is a state machine
 // without clock, socket or goroutine, and is not safe for concurrent use.
 type Replica struct {
-	cfg  Config
-	ring *Keyring
-	seen *seenSet
-	rand *rand.Rand
+	cfg     Config
+	ring    *Keyring
+	former  formerKeys
+	revoked revocations
+	seen    *seenSet
+	rand    *rand.Rand
 
 	entries   entrySet
 	tree      tree
@@ -47,8 +50,8 @@ type Replica struct {
 	unwanted  *recentEntries             // parked and obsolete entries
 	collected *recentEntries             // tombstones that were removed because every node had them
 	parked    parking
-	forks     []*Sealed         // audit records that lost against another record with their number, oldest first
-	cuts      map[string]uint64 // highest deleted number of each audit chain
+	forks     []*Sealed              // audit records that lost against another record with their number, oldest first
+	cuts      map[signedChain]uint64 // highest deleted number of each audit chain
 
 	quota    quota
 	denied   uint64                      // see Denied
@@ -73,23 +76,25 @@ type Replica struct {
 
 // Out lists the caller's duties after a call. Empty slices are nil.
 type Out struct {
-	Keep     []*Sealed         // entries to write to disk; orders must be on disk before Commit
-	Forget   []policy.EntryKey // entries to remove from disk
-	Merged   []policy.Entry    // new entries of peers, for the decision
-	Audit    []policy.Entry    // new audit records of peers
-	Lost     []policy.Entry    // entries that lost a merge, to report conflicts
-	Votes    []RawVote         // votes that count, for the decision
-	Clocks   []PeerClock       // times in the votes of peers, also of those that do not count yet
-	Met      []policy.NodeID   // peers with which all entries were exchanged in both directions
-	Reasons  []RawValue        // evidence of a peer's vote
-	Reports  []RawValue        // newest reports of peers
-	ListAsks []ListAsk         // requests for a target list: answer with SendList
-	Lists    []RawValue        // answers to AskList
-	AckDue   []AckDue          // orders to acknowledge with Ack once they are on disk
-	Acks     []Ack             // acknowledgments of this node's orders
-	Notes    []Note            // for the log, alarms and audit
-	Send     []Packet          // packets for the transport
-	Wake     time.Time         // call Tick at this time at the latest
+	Keep          []*Sealed         // entries to write to disk; orders must be on disk before Commit
+	Forget        []policy.EntryKey // entries to remove from disk
+	Discarded     []policy.EntryKey // those of Forget that a revocation covers; the decision gets them before Merged
+	Countersigned []policy.Entry    // stored entries with another countersigner, for the decision
+	Merged        []policy.Entry    // new entries of peers, for the decision
+	Audit         []policy.Entry    // new audit records of peers
+	Lost          []policy.Entry    // entries that lost a merge, to report conflicts
+	Votes         []RawVote         // votes that count, for the decision
+	Clocks        []PeerClock       // times in the votes of peers, also of those that do not count yet
+	Met           []policy.NodeID   // peers with which all entries were exchanged in both directions
+	Reasons       []RawValue        // evidence of a peer's vote
+	Reports       []RawValue        // newest reports of peers
+	ListAsks      []ListAsk         // requests for a target list: answer with SendList
+	Lists         []RawValue        // answers to AskList
+	AckDue        []AckDue          // orders to acknowledge with Ack once they are on disk
+	Acks          []Ack             // acknowledgments of this node's orders
+	Notes         []Note            // for the log, alarms and audit
+	Send          []Packet          // packets for the transport
+	Wake          time.Time         // call Tick at this time at the latest
 }
 
 // Packet is a packet for the transport to send.
@@ -155,14 +160,13 @@ func (n Note) Text() string { return policy.Headline(n.Title, "", n.Detail) }
 
 const maxSkew = time.Minute
 
-// New returns a replica with the entries on disk. It leaves out entries with wrong signatures of
-// nodes in the configuration, and returns a note for each. Those of other nodes were verified when
-// they were stored.
+// New returns a replica with the entries on disk. It leaves out entries with wrong signatures, and
+// returns a note for each.
 func New(cfg Config, stored []*Sealed, now time.Time) (*Replica, Out, error) {
 	r := &Replica{
 		entries: entrySet{}, tombs: map[policy.EntryKey]uint64{}, quota: quota{}, deniedAt: map[policy.NodeID]time.Time{},
-		unwanted: newRecentEntries(4096), collected: newRecentEntries(65536), cuts: map[string]uint64{}, authors: map[policy.NodeID]int{},
-		peers: map[policy.NodeID]*peer{}, seen: newSeenSet(maxSeen), incarnation: max(cfg.Incarnation, 1),
+		unwanted: newRecentEntries(4096), collected: newRecentEntries(65536), cuts: map[signedChain]uint64{}, authors: map[policy.NodeID]int{},
+		former: formerKeys{}, peers: map[policy.NodeID]*peer{}, seen: newSeenSet(maxSeen), incarnation: max(cfg.Incarnation, 1),
 	}
 	if err := r.configure(cfg); err != nil {
 		return nil, Out{}, err
@@ -170,52 +174,12 @@ func New(cfg Config, stored []*Sealed, now time.Time) (*Replica, Out, error) {
 	if r.rand = cfg.Rand; r.rand == nil {
 		r.rand = rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
 	}
-	var again []policy.Entry
-	for _, s := range stored {
-		switch err := r.ring.check(s, r.seen); {
-		case err == nil || errors.Is(err, errUnknownAuthor):
-			r.load(s)
-		case r.byFormerKey(s) && s.Entry.Stamp.Node == cfg.Self:
-			again = append(again, s.Entry)
-		case r.byFormerKey(s):
-			v := s.countersign(cfg.Cluster, cfg.Self, cfg.Key)
-			r.load(v)
-			r.out.Keep = append(r.out.Keep, v)
-		default:
-			r.note(Note{Kind: NoteRefused, Node: s.Entry.Stamp.Node, Key: s.Entry.EntryKey(), Title: fmt.Sprintf("stored entry %s left out", s), Detail: err.Error()})
-		}
-	}
-	if err := r.sealAgain(again); err != nil {
+	if err := r.loadSigned(stored); err != nil {
 		return nil, Out{}, err
 	}
-	r.vouchForDeparted()
+	r.applyRevocations()
 	r.startTimers(now)
 	return r, r.done(), nil
-}
-
-// byFormerKey reports whether an entry is signed with a former key of its author.
-func (r *Replica) byFormerKey(s *Sealed) bool {
-	author := s.Entry.Stamp.Node
-	if s.later {
-		return false
-	}
-	for _, key := range r.cfg.Former[author] {
-		former := &Keyring{cluster: r.cfg.Cluster, keys: map[policy.NodeID]ed25519.PublicKey{author: key}}
-		if former.check(s, r.seen) == nil {
-			return true
-		}
-	}
-	return false
-}
-
-// sealAgain signs this node's entries with its current key, after the key has changed.
-func (r *Replica) sealAgain(entries []policy.Entry) error {
-	sealed, err := seal(r.cfg.Cluster, r.cfg.Key, entries)
-	for _, s := range sealed {
-		r.load(s)
-		r.out.Keep = append(r.out.Keep, s)
-	}
-	return err
 }
 
 func (r *Replica) configure(cfg Config) error {
@@ -235,6 +199,12 @@ func (r *Replica) configure(cfg Config) error {
 	}
 	setDefaults(&cfg)
 	r.cfg, r.ring = cfg, ring
+	for id, keys := range cfg.Former {
+		r.former.add(id, keys...)
+	}
+	for id, key := range ring.keys {
+		r.former.add(id, key)
+	}
 	r.configurePeers()
 	return nil
 }
@@ -255,6 +225,9 @@ func setDefaults(cfg *Config) {
 	if cfg.ClockTrusted == nil {
 		cfg.ClockTrusted = func(time.Time) bool { return true }
 	}
+	if cfg.Newcomer == nil {
+		cfg.Newcomer = func(time.Time) bool { return false }
+	}
 	if cfg.Needed == nil {
 		cfg.Needed = func(policy.Entry) bool { return false }
 	}
@@ -271,8 +244,8 @@ func (r *Replica) Reconfigure(cfg Config, now time.Time) (Out, error) {
 	if err := r.configure(cfg); err != nil {
 		return Out{}, err
 	}
-	r.vouchForDeparted()
-	r.vouchForRekeyed(old)
+	r.vouchAgain(old)
+	r.applyRevocations()
 	r.unpark(now)
 	return r.done(), nil
 }

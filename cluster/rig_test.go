@@ -138,6 +138,13 @@ func (g *rig) start(id policy.NodeID, disk map[policy.EntryKey]*Sealed) *node {
 	return n
 }
 
+// startEmpty starts a node with an empty data folder: it learns former keys in its first second.
+func (g *rig) startEmpty(id policy.NodeID) *node {
+	n, end := g.start(id, nil), g.now.Add(time.Second)
+	n.r.cfg.Newcomer = func(now time.Time) bool { return now.Before(end) }
+	return n
+}
+
 func (g *rig) upAll() {
 	for _, a := range g.order {
 		for _, b := range g.order {
@@ -154,7 +161,9 @@ func (g *rig) handle(n *node, out Out) {
 		n.disk[s.Entry.EntryKey()] = s
 	}
 	for _, k := range out.Forget {
-		delete(n.disk, k)
+		if _, replaced := n.r.Get(k); !replaced {
+			delete(n.disk, k)
+		}
 	}
 	for _, p := range out.Send {
 		g.post(n, p)

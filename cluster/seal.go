@@ -16,7 +16,8 @@ import (
 // Bytes writes, DecodeSealed reads:
 //
 //	1 (format) · leaf (string) · leaves in the tree (uvarint) · index of this leaf (uvarint) · path (32 each) ·
-//	signature (64) · countersigner (string, empty for none) · countersignature (64, if there is a countersigner)
+//	signature (64) · countersigner (string, empty for none)
+//	with a countersigner: countersignature (64) · former key of the author (string, empty for its current key)
 type Sealed struct {
 	// Entry is the signed entry. If it has a later format than this release, only Kind, Key, Rank
 	// and Stamp are set.
@@ -32,6 +33,7 @@ type Sealed struct {
 	sig      *signature // shared by all leaves of the tree
 	countBy  policy.NodeID
 	countSig *signature
+	former   ed25519.PublicKey // made sig; nil if the current key of the author did
 }
 
 type signature = [ed25519.SignatureSize]byte
@@ -96,21 +98,28 @@ func batchStatement(cluster string, count int, root hash) []byte {
 	return append(b, root[:]...)
 }
 
-// counterStatement returns the bytes that a configured node signs for an entry whose author has
-// left the configuration.
-func counterStatement(cluster string, leaf hash) []byte {
+// counterStatement returns the bytes that a configured node signs for an entry that it vouches for.
+func counterStatement(cluster string, s *Sealed) []byte {
 	b := append(make([]byte, 0, 128), "pharos countersigned entry\x00"...)
 	b = append(b, sealedFormat)
 	b = putBytes(b, cluster)
-	return append(b, leaf[:]...)
+	b = putBytes(b, s.former)
+	return append(b, s.hash[:]...)
 }
 
 // countersign returns a copy of the entry with the countersignature of the node by.
 func (s *Sealed) countersign(cluster string, by policy.NodeID, key ed25519.PrivateKey) *Sealed {
 	c := *s
-	sig := signature(signs(key, counterStatement(cluster, s.hash)))
-	c.countBy, c.countSig = by, &sig
+	sig := signature(signs(key, counterStatement(cluster, s)))
+	c.setCountersignature(by, &sig)
 	return &c
+}
+
+func (s *Sealed) setCountersignature(by policy.NodeID, sig *signature) {
+	s.countBy, s.countSig = by, sig
+	if s.former != nil {
+		s.Entry.Countersigner = by
+	}
 }
 
 func (s *Sealed) root() hash { return pathRoot(s.hash, int(s.index), int(s.count), s.path) }
@@ -151,7 +160,7 @@ func (s *Sealed) append(b []byte) []byte {
 	b = append(b, s.sig[:]...)
 	b = putBytes(b, s.countBy)
 	if s.countSig != nil {
-		b = append(b, s.countSig[:]...)
+		b = putBytes(append(b, s.countSig[:]...), s.former)
 	}
 	return b
 }
@@ -176,8 +185,14 @@ func readSealed(r *reader) *Sealed {
 	}
 	s.path = r.take(pathLength(int(s.index), int(s.count))*sha256.Size, "path")
 	s.sig = readSignature(r)
-	if s.countBy = r.node("countersigner"); s.countBy != "" {
-		s.countSig = readSignature(r)
+	if by := r.node("countersigner"); by != "" {
+		sig := readSignature(r)
+		if size := int(r.uvarint(ed25519.PublicKeySize, "former key")); size == ed25519.PublicKeySize {
+			s.former = bytes.Clone(r.take(size, "former key")) // it may outlive the packet
+		} else if size > 0 {
+			r.fail("former key: %d octets, %d expected", size, ed25519.PublicKeySize)
+		}
+		s.setCountersignature(by, sig)
 	}
 	return s
 }

@@ -289,7 +289,7 @@ func TestWhatALeavingNodeWroteStaysAndNothingMoreOfIt(t *testing.T) {
 	}
 	// A node that never knew n3 is filled.
 	g.members = two
-	b := g.start("n2", nil)
+	b := g.startEmpty("n2")
 	g.upAll()
 	g.mustAgree(time.Second)
 	if n, _ := b.r.Digest(); n != 1 {
@@ -347,7 +347,7 @@ func TestWhatANodeWroteWithAFormerKeyStaysAndNothingMoreOfIt(t *testing.T) {
 	}
 	delete(g.nodes, "n2")
 	g.order = []policy.NodeID{"n1", "n3"}
-	g.start("n3", nil)
+	g.startEmpty("n3")
 	g.upAll()
 	g.mustAgree(time.Second)
 	if n, _ := g.nodes["n3"].r.Digest(); n != 1 || len(g.nodes["n3"].notes(NoteRefused)) > 0 {
@@ -360,7 +360,7 @@ func TestWhatANodeWroteWithAFormerKeyStaysAndNothingMoreOfIt(t *testing.T) {
 	if n, _ := a.r.Digest(); n != 1 || len(a.notes(NoteRefused)) != 1 {
 		t.Errorf("n1 holds %d, notes %v", n, a.out.Notes)
 	}
-	late[0] = late[0].countersign("test", "n3", key)
+	late[0] = late[0].signedWith(old).countersign("test", "n3", keyOf(3))
 	g.inject("n1", g.ring().singlesPacket("n3", late, false))
 	if n, _ := a.r.Digest(); n != 1 || len(a.notes(NoteRefused)) != 2 {
 		t.Errorf("n1 holds %d, notes %v", n, a.out.Notes)
@@ -379,18 +379,15 @@ func TestAStartAfterANodeLeftAndAnotherWasRekeyed(t *testing.T) {
 	record := func(number string, value string) policy.Entry {
 		return policy.Entry{Kind: policy.KindAudit, Key: "n2/aa/" + number, Stamp: policy.Stamp{Wall: 6, Node: "n2"}, Value: []byte(value)}
 	}
-	stored := slices.Concat(
-		sealedIn(t, "test", 9, record("3", `{"cut":{"first":1,"through":2}}`)),
-		sealedIn(t, "test", 2, record("2", "{}")), left, // of a key that n2 had before
-	)
+	stored := append(sealedIn(t, "test", 2, record("3", `{"cut":{"first":1,"through":2}}`), record("2", "{}")), left...) // of a key that n2 had before
 	cfg := g.config("n1")
 	cfg.Members = map[policy.NodeID]Member{"n1": g.members["n1"], "n2": {Site: "s2", PublicKey: keyOf(9).Public().(ed25519.PublicKey)}}
-	cfg.Former = map[policy.NodeID][]ed25519.PublicKey{"n2": {g.members["n2"].PublicKey}}
+	cfg.Former = map[policy.NodeID][]ed25519.PublicKey{"n2": {g.members["n2"].PublicKey}, "n3": {g.members["n3"].PublicKey}}
 	r, out, err := New(cfg, stored, g.now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, _ := r.Digest(); n != 2 || len(out.Forget) != 1 || out.Forget[0].Key != "n2/aa/2" {
+	if n, _ := r.Digest(); n != 2 || len(out.Keep) != 2 || len(out.Forget) != 1 || out.Forget[0].Key != "n2/aa/2" {
 		t.Errorf("%d held, forgotten %v", n, out.Forget)
 	}
 	if s, _ := r.Get(left[0].Entry.EntryKey()); s.countBy != "n1" {

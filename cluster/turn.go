@@ -271,7 +271,7 @@ func (r *Replica) addEntry(it item, out *turn) {
 		r.offerEntry(it, out)
 		return
 	}
-	s := r.vouched(it.sealed)
+	s := it.sealed
 	out.entries = append(out.entries, s)
 	out.size += len(s.leaf) + len(s.path) + 160
 }

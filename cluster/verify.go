@@ -15,6 +15,8 @@ type Listed struct {
 	Number uint64
 	Hash   string // the next record has it as Prev
 	Record
+	Countersigner policy.NodeID // see policy.Entry
+	Revoked       bool
 }
 
 // Records returns the audit records in held, sorted by time. It skips records that can't be
@@ -27,7 +29,7 @@ func Records(held []policy.Entry) []Listed {
 			continue
 		}
 		if rec, err := decodeRecord(e); err == nil {
-			out = append(out, Listed{chain, number, recordHash(e), rec})
+			out = append(out, Listed{chain, number, recordHash(e), rec, e.Countersigner, e.Revoked})
 		}
 	}
 	slices.SortFunc(out, func(a, b Listed) int {
@@ -38,13 +40,15 @@ func Records(held []policy.Entry) []Listed {
 
 // Verdict is the result of Verify for one chain.
 type Verdict struct {
-	Chain       string
-	Records     int       // number of stored records
-	First, Last uint64    // numbers of the first and the last stored record
-	Head        string    // hash of the last record
-	From, To    time.Time // times of the first and the last record
-	Cut         *Cut      // summary of deleted records before First
-	Breaks      []Break   // empty if no record is missing or altered
+	Chain          string
+	Records        int             // number of stored records
+	First, Last    uint64          // numbers of the first and the last stored record
+	Head           string          // hash of the last record
+	From, To       time.Time       // times of the first and the last record
+	Cut            *Cut            // summary of deleted records before First
+	Countersigners []policy.NodeID // of the records with a former key
+	Revoked        int             // number of records with a revoked key
+	Breaks         []Break         // empty if no record is missing or altered
 }
 
 // Break is a missing, altered or unreadable record of a chain.
@@ -98,6 +102,7 @@ func verifyChain(chain string, list []policy.Entry) Verdict {
 		if records[i] = rec; rec.Cut != nil {
 			v.Cut = rec.Cut
 		}
+		v.addSigners(e, rec)
 	}
 	v.From, v.To = records[0].Time, records[len(records)-1].Time
 	number, hash := uint64(0), ""
@@ -119,6 +124,20 @@ func verifyChain(chain string, list []policy.Entry) Verdict {
 		number, hash = n, recordHash(e)
 	}
 	return v
+}
+
+// addSigners adds the countersigner of a record, and its revocation.
+func (v *Verdict) addSigners(e policy.Entry, rec Record) {
+	if e.Countersigner != "" && !slices.Contains(v.Countersigners, e.Countersigner) {
+		v.Countersigners = append(v.Countersigners, e.Countersigner)
+	}
+	if !e.Revoked {
+		return
+	}
+	v.Revoked++
+	if rec.Cut != nil {
+		v.breakAt(recordNumber(e), "a revoked key has deleted the records up to %d", rec.Cut.Through)
+	}
 }
 
 func (v *Verdict) breakAt(number uint64, format string, args ...any) {

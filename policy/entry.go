@@ -45,6 +45,18 @@ type Entry struct {
 	// Rank is the number of a move, or the version of a run or primary, and 0 for other kinds.
 	Rank  uint64 `json:"rank,omitempty"`
 	Value Value  `json:"value,omitempty"`
+
+	// The remaining fields are not signed, and may differ between nodes.
+
+	// Countersigner is the node that vouches for an entry with a former key of its author; "" if
+	// the author's current key has signed it.
+	Countersigner NodeID `json:"countersigner,omitempty"`
+	Revoked       bool   `json:"revoked,omitempty"` // a revoked key has signed this audit record
+}
+
+// Origin returns the author, the reason and the time of an order.
+func (e Entry) Origin() OrderOrigin {
+	return OrderOrigin{Author: e.Author, Countersigner: e.Countersigner, Reason: e.Reason, Given: e.Stamp.Time()}
 }
 
 // Value is the encoded content of an entry. All kinds of this release use JSON.

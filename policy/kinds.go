@@ -29,6 +29,7 @@ const (
 	KindPrimary     Kind = "primary"      // a run promoted a member of a database; key: the database; rank: the version of the record
 	KindDirection   Kind = "direction"    // the source of a dataset has changed; key: NODE/DATASET
 	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
+	KindRevoke      Kind = "revoke"       // a stolen key of a node; key: see Revocation
 	// KindAudit is a record of a node's audit chain; key: NODE/CHAIN/NUMBER. It does not affect
 	// decisions.
 	KindAudit Kind = "audit"
@@ -105,6 +106,7 @@ var kinds = []KindInfo{
 	{Kind: KindPrimary, Merge: MergeHighest, Writers: PlanNodes},
 	{Kind: KindDirection, AboutNodes: true, Writers: ReplicateNodes}, // the stores have it, even if it was written at a lost site
 	{Kind: KindSent},
+	{Kind: KindRevoke, Merge: MergeFirst, AboutNodes: true},
 	{Kind: KindAudit, Merge: MergeFirst, AboutNodes: true, Writers: OwnNode},
 }
 

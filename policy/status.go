@@ -58,10 +58,14 @@ type SiteStatus struct {
 
 // OrderOrigin has the author, the reason and the time of an order.
 type OrderOrigin struct {
-	Author string    `json:"author"`
-	Reason string    `json:"reason,omitempty"`
-	Given  time.Time `json:"given"`
+	Author        string    `json:"author"`
+	Countersigner NodeID    `json:"countersigner,omitempty"` // see Entry
+	Reason        string    `json:"reason,omitempty"`
+	Given         time.Time `json:"given"`
 }
+
+// By returns the author, with the countersigner if there is any.
+func (o OrderOrigin) By() string { return AuthorText(o.Author, o.Countersigner) }
 
 // RequirementStatus is the state of a requirement of a site.
 type RequirementStatus struct {
@@ -234,18 +238,19 @@ type WaitStatus struct {
 
 // OverrideStatus is the state of an override.
 type OverrideStatus struct {
-	Key        string    `json:"key"`
-	Override   Override  `json:"override"`
-	Stamp      Stamp     `json:"stamp"`
-	Author     string    `json:"author"`
-	Reason     string    `json:"reason"`
-	Given      time.Time `json:"given"`
-	Expires    time.Time `json:"expires,omitzero"`
-	Expired    bool      `json:"expired,omitempty"` // it has expired but is still in force; an alarm has the reason
-	Suspended  bool      `json:"suspended,omitempty"`
-	Names      []string  `json:"names"` // names whose answers it determines
-	Exceptions []string  `json:"exceptions,omitempty"`
-	EndsSoon   bool      `json:"ends_soon,omitempty"`
+	Key           string    `json:"key"`
+	Override      Override  `json:"override"`
+	Stamp         Stamp     `json:"stamp"`
+	Author        string    `json:"author"`
+	Countersigner NodeID    `json:"countersigner,omitempty"` // see Entry
+	Reason        string    `json:"reason"`
+	Given         time.Time `json:"given"`
+	Expires       time.Time `json:"expires,omitzero"`
+	Expired       bool      `json:"expired,omitempty"` // it has expired but is still in force; an alarm has the reason
+	Suspended     bool      `json:"suspended,omitempty"`
+	Names         []string  `json:"names"` // names whose answers it determines
+	Exceptions    []string  `json:"exceptions,omitempty"`
+	EndsSoon      bool      `json:"ends_soon,omitempty"`
 	// Problem is the reason why the override has no effect, answers with an endpoint that takes no traffic,
 	// or stays in force after its expiry; "" if there is none.
 	Problem string `json:"problem,omitempty"`
@@ -253,24 +258,26 @@ type OverrideStatus struct {
 
 // DrainStatus is the state of a drain.
 type DrainStatus struct {
-	Key       string        `json:"key"`
-	Stamp     Stamp         `json:"stamp"`
-	Author    string        `json:"author"`
-	Reason    string        `json:"reason"`
-	Given     time.Time     `json:"given"`
-	Age       time.Duration `json:"age_ns"`
-	Expires   time.Time     `json:"expires,omitzero"`
-	Suspended bool          `json:"suspended,omitempty"`
-	Frees     []string      `json:"frees,omitempty"` // endpoints that become eligible when it ends soon
+	Key           string        `json:"key"`
+	Stamp         Stamp         `json:"stamp"`
+	Author        string        `json:"author"`
+	Countersigner NodeID        `json:"countersigner,omitempty"` // see Entry
+	Reason        string        `json:"reason"`
+	Given         time.Time     `json:"given"`
+	Age           time.Duration `json:"age_ns"`
+	Expires       time.Time     `json:"expires,omitzero"`
+	Suspended     bool          `json:"suspended,omitempty"`
+	Frees         []string      `json:"frees,omitempty"` // endpoints that become eligible when it ends soon
 }
 
 // GateStatus is the state of a gate.
 type GateStatus struct {
-	Gate    string    `json:"gate"`
-	Open    bool      `json:"open"`
-	Changed time.Time `json:"changed,omitzero"` // time of the last order for the gate; zero if there is none
-	Author  string    `json:"author,omitempty"`
-	Reason  string    `json:"reason,omitempty"`
+	Gate          string    `json:"gate"`
+	Open          bool      `json:"open"`
+	Changed       time.Time `json:"changed,omitzero"` // time of the last order for the gate; zero if there is none
+	Author        string    `json:"author,omitempty"`
+	Countersigner NodeID    `json:"countersigner,omitempty"` // see Entry
+	Reason        string    `json:"reason,omitempty"`
 }
 
 // SuspendedStatus is an order that is stored but not applied, because it contradicts an earlier

@@ -81,9 +81,18 @@ func (p *page) audit(records api.AuditPage) {
 	}
 	t := newTable("", "TIME", "NODE", "BY", "KIND", "CHANGE")
 	for _, r := range slices.Backward(records.Records) {
-		t.add(c(r.At.Local().Format(time.DateTime)), cf("%s/%d", r.Node, r.Number), c(cmp.Or(r.Author, "automation")), c(r.Kind), c(auditText(r)))
+		t.add(c(r.At.Local().Format(time.DateTime)), cf("%s/%d", r.Node, r.Number), auditAuthor(r), c(r.Kind), c(auditText(r)))
 	}
 	p.table(t)
+}
+
+// auditAuthor returns the author of a record, and the state of the key that signed it.
+func auditAuthor(r api.AuditRecord) cell {
+	author := cmp.Or(r.Author, "automation")
+	if r.Revoked {
+		return cs(red, author+" (revoked key)")
+	}
+	return c(policy.AuthorText(author, r.Countersigner))
 }
 
 // auditText returns the change and its reason.
@@ -121,9 +130,13 @@ was removed or altered.`,
 func (p *page) auditVerdict(v api.AuditVerdict) {
 	t := newTable("", "NODE", "CHAIN", "RECORDS", "HEAD", "")
 	for _, x := range v.Chains {
-		verdict := cs(green, "intact")
+		notes := words.Prefix(" · countersigned by ", words.Join(x.Countersigners, ", "))
+		if x.Revoked > 0 {
+			notes += " · " + words.Count(x.Revoked, "record") + " with a revoked key"
+		}
+		verdict := cs(green, "intact"+notes)
 		if x.Problem != "" {
-			verdict = cs(red, x.Problem)
+			verdict = cs(red, x.Problem+notes)
 		}
 		_, chain, _ := strings.Cut(x.Chain, "/") // NODE/RANDOM
 		t.add(c(string(x.Node)), c(shortDigest(chain)), cf("%d to %d", x.First, x.Last), c(x.Head), verdict)

@@ -22,7 +22,7 @@ func (a *app) clusterCmd() *cobra.Command {
 		Short: "Set up a cluster, show its nodes, create keys, run drills",
 		Example: `  pharos cluster init 10.1.0.5 10.2.0.5 10.3.0.5
   pharos cluster status`,
-	}, a.clusterStatusCmd(), a.clusterInitCmd(), a.clusterRejoinCmd(), a.clusterBlockCmd(), a.clusterUnblockCmd(), a.keyCmd(), a.keysCmd())
+	}, a.clusterStatusCmd(), a.clusterInitCmd(), a.clusterRejoinCmd(), a.clusterRevokeCmd(), a.clusterBlockCmd(), a.clusterUnblockCmd(), a.keyCmd(), a.keysCmd())
 }
 
 func (a *app) clusterStatusCmd() *cobra.Command {
@@ -115,6 +115,7 @@ func (p *page) cluster(s api.ClusterStatus) {
 	p.votingSites(s)
 	p.members(s.Members)
 	p.gossipKeys(s.Members)
+	p.revocations(s.Revoked, s.Now)
 	p.drills(s.Blocks, s.Now)
 	if len(s.Entries) > 0 || s.Parked > 0 {
 		p.heading("ENTRIES")

@@ -70,7 +70,7 @@ func (p *page) explanation(e policy.Explanation) {
 	}
 	if o := e.Override; o != nil {
 		t.add(cs(dim, "override"), cf("%s: %s", o.Key, o.Override.Text()))
-		t.add(c(""), orderOrigin(o.Author, o.Reason, o.Given, o.Expires, e.Now, o.Suspended, o.Expired))
+		t.add(c(""), orderOrigin(policy.AuthorText(o.Author, o.Countersigner), o.Reason, o.Given, o.Expires, e.Now, o.Suspended, o.Expired))
 	}
 	p.table(t)
 	if e.Isolated != "" {

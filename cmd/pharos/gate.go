@@ -67,5 +67,5 @@ func gateOrigin(g policy.GateStatus, now time.Time) cell {
 	if g.Changed.IsZero() {
 		return cs(dim, "as configured")
 	}
-	return orderOrigin(g.Author, g.Reason, g.Changed, time.Time{}, now, false, false)
+	return orderOrigin(policy.AuthorText(g.Author, g.Countersigner), g.Reason, g.Changed, time.Time{}, now, false, false)
 }

@@ -58,11 +58,17 @@ func addExpiry(cmd *cobra.Command, order *api.OrderRequest, without string) {
 
 // checkOrder validates the flags before the order is sent.
 func checkOrder(r api.OrderRequest) error {
-	reason := utf8.RuneCountInString(r.Reason)
-	switch terms, err := r.Order("").Terms(); {
-	case err != nil:
+	terms, err := r.Order("").Terms()
+	if err != nil {
 		return err
-	case reason == 0 && !r.DryRun && terms.NeedsReason:
+	}
+	return checkOrderFlags(r, terms.NeedsReason)
+}
+
+// checkOrderFlags validates the reason and the wait.
+func checkOrderFlags(r api.OrderRequest, needsReason bool) error {
+	switch reason := utf8.RuneCountInString(r.Reason); {
+	case reason == 0 && !r.DryRun && needsReason:
 		return usagef("an order needs a reason: --reason \"INC-7: disks of city-a\"")
 	case reason > api.MaxReason:
 		return usagef("--reason: found %d characters, expected %d at most", reason, api.MaxReason)

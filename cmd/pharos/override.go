@@ -135,7 +135,7 @@ func (p *page) overrides(all []policy.OverrideStatus, now time.Time) {
 			p.linef("")
 		}
 		p.linef("%s  %s", p.paint(bold, o.Key), o.Override.Text())
-		p.linef("  %s", orderOrigin(o.Author, o.Reason, o.Given, o.Expires, now, o.Suspended, o.Expired).text)
+		p.linef("  %s", orderOrigin(policy.AuthorText(o.Author, o.Countersigner), o.Reason, o.Given, o.Expires, now, o.Suspended, o.Expired).text)
 		p.linef("  names: %s", cmp.Or(strings.Join(o.Names, " "), "none at the moment"))
 		if len(o.Exceptions) > 0 {
 			p.linef("  %s", strings.Join(o.Exceptions, "; "))

@@ -239,19 +239,19 @@ func (p *page) orders(d policy.Status, now time.Time) {
 	t := newTable("  ")
 	for _, s := range d.Sites {
 		if w := s.LostBy; s.Lost {
-			t.add(cs(red, "site lost"), c(string(s.Site)), c(""), orderOrigin(w.Author, w.Reason, w.Given, time.Time{}, now, false, false))
+			t.add(cs(red, "site lost"), c(string(s.Site)), c(""), orderOrigin(w.By(), w.Reason, w.Given, time.Time{}, now, false, false))
 		}
 	}
 	for _, s := range d.Services {
 		if w := s.MovedBy; !w.Given.IsZero() {
-			t.add(cs(yellow, "failover"), c(policy.ServiceScope(s.Service).String()), c("to "+string(s.ActiveMetro)), orderOrigin(w.Author, w.Reason, w.Given, time.Time{}, now, false, false))
+			t.add(cs(yellow, "failover"), c(policy.ServiceScope(s.Service).String()), c("to "+string(s.ActiveMetro)), orderOrigin(w.By(), w.Reason, w.Given, time.Time{}, now, false, false))
 		}
 	}
 	for _, o := range d.Overrides {
-		t.add(cs(yellow, "override"), c(o.Key), c(o.Override.Text()), orderOrigin(o.Author, o.Reason, o.Given, o.Expires, now, o.Suspended, o.Expired))
+		t.add(cs(yellow, "override"), c(o.Key), c(o.Override.Text()), orderOrigin(policy.AuthorText(o.Author, o.Countersigner), o.Reason, o.Given, o.Expires, now, o.Suspended, o.Expired))
 	}
 	for _, o := range d.Drains {
-		t.add(cs(yellow, "drain"), c(o.Key), c(""), orderOrigin(o.Author, o.Reason, o.Given, o.Expires, now, o.Suspended, false))
+		t.add(cs(yellow, "drain"), c(o.Key), c(""), orderOrigin(policy.AuthorText(o.Author, o.Countersigner), o.Reason, o.Given, o.Expires, now, o.Suspended, false))
 	}
 	for _, g := range d.Gates {
 		t.add(c("gate"), c(g.Gate), gateState(g), gateOrigin(g, now))

@@ -40,6 +40,9 @@ type AuditRecord struct {
 	Why     string        `json:"why,omitempty" doc:"reason of the order, or evidence of the health checks"`
 	Folded  uint64        `json:"folded,omitempty" doc:"number of changes of a flapping target that were combined, or of older records that were deleted"`
 	Hash    string        `json:"hash" doc:"hexadecimal, of this record and the previous hash"`
+
+	Countersigner policy.NodeID `json:"countersigner,omitempty" doc:"node that vouches for a record with a former key of its node"`
+	Revoked       bool          `json:"revoked,omitempty" doc:"a revoked key has signed it: a thief may have written it"`
 }
 
 // AuditVerdict is the result of checking the hash chains.
@@ -59,6 +62,9 @@ type AuditChain struct {
 	Newest  time.Time     `json:"newest,omitzero"`
 	Head    string        `json:"head" doc:"hash of the newest record, hexadecimal. Save it elsewhere to prove later that no record was deleted"`
 	Problem string        `json:"problem,omitempty" example:"fork at 812: two records of one number"`
+
+	Countersigners []policy.NodeID `json:"countersigners,omitempty" doc:"nodes that vouch for its records with a former key"`
+	Revoked        int             `json:"revoked,omitempty" doc:"number of records that a revoked key has signed"`
 }
 
 // AuditBackend reads the audit.

@@ -124,6 +124,10 @@ func (b *recorded) ClusterStatus(context.Context) (ClusterStatus, error) {
 	return ClusterStatus{Name: "prod"}, b.note("cluster")
 }
 
+func (b *recorded) Revoke(_ context.Context, r RevokeRequest, g OrderOptions) (RevokeResult, error) {
+	return RevokeResult{}, b.note("revoke %s by %s", r.Node, g.Caller.Author)
+}
+
 func (b *recorded) Audit(_ context.Context, q AuditQuery) (AuditPage, error) {
 	return AuditPage{Records: []AuditRecord{{Number: 1}}}, b.note("audit %+v", q)
 }

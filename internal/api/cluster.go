@@ -21,6 +21,7 @@ type ClusterStatus struct {
 	Members     []Member             `json:"members" doc:"all configured nodes, in the order of the configuration"`
 	Parked      int                  `json:"parked,omitempty" doc:"number of entries from nodes that are not in the configuration"`
 	Entries     map[policy.Kind]int  `json:"entries,omitempty" doc:"number of entries of each kind"`
+	Revoked     []RevocationStatus   `json:"revoked,omitempty" doc:"revoked keys, oldest first"`
 	Blocks      []policy.BlockStatus `json:"blocks" doc:"sites that drills cut off, by node"`
 }
 
@@ -64,11 +65,14 @@ func NewMember(m policy.MemberStatus, self policy.NodeID, lost bool) Member {
 type ClusterBackend interface {
 	// ClusterStatus returns the state of all configured nodes, as this node sees them.
 	ClusterStatus(ctx context.Context) (ClusterStatus, error)
+	// Revoke previews a revocation and, unless it is a dry run, stores and applies it like an order.
+	Revoke(ctx context.Context, r RevokeRequest, options OrderOptions) (RevokeResult, error)
 }
 
 func (h handlers) registerCluster(api huma.API) {
 	registerRead(api, "/v1/cluster", "cluster", "State of the cluster",
 		"Connection, votes and differences of all nodes; quorum, entries and drills.", h.backend.ClusterStatus)
+	h.registerRevoke(api)
 }
 
 // Cluster returns the state of the cluster.

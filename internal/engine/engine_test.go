@@ -52,8 +52,14 @@ func configs(names ...string) map[policy.NodeID]Config {
 // pair starts the nodes a and b.
 func pair(t *testing.T) (engines map[policy.NodeID]*Engine, readies map[policy.NodeID]Ready) {
 	t.Helper()
+	return pairServedAt(t, start)
+}
+
+func pairServedAt(t *testing.T, served time.Time) (engines map[policy.NodeID]*Engine, readies map[policy.NodeID]Ready) {
+	t.Helper()
 	engines, readies = map[policy.NodeID]*Engine{}, map[policy.NodeID]Ready{}
 	for id, cfg := range configs("a", "b") {
+		cfg.Stored.LastServed = served
 		e, r, err := New(cfg, start)
 		if err != nil {
 			t.Fatal(err)

@@ -1,12 +1,14 @@
 package engine
 
 import (
+	"crypto/ed25519"
 	"encoding/json"
 	"math"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -83,4 +85,64 @@ func answer(t *testing.T, e *Engine) string {
 	}
 	address, _, _ := strings.Cut(p.Names[0].Before, " ")
 	return address
+}
+
+// removeB removes node b from the configuration of the replica of node a.
+func removeB(t *testing.T, a *Engine) {
+	t.Helper()
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	members := map[policy.NodeID]cluster.Member{"a": {Site: "a", PublicKey: key.Public().(ed25519.PublicKey)}}
+	if _, err := a.Reconfigure(cluster.Config{Cluster: "test", Self: "a", Key: key, Members: members}, start); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestRevokeChangesTheAnswersAsItsDryRunShows(t *testing.T) {
+	engines, _ := pair(t)
+	a := engines["a"]
+	move, _ := json.Marshal(policy.Move{Service: "shop", Number: 7, Set: []policy.EndpointID{"203.0.113.2"}})
+	backdated, stamp := policy.Stamp{Wall: start.Add(-time.Hour).UnixMilli(), Node: "b"}, policy.Stamp{Wall: start.UnixMilli(), Node: "b"}
+	forge(t, engines,
+		policy.Entry{Kind: policy.KindMove, Key: "shop/0", Rank: 7, Stamp: backdated, Author: "machine", Value: move},
+		policy.Entry{Kind: policy.KindOverride, Key: "all", Stamp: stamp, Author: "eve", Value: []byte(`{"addresses":["192.0.2.66"],"unlisted":true}`)})
+	removeB(t, a)
+	if got := a.State.Status(start).Overrides; len(got) != 1 || got[0].Countersigner != "a" {
+		t.Fatalf("found the overrides %+v, expected one with the countersigner a", got)
+	}
+	for _, tt := range []struct {
+		since         time.Time
+		kept          int
+		before, after string
+	}{
+		{start, 1, "192.0.2.66", "203.0.113.2"},
+		{time.Time{}, 0, "203.0.113.2", "203.0.113.1"},
+	} {
+		p, effect, err := a.PreviewRevoke("b", tt.since, "ann", "theft", start)
+		if err != nil || len(effect.Kept) != tt.kept || len(p.Names) != 1 || !strings.HasPrefix(p.Names[0].After, tt.after) || answer(t, a) != tt.before {
+			t.Fatalf("since %v: found %+v, %+v, %v, expected a change to %s in the dry run only", tt.since, p.Names, effect, err, tt.after)
+		}
+		sealed, _, err := a.Sign(p.Entries, start)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := a.Commit(sealed, start); r.Revision == nil || len(r.Forget) != 1 || answer(t, a) != tt.after {
+			t.Errorf("since %v: found the answer %s and the deleted entries %v, expected %s", tt.since, answer(t, a), r.Forget, tt.after)
+		}
+	}
+}
+
+func TestOnlyANodeWithoutHistoryLearnsFormerKeys(t *testing.T) {
+	if engines, _ := pair(t); engines["a"].isNewcomer(start) {
+		t.Error("a node that has served before is a newcomer")
+	}
+	engines, pending := pairServedAt(t, time.Time{})
+	a := engines["a"]
+	if !a.isNewcomer(start.Add(time.Hour)) {
+		t.Error("a node that waits with an empty folder is no newcomer")
+	}
+	deliver(t, engines, pending, start)
+	deliver(t, engines, map[policy.NodeID]Ready{"a": a.SetReachable("b", true, start)}, start)
+	if a.isNewcomer(start) {
+		t.Error("the node is still a newcomer after its first exchange")
+	}
 }

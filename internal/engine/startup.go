@@ -104,3 +104,19 @@ func (e *Engine) decideResults(now time.Time) {
 		e.step(list, now)
 	}
 }
+
+// newcomerLimit ends the first copy of the entries in a cluster with one site, whose nodes do not
+// wait for peers.
+const newcomerLimit = 10 * time.Minute
+
+// isNewcomer reports whether the node has started with an empty data folder, and still copies the
+// entries of its peers.
+func (e *Engine) isNewcomer(now time.Time) bool {
+	switch {
+	case e.emptyAt.IsZero():
+		return false
+	case e.waited:
+		return e.State.WaitingForPeers() != ""
+	}
+	return now.Sub(e.emptyAt) < newcomerLimit && slices.ContainsFunc(e.Replica.Peers(), func(p cluster.Peer) bool { return !p.Met })
+}

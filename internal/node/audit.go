@@ -190,6 +190,7 @@ func auditPage(all []cluster.Listed, q api.AuditQuery) api.AuditPage {
 		to := api.AuditRecord{
 			Node: policy.NodeID(node), Chain: r.Chain, Number: r.Number, At: r.Time, Kind: r.What, Subject: r.Subject,
 			Author: r.Who, Before: r.Before, After: r.After, Why: r.Why, Folded: uint64(r.Count), Hash: r.Hash,
+			Countersigner: r.Countersigner, Revoked: r.Revoked,
 		}
 		if r.Who == "machine" {
 			to.Author = ""
@@ -212,6 +213,7 @@ func auditVerdict(list []cluster.Verdict) api.AuditVerdict {
 		v.Chains = append(v.Chains, api.AuditChain{
 			Node: policy.NodeID(node), Chain: c.Chain, Records: c.Records, First: c.First, Last: c.Last,
 			Oldest: c.From, Newest: c.To, Head: c.Head, Problem: strings.Join(breaks, "; "),
+			Countersigners: c.Countersigners, Revoked: c.Revoked,
 		})
 	}
 	return v
@@ -219,7 +221,7 @@ func auditVerdict(list []cluster.Verdict) api.AuditVerdict {
 
 // auditEntries returns all audit records on this node.
 func (n *Node) auditEntries(ctx context.Context) ([]policy.Entry, error) {
-	return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindAudit) })
+	return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.Replica.AuditEntries() })
 }
 
 // Audit implements api.Backend.

@@ -16,11 +16,12 @@ import (
 // ClusterStatus implements api.Backend.
 func (n *Node) ClusterStatus(ctx context.Context) (api.ClusterStatus, error) {
 	entries, parked := map[policy.Kind]int{}, 0
+	var revoked []api.RevocationStatus
 	d, err := queryLoop(ctx, n.loop, func(l *loop, now time.Time) policy.Status {
 		for s := range l.Replica.Entries() {
 			entries[s.Entry.Kind]++
 		}
-		parked = l.Replica.Parked()
+		parked, revoked = l.Replica.Parked(), l.revocations()
 		return l.State.Status(now)
 	})
 	if err != nil {
@@ -29,7 +30,7 @@ func (n *Node) ClusterStatus(ctx context.Context) (api.ClusterStatus, error) {
 	return api.ClusterStatus{
 		Name: d.Cluster, Node: d.Node, Now: d.Now, QuorumText: d.Quorum,
 		Quorum: summary.NewQuorum(d.Sites), VotingSites: votingSites(d), Members: n.members(d),
-		Parked: parked, Entries: entries, Blocks: d.Blocks,
+		Parked: parked, Entries: entries, Blocks: d.Blocks, Revoked: revoked,
 	}, nil
 }
 

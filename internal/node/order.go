@@ -47,8 +47,14 @@ func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (a
 	if err != nil {
 		return result, err
 	}
+	n.finishOrder(ctx, o, g, sealed, &result, recorded)
+	return result, nil
+}
+
+// finishOrder waits for the other nodes and for the audit record of an applied order, and logs it.
+func (n *Node) finishOrder(ctx context.Context, o policy.Order, g api.OrderOptions, sealed []*cluster.Sealed, result *api.OrderResult, recorded chan struct{}) {
 	inMemory := result.Partial != ""
-	n.awaitAcks(ctx, g, sealed, &result)
+	n.awaitAcks(ctx, g, sealed, result)
 	if inMemory { // the audit record is in memory too
 		result.Partial += "; a restart before that " + afterRestart(result.Nodes)
 	} else {
@@ -57,8 +63,7 @@ func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (a
 	if n.state().waitingForPeers && result.Partial == "" {
 		result.Partial = "the order is stored, but this node is waiting for peers and does not answer steered names yet: see pharos status"
 	}
-	n.logOrder(o, result)
-	return result, nil
+	n.logOrder(o, *result)
 }
 
 // acceptsOrders returns an error that names other nodes if this node is exposed.

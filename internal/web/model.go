@@ -222,7 +222,7 @@ func (s *state) orders() any {
 	}
 	for _, site := range s.Decision.Sites {
 		if w := site.LostBy; site.Lost {
-			add("site lost", string(site.Site), string(site.Site), w.Author, w.Reason, time.Time{}, false)
+			add("site lost", string(site.Site), string(site.Site), w.By(), w.Reason, time.Time{}, false)
 		}
 	}
 	failovers := map[policy.OrderOrigin]*failover{} // one order may fail many services over
@@ -240,20 +240,20 @@ func (s *state) orders() any {
 		if len(f.services) > 1 {
 			object = fmt.Sprintf("%d services", len(f.services))
 		}
-		add("failover", f.services[0], object+" to "+string(f.metro), w.Author, w.Reason, time.Time{}, false)
+		add("failover", f.services[0], object+" to "+string(f.metro), w.By(), w.Reason, time.Time{}, false)
 	}
 	for _, o := range s.Decision.Overrides {
 		object := policy.ParseScope(o.Key).Object() + words.Prefix(" to ", string(o.Override.Site))
-		add("override", o.Key, object, o.Author, o.Reason, o.Expires, o.Suspended)
+		add("override", o.Key, object, policy.AuthorText(o.Author, o.Countersigner), o.Reason, o.Expires, o.Suspended)
 		list[len(list)-1].EndURL = s.orderURL(policy.Order{Kind: policy.KindOverride, Key: o.Key, Clear: true})
 	}
 	for _, o := range s.Decision.Drains {
-		add("drain", o.Key, policy.ParseScope(o.Key).Object(), o.Author, o.Reason, o.Expires, o.Suspended)
+		add("drain", o.Key, policy.ParseScope(o.Key).Object(), policy.AuthorText(o.Author, o.Countersigner), o.Reason, o.Expires, o.Suspended)
 		list[len(list)-1].EndURL = s.orderURL(policy.Order{Kind: policy.KindDrain, Key: o.Key, Clear: true})
 	}
 	for _, g := range s.Decision.Gates {
 		if !g.Changed.IsZero() {
-			add("gate", g.Gate, g.Gate+map[bool]string{true: " open", false: " closed"}[g.Open], g.Author, g.Reason, time.Time{}, false)
+			add("gate", g.Gate, g.Gate+map[bool]string{true: " open", false: " closed"}[g.Open], policy.AuthorText(g.Author, g.Countersigner), g.Reason, time.Time{}, false)
 		}
 	}
 	return list

@@ -65,7 +65,7 @@ func (s *State) closedGate() string {
 func (s *State) gateStatus(r policy.Rule) policy.GateStatus {
 	st := policy.GateStatus{Gate: r.Name, Open: s.orders.gates[r.Name]}
 	if e, ok := s.entries[policy.EntryKey{Kind: policy.KindGate, Key: r.Name}]; ok && !e.Deleted {
-		st.Changed, st.Author, st.Reason = e.Stamp.Time(), e.Author, e.Reason
+		st.Changed, st.Author, st.Countersigner, st.Reason = e.Stamp.Time(), e.Author, e.Countersigner, e.Reason
 	}
 	return st
 }

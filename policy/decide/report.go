@@ -31,7 +31,7 @@ func (s *State) Status(now time.Time) policy.Status {
 	}
 	for _, d := range s.orders.drains {
 		st.Drains = append(st.Drains, policy.DrainStatus{
-			Key: d.Key, Stamp: d.Stamp, Author: d.Author, Reason: d.Reason, Given: d.Stamp.Time(),
+			Key: d.Key, Stamp: d.Stamp, Author: d.Author, Countersigner: d.Countersigner, Reason: d.Reason, Given: d.Stamp.Time(),
 			Age: now.Sub(d.Stamp.Time()), Expires: d.Expires, Suspended: d.suspended != "", Frees: s.orders.freedByDrain[d.Key],
 		})
 	}
@@ -67,7 +67,7 @@ func (s *State) siteStatus(i int) policy.SiteStatus {
 		st.Health = h.state
 	}
 	if st.Lost {
-		st.LostBy = originOf(s.orders.lost[site.ID].Entry)
+		st.LostBy = s.orders.lost[site.ID].Entry.Origin()
 	}
 	for _, stand := range s.votingContacts() {
 		if stand.site == i {
@@ -100,10 +100,6 @@ func (s *State) targetStatus(i int) policy.TargetStatus {
 	return st
 }
 
-func originOf(e policy.Entry) policy.OrderOrigin {
-	return policy.OrderOrigin{Author: e.Author, Reason: e.Reason, Given: e.Stamp.Time()}
-}
-
 // servicesStatus returns the state of all services. Alarms need it each second, so it describes a
 // service again only after its evaluation.
 func (s *State) servicesStatus() []policy.ServiceStatus {
@@ -134,7 +130,7 @@ func (s *State) serviceStatus(svc int) policy.ServiceStatus {
 		Endpoints: s.endpointStatus(in, b, c, views), Waiting: in.waitingAmong(views), Plan: in.Plan,
 	}
 	if e, ok := s.entries[policy.EntryKey{Kind: policy.KindActiveMetro, Key: string(in.ID)}]; ok && e.Stamp == b.stamp {
-		st.MovedBy = originOf(e)
+		st.MovedBy = e.Origin()
 	}
 	if c.move != nil {
 		st.Move, st.Cause, st.Moved, st.NoneUp = c.move.Number, c.move.Cause, c.move.Changed, c.move.NoneUp
@@ -304,7 +300,7 @@ func (s *State) decisionFor(svc, n int) decision {
 
 func (s *State) overrideStatus(v *override, now time.Time) policy.OverrideStatus {
 	st := policy.OverrideStatus{
-		Key: v.Key, Override: v.Override, Stamp: v.Stamp, Author: v.Author, Reason: v.Reason, Given: v.Stamp.Time(),
+		Key: v.Key, Override: v.Override, Stamp: v.Stamp, Author: v.Author, Countersigner: v.Countersigner, Reason: v.Reason, Given: v.Stamp.Time(),
 		Expires: v.Expires, Expired: s.expired(v.Entry, now), Suspended: v.suspended != "", Names: []string{},
 		EndsSoon: expiresSoon(v.Entry, now), Problem: s.overrideProblem(v, now),
 	}

@@ -157,6 +157,10 @@ func Step(s *State, e Event, now time.Time) Effects {
 	case Resynced:
 		st.replaceEntries(e)
 		force = true
+	case Discarded:
+		st.discardEntries(e)
+	case Countersigned:
+		st.setCountersigners(e)
 	case Delivered:
 		st.recordSent(e)
 	case NotifierStatus:

@@ -28,6 +28,10 @@ type (
 	// Resynced has the complete set of entries after a node of a lost site was readmitted. It
 	// replaces all previous entries.
 	Resynced []policy.Entry
+	// Discarded has the entries of a revoked key, which are now deleted.
+	Discarded []policy.EntryKey
+	// Countersigned has stored entries whose countersigner has changed.
+	Countersigned []policy.Entry
 	// Delivered has the notifications that a receiver has taken, by the key of the alarm.
 	Delivered map[string]policy.Sent
 	// NotifierStatus reports whether all alarm receivers of this node fail. Another node then sends
@@ -61,6 +65,8 @@ func (Tick) event()               {}
 func (Reconfigured) event()       {}
 func (TombstonesRemoved) event()  {}
 func (Resynced) event()           {}
+func (Discarded) event()          {}
+func (Countersigned) event()      {}
 func (Delivered) event()          {}
 func (NotifierStatus) event()     {}
 func (ZonesLoaded) event()        {}
