@@ -80,7 +80,7 @@ func (f *files) tokens() []token {
 	for n := 1; lines.Scan(); n++ {
 		t, err := parseToken(lines.Text())
 		if err == nil && t != nil && slices.ContainsFunc(tokens, func(other token) bool { return other.hash == t.hash || other.name == t.name }) {
-			err = fmt.Errorf("duplicate token or name %s", t.name)
+			err = errors.New("an earlier line has the same token or name")
 		}
 		switch {
 		case err != nil:
@@ -108,11 +108,11 @@ func parseToken(line string) (*token, error) {
 		return nil, fmt.Errorf("the token has %d characters: expected %d or more (openssl rand -hex 32)", len(fields[0]), minTokenLength)
 	}
 	role, err := policy.ParseRole(fields[1])
-	if err != nil {
-		return nil, err
+	if err != nil { // no word is quoted: the token may be in the wrong column
+		return nil, errors.New("unknown role in the second word: expected read, operate, approve or admin")
 	}
 	if policy.Printable(fields[2]) != fields[2] { // it is the author in orders
-		return nil, fmt.Errorf("the name %q has characters that are not printable", fields[2])
+		return nil, errors.New("the name has characters that are not printable")
 	}
 	t := &token{hash: sha256.Sum256([]byte(fields[0])), role: role, name: fields[2]}
 	if len(fields) == 4 {
