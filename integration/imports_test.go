@@ -99,7 +99,7 @@ var testsMayImport = map[string][]string{
 	"integration/bgp":       {"integration/soak", "bgp", "integration/lab/cores", "integration/lab/host"},
 	"integration/links":     {"probe/link", "integration/lab/lab"},
 	"integration/dashboard": {"integration/lab/host", "integration/soak", "internal/api"},
-	"integration/recovery":  {"integration/soak", "database", "store", "store/storetest", "recovery", "recovery/dblog", "replication"},
+	"integration/recovery":  {"integration/soak", "integration/lab/host", "database", "store", "store/storetest", "recovery", "recovery/dblog", "replication"},
 	"integration/faults":    {"integration/soak", "policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
 	"integration/stories":   {"integration/soak", "integration/lab/lab", "integration/lab/wan"},
 
