@@ -75,7 +75,7 @@ func TestIdentityThatIsRefused(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "node.key")
-			if err := os.WriteFile(path, []byte(tt.text), tt.mode); err != nil {
+			if err := errors.Join(os.WriteFile(path, []byte(tt.text), 0o600), os.Chmod(path, tt.mode)); err != nil {
 				t.Fatal(err)
 			}
 			_, err := LoadIdentity(path)
