@@ -225,10 +225,10 @@ type (
 // user with a role is authenticated before the first request.
 func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
 	ctx = admit.ConnContext(ctx, c)
-	plain, ok := c.(*admit.Conn)
-	if !ok {
-		return ctx // TLS
+	if secured, is := c.(*tls.Conn); is {
+		return context.WithValue(ctx, budgetKey{}, &budget{conn: secured.NetConn()})
 	}
+	plain := c.(*admit.Conn)
 	p, err := readPeer(plain.Conn.(*net.UnixConn))
 	if err != nil {
 		return context.WithValue(ctx, peerKey{}, err)

@@ -1,8 +1,11 @@
 package api
 
 import (
+	"crypto/tls"
 	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/http/httptrace"
 	"path/filepath"
 	"strings"
@@ -96,5 +99,31 @@ func TestFIFOsAreRefused(t *testing.T) {
 				t.Fatal("it waits for a writer")
 			}
 		})
+	}
+}
+
+// An HTTP/2 connection ends after a few large requests without a role. Requests with a role have no such limit.
+func TestAnonymousRequestsHaveABudget(t *testing.T) {
+	x := serveTLS(t)
+	for token, want := range map[string]string{readToken: "..........", "unknown": "....ggggxx"} {
+		conn, other := net.Pipe()
+		defer other.Close()
+		ctx, got := x.s.connContext(t.Context(), tls.Server(conn, nil)), ""
+		for range len(want) {
+			r, w := httptest.NewRequestWithContext(ctx, http.MethodGet, "/healthz?"+strings.Repeat("x", 9000), nil), httptest.NewRecorder()
+			r.ProtoMajor = 2
+			r.Header.Set("Authorization", "Bearer "+token)
+			switch x.s.handler.ServeHTTP(w, r); {
+			case conn.SetDeadline(time.Time{}) != nil:
+				got += "x"
+			case w.Header().Get("Connection") == "close":
+				got += "g"
+			default:
+				got += "."
+			}
+		}
+		if got != want {
+			t.Errorf("%s: found %s, want %s (g: GOAWAY, x: closed)", token, got, want)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -57,7 +58,7 @@ func newMux(b Backend, log *slog.Logger, gatherer prometheus.Gatherer) *router {
 			writeError(w, newError(http.StatusMethodNotAllowed, "%s does not support %s: expected %s", r.URL.Path, r.Method, allow))
 			return
 		}
-		writeError(w, newError(http.StatusNotFound, "unknown operation %s %s: see /openapi.yaml", r.Method, r.URL.Path))
+		writeError(w, newError(http.StatusNotFound, "unknown operation %s: see /openapi.yaml", operationOf(r)))
 	})
 	return mux
 }
@@ -80,12 +81,13 @@ func allowedMethods(mux *router, r *http.Request) string {
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	identify := func() context.Context { return s.credentials.Load().identify(r) }
 	r = r.WithContext(context.WithValue(s.authenticate(r), againKey{}, identify))
-	author, log := "unknown", s.anonymous
-	if c, err := CallerOf(r.Context()); err == nil {
-		if author = c.Author; c.Role > NoRole {
-			log = s.log
-			admit.Authenticated(r.Context(), author)
-		}
+	caller, _ := CallerOf(r.Context()) // without a role after an error
+	log := s.log
+	if caller.Role > NoRole {
+		admit.Authenticated(r.Context(), caller.Author)
+	} else {
+		log = s.anonymous
+		chargeAnonymous(w, r)
 	}
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		s.mux.ServeHTTP(w, r)
@@ -97,15 +99,16 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	if rec.status >= http.StatusBadRequest {
 		level = slog.LevelWarn
 	}
-	log.Log(r.Context(), level, "api request", "author", author, "operation", operationOf(r),
+	log.Log(r.Context(), level, "api request", "author", cmp.Or(caller.Author, "unknown"), "operation", operationOf(r),
 		"status", rec.status, "took", time.Since(started).Round(time.Microsecond))
 }
 
-// operationOf returns the method and path of a request for the log, with a limited length.
+// operationOf returns the method and path of a request for messages, with a limited length.
 func operationOf(r *http.Request) string { return fmt.Sprintf("%.20s %.300s", r.Method, r.URL.Path) }
 
 // denyCrossOrigin rejects a change that a page of another host requested, with the cookie or certificate of its reader.
 func (s *Server) denyCrossOrigin(w http.ResponseWriter, r *http.Request) {
+	chargeAnonymous(w, r)
 	s.anonymous.Warn("request of a page of another host was rejected", "operation", operationOf(r), "origin", fmt.Sprintf("%.200s", r.Header.Get("Origin")))
 	writeError(w, newError(http.StatusForbidden, "the request comes from a page of another host: %s", r.Header.Get("Origin")))
 }
