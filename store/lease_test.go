@@ -141,7 +141,7 @@ func TestLeasePriority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var o owners
 		_, stopB := o.node(t, s, "b", 10*time.Second, ignore)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute + time.Second) // not at the moments of b's renewals, which could win each conflict
 		_, stopA := o.node(t, s, "a", 0, ignore)
 		time.Sleep(time.Minute)
 		if diff := cmp.Diff([]string{"b", "a"}, o.list()); diff != "" {
