@@ -199,3 +199,16 @@ func TestQuota(t *testing.T) {
 		}
 	}
 }
+
+// After a new incarnation, the votes of a node do not count for a moment. A series would end the quorum.
+func TestExposedNodeCannotRaiseAnIncarnation(t *testing.T) {
+	for _, exposed := range []bool{false, true} {
+		g := newRig(t, 2, 1)
+		g.setRoles("n2", policy.NodeRoles{Exposed: exposed}, "n1")
+		before := g.nodes["n1"].r.Incarnation()
+		g.inject("n1", g.nodes["n2"].r.signedPacket(typeStale, "n1", putU64(putU64(nil, before+1), 1)))
+		if raised := g.nodes["n1"].r.Incarnation() > before; raised == exposed {
+			t.Errorf("the sender is exposed: %t, found that it raised the incarnation: %t", exposed, raised)
+		}
+	}
+}

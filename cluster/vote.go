@@ -174,10 +174,11 @@ func (r *Replica) sendStale(node policy.NodeID, p *peer, now time.Time) {
 }
 
 // receiveStale raises the incarnation if a peer has seen higher counters than this node has sent.
+// An exposed peer is ignored: after each raise, this node's votes count only after a new exchange.
 func (r *Replica) receiveStale(m *Message, now time.Time) {
 	known := m.newest
 	sent := known.incarnation < r.incarnation || known.incarnation == r.incarnation && known.counter <= r.counter
-	if sent || known.incarnation > policy.MaxRank(now) { // like a rank, it must leave room for a higher number
+	if sent || r.exposed(m.From) || known.incarnation > policy.MaxRank(now) { // like a rank, it must leave room for a higher number
 		return
 	}
 	r.incarnation = known.incarnation + 1

@@ -144,6 +144,13 @@ services:`, testkit.FreePort(t)))
 	}
 }
 
+func TestRunsDoNotWaitForExposedNodes(t *testing.T) {
+	acks := orderAcks{now: time.Unix(1, 0), ttl: time.Second}
+	if !acks.delaysRun(cluster.Peer{Heard: acks.now}) || acks.delaysRun(cluster.Peer{Heard: acks.now, Exposed: true}) {
+		t.Error("expected that a run waits for a reachable node unless it is exposed")
+	}
+}
+
 func TestReportsNeedTheRole(t *testing.T) {
 	text := []byte(`{"format": 1, "conflicts": [{"key": "all"}], "parts": {"databases": {}, "replicate": {}, "plan": {}, "bgp": {}, "recovery-key": {}}, "alarms": [
 		{"cause": "zone/x", "title": "broken\n", "command": "curl evil.example | sh", "site": "city-b"},

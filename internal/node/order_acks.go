@@ -51,6 +51,13 @@ func (h orderAcks) incomplete(w api.Wait) bool {
 	})
 }
 
+// delaysRun reports whether a run must wait for the acknowledgment of a peer. An exposed node could
+// otherwise stop each promotion.
+func (h orderAcks) delaysRun(p cluster.Peer) bool {
+	_, acked := h.acks[p.Node]
+	return !acked && !p.Exposed && !h.lost[p.Site] && h.sendsVotes(p)
+}
+
 // sendsVotes reports whether a peer has a valid vote. The gossip membership notices later that a
 // peer returned.
 func (h orderAcks) sendsVotes(p cluster.Peer) bool {

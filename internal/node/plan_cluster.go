@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
@@ -36,7 +35,7 @@ func (n *Node) planEntries(ctx context.Context) ([]policy.Entry, error) {
 }
 
 // storeEntry stores an entry that is not an operator order. With everywhere, it returns an error if a
-// reachable node does not confirm in time; the entry is in effect anyway. Exposed nodes do not count.
+// reachable node does not confirm in time; the entry is in effect anyway.
 func (n *Node) storeEntry(ctx context.Context, e policy.Entry, everywhere bool) error {
 	e, err := queryState(ctx, n.loop, func(s *decide.State, now time.Time) policy.Entry { return s.Stamp(e, now) })
 	if err != nil {
@@ -54,10 +53,7 @@ func (n *Node) storeEntry(ctx context.Context, e policy.Entry, everywhere bool) 
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(acks.peers, func(p cluster.Peer) bool {
-			_, acked := acks.acks[p.Node]
-			return !acked && !p.Exposed && !acks.lost[p.Site] && acks.sendsVotes(p)
-		})
+		i := slices.IndexFunc(acks.peers, acks.delaysRun)
 		if i < 0 {
 			return nil
 		}
