@@ -56,7 +56,7 @@ func (n *Node) finishOrder(ctx context.Context, o policy.Order, g api.OrderOptio
 	inMemory := result.Partial != ""
 	n.awaitAcks(ctx, g, sealed, result)
 	if inMemory { // the audit record is in memory too
-		result.Partial += "; a restart before that " + afterRestart(result.Nodes)
+		result.Partial += "; a restart before that " + afterRestart(result.Nodes, n.state().running.settings.InternalNodes())
 	} else {
 		awaitRecord(ctx, recorded)
 	}
@@ -126,10 +126,11 @@ func (n *Node) commitEntries(ctx context.Context, entries []policy.Entry, result
 }
 
 // afterRestart describes the effect of a restart on an order that this node has only in memory.
-func afterRestart(nodes []api.OrderCopy) string {
+// Only internal nodes can send it back.
+func afterRestart(nodes []api.OrderCopy, internal []policy.NodeID) string {
 	var copies []string
 	for _, n := range nodes {
-		if n.Stored && !n.Lost {
+		if n.Stored && !n.Lost && slices.Contains(internal, n.Node) {
 			copies = append(copies, string(n.Node))
 		}
 	}
