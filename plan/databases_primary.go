@@ -44,7 +44,7 @@ func (p Primary) store(ctx context.Context, c Cluster, author string, everywhere
 // precedence returns a time after the recorded primaries of a plan, or zero if start is after them.
 func (r records) precedence(p Plan, start time.Time) (after time.Time) {
 	for _, d := range p.Databases {
-		if next := r.primaries[d.Name].Started.Add(time.Millisecond); next.After(start) && next.After(after) {
+		if next := time.UnixMilli(int64(r.primaryRanks[d.Name]>>16) + 1); next.After(start) && next.After(after) {
 			after = next
 		}
 	}

@@ -160,7 +160,7 @@ func TestRecordsAtTheHighestRank(t *testing.T) {
 		c, rank := w.console().cluster, policy.MaxRank(time.Now())
 		forged := Run{ID: "forged", Request: Request{Plan: "p", Kind: Switchover}, State: Running, From: allSites[:2], To: "remote"}
 		if err := errors.Join(
-			storeRecord(ctx, c, policy.KindPrimary, "orders", Primary{Database: "orders", Site: "city-a"}, rank, "eve", "", true),
+			storeRecord(ctx, c, policy.KindPrimary, "orders", "invalid", rank, "eve", "", true),
 			storeRecord(ctx, c, policy.KindRun, forged.ID, forged, rank, "eve", "", true),
 		); err != nil {
 			t.Error(err)

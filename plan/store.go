@@ -13,9 +13,10 @@ import (
 
 // records are the stored entries of all runs.
 type records struct {
-	runs      []Run // the oldest first
-	commands  map[string]stamped
-	primaries map[string]Primary // by database
+	runs         []Run // the oldest first
+	commands     map[string]stamped
+	primaries    map[string]Primary // by database
+	primaryRanks map[string]uint64  // by database, also of invalid records
 }
 
 type stamped struct {
@@ -25,7 +26,7 @@ type stamped struct {
 
 // readRecords returns the stored entries. It skips invalid entries, and those of a later release.
 func readRecords(ctx context.Context, c Cluster) (records, error) {
-	all := records{commands: map[string]stamped{}, primaries: map[string]Primary{}}
+	all := records{commands: map[string]stamped{}, primaries: map[string]Primary{}, primaryRanks: map[string]uint64{}}
 	list, err := c.Entries(ctx)
 	for _, e := range list {
 		switch e.Kind {
@@ -41,6 +42,7 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 				all.commands[c.Run] = stamped{c, e.Stamp}
 			}
 		case policy.KindPrimary:
+			all.primaryRanks[e.Key] = e.Rank
 			var p Primary
 			if e.Value.Decode(&p) == nil && p.Database == e.Key && p.valid() {
 				p.Started, p.Version = time.UnixMilli(int64(e.Rank>>16)), uint16(e.Rank)
