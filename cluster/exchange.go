@@ -109,7 +109,7 @@ func (r *Replica) receiveTurn(m *Message, p *peer, now time.Time) {
 	for _, e := range m.entries {
 		r.mergeReceived(m, e, now)
 	}
-	r.dropCollected(t.collected)
+	r.dropCollected(t.collected, now)
 	s.yours = t.mine
 	s.partial = s.partial || t.partial
 	r.reply(m.From, p, s, t, now)

@@ -260,3 +260,23 @@ func TestARevokedEntryNeverReachesTheDecision(t *testing.T) {
 	g.mustAgree(time.Second)
 	g.wantDrains("site/s1 n2", "n1", "n2")
 }
+
+// n3 is hostile. It claims to have collected a tombstone, to restore the order in the name of n2.
+func TestAHostileNodeRestoresNoOrderThatHasJustEnded(t *testing.T) {
+	g := newRig(t, 3, 1)
+	a, b, hostile := g.nodes["n1"], g.nodes["n2"], g.nodes["n3"]
+	order, end := g.entry(b, policy.KindDrain, "site/s1", ""), g.entry(b, policy.KindDrain, "site/s1", "")
+	end.Deleted = true
+	g.write(b, end)
+	g.run(time.Second)
+	tombstone, _ := a.r.Get(end.EntryKey())
+	for i, step := range []turn{{collected: []uint64{short(tombstone.hash)}}, {entries: sealed(t, 2, order)}} {
+		step.mine = uint64(i + 1)
+		if err := g.inject("n1", hostile.r.signedPacket(typeExchange, "n1", step.append(nil))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !a.r.holds(tombstone) {
+		t.Errorf("found %v, expected the tombstone", a.disk)
+	}
+}

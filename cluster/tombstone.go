@@ -37,13 +37,14 @@ func (r *Replica) collect(s *Sealed) {
 	r.forget(s.Entry.EntryKey())
 }
 
-// dropCollected removes the tombstones that a peer has collected.
-func (r *Replica) dropCollected(hashes []uint64) {
+// dropCollected removes the tombstones that a peer has collected. It keeps recent tombstones: a
+// hostile peer could otherwise send the orders of other nodes again, right after their end.
+func (r *Replica) dropCollected(hashes []uint64, now time.Time) {
 	if len(hashes) == 0 {
 		return
 	}
 	for key := range r.tombs {
-		if s := r.entries.get(key); slices.Contains(hashes, short(s.hash)) {
+		if s := r.entries.get(key); slices.Contains(hashes, short(s.hash)) && r.stale(s, now) {
 			r.collect(s)
 		}
 	}

@@ -137,8 +137,9 @@ func TestACollectedTombstoneIsNotBroughtBack(t *testing.T) {
 	a := g.nodes["n1"]
 	dead := g.entry(a, policy.KindDrain, "site/s1", "")
 	dead.Deleted = true
+	dead.Stamp.Wall -= a.r.cfg.Tombstones.Milliseconds() // old enough to be collected
 	g.order1(a, dead)
-	g.mustAgree(time.Second)
+	g.mustAgree(2 * exchangeMost) // only an exchange carries old entries
 	s, _ := a.r.Get(dead.EntryKey())
 	a.r.collect(s)
 	g.handle(a, a.r.Tick(g.now))
