@@ -154,6 +154,7 @@ func TestNodeKeyReplaced(t *testing.T) {
 	l.Eventually(20*time.Second, l.Answers(steered, "198.18.3.2"))
 	l.Eventually(20*time.Second, agree(l))
 	l.Eventually(20*time.Second, sameAudit(l))
+	l.Eventually(20*time.Second, calm(l)) // the first votes follow the entries within a second
 	l.Steady(3*time.Second, calm(l))
 
 	last := newKey(t)
