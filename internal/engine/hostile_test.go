@@ -146,3 +146,16 @@ func TestOnlyANodeWithoutHistoryLearnsFormerKeys(t *testing.T) {
 		t.Error("the node is still a newcomer after its first exchange")
 	}
 }
+
+// The nodes of a single site never wait for peers.
+func TestANodeOfASingleSiteLearnsFormerKeysForALimitedTime(t *testing.T) {
+	cfg := configs("a", "b")["a"]
+	cfg.Policy.Nodes[1].Site, cfg.Stored.LastServed = "a", time.Time{}
+	a, _, err := New(cfg, start)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if first, later := a.isNewcomer(start), a.isNewcomer(start.Add(newcomerLimit)); !first || later {
+		t.Errorf("found a newcomer at the start: %v, after the limit: %v", first, later)
+	}
+}
