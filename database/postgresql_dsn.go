@@ -57,7 +57,12 @@ func ParsePostgreSQL(dsn string) (PostgreSQLDSN, error) {
 		e.ConnString = "" // the driver does not find every password in it
 		return PostgreSQLDSN{}, errors.New(strings.TrimPrefix(e.Error(), "cannot parse ``: "))
 	}
-	return d, err
+	if err != nil {
+		return PostgreSQLDSN{}, err
+	}
+	// A function of an application could otherwise hide that of the server (CVE-2018-1058).
+	d.Config.RuntimeParams["search_path"] = "pg_catalog"
+	return d, nil
 }
 
 // check returns an error that quotes nothing of an unknown setting, which may be a part of a password.
