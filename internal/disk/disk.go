@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -64,7 +65,7 @@ type storedOrder struct {
 type Stored struct {
 	Sealed  []*cluster.Sealed
 	Health  []policy.HealthEntry
-	Stamped time.Time // when the node last served; zero if the folder was empty
+	Stamped time.Time // when the node last served; zero if the folder was empty or has lost an entry
 	Marks   Marks
 }
 
@@ -147,13 +148,13 @@ func (d *Disk) load() error {
 	}
 	if err == nil {
 		d.store, d.contents, d.loaded = s, c.batch, true
-		d.noteInvalid(c.invalid)
+		d.noteLost(c.lost)
 		return nil
 	}
 	if r, c, rerr := openStore(d.path, os.O_RDONLY); rerr == nil {
 		r.close()
 		d.contents, d.loaded = c.batch, true
-		d.noteInvalid(c.invalid)
+		d.noteLost(c.lost)
 	}
 	return err
 }
@@ -201,7 +202,7 @@ func (d *Disk) stored() Stored {
 
 // moveDamaged renames a damaged database, so that operators can examine it.
 func (d *Disk) moveDamaged(why error) error {
-	aside := fmt.Sprintf("%s.damaged-%s", d.path, d.now().UTC().Format("20060102T150405"))
+	aside := d.damagedPath()
 	if err := os.Rename(d.path, aside); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("rename the damaged %s: %w", d.path, err)
 	}
@@ -209,10 +210,30 @@ func (d *Disk) moveDamaged(why error) error {
 	return nil
 }
 
-func (d *Disk) noteInvalid(n int) {
-	if n > 0 {
-		d.noteDamage(policy.Fault{Title: fmt.Sprintf("%s has damaged values, which count as lost (%d)", d.path, n)})
+func (d *Disk) damagedPath() string {
+	return d.path + ".damaged-" + d.now().UTC().Format("20060102T150405")
+}
+
+// noteLost reports damaged values, and copies the database, because the next write replaces it.
+func (d *Disk) noteLost(keys []string) {
+	if len(keys) == 0 {
+		return
 	}
+	const mostNamed = 10
+	named := strings.Join(keys[:min(len(keys), mostNamed)], ", ")
+	if len(keys) > mostNamed {
+		named += fmt.Sprintf(" and %d more", len(keys)-mostNamed)
+	}
+	aside := d.damagedPath()
+	text, err := os.ReadFile(d.path)
+	if err == nil {
+		err = WriteFile(aside, text)
+	}
+	detail := "it was copied to " + aside
+	if err != nil {
+		detail = "can't copy it: " + err.Error()
+	}
+	d.noteDamage(policy.Fault{Title: fmt.Sprintf("%s has damaged values, which count as lost (%s)", d.path, named), Separator: "; ", Detail: detail})
 }
 
 // noteMissing reports damage if a folder that was used before has no database. A key file alone

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -147,5 +148,28 @@ func TestLaterFormatIsNotReplaced(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(dir, DatabaseFile), withChecksum(head[:headerSize-4]), 0o600))
 	if _, _, err := Open(dir, time.Now, slog.New(slog.DiscardHandler)); !errors.Is(err, errNewer) {
 		t.Errorf("found %v, want %v", err, errNewer)
+	}
+}
+
+// Without a stamp, a node waits for its peers. A restart during that wait must not bring the stamp back.
+func TestLostEntryVoidsTheStamp(t *testing.T) {
+	_, text := usedDatabase(t)
+	for value, key := range map[string]string{"new": "entry override replaced", "a/1": keyChain} {
+		dir, damaged := t.TempDir(), bytes.Clone(text)
+		damaged[bytes.LastIndex(text, []byte(value))] ^= 0x40
+		must(t, os.WriteFile(filepath.Join(dir, DatabaseFile), damaged, 0o600))
+		d, first := open(t, dir)
+		d.Mark(Marks{Incarnation: 8})
+		d.commit(true)
+		d.Close()
+		_, second := open(t, dir)
+		if void := key != keyChain; first.Stamped.IsZero() != void || second.Stamped.IsZero() != void {
+			t.Errorf("%s: found the stamps %v and %v", key, first.Stamped, second.Stamped)
+		}
+		fault := d.State().Damaged
+		kept, err := os.ReadFile(strings.TrimPrefix(fault.Detail, "it was copied to "))
+		if !bytes.Equal(kept, damaged) || !strings.Contains(fault.Title, "("+key+")") {
+			t.Errorf("%s: found %q and a copy of %d bytes (%v)", key, fault, len(kept), err)
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -51,7 +52,7 @@ const (
 // contents are the contents of the database, as the batch that writes them.
 type contents struct {
 	batch
-	invalid int // number of ignored values with a wrong checksum or format
+	lost []string // keys of the values with a wrong checksum or format, sorted, with spaces for NUL
 }
 
 // batch is the input of a transaction.
@@ -132,11 +133,17 @@ func openStore(path string, flag int) (*journal, contents, error) {
 	if err != nil {
 		return nil, c, err
 	}
+	lostEntry := false
 	for key, value := range values {
 		if value == nil || !c.read(key, value) {
-			c.invalid++
+			c.lost = append(c.lost, strings.ReplaceAll(key, "\x00", " "))
 			j.compactAt = 0 // or the next start would report the same damage
+			lostEntry = lostEntry || strings.HasPrefix(key, prefixEntry)
 		}
+	}
+	slices.Sort(c.lost)
+	if lostEntry { // it may have been a failover: without a stamp, the node waits for its peers
+		c.stamp = time.Time{}
 	}
 	return j, c, nil
 }

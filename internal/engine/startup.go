@@ -109,7 +109,7 @@ func (e *Engine) decideResults(now time.Time) {
 // wait for peers.
 const newcomerLimit = 10 * time.Minute
 
-// isNewcomer reports whether the node has started with an empty data folder, and still copies the
+// isNewcomer reports whether the node has started with an empty or damaged data folder, and still copies the
 // entries of its peers.
 func (e *Engine) isNewcomer(now time.Time) bool {
 	switch {

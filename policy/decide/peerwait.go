@@ -15,7 +15,7 @@ import (
 // missed a failover.
 type peerWait struct {
 	since        time.Time
-	lastServed   time.Time    // zero if the data directory was empty
+	lastServed   time.Time    // zero if the data directory was empty or damaged
 	waitingPeers map[int]bool // nodes that also waited for peers since this node started
 	coldSince    time.Time    // a quorum is reachable and all of its nodes wait since this time; zero otherwise
 }
@@ -34,7 +34,7 @@ func (s *State) WaitingForPeers() string {
 	last := s.peerWait.lastServed.UTC().Format(time.DateTime)
 	switch {
 	case s.peerWait.lastServed.IsZero():
-		return "it started with an empty folder"
+		return "it started with an empty or damaged folder"
 	case s.peerWait.lastServed.After(s.peerWait.since):
 		return "it started with a clock behind " + last + ", when it last served"
 	}
