@@ -254,7 +254,7 @@ func (n *Node) clockWarnings(o policy.Order) []string {
 // signEntries signs the entries of an order.
 func (n *Node) signEntries(ctx context.Context, entries []policy.Entry) ([]*cluster.Sealed, error) {
 	var failed error
-	sealed, err := queryLoop(ctx, n.loop, func(l *loop, now time.Time) []*cluster.Sealed {
+	sealed, err := changeLoop(ctx, n.loop, func(l *loop, now time.Time) []*cluster.Sealed {
 		list, ready, err := l.Sign(entries, now)
 		if failed = err; err == nil {
 			l.apply(ready)
@@ -267,7 +267,7 @@ func (n *Node) signEntries(ctx context.Context, entries []policy.Entry) ([]*clus
 // applyOrder applies stored entries and returns the revision after them. recorded is signaled once
 // the audit records are on disk, or were rejected.
 func (n *Node) applyOrder(ctx context.Context, sealed []*cluster.Sealed, records []cluster.Record, recorded chan struct{}) (*policy.Revision, error) {
-	return queryLoop(ctx, n.loop, func(l *loop, now time.Time) *policy.Revision {
+	return changeLoop(ctx, n.loop, func(l *loop, now time.Time) *policy.Revision {
 		for _, s := range sealed { // before Commit, because only the new replica receives the acknowledgments
 			l.watchReadmission([]policy.Entry{s.Entry})
 		}

@@ -9,8 +9,13 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// panicAlarmTime is how long the alarm lasts after the last panic of a part.
-const panicAlarmTime = time.Hour
+const (
+	panicAlarmTime = supervise.SeriesGap // how long the alarm lasts after the last panic of a part
+	stallingPanics = 3                   // a series of this length shows that restarts do not help
+)
+
+// stalledWork names the work of a part that no other node takes over while this node runs.
+var stalledWork = map[string]string{"plan": "a run of a plan", "replicate": "a copy"}
 
 var descPanics = desc("panics_total", "Panics that did not end the process, by part.", "part")
 
@@ -51,9 +56,14 @@ func panicAlarm(part string, p supervise.Panics) []policy.AlarmStatus {
 	if p.Count == 0 || time.Since(p.Last) >= panicAlarmTime {
 		return nil
 	}
-	return []policy.AlarmStatus{{
+	a := policy.AlarmStatus{
 		Code: policy.AlarmPanic, Severity: policy.Warning, Cause: "panic/" + part, Since: withSkew(p.Last),
 		Title: "the part " + part + " had an internal error (panic)", Detail: p.Value,
 		Advice: "the node recovers by itself; report this bug with the stack trace in the node's log",
-	}}
+	}
+	if work := stalledWork[part]; work != "" && p.Series >= stallingPanics {
+		a.Severity, a.Title = policy.Critical, "the part "+part+" has repeated internal errors (panics)"
+		a.Advice = "if " + work + " makes no progress, stop this node so that another node continues it; report this bug with the stack trace in the node's log"
+	}
+	return []policy.AlarmStatus{a}
 }

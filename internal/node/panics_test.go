@@ -3,11 +3,13 @@ package node
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -47,4 +49,42 @@ func TestOtherPartsSurviveAPanic(t *testing.T) {
 			t.Errorf("stop: %v, %d failures", err, len(failed))
 		}
 	})
+}
+
+func TestRepeatedPanicsAreCritical(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := supervise.New(slog.New(slog.DiscardHandler))
+		for i, pause := range []time.Duration{0, time.Second, 10 * time.Minute, panicAlarmTime} {
+			time.Sleep(pause)
+			s.Call(t.Context(), func(context.Context) { panic("bug") })
+			a, want := panicAlarm("plan", s.Panics())[0], i == 2
+			if (a.Severity == policy.Critical) != want || strings.Contains(a.Advice, "stop this node") != want {
+				t.Errorf("panic %d: found %+v", i+1, a)
+			}
+			if a := panicAlarm("api", s.Panics())[0]; a.Severity != policy.Warning {
+				t.Errorf("panic %d of a request: found %+v", i+1, a)
+			}
+		}
+	})
+}
+
+func TestPanicOfAQueryReachesItsCaller(t *testing.T) {
+	l := &loop{requests: make(chan func(time.Time))}
+	defer close(l.requests)
+	go func() {
+		for f := range l.requests {
+			f(time.Time{})
+		}
+	}()
+	var log strings.Builder
+	s := supervise.New(slog.New(slog.NewTextHandler(&log, nil)))
+	s.Call(t.Context(), func(ctx context.Context) {
+		_, _ = queryLoop(ctx, l, func(*loop, time.Time) int { panic("bug") })
+	})
+	if s.Panics().Value != "bug" || !strings.Contains(log.String(), "supervise.Catch") {
+		t.Errorf("found %+v, want the panic with the stack of the loop:\n%s", s.Panics(), &log)
+	}
+	if got, err := queryLoop(t.Context(), l, func(*loop, time.Time) int { return 7 }); got != 7 || err != nil {
+		t.Errorf("the next query returned %d, %v", got, err)
+	}
 }

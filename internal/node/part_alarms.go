@@ -59,7 +59,7 @@ func (r *receivers) sync(ctx context.Context, delivered map[string]policy.Sent) 
 	_, missing := r.files.get()
 	status := decide.NotifierStatus{Failing: failing || missing != nil}
 	configured := r.sender.Configured()
-	return queryLoop(ctx, r.loop, func(l *loop, now time.Time) notify.Role {
+	return changeLoop(ctx, r.loop, func(l *loop, now time.Time) notify.Role {
 		if status != r.status {
 			r.status = status
 			l.step(status)

@@ -18,6 +18,9 @@ const (
 	logInterval  = time.Minute // between two stack traces of a part
 )
 
+// SeriesGap is the time without a panic that ends a series of panics.
+const SeriesGap = time.Hour
+
 // Part records the panics of a part of a node.
 type Part struct {
 	log *slog.Logger
@@ -29,9 +32,10 @@ type Part struct {
 
 // Panics describes the panics of a part since the start of the process.
 type Panics struct {
-	Count uint64
-	Last  time.Time // zero if there was none
-	Value string    // of the last panic
+	Count  uint64
+	Series int       // of panics with less than SeriesGap between them, up to the last
+	Last   time.Time // zero if there was none
+	Value  string    // of the last panic
 }
 
 // New returns a part without panics.
@@ -79,7 +83,10 @@ func (p *Part) Call(ctx context.Context, f func(context.Context)) bool {
 func (p *Part) record(e *panicError) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.panics = Panics{Count: p.panics.Count + 1, Last: time.Now(), Value: e.value}
+	if time.Since(p.panics.Last) >= SeriesGap {
+		p.panics.Series = 0
+	}
+	p.panics = Panics{Count: p.panics.Count + 1, Series: p.panics.Series + 1, Last: time.Now(), Value: e.value}
 	if time.Since(p.logged) >= logInterval {
 		p.logged = time.Now()
 		p.log.Error("panic: this is a bug in Pharos, please report it", "error", e.value, "count", p.panics.Count, "stack", e.stack)
@@ -118,4 +125,11 @@ func catch(ctx context.Context, f func()) (caught *panicError) {
 	}()
 	f()
 	return nil
+}
+
+// Catch calls f on behalf of another goroutine. If f panics, repeat panics with its value and stack.
+func Catch(f func()) (repeat func()) {
+	var first firstPanic
+	first.caught.Store(catch(context.Background(), f))
+	return first.repeat
 }
