@@ -74,6 +74,8 @@ func TestFloodsDisplaceOnlyThemselves(t *testing.T) {
 		{"sending, from another address", anonymous, anonymous, other, false, maxAnonymous, 100},
 		{"sending, from the same address", authenticated, anonymous, same, false, maxAnonymous + 1, 100},
 		{"from one IPv6 network", anonymous, anonymous, func(i int) string { return fmt.Sprintf("2001:db8::%x", i) }, false, maxAnonymous, 100},
+		{"from one IPv6 /48", anonymous, anonymous, func(i int) string { return fmt.Sprintf("2001:db8:0:%x::1", i) }, false, maxAnonymous, 100},
+		{"from one IPv4 /24", anonymous, anonymous, func(i int) string { return fmt.Sprintf("198.51.100.%d", i) }, false, maxAnonymous, 100},
 		{"each from a new network", anonymous, anonymous, func(i int) string { return fmt.Sprintf("2001:db8:%x::1", i) }, true, maxAnonymous, 100},
 		{"with another token", authenticated, authenticated, same, false, maxAuthenticated, 600},
 	} {

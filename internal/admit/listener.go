@@ -45,7 +45,7 @@ type Listener struct {
 type queue struct {
 	limit    int
 	conns    []*Conn
-	byClient map[string]int
+	byClient map[string]int // has the networks of the clients too
 }
 
 // Listen returns a listener with at most maxAnonymous connections that have sent bytes and are not
@@ -64,23 +64,25 @@ func (l *Listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{Conn: conn, listener: l, source: sourceOf(conn.RemoteAddr())}
+	c := &Conn{Conn: conn, listener: l}
+	c.source, c.network = sourceOf(conn.RemoteAddr())
 	c.advance(silent, c.source)
 	return c, nil
 }
 
-// sourceOf returns the name under which the connections from an address are counted: an IPv4
-// address, an IPv6 /64, or "local" for a Unix socket.
-func sourceOf(remote net.Addr) string {
+// sourceOf returns the names under which the connections from an address are counted: an IPv4
+// address and its /24, an IPv6 /64 and its /48, or "local" for a Unix socket.
+func sourceOf(remote net.Addr) (source, network string) {
 	at, is := remote.(*net.TCPAddr)
 	if !is {
-		return "local"
+		return "local", ""
 	}
-	source := at.AddrPort().Addr().Unmap()
-	if source.Is6() {
-		return netip.PrefixFrom(source, 64).Masked().String()
+	addr := at.AddrPort().Addr().Unmap()
+	prefix := func(bits int) string { return netip.PrefixFrom(addr, bits).Masked().String() }
+	if addr.Is6() {
+		return prefix(64), prefix(48)
 	}
-	return source.String()
+	return addr.String(), prefix(24)
 }
 
 // move puts a connection into a later stage. It returns the connection that must be closed to make
@@ -99,11 +101,12 @@ func (l *Listener) move(c *Conn, to stage, client string) (victim *Conn) {
 		if len(l.known) >= maxKnown {
 			clear(l.known)
 		}
-		l.known[c.source] = true
+		l.known[c.source], c.network = true, ""
 	}
 	q := &l.stages[to]
 	c.client, q.conns = client, append(q.conns, c)
 	q.byClient[client]++
+	q.byClient[c.network]++
 	if len(q.conns) > q.limit {
 		victim = l.victim(q)
 		l.leave(victim, closed)
@@ -111,16 +114,17 @@ func (l *Listener) move(c *Conn, to stage, client string) (victim *Conn) {
 	return victim
 }
 
-// victim returns the oldest connection of the client that has the most. The caller holds mu.
+// victim returns the oldest connection of the client that has the most, added to those of its
+// network. The caller holds mu.
 func (l *Listener) victim(q *queue) (oldest *Conn) {
 	most := math.MinInt
 	for _, c := range q.conns {
-		count := q.byClient[c.client]
+		count := q.byClient[c.client] + q.byClient[c.network]
 		if count <= most {
 			continue
 		}
 		if l.known[c.client] {
-			count -= knownAllowance
+			count -= 2 * knownAllowance // each connection is in both counts
 		}
 		if count > most {
 			oldest, most = c, count
@@ -137,8 +141,10 @@ func (l *Listener) leave(c *Conn, next stage) {
 	}
 	q := &l.stages[from]
 	q.conns = slices.DeleteFunc(q.conns, func(other *Conn) bool { return other == c })
-	if q.byClient[c.client]--; q.byClient[c.client] == 0 {
-		delete(q.byClient, c.client)
+	for _, name := range []string{c.client, c.network} {
+		if q.byClient[name]--; q.byClient[name] == 0 {
+			delete(q.byClient, name)
+		}
 	}
 }
 
@@ -149,6 +155,7 @@ type Conn struct {
 	source   string
 	stage    atomic.Int32 // changed under listener.mu
 	client   string       // the source, or the name that has authenticated; guarded by listener.mu
+	network  string       // of the source, empty after the authentication; guarded by listener.mu
 }
 
 func (c *Conn) advance(to stage, client string) {
