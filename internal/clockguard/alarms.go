@@ -22,6 +22,9 @@ func (g *Guard) Alarms(now time.Time) []policy.AlarmStatus {
 		return "check the time synchronization. If the clock is right, wait until " + at.UTC().Format("15:04 UTC")
 	}
 	switch doubt := g.check(now).Doubt; {
+	case doubt == policy.ClockDiffers && now.Sub(g.lastVote) > voteWindow:
+		a.Detail = "the clock differs by more than a minute from most of the nodes that were reachable last"
+		a.Advice = "check the time synchronization. If the clock is right, start another node, or remove the lost nodes from the configuration"
 	case doubt == policy.ClockDiffers:
 		a.Detail = "the clock differs by more than a minute from most reachable nodes"
 		a.Advice = "compare the clocks in 'pharos cluster status', and fix the time synchronization"

@@ -149,8 +149,13 @@ func (g *Guard) compare(now time.Time) (reachable, differing int) {
 		if !g.counts(c) {
 			continue
 		}
+		differs := c.at(now).Sub(now).Abs() > Tolerance
+		// A lost peer that doubted its own clock objects only for Hold: this clock may have caused its doubt.
+		if differs && !c.trusted && now.Sub(c.arrived) >= Hold {
+			continue
+		}
 		reachable++
-		if c.at(now).Sub(now).Abs() > Tolerance {
+		if differs {
 			differing++
 		}
 	}

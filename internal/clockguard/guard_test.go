@@ -180,3 +180,18 @@ func TestAlarms(t *testing.T) {
 	want(at(10*time.Minute, time.Hour), "jumped ahead by 1h")
 	want(at(10*time.Minute+Hold, time.Hour), "")
 }
+
+// The clock of the last peer jumps, and then the peer is lost.
+func TestLostPeerThatDoubtedItsClock(t *testing.T) {
+	g := New(peers(2), start, Memory{}, start)
+	vote(g, start, false, twoYears)
+	if list := g.Alarms(at(Hold-time.Second, 0)); len(list) != 1 || !strings.Contains(list[0].Detail, "were reachable last") {
+		t.Errorf("found %+v, expected an alarm about lost nodes", list)
+	}
+	wantDoubt(t, g, at(Hold, 0), "")
+
+	g = New(peers(2), start, Memory{}, start)
+	vote(g, start, true, 0, twoYears)
+	vote(g, start, false, 0) // it still confirms this clock
+	wantDoubt(t, g, at(Hold, 0), "")
+}
