@@ -37,9 +37,13 @@ func (st *step) setClock(v policy.ClockVerdict) {
 		*c = expiryClock{}
 	case c.doubt == "":
 		c.frozen = map[policy.Stamp]bool{}
+		reached := v.Trusted
+		if reached.IsZero() {
+			reached = st.newestEntryTime()
+		}
 		for _, e := range st.entries {
 			if !e.Expires.IsZero() {
-				c.frozen[e.Stamp] = e.Expired(v.Trusted)
+				c.frozen[e.Stamp] = e.Expired(reached)
 			}
 		}
 	}
@@ -50,4 +54,15 @@ func (st *step) setClock(v policy.ClockVerdict) {
 		st.ordersChanged = true
 		st.touchAll()
 	}
+}
+
+// newestEntryTime returns the latest time that both a stored entry and this node's clock have
+// reached, so that one clock that is ahead ends no order.
+func (st *step) newestEntryTime() (newest time.Time) {
+	for _, e := range st.entries {
+		if at := e.Stamp.Time(); !at.After(st.now) {
+			newest = later(newest, at)
+		}
+	}
+	return newest
 }

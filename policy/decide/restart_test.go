@@ -78,3 +78,22 @@ fail w
 		t.Errorf("a is %s since %v: it was up in between", h, again)
 	}
 }
+
+// A node has lost the time at which it last served, and its clock is not confirmed yet.
+func TestExpiryWithoutTheLastTrustedTime(t *testing.T) {
+	drain := func(key string, given, expires time.Duration) policy.Entry {
+		return policy.Entry{
+			Kind: policy.KindDrain, Key: key, Author: "ann", Reason: "test", Expires: epochStart.Add(expires),
+			Stamp: policy.Stamp{Wall: epochStart.Add(given).UnixMilli(), Node: "edge-a"},
+		}
+	}
+	old, newest := drain("site/a", -5*time.Hour, -4*time.Hour), drain("site/b", -3*time.Hour, -2*time.Hour)
+	misdated := drain("site/c", time.Hour, 2*time.Hour)
+	stored := Stored{Entries: []policy.Entry{old, newest, misdated}, Clock: policy.ClockVerdict{Doubt: policy.ClockUnconfirmed}}
+	s, _ := Start(vipConfig(), stored, epochStart)
+	for i, e := range stored.Entries {
+		if got := s.expired(e, epochStart); got != (i == 0) {
+			t.Errorf("%s has expired: %t", e.Key, got)
+		}
+	}
+}
