@@ -27,7 +27,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
 
 // serve runs a server until the test ends.
-func serve(t *testing.T, cfg Config, b Backend) *Server {
+func serve(t *testing.T, cfg Config, b Backend, options ...func(*Server)) *Server {
 	t.Helper()
 	if cfg.Socket == "" {
 		cfg.Socket = filepath.Join(shortDir(t), SocketName)
@@ -35,6 +35,9 @@ func serve(t *testing.T, cfg Config, b Backend) *Server {
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{Name: "pharos_test_gauge", Help: "A test."}))
 	s := New(cfg, b, quiet(), reg)
+	for _, set := range options {
+		set(s)
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	opened, done := make(chan error, 1), make(chan struct{})
 	go func() {

@@ -3,6 +3,7 @@ package api
 import (
 	"crypto/tls"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -12,12 +13,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 )
 
 // Unauthenticated clients at the address of an operator neither end its connection nor keep out its next one.
 func TestAnonymousConnectionsKeepNobodyOut(t *testing.T) {
-	x := serveTLS(t)
+	x := serveTLS(t, func(s *Server) { // only the limit may close connections
+		s.tune = func(h *http.Server) { h.ReadHeaderTimeout, h.ReadTimeout, h.WriteTimeout, h.IdleTimeout = 0, 0, 0, 0 }
+	})
 	operator, connections := x.client(t, readToken, ""), 0
 	status := func(c *Client) {
 		t.Helper()
@@ -45,8 +49,13 @@ func TestAnonymousConnectionsKeepNobodyOut(t *testing.T) {
 			closed <- struct{}{}
 		}()
 	}
-	for range excess {
-		<-closed
+	timeout := deadline(t).Done()
+	for i := range excess {
+		select {
+		case <-closed:
+		case <-timeout:
+			t.Fatalf("%d connections were closed, want %d", i, excess)
+		}
 	}
 	status(operator)
 	status(x.client(t, "", "alice"))
@@ -125,5 +134,17 @@ func TestAnonymousRequestsHaveABudget(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: found %s, want %s (g: GOAWAY, x: closed)", token, got, want)
 		}
+	}
+}
+
+func TestOtherEventsDoNotHideUnknownTokens(t *testing.T) {
+	var log strings.Builder
+	s := New(Config{}, &recorded{}, slog.New(slog.NewTextHandler(&log, nil)), prometheus.NewRegistry())
+	for range 20 {
+		s.handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/x", nil))
+	}
+	err := s.SignIn(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", nil), "a guess")
+	if got := log.String(); err == nil || !strings.Contains(got, "POST /x") || !strings.Contains(got, "unknown token") {
+		t.Errorf("found %v and the log\n%s", err, got)
 	}
 }

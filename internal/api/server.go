@@ -44,11 +44,13 @@ const (
 type Server struct {
 	log         *slog.Logger
 	anonymous   *slog.Logger // for events that callers without a role can cause
+	failedAuth  *slog.Logger // has its own limit, so that other events do not hide the guessing of tokens
 	mux         *router
 	handler     http.Handler // mux with the caller of each request, without requests of foreign pages
 	requests    *supervise.Part
 	credentials atomic.Pointer[credentials]
 	ended       endedSessions
+	tune        func(*http.Server) // changes the timeouts in tests
 
 	mu        sync.Mutex // guards the fields below
 	cfg       Config
@@ -65,7 +67,10 @@ type listener struct {
 // New creates the API of a node. The metrics come from gatherer. Run reads the files of the
 // configuration and opens the listeners.
 func New(cfg Config, b Backend, log *slog.Logger, gatherer prometheus.Gatherer) *Server {
-	s := &Server{log: log, anonymous: admit.Log(log), requests: supervise.New(log), cfg: cfg, listeners: map[netip.AddrPort]*listener{}}
+	s := &Server{
+		log: log, anonymous: admit.Log(log), failedAuth: admit.Log(log),
+		requests: supervise.New(log), cfg: cfg, listeners: map[netip.AddrPort]*listener{},
+	}
 	s.credentials.Store(&credentials{uid: uint32(os.Geteuid()), groups: cfg.Groups})
 	s.mux = newMux(b, log, gatherer)
 	protection := http.NewCrossOriginProtection()
@@ -297,6 +302,9 @@ func (s *Server) newHTTP() *http.Server {
 		MaxHeaderBytes:    maxHeader,
 		ErrorLog:          slog.NewLogLogger(admit.Log(s.log).Handler(), slog.LevelDebug),
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: maxFrame, MaxReceiveBufferPerConnection: maxBody},
+	}
+	if s.tune != nil {
+		s.tune(server)
 	}
 	server.RegisterOnShutdown(func() { close(stop) })
 	return server

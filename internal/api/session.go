@@ -78,7 +78,7 @@ func (a *credentials) sessionToken(r *http.Request, now time.Time) (token, bool)
 func (s *Server) checkToken(source, presented string) (token, error) {
 	t, ok := findToken(s.credentials.Load().tokens, strings.TrimSpace(presented))
 	if !ok {
-		s.anonymous.Warn("authentication failed: unknown token", "source", source)
+		s.failedAuth.Warn("authentication failed: unknown token", "source", source)
 		return token{}, newError(http.StatusUnauthorized, "unknown token")
 	}
 	return t, t.checkExpiry(time.Now())

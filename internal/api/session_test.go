@@ -118,8 +118,8 @@ func TestFailuresLockNobodyOut(t *testing.T) {
 				t.Fatalf("sign-in %d: %v", i, err)
 			}
 		}
-		if got := log.String(); strings.Count(got, "\n") != 10 || len(got) > 5000 || !strings.Contains(got, "source=192.0.2.1") || strings.Contains(got, "guess") {
-			t.Errorf("want 10 short lines with the source and without the token, got %s", got)
+		if got := log.String(); strings.Count(got, "\n") != 20 || strings.Count(got, "unknown token") != 10 || len(got) > 6000 || !strings.Contains(got, "source=192.0.2.1") || strings.Contains(got, "guess") {
+			t.Errorf("want 10 short lines of each kind, with the source and without the token, got %s", got)
 		}
 		expect(http.MethodGet, "/v1/status", readToken, "", http.StatusOK)
 		if _, err := signIn(t, s, operateToken); err != nil {

@@ -30,7 +30,7 @@ type secured struct {
 	b   *recorded
 }
 
-func serveTLS(t *testing.T) *secured {
+func serveTLS(t *testing.T, options ...func(*Server)) *secured {
 	t.Helper()
 	a := newAuthority(t)
 	cert, key := a.issue(t, "edge-a1")
@@ -41,7 +41,7 @@ func serveTLS(t *testing.T) *secured {
 		Clients: Grants{Read: []string{"carol"}, Admin: []string{"alice"}},
 	}
 	b := &recorded{}
-	return &secured{authority: a, cfg: cfg, s: serve(t, cfg, b), b: b}
+	return &secured{authority: a, cfg: cfg, s: serve(t, cfg, b, options...), b: b}
 }
 
 // client returns a client with a token, or with a certificate for a name.
