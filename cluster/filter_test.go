@@ -104,7 +104,7 @@ func (a *attacker) sendStream(t testing.TB, from netip.Addr, data []byte) {
 	t.Helper()
 	conn, err := net.DialTCP("tcp", &net.TCPAddr{IP: from.AsSlice()}, net.TCPAddrFromAddrPort(a.at))
 	if err == nil { // the victim can close it at any time
-		_ = clientHandshake(conn, anySender.keys())
+		_ = clientHandshake(conn, anySender.keys(), a.at)
 		writeAndWait(conn, data)
 	}
 }
@@ -119,7 +119,7 @@ func (a *attacker) answerJoin(t testing.TB, data []byte) {
 	}()
 	conn, err := a.tcp.AcceptTCP()
 	must(t, err)
-	_ = serverHandshake(conn, anySender.keys()) // fails if the victim has timed out
+	_ = serverHandshake(conn, anySender.keys(), a.tcp.Addr().(*net.TCPAddr).AddrPort()) // fails if the victim has timed out
 	writeAndWait(conn, data)
 	<-joined
 }

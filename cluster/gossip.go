@@ -129,7 +129,7 @@ func NewGossip(cfg GossipConfig) (*Gossip, error) {
 				return nil, fmt.Errorf("gossip: listen %q: host:port expected: %w", cfg.Listen, err)
 			}
 		}
-		if transport, err = listen(at, &g.blocked, g.filter(), &g.stats, g.log); err != nil {
+		if transport, err = listen(at, s.own, &g.blocked, g.filter(), &g.stats, g.log); err != nil {
 			return nil, err
 		}
 	}

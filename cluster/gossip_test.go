@@ -304,7 +304,8 @@ func (l *lineCount) Write(p []byte) (int, error) {
 // An error of the socket that stays is looked at a few times a second, and packets are read when it has gone.
 func TestAnErrorOfTheSocketDoesNotSpin(t *testing.T) {
 	lines := &lineCount{}
-	n, err := listen(netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), testkit.FreePort(t)), &atomic.Pointer[blockList]{}, anySender, &counters{}, slog.New(slog.NewTextHandler(lines, nil)))
+	at := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), testkit.FreePort(t))
+	n, err := listen(at, at, &atomic.Pointer[blockList]{}, anySender, &counters{}, slog.New(slog.NewTextHandler(lines, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -357,7 +358,7 @@ func TestFirewallDropsUDP(t *testing.T) {
 	a := startReal(t, "prod", 1, members, keys)
 	at := netip.MustParseAddrPort(members["n2"].Address)
 	log := slog.New(slog.DiscardHandler)
-	behind, err := listen(at, new(atomic.Pointer[blockList]), anySender, new(counters), log)
+	behind, err := listen(at, at, new(atomic.Pointer[blockList]), anySender, new(counters), log)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -28,7 +29,7 @@ func TestAnonymousStreamsCostNoMemory(t *testing.T) {
 	for i := range 24 {
 		conn := a.dial(t)
 		if i%2 == 0 {
-			_ = clientHandshake(conn, [][]byte{gossipKey(2)})
+			_ = clientHandshake(conn, [][]byte{gossipKey(2)}, a.at)
 		}
 		writeAndWait(conn, frame)
 	}
@@ -61,11 +62,11 @@ func (r *recorder) Write(b []byte) (int, error) {
 
 // During a change of keys, both sides prove different keys. Neither side of a handshake can be replayed.
 func TestHandshakeCannotBeReplayed(t *testing.T) {
-	keys := [][]byte{gossipKey(1), gossipKey(2)}
+	keys, at := [][]byte{gossipKey(1), gossipKey(2)}, netip.MustParseAddrPort("192.0.2.1:7946")
 	near, far := net.Pipe()
 	client, server, ended := &recorder{ReadWriter: near}, &recorder{ReadWriter: far}, make(chan error)
-	go func() { ended <- serverHandshake(server, [][]byte{keys[1], keys[0]}) }()
-	must(t, errors.Join(clientHandshake(client, keys), <-ended))
+	go func() { ended <- serverHandshake(server, [][]byte{keys[1], keys[0]}, at) }()
+	must(t, errors.Join(clientHandshake(client, keys, at), <-ended))
 
 	replay := func(r *recorder) io.ReadWriter {
 		return struct {
@@ -73,9 +74,33 @@ func TestHandshakeCannotBeReplayed(t *testing.T) {
 			io.Writer
 		}{&r.written, io.Discard}
 	}
-	for _, err := range []error{serverHandshake(replay(client), keys), clientHandshake(replay(server), keys)} {
+	for _, err := range []error{serverHandshake(replay(client), keys, at), clientHandshake(replay(server), keys, at)} {
 		if !errors.Is(err, errWrongKey) {
 			t.Errorf("found %v, want %v", err, errWrongKey)
+		}
+	}
+}
+
+// relay replaces some bytes in what it passes on.
+type relay struct {
+	net.Conn
+	old, new []byte
+}
+
+func (r relay) Write(b []byte) (int, error) { return r.Conn.Write(bytes.ReplaceAll(b, r.old, r.new)) }
+
+// Somebody at the address of a lost node passes a dial on to another node, as it is or with that node's address.
+func TestHandshakeCannotBeRelayed(t *testing.T) {
+	keys := [][]byte{gossipKey(1)}
+	lost, victim := netip.MustParseAddrPort("192.0.2.1:7946"), netip.MustParseAddrPort("192.0.2.2:7946")
+	for claimed, want := range map[netip.AddrPort]error{lost: errWrongNode, victim: errWrongKey} {
+		near, far := net.Pipe()
+		ended := make(chan error)
+		go func() { ended <- clientHandshake(relay{near, addressBytes(lost), addressBytes(claimed)}, keys, lost) }()
+		err := serverHandshake(far, keys, victim)
+		_ = far.Close()
+		if clientErr := <-ended; !errors.Is(err, want) || clientErr == nil {
+			t.Errorf("as %s: the server found %v, want %v; the client found %v", claimed, err, want, clientErr)
 		}
 	}
 }

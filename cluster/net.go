@@ -21,6 +21,7 @@ import (
 // transport, it reuses a single read buffer, dials from its bound address, and drops blocked and
 // filtered messages. It authenticates and limits the open streams, and closes them in Shutdown.
 type network struct {
+	own      netip.AddrPort // in the configuration: other nodes dial it, also if the sockets have another address
 	addr     netip.AddrPort
 	udp      *net.UDPConn
 	tcp      *admit.Listener
@@ -47,7 +48,7 @@ const (
 	errorPause    = 100 * time.Millisecond // the socket's buffer stores packets meanwhile
 )
 
-func listen(addr netip.AddrPort, blocked *atomic.Pointer[blockList], allowed filter, stats *counters, log *slog.Logger) (*network, error) {
+func listen(addr, own netip.AddrPort, blocked *atomic.Pointer[blockList], allowed filter, stats *counters, log *slog.Logger) (*network, error) {
 	udp, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(addr))
 	if err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
@@ -62,7 +63,8 @@ func listen(addr netip.AddrPort, blocked *atomic.Pointer[blockList], allowed fil
 		log.Debug("gossip receive buffer", "err", err)
 	}
 	n := &network{
-		addr: unmapped(bound), udp: udp, tcp: admit.Listen(tcp, maxHandshakes, log), blocked: blocked, filter: allowed, log: admit.Log(log), stats: stats,
+		addr: unmapped(bound), own: own, udp: udp, tcp: admit.Listen(tcp, maxHandshakes, log),
+		blocked: blocked, filter: allowed, log: admit.Log(log), stats: stats,
 		packets: make(chan *memberlist.Packet, 256), incoming: make(chan net.Conn),
 		streams: map[net.Conn]struct{}{},
 	}
@@ -126,9 +128,9 @@ func (n *network) accept() {
 
 // authenticate passes an accepted stream to memberlist if its client has a gossip key.
 func (n *network) authenticate(conn *admit.Conn, from netip.AddrPort) {
-	s, err := n.open(conn, from, time.Now().Add(tcpTimeout), serverHandshake)
+	s, err := n.open(conn, from, n.own, time.Now().Add(tcpTimeout), serverHandshake)
 	if err != nil {
-		if errors.Is(err, errHandshake) || errors.Is(err, errWrongKey) {
+		if errors.Is(err, errHandshake) || errors.Is(err, errWrongNode) || errors.Is(err, errWrongKey) {
 			n.filter.dropped(hostOf(from), err)
 		}
 		return
@@ -142,14 +144,14 @@ func (n *network) authenticate(conn *admit.Conn, from netip.AddrPort) {
 }
 
 // open returns the stream of a connection after its handshake. After an error it closes the connection.
-func (n *network) open(conn net.Conn, peer netip.AddrPort, deadline time.Time, handshake func(io.ReadWriter, [][]byte) error) (*stream, error) {
+func (n *network) open(conn net.Conn, peer, server netip.AddrPort, deadline time.Time, handshake func(io.ReadWriter, [][]byte, netip.AddrPort) error) (*stream, error) {
 	s, ok := n.track(conn, peer)
 	err := net.ErrClosed
 	if ok {
 		err = conn.SetDeadline(deadline)
 	}
 	if err == nil {
-		err = handshake(conn, n.filter.keys())
+		err = handshake(conn, n.filter.keys(), server)
 	}
 	if err == nil {
 		err = conn.SetDeadline(time.Time{})
@@ -258,7 +260,7 @@ func (n *network) DialTimeout(addr string, timeout time.Duration) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	s, err := n.open(conn, to, d.Deadline, clientHandshake)
+	s, err := n.open(conn, to, to, d.Deadline, clientHandshake)
 	if err != nil {
 		return nil, err
 	}
