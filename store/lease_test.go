@@ -143,7 +143,7 @@ func TestLeasePriority(t *testing.T) {
 		_, stopB := o.node(t, s, "b", 10*time.Second, ignore)
 		time.Sleep(time.Minute + time.Second) // not at the moments of b's renewals, which could win each conflict
 		_, stopA := o.node(t, s, "a", 0, ignore)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute + time.Second) // a must not be stopped during a renewal
 		if diff := cmp.Diff([]string{"b", "a"}, o.list()); diff != "" {
 			t.Errorf("once a node with priority runs (-want +got):\n%s", diff)
 		}
