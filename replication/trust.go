@@ -46,6 +46,16 @@ func Directions(entries []policy.Entry) map[string]Direction {
 	return all
 }
 
+// Learned returns the time at which the cluster last stored a direction of a dataset. Direction.Since can be much earlier.
+func Learned(entries []policy.Entry, dataset string) (last time.Time) {
+	for _, e := range entries {
+		if _, name, _ := strings.Cut(e.Key, "/"); name == dataset {
+			last = latest(last, e.Stamp.Time())
+		}
+	}
+	return last
+}
+
 // trust has the facts against which the records in stores are checked. None of them comes from a store unverified.
 type trust struct {
 	cluster  Cluster

@@ -75,7 +75,8 @@ func (n *Node) directionNotices(ctx context.Context) []notify.Notice {
 	for _, d := range datasets {
 		if now, changed := directions[d.Name]; changed {
 			list = append(list, notify.Notice{
-				Code: policy.AlarmCopyReversed, Cause: "direction/" + d.Name, Title: now.Text(d.Name), Command: "pharos replication status " + d.Name, Since: now.Since,
+				Code: policy.AlarmCopyReversed, Cause: "direction/" + d.Name, Title: now.Text(d.Name), Command: "pharos replication status " + d.Name,
+				Since: now.Since, Learned: replication.Learned(entries, d.Name),
 			})
 		}
 	}

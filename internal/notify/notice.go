@@ -13,13 +13,14 @@ type Notice struct {
 	Cause          string // a notice replaces the former notice with this cause
 	Title, Command string
 	Since          time.Time
+	Learned        time.Time // when the cluster got to know the change
 }
 
-// unsent returns the notices of the last day that the records lack.
+// unsent returns the notices that were learned in the last day and that the records lack.
 func unsent(notices []Notice, sent records, now time.Time) []change {
 	var list []change
 	for _, n := range notices {
-		if n.Since.After(sent[n.Cause].Since) && now.Sub(n.Since) < eventsKept {
+		if n.Since.After(sent[n.Cause].Since) && now.Sub(n.Learned) < eventsKept {
 			list = append(list, change{state: alert.Happened, notice: &n, records: records{n.Cause: {Since: n.Since, Number: n.Since.UnixMilli()}}})
 		}
 	}

@@ -12,8 +12,8 @@ func TestEachDirectionIsNotifiedOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for _, source := range []string{"remote", "city-a"} {
 			w.notices = []Notice{
-				{Code: policy.AlarmCopyReversed, Cause: "direction/photos", Title: source, Since: time.Now()},
-				{Cause: "direction/old", Since: time.Now().Add(-48 * time.Hour)},
+				{Code: policy.AlarmCopyReversed, Cause: "direction/photos", Title: source, Since: time.Now().Add(-48 * time.Hour), Learned: time.Now()},
+				{Cause: "direction/old", Since: time.Now(), Learned: time.Now().Add(-48 * time.Hour)},
 			}
 			sent := w.expect(time.Minute, "happened direction/photos")
 			if !slices.ContainsFunc(sent, func(q queued) bool { return q.Code == policy.AlarmCopyReversed && q.Alarm == source }) {
