@@ -53,6 +53,9 @@ func (r record) message(l store.LeaseRecord) ([]byte, error) {
 // Write signs and stores the next version of the record. The serial number follows the clock, so that it also grows if a
 // node without any memory of the record starts it again.
 func (r record) Write(ctx context.Context, l store.LeaseRecord, former store.Object) (store.Object, error) {
+	if err := r.checkKey(); err != nil {
+		return store.Object{}, err
+	}
 	m := r.memory(r.dataset.Name, r.boundTo())
 	select {
 	case m.writing <- struct{}{}: // a store that ignores conditions must get the versions in their order
@@ -179,10 +182,10 @@ func (r *Replicator) Renew(ctx context.Context, dataset string) error {
 		if renewed[i] = errors.Is(err, store.ErrUntrusted); !renewed[i] {
 			return err
 		}
-		claimed := cmp.Or(directionOf(rejected).Source, d.Source.Name)
-		if d.Points == nil && now.Since.IsZero() && claimed != d.Source.Name {
+		claimed := directionOf(rejected)
+		if d.Points == nil && (now.Since.IsZero() || claimed.newer(now)) && cmp.Or(claimed.Source, d.Source.Name) != now.Source {
 			return fmt.Errorf("%w: the record in the store %s has another source than %s, which can't be verified: name the store that the application writes to with 'pharos replication reverse %s --from STORE'",
-				ErrNotRenewed, at.name, d.Source.Name, d.Name)
+				ErrNotRenewed, at.name, now.Source, d.Name)
 		}
 		at.renews = true
 		return at.writeDirection(ctx, now)

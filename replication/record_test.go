@@ -275,10 +275,39 @@ func TestNodeWithWrongKeyTakesNoLease(t *testing.T) {
 	besiege(t, func(s *siege) {
 		s.restart("b", false, func() { s.cfg.Signers["b"] = s.cfg.Signers["c"] })
 		s.expectStates("here to there failed")
+		_, reversed := s.r.SetSource(s.t.Context(), "photos", "there")
+		for _, err := range []error{reversed, s.r.Order(s.t.Context(), "photos", "", func(o *Orders) { o.Paused = true })} {
+			if err == nil || !strings.Contains(err.Error(), "nodes.b.public_key") {
+				s.t.Errorf("found %v, expected that the order is refused", err)
+			}
+		}
 		if bytes.Contains(s.record(), []byte(`"signer":"b"`)) {
 			s.t.Errorf("found %s", s.record())
 		}
 	})
+}
+
+// TestRenewKeepsLaterReversal has a dataset that was reversed before, and a later failover by a node whose key is gone.
+func TestRenewKeepsLaterReversal(t *testing.T) {
+	besiege(t, func(s *siege) {
+		setSource(s.t, s.r, "there")
+		setSource(s.t, s.r, "here")
+		time.Sleep(time.Second)
+		evidence := s.sign("old", "photos", "there", Orders{Direction: Direction{Source: "there", Since: time.Now().UTC()}})
+		s.plant(evidence)
+		if err := s.r.Renew(s.t.Context(), "photos"); !errors.Is(err, ErrNotRenewed) || !bytes.Equal(s.record(), evidence) {
+			s.t.Errorf("found %v and the record %s", err, s.record())
+		}
+		setSource(s.t, s.r, "there")
+		s.expectStates("there to here in sync")
+	})
+}
+
+func TestLearnedIsTheStampOfTheEntry(t *testing.T) {
+	entries := []policy.Entry{{Key: "a/photos", Stamp: policy.Stamp{Wall: 2}}, {Key: "b/photos", Stamp: policy.Stamp{Wall: 1}}, {Key: "a/videos", Stamp: policy.Stamp{Wall: 3}}}
+	if got := Learned(entries, "photos"); got.UnixMilli() != 2 {
+		t.Errorf("found %v", got)
+	}
 }
 
 func TestInvalidDirectionsAreSkipped(t *testing.T) {
