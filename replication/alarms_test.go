@@ -37,7 +37,7 @@ func TestAlarms(t *testing.T) {
 			Owner: "b", Read: ago(39), State: State{Condition: InSync, CompleteTo: ago(40)},
 		},
 		"replication of photos to remote: the log of the database has a gap from 2026-12-17 13:55:00 on until a new base backup is complete": {
-			Owner: "a", State: State{Condition: Copying, CompleteTo: ago(5), LogState: LogState{LogEnds: []time.Time{ago(5)}}},
+			Owner: "a", State: State{Condition: Copying, CompleteTo: ago(5), LogState: LogState{LogEnds: []dblog.Mark{{Time: ago(5)}}}},
 		},
 		"another program wrote to the copy of photos in remote (objects kept: 3): if the application uses that store now, make it the source": {
 			State: State{Condition: Unknown, ObjectState: ObjectState{Foreign: &Kept{Count: 3}}},

@@ -44,8 +44,12 @@ type LogState struct {
 	NoPrimary string `json:"no_primary,omitempty"`
 	// LogBlocked reports that the log is not stored until an operator changes a setting of the server.
 	LogBlocked bool `json:"log_blocked,omitempty"`
-	// LogEnds are the times before which the log is complete until its next gap. If Base is zero, the last gap continues.
-	LogEnds []time.Time `json:"log_ends,omitempty"`
+	// LogPosition is the position up to which a restore must find the log to be complete to State.CompleteTo.
+	LogPosition string `json:"log_position,omitempty"`
+	// LogEnds are the marks before which the log is complete until its next gap. If Base is zero, the last gap continues.
+	LogEnds []dblog.Mark `json:"log_ends,omitempty"`
+	// LogKnown is the time from which LogEnds has all gaps. Earlier base backups belong to a state that was lost.
+	LogKnown time.Time `json:"log_known,omitzero"`
 }
 
 // startLog notes that the log is being stored. A base backup is due if it was blocked, or if it failed and there is none.
@@ -57,15 +61,18 @@ func (s *State) startLog() {
 }
 
 // finishBase notes a complete base backup, and forgets the gaps before the end of the oldest base backup.
-func (s *LogState) finishBase(oldest time.Time) {
+func (s *State) finishBase(oldest time.Time) {
+	if s.Base.IsZero() && len(s.LogEnds) == 0 {
+		s.LogKnown = s.Started
+	}
 	s.Base = cmp.Or(s.Base, time.Now())
-	s.LogEnds = slices.DeleteFunc(slices.Clone(s.LogEnds), oldest.After)
+	s.LogEnds = slices.DeleteFunc(slices.Clone(s.LogEnds), func(end dblog.Mark) bool { return oldest.After(end.Time) })
 }
 
 // loseLog notes a gap in the log of a database. A new base backup is needed.
 func (s *State) loseLog() {
 	if !s.Base.IsZero() && !s.CompleteTo.IsZero() {
-		s.LogEnds = append(slices.Clone(s.LogEnds), s.CompleteTo)
+		s.LogEnds = append(slices.Clone(s.LogEnds), dblog.Mark{Time: s.CompleteTo, Position: s.LogPosition})
 	}
 	s.Base = time.Time{}
 }
@@ -75,7 +82,7 @@ func (s LogState) LostLog() time.Time {
 	if !s.Base.IsZero() || len(s.LogEnds) == 0 {
 		return time.Time{}
 	}
-	return s.LogEnds[len(s.LogEnds)-1]
+	return s.LogEnds[len(s.LogEnds)-1].Time
 }
 
 func (m databaseMethod) own(ctx context.Context, j *job, home target) bool {
@@ -158,7 +165,11 @@ func waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) (err
 
 // expire deletes the expired base backups, and the log before the oldest remaining base backup.
 func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
-	if err := r.points.Expire(ctx, m.Points.Retention, r.job.status().LogEnds...); err != nil {
+	var gaps []time.Time
+	for _, end := range r.job.status().LogEnds {
+		gaps = append(gaps, end.Time)
+	}
+	if err := r.points.Expire(ctx, m.Points.Retention, gaps...); err != nil {
 		return err
 	}
 	all, err := r.points.Points(ctx)

@@ -27,8 +27,8 @@ func (m databaseMethod) restorable(ctx context.Context, from string, skipDamaged
 		return Restorable{}, err
 	}
 	defer stored.Close()
-	ranges, err := m.ranges(ctx, stored)
-	return Restorable{stored.list, ranges}, err
+	state, err := m.state(ctx, stored)
+	return Restorable{stored.list, ranges(stored.list, state)}, err
 }
 
 // RestoredDatabase is the result of a restore of a database.
@@ -38,6 +38,43 @@ type RestoredDatabase struct {
 	Start string    `json:"start,omitempty"` // the command that starts the server; empty if it is running
 	// LogEnd is the time to which the log is known to be complete, if the restore went beyond it; else zero.
 	LogEnd time.Time `json:"-"`
+	// Log is the result of the comparison of the restored log with the signed state of the dataset.
+	Log LogCheck `json:"log"`
+	// Replayed is the end of the restored log, and Expected the end that the state has. Both are zero unless Log is LogPartial.
+	Replayed dblog.Mark `json:"replayed,omitzero"`
+	Expected dblog.Mark `json:"expected,omitzero"`
+}
+
+// LogCheck says whether a restore has found all of the log that it needs.
+type LogCheck string
+
+// The values of LogCheck.
+const (
+	LogComplete   LogCheck = "complete"
+	LogPartial    LogCheck = "partial"
+	LogUnverified LogCheck = "unverified" // the state is lost or can't be trusted
+)
+
+// check compares the log that was restored for a time with the state of the dataset.
+func (r *RestoredDatabase) check(done dblog.Replayed, at time.Time, s State) {
+	var want dblog.Mark
+	for _, want = range s.logEnds() {
+		if !orLatest(at).After(want.Time) {
+			break
+		}
+	}
+	switch {
+	case done.Reached:
+		r.Log = LogComplete
+	case want.Position == "":
+		r.Log = LogUnverified
+	case done.End.Position < want.Position:
+		r.Log, r.Replayed, r.Expected = LogPartial, done.End, want
+	default:
+		if r.Log = LogComplete; orLatest(at).After(want.Time) {
+			r.LogEnd = want.Time
+		}
+	}
 }
 
 // DamagedBaseError is the error of a damaged base backup if there is an earlier base backup.
@@ -62,22 +99,32 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progre
 		return Restored{}, err
 	}
 	defer stored.Close()
-	ranges, err := m.ranges(ctx, stored)
+	state, err := m.state(ctx, stored)
 	if err != nil {
 		return Restored{}, err
 	}
-	i, err := m.chooseBase(r, stored.list, ranges)
+	state = stateFor(r.At, stored.list, state)
+	i, err := m.chooseBase(r, stored.list, ranges(stored.list, state))
 	if err != nil {
 		return Restored{}, err
 	}
 	result := &RestoredDatabase{Base: stored.list[i].Time, To: cmp.Or(r.To, r.DSNFile)}
-	if n := len(ranges); n > 0 && (r.At.IsZero() || r.At.After(ranges[n-1].To)) {
-		result.LogEnd = ranges[n-1].To
-	}
-	if result.Start, err = m.restoreBase(ctx, stored, i, dblog.Restore{To: result.To, At: r.At}, p); err != nil {
+	done, err := m.restoreBase(ctx, stored, i, dblog.Restore{To: result.To, At: r.At}, p)
+	if err != nil {
 		return Restored{}, err
 	}
+	result.Start = done.Start
+	result.check(done, r.At, state)
 	return Restored{Database: result}, nil
+}
+
+// stateFor returns s, or no state if the last base backup before a time belongs to a state that was lost.
+func stateFor(at time.Time, points []recovery.Point, s State) State {
+	i := slices.IndexFunc(points, func(p recovery.Point) bool { return !p.End.After(orLatest(at)) })
+	if i >= 0 && points[i].End.Before(s.LogKnown) {
+		return State{}
+	}
+	return s
 }
 
 // chooseBase returns the index of the latest base backup that the request permits.
@@ -95,10 +142,10 @@ func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ra
 }
 
 // restoreBase restores base backup i and the log after it. It completes r.
-func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i int, r dblog.Restore, p *Progress) (command string, err error) {
+func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i int, r dblog.Restore, p *Progress) (done dblog.Replayed, err error) {
 	server, err := dblog.New(m.db.Engine, dblog.Options{Log: logAt(stored.Options())})
 	if err != nil {
-		return "", err
+		return done, err
 	}
 	base := stored.list[i]
 	basePhase, logPhase := &Phase{Time: base.Time}, &Phase{Log: true, Time: r.At}
@@ -114,45 +161,50 @@ func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i 
 	})
 	r.Base, r.Position = limited{content, ctx, newLimiter(0), &basePhase.DoneBytes}, base.Position
 	r.Progress = func(bytes int) { logPhase.DoneBytes.Add(int64(bytes)) }
-	command, err = server.Restore(ctx, r)
+	done, err = server.Restore(ctx, r)
 	_ = content.Close()
 	if stop(); err == nil || !errors.Is(copyErr, recovery.ErrDamaged) {
-		return command, err
+		return done, err
 	}
 	if i+1 < len(stored.list) { // the damage is the cause of err
-		return "", &DamagedBaseError{copyErr, stored.list[i+1].Time}
+		return done, &DamagedBaseError{copyErr, stored.list[i+1].Time}
 	}
-	return "", copyErr
+	return done, copyErr
 }
 
-// ranges returns the ranges at a target, the earliest first. They are nil if the state of the dataset is lost or can't
-// be trusted.
-func (m databaseMethod) ranges(ctx context.Context, stored storedPoints) ([]Range, error) {
+// state returns the state of the dataset at a target. It is empty if it is lost or can't be trusted.
+func (m databaseMethod) state(ctx context.Context, stored storedPoints) (State, error) {
 	j := newJob(Config{}, m.Dataset, stored.target, slog.New(slog.DiscardHandler))
 	if err := j.readLease(ctx); err != nil && !errors.Is(err, store.ErrUntrusted) {
-		return nil, err
+		return State{}, err
 	}
-	return ranges(stored.list, j.state), nil
+	return j.state, nil
 }
 
-// ranges joins the base backups that the same part of the log continues. The points begin with the latest.
-func ranges(points []recovery.Point, s State) []Range {
-	complete := s.CompleteTo
-	if s.Base.After(complete) { // the log after the gap is stored at least so far
-		complete = s.Base
+// logEnds returns the end of each part of the log, the earliest first.
+func (s State) logEnds() []dblog.Mark {
+	complete := dblog.Mark{Time: s.CompleteTo, Position: s.LogPosition}
+	if s.Base.After(complete.Time) { // the log after the gap is stored at least so far
+		complete = dblog.Mark{Time: s.Base}
 	}
-	if complete.IsZero() {
+	if complete.Time.IsZero() {
 		return nil
 	}
+	return append(slices.Clone(s.LogEnds), complete)
+}
+
+// ranges joins the base backups that the same part of the log continues. The points begin with the latest, and the ranges
+// with the earliest.
+func ranges(points []recovery.Point, s State) []Range {
 	var all []Range
-	ends := append(slices.Clone(s.LogEnds), complete)
+	ends := s.logEnds()
 	for _, p := range slices.Backward(points) {
-		i := slices.IndexFunc(ends, p.End.Before)
-		if i < 0 { // its log is not stored yet
+		i := slices.IndexFunc(ends, func(end dblog.Mark) bool { return p.End.Before(end.Time) })
+		if i < 0 || p.End.Before(s.LogKnown) { // its log is not stored yet, or may have gaps
 			continue
 		}
-		if len(all) == 0 || all[len(all)-1].To != ends[i] {
-			all = append(all, Range{p.End, ends[i]})
+		if len(all) == 0 || all[len(all)-1].To != ends[i].Time {
+			all = append(all, Range{p.End, ends[i].Time})
 		}
 	}
 	return all

@@ -7,13 +7,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
 func TestRanges(t *testing.T) {
 	day := time.Date(2026, 12, 17, 0, 0, 0, 0, time.UTC)
 	hour := func(h float64) time.Time { return day.Add(time.Duration(h * float64(time.Hour))) }
 	points := []recovery.Point{{End: hour(21)}, {End: hour(12)}, {End: hour(6)}, {End: hour(3)}} // the latest first
-	state := State{LogState: LogState{LogEnds: []time.Time{hour(8), hour(10)}}, CompleteTo: hour(20)}
+	state := State{LogState: LogState{LogEnds: []dblog.Mark{{Time: hour(8)}, {Time: hour(10)}}}, CompleteTo: hour(20)}
 	all := ranges(points, state)
 	want := []Range{{hour(3), hour(8)}, {hour(12), hour(20)}}
 	if diff := cmp.Diff(want, all); diff != "" {
@@ -35,7 +36,7 @@ func TestRanges(t *testing.T) {
 			t.Errorf("%v h: found %q, want %q", at, got, want)
 		}
 	}
-	state = State{CompleteTo: hour(8), LogState: LogState{LogEnds: []time.Time{hour(8)}, Base: hour(12.5)}} // just after a base backup
+	state = State{CompleteTo: hour(8), LogState: LogState{LogEnds: []dblog.Mark{{Time: hour(8)}}, Base: hour(12.5)}} // just after a base backup
 	if diff := cmp.Diff([]Range{{hour(3), hour(8)}, {hour(12), hour(12.5)}}, ranges(points[1:], state)); diff != "" {
 		t.Error(diff)
 	}
@@ -68,5 +69,51 @@ func TestGapIsRemembered(t *testing.T) {
 	s.finishBase(start.Add(2 * time.Hour))
 	if len(s.LogEnds) > 0 {
 		t.Errorf("found gaps at %v, want none before the oldest base backup", s.LogEnds)
+	}
+}
+
+func TestRestoreComparesLogWithState(t *testing.T) {
+	hour := func(h int) time.Time { return time.Date(2026, 12, 17, h, 0, 0, 0, time.UTC) }
+	s := State{CompleteTo: hour(8), LogState: LogState{Base: hour(1), LogPosition: "s/3"}}
+	s.loseLog()
+	s.Base, s.CompleteTo, s.LogPosition = hour(12), hour(20), "s/7"
+	for name, c := range map[string]struct {
+		at, logEnd time.Time
+		end        string
+		reached    bool
+		state      State
+		want       LogCheck
+	}{
+		"all":                     {end: "s/7", state: s, want: LogComplete, logEnd: hour(20)},
+		"without the tail":        {end: "s/6", state: s, want: LogPartial},
+		"before the time":         {at: hour(15), end: "s/6", state: s, want: LogPartial},
+		"beyond the time":         {at: hour(15), end: "s/6", reached: true, state: s, want: LogComplete},
+		"up to a known gap":       {at: hour(7), end: "s/3", state: s, want: LogComplete},
+		"not up to a known gap":   {at: hour(7), end: "s/2", state: s, want: LogPartial},
+		"without a trusted state": {end: "s/7", want: LogUnverified},
+	} {
+		var got RestoredDatabase
+		got.check(dblog.Replayed{End: dblog.Mark{Position: c.end}, Reached: c.reached}, c.at, c.state)
+		if got.Log != c.want || !got.LogEnd.Equal(c.logEnd) {
+			t.Errorf("%s: found %+v, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestLostStateClaimsNoEarlierRange(t *testing.T) {
+	hour := func(h int) time.Time { return time.Now().Truncate(time.Hour).Add(time.Duration(h) * time.Hour) }
+	points := []recovery.Point{{End: hour(-3)}, {End: hour(-9)}}
+	s := State{Started: hour(-5)}
+	s.finishBase(points[1].End)
+	s.Started, s.CompleteTo = hour(2), hour(3)
+	s.finishBase(points[1].End)
+	if diff := cmp.Diff([]Range{{points[0].End, s.CompleteTo}}, ranges(points, s)); diff != "" {
+		t.Error(diff)
+	}
+	if at := hour(-7); checkRange(ranges(points, stateFor(at, points, s)), at) != nil {
+		t.Error("a restore from the earlier base backup is refused")
+	}
+	if stateFor(time.Time{}, points, s).CompleteTo.IsZero() {
+		t.Error("a restore from the new base backup has no state")
 	}
 }

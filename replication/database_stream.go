@@ -25,8 +25,8 @@ type logCopy struct {
 // logStream stores the log of a server.
 type logStream struct {
 	primary database.Observed
-	stored  chan time.Time // all commits of the server before these times are in the store
-	stop    func()         // returns when the stream has ended
+	stored  chan dblog.Mark // all commits of the server before these times are in the store
+	stop    func()          // returns when the stream has ended
 }
 
 // followPrimary stores the log of the member that accepts writes, until ctx ends. While that member is not known, the stream
@@ -38,7 +38,7 @@ func (j logCopy) followPrimary(ctx context.Context) {
 	defer members.Close()
 	stream := logStream{stop: func() {}}
 	defer func() { stream.stop() }()
-	for stored := (time.Time{}); ; {
+	for stored := (dblog.Mark{}); ; {
 		primary, err := database.CurrentPrimary(members.Observe())
 		if ctx.Err() != nil {
 			return
@@ -48,7 +48,7 @@ func (j logCopy) followPrimary(ctx context.Context) {
 			if stream.primary.Name != "" {
 				j.restartBaseBackup()
 			}
-			stream, stored = j.startStream(ctx, primary), time.Time{}
+			stream, stored = j.startStream(ctx, primary), dblog.Mark{}
 		}
 		j.setPrimary(stored, err)
 		select {
@@ -62,7 +62,7 @@ func (j logCopy) followPrimary(ctx context.Context) {
 
 // setPrimary notes the result of a search for the primary, whose log was stored up to a time before the search. That time
 // has no value before the end of the base backup.
-func (j logCopy) setPrimary(stored time.Time, err error) {
+func (j logCopy) setPrimary(stored dblog.Mark, err error) {
 	reason := ""
 	if err != nil {
 		reason = fmt.Sprintf("database %s: %v", j.method.db.Name, err)
@@ -71,8 +71,8 @@ func (j logCopy) setPrimary(stored time.Time, err error) {
 	s := &j.state
 	changed := (s.NoPrimary == "") != (err == nil)
 	s.NoPrimary = reason
-	if err == nil && !s.Base.IsZero() && stored.After(s.Base) {
-		s.CompleteTo = stored
+	if err == nil && !s.Base.IsZero() && stored.Time.After(s.Base) {
+		s.CompleteTo, s.LogPosition = stored.Time, stored.Position
 	}
 	j.mu.Unlock()
 	if !changed {
@@ -94,9 +94,9 @@ func (j logCopy) restartBaseBackup() {
 
 func (j logCopy) startStream(ctx context.Context, primary database.Observed) logStream {
 	j.log.Info("storing the log of the primary", "dsn_file", primary.Name)
-	stored := make(chan time.Time, 1)
+	stored := make(chan dblog.Mark, 1)
 	stop := start(ctx, func(ctx context.Context) {
-		j.streamLog(ctx, primary.Name, func(t time.Time) {
+		j.streamLog(ctx, primary.Name, func(t dblog.Mark) {
 			select {
 			case <-stored: // a search takes long: replace the former time
 			default:
@@ -108,7 +108,7 @@ func (j logCopy) startStream(ctx context.Context, primary database.Observed) log
 }
 
 // streamLog stores the log of a server until ctx ends. It starts again after errors.
-func (j logCopy) streamLog(ctx context.Context, dsnFile string, complete func(time.Time)) {
+func (j logCopy) streamLog(ctx context.Context, dsnFile string, complete func(dblog.Mark)) {
 	pauses := backoff.ExponentialBackOff{InitialInterval: time.Second, Multiplier: 2, MaxInterval: 30 * time.Second}
 	for ctx.Err() == nil {
 		err := j.streamOnce(ctx, dsnFile, complete, func() {
@@ -131,7 +131,7 @@ func (j logCopy) streamLog(ctx context.Context, dsnFile string, complete func(ti
 	}
 }
 
-func (j logCopy) streamOnce(ctx context.Context, dsnFile string, complete func(time.Time), started func()) error {
+func (j logCopy) streamOnce(ctx context.Context, dsnFile string, complete func(dblog.Mark), started func()) error {
 	base, err := j.method.options(j.to)
 	if err != nil {
 		return err

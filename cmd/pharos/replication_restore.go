@@ -33,7 +33,7 @@ one before --at, to a directory, a file or a block device. A MariaDB database is
 restored to an empty server: see --dsn-file.
 
 Exit codes: 0 restored · 1 failed · 3 some objects exist with another content and
-were kept: see --overwrite.`,
+were kept (see --overwrite), or a part of the log of a database is missing.`,
 		Example: `  pharos replication restore photos --to /srv/photos
   pharos replication restore photos --from cloud --to city-b/photos/
   pharos replication restore photos --to /tmp/check --prefix 2026/12 --config pharos.yaml
@@ -169,13 +169,25 @@ func conflictError(n int, noun string, first []string) error {
 }
 
 func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine string) error {
-	return a.printResult(result, func(p *page) {
+	err := a.printResult(result, func(p *page) {
 		p.linef("Restored the base backup of %s and the log after it.", result.Base.UTC().Format(time.DateTime))
 		if !result.LogEnd.IsZero() {
 			p.linef("The log is complete to %s. Later transactions may be missing.", result.LogEnd.UTC().Format(time.DateTime))
+		}
+		if result.Log == replication.LogUnverified {
+			p.linef("It could not be verified that the log is complete: the store has no trusted record of its end. Check the latest data.")
 		}
 		if result.Start != "" {
 			p.linef("Start %s. It accepts connections when it has recovered:\n%s", engine, result.Start)
 		}
 	})
+	if err != nil || result.Log != replication.LogPartial {
+		return err
+	}
+	end := result.Replayed.Position
+	if last := result.Replayed.Time; !last.IsZero() {
+		end = fmt.Sprintf("%s (%s)", last.UTC().Format(time.DateTime), end)
+	}
+	return &partialError{fmt.Sprintf("a part of the log is missing: the restore ends at %s, but the log was stored up to %s (%s); try another store with --from",
+		end, result.Expected.Time.UTC().Format(time.DateTime), result.Expected.Position)}
 }

@@ -50,7 +50,7 @@ type backup struct {
 	dir        string // with the store "vault" and the key
 	log        dblog.Log
 	repository *recovery.Repository
-	complete   atomic.Pointer[time.Time] // all commits before it are stored
+	complete   atomic.Pointer[dblog.Mark] // all commits before it are stored
 	server     dblog.Server
 	stop       func()
 	ends       atomic.Int64 // of streams
@@ -73,7 +73,7 @@ func newBackup(t *testing.T) *backup {
 		t.Fatal(err)
 	}
 	t.Cleanup(b.repository.Close)
-	b.complete.Store(&time.Time{})
+	b.complete.Store(&dblog.Mark{})
 	return b
 }
 
@@ -81,7 +81,7 @@ func newBackup(t *testing.T) *backup {
 func (b *backup) stream(server database, gap bool) {
 	b.t.Helper()
 	b.stop()
-	to := dblog.Options{Log: b.log, Complete: func(at time.Time) { b.complete.Store(&at) }}
+	to := dblog.Options{Log: b.log, Complete: func(at dblog.Mark) { b.complete.Store(&at) }}
 	b.server = server.source(to)
 	if gap {
 		if err := b.server.Stream(b.t.Context(), func() {}); !errors.Is(err, dblog.ErrGap) {
@@ -144,7 +144,7 @@ func (b *backup) wait() {
 	b.t.Helper()
 	now := time.Now()
 	testkit.Eventually(b.t, func() error {
-		if !b.complete.Load().After(now) {
+		if !b.complete.Load().Time.After(now) {
 			return errors.New("the log is not stored")
 		}
 		return nil
@@ -179,7 +179,12 @@ func (b *backup) restore(engine db.Engine, point recovery.Point, at time.Time, t
 	r, w := io.Pipe()
 	go func() { w.CloseWithError(b.repository.CopyFile(t.Context(), point, replication.BaseName, w)) }()
 	restore := dblog.Restore{Base: r, Position: point.Position, To: to, At: at, Progress: func(int) {}}
-	if _, err := newSource(t, engine, "", dblog.Options{Log: b.log}).Restore(t.Context(), restore); err != nil {
+	want := b.complete.Load().Position
+	done, err := newSource(t, engine, "", dblog.Options{Log: b.log}).Restore(t.Context(), restore)
+	if err != nil {
 		t.Fatal(err)
+	}
+	if sameLog := engine == db.PostgreSQL || !at.IsZero(); sameLog && !done.Reached && done.End.Position < want { // a failover of MariaDB is a gap
+		t.Errorf("the restore to %v ends at %v, expected %s", at, done.End, want)
 	}
 }

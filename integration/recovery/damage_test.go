@@ -57,7 +57,7 @@ databases: {stock: {engine: postgresql, members: [{site: local, dsn_file: none.d
 		t.Fatalf("found %q, expected the name of the damaged base backup and the option --base", out)
 	}
 	restored := newPostgreSQL(t)
-	if out, err := n.restore("stock", "--base", hint[1], "--to", filepath.Join(restored.dir, "data")); err != nil {
+	if out, err := n.restore("stock", "--base", hint[1], "--to", filepath.Join(restored.dir, "data")); err != nil || !strings.Contains(out, "could not be verified") { // there is no state
 		t.Fatalf("%v: %s", err, out)
 	}
 	restored.start()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -72,9 +73,9 @@ type status struct {
 	Dataset    string
 	Condition  string
 	Reason     string
-	CompleteTo time.Time   `json:"complete_to"`
-	Base       time.Time   `json:"base"`
-	LogEnds    []time.Time `json:"log_ends"`
+	CompleteTo time.Time    `json:"complete_to"`
+	Base       time.Time    `json:"base"`
+	LogEnds    []dblog.Mark `json:"log_ends"`
 }
 
 func (n *node) status() (map[string]status, error) {

@@ -1,14 +1,17 @@
 package recovery
 
 import (
+	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/store"
 )
 
 // newBackupNode starts a node that stores the database "stock", with a member for each DSN, in a directory.
@@ -29,10 +32,11 @@ sites: {city-a: {metro: city}, city-b: {metro: city}}
 nodes: {edge-a1: {site: city-a, roles: [dns, probe, replicate]}}
 dns: {listen: ["%s"]}
 encryption: {key_file: recovery.key}
-stores: {vault: {dir: %s}}
+stores: {vault: {dir: vault}}
 datasets: {stock: {from: {database: stock}, to: vault, incremental: daily}}
 databases: {stock: {engine: %s, members: [%s]}}
-`, testkit.FreeAddress(t), t.TempDir(), engine, strings.Join(members, ", "))
+`, testkit.FreeAddress(t), engine, strings.Join(members, ", "))
+	files["vault/.keep"] = ""
 	testkit.WriteFiles(t, n.dir, files)
 	n.Start()
 	return n
@@ -108,5 +112,25 @@ func TestBackupFollowsPostgreSQLPrimary(t *testing.T) {
 	restored.start()
 	if got := restored.sql("SELECT count(*) FROM stock.t"); got != "20" {
 		t.Errorf("restored %s rows, want 20", got)
+	}
+
+	testkit.Eventually(t, func() error { // the state is published every few seconds
+		lease, err := os.ReadFile(filepath.Join(n.dir, "vault", store.Folder, "lease/stock"))
+		if err == nil && !strings.Contains(string(lease), "-00000002/") {
+			err = errors.New("the state has no position on the new timeline")
+		}
+		return err
+	})
+	n.Kill()
+	pieces, err := filepath.Glob(n.dir + "/vault/stock/log/*-00000002/*")
+	for _, piece := range pieces {
+		err = errors.Join(err, os.Remove(piece))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := n.restore("stock", "--to", "partial")
+	if exit, _ := errors.AsType[*exec.ExitError](err); exit == nil || exit.ExitCode() != 3 || !strings.Contains(out, "the restore ends at") || strings.Contains(out, "is complete") {
+		t.Errorf("without the log of the new primary: found %v: %s", err, out)
 	}
 }

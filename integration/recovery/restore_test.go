@@ -54,7 +54,7 @@ func TestPointInTime(t *testing.T) {
 				time.Sleep(time.Second + rand.N(2*time.Second))
 				ends := b.ends.Load()
 				s.kill()
-				killed, complete := time.Now(), *b.complete.Load()
+				killed, complete := time.Now(), b.complete.Load().Time
 				testkit.Eventually(t, func() error { // as if the server were lost
 					if b.ends.Load() == ends {
 						return errors.New("the end of the server was not noticed")
@@ -149,10 +149,15 @@ func TestPostgreSQLFailover(t *testing.T) {
 			}
 			replica.sql("SELECT pg_promote()")
 			b.stream(replica, false)
+			promoted := replica.moment()
 			after := rows(replica, 100)
 			rows(replica, 200)
 			b.wait()
-			b.check(replica, point, before, "10")
+			if planned {
+				b.check(replica, point, promoted, "30") // only the next timeline shows that the log is complete
+			} else {
+				b.check(replica, point, before, "10")
+			}
 			b.check(replica, point, after, "130")
 			b.check(replica, point, time.Time{}, "330")
 

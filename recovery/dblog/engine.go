@@ -36,9 +36,8 @@ type Server interface {
 	// LimitLog keeps the log that the members of a database retain for Stream below Options.Limit. It needs neither
 	// Options.DSN nor the store. It returns the successor of last, also with an error, or nil if servers retain no log.
 	LimitLog(ctx context.Context, dsnFiles []string, last Slot) (*Slot, error)
-	// Restore restores a base backup and the log after it. It needs only Options.Log. It returns the command that
-	// starts the restored server, or "" if that is running.
-	Restore(ctx context.Context, r Restore) (start string, err error)
+	// Restore restores a base backup and the log after it. It needs only Options.Log.
+	Restore(ctx context.Context, r Restore) (Replayed, error)
 }
 
 // engines has the constructor of the Server of each engine.
@@ -66,8 +65,21 @@ type Options struct {
 	Limit uint64
 	// AfterGap starts with the log that the server has now, because a new base backup will follow.
 	AfterGap bool
-	// Complete receives times before which all commits are in the store.
-	Complete func(time.Time)
+	// Complete receives times before which all commits are in the store, each with the end of the stored log.
+	Complete func(Mark)
+}
+
+// Mark is a time and a position in a log. Later positions sort behind earlier positions.
+type Mark struct {
+	Time     time.Time `json:"time,omitzero"`
+	Position string    `json:"position"`
+}
+
+// Replayed is the result of a restore. It ends where the stored log ends or has a gap, which is no error.
+type Replayed struct {
+	Start   string // the command that starts the restored server; empty if that is running
+	End     Mark   // of the log that was read, with the time of its last transaction if it has one
+	Reached bool   // the log continues beyond Restore.At
 }
 
 // Restore describes the restore of a database.

@@ -189,36 +189,66 @@ func (l Log) list(ctx context.Context, prefix, after string) iter.Seq2[Piece, er
 	}
 }
 
-// Covers reports whether the log from a position to an offset in the same stream is stored without a gap.
+// Covers reports whether the log from a position to an offset in the same stream is stored without a gap. It reads the
+// pieces once their names say so.
 func (l Log) Covers(ctx context.Context, from string, end uint64) (bool, error) {
 	stream, text, _ := strings.Cut(from, "/")
 	next, err := strconv.ParseUint(text, 16, 64)
 	if err != nil {
 		return false, fmt.Errorf("found the position %q, expected STREAM/OFFSET", from)
 	}
+	var needed []Piece
 	for p, err := range l.Pieces(ctx, stream, next-min(next, 2*largest)) {
 		if err != nil || p.From > next {
 			return false, err
 		}
-		if next = max(next, p.To); next >= end {
-			return true, nil
+		if p.To > next {
+			needed, next = append(needed, p), p.To
+		}
+		if next >= end {
+			err := l.verify(ctx, needed...)
+			return err == nil, err
 		}
 	}
 	return false, nil
 }
 
+// verify returns an error unless pieces are genuine. Everybody who can write to the store can make up their names.
+func (l Log) verify(ctx context.Context, pieces ...Piece) error {
+	const parallel = 8
+	pool, ctx := supervise.WithContext(ctx)
+	pool.SetLimit(parallel)
+	for _, p := range pieces {
+		pool.Go(func() error {
+			_, err := l.Read(ctx, p)
+			if errors.Is(err, recovery.ErrDamaged) {
+				return fmt.Errorf("%w: remove this object from the store", err)
+			}
+			return err
+		})
+	}
+	return pool.Wait()
+}
+
 // last returns the end of the last piece of a stream, which is probably close to a position. It is 0 if there is none.
-func (l Log) last(ctx context.Context, stream string, near uint64) (end uint64, err error) {
+// The piece must be genuine.
+func (l Log) last(ctx context.Context, stream string, near uint64) (uint64, error) {
+	var last Piece
 	for back := uint64(Segment); ; back *= 8 {
 		from := near - min(near, back)
 		for p, err := range l.Pieces(ctx, stream, from) {
 			if err != nil {
 				return 0, err
 			}
-			end = max(end, p.To)
+			if p.To > last.To {
+				last = p
+			}
 		}
-		if end > 0 || from == 0 {
-			return end, nil
+		if last.To > 0 {
+			return last.To, l.verify(ctx, last)
+		}
+		if from == 0 {
+			return 0, nil
 		}
 	}
 }

@@ -96,6 +96,49 @@ func TestHostileStoreCannotForgeLog(t *testing.T) {
 	}
 }
 
+func TestPlantedNameIsNoLog(t *testing.T) {
+	l, _, _ := newLog(t)
+	planted := filepath.Join(l.Store.String(), l.Prefix+Piece{"s", 4, 99}.key())
+	if err := errors.Join(l.Add(t.Context(), Piece{"s", 0, 4}, []byte("good")), os.WriteFile(planted, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if end, err := l.last(t.Context(), "s", 4); !errors.Is(err, recovery.ErrDamaged) {
+		t.Errorf("the stream resumes at %d, %v", end, err)
+	}
+	if covered, err := l.Covers(t.Context(), position("s", 0), 50); covered || !errors.Is(err, recovery.ErrDamaged) {
+		t.Errorf("with the planted piece: found %v, %v", covered, err)
+	}
+	if covered, err := l.Covers(t.Context(), position("s", 0), 4); !covered || err != nil {
+		t.Errorf("before the planted piece: found %v, %v", covered, err)
+	}
+}
+
+// TestReplayEndsAtCutBinlog deletes each object of a log with three files. The files have no events.
+func TestReplayEndsAtCutBinlog(t *testing.T) {
+	pieces := []Piece{{"a", 0, 2}, {"a", 2, 4}, {linkStream("a"), 4, 5}, {"b", 0, 4}, {linkStream("b"), 4, 5}, {"c", 0, 4}}
+	data := []string{"..", "..", "b", "....", "c", "...."}
+	for deleted, want := range map[int]string{-1: position("c", 4), 1: position("a", 2), 2: position("a", 4), 3: position("b", 0), 5: position("c", 0)} {
+		l, _, _ := newLog(t)
+		for i, p := range pieces {
+			if i != deleted {
+				must(0, l.Add(t.Context(), p, []byte(data[i])))
+			}
+		}
+		t.Setenv("PATH", fakeBinlogProgram(t))
+		done, err := (&mariaDB{Options{Log: l}}).replay(t.Context(), io.Discard, Restore{Position: position("a", 0), Progress: func(int) {}}, 4)
+		if err != nil || done.End.Position != want {
+			t.Errorf("without object %d: found %+v, %v, expected the end %s", deleted, done, err, want)
+		}
+	}
+}
+
+// fakeBinlogProgram returns a folder with a mariadb-binlog that does nothing.
+func fakeBinlogProgram(t *testing.T) string {
+	dir := t.TempDir()
+	must(0, os.Symlink("/bin/true", filepath.Join(dir, "mariadb-binlog")))
+	return dir
+}
+
 // TestPiecesHaveBoundedMemory also has pieces with a valid tag, as a stolen node can write them.
 func TestPiecesHaveBoundedMemory(t *testing.T) {
 	l, _, _ := newLog(t)

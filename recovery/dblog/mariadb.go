@@ -215,15 +215,17 @@ func (b *binlog) find(ctx context.Context, files []binlogFile) (err error) {
 		if b.stream, err = b.streamOf(ctx, f.name); err != nil {
 			return err
 		}
-		b.file, b.stored = f.name, 0
 		for p, err := range b.Log.all(ctx, b.stream) {
 			if err != nil {
 				return err
 			}
-			if p.Stream != b.stream { // another server has been the primary since then
+			if p.Stream != b.stream && p.Stream != linkStream(b.stream) { // another server has been the primary since then
 				return ErrGap
 			}
-			b.stored = max(b.stored, p.To)
+		}
+		b.file = f.name
+		if b.stored, err = b.Log.last(ctx, b.stream, f.size); err != nil {
+			return err
 		}
 		if b.stored > f.size { // the server lost the end of its log in a crash
 			return ErrGap
@@ -265,6 +267,10 @@ func streamName(created uint32, server, file string) string {
 	return fmt.Sprintf("%08X-%s-%s", created, server, file)
 }
 
+// linkStream returns the stream of the piece that begins at the end of a complete file, and has the name of the next stream.
+// The file itself does not show that it is complete if the server has crashed. The name sorts between the two streams.
+func linkStream(stream string) string { return stream + "_next" }
+
 // store stores the new part of the log, and reports the time up to which it is complete.
 func (b *binlog) store(ctx context.Context) error {
 	if b.mark.IsZero() {
@@ -280,7 +286,7 @@ func (b *binlog) store(ctx context.Context) error {
 		return err
 	}
 	if later := compareFiles(b.file, b.markFile); later > 0 || later == 0 && b.stored >= b.markAt {
-		b.Complete(b.mark)
+		b.Complete(Mark{b.mark, position(b.stream, b.stored)})
 		b.mark = time.Time{}
 	}
 	return nil
@@ -312,7 +318,7 @@ func (b *binlog) storeNext(ctx context.Context) (bool, error) {
 	case err != nil:
 		return false, err
 	case len(data) > 0:
-		if err := b.add(ctx, data); err != nil {
+		if err := b.add(ctx, b.stream, data); err != nil {
 			return false, err
 		}
 		b.stored += uint64(len(data))
@@ -325,7 +331,11 @@ func (b *binlog) storeNext(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	created, server := binary.LittleEndian.Uint32(header[4:]), binary.LittleEndian.Uint32(header[9:])
-	b.file, b.stream, b.stored = next, streamName(created, fmt.Sprint(server), next), 0
+	stream := streamName(created, fmt.Sprint(server), next)
+	if err := b.add(ctx, linkStream(b.stream), []byte(stream)); err != nil {
+		return false, err
+	}
+	b.file, b.stream, b.stored = next, stream, 0
 	return true, os.Remove(path)
 }
 
@@ -351,13 +361,13 @@ func readAt(path string, offset uint64, most int64) ([]byte, error) {
 }
 
 // add stores a piece. While the store is unreachable, it tries again, and the log grows in the folder up to the limit.
-func (b *binlog) add(ctx context.Context, data []byte) error {
+func (b *binlog) add(ctx context.Context, stream string, data []byte) error {
 	var watch supervise.WaitGroup
 	defer watch.Wait()
 	ctx, stored := context.WithCancel(ctx)
 	defer stored()
 	watch.Go(ctx, func() { b.watchFolder(ctx) })
-	return b.Log.addUntilStored(ctx, Piece{Stream: b.stream, From: b.stored, To: b.stored + uint64(len(data))}, data, ctx.Err)
+	return b.Log.addUntilStored(ctx, Piece{Stream: stream, From: b.stored, To: b.stored + uint64(len(data))}, data, ctx.Err)
 }
 
 // watchFolder ends mariadb-binlog when the folder is full.

@@ -20,16 +20,17 @@ import (
 
 // Restore loads a dump into an empty server, and replays all transactions of the log that began before r.At. Times in the
 // log have a resolution of one second.
-func (m *mariaDB) Restore(ctx context.Context, r Restore) (start string, err error) {
+func (m *mariaDB) Restore(ctx context.Context, r Restore) (done Replayed, err error) {
 	dsn, err := database.ReadDSN(r.To)
 	if err != nil {
-		return "", err
+		return done, err
 	}
 	empty := &mariaDB{Options{DSN: dsn, Log: m.Log}}
-	return "", empty.load(ctx, r)
+	err = empty.load(ctx, r, &done)
+	return done, err
 }
 
-func (m *mariaDB) load(ctx context.Context, r Restore) error {
+func (m *mariaDB) load(ctx context.Context, r Restore, done *Replayed) error {
 	client, err := m.open()
 	if err != nil {
 		return err
@@ -52,7 +53,7 @@ func (m *mariaDB) load(ctx context.Context, r Restore) error {
 		return err
 	}
 	defer func() { _, _ = limitPackets(context.WithoutCancel(ctx), client, limit) }()
-	cmd, err := m.command(ctx, "mariadb", "--binary-mode", maxAllowedPacket)
+	cmd, err := m.loadCommand(ctx)
 	if err != nil {
 		return err
 	}
@@ -71,13 +72,18 @@ func (m *mariaDB) load(ctx context.Context, r Restore) error {
 		_, err = io.Copy(in, dump)
 	}
 	if err == nil {
-		err = m.replay(ctx, in, r, offset)
+		*done, err = m.replay(ctx, in, r, offset)
 	}
 	err = errors.Join(err, in.Close())
 	if failed := cmd.Wait(); failed != nil { // it is the cause of the others
 		return fmt.Errorf("mariadb: %w: %s", failed, strings.TrimSpace(messages.String()))
 	}
 	return err
+}
+
+// loadCommand returns the program that executes the SQL of a restore.
+func (m *mariaDB) loadCommand(ctx context.Context) (*exec.Cmd, error) {
+	return m.command(ctx, "mariadb", "--binary-mode", maxAllowedPacket)
 }
 
 // limitPackets sets the limit of new connections to the server, and returns the former limit.
@@ -92,74 +98,76 @@ func limitPackets(ctx context.Context, client *sql.DB, limit int) (before int, e
 }
 
 // replay writes the transactions of the log as SQL, file by file. It begins at an offset in the first file.
-func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, offset uint64) error {
+func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, offset uint64) (done Replayed, err error) {
 	folder, err := os.MkdirTemp("", "pharos-restore-")
 	if err != nil {
-		return err
+		return done, err
 	}
 	defer func() { _ = os.RemoveAll(folder) }()
 	path, at := filepath.Join(folder, "binlog"), r.At
 	stream, _, _ := strings.Cut(r.Position, "/")
 	for stream != "" {
-		next, err := m.fetch(ctx, stream, path, r.Progress)
-		if err == nil {
+		stored, err := m.fetch(ctx, stream, path, r.Progress)
+		if err != nil {
+			return done, fmt.Errorf("%s: %w", stream, err)
+		}
+		size, latest, err := truncate(path)
+		if err == nil && size > offset {
 			err = convert(ctx, path, offset, at, to)
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", stream, err)
+			return done, fmt.Errorf("%s: %w", stream, err)
 		}
-		if created, err := strconv.ParseInt(next[:min(8, len(next))], 16, 64); err == nil && !at.IsZero() && created > at.Unix() {
-			return nil
+		if done.End.Position = position(stream, stored); latest.After(done.End.Time) {
+			done.End.Time = latest
 		}
-		stream, offset = next, 0
+		done.Reached = !at.IsZero() && done.End.Time.Unix() >= at.Unix()
+		if stream, err = m.successor(ctx, stream, stored); err != nil {
+			return done, err
+		}
+		if created, err := strconv.ParseInt(stream[:min(8, len(stream))], 16, 64); err == nil && !at.IsZero() && created > at.Unix() {
+			done.Reached = true
+			break
+		}
+		offset = 0
 	}
-	return nil
+	return done, nil
 }
 
-// fetch writes a file of the log, and returns the stream of the next file, or "" if that is not stored.
-func (m *mariaDB) fetch(ctx context.Context, stream, path string, progress func(bytes int)) (next string, err error) {
+// fetch writes a file of the log, and returns its size.
+func (m *mariaDB) fetch(ctx context.Context, stream, path string, progress func(bytes int)) (size uint64, err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return "", err
+		return 0, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	for data, err := range m.Log.data(ctx, stream, 0) {
 		if err != nil {
-			return "", err
+			return 0, err
 		}
 		if _, err := f.Write(data); err != nil {
-			return "", err
+			return 0, err
 		}
+		size += uint64(len(data))
 		progress(len(data))
 	}
-	const afterSlash = "0"
-	for p, err := range m.Log.list(ctx, m.Log.Prefix, m.Log.Prefix+stream+afterSlash) {
-		if err == nil && follows(p.Stream, stream) {
-			next = p.Stream
+	return size, nil
+}
+
+// successor returns the stream of the next file, or "" unless a file is known to end at this size.
+func (m *mariaDB) successor(ctx context.Context, stream string, size uint64) (string, error) {
+	for p, err := range m.Log.Pieces(ctx, linkStream(stream), size) {
+		if err != nil || p.From != size {
+			return "", err
 		}
-		return next, err
+		next, err := m.Log.Read(ctx, p)
+		return string(next), err
 	}
 	return "", nil
 }
 
-// follows reports whether a stream continues another stream: same server, and the next number.
-func follows(next, stream string) bool {
-	number := func(s string) (prefix string, n int) {
-		i := strings.LastIndexByte(s, '.')
-		n, _ = strconv.Atoi(s[i+1:])
-		return s[min(9, i+1) : i+1], n // without the time
-	}
-	a, n := number(next)
-	b, before := number(stream)
-	return a == b && n == before+1
-}
-
 // convert writes the transactions of a file as SQL.
 func convert(ctx context.Context, path string, offset uint64, at time.Time, to io.Writer) error {
-	size, err := truncate(path)
-	if err != nil || size <= offset {
-		return err
-	}
 	args := []string{"--no-defaults"}
 	if offset > 0 {
 		args = append(args, fmt.Sprint("--start-position=", offset))
@@ -172,16 +180,16 @@ func convert(ctx context.Context, path string, offset uint64, at time.Time, to i
 	return runProgram(cmd, to)
 }
 
-// truncate removes an incomplete event from the end of a file, and returns the new size.
-func truncate(path string) (uint64, error) {
+// truncate removes an incomplete event from the end of a file, and returns the new size and the latest time of an event.
+func truncate(path string) (_ uint64, latest time.Time, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
-		return 0, err
+		return 0, latest, err
 	}
 	defer func() { _ = f.Close() }()
 	info, err := f.Stat()
 	if err != nil {
-		return 0, err
+		return 0, latest, err
 	}
 	const magic, header = 4, 19
 	end := int64(magic)
@@ -193,7 +201,10 @@ func truncate(path string) (uint64, error) {
 		if size < header || end+size > info.Size() {
 			break
 		}
+		if t := time.Unix(int64(binary.LittleEndian.Uint32(event)), 0); t.After(latest) {
+			latest = t
+		}
 		end += size
 	}
-	return uint64(end), f.Truncate(end)
+	return uint64(end), latest, f.Truncate(end)
 }

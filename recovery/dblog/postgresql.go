@@ -314,7 +314,7 @@ func (s *stream) store(ctx context.Context) error {
 		s.stored, s.data = s.received, s.data[:0]
 	}
 	if s.stored >= s.markAt {
-		s.Complete(s.mark)
+		s.Complete(Mark{s.mark, position(s.name, s.stored)})
 		s.mark = time.Time{}
 	}
 	return s.confirm(ctx)

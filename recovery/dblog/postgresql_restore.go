@@ -22,28 +22,29 @@ import (
 
 // Restore creates a data directory from the output of pg_basebackup and the log. When the server starts, it recovers all
 // transactions that were committed until r.At.
-func (p *postgreSQL) Restore(ctx context.Context, r Restore) (start string, err error) {
+func (p *postgreSQL) Restore(ctx context.Context, r Restore) (done Replayed, err error) {
 	root, err := newDataDirectory(r.To)
 	if err != nil {
-		return "", err
+		return done, err
 	}
 	defer func() { _ = root.Close() }()
 	if err := extract(ctx, r.Base, root); err != nil {
-		return "", fmt.Errorf("base backup: %w", err)
+		return done, fmt.Errorf("base backup: %w", err)
 	}
 	info, err := root.Stat("backup_label")
 	if err != nil {
-		return "", err
+		return done, err
 	}
 	owner := info.Sys().(*syscall.Stat_t)
 	w := &segments{root: root, uid: int(owner.Uid), gid: int(owner.Gid), at: r.At, progress: r.Progress}
 	if err := w.restore(ctx, p.Log, r.Position); err != nil {
-		return "", fmt.Errorf("WAL: %w", err)
+		return done, fmt.Errorf("WAL: %w", err)
 	}
 	if err := errors.Join(removePaths(root), w.configure()); err != nil {
-		return "", err
+		return done, err
 	}
-	return startCommand(r.To)
+	w.done.Start, err = startCommand(r.To)
+	return w.done, err
 }
 
 // newDataDirectory creates and opens a directory, which must be empty if it exists.
@@ -143,6 +144,8 @@ type segments struct {
 	timeline int32
 	next     uint64 // position
 	later    bool   // a commit after at was found
+	gap      bool   // the log continues after a missing part
+	done     Replayed
 	scanner  scanner
 	patches  []patch // of all timelines until now
 }
@@ -182,8 +185,39 @@ func (s *segments) restore(ctx context.Context, log Log, from string) error {
 		if err := s.branch(ctx, log, system, b); err != nil {
 			return err
 		}
-		if err := s.applyPatches(); err != nil || s.later || s.next < b.end {
+		if err := s.applyPatches(); err != nil {
 			return err
+		}
+		if s.later || s.next < b.end {
+			break
+		}
+	}
+	s.done.End.Position, s.done.Reached = position(walStream(system, s.timeline), s.next), s.later
+	if s.at.IsZero() || s.gap {
+		return nil
+	}
+	return s.lookBeyond(ctx, log, system, histories)
+}
+
+// lookBeyond adds the later timelines to the result that were not needed, because they have no commit until the time to
+// restore.
+func (s *segments) lookBeyond(ctx context.Context, log Log, system string, all []history) error {
+	for _, h := range all {
+		line, err := parseHistory(h.text, h.timeline)
+		if err != nil || s.done.Reached {
+			return err
+		}
+		parent := line[max(0, len(line)-2)]
+		if h.timeline <= s.timeline || s.done.End.Position < position(walStream(system, parent.timeline), parent.end) {
+			continue
+		}
+		stream := walStream(system, h.timeline)
+		first, end, err := log.firstCommit(ctx, stream, parent.end)
+		if err != nil {
+			return err
+		}
+		if s.done.Reached = first.After(s.at); first.IsZero() {
+			s.done.End.Position = position(stream, end)
 		}
 	}
 	return nil
@@ -193,9 +227,11 @@ func (s *segments) restore(ctx context.Context, log Log, from string) error {
 func (s *segments) branch(ctx context.Context, log Log, system string, b branch) error {
 	s.timeline, s.next = b.timeline, s.next&^(Segment-1)
 	s.scanner = scanner{next: s.next}
-	found := func(_ uint64, t time.Time) { s.later = s.later || !s.at.IsZero() && t.After(s.at) }
+	found := func(_ uint64, t time.Time) {
+		s.done.End.Time, s.later = t, s.later || !s.at.IsZero() && t.After(s.at)
+	}
 	for data, err := range log.data(ctx, walStream(system, b.timeline), s.next) {
-		if errors.Is(err, errMissing) { // a later base backup continues there
+		if s.gap = errors.Is(err, errMissing); s.gap { // a later base backup continues there
 			break
 		}
 		if err != nil {

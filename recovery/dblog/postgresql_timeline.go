@@ -112,7 +112,7 @@ func (l Log) branches(ctx context.Context, system string, timeline int32, from u
 		}
 		first := time.Time{}
 		if !at.IsZero() {
-			if first, err = l.firstCommit(ctx, walStream(system, h.timeline), line[len(line)-2].end); err != nil {
+			if first, _, err = l.firstCommit(ctx, walStream(system, h.timeline), line[len(line)-2].end); err != nil {
 				return nil, err
 			}
 		}
@@ -123,9 +123,10 @@ func (l Log) branches(ctx context.Context, system string, timeline int32, from u
 	return result, nil
 }
 
-// firstCommit returns the time of the first commit after a position, or zero if there is none.
-func (l Log) firstCommit(ctx context.Context, stream string, from uint64) (first time.Time, err error) {
-	s := scanner{next: from &^ (pageSize - 1)}
+// firstCommit returns the time of the first commit after a position, or zero if there is none, and how far it has read.
+func (l Log) firstCommit(ctx context.Context, stream string, from uint64) (first time.Time, read uint64, err error) {
+	read = from &^ (pageSize - 1)
+	s := scanner{next: read}
 	found := func(end uint64, t time.Time) {
 		if first.IsZero() && end > from {
 			first = t
@@ -136,12 +137,13 @@ func (l Log) firstCommit(ctx context.Context, stream string, from uint64) (first
 			break
 		}
 		if err != nil {
-			return first, err
+			return first, read, err
 		}
+		read += uint64(len(data))
 		if s.scan(data, found); !first.IsZero() {
-			return first, nil
+			return first, read, nil
 		}
 	}
 	s.finish(found)
-	return first, nil
+	return first, read, nil
 }

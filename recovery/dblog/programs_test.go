@@ -2,6 +2,7 @@ package dblog
 
 import (
 	"io"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -23,9 +24,11 @@ func TestPasswordsAreNoArguments(t *testing.T) {
 			t.Errorf("%s: found the command %s with the input %q", dsn, cmd, input)
 		}
 	}
-	cmd, err := (&mariaDB{Options{DSN: "u:MARKER@tcp(a:3306)/"}}).command(t.Context(), "mariadb-dump")
-	if err != nil || strings.Contains(cmd.String(), "MARKER") || !slices.Contains(cmd.Env, "MYSQL_PWD=MARKER") {
-		t.Errorf("found the command %s, %v", cmd, err)
+	m := &mariaDB{Options{DSN: "u:MARKER@tcp(a:3306)/"}}
+	for _, cmd := range []*exec.Cmd{must(m.command(t.Context(), "mariadb-dump")), must(m.loadCommand(t.Context()))} {
+		if strings.Contains(cmd.String(), "MARKER") || !slices.Contains(cmd.Env, "MYSQL_PWD=MARKER") {
+			t.Errorf("found the command %s", cmd)
+		}
 	}
 }
 
