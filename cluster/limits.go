@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 // checkRule returns an error if an entry has a merge rule or a format that its kind can't have.
 // Such an entry would win against all valid entries with its key, and have no effect itself. The
 // decoder does not check this: a peer of an older release may forward it beside valid entries.
+// Only orders have tombstones: any other entry could vanish without a trace, by their collection.
 func (s *Sealed) checkRule() error {
 	switch info := s.Entry.Kind.Info(); {
 	case info.Kind == "":
@@ -17,6 +19,8 @@ func (s *Sealed) checkRule() error {
 		return fmt.Errorf("found merge rule %d, expected %d", s.rule, info.Merge)
 	case s.later:
 		return fmt.Errorf("found entry format %d, expected %d", s.leaf[0], leafFormat)
+	case s.Entry.Deleted && !info.Order:
+		return errors.New("found a tombstone, but only orders can be cleared")
 	}
 	return nil
 }

@@ -135,3 +135,23 @@ func TestARaisedIncarnationLocksNoNodeOut(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyOrdersHaveTombstones(t *testing.T) {
+	g := newRig(t, 3, 1)
+	a := g.nodes["n1"]
+	g.writeRecords(g.nodes["n3"])
+	g.run(time.Second)
+	list := []policy.Entry{g.cutOf("n3")}
+	for _, kind := range policy.Kinds(func(k policy.KindInfo) bool { return !k.Order && k.Kind != policy.KindAudit }) {
+		list = append(list, g.entry(g.nodes["n3"], kind, policy.Revocation{Node: "n9", Key: publicOf(9)}.String(), ""))
+	}
+	for i := range list {
+		list[i].Deleted = true
+	}
+	if err := g.inject("n1", g.ring().singlesPacket("n3", sealed(t, 3, list...), false)); err != nil {
+		t.Fatal(err)
+	}
+	if len(a.disk) != 3 || len(a.r.tombs) > 0 || len(a.notes(NoteRefused)) != len(list) {
+		t.Errorf("found %v and the notes %v, expected the three records and %d refusals", a.disk, a.out.Notes, len(list))
+	}
+}

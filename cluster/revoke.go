@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"crypto/ed25519"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -43,8 +42,6 @@ func (r *Replica) checkRevocation(e policy.Entry) error {
 	switch {
 	case err != nil:
 		return err
-	case e.Deleted:
-		return errors.New("a revocation can't be cleared")
 	case r.ring.lists(revocation.Key):
 		return fmt.Errorf("the configuration on %s still lists the revoked key of %s: if that node was stolen, remove the key and reload", r.cfg.Self, revocation.Node)
 	}
@@ -136,12 +133,22 @@ func (r *Replica) PreviewRevoke(node policy.NodeID, since time.Time) (RevokeEffe
 	return effect, nil
 }
 
+// Revoked reports whether a revocation covers an audit record. It covers every deletion of records
+// by its key, because the thief chooses the stamp.
+func (r *Replica) Revoked(s *Sealed) bool {
+	if _, revoked := r.revoked[string(s.former)]; !revoked || r.revoked.cover(s) {
+		return revoked
+	}
+	rec, _ := decodeRecord(s.Entry)
+	return rec.Cut != nil
+}
+
 // AuditEntries returns the audit records, with Revoked set, in no order.
 func (r *Replica) AuditEntries() []policy.Entry {
 	var list []policy.Entry
 	for s := range r.Entries(policy.KindAudit) {
 		e := s.Entry
-		e.Revoked = r.revoked.cover(s)
+		e.Revoked = r.Revoked(s)
 		list = append(list, e)
 	}
 	return list

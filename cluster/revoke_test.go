@@ -280,3 +280,18 @@ func TestAHostileNodeRestoresNoOrderThatHasJustEnded(t *testing.T) {
 		t.Errorf("found %v, expected the tombstone", a.disk)
 	}
 }
+
+func TestABackdatedCutOfARevokedKeyBreaksTheChain(t *testing.T) {
+	g := newRig(t, 3, 1)
+	a, thief := g.nodes["n1"], g.nodes["n3"]
+	g.writeRecords(thief)
+	g.run(time.Second)
+	g.write(thief, g.cutOf("n3"))
+	g.run(time.Second)
+	g.rekey("n3", 0)
+	g.reload("n1")
+	g.revoke(a, "n3", g.now)
+	if diff := cmp.Diff([]Break{{4, "a revoked key has deleted the records up to 3"}}, Verify(a.r.AuditEntries())[0].Breaks); diff != "" {
+		t.Error(diff)
+	}
+}
