@@ -43,13 +43,16 @@ func (r *Replica) Denied() uint64 { return r.denied }
 
 // checkPermission returns nil if the author of an entry may write it. Stored entries outlast the
 // role and the key of their author, so it is enough that its countersigner or relay may write it.
+// If the author still has the role, any countersigner that is not exposed is enough: after the loss
+// of the only node with a role, no other node has it.
 func (r *Replica) checkPermission(s *Sealed, relay policy.NodeID) error {
+	byAuthor := r.cfg.Members[s.Entry.Stamp.Node].Roles.MayWrite(s.Entry)
 	switch {
 	case r.mayVouch(relay, s):
 		return nil
 	case s.countSig == nil:
-		return r.cfg.Members[s.Entry.Stamp.Node].Roles.MayWrite(s.Entry)
-	case r.mayVouch(s.countBy, s) && r.ring.checkCounter(s) == nil:
+		return byAuthor
+	case (r.mayVouch(s.countBy, s) || byAuthor == nil && !r.exposed(s.countBy)) && r.ring.checkCounter(s) == nil:
 		return nil
 	}
 	return fmt.Errorf("its countersigner %s may not write such entries", s.countBy)

@@ -90,6 +90,9 @@ func TestCountersignatureNeedsTheRole(t *testing.T) {
 		for _, author := range []policy.NodeID{"n2", "invented"} {
 			g := newRig(t, 3, 1)
 			g.setRoles("n3", tt.roles, "n1", "n2")
+			if !tt.roles.Exposed {
+				g.setRoles("n2", tt.roles, "n1") // the role of the author would be enough
+			}
 			e := g.entry(g.nodes["n3"], tt.kind, strings.Replace(tt.key, "AUTHOR", string(author), 1), "{}")
 			e.Stamp.Node = author
 			sealed, err := seal("test", keyOf(9), []policy.Entry{e})
@@ -102,6 +105,39 @@ func TestCountersignatureNeedsTheRole(t *testing.T) {
 			if got := g.nodes["n1"].writerOf(e.Kind, e.Key); got != "" {
 				t.Errorf("%+v: found an entry of %s, expected none", tt, got)
 			}
+		}
+	}
+}
+
+// n1 is the only node with roles, and has lost its disk and its key.
+func TestARebuiltNodeGetsTheRecordsOfItsRoles(t *testing.T) {
+	g := newRig(t, 3, 1)
+	g.setRoles("n2", policy.NodeRoles{}, g.order...)
+	g.setRoles("n3", policy.NodeRoles{}, g.order...)
+	kinds := []policy.Kind{policy.KindRun, policy.KindPrimary, policy.KindDirection}
+	for _, kind := range kinds {
+		g.write(g.nodes["n1"], g.entry(g.nodes["n1"], kind, "old", "{}"))
+	}
+	g.mustAgree(time.Second)
+	g.rekey("n1", 8)
+	g.reload("n2", "n3")
+	rebuilt := g.startEmpty("n1")
+	g.upAll()
+	g.mustAgree(time.Second)
+	g.run(time.Second)
+
+	// n3 is hostile. It signs with its own key and with an invented key.
+	for _, signer := range []int{3, 9} {
+		forged := sealed(t, signer, g.entry(rebuilt, policy.KindRun, "forged", "{}"))[0].signedWith(publicOf(signer)).countersign("test", "n3", keyOf(3))
+		for _, id := range g.order[:2] {
+			if err := g.inject(id, g.ring().singlesPacket("n3", []*Sealed{forged}, false)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	for _, n := range []*node{rebuilt, g.nodes["n2"]} {
+		if len(n.disk) != len(kinds) || n.writerOf(policy.KindRun, "forged") != "" {
+			t.Errorf("%s has %v, expected only the old records", n.id, n.disk)
 		}
 	}
 }
