@@ -15,7 +15,7 @@ import (
 func (r *Replica) admits(s *Sealed, from, relay policy.NodeID, now time.Time) bool {
 	err := r.checkPermission(s, relay)
 	if err == nil {
-		err = r.quota.check(s, r.entries.get(s.Entry.EntryKey()), r.cfg.AuditRecords)
+		err = r.quota.check(s, r.entries.get(s.Entry.EntryKey()), r.cfg.AuditRecords, s.former != nil && r.cfg.Newcomer(now))
 	}
 	if err == nil {
 		return true

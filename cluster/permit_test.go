@@ -221,17 +221,34 @@ func TestQuota(t *testing.T) {
 	}
 	for kind, want := range map[policy.Kind]int{policy.KindSent: 64, policy.KindAudit: 66, "of-tomorrow": 4} {
 		q, s, n := quota{}, of("a", kind), 0
-		for ; n < 100 && q.check(s, nil, 1024) == nil; n++ {
+		for ; n < 100 && q.check(s, nil, 1024, false) == nil; n++ {
 			q.add(s)
 		}
 		if n != want {
 			t.Errorf("%s: found room for %d MiB, expected %d", kind, n, want)
 		}
-		if q.check(s, s, 1024) != nil || q.check(of("b", kind), nil, 1024) != nil || q.check(of("a", policy.KindDrain), nil, 1024) != nil {
+		if q.check(s, s, 1024, false) != nil || q.check(of("b", kind), nil, 1024, false) != nil || q.check(of("a", policy.KindDrain), nil, 1024, false) != nil {
 			t.Errorf("%s: a full quota keeps out a new version, another author or another kind", kind)
 		}
-		if q.remove(s); q.check(s, nil, 1024) != nil {
+		if q.remove(s); q.check(s, nil, 1024, false) != nil {
 			t.Errorf("%s: a removed entry leaves no room", kind)
+		}
+	}
+}
+
+func TestEachFormerKeyHasItsOwnQuota(t *testing.T) {
+	leaf, q := make([]byte, kindQuota/64-entryCost), quota{}
+	for key := range newcomerKeys + 1 {
+		s := &Sealed{Entry: policy.Entry{Kind: policy.KindSent, Stamp: policy.Stamp{Node: "a"}}, leaf: leaf, former: publicOf(key)}
+		if err := q.check(s, nil, 0, true); (err == nil) != (key < newcomerKeys) {
+			t.Errorf("a newcomer with %d full keys: found %v", key, err)
+		}
+		n := 0
+		for ; n < 100 && q.check(s, nil, 0, false) == nil; n++ {
+			q.add(s)
+		}
+		if n != 64 {
+			t.Errorf("key %d: found room for %d MiB, expected 64", key, n)
 		}
 	}
 }
