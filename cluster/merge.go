@@ -77,7 +77,7 @@ func (r *Replica) mergeOwn(sealed []*Sealed) (taken []*Sealed) {
 		r.put(s)
 		taken = append(taken, s)
 		if s.Entry.Kind == policy.KindRevoke {
-			r.applyRevocations()
+			r.addRevocation(s.Entry)
 		}
 	}
 	return taken
@@ -123,7 +123,7 @@ func (r *Replica) mergeEntry(s *Sealed, from, relay policy.NodeID, now time.Time
 	case s.Entry.Kind == policy.KindAudit:
 		r.out.Audit = append(r.out.Audit, s.Entry)
 	case s.Entry.Kind == policy.KindRevoke:
-		r.applyRevocations()
+		r.addRevocation(s.Entry)
 	default:
 		r.out.Merged = append(r.out.Merged, s.Entry)
 	}

@@ -9,10 +9,11 @@ import (
 // Limits of the stored entries of one key of an author, in bytes of memory. They are far above the needs of
 // a node. Each kind has its own limit, so that a flood of alarms can't keep out orders.
 const (
-	kindQuota    = 64 << 20 // for each known kind
-	unknownQuota = 4 << 20  // for all unknown kinds together
-	recordQuota  = 2 << 10  // added for each audit record that a node keeps
-	entryCost    = 512      // of an entry, beside its leaf
+	kindQuota    = 64 << 20  // for each known kind
+	unknownQuota = 4 << 20   // for all unknown kinds together
+	revokeQuota  = 256 << 10 // for about 400 revocations, which are never removed
+	recordQuota  = 2 << 10   // added for each audit record that a node keeps
+	entryCost    = 512       // of an entry, beside its leaf
 )
 
 // newcomerKeys is the number of full quotas that all former keys together may use on a node without
@@ -51,6 +52,8 @@ func (q quota) check(s, held *Sealed, records int, newcomer bool) error {
 	switch a.kind {
 	case "":
 		limit = unknownQuota
+	case policy.KindRevoke:
+		limit = revokeQuota
 	case policy.KindAudit:
 		limit += records * recordQuota
 	}

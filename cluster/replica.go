@@ -35,12 +35,13 @@ type Config struct {
 // Replica holds the entries of a node and synchronizes them with its peers. It is a state machine
 // without clock, socket or goroutine, and is not safe for concurrent use.
 type Replica struct {
-	cfg     Config
-	ring    *Keyring
-	former  formerKeys
-	revoked revocations
-	seen    *seenSet
-	rand    *rand.Rand
+	cfg      Config
+	ring     *Keyring
+	former   formerKeys
+	revoked  revocations
+	revoking bool // see finishRevocations
+	seen     *seenSet
+	rand     *rand.Rand
 
 	entries   entrySet
 	tree      tree
@@ -304,6 +305,7 @@ func (r *Replica) Forget(keys []policy.EntryKey, now time.Time) Out {
 func (r *Replica) Receive(list []Message, now time.Time) Out {
 	for i := range list {
 		r.receive(list[i], now)
+		r.finishRevocations() // the next packet may have an order for the key of a discarded entry
 	}
 	return r.done()
 }
@@ -394,6 +396,7 @@ func (r *Replica) holds(s *Sealed) bool {
 
 // done returns the collected duties of a call.
 func (r *Replica) done() Out {
+	r.finishRevocations()
 	out := r.out
 	r.out = Out{}
 	out.Wake = r.timers.next()

@@ -15,12 +15,15 @@ import (
 // revocations has the earliest revoked stamp of each key, in ms since 1970.
 type revocations map[string]int64
 
-func (v revocations) add(e policy.Entry) {
+// add reports whether a revocation covers more than those before it.
+func (v revocations) add(e policy.Entry) bool {
 	if r, err := policy.ParseRevocation(e.Key); err == nil {
 		if since, ok := v[string(r.Key)]; !ok || r.Since.UnixMilli() < since {
 			v[string(r.Key)] = r.Since.UnixMilli()
+			return true
 		}
 	}
+	return false
 }
 
 // cover reports whether an entry is signed with a revoked key. Only former keys can be revoked.
@@ -61,10 +64,20 @@ func (r *Replica) passesRevocations(s *Sealed, from policy.NodeID) bool {
 	return false
 }
 
+// addRevocation keeps out covered entries at once. finishRevocations discards the stored entries.
+func (r *Replica) addRevocation(e policy.Entry) { r.revoking = r.revoked.add(e) || r.revoking }
+
+// finishRevocations applies the revocations of a batch together, because that reads all entries.
+func (r *Replica) finishRevocations() {
+	if r.revoking {
+		r.applyRevocations()
+	}
+}
+
 // applyRevocations reads the stored revocations, and discards the entries that they cover. It also
 // discards the revocation of a key that the configuration lists again.
 func (r *Replica) applyRevocations() {
-	r.revoked = revocations{}
+	r.revoked, r.revoking = revocations{}, false
 	var list []*Sealed
 	for s := range r.Entries(policy.KindRevoke) {
 		if r.checkRevocation(s.Entry) == nil {
@@ -100,7 +113,7 @@ func (r *Replica) applyRevocations() {
 type RevokeEffect struct {
 	Revocations []policy.Revocation
 	Discarded   []policy.Entry // sorted by stamp
-	Kept        []policy.Entry // entries with these keys and an earlier stamp, sorted by stamp
+	Kept        []policy.Entry // revocations and earlier entries with these keys, sorted by stamp
 }
 
 // PreviewRevoke returns the effect of revoking the keys of a node that the configuration no longer
@@ -123,7 +136,7 @@ func (r *Replica) PreviewRevoke(node policy.NodeID, since time.Time) (RevokeEffe
 	for s := range r.Entries() {
 		if revoked.discard(s) {
 			effect.Discarded = append(effect.Discarded, s.Entry)
-		} else if all.discard(s) {
+		} else if all.cover(s) && s.Entry.Kind != policy.KindAudit {
 			effect.Kept = append(effect.Kept, s.Entry)
 		}
 	}

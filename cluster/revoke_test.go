@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"crypto/ed25519"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -293,5 +294,31 @@ func TestABackdatedCutOfARevokedKeyBreaksTheChain(t *testing.T) {
 	g.revoke(a, "n3", g.now)
 	if diff := cmp.Diff([]Break{{4, "a revoked key has deleted the records up to 3"}}, Verify(a.r.AuditEntries())[0].Breaks); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestTheRevocationsOfAThiefAreLimitedAndShown(t *testing.T) {
+	g := newRig(t, 3, 1)
+	a := g.nodes["n1"]
+	var flood []policy.Entry
+	for i := range 500 {
+		flood = append(flood, g.entry(g.nodes["n3"], policy.KindRevoke, policy.Revocation{Node: "n9", Key: fmt.Appendf(nil, "%032d", i)}.String(), ""))
+	}
+	for batch := range slices.Chunk(sealed(t, 3, flood...), 50) {
+		if err := g.inject("n1", g.ring().singlesPacket("n3", batch, false)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	stored := len(a.disk)
+	if stored < 300 || stored > 450 {
+		t.Errorf("found %d revocations, expected about 400", stored)
+	}
+	if a.r.addRevocation(flood[0]); a.r.revoking {
+		t.Error("a repeated revocation reads all entries again")
+	}
+	g.rekey("n3", 0)
+	g.reload("n1")
+	if effect := g.revoke(a, "n3", time.Time{}); len(effect.Kept) != stored || len(effect.Discarded) > 0 {
+		t.Errorf("found %d kept and %d discarded entries, expected %d kept", len(effect.Kept), len(effect.Discarded), stored)
 	}
 }

@@ -66,7 +66,7 @@ func (a *app) revoke(ctx context.Context, c *api.Client, q api.RevokeRequest) er
 func (p *page) revokeResult(node policy.NodeID, res api.RevokeResult) {
 	p.revokedEntries("Discarded", res.Discarded, true)
 	if len(res.Kept) > 0 {
-		p.revokedEntries("Kept, although a thief can backdate stamps", res.Kept, false)
+		p.revokedEntries("Kept, although a thief may have written them", res.Kept, false)
 	}
 	p.preview(res.Preview.Names)
 	if !slices.ContainsFunc(res.Preview.Names, func(n policy.PreviewName) bool { return n.Changed }) {

@@ -24,7 +24,7 @@ type RevokeRequest struct {
 type RevokeResult struct {
 	OrderResult
 	Discarded []RevokedEntry `json:"discarded" doc:"oldest first"`
-	Kept      []RevokedEntry `json:"kept" doc:"entries with a stamp before since, oldest first"`
+	Kept      []RevokedEntry `json:"kept" doc:"revocations that the node has signed, and entries with a stamp before since, oldest first"`
 }
 
 // RevokedEntry is an entry that a revoked key has signed. A thief can choose all of its fields.
