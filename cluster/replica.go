@@ -361,11 +361,13 @@ func (r *Replica) dispatch(m *Message, p *peer, now time.Time) {
 
 func (r *Replica) receiveEntries(m *Message, now time.Time) {
 	r.noteRefused(m.refused)
-	before := r.seq
+	before, revokedAt := r.seq, r.lastRevocation(now)
 	due := map[policy.NodeID][]policy.Stamp{}
 	for _, s := range m.entries {
 		held := r.holds(s)
-		if !held && !r.stale(s, now) {
+		// A revocation may have discarded the entry that had replaced a replayed entry.
+		overtaken := s.Entry.Kind != policy.KindRevoke && s.Entry.Stamp.Time().Before(revokedAt)
+		if !held && !overtaken && !r.stale(s, now) {
 			held = r.mergeReceived(m, s, now)
 		}
 		if held && m.wantAck {

@@ -109,6 +109,17 @@ func (r *Replica) applyRevocations() {
 	r.unwanted = newRecentEntries(cap(r.unwanted.ring)) // discarded orders may have made entries obsolete
 }
 
+// lastRevocation returns the time of the newest revocation, or zero. It ignores stamps in the future,
+// with which a thief could stop all direct messages for good.
+func (r *Replica) lastRevocation(now time.Time) (last time.Time) {
+	for _, s := range r.entries[policy.KindRevoke] {
+		if at := s.Entry.Stamp.Time(); at.After(last) && at.Sub(now) <= maxSkew {
+			last = at
+		}
+	}
+	return last
+}
+
 // RevokeEffect is the effect of revoking the former keys of a node.
 type RevokeEffect struct {
 	Revocations []policy.Revocation

@@ -322,3 +322,27 @@ func TestTheRevocationsOfAThiefAreLimitedAndShown(t *testing.T) {
 		t.Errorf("found %d kept and %d discarded entries, expected %d kept", len(effect.Kept), len(effect.Discarded), stored)
 	}
 }
+
+// The revocation discards the tombstone. The thief has recorded the order, and still has the gossip key.
+func TestAClearedOrderIsNotReplayedAfterARevocation(t *testing.T) {
+	g := newRig(t, 3, 1)
+	a, b, thief := g.nodes["n1"], g.nodes["n2"], g.nodes["n3"]
+	recorded := g.ring().singlesPacket("n2", sealed(t, 2, g.entry(b, policy.KindDrain, "cleared", "")), false)
+	g.run(time.Second)
+	end := g.entry(thief, policy.KindDrain, "cleared", "")
+	end.Deleted = true
+	ahead := g.entry(thief, policy.KindRevoke, policy.Revocation{Node: "n9", Key: publicOf(9)}.String(), "")
+	ahead.Stamp.Wall += time.Hour.Milliseconds()
+	g.write(thief, end, ahead)
+	g.run(time.Second)
+	g.rekey("n3", 0)
+	g.reload("n1", "n2")
+	g.revoke(a, "n3", time.Time{})
+	g.run(time.Second)
+	for _, packet := range [][]byte{recorded, g.ring().singlesPacket("n2", sealed(t, 2, g.entry(b, policy.KindDrain, "new", "")), false)} {
+		if err := g.inject("n1", packet); err != nil {
+			t.Fatal(err)
+		}
+	}
+	g.wantDrains("new n2", "n1")
+}
