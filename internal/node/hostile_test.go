@@ -269,3 +269,40 @@ services:
 		}
 	})
 }
+
+func TestRecordsOfRemovedNodesAndRevokedKeysAreNoEvents(t *testing.T) {
+	now := time.Unix(1_900_000_000, 0)
+	key := func(name policy.NodeID) ed25519.PrivateKey {
+		return ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%32s", name))
+	}
+	public := func(name policy.NodeID) ed25519.PublicKey { return key(name).Public().(ed25519.PublicKey) }
+	cfg := cluster.Config{Cluster: "test", Members: map[policy.NodeID]cluster.Member{}, Former: map[policy.NodeID][]ed25519.PublicKey{}}
+	start := func(self policy.NodeID, stored []*cluster.Sealed) *cluster.Replica {
+		cfg.Self, cfg.Key = self, key(self)
+		r, _, err := cluster.New(cfg, stored, now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return r
+	}
+	var stored []*cluster.Sealed
+	for _, id := range []policy.NodeID{"removed", "revoked", "honest"} {
+		cfg.Members[id], cfg.Former[id] = cluster.Member{PublicKey: public(id)}, []ed25519.PublicKey{public(id)}
+		stamp := policy.Stamp{Wall: now.UnixMilli(), Node: id}
+		list := []policy.Entry{{Kind: policy.KindAudit, Key: string(id) + "/aa/1", Stamp: stamp, Value: []byte(`{"what":"order"}`)}}
+		if id == "honest" {
+			list = append(list, policy.Entry{Kind: policy.KindRevoke, Key: policy.Revocation{Node: "revoked", Key: public("revoked")}.String(), Stamp: stamp.Next(id)})
+		}
+		sealed, err := start(id, nil).Seal(list)
+		if err != nil {
+			t.Fatal(err)
+		}
+		stored = append(stored, sealed...)
+	}
+	delete(cfg.Members, "removed")
+	cfg.Members["revoked"] = cluster.Member{PublicKey: public("new")}
+	r := start("honest", stored)
+	if got := eventRecords(r, cfg.Members, time.Time{}); len(r.AuditEntries()) != 3 || len(got) != 1 || got[0].Stamp.Node != "honest" {
+		t.Errorf("found %v among %d records, expected that of the honest node among 3", got, len(r.AuditEntries()))
+	}
+}

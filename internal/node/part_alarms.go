@@ -76,22 +76,27 @@ func (r *receivers) sync(ctx context.Context, delivered map[string]policy.Sent) 
 
 // Events implements api.Backend.
 func (n *Node) Events(ctx context.Context, since, until time.Time) ([]api.Event, error) {
-	audit, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) (list []policy.Entry) {
-		members := members(l.deployed.settings, l.key)
-		for s := range l.Replica.Entries(policy.KindAudit) {
-			if members[s.Entry.Stamp.Node].Roles.Exposed {
-				continue // it could invent orders and failovers
-			}
-			if !s.Entry.Stamp.Time().Before(since) && cluster.IsRecordOf(s.Entry, "order", "plan", notify.AuditKind) {
-				list = append(list, s.Entry)
-			}
-		}
-		return list
+	audit, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry {
+		return eventRecords(l.Replica, members(l.deployed.settings, l.key), since)
 	})
 	if err != nil {
 		return nil, err
 	}
 	return n.notifier.History.Between(since, until, cluster.Records(audit)), nil
+}
+
+// eventRecords returns the audit records of events. It skips those of exposed and removed nodes and
+// of revoked keys, which may have invented orders and failovers.
+func eventRecords(replica *cluster.Replica, members map[policy.NodeID]cluster.Member, since time.Time) (list []policy.Entry) {
+	for s := range replica.Entries(policy.KindAudit) {
+		if m, configured := members[s.Entry.Stamp.Node]; !configured || m.Roles.Exposed || s.Entry.Stamp.Time().Before(since) {
+			continue
+		}
+		if cluster.IsRecordOf(s.Entry, "order", "plan", notify.AuditKind) && !replica.Revoked(s) {
+			list = append(list, s.Entry)
+		}
+	}
+	return list
 }
 
 var descAlarm = desc("alarm", "1 for each active alarm.", "alarm", "code", "level", "acknowledged")
