@@ -92,7 +92,7 @@ func BenchmarkMemory(b *testing.B) {
 		return m.HeapAlloc
 	}
 	for b.Loop() {
-		g := newRig(b, 1, 1)
+		g := newRig(b, 2, 1)
 		before := heap()
 		r := g.nodes["n1"].r
 		for _, s := range stock(b, g, 100_000, 200) {

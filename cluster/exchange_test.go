@@ -11,22 +11,25 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// stock is many sealed entries of n1, as a test's common past.
-func stock(t testing.TB, g *rig, n, size int) []*Sealed {
+// stock is many sealed entries, as a test's common past. Each author writes 50,000, to stay within its quota.
+func stock(t testing.TB, g *rig, n, size int) (all []*Sealed) {
 	t.Helper()
-	clock := Clock{Node: "n1"}
-	var list []policy.Entry
-	for i := range n {
-		list = append(list, policy.Entry{
-			Kind: policy.KindMove, Key: fmt.Sprintf("service-%d/0", i), Stamp: clock.Stamp(g.now.Add(-time.Hour)), Author: machine,
-			Value: []byte(fmt.Sprintf("%0*d", size, i)),
-		})
+	for author := 1; len(all) < n; author++ {
+		clock := Clock{Node: g.order[author-1]}
+		var list []policy.Entry
+		for i := len(all); i < min(n, author*50_000); i++ {
+			list = append(list, policy.Entry{
+				Kind: policy.KindMove, Key: fmt.Sprintf("service-%d/0", i), Stamp: clock.Stamp(g.now.Add(-time.Hour)), Author: machine,
+				Value: []byte(fmt.Sprintf("%0*d", size, i)),
+			})
+		}
+		sealed, err := seal("test", keyOf(author), list)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, sealed...)
 	}
-	sealed, err := seal("test", keyOf(1), list)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return sealed
+	return all
 }
 
 func (g *rig) fill(list []*Sealed, ids ...policy.NodeID) {
