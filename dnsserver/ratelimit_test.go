@@ -157,7 +157,7 @@ func TestClientNetworks(t *testing.T) {
 		"10.1.2.3", "172.31.255.255", "192.168.0.1", "100.64.0.0", "100.127.255.255", "127.0.0.2", "::1", "fd00::1", "::ffff:10.1.2.3",
 		"198.51.100.53", "2001:db8::53",
 	} {
-		if !s.whole(from, q) || !s.whole(from, q) {
+		if first, second := s.whole(from, q), s.whole(from, q); !first || !second {
 			t.Errorf("%s is not exempt", from)
 		}
 	}
