@@ -200,13 +200,15 @@ func TestInvalidRequests(t *testing.T) {
 func TestDeclinedFailover(t *testing.T) {
 	for name, before := range map[string]func(context.Context, *world){
 		"it replaces a run that has promoted": func(ctx context.Context, w *world) {
-			w.faults = []fault{{call: "redirect", number: 1, effect: "restart", site: "city-b", length: time.Hour}}
+			w.locked(func() {
+				w.faults = []fault{{call: "redirect", number: 1, effect: "restart", site: "city-b", length: time.Hour}}
+			})
 			_, _ = w.console().Start(ctx, Request{Plan: "p", Kind: Switchover, Reason: "r"})
 			time.Sleep(30 * time.Second)
 			w.locked(func() { w.answer = "city-a" })
 		},
 		"the source is lost, and the owner has changed": func(_ context.Context, w *world) {
-			w.faults = []fault{{call: "store run", number: 3, effect: "crash", length: time.Hour}}
+			w.locked(func() { w.faults = []fault{{call: "store run", number: 3, effect: "crash", length: time.Hour}} })
 			w.locked(func() { w.switchOff("city-a") })
 			time.Sleep(voteExpiry + tick)
 		},
