@@ -87,7 +87,7 @@ func (r *databases) targetObstacles(ctx context.Context, s replicaSet, loss poli
 		return []string{m.problem()}
 	case !r.run.Planned():
 		if !tolerable(loss) && !r.run.DataLoss {
-			return append(m.obstacles(), fmt.Sprintf("data loss of %s (rule data-loss)", lossText(loss)))
+			return append(m.obstacles(), lossObstacle(loss))
 		}
 	case m.state.Role != database.Replica:
 		list = append(list, fmt.Sprintf("%s is a %s, expected a replica", m, m.state.Role))
@@ -157,7 +157,7 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 	last := all.primaries[m.database.Name]
 	run, err := all.find(last.Run)
 	if err != nil || !m.replaced(all) {
-		return r.newestLag(m.database.Name).Loss(string(m.Site))
+		return r.newestLag(m.database.Name).Loss(string(m.Site), time.Now())
 	}
 	loss := policy.Loss{Object: m.database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: run.Promoting.UTC().Truncate(time.Second)}
 	if run.Moved.IsZero() {
@@ -167,11 +167,13 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 }
 
 // tolerable reports whether a confirmation is enough for the loss of a database. Otherwise, the rule
-// data-loss rejects the run: the loss may be more than the lag of a working replica.
+// data-loss rejects the run: the loss misses the RPO, or may be more than the lag of a working replica.
 func tolerable(l policy.Loss) bool {
 	switch l.Condition {
-	case policy.LossPrimaryWorks, policy.LossDiverged, policy.LossPromoted:
+	case policy.LossDiverged, policy.LossPromoted:
 		return true
+	case policy.LossSourceFailed, policy.LossPrimaryWorks:
+		return l.Measured() <= longestLoss && !l.Missed()
 	}
 	return l.Known && l.AtMost <= longestLoss
 }

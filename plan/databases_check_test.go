@@ -47,26 +47,42 @@ func TestDatabaseLoss(t *testing.T) {
 	behind := func(d time.Duration) lag.Member {
 		return lag.Member{Site: "remote", Role: database.Replica, Reason: "primary unreachable", CompleteTo: failed.Add(-d)}
 	}
-	for want, members := range map[string][]lag.Member{
-		"at most 1.9s, the changes since 03:12:06 (RPO goal 1m: met), known":                         {lost, behind(1801 * time.Millisecond)},
-		"at most 40s, the changes since 03:11:28 (RPO goal 1m: met), known, needs --break-glass":     {lost, behind(40 * time.Second)},
-		"at most 2m0s, the changes since 03:10:08 (RPO goal 1m: missed), known, needs --break-glass": {lost, behind(2 * time.Minute)},
-		"none: it is the primary, known":                                                             {lost, promoted},
-		"the changes that only city-a has accepted":                                                  {working, promoted},
-		"the last changes: the primary at city-a still works, and 'pharos switchover' loses nothing": {working, behind(0)},
-		"unknown: the changes since 03:12:07, needs --break-glass":                                   {behind(time.Second)},
-		"unknown: its lag was never measured, needs --break-glass":                                   {lost},
+	lagging := func(d time.Duration) lag.Member {
+		return lag.Member{Site: "remote", Role: database.Replica, Received: &d, CompleteTo: failed.Add(-d)}
+	}
+	const (
+		bound   = ". If the source accepted no writes after 03:12:08, that is at most "
+		works   = ". The primary at city-a still works, and the replica is "
+		planned = ". A planned run loses nothing"
+		refused = ", needs --break-glass"
+	)
+	for _, tt := range []struct {
+		rpo     time.Duration // in seconds
+		members []lag.Member
+		want    string
+	}{
+		{60, []lag.Member{lost, behind(1801 * time.Millisecond)}, "all changes since 03:12:06" + bound + "1.9s (RPO goal 1m: met)"},
+		{60, []lag.Member{lost, behind(40 * time.Second)}, "all changes since 03:11:28" + bound + "40s (RPO goal 1m: met)" + refused},
+		{2, []lag.Member{lost, behind(3 * time.Second)}, "all changes since 03:12:05" + bound + "3s (RPO goal 2s: missed)" + refused},
+		{5, []lag.Member{lost, promoted}, "none: it is the primary, known"},
+		{5, []lag.Member{working, promoted}, "the changes that only city-a has accepted"},
+		{5, []lag.Member{working, lagging(200 * time.Millisecond)}, "up to all changes since 03:12:07" + works + "200ms behind (RPO goal 5s: met)" + planned},
+		{5, []lag.Member{working, lagging(25 * time.Second)}, "up to all changes since 03:11:43" + works + "25s behind (RPO goal 5s: missed)" + planned + refused},
+		{2, []lag.Member{working, lagging(3 * time.Second)}, "up to all changes since 03:12:05" + works + "3s behind (RPO goal 2s: missed)" + planned + refused},
+		{0, []lag.Member{working, behind(48 * time.Hour)}, "up to all changes since 03:12:08" + works + "48h0m0s behind" + planned + refused},
+		{5, []lag.Member{behind(time.Second)}, "all changes since 03:12:07. The time at which the primary failed is unknown" + refused},
+		{5, []lag.Member{lost}, "unknown: its lag was never measured" + refused},
 	} {
-		loss := lag.Status{Database: "orders", RPO: time.Minute, Members: members}.Loss("remote")
+		loss := lag.Status{Database: "orders", RPO: tt.rpo * time.Second, Members: tt.members}.Loss("remote", failed)
 		got := lossText(loss)
 		if loss.Known {
 			got += ", known"
 		}
 		if !tolerable(loss) {
-			got += ", needs --break-glass"
+			got += refused
 		}
-		if got != "orders: "+want {
-			t.Errorf("found    %s\nexpected orders: %s", got, want)
+		if got != "orders: "+tt.want {
+			t.Errorf("found    %s\nexpected orders: %s", got, tt.want)
 		}
 	}
 }

@@ -1,9 +1,12 @@
 package plan
 
 import (
+	"context"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -36,13 +39,34 @@ func TestDatasetLoss(t *testing.T) {
 		want             string
 	}{
 		{time.Time{}, noon, "unknown: it was never copied completely"},
-		{noon, time.Time{}, "the changes since the last copy: the services still work, and 'pharos switchover' loses nothing"},
-		{noon, noon.Add(-time.Second), "none: everything written before the failure at 11:59:59 has arrived"},
-		{noon, noon.Add(10 * time.Second), "at most 10s, the changes since 12:00:00 (RPO goal 5m: met)"},
+		{noon, time.Time{}, "up to all changes since 12:00:00. The services still work, and the copy is 6m0s behind (RPO goal 5m: missed). A planned run loses nothing"},
+		{noon, noon.Add(-time.Second), "all changes since 12:00:00. If the source accepted no writes after 11:59:59, that is none (RPO goal 5m: met)"},
+		{noon, noon.Add(10 * time.Second), "all changes since 12:00:00. If the source accepted no writes after 12:00:10, that is at most 10s (RPO goal 5m: met)"},
 	} {
 		s := replication.Status{Dataset: "photos", Goal: 5 * time.Minute, State: replication.State{CompleteTo: tt.complete}}
-		if got := lossText(s.Loss(tt.failed)); got != "photos: "+tt.want {
+		if got := lossText(s.Loss(tt.failed, noon.Add(6*time.Minute))); got != "photos: "+tt.want {
 			t.Errorf("found    %s\nexpected photos: %s", got, tt.want)
 		}
 	}
+}
+
+// TestMissedRPOOfDataset refuses a failover to an old copy, until the operator accepts the loss.
+func TestMissedRPOOfDataset(t *testing.T) {
+	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		r := w.console()
+		for _, tt := range []struct {
+			age               time.Duration
+			accepted, refused bool
+		}{{time.Second, false, false}, {time.Hour, false, true}, {time.Hour, true, false}} {
+			x := r.dryExecution(w.plan, &Run{Request: Request{Kind: Failover, DataLoss: tt.accepted}, From: w.plan.From, To: "remote"})
+			x.cluster.Copies = func() []replication.Status {
+				return []replication.Status{{Dataset: "photos", Target: "remote", Goal: time.Minute, State: replication.State{CompleteTo: time.Now().Add(-tt.age)}}}
+			}
+			c := x.step(StepCheck).check(ctx)
+			x.close()
+			if refused := strings.Contains(c.Text, "missed). A planned run loses nothing. To accept this loss, add --break-glass data-loss"); refused != tt.refused || refused == (c.Question != nil) {
+				t.Errorf("%+v: found %+v", tt, c)
+			}
+		}
+	})
 }

@@ -33,8 +33,8 @@ func TestEvidence(t *testing.T) {
 			"protect ok: orders, photos copied from remote",
 		},
 		Failover: {
-			"orders: at most 200ms, the changes since 00:00:01 (RPO goal 5s: met)",
-			"photos: at most 1s, the changes since 00:00:00 (RPO goal 1m: met)",
+			"orders: all changes since 00:00:01. If the source accepted no writes after 00:00:01, that is at most 200ms (RPO goal 5s: met)",
+			"photos: all changes since 00:00:00. If the source accepted no writes after 00:00:01, that is at most 1s (RPO goal 1m: met)",
 			"There is no quorum, so the run declares city-a, city-b lost",
 			"orders at city-a accepts no writes (primary, unreachable since 00:00:01)",
 			"orders at city-b accepts no writes (replica, unreachable since 00:00:01)",

@@ -74,17 +74,20 @@ func (q Question) effects() []string {
 	return []string{"There is no quorum, so the run declares " + words.Join(q.Lost, ", ") + " lost"}
 }
 
-// lossText describes a loss, such as "orders: at most 1.9s, the changes since 03:12:06".
+// lossText describes a loss, such as "orders: all changes since 03:12:06. If the source …".
 func lossText(l policy.Loss) string { return l.Object + ": " + lostChanges(l) }
 
 func lostChanges(l policy.Loss) string {
-	const planned = "and 'pharos switchover' loses nothing"
-	since, sites := timeOfDay(l.Since), words.And(l.Sites)
+	const planned = "A planned run loses nothing"
+	all, sites := "all changes since "+timeOfDay(l.Since), words.And(l.Sites)
+	goal := GoalText("RPO", l.Measured(), l.Goal)
 	switch l.Condition {
 	case policy.LossSourceFailed:
-		return fmt.Sprintf("at most %s, the changes since %s%s", l.AtMost, since, GoalText("RPO", l.AtMost, l.Goal))
-	case policy.LossCopyComplete:
-		return fmt.Sprintf("none: everything written before the failure at %s has arrived", since)
+		bound := "none"
+		if l.AtMost > 0 {
+			bound = "at most " + l.AtMost.String()
+		}
+		return fmt.Sprintf("%s. If the source accepted no writes after %s, that is %s%s", all, timeOfDay(l.Failed), bound, goal)
 	case policy.LossIsPrimary:
 		return "none: it is the primary"
 	case policy.LossNeverMeasured:
@@ -92,17 +95,22 @@ func lostChanges(l policy.Loss) string {
 	case policy.LossNeverCopied:
 		return "unknown: it was never copied completely"
 	case policy.LossNoPrimary:
-		return "unknown: the changes since " + since
+		return all + ". The time at which the primary failed is unknown"
 	case policy.LossPrimaryWorks:
-		return fmt.Sprintf("the last changes: the primary at %s still works, %s", sites, planned)
+		return fmt.Sprintf("up to %s. The primary at %s still works, and the replica is %s behind%s. %s", all, sites, l.Lag, goal, planned)
 	case policy.LossServicesWork:
-		return "the changes since the last copy: the services still work, " + planned
+		return fmt.Sprintf("up to %s. The services still work, and the copy is %s behind%s. %s", all, l.Lag, goal, planned)
 	case policy.LossDiverged:
 		return fmt.Sprintf("the changes that only %s has accepted", sites)
 	case policy.LossPromoted, policy.LossMoved:
 		return fmt.Sprintf("all changes made at %s since %s UTC", sites, l.Since.UTC().Format(time.DateTime))
 	}
 	return "unknown"
+}
+
+// lossObstacle returns the obstacle of the rule data-loss.
+func lossObstacle(l policy.Loss) string {
+	return fmt.Sprintf("data loss of %s. To accept this loss, add --break-glass data-loss", lossText(l))
 }
 
 // GoalText compares a result with the goal for an objective: " (RTO goal 15m: met)". It returns ""

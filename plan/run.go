@@ -63,7 +63,7 @@ type Request struct {
 	Unplanned bool   `json:"unplanned,omitempty" doc:"failback only: the target is lost, so it is not needed"`
 	Author    string `json:"-"`
 	Reason    string `json:"reason" maxLength:"500" doc:"reason for the run"`
-	DataLoss  bool   `json:"data_loss,omitempty" doc:"accept an unknown loss of data (--break-glass data-loss)"`
+	DataLoss  bool   `json:"data_loss,omitempty" doc:"accept a loss of data that is unknown or misses the RPO (--break-glass data-loss)"`
 }
 
 // Run is the record of one execution of a plan.

@@ -9,26 +9,27 @@ import (
 type Loss struct {
 	Object    string        `json:"object"` // name of the database or dataset
 	Condition LossCondition `json:"condition"`
-	// Known reports whether AtMost is an upper bound of the time whose changes are lost.
-	Known  bool          `json:"known"`
+	// Known reports whether the size of the loss is proven. Otherwise, it can be all changes since Since.
+	Known bool      `json:"known"`
+	Since time.Time `json:"since,omitzero"` // no earlier change is lost; zero if there is no such time
+	// AtMost is the time whose changes are lost, if the source accepted no writes after Failed. A source
+	// that is only cut off continues to accept them.
 	AtMost time.Duration `json:"at_most_ns,omitempty"`
+	Failed time.Time     `json:"failed,omitzero"`
+	Lag    time.Duration `json:"lag_ns,omitempty"`  // of the target, while the source works
 	Goal   time.Duration `json:"goal_ns,omitempty"` // the RPO; 0 if there is none
-	Since  time.Time     `json:"since,omitzero"`    // no earlier change is lost; zero if there is no such time
 	Sites  []SiteID      `json:"sites,omitempty"`   // sites with the lost changes, if Condition names them
 }
 
 // LossCondition is the state of the source and the target under which a Loss holds.
 type LossCondition string
 
-// The conditions of a known loss.
-const (
-	LossSourceFailed LossCondition = "source failed" // AtMost after Since, the source failed
-	LossCopyComplete LossCondition = "copy complete" // the source failed at Since, before the last copy
-	LossIsPrimary    LossCondition = "is primary"    // the target is the only primary
-)
+// LossIsPrimary is the condition of a known loss: the target is the only primary.
+const LossIsPrimary LossCondition = "is primary"
 
 // The conditions of an unknown loss.
 const (
+	LossSourceFailed  LossCondition = "source failed"  // the source does not respond since Failed
 	LossNeverMeasured LossCondition = "never measured" // the lag of the replica was never known
 	LossNeverCopied   LossCondition = "never copied"   // no copy of the dataset was complete
 	LossNoPrimary     LossCondition = "no primary"     // the time at which the primary failed is unknown
@@ -40,21 +41,40 @@ const (
 	LossMoved    LossCondition = "moved"
 )
 
-// LossBetween returns the loss of the changes between the time to which a copy is complete and the
-// failure of its source. It is rounded outward to the precision that operators see and confirm.
+// LossBetween returns the loss of a copy that is complete to a time, and whose source does not respond
+// since failed.
 func LossBetween(object string, complete, failed time.Time, goal time.Duration) Loss {
-	const precision = 100 * time.Millisecond
 	return Loss{
-		Object: object, Condition: LossSourceFailed, Known: true, Goal: goal,
-		AtMost: (max(0, failed.Sub(complete)) + precision - 1).Truncate(precision),
-		Since:  complete.UTC().Truncate(time.Second),
+		Object: object, Condition: LossSourceFailed, Goal: goal,
+		Since: lossTime(complete), AtMost: lossDuration(failed.Sub(complete)), Failed: lossTime(failed),
 	}
 }
 
+// Behind returns l for a copy that is complete to a time, and has a lag while its source works.
+func (l Loss) Behind(complete time.Time, lag, goal time.Duration) Loss {
+	l.Since, l.Lag, l.Goal = lossTime(complete), lossDuration(lag), goal
+	return l
+}
+
+// lossTime and lossDuration round outward, to the precision that operators see and confirm.
+func lossTime(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
+
+func lossDuration(d time.Duration) time.Duration {
+	const precision = 100 * time.Millisecond
+	return (max(0, d) + precision - 1).Truncate(precision)
+}
+
+// Measured returns the time by which the target was behind when the source last responded.
+func (l Loss) Measured() time.Duration { return max(l.AtMost, l.Lag) }
+
+// Missed reports whether the measured loss is larger than the RPO.
+func (l Loss) Missed() bool { return l.Goal > 0 && l.Measured() > l.Goal }
+
 // Covers reports whether the confirmation of l is valid for a later loss: that loss has not grown.
+// The lag varies all the time, so only a lag that begins to miss the RPO counts.
 func (l Loss) Covers(later Loss) bool {
 	none := later.Known && later.AtMost == 0
-	grown := later.AtMost > l.AtMost || later.Since.Before(l.Since)
+	grown := later.AtMost > l.AtMost || later.Since.Before(l.Since) || later.Missed() && !l.Missed()
 	same := later.Condition == l.Condition && slices.Equal(later.Sites, l.Sites)
 	return later.Object == l.Object && (none || same && !grown)
 }

@@ -25,6 +25,8 @@ func TestLossCovers(t *testing.T) {
 		{"no longer known", lost(2 * time.Second), Loss{Object: "orders", Condition: LossNoPrimary, Since: failed}, false},
 		{"none any more", works("city-a"), Loss{Object: "orders", Condition: LossIsPrimary, Known: true}, true},
 		{"the primary has failed since", works("city-a"), lost(time.Second), false},
+		{"another lag", works("city-a").Behind(failed, 0, time.Minute), works("city-a").Behind(failed, time.Second, time.Minute), true},
+		{"the lag misses the RPO", works("city-a").Behind(failed, 0, time.Minute), works("city-a").Behind(failed, time.Hour, time.Minute), false},
 		{"another primary", works("city-a"), works("city-b"), false},
 	} {
 		if got := tt.confirmed.Covers(tt.later); got != tt.want {

@@ -6,19 +6,18 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// Loss returns the changes that a failover to the target loses. failed is the time since which no
-// application writes to the source, or zero if they still do.
-func (s Status) Loss(failed time.Time) policy.Loss {
+// Loss returns the changes that a failover to the target loses. failed is the time since which the
+// services at the source fail their checks, or zero if they work.
+func (s Status) Loss(failed, now time.Time) policy.Loss {
 	loss := policy.Loss{Object: s.Dataset}
-	switch {
-	case s.CompleteTo.IsZero():
+	switch behind, known := s.RPO(now); {
+	case !known:
 		loss.Condition = policy.LossNeverCopied
 	case failed.IsZero():
 		loss.Condition = policy.LossServicesWork
-	case s.CompleteTo.Before(failed):
-		return policy.LossBetween(s.Dataset, s.CompleteTo, failed, s.Goal)
+		return loss.Behind(s.CompleteTo, behind, s.Goal)
 	default:
-		loss.Condition, loss.Known, loss.Since = policy.LossCopyComplete, true, failed.UTC().Truncate(time.Second)
+		return policy.LossBetween(s.Dataset, s.CompleteTo, failed, s.Goal)
 	}
 	return loss
 }

@@ -90,7 +90,7 @@ site is lost, or if the services do not work there after a switchover.
 	}
 	f.add(cmd)
 	cmd.Flags().BoolVar(&f.Unplanned, "unplanned", false, "the current site is lost or does not work: accept the stated data loss")
-	cmd.Flags().StringArrayVar(&f.breakGlass, "break-glass", nil, "skip the safety `rule` data-loss: accept an unknown loss of data")
+	cmd.Flags().StringArrayVar(&f.breakGlass, "break-glass", nil, "skip the safety `rule` data-loss: accept a large or unknown loss of data")
 	return cmd
 }
 

@@ -77,7 +77,7 @@ func (e engineOfPlan) loseSites(c *cluster, round int) *load {
 	if !errors.As(err, &exit) || exit.ExitCode() != 3 { // some nodes are unreachable, and the data has no copy
 		e.t.Fatalf("%v, expected exit code 3\n%s", err, out)
 	}
-	for _, want := range []string{"Data loss: orders: at most", "orders at city-a accepts no writes (primary, unreachable since ", "shop: now at remote."} {
+	for _, want := range []string{"Data loss: orders: all changes since ", "orders at city-a accepts no writes (primary, unreachable since ", "shop: now at remote."} {
 		if !strings.Contains(out, want) {
 			e.t.Errorf("found no %q in\n%s", want, out)
 		}
@@ -88,7 +88,7 @@ func (e engineOfPlan) loseSites(c *cluster, round int) *load {
 	}
 	stated := r.Confirmed[0].Losses[0].AtMost
 	rows, lost := l.lost(e.rows("remote"))
-	if printed := fmt.Sprintf("orders: at most %s,", stated); len(rows) == 0 || lost > stated || !strings.Contains(out, printed) {
+	if printed := fmt.Sprintf("that is at most %s (", stated); len(rows) == 0 || lost > stated || !strings.Contains(out, printed) {
 		e.t.Errorf("%d rows of the last %v are missing, expected some, and %q in\n%s", len(rows), lost, printed, out)
 	}
 	executed := r.Moved.Sub(r.Confirmed[len(r.Confirmed)-1].At)

@@ -17,7 +17,7 @@ func (s Status) Member(site string) Member {
 }
 
 // Loss returns the changes that a failover to the member at a site would lose now.
-func (s Status) Loss(to string) policy.Loss {
+func (s Status) Loss(to string, now time.Time) policy.Loss {
 	loss := policy.Loss{Object: s.Database}
 	primaries := s.Primaries()
 	for _, site := range primaries {
@@ -40,6 +40,11 @@ func (s Status) Loss(to string) policy.Loss {
 		loss.Condition = policy.LossNeverMeasured
 	case len(primaries) > 0:
 		loss.Condition = policy.LossPrimaryWorks
+		behind := now.Sub(complete)
+		if received := s.Member(to).Received; received != nil {
+			behind = *received
+		}
+		return loss.Behind(complete, behind, s.RPO)
 	case failed.IsZero():
 		loss.Condition, loss.Since = policy.LossNoPrimary, complete.UTC().Truncate(time.Second)
 	default:

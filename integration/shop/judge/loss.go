@@ -115,5 +115,9 @@ func covers(stated policy.Loss, lost []Order) bool {
 	if stated.Known && (stated.AtMost == 0 || last.Began.Sub(first.Ended) > stated.AtMost) {
 		return false
 	}
+	bounded := stated.Condition == policy.LossSourceFailed && !last.Began.After(stated.Failed) // its condition holds
+	if bounded && last.Began.Sub(first.Ended) > stated.AtMost {
+		return false
+	}
 	return !first.Ended.Before(stated.Since)
 }

@@ -44,7 +44,9 @@ func TestLossOfRun(t *testing.T) {
 		{policy.Loss{Known: true, AtMost: 5 * s, Since: midnight.Add(6 * s)}, true},
 		{policy.Loss{Condition: policy.LossNoPrimary, Since: midnight.Add(6 * s)}, true},
 		{policy.Loss{Condition: policy.LossIsPrimary, Known: true}, true},
-		{policy.Loss{Condition: policy.LossCopyComplete, Known: true, Since: midnight}, true},
+		{policy.LossBetween("", midnight.Add(5*s), midnight.Add(6*s), 0), false}, // the source was only cut off
+		{policy.LossBetween("", midnight.Add(6*s), midnight.Add(7*s), 0), true},
+		{policy.Loss{Condition: policy.LossSourceFailed, AtMost: s, Since: midnight, Failed: midnight.Add(10 * s)}, true},
 	} {
 		tt.stated.Object = "orders"
 		violations := failover(tt.stated).Violations()
