@@ -26,38 +26,99 @@ func (s redirectStep) check(ctx context.Context) Condition {
 	if other := s.otherAnswers(status); len(other) > 0 {
 		return unmet(other, "", fmt.Sprintf("fail over to metro %s", metro(status, s.run.To)))
 	}
-	var late, unreachable, exposed []string
+	if other := s.describe(status, s.lacksChoice); len(other) > 0 {
+		return unmet(other, "", fmt.Sprintf("choose site %s", s.run.To))
+	}
+	return s.readBack(ctx, status)
+}
+
+// readBack compares the answers of all nodes with those of this node, and names their sites.
+func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condition {
+	var late, unreachable, waiting, exposed []string
 	for _, m := range status.Members {
 		switch {
 		case !m.Reachable:
 			unreachable = append(unreachable, string(m.Node))
-		case m.SameAnswers, m.WaitingForPeers:
-		case m.Exposed && s.waitedForExposed(status.Now):
+		case m.WaitingForPeers:
+			waiting = append(waiting, string(m.Node))
+		case m.SameAnswers:
+		case m.Exposed && s.waited(status.Now):
 			exposed = append(exposed, string(m.Node))
 		default:
 			late = append(late, fmt.Sprintf("%s still has other answers", m.Node))
 		}
 	}
-	answered := fmt.Sprintf("%d of %d nodes answer %s with %s", len(status.Members)-len(unreachable)-len(exposed), len(status.Members), words.Join(s.plan.Services, ", "), s.run.To)
+	beside := s.describe(status, s.besideTarget)
+	if !s.waited(status.Now) { // the regular checks may not have found the target up yet
+		late = append(late, beside...)
+	}
+	answered := fmt.Sprintf("%d of %d nodes answer %s", len(status.Members)-len(unreachable)-len(waiting)-len(exposed), len(status.Members), s.answers(status))
 	c := join(answered, ": ", append(s.checkEach(ctx), unmet(late, "", "")))
 	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
-	if c.Met && len(unreachable) > 0 {
-		c.Partial = true
-		c.Text += "; unreachable: " + strings.Join(unreachable, ", ")
-	}
-	if c.Met && len(exposed) > 0 {
-		c.Partial = true
-		c.Text += "; exposed, with other answers: " + strings.Join(exposed, ", ")
+	if c.Met {
+		c.Partial = c.Partial || len(unreachable)+len(exposed)+len(beside) > 0
+		c.Text += words.Prefix("; unreachable: ", strings.Join(unreachable, ", ")) +
+			words.Prefix("; waiting for peers: ", strings.Join(waiting, ", ")) +
+			words.Prefix("; exposed, with other answers: ", strings.Join(exposed, ", "))
 	}
 	return c
 }
 
-// exposedPatience limits the wait for exposed nodes, so that an intruder can't stop a run.
-const exposedPatience = 10 * time.Second
+// answers returns the sites in the answers of this node, such as "shop, pay with city-a; mail with city-b".
+func (s redirectStep) answers(status policy.Status) string {
+	var order []string
+	services := map[string][]policy.ServiceID{}
+	for _, id := range s.plan.Services {
+		sites := words.And(answeredSites(service(status, id)))
+		if services[sites] == nil {
+			order = append(order, sites)
+		}
+		services[sites] = append(services[sites], id)
+	}
+	return strings.Join(words.Each(order, func(sites string) string { return words.Join(services[sites], ", ") + " with " + sites }), "; ")
+}
 
-func (s redirectStep) waitedForExposed(now time.Time) bool {
+// answeredSites returns the sites with an address in an answer of a service, sorted.
+func answeredSites(v policy.ServiceStatus) (sites []policy.SiteID) {
+	for _, e := range v.Endpoints {
+		for _, n := range v.Names {
+			if slices.ContainsFunc(slices.Concat(n.A, n.AAAA), func(a string) bool { return slices.Contains(e.Addresses, a) }) {
+				sites = append(sites, e.Sites...)
+			}
+		}
+	}
+	slices.Sort(sites)
+	return slices.Compact(sites)
+}
+
+// besideTarget reports whether a service can use the target, but is answered with other sites only.
+func (x *execution) besideTarget(v policy.ServiceStatus) bool {
+	usable := func(e policy.EndpointStatus) bool { return e.Eligible && slices.Contains(e.Sites, x.run.To) }
+	return slices.ContainsFunc(v.Endpoints, usable) && !slices.Contains(answeredSites(v), x.run.To)
+}
+
+// lacksChoice reports whether a service in the metro of the target needs an order that names the target.
+func (x *execution) lacksChoice(v policy.ServiceStatus) bool {
+	return v.ChosenSite != x.run.To && x.besideTarget(v)
+}
+
+// describe returns the answered sites of the services that match.
+func (s redirectStep) describe(status policy.Status, match func(policy.ServiceStatus) bool) (list []string) {
+	for _, id := range s.plan.Services {
+		if v := service(status, id); match(v) {
+			list = append(list, fmt.Sprintf("%s is answered with %s", id, words.And(answeredSites(v))))
+		}
+	}
+	return list
+}
+
+// redirectPatience limits the wait for exposed nodes, so that an intruder can't stop a run. It also limits
+// the wait for the target while another site of its metro serves the clients.
+const redirectPatience = 10 * time.Second
+
+func (s redirectStep) waited(now time.Time) bool {
 	r := s.run.record(StepRedirect)
-	return r != nil && now.Sub(r.Started) >= exposedPatience
+	return r != nil && now.Sub(r.Started) >= redirectPatience
 }
 
 // otherAnswers describes the services that are not answered with the target.
@@ -93,7 +154,7 @@ func (s redirectStep) apply(ctx context.Context) error {
 	if err == nil {
 		err = s.actions.apply(ctx)
 	}
-	if err == nil && len(s.otherAnswers(status)) > 0 {
+	if err == nil && len(s.otherAnswers(status))+len(s.describe(status, s.lacksChoice)) > 0 {
 		_, err = s.cluster.Failover(ctx, s.redirection(status, false))
 	}
 	return err
@@ -103,7 +164,10 @@ func (s redirectStep) apply(ctx context.Context) error {
 func (x *execution) redirection(status policy.Status, dryRun bool) Redirection {
 	r := Redirection{Services: x.plan.Services, To: x.run.To, Author: x.run.Author, Reason: x.run.Reason + " (" + x.run.ID + ")", DryRun: dryRun}
 	// The order for a service that has moved already would be rejected, and hold up the others.
-	moved := func(id policy.ServiceID) bool { return service(status, id).ActiveMetro == metro(status, x.run.To) }
+	moved := func(id policy.ServiceID) bool {
+		v := service(status, id)
+		return v.ActiveMetro == metro(status, x.run.To) && !x.lacksChoice(v)
+	}
 	if rest := slices.DeleteFunc(slices.Clone(r.Services), moved); len(rest) > 0 {
 		r.Services = rest
 	}

@@ -3,10 +3,12 @@ package plan
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // TestRedirectTheRest continues after an owner has failed between the orders for two services.
@@ -51,9 +53,9 @@ func TestExposedNodeCannotStopARun(t *testing.T) {
 	}{
 		{true, time.Second, "ns1 still has other answers"},
 		{false, time.Hour, "ns1 still has other answers"},
-		{true, exposedPatience, "1 of 2 nodes answer shop with remote; exposed, with other answers: ns1"},
+		{true, redirectPatience, "1 of 2 nodes answer shop with remote; exposed, with other answers: ns1"},
 	} {
-		status := policy.Status{Now: began.Add(tt.waited), Members: []policy.MemberStatus{
+		status := policy.Status{Now: began.Add(tt.waited), Services: []policy.ServiceStatus{answeredWith("shop", "remote")}, Members: []policy.MemberStatus{
 			{Node: "edge-r", Reachable: true, SameAnswers: true}, {Node: "ns1", Reachable: true, Exposed: tt.exposed},
 		}}
 		x := execution{
@@ -61,8 +63,64 @@ func TestExposedNodeCannotStopARun(t *testing.T) {
 			cluster: Cluster{State: func(context.Context) (policy.Status, error) { return status, nil }},
 		}
 		c := x.step(StepRedirect).check(t.Context())
-		if met := tt.waited == exposedPatience; c.Text != tt.want || c.Met != met || c.Partial != met {
+		if met := tt.waited == redirectPatience; c.Text != tt.want || c.Met != met || c.Partial != met {
 			t.Errorf("%+v: found %+v", tt, c)
 		}
+	}
+}
+
+// answeredWith returns a service with an endpoint at each site, whose answer has some of them.
+func answeredWith(id policy.ServiceID, sites ...policy.SiteID) policy.ServiceStatus {
+	v := policy.ServiceStatus{Service: id, ChosenSite: "city-b", Names: []policy.NameStatus{{A: words.Each(sites, addressAt)}}}
+	for _, site := range allSites {
+		v.Endpoints = append(v.Endpoints, policy.EndpointStatus{Sites: []policy.SiteID{site}, Addresses: []string{addressAt(site)}, Eligible: true})
+	}
+	return v
+}
+
+// TestEvidenceNamesTheAnswers fails back to city-b, in a metro with two sites.
+func TestEvidenceNamesTheAnswers(t *testing.T) {
+	began := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
+	for _, tt := range []struct {
+		shop   []policy.SiteID
+		waited time.Duration
+		want   string
+	}{
+		{allSites[1:2], 0, "1 of 2 nodes answer shop, pay with city-b; waiting for peers: edge-a"},
+		{allSites[:2], 0, "1 of 2 nodes answer shop with city-a and city-b; pay with city-b; waiting for peers: edge-a"},
+		{allSites[:1], 0, "shop is answered with city-a"},
+		{allSites[:1], redirectPatience, "1 of 2 nodes answer shop with city-a; pay with city-b; waiting for peers: edge-a"},
+	} {
+		status := policy.Status{
+			Now: began.Add(tt.waited), Services: []policy.ServiceStatus{answeredWith("shop", tt.shop...), answeredWith("pay", "city-b")},
+			Members: []policy.MemberStatus{{Node: "edge-b", Reachable: true, SameAnswers: true}, {Node: "edge-a", Reachable: true, WaitingForPeers: true}},
+		}
+		x := execution{
+			plan: Plan{Services: []policy.ServiceID{"shop", "pay"}}, run: &Run{To: "city-b", Steps: []StepRecord{{Step: StepRedirect, Started: began}}},
+			cluster: Cluster{State: func(context.Context) (policy.Status, error) { return status, nil }},
+		}
+		if c := x.step(StepRedirect).check(t.Context()); c.Text != tt.want || c.Met != strings.HasPrefix(tt.want, "1 of 2") {
+			t.Errorf("found %+v, expected %q", c, tt.want)
+		}
+	}
+}
+
+// TestChooseSiteInActiveMetro returns to city-b before DNS has left city-a.
+func TestChooseSiteInActiveMetro(t *testing.T) {
+	status := policy.Status{Services: []policy.ServiceStatus{answeredWith("shop", "city-a"), answeredWith("pay", "city-b")}}
+	status.Services[0].ChosenSite = ""
+	var ordered Redirection
+	x := execution{plan: Plan{Services: []policy.ServiceID{"shop", "pay"}}, run: &Run{To: "city-b"}, cluster: Cluster{
+		State: func(context.Context) (policy.Status, error) { return status, nil },
+		Failover: func(_ context.Context, r Redirection) (policy.Preview, error) {
+			ordered = r
+			return policy.Preview{}, nil
+		},
+	}}
+	if c := x.step(StepRedirect).check(t.Context()); c.Change != "choose site city-b" {
+		t.Errorf("found %+v, expected the choice of city-b", c)
+	}
+	if err := x.step(StepRedirect).apply(t.Context()); err != nil || ordered.To != "city-b" || !slices.Equal(ordered.Services, []policy.ServiceID{"shop"}) {
+		t.Errorf("found %+v, %v, expected an order for shop to city-b", ordered, err)
 	}
 }

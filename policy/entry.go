@@ -189,6 +189,9 @@ type Drain struct{}
 // automatically.
 type ActiveMetro struct {
 	Metro MetroID `json:"metro"`
+	// Site is the site that a run of a plan chose; "" if there is none. A failover service prefers it
+	// to the other sites of the metro until an operator orders a return.
+	Site SiteID `json:"site,omitempty"`
 }
 
 // RunEffect is the part of a run that affects answers. The value of KindRun has more fields.

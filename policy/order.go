@@ -91,6 +91,7 @@ type Order struct {
 	Clear      bool     // end the order: override clear, undrain, site readmit, cluster unblock
 	Sites      []SiteID // for site-lost: several sites instead of Key
 	Metro      MetroID  // for active-metro: the destination
+	Site       SiteID   // for active-metro: see ActiveMetro
 	Override   *Override
 	ReturnTo   SiteID // for return: site of the endpoint; "" for the first endpoint that waits for its return
 	GateOpen   bool

@@ -156,7 +156,8 @@ type ServiceStatus struct {
 	Service     ServiceID   `json:"service"`
 	Steer       Steering    `json:"steer"`
 	ActiveMetro MetroID     `json:"active_metro"`
-	Epoch       Stamp       `json:"epoch,omitzero"` // zero before the first order for the active metro
+	ChosenSite  SiteID      `json:"chosen_site,omitempty"` // in the order for the active metro, if a run gave it
+	Epoch       Stamp       `json:"epoch,omitzero"`        // zero before the first order for the active metro
 	MovedBy     OrderOrigin `json:"moved_by,omitzero"`
 	Move        uint64      `json:"move"`           // number of the newest move
 	Pending     bool        `json:"pending"`        // the newest move is in effect, but not stored yet

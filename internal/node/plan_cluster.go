@@ -148,7 +148,9 @@ func (n *Node) redirect(ctx context.Context, r plan.Redirection) (policy.Preview
 		orders = append(orders, policy.Order{Kind: policy.KindSiteLost, Sites: r.Lost, Author: r.Author, Reason: r.Reason})
 	}
 	for _, s := range r.Services {
-		orders = append(orders, policy.Order{Kind: policy.KindActiveMetro, Key: policy.ServiceScope(s).String(), Metro: set.Sites[i].Metro, Author: r.Author, Reason: r.Reason})
+		orders = append(orders, policy.Order{
+			Kind: policy.KindActiveMetro, Key: policy.ServiceScope(s).String(), Metro: set.Sites[i].Metro, Site: r.To, Author: r.Author, Reason: r.Reason,
+		})
 	}
 	if r.DryRun {
 		p, err := n.dryRun(ctx, func(s *decide.State, now time.Time) (policy.Preview, error) { return s.PreviewOrders(orders, now) })

@@ -103,7 +103,7 @@ func filterViews(views []endpointView, ok func(*endpointView) bool) []bool {
 // firstMatching returns a set with only the most preferred endpoint that matches.
 func (in *serviceInfo) firstMatching(views []endpointView, ok func(*endpointView) bool) []bool {
 	set := make([]bool, len(views))
-	for _, e := range in.preference {
+	for _, e := range slices.Concat(in.placesInOrder(views)...) {
 		if ok(&views[e]) {
 			set[e] = true
 			break

@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -28,6 +29,7 @@ type endpointView struct {
 	eligible       bool      // in bound, and neither drained nor at a lost site
 	inactiveReason string    // why it is in bound but not eligible
 	inSet          bool      // in the set of the newest move
+	chosen         bool      // at the site that a run chose, see markChosen
 	place          int       // index in serviceInfo.places
 	failedReturns  int       // see the function failedReturns
 	readmission
@@ -72,12 +74,30 @@ func (s *State) viewEndpoints(svc int, b bound, c chain) []endpointView {
 		views[e].place, views[e].failedReturns = in.eps[e].place, failedReturns(c.history(in.eps[e].ID), s.now)
 		s.viewEndpoint(in, &in.eps[e], b, &views[e])
 	}
+	s.markChosen(in, b, c, views)
 	for e := range views {
 		if v := &views[e]; v.eligible && !v.inSet && v.health == policy.Up {
-			v.readmission = s.checkReadmission(in, e, c, views)
+			v.readmission = s.checkReadmission(in, e, b, c, views)
 		}
 	}
 	return views
+}
+
+// markChosen marks the endpoints of a failover service at the site that a run chose. It marks none after
+// an operator has returned the service to another site, or while all of them are out after a failure.
+func (s *State) markChosen(in *serviceInfo, b bound, c chain, views []endpointView) {
+	site, known := s.ix.siteOf[b.site]
+	order := s.orders.returns[in.ID]
+	if returned := order.to != b.site && order.stamp.Compare(b.stamp) > 0; !known || returned || in.Steer != policy.Failover {
+		return
+	}
+	holds := false
+	for e := range views {
+		holds = holds || in.eps[e].inSite(site) && (views[e].inSet || c.history(in.eps[e].ID).Left.IsZero())
+	}
+	for e := range views {
+		views[e].chosen = holds && in.eps[e].inSite(site)
+	}
 }
 
 // viewEndpoint sets the bound, eligibility and health of v. A shared VIP is up if it is up at one
@@ -211,11 +231,21 @@ func (in *serviceInfo) placesInService(views []endpointView) []bool {
 	return list
 }
 
+// placesInOrder returns the places in order of preference, but that of a chosen endpoint first.
+func (in *serviceInfo) placesInOrder(views []endpointView) [][]int {
+	e := slices.IndexFunc(views, func(v endpointView) bool { return v.chosen })
+	if e < 0 {
+		return in.places
+	}
+	p := views[e].place
+	return slices.Concat(in.places[p:p+1], in.places[:p], in.places[p+1:])
+}
+
 // pickPlaces returns the matching endpoints of the places that have at least the given number of
 // them. Failover uses only the first such place. The result is false if there is no such place.
 func (in *serviceInfo) pickPlaces(views []endpointView, ok func(*endpointView) bool, least int) ([]bool, bool) {
 	set, some := make([]bool, len(views)), false
-	for _, place := range in.places {
+	for _, place := range in.placesInOrder(views) {
 		n := 0
 		for _, e := range place {
 			if ok(&views[e]) {

@@ -448,7 +448,7 @@ func (st *step) enterReason(in *serviceInfo, e int, v *endpointView, c chain, ch
 	if ch.ramp[e] {
 		how = ", with a ramp over " + in.Return.Over.String()
 	}
-	if o, ok := st.orders.returns[in.ID]; ok && v.ready && v.health == policy.Up && st.now.Sub(o.given) < time.Second {
+	if o, ok := st.orders.returns[in.ID]; ok && v.ready && v.health == policy.Up && st.now.Sub(o.stamp.Time()) < time.Second {
 		if site, known := st.ix.siteOf[o.to]; known && in.eps[e].inSite(site) {
 			how += ", returned by an operator"
 		}

@@ -22,7 +22,7 @@ func (failoverKind) split(s *State, o policy.Order) (keys, notes []string, err e
 		return nil, nil, err
 	}
 	for svc, in := range s.ix.services {
-		if why := s.failoverObstacle(svc, o.Metro); why != "" {
+		if why := s.failoverObstacle(svc, o.Metro, o.Site); why != "" {
 			notes = append(notes, fmt.Sprintf("does not apply to service %s: %s", in.ID, why))
 		} else {
 			keys = append(keys, policy.ServiceScope(in.ID).String())
@@ -49,17 +49,18 @@ func (failoverKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if err := s.checkMetro(o.Metro); err != nil {
 		return err
 	}
-	if why := s.failoverObstacle(svc, o.Metro); why != "" {
+	if why := s.failoverObstacle(svc, o.Metro, o.Site); why != "" {
 		return fmt.Errorf("service %s can't fail over to metro %s: %s", scope.Service, o.Metro, why)
 	}
-	e.Key, e.Value = string(scope.Service), encodeValue(policy.ActiveMetro{Metro: o.Metro})
+	e.Key, e.Value = string(scope.Service), encodeValue(policy.ActiveMetro{Metro: o.Metro, Site: o.Site})
 	return nil
 }
 
 func (failoverKind) read(s *State, o *orders, e policy.Entry) {
 	id := policy.ServiceID(e.Key)
 	if metro := s.orderedMetro(e); metro != "" {
-		o.metros[id] = epoch{e.Stamp, metro}
+		v, _ := decodeValue[policy.ActiveMetro](e)
+		o.metros[id] = epoch{e.Stamp, metro, v.Site}
 	} else if last := s.lastEpoch(id); last != (epoch{}) {
 		o.metros[id] = last
 	}
@@ -90,7 +91,7 @@ func (s *State) lastEpoch(id policy.ServiceID) (last epoch) {
 		}
 		in := &s.ix.services[s.ix.svcOf[id]]
 		if set := in.configuredIDs(m.Set); len(set) > 0 {
-			last = epoch{m.Epoch, s.ix.sites[in.eps[in.epOf[set[0]]].at[0].site].Metro}
+			last = epoch{stamp: m.Epoch, metro: s.ix.sites[in.eps[in.epOf[set[0]]].at[0].site].Metro}
 		}
 	}
 	return last
@@ -122,9 +123,10 @@ func (s *State) checkMetro(metro policy.MetroID) error {
 	return unknownNameError("metro", string(metro), known)
 }
 
-// failoverObstacle returns the reason why a service can't fail over to a metro, or "".
-func (s *State) failoverObstacle(svc int, metro policy.MetroID) string {
-	if s.mainBound(s.orders, svc).metro == metro {
+// failoverObstacle returns the reason why a service can't fail over to a metro, or "". A run can
+// choose another site in the active metro.
+func (s *State) failoverObstacle(svc int, metro policy.MetroID, chosen policy.SiteID) string {
+	if b := s.mainBound(s.orders, svc); b.metro == metro && (chosen == "" || chosen == b.site) {
 		return fmt.Sprintf("%s is already its active metro", metro)
 	}
 	for _, ep := range s.ix.services[svc].eps {

@@ -50,7 +50,7 @@ func (returnKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 
 func (returnKind) read(_ *State, o *orders, e policy.Entry) {
 	if v, ok := decodeValue[policy.ReturnOrder](e); ok && !e.Deleted {
-		o.returns[policy.ServiceID(e.Key)] = returnOrder{v.To, e.Stamp.Time()}
+		o.returns[policy.ServiceID(e.Key)] = returnOrder{v.To, e.Stamp}
 	}
 }
 

@@ -53,11 +53,12 @@ func (v *override) inEffect() bool { return v.suspended == "" && v.unmatched == 
 type epoch struct {
 	stamp policy.Stamp
 	metro policy.MetroID
+	site  policy.SiteID // see policy.ActiveMetro
 }
 
 type returnOrder struct {
 	to    policy.SiteID
-	given time.Time
+	stamp policy.Stamp
 }
 
 // expiryNotice is the time before an expiry at which an alarm announces it.

@@ -12,6 +12,9 @@ const (
 	failureMemory = 24 * time.Hour
 	// longestHold limits the hold after failed returns.
 	longestHold = time.Hour
+	// arrivalTime is the time after the order of a run in which its site needs no hold. The run has
+	// checked the site, but the regular checks can find it up later than another site.
+	arrivalTime = time.Minute
 	// rampSteps is the number of steps of a ramp.
 	rampSteps = 10
 )
@@ -27,12 +30,17 @@ type readmission struct {
 
 // checkReadmission applies the return policy to an endpoint that is up and eligible but not in the
 // set.
-func (s *State) checkReadmission(in *serviceInfo, e int, c chain, views []endpointView) readmission {
+func (s *State) checkReadmission(in *serviceInfo, e int, b bound, c chain, views []endpointView) readmission {
 	ep, m := &in.eps[e], c.history(in.eps[e].ID)
 	r := readmission{preferred: in.isPreferred(e, views)}
 	readmitted := s.orders.readmittedAt(ep)
 	freed, _ := s.orders.undrainedAt(in, ep)
-	if s.returnOrdered(in, ep, m, readmitted) {
+	if r.preferred && !views[e].chosen && anyView(views, func(v *endpointView) bool { return v.chosen && isInService(v) }) {
+		r.why = fmt.Sprintf("a run chose %s, and return after that is manual", b.site)
+		return r
+	}
+	arrives := views[e].chosen && m.Left.IsZero() && views[e].since.Before(b.stamp.Time().Add(arrivalTime))
+	if arrives || s.returnOrdered(in, ep, m, readmitted) {
 		r.ready = true
 		return r
 	}
@@ -69,7 +77,7 @@ func (s *State) checkReadmission(in *serviceInfo, e int, c chain, views []endpoi
 // returnOrdered reports whether an operator ordered the return of an endpoint after it left.
 func (s *State) returnOrdered(in *serviceInfo, ep *endpointInfo, m policy.EndpointHistory, readmitted time.Time) bool {
 	order, ok := s.orders.returns[in.ID]
-	if !ok || !order.given.After(m.Left.Truncate(time.Millisecond)) || order.given.Before(readmitted) {
+	if given := order.stamp.Time(); !ok || !given.After(m.Left.Truncate(time.Millisecond)) || given.Before(readmitted) {
 		return false
 	}
 	site, ok := s.ix.siteOf[order.to]
@@ -102,7 +110,7 @@ func failedReturns(m policy.EndpointHistory, now time.Time) int {
 
 // isPreferred reports whether an endpoint would be chosen if its return policy allowed it.
 func (in *serviceInfo) isPreferred(e int, views []endpointView) bool {
-	return in.Steer != policy.Failover || in.eps[e].place <= in.currentPlace(views)
+	return in.Steer != policy.Failover || views[e].chosen || in.eps[e].place <= in.currentPlace(views)
 }
 
 // currentPlace returns the place that a failover service is answered with: the most preferred place

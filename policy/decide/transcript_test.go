@@ -399,7 +399,7 @@ func (s *story) parseOrder(f []string) policy.Order {
 			o.Sites = append(o.Sites, policy.SiteID(id))
 		}
 	case "failover":
-		o.Kind, o.Metro = policy.KindActiveMetro, policy.MetroID(opt["to"])
+		o.Kind, o.Metro, o.Site = policy.KindActiveMetro, policy.MetroID(opt["to"]), policy.SiteID(opt["site"])
 	case "rejoin":
 		o.Kind = policy.KindRejoin
 	case "block", "unblock":
@@ -464,7 +464,7 @@ func (s *story) entry(f []string) {
 	e.Stamp = policy.Stamp{Wall: at.UnixMilli(), Node: policy.NodeID(opt["by"])}
 	switch e.Kind {
 	case policy.KindActiveMetro:
-		e.Value = encodeValue(policy.ActiveMetro{Metro: policy.MetroID(opt["metro"])})
+		e.Value = encodeValue(policy.ActiveMetro{Metro: policy.MetroID(opt["metro"]), Site: policy.SiteID(opt["site"])})
 	case policy.KindOverride:
 		e.Value = encodeValue(policy.Override{Site: policy.SiteID(opt["site"])})
 	case policy.KindRun:
