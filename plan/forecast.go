@@ -153,6 +153,8 @@ type Overview struct {
 	// Checked is the time of the last regular dry run.
 	Checked   time.Time `json:"checked,omitzero"`
 	Obstacles []string  `json:"obstacles"` // that it found
+	// Outdated names a failure that may have happened after that dry run; "" if there is none.
+	Outdated string `json:"outdated,omitempty"`
 }
 
 // Plans returns all plans, in the order of the configuration.

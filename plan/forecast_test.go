@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // TestDryRunDuringRun checks that a dry run shows the run which would reject the next one, and that the
@@ -33,5 +34,25 @@ func TestDryRunDuringRun(t *testing.T) {
 	}
 	if f, err := r.checkPlan(t.Context(), plan); err != nil || len(f.Obstacles) > 0 {
 		t.Errorf("regular check: found the obstacles %q, %v, expected none", f.Obstacles, err)
+	}
+}
+
+// A plan is not ready while its source is dead, whatever the last dry run found.
+func TestOverviewFailure(t *testing.T) {
+	o := Overview{From: []policy.SiteID{"city-a"}, To: "remote", Databases: []string{"orders"}}
+	for _, tc := range []struct {
+		unreachable policy.SiteID
+		members     []lag.Member
+		want        string
+	}{
+		{"elsewhere", []lag.Member{{Site: "city-a"}, {Site: "remote", Reason: lag.NotMeasured}}, ""},
+		{"city-a", nil, "city-a is unreachable or lost"},
+		{"remote", nil, "remote is unreachable or lost"},
+		{"", []lag.Member{{Site: "remote", Reason: "primary unreachable"}, {Site: "city-a", Reason: "unreachable", Error: "refused"}}, "orders at city-a: unreachable"},
+	} {
+		status := policy.Status{Sites: []policy.SiteStatus{{Site: tc.unreachable, Voting: true}}}
+		if got := o.Failure(status, []lag.Status{{Database: "orders", Members: tc.members}}); got != tc.want {
+			t.Errorf("found %q, expected %q", got, tc.want)
+		}
 	}
 }

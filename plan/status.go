@@ -1,10 +1,12 @@
 package plan
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // service returns the state of a service.
@@ -28,6 +30,28 @@ func metro(s policy.Status, site policy.SiteID) policy.MetroID {
 // siteLost reports whether a site was declared lost, or is unreachable.
 func siteLost(s policy.Status, site policy.SiteID) bool {
 	return slices.ContainsFunc(s.Sites, func(v policy.SiteStatus) bool { return v.Site == site && (v.Lost || v.Voting && !v.Reachable) })
+}
+
+// Failure returns the failure of a site or a database server of a plan, or "". With such a failure,
+// an earlier dry run does not prove that the plan is ready.
+func (o Overview) Failure(status policy.Status, databases []lag.Status) string {
+	for _, site := range append(slices.Clone(o.From), o.To) {
+		if siteLost(status, site) {
+			return fmt.Sprintf("%s is unreachable or lost", site)
+		}
+	}
+	for _, name := range o.Databases {
+		var failure string
+		for _, m := range findLag(databases, name).Members {
+			if !m.Known() && m.Reason != lag.NotMeasured && (failure == "" || m.Error != "") { // the cause, not its effect
+				failure = fmt.Sprintf("%s at %s: %s", name, m.Site, m.Reason)
+			}
+		}
+		if failure != "" {
+			return failure
+		}
+	}
+	return ""
 }
 
 // failedSince returns the time of the first failed check after which the services had no healthy endpoint at the sites, and

@@ -153,6 +153,9 @@ func (p *page) plans(all api.Plans) {
 	}
 	p.table(t)
 	for _, s := range all.Plans {
+		if s.Outdated != "" {
+			p.linef("%s %s: %s: see pharos status", p.paint(yellow, "failure:"), s.Name, s.Outdated)
+		}
 		for _, o := range s.Obstacles {
 			p.linef("%s %s: %s", p.paint(yellow, "obstacle:"), s.Name, o)
 		}

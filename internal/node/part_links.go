@@ -176,16 +176,17 @@ func (l *links) ownReport() linksReport {
 
 // linksView combines the results of all nodes at a point in time.
 type linksView struct {
-	settings *config.Settings
-	own      linksReport
-	others   func() []section[linksReport] // it decodes the reports at the first call
-	now      time.Time
+	settings  *config.Settings
+	own       linksReport
+	reachable []policy.NodeID
+	others    func() []section[linksReport] // it decodes the reports at the first call
+	now       time.Time
 }
 
 func (l *links) view(now time.Time) linksView {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return linksView{settings: l.settings, own: l.ownReport(), others: sync.OnceValue(l.others), now: now}
+	return linksView{settings: l.settings, own: l.ownReport(), reachable: l.reachable, others: sync.OnceValue(l.others), now: now}
 }
 
 // status returns the state of all links.
@@ -221,18 +222,29 @@ func setResult(to *api.LinkStatus, from config.Node, result link.Status, receive
 	to.Status, to.Node, to.Received = result, from.Name, received
 }
 
-// setNewestResult sets the newest result of the other nodes. If it is old, the state is unknown.
+// setNewestResult sets the first current result of the other nodes. Without one, the state is unknown,
+// with the newest results.
 func (v linksView) setNewestResult(to *api.LinkStatus) {
 	to.State, to.Reason = link.Unknown, "no node measures it"
 	for _, m := range v.settings.Nodes {
 		r := v.reportOf(m.Name)
-		if result, there := r.Value.Links[to.Name]; there && r.Received.Sub(to.Received) > linksExpiry {
+		result, there := r.Value.Links[to.Name]
+		if there && v.current(r) {
+			setResult(to, m, result, r.Received)
+			return
+		}
+		if there && r.Received.After(to.Received) {
 			setResult(to, m, result, r.Received)
 		}
 	}
-	if !to.Received.IsZero() && v.now.Sub(to.Received) > linksExpiry {
+	if !to.Received.IsZero() {
 		to.State, to.Since, to.Reason = link.Unknown, to.Received, fmt.Sprintf("%s is unreachable: these are its last results", to.Node)
 	}
+}
+
+// current reports whether a report is recent, and its node could still send a change.
+func (v linksView) current(r section[linksReport]) bool {
+	return slices.Contains(v.reachable, r.Node) && v.now.Sub(r.Received) <= linksExpiry
 }
 
 // reportOf returns the report of a node, or an empty report.
@@ -255,9 +267,8 @@ func (v linksView) sitesWithBoth(between [2]policy.SiteID) []policy.SiteID {
 	for _, m := range v.settings.Nodes {
 		r := v.reportOf(m.Name)
 		both := slices.Contains(r.Value.Sites, between[0]) && slices.Contains(r.Value.Sites, between[1])
-		reached := slices.Contains(v.own.Sites, m.Site) && v.now.Sub(r.Received) <= linksExpiry
 		newThirdSite := !slices.Contains(between[:], m.Site) && !slices.Contains(sites, m.Site)
-		if both && reached && newThirdSite {
+		if both && v.current(r) && newThirdSite {
 			sites = append(sites, m.Site)
 		}
 	}

@@ -115,9 +115,21 @@ func TestLinkViews(t *testing.T) {
 			"link dwdm: no reply to STAMP packets from city-b, although its nodes are reachable", 1,
 		},
 		{
-			"old results", report("r1", 0, "remote", nil),
+			"old results", report("r1", 0, "city-b remote", nil),
 			[]section[linksReport]{report("a1", time.Minute, "", map[string]link.Status{"dwdm": down}), report("b1", time.Second, "", map[string]link.Status{"dwdm": lossy})},
 			[]string{"dwdm ok from b1, loss 0 1 %", "spare unknown", "lease unknown"},
+			"", 0,
+		},
+		{
+			"both ends have just failed", report("r1", 0, "remote", nil),
+			[]section[linksReport]{report("a1", 4*time.Second, "", map[string]link.Status{"dwdm": lossy})},
+			[]string{"dwdm unknown from a1, loss 1 0 %", "spare unknown", "lease unknown"},
+			"", 0,
+		},
+		{
+			"one end has just failed", report("r1", 0, "city-b remote", nil),
+			[]section[linksReport]{report("a1", 4*time.Second, "", map[string]link.Status{"dwdm": lossy}), report("b1", 0, "", map[string]link.Status{"dwdm": down})},
+			[]string{"dwdm down from b1", "spare unknown", "lease unknown"},
 			"", 0,
 		},
 		{
@@ -129,6 +141,11 @@ func TestLinkViews(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			v := linksView{settings: linkSettings(tc.self.Node), own: tc.self.Value, others: func() []section[linksReport] { return tc.others }, now: now}
+			for _, m := range v.settings.Nodes {
+				if slices.Contains(v.own.Sites, m.Site) {
+					v.reachable = append(v.reachable, m.Name)
+				}
+			}
 			var got []string
 			for _, s := range v.status() {
 				text := s.Name + " " + string(s.State)

@@ -83,7 +83,16 @@ func (n *Node) CommandPlan(ctx context.Context, c plan.Command) error {
 // Plans implements api.PlanBackend.
 func (n *Node) Plans(ctx context.Context) (api.Plans, error) {
 	runs, err := n.plans.Runs(ctx)
-	return api.Plans{Plans: newestChecks(n.plans.Plans(), sections[[]plan.Overview](&n.reports, "plan")), Runs: runs}, err
+	plans := newestChecks(n.plans.Plans(), sections[[]plan.Overview](&n.reports, "plan"))
+	if err != nil || len(plans) == 0 {
+		return api.Plans{Plans: plans, Runs: runs}, err
+	}
+	status, err := n.decision(ctx)
+	databases := n.databases()
+	for i, p := range plans {
+		plans[i].Outdated = p.Failure(status, databases)
+	}
+	return api.Plans{Plans: plans, Runs: runs}, err
 }
 
 // newestChecks returns the plans with the newest regular dry run of any node. Only nodes with the role plan check them.

@@ -89,6 +89,8 @@ func (s *state) recoveryPlans() any {
 			}
 		}
 		switch {
+		case p.Outdated != "":
+			d.Level, d.State, d.Obstacles = policy.Warning, "needs a new dry run", []string{p.Outdated}
 		case p.Checked.IsZero():
 			d.State = "not checked yet"
 		case s.now().Sub(p.Checked) > maxCheckAge:

@@ -242,6 +242,10 @@ func TestOldReportsProveNothing(t *testing.T) {
 	if p := s.recoveryPlans().([]planData)[0]; p.State != "not checked since 11:00 UTC" || p.Level != policy.Warning {
 		t.Errorf("plan: %+v", p)
 	}
+	s.plans.Plans[0].Checked, s.plans.Plans[0].Outdated = noon, "city-a is unreachable or lost"
+	if p := s.recoveryPlans().([]planData)[0]; p.State != "needs a new dry run" || p.Obstacles[0] != "city-a is unreachable or lost" {
+		t.Errorf("plan with a dead source: %+v", p)
+	}
 }
 
 // More sites than the map can show are a list with the same orders.

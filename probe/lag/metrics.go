@@ -24,10 +24,14 @@ func (p *Prober) Describe(out chan<- *prometheus.Desc) {
 
 // Collect returns the measurements of this node.
 func (p *Prober) Collect(out chan<- prometheus.Metric) {
+	collect(p.Status(), out)
+}
+
+func collect(all []Status, out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	for _, s := range p.Status() {
+	for _, s := range all {
 		for _, m := range s.Members {
 			known := 0.0
 			if m.Known() {

@@ -101,7 +101,7 @@ func (p *Prober) Status() []Status {
 	list := []Status{}
 	if !p.standby {
 		for _, t := range p.trackers {
-			list = append(list, t.status())
+			list = append(list, t.status(time.Now()))
 		}
 	}
 	return list

@@ -1,7 +1,6 @@
 package lag
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -55,6 +54,7 @@ type Member struct {
 	Lost     Mode           `json:"lost_mode,omitempty" enum:"sync,semi-sync" doc:"the mode before replication fell back to async"`
 	Received *time.Duration `json:"received_ns,omitempty" doc:"lag of the received changes; absent: unknown"`
 	Applied  *time.Duration `json:"applied_ns,omitempty" doc:"lag of the applied changes; absent: unknown"`
+	Age      time.Duration  `json:"age_ns,omitempty" doc:"age of the measurement of a known state"`
 	Stopped  string         `json:"stopped,omitempty" doc:"why a replica does not receive or apply changes"`
 	// Unconfirmed is the start of the time with too few replicas that confirm commits. It is zero if there are enough, or
 	// if the primary is not configured to wait for replicas.
@@ -70,94 +70,26 @@ type Member struct {
 // Known reports whether the state of the member and its lag are known.
 func (m Member) Known() bool { return m.Reason == "" }
 
-// Report is the measurement of a node.
-type Report struct {
-	Databases []Status
-	Received  time.Time // zero for the own node
-}
+// maxAge is the age up to which a measurement is current. A node measures every second and reports
+// every second, so it is 2 s at most while everything works.
+const maxAge = 2500 * time.Millisecond
 
-// MaxReportAge is the age at which the report of another node no longer counts as a measurement.
-const MaxReportAge = 15 * time.Second
-
-// Merge returns the state of the configured databases from the measurements of all nodes. A node that can't reach a
-// server does not hide the measurement of another node.
-func Merge(cfg Config, now time.Time, reports ...Report) []Status {
-	merged := make([]Status, len(cfg.Databases))
-	for i, d := range cfg.Databases {
-		merged[i] = newStatus(d)
-		for _, configured := range d.Members {
-			best := Member{Site: string(configured.Site), Role: database.Unknown, Reason: NotMeasured}
-			for _, r := range reports {
-				if m, found := r.member(d.Name, best.Site, now); found && better(m, best) {
-					best = m
-				}
-			}
-			if !best.Known() {
-				best = best.completed(reports, d.Name, now)
-			}
-			merged[i].Members = append(merged[i].Members, best)
-		}
-	}
-	return merged
-}
-
-func (r Report) member(name, site string, now time.Time) (Member, bool) {
-	for _, s := range r.Databases {
-		for _, m := range s.Members {
-			if s.Database != name || m.Site != site {
-				continue
-			}
-			if !r.Received.IsZero() && now.Sub(r.Received) > MaxReportAge {
-				m = m.outdated(r.Received)
-			}
-			return m, true
-		}
-	}
-	return Member{}, false
-}
-
-// completed adds the newest time to which any node, even a node that failed, found the replica complete: a node that takes
-// over has no history.
-func (m Member) completed(reports []Report, name string, now time.Time) Member {
-	for _, r := range reports {
-		last, found := r.member(name, m.Site, now)
-		wasReplica := found && last.Role == database.Replica
-		if wasReplica && m.Role != database.Primary && last.CompleteTo.After(m.CompleteTo) {
-			m.CompleteTo, m.LastLag = last.CompleteTo, last.LastLag
-		}
-	}
-	return m
-}
-
-// outdated returns the state of a member that was measured last at a time.
-func (m Member) outdated(at time.Time) Member {
+// aged returns the state of a member after more time has passed. It is unknown once it is too old.
+func (m Member) aged(by time.Duration, now time.Time) Member {
 	if !m.Known() {
 		return m
 	}
-	m.Reason, m.Since, m.LastLag = NotMeasured, at, m.Received
-	m.Received, m.Applied = nil, nil
+	if m.Age += by; m.Age > maxAge {
+		return m.unknown(NotMeasured, now.Add(-m.Age))
+	}
 	return m
 }
 
-// better reports whether a says more about a member than b.
-func better(a, b Member) bool {
-	rank := func(m Member) int {
-		switch {
-		case m.Known():
-			return 2
-		case m.Reason != NotMeasured:
-			return 1
-		}
-		return 0
-	}
-	if c := cmp.Compare(rank(a), rank(b)); c != 0 {
-		return c > 0
-	}
-	if a.Received != nil && b.Received != nil { // each is an upper bound
-		return *a.Received < *b.Received
-	}
-	betterKnown := a.Role != database.Unknown && b.Role == database.Unknown
-	return a.CompleteTo.After(b.CompleteTo) || a.CompleteTo.Equal(b.CompleteTo) && betterKnown
+// unknown returns a known state as the last known state.
+func (m Member) unknown(reason Reason, since time.Time) Member {
+	m.Reason, m.Since, m.LastLag = reason, since, m.Received
+	m.Received, m.Applied, m.Age = nil, nil, 0
+	return m
 }
 
 // Missed reports whether a failover to a member would lose the changes of a longer time than the RPO.

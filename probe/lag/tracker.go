@@ -19,7 +19,7 @@ const (
 // tracker calculates the state of a database from the states of its servers. It has no clock: all times are arguments.
 type tracker struct {
 	database.Config
-	history history
+	history history // of the primary, during the times in which it was the only one
 	members []*member
 }
 
@@ -34,10 +34,11 @@ type member struct {
 
 	received, applied       time.Time      // the changes up to these times have arrived
 	receivedLag, appliedLag *time.Duration // last known values
-	known                   time.Time      // when they were known, or the start of the tracker
+	known                   time.Time      // start of their measurement, or the start of the tracker
 	diverged                bool
 
 	// Of a primary:
+	written     history   // also while there are several primaries
 	unconfirmed time.Time // start of the time with too few replicas that confirm commits; zero if there are enough
 	// Of a replica:
 	mode, lost Mode // lost is the mode before the primary stopped waiting
@@ -77,13 +78,18 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 }
 
 func (t *tracker) addPrimary(p *member) {
-	t.history.add(p.read, p.state.Written)
+	p.written.add(p.read, p.state.Written)
+	// A replica of a former primary lacks the changes of the new one, whatever its position is.
+	unasked := slices.ContainsFunc(t.members, func(m *member) bool { return errors.Is(m.err, errNotMeasured) })
+	if _, err := t.primary(); err == nil && !unasked {
+		t.history.add(p.read, p.state.Written)
+	}
 	confirming := 0 // number of replicas
 	if p.state.Waiting {
 		confirming = 1 // one is enough
 	}
 	for _, s := range p.state.Standbys {
-		if t.confirms(p, s) {
+		if p.confirmedBy(s) {
 			confirming++
 		}
 	}
@@ -98,7 +104,7 @@ func (t *tracker) addPrimary(p *member) {
 		switch {
 		case p.state.Waiting && m.state.Confirms:
 			mode = SemiSync
-		case slices.ContainsFunc(p.state.Standbys, func(s database.Standby) bool { return s.Name == m.state.Name && t.confirms(p, s) }):
+		case slices.ContainsFunc(p.state.Standbys, func(s database.Standby) bool { return s.Name == m.state.Name && p.confirmedBy(s) }):
 			mode = Sync
 		}
 		if mode == Async && m.mode != Async {
@@ -117,24 +123,25 @@ func (t *tracker) addPrimary(p *member) {
 	}
 }
 
-// confirms reports whether commits wait for a standby and it confirms them. A primary lists a standby behind a dead link
+// confirmedBy reports whether commits wait for a standby and it confirms them. A primary lists a standby behind a dead link
 // as synchronous, so its last confirmed position must be recent.
-func (t *tracker) confirms(p *member, s database.Standby) bool {
-	last := t.history.reached(s.Confirmed)
+func (m *member) confirmedBy(s database.Standby) bool {
+	last := m.written.reached(s.Confirmed)
 	if last.IsZero() {
-		last = t.history[0].at
+		last = m.written[0].at
 	}
-	return s.Sync && p.read.Sub(last) <= confirmWithin
+	return s.Sync && m.read.Sub(last) <= confirmWithin
 }
 
 func (t *tracker) addReplica(m *member) {
+	m.written = nil
 	m.received, m.applied = t.history.reached(m.state.Received), t.history.reached(m.state.Applied)
 	p, err := t.primary()
 	measured := err == nil && m.read.Sub(p.read) <= maxSkew
 	if !measured || m.received.IsZero() || m.diverged {
 		return
 	}
-	m.known, m.receivedLag, m.appliedLag = m.ended, rounded(m.read.Sub(m.received)), nil
+	m.known, m.receivedLag, m.appliedLag = m.read, rounded(m.read.Sub(m.received)), nil
 	if !m.applied.IsZero() {
 		m.appliedLag = rounded(m.read.Sub(m.applied))
 	}
@@ -158,13 +165,21 @@ func (t *tracker) primary() (*member, error) {
 func rounded(d time.Duration) *time.Duration { return new(max(0, d).Round(10 * time.Millisecond)) }
 
 // status returns the state of the database.
-func (t *tracker) status() Status {
+func (t *tracker) status(now time.Time) Status {
 	s := newStatus(t.Config)
 	_, err := t.primary()
 	for _, m := range t.members {
-		s.Members = append(s.Members, t.memberStatus(m, err))
+		s.Members = append(s.Members, t.memberStatus(m, err).aged(m.age(now), now))
 	}
 	return s
+}
+
+// age returns the age of the state of a primary, or of the lag of a replica.
+func (m *member) age(now time.Time) time.Duration {
+	if m.state.Role == database.Primary { // its state holds until the next measurement fails
+		return min(interval, *rounded(now.Sub(m.ended)))
+	}
+	return *rounded(now.Sub(m.known))
 }
 
 // memberStatus returns the state of a member. primaryErr is the error of primary.
@@ -208,6 +223,8 @@ func (t *tracker) unknown(m *member, primaryErr error) (Reason, time.Time) {
 		return SeveralPrimaries, m.known
 	case m.diverged:
 		return Diverged, m.known
+	case len(t.history) == 0:
+		return NotMeasured, m.known
 	case m.received.IsZero():
 		return FarBehind, t.history[0].at
 	case m.receivedLag == nil:

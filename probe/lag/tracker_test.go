@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/scloudstack/pharos/database"
@@ -60,6 +61,9 @@ func (r *rig) pass(seconds int, follow ...string) {
 		}
 	}
 }
+
+// current returns the state just after the last measurements.
+func (r *rig) current() Status { return r.status(r.now.Add(300 * time.Millisecond)) }
 
 // text returns the state of a member: its role, mode, received and applied lag, and the reason for an unknown lag.
 func text(m Member) string {
@@ -130,7 +134,21 @@ func TestTracker(t *testing.T) {
 			r.pass(10, "b", "c")
 			*r.states["b"] = database.State{Role: database.Primary, Written: database.WAL{Timeline: 2, LSN: 1100}}
 			r.pass(5, "c")
-		}, []string{"primary", "primary", "replica async ? ? (several members are primaries since 00:10, last 0.2, complete to 00:15)"}},
+		}, []string{"primary", "primary", "replica async ? ? (several members are primaries since 00:10, last 0.2, complete to 00:11)"}},
+		{"primary has just returned", func(r *rig) {
+			r.pass(10, "b", "c")
+			r.errs["a"] = unreachable
+			r.pass(20)
+			r.add(r.members[0], *r.states["a"], nil, r.now, r.now)
+		}, []string{
+			"primary",
+			"replica async ? ? (not measured since 00:10, last 0.2, complete to 00:10)",
+			"replica async ? ? (not measured since 00:10, last 0.2, complete to 00:10)",
+		}},
+		{"started next to a former primary", func(r *rig) {
+			*r.states["c"] = database.State{Role: database.Primary, Written: database.WAL{Timeline: 2, LSN: 5000}}
+			r.pass(5, "b")
+		}, []string{"primary", "replica async ? ? (several members are primaries since 00:00, last ?, complete to 00:00)", "primary"}},
 		{"replica promoted after the primary failed", func(r *rig) {
 			r.pass(10, "b", "c")
 			r.errs["a"] = unreachable
@@ -146,12 +164,12 @@ func TestTracker(t *testing.T) {
 		{"behind before the first measurement", func(r *rig) {
 			r.states["b"].Received, r.states["b"].Applied = database.WAL{Timeline: 1, LSN: 10}, database.WAL{Timeline: 1, LSN: 10}
 			r.pass(20, "c")
-		}, []string{"primary", "replica async ? ? (lacks all changes since 00:01, last ?, complete to 00:00)", "replica async 0.2 0.2"}},
+		}, []string{"primary", "replica async ? ? (lacks all changes since 00:02, last ?, complete to 00:00)", "replica async 0.2 0.2"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			r := newRig()
 			tc.run(r)
-			for i, m := range r.status().Members {
+			for i, m := range r.current().Members {
 				if got := text(m); got != tc.want[i] {
 					t.Errorf("%s: found    %s\n   expected %s", m.Site, got, tc.want[i])
 				}
@@ -211,11 +229,36 @@ func TestMerge(t *testing.T) {
 		{"the lowest upper bound counts", []Report{report(time.Second, known(7)), report(0, known(8))}, "replica  7 7"},
 		{"an old report is no measurement", []Report{report(0, unknown), report(time.Minute, known(7))}, "replica  ? ? (unreachable since 59:00, last ?, complete to 59:00)"},
 		{"the last report", []Report{report(time.Minute, known(7))}, "replica  ? ? (not measured since 59:00, last 7, complete to 00:00)"},
+		{"a lag from before a cut", []Report{report(3*time.Second, known(0.2))}, "replica  ? ? (not measured since 59:57, last 0.2, complete to 00:00)"},
+		{"the newer upper bound counts", []Report{report(2*time.Second, known(0.2)), report(0, known(1.2))}, "replica  1.2 1.2"},
+		{"the newer role counts", []Report{report(time.Second, known(0.2)), report(0, Member{Role: database.Primary})}, "primary"},
+		{"an old fault", []Report{report(time.Minute, unknown)}, "replica  ? ? (not measured since 59:00, last ?, complete to 59:00)"},
 		{"a node takes over", []Report{report(0, successor), report(time.Minute, last)}, "replica  ? ? (lacks all changes since 59:59, last 7, complete to 59:00)"},
 		{"the lower maximum loss", []Report{report(0, older), report(time.Second, unknown)}, "replica  ? ? (unreachable since 59:00, last ?, complete to 59:00)"},
 	} {
 		if got := text(Merge(cfg, now, tc.reports...)[0].Members[0]); got != tc.want {
 			t.Errorf("%s: found    %s\n   expected %s", tc.name, got, tc.want)
+		}
+	}
+}
+
+// After a promotion in c, the report of another node says nothing about the former primary or the lag behind it.
+func TestMergeAfterPromotion(t *testing.T) {
+	r := newRig()
+	r.pass(10, "b", "c")
+	own := Report{Databases: []Status{{Database: "orders", Members: []Member{{Site: "c", Role: database.Primary}}}}}
+	other := r.current()
+	other.Members = other.Members[:2]
+	for age, want := range map[time.Duration]string{
+		time.Second:     "primary, replica async ? ? (several members are primaries since 00:00, last ?, complete to 00:00), primary",
+		5 * time.Second: "unknown (not measured since 00:00, last ?, complete to 00:00), replica async ? ? (not measured since 00:09, last 0.2, complete to 00:10), primary",
+	} {
+		var got []string
+		for _, m := range Merge(Config{[]database.Config{r.Config}}, r.now.Add(age), own, Report{[]Status{other}, r.now})[0].Members {
+			got = append(got, text(m))
+		}
+		if got := strings.Join(got, ", "); got != want {
+			t.Errorf("after %s: found %s\nexpected %s", age, got, want)
 		}
 	}
 }
@@ -239,7 +282,7 @@ func TestUnconfirmed(t *testing.T) {
 		}
 		check := func(when string, mode, lost Mode, unconfirmed bool) {
 			t.Helper()
-			m := r.status().Members
+			m := r.current().Members
 			if m[1].Mode != mode || m[1].Lost != lost || m[0].Unconfirmed.IsZero() == unconfirmed {
 				t.Errorf("%s, %s: found %+v and %+v", engine, when, m[0], m[1])
 			}
@@ -276,7 +319,7 @@ func TestTwoRequired(t *testing.T) {
 			}
 			r.pass(1, tc.follow...)
 		}
-		if m := r.status().Members[0]; m.Unconfirmed.IsZero() == tc.unconfirmed {
+		if m := r.current().Members[0]; m.Unconfirmed.IsZero() == tc.unconfirmed {
 			t.Errorf("%v follow: found %+v", tc.follow, m)
 		}
 	}
@@ -303,7 +346,7 @@ pharos_database_known{database="orders",role="replica",site="c"} 0
 pharos_database_lag_seconds{changes="applied",database="orders",site="b"} 0.2
 pharos_database_lag_seconds{changes="received",database="orders",site="b"} 0.2
 `
-	if err := testutil.CollectAndCompare(&Prober{trackers: []*tracker{r.tracker}}, strings.NewReader(want)); err != nil {
+	if err := testutil.CollectAndCompare(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) { collect([]Status{r.current()}, out) }), strings.NewReader(want)); err != nil {
 		t.Error(err)
 	}
 }
