@@ -50,6 +50,8 @@ func TestDatabaseLoss(t *testing.T) {
 	lagging := func(d time.Duration) lag.Member {
 		return lag.Member{Site: "remote", Role: database.Replica, Received: &d, CompleteTo: failed.Add(-d)}
 	}
+	synchronous := behind(time.Second)
+	synchronous.Synchronous = synchronous.CompleteTo
 	const (
 		bound   = ". If the source accepted no writes after 03:12:08, that is at most "
 		works   = ". The primary at city-a still works, and the replica is "
@@ -64,6 +66,7 @@ func TestDatabaseLoss(t *testing.T) {
 		{60, []lag.Member{lost, behind(1801 * time.Millisecond)}, "all changes since 03:12:06" + bound + "1.9s (RPO goal 1m: met)"},
 		{60, []lag.Member{lost, behind(40 * time.Second)}, "all changes since 03:11:28" + bound + "40s (RPO goal 1m: met)" + refused},
 		{2, []lag.Member{lost, behind(3 * time.Second)}, "all changes since 03:12:05" + bound + "3s (RPO goal 2s: missed)" + refused},
+		{0, []lag.Member{lost, synchronous}, "all changes since 03:12:07" + bound + "1s. If the replica stayed synchronous, no confirmed commit is lost"},
 		{5, []lag.Member{lost, promoted}, "none: it is the primary, known"},
 		{5, []lag.Member{working, promoted}, "the changes that only city-a has accepted"},
 		{5, []lag.Member{working, lagging(200 * time.Millisecond)}, "up to all changes since 03:12:07" + works + "200ms behind (RPO goal 5s: met)" + planned},

@@ -87,6 +87,9 @@ func lostChanges(l policy.Loss) string {
 		if l.AtMost > 0 {
 			bound = "at most " + l.AtMost.String()
 		}
+		if l.Synchronous {
+			goal += ". If the replica stayed synchronous, no confirmed commit is lost"
+		}
 		return fmt.Sprintf("%s. If the source accepted no writes after %s, that is %s%s", all, timeOfDay(l.Failed), bound, goal)
 	case policy.LossIsPrimary:
 		return "none: it is the primary"

@@ -19,6 +19,8 @@ type Loss struct {
 	Lag    time.Duration `json:"lag_ns,omitempty"`  // of the target, while the source works
 	Goal   time.Duration `json:"goal_ns,omitempty"` // the RPO; 0 if there is none
 	Sites  []SiteID      `json:"sites,omitempty"`   // sites with the lost changes, if Condition names them
+	// Synchronous reports whether the commits of the source waited for the target when it last responded.
+	Synchronous bool `json:"synchronous,omitempty"`
 }
 
 // LossCondition is the state of the source and the target under which a Loss holds.

@@ -110,7 +110,11 @@ func memberProblem(m lag.Member, now time.Time) string {
 			parts = append(parts, "last lag "+words.Lag(*m.LastLag))
 		}
 		if !m.CompleteTo.IsZero() {
-			parts = append(parts, "data loss at most "+words.Duration(now.Sub(m.CompleteTo)))
+			loss := "data loss at most "
+			if !m.Synchronous.IsZero() {
+				loss = "no data loss if it stayed synchronous after " + clockTime(now, m.Synchronous) + ", otherwise at most "
+			}
+			parts = append(parts, loss+words.Duration(now.Sub(m.CompleteTo)))
 		}
 	}
 	if m.Stopped != "" {

@@ -168,7 +168,12 @@ func firstError(errs ...error) error {
 var failures = []failure{
 	{
 		name: "writes", site: "remote", cause: func(*subject) {}, repair: func(*subject) {},
-		want:   func(m map[string]lag.Member, _ float64) error { return inSync(m, "city-b", "remote") },
+		want: func(m map[string]lag.Member, _ float64) error {
+			if m["city-b"].Synchronous.IsZero() || !m["remote"].Synchronous.IsZero() {
+				return fmt.Errorf("found %+v, expected that commits wait only for city-b", m)
+			}
+			return inSync(m, "city-b", "remote")
+		},
 		status: []string{"city-b  replica  sync ", "city-b  replica  semi-sync", "remote  replica  async"},
 	},
 	{

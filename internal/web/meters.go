@@ -159,7 +159,11 @@ func (s *state) lastKnown(m lag.Member) (text string) {
 		text = " · last lag " + words.Lag(*m.LastLag)
 	}
 	if !m.CompleteTo.IsZero() {
-		text += fmt.Sprintf(" · complete up to %s, data loss at most %s", s.clock(m.CompleteTo), words.Duration(s.now().Sub(m.CompleteTo)))
+		loss := "data loss"
+		if !m.Synchronous.IsZero() {
+			loss = "no data loss if it stayed synchronous, otherwise"
+		}
+		text += fmt.Sprintf(" · complete up to %s, %s at most %s", s.clock(m.CompleteTo), loss, words.Duration(s.now().Sub(m.CompleteTo)))
 	}
 	return text
 }

@@ -48,7 +48,8 @@ func (s Status) Loss(to string, now time.Time) policy.Loss {
 	case failed.IsZero():
 		loss.Condition, loss.Since = policy.LossNoPrimary, complete.UTC().Truncate(time.Second)
 	default:
-		return policy.LossBetween(s.Database, complete, failed, s.RPO)
+		loss = policy.LossBetween(s.Database, complete, failed, s.RPO)
+		loss.Synchronous = !s.Member(to).Synchronous.IsZero()
 	}
 	return loss
 }

@@ -70,6 +70,9 @@ func (s Status) correct(primaries []string) {
 			m = m.unknown(reason, time.Time{}) // it may have been compared with a former primary
 			m.CompleteTo, m.LastLag = time.Time{}, nil
 		}
+		if !m.Known() {
+			m.Synchronous = time.Time{} // a primary works, and may no longer wait
+		}
 		s.Members[i] = m
 	}
 }
@@ -98,8 +101,11 @@ func (m Member) completed(views []Status) Member {
 	for _, v := range views {
 		last := v.Member(m.Site)
 		if last.Role == database.Replica && m.Role != database.Primary && last.CompleteTo.After(m.CompleteTo) {
-			m.CompleteTo, m.LastLag = last.CompleteTo, last.LastLag
+			m.CompleteTo, m.LastLag, m.Synchronous = last.CompleteTo, last.LastLag, last.Synchronous
 		}
+	}
+	if slices.ContainsFunc(views, func(v Status) bool { return v.Member(m.Site).Lost != "" }) {
+		m.Synchronous = time.Time{} // that node may have reached the primary for longer
 	}
 	return m
 }

@@ -60,11 +60,12 @@ type Member struct {
 	// if the primary is not configured to wait for replicas.
 	Unconfirmed time.Time `json:"unconfirmed_since,omitzero" doc:"a primary should wait for replicas, but too few confirm its commits since then"`
 
-	Reason     Reason         `json:"reason,omitempty" doc:"why the state or the lag is unknown"`
-	Error      string         `json:"error,omitempty" doc:"error message of the server or the network"`
-	Since      time.Time      `json:"since,omitzero" doc:"start of the reason"`
-	LastLag    *time.Duration `json:"last_received_ns,omitempty" doc:"last known lag of the received changes"`
-	CompleteTo time.Time      `json:"complete_to,omitzero" doc:"everything that the primary wrote before this time has been received; a failover loses at most the changes since then"`
+	Reason      Reason         `json:"reason,omitempty" doc:"why the state or the lag is unknown"`
+	Error       string         `json:"error,omitempty" doc:"error message of the server or the network"`
+	Since       time.Time      `json:"since,omitzero" doc:"start of the reason"`
+	LastLag     *time.Duration `json:"last_received_ns,omitempty" doc:"last known lag of the received changes"`
+	CompleteTo  time.Time      `json:"complete_to,omitzero" doc:"everything that the primary wrote before this time has been received; a failover loses at most the changes since then"`
+	Synchronous time.Time      `json:"synchronous_at,omitzero" doc:"last measurement of the primary, if its commits waited for this replica then; if they did so to the end, a failover loses no confirmed commit"`
 }
 
 // Known reports whether the state of the member and its lag are known.

@@ -41,7 +41,8 @@ type member struct {
 	written     history   // also while there are several primaries
 	unconfirmed time.Time // start of the time with too few replicas that confirm commits; zero if there are enough
 	// Of a replica:
-	mode, lost Mode // lost is the mode before the primary stopped waiting
+	mode, lost  Mode      // lost is the mode before the primary stopped waiting
+	synchronous time.Time // see Member.Synchronous
 }
 
 var errNotMeasured = errors.New("no measurement yet")
@@ -77,13 +78,18 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 	}
 }
 
-func (t *tracker) addPrimary(p *member) {
+// record adds the position of a primary to the histories. Lags refer only to a primary that is the only
+// one: a replica of a former primary lacks the changes of the new one, whatever its position is.
+func (t *tracker) record(p *member) {
 	p.written.add(p.read, p.state.Written)
-	// A replica of a former primary lacks the changes of the new one, whatever its position is.
 	unasked := slices.ContainsFunc(t.members, func(m *member) bool { return errors.Is(m.err, errNotMeasured) })
 	if _, err := t.primary(); err == nil && !unasked {
 		t.history.add(p.read, p.state.Written)
 	}
+}
+
+func (t *tracker) addPrimary(p *member) {
+	t.record(p)
 	confirming := 0 // number of replicas
 	if p.state.Waiting {
 		confirming = 1 // one is enough
@@ -93,7 +99,9 @@ func (t *tracker) addPrimary(p *member) {
 			confirming++
 		}
 	}
+	needsAll := t.candidates(p) <= p.state.Required
 	for _, m := range t.members {
+		m.synchronous = time.Time{}
 		if !m.failed.IsZero() || m.state.Role != database.Replica {
 			continue
 		}
@@ -110,7 +118,9 @@ func (t *tracker) addPrimary(p *member) {
 		if mode == Async && m.mode != Async {
 			m.lost = m.mode
 		}
-		m.mode = mode
+		if m.mode = mode; mode != Async && needsAll {
+			m.synchronous = p.read
+		}
 	}
 	switch {
 	case confirming >= p.state.Required:
@@ -121,6 +131,22 @@ func (t *tracker) addPrimary(p *member) {
 	case p.unconfirmed.IsZero():
 		p.unconfirmed = p.read
 	}
+}
+
+// candidates returns the number of replicas that may confirm a commit. If a primary needs fewer, each
+// of them can lack a confirmed commit.
+func (t *tracker) candidates(p *member) (n int) {
+	for _, s := range p.state.Standbys {
+		if s.Sync {
+			n++
+		}
+	}
+	for _, m := range t.members {
+		if m.state.Role == database.Replica && m.state.Confirms {
+			n++
+		}
+	}
+	return n
 }
 
 // confirmedBy reports whether commits wait for a standby and it confirms them. A primary lists a standby behind a dead link
@@ -197,7 +223,7 @@ func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 	case s.Role == database.Primary && s.Known():
 		s.Unconfirmed = m.unconfirmed
 	case s.Role == database.Replica:
-		s.Mode, s.Lost, s.CompleteTo = m.mode, m.lost, m.received
+		s.Mode, s.Lost, s.CompleteTo, s.Synchronous = m.mode, m.lost, m.received, m.synchronous
 		if m.failed.IsZero() {
 			s.Stopped = m.state.Stopped
 		}

@@ -303,6 +303,46 @@ func TestUnconfirmed(t *testing.T) {
 	}
 }
 
+// After the primary has died, a replica counts as synchronous only if each commit needed it.
+func TestSynchronousToTheEnd(t *testing.T) {
+	standbys := func(r *rig, sites ...string) {
+		for _, site := range sites {
+			r.states["a"].Standbys = append(r.states["a"].Standbys, database.Standby{Name: site, Sync: true, Confirmed: r.states["a"].Written})
+		}
+	}
+	semiSync := func(r *rig) { r.states["a"].Waiting, r.states["b"].Confirms = true, true }
+	for _, tc := range []struct {
+		name  string
+		setup func(r *rig)
+		other []Member // as another node found them
+		want  bool
+	}{
+		{"synchronous", func(r *rig) { standbys(r, "b") }, nil, true},
+		{"any one of two", func(r *rig) { standbys(r, "b", "c") }, nil, false},
+		{"semi-synchronous", semiSync, nil, true},
+		{"two semi-synchronous replicas", func(r *rig) { semiSync(r); r.states["c"].Confirms = true }, nil, false},
+		{"fell back", func(r *rig) { semiSync(r); r.pass(2); r.states["a"].Waiting = false }, nil, false},
+		{"another node reaches the primary", semiSync, []Member{{Site: "a", Role: database.Primary}}, false},
+		{"another node saw the fallback", semiSync, []Member{{Site: "b", Role: database.Replica, Reason: NoPrimary, Lost: SemiSync}}, false},
+	} {
+		r := newRig()
+		r.idle, r.states["a"].Required = true, 1
+		tc.setup(r)
+		r.pass(5)
+		var want time.Time
+		if tc.want {
+			want = r.now
+		}
+		r.errs["a"] = errors.New("no response in time")
+		r.pass(60)
+		other := Report{Databases: []Status{{Database: "orders", Members: tc.other}}}
+		m := Merge(Config{[]database.Config{r.Config}}, r.now, Report{Databases: []Status{r.current()}}, other)[0].Members
+		if !m[1].Synchronous.Equal(want) || !m[2].Synchronous.IsZero() {
+			t.Errorf("%s: found b synchronous at %s and c at %s, expected b at %s", tc.name, m[1].Synchronous, m[2].Synchronous, want)
+		}
+	}
+}
+
 // With synchronous_standby_names = 'FIRST 2 (b, c)', one replica that confirms is not enough.
 func TestTwoRequired(t *testing.T) {
 	r := newRig()
