@@ -68,6 +68,8 @@ type controller interface {
 	promote(ctx context.Context) error
 	protect(ctx context.Context, replicas []State) error
 	needsRebuild(ctx context.Context, replica State) (bool, error)
+	history(ctx context.Context) (Position, error)
+	stray(ctx context.Context, history Position) (string, error)
 }
 
 // Connect opens a session with the address and credentials in a file. After LockExpiry without a command,
@@ -157,6 +159,21 @@ func (c *Control) NeedsRebuild(ctx context.Context, replica State) (bool, error)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.server.needsRebuild(ctx, replica)
+}
+
+// History returns the transactions that a primary has from other servers, for their method Stray.
+func (c *Control) History(ctx context.Context) (Position, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.server.history(ctx)
+}
+
+// Stray describes the transactions of applications that this server has, and that are missing in the
+// History of the primary. It returns "" if there are none. Checkpoints, vacuum and fences do not count.
+func (c *Control) Stray(ctx context.Context, history Position) (string, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.server.stray(ctx, history)
 }
 
 func (c *Control) change(f func() error) error {

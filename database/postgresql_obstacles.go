@@ -32,6 +32,10 @@ UNION ALL
 SELECT format('%s controls this server and would undo a fence: this is not supported yet', application_name)
 FROM pg_stat_activity WHERE application_name ~* '^(patroni|repmgr|pg_auto_failover)' GROUP BY application_name
 UNION ALL
+SELECT 'lost transactions would not be found: create the schema pharos as in deploy/databases/postgresql.sql'
+WHERE NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+  WHERE nspname = 'pharos' AND proname = 'commits_since' AND has_schema_privilege(n.oid, 'usage'))
+UNION ALL
 SELECT 'replay is paused: run SELECT pg_wal_replay_resume()'
 WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END
 UNION ALL

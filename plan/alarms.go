@@ -27,7 +27,7 @@ func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return append(alarms(r.cfg, all.open(), status, r.checks), all.unprotected(r.fenced)...)
+	return slices.Concat(alarms(r.cfg, all.open(), status, r.checks), all.unprotected(r.fenced), all.strayAlarms())
 }
 
 // alarms returns the alarms about the runs that have not ended, and about the regular dry runs.

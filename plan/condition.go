@@ -19,6 +19,8 @@ type Condition struct {
 	Partial bool `json:"partial,omitempty"`
 	// Rebuild lists the instances whose rebuild is necessary and has not succeeded yet.
 	Rebuild []Instance `json:"rebuild,omitempty"`
+	// Stray lists the transactions that a planned run has lost.
+	Stray []Stray `json:"stray,omitempty"`
 	// Obstacles prevent that the condition can be met. Each names its remedy.
 	Obstacles []string `json:"obstacles,omitempty"`
 	// Failed is the time of the first failed check after which the services had no healthy endpoint
@@ -54,7 +56,7 @@ func join(condition, separator string, parts []Condition) Condition {
 			evidence = append(evidence, p.Text)
 		}
 		all.Change, all.Question = cmp.Or(all.Change, p.Change), cmp.Or(all.Question, p.Question)
-		all.Partial = all.Partial || p.Partial
+		all.Partial, all.Stray = all.Partial || p.Partial, append(all.Stray, p.Stray...)
 		all.Rebuild, remarks = append(all.Rebuild, p.Rebuild...), append(remarks, p.remarks...)
 	}
 	if len(reasons) > 0 {
@@ -62,5 +64,5 @@ func join(condition, separator string, parts []Condition) Condition {
 		return all
 	}
 	text := condition + words.Prefix(separator, strings.Join(evidence, ", ")) + words.Prefix(". ", strings.Join(remarks, ". "))
-	return Condition{Met: true, Text: text, Partial: all.Partial}
+	return Condition{Met: true, Text: text, Partial: all.Partial, Stray: all.Stray}
 }

@@ -29,6 +29,7 @@ type databases struct {
 	*execution
 	members *members
 	sets    []replicaSet
+	strays  []Stray // that this owner or an earlier owner has found
 }
 
 // replicaSet has the members of one database.
@@ -42,7 +43,7 @@ func newDatabases(x *execution) resource {
 	if len(x.plan.Databases) == 0 {
 		return nil
 	}
-	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.host, x.owns)}
+	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.host, x.owns), strays: slices.Clone(x.run.Stray)}
 	for i := range x.plan.Databases {
 		set := replicaSet{Database: &x.plan.Databases[i]}
 		for _, m := range r.members.list {

@@ -37,6 +37,8 @@ type control interface {
 	Promote(context.Context) error
 	Protect(ctx context.Context, replicas ...database.State) error
 	NeedsRebuild(ctx context.Context, replica database.State) (bool, error)
+	History(context.Context) (database.Position, error)
+	Stray(ctx context.Context, history database.Position) (string, error)
 }
 
 func connectMember(ctx context.Context, d *Database, m Member) (control, error) {

@@ -101,6 +101,11 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	}
 	if s.Engine.RepointsFirst && m.is(database.Replica) {
 		r.repoint(ctx, s)
+		if r.run.Planned() { // that can take seconds, in which a write may have passed the fence
+			if c := r.checkSynced(ctx); !c.Met {
+				return errors.New(c.Text)
+			}
+		}
 	}
 	prepare := m.control.Promote
 	if m.is(database.Primary) { // its commits must not wait for replicas that have left

@@ -26,14 +26,17 @@ const (
 // checkReplicas is met if all other members are replicas of the target.
 func (r *databases) checkReplicas(ctx context.Context) Condition {
 	if err := r.members.inspect(ctx); err != nil {
-		return Condition{Text: err.Error(), Rebuild: r.members.rebuilds()}
+		return Condition{Text: err.Error(), Rebuild: r.members.rebuilds(), Stray: r.strays}
 	}
 	var parts []Condition
 	for _, s := range r.sets {
 		parts = append(parts, r.replicated(ctx, s))
 	}
 	c := join("", "", parts)
-	c.Rebuild = r.members.rebuilds()
+	c.Rebuild, c.Stray = r.members.rebuilds(), r.strays
+	if c.Met && len(r.strays) > 0 {
+		c.Partial, c.remarks = true, []string{"Data was lost: " + words.Join(words.Each(r.strays, Stray.String), "; "), r.run.strayRemedy()}
+	}
 	return c
 }
 
@@ -48,6 +51,9 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 	}
 	var missing []string
 	for _, m := range s.others {
+		if r.kept(m) {
+			continue
+		}
 		if m.follows(s.target) {
 			m.rejoin = rejoin{rebuilt: m.rejoin.rebuilt}
 			continue
@@ -73,7 +79,8 @@ func (r *databases) protect(ctx context.Context) error {
 	for _, s := range r.sets {
 		for _, m := range s.others {
 			switch {
-			case s.target.err != nil, !m.rejoinDue(), m.follows(s.target):
+			case s.target.err != nil, !m.rejoinDue(), m.follows(s.target), r.kept(m):
+			case !r.mayReplace(ctx, m, s.target):
 			case m.rejoin.rebuild:
 				r.rebuild(ctx, m, s.target)
 			default:
@@ -113,6 +120,7 @@ func (r *databases) synchronous(ctx context.Context, s replicaSet) []database.St
 
 // rejoin is the progress of a member on its way to be a replica of the new primary.
 type rejoin struct {
+	former  bool      // the member was a primary
 	rebuild bool      // SQL is not enough, or an earlier owner has begun a rebuild
 	rebuilt bool      // a rebuild has succeeded. If it did not help, a second rebuild would not help either.
 	failed  int       // number of programs that failed after copyTime
@@ -120,6 +128,9 @@ type rejoin struct {
 	next    time.Time // earliest time of the next attempt
 	program *program  // that rebuilds the member now; nil if there is none
 }
+
+// postpone records an attempt that has failed.
+func (j *rejoin) postpone(err error) { j.err, j.next = err, time.Now().Add(copyPause) }
 
 // program runs in the background, because the copy of a whole server can take hours.
 type program struct {

@@ -191,6 +191,9 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 		c.Text += words.Prefix(": ", m.failure)
 	}
 	r.Evidence, r.Rebuild, m.Question = c.Text, c.Rebuild, c.Question
+	if len(c.Stray) > 0 {
+		m.Stray = c.Stray
+	}
 	if m.Outage.Failed.IsZero() {
 		m.Outage.Failed, m.Outage.Detected = c.Failed, c.Detected
 	}

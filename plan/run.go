@@ -100,6 +100,8 @@ type Run struct {
 	// Question is set while the run waits for a confirmation.
 	Question  *Question      `json:"question,omitempty"`
 	Confirmed []Confirmation `json:"confirmed,omitempty"`
+	// Stray has the writes that passed the fence of a planned run, and that the target lacks.
+	Stray []Stray `json:"stray,omitempty"`
 
 	Started   time.Time `json:"started"`
 	Ended     time.Time `json:"ended,omitzero"`
@@ -211,6 +213,12 @@ func (r *Run) rank() uint64 { return uint64(r.Term)<<32 | uint64(r.Version) }
 func (r *Run) promoted() bool {
 	s := r.record(StepPromote)
 	return s != nil && (s.Result == "ok" || s.Result == "partial")
+}
+
+// Compared reports whether a planned run has looked for lost transactions in all former primaries.
+func (r *Run) Compared() bool {
+	s := r.record(StepProtect)
+	return len(r.Databases) == 0 || s != nil && (s.Result == "ok" || s.Result == "partial")
 }
 
 // position returns the index of a step in Sequence, or -1 if the run does not have it.

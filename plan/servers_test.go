@@ -332,6 +332,29 @@ func (c *session) NeedsRebuild(ctx context.Context, replica database.State) (nee
 	return needed, err
 }
 
+func (c *session) History(ctx context.Context) (history database.Position, err error) {
+	err = c.command(ctx, "", func() error {
+		history = c.s.log
+		return nil
+	})
+	return history, err
+}
+
+func (c *session) Stray(ctx context.Context, history database.Position) (found string, err error) {
+	err = c.command(ctx, "", func() error {
+		if history.Covers(c.s.log) || c.s.log.Covers(history) && c.s.source != "" && c.p.w.sites[c.s.source].log.Covers(c.s.log) {
+			return nil
+		}
+		for _, id := range c.s.log {
+			if _, has := slices.BinarySearch(history.(txLog), id); !has && c.p.w.written[id].acknowledged {
+				found = "up to N"
+			}
+		}
+		return nil
+	})
+	return found, err
+}
+
 // files is the dataset. Its stores have the names of their sites.
 type files struct {
 	source  policy.SiteID

@@ -122,6 +122,7 @@ const (
 	AlarmReplicaStopped   AlarmCode = "database-replica-stopped"
 	AlarmNotSynchronous   AlarmCode = "database-not-synchronous"
 	AlarmNoReplica        AlarmCode = "database-no-replica"
+	AlarmLostTransactions AlarmCode = "database-lost-transactions"
 
 	AlarmCopyBlocked    AlarmCode = "replication-blocked"
 	AlarmCopyUntrusted  AlarmCode = "replication-record-untrusted"

@@ -76,6 +76,7 @@ func (p *page) openRuns(runs []plan.Run, now time.Time) {
 
 // newSteps prints the steps that have ended since the last call, and returns all of them.
 func (p *page) newSteps(run plan.Run, shown []plan.StepRecord) []plan.StepRecord {
+	redirected := slices.ContainsFunc(shown, func(s plan.StepRecord) bool { return s.Step == plan.StepRedirect })
 	for _, s := range run.Steps {
 		same := func(o plan.StepRecord) bool { return o.Step == s.Step && o.Ended.Equal(s.Ended) }
 		if s.Result != "" && !slices.ContainsFunc(shown, same) {
@@ -83,6 +84,9 @@ func (p *page) newSteps(run plan.Run, shown []plan.StepRecord) []plan.StepRecord
 			shown = append(shown, s)
 			if s.Step == plan.StepRedirect && !run.Moved.IsZero() {
 				p.movedText(run)
+			}
+			if s.Step == plan.StepProtect && redirected && run.Planned() && len(run.Databases) > 0 {
+				p.linef("%s", plannedLoss(run))
 			}
 		}
 	}
@@ -123,16 +127,27 @@ func (p *page) movedText(run plan.Run) {
 	} else if !run.Planned() {
 		text = "The start of the outage is unknown."
 	}
-	switch {
-	case run.Planned() && len(run.Datasets) == 0:
-		text += " Data loss: none."
-	case run.Planned(): // applications can write files after the last copy
-		text += fmt.Sprintf(" Data loss: none, except files of %s that were written after the last copy: see step protect.", strings.Join(run.Datasets, ", "))
+	if run.Planned() {
+		text += " " + plannedLoss(run)
 	}
 	p.linef("%s: now at %s. %s", words.Join(run.Services, ", "), run.To, text)
 	for _, loss := range (plan.Question{Losses: run.Accepted().Losses}).Consequences() {
 		p.linef("%s", loss)
 	}
+}
+
+// plannedLoss states the loss of a planned run as far as it was measured.
+func plannedLoss(run plan.Run) string {
+	text := "Data loss: none"
+	switch {
+	case len(run.Stray) > 0:
+		return "Data loss: " + strings.Join(words.Each(run.Stray, plan.Stray.String), "; ") + "."
+	case !run.Compared():
+		return "Data loss: not known until step protect has checked the former primary."
+	case len(run.Datasets) > 0: // applications can write files after the last copy
+		text += fmt.Sprintf(", except files of %s that were written after the last copy: see step protect", strings.Join(run.Datasets, ", "))
+	}
+	return text + "."
 }
 
 func (p *page) plans(all api.Plans) {

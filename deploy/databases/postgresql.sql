@@ -6,6 +6,23 @@ GRANT pg_monitor, pg_signal_backend TO pharos_admin;
 GRANT EXECUTE ON FUNCTION pg_promote(boolean, integer), pg_reload_conf() TO pharos_admin;
 GRANT ALTER SYSTEM ON PARAMETER primary_conninfo, primary_slot_name, synchronous_standby_names TO pharos_admin;
 
+-- Before a former primary is rebuilt, these functions find its transactions that the new primary lacks. They must be in
+-- database postgres. pg_walinspect is a part of PostgreSQL's contrib modules.
+CREATE SCHEMA pharos;
+GRANT USAGE ON SCHEMA pharos TO pharos_admin;
+CREATE EXTENSION pg_walinspect SCHEMA pharos;
+CREATE FUNCTION pharos.promoted_at() RETURNS pg_lsn SECURITY DEFINER SET search_path = pg_catalog, pg_temp RETURN (
+  SELECT m[1]::pg_lsn FROM regexp_matches(pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history'),
+    '^\d+\t(\S+)', 'gn') WITH ORDINALITY AS line(m, n) ORDER BY n DESC LIMIT 1);
+-- A transaction counts if it changed rows, or did all its work before the start or in subtransactions. Rows of pg_database
+-- (a fence) and of statistics (autovacuum) do not count.
+CREATE FUNCTION pharos.commits_since(start pg_lsn) RETURNS bigint SECURITY DEFINER SET search_path = pg_catalog, pg_temp RETURN (
+  SELECT count(*) FROM (
+    SELECT FROM pharos.pg_get_wal_records_info(start, pg_current_wal_flush_lsn()) GROUP BY xid::text
+    HAVING bool_or(resource_manager = 'Transaction' AND record_type IN ('COMMIT', 'PREPARE', 'COMMIT_PREPARED'))
+      AND (bool_and(resource_manager = 'Transaction') OR bool_or(record_type = 'COMMIT_PREPARED' OR description LIKE '%subxacts:%'
+        OR resource_manager LIKE 'Heap%' AND record_type ~ 'INSERT|UPDATE|DELETE' AND block_ref !~ 'rel \d+/\d+/(1262|2619|2840|3429|3430) '))) t);
+
 -- Repeat this for the owner of each database. If that is a superuser, use ALTER DATABASE shop OWNER TO pharos_admin.
 GRANT shop TO pharos_admin;
 

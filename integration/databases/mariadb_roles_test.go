@@ -81,6 +81,20 @@ func inspect(t *testing.T, c *database.Control) database.Condition {
 	return found
 }
 
+// wantStray compares a member with the primary. The description of its own transactions must begin with want, or be
+// empty like want.
+func wantStray(t *testing.T, member, primary *database.Control, want string) {
+	t.Helper()
+	history, err := primary.History(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	found, err := member.Stray(t.Context(), history)
+	if err != nil || !strings.HasPrefix(found, want) || want == "" && found != "" {
+		t.Fatalf("%s: found the transactions %q, %v, expected %q", member.Address(), found, err, want)
+	}
+}
+
 // switchover makes another member the primary, as a plan does.
 func (m mariadb) switchover(from, to string) {
 	m.t.Helper()
@@ -116,6 +130,7 @@ func (m mariadb) switchover(from, to string) {
 		if site == to {
 			continue
 		}
+		wantStray(m.t, all[site], all[to], "")
 		if err := all[site].Follow(ctx, all[to].Address()); err != nil {
 			m.t.Fatalf("%s: %v", site, err)
 		}
@@ -312,6 +327,7 @@ func (m mariadb) failover() {
 	}
 	all["city-a"].Close()
 	former := m.locked("city-a")["city-a"]
+	wantStray(m.t, former, m.control("city-b"), "up to GTID 0-1-")
 	if err := former.Follow(ctx, primary); !errors.Is(err, database.ErrRebuild) || inspect(m.t, former).Writable {
 		m.t.Fatalf("found %v, expected a fenced server that needs a rebuild", err)
 	}
@@ -393,4 +409,9 @@ func TestMariaDBRoles(t *testing.T) {
 	m.loseLock(all["city-a"])
 	m.restartFenced()
 	m.failover()
+
+	// city-a is a copy by now, whose log does not name all former primaries.
+	wantStray(t, m.control("remote"), m.control("city-a"), "")
+	m.sql("remote", "SET gtid_domain_id = 7; DELETE FROM shop.acknowledged LIMIT 1")
+	wantStray(t, m.control("remote"), m.control("city-b"), "up to GTID 7-3-1")
 }

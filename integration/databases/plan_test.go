@@ -218,6 +218,7 @@ type engineOfPlan struct {
 	denied        string // part of the error without it
 	asynchronous  string // lets commits of the application succeed without a replica
 	fill          string // writes 30 MB
+	passFence     string // commits at a fenced server
 }
 
 // complete waits until all members have all confirmed rows.
@@ -274,6 +275,7 @@ var scenarios = []struct {
 	{"promoted", testPromoted, "postgresql"},
 	{"mistakes", testMistakes, "postgresql"},
 	{"loss", testLoss, ""},
+	{"passed-fence", testPassedFence, ""},
 }
 
 // testPlan runs the scenarios of an engine. Each has its own network, servers and nodes, with city-a as the primary.
@@ -397,6 +399,7 @@ func createPostgreSQLPlan(t *testing.T) engineOfPlan {
 		statements: p.statements(), revoke: "REVOKE shop FROM pharos_admin", grant: "GRANT shop TO pharos_admin", denied: "must be owner of database shop",
 		asynchronous: "ALTER ROLE shop SET synchronous_commit = local",
 		fill:         "DROP TABLE IF EXISTS filler; CREATE TABLE filler AS SELECT repeat('x', 1000) FROM generate_series(1, 30000)",
+		passFence:    "SET synchronous_commit = local; CREATE TABLE late AS SELECT 1",
 	}
 	e.disturb = e.disturbPostgreSQL
 	return e
@@ -427,7 +430,8 @@ func createMariaDBPlan(t *testing.T) engineOfPlan {
 		},
 		statements: m.statements(), denied: "READ_ONLY ADMIN",
 		revoke: "REVOKE READ_ONLY ADMIN ON *.* FROM pharos_admin; KILL USER pharos_admin", grant: "GRANT READ_ONLY ADMIN ON *.* TO pharos_admin; KILL USER pharos_admin",
-		fill: "CREATE OR REPLACE TABLE shop.filler AS SELECT REPEAT('x', 1000) AS x FROM shop.seq_1_to_30000",
+		fill:      "CREATE OR REPLACE TABLE shop.filler AS SELECT REPEAT('x', 1000) AS x FROM shop.seq_1_to_30000",
+		passFence: "INSERT INTO shop.acknowledged VALUES ('late')",
 	}
 	e.disturb = e.disturbMariaDB
 	return e

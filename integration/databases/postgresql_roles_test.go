@@ -179,6 +179,8 @@ func (o *operator) switchover(from, to string) time.Duration {
 	}
 	o.waitFor(to, "accepts writes", func(c database.Condition) bool { return c.Writable })
 	outage := time.Since(start)
+	o.sql(from, "SET synchronous_commit = local; VACUUM ANALYZE; CHECKPOINT")
+	wantStray(o.t, o.members[from], o.members[to], "")
 	primary := o.members[to].Address()
 	o.demote(from, primary)
 	o.waitFor(others[0], "follows "+to, func(c database.Condition) bool { return c.Follows == primary })
@@ -227,6 +229,7 @@ func TestPostgreSQLRoles(t *testing.T) {
 	o.testDeletedLog()
 	o.testLoss()
 	o.testRejected()
+	o.testStray()
 }
 
 // testObstacles revokes each documented privilege, and restores it with the statement that Inspect returns.
@@ -515,4 +518,15 @@ func (o *operator) testRejected() {
 		}
 		return nil
 	})
+}
+
+// testStray starts the primary that testRejected has replaced, and counts its transactions. Maintenance adds none.
+func (o *operator) testStray() {
+	o.t.Helper()
+	o.start("remote")
+	former, primary := o.control("remote"), o.control("city-a")
+	wantStray(o.t, former, primary, "")
+	o.sql("remote", "ALTER DATABASE shop ALLOW_CONNECTIONS true;\n\\c shop\nINSERT INTO orders VALUES ('a');\n"+
+		"BEGIN; SAVEPOINT s; DELETE FROM orders; COMMIT;\nBEGIN; INSERT INTO orders VALUES ('b'); ROLLBACK;\nVACUUM ANALYZE orders; CHECKPOINT")
+	wantStray(o.t, former, primary, "2 after LSN ")
 }

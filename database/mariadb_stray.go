@@ -1,0 +1,85 @@
+package database
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// gtidHistory has the transactions of a primary. GTIDs are not enough for this: after a promotion, two
+// servers use the same sequence numbers.
+type gtidHistory struct {
+	server string // ID of the primary
+	last   []GTID // of each server in each domain
+	start  GTIDs  // of its binary log
+}
+
+// Covers implements Position.
+func (h gtidHistory) Covers(other Position) bool {
+	o, is := other.(GTIDs)
+	return is && !slices.ContainsFunc(o, func(g GTID) bool { return !h.has(g) })
+}
+
+func (h gtidHistory) String() string { return GTIDs(h.last).String() }
+
+func (h gtidHistory) has(g GTID) bool {
+	if strconv.FormatUint(uint64(g.Server), 10) == h.server {
+		return true // the primary may have written it after h was read
+	}
+	for _, own := range h.last {
+		if own.Domain == g.Domain && own.Server == g.Server {
+			return g.Sequence <= own.Sequence
+		}
+	}
+	// A server that began as a copy has no record of the primaries before that.
+	return g.Sequence < h.start.last(g.Domain).Sequence
+}
+
+// parseBinlogState reads gtid_binlog_state, which can have several GTIDs in a domain.
+func parseBinlogState(text string) ([]GTID, error) {
+	var list []GTID
+	for field := range strings.SplitSeq(text, ",") {
+		g, err := parseGTIDs(field)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, g...)
+	}
+	return list, nil
+}
+
+func (c mariaControl) history(ctx context.Context) (Position, error) {
+	files, err := c.query(ctx, "SHOW BINARY LOGS")
+	if err != nil {
+		return nil, err
+	}
+	first, err := one(files[:min(1, len(files))], nil)
+	if err != nil {
+		return nil, err
+	}
+	r, err := one(c.query(ctx, fmt.Sprintf("SELECT @@server_id AS server, @@gtid_binlog_state AS state, BINLOG_GTID_POS(x'%x', 4) AS start", first["Log_name"])))
+	if err != nil {
+		return nil, err
+	}
+	h := gtidHistory{server: r["server"]}
+	if h.last, err = parseBinlogState(r["state"]); err != nil {
+		return nil, err
+	}
+	h.start, err = parseGTIDs(r["start"])
+	return h, err
+}
+
+func (c mariaControl) stray(ctx context.Context, history Position) (string, error) {
+	r, err := one(c.query(ctx, "SELECT @@gtid_binlog_state AS state"))
+	if err != nil {
+		return "", err
+	}
+	own, err := parseBinlogState(r["state"])
+	own = slices.DeleteFunc(own, func(g GTID) bool { return history.Covers(GTIDs{g}) })
+	if err != nil || len(own) == 0 {
+		return "", err
+	}
+	return "up to GTID " + GTIDs(own).String(), nil
+}

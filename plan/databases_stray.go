@@ -1,0 +1,79 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// Stray has the transactions of a member that its primary lacks.
+type Stray struct {
+	Instance
+	Primary      policy.SiteID `json:"primary"`
+	Transactions string        `json:"transactions"` // their place in the log
+}
+
+func (s Stray) String() string {
+	return fmt.Sprintf("%s has transactions that %s lacks (%s)", s.Instance, s.Primary, s.Transactions)
+}
+
+// stray compares a member with its primary. Both must be reachable. It returns nil if the primary has
+// all transactions.
+func (m *member) stray(ctx context.Context, primary *member) (*Stray, error) {
+	history, err := primary.control.History(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found, err := m.control.Stray(ctx, history)
+	if err != nil || found == "" {
+		return nil, err
+	}
+	return &Stray{m.instance(), primary.Site, found}, nil
+}
+
+// mayReplace reports whether the run may make a member a replica, which can replace its data. A planned
+// run must lose nothing, and no fence is perfect: it first looks for writes that have passed the fence.
+func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
+	j := &m.rejoin
+	j.former = j.former || m.is(database.Primary)
+	if !r.run.Planned() || !j.former || m.err != nil { // the member was compared before its rebuild stopped it
+		return true
+	}
+	found, err := m.stray(ctx, primary)
+	if err != nil {
+		j.postpone(fmt.Errorf("can't look for transactions that %s lacks: %w. To continue without that, run pharos plan abort %s, then %s",
+			primary.Site, err, r.run.ID, r.run.withoutSource()))
+	} else if found != nil {
+		j.rebuild, r.strays = false, append(r.strays, *found)
+	}
+	return err == nil && found == nil
+}
+
+// kept reports whether the run leaves a member as it is, because only that has some transactions.
+func (r *databases) kept(m *member) bool {
+	return slices.ContainsFunc(r.strays, func(s Stray) bool { return s.Instance == m.instance() })
+}
+
+// strayRemedy returns the next steps after a run has kept a former primary.
+func (r *Run) strayRemedy() string {
+	return "That server keeps its data. Copy these changes to the new primary, then make the server a replica: " + r.withoutSource()
+}
+
+// strayAlarms returns an alarm for each former primary that a run has kept, until a run replaces its data.
+func (r records) strayAlarms() []policy.AlarmStatus {
+	var list []policy.AlarmStatus
+	for _, run := range r.runs {
+		for _, s := range run.Stray {
+			if p := r.primaries[s.Object]; p.Run == run.ID && slices.Contains(p.Replaced, s.Site) {
+				list = append(list, policy.AlarmStatus{
+					Code: policy.AlarmLostTransactions, Severity: policy.Critical, Cause: fmt.Sprintf("plan/lost/%s/%s", s.Object, s.Site), Shared: true, Since: run.Moved,
+					Title: fmt.Sprintf("%s %s lost data: %s", run.Kind, run.ID, s), Separator: ". ", Detail: run.strayRemedy(), Command: "pharos plan report " + run.ID,
+				})
+			}
+		}
+	}
+	return list
+}

@@ -1,0 +1,58 @@
+package plan
+
+import (
+	"context"
+	"slices"
+	"testing"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+)
+
+func alarmTexts(ctx context.Context, w *world, code policy.AlarmCode) (texts []string) {
+	for _, a := range w.console().Alarms(ctx) {
+		if a.Code == code {
+			texts = append(texts, a.Title)
+		}
+	}
+	return texts
+}
+
+// TestWritePassesFence commits at the source just after the promotion. The run keeps that server and
+// reports the loss. The command that it names replaces the data, and ends the alarm.
+func TestWritePassesFence(t *testing.T) {
+	for _, engine := range database.Engines() {
+		var texts []string
+		w := simulate(t, schedule{engine: engine}, nil, func(ctx context.Context, w *world) {
+			source, lost := w.sites["city-a"], -1
+			w.running.Go(func() {
+				for done := false; !done && sleep(ctx, tick/5); {
+					w.locked(func() {
+						if done = w.sites["remote"].writable(); done {
+							lost = len(w.written)
+							w.commit(source.server, true)
+						}
+					})
+				}
+			})
+			run := w.execute(ctx, Request{Kind: Switchover})
+			texts = append(recordTexts(run), alarmTexts(ctx, w, policy.AlarmLostTransactions)...)
+			w.locked(func() {
+				if !slices.Contains(source.log, lost) || source.writable() || len(run.Stray) != 1 {
+					t.Errorf("%s: found the losses %v, expected that city-a is fenced and keeps its transaction", engine, run.Stray)
+				}
+			})
+			w.execute(ctx, Request{Kind: Failover})
+			if left := alarmTexts(ctx, w, policy.AlarmLostTransactions); len(left) > 0 {
+				t.Errorf("%s: found the alarms %q after the repair", engine, left)
+			}
+			w.locked(func() {
+				if source.source != "remote" {
+					t.Errorf("%s: city-a is no replica after the repair", engine)
+				}
+			})
+		})
+		w.expect(t, texts, "partially done", "Data was lost: orders at city-a has transactions that remote lacks", "make the server a replica: pharos failover p",
+			"lost data: orders at city-a has transactions that remote lacks")
+	}
+}
