@@ -23,6 +23,8 @@ type Engine struct {
 	// SyncBlocksWrites reports whether commits hang while too few replicas confirm them. Otherwise,
 	// the primary falls back to asynchronous replication.
 	SyncBlocksWrites bool
+	// WritableReplicas reports whether an administrator can commit transactions on a replica.
+	WritableReplicas bool
 	// RestoresToServer reports whether a backup is loaded into an empty server. Otherwise, a restore
 	// creates a data directory.
 	RestoresToServer bool

@@ -20,6 +20,7 @@ import (
 var MariaDB = Engine{
 	Name:             "mariadb",
 	Title:            "MariaDB",
+	WritableReplicas: true,
 	RestoresToServer: true,
 	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB},
 }

@@ -30,6 +30,7 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 		a.question.Losses = append(a.question.Losses, loss)
 		if r.run.Planned() {
 			a.obstacles = append(a.obstacles, s.sourceObstacles()...)
+			a.obstacles = append(a.obstacles, r.errantObstacles(ctx, s)...)
 		}
 		a.obstacles = append(a.obstacles, r.targetObstacles(ctx, s, loss)...)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
@@ -55,4 +56,27 @@ func TestWritePassesFence(t *testing.T) {
 		w.expect(t, texts, "partially done", "Data was lost: orders at city-a has transactions that remote lacks", "make the server a replica: pharos failover p",
 			"lost data: orders at city-a has transactions that remote lacks")
 	}
+}
+
+// TestErrantTransaction is an alarm, and an obstacle of planned runs only.
+func TestErrantTransaction(t *testing.T) {
+	var texts []string
+	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		w.locked(func() { w.sites["remote"].errant = true })
+		time.Sleep(errantInterval)
+		f, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
+		texts = f.Obstacles
+		if found := alarmTexts(ctx, w, policy.AlarmErrantTransactions); !slices.Equal(found, []string{"orders at remote has transactions that city-a lacks (up to 7-3-1)"}) {
+			t.Errorf("found the alarms %q, expected one about remote", found)
+		}
+		if f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Failover, DataLoss: true}); len(f.Obstacles) > 0 {
+			t.Errorf("found the obstacles %q, expected none in a failover", f.Obstacles)
+		}
+		w.locked(func() { w.sites["remote"].errant = false })
+		time.Sleep(errantInterval)
+		if found := alarmTexts(ctx, w, policy.AlarmErrantTransactions); len(found) > 0 {
+			t.Errorf("found the alarms %q after the repair", found)
+		}
+	})
+	w.expect(t, texts, "would send these errant transactions to all members: run rebuild remote city-a")
 }

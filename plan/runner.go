@@ -33,11 +33,12 @@ type Runner struct {
 
 	mu     sync.Mutex // guards the fields below
 	cfg    Config
-	driven map[string]*driver       // by run
-	checks map[string]Forecast      // result of the last regular dry run of each plan
-	fenced map[string]policy.SiteID // by database: the last former primary that this node has fenced after its return
-	ticked time.Time                // last read of the stored records
-	awake  time.Time                // start of this node, or end of its last suspension
+	driven map[string]*driver              // by run
+	checks map[string]Forecast             // result of the last regular dry run of each plan
+	fenced map[string]policy.SiteID        // by database: the last former primary that this node has fenced after its return
+	errant map[string][]policy.AlarmStatus // by database
+	ticked time.Time                       // last read of the stored records
+	awake  time.Time                       // start of this node, or end of its last suspension
 }
 
 // driver is the goroutine that executes one run.
@@ -82,6 +83,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	defer cancel()
 	background.Go(ctx, func() { r.checkPlans(ctx) })
 	background.Go(ctx, func() { r.guard(ctx) })
+	background.Go(ctx, func() { r.watchErrant(ctx) })
 	tick := time.NewTicker(readInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {

@@ -23,6 +23,7 @@ type server struct {
 	required int       // replicas for which it waits
 	complete time.Time // last time at which a replica had all transactions of its source
 	lock     *session  // the last session that took the lock
+	errant   bool      // a replica has a transaction in a domain of its own
 	boots    int       // a restart ends all sessions
 
 	stopped     time.Time // start of an outage; zero while it runs
@@ -342,6 +343,9 @@ func (c *session) History(ctx context.Context) (history database.Position, err e
 
 func (c *session) Stray(ctx context.Context, history database.Position) (found string, err error) {
 	err = c.command(ctx, "", func() error {
+		if c.s.errant {
+			found = "up to 7-3-1"
+		}
 		if history.Covers(c.s.log) || c.s.log.Covers(history) && c.s.source != "" && c.p.w.sites[c.s.source].log.Covers(c.s.log) {
 			return nil
 		}
