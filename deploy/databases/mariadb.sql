@@ -36,4 +36,33 @@ CREATE OR REPLACE FUNCTION pharos.fence_gaps() RETURNS TEXT SQL SECURITY DEFINER
     UNION ALL
     SELECT 'a restart would end the fence: set init_file to deploy/databases/mariadb-init.sql in the configuration of the server, and restart it'
     WHERE NOT @@read_only AND coalesce(load_file(@@init_file), @@init_file, '') NOT LIKE '%pharos%') o);
+
+-- Stored code runs with the privileges of its definer, so any account can pass read_only through the code of an
+-- administrator. This function lists such code, and the roles that pass READ_ONLY ADMIN (bit 33) on. Triggers are
+-- harmless: they need a write that has passed already.
+DELIMITER //
+CREATE OR REPLACE FUNCTION pharos.exemptions() RETURNS TEXT SQL SECURITY DEFINER READS SQL DATA
+BEGIN
+  DECLARE admins TEXT DEFAULT (SELECT json_arrayagg(concat(user, '@', host)) FROM mysql.global_priv
+    WHERE cast(json_value(priv, '$.access') AS UNSIGNED) >> 33 & 1);
+  DECLARE routines, roles, views TEXT;
+  SET routines = (SELECT group_concat(lower(type), ' ', db, '.', name, ' can write to a read-only server as ', definer,
+      ': create it with a definer without READ_ONLY ADMIN, or with SQL SECURITY INVOKER' SEPARATOR '\n')
+    FROM mysql.proc WHERE security_type = 'DEFINER' AND db <> 'pharos' AND json_contains(admins, json_quote(definer)));
+  SET roles = (SELECT group_concat('role ', user, ' can write to a read-only server: run REVOKE READ_ONLY ADMIN ON *.* FROM ',
+      if(user = 'PUBLIC', user, quote(user)) SEPARATOR '\n')
+    FROM mysql.global_priv g WHERE host = '' AND json_contains(admins, json_quote(concat(user, '@')))
+      AND (user = 'PUBLIC' OR EXISTS (SELECT * FROM mysql.roles_mapping m WHERE m.role = g.user AND m.host NOT IN ('localhost', '127.0.0.1', '::1'))
+        OR EXISTS (SELECT * FROM mysql.event e WHERE e.definer = concat(g.user, '@'))));
+  -- A view passes its definer on to the functions that it calls. Reading all views is slow.
+  IF EXISTS (SELECT * FROM mysql.proc WHERE type = 'FUNCTION' AND security_type = 'INVOKER' AND db <> 'sys') THEN
+    SET views = (SELECT group_concat(DISTINCT 'view ', table_schema, '.', table_name, ' calls a function as ', v.definer,
+        ', which can write to a read-only server: create it with another definer, or with SQL SECURITY INVOKER' SEPARATOR '\n')
+      FROM information_schema.views v JOIN mysql.proc p ON p.type = 'FUNCTION' AND p.security_type = 'INVOKER' AND p.db <> 'sys'
+        AND locate(concat('`', p.name, '`('), view_definition)
+      WHERE v.security_type = 'DEFINER' AND json_contains(admins, json_quote(v.definer)));
+  END IF;
+  RETURN concat_ws('\n', routines, roles, views);
+END//
+DELIMITER ;
 GRANT EXECUTE ON pharos.* TO pharos_admin;

@@ -75,8 +75,8 @@ func inspect(t *testing.T, c *database.Control) database.Condition {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(found.Obstacles) > 0 {
-		t.Fatalf("%s: found the obstacles %q", c.Address(), found.Obstacles)
+	if all := slices.Concat(found.Obstacles, found.Exemptions); len(all) > 0 {
+		t.Fatalf("%s: found the obstacles %q", c.Address(), all)
 	}
 	return found
 }
@@ -159,6 +159,18 @@ func (m mariadb) listObstacles(documented string) {
 			"event shop.e can write to a read-only server: change its definer, root@localhost",
 		},
 		{
+			"CREATE PROCEDURE shop.p() INSERT INTO shop.t VALUES ()", "ALTER PROCEDURE shop.p SQL SECURITY INVOKER",
+			"procedure shop.p can write to a read-only server as root@localhost: create it with a definer without READ_ONLY ADMIN, or with SQL SECURITY INVOKER",
+		},
+		{
+			"CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC SQL SECURITY INVOKER RETURN 1; CREATE VIEW shop.v AS SELECT shop.f() AS f", "DROP VIEW shop.v; DROP FUNCTION shop.f",
+			"view shop.v calls a function as root@localhost, which can write to a read-only server: create it with another definer, or with SQL SECURITY INVOKER",
+		},
+		{
+			"CREATE ROLE dba; GRANT READ_ONLY ADMIN ON *.* TO dba; GRANT dba TO app", "REVOKE READ_ONLY ADMIN ON *.* FROM 'dba'",
+			"role dba can write to a read-only server: run REVOKE READ_ONLY ADMIN ON *.* FROM 'dba'",
+		},
+		{
 			"DROP FUNCTION pharos.fence_gaps", "CREATE DATABASE" + functions,
 			"the fence has gaps that are not visible: run deploy/databases/mariadb.sql",
 		},
@@ -166,6 +178,7 @@ func (m mariadb) listObstacles(documented string) {
 		m.sql("city-a", tc.cause)
 		c := m.control("city-a")
 		found, err := c.Inspect(m.t.Context())
+		found.Obstacles = append(found.Obstacles, found.Exemptions...)
 		if err != nil || !slices.Equal(found.Obstacles, []string{tc.want}) {
 			m.t.Errorf("%s: found the obstacles %q, %v, expected %q", tc.cause, found.Obstacles, err, tc.want)
 		}
