@@ -42,6 +42,8 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 	if !r.run.Planned() || !j.former || m.err != nil { // the member was compared before its rebuild stopped it
 		return true
 	}
+	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry) // the other members wait meanwhile
+	defer cancel()
 	found, err := m.stray(ctx, primary)
 	if err != nil {
 		j.postpone(fmt.Errorf("can't look for transactions that %s lacks: %w. To continue without that, run pharos plan abort %s, then %s",

@@ -346,8 +346,8 @@ func (c *session) Stray(ctx context.Context, history database.Position) (found s
 		if c.s.errant {
 			found = "up to 7-3-1"
 		}
-		if history.Covers(c.s.log) || c.s.log.Covers(history) && c.s.source != "" && c.p.w.sites[c.s.source].log.Covers(c.s.log) {
-			return nil
+		if c.s.source != "" && c.s.log.Covers(history) {
+			return nil // the primary has written more meanwhile
 		}
 		for _, id := range c.s.log {
 			if _, has := slices.BinarySearch(history.(txLog), id); !has && c.p.w.written[id].acknowledged {
