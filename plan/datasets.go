@@ -57,13 +57,9 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 		source, err := r.source(ctx, d)
 		a.elsewhere = a.elsewhere || source != r.run.To
 		at := r.copyAt(d, r.run.To)
-		loss := at.Loss(failed, time.Now())
-		a.question.Losses = append(a.question.Losses, loss)
+		a.question.Losses = append(a.question.Losses, at.Loss(failed, time.Now()))
 		switch text, inSync := copyText(at, time.Now()); {
 		case !r.run.Planned():
-			if loss.Missed() && !r.run.DataLoss && source != r.run.To {
-				a.obstacles = append(a.obstacles, lossObstacle(loss))
-			}
 		case err != nil:
 			a.obstacles = append(a.obstacles, err.Error())
 		case source == r.run.To:

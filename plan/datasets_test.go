@@ -2,11 +2,13 @@ package plan
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -50,23 +52,18 @@ func TestDatasetLoss(t *testing.T) {
 	}
 }
 
-// TestMissedRPOOfDataset refuses a failover to an old copy, until the operator accepts the loss.
+// TestMissedRPOOfDataset states the loss of an old copy, which must not stop a failover.
 func TestMissedRPOOfDataset(t *testing.T) {
 	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		r := w.console()
-		for _, tt := range []struct {
-			age               time.Duration
-			accepted, refused bool
-		}{{time.Second, false, false}, {time.Hour, false, true}, {time.Hour, true, false}} {
-			x := r.dryExecution(w.plan, &Run{Request: Request{Kind: Failover, DataLoss: tt.accepted}, From: w.plan.From, To: "remote"})
-			x.cluster.Copies = func() []replication.Status {
-				return []replication.Status{{Dataset: "photos", Target: "remote", Goal: time.Minute, State: replication.State{CompleteTo: time.Now().Add(-tt.age)}}}
-			}
-			c := x.step(StepCheck).check(ctx)
-			x.close()
-			if refused := strings.Contains(c.Text, "missed). A planned run loses nothing. To accept this loss, add --break-glass data-loss"); refused != tt.refused || refused == (c.Question != nil) {
-				t.Errorf("%+v: found %+v", tt, c)
-			}
+		x := w.console().dryExecution(w.plan, &Run{Request: Request{Kind: Failover}, From: w.plan.From, To: "remote"})
+		defer x.close()
+		x.cluster.Copies = func() []replication.Status {
+			return []replication.Status{{Dataset: "photos", Target: "remote", Goal: time.Minute, State: replication.State{CompleteTo: time.Now().Add(-time.Hour)}}}
+		}
+		c := x.step(StepCheck).check(ctx)
+		stated := func(l policy.Loss) bool { return strings.Contains(lossText(l), "1h0m0s behind (RPO goal 1m: missed)") }
+		if len(c.Obstacles) > 0 || c.Question == nil || !slices.ContainsFunc(c.Question.Losses, stated) {
+			t.Errorf("found %+v with %+v, expected a question that states the missed RPO", c, c.Question)
 		}
 	})
 }
