@@ -73,6 +73,9 @@ type controller interface {
 	needsRebuild(ctx context.Context, replica State) (bool, error)
 	history(ctx context.Context) (Position, error)
 	stray(ctx context.Context, history Position) (string, error)
+	review(ctx context.Context) (Review, error)
+	events(ctx context.Context) (Events, error)
+	adoptEvent(ctx context.Context, name string, enabled bool) error
 }
 
 // Connect opens a session with the address and credentials in a file. After LockExpiry without a command,

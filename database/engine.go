@@ -11,6 +11,10 @@ import (
 type Engine struct {
 	Name  string // in the configuration, such as "postgresql"
 	Title string // in sentences, such as "PostgreSQL"
+	// StopCommand stops a server that was installed from the packages of a distribution.
+	StopCommand string
+	// OpenAdvice tells an operator how to make a primary accept writes.
+	OpenAdvice string
 
 	// RepointsFirst reports whether the other replicas must follow the new primary before its promotion.
 	// Otherwise, they follow it afterwards.

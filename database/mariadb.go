@@ -21,6 +21,8 @@ var MariaDB = Engine{
 	Name:             "mariadb",
 	Title:            "MariaDB",
 	WritableReplicas: true,
+	StopCommand:      "systemctl stop mariadb",
+	OpenAdvice:       "remove read_only and tx_read_only from its configuration, and run CALL pharos.keep_fence(FALSE); SET GLOBAL read_only = 0, GLOBAL tx_read_only = 0",
 	RestoresToServer: true,
 	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB},
 }
@@ -113,22 +115,24 @@ func (s mariaSession) close() { _ = s.conn.Close() }
 func (mariaSession) fault(err error) Fault {
 	var e *mysql.MySQLError
 	if !errors.As(err, &e) {
-		return Unreachable
+		return driverFault(err)
 	}
 	switch e.Number {
 	case 1142, 1227: // ER_TABLEACCESS_DENIED_ERROR, ER_SPECIFIC_ACCESS_DENIED_ERROR
 		return PrivilegeMissing
 	case 1044, 1045, 1049, 1130, 1698: // access denied for the user, the database or the host
 		return LoginRejected
-	case 1040, 1053, 1927: // too many connections, shutdown, connection killed
-		return Unreachable
+	case 1040, 1129, 1203, 1226, 1927: // too many connections, host blocked, limits of the account, connection killed
+		return Refused
+	case 1053: // ER_SERVER_SHUTDOWN
+		return Restarting
 	}
 	return StatementFailed
 }
 
 const (
 	mariaReplication = "SHOW ALL SLAVES STATUS"
-	mariaPositions   = "SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied, @@rpl_semi_sync_master_enabled AS waits"
+	mariaPositions   = "SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied, @@rpl_semi_sync_master_enabled AS waits, @@read_only OR @@global.tx_read_only AS closed"
 	mariaSemiSync    = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_master_status', 'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_slave_status')"
 )
 
@@ -159,14 +163,14 @@ func mariaState(ctx context.Context, s session, sources []row) (State, error) {
 	}
 	if len(sources) == 0 {
 		written, err := parseGTIDs(positions["written"])
-		state := State{Role: Primary, Written: written}
+		state := State{Role: Primary, ReadOnly: positions["closed"] == "1", Written: written}
 		state.Waiting = status["Rpl_semi_sync_master_status"] == "ON" && status["Rpl_semi_sync_master_clients"] != "0"
 		if positions["waits"] == "1" {
 			state.Required = 1
 		}
 		return state, err
 	}
-	state := State{Role: Replica, Confirms: status["Rpl_semi_sync_slave_status"] == "ON"}
+	state := State{Role: Replica, ReadOnly: positions["closed"] == "1", Confirms: status["Rpl_semi_sync_slave_status"] == "ON"}
 	if state.Applied, err = parseGTIDs(positions["applied"]); err != nil {
 		return State{}, err
 	}

@@ -39,7 +39,7 @@ func controlMariaDB(ctx context.Context, text string) (controller, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := one(s.query(ctx, "SELECT version() AS version"))
+	r, err := one(classified{s}.query(ctx, "SELECT version() AS version"))
 	if err == nil {
 		err = checkMariaVersion(r["version"])
 	}

@@ -15,6 +15,8 @@ import (
 var PostgreSQL = Engine{
 	Name:               "postgresql",
 	Title:              "PostgreSQL",
+	StopCommand:        "systemctl stop postgresql",
+	OpenAdvice:         "remove default_transaction_read_only from its configuration and reload it, or end a fence with ALTER DATABASE … ALLOW_CONNECTIONS true",
 	RepointsFirst:      true,
 	AppliesOnPromotion: true,
 	PromotesLate:       true,
@@ -84,15 +86,17 @@ func (s *pgSession) fault(err error) Fault {
 	var e *pgconn.PgError
 	switch {
 	case !errors.As(err, &e):
-		return Unreachable
+		return driverFault(err)
 	case e.Code == "42501": // insufficient_privilege
 		return PrivilegeMissing
 	case strings.HasPrefix(e.Code, "28"), e.Code == "3D000": // invalid_authorization_specification, no such database
 		return LoginRejected
 	case e.SeverityUnlocalized == "ERROR":
 		return StatementFailed
+	case e.Code == "57P02", e.Code == "57P03": // crash_shutdown, cannot_connect_now
+		return Restarting
 	}
-	return Unreachable // for example, the server is starting
+	return Refused
 }
 
 // pgState reads the positions. A replica writes its timeline to the control file only from time to time, and the WAL
@@ -104,12 +108,18 @@ SELECT recovery, pg_has_role('pg_read_all_stats', 'usage') AS privileged,
   CASE WHEN recovery THEN pg_last_wal_replay_lsn() END AS applied,
   CASE WHEN recovery THEN pg_is_wal_replay_paused() END AS paused,
   w.status, w.conninfo, current_setting('cluster_name') AS cluster,
+  NOT ` + PostgreSQLWritable + ` OR ` + pgReadOnly + ` AS closed,
   CASE WHEN NOT recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS segment,
   CASE WHEN NOT recovery THEN pg_current_wal_flush_lsn() END AS written,
   CASE WHEN current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') IN ('off', 'local') THEN '0'
     ELSE coalesce(substring(current_setting('synchronous_standby_names') FROM '^\s*(?:[A-Za-z]+\s*)?(\d+)\s*\('), '1') END AS required
 FROM (SELECT pg_is_in_recovery() AS recovery) s CROSS JOIN pg_control_checkpoint() c CROSS JOIN pg_control_recovery() r
   LEFT JOIN pg_stat_wal_receiver w ON true`
+
+// pgReadOnly is true if the configuration of the server makes the transactions of all databases and roles read-only.
+const pgReadOnly = `CASE WHEN current_setting('default_transaction_read_only') = 'off' THEN false ELSE
+  EXISTS (SELECT FROM pg_settings WHERE name = 'default_transaction_read_only' AND source IN ('configuration file', 'command line'))
+  AND NOT EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) c WHERE c ~* '^default_transaction_read_only=(of|f|n|0)') END`
 
 const pgStandbys = `SELECT application_name, sync_state, flush_lsn FROM pg_stat_replication WHERE state = 'streaming'`
 
@@ -135,7 +145,7 @@ func readPostgreSQL(ctx context.Context, s session) (State, error) {
 	if err != nil {
 		return State{}, err
 	}
-	state := State{Role: Primary, Required: required}
+	state := State{Role: Primary, ReadOnly: r["closed"] == "t", Required: required}
 	if state.Written, err = walPosition(uint32(timeline), r["written"]); err != nil {
 		return State{}, err
 	}
@@ -162,7 +172,7 @@ func pgReplica(r row) (State, error) {
 	if err != nil {
 		return State{}, err
 	}
-	state := State{Role: Replica, Name: standbyName(r["conninfo"], r["cluster"])}
+	state := State{Role: Replica, ReadOnly: true, Name: standbyName(r["conninfo"], r["cluster"])}
 	if state.Received, err = walPosition(uint32(timeline), r["received"]); err != nil {
 		return State{}, err
 	}

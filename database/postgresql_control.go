@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // pgControl controls a PostgreSQL server from database postgres. That is the only database that stays open
@@ -18,6 +20,7 @@ import (
 type pgControl struct {
 	session
 	host, port string
+	config     *pgconn.Config // for sessions in other databases
 }
 
 // pgControlSettings are the settings of the session.
@@ -50,7 +53,7 @@ func controlPostgreSQL(ctx context.Context, dsn string) (controller, error) {
 		s.close()
 		return nil, &Error{StatementFailed, fmt.Errorf("found PostgreSQL %s, expected 15 or newer", version)}
 	}
-	return pgControl{classified{s}, cfg.Host, strconv.Itoa(int(cfg.Port))}, nil
+	return pgControl{classified{s}, cfg.Host, strconv.Itoa(int(cfg.Port)), cfg}, nil
 }
 
 func (c pgControl) address() string { return net.JoinHostPort(c.host, c.port) }

@@ -36,6 +36,9 @@ SELECT 'lost transactions would not be found: create the schema pharos as in dep
 WHERE NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
   WHERE nspname = 'pharos' AND proname = 'commits_since' AND has_schema_privilege(n.oid, 'usage'))
 UNION ALL
+SELECT 'default_transaction_read_only is on, so that this server rejects writes as a primary: remove it from the configuration, and reload the server'
+WHERE ` + pgReadOnly + `
+UNION ALL
 SELECT 'replay is paused: run SELECT pg_wal_replay_resume()'
 WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END
 UNION ALL

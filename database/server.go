@@ -2,10 +2,17 @@ package database
 
 import (
 	"context"
+	"database/sql/driver"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"net"
+	"slices"
 	"strings"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/scloudstack/pharos/internal/bounded"
 )
@@ -30,6 +37,9 @@ type Position interface {
 // State is the state of a server at a moment.
 type State struct {
 	Role Role
+	// ReadOnly reports that the server rejects the writes of applications: as a replica, or because
+	// of a fence or a setting.
+	ReadOnly bool
 
 	// Written is the end of a primary's log.
 	Written Position
@@ -63,7 +73,9 @@ type Fault string
 
 // The faults of a server.
 const (
-	Unreachable      Fault = "unreachable"
+	Unreachable      Fault = "unreachable"          // there was no answer; an error from a server is never that
+	Refused          Fault = "session refused"      // for example, all connections are taken
+	Restarting       Fault = "starting or stopping" // the server accepts no clients at all
 	LoginRejected    Fault = "login rejected"
 	PrivilegeMissing Fault = "privilege missing"
 	StatementFailed  Fault = "statement failed"
@@ -81,6 +93,19 @@ func (e *Error) Error() string { return string(e.Fault) + ": " + e.Err.Error() }
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
+// driverFault classifies an error without a code of the server. Unless the connection has failed, the server
+// has answered: for example, with an invalid certificate.
+func driverFault(err error) Fault {
+	if op, is := errors.AsType[*net.OpError](err); is && op.Op == "remote error" { // an alert of TLS
+		return Refused
+	}
+	lost := []error{context.Canceled, io.EOF, io.ErrUnexpectedEOF, driver.ErrBadConn, mysql.ErrInvalidConn, pgconn.ErrConnClosed}
+	if errors.As(err, new(net.Error)) || slices.ContainsFunc(lost, func(e error) bool { return errors.Is(err, e) }) {
+		return Unreachable
+	}
+	return Refused
+}
+
 // Server is a database server. Its methods must not be called concurrently.
 type Server struct {
 	engine  Engine
@@ -92,7 +117,7 @@ type Server struct {
 type session interface {
 	query(ctx context.Context, text string) ([]row, error)
 	close()
-	// fault classifies an error of the server. It returns Unreachable for all other errors.
+	// fault classifies an error of a connection or a query.
 	fault(err error) Fault
 }
 

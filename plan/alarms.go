@@ -27,7 +27,8 @@ func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Concat(alarms(r.cfg, all.open(), status, r.checks), all.unprotected(r.fenced), all.strayAlarms(), r.errantAlarms())
+	return slices.Concat(alarms(r.cfg, all.open(), status, r.checks), all.unprotected(r.fenced), all.strayAlarms(), r.errantAlarms(),
+		all.fenceAlarms(r.cfg, r.unfenced, time.Now()))
 }
 
 // alarms returns the alarms about the runs that have not ended, and about the regular dry runs.

@@ -23,6 +23,8 @@ type Condition struct {
 	Stray []Stray `json:"stray,omitempty"`
 	// Obstacles prevent that the condition can be met. Each names its remedy.
 	Obstacles []string `json:"obstacles,omitempty"`
+	// Warnings are consequences of the run that do not prevent it, such as data that stays behind.
+	Warnings []string `json:"warnings,omitempty"`
 	// Failed is the time of the first failed check after which the services had no healthy endpoint
 	// at the source. At Detected, they counted as failed. Both are zero if they are healthy there.
 	Failed   time.Time `json:"failed,omitzero"`

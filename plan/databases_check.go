@@ -33,6 +33,8 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 			a.obstacles = append(a.obstacles, r.errantObstacles(ctx, s)...)
 		}
 		a.obstacles = append(a.obstacles, r.targetObstacles(ctx, s, loss)...)
+		obstacles, warnings := r.review(ctx, s)
+		a.obstacles, a.warnings = append(a.obstacles, obstacles...), append(a.warnings, warnings...)
 	}
 	return a, nil
 }
@@ -196,6 +198,9 @@ func (r *databases) statements() []Statement {
 		}
 		if !last.Known() && !last.Since.IsZero() {
 			s.Fault, s.Since = string(last.Reason), last.Since.UTC()
+		}
+		if m.refuses() {
+			s.Answer = fmt.Sprintf("%v. To stop it, run %s on its host", m.err, m.database.Engine.StopCommand)
 		}
 		list = append(list, s)
 	}

@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -13,7 +14,18 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-const guardInterval = time.Second
+const (
+	guardInterval = time.Second
+	// fencePatience is the time after which a replaced member without a fence raises an alarm. Another
+	// node may have its lock, and fence it.
+	fencePatience = 5 * time.Second
+)
+
+// failedFence is a replaced member that runs, and is not proven to accept no writes.
+type failedFence struct {
+	since time.Time
+	err   error // of the last attempt
+}
 
 // guarded is a replaced member. Each has its own session, so that an unreachable member does not
 // delay the fence of the others.
@@ -53,6 +65,7 @@ func (r *Runner) guard(ctx context.Context) {
 					if g != nil && !g.busy.Load() {
 						g.close()
 						delete(all, m)
+						r.recordFence(Instance{db.Name, m.Site}, nil)
 					}
 					continue
 				}
@@ -89,15 +102,49 @@ func (r *Runner) guardMember(ctx context.Context, s *members, db Database, all r
 	m, p := s.list[0], all.primaries[db.Name]
 	m.err = nil        // wait until it is reachable
 	_ = s.inspect(ctx) // fails only for locks
+	var failed error
 	switch {
-	case m.err != nil:
-	case m.state.Writable:
+	case m.refuses(), m.err == nil && m.state.Writable:
 		if !all.promoting(db.Name, p.Site) || r.promoted(ctx, db, all, m.Site) {
-			r.fenceReplaced(ctx, m, p)
+			failed = r.fenceReplaced(ctx, m, p)
+			s.drop(m) // releases the lock
 		}
 	case m.is(database.Replica) && m.state.Stopped == "":
 		r.removeReplaced(ctx, p, func(site policy.SiteID) bool { return site == m.Site })
 	}
+	r.recordFence(m.instance(), failed)
+}
+
+// recordFence records why a replaced member has no fence; failed is nil if it needs none, or has it.
+func (r *Runner) recordFence(member Instance, failed error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if failed == nil {
+		delete(r.unfenced, member)
+		return
+	}
+	r.unfenced[member] = failedFence{cmp.Or(r.unfenced[member].since, time.Now()), failed}
+}
+
+// fenceAlarms returns an alarm for each replaced member whose fence has failed for some time.
+func (r records) fenceAlarms(cfg Config, unfenced map[Instance]failedFence, now time.Time) []policy.AlarmStatus {
+	var list []policy.AlarmStatus
+	for _, db := range cfg.databases() {
+		p := r.primaries[db.Name]
+		for _, m := range db.Members {
+			f, failed := unfenced[Instance{db.Name, m.Site}]
+			if !failed || now.Sub(f.since) < fencePatience || !slices.Contains(p.Replaced, m.Site) {
+				continue
+			}
+			list = append(list, policy.AlarmStatus{
+				Code: policy.AlarmFenceFailed, Severity: policy.Critical, Cause: fmt.Sprintf("plan/fence/%s/%s", db.Name, m.Site), Shared: true, Since: f.since,
+				Title:   fmt.Sprintf("database %s runs at %s, but writes at %s can't be blocked", db.Name, p.Site, m.Site),
+				Detail:  fmt.Sprintf("%v. Changes made there will be lost. Stop that server: run %s on its host", f.err, db.Engine.StopCommand),
+				Command: "pharos databases " + db.Name,
+			})
+		}
+	}
+	return list
 }
 
 // promoted reports whether an unfinished promotion may have taken effect. Its record can arrive after
@@ -136,26 +183,28 @@ func (r *Runner) storeGuarded(ctx context.Context, p Primary) {
 
 // fenceReplaced blocks writes to a former primary that has returned. The lock keeps it from
 // disturbing a run: after taking it, the record of the primary is read again.
-func (r *Runner) fenceReplaced(ctx context.Context, m *member, p Primary) {
+// It uses the session of the inspection, because the server may have no other connection left.
+func (r *Runner) fenceReplaced(ctx context.Context, m *member, p Primary) error {
+	if m.err != nil {
+		return m.err
+	}
 	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
 	defer cancel()
-	control, err := r.host.connect(ctx, m.database, m.Member)
-	if err != nil {
-		return // the next inspection reports it
-	}
-	defer control.Close()
-	if control.Lock(ctx) != nil {
-		return // a run changes the server
+	if err := m.control.Lock(ctx); err != nil {
+		return err
 	}
 	all, err := readRecords(ctx, r.cluster)
 	if now := all.primaries[p.Database]; err != nil || !slices.Contains(now.Replaced, m.Site) {
-		return
+		return err
 	}
-	clients, err := control.Fence(ctx)
-	r.log.Warn("blocked writes to a former primary that has returned", "database", p.Database, "site", m.Site, "primary", p.Site, "disconnected", clients, "error", err)
-	if err == nil {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.fenced[p.Database] = m.Site
+	clients, err := m.control.Fence(ctx)
+	if err != nil {
+		r.log.Error("can't block writes to a former primary that has returned", "database", p.Database, "site", m.Site, "error", err)
+		return err
 	}
+	r.log.Warn("blocked writes to a former primary that has returned", "database", p.Database, "site", m.Site, "primary", p.Site, "disconnected", clients)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.fenced[p.Database] = m.Site
+	return nil
 }

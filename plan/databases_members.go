@@ -39,6 +39,9 @@ type control interface {
 	NeedsRebuild(ctx context.Context, replica database.State) (bool, error)
 	History(context.Context) (database.Position, error)
 	Stray(ctx context.Context, history database.Position) (string, error)
+	Review(context.Context) (database.Review, error)
+	Events(context.Context) (database.Events, error)
+	AdoptEvent(ctx context.Context, name string, enabled bool) error
 }
 
 func connectMember(ctx context.Context, d *Database, m Member) (control, error) {
@@ -90,6 +93,12 @@ func (m *member) replaced(all records) bool {
 func (m *member) follows(primary *member) bool {
 	works := m.is(database.Replica) && m.state.Stopped == ""
 	return works && primary.err == nil && m.state.Follows == primary.control.Address()
+}
+
+// refuses reports whether the member answers with an error, so that it may serve applications.
+func (m *member) refuses() bool {
+	known, is := errors.AsType[*database.Error](m.err)
+	return is && !slices.Contains([]database.Fault{database.Unreachable, database.Restarting, database.InvalidDSN}, known.Fault)
 }
 
 // problem describes the error of a member.

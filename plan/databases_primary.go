@@ -116,3 +116,12 @@ func (r *Runner) Moves(ctx context.Context, database string) bool {
 	runs, _ := r.Runs(ctx) // fails only while the node stops
 	return slices.ContainsFunc(runs, func(run Run) bool { return !run.State.Final() && slices.Contains(run.Databases, database) })
 }
+
+// Blocks reports whether a run that moves a database has neither ended nor promoted its target. After
+// that, it can wait for days in its last step.
+func (r *Runner) Blocks(ctx context.Context, database string) bool {
+	runs, _ := r.Runs(ctx) // fails only while the node stops
+	return slices.ContainsFunc(runs, func(run Run) bool {
+		return !run.State.Final() && !run.promoted() && slices.Contains(run.Databases, database)
+	})
+}

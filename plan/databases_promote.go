@@ -69,7 +69,13 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 			missing = append(missing, fmt.Sprintf("%s was promoted outside a plan", m))
 		}
 	}
-	return unmet(missing, "", change)
+	c := unmet(missing, "", change)
+	for _, s := range r.sets {
+		if c.Met {
+			c.remarks = append(c.remarks, s.target.eventRemarks(ctx)...)
+		}
+	}
+	return c
 }
 
 func (r *databases) promote(ctx context.Context) error {
@@ -77,6 +83,8 @@ func (r *databases) promote(ctx context.Context) error {
 	for _, s := range r.sets {
 		if err := r.promoteTarget(ctx, s); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", s.Name, err))
+		} else if err := s.moveEvents(ctx); err != nil { // checkOpen names them
+			r.log.Warn("scheduled events have not moved to the new primary", "database", s.Name, "error", err)
 		}
 	}
 	return failed

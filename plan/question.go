@@ -38,6 +38,8 @@ type Statement struct {
 	Role  string    `json:"role,omitempty"`  // the last known role; "" if there is none
 	Fault string    `json:"fault,omitempty"` // why the state is unknown; "" if no fault was measured
 	Since time.Time `json:"since,omitzero"`  // start of the fault
+	// Answer has the error of a server that runs, and the way to stop it; "" if there was no answer.
+	Answer string `json:"answer,omitempty"`
 }
 
 // String returns a text such as "orders at city-a accepts no writes (primary, unreachable since 03:12:08)".
@@ -46,7 +48,9 @@ func (s Statement) String() string {
 	if s.Role != "" {
 		state = append(state, s.Role)
 	}
-	if s.Fault != "" {
+	if s.Answer != "" {
+		state = append(state, "but the server runs and answers: "+s.Answer)
+	} else if s.Fault != "" {
 		state = append(state, s.Fault+" since "+timeOfDay(s.Since))
 	}
 	if len(state) == 0 {

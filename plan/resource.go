@@ -31,6 +31,7 @@ type assessment struct {
 	elsewhere bool     // a part is not at the target yet
 	needed    bool     // the services can be unhealthy at the target until the run has moved a part
 	obstacles []string // each names its remedy
+	warnings  []string // consequences of the run that do not prevent it
 	question  Question // for an unplanned run
 }
 

@@ -31,14 +31,15 @@ type Runner struct {
 	kinds   []func(*execution) resource
 	log     *slog.Logger
 
-	mu     sync.Mutex // guards the fields below
-	cfg    Config
-	driven map[string]*driver              // by run
-	checks map[string]Forecast             // result of the last regular dry run of each plan
-	fenced map[string]policy.SiteID        // by database: the last former primary that this node has fenced after its return
-	errant map[string][]policy.AlarmStatus // by database
-	ticked time.Time                       // last read of the stored records
-	awake  time.Time                       // start of this node, or end of its last suspension
+	mu       sync.Mutex // guards the fields below
+	cfg      Config
+	driven   map[string]*driver              // by run
+	checks   map[string]Forecast             // result of the last regular dry run of each plan
+	fenced   map[string]policy.SiteID        // by database: the last former primary that this node has fenced after its return
+	errant   map[string][]policy.AlarmStatus // by database
+	unfenced map[Instance]failedFence
+	ticked   time.Time // last read of the stored records
+	awake    time.Time // start of this node, or end of its last suspension
 }
 
 // driver is the goroutine that executes one run.
@@ -58,6 +59,7 @@ func New(cfg Config, cluster Cluster, log *slog.Logger) *Runner {
 	return &Runner{
 		cluster: cluster, host: realHost, kinds: resourceKinds, log: log,
 		cfg: cfg, driven: map[string]*driver{}, checks: map[string]Forecast{}, fenced: map[string]policy.SiteID{},
+		unfenced: map[Instance]failedFence{},
 	}
 }
 

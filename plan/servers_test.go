@@ -33,6 +33,10 @@ type server struct {
 	// unfenced reports that it was lost as a primary, and has not been fenced since. After its return
 	// it accepts writes until a node reaches it, but DNS sends no clients there.
 	unfenced bool
+	// refusal is the answer to new sessions, and fenceError that to a fence; nil if they work.
+	refusal, fenceError error
+	review              database.Review
+	events              database.Events
 }
 
 // txLog has the numbers of transactions, which are unique in a world.
@@ -175,7 +179,7 @@ func (p *process) connect(ctx context.Context, _ *Database, m Member) (control, 
 		if c.boots, c.last = c.s.boots, time.Now(); !c.s.up() {
 			return unreachableServer
 		}
-		return nil
+		return c.s.refusal
 	})
 	if err != nil {
 		return nil, err
@@ -265,6 +269,9 @@ func (c *session) Inspect(ctx context.Context) (now database.Condition, err erro
 
 func (c *session) Fence(ctx context.Context) (int, error) {
 	return 1, c.change(ctx, "fence", func(w *world, s *site) error {
+		if s.fenceError != nil {
+			return s.fenceError
+		}
 		s.unfenced = false
 		return w.setFence(s, true)
 	})

@@ -34,14 +34,16 @@ func (s checkStep) check(ctx context.Context) Condition {
 		obstacles = []string{fmt.Sprintf("%s already runs at %s: to return, run pharos %s %s", words.Join(s.plan.Services, ", "), s.run.To, s.run.opposite(), s.run.Plan)}
 	}
 	if len(obstacles) > 0 {
-		return Condition{Text: strings.Join(obstacles, "; "), Obstacles: obstacles}
+		return Condition{Text: strings.Join(obstacles, "; "), Obstacles: obstacles, Warnings: found.warnings}
 	}
 	found.question.Lost = s.redirection(status, true).Lost
 	if c := s.ask(found.question); c != nil && !s.run.Planned() {
+		c.Warnings = found.warnings
 		return *c
 	}
 	failed, detected := failedSince(status, s.plan.Services, s.run.From)
-	return Condition{Met: true, Text: "no obstacles", Failed: failed, Detected: detected}
+	text := strings.Join(append([]string{"no obstacles"}, found.warnings...), ". Warning: ")
+	return Condition{Met: true, Text: text, Warnings: found.warnings, Failed: failed, Detected: detected}
 }
 
 // assess returns the state of the services and of all resources together.
@@ -52,7 +54,8 @@ func (x *execution) assess(ctx context.Context, status policy.Status) (assessmen
 		if err != nil {
 			return all, err
 		}
-		all = assessment{all.elsewhere || a.elsewhere, all.needed || a.needed, append(all.obstacles, a.obstacles...), all.question.and(a.question)}
+		all.elsewhere, all.needed, all.question = all.elsewhere || a.elsewhere, all.needed || a.needed, all.question.and(a.question)
+		all.obstacles, all.warnings = append(all.obstacles, a.obstacles...), append(all.warnings, a.warnings...)
 	}
 	return all, nil
 }

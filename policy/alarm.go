@@ -124,6 +124,8 @@ const (
 	AlarmNoReplica          AlarmCode = "database-no-replica"
 	AlarmLostTransactions   AlarmCode = "database-lost-transactions"
 	AlarmErrantTransactions AlarmCode = "database-errant-transactions"
+	AlarmFenceFailed        AlarmCode = "database-fence-failed"
+	AlarmNoWrites           AlarmCode = "database-no-writes"
 
 	AlarmCopyBlocked    AlarmCode = "replication-blocked"
 	AlarmCopyUntrusted  AlarmCode = "replication-record-untrusted"

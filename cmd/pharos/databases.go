@@ -120,6 +120,9 @@ func memberProblem(m lag.Member, now time.Time) string {
 	if m.Stopped != "" {
 		parts = append(parts, m.Stopped)
 	}
+	if m.ReadOnly && m.Role == database.Primary {
+		parts = append(parts, "accepts no writes")
+	}
 	if !m.Unconfirmed.IsZero() {
 		parts = append(parts, "too few synchronous replicas since "+clockTime(now, m.Unconfirmed))
 	}

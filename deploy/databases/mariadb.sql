@@ -65,4 +65,27 @@ BEGIN
   RETURN concat_ws('\n', routines, roles, views);
 END//
 DELIMITER ;
+
+-- This function lists the places that set read_only at a start. SET GLOBAL hides the origin of a variable, so
+-- mariadb-init.sql records it. The present content of a file counts if it is readable. rebuild-mariadb removes its file.
+CREATE TABLE IF NOT EXISTS pharos.read_only_origin (place TEXT) ENGINE = Aria;
+CREATE OR REPLACE FUNCTION pharos.read_only_settings() RETURNS TEXT SQL SECURITY DEFINER READS SQL DATA RETURN (
+  SELECT group_concat(DISTINCT place SEPARATOR ' and ') FROM (
+    SELECT convert(global_value_path USING utf8mb4) AS place, FALSE AS recorded FROM information_schema.system_variables
+    UNION SELECT convert(place USING utf8mb4), place NOT LIKE '%rebuild.cnf' FROM pharos.read_only_origin) p
+  WHERE coalesce(load_file(place) REGEXP '(?mi)^[[:blank:]]*(loose[-_])?read[-_]only[[:blank:]]*(=[[:blank:]]*["'']?(1|on|true)|#|[[:space:]]*$)', recorded));
+
+-- A replica disables all scheduled events. This procedure gives one its former state at the new primary. ALTER EVENT
+-- would make root its definer, unless the statement names the present one.
+CREATE OR REPLACE SQL SECURITY DEFINER VIEW pharos.events AS
+SELECT concat('`', replace(db, '`', '``'), '`.`', replace(name, '`', '``'), '`') AS name, status,
+  concat('`', regexp_replace(regexp_replace(replace(definer, '`', '``'), '@([^@]+)$', '`@`\\1'), '@$', ''), '`') AS definer
+FROM mysql.event;
+DELIMITER //
+CREATE OR REPLACE PROCEDURE pharos.adopt_event(quoted_name BLOB, enabled BOOL) SQL SECURITY DEFINER MODIFIES SQL DATA
+FOR e IN (SELECT name, definer FROM pharos.events WHERE BINARY name = quoted_name AND status = 'SLAVESIDE_DISABLED') DO
+  EXECUTE IMMEDIATE concat('ALTER DEFINER = ', e.definer, ' EVENT ', e.name, IF(enabled, ' ENABLE', ' DISABLE'));
+END FOR//
+DELIMITER ;
+GRANT SELECT ON pharos.events TO pharos_admin;
 GRANT EXECUTE ON pharos.* TO pharos_admin;

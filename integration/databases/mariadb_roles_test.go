@@ -246,6 +246,9 @@ func (m mariadb) restartFenced() {
 	if found := restart(); found.Writable {
 		m.t.Fatalf("found %+v, expected that the fence survives a crash", found)
 	}
+	if found := restart("--read-only"); !found.ReadOnly || m.sql("city-a", "SELECT pharos.read_only_settings()") != "the command line of its last start" {
+		m.t.Fatalf("found %+v, expected that the start has recorded the origin of read_only", found)
+	}
 	if found := restart("--init-file="); !found.Writable || !strings.Contains(strings.Join(found.Obstacles, ""), "a restart would end the fence") {
 		m.t.Fatalf("found %+v, expected the obstacle that a restart ends the fence", found)
 	}
@@ -405,6 +408,8 @@ func TestMariaDBRoles(t *testing.T) {
 	m := newMariaDB(t, newNetwork(t))
 	m.create()
 	m.listObstacles(m.createAccounts())
+	m.testEvents()
+	m.testReview()
 	l := startLoad(m.t, "row", 4, m.inTurn)
 	l.more(t)
 	m.switchover("city-a", "remote")

@@ -223,6 +223,8 @@ func TestPostgreSQLRoles(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.testObstacles()
+	p.testReview()
+	p.testFull()
 	o.testFence()
 	p.testFrozenOwner(frozen)
 	o.testPlanned()

@@ -88,7 +88,9 @@ func databasePlans(all []lag.Status, plans *plan.Runner) map[string]lag.PlanStat
 	states := map[string]lag.PlanState{}
 	for _, s := range all {
 		if !s.OK() {
-			states[s.Database] = lag.PlanState{Moving: plans.Moves(ctx, s.Database), Promoted: plans.Promoted(ctx, s.Database, s.Primaries())}
+			states[s.Database] = lag.PlanState{
+				Moving: plans.Moves(ctx, s.Database), Blocking: plans.Blocks(ctx, s.Database), Promoted: plans.Promoted(ctx, s.Database, s.Primaries()),
+			}
 		}
 	}
 	return states

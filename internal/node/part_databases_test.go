@@ -28,7 +28,7 @@ func TestDatabasePlans(t *testing.T) {
 	for state, moving := range map[string]bool{"running": true, "done": false} {
 		run := `{"id": "shop-1", "plan": "shop", "kind": "failover", "from": ["a"], "to": "b", "databases": ["orders"], "state": "` + state + `"}`
 		plans := ordersPlan([]policy.Entry{{Kind: policy.KindRun, Key: "shop-1", Value: []byte(run)}})
-		if diff := cmp.Diff(lag.PlanState{Moving: moving, Promoted: promoted}, databasePlans(all, plans)["orders"]); diff != "" {
+		if diff := cmp.Diff(lag.PlanState{Moving: moving, Blocking: moving, Promoted: promoted}, databasePlans(all, plans)["orders"]); diff != "" {
 			t.Errorf("the run is %s (-want +got):\n%s", state, diff)
 		}
 	}

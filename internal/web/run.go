@@ -207,6 +207,7 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 	form.Digest = api.EffectDigest(forecast.Preview)
 	form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", words.And(forecast.From), forecast.To, form.Effect)
 	for _, step := range forecast.Steps {
+		form.Warn = append(form.Warn, step.Now.Warnings...)
 		if step.Now.Question != nil {
 			form.Warn = append(form.Warn, step.Now.Question.Consequences()...)
 		}

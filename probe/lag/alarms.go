@@ -1,6 +1,7 @@
 package lag
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -18,11 +19,14 @@ const (
 	problemPause = time.Minute
 	// stoppedAlarmAfter is longer than the 60 s that MariaDB waits between two attempts to connect.
 	stoppedAlarmAfter = 2 * time.Minute
+	// closedAlarmAfter is longer than the time in which all nodes measure the result of a promotion.
+	closedAlarmAfter = 10 * time.Second
 )
 
 // PlanState is the state of the disaster-recovery plans of a database.
 type PlanState struct {
 	Moving   bool   // an open run moves the database
+	Blocking bool   // that run has not promoted a member yet, so it may block writes
 	Promoted string // sentences about members that were promoted outside a plan, after ". "; or ""
 }
 
@@ -42,14 +46,14 @@ func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.
 	recent := Problems{}
 	maps.Copy(recent, before)
 	for _, s := range all {
-		found := []policy.AlarmStatus{s.primariesAlarm(plans[s.Database])}
+		found := []policy.AlarmStatus{s.primariesAlarm(plans[s.Database]), recent.closedAlarm(s, plans[s.Database], now)}
 		for _, m := range s.Members {
 			found = append(found, recent.stoppedAlarm(s, m, plans[s.Database], now), s.memberAlarm(m, recent.missed(s, m, now), now))
 		}
 		for _, a := range found {
 			if a.Code != "" {
 				a.Cause, a.Title = "database/"+s.Database+"/"+a.Cause, "database "+s.Database+": "+a.Title
-				a.Severity, a.Shared, a.Command = policy.Warning, true, "pharos databases "+s.Database
+				a.Severity, a.Shared, a.Command = cmp.Or(a.Severity, policy.Warning), true, "pharos databases "+s.Database
 				list = append(list, a)
 			}
 		}
@@ -65,6 +69,41 @@ func (s Status) primariesAlarm(plan PlanState) policy.AlarmStatus {
 	return policy.AlarmStatus{
 		Code: policy.AlarmSeveralPrimaries, Cause: "primaries",
 		Title: "the servers in " + words.Join(s.Primaries(), " and ") + " are all primaries", Separator: ", ", Detail: "so their data diverges" + plan.Promoted,
+	}
+}
+
+// closed reports whether the members are measured to reject writes. A primary that is only unknown
+// has an alarm of its own.
+func (s Status) closed() bool {
+	closedPrimary, onlyReplicas := false, len(s.Members) > 0
+	for _, m := range s.Members {
+		// A promotion by hand can leave a server in the role of a stopped replica.
+		if !m.ReadOnly && (m.Role == database.Primary || m.Stopped != "") {
+			return false
+		}
+		closedPrimary = closedPrimary || m.Role == database.Primary && m.Known()
+		onlyReplicas = onlyReplicas && m.Reason == NoPrimary
+	}
+	return closedPrimary || onlyReplicas
+}
+
+// closedAlarm returns the alarm about a database that accepts no writes outside a run, or the zero value.
+func (recent Problems) closedAlarm(s Status, plan PlanState, now time.Time) policy.AlarmStatus {
+	key := s.Database + "/writes/all"
+	if !s.closed() || plan.Blocking {
+		delete(recent, key)
+		return policy.AlarmStatus{}
+	}
+	text := "all members are replicas. Promote the member with the newest data"
+	if primaries := s.Primaries(); len(primaries) > 0 {
+		text = "the primary in " + words.Join(primaries, " and ") + " is read-only or fenced. Unless a run has replaced it, open it: " + s.OpenAdvice
+	}
+	p := recent.observe(key, text, now, now)
+	if now.Sub(p.since) < closedAlarmAfter {
+		return policy.AlarmStatus{}
+	}
+	return policy.AlarmStatus{
+		Code: policy.AlarmNoWrites, Severity: policy.Critical, Cause: "writes/all", Since: p.since, Title: "no reachable member accepts writes", Detail: text,
 	}
 }
 

@@ -144,3 +144,42 @@ func TestStoppedReplica(t *testing.T) {
 		})
 	}
 }
+
+func TestNoWrites(t *testing.T) {
+	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
+	closed := Member{Site: "a", Role: database.Primary, ReadOnly: true}
+	orphan := Member{Site: "b", Role: database.Replica, ReadOnly: true, Reason: NoPrimary}
+	lost := Member{Site: "c", Role: database.Unknown, Reason: Reason(database.Unreachable)}
+	const title = "database orders: no reachable member accepts writes: "
+	const readOnly = title + "the primary in a is read-only or fenced. Unless a run has replaced it, open it: ADVICE"
+	for name, tt := range map[string]struct {
+		members []Member
+		plan    PlanState
+		want    string
+	}{
+		"restarted after a failover": {[]Member{closed, lost}, PlanState{Moving: true}, readOnly},
+		"only replicas":              {[]Member{orphan, orphan}, PlanState{}, title + "all members are replicas. Promote the member with the newest data"},
+		"fenced by a run":            {[]Member{closed}, PlanState{Moving: true, Blocking: true}, ""},
+		"a fenced former primary":    {[]Member{closed, {Site: "b", Role: database.Primary}}, PlanState{}, ""},
+		"promoted by hand":           {[]Member{closed, {Site: "b", Role: database.Replica, Stopped: "stopped"}}, PlanState{}, ""},
+		"the primary is unknown":     {[]Member{orphan, lost}, PlanState{}, ""},
+	} {
+		var problems Problems
+		for _, step := range []struct {
+			after time.Duration
+			want  string
+		}{{0, ""}, {closedAlarmAfter - time.Second, ""}, {closedAlarmAfter, tt.want}} {
+			var alarms []policy.AlarmStatus
+			alarms, problems = Alarms([]Status{{Database: "orders", Members: tt.members, OpenAdvice: "ADVICE"}}, map[string]PlanState{"orders": tt.plan}, problems, now.Add(step.after))
+			found := ""
+			for _, a := range alarms {
+				if a.Severity == policy.Critical {
+					found += a.Headline()
+				}
+			}
+			if found != step.want {
+				t.Errorf("%s, after %s: found %q, expected %q", name, step.after, found, step.want)
+			}
+		}
+	}
+}

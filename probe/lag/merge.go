@@ -96,10 +96,14 @@ func combine(d database.Config, views []Status) Status {
 }
 
 // completed adds the newest time to which any node, even a node that failed, found the replica complete: a node that takes
-// over has no history.
+// over has no history. A server that answers any node is not unreachable.
 func (m Member) completed(views []Status) Member {
 	for _, v := range views {
 		last := v.Member(m.Site)
+		answered := last.Reason == Reason(database.Refused) || last.Reason == Reason(database.Restarting)
+		if answered && m.Reason == Reason(database.Unreachable) {
+			m.Reason, m.Error = last.Reason, last.Error
+		}
 		if last.Role == database.Replica && m.Role != database.Primary && last.CompleteTo.After(m.CompleteTo) {
 			m.CompleteTo, m.LastLag, m.Synchronous = last.CompleteTo, last.LastLag, last.Synchronous
 		}

@@ -38,11 +38,13 @@ type Status struct {
 	Members  []Member      `json:"members"`
 	// SyncBlocksWrites is that of the engine. Each node takes it from its configuration.
 	SyncBlocksWrites bool `json:"-"`
+	// OpenAdvice is that of the engine too.
+	OpenAdvice string `json:"-"`
 }
 
 // newStatus returns the state of a database without its members.
 func newStatus(d database.Config) Status {
-	return Status{Database: d.Name, Engine: d.Engine.Name, RPO: d.RPO, SyncBlocksWrites: d.Engine.SyncBlocksWrites}
+	return Status{Database: d.Name, Engine: d.Engine.Name, RPO: d.RPO, SyncBlocksWrites: d.Engine.SyncBlocksWrites, OpenAdvice: d.Engine.OpenAdvice}
 }
 
 // Member is a server of a database. The lag of a replica has two values: Received is the data loss if a failover
@@ -50,6 +52,7 @@ func newStatus(d database.Config) Status {
 type Member struct {
 	Site     string         `json:"site"`
 	Role     database.Role  `json:"role" enum:"primary,replica,unknown"`
+	ReadOnly bool           `json:"read_only,omitempty" doc:"the server rejects the writes of applications"`
 	Mode     Mode           `json:"mode,omitempty" enum:"sync,semi-sync,async"`
 	Lost     Mode           `json:"lost_mode,omitempty" enum:"sync,semi-sync" doc:"the mode before replication fell back to async"`
 	Received *time.Duration `json:"received_ns,omitempty" doc:"lag of the received changes; absent: unknown"`
@@ -98,7 +101,7 @@ func (s Status) Missed(m Member) bool { return s.RPO > 0 && m.Received != nil &&
 
 // OK reports whether the state of all members is known and no member has a problem.
 func (s Status) OK() bool {
-	return len(s.Primaries()) == 1 && !slices.ContainsFunc(s.Members, func(m Member) bool {
+	return len(s.Primaries()) == 1 && !s.closed() && !slices.ContainsFunc(s.Members, func(m Member) bool {
 		return !m.Known() || m.Stopped != "" || !m.Unconfirmed.IsZero() || s.Missed(m)
 	})
 }

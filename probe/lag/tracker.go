@@ -210,7 +210,7 @@ func (m *member) age(now time.Time) time.Duration {
 
 // memberStatus returns the state of a member. primaryErr is the error of primary.
 func (t *tracker) memberStatus(m *member, primaryErr error) Member {
-	s := Member{Site: m.site, Role: m.state.Role}
+	s := Member{Site: m.site, Role: m.state.Role, ReadOnly: m.err == nil && m.state.ReadOnly}
 	s.Reason, s.Since = t.unknown(m, primaryErr)
 	if m.err != nil {
 		s.Error = m.err.Error()

@@ -408,3 +408,14 @@ func TestReconfigureKeepsMeasurements(t *testing.T) {
 		t.Error("another server has the measurements of the former server")
 	}
 }
+
+func TestAnswerHidesUnreachable(t *testing.T) {
+	report := func(fault database.Fault) Report {
+		return Report{Databases: []Status{{Database: "orders", Members: []Member{{Site: "a", Role: database.Primary, Reason: Reason(fault)}}}}}
+	}
+	cfg := Config{Databases: []database.Config{{Name: "orders", Members: []database.Member{{Site: "a"}}}}}
+	found := Merge(cfg, time.Now(), report(database.Unreachable), report(database.Refused))[0].Member("a")
+	if found.Reason != Reason(database.Refused) {
+		t.Errorf("found %+v, expected a refused session", found)
+	}
+}

@@ -1,0 +1,91 @@
+package database
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/go-sql-driver/mysql"
+)
+
+const mariaSettings = `
+SELECT pharos.read_only_settings() AS places, @@global.tx_read_only AS tx_read_only,
+  @@replicate_do_db AS replicate_do_db, @@replicate_ignore_db AS replicate_ignore_db,
+  @@replicate_do_table AS replicate_do_table, @@replicate_ignore_table AS replicate_ignore_table,
+  @@replicate_wild_do_table AS replicate_wild_do_table, @@replicate_wild_ignore_table AS replicate_wild_ignore_table`
+
+func (c mariaControl) review(ctx context.Context) (Review, error) {
+	var found Review
+	settings, err := one(c.query(ctx, mariaSettings))
+	if err != nil {
+		return found, notInstalled(err)
+	}
+	sources, err := c.query(ctx, mariaReplication)
+	if err != nil {
+		return found, err
+	}
+	logs, err := c.query(ctx, "SHOW MASTER STATUS")
+	if err != nil {
+		return found, err
+	}
+	for _, r := range logs {
+		for _, filter := range []string{"Binlog_Do_DB", "Binlog_Ignore_DB"} {
+			if r[filter] != "" {
+				found.Obstacles = append(found.Obstacles, fmt.Sprintf("its replicas lack data because of %s = %s: remove the filter, and copy them again", strings.ToLower(filter), r[filter]))
+			}
+		}
+	}
+	if len(sources) > 0 {
+		found.Obstacles = append(found.Obstacles, closingSettings(settings)...)
+		return found, nil
+	}
+	for _, filter := range mariaFilters { // those of a replica are obstacles of its inspection
+		if name := strings.ToLower(filter); settings[name] != "" {
+			found.LeftBehind = append(found.LeftBehind, fmt.Sprintf("the former primary will lack data as a replica because of %s = %s: remove the filter", name, settings[name]))
+		}
+	}
+	return found, nil
+}
+
+// closingSettings returns the settings with which a promoted replica rejects writes.
+func closingSettings(settings row) []string {
+	var list []string
+	if settings["places"] != "" {
+		list = append(list, fmt.Sprintf("read_only in %s closes a promoted server at its next restart: remove it, and run CALL pharos.keep_fence(TRUE) instead", settings["places"]))
+	}
+	if settings["tx_read_only"] == "1" {
+		list = append(list, "tx_read_only is on, so that this server rejects writes as a primary: remove it from the configuration, and run SET GLOBAL tx_read_only = 0")
+	}
+	return list
+}
+
+// notInstalled adds the remedy to the error of a missing routine or view, or of a missing privilege for it.
+func notInstalled(err error) error {
+	if e, is := errors.AsType[*mysql.MySQLError](err); is && (e.Number == 1305 || e.Number == 1370 || e.Number == 1142 || e.Number == 1146) {
+		return fmt.Errorf("%w: run deploy/databases/mariadb.sql", err)
+	}
+	return err
+}
+
+func (c mariaControl) events(ctx context.Context) (Events, error) {
+	rows, err := c.query(ctx, "SELECT name, status, @@event_scheduler AS scheduler FROM pharos.events ORDER BY name")
+	var all Events
+	for _, r := range rows {
+		all.Scheduler = r["scheduler"] == "ON"
+		switch r["status"] {
+		case "ENABLED":
+			all.Enabled = append(all.Enabled, r["name"])
+		case "DISABLED":
+			all.Disabled = append(all.Disabled, r["name"])
+		default:
+			all.Replicated = append(all.Replicated, r["name"])
+		}
+	}
+	return all, notInstalled(err)
+}
+
+func (c mariaControl) adoptEvent(ctx context.Context, name string, enabled bool) error {
+	_, err := c.query(ctx, fmt.Sprintf("CALL pharos.adopt_event(x'%x', %t)", name, enabled))
+	return err
+}

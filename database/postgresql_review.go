@@ -1,0 +1,58 @@
+package database
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+const (
+	pgLogicalSlots = `
+SELECT string_agg(slot_name, ', ' ORDER BY slot_name) AS names FROM pg_replication_slots
+WHERE slot_type = 'logical' AND NOT temporary AND NOT pg_is_in_recovery()`
+	pgUnlogged = `
+SELECT count(*) AS tables, array_to_string((array_agg(oid::regclass::text ORDER BY oid::regclass::text))[:10], ', ') AS names
+FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'`
+)
+
+func (c pgControl) review(ctx context.Context) (Review, error) {
+	var found Review
+	slots, err := one(c.query(ctx, pgLogicalSlots))
+	if err != nil {
+		return found, err
+	}
+	if slots["names"] != "" {
+		found.LeftBehind = append(found.LeftBehind, fmt.Sprintf("logical replication slots will not exist at the new primary (%s): create them there, and copy the data of their subscribers again", slots["names"]))
+	}
+	databases, err := c.query(ctx, "SELECT datname FROM "+pgApplications+" d WHERE datallowconn ORDER BY datname")
+	for _, d := range databases {
+		switch r, err := c.unlogged(ctx, d["datname"]); {
+		case err != nil:
+			found.LeftBehind = append(found.LeftBehind, fmt.Sprintf("unlogged tables of database %s, if any, will be empty at the new primary. They can't be listed: %v", d["datname"], err))
+		case r["tables"] != "0":
+			found.LeftBehind = append(found.LeftBehind, fmt.Sprintf("unlogged tables of database %s will be empty at the new primary (%s in all: %s): to keep their rows, first run ALTER TABLE … SET LOGGED", d["datname"], r["tables"], r["names"]))
+		}
+		if ctx.Err() != nil {
+			found.LeftBehind = append(found.LeftBehind, "there was no time to look for unlogged tables in the databases after "+d["datname"])
+			break
+		}
+	}
+	return found, err
+}
+
+// unlogged returns the result of pgUnlogged in a database. Each has its own catalog, and needs its own session.
+func (c pgControl) unlogged(ctx context.Context, database string) (row, error) {
+	cfg := c.config.Copy()
+	cfg.Database = database
+	s, err := dialPostgreSQL(ctx, cfg)
+	if err != nil {
+		return nil, connectError(ctx, err)
+	}
+	defer s.close()
+	return one(classified{s}.query(ctx, pgUnlogged))
+}
+
+// events returns none: PostgreSQL has no scheduler.
+func (pgControl) events(context.Context) (Events, error) { return Events{}, nil }
+
+func (pgControl) adoptEvent(context.Context, string, bool) error { return errors.ErrUnsupported }

@@ -1,0 +1,103 @@
+package databases
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/testkit"
+)
+
+// reviewed checks that the review of a server has exactly the texts with these beginnings.
+func reviewed(t *testing.T, c *database.Control, want ...string) {
+	t.Helper()
+	defer c.Close()
+	found, err := c.Review(t.Context())
+	if err != nil || !slices.EqualFunc(append(found.Obstacles, found.LeftBehind...), want, strings.HasPrefix) {
+		t.Errorf("found %q, %v, expected %q", found, err, want)
+	}
+}
+
+// testReview names the data that replication does not carry, and the setting that closes a primary.
+func (p postgres) testReview() {
+	p.t.Helper()
+	p.sql("city-a", "\\c shop shop\nCREATE UNLOGGED TABLE \"Carts\" (id int PRIMARY KEY)")
+	control := p.control("city-a")
+	var found database.Review
+	err := p.network.hosts["edge"].Do(func() (err error) { // it opens further connections
+		found, err = control.Review(p.t.Context())
+		return err
+	})
+	if want := `unlogged tables of database shop will be empty at the new primary (1 in all: public."Carts")`; err != nil || !slices.EqualFunc(found.LeftBehind, []string{want}, strings.HasPrefix) {
+		p.t.Errorf("found %q, %v, expected %q", found, err, want)
+	}
+	for _, setting := range []string{"on", "off"} {
+		p.sql("city-a", "ALTER SYSTEM SET default_transaction_read_only = "+setting+"; SELECT pg_reload_conf();")
+		testkit.Eventually(p.t, func() error {
+			c, err := control.Inspect(p.t.Context())
+			named := strings.Contains(strings.Join(c.Obstacles, ""), "default_transaction_read_only is on")
+			if closed := setting == "on"; err == nil && (c.ReadOnly != closed || named != closed) {
+				err = fmt.Errorf("found %+v with default_transaction_read_only = %s", c, setting)
+			}
+			return err
+		})
+	}
+	control.Close()
+}
+
+// testFull checks that a server without a free connection is not unreachable.
+func (p postgres) testFull() {
+	p.t.Helper()
+	p.sql("city-a", "ALTER ROLE pharos_admin CONNECTION LIMIT 0")
+	defer p.sql("city-a", "ALTER ROLE pharos_admin CONNECTION LIMIT -1")
+	dir := p.t.TempDir()
+	testkit.WriteFiles(p.t, dir, map[string]string{"admin.dsn": "host=10.1.0.1 user=pharos_admin"})
+	err := p.network.hosts["edge"].Do(func() error {
+		_, err := database.Connect(p.t.Context(), database.PostgreSQL, filepath.Join(dir, "admin.dsn"))
+		return err
+	})
+	if known, is := errors.AsType[*database.Error](err); !is || known.Fault != database.Refused {
+		p.t.Errorf("found %v, expected a refused session", err)
+	}
+}
+
+// testReview names read_only in the configuration of a replica, and a filter of a primary.
+func (m mariadb) testReview() {
+	m.t.Helper()
+	file := filepath.Join(m.dir, "remote.cnf")
+	text, err := os.ReadFile(file)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	m.write("remote.cnf", string(text)+"read-only\n")
+	reviewed(m.t, m.control("remote"), "read_only in "+file+" closes a promoted server at its next restart")
+	m.write("remote.cnf", string(text)+"read_only = OFF\n# read_only\n")
+	reviewed(m.t, m.control("remote"))
+	m.sql("city-a", "SET GLOBAL replicate_ignore_db = 'crm'")
+	reviewed(m.t, m.control("city-a"), "the former primary will lack data as a replica because of replicate_ignore_db = crm")
+	m.sql("city-a", "SET GLOBAL replicate_ignore_db = ''")
+}
+
+// testEvents enables a replicated event at the primary. It keeps its definer, and stays disabled at the replicas.
+func (m mariadb) testEvents() {
+	m.t.Helper()
+	const name, state = "`shop`.`it's ``é```", "SELECT definer, status FROM mysql.event"
+	m.sql("city-a", "SET NAMES utf8mb4; CREATE DEFINER = app EVENT "+name+" ON SCHEDULE EVERY 1 DAY DISABLE ON SLAVE DO DELETE FROM shop.t")
+	c := m.locked("city-a")["city-a"]
+	defer c.Close()
+	events, err := c.Events(m.t.Context())
+	if err = errors.Join(err, c.AdoptEvent(m.t.Context(), name, true)); err != nil || !slices.Equal(events.Replicated, []string{name}) {
+		m.t.Fatalf("found %+v, %v, expected the replicated event %s", events, err, name)
+	}
+	position := m.sql("city-a", "SELECT @@gtid_binlog_pos")
+	found := m.sql("city-a", state) + "\n" + m.sql("remote", "SELECT MASTER_GTID_WAIT('"+position+"', 120); "+state)
+	if want := "app@%\tENABLED\n0\napp@%\tSLAVESIDE_DISABLED"; found != want {
+		m.t.Errorf("found %q, expected %q", found, want)
+	}
+	m.sql("city-a", "SET NAMES utf8mb4; DROP EVENT "+name)
+}

@@ -1,0 +1,76 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+)
+
+var serverFull = &database.Error{Fault: database.Refused, Err: errors.New("too many clients")}
+
+func (w *world) criticalAlarms(ctx context.Context) (texts []string) {
+	for _, a := range w.console().Alarms(ctx) {
+		if a.Severity == policy.Critical {
+			texts = append(texts, a.Headline())
+		}
+	}
+	return texts
+}
+
+// TestFailedFence lets a former primary return that can't be fenced, and then repairs it.
+func TestFailedFence(t *testing.T) {
+	const title, remedy = "database orders runs at remote, but writes at city-a can't be blocked: ", ". Changes made there will be lost. Stop that server: run systemctl stop postgresql on its host"
+	for name, tt := range map[string]struct {
+		refusal, fenceError error
+		want                []string
+	}{
+		"full":     {refusal: serverFull, want: []string{title + "session refused: too many clients" + remedy}},
+		"denied":   {fenceError: errors.New("must be owner"), want: []string{title + "must be owner" + remedy}},
+		"starting": {refusal: &database.Error{Fault: database.Restarting, Err: errors.New("starting up")}},
+	} {
+		var during, after []string
+		w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
+			a := w.sites["city-a"]
+			w.locked(func() { a.shutDown(time.Now().Add(time.Hour)); a.unfenced = true })
+			w.locked(func() {
+				a.refusal, a.fenceError = tt.refusal, tt.fenceError
+				for _, n := range w.nodes[1:] { // their locks would change the error
+					n.blindUntil = time.Now().Add(time.Hour)
+				}
+			})
+			moved := Primary{Database: "orders", Site: "remote", Started: time.Now(), Replaced: []policy.SiteID{"city-a"}}
+			if err := moved.store(ctx, w.console().cluster, "ann", true); err != nil {
+				t.Error(err)
+			}
+			w.locked(func() { a.startsAt = time.Now() })
+			time.Sleep(fencePatience + 3*guardInterval)
+			during = w.criticalAlarms(ctx)
+			w.locked(func() { a.refusal, a.fenceError = nil, nil })
+			time.Sleep(3 * guardInterval)
+			after = w.criticalAlarms(ctx)
+		})
+		if !slices.Equal(during, tt.want) || after != nil || !w.sites["city-a"].fenced {
+			t.Errorf("%s: found the alarms %q and then %q, expected %q and then a fence", name, during, after, tt.want)
+		}
+	}
+}
+
+// TestStatementAboutFullServer checks that an operator learns that the server runs, before confirming its fence.
+func TestStatementAboutFullServer(t *testing.T) {
+	var texts []string
+	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		w.locked(func() { w.sites["city-a"].refusal = serverFull })
+		f, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Failover, DataLoss: true})
+		for _, s := range f.Steps {
+			if s.Now.Question != nil {
+				texts = append(texts, s.Now.Question.Sentences()...)
+			}
+		}
+	})
+	w.expect(t, texts, "but the server runs and answers: session refused: too many clients. To stop it, run systemctl stop mariadb on its host")
+}

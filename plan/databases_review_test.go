@@ -1,0 +1,74 @@
+package plan
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/database"
+)
+
+func (c *session) Review(ctx context.Context) (found database.Review, err error) {
+	err = c.command(ctx, "", func() error { found = c.s.review; return nil })
+	return found, err
+}
+
+func (c *session) Events(ctx context.Context) (found database.Events, err error) {
+	err = c.command(ctx, "", func() error { found = c.s.events; return nil })
+	return found, err
+}
+
+func (c *session) AdoptEvent(ctx context.Context, name string, enabled bool) error {
+	return c.change(ctx, "adopt", func(_ *world, s *site) error {
+		e := &s.events
+		e.Replicated = slices.DeleteFunc(slices.Clone(e.Replicated), func(n string) bool { return n == name })
+		if enabled {
+			e.Enabled = append(e.Enabled, name)
+		} else {
+			e.Disabled = append(e.Disabled, name)
+		}
+		return nil
+	})
+}
+
+func withEvents(w *world) {
+	w.sites["city-a"].events = database.Events{Scheduler: true, Enabled: []string{"bill"}, Disabled: []string{"purge"}}
+	w.sites["remote"].events = database.Events{Scheduler: true, Replicated: []string{"bill", "purge"}}
+}
+
+// TestReview checks that later harm stops a switchover, but not a failover.
+func TestReview(t *testing.T) {
+	var planned Forecast
+	var texts []string
+	w := simulate(t, schedule{engine: database.MariaDB}, withEvents, func(ctx context.Context, w *world) {
+		w.locked(func() {
+			w.sites["city-a"].review.LeftBehind = []string{"tables", "slots"}
+			w.sites["remote"].review = database.Review{Obstacles: []string{"read_only"}, LeftBehind: []string{"tables"}}
+			w.sites["remote"].events.Scheduler = false
+		})
+		planned, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
+		w.locked(func() { w.switchOff("city-a") })
+		time.Sleep(voteExpiry + tick)
+		texts = recordTexts(w.execute(ctx, Request{Kind: Failover}))
+	})
+	want := [][]string{
+		{"orders at remote: read_only", "orders at remote would not run the scheduled events bill: set event_scheduler = ON in its configuration, and with SET GLOBAL"},
+		{"orders: tables", "orders: slots"},
+	}
+	if diff := cmp.Diff(want, [][]string{planned.Obstacles, planned.Steps[0].Now.Warnings}); diff != "" {
+		t.Errorf("obstacles and warnings (-want +got):\n%s", diff)
+	}
+	const stopped = ". Warning: orders at remote does not run the scheduled events bill, purge"
+	w.expect(t, texts, "check ok: no obstacles. Warning: orders at remote: read_only. Warning: orders: tables"+stopped, "promote ok: orders accepts writes at remote"+stopped)
+}
+
+func TestEventsMove(t *testing.T) {
+	w := simulate(t, schedule{engine: database.MariaDB}, withEvents, func(ctx context.Context, w *world) { w.execute(ctx, Request{Kind: Switchover}) })
+	want := database.Events{Scheduler: true, Enabled: []string{"bill"}, Disabled: []string{"purge"}, Replicated: []string{}}
+	if diff := cmp.Diff(want, w.sites["remote"].events); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
