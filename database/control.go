@@ -39,9 +39,6 @@ type Condition struct {
 	// Obstacles would prevent a fence, a promotion or the return to replication. Each text has the
 	// object, its state and the remedy.
 	Obstacles []string
-	// Exemptions are ways to write to an open primary after its fence, in the same form. They matter
-	// only for the source of a planned run.
-	Exemptions []string
 }
 
 // Control is a session with the rights of an administrator on a server. It can change the role of the

@@ -106,25 +106,8 @@ func (c mariaControl) inspect(ctx context.Context) (Condition, error) {
 	if next.State, err = mariaState(ctx, c, sources); err != nil {
 		return Condition{}, err
 	}
-	if next.Open {
-		if next.Exemptions, err = c.exemptions(ctx); err != nil {
-			return Condition{}, err
-		}
-	}
 	next.Obstacles, err = c.obstacles(ctx, sources)
 	return next, err
-}
-
-// exemptions returns the stored code and the roles that read_only does not stop.
-func (c mariaControl) exemptions(ctx context.Context) ([]string, error) {
-	r, err := one(c.query(ctx, "SELECT pharos.exemptions() AS list"))
-	if e, is := errors.AsType[*mysql.MySQLError](err); is && (e.Number == 1305 || e.Number == 1370) { // there is no such function, or no privilege
-		return []string{"routines that pass the fence are not visible: run deploy/databases/mariadb.sql"}, nil
-	}
-	if err != nil || r["list"] == "" {
-		return nil, err
-	}
-	return strings.Split(r["list"], "\n"), nil
 }
 
 // mariaPrimary returns the host and port of the primary of a replica, or "".

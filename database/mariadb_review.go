@@ -45,7 +45,21 @@ func (c mariaControl) review(ctx context.Context) (Review, error) {
 			found.LeftBehind = append(found.LeftBehind, fmt.Sprintf("the former primary will lack data as a replica because of %s = %s: remove the filter", name, settings[name]))
 		}
 	}
-	return found, nil
+	exemptions, err := c.exemptions(ctx)
+	found.Obstacles = append(found.Obstacles, exemptions...)
+	return found, err
+}
+
+// exemptions returns the stored code and the roles that read_only does not stop.
+func (c mariaControl) exemptions(ctx context.Context) ([]string, error) {
+	r, err := one(c.query(ctx, "SELECT pharos.exemptions() AS list"))
+	if e, is := errors.AsType[*mysql.MySQLError](err); is && (e.Number == 1305 || e.Number == 1370) { // there is no such function, or no privilege
+		return []string{"routines that pass the fence are not visible: run deploy/databases/mariadb.sql"}, nil
+	}
+	if err != nil || r["list"] == "" {
+		return nil, err
+	}
+	return strings.Split(r["list"], "\n"), nil
 }
 
 // closingSettings returns the settings with which a promoted replica rejects writes.

@@ -32,10 +32,6 @@ UNION ALL
 SELECT format('%s controls this server and would undo a fence: this is not supported yet', application_name)
 FROM pg_stat_activity WHERE application_name ~* '^(patroni|repmgr|pg_auto_failover)' GROUP BY application_name
 UNION ALL
-SELECT 'lost transactions would not be found: create the schema pharos as in deploy/databases/postgresql.sql'
-WHERE NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
-  WHERE nspname = 'pharos' AND proname = 'commits_since' AND has_schema_privilege(n.oid, 'usage'))
-UNION ALL
 SELECT 'default_transaction_read_only is on, so that this server rejects writes as a primary: remove it from the configuration, and reload the server'
 WHERE ` + pgReadOnly + `
 UNION ALL

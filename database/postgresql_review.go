@@ -10,6 +10,9 @@ const (
 	pgLogicalSlots = `
 SELECT string_agg(slot_name, ', ' ORDER BY slot_name) AS names FROM pg_replication_slots
 WHERE slot_type = 'logical' AND NOT temporary AND NOT pg_is_in_recovery()`
+	pgLacksSearch = `
+SELECT NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+  WHERE nspname = 'pharos' AND proname = 'commits_since' AND has_schema_privilege(n.oid, 'usage')) AS lacks`
 	pgUnlogged = `
 SELECT count(*) AS tables, array_to_string((array_agg(oid::regclass::text ORDER BY oid::regclass::text))[:10], ', ') AS names
 FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'`
@@ -17,6 +20,13 @@ FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'`
 
 func (c pgControl) review(ctx context.Context) (Review, error) {
 	var found Review
+	search, err := one(c.query(ctx, pgLacksSearch))
+	if err != nil {
+		return found, err
+	}
+	if search["lacks"] == "t" {
+		found.Obstacles = append(found.Obstacles, "lost transactions would not be found: create the schema pharos as in deploy/databases/postgresql.sql")
+	}
 	slots, err := one(c.query(ctx, pgLogicalSlots))
 	if err != nil {
 		return found, err

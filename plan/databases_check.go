@@ -67,9 +67,6 @@ func (s replicaSet) sourceObstacles() []string {
 			continue
 		}
 		list = append(list, m.obstacles()...)
-		for _, e := range m.state.Exemptions {
-			list = append(list, fmt.Sprintf("%s: %s", m, e))
-		}
 		if m.state.Required > 0 && !s.Synchronous { // the promotion ends the setting of the server
 			list = append(list, fmt.Sprintf("%s has synchronous replication, which would end: found databases.%s.synchronous: false, expected true", m, s.Name))
 		}

@@ -75,8 +75,8 @@ func inspect(t *testing.T, c *database.Control) database.Condition {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if all := slices.Concat(found.Obstacles, found.Exemptions); len(all) > 0 {
-		t.Fatalf("%s: found the obstacles %q", c.Address(), all)
+	if len(found.Obstacles) > 0 {
+		t.Fatalf("%s: found the obstacles %q", c.Address(), found.Obstacles)
 	}
 	return found
 }
@@ -178,7 +178,11 @@ func (m mariadb) listObstacles(documented string) {
 		m.sql("city-a", tc.cause)
 		c := m.control("city-a")
 		found, err := c.Inspect(m.t.Context())
-		found.Obstacles = append(found.Obstacles, found.Exemptions...)
+		if err == nil && len(found.Obstacles) == 0 { // a review needs all privileges
+			var review database.Review
+			review, err = c.Review(m.t.Context())
+			found.Obstacles = review.Obstacles
+		}
 		if err != nil || !slices.Equal(found.Obstacles, []string{tc.want}) {
 			m.t.Errorf("%s: found the obstacles %q, %v, expected %q", tc.cause, found.Obstacles, err, tc.want)
 		}
