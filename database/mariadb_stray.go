@@ -12,7 +12,7 @@ import (
 // servers use the same sequence numbers.
 type gtidHistory struct {
 	server string // ID of the primary
-	last   []GTID // of each server in each domain
+	last   []GTID // of each server in each domain; then those that it has applied as a replica
 	start  GTIDs  // of its binary log
 }
 
@@ -25,7 +25,7 @@ func (h gtidHistory) Covers(other Position) bool {
 func (h gtidHistory) String() string { return GTIDs(h.last).String() }
 
 func (h gtidHistory) has(g GTID) bool {
-	if strconv.FormatUint(uint64(g.Server), 10) == h.server {
+	if g.from(h.server) {
 		return true // the primary may have written it after h was read
 	}
 	for _, own := range h.last {
@@ -36,6 +36,9 @@ func (h gtidHistory) has(g GTID) bool {
 	// A server that began as a copy has no record of the primaries before that.
 	return g.Sequence < h.start.last(g.Domain).Sequence
 }
+
+// from reports whether the server with this ID has written the transaction.
+func (g GTID) from(server string) bool { return strconv.FormatUint(uint64(g.Server), 10) == server }
 
 // parseBinlogState reads gtid_binlog_state, which can have several GTIDs in a domain.
 func parseBinlogState(text string) ([]GTID, error) {
@@ -59,7 +62,7 @@ func (c mariaControl) history(ctx context.Context) (Position, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := one(c.query(ctx, fmt.Sprintf("SELECT @@server_id AS server, @@gtid_binlog_state AS state, BINLOG_GTID_POS(x'%x', 4) AS start", first["Log_name"])))
+	r, err := one(c.query(ctx, fmt.Sprintf("SELECT @@server_id AS server, concat_ws(',', nullif(@@gtid_binlog_state, ''), nullif(@@gtid_slave_pos, '')) AS state, BINLOG_GTID_POS(x'%x', 4) AS start", first["Log_name"])))
 	if err != nil {
 		return nil, err
 	}
@@ -72,12 +75,13 @@ func (c mariaControl) history(ctx context.Context) (Position, error) {
 }
 
 func (c mariaControl) stray(ctx context.Context, history Position) (string, error) {
-	r, err := one(c.query(ctx, "SELECT @@gtid_binlog_state AS state"))
+	r, err := one(c.query(ctx, "SELECT @@server_id AS server, @@gtid_binlog_state AS state"))
 	if err != nil {
 		return "", err
 	}
 	own, err := parseBinlogState(r["state"])
-	own = slices.DeleteFunc(own, func(g GTID) bool { return history.Covers(GTIDs{g}) })
+	// A primary that was loaded from a dump has no record of earlier primaries, so only own GTIDs count.
+	own = slices.DeleteFunc(own, func(g GTID) bool { return !g.from(r["server"]) || history.Covers(GTIDs{g}) })
 	if err != nil || len(own) == 0 {
 		return "", err
 	}
