@@ -175,7 +175,9 @@ func tolerable(l policy.Loss) bool {
 	switch l.Condition {
 	case policy.LossDiverged, policy.LossPromoted:
 		return true
-	case policy.LossSourceFailed, policy.LossPrimaryWorks:
+	case policy.LossSourceFailed: // the bound includes the time between measurements, which can exceed a short RPO
+		return l.AtMost <= longestLoss
+	case policy.LossPrimaryWorks:
 		return l.Measured() <= longestLoss && !l.Missed()
 	}
 	return l.Known && l.AtMost <= longestLoss

@@ -65,7 +65,7 @@ func TestDatabaseLoss(t *testing.T) {
 	}{
 		{60, []lag.Member{lost, behind(1801 * time.Millisecond)}, "all changes since 03:12:06" + bound + "1.9s (RPO goal 1m: met)"},
 		{60, []lag.Member{lost, behind(40 * time.Second)}, "all changes since 03:11:28" + bound + "40s (RPO goal 1m: met)" + refused},
-		{2, []lag.Member{lost, behind(3 * time.Second)}, "all changes since 03:12:05" + bound + "3s (RPO goal 2s: missed)" + refused},
+		{2, []lag.Member{lost, behind(3 * time.Second)}, "all changes since 03:12:05" + bound + "3s (RPO goal 2s: missed)"},
 		{0, []lag.Member{lost, synchronous}, "all changes since 03:12:07" + bound + "1s. If the replica stayed synchronous, no confirmed commit is lost"},
 		{5, []lag.Member{lost, promoted}, "none: it is the primary, known"},
 		{5, []lag.Member{working, promoted}, "the changes that only city-a has accepted"},
