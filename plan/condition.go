@@ -21,6 +21,8 @@ type Condition struct {
 	Rebuild []Instance `json:"rebuild,omitempty"`
 	// Stray lists the transactions that a planned run has lost.
 	Stray []Stray `json:"stray,omitempty"`
+	// Searched lists the databases whose former primary was searched for such transactions.
+	Searched []string `json:"searched,omitempty"`
 	// Obstacles prevent that the condition can be met. Each names its remedy.
 	Obstacles []string `json:"obstacles,omitempty"`
 	// Warnings are consequences of the run that do not prevent it, such as data that stays behind.
@@ -59,6 +61,7 @@ func join(condition, separator string, parts []Condition) Condition {
 		}
 		all.Change, all.Question = cmp.Or(all.Change, p.Change), cmp.Or(all.Question, p.Question)
 		all.Partial, all.Stray = all.Partial || p.Partial, append(all.Stray, p.Stray...)
+		all.Searched = append(all.Searched, p.Searched...)
 		all.Rebuild, remarks = append(all.Rebuild, p.Rebuild...), append(remarks, p.remarks...)
 	}
 	if len(reasons) > 0 {
@@ -66,5 +69,5 @@ func join(condition, separator string, parts []Condition) Condition {
 		return all
 	}
 	text := condition + words.Prefix(separator, strings.Join(evidence, ", ")) + words.Prefix(". ", strings.Join(remarks, ". "))
-	return Condition{Met: true, Text: text, Partial: all.Partial, Stray: all.Stray}
+	return Condition{Met: true, Text: text, Partial: all.Partial, Stray: all.Stray, Searched: all.Searched}
 }

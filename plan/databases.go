@@ -27,9 +27,10 @@ func (p *Plan) databaseNames() []string {
 // all their servers are taken in one order.
 type databases struct {
 	*execution
-	members *members
-	sets    []replicaSet
-	strays  []Stray // that this owner or an earlier owner has found
+	members  *members
+	sets     []replicaSet
+	strays   []Stray  // that this owner or an earlier owner has found
+	searched []string // see Run.Searched
 }
 
 // replicaSet has the members of one database.
@@ -43,7 +44,7 @@ func newDatabases(x *execution) resource {
 	if len(x.plan.Databases) == 0 {
 		return nil
 	}
-	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.host, x.owns), strays: slices.Clone(x.run.Stray)}
+	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.host, x.owns), strays: slices.Clone(x.run.Stray), searched: slices.Clone(x.run.Searched)}
 	for i := range x.plan.Databases {
 		set := replicaSet{Database: &x.plan.Databases[i]}
 		for _, m := range r.members.list {

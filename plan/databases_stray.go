@@ -48,10 +48,15 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 	if err != nil {
 		j.postpone(fmt.Errorf("can't look for transactions that %s lacks: %w. To continue without that, run pharos plan abort %s, then %s",
 			primary.Site, err, r.run.ID, r.run.withoutSource()))
-	} else if found != nil {
+		return false
+	}
+	if !slices.Contains(r.searched, m.database.Name) {
+		r.searched = append(r.searched, m.database.Name)
+	}
+	if found != nil {
 		j.rebuild, r.strays = false, append(r.strays, *found)
 	}
-	return err == nil && found == nil
+	return found == nil
 }
 
 // kept reports whether the run leaves a member as it is, because only that has some transactions.

@@ -194,6 +194,9 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	if len(c.Stray) > 0 {
 		m.Stray = c.Stray
 	}
+	if len(c.Searched) > 0 {
+		m.Searched = c.Searched
+	}
 	if m.Outage.Failed.IsZero() {
 		m.Outage.Failed, m.Outage.Detected = c.Failed, c.Detected
 	}

@@ -245,6 +245,28 @@ func TestEndedRunStaysEnded(t *testing.T) {
 	}
 }
 
+// TestSearchIsRecorded claims a search of the former primary only if the run has made it.
+func TestSearchIsRecorded(t *testing.T) {
+	for _, engine := range database.Engines() {
+		for _, byHand := range []bool{false, true} {
+			var run Run
+			s := schedule{engine: engine, faults: []fault{{call: "redirect", number: 1, effect: "restart", site: "city-a", length: 20 * time.Second}}}
+			simulate(t, s, nil, func(ctx context.Context, w *world) {
+				if byHand {
+					w.running.Go(func() {
+						time.Sleep(15 * time.Second)
+						w.locked(func() { w.sites["city-a"].source = "remote" })
+					})
+				}
+				run = w.execute(ctx, Request{Kind: Switchover})
+			})
+			if run.State != Done || run.Compared() == byHand {
+				t.Errorf("%s, made a replica by hand: %t: found %q and the searches %q", engine, byHand, recordTexts(run), run.Searched)
+			}
+		}
+	}
+}
+
 // TestFailoverToPromotedMember records a primary that needs no promotion. Otherwise, the alarm about
 // a second primary would suggest the run that discards its data.
 func TestFailoverToPromotedMember(t *testing.T) {

@@ -102,6 +102,8 @@ type Run struct {
 	Confirmed []Confirmation `json:"confirmed,omitempty"`
 	// Stray has the writes that passed the fence of a planned run, and that the target lacks.
 	Stray []Stray `json:"stray,omitempty"`
+	// Searched has the databases whose former primary was searched for such writes.
+	Searched []string `json:"searched,omitempty"`
 
 	Started   time.Time `json:"started"`
 	Ended     time.Time `json:"ended,omitzero"`
@@ -215,10 +217,9 @@ func (r *Run) promoted() bool {
 	return s != nil && (s.Result == "ok" || s.Result == "partial")
 }
 
-// Compared reports whether a planned run has looked for lost transactions in all former primaries.
+// Compared reports whether a planned run has looked for lost transactions in the former primary of each database.
 func (r *Run) Compared() bool {
-	s := r.record(StepProtect)
-	return len(r.Databases) == 0 || s != nil && (s.Result == "ok" || s.Result == "partial")
+	return subset(r.Databases, r.Searched)
 }
 
 // position returns the index of a step in Sequence, or -1 if the run does not have it.

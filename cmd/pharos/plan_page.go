@@ -145,6 +145,8 @@ func plannedLoss(run plan.Run) string {
 	switch {
 	case len(run.Stray) > 0:
 		return "Data loss: " + strings.Join(words.Each(run.Stray, plan.Stray.String), "; ") + "."
+	case !run.Compared() && run.State.Final():
+		return "Data loss: not known, because the log of the former primary was not searched."
 	case !run.Compared():
 		return "Data loss: not known until step protect has checked the former primary."
 	case len(run.Datasets) > 0: // applications can write files after the last copy

@@ -48,7 +48,9 @@ func TestMovedText(t *testing.T) {
 	wantPage(t, "shop: now at remote. No outage. Data loss: none, except files of photos that were written after the last copy: see step protect.\n", func(p *page) { p.movedText(run) })
 	run.Datasets, run.Databases = nil, []string{"orders"}
 	wantPage(t, "shop: now at remote. No outage. Data loss: not known until step protect has checked the former primary.\n", func(p *page) { p.movedText(run) })
-	run.Steps = []plan.StepRecord{{Step: plan.StepProtect, Result: "ok"}}
+	run.State = plan.Done
+	wantPage(t, "shop: now at remote. No outage. Data loss: not known, because the log of the former primary was not searched.\n", func(p *page) { p.movedText(run) })
+	run.Searched = []string{"orders"}
 	wantPage(t, "shop: now at remote. No outage. Data loss: none.\n", func(p *page) { p.movedText(run) })
 	run.Stray = []plan.Stray{{Instance: plan.Instance{Object: "orders", Site: "city-a"}, Primary: "remote", Transactions: "up to GTID 0-1-9"}}
 	wantPage(t, "shop: now at remote. No outage. Data loss: orders at city-a has transactions that remote lacks (up to GTID 0-1-9).\n", func(p *page) { p.movedText(run) })

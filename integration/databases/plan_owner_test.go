@@ -175,14 +175,15 @@ func (c *cluster) failOwner(kind, moment string, fault ownerFault, chance *rand.
 
 // planRun is the part of a run's record that tests use.
 type planRun struct {
-	ID      string    `json:"id"`
-	State   string    `json:"state"`
-	Step    string    `json:"step"`
-	Problem string    `json:"problem"`
-	To      string    `json:"to"`
-	Blocked time.Time `json:"blocked"`
-	Moved   time.Time `json:"moved"`
-	Outage  struct {
+	ID       string    `json:"id"`
+	State    string    `json:"state"`
+	Step     string    `json:"step"`
+	Problem  string    `json:"problem"`
+	To       string    `json:"to"`
+	Blocked  time.Time `json:"blocked"`
+	Moved    time.Time `json:"moved"`
+	Searched []string  `json:"searched"`
+	Outage   struct {
 		TTL time.Duration `json:"ttl_ns"`
 	} `json:"outage"`
 	Steps []struct {

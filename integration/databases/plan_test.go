@@ -318,6 +318,9 @@ func testPlanned(t *testing.T, c *cluster, e engineOfPlan) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			if len(r.Searched) == 0 {
+				t.Errorf("found %+v, expected that the former primary was searched", r)
+			}
 			c.must(run.site, "", "plan", "report")
 			gap, promoted := writes.longestGap(), r.end("promote").Sub(r.Blocked)
 			limit(t, variable, "longest time without a write", gap, promoted+r.Outage.TTL+2*time.Second)
