@@ -81,7 +81,7 @@ func TestHandshakeCannotBeReplayed(t *testing.T) {
 	}
 }
 
-// relay replaces some bytes in what it passes on.
+// relay is a connection that replaces the bytes old by new in the data that it forwards.
 type relay struct {
 	net.Conn
 	old, new []byte

@@ -222,8 +222,8 @@ func (r *restore) setAttributes(path string, f file) error {
 	return errors.Join(r.root.Chmod(path, mode), r.root.Chtimes(path, f.modified, f.modified))
 }
 
-// withoutOwner returns the mode of a file that belongs to the user who restores it. It must not run as that user. In
-// another group, the group and others get only the rights that both had.
+// withoutOwner returns the mode of a restored file whose owner could not be set. The file must not
+// run as the restoring user. If its group differs too, group and others get only their common rights.
 func withoutOwner(mode fs.FileMode, hasGroup bool) fs.FileMode {
 	if hasGroup {
 		return mode &^ fs.ModeSetuid

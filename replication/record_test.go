@@ -53,7 +53,7 @@ func (c *fakeCluster) of(node string) Cluster {
 	}}
 }
 
-// siege is a dataset that was copied from here to there, and an attacker who can write to there.
+// siege has a dataset that was copied to its target, and an attacker with write access to that store.
 type siege struct {
 	*bench
 	folders

@@ -213,7 +213,7 @@ func (l Log) Covers(ctx context.Context, from string, end uint64) (bool, error) 
 	return false, nil
 }
 
-// verify returns an error unless pieces are genuine. Everybody who can write to the store can make up their names.
+// verify returns an error unless all pieces are genuine. A name alone can be forged in the store.
 func (l Log) verify(ctx context.Context, pieces ...Piece) error {
 	const parallel = 8
 	pool, ctx := supervise.WithContext(ctx)
