@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // LockExpiry is the time without a command after which a server ends the session of a Control, and
@@ -36,9 +38,9 @@ type Condition struct {
 	Clients  int    // sessions of applications
 	Follows  string // host:port of the primary that a replica is connected to; "" if there is none
 
-	// Obstacles would prevent a fence, a promotion or the return to replication. Each text has the
-	// object, its state and the remedy.
-	Obstacles []string
+	// Obstacles would prevent a fence, a promotion or the return to replication. They are vital
+	// if this server can't be promoted and opened.
+	Obstacles []words.Obstacle
 }
 
 // Control is a session with the rights of an administrator on a server. It can change the role of the
@@ -186,6 +188,12 @@ func (c *Control) change(f func() error) error {
 		return ErrNotLocked
 	}
 	return f()
+}
+
+// denied reports whether a statement has failed for lack of a privilege.
+func denied(err error) bool {
+	known, is := errors.AsType[*Error](err)
+	return is && known.Fault == PrivilegeMissing
 }
 
 // classified is a session whose errors are of type *Error.

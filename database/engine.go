@@ -13,6 +13,10 @@ type Engine struct {
 	Title string // in sentences, such as "PostgreSQL"
 	// StopCommand stops a server that was installed from the packages of a distribution.
 	StopCommand string
+	// StartCommand starts such a server.
+	StartCommand string
+	// ResumeAdvice tells an operator how to make a stopped replica continue.
+	ResumeAdvice string
 	// OpenAdvice tells an operator how to make a primary accept writes.
 	OpenAdvice string
 

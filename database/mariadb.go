@@ -22,6 +22,8 @@ var MariaDB = Engine{
 	Title:            "MariaDB",
 	WritableReplicas: true,
 	StopCommand:      "systemctl stop mariadb",
+	StartCommand:     "systemctl start mariadb",
+	ResumeAdvice:     "repair any error in SHOW SLAVE STATUS, then run START SLAVE there",
 	OpenAdvice:       "remove read_only and tx_read_only from its configuration, and run CALL pharos.keep_fence(FALSE); SET GLOBAL read_only = 0, GLOBAL tx_read_only = 0",
 	RestoresToServer: true,
 	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB},

@@ -88,8 +88,8 @@ WHERE user NOT IN ('system user', 'event_scheduler', substring_index(user(), '@'
 
 func (c mariaControl) inspect(ctx context.Context) (Condition, error) {
 	sources, err := c.query(ctx, mariaReplication)
-	if known, is := errors.AsType[*Error](err); is && known.Fault == PrivilegeMissing {
-		obstacles, err := c.privileges(ctx)
+	if denied(err) {
+		obstacles, err := c.privileges(ctx, true)
 		return Condition{State: State{Role: Unknown}, Writable: true, Obstacles: obstacles}, err
 	}
 	if err != nil {
@@ -157,7 +157,12 @@ func (c mariaControl) open(ctx context.Context) error {
 	if len(sources) > 0 {
 		return &Error{StatementFailed, fmt.Errorf("a replica of %s must not accept writes: promote it first", mariaPrimary(sources))}
 	}
-	_, err = c.query(ctx, "BEGIN NOT ATOMIC CALL pharos.keep_fence(FALSE); SET GLOBAL read_only = 0; END")
+	_, err = c.query(ctx, `
+BEGIN NOT ATOMIC
+  DECLARE CONTINUE HANDLER FOR 1305, 1370 BEGIN END; -- the routine is not installed, which must not stop a rescue
+  CALL pharos.keep_fence(FALSE);
+  SET GLOBAL read_only = 0;
+END`)
 	return err
 }
 
@@ -185,7 +190,7 @@ func (c mariaControl) follow(ctx context.Context, primary string) error {
 		options += ", MASTER_USE_GTID = slave_pos"
 	} else {
 		if c.replication == "" {
-			return &Error{InvalidDSN, errNoReplicationAccount}
+			return &Error{InvalidDSN, errors.New(noReplicationAccount.String())}
 		}
 		// A restart after a crash starts without a fence. Connected clients must connect to the new primary.
 		if _, err := c.fence(ctx); err != nil {

@@ -1,6 +1,7 @@
 package database
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // mariaPrivileges are the privileges that a change of roles needs.
@@ -21,11 +24,11 @@ var mariaFilters = []string{
 	"Replicate_Do_Domain_Ids", "Replicate_Ignore_Domain_Ids",
 }
 
-var errNoReplicationAccount = errors.New("admin_dsn_file has no account for replication: add a second line, MASTER_USER = '…', MASTER_PASSWORD = '…'")
+var noReplicationAccount = words.NewObstacle("admin_dsn_file has no account for replication", "add a second line, MASTER_USER = '…', MASTER_PASSWORD = '…'")
 
-// obstacles returns a text for each obstacle to a change of the server's role.
-func (c mariaControl) obstacles(ctx context.Context, sources []row) ([]string, error) {
-	list, err := c.privileges(ctx)
+// obstacles returns the obstacles to a change of the server's role.
+func (c mariaControl) obstacles(ctx context.Context, sources []row) ([]words.Obstacle, error) {
+	list, err := c.privileges(ctx, len(sources) > 0)
 	if err != nil {
 		return nil, err
 	}
@@ -39,21 +42,22 @@ func (c mariaControl) obstacles(ctx context.Context, sources []row) ([]string, e
 		return nil, err
 	}
 	if r["complete"] != "1" {
-		list = append(list, "the binary log lacks replicated changes, so that no member could follow this server: set log_bin and log_slave_updates, and restart it")
+		list = append(list, words.NewObstacle("the binary log lacks replicated changes, so that no member could follow this server", "set log_bin and log_slave_updates, and restart it"))
 	}
 	if r["galera"] == "1" {
-		list = append(list, "Galera controls this server: this is not supported yet")
+		list = append(list, words.NewObstacle("Galera controls this server, which is not supported", "set wsrep_on = OFF, and restart it").VitalIf(true))
 	}
 	if c.replication == "" {
-		list = append(list, errNoReplicationAccount.Error())
+		list = append(list, noReplicationAccount)
 	}
 	if len(sources) > 1 || len(sources) == 1 && sources[0]["Connection_name"] != "" {
-		list = append(list, "the server has a named connection to a primary: use only the one without a name")
+		list = append(list, words.NewObstacle("the server has a named connection to a primary, which a promotion would not end",
+			"let it apply its log, then remove it with STOP SLAVE 'NAME'; RESET SLAVE 'NAME' ALL. Use only the connection without a name").VitalIf(true))
 	}
 	for _, r := range sources {
 		for _, filter := range mariaFilters {
 			if r[filter] != "" {
-				list = append(list, fmt.Sprintf("the replica lacks data because of %s = %s: remove the filter, and copy the server again", strings.ToLower(filter), r[filter]))
+				list = append(list, words.NewObstacle(fmt.Sprintf("the replica lacks data because of %s = %s", strings.ToLower(filter), r[filter]), "remove the filter, and copy the server again"))
 			}
 		}
 	}
@@ -61,7 +65,7 @@ func (c mariaControl) obstacles(ctx context.Context, sources []row) ([]string, e
 }
 
 // privileges returns the obstacle that this account lacks privileges, if it does.
-func (c mariaControl) privileges(ctx context.Context) ([]string, error) {
+func (c mariaControl) privileges(ctx context.Context, mayBeReplica bool) ([]words.Obstacle, error) {
 	rows, err := c.query(ctx, `
 SELECT privilege_type AS name, grantee FROM information_schema.user_privileges
 WHERE grantee = concat("'", replace(current_user(), '@', "'@'"), "'")`)
@@ -74,17 +78,31 @@ WHERE grantee = concat("'", replace(current_user(), '@', "'@'"), "'")`)
 	if len(missing) == 0 {
 		return nil, nil
 	}
-	return []string{fmt.Sprintf("privilege missing: run GRANT %s ON *.* TO %s", strings.Join(missing, ", "), rows[0]["grantee"])}, nil
+	grant := fmt.Sprintf("GRANT %s ON *.* TO %s", strings.Join(missing, ", "), rows[0]["grantee"])
+	if mayBeReplica { // it would be an errant transaction
+		grant = "SET STATEMENT sql_log_bin = 0 FOR " + grant
+	}
+	promotes := func(name string) bool { return name != "PROCESS" && name != "CONNECTION ADMIN" } // only a fence needs these
+	return []words.Obstacle{words.NewObstacle("privilege missing", "run "+grant).VitalIf(slices.ContainsFunc(missing, promotes))}, nil
 }
 
 // fenceGaps returns the ways to write to a fenced server: exempt accounts and events, and a restart.
-func (c mariaControl) fenceGaps(ctx context.Context) ([]string, error) {
-	r, err := one(c.query(ctx, "SELECT pharos.fence_gaps() AS list"))
+func (c mariaControl) fenceGaps(ctx context.Context) ([]words.Obstacle, error) {
+	return c.listed(ctx, "fence_gaps", "the fence has gaps that are not visible")
+}
+
+// listed returns the obstacles from a function of mariadb.sql. Each line of its result is "cause: next step".
+func (c mariaControl) listed(ctx context.Context, function, ifMissing string) ([]words.Obstacle, error) {
+	const install = "run deploy/databases/mariadb.sql"
+	r, err := one(c.query(ctx, "SELECT pharos."+function+"() AS list"))
 	if e, is := errors.AsType[*mysql.MySQLError](err); is && (e.Number == 1305 || e.Number == 1370) { // there is no such function, or no privilege
-		return []string{"the fence has gaps that are not visible: run deploy/databases/mariadb.sql"}, nil
+		return []words.Obstacle{words.NewObstacle(ifMissing, install)}, nil
 	}
 	if err != nil || r["list"] == "" {
 		return nil, err
 	}
-	return strings.Split(r["list"], "\n"), nil
+	return words.Each(strings.Split(r["list"], "\n"), func(line string) words.Obstacle {
+		cause, next, _ := strings.Cut(line, ": ")
+		return words.NewObstacle(cause, cmp.Or(next, install))
+	}), nil
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const mariaSettings = `
@@ -32,7 +34,7 @@ func (c mariaControl) review(ctx context.Context) (Review, error) {
 	for _, r := range logs {
 		for _, filter := range []string{"Binlog_Do_DB", "Binlog_Ignore_DB"} {
 			if r[filter] != "" {
-				found.Obstacles = append(found.Obstacles, fmt.Sprintf("its replicas lack data because of %s = %s: remove the filter, and copy them again", strings.ToLower(filter), r[filter]))
+				found.Obstacles = append(found.Obstacles, words.NewObstacle(fmt.Sprintf("its replicas lack data because of %s = %s", strings.ToLower(filter), r[filter]), "remove the filter, and copy them again"))
 			}
 		}
 	}
@@ -45,31 +47,19 @@ func (c mariaControl) review(ctx context.Context) (Review, error) {
 			found.LeftBehind = append(found.LeftBehind, fmt.Sprintf("the former primary will lack data as a replica because of %s = %s: remove the filter", name, settings[name]))
 		}
 	}
-	exemptions, err := c.exemptions(ctx)
+	exemptions, err := c.listed(ctx, "exemptions", "routines that pass the fence are not visible")
 	found.Obstacles = append(found.Obstacles, exemptions...)
 	return found, err
 }
 
-// exemptions returns the stored code and the roles that read_only does not stop.
-func (c mariaControl) exemptions(ctx context.Context) ([]string, error) {
-	r, err := one(c.query(ctx, "SELECT pharos.exemptions() AS list"))
-	if e, is := errors.AsType[*mysql.MySQLError](err); is && (e.Number == 1305 || e.Number == 1370) { // there is no such function, or no privilege
-		return []string{"routines that pass the fence are not visible: run deploy/databases/mariadb.sql"}, nil
-	}
-	if err != nil || r["list"] == "" {
-		return nil, err
-	}
-	return strings.Split(r["list"], "\n"), nil
-}
-
 // closingSettings returns the settings with which a promoted replica rejects writes.
-func closingSettings(settings row) []string {
-	var list []string
+func closingSettings(settings row) []words.Obstacle {
+	var list []words.Obstacle
 	if settings["places"] != "" {
-		list = append(list, fmt.Sprintf("read_only in %s closes a promoted server at its next restart: remove it, and run CALL pharos.keep_fence(TRUE) instead", settings["places"]))
+		list = append(list, words.NewObstacle("read_only in "+settings["places"]+" closes a promoted server at its next restart", "remove it, and run CALL pharos.keep_fence(TRUE) instead"))
 	}
 	if settings["tx_read_only"] == "1" {
-		list = append(list, "tx_read_only is on, so that this server rejects writes as a primary: remove it from the configuration, and run SET GLOBAL tx_read_only = 0")
+		list = append(list, words.NewObstacle("tx_read_only is on, so that this server rejects writes as a primary", "remove it from the configuration, and run SET GLOBAL tx_read_only = 0"))
 	}
 	return list
 }

@@ -16,6 +16,8 @@ var PostgreSQL = Engine{
 	Name:               "postgresql",
 	Title:              "PostgreSQL",
 	StopCommand:        "systemctl stop postgresql",
+	StartCommand:       "systemctl start postgresql",
+	ResumeAdvice:       "run SELECT pg_wal_replay_resume() there if its replay is paused. Otherwise its log has the reason: compare SHOW primary_conninfo with the primary",
 	OpenAdvice:         "remove default_transaction_read_only from its configuration and reload it, or end a fence with ALTER DATABASE … ALLOW_CONNECTIONS true",
 	RepointsFirst:      true,
 	AppliesOnPromotion: true,

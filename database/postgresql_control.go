@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // pgControl controls a PostgreSQL server from database postgres. That is the only database that stays open
@@ -156,7 +158,7 @@ func (c pgControl) inspect(ctx context.Context) (Condition, error) {
 	}
 	next := Condition{State: State{Role: Unknown}, Writable: true}
 	for _, r := range obstacles {
-		next.Obstacles = append(next.Obstacles, r["obstacle"])
+		next.Obstacles = append(next.Obstacles, words.NewObstacle(r["cause"], r["next"]).VitalIf(r["vital"] == "t"))
 	}
 	if err := c.settle(ctx); err != nil {
 		return Condition{}, err
@@ -166,10 +168,10 @@ func (c pgControl) inspect(ctx context.Context) (Condition, error) {
 		return Condition{}, err
 	}
 	if _, err := repoint(r["conninfo"], "", ""); err != nil {
-		next.Obstacles = append(next.Obstacles, err.Error())
+		next.Obstacles = append(next.Obstacles, words.NewObstacle(err.Error(), "run ALTER SYSTEM SET primary_conninfo = 'host=… user=…', then SELECT pg_reload_conf()"))
 	}
 	state, err := readPostgreSQL(ctx, c)
-	if known, is := errors.AsType[*Error](err); is && known.Fault == PrivilegeMissing && len(obstacles) > 0 {
+	if denied(err) && len(obstacles) > 0 {
 		return next, nil // the obstacles name the privilege
 	}
 	if err != nil {
@@ -202,6 +204,7 @@ func (c pgControl) inspect(ctx context.Context) (Condition, error) {
 // pgAllowConnections changes all databases of applications, or none if it fails.
 const pgAllowConnections = `
 SET LOCAL synchronous_commit = local; -- a synchronous replica that is down would block this forever
+SET LOCAL transaction_read_only = off; -- despite default_transaction_read_only
 DO $$
 DECLARE d name;
 BEGIN
@@ -332,22 +335,32 @@ func (c pgControl) configure(ctx context.Context, settings ...string) error {
 	return err
 }
 
+// stopWaiting ends synchronous replication. It needs no privilege if there is none.
+func (c pgControl) stopWaiting(ctx context.Context) error {
+	err := c.configure(ctx, "synchronous_standby_names", "")
+	if denied(err) {
+		if r, _ := one(c.query(ctx, "SELECT "+pgWaits+" AS waits")); r["waits"] == "f" {
+			return nil
+		}
+	}
+	return err
+}
+
 func (c pgControl) promote(ctx context.Context) error {
 	if recovers, err := c.recovers(ctx); err != nil || !recovers {
 		return err
 	}
 	// The first commit would wait forever for the replicas of the former primary.
-	if err := c.configure(ctx, "synchronous_standby_names", ""); err != nil {
+	if err := c.stopWaiting(ctx); err != nil {
 		return err
 	}
-	// A query can delay the promotion, and its session could write before Open.
-	if _, err := c.query(ctx, pgDisconnect); err != nil {
+	// A query can delay the promotion, and its session could write before Open. Neither is worth a failed rescue.
+	if _, err := c.query(ctx, pgDisconnect); err != nil && !denied(err) {
 		return err
 	}
 	r, err := one(c.query(ctx, "SELECT pg_promote(true, 60) AS promoted"))
-	known, _ := errors.AsType[*Error](err)
 	switch {
-	case known != nil && known.Fault == PrivilegeMissing:
+	case denied(err):
 		return err
 	case err != nil:
 		return fmt.Errorf("%w: %w", ErrPending, err)
@@ -379,7 +392,7 @@ func (c pgControl) needsRebuild(ctx context.Context, replica State) (bool, error
 
 func (c pgControl) protect(ctx context.Context, replicas []State) error {
 	if len(replicas) == 0 {
-		return c.configure(ctx, "synchronous_standby_names", "")
+		return c.stopWaiting(ctx)
 	}
 	state, err := readPostgreSQL(ctx, c)
 	if err != nil {

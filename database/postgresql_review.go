@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const (
@@ -25,7 +27,7 @@ func (c pgControl) review(ctx context.Context) (Review, error) {
 		return found, err
 	}
 	if search["lacks"] == "t" {
-		found.Obstacles = append(found.Obstacles, "lost transactions would not be found: create the schema pharos as in deploy/databases/postgresql.sql")
+		found.Obstacles = append(found.Obstacles, words.NewObstacle("lost transactions would not be found", "create the schema pharos as in deploy/databases/postgresql.sql"))
 	}
 	slots, err := one(c.query(ctx, pgLogicalSlots))
 	if err != nil {

@@ -1,12 +1,16 @@
 package database
 
-import "context"
+import (
+	"context"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
 
 // Review has the consequences of a change of the primary that a server can name in advance. Each
 // text has the object, its state and the remedy.
 type Review struct {
 	// Obstacles do harm only after the change, so they must not delay a rescue.
-	Obstacles []string
+	Obstacles []words.Obstacle
 	// LeftBehind has the data and the work that replication does not carry.
 	LeftBehind []string
 }

@@ -45,7 +45,7 @@ func alarms(cfg Config, open []Run, status policy.Status, checks map[string]Fore
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing,
 				Title: fmt.Sprintf("a %s of plan %s would fail", f.Kind, p.Name), Detail: f.Obstacles[0],
-				Command: fmt.Sprintf("pharos %s %s --dry-run", f.Kind, p.Name),
+				Command: Request{Kind: f.Kind, Plan: p.Name}.dryRun(),
 			})
 		}
 	}

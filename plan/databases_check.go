@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -29,7 +30,7 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 		loss := r.loss(s.target, all)
 		a.question.Losses = append(a.question.Losses, loss)
 		if r.run.Planned() {
-			a.obstacles = append(a.obstacles, s.sourceObstacles()...)
+			a.obstacles = append(a.obstacles, r.sourceObstacles(s)...)
 			a.obstacles = append(a.obstacles, r.errantObstacles(ctx, s)...)
 		}
 		a.obstacles = append(a.obstacles, r.targetObstacles(ctx, s, loss)...)
@@ -40,8 +41,8 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 }
 
 // sharedServers returns the databases with the same server. A run locks and moves whole servers.
-func (r *databases) sharedServers() []string {
-	var list []string
+func (r *databases) sharedServers() []words.Obstacle {
+	var list []words.Obstacle
 	byAddress := map[string]*member{}
 	for _, m := range r.members.list {
 		if m.err != nil {
@@ -49,7 +50,8 @@ func (r *databases) sharedServers() []string {
 		}
 		address := m.control.Address()
 		if first := byAddress[address]; first != nil {
-			list = append(list, fmt.Sprintf("%s and %s have the same server %s, which moves as a whole: keep one of the two databases in the configuration", first, m, address))
+			list = append(list, words.NewObstacle(fmt.Sprintf("%s and %s have the same server %s, which moves as a whole", first, m, address),
+				"keep one of the two databases in the configuration").VitalIf(true))
 		}
 		byAddress[address] = m
 	}
@@ -57,71 +59,96 @@ func (r *databases) sharedServers() []string {
 }
 
 // sourceObstacles returns the obstacles of a planned run outside the target.
-func (s replicaSet) sourceObstacles() []string {
-	var list []string
+func (r *databases) sourceObstacles(s replicaSet) []words.Obstacle {
+	var list []words.Obstacle
 	for _, m := range s.others {
 		if m.err != nil {
-			list = append(list, m.problem())
+			list = append(list, m.outage())
 		}
 		if !m.is(database.Primary) {
 			continue
 		}
 		list = append(list, m.obstacles()...)
 		if m.state.Required > 0 && !s.Synchronous { // the promotion ends the setting of the server
-			list = append(list, fmt.Sprintf("%s has synchronous replication, which would end: found databases.%s.synchronous: false, expected true", m, s.Name))
+			list = append(list, words.NewObstacle(m.String()+" has synchronous replication, which would end", fmt.Sprintf("set databases.%s.synchronous: true", s.Name)))
 		}
 	}
 	if _, err := s.source(); err != nil {
-		list = append(list, s.wrongPrimaries(err))
+		list = append(list, words.NewObstacle(s.wrongPrimaries(err), r.primaryRemedy(s, err)))
 	}
 	return list
 }
 
-func (m *member) obstacles() []string {
-	return words.Each(m.state.Obstacles, func(o string) string { return fmt.Sprintf("%s: %s", m, o) })
+// primaryRemedy returns the next step after an error of source.
+func (r *databases) primaryRemedy(s replicaSet, err error) string {
+	if primaries(err) > 0 {
+		return fmt.Sprintf("find the current primary with pharos databases, and run %s on the hosts of the others", s.Engine.StopCommand)
+	}
+	return "if the primary is lost, run " + r.run.withoutSource()
+}
+
+func (m *member) obstacles() []words.Obstacle { return m.own(m.state.Obstacles) }
+
+// own returns obstacles with the name of the member.
+func (m *member) own(list []words.Obstacle) []words.Obstacle {
+	return words.Each(list, func(o words.Obstacle) words.Obstacle { return o.Of(m.String()) })
+}
+
+// outage returns the obstacle that the state of the member is not known.
+func (m *member) outage() words.Obstacle {
+	if known, is := errors.AsType[*database.Error](m.err); is && known.Fault == database.Unreachable {
+		return words.NewObstacle(m.problem(), fmt.Sprintf("run %s on its host, or repair the network to it", m.database.Engine.StartCommand))
+	}
+	return words.NewObstacle(m.problem(), fmt.Sprintf("check that server, and the account in %s", cmp.Or(m.AdminDSNFile, "its admin_dsn_file")))
 }
 
 // targetObstacles returns the obstacles of the member at the target.
-func (r *databases) targetObstacles(ctx context.Context, s replicaSet, loss policy.Loss) []string {
-	var list []string
+func (r *databases) targetObstacles(ctx context.Context, s replicaSet, loss policy.Loss) []words.Obstacle {
+	var list []words.Obstacle
 	m := s.target
 	switch {
 	case m.err != nil:
-		return []string{m.problem()}
+		return []words.Obstacle{m.outage().VitalIf(true)}
 	case !r.run.Planned():
 		if !tolerable(loss) && !r.run.DataLoss {
-			return append(m.obstacles(), lossObstacle(loss))
+			return append(m.obstacles(), r.run.lossObstacle(loss))
 		}
+	case m.state.Role == database.Unknown && len(m.state.Obstacles) > 0: // they name the missing privilege
 	case m.state.Role != database.Replica:
-		list = append(list, fmt.Sprintf("%s is a %s, expected a replica", m, m.state.Role))
+		list = append(list, words.NewObstacle(fmt.Sprintf("%s is a %s, expected a replica", m, m.state.Role),
+			fmt.Sprintf("to keep its data, run %s. To discard it, %s", r.run.withoutSource(), r.rebuildAdvice(s))))
 	case m.state.Stopped != "":
-		list = append(list, fmt.Sprintf("%s: %s%s", m, m.state.Stopped, r.remedy(ctx, s)))
+		list = append(list, r.stopped(ctx, s))
 	default: // writes would be blocked until a replica has caught up
 		measured := findLag(r.cluster.Lag(), s.Name)
 		if reason := lagObstacle(measured, measured.Member(string(m.Site)), time.Now()); reason != "" {
-			list = append(list, fmt.Sprintf("%s: %s: see pharos databases", m, reason))
+			list = append(list, words.NewObstacle(reason, "wait until it has caught up, see pharos databases").Of(m.String()))
 		}
 	}
 	return append(list, m.obstacles()...)
 }
 
-// remedy returns how to repair a target that can't continue from its primary. It returns "" if the
-// replica may continue by itself.
-func (r *databases) remedy(ctx context.Context, s replicaSet) string {
+// stopped returns the obstacle of a target whose replication has stopped.
+func (r *databases) stopped(ctx context.Context, s replicaSet) words.Obstacle {
+	cause := fmt.Sprintf("%s: %s", s.target, s.target.state.Stopped)
 	primary, err := s.source()
 	if err != nil {
-		return ""
+		return words.NewObstacle(cause, r.primaryRemedy(s, err))
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	if needed, err := primary.control.NeedsRebuild(ctx, s.target.state.State); err != nil || !needed {
-		return ""
+		return words.NewObstacle(cause, s.Engine.ResumeAdvice)
 	}
-	repair := "set it up as a new replica"
-	if len(s.Rebuild) > 0 {
-		repair = "run " + strings.Join(r.rebuildProgram(s.target, primary), " ")
+	return words.NewObstacle(fmt.Sprintf("%s. It can't catch up from the log of %s", cause, primary.Site), r.rebuildAdvice(s))
+}
+
+// rebuildAdvice returns how to make the target a new replica.
+func (r *databases) rebuildAdvice(s replicaSet) string {
+	if primary, err := s.source(); err == nil && len(s.Rebuild) > 0 {
+		return "run " + strings.Join(r.rebuildProgram(s.target, primary), " ")
 	}
-	return fmt.Sprintf(". It can't catch up from the log of %s: %s", primary.Site, repair)
+	return "set it up as a new replica"
 }
 
 // lagObstacle returns the reason why a replica is further behind than the RPO, or "". A lag that has

@@ -40,7 +40,7 @@ func errant(ctx context.Context, list []*member, primary *member) ([]Stray, erro
 }
 
 // errantObstacles returns an obstacle of a planned run for each replica with errant transactions.
-func (r *databases) errantObstacles(ctx context.Context, s replicaSet) []string {
+func (r *databases) errantObstacles(ctx context.Context, s replicaSet) []words.Obstacle {
 	primary, err := s.source()
 	if err != nil {
 		return nil // that is an obstacle already
@@ -48,15 +48,15 @@ func (r *databases) errantObstacles(ctx context.Context, s replicaSet) []string 
 	list := append([]*member{s.target}, s.others...)
 	found, err := errant(ctx, list, primary)
 	if err != nil {
-		return []string{err.Error()}
+		return []words.Obstacle{words.NewObstacle(err.Error(), "repair that, then run "+r.run.dryRun())}
 	}
-	return words.Each(found, func(e Stray) string {
+	return words.Each(found, func(e Stray) words.Obstacle {
 		repair := "set it up as a new replica"
 		if len(s.Rebuild) > 0 {
 			m := list[slices.IndexFunc(list, func(m *member) bool { return m.Site == e.Site })]
 			repair = fmt.Sprintf("run %s, and start its replication", strings.Join(r.rebuildProgram(m, primary), " "))
 		}
-		return fmt.Sprintf("%s. A promotion of this replica would send these errant transactions to all members: %s", e, repair)
+		return words.NewObstacle(e.String()+". A promotion of this replica would send these errant transactions to all members", repair)
 	})
 }
 

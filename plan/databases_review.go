@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
-// review returns the harm that a move would do later, and the things that it leaves behind. The harm
-// is an obstacle only in a planned run.
-func (r *databases) review(ctx context.Context, s replicaSet) (obstacles, warnings []string) {
+// review returns the harm that a move would do later, and the things that it leaves behind.
+func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words.Obstacle, warnings []string) {
 	if !s.target.is(database.Replica) {
 		return nil, nil
 	}
@@ -25,11 +25,9 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles, warnin
 	for _, m := range members {
 		found, scheduled, err := m.review(ctx)
 		if err != nil {
-			found.Obstacles = append(found.Obstacles, fmt.Sprintf("its settings and events can't be checked: %v", err))
+			found.Obstacles = append(found.Obstacles, words.NewObstacle(fmt.Sprintf("its settings and events can't be checked: %v", err), "repair that, then run "+r.run.dryRun()))
 		}
-		for _, text := range found.Obstacles {
-			obstacles = append(obstacles, fmt.Sprintf("%s: %s", m, text))
-		}
+		obstacles = append(obstacles, m.own(found.Obstacles)...)
 		for _, text := range found.LeftBehind {
 			if text = s.Name + ": " + text; !slices.Contains(warnings, text) {
 				warnings = append(warnings, text)
@@ -42,10 +40,7 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles, warnin
 	case source == nil && len(target.Replicated) > 0:
 		warnings = append(warnings, s.target.stoppedEvents(target.Replicated))
 	case source != nil && events[1].Scheduler && len(events[1].Enabled) > 0 && !target.Scheduler:
-		obstacles = append(obstacles, fmt.Sprintf("%s would not run the scheduled events %s: set event_scheduler = ON in its configuration, and with SET GLOBAL", s.target, firstNames(events[1].Enabled)))
-	}
-	if !r.run.Planned() {
-		return nil, append(obstacles, warnings...)
+		obstacles = append(obstacles, words.NewObstacle(fmt.Sprintf("%s would not run the scheduled events %s", s.target, firstNames(events[1].Enabled)), "set event_scheduler = ON in its configuration, and with SET GLOBAL"))
 	}
 	return obstacles, warnings
 }

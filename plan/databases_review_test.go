@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (c *session) Review(ctx context.Context) (found database.Review, err error) {
@@ -46,7 +47,7 @@ func TestReview(t *testing.T) {
 	w := simulate(t, schedule{engine: database.MariaDB}, withEvents, func(ctx context.Context, w *world) {
 		w.locked(func() {
 			w.sites["city-a"].review.LeftBehind = []string{"tables", "slots"}
-			w.sites["remote"].review = database.Review{Obstacles: []string{"read_only"}, LeftBehind: []string{"tables"}}
+			w.sites["remote"].review = database.Review{Obstacles: []words.Obstacle{words.NewObstacle("read_only", "remove it")}, LeftBehind: []string{"tables"}}
 			w.sites["remote"].events.Scheduler = false
 		})
 		planned, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
@@ -55,14 +56,14 @@ func TestReview(t *testing.T) {
 		texts = recordTexts(w.execute(ctx, Request{Kind: Failover}))
 	})
 	want := [][]string{
-		{"orders at remote: read_only", "orders at remote would not run the scheduled events bill: set event_scheduler = ON in its configuration, and with SET GLOBAL"},
+		{"orders at remote: read_only: remove it", "orders at remote would not run the scheduled events bill: set event_scheduler = ON in its configuration, and with SET GLOBAL"},
 		{"orders: tables", "orders: slots"},
 	}
 	if diff := cmp.Diff(want, [][]string{planned.Obstacles, planned.Steps[0].Now.Warnings}); diff != "" {
 		t.Errorf("obstacles and warnings (-want +got):\n%s", diff)
 	}
 	const stopped = ". Warning: orders at remote does not run the scheduled events bill, purge"
-	w.expect(t, texts, "check ok: no obstacles. Warning: orders at remote: read_only. Warning: orders: tables"+stopped, "promote ok: orders accepts writes at remote"+stopped)
+	w.expect(t, texts, "check ok: no obstacles. Warning: orders at remote: read_only: remove it. Warning: orders: tables"+stopped, "promote ok: orders accepts writes at remote"+stopped)
 }
 
 func TestEventsMove(t *testing.T) {

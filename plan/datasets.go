@@ -61,11 +61,11 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 		switch text, inSync := copyText(at, time.Now()); {
 		case !r.run.Planned():
 		case err != nil:
-			a.obstacles = append(a.obstacles, err.Error())
+			a.obstacles = append(a.obstacles, words.NewObstacle(err.Error(), "see pharos replication status "+d.Name))
 		case source == r.run.To:
-			a.obstacles = append(a.obstacles, fmt.Sprintf("%s is already copied from %s: first run pharos %s %s", d.Name, r.run.To, r.run.opposite(), r.run.Plan))
+			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s is already copied from %s", d.Name, r.run.To), "to complete the move, run "+r.run.withoutSource()))
 		case !inSync:
-			a.obstacles = append(a.obstacles, fmt.Sprintf("%s at %s: %s", d.Name, r.run.To, text))
+			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s at %s: %s", d.Name, r.run.To, text), "see pharos replication status "+d.Name))
 		}
 	}
 	return a, nil

@@ -129,7 +129,7 @@ func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 	if found, err := x.assess(ctx, status); err == nil && !found.elsewhere {
 		kind = Failback
 	}
-	f, err := r.DryRun(ctx, Request{Plan: p.Name, Kind: kind, Author: "machine", Reason: "regular check"})
+	f, err := r.DryRun(ctx, Request{Plan: p.Name, Kind: kind, Author: "machine"})
 	if err != nil {
 		return f, err
 	}

@@ -116,8 +116,9 @@ func lostChanges(l policy.Loss) string {
 }
 
 // lossObstacle returns the obstacle of the rule data-loss.
-func lossObstacle(l policy.Loss) string {
-	return fmt.Sprintf("data loss of %s. To accept this loss, add --break-glass data-loss", lossText(l))
+func (q Request) lossObstacle(l policy.Loss) words.Obstacle {
+	q.DataLoss = true
+	return words.NewObstacle(fmt.Sprintf("data loss of %s. To accept this loss", lossText(l)), q.command()).VitalIf(true)
 }
 
 // GoalText compares a result with the goal for an objective: " (RTO goal 15m: met)". It returns ""

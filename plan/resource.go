@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // resource is a kind of thing that a run moves, such as all databases of its plan. It belongs to
@@ -28,11 +29,11 @@ var resourceKinds = []func(*execution) resource{newHooks, newDatabases, newDatas
 
 // assessment is the state of resources before a run.
 type assessment struct {
-	elsewhere bool     // a part is not at the target yet
-	needed    bool     // the services can be unhealthy at the target until the run has moved a part
-	obstacles []string // each names its remedy
-	warnings  []string // consequences of the run that do not prevent it
-	question  Question // for an unplanned run
+	elsewhere bool             // a part is not at the target yet
+	needed    bool             // the services can be unhealthy at the target until the run has moved a part
+	obstacles []words.Obstacle // in an unplanned run, those that are not vital become warnings
+	warnings  []string         // consequences of the run that do not prevent it
+	question  Question         // for an unplanned run
 }
 
 // action is the part of a step that concerns one resource.

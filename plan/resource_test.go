@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // queue is a resource that only this file defines: a message queue with a broker at each site.
@@ -52,7 +53,7 @@ func (q queue) action(s Step) *action {
 func (q queue) assess(context.Context, policy.Status) (assessment, error) {
 	a := assessment{elsewhere: !q.accepts[q.run.To], question: Question{Losses: []policy.Loss{{Object: "mail", Condition: policy.LossNeverCopied}}}}
 	if q.obstacle != "" {
-		a.obstacles = []string{q.obstacle}
+		a.obstacles = []words.Obstacle{words.NewObstacle(q.obstacle, "start one")}
 	}
 	return a, nil
 }
@@ -95,7 +96,7 @@ func TestAnotherResource(t *testing.T) {
 			}
 			var texts []string
 			w := simulate(t, schedule{engine: database.PostgreSQL, faults: tt.faults}, add, func(ctx context.Context, w *world) {
-				if f, err := w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover}); !slices.Contains(f.Obstacles, b.obstacle) {
+				if f, err := w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover}); !slices.Contains(f.Obstacles, b.obstacle+": start one") {
 					t.Errorf("found the obstacles %q, %v, expected %q", f.Obstacles, err, b.obstacle)
 				}
 				b.obstacle = ""

@@ -158,24 +158,6 @@ func (r *Run) opposite() Kind {
 	return Failback
 }
 
-// withoutSource returns the command that completes the move although the source is lost.
-func (r *Run) withoutSource() string {
-	if r.Kind == Failback {
-		return "pharos failback " + r.Plan + " --unplanned"
-	}
-	return "pharos failover " + r.Plan
-}
-
-// back returns the command that moves the services back. Databases can return without loss only after the step protect,
-// which makes the former primary a replica.
-func (r *Run) back() string {
-	back := Run{Request: Request{Kind: r.opposite(), Plan: r.Plan}}
-	if len(r.Databases) > 0 && r.Step != StepProtect {
-		return back.withoutSource()
-	}
-	return fmt.Sprintf("pharos %s %s", back.Kind, back.Plan)
-}
-
 // oldTTL returns the time for which resolvers may still have answers with the TTL from before the
 // run.
 func (r *Run) oldTTL(now time.Time) time.Duration {

@@ -29,10 +29,13 @@ func (s checkStep) check(ctx context.Context) Condition {
 	if err != nil {
 		return unchecked(err)
 	}
-	obstacles := s.obstacles(ctx, status, found)
+	all := s.obstacles(ctx, status, found)
 	if !found.elsewhere && !s.unprotected(ctx) {
-		obstacles = []string{fmt.Sprintf("%s already runs at %s: to return, run pharos %s %s", words.Join(s.plan.Services, ", "), s.run.To, s.run.opposite(), s.run.Plan)}
+		there := fmt.Sprintf("%s already runs at %s", words.Join(s.plan.Services, ", "), s.run.To)
+		all = []words.Obstacle{words.NewObstacle(there, "to return, run "+s.run.reverse().command()).VitalIf(true)}
 	}
+	obstacles, warnings := s.run.weigh(all)
+	found.warnings = append(warnings, found.warnings...)
 	if len(obstacles) > 0 {
 		return Condition{Text: strings.Join(obstacles, "; "), Obstacles: obstacles, Warnings: found.warnings}
 	}
@@ -44,6 +47,18 @@ func (s checkStep) check(ctx context.Context) Condition {
 	failed, detected := failedSince(status, s.plan.Services, s.run.From)
 	text := strings.Join(append([]string{"no obstacles"}, found.warnings...), ". Warning: ")
 	return Condition{Met: true, Text: text, Warnings: found.warnings, Failed: failed, Detected: detected}
+}
+
+// weigh returns the obstacles that stop a run, and those that are only warnings.
+func (r *Run) weigh(all []words.Obstacle) (obstacles, warnings []string) {
+	for _, o := range all {
+		if r.Planned() || o.Vital() {
+			obstacles = append(obstacles, o.String())
+		} else {
+			warnings = append(warnings, o.String())
+		}
+	}
+	return obstacles, warnings
 }
 
 // assess returns the state of the services and of all resources together.
@@ -61,13 +76,13 @@ func (x *execution) assess(ctx context.Context, status policy.Status) (assessmen
 }
 
 // obstacles returns the obstacles of the cluster, of the resources and of the services.
-func (s checkStep) obstacles(ctx context.Context, status policy.Status, resources assessment) []string {
-	var list []string
+func (s checkStep) obstacles(ctx context.Context, status policy.Status, resources assessment) []words.Obstacle {
+	var list []words.Obstacle
 	if s.run.Planned() && !status.HasQuorum {
-		list = append(list, status.Quorum)
+		list = append(list, words.NewObstacle(status.Quorum, "see pharos cluster status. If the source is lost, run "+s.run.withoutSource()))
 	}
 	if slices.ContainsFunc(status.Sites, func(site policy.SiteStatus) bool { return site.Site == s.run.To && site.Lost }) {
-		list = append(list, fmt.Sprintf("%s is declared lost: run pharos site readmit %s", s.run.To, s.run.To))
+		list = append(list, words.NewObstacle(fmt.Sprintf("%s is declared lost", s.run.To), fmt.Sprintf("run pharos site readmit %s --reason %s", s.run.To, s.run.quotedReason())).VitalIf(true))
 	}
 	list = append(list, resources.obstacles...)
 	if s.run.Planned() && !resources.needed {
@@ -80,18 +95,23 @@ func (s checkStep) obstacles(ctx context.Context, status policy.Status, resource
 		list = append(list, s.overridden(status)...)
 	}
 	if _, err := s.cluster.Failover(ctx, s.redirection(status, true)); err != nil {
-		list = append(list, err.Error())
+		list = append(list, s.rejectedOrder(err))
 	}
 	return list
 }
 
+// rejectedOrder returns the obstacle that the order of the step redirect would fail.
+func (s checkStep) rejectedOrder(err error) words.Obstacle {
+	return words.NewObstacle(err.Error(), "see pharos status").VitalIf(true)
+}
+
 // overridden returns the names that an override would keep away from the target.
-func (s checkStep) overridden(status policy.Status) []string {
-	var list []string
+func (s checkStep) overridden(status policy.Status) []words.Obstacle {
+	var list []words.Obstacle
 	for _, id := range s.plan.Services {
 		for _, n := range answeredElsewhere(status, id, s.run.To) {
 			if n.Override != "" {
-				list = append(list, fmt.Sprintf("an override answers %s with %s, also after the run: see pharos override list", n.Name, n.Answer))
+				list = append(list, words.NewObstacle(fmt.Sprintf("an override answers %s with %s, also after the run", n.Name, n.Answer), "see pharos override list"))
 			}
 		}
 	}
@@ -99,11 +119,11 @@ func (s checkStep) overridden(status policy.Status) []string {
 }
 
 // unhealthy returns the services that do not work at the target.
-func (s checkStep) unhealthy(status policy.Status) []string {
-	var list []string
+func (s checkStep) unhealthy(status policy.Status) []words.Obstacle {
+	var list []words.Obstacle
 	for _, id := range s.plan.Services {
 		if since, _ := failedSince(status, []policy.ServiceID{id}, []policy.SiteID{s.run.To}); !since.IsZero() {
-			list = append(list, fmt.Sprintf("%s is unhealthy at %s since %s: see pharos status %s", id, s.run.To, timeOfDay(since), id))
+			list = append(list, words.NewObstacle(fmt.Sprintf("%s is unhealthy at %s since %s", id, s.run.To, timeOfDay(since)), "see pharos status "+string(id)))
 		}
 	}
 	return list

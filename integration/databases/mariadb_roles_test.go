@@ -148,7 +148,7 @@ func (m mariadb) listObstacles(documented string) {
 		{"REVOKE RELOAD ON *.* FROM pharos_admin", "GRANT RELOAD ON *.* TO pharos_admin", "privilege missing: run GRANT RELOAD ON *.* TO 'pharos_admin'@'%'"},
 		{
 			"REVOKE SLAVE MONITOR ON *.* FROM pharos_admin", "GRANT SLAVE MONITOR ON *.* TO pharos_admin",
-			"privilege missing: run GRANT SLAVE MONITOR ON *.* TO 'pharos_admin'@'%'",
+			"privilege missing: run SET STATEMENT sql_log_bin = 0 FOR GRANT SLAVE MONITOR ON *.* TO 'pharos_admin'@'%'",
 		},
 		{
 			"GRANT ALL PRIVILEGES ON *.* TO app", "REVOKE ALL PRIVILEGES ON *.* FROM app",
@@ -183,7 +183,7 @@ func (m mariadb) listObstacles(documented string) {
 			review, err = c.Review(m.t.Context())
 			found.Obstacles = review.Obstacles
 		}
-		if err != nil || !slices.Equal(found.Obstacles, []string{tc.want}) {
+		if err != nil || !slices.Equal(texts(found.Obstacles), []string{tc.want}) {
 			m.t.Errorf("%s: found the obstacles %q, %v, expected %q", tc.cause, found.Obstacles, err, tc.want)
 		}
 		c.Close()
@@ -253,7 +253,7 @@ func (m mariadb) restartFenced() {
 	if found := restart("--read-only"); !found.ReadOnly || m.sql("city-a", "SELECT pharos.read_only_settings()") != "the command line of its last start" {
 		m.t.Fatalf("found %+v, expected that the start has recorded the origin of read_only", found)
 	}
-	if found := restart("--init-file="); !found.Writable || !strings.Contains(strings.Join(found.Obstacles, ""), "a restart would end the fence") {
+	if found := restart("--init-file="); !found.Writable || !strings.Contains(strings.Join(texts(found.Obstacles), ""), "a restart would end the fence") {
 		m.t.Fatalf("found %+v, expected the obstacle that a restart ends the fence", found)
 	}
 	all := m.locked("city-a")

@@ -124,7 +124,7 @@ func testMistakes(t *testing.T, c *cluster, e engineOfPlan) {
 	}{
 		{
 			strings.NewReplacer("synchronous: true", "synchronous: false"),
-			"orders at city-a has synchronous replication, which would end: found databases.orders.synchronous: false, expected true",
+			"orders at city-a has synchronous replication, which would end: set databases.orders.synchronous: true",
 		},
 		{
 			strings.NewReplacer("[orders]}", "[orders, stock]}", "databases:\n", "databases:\n"+stock),

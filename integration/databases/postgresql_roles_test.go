@@ -245,7 +245,7 @@ func (p postgres) testObstacles() {
 		if err != nil {
 			p.t.Fatal(err)
 		}
-		return found.Obstacles
+		return texts(found.Obstacles)
 	}
 	if found := obstacles(); len(found) > 0 {
 		p.t.Fatalf("found the obstacles %q, expected none", found)

@@ -11,14 +11,17 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/policy/words"
 )
+
+func texts(list []words.Obstacle) []string { return words.Each(list, words.Obstacle.String) }
 
 // reviewed checks that the review of a server has exactly the texts with these beginnings.
 func reviewed(t *testing.T, c *database.Control, want ...string) {
 	t.Helper()
 	defer c.Close()
 	found, err := c.Review(t.Context())
-	if err != nil || !slices.EqualFunc(append(found.Obstacles, found.LeftBehind...), want, strings.HasPrefix) {
+	if err != nil || !slices.EqualFunc(append(texts(found.Obstacles), found.LeftBehind...), want, strings.HasPrefix) {
 		t.Errorf("found %q, %v, expected %q", found, err, want)
 	}
 }
@@ -40,7 +43,7 @@ func (p postgres) testReview() {
 		p.sql("city-a", "ALTER SYSTEM SET default_transaction_read_only = "+setting+"; SELECT pg_reload_conf();")
 		testkit.Eventually(p.t, func() error {
 			c, err := control.Inspect(p.t.Context())
-			named := strings.Contains(strings.Join(c.Obstacles, ""), "default_transaction_read_only is on")
+			named := strings.Contains(strings.Join(texts(c.Obstacles), ""), "default_transaction_read_only is on")
 			if closed := setting == "on"; err == nil && (c.ReadOnly != closed || named != closed) {
 				err = fmt.Errorf("found %+v with default_transaction_read_only = %s", c, setting)
 			}

@@ -61,9 +61,9 @@ func Bytes(n float64) string {
 	return fmt.Sprintf("%.1f TB", n)
 }
 
-// Each returns the text of each element of a list.
-func Each[T any](list []T, text func(T) string) []string {
-	all := make([]string, len(list))
+// Each returns the text, or another value, for each element of a list.
+func Each[T, U any](list []T, text func(T) U) []U {
+	all := make([]U, len(list))
 	for i, element := range list {
 		all[i] = text(element)
 	}

@@ -1,0 +1,61 @@
+package plan
+
+import (
+	"fmt"
+	"regexp"
+)
+
+// Messages get every command line that starts a run from this file, so that it works as printed.
+
+// command returns the command line of a request.
+func (q Request) command() string {
+	line := q.invocation() + " --reason " + q.quotedReason()
+	if q.DataLoss {
+		line += " --break-glass data-loss"
+	}
+	return line
+}
+
+// dryRun returns the command line that checks a request.
+func (q Request) dryRun() string { return q.invocation() + " --dry-run" }
+
+func (q Request) invocation() string {
+	line := fmt.Sprintf("pharos %s %s", q.Kind, q.Plan)
+	if q.Unplanned {
+		line += " --unplanned"
+	}
+	return line
+}
+
+// plainText matches texts that a shell leaves as they are, between double quotes.
+var plainText = regexp.MustCompile(`^[\pL\pN :,./#()_-]+$`)
+
+// quotedReason returns the reason as one word of a shell. A dry run may have none.
+func (q Request) quotedReason() string {
+	if plainText.MatchString(q.Reason) {
+		return `"` + q.Reason + `"`
+	}
+	return `"plan ` + q.Plan + `"`
+}
+
+// withoutSource returns the command that completes the move although the source is lost.
+func (q Request) withoutSource() string {
+	if q.Unplanned = q.Kind == Failback; !q.Unplanned {
+		q.Kind = Failover
+	}
+	return q.command()
+}
+
+// reverse returns the planned request that moves the services back.
+func (r *Run) reverse() Request {
+	return Request{Kind: r.opposite(), Plan: r.Plan, Reason: "return"}
+}
+
+// back returns the command that moves the services back. Databases can return without loss only after the step protect,
+// which makes the former primary a replica.
+func (r *Run) back() string {
+	if len(r.Databases) > 0 && r.Step != StepProtect {
+		return r.reverse().withoutSource()
+	}
+	return r.reverse().command()
+}

@@ -1,0 +1,28 @@
+package words
+
+// Obstacle is a state that prevents a change, with the step that removes it. It can only be made with both.
+type Obstacle struct {
+	cause, next string
+	vital       bool
+}
+
+// NewObstacle returns an obstacle of planned changes; for a rescue it is only a warning. next must be
+// possible in the state that cause describes, and its commands must work as they are printed.
+func NewObstacle(cause, next string) Obstacle { return Obstacle{cause: cause, next: next} }
+
+// VitalIf returns an obstacle that stops a rescue too, if that would be impossible or unsafe.
+func (o Obstacle) VitalIf(vital bool) Obstacle {
+	o.vital = vital
+	return o
+}
+
+// Vital reports whether the obstacle stops a rescue.
+func (o Obstacle) Vital() bool { return o.vital }
+
+// Of returns the obstacle with the name of its object in front.
+func (o Obstacle) Of(object string) Obstacle {
+	o.cause = object + ": " + o.cause
+	return o
+}
+
+func (o Obstacle) String() string { return o.cause + ": " + o.next }
