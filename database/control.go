@@ -67,6 +67,7 @@ type controller interface {
 	fence(ctx context.Context) (disconnected int, err error)
 	open(ctx context.Context) error
 	follow(ctx context.Context, primary string) error
+	relay(ctx context.Context) error
 	promote(ctx context.Context) error
 	protect(ctx context.Context, replicas []State) error
 	needsRebuild(ctx context.Context, replica State) (bool, error)
@@ -144,6 +145,11 @@ func (c *Control) Open(ctx context.Context) error {
 // Follow makes a replica replicate from the server at host:port.
 func (c *Control) Follow(ctx context.Context, primary string) error {
 	return c.change(func() error { return c.server.follow(ctx, primary) })
+}
+
+// Relay makes a replica pass on all log that it has received to its own replicas.
+func (c *Control) Relay(ctx context.Context) error {
+	return c.change(func() error { return c.server.relay(ctx) })
 }
 
 // Promote makes a replica the primary. If the former primary was fenced, so is the new primary, until Open.

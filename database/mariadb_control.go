@@ -213,6 +213,16 @@ END`)
 	return c.connected(ctx)
 }
 
+// relay applies the relay log, because replicas get only the binary log. START SLAVE would delete the
+// relay log while neither thread runs.
+func (c mariaControl) relay(ctx context.Context) error {
+	source, err := one(c.query(ctx, mariaReplication))
+	if err == nil && source["Slave_SQL_Running"] == "No" && source["Slave_IO_Running"] != "No" && source["Last_SQL_Error"] == "" {
+		_, err = c.query(ctx, "START SLAVE SQL_THREAD")
+	}
+	return err
+}
+
 // rejectedWithin is the time in which a primary rejects a replica that has transactions which it lacks. Until then, the
 // replica counts as connected.
 const rejectedWithin = 300 * time.Millisecond

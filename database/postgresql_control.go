@@ -287,6 +287,9 @@ func (c pgControl) follow(ctx context.Context, primary string) error {
 	return c.connected(ctx, host, port)
 }
 
+// relay has nothing to do: a replica also sends the log that it has not applied.
+func (pgControl) relay(context.Context) error { return nil }
+
 const (
 	notConnected = "not connected to a primary"
 	diverged     = "it has transactions that the primary lacks"

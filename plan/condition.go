@@ -23,6 +23,8 @@ type Condition struct {
 	Stray []Stray `json:"stray,omitempty"`
 	// Searched lists the databases whose former primary was searched for such transactions.
 	Searched []string `json:"searched,omitempty"`
+	// CaughtUp lists the donors of confirmed losses whose data the target has.
+	CaughtUp []Instance `json:"caught_up,omitempty"`
 	// Obstacles prevent that the condition can be met. Each names its remedy.
 	Obstacles []string `json:"obstacles,omitempty"`
 	// Warnings are consequences of the run that do not prevent it, such as data that stays behind.
@@ -61,7 +63,7 @@ func join(condition, separator string, parts []Condition) Condition {
 		}
 		all.Change, all.Question = cmp.Or(all.Change, p.Change), cmp.Or(all.Question, p.Question)
 		all.Partial, all.Stray = all.Partial || p.Partial, append(all.Stray, p.Stray...)
-		all.Searched = append(all.Searched, p.Searched...)
+		all.Searched, all.CaughtUp = append(all.Searched, p.Searched...), append(all.CaughtUp, p.CaughtUp...)
 		all.Rebuild, remarks = append(all.Rebuild, p.Rebuild...), append(remarks, p.remarks...)
 	}
 	if len(reasons) > 0 {
@@ -69,5 +71,5 @@ func join(condition, separator string, parts []Condition) Condition {
 		return all
 	}
 	text := condition + words.Prefix(separator, strings.Join(evidence, ", ")) + words.Prefix(". ", strings.Join(remarks, ". "))
-	return Condition{Met: true, Text: text, Partial: all.Partial, Stray: all.Stray, Searched: all.Searched}
+	return Condition{Met: true, Text: text, Partial: all.Partial, Stray: all.Stray, Searched: all.Searched, CaughtUp: all.CaughtUp}
 }

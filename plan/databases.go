@@ -29,8 +29,9 @@ type databases struct {
 	*execution
 	members  *members
 	sets     []replicaSet
-	strays   []Stray  // that this owner or an earlier owner has found
-	searched []string // see Run.Searched
+	strays   []Stray             // that this owner or an earlier owner has found
+	searched []string            // see Run.Searched
+	catchUps map[string]*catchUp // by database, from the first check of step sync
 }
 
 // replicaSet has the members of one database.
@@ -45,6 +46,7 @@ func newDatabases(x *execution) resource {
 		return nil
 	}
 	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.host, x.owns), strays: slices.Clone(x.run.Stray), searched: slices.Clone(x.run.Searched)}
+	r.catchUps = map[string]*catchUp{}
 	for i := range x.plan.Databases {
 		set := replicaSet{Database: &x.plan.Databases[i]}
 		for _, m := range r.members.list {
@@ -70,7 +72,7 @@ func (r *databases) action(s Step) *action {
 	case StepFence:
 		return &action{names, r.checkFenced, r.fence, r.reopen}
 	case StepSync:
-		return &action{check: r.checkSynced}
+		return &action{check: r.checkSynced, apply: r.catchUp}
 	case StepPromote:
 		return &action{objects: names, check: r.checkOpen, apply: r.promote}
 	case StepProtect:

@@ -27,8 +27,8 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 	a := assessment{needed: true, obstacles: r.sharedServers(), question: Question{Statements: r.statements()}}
 	for _, s := range r.sets {
 		a.elsewhere = a.elsewhere || !s.target.open() || slices.ContainsFunc(s.others, (*member).writablePrimary)
-		loss := r.loss(s.target, all)
-		a.question.Losses = append(a.question.Losses, loss)
+		loss, unused := r.expectCatchUp(ctx, s, all, r.loss(s.target, all))
+		a.question.Losses, a.warnings = append(a.question.Losses, loss), append(a.warnings, unused...)
 		if r.run.Planned() {
 			a.obstacles = append(a.obstacles, r.sourceObstacles(s)...)
 			a.obstacles = append(a.obstacles, r.errantObstacles(ctx, s)...)
@@ -199,6 +199,9 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 // tolerable reports whether a confirmation is enough for the loss of a database. Otherwise, the rule
 // data-loss rejects the run: the loss misses the RPO, or may be more than the lag of a working replica.
 func tolerable(l policy.Loss) bool {
+	if l.Rest != nil && tolerable(*l.Rest) {
+		return true
+	}
 	switch l.Condition {
 	case policy.LossDiverged, policy.LossPromoted:
 		return true

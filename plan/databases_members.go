@@ -34,6 +34,7 @@ type control interface {
 	Fence(context.Context) (disconnected int, err error)
 	Open(context.Context) error
 	Follow(ctx context.Context, primary string) error
+	Relay(context.Context) error
 	Promote(context.Context) error
 	Protect(ctx context.Context, replicas ...database.State) error
 	NeedsRebuild(ctx context.Context, replica database.State) (bool, error)

@@ -17,14 +17,17 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 		return unchecked(err)
 	}
 	var behind, evidence []string
+	var catchUps []Condition
 	for _, s := range r.sets {
 		position, reason := r.behind(s)
 		if reason != "" {
 			behind = append(behind, reason)
+		} else if !r.run.Planned() && s.target.is(database.Replica) {
+			catchUps = append(catchUps, r.checkCaughtUp(ctx, s))
 		}
 		evidence = append(evidence, fmt.Sprintf("%s up to %v", s.Name, position))
 	}
-	return unmet(behind, strings.Join(evidence, ", "), "")
+	return join("", "", append(catchUps, unmet(behind, strings.Join(evidence, ", "), "")))
 }
 
 // behind returns the position that the target must reach, and the reason if it has not.

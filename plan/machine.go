@@ -197,6 +197,9 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	if len(c.Searched) > 0 {
 		m.Searched = c.Searched
 	}
+	if len(c.CaughtUp) > 0 {
+		m.CaughtUp = c.CaughtUp
+	}
 	if m.Outage.Failed.IsZero() {
 		m.Outage.Failed, m.Outage.Detected = c.Failed, c.Detected
 	}

@@ -82,6 +82,9 @@ func (q Question) effects() []string {
 func lossText(l policy.Loss) string { return l.Object + ": " + lostChanges(l) }
 
 func lostChanges(l policy.Loss) string {
+	if l.Rest != nil {
+		return fmt.Sprintf("%s. The target first catches up from the replica at %s. If that fails: %s", lostChanges(*l.Rest), l.Donor, lostChanges(l.Worst()))
+	}
 	const planned = "A planned run loses nothing"
 	all, sites := "all changes since "+timeOfDay(l.Since), words.And(l.Sites)
 	goal := GoalText("RPO", l.Measured(), l.Goal)
@@ -163,4 +166,26 @@ func (r *Run) Accepted() Question {
 		all = all.and(c.Question)
 	}
 	return all
+}
+
+// confirmedLoss returns the last confirmed loss of an object, or the zero value.
+func (r *Run) confirmedLoss(object string) (last policy.Loss) {
+	for _, l := range r.Accepted().Losses {
+		if l.Object == object {
+			last = l
+		}
+	}
+	return last
+}
+
+// Losses returns the loss of each object after step sync: the last confirmed loss, less the data that
+// the target got from a donor.
+func (r *Run) Losses() (list []policy.Loss) {
+	for _, l := range r.Accepted().Losses {
+		if l.Rest != nil && slices.Contains(r.CaughtUp, Instance{l.Object, l.Donor}) {
+			l = *l.Rest
+		}
+		list = append(slices.DeleteFunc(list, func(earlier policy.Loss) bool { return earlier.Object == l.Object }), l.Worst())
+	}
+	return list
 }

@@ -104,6 +104,8 @@ type Run struct {
 	Stray []Stray `json:"stray,omitempty"`
 	// Searched has the databases whose former primary was searched for such writes.
 	Searched []string `json:"searched,omitempty"`
+	// CaughtUp has the donors of confirmed losses whose data the target has: see Losses.
+	CaughtUp []Instance `json:"caught_up,omitempty"`
 
 	Started   time.Time `json:"started"`
 	Ended     time.Time `json:"ended,omitzero"`

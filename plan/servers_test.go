@@ -309,6 +309,10 @@ func (c *session) Follow(ctx context.Context, primary string) error {
 	})
 }
 
+func (c *session) Relay(ctx context.Context) error {
+	return c.change(ctx, "relay", func(*world, *site) error { return nil })
+}
+
 func (c *session) Promote(ctx context.Context) error {
 	return c.change(ctx, "promote", func(w *world, s *site) error {
 		if s.source == "" {

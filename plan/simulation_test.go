@@ -328,6 +328,9 @@ func (w *world) judge(run Run, before policy.SiteID) (protected bool) {
 	for id, x := range w.written {
 		_, has := slices.BinarySearch(w.sites[expected].log, id)
 		stated := slices.ContainsFunc(w.accepted, func(l policy.Loss) bool {
+			if l.Rest != nil && slices.Contains(run.CaughtUp, Instance{l.Object, l.Donor}) {
+				l = *l.Rest
+			}
 			return l.Object == "orders" && !x.at.Before(l.Since) && (!l.Known || l.AtMost > 0)
 		})
 		if x.acknowledged && !has && !stated {

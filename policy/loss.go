@@ -21,6 +21,15 @@ type Loss struct {
 	Sites  []SiteID      `json:"sites,omitempty"`   // sites with the lost changes, if Condition names them
 	// Synchronous reports whether the commits of the source waited for the target when it last responded.
 	Synchronous bool `json:"synchronous,omitempty"`
+	// Rest is the loss that remains if the target catches up from the member at Donor; nil if there is no such member.
+	Rest  *Loss  `json:"rest,omitempty"`
+	Donor SiteID `json:"donor,omitempty"`
+}
+
+// Worst returns the loss without a catch-up.
+func (l Loss) Worst() Loss {
+	l.Rest, l.Donor = nil, ""
+	return l
 }
 
 // LossCondition is the state of the source and the target under which a Loss holds.

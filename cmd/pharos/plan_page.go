@@ -134,7 +134,7 @@ func (p *page) movedText(run plan.Run) {
 		text += " " + plannedLoss(run)
 	}
 	p.linef("%s: now at %s. %s", words.Join(run.Services, ", "), run.To, text)
-	for _, loss := range (plan.Question{Losses: run.Accepted().Losses}).Consequences() {
+	for _, loss := range (plan.Question{Losses: run.Losses()}).Consequences() {
 		p.linef("%s", loss)
 	}
 }

@@ -275,6 +275,7 @@ var scenarios = []struct {
 	{"promoted", testPromoted, "postgresql"},
 	{"mistakes", testMistakes, "postgresql"},
 	{"loss", testLoss, ""},
+	{"catch-up", testCatchUp, ""},
 	{"passed-fence", testPassedFence, ""},
 }
 

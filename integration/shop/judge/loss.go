@@ -96,7 +96,7 @@ func promotedAt(r plan.Run) time.Time {
 // run lacked. A planned run states that it loses none.
 func (v *verdict) judgeRunLoss(r plan.Run, object string, places map[string]*History) {
 	stated, statement := policy.Loss{Known: true}, "none"
-	for _, loss := range r.Accepted().Losses { // the last loss is in force
+	for _, loss := range r.Losses() {
 		if loss.Object == object {
 			stated, statement = loss, plan.Question{Losses: []policy.Loss{loss}}.Sentences()[0]
 		}

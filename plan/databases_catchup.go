@@ -1,0 +1,205 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// In an unplanned run, the target first replicates from the members that have more data (ADR 33).
+
+const (
+	catchUpPatience = 10 * time.Second // without progress, for each donor
+	catchUpLimit    = time.Minute      // for all donors of a database
+)
+
+// donor is a member with transactions that the target lacks.
+type donor struct {
+	*member
+	goal     database.Position // its position when it was chosen
+	followed bool              // the target was told to replicate from it
+	failure  error             // of that change; nil if it has succeeded
+	dropped  bool              // the run no longer waits for it
+	progress string            // the positions at the last check
+	moved    time.Time         // when they last changed
+}
+
+// catchUp is the progress of the target of one database.
+type catchUp struct {
+	began  time.Time
+	donors []*donor // the most advanced first
+}
+
+// position returns the end of the log of a reachable member, with the part that it has not applied.
+func (m *member) position() database.Position {
+	if m.state.Role == database.Primary {
+		return m.state.Written
+	}
+	return m.state.Received
+}
+
+// donors returns the members that are ahead of the target, the most advanced first. The warnings name
+// those that are ahead, but must not be copied.
+func (s replicaSet) donors(ctx context.Context, all records) (list []*donor, warnings []string) {
+	if !s.target.is(database.Replica) {
+		return nil, nil
+	}
+	replaced := all.primaries[s.Name].Replaced // their logs are those of an earlier primary
+	source, _ := s.source(replaced...)
+	for _, m := range s.others {
+		if m != source && !m.is(database.Replica) || slices.Contains(replaced, m.Site) || !ahead(m.position(), s.target.position()) {
+			continue
+		}
+		if err := m.diverged(ctx, s.target); err != nil {
+			warnings = append(warnings, fmt.Sprintf("%s does not catch up from %s: %v", s.target, m.Site, err))
+			continue
+		}
+		d := &donor{member: m, goal: m.position()}
+		behind := slices.IndexFunc(list, func(o *donor) bool { return ahead(d.goal, o.goal) })
+		if behind < 0 {
+			behind = len(list)
+		}
+		list = slices.Insert(list, behind, d)
+	}
+	return list, warnings
+}
+
+func ahead(a, b database.Position) bool { return a.Covers(b) && !b.Covers(a) }
+
+// diverged returns an error if a replica may have transactions of its own, which the target would copy.
+func (m *member) diverged(ctx context.Context, target *member) error {
+	if !m.database.Engine.WritableReplicas || !m.is(database.Replica) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	defer cancel()
+	found, err := m.stray(ctx, target)
+	if found != nil {
+		return fmt.Errorf("that replica has errant transactions (%s)", found.Transactions)
+	}
+	return err
+}
+
+// expectCatchUp adds the loss that remains after the catch-up from a replica. While the primary works,
+// the lag of the target is the better estimate.
+func (r *databases) expectCatchUp(ctx context.Context, s replicaSet, all records, loss policy.Loss) (policy.Loss, []string) {
+	if r.run.Planned() {
+		return loss, nil
+	}
+	donors, warnings := s.donors(ctx, all)
+	if len(donors) > 0 && donors[0].is(database.Replica) && loss.Condition != policy.LossPrimaryWorks {
+		if rest := r.loss(donors[0].member, all); !rest.Since.IsZero() && !rest.Since.Before(loss.Since) {
+			loss.Donor, loss.Rest = donors[0].Site, &rest
+		}
+	}
+	return loss, warnings
+}
+
+// checkCaughtUp is met if the target has the data of all donors, or if the run no longer waits for
+// them. The target must have applied its own log: MariaDB deletes that when it follows another server.
+func (r *databases) checkCaughtUp(ctx context.Context, s replicaSet) Condition {
+	all, err := readRecords(ctx, r.cluster)
+	if err != nil {
+		return unchecked(err)
+	}
+	u := r.catchUps[s.Name]
+	if u == nil {
+		u = &catchUp{began: time.Now()}
+		u.donors, _ = s.donors(ctx, all)
+		r.catchUps[s.Name] = u
+	}
+	if d := u.next(s.target, min(catchUpLimit, r.plan.Timeout/2)); d != nil {
+		c := Condition{Text: fmt.Sprintf("%s is at %v, and %s at %v", s.target, s.target.position(), d.Site, d.goal)}
+		if !d.followed {
+			c.Change = "catch up from " + string(d.Site)
+		}
+		return c
+	}
+	c := Condition{Met: true, remarks: u.results(s.target)}
+	stated := r.run.confirmedLoss(s.Name)
+	switch from := (Instance{s.Name, stated.Donor}); {
+	case stated.Rest == nil:
+	case slices.Contains(r.run.CaughtUp, from) || u.reached(s, stated.Donor):
+		c.CaughtUp = []Instance{from}
+	case !tolerable(stated.Worst()) && !r.run.DataLoss: // only the catch-up has satisfied the rule data-loss
+		return Condition{Text: words.Join(append(c.remarks, "waiting for a confirmation"), "; "), Question: &Question{Losses: []policy.Loss{stated.Worst()}}}
+	}
+	return c
+}
+
+// next returns the donor for which the run waits, or nil. It drops the donors without progress.
+func (u *catchUp) next(target *member, limit time.Duration) *donor {
+	for _, d := range u.donors {
+		if d.dropped || target.position().Covers(d.goal) {
+			continue
+		}
+		if now := fmt.Sprint(target.state.Received, target.state.Applied, d.state.Applied); now != d.progress {
+			d.progress, d.moved = now, time.Now()
+		}
+		d.dropped = time.Since(d.moved) > catchUpPatience || time.Since(u.began) > limit || errors.Is(d.failure, database.ErrRebuild)
+		if !d.dropped {
+			return d
+		}
+	}
+	return nil
+}
+
+// reached reports whether the target has the data of the member at a site.
+func (u *catchUp) reached(s replicaSet, site policy.SiteID) bool {
+	has := s.target.position().Covers
+	return slices.ContainsFunc(u.donors, func(d *donor) bool { return d.Site == site && has(d.goal) }) ||
+		slices.ContainsFunc(s.others, func(m *member) bool { return m.Site == site && m.is(database.Replica) && has(m.position()) })
+}
+
+// results returns a sentence for each donor that the target has not reached, and for the best of the others.
+func (u *catchUp) results(target *member) (list []string) {
+	for _, d := range u.donors {
+		if target.position().Covers(d.goal) {
+			return append(list, fmt.Sprintf("%s has caught up with %s", target, d.Site))
+		}
+		reason := "that took too long" + words.Prefix(": ", target.state.Stopped)
+		if d.failure != nil {
+			reason = d.failure.Error()
+		}
+		list = append(list, fmt.Sprintf("Warning: %s has not caught up with %s, which is at %v: %s", target, d.Site, d.goal, reason))
+	}
+	return list
+}
+
+// catchUp makes each target replicate from its current donor. A failure never stops the run.
+func (r *databases) catchUp(ctx context.Context) error {
+	for _, s := range r.sets {
+		u := r.catchUps[s.Name]
+		if _, reason := r.behind(s); u == nil || reason != "" || !s.target.is(database.Replica) {
+			continue
+		}
+		if d := u.next(s.target, min(catchUpLimit, r.plan.Timeout/2)); d != nil && !d.followed {
+			d.feed(ctx, s.target)
+		}
+	}
+	return nil
+}
+
+// feed makes the target follow the donor, as soon as the donor can send the log that follows that of the target.
+func (d *donor) feed(ctx context.Context, target *member) {
+	if d.failure = d.err; d.err != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpPatience)
+	defer cancel()
+	if d.is(database.Replica) {
+		d.failure = d.control.Relay(ctx)
+		if !d.database.Engine.AppliesOnPromotion && !d.state.Applied.Covers(target.position()) {
+			return // it would reject a replica that is ahead of its binary log
+		}
+	}
+	if d.followed = true; !target.follows(d.member) {
+		d.failure = errors.Join(d.failure, target.control.Follow(ctx, d.control.Address()))
+	}
+}
