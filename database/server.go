@@ -34,6 +34,21 @@ type Position interface {
 	String() string
 }
 
+// Continues reports whether p covers an earlier position that the same primary has written. Covers alone
+// proves nothing across a promotion: both primaries continue with the same numbers.
+func Continues(p, earlier Position) bool {
+	if !p.Covers(earlier) {
+		return false
+	}
+	switch p := p.(type) {
+	case WAL:
+		return p.Timeline == earlier.(WAL).Timeline
+	case GTIDs:
+		return !slices.ContainsFunc(earlier.(GTIDs), func(g GTID) bool { return p.last(g.Domain).Server != g.Server })
+	}
+	return true
+}
+
 // State is the state of a server at a moment.
 type State struct {
 	Role Role

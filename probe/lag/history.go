@@ -53,9 +53,19 @@ func (h *history) thin() {
 // lacks even the oldest record.
 func (h history) reached(p database.Position) time.Time {
 	for i := len(h) - 1; i >= 0 && p != nil; i-- {
-		if p.Covers(h[i].position) {
+		if database.Continues(p, h[i].position) {
 			return h[i].at
 		}
 	}
 	return time.Time{}
+}
+
+// advance returns the time that a replica has reached at position p. It had reached the time before at position
+// last. That still holds if the records prove less, for example just after a promotion.
+func (h history) advance(before time.Time, last, p database.Position) time.Time {
+	at := h.reached(p)
+	if last != nil && p != nil && p.Covers(last) && before.After(at) {
+		return before
+	}
+	return at
 }

@@ -70,11 +70,12 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 		m.err = err
 		return
 	}
+	last := m.state
 	m.state, m.read, m.ended, m.failed, m.err = state, start, end, time.Time{}, nil
 	if state.Role == database.Primary {
 		t.addPrimary(m)
 	} else {
-		t.addReplica(m)
+		t.addReplica(m, last)
 	}
 }
 
@@ -159,9 +160,10 @@ func (m *member) confirmedBy(s database.Standby) bool {
 	return s.Sync && m.read.Sub(last) <= confirmWithin
 }
 
-func (t *tracker) addReplica(m *member) {
+func (t *tracker) addReplica(m *member, last database.State) {
 	m.written = nil
-	m.received, m.applied = t.history.reached(m.state.Received), t.history.reached(m.state.Applied)
+	m.received = t.history.advance(m.received, last.Received, m.state.Received)
+	m.applied = t.history.advance(m.applied, last.Applied, m.state.Applied)
 	p, err := t.primary()
 	measured := err == nil && m.read.Sub(p.read) <= maxSkew
 	if !measured || m.received.IsZero() || m.diverged {

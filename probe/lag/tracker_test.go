@@ -419,3 +419,35 @@ func TestAnswerHidesUnreachable(t *testing.T) {
 		t.Errorf("found %+v, expected a refused session", found)
 	}
 }
+
+// TestDivergedReplica has a replica with the transactions of another primary. Their numbers must not
+// count as those of the current primary, before or after that has passed them.
+func TestDivergedReplica(t *testing.T) {
+	gtid := func(server uint32, n uint64) database.Position { return database.GTIDs{{Server: server, Sequence: n}} }
+	wal := func(timeline uint32, n uint64) database.Position { return database.WAL{Timeline: timeline, LSN: n} }
+	for _, tt := range []struct {
+		at               func(writer uint32, n uint64) database.Position
+		primary, replica uint32 // writers after the fork
+	}{{gtid, 2, 1}, {wal, 1, 2}} {
+		at := tt.at
+		r := newRig()
+		measure := func(written, b, c database.Position) {
+			r.now = r.now.Add(time.Second)
+			r.add(r.members[0], database.State{Role: database.Primary, Written: written}, nil, r.now, r.now)
+			for i, p := range []database.Position{b, c} {
+				r.add(r.members[i+1], database.State{Role: database.Replica, Received: p, Applied: p}, nil, r.now.Add(replicaDelay), r.now.Add(replicaDelay))
+			}
+		}
+		for range 3 {
+			measure(at(1, 100), at(1, 100), at(1, 100))
+		}
+		forked := r.now
+		for n := uint64(101); n < 110; n++ {
+			written := at(tt.primary, n)
+			measure(written, at(tt.replica, 105), written)
+			if b, c := r.current().Member("b"), r.current().Member("c"); !b.CompleteTo.Equal(forked) || !c.CompleteTo.Equal(r.now) {
+				t.Errorf("at %v: found b complete to %v and c to %v, expected %v and %v", written, b.CompleteTo, c.CompleteTo, forked, r.now)
+			}
+		}
+	}
+}
