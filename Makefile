@@ -201,7 +201,7 @@ soak-plans: build
 	PHAROS_FAULTS=1 $(PLANS) -parallel 1 -run 'Plan/faults'
 	PHAROS_RETURNS=4 $(PLANS) -parallel 1 -run 'Plan/return'
 	PHAROS_SWITCHOVERS=10 PHAROS_LOSSES=10 $(PLANS) -parallel 1 -run 'Plan/(planned|loss)'
-	$(PLANS) -parallel 2 -run 'Plan/(catch-up|mistakes|promoted|passed-fence)'
+	$(PLANS) -parallel 2 -run 'Plan/(catch-up|member-down|mistakes|promoted|passed-fence)'
 
 # Recovery points while the owner, the database servers and the store fail: half an hour.
 soak-recovery: build

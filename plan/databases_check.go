@@ -25,12 +25,15 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 		return assessment{}, err
 	}
 	a := assessment{needed: true, obstacles: r.sharedServers(), question: Question{Statements: r.statements()}}
+	if r.run.Planned() && len(a.question.Statements) > 0 { // step fence would wait with blocked writes
+		a.delay = r.sessionsRemain()
+	}
 	for _, s := range r.sets {
 		a.elsewhere = a.elsewhere || !s.target.open() || slices.ContainsFunc(s.others, (*member).writablePrimary)
 		loss, unused := r.expectCatchUp(ctx, s, all, r.loss(s.target, all))
 		a.question.Losses, a.warnings = append(a.question.Losses, loss), append(a.warnings, unused...)
 		if r.run.Planned() {
-			a.obstacles = append(a.obstacles, r.sourceObstacles(s)...)
+			a.obstacles = append(a.obstacles, r.sourceObstacles(s, all)...)
 			a.obstacles = append(a.obstacles, r.errantObstacles(ctx, s)...)
 		}
 		a.obstacles = append(a.obstacles, r.targetObstacles(ctx, s, loss)...)
@@ -59,10 +62,10 @@ func (r *databases) sharedServers() []words.Obstacle {
 }
 
 // sourceObstacles returns the obstacles of a planned run outside the target.
-func (r *databases) sourceObstacles(s replicaSet) []words.Obstacle {
+func (r *databases) sourceObstacles(s replicaSet, all records) []words.Obstacle {
 	var list []words.Obstacle
 	for _, m := range s.others {
-		if m.err != nil {
+		if m.err != nil && !s.dispensable(m, all) {
 			list = append(list, m.outage())
 		}
 		if !m.is(database.Primary) {

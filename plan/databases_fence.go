@@ -33,14 +33,17 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 	switch {
 	case len(open) > 0:
 		return unmet(open, "", "block writes, disconnect clients")
-	case len(unknown) == 0, r.run.Planned():
-		return unmet(unknown, "", "")
+	case len(unknown) == 0:
+		return Condition{Met: true}
 	}
-	if c := r.ask(Question{Statements: r.statements()}); c != nil {
+	switch c := r.ask(Question{Statements: r.statements()}); {
+	case c != nil && r.run.Planned(): // it asks only at its start: this member may be the source
+		return unmet(unknown, "", "")
+	case c != nil:
 		return *c
 	}
-	if wait := time.Until(r.members.lockedSince().Add(lockExpiry)); wait > 0 {
-		return Condition{Text: fmt.Sprintf("an earlier run may still have a session at an unreachable site for %s", wait.Round(time.Second))}
+	if reason := r.sessionsRemain(); reason != "" {
+		return Condition{Text: reason}
 	}
 	return Condition{Met: true, Text: "partly by confirmation"}
 }

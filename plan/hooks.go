@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // lostSourceTimeout limits the program of the hook fence in unplanned runs.
@@ -26,7 +27,7 @@ type Hook struct {
 type hooks struct {
 	*execution
 	stopped   bool  // the program of the hook fence has run
-	stopError error // of that program in an unplanned run; nil if it has succeeded
+	stopError error // why applications may still run; nil if that program has succeeded for all sites
 }
 
 func newHooks(x *execution) resource { return &hooks{execution: x} }
@@ -85,9 +86,13 @@ func (h *hooks) stop(ctx context.Context) error {
 	if h.stopped {
 		return nil
 	}
+	absent := h.absent(ctx)
 	err := h.runHook(ctx, h.plan.Fence.Exec, h.fenceTimeout(!h.run.Planned()))
 	if err != nil && (h.run.Planned() || ctx.Err() != nil) {
 		return err
+	}
+	if len(absent) > 0 && slices.ContainsFunc(h.plan.Fence.Exec, func(arg string) bool { return strings.Contains(arg, "{from}") }) {
+		err = fmt.Errorf("the hook has left out %s, which is unreachable", words.Join(absent, ", "))
 	}
 	if h.stopped, h.stopError = true, err; err != nil {
 		h.log.Warn("the run continues without the hook fence", "error", err)
@@ -118,16 +123,27 @@ func (h *hooks) commandLine(program []string) string {
 	return strings.Join(h.arguments(program, h.run.From[0], h.run.To), " ")
 }
 
+// absent returns the sites that the services leave, and that are down with the consent of an operator.
+func (h *hooks) absent(ctx context.Context) []policy.SiteID {
+	if len(h.run.Confirmed) == 0 {
+		return nil
+	}
+	status, _ := h.cluster.State(ctx) // fails only while the node stops
+	return slices.DeleteFunc(h.run.absentSites(status), func(s policy.SiteID) bool { return !slices.Contains(h.run.From, s) })
+}
+
 // runHook runs the program of a hook. If its arguments have {from}, it runs for all sites that the
-// services leave, at the same time.
+// services leave, at the same time. It leaves out the absent sites.
 func (h *hooks) runHook(ctx context.Context, program []string, timeout time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var all supervise.WaitGroup
-	failed := make([]error, len(h.run.From))
-	for i, from := range h.run.From {
+	absent := h.absent(ctx)
+	sites := slices.DeleteFunc(slices.Clone(h.run.From), func(s policy.SiteID) bool { return slices.Contains(absent, s) })
+	failed := make([]error, len(sites))
+	for i, from := range sites {
 		argv := h.arguments(program, from, h.run.To)
-		if i > 0 && slices.Equal(argv, h.arguments(program, h.run.From[0], h.run.To)) {
+		if i > 0 && slices.Equal(argv, h.arguments(program, sites[0], h.run.To)) {
 			break
 		}
 		all.Go(ctx, func() {

@@ -33,7 +33,8 @@ type assessment struct {
 	needed    bool             // the services can be unhealthy at the target until the run has moved a part
 	obstacles []words.Obstacle // in an unplanned run, those that are not vital become warnings
 	warnings  []string         // consequences of the run that do not prevent it
-	question  Question         // for an unplanned run
+	question  Question         // its losses are those of an unplanned run
+	delay     string           // why the run must wait after the confirmation; "" if it need not
 }
 
 // action is the part of a step that concerns one resource.

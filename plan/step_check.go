@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -40,9 +41,17 @@ func (s checkStep) check(ctx context.Context) Condition {
 		return Condition{Text: strings.Join(obstacles, "; "), Obstacles: obstacles, Warnings: found.warnings}
 	}
 	found.question.Lost = s.redirection(status, true).Lost
-	if c := s.ask(found.question); c != nil && !s.run.Planned() {
-		c.Warnings = found.warnings
+	if s.run.Planned() {
+		found.question = Question{Statements: found.question.Statements}
+	}
+	if c := s.ask(found.question); c != nil {
+		if c.Warnings = found.warnings; s.run.Planned() {
+			c.Text += " that " + words.And(words.Each(found.question.Statements, Statement.String))
+		}
 		return *c
+	}
+	if found.delay != "" {
+		return Condition{Text: found.delay, Warnings: found.warnings}
 	}
 	failed, detected := failedSince(status, s.plan.Services, s.run.From)
 	text := strings.Join(append([]string{"no obstacles"}, found.warnings...), ". Warning: ")
@@ -70,6 +79,7 @@ func (x *execution) assess(ctx context.Context, status policy.Status) (assessmen
 			return all, err
 		}
 		all.elsewhere, all.needed, all.question = all.elsewhere || a.elsewhere, all.needed || a.needed, all.question.and(a.question)
+		all.delay = cmp.Or(all.delay, a.delay)
 		all.obstacles, all.warnings = append(all.obstacles, a.obstacles...), append(all.warnings, a.warnings...)
 	}
 	return all, nil

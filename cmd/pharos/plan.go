@@ -162,7 +162,10 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 			return printedError{exitFailed}
 		case run.State.Final():
 			return a.endRun(run)
-		case !run.Moved.IsZero() && !run.Planned() && run.Problem != "":
+		case run.AwaitsReturn():
+			if run.Planned() && a.output != "json" {
+				p.linef("%s", plannedLoss(run))
+			}
 			return a.endRun(run)
 		}
 		sleep(ctx, 200*time.Millisecond)
@@ -197,7 +200,7 @@ func (a *app) endRun(run plan.Run) error {
 	case plan.Partial:
 		return &partialError{cmp.Or(run.Problem, incompleteSteps(run)) + ". Report: pharos plan report " + run.ID}
 	case plan.Running: // an old site may be down for days
-		return &partialError{"the data has no copy yet: " + run.Problem + ". The run continues to copy it: pharos plan status " + run.ID}
+		return &partialError{"copies of the data are missing: " + run.Problem + ". The run continues to make them: pharos plan status " + run.ID}
 	}
 	return fmt.Errorf("%s %s was %s: %s", run.Kind, run.ID, run.State, run.Problem)
 }

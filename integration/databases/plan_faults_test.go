@@ -60,7 +60,7 @@ func (e engineOfPlan) faults(c *cluster) []fault {
 		{name: "hook fails", step: "fence", reason: "exit status 7", hook: "exit 7", long: true},
 		{name: "hook hangs", step: "fence", reason: "applications at the source are running", hook: "touch reached; exec sleep 600", expires: true},
 		{
-			name: "synchronous replica down", step: "fence", reason: "orders at city-b is unreachable", visible: "obstacle: orders at city-b is unreachable",
+			name: "synchronous replica down", step: "fence", reason: "orders at city-b is unreachable", visible: "1. orders at city-b accepts no writes",
 			cause: func() {
 				e.sql("city-a", e.asynchronous)
 				_ = e.processes["city-b"].Kill()

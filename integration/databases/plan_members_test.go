@@ -1,6 +1,7 @@
 package databases
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -36,4 +37,35 @@ func testCatchUp(t *testing.T, c *cluster, e engineOfPlan) {
 	if err := l.missing(e.rows("remote")); err != nil {
 		t.Error(err)
 	}
+}
+
+// testMemberDown moves the service while city-b is down, and the commits of city-a wait for it.
+func testMemberDown(t *testing.T, c *cluster, e engineOfPlan) {
+	c.ready("remote", "switchover")
+	if e.name == "mariadb" {
+		e.sql("city-a", "SET GLOBAL rpl_semi_sync_master_timeout = 3600000")
+	}
+	l := startLoad(t, "member-down", 20, e.followDNS())
+	l.more(t)
+	_ = c.link("city-b", c.network.unplug)
+	e.killServer("city-b")
+	c.nodes["city-b"].Kill()
+	e.listFault(c, fault{name: "city-b is down", visible: "1. orders at city-b accepts no writes (replica, unreachable"})
+	out, err := c.pharos("remote", "yes\n", "switchover", "to-remote", "--reason", "CHG-12")
+	t.Log(out)
+	for _, want := range []string{"shop: now at remote.", "Data loss: none", "orders at city-b is unreachable", "exit status 3"} {
+		if !strings.Contains(fmt.Sprint(out, err), want) {
+			t.Fatalf("found no %q, %v", want, err)
+		}
+	}
+	l.more(t)
+	members := startChecker(t, e, "members")
+	e.start("city-b")
+	_ = c.link("city-b", c.network.plug)
+	c.nodes["city-b"].Launch()
+	c.ready("city-a", "failback")
+	l.stop()
+	members.stop()
+	members.check()
+	e.complete(l)
 }

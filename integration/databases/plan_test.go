@@ -164,7 +164,10 @@ func (c *cluster) ready(site, kind string, flags ...string) {
 		if r, err := c.lastRun(site); err == nil && !r.ended() {
 			return fmt.Errorf("found %+v, expected that the last run has ended", r)
 		}
-		_, err := c.pharos(site, "", append([]string{kind, "to-remote", "--dry-run"}, flags...)...)
+		out, err := c.pharos(site, "", append([]string{kind, "to-remote", "--dry-run"}, flags...)...)
+		if planned := kind != "failover" && !slices.Contains(flags, "--unplanned"); planned && strings.Contains(out, "Confirm it by phone") {
+			return fmt.Errorf("found a member that is down in\n%s", out)
+		}
 		return err
 	})
 }
@@ -276,6 +279,7 @@ var scenarios = []struct {
 	{"mistakes", testMistakes, "postgresql"},
 	{"loss", testLoss, ""},
 	{"catch-up", testCatchUp, ""},
+	{"member-down", testMemberDown, ""},
 	{"passed-fence", testPassedFence, ""},
 }
 

@@ -1,0 +1,50 @@
+package plan
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+)
+
+// TestMemberDown moves the shop while city-b has no power. Nothing is lost, writes are blocked as
+// briefly as ever, and city-b follows the new primary after its return.
+func TestMemberDown(t *testing.T) {
+	for _, engine := range database.Engines() {
+		var run Run
+		w := simulate(t, schedule{engine: engine}, nil, func(ctx context.Context, w *world) {
+			w.locked(func() { w.switchOff("city-b") })
+			time.Sleep(voteExpiry + tick)
+			run = w.execute(ctx, Request{Kind: Switchover})
+			w.locked(func() {
+				if !w.judge(run, "city-a") {
+					t.Errorf("%s: expected that all members follow remote", engine)
+				}
+			})
+		})
+		w.expect(t, recordTexts(run), "orders at city-b accepts no writes (replica, unreachable since 00:00:01)",
+			"partly by confirmation. Applications there may still run: the hook has left out city-b", "protect ok")
+		if blocked := run.record(StepPromote).Ended.Sub(run.Blocked); blocked > 5*time.Second || !run.Compared() || len(run.Losses()) > 0 {
+			t.Errorf("%s: found writes blocked for %s, the searches %q and the losses %v", engine, blocked, run.Searched, run.Losses())
+		}
+	}
+}
+
+// TestIndispensableMembers are obstacles of a planned run, whatever an operator would confirm.
+func TestIndispensableMembers(t *testing.T) {
+	for want, fail := range map[string]func(*world){
+		"orders at city-a is unreachable": func(w *world) { w.switchOff("city-a") },
+		"orders at city-b: session refused": func(w *world) {
+			w.sites["city-b"].refusal = &database.Error{Fault: database.Refused, Err: context.Canceled}
+		},
+	} {
+		var f Forecast
+		w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+			w.locked(func() { fail(w) })
+			time.Sleep(voteExpiry + tick)
+			f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
+		})
+		w.expect(t, f.Obstacles, want)
+	}
+}
