@@ -18,7 +18,11 @@ import (
 func (s replicaSet) dispensable(m *member, all records) bool {
 	last := all.primaries[s.Name]
 	source, err := s.source()
-	return err == nil && !source.replaced(all) && last.Site != m.Site && m.down()
+	stoppedByRun := slices.ContainsFunc(all.open(), func(r Run) bool { // a new run would interrupt its rebuild
+		protect := r.record(StepProtect)
+		return protect != nil && slices.Contains(protect.Rebuild, m.instance())
+	})
+	return err == nil && !stoppedByRun && !source.replaced(all) && last.Site != m.Site && m.down()
 }
 
 // down reports whether the server does not answer, or is starting or stopping.

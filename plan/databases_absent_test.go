@@ -48,3 +48,18 @@ func TestIndispensableMembers(t *testing.T) {
 		w.expect(t, f.Obstacles, want)
 	}
 }
+
+// TestRebuiltMemberIsNotAbsent starts no failback to city-b while the switchover rebuilds city-a.
+func TestRebuiltMemberIsNotAbsent(t *testing.T) {
+	var f Forecast
+	w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
+		w.running.Go(func() {
+			for stopped := false; !stopped && sleep(ctx, time.Second); {
+				w.locked(func() { stopped = !w.sites["city-a"].up() })
+			}
+			f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Failback})
+		})
+		w.execute(ctx, Request{Kind: Switchover})
+	})
+	w.expect(t, f.Obstacles, "orders at city-a is unreachable")
+}
