@@ -77,10 +77,7 @@ func (r *Run) blocksWrites(now time.Time) bool {
 // alarm returns the alarm about a run that has not ended. Its code is empty if there is none.
 func (r *Run) alarm(cfg Config, status policy.Status) policy.AlarmStatus {
 	a := policy.AlarmStatus{Severity: policy.Warning, Cause: "plan/run/" + r.ID, Shared: true, Since: r.Started, Command: "pharos plan status " + r.ID}
-	name, options := fmt.Sprintf("%s %s", r.Kind, r.ID), ""
-	for _, o := range r.Options() {
-		options += fmt.Sprintf(". To %s: %s", o.Effect, o.Command)
-	}
+	name, options := fmt.Sprintf("%s %s", r.Kind, r.ID), r.optionsText()
 	switch {
 	case r.Question != nil:
 		a.Code, a.Title = policy.AlarmRunWaiting, name+" waits for a confirmation"

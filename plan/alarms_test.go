@@ -112,9 +112,9 @@ func TestPromoted(t *testing.T) {
 		primaries []string
 		want      string // part of the text; "" if there is none
 	}{
-		{"before the first run", "", nil, []string{"city-a", "remote"}, ". remote was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover p."},
-		{"after a failback", "city-a", nil, []string{"city-a", "remote"}, ". remote was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover p."},
-		{"after a switchover", "remote", nil, []string{"city-b", "remote"}, ". city-b was promoted outside a plan. To keep its data, and replace that of remote, run pharos failback p --unplanned."},
+		{"before the first run", "", nil, []string{"city-a", "remote"}, ". remote was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover p --reason \"plan p\"."},
+		{"after a failback", "city-a", nil, []string{"city-a", "remote"}, ". remote was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover p --reason \"plan p\"."},
+		{"after a switchover", "remote", nil, []string{"city-b", "remote"}, ". city-b was promoted outside a plan. To keep its data, and replace that of remote, run pharos failback p --unplanned --reason \"plan p\"."},
 		{"in the same metro", "city-a", nil, []string{"city-a", "city-b"}, ". city-b was promoted outside a plan. Stop this server"},
 		{"a former primary returns", "remote", []policy.SiteID{"city-a"}, []string{"city-a", "remote"}, ""},
 		{"unknown", "", nil, []string{"city-a", "city-b"}, ""},

@@ -2,12 +2,16 @@ package plan
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/replication"
 )
+
+// ErrPartlyHealthy means that a service works at a site, but not at all its addresses.
+var ErrPartlyHealthy = errors.New("other addresses are healthy")
 
 // Cluster has the functions of the node that runs need. All of them may be called concurrently.
 type Cluster struct {
@@ -21,11 +25,14 @@ type Cluster struct {
 
 	// Balancers returns the addresses of a service's load balancers at a site.
 	Balancers func(policy.ServiceID, policy.SiteID) []netip.AddrPort
-	// CheckHealth runs the health checks of a service at a site three times in a row.
+	// CheckHealth runs the health checks of a service at a site three times in a row. The error wraps
+	// ErrPartlyHealthy if some of its addresses there have passed.
 	CheckHealth func(context.Context, policy.ServiceID, policy.SiteID) error
 	// Failover makes the metro of a site answer for services. First it declares sites lost.
 	// A dry run returns the effect of these orders.
 	Failover func(ctx context.Context, o Redirection) (policy.Preview, error)
+	// CommandLine returns the command that gives an order.
+	CommandLine func(policy.Order) string
 
 	// Lag returns the state of all databases from the measurements of all nodes. OwnLag has only
 	// those of this node, which are newer.

@@ -47,6 +47,14 @@ func unmet(reasons []string, evidence, change string) Condition {
 	return Condition{Text: strings.Join(reasons, "; "), Change: change}
 }
 
+// tolerated returns a condition that is met, with a warning if c is not.
+func (c Condition) tolerated() Condition {
+	if c.Met {
+		return c
+	}
+	return Condition{Met: true, Partial: true, remarks: []string{"Warning: " + c.Text}}
+}
+
 // unchecked returns the condition after a check that has failed.
 func unchecked(err error) Condition { return Condition{Text: err.Error()} }
 

@@ -118,7 +118,7 @@ func (s replicaSet) noSource(err error) string {
 	if primaries(err) > 0 {
 		return s.wrongPrimaries(err)
 	}
-	return fmt.Sprintf("the primary of %s is unreachable", s.Name)
+	return fmt.Sprintf("the primary of %s is unreachable: see pharos databases", s.Name)
 }
 
 func (s replicaSet) wrongPrimaries(err error) string {

@@ -35,6 +35,8 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 		if r.run.Planned() {
 			a.obstacles = append(a.obstacles, r.sourceObstacles(s, all)...)
 			a.obstacles = append(a.obstacles, r.errantObstacles(ctx, s)...)
+		} else {
+			a.warnings = append(a.warnings, s.fenceWarnings()...)
 		}
 		a.obstacles = append(a.obstacles, r.targetObstacles(ctx, s, loss)...)
 		obstacles, warnings := r.review(ctx, s)
@@ -78,6 +80,17 @@ func (r *databases) sourceObstacles(s replicaSet, all records) []words.Obstacle 
 	}
 	if _, err := s.source(); err != nil {
 		list = append(list, words.NewObstacle(s.wrongPrimaries(err), r.primaryRemedy(s, err)))
+	}
+	return list
+}
+
+// fenceWarnings returns the obstacles of the members that an unplanned run must fence. They do not
+// stop it: the hook fence or an operator can stop these servers.
+func (s replicaSet) fenceWarnings() (list []string) {
+	for _, m := range s.others {
+		if m.err == nil && m.state.Writable {
+			list = append(list, words.Each(m.obstacles(), words.Obstacle.String)...)
+		}
 	}
 	return list
 }

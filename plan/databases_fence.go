@@ -23,7 +23,7 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 	for _, m := range r.outside() {
 		switch {
 		case m.err != nil:
-			unknown = append(unknown, m.problem())
+			unknown = append(unknown, m.outage().String())
 		case m.pending(all):
 			open = append(open, fmt.Sprintf("the promotion of %s by %s can still take effect", m, all.primaries[m.database.Name].Run))
 		case m.state.Writable:
@@ -72,6 +72,9 @@ func (r *databases) blockWrites(ctx context.Context) error {
 		}
 		if err == nil {
 			clients, err = m.control.Fence(ctx)
+		}
+		if err != nil && !r.run.Planned() {
+			err = fmt.Errorf("%w. To continue without its fence, run %s on its host", err, m.database.Engine.StopCommand)
 		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", m, err))

@@ -62,13 +62,12 @@ func (r records) unprotected(fenced map[string]policy.SiteID) []policy.AlarmStat
 			continue
 		}
 		title := fmt.Sprintf("database %s runs at %s since %s; %s has no replica of it yet", name, p.Site, p.Run, words.Join(p.Replaced, ", "))
-		text := fmt.Sprintf("To return, run pharos %s %s", run.opposite(), run.Plan)
+		text := "Once it has one, return with " + run.reverse().command()
 		if run.State.Final() {
 			text += ". For a new replica, run " + run.withoutSource()
 		}
 		if site := fenced[name]; slices.Contains(p.Replaced, site) {
-			back := Run{Request: Request{Kind: run.opposite(), Plan: run.Plan}}
-			text += fmt.Sprintf(". Writes were blocked at %s, which accepted them after its return. If %s is lost, run %s", site, p.Site, back.withoutSource())
+			text += fmt.Sprintf(". Writes were blocked at %s, which accepted them after its return. If %s is lost, run %s", site, p.Site, run.reverse().withoutSource())
 		}
 		list = append(list, policy.AlarmStatus{
 			Code: policy.AlarmNoReplica, Severity: policy.Warning, Cause: "plan/primary/" + name, Shared: true, Since: run.Moved,
@@ -102,9 +101,9 @@ func (r *Runner) Promoted(ctx context.Context, name string, primaries []string) 
 	text := fmt.Sprintf(". %s was promoted outside a plan", words.Join(promoted, ", "))
 	switch {
 	case slices.Contains(promoted, p.To):
-		text += fmt.Sprintf(". To keep its data, and replace that of the others, run pharos failover %s", p.Name)
+		text += ". To keep its data, and replace that of the others, run " + Request{Kind: Failover, Plan: p.Name}.command()
 	case last.Site == p.To:
-		text += fmt.Sprintf(". To keep its data, and replace that of %s, run pharos failback %s --unplanned", p.To, p.Name)
+		text += fmt.Sprintf(". To keep its data, and replace that of %s, run %s", p.To, Request{Kind: Failback, Plan: p.Name}.withoutSource())
 	default:
 		return text + ". Stop this server, and set it up as a new replica"
 	}

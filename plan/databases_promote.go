@@ -36,7 +36,7 @@ func (r *databases) behind(s replicaSet) (database.Position, string) {
 	goal := m.state.Received
 	switch {
 	case m.err != nil:
-		return nil, m.problem()
+		return nil, m.outage().String()
 	case m.state.Role == database.Primary:
 		return m.state.Written, ""
 	case r.run.Planned():
@@ -51,7 +51,11 @@ func (r *databases) behind(s replicaSet) (database.Position, string) {
 	if m.state.Applied.Covers(goal) {
 		return goal, ""
 	}
-	return goal, fmt.Sprintf("%s is at %v, expected %v%s", m, m.state.Applied, goal, words.Prefix(": ", m.state.Stopped))
+	reason := fmt.Sprintf("%s is at %v, expected %v", m, m.state.Applied, goal)
+	if m.state.Stopped != "" {
+		reason += ": " + words.NewObstacle(m.state.Stopped, s.Engine.ResumeAdvice).String()
+	}
+	return goal, reason
 }
 
 // checkOpen is met if the members at the target accept writes, and are recorded as the primaries.
@@ -65,7 +69,7 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 	for _, s := range r.sets {
 		switch m := s.target; {
 		case m.err != nil:
-			missing, change = append(missing, m.problem()), ""
+			missing, change = append(missing, m.outage().String()), ""
 		case !m.state.Open:
 			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.state.Role)+words.Prefix(" of ", m.state.Follows))
 		case all.primaries[s.Name].Site != r.run.To:

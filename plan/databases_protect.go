@@ -47,7 +47,7 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 		change = "block writes of the former primary"
 	}
 	if s.target.err != nil {
-		return Condition{Text: s.target.problem(), Change: change}
+		return Condition{Text: s.target.outage().String(), Change: change}
 	}
 	var missing []string
 	for _, m := range s.others {

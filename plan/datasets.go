@@ -25,13 +25,15 @@ type Replicator interface {
 type datasets struct {
 	*execution
 	ordered map[string]uint64 // by dataset: the number of the last copy since the fence
+	// unreversed is the error with which an unplanned run has left datasets to the step protect; nil if it has not.
+	unreversed error
 }
 
 func newDatasets(x *execution) resource {
 	if len(x.plan.Datasets) == 0 {
 		return nil
 	}
-	return &datasets{x, map[string]uint64{}}
+	return &datasets{execution: x, ordered: map[string]uint64{}}
 }
 
 func (p *Plan) datasetNames() []string {
@@ -43,9 +45,9 @@ func (r *datasets) action(s Step) *action {
 	case s == StepSync && r.run.Planned():
 		return &action{check: r.checkSynced, apply: r.sync}
 	case s == StepPromote:
-		return &action{check: r.checkReversed, apply: r.reverse}
+		return &action{check: r.checkPromoted, apply: r.reverse}
 	case s == StepProtect:
-		return &action{objects: r.plan.datasetNames(), check: r.checkCopiedBack}
+		return &action{objects: r.plan.datasetNames(), check: r.checkCopiedBack, apply: r.reverseLate}
 	}
 	return nil
 }
@@ -59,7 +61,7 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 		at := r.copyAt(d, r.run.To)
 		a.question.Losses = append(a.question.Losses, at.Loss(failed, time.Now()))
 		switch text, inSync := copyText(at, time.Now()); {
-		case !r.run.Planned():
+		case !r.run.Planned() && err == nil: // the question states the loss
 		case err != nil:
 			a.obstacles = append(a.obstacles, words.NewObstacle(err.Error(), "see pharos replication status "+d.Name))
 		case source == r.run.To:
@@ -193,6 +195,22 @@ func (r *datasets) checkReversed(ctx context.Context) Condition {
 	return unmet(reasons, "", promotion)
 }
 
+// checkPromoted lets a rescue continue without a store that fails. Applications can't write there either.
+func (r *datasets) checkPromoted(ctx context.Context) Condition {
+	c := r.checkReversed(ctx)
+	if c.Met || r.unreversed == nil {
+		return c
+	}
+	return unchecked(fmt.Errorf("%w. Step protect tries again. Until then, a copy from the former source can overwrite new files: keep that site off", r.unreversed)).tolerated()
+}
+
+func (r *datasets) reverseLate(ctx context.Context) error {
+	if r.unreversed == nil {
+		return nil
+	}
+	return r.reverse(ctx)
+}
+
 func (r *datasets) reverse(ctx context.Context) error {
 	var failed error
 	for _, d := range r.plan.Datasets {
@@ -204,6 +222,9 @@ func (r *datasets) reverse(ctx context.Context) error {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", d.Name, err))
 		}
 	}
+	if !r.run.Planned() && ctx.Err() == nil {
+		r.unreversed = failed
+	}
 	return failed
 }
 
@@ -211,6 +232,9 @@ func (r *datasets) reverse(ctx context.Context) error {
 // the objects that were written at the former source after the last copy.
 func (r *datasets) checkCopiedBack(ctx context.Context) Condition {
 	if c := r.checkReversed(ctx); !c.Met {
+		if r.unreversed != nil {
+			return Condition{Text: c.Text, Change: "copy from " + string(r.run.To)}
+		}
 		return Condition{Text: c.Text}
 	}
 	var behind, late []string

@@ -73,7 +73,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	} else if len(x.work(StepFence).actions) > 0 {
 		f.expectOutage(all, plan)
 	}
-	_, err = cfg.owner(status, run.To)
+	_, err = cfg.firstOwner(status, &run)
 	for _, err := range []error{run.mayBegin(all, cfg), err} {
 		if err != nil {
 			f.Obstacles = append(f.Obstacles, err.Error())

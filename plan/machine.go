@@ -125,7 +125,7 @@ func (m *Machine) PromotionStarted(now time.Time) {
 // side of a partition. Call it for the run that started later.
 func (m *Machine) Collides(other string) {
 	if m.State == Running {
-		m.State, m.Problem = Paused, fmt.Sprintf("run %s moves the same services and started earlier: abort one of them", other)
+		m.State, m.Problem = Paused, fmt.Sprintf("run %s moves the same services and started earlier: run pharos plan abort %s, or abort the other", other, m.ID)
 	}
 }
 
@@ -340,7 +340,7 @@ func (r *Run) Permits(c Command) error {
 	case c.Action == "skip" && c.Step != "" && c.Step != r.Step:
 		return fmt.Errorf("run %s has left step %s", r.ID, c.Step)
 	case (c.Action == "confirm" || c.Question != nil) && !answers:
-		return fmt.Errorf("run %s asks for another confirmation by now: see pharos plan status %s", r.ID, r.ID)
+		return fmt.Errorf("run %s asks for another confirmation by now", r.ID)
 	case c.Action == "resume" && r.State != Paused:
 		return fmt.Errorf("run %s is %s, not paused", r.ID, r.State)
 	case c.Action == "skip" && !skippable:

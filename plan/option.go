@@ -23,6 +23,9 @@ func (r *Run) Options() []Option {
 	if r.Problem == "" && r.Question == nil {
 		return list // the run makes progress
 	}
+	if r.State == RollingBack {
+		return append(list, Option{r.withoutSource(), "complete the move instead, if the source is lost"})
+	}
 	add(Command{Action: "skip"}, "pharos plan resume "+r.ID+" --skip", "continue without this condition")
 	if r.Step == StepProtect {
 		add(Command{Action: "abort"}, "pharos plan abort "+r.ID, "end the run without these copies")
@@ -38,5 +41,24 @@ func (r *Run) Options() []Option {
 		}
 		list = append(list, Option{r.back(), effect})
 	}
+	if len(list) == 0 && !r.State.Final() { // the promotion can be neither undone nor skipped
+		list = append(list, Option{"pharos status", "show the failures that delay the run"})
+	}
 	return list
+}
+
+// alternatives returns the end of the message that refuses a command.
+func (r *Run) alternatives() string {
+	if text := r.optionsText(); text != "" {
+		return text
+	}
+	return ". To see its steps: pharos plan status " + r.ID
+}
+
+// optionsText returns a sentence for each option, each after ". ".
+func (r *Run) optionsText() (text string) {
+	for _, o := range r.Options() {
+		text += fmt.Sprintf(". To %s: %s", o.Effect, o.Command)
+	}
+	return text
 }

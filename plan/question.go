@@ -14,6 +14,8 @@ type Question struct {
 	Losses     []policy.Loss   `json:"losses,omitempty"`     // of each database and dataset
 	Lost       []policy.SiteID `json:"lost,omitempty"`       // sites that the run declares lost
 	Statements []Statement     `json:"statements,omitempty"` // that the run can't check
+	// Warnings are shown with the question. A confirmation does not depend on them.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Confirmation is an answer to a question.
@@ -61,9 +63,10 @@ func (s Statement) String() string {
 
 func timeOfDay(t time.Time) string { return t.UTC().Format(time.TimeOnly) }
 
-// Consequences returns a sentence for each loss of data, and for the sites that are declared lost.
+// Consequences returns a sentence for each warning, for each loss of data, and for the sites that are declared lost.
 func (q Question) Consequences() []string {
-	return append(words.Each(q.Losses, func(l policy.Loss) string { return "Data loss: " + lossText(l) }), q.effects()...)
+	return slices.Concat(words.Each(q.Warnings, func(w string) string { return "Warning: " + w }),
+		words.Each(q.Losses, func(l policy.Loss) string { return "Data loss: " + lossText(l) }), q.effects())
 }
 
 // Sentences returns all parts of the question, for a record of its confirmation.
@@ -156,7 +159,7 @@ func subset[T comparable](list, of []T) bool {
 
 // and returns a question with the parts of both questions.
 func (q Question) and(o Question) Question {
-	return Question{slices.Concat(q.Losses, o.Losses), slices.Concat(q.Lost, o.Lost), slices.Concat(q.Statements, o.Statements)}
+	return Question{Losses: slices.Concat(q.Losses, o.Losses), Lost: slices.Concat(q.Lost, o.Lost), Statements: slices.Concat(q.Statements, o.Statements)}
 }
 
 // Accepted returns everything that operators have confirmed, the oldest first.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Errors of requests, for errors.Is. Their text is not a part of the error that a request returns.
@@ -35,7 +36,7 @@ func (r refusal) Unwrap() error { return r.kind }
 // Start checks a request and stores a run. Its owner is a node at the new site, which begins at once.
 func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 	if strings.TrimSpace(q.Reason) == "" {
-		return Run{}, refuse(ErrInvalid, "a %s needs a reason", q.Kind)
+		return Run{}, refuse(ErrInvalid, "a %s needs a reason: %s", q.Kind, q.command())
 	}
 	cfg := r.config()
 	plan, run, err := r.newRun(ctx, cfg, q)
@@ -57,7 +58,7 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 	if err != nil {
 		return run, err
 	}
-	if run.Owner, err = cfg.owner(status, run.To); err != nil {
+	if run.Owner, err = cfg.firstOwner(status, &run); err != nil {
 		return run, err
 	}
 	run.ID = plan.Name + "-" + strings.ToLower(rand.Text()[:4])
@@ -76,6 +77,20 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 		}
 	}
 	return run, storeRecord(ctx, r.cluster, policy.KindRun, run.ID, run, run.rank(), q.Author, q.Reason, false)
+}
+
+// firstOwner returns the node that begins a run. A rescue does not need a node at the target, unless
+// it would declare that site lost.
+func (c Config) firstOwner(status policy.Status, run *Run) (policy.NodeID, error) {
+	owner, err := c.owner(status, run.To)
+	if err == nil {
+		return owner, nil
+	}
+	staysIn := status.HasQuorum || !slices.Contains(unreachableSites(status), run.To)
+	if !run.Planned() && staysIn && slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Name == c.Node }) {
+		return c.Node, nil
+	}
+	return "", refuse(ErrConflict, "%s", words.NewObstacle(err.Error(), "run systemctl start pharos on its host, or give the command there if only the network has failed"))
 }
 
 // ready checks the first condition of a run without taking locks.
@@ -188,7 +203,7 @@ func (r *Runner) Command(ctx context.Context, c Command) error {
 	}
 	resumesHere := takesOver && c.Action == "resume" && !run.State.Final()
 	if err := run.Permits(c); err != nil && !resumesHere {
-		return refuse(ErrConflict, "%v", err)
+		return refuse(ErrConflict, "%v%s", err, run.alternatives())
 	}
 	c.Step = run.Step
 	return storeRecord(ctx, r.cluster, policy.KindRunCommand, c.Run, c, 0, c.Author, c.Reason, false)

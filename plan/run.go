@@ -217,9 +217,13 @@ func (r *Run) record(s Step) *StepRecord {
 	return nil
 }
 
-// Waiting returns the current step if its condition has not been met for some seconds, else nil.
+// Waiting returns the current step if its condition has not been met for some seconds, or if its
+// rollback does not end. Otherwise, it returns nil.
 func (r *Run) Waiting(now time.Time) *StepRecord {
 	s := r.record(r.Step)
+	if r.stuck(now) {
+		return s
+	}
 	unmet := r.State == Running && r.Problem != ""
 	if begun := s != nil && s.Result == ""; !unmet || !begun || now.Sub(s.Started) < 3*time.Second {
 		return nil

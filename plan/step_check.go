@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -44,6 +45,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 	if s.run.Planned() {
 		found.question = Question{Statements: found.question.Statements}
 	}
+	found.question.Warnings = found.warnings
 	if c := s.ask(found.question); c != nil {
 		if c.Warnings = found.warnings; s.run.Planned() {
 			c.Text += " that " + words.And(words.Each(found.question.Statements, Statement.String))
@@ -98,21 +100,25 @@ func (s checkStep) obstacles(ctx context.Context, status policy.Status, resource
 	if s.run.Planned() && !resources.needed {
 		list = append(list, s.unhealthy(status)...)
 	}
+	list = append(list, s.overridden(status)...)
 	if len(s.otherAnswers(status)) == 0 {
 		return list
 	}
-	if s.run.Planned() {
-		list = append(list, s.overridden(status)...)
-	}
 	if _, err := s.cluster.Failover(ctx, s.redirection(status, true)); err != nil {
-		list = append(list, s.rejectedOrder(err))
+		list = append(list, s.rejectedOrder(err).VitalIf(len(s.unmoved(status)) > 0))
 	}
 	return list
 }
 
 // rejectedOrder returns the obstacle that the order of the step redirect would fail.
 func (s checkStep) rejectedOrder(err error) words.Obstacle {
-	return words.NewObstacle(err.Error(), "see pharos status").VitalIf(true)
+	switch rule, broken := errors.AsType[*policy.Refusal](err); {
+	case !broken:
+		return words.NewObstacle(err.Error(), "see pharos status")
+	case rule.Remedy != nil:
+		return words.NewObstacle(err.Error(), "run "+s.cluster.CommandLine(*rule.Remedy))
+	}
+	return words.NewObstacle(err.Error(), "repair the endpoints, or change the rule in the section safety and run pharos reload")
 }
 
 // overridden returns the names that an override would keep away from the target.

@@ -42,24 +42,25 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 		case m.WaitingForPeers:
 			waiting = append(waiting, string(m.Node))
 		case m.SameAnswers:
-		case m.Exposed && s.waited(status.Now):
+		case m.Exposed && s.waited(StepRedirect, status.Now):
 			exposed = append(exposed, string(m.Node))
 		default:
-			late = append(late, fmt.Sprintf("%s still has other answers", m.Node))
+			late = append(late, fmt.Sprintf("%s still has other answers: see pharos cluster status", m.Node))
 		}
 	}
 	beside := s.describe(status, s.besideTarget)
-	if !s.waited(status.Now) { // the regular checks may not have found the target up yet
+	if !s.waited(StepRedirect, status.Now) { // the regular checks may not have found the target up yet
 		late = append(late, beside...)
 	}
 	answered := fmt.Sprintf("%d of %d nodes answer %s", len(status.Members)-len(unreachable)-len(waiting)-len(exposed), len(status.Members), s.answers(status))
 	c := join(answered, ": ", append(s.checkEach(ctx), unmet(late, "", "")))
 	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
 	if c.Met {
-		c.Partial = c.Partial || len(unreachable)+len(exposed)+len(beside) > 0
+		overridden := words.Each(checkStep(s).overridden(status), words.Obstacle.String)
+		c.Partial = c.Partial || len(unreachable)+len(exposed)+len(beside)+len(overridden) > 0
 		c.Text += words.Prefix("; unreachable: ", strings.Join(unreachable, ", ")) +
 			words.Prefix("; waiting for peers: ", strings.Join(waiting, ", ")) +
-			words.Prefix("; exposed, with other answers: ", strings.Join(exposed, ", "))
+			words.Prefix("; exposed, with other answers: ", strings.Join(exposed, ", ")) + words.Prefix("; ", strings.Join(overridden, "; "))
 	}
 	return c
 }
@@ -113,11 +114,12 @@ func (s redirectStep) describe(status policy.Status, match func(policy.ServiceSt
 }
 
 // redirectPatience limits the wait for exposed nodes, so that an intruder can't stop a run. It also limits
-// the wait for the target while another site of its metro serves the clients.
+// the wait for the target while another site of its metro serves the clients, and that of a rescue
+// for the last load balancers of a service.
 const redirectPatience = 10 * time.Second
 
-func (s redirectStep) waited(now time.Time) bool {
-	r := s.run.record(StepRedirect)
+func (x *execution) waited(step Step, now time.Time) bool {
+	r := x.run.record(step)
 	return r != nil && now.Sub(r.Started) >= redirectPatience
 }
 
@@ -125,7 +127,11 @@ func (s redirectStep) waited(now time.Time) bool {
 func (x *execution) otherAnswers(status policy.Status) []string {
 	var list []string
 	for _, id := range x.plan.Services {
-		if names := answeredElsewhere(status, id, x.run.To); len(names) > 0 {
+		names := answeredElsewhere(status, id, x.run.To)
+		if !x.run.Planned() && service(status, id).ActiveMetro == metro(status, x.run.To) { // a rescue only warns of overrides
+			names = slices.DeleteFunc(names, func(n policy.NameStatus) bool { return n.Override != "" })
+		}
+		if len(names) > 0 {
 			list = append(list, string(id)+" is answered with "+names[0].Answer)
 		}
 	}
@@ -160,15 +166,19 @@ func (s redirectStep) apply(ctx context.Context) error {
 	return err
 }
 
+// unmoved returns the services that need the order of this step.
+func (x *execution) unmoved(status policy.Status) []policy.ServiceID {
+	return slices.DeleteFunc(slices.Clone(x.plan.Services), func(id policy.ServiceID) bool {
+		v := service(status, id)
+		return v.ActiveMetro == metro(status, x.run.To) && !x.lacksChoice(v)
+	})
+}
+
 // redirection returns the order of this step. Without quorum, it declares unreachable sites lost.
 func (x *execution) redirection(status policy.Status, dryRun bool) Redirection {
 	r := Redirection{Services: x.plan.Services, To: x.run.To, Author: x.run.Author, Reason: x.run.Reason + " (" + x.run.ID + ")", DryRun: dryRun}
 	// The order for a service that has moved already would be rejected, and hold up the others.
-	moved := func(id policy.ServiceID) bool {
-		v := service(status, id)
-		return v.ActiveMetro == metro(status, x.run.To) && !x.lacksChoice(v)
-	}
-	if rest := slices.DeleteFunc(slices.Clone(r.Services), moved); len(rest) > 0 {
+	if rest := x.unmoved(status); len(rest) > 0 {
 		r.Services = rest
 	}
 	if !x.run.Planned() && !status.HasQuorum {

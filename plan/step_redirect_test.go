@@ -51,8 +51,8 @@ func TestExposedNodeCannotStopARun(t *testing.T) {
 		waited  time.Duration
 		want    string
 	}{
-		{true, time.Second, "ns1 still has other answers"},
-		{false, time.Hour, "ns1 still has other answers"},
+		{true, time.Second, "ns1 still has other answers: see pharos cluster status"},
+		{false, time.Hour, "ns1 still has other answers: see pharos cluster status"},
 		{true, redirectPatience, "1 of 2 nodes answer shop with remote; exposed, with other answers: ns1"},
 	} {
 		status := policy.Status{Now: began.Add(tt.waited), Services: []policy.ServiceStatus{answeredWith("shop", "remote")}, Members: []policy.MemberStatus{

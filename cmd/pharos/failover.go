@@ -33,6 +33,9 @@ old answer, and until when. Needs the role approve.`,
 			order.Key = policy.ServiceScope(policy.ServiceID(service)).String()
 			switch {
 			case len(args) == 1 && service == "" && !all && order.Metro == "":
+				if cmd.Flags().Changed("wait") || cmd.Flags().Changed("wait-for") {
+					return usagef("--wait and --wait-for do not apply to a plan, whose run waits for all reachable nodes: leave them out")
+				}
 				f := runFlags{Request: plan.Request{Kind: plan.Failover, Reason: order.Reason}, dryRun: order.DryRun, breakGlass: order.BreakGlass}
 				return a.runPlan(cmd.Context(), args[0], f)
 			case len(args) > 0:

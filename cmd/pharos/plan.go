@@ -129,7 +129,7 @@ func (a *app) runPlan(ctx context.Context, name string, f runFlags) error {
 func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 	p := a.page()
 	var shown []plan.StepRecord
-	var waiting plan.Step // the last step that was shown as waiting
+	var waiting plan.Run // at the last wait that was shown
 	answers := bufio.NewReader(os.Stdin)
 	for {
 		run, err := findRun(ctx, c, id)
@@ -142,8 +142,8 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 		}
 		if a.output != "json" {
 			shown = p.newSteps(run, shown)
-			if s := run.Waiting(time.Now()); s != nil && waiting != s.Step {
-				waiting = s.Step
+			if s := run.Waiting(time.Now()); s != nil && (waiting.Step != s.Step || waiting.State != run.State) {
+				waiting = run
 				p.step(*s)
 				p.options(run)
 			}

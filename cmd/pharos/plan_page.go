@@ -28,7 +28,9 @@ func (p *page) forecast(f plan.Forecast) {
 	p.table(t)
 	for _, s := range f.Steps {
 		for _, w := range s.Now.Warnings {
-			p.linef("%s %s", p.paint(yellow, "warning:"), safeText(w))
+			if q := s.Now.Question; q == nil || !slices.Contains(q.Warnings, w) {
+				p.linef("%s %s", p.paint(yellow, "warning:"), safeText(w))
+			}
 		}
 		if s.Now.Question != nil {
 			p.linef("%s", safeText(questionText(*s.Now.Question)))

@@ -1,16 +1,20 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/summary"
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
@@ -23,7 +27,8 @@ func (n *Node) planCluster() plan.Cluster {
 	return plan.Cluster{
 		Entries: n.planEntries, Store: n.storeEntry, State: n.decision,
 		Balancers: n.balancers, CheckHealth: n.checkHealth, Failover: n.redirect,
-		Lag: n.databases, OwnLag: n.lag.Status, Replicator: n.replicator,
+		CommandLine: func(o policy.Order) string { return summary.Describe(o).Command },
+		Lag:         n.databases, OwnLag: n.lag.Status, Replicator: n.replicator,
 		Copies: func() []replication.Status { return n.newestReplication(n.replicator.Status()) },
 	}
 }
@@ -94,20 +99,32 @@ func (n *Node) balancers(id policy.ServiceID, site policy.SiteID) []netip.AddrPo
 // healthyChecks is the number of successful checks in a row that prove the health of a service.
 const healthyChecks = 3
 
-// checkHealth runs the checks of a service at a site until each has succeeded three times, or any has
-// failed. Checks of the past would not show the effect of a promotion.
+// checkHealth checks all addresses of a service at a site. Without a check, it counts as healthy.
 func (n *Node) checkHealth(ctx context.Context, id policy.ServiceID, site policy.SiteID) error {
+	byAddress := map[netip.Addr][]probe.Target{}
+	n.endpointsAt(id, site, func(t probe.Target) { byAddress[t.Address] = append(byAddress[t.Address], t) })
+	errs := make([]error, len(byAddress))
+	var all supervise.WaitGroup
+	for i, address := range slices.SortedFunc(maps.Keys(byAddress), netip.Addr.Compare) {
+		all.Go(ctx, func() { errs[i] = checkTargets(ctx, byAddress[address]) })
+	}
+	all.Wait()
+	err := cmp.Or(errs...)
+	if err != nil && slices.Contains(errs, nil) {
+		return fmt.Errorf("%w (%w)", err, plan.ErrPartlyHealthy)
+	}
+	return err
+}
+
+// checkTargets runs checks until each has succeeded three times, or any has failed. Checks of the past
+// would not show the effect of a promotion.
+func checkTargets(ctx context.Context, targets []probe.Target) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	const interval = 200 * time.Millisecond
 	left := map[policy.TargetID]int{}
-	var targets []probe.Target
-	n.endpointsAt(id, site, func(t probe.Target) {
-		t.Interval, t.Jitter = max(interval, t.Timeout), 0
-		targets, left[t.ID] = append(targets, t), healthyChecks
-	})
-	if len(targets) == 0 {
-		return nil // without a check, the service counts as healthy
+	for i, t := range targets {
+		targets[i].Interval, targets[i].Jitter, left[t.ID] = max(interval, t.Timeout), 0, healthyChecks
 	}
 	var mu sync.Mutex // guards left
 	healthy := errors.New("healthy")
