@@ -300,13 +300,13 @@ type RunResult struct {
 	Reason   string // why the latest run was not complete
 }
 
-// RunNow orders a run to a target and returns the number of the order.
+// RunNow orders a run to a target and returns the number of the order. The owner then expects another one.
 func (r *Replicator) RunNow(ctx context.Context, dataset, target string) (uint64, error) {
 	var number uint64
 	err := r.Order(ctx, dataset, target, func(o *Orders) {
 		o.Run++
 		o.Full, o.Accept, o.Discard = false, false, false
-		number = o.Run
+		number, o.Next = o.Run, o.Run+1
 	})
 	return number, err
 }

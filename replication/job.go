@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
 )
@@ -38,6 +39,7 @@ type job struct {
 	active    *activeRun // nil between runs
 	lease     *store.Lease
 	changed   chan struct{} // see wake
+	announced chan struct{} // has a value after an order that announces another one
 
 	saved time.Time // State.CompleteTo in the node's data folder. Only run and its callees use it
 }
@@ -59,7 +61,7 @@ const (
 func newJob(cfg Config, d Dataset, target Location, log *slog.Logger) *job {
 	return &job{
 		cfg: cfg, dataset: d, target: target, log: log.With("dataset", d.Name, "target", target.Name),
-		limiter: newLimiter(d.Bandwidth), changed: make(chan struct{}, 1),
+		limiter: newLimiter(d.Bandwidth), changed: make(chan struct{}, 1), announced: make(chan struct{}, 1),
 		state: State{Condition: Waiting},
 	}
 }
@@ -200,6 +202,11 @@ func (j *job) copyWithLease(ctx context.Context, home target) {
 	j.mu.Unlock()
 	lease.Run(ctx, func(ctx context.Context) {
 		j.log.Info("this node replicates the dataset now")
+		var watcher supervise.WaitGroup
+		defer watcher.Wait()
+		watching, stop := context.WithCancel(ctx)
+		defer stop()
+		watcher.Go(ctx, func() { j.watchOrders(watching, lease) })
 		if !j.dataset.method().own(ctx, j, home) {
 			release()
 		}
@@ -238,6 +245,12 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 	}
 	if j.orders != before {
 		j.wake()
+	}
+	if orders.Next > before.Next && orders.Run > j.state.Ended {
+		select {
+		case j.announced <- struct{}{}:
+		default:
+		}
 	}
 }
 

@@ -166,6 +166,8 @@ func (s *State) begin(d Direction) { *s = State{Condition: Waiting, Direction: d
 type Orders struct {
 	Paused bool   `json:"paused,omitempty"`
 	Run    uint64 `json:"run,omitempty"` // grows with each order to run now
+	// Next is the number of an order that a plan may give soon: see watchOrders.
+	Next   uint64 `json:"next,omitempty"`
 	Full   bool   `json:"full,omitempty"`
 	Accept bool   `json:"accept,omitempty"` // apply the changes that block the dataset, once
 	// Discard also overwrites and deletes the objects in State.Kept and State.Foreign, once.
