@@ -64,10 +64,12 @@ type controller interface {
 	// lock returns a description of the session that has the lock, or "" if this session has it now.
 	lock(ctx context.Context) (holder string, err error)
 	inspect(ctx context.Context) (Condition, error)
+	inspectRole(ctx context.Context) (Condition, error)
 	fence(ctx context.Context) (disconnected int, err error)
 	open(ctx context.Context) error
 	follow(ctx context.Context, primary string) error
 	relay(ctx context.Context) error
+	repoint(ctx context.Context, primary string) error
 	promote(ctx context.Context) error
 	protect(ctx context.Context, replicas []State) error
 	needsRebuild(ctx context.Context, replica State) (bool, error)
@@ -128,6 +130,13 @@ func (c *Control) Inspect(ctx context.Context) (Condition, error) {
 	return c.server.inspect(ctx)
 }
 
+// InspectRole is Inspect without the search for obstacles, which is too slow while writes are blocked.
+func (c *Control) InspectRole(ctx context.Context) (Condition, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.server.inspectRole(ctx)
+}
+
 // Fence blocks all writes of applications and disconnects them. It returns the number of ended sessions.
 func (c *Control) Fence(ctx context.Context) (disconnected int, err error) {
 	err = c.change(func() (err error) {
@@ -150,6 +159,11 @@ func (c *Control) Follow(ctx context.Context, primary string) error {
 // Relay makes a replica pass on all log that it has received to its own replicas.
 func (c *Control) Relay(ctx context.Context) error {
 	return c.change(func() error { return c.server.relay(ctx) })
+}
+
+// Repoint is Follow, but may return as soon as the replica has left its former primary.
+func (c *Control) Repoint(ctx context.Context, primary string) error {
+	return c.change(func() error { return c.server.repoint(ctx, primary) })
 }
 
 // Promote makes a replica the primary. If the former primary was fenced, so is the new primary, until Open.

@@ -95,6 +95,23 @@ func (c mariaControl) inspect(ctx context.Context) (Condition, error) {
 	if err != nil {
 		return Condition{}, err
 	}
+	next, err := c.condition(ctx, sources)
+	if err == nil {
+		next.Obstacles, err = c.obstacles(ctx, sources)
+	}
+	return next, err
+}
+
+func (c mariaControl) inspectRole(ctx context.Context) (Condition, error) {
+	sources, err := c.query(ctx, mariaReplication)
+	if err != nil {
+		return Condition{}, err
+	}
+	return c.condition(ctx, sources)
+}
+
+// condition reads the fence before the position, so that the position of a fenced server is final.
+func (c mariaControl) condition(ctx context.Context, sources []row) (Condition, error) {
 	r, err := one(c.query(ctx, "SELECT @@read_only AS fenced, (SELECT count(*) FROM "+mariaClients+") AS clients"))
 	if err != nil {
 		return Condition{}, err
@@ -103,10 +120,7 @@ func (c mariaControl) inspect(ctx context.Context) (Condition, error) {
 	if next.Clients, err = strconv.Atoi(r["clients"]); err != nil {
 		return Condition{}, err
 	}
-	if next.State, err = mariaState(ctx, c, sources); err != nil {
-		return Condition{}, err
-	}
-	next.Obstacles, err = c.obstacles(ctx, sources)
+	next.State, err = mariaState(ctx, c, sources)
 	return next, err
 }
 
@@ -221,6 +235,10 @@ func (c mariaControl) relay(ctx context.Context) error {
 		_, err = c.query(ctx, "START SLAVE SQL_THREAD")
 	}
 	return err
+}
+
+func (c mariaControl) repoint(ctx context.Context, primary string) error {
+	return c.follow(ctx, primary)
 }
 
 // rejectedWithin is the time in which a primary rejects a replica that has transactions which it lacks. Until then, the

@@ -156,6 +156,12 @@ func (c pgControl) inspect(ctx context.Context) (Condition, error) {
 	if err != nil {
 		return Condition{}, err
 	}
+	return c.condition(ctx, obstacles)
+}
+
+func (c pgControl) inspectRole(ctx context.Context) (Condition, error) { return c.condition(ctx, nil) }
+
+func (c pgControl) condition(ctx context.Context, obstacles []row) (Condition, error) {
 	next := Condition{State: State{Role: Unknown}, Writable: true}
 	for _, r := range obstacles {
 		next.Obstacles = append(next.Obstacles, words.NewObstacle(r["cause"], r["next"]).VitalIf(r["vital"] == "t"))
@@ -265,6 +271,33 @@ func (c pgControl) open(ctx context.Context) error {
 }
 
 func (c pgControl) follow(ctx context.Context, primary string) error {
+	return c.changePrimary(ctx, primary, c.connected)
+}
+
+func (c pgControl) repoint(ctx context.Context, primary string) error {
+	return c.changePrimary(ctx, primary, c.leftOthers)
+}
+
+// leftOthers waits until the replica receives nothing from any other server than its primary.
+func (c pgControl) leftOthers(ctx context.Context, host, port string) error {
+	for end := time.Now().Add(connectTimeout); ; {
+		r, err := one(c.query(ctx, "SELECT sender_host, sender_port FROM "+pgReceiver))
+		if err != nil || r["sender_host"] == "" || r["sender_host"] == host && r["sender_port"] == port {
+			return err
+		}
+		if time.Now().After(end) {
+			return errNotConnected
+		}
+		select {
+		case <-ctx.Done():
+			return errNotConnected
+		case <-time.After(5 * time.Millisecond):
+		}
+	}
+}
+
+// changePrimary changes the settings of a replica, and then calls wait.
+func (c pgControl) changePrimary(ctx context.Context, primary string, wait func(ctx context.Context, host, port string) error) error {
 	host, port, err := net.SplitHostPort(primary)
 	if err != nil {
 		return err
@@ -284,7 +317,7 @@ func (c pgControl) follow(ctx context.Context, primary string) error {
 	if err := c.configure(ctx, "primary_conninfo", conninfo, "primary_slot_name", ""); err != nil {
 		return err
 	}
-	return c.connected(ctx, host, port)
+	return wait(ctx, host, port)
 }
 
 // relay has nothing to do: a replica also sends the log that it has not applied.
