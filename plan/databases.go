@@ -29,6 +29,7 @@ type databases struct {
 	*execution
 	members  *members
 	sets     []replicaSet
+	backlog  backlog
 	strays   []Stray             // that this owner or an earlier owner has found
 	searched []string            // see Run.Searched
 	catchUps map[string]*catchUp // by database, from the first check of step sync
@@ -46,6 +47,7 @@ func newDatabases(x *execution) resource {
 		return nil
 	}
 	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.host, x.owns), strays: slices.Clone(x.run.Stray), searched: slices.Clone(x.run.Searched)}
+	r.backlog = backlog{r, map[string]database.Position{}}
 	r.catchUps = map[string]*catchUp{}
 	for i := range x.plan.Databases {
 		set := replicaSet{Database: &x.plan.Databases[i]}
@@ -69,6 +71,8 @@ func newDatabases(x *execution) resource {
 func (r *databases) action(s Step) *action {
 	names := r.plan.databaseNames()
 	switch s {
+	case StepPrepare:
+		return &action{check: r.backlog.checkApplied, apply: r.backlog.mark}
 	case StepFence:
 		return &action{names, r.checkFenced, r.fence, r.reopen}
 	case StepSync:

@@ -20,7 +20,10 @@ import (
 const longestLoss = 5 * time.Second
 
 func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, error) {
-	all, err := r.inspect(ctx)
+	if err := r.members.inspectObstacles(ctx); err != nil {
+		return assessment{}, err
+	}
+	all, err := readRecords(ctx, r.cluster)
 	if err != nil {
 		return assessment{}, err
 	}
@@ -28,7 +31,11 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 	if r.run.Planned() && len(a.question.Statements) > 0 { // step fence would wait with blocked writes
 		a.delay = r.sessionsRemain()
 	}
+	if r.run.Planned() {
+		a.obstacles = append(a.obstacles, r.rebuildObstacles(all)...)
+	}
 	for _, s := range r.sets {
+		a.obstacles = append(a.obstacles, r.unusable("databases."+s.Name+".rebuild", s.Rebuild)...)
 		a.elsewhere = a.elsewhere || !s.target.open() || slices.ContainsFunc(s.others, (*member).writablePrimary)
 		loss, unused := r.expectCatchUp(ctx, s, all, r.loss(s.target, all))
 		a.question.Losses, a.warnings = append(a.question.Losses, loss), append(a.warnings, unused...)

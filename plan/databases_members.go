@@ -31,10 +31,12 @@ type control interface {
 	Ping(context.Context) error
 	Close()
 	Inspect(context.Context) (database.Condition, error)
+	InspectRole(context.Context) (database.Condition, error)
 	Fence(context.Context) (disconnected int, err error)
 	Open(context.Context) error
 	Follow(ctx context.Context, primary string) error
 	Relay(context.Context) error
+	Repoint(ctx context.Context, primary string) error
 	Promote(context.Context) error
 	Protect(ctx context.Context, replicas ...database.State) error
 	NeedsRebuild(ctx context.Context, replica database.State) (bool, error)
@@ -61,7 +63,8 @@ type member struct {
 	dialing *dialing  // nil unless the next session is being opened
 	locked  time.Time // when this session took the lock; zero if it has not
 	state   database.Condition
-	err     error // of the last inspection; nil if state is known
+	read    time.Time // when this session returned state; zero if it has not
+	err     error     // of the last inspection; nil if state is known
 	rejoin  rejoin
 }
 
@@ -139,6 +142,16 @@ func newMembers(databases []Database, h host, permitted func(context.Context) er
 // and takes their locks. Unreachable members have an error; the error of inspect means that another
 // owner has a lock.
 func (a *members) inspect(ctx context.Context) error {
+	return a.refresh(ctx, control.InspectRole, func(*member) bool { return true })
+}
+
+// inspectObstacles is inspect with the obstacles of each member.
+func (a *members) inspectObstacles(ctx context.Context) error {
+	return a.refresh(ctx, control.Inspect, func(*member) bool { return true })
+}
+
+// refresh is inspect for the members that are due or have a new session. The others keep their state.
+func (a *members) refresh(ctx context.Context, read func(control, context.Context) (database.Condition, error), due func(*member) bool) error {
 	if a.permitted != nil && a.stopPings == nil {
 		pinging, stop := context.WithCancel(context.WithoutCancel(ctx))
 		a.stopPings = stop
@@ -154,13 +167,15 @@ func (a *members) inspect(ctx context.Context) error {
 		return err
 	}
 	a.each(ctx, func(m *member) {
-		if m.control == nil {
+		if m.control == nil || !m.read.IsZero() && !due(m) {
 			return
 		}
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
-		if m.state, m.err = m.control.Inspect(ctx); m.err != nil {
+		if m.state, m.err = read(m.control, ctx); m.err != nil {
 			a.drop(m)
+		} else {
+			m.read = time.Now()
 		}
 	})
 	return nil
@@ -237,7 +252,7 @@ func (a *members) drop(m *member) {
 	defer a.mu.Unlock()
 	if m.control != nil {
 		m.control.Close()
-		m.control, m.locked = nil, time.Time{}
+		m.control, m.locked, m.read = nil, time.Time{}, time.Time{}
 	}
 }
 

@@ -6,14 +6,22 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
+// fencedStateAge is the time for which the step sync of a planned run relies on the last state of a fenced member.
+// The step fence has just read it, and promoteTarget reads it again.
+const fencedStateAge = 500 * time.Millisecond
+
 // checkSynced is met if the members at the target have all data that they can get.
 func (r *databases) checkSynced(ctx context.Context) Condition {
-	if err := r.members.inspect(ctx); err != nil {
+	due := func(m *member) bool {
+		return !r.run.Planned() || m.Site == r.run.To || time.Since(m.read) > fencedStateAge
+	}
+	if err := r.members.refresh(ctx, control.InspectRole, due); err != nil {
 		return unchecked(err)
 	}
 	var behind, evidence []string
@@ -60,7 +68,10 @@ func (r *databases) behind(s replicaSet) (database.Position, string) {
 
 // checkOpen is met if the members at the target accept writes, and are recorded as the primaries.
 func (r *databases) checkOpen(ctx context.Context) Condition {
-	all, err := r.inspect(ctx)
+	if err := r.inspectTargets(ctx); err != nil {
+		return unchecked(err)
+	}
+	all, err := readRecords(ctx, r.cluster)
 	if err != nil {
 		return unchecked(err)
 	}
@@ -104,7 +115,11 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	if err := r.storePrimary(ctx, s); err != nil || m.state.Open {
 		return err
 	}
-	// Storing takes time, and the restart of a server can end its fence.
+	repoints := s.Engine.RepointsFirst && m.is(database.Replica)
+	if repoints && r.run.Planned() { // that can take seconds, so the last check follows it
+		r.repoint(ctx, s)
+	}
+	// Storing takes time, the restart of a server can end its fence, and a write may have passed it.
 	if c := r.checkFenced(ctx); !c.Met {
 		return errors.Join(errors.New(c.Text), r.blockWrites(ctx))
 	}
@@ -114,13 +129,8 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	if _, reason := r.behind(s); reason != "" {
 		return errors.New(reason)
 	}
-	if s.Engine.RepointsFirst && m.is(database.Replica) {
+	if repoints && !r.run.Planned() {
 		r.repoint(ctx, s)
-		if r.run.Planned() { // that can take seconds, in which a write may have passed the fence
-			if c := r.checkSynced(ctx); !c.Met {
-				return errors.New(c.Text)
-			}
-		}
 	}
 	prepare := m.control.Promote
 	if m.is(database.Primary) { // its commits must not wait for replicas that have left
@@ -138,7 +148,7 @@ func (r *databases) repoint(ctx context.Context, s replicaSet) {
 		if !m.is(database.Replica) {
 			continue
 		}
-		if err := m.control.Follow(ctx, s.target.control.Address()); err != nil {
+		if err := m.control.Repoint(ctx, s.target.control.Address()); err != nil {
 			r.log.Warn("a replica does not follow the new primary yet", "database", s.Name, "site", m.Site, "error", err)
 		}
 	}

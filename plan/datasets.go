@@ -24,7 +24,8 @@ type Replicator interface {
 // datasets is the resource of all copies of objects and files. Their direction follows the services.
 type datasets struct {
 	*execution
-	ordered map[string]uint64 // by dataset: the number of the last copy since the fence
+	prepared map[string]uint64 // by dataset: the number of the last copy before the fence
+	ordered  map[string]uint64 // the same since the fence
 	// unreversed is the error with which an unplanned run has left datasets to the step protect; nil if it has not.
 	unreversed error
 }
@@ -33,7 +34,7 @@ func newDatasets(x *execution) resource {
 	if len(x.plan.Datasets) == 0 {
 		return nil
 	}
-	return &datasets{execution: x, ordered: map[string]uint64{}}
+	return &datasets{execution: x, prepared: map[string]uint64{}, ordered: map[string]uint64{}}
 }
 
 func (p *Plan) datasetNames() []string {
@@ -42,6 +43,8 @@ func (p *Plan) datasetNames() []string {
 
 func (r *datasets) action(s Step) *action {
 	switch {
+	case s == StepPrepare:
+		return &action{check: r.checkPrepared, apply: r.prepare}
 	case s == StepSync && r.run.Planned():
 		return &action{check: r.checkSynced, apply: r.sync}
 	case s == StepPromote:
@@ -66,11 +69,24 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 			a.obstacles = append(a.obstacles, words.NewObstacle(err.Error(), "see pharos replication status "+d.Name))
 		case source == r.run.To:
 			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s is already copied from %s", d.Name, r.run.To), "to complete the move, run "+r.run.withoutSource()))
-		case !inSync:
+		case !inSync && !catchesUp(at):
 			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s at %s: %s", d.Name, r.run.To, text), "see pharos replication status "+d.Name))
+		case at.Copied == 0 && r.plan.RollbackAfter > 0 && at.Took >= r.plan.RollbackAfter:
+			cause := fmt.Sprintf("a copy of %s without changes takes %s, so the run would be rolled back", d.Name, words.Exact(at.Took))
+			a.obstacles = append(a.obstacles, words.NewObstacle(cause, fmt.Sprintf("set plans.%s.rollback_after to more than twice that time", r.plan.Name)))
+		case at.Condition == replication.Paused:
+			a.obstacles = append(a.obstacles, words.NewObstacle(d.Name+" is paused, so it would not be copied back", "run pharos replication resume "+d.Name))
+		case !inSync:
+			a.warnings = append(a.warnings, fmt.Sprintf("%s at %s lacks the %s: the run copies them before it blocks writes", d.Name, r.run.To, text))
 		}
 	}
 	return a, nil
+}
+
+// catchesUp reports whether a copy that is behind only needs time.
+func catchesUp(s replication.Status) bool {
+	_, known := s.RPO(time.Now())
+	return known && s.Condition != replication.Blocked && s.Condition != replication.Failing
 }
 
 // prefer returns the sites at which all datasets have a store.
@@ -125,6 +141,52 @@ func copyText(s replication.Status, now time.Time) (text string, inSync bool) {
 	return text, inSync
 }
 
+// prepare begins a round of the step prepare.
+func (r *datasets) prepare(ctx context.Context) (err error) {
+	for _, d := range r.plan.Datasets {
+		if r.prepared[d.Name], err = r.order(ctx, d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkPrepared is met if the copies of the round are complete.
+func (r *datasets) checkPrepared(ctx context.Context) Condition {
+	var list []Condition
+	for _, d := range r.plan.Datasets {
+		c, _ := r.completed(ctx, d, r.prepared[d.Name])
+		list = append(list, c)
+	}
+	return join("", "", list)
+}
+
+// order orders a copy to the target, and returns its number.
+func (r *datasets) order(ctx context.Context, d replication.Dataset) (number uint64, err error) {
+	store, err := r.targetStore(d)
+	if err == nil {
+		number, err = r.cluster.Replicator.RunNow(ctx, d.Name, store)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("%s: %w", d.Name, err)
+	}
+	return number, nil
+}
+
+// completed is met if an ordered copy is complete. It also returns the number of changed objects.
+func (r *datasets) completed(ctx context.Context, d replication.Dataset, number uint64) (Condition, int64) {
+	result, err := r.cluster.Replicator.RunResult(ctx, d.Name, d.StoreAt(string(r.run.To)), number)
+	switch {
+	case err != nil:
+		return Condition{Text: fmt.Sprintf("%s: %v", d.Name, err)}, 0
+	case !result.Complete && result.Reason != "":
+		return Condition{Text: d.Name + ": " + strings.TrimSpace(result.Reason)}, 0
+	case !result.Complete:
+		return Condition{Text: d.Name + " is being copied"}, 0
+	}
+	return Condition{Met: true, Text: d.Name}, result.Copied
+}
+
 func (r *datasets) checkSynced(ctx context.Context) Condition {
 	var list []Condition
 	for _, d := range r.plan.Datasets {
@@ -141,18 +203,11 @@ func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition 
 		text, _ := copyText(r.copyAt(d, r.run.To), time.Now())
 		return Condition{Text: d.Name + ": " + text, Change: change}
 	}
-	result, err := r.cluster.Replicator.RunResult(ctx, d.Name, d.StoreAt(string(r.run.To)), number)
-	switch {
-	case err != nil:
-		return Condition{Text: fmt.Sprintf("%s: %v", d.Name, err)}
-	case !result.Complete && result.Reason != "":
-		return Condition{Text: d.Name + ": " + strings.TrimSpace(result.Reason)}
-	case !result.Complete:
-		return Condition{Text: d.Name + " is being copied"}
-	case result.Copied > 0:
-		return Condition{Text: fmt.Sprintf("%s had %d changed objects", d.Name, result.Copied), Change: change}
+	c, changed := r.completed(ctx, d, number)
+	if changed > 0 {
+		return Condition{Text: fmt.Sprintf("%s had %d changed objects", d.Name, changed), Change: change}
 	}
-	return Condition{Met: true, Text: d.Name}
+	return c
 }
 
 func (r *datasets) sync(ctx context.Context) error {
@@ -160,13 +215,9 @@ func (r *datasets) sync(ctx context.Context) error {
 		if r.synced(ctx, d).Change == "" {
 			continue
 		}
-		store, err := r.targetStore(d)
-		var number uint64
-		if err == nil {
-			number, err = r.cluster.Replicator.RunNow(ctx, d.Name, store)
-		}
+		number, err := r.order(ctx, d)
 		if err != nil {
-			return fmt.Errorf("%s: %w", d.Name, err)
+			return err
 		}
 		r.ordered[d.Name] = number
 	}

@@ -43,7 +43,10 @@ func (h *hooks) action(s Step) *action {
 }
 
 func (h *hooks) assess(context.Context, policy.Status) (assessment, error) {
-	return assessment{needed: len(h.plan.Start.Exec) > 0}, nil
+	a, key := assessment{needed: len(h.plan.Start.Exec) > 0}, "plans."+h.plan.Name+".hooks."
+	a.obstacles = slices.Concat(h.unusable(key+"start.exec", h.plan.Start.Exec), h.unusable(key+"start.undo", h.plan.Start.Undo),
+		h.unusable(key+"fence.exec", h.plan.Fence.Exec), h.unusable(key+"fence.undo", h.plan.Fence.Undo))
+	return a, nil
 }
 
 func (h *hooks) prefer(_ context.Context, sites []policy.SiteID) []policy.SiteID { return sites }

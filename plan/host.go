@@ -2,8 +2,10 @@ package plan
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"os/exec"
 	"strings"
 
 	"github.com/scloudstack/pharos/internal/bounded"
@@ -16,9 +18,27 @@ type host struct {
 	connect func(context.Context, *Database, Member) (control, error)
 	dial    func(ctx context.Context, network, address string) (net.Conn, error)
 	exec    func(bounded.Program, context.Context) (output string, err error)
+	// executable returns an error if a program can't be started.
+	executable func(path string) error
 }
 
-var realHost = host{connectMember, (&net.Dialer{}).DialContext, bounded.Program.Run}
+var realHost = host{connectMember, (&net.Dialer{}).DialContext, bounded.Program.Run, executable}
+
+func executable(path string) error {
+	_, err := exec.LookPath(path)
+	return errors.Unwrap(err)
+}
+
+// unusable returns the reason why this node can't start the program of a setting, if it can't.
+func (x *execution) unusable(setting string, program []string) []words.Obstacle {
+	if len(program) == 0 || strings.Contains(program[0], "{") {
+		return nil
+	}
+	if err := x.executable(program[0]); err != nil {
+		return []words.Obstacle{words.NewObstacle(fmt.Sprintf("%s can't be run (%v)", setting, err), "install "+program[0]+" on all nodes with the role plan")}
+	}
+	return nil
+}
 
 func (x *execution) runProgram(ctx context.Context, argv []string) error {
 	x.log.Info("running a program", "program", argv)

@@ -186,6 +186,9 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	r := m.current(now)
 	if m.deadline.IsZero() {
 		m.deadline = now.Add(m.timeout)
+		if m.Step == StepPrepare {
+			m.deadline = m.deadline.Add(max(0, m.oldTTL(now)))
+		}
 	}
 	if !c.Met {
 		c.Text += words.Prefix(": ", m.failure)
@@ -250,13 +253,18 @@ func (m *Machine) current(now time.Time) *StepRecord {
 	return r
 }
 
-// wait delays the next task, each time by twice as much.
+// wait delays the next task, each time by twice as much. While a planned run waits for data, the pause
+// grows by an eighth, because it adds to the outage.
 func (m *Machine) wait(now time.Time) {
 	longest := maxPause
 	if m.Step == StepProtect {
 		longest = copyPause
 	}
-	m.pause = min(max(2*m.pause, firstPause), longest)
+	growth := m.pause
+	if m.Planned() && (m.Step == StepPrepare || m.Step == StepSync) {
+		growth /= 8
+	}
+	m.pause = min(max(m.pause+growth, firstPause), longest)
 	m.next = now.Add(m.pause)
 }
 

@@ -25,6 +25,7 @@ func TestEvidence(t *testing.T) {
 			"done: ",
 			"check ok: no obstacles",
 			"start ok: load balancers at remote accept connections",
+			"prepare ok: remote has caught up",
 			"fence ok: orders accepts no writes at city-a, city-b",
 			"sync ok: remote has all data: orders up to N, photos",
 			"promote ok: orders accepts writes at remote",

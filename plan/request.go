@@ -119,6 +119,9 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 		run.From, run.To = []policy.SiteID{plan.To}, r.returnsTo(ctx, plan, status)
 	}
 	run.Databases, run.Datasets = plan.databaseNames(), plan.datasetNames()
+	if run.Planned() && len(plan.Databases)+len(plan.Datasets)+len(plan.Fence.Exec) > 0 {
+		run.Sequence = preparedSequence
+	}
 	run.setTTL(status, plan)
 	run.Outage.Goal = plan.RTO
 	return plan, run, nil

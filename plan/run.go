@@ -15,6 +15,7 @@ type Step string
 const (
 	StepCheck    Step = "check"    // both sides are ready
 	StepStart    Step = "start"    // the load balancers at the target accept connections
+	StepPrepare  Step = "prepare"  // the target has caught up, and the old TTL has passed
 	StepFence    Step = "fence"    // no database outside the target accepts writes
 	StepSync     Step = "sync"     // the target has all data
 	StepPromote  Step = "promote"  // the databases at the target accept writes
@@ -23,7 +24,10 @@ const (
 	StepProtect  Step = "protect"  // the data is copied from the target to the other sites
 )
 
-// moveSequence has the steps of a switchover, a failover and a failback.
+// preparedSequence has all steps. It is that of a planned run that has data to copy or writes to block.
+var preparedSequence = slices.Insert(slices.Clone(moveSequence), slices.Index(moveSequence, StepFence), StepPrepare)
+
+// moveSequence has the steps of all other runs.
 var moveSequence = []Step{StepCheck, StepStart, StepFence, StepSync, StepPromote, StepVerify, StepRedirect, StepProtect}
 
 // Kind is the kind of a run.

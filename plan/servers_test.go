@@ -267,6 +267,8 @@ func (c *session) Inspect(ctx context.Context) (now database.Condition, err erro
 	return now, err
 }
 
+func (c *session) InspectRole(ctx context.Context) (database.Condition, error) { return c.Inspect(ctx) }
+
 func (c *session) Fence(ctx context.Context) (int, error) {
 	return 1, c.change(ctx, "fence", func(w *world, s *site) error {
 		if s.fenceError != nil {
@@ -312,6 +314,8 @@ func (c *session) Follow(ctx context.Context, primary string) error {
 func (c *session) Relay(ctx context.Context) error {
 	return c.change(ctx, "relay", func(*world, *site) error { return nil })
 }
+
+func (c *session) Repoint(ctx context.Context, primary string) error { return c.Follow(ctx, primary) }
 
 func (c *session) Promote(ctx context.Context) error {
 	return c.change(ctx, "promote", func(w *world, s *site) error {
@@ -373,7 +377,8 @@ func (c *session) Stray(ctx context.Context, history database.Position) (found s
 // files is the dataset. Its stores have the names of their sites.
 type files struct {
 	source  policy.SiteID
-	ordered []time.Time // start of each copy that a run has ordered
+	ordered []time.Time   // start of each copy that a run has ordered
+	backlog time.Duration // that the first copy needs
 }
 
 func storeAt(id policy.SiteID) replication.Location {
@@ -426,7 +431,8 @@ func (p *process) RunNow(context.Context, string, string) (number uint64, err er
 // RunResult lets each copy take a tick. Every second copy finds changes.
 func (p *process) RunResult(_ context.Context, _, _ string, number uint64) (r replication.RunResult, err error) {
 	err = p.do("", func() error {
-		r = replication.RunResult{Complete: time.Since(p.w.files.ordered[number-1]) >= tick, Copied: int64(number % 2)}
+		f := p.w.files
+		r = replication.RunResult{Complete: time.Since(f.ordered[number-1]) >= tick && time.Since(f.ordered[0]) >= f.backlog, Copied: int64(number % 2)}
 		return nil
 	})
 	return r, err

@@ -57,7 +57,7 @@ var (
 		{call: "pause", number: 3},
 		{call: "fence", number: 2},
 		{call: "fence", number: 1},
-		{call: "copy", number: 3},
+		{call: "copy", number: 6},
 		{call: "promote", number: 2},
 		{call: "open", number: 2},
 		{call: "follow", number: 4},

@@ -33,6 +33,7 @@ type work struct {
 var steps = map[Step]func(work) step{
 	StepCheck:    func(w work) step { return checkStep(w) },
 	StepStart:    func(w work) step { return startStep(w) },
+	StepPrepare:  func(w work) step { return prepareStep(w) },
 	StepFence:    func(w work) step { return fenceStep(w) },
 	StepSync:     func(w work) step { return syncStep(w) },
 	StepPromote:  func(w work) step { return promoteStep(w) },
@@ -49,6 +50,7 @@ type execution struct {
 	cluster   Cluster
 	log       *slog.Logger
 	resources []resource
+	rounds    rounds // of the step prepare
 	// owns returns an error if another node may have continued the run. It is nil in a dry run,
 	// which takes no locks.
 	owns func(context.Context) error

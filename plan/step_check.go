@@ -100,6 +100,9 @@ func (s checkStep) obstacles(ctx context.Context, status policy.Status, resource
 	if s.run.Planned() && !resources.needed {
 		list = append(list, s.unhealthy(status)...)
 	}
+	if s.run.Planned() {
+		list = append(list, s.laterObstacles(ctx, status)...)
+	}
 	list = append(list, s.overridden(status)...)
 	if len(s.otherAnswers(status)) == 0 {
 		return list
@@ -119,6 +122,23 @@ func (s checkStep) rejectedOrder(err error) words.Obstacle {
 		return words.NewObstacle(err.Error(), "run "+s.cluster.CommandLine(*rule.Remedy))
 	}
 	return words.NewObstacle(err.Error(), "repair the endpoints, or change the rule in the section safety and run pharos reload")
+}
+
+// laterObstacles returns the reasons for which the steps start and redirect would wait forever.
+func (s checkStep) laterObstacles(ctx context.Context, status policy.Status) []words.Obstacle {
+	var list []words.Obstacle
+	if len(s.work(StepStart).actions) == 0 {
+		for _, refused := range s.refusedBalancers(ctx) {
+			list = append(list, words.NewObstacle(refused, "start that load balancer"))
+		}
+	}
+	for _, m := range status.Members {
+		// A run lowers the TTL at its start, so that answers differ for a moment.
+		if s.owns == nil && m.Reachable && !m.Exposed && !m.WaitingForPeers && !m.SameAnswers && !m.SameConfig {
+			list = append(list, words.NewObstacle(fmt.Sprintf("%s has another configuration and other answers", m.Node), "install the same file on all nodes, and run pharos reload there"))
+		}
+	}
+	return list
 }
 
 // overridden returns the names that an override would keep away from the target.

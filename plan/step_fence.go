@@ -3,7 +3,6 @@ package plan
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -21,9 +20,6 @@ func (s fenceStep) condition() string {
 // check ends at the first part that is not met: an operator confirms the fence of a database only
 // after its applications were stopped.
 func (s fenceStep) check(ctx context.Context) Condition {
-	if wait := s.run.oldTTL(time.Now()); wait > 0 && s.run.Blocked.IsZero() && len(s.actions) > 0 {
-		return Condition{Text: fmt.Sprintf("resolvers have answers with the old TTL for another %s", wait.Round(time.Second))}
-	}
 	var parts []Condition
 	for _, a := range s.actions {
 		c := a.check(ctx)

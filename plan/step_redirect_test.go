@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -34,8 +35,9 @@ func TestOverrideIsAnObstacle(t *testing.T) {
 		},
 	}}}
 	r := New(Config{}, Cluster{
-		State:    func(context.Context) (policy.Status, error) { return status, nil },
-		Failover: func(context.Context, Redirection) (policy.Preview, error) { return policy.Preview{}, nil },
+		State:     func(context.Context) (policy.Status, error) { return status, nil },
+		Failover:  func(context.Context, Redirection) (policy.Preview, error) { return policy.Preview{}, nil },
+		Balancers: func(policy.ServiceID, policy.SiteID) []netip.AddrPort { return nil },
 	}, nil)
 	got := r.ready(t.Context(), Plan{Services: []policy.ServiceID{"shop"}}, Run{Request: Request{Kind: Switchover}, To: "remote"}).Obstacles
 	if want := "an override answers www.shop.example. with 192.0.2.1 (city-a), also after the run: see pharos override list"; !slices.Equal(got, []string{want}) {

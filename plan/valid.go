@@ -53,6 +53,6 @@ func (r *Run) followsPlan(p *Plan) bool {
 // knownSequence reports whether a run has only known steps, each once and in their order. The steps
 // check and fence can't be left out.
 func (r *Run) knownSequence() bool {
-	ordered := slices.DeleteFunc(slices.Clone(moveSequence), func(s Step) bool { return r.position(s) < 0 })
+	ordered := slices.DeleteFunc(slices.Clone(preparedSequence), func(s Step) bool { return r.position(s) < 0 })
 	return slices.Equal(ordered, r.Sequence) && subset([]Step{StepCheck, StepFence, r.Step}, r.Sequence)
 }

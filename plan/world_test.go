@@ -39,6 +39,7 @@ type world struct {
 	plan    Plan
 	kinds   []func(*execution) resource
 	observe func(bounded.Program) // is called with mu for each program; may be nil
+	missing string                // a program that is not installed
 	began   time.Time
 	running sync.WaitGroup // all goroutines
 	// staleReads is the age of the entries when the loop of a runner gets them.
@@ -150,7 +151,7 @@ func (w *world) boot(ctx context.Context, n *node) {
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
 		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p,
 	}, slog.New(slog.DiscardHandler))
-	p.runner.host, p.runner.kinds = host{p.connect, p.dial, p.exec}, w.kinds
+	p.runner.host, p.runner.kinds = host{p.connect, p.dial, p.exec, w.executable}, w.kinds
 	for _, other := range w.nodes {
 		n.seen[other.Name] = time.Now().Add(-voteExpiry)
 	}
@@ -324,6 +325,13 @@ func (p *process) redirect(_ context.Context, r Redirection) (policy.Preview, er
 		p.w.logf("%s: DNS answers with %s", p.Name, r.To)
 		return nil
 	})
+}
+
+func (w *world) executable(path string) error {
+	if path == w.missing {
+		return errors.New("no such file")
+	}
+	return nil
 }
 
 // exec runs the programs of the plan. Their first argument is a site.

@@ -1,0 +1,72 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// backlog is the part of the databases in the step prepare.
+type backlog struct {
+	*databases
+	goals map[string]database.Position // by database: the end of the source's log at the start of the round
+}
+
+// mark begins a round.
+func (b backlog) mark(ctx context.Context) error {
+	if err := b.members.inspect(ctx); err != nil {
+		return err
+	}
+	for _, s := range b.sets {
+		source, err := s.source()
+		if err != nil {
+			return errors.New(s.noSource(err))
+		}
+		b.goals[s.Name] = source.state.Written
+	}
+	return nil
+}
+
+// checkApplied is met if the members at the target have applied the log from before the round.
+func (b backlog) checkApplied(ctx context.Context) Condition {
+	if err := b.inspectTargets(ctx); err != nil {
+		return unchecked(err)
+	}
+	var behind []string
+	for _, s := range b.sets {
+		switch m, goal := s.target, b.goals[s.Name]; {
+		case m.err != nil:
+			behind = append(behind, m.problem())
+		case m.is(database.Replica) && !m.state.Applied.Covers(goal): // any other role is an obstacle
+			behind = append(behind, fmt.Sprintf("%s is at %v, expected %v%s", m, m.state.Applied, goal, words.Prefix(": ", m.state.Stopped)))
+		}
+	}
+	return unmet(behind, "", "")
+}
+
+// inspectTargets reads the state of the members at the target, which are near. It takes all locks.
+func (r *databases) inspectTargets(ctx context.Context) error {
+	return r.members.refresh(ctx, control.InspectRole, func(m *member) bool { return m.Site == r.run.To })
+}
+
+// rebuildObstacles returns the members that an earlier run rebuilds. A new run would interrupt the program,
+// and leave the server stopped.
+func (r *databases) rebuildObstacles(all records) []words.Obstacle {
+	var list []words.Obstacle
+	for _, other := range all.open() {
+		protect := other.record(StepProtect)
+		if protect == nil || other.ID == r.run.ID {
+			continue
+		}
+		for _, m := range r.members.list {
+			if slices.Contains(protect.Rebuild, m.instance()) {
+				list = append(list, words.NewObstacle(fmt.Sprintf("%s %s has not finished the rebuild of %s", other.Kind, other.ID, m), "wait for it with pharos plan status "+other.ID+" --watch"))
+			}
+		}
+	}
+	return list
+}
