@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
+.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -202,6 +202,11 @@ soak-plans: build
 	PHAROS_RETURNS=4 $(PLANS) -parallel 1 -run 'Plan/return'
 	PHAROS_SWITCHOVERS=10 PHAROS_LOSSES=10 $(PLANS) -parallel 1 -run 'Plan/(planned|loss)'
 	$(PLANS) -parallel 2 -run 'Plan/(catch-up|member-down|mistakes|promoted|passed-fence)'
+
+# The time for which planned runs block writes, with both engines and a dataset that is a minute behind: four minutes, on a
+# machine that does nothing else.
+bench-plans: build
+	PHAROS_BLOCKED=3 $(PLANS) -parallel 1 -run 'Plan/blocked'
 
 # Recovery points while the owner, the database servers and the store fail: half an hour.
 soak-recovery: build

@@ -281,6 +281,7 @@ var scenarios = []struct {
 	{"catch-up", testCatchUp, ""},
 	{"member-down", testMemberDown, ""},
 	{"passed-fence", testPassedFence, ""},
+	{"blocked", testBlockedTime, ""},
 }
 
 // testPlan runs the scenarios of an engine. Each has its own network, servers and nodes, with city-a as the primary.
