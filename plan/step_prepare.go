@@ -22,12 +22,12 @@ type rounds struct {
 	idle bool
 }
 
-// end ends the current round. It reports whether another round is useless: this round was short, or not
-// clearly shorter than the last one, because its time goes into listings. A round that lasts for limit would
+// end ends the current round. It reports whether another round is useless: this round was short, or about
+// as long as the last one, because its time goes into listings. A round that lasts for limit would
 // end in a rollback after the fence. A limit of 0 is none.
 func (r *rounds) end(now time.Time, limit time.Duration) bool {
 	took := now.Sub(r.began)
-	steady := r.last > 0 && took >= r.last*9/10 && (limit == 0 || took < limit)
+	steady := r.last > 0 && took >= r.last*9/10 && took <= r.last*5/4+time.Second && (limit == 0 || took < limit)
 	r.began, r.last = time.Time{}, took
 	return took <= shortRound || steady
 }

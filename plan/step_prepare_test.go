@@ -19,6 +19,7 @@ func TestRounds(t *testing.T) {
 	}{
 		"no backlog":                 {[]time.Duration{s / 10}, true},
 		"a backlog that shrinks":     {[]time.Duration{50 * s, 5 * s, s / 2}, true},
+		"a backlog that grows":       {[]time.Duration{10 * s, 20 * s, 40 * s}, false},
 		"slow listings":              {[]time.Duration{50 * s, 9 * s, 9 * s}, true},
 		"longer than rollback_after": {[]time.Duration{70 * s, 70 * s, 80 * s}, false},
 	} {
