@@ -78,6 +78,7 @@ type controller interface {
 	review(ctx context.Context) (Review, error)
 	events(ctx context.Context) (Events, error)
 	adoptEvent(ctx context.Context, name string, enabled bool) error
+	noteEvents(ctx context.Context, states map[string]bool) error
 }
 
 // Connect opens a session with the address and credentials in a file. After LockExpiry without a command,

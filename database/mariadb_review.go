@@ -2,6 +2,7 @@ package database
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -73,10 +74,13 @@ func notInstalled(err error) error {
 }
 
 func (c mariaControl) events(ctx context.Context) (Events, error) {
-	rows, err := c.query(ctx, "SELECT name, status, @@event_scheduler AS scheduler FROM pharos.events ORDER BY name")
-	var all Events
+	rows, err := c.query(ctx, "SELECT name, status, version, @@event_scheduler AS scheduler FROM pharos.events ORDER BY name")
+	if err != nil || len(rows) == 0 {
+		return Events{}, notInstalled(err)
+	}
+	all := Events{Scheduler: rows[0]["scheduler"] == "ON", Versions: map[string]string{}}
 	for _, r := range rows {
-		all.Scheduler = r["scheduler"] == "ON"
+		all.Versions[r["name"]] = r["version"]
 		switch r["status"] {
 		case "ENABLED":
 			all.Enabled = append(all.Enabled, r["name"])
@@ -86,7 +90,19 @@ func (c mariaControl) events(ctx context.Context) (Events, error) {
 			all.Replicated = append(all.Replicated, r["name"])
 		}
 	}
+	note, err := c.query(ctx, "SELECT states FROM pharos.event_note")
+	if len(note) > 0 {
+		err = json.Unmarshal([]byte(note[0]["states"]), &all.Noted)
+	}
 	return all, notInstalled(err)
+}
+
+func (c mariaControl) noteEvents(ctx context.Context, states map[string]bool) error {
+	text, err := json.Marshal(states)
+	if err == nil {
+		_, err = c.query(ctx, fmt.Sprintf("CALL pharos.note_events(x'%x')", text))
+	}
+	return notInstalled(err)
 }
 
 func (c mariaControl) adoptEvent(ctx context.Context, name string, enabled bool) error {

@@ -68,3 +68,5 @@ func (c pgControl) unlogged(ctx context.Context, database string) (row, error) {
 func (pgControl) events(context.Context) (Events, error) { return Events{}, nil }
 
 func (pgControl) adoptEvent(context.Context, string, bool) error { return errors.ErrUnsupported }
+
+func (pgControl) noteEvents(context.Context, map[string]bool) error { return errors.ErrUnsupported }

@@ -60,7 +60,8 @@ func (r *databases) errantObstacles(ctx context.Context, s replicaSet) []words.O
 	})
 }
 
-// watchErrant keeps the alarms about errant transactions up to date, until ctx ends.
+// watchErrant keeps the alarms about errant transactions and the notes of scheduled events up to
+// date, until ctx ends.
 func (r *Runner) watchErrant(ctx context.Context) {
 	for sleep(ctx, errantInterval) {
 		next := map[string][]policy.AlarmStatus{}
@@ -88,6 +89,9 @@ func (r *Runner) findErrant(ctx context.Context, db Database) []policy.AlarmStat
 		return last
 	}
 	found, err := errant(ctx, all.list, open[0])
+	if err := noteEvents(ctx, all.list, open[0]); err != nil {
+		r.log.Warn("a failover may leave scheduled events disabled", "database", db.Name, "error", err)
+	}
 	if err != nil {
 		return last
 	}

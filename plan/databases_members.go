@@ -45,6 +45,7 @@ type control interface {
 	Review(context.Context) (database.Review, error)
 	Events(context.Context) (database.Events, error)
 	AdoptEvent(ctx context.Context, name string, enabled bool) error
+	NoteEvents(ctx context.Context, states map[string]bool) error
 }
 
 func connectMember(ctx context.Context, d *Database, m Member) (control, error) {

@@ -101,7 +101,7 @@ func (r *databases) promote(ctx context.Context) error {
 	for _, s := range r.sets {
 		if err := r.promoteTarget(ctx, s); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", s.Name, err))
-		} else if err := s.moveEvents(ctx); err != nil { // checkOpen names them
+		} else if err := r.moveEvents(ctx, s); err != nil { // checkOpen names them
 			r.log.Warn("scheduled events have not moved to the new primary", "database", s.Name, "error", err)
 		}
 	}

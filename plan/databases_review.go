@@ -2,7 +2,6 @@ package plan
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,8 +20,8 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 	if err == nil {
 		members = append(members, source)
 	}
-	var events []database.Events
-	for _, m := range members {
+	var events [2]database.Events // of these members
+	for i, m := range members {
 		found, scheduled, err := m.review(ctx)
 		if err != nil {
 			found.Obstacles = append(found.Obstacles, words.NewObstacle(fmt.Sprintf("its settings and events can't be checked: %v", err), "repair that, then run "+r.run.dryRun()))
@@ -33,14 +32,14 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 				warnings = append(warnings, text)
 			}
 		}
-		events = append(events, scheduled)
+		events[i] = scheduled
 	}
-	switch target := events[0]; {
-	case len(target.Replicated)+len(target.Enabled) == 0:
-	case source == nil && len(target.Replicated) > 0:
-		warnings = append(warnings, s.target.stoppedEvents(target.Replicated))
-	case source != nil && events[1].Scheduler && len(events[1].Enabled) > 0 && !target.Scheduler:
-		obstacles = append(obstacles, words.NewObstacle(fmt.Sprintf("%s would not run the scheduled events %s", s.target, firstNames(events[1].Enabled)), "set event_scheduler = ON in its configuration, and with SET GLOBAL"))
+	enabled, unknown := r.eventsToMove(events[0], events[1])
+	if len(enabled) > 0 && !events[0].Scheduler && (source == nil || events[1].Scheduler) {
+		obstacles = append(obstacles, words.NewObstacle(fmt.Sprintf("%s would not run the scheduled events %s", s.target, firstNames(enabled)), "set event_scheduler = ON in its configuration, and with SET GLOBAL"))
+	}
+	if len(unknown) > 0 {
+		warnings = append(warnings, s.target.stoppedEvents(unknown))
 	}
 	return obstacles, warnings
 }
@@ -54,39 +53,6 @@ func (m *member) review(ctx context.Context) (database.Review, database.Events, 
 	}
 	found, err := m.control.Review(ctx)
 	return found, events, err
-}
-
-// moveEvents gives the scheduled events of an open target the state that they have at the former
-// primary. Without that server it changes nothing: an event may have been disabled for a reason.
-func (s replicaSet) moveEvents(ctx context.Context) error {
-	source, err := s.source()
-	if err != nil {
-		return nil
-	}
-	limited, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	events, err := source.control.Events(limited)
-	for _, name := range slices.Concat(events.Enabled, events.Disabled) {
-		err = errors.Join(err, s.target.control.AdoptEvent(ctx, name, slices.Contains(events.Enabled, name)))
-	}
-	return err
-}
-
-// eventRemarks names the scheduled events that have not moved to a promoted member.
-func (m *member) eventRemarks(ctx context.Context) []string {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	switch events, err := m.control.Events(ctx); {
-	case err != nil:
-		return []string{fmt.Sprintf("The scheduled events of %s can't be checked: %v", m, err)}
-	case len(events.Replicated) > 0:
-		return []string{"Warning: " + m.stoppedEvents(events.Replicated)}
-	}
-	return nil
-}
-
-func (m *member) stoppedEvents(names []string) string {
-	return fmt.Sprintf("%s does not run the scheduled events %s, because only the former primary has their state. To start an event after the promotion, run CALL pharos.adopt_event('`SCHEMA`.`NAME`', TRUE) there", m, firstNames(names))
 }
 
 // firstNames returns a list whose length is fit for the record of a run.

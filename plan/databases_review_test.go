@@ -35,6 +35,10 @@ func (c *session) AdoptEvent(ctx context.Context, name string, enabled bool) err
 	})
 }
 
+func (c *session) NoteEvents(ctx context.Context, states map[string]bool) error {
+	return c.command(ctx, "", func() error { c.s.events.Noted = states; return nil })
+}
+
 func withEvents(w *world) {
 	w.sites["city-a"].events = database.Events{Scheduler: true, Enabled: []string{"bill"}, Disabled: []string{"purge"}}
 	w.sites["remote"].events = database.Events{Scheduler: true, Replicated: []string{"bill", "purge"}}
@@ -72,4 +76,30 @@ func TestEventsMove(t *testing.T) {
 	if diff := cmp.Diff(want, w.sites["remote"].events); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
+}
+
+// TestEventsMoveWithoutSource loses the primary right after an operator has disabled an event.
+func TestEventsMoveWithoutSource(t *testing.T) {
+	versions := func(mail string) map[string]string {
+		return map[string]string{"bill": "b1", "mail": mail, "purge": "p1"}
+	}
+	var texts []string
+	w := simulate(t, schedule{engine: database.MariaDB}, func(w *world) {
+		w.sites["city-a"].events = database.Events{Scheduler: true, Enabled: []string{"bill", "mail"}, Disabled: []string{"purge"}, Versions: versions("m1")}
+		w.sites["remote"].events = database.Events{Scheduler: true, Replicated: []string{"bill", "mail", "purge"}, Versions: versions("m1")}
+	}, func(ctx context.Context, w *world) {
+		time.Sleep(errantInterval + tick)
+		w.locked(func() {
+			w.sites["remote"].events.Versions = versions("m2")
+			w.switchOff("city-a")
+		})
+		time.Sleep(voteExpiry + tick)
+		texts = recordTexts(w.execute(ctx, Request{Kind: Failover}))
+	})
+	e := w.sites["remote"].events
+	if diff := cmp.Diff([][]string{{"bill"}, {"purge"}, {"mail"}}, [][]string{e.Enabled, e.Disabled, e.Replicated}); diff != "" {
+		t.Errorf("enabled, disabled and replicated events (-want +got):\n%s", diff)
+	}
+	const stopped = ". Warning: orders at remote does not run the scheduled events mail, because"
+	w.expect(t, texts, "check ok: no obstacles"+stopped, "promote ok: orders accepts writes at remote"+stopped)
 }

@@ -77,9 +77,12 @@ CREATE OR REPLACE FUNCTION pharos.read_only_settings() RETURNS TEXT SQL SECURITY
 
 -- A replica disables all scheduled events. This procedure gives one its former state at the new primary. ALTER EVENT
 -- would make root its definer, unless the statement names the present one.
+-- The version changes with each ALTER EVENT. It is NULL while a second change could get the same time, and for a single
+-- execution that is due: a replica can't tell whether the primary has run it.
 CREATE OR REPLACE SQL SECURITY DEFINER VIEW pharos.events AS
 SELECT concat('`', replace(db, '`', '``'), '`.`', replace(name, '`', '``'), '`') AS name, status,
-  concat('`', regexp_replace(regexp_replace(replace(definer, '`', '``'), '@([^@]+)$', '`@`\\1'), '@$', ''), '`') AS definer
+  concat('`', regexp_replace(regexp_replace(replace(definer, '`', '``'), '@([^@]+)$', '`@`\\1'), '@$', ''), '`') AS definer,
+  IF(modified > now() - INTERVAL 2 SECOND OR execute_at <= utc_timestamp(), NULL, md5(concat_ws(0x00, db, name, unix_timestamp(modified)))) AS version
 FROM mysql.event;
 DELIMITER //
 CREATE OR REPLACE PROCEDURE pharos.adopt_event(quoted_name BLOB, enabled BOOL) SQL SECURITY DEFINER MODIFIES SQL DATA
@@ -88,4 +91,16 @@ FOR e IN (SELECT name, definer FROM pharos.events WHERE BINARY name = quoted_nam
 END FOR//
 DELIMITER ;
 GRANT SELECT ON pharos.events TO pharos_admin;
+
+-- For a failover, each replica has a note of the versions of events that are enabled at the primary. It is not replicated.
+CREATE TABLE IF NOT EXISTS pharos.event_note (id BOOL PRIMARY KEY, states LONGBLOB) ENGINE = Aria TRANSACTIONAL = 1;
+DELIMITER //
+CREATE OR REPLACE PROCEDURE pharos.note_events(states LONGBLOB) SQL SECURITY DEFINER MODIFIES SQL DATA
+BEGIN
+  SET sql_log_bin = 0;
+  REPLACE INTO pharos.event_note VALUES (TRUE, states);
+  SET sql_log_bin = 1;
+END//
+DELIMITER ;
+GRANT SELECT ON pharos.event_note TO pharos_admin;
 GRANT EXECUTE ON pharos.* TO pharos_admin;
