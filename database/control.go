@@ -37,6 +37,8 @@ type Condition struct {
 	Open     bool   // all applications can connect and write
 	Clients  int    // sessions of applications
 	Follows  string // host:port of the primary that a replica is connected to; "" if there is none
+	// Delay is the setting that makes a replica apply changes late; nil if there is none.
+	Delay *words.Obstacle
 
 	// Obstacles would prevent a fence, a promotion or the return to replication. They are vital
 	// if this server can't be promoted and opened.

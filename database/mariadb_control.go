@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // mariaControl controls a MariaDB server.
@@ -119,6 +121,10 @@ func (c mariaControl) condition(ctx context.Context, sources []row) (Condition, 
 	next := Condition{Writable: r["fenced"] == "0", Open: r["fenced"] == "0" && len(sources) == 0, Follows: mariaPrimary(sources)}
 	if next.Clients, err = strconv.Atoi(r["clients"]); err != nil {
 		return Condition{}, err
+	}
+	if len(sources) > 0 && sources[0]["SQL_Delay"] != "0" {
+		next.Delay = new(words.NewObstacle(fmt.Sprintf("MASTER_DELAY is %s s, and a promotion waits for it", sources[0]["SQL_Delay"]),
+			"run STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = 0; START SLAVE, but only while its primary works, because that deletes the received transactions"))
 	}
 	next.State, err = mariaState(ctx, c, sources)
 	return next, err

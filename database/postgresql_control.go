@@ -162,7 +162,8 @@ SELECT (SELECT count(*) FROM ` + pgSessions + ` s) AS clients,
   EXISTS (SELECT FROM ` + pgApplications + ` d WHERE datallowconn) AS open,
   EXISTS (SELECT FROM ` + pgApplications + ` d WHERE NOT datallowconn) AS closed,
   CASE WHEN ` + pgStreaming + ` THEN w.sender_host END AS sender_host, w.sender_port, ` + pgDiverged + ` AS diverged,
-  CASE WHEN pg_is_in_recovery() AND pg_has_role('pg_monitor', 'usage') THEN current_setting('primary_conninfo') END AS conninfo
+  CASE WHEN pg_is_in_recovery() AND pg_has_role('pg_monitor', 'usage') THEN current_setting('primary_conninfo') END AS conninfo,
+  current_setting('recovery_min_apply_delay') AS delay, CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END AS paused
 FROM ` + pgReceiver
 
 func (c pgControl) inspect(ctx context.Context) (Condition, error) {
@@ -198,6 +199,9 @@ func (c pgControl) condition(ctx context.Context, obstacles []row) (Condition, e
 		return Condition{}, err
 	}
 	next.State = state
+	if state.Role == Replica {
+		next.Delay = pgDelay(r)
+	}
 	switch {
 	case r["diverged"] == "t":
 		next.Stopped = diverged
@@ -219,6 +223,17 @@ func (c pgControl) condition(ctx context.Context, obstacles []row) (Condition, e
 		next.Follows = net.JoinHostPort(r["sender_host"], r["sender_port"])
 	}
 	return next, nil
+}
+
+// pgDelay returns the Delay of a replica from the result of pgCondition.
+func pgDelay(r row) *words.Obstacle {
+	switch {
+	case r["delay"] != "0":
+		return new(words.NewObstacle("recovery_min_apply_delay is "+r["delay"], "set it to 0, and reload the server"))
+	case r["paused"] == "t":
+		return new(words.NewObstacle("replay is paused", "run SELECT pg_wal_replay_resume()"))
+	}
+	return nil
 }
 
 // pgAllowConnections changes all databases of applications, or none if it fails.

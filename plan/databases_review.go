@@ -15,6 +15,7 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 	if !s.target.is(database.Replica) {
 		return nil, nil
 	}
+	obstacles, warnings = s.delays()
 	members := []*member{s.target}
 	source, err := s.source()
 	if err == nil {
@@ -40,6 +41,20 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 	}
 	if len(unknown) > 0 {
 		warnings = append(warnings, s.target.stoppedEvents(unknown))
+	}
+	return obstacles, warnings
+}
+
+// delays names the replicas that apply changes late on purpose. Their lag is 0 while the primary is
+// idle, but the target would keep the writes blocked.
+func (s replicaSet) delays() (obstacles []words.Obstacle, warnings []string) {
+	if m := s.target; m.state.Delay != nil && !slices.Contains(m.state.Obstacles, *m.state.Delay) {
+		obstacles = append(obstacles, m.state.Delay.Of(m.String()))
+	}
+	for _, m := range s.others {
+		if s.Engine.RepointsFirst && m.is(database.Replica) && m.state.Delay != nil {
+			warnings = append(warnings, fmt.Sprintf("step protect will wait until %s has applied its log, because %s", m, m.state.Delay))
+		}
 	}
 	return obstacles, warnings
 }
