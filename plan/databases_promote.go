@@ -127,7 +127,7 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 		return m.err
 	}
 	if _, reason := r.behind(s); reason != "" {
-		return errors.New(reason)
+		return errors.Join(errors.New(reason), r.breakCycle(ctx, s))
 	}
 	if repoints && !r.run.Planned() {
 		r.repoint(ctx, s)
@@ -152,6 +152,21 @@ func (r *databases) repoint(ctx context.Context, s replicaSet) {
 			r.log.Warn("a replica does not follow the new primary yet", "database", s.Name, "site", m.Site, "error", err)
 		}
 	}
+}
+
+// breakCycle reverts repoint if the target does not follow the former primary itself. In a cascade,
+// the target and its upstream replica otherwise follow each other, and never get the end of the log.
+func (r *databases) breakCycle(ctx context.Context, s replicaSet) (failed error) {
+	source, err := s.source()
+	if err != nil || !r.run.Planned() || s.target.follows(source) {
+		return nil
+	}
+	for _, m := range s.others {
+		if m.is(database.Replica) && m.state.Follows == s.target.control.Address() {
+			failed = errors.Join(failed, m.control.Follow(ctx, source.control.Address()))
+		}
+	}
+	return failed
 }
 
 // storePrimary records the new primary on all reachable nodes. A planned run needs quorum before and

@@ -24,7 +24,9 @@ type server struct {
 	complete time.Time // last time at which a replica had all transactions of its source
 	lock     *session  // the last session that took the lock
 	errant   bool      // a replica has a transaction in a domain of its own
-	boots    int       // a restart ends all sessions
+	// checkpoints makes a primary write to its log when the first replica leaves, even if it is fenced.
+	checkpoints bool
+	boots       int // a restart ends all sessions
 
 	stopped     time.Time // start of an outage; zero while it runs
 	startsAt    time.Time // end of that outage
@@ -298,6 +300,10 @@ func (c *session) Follow(ctx context.Context, primary string) error {
 	return c.change(ctx, "follow", func(w *world, s *site) error {
 		if s.source == "" && w.engine.PromotesLate {
 			return database.ErrRebuild
+		}
+		if former := w.sites[s.source]; former != nil && former.checkpoints {
+			former.checkpoints = false
+			w.commit(former.server, false)
 		}
 		s.source, s.required, s.unfenced = policy.SiteID(primary), 0, false
 		s.fenced = s.fenced || !w.engine.PromotesLate
