@@ -51,6 +51,7 @@ func TestParsePositions(t *testing.T) {
 func TestStandbyName(t *testing.T) {
 	for conninfo, want := range map[string]string{
 		"": "cluster", "host=a fallback_application_name=b sslmode=prefer": "b", "application_name=c fallback_application_name=b": "c",
+		"application_name=city b's fallback_application_name=b": "city b's", `application_name='b\'s x=1' port=1`: "b's x=1",
 	} {
 		if got := standbyName(conninfo, "cluster"); got != want {
 			t.Errorf("%q: found %q, expected %q", conninfo, got, want)

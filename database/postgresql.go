@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -199,15 +200,18 @@ func walPosition(timeline uint32, lsn string) (Position, error) {
 // synchronous_standby_names).
 func standbyName(conninfo, cluster string) string {
 	name := cluster
-	for _, key := range []string{"fallback_application_name=", "application_name="} { // the last wins
-		for field := range strings.FieldsSeq(conninfo) {
-			if value, is := strings.CutPrefix(field, key); is {
-				name = value
-			}
+	for _, key := range []string{" fallback_application_name=", " application_name="} { // the last wins
+		if _, rest, found := strings.Cut(" "+conninfo, key); strings.HasPrefix(rest, "'") {
+			name, _, _ = conninfoValue(rest)
+		} else if found {
+			name = nextKeyword.Split(rest, 2)[0]
 		}
 	}
-	return strings.Trim(name, "'")
+	return name
 }
+
+// nextKeyword ends a value without quotes. In pg_stat_wal_receiver.conninfo, that can have spaces.
+var nextKeyword = regexp.MustCompile(` [a-z_]+=`)
 
 // PostgreSQLWritable is an SQL expression that is true on a primary without a fence.
 const PostgreSQLWritable = `(NOT pg_is_in_recovery() AND (SELECT coalesce(bool_or(datallowconn), true) FROM ` + pgApplications + ` d))`

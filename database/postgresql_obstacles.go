@@ -23,7 +23,7 @@ FROM (
   FROM ` + pgApplications + ` d JOIN pg_roles r ON r.oid = datdba
 ) p WHERE NOT granted
 UNION ALL
-SELECT format('prepared transaction %s in database %s is open', gid, database), 'run COMMIT PREPARED or ROLLBACK PREPARED there', false
+SELECT format('prepared transaction %L in database %I is open', gid, database), 'run COMMIT PREPARED or ROLLBACK PREPARED there', false
 FROM pg_prepared_xacts
 UNION ALL
 SELECT format('%s sessions of superuser %s in database %s can''t be ended by %s', count(*), usename, database, current_user), 'close them', false

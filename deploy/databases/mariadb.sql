@@ -31,7 +31,7 @@ CREATE OR REPLACE FUNCTION pharos.fence_gaps() RETURNS TEXT SQL SECURITY DEFINER
     FROM admins WHERE substring_index(grantee, '@', -1) NOT IN ("'localhost'", "'127.0.0.1'", "'::1'", concat("'", @@hostname, "'"))
     UNION ALL
     SELECT concat('event ', event_schema, '.', event_name, ' can write to a read-only server: change its definer, ', definer)
-    FROM information_schema.events JOIN admins ON replace(grantee, "'", '') = definer
+    FROM information_schema.events JOIN admins ON replace(grantee, "'", '') = replace(definer, "'", '')
     WHERE status = 'ENABLED' AND @@event_scheduler = 'ON'
     UNION ALL
     SELECT 'a restart would end the fence: set init_file to deploy/databases/mariadb-init.sql in the configuration of the server, and restart it'
