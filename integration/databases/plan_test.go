@@ -282,6 +282,8 @@ var scenarios = []struct {
 	{"member-down", testMemberDown, ""},
 	{"passed-fence", testPassedFence, ""},
 	{"blocked", testBlockedTime, ""},
+	{"setups", testSetups, ""},
+	{"delayed", testDelayed, ""},
 }
 
 // testPlan runs the scenarios of an engine. Each has its own network, servers and nodes, with city-a as the primary.
