@@ -201,7 +201,7 @@ soak-plans: build
 	PHAROS_FAULTS=1 $(PLANS) -parallel 1 -run 'Plan/faults'
 	PHAROS_RETURNS=4 $(PLANS) -parallel 1 -run 'Plan/return'
 	PHAROS_SWITCHOVERS=10 PHAROS_LOSSES=10 $(PLANS) -parallel 1 -run 'Plan/(planned|loss)'
-	$(PLANS) -parallel 2 -run 'Plan/(catch-up|member-down|mistakes|promoted|setups|delayed|passed-fence)'
+	$(PLANS) -parallel 2 -run 'Plan/(catch-up|member-down|mistakes|promoted|setups|delayed|alarms|passed-fence)'
 
 # The time for which planned runs block writes, with both engines and a dataset that is a minute behind: four minutes, on a
 # machine that does nothing else.

@@ -284,6 +284,7 @@ var scenarios = []struct {
 	{"blocked", testBlockedTime, ""},
 	{"setups", testSetups, ""},
 	{"delayed", testDelayed, ""},
+	{"alarms", testAlarms, ""},
 }
 
 // testPlan runs the scenarios of an engine. Each has its own network, servers and nodes, with city-a as the primary.
