@@ -43,6 +43,10 @@ func openPostgreSQL(ctx context.Context, dsn string) (session, error) {
 	return dialPostgreSQL(ctx, d.Config)
 }
 
+// errPooled rejects a connection pool. It shares the session with the lock among clients, and replicas
+// can't follow its address.
+var errPooled = errors.New("found a connection pool such as PgBouncer, expected the host and port of the server itself")
+
 func dialPostgreSQL(ctx context.Context, cfg *pgconn.Config) (*pgSession, error) {
 	open, cut := context.WithCancel(context.Background())
 	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -60,6 +64,10 @@ func dialPostgreSQL(ctx context.Context, cfg *pgconn.Config) (*pgSession, error)
 	var err error
 	if s.conn, err = pgconn.ConnectConfig(ctx, cfg); err != nil {
 		cut()
+		// PgBouncer rejects the settings of the session. A server would also send the severity in English.
+		if e, is := errors.AsType[*pgconn.PgError](err); is && e.Code == "08P01" && e.SeverityUnlocalized == "" {
+			return nil, &Error{InvalidDSN, fmt.Errorf("%w (%s)", errPooled, e.Message)}
+		}
 		return nil, &Error{s.fault(err), err}
 	}
 	return s, nil

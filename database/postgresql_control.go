@@ -46,9 +46,6 @@ func controlPostgreSQL(ctx context.Context, dsn string) (controller, error) {
 	cfg.Database = "postgres"
 	maps.Copy(cfg.RuntimeParams, pgControlSettings)
 	s, err := dialPostgreSQL(ctx, cfg)
-	if e, is := errors.AsType[*pgconn.PgError](err); is && e.Code == "08P01" { // protocol_violation: PgBouncer rejects the settings
-		return nil, &Error{InvalidDSN, fmt.Errorf("%w (%s)", errPooled, e.Message)}
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -68,9 +65,6 @@ func controlPostgreSQL(ctx context.Context, dsn string) (controller, error) {
 	}
 	return pgControl{classified{s}, cfg.Host, strconv.Itoa(int(cfg.Port)), cfg}, nil
 }
-
-// errPooled rejects a connection pool. It shares the session with the lock among clients, and replicas can't follow its address.
-var errPooled = errors.New("found a connection pool such as PgBouncer, expected the host and port of the server itself in admin_dsn_file")
 
 func (c pgControl) address() string { return net.JoinHostPort(c.host, c.port) }
 
