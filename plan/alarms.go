@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // rollbackPatience is the time after which a rollback that has not ended raises an alarm.
@@ -27,15 +28,16 @@ func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Concat(alarms(r.cfg, all.open(), status, r.checks), all.unprotected(r.fenced), all.strayAlarms(), r.errantAlarms(),
+	return slices.Concat(alarms(r.cfg, all, status, r.checks), all.unprotected(r.fenced), all.strayAlarms(), r.errantAlarms(),
 		all.fenceAlarms(r.cfg, r.unfenced, time.Now()))
 }
 
 // alarms returns the alarms about the runs that have not ended, and about the regular dry runs.
-func alarms(cfg Config, open []Run, status policy.Status, checks map[string]Forecast) []policy.AlarmStatus {
+func alarms(cfg Config, all records, status policy.Status, checks map[string]Forecast) []policy.AlarmStatus {
+	open := all.open()
 	var list []policy.AlarmStatus
 	for _, run := range open {
-		if a := run.alarm(cfg, status); a.Code != "" {
+		if a := run.alarm(cfg, status, all); a.Code != "" {
 			list = append(list, a)
 		}
 	}
@@ -75,7 +77,7 @@ func (r *Run) blocksWrites(now time.Time) bool {
 }
 
 // alarm returns the alarm about a run that has not ended. Its code is empty if there is none.
-func (r *Run) alarm(cfg Config, status policy.Status) policy.AlarmStatus {
+func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmStatus {
 	a := policy.AlarmStatus{Severity: policy.Warning, Cause: "plan/run/" + r.ID, Shared: true, Since: r.Started, Command: "pharos plan status " + r.ID}
 	name, options := fmt.Sprintf("%s %s", r.Kind, r.ID), r.optionsText()
 	switch {
@@ -88,6 +90,9 @@ func (r *Run) alarm(cfg Config, status policy.Status) policy.AlarmStatus {
 		a.Detail, a.Command = fmt.Sprintf("no node at %s can continue it. Continue it on this node", r.To), "pharos plan resume "+r.ID
 		if r.Permits(Command{Action: "abort"}) == nil {
 			a.Detail += ", or undo it: pharos plan abort " + r.ID
+		}
+		if at := cfg.sourceRollbackAt(*r, status, all); at.After(status.Now) && status.HasQuorum && cfg.sourceNode(status, r.From) != "" {
+			a.Detail += fmt.Sprintf(". Otherwise, a node at %s rolls it back at %s", words.Join(r.From, ", "), timeOfDay(at))
 		}
 	case r.stuck(status.Now):
 		a.Code, a.Title = policy.AlarmRunStuck, name+" can't be rolled back"

@@ -27,7 +27,7 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 	if err != nil {
 		return assessment{}, err
 	}
-	a := assessment{needed: true, obstacles: r.sharedServers(), question: Question{Statements: r.statements()}}
+	a := assessment{needed: true, obstacles: r.sharedServers(), question: Question{Statements: r.statements(all)}}
 	if r.run.Planned() && len(a.question.Statements) > 0 { // step fence would wait with blocked writes
 		a.delay = r.sessionsRemain()
 	}
@@ -237,13 +237,16 @@ func tolerable(l policy.Loss) bool {
 }
 
 // statements returns a statement for each member outside the target that can't be checked.
-func (r *databases) statements() []Statement {
+func (r *databases) statements(all records) []Statement {
 	var list []Statement
 	for _, m := range r.outside() {
 		if m.err == nil {
 			continue
 		}
 		s := Statement{Instance: m.instance()}
+		if !r.run.Planned() {
+			s.Reopens = all.reopener(s.Instance)
+		}
 		last := r.newestLag(m.database.Name).Member(string(m.Site))
 		if last.Role != database.Unknown {
 			s.Role = string(last.Role)

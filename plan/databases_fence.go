@@ -36,7 +36,7 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 	case len(unknown) == 0:
 		return Condition{Met: true}
 	}
-	switch c := r.ask(Question{Statements: r.statements()}); {
+	switch c := r.ask(Question{Statements: r.statements(all)}); {
 	case c != nil && r.run.Planned(): // it asks only at its start: this member may be the source
 		return unmet(unknown, "", "")
 	case c != nil:

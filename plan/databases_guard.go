@@ -157,7 +157,7 @@ func (r *Runner) promoted(ctx context.Context, db Database, all records, source 
 	defer target.close()
 	_ = target.inspect(ctx) // fails only for locks
 	is := func(role database.Role) bool { return len(target.list) == 1 && target.list[0].is(role) }
-	if run, _ := all.find(p.Run); run.State != RolledBack {
+	if run, _ := all.find(p.Run); run.State != RolledBack && !run.Reopened {
 		return !is(database.Replica)
 	}
 	if is(database.Replica) {

@@ -331,6 +331,7 @@ func (m *Machine) Reverted(c Condition, now time.Time) {
 		m.Steps = append(m.Steps, StepRecord{Step: "rollback", Result: "ok", Evidence: c.Text, Started: now, Ended: now})
 	}
 	m.next, m.pause = time.Time{}, 0
+	m.Reopened = m.Reopened || m.Planned() && m.Sequence[m.undo] == StepFence
 	if m.undo--; m.undo <= 0 {
 		m.end(RolledBack, m.Problem, now)
 	}

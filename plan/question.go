@@ -42,6 +42,8 @@ type Statement struct {
 	Since time.Time `json:"since,omitzero"`  // start of the fault
 	// Answer has the error of a server that runs, and the way to stop it; "" if there was no answer.
 	Answer string `json:"answer,omitempty"`
+	// Reopens is the run whose rollback may open the server again; "" if there is none.
+	Reopens string `json:"reopens,omitempty"`
 }
 
 // String returns a text such as "orders at city-a accepts no writes (primary, unreachable since 03:12:08)".
@@ -54,6 +56,9 @@ func (s Statement) String() string {
 		state = append(state, "but the server runs and answers: "+s.Answer)
 	} else if s.Fault != "" {
 		state = append(state, s.Fault+" since "+timeOfDay(s.Since))
+	}
+	if s.Reopens != "" {
+		state = append(state, "the server must be stopped: a node there can lift the fence of "+s.Reopens)
 	}
 	if len(state) == 0 {
 		return fmt.Sprintf("%s accepts no writes", s.Instance)

@@ -110,6 +110,9 @@ type Run struct {
 	Searched []string `json:"searched,omitempty"`
 	// CaughtUp has the donors of confirmed losses whose data the target has: see Losses.
 	CaughtUp []Instance `json:"caught_up,omitempty"`
+	// Reopened reports that the rollback of a planned run has lifted the fence. A record of a promotion that
+	// arrives after that was not stored by a quorum, so the promotion has not started.
+	Reopened bool `json:"reopened,omitempty"`
 
 	Started   time.Time `json:"started"`
 	Ended     time.Time `json:"ended,omitzero"`

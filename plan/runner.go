@@ -30,6 +30,7 @@ type Runner struct {
 	host    host
 	kinds   []func(*execution) resource
 	log     *slog.Logger
+	quorum  quorumWatch // used only by the goroutine of Run
 
 	mu       sync.Mutex // guards the fields below
 	cfg      Config
@@ -173,33 +174,13 @@ func (r *Runner) follow(ctx context.Context, all records) {
 			continue
 		}
 		m := newMachine(run, *plan)
-		if run.Owner != cfg.Node {
-			if !r.continues(ctx, cfg, run, all.commands[run.ID].stamp) {
-				continue
-			}
-			r.log.Warn("continuing the run of an unreachable node", "run", run.ID, "node", run.Owner)
+		if run.Owner == cfg.Node {
+			m.TakeOver(cfg.Node) // also after a restart of this node
+		} else if !r.takeOver(ctx, cfg, m, all) {
+			continue
 		}
-		m.TakeOver(cfg.Node) // also after a restart of this node
 		r.start(ctx, m, *plan)
 	}
-}
-
-// continues reports whether this node must continue the run of another node: the owner is unreachable,
-// and no eligible node with an earlier name is reachable. If the new site has no such node, it is the
-// node at which an operator has given the last command.
-func (r *Runner) continues(ctx context.Context, cfg Config, run Run, command policy.Stamp) bool {
-	status, err := r.cluster.State(ctx)
-	if err != nil {
-		return false
-	}
-	if !unreachable(status, run.Owner) {
-		return false
-	}
-	next, err := cfg.owner(status, run.To)
-	if err != nil {
-		return command.Node == cfg.Node && command.Compare(run.Command) > 0
-	}
-	return next == cfg.Node
 }
 
 // owner returns the first reachable node at a site that can execute runs.
@@ -228,8 +209,9 @@ func (r *Runner) start(ctx context.Context, m *Machine, plan Plan) {
 // drive executes the tasks of a run until it ends, or until ctx ends.
 func (r *Runner) drive(ctx context.Context, m *Machine, plan Plan) {
 	log := r.log.With("run", m.ID)
-	x := r.execution(plan, &m.Run, log, func(ctx context.Context) error { return r.owns(ctx, &m.Run) })
-	defer x.close()
+	owns := func(ctx context.Context) error { return r.owns(ctx, &m.Run) }
+	x := r.execution(plan, &m.Run, log, owns)
+	defer func() { x.close() }()
 	for ctx.Err() == nil {
 		r.obey(ctx, m, plan)
 		promoting := m.Promoting
@@ -242,6 +224,10 @@ func (r *Runner) drive(ctx context.Context, m *Machine, plan Plan) {
 			sleep(ctx, time.Second)
 		case task.Do == End:
 			return
+		case task.Do == Wait && r.inTheWay(ctx, m):
+			x.close()
+			x = r.execution(plan, &m.Run, log, owns)
+			fallthrough
 		default:
 			r.execute(ctx, m, x, task)
 		}
@@ -268,7 +254,11 @@ func (r *Runner) dryExecution(plan Plan, run *Run) *execution {
 // records whether an earlier owner has started the promotion.
 func (r *Runner) obey(ctx context.Context, m *Machine, plan Plan) {
 	all, err := readRecords(ctx, r.cluster)
-	if m.Promoting.IsZero() && all.promotionStarted(plan, m.To) {
+	if later := all.replacement(m.ID); later != "" && !m.State.Final() {
+		m.end(Replaced, "replaced by "+later, time.Now())
+		return
+	}
+	if m.Promoting.IsZero() && !m.Reopened && all.promotionStarted(plan, m.To) {
 		m.PromotionStarted(time.Now())
 	}
 	if other := all.earlier(m.Run, plan, r.config()); other != "" {

@@ -172,6 +172,6 @@ var (
 func (o *operator) confirms(question string) bool {
 	return !slices.ContainsFunc(statement.FindAllStringSubmatch(question, -1), func(s []string) bool {
 		m := noWrites.FindStringSubmatch(s[1])
-		return m == nil || o.phone.acceptsWrites(m[1])
+		return m == nil || o.phone.acceptsWrites(m[1]) || strings.Contains(s[1], "must be stopped") && o.phone.hasPower(m[1])
 	})
 }

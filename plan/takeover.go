@@ -1,0 +1,123 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// takeOver makes this node the owner of another node's run, if it must continue the run or roll it
+// back. It reports whether it did. The owner must be unreachable, and so must all eligible nodes with
+// an earlier name. If the new site has no such node, a command of an operator chooses the node.
+func (r *Runner) takeOver(ctx context.Context, cfg Config, m *Machine, all records) bool {
+	status, err := r.cluster.State(ctx)
+	if err != nil {
+		return false
+	}
+	settled := r.quorum.settled(status.HasQuorum, time.Now())
+	if !unreachable(status, m.Owner) {
+		return false
+	}
+	command := all.commands[m.ID].stamp
+	next, err := cfg.owner(status, m.To)
+	switch at := cfg.sourceRollbackAt(m.Run, status, all); {
+	case next == cfg.Node, err != nil && command.Node == cfg.Node && command.Compare(m.Command) > 0:
+		r.log.Warn("continuing the run of an unreachable node", "run", m.ID, "node", m.Owner)
+		m.TakeOver(cfg.Node)
+	case err != nil && settled && !at.IsZero() && !status.Now.Before(at) && cfg.sourceNode(status, m.From) == cfg.Node:
+		r.log.Warn("rolling back the run of an unreachable node", "run", m.ID, "node", m.Owner)
+		m.RollBackAt(cfg.Node, time.Now())
+	default:
+		return false
+	}
+	return true
+}
+
+// quorumWatch measures for how long a node has had quorum.
+type quorumWatch struct{ since, seen time.Time }
+
+// settled records an observation, and reports whether the node has had quorum for settleTime. Only then
+// does it have the records that were stored while it was cut off.
+func (q *quorumWatch) settled(quorum bool, now time.Time) bool {
+	if !quorum || now.Sub(q.seen) > settleTime {
+		q.since = now
+	}
+	q.seen = now
+	return now.Sub(q.since) >= settleTime
+}
+
+// sourceRollbackAt returns the time from which a node at the source rolls back the run of an unreachable
+// owner, or zero if none does. Only databases can keep that owner from a late promotion (ADR 35).
+func (c Config) sourceRollbackAt(run Run, status policy.Status, all records) time.Time {
+	p := c.find(run.Plan)
+	if p == nil || len(p.Databases) == 0 || !run.Planned() || !run.Promoting.IsZero() || all.promotionStarted(*p, run.To) || run.promoted() {
+		return time.Time{}
+	}
+	if run.State == RollingBack {
+		return run.Started
+	}
+	blocked := run.Blocked
+	if blocked.IsZero() { // the record of the fence may not have left the owner
+		blocked = run.Started
+		if i := slices.IndexFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == run.Owner }); i >= 0 {
+			blocked = status.Members[i].Since
+		}
+	}
+	return blocked.Add(p.RollbackAfter)
+}
+
+// sourceNode returns the first reachable node at one of the sites that can execute runs, or "".
+func (c Config) sourceNode(status policy.Status, sites []policy.SiteID) policy.NodeID {
+	for _, site := range sites {
+		if node, err := c.owner(status, site); err == nil {
+			return node
+		}
+	}
+	return ""
+}
+
+// RollBackAt makes a node at the source the owner, which only undoes the run. It skips a term, because
+// the first records of the last owner may not have arrived.
+func (m *Machine) RollBackAt(node policy.NodeID, now time.Time) {
+	reason := fmt.Sprintf("%s is unreachable, and no other node at %s could continue the run within %s", m.Owner, m.To, m.rollbackAfter)
+	m.Owner, m.Term, m.Version = node, m.Term+2, 0
+	if m.State == RollingBack {
+		reason = m.Problem
+	}
+	m.rollBack(reason, now)
+}
+
+// inTheWay reports whether this owner must release its locks, because a node at the source may need them
+// for a rollback. Without quorum, this owner can neither promote nor open a server.
+func (r *Runner) inTheWay(ctx context.Context, m *Machine) bool {
+	if !m.Planned() || m.Blocked.IsZero() || m.promoted() || time.Since(m.Blocked) < m.rollbackAfter {
+		return false
+	}
+	status, err := r.cluster.State(ctx)
+	return err == nil && !status.HasQuorum
+}
+
+// replacement returns the ID of the run that has replaced a run, or "". A takeover on the other side of
+// a partition can overwrite the record of that end.
+func (r records) replacement(id string) string {
+	if i := slices.IndexFunc(r.runs, func(run Run) bool { return slices.Contains(run.Replaces, id) }); i >= 0 {
+		return r.runs[i].ID
+	}
+	return ""
+}
+
+// reopener returns the ID of the planned run whose rollback may open a member, or "". A failover can't
+// rely on its fence: a node that is cut off with that member does not learn of the failover.
+func (r records) reopener(m Instance) string {
+	for _, run := range r.runs {
+		unfinished := !run.promoted() && (!run.State.Final() || run.State == Replaced)
+		newest := !run.Started.Before(r.primaries[m.Object].Started)
+		if run.Planned() && unfinished && newest && slices.Contains(run.Databases, m.Object) && slices.Contains(run.From, m.Site) {
+			return run.ID
+		}
+	}
+	return ""
+}
