@@ -85,5 +85,11 @@ func (c mariaControl) stray(ctx context.Context, history Position) (string, erro
 	if err != nil || len(own) == 0 {
 		return "", err
 	}
-	return "up to GTID " + GTIDs(own).String(), nil
+	text := "up to GTID " + GTIDs(own).String()
+	if h, is := history.(gtidHistory); is && len(own) == 1 {
+		if i := slices.IndexFunc(h.last, func(g GTID) bool { return g.Domain == own[0].Domain && g.Server == own[0].Server }); i >= 0 {
+			text += ", after " + GTIDs{h.last[i]}.String()
+		}
+	}
+	return text, nil
 }

@@ -25,6 +25,8 @@ type Condition struct {
 	Searched []string `json:"searched,omitempty"`
 	// CaughtUp lists the donors of confirmed losses whose data the target has.
 	CaughtUp []Instance `json:"caught_up,omitempty"`
+	// RealLosses lists the losses of unplanned runs, from the logs of former primaries.
+	RealLosses []RealLoss `json:"real_losses,omitempty"`
 	// Obstacles prevent that the condition can be met. Each names its remedy.
 	Obstacles []string `json:"obstacles,omitempty"`
 	// Warnings are consequences of the run that do not prevent it, such as data that stays behind.
@@ -72,6 +74,7 @@ func join(condition, separator string, parts []Condition) Condition {
 		all.Change, all.Question = cmp.Or(all.Change, p.Change), cmp.Or(all.Question, p.Question)
 		all.Partial, all.Stray = all.Partial || p.Partial, append(all.Stray, p.Stray...)
 		all.Searched, all.CaughtUp = append(all.Searched, p.Searched...), append(all.CaughtUp, p.CaughtUp...)
+		all.RealLosses = append(all.RealLosses, p.RealLosses...)
 		all.Rebuild, remarks = append(all.Rebuild, p.Rebuild...), append(remarks, p.remarks...)
 	}
 	if len(reasons) > 0 {
@@ -79,5 +82,5 @@ func join(condition, separator string, parts []Condition) Condition {
 		return all
 	}
 	text := condition + words.Prefix(separator, strings.Join(evidence, ", ")) + words.Prefix(". ", strings.Join(remarks, ". "))
-	return Condition{Met: true, Text: text, Partial: all.Partial, Stray: all.Stray, Searched: all.Searched, CaughtUp: all.CaughtUp}
+	return Condition{Met: true, Text: text, Partial: all.Partial, Stray: all.Stray, Searched: all.Searched, CaughtUp: all.CaughtUp, RealLosses: all.RealLosses}
 }

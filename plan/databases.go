@@ -32,6 +32,7 @@ type databases struct {
 	backlog  backlog
 	strays   []Stray             // that this owner or an earlier owner has found
 	searched []string            // see Run.Searched
+	losses   []RealLoss          // that this owner has measured
 	catchUps map[string]*catchUp // by database, from the first check of step sync
 }
 

@@ -26,14 +26,14 @@ const (
 // checkReplicas is met if all other members are replicas of the target.
 func (r *databases) checkReplicas(ctx context.Context) Condition {
 	if err := r.members.inspect(ctx); err != nil {
-		return Condition{Text: err.Error(), Rebuild: r.members.rebuilds(), Stray: r.strays, Searched: r.searched}
+		return Condition{Text: err.Error(), Rebuild: r.members.rebuilds(), Stray: r.strays, Searched: r.searched, RealLosses: r.losses}
 	}
 	var parts []Condition
 	for _, s := range r.sets {
 		parts = append(parts, r.replicated(ctx, s))
 	}
 	c := join("", "", parts)
-	c.Rebuild, c.Stray, c.Searched = r.members.rebuilds(), r.strays, r.searched
+	c.Rebuild, c.Stray, c.Searched, c.RealLosses = r.members.rebuilds(), r.strays, r.searched, r.losses
 	if c.Met && len(r.strays) > 0 {
 		c.Partial, c.remarks = true, []string{"Data was lost: " + words.Join(words.Each(r.strays, Stray.String), "; "), r.run.strayRemedy()}
 	}

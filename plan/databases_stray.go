@@ -39,7 +39,11 @@ func (m *member) stray(ctx context.Context, primary *member) (*Stray, error) {
 func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 	j := &m.rejoin
 	j.former = j.former || m.is(database.Primary)
-	if !r.run.Planned() || !j.former || m.err != nil { // the member was compared before its rebuild stopped it
+	if !r.run.Planned() {
+		r.measureLoss(ctx, m, primary)
+		return true
+	}
+	if !j.former || m.err != nil { // the member was compared before its rebuild stopped it
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry) // the other members wait meanwhile

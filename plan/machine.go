@@ -203,6 +203,9 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	if len(c.CaughtUp) > 0 {
 		m.CaughtUp = c.CaughtUp
 	}
+	for _, loss := range c.RealLosses {
+		m.RealLosses = withLoss(m.RealLosses, loss)
+	}
 	if m.Outage.Failed.IsZero() {
 		m.Outage.Failed, m.Outage.Detected = c.Failed, c.Detected
 	}

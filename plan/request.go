@@ -215,5 +215,5 @@ func (r *Runner) Command(ctx context.Context, c Command) error {
 // Runs returns all runs, the oldest first.
 func (r *Runner) Runs(ctx context.Context) ([]Run, error) {
 	all, err := readRecords(ctx, r.cluster)
-	return all.runs, err
+	return all.withRealLosses(), err
 }

@@ -92,6 +92,8 @@ func (p *page) newSteps(run plan.Run, shown []plan.StepRecord) []plan.StepRecord
 			}
 			if s.Step == plan.StepProtect && redirected && run.Planned() && len(run.Databases) > 0 {
 				p.linef("%s", plannedLoss(run))
+			} else if s.Step == plan.StepProtect && redirected {
+				p.realLosses(run)
 			}
 		}
 	}
@@ -138,6 +140,13 @@ func (p *page) movedText(run plan.Run) {
 	p.linef("%s: now at %s. %s", words.Join(run.Services, ", "), run.To, text)
 	for _, loss := range (plan.Question{Losses: run.Losses()}).Consequences() {
 		p.linef("%s", loss)
+	}
+	p.realLosses(run)
+}
+
+func (p *page) realLosses(run plan.Run) {
+	for _, loss := range run.RealLosses {
+		p.linef("Real data loss: %s.", loss)
 	}
 }
 

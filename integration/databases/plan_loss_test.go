@@ -136,6 +136,11 @@ func (e engineOfPlan) returnSites(c *cluster, l *load) {
 	rows, _ := l.lost(there)
 	returned, _ := writes.lost(there)
 	rows = append(rows, returned...)
+	if report := c.must("remote", "", "plan", "report"); len(rows) > 0 && !strings.Contains(report, "Real data loss: orders at city-a has transactions that remote lacks") {
+		e.t.Errorf("%d rows were lost, but the report is\n%s", len(rows), report)
+	} else {
+		e.t.Log(report)
+	}
 	copies, err := filepath.Glob(filepath.Join(e.dir, "city-a.lost-*"))
 	if err != nil || len(copies) > 1 || len(copies) == 0 && len(rows) > 0 {
 		e.t.Fatalf("found the copies %q, %v, expected one with %d rows", copies, err, len(rows))
