@@ -40,6 +40,7 @@ func alarms(cfg Config, all records, status policy.Status, checks map[string]For
 		if a := run.alarm(cfg, status, all); a.Code != "" {
 			list = append(list, a)
 		}
+		list = append(list, run.fenceAlarms(cfg, status.Now)...)
 	}
 	for _, p := range cfg.Plans {
 		busy := slices.ContainsFunc(open, func(run Run) bool { return p.shares(cfg.find(run.Plan)) })
@@ -73,7 +74,7 @@ func (r *Run) stuck(now time.Time) bool {
 func (r *Run) blocksWrites(now time.Time) bool {
 	s := r.Waiting(now)
 	blocked := !r.Blocked.IsZero() && r.position(r.Step) <= r.position(StepPromote)
-	return s != nil && blocked && min(now.Sub(s.Started), now.Sub(r.Blocked)) > blockedPatience
+	return s != nil && blocked && len(r.Unfenced) == 0 && min(now.Sub(s.Started), now.Sub(r.Blocked)) > blockedPatience
 }
 
 // alarm returns the alarm about a run that has not ended. Its code is empty if there is none.

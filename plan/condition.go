@@ -27,6 +27,8 @@ type Condition struct {
 	CaughtUp []Instance `json:"caught_up,omitempty"`
 	// RealLosses lists the losses of unplanned runs, from the logs of former primaries.
 	RealLosses []RealLoss `json:"real_losses,omitempty"`
+	// Unfenced lists the members whose fence has failed.
+	Unfenced []Unfenced `json:"unfenced,omitempty"`
 	// Obstacles prevent that the condition can be met. Each names its remedy.
 	Obstacles []string `json:"obstacles,omitempty"`
 	// Warnings are consequences of the run that do not prevent it, such as data that stays behind.

@@ -32,13 +32,13 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 	}
 	switch {
 	case len(open) > 0:
-		return unmet(open, "", "block writes, disconnect clients")
+		return r.withFailedFences(unmet(open, "", "block writes, disconnect clients"))
 	case len(unknown) == 0:
 		return Condition{Met: true}
 	}
 	switch c := r.ask(Question{Statements: r.statements(all)}); {
 	case c != nil && r.run.Planned(): // it asks only at its start: this member may be the source
-		return unmet(unknown, "", "")
+		return r.withFailedFences(unmet(unknown, "", ""))
 	case c != nil:
 		return *c
 	}
@@ -46,6 +46,52 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 		return Condition{Text: reason}
 	}
 	return Condition{Met: true, Text: "partly by confirmation"}
+}
+
+// Unfenced is a member that runs, and whose writes a run can't block.
+type Unfenced struct {
+	Instance
+	Error string `json:"error"`
+}
+
+// withFailedFences adds the members that have rejected the fence, or the session for it.
+func (r *databases) withFailedFences(c Condition) Condition {
+	for _, m := range r.outside() {
+		switch {
+		case m.refuses():
+			c.Unfenced = append(c.Unfenced, Unfenced{m.instance(), m.err.Error()})
+		case m.err == nil && m.state.Writable && m.unfenced != nil:
+			c.Unfenced = append(c.Unfenced, Unfenced{m.instance(), m.unfenced.Error()})
+		}
+	}
+	return c
+}
+
+// fenceAlarms returns an alarm for each member whose fence has failed in this run for some time.
+func (r *Run) fenceAlarms(cfg Config, now time.Time) []policy.AlarmStatus {
+	step := r.record(StepFence)
+	if r.Step != StepFence || r.State == RollingBack || step == nil || now.Sub(step.Started) < fencePatience {
+		return nil
+	}
+	var list []policy.AlarmStatus
+	for _, db := range cfg.databases() {
+		for _, m := range r.Unfenced {
+			if m.Object != db.Name {
+				continue
+			}
+			remedy := "Stop that server"
+			if r.Planned() {
+				remedy = fmt.Sprintf("Repair this, or run pharos plan abort %s. For a failover, stop that server", r.ID)
+			}
+			list = append(list, policy.AlarmStatus{
+				Code: policy.AlarmFenceFailed, Severity: policy.Critical, Cause: fmt.Sprintf("plan/fence/%s/%s/%s", db.Name, m.Site, r.ID), Shared: true, Since: step.Started,
+				Title:   fmt.Sprintf("%s %s can't block writes to %s", r.Kind, r.ID, m.Instance),
+				Detail:  fmt.Sprintf("%s. %s: run %s on its host", m.Error, remedy, db.Engine.StopCommand),
+				Command: "pharos plan status " + r.ID,
+			})
+		}
+	}
+	return list
 }
 
 func (r *databases) fence(ctx context.Context) error {
@@ -73,7 +119,7 @@ func (r *databases) blockWrites(ctx context.Context) error {
 		if err == nil {
 			clients, err = m.control.Fence(ctx)
 		}
-		if err != nil && !r.run.Planned() {
+		if m.unfenced = err; err != nil && !r.run.Planned() {
 			err = fmt.Errorf("%w. To continue without its fence, run %s on its host", err, m.database.Engine.StopCommand)
 		}
 		if err != nil {

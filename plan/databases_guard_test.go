@@ -74,3 +74,20 @@ func TestStatementAboutFullServer(t *testing.T) {
 	})
 	w.expect(t, texts, "but the server runs and answers: session refused: too many clients. To stop it, run systemctl stop mariadb on its host")
 }
+
+// TestFailedFenceInRun raises a critical alarm until the fence works.
+func TestFailedFenceInRun(t *testing.T) {
+	var during, after []string
+	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		w.locked(func() { w.sites["city-a"].fenceError = errors.New("access denied") })
+		w.unattended(ctx, 3*fencePatience)
+		during = w.criticalAlarms(ctx)
+		w.locked(func() { w.sites["city-a"].fenceError = nil })
+		time.Sleep(2 * time.Second)
+		after = w.criticalAlarms(ctx)
+	})
+	w.expect(t, during, "can't block writes to orders at city-a: access denied. Repair this", "stop that server: run systemctl stop mariadb on its host")
+	if len(after) > 0 {
+		t.Errorf("found the alarms %q after the repair", after)
+	}
+}

@@ -60,13 +60,14 @@ func connectMember(ctx context.Context, d *Database, m Member) (control, error) 
 type member struct {
 	database *Database
 	Member
-	control control   // nil while there is no session
-	dialing *dialing  // nil unless the next session is being opened
-	locked  time.Time // when this session took the lock; zero if it has not
-	state   database.Condition
-	read    time.Time // when this session returned state; zero if it has not
-	err     error     // of the last inspection; nil if state is known
-	rejoin  rejoin
+	control  control   // nil while there is no session
+	dialing  *dialing  // nil unless the next session is being opened
+	locked   time.Time // when this session took the lock; zero if it has not
+	state    database.Condition
+	read     time.Time // when this session returned state; zero if it has not
+	err      error     // of the last inspection; nil if state is known
+	rejoin   rejoin
+	unfenced error // of the last fence; nil if it succeeded
 }
 
 // dialing is an attempt to open a session.

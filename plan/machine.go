@@ -193,7 +193,7 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	if !c.Met {
 		c.Text += words.Prefix(": ", m.failure)
 	}
-	r.Evidence, r.Rebuild, m.Question = c.Text, c.Rebuild, c.Question
+	r.Evidence, r.Rebuild, m.Question, m.Unfenced = c.Text, c.Rebuild, c.Question, c.Unfenced
 	if len(c.Stray) > 0 {
 		m.Stray = c.Stray
 	}

@@ -112,6 +112,8 @@ type Run struct {
 	CaughtUp []Instance `json:"caught_up,omitempty"`
 	// RealLosses has an entry for each former primary that has returned after an unplanned run.
 	RealLosses []RealLoss `json:"real_losses,omitempty"`
+	// Unfenced has the members whose fence had failed at the last check.
+	Unfenced []Unfenced `json:"unfenced,omitempty"`
 	// Reopened reports that the rollback of a planned run has lifted the fence. A record of a promotion that
 	// arrives after that was not stored by a quorum, so the promotion has not started.
 	Reopened bool `json:"reopened,omitempty"`
