@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -29,6 +30,8 @@ type Condition struct {
 	RealLosses []RealLoss `json:"real_losses,omitempty"`
 	// Unfenced lists the members whose fence has failed.
 	Unfenced []Unfenced `json:"unfenced,omitempty"`
+	// Elsewhere has the sites in the answers of each service that is not answered with the target.
+	Elsewhere map[policy.ServiceID][]policy.SiteID `json:"elsewhere,omitempty"`
 	// Obstacles prevent that the condition can be met. Each names its remedy.
 	Obstacles []string `json:"obstacles,omitempty"`
 	// Warnings are consequences of the run that do not prevent it, such as data that stays behind.

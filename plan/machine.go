@@ -206,6 +206,9 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	for _, loss := range c.RealLosses {
 		m.RealLosses = withLoss(m.RealLosses, loss)
 	}
+	if m.Step == StepRedirect {
+		m.Elsewhere = c.Elsewhere
+	}
 	if m.Outage.Failed.IsZero() {
 		m.Outage.Failed, m.Outage.Detected = c.Failed, c.Detected
 	}

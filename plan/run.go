@@ -114,6 +114,8 @@ type Run struct {
 	RealLosses []RealLoss `json:"real_losses,omitempty"`
 	// Unfenced has the members whose fence had failed at the last check.
 	Unfenced []Unfenced `json:"unfenced,omitempty"`
+	// Elsewhere has the sites of each service that the step redirect left beside the target, in its metro.
+	Elsewhere map[policy.ServiceID][]policy.SiteID `json:"elsewhere,omitempty"`
 	// Reopened reports that the rollback of a planned run has lifted the fence. A record of a promotion that
 	// arrives after that was not stored by a quorum, so the promotion has not started.
 	Reopened bool `json:"reopened,omitempty"`

@@ -56,6 +56,7 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 	c := join(answered, ": ", append(s.checkEach(ctx), unmet(late, "", "")))
 	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
 	if c.Met {
+		c.Elsewhere = s.elsewhere(status)
 		overridden := words.Each(checkStep(s).overridden(status), words.Obstacle.String)
 		c.Partial = c.Partial || len(unreachable)+len(exposed)+len(beside)+len(overridden) > 0
 		c.Text += words.Prefix("; unreachable: ", strings.Join(unreachable, ", ")) +
@@ -77,6 +78,19 @@ func (s redirectStep) answers(status policy.Status) string {
 		services[sites] = append(services[sites], id)
 	}
 	return strings.Join(words.Each(order, func(sites string) string { return words.Join(services[sites], ", ") + " with " + sites }), "; ")
+}
+
+// elsewhere returns the answered sites of the services whose answers lack the target; nil if there are none.
+func (s redirectStep) elsewhere(status policy.Status) (all map[policy.ServiceID][]policy.SiteID) {
+	for _, id := range s.plan.Services {
+		if sites := answeredSites(service(status, id)); !slices.Contains(sites, s.run.To) {
+			if all == nil {
+				all = map[policy.ServiceID][]policy.SiteID{}
+			}
+			all[id] = sites
+		}
+	}
+	return all
 }
 
 // answeredSites returns the sites with an address in an answer of a service, sorted.

@@ -101,7 +101,11 @@ func TestEvidenceNamesTheAnswers(t *testing.T) {
 			plan: Plan{Services: []policy.ServiceID{"shop", "pay"}}, run: &Run{To: "city-b", Steps: []StepRecord{{Step: StepRedirect, Started: began}}},
 			cluster: Cluster{State: func(context.Context) (policy.Status, error) { return status, nil }},
 		}
-		if c := x.step(StepRedirect).check(t.Context()); c.Text != tt.want || c.Met != strings.HasPrefix(tt.want, "1 of 2") {
+		c := x.step(StepRedirect).check(t.Context())
+		if beside := slices.Equal(c.Elsewhere["shop"], allSites[:1]); beside != (tt.waited > 0) || len(c.Elsewhere) > 1 {
+			t.Errorf("%s: found the other sites %v", tt.want, c.Elsewhere)
+		}
+		if c.Text != tt.want || c.Met != strings.HasPrefix(tt.want, "1 of 2") {
 			t.Errorf("found %+v, expected %q", c, tt.want)
 		}
 	}

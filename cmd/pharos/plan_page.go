@@ -137,7 +137,7 @@ func (p *page) movedText(run plan.Run) {
 	if run.Planned() {
 		text += " " + plannedLoss(run)
 	}
-	p.linef("%s: now at %s. %s", words.Join(run.Services, ", "), run.To, text)
+	p.linef("%s. %s", newSites(run), text)
 	for _, loss := range (plan.Question{Losses: run.Losses()}).Consequences() {
 		p.linef("%s", loss)
 	}
@@ -148,6 +148,22 @@ func (p *page) realLosses(run plan.Run) {
 	for _, loss := range run.RealLosses {
 		p.linef("Real data loss: %s.", loss)
 	}
+}
+
+// newSites names the sites with which the services were answered after a run.
+func newSites(run plan.Run) string {
+	var moved, parts []string
+	for _, id := range run.Services {
+		if sites, other := run.Elsewhere[id]; other {
+			parts = append(parts, fmt.Sprintf("%s: now at %s instead of %s", id, cmp.Or(words.And(sites), "other addresses"), run.To))
+		} else {
+			moved = append(moved, string(id))
+		}
+	}
+	if len(moved) > 0 {
+		parts = slices.Insert(parts, 0, fmt.Sprintf("%s: now at %s", strings.Join(moved, ", "), run.To))
+	}
+	return strings.Join(parts, "; ")
 }
 
 // plannedLoss states the loss of a planned run as far as it was measured.
