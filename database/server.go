@@ -97,6 +97,11 @@ const (
 	InvalidDSN       Fault = "invalid dsn_file"
 )
 
+// Runs reports whether the fault is the answer of a server that may serve applications.
+func (f Fault) Runs() bool {
+	return f == Refused || f == LoginRejected || f == PrivilegeMissing || f == StatementFailed
+}
+
 // Error is a failure to read the state of a server.
 type Error struct {
 	Fault Fault

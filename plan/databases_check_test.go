@@ -89,3 +89,16 @@ func TestDatabaseLoss(t *testing.T) {
 		}
 	}
 }
+
+// TestLossOfPrimaryThatAnswers states no bound, because the writes of applications may continue.
+func TestLossOfPrimaryThatAnswers(t *testing.T) {
+	at := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
+	loss := lag.Status{Database: "orders", Members: []lag.Member{
+		{Site: "city-a", Role: database.Primary, Reason: lag.Reason(database.Refused), Since: at},
+		{Site: "remote", Role: database.Replica, Reason: lag.NoPrimary, CompleteTo: at},
+	}}.Loss("remote", at.Add(time.Minute))
+	const want = "orders: up to all changes since 10:00:00. The primary at city-a answers with an error, and may still accept writes"
+	if got := lossText(loss); got != want || tolerable(loss) {
+		t.Errorf("found %q, tolerable: %t, expected %q and the rule data-loss", got, tolerable(loss), want)
+	}
+}

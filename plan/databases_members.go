@@ -104,7 +104,7 @@ func (m *member) follows(primary *member) bool {
 // refuses reports whether the member answers with an error, so that it may serve applications.
 func (m *member) refuses() bool {
 	known, is := errors.AsType[*database.Error](m.err)
-	return is && !slices.Contains([]database.Fault{database.Unreachable, database.Restarting, database.InvalidDSN}, known.Fault)
+	return is && known.Fault.Runs()
 }
 
 // problem describes the error of a member.

@@ -116,6 +116,8 @@ func lostChanges(l policy.Loss) string {
 		return all + ". The time at which the primary failed is unknown"
 	case policy.LossPrimaryWorks:
 		return fmt.Sprintf("up to %s. The primary at %s still works, and the replica is %s behind%s. %s", all, sites, l.Lag, goal, planned)
+	case policy.LossPrimaryAnswers:
+		return fmt.Sprintf("up to %s. The primary at %s answers with an error, and may still accept writes", all, sites)
 	case policy.LossServicesWork:
 		return fmt.Sprintf("up to %s. The services still work, and the copy is %s behind%s. %s", all, l.Lag, goal, planned)
 	case policy.LossDiverged:

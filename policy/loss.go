@@ -40,13 +40,14 @@ const LossIsPrimary LossCondition = "is primary"
 
 // The conditions of an unknown loss.
 const (
-	LossSourceFailed  LossCondition = "source failed"  // the source does not respond since Failed
-	LossNeverMeasured LossCondition = "never measured" // the lag of the replica was never known
-	LossNeverCopied   LossCondition = "never copied"   // no copy of the dataset was complete
-	LossNoPrimary     LossCondition = "no primary"     // the time at which the primary failed is unknown
-	LossPrimaryWorks  LossCondition = "primary works"  // the primary at Sites still accepts writes
-	LossServicesWork  LossCondition = "services work"  // applications still write to the source
-	LossDiverged      LossCondition = "diverged"       // the target and Sites are all primaries
+	LossSourceFailed   LossCondition = "source failed"   // the source does not respond since Failed
+	LossNeverMeasured  LossCondition = "never measured"  // the lag of the replica was never known
+	LossNeverCopied    LossCondition = "never copied"    // no copy of the dataset was complete
+	LossNoPrimary      LossCondition = "no primary"      // the time at which the primary failed is unknown
+	LossPrimaryWorks   LossCondition = "primary works"   // the primary at Sites still accepts writes
+	LossPrimaryAnswers LossCondition = "primary answers" // the primary at Sites answers with an error, so it may accept writes
+	LossServicesWork   LossCondition = "services work"   // applications still write to the source
+	LossDiverged       LossCondition = "diverged"        // the target and Sites are all primaries
 	// The target is a former primary. Sites replaced it at Since, without or with the clients.
 	LossPromoted LossCondition = "promoted"
 	LossMoved    LossCondition = "moved"

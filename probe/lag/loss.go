@@ -26,9 +26,13 @@ func (s Status) Loss(to string, now time.Time) policy.Loss {
 		}
 	}
 	var failed time.Time
+	var answering []policy.SiteID
 	for _, m := range s.Members {
 		if m.Role == database.Primary && !m.Known() {
 			failed = m.Since
+			if database.Fault(m.Reason).Runs() && m.Site != to {
+				answering = append(answering, policy.SiteID(m.Site))
+			}
 		}
 	}
 	switch isPrimary, complete := slices.Contains(primaries, to), s.Member(to).CompleteTo; {
@@ -45,6 +49,8 @@ func (s Status) Loss(to string, now time.Time) policy.Loss {
 			behind = *received
 		}
 		return loss.Behind(complete, behind, s.RPO)
+	case len(answering) > 0:
+		loss.Condition, loss.Since, loss.Sites = policy.LossPrimaryAnswers, complete.UTC().Truncate(time.Second), answering
 	case failed.IsZero():
 		loss.Condition, loss.Since = policy.LossNoPrimary, complete.UTC().Truncate(time.Second)
 	default:
