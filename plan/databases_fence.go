@@ -195,8 +195,27 @@ func (r *databases) reopenSource(ctx context.Context, s replicaSet, replaced []p
 	case m.state.Open:
 		return m, nil
 	}
+	if other := r.promotedByHand(s, m); other != nil {
+		return nil, fmt.Errorf("%s must not accept writes, because %s was promoted outside the run: stop that server", m, other)
+	}
 	if err := m.control.Open(ctx); err != nil {
 		return nil, fmt.Errorf("%s: %w", m, err)
 	}
 	return m, nil
+}
+
+// promotedByHand returns a member besides the source that accepts writes and does not replicate, or nil.
+// For a member that this node can't reach, it relies on the measurements of the other nodes.
+func (r *databases) promotedByHand(s replicaSet, source *member) *member {
+	measured := findLag(r.cluster.Lag(), s.Name)
+	for _, m := range append(slices.Clone(s.others), s.target) {
+		writes := m.state.Writable && (m.state.Role == database.Primary || m.state.Stopped != "")
+		if last := measured.Member(string(m.Site)); m.err != nil {
+			writes = last.Known() && last.Role == database.Primary && !last.ReadOnly
+		}
+		if writes && m != source {
+			return m
+		}
+	}
+	return nil
 }

@@ -129,7 +129,7 @@ func (w *world) lag() []lag.Status {
 	status := lag.Status{Database: "orders", RPO: 5 * time.Second}
 	for _, id := range allSites {
 		s := w.sites[id]
-		m := lag.Member{Site: string(id), Role: database.Primary}
+		m := lag.Member{Site: string(id), Role: database.Primary, ReadOnly: !s.writable()}
 		if s.source != "" {
 			behind := time.Since(s.complete)
 			m.Role, m.CompleteTo, m.Received, m.Applied = database.Replica, s.complete, &behind, &behind

@@ -135,3 +135,20 @@ func TestQuorumWatch(t *testing.T) {
 		}
 	}
 }
+
+// TestRollbackBesidePromotedMember promotes the target by hand, where the node at the source can't reach it.
+func TestRollbackBesidePromotedMember(t *testing.T) {
+	var texts []string
+	crash := fault{call: "store primary", number: 1, effect: "crash", length: time.Hour}
+	w := simulate(t, schedule{engine: database.MariaDB, faults: []fault{crash}}, oneNodeAtTarget, func(ctx context.Context, w *world) {
+		w.unattended(ctx, 10*time.Second)
+		w.locked(func() {
+			remote := w.sites["remote"]
+			remote.source, remote.fenced, remote.refusal = "", false, serverFull
+		})
+		time.Sleep(w.plan.RollbackAfter + evidenceInterval)
+		runs, _ := w.console().Runs(ctx)
+		texts = recordTexts(runs[0])
+	})
+	w.expect(t, texts, "orders at city-a must not accept writes, because orders at remote was promoted outside the run")
+}
