@@ -109,10 +109,27 @@ func (r *Runner) guardMember(ctx context.Context, s *members, db Database, all r
 			failed = r.fenceReplaced(ctx, m, p)
 			s.drop(m) // releases the lock
 		}
-	case m.is(database.Replica) && m.state.Stopped == "":
+	case m.is(database.Replica) && m.state.Stopped == "" && r.replicates(ctx, db, m.Site, p.Site):
 		r.removeReplaced(ctx, p, func(site policy.SiteID) bool { return site == m.Site })
 	}
 	r.recordFence(m.instance(), failed)
+}
+
+// replicates reports whether the member at a site gets the changes of a primary, directly or through other replicas.
+func (r *Runner) replicates(ctx context.Context, db Database, site, primary policy.SiteID) bool {
+	all := newMembers([]Database{db}, r.host, nil)
+	defer all.close()
+	_ = all.inspect(ctx) // fails only for locks
+	i := slices.IndexFunc(all.list, func(m *member) bool { return m.Site == site })
+	for range all.list { // replicas can form a ring
+		if i = slices.IndexFunc(all.list, all.list[i].follows); i < 0 {
+			return false
+		}
+		if m := all.list[i]; m.Site == primary {
+			return true
+		}
+	}
+	return false
 }
 
 // recordFence records why a replaced member has no fence; failed is nil if it needs none, or has it.

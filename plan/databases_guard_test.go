@@ -91,3 +91,21 @@ func TestFailedFenceInRun(t *testing.T) {
 		t.Errorf("found the alarms %q after the repair", after)
 	}
 }
+
+// TestReplicaOfFormerPrimary stays replaced until it follows the new primary.
+func TestReplicaOfFormerPrimary(t *testing.T) {
+	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		w.locked(func() { w.replicate(); w.sites["city-a"].fenced, w.sites["remote"].source = true, "" })
+		moved := Primary{Database: "orders", Site: "remote", Started: time.Now(), Replaced: allSites[:2]}
+		if err := moved.store(ctx, w.console().cluster, "ann", true); err != nil {
+			t.Error(err)
+		}
+		for _, want := range [][]policy.SiteID{allSites[:2], allSites[:1]} {
+			time.Sleep(3 * guardInterval)
+			if all, _ := readRecords(ctx, w.console().cluster); !slices.Equal(all.primaries["orders"].Replaced, want) {
+				t.Errorf("found the replaced members %s, expected %s", all.primaries["orders"].Replaced, want)
+			}
+			w.locked(func() { w.sites["city-b"].source = "remote" })
+		}
+	})
+}
