@@ -192,3 +192,37 @@ func TestRejectedFormKeepsItsExpiry(t *testing.T) {
 		t.Errorf("the form has lost its expiry: %s", got)
 	}
 }
+
+// farBehind is a node on which only the rule data-loss rejects a failover.
+type farBehind struct {
+	*fixed
+	started *plan.Request
+}
+
+func (farBehind) DryRunPlan(_ context.Context, q plan.Request) (f plan.Forecast, _ error) {
+	if !q.DataLoss {
+		f.Obstacles = []string{"data loss of orders"}
+	}
+	return f, nil
+}
+
+func (b farBehind) StartPlan(_ context.Context, q plan.Request) (plan.Run, error) {
+	*b.started = q
+	return plan.Run{}, nil
+}
+
+func TestFailoverOverridesDataLoss(t *testing.T) {
+	b := farBehind{node(nil), &plan.Request{}}
+	b.plans.Plans = []plan.Overview{{Name: "to-remote"}}
+	d := New(b, slog.New(slog.DiscardHandler), nil, nil)
+	form, err := d.startForm(t.Context(), api.Caller{}, plan.Request{Plan: "to-remote", Kind: plan.Failover})
+	if err != nil || !strings.HasSuffix(form.Command, " --break-glass data-loss") {
+		t.Fatalf("found %+v, %v", form, err)
+	}
+	for _, confirmed := range [][]string{nil, {ignoreDataLoss}} {
+		_, err := d.startRun(t.Context(), api.Caller{}, map[string][]string{paramPlan: {"to-remote"}, "reason": {"INC-1"}, paramEffect: {form.Digest}, paramConfirm: confirmed})
+		if want := confirmed != nil; (err == nil) != want || b.started.DataLoss != want {
+			t.Errorf("confirmed %q: found %+v, %v", confirmed, b.started, err)
+		}
+	}
+}

@@ -117,6 +117,7 @@ func (d *Dashboard) startRun(ctx context.Context, caller api.Caller, f url.Value
 	if !slices.Equal(f[paramConfirm], form.Confirm) {
 		return "", errNotConfirmed
 	}
+	q.DataLoss = slices.Contains(form.Confirm, ignoreDataLoss)
 	run, err := d.backend.StartPlan(ctx, q)
 	if err != nil || !d.asks(ctx, run.ID) {
 		return "", err
@@ -193,7 +194,7 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 	if !slices.ContainsFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan }) { // the name comes from the URL, so it must not reach a command unchecked
 		return form, api.ErrNotFound.Errorf("there is no plan %q", q.Plan)
 	}
-	forecast, err := d.backend.DryRunPlan(ctx, q)
+	forecast, ignored, err := d.forecast(ctx, q)
 	if err != nil {
 		form.reject(err)
 		form.Remedy = cmp.Or(form.Remedy, run.DryRunCommand())
@@ -215,7 +216,27 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 	if q.Kind == plan.Failover {
 		form.Confirm = forecast.Preview.Confirm
 	}
+	if ignored {
+		form.Confirm = append(slices.Clone(form.Confirm), ignoreDataLoss)
+		form.Command += " --break-glass data-loss"
+	}
 	return form, nil
+}
+
+// ignoreDataLoss is the statement that stands for --break-glass data-loss.
+const ignoreDataLoss = "The data loss is unknown or larger than usual. I override the safety rule data-loss."
+
+// forecast returns the dry run of a run. If only the rule data-loss rejects a failover, it returns the dry run
+// without that rule, and reports this.
+func (d *Dashboard) forecast(ctx context.Context, q plan.Request) (f plan.Forecast, ignored bool, err error) {
+	if f, err = d.backend.DryRunPlan(ctx, q); err != nil || len(f.Obstacles) == 0 || q.Kind != plan.Failover {
+		return f, false, err
+	}
+	q.DataLoss = true
+	if without, err := d.backend.DryRunPlan(ctx, q); err == nil && len(without.Obstacles) == 0 {
+		return without, true, nil
+	}
+	return f, false, nil
 }
 
 // questionForm returns the form that answers the question of a run.
