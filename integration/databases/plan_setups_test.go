@@ -80,7 +80,6 @@ func testSetups(t *testing.T, c *cluster, e engineOfPlan) {
 // startPool starts PgBouncer in front of the server of a site.
 func (e engineOfPlan) startPool(site, port, settings string) {
 	e.t.Helper()
-	e.write("pool.users", "\"shop\" \"\"\n\"pharos\" \"\"\n\"pharos_admin\" \"\"\n")
 	e.write(site+port+".ini", "[databases]\n* = host=127.0.0.1\n[pgbouncer]\nlisten_addr = *\nlisten_port = "+port+"\nunix_socket_dir =\n"+
 		"auth_type = trust\nauth_file = pool.users\npool_mode = transaction\nserver_login_retry = 1\nlog_connections = 0\nlog_disconnections = 0\n"+settings)
 	testkit.Start(e.t, e.network.hosts[site], e.command("/usr/sbin/pgbouncer", site+port+".ini"), testkit.NewLog(e.t, "PgBouncer at "+site))
@@ -90,6 +89,7 @@ func (e engineOfPlan) startPool(site, port, settings string) {
 func (e engineOfPlan) usePools(c *cluster) {
 	e.t.Helper()
 	const pooled = "found a connection pool such as PgBouncer"
+	e.write("pool.users", "\"shop\" \"\"\n\"pharos\" \"\"\n\"pharos_admin\" \"\"\n")
 	for _, site := range sites {
 		e.startPool(site, "6432", "")
 	}
