@@ -101,21 +101,27 @@ func splitNight(night string) (name string, e engine) {
 }
 
 // TestRandomNights plays PHAROS_NIGHTS nights, from the seed PHAROS_SEED on. The engines alternate.
+// With PHAROS_WITH_RUNS=1, it leaves out the seeds without a switchover.
 // The violations of a seed depend on timing, so failing-nights.txt lists all random nights as one. A
 // long series must violate each of their rules.
 func TestRandomNights(t *testing.T) {
 	const longSeries = 20
-	first := soak.Number(t, "PHAROS_SEED", 1)
+	count, withRuns := soak.Number(t, "PHAROS_NIGHTS", 0), soak.Number(t, "PHAROS_WITH_RUNS", 0) > 0
 	var nights []string
-	for i := range soak.Number(t, "PHAROS_NIGHTS", 0) {
-		nights = append(nights, fmt.Sprintf("seed-%d-%s", first+i, engines[(first+i)%len(engines)].name))
+	var seeds []uint64
+	for seed := soak.Number(t, "PHAROS_SEED", 1); len(seeds) < count; seed++ {
+		e := engines[seed%len(engines)]
+		repeats := len(seeds) > 0 && strings.HasSuffix(nights[len(nights)-1], e.name)
+		if !repeats && (!withRuns || strings.Contains(randomScript(uint64(seed)), "switchover")) {
+			nights, seeds = append(nights, fmt.Sprintf("seed-%d-%s", seed, e.name)), append(seeds, uint64(seed))
+		}
 	}
 	var violated sync.Map
 	sideBySide(t, nights, func(t *testing.T, i int) {
 		_, e := splitNight(nights[i])
-		n := newNight(t, e, uint64(first+i))
+		n := newNight(t, e, seeds[i])
 		dawn := time.Now().Add(105 * time.Second) // the restores take the rest of two minutes
-		n.play(randomScript(uint64(first + i)))
+		n.play(randomScript(seeds[i]))
 		violations := n.judge(t, n.morning(max(time.Second, time.Until(dawn))))
 		for _, v := range violations {
 			violated.Store(v.Rule, true)
