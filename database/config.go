@@ -15,6 +15,7 @@ type Config struct {
 	Rebuild []string      // program that turns a former primary into a replica; nil if there is none
 	// Synchronous makes a primary wait for a replica in the same metro.
 	Synchronous bool
+	Failover    *Failover // nil without automatic failover
 }
 
 // Member is the server of a database at a site. Each file has its address and the credentials of one account.

@@ -40,6 +40,8 @@ var mayImport = map[string][]string{
 	"recovery/dblog":        {"store", "recovery", "database"},
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "internal/bounded"},
 	"plan":                  {"policy", "database", "probe/lag", "replication", "internal/bounded"},
+	"promotion":             {"policy", "database", "probe/lag", "promotion/register"},
+	"promotion/register":    {"policy"},
 	"internal/admit":        {},
 	"internal/supervise":    {},
 	"internal/bounded":      {},

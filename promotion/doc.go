@@ -1,0 +1,5 @@
+// Package promotion fails a database over between the two members of a metro, without an operator.
+//
+// A member of that pair acknowledges a commit only after the other one has it, unless the register
+// says that it runs alone. So a promoted replica fences the former primary without reaching it.
+package promotion

@@ -1,0 +1,67 @@
+package promotion
+
+import (
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// Status is the state of the pair of a database, as one voter sees it.
+type Status struct {
+	Database string        `json:"database"`
+	Primary  policy.SiteID `json:"primary,omitempty" doc:"absent: unknown"`
+	Alone    policy.SiteID `json:"alone,omitempty" doc:"the member that acknowledges commits without the other"`
+	InSync   time.Time     `json:"in_sync_at,omitzero" doc:"last time at which the pair was seen in sync"`
+	// Obstacles is empty if an automatic failover is possible now.
+	Obstacles []Obstacle `json:"obstacles,omitempty"`
+	// Down is set while the primary is down and no member can be claimed.
+	Down time.Time `json:"down_since,omitzero"`
+}
+
+// Obstacle prevents an automatic failover.
+type Obstacle struct {
+	Reason Reason        `json:"reason"`
+	Site   policy.SiteID `json:"site,omitempty"`
+	Detail string        `json:"detail,omitempty" doc:"the error or the setting of a server, with its remedy"`
+	Since  time.Time     `json:"since"`
+}
+
+// Reason is the kind of an obstacle.
+type Reason string
+
+// The reasons of obstacles.
+const (
+	RunsAlone       Reason = "runs-alone"        // Site acknowledges commits that the other member lacks
+	NeverInSync     Reason = "never-in-sync"     // the register is unknown
+	NotInSyncLately Reason = "not-in-sync"       // the pair was last seen in sync too long ago
+	Restarted       Reason = "replica-restarted" // the replica at Site may have deleted confirmed transactions
+	ReplicaDown     Reason = "replica-down"      // the replica at Site does not answer
+	NoMajority      Reason = "no-majority"       // the voters have no leader
+	Setting         Reason = "setting"           // of the server at Site
+	HeldByRun       Reason = "run"               // a run of a plan holds the database
+	OtherMetro      Reason = "other-metro"       // the primary at Site is not in the pair
+	Observing       Reason = "observe"           // mode: observe
+	TooOften        Reason = "max-per-hour"
+)
+
+// Report describes an automatic promotion. It is the value of policy.KindPromotion.
+type Report struct {
+	Database string        `json:"database"`
+	From     policy.SiteID `json:"from"`
+	To       policy.SiteID `json:"to"`
+	Cause    Cause         `json:"cause"`
+	Owner    policy.NodeID `json:"owner"`
+	Failed   time.Time     `json:"failed" doc:"last time at which the former primary was known to work"`
+	Claimed  time.Time     `json:"claimed"`
+	Opened   time.Time     `json:"opened" doc:"the new primary was found to accept writes"`
+}
+
+// Cause is the reason for a promotion.
+type Cause string
+
+// The causes of promotions.
+const (
+	NoReply      Cause = "no-reply"      // a majority of the voters had no reply from the primary
+	NoFlush      Cause = "no-flush"      // the primary replied, but could not flush its log
+	ReplicaAhead Cause = "replica-ahead" // the replica had transactions that the primary lacked
+)
