@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-recovery clean
+.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-promotion soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -203,6 +203,11 @@ soak-plans: build
 	PHAROS_SWITCHOVERS=10 PHAROS_LOSSES=10 $(PLANS) -parallel 1 -run 'Plan/(planned|loss)'
 	$(PLANS) -parallel 2 -run 'Plan/(catch-up|member-down|mistakes|promoted|setups|delayed|alarms|passed-fence)'
 
+# Automatic failover of databases with both engines, on a machine that does nothing else: each fault three times, a stale
+# replica, 20 failures in a row while owners fail, and 20 minutes of packet loss. It takes an hour.
+soak-promotion: setup build
+	PHAROS_ROUNDS=3 PHAROS_FAILURES=20 PHAROS_LOSS_SECONDS=1200 $(PLANS) -parallel 1 -run 'Pair$$/'
+
 # The time for which planned runs block writes, with both engines and a dataset that is a minute behind: four minutes, on a
 # machine that does nothing else.
 bench-plans: build
@@ -219,7 +224,7 @@ soak-shop: setup build
 	PHAROS_ALL_NIGHTS=1 PHAROS_NIGHTS=20 $(TEST) -count=1 -timeout 0 -v ./integration/shop
 
 # The long forms of the tests, one after the other: hours.
-soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-replication soak-bgp soak-dashboard soak-plans soak-recovery soak-shop
+soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-shop
 
 # The stories of integration/stories, also those in long, with holds of a minute and losses of five.
 # PHAROS_SEED=N repeats a run's losses.

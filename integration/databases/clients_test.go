@@ -80,9 +80,11 @@ func (s *servers) followDNS() func(errors int) client {
 	return func(int) client { return s.application(r.host, r.lookUp()) }
 }
 
-// resolver caches the address of the service for its TTL. It asks a random node, and another one if that does not answer.
+// resolver caches the address of the service for its TTL. It asks another node if one does not answer, and keeps the
+// address if none does.
 type resolver struct {
-	host *host.Host
+	host  *host.Host
+	nodes []string // last bytes of their addresses, in the order of the attempts; nil: all, in a random order
 
 	mu      sync.Mutex
 	address string
@@ -92,12 +94,16 @@ type resolver struct {
 func (r *resolver) lookUp() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	nodes := slices.Collect(maps.Values(addresses))
-	for _, i := range rand.Perm(len(nodes)) {
+	nodes := r.nodes
+	if nodes == nil {
+		nodes = slices.Collect(maps.Values(addresses))
+		rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	}
+	for _, node := range nodes {
 		if time.Now().Before(r.expires) {
 			break
 		}
-		if a, err := r.ask(nodes[i]); err == nil {
+		if a, err := r.ask(node); err == nil {
 			r.address, r.expires = a.A.String(), time.Now().Add(time.Duration(a.Hdr.Ttl)*time.Second)
 		}
 	}

@@ -87,37 +87,54 @@ type cluster struct {
 	applications map[string]*http.Server
 }
 
-// startCluster starts the nodes. dsn returns the contents of the DSN files of a site.
+func newCluster(t *testing.T, n *network) *cluster {
+	return &cluster{t: t, network: n, dir: t.TempDir(), nodes: map[string]*testkit.Node{}, applications: map[string]*http.Server{}}
+}
+
+// startCluster starts the applications and the nodes. dsn returns the contents of the DSN files of a site.
 func startCluster(t *testing.T, n *network, engine string, dsn func(site string) (measure, admin string)) *cluster {
 	t.Helper()
-	c := &cluster{t: t, network: n, dir: t.TempDir(), nodes: map[string]*testkit.Node{}, applications: map[string]*http.Server{}}
+	c := newCluster(t, n)
 	c.setHook("start", "")
 	c.setHook("fence", "")
 	mountDisk(t, filepath.Join(c.dir, owner))
-	config := strings.NewReplacer("ENGINE", engine, "DIR", c.dir).Replace(planConfig)
-	files := map[string]string{"shop.zone": planZone, "gossip.keys": testkit.NewGossipKey(), "rebuild": strings.ReplaceAll(rebuildScript, "DIR", c.dir)}
-	for name := range addresses {
-		c.nodes[name] = testkit.NewNode(t, n.hosts[name], c.dir, name)
-		config = strings.Replace(config, "KEY-"+name, c.nodes[name].NewKey(), 1)
-	}
-	for _, site := range sites {
-		files[addresses[site]+".dsn"], files[addresses[site]+"-admin.dsn"] = dsn(site)
-	}
-	files["pharos.yaml"] = config
-	testkit.WriteFiles(t, c.dir, files)
+	c.configure(strings.ReplaceAll(planConfig, "ENGINE", engine), dsn)
 	for _, site := range sites {
 		c.serveApplication(site, http.StatusOK)
 		if err := os.MkdirAll(c.photos(site), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
+	c.startNodes()
+	return c
+}
+
+// configure writes the files of the nodes. Each host has a node if the configuration has a place for its key.
+func (c *cluster) configure(config string, dsn func(site string) (measure, admin string)) {
+	c.t.Helper()
+	config = strings.ReplaceAll(config, "DIR", c.dir)
+	files := map[string]string{"shop.zone": planZone, "gossip.keys": testkit.NewGossipKey(), "rebuild": strings.ReplaceAll(rebuildScript, "DIR", c.dir)}
+	for name := range addresses {
+		if strings.Contains(config, "KEY-"+name) {
+			c.nodes[name] = testkit.NewNode(c.t, c.network.hosts[name], c.dir, name)
+			config = strings.Replace(config, "KEY-"+name, c.nodes[name].NewKey(), 1)
+		}
+	}
+	for _, site := range sites {
+		files[addresses[site]+".dsn"], files[addresses[site]+"-admin.dsn"] = dsn(site)
+	}
+	files["pharos.yaml"] = config
+	testkit.WriteFiles(c.t, c.dir, files)
+}
+
+func (c *cluster) startNodes() {
+	c.t.Helper()
 	for _, node := range c.nodes {
 		node.Launch()
 	}
 	for _, node := range c.nodes {
 		node.AwaitReady()
 	}
-	return c
 }
 
 // serveApplication answers the health checks of a site with a status.
