@@ -39,7 +39,7 @@ var mayImport = map[string][]string{
 	"recovery":              {"internal/bounded", "store"},
 	"recovery/dblog":        {"store", "recovery", "database"},
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "internal/bounded"},
-	"plan":                  {"policy", "database", "probe/lag", "replication", "internal/bounded"},
+	"plan":                  {"policy", "database", "probe/lag", "promotion/register", "replication", "internal/bounded"},
 	"promotion":             {"policy", "database", "probe/lag", "promotion/register"},
 	"promotion/register":    {"policy"},
 	"internal/admit":        {},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/promotion/register"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -40,6 +41,9 @@ type Cluster struct {
 	// Copies returns the state of each dataset at each of its targets.
 	Copies     func() []replication.Status
 	Replicator Replicator
+
+	// Commit changes or reads the register of a pair through Raft. register.Voter documents it.
+	Commit func(context.Context, register.Change) (register.Register, error)
 }
 
 // Redirection is an order to answer services with another metro.

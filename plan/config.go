@@ -13,6 +13,8 @@ type Config struct {
 	Node  policy.NodeID
 	Nodes []Node // all nodes with the role plan, in the order of their names
 	Plans []Plan
+	// Pairs are the databases with automatic failover, also those that no plan moves.
+	Pairs []Database
 }
 
 // Node is a node that can execute runs.

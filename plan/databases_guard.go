@@ -86,9 +86,12 @@ func (r *Runner) guard(ctx context.Context) {
 	}
 }
 
-// databases returns the databases of all plans.
+// databases returns the databases of all plans, and those with automatic failover.
 func (c Config) databases() []Database {
 	byName := map[string]Database{}
+	for _, d := range c.Pairs {
+		byName[d.Name] = d
+	}
 	for _, p := range c.Plans {
 		for _, d := range p.Databases {
 			byName[d.Name] = d

@@ -24,14 +24,18 @@ func (r records) promotionStarted(p Plan, site policy.SiteID) bool {
 	return slices.ContainsFunc(p.Databases, func(d Database) bool { return r.promoting(d.Name, site) })
 }
 
-// Primary is the value of policy.KindPrimary: the member of a database that a run has promoted.
+// Primary is the value of policy.KindPrimary: the member of a database that was promoted last.
 type Primary struct {
 	Database string          `json:"database"`
 	Site     policy.SiteID   `json:"site"`
-	Run      string          `json:"run"`      // "" if the run was rolled back
+	Run      string          `json:"run"`      // "" if the run was rolled back, or the promotion was automatic
 	Started  time.Time       `json:"started"`  // start of the run: the record of the latest run wins
 	Version  uint16          `json:"version"`  // number of this record within the run
 	Replaced []policy.SiteID `json:"replaced"` // sites whose members are not replicas yet
+	// Since is the time of the claim of an automatic promotion; zero for a run.
+	Since time.Time `json:"since,omitzero"`
+	// Unclaimed reports that the database has a register, which may not name Site yet.
+	Unclaimed bool `json:"unclaimed,omitempty"`
 }
 
 // store replaces the stored record, unless that is newer than the record from which p was derived.

@@ -26,7 +26,7 @@ const (
 	KindOverrideEnd Kind = "fall"         // end of an expired override; key: the override's stamp
 	KindRun         Kind = "run"          // a run of a disaster-recovery plan; key: the run; rank: the version of the record
 	KindRunCommand  Kind = "run-command"  // an operator changed a run; key: the run
-	KindPrimary     Kind = "primary"      // a run promoted a member of a database; key: the database; rank: the version of the record
+	KindPrimary     Kind = "primary"      // a member of a database was promoted; key: the database; rank: the version of the record
 	KindDirection   Kind = "direction"    // the source of a dataset has changed; key: NODE/DATASET
 	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
 	KindRevoke      Kind = "revoke"       // a stolen key of a node; key: see Revocation

@@ -145,11 +145,16 @@ func (r *settingsReader) planDatabase(n *yamlNode, p *plan.Plan, name string) {
 			r.errorf(n, "databases.%s.members: admin_dsn_file of %s is missing", name, site)
 		}
 	}
-	d.Members = slices.SortedFunc(slices.Values(d.Members), func(a, b plan.Member) int { return cmp.Compare(a.Site, b.Site) })
-	p.Databases = append(p.Databases, d)
+	p.Databases = append(p.Databases, inLockOrder(d))
 }
 
-// setPlans fills in this node and the nodes that execute runs.
+// inLockOrder returns a database with its members in the order of their sites' names.
+func inLockOrder(d plan.Database) plan.Database {
+	d.Members = slices.SortedFunc(slices.Values(d.Members), func(a, b plan.Member) int { return cmp.Compare(a.Site, b.Site) })
+	return d
+}
+
+// setPlans fills in this node, the nodes that execute runs, and the databases with automatic failover.
 func (r *settingsReader) setPlans(root *yamlNode) {
 	c := &r.s.Plans
 	c.Node = r.s.Node.Name
@@ -164,6 +169,11 @@ func (r *settingsReader) setPlans(root *yamlNode) {
 		}
 		if usesDatasets := slices.ContainsFunc(c.Plans, func(p plan.Plan) bool { return len(p.Datasets) > 0 }); usesDatasets && !m.Roles.Replicate {
 			r.errorf(at, "the role plan needs the role replicate, because a plan has datasets")
+		}
+	}
+	for _, d := range r.s.Databases.Databases {
+		if d.Failover != nil {
+			c.Pairs = append(c.Pairs, inLockOrder(d))
 		}
 	}
 	slices.SortFunc(c.Nodes, func(a, b plan.Node) int { return cmp.Compare(a.Name, b.Name) })
