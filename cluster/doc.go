@@ -12,6 +12,8 @@
 //
 // Entries outlive the key of their author (countersign.go), unless that key is revoked (revoke.go).
 //
+// Direct signs the messages between nodes with the role plan, which bypass the replica (direct.go).
+//
 // Gossip transports the packets over memberlist (gossip.go). Audit writes the hash chain of one node
 // (audit.go), and Verify checks the chains of all.
 package cluster

@@ -40,7 +40,11 @@ func packetsOfEveryType(t *testing.T) (packets [][]byte) {
 	} {
 		packets = append(packets, a.r.signedPacket(kind, "n2", body))
 	}
-	return packets
+	direct, err := a.r.Direct().Packet("n2", 2, []byte("heartbeat"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return append(packets, direct.Data)
 }
 
 // Every later release that supports protocol version 1 reads the packets of the first one.
@@ -75,6 +79,8 @@ func TestProtocol1IsRead(t *testing.T) {
 			fmt.Fprintf(&got, "  %x, holds %v, at %d %v, %v %q\n", m.vote.hash, m.vote.held, m.vote.sent.UnixMilli(), m.vote.trusted, m.vote.whole, m.vote.value)
 		case typeReasons, typeList, typeReport:
 			fmt.Fprintf(&got, "  %q\n", m.value)
+		case typeDirect:
+			fmt.Fprintf(&got, "  %q on channel %d\n", m.value, m.channel)
 		case typeListAsk:
 			fmt.Fprintf(&got, "  %x\n", m.digest)
 		case typeAck:

@@ -54,6 +54,7 @@ func samplePackets(t testing.TB) (out []sample) {
 		t.Fatal(err)
 	}
 	g.handle(a, list)
+	out = append(out, sample{typeDirect, putBytes([]byte{1}, "message")})
 	return append(out, sample{typeVoteAsk, nil}, sample{typeReport, putBytes(nil, []byte("report"))}, sample{typeStale, putU64(putU64(nil, 7), 9)})
 }
 

@@ -31,6 +31,11 @@ type GossipConfig struct {
 	Decoder  *Decoder
 	Log      *slog.Logger
 
+	// Deliver gets the new messages that Direct accepts. It must not block, because votes wait behind
+	// them. If it is nil, direct messages are dropped.
+	Deliver func(from policy.NodeID, channel Channel, message []byte)
+	Direct  *Direct
+
 	// Transport replaces UDP and TCP if it is not nil, to run many nodes in one process.
 	Transport memberlist.Transport
 
@@ -44,6 +49,8 @@ type Gossip struct {
 	self       policy.NodeID
 	log        *slog.Logger
 	decoder    *Decoder
+	direct     *Direct
+	deliver    func(policy.NodeID, Channel, []byte)
 	keys       *memberlist.Keyring
 	streamKeys atomic.Pointer[[][]byte] // the same keys for handshakes: the keyring changes its list in place
 	settings   atomic.Pointer[gossipSettings]
@@ -100,7 +107,7 @@ const (
 // NewGossip opens the sockets and reads the keys. The caller must call either Run or Close.
 func NewGossip(cfg GossipConfig) (*Gossip, error) {
 	g := &Gossip{
-		cluster: cfg.Cluster, self: cfg.Self, log: cfg.Log, decoder: cfg.Decoder,
+		cluster: cfg.Cluster, self: cfg.Self, log: cfg.Log, decoder: cfg.Decoder, direct: cfg.Direct, deliver: cfg.Deliver,
 		messages: make(chan Message, messageQueue), changed: make(chan struct{}, 1), kick: make(chan struct{}, 1),
 		up: map[policy.NodeID]meta{}, warned: map[string]time.Time{}, cutOff: cfg.Blocked,
 	}
@@ -266,6 +273,12 @@ func (g *Gossip) receive(packet []byte) {
 		return
 	}
 	g.stats.messages.Add(1)
+	if m.kind == typeDirect {
+		if g.deliver != nil && g.direct.accepts(&m) {
+			g.deliver(m.From, m.channel, m.value)
+		}
+		return
+	}
 	if m.kind != typeEntries && !g.isUp(m.From) {
 		g.rejoinNow() // the sender is reachable again
 	}

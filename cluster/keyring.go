@@ -24,7 +24,8 @@ type Keyring struct {
 	cluster string
 	keys    map[policy.NodeID]ed25519.PublicKey
 	origins map[policy.NodeID]origin
-	home    origin // origin of the cluster, without an address
+	voters  map[policy.NodeID]bool // nodes with the role plan
+	home    origin                 // origin of the cluster, without an address
 }
 
 // origin identifies a node by its own settings: the first 4 bytes of the SHA-256 of the cluster's
@@ -70,13 +71,14 @@ func (k *Keyring) head(kind uint8, self policy.NodeID) []byte {
 func NewKeyring(cluster string, members map[policy.NodeID]Member) (*Keyring, error) {
 	k := &Keyring{
 		cluster: cluster, keys: make(map[policy.NodeID]ed25519.PublicKey, len(members)),
-		origins: make(map[policy.NodeID]origin, len(members)), home: originOf(cluster, ""),
+		origins: make(map[policy.NodeID]origin, len(members)), voters: map[policy.NodeID]bool{}, home: originOf(cluster, ""),
 	}
 	for id, m := range members {
 		if len(m.PublicKey) != ed25519.PublicKeySize {
 			return nil, fmt.Errorf("node %s: public key of %d octets, %d expected", id, len(m.PublicKey), ed25519.PublicKeySize)
 		}
 		k.keys[id], k.origins[id] = m.PublicKey, originOf(cluster, m.Address)
+		k.voters[id] = m.Roles.Plan && !m.Roles.Exposed
 	}
 	return k, nil
 }

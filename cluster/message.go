@@ -34,6 +34,7 @@ const (
 	typeList                // answer to typeListAsk
 	typeStale               // the recipient's counters are behind its earlier packets
 	typeReport              // state of a node, for status and alarms
+	typeDirect              // a message between two nodes with the role plan
 	typeEnd
 )
 
@@ -63,7 +64,8 @@ type Message struct {
 	wantAck bool
 
 	vote     voteBody
-	value    []byte // reasons, list or report
+	value    []byte // reasons, list, report or direct message
+	channel  Channel
 	digest   [32]byte
 	ack      Ack
 	exchange turn
@@ -187,6 +189,8 @@ func (m *Message) readBody(r *reader) []*Sealed {
 		m.value = r.bytes(maxList, "target list")
 	case typeReport:
 		m.value = r.bytes(maxReport, "report")
+	case typeDirect:
+		m.readDirect(r)
 	case typeListAsk:
 		copy(m.digest[:], r.take(len(m.digest), "digest"))
 	case typeAck:
@@ -268,9 +272,13 @@ func bit(v bool) byte {
 // signedPacket returns a packet with this node's signature and the next counter.
 func (r *Replica) signedPacket(kind uint8, to policy.NodeID, body []byte) []byte {
 	r.counter++
-	b := putBytes(slices.Grow(r.ring.head(kind, r.cfg.Self), len(body)+len(to)+96), to)
-	b = putU64(b, r.incarnation)
-	b = putU64(b, r.counter)
+	return r.ring.signedPacket(r.cfg.Key, kind, r.cfg.Self, to, newest{r.incarnation, r.counter}, body)
+}
+
+func (k *Keyring) signedPacket(key ed25519.PrivateKey, kind uint8, self, to policy.NodeID, number newest, body []byte) []byte {
+	b := putBytes(slices.Grow(k.head(kind, self), len(body)+len(to)+96), to)
+	b = putU64(b, number.incarnation)
+	b = putU64(b, number.counter)
 	b = append(b, body...)
-	return append(b, signs(r.cfg.Key, packetStatement(r.cfg.Cluster, b))...)
+	return append(b, signs(key, packetStatement(k.cluster, b))...)
 }

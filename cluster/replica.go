@@ -42,6 +42,7 @@ type Replica struct {
 	revoking bool // see finishRevocations
 	seen     *seenSet
 	rand     *rand.Rand
+	direct   *Direct
 
 	entries   entrySet
 	tree      tree
@@ -168,6 +169,7 @@ func New(cfg Config, stored []*Sealed, now time.Time) (*Replica, Out, error) {
 		entries: entrySet{}, tombs: map[policy.EntryKey]uint64{}, quota: quota{}, deniedAt: map[policy.NodeID]time.Time{},
 		unwanted: newRecentEntries(4096), collected: newRecentEntries(65536), cuts: map[signedChain]uint64{}, authors: map[policy.NodeID]int{},
 		former: formerKeys{}, peers: map[policy.NodeID]*peer{}, seen: newSeenSet(maxSeen), incarnation: max(cfg.Incarnation, 1),
+		direct: newDirect(cfg.Self),
 	}
 	if err := r.configure(cfg); err != nil {
 		return nil, Out{}, err
@@ -207,6 +209,7 @@ func (r *Replica) configure(cfg Config) error {
 		r.former.add(id, key)
 	}
 	r.configurePeers()
+	r.updateDirect()
 	return nil
 }
 
@@ -324,7 +327,7 @@ func (r *Replica) receive(m Message, now time.Time) {
 		return
 	}
 	p := r.peers[m.From]
-	if p == nil {
+	if p == nil || m.kind == typeDirect { // its counter is not of this window
 		return
 	}
 	switch p.window.check(m.incarnation, m.counter) {

@@ -182,6 +182,7 @@ func (r *Replica) receiveStale(m *Message, now time.Time) {
 		return
 	}
 	r.incarnation = known.incarnation + 1
+	r.updateDirect()
 	r.note(Note{
 		Kind: NoteIncarnation, Node: r.cfg.Self, From: m.From,
 		Title: "a later start of this node is known to " + string(m.From), Detail: "its clock or its data folder was set back",
