@@ -49,7 +49,7 @@ var mayImport = map[string][]string{
 	"internal/engine":       {"policy", "policy/decide", "cluster", "internal/clockguard"},
 	"internal/disk":         {"policy", "cluster", "internal/bounded"},
 	"internal/observe":      {"policy", "internal/api"},
-	"internal/config":       {"policy", "plan", "database", "probe/lag", "bgp", "store", "recovery", "replication", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/api", "internal/alert"},
+	"internal/config":       {"policy", "plan", "promotion", "database", "probe/lag", "bgp", "store", "recovery", "replication", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/api", "internal/alert"},
 	"internal/summary":      {"policy"},
 	"internal/api":          {"policy", "plan", "probe/lag", "bgp", "replication", "probe/link", "zones", "internal/bounded", "internal/summary", "internal/admit"},
 	"internal/web":          {"policy", "plan", "probe/lag", "probe/link", "replication", "internal/api", "internal/summary", "internal/admit"},

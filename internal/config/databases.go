@@ -11,7 +11,7 @@ import (
 // databasesSection reads the databases that are measured, copied and moved.
 func (r *settingsReader) databasesSection(n *yamlNode) {
 	r.eachNamed(n, "database", func(name string, v *yamlNode) {
-		d := database.Config{Name: name}
+		d, before := database.Config{Name: name}, len(r.errors)
 		r.object(v, "databases.NAME",
 			required("engine", oneOf(r.decoder, &d.Engine, values(database.Engines()...)...)),
 			required("members", func(v *yamlNode) {
@@ -20,7 +20,11 @@ func (r *settingsReader) databasesSection(n *yamlNode) {
 			optional("rpo", r.duration(&d.RPO, time.Second, 365*24*time.Hour)),
 			optional("synchronous", r.boolean(&d.Synchronous)),
 			optional("rebuild", func(v *yamlNode) { d.Rebuild = r.argv(v) }),
+			optional("failover", func(v *yamlNode) { d.Failover, d.Synchronous = r.failover(v), true }),
 		)
+		if d.Failover != nil && len(r.errors) == before {
+			r.validateFailover(v, &d)
+		}
 		r.s.Databases.Databases = append(r.s.Databases.Databases, d)
 	})
 }

@@ -93,6 +93,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.setDNSDefaults(root)
 	r.setReplication(root)
 	r.setPlans(root)
+	r.setPromotion(root)
 	r.validateCheckAddresses()
 	r.bgp(root.get("bgp"))
 	r.selectTargets()

@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -64,6 +65,7 @@ type Settings struct {
 	Replication replication.Config
 	Databases   lag.Config
 	Plans       plan.Config
+	Promotion   promotion.Config
 
 	Policy  *policy.Config
 	Targets []probe.Target // targets that this node checks, without duplicates

@@ -14,6 +14,7 @@ sites:
   remote: {metro: far}
 nodes:
   edge-a1: {site: city-a, address: 10.1.0.5, port: 7947, public_key: "ed25519:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", roles: [dns, probe, replicate, plan]}
+  edge-b1: {site: city-b, address: 10.2.0.5, roles: [dns, probe, replicate, plan]}
   edge-r1: {site: remote, address: 10.9.0.5, roles: [dns, probe, replicate, plan]}
   ns1: {site: city-a, address: 192.0.2.53, exposed: true}
 links: {dwdm: {between: [city-a, city-b], kind: dwdm, rtt: 2ms, jitter: 0.5ms, loss: 0.1%, bandwidth: 10Gbit/s}}
@@ -99,8 +100,10 @@ databases:
     rpo: 5s
     synchronous: true
     rebuild: [/usr/bin/ssh, "db.{site}", rebuild-postgresql]
+    failover: {after: 2s, without_replica: continue, max_per_hour: 3}
     members:
       - {site: city-a, dsn_file: orders-a.dsn, admin_dsn_file: orders-a-admin.dsn, backup_dsn_file: orders-a-backup.dsn}
+      - {site: city-b, dsn_file: orders-b.dsn, admin_dsn_file: orders-b-admin.dsn}
       - {site: remote, dsn_file: orders-r.dsn, admin_dsn_file: orders-r-admin.dsn}
 plans:
   to-remote:
