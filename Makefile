@@ -241,9 +241,10 @@ soak-scale: build
 	PHAROS_SCALE=3,30,100,300 $(TEST) -run TestScale -count=1 -timeout 0 -v ./cluster
 	PHAROS_RUNS=10 $(TEST) -tags soak -run Thousand -count=1 -timeout 0 -v ./integration/faults
 
-# SCHEDULES random schedules from PHAROS_SEED (1) on, and random meshes of the decision alone.
+# SCHEDULES random schedules of clusters and of voters from PHAROS_SEED (1) on, and random meshes of the decision alone.
 soak-sim:
 	PHAROS_SCHEDULES=$(SCHEDULES) $(TEST) -tags simulation -timeout 0 -count=1 -v -run Schedules ./integration/simulation
+	PHAROS_SCHEDULES=$(SCHEDULES) $(TEST) -timeout 0 -count=1 -run Schedules ./promotion/register
 	$(TEST) -timeout 0 -count=1 -run TestMeshProperties ./policy/decide -rapid.checks=500
 
 # BFD for 10 minutes beside DNS at its full rate, with all processors busy.

@@ -41,7 +41,7 @@ var mayImport = map[string][]string{
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "internal/bounded"},
 	"plan":                  {"policy", "database", "probe/lag", "promotion/register", "replication", "internal/bounded"},
 	"promotion":             {"policy", "database", "probe/lag", "promotion/register"},
-	"promotion/register":    {"policy"},
+	"promotion/register":    {"policy", "internal/bounded"},
 	"internal/admit":        {},
 	"internal/supervise":    {},
 	"internal/bounded":      {},
@@ -94,6 +94,7 @@ var mayImport = map[string][]string{
 var testsMayImport = map[string][]string{
 	"store":                 {"store/storetest"},
 	"plan":                  {"integration/soak"},
+	"promotion/register":    {"integration/soak"},
 	"recovery":              {"store/storetest"},
 	"replication":           {"store/storetest"},
 	"cmd/pharos":            {"integration/lab/host"},
