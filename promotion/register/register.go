@@ -29,7 +29,8 @@ type Register struct {
 	// Site has the member that runs alone, or the primary at the release.
 	Site  policy.SiteID `json:"site,omitempty"`
 	Token Token         `json:"token"`
-	// Started identifies the start of the replica at the release; "" if a restart loses nothing.
+	// Started identifies the start of the replica at the release; "" if a restart loses nothing. A claim keeps
+	// it, because the replica can restart before it is promoted.
 	Started string `json:"started,omitempty"`
 }
 
@@ -42,6 +43,7 @@ const (
 	Claim               // lets a member run alone, if it has all acknowledged commits
 	Release             // frees the register, if its token is unchanged
 	Force               // lets a member run alone, because a run has fenced the others or an operator accepts the loss
+	Lease               // is Force if the token is unchanged
 )
 
 // Change is a proposal for a register.
@@ -50,9 +52,9 @@ type Change struct {
 	Kind     Kind   `json:"kind"`
 	// Site has the member that is claimed, or the primary of a release.
 	Site policy.SiteID `json:"site,omitempty"`
-	// Token is that of the register before a release began.
+	// Token is that of the register before a release began, or before a lease.
 	Token Token `json:"token,omitzero"`
-	// Started identifies the start of the replica that is claimed or released, like Register.Started.
+	// Started identifies the start of the replica that is claimed or released; "" if a primary is claimed.
 	Started string `json:"started,omitempty"`
 }
 
@@ -64,19 +66,20 @@ func (r Register) Apply(c Change, next Token) (Register, error) {
 	switch {
 	case c.Kind == Read:
 		return r, nil
-	case c.Kind == Release && c.Token != r.Token:
-		return r, fmt.Errorf("%w: it has changed since the release began", ErrRefused)
+	case (c.Kind == Release || c.Kind == Lease) && c.Token != r.Token:
+		return r, fmt.Errorf("%w: it has changed since it was read", ErrRefused)
 	case c.Kind == Release:
 		return Register{State: Free, Site: c.Site, Token: next, Started: c.Started}, nil
-	case c.Kind == Force:
+	case c.Kind == Force, c.Kind == Lease:
+		return Register{State: Claimed, Site: c.Site, Token: next}, nil
 	case c.Kind != Claim:
-		return r, fmt.Errorf("%w: found a change of kind %d, expected at most %d", ErrRefused, c.Kind, Force)
+		return r, fmt.Errorf("%w: found a change of kind %d, expected at most %d", ErrRefused, c.Kind, Lease)
 	case r.State == Unknown:
 		return r, fmt.Errorf("%w: the pair was not in sync since the voters formed their group", ErrRefused)
 	case r.State == Claimed && r.Site != c.Site:
 		return r, fmt.Errorf("%w: %s runs alone", ErrRefused, r.Site)
-	case r.State == Free && r.Site != c.Site && r.Started != c.Started:
+	case r.Started != "" && r.Started != c.Started && (c.Started != "" || r.State == Free && r.Site != c.Site):
 		return r, fmt.Errorf("%w: %s has restarted, and may have deleted transactions that it had confirmed", ErrRefused, c.Site)
 	}
-	return Register{State: Claimed, Site: c.Site, Token: next}, nil
+	return Register{State: Claimed, Site: c.Site, Token: next, Started: r.Started}, nil
 }
