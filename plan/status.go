@@ -97,3 +97,18 @@ func unreachable(status policy.Status, node policy.NodeID) bool {
 	i := slices.IndexFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == node })
 	return i < 0 || !status.Members[i].Reachable && status.Now.Sub(status.Members[i].Since) >= ownerTimeout
 }
+
+// MarkBlocked sets BlockedBy of the services whose writes one of these open runs blocks: from the start
+// of its fence until its promotion has ended.
+func MarkBlocked(services []policy.ServiceStatus, open []Run) {
+	for _, r := range open {
+		if !r.Planned() || r.Blocked.IsZero() || r.position(r.Step) > r.position(StepPromote) {
+			continue
+		}
+		for i, s := range services {
+			if slices.Contains(r.Services, s.Service) {
+				services[i].BlockedBy = r.ID
+			}
+		}
+	}
+}

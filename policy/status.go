@@ -173,6 +173,7 @@ type ServiceStatus struct {
 	Names     []NameStatus     `json:"names"`
 	Waiting   []WaitStatus     `json:"waiting,omitempty"` // endpoints that are up but not yet returned to service
 	Plan      Plan             `json:"plan,omitzero"`
+	BlockedBy string           `json:"blocked_by,omitempty"` // the planned run that blocks its writes now
 }
 
 // EndpointStatus is the state of an endpoint of a service.

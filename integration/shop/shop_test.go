@@ -160,8 +160,7 @@ func expect(t *testing.T, violations []judge.Violation, night string, e engine) 
 
 // compare returns the differences between the violations of a night and the rules that are listed for it.
 func compare(violations []judge.Violation, listed []judge.Rule) (problems []string) {
-	// A run can block writes for less than the time between two views of the witness.
-	if len(violations) == 0 && slices.ContainsFunc(listed, func(r judge.Rule) bool { return r != judge.UpInRun }) {
+	if len(violations) == 0 && len(listed) > 0 {
 		return []string{"the night passes: remove it from failing-nights.txt"}
 	}
 	for _, v := range violations {
@@ -183,7 +182,6 @@ func TestCompare(t *testing.T) {
 	}{
 		{"passes", nil, nil, false},
 		{"fails", outage, nil, true},
-		{"a fence between two views", nil, []judge.Rule{judge.UpInRun}, false},
 		{"fails as listed", outage, []judge.Rule{judge.UpInOutage}, false},
 		{"listed, but passes", nil, []judge.Rule{judge.UpInOutage}, true},
 		{"fails for another reason", outage, []judge.Rule{judge.SilentRow}, true},

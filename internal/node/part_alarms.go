@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/internal/notify"
+	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 )
@@ -30,7 +31,10 @@ func (n *Node) alarmsPart(b *builder) (part, error) {
 	r := &receivers{loop: n.loop, sender: sender}
 	r.setConfig(b.settings)
 	n.notifier = notify.New(notify.Host{
-		Status: n.summarize, Sync: r.sync, Send: sender.Send, Audit: n.record, Notices: n.directionNotices,
+		Status: func(ctx context.Context) (summary.Summary, policy.Status, error) {
+			s, err := n.summarize(ctx)
+			return s.Summary, s.Decision, err
+		}, Sync: r.sync, Send: sender.Send, Audit: n.record, Notices: n.directionNotices,
 		Save: func(history []byte) { n.disk.Mark(disk.Marks{Events: history}) },
 	}, n.started)
 	if err := n.notifier.History.Restore(b.stored.Marks.Events); err != nil {

@@ -24,12 +24,6 @@ func (n *Node) planPart(b *builder) (part, error) {
 			return []setting{{"the node's role plan", s.Node.Roles.Plan}}
 		},
 		apply: infallible(func(s *config.Settings) { n.plans.Reconfigure(s.Plans) }),
-		status: func(s *api.Status) {
-			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-			defer cancel()
-			runs, _ := n.plans.Runs(ctx) // fails only while the node stops
-			s.Runs = slices.DeleteFunc(runs, func(r plan.Run) bool { return r.State.Final() })
-		},
 	}
 	if b.settings.Node.Roles.Plan {
 		p.run = n.plans.Run

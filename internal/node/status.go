@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
+	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 )
@@ -59,17 +60,17 @@ func (n *Node) Ready() api.Readiness {
 
 // Status implements api.Backend.
 func (n *Node) Status(ctx context.Context) (api.Status, error) {
-	view, decision, err := n.summarize(ctx)
+	status, err := n.summarize(ctx)
 	if err != nil {
 		return api.Status{}, err
 	}
-	status := api.Status{Node: n.nodeStatus(), Summary: view, Decision: decision}
+	status.Node = n.nodeStatus()
 	for _, p := range n.parts {
 		if p.status != nil {
 			p.status(&status)
 		}
 	}
-	n.notifier.Offer(view, decision)
+	n.notifier.Offer(status.Summary, status.Decision)
 	return status, nil
 }
 
@@ -120,17 +121,20 @@ func (n *Node) Explain(ctx context.Context, q policy.Query) (policy.Explanation,
 
 // Summary implements api.Backend.
 func (n *Node) Summary(ctx context.Context) (summary.Summary, error) {
-	view, _, err := n.summarize(ctx)
-	return view, err
+	status, err := n.summarize(ctx)
+	return status.Summary, err
 }
 
-// summarize combines the decision of this node with the faults and conflicts that other nodes
-// report.
-func (n *Node) summarize(ctx context.Context) (summary.Summary, policy.Status, error) {
+// summarize combines the decision of this node with the open runs, and with the faults and conflicts
+// that other nodes report.
+func (n *Node) summarize(ctx context.Context) (api.Status, error) {
 	decision, err := n.decision(ctx)
 	if err != nil {
-		return summary.Summary{}, decision, err
+		return api.Status{}, err
 	}
+	runs, _ := n.plans.Runs(ctx) // fails only while the node stops
+	runs = slices.DeleteFunc(runs, func(r plan.Run) bool { return r.State.Final() })
+	plan.MarkBlocked(decision.Services, runs)
 	reports := []summary.NodeReport{{Node: decision.Node, Version: n.opt.Version.Version, Faults: n.ownAlarms()}}
 	for node, r := range n.reports.all() {
 		report := summary.NodeReport{Node: node, Version: r.Version}
@@ -144,7 +148,7 @@ func (n *Node) summarize(ctx context.Context) (summary.Summary, policy.Status, e
 			}
 		}
 	}
-	return summary.New(decision, reports), decision, nil
+	return api.Status{Summary: summary.New(decision, reports), Decision: decision, Runs: runs}, nil
 }
 
 // ownAlarms returns the alarms of the node's parts.

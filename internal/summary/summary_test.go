@@ -88,6 +88,15 @@ func TestHealthy(t *testing.T) {
 }
 
 // A site that fails with 200 services is one problem.
+func TestBlockedServiceIsNotUp(t *testing.T) {
+	st := threeSites(2)
+	st.Services[1].BlockedBy = "to-remote-41c7"
+	s := New(st, nil)
+	if want := "Run to-remote-41c7 blocks the writes of s001"; s.Verdict.Title != want || len(s.Problems) > 0 {
+		t.Errorf("found %q with %d problems, expected %q with none", s.Verdict.Title, len(s.Problems), want)
+	}
+}
+
 func TestFailedSiteIsOneProblem(t *testing.T) {
 	st := threeSites(200)
 	fail(&st, "city-a", "connection refused")

@@ -14,6 +14,9 @@ func (v *view) verdict(s Summary) Verdict {
 		p := s.Problems[i]
 		return Verdict{Cause: p.Cause, Level: policy.Critical, Title: p.Headline(), Text: p.Advice, Check: v.check(p), Command: p.Command, Since: p.Since}
 	}
+	if blocked, found := v.blockedWrites(); found {
+		return blocked
+	}
 	out := Verdict{Level: policy.OK, Title: v.allUp(), Text: v.answeredFrom()}
 	if v.quorum.Of > 1 && v.decides() {
 		out.Text = addSentence(out.Text, fmt.Sprintf("Quorum: %d of %d sites; %d more can fail.", v.quorum.Have, v.quorum.Of, v.quorum.Margin))
@@ -41,6 +44,20 @@ func (v *view) verdict(s Summary) Verdict {
 		out.Level = policy.Warning
 	}
 	return out
+}
+
+// blockedWrites returns the verdict while a planned run blocks the writes of services. That is no
+// problem, so nobody is notified; the run raises an alarm if it lasts.
+func (v *view) blockedWrites() (_ Verdict, found bool) {
+	var run string
+	var services []string
+	for _, s := range v.Services {
+		if s.BlockedBy != "" && (run == "" || run == s.BlockedBy) {
+			run, services = s.BlockedBy, append(services, string(s.Service))
+		}
+	}
+	title := fmt.Sprintf("Run %s blocks the writes of %s", run, shorten(services))
+	return Verdict{Level: policy.Warning, Title: title, Text: v.answeredFrom()}, run != ""
 }
 
 func (v *view) allUp() string {
