@@ -169,7 +169,7 @@ func (a *app) explainUnreachable(err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		hint = "Only members of the groups in api.groups of the node's configuration can open the socket. Use sudo, or join one of them."
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
-		hint = "No node is running there. Start it with 'pharos serve', or select another with --data-dir, --socket or --server."
+		hint = "No node is running there. Start its service, or select another with --data-dir, --socket or --server."
 		dir, explicit := a.dataFolder()
 		if nodes := nodesIn(dir); len(nodes) > 1 && a.socket == "" {
 			hint += "\n" + dir + " has the nodes " + strings.Join(nodes, ", ") + ": select one with --node"
