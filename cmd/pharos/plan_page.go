@@ -177,7 +177,7 @@ func plannedLoss(run plan.Run) string {
 	case !run.Compared():
 		return "Data loss: not known until step protect has checked the former primary."
 	case len(run.Datasets) > 0: // applications can write files after the last copy
-		text += fmt.Sprintf(", except files of %s that were written after the last copy: see step protect", strings.Join(run.Datasets, ", "))
+		text += fmt.Sprintf(", except files of %s that were written after the last copy, or to a store other than its source: see step protect", strings.Join(run.Datasets, ", "))
 	}
 	return text + "."
 }

@@ -45,7 +45,7 @@ func TestMovedText(t *testing.T) {
 	run := plan.Run{Request: plan.Request{Kind: plan.Switchover}, RunEffect: policy.RunEffect{Services: []policy.ServiceID{"shop"}}, To: "remote"}
 	wantPage(t, "shop: now at remote. No outage. Data loss: none.\n", func(p *page) { p.movedText(run) })
 	run.Datasets = []string{"photos"}
-	wantPage(t, "shop: now at remote. No outage. Data loss: none, except files of photos that were written after the last copy: see step protect.\n", func(p *page) { p.movedText(run) })
+	wantPage(t, "shop: now at remote. No outage. Data loss: none, except files of photos that were written after the last copy, or to a store other than its source: see step protect.\n", func(p *page) { p.movedText(run) })
 	run.Datasets, run.Databases = nil, []string{"orders"}
 	wantPage(t, "shop: now at remote. No outage. Data loss: not known until step protect has checked the former primary.\n", func(p *page) { p.movedText(run) })
 	run.State = plan.Done
