@@ -32,13 +32,14 @@ func testFullPrimaryReturns(t *testing.T, c *cluster, e engineOfPlan) {
 	e.loseSites(c, 0)
 	e.start("city-a")
 	application := e.at("city-a")(0)
+	defer application.close()
 	testkit.Eventually(t, func() error { return application.insert(t.Context(), "returned") })
 	for network := range networks {
 		e.network.plug("city-a", network)
 	}
 	c.alarm(true, text)
 	c.alarm(true, "run systemctl stop postgresql on its host")
-	application.close()
+	e.killServer("city-a")
 	c.alarm(false, text)
 }
 
