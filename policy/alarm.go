@@ -93,6 +93,7 @@ const (
 	AlarmAddressMissing       AlarmCode = "address-missing"
 	AlarmFileMissing          AlarmCode = "file-missing"
 	AlarmGossipFailing        AlarmCode = "gossip-failing"
+	AlarmAgentFailing         AlarmCode = "agent-failing"
 	AlarmAPIFailing           AlarmCode = "api-failing"
 	AlarmPanic                AlarmCode = "part-panicked"
 	AlarmTokenExpiring        AlarmCode = "token-expiring"

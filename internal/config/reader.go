@@ -74,6 +74,9 @@ func (r *settingsReader) readAll(root *yamlNode) {
 		optional("audit", r.audit),
 		optional("api", r.api),
 		optional("dns", r.dns),
+		optional("haproxy_agent", func(v *yamlNode) {
+			r.object(v, "haproxy_agent", required("port", integer(r.decoder, &r.s.AgentPort, 1, 65535)))
+		}),
 		optional("databases", r.databasesSection),
 		optional("services", r.servicesSection),
 		optional("safety", r.safety),

@@ -62,6 +62,8 @@ type Settings struct {
 	DNS   dnsserver.Config
 	Zones []zones.Spec // with absolute file names
 
+	AgentPort int // for the agent checks of HAProxy; 0 if there is none
+
 	Replication replication.Config
 	Databases   lag.Config
 	Plans       plan.Config

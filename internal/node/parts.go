@@ -81,6 +81,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.gossipPart,
 		n.dnsPart,
 		n.bgpPart, // after DNS, because routes are withdrawn before DNS stops
+		n.agentPart,
 		n.observePart,
 		n.replicatePart,
 		n.databasesPart,

@@ -27,6 +27,7 @@ api:
   tokens_file: tokens
   groups: {read: a, operate: b, approve: c, admin: d}
   clients: {read: a, operate: b, approve: c, admin: d}
+haproxy_agent: {port: 7947}
 dns:
   listen: ["127.0.0.1:53"]
   zones: [{name: shop.example., file: shop.zone}]
