@@ -112,6 +112,18 @@ func TestRegistersSurvive(t *testing.T) {
 	}
 }
 
+func TestResultIsOnTheDisksOfAMajority(t *testing.T) {
+	w, _ := claimedWorld(t)
+	leader := w.awaitGroup()
+	want := w.commit(leader, force("city-b")).register
+	w.packets = nil
+	for _, name := range w.voters {
+		w.start(name)
+	}
+	w.loseDisk(leader)
+	w.expectEverywhere(want)
+}
+
 func TestLostMajorityFormsNewGroup(t *testing.T) {
 	for _, lost := range []string{"ab", "bc"} {
 		t.Run(lost, func(t *testing.T) {

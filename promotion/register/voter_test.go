@@ -50,6 +50,7 @@ func TestVoters(t *testing.T) {
 		}
 
 		// c can't write, so it takes no part.
+		synctest.Wait() // until its last write has ended
 		blocker := filepath.Join(dirs["c"], fileName+".new")
 		check(os.Mkdir(blocker, 0o700))
 		want, err := b.Commit(ctx, claim("city-b"))
