@@ -56,7 +56,7 @@ var mayImport = map[string][]string{
 	"internal/web":          {"policy", "plan", "probe/lag", "probe/link", "replication", "internal/api", "internal/summary", "internal/admit"},
 	"internal/alert":        {"policy", "internal/bounded"},
 	"internal/notify":       {"policy", "cluster", "internal/alert", "internal/api", "internal/summary"},
-	"internal/node":         {"policy", "plan", "database", "probe/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/summary", "internal/web", "cluster"},
+	"internal/node":         {"policy", "plan", "promotion", "database", "probe/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/summary", "internal/web", "cluster"},
 	"internal/demo":         {"policy", "internal/config", "internal/api"},
 	"internal/delegation":   {"zones"},
 	"cmd/pharos":            {"policy", "plan", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/summary", "internal/web", "internal/admit"},

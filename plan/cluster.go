@@ -32,6 +32,8 @@ type Cluster struct {
 	// Failover makes the metro of a site answer for services. First it declares sites lost.
 	// A dry run returns the effect of these orders.
 	Failover func(ctx context.Context, o Redirection) (policy.Preview, error)
+	// Publish makes the services that follow a database answer with its new primary.
+	Publish func(ctx context.Context, database string, primary policy.SiteID) error
 	// CommandLine returns the command that gives an order.
 	CommandLine func(policy.Order) string
 

@@ -80,6 +80,8 @@ func (r *databases) action(s Step) *action {
 		return &action{check: r.checkSynced, apply: r.catchUp}
 	case StepPromote:
 		return &action{objects: names, check: r.checkOpen, apply: r.promote}
+	case StepRedirect:
+		return &action{check: r.checkPublished, apply: r.publish}
 	case StepProtect:
 		return &action{objects: names, check: r.checkReplicas, apply: r.protect}
 	}

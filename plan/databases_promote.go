@@ -101,7 +101,12 @@ func (r *databases) promote(ctx context.Context) error {
 	for _, s := range r.sets {
 		if err := r.promoteTarget(ctx, s); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", s.Name, err))
-		} else if err := r.moveEvents(ctx, s); err != nil { // checkOpen names them
+			continue
+		}
+		if err := r.cluster.Publish(ctx, s.Name, r.run.To); err != nil { // the step redirect repeats it
+			r.log.Warn("the services of a database do not follow its new primary yet", "database", s.Name, "error", err)
+		}
+		if err := r.moveEvents(ctx, s); err != nil { // checkOpen names them
 			r.log.Warn("scheduled events have not moved to the new primary", "database", s.Name, "error", err)
 		}
 	}

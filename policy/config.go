@@ -137,7 +137,8 @@ type Service struct {
 	PickBy     PickBy
 	Endpoints  []Endpoint // at most MaxAddresses per family
 	Return     Return
-	Plan       Plan // moves the service with its data; zero if there is none
+	Follows    Follows // zero if it follows no database
+	Plan       Plan    // moves the service with its data; zero if there is none
 }
 
 // Plan names a disaster-recovery plan for status texts.

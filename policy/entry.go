@@ -42,7 +42,7 @@ type Entry struct {
 	// Replaces is the stamp of the entry with the same key that the author saw and replaced; zero
 	// if there was none.
 	Replaces Stamp `json:"replaces,omitzero"`
-	// Rank is the number of a move, or the version of a run or primary, and 0 for other kinds.
+	// Rank is the number of a move, or the version of a run, a primary or roles, and 0 for other kinds.
 	Rank  uint64 `json:"rank,omitempty"`
 	Value Value  `json:"value,omitempty"`
 

@@ -27,6 +27,7 @@ const (
 	KindRun         Kind = "run"          // a run of a disaster-recovery plan; key: the run; rank: the version of the record
 	KindRunCommand  Kind = "run-command"  // an operator changed a run; key: the run
 	KindPrimary     Kind = "primary"      // a member of a database was promoted; key: the database; rank: the version of the record
+	KindRoles       Kind = "roles"        // the roles of the members of a database; key: the database; rank: see promotion.Publisher
 	KindDirection   Kind = "direction"    // the source of a dataset has changed; key: NODE/DATASET
 	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
 	KindRevoke      Kind = "revoke"       // a stolen key of a node; key: see Revocation
@@ -104,6 +105,7 @@ var kinds = []KindInfo{
 	{Kind: KindRun, Merge: MergeHighest, Decides: true, Writers: PlanNodes},
 	{Kind: KindRunCommand},
 	{Kind: KindPrimary, Merge: MergeHighest, Writers: PlanNodes},
+	{Kind: KindRoles, Merge: MergeHighest, Decides: true, Writers: PlanNodes},
 	{Kind: KindDirection, AboutNodes: true, Writers: ReplicateNodes}, // the stores have it, even if it was written at a lost site
 	{Kind: KindSent},
 	{Kind: KindRevoke, Merge: MergeFirst, AboutNodes: true},

@@ -174,6 +174,7 @@ type ServiceStatus struct {
 	Waiting   []WaitStatus     `json:"waiting,omitempty"` // endpoints that are up but not yet returned to service
 	Plan      Plan             `json:"plan,omitzero"`
 	BlockedBy string           `json:"blocked_by,omitempty"` // the planned run that blocks its writes now
+	Follows   *FollowStatus    `json:"follows,omitempty"`    // nil if it follows no database
 }
 
 // EndpointStatus is the state of an endpoint of a service.
@@ -332,6 +333,7 @@ type Explanation struct {
 	Override *OverrideStatus `json:"override,omitempty"`
 	Steer    Steering        `json:"steer"`
 	Metro    MetroID         `json:"active_metro"`
+	Follows  *FollowStatus   `json:"follows,omitempty"` // nil if the service follows no database
 	Epoch    Stamp           `json:"epoch,omitzero"`
 	// Move determines the answer; nil if there is none.
 	Move            *Move            `json:"move,omitempty"`

@@ -11,6 +11,9 @@ type VIP struct {
 	// Withdrawn is the reason why there must be no route. If it is empty, the route follows the
 	// health check that this node makes on its own host.
 	Withdrawn string
+	// LowPreference is the reason why other sites must be preferred, whatever that check says; "" if
+	// there is none.
+	LowPreference string
 	// AnswerTTL is the time for which resolvers may still answer with the address after it left
 	// the DNS answers. It is 0 if the answers keep the address, which other sites then announce.
 	AnswerTTL time.Duration

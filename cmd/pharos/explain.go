@@ -54,7 +54,11 @@ func (p *page) explanation(e policy.Explanation) {
 	if e.Alias != "" {
 		t.add(cs(dim, "alias"), cf("%s is a CNAME of this name", e.Alias))
 	}
-	t.add(cs(dim, "service"), cf("%s, %s, active metro %s", e.Service, e.Steer, e.Metro))
+	if e.Follows != nil {
+		t.add(cs(dim, "service"), cf("%s, %s", e.Service, e.Follows))
+	} else {
+		t.add(cs(dim, "service"), cf("%s, %s, active metro %s", e.Service, e.Steer, e.Metro))
+	}
 	if e.Client != "" {
 		t.add(cs(dim, "client"), cf("%s, %s", e.Client, cmp.Or(words.Prefix("group ", string(e.Group)), "no group")))
 	}

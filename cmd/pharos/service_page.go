@@ -14,7 +14,11 @@ import (
 // endpoints that are in the answers.
 func (p *page) service(s policy.ServiceStatus, now time.Time) {
 	head := p.paint(bold, "SERVICE "+string(s.Service))
-	p.linef("\n%s · %s%s", head, s.Steer, words.Prefix(" · active metro ", string(s.ActiveMetro)))
+	if s.Follows != nil {
+		p.linef("\n%s · %s", head, s.Follows)
+	} else {
+		p.linef("\n%s · %s%s", head, s.Steer, words.Prefix(" · active metro ", string(s.ActiveMetro)))
+	}
 	names := newTable("  ")
 	for _, n := range s.Names {
 		answer := c(n.Answer)

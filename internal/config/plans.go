@@ -90,10 +90,11 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 			r.errorf(n.get("to"), "found %s, which is in the metro of %s, expected another metro", p.To, site)
 		}
 	}
+	moved := policy.Plan{Name: p.Name, From: r.sites[p.From[0]].Metro, To: r.sites[p.To].Metro}
 	for _, id := range p.Services {
 		i := slices.IndexFunc(r.s.Policy.Services, func(s policy.Service) bool { return s.ID == id })
 		if s := &r.s.Policy.Services[i]; s.Plan.Name == "" {
-			s.Plan = policy.Plan{Name: p.Name, From: r.sites[p.From[0]].Metro, To: r.sites[p.To].Metro}
+			s.Plan = moved
 		}
 		p.TTLFloor = max(p.TTLFloor, r.s.Policy.Services[i].TTLFloor)
 		if !hasEndpoint(r.s.Policy.Services[i], p.To) {
@@ -102,8 +103,14 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 		for _, name := range r.needed[id] {
 			r.planDatabase(n, p, name)
 		}
+		if name := r.s.Policy.Services[i].Follows.Database; name != "" {
+			r.planDatabase(n, p, name)
+		}
 	}
-	for _, s := range r.s.Policy.Services {
+	for i, s := range r.s.Policy.Services {
+		if slices.ContainsFunc(p.Databases, func(d plan.Database) bool { return d.Name == s.Follows.Database }) { // also if the plan does not list it
+			r.s.Policy.Services[i].Plan = cmp.Or(s.Plan, moved)
+		}
 		for _, name := range r.needed[s.ID] {
 			if slices.ContainsFunc(p.Databases, func(d plan.Database) bool { return d.Name == name }) && !slices.Contains(p.Services, s.ID) {
 				r.errorf(n.get("services"), "%s is missing: it needs the database %s, which moves as a whole", s.ID, name)

@@ -97,6 +97,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.setReplication(root)
 	r.setPlans(root)
 	r.setPromotion(root)
+	r.validatePublishers()
 	r.validateCheckAddresses()
 	r.bgp(root.get("bgp"))
 	r.selectTargets()

@@ -42,6 +42,7 @@ func (r *settingsReader) service(name string, n *yamlNode) {
 		optional("steer", oneOf(r.decoder, &s.Steer, values(policy.Failover, policy.ActiveActive, policy.Weighted, policy.Nearest)...)),
 		optional("order", oneOf(r.decoder, &s.ByRole, choice[bool]{"endpoints", false}, choice[bool]{"roles", true})),
 		optional("pick_by", oneOf(r.decoder, &s.PickBy, values(policy.PickByTurn, policy.PickByQueryID, policy.PickByClient)...)),
+		optional("follows", func(v *yamlNode) { r.follows(&s, v) }), // sets the default of ttl
 		optional("ttl", r.seconds(&s.TTL, time.Second, longestTTL)),
 		optional("ttl_floor", r.seconds(&s.TTLFloor, time.Second, longestTTL)),
 		optional("all_down", oneOf(r.decoder, &s.AllDown, values(policy.AllDownLast, policy.AllDownAll, policy.AllDownPrimary, policy.AllDownServfail)...)),
@@ -65,6 +66,7 @@ func (r *settingsReader) service(name string, n *yamlNode) {
 	}
 	r.validateTTL(n, &s)
 	r.validateSteering(n, &s)
+	r.validateFollows(n, &s)
 	r.validateEndpoints(n, &s)
 	r.s.Policy.Services = append(r.s.Policy.Services, s)
 }
@@ -189,7 +191,9 @@ func (r *settingsReader) validateEndpoints(n *yamlNode, s *policy.Service) {
 
 func (r *settingsReader) warnService(n *yamlNode, s policy.Service) {
 	if !n.has("check") {
-		r.warnf(n, "has no check: its endpoints always count as up")
+		if !n.has("follows") { // the state of the members counts then
+			r.warnf(n, "has no check: its endpoints always count as up")
+		}
 		for _, v := range n.get("endpoints").itemsOf() {
 			if v.has("check_address") {
 				r.warnf(v.get("check_address"), "has no effect without a check")

@@ -187,6 +187,7 @@ var storedValues = map[policy.Kind][2]string{
 	policy.KindRun:         {"p-1", `{"id":"p-1","plan":"p","kind":"failover","from":[],"to":"remote","state":"running","services":["shop"],"low_ttl":true}`},
 	policy.KindRunCommand:  {"p-1", `{"run":"p-1","action":"confirm"}`},
 	policy.KindPrimary:     {"orders", `{"database":"orders"}`},
+	policy.KindRoles:       {"orders", `{"primary":"nowhere","replicas":["city-b",""],"down":{"city-a":"2020-01-01T00:00:00Z"}}`},
 	policy.KindDirection:   {"a1/photos", `{"source":"copy","since":"2020-01-01T00:00:00+24:00"}`},
 	policy.KindSent:        {"down/shop", `{"problem":"down","cleared":true}`},
 	policy.KindAudit:       {"a1/7c1f/9", `{"time":"2020-01-01T00:00:00+24:00","what":"order","cut":{"through":8}}`},

@@ -25,6 +25,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -78,6 +79,7 @@ type Node struct {
 	observer   *observe.Observer // nil unless in mode observe
 	replicator *replication.Replicator
 	lag        *lag.Prober
+	roles      *promotion.Publisher
 	plans      *plan.Runner
 	dashboard  *web.Dashboard
 	trial      trial

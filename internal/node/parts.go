@@ -85,6 +85,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.observePart,
 		n.replicatePart,
 		n.databasesPart,
+		n.rolesPart,
 		n.planPart,
 		n.recoveryKeyPart,
 		n.dashboardPart, // before the API, which serves it

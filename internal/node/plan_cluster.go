@@ -26,7 +26,7 @@ import (
 func (n *Node) planCluster() plan.Cluster {
 	return plan.Cluster{
 		Entries: n.planEntries, Store: n.storeEntry, State: n.decision,
-		Balancers: n.balancers, CheckHealth: n.checkHealth, Failover: n.redirect,
+		Balancers: n.balancers, CheckHealth: n.checkHealth, Failover: n.redirect, Publish: n.roles.Publish,
 		CommandLine: func(o policy.Order) string { return summary.Describe(o).Command },
 		Lag:         n.databases, OwnLag: n.lag.Status, Replicator: n.replicator,
 		Copies: func() []replication.Status { return n.newestReplication(n.replicator.Status()) },
@@ -165,6 +165,9 @@ func (n *Node) redirect(ctx context.Context, r plan.Redirection) (policy.Preview
 		orders = append(orders, policy.Order{Kind: policy.KindSiteLost, Sites: r.Lost, Author: r.Author, Reason: r.Reason})
 	}
 	for _, s := range r.Services {
+		if slices.ContainsFunc(set.Services, func(v policy.Service) bool { return v.ID == s && v.Follows.Database != "" }) {
+			continue // it moves with its database
+		}
 		orders = append(orders, policy.Order{
 			Kind: policy.KindActiveMetro, Key: policy.ServiceScope(s).String(), Metro: set.Sites[i].Metro, Site: r.To, Author: r.Author, Reason: r.Reason,
 		})

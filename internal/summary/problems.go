@@ -310,8 +310,14 @@ func (v *view) downServices() []Problem {
 		p.Title = fmt.Sprintf("%d of %d services are %s", len(down), len(v.services), state)
 	}
 	p.Advice = addSentence(p.Advice, "The last answers stay in DNS.")
-	p.next, p.Command = v.rescue(down), explain(down) // New replaces the command if there is an order
-	if c := v.drainedStandby(down[0]); c != nil && p.next == nil && len(v.rejected) == 0 {
+	p.Command = explain(down) // New replaces the command if there is an order
+	// No order for its answers helps a service whose database is down.
+	if rest := slices.DeleteFunc(slices.Clone(down), func(s Service) bool { return s.follows != nil && s.override == "" }); len(rest) > 0 {
+		down, p.next = rest, v.rescue(rest)
+	} else {
+		p.Command = "pharos databases " + down[0].follows.Database
+	}
+	if c := v.drainedStandby(down[0]); c != nil && down[0].follows == nil && p.next == nil && len(v.rejected) == 0 {
 		p.next = &policy.Order{Kind: policy.KindDrain, Key: c.drain.Key, Clear: true}
 		p.Advice = addSentence(p.Advice, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
 	}
@@ -386,7 +392,9 @@ func (v *view) rescue(down []Service) *policy.Order {
 
 // inMetro reports whether a service has a matching endpoint in its active metro.
 func (v *view) inMetro(s Service, matches func(c Cell) bool) bool {
-	return slices.ContainsFunc(s.Cells, func(c Cell) bool { return v.site(c.Site).Metro == s.Metro && matches(c) })
+	return slices.ContainsFunc(s.Cells, func(c Cell) bool {
+		return v.site(c.Site).Metro == s.Metro && matches(c) && (s.follows == nil || s.hasRole(c.Site))
+	})
 }
 
 func hasSite(s Service, site policy.SiteID) bool {
@@ -396,7 +404,7 @@ func hasSite(s Service, site policy.SiteID) bool {
 // failover returns the order that sends services to another metro.
 func (v *view) failover(services []Service, metro policy.MetroID) *policy.Order {
 	key := v.scope(services, func(s Service) bool { // a failover of all services skips the others
-		return s.Metro != metro && slices.ContainsFunc(s.Cells, func(c Cell) bool { return v.site(c.Site).Metro == metro })
+		return s.follows == nil && s.Metro != metro && slices.ContainsFunc(s.Cells, func(c Cell) bool { return v.site(c.Site).Metro == metro })
 	})
 	return &policy.Order{Kind: policy.KindActiveMetro, Key: key, Metro: metro}
 }
@@ -492,7 +500,7 @@ func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
 	var site policy.SiteID
 	for _, s := range v.services {
 		for _, c := range s.Cells {
-			if _, explained := failed[c.Site]; explained || c.State != Down || v.site(c.Site).Metro == s.Metro {
+			if _, explained := failed[c.Site]; explained || s.follows != nil || c.State != Down || v.site(c.Site).Metro == s.Metro {
 				continue
 			}
 			affected, site = append(affected, s), c.Site

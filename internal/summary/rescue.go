@@ -17,7 +17,7 @@ func (v *view) rescueFailover(down []Service) *policy.Order {
 	var best *policy.Order
 	most := 0
 	for _, metro := range v.metros() {
-		movable := slices.DeleteFunc(slices.Clone(down), func(s Service) bool { return !v.canFailOver(s, metro) })
+		movable := slices.DeleteFunc(slices.Clone(down), func(s Service) bool { return s.follows != nil || !v.canFailOver(s, metro) })
 		if len(movable) > most && (len(movable) == len(down) || !slices.ContainsFunc(movable, healthyInMetro)) {
 			best, most = v.failover(movable, metro), len(movable)
 		}

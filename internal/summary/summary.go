@@ -180,12 +180,18 @@ type Service struct {
 	TTL      uint32           `json:"ttl_seconds"`
 	Cells    []Cell           `json:"cells"`
 
-	override   string    // key of the override in force
-	failedOver time.Time // time of the order for the active metro; zero if there is none
+	override   string               // key of the override in force
+	follows    *policy.FollowStatus // nil if it follows no database
+	failedOver time.Time            // time of the order for the active metro; zero if there is none
 }
 
 // NameText returns the first names, and the number of the others.
 func (s Service) NameText() string { return shorten(s.Names) }
+
+// hasRole reports whether the service follows a database whose member at a site has its role.
+func (s Service) hasRole(site policy.SiteID) bool {
+	return s.follows != nil && slices.Contains(s.follows.Sites, site)
+}
 
 // Unknown reports whether the service is answered with endpoints of unknown health, and with none that is up.
 func (s Service) Unknown() (unknown bool) {

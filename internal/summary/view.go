@@ -126,12 +126,12 @@ func (v *view) nodeList(reports []NodeReport) []Node {
 }
 
 func (v *view) service(s *policy.ServiceStatus) Service {
-	out := Service{Service: s.Service, Metro: s.ActiveMetro, Level: policy.OK, Answered: []policy.SiteID{}, failedOver: s.MovedBy.Given}
+	out := Service{Service: s.Service, Metro: s.ActiveMetro, Level: policy.OK, Answered: []policy.SiteID{}, failedOver: s.MovedBy.Given, follows: s.Follows}
 	out.Cells = make([]Cell, 0, len(s.Endpoints))
 	for e := range s.Endpoints {
 		ep := &s.Endpoints[e]
 		for _, site := range ep.Sites {
-			out.Cells = append(out.Cells, v.cell(s.Service, ep, site))
+			out.Cells = append(out.Cells, v.cell(s, ep, site))
 		}
 	}
 	failed, unhealthy := false, false
@@ -152,6 +152,8 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		out.Level, out.Note = policy.Critical, "down"
 	case out.override != "":
 		out.Note = v.overrideNote(out.override)
+	case s.Follows != nil: // the alarms of the database report its redundancy
+		out.Note = s.Follows.String()
 	case designed && !redundant:
 		out.Level, out.Note = policy.Warning, "no redundancy"
 	case len(s.Waiting) > 0 && !s.Waiting[0].Until.IsZero():
@@ -169,11 +171,13 @@ func (v *view) markAnswered(out *Service, s *policy.ServiceStatus, n policy.Name
 		ep := &s.Endpoints[e]
 		is := slices.ContainsFunc(ep.Addresses, func(a string) bool { return slices.Contains(n.A, a) || slices.Contains(n.AAAA, a) })
 		// The routers send the traffic of a shared address to the sites where it is up.
+		// If the service follows a database, they prefer the sites with its role.
 		anyUp := slices.ContainsFunc(out.Cells[cell:cell+len(ep.Sites)], func(c Cell) bool { return c.State == Up })
+		byRole := slices.ContainsFunc(ep.Sites, out.hasRole)
 		for _, site := range ep.Sites {
 			c := &out.Cells[cell]
 			cell++
-			if !is || anyUp && c.State != Up && c.State != Unknown {
+			if !is || byRole && !out.hasRole(site) || !byRole && anyUp && c.State != Up && c.State != Unknown {
 				continue
 			}
 			answered++
@@ -190,7 +194,7 @@ func (v *view) markAnswered(out *Service, s *policy.ServiceStatus, n policy.Name
 }
 
 // cell returns the state of an endpoint at one of its sites.
-func (v *view) cell(service policy.ServiceID, ep *policy.EndpointStatus, site policy.SiteID) Cell {
+func (v *view) cell(s *policy.ServiceStatus, ep *policy.EndpointStatus, site policy.SiteID) Cell {
 	at := ep.At(site)
 	c := Cell{Site: site, Since: at.Since}
 	if len(ep.Addresses) > 0 {
@@ -202,7 +206,9 @@ func (v *view) cell(service policy.ServiceID, ep *policy.EndpointStatus, site po
 			c.Reason = t.Reason
 		}
 	}
-	if !v.decides() {
+	if s.Follows != nil && health == policy.Down { // the member can be down although the checks succeed
+		c.Reason = cmp.Or(c.Reason, ep.Detail)
+	} else if !v.decides() {
 		t := decisiveTarget(at)
 		health, c.Own, c.Since, c.Reason = localHealth(t), true, cmp.Or(t.OwnSince, at.Since), cmp.Or(t.Reason, c.Reason)
 	}
@@ -210,7 +216,7 @@ func (v *view) cell(service policy.ServiceID, ep *policy.EndpointStatus, site po
 		health = policy.Down
 	}
 	c.healthy, c.failed = health == policy.Up, health == policy.Down
-	drain := v.drain(service, ep, site)
+	drain := v.drain(s.Service, ep, site)
 	switch {
 	case v.site(site).Lost:
 		c.State, c.Since = Lost, v.site(site).LostBy.Given

@@ -411,6 +411,11 @@ func (s *State) addrText(in *serviceInfo, addr netip.Addr, site policy.SiteID) s
 		return "not an endpoint"
 	}
 	health, _ := s.bestHealth(&in.eps[e])
+	if in.Follows.Database != "" { // a shared address leads to the sites with the role
+		var v endpointView
+		s.viewEndpoint(in, &in.eps[e], s.followBound(s.orders, in), &v)
+		health = v.health
+	}
 	where := in.eps[e].where()
 	if site != "" && len(in.eps[e].at) == 1 {
 		where = string(site)

@@ -7,11 +7,12 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// bound limits the sites of a choice: to the active metro of an epoch, or to the site of an
-// override.
+// bound limits the sites of a choice: to the active metro of an epoch, to the members of a database
+// with a role, or to the site of an override.
 type bound struct {
 	epoch
-	override *override // nil for the active metro
+	override *override  // nil for the active metro
+	role     *roleBound // nil with an override, or if the service follows no database
 }
 
 func (b bound) overrideStamp() policy.Stamp {
@@ -27,7 +28,7 @@ type endpointView struct {
 	since          time.Time // last change of health
 	inBound        bool      // one of its sites is within the bound
 	eligible       bool      // in bound, and neither drained nor at a lost site
-	inactiveReason string    // why it is in bound but not eligible
+	inactiveReason string    // why it is in bound but not eligible, or lacks the role of the bound
 	inSet          bool      // in the set of the newest move
 	chosen         bool      // at the site that a run chose, see markChosen
 	place          int       // index in serviceInfo.places
@@ -38,6 +39,9 @@ type endpointView struct {
 // mainBound returns the active metro of a service.
 func (s *State) mainBound(o *orders, svc int) bound {
 	in := &s.ix.services[svc]
+	if in.Follows.Database != "" {
+		return s.followBound(o, in)
+	}
 	if e, ok := o.metros[in.ID]; ok {
 		return bound{epoch: e}
 	}
@@ -51,6 +55,9 @@ func (b bound) includes(ix *index, site int) bool {
 	}
 	if b.override != nil {
 		return b.override.site == site
+	}
+	if b.role != nil {
+		return slices.Contains(b.role.Sites, ix.sites[site].ID)
 	}
 	if ix.sites[site].Metro != b.metro || b.metro == "" {
 		return false
@@ -130,6 +137,9 @@ func (s *State) viewEndpoint(in *serviceInfo, ep *endpointInfo, b bound, v *endp
 		v.inactiveReason = ""
 	} else if !free { // still report its health
 		v.health, v.since = s.bestHealth(ep)
+	}
+	if b.role != nil && !v.inBound {
+		v.inactiveReason = b.role.why
 	}
 }
 

@@ -70,6 +70,8 @@ func (st *step) applyEntries(list []policy.Entry, given bool) {
 			continue
 		case policy.KindOverrideEnd:
 			st.touchAll()
+		case policy.KindRoles:
+			st.touchFollowers(e.Key)
 		case policy.KindRun:
 			v, _ := decodeValue[policy.RunEffect](e)
 			for _, id := range v.Services {

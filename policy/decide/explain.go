@@ -26,7 +26,7 @@ func (s *State) Explain(q policy.Query, now time.Time) (policy.Explanation, erro
 	ex := policy.Explanation{
 		Name: name, Service: in.ID, Now: now, Revision: s.rev.Number, Digest: hex.EncodeToString(s.rev.Digest[:]),
 		Fail: a.Fail, A: []string{}, AAAA: []string{}, TTL: a.TTL, Rule: d.rule, Steer: in.Steer,
-		Metro: b.metro, Epoch: b.stamp, Waiting: s.waitingEndpoints(ref.svc), Isolated: s.isolationText(),
+		Metro: b.metro, Follows: b.role.status(), Epoch: b.stamp, Waiting: s.waitingEndpoints(ref.svc), Isolated: s.isolationText(),
 		Move: d.chain.move, WaitingForPeers: s.WaitingForPeers(), Quorum: s.quorumText(now), Entry: s.decidingEntry(d),
 	}
 	group := s.groupOf(q.Client)
@@ -163,7 +163,9 @@ func (s *State) explainSteps(ref nameRef, a *policy.Answer, d decision, group in
 	} else {
 		say("Override %s by %s (%s) limits the answer to site %s.", v.Key, v.Author, v.Reason, v.Override.Site)
 	}
-	if d.override == nil {
+	if r := d.bound.role; r != nil {
+		say("Service %s %s: %s. Health checks never move it to another site.", in.ID, in.Follows, r.why)
+	} else if d.override == nil {
 		say("The active metro of service %s is %s, %s.", in.ID, d.bound.metro, s.epochText(in.ID, d.bound))
 	}
 	if d.chain.move == nil {
@@ -199,12 +201,14 @@ func (s *State) explainSteps(ref nameRef, a *policy.Answer, d decision, group in
 	return list
 }
 
-// decidingEntry returns the stored entry that determines a decision: an override with addresses, or
-// the newest move. It returns nil if there is none.
+// decidingEntry returns the stored entry that determines a decision: an override with addresses, the
+// roles of a database, or the newest move. It returns nil if there is none.
 func (s *State) decidingEntry(d decision) *policy.Entry {
 	switch {
 	case d.override != nil && d.override.site < 0:
 		return new(d.override.Entry)
+	case d.bound.role != nil && d.bound.role.Primary != "":
+		return new(s.entries[policy.EntryKey{Kind: policy.KindRoles, Key: d.bound.role.Database}])
 	case d.chain.move == nil || !d.chain.madeAt.IsZero():
 		return nil
 	}

@@ -6,10 +6,13 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// healthAt returns the health of an endpoint at one of its sites. It is down if the site or any of
-// its targets is down, and up if all of them are up. With AnyUp, the best target counts.
+// healthAt returns the health of an endpoint at one of its sites. It is down if the site, the member
+// of its database or any of its targets is down, and up if all of them are up. With AnyUp, the best
+// target counts.
 func (s *State) healthAt(at endpointAtSite) (policy.HealthState, time.Time) {
 	h := s.siteHealth(at.site)
+	member, since, _ := s.memberHealth(at)
+	h.require(member, since)
 	if h.state == policy.Down {
 		return policy.Down, h.since
 	}

@@ -78,9 +78,10 @@ type endpointInfo struct {
 }
 
 type endpointAtSite struct {
-	site    int
-	targets []int // -1 if the target is not configured; its health is then unknown
-	anyUp   bool  // a target that is up is sufficient
+	site     int
+	targets  []int  // -1 if the target is not configured; its health is then unknown
+	anyUp    bool   // a target that is up is sufficient
+	database string // that the service follows; "" if there is none
 }
 
 func newIndex(cfg *policy.Config) *index {
@@ -160,7 +161,7 @@ func (x *index) addCheckSets() {
 }
 
 func (x *index) resolveAt(at policy.EndpointSite, svc int) endpointAtSite {
-	a := endpointAtSite{site: x.siteOf[at.Site], anyUp: at.AnyUp && len(at.Targets) > 0}
+	a := endpointAtSite{site: x.siteOf[at.Site], anyUp: at.AnyUp && len(at.Targets) > 0, database: x.cfg.Services[svc].Follows.Database}
 	x.bySite[a.site] = addOnce(x.bySite[a.site], svc)
 	for _, id := range at.Targets {
 		t, ok := x.targetOf[id]

@@ -468,6 +468,9 @@ func (s *State) endpointDownReason(in *serviceInfo, e int) string {
 				return "site " + string(s.ix.sites[at.site].ID) + " is down, " + s.targetReason(s.ix.requirements[k].target)
 			}
 		}
+		if health, _, why := s.memberHealth(at); health == policy.Down {
+			return why
+		}
 		for _, i := range at.targets {
 			if i < 0 || s.targetHealth[i].state != policy.Down {
 				continue

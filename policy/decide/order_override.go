@@ -106,7 +106,7 @@ func (overrideKind) describe(before, after *State, e policy.Entry, p *policy.Pre
 	p.Warnings = append(p.Warnings, after.overrideExceptions(v)...)
 	for svc, in := range after.servicesInScope(v) {
 		if after.overrideApplies(v, svc) {
-			p.Warnings = append(append(p.Warnings, after.answerWarnings(in, v)...), after.familyWarnings(svc, v)...)
+			p.Warnings = append(p.Warnings, slices.Concat(after.answerWarnings(in, v), after.roleWarnings(svc, v), after.familyWarnings(svc, v))...)
 		}
 	}
 }

@@ -139,7 +139,7 @@ func (s *State) suggestFailback(o policy.Order, err error) error {
 	away := false
 	for svc := range s.ix.services {
 		in := &s.ix.services[svc]
-		if o.Key != policy.AllServices && o.Key != string(in.ID) {
+		if o.Key != policy.AllServices && o.Key != string(in.ID) || in.Follows.Database != "" {
 			continue
 		}
 		if failback.Metro != "" && failback.Metro != in.metro {

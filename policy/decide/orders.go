@@ -26,6 +26,7 @@ type orders struct {
 	returns      map[policy.ServiceID]returnOrder
 	gates        map[string]bool             // true if open
 	runs         map[policy.ServiceID]string // runs of plans that lower the TTL of a service
+	roles        map[string]policy.Roles     // by database
 	blocks       []policy.Entry              // by key
 	suspended    []*order
 	nextChange   time.Time // next expiry, or notice of an expiry; zero if there is none
@@ -98,6 +99,7 @@ func (s *State) readOrders() *orders {
 		drained: map[policy.Scope]*order{}, undrained: map[policy.Scope]time.Time{},
 		endingDrains: map[drainedEndpoint]string{}, freedByDrain: map[string][]string{},
 		metros: map[policy.ServiceID]epoch{}, returns: map[policy.ServiceID]returnOrder{}, gates: map[string]bool{}, runs: map[policy.ServiceID]string{},
+		roles: map[string]policy.Roles{},
 	}
 	for _, r := range s.ix.gates {
 		o.gates[r.Name] = r.GateOpen
@@ -124,11 +126,13 @@ func (s *State) readOrders() *orders {
 	return o
 }
 
-// readOrder adds an order, or the effect of a run, to o. It ignores all other entries.
+// readOrder adds an order, the effect of a run or the roles of a database to o. It ignores all other entries.
 func (s *State) readOrder(o *orders, e policy.Entry) {
 	switch kind, isOrder := orderKinds[e.Kind]; {
 	case isOrder:
 		kind.read(s, o, e)
+	case e.Kind == policy.KindRoles:
+		o.readRoles(e)
 	case e.Kind == policy.KindRun:
 		if v, ok := decodeValue[policy.RunEffect](e); ok && v.LowTTL {
 			for _, id := range v.Services {

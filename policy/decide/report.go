@@ -127,7 +127,7 @@ func (s *State) serviceStatus(svc int) policy.ServiceStatus {
 	views := s.viewEndpoints(svc, b, c)
 	st := policy.ServiceStatus{
 		Service: in.ID, Steer: in.Steer, ActiveMetro: b.metro, ChosenSite: b.site, Epoch: b.stamp,
-		Endpoints: s.endpointStatus(in, b, c, views), Waiting: in.waitingAmong(views), Plan: in.Plan,
+		Endpoints: s.endpointStatus(in, b, c, views), Waiting: in.waitingAmong(views), Plan: in.Plan, Follows: b.role.status(),
 	}
 	if e, ok := s.entries[policy.EntryKey{Kind: policy.KindActiveMetro, Key: string(in.ID)}]; ok && e.Stamp == b.stamp {
 		st.MovedBy = e.Origin()
@@ -200,6 +200,9 @@ func (s *State) resultsAt(sites []endpointAtSite, targetStatus func(int) policy.
 		if s.siteHealth(at.site).state == policy.Down {
 			details = append(details, "site "+string(site)+" is down: "+s.failedRequirements(at.site))
 		}
+		if _, _, why := s.memberHealth(at); why != "" {
+			details = append(details, why)
+		}
 		first := len(r.targets)
 		for _, t := range at.targets {
 			if t >= 0 {
@@ -211,6 +214,9 @@ func (s *State) resultsAt(sites []endpointAtSite, targetStatus func(int) policy.
 			health, since := s.healthAt(at)
 			r.bySite = append(r.bySite, policy.EndpointSiteStatus{Site: site, Health: health, Since: since, Targets: slices.Clone(r.targets[first:]), AnyUp: at.anyUp})
 		}
+	}
+	if len(details) == 0 && sites[0].database != "" {
+		details = append(details, "no failure of its member is known")
 	}
 	r.detail = cmp.Or(strings.Join(slices.Compact(details), "; "), "not checked, counts as up")
 	return r

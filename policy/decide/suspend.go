@@ -301,7 +301,8 @@ func (s *State) suspendLastEndpoint(o *orders, before *earlierSpans, later *span
 	}
 	for _, i := range s.affectedServices(later.off, vips) {
 		off := before.removing(&s.ix.services[i], later)
-		if len(off) == 0 || s.removesAll(o, i, off) {
+		follows := s.ix.services[i].Follows.Database != "" // a drain never takes its last endpoint out of the answer
+		if len(off) == 0 || follows || s.removesAll(o, i, off) {
 			continue
 		}
 		if s.removesAll(o, i, append(off, later)) && !s.removesAll(o, i, []*span{later}) {

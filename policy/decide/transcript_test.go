@@ -37,6 +37,8 @@ var update = flag.Bool("update", false, "rewrite the golden transcripts under te
 //	lost SITE... · readmit SITE... · failover service/SERVICE|all to=METRO · rejoin · block KEY for=D · unblock KEY
 //	dry ORDER                       dry run of the order
 //	entry KIND KEY [by=NODE] [metro=M] [site=S] [service=S] [ended] [ago=D]   an entry of another node
+//	entry roles DATABASE rank=N primary=S [replicas=S,...] [down=S,...]
+//	vip ADDRESS                     a VIP in the configuration; routes shows all of them
 //	answers · status · explain NAME [CLIENT]
 func TestTranscripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
@@ -141,6 +143,11 @@ func (s *story) command(f []string) {
 		s.entry(f[1:])
 	case f[0] == "answers":
 		s.answers()
+	case f[0] == "routes":
+		for _, v := range s.state.rev.VIPs {
+			state, why := Route(v, nil)
+			s.say("  %s %s%s", v.Address, state, paren(why))
+		}
 	case f[0] == "status":
 		s.status()
 	case f[0] == "explain":
@@ -200,6 +207,8 @@ func (s *story) config(f []string) bool {
 		s.service(plain, opt)
 	case "endpoint":
 		s.endpoint(plain, opt)
+	case "vip":
+		s.cfg.VIPs = append(s.cfg.VIPs, netip.MustParseAddr(plain[1]))
 	case "self":
 		s.cfg.Nodes[0].Site = policy.SiteID(plain[1])
 	case "gate":
@@ -263,6 +272,7 @@ func (s *story) service(plain []string, opt map[string]string) {
 		sv.Return.Over = s.duration(v)
 	}
 	sv.Return.AfterSiteLossSame = opt["after_site_loss"] == "same"
+	sv.Follows = policy.Follows{Database: opt["follows"], Replica: opt["role"] == "replica"}
 	sv.MinHealthy, _ = strconv.Atoi(opt["min_healthy"])
 	s.cfg.Services = append(s.cfg.Services, sv)
 }
@@ -281,7 +291,7 @@ func (s *story) endpoint(plain []string, opt map[string]string) {
 	for i, site := range strings.Split(plain[1], "+") {
 		at := policy.EndpointSite{Site: policy.SiteID(site)}
 		mine := checks
-		if strings.Contains(plain[1], "+") { // one check per site that shares the address
+		if len(checks) > 0 && strings.Contains(plain[1], "+") { // one check per site that shares the address
 			mine = checks[i : i+1]
 		}
 		for _, c := range mine {
@@ -467,6 +477,16 @@ func (s *story) entry(f []string) {
 		e.Value = encodeValue(policy.ActiveMetro{Metro: policy.MetroID(opt["metro"]), Site: policy.SiteID(opt["site"])})
 	case policy.KindOverride:
 		e.Value = encodeValue(policy.Override{Site: policy.SiteID(opt["site"])})
+	case policy.KindRoles:
+		roles := policy.Roles{Primary: policy.SiteID(opt["primary"]), Down: map[policy.SiteID]time.Time{}}
+		for _, site := range list(opt["replicas"]) {
+			roles.Replicas = append(roles.Replicas, policy.SiteID(site))
+		}
+		for _, site := range list(opt["down"]) {
+			roles.Down[policy.SiteID(site)] = at
+		}
+		e.Rank, _ = strconv.ParseUint(opt["rank"], 10, 64)
+		e.Value = encodeValue(roles)
 	case policy.KindRun:
 		e.Rank = uint64(at.UnixMilli())
 		e.Value = encodeValue(policy.RunEffect{Services: []policy.ServiceID{policy.ServiceID(opt["service"])}, LowTTL: !slices.Contains(plain, "ended")})

@@ -32,7 +32,8 @@ func (s *State) announcedAt(a netip.Addr, site int) bool {
 
 // vip decides whether the nodes of a site may announce an address. Only a drain, a lost site and the
 // wait for peers withdraw a route; a failed health check never does. If all endpoints of a service are
-// drained or lost, their routes stay, because they are still answered.
+// drained or lost, their routes stay, because they are still answered. The route of a service that
+// follows a database has low preference where the member lacks its role.
 func (s *State) vip(a netip.Addr, site int) policy.VIP {
 	v := policy.VIP{Address: a}
 	if why := s.WaitingForPeers(); why != "" {
@@ -46,16 +47,24 @@ func (s *State) vip(a netip.Addr, site int) policy.VIP {
 			continue
 		}
 		why := s.orders.inactiveReason(in, ep, s.ix.sites[site].ID)
-		if why == "" { // only another service with the same address is drained
+		b := s.mainBound(s.orders, svc)
+		lacksRole := b.role != nil && !b.includes(s.ix, site)
+		leaves := s.orders.inactiveBy(in, ep) != nil
+		switch {
+		case why == "" && lacksRole:
+			v.LowPreference = b.role.why
+			continue
+		case why == "": // only another service with the same address is drained
 			return policy.VIP{Address: a}
-		}
-		v.Withdrawn = why
-		if s.orders.inactiveBy(in, ep) != nil {
-			if s.eligibleCount(svc) == 0 { // DNS still answers with the last endpoints
-				return policy.VIP{Address: a}
-			}
+		case !lacksRole && (leaves || b.role != nil) && s.eligibleCount(svc) == 0: // DNS still answers with the last endpoints
+			return policy.VIP{Address: a}
+		case leaves:
 			v.AnswerTTL = max(v.AnswerTTL, s.longestTTL(svc))
 		}
+		v.Withdrawn = why
+	}
+	if v.LowPreference != "" {
+		return policy.VIP{Address: a, LowPreference: v.LowPreference}
 	}
 	return v
 }
@@ -139,6 +148,9 @@ func Route(v policy.VIP, checks []*LocalCheck) (state policy.RouteState, reason 
 		if c.Health == policy.Down {
 			return policy.RouteLowPreference, c.Reason
 		}
+	}
+	if v.LowPreference != "" {
+		return policy.RouteLowPreference, v.LowPreference
 	}
 	return policy.RouteAnnounced, ""
 }

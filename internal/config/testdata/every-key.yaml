@@ -76,6 +76,10 @@ services:
     endpoints: [{site: city-a, addresses: [203.0.113.2], weight: 3}]
     check: {tcp: {port: 443, tls: {}, send: a, expect: b}}
     return: {policy: ramp, over: 1m}
+  reports:
+    names: [e.shop.example.]
+    follows: {database: orders, role: replica}
+    endpoints: [{site: city-a, address: 10.1.0.20}, {site: city-b, address: 10.2.0.20}, {site: remote, address: 10.9.0.20}]
   asked: {names: [c.shop.example.], endpoints: [{site: city-a, address: 203.0.113.3}], check: {dns: {name: shop.example., type: A, port: 53, tcp: true, rcode: NOERROR, answer: [192.0.2.1]}}}
   run: {names: [d.shop.example.], endpoints: [{site: city-a, address: 203.0.113.4}], check: {exec: {argv: [/bin/true]}}}
 bgp:
