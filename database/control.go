@@ -62,6 +62,7 @@ type Control struct {
 // queries return errors of type *Error, and close may be called during a query.
 type controller interface {
 	session
+	pairController
 	address() string // host:port
 	// lock returns a description of the session that has the lock, or "" if this session has it now.
 	lock(ctx context.Context) (holder string, err error)
@@ -72,7 +73,7 @@ type controller interface {
 	follow(ctx context.Context, primary string) error
 	relay(ctx context.Context) error
 	repoint(ctx context.Context, primary string) error
-	promote(ctx context.Context) error
+	promote(ctx context.Context, waits bool) error
 	protect(ctx context.Context, replicas []State) error
 	needsRebuild(ctx context.Context, replica State) (bool, error)
 	history(ctx context.Context) (Position, error)
@@ -141,6 +142,7 @@ func (c *Control) InspectRole(ctx context.Context) (Condition, error) {
 }
 
 // Fence blocks all writes of applications and disconnects them. It returns the number of ended sessions.
+// In a pair, no commit that waits for the replica gets a success.
 func (c *Control) Fence(ctx context.Context) (disconnected int, err error) {
 	err = c.change(func() (err error) {
 		disconnected, err = c.server.fence(ctx)
@@ -170,9 +172,10 @@ func (c *Control) Repoint(ctx context.Context, primary string) error {
 }
 
 // Promote makes a replica the primary. If the former primary was fenced, so is the new primary, until Open.
+// It ends the sessions of applications, so that no pool keeps one that it took for read-only.
 // After ErrPending, repeat it until Inspect finds a primary.
 func (c *Control) Promote(ctx context.Context) error {
-	return c.change(func() error { return c.server.promote(ctx) })
+	return c.change(func() error { return c.server.promote(ctx, false) })
 }
 
 // Protect makes a primary wait for one of these replicas before it confirms a commit. Without replicas,

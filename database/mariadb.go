@@ -134,7 +134,7 @@ func (mariaSession) fault(err error) Fault {
 
 const (
 	mariaReplication = "SHOW ALL SLAVES STATUS"
-	mariaPositions   = "SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied, @@rpl_semi_sync_master_enabled AS waits, @@read_only OR @@global.tx_read_only AS closed"
+	mariaPositions   = "SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied, @@rpl_semi_sync_master_enabled AS waits, @@read_only OR @@global.tx_read_only OR locate(" + mariaRejection + ", @@init_connect) AS closed"
 	mariaSemiSync    = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_master_status', 'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_slave_status')"
 )
 

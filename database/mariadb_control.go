@@ -122,12 +122,18 @@ func (c mariaControl) condition(ctx context.Context, sources []row) (Condition, 
 	if next.Clients, err = strconv.Atoi(r["clients"]); err != nil {
 		return Condition{}, err
 	}
-	if len(sources) > 0 && sources[0]["SQL_Delay"] != "0" {
-		next.Delay = new(words.NewObstacle(fmt.Sprintf("MASTER_DELAY is %s s, and a promotion waits for it", sources[0]["SQL_Delay"]),
-			"run STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = 0; START SLAVE, but only while its primary works, because that deletes the received transactions"))
-	}
+	next.Delay = mariaDelay(sources)
 	next.State, err = mariaState(ctx, c, sources)
 	return next, err
+}
+
+// mariaDelay returns the Delay of a server that replicates from these sources.
+func mariaDelay(sources []row) *words.Obstacle {
+	if len(sources) == 0 || sources[0]["SQL_Delay"] == "0" {
+		return nil
+	}
+	return new(words.NewObstacle(fmt.Sprintf("MASTER_DELAY is %s s, and a promotion waits for it", sources[0]["SQL_Delay"]),
+		"run STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = 0; START SLAVE, but only while its primary works, because that deletes the received transactions"))
 }
 
 // mariaPrimary returns the host and port of the primary of a replica, or "".
@@ -136,37 +142,6 @@ func mariaPrimary(sources []row) string {
 		return ""
 	}
 	return net.JoinHostPort(sources[0]["Master_Host"], sources[0]["Master_Port"])
-}
-
-// mariaFence runs on the server as a whole, so that no client can connect between its statements. SET GLOBAL read_only
-// waits for commits, which can wait for a semi-synchronous replica. It gives up after lock_wait_timeout. The second to last
-// statement makes the fence survive a restart.
-const mariaFence = `
-BEGIN NOT ATOMIC
-  DECLARE disconnected INT DEFAULT 0;
-  DECLARE CONTINUE HANDLER FOR 1094 SET disconnected = disconnected - 1; -- the session has just ended
-  DECLARE CONTINUE HANDLER FOR 1205 BEGIN END; -- lock_wait_timeout
-  FOR client IN (SELECT id FROM ` + mariaClients + `) DO
-    SET disconnected = disconnected + 1;
-    KILL CONNECTION client.id;
-  END FOR;
-  SET GLOBAL read_only = 1;
-  IF @@read_only THEN CALL pharos.keep_fence(TRUE); END IF;
-  SELECT disconnected, @@read_only AS fenced;
-END`
-
-func (c mariaControl) fence(ctx context.Context) (disconnected int, err error) {
-	for {
-		r, err := one(c.query(ctx, mariaFence))
-		if err != nil {
-			return disconnected, err
-		}
-		n, err := strconv.Atoi(r["disconnected"])
-		disconnected += n
-		if err != nil || r["fenced"] == "1" {
-			return disconnected, err
-		}
-	}
 }
 
 func (c mariaControl) open(ctx context.Context) error {
@@ -180,15 +155,23 @@ func (c mariaControl) open(ctx context.Context) error {
 	_, err = c.query(ctx, `
 BEGIN NOT ATOMIC
   DECLARE CONTINUE HANDLER FOR 1305, 1370 BEGIN END; -- the routine is not installed, which must not stop a rescue
-  CALL pharos.keep_fence(FALSE);
+  CALL pharos.keep_fence(FALSE);`+mariaAdmit+`
   SET GLOBAL read_only = 0;
 END`)
 	return err
 }
 
-// mariaQuickStop precedes STOP SLAVE. A semi-synchronous replica then tries to end its session at the primary. By
-// default, it waits 5 s if that is unreachable.
-const mariaQuickStop = "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1;"
+// mariaQuickStop precedes STOP SLAVE. A semi-synchronous replica that stops tries to end its session at the primary.
+// If that is unreachable, it waits 5 s by default, and at least 1 s. After KILL, the signal of STOP SLAVE interrupts the attempt.
+const mariaQuickStop = `
+  BEGIN
+    DECLARE CONTINUE HANDLER FOR 1094, 1095 BEGIN END; -- the thread has just ended, or the privilege is missing
+    SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1;
+    FOR receiver IN (SELECT id FROM information_schema.processlist WHERE command = 'Slave_IO' AND @@rpl_semi_sync_slave_enabled) DO
+      KILL CONNECTION receiver.id;
+      DO sleep(0.05);
+    END FOR;
+  END;`
 
 func (c mariaControl) follow(ctx context.Context, primary string) error {
 	sources, err := c.query(ctx, mariaReplication)
@@ -207,6 +190,9 @@ func (c mariaControl) follow(ctx context.Context, primary string) error {
 		options += ", " + c.replication
 	}
 	if len(sources) > 0 {
+		if err := c.fenceWaiting(ctx); err != nil {
+			return err
+		}
 		options += ", MASTER_USE_GTID = slave_pos"
 	} else {
 		if c.replication == "" {
@@ -221,7 +207,9 @@ func (c mariaControl) follow(ctx context.Context, primary string) error {
 	// A former primary that still waits for semi-synchronous replicas applies changes late.
 	_, err = c.query(ctx, `
 BEGIN NOT ATOMIC
+  DECLARE CONTINUE HANDLER FOR 1305, 1370 BEGIN END; -- the routines are not installed
   `+mariaQuickStop+`
+  CALL pharos.keep_role(IF(pharos.pair_role() IS NULL, NULL, 'replica'));
   SET GLOBAL rpl_semi_sync_master_enabled = 0;
   STOP SLAVE;
   CHANGE MASTER TO `+options+`;
@@ -281,22 +269,33 @@ func (c mariaControl) connected(ctx context.Context) error {
 // applyTimeout is shorter than LockExpiry, so that a frozen owner does not keep its lock for long.
 const applyTimeout = 2 // s
 
-func (c mariaControl) promote(ctx context.Context) error {
+// mariaPromote has the placeholder whether commits wait afterwards. Otherwise, the new primary would wait
+// for replicas that still follow the former primary.
+const mariaPromote = `
+BEGIN NOT ATOMIC
+  DECLARE waits BOOL DEFAULT ?;
+  DECLARE disconnected INT DEFAULT 0;
+  -- A session has just ended, or a privilege or a routine is missing, which must not stop a rescue.
+  DECLARE CONTINUE HANDLER FOR 1094, 1095, 1305, 1370 BEGIN END;` + mariaDisconnect + `
+  SET GLOBAL read_only = 1;
+  STOP SLAVE;
+  RESET SLAVE ALL;
+  CALL pharos.keep_role(IF(waits OR pharos.pair_role() IS NOT NULL, 'primary', NULL));
+  SET GLOBAL rpl_semi_sync_master_enabled = waits;
+END`
+
+func (c mariaControl) promote(ctx context.Context, waits bool) error {
 	sources, err := c.query(ctx, mariaReplication)
 	if err != nil || len(sources) == 0 {
 		return err // it is a primary already
 	}
+	if err := c.fenceWaiting(ctx); err != nil {
+		return err
+	}
 	if err := c.applyReceived(ctx, sources[0]); err != nil {
 		return err
 	}
-	// The new primary would wait for replicas that still follow the former primary.
-	_, err = c.query(ctx, `
-BEGIN NOT ATOMIC
-  SET GLOBAL read_only = 1;
-  SET GLOBAL rpl_semi_sync_master_enabled = 0;
-  STOP SLAVE;
-  RESET SLAVE ALL;
-END`)
+	_, err = c.query(ctx, strings.Replace(mariaPromote, "?", strconv.FormatBool(waits), 1))
 	return err
 }
 
@@ -304,7 +303,7 @@ END`)
 // would delete the others. So would START SLAVE while neither thread runs.
 func (c mariaControl) applyReceived(ctx context.Context, source row) error {
 	if source["Slave_IO_Running"] != "No" {
-		if _, err := c.query(ctx, "BEGIN NOT ATOMIC "+mariaQuickStop+" START SLAVE SQL_THREAD; STOP SLAVE IO_THREAD; END"); err != nil {
+		if _, err := c.query(ctx, "BEGIN NOT ATOMIC START SLAVE SQL_THREAD; "+mariaQuickStop+" STOP SLAVE IO_THREAD; END"); err != nil {
 			return err
 		}
 	}

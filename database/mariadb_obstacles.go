@@ -50,6 +50,12 @@ func (c mariaControl) obstacles(ctx context.Context, sources []row) ([]words.Obs
 	if c.replication == "" {
 		list = append(list, noReplicationAccount)
 	}
+	return append(list, sourceObstacles(sources)...), nil
+}
+
+// sourceObstacles returns the obstacles in the replication of a replica.
+func sourceObstacles(sources []row) []words.Obstacle {
+	var list []words.Obstacle
 	if len(sources) > 1 || len(sources) == 1 && sources[0]["Connection_name"] != "" {
 		list = append(list, words.NewObstacle("the server has a named connection to a primary, which a promotion would not end",
 			"let it apply its log, then remove it with STOP SLAVE 'NAME'; RESET SLAVE 'NAME' ALL. Use only the connection without a name").VitalIf(true))
@@ -61,7 +67,7 @@ func (c mariaControl) obstacles(ctx context.Context, sources []row) ([]words.Obs
 			}
 		}
 	}
-	return list, nil
+	return list
 }
 
 // privileges returns the obstacle that this account lacks privileges, if it does.

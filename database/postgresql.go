@@ -132,7 +132,8 @@ const pgReadOnly = `CASE WHEN current_setting('default_transaction_read_only') =
   EXISTS (SELECT FROM pg_settings WHERE name = 'default_transaction_read_only' AND source IN ('configuration file', 'command line'))
   AND NOT EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) c WHERE c ~* '^default_transaction_read_only=(of|f|n|0)') END`
 
-const pgStandbys = `SELECT application_name, sync_state, flush_lsn FROM pg_stat_replication WHERE state = 'streaming'`
+// pgStandbys lists the dead connection of a replica that has reconnected after the new one.
+const pgStandbys = `SELECT application_name, sync_state, flush_lsn FROM pg_stat_replication WHERE state = 'streaming' ORDER BY flush_lsn DESC`
 
 func readPostgreSQL(ctx context.Context, s session) (State, error) {
 	r, err := one(s.query(ctx, pgState))

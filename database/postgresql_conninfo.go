@@ -2,6 +2,7 @@ package database
 
 import (
 	"errors"
+	"slices"
 	"strings"
 )
 
@@ -32,6 +33,22 @@ func repoint(conninfo, host, port string) (string, error) {
 		}
 	}
 	return formatConninfo(next), nil
+}
+
+// withDefaults adds the settings that a primary_conninfo lacks, and reports whether there are any. It
+// leaves a text alone that repoint would reject.
+func withDefaults(conninfo string, defaults []setting) (string, bool) {
+	settings, valid := parseConninfo(conninfo)
+	if !valid || slices.ContainsFunc(settings, setting.isSecret) {
+		return conninfo, false
+	}
+	before := len(settings)
+	for _, d := range defaults {
+		if !slices.ContainsFunc(settings, func(s setting) bool { return s.key == d.key }) {
+			settings = append(settings, d)
+		}
+	}
+	return formatConninfo(settings), len(settings) > before
 }
 
 // spaces separate settings.

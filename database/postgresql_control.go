@@ -74,7 +74,8 @@ const (
 	pgLockHolder = `
 SELECT format('%s from %s since %s', usename, coalesce(host(client_addr), 'a local socket'), date_trunc('second', backend_start)) AS holder
 FROM pg_locks JOIN pg_stat_activity USING (pid)
-WHERE locktype = 'advisory' AND granted AND classid = x'7068'::int::oid AND objid = x'61726f73'::int::oid AND objsubid = 1`
+WHERE ` + pgIsLock
+	pgIsLock = `locktype = 'advisory' AND granted AND classid = x'7068'::int::oid AND objid = x'61726f73'::int::oid AND objsubid = 1`
 )
 
 func (c pgControl) lock(ctx context.Context) (holder string, err error) {
@@ -156,7 +157,7 @@ SELECT (SELECT count(*) FROM ` + pgSessions + ` s) AS clients,
   EXISTS (SELECT FROM ` + pgApplications + ` d WHERE datallowconn) AS open,
   EXISTS (SELECT FROM ` + pgApplications + ` d WHERE NOT datallowconn) AS closed,
   CASE WHEN ` + pgStreaming + ` THEN w.sender_host END AS sender_host, w.sender_port, ` + pgDiverged + ` AS diverged,
-  CASE WHEN pg_is_in_recovery() AND pg_has_role('pg_monitor', 'usage') THEN current_setting('primary_conninfo') END AS conninfo,
+  pg_is_in_recovery() AS recovers, ` + pgNames + `,
   current_setting('recovery_min_apply_delay') AS delay, CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END AS paused
 FROM ` + pgReceiver
 
@@ -182,7 +183,7 @@ func (c pgControl) condition(ctx context.Context, obstacles []row) (Condition, e
 	if err != nil {
 		return Condition{}, err
 	}
-	if _, err := repoint(r["conninfo"], "", ""); err != nil {
+	if _, err := repoint(r["conninfo"], "", ""); err != nil && r["recovers"] == "t" {
 		next.Obstacles = append(next.Obstacles, words.NewObstacle(err.Error(), "run ALTER SYSTEM SET primary_conninfo = 'host=… user=…', then SELECT pg_reload_conf()"))
 	}
 	state, err := readPostgreSQL(ctx, c)
@@ -195,6 +196,8 @@ func (c pgControl) condition(ctx context.Context, obstacles []row) (Condition, e
 	next.State = state
 	if state.Role == Replica {
 		next.Delay = pgDelay(r)
+	} else {
+		next.Name = ownName(r)
 	}
 	switch {
 	case r["diverged"] == "t":
@@ -394,37 +397,34 @@ func (c pgControl) configure(ctx context.Context, settings ...string) error {
 	return err
 }
 
-// stopWaiting ends synchronous replication. It needs no privilege if there is none.
-func (c pgControl) stopWaiting(ctx context.Context) error {
-	err := c.configure(ctx, "synchronous_standby_names", "")
-	if denied(err) {
-		if r, _ := one(c.query(ctx, "SELECT "+pgWaits+" AS waits")); r["waits"] == "f" {
-			return nil
-		}
-	}
-	return err
-}
+// promotionTimeout is the time after which a promotion is reported as pending.
+const promotionTimeout = time.Minute
 
-func (c pgControl) promote(ctx context.Context) error {
+func (c pgControl) promote(ctx context.Context, waits bool) error {
 	if recovers, err := c.recovers(ctx); err != nil || !recovers {
 		return err
 	}
-	// The first commit would wait forever for the replicas of the former primary.
-	if err := c.stopWaiting(ctx); err != nil {
-		return err
+	if !waits { // the first commit would wait forever for the replicas of the former primary
+		if err := c.stopWaiting(ctx); err != nil {
+			return err
+		}
 	}
 	// A query can delay the promotion, and its session could write before Open. Neither is worth a failed rescue.
 	if _, err := c.query(ctx, pgDisconnect); err != nil && !denied(err) {
 		return err
 	}
-	r, err := one(c.query(ctx, "SELECT pg_promote(true, 60) AS promoted"))
-	switch {
-	case denied(err):
+	_, err := c.query(ctx, "SELECT pg_promote(false)") // it would look for the result only every 100 ms
+	if denied(err) {
 		return err
-	case err != nil:
+	}
+	if err == nil {
+		err = await(ctx, c, "SELECT NOT pg_is_in_recovery() AS done", promotionTimeout, "the server is still a replica")
+	}
+	if err != nil {
 		return fmt.Errorf("%w: %w", ErrPending, err)
-	case r["promoted"] != "t":
-		return ErrPending
+	}
+	if _, err := c.query(ctx, pgDisconnect); !denied(err) { // pools have reconnected meanwhile
+		return err
 	}
 	return nil
 }

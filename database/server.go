@@ -68,7 +68,8 @@ type State struct {
 
 	// Received and Applied are the positions of a replica.
 	Received, Applied Position
-	// Name identifies a replica among the Standbys of its primary; "" if there are none.
+	// Name identifies a replica among the Standbys of its primary; "" if there are none. In the Condition
+	// of a primary, it is the name that the server would have as a replica.
 	Name string
 	// Confirms reports whether a semi-synchronous replica confirms that it has received a transaction.
 	Confirms bool

@@ -1,5 +1,6 @@
 SET @origin = (SELECT coalesce(global_value_path, 'the command line of its last start') FROM information_schema.system_variables WHERE variable_name = 'READ_ONLY' AND global_value = 'ON');
 SET GLOBAL read_only = @@read_only OR EXISTS (SELECT * FROM pharos.fence);
+CALL pharos.keep_role(pharos.pair_role());
 SET sql_log_bin = 0;
 DELETE FROM pharos.read_only_origin;
 INSERT INTO pharos.read_only_origin SELECT @origin FROM DUAL WHERE @origin IS NOT NULL;

@@ -37,6 +37,32 @@ CREATE OR REPLACE FUNCTION pharos.fence_gaps() RETURNS TEXT SQL SECURITY DEFINER
     SELECT 'a restart would end the fence: set init_file to deploy/databases/mariadb-init.sql in the configuration of the server, and restart it'
     WHERE NOT @@read_only AND coalesce(load_file(@@init_file), @@init_file, '') NOT LIKE '%pharos%') o);
 
+-- With automatic failover, this table has the role of a member of the pair, and mariadb-init.sql restores its settings.
+-- Other servers have no row of their own, and keep their settings. A copy of a server has that of its original.
+CREATE TABLE IF NOT EXISTS pharos.pair (server_id INT UNSIGNED PRIMARY KEY, role ENUM('primary', 'replica') NOT NULL) ENGINE = Aria TRANSACTIONAL = 1;
+CREATE OR REPLACE FUNCTION pharos.pair_role() RETURNS TEXT SQL SECURITY DEFINER READS SQL DATA RETURN (
+  SELECT role FROM pharos.pair WHERE server_id = @@global.server_id);
+DELIMITER //
+CREATE OR REPLACE PROCEDURE pharos.keep_role(next_role TEXT) SQL SECURITY DEFINER MODIFIES SQL DATA
+BEGIN
+  IF next_role = 'primary' THEN
+    SET GLOBAL sync_binlog = 1, GLOBAL innodb_flush_log_at_trx_commit = 1, GLOBAL rpl_semi_sync_master_timeout = ~0,
+      GLOBAL rpl_semi_sync_master_wait_point = 'AFTER_SYNC', GLOBAL rpl_semi_sync_master_wait_no_slave = 1;
+    SET GLOBAL rpl_semi_sync_master_enabled = 1;
+  ELSEIF next_role = 'replica' THEN
+    SET GLOBAL rpl_semi_sync_master_enabled = 0, GLOBAL rpl_semi_sync_slave_enabled = 1, GLOBAL slave_net_timeout = least(@@slave_net_timeout, 10);
+  END IF;
+  IF next_role IS NOT NULL THEN
+    SET sql_log_bin = 0;
+    REPLACE INTO pharos.pair VALUES (@@global.server_id, next_role);
+    SET sql_log_bin = 1;
+  END IF;
+END//
+DELIMITER ;
+CREATE OR REPLACE FUNCTION pharos.pair_gaps() RETURNS TEXT SQL SECURITY DEFINER READS SQL DATA RETURN (
+  SELECT 'as a primary, this server would not wait after a restart: set init_file to deploy/databases/mariadb-init.sql in the configuration of the server, and restart it'
+  FROM DUAL WHERE NOT coalesce(load_file(@@init_file) LIKE '%pharos.keep_role%', @@init_file LIKE '%pharos%', FALSE));
+
 -- Stored code runs with the privileges of its definer, so any account can pass read_only through the code of an
 -- administrator. This function lists such code, and the roles that pass READ_ONLY ADMIN (bit 33) on. Triggers are
 -- harmless: they need a write that has passed already.

@@ -1,10 +1,11 @@
 -- The users with which Pharos changes the roles of PostgreSQL 15 servers. Run this on the primary with psql, as a superuser.
 
 -- admin_dsn_file: blocks the writes of applications, disconnects them, and promotes a replica.
+-- Only automatic failover needs pg_checkpoint and wal_retrieve_retry_interval.
 CREATE ROLE pharos_admin LOGIN PASSWORD 'change-me';
-GRANT pg_monitor, pg_signal_backend TO pharos_admin;
+GRANT pg_monitor, pg_signal_backend, pg_checkpoint TO pharos_admin;
 GRANT EXECUTE ON FUNCTION pg_promote(boolean, integer), pg_reload_conf() TO pharos_admin;
-GRANT ALTER SYSTEM ON PARAMETER primary_conninfo, primary_slot_name, synchronous_standby_names TO pharos_admin;
+GRANT ALTER SYSTEM ON PARAMETER primary_conninfo, primary_slot_name, synchronous_standby_names, wal_retrieve_retry_interval TO pharos_admin;
 
 -- Before a former primary is rebuilt, these functions find its transactions that the new primary lacks. They must be in
 -- database postgres. pg_walinspect is a part of PostgreSQL's contrib modules.

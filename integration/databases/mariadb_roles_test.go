@@ -195,13 +195,12 @@ func (m mariadb) listObstacles(documented string) {
 func (m mariadb) fenceWithoutReplica(primary, replica *database.Control) {
 	m.t.Helper()
 	ctx := m.t.Context()
-	if err := primary.Protect(ctx, inspect(m.t, replica).State); err != nil {
+	if err := primary.WaitFor(ctx, inspect(m.t, replica).State); err != nil {
 		m.t.Fatal(err)
 	}
 	if found := inspect(m.t, primary); found.Required == 0 || !found.Waiting {
 		m.t.Fatalf("found %+v, expected semi-synchronous replication", found)
 	}
-	m.sql("city-a", "SET GLOBAL rpl_semi_sync_master_timeout = 86400000")
 	m.network.unplug("city-b", "clients")
 	l := startLoad(m.t, "waiting", 4, m.inTurn)
 	testkit.Eventually(m.t, func() error {
@@ -217,6 +216,9 @@ func (m mariadb) fenceWithoutReplica(primary, replica *database.Control) {
 	}
 	m.t.Logf("fence without the semi-synchronous replica: %s", time.Since(began).Round(time.Millisecond))
 	l.stop()
+	if len(l.rows) > 0 {
+		m.t.Errorf("found the acknowledged rows %v, expected none without the replica", l.rows)
+	}
 	m.network.plug("city-b", "clients")
 }
 
@@ -263,6 +265,9 @@ func (m mariadb) restartFenced() {
 	}
 	if found := restart(); !found.Writable {
 		m.t.Fatalf("found %+v, expected that an open server stays open", found)
+	}
+	if found, err := m.control("city-a").Pair(m.t.Context()); err != nil || !found.Waits {
+		m.t.Fatalf("found %+v, %v, expected that the primary of a pair waits after a restart", found, err)
 	}
 }
 

@@ -364,7 +364,7 @@ func (o *operator) testFence() {
 	o.lock("city-a", "city-b")
 	defer func() { o.close() }()
 	replica := o.waitFor("city-b", "is a replica", func(c database.Condition) bool { return c.Role == database.Replica })
-	if err := o.members["city-a"].Protect(o.t.Context(), replica.State); err != nil {
+	if err := o.members["city-a"].WaitFor(o.t.Context(), replica.State); err != nil {
 		o.t.Fatal(err)
 	}
 	o.waitFor("city-a", "waits for city-b", func(c database.Condition) bool {
@@ -375,12 +375,12 @@ func (o *operator) testFence() {
 	if err := o.processes["city-b"].Kill(); err != nil {
 		o.t.Fatal(err)
 	}
-	const waiting = "SELECT count(*) >= 4 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 	testkit.Eventually(o.t, func() error {
-		if o.sql("city-a", waiting) != "t" {
-			return errors.New("fewer than 4 commits wait for a replica")
+		found, err := o.members["city-a"].Pair(o.t.Context())
+		if err == nil && (!found.Waits || found.Waiting < 4) {
+			err = fmt.Errorf("found %+v, expected 4 commits that wait for a replica", found)
 		}
-		return nil
+		return err
 	})
 	if n, err := o.members["city-a"].Fence(o.t.Context()); n < 4 || err != nil {
 		o.t.Fatalf("%d sessions were ended, %v, expected 4 or more", n, err)
@@ -392,7 +392,7 @@ func (o *operator) testFence() {
 	o.close()
 	o.lock("city-a")
 	o.waitFor("city-a", "accepts no writes", func(c database.Condition) bool { return c.Role == database.Primary && !c.Writable })
-	if err := o.members["city-a"].Protect(o.t.Context()); err != nil {
+	if err := o.members["city-a"].StopWaiting(o.t.Context()); err != nil {
 		o.t.Fatal(err)
 	}
 	if err := o.members["city-a"].Open(o.t.Context()); err != nil {

@@ -1,0 +1,142 @@
+package database
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// mariaWaitsForever is true if commits wait for a replica without a time limit, as in a pair.
+const mariaWaitsForever = "(@@rpl_semi_sync_master_enabled AND @@rpl_semi_sync_master_timeout = ~0)"
+
+// mariaPairStatus returns one row. Uptime counts until the start of the statement, like unix_timestamp().
+// A start of replication deletes the relay log too, unless one of its threads was running.
+const mariaPairStatus = `
+SELECT concat(unix_timestamp() - sum(IF(name = 'Uptime', number, 0)), '/', sum(IF(name LIKE 'Com%', number, 0))) AS started,
+  sum(IF(name LIKE '%wait_sessions', number, 0)) AS waiting, sum(IF(name LIKE '%master_clients', number, 0)) AS confirming,
+  sum(IF(name LIKE '%get_ack', number, 0)) AS confirmed, sum(name LIKE '%slave_status' AND active) AS confirms, ` + mariaWaitsForever + ` AS forever,
+  sum(name LIKE '%master_status' AND active) AND @@rpl_semi_sync_master_wait_point = 'AFTER_SYNC' AND @@rpl_semi_sync_master_wait_no_slave
+    AND @@sync_binlog = 1 AND @@innodb_flush_log_at_trx_commit = 1 AS lossless
+FROM (SELECT variable_name AS name, variable_value = 'ON' AS active, cast(IF(variable_value IN ('ON', 'OFF'), '0', variable_value) AS SIGNED) AS number
+  FROM information_schema.global_status WHERE variable_name IN ('Uptime', 'Com_change_master', 'Com_start_slave', 'Com_start_all_slaves',
+    'Rpl_semi_sync_master_get_ack', 'Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_master_status', 'Rpl_semi_sync_slave_status')) s`
+
+const mariaLossy = "commits do not wait until a replica has them and both logs are on disk, because semi-synchronous replication has timed out, " +
+	"or rpl_semi_sync_master_wait_point, rpl_semi_sync_master_wait_no_slave, sync_binlog or innodb_flush_log_at_trx_commit was changed: run CALL pharos.keep_role('primary')"
+
+func (c mariaControl) pair(ctx context.Context) (PairState, error) {
+	r, obstacles, err := c.pairSettings(ctx)
+	if err != nil {
+		return PairState{}, err
+	}
+	if r["forever"] == "1" && r["lossless"] != "1" {
+		obstacles = append(obstacles, mariaLossy)
+	}
+	waiting, err := strconv.Atoi(r["waiting"])
+	return PairState{Waits: r["forever"] == "1" && r["lossless"] == "1", Waiting: waiting, Confirmed: r["confirmed"], Started: r["started"], Obstacles: obstacles}, err
+}
+
+// pairSettings returns the result of mariaPairStatus, and the obstacles that WaitFor can't remove.
+func (c mariaControl) pairSettings(ctx context.Context) (status row, obstacles []string, err error) {
+	if status, err = one(c.query(ctx, mariaPairStatus)); err != nil {
+		return nil, nil, err
+	}
+	sources, err := c.query(ctx, mariaReplication)
+	if err != nil {
+		return nil, nil, err
+	}
+	list, err := c.privileges(ctx, len(sources) > 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	gaps, err := c.listed(ctx, "pair_gaps", "the routines for a pair are missing")
+	list = append(append(list, gaps...), sourceObstacles(sources)...)
+	if delay := mariaDelay(sources); delay != nil {
+		list = append(list, *delay)
+	}
+	if n := status["confirming"]; n != "0" && n != "1" && len(sources) == 0 {
+		list = append(list, words.NewObstacle(n+" replicas can confirm commits, so that a former primary would not be fenced",
+			"on each replica outside the pair, remove rpl_semi_sync_slave_enabled from the configuration, and run SET GLOBAL rpl_semi_sync_slave_enabled = 0; STOP SLAVE IO_THREAD; START SLAVE IO_THREAD"))
+	}
+	return status, words.Each(list, words.Obstacle.String), err
+}
+
+// waitFor can't name the replica: MariaDB accepts the confirmation of any.
+func (c mariaControl) waitFor(ctx context.Context, _ State) error {
+	_, obstacles, err := c.pairSettings(ctx)
+	if err := refusal(obstacles, err); err != nil {
+		return err
+	}
+	if _, err := c.query(ctx, "CALL pharos.keep_role('primary')"); err != nil {
+		return err
+	}
+	// After a timeout, semi-synchronous replication resumes when the replica has caught up.
+	return await(ctx, c, "SELECT forever AND lossless AS done FROM ("+mariaPairStatus+") p", effectTimeout, "semi-synchronous replication does not resume")
+}
+
+func (c mariaControl) prepareReplica(ctx context.Context, _ string) (started string, err error) {
+	status, obstacles, err := c.pairSettings(ctx)
+	if err := refusal(obstacles, err); err != nil {
+		return "", err
+	}
+	source, err := one(c.query(ctx, mariaReplication))
+	if err != nil {
+		return "", fmt.Errorf("the server is not a replica: %w", err)
+	}
+	if err := c.fenceWaiting(ctx); err != nil {
+		return "", err
+	}
+	if _, err := c.query(ctx, "CALL pharos.keep_role('replica')"); err != nil {
+		return "", err
+	}
+	if status["confirms"] != "1" || source["Connect_Retry"] != "1" || source["Slave_heartbeat_period"] != "1.000" {
+		const reconnect = "BEGIN NOT ATOMIC " + mariaQuickStop + " STOP SLAVE; CHANGE MASTER TO MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = 1; START SLAVE; END"
+		if _, err := c.query(ctx, reconnect); err != nil {
+			return "", err
+		}
+		if err := c.connected(ctx); err != nil {
+			return "", err
+		}
+	}
+	if status, err = one(c.query(ctx, mariaPairStatus)); err == nil && status["confirms"] != "1" {
+		err = &Error{StatementFailed, errors.New("the replica does not confirm commits; the log of this server has the reason")}
+	}
+	return status["started"], err
+}
+
+// fenceWaiting fences a replica that still waits like the primary of a pair. When its waiting is
+// switched off, no client must be left to get a success.
+func (c mariaControl) fenceWaiting(ctx context.Context) error {
+	r, err := one(c.query(ctx, "SELECT "+mariaWaitsForever+" AND NOT @@read_only AS exposed"))
+	if err == nil && r["exposed"] == "1" {
+		_, err = c.fence(ctx)
+	}
+	return err
+}
+
+// stopWaiting leaves the role as it is, so that the primary waits again after a restart.
+func (c mariaControl) stopWaiting(ctx context.Context) error { return c.protect(ctx, nil) }
+
+func (c mariaControl) endHolder(ctx context.Context) error {
+	r, err := one(c.query(ctx, `
+BEGIN NOT ATOMIC
+  DECLARE holder BIGINT DEFAULT coalesce(nullif(IS_USED_LOCK('pharos'), connection_id()), 0);
+  DECLARE CONTINUE HANDLER FOR 1094 BEGIN END; -- the session has just ended
+  IF holder THEN KILL CONNECTION holder; END IF;
+  SELECT holder;
+END`))
+	if err != nil {
+		return err
+	}
+	ended := fmt.Sprintf("SELECT NOT IS_USED_LOCK('pharos') <=> cast(x'%x' AS CHAR) + 0 AS done", r["holder"])
+	return await(ctx, c, ended, effectTimeout, "the session that has the lock does not end")
+}
+
+// flush leaves out the binary log: its lock is held by commits that wait for a replica.
+func (c mariaControl) flush(ctx context.Context) error {
+	_, err := c.query(ctx, "FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS")
+	return err
+}

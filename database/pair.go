@@ -1,0 +1,114 @@
+package database
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+)
+
+// PairState is the state of a server as a member of a pair, in which each waits for the other.
+type PairState struct {
+	// Waits reports whether the server is configured to acknowledge a commit only after a replica has
+	// it, without a time limit and with all settings that this needs.
+	Waits bool
+	// Waiting is the number of commits that wait now. It is often above 0 on a busy, healthy primary.
+	// MariaDB counts a group of commits as one.
+	Waiting int
+	// Confirmed changes with each confirmation of a replica. It is "" if the engine lists Standbys.
+	Confirmed string
+	// Started changes whenever a replica may have deleted transactions that it had confirmed: with a
+	// start of the server or of its replication. It is "" if the engine never deletes them.
+	Started string
+	// Obstacles make an automatic failover unsafe or impossible. Each has its remedy.
+	Obstacles []string
+}
+
+// pairController has the methods of a controller for a member of a pair.
+type pairController interface {
+	pair(ctx context.Context) (PairState, error)
+	waitFor(ctx context.Context, replica State) error
+	prepareReplica(ctx context.Context, primary string) (started string, err error)
+	stopWaiting(ctx context.Context) error
+	endHolder(ctx context.Context) error
+	flush(ctx context.Context) error
+}
+
+// Pair returns the state of a member of a pair. It is cheap, changes nothing and needs no lock.
+func (c *Control) Pair(ctx context.Context) (PairState, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.server.pair(ctx)
+}
+
+// WaitFor makes a primary wait for this replica before it acknowledges a commit, also after a restart.
+// It always writes the setting, and returns when that is in effect: a position that is read afterwards
+// covers all commits that did not wait. It changes nothing if an obstacle would let commits pass.
+func (c *Control) WaitFor(ctx context.Context, replica State) error {
+	return c.change(func() error { return c.server.waitFor(ctx, replica) })
+}
+
+// PrepareReplica makes a replica confirm commits and reconnect quickly. If it is promoted, however late,
+// it waits for the other member. primary is the Name in the Condition of that member. The result is
+// PairState.Started.
+func (c *Control) PrepareReplica(ctx context.Context, primary string) (started string, err error) {
+	err = c.change(func() (err error) {
+		started, err = c.server.prepareReplica(ctx, primary)
+		return err
+	})
+	return started, err
+}
+
+// StopWaiting lets a primary acknowledge commits alone, including those that wait now.
+func (c *Control) StopWaiting(ctx context.Context) error {
+	return c.change(func() error { return c.server.stopWaiting(ctx) })
+}
+
+// PromoteWaiting is Promote for a replica after PrepareReplica. Its commits then wait until StopWaiting.
+func (c *Control) PromoteWaiting(ctx context.Context) error {
+	return c.change(func() error { return c.server.promote(ctx, true) })
+}
+
+// EndHolder ends the other session that has the lock, if there is one, and returns when it has ended.
+func (c *Control) EndHolder(ctx context.Context) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.server.endHolder(ctx)
+}
+
+// Flush returns when a primary has written its log to disk. It waits for no replica, needs no lock,
+// and leaves the position of an idle server as it is.
+func (c *Control) Flush(ctx context.Context) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.server.flush(ctx)
+}
+
+// refusal returns the error of a change that obstacles prevent, or err, or nil.
+func refusal(obstacles []string, err error) error {
+	if err != nil || len(obstacles) == 0 {
+		return err
+	}
+	return &Error{StatementFailed, errors.New(strings.Join(obstacles, "; "))}
+}
+
+// effectTimeout is the time in which a server usually carries out a signal.
+const effectTimeout = 5 * time.Second
+
+// await repeats a query until its column "done" is true. failure is the text of the error after the limit.
+func await(ctx context.Context, s session, query string, limit time.Duration, failure string) error {
+	for end := time.Now().Add(limit); ; {
+		r, err := one(s.query(ctx, query))
+		if err != nil || r["done"] == "t" || r["done"] == "1" {
+			return err
+		}
+		if time.Now().After(end) {
+			return &Error{StatementFailed, errors.New(failure)}
+		}
+		select {
+		case <-ctx.Done():
+			return &Error{StatementFailed, errors.New(failure)}
+		case <-time.After(5 * time.Millisecond):
+		}
+	}
+}
