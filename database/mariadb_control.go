@@ -303,7 +303,11 @@ func (c mariaControl) promote(ctx context.Context, waits bool) error {
 // would delete the others. So would START SLAVE while neither thread runs.
 func (c mariaControl) applyReceived(ctx context.Context, source row) error {
 	if source["Slave_IO_Running"] != "No" {
-		if _, err := c.query(ctx, "BEGIN NOT ATOMIC START SLAVE SQL_THREAD; "+mariaQuickStop+" STOP SLAVE IO_THREAD; END"); err != nil {
+		statements := mariaQuickStop + " STOP SLAVE IO_THREAD;"
+		if source["Slave_SQL_Running"] == "No" { // each START SLAVE changes PairState.Started, which prevents a second claim
+			statements = "START SLAVE SQL_THREAD; " + statements
+		}
+		if _, err := c.query(ctx, "BEGIN NOT ATOMIC "+statements+" END"); err != nil {
 			return err
 		}
 	}
