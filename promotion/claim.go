@@ -1,0 +1,160 @@
+package promotion
+
+import (
+	"context"
+	"errors"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion/register"
+)
+
+// findings has all that the steps of a task pass on to later steps.
+type findings struct {
+	promotes bool   // the member that is claimed is a replica
+	closed   bool   // the primary must be opened
+	alone    bool   // the primary is open, and waits for no replica
+	writable bool   // the member that rejoins accepts writes
+	started  string // identifies the start of the replica
+	names    memberNames
+	token    register.Token    // of the register, before the servers were checked
+	position database.Position // that the replica must reach
+}
+
+// memberNames are the names under which the members connect as replicas.
+type memberNames struct{ primary, replica string }
+
+// claimOptions change a claim.
+type claimOptions struct {
+	endHolder bool // the session that has the lock is ended
+	// committed is called when the register names the member, before the member is changed; may be nil.
+	committed func()
+}
+
+// claimSteps let a member acknowledge commits alone. The lock comes first: a release needs it too, so
+// none can free the register between the commit and a change through this session.
+var claimSteps = []step{
+	{"lock the member", (*task).lockPrimary, quick},
+	{"read the role", (*task).readRole, quick},
+	{"read the start time", (*task).readStart, quick},
+	{"commit the claim", (*task).commitClaim, quick},
+	{"promote the member", (*task).promote, slow},
+	{"stop waiting", (*task).stopWaiting, slow},
+	{"open the primary", (*task).open, quick},
+}
+
+// claim makes the member at a site a primary that runs alone. It can be repeated after any failure.
+// The error may wrap database.ErrLocked or register.ErrRefused.
+func (p *pair) claim(ctx context.Context, site policy.SiteID, o claimOptions) error {
+	return p.change(ctx, site, claimSteps, o)
+}
+
+// fenceSteps end the commits that wait, before their clients cancel them and get a success.
+var fenceSteps = []step{
+	{"lock the primary", (*task).lockPrimary, quick},
+	{"fence the primary", func(t *task, ctx context.Context) error {
+		_, err := t.primary.Fence(ctx)
+		return err
+	}, slow},
+}
+
+// fence blocks the writes to the member at a site.
+func (p *pair) fence(ctx context.Context, site policy.SiteID) error {
+	return p.change(ctx, site, fenceSteps, claimOptions{})
+}
+
+// reopenSteps need no majority: a primary that waits acknowledges nothing that the other member lacks.
+var reopenSteps = []step{
+	{"lock the primary", (*task).lockPrimary, quick},
+	{"check that the primary waits", (*task).checkWaits, quick},
+	{"open the primary", (*task).open, quick},
+}
+
+// reopen ends the fence of a primary that waits for its replica.
+func (p *pair) reopen(ctx context.Context, site policy.SiteID) error {
+	return p.change(ctx, site, reopenSteps, claimOptions{})
+}
+
+// change executes steps that need only the member at a site.
+func (p *pair) change(ctx context.Context, site policy.SiteID, steps []step, o claimOptions) error {
+	member, err := p.connect(ctx, site)
+	if err != nil {
+		return err
+	}
+	defer member.close()
+	t := p.newTask(site, member, nil)
+	t.options = o
+	return t.run(ctx, steps)
+}
+
+func (t *task) lockPrimary(ctx context.Context) error {
+	err := t.primary.Lock(ctx)
+	if !t.options.endHolder || !errors.Is(err, database.ErrLocked) {
+		return err
+	}
+	if err := t.primary.EndHolder(ctx); err != nil {
+		return err
+	}
+	t.options.endHolder = false // the next holder may be another owner that works
+	return errNotYet
+}
+
+func (t *task) readRole(ctx context.Context) error {
+	c, err := t.primary.InspectRole(ctx)
+	t.promotes = c.Role == database.Replica
+	t.closed = c.ReadOnly || t.promotes
+	return err
+}
+
+// readStart lets the register refuse a replica that has restarted. A restart of a primary loses nothing.
+func (t *task) readStart(ctx context.Context) error {
+	if !t.promotes {
+		return nil
+	}
+	state, err := t.primary.Pair(ctx)
+	t.started = state.Started
+	return err
+}
+
+func (t *task) commitClaim(ctx context.Context) error {
+	err := t.commit(ctx, register.Change{Kind: register.Claim, Started: t.started})
+	if err == nil && t.options.committed != nil {
+		t.options.committed()
+	}
+	return err
+}
+
+func (t *task) commit(ctx context.Context, c register.Change) error {
+	c.Database, c.Site = t.db.Name, t.site
+	_, err := t.registers.Commit(ctx, c)
+	return err
+}
+
+func (t *task) promote(ctx context.Context) error {
+	if !t.promotes {
+		return nil
+	}
+	return t.primary.PromoteWaiting(ctx)
+}
+
+func (t *task) stopWaiting(ctx context.Context) error {
+	if t.db.Failover.NeverAlone {
+		return nil
+	}
+	return t.primary.StopWaiting(ctx)
+}
+
+func (t *task) open(ctx context.Context) error {
+	if !t.closed {
+		return nil
+	}
+	return t.primary.Open(ctx)
+}
+
+func (t *task) checkWaits(ctx context.Context) error {
+	c, err := t.inspectPrimary(ctx)
+	if t.closed = c.ReadOnly; err == nil && c.Required == 0 {
+		return errors.New("it would acknowledge commits alone")
+	}
+	return err
+}

@@ -1,0 +1,153 @@
+package promotion
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/policy"
+)
+
+const (
+	// dialTimeout limits the connection to a member.
+	dialTimeout = 3 * time.Second
+	// quick limits most steps, so that a frozen server does not keep the lock of the other. It is longer than an election.
+	quick = 3 * time.Second
+	// slow limits steps that wait for a checkpoint, for the replay of log or for the end of sessions.
+	slow = 2 * time.Minute
+	// repeatPause is the time until a step that has returned errNotYet runs again.
+	repeatPause = 10 * time.Millisecond
+)
+
+// server is a session on a member: a database.Control, or a server of the model.
+type server interface {
+	Address() string
+	Lock(context.Context) error
+	EndHolder(context.Context) error
+	InspectRole(context.Context) (database.Condition, error)
+	Pair(context.Context) (database.PairState, error)
+	PromoteWaiting(context.Context) error
+	StopWaiting(context.Context) error
+	WaitFor(ctx context.Context, replica database.State) error
+	PrepareReplica(ctx context.Context, primary string) (started string, err error)
+	Open(context.Context) error
+	Fence(context.Context) (disconnected int, err error)
+	Follow(ctx context.Context, primary string) error
+}
+
+// step is a part of a procedure. It sends at most one request to a server or to the voters, so that
+// the model can put all other events between two requests.
+type step struct {
+	name  string // completes "can't …"
+	do    func(*task, context.Context) error
+	limit time.Duration
+}
+
+// errNotYet is the error of a step that must be repeated.
+var errNotYet = errors.New("not yet")
+
+// task is one execution of a procedure.
+type task struct {
+	db        *database.Config
+	registers Registers
+	site      policy.SiteID // of the member that is the primary at the end
+	primary   server        // the session at site
+	replica   server        // the session at the other member; nil in a claim
+	options   claimOptions
+	findings
+}
+
+// pair changes the members of a database. Each procedure opens its own sessions, and ends them with their
+// locks when it returns. So all methods may be called concurrently.
+type pair struct {
+	db        database.Config
+	registers Registers
+	log       *slog.Logger
+
+	rejoins map[policy.SiteID]*rejoins // of all members
+}
+
+func newPair(db database.Config, r Registers, log *slog.Logger) *pair {
+	p := &pair{db: db, registers: r, log: log, rejoins: map[policy.SiteID]*rejoins{}}
+	for _, m := range db.Members {
+		p.rejoins[m.Site] = &rejoins{}
+	}
+	return p
+}
+
+func (p *pair) newTask(site policy.SiteID, primary, replica server) *task {
+	return &task{db: &p.db, registers: p.registers, site: site, primary: primary, replica: replica}
+}
+
+// run executes steps in their order, until one fails.
+func (t *task) run(ctx context.Context, steps []step) error {
+	for _, s := range steps {
+		if err := t.complete(ctx, s); err != nil {
+			return fmt.Errorf("can't %s: %w", s.name, err)
+		}
+	}
+	return nil
+}
+
+func (t *task) complete(ctx context.Context, s step) error {
+	ctx, cancel := context.WithTimeout(ctx, s.limit)
+	defer cancel()
+	for {
+		if err := s.do(t, ctx); !errors.Is(err, errNotYet) {
+			return err
+		}
+		if !pause(ctx, repeatPause) {
+			return ctx.Err()
+		}
+	}
+}
+
+// pause waits, and reports whether ctx has not ended.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// session is a Control that keeps its lock while a step waits for another server.
+type session struct {
+	*database.Control
+	stop  context.CancelFunc
+	pings supervise.WaitGroup
+}
+
+// connect opens a session on the member at a site.
+func (p *pair) connect(ctx context.Context, site policy.SiteID) (*session, error) {
+	i := slices.IndexFunc(p.db.Members, func(m database.Member) bool { return m.Site == site })
+	if i < 0 {
+		return nil, fmt.Errorf("database %s has no member at %q", p.db.Name, site)
+	}
+	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	control, err := database.Connect(dialing, p.db.Engine, p.db.Members[i].AdminDSNFile)
+	if err != nil {
+		return nil, fmt.Errorf("can't connect to %s: %w", site, err)
+	}
+	s := &session{Control: control}
+	ctx, s.stop = context.WithCancel(ctx)
+	s.pings.Go(ctx, func() {
+		for pause(ctx, database.LockExpiry/5) && s.Ping(ctx) == nil {
+		}
+	})
+	return s, nil
+}
+
+// close ends the session and its lock. It may be called again.
+func (s *session) close() {
+	s.stop()
+	s.Close()
+	s.pings.Wait()
+}

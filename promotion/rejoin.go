@@ -1,0 +1,229 @@
+package promotion
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion/register"
+)
+
+// rejoinPause is the time between two attempts for a member.
+const rejoinPause = 2 * time.Second
+
+// errFollows ends the steps for a member that needs no change.
+var errFollows = errors.New("the member follows the primary")
+
+// rejoinSteps allow to replace the data of the other member of the pair. Even a replica needs them:
+// MariaDB deletes the transactions that it has not applied when it gets another primary.
+var rejoinSteps = slices.Concat([]step{
+	{"lock the member", (*task).lockReplica, quick},
+	{"check the member", (*task).checkMember, quick},
+}, aloneSteps, []step{
+	{"fence the member", (*task).fenceMember, slow},
+})
+
+// aloneSteps prove that the primary has all acknowledged commits.
+var aloneSteps = []step{
+	{"read the token", (*task).readToken, quick},
+	{"check the primary", (*task).checkSource, quick},
+	{"prove that the primary runs alone", (*task).proveAlone, quick},
+}
+
+// outsideSteps are rejoinSteps for a member outside the pair, which confirms no commits.
+var outsideSteps = []step{
+	{"lock the member", (*task).lockReplica, quick},
+	{"check the member", (*task).checkOutsider, quick},
+	{"check the primary", (*task).checkCurrent, quick},
+}
+
+// rejoins has the past attempts of this node for one member.
+type rejoins struct {
+	err  error     // of the last attempt
+	next time.Time // of the next attempt
+	// failedSource is the address to which the member could not connect at the last attempt; "" if there is none.
+	failedSource string
+
+	token  register.Token // of the lease of the rebuild
+	since  time.Time      // when that token was first seen; zero if it is that of this node
+	wasted []time.Time    // ends of the copies that did not help
+}
+
+// rejoin makes a member a replica of the primary: with SQL, or else with the rebuild program. It can take
+// hours, but blocks no claim. Repeat it while the member does not follow, or is rebuilding. It must not be
+// called concurrently for one member.
+func (p *pair) rejoin(ctx context.Context, primary, member policy.SiteID) error {
+	j := p.rejoins[member]
+	if time.Now().Before(j.next) {
+		return j.err
+	}
+	if j.err = p.attemptRejoin(ctx, primary, member); j.err != nil && time.Until(j.next) < rejoinPause {
+		j.next = time.Now().Add(rejoinPause)
+	}
+	return j.err
+}
+
+func (p *pair) attemptRejoin(ctx context.Context, primary, member policy.SiteID) error {
+	j, lease := p.rejoins[member], p.lease(member)
+	if j.leased(lease.Register, time.Now()) {
+		return fmt.Errorf("another node rebuilds %s", member)
+	}
+	address, err := p.follow(ctx, primary, member, lease.State == register.Claimed)
+	if err == nil {
+		return lease.end(ctx)
+	}
+	if !errors.Is(err, database.ErrRebuild) {
+		return err
+	}
+	if err := p.rebuild(ctx, lease, err, p.rebuildProgram(primary, member, address)); err != nil {
+		return err
+	}
+	for range 5 { // the server can take some seconds to start and to connect
+		_, j.err = p.follow(ctx, primary, member, false)
+		if errors.Is(j.err, database.ErrRebuild) {
+			j.wasted = append(j.wasted, time.Now())
+			break
+		}
+		if j.err == nil || !pause(ctx, rejoinPause) {
+			break
+		}
+	}
+	return j.err
+}
+
+// follow makes a member a replica with SQL. If the error is ErrRebuild, the data of the member may be
+// replaced by that of the server at the address. halfDone means that only a rebuild can repair the member.
+func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone bool) (address string, err error) {
+	replica, unreachable := p.connect(ctx, member)
+	if unreachable == nil {
+		defer replica.close()
+	} else if !halfDone {
+		return "", unreachable
+	}
+	primary, err := p.connect(ctx, site)
+	if err != nil {
+		return "", err
+	}
+	defer primary.close()
+	steps, withoutMember := rejoinSteps, aloneSteps
+	if member != p.db.Failover.Other(site) {
+		steps, withoutMember = outsideSteps, outsideSteps[len(outsideSteps)-1:]
+	}
+	if unreachable != nil { // the program has stopped the server
+		steps = withoutMember
+	}
+	err = p.newTask(site, primary, replica).run(ctx, steps)
+	switch {
+	case errors.Is(err, errFollows):
+		return "", nil
+	case err != nil:
+		return "", err
+	case halfDone:
+		err = fmt.Errorf("%w: the last one has not ended", database.ErrRebuild)
+	default:
+		err = p.rejoins[member].repoint(ctx, primary, replica)
+	}
+	if errors.Is(err, database.ErrRebuild) {
+		// A run of a plan keeps this lock while it rebuilds members itself.
+		ctx, cancel := context.WithTimeout(ctx, quick)
+		defer cancel()
+		if err := primary.Lock(ctx); err != nil {
+			return "", fmt.Errorf("can't lock the primary: %w", err)
+		}
+	}
+	return primary.Address(), err
+}
+
+// repoint returns ErrRebuild also if the primary has deleted log that the member needs. Only a second attempt
+// can tell that: at the first, the state of the member may still be that of a replica of the former primary.
+func (r *rejoins) repoint(ctx context.Context, primary, member *session) error {
+	ctx, cancel := context.WithTimeout(ctx, slow)
+	defer cancel()
+	err := member.Follow(ctx, primary.Address())
+	repeated := r.failedSource == primary.Address()
+	if r.failedSource = ""; err == nil || errors.Is(err, database.ErrRebuild) {
+		return err
+	}
+	r.failedSource = primary.Address()
+	if c, unknown := member.InspectRole(ctx); repeated && unknown == nil && c.Role == database.Replica && c.Stopped != "" {
+		if needed, _ := primary.NeedsRebuild(ctx, c.State); needed {
+			return fmt.Errorf("%w: the primary has deleted log that it needs", database.ErrRebuild)
+		}
+	}
+	return err
+}
+
+// inspectMember returns the condition of the member that rejoins, or errFollows.
+func (t *task) inspectMember(ctx context.Context) (database.Condition, error) {
+	c, err := t.replica.InspectRole(ctx)
+	if err == nil && c.Role == database.Replica && c.Stopped == "" && c.Follows == t.primary.Address() {
+		err = errFollows
+	}
+	return c, err
+}
+
+// checkMember leaves a member that runs alone too: an operator may have promoted it without a majority.
+// The guard of the plans fences a member that an operator has replaced.
+func (t *task) checkMember(ctx context.Context) error {
+	c, err := t.inspectMember(ctx)
+	t.writable = c.Writable
+	if err == nil && acknowledgesAlone(c) {
+		return errors.New("it acknowledges commits too. Stop the server whose data may be replaced, and rebuild it")
+	}
+	return err
+}
+
+func acknowledgesAlone(c database.Condition) bool {
+	return c.Role == database.Primary && !c.ReadOnly && c.Required == 0
+}
+
+func (t *task) checkSource(ctx context.Context) error {
+	c, err := t.inspectPrimary(ctx)
+	t.alone = acknowledgesAlone(c)
+	return err
+}
+
+// proveAlone renews the claim, so that no earlier release can free the register. A new group has no
+// claims. There, the primary itself is the proof: it has stopped waiting after a claim.
+func (t *task) proveAlone(ctx context.Context) error {
+	switch r := t.registers.Get(t.db.Name); {
+	case r.State == register.Unknown && t.alone:
+		return nil
+	case r.State == register.Claimed && r.Site == t.site:
+		return t.commit(ctx, register.Change{Kind: register.Lease, Token: t.token})
+	}
+	return errors.New("the register does not name it")
+}
+
+func (t *task) fenceMember(ctx context.Context) error {
+	if !t.writable {
+		return nil
+	}
+	_, err := t.replica.Fence(ctx)
+	return err
+}
+
+// checkOutsider leaves an open primary alone: an operator may have promoted it while the pair was cut off.
+func (t *task) checkOutsider(ctx context.Context) error {
+	c, err := t.inspectMember(ctx)
+	if err == nil && c.Role == database.Primary && c.Writable {
+		return errors.New("it is a primary that accepts writes, and only a run of a plan replaces that")
+	}
+	return err
+}
+
+func (t *task) checkCurrent(ctx context.Context) error {
+	c, err := t.inspectPrimary(ctx)
+	switch r := t.registers.Get(t.db.Name); {
+	case err != nil:
+	case c.ReadOnly:
+		err = fmt.Errorf("%s accepts no writes", t.site)
+	case r.State != register.Unknown && r.Site != t.site:
+		err = fmt.Errorf("the register names %s", r.Site)
+	}
+	return err
+}
