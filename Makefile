@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-promotion soak-recovery clean
+.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-promotion soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -69,7 +69,7 @@ BOTH := --no-print-directory --jobs=2 --keep-going
 # internal/node.
 NO_RACE    := ./cmd/pharos ./policy/... ./internal/config ./internal/engine ./internal/summary
 SHORT_RACE := ./cluster ./recovery ./plan
-SOME_RACE  := ./replication ./probe/link
+SOME_RACE  := ./replication ./probe/link ./promotion
 unit:
 	@$(MAKE) $(BOTH) unit-race unit-plain
 
@@ -225,7 +225,7 @@ soak-shop: setup build
 	PHAROS_ALL_NIGHTS=1 PHAROS_NIGHTS=20 $(TEST) -count=1 -timeout 0 -v ./integration/shop
 
 # The long forms of the tests, one after the other: hours.
-soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-shop
+soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-shop
 
 # The stories of integration/stories, also those in long, with holds of a minute and losses of five.
 # PHAROS_SEED=N repeats a run's losses.
@@ -247,6 +247,10 @@ soak-sim:
 	PHAROS_SCHEDULES=$(SCHEDULES) $(TEST) -tags simulation -timeout 0 -count=1 -v -run Schedules ./integration/simulation
 	PHAROS_SCHEDULES=$(SCHEDULES) $(TEST) -timeout 0 -count=1 -run Schedules ./promotion/register
 	$(TEST) -timeout 0 -count=1 -run TestMeshProperties ./policy/decide -rapid.checks=500
+
+# The model of claims and releases with all its events at once.
+soak-model:
+	PHAROS_SOAK=1 $(TEST) -timeout 0 -count=1 -v -run TestModel ./promotion
 
 # BFD for 10 minutes beside DNS at its full rate, with all processors busy.
 soak-bgp:
