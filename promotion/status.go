@@ -46,6 +46,8 @@ const (
 
 // Report describes an automatic promotion. It is the value of policy.KindPromotion.
 type Report struct {
+	// ID is the token of the register before the claim. Two owners that report one promotion use the same.
+	ID       string        `json:"id"`
 	Database string        `json:"database"`
 	From     policy.SiteID `json:"from"`
 	To       policy.SiteID `json:"to"`

@@ -1,0 +1,198 @@
+package promotion
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion/register"
+)
+
+// healthyView returns the view of the voter at city-b of a pair in sync, with the primary at city-a.
+func healthyView() view {
+	v := view{
+		failover: &database.Failover{Pair: [2]policy.SiteID{cityA, cityB}, After: 2 * time.Second, MaxPerHour: 3},
+		voters:   []Voter{{"a", cityA}, {"b", cityB}, {"r", remote}}, self: Voter{"b", cityB},
+		register: register.Register{State: register.Free, Site: cityA}, released: cityA, awake: time.Hour,
+		sightings: map[policy.NodeID]sighting{}, members: map[policy.SiteID]memberView{},
+	}
+	for _, n := range v.voters {
+		v.sightings[n.Name] = sighting{Leader: true, Members: map[policy.SiteID]memberSighting{cityA: {Known: true}, cityB: {Known: true}}}
+	}
+	v.own = v.sightings["b"]
+	v.edit(cityA, func(m *memberView) {
+		m.current, m.confirmed, m.Role, m.Open, m.Waiting, m.pair.Waits, m.address = true, true, database.Primary, true, true, true, "a:1"
+	})
+	v.edit(cityB, func(m *memberView) { m.current, m.Role, m.Follows, m.address = true, database.Replica, "a:1", "b:1" })
+	return v
+}
+
+func (v *view) edit(site policy.SiteID, change func(*memberView)) {
+	m := v.members[site]
+	change(&m)
+	v.members[site] = m
+}
+
+func (v *view) silent(site policy.SiteID, d time.Duration, voters ...policy.NodeID) {
+	for _, n := range voters {
+		v.sightings[n].Members[site] = memberSighting{Silent: d}
+	}
+}
+
+func (v *view) lose(site policy.SiteID) {
+	v.silent(site, 2*time.Second, "a", "b", "r")
+	v.edit(site, func(m *memberView) { m.current = false })
+}
+
+func (v *view) stall(d time.Duration) {
+	v.inSync = d
+	v.edit(cityA, func(m *memberView) { m.confirmed, m.unconfirmed = false, d })
+}
+
+func (v *view) claimFor(site policy.SiteID) {
+	v.register = register.Register{State: register.Claimed, Site: site}
+	v.edit(site, func(m *memberView) { m.Role, m.Open, m.pair.Waits, m.confirmed = database.Primary, true, false, false })
+}
+
+func TestDecide(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		change func(*view)
+		want   string // actions | obstacles
+	}{
+		{"in sync", func(*view) {}, "|"},
+		{"primary down", func(v *view) { v.lose(cityA) }, "claim city-b |"},
+		{"silent for a minority", func(v *view) { v.silent(cityA, time.Hour, "b") }, "|"},
+		{"silent too briefly", func(v *view) { v.silent(cityA, 1900*time.Millisecond, "a", "b", "r") }, "|"},
+		{"majority of the fresh voters only", func(v *view) { v.lose(cityA); delete(v.sightings, "a"); delete(v.sightings, "r") }, "|"},
+		{"just thawed", func(v *view) { v.lose(cityA); v.awake = time.Second }, "|"},
+		{"held", func(v *view) { v.lose(cityA); v.held = true }, "| run"},
+		{"observe", func(v *view) { v.stall(time.Minute); v.own.Observe = true }, "| observe"},
+		{"other metro", func(v *view) { v.lose(cityA); v.recorded = remote }, "| other-metro"},
+		{"too often", func(v *view) { v.lose(cityA); v.promotions = 3 }, "| max-per-hour"},
+		{"too often, replica lost", func(v *view) { v.stall(2 * time.Second); v.promotions = 3 }, "claim city-a | max-per-hour"},
+		{"in sync 60 s ago", func(v *view) { v.lose(cityA); v.inSync = syncExpiry }, "claim city-b |"},
+		{"in sync 61 s ago", func(v *view) { v.lose(cityA); v.inSync = syncExpiry + time.Second }, "| not-in-sync"},
+		{"primary not in sync for 61 s", func(v *view) { v.stall(syncExpiry + time.Second) }, "fence city-a | not-in-sync"},
+		{"setting", func(v *view) {
+			v.lose(cityA)
+			v.edit(cityA, func(m *memberView) { m.pair.Obstacles = []string{"synchronous_commit is off"} })
+		}, "| setting"},
+		{"setting that another voter has read", func(v *view) {
+			v.lose(cityA)
+			v.sightings["r"].Members[cityA] = memberSighting{Silent: time.Minute, Unfit: true}
+		}, "| setting"},
+		{"replica restarted, primary down", func(v *view) { v.lose(cityA); v.register.Started = "earlier" }, "| replica-restarted"},
+		{"replica restarted", func(v *view) { v.register.Started = "earlier" }, "release city-a | replica-restarted"},
+		{"replica lost", func(v *view) { v.lose(cityB); v.stall(2 * time.Second) }, "claim city-a | replica-down"},
+		{"replica slow", func(v *view) { v.stall(1900 * time.Millisecond) }, "|"},
+		{"primary about to be down", func(v *view) { v.stall(2 * time.Second); v.silent(cityA, 1500*time.Millisecond, "a", "r") }, "|"},
+		{"replica ahead", func(v *view) {
+			v.stall(2 * time.Second)
+			v.own.Members[cityB] = memberSighting{Known: true, Ahead: true}
+		}, "claim city-b |"},
+		{"replica ahead for another voter", func(v *view) { v.stall(2 * time.Second); v.sightings["r"].Members[cityB] = memberSighting{Ahead: true} }, "|"},
+		{"replica promoted by hand", func(v *view) {
+			v.stall(2 * time.Second)
+			v.edit(cityB, func(m *memberView) { m.Role = database.Primary })
+		}, "|"},
+		{"replica disconnected, register free", func(v *view) { v.edit(cityB, func(m *memberView) { m.Stopped = "not connected" }) }, "|"},
+		{"waiting switched off by hand", func(v *view) { v.edit(cityA, func(m *memberView) { m.pair.Waits = false }) }, "claim city-a release city-a | runs-alone"},
+		{"first start", func(v *view) { v.register = register.Register{} }, "release city-a | never-in-sync"},
+		{"first start, primary down", func(v *view) { v.register = register.Register{}; v.lose(cityA) }, "| never-in-sync"},
+		{"replica drained", func(v *view) { v.drained = []policy.SiteID{cityB} }, "claim city-a |"},
+		{"replica drained, primary claimed", func(v *view) { v.drained = []policy.SiteID{cityB}; v.claimFor(cityA) }, "| runs-alone"},
+		{"replica drained, primary down", func(v *view) { v.drained = []policy.SiteID{cityB}; v.lose(cityA) }, "claim city-b |"},
+		{"replica drained, never alone", func(v *view) { v.drained, v.failover.NeverAlone = []policy.SiteID{cityB}, true }, "|"},
+		{"never alone, claimed", func(v *view) {
+			v.failover.NeverAlone, v.register.State = true, register.Claimed
+			v.lose(cityB)
+			v.stall(time.Minute)
+		}, "| runs-alone replica-down"},
+		{"claim of a run that was rolled back", func(v *view) { v.register.State, v.register.Site = register.Claimed, cityB }, "release city-a | runs-alone"},
+		{"promotion not finished", func(v *view) {
+			v.register.State, v.register.Site = register.Claimed, cityB
+			v.lose(cityA)
+		}, "claim city-b | runs-alone replica-down"},
+		{"promotion not reported", func(v *view) { v.claimFor(cityB) }, "report city-b | runs-alone"},
+		{"former primary returns", func(v *view) {
+			v.claimFor(cityB)
+			v.recorded, v.replaced = cityB, []policy.SiteID{cityA, remote}
+		}, "rejoin city-a rejoin remote | runs-alone"},
+		{"rebuild interrupted", func(v *view) {
+			v.claimFor(cityB)
+			v.lose(cityA)
+			v.recorded, v.rebuilding = cityB, []policy.SiteID{cityA}
+		}, "rejoin city-a | runs-alone replica-down"},
+	} {
+		v := healthyView()
+		tc.change(&v)
+		d := decide(v)
+		var got []string
+		for _, a := range d.actions {
+			got = append(got, fmt.Sprint(a.Verb, " ", a.Site))
+		}
+		got = append(got, "|")
+		for _, o := range d.obstacles {
+			got = append(got, string(o.Reason))
+		}
+		if text := strings.Join(got, " "); text != tc.want {
+			t.Errorf("%s: found %q, expected %q", tc.name, text, tc.want)
+		}
+	}
+}
+
+func TestTurn(t *testing.T) {
+	runs := func(a action) func(*view) {
+		return func(v *view) { s := v.sightings["r"]; s.Action = a; v.sightings["r"] = s }
+	}
+	for _, tc := range []struct {
+		name   string
+		action action
+		change func(*view)
+		want   int // voters that go before city-b; -1 if it must not act
+	}{
+		{"own site", action{toClaim, cityB}, func(*view) {}, 0},
+		{"other site", action{toClaim, cityA}, func(*view) {}, 1},
+		{"its voter is gone", action{toClaim, cityA}, func(v *view) { delete(v.sightings, "a") }, 0},
+		{"its voter has no leader", action{toClaim, cityA}, func(v *view) { v.sightings["a"] = sighting{Members: v.own.Members} }, 0},
+		{"member unreachable", action{toClaim, cityA}, func(v *view) { v.silent(cityA, time.Hour, "b") }, -1},
+		{"fence at another site", action{toFence, cityA}, func(v *view) { delete(v.sightings, "a") }, -1},
+		{"same claim runs", action{toClaim, cityB}, runs(action{toClaim, cityB}), -1},
+		{"claim during a release", action{toClaim, cityB}, runs(action{toRelease, cityA}), 0},
+		{"release during a claim", action{toRelease, cityA}, runs(action{toClaim, cityA}), -1},
+	} {
+		v := healthyView()
+		tc.change(&v)
+		got, ok := v.turn(tc.action, cityA)
+		if !ok {
+			got = -1
+		}
+		if got != tc.want {
+			t.Errorf("%s: found %d, expected %d", tc.name, got, tc.want)
+		}
+	}
+}
+
+// One voter, whatever it sends, can't have a healthy primary replaced.
+func FuzzSighting(f *testing.F) {
+	valid, _ := json.Marshal(healthyView().own)
+	f.Add(valid)
+	f.Add([]byte(`{"members":{"city-a":{"silent":9000000000000000000,"unflushed":-1},"city-b":{"ahead":true}},"action":{"verb":"x"}}`))
+	f.Add([]byte(`{"in_sync":-1,"members":null}`))
+	f.Fuzz(func(t *testing.T, message []byte) {
+		s, err := parseSighting(message)
+		if err != nil {
+			return
+		}
+		v := healthyView()
+		v.sightings["r"] = s
+		if d := decide(v); len(d.actions) > 0 || s.InSync < 0 {
+			t.Errorf("found %+v after %+v, expected no action", d, s)
+		}
+	})
+}

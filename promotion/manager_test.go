@@ -1,0 +1,225 @@
+package promotion
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion/register"
+)
+
+func simulate(t *testing.T, name string, prepare, play func(*simulation)) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) { play(newSimulation(t, prepare)) })
+	})
+}
+
+func counting(w *simulation) { w.counts = true }
+
+// after makes a change, and lets time pass.
+func (w *simulation) after(d time.Duration, change func()) {
+	w.change(change)
+	time.Sleep(d)
+}
+
+// expect checks the number of promotions, and the longest gap between writes.
+func (w *simulation) expect(promotions int, gap time.Duration) {
+	w.t.Helper()
+	w.change(func() {
+		if len(w.reports) != promotions || w.gap > gap {
+			w.t.Errorf("found a gap of %s and the promotions %+v, expected at most %s and %d promotions", w.gap, w.reports, gap, promotions)
+		}
+	})
+}
+
+func (w *simulation) expectObstacle(node policy.SiteID, reason Reason, down bool) {
+	w.t.Helper()
+	s := w.status(node)
+	if !slices.ContainsFunc(s.Obstacles, func(o Obstacle) bool { return o.Reason == reason }) || s.Down.IsZero() == down {
+		w.t.Errorf("%s has the status %+v, expected the obstacle %s and down = %t", node, s, reason, down)
+	}
+}
+
+func (w *simulation) require(what string, holds func() bool) {
+	w.t.Helper()
+	w.change(func() {
+		if !holds() {
+			w.t.Errorf("expected that %s; the register is %+v", what, w.register)
+		}
+	})
+}
+
+func (w *simulation) repair() {
+	clear(w.cuts)
+	for _, s := range w.servers {
+		s.dead, s.frozen, s.full, s.diskStuck = false, false, false, false
+	}
+	for _, n := range w.nodes {
+		if n.stop == nil {
+			w.start(n)
+		}
+	}
+}
+
+func (w *simulation) killNodes() {
+	for site := range w.nodes {
+		w.kill(site)
+	}
+}
+
+func TestFaults(t *testing.T) {
+	const none = 2 * simStep
+	for _, tc := range []struct {
+		name  string
+		fault func(*simulation)
+		cause Cause
+		gap   time.Duration
+	}{
+		{"primary's site dead", func(w *simulation) { w.cut(cityA, cityB, remote); w.kill(cityA); w.servers[cityA].dead = true }, NoReply, 2500 * time.Millisecond},
+		{"primary's site isolated", func(w *simulation) { w.cut(cityA, cityB, remote) }, NoReply, 2500 * time.Millisecond},
+		{"primary killed", func(w *simulation) { w.servers[cityA].dead = true }, NoReply, 2500 * time.Millisecond},
+		{"primary frozen", func(w *simulation) { w.servers[cityA].frozen = true }, NoReply, 2500 * time.Millisecond},
+		{"primary can't flush", func(w *simulation) { w.servers[cityA].diskStuck = true }, NoFlush, 13 * time.Second},
+		{"primary lost its log", func(w *simulation) { s := w.servers[cityA]; s.log, s.confirmed = s.log[:2], 0 }, ReplicaAhead, 3 * time.Second},
+		{"replica dead", func(w *simulation) { w.servers[cityB].dead = true }, "", 2500 * time.Millisecond},
+		{"replica frozen", func(w *simulation) { w.servers[cityB].frozen = true }, "", 2500 * time.Millisecond},
+		{"cut between the cities", func(w *simulation) { w.cut(cityA, cityB) }, "", 2500 * time.Millisecond},
+		{"cut before the leader", func(w *simulation) { w.leader = cityB; w.cut(cityA, cityB) }, "", 2500 * time.Millisecond},
+		{"all nodes killed", (*simulation).killNodes, "", none},
+		{"no quorum", func(w *simulation) { w.kill(cityB); w.kill(remote) }, "", none},
+		{"remote site cut off", func(w *simulation) { w.cut(remote, cityA, cityB) }, "", none},
+		{"all voters frozen", func(w *simulation) {
+			for _, n := range w.nodes {
+				n.thaws = time.Now().Add(5 * time.Second)
+			}
+		}, "", none},
+		{"all connections stalled", func(w *simulation) {
+			for _, n := range w.nodes {
+				for _, s := range n.sessions {
+					s.stalled = true
+				}
+			}
+		}, "", none},
+		{"too many connections", func(w *simulation) {
+			w.servers[cityA].full = true
+			w.killNodes()
+			w.start(w.nodes[cityB])
+			w.start(w.nodes[remote])
+		}, "", none},
+	} {
+		for engine, prepare := range map[string]func(*simulation){"positions": nil, "counts": counting} {
+			simulate(t, tc.name+"/"+engine, prepare, func(w *simulation) {
+				w.after(max(7*time.Second, tc.gap+time.Second), func() { tc.fault(w) })
+				primary, promotions := cityA, 0
+				if tc.cause != "" {
+					primary, promotions = cityB, 1
+					w.require("the report has the cause and the outage", func() bool {
+						return len(w.reports) == 1 && w.reports[0].Cause == tc.cause && (w.reports[0].Opened.Sub(w.reports[0].Failed)-w.gap).Abs() < flushInterval
+					})
+				}
+				w.change(w.repair)
+				w.awaitSync(primary)
+				w.expect(promotions, tc.gap)
+			})
+		}
+	}
+}
+
+func TestIdlePrimaryIsClaimedBeforeTheFirstCommit(t *testing.T) {
+	simulate(t, "replica frozen", counting, func(w *simulation) {
+		w.after(5*time.Second, func() { w.idle = true })
+		w.require("an idle pair is left alone", func() bool { return w.register.Token.Index == 1 })
+		w.after(5*time.Second, func() { w.servers[cityB].frozen = true })
+		w.after(time.Second, func() { w.idle = false })
+		w.expect(0, 2*simStep)
+	})
+}
+
+func TestStaleReplicaIsNotPromoted(t *testing.T) {
+	simulate(t, "primary ran alone", nil, func(w *simulation) {
+		w.after(4*time.Second, func() { w.cut(cityB, cityA, remote) })
+		w.after(5*time.Second, func() { w.servers[cityA].dead = true; clear(w.cuts) })
+		w.expectObstacle(cityB, RunsAlone, true)
+		w.expect(0, time.Hour)
+		w.require("city-b is a replica", func() bool { return w.servers[cityB].replica })
+	})
+	simulate(t, "majority returns after a minute", nil, func(w *simulation) {
+		w.after(syncExpiry, func() { w.servers[cityA].dead = true; w.kill(cityA); w.kill(remote) })
+		w.after(5*time.Second, func() { w.start(w.nodes[remote]) })
+		w.expectObstacle(remote, NotInSyncLately, true)
+		w.expect(0, time.Hour)
+	})
+	simulate(t, "all voters restarted", nil, func(w *simulation) {
+		w.after(5*time.Second, func() { w.killNodes(); w.repair(); w.servers[cityA].dead = true })
+		w.expectObstacle(cityB, NotInSyncLately, true)
+		w.expect(0, time.Hour)
+	})
+}
+
+func TestPrimaryIsFencedWhileItsClaimFails(t *testing.T) {
+	for engine, prepare := range map[string]func(*simulation){"positions": nil, "counts": counting} {
+		simulate(t, engine, prepare, func(w *simulation) {
+			w.after(5500*time.Millisecond, func() { w.kill(cityB); w.kill(remote); w.servers[cityB].frozen = true })
+			for range 10 {
+				w.require("city-a is fenced", func() bool { return w.servers[cityA].closed })
+				time.Sleep(300 * time.Millisecond)
+			}
+			w.after(3*time.Second, func() { w.servers[cityB].frozen = false })
+			w.require("city-a is open without a majority", func() bool { return time.Since(w.written) <= simStep })
+		})
+	}
+}
+
+func TestMaxPerHour(t *testing.T) {
+	simulate(t, "1", func(w *simulation) { w.db.Failover.MaxPerHour = 1 }, func(w *simulation) {
+		w.after(4*time.Second, func() { w.servers[cityA].dead = true })
+		w.after(5*time.Second, w.repair)
+		w.after(4*time.Second, func() { w.servers[cityB].dead = true })
+		w.expectObstacle(cityA, TooOften, true)
+		w.expect(1, time.Hour)
+	})
+}
+
+func TestDrainedReplicaCanBeStopped(t *testing.T) {
+	simulate(t, "city-b", nil, func(w *simulation) {
+		w.after(3*time.Second, func() { w.facts.drained = []policy.SiteID{cityB} })
+		w.after(3*time.Second, func() { w.servers[cityB].dead = true })
+		w.after(3*time.Second, w.repair)
+		w.require("city-a still runs alone", func() bool { return w.register.State == register.Claimed })
+		w.change(func() { w.facts.drained = nil })
+		w.awaitSync(cityA)
+		w.expect(0, 2*simStep)
+	})
+}
+
+// Each failure interrupts an owner one change later than the last: in the claim, the report, the rejoin and the release.
+func TestOwnersStopAtEachStep(t *testing.T) {
+	for _, freeze := range []bool{false, true} {
+		simulate(t, fmt.Sprint("freeze=", freeze), nil, func(w *simulation) {
+			primary := cityA
+			for n, interrupted := 1, true; interrupted; n++ {
+				changes := 0
+				w.after(6*time.Second, func() {
+					w.servers[primary].dead, w.gap = true, 0
+					w.beforeChange = func(node *simNode) {
+						if changes++; changes == n && freeze {
+							node.thaws = time.Now().Add(6 * time.Second)
+						} else if changes == n {
+							w.kill(node.site)
+						}
+					}
+				})
+				w.expect(n, 5*time.Second)
+				w.after(3*time.Second, w.repair)
+				w.change(w.repair)
+				primary = w.db.Failover.Other(primary)
+				w.awaitSync(primary)
+				w.change(func() { interrupted = changes >= n })
+				w.expect(n, 5*time.Second)
+			}
+		})
+	}
+}

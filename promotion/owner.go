@@ -1,0 +1,363 @@
+package promotion
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion/register"
+)
+
+const (
+	roundInterval = 100 * time.Millisecond
+	factsInterval = 500 * time.Millisecond
+	// turnTime is the time that each voter has to start an action, before the next one does.
+	turnTime = time.Second
+	// rejoinTurn is turnTime for a rejoin, of which the other voters see only the result.
+	rejoinTurn = 5 * time.Second
+	// announceTimeout keeps an owner that was frozen from announcing a primary that has been replaced since.
+	announceTimeout = 5 * time.Second
+	// maxBackoff limits the pause after an action has failed. A release that fails can block commits for a moment.
+	maxBackoff = 5 * time.Second
+)
+
+// procedures change the members of a database: a pair, or the servers of the simulation.
+type procedures interface {
+	claim(context.Context, policy.SiteID, claimOptions) error
+	release(ctx context.Context, primary policy.SiteID) error
+	fence(context.Context, policy.SiteID) error
+	reopen(context.Context, policy.SiteID) error
+	rejoin(ctx context.Context, primary, member policy.SiteID) error
+	rebuilding(member policy.SiteID) bool
+}
+
+// owner executes the decisions of one voter for one database. It keeps no progress: each round looks at
+// the servers and the register, so another owner can continue at any step.
+type owner struct {
+	db         database.Config
+	self       Voter
+	voters     []Voter
+	observe    bool
+	cluster    Cluster
+	log        *slog.Logger
+	watcher    *watcher
+	procedures procedures
+	stop       context.CancelFunc
+
+	status atomic.Pointer[Status] // nil at first
+	facts  atomic.Pointer[facts]
+	ended  chan *attempt
+	work   supervise.WaitGroup
+
+	// Only the goroutine of run uses the fields below.
+	attempts map[action]*attempt // of the actions that are necessary or running
+	running  *attempt            // the action that has locks; nil if there is none. Rejoins run beside it.
+	token    register.Token
+	changed  time.Time     // of the register, or of the servers by this node
+	released policy.SiteID // see view
+	report   Report        // of the promotion, if the last claim was one
+}
+
+// attempt is the progress of an action.
+type attempt struct {
+	action
+	due     time.Time          // for the voter that goes first
+	cancel  context.CancelFunc // nil unless it runs
+	backoff time.Duration
+	err     error // of the last execution
+	result  error // passed through ended
+}
+
+func newOwner(cfg Config, db database.Config, c Cluster, log *slog.Logger) *owner {
+	o := &owner{
+		db: db, voters: cfg.Voters, observe: cfg.Observe, cluster: c, log: log, watcher: newWatcher(cfg, db.Failover),
+		ended: make(chan *attempt), attempts: map[action]*attempt{},
+	}
+	o.self.Name = cfg.Node
+	if i := slices.IndexFunc(cfg.Voters, func(v Voter) bool { return v.Name == cfg.Node }); i >= 0 {
+		o.self = cfg.Voters[i]
+	}
+	o.facts.Store(&facts{})
+	return o
+}
+
+func (o *owner) run(ctx context.Context) {
+	defer o.work.Wait()
+	defer o.stop()
+	o.work.Go(ctx, func() { o.watcher.run(ctx) })
+	o.readFacts(ctx)
+	o.work.Go(ctx, func() {
+		for pause(ctx, factsInterval) {
+			o.readFacts(ctx)
+		}
+	})
+	rounds := time.NewTicker(roundInterval)
+	defer rounds.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case a := <-o.ended:
+			o.finish(a)
+		case <-rounds.C:
+			o.round(ctx, time.Now())
+		}
+	}
+}
+
+func (o *owner) readFacts(ctx context.Context) {
+	f := facts{held: o.cluster.Held(ctx, o.db.Name), drained: o.facts.Load().drained}
+	f.recorded, f.replaced = o.cluster.Recorded(ctx, o.db.Name)
+	if state, err := o.cluster.State(ctx); err == nil {
+		f.drained = nil
+		for _, s := range state.Sites {
+			if s.Drained {
+				f.drained = append(f.drained, s.Site)
+			}
+		}
+	}
+	for _, r := range o.cluster.Reports(ctx, o.db.Name) {
+		if time.Since(r.Opened) < time.Hour {
+			f.promotions++
+		}
+	}
+	if ctx.Err() == nil {
+		o.facts.Store(&f)
+	}
+}
+
+// round decides once, starts the actions for which it is the turn of this voter, and tells the others.
+func (o *owner) round(ctx context.Context, now time.Time) {
+	if o.watcher.tick(now) && o.running != nil {
+		o.running.cancel() // it was decided before the pause
+	}
+	v := o.view(now)
+	d := decide(v)
+	o.followRegister(v, d, now)
+	maps.DeleteFunc(o.attempts, func(a action, at *attempt) bool {
+		waits := at.err != nil && now.Sub(at.due) < maxBackoff // keeps its backoff
+		return at.cancel == nil && !waits && !slices.Contains(d.actions, a)
+	})
+	for _, a := range d.actions {
+		o.consider(ctx, a, v, d, now)
+	}
+	if o.running != nil {
+		v.own.Action = o.running.action
+	}
+	message, _ := json.Marshal(v.own) // has only plain values
+	for _, n := range o.voters {
+		if n != o.self {
+			o.cluster.Send(n.Name, message)
+		}
+	}
+	if v.awake >= stale {
+		o.status.Store(o.nextStatus(v, d, now))
+	}
+}
+
+func (o *owner) view(now time.Time) view {
+	v := view{failover: o.db.Failover, self: o.self, voters: o.voters, facts: *o.facts.Load(), released: o.released}
+	v.register = o.cluster.Get(o.db.Name)
+	if v.register.Token != o.token {
+		o.token, o.changed = v.register.Token, now
+	}
+	v.own = sighting{Database: o.db.Name, Register: v.register, Leader: o.cluster.Leader() != "", Observe: o.observe}
+	if o.running != nil {
+		v.own.Action = o.running.action
+	}
+	o.watcher.fill(&v, now, o.changed)
+	v.sightings[o.self.Name] = v.own
+	for _, n := range o.voters {
+		// Behind a cut link, the register of this node is old. It can't commit anything then.
+		if s := v.sightings[n.Name]; s.Leader && !v.own.Leader {
+			v.register = s.Register
+		}
+	}
+	for _, m := range o.db.Members {
+		if o.procedures.rebuilding(m.Site) {
+			v.rebuilding = append(v.rebuilding, m.Site)
+		}
+	}
+	return v
+}
+
+// followRegister prepares the report of a promotion. Each voter does, because any may have to finish it.
+func (o *owner) followRegister(v view, d decision, now time.Time) {
+	id := fmt.Sprintf("%d.%d", v.register.Token.Generation, v.register.Token.Index)
+	if v.register.State == register.Claimed {
+		o.report.ID, o.report.Claimed = cmp.Or(o.report.ID, id), cmp.Or(o.report.Claimed, now)
+		return
+	}
+	o.released = v.register.Site
+	if d.cause != o.report.Cause || d.cause == "" || id != o.report.ID {
+		o.report = Report{ID: id, Cause: d.cause, Failed: v.inSyncAt}
+		if unflushed := v.own.Members[d.primary].Unflushed; d.cause == NoFlush && unflushed > 0 {
+			o.report.Failed = now.Add(-unflushed)
+		}
+	}
+}
+
+// consider starts an action if it is due.
+func (o *owner) consider(ctx context.Context, a action, v view, d decision, now time.Time) {
+	at := o.attempts[a]
+	if at == nil {
+		at = &attempt{action: a, due: now}
+		if a.Verb == toReport {
+			at.due = now.Add(turnTime) // the record of another node may be on its way
+		}
+		o.attempts[a] = at
+	}
+	before, ok := v.turn(a, d.primary)
+	turn := turnTime
+	if a.Verb == toRejoin {
+		turn = rejoinTurn
+	}
+	switch {
+	case at.cancel != nil, !ok, now.Before(at.due.Add(time.Duration(before) * turn)):
+	case a.Verb == toRejoin:
+		o.start(ctx, at, v, d)
+	case o.running == nil:
+		o.running = at
+		o.start(ctx, at, v, d)
+	case a.Verb == toClaim && (o.running.Verb != toFence || o.running.Site != a.Site), a.Verb == toFence && o.running.Verb == toRelease:
+		o.running.cancel() // it may wait for a lost server
+	}
+}
+
+// errOutdated ends an action whose decision was based on old entries.
+var errOutdated = errors.New("a run of a plan has begun or ended")
+
+func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
+	limited, cancel := context.WithCancel(ctx)
+	at.cancel = cancel
+	if at.err == nil && at.Verb != toRejoin {
+		o.log.Info("changing the pair", "action", at.Verb, "site", at.Site, "cause", d.cause)
+	}
+	report := o.report
+	o.work.Go(ctx, func() {
+		defer cancel()
+		at.result = errOutdated
+		if recorded, _ := o.cluster.Recorded(limited, o.db.Name); recorded == v.recorded && !o.cluster.Held(limited, o.db.Name) {
+			at.result = o.execute(limited, at.action, v, d, report)
+		}
+		select {
+		case o.ended <- at:
+		case <-ctx.Done():
+		}
+	})
+}
+
+// execute runs the procedure of an action.
+func (o *owner) execute(ctx context.Context, a action, v view, d decision, report Report) error {
+	switch a.Verb {
+	case toRelease:
+		err := o.procedures.release(ctx, a.Site)
+		if err == nil {
+			o.watcher.released()
+		}
+		return err
+	case toFence:
+		return o.procedures.fence(ctx, a.Site)
+	case toOpen:
+		return o.procedures.reopen(ctx, a.Site)
+	case toRejoin:
+		return o.procedures.rejoin(ctx, d.primary, a.Site)
+	case toReport:
+		return o.announce(ctx, a.Site, report)
+	}
+	committed := func() { report.Claimed = cmp.Or(report.Claimed, time.Now()) }
+	if err := o.procedures.claim(ctx, a.Site, claimOptions{endHolder: v.urgent(d), committed: committed}); err != nil {
+		return err
+	}
+	if v.members[a.Site].Role == database.Replica || v.unreported(a.Site) {
+		return o.announce(ctx, a.Site, report)
+	}
+	return nil
+}
+
+// announce completes the report of a promotion, and passes it to the cluster.
+func (o *owner) announce(ctx context.Context, site policy.SiteID, r Report) error {
+	r.Database, r.From, r.To, r.Owner = o.db.Name, o.db.Failover.Other(site), site, o.self.Name
+	r.Cause, r.Failed, r.Opened = cmp.Or(r.Cause, NoReply), cmp.Or(r.Failed, r.Claimed), time.Now()
+	if stored := o.cluster.Reports(ctx, o.db.Name); len(stored) > 0 {
+		if last := stored[len(stored)-1]; last.To == site && last.Opened.After(r.Failed) {
+			r = last // its owner has stopped before the record of the primary
+		}
+	}
+	o.log.Warn("promoted the replica", "site", site, "former", r.From, "cause", r.Cause)
+	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
+	defer cancel()
+	if err := o.cluster.Promoted(ctx, r); err != nil {
+		return err
+	}
+	o.readFacts(ctx)
+	return nil
+}
+
+// finish records the end of an execution.
+func (o *owner) finish(at *attempt) {
+	now := time.Now()
+	if at == o.running {
+		o.running, o.changed = nil, now
+	}
+	if at.result != nil && errorText(at.result) != errorText(at.err) {
+		o.log.Warn("can't change the pair", "action", at.Verb, "site", at.Site, "error", at.result)
+	}
+	at.cancel, at.err = nil, at.result
+	switch {
+	case at.Verb == toRejoin: // it has its own backoff
+		at.backoff = turnTime
+	case at.err == nil:
+		at.backoff = 0
+	case at.Verb != toRelease || errors.Is(at.err, database.ErrLocked):
+		at.backoff = checkInterval
+	default:
+		at.backoff = min(maxBackoff, 2*at.backoff+checkInterval)
+	}
+	at.due = now.Add(at.backoff)
+}
+
+func (o *owner) nextStatus(v view, d decision, now time.Time) *Status {
+	last := cmp.Or(o.status.Load(), &Status{})
+	s := &Status{Database: o.db.Name, Primary: d.primary, InSync: last.InSync, Obstacles: d.obstacles}
+	if v.register.State == register.Free { // otherwise, a replica that confirms may still lack older commits
+		s.InSync = v.inSyncAt
+	}
+	for i := range s.Obstacles {
+		next := &s.Obstacles[i]
+		next.Since = now
+		if j := slices.IndexFunc(last.Obstacles, func(b Obstacle) bool { return b.Reason == next.Reason && b.Site == next.Site }); j >= 0 {
+			next.Since = last.Obstacles[j].Since
+		}
+		if next.Reason == RunsAlone {
+			s.Alone = next.Site
+		}
+		if next.Reason == RunsAlone || next.Reason == NeverInSync {
+			next.Detail = cmp.Or(o.repairError(d), next.Detail)
+		}
+	}
+	if replica := v.failover.Other(d.primary); d.cause != "" && len(d.obstacles) > 0 && !v.claimed(replica) {
+		s.Down = cmp.Or(last.Down, now.Add(-v.own.Members[d.primary].Silent))
+	}
+	return s
+}
+
+// repairError returns the reason why this node has failed to bring the pair in sync, or "".
+func (o *owner) repairError(d decision) string {
+	for _, a := range d.actions {
+		if o.db.Failover.Other(a.Site) != "" && o.attempts[a].err != nil {
+			return o.attempts[a].err.Error()
+		}
+	}
+	return ""
+}

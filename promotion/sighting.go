@@ -1,0 +1,58 @@
+package promotion
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion/register"
+)
+
+const (
+	// maxSighting limits a message, in bytes.
+	maxSighting = 2048
+	// never is the age of an event that has not happened.
+	never = 365 * 24 * time.Hour
+)
+
+// sighting has the results of one voter for one pair. Voters send it to each other several times a second.
+// It has ages instead of times, so that no clocks are compared.
+type sighting struct {
+	Database string                           `json:"database"`
+	Members  map[policy.SiteID]memberSighting `json:"members"`
+	// InSync is the time since this voter itself saw the pair in sync. The ages of other voters are
+	// not passed on, because each transfer would make them younger.
+	InSync   time.Duration     `json:"in_sync"`
+	Register register.Register `json:"register"`
+	Leader   bool              `json:"leader,omitempty"`  // the voter reaches the Raft leader
+	Observe  bool              `json:"observe,omitempty"` // it changes no server
+	Action   action            `json:"action,omitzero"`   // that it executes now
+}
+
+// memberSighting has the results of one voter for one member.
+type memberSighting struct {
+	Silent    time.Duration `json:"silent"`              // since its last reply
+	Unflushed time.Duration `json:"unflushed,omitempty"` // for which a primary has failed to flush its log
+	Known     bool          `json:"known,omitempty"`     // its role was read just now
+	Unfit     bool          `json:"unfit,omitempty"`     // its last known settings have an obstacle
+	Ahead     bool          `json:"ahead,omitempty"`     // it is a replica with transactions that the primary lacks
+}
+
+func parseSighting(message []byte) (sighting, error) {
+	if len(message) > maxSighting {
+		return sighting{}, fmt.Errorf("found %d bytes, expected at most %d", len(message), maxSighting)
+	}
+	var s sighting
+	if err := json.Unmarshal(message, &s); err != nil {
+		return sighting{}, err
+	}
+	if s.InSync < 0 || s.InSync > never {
+		return sighting{}, fmt.Errorf("found the age %s, expected at most a year", s.InSync)
+	}
+	if len(s.Members) != 2 || s.Register.State > register.Claimed {
+		return sighting{}, errors.New("expected two members and a valid register")
+	}
+	return s, nil
+}

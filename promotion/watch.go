@@ -1,0 +1,372 @@
+package promotion
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/policy"
+)
+
+const (
+	checkInterval = 200 * time.Millisecond
+	flushInterval = 2 * time.Second
+	// flushLimit is the time after which a primary that can't flush its log is down.
+	flushLimit = 10 * time.Second
+	// stale is the age at which the sighting of a voter no longer counts. A voter that has not run for as long was frozen.
+	stale = time.Second
+	// checkExpiry is the age at which the role of a member is no longer known. It also limits one check.
+	checkExpiry = 2 * time.Second
+)
+
+// probe is a session that checks a member: a database.Control, or a server of the simulation.
+type probe interface {
+	Address() string
+	Ping(context.Context) error
+	InspectRole(context.Context) (database.Condition, error)
+	Pair(context.Context) (database.PairState, error)
+	Flush(context.Context) error
+	Close()
+}
+
+// dialer opens a session on the member at a site.
+type dialer func(context.Context, policy.SiteID) (probe, error)
+
+func dialMember(db database.Config) dialer {
+	return func(ctx context.Context, site policy.SiteID) (probe, error) {
+		i := slices.IndexFunc(db.Members, func(m database.Member) bool { return m.Site == site })
+		control, err := database.Connect(ctx, db.Engine, db.Members[i].AdminDSNFile)
+		if err != nil {
+			return nil, err
+		}
+		return control, nil
+	}
+}
+
+// silence reports whether an error shows that a server serves no clients. An error of the server, such as
+// "too many connections", does not. Neither does a fault of this node, such as a missing file.
+func silence(err error) bool {
+	known, is := errors.AsType[*database.Error](err)
+	return is && (known.Fault == database.Unreachable || known.Fault == database.Restarting)
+}
+
+// check is the state of a member at a moment.
+type check struct {
+	database.Condition
+	pair            database.PairState
+	address         string
+	asked, answered time.Time
+}
+
+// fenced reports whether Open would change a primary.
+func (c check) fenced() bool { return c.ReadOnly && !c.Open }
+
+// follows reports whether c is a working replica of a primary.
+func (c check) follows(primary check) bool {
+	return c.Role == database.Replica && c.Stopped == "" && c.Follows == primary.address
+}
+
+// confirmations returns the evidence of a primary for its replica. mark changes with each confirmation,
+// and owed is true if a confirmation is outstanding.
+func (c check) confirmations() (linked bool, mark string, owed bool) {
+	linked, mark, owed = c.Waiting, c.pair.Confirmed, c.pair.Waiting > 0
+	for _, s := range c.Standbys {
+		if s.Sync {
+			return true, s.Confirmed.String(), owed || !s.Confirmed.Covers(c.Written)
+		}
+	}
+	return linked, mark, owed
+}
+
+// watched has the results of the checks of one member.
+type watched struct {
+	check               // the last that has succeeded
+	err       error     // of the last check
+	replied   time.Time // last time
+	unflushed time.Time // start of the first flush that has failed since a success; zero if there is none
+
+	waitsSince time.Time // from when it was seen as a waiting primary without a gap; zero if it is none
+	owed       bool      // its replica owes it a confirmation
+	confirmed  bool      // its replica has confirmed since the check before, or is connected and owes nothing
+	ahead      bool      // it is a replica with transactions that its primary lacks
+}
+
+// received is the last sighting of another voter.
+type received struct {
+	sighting
+	at time.Time
+}
+
+// watcher checks the members of a pair, and collects the results of the other voters.
+type watcher struct {
+	failover *database.Failover
+	voters   []Voter
+	observe  bool
+	dial     dialer
+
+	mu        sync.Mutex // guards the fields below
+	members   map[policy.SiteID]*watched
+	peers     map[policy.NodeID]received
+	ticked    time.Time // last sign that this node runs
+	awake     time.Time // since when it runs without a pause
+	ownInSync time.Time // last time at which this node saw the pair in sync
+	inSync    time.Time // the same for all voters
+}
+
+func newWatcher(cfg Config, f *database.Failover) *watcher {
+	return &watcher{
+		failover: f, voters: cfg.Voters, observe: cfg.Observe,
+		members: map[policy.SiteID]*watched{f.Pair[0]: {}, f.Pair[1]: {}}, peers: map[policy.NodeID]received{},
+	}
+}
+
+// run checks the members until ctx ends. Each kind of check has its own session, because each can hang alone.
+func (w *watcher) run(ctx context.Context) {
+	var all supervise.WaitGroup
+	defer all.Wait()
+	for _, site := range w.failover.Pair {
+		all.Go(ctx, func() { w.repeat(ctx, site, w.ping) })
+		all.Go(ctx, func() { w.repeat(ctx, site, w.inspect) })
+		all.Go(ctx, func() { w.redial(ctx, site) })
+		if !w.observe {
+			all.Go(ctx, func() { w.flush(ctx, site) })
+		}
+	}
+}
+
+// update changes the results of a member.
+func (w *watcher) update(site policy.SiteID, change func(*watched)) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	change(w.members[site])
+}
+
+func (w *watcher) member(site policy.SiteID) (m watched) {
+	w.update(site, func(current *watched) { m = *current })
+	return m
+}
+
+// recordReply records the end of a request, and returns its error.
+func (w *watcher) recordReply(site policy.SiteID, err error) error {
+	if silence(err) {
+		return err
+	}
+	w.update(site, func(m *watched) {
+		if time.Since(m.replied) > w.failover.After {
+			m.unflushed = time.Time{} // no flush could reach it
+		}
+		m.replied = time.Now()
+	})
+	return err
+}
+
+func (w *watcher) connect(ctx context.Context, site policy.SiteID) (probe, error) {
+	p, err := w.dial(ctx, site)
+	return p, w.recordReply(site, err)
+}
+
+// repeat runs a check again and again in one session, which it replaces after an error.
+func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(context.Context, policy.SiteID, probe) error) {
+	limit := max(checkExpiry, w.failover.After)
+	for ; ctx.Err() == nil; pause(ctx, checkInterval) {
+		dialing, cancel := context.WithTimeout(ctx, limit)
+		p, err := w.connect(dialing, site)
+		cancel()
+		for err == nil {
+			asking, cancel := context.WithTimeout(ctx, limit)
+			err = w.recordReply(site, do(asking, site, p))
+			cancel()
+			if err == nil && !pause(ctx, checkInterval) {
+				err = ctx.Err()
+			}
+		}
+		if p != nil {
+			p.Close()
+		}
+		w.update(site, func(m *watched) { m.err = err })
+	}
+}
+
+func (*watcher) ping(ctx context.Context, _ policy.SiteID, p probe) error { return p.Ping(ctx) }
+
+// redial opens more connections at the start of a silence. Under packet loss, TCP can stall some connections for seconds.
+func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
+	var all supervise.WaitGroup
+	defer all.Wait()
+	after := w.failover.After
+	for pause(ctx, after/8) {
+		if silent := time.Since(w.member(site).replied); silent < checkInterval+after/8 || silent > after {
+			continue
+		}
+		all.Go(ctx, func() {
+			ctx, cancel := context.WithTimeout(ctx, after)
+			defer cancel()
+			if p, err := w.connect(ctx, site); err == nil {
+				p.Close()
+			}
+		})
+	}
+}
+
+// flush makes a primary flush its log from time to time. Each attempt has a new session, so it also finds
+// a server that serves its old sessions, but starts no new ones.
+func (w *watcher) flush(ctx context.Context, site policy.SiteID) {
+	for pause(ctx, flushInterval) {
+		var err error
+		if w.member(site).Role == database.Primary {
+			w.update(site, func(m *watched) {
+				if m.unflushed.IsZero() {
+					m.unflushed = time.Now()
+				}
+			})
+			err = w.flushOnce(ctx, site)
+		}
+		if !silence(err) {
+			w.update(site, func(m *watched) { m.unflushed = time.Time{} })
+		}
+	}
+}
+
+func (w *watcher) flushOnce(ctx context.Context, site policy.SiteID) error {
+	ctx, cancel := context.WithTimeout(ctx, flushLimit)
+	defer cancel()
+	p, err := w.connect(ctx, site)
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	return p.Flush(ctx)
+}
+
+// inspect reads the state of a member.
+func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p probe) (err error) {
+	// The other member's position is older than this one. So a replica is not ahead only because it was asked later.
+	other := w.member(w.failover.Other(site)).check
+	c := check{address: p.Address(), asked: time.Now()}
+	if c.pair, err = p.Pair(ctx); err != nil {
+		return err
+	}
+	if c.Condition, err = p.InspectRole(ctx); err != nil {
+		return err
+	}
+	c.answered = time.Now()
+	w.record(site, c, other)
+	return nil
+}
+
+// record stores a check. other is the last check of the other member that had ended before it began.
+func (w *watcher) record(site policy.SiteID, c, other check) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	m, replica := w.members[site], w.members[w.failover.Other(site)]
+	before := m.check
+	if c.answered.Sub(before.answered) > checkExpiry {
+		m.waitsSince = time.Time{}
+	}
+	m.check, m.err = c, nil
+	m.ahead = m.ahead && c.Role == database.Replica
+	if c.Role != database.Primary || !c.pair.Waits {
+		m.waitsSince, m.owed, m.confirmed, replica.ahead = time.Time{}, false, false, false
+		return
+	}
+	linked, mark, owed := c.confirmations()
+	_, markBefore, _ := before.confirmations()
+	progress := linked && mark != markBefore && !m.waitsSince.IsZero()
+	if m.waitsSince.IsZero() {
+		m.waitsSince = c.answered
+	}
+	recent := other.Role == database.Replica && c.asked.Sub(other.answered) < checkExpiry
+	// A commit that was canceled no longer waits, but its confirmation is still owed.
+	m.owed = owed || m.owed && !progress && !(recent && other.Received.Covers(c.Written))
+	m.confirmed = progress || linked && !m.owed
+	// The primary can write on, and so pass the position of the replica.
+	replica.ahead = !progress && (replica.ahead && !m.confirmed || recent && !c.Written.Covers(other.Received))
+	// An idle primary does not notice that its replica is gone.
+	if progress || m.confirmed && recent && other.follows(c) && !replica.ahead {
+		w.recordInSync(c.answered)
+	}
+}
+
+// recordInSync records that this node has seen the pair in sync. w.mu must be held.
+func (w *watcher) recordInSync(at time.Time) {
+	w.ownInSync, w.inSync = later(w.ownInSync, at), later(w.inSync, at)
+}
+
+// released records that this node has proven the pair to be in sync.
+func (w *watcher) released() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.recordInSync(time.Now())
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// elapsed returns the time since an event. The monotonic clock stops while a machine is suspended, so the wall clock counts too.
+func elapsed(event, now time.Time) time.Duration {
+	return min(never, max(0, now.Sub(event), now.Round(0).Sub(event.Round(0))))
+}
+
+// receive stores the sighting of another voter. During and just after a pause of this node, messages can be old.
+func (w *watcher) receive(from policy.NodeID, s sighting) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	isVoter := slices.ContainsFunc(w.voters, func(v Voter) bool { return v.Name == from })
+	if !isVoter || now.Sub(w.ticked) > stale || now.Sub(w.awake) < checkInterval {
+		return
+	}
+	w.peers[from] = received{s, now}
+	if s.InSync < never {
+		w.inSync = later(w.inSync, now.Add(-s.InSync))
+	}
+}
+
+// tick records that this node runs, and reports whether it was frozen. That time is no silence of a member.
+func (w *watcher) tick(now time.Time) (frozen bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	frozen, w.ticked = now.Sub(w.ticked) > stale, now
+	if frozen {
+		w.awake = now
+	}
+	return frozen
+}
+
+// fill adds the results of all voters to a view. Checks that began before changed do not count.
+func (w *watcher) fill(v *view, now, changed time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	since := func(t time.Time) time.Duration { return now.Sub(later(t, w.awake)) }
+	v.awake, v.inSyncAt, v.inSync = since(w.awake), w.inSync, elapsed(w.inSync, now)
+	v.members = map[policy.SiteID]memberView{}
+	v.own.InSync, v.own.Members = elapsed(w.ownInSync, now), map[policy.SiteID]memberSighting{}
+	for site, m := range w.members {
+		s := memberSighting{Silent: since(m.replied), Unfit: len(m.pair.Obstacles) > 0, Ahead: m.ahead}
+		s.Known = s.Silent < stale && now.Sub(m.answered) < checkExpiry
+		if !m.unflushed.IsZero() {
+			s.Unflushed = since(m.unflushed)
+		}
+		v.own.Members[site] = s
+		next := memberView{check: m.check, err: m.err, confirmed: m.confirmed, current: s.Known && m.asked.After(later(changed, w.awake))}
+		// Without recent checks of the primary, it is unknown whether the replica confirms.
+		if !m.waitsSince.IsZero() && now.Sub(m.answered) < w.failover.After/2 {
+			next.unconfirmed = min(v.inSync, since(m.waitsSince))
+		}
+		v.members[site] = next
+	}
+	v.sightings = map[policy.NodeID]sighting{}
+	for name, r := range w.peers {
+		if now.Sub(r.at) < stale {
+			v.sightings[name] = r.sighting
+		}
+	}
+}
