@@ -196,7 +196,8 @@ func (c pgControl) condition(ctx context.Context, obstacles []row) (Condition, e
 	next.State = state
 	if state.Role == Replica {
 		next.Delay = pgDelay(r)
-	} else {
+	}
+	if state.Role == Primary || state.Stopped == notConnected {
 		next.Name = ownName(r)
 	}
 	switch {

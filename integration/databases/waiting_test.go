@@ -256,6 +256,20 @@ func (p twoServers) testBusyCheckpointer() {
 	p.must(syscall.Kill(pid, syscall.SIGCONT))
 }
 
+// testSlowReplica checks that a promotion which can't apply all transactions in time does not count as a restart.
+func (p twoServers) testSlowReplica() {
+	p.t.Helper()
+	started := p.release("city-a", "city-b")
+	p.sql("city-b", "SET sql_log_bin = 0; XA START 'x'; INSERT INTO shop.acknowledged VALUES ('slow'); XA END 'x'; XA PREPARE 'x'")
+	p.must(p.insert("city-a", "slow"))
+	if err := p.locked("city-b").PromoteWaiting(p.t.Context()); err == nil || !strings.Contains(err.Error(), "applied them only up to") {
+		p.t.Fatalf("found %v, expected that the replica lacks a transaction", err)
+	}
+	p.await("city-b", "the start "+started, func(s database.PairState) bool { return s.Started == started })
+	p.sql("city-b", "SET sql_log_bin = 0; XA ROLLBACK 'x'; START SLAVE")
+	p.release("city-a", "city-b")
+}
+
 func TestMariaDBWaiting(t *testing.T) {
 	m := newMariaDB(t, newNetwork(t))
 	m.create()
@@ -285,6 +299,7 @@ func TestMariaDBWaiting(t *testing.T) {
 	p.release("city-a", "city-b")
 	const waiting = "SELECT id INTO @id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync%'; KILL "
 	p.testWaitingCommits(waiting+"QUERY @id", waiting+"CONNECTION @id")
+	p.testSlowReplica()
 	p.testPromotion("SELECT coalesce(min(id), '') FROM information_schema.processlist WHERE user = 'app'")
 
 	const primary = "10.2.0.2:3306"
