@@ -211,15 +211,11 @@ func (r *databases) replicationProblem(m *member) string {
 
 // follow makes a member follow the new primary with SQL, or returns ErrRebuild if that is impossible.
 func (m *member) follow(ctx context.Context, primary *member) error {
-	repeated := m.rejoin.err != nil // otherwise, m.state can be that of a replica of the former primary
-	err := m.control.Follow(ctx, primary.control.Address())
-	if err == nil || errors.Is(err, database.ErrRebuild) || !repeated {
-		return err
+	var stopped *database.State
+	if m.rejoin.err != nil {
+		stopped = &m.state.State
 	}
-	if needed, _ := primary.control.NeedsRebuild(ctx, m.state.State); needed {
-		return fmt.Errorf("%w: the new primary has deleted log that it needs", database.ErrRebuild)
-	}
-	return err
+	return database.Rejoin(ctx, m.control, primary.control, stopped)
 }
 
 // replicate makes a member a replica of the new primary with SQL, if that is possible.

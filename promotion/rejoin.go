@@ -138,21 +138,19 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 	return primary.Address(), err
 }
 
-// repoint returns ErrRebuild also if the primary has deleted log that the member needs. Only a second attempt
-// can tell that: at the first, the state of the member may still be that of a replica of the former primary.
+// repoint makes a member follow the primary, and records whether that has failed.
 func (r *rejoins) repoint(ctx context.Context, primary, member *session) error {
 	ctx, cancel := context.WithTimeout(ctx, slow)
 	defer cancel()
-	err := member.Follow(ctx, primary.Address())
-	repeated := r.failedSource == primary.Address()
-	if r.failedSource = ""; err == nil || errors.Is(err, database.ErrRebuild) {
-		return err
-	}
-	r.failedSource = primary.Address()
-	if c, unknown := member.InspectRole(ctx); repeated && unknown == nil && c.Role == database.Replica && c.Stopped != "" {
-		if needed, _ := primary.NeedsRebuild(ctx, c.State); needed {
-			return fmt.Errorf("%w: the primary has deleted log that it needs", database.ErrRebuild)
+	var stopped *database.State
+	if r.failedSource == primary.Address() {
+		if c, err := member.InspectRole(ctx); err == nil && c.Role == database.Replica && c.Stopped != "" {
+			stopped = &c.State
 		}
+	}
+	err := database.Rejoin(ctx, member, primary, stopped)
+	if r.failedSource = ""; err != nil && !errors.Is(err, database.ErrRebuild) {
+		r.failedSource = primary.Address()
 	}
 	return err
 }
