@@ -128,6 +128,13 @@ const (
 	AlarmFenceFailed        AlarmCode = "database-fence-failed"
 	AlarmNoWrites           AlarmCode = "database-no-writes"
 
+	AlarmPrimaryDown        AlarmCode = "database-primary-down"
+	AlarmRunsAlone          AlarmCode = "database-runs-alone"
+	AlarmFailoverImpossible AlarmCode = "database-failover-impossible"
+	AlarmFailoverLimit      AlarmCode = "database-failover-limit"
+	AlarmPromoted           AlarmCode = "database-failed-over" // only in notifications
+	AlarmVoterFailing       AlarmCode = "database-voter-failing"
+
 	AlarmCopyBlocked    AlarmCode = "replication-blocked"
 	AlarmCopyUntrusted  AlarmCode = "replication-record-untrusted"
 	AlarmCopyReversed   AlarmCode = "replication-direction-changed" // only in notifications

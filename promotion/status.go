@@ -56,6 +56,7 @@ type Report struct {
 	Failed   time.Time     `json:"failed" doc:"last time at which the former primary was known to work"`
 	Claimed  time.Time     `json:"claimed"`
 	Opened   time.Time     `json:"opened" doc:"the new primary was found to accept writes"`
+	Waits    bool          `json:"waits,omitempty" doc:"its commits still waited for a replica (without_replica: wait)"`
 }
 
 // Cause is the reason for a promotion.

@@ -16,10 +16,12 @@ import (
 func (a *app) databasesCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "databases [NAME]",
-		Short: "Show the replication lag of databases",
+		Short: "Show the replication lag and the automatic failover of databases",
 		Long: `Show the servers of each database with their replication mode and lag. RECEIVED
 is the time whose changes a failover would lose now. APPLIED is the age of the
-data that queries see. With NAME, also show the error messages of the servers.`,
+data that queries see. For a database with 'failover', show whether an automatic
+failover is possible now. With NAME, also show the error messages of the servers
+and the reports of the last promotions.`,
 		Example: `  pharos databases
   pharos databases orders
   pharos databases -o json | jq '.[].members[] | select(.reason)'`,
@@ -33,14 +35,22 @@ data that queries see. With NAME, also show the error messages of the servers.`,
 				}
 				list = []lag.Status{d}
 			}
-			return a.printResult(list, func(p *page) {
+			result := withFailovers(list, s.Failovers)
+			return a.printResult(result, func(p *page) {
 				if len(list) == 0 {
 					p.linef("No databases are configured: see 'databases' in docs/config.md.")
 					return
 				}
+				for _, d := range result {
+					if d.Failover != nil {
+						p.pair(*d.Failover, s.Node.Now)
+						p.linef("")
+					}
+				}
 				p.databases(list, s.Node.Now, "")
 				if len(args) > 0 {
 					p.databaseErrors(list[0])
+					p.promotions(result[0].Failover, s.Node.Now)
 				}
 			})
 		}),

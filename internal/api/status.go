@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/promotion"
 )
 
 // Version describes the running program.
@@ -46,8 +47,9 @@ type Status struct {
 	Links    []LinkStatus    `json:"links,omitempty" doc:"the connections between sites"`
 	Observe  *ObserveStatus  `json:"observe,omitempty" doc:"only in mode observe"`
 
-	Databases []lag.Status `json:"databases,omitempty" doc:"replication of the configured databases"`
-	Runs      []plan.Run   `json:"runs,omitempty" doc:"runs of disaster-recovery plans that have not ended"`
+	Databases []lag.Status         `json:"databases,omitempty" doc:"replication of the configured databases"`
+	Failovers []promotion.Overview `json:"failovers,omitempty" doc:"the databases with automatic failover"`
+	Runs      []plan.Run           `json:"runs,omitempty" doc:"runs of disaster-recovery plans that have not ended"`
 }
 
 // NodeStatus is the state of the process.

@@ -11,6 +11,10 @@ import (
 // AuditKind is the kind of the audit records from which nodes restore the events that they missed.
 const AuditKind = "event"
 
+// PromotionKind is the kind of the audit record of an automatic promotion. Its subject is the title
+// of the event.
+const PromotionKind = "promotion"
+
 // EventRecord returns the audit record that makes all nodes list an event.
 func EventRecord(e api.Event) cluster.Record {
 	return cluster.Record{Who: "machine", What: AuditKind, Subject: e.Title, Why: string(e.Kind), Since: e.At}
@@ -36,7 +40,7 @@ func (h *History) takeFinal(started, now time.Time) []cluster.Record {
 }
 
 // Between returns the events between two times, the newest first. audit has the records of orders,
-// of plans, and those of the kind AuditKind.
+// of plans, of promotions, and those of the kind AuditKind.
 func (h *History) Between(since, until time.Time, audit []cluster.Listed) []api.Event {
 	h.mu.Lock()
 	own := slices.Clone(h.state.Events)
@@ -71,6 +75,9 @@ func mergeEvents(own []api.Event, audit []cluster.Listed) []api.Event {
 func recordedEvent(r cluster.Record) api.Event {
 	if r.What == AuditKind {
 		return api.Event{At: r.Since, Kind: api.EventKind(r.Why), Title: r.Subject}
+	}
+	if r.What == PromotionKind {
+		return api.Event{At: r.Time, Kind: api.EventPromotion, Title: r.Subject}
 	}
 	e := api.Event{At: r.Time, Kind: api.EventOrder, Title: r.Subject, Reason: r.Why}
 	if r.Who != "machine" {

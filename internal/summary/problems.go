@@ -317,7 +317,10 @@ func (v *view) downServices() []Problem {
 	} else {
 		p.Command = "pharos databases " + down[0].follows.Database
 	}
-	if c := v.drainedStandby(down[0]); c != nil && down[0].follows == nil && p.next == nil && len(v.rejected) == 0 {
+	if len(v.failingOver) > 0 && (p.next == nil || p.next.Kind == policy.KindActiveMetro) { // another metro would lose data
+		p.next, p.Command = nil, "pharos databases"
+		p.Advice = addSentence(p.Advice, fmt.Sprintf("An automatic failover of %s is under way: wait a few seconds.", shorten(v.failingOver)))
+	} else if c := v.drainedStandby(down[0]); c != nil && down[0].follows == nil && p.next == nil && len(v.rejected) == 0 {
 		p.next = &policy.Order{Kind: policy.KindDrain, Key: c.drain.Key, Clear: true}
 		p.Advice = addSentence(p.Advice, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
 	}

@@ -239,6 +239,8 @@ type NodeReport struct {
 	Node    policy.NodeID
 	Version string
 	Faults  []policy.AlarmStatus
+	// FailingOver has the databases whose automatic failover is under way.
+	FailingOver []string
 }
 
 // New returns the summary of a cluster. reports has the last report of each node that sent any,

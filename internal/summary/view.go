@@ -12,18 +12,20 @@ import (
 // view is a status with the state of each service and site that follows from it.
 type view struct {
 	policy.Status
-	ownSite    policy.SiteID
-	quorum     Quorum
-	services   []Service
-	sites      []Site
-	allFail    bool            // all health checks of all reachable nodes fail
-	rejected   []policy.NodeID // nodes that run, but whose messages are rejected
-	keyInvalid bool            // this node reports that its own key is invalid
+	ownSite     policy.SiteID
+	quorum      Quorum
+	services    []Service
+	sites       []Site
+	allFail     bool            // all health checks of all reachable nodes fail
+	rejected    []policy.NodeID // nodes that run, but whose messages are rejected
+	keyInvalid  bool            // this node reports that its own key is invalid
+	failingOver []string        // see NodeReport
 }
 
 func newView(st policy.Status, reports []NodeReport) *view {
 	v := &view{Status: st, quorum: NewQuorum(st.Sites), allFail: st.Isolated != ""}
 	for _, r := range reports {
+		v.failingOver = append(v.failingOver, r.FailingOver...)
 		for _, f := range r.Faults {
 			switch {
 			case r.Node != st.Node:

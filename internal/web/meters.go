@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/probe/link"
+	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -105,7 +106,23 @@ func (s *state) data() any {
 		m.Chart = s.chart(c.key(), c.goal, c.format)
 		list = append(list, m)
 	}
+	for _, o := range s.Failovers {
+		list = append(list, s.failoverMeter(o))
+	}
 	return list
+}
+
+// failoverMeter returns the primary of a database, and whether it would fail over now.
+func (s *state) failoverMeter(o promotion.Overview) meterData {
+	m := meterData{Name: o.Database, Text: o.PrimaryText(s.clock), Value: "automatic failover possible"}
+	if !o.Possible() {
+		m.Text += " " + o.FailoverText()
+		m.Value, m.Level = "no automatic failover", policy.Warning
+	}
+	if !o.Down.IsZero() {
+		m.Level = policy.Critical
+	}
+	return m
 }
 
 func (s *state) copies() []dataCopy {

@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/promotion"
 )
 
 // wantInElement checks that an element of an operator's page contains all texts.
@@ -84,4 +85,13 @@ func TestLostSiteShowsItsOutage(t *testing.T) {
 	svc := &b.status.Summary.Services[0]
 	svc.Level, svc.Cells[0].State = policy.Critical, summary.Lost
 	wantInElement(t, b, "sites", "1 service, 1 down")
+}
+
+func TestDatabaseShowsWhetherItFailsOver(t *testing.T) {
+	b := node(nil)
+	o := promotion.Overview{Status: promotion.Status{Database: "orders", Primary: "city-a"}, Pair: []policy.SiteID{"city-a", "city-b"}}
+	b.status.Failovers = []promotion.Overview{o}
+	wantInElement(t, b, "data", "primary at city-a.", ">automatic failover possible<")
+	b.status.Failovers[0].Obstacles = []promotion.Obstacle{{Reason: promotion.RunsAlone, Site: "city-a"}}
+	wantInElement(t, b, "data", "city-a runs alone", ">no automatic failover<")
 }

@@ -28,6 +28,9 @@ type PlanState struct {
 	Moving   bool   // an open run moves the database
 	Blocking bool   // that run has not promoted a member yet, so it may block writes
 	Promoted string // sentences about members that were promoted outside a plan, after ". "; or ""
+	// Absent is the site of a member that an alarm of the automatic failover reports as down or
+	// behind, or "". Its consequences raise no further alarms.
+	Absent string
 }
 
 // Problems has the recent problems of replicas, by the cause of their alarm.
@@ -48,7 +51,10 @@ func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.
 	for _, s := range all {
 		found := []policy.AlarmStatus{s.primariesAlarm(plans[s.Database]), recent.closedAlarm(s, plans[s.Database], now)}
 		for _, m := range s.Members {
-			found = append(found, recent.stoppedAlarm(s, m, plans[s.Database], now), s.memberAlarm(m, recent.missed(s, m, now), now))
+			found = append(found, recent.stoppedAlarm(s, m, plans[s.Database], now))
+			if a := s.memberAlarm(m, recent.missed(s, m, now), now); !plans[s.Database].covers(a.Code, m) {
+				found = append(found, a)
+			}
 		}
 		for _, a := range found {
 			if a.Code != "" {
@@ -61,9 +67,18 @@ func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.
 	return list, recent
 }
 
+// covers reports whether an alarm about a member only repeats an alarm of the automatic failover.
+func (plan PlanState) covers(code policy.AlarmCode, m Member) bool {
+	return m.Site == plan.Absent && code != policy.AlarmRPOMissed
+}
+
 // primariesAlarm returns the alarm about several primaries, or the zero value.
 func (s Status) primariesAlarm(plan PlanState) policy.AlarmStatus {
-	if len(s.Primaries()) < 2 {
+	primaries := s.Primaries()
+	if s.Member(plan.Absent).ReadOnly { // a former primary is fenced until it is rebuilt
+		primaries = slices.DeleteFunc(primaries, func(site string) bool { return site == plan.Absent })
+	}
+	if len(primaries) < 2 {
 		return policy.AlarmStatus{}
 	}
 	return policy.AlarmStatus{

@@ -183,3 +183,24 @@ func TestNoWrites(t *testing.T) {
 		}
 	}
 }
+
+// An alarm of the automatic failover reports the member a already.
+func TestAbsentMemberRaisesNoSecondAlarm(t *testing.T) {
+	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
+	for name, tc := range map[string]struct {
+		a    Member
+		want int
+	}{
+		"down":                  {Member{Role: database.Unknown, Reason: Reason(database.Unreachable), Since: now.Add(-time.Minute)}, 0},
+		"fenced former primary": {Member{Role: database.Primary, ReadOnly: true}, 0},
+		"open former primary":   {Member{Role: database.Primary}, 1},
+		"beyond the RPO":        {Member{Role: database.Replica, Received: new(time.Minute)}, 1},
+	} {
+		tc.a.Site = "a"
+		all := []Status{{Database: "orders", RPO: time.Second, Members: []Member{tc.a, {Site: "b", Role: database.Primary}}}}
+		without, _ := Alarms(all, nil, nil, now)
+		if got, _ := Alarms(all, map[string]PlanState{"orders": {Absent: "a"}}, nil, now); len(without) != 1 || len(got) != tc.want {
+			t.Errorf("%s: found %+v, and %+v without automatic failover", name, got, without)
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package promotion
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Alarms returns an alarm for each obstacle of an automatic failover. While a primary is down, one
+// alarm has all its obstacles.
+func Alarms(all []Overview, now time.Time) []policy.AlarmStatus {
+	var list []policy.AlarmStatus
+	for _, o := range all {
+		for _, a := range o.alarms(now) {
+			a.Cause, a.Title, a.Shared = "database/"+o.Database+"/"+a.Cause, "database "+o.Database+": "+a.Title, true
+			if a.Command == "" {
+				a.Command = "pharos databases " + o.Database
+			}
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+func (o Overview) alarms(now time.Time) (list []policy.AlarmStatus) {
+	if !o.Down.IsZero() {
+		return []policy.AlarmStatus{o.downAlarm()}
+	}
+	for _, b := range o.causes() {
+		if b.lasts(now) && b.Reason != NoVoter { // only voters raise alarms, so this one is starting
+			list = append(list, o.obstacleAlarm(b))
+		}
+	}
+	return list
+}
+
+func (o Overview) downAlarm() policy.AlarmStatus {
+	a := policy.AlarmStatus{
+		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "down", Since: o.Down, Command: o.Command(),
+		Title:  fmt.Sprintf("the primary%s is down, and no member can be promoted automatically", words.Prefix(" at ", string(o.Primary))),
+		Detail: o.reasons(), Advice: "repair the primary",
+	}
+	if a.Command != "" {
+		a.Detail += ". " + o.LossText(func(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" })
+		a.Advice = "repair the primary to lose nothing, or accept the loss and promote " + string(o.other(o.Primary))
+	}
+	return a
+}
+
+func (o Overview) obstacleAlarm(b Obstacle) policy.AlarmStatus {
+	a := policy.AlarmStatus{
+		Code: policy.AlarmFailoverImpossible, Severity: policy.Warning, Cause: "failover/" + string(b.Reason), Since: b.Since,
+		Title: "automatic failover is not possible", Detail: o.reason(b), Advice: "it is possible again when " + o.remedy(b),
+	}
+	switch b.Reason {
+	case RunsAlone:
+		a.Code, a.Detail = policy.AlarmRunsAlone, b.Detail
+		a.Title, _ = o.describe(b)
+		a.Advice = "automatic failover is possible again when " + o.remedy(b)
+	case TooOften:
+		a.Code = policy.AlarmFailoverLimit
+		a.Advice = fmt.Sprintf("find the cause of the failures. If the primary fails again, run pharos databases failover %s --to %s", o.Database, o.other(o.Primary))
+	case Setting:
+		a.Cause += "/" + string(b.Site)
+	case HeldByRun:
+		a.Command = "pharos plan status"
+	case NoMajority:
+		a.Command = "pharos cluster status"
+	}
+	return a
+}

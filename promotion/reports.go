@@ -1,0 +1,61 @@
+package promotion
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Entry returns the entry that stores a report on all nodes. Each promotion has its own key, so two
+// owners never replace the reports of each other.
+func (r Report) Entry() (policy.Entry, error) {
+	value, err := json.Marshal(r)
+	return policy.Entry{Kind: policy.KindPromotion, Key: r.key(), Author: "machine", Value: value}, err
+}
+
+func (r Report) key() string { return fmt.Sprintf("%s/%d", r.Database, r.Claimed.UnixMilli()) }
+
+// Reports returns the valid reports of a database among entries, the oldest first.
+func Reports(entries []policy.Entry, database string) []Report {
+	var list []Report
+	for _, e := range entries {
+		var r Report
+		if e.Kind == policy.KindPromotion && e.Value.Decode(&r) == nil && r.Database == database && e.Key == r.key() {
+			list = append(list, r)
+		}
+	}
+	slices.SortFunc(list, func(a, b Report) int { return a.Claimed.Compare(b.Claimed) })
+	return list
+}
+
+// Outage returns the time from the failure until the promoted member was opened.
+func (r Report) Outage() time.Duration { return r.Opened.Sub(r.Failed) }
+
+// Why returns the cause of a promotion in words: "city-a is down".
+func (r Report) Why() string {
+	switch r.Cause {
+	case NoFlush:
+		return fmt.Sprintf("%s can't write its log", r.From)
+	case ReplicaAhead:
+		return fmt.Sprintf("%s has lost transactions", r.From)
+	}
+	return fmt.Sprintf("%s is down", r.From)
+}
+
+// Result returns the sentences about the outage and the loss of data. A claim succeeds only for a
+// member with all acknowledged commits.
+func (r Report) Result() string {
+	if r.Waits {
+		return "Writes resume only with a replica (without_replica: wait). Data loss: none."
+	}
+	return fmt.Sprintf("Outage: %s. Data loss: none.", words.Lag(r.Outage()))
+}
+
+// Title returns a promotion as one line, for events and notifications.
+func (r Report) Title() string {
+	return fmt.Sprintf("database %s failed over from %s to %s: %s. %s", r.Database, r.From, r.To, r.Why(), r.Result())
+}

@@ -1,0 +1,115 @@
+package promotion
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// PrimaryText returns the place of the primary, with the promotion that made it. clock formats a time.
+func (o Overview) PrimaryText(clock func(time.Time) string) string {
+	switch {
+	case !o.Down.IsZero():
+		return fmt.Sprintf("the primary%s is down since %s.", words.Prefix(" at ", string(o.Primary)), clock(o.Down))
+	case o.Primary == "":
+		return "the primary is unknown."
+	case o.Promoted:
+		r := o.Reports[0]
+		return fmt.Sprintf("primary at %s since %s (automatic failover: %s). %s", o.Primary, clock(r.Opened), r.Why(), r.Result())
+	}
+	return fmt.Sprintf("primary at %s.", o.Primary)
+}
+
+// FailoverText returns whether an automatic failover is possible now. If not, it has the obstacles and their end.
+func (o Overview) FailoverText() string {
+	if o.Possible() {
+		return fmt.Sprintf("Automatic failover to %s is possible now.", o.other(o.Primary))
+	}
+	text := "Automatic failover is not possible now: " + o.reasons() + "."
+	if causes := o.causes(); len(causes) > 0 && o.Down.IsZero() {
+		text += " It is possible again when " + words.And(slices.Compact(words.Each(causes, o.remedy))) + "."
+	}
+	return text
+}
+
+func (o Overview) reasons() string {
+	return cmp.Or(strings.Join(words.Each(o.causes(), o.reason), "; "), "no member is known to work as the primary")
+}
+
+// reason returns an obstacle in words.
+func (o Overview) reason(b Obstacle) string {
+	text, _ := o.describe(b)
+	return text + words.Prefix(": ", strings.TrimSuffix(b.Detail, "."))
+}
+
+// remedy returns the condition that ends an obstacle.
+func (o Overview) remedy(b Obstacle) string {
+	_, text := o.describe(b)
+	return text
+}
+
+func (o Overview) describe(b Obstacle) (reason, remedy string) {
+	site := string(b.Site)
+	switch b.Reason {
+	case RunsAlone:
+		remedy = string(o.other(b.Site)) + " is in sync"
+		switch {
+		case o.Waits:
+			return fmt.Sprintf("the commits of %s wait for %s (without_replica: wait)", site, o.other(b.Site)), remedy
+		case !o.Down.IsZero():
+			return site + " ran alone", remedy
+		}
+		return site + " runs alone", remedy
+	case NeverInSync:
+		return "the pair was not in sync since the voters formed their group", "the pair is in sync"
+	case NotInSyncLately:
+		return "the pair was not seen in sync in the last minute", "the pair is in sync"
+	case Restarted:
+		return "the replica at " + site + " has restarted, and may have deleted confirmed transactions", site + " is in sync"
+	case ReplicaDown:
+		return "the replica at " + site + " does not answer", site + " is in sync"
+	case NoMajority:
+		return "the voters have no majority", "a majority of the nodes with the role plan is reachable"
+	case NoVoter:
+		return "no voter reports to this node", "a majority of the nodes with the role plan is reachable"
+	case Setting:
+		return "the server at " + site + " has a wrong setting", "the setting at " + site + " is corrected"
+	case HeldByRun:
+		return "a run holds the database", "the run has redirected its clients or is rolled back"
+	case OtherMetro:
+		return "the primary is at " + site + ", outside the pair", "a plan has moved it back to " + words.Or(o.Pair)
+	case Observing:
+		return "the nodes only observe", "they run with mode: serve"
+	case TooOften:
+		return "max_per_hour automatic promotions were made", "fewer were made in the last hour"
+	}
+	return string(b.Reason), "that has ended"
+}
+
+// Command returns the command that promotes the other member while the primary is down. It is ""
+// if the primary works, or if that member can't be promoted now.
+func (o Overview) Command() string {
+	to := o.other(o.Primary)
+	if o.Down.IsZero() || to == "" || o.obstacle(ReplicaDown) != nil || o.obstacle(HeldByRun) != nil {
+		return ""
+	}
+	return fmt.Sprintf(`pharos databases failover %s --to %s --reason "…"`, o.Database, to)
+}
+
+// LossText returns the changes that Command may lose. It names no upper limit, because a primary
+// that is only cut off continues to accept writes.
+func (o Overview) LossText(clock func(time.Time) string) string {
+	text := fmt.Sprintf("Possible loss at %s: ", o.other(o.Primary))
+	if o.Complete.IsZero() {
+		return text + "unknown, up to all changes since it was last in sync"
+	}
+	text += "all changes since " + clock(o.Complete)
+	if o.obstacle(Restarted) != nil {
+		text += ", and earlier changes that it had not applied before its restart"
+	}
+	return text
+}
