@@ -81,6 +81,7 @@ type Node struct {
 	lag        *lag.Prober
 	roles      *promotion.Publisher
 	plans      *plan.Runner
+	promoter   *promoter
 	dashboard  *web.Dashboard
 	trial      trial
 	copies     configCopies

@@ -34,7 +34,10 @@ func (n *Node) alarmsPart(b *builder) (part, error) {
 		Status: func(ctx context.Context) (summary.Summary, policy.Status, error) {
 			s, err := n.summarize(ctx)
 			return s.Summary, s.Decision, err
-		}, Sync: r.sync, Send: sender.Send, Audit: n.record, Notices: n.directionNotices,
+		}, Sync: r.sync, Send: sender.Send, Audit: n.record,
+		Notices: func(ctx context.Context) []notify.Notice {
+			return append(n.directionNotices(ctx), n.promotionNotices(ctx)...)
+		},
 		Save: func(history []byte) { n.disk.Mark(disk.Marks{Events: history}) },
 	}, n.started)
 	if err := n.notifier.History.Restore(b.stored.Marks.Events); err != nil {
@@ -96,7 +99,7 @@ func eventRecords(replica *cluster.Replica, members map[policy.NodeID]cluster.Me
 		if m, configured := members[s.Entry.Stamp.Node]; !configured || m.Roles.Exposed || s.Entry.Stamp.Time().Before(since) {
 			continue
 		}
-		if cluster.IsRecordOf(s.Entry, "order", "plan", notify.AuditKind) && !replica.Revoked(s) {
+		if cluster.IsRecordOf(s.Entry, "order", "plan", notify.PromotionKind, notify.AuditKind) && !replica.Revoked(s) {
 			list = append(list, s.Entry)
 		}
 	}

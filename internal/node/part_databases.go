@@ -39,7 +39,7 @@ func (n *Node) databasesPart(b *builder) (part, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			all := n.databases()
-			list, recent = lag.Alarms(all, databasePlans(all, n.plans), recent, clock())
+			list, recent = lag.Alarms(all, n.withFailovers(databasePlans(all, n.plans)), recent, clock())
 			return list
 		}
 	}

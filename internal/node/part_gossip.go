@@ -34,6 +34,7 @@ const gossipRetry = 5 * time.Second // pause before the sockets are opened again
 type gossip struct {
 	loop    *loop
 	decoder *cluster.Decoder
+	direct  *cluster.Direct
 	open    func(blocked []policy.SiteID) (*cluster.Gossip, error)
 	log     *slog.Logger
 
@@ -59,13 +60,14 @@ func (n *Node) gossipPart(b *builder) (part, error) {
 	log := n.log.With("part", "gossip")
 	decoder := cluster.NewDecoder(settings.Node.Name, n.loop.Replica.Keyring())
 	n.gossip = &gossip{
-		loop: n.loop, decoder: decoder, log: log,
+		loop: n.loop, decoder: decoder, direct: n.loop.Replica.Direct(), log: log,
 		blocked: n.loop.State.BlockedSites(), // drills continue after a restart; the loop does not run yet
 		open: func(blocked []policy.SiteID) (*cluster.Gossip, error) {
 			s := n.state().running.settings
 			return cluster.NewGossip(cluster.GossipConfig{
 				Cluster: s.Policy.Cluster, Self: s.Node.Name, Members: members(s, n.loop.key),
 				KeysFile: s.Cluster.KeysFile, Blocked: blocked, Decoder: decoder, Log: log,
+				Direct: n.gossip.direct, Deliver: n.promoter.receive,
 			})
 		},
 	}
@@ -191,6 +193,20 @@ func (g *gossip) send(list []cluster.Packet) {
 	if on := g.current(); on != nil && len(list) > 0 {
 		on.Send(list)
 	}
+}
+
+// sendDirect queues a message to another voter without blocking.
+func (g *gossip) sendDirect(to policy.NodeID, channel cluster.Channel, message []byte) {
+	on := g.current()
+	if on == nil {
+		return
+	}
+	p, err := g.direct.Packet(to, channel, message)
+	if err != nil { // a former voter, or a node without a public key
+		g.log.Debug("a message to a voter is not sent", "error", err)
+		return
+	}
+	on.Send([]cluster.Packet{p})
 }
 
 // block sets the sites that a drill cuts off from this node.

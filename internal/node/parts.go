@@ -86,6 +86,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.replicatePart,
 		n.databasesPart,
 		n.rolesPart,
+		n.promotionPart, // before the plans, whose runs need the voter
 		n.planPart,
 		n.recoveryKeyPart,
 		n.dashboardPart, // before the API, which serves it

@@ -1,0 +1,107 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/notify"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/promotion"
+)
+
+// failovers returns the state of each database with failover, without its promotions.
+func (n *Node) failovers() []promotion.Overview {
+	databases := n.state().running.settings.Promotion.Databases
+	if len(databases) == 0 {
+		return nil
+	}
+	var others []promotion.VoterReport
+	for _, s := range sections[[]promotion.Status](&n.reports, "promotion") {
+		others = append(others, promotion.VoterReport{Statuses: s.Value, Received: s.Received})
+	}
+	return promotion.Overviews(databases, n.promoter.status(), others, n.databases(), clock())
+}
+
+// failoversWithReports returns the state of each database with failover, and its promotions.
+func (n *Node) failoversWithReports() []promotion.Overview {
+	list := n.failovers()
+	if len(list) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	runs, _ := n.plans.Runs(ctx) // fails only while the node stops
+	for i, o := range list {
+		list[i].SetReports(n.promotionReports(ctx, o.Database), func(t time.Time) bool {
+			return slices.ContainsFunc(runs, func(r plan.Run) bool { return slices.Contains(r.Databases, o.Database) && r.Moved.After(t) })
+		})
+	}
+	return list
+}
+
+func (n *Node) addFailovers(s *api.Status) { s.Failovers = n.failoversWithReports() }
+
+// failoverAlarms returns the obstacles that the voter of this node finds.
+func (n *Node) failoverAlarms() []policy.AlarmStatus {
+	if voter, _ := n.promoter.running(); voter == nil {
+		return nil
+	}
+	return promotion.Alarms(n.failovers(), clock())
+}
+
+// failingOver returns the databases whose automatic failover is under way.
+func (n *Node) failingOver() (names []string) {
+	for _, o := range n.failovers() {
+		if o.UnderWay(clock()) {
+			names = append(names, o.Database)
+		}
+	}
+	return names
+}
+
+// withFailovers adds the members whose state the alarms of the automatic failover report.
+func (n *Node) withFailovers(states map[string]lag.PlanState) map[string]lag.PlanState {
+	for _, o := range n.failovers() {
+		s := states[o.Database]
+		s.Absent = string(o.Absent())
+		states[o.Database] = s
+	}
+	return states
+}
+
+// promotionNotices returns the last promotion of each database.
+func (n *Node) promotionNotices(ctx context.Context) (list []notify.Notice) {
+	for _, d := range n.state().running.settings.Promotion.Databases {
+		if reports := n.promotionReports(ctx, d.Name); len(reports) > 0 {
+			r := reports[len(reports)-1]
+			list = append(list, notify.Notice{
+				Code: policy.AlarmPromoted, Cause: "promotion/" + d.Name, Title: r.Title(), Command: "pharos databases " + d.Name, Since: r.Opened, Learned: r.Opened,
+			})
+		}
+	}
+	return list
+}
+
+var (
+	descFailoverPossible = desc("database_failover_possible", "1 if an automatic failover of the database is possible now.", "database")
+	descPromotions       = desc("database_promotions_total", "Automatic promotions by any node of the cluster.", "database")
+	descOutage           = desc("database_promotion_outage_seconds", "Time from the failure to the last automatic promotion.", "database")
+)
+
+func (n *Node) failoverMetrics(out scrape) {
+	for _, o := range n.failoversWithReports() {
+		possible := 0.0
+		if o.Possible() {
+			possible = 1
+		}
+		out.gauge(descFailoverPossible, possible, o.Database)
+		out.counter(descPromotions, uint64(o.Promotions), o.Database)
+		if len(o.Reports) > 0 {
+			out.gauge(descOutage, o.Reports[0].Outage().Seconds(), o.Database)
+		}
+	}
+}
