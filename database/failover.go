@@ -6,6 +6,10 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
+// QuietTime is the time without confirmed commits after which an operator's failover takes effect. The
+// voters must have stopped to claim members from a free register by then.
+const QuietTime = 60 * time.Second
+
 // Failover has the settings for the automatic failover of a database.
 type Failover struct {
 	Pair  [2]policy.SiteID // the sites of the two members in one metro

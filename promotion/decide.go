@@ -14,7 +14,7 @@ import (
 const (
 	// syncExpiry is the time since the pair was in sync after which no member is claimed from a free
 	// register. An operator's failover takes effect only later.
-	syncExpiry = 60 * time.Second
+	syncExpiry = database.QuietTime
 	// fenceDelay is the time that a claim of the primary may take, with an election and a second owner.
 	fenceDelay = 3 * time.Second
 )

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/soak"
@@ -32,6 +33,7 @@ type model struct {
 
 	claim, release, rejoin []step
 	without                string // a rule of the servers or of the environment that is removed
+	claimsLate             bool   // owners claim members of a free register after an operator's failover can take effect
 	mutateChange           func(*register.Register, *register.Change)
 
 	db    database.Config
@@ -47,7 +49,6 @@ const (
 	ruleProven  = "waiting is proven to be in effect"
 	ruleRestart = "a primary waits after a restart"
 	ruleGroup   = "a new group grants nothing"
-	ruleClock   = "no claim long after the pair was in sync"
 )
 
 const (
@@ -67,6 +68,7 @@ func newModel(m model) *model {
 		return t.replica.Follow(ctx, t.primary.Address())
 	}})
 	m.db = database.Config{Failover: &database.Failover{Pair: modelSites, NeverAlone: m.neverAlone}}
+	m.claimsLate = claimsFromFree(m.db.Failover, database.QuietTime+1)
 	return &m
 }
 
@@ -158,9 +160,17 @@ func (m *model) operatorEvents(w world, x uint8) {
 	}
 }
 
-// mayClaim asks the program whether an owner starts a claim.
+// claimsFromFree reports whether the program would claim either member of a free register, if the pair
+// was last in sync this long ago.
+func claimsFromFree(failover *database.Failover, inSync time.Duration) bool {
+	v := view{failover: failover, register: register.Register{State: register.Free, Site: modelSites[0]}, inSync: inSync}
+	expired := func(o Obstacle) bool { return o.Reason == NotInSyncLately }
+	return v.mayRunAlone(modelSites[0]) || !slices.ContainsFunc(v.obstacles(modelSites[0]), expired)
+}
+
+// mayClaim reports whether an owner can start a claim.
 func (m *model) mayClaim(w world) bool {
-	return w.register.state != register.Free || !w.quiet || m.without == ruleClock
+	return w.register.state != register.Free || !w.quiet || m.claimsLate
 }
 
 // advance returns the world after the next step of an owner, and whether the step has found its session ended.
@@ -360,7 +370,9 @@ func TestModelNeedsEachRule(t *testing.T) {
 				r.Started = ""
 			}
 		})},
-		{ruleClock, model{operator: true}, nil},
+		{"no claim long after the pair was in sync", model{operator: true}, func(m *model) {
+			m.claimsLate = claimsFromFree(m.db.Failover, database.QuietTime-1) // as if the operator did not wait for that
+		}},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			m := newModel(c.model)
