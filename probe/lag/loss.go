@@ -29,7 +29,9 @@ func (s Status) Loss(to string, now time.Time) policy.Loss {
 	var answering []policy.SiteID
 	for _, m := range s.Members {
 		if m.Role == database.Primary && !m.Known() {
-			failed = m.Since
+			if m.Since.After(failed) { // a replaced primary has failed earlier
+				failed = m.Since
+			}
 			if database.Fault(m.Reason).Runs() && m.Site != to {
 				answering = append(answering, policy.SiteID(m.Site))
 			}
