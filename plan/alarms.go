@@ -43,7 +43,7 @@ func alarms(cfg Config, all records, status policy.Status, checks map[string]For
 		list = append(list, run.fenceAlarms(cfg, status.Now)...)
 	}
 	for _, p := range cfg.Plans {
-		busy := slices.ContainsFunc(open, func(run Run) bool { return p.shares(cfg.find(run.Plan)) })
+		busy := slices.ContainsFunc(open, func(run Run) bool { return p.shares(cfg.planOf(run.Request)) })
 		if f := checks[p.Name]; len(f.Obstacles) > 0 && !busy {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing,

@@ -10,7 +10,7 @@ import (
 // command returns the command line of a request.
 func (q Request) command() string {
 	line := q.invocation() + " --reason " + q.quotedReason()
-	if q.DataLoss {
+	if q.DataLoss && q.Database == "" {
 		line += " --break-glass data-loss"
 	}
 	return line
@@ -20,6 +20,9 @@ func (q Request) command() string {
 func (q Request) dryRun() string { return q.invocation() + " --dry-run" }
 
 func (q Request) invocation() string {
+	if q.Database != "" {
+		return fmt.Sprintf("pharos databases %s %s --to %s", q.Kind, q.Database, q.Site)
+	}
 	line := fmt.Sprintf("pharos %s %s", q.Kind, q.Plan)
 	if q.Unplanned {
 		line += " --unplanned"
@@ -35,6 +38,9 @@ func (q Request) quotedReason() string {
 	if plainText.MatchString(q.Reason) {
 		return `"` + q.Reason + `"`
 	}
+	if q.Database != "" {
+		return `"database ` + q.Database + `"`
+	}
 	return `"plan ` + q.Plan + `"`
 }
 
@@ -48,6 +54,9 @@ func (q Request) withoutSource() string {
 
 // reverse returns the planned request that moves the services back.
 func (r *Run) reverse() Request {
+	if r.Database != "" {
+		return Request{Kind: Switchover, Database: r.Database, Site: r.From[0], Reason: "return"}
+	}
 	return Request{Kind: r.opposite(), Plan: r.Plan, Reason: "return"}
 }
 

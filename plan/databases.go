@@ -34,6 +34,8 @@ type databases struct {
 	searched []string            // see Run.Searched
 	losses   []RealLoss          // that this owner has measured
 	catchUps map[string]*catchUp // by database, from the first check of step sync
+	far      *members            // outside the pair of a switchover, which does not depend on them
+	quiet    quietPeriod         // of a failover within a pair
 }
 
 // replicaSet has the members of one database.
@@ -50,6 +52,10 @@ func newDatabases(x *execution) resource {
 	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.host, x.owns), strays: slices.Clone(x.run.Stray), searched: slices.Clone(x.run.Searched)}
 	r.backlog = backlog{r, map[string]database.Position{}}
 	r.catchUps = map[string]*catchUp{}
+	r.members.needsLock, r.far = r.needsLock, newMembers(nil, x.host, x.owns)
+	if x.run.Database != "" && x.run.Planned() {
+		r.far.list = r.members.remove(func(m *member) bool { return !paired(m.database, m.Site) })
+	}
 	for i := range x.plan.Databases {
 		set := replicaSet{Database: &x.plan.Databases[i]}
 		for _, m := range r.members.list {
@@ -81,14 +87,17 @@ func (r *databases) action(s Step) *action {
 	case StepPromote:
 		return &action{objects: names, check: r.checkOpen, apply: r.promote}
 	case StepRedirect:
-		return &action{check: r.checkPublished, apply: r.publish}
+		return &action{check: r.checkHandOver, apply: r.publish}
 	case StepProtect:
 		return &action{objects: names, check: r.checkReplicas, apply: r.protect}
 	}
 	return nil
 }
 
-func (r *databases) close() { r.members.close() }
+func (r *databases) close() {
+	r.members.close()
+	r.far.close()
+}
 
 // inspect reads the state of all members, and then the stored records. With the locks, no other
 // owner can start a promotion after that.
@@ -99,9 +108,17 @@ func (r *databases) inspect(ctx context.Context) (records, error) {
 	return readRecords(ctx, r.cluster)
 }
 
-// outside returns the members of all databases that are not at the target.
+// outside returns the members that are not at the target, of all databases that the run still changes.
 func (r *databases) outside() []*member {
-	return slices.DeleteFunc(slices.Clone(r.members.list), func(m *member) bool { return m.Site == r.run.To })
+	return slices.DeleteFunc(slices.Clone(r.members.list), func(m *member) bool { return m.Site == r.run.To || r.handedOver(m.database) })
+}
+
+// at returns the member at a site, which must have one.
+func (s replicaSet) at(site policy.SiteID) *member {
+	if i := slices.IndexFunc(s.others, func(m *member) bool { return m.Site == site }); i >= 0 {
+		return s.others[i]
+	}
+	return s.target
 }
 
 // source returns the only primary outside the target, without the members at some sites. The error

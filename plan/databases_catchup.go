@@ -89,7 +89,7 @@ func (m *member) diverged(ctx context.Context, target *member) error {
 // expectCatchUp adds the loss that remains after the catch-up from a replica. While the primary works,
 // the lag of the target is the better estimate.
 func (r *databases) expectCatchUp(ctx context.Context, s replicaSet, all records, loss policy.Loss) (policy.Loss, []string) {
-	if r.run.Planned() {
+	if r.run.Planned() || r.complete(s) {
 		return loss, nil
 	}
 	donors, warnings := s.donors(ctx, all)

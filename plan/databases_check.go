@@ -37,6 +37,9 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 	for _, s := range r.sets {
 		a.obstacles = append(a.obstacles, r.unusable("databases."+s.Name+".rebuild", s.Rebuild)...)
 		a.elsewhere = a.elsewhere || !s.target.open() || slices.ContainsFunc(s.others, (*member).writablePrimary)
+		if s.paired() {
+			r.assessPair(ctx, s, all, &a)
+		}
 		loss, unused := r.expectCatchUp(ctx, s, all, r.loss(s.target, all))
 		a.question.Losses, a.warnings = append(a.question.Losses, loss), append(a.warnings, unused...)
 		if r.run.Planned() {
@@ -142,6 +145,7 @@ func (r *databases) targetObstacles(ctx context.Context, s replicaSet, loss poli
 			fmt.Sprintf("to keep its data, run %s. To discard it, %s", r.run.withoutSource(), r.rebuildAdvice(s))))
 	case m.state.Stopped != "":
 		list = append(list, r.stopped(ctx, s))
+	case r.run.Database != "": // the register proves that it is in sync
 	default: // writes would be blocked until a replica has caught up
 		measured := findLag(r.cluster.Lag(), s.Name)
 		if reason := lagObstacle(measured, measured.Member(string(m.Site)), time.Now()); reason != "" {
@@ -209,8 +213,11 @@ func (r *databases) newestLag(name string) lag.Status {
 func (r *databases) loss(m *member, all records) policy.Loss {
 	last := all.primaries[m.database.Name]
 	run, err := all.find(last.Run)
+	if !last.Since.IsZero() && m.replaced(all) {
+		return policy.Loss{Object: m.database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: last.Since.Truncate(time.Second)}
+	}
 	if err != nil || !m.replaced(all) {
-		return r.newestLag(m.database.Name).Loss(string(m.Site), time.Now())
+		return r.withoutBound(r.newestLag(m.database.Name).Loss(string(m.Site), time.Now()))
 	}
 	loss := policy.Loss{Object: m.database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: run.Promoting.UTC().Truncate(time.Second)}
 	if run.Moved.IsZero() {

@@ -42,7 +42,7 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 	case c != nil:
 		return *c
 	}
-	if reason := r.sessionsRemain(); reason != "" {
+	if reason := r.confirmationDelay(ctx); reason != "" {
 		return Condition{Text: reason}
 	}
 	return Condition{Met: true, Text: "partly by confirmation"}
@@ -114,7 +114,7 @@ func (r *databases) blockWrites(ctx context.Context) error {
 		}
 		clients, err := 0, error(nil)
 		if m.pending(all) { // it can't be canceled, and only a primary can be fenced
-			err = m.control.Promote(ctx)
+			err = m.promote(ctx)
 		}
 		if err == nil {
 			clients, err = m.control.Fence(ctx)
@@ -146,8 +146,12 @@ func (r *databases) reopen(ctx context.Context) Condition {
 	if err != nil {
 		return unchecked(err)
 	}
+	defer r.unlockPairs() // an automatic failover may be needed before the next attempt
 	var closed Question
 	for _, s := range r.sets {
+		if r.run.overtaken(s.Database, all.primaries[s.Name]) {
+			continue
+		}
 		if s.target.open() || all.promoting(s.Name, r.run.To) {
 			return Condition{Text: fmt.Sprintf("the promotion of %s has started", s.target)}
 		}
@@ -159,7 +163,7 @@ func (r *databases) reopen(ctx context.Context) Condition {
 	}
 	var reasons, opened []string
 	for _, s := range r.sets {
-		if m, err := r.reopenSource(ctx, s, all.primaries[s.Name].Replaced); err != nil {
+		if m, err := r.reopenSource(ctx, s, all.primaries[s.Name]); err != nil {
 			reasons = append(reasons, err.Error())
 		} else if m != nil {
 			opened = append(opened, m.String())
@@ -177,7 +181,11 @@ func (r *databases) reopen(ctx context.Context) Condition {
 
 // reopenSource opens and returns the primary outside the target, or returns nil if it needs no
 // change. The members at the replaced sites stay fenced, because they lack data.
-func (r *databases) reopenSource(ctx context.Context, s replicaSet, replaced []policy.SiteID) (*member, error) {
+func (r *databases) reopenSource(ctx context.Context, s replicaSet, last Primary) (*member, error) {
+	if r.run.overtaken(s.Database, last) {
+		return s.reopenPromoted(ctx, last)
+	}
+	replaced := last.Replaced
 	if i := slices.IndexFunc(s.others, (*member).writablePrimary); i >= 0 {
 		for _, m := range s.others {
 			fenced := m != s.others[i] && m.is(database.Primary) && !m.state.Open

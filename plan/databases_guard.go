@@ -108,7 +108,7 @@ func (r *Runner) guardMember(ctx context.Context, s *members, db Database, all r
 	var failed error
 	switch {
 	case m.refuses(), m.err == nil && m.state.Writable:
-		if !all.promoting(db.Name, p.Site) || r.promoted(ctx, db, all, m.Site) {
+		if (!all.promoting(db.Name, p.Site) || r.promoted(ctx, db, all, m.Site)) && !r.outdated(ctx, p, m) {
 			failed = r.fenceReplaced(ctx, m, p)
 			s.drop(m) // releases the lock
 		}
@@ -181,7 +181,7 @@ func (r *Runner) promoted(ctx context.Context, db Database, all records, source 
 		return !is(database.Replica)
 	}
 	if is(database.Replica) {
-		p.Site, p.Run, p.Replaced = source, "", nil
+		p.Site, p.Run, p.Replaced, p.Unclaimed = source, "", nil, false
 		r.storeGuarded(ctx, p)
 	}
 	return is(database.Primary)

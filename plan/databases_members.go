@@ -39,6 +39,10 @@ type control interface {
 	Repoint(ctx context.Context, primary string) error
 	Promote(context.Context) error
 	Protect(ctx context.Context, replicas ...database.State) error
+	Pair(context.Context) (database.PairState, error)
+	PromoteWaiting(context.Context) error
+	WaitFor(ctx context.Context, replica database.State) error
+	StopWaiting(context.Context) error
 	NeedsRebuild(ctx context.Context, replica database.State) (bool, error)
 	History(context.Context) (database.Position, error)
 	Stray(ctx context.Context, history database.Position) (string, error)
@@ -123,6 +127,7 @@ type members struct {
 	// permitted returns an error if another owner may have had the locks that were just taken. If it
 	// is nil, no locks are taken, so the servers can't be changed.
 	permitted func(context.Context) error
+	needsLock func(*member) bool // now; an inspection releases the locks of the others
 
 	pings     supervise.WaitGroup
 	stopPings context.CancelFunc // nil until the pings start
@@ -131,13 +136,20 @@ type members struct {
 
 // newMembers returns members without sessions. The caller must close them.
 func newMembers(databases []Database, h host, permitted func(context.Context) error) *members {
-	all := &members{host: h, permitted: permitted}
+	all := &members{host: h, permitted: permitted, needsLock: func(*member) bool { return true }}
 	for i := range databases {
 		for _, m := range databases[i].Members {
 			all.list = append(all.list, &member{database: &databases[i], Member: m})
 		}
 	}
 	return all
+}
+
+// remove removes members before the first inspection, and returns them.
+func (a *members) remove(match func(*member) bool) []*member {
+	removed := slices.DeleteFunc(slices.Clone(a.list), func(m *member) bool { return !match(m) })
+	a.list = slices.DeleteFunc(a.list, match)
+	return removed
 }
 
 // inspect reads the state of all members at the same time. It connects to those without a session,
@@ -160,6 +172,9 @@ func (a *members) refresh(ctx context.Context, read func(control, context.Contex
 		a.pings.Go(pinging, func() { a.keepAlive(pinging) })
 	}
 	a.each(ctx, func(m *member) {
+		if !m.locked.IsZero() && !a.needsLock(m) {
+			a.drop(m)
+		}
 		if m.control == nil && !m.rebuilding() {
 			a.connect(ctx, m)
 		}
@@ -219,7 +234,7 @@ func (a *members) connect(ctx context.Context, m *member) {
 func (a *members) takeLocks(ctx context.Context) error {
 	taken := false
 	for _, m := range a.list {
-		if a.permitted == nil || m.control == nil || !m.locked.IsZero() {
+		if a.permitted == nil || m.control == nil || !m.locked.IsZero() || !a.needsLock(m) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
@@ -227,7 +242,7 @@ func (a *members) takeLocks(ctx context.Context) error {
 		cancel()
 		switch {
 		case err == nil:
-			m.locked, taken = time.Now(), true
+			m.locked, m.read, taken = time.Now(), time.Time{}, true
 		case errors.Is(err, database.ErrLocked):
 			return fmt.Errorf("%s: %w", m, err)
 		default:
@@ -282,15 +297,20 @@ func (a *members) disconnect() {
 	}
 }
 
-// lockedSince returns the time at which the newest lock was taken.
+// lockedSince returns the time at which the newest lock was taken. Those in pairs count only if there
+// are no others, because a run takes them late.
 func (a *members) lockedSince() time.Time {
-	var last time.Time
+	var last, inPair time.Time
 	for _, m := range a.list {
-		if m.locked.After(last) {
-			last = m.locked
+		newest := &last
+		if paired(m.database, m.Site) {
+			newest = &inPair
+		}
+		if m.locked.After(*newest) {
+			*newest = m.locked
 		}
 	}
-	return last
+	return cmp.Or(last, inPair)
 }
 
 // keepAlive pings all sessions until ctx ends, because the servers end those that are idle for 10 s.

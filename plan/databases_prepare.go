@@ -27,6 +27,9 @@ func (b backlog) mark(ctx context.Context) error {
 			return errors.New(s.noSource(err))
 		}
 		b.goals[s.Name] = source.state.Written
+		if s.Engine.RepointsFirst && len(b.far.list) > 0 {
+			_ = b.far.inspect(ctx) // a member that has another lock holder follows later
+		}
 	}
 	return nil
 }

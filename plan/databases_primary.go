@@ -62,7 +62,7 @@ func (r records) unprotected(fenced map[string]policy.SiteID) []policy.AlarmStat
 	for _, name := range slices.Sorted(maps.Keys(r.primaries)) {
 		p := r.primaries[name]
 		run, err := r.find(p.Run)
-		if len(p.Replaced) == 0 || err != nil || run.Moved.IsZero() {
+		if len(p.Replaced) == 0 || err != nil || run.Moved.IsZero() || run.Database != "" { // a pair has alarms of its own
 			continue
 		}
 		title := fmt.Sprintf("database %s runs at %s since %s; %s has no replica of it yet", name, p.Site, p.Run, words.Join(p.Replaced, ", "))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -30,7 +31,7 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 		position, reason := r.behind(s)
 		if reason != "" {
 			behind = append(behind, reason)
-		} else if !r.run.Planned() && s.target.is(database.Replica) {
+		} else if !r.run.Planned() && s.target.is(database.Replica) && !r.complete(s) {
 			catchUps = append(catchUps, r.checkCaughtUp(ctx, s))
 		}
 		evidence = append(evidence, fmt.Sprintf("%s up to %v", s.Name, position))
@@ -83,6 +84,8 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 			missing, change = append(missing, m.outage().String()), ""
 		case !m.state.Open:
 			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.state.Role)+words.Prefix(" of ", m.state.Follows))
+		case s.paired() && (all.primaries[s.Name].Run != r.run.ID || s.waitsInVain()):
+			missing = append(missing, fmt.Sprintf("%s is not claimed", m))
 		case all.primaries[s.Name].Site != r.run.To:
 			missing = append(missing, fmt.Sprintf("%s was promoted outside a plan", m))
 		}
@@ -117,7 +120,7 @@ func (r *databases) promote(ctx context.Context) error {
 // so that they can fence a former primary which returns.
 func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	m := s.target
-	if err := r.storePrimary(ctx, s); err != nil || m.state.Open {
+	if err := r.storePrimary(ctx, s); err != nil || m.state.Open && !s.paired() {
 		return err
 	}
 	repoints := s.Engine.RepointsFirst && m.is(database.Replica)
@@ -138,7 +141,9 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 		r.repoint(ctx, s)
 	}
 	prepare := m.control.Promote
-	if m.is(database.Primary) { // its commits must not wait for replicas that have left
+	if s.paired() {
+		prepare = func(ctx context.Context) error { return r.promoteInPair(ctx, s) }
+	} else if m.is(database.Primary) { // its commits must not wait for replicas that have left
 		prepare = func(ctx context.Context) error { return m.control.Protect(ctx) }
 	}
 	if err := prepare(ctx); err != nil {
@@ -149,8 +154,9 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 
 // repoint makes the other replicas follow the target. The step protect repeats a failed attempt.
 func (r *databases) repoint(ctx context.Context, s replicaSet) {
-	for _, m := range s.others {
-		if !m.is(database.Replica) {
+	defer r.far.disconnect()
+	for _, m := range slices.Concat(s.others, r.far.list) {
+		if !m.is(database.Replica) || m.control == nil {
 			continue
 		}
 		if err := m.control.Repoint(ctx, s.target.control.Address()); err != nil {
@@ -184,12 +190,15 @@ func (r *databases) storePrimary(ctx context.Context, s replicaSet) error {
 	if err != nil {
 		return err
 	}
-	next := Primary{Database: s.Name, Site: r.run.To, Run: r.run.ID, Started: cmp.Or(r.run.Precedence, r.run.Started)}
-	if last := all.primaries[s.Name]; last.Run == next.Run {
-		next.Version = last.Version
+	next := Primary{
+		Database: s.Name, Site: r.run.To, Run: r.run.ID, Started: cmp.Or(r.run.Precedence, r.run.Started),
+		Replaced: sitesBesides(s.Database, r.run.To), Unclaimed: s.Failover != nil,
 	}
-	for _, m := range s.others {
-		next.Replaced = append(next.Replaced, m.Site)
+	switch last := all.primaries[s.Name]; {
+	case last.Run == next.Run:
+		next.Started, next.Version = last.Started, last.Version
+	case last.Run == "" && r.run.overtaken(s.Database, last) && !r.run.promoted(): // too late for a rollback
+		next.Started = last.Started.Add(time.Millisecond)
 	}
 	if err := next.store(ctx, r.cluster, r.run.Author, true); err != nil {
 		return err

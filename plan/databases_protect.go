@@ -25,12 +25,17 @@ const (
 
 // checkReplicas is met if all other members are replicas of the target.
 func (r *databases) checkReplicas(ctx context.Context) Condition {
-	if err := r.members.inspect(ctx); err != nil {
+	all, err := r.inspect(ctx)
+	if err != nil {
 		return Condition{Text: err.Error(), Rebuild: r.members.rebuilds(), Stray: r.strays, Searched: r.searched, RealLosses: r.losses}
 	}
 	var parts []Condition
 	for _, s := range r.sets {
-		parts = append(parts, r.replicated(ctx, s))
+		if s.paired() {
+			parts = append(parts, r.checkPair(ctx, s, all))
+		} else {
+			parts = append(parts, r.replicated(ctx, s))
+		}
 	}
 	c := join("", "", parts)
 	c.Rebuild, c.Stray, c.Searched, c.RealLosses = r.members.rebuilds(), r.strays, r.searched, r.losses
@@ -79,7 +84,7 @@ func (r *databases) protect(ctx context.Context) error {
 	for _, s := range r.sets {
 		for _, m := range s.others {
 			switch {
-			case s.target.err != nil, !m.rejoinDue(), m.follows(s.target), r.kept(m):
+			case s.paired(), s.target.err != nil, !m.rejoinDue(), m.follows(s.target), r.kept(m):
 			case !r.mayReplace(ctx, m, s.target):
 			case m.rejoin.rebuild:
 				r.rebuild(ctx, m, s.target)
@@ -102,7 +107,7 @@ func (r *databases) protect(ctx context.Context) error {
 // synchronous returns the replicas for which the target must wait. They are in its metro, because
 // no others can confirm commits in time.
 func (r *databases) synchronous(ctx context.Context, s replicaSet) []database.State {
-	if !s.Synchronous {
+	if !s.Synchronous || s.paired() {
 		return nil
 	}
 	status, err := r.cluster.State(ctx)

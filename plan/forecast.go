@@ -65,9 +65,10 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	if err != nil {
 		return f, err
 	}
-	redirection := x.redirection(status, true)
-	f.Lost = redirection.Lost
-	f.Preview, _ = r.cluster.Failover(ctx, redirection) // the first step lists the error as an obstacle
+	if redirection := x.redirection(status, true); len(redirection.Services) > 0 {
+		f.Lost = redirection.Lost
+		f.Preview, _ = r.cluster.Failover(ctx, redirection) // the first step lists the error as an obstacle
+	}
 	if !run.Planned() {
 		f.Failed, _ = failedSince(status, plan.Services, run.From)
 	} else if len(x.work(StepFence).actions) > 0 {
@@ -86,8 +87,11 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 func (f *Forecast) expectOutage(all records, p *Plan) {
 	f.Outage = p.RollbackAfter
 	for _, r := range all.runs {
-		if r.Plan == p.Name && r.Planned() && r.Duration() > 0 {
+		if r.sameObject(f.Request) && r.Planned() && r.Duration() > 0 {
 			f.Outage, f.LastRun = r.Duration()-r.Outage.TTL, r.ID
+			if r.Database != "" {
+				f.Outage = r.BlockedFor()
+			}
 		}
 	}
 }
@@ -135,7 +139,7 @@ func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 	}
 	all, err := readRecords(ctx, r.cluster)
 	overlaps := func(run Run) bool { return !run.State.Final() || run.Ended.After(began) }
-	if slices.ContainsFunc(all.runs, func(run Run) bool { return overlaps(run) && p.shares(r.config().find(run.Plan)) }) {
+	if slices.ContainsFunc(all.runs, func(run Run) bool { return overlaps(run) && p.shares(r.config().planOf(run.Request)) }) {
 		return Forecast{}, err
 	}
 	return f, err

@@ -43,6 +43,7 @@ const (
 type Machine struct {
 	Run
 	rollbackAfter, timeout time.Duration
+	handsOver              bool // the target belongs to the pair of a database
 
 	// The other fields are not stored. Another owner begins with their zero values.
 	apply    bool      // the change of the current step is next
@@ -84,6 +85,7 @@ func withoutReasons(r Run) Run {
 
 func newMachine(r Run, p Plan) *Machine {
 	m := &Machine{Run: r, rollbackAfter: p.RollbackAfter, timeout: p.Timeout}
+	m.handsOver = slices.ContainsFunc(p.Databases, func(d Database) bool { return paired(&d, r.To) })
 	m.undo = m.lastStep()
 	return m
 }
@@ -99,14 +101,15 @@ func (m *Machine) lastStep() int {
 }
 
 // TakeOver makes another node the owner. It repeats the steps since the last step that can't be
-// reverted, because their conditions may have changed.
+// reverted, because their conditions may have changed. After the step redirect, that could undo an
+// automatic failover.
 func (m *Machine) TakeOver(node policy.NodeID) {
 	m.Owner, m.Term, m.Version = node, m.Term+1, 0
 	first := 1 // the first step changes nothing
 	if !m.Promoting.IsZero() {
 		first = max(first, m.position(StepPromote))
 	}
-	if m.State == Running && m.position(m.Step) > first {
+	if m.State == Running && m.position(m.Step) > first && (!m.handsOver || m.Moved.IsZero()) {
 		m.Step = m.Sequence[first]
 	}
 }
@@ -126,6 +129,14 @@ func (m *Machine) PromotionStarted(now time.Time) {
 func (m *Machine) Collides(other string) {
 	if m.State == Running {
 		m.State, m.Problem = Paused, fmt.Sprintf("run %s moves the same services and started earlier: run pharos plan abort %s, or abort the other", other, m.ID)
+	}
+}
+
+// Overtaken records that a database has got another primary since the start of the run. Its checks
+// and confirmations no longer hold, so it is rolled back if that is still possible.
+func (m *Machine) Overtaken(reason string, now time.Time) {
+	if m.Promoting.IsZero() && (m.State == Running || m.State == Paused) {
+		m.rollBack(reason, now)
 	}
 }
 

@@ -32,7 +32,7 @@ func (r *Run) Options() []Option {
 		return list
 	}
 	add(Command{Action: "abort"}, "pharos plan abort "+r.ID, "undo all steps")
-	halfPromoted := r.Step == StepPromote && r.State == Paused && len(r.Databases) > 0
+	halfPromoted := r.Step == StepPromote && (r.State == Paused || r.Database != "") && len(r.Databases) > 0
 	moved := r.Step == StepVerify || r.Step == StepRedirect || halfPromoted
 	if moved && !r.State.Final() {
 		effect := "move everything back"

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -67,6 +68,26 @@ func (r *Runner) RecordPromotion(ctx context.Context, database string, site poli
 		p.Started = after
 	}
 	return p.store(ctx, r.cluster, "machine", false)
+}
+
+// overtaken reports whether the pair of a database has got another primary since the start of a run.
+func (r *Run) overtaken(d *Database, last Primary) bool {
+	return paired(d, last.Site) && last.Run != r.ID && last.Started.After(cmp.Or(r.Precedence, r.Started))
+}
+
+// failedOver returns the reason why a run must not continue after a promotion in a pair, or "". A
+// rescue continues if that has promoted its own target.
+func (r records) failedOver(run *Run, p Plan) string {
+	for _, d := range p.Databases {
+		if last := r.primaries[d.Name]; run.overtaken(&d, last) && (run.Planned() || last.Site != run.To) {
+			return last.meanwhile() + ": see pharos databases"
+		}
+	}
+	return ""
+}
+
+func (p Primary) meanwhile() string {
+	return fmt.Sprintf("%s has moved to %s meanwhile (%s)", p.Database, p.Site, cmp.Or(p.Run, "automatic failover"))
 }
 
 // sitesBesides returns the sites of all members of a database but one.

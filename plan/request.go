@@ -61,10 +61,10 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 	if run.Owner, err = cfg.firstOwner(status, &run); err != nil {
 		return run, err
 	}
-	run.ID = plan.Name + "-" + strings.ToLower(rand.Text()[:4])
+	run.ID = q.Name() + "-" + strings.ToLower(rand.Text()[:4])
 	run.Precedence = all.precedence(*plan, run.Started)
 	for _, other := range all.runs {
-		if !other.State.Final() && plan.shares(cfg.find(other.Plan)) {
+		if run.competes(&other, cfg) {
 			if other.To == run.To && !other.promoted() {
 				run.Blocked = other.Blocked // a rollback of this run must lift the fence
 			}
@@ -103,13 +103,10 @@ func (r *Runner) ready(ctx context.Context, plan Plan, run Run) Condition {
 // newRun returns the record of a run that has not started.
 func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run, error) {
 	run := Run{Request: q, Author: q.Author, Sequence: moveSequence, State: Running, Step: StepCheck, Started: time.Now().UTC().Truncate(time.Millisecond)}
-	plan := cfg.find(q.Plan)
-	if plan == nil {
-		return nil, run, refuse(ErrUnknown, "there is no plan %s: see pharos plan list", q.Plan)
+	if err := cfg.validate(q); err != nil {
+		return nil, run, err
 	}
-	if q.Unplanned && q.Kind != Failback {
-		return nil, run, refuse(ErrInvalid, "found an unplanned %s, expected a failback: only that has both forms", q.Kind)
-	}
+	plan := cfg.planOf(q)
 	status, err := r.cluster.State(ctx)
 	if err != nil {
 		return nil, run, err
@@ -122,9 +119,31 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 	if run.Planned() && len(plan.Databases)+len(plan.Datasets)+len(plan.Fence.Exec) > 0 {
 		run.Sequence = preparedSequence
 	}
+	if q.Database != "" {
+		run.withinPair(&plan.Databases[0])
+	}
 	run.setTTL(status, plan)
 	run.Outage.Goal = plan.RTO
 	return plan, run, nil
+}
+
+// validate returns an error unless planOf has a plan for a request, which can run in that form.
+func (c Config) validate(q Request) error {
+	switch d := c.pair(q.Database); {
+	case q.Unplanned && q.Kind != Failback:
+		return refuse(ErrInvalid, "found an unplanned %s, expected a failback: only that has both forms", q.Kind)
+	case q.Database == "" && c.find(q.Plan) == nil:
+		return refuse(ErrUnknown, "there is no plan %s: see pharos plan list", q.Plan)
+	case q.Database == "":
+	case d == nil:
+		return refuse(ErrUnknown, "there is no database %s with the key failover: see pharos databases", q.Database)
+	case q.Kind == Failback:
+		return refuse(ErrInvalid, "found a failback of a database, expected a switchover or a failover")
+	case !paired(d, q.Site):
+		return refuse(ErrInvalid, "found the site %q, expected %s or %s, which have the pair of %s. Only a plan moves it to another metro: see pharos plan list",
+			q.Site, d.Failover.Pair[0], d.Failover.Pair[1], d.Name)
+	}
+	return nil
 }
 
 // setTTL records the TTLs of the answers. A planned run lowers them before it begins.
@@ -163,16 +182,25 @@ func (r *Run) mayBegin(all records, cfg Config) error {
 	return nil
 }
 
+// competes reports whether another run has not ended, and moves the same services or databases. A run
+// within a pair leaves a plan alone that only has to finish its copies or its rollback.
+func (r *Run) competes(other *Run, cfg Config) bool {
+	finishes := r.Database != "" && other.Database == "" && (!other.Moved.IsZero() || other.State == RollingBack)
+	plan := cfg.planOf(r.Request)
+	return !other.State.Final() && !finishes && plan != nil && plan.shares(cfg.planOf(other.Request))
+}
+
 // replaces returns an error if another run of the same services must end before r can begin. An
 // unplanned run replaces any run, unless an abort has the same result. Every run replaces a run that only waits for copies. A failback
 // also replaces a run whose services do not work at the target, unless that run has moved databases.
 func (r *Run) replaces(other *Run, cfg Config) error {
-	plan := cfg.find(r.Plan)
-	back := r.Plan == other.Plan && slices.Contains(other.From, r.To)
+	plan := cfg.planOf(r.Request)
+	back := r.sameObject(other.Request) && slices.Contains(other.From, r.To)
 	cancelable := other.State != RollingBack && !other.Blocked.IsZero() && other.Promoting.IsZero()
 	switch {
-	case other.State.Final(), !plan.shares(cfg.find(other.Plan)), other.Step == StepProtect:
+	case !r.competes(other, cfg), other.Step == StepProtect:
 		return nil
+	case r.Database != "" && other.Database == "": // r would leave its services and datasets halfway
 	case back && cancelable && !r.Planned(): // a rollback of r would not lift the fence of the other run
 		return refuse(ErrConflict, "%s %s has not promoted %s yet. To return without a loss, run pharos plan abort %s", other.Kind, other.ID, other.To, other.ID)
 	case !r.Planned():

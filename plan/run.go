@@ -1,11 +1,13 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Step is one condition of a run.
@@ -62,13 +64,23 @@ func (s State) Final() bool {
 
 // Request starts a run.
 type Request struct {
-	Plan      string `json:"plan"`
+	Plan string `json:"plan,omitempty"`
+	// Database is set instead of Plan for a run that moves only this database, within its pair, to Site.
+	Database string        `json:"database,omitempty"`
+	Site     policy.SiteID `json:"site,omitempty" maxLength:"63" doc:"for a database: the site of the member that becomes the primary"`
+
 	Kind      Kind   `json:"kind" enum:"switchover,failover,failback"`
 	Unplanned bool   `json:"unplanned,omitempty" doc:"failback only: the target is lost, so it is not needed"`
 	Author    string `json:"-"`
 	Reason    string `json:"reason" maxLength:"500" doc:"reason for the run"`
 	DataLoss  bool   `json:"data_loss,omitempty" doc:"accept a loss of data that is unknown or misses the RPO (--break-glass data-loss)"`
 }
+
+// Name returns the name of the plan or the database.
+func (q Request) Name() string { return cmp.Or(q.Database, q.Plan) }
+
+// sameObject reports whether two requests name the same plan or the same database.
+func (q Request) sameObject(o Request) bool { return q.Plan == o.Plan && q.Database == o.Database }
 
 // Run is the record of one execution of a plan.
 type Run struct {
@@ -148,6 +160,8 @@ type Outage struct {
 	TTL      time.Duration `json:"ttl_ns"`            // of the answers during the run
 	OldTTL   time.Duration `json:"old_ttl_ns"`        // of the answers before it
 	Goal     time.Duration `json:"goal_ns,omitempty"` // RTO of the plan when the run started; 0 if it has none
+	// Waits reports that the new primary of a pair acknowledges no commit until the other member is its replica.
+	Waits bool `json:"waits,omitempty"`
 }
 
 // Command changes a run.
@@ -161,6 +175,9 @@ type Command struct {
 	// The command has no effect if the run asks for more by now.
 	Question *Question `json:"question,omitempty"`
 }
+
+// Objects returns the names of the services of a run, or that of its only database.
+func (r *Run) Objects() string { return cmp.Or(r.Database, words.Join(r.Services, ", ")) }
 
 // Planned reports whether the run needs both sides and loses no data.
 func (r *Run) Planned() bool { return r.Kind != Failover && !r.Unplanned }
@@ -242,6 +259,14 @@ func (r *Run) Waiting(now time.Time) *StepRecord {
 		return nil
 	}
 	return s
+}
+
+// BlockedFor returns the time from the start of the fence until the target accepted writes, or 0.
+func (r *Run) BlockedFor() time.Duration {
+	if r.Blocked.IsZero() || !r.promoted() {
+		return 0
+	}
+	return r.record(StepPromote).Ended.Sub(r.Blocked)
 }
 
 // Duration returns the time without service: from the first failed check, or from the fence in a

@@ -87,6 +87,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	background.Go(ctx, func() { r.checkPlans(ctx) })
 	background.Go(ctx, func() { r.guard(ctx) })
 	background.Go(ctx, func() { r.watchErrant(ctx) })
+	background.Go(ctx, func() { r.completeClaims(ctx) })
 	tick := time.NewTicker(readInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
@@ -168,7 +169,7 @@ func (r *Runner) follow(ctx context.Context, all records) {
 			<-d.done
 			d = nil
 		}
-		plan := cfg.find(run.Plan)
+		plan := cfg.planOf(run.Request)
 		settling := run.Started.Before(r.awake) && time.Since(r.awake) < settleTime
 		if d != nil || settling || !run.executable(plan) {
 			continue
@@ -261,7 +262,10 @@ func (r *Runner) obey(ctx context.Context, m *Machine, plan Plan) {
 	if m.Promoting.IsZero() && !m.Reopened && all.promotionStarted(plan, m.To) {
 		m.PromotionStarted(time.Now())
 	}
-	if other := all.earlier(m.Run, plan, r.config()); other != "" {
+	if reason := all.failedOver(&m.Run, plan); reason != "" {
+		m.Overtaken(reason, time.Now())
+	}
+	if other := all.earlier(m.Run, r.config()); other != "" {
 		m.Collides(other)
 	}
 	if c, given := all.newCommand(m.Run); err == nil && given {

@@ -79,9 +79,12 @@ func (w *world) write() {
 	for _, id := range allSites {
 		s := w.sites[id]
 		acceptsAnyway := w.without == withoutFence && s.up() && s.source == ""
-		if (s.writable() || acceptsAnyway) && (!s.unfenced || id == w.answer) {
+		if (s.writable() || acceptsAnyway) && (!s.unfenced || id == w.answer && !w.pair) && w.confirms(s) {
 			open = append(open, id)
 			w.commit(s.server, true)
+			if w.waits(s) {
+				w.partner(s).log = s.log
+			}
 		}
 	}
 	if len(open) > 1 {

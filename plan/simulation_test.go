@@ -22,6 +22,7 @@ type schedule struct {
 	engine  database.Engine
 	kind    Kind            // of the first run
 	lost    []policy.SiteID // sites that lose their power before a failover
+	pair    bool            // the database has automatic failover in the city
 	faults  []fault
 	without protection // that this world lacks; "" if it has all
 }
@@ -206,7 +207,9 @@ func (w *world) abortAfter(d time.Duration) {
 
 // execute starts a run as soon as that is possible, and attends it to its end.
 func (w *world) execute(ctx context.Context, q Request) (run Run) {
-	q.Plan, q.Author, q.Reason = "p", "ann", "a drill"
+	if q.Author, q.Reason = "ann", "a drill"; q.Database == "" {
+		q.Plan = "p"
+	}
 	var err error
 	for end := time.Now().Add(10 * time.Minute); !past(end) && !w.failed(); time.Sleep(time.Second) {
 		r := w.console()
@@ -349,6 +352,9 @@ func simulate(t *testing.T, s schedule, prepare func(*world), night func(context
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		w.running.Go(func() { w.run(ctx) })
+		if s.pair {
+			w.running.Go(func() { w.vote(ctx) })
+		}
 		time.Sleep(time.Second + tick/2) // the operator acts between two writes
 		night(ctx, w)
 		stop()

@@ -33,7 +33,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 	}
 	all := s.obstacles(ctx, status, found)
 	if !found.elsewhere && !s.unprotected(ctx) {
-		there := fmt.Sprintf("%s already runs at %s", words.Join(s.plan.Services, ", "), s.run.To)
+		there := fmt.Sprintf("%s already runs at %s", s.run.Objects(), s.run.To)
 		all = []words.Obstacle{words.NewObstacle(there, "to return, run "+s.run.reverse().command()).VitalIf(true)}
 	}
 	obstacles, warnings := s.run.weigh(all)
@@ -168,7 +168,7 @@ func (s checkStep) unhealthy(status policy.Status) []words.Obstacle {
 // unprotected reports whether an unplanned run can make missing copies, and no other run does.
 func (s checkStep) unprotected(ctx context.Context) bool {
 	all, err := readRecords(ctx, s.cluster)
-	other := func(r Run) bool { return r.ID != s.run.ID && r.Plan == s.run.Plan && !r.State.Final() }
+	other := func(r Run) bool { return r.ID != s.run.ID && r.sameObject(s.run.Request) && !r.State.Final() }
 	if err != nil || s.run.Planned() || slices.ContainsFunc(all.runs, other) {
 		return false
 	}

@@ -88,7 +88,7 @@ func TestReopenOnlyOnePrimary(t *testing.T) {
 	} {
 		r := newDatabases(&execution{plan: plan, run: &Run{To: "remote"}}).(*databases)
 		r.sets[0].others[0].state, r.sets[0].others[1].state = tt.a, tt.b
-		if m, err := r.reopenSource(t.Context(), r.sets[0], nil); fmt.Sprint(m, err) != tt.want {
+		if m, err := r.reopenSource(t.Context(), r.sets[0], Primary{}); fmt.Sprint(m, err) != tt.want {
 			t.Errorf("found %v, %v, expected %s", m, err, tt.want)
 		}
 		r.close()

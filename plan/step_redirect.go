@@ -15,6 +15,9 @@ import (
 type redirectStep work
 
 func (s redirectStep) condition() string {
+	if s.run.Database != "" { // the services that follow it need no order
+		return "all nodes have the same answers"
+	}
 	return fmt.Sprintf("all nodes answer %s with %s", words.Join(s.plan.Services, ", "), s.run.To)
 }
 
@@ -52,7 +55,7 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 	if !s.waited(StepRedirect, status.Now) { // the regular checks may not have found the target up yet
 		late = append(late, beside...)
 	}
-	answered := fmt.Sprintf("%d of %d nodes answer %s", len(status.Members)-len(unreachable)-len(waiting)-len(exposed), len(status.Members), s.answers(status))
+	answered := fmt.Sprintf("%d of %d nodes %s", len(status.Members)-len(unreachable)-len(waiting)-len(exposed), len(status.Members), s.answers(status))
 	c := join(answered, ": ", append(s.checkEach(ctx), unmet(late, "", "")))
 	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
 	if c.Met {
@@ -66,8 +69,11 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 	return c
 }
 
-// answers returns the sites in the answers of this node, such as "shop, pay with city-a; mail with city-b".
+// answers describes the answers of this node, such as "answer shop, pay with city-a; mail with city-b".
 func (s redirectStep) answers(status policy.Status) string {
+	if s.run.Database != "" {
+		return "have the same answers"
+	}
 	var order []string
 	services := map[string][]policy.ServiceID{}
 	for _, id := range s.plan.Services {
@@ -77,7 +83,7 @@ func (s redirectStep) answers(status policy.Status) string {
 		}
 		services[sites] = append(services[sites], id)
 	}
-	return strings.Join(words.Each(order, func(sites string) string { return words.Join(services[sites], ", ") + " with " + sites }), "; ")
+	return "answer " + strings.Join(words.Each(order, func(sites string) string { return words.Join(services[sites], ", ") + " with " + sites }), "; ")
 }
 
 // elsewhere returns the answered sites of the services whose answers lack the target; nil if there are none.
@@ -195,7 +201,7 @@ func (x *execution) redirection(status policy.Status, dryRun bool) Redirection {
 	if rest := x.unmoved(status); len(rest) > 0 {
 		r.Services = rest
 	}
-	if !x.run.Planned() && !status.HasQuorum {
+	if !x.run.Planned() && !status.HasQuorum && len(r.Services) > 0 {
 		r.Lost = unreachableSites(status)
 	}
 	return r

@@ -66,12 +66,12 @@ func (r records) newCommand(run Run) (stamped, bool) {
 }
 
 // earlier returns the ID of an unfinished run that moves the same services and started before r, or "".
-func (r records) earlier(run Run, p Plan, cfg Config) string {
+func (r records) earlier(run Run, cfg Config) string {
 	for _, other := range r.runs { // the oldest first
 		if other.ID == run.ID {
 			return ""
 		}
-		if !other.State.Final() && p.shares(cfg.find(other.Plan)) && !slices.Contains(run.Replaces, other.ID) {
+		if run.competes(&other, cfg) && !slices.Contains(run.Replaces, other.ID) {
 			return other.ID
 		}
 	}

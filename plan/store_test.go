@@ -33,14 +33,14 @@ func TestEarlierRun(t *testing.T) {
 		{"another service", []Run{run("mail", Running), run("shop", Running)}, ""},
 		{"it started later", []Run{run("shop", Running), run("all", Running)}, ""},
 	} {
-		got := records{runs: tc.others}.earlier(run("shop", Running), plans[1], Config{Plans: plans})
+		got := records{runs: tc.others}.earlier(run("shop", Running), Config{Plans: plans})
 		if got != tc.want {
 			t.Errorf("%s: found %q, expected %q", tc.name, got, tc.want)
 		}
 	}
 	next := run("shop", Running)
 	next.Replaces = []string{"all-1"}
-	if got := (records{runs: []Run{run("all", Running), next}}).earlier(next, plans[1], Config{Plans: plans}); got != "" {
+	if got := (records{runs: []Run{run("all", Running), next}}).earlier(next, Config{Plans: plans}); got != "" {
 		t.Errorf("found %q, although its end is only not known yet", got)
 	}
 }

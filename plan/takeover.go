@@ -52,7 +52,7 @@ func (q *quorumWatch) settled(quorum bool, now time.Time) bool {
 // sourceRollbackAt returns the time from which a node at the source rolls back the run of an unreachable
 // owner, or zero if none does. Only databases can keep that owner from a late promotion (ADR 35).
 func (c Config) sourceRollbackAt(run Run, status policy.Status, all records) time.Time {
-	p := c.find(run.Plan)
+	p := c.planOf(run.Request)
 	if p == nil || len(p.Databases) == 0 || !run.Planned() || !run.Promoting.IsZero() || all.promotionStarted(*p, run.To) || run.promoted() {
 		return time.Time{}
 	}

@@ -58,6 +58,8 @@ type world struct {
 	history    []string
 	violations []string
 
+	voters voters // only in a world with a pair
+
 	promotedAlone bool // the owner of a failover has begun the promotion while it reached no other node
 	undoneByNext  bool // a later owner has begun to roll that failover back
 }
@@ -101,6 +103,9 @@ func newWorld(s schedule) *world {
 		w.sites[id] = &site{id: id, server: &server{source: "city-a", fenced: !s.engine.PromotesLate}, balancer: id != "remote"}
 	}
 	w.sites["city-a"].source, w.sites["city-a"].fenced, w.files.source = "", false, "city-a"
+	if s.pair {
+		w.formPair(&db)
+	}
 	w.plan = Plan{
 		Name: "p", From: allSites[:2:2], To: "remote", Services: []policy.ServiceID{"shop"}, Databases: []Database{db}, Datasets: []replication.Dataset{photos},
 		TTLFloor: time.Second, RollbackAfter: 40 * time.Second, Timeout: 30 * time.Second,
@@ -147,9 +152,9 @@ func (w *world) violate(format string, args ...any) {
 
 func (w *world) boot(ctx context.Context, n *node) {
 	p := &process{node: n, w: w}
-	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}}, Cluster{
+	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}, Pairs: w.voters.pairs}, Cluster{
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
-		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p,
+		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Commit: p.commit,
 		Publish: func(context.Context, string, policy.SiteID) error { return nil }, // no service follows a database
 	}, slog.New(slog.DiscardHandler))
 	p.runner.host, p.runner.kinds = host{p.connect, p.dial, p.exec, w.executable}, w.kinds

@@ -17,7 +17,6 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
-	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (a *app) planCmd() *cobra.Command {
@@ -94,9 +93,14 @@ site is lost, or if the services do not work there after a switchover.
 	return cmd
 }
 
-// runPlan starts a run and shows its progress.
+// runPlan is startRun for a plan.
 func (a *app) runPlan(ctx context.Context, name string, f runFlags) error {
 	f.Plan = name
+	return a.startRun(ctx, f)
+}
+
+// startRun starts a run and shows its progress.
+func (a *app) startRun(ctx context.Context, f runFlags) error {
 	for _, rule := range f.breakGlass {
 		if rule != "data-loss" {
 			return usagef("--break-glass %s: expected data-loss", rule)
@@ -385,7 +389,8 @@ func (a *app) planAbortCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "abort [RUN]", Short: "Cancel a run and restore the state before it",
 		Long: `Accept writes at the source again, and undo the other steps. Once the promotion
-at the target has started, a run can't be canceled: return with 'pharos failback'.`,
+at the target has started, a run can't be canceled: return with
+'pharos failback', or within a pair with 'pharos databases switchover'.`,
 		Example:           "  pharos plan abort\n  pharos plan abort to-remote-7f3a",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completePlans(openRunIDs),
@@ -400,7 +405,7 @@ at the target has started, a run can't be canceled: return with 'pharos failback
 			err = a.followRun(ctx, c, run.ID)
 			if run, found := findRun(ctx, c, run.ID); found == nil && run.State == plan.RolledBack {
 				return a.printResult(run, func(p *page) {
-					p.linef("The %s was rolled back: %s did not move.", run.Kind, words.Join(run.Services, ", "))
+					p.linef("The %s was rolled back: %s did not move.", run.Kind, run.Objects())
 				})
 			}
 			return err

@@ -14,7 +14,7 @@ import (
 
 // forecast prints the result of a dry run.
 func (p *page) forecast(f plan.Forecast) {
-	p.linef("%s of %s from %s to %s", words.Capital(string(f.Kind)), f.Plan, words.Join(f.From, ", "), f.To)
+	p.linef("%s of %s from %s to %s", words.Capital(string(f.Kind)), f.Name(), words.Join(f.From, ", "), f.To)
 	t := newTable("", "STEP", "CONDITION", "NOW", "ACTION")
 	for _, s := range f.Steps {
 		now := cs(green, "yes")
@@ -40,7 +40,7 @@ func (p *page) forecast(f plan.Forecast) {
 		p.linef("%s %s", p.paint(red, "obstacle:"), o)
 	}
 	if len(f.Obstacles) == 0 {
-		p.linef("No obstacles. %s%s", outageForecast(f), rtoGoal(f.RTO))
+		p.linef("No obstacles.%s%s", words.Prefix(" ", outageForecast(f)), rtoGoal(f.RTO))
 	}
 	p.linef("%s Nothing was changed.", p.paint(bold, "Dry run."))
 }
@@ -49,6 +49,8 @@ func (p *page) forecast(f plan.Forecast) {
 func outageForecast(f plan.Forecast) string {
 	ttl := fmt.Sprintf("up to %s of DNS TTL", api.Duration(f.TTL))
 	switch {
+	case f.Database != "":
+		return blockedForecast(f)
 	case !f.Failed.IsZero():
 		return fmt.Sprintf("Outage so far: %s.", outageText(f.At.Sub(f.Failed)))
 	case f.Outage == 0:
@@ -73,7 +75,7 @@ func (p *page) openRuns(runs []plan.Run, now time.Time) {
 	}
 	p.heading("PLANS")
 	for _, r := range runs {
-		p.linef("  %s of %s to %s is %s in step %s%s", r.Kind, words.Join(r.Services, ", "), r.To, r.State, r.Step, words.Prefix(": ", r.Problem))
+		p.linef("  %s of %s to %s is %s in step %s%s", r.Kind, r.Objects(), r.To, r.State, r.Step, words.Prefix(": ", r.Problem))
 		p.linef("    by %s %s: %s", r.Author, ago(now, r.Started), r.Reason)
 		p.linef("    → pharos plan status %s", r.ID)
 	}
@@ -90,7 +92,8 @@ func (p *page) newSteps(run plan.Run, shown []plan.StepRecord) []plan.StepRecord
 			if s.Step == plan.StepRedirect && !run.Moved.IsZero() {
 				p.movedText(run)
 			}
-			if s.Step == plan.StepProtect && redirected && run.Planned() && len(run.Databases) > 0 {
+			stated := run.Database != "" && run.Compared() // at the end of step redirect
+			if s.Step == plan.StepProtect && redirected && run.Planned() && len(run.Databases) > 0 && !stated {
 				p.linef("%s", plannedLoss(run))
 			} else if s.Step == plan.StepProtect && redirected {
 				p.realLosses(run)
@@ -128,16 +131,19 @@ func outageText(d time.Duration) string {
 }
 
 func (p *page) movedText(run plan.Run) {
-	text := "No outage."
-	if d := run.Duration(); d > 0 {
-		text = "Outage: " + outageText(d) + run.OutageParts() + plan.GoalText("RTO", d, run.Outage.Goal) + "."
-	} else if !run.Planned() {
-		text = "The start of the outage is unknown."
+	text := newSites(run) + ". No outage."
+	switch d := run.Duration(); {
+	case run.Database != "":
+		text = movedInPair(run)
+	case d > 0:
+		text = newSites(run) + ". Outage: " + outageText(d) + run.OutageParts() + plan.GoalText("RTO", d, run.Outage.Goal) + "."
+	case !run.Planned():
+		text = newSites(run) + ". The start of the outage is unknown."
 	}
 	if run.Planned() {
 		text += " " + plannedLoss(run)
 	}
-	p.linef("%s. %s", newSites(run), text)
+	p.linef("%s", text)
 	for _, loss := range (plan.Question{Losses: run.Losses()}).Consequences() {
 		p.linef("%s", loss)
 	}
@@ -183,6 +189,7 @@ func plannedLoss(run plan.Run) string {
 }
 
 func (p *page) plans(all api.Plans) {
+	defer p.pairRuns(all.Runs)
 	if len(all.Plans) == 0 {
 		p.linef("No plans are configured: see docs/plans.md.")
 		return

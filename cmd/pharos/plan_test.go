@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
 )
 
 var (
@@ -76,11 +77,15 @@ func TestOptionsOfRuns(t *testing.T) {
 		{Kind: plan.Failover, Reason: `"$(fire)"`, DataLoss: true},
 		{Kind: plan.Failback},
 		{Kind: plan.Failback, Unplanned: true, DataLoss: true},
+		{Kind: plan.Switchover, Database: "orders", Site: "city-b"},
+		{Kind: plan.Failover, Database: "orders", Site: "city-b", DataLoss: true},
 	} {
-		q.Plan = "p"
+		if q.Database == "" {
+			q.Plan = "p"
+		}
 		for _, state := range []plan.State{plan.Running, plan.Paused, plan.RollingBack} {
 			for _, databases := range [][]string{nil, {"orders"}} {
-				r := plan.Run{ID: "p-1", Request: q, State: state, Problem: "not met", Databases: databases}
+				r := plan.Run{ID: "p-1", Request: q, From: []policy.SiteID{"city-a"}, State: state, Problem: "not met", Databases: databases}
 				for _, r.Step = range []plan.Step{plan.StepCheck, plan.StepStart, plan.StepFence, plan.StepSync, plan.StepPromote, plan.StepVerify, plan.StepRedirect, plan.StepProtect} {
 					if r.Step == plan.StepPromote {
 						r.Promoting = time.Unix(1, 0)

@@ -34,16 +34,18 @@ func (h handlers) registerPlans(api huma.API) {
 	register(api, newOperation(Operate, http.MethodPost, "/v1/plans/{plan}/dry-run", "plan-dry-run",
 		"Check all conditions of a run", "Changes nothing. Only nodes with the role plan can check.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *request) (plan.Forecast, error) {
-			in.Body.Plan, in.Body.Author = in.Plan, caller.Author
+			in.Body.Plan, in.Body.Database, in.Body.Site, in.Body.Author = in.Plan, "", "", caller.Author
 			return h.backend.DryRunPlan(ctx, in.Body)
 		})
 
 	register(api, newOperation(Approve, http.MethodPost, "/v1/plans/{plan}/runs", "plan-start",
 		"Start a run", "Stores the run. A node with the role plan at the new site executes it.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *request) (plan.Run, error) {
-			in.Body.Plan, in.Body.Author = in.Plan, caller.Author
+			in.Body.Plan, in.Body.Database, in.Body.Site, in.Body.Author = in.Plan, "", "", caller.Author
 			return h.backend.StartPlan(ctx, in.Body)
 		})
+
+	h.registerPairRuns(api)
 
 	type command struct {
 		Run  string `path:"run" maxLength:"80" example:"to-remote-7f3a"`
@@ -57,6 +59,34 @@ func (h handlers) registerPlans(api huma.API) {
 		})
 }
 
+func (h handlers) registerPairRuns(api huma.API) {
+	type request struct {
+		Database string `path:"database" minLength:"1" maxLength:"63" example:"orders"`
+		Body     plan.Request
+	}
+	register(api, newOperation(Operate, http.MethodPost, "/v1/databases/{database}/dry-run", "database-dry-run",
+		"Check all conditions of a switchover or failover within the pair of a database", "Changes nothing. Only nodes with the role plan can check.", http.StatusNotFound, http.StatusConflict),
+		func(ctx context.Context, caller Caller, in *request) (plan.Forecast, error) {
+			in.Body.Plan, in.Body.Database, in.Body.Author = "", in.Database, caller.Author
+			return h.backend.DryRunPlan(ctx, in.Body)
+		})
+
+	register(api, newOperation(Approve, http.MethodPost, "/v1/databases/{database}/runs", "database-start",
+		"Start a switchover or failover within the pair of a database", "Stores the run, which is listed and changed like that of a plan.", http.StatusNotFound, http.StatusConflict),
+		func(ctx context.Context, caller Caller, in *request) (plan.Run, error) {
+			in.Body.Plan, in.Body.Database, in.Body.Author = "", in.Database, caller.Author
+			return h.backend.StartPlan(ctx, in.Body)
+		})
+}
+
+// objectPath returns the path of the plan or the database of a request.
+func objectPath(r plan.Request) string {
+	if r.Database != "" {
+		return "/v1/databases/" + url.PathEscape(r.Database)
+	}
+	return "/v1/plans/" + url.PathEscape(r.Plan)
+}
+
 // Plans returns all plans and their runs.
 func (c *Client) Plans(ctx context.Context) (Plans, error) {
 	return get[Plans](ctx, c, "/v1/plans", nil)
@@ -64,12 +94,12 @@ func (c *Client) Plans(ctx context.Context) (Plans, error) {
 
 // DryRunPlan checks all conditions of a run.
 func (c *Client) DryRunPlan(ctx context.Context, r plan.Request) (plan.Forecast, error) {
-	return post[plan.Forecast](ctx, c, "/v1/plans/"+url.PathEscape(r.Plan)+"/dry-run", r)
+	return post[plan.Forecast](ctx, c, objectPath(r)+"/dry-run", r)
 }
 
 // StartPlan starts a run.
 func (c *Client) StartPlan(ctx context.Context, r plan.Request) (plan.Run, error) {
-	return post[plan.Run](ctx, c, "/v1/plans/"+url.PathEscape(r.Plan)+"/runs", r)
+	return post[plan.Run](ctx, c, objectPath(r)+"/runs", r)
 }
 
 // CommandPlan changes a run.

@@ -53,7 +53,7 @@ func (n *Node) StartPlan(ctx context.Context, q plan.Request) (plan.Run, error) 
 	}
 	run, err := n.plans.Start(ctx, q)
 	if err == nil {
-		n.record(ctx, cluster.Record{Who: q.Author, What: "plan", Subject: string(q.Kind) + " " + q.Plan + " (" + run.ID + ")", Why: q.Reason})
+		n.record(ctx, cluster.Record{Who: q.Author, What: "plan", Subject: string(q.Kind) + " " + q.Name() + " (" + run.ID + ")", Why: q.Reason})
 	}
 	return run, planError(err)
 }

@@ -50,7 +50,7 @@ func (s *state) runs() any {
 			continue
 		}
 		d := runData{
-			Mark: "order", Title: fmt.Sprintf("%s of %s to %s: %s", r.Kind, r.Plan, r.To, r.State), For: s.since(r.Started),
+			Mark: "order", Title: fmt.Sprintf("%s of %s to %s: %s", r.Kind, r.Name(), r.To, r.State), For: s.since(r.Started),
 			By: r.Author, Reason: r.Reason, Problem: r.Problem, Next: s.runStep(r),
 		}
 		if r.Question != nil {

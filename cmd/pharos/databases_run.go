@@ -1,0 +1,89 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/probe/lag"
+)
+
+// withPairRuns adds the commands that move a database within its pair.
+func (a *app) withPairRuns(databases *cobra.Command) *cobra.Command {
+	databases.AddCommand(a.pairRunCmd(plan.Switchover, &cobra.Command{
+		Short: "Make the other member of a pair the primary, without losing data",
+		Long: `Block writes at the primary, wait until the member at SITE has all data, and
+promote it. The former primary then becomes its replica. The pair must be in
+sync. If writes are blocked for 30s, everything is rolled back.`,
+		Example: `  pharos databases switchover orders --to city-b --dry-run
+  pharos databases switchover orders --to city-a --reason "CHG-310: city-a is repaired"`,
+	}), a.pairRunCmd(plan.Failover, &cobra.Command{
+		Short: "Promote a member of a pair that Pharos does not promote automatically",
+		Long: `Make the member at SITE the primary, although the other member is lost. The
+command states the data loss and asks for a confirmation. If the member may lack
+acknowledged commits, the failover takes effect once it has confirmed none for
+60s, so that sites which return can't undo it.`,
+		Example: `  pharos databases failover orders --to city-b --dry-run
+  pharos databases failover orders --to city-b --reason "INC-9: city-a is lost"`,
+	}))
+	return databases
+}
+
+func (a *app) pairRunCmd(kind plan.Kind, cmd *cobra.Command) *cobra.Command {
+	f := runFlags{Request: plan.Request{Kind: kind}}
+	cmd.Use, cmd.Args = string(kind)+" NAME --to SITE --reason REASON", requireArgs("NAME")
+	cmd.Long += "\n\n" + longRun
+	cmd.ValidArgsFunction = a.complete(func(s api.Status) []string {
+		return words.Each(s.Databases, func(d lag.Status) string { return d.Database })
+	})
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if f.Database = args[0]; f.Database == "" || f.Site == "" {
+			return usagef("expected NAME --to SITE")
+		}
+		return a.startRun(cmd.Context(), f)
+	}
+	f.add(cmd)
+	cmd.Flags().StringVar((*string)(&f.Site), "to", "", "the `site` whose member becomes the primary")
+	a.completeFlag(cmd, "to", sites)
+	return cmd
+}
+
+// blockedForecast describes the time for which a run within a pair blocks writes; "" for a failover.
+func blockedForecast(f plan.Forecast) string {
+	switch {
+	case f.Kind == plan.Failover:
+		return ""
+	case f.LastRun == "":
+		return fmt.Sprintf("Writes are blocked until the promotion, or until a rollback after %s.", api.Duration(f.Outage))
+	}
+	return fmt.Sprintf("Writes were blocked for %s in %s.", outageText(f.Outage), f.LastRun)
+}
+
+// movedInPair describes the result of a run within a pair.
+func movedInPair(run plan.Run) string {
+	text := fmt.Sprintf("%s: now at %s.", run.Database, run.To)
+	if d := run.BlockedFor(); d > 0 && run.Planned() {
+		text += fmt.Sprintf(" Writes were blocked for %s.", outageText(d))
+	}
+	if run.Outage.Waits {
+		text += fmt.Sprintf(" Commits wait until %s is its replica (without_replica: wait).", run.From[0])
+	}
+	return text
+}
+
+// pairRuns lists the last run within the pair of each database.
+func (p *page) pairRuns(runs []plan.Run) {
+	last := map[string]string{}
+	for _, r := range runs {
+		last[r.Database] = r.ID
+	}
+	for _, r := range runs {
+		if r.Database != "" && last[r.Database] == r.ID {
+			p.linef("Last run of the database %s: %s to %s, %s, %s", r.Database, r.ID, r.To, r.State, ago(time.Now(), r.Started))
+		}
+	}
+}

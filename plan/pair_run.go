@@ -1,0 +1,159 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/promotion/register"
+)
+
+// A switchover or failover within a pair is a run of an implicit plan, which has only that database.
+
+const (
+	pairRollbackAfter = 30 * time.Second
+	pairTimeout       = 5 * time.Minute
+	// quietTime is the time without confirmed commits after which the voters claim no member of a free
+	// register any more.
+	quietTime = 60 * time.Second
+)
+
+// planOf returns the plan that a request executes, or nil if the configuration has none.
+func (c Config) planOf(q Request) *Plan {
+	if q.Database == "" {
+		return c.find(q.Plan)
+	}
+	d := c.pair(q.Database)
+	if d == nil || !paired(d, q.Site) {
+		return nil
+	}
+	return &Plan{
+		From: []policy.SiteID{d.Failover.Other(q.Site)}, To: q.Site, Databases: []Database{*d},
+		RollbackAfter: pairRollbackAfter, Timeout: pairTimeout,
+	}
+}
+
+// withinPair adapts a new run to its implicit plan. The rule data-loss does not apply to a failover:
+// it is only needed when a loss is possible, and the operator confirms that.
+func (r *Run) withinPair(d *Database) {
+	r.Sequence = slices.DeleteFunc(slices.Clone(r.Sequence), func(s Step) bool { return s == StepStart || s == StepVerify })
+	r.DataLoss, r.Outage.Waits = !r.Planned(), d.Failover.NeverAlone
+}
+
+// assessPair adds the state of a database whose target belongs to its pair.
+func (r *databases) assessPair(ctx context.Context, s replicaSet, all records, a *assessment) {
+	partner := s.partner()
+	if !r.run.Planned() { // a repeated failover gives up the data of a former primary, or ends the waiting
+		former := slices.ContainsFunc(s.others, func(m *member) bool { return m.is(database.Primary) })
+		a.elsewhere = a.elsewhere || former || s.waitsInVain()
+	}
+	if s.Failover.NeverAlone && !partner.is(database.Replica) {
+		a.warnings = append(a.warnings, fmt.Sprintf("commits at %s will wait until %s is its replica (without_replica: wait)", r.run.To, partner.Site))
+	}
+	if s.target.err != nil || r.run.Database == "" && !r.run.Planned() {
+		return
+	}
+	if at := all.primaries[s.Name].Site; r.run.Database != "" && at != "" && !paired(s.Database, at) {
+		a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s runs at %s, in another metro", s.Name, at),
+			"return with the failback of a plan, see pharos plan list").VitalIf(true))
+		return
+	}
+	now, err := r.claimable(ctx, s)
+	switch {
+	case !r.run.Planned():
+		r.quiet.needless = err == nil
+		if end := r.quietEnd(s); time.Now().Before(end) {
+			a.warnings = append(a.warnings, fmt.Sprintf("the failover takes effect at %s at the earliest, after 60s without confirmed commits", timeOfDay(end)))
+		}
+	case errors.Is(err, errNoMajority):
+		a.obstacles = append(a.obstacles, words.NewObstacle(err.Error(), "start the nodes with the role plan, see pharos cluster status"))
+	case r.run.Database == "" || !partner.is(database.Primary): // it has other obstacles
+	case err != nil || now.State != register.Free || partner.state.Required == 0:
+		a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("the pair of %s is not in sync", s.Name),
+			"wait until an automatic failover is possible, see pharos databases"))
+	}
+}
+
+// claimable returns the register of a database, and an error unless it allows an ordinary claim of the target.
+func (r *databases) claimable(ctx context.Context, s replicaSet) (register.Register, error) {
+	claim, err := s.target.claim(ctx)
+	if err != nil {
+		return register.Register{}, err
+	}
+	now, err := r.cluster.commit(ctx, register.Change{Database: s.Name, Kind: register.Read})
+	if err == nil {
+		_, err = now.Apply(claim, now.Token)
+	}
+	return now, err
+}
+
+// complete reports whether the target of a failover has all commits that the lost primary has
+// acknowledged. A catch-up would add nothing to them, and can cost its right to an ordinary claim.
+func (r *databases) complete(s replicaSet) bool { return r.quiet.needless && s.partner().err != nil }
+
+// withoutBound removes the limit of a loss if the other member of the pair may have run alone. It has
+// then accepted writes while this node could not reach it.
+func (r *databases) withoutBound(l policy.Loss) policy.Loss {
+	switch {
+	case r.run.Database == "" || r.run.Planned() || r.quiet.needless:
+	case l.Condition == policy.LossSourceFailed:
+		return policy.Loss{Object: l.Object, Condition: policy.LossNoPrimary, Since: l.Since}
+	case l.Condition == policy.LossIsPrimary && !r.sets[0].partner().is(database.Replica):
+		return policy.Loss{Object: l.Object, Condition: policy.LossDiverged, Sites: r.run.From}
+	}
+	return l
+}
+
+// quietPeriod measures the time since the target of a failover last confirmed a commit.
+type quietPeriod struct {
+	needless bool      // the register allows an ordinary claim
+	began    time.Time // zero before the first measurement
+	received string    // the position of the target then
+}
+
+// quietEnd returns the earliest time of a failover within a pair, or zero if it need not wait. Until
+// then, voters that are cut off from this node could claim the other member, unless the run can fence that.
+func (r *databases) quietEnd(s replicaSet) time.Time {
+	q, received := &r.quiet, fmt.Sprint(s.target.state.Received)
+	if q.needless || s.partner().err == nil {
+		return time.Time{}
+	}
+	beforeSync := r.run.position(r.run.Step) < r.run.position(StepSync) // that step can copy from a third member
+	switch last := findLag(r.cluster.Lag(), s.Name).Member(string(s.partner().Site)); {
+	case q.began.IsZero() && !last.Known() && last.Reason != lag.NotMeasured:
+		q.began = cmp.Or(last.Since, time.Now())
+	case q.began.IsZero(), beforeSync && received != q.received:
+		q.began = time.Now()
+	}
+	q.received = received
+	return q.began.Add(quietTime)
+}
+
+// confirmationDelay returns the reason why the confirmation for unreachable members is not in effect yet, or "".
+func (r *databases) confirmationDelay(ctx context.Context) string {
+	if r.run.Database == "" {
+		return r.sessionsRemain()
+	}
+	s := r.sets[0]
+	if s.target.err != nil {
+		return s.target.outage().String()
+	}
+	if r.run.Step == StepFence {
+		_, err := r.claimable(ctx, s)
+		r.quiet.needless = err == nil
+	}
+	switch wait := time.Until(r.quietEnd(s)); {
+	case r.quiet.needless: // the other member waits, whichever session opens it
+		return ""
+	case wait > 0:
+		return fmt.Sprintf("%s must confirm no commits for another %s, so that sites which return can't undo this failover", s.target, wait.Round(time.Second))
+	}
+	return r.sessionsRemain()
+}

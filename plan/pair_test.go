@@ -1,0 +1,256 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/promotion/register"
+)
+
+func within(kind Kind, to policy.SiteID) Request {
+	return Request{Kind: kind, Database: "orders", Site: to, Reason: "r"}
+}
+
+// pairNight simulates a world with a pair. The texts that night returns must contain the expected ones.
+func pairNight(t *testing.T, engine database.Engine, faults []fault, night func(context.Context, *world) []string, expected ...string) {
+	t.Helper()
+	var texts []string
+	w := simulate(t, schedule{engine: engine, pair: true, faults: faults}, nil, func(ctx context.Context, w *world) { texts = night(ctx, w) })
+	w.expect(t, texts, expected...)
+}
+
+// judgePair checks that the pair is in sync with its primary at a site, and has lost no more than was stated.
+func (w *world) judgePair(primary policy.SiteID) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s, now := w.sites[primary], w.voters.register
+	if !s.writable() || !w.waits(s) || !w.confirms(s) || now.State != register.Free || now.Site != primary {
+		w.violate("the pair is not in sync with the primary %s: %+v", primary, now)
+	}
+	for id, x := range w.written {
+		stated := slices.ContainsFunc(w.accepted, func(l policy.Loss) bool {
+			bounded := l.Known || l.Condition == policy.LossSourceFailed
+			return !x.at.Before(l.Since) && (!bounded || !x.at.After(l.Failed))
+		})
+		if _, has := slices.BinarySearch(s.log, id); x.acknowledged && !has && !stated {
+			w.violate("%s lacks the write at %s", primary, x.at.Sub(w.began))
+		}
+	}
+}
+
+// await returns the newest record of a run as soon as it matches, or after five minutes.
+func (w *world) await(ctx context.Context, id string, matches func(Run) bool) (run Run) {
+	for end := time.Now().Add(5 * time.Minute); !matches(run) && !past(end); time.Sleep(tick) {
+		all, _ := readRecords(ctx, w.console().cluster)
+		run, _ = all.find(id)
+	}
+	return run
+}
+
+func ended(r Run) bool { return r.State.Final() }
+
+// confirmed starts a run, and confirms its first question without any other action.
+func (w *world) confirmed(ctx context.Context, q Request) Run {
+	run, err := w.console().Start(ctx, q)
+	if run = w.await(ctx, run.ID, func(r Run) bool { return err != nil || r.Question != nil }); run.Question != nil {
+		err = w.console().Command(ctx, Command{Run: run.ID, Action: "confirm", Question: run.Question})
+		w.locked(func() { w.accepted = append(w.accepted, run.Question.Losses...) })
+	}
+	if err != nil {
+		w.locked(func() { w.violate("%s: %v", q.command(), err) })
+	}
+	return run
+}
+
+func (w *world) stopServer(id policy.SiteID, d time.Duration) {
+	w.locked(func() { w.sites[id].shutDown(time.Now().Add(d)) })
+}
+
+// TestPairSwitchover goes there and back. It does not depend on the third member.
+func TestPairSwitchover(t *testing.T) {
+	for _, engine := range database.Engines() {
+		pairNight(t, engine, nil, func(ctx context.Context, w *world) (texts []string) {
+			for _, to := range []policy.SiteID{"city-b", "city-a"} {
+				run := w.execute(ctx, within(Switchover, to))
+				w.judgePair(to)
+				if d := run.BlockedFor(); d <= 0 || d > time.Second || !run.Compared() || len(run.Confirmed) > 0 {
+					t.Errorf("%s to %s: blocked writes for %s, searched %q, confirmed %v", engine, to, d, run.Searched, run.Confirmed)
+				}
+				texts = append(texts, recordTexts(run)...)
+				w.stopServer("remote", time.Hour)
+			}
+			return texts
+		}, "done: ", "fence ok: orders accepts no writes at city-a", "promote ok: orders accepts writes at city-b", "redirect ok: 4 of 4 nodes have the same answers",
+			"protect ok: orders copied from city-b: orders at city-b waits for city-a", "done: ", "orders at city-a waits for city-b")
+	}
+}
+
+func TestPairRequestsAreChecked(t *testing.T) {
+	pairNight(t, database.MariaDB, nil, func(ctx context.Context, w *world) (texts []string) {
+		try := func(q Request) {
+			_, err := w.console().Start(ctx, q)
+			texts = append(texts, fmt.Sprint(err))
+		}
+		try(Request{Kind: Switchover, Database: "pay", Site: "city-b", Reason: "r"})
+		try(within(Switchover, "remote"))
+		try(within(Failback, "city-b"))
+		try(Request{Kind: Failover, Database: "orders", Site: "city-b"})
+		try(within(Switchover, "city-a"))
+		w.locked(func() { w.voters.register.State = register.Unknown })
+		try(within(Switchover, "city-b"))
+		w.execute(ctx, Request{Kind: Switchover})
+		try(within(Failover, "city-b"))
+		return texts
+	}, "there is no database pay with the key failover", `found the site "remote", expected city-a or city-b`, "found a failback of a database",
+		`a failover needs a reason: pharos databases failover orders --to city-b --reason "database orders"`,
+		`orders already runs at city-a: to return, run pharos databases switchover orders --to city-b --reason "return"`,
+		"the pair of orders is not in sync", "orders runs at remote, in another metro")
+}
+
+// TestPairSchedules runs switchovers within the pair, and plans that leave it and return, under random faults.
+func TestPairSchedules(t *testing.T) {
+	first := soak.Number(t, "PHAROS_SEED", 1)
+	for seed := first; seed < first+soak.Number(t, "PHAROS_SCHEDULES", 1); seed++ {
+		s := randomSchedule(seed)
+		s.pair, s.kind, s.lost = true, Switchover, nil
+		w := simulate(t, s, func(w *world) { w.voters.manual = true }, func(ctx context.Context, w *world) {
+			at := policy.SiteID("city-a")
+			for _, q := range []Request{within(Switchover, "city-b"), {Kind: Switchover}, {Kind: Failback}}[seed%2:] {
+				if q.Kind == Failback && at != "remote" {
+					break
+				}
+				if run := w.execute(ctx, q); !run.Moved.IsZero() {
+					at = run.To
+				}
+			}
+			if time.Sleep(15 * time.Second); at != "remote" {
+				w.judgePair(at)
+			}
+		})
+		if len(w.violations) > 0 {
+			t.Error(w.report())
+		}
+	}
+}
+
+// TestPairFailover loses the primary of a pair that the voters may not fail over.
+func TestPairFailover(t *testing.T) {
+	for _, tt := range []struct {
+		name     string
+		before   func(*world)
+		off      []policy.SiteID
+		waits    bool
+		expected []string
+	}{
+		{"an ordinary claim is possible", func(*world) {}, allSites[:1], false, []string{"Real data loss: none"}},
+		{"the primary ran alone", func(w *world) {
+			w.stopServer("city-b", 10*time.Second)
+			time.Sleep(9 * time.Second)
+			w.stopServer("remote", 0)
+			w.locked(func() { w.sites["remote"].source = "city-b"; w.sites["remote"].log = w.sites["city-b"].log })
+		}, allSites[:1], true, []string{"The time at which the primary failed is unknown", "Real data loss: orders at city-a has transactions that city-b lacks"}},
+		{"the voters have no majority", func(*world) {}, []policy.SiteID{"city-a", "remote"}, true, []string{"Real data loss: none"}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			pairNight(t, database.PostgreSQL, nil, func(ctx context.Context, w *world) []string {
+				w.locked(func() { w.voters.manual = true })
+				tt.before(w)
+				failed := time.Now()
+				w.locked(func() {
+					for _, id := range tt.off {
+						w.switchOff(id)
+					}
+				})
+				time.Sleep(voteExpiry + time.Second)
+				run := w.await(ctx, w.confirmed(ctx, within(Failover, "city-b")).ID, func(r Run) bool { return !r.Moved.IsZero() })
+				if took := run.Promoting.Sub(failed); tt.waits != (took >= quietTime) || took > quietTime+5*time.Second || !tt.waits && took > 15*time.Second {
+					t.Errorf("the promotion began %s after the failure", took)
+				}
+				time.Sleep(2 * time.Second)
+				var claimed bool
+				w.locked(func() { claimed = w.voters.register.Site == "city-b" })
+				if held := w.console().Holds(ctx, "orders"); held == claimed || claimed != (len(tt.off) == 1) {
+					t.Errorf("the register names city-b: %t; claims are forbidden: %t", claimed, held)
+				}
+				w.locked(w.repair)
+				run = w.await(ctx, run.ID, ended)
+				w.judgePair("city-b")
+				return append(recordTexts(run), words.Each(run.RealLosses, func(l RealLoss) string { return "Real data loss: " + l.String() })...)
+			}, tt.expected...)
+		})
+	}
+}
+
+// TestFailoverToReplacedPrimary must state the loss of all changes since the automatic promotion.
+func TestFailoverToReplacedPrimary(t *testing.T) {
+	pairNight(t, database.MariaDB, nil, func(ctx context.Context, w *world) []string {
+		w.stopServer("city-a", 10*time.Second)
+		time.Sleep(9 * time.Second)
+		w.stopServer("city-b", time.Hour)
+		time.Sleep(5 * time.Second)
+		f, _ := w.console().DryRun(ctx, within(Failover, "city-a"))
+		return f.Steps[0].Now.Question.Consequences()
+	}, "the failover takes effect at 00:01:10 at the earliest", "orders: all changes made at city-b since 2000-01-01 00:00:03")
+}
+
+// TestAutomaticFailoverDuringPlan loses the primary before the fence of a switchover, during its fence,
+// and while the failback waits for the remote member.
+func TestAutomaticFailoverDuringPlan(t *testing.T) {
+	for _, tt := range []struct {
+		name     string
+		kind     Kind
+		faults   []fault
+		expected []string
+	}{
+		{
+			"before the fence", Switchover,
+			[]fault{{call: "start", number: 1, effect: "restart", site: "city-a", length: 20 * time.Second}},
+			[]string{"rolled back: orders has moved to city-b meanwhile (automatic failover)"},
+		},
+		{
+			"in a rollback", Switchover,
+			[]fault{{call: "fence", number: 1, effect: "restart", site: "city-a", length: 70 * time.Second}},
+			[]string{"rolled back: writes were blocked for 40s"},
+		},
+		{"in protect", Failback, []fault{
+			{call: "redirect", number: 2, effect: "restart", site: "remote", length: 30 * time.Second},
+		}, []string{"partially done: ", "Warning: orders has moved to city-b meanwhile (automatic failover)"}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			pairNight(t, database.PostgreSQL, tt.faults, func(ctx context.Context, w *world) []string {
+				if tt.kind == Failback {
+					w.execute(ctx, Request{Kind: Switchover})
+				}
+				run, _ := w.console().Start(ctx, Request{Plan: "p", Kind: tt.kind, Reason: "r"})
+				if tt.kind == Failback {
+					w.await(ctx, run.ID, func(r Run) bool { return r.Step == StepProtect })
+					time.Sleep(5 * time.Second)
+					w.locked(func() { w.switchOff("city-a") }) // with the owner, which continues the run after its return
+					time.Sleep(10 * time.Second)
+					w.locked(w.repair)
+				}
+				run = w.await(ctx, run.ID, ended)
+				time.Sleep(30 * time.Second)
+				w.judgePair("city-b")
+				return recordTexts(run)
+			}, tt.expected...)
+		})
+	}
+}
+
+// TestOutdatedRecordFencesNoPrimary gives a node the record of an earlier failover of the pair.
+func TestOutdatedRecordFencesNoPrimary(t *testing.T) {
+	pairNight(t, database.MariaDB, nil, func(ctx context.Context, w *world) []string {
+		err := w.console().RecordPromotion(ctx, "orders", "city-b", time.Now())
+		time.Sleep(5 * time.Second)
+		w.judgePair("city-a")
+		return []string{fmt.Sprint(err)}
+	}, "<nil>")
+}
