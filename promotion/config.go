@@ -39,6 +39,8 @@ type Cluster struct {
 	State func(context.Context) (policy.Status, error)
 	// Held reports whether a run of a plan forbids claims for a database.
 	Held func(ctx context.Context, database string) bool
+	// Keeps reports whether a run still needs the data of the former primary at a site.
+	Keeps func(ctx context.Context, database string, site policy.SiteID) bool
 	// Recorded returns the site of the member that was promoted last, or "", and the sites whose
 	// members are not its replicas yet.
 	Recorded func(ctx context.Context, database string) (primary policy.SiteID, replaced []policy.SiteID)

@@ -223,3 +223,13 @@ func TestOwnersStopAtEachStep(t *testing.T) {
 		})
 	}
 }
+
+func TestRunKeepsFormerPrimary(t *testing.T) {
+	simulate(t, "until it has searched its log", counting, func(w *simulation) {
+		w.after(5*time.Second, func() { w.servers[cityA].dead, w.kept = true, cityA })
+		w.after(10*time.Second, w.repair)
+		w.require("city-b still runs alone", func() bool { return w.register.State == register.Claimed })
+		w.after(20*time.Second, func() { w.kept = "" })
+		w.require("the pair is in sync", func() bool { return w.register.State == register.Free })
+	})
+}

@@ -234,6 +234,8 @@ func (o *owner) consider(ctx context.Context, a action, v view, d decision, now 
 	}
 }
 
+var errKept = errors.New("a run still needs the data of the former primary: see pharos plan status")
+
 // errOutdated ends an action whose decision was based on old entries.
 var errOutdated = errors.New("a run of a plan has begun or ended")
 
@@ -271,6 +273,9 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 	case toOpen:
 		return o.procedures.reopen(ctx, a.Site)
 	case toRejoin:
+		if v.members[a.Site].Role != database.Replica && o.cluster.Keeps(ctx, o.db.Name, a.Site) {
+			return errKept
+		}
 		return o.procedures.rejoin(ctx, d.primary, a.Site)
 	case toReport:
 		return o.announce(ctx, a.Site, report)

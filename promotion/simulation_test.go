@@ -41,6 +41,7 @@ type simulation struct {
 	leader   policy.SiteID // "" during an election
 	lost     time.Time     // of the last leader
 	facts    facts
+	kept     policy.SiteID // the former primary whose data a run needs
 	reports  []Report
 	// beforeChange is called before each change by a node; nil if there is nothing to do.
 	beforeChange func(*simNode)
@@ -326,6 +327,10 @@ func (p simProcedures) cluster() Cluster {
 		Held: func(context.Context, string) (held bool) {
 			p.read(func() { held = w.facts.held })
 			return held
+		},
+		Keeps: func(_ context.Context, _ string, site policy.SiteID) (kept bool) {
+			p.read(func() { kept = w.kept == site })
+			return kept
 		},
 		Recorded: func(context.Context, string) (primary policy.SiteID, _ []policy.SiteID) {
 			p.read(func() { primary = w.facts.recorded })

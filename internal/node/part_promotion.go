@@ -185,7 +185,7 @@ func (p *promoter) alarms() []policy.AlarmStatus {
 func (n *Node) promotionCluster(voter *register.Voter, send func(policy.NodeID, []byte)) promotion.Cluster {
 	return promotion.Cluster{
 		Registers: voter, Leader: func() policy.NodeID { return voter.Status().Leader }, Send: send,
-		State: n.decision, Held: n.plans.Holds, Recorded: n.plans.Recorded, Promoted: n.promoted, Reports: n.promotionReports,
+		State: n.decision, Held: n.plans.Holds, Keeps: n.plans.Keeps, Recorded: n.plans.Recorded, Promoted: n.promoted, Reports: n.promotionReports,
 	}
 }
 
