@@ -254,6 +254,21 @@ func (p *pair) testStaleReplica() {
 	p.checkFence(primary, began)
 }
 
+// testPlan leaves the metro from the second member of the pair, and returns. The pair then fails over again.
+func (p *pair) testPlan() {
+	p.switchOver("city-a")
+	p.ready("remote", "switchover")
+	p.must("remote", "", "switchover", "to-remote", "--reason", "CHG-204")
+	p.awaitWrites("remote", cities...)
+	p.ready("city-a", "failback")
+	p.must("city-a", "", "failback", "to-remote", "--reason", "CHG-204")
+	primary, _ := p.awaitSync()
+	repair := p.kill(primary)
+	p.awaitWrites(otherCity(primary), cities...)
+	repair()
+	p.awaitSync()
+}
+
 // awaitCommand returns the words of the command of a problem, which must begin with a text.
 func (p *pair) awaitCommand(node, prefix string) (command []string) {
 	p.t.Helper()

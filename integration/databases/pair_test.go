@@ -42,6 +42,8 @@ databases:
       - {site: city-a, dsn_file: 1.dsn, admin_dsn_file: 1-admin.dsn}
       - {site: city-b, dsn_file: 2.dsn, admin_dsn_file: 2-admin.dsn}
       - {site: remote, dsn_file: 3.dsn, admin_dsn_file: 3-admin.dsn}
+plans:
+  to-remote: {from: [city-a, city-b], to: remote, services: [orders-db]}
 `
 
 func TestPostgreSQLPair(t *testing.T) { testPair(t, "postgresql", createPostgreSQLPlan) }
@@ -66,6 +68,7 @@ func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPla
 		run(f.name, f.test)
 	}
 	run("stale-replica", (*pair).testStaleReplica)
+	run("plan", (*pair).testPlan)
 	run("failures", (*pair).testFailures)
 	run("packet-loss", (*pair).testPacketLoss)
 }
