@@ -17,9 +17,11 @@ type engine struct {
 	log     string
 	install string // does the same as the Debian package at its installation
 
-	open     func(dial dialer, address string) (*sql.DB, error) // connects with the account of the shop
-	writable string                                             // query: the server accepts writes of the shop
-	drop     string                                             // drops the table of orders
+	open       func(dial dialer, address string) (*sql.DB, error) // connects with the account of the shop
+	writable   string                                             // query: the server accepts writes of the shop
+	drop       string                                             // drops the table of orders
+	newOwner   string                                             // creates a database with an owner that Pharos has no privileges of
+	grantOwner string                                             // gives Pharos the privileges that it needs for that database
 
 	prepare string // the comment in docs/recovery.md above the commands that precede a restore; "" for none
 	// restore restores the database to the time $AT in /var/lib/restored, and starts a server there.
@@ -44,8 +46,10 @@ var postgresql = engine{
 		config.DialFunc = dial
 		return stdlib.OpenDB(*config), nil
 	},
-	writable: "SELECT NOT pg_is_in_recovery()",
-	drop:     `sudo -u postgres psql shop -c 'DROP TABLE orders'`,
+	writable:   "SELECT NOT pg_is_in_recovery()",
+	newOwner:   `sudo -u postgres psql -c 'CREATE ROLE reports' -c 'CREATE DATABASE reports OWNER reports'`,
+	grantOwner: `sudo -u postgres psql -c 'GRANT reports TO pharos_admin'`,
+	drop:       `sudo -u postgres psql shop -c 'DROP TABLE orders'`,
 	restore: `start=$(pharos replication restore orders --at "$AT" --to /var/lib/restored --config /etc/pharos/pharos.yaml | tail -n 1)
 		eval "$start"
 		until sudo -u postgres psql -p 5433 -c 'SELECT 1'; do test -e /var/lib/restored/postmaster.pid; sleep 0.2; done`,
@@ -70,6 +74,8 @@ var mariadb = engine{
 		return sql.OpenDB(connector), nil
 	},
 	writable:     "SELECT NOT @@read_only",
+	newOwner:     `mariadb -e 'CREATE DATABASE reports; CREATE USER reports; GRANT ALL ON reports.* TO reports'`,
+	grantOwner:   `true`, // its privileges are global
 	drop:         `mariadb -e 'DROP TABLE shop.orders'`,
 	prepare:      "second server of mariadb",
 	restore:      `pharos replication restore orders --at "$AT" --dsn-file new.dsn --config /etc/pharos/pharos.yaml`,

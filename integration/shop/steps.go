@@ -45,6 +45,14 @@ var steps = []step{
 	})},
 	{"drop-table", "SITE", "drop the table of orders on the primary there", disturbs, atSite((*night).dropTable)},
 	{"restore-table", "SITE", "restore it as docs/recovery.md says", changes, atSite((*night).restoreTable)},
+	{"new-owner", "SITE", "create a database with a new owner on the primary there", changes, atSite(func(n *night, s *site) error {
+		_, err := run(s.database, n.engine.newOwner)
+		return err
+	})},
+	{"grant-owner", "SITE", "give Pharos the privileges of that owner", changes, atSite(func(n *night, s *site) error {
+		_, err := run(s.database, n.engine.grantOwner)
+		return err
+	})},
 	{"run", "SITE COMMAND...", "run a command on the edge host; it must succeed", changes, (*night).runCommand},
 	{"try", "SITE COMMAND...", "the same in the background; it may fail", disturbs, (*night).tryCommand},
 	{"restore", "SITE", "restore both backups on the database host there, for the judge", harmless, atSite(func(n *night, s *site) error {
