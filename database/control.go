@@ -142,7 +142,7 @@ func (c *Control) InspectRole(ctx context.Context) (Condition, error) {
 }
 
 // Fence blocks all writes of applications and disconnects them. It returns the number of ended sessions.
-// In a pair, no commit that waits for the replica gets a success.
+// In a pair, no commit that waits for the replica gets a success. After an error, it has blocked the writes that it can.
 func (c *Control) Fence(ctx context.Context) (disconnected int, err error) {
 	err = c.change(func() (err error) {
 		disconnected, err = c.server.fence(ctx)

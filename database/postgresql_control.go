@@ -234,7 +234,7 @@ func pgDelay(r row) *words.Obstacle {
 	return nil
 }
 
-// pgAllowConnections changes all databases of applications, or none if it fails.
+// pgAllowConnections changes the databases of applications. Its second parameter handles the error of one database.
 const pgAllowConnections = `
 SET LOCAL synchronous_commit = local; -- a synchronous replica that is down would block this forever
 SET LOCAL transaction_read_only = off; -- despite default_transaction_read_only
@@ -242,9 +242,21 @@ DO $$
 DECLARE d name;
 BEGIN
   FOR d IN SELECT datname FROM ` + pgApplications + ` a WHERE datallowconn <> %[1]t LOOP
-    EXECUTE format('ALTER DATABASE %%I ALLOW_CONNECTIONS %[1]t', d);
+    BEGIN
+      EXECUTE format('ALTER DATABASE %%I ALLOW_CONNECTIONS %[1]t', d);
+    EXCEPTION WHEN OTHERS THEN %[2]s;
+    END;
   END LOOP;
 END $$`
+
+// allowConnections changes every database that it can, and returns the error of the first other one.
+func (c pgControl) allowConnections(ctx context.Context, allow bool) error {
+	_, err := c.query(ctx, fmt.Sprintf(pgAllowConnections, allow, "RAISE"))
+	if err != nil { // that has changed none
+		_, _ = c.query(ctx, fmt.Sprintf(pgAllowConnections, allow, "NULL"))
+	}
+	return err
+}
 
 // pgFlush writes the end of the log to disk. A commit that was confirmed without that (synchronous_commit
 // = off) would be missing in the position otherwise.
@@ -254,8 +266,11 @@ func (c pgControl) fence(ctx context.Context) (disconnected int, err error) {
 	if recovers, err := c.recovers(ctx); err != nil || recovers {
 		return 0, err // a replica accepts no writes
 	}
-	if _, err := c.query(ctx, fmt.Sprintf(pgAllowConnections, false)); err != nil {
-		return 0, err
+	if err := c.allowConnections(ctx, false); err != nil {
+		// One pass, because clients return to the databases that are still open. The first error names the cause.
+		_ = c.settle(ctx)
+		sessions, _ := c.query(ctx, pgDisconnect)
+		return len(slices.DeleteFunc(sessions, func(s row) bool { return s["protected"] == "t" })), err
 	}
 	ended := map[string]bool{}
 	for {
@@ -293,8 +308,7 @@ func (c pgControl) recovers(ctx context.Context) (bool, error) {
 }
 
 func (c pgControl) open(ctx context.Context) error {
-	_, err := c.query(ctx, fmt.Sprintf(pgAllowConnections, true))
-	return err
+	return c.allowConnections(ctx, true)
 }
 
 func (c pgControl) follow(ctx context.Context, primary string) error {

@@ -1,6 +1,7 @@
 package databases
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/scloudstack/pharos/database"
@@ -29,5 +30,25 @@ CREATE FUNCTION format(text, name) RETURNS text LANGUAGE plpgsql AS
 	o.waitFor("city-a", "is open", func(c database.Condition) bool { return c.Open })
 	if found := p.sql("city-a", "SELECT count(*) FROM pg_roles WHERE rolname = 'replicator'"); found != "1" {
 		t.Errorf("found %s roles replicator, expected that the name of a database is not executed", found)
+	}
+	o.testForeignOwner()
+}
+
+// testForeignOwner fences and opens city-a with databases that the administrator can't change.
+func (o *operator) testForeignOwner() {
+	o.t.Helper()
+	const allowed = "SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database WHERE datallowconn AND datname IN ('archive', 'reports', 'shop')"
+	o.sql("city-a", "CREATE ROLE reports; CREATE DATABASE reports OWNER reports; CREATE DATABASE archive OWNER reports ALLOW_CONNECTIONS false;")
+	o.sql("city-a", "\\c shop shop\nCREATE TABLE orders (name text)")
+	l := startLoad(o.t, "owner", 1, o.inTurn)
+	defer l.stop()
+	l.more(o.t)
+	n, err := o.members["city-a"].Fence(o.t.Context())
+	if open := o.sql("city-a", allowed); n == 0 || open != "reports" || err == nil || !strings.Contains(err.Error(), "must be owner of database reports") {
+		o.t.Errorf("found %d ended sessions, the open databases %q and %v, expected that only reports stays open", n, open, err)
+	}
+	err = o.members["city-a"].Open(o.t.Context())
+	if open := o.sql("city-a", allowed); open != "reports shop" || err == nil || !strings.Contains(err.Error(), "must be owner of database archive") {
+		o.t.Errorf("found the open databases %q and %v, expected that only archive stays closed", open, err)
 	}
 }
