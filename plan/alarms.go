@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -13,8 +14,8 @@ import (
 // rollbackPatience is the time after which a rollback that has not ended raises an alarm.
 const rollbackPatience = 10 * time.Second
 
-// blockedPatience is the time after which a step that waits while writes are blocked raises an alarm.
-const blockedPatience = 15 * time.Second
+// blockedPatience is the time after which a planned run that blocks writes raises a critical alarm.
+const blockedPatience = 10 * time.Second
 
 // Alarms returns paused runs, questions to operators, and the obstacles of plans.
 func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
@@ -70,17 +71,31 @@ func (r *Run) stuck(now time.Time) bool {
 	return r.State == RollingBack && last != nil && now.Sub(last.Ended) > rollbackPatience
 }
 
-// blocksWrites reports whether no database accepts writes, and the current step has not continued for some time.
+// fenced reports whether the run has begun its fence, and has neither lifted it nor completed the promotion.
+func (r *Run) fenced() bool {
+	return !r.Blocked.IsZero() && !r.Reopened && r.position(r.Step) <= r.position(StepPromote)
+}
+
+// blocksWrites reports whether no database has accepted writes for too long. An unplanned run has not caused
+// the outage, and may have to wait for the sessions of an earlier owner.
 func (r *Run) blocksWrites(now time.Time) bool {
+	if !r.fenced() || len(r.Unfenced) > 0 {
+		return false
+	}
+	if r.Planned() {
+		return now.Sub(r.Blocked) >= blockedPatience
+	}
 	s := r.Waiting(now)
-	blocked := !r.Blocked.IsZero() && r.position(r.Step) <= r.position(StepPromote)
-	return s != nil && blocked && len(r.Unfenced) == 0 && min(now.Sub(s.Started), now.Sub(r.Blocked)) > blockedPatience
+	return s != nil && min(now.Sub(s.Started), now.Sub(r.Blocked)) > lockExpiry
 }
 
 // alarm returns the alarm about a run that has not ended. Its code is empty if there is none.
 func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmStatus {
 	a := policy.AlarmStatus{Severity: policy.Warning, Cause: "plan/run/" + r.ID, Shared: true, Since: r.Started, Command: "pharos plan status " + r.ID}
 	name, options := fmt.Sprintf("%s %s", r.Kind, r.ID), r.optionsText()
+	if r.Planned() && r.blocksWrites(status.Now) { // also for the alarms that name a cause
+		a.Severity = policy.Critical
+	}
 	switch {
 	case r.Question != nil:
 		a.Code, a.Title = policy.AlarmRunWaiting, name+" waits for a confirmation"
@@ -99,8 +114,8 @@ func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmS
 		a.Code, a.Title = policy.AlarmRunStuck, name+" can't be rolled back"
 		a.Detail = fmt.Sprintf("%s. Repair this, or complete the move: %s", r.record(r.Step).Evidence, r.withoutSource())
 	case r.blocksWrites(status.Now):
-		a.Code, a.Detail = policy.AlarmRunBlocksWrites, r.Problem+options
-		a.Title = fmt.Sprintf("%s blocks writes since %s, and waits in step %s", name, timeOfDay(r.Blocked), r.Step)
+		a.Code, a.Detail = policy.AlarmRunBlocksWrites, strings.TrimPrefix(r.Problem+options, ". ")
+		a.Title = fmt.Sprintf("%s blocks writes since %s, and is in step %s", name, timeOfDay(r.Blocked), r.Step)
 	}
 	return a
 }

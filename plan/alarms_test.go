@@ -61,7 +61,7 @@ func TestAlarms(t *testing.T) {
 			name: "writes are blocked", entries: []policy.Entry{run(func(r *Run) {
 				r.Blocked, r.Problem, r.Steps = started, "orders at remote is unreachable", []StepRecord{{Step: StepSync, Started: started}}
 			})},
-			text: "switchover p-1 blocks writes since 09:59:00, and waits in step sync: orders at remote is unreachable. To undo all steps: pharos plan abort p-1", command: "pharos plan status p-1",
+			text: "switchover p-1 blocks writes since 09:59:00, and is in step sync: orders at remote is unreachable. To undo all steps: pharos plan abort p-1", command: "pharos plan status p-1",
 		},
 		{
 			name: "no owner", entries: []policy.Entry{run(func(*Run) {})}, lost: true,
@@ -100,6 +100,30 @@ func TestAlarms(t *testing.T) {
 				t.Errorf("found %+v, expected %q with the command %s", got, tt.text, tt.command)
 			}
 		})
+	}
+}
+
+// TestBlockedWritesAreCritical has a run whose steps are slow, but never wait.
+func TestBlockedWritesAreCritical(t *testing.T) {
+	now := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
+	for _, tt := range []struct {
+		kind     Kind
+		state    State
+		step     Step
+		blocked  time.Duration
+		code     policy.AlarmCode
+		critical bool
+	}{
+		{Switchover, Running, StepPromote, 9 * time.Second, "", false},
+		{Switchover, Running, StepPromote, 10 * time.Second, policy.AlarmRunBlocksWrites, true},
+		{Switchover, Paused, StepSync, time.Minute, policy.AlarmRunPaused, true},
+		{Switchover, Paused, StepVerify, time.Minute, policy.AlarmRunPaused, false},
+		{Failover, Running, StepPromote, time.Minute, "", false},
+	} {
+		r := Run{Request: Request{Kind: tt.kind}, Sequence: moveSequence, State: tt.state, Step: tt.step, Blocked: now.Add(-tt.blocked)}
+		if a := r.alarm(Config{}, policy.Status{Now: now}, records{}); a.Code != tt.code || (a.Severity == policy.Critical) != tt.critical {
+			t.Errorf("%+v: found %+v", tt, a)
+		}
 	}
 }
 

@@ -102,7 +102,7 @@ func unreachable(status policy.Status, node policy.NodeID) bool {
 // of its fence until its promotion has ended.
 func MarkBlocked(services []policy.ServiceStatus, open []Run) {
 	for _, r := range open {
-		if !r.Planned() || r.Blocked.IsZero() || r.position(r.Step) > r.position(StepPromote) {
+		if !r.Planned() || !r.fenced() {
 			continue
 		}
 		for i, s := range services {

@@ -92,8 +92,8 @@ func TestBlockedServiceIsNotUp(t *testing.T) {
 	st := threeSites(2)
 	st.Services[1].BlockedBy = "to-remote-41c7"
 	s := New(st, nil)
-	if want := "Run to-remote-41c7 blocks the writes of s001"; s.Verdict.Title != want || len(s.Problems) > 0 {
-		t.Errorf("found %q with %d problems, expected %q with none", s.Verdict.Title, len(s.Problems), want)
+	if want := "Run to-remote-41c7 blocks the writes of s001"; s.Verdict.Title != want || s.Verdict.Level != policy.Critical || len(s.Problems) > 0 {
+		t.Errorf("found %+v with %d problems, expected the critical verdict %q with none", s.Verdict, len(s.Problems), want)
 	}
 }
 

@@ -57,7 +57,7 @@ func (v *view) blockedWrites() (_ Verdict, found bool) {
 		}
 	}
 	title := fmt.Sprintf("Run %s blocks the writes of %s", run, shorten(services))
-	return Verdict{Level: policy.Warning, Title: title, Text: v.answeredFrom()}, run != ""
+	return Verdict{Level: policy.Critical, Title: title, Text: v.answeredFrom()}, run != ""
 }
 
 func (v *view) allUp() string {

@@ -83,7 +83,11 @@ func (v *verdict) judgeAlarm(rule Rule, outage Period, views []View) {
 		return e.State == alert.Raised && e.At.After(outage.From) &&
 			slices.ContainsFunc(critical, func(w View) bool { return w.Summary.Verdict.Cause == e.Cause })
 	})
-	if !sent && last.At.Sub(first.At) >= delivery {
+	due := first.At.Add(delivery)
+	if first.Summary.Verdict.Cause == "" { // a planned run is shown at once, but becomes an alarm only if it lasts
+		due = due.Add(detection)
+	}
+	if !sent && !last.At.Before(due) {
 		v.report(rule, outage.String(), last.At, "the webhook did not receive %q, and all orders failed %s", first.Summary.Verdict.Title, outage)
 	}
 }
