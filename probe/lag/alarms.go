@@ -81,9 +81,16 @@ func (s Status) primariesAlarm(plan PlanState) policy.AlarmStatus {
 	if len(primaries) < 2 {
 		return policy.AlarmStatus{}
 	}
+	detail := "so their data diverges"
+	if open := slices.DeleteFunc(s.Primaries(), func(site string) bool { return s.Member(site).ReadOnly }); len(open) < 2 {
+		if plan.Moving { // the fenced source stays a primary until the last step
+			return policy.AlarmStatus{}
+		}
+		detail = "but at most one of them accepts writes"
+	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmSeveralPrimaries, Cause: "primaries",
-		Title: "the servers in " + words.Join(s.Primaries(), " and ") + " are all primaries", Separator: ", ", Detail: "so their data diverges" + plan.Promoted,
+		Title: "the servers in " + words.Join(s.Primaries(), " and ") + " are all primaries", Separator: ", ", Detail: detail + plan.Promoted,
 	}
 }
 

@@ -204,3 +204,15 @@ func TestAbsentMemberRaisesNoSecondAlarm(t *testing.T) {
 		}
 	}
 }
+
+func TestFencedPrimaryDoesNotDiverge(t *testing.T) {
+	for _, tt := range []struct {
+		fenced, moving bool
+		want           string
+	}{{true, true, ""}, {true, false, "but at most one of them accepts writes"}, {false, true, "so their data diverges"}} {
+		s := Status{Members: []Member{{Site: "a", Role: database.Primary, ReadOnly: tt.fenced}, {Site: "b", Role: database.Primary}}}
+		if a := s.primariesAlarm(PlanState{Moving: tt.moving}); a.Detail != tt.want {
+			t.Errorf("%+v: found %+v", tt, a)
+		}
+	}
+}
