@@ -14,15 +14,36 @@ import (
 // confirms that it accepts no writes. The step protect makes it a replica when it returns.
 
 // dispensable reports whether a planned run can do without an unreachable member. The source must be the
-// current primary: otherwise, that member may have the newest data.
-func (s replicaSet) dispensable(m *member, all records) bool {
+// current primary: otherwise, that member may have the newest data. A member that an earlier run has kept
+// for its transactions would lose them after its return.
+func (r *databases) dispensable(s replicaSet, m *member, all records) bool {
 	last := all.primaries[s.Name]
 	source, err := s.source()
-	stoppedByRun := slices.ContainsFunc(all.open(), func(r Run) bool { // a new run would interrupt its rebuild
-		protect := r.record(StepProtect)
-		return protect != nil && slices.Contains(protect.Rebuild, m.instance())
-	})
-	return err == nil && !stoppedByRun && !source.replaced(all) && last.Site != m.Site && m.down()
+	if err != nil || last.Site == m.Site || !m.down() {
+		return false
+	}
+	mover, _ := all.find(last.Run)
+	kept := slices.Contains(last.Replaced, m.Site) && slices.ContainsFunc(mover.Stray, func(x Stray) bool { return x.Instance == m.instance() })
+	replacedNow := last.Run == r.run.ID && !r.run.without(source.instance()) // step promote stores that first
+	return !kept && (!source.replaced(all) || replacedNow)
+}
+
+// without reports whether an operator has confirmed that the run continues without a member. In a planned
+// run, that is not the source.
+func (r *Run) without(m Instance) bool {
+	return slices.ContainsFunc(r.Accepted().Statements, func(s Statement) bool { return s.Instance == m })
+}
+
+// askForAbsent returns the question about the members that the last inspection has not reached. It returns nil
+// if they are confirmed, or if a planned run needs one of them.
+func (r *databases) askForAbsent(all records) *Condition {
+	for _, s := range r.sets {
+		needed := func(m *member) bool { return m.err != nil && !r.dispensable(s, m, all) }
+		if r.run.Planned() && slices.ContainsFunc(s.others, needed) {
+			return nil
+		}
+	}
+	return r.ask(Question{Statements: r.statements(all)})
 }
 
 // down reports whether the server does not answer, or is starting or stopping.

@@ -61,5 +61,42 @@ func TestRebuiltMemberIsNotAbsent(t *testing.T) {
 		})
 		w.execute(ctx, Request{Kind: Switchover})
 	})
-	w.expect(t, f.Obstacles, "orders at city-a is unreachable")
+	w.expect(t, f.Obstacles, "has not finished the rebuild of orders at city-a", "--watch, or run pharos plan abort p-")
+}
+
+// TestMemberDiesLate asks for city-b, which stops while writes are blocked.
+func TestMemberDiesLate(t *testing.T) {
+	for _, call := range []string{"fence", "store primary"} {
+		var run Run
+		stop := fault{call: call, number: 1, effect: "restart", site: "city-b", length: 50 * time.Second}
+		w := simulate(t, schedule{engine: database.MariaDB, faults: []fault{stop}}, nil, func(ctx context.Context, w *world) {
+			run = w.execute(ctx, Request{Kind: Switchover})
+			w.locked(func() { w.judge(run, "city-a") })
+		})
+		w.expect(t, recordTexts(run), "orders at city-b accepts no writes (replica", "promote ok", "protect ok")
+	}
+}
+
+// TestEarlierPrimaryReturns fails back to city-b while city-a, which a failover has replaced, is still down.
+// The transaction that only city-a has is no loss of the failback.
+func TestEarlierPrimaryReturns(t *testing.T) {
+	for _, engine := range database.Engines() {
+		var run Run
+		w := simulate(t, schedule{engine: engine}, nil, func(ctx context.Context, w *world) {
+			w.locked(func() {
+				w.commit(w.sites["city-a"].server, true)
+				w.switchOff("city-a")
+				w.sites["city-a"].shutDown(time.Now().Add(2 * time.Minute))
+			})
+			time.Sleep(voteExpiry + tick)
+			w.running.Go(func() { w.execute(ctx, Request{Kind: Failover}) })
+			time.Sleep(time.Minute)
+			w.locked(func() { w.sites["city-a"].off = time.Time{} })
+			run = w.execute(ctx, Request{Kind: Failback})
+		})
+		w.expect(t, recordTexts(run), "orders at city-a has returned as an earlier primary, and was not searched")
+		if run.To != "city-b" || len(run.Stray) > 0 || !run.Compared() {
+			t.Errorf("%s: found a run to %s with the losses %v and the searches %q", engine, run.To, run.Stray, run.Searched)
+		}
+	}
 }

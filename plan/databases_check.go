@@ -77,7 +77,7 @@ func (r *databases) sharedServers() []words.Obstacle {
 func (r *databases) sourceObstacles(s replicaSet, all records) []words.Obstacle {
 	var list []words.Obstacle
 	for _, m := range s.others {
-		if m.err != nil && !s.dispensable(m, all) {
+		if m.err != nil && !r.dispensable(s, m, all) {
 			list = append(list, m.outage())
 		}
 		if !m.is(database.Primary) {

@@ -36,11 +36,11 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 	case len(unknown) == 0:
 		return Condition{Met: true}
 	}
-	switch c := r.ask(Question{Statements: r.statements(all)}); {
-	case c != nil && r.run.Planned(): // it asks only at its start: this member may be the source
-		return r.withFailedFences(unmet(unknown, "", ""))
-	case c != nil:
+	if c := r.askForAbsent(all); c != nil {
 		return *c
+	}
+	if r.ask(Question{Statements: r.statements(all)}) != nil { // this member may be the source
+		return r.withFailedFences(unmet(unknown, "", ""))
 	}
 	if reason := r.confirmationDelay(ctx); reason != "" {
 		return Condition{Text: reason}

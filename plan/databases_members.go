@@ -72,6 +72,8 @@ type member struct {
 	err      error     // of the last inspection; nil if state is known
 	rejoin   rejoin
 	unfenced error // of the last fence; nil if it succeeded
+	// unsearched reports that it has returned as a primary, although it is not the source of this planned run.
+	unsearched bool
 }
 
 // dialing is an attempt to open a session.

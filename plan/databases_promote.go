@@ -90,6 +90,10 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 			missing = append(missing, fmt.Sprintf("%s was promoted outside a plan", m))
 		}
 	}
+	// promoteTarget checks the fence again, and may have found that a member is gone.
+	if c := r.askForAbsent(all); c != nil && slices.ContainsFunc(r.sets, func(s replicaSet) bool { return !s.target.open() }) {
+		return *c
+	}
 	c := unmet(missing, "", change)
 	for _, s := range r.sets {
 		if c.Met {

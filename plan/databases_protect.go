@@ -71,7 +71,13 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 	if len(missing) == 0 && s.target.state.Required == 0 && len(r.synchronous(ctx, s)) > 0 {
 		return Condition{Text: fmt.Sprintf("%s does not wait for a replica", s.target), Change: "wait for a replica in the same metro"}
 	}
-	return unmet(missing, "", change)
+	c := unmet(missing, "", change)
+	for _, m := range s.others {
+		if m.unsearched {
+			c.remarks = append(c.remarks, m.String()+" has returned as an earlier primary, and was not searched for transactions that only it had. After a rebuild, look for them in the data that the program has kept")
+		}
+	}
+	return c
 }
 
 // protect makes all other members replicas of the target.

@@ -46,6 +46,10 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 	if !j.former || m.err != nil { // the member was compared before its rebuild stopped it
 		return true
 	}
+	if r.run.without(m.instance()) { // its log has parted from that of the source before this run
+		m.unsearched = true
+		return true
+	}
 	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry) // the other members wait meanwhile
 	defer cancel()
 	found, err := m.stray(ctx, primary)

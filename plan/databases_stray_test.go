@@ -43,6 +43,10 @@ func TestWritePassesFence(t *testing.T) {
 					t.Errorf("%s: found the losses %v, expected that city-a is fenced and keeps its transaction", engine, run.Stray)
 				}
 			})
+			w.locked(func() { source.shutDown(time.Now().Add(5 * time.Second)) })
+			f, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Failback})
+			texts = append(texts, f.Obstacles...)
+			time.Sleep(10 * time.Second)
 			w.execute(ctx, Request{Kind: Failover})
 			if left := alarmTexts(ctx, w, policy.AlarmLostTransactions); len(left) > 0 {
 				t.Errorf("%s: found the alarms %q after the repair", engine, left)
@@ -54,7 +58,7 @@ func TestWritePassesFence(t *testing.T) {
 			})
 		})
 		w.expect(t, texts, "partially done", "Data was lost: orders at city-a has transactions that remote lacks", "make the server a replica: pharos failover p",
-			"lost data: orders at city-a has transactions that remote lacks")
+			"lost data: orders at city-a has transactions that remote lacks", "orders at city-a is unreachable")
 	}
 }
 
