@@ -66,7 +66,7 @@ func (r *Runner) watchErrant(ctx context.Context) {
 	for sleep(ctx, errantInterval) {
 		next := map[string][]policy.AlarmStatus{}
 		for _, db := range r.config().databases() {
-			if db.Engine.WritableReplicas && !r.Moves(ctx, db.Name) {
+			if db.Engine.WritableReplicas && !r.Blocks(ctx, db.Name) {
 				next[db.Name] = r.findErrant(ctx, db)
 			}
 		}

@@ -84,3 +84,19 @@ func TestErrantTransaction(t *testing.T) {
 	})
 	w.expect(t, texts, "would send these errant transactions to all members: run rebuild remote city-a")
 }
+
+// TestErrantTransactionDuringProtect raises the alarm while a run waits for a member that is down.
+func TestErrantTransactionDuringProtect(t *testing.T) {
+	var texts []string
+	stop := fault{call: "redirect", number: 1, effect: "restart", site: "city-a", length: 2 * errantInterval}
+	w := simulate(t, schedule{engine: database.MariaDB, faults: []fault{stop}}, nil, func(ctx context.Context, w *world) {
+		w.running.Go(func() {
+			time.Sleep(errantInterval / 2)
+			w.locked(func() { w.sites["city-b"].errant = true })
+			time.Sleep(errantInterval)
+			texts = alarmTexts(ctx, w, policy.AlarmErrantTransactions)
+		})
+		w.execute(ctx, Request{Kind: Switchover})
+	})
+	w.expect(t, texts, "orders at city-b has transactions that remote lacks")
+}
