@@ -26,7 +26,7 @@ type datasets struct {
 	*execution
 	prepared map[string]uint64 // by dataset: the number of the last copy before the fence
 	ordered  map[string]uint64 // the same since the fence
-	// unreversed is the error with which an unplanned run has left datasets to the step protect; nil if it has not.
+	// unreversed is the error with which an unplanned run has left datasets to later steps; nil if it has not.
 	unreversed error
 }
 
@@ -49,6 +49,8 @@ func (r *datasets) action(s Step) *action {
 		return &action{check: r.checkSynced, apply: r.sync}
 	case s == StepPromote:
 		return &action{check: r.checkPromoted, apply: r.reverse}
+	case s == StepVerify, s == StepRedirect:
+		return &action{check: r.offerReversal, apply: r.reverseMeanwhile}
 	case s == StepProtect:
 		return &action{objects: r.plan.datasetNames(), check: r.checkCopiedBack, apply: r.reverseLate}
 	}
@@ -246,13 +248,31 @@ func (r *datasets) checkReversed(ctx context.Context) Condition {
 	return unmet(reasons, "", promotion)
 }
 
-// checkPromoted lets a rescue continue without a store that fails. Applications can't write there either.
+// checkPromoted lets a rescue continue without a store that fails.
 func (r *datasets) checkPromoted(ctx context.Context) Condition {
 	c := r.checkReversed(ctx)
 	if c.Met || r.unreversed == nil {
 		return c
 	}
-	return unchecked(fmt.Errorf("%w. Step protect tries again. Until then, a copy from the former source can overwrite new files: keep that site off", r.unreversed)).tolerated()
+	return unchecked(fmt.Errorf("%w. The next steps try again. Until then, a copy from the former source can overwrite new files: keep that site off", r.unreversed)).tolerated()
+}
+
+// offerReversal never holds up a step: the reversal is repeated while the step waits for something else.
+func (r *datasets) offerReversal(context.Context) Condition {
+	if r.unreversed == nil {
+		return Condition{Met: true}
+	}
+	return Condition{Met: true, Change: "copy from " + string(r.run.To)}
+}
+
+// reversalPatience limits an attempt for which clients wait.
+const reversalPatience = 5 * time.Second
+
+func (r *datasets) reverseMeanwhile(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, reversalPatience)
+	defer cancel()
+	_ = r.reverseLate(ctx) // the step protect reports it
+	return nil
 }
 
 func (r *datasets) reverseLate(ctx context.Context) error {

@@ -93,6 +93,31 @@ func TestRescueWithoutStore(t *testing.T) {
 	})
 }
 
+// TestReversalIsRepeated turns a dataset around in each later step, in protect despite an error of the databases.
+func TestReversalIsRepeated(t *testing.T) {
+	for _, s := range []Step{StepVerify, StepRedirect, StepProtect} {
+		inRescue(t, func(ctx context.Context, w *world, x *execution) {
+			working := x.cluster.Replicator
+			x.cluster.Replicator = failingStore{working}
+			r := newDatasets(x)
+			_ = r.action(StepPromote).apply(ctx)
+			parts := actions{r.action(s)}
+			if s == StepProtect {
+				parts = slices.Insert(parts, 0, &action{apply: func(context.Context) error { return errors.New("no fence") }})
+			} else if c, err := parts[0].check(ctx), parts.apply(ctx); !c.Met || c.Change == "" || err != nil {
+				t.Errorf("%s: found %+v and %v, expected an attempt that does not hold up the step", s, c, err)
+			}
+			x.cluster.Replicator = working
+			err := steps[s](work{x, parts}).apply(ctx)
+			w.locked(func() {
+				if w.files.source != "remote" || (err != nil) != (s == StepProtect) {
+					t.Errorf("%s: found the source %s and %v", s, w.files.source, err)
+				}
+			})
+		})
+	}
+}
+
 func TestRescueWithOverride(t *testing.T) {
 	status := policy.Status{Sites: []policy.SiteStatus{{Site: "remote", Metro: "far"}}, Services: []policy.ServiceStatus{{
 		Service: "shop", ActiveMetro: "far", Names: []policy.NameStatus{{Name: "www.", A: []string{"192.0.2.1"}, Answer: "192.0.2.1", Override: "name/www."}},

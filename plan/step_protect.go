@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/scloudstack/pharos/policy/words"
@@ -19,4 +20,12 @@ func (s protectStep) condition() string {
 
 func (s protectStep) check(ctx context.Context) Condition {
 	return join(s.condition(), ": ", s.checkEach(ctx))
+}
+
+// apply continues after an error, because the copies of the resources do not depend on each other.
+func (s protectStep) apply(ctx context.Context) (failed error) {
+	for _, a := range s.actions {
+		failed = errors.Join(failed, actions{a}.apply(ctx))
+	}
+	return failed
 }
