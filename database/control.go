@@ -72,6 +72,7 @@ type controller interface {
 	open(ctx context.Context) error
 	follow(ctx context.Context, primary string) error
 	relay(ctx context.Context) error
+	discard(ctx context.Context) error
 	repoint(ctx context.Context, primary string) error
 	promote(ctx context.Context, waits bool) error
 	protect(ctx context.Context, replicas []State) error
@@ -164,6 +165,11 @@ func (c *Control) Follow(ctx context.Context, primary string) error {
 // Relay makes a replica pass on all log that it has received to its own replicas.
 func (c *Control) Relay(ctx context.Context) error {
 	return c.change(func() error { return c.server.relay(ctx) })
+}
+
+// Discard stops a replica, and deletes the log that it has not applied. It fails if the engine applies on promotion.
+func (c *Control) Discard(ctx context.Context) error {
+	return c.change(func() error { return c.server.discard(ctx) })
 }
 
 // Repoint is Follow, but may return as soon as the replica has left its former primary.

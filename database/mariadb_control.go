@@ -231,6 +231,11 @@ func (c mariaControl) relay(ctx context.Context) error {
 	return err
 }
 
+func (c mariaControl) discard(ctx context.Context) error {
+	_, err := c.query(ctx, "BEGIN NOT ATOMIC "+mariaQuickStop+" STOP SLAVE; RESET SLAVE; END")
+	return err
+}
+
 func (c mariaControl) repoint(ctx context.Context, primary string) error {
 	return c.follow(ctx, primary)
 }

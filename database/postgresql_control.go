@@ -315,6 +315,8 @@ func (c pgControl) follow(ctx context.Context, primary string) error {
 	return c.changePrimary(ctx, primary, c.connected)
 }
 
+func (pgControl) discard(context.Context) error { return errors.ErrUnsupported }
+
 func (c pgControl) repoint(ctx context.Context, primary string) error {
 	return c.changePrimary(ctx, primary, c.leftOthers)
 }

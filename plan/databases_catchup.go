@@ -32,8 +32,29 @@ type donor struct {
 
 // catchUp is the progress of the target of one database.
 type catchUp struct {
-	began  time.Time
-	donors []*donor // the most advanced first
+	began    time.Time
+	donors   []*donor // the most advanced first
+	warnings []string // about members that are no donors
+	chosen   bool     // the list of donors is final
+}
+
+// fed reports whether the target was told to replicate from a donor. u may be nil.
+func (u *catchUp) fed() bool {
+	return u != nil && slices.ContainsFunc(u.donors, func(d *donor) bool { return d.followed })
+}
+
+// secured returns the end of the log that the promotion of a reachable member is sure to keep.
+func (m *member) secured() database.Position {
+	if m.is(database.Replica) && !m.database.Engine.AppliesOnPromotion {
+		return m.state.Applied
+	}
+	return m.position()
+}
+
+// mustDiscard reports whether the target has log that it has not applied, from a donor for which the run no
+// longer waits. next is the result of catchUp.next.
+func mustDiscard(target *member, next *donor) bool {
+	return !target.secured().Covers(target.position()) && (next == nil || !next.followed)
 }
 
 // position returns the end of the log of a reachable member, with the part that it has not applied.
@@ -111,19 +132,29 @@ func (r *databases) checkCaughtUp(ctx context.Context, s replicaSet) Condition {
 	u := r.catchUps[s.Name]
 	if u == nil {
 		u = &catchUp{began: time.Now()}
-		u.donors, _ = s.donors(ctx, all)
 		r.catchUps[s.Name] = u
 	}
-	if d := u.next(s.target, min(catchUpLimit, r.plan.Timeout/2)); d != nil {
-		c := Condition{Text: fmt.Sprintf("%s is at %v, and %s at %v", s.target, s.target.position(), d.Site, d.goal)}
+	stated := r.run.confirmedLoss(s.Name)
+	from := Instance{s.Name, stated.Donor}
+	if !u.chosen {
+		u.choose(ctx, s, all, stated.Donor)
+	}
+	if !u.chosen {
+		return unmet(u.warnings, "", "")
+	}
+	d := u.next(s.target, min(catchUpLimit, r.plan.Timeout/2))
+	if mustDiscard(s.target, d) {
+		return Condition{Text: fmt.Sprintf("%s has not applied the log after %v", s.target, s.target.secured()), Change: "discard that log"}
+	}
+	if d != nil {
+		c := Condition{Text: fmt.Sprintf("%s is at %v, and %s at %v", s.target, s.target.secured(), d.Site, d.goal)}
 		if !d.followed {
 			c.Change = "catch up from " + string(d.Site)
 		}
 		return c
 	}
-	c := Condition{Met: true, remarks: u.results(s.target)}
-	stated := r.run.confirmedLoss(s.Name)
-	switch from := (Instance{s.Name, stated.Donor}); {
+	c := Condition{Met: true, remarks: append(u.results(s.target), u.warnings...)}
+	switch {
 	case stated.Rest == nil:
 	case slices.Contains(r.run.CaughtUp, from) || u.reached(s, stated.Donor):
 		c.CaughtUp = []Instance{from}
@@ -133,10 +164,24 @@ func (r *databases) checkCaughtUp(ctx context.Context, s replicaSet) Condition {
 	return c
 }
 
+// choose looks for donors. If that of the confirmed loss is missing, the choice is not final for some time: one
+// failed inspection must not cost its data.
+func (u *catchUp) choose(ctx context.Context, s replicaSet, all records, confirmed policy.SiteID) {
+	u.donors, u.warnings = s.donors(ctx, all)
+	listed := slices.ContainsFunc(u.donors, func(d *donor) bool { return d.Site == confirmed })
+	for _, m := range s.others {
+		if m.Site == confirmed && m.err != nil {
+			u.warnings = append(u.warnings, fmt.Sprintf("%s does not catch up from %s: %v", s.target, m.Site, m.err))
+		}
+	}
+	u.warnings = words.Each(u.warnings, func(w string) string { return "Warning: " + w })
+	u.chosen = confirmed == "" || listed || len(u.warnings) == 0 || time.Since(u.began) > catchUpPatience
+}
+
 // next returns the donor for which the run waits, or nil. It drops the donors without progress.
 func (u *catchUp) next(target *member, limit time.Duration) *donor {
 	for _, d := range u.donors {
-		if d.dropped || target.position().Covers(d.goal) {
+		if d.dropped || target.secured().Covers(d.goal) {
 			continue
 		}
 		if now := fmt.Sprint(target.state.Received, target.state.Applied, d.state.Applied); now != d.progress {
@@ -146,13 +191,16 @@ func (u *catchUp) next(target *member, limit time.Duration) *donor {
 		if !d.dropped {
 			return d
 		}
+		if d.failure == nil {
+			d.failure = errors.New("that took too long" + words.Prefix(": ", target.state.Stopped))
+		}
 	}
 	return nil
 }
 
 // reached reports whether the target has the data of the member at a site.
 func (u *catchUp) reached(s replicaSet, site policy.SiteID) bool {
-	has := s.target.position().Covers
+	has := s.target.secured().Covers
 	return slices.ContainsFunc(u.donors, func(d *donor) bool { return d.Site == site && has(d.goal) }) ||
 		slices.ContainsFunc(s.others, func(m *member) bool { return m.Site == site && m.is(database.Replica) && has(m.position()) })
 }
@@ -160,30 +208,28 @@ func (u *catchUp) reached(s replicaSet, site policy.SiteID) bool {
 // results returns a sentence for each donor that the target has not reached, and for the best of the others.
 func (u *catchUp) results(target *member) (list []string) {
 	for _, d := range u.donors {
-		if target.position().Covers(d.goal) {
+		if target.secured().Covers(d.goal) {
 			return append(list, fmt.Sprintf("%s has caught up with %s", target, d.Site))
 		}
-		reason := "that took too long" + words.Prefix(": ", target.state.Stopped)
-		if d.failure != nil {
-			reason = d.failure.Error()
-		}
-		list = append(list, fmt.Sprintf("Warning: %s has not caught up with %s, which is at %v: %s", target, d.Site, d.goal, reason))
+		list = append(list, fmt.Sprintf("Warning: %s has not caught up with %s, which is at %v: %v", target, d.Site, d.goal, d.failure))
 	}
 	return list
 }
 
-// catchUp makes each target replicate from its current donor. A failure never stops the run.
-func (r *databases) catchUp(ctx context.Context) error {
+// catchUp makes each target replicate from its current donor. The failure of a donor never stops the run.
+func (r *databases) catchUp(ctx context.Context) (failed error) {
 	for _, s := range r.sets {
 		u := r.catchUps[s.Name]
-		if _, reason := r.behind(s); u == nil || reason != "" || !s.target.is(database.Replica) {
+		if _, reason := r.behind(s); u == nil || !u.chosen || reason != "" && !u.fed() || !s.target.is(database.Replica) {
 			continue
 		}
-		if d := u.next(s.target, min(catchUpLimit, r.plan.Timeout/2)); d != nil && !d.followed {
+		if d := u.next(s.target, min(catchUpLimit, r.plan.Timeout/2)); mustDiscard(s.target, d) {
+			failed = errors.Join(failed, s.target.control.Discard(ctx))
+		} else if d != nil && !d.followed {
 			d.feed(ctx, s.target)
 		}
 	}
-	return nil
+	return failed
 }
 
 // feed makes the target follow the donor, as soon as the donor can send the log that follows that of the target.

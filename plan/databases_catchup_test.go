@@ -2,10 +2,12 @@ package plan
 
 import (
 	"context"
+	"math"
 	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/bounded"
 )
 
 // TestCatchUp loses city-a while remote is behind, and city-b has every transaction.
@@ -14,26 +16,39 @@ func TestCatchUp(t *testing.T) {
 	const expected = "orders: " + small + ". If the source accepted no writes after 00:00:09, that is at most 200ms (RPO goal 5s: met). " +
 		"The target first catches up from the replica at city-b. If that fails: " + large
 	for _, tt := range []struct {
-		name           string
-		engine         database.Engine
-		stalls, errant bool // remote receives nothing from city-b either; city-b has diverged
-		want           []string
-		loss           string
-		questions      int // with a loss
+		name      string
+		engine    database.Engine
+		trouble   string
+		want      []string
+		loss      string
+		questions int // with a loss
 	}{
-		{"postgresql", database.PostgreSQL, false, false, []string{expected, "orders at remote has caught up with city-b"}, small, 1},
-		{"mariadb", database.MariaDB, false, false, []string{expected, "orders at remote has caught up with city-b"}, small, 1},
-		{"no progress", database.MariaDB, true, false, []string{expected, "orders at remote has not caught up with city-b"}, large, 2},
-		{"diverged", database.MariaDB, false, true, []string{"orders at remote does not catch up from city-b: that replica has errant transactions"}, large, 1},
+		{"postgresql", database.PostgreSQL, "", []string{expected, "orders at remote has caught up with city-b"}, small, 1},
+		{"mariadb", database.MariaDB, "", []string{expected, "orders at remote has caught up with city-b"}, small, 1},
+		{"no progress", database.MariaDB, "stalls", []string{expected, "orders at remote has not caught up with city-b"}, large, 2},
+		{"failing transaction", database.MariaDB, "rejects", []string{expected, "has not caught up with city-b", "too long: duplicate entry"}, large, 2},
+		{"failed inspection", database.MariaDB, "once", []string{expected, "orders at remote has caught up with city-b"}, small, 1},
+		{"lasting failure", database.MariaDB, "always", []string{expected, "Warning: orders at remote does not catch up from city-b"}, large, 2},
+		{"diverged", database.MariaDB, "errant", []string{"orders at remote does not catch up from city-b: that replica has errant transactions"}, large, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var run Run
-			w := simulate(t, schedule{engine: tt.engine}, nil, func(ctx context.Context, w *world) {
+			prepare := func(w *world) {
+				w.observe = func(p bounded.Program) { // the hook fence runs after the confirmation
+					if p.Argv[0] == "pause" {
+						w.sites["city-b"].unsearchable = map[string]int{"once": 1, "always": math.MaxInt}[tt.trouble]
+					}
+				}
+			}
+			w := simulate(t, schedule{engine: tt.engine}, prepare, func(ctx context.Context, w *world) {
 				w.locked(func() { w.sites["remote"].stallsUntil = time.Now().Add(time.Minute) })
 				time.Sleep(8 * time.Second)
 				w.locked(func() {
 					w.switchOff("city-a")
-					if w.sites["city-b"].errant = tt.errant; !tt.stalls {
+					if tt.trouble == "rejects" {
+						w.sites["remote"].rejects = "city-b"
+					}
+					if w.sites["city-b"].errant = tt.trouble == "errant"; tt.trouble != "stalls" {
 						w.sites["remote"].stallsUntil = time.Time{}
 					}
 				})
@@ -47,8 +62,8 @@ func TestCatchUp(t *testing.T) {
 			for _, c := range run.Confirmed {
 				questions += min(1, len(c.Losses))
 			}
-			if questions != tt.questions || run.DataLoss != tt.errant {
-				t.Errorf("found %d questions and --break-glass: %t, expected %d and %t", questions, run.DataLoss, tt.questions, tt.errant)
+			if errant := tt.trouble == "errant"; questions != tt.questions || run.DataLoss != errant {
+				t.Errorf("found %d questions and --break-glass: %t, expected %d and %t", questions, run.DataLoss, tt.questions, errant)
 			}
 		})
 	}

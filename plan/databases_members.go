@@ -36,6 +36,7 @@ type control interface {
 	Open(context.Context) error
 	Follow(ctx context.Context, primary string) error
 	Relay(context.Context) error
+	Discard(context.Context) error
 	Repoint(ctx context.Context, primary string) error
 	Promote(context.Context) error
 	Protect(ctx context.Context, replicas ...database.State) error

@@ -29,10 +29,11 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 	var catchUps []Condition
 	for _, s := range r.sets {
 		position, reason := r.behind(s)
-		if reason != "" {
-			behind = append(behind, reason)
-		} else if !r.run.Planned() && s.target.is(database.Replica) && !r.complete(s) {
+		// The wait for the log of a donor has limits, unlike that for the target's own log.
+		if !r.run.Planned() && s.target.is(database.Replica) && !r.complete(s) && (reason == "" || r.catchUps[s.Name].fed()) {
 			catchUps = append(catchUps, r.checkCaughtUp(ctx, s))
+		} else if reason != "" {
+			behind = append(behind, reason)
 		}
 		evidence = append(evidence, fmt.Sprintf("%s up to %v", s.Name, position))
 	}

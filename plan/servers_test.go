@@ -17,13 +17,17 @@ import (
 // integration/databases checks with real servers. An engine that promotes late behaves like
 // PostgreSQL: its fence is a transaction, and a former primary needs a rebuild.
 type server struct {
-	log      txLog
-	source   policy.SiteID // of a replica; "" for a primary
-	fenced   bool
-	required int       // replicas for which it waits
-	complete time.Time // last time at which a replica had all transactions of its source
-	lock     *session  // the last session that took the lock
-	errant   bool      // a replica has a transaction in a domain of its own
+	log          txLog
+	source       policy.SiteID // of a replica; "" for a primary
+	fenced       bool
+	required     int       // replicas for which it waits
+	complete     time.Time // last time at which a replica had all transactions of its source
+	lock         *session  // the last session that took the lock
+	errant       bool      // a replica has a transaction in a domain of its own
+	unsearchable int       // number of searches of its log that still fail
+	// rejects is the source whose transactions fail on a replica. They stay in its relay log, which is nil otherwise.
+	rejects policy.SiteID
+	relay   txLog
 	// checkpoints makes a primary write to its log when the first replica leaves, even if it is fenced.
 	checkpoints bool
 	boots       int // a restart ends all sessions
@@ -103,7 +107,9 @@ func (w *world) replicate() {
 			s.source, s.promotesAt = "", time.Time{}
 			w.logf("the promotion of %s takes effect", id)
 		}
-		if w.replicationFault(s) == "" && s.source != "" && past(s.stallsUntil) {
+		if s.source != "" && s.source == s.rejects && past(s.stallsUntil) {
+			s.relay = w.sites[s.source].log
+		} else if w.replicationFault(s) == "" && s.source != "" && past(s.stallsUntil) {
 			source := w.sites[s.source]
 			s.log, s.complete = source.log, time.Now()
 			if source.source != "" {
@@ -266,6 +272,9 @@ func (c *session) Inspect(ctx context.Context) (now database.Condition, err erro
 		if s.source != "" {
 			now.State = database.State{Role: database.Replica, Received: s.log, Applied: s.log, Stopped: c.p.w.replicationFault(s)}
 			now.Follows = string(s.source)
+			if s.relay != nil {
+				now.Received, now.Stopped = s.relay, "duplicate entry"
+			}
 		}
 		return nil
 	})
@@ -324,6 +333,13 @@ func (c *session) Relay(ctx context.Context) error {
 	return c.change(ctx, "relay", func(*world, *site) error { return nil })
 }
 
+func (c *session) Discard(ctx context.Context) error {
+	return c.change(ctx, "discard", func(_ *world, s *site) error {
+		s.relay, s.stallsUntil = nil, time.Now().Add(time.Minute)
+		return nil
+	})
+}
+
 func (c *session) Repoint(ctx context.Context, primary string) error { return c.Follow(ctx, primary) }
 
 func (c *session) Promote(ctx context.Context) error {
@@ -367,6 +383,10 @@ func (c *session) History(ctx context.Context) (history database.Position, err e
 
 func (c *session) Stray(ctx context.Context, history database.Position) (found string, err error) {
 	err = c.command(ctx, "", func() error {
+		if c.s.unsearchable > 0 {
+			c.s.unsearchable--
+			return errors.New("no response in time")
+		}
 		if c.s.errant {
 			found = "up to 7-3-1"
 		}

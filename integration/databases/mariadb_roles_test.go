@@ -350,6 +350,7 @@ func (m mariadb) failover() {
 	if err := all["remote"].Follow(ctx, primary); err != nil {
 		m.t.Fatal(err)
 	}
+	m.discard(all["remote"], primary)
 	all["city-a"].Close()
 	former := m.locked("city-a")["city-a"]
 	wantStray(m.t, former, m.control("city-b"), "up to GTID 0-1-")
@@ -357,6 +358,27 @@ func (m mariadb) failover() {
 		m.t.Fatalf("found %v, expected a fenced server that needs a rebuild", err)
 	}
 	m.rejoin(primary, l)
+}
+
+// discard lets a transaction of city-b fail at remote, which then gives it up, and can still follow a server.
+func (m mariadb) discard(remote *database.Control, primary string) {
+	m.t.Helper()
+	m.sql("remote", "SET sql_log_bin = 0; CREATE DATABASE clash")
+	m.sql("city-b", "CREATE DATABASE clash; DROP DATABASE clash")
+	testkit.Eventually(m.t, func() error {
+		if found := inspect(m.t, remote); !strings.Contains(found.Stopped, "clash") || found.Applied.Covers(found.Received) {
+			return fmt.Errorf("found %+v, expected a transaction that fails", found)
+		}
+		return nil
+	})
+	err := remote.Discard(m.t.Context())
+	if found := inspect(m.t, remote); err != nil || found.Role != database.Replica || !found.Applied.Covers(found.Received) {
+		m.t.Fatalf("found %+v and %v, expected a replica that has applied its whole log", found, err)
+	}
+	m.sql("remote", "SET sql_log_bin = 0; DROP DATABASE clash")
+	if err := remote.Follow(m.t.Context(), primary); err != nil {
+		m.t.Fatal(err)
+	}
 }
 
 // rejoin copies the new primary to city-a, which then has all rows of the new primary. Its own are kept aside.
