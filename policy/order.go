@@ -14,6 +14,8 @@ type Preview struct {
 	Names   []PreviewName `json:"names"`
 	// Replaced has the overrides and drains that the order ends or replaces.
 	Replaced []Entry `json:"replaced,omitempty"`
+	// Switches has the switchovers of databases that precede the drain of a site.
+	Switches []Switch `json:"switches,omitempty"`
 	// Cuts is the effect of a block, such as "edge-a from edge-b in city-b, and 1 of the 3
 	// targets that it probes".
 	Cuts     string   `json:"cuts,omitempty"`
@@ -26,6 +28,18 @@ type Preview struct {
 	Metro MetroID `json:"metro,omitempty"`
 	// Confirm has the statements that the operator must confirm before users are sent there.
 	Confirm []string `json:"confirm,omitempty"`
+}
+
+// Switch is the switchover of a database away from a site that is drained.
+type Switch struct {
+	Database string `json:"database"`
+	From     SiteID `json:"from"`
+	To       SiteID `json:"to"`
+	Obstacle string `json:"-"` // why it is impossible, with the next step; "" if it is possible
+}
+
+func (s Switch) String() string {
+	return fmt.Sprintf("the primary of %s from %s to %s", s.Database, s.From, s.To)
 }
 
 // NotServing returns the statements that an operator must confirm before users are sent away from
@@ -99,6 +113,7 @@ type Order struct {
 	Reason     string
 	For        time.Duration // 0: no expiry
 	BreakGlass []string      // names of the safety rules to bypass
+	Switches   []Switch      // for the drain of a site: the node adds one for each primary there
 }
 
 // Query selects the name and the client for an Explanation.
@@ -119,10 +134,11 @@ const (
 	RuleLostSite    = "lost-site" // rejects an override to a lost site
 	// RuleReachableSite rejects the loss of a site with a reachable node.
 	RuleReachableSite  = "reachable-site"
+	RulePrimary        = "primary"          // rejects the drain of a site with a primary that can't be switched
 	RuleLastVotingSite = "last-voting-site" // rejects the loss of the last voting site; can't be bypassed
 )
 
 // BuiltinRules returns the names of the built-in rules that Order.BreakGlass can bypass.
 func BuiltinRules() []string {
-	return []string{RuleLastEndpoint, RuleDrainedSite, RuleLostSite, RuleReachableSite}
+	return []string{RuleLastEndpoint, RuleDrainedSite, RuleLostSite, RuleReachableSite, RulePrimary}
 }

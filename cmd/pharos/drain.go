@@ -17,7 +17,11 @@ func (a *app) drainCmd() *cobra.Command {
 		Long: `All services switch to other endpoints at once. A drained site or endpoint stays
 out of service until it is undrained or the time limit (--for) ends; an alarm
 announces the end 15 minutes ahead. The safety rule last-endpoint rejects a drain
-of the last healthy endpoint of a service. --break-glass last-endpoint skips it.`,
+of the last healthy endpoint of a service. --break-glass last-endpoint skips it.
+
+Before a site is drained, each primary of a database with failover is switched to
+the other site of its pair. The safety rule primary rejects the drain if that is
+impossible. The command returns when the servers at the site can be stopped.`,
 		Example: `  pharos drain site/city-a --reason "power maintenance" --for 4h --dry-run
   pharos drain endpoint/shop/city-a --reason "INC-7: load balancer"`,
 		ValidArgsFunction: a.complete(drainable),

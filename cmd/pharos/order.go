@@ -109,6 +109,13 @@ func (a *app) sendOrder(ctx context.Context, c *api.Client, r api.OrderRequest) 
 }
 
 func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
+	for _, s := range res.Preview.Switches {
+		if res.DryRun {
+			p.linef("First switches %s.", s)
+		} else {
+			p.linef("Switched %s.", s)
+		}
+	}
 	p.preview(res.Preview.Names)
 	if res.Preview.Cuts != "" {
 		p.linef("Cuts off %s.", res.Preview.Cuts)

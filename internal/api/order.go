@@ -115,7 +115,8 @@ type OrderResult struct {
 	// Nodes has every configured node. It is empty for a dry run.
 	Nodes []OrderCopy `json:"nodes,omitempty" doc:"every configured node and whether it has stored the order"`
 	// Partial is the reason why a stored order is not in effect everywhere: a node did not store
-	// it, or this node is waiting for peers. The command line then exits with status 3.
+	// it, this node is waiting for peers, or a primary still waits for a drained replica. The command
+	// line then exits with status 3.
 	Partial string `json:"partial,omitempty" doc:"reason why the stored order is not in effect on all nodes yet"`
 }
 
@@ -131,8 +132,8 @@ type OrderCopy struct {
 	Note     string        `json:"note,omitempty" doc:"reason why the node has not stored the order" example:"unreachable for 4m"`
 }
 
-// EffectDigest returns a digest of the answers before and after an order, the orders that it replaces, and the
-// statements to confirm.
+// EffectDigest returns a digest of the answers before and after an order, the orders that it replaces, its
+// switchovers and the statements to confirm.
 func EffectDigest(p policy.Preview) string {
 	h := sha256.New()
 	for _, n := range p.Names {
@@ -140,6 +141,9 @@ func EffectDigest(p policy.Preview) string {
 	}
 	for _, e := range p.Replaced {
 		fmt.Fprintln(h, e.Stamp)
+	}
+	for _, s := range p.Switches {
+		fmt.Fprintln(h, s)
 	}
 	fmt.Fprintf(h, "%q %q", p.Cuts, p.Confirm)
 	return hex.EncodeToString(h.Sum(nil)[:16])
@@ -154,7 +158,7 @@ type OrderBackend interface {
 
 func (h handlers) registerOrders(api huma.API) {
 	register(api, newOperation(Operate, http.MethodPost, "/v1/orders", "order",
-		"Execute an order", "Checks, stores and applies an order, and waits for other nodes. The result lists the changed answers and the nodes that stored the order. With dry_run nothing changes. A rejected order (409) has the name of the safety rule. break_glass, gates, site-lost, active-metro, rejoin and block need the role approve, and so does an override that sends traffic outside the active metro. The preview has the required role, and the statements that the operator must confirm first.",
+		"Execute an order", "Checks, stores and applies an order, and waits for other nodes. The result lists the changed answers and the nodes that stored the order. With dry_run nothing changes. A rejected order (409) has the name of the safety rule. break_glass, gates, site-lost, active-metro, rejoin and block need the role approve, and so does an override that sends traffic outside the active metro, and the drain of a site with the primary of a database, which is switched first. The preview has the required role, and the statements that the operator must confirm first.",
 		http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *body[OrderRequest]) (OrderResult, error) {
 			return GiveOrder(ctx, h.backend, caller, in.Body)

@@ -36,6 +36,19 @@ func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (a
 	if err := n.checkAck(ctx, o); err != nil {
 		return result, err
 	}
+	drain, err := n.drainOf(ctx, o)
+	if err != nil {
+		return result, err
+	}
+	if len(drain.Databases) > 0 {
+		return n.drainSite(ctx, drain, o, g)
+	}
+	return n.giveOrder(ctx, o, g)
+}
+
+// giveOrder does the work of Order for an order with a valid text.
+func (n *Node) giveOrder(ctx context.Context, o policy.Order, g api.OrderOptions) (api.OrderResult, error) {
+	result := api.OrderResult{DryRun: g.DryRun, Author: o.Author}
 	if g.DryRun {
 		o.Reason = cmp.Or(o.Reason, "dry run")
 		var err error
@@ -89,13 +102,21 @@ func (n *Node) commitOrder(ctx context.Context, o policy.Order, g api.OrderOptio
 		return nil, err
 	}
 	result.Preview = preview
-	if err := g.Caller.Authorize(preview.Role, "an order that sends traffic to another metro, a standby site or an unlisted address"); err != nil {
+	if err := admitOrder(preview, g, "an order that sends traffic to another metro, a standby site or an unlisted address"); err != nil {
 		return nil, err
 	}
-	if g.Expect != "" && g.Expect != api.EffectDigest(preview) {
-		return nil, api.ErrConflict.Errorf("the effect of the order has changed since its dry run; nothing was changed")
-	}
 	return n.commitEntries(ctx, preview.Entries, result, []cluster.Record{orderRecord(o, preview)}, recorded)
+}
+
+// admitOrder returns an error if an effect needs a higher role than the caller has, or differs from g.Expect.
+func admitOrder(p policy.Preview, g api.OrderOptions, action string) error {
+	if err := g.Caller.Authorize(p.Role, action); err != nil {
+		return err
+	}
+	if g.Expect != "" && g.Expect != api.EffectDigest(p) {
+		return api.ErrConflict.Errorf("the effect of the order has changed since its dry run; nothing was changed")
+	}
+	return nil
 }
 
 // commitEntries signs, stores and applies entries, with their audit records.

@@ -366,7 +366,10 @@ func (s *state) describeEffect(f *formData, p policy.Preview) {
 			f.Answers = append(f.Answers, answerData{string(n.Service), strings.TrimSuffix(n.Name, "."), n.Before, n.After})
 		}
 	}
-	f.More, f.Warn = max(0, changed-maxAnswers), p.Warnings
+	switches := words.Each(p.Switches, func(s policy.Switch) string {
+		return fmt.Sprintf("This first switches %s. Writes are blocked meanwhile.", s)
+	})
+	f.More, f.Warn = max(0, changed-maxAnswers), append(switches, p.Warnings...)
 	switch {
 	case len(p.Names) == 0:
 	case changed == 0 && len(p.Waiting) > 0:

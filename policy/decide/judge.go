@@ -66,12 +66,12 @@ func (s *State) previewTogether(orders []policy.Order) (policy.Preview, error) {
 		dry[i].BreakGlass = policy.BuiltinRules() // show the effect of the order even if it would be suspended
 	}
 	o, after := orders[0], s.fork()
-	Step(after, Ordered(dry), s.now)
+	switched, refusals := s.previewSwitches(o.Switches, &p)
+	Step(after, Ordered(append(switched, dry...)), s.now)
 	p.Names, p.Waiting = s.compareAnswers(after, list), after.endpointsWaitingAfter(list)
 	terms, _ := o.Terms() // the order is valid
-	p.Role = terms.Role
+	p.Role = max(p.Role, terms.Role)
 	s.addApproval(after, usersOf(o), &p)
-	var refusals []*policy.Refusal
 	for _, e := range list {
 		orderKinds[e.Kind].describe(s, after, e, &p)
 		refusals = append(refusals, orderKinds[e.Kind].rules(s, after, e)...)

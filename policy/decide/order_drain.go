@@ -88,6 +88,23 @@ func (drainKind) text(e policy.Entry, keys string) string {
 	return verb(e, "drain ", "undrain ") + keys
 }
 
+// previewSwitches adds the possible switchovers before a drain to p. It returns the entries that they
+// would write, and a refusal for each other switchover.
+func (s *State) previewSwitches(list []policy.Switch, p *policy.Preview) (entries []policy.Entry, refusals []*policy.Refusal) {
+	for _, v := range list {
+		if v.Obstacle != "" {
+			text := fmt.Sprintf("database %s can't be switched away from %s: %s", v.Database, v.From, v.Obstacle)
+			refusals = append(refusals, &policy.Refusal{Rule: policy.RulePrimary, Bypassable: true, Text: text})
+			p.Warnings = append(p.Warnings, text)
+			continue
+		}
+		e := s.entries[policy.EntryKey{Kind: policy.KindRoles, Key: v.Database}]
+		e.Rank, e.Value = e.Rank+1, encodeValue(policy.Roles{Primary: v.To, Down: s.orders.roles[v.Database].Down})
+		entries, p.Switches, p.Role = append(entries, e), append(p.Switches, v), policy.Approve // like any run
+	}
+	return entries, refusals
+}
+
 // drainScopes returns the scopes of all drains that would apply to an endpoint at a site.
 func drainScopes(in *serviceInfo, ep *endpointInfo, site policy.SiteID) iter.Seq[policy.Scope] {
 	return func(yield func(policy.Scope) bool) {
@@ -108,6 +125,9 @@ func (in *serviceInfo) endpointIn(ep *endpointInfo, off policy.Scope) bool {
 // override will end.
 func (s *State) drainsLast(after *State) []*policy.Refusal {
 	for svc := range s.ix.services {
+		if r := after.mainBound(after.orders, svc).role; r != nil && len(r.Sites) > 0 && after.orders.drained[policy.SiteScope(r.Sites[0])] != nil {
+			continue // the rule primary applies to the drain of its site
+		}
 		had, has := s.healthyCount(svc), after.healthyCount(svc)
 		removesAll := after.eligibleCount(svc) == 0 && s.eligibleCount(svc) > 0
 		text := "the order would remove the last healthy endpoint of service %s%s"

@@ -33,7 +33,7 @@ var update = flag.Bool("update", false, "rewrite the golden transcripts under te
 //	+DURATION                       time passes, with the requested ticks
 //	probe [NxDURATION] TARGET=ok|timeout|refused|unable ...
 //	override KEY [site=S] [addrs=A,...] [ttl=D] [for=D] [unlisted] [keep-other] [break=RULE] · clear KEY
-//	drain KEY [for=D] [break=RULE] · undrain KEY · return SERVICE [SITE] · gate-open NAME · gate-close NAME · ack CAUSE · unack CAUSE
+//	drain KEY [for=D] [break=RULE] [switch=DATABASE,FROM,TO[,OBSTACLE]] · undrain KEY · return SERVICE [SITE] · gate-open NAME · gate-close NAME · ack CAUSE · unack CAUSE
 //	lost SITE... · readmit SITE... · failover service/SERVICE|all to=METRO · rejoin · block KEY for=D · unblock KEY
 //	dry ORDER                       dry run of the order
 //	entry KIND KEY [by=NODE] [metro=M] [site=S] [service=S] [ended] [ago=D]   an entry of another node
@@ -392,6 +392,9 @@ func (s *story) parseOrder(f []string) policy.Order {
 		o.Kind, o.Clear = policy.KindOverride, true
 	case "drain":
 		o.Kind = policy.KindDrain
+		if v := append(list(opt["switch"]), ""); len(v) > 3 {
+			o.Switches = []policy.Switch{{Database: v[0], From: policy.SiteID(v[1]), To: policy.SiteID(v[2]), Obstacle: v[3]}}
+		}
 	case "undrain":
 		o.Kind, o.Clear = policy.KindDrain, true
 	case "return":
@@ -450,6 +453,9 @@ func tellPreview(say func(string, ...any), p policy.Preview, err error) bool {
 			mark = "changes"
 		}
 		say("%s %s: %s → %s", n.Name, mark, n.Before, n.After)
+	}
+	for _, v := range p.Switches {
+		say("switches %s, with the role %s", v, p.Role)
 	}
 	if p.Cuts != "" {
 		say("cuts off %s", p.Cuts)

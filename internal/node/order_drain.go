@@ -1,0 +1,66 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// drainOf returns the work on databases that belongs to an order. It has no databases unless the
+// order drains a site.
+func (n *Node) drainOf(ctx context.Context, o policy.Order) (plan.Drain, error) {
+	scope := policy.ParseScope(o.Key)
+	d := plan.Drain{Runner: n.plans, Site: scope.Site, Author: o.Author, Reason: o.Reason}
+	if o.Kind != policy.KindDrain || o.Clear || scope.Type != policy.ScopeSite {
+		return d, nil
+	}
+	names, _ := n.publishedDatabases()
+	for _, db := range n.state().running.settings.Databases.Databases {
+		if slices.Contains(names, db.Name) {
+			primary, err := n.roles.Primary(ctx, db.Name)
+			if err != nil {
+				return d, err
+			}
+			d.Databases = append(d.Databases, plan.Placement{Database: db, Primary: primary})
+		}
+	}
+	return d, nil
+}
+
+// drainSite switches the primaries at a site, drains it, and waits until its replicas can be stopped.
+// It holds no lock during the switchovers, so that other orders are possible.
+func (n *Node) drainSite(ctx context.Context, d plan.Drain, o policy.Order, g api.OrderOptions) (api.OrderResult, error) {
+	var err error
+	if o.Switches, err = d.Switches(ctx); err != nil {
+		return api.OrderResult{}, err
+	}
+	dry := g
+	dry.DryRun = true
+	planned, err := n.giveOrder(ctx, o, dry)
+	if err != nil || g.DryRun {
+		planned.Preview.Warnings = append(planned.Preview.Warnings, d.Warnings(o.Switches)...)
+		return planned, err
+	}
+	if err := admitOrder(planned.Preview, g, "a drain that switches the primary of a database"); err != nil {
+		return api.OrderResult{}, err
+	}
+	o.Switches, g.Expect = d.Switch(ctx, o.Switches), "" // the switchovers have changed the answers
+	result, err := n.giveOrder(ctx, o, g)
+	if err != nil {
+		return result, err
+	}
+	for i, name := range result.Preview.Names {
+		if j := slices.IndexFunc(planned.Preview.Names, func(p policy.PreviewName) bool { return p.Name == name.Name }); j >= 0 {
+			first := planned.Preview.Names[j]
+			result.Preview.Names[i].Before, result.Preview.Names[i].Changed = first.Before, name.Changed || first.Changed && first.Before != name.After
+		}
+	}
+	result.Preview.Warnings = append(result.Preview.Warnings, d.Warnings(o.Switches)...)
+	result.Partial = strings.TrimPrefix(words.Prefix("; ", d.AwaitClaims(ctx, o.Switches))+words.Prefix("; ", result.Partial), "; ")
+	return result, nil
+}
