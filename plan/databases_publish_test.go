@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -36,5 +37,16 @@ func TestRedirectPublishesThePrimary(t *testing.T) {
 		if c := step.check(t.Context()); c.Met != (want != nil) {
 			t.Errorf("recorded at %s: %+v", recorded, c)
 		}
+	}
+}
+
+func TestRunBlocksTheFollowersOfItsDatabase(t *testing.T) {
+	services := []policy.ServiceStatus{
+		{Follows: &policy.FollowStatus{Follows: policy.Follows{Database: "orders"}}},
+		{Follows: &policy.FollowStatus{Follows: policy.Follows{Database: "stock"}}},
+	}
+	MarkBlocked(services, []Run{{ID: "orders-1", Databases: []string{"orders"}, Sequence: moveSequence, Step: StepSync, Blocked: time.Now()}})
+	if services[0].BlockedBy != "orders-1" || services[1].BlockedBy != "" {
+		t.Errorf("found %+v", services)
 	}
 }

@@ -106,7 +106,7 @@ func MarkBlocked(services []policy.ServiceStatus, open []Run) {
 			continue
 		}
 		for i, s := range services {
-			if slices.Contains(r.Services, s.Service) {
+			if slices.Contains(r.Services, s.Service) || s.Follows != nil && !s.Follows.Replica && slices.Contains(r.Databases, s.Follows.Database) {
 				services[i].BlockedBy = r.ID
 			}
 		}
