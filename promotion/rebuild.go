@@ -102,8 +102,12 @@ func (p *pair) rebuild(ctx context.Context, l *lease, reason error, argv []strin
 	if len(r.wasted) >= maxWasted {
 		return fmt.Errorf("%w, but %d copies did not help. Find out why in the log of this node, then run %s", reason, len(r.wasted), command)
 	}
+	asked := time.Now()
 	if err := l.commit(ctx, register.Lease); err != nil {
 		return fmt.Errorf("can't record the start of the rebuild: %w", err)
+	}
+	if time.Since(asked) > leaseExpiry-leaseRenewal { // another owner may have rebuilt the member, and released the register
+		return errors.New("this node was frozen before the start of the rebuild")
 	}
 	p.log.Warn("rebuilding a member", "database", p.db.Name, "site", l.member, "reason", reason, "program", argv)
 	started, done := time.Now(), make(chan struct{})
