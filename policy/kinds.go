@@ -28,7 +28,7 @@ const (
 	KindRunCommand  Kind = "run-command"  // an operator changed a run; key: the run
 	KindPrimary     Kind = "primary"      // a member of a database was promoted; key: the database; rank: the version of the record
 	KindRoles       Kind = "roles"        // the roles of the members of a database; key: the database; rank: see promotion.Publisher
-	KindPromotion   Kind = "promotion"    // the report of an automatic promotion; key: DATABASE/TIME
+	KindPromotion   Kind = "promotion"    // the report of an automatic promotion; key: DATABASE/ID
 	KindDirection   Kind = "direction"    // the source of a dataset has changed; key: NODE/DATASET
 	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
 	KindRevoke      Kind = "revoke"       // a stolen key of a node; key: see Revocation

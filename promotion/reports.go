@@ -10,14 +10,14 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// Entry returns the entry that stores a report on all nodes. Each promotion has its own key, so two
-// owners never replace the reports of each other.
+// Entry returns the entry that stores a report on all nodes. Each promotion has its own key, and
+// the first of several reports about it stays.
 func (r Report) Entry() (policy.Entry, error) {
 	value, err := json.Marshal(r)
 	return policy.Entry{Kind: policy.KindPromotion, Key: r.key(), Author: "machine", Value: value}, err
 }
 
-func (r Report) key() string { return fmt.Sprintf("%s/%d", r.Database, r.Claimed.UnixMilli()) }
+func (r Report) key() string { return r.Database + "/" + r.ID }
 
 // Reports returns the valid reports of a database among entries, the oldest first.
 func Reports(entries []policy.Entry, database string) []Report {

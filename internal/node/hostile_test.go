@@ -189,7 +189,7 @@ var storedValues = map[policy.Kind][2]string{
 	policy.KindRunCommand:  {"p-1", `{"run":"p-1","action":"confirm"}`},
 	policy.KindPrimary:     {"orders", `{"database":"orders"}`},
 	policy.KindRoles:       {"orders", `{"primary":"nowhere","replicas":["city-b",""],"down":{"city-a":"2020-01-01T00:00:00Z"}}`},
-	policy.KindPromotion:   {"orders/0", `{"database":"orders","claimed":"1970-01-01T00:00:00Z","opened":"2020-01-01T00:00:00+24:00"}`},
+	policy.KindPromotion:   {"orders/0", `{"id":"0","database":"orders","opened":"2020-01-01T00:00:00+24:00"}`},
 	policy.KindDirection:   {"a1/photos", `{"source":"copy","since":"2020-01-01T00:00:00+24:00"}`},
 	policy.KindSent:        {"down/shop", `{"problem":"down","cleared":true}`},
 	policy.KindAudit:       {"a1/7c1f/9", `{"time":"2020-01-01T00:00:00+24:00","what":"order","cut":{"through":8}}`},

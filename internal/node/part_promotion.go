@@ -197,7 +197,7 @@ func (n *Node) promoted(ctx context.Context, r promotion.Report) error {
 
 // storeReport stores the report and the audit record of a promotion, unless they exist.
 func (n *Node) storeReport(ctx context.Context, r promotion.Report) error {
-	if slices.ContainsFunc(n.promotionReports(ctx, r.Database), func(o promotion.Report) bool { return o.Claimed.Equal(r.Claimed) }) {
+	if slices.ContainsFunc(n.promotionReports(ctx, r.Database), func(o promotion.Report) bool { return o.ID == r.ID }) {
 		return nil
 	}
 	r.Waits = slices.ContainsFunc(n.promoter.config().Databases, func(d database.Config) bool { return d.Name == r.Database && d.Failover.NeverAlone })

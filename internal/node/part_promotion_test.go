@@ -49,9 +49,13 @@ services:`)
 	})
 
 	now := time.Now()
-	report := promotion.Report{Database: "orders", From: "city-a", To: "city-b", Cause: promotion.NoReply, Owner: "a1", Failed: now.Add(-3 * time.Second), Claimed: now, Opened: now}
-	if err := a.node.promoted(t.Context(), report); err != nil {
-		t.Fatal(err)
+	report := promotion.Report{ID: "1", Database: "orders", From: "city-a", To: "city-b", Cause: promotion.NoReply, Owner: "a1", Failed: now.Add(-3 * time.Second), Claimed: now, Opened: now}
+	for _, owner := range []*rig{a, b} { // b1 finishes the work of a1, with its own times
+		if err := owner.node.promoted(t.Context(), report); err != nil {
+			t.Fatal(err)
+		}
+		testkit.Until(t, "b1 has the report", func() bool { return b.status().Failovers[0].Promotions > 0 })
+		report.Claimed, report.Opened = now.Add(time.Second), now.Add(time.Second)
 	}
 	const title = "database orders failed over from city-a to city-b: city-a is down. Outage: 3.0s. Data loss: none."
 	testkit.Until(t, "b1 has the report and the event", func() bool {
