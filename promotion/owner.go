@@ -195,7 +195,10 @@ func (o *owner) view(now time.Time) view {
 func (o *owner) followRegister(v view, d decision, now time.Time) {
 	id := fmt.Sprintf("%d.%d", v.register.Token.Generation, v.register.Token.Index)
 	if v.register.State == register.Claimed {
-		o.report.ID, o.report.Claimed = cmp.Or(o.report.ID, id), cmp.Or(o.report.Claimed, now)
+		if o.report.To != "" && o.report.To != v.register.Site { // this node has missed a release
+			o.report, o.released = Report{}, ""
+		}
+		o.report.ID, o.report.To, o.report.Claimed = cmp.Or(o.report.ID, id), v.register.Site, cmp.Or(o.report.Claimed, now)
 		return
 	}
 	o.released = v.register.Site
