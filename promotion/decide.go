@@ -119,7 +119,7 @@ func decide(v view) decision {
 		add(!reported && !p.fenced(), toReport, d.primary)
 		add(reported && v.mustRelease(d.primary), toRelease, d.primary)
 		for _, site := range v.strays(d.primary) {
-			add(reported && !p.fenced(), toRejoin, site)
+			add(reported && (!p.fenced() || v.failover.NeverAlone && site == replica), toRejoin, site)
 		}
 	}
 	return d
@@ -204,8 +204,11 @@ func (v view) mustRunAlone(primary policy.SiteID) bool {
 	if !v.claimed(primary) {
 		return p.unconfirmed >= v.failover.After || !p.pair.Waits || v.replicaDrained(primary)
 	}
-	if !p.pair.Waits || v.failover.NeverAlone {
+	if !p.pair.Waits {
 		return p.fenced()
+	}
+	if v.failover.NeverAlone { // the claim only completes a promotion; mustFence applies afterwards
+		return p.fenced() && v.unreported(primary)
 	}
 	linked, _, _ := p.confirmations()
 	releasing := v.anyVoter(func(s sighting) bool { return s.Action.Verb == toRelease })
@@ -228,12 +231,12 @@ func (v view) mayRunAlone(primary policy.SiteID) bool {
 	return v.inSync <= syncExpiry && !failing && !ahead && !v.members[replica].is(database.Primary)
 }
 
-// mustFence reports whether the commits of a primary have waited for so long that its claim has failed.
-// A client that cancels such a commit gets a success.
+// mustFence reports whether the commits of a primary have waited for so long that its claim has failed,
+// or does not end the waiting. A client that cancels such a commit gets a success. Their sessions also take
+// all connections, and block the copy of a MariaDB server, so that the replica could never return.
 func (v view) mustFence(primary policy.SiteID) bool {
 	p := v.members[primary]
-	intended := v.failover.NeverAlone && v.claimed(primary)
-	return p.unconfirmed >= v.failover.After+fenceDelay && !p.confirmed && !p.fenced() && !intended
+	return p.unconfirmed >= v.failover.After+fenceDelay && !p.confirmed && !p.fenced()
 }
 
 // mustRelease reports whether the pair is connected, and the register does not describe it.

@@ -112,7 +112,13 @@ func TestDecide(t *testing.T) {
 			v.failover.NeverAlone, v.register.State = true, register.Claimed
 			v.lose(cityB)
 			v.stall(time.Minute)
-		}, "| runs-alone replica-down"},
+		}, "fence city-a | runs-alone replica-down"},
+		{"never alone, fenced", func(v *view) {
+			v.claimFor(cityB)
+			v.lose(cityA)
+			v.failover.NeverAlone, v.recorded, v.rebuilding = true, cityB, []policy.SiteID{cityA, remote}
+			v.edit(cityB, func(m *memberView) { m.ReadOnly, m.Open, m.pair.Waits, m.confirmed = true, false, true, false })
+		}, "rejoin city-a | runs-alone replica-down"},
 		{"claim of a run that was rolled back", func(v *view) { v.register.State, v.register.Site = register.Claimed, cityB }, "release city-a | runs-alone"},
 		{"promotion not finished", func(v *view) {
 			v.register.State, v.register.Site = register.Claimed, cityB

@@ -58,7 +58,7 @@ func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPla
 	run := func(name string, test func(*pair)) {
 		if soak.Long() || engine+"/"+name == shortPair {
 			t.Run(name, func(t *testing.T) {
-				p := startPair(t, create(t))
+				p := startPair(t, create(t), pairConfig)
 				test(p)
 				p.checkRows()
 			})
@@ -71,6 +71,11 @@ func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPla
 	run("plan", (*pair).testPlan)
 	run("failures", (*pair).testFailures)
 	run("packet-loss", (*pair).testPacketLoss)
+	if soak.Long() {
+		t.Run("never-alone", func(t *testing.T) {
+			startPair(t, create(t), strings.Replace(pairConfig, "failover: {", "failover: {without_replica: wait, ", 1)).testNeverAlone()
+		})
+	}
 }
 
 // pair is a database with automatic failover, and its clients.
@@ -87,10 +92,10 @@ var cities = sites[:2]
 
 func otherCity(site string) string { return cities[1-slices.Index(cities, site)] }
 
-func startPair(t *testing.T, e engineOfPlan) *pair {
+func startPair(t *testing.T, e engineOfPlan, config string) *pair {
 	e.network.distance(roundTrip)
 	p := &pair{cluster: newCluster(t, e.network), servers: e}
-	p.configure(strings.ReplaceAll(pairConfig, "ENGINE", e.name), e.dsn)
+	p.configure(strings.ReplaceAll(config, "ENGINE", e.name), e.dsn)
 	for _, node := range p.nodes {
 		node.Wrapper = []string{"sh", "-c", `exec "$@" --log-level debug`, "sh"} // it has the steps of owners
 	}
