@@ -55,6 +55,7 @@ var errNotYet = errors.New("not yet")
 type task struct {
 	db        *database.Config
 	registers Registers
+	log       *slog.Logger
 	site      policy.SiteID // of the member that is the primary at the end
 	primary   server        // the session at site
 	replica   server        // the session at the other member; nil in a claim
@@ -81,12 +82,13 @@ func newPair(db database.Config, r Registers, log *slog.Logger) *pair {
 }
 
 func (p *pair) newTask(site policy.SiteID, primary, replica server) *task {
-	return &task{db: &p.db, registers: p.registers, site: site, primary: primary, replica: replica}
+	return &task{db: &p.db, registers: p.registers, log: p.log, site: site, primary: primary, replica: replica}
 }
 
 // run executes steps in their order, until one fails.
 func (t *task) run(ctx context.Context, steps []step) error {
 	for _, s := range steps {
+		t.log.Debug("executing a step", "step", s.name, "primary", t.site)
 		if err := t.complete(ctx, s); err != nil {
 			return fmt.Errorf("can't %s: %w", s.name, err)
 		}

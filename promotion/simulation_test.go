@@ -374,7 +374,7 @@ func (p simProcedures) run(ctx context.Context, steps []step, o claimOptions, si
 		defer s.Close()
 		sessions[i] = s
 	}
-	t := newPair(p.w.db, p, nil).newTask(sites[0], sessions[0], sessions[1])
+	t := newPair(p.w.db, p, slog.New(slog.DiscardHandler)).newTask(sites[0], sessions[0], sessions[1])
 	t.options = o
 	return t.run(ctx, steps)
 }
