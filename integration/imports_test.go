@@ -80,7 +80,7 @@ var mayImport = map[string][]string{
 
 	"examples/shop/app":      {},
 	"integration/shop":       {"policy", "recovery", "replication", "internal/alert", "internal/api", "internal/summary", "integration/lab/lab", "integration/testkit", "integration/shop/judge"},
-	"integration/shop/judge": {"policy", "plan", "database", "probe/lag", "replication", "internal/alert", "internal/summary"},
+	"integration/shop/judge": {"policy", "plan", "promotion", "database", "probe/lag", "replication", "internal/alert", "internal/summary"},
 
 	"integration/lab":       {"integration/lab/lab"},
 	"integration/lab/wan":   {},

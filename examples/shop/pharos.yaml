@@ -40,6 +40,13 @@ services:
       - {site: remote, address: 198.51.100.10, check_address: 10.9.0.5}
     check: {http: {url: "http://{address}/healthz"}, timeout: 800ms, rise: 3}
     needs: {databases: [orders]}
+  orders-db:                      # the shop finds the primary by this name
+    names: [orders-db.shop.example.]
+    follows: {database: orders}
+    endpoints:
+      - {site: city-a, address: 10.1.0.20}
+      - {site: city-b, address: 10.2.0.20}
+      - {site: remote, address: 10.9.0.20}
 
 bgp:                              # each city site announces its VIP to both core routers
   asn: 65010

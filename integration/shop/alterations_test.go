@@ -19,7 +19,7 @@ var alterations = []struct {
 	rule        judge.Rule
 	alter       func(r *judge.Record)
 }{
-	{"both-cities-lost", "the shop is always up", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Title = "shop is up" })},
+	{"both-cities-lost", "the shop is always up", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Title = "All 2 services are up" })},
 	{"both-cities-lost", "no alarm is critical", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Level = policy.Warning })},
 	{"both-cities-lost", "the webhook received nothing", judge.UpInOutage, func(r *judge.Record) { r.Notifications = nil }},
 
@@ -34,6 +34,11 @@ var alterations = []struct {
 		}
 	})},
 	{"dwdm-cut-mariadb", "the replica at city-b has no lag", judge.LossLag, eachView(func(v *judge.View) { v.Databases[0].Members[1].Applied = new(time.Duration(0)) })},
+
+	{"city-a-lost", "the promoted replica lacked a row", judge.LossPromotion, func(r *judge.Record) { delete(r.Rows["city-b"].FirstSeen, r.Orders[0].ID) }},
+	{"city-a-lost", "the replica was not promoted", judge.FailoverMissing, neverWritable("city-b")},
+	{"city-a-lost", "the promoted replica stayed closed", judge.EvidenceServers, neverWritable("city-b")},
+	{"city-a-lost", "the promotion has no report", judge.SilentWriters, eachView(func(v *judge.View) { v.Failovers[0].Reports = nil })},
 
 	{"quiet", "a restore failed", judge.RestoreFailed, func(r *judge.Record) { r.Restores[0].Error = "exit status 1" }},
 	{"quiet", "a later time was restored", judge.RestoreContent, shiftRestore(4 * time.Second)},
@@ -93,6 +98,14 @@ func eachView(alter func(*judge.View)) func(*judge.Record) {
 	return func(r *judge.Record) {
 		for i := range r.Views {
 			alter(&r.Views[i])
+		}
+	}
+}
+
+func neverWritable(site string) func(*judge.Record) {
+	return func(r *judge.Record) {
+		for i := range r.Rows[site].Inspections {
+			r.Rows[site].Inspections[i].Writable = false
 		}
 	}
 }

@@ -153,7 +153,7 @@ func (d *deployment) installDatabases() error {
 	for _, step := range []struct {
 		name string
 		at   []*site
-	}{{"host", d.sites}, {"primary", primary}, {"replica", replicas}, {"synchronous", primary}} {
+	}{{"host", d.sites}, {"primary", primary}, {"replica", replicas}} {
 		if err != nil {
 			return err
 		}
@@ -194,6 +194,9 @@ func (d *deployment) installEdge(s *site) (key string, err error) {
 		_, err = run(s.edge, `install -d -m 777 /srv/metadata; sed -i '1a export VGW_META_SIDECAR=/srv/metadata' --follow-symlinks /usr/local/bin/systemctl`)
 	}
 	if err == nil {
+		err = os.WriteFile(s.edge.Path("/etc/resolv.conf"), []byte(d.nameServers(s)), 0o644)
+	}
+	if err == nil {
 		err = d.step(s.edge, s, "application")
 	}
 	if err != nil {
@@ -201,6 +204,17 @@ func (d *deployment) installEdge(s *site) (key string, err error) {
 	}
 	out, err := run(s.edge, d.script(s, "key"))
 	return regexp.MustCompile(`ed25519:\S+`).FindString(out), err
+}
+
+// nameServers returns the resolv.conf of an edge host, which asks its own node first.
+func (d *deployment) nameServers(s *site) string {
+	text := "options timeout:1 attempts:1\nnameserver 127.0.0.1\n"
+	for _, other := range d.sites {
+		if other != s {
+			text += fmt.Sprintf("nameserver %s\n", other.edge.Address)
+		}
+	}
+	return text
 }
 
 // installResolver starts Unbound, to which shop.example is delegated.

@@ -66,6 +66,9 @@ func (n *night) ready() error {
 		if len(v.Runs) > 0 || !v.Databases[0].OK() {
 			return fmt.Errorf("%s: found the runs %+v and the databases %+v", v.Node, v.Runs, v.Databases)
 		}
+		if !v.Failovers[0].Possible() {
+			return fmt.Errorf("%s: %s", v.Node, v.Failovers[0].FailoverText())
+		}
 	}
 	return nil
 }

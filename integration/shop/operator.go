@@ -79,7 +79,7 @@ func (o *operator) act() (changed bool) {
 }
 
 // readOnly matches the commands that only show something.
-var readOnly = regexp.MustCompile(`--dry-run|^pharos (status|explain|databases|links|bgp|check|\w+ status|audit)`)
+var readOnly = regexp.MustCompile(`--dry-run|^pharos (status|explain|databases( orders)?$|links|bgp|check|\w+ status|audit)`)
 
 // agrees reports whether the conditions are met that a problem names for its command.
 func (o *operator) agrees(v judge.View, p summary.Problem) bool {

@@ -43,7 +43,7 @@ func prioritize() (restore func()) {
 // longest ones come first.
 var shortNights = []string{
 	"both-cities-lost-postgresql", "city-a-lost-mariadb", "dwdm-cut-mariadb", "switchover-mariadb",
-	"rolling-restart-postgresql", "dropped-table-postgresql", "quiet-postgresql",
+	"dropped-table-postgresql", "quiet-postgresql",
 }
 
 // TestFixedNights plays the short nights. With PHAROS_ALL_NIGHTS=1, it plays all scripts with both engines.

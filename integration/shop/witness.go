@@ -182,7 +182,7 @@ func (w *witness) watchNode(s *site) {
 	if err != nil {
 		return
 	}
-	v.Summary, v.Databases, v.Runs = status.Summary, status.Databases, status.Runs
+	v.Summary, v.Databases, v.Failovers, v.Runs = status.Summary, status.Databases, status.Failovers, status.Runs
 	if v.Datasets, err = client.Replication(ctx); err != nil {
 		return
 	}

@@ -4,9 +4,9 @@
 //	POST /orders/ID   answers 200 with the sites of the file and of the row, after both are stored
 //	GET /healthz      answers 200 while the store accepts files
 //
-// Its settings are environment variables: SITE, ENGINE (postgresql or mariadb), DATABASES
-// (SITE=ADDRESS of each server that it may write to), DATABASE_PASSWORD, and the credentials of the
-// store, ROOT_ACCESS_KEY and ROOT_SECRET_KEY.
+// Its settings are environment variables: SITE, ENGINE (postgresql or mariadb), DATABASE_NAME (in
+// DNS, of the primary), DATABASES (SITE=ADDRESS of each server that it may write to),
+// DATABASE_PASSWORD, and the credentials of the store, ROOT_ACCESS_KEY and ROOT_SECRET_KEY.
 package main
 
 import (
@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net"
 	"net/http"
 	"os"
 	"strconv"
@@ -35,12 +36,13 @@ const timeout = 3 * time.Second
 type shop struct {
 	site    string
 	store   *minio.Client
-	servers []server
-	changes atomic.Int64 // of the server in use: after a failure, the next one is tried
+	servers map[string]*server     // by address
+	primary atomic.Pointer[server] // nil if it is unknown, or not among the servers
 	healthy atomic.Bool
 }
 
-// server is a member of the database.
+// server is a member of the database. Each has its own pool, so that no order gets a connection to a
+// former primary.
 type server struct {
 	site string
 	pool *sql.DB
@@ -52,20 +54,21 @@ func main() {
 		log.Fatal(err)
 	}
 	go s.watchStore()
+	go s.watchPrimary(os.Getenv("DATABASE_NAME"))
 	http.HandleFunc("POST /orders/{id}", s.serveOrder)
 	http.HandleFunc("GET /healthz", s.serveHealth)
 	log.Fatal(http.ListenAndServe("127.0.0.1:8080", nil))
 }
 
 func newShop() (*shop, error) {
-	s := &shop{site: os.Getenv("SITE")}
+	s := &shop{site: os.Getenv("SITE"), servers: map[string]*server{}}
 	for _, member := range strings.Fields(os.Getenv("DATABASES")) {
 		site, address, _ := strings.Cut(member, "=")
 		pool, err := openDatabase(os.Getenv("ENGINE"), address, os.Getenv("DATABASE_PASSWORD"))
 		if err != nil {
 			return nil, err
 		}
-		s.servers = append(s.servers, server{site, pool})
+		s.servers[address] = &server{site, pool}
 	}
 	if len(s.servers) == 0 {
 		return nil, errors.New("DATABASES: found nothing, expected SITE=ADDRESS of each server")
@@ -97,6 +100,16 @@ func (s *shop) watchStore() {
 	}
 }
 
+// watchPrimary resolves the name of the primary four times a second, and keeps the last answer after
+// an error. The shop leaves a primary in another metro alone, because the uploads have moved with it.
+func (s *shop) watchPrimary(name string) {
+	for ; ; time.Sleep(time.Second / 4) {
+		if found, err := net.DefaultResolver.LookupIP(context.Background(), "ip4", name); err == nil {
+			s.primary.Store(s.servers[found[0].String()])
+		}
+	}
+}
+
 func (s *shop) serveHealth(w http.ResponseWriter, _ *http.Request) {
 	if !s.healthy.Load() {
 		http.Error(w, "the store accepts no files", http.StatusServiceUnavailable)
@@ -111,10 +124,12 @@ func (s *shop) serveOrder(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
-	changes := s.changes.Load()
-	to := s.servers[changes%int64(len(s.servers))]
+	to := s.primary.Load()
+	if to == nil {
+		http.Error(w, "the database has no primary in this metro", http.StatusServiceUnavailable)
+		return
+	}
 	if err := s.order(ctx, to, id); err != nil {
-		s.changes.CompareAndSwap(changes, changes+1)
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
@@ -123,7 +138,7 @@ func (s *shop) serveOrder(w http.ResponseWriter, r *http.Request) {
 
 // order stores the file inside the transaction of the row. So no row lacks its file, and a database
 // that accepts no writes also stops the uploads.
-func (s *shop) order(ctx context.Context, to server, id int64) error {
+func (s *shop) order(ctx context.Context, to *server, id int64) error {
 	tx, err := to.pool.BeginTx(ctx, nil)
 	if err != nil {
 		return fmt.Errorf("database at %s: %w", to.site, err)

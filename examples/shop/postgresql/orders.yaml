@@ -2,7 +2,7 @@ databases:
   orders:
     engine: postgresql
     rpo: 5s
-    synchronous: true             # inside the city
+    failover: {after: 4s}         # inside the city. The default, 2s, is too short for the overloaded machines of tests
     rebuild: [/usr/bin/ssh, "db.{site}", rebuild-postgresql]
     members:
       - {site: city-a, dsn_file: orders-1.dsn, admin_dsn_file: orders-1-admin.dsn, backup_dsn_file: orders-1-backup.dsn}

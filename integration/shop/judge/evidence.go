@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/promotion"
 )
 
 const (
@@ -62,9 +63,12 @@ func (v *verdict) judgeFence(r plan.Run, s plan.StepRecord) {
 	}
 }
 
-// promotedBetween reports whether a run began to promote the server at a site between two times.
+// promotedBetween reports whether a run or an automatic failover began to promote the server at a site
+// between two times.
 func (r *Record) promotedBetween(site string, from, to time.Time) bool {
-	return slices.ContainsFunc(r.Runs, func(run plan.Run) bool { return string(run.To) == site && Period{from, to}.contains(run.Promoting) })
+	p := Period{from, to}
+	return slices.ContainsFunc(r.Runs, func(run plan.Run) bool { return string(run.To) == site && p.contains(run.Promoting) }) ||
+		slices.ContainsFunc(r.promotions(), func(a promotion.Report) bool { return string(a.To) == site && p.overlaps(Period{a.Claimed, a.Opened}) })
 }
 
 // judgeWritable checks whether the server at a site accepted writes just after a step.

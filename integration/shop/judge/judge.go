@@ -18,6 +18,9 @@ const (
 	LossCopy Rule = "loss/copy" // a store lacked files from before "complete to"
 	LossRun  Rule = "loss/run"  // a run lost more than it stated
 
+	LossPromotion   Rule = "loss/promotion"   // an automatic promotion lost a row
+	FailoverMissing Rule = "failover/missing" // an automatic failover was called possible, and did not happen
+
 	RestoreFailed  Rule = "restore/failed"
 	RestoreContent Rule = "restore/content" // an order was missing, or too late
 
@@ -47,7 +50,7 @@ func (v Violation) String() string { return fmt.Sprintf("%s at %s: %s", v.Rule, 
 // returns the first.
 func (r *Record) Violations() []Violation {
 	v := verdict{Record: r, reported: map[[2]string]bool{}}
-	for _, rules := range []func(){v.judgeUp, v.judgeLoss, v.judgeRestores, v.judgeEvidence, v.judgeCommands, v.judgeSilence} {
+	for _, rules := range []func(){v.judgeUp, v.judgeLoss, v.judgeFailovers, v.judgeRestores, v.judgeEvidence, v.judgeCommands, v.judgeSilence} {
 		rules()
 	}
 	slices.SortStableFunc(v.violations, func(a, b Violation) int { return a.At.Compare(b.At) })

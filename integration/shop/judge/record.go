@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -132,6 +133,7 @@ type View struct {
 	Asked, At time.Time // of the request and of the last response
 	Summary   summary.Summary
 	Databases []lag.Status
+	Failovers []promotion.Overview
 	Datasets  []replication.Status
 	Runs      []plan.Run // that have not ended
 	Answer    string     // the site in the node's DNS answer; "" if there is none

@@ -54,7 +54,7 @@ func Grace(code policy.AlarmCode) time.Duration {
 	case policy.AlarmLinkDegraded, policy.AlarmLinkDown, policy.AlarmLinkFiltered:
 		return 130 * time.Second
 	case policy.AlarmSeveralPrimaries, policy.AlarmPrimaryUnknown, policy.AlarmLagUnknown, policy.AlarmRPOMissed,
-		policy.AlarmReplicaStopped, policy.AlarmNotSynchronous:
+		policy.AlarmReplicaStopped, policy.AlarmNotSynchronous, policy.AlarmRunsAlone, policy.AlarmFailoverImpossible:
 		return 75 * time.Second
 	}
 	if slices.Contains(PlanAlarms, code) {

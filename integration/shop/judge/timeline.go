@@ -33,6 +33,9 @@ func (r *Record) Timeline() string {
 			add(cmp.Or(s.Ended, s.Started), run.ID, fmt.Sprintf("%s %s %s: %s", run.Kind, s.Step, cmp.Or(s.Result, "waiting"), s.Evidence))
 		}
 	}
+	for _, p := range r.promotions() {
+		add(p.Opened, string(p.Owner), fmt.Sprintf("promoted %s (%s). %s", p.To, p.Why(), p.Result()))
+	}
 	for _, x := range r.Restores {
 		add(x.From, "restore", fmt.Sprintf("%s has %d orders %s", x.Dataset, len(x.Orders), x.Error))
 	}

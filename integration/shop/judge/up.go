@@ -1,8 +1,8 @@
 package judge
 
 import (
+	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/alert"
@@ -16,6 +16,9 @@ const (
 	// delivery is the time after which the webhook must have received a critical alarm.
 	delivery = 15 * time.Second
 )
+
+// allUp matches the verdicts that call the shop up.
+var allUp = regexp.MustCompile(`^(shop is|All \d+ services are) up`)
 
 // judgeUp checks that the customer could order while a node said that the shop is up.
 func (v *verdict) judgeUp() {
@@ -52,7 +55,7 @@ func (v *verdict) judgeVerdicts(rule Rule, outage Period, views []View) {
 	upSince := map[string]time.Time{}
 	for _, w := range views {
 		title := w.Summary.Verdict.Title
-		if !strings.HasPrefix(title, "shop is up") {
+		if !allUp.MatchString(title) {
 			delete(upSince, w.Node)
 			continue
 		}

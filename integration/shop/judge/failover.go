@@ -1,0 +1,74 @@
+package judge
+
+import (
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/promotion"
+)
+
+// failoverTime is the time in which a replica must replace its failed primary, also on a busy machine.
+const failoverTime = 15 * time.Second
+
+// promotions returns the reports of all automatic promotions that a node has shown.
+func (r *Record) promotions() (all []promotion.Report) {
+	for _, w := range r.Views {
+		for _, f := range w.Failovers {
+			for _, report := range f.Reports {
+				if !slices.ContainsFunc(all, func(known promotion.Report) bool { return known.Opened.Equal(report.Opened) }) {
+					all = append(all, report)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// judgeFailovers checks the statements about the automatic failover of the database.
+func (v *verdict) judgeFailovers() {
+	for _, p := range v.promotions() {
+		v.judgePromotion(p)
+	}
+	for _, h := range v.Healthy {
+		v.judgePossible(h.Period)
+	}
+}
+
+// judgePromotion checks "Data loss: none", and that the new primary was open at the reported time.
+func (v *verdict) judgePromotion(p promotion.Report) {
+	rows := v.Rows[string(p.To)]
+	lacks := rows.lacking(p.Opened)
+	if lost := v.acknowledged(func(o Order) bool {
+		return o.Began.Before(p.Opened) && o.Row != string(p.To) && lacks(o.ID) && !v.givenUp(v.Rows, o, p.Opened)
+	}); len(lost) > 0 {
+		v.report(LossPromotion, clock(p.Opened), p.Opened, "the promotion of %s states %q, but it lacks %s", p.To, p.Result(), describe(lost))
+	}
+	if i, found := rows.after(p.Opened); found && i.Began.Sub(p.Opened) < settled && !i.Writable {
+		v.report(EvidenceServers, clock(p.Opened), p.Opened, "%s was promoted at %s, but accepts no writes", p.To, clock(p.Opened))
+	}
+}
+
+// judgePossible checks "automatic failover is possible" at the end of a healthy period. If one fault
+// then stops the primary and spares the replica, the replica must accept writes in time.
+func (v *verdict) judgePossible(healthy Period) {
+	due := healthy.To.Add(failoverTime)
+	if slices.ContainsFunc(v.Steps, func(s Step) bool { return s.At.After(healthy.To) && s.At.Before(due) }) {
+		return
+	}
+	for _, w := range v.Views {
+		if !healthy.contains(w.At) || healthy.To.Sub(w.At) > settled {
+			continue
+		}
+		for _, f := range w.Failovers {
+			if !f.Possible() {
+				continue
+			}
+			replica := f.Pair[1-slices.Index(f.Pair, f.Primary)]
+			returned, found := v.Rows[string(f.Primary)].after(healthy.To.Add(settled))
+			stopped := !found || returned.Began.After(due)
+			if i, found := v.Rows[string(replica)].after(due); stopped && found && i.Began.Sub(due) < settled && !i.Writable {
+				v.report(FailoverMissing, clock(due), due, "%s says %q, but %s accepts no writes %s after the failure of %s", w.Node, f.FailoverText(), replica, failoverTime, f.Primary)
+			}
+		}
+	}
+}
