@@ -50,7 +50,7 @@ func TestPostgreSQLPair(t *testing.T) { testPair(t, "postgresql", createPostgreS
 func TestMariaDBPair(t *testing.T)    { testPair(t, "mariadb", createMariaDBPlan) }
 
 // shortPair is the only scenario that runs without PHAROS_SOAK.
-const shortPair = ""
+const shortPair = "postgresql/site-dead"
 
 // testPair runs the scenarios of the automatic failover. Each has its own network, servers and nodes.
 func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPlan) {
