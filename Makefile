@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-promotion soak-recovery clean
+.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-promotion soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -206,8 +206,13 @@ soak-plans: build
 
 # Automatic failover of databases with both engines, on a machine that does nothing else: each fault three times, a stale
 # replica, 20 failures in a row while owners fail, and 20 minutes of packet loss. It takes an hour.
-soak-promotion: setup build
+soak-promotion: setup bench-setup
 	PHAROS_ROUNDS=3 PHAROS_FAILURES=20 PHAROS_LOSS_SECONDS=1200 $(PLANS) -parallel 1 -run 'Pair$$/'
+
+# The longest gap between writes after each failure of a primary or its replica, beside Patroni with etcd: half an hour.
+bench-failover: setup bench-setup
+	PHAROS_ROUNDS=3 $(PLANS) -parallel 1 -run 'Pair$$/(site|primary|replica|dwdm)-'
+	$(PLANS) -tags soak -parallel 1 -run Patroni
 
 # The time for which planned runs block writes, with both engines and a dataset that is a minute behind: four minutes, on a
 # machine that does nothing else.

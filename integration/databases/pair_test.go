@@ -26,6 +26,7 @@ nodes:
   city-b: {site: city-b, address: 10.2.0.2, public_key: "KEY-city-b", roles: [dns, probe, plan]}
   remote: {site: remote, address: 10.2.0.3, public_key: "KEY-remote", roles: [dns, probe, plan]}
 cluster: {keys_file: gossip.keys}
+haproxy_agent: {port: 7947}
 dns: {listen: ["{address}:53"], zones: [{name: shop.example, file: shop.zone}]}
 services:
   orders-db:
@@ -71,6 +72,7 @@ func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPla
 	run("plan", (*pair).testPlan)
 	run("failures", (*pair).testFailures)
 	run("packet-loss", (*pair).testPacketLoss)
+	run("clients", (*pair).testClients)
 	if soak.Long() {
 		t.Run("never-alone", func(t *testing.T) {
 			startPair(t, create(t), strings.Replace(pairConfig, "failover: {", "failover: {without_replica: wait, ", 1)).testNeverAlone()
