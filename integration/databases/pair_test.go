@@ -74,6 +74,7 @@ func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPla
 	run("packet-loss", (*pair).testPacketLoss)
 	run("clients", (*pair).testClients)
 	if soak.Long() {
+		t.Run("half-rebuilt", func(t *testing.T) { testHalfRebuilt(t, create(t)) })
 		t.Run("never-alone", func(t *testing.T) {
 			startPair(t, create(t), strings.Replace(pairConfig, "failover: {", "failover: {without_replica: wait, ", 1)).testNeverAlone()
 		})
