@@ -52,6 +52,8 @@ cluster:
   rejoin_after: 10m            # a node that was down for longer waits for peers before it answers
   cold_start: wait
 
+# Only a plan or an operator promotes a replica of this database. To fail it over
+# inside the city automatically, add failover and rebuild: see docs/failover.md.
 databases:
   orders:
     engine: postgresql
