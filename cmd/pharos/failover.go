@@ -20,6 +20,7 @@ func (a *app) failoverCmd() *cobra.Command {
 		Long: `With PLAN, promote the databases at the plan's target, and answer DNS with it,
 although the source is lost. The command states the data loss and asks for a
 confirmation. While the source works, use 'pharos switchover': it loses no data.
+For a database within its metro, see 'pharos databases failover'.
 
 With --service or --all, change DNS answers only: no server is fenced and no
 database promoted. Afterwards Pharos chooses among the endpoints of the metro,

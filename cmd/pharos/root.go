@@ -44,8 +44,8 @@ func (a *app) root() *cobra.Command {
 		Use:   "pharos",
 		Short: "Keep business domains pointed at a data center that works",
 		Long: `Pharos checks the load balancers of several sites and answers DNS for business
-domains with the address of a healthy one. Manual orders always win over
-automation and survive restarts.
+domains with the address of a healthy one. It also fails databases over within a
+metro. Manual orders always win over automation and survive restarts.
 
 Commands connect to the node through the Unix socket in its data folder, or over
 HTTPS with --server. The node identifies you by your Unix user, your client
