@@ -53,6 +53,7 @@ type memberView struct {
 	err         error         // of the last check
 	current     bool          // the check is recent, and newer than the register
 	confirmed   bool          // it is a waiting primary, and its replica owes nothing or makes progress
+	compared    bool          // it is a primary, and was compared with a recent position of its replica
 	unconfirmed time.Duration // for which it is a waiting primary that is not in sync
 }
 
@@ -169,10 +170,27 @@ func (v view) failure(primary policy.SiteID) Cause {
 	if cause := v.down(primary); cause != "" || !ahead {
 		return cause
 	}
-	if v.register.State == register.Free && v.members[primary].unconfirmed >= v.failover.After {
+	if v.register.State == register.Free && v.members[primary].unconfirmed >= v.failover.After || v.ranAlone(primary) {
 		return ReplicaAhead
 	}
 	return ""
+}
+
+// ranAlone reports whether a member may have acknowledged commits alone, although the register is free.
+func (v view) ranAlone(site policy.SiteID) bool {
+	m := v.members[site]
+	seen := v.anyVoter(func(s sighting) bool { return s.Members[site].Alone && s.Register.Token == v.register.Token })
+	return v.register.State == register.Free && (seen || m.is(database.Primary) && !m.pair.Waits)
+}
+
+// ahead reports whether any voter has found transactions on a member that its primary lacks.
+func (v view) ahead(site policy.SiteID) bool {
+	return v.anyVoter(func(s sighting) bool { return s.Members[site].Ahead })
+}
+
+// answers reports whether any voter has just read the role of a member.
+func (v view) answers(site policy.SiteID) bool {
+	return v.anyVoter(func(s sighting) bool { return s.Members[site].Known })
 }
 
 // primary returns the member of the pair that is the primary or must become it, or "".
@@ -220,23 +238,34 @@ func (v view) replicaDrained(primary policy.SiteID) bool {
 	return !v.failover.NeverAlone && slices.Contains(v.drained, v.failover.Other(primary))
 }
 
-// mayRunAlone reports whether a primary can be claimed. That ends the chance of a promotion.
+// mayRunAlone reports whether a primary can be claimed. That ends the chance of a promotion, and the other
+// member can then be rebuilt. That member may be a primary too: while it waits, it acknowledges nothing.
 func (v view) mayRunAlone(primary policy.SiteID) bool {
 	if v.register.State != register.Free {
 		return v.claimed(primary)
 	}
 	replica := v.failover.Other(primary)
 	failing := v.majority(primary, func(m memberSighting) bool { return m.Silent >= v.failover.After/2 })
-	ahead := v.anyVoter(func(s sighting) bool { return s.Members[replica].Ahead })
-	return v.inSync <= syncExpiry && !failing && !ahead && !v.members[replica].is(database.Primary)
+	// A primary that has just returned can have an old copy of its data. One that has waited was compared meanwhile.
+	p := v.members[primary]
+	unchecked := !p.compared && p.unconfirmed < v.failover.After && v.answers(replica)
+	return v.inSync <= syncExpiry && !failing && !unchecked && !v.ahead(replica) && !v.ranAlone(replica)
 }
 
 // mustFence reports whether the commits of a primary have waited for so long that its claim has failed,
 // or does not end the waiting. A client that cancels such a commit gets a success. Their sessions also take
 // all connections, and block the copy of a MariaDB server, so that the replica could never return.
+// A primary that lacks transactions of its replica and does not wait is fenced too: each commit would add to the loss.
 func (v view) mustFence(primary policy.SiteID) bool {
 	p := v.members[primary]
-	return p.unconfirmed >= v.failover.After+fenceDelay && !p.confirmed && !p.fenced()
+	diverges := v.ranAlone(primary) && v.own.Members[v.failover.Other(primary)].Ahead
+	return (v.stalled(primary) || diverges) && !p.fenced()
+}
+
+// stalled reports whether the commits of a primary have waited for longer than a claim takes.
+func (v view) stalled(primary policy.SiteID) bool {
+	p := v.members[primary]
+	return p.unconfirmed >= v.failover.After+fenceDelay && !p.confirmed
 }
 
 // mustRelease reports whether the pair is connected, and the register does not describe it.
@@ -246,7 +275,8 @@ func (v view) mustRelease(primary policy.SiteID) bool {
 	if !r.current || !r.follows(p.check) || slices.Contains(v.rebuilding, replica) || v.replicaDrained(primary) && v.mayRunAlone(primary) {
 		return false
 	}
-	return v.register.State != register.Free || v.register.Site != primary || !p.pair.Waits || v.restarted(replica)
+	ranAlone := !p.pair.Waits || v.own.Members[primary].Alone || v.own.Members[replica].Alone
+	return v.register.State != register.Free || v.register.Site != primary || ranAlone || v.restarted(replica)
 }
 
 // restarted reports whether a replica has started again since the release.
@@ -296,10 +326,10 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	add(!v.anyVoter(func(s sighting) bool { return s.Leader }), NoMajority, "", "")
 	add(v.register.State == register.Unknown, NeverInSync, "", errorText(cmp.Or(p.err, r.err)))
 	add(v.register.State == register.Claimed, RunsAlone, v.register.Site, "")
-	add(free && v.register.Site == primary && p.Role == database.Primary && !p.pair.Waits && p.current, RunsAlone, primary, "")
+	add(v.ranAlone(primary), RunsAlone, primary, "")
 	add(free && v.inSync > syncExpiry, NotInSyncLately, "", errorText(cmp.Or(p.err, r.err)))
 	add(free && v.restarted(replica), Restarted, replica, "")
-	add(replica != "" && !v.anyVoter(func(s sighting) bool { return s.Members[replica].Known }), ReplicaDown, replica, errorText(r.err))
+	add(replica != "" && !v.answers(replica), ReplicaDown, replica, errorText(r.err))
 	for _, site := range v.failover.Pair {
 		own := v.members[site].pair.Obstacles
 		for _, text := range own {

@@ -26,6 +26,7 @@ func healthyView() view {
 	v.own = v.sightings["b"]
 	v.edit(cityA, func(m *memberView) {
 		m.current, m.confirmed, m.Role, m.Open, m.Waiting, m.pair.Waits, m.address = true, true, database.Primary, true, true, true, "a:1"
+		m.compared = true
 	})
 	v.edit(cityB, func(m *memberView) { m.current, m.Role, m.Follows, m.address = true, database.Replica, "a:1", "b:1" })
 	return v
@@ -96,10 +97,26 @@ func TestDecide(t *testing.T) {
 			v.own.Members[cityB] = memberSighting{Known: true, Ahead: true}
 		}, "claim city-b |"},
 		{"replica ahead for another voter", func(v *view) { v.stall(2 * time.Second); v.sightings["r"].Members[cityB] = memberSighting{Ahead: true} }, "|"},
-		{"replica promoted by hand", func(v *view) {
+		{"replica promoted by hand, and waits", func(v *view) {
+			v.stall(2 * time.Second)
+			v.edit(cityB, func(m *memberView) { m.Role, m.pair.Waits = database.Primary, true })
+		}, "claim city-a |"},
+		{"replica promoted by hand, and does not wait", func(v *view) {
 			v.stall(2 * time.Second)
 			v.edit(cityB, func(m *memberView) { m.Role = database.Primary })
 		}, "|"},
+		{"ran alone under an earlier token", func(v *view) {
+			v.lose(cityA)
+			v.register.Token.Index, v.sightings["r"].Members[cityA] = 2, memberSighting{Silent: time.Minute, Alone: true}
+		}, "claim city-b |"},
+		{"does not wait, and was not compared", func(v *view) {
+			v.edit(cityA, func(m *memberView) { m.pair.Waits, m.compared = false, false })
+			v.edit(cityB, func(m *memberView) { m.current = false })
+		}, "| runs-alone"},
+		{"does not wait, and the replica is down", func(v *view) {
+			v.edit(cityA, func(m *memberView) { m.pair.Waits, m.compared = false, false })
+			v.lose(cityB)
+		}, "claim city-a | runs-alone replica-down"},
 		{"replica disconnected, register free", func(v *view) { v.edit(cityB, func(m *memberView) { m.Stopped = "not connected" }) }, "|"},
 		{"waiting switched off by hand", func(v *view) { v.edit(cityA, func(m *memberView) { m.pair.Waits = false }) }, "claim city-a release city-a | runs-alone"},
 		{"first start", func(v *view) { v.register = register.Register{} }, "release city-a | never-in-sync"},

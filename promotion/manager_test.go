@@ -233,3 +233,50 @@ func TestRunKeepsFormerPrimary(t *testing.T) {
 		w.require("the pair is in sync", func() bool { return w.register.State == register.Free })
 	})
 }
+
+// promoteLate completes a promotion that the register does not name. The member gets a timeline of its own.
+func (w *simulation) promoteLate(site policy.SiteID, waits bool) {
+	s := w.servers[site]
+	s.replica, s.waits, s.confirmed = false, waits, 0
+	s.timeline++
+}
+
+func TestSecondPrimaryThatWaitsIsRebuilt(t *testing.T) {
+	simulate(t, "free register", nil, func(w *simulation) {
+		w.after(4*time.Second, func() { w.promoteLate(cityB, true) })
+		w.awaitSync(cityA)
+		w.expect(0, 2500*time.Millisecond)
+	})
+}
+
+func TestVotersRememberThatThePrimaryDidNotWait(t *testing.T) {
+	simulate(t, "it dies before the majority returns", nil, func(w *simulation) {
+		w.after(2*time.Second, func() { w.kill(cityA); w.kill(remote); w.servers[cityB].frozen = true })
+		w.after(2*time.Second, func() { w.servers[cityA].waits = false })
+		w.after(time.Second, func() { w.servers[cityA].dead, w.servers[cityB].frozen = true, false })
+		w.after(5*time.Second, func() { w.start(w.nodes[remote]) })
+		w.after(5*time.Second, func() { w.kill(cityB); w.start(w.nodes[cityA]) }) // neither voter has seen it itself
+		w.expectObstacle(cityA, RunsAlone, true)
+		w.expect(0, time.Hour)
+	})
+	simulate(t, "it waits again", nil, func(w *simulation) {
+		w.after(2*time.Second, func() { w.kill(cityA); w.kill(remote); w.servers[cityA].waits = false })
+		w.after(time.Second, func() { w.servers[cityA].waits = true })
+		w.after(5*time.Second, w.repair)
+		w.awaitSync(cityA)
+	})
+}
+
+func TestOldCopyOfThePrimaryDoesNotReplaceTheReplica(t *testing.T) {
+	simulate(t, "it does not wait", nil, func(w *simulation) {
+		time.Sleep(10 * time.Second)
+		var rows int
+		w.after(15*time.Second, func() {
+			rows, w.idle = len(w.servers[cityB].log), true
+			s := w.servers[cityA]
+			s.log, s.confirmed, s.waits = s.log[:2], 0, false
+		})
+		w.require("city-a is fenced, and city-b has its rows", func() bool { return w.servers[cityA].closed && len(w.servers[cityB].log) == rows })
+		w.expectObstacle(cityB, RunsAlone, true)
+	})
+}

@@ -170,6 +170,9 @@ func (o *owner) view(now time.Time) view {
 	v.register = o.cluster.Get(o.db.Name)
 	if v.register.Token != o.token {
 		o.token, o.changed = v.register.Token, now
+		for _, site := range o.db.Failover.Pair {
+			o.watcher.update(site, func(m *watched) { m.ahead, m.alone = false, false })
+		}
 	}
 	v.own = sighting{Database: o.db.Name, Register: v.register, Leader: o.cluster.Leader() != "", Observe: o.observe}
 	if o.running != nil {
@@ -181,6 +184,11 @@ func (o *owner) view(now time.Time) view {
 		// Behind a cut link, the register of this node is old. It can't commit anything then.
 		if s := v.sightings[n.Name]; s.Leader && !v.own.Leader {
 			v.register = s.Register
+		}
+	}
+	for _, site := range o.db.Failover.Pair {
+		if v.register.Token == o.token && v.ranAlone(site) {
+			o.watcher.update(site, func(m *watched) { m.alone = true })
 		}
 	}
 	for _, m := range o.db.Members {

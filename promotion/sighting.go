@@ -38,6 +38,8 @@ type memberSighting struct {
 	Known     bool          `json:"known,omitempty"`     // its role was read just now
 	Unfit     bool          `json:"unfit,omitempty"`     // its last known settings have an obstacle
 	Ahead     bool          `json:"ahead,omitempty"`     // it is a replica with transactions that the primary lacks
+	// Alone is set if any voter has seen it as a primary that does not wait, under the free register of the sighting.
+	Alone bool `json:"alone,omitempty"`
 }
 
 func parseSighting(message []byte) (sighting, error) {

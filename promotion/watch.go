@@ -92,7 +92,11 @@ type watched struct {
 	waitsSince time.Time // from when it was seen as a waiting primary without a gap; zero if it is none
 	owed       bool      // its replica owes it a confirmation
 	confirmed  bool      // its replica has confirmed since the check before, or is connected and owes nothing
-	ahead      bool      // it is a replica with transactions that its primary lacks
+
+	compared bool // it is a primary, and its last check was compared with a recent position of its replica
+	// These last until the register changes: the evidence can be gone when a decision needs it.
+	ahead bool // as a replica, it had transactions that its primary lacked. Its next confirmation also ends this
+	alone bool // see memberSighting
 }
 
 // received is the last sighting of another voter.
@@ -268,9 +272,12 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 		m.waitsSince = time.Time{}
 	}
 	m.check, m.err = c, nil
-	m.ahead = m.ahead && c.Role == database.Replica
+	recent := other.Role == database.Replica && c.asked.Sub(other.answered) < checkExpiry
+	m.compared = recent && c.Role == database.Primary
+	behind := m.compared && !c.Written.Covers(other.Received)
 	if c.Role != database.Primary || !c.pair.Waits {
-		m.waitsSince, m.owed, m.confirmed, replica.ahead = time.Time{}, false, false, false
+		m.waitsSince, m.owed, m.confirmed = time.Time{}, false, false
+		replica.ahead = c.Role == database.Primary && (replica.ahead || behind)
 		return
 	}
 	linked, mark, owed := c.confirmations()
@@ -279,12 +286,11 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	if m.waitsSince.IsZero() {
 		m.waitsSince = c.answered
 	}
-	recent := other.Role == database.Replica && c.asked.Sub(other.answered) < checkExpiry
 	// A commit that was canceled no longer waits, but its confirmation is still owed.
 	m.owed = owed || m.owed && !progress && !(recent && other.Received.Covers(c.Written))
 	m.confirmed = progress || linked && !m.owed
 	// The primary can write on, and so pass the position of the replica.
-	replica.ahead = !progress && (replica.ahead && !m.confirmed || recent && !c.Written.Covers(other.Received))
+	replica.ahead = !progress && (replica.ahead && !m.confirmed || behind)
 	// An idle primary does not notice that its replica is gone.
 	if progress || m.confirmed && recent && other.follows(c) && !replica.ahead {
 		w.recordInSync(c.answered)
@@ -350,13 +356,13 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 	v.members = map[policy.SiteID]memberView{}
 	v.own.InSync, v.own.Members = elapsed(w.ownInSync, now), map[policy.SiteID]memberSighting{}
 	for site, m := range w.members {
-		s := memberSighting{Silent: since(m.replied), Unfit: len(m.pair.Obstacles) > 0, Ahead: m.ahead}
+		s := memberSighting{Silent: since(m.replied), Unfit: len(m.pair.Obstacles) > 0, Ahead: m.ahead, Alone: m.alone}
 		s.Known = s.Silent < stale && now.Sub(m.answered) < checkExpiry
 		if !m.unflushed.IsZero() {
 			s.Unflushed = since(m.unflushed)
 		}
 		v.own.Members[site] = s
-		next := memberView{check: m.check, err: m.err, confirmed: m.confirmed, current: s.Known && m.asked.After(later(changed, w.awake))}
+		next := memberView{check: m.check, err: m.err, confirmed: m.confirmed, compared: m.compared, current: s.Known && m.asked.After(later(changed, w.awake))}
 		// Without recent checks of the primary, it is unknown whether the replica confirms.
 		if !m.waitsSince.IsZero() && now.Sub(m.answered) < w.failover.After/2 {
 			next.unconfirmed = min(v.inSync, since(m.waitsSince))
