@@ -6,7 +6,8 @@ import "time"
 type Roles struct {
 	Primary  SiteID   `json:"primary"`            // its member was the last to accept writes
 	Replicas []SiteID `json:"replicas,omitempty"` // in the primary's metro and within the RPO, sorted
-	// Former has the former primaries that have not been replicas since, sorted.
+	// Former has the members that accepted writes before or beside the primary, and have not been
+	// replicas since, sorted.
 	Former []SiteID `json:"former,omitempty"`
 	// Down has the members that do not answer, and a primary that accepts no writes, each with the
 	// start of that state.

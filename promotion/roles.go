@@ -41,6 +41,8 @@ type Publisher struct {
 	Lag func() []lag.Status
 	// Recorded is Cluster.Recorded.
 	Recorded func(ctx context.Context, database string) (primary policy.SiteID, replaced []policy.SiteID)
+	// Failover returns the automatic failover of a database, nil if it has none.
+	Failover func(database string) *database.Failover
 	Log      *slog.Logger
 }
 
@@ -168,7 +170,8 @@ func (p *Publisher) update(ctx context.Context, trackers map[string]*rolesTracke
 			trackers[name] = &rolesTracker{}
 		}
 		v := rolesView{Status: measured, sites: status.Sites, now: time.Now(), delay: time.Duration(votersBefore(status, voters)) * rolesTurn}
-		_, v.replaced = p.Recorded(ctx, name)
+		v.failover = p.Failover(name)
+		v.recorded, v.replaced = p.Recorded(ctx, name)
 		if next := trackers[name].next(last, v); next.rank != last.rank {
 			if err := p.write(ctx, name, next); err != nil {
 				return err
@@ -192,7 +195,9 @@ func votersBefore(status policy.Status, voters []policy.NodeID) (n int) {
 type rolesView struct {
 	lag.Status
 	sites    []policy.SiteStatus
-	replaced []policy.SiteID // by a promotion
+	failover *database.Failover // nil if there is none
+	recorded policy.SiteID      // of the member that a run or a claim has promoted last
+	replaced []policy.SiteID    // by that promotion
 	now      time.Time
 	delay    time.Duration // adds to each hold-down
 }
@@ -210,14 +215,16 @@ func acceptsWrites(m lag.Member) bool { return m.Known() && m.Role == database.P
 func replicates(m lag.Member) bool { return m.Known() && m.Role == database.Replica && m.Stopped == "" }
 
 // successor returns the only member that accepts writes in place of the published primary, or "". A
-// former primary lacks data, unless the published primary has become a replica.
+// former primary lacks data, unless the published primary has become a replica. Only a run takes
+// the primary out of a pair, because the voters keep opening and promoting its members.
 func (v rolesView) successor(last policy.Roles) policy.SiteID {
 	current := v.Member(string(last.Primary))
 	var open []policy.SiteID
 	for _, m := range v.Members {
 		site := policy.SiteID(m.Site)
 		stale := slices.Contains(v.replaced, site) || slices.Contains(last.Former, site) && !replicates(current)
-		if acceptsWrites(m) && !stale && !v.site(site).Lost {
+		outside := v.failover != nil && v.failover.Other(site) == "" && site != v.recorded
+		if acceptsWrites(m) && !stale && !outside && !v.site(site).Lost {
 			open = append(open, site)
 		}
 	}
@@ -225,6 +232,15 @@ func (v rolesView) successor(last policy.Roles) policy.SiteID {
 		return ""
 	}
 	return open[0]
+}
+
+// diverged reports whether a member belongs in Roles.Former. A member that accepts writes beside the
+// primary lacks the later rows of the primary, and must not succeed it during a restart.
+func (v rolesView) diverged(m lag.Member, last policy.Roles) bool {
+	if slices.Contains(last.Former, policy.SiteID(m.Site)) {
+		return !replicates(m)
+	}
+	return m.Site != string(last.Primary) && acceptsWrites(m) && acceptsWrites(v.Member(string(last.Primary)))
 }
 
 // down reports whether a member does not answer, or is the primary and accepts no writes.
@@ -308,8 +324,8 @@ func (t *rolesTracker) next(last published, v rolesView) published {
 		if changes(fact{"replica", site}, v.usable(m, last.Roles) != wasUsable, holdDown) {
 			next.Replicas, next.rank = including(next.Replicas, site, !wasUsable), last.rank+1
 		}
-		if changes(fact{"former", site}, replicates(m) && slices.Contains(last.Former, site), rolesHoldDown) {
-			next.Former, next.rank = including(next.Former, site, false), last.rank+1
+		if was := slices.Contains(last.Former, site); changes(fact{"former", site}, v.diverged(m, last.Roles) != was, rolesHoldDown) {
+			next.Former, next.rank = including(next.Former, site, !was), last.rank+1
 		}
 	}
 	return next

@@ -44,6 +44,8 @@ type rolesRig struct {
 	mu       sync.Mutex
 	states   string
 	noQuorum bool
+	failover *database.Failover
+	recorded policy.SiteID
 	replaced []policy.SiteID
 	entries  []policy.Entry
 	written  []string
@@ -79,9 +81,13 @@ func newRolesRig(t *testing.T) *rolesRig {
 			r.set(func() { list = []lag.Status{measuredAs(r.states)} })
 			return list
 		},
-		Recorded: func(context.Context, string) (_ policy.SiteID, replaced []policy.SiteID) {
-			r.set(func() { replaced = r.replaced })
-			return "", replaced
+		Recorded: func(context.Context, string) (recorded policy.SiteID, replaced []policy.SiteID) {
+			r.set(func() { recorded, replaced = r.recorded, r.replaced })
+			return recorded, replaced
+		},
+		Failover: func(string) (f *database.Failover) {
+			r.set(func() { f = r.failover })
+			return f
 		},
 	}
 	go func() { _ = r.Run(t.Context()) }()
@@ -150,6 +156,31 @@ func TestPublisher(t *testing.T) {
 		"two primaries": {
 			func(_ *testing.T, r *rolesRig) { r.measure(60, "open open orphaned") },
 			[]string{"23s a replicas=[] down=[]"},
+		},
+		"the primary restarts during a drill": {
+			func(_ *testing.T, r *rolesRig) {
+				r.measure(10, "open replica open")
+				r.measure(10, "dead orphaned open")
+				r.measure(10, "open replica open")
+			},
+			[]string{"23s a replicas=[b] down=[]", "33s a replicas=[b] down=[a]", "43s a replicas=[b] down=[]"},
+		},
+		"the member of a drill is rebuilt, and promoted later": {
+			func(_ *testing.T, r *rolesRig) {
+				r.measure(10, "open replica open")
+				r.measure(10, "open replica replica")
+				r.measure(5, "dead orphaned open")
+			},
+			[]string{"23s a replicas=[b] down=[]", "33s a replicas=[b] down=[]", "43s remote replicas=[] down=[]"},
+		},
+		"only a run takes the primary out of a pair": {
+			func(_ *testing.T, r *rolesRig) {
+				r.set(func() { r.failover = &database.Failover{Pair: [2]policy.SiteID{"a", "b"}} })
+				r.measure(60, "dead orphaned open")
+				r.set(func() { r.recorded = "remote" })
+				r.measure(5, "dead orphaned open")
+			},
+			[]string{"23s a replicas=[b] down=[a]", "83s remote replicas=[] down=[a]"},
 		},
 		"a flapping replica leaves once": {
 			func(_ *testing.T, r *rolesRig) {

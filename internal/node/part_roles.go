@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/promotion"
 )
@@ -20,6 +21,14 @@ func (n *Node) rolesPart(b *builder) (part, error) {
 		Store: func(ctx context.Context, e policy.Entry) error { return n.storeEntry(ctx, e, false) },
 		Recorded: func(ctx context.Context, database string) (policy.SiteID, []policy.SiteID) {
 			return n.plans.Recorded(ctx, database)
+		},
+		Failover: func(name string) *database.Failover {
+			for _, d := range n.state().running.settings.Promotion.Databases {
+				if d.Name == name {
+					return d.Failover
+				}
+			}
+			return nil
 		},
 	}
 	p := part{name: "roles"}
