@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -201,7 +200,7 @@ func (o *owner) view(now time.Time) view {
 
 // followRegister prepares the report of a promotion. Each voter does, because any may have to finish it.
 func (o *owner) followRegister(v view, d decision, now time.Time) {
-	id := fmt.Sprintf("%d.%d", v.register.Token.Generation, v.register.Token.Index)
+	id := v.register.Token.String()
 	if v.register.State == register.Claimed {
 		if o.report.To != "" && o.report.To != v.register.Site { // this node has missed a release
 			o.report, o.released = Report{}, ""

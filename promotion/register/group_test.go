@@ -31,6 +31,9 @@ func claimedWorld(t *testing.T) (*world, Register) {
 func (w *world) expectEverywhere(want Register) {
 	w.t.Helper()
 	w.awaitGroup()
+	if want.Token.Group == 0 { // it is random
+		want.Token.Group = w.node(w.voters[0]).Group
+	}
 	for _, name := range w.voters {
 		if diff := cmp.Diff(want, w.commit(name, read).register); diff != "" {
 			w.t.Errorf("register at %s (-want +got):\n%s", name, diff)
@@ -143,6 +146,23 @@ func TestLostMajorityFormsNewGroup(t *testing.T) {
 				t.Errorf("a release with a token of the former group returned %+v", r)
 			}
 		})
+	}
+}
+
+func TestNoTokenRepeatsAfterAllVotersLoseTheirData(t *testing.T) {
+	w, seen := newWorld(t, 1, "abc"), map[string]bool{}
+	for range 3 {
+		leader := w.awaitGroup()
+		for _, c := range []Change{read, force("city-a")} {
+			token := w.commit(leader, c).register.Token.String()
+			if seen[token] {
+				t.Errorf("the token %s is used twice", token)
+			}
+			seen[token] = true
+		}
+		for _, name := range w.voters {
+			w.loseDisk(name)
+		}
 	}
 }
 

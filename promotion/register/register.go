@@ -20,8 +20,13 @@ const (
 // Token identifies a value of a register. Each change renews it, and none is used twice.
 type Token struct {
 	Generation uint64 `json:"generation"` // of the Raft group
-	Index      uint64 `json:"index"`      // of the change in the Raft log
+	// Group is random. The generations start again when all voters have lost their data.
+	Group uint64 `json:"group"`
+	Index uint64 `json:"index"` // of the change in the Raft log
 }
+
+// String returns a text that no other token has.
+func (t Token) String() string { return fmt.Sprintf("%d.%x.%d", t.Generation, t.Group, t.Index) }
 
 // Register is the value that Raft replicates for one database.
 type Register struct {

@@ -6,7 +6,7 @@ import (
 )
 
 func TestRulesOfTheRegister(t *testing.T) {
-	old, now, next := Token{1, 1}, Token{1, 2}, Token{1, 3}
+	old, now, next := Token{Index: 1}, Token{Index: 2}, Token{Index: 3}
 	free := Register{State: Free, Site: "a", Token: now, Started: "b1"}
 	claimed := Register{State: Claimed, Site: "b", Token: now, Started: "b1"}
 	for name, c := range map[string]struct {

@@ -21,15 +21,19 @@ const (
 
 // registers is an immutable copy of all registers of a group.
 type registers struct {
-	generation uint64
-	byDatabase map[string]Register
+	generation, group uint64
+	byDatabase        map[string]Register
 }
 
 func (r registers) get(database string) Register {
 	if found, ok := r.byDatabase[database]; ok {
 		return found
 	}
-	return Register{Token: Token{Generation: r.generation}}
+	return Register{Token: r.token(0)}
+}
+
+func (r registers) token(index uint64) Token {
+	return Token{Generation: r.generation, Group: r.group, Index: index}
 }
 
 // replica is a voter's Raft log, and the registers that follow from it. Its methods panic if the
@@ -49,7 +53,7 @@ func newReplica(self identity, state *pb.Message) *replica {
 	r := &replica{
 		storage:   raft.NewMemoryStorage(),
 		hard:      &pb.HardState{Term: state.Term, Vote: state.Vote, Commit: state.Commit},
-		registers: registers{generation: self.Generation},
+		registers: registers{generation: self.Generation, group: self.Group},
 	}
 	r.store(raft.Ready{HardState: r.hard, Snapshot: state.GetSnapshot(), Entries: state.GetEntries()})
 	var err error
@@ -142,7 +146,7 @@ func (r *replica) apply(entries []*pb.Entry) (results []result) {
 
 func (r *replica) change(c Change) (Register, error) {
 	before := r.registers.get(c.Database)
-	after, err := before.Apply(c, Token{Generation: r.registers.generation, Index: r.applied})
+	after, err := before.Apply(c, r.registers.token(r.applied))
 	if err != nil {
 		return before, err
 	}
