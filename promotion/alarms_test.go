@@ -122,7 +122,7 @@ func TestOtherNodesShowAVoterWithAMajority(t *testing.T) {
 
 func TestOnlyTheLastMoveNamesThePromotion(t *testing.T) {
 	var entries []policy.Entry
-	for _, r := range []Report{{ID: "10", Database: "orders", To: "b", Claimed: secondsAgo(5)}, {ID: "9", Database: "orders", To: "a", Claimed: secondsAgo(9)}, {Database: "stock"}} {
+	for _, r := range []Report{{ID: "10", Database: "orders", To: "b", Order: secondsAgo(5)}, {ID: "9", Database: "orders", To: "a", Order: secondsAgo(9)}, {Database: "stock"}} {
 		e, err := r.Entry()
 		if err != nil {
 			t.Fatal(err)

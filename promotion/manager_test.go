@@ -183,6 +183,16 @@ func TestMaxPerHour(t *testing.T) {
 	})
 }
 
+func TestReportFromAClockThatIsAhead(t *testing.T) {
+	simulate(t, "neither counts nor replaces the next", func(w *simulation) {
+		w.db.Failover.MaxPerHour = 1
+		w.reports = []Report{{ID: "ahead", To: cityB, Opened: time.Now().Add(24 * time.Hour)}}
+	}, func(w *simulation) {
+		w.after(4*time.Second, func() { w.servers[cityA].dead = true })
+		w.expect(2, 3*time.Second)
+	})
+}
+
 func TestDrainedReplicaCanBeStopped(t *testing.T) {
 	simulate(t, "city-b", nil, func(w *simulation) {
 		w.after(3*time.Second, func() { w.facts.drained = []policy.SiteID{cityB} })

@@ -126,7 +126,7 @@ func (o *owner) readFacts(ctx context.Context) {
 		}
 	}
 	for _, r := range o.cluster.Reports(ctx, o.db.Name) {
-		if time.Since(r.Opened) < time.Hour {
+		if r.openedSince(time.Now().Add(-time.Hour)) {
 			f.promotions++
 		}
 	}
@@ -305,7 +305,7 @@ func (o *owner) announce(ctx context.Context, site policy.SiteID, r Report) erro
 	r.Database, r.From, r.To, r.Owner = o.db.Name, o.db.Failover.Other(site), site, o.self.Name
 	r.Cause, r.Failed, r.Opened = cmp.Or(r.Cause, NoReply), cmp.Or(r.Failed, r.Claimed), time.Now()
 	if stored := o.cluster.Reports(ctx, o.db.Name); len(stored) > 0 {
-		if last := stored[len(stored)-1]; last.To == site && last.Opened.After(r.Failed) {
+		if last := stored[len(stored)-1]; last.To == site && last.openedSince(r.Failed) {
 			r = last // its owner has stopped before the record of the primary
 		}
 	}

@@ -28,8 +28,25 @@ func Reports(entries []policy.Entry, database string) []Report {
 			list = append(list, r)
 		}
 	}
-	slices.SortFunc(list, func(a, b Report) int { return a.Claimed.Compare(b.Claimed) })
+	slices.SortFunc(list, func(a, b Report) int { return a.Order.Compare(b.Order) })
 	return list
+}
+
+// Following returns the report with an Order after those of the stored reports, whatever the clocks
+// of their owners showed.
+func (r Report) Following(stored []Report) Report {
+	r.Order = r.Opened
+	for _, s := range stored {
+		r.Order = later(r.Order, s.Order.Add(time.Millisecond))
+	}
+	return r
+}
+
+// openedSince reports whether a promotion lies between a time and now. A time in the future is that
+// of a wrong clock, and proves nothing.
+func (r Report) openedSince(t time.Time) bool {
+	const tolerance = time.Minute // as for the alarm about clocks
+	return r.Opened.After(t) && time.Until(r.Opened) < tolerance
 }
 
 // Outage returns the time from the failure until the promoted member was opened.

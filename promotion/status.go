@@ -57,6 +57,7 @@ type Report struct {
 	Claimed  time.Time     `json:"claimed"`
 	Opened   time.Time     `json:"opened" doc:"the new primary was found to accept writes"`
 	Waits    bool          `json:"waits,omitempty" doc:"its commits still waited for a replica (without_replica: wait)"`
+	Order    time.Time     `json:"order" doc:"sorts the reports: opened, or just after the former report if a clock was wrong"`
 }
 
 // Cause is the reason for a promotion.

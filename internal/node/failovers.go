@@ -79,7 +79,8 @@ func (n *Node) promotionNotices(ctx context.Context) (list []notify.Notice) {
 		if reports := n.promotionReports(ctx, d.Name); len(reports) > 0 {
 			r := reports[len(reports)-1]
 			list = append(list, notify.Notice{
-				Code: policy.AlarmPromoted, Cause: "promotion/" + d.Name, Title: r.Title(), Command: "pharos databases " + d.Name, Since: r.Opened, Learned: r.Opened,
+				Code: policy.AlarmPromoted, Cause: "promotion/" + d.Name, Title: r.Title(), Command: "pharos databases " + d.Name,
+				Since: r.Opened, Order: r.Order, Learned: r.Opened,
 			})
 		}
 	}

@@ -197,12 +197,13 @@ func (n *Node) promoted(ctx context.Context, r promotion.Report) error {
 
 // storeReport stores the report and the audit record of a promotion, unless they exist.
 func (n *Node) storeReport(ctx context.Context, r promotion.Report) error {
-	if slices.ContainsFunc(n.promotionReports(ctx, r.Database), func(o promotion.Report) bool { return o.ID == r.ID }) {
+	stored := n.promotionReports(ctx, r.Database)
+	if slices.ContainsFunc(stored, func(o promotion.Report) bool { return o.ID == r.ID }) {
 		return nil
 	}
 	r.Waits = slices.ContainsFunc(n.promoter.config().Databases, func(d database.Config) bool { return d.Name == r.Database && d.Failover.NeverAlone })
 	n.record(ctx, cluster.Record{Who: "machine", What: notify.PromotionKind, Subject: r.Title(), Before: string(r.From), After: string(r.To), Why: string(r.Cause)})
-	entry, err := r.Entry()
+	entry, err := r.Following(stored).Entry()
 	if err != nil {
 		return err
 	}

@@ -71,6 +71,16 @@ services:`)
 		}
 	}
 
+	for _, ahead := range []time.Duration{24 * time.Hour, 0} { // a wrong clock hides no later promotion
+		report.ID, report.Claimed, report.Opened = ahead.String(), now.Add(ahead), now.Add(ahead)
+		if err := b.node.storeReport(t.Context(), report); err != nil {
+			t.Fatal(err)
+		}
+		if newest := b.status().Failovers[0].Reports[0]; newest.ID != report.ID {
+			t.Errorf("found %+v, expected the report %s", newest, report.ID)
+		}
+	}
+
 	reload(failover, "")
 	testkit.Until(t, "the voter stops", func() bool {
 		voter, _ := a.node.promoter.running()

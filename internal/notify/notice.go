@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/alert"
@@ -13,6 +14,7 @@ type Notice struct {
 	Cause          string // a notice replaces the former notice with this cause
 	Title, Command string
 	Since          time.Time
+	Order          time.Time // grows with each notice of a cause, even if a clock is wrong; zero if Since does
 	Learned        time.Time // when the cluster got to know the change
 }
 
@@ -20,8 +22,8 @@ type Notice struct {
 func unsent(notices []Notice, sent records, now time.Time) []change {
 	var list []change
 	for _, n := range notices {
-		if n.Since.After(sent[n.Cause].Since) && now.Sub(n.Learned) < eventsKept {
-			list = append(list, change{state: alert.Happened, notice: &n, records: records{n.Cause: {Since: n.Since, Number: n.Since.UnixMilli()}}})
+		if order := cmp.Or(n.Order, n.Since); order.After(sent[n.Cause].Since) && now.Sub(n.Learned) < eventsKept {
+			list = append(list, change{state: alert.Happened, notice: &n, records: records{n.Cause: {Since: order, Number: order.UnixMilli()}}})
 		}
 	}
 	return list

@@ -22,3 +22,13 @@ func TestEachDirectionIsNotifiedOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestNoticeFollowsOneFromAClockThatIsAhead(t *testing.T) {
+	inWorld(t, func(w *world) {
+		ahead := time.Now().Add(30 * 24 * time.Hour)
+		w.notices = []Notice{{Cause: "promotion/orders", Since: ahead, Order: ahead, Learned: ahead}}
+		w.expect(time.Minute, "happened promotion/orders")
+		w.notices = []Notice{{Cause: "promotion/orders", Since: time.Now(), Order: ahead.Add(time.Millisecond), Learned: time.Now()}}
+		w.expect(time.Minute, "happened promotion/orders")
+	})
+}
