@@ -18,8 +18,9 @@ const maxDirect = 1 << 20
 var errNoVoter = errors.New("only nodes with the role plan exchange direct messages")
 
 // Direct signs and checks messages from one node with the role plan to another. They can be lost or
-// reordered, but arrive at most once. They bypass the replica, so a busy decision does not delay
-// them. They have counters of their own, so their number never makes a late vote count as a replay.
+// reordered, and arrive at most once between two starts of the recipient. They bypass the replica, so
+// a busy decision does not delay them. They have counters of their own, so their number never makes
+// a late vote count as a replay.
 // Direct is safe for concurrent use.
 //
 // The body of their packets is: channel (1) · message (string).

@@ -159,6 +159,20 @@ func TestStaleReplicaIsNotPromoted(t *testing.T) {
 	})
 }
 
+func TestReplayedSightingsDoNotCount(t *testing.T) {
+	simulate(t, "after a restart", nil, func(w *simulation) {
+		var o *owner
+		w.change(func() { o = w.nodes[cityA].manager.owner("orders") })
+		recorded := o.watcher.message("city-b", sighting{Database: "orders", Members: map[policy.SiteID]memberSighting{cityA: {}, cityB: {}}})
+		w.after(syncExpiry, func() { w.killNodes(); w.servers[cityA].dead = true })
+		w.after(time.Second, func() { w.start(w.nodes[cityB]); w.start(w.nodes[remote]) })
+		w.nodes[cityB].manager.Receive("city-a", recorded)
+		time.Sleep(5 * time.Second)
+		w.expectObstacle(cityB, NotInSyncLately, true)
+		w.expect(0, time.Hour)
+	})
+}
+
 func TestPrimaryIsFencedWhileItsClaimFails(t *testing.T) {
 	for engine, prepare := range map[string]func(*simulation){"positions": nil, "counts": counting} {
 		simulate(t, engine, prepare, func(w *simulation) {

@@ -3,7 +3,6 @@ package promotion
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"log/slog"
 	"maps"
@@ -153,10 +152,9 @@ func (o *owner) round(ctx context.Context, now time.Time) {
 	if o.running != nil {
 		v.own.Action = o.running.action
 	}
-	message, _ := json.Marshal(v.own) // has only plain values
 	for _, n := range o.voters {
 		if n != o.self {
-			o.cluster.Send(n.Name, message)
+			o.cluster.Send(n.Name, o.watcher.message(n.Name, v.own))
 		}
 	}
 	if v.awake >= stale {

@@ -29,6 +29,10 @@ type sighting struct {
 	Leader   bool              `json:"leader,omitempty"`  // the voter reaches the Raft leader
 	Observe  bool              `json:"observe,omitempty"` // it changes no server
 	Action   action            `json:"action,omitzero"`   // that it executes now
+	// Sent is the time of the sender, and Echo the last Sent that it has received from the recipient, both in ms
+	// since 1970. Echo proves by the recipient's own clock that the message was not replayed or held back.
+	Sent int64 `json:"sent"`
+	Echo int64 `json:"echo"`
 }
 
 // memberSighting has the results of one voter for one member.

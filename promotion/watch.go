@@ -2,6 +2,7 @@ package promotion
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"sync"
@@ -21,6 +22,8 @@ const (
 	stale = time.Second
 	// checkExpiry is the age at which the role of a member is no longer known. It also limits one check.
 	checkExpiry = 2 * time.Second
+	// echoExpiry limits the round trip of sightings between two voters.
+	echoExpiry = 2 * time.Second
 )
 
 // probe is a session that checks a member: a database.Control, or a server of the simulation.
@@ -115,16 +118,17 @@ type watcher struct {
 	mu        sync.Mutex // guards the fields below
 	members   map[policy.SiteID]*watched
 	peers     map[policy.NodeID]received
-	ticked    time.Time // last sign that this node runs
-	awake     time.Time // since when it runs without a pause
-	ownInSync time.Time // last time at which this node saw the pair in sync
-	inSync    time.Time // the same for all voters
+	echoes    map[policy.NodeID]int64 // Sent of the last sighting, also if that did not count
+	ticked    time.Time               // last sign that this node runs
+	awake     time.Time               // since when it runs without a pause
+	ownInSync time.Time               // last time at which this node saw the pair in sync
+	inSync    time.Time               // the same for all voters
 }
 
 func newWatcher(cfg Config, f *database.Failover) *watcher {
 	return &watcher{
 		failover: f, voters: cfg.Voters, observe: cfg.Observe,
-		members: map[policy.SiteID]*watched{f.Pair[0]: {}, f.Pair[1]: {}}, peers: map[policy.NodeID]received{},
+		members: map[policy.SiteID]*watched{f.Pair[0]: {}, f.Pair[1]: {}}, peers: map[policy.NodeID]received{}, echoes: map[policy.NodeID]int64{},
 	}
 }
 
@@ -326,14 +330,26 @@ func (w *watcher) receive(from policy.NodeID, s sighting) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	isVoter := slices.ContainsFunc(w.voters, func(v Voter) bool { return v.Name == from })
-	if !isVoter || now.Sub(w.ticked) > stale || now.Sub(w.awake) < checkInterval {
+	if !slices.ContainsFunc(w.voters, func(v Voter) bool { return v.Name == from }) {
+		return
+	}
+	w.echoes[from] = s.Sent
+	if now.Sub(time.UnixMilli(s.Echo)).Abs() > echoExpiry || now.Sub(w.ticked) > stale || now.Sub(w.awake) < checkInterval {
 		return
 	}
 	w.peers[from] = received{s, now}
 	if s.InSync < never {
 		w.inSync = later(w.inSync, now.Add(-s.InSync))
 	}
+}
+
+// message returns a sighting of this node for another voter.
+func (w *watcher) message(to policy.NodeID, s sighting) []byte {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s.Sent, s.Echo = time.Now().UnixMilli(), w.echoes[to]
+	message, _ := json.Marshal(s) // has only plain values
+	return message
 }
 
 // tick records that this node runs, and reports whether it was frozen. That time is no silence of a member.
