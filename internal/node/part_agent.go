@@ -1,8 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"context"
-	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/agent"
@@ -23,7 +24,7 @@ func (n *Node) agentPart(b *builder) (part, error) {
 		return nil
 	}
 	var failing fault
-	address, log := fmt.Sprintf(":%d", b.settings.AgentPort), n.log.With("part", "agent")
+	address, log := agentAddress(b.settings), n.log.With("part", "agent")
 	p.run = func(ctx context.Context) error {
 		return every(ctx, time.Second, func() {
 			if err := agent.Serve(ctx, address, answers, func() { failing.set(nil) }, log); failing.set(err) && ctx.Err() == nil {
@@ -38,4 +39,9 @@ func (n *Node) agentPart(b *builder) (part, error) {
 		})
 	}
 	return p, nil
+}
+
+// agentAddress returns the node's own address, like gossip, because the checks have no authentication.
+func agentAddress(s *config.Settings) string {
+	return netip.AddrPortFrom(cmp.Or(s.Node.Address, netip.MustParseAddr("127.0.0.1")), uint16(s.AgentPort)).String()
 }
