@@ -2,6 +2,8 @@ package node
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -82,8 +84,20 @@ services:`)
 	}
 
 	reload(failover, "")
-	testkit.Until(t, "the voter stops", func() bool {
-		voter, _ := a.node.promoter.running()
-		return voter == nil
+	for name, r := range c { // as in the runbook for a stolen node
+		testkit.Until(t, "the voter stops", func() bool {
+			voter, _ := r.node.promoter.running()
+			return voter == nil
+		})
+		if err := os.Remove(filepath.Join(r.node.promoter.dataDir, "raft.db")); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+	}
+	reload("rebuild:", failover+"rebuild:")
+	testkit.Until(t, "a new group has forgotten the claim", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		r, err := a.node.promoter.commit(ctx, register.Change{Database: "orders", Kind: register.Read})
+		return err == nil && r.State == register.Unknown
 	})
 }
