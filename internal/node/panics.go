@@ -14,8 +14,14 @@ const (
 	stallingPanics = 3                   // a series of this length shows that restarts do not help
 )
 
-// stalledWork names the work of a part that no other node takes over while this node runs.
-var stalledWork = map[string]string{"plan": "a run of a plan", "replicate": "a copy"}
+// stalledWork has the next step for each part whose repeated panics can stop work in the whole cluster.
+// No other node takes over a run or a copy while this node runs. Stopping a voter would not help: the
+// others take over anyway, unless the same state makes them panic too.
+var stalledWork = map[string]string{
+	"plan":      "if a run of a plan makes no progress, stop this node so that another node continues it",
+	"replicate": "if a copy makes no progress, stop this node so that another node continues it",
+	"promotion": "databases fail over only while a majority of the voters works: check pharos databases on the other voters",
+}
 
 var descPanics = desc("panics_total", "Panics that did not end the process, by part.", "part")
 
@@ -61,9 +67,9 @@ func panicAlarm(part string, p supervise.Panics) []policy.AlarmStatus {
 		Title: "the part " + part + " had an internal error (panic)", Detail: p.Value,
 		Advice: "the node recovers by itself; report this bug with the stack trace in the node's log",
 	}
-	if work := stalledWork[part]; work != "" && p.Series >= stallingPanics {
+	if advice := stalledWork[part]; advice != "" && p.Series >= stallingPanics {
 		a.Severity, a.Title = policy.Critical, "the part "+part+" has repeated internal errors (panics)"
-		a.Advice = "if " + work + " makes no progress, stop this node so that another node continues it; report this bug with the stack trace in the node's log"
+		a.Advice = advice + "; report this bug with the stack trace in the node's log"
 	}
 	return []policy.AlarmStatus{a}
 }

@@ -61,6 +61,9 @@ func TestRepeatedPanicsAreCritical(t *testing.T) {
 			if (a.Severity == policy.Critical) != want || strings.Contains(a.Advice, "stop this node") != want {
 				t.Errorf("panic %d: found %+v", i+1, a)
 			}
+			if a := panicAlarm("promotion", s.Panics())[0]; (a.Severity == policy.Critical) != want {
+				t.Errorf("panic %d of a voter: found %+v", i+1, a)
+			}
 			if a := panicAlarm("api", s.Panics())[0]; a.Severity != policy.Warning {
 				t.Errorf("panic %d of a request: found %+v", i+1, a)
 			}
