@@ -1,6 +1,9 @@
 package database
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestNamesSeveral(t *testing.T) {
 	for names, want := range map[string]bool{
@@ -24,6 +27,14 @@ func TestWithDefaults(t *testing.T) {
 	} {
 		if found, changed := withDefaults(conninfo, defaults); changed != (want != "") || changed && found != want {
 			t.Errorf("%s: found %q, %t, expected %q", conninfo, found, changed, want)
+		}
+	}
+}
+
+func TestNamesForWhichNoPrimaryCanWait(t *testing.T) {
+	for name, want := range map[string]int{"City-B": 0, strings.Repeat("b", 63): 0, strings.Repeat("b", 64): 1, "zürich": 1, "15/main": 1} {
+		if got := nameObstacles(name); len(got) != want {
+			t.Errorf("%s: found %q, expected %d obstacles", name, got, want)
 		}
 	}
 }

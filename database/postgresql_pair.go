@@ -54,7 +54,9 @@ func ownName(r row) string { return cmp.Or(standbyName(r["conninfo"], r["cluster
 var (
 	// defaultName matches the names of replicas that nobody has named: PostgreSQL's and Debian's.
 	defaultName = regexp.MustCompile(`^(walreceiver|\d+/main)$`)
-	quotedName  = regexp.MustCompile(`"[^"]*"`)
+	// keptName matches the names that a primary neither cuts nor escapes.
+	keptName   = regexp.MustCompile(`^[ -~]{1,63}$`)
+	quotedName = regexp.MustCompile(`"[^"]*"`)
 )
 
 // namesSeveral reports whether a value of synchronous_standby_names can match replicas with different names.
@@ -87,10 +89,18 @@ func (c pgControl) pairSettings(ctx context.Context) (settings row, obstacles []
 	for _, r := range rows {
 		obstacles = append(obstacles, r["cause"]+": "+r["next"])
 	}
-	if name := ownName(settings); defaultName.MatchString(name) {
-		obstacles = append(obstacles, fmt.Sprintf("this server has the default name '%s' as a replica, so that another replica could confirm commits for it: %s", name, pgRename))
+	return settings, append(obstacles, nameObstacles(ownName(settings))...), err
+}
+
+// nameObstacles returns the reason why a primary can't wait for the replica with a name, nil if it can.
+func nameObstacles(name string) []string {
+	switch {
+	case defaultName.MatchString(name):
+		return []string{fmt.Sprintf("this server has the default name '%s' as a replica, so that another replica could confirm commits for it: %s", name, pgRename)}
+	case !keptName.MatchString(name):
+		return []string{fmt.Sprintf("this server has the name '%s' as a replica, and a primary only recognizes names of up to 63 ASCII characters: %s", name, pgRename)}
 	}
-	return settings, obstacles, err
+	return nil
 }
 
 func (c pgControl) waitFor(ctx context.Context, replica State) error {
