@@ -103,9 +103,10 @@ integration-waiting:
 	  $$($(GO) list ./integration/... | grep -vxF "$$($(GO) list $(ALONE) $(BUSY))")
 
 # Random schedules of cuts, crashes and orders on the real deciding and the real exchange, with quick stand-ins for
-# signatures; with real ones a few are among the tests of integration.
+# signatures; with real ones a few are among the tests of integration. The Raft group of the voters has schedules of its own.
 sim:
 	$(TEST) -tags simulation -timeout 10m -count=1 -v -run Schedules ./integration/simulation
+	PHAROS_SCHEDULES=$${PHAROS_SCHEDULES:-20} $(TEST) -timeout 10m -count=1 -run Schedules ./promotion/register
 
 # Each fuzzer for FUZZTIME. make test plays the committed inputs only: a search for new ones can fail without a change of
 # the code. A number of runs, not a time: with a time, go test may report its own deadline as a finding. Without a limit,
