@@ -21,6 +21,8 @@ const (
 	factsInterval = 500 * time.Millisecond
 	// turnTime is the time that each voter has to start an action, before the next one does.
 	turnTime = time.Second
+	// listenTime lets the sightings of the others arrive after a start or a pause. Without them, each voter would go first.
+	listenTime = checkInterval + 2*roundInterval
 	// rejoinTurn is turnTime for a rejoin, of which the other voters see only the result.
 	rejoinTurn = 5 * time.Second
 	// announceTimeout keeps an owner that was frozen from announcing a primary that has been replaced since.
@@ -231,6 +233,7 @@ func (o *owner) consider(ctx context.Context, a action, v view, d decision, now 
 		turn = rejoinTurn
 	}
 	switch {
+	case v.awake < listenTime:
 	case at.cancel != nil, !ok, now.Before(at.due.Add(time.Duration(before) * turn)):
 	case a.Verb == toRejoin:
 		o.start(ctx, at, v, d)
