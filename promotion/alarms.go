@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Alarms returns an alarm for each obstacle of an automatic failover. While a primary is down, one
@@ -39,14 +38,36 @@ func (o Overview) alarms(now time.Time) (list []policy.AlarmStatus) {
 func (o Overview) downAlarm() policy.AlarmStatus {
 	a := policy.AlarmStatus{
 		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "down", Since: o.Down, Command: o.Command(),
-		Title:  fmt.Sprintf("the primary%s is down, and no member can be promoted automatically", words.Prefix(" at ", string(o.Primary))),
-		Detail: o.reasons(), Advice: "repair the primary",
+		Title:  o.outageText() + ", and no member can be promoted automatically",
+		Detail: o.reasons(), Advice: o.downAdvice(),
+	}
+	if o.Outage == NotPromoted {
+		a.Title = o.outageText() + ", and accepts no writes"
 	}
 	if a.Command != "" {
 		a.Detail += ". " + o.LossText(func(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" })
-		a.Advice = "repair the primary to lose nothing, or accept the loss and promote " + string(o.other(o.Primary))
 	}
 	return a
+}
+
+// downAdvice returns the next step. Without a majority, the member that does not answer may be serving clients.
+func (o Overview) downAdvice() string {
+	other := o.other(o.Primary)
+	switch {
+	case o.Outage == Unreachable && o.Command() == "":
+		return "check the links of this site, and the primary from another site"
+	case o.Outage == Unreachable:
+		return fmt.Sprintf("check the primary from another site: it may only be cut off. If it is off, accept the loss and promote %s", other)
+	case o.Command() == "":
+		return "repair the primary"
+	case o.Outage == NotPromoted:
+		return fmt.Sprintf("read the log of the server at %s: Pharos keeps trying. If the claim is refused, accept the loss and promote it", o.Primary)
+	case o.Target == o.Primary:
+		return fmt.Sprintf("repair %s or the voters. Or make sure that %s accepts no writes, and let %s run alone", other, other, o.Primary)
+	case o.Outage == Behind, o.Outage == Blocked:
+		return fmt.Sprintf("%s has transactions that %s may lack: accept the loss and promote %s", other, o.Primary, other)
+	}
+	return "repair the primary to lose nothing, or accept the loss and promote " + string(other)
 }
 
 func (o Overview) obstacleAlarm(b Obstacle) policy.AlarmStatus {

@@ -83,6 +83,7 @@ type decision struct {
 	cause     Cause         // for which the replica must replace the primary; "" if there is none
 	actions   []action      // that are necessary, the most urgent first
 	obstacles []Obstacle    // without Since
+	stuck     bool          // there is a cause, but an obstacle forbids the claim
 }
 
 // decide returns the actions that a pair needs now. A wrong decision can cost time, but no row: the
@@ -96,11 +97,13 @@ func decide(v view) decision {
 	if d.primary == "" {
 		return d
 	}
+	replica := v.failover.Other(d.primary)
 	d.cause = v.failure(d.primary)
+	d.stuck = d.cause != "" && len(d.obstacles) > 0 && !v.claimed(replica)
+	d.obstacles = append(d.obstacles, v.risks(d.primary)...)
 	if v.held || v.own.Observe {
 		return d
 	}
-	replica := v.failover.Other(d.primary)
 	add := func(needed bool, what verb, site policy.SiteID) {
 		if needed {
 			d.actions = append(d.actions, action{what, site})
@@ -110,7 +113,7 @@ func decide(v view) decision {
 	add(p.is(database.Primary) && v.mustFence(d.primary), toFence, d.primary)
 	switch {
 	case d.cause != "":
-		add(v.members[replica].current && (len(d.obstacles) == 0 || v.claimed(replica)), toClaim, replica)
+		add(v.members[replica].current && !d.stuck, toClaim, replica)
 	case p.is(database.Replica):
 		add(v.claimed(d.primary), toClaim, d.primary) // an owner has not finished its promotion
 	case p.is(database.Primary):

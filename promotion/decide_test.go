@@ -69,7 +69,10 @@ func TestDecide(t *testing.T) {
 		{"primary down", func(v *view) { v.lose(cityA) }, "claim city-b |"},
 		{"silent for a minority", func(v *view) { v.silent(cityA, time.Hour, "b") }, "|"},
 		{"silent too briefly", func(v *view) { v.silent(cityA, 1900*time.Millisecond, "a", "b", "r") }, "|"},
-		{"majority of the fresh voters only", func(v *view) { v.lose(cityA); delete(v.sightings, "a"); delete(v.sightings, "r") }, "|"},
+		{"majority of the fresh voters only", func(v *view) { v.lose(cityA); delete(v.sightings, "a"); delete(v.sightings, "r") }, "| few-voters"},
+		{"remote voter gone", func(v *view) { delete(v.sightings, "r") }, "| few-voters"},
+		{"remote voter gone, primary down", func(v *view) { v.lose(cityA); delete(v.sightings, "r") }, "claim city-b | few-voters"},
+		{"voter of the primary's site gone", func(v *view) { delete(v.sightings, "a") }, "|"},
 		{"just thawed", func(v *view) { v.lose(cityA); v.awake = time.Second }, "|"},
 		{"held", func(v *view) { v.lose(cityA); v.held = true }, "| run"},
 		{"observe", func(v *view) { v.stall(time.Minute); v.own.Observe = true }, "| observe"},
@@ -104,7 +107,7 @@ func TestDecide(t *testing.T) {
 		{"replica promoted by hand, and does not wait", func(v *view) {
 			v.stall(2 * time.Second)
 			v.edit(cityB, func(m *memberView) { m.Role = database.Primary })
-		}, "|"},
+		}, "| runs-alone"},
 		{"ran alone under an earlier token", func(v *view) {
 			v.lose(cityA)
 			v.register.Token.Index, v.sightings["r"].Members[cityA] = 2, memberSighting{Silent: time.Minute, Alone: true}

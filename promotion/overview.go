@@ -80,8 +80,8 @@ func Overviews(databases []database.Config, own []Status, others []VoterReport, 
 		if i := slices.IndexFunc(views, func(s Status) bool { return s.Database == d.Name }); i >= 0 {
 			o.Status = views[i]
 		}
-		if !o.blocked(now) {
-			o.Down = time.Time{} // the claim follows the election
+		if !o.blocked(now) && now.Sub(o.Down) < d.Failover.After+obstacleDelay {
+			o.Down, o.Outage, o.Target, o.Error = time.Time{}, "", "", "" // the claim follows the election
 		}
 		if i := slices.IndexFunc(lags, func(s lag.Status) bool { return s.Database == d.Name }); i >= 0 {
 			o.addLag(lags[i], d.Failover.After)
@@ -100,7 +100,7 @@ func (o *Overview) addLag(s lag.Status, after time.Duration) {
 		return
 	}
 	o.Complete = o.InSync
-	if measured := s.Member(string(o.other(o.Primary))).CompleteTo; !measured.IsZero() && (o.InSync.IsZero() || measured.Before(o.InSync)) {
+	if measured := s.Member(string(o.target())).CompleteTo; !measured.IsZero() && (o.InSync.IsZero() || measured.Before(o.InSync)) {
 		o.Complete = measured
 	}
 }
@@ -131,7 +131,7 @@ func (o Overview) UnderWay(now time.Time) bool {
 // Absent returns the member that the alarms report as down or behind, "" if there is none.
 func (o Overview) Absent() policy.SiteID {
 	switch {
-	case !o.Down.IsZero():
+	case !o.Down.IsZero() && o.Target != o.Primary:
 		return o.Primary
 	case o.obstacle(RunsAlone) != nil, o.obstacle(ReplicaDown) != nil:
 		return o.other(cmp.Or(o.Alone, o.Primary))
@@ -147,12 +147,20 @@ func (o Overview) other(site policy.SiteID) policy.SiteID {
 	return ""
 }
 
+// target returns the member that an operator should promote while the primary is down.
+func (o Overview) target() policy.SiteID { return cmp.Or(o.Target, o.other(o.Primary)) }
+
 // causes returns the obstacles without those that follow from another.
 func (o Overview) causes() []Obstacle {
 	return slices.DeleteFunc(slices.Clone(o.Obstacles), func(b Obstacle) bool {
+		if o.Outage == NotPromoted && (b.Reason == RunsAlone || b.Reason == ReplicaDown) {
+			return true // only the register has swapped the roles
+		}
 		switch b.Reason {
 		case NotInSyncLately, NeverInSync:
 			return o.obstacle(RunsAlone) != nil || o.obstacle(ReplicaDown) != nil || o.obstacle(OtherMetro) != nil
+		case FewVoters:
+			return o.obstacle(RunsAlone) != nil || o.obstacle(ReplicaDown) != nil || o.obstacle(NoMajority) != nil
 		case ReplicaDown, Restarted:
 			return o.obstacle(RunsAlone) != nil && o.Down.IsZero() || o.obstacle(OtherMetro) != nil
 		}
@@ -168,9 +176,9 @@ func (s Status) obstacle(reason Reason) *Obstacle {
 	return nil
 }
 
-// blocked reports whether an obstacle lasts.
+// blocked reports whether an obstacle lasts. With few voters, the failure of only the server is still handled.
 func (s Status) blocked(now time.Time) bool {
-	return slices.ContainsFunc(s.Obstacles, func(b Obstacle) bool { return b.lasts(now) })
+	return slices.ContainsFunc(s.Obstacles, func(b Obstacle) bool { return b.Reason != FewVoters && b.lasts(now) })
 }
 
 // lasts reports whether an obstacle is more than a passing state of an election or a procedure.

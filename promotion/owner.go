@@ -66,6 +66,8 @@ type owner struct {
 	changed  time.Time     // of the register, or of the servers by this node
 	released policy.SiteID // see view
 	report   Report        // of the promotion, if the last claim was one
+
+	outageSeen, outageBegan time.Time // outageSeen is zero while the primary serves writes
 }
 
 // attempt is the progress of an action.
@@ -349,6 +351,7 @@ func (o *owner) nextStatus(v view, d decision, now time.Time) *Status {
 	if v.register.State == register.Free { // otherwise, a replica that confirms may still lack older commits
 		s.InSync = v.inSyncAt
 	}
+	o.addOutage(s, v, d, now)
 	for i := range s.Obstacles {
 		next := &s.Obstacles[i]
 		next.Since = now
@@ -358,12 +361,9 @@ func (o *owner) nextStatus(v view, d decision, now time.Time) *Status {
 		if next.Reason == RunsAlone {
 			s.Alone = next.Site
 		}
-		if next.Reason == RunsAlone || next.Reason == NeverInSync {
+		if s.Down.IsZero() && (next.Reason == RunsAlone || next.Reason == NeverInSync) {
 			next.Detail = cmp.Or(o.repairError(d), next.Detail)
 		}
-	}
-	if replica := v.failover.Other(d.primary); d.cause != "" && len(d.obstacles) > 0 && !v.claimed(replica) {
-		s.Down = cmp.Or(last.Down, now.Add(-v.own.Members[d.primary].Silent))
 	}
 	return s
 }

@@ -14,7 +14,7 @@ import (
 func (o Overview) PrimaryText(clock func(time.Time) string) string {
 	switch {
 	case !o.Down.IsZero():
-		return fmt.Sprintf("the primary%s is down since %s.", words.Prefix(" at ", string(o.Primary)), clock(o.Down))
+		return fmt.Sprintf("%s since %s.", o.outageText(), clock(o.Down))
 	case o.Primary == "":
 		return "the primary is unknown."
 	case o.Promoted:
@@ -22,6 +22,15 @@ func (o Overview) PrimaryText(clock func(time.Time) string) string {
 		return fmt.Sprintf("primary at %s since %s (automatic failover: %s). %s", o.Primary, clock(r.Opened), r.Why(), r.Result())
 	}
 	return fmt.Sprintf("primary at %s.", o.Primary)
+}
+
+// outageText returns the state of a primary that serves no writes.
+func (o Overview) outageText() string {
+	state := map[Outage]string{
+		Unreachable: "is unreachable from here", Behind: "lacks transactions of its replica",
+		NotPromoted: "is waiting for its promotion", Blocked: "accepts no writes",
+	}[o.Outage]
+	return "the primary" + words.Prefix(" at ", string(o.Primary)) + " " + cmp.Or(state, "is down")
 }
 
 // FailoverText returns whether an automatic failover is possible now. If not, it has the obstacles and their end.
@@ -37,7 +46,13 @@ func (o Overview) FailoverText() string {
 }
 
 func (o Overview) reasons() string {
-	return cmp.Or(strings.Join(words.Each(o.causes(), o.reason), "; "), "no member is known to work as the primary")
+	list := words.Each(o.causes(), o.reason)
+	if o.Error != "" {
+		list = append(list, fmt.Sprintf("the claim of %s fails: %s", o.target(), o.Error))
+	} else if o.Outage == NotPromoted {
+		list = append(list, fmt.Sprintf("%s is still a replica, and may be applying its log", o.Primary))
+	}
+	return cmp.Or(strings.Join(list, "; "), "no member is known to work as the primary")
 }
 
 // reason returns an obstacle in words.
@@ -74,6 +89,8 @@ func (o Overview) describe(b Obstacle) (reason, remedy string) {
 		return "the replica at " + site + " does not answer", site + " is in sync"
 	case NoMajority:
 		return "the voters have no majority", "a majority of the nodes with the role plan is reachable"
+	case FewVoters:
+		return "the voters would have no majority without " + site, "a majority of the nodes with the role plan runs outside " + site + " and can check its server"
 	case NoVoter:
 		return "no voter reports to this node", "a majority of the nodes with the role plan is reachable"
 	case Setting:
@@ -90,11 +107,11 @@ func (o Overview) describe(b Obstacle) (reason, remedy string) {
 	return string(b.Reason), "that has ended"
 }
 
-// Command returns the command that promotes the other member while the primary is down. It is ""
+// Command returns the command that promotes a member while the primary is down. It is ""
 // if the primary works, or if that member can't be promoted now.
 func (o Overview) Command() string {
-	to := o.other(o.Primary)
-	if o.Down.IsZero() || to == "" || o.obstacle(ReplicaDown) != nil || o.obstacle(HeldByRun) != nil {
+	to := o.target()
+	if o.Down.IsZero() || to == "" || to != o.Primary && o.obstacle(ReplicaDown) != nil || o.obstacle(HeldByRun) != nil {
 		return ""
 	}
 	return fmt.Sprintf(`pharos databases failover %s --to %s --reason "…"`, o.Database, to)
@@ -103,7 +120,10 @@ func (o Overview) Command() string {
 // LossText returns the changes that Command may lose. It names no upper limit, because a primary
 // that is only cut off continues to accept writes.
 func (o Overview) LossText(clock func(time.Time) string) string {
-	text := fmt.Sprintf("Possible loss at %s: ", o.other(o.Primary))
+	text := fmt.Sprintf("Possible loss at %s: ", o.target())
+	if o.Outage == Blocked && o.Target == o.Primary {
+		return text + fmt.Sprintf("all changes at %s, if it was promoted meanwhile", o.other(o.Primary))
+	}
 	if o.Complete.IsZero() {
 		return text + "unknown, up to all changes since it was last in sync"
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"slices"
 	"sync"
@@ -60,6 +61,7 @@ type simServer struct {
 	log                           []int
 	confirmed, waiting            int // length of the log that the replica has confirmed; row that waits, or 0
 	holder                        *simSession
+	promotion                     error // of each attempt to promote it
 }
 
 type simNode struct {
@@ -69,6 +71,7 @@ type simNode struct {
 	thaws    time.Time
 	register register.Register
 	sessions []*simSession
+	noDSN    bool // it lacks the DSN files
 }
 
 func (n *simNode) runs() bool { return n.stop != nil && !time.Now().Before(n.thaws) }
@@ -352,6 +355,10 @@ func (p simProcedures) cluster() Cluster {
 
 func (p simProcedures) dial(ctx context.Context, site policy.SiteID) (*simSession, error) {
 	s := &simSession{simProcedures: p, site: site, server: p.w.servers[site]}
+	var noDSN bool
+	if p.read(func() { noDSN = p.node.noDSN }); noDSN {
+		return nil, fs.ErrNotExist
+	}
 	return s, s.query(ctx, func() error {
 		if s.server.full {
 			return &database.Error{Fault: database.Refused, Err: errors.New("too many connections")}
@@ -517,6 +524,9 @@ func (s *simSession) Pair(ctx context.Context) (p database.PairState, err error)
 }
 
 func (s *simSession) PromoteWaiting(ctx context.Context) error {
+	if err := s.query(ctx, func() error { return s.server.promotion }); err != nil {
+		return err
+	}
 	return s.set(ctx, func() {
 		s.server.replica, s.server.closed, s.server.confirmed = false, true, 0
 		s.server.timeline++

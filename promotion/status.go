@@ -14,9 +14,24 @@ type Status struct {
 	InSync   time.Time     `json:"in_sync_at,omitzero" doc:"last time at which the pair was seen in sync"`
 	// Obstacles is empty if an automatic failover is possible now.
 	Obstacles []Obstacle `json:"obstacles,omitempty"`
-	// Down is set while the primary is down and no member can be claimed.
-	Down time.Time `json:"down_since,omitzero"`
+	// Down is set while the primary serves no writes, and no claim ends that. So are the fields below.
+	Down   time.Time     `json:"down_since,omitzero"`
+	Outage Outage        `json:"outage,omitempty"`
+	Target policy.SiteID `json:"target,omitempty" doc:"the member that pharos databases failover should promote"`
+	Error  string        `json:"error,omitempty" doc:"of the last claim of that member by this voter"`
 }
+
+// Outage is the way in which a primary fails to serve writes.
+type Outage string
+
+// The kinds of outages.
+const (
+	Failed      Outage = "down"         // for a majority of the voters
+	Unreachable Outage = "unreachable"  // for the voters that this node reaches, which are no majority
+	Behind      Outage = "behind"       // it lacks transactions of its replica
+	NotPromoted Outage = "not-promoted" // it is still a replica
+	Blocked     Outage = "blocked"      // it is fenced, or its commits wait
+)
 
 // Obstacle prevents an automatic failover.
 type Obstacle struct {
@@ -37,6 +52,7 @@ const (
 	Restarted       Reason = "replica-restarted" // the replica at Site may have deleted confirmed transactions
 	ReplicaDown     Reason = "replica-down"      // the replica at Site does not answer
 	NoMajority      Reason = "no-majority"       // the voters have no leader
+	FewVoters       Reason = "few-voters"        // without those at Site, no majority could find the primary down
 	Setting         Reason = "setting"           // of the server at Site
 	HeldByRun       Reason = "run"               // a run of a plan holds the database
 	OtherMetro      Reason = "other-metro"       // the primary at Site is not in the pair

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io/fs"
 	"slices"
 	"sync"
 	"time"
@@ -55,6 +56,12 @@ func dialMember(db database.Config) dialer {
 func silence(err error) bool {
 	known, is := errors.AsType[*database.Error](err)
 	return is && (known.Fault == database.Unreachable || known.Fault == database.Restarting)
+}
+
+// badDSN reports whether a check has failed before it could ask the server.
+func badDSN(err error) bool {
+	known, is := errors.AsType[*database.Error](err)
+	return is && known.Fault == database.InvalidDSN || errors.Is(err, fs.ErrNotExist)
 }
 
 // check is the state of a member at a moment.
@@ -373,6 +380,7 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 	v.own.InSync, v.own.Members = elapsed(w.ownInSync, now), map[policy.SiteID]memberSighting{}
 	for site, m := range w.members {
 		s := memberSighting{Silent: since(m.replied), Unfit: len(m.pair.Obstacles) > 0, Ahead: m.ahead, Alone: m.alone}
+		s.Unchecked = badDSN(m.err)
 		s.Known = s.Silent < stale && now.Sub(m.answered) < checkExpiry
 		if !m.unflushed.IsZero() {
 			s.Unflushed = since(m.unflushed)

@@ -1,0 +1,88 @@
+package promotion
+
+import (
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// This file has the findings that only operators get. No action depends on them.
+
+// risks returns the obstacles that operators must know, but that stop no claim.
+func (v view) risks(primary policy.SiteID) (list []Obstacle) {
+	replica := v.failover.Other(primary)
+	if v.ranAlone(replica) {
+		list = append(list, Obstacle{Reason: RunsAlone, Site: replica})
+	}
+	if v.claimed(primary) && v.restarted(primary) { // the register refuses to complete its promotion
+		list = append(list, Obstacle{Reason: Restarted, Site: primary})
+	}
+	var missing []string
+	survivors := 0
+	for _, n := range v.voters {
+		switch s, fresh := v.sightings[n.Name]; {
+		case n.Site == primary:
+		case !fresh:
+			missing = append(missing, string(n.Name)+" is unreachable from "+string(v.self.Name))
+		case s.Members[primary].Unchecked:
+			missing = append(missing, string(n.Name)+" can't use the admin_dsn_file of "+string(primary))
+		default:
+			survivors++
+		}
+	}
+	if 2*survivors <= len(v.voters) {
+		list = append(list, Obstacle{Reason: FewVoters, Site: primary, Detail: words.And(missing)})
+	}
+	return list
+}
+
+// outage returns the reason why a primary serves no writes, or "", and the member that an operator should promote.
+func (v view) outage(primary policy.SiteID, cause Cause) (Outage, policy.SiteID) {
+	replica := v.failover.Other(primary)
+	p := v.members[primary]
+	closed := p.Role == database.Primary && (p.fenced() || v.stalled(primary))
+	switch {
+	case replica == "": // the primary is unknown, or in another metro
+	case cause == ReplicaAhead:
+		return Behind, replica
+	case cause != "":
+		return Failed, replica
+	case v.unreachable(primary):
+		return Unreachable, replica
+	case v.held, v.own.Observe, !v.own.Members[primary].Known:
+	case p.Role == database.Replica:
+		return NotPromoted, primary
+	case closed && (v.ranAlone(replica) || v.ahead(replica)):
+		return Blocked, replica
+	case closed && !v.failover.NeverAlone: // otherwise, no command ends the waiting
+		return Blocked, primary
+	}
+	return "", ""
+}
+
+// unreachable reports whether a member is down for all voters that this node reaches, and that can check it.
+func (v view) unreachable(site policy.SiteID) bool {
+	silent := func(s sighting) bool { return s.Members[site].Silent >= v.failover.After }
+	return v.anyVoter(silent) && !v.anyVoter(func(s sighting) bool { return !silent(s) && !s.Members[site].Unchecked })
+}
+
+// addOutage adds an outage to a status if no claim can end it, or if it has lasted for longer than a claim takes.
+func (o *owner) addOutage(s *Status, v view, d decision, now time.Time) {
+	outage, target := v.outage(d.primary, d.cause)
+	if outage == "" {
+		o.outageSeen = time.Time{}
+		return
+	}
+	if o.outageSeen.IsZero() {
+		o.outageSeen, o.outageBegan = now, now.Add(-v.own.Members[d.primary].Silent)
+	}
+	if !d.stuck && now.Sub(o.outageSeen) < obstacleDelay {
+		return
+	}
+	s.Down, s.Outage, s.Target = o.outageBegan, outage, target
+	if claim := o.attempts[action{toClaim, target}]; claim != nil {
+		s.Error = errorText(claim.err)
+	}
+}
