@@ -242,6 +242,10 @@ func (p *pair) testStaleReplica() {
 		p.checkLoss(l, replica, "the alarm", alarm.Failover.CompleteTo)
 		p.checkLoss(l, replica, "the run", p.confirmedLoss(replica).Since)
 	}
+	if p.servers.name == "postgresql" {
+		// It ran alone, and still does after a restart. So the runbook keeps clients away until it is fenced.
+		p.members.stop()
+	}
 	restore()
 	testkit.Eventually(p.t, func() error { // the operator's decision stands
 		s, err := p.status(replica)

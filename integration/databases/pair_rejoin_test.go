@@ -30,8 +30,8 @@ func testHalfRebuilt(t *testing.T, e engineOfPlan) {
 	connect := p.drop("city-b", "ip saddr 10.1.0."+addresses["city-a"])
 	time.Sleep(500 * time.Millisecond) // commits wait, and reach only the remote replica
 	start := p.kill("city-a")
-	connect()
-	p.awaitWrites("city-b", cities...)
+	p.awaitWrites("city-b", "city-b")
+	connect() // earlier, the kernel at city-a would still deliver the commits
 
 	owner := logs.owner("rebuilding a member")
 	testkit.Until(t, "the program runs", func() bool { return calls.Load() == 1 })
