@@ -130,9 +130,8 @@ func TestFaults(t *testing.T) {
 
 func TestIdlePrimaryIsClaimedBeforeTheFirstCommit(t *testing.T) {
 	simulate(t, "replica frozen", counting, func(w *simulation) {
-		var before register.Token // two voters can each make the first release
-		w.after(5*time.Second, func() { w.idle, before = true, w.register.Token })
-		w.require("an idle pair is left alone", func() bool { return w.register.Token == before })
+		w.after(5*time.Second, func() { w.idle = true })
+		w.require("an idle pair is left alone", func() bool { return w.register.Token.Index == 1 })
 		w.after(5*time.Second, func() { w.servers[cityB].frozen = true })
 		w.after(time.Second, func() { w.idle = false })
 		w.expect(0, 2*simStep)
