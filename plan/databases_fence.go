@@ -34,7 +34,8 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 	case len(open) > 0:
 		return r.withFailedFences(unmet(open, "", "block writes, disconnect clients"))
 	case len(unknown) == 0:
-		return Condition{Met: true}
+		reason := r.quietDelay(ctx)
+		return Condition{Met: reason == "", Text: reason}
 	}
 	if c := r.askForAbsent(all); c != nil {
 		return *c

@@ -75,11 +75,16 @@ func (r *databases) claimTarget(ctx context.Context, m *member) error {
 			return errors.Join(lost, r.owns(ctx))
 		})
 	}
-	if errors.Is(err, errNoMajority) && !r.run.Planned() {
-		r.log.Warn("promoting without a claim, which follows as soon as the voters have a majority", "database", m.database.Name, "site", m.Site)
-		return nil
+	if !errors.Is(err, errNoMajority) || r.run.Planned() {
+		return err
 	}
-	return err
+	if r.run.Database != "" {
+		if reason := r.awaitQuiet(r.sets[0]); reason != "" {
+			return fmt.Errorf("%w: %s", err, reason)
+		}
+	}
+	r.log.Warn("promoting without a claim, which follows as soon as the voters have a majority", "database", m.database.Name, "site", m.Site)
+	return nil
 }
 
 // completeClaims sets the registers to the members that runs have promoted, until ctx ends.

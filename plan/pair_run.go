@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion/register"
 )
 
@@ -68,9 +66,9 @@ func (r *databases) assessPair(ctx context.Context, s replicaSet, all records, a
 	now, err := r.claimable(ctx, s)
 	switch {
 	case !r.run.Planned():
-		r.quiet.needless = err == nil
-		if end := r.quietEnd(s); time.Now().Before(end) {
-			a.warnings = append(a.warnings, fmt.Sprintf("the failover takes effect at %s at the earliest, after 60s without confirmed commits", timeOfDay(end)))
+		r.quiet.allows(err)
+		if end := r.quietEnd(s); !r.claimsAtOnce(s) && time.Now().Before(end) {
+			a.warnings = append(a.warnings, fmt.Sprintf("the failover takes effect at %s at the earliest, after 60s without confirmed commits%s", timeOfDay(end), s.streamingRemedy()))
 		}
 	case errors.Is(err, errNoMajority):
 		a.obstacles = append(a.obstacles, words.NewObstacle(err.Error(), "start the nodes with the role plan, see pharos cluster status"))
@@ -109,51 +107,4 @@ func (r *databases) withoutBound(l policy.Loss) policy.Loss {
 		return policy.Loss{Object: l.Object, Condition: policy.LossDiverged, Sites: r.run.From}
 	}
 	return l
-}
-
-// quietPeriod measures the time since the target of a failover last confirmed a commit.
-type quietPeriod struct {
-	needless bool      // the register allows an ordinary claim
-	began    time.Time // zero before the first measurement
-	received string    // the position of the target then
-}
-
-// quietEnd returns the earliest time of a failover within a pair, or zero if it need not wait. Until
-// then, voters that are cut off from this node could claim the other member, unless the run can fence that.
-func (r *databases) quietEnd(s replicaSet) time.Time {
-	q, received := &r.quiet, fmt.Sprint(s.target.state.Received)
-	if q.needless || s.partner().err == nil {
-		return time.Time{}
-	}
-	beforeSync := r.run.position(r.run.Step) < r.run.position(StepSync) // that step can copy from a third member
-	switch last := findLag(r.cluster.Lag(), s.Name).Member(string(s.partner().Site)); {
-	case q.began.IsZero() && !last.Known() && last.Reason != lag.NotMeasured:
-		q.began = cmp.Or(last.Since, time.Now())
-	case q.began.IsZero(), beforeSync && received != q.received:
-		q.began = time.Now()
-	}
-	q.received = received
-	return q.began.Add(quietTime)
-}
-
-// confirmationDelay returns the reason why the confirmation for unreachable members is not in effect yet, or "".
-func (r *databases) confirmationDelay(ctx context.Context) string {
-	if r.run.Database == "" {
-		return r.sessionsRemain()
-	}
-	s := r.sets[0]
-	if s.target.err != nil {
-		return s.target.outage().String()
-	}
-	if r.run.Step == StepFence {
-		_, err := r.claimable(ctx, s)
-		r.quiet.needless = err == nil
-	}
-	switch wait := time.Until(r.quietEnd(s)); {
-	case r.quiet.needless: // the other member waits, whichever session opens it
-		return ""
-	case wait > 0:
-		return fmt.Sprintf("%s must confirm no commits for another %s, so that sites which return can't undo this failover", s.target, wait.Round(time.Second))
-	}
-	return r.sessionsRemain()
 }

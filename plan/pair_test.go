@@ -197,7 +197,7 @@ func TestFailoverToReplacedPrimary(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		f, _ := w.console().DryRun(ctx, within(Failover, "city-a"))
 		return f.Steps[0].Now.Question.Consequences()
-	}, "the failover takes effect at 00:01:10 at the earliest", "orders: all changes made at city-b since 2000-01-01 00:00:03")
+	}, "the failover takes effect at 00:01:15 at the earliest", "orders: all changes made at city-b since 2000-01-01 00:00:03")
 }
 
 // TestAutomaticFailoverDuringPlan loses the primary before the fence of a switchover, during its fence,

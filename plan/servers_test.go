@@ -36,6 +36,7 @@ type server struct {
 	startsAt    time.Time // end of that outage
 	promotesAt  time.Time // of a pending promotion; zero if there is none
 	stallsUntil time.Time // a replica receives nothing
+	unmeasured  time.Time // start of the time in which it rejects the sessions of probes; zero if it does not
 	// unfenced reports that it was lost as a primary, and has not been fenced since. After its return
 	// it accepts writes until a node reaches it, but DNS sends no clients there.
 	unfenced bool
@@ -143,8 +144,13 @@ func (w *world) lag() []lag.Status {
 			behind := time.Since(s.complete)
 			m.Role, m.CompleteTo, m.Received, m.Applied = database.Replica, s.complete, &behind, &behind
 		}
-		if !s.up() {
+		switch {
+		case !s.unmeasured.IsZero():
+			m.Reason, m.Since = lag.Reason(database.Refused), s.unmeasured
+		case !s.up():
 			m.Reason, m.Since = lag.Reason(database.Unreachable), s.stopped
+		case w.replicationFault(s) != "":
+			m.Disconnected = s.complete
 		}
 		status.Members = append(status.Members, m)
 	}

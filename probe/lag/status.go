@@ -59,6 +59,8 @@ type Member struct {
 	Applied  *time.Duration `json:"applied_ns,omitempty" doc:"lag of the applied changes; absent: unknown"`
 	Age      time.Duration  `json:"age_ns,omitempty" doc:"age of the measurement of a known state"`
 	Stopped  string         `json:"stopped,omitempty" doc:"why a replica does not receive or apply changes"`
+	// Disconnected is zero while a replica may be receiving changes.
+	Disconnected time.Time `json:"disconnected_since,omitzero" doc:"a replica has been stopped, and has received nothing, in all measurements since then"`
 	// Unconfirmed is the start of the time with too few replicas that confirm commits. It is zero if there are enough, or
 	// if the primary is not configured to wait for replicas.
 	Unconfirmed time.Time `json:"unconfirmed_since,omitzero" doc:"a primary should wait for replicas, but too few confirm its commits since then"`

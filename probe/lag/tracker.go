@@ -2,6 +2,7 @@ package lag
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 	"time"
@@ -41,8 +42,9 @@ type member struct {
 	written     history   // also while there are several primaries
 	unconfirmed time.Time // start of the time with too few replicas that confirm commits; zero if there are enough
 	// Of a replica:
-	mode, lost  Mode      // lost is the mode before the primary stopped waiting
-	synchronous time.Time // see Member.Synchronous
+	mode, lost   Mode      // lost is the mode before the primary stopped waiting
+	synchronous  time.Time // see Member.Synchronous
+	disconnected time.Time // see Member.Disconnected
 }
 
 var errNotMeasured = errors.New("no measurement yet")
@@ -67,10 +69,15 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 		if m.failed.IsZero() {
 			m.failed = start
 		}
-		m.err = err
+		m.err, m.disconnected = err, time.Time{}
 		return
 	}
 	last := m.state
+	if state.Stopped == "" {
+		m.disconnected = time.Time{}
+	} else if m.disconnected.IsZero() || fmt.Sprint(state.Received) != fmt.Sprint(last.Received) {
+		m.disconnected = end
+	}
 	m.state, m.read, m.ended, m.failed, m.err = state, start, end, time.Time{}, nil
 	if state.Role == database.Primary {
 		t.addPrimary(m)
@@ -227,7 +234,7 @@ func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 	case s.Role == database.Replica:
 		s.Mode, s.Lost, s.CompleteTo, s.Synchronous = m.mode, m.lost, m.received, m.synchronous
 		if m.failed.IsZero() {
-			s.Stopped = m.state.Stopped
+			s.Stopped, s.Disconnected = m.state.Stopped, m.disconnected
 		}
 		if s.Reason == "" {
 			s.Received, s.Applied = m.receivedLag, m.appliedLag

@@ -451,3 +451,29 @@ func TestDivergedReplica(t *testing.T) {
 		}
 	}
 }
+
+// A replica can receive changes while its primary can't be measured, and while it applies none.
+func TestDisconnected(t *testing.T) {
+	r := newRig()
+	expect := func(when string, want time.Duration) {
+		t.Helper()
+		var got time.Duration
+		if since := r.current().Member("b").Disconnected; !since.IsZero() {
+			got = r.now.Add(time.Second).Sub(since.Truncate(time.Second))
+		}
+		if got != want {
+			t.Errorf("%s: disconnected for %s, expected %s", when, got, want)
+		}
+	}
+	r.errs["a"] = errors.New("too many connections")
+	r.pass(5, "b")
+	expect("connected", 0)
+	r.states["b"].Stopped = "replay is paused"
+	r.pass(5, "b")
+	expect("receiving", time.Second)
+	r.pass(5)
+	expect("receiving nothing", 6*time.Second)
+	r.errs["b"] = errors.New("no response in time")
+	r.pass(1)
+	expect("not measured", 0)
+}
