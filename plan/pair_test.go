@@ -254,3 +254,14 @@ func TestOutdatedRecordFencesNoPrimary(t *testing.T) {
 		return []string{fmt.Sprint(err)}
 	}, "<nil>")
 }
+
+// The voters repair the pair only after the step redirect.
+func TestLateNodeDoesNotHoldThePair(t *testing.T) {
+	pairNight(t, database.MariaDB, nil, func(ctx context.Context, w *world) []string {
+		run, _ := w.console().Start(ctx, within(Switchover, "city-b"))
+		w.locked(func() { w.nodes[3].otherAnswers = true })
+		run = w.await(ctx, run.ID, ended)
+		w.judgePair("city-b")
+		return recordTexts(run)
+	}, "redirect partial: 3 of 4 nodes have the same answers; still with other answers: edge-r2")
+}

@@ -37,7 +37,7 @@ func (s redirectStep) check(ctx context.Context) Condition {
 
 // readBack compares the answers of all nodes with those of this node, and names their sites.
 func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condition {
-	var late, unreachable, waiting, exposed []string
+	var late, unreachable, waiting, exposed, behind []string
 	for _, m := range status.Members {
 		switch {
 		case !m.Reachable:
@@ -47,6 +47,8 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 		case m.SameAnswers:
 		case m.Exposed && s.waited(StepRedirect, status.Now):
 			exposed = append(exposed, string(m.Node))
+		case s.run.Database != "" && s.waited(StepRedirect, status.Now):
+			behind = append(behind, string(m.Node))
 		default:
 			late = append(late, fmt.Sprintf("%s still has other answers: see pharos cluster status", m.Node))
 		}
@@ -55,15 +57,16 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 	if !s.waited(StepRedirect, status.Now) { // the regular checks may not have found the target up yet
 		late = append(late, beside...)
 	}
-	answered := fmt.Sprintf("%d of %d nodes %s", len(status.Members)-len(unreachable)-len(waiting)-len(exposed), len(status.Members), s.answers(status))
+	answered := fmt.Sprintf("%d of %d nodes %s", len(status.Members)-len(unreachable)-len(waiting)-len(exposed)-len(behind), len(status.Members), s.answers(status))
 	c := join(answered, ": ", append(s.checkEach(ctx), unmet(late, "", "")))
 	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
 	if c.Met {
 		c.Elsewhere = s.elsewhere(status)
 		overridden := words.Each(checkStep(s).overridden(status), words.Obstacle.String)
-		c.Partial = c.Partial || len(unreachable)+len(exposed)+len(beside)+len(overridden) > 0
+		c.Partial = c.Partial || len(unreachable)+len(exposed)+len(behind)+len(beside)+len(overridden) > 0
 		c.Text += words.Prefix("; unreachable: ", strings.Join(unreachable, ", ")) +
 			words.Prefix("; waiting for peers: ", strings.Join(waiting, ", ")) +
+			words.Prefix("; still with other answers: ", strings.Join(behind, ", ")) +
 			words.Prefix("; exposed, with other answers: ", strings.Join(exposed, ", ")) + words.Prefix("; ", strings.Join(overridden, "; "))
 	}
 	return c
@@ -135,7 +138,8 @@ func (s redirectStep) describe(status policy.Status, match func(policy.ServiceSt
 
 // redirectPatience limits the wait for exposed nodes, so that an intruder can't stop a run. It also limits
 // the wait for the target while another site of its metro serves the clients, and that of a rescue
-// for the last load balancers of a service.
+// for the last load balancers of a service. A run within a pair waits no longer for any node, because
+// the voters can't repair the pair meanwhile.
 const redirectPatience = 10 * time.Second
 
 func (x *execution) waited(step Step, now time.Time) bool {

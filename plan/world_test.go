@@ -83,6 +83,7 @@ type node struct {
 	downUntil, frozenUntil time.Time
 	cutUntil               time.Time // it reaches no other node
 	blindUntil             time.Time // it reaches no server
+	otherAnswers           bool
 }
 
 // process is one life of a node.
@@ -273,7 +274,7 @@ func (p *process) state(context.Context) (s policy.Status, err error) {
 	err = p.do("", func() error {
 		s = policy.Status{Now: time.Now(), Quorum: "quorum lost"}
 		for _, n := range p.w.nodes {
-			s.Members = append(s.Members, policy.MemberStatus{Node: n.Name, Site: n.Site, Reachable: p.reaches(n), Since: p.seen[n.Name].Add(voteExpiry), SameAnswers: true})
+			s.Members = append(s.Members, policy.MemberStatus{Node: n.Name, Site: n.Site, Reachable: p.reaches(n), Since: p.seen[n.Name].Add(voteExpiry), SameAnswers: !n.otherAnswers})
 		}
 		shop := policy.ServiceStatus{Service: "shop", Names: []policy.NameStatus{{Answer: string(p.w.answer), A: []string{addressAt(p.w.answer)}, TTL: 2}}}
 		margin := 0 // reachable voting sites, less the unreachable sites
