@@ -14,7 +14,8 @@ type Config struct {
 	Nodes []Node // all nodes with the role plan, in the order of their names
 	Plans []Plan
 	// Pairs are the databases with automatic failover, also those that no plan moves.
-	Pairs []Database
+	Pairs   []Database
+	Observe bool // mode: observe, in which the voters change nothing
 }
 
 // Node is a node that can execute runs.

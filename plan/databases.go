@@ -53,7 +53,7 @@ func newDatabases(x *execution) resource {
 	r.backlog = backlog{r, map[string]database.Position{}}
 	r.catchUps = map[string]*catchUp{}
 	r.members.needsLock, r.far = r.needsLock, newMembers(nil, x.host, x.owns)
-	if x.run.Database != "" && x.run.Planned() {
+	if x.run.switchesPair() {
 		r.far.list = r.members.remove(func(m *member) bool { return !paired(m.database, m.Site) })
 	}
 	for i := range x.plan.Databases {

@@ -45,6 +45,27 @@ func (r *Run) withinPair(d *Database) {
 	r.DataLoss, r.Outage.Waits = !r.Planned(), d.Failover.NeverAlone
 }
 
+// switchesPair reports whether a run is a switchover within a pair.
+func (r *Run) switchesPair() bool { return r.Database != "" && r.Planned() }
+
+// switchoverObstacles returns the obstacles in the cluster that only a switchover within a pair has.
+func (x *execution) switchoverObstacles(status policy.Status) (list []words.Obstacle) {
+	if !x.run.switchesPair() {
+		return nil
+	}
+	if x.observe {
+		list = append(list, words.NewObstacle("in mode: observe, no voter makes the former primary a replica", "set mode: serve, and restart the nodes"))
+	}
+	if drained(status, x.run.To) {
+		list = append(list, words.NewObstacle(fmt.Sprintf("%s is drained", x.run.To), fmt.Sprintf("run pharos undrain site/%s --reason %s", x.run.To, x.run.quotedReason())))
+	}
+	return list
+}
+
+func drained(status policy.Status, site policy.SiteID) bool {
+	return slices.ContainsFunc(status.Sites, func(s policy.SiteStatus) bool { return s.Site == site && s.Drained })
+}
+
 // assessPair adds the state of a database whose target belongs to its pair.
 func (r *databases) assessPair(ctx context.Context, s replicaSet, all records, a *assessment) {
 	partner := s.partner()

@@ -265,3 +265,18 @@ func TestLateNodeDoesNotHoldThePair(t *testing.T) {
 		return recordTexts(run)
 	}, "redirect partial: 3 of 4 nodes have the same answers; still with other answers: edge-r2")
 }
+
+func TestSwitchoverNeedsVotersAndAnUndrainedTarget(t *testing.T) {
+	pairNight(t, database.MariaDB, nil, func(ctx context.Context, w *world) []string {
+		r := w.console()
+		cfg := r.config()
+		cfg.Observe = true
+		r.Reconfigure(cfg)
+		w.locked(func() { w.sites["city-b"].drained = true })
+		if f, err := r.DryRun(ctx, within(Failover, "city-b")); err != nil || len(f.Obstacles) > 0 {
+			t.Errorf("a failover has the obstacles %q, %v", f.Obstacles, err)
+		}
+		f, _ := r.DryRun(ctx, within(Switchover, "city-b"))
+		return f.Obstacles
+	}, "in mode: observe", "city-b is drained")
+}

@@ -53,7 +53,8 @@ type execution struct {
 	rounds    rounds // of the step prepare
 	// owns returns an error if another node may have continued the run. It is nil in a dry run,
 	// which takes no locks.
-	owns func(context.Context) error
+	owns    func(context.Context) error
+	observe bool // see Config.Observe
 }
 
 // step returns the code of a step, which must be a key of steps.

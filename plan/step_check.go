@@ -96,7 +96,7 @@ func (s checkStep) obstacles(ctx context.Context, status policy.Status, resource
 	if slices.ContainsFunc(status.Sites, func(site policy.SiteStatus) bool { return site.Site == s.run.To && site.Lost }) {
 		list = append(list, words.NewObstacle(fmt.Sprintf("%s is declared lost", s.run.To), fmt.Sprintf("run pharos site readmit %s --reason %s", s.run.To, s.run.quotedReason())).VitalIf(true))
 	}
-	list = append(list, resources.obstacles...)
+	list = slices.Concat(list, s.switchoverObstacles(status), resources.obstacles)
 	if s.run.Planned() && !resources.needed {
 		list = append(list, s.unhealthy(status)...)
 	}

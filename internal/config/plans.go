@@ -164,7 +164,7 @@ func inLockOrder(d plan.Database) plan.Database {
 // setPlans fills in this node, the nodes that execute runs, and the databases with automatic failover.
 func (r *settingsReader) setPlans(root *yamlNode) {
 	c := &r.s.Plans
-	c.Node = r.s.Node.Name
+	c.Node, c.Observe = r.s.Node.Name, r.s.Observe
 	for _, m := range r.s.Nodes {
 		if !m.Roles.Plan {
 			continue
