@@ -107,7 +107,7 @@ func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmS
 		if r.Permits(Command{Action: "abort"}) == nil {
 			a.Detail += ", or undo it: pharos plan abort " + r.ID
 		}
-		if at := cfg.sourceRollbackAt(*r, status, all); at.After(status.Now) && status.HasQuorum && cfg.sourceNode(status, r.From) != "" {
+		if at := cfg.sourceRollbackAt(*r, status, all); at.After(status.Now) && status.HasQuorum && cfg.standIn(status, r) != "" {
 			a.Detail += fmt.Sprintf(". Otherwise, a node at %s rolls it back at %s", words.Join(r.From, ", "), timeOfDay(at))
 		}
 	case r.stuck(status.Now):

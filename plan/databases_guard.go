@@ -108,7 +108,7 @@ func (r *Runner) guardMember(ctx context.Context, s *members, db Database, all r
 	var failed error
 	switch {
 	case m.refuses(), m.err == nil && m.state.Writable:
-		if (!all.promoting(db.Name, p.Site) || r.promoted(ctx, db, all, m.Site)) && !r.outdated(ctx, p, m) {
+		if (!all.promoting(db.Name, p.Site) || r.promoted(ctx, db, all, m.Site)) && !r.outdated(ctx, all, m) {
 			failed = r.fenceReplaced(ctx, m, p)
 			s.drop(m) // releases the lock
 		}

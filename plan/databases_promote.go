@@ -82,7 +82,10 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 	for _, s := range r.sets {
 		switch m := s.target; {
 		case m.err != nil:
-			missing, change = append(missing, m.outage().String()), ""
+			missing = append(missing, m.outage().String())
+			if !r.run.switchesPair() || r.run.Promoting.IsZero() { // otherwise, promote can withdraw
+				change = ""
+			}
 		case !m.state.Open:
 			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.state.Role)+words.Prefix(" of ", m.state.Follows))
 		case s.paired() && (all.primaries[s.Name].Run != r.run.ID || s.waitsInVain()):
@@ -109,6 +112,9 @@ func (r *databases) promote(ctx context.Context) error {
 	for _, s := range r.sets {
 		if err := r.promoteTarget(ctx, s); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", s.Name, err))
+			if r.run.switchesPair() {
+				failed = errors.Join(failed, r.withdraw(ctx, s))
+			}
 			continue
 		}
 		if err := r.cluster.Publish(ctx, s.Name, r.run.To); err != nil { // the step redirect repeats it
@@ -125,6 +131,9 @@ func (r *databases) promote(ctx context.Context) error {
 // so that they can fence a former primary which returns.
 func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	m := s.target
+	if m.err != nil {
+		return m.err
+	}
 	if err := r.storePrimary(ctx, s); err != nil || m.state.Open && !s.paired() {
 		return err
 	}

@@ -124,6 +124,12 @@ func (m *Machine) PromotionStarted(now time.Time) {
 	}
 }
 
+// Withdrawn records that the source of a switchover is claimed, so that the promotion can't take effect.
+func (m *Machine) Withdrawn(now time.Time) {
+	m.Promoting = time.Time{}
+	m.Overtaken(fmt.Sprintf("%s could not be claimed%s", m.To, words.Prefix(": ", m.Problem)), now)
+}
+
 // Collides records that another run moves the same services. This happens if a run was started on each
 // side of a partition. Call it for the run that started later.
 func (m *Machine) Collides(other string) {

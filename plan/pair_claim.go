@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -33,12 +34,12 @@ func (c Cluster) commit(ctx context.Context, change register.Change) (register.R
 
 // force makes the register name a member, whatever it names now. permitted is called after the register
 // was read, and any change since then prevents the claim. So a request that is late can't undo a later failover.
-func (c Cluster) force(ctx context.Context, m Instance, permitted func() error) error {
+func (c Cluster) force(ctx context.Context, m Instance, permitted func(register.Register) error) error {
 	now, err := c.commit(ctx, register.Change{Database: m.Object, Kind: register.Read})
 	if err != nil || now.State == register.Claimed && now.Site == m.Site {
 		return err
 	}
-	if err := permitted(); err != nil {
+	if err := permitted(now); err != nil {
 		return err
 	}
 	_, err = c.commit(ctx, register.Change{Database: m.Object, Kind: register.Lease, Site: m.Site, Token: now.Token})
@@ -70,7 +71,10 @@ func (r *databases) claimTarget(ctx context.Context, m *member) error {
 		return err
 	}
 	if errors.Is(err, register.ErrRefused) {
-		err = r.cluster.force(ctx, m.instance(), func() error {
+		err = r.cluster.force(ctx, m.instance(), func(now register.Register) error {
+			if r.run.switchesPair() && now.State == register.Claimed { // withdraw relies on this
+				return fmt.Errorf("%s runs alone", now.Site)
+			}
 			_, lost := m.control.InspectRole(ctx) // the lock lasts as long as the session
 			return errors.Join(lost, r.owns(ctx))
 		})
@@ -85,6 +89,38 @@ func (r *databases) claimTarget(ctx context.Context, m *member) error {
 	}
 	r.log.Warn("promoting without a claim, which follows as soon as the voters have a majority", "database", m.database.Name, "site", m.Site)
 	return nil
+}
+
+// withdraw gives up the promotion of a switchover whose target is lost or can't be claimed. The register decides
+// between that and a late owner: it takes the claim of only one member. The record that names the source
+// again then starts the rollback. It does nothing if the target may have been promoted.
+func (r *databases) withdraw(ctx context.Context, s replicaSet) error {
+	all, err := r.inspect(ctx)
+	source, last := s.partner(), all.primaries[s.Name]
+	if err != nil || !source.is(database.Primary) || s.target.is(database.Primary) || last.Run != "" && r.run.overtaken(s.Database, last) {
+		return err
+	}
+	now, err := r.cluster.commit(ctx, register.Change{Database: s.Name, Kind: register.Read})
+	// Later, an operator who is cut off with the target may have promoted it without a claim.
+	lost := s.target.err != nil && time.Since(r.run.Blocked) < quietTime-2*registerTimeout
+	if err != nil || now.Site != source.Site || now.State != register.Claimed && !lost {
+		return err
+	}
+	if err := r.mayChange(ctx); err != nil {
+		return err
+	}
+	if _, err := r.cluster.commit(ctx, register.Change{Database: s.Name, Kind: register.Claim, Site: source.Site}); err != nil {
+		return err
+	}
+	p := Primary{Database: s.Name, Site: source.Site, Replaced: sitesBesides(s.Database, source.Site)}
+	p.Started = slices.MaxFunc([]time.Time{last.Started, r.run.Precedence, r.run.Started}, time.Time.Compare).Add(time.Millisecond)
+	return p.store(ctx, r.cluster, r.run.Author, false)
+}
+
+// withdrawn reports whether the record of the primary is the one that withdraw has stored for a run.
+func (r records) withdrawn(run *Run, p Plan) bool {
+	last := r.primaries[run.Database]
+	return run.switchesPair() && run.Moved.IsZero() && run.overtaken(&p.Databases[0], last) && last.Run == "" && last.Since.IsZero() && last.Site != run.To
 }
 
 // completeClaims sets the registers to the members that runs have promoted, until ctx ends.
@@ -107,7 +143,7 @@ func (r *Runner) completeClaim(ctx context.Context, d Database, quorum *quorumWa
 	}
 	status, err := r.cluster.State(ctx)
 	settled := quorum.settled(err == nil && status.HasQuorum, time.Now())
-	if err := r.cluster.force(ctx, Instance{d.Name, p.Site}, func() error { return r.stillPrimary(ctx, d, p, settled) }); err != nil {
+	if err := r.cluster.force(ctx, Instance{d.Name, p.Site}, func(register.Register) error { return r.stillPrimary(ctx, d, p, settled) }); err != nil {
 		return err
 	}
 	all, err = readRecords(ctx, r.cluster)
@@ -135,8 +171,10 @@ func (r *Runner) stillPrimary(ctx context.Context, d Database, p Primary, settle
 
 // outdated reports whether the register names a member that a record calls replaced. The pair has then
 // failed over again, and this node lacks the newer record: a fence would stop the real primary.
-func (r *Runner) outdated(ctx context.Context, p Primary, m *member) bool {
-	if p.Unclaimed || !paired(m.database, p.Site) {
+// The same holds for a withdrawn switchover, which promotes nothing without a claim.
+func (r *Runner) outdated(ctx context.Context, all records, m *member) bool {
+	p := all.primaries[m.database.Name]
+	if run, _ := all.find(p.Run); p.Unclaimed && !run.switchesPair() || !paired(m.database, p.Site) {
 		return false
 	}
 	now, err := r.cluster.commit(ctx, register.Change{Database: p.Database, Kind: register.Read})

@@ -280,3 +280,56 @@ func TestSwitchoverNeedsVotersAndAnUndrainedTarget(t *testing.T) {
 		return f.Obstacles
 	}, "in mode: observe", "city-b is drained")
 }
+
+// TestSwitchoverLosesItsOwner loses the only node at the target after the promotion has started. Writes must
+// continue without an operator, and at the same site after that node has returned.
+func TestSwitchoverLosesItsOwner(t *testing.T) {
+	const lost = 50 * time.Second
+	at := func(call string, effects ...string) []fault {
+		return words.Each(effects, func(e string) fault { return fault{call: call, number: 1, effect: e, site: "city-b", length: lost} })
+	}
+	const rolledBack = "rolled back: city-b could not be claimed"
+	for i, tt := range []struct {
+		faults   []fault
+		primary  policy.SiteID
+		expected string
+	}{
+		{at("claim", "crash"), "city-b", "promote ok"},
+		{at("open", "crash"), "city-b", "promote ok"},
+		{at("store primary", "restart"), "city-a", rolledBack},
+		{at("claim", "restart", "crash"), "city-a", rolledBack},
+		{at("claim", "isolate", "freeze"), "city-a", rolledBack}, // its claim is late
+		{at("claim", "isolate"), "city-b", "promote ok"},         // its claim is committed
+	} {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			pairNight(t, database.Engines()[i%2], tt.faults, func(ctx context.Context, w *world) []string {
+				time.Sleep(voteExpiry)
+				run, _ := w.console().Start(ctx, within(Switchover, "city-b"))
+				time.Sleep(pairRollbackAfter)
+				w.locked(func() {
+					if !w.sites[tt.primary].writable() {
+						w.violate("%s accepts no writes", tt.primary)
+					}
+				})
+				time.Sleep(lost)
+				run = w.await(ctx, run.ID, ended)
+				w.judgePair(tt.primary)
+				return recordTexts(run)
+			}, tt.expected)
+		})
+	}
+}
+
+// A claim of the source may be that of another owner, which has rolled the run back.
+func TestSwitchoverYieldsToTheClaimOfItsSource(t *testing.T) {
+	slow := []fault{{call: "fence", number: 1, effect: "slow", length: 3 * time.Second}}
+	pairNight(t, database.PostgreSQL, slow, func(ctx context.Context, w *world) []string {
+		run, _ := w.console().Start(ctx, within(Switchover, "city-b"))
+		time.Sleep(2 * time.Second)
+		w.locked(func() { w.voters.register.State = register.Claimed })
+		run = w.await(ctx, run.ID, ended)
+		time.Sleep(2 * time.Second)
+		w.judgePair("city-a")
+		return recordTexts(run)
+	}, "rolled back: city-b could not be claimed")
+}

@@ -135,7 +135,7 @@ type Run struct {
 	Started   time.Time `json:"started"`
 	Ended     time.Time `json:"ended,omitzero"`
 	Blocked   time.Time `json:"blocked,omitzero"`   // start of the fence
-	Promoting time.Time `json:"promoting,omitzero"` // start of the promotion; from then on there is no rollback
+	Promoting time.Time `json:"promoting,omitzero"` // start of the promotion; from then on there is no rollback, but see Withdrawn
 	Moved     time.Time `json:"moved,omitzero"`     // all nodes answer with the target
 	Outage    Outage    `json:"outage"`
 }

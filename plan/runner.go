@@ -262,6 +262,9 @@ func (r *Runner) obey(ctx context.Context, m *Machine, plan Plan) {
 	if m.Promoting.IsZero() && !m.Reopened && all.promotionStarted(plan, m.To) {
 		m.PromotionStarted(time.Now())
 	}
+	if all.withdrawn(&m.Run, plan) {
+		m.Withdrawn(time.Now())
+	}
 	if reason := all.failedOver(&m.Run, plan); reason != "" {
 		m.Overtaken(reason, time.Now())
 	}

@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // takeOver makes this node the owner of another node's run, if it must continue the run or roll it
 // back. It reports whether it did. The owner must be unreachable, and so must all eligible nodes with
 // an earlier name. If the new site has no such node, a command of an operator chooses the node.
+// A run within a pair needs no command, because it keeps the voters from repairing the database.
 func (r *Runner) takeOver(ctx context.Context, cfg Config, m *Machine, all records) bool {
 	status, err := r.cluster.State(ctx)
 	if err != nil {
@@ -23,11 +25,12 @@ func (r *Runner) takeOver(ctx context.Context, cfg Config, m *Machine, all recor
 	}
 	command := all.commands[m.ID].stamp
 	next, err := cfg.owner(status, m.To)
+	standsIn := err != nil && settled && cfg.standIn(status, &m.Run) == cfg.Node
 	switch at := cfg.sourceRollbackAt(m.Run, status, all); {
-	case next == cfg.Node, err != nil && command.Node == cfg.Node && command.Compare(m.Command) > 0:
+	case next == cfg.Node, err != nil && command.Node == cfg.Node && command.Compare(m.Command) > 0, standsIn && m.Database != "" && at.IsZero():
 		r.log.Warn("continuing the run of an unreachable node", "run", m.ID, "node", m.Owner)
 		m.TakeOver(cfg.Node)
-	case err != nil && settled && !at.IsZero() && !status.Now.Before(at) && cfg.sourceNode(status, m.From) == cfg.Node:
+	case standsIn && !at.IsZero() && !status.Now.Before(at):
 		r.log.Warn("rolling back the run of an unreachable node", "run", m.ID, "node", m.Owner)
 		m.RollBackAt(cfg.Node, time.Now())
 	default:
@@ -69,8 +72,13 @@ func (c Config) sourceRollbackAt(run Run, status policy.Status, all records) tim
 	return blocked.Add(p.RollbackAfter)
 }
 
-// sourceNode returns the first reachable node at one of the sites that can execute runs, or "".
-func (c Config) sourceNode(status policy.Status, sites []policy.SiteID) policy.NodeID {
+// standIn returns the first reachable node at the source of a run that can execute runs, or "". Within a
+// pair, the voters at all other sites follow.
+func (c Config) standIn(status policy.Status, run *Run) policy.NodeID {
+	sites := run.From
+	if run.Database != "" {
+		sites = slices.Concat(sites, words.Each(c.Nodes, func(n Node) policy.SiteID { return n.Site }))
+	}
 	for _, site := range sites {
 		if node, err := c.owner(status, site); err == nil {
 			return node

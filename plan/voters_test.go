@@ -114,7 +114,7 @@ func (p *process) repairPair(kept []policy.SiteID) policy.SiteID {
 		if now.State == register.Free && !w.voters.manual && claim(replica) {
 			return replica.id
 		}
-	case now.State == register.Free && lost(replica):
+	case (now.State == register.Free || w.waits(primary)) && lost(replica):
 		claim(primary)
 	case usable(primary):
 		for _, s := range []*site{replica, w.sites["remote"]} {

@@ -18,7 +18,9 @@ func (a *app) withPairRuns(databases *cobra.Command) *cobra.Command {
 		Short: "Make the other member of a pair the primary, without losing data",
 		Long: `Block writes at the primary, wait until the member at SITE has all data, and
 promote it. The former primary then becomes its replica. The pair must be in
-sync. If writes are blocked for 30s, everything is rolled back.`,
+sync. The run is rolled back if writes are blocked for 30s before the promotion,
+or if that member is lost before the voters record it as the primary. A later
+loss blocks writes until the member returns, or until pharos databases failover.`,
 		Example: `  pharos databases switchover orders --to city-b --dry-run
   pharos databases switchover orders --to city-a --reason "CHG-310: city-a is repaired"`,
 	}), a.pairRunCmd(plan.Failover, &cobra.Command{
