@@ -35,16 +35,26 @@ type Drain struct {
 	Author, Reason string
 }
 
-// Switches returns a switchover for each primary at the site, after its dry run.
+// Switches returns a switchover for each primary at the site, after its dry run. A primary that is on its
+// way there has an obstacle.
 func (d Drain) Switches(ctx context.Context) ([]policy.Switch, error) {
 	status, err := d.Runner.cluster.State(ctx)
 	if err != nil {
 		return nil, err
 	}
+	stored, err := readRecords(ctx, d.Runner.cluster)
+	if err != nil {
+		return nil, err
+	}
 	var list []policy.Switch
+	open := stored.open()
 	for _, db := range d.Databases {
+		arrives := func(r Run) bool { return r.To == d.Site && r.Moved.IsZero() && slices.Contains(r.Databases, db.Name) }
 		hasMember := slices.ContainsFunc(db.Members, func(m Member) bool { return m.Site == d.Site })
-		if db.Primary == d.Site || db.Primary == "" && hasMember {
+		if i := slices.IndexFunc(open, arrives); i >= 0 {
+			obstacle := fmt.Sprintf("%s is moving it there: see pharos plan status %[1]s", open[i].ID)
+			list = append(list, policy.Switch{Database: db.Name, From: d.Site, Obstacle: obstacle})
+		} else if db.Primary == d.Site || db.Primary == "" && hasMember {
 			list = append(list, d.switchOf(db, status))
 		}
 	}
@@ -123,9 +133,23 @@ func (d Drain) run(ctx context.Context, s policy.Switch) string {
 		}
 	}
 	if run.Moved.IsZero() {
-		return fmt.Sprintf("%s is %s in step %s%s: see pharos plan status %[1]s", run.ID, run.State, run.Step, words.Prefix(": ", run.Problem))
+		return fmt.Sprintf("%s is %s in step %s%s%s: see pharos plan status %[1]s", run.ID, run.State, run.Step, words.Prefix(": ", run.Problem), d.abort(ctx, run))
 	}
 	return ""
+}
+
+// abort ends a switchover for which the drain no longer waits, also after ctx has ended. Otherwise, it could
+// block writes when nobody expects that. It returns a sentence about the future of the run, or "".
+func (d Drain) abort(ctx context.Context, run Run) string {
+	if run.State.Final() || run.State == RollingBack {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	if err := d.Runner.Command(ctx, Command{Run: run.ID, Action: "abort", Author: d.Author, Reason: "the drain has given up"}); err != nil {
+		return ". It could not be aborted, and continues"
+	}
+	return ". It is aborted, unless its promotion has just started"
 }
 
 // paired returns the databases whose replica in the pair is at the site after the switchovers, with

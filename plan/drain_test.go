@@ -15,6 +15,8 @@ import (
 
 var cityPair = &database.Failover{Pair: [2]policy.SiteID{"city-a", "city-b"}}
 
+func noEntries(context.Context) ([]policy.Entry, error) { return nil, nil }
+
 func TestDrainNamesThePrimariesThatCannotLeave(t *testing.T) {
 	for _, tt := range []struct {
 		site, primary, drained policy.SiteID
@@ -29,7 +31,7 @@ func TestDrainNamesThePrimariesThatCannotLeave(t *testing.T) {
 		{"city-a", "city-a", "city-b", cityPair, "city-b is drained"},
 		{"city-a", "city-a", "", cityPair, "run the command on edge-a"},
 	} {
-		r := New(Config{Node: "dns-a", Nodes: []Node{{"edge-a", "city-a"}}}, Cluster{State: func(context.Context) (policy.Status, error) {
+		r := New(Config{Node: "dns-a", Nodes: []Node{{"edge-a", "city-a"}}}, Cluster{Entries: noEntries, State: func(context.Context) (policy.Status, error) {
 			return policy.Status{Sites: []policy.SiteStatus{{Site: tt.drained, Drained: true}}}, nil
 		}}, nil)
 		db := Database{Name: "orders", Failover: tt.failover, Members: []Member{{Site: "city-a"}, {Site: "city-b"}, {Site: "remote"}}}
@@ -83,4 +85,30 @@ func TestDrainSwitchesThePrimary(t *testing.T) {
 		}
 		return texts
 	}, "from city-a to city-b: switched", "from city-b to city-a: orders at city-a")
+}
+
+func (w *world) drain(site, primary policy.SiteID) Drain {
+	return Drain{Runner: w.console(), Site: site, Databases: []Placement{{*w.console().config().pair("orders"), primary}}, Author: "ann", Reason: "r"}
+}
+
+var leaveCityA = []policy.Switch{{Database: "orders", From: "city-a", To: "city-b"}}
+
+// TestDrainGivesUp cancels a drain during its switchover. The other site can't be drained meanwhile.
+func TestDrainGivesUp(t *testing.T) {
+	for call, expected := range map[string][]string{
+		"fence":   {"It is aborted", "rolled back: aborted by ann: the drain has given up"},
+		"promote": {"It could not be aborted, and continues", "done: "},
+	} {
+		pairNight(t, database.MariaDB, []fault{{call: call, number: 1, effect: "slow", length: 5 * time.Second}}, func(ctx context.Context, w *world) []string {
+			limited, cancel := context.WithTimeout(ctx, 3*time.Second)
+			defer cancel()
+			texts := []string{w.drain("city-a", "city-a").Switch(limited, leaveCityA)[0].Obstacle}
+			other, _ := w.drain("city-b", "city-a").Switches(ctx)
+			for _, s := range other {
+				texts = append(texts, s.Obstacle)
+			}
+			runs, _ := w.console().Runs(ctx)
+			return append(texts, recordTexts(w.await(ctx, runs[0].ID, ended))...)
+		}, expected[0], "is moving it there", expected[1])
+	}
 }
