@@ -11,7 +11,6 @@ import (
 	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // Both limits together are less than that of a request to the API.
@@ -33,6 +32,8 @@ type Drain struct {
 	Site           policy.SiteID
 	Databases      []Placement // that fail over, or that a service follows
 	Author, Reason string
+	// Claimed returns the site of the member that the register of a database names as running alone, or "".
+	Claimed func(database string) policy.SiteID
 }
 
 // Switches returns a switchover for each primary at the site, after its dry run. A primary that is on its
@@ -187,18 +188,12 @@ func (d Drain) AwaitClaims(ctx context.Context, switches []policy.Switch) string
 	for start := time.Now(); len(left) > 0 && sleep(ctx, readInterval); {
 		measured := d.Runner.cluster.Lag()
 		left = slices.DeleteFunc(left, func(db Placement) bool {
-			s := findLag(measured, db.Name)
-			primary := s.Member(string(db.Primary))
-			return primary.Age < time.Since(start) && runsWithout(primary, s.Member(string(d.Site)))
+			primary := findLag(measured, db.Name).Member(string(db.Primary))
+			fresh := primary.Known() && primary.Age < time.Since(start)
+			return fresh && primary.Role == database.Primary && primary.Required == 0 && d.Claimed(db.Name) == db.Primary
 		})
 	}
 	return strings.Join(words.Each(left, func(db Placement) string {
 		return fmt.Sprintf("%s may still wait for its member at %s: do not stop that server yet, and see pharos databases %[1]s", db.Name, d.Site)
 	}), "; ")
-}
-
-// runsWithout reports whether a primary acknowledges commits that a replica has not confirmed.
-func runsWithout(primary, replica lag.Member) bool {
-	confirms := replica.Error == "" && (replica.Mode == lag.Sync || replica.Mode == lag.SemiSync)
-	return primary.Known() && primary.Role == database.Primary && primary.Unconfirmed.IsZero() && !confirms
 }

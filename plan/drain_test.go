@@ -46,19 +46,23 @@ func TestDrainWaitsUntilTheReplicaCanBeStopped(t *testing.T) {
 	for claimAfter, want := range map[time.Duration]time.Duration{3 * time.Second: 3 * time.Second, time.Hour: drainClaimWait} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			r := New(Config{}, Cluster{Lag: func() []lag.Status {
+			r := New(Config{}, Cluster{Entries: noEntries, Lag: func() []lag.Status {
 				primary, replica := lag.Member{Site: "city-b", Role: database.Primary}, lag.Member{Site: "city-a", Role: database.Replica, Mode: lag.Async}
 				switch elapsed := time.Since(start); {
 				case elapsed < time.Second: // measured before the release
 					primary.Age = elapsed + time.Second
-				case elapsed < 2*time.Second: // commits wait in vain
-					primary.Unconfirmed = start
-				case elapsed < claimAfter:
-					replica.Mode = lag.Sync
+				case elapsed < 2*time.Second: // the replica confirms, but rejects the probe
+					primary.Required, replica.Error = 1, "login rejected"
 				}
 				return []lag.Status{{Database: "orders", Members: []lag.Member{replica, primary}}}
 			}}, nil)
 			d := Drain{Runner: r, Site: "city-a", Databases: []Placement{{Database{Name: "orders", Failover: cityPair}, "city-a"}}}
+			d.Claimed = func(string) policy.SiteID {
+				if elapsed := time.Since(start); elapsed >= 2*time.Second && elapsed < claimAfter {
+					return ""
+				}
+				return "city-b"
+			}
 			left := d.AwaitClaims(t.Context(), []policy.Switch{{Database: "orders", From: "city-a", To: "city-b"}})
 			if took := time.Since(start); took != want || strings.Contains(left, "do not stop that server") != (claimAfter > drainClaimWait) {
 				t.Errorf("claim after %v: returned %q after %v, expected %v", claimAfter, left, took, want)

@@ -352,6 +352,9 @@ func (o *owner) nextStatus(v view, d decision, now time.Time) *Status {
 		s.InSync = v.inSyncAt
 	}
 	o.addOutage(s, v, d, now)
+	if v.register.State == register.Claimed {
+		s.Claimed = v.register.Site
+	}
 	for i := range s.Obstacles {
 		next := &s.Obstacles[i]
 		next.Since = now

@@ -11,6 +11,7 @@ type Status struct {
 	Database string        `json:"database"`
 	Primary  policy.SiteID `json:"primary,omitempty" doc:"absent: unknown"`
 	Alone    policy.SiteID `json:"alone,omitempty" doc:"the member that acknowledges commits without the other"`
+	Claimed  policy.SiteID `json:"claimed,omitempty" doc:"the member that the register allows to run alone"`
 	InSync   time.Time     `json:"in_sync_at,omitzero" doc:"last time at which the pair was seen in sync"`
 	// Obstacles is empty if an automatic failover is possible now.
 	Obstacles []Obstacle `json:"obstacles,omitempty"`

@@ -26,6 +26,17 @@ func (n *Node) failovers() []promotion.Overview {
 	return promotion.Overviews(databases, n.promoter.status(), others, n.databases(), clock())
 }
 
+// claimed returns the site of the member that the register of a database names as running alone, or "".
+// It also works on a node that is no voter.
+func (n *Node) claimed(database string) policy.SiteID {
+	for _, o := range n.failovers() {
+		if o.Database == database {
+			return o.Claimed
+		}
+	}
+	return ""
+}
+
 // failoversWithReports returns the state of each database with failover, and its promotions.
 func (n *Node) failoversWithReports() []promotion.Overview {
 	list := n.failovers()

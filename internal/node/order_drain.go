@@ -15,7 +15,7 @@ import (
 // order drains a site.
 func (n *Node) drainOf(ctx context.Context, o policy.Order) (plan.Drain, error) {
 	scope := policy.ParseScope(o.Key)
-	d := plan.Drain{Runner: n.plans, Site: scope.Site, Author: o.Author, Reason: o.Reason}
+	d := plan.Drain{Runner: n.plans, Site: scope.Site, Author: o.Author, Reason: o.Reason, Claimed: n.claimed}
 	if o.Kind != policy.KindDrain || o.Clear || scope.Type != policy.ScopeSite {
 		return d, nil
 	}

@@ -59,6 +59,7 @@ type Member struct {
 	Applied  *time.Duration `json:"applied_ns,omitempty" doc:"lag of the applied changes; absent: unknown"`
 	Age      time.Duration  `json:"age_ns,omitempty" doc:"age of the measurement of a known state"`
 	Stopped  string         `json:"stopped,omitempty" doc:"why a replica does not receive or apply changes"`
+	Required int            `json:"required,omitempty" doc:"the number of replicas for which a primary is configured to wait"`
 	// Disconnected is zero while a replica may be receiving changes.
 	Disconnected time.Time `json:"disconnected_since,omitzero" doc:"a replica has been stopped, and has received nothing, in all measurements since then"`
 	// Unconfirmed is the start of the time with too few replicas that confirm commits. It is zero if there are enough, or

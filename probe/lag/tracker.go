@@ -230,7 +230,7 @@ func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 	}
 	switch {
 	case s.Role == database.Primary && s.Known():
-		s.Unconfirmed = m.unconfirmed
+		s.Unconfirmed, s.Required = m.unconfirmed, m.state.Required
 	case s.Role == database.Replica:
 		s.Mode, s.Lost, s.CompleteTo, s.Synchronous = m.mode, m.lost, m.received, m.synchronous
 		if m.failed.IsZero() {
