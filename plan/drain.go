@@ -179,13 +179,15 @@ func (d Drain) Warnings(switches []policy.Switch) []string {
 	})
 }
 
-// AwaitClaims waits until no primary waits for a replica at the drained site. It returns the
-// databases for which that was not measured in time, as a text; "" if there are none.
+// AwaitClaims waits until no primary waits for a replica at the drained site, and the former primaries there
+// are replicas. It returns the databases for which that was not measured in time, as a text; "" if there are none.
 func (d Drain) AwaitClaims(ctx context.Context, switches []policy.Switch) string {
 	ctx, cancel := context.WithTimeout(ctx, drainClaimWait)
 	defer cancel()
 	left := slices.DeleteFunc(d.paired(switches), func(db Placement) bool { return db.Failover.NeverAlone })
-	for start := time.Now(); len(left) > 0 && sleep(ctx, readInterval); {
+	leaving := d.leaving(ctx, nil)
+	for start := time.Now(); len(left)+len(leaving) > 0 && sleep(ctx, readInterval); {
+		leaving = d.leaving(ctx, leaving)
 		measured := d.Runner.cluster.Lag()
 		left = slices.DeleteFunc(left, func(db Placement) bool {
 			primary := findLag(measured, db.Name).Member(string(db.Primary))
@@ -193,7 +195,23 @@ func (d Drain) AwaitClaims(ctx context.Context, switches []policy.Switch) string
 			return fresh && primary.Role == database.Primary && primary.Required == 0 && d.Claimed(db.Name) == db.Primary
 		})
 	}
-	return strings.Join(words.Each(left, func(db Placement) string {
+	waiting := words.Each(left, func(db Placement) string {
 		return fmt.Sprintf("%s may still wait for its member at %s: do not stop that server yet, and see pharos databases %[1]s", db.Name, d.Site)
-	}), "; ")
+	})
+	return strings.Join(append(leaving, waiting...), "; ")
+}
+
+// leaving describes the unfinished runs that move a primary from the site within its pair. It returns last
+// if ctx has ended.
+func (d Drain) leaving(ctx context.Context, last []string) (list []string) {
+	all, err := readRecords(ctx, d.Runner.cluster)
+	if err != nil {
+		return last
+	}
+	for _, run := range all.open() {
+		if run.Database != "" && slices.Contains(run.From, d.Site) {
+			list = append(list, fmt.Sprintf("%s may not be a replica yet: do not stop that server, and see pharos plan status %s", Instance{run.Database, d.Site}, run.ID))
+		}
+	}
+	return list
 }

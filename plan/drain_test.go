@@ -116,3 +116,22 @@ func TestDrainGivesUp(t *testing.T) {
 		}, expected[0], "is moving it there", expected[1])
 	}
 }
+
+// TestDrainBeforeTheRejoin drains a site whose former primary is down. Its switchover must end when that
+// server is a replica, although the drain prevents the release.
+func TestDrainBeforeTheRejoin(t *testing.T) {
+	faults := []fault{{call: "open", number: 1, effect: "restart", site: "city-a", length: 50 * time.Second}}
+	pairNight(t, database.MariaDB, faults, func(ctx context.Context, w *world) []string {
+		d := w.drain("city-a", "city-a")
+		d.Claimed = func(string) policy.SiteID { return "city-b" }
+		done := d.Switch(ctx, leaveCityA)
+		w.locked(func() { w.sites["city-a"].drained = true })
+		partial := d.AwaitClaims(ctx, done)
+		runs, _ := w.console().Runs(ctx)
+		texts := recordTexts(w.await(ctx, runs[0].ID, ended))
+		if left := d.AwaitClaims(ctx, done); left != "" {
+			t.Errorf("after the run: %s", left)
+		}
+		return append([]string{partial}, texts...)
+	}, "orders at city-a may not be a replica yet", "protect ok: orders copied from city-b: orders at city-a follows, and is drained")
+}

@@ -139,6 +139,10 @@ func (r *databases) checkPair(ctx context.Context, s replicaSet, all records) Co
 	if len(missing) > 0 || r.kept(partner) {
 		return unmet(missing, "", "")
 	}
+	// The voters do not release the register before the drain ends.
+	if status, err := r.cluster.State(ctx); err == nil && drained(status, partner.Site) && !s.Failover.NeverAlone {
+		return Condition{Met: true, Text: fmt.Sprintf("%s follows, and is drained", partner)}
+	}
 	now, err := r.cluster.commit(ctx, register.Change{Database: s.Name, Kind: register.Read})
 	switch {
 	case err != nil:

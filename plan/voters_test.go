@@ -124,7 +124,7 @@ func (p *process) repairPair(kept []policy.SiteID) policy.SiteID {
 				*s.server = server{log: primary.log, source: primary.id, fenced: true, boots: s.boots + 1, complete: time.Now()}
 			}
 		}
-		if now.State != register.Free && usable(replica) && replica.source == primary.id && w.replicationFault(replica) == "" {
+		if now.State != register.Free && !replica.drained && usable(replica) && replica.source == primary.id && w.replicationFault(replica) == "" {
 			primary.required, replica.log = 1, primary.log
 			_ = w.change(register.Change{Kind: register.Release, Site: primary.id, Token: now.Token}) // the token is current
 		}
