@@ -173,6 +173,27 @@ func TestReplayedSightingsDoNotCount(t *testing.T) {
 	})
 }
 
+func TestOnlyTheOtherMemberKeepsThePairInSync(t *testing.T) {
+	for engine, prepare := range map[string]func(*simulation){"positions": nil, "counts": counting} {
+		for name, sites := range map[string][]policy.SiteID{"replication cut": {cityA}, "replica isolated": {cityA, remote}} {
+			simulate(t, name+"/"+engine, prepare, func(w *simulation) {
+				w.after(5*time.Second, func() { w.servers[cityA].third = true; w.cut(cityB, sites...) })
+				w.after(5*time.Second, func() { w.servers[cityA].dead = true; clear(w.cuts) })
+				w.expectObstacle(cityB, RunsAlone, true)
+				w.expect(0, time.Hour)
+			})
+		}
+		simulate(t, "one voter can't reach the replica/"+engine, prepare, func(w *simulation) {
+			w.after(10*time.Second, func() { w.cut(remote, cityB) })
+			w.require("nothing is claimed", func() bool { return w.register.Token.Index == 1 })
+		})
+	}
+	simulate(t, "no voter reaches a replica that the primary names", nil, func(w *simulation) {
+		w.after(10*time.Second, func() { w.servers[cityB].hidden = true })
+		w.require("nothing is claimed", func() bool { return w.register.Token.Index == 1 })
+	})
+}
+
 func TestPrimaryIsFencedWhileItsClaimFails(t *testing.T) {
 	for engine, prepare := range map[string]func(*simulation){"positions": nil, "counts": counting} {
 		simulate(t, engine, prepare, func(w *simulation) {

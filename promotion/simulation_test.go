@@ -62,6 +62,8 @@ type simServer struct {
 	confirmed, waiting            int // length of the log that the replica has confirmed; row that waits, or 0
 	holder                        *simSession
 	promotion                     error // of each attempt to promote it
+	third                         bool  // a replica outside the pair confirms its commits
+	hidden                        bool  // it replicates, but no node reaches it
 }
 
 type simNode struct {
@@ -180,6 +182,9 @@ func (w *simulation) serve(site policy.SiteID, s *simServer) {
 	}
 	if r := w.replicaOf(site); r != nil && !r.frozen && w.linked(cityA, cityB) {
 		r.log, r.timeline, s.confirmed = append(r.log, s.log[len(r.log):]...), s.timeline, len(s.log)
+	}
+	if s.third {
+		s.confirmed = len(s.log)
 	}
 	if s.waiting == 0 || s.waits && s.confirmed < len(s.log) {
 		return
@@ -432,7 +437,9 @@ type simSession struct {
 }
 
 func (s *simSession) call(ctx context.Context, changes bool, f func() error) error {
-	reachable := func() bool { return s.w.linked(s.node.site, s.site) && !s.server.frozen && !s.stalled }
+	reachable := func() bool {
+		return s.w.linked(s.node.site, s.site) && !s.server.frozen && !s.server.hidden && !s.stalled
+	}
 	return s.request(ctx, changes, reachable, func() error {
 		if s.server.dead {
 			return errSilent
@@ -493,6 +500,9 @@ func (s *simSession) InspectRole(ctx context.Context) (c database.Condition, err
 		at := func(n int) database.Position { return database.WAL{Timeline: me.timeline, LSN: uint64(n)} }
 		if me.replica {
 			c.State = database.State{Role: database.Replica, ReadOnly: true, Received: at(len(me.log)), Stopped: "not connected"}
+			if !s.w.counts {
+				c.Name = string(s.site)
+			}
 			if s.w.replicaOf(other) != nil {
 				c.Stopped, c.Follows = "", string(other)
 			}
@@ -503,9 +513,11 @@ func (s *simSession) InspectRole(ctx context.Context) (c database.Condition, err
 			c.Required = 1
 		}
 		if linked := s.w.replicaOf(s.site) != nil; s.w.counts {
-			c.Waiting = linked && me.waits
+			c.Waiting = (linked || me.third) && me.waits
+		} else if me.third {
+			c.Standbys = []database.Standby{{Name: string(remote), Sync: me.waits, Confirmed: at(me.confirmed)}}
 		} else if linked {
-			c.Standbys = []database.Standby{{Sync: me.waits, Confirmed: at(me.confirmed)}}
+			c.Standbys = []database.Standby{{Name: string(other), Sync: me.waits, Confirmed: at(me.confirmed)}}
 		}
 		return nil
 	})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -92,6 +93,12 @@ func (c check) confirmations() (linked bool, mark string, owed bool) {
 	return linked, mark, owed
 }
 
+// waitsForThird reports whether a primary lists a server other than its replica whose confirmations it accepts.
+func (c check) waitsForThird(replica check) bool {
+	third := func(s database.Standby) bool { return s.Sync && !strings.EqualFold(s.Name, replica.Name) }
+	return replica.Name != "" && slices.ContainsFunc(c.Standbys, third)
+}
+
 // watched has the results of the checks of one member.
 type watched struct {
 	check               // the last that has succeeded
@@ -107,6 +114,22 @@ type watched struct {
 	// These last until the register changes: the evidence can be gone when a decision needs it.
 	ahead bool // as a replica, it had transactions that its primary lacked. Its next confirmation also ends this
 	alone bool // see memberSighting
+
+	goal    check     // of a waiting primary, with the position that its replica must reach next
+	reached time.Time // of the last goal that its replica has reached
+}
+
+// confirmedByReplica reports whether the confirmations of a waiting primary come from the other member of the pair.
+// MariaDB does not name their source, so that member must keep up with the positions of the primary.
+func (m *watched) confirmedByReplica(replica check) bool {
+	if replica.Role == database.Replica && replica.Follows == m.address && m.goal.Written != nil && replica.Received.Covers(m.goal.Written) {
+		m.reached, m.goal = m.goal.answered, check{}
+	}
+	if m.goal.Written == nil {
+		m.goal = m.check
+	}
+	named := replica.Name != "" && len(m.Standbys) > 0
+	return named || m.answered.Sub(m.reached) < checkExpiry
 }
 
 // received is the last sighting of another voter.
@@ -282,6 +305,7 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	if c.answered.Sub(before.answered) > checkExpiry {
 		m.waitsSince = time.Time{}
 	}
+	c.pair.Waits = c.pair.Waits && !c.waitsForThird(other)
 	m.check, m.err = c, nil
 	recent := other.Role == database.Replica && c.asked.Sub(other.answered) < checkExpiry
 	m.compared = recent && c.Role == database.Primary
@@ -295,7 +319,7 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	_, markBefore, _ := before.confirmations()
 	progress := linked && mark != markBefore && !m.waitsSince.IsZero()
 	if m.waitsSince.IsZero() {
-		m.waitsSince = c.answered
+		m.waitsSince, m.goal = c.answered, check{}
 	}
 	// A commit that was canceled no longer waits, but its confirmation is still owed.
 	m.owed = owed || m.owed && !progress && !(recent && other.Received.Covers(c.Written))
@@ -303,7 +327,7 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	// The primary can write on, and so pass the position of the replica.
 	replica.ahead = !progress && (replica.ahead && !m.confirmed || behind)
 	// An idle primary does not notice that its replica is gone.
-	if progress || m.confirmed && recent && other.follows(c) && !replica.ahead {
+	if m.confirmedByReplica(other) && (progress || m.confirmed && recent && other.follows(c) && !replica.ahead) {
 		w.recordInSync(c.answered)
 	}
 }
