@@ -226,7 +226,7 @@ END`)
 func (c mariaControl) relay(ctx context.Context) error {
 	source, err := one(c.query(ctx, mariaReplication))
 	if err == nil && source["Slave_SQL_Running"] == "No" && source["Slave_IO_Running"] != "No" && source["Last_SQL_Error"] == "" {
-		_, err = c.query(ctx, "START SLAVE SQL_THREAD")
+		_, err = c.query(ctx, mariaStartApplying)
 	}
 	return err
 }
@@ -308,11 +308,12 @@ func (c mariaControl) promote(ctx context.Context, waits bool) error {
 // would delete the others. So would START SLAVE while neither thread runs.
 func (c mariaControl) applyReceived(ctx context.Context, source row) error {
 	if source["Slave_IO_Running"] != "No" {
-		statements := mariaQuickStop + " STOP SLAVE IO_THREAD;"
-		if source["Slave_SQL_Running"] == "No" { // each START SLAVE changes PairState.Started, which prevents a second claim
-			statements = "START SLAVE SQL_THREAD; " + statements
+		if source["Slave_SQL_Running"] == "No" {
+			if _, err := c.query(ctx, mariaStartApplying); err != nil {
+				return err
+			}
 		}
-		if _, err := c.query(ctx, "BEGIN NOT ATOMIC "+statements+" END"); err != nil {
+		if _, err := c.query(ctx, "BEGIN NOT ATOMIC "+mariaQuickStop+" STOP SLAVE IO_THREAD; END"); err != nil {
 			return err
 		}
 	}

@@ -13,16 +13,21 @@ import (
 const mariaWaitsForever = "(@@rpl_semi_sync_master_enabled AND @@rpl_semi_sync_master_timeout = ~0)"
 
 // mariaPairStatus returns one row. Uptime counts until the start of the statement, like unix_timestamp().
-// A start of replication deletes the relay log too, unless one of its threads was running.
+// A start of replication deletes the relay log too, unless one of its threads was running. See mariaStartApplying.
 const mariaPairStatus = `
-SELECT concat(unix_timestamp() - sum(IF(name = 'Uptime', number, 0)), '/', sum(IF(name LIKE 'Com%', number, 0))) AS started,
+SELECT concat(unix_timestamp() - sum(IF(name = 'Uptime', number, 0)), '/', sum(IF(name LIKE 'Com%', IF(name LIKE 'Com_show%', -number, number), 0))) AS started,
   sum(IF(name LIKE '%wait_sessions', number, 0)) AS waiting, sum(IF(name LIKE '%master_clients', number, 0)) AS confirming,
   sum(IF(name LIKE '%get_ack', number, 0)) AS confirmed, sum(name LIKE '%slave_status' AND active) AS confirms, ` + mariaWaitsForever + ` AS forever,
   sum(name LIKE '%master_status' AND active) AND @@rpl_semi_sync_master_wait_point = 'AFTER_SYNC' AND @@rpl_semi_sync_master_wait_no_slave
     AND @@sync_binlog = 1 AND @@innodb_flush_log_at_trx_commit = 1 AS lossless
 FROM (SELECT variable_name AS name, variable_value = 'ON' AS active, cast(IF(variable_value IN ('ON', 'OFF'), '0', variable_value) AS SIGNED) AS number
-  FROM information_schema.global_status WHERE variable_name IN ('Uptime', 'Com_change_master', 'Com_start_slave', 'Com_start_all_slaves',
+  FROM information_schema.global_status WHERE variable_name IN ('Uptime', 'Com_change_master', 'Com_start_slave', 'Com_start_all_slaves', 'Com_show_contributors',
     'Rpl_semi_sync_master_get_ack', 'Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_master_status', 'Rpl_semi_sync_slave_status')) s`
+
+// mariaStartApplying starts the SQL thread beside a running IO thread, which keeps the relay log. It must not
+// change PairState.Started, or a claim could not be repeated. The server counts all starts alike, so a
+// statement that no application needs counts these, and mariaPairStatus subtracts them.
+const mariaStartApplying = "BEGIN NOT ATOMIC START SLAVE SQL_THREAD; SHOW CONTRIBUTORS; END"
 
 const mariaLossy = "commits do not wait until a replica has them and both logs are on disk, because semi-synchronous replication has timed out, " +
 	"or rpl_semi_sync_master_wait_point, rpl_semi_sync_master_wait_no_slave, sync_binlog or innodb_flush_log_at_trx_commit was changed: run CALL pharos.keep_role('primary')"
@@ -56,6 +61,9 @@ func (c mariaControl) pairSettings(ctx context.Context) (status row, obstacles [
 	list = append(append(list, gaps...), sourceObstacles(sources)...)
 	if delay := mariaDelay(sources); delay != nil {
 		list = append(list, *delay)
+	}
+	if len(sources) > 0 && sources[0]["Slave_SQL_Running"] == "No" && sources[0]["Last_SQL_Error"] != "" {
+		list = append(list, words.NewObstacle("the replica can't apply the transactions that it confirms", "repair Last_SQL_Error in SHOW SLAVE STATUS, then run START SLAVE SQL_THREAD"))
 	}
 	if n := status["confirming"]; n != "0" && n != "1" && len(sources) == 0 {
 		list = append(list, words.NewObstacle(n+" replicas can confirm commits, so that a former primary would not be fenced",

@@ -256,17 +256,30 @@ func (p twoServers) testBusyCheckpointer() {
 	p.must(syscall.Kill(pid, syscall.SIGCONT))
 }
 
-// testSlowReplica checks that a promotion which can't apply all transactions in time does not count as a restart.
+// testSlowReplica checks that a promotion which can't apply all transactions in time does not count as a restart,
+// although it has started the SQL thread.
 func (p twoServers) testSlowReplica() {
 	p.t.Helper()
 	started := p.release("city-a", "city-b")
-	p.sql("city-b", "SET sql_log_bin = 0; XA START 'x'; INSERT INTO shop.acknowledged VALUES ('slow'); XA END 'x'; XA PREPARE 'x'")
+	p.sql("city-b", "STOP SLAVE SQL_THREAD; SET sql_log_bin = 0; XA START 'x'; INSERT INTO shop.acknowledged VALUES ('slow'); XA END 'x'; XA PREPARE 'x'")
 	p.must(p.insert("city-a", "slow"))
 	if err := p.locked("city-b").PromoteWaiting(p.t.Context()); err == nil || !strings.Contains(err.Error(), "applied them only up to") {
 		p.t.Fatalf("found %v, expected that the replica lacks a transaction", err)
 	}
 	p.await("city-b", "the start "+started, func(s database.PairState) bool { return s.Started == started })
 	p.sql("city-b", "SET sql_log_bin = 0; XA ROLLBACK 'x'; START SLAVE")
+	p.release("city-a", "city-b")
+}
+
+// testBrokenReplica checks that a replica which confirms commits, but can't apply them, has an obstacle.
+func (p twoServers) testBrokenReplica() {
+	p.t.Helper()
+	p.sql("city-b", "SET sql_log_bin = 0; RENAME TABLE shop.acknowledged TO shop.moved")
+	p.must(p.insert("city-a", "broken"))
+	p.await("city-b", "an obstacle", func(s database.PairState) bool {
+		return len(s.Obstacles) == 1 && strings.Contains(s.Obstacles[0], "can't apply")
+	})
+	p.sql("city-b", "SET sql_log_bin = 0; RENAME TABLE shop.moved TO shop.acknowledged; START SLAVE SQL_THREAD")
 	p.release("city-a", "city-b")
 }
 
@@ -299,6 +312,7 @@ func TestMariaDBWaiting(t *testing.T) {
 	p.release("city-a", "city-b")
 	const waiting = "SELECT id INTO @id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync%'; KILL "
 	p.testWaitingCommits(waiting+"QUERY @id", waiting+"CONNECTION @id")
+	p.testBrokenReplica()
 	p.testSlowReplica()
 	p.testPromotion("SELECT coalesce(min(id), '') FROM information_schema.processlist WHERE user = 'app'")
 
