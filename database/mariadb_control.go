@@ -114,11 +114,11 @@ func (c mariaControl) inspectRole(ctx context.Context) (Condition, error) {
 
 // condition reads the fence before the position, so that the position of a fenced server is final.
 func (c mariaControl) condition(ctx context.Context, sources []row) (Condition, error) {
-	r, err := one(c.query(ctx, "SELECT @@read_only AS fenced, (SELECT count(*) FROM "+mariaClients+") AS clients"))
+	r, err := one(c.query(ctx, "SELECT @@read_only AS fenced, locate("+mariaRejection+", @@init_connect) AS rejects, (SELECT count(*) FROM "+mariaClients+") AS clients"))
 	if err != nil {
 		return Condition{}, err
 	}
-	next := Condition{Writable: r["fenced"] == "0", Open: r["fenced"] == "0" && len(sources) == 0, Follows: mariaPrimary(sources)}
+	next := Condition{Writable: r["fenced"] == "0", Open: r["fenced"] == "0" && r["rejects"] == "0" && len(sources) == 0, Follows: mariaPrimary(sources)}
 	if next.Clients, err = strconv.Atoi(r["clients"]); err != nil {
 		return Condition{}, err
 	}

@@ -283,6 +283,17 @@ func (p twoServers) testBrokenReplica() {
 	p.release("city-a", "city-b")
 }
 
+// testInterruptedFence checks that a fence which has only begun to reject new clients is seen, and can be ended.
+func (p twoServers) testInterruptedFence() {
+	p.t.Helper()
+	p.sql("city-a", `SET GLOBAL init_connect = 'SIGNAL SQLSTATE "08004" /* pharos is fencing this server */;'`)
+	a := p.locked("city-a")
+	if c := inspect(p.t, a); c.Open || !c.ReadOnly || !c.Writable {
+		p.t.Errorf("found %+v, expected a server that is not open, but on which connected clients can write", c)
+	}
+	p.must(errors.Join(a.Open(p.t.Context()), p.insert("city-a", "admitted")))
+}
+
 func TestMariaDBWaiting(t *testing.T) {
 	m := newMariaDB(t, newNetwork(t))
 	m.create()
@@ -312,6 +323,7 @@ func TestMariaDBWaiting(t *testing.T) {
 	p.release("city-a", "city-b")
 	const waiting = "SELECT id INTO @id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync%'; KILL "
 	p.testWaitingCommits(waiting+"QUERY @id", waiting+"CONNECTION @id")
+	p.testInterruptedFence()
 	p.testBrokenReplica()
 	p.testSlowReplica()
 	p.testPromotion("SELECT coalesce(min(id), '') FROM information_schema.processlist WHERE user = 'app'")
