@@ -25,6 +25,8 @@ var (
 	ErrNotLocked = errors.New("the lock of the server was not taken")
 	// ErrRebuild is the error of Follow for a server that SQL can't turn into a replica.
 	ErrRebuild = errors.New("the server needs a rebuild")
+	// ErrDiskFull is the error of Flush while commits wait for space on a disk.
+	ErrDiskFull = errors.New("commits wait for space on a full disk")
 	// ErrPending is the error of a promotion that may still happen at any time. No other server must be
 	// opened then.
 	ErrPending = errors.New("the promotion is still pending")

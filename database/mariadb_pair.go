@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/scloudstack/pharos/policy/words"
@@ -143,8 +144,22 @@ END`))
 	return await(ctx, c, ended, effectTimeout, "the session that has the lock does not end")
 }
 
-// flush leaves out the binary log: its lock is held by commits that wait for a replica.
+// flush leaves out the binary log: its lock is held by commits that wait for a replica. The redo log has a
+// fixed size, so only the states of the sessions show a full disk. SHOW needs no temporary table on it.
 func (c mariaControl) flush(ctx context.Context) error {
-	_, err := c.query(ctx, "FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS")
+	if _, err := c.query(ctx, "FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS"); err != nil {
+		return err
+	}
+	sessions, err := c.query(ctx, "SHOW PROCESSLIST")
+	if commitsLackSpace(sessions) {
+		return &Error{StatementFailed, ErrDiskFull}
+	}
 	return err
+}
+
+// commitsLackSpace reports whether a session waits for space, and commits queue behind it. Without the
+// queue, it may be a query whose temporary table is too large.
+func commitsLackSpace(sessions []row) bool {
+	return slices.ContainsFunc(sessions, func(r row) bool { return r["State"] == "Waiting for someone to free space" }) &&
+		slices.ContainsFunc(sessions, func(r row) bool { return r["State"] == "Commit" && r["Time"] != "0" })
 }

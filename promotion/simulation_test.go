@@ -64,6 +64,7 @@ type simServer struct {
 	promotion                     error // of each attempt to promote it
 	third                         bool  // a replica outside the pair confirms its commits
 	hidden                        bool  // it replicates, but no node reaches it
+	diskFull                      bool  // Flush says so, but only if diskStuck
 }
 
 type simNode struct {
@@ -491,7 +492,12 @@ func (s *simSession) EndHolder(ctx context.Context) error {
 }
 
 func (s *simSession) Flush(ctx context.Context) error {
-	return s.request(ctx, false, func() bool { return !s.server.diskStuck }, func() error { return nil })
+	return s.request(ctx, false, func() bool { return !s.server.diskStuck || s.server.diskFull }, func() error {
+		if s.server.diskStuck {
+			return &database.Error{Fault: database.StatementFailed, Err: database.ErrDiskFull}
+		}
+		return nil
+	})
 }
 
 func (s *simSession) InspectRole(ctx context.Context) (c database.Condition, err error) {

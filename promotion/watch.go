@@ -263,7 +263,7 @@ func (w *watcher) flush(ctx context.Context, site policy.SiteID) {
 			})
 			err = w.flushOnce(ctx, site)
 		}
-		if !silence(err) {
+		if !silence(err) && !errors.Is(err, database.ErrDiskFull) {
 			w.update(site, func(m *watched) { m.unflushed = time.Time{} })
 		}
 	}
