@@ -68,6 +68,7 @@ type controller interface {
 	address() string // host:port
 	// lock returns a description of the session that has the lock, or "" if this session has it now.
 	lock(ctx context.Context) (holder string, err error)
+	unlock(ctx context.Context) error
 	inspect(ctx context.Context) (Condition, error)
 	inspectRole(ctx context.Context) (Condition, error)
 	fence(ctx context.Context) (disconnected int, err error)
@@ -114,6 +115,14 @@ func (c *Control) Lock(ctx context.Context) error {
 	}
 	c.locked = err == nil
 	return err
+}
+
+// Unlock releases the lock, if this session has it. After an error, close the Control.
+func (c *Control) Unlock(ctx context.Context) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.locked = false
+	return c.server.unlock(ctx)
 }
 
 // Ping keeps the session and its lock. After an error, the lock may be lost: close the Control and

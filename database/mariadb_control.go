@@ -83,6 +83,11 @@ func (c mariaControl) lock(ctx context.Context) (holder string, err error) {
 	return rows[0]["holder"], nil
 }
 
+func (c mariaControl) unlock(ctx context.Context) error {
+	_, err := c.query(ctx, "DO RELEASE_ALL_LOCKS()")
+	return err
+}
+
 // mariaClients selects the sessions of applications: all except those of replication, of the server itself and of the
 // account that Pharos uses here.
 const mariaClients = `information_schema.processlist

@@ -90,6 +90,11 @@ func (c pgControl) lock(ctx context.Context) (holder string, err error) {
 	return cmp.Or(rows[0]["holder"], "user unknown"), nil
 }
 
+func (c pgControl) unlock(ctx context.Context) error {
+	_, err := c.query(ctx, "SELECT pg_advisory_unlock_all()")
+	return err
+}
+
 // pgApplications selects the databases that a fence closes.
 const pgApplications = `(SELECT * FROM pg_database WHERE datname <> 'postgres' AND NOT datistemplate)`
 

@@ -39,6 +39,7 @@ type procedures interface {
 	reopen(context.Context, policy.SiteID) error
 	rejoin(ctx context.Context, primary, member policy.SiteID) error
 	rebuilding(member policy.SiteID) bool
+	keepSpare(context.Context, policy.SiteID)
 }
 
 // owner executes the decisions of one voter for one database. It keeps no progress: each round looks at
@@ -97,6 +98,11 @@ func (o *owner) run(ctx context.Context) {
 	defer o.work.Wait()
 	defer o.stop()
 	o.work.Go(ctx, func() { o.watcher.run(ctx) })
+	for _, site := range o.db.Failover.Pair {
+		if !o.observe {
+			o.work.Go(ctx, func() { o.procedures.keepSpare(ctx, site) })
+		}
+	}
 	o.readFacts(ctx)
 	o.work.Go(ctx, func() {
 		for pause(ctx, factsInterval) {

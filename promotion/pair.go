@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -63,7 +61,7 @@ type task struct {
 	findings
 }
 
-// pair changes the members of a database. Each procedure opens its own sessions, and ends them with their
+// pair changes the members of a database. Each procedure has its own sessions, and releases their
 // locks when it returns. So all methods may be called concurrently.
 type pair struct {
 	db        database.Config
@@ -71,12 +69,13 @@ type pair struct {
 	log       *slog.Logger
 
 	rejoins map[policy.SiteID]*rejoins // of all members
+	spares  map[policy.SiteID]*spare   // of all members; only those of the pair have a session
 }
 
 func newPair(db database.Config, r Registers, log *slog.Logger) *pair {
-	p := &pair{db: db, registers: r, log: log, rejoins: map[policy.SiteID]*rejoins{}}
+	p := &pair{db: db, registers: r, log: log, rejoins: map[policy.SiteID]*rejoins{}, spares: map[policy.SiteID]*spare{}}
 	for _, m := range db.Members {
-		p.rejoins[m.Site] = &rejoins{}
+		p.rejoins[m.Site], p.spares[m.Site] = &rejoins{}, &spare{}
 	}
 	return p
 }
@@ -117,39 +116,4 @@ func pause(ctx context.Context, d time.Duration) bool {
 	case <-time.After(d):
 		return true
 	}
-}
-
-// session is a Control that keeps its lock while a step waits for another server.
-type session struct {
-	*database.Control
-	stop  context.CancelFunc
-	pings supervise.WaitGroup
-}
-
-// connect opens a session on the member at a site.
-func (p *pair) connect(ctx context.Context, site policy.SiteID) (*session, error) {
-	i := slices.IndexFunc(p.db.Members, func(m database.Member) bool { return m.Site == site })
-	if i < 0 {
-		return nil, fmt.Errorf("database %s has no member at %q", p.db.Name, site)
-	}
-	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	control, err := database.Connect(dialing, p.db.Engine, p.db.Members[i].AdminDSNFile)
-	if err != nil {
-		return nil, fmt.Errorf("can't connect to %s: %w", site, err)
-	}
-	s := &session{Control: control}
-	ctx, s.stop = context.WithCancel(ctx)
-	s.pings.Go(ctx, func() {
-		for pause(ctx, database.LockExpiry/5) && s.Ping(ctx) == nil {
-		}
-	})
-	return s, nil
-}
-
-// close ends the session and its lock. It may be called again.
-func (s *session) close() {
-	s.stop()
-	s.Close()
-	s.pings.Wait()
 }

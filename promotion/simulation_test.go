@@ -428,6 +428,8 @@ func (p simProcedures) rejoin(ctx context.Context, primary, member policy.SiteID
 
 func (simProcedures) rebuilding(policy.SiteID) bool { return false }
 
+func (simProcedures) keepSpare(context.Context, policy.SiteID) {}
+
 // simSession is a connection from a node to a server.
 type simSession struct {
 	simProcedures

@@ -40,6 +40,7 @@ var pairFaults = []pairFault{
 	{"primary-frozen", (*pair).freeze, true, false, 4 * time.Second, 6 * time.Second},
 	{"replica-dead", func(p *pair, primary string) func() { return p.killSite(otherCity(primary)) }, false, true, 0, 3 * time.Second},
 	{"replica-frozen", func(p *pair, primary string) func() { return p.freeze(otherCity(primary)) }, false, false, 0, 3 * time.Second},
+	{"replica-frozen-no-connections", (*pair).freezeWithoutConnections, false, false, 0, 0},
 	{"dwdm-cut", (*pair).cutCities, false, true, 0, 3 * time.Second},
 	{"nodes-killed", (*pair).killNodes, false, false, 0, noGap},
 	{"remote-cut-off", func(p *pair, _ string) func() { return p.isolate("remote") }, false, false, 0, noGap},
@@ -142,6 +143,20 @@ func (p *pair) freeze(site string) (repair func()) {
 	repair = func() { p.signalServer(site, syscall.SIGCONT) }
 	p.t.Cleanup(repair) // a stopped process does not notice the end of its server
 	return repair
+}
+
+// freezeWithoutConnections freezes the replica while the primary refuses new sessions to Pharos. The primary must run alone.
+func (p *pair) freezeWithoutConnections(primary string) (repair func()) {
+	refuse, admit := "ALTER ROLE pharos_admin CONNECTION LIMIT 1", "ALTER ROLE pharos_admin CONNECTION LIMIT -1"
+	if p.servers.name == "mariadb" {
+		refuse, admit = "ALTER USER pharos_admin WITH MAX_USER_CONNECTIONS -1", "ALTER USER pharos_admin WITH MAX_USER_CONNECTIONS 0"
+	}
+	p.servers.sql(primary, refuse)
+	thaw := p.freeze(otherCity(primary))
+	return func() {
+		p.servers.sql(primary, admit)
+		thaw()
+	}
 }
 
 func (p *pair) isolate(site string) (repair func()) {
