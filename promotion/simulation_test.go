@@ -517,6 +517,9 @@ func (s *simSession) InspectRole(ctx context.Context) (c database.Condition, err
 			return nil
 		}
 		c.State, c.Open, c.Writable = database.State{Role: database.Primary, ReadOnly: me.closed, Written: at(len(me.log))}, !me.closed, !me.closed
+		if me.diskStuck && s.w.counts { // MariaDB's position includes the transaction that it can't write
+			c.Written = at(len(me.log) + 1)
+		}
 		if me.waits {
 			c.Required = 1
 		}

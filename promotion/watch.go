@@ -117,6 +117,7 @@ type watched struct {
 
 	goal    check     // of a waiting primary, with the position that its replica must reach next
 	reached time.Time // of the last goal that its replica has reached
+	doubted bool      // its last confirmation may have come from a third server
 }
 
 // confirmedByReplica reports whether the confirmations of a waiting primary come from the other member of the pair.
@@ -326,8 +327,10 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	m.confirmed = progress || linked && !m.owed
 	// The primary can write on, and so pass the position of the replica.
 	replica.ahead = !progress && (replica.ahead && !m.confirmed || behind)
+	// Only a confirmation raises a doubt: a primary whose disk is stuck has a position that no replica can reach.
+	m.doubted = !m.confirmedByReplica(other) && (progress || m.doubted)
 	// An idle primary does not notice that its replica is gone.
-	if m.confirmedByReplica(other) && (progress || m.confirmed && recent && other.follows(c) && !replica.ahead) {
+	if !m.doubted && (progress || m.confirmed && recent && other.follows(c) && !replica.ahead) {
 		w.recordInSync(c.answered)
 	}
 }
