@@ -25,8 +25,6 @@ var (
 	ErrNotLocked = errors.New("the lock of the server was not taken")
 	// ErrRebuild is the error of Follow for a server that SQL can't turn into a replica.
 	ErrRebuild = errors.New("the server needs a rebuild")
-	// ErrDiskFull is the error of Flush while commits wait for space on a disk.
-	ErrDiskFull = errors.New("commits wait for space on a full disk")
 	// ErrPending is the error of a promotion that may still happen at any time. No other server must be
 	// opened then.
 	ErrPending = errors.New("the promotion is still pending")
@@ -37,6 +35,7 @@ type Condition struct {
 	State
 	Writable bool   // applications can write
 	Open     bool   // all applications can connect and write
+	DiskFull bool   // commits wait for space, although Flush succeeds
 	Clients  int    // sessions of applications
 	Follows  string // host:port of the primary that a replica is connected to; "" if there is none
 	// Delay is the setting that makes a replica apply changes late; nil if there is none.

@@ -119,7 +119,7 @@ func (c mariaControl) inspectRole(ctx context.Context) (Condition, error) {
 
 // condition reads the fence before the position, so that the position of a fenced server is final.
 func (c mariaControl) condition(ctx context.Context, sources []row) (Condition, error) {
-	r, err := one(c.query(ctx, "SELECT @@read_only AS fenced, locate("+mariaRejection+", @@init_connect) AS rejects, (SELECT count(*) FROM "+mariaClients+") AS clients"))
+	r, err := one(c.query(ctx, "SELECT @@read_only AS fenced, locate("+mariaRejection+", @@init_connect) AS rejects, "+mariaDiskFull+" AS stuck, (SELECT count(*) FROM "+mariaClients+") AS clients"))
 	if err != nil {
 		return Condition{}, err
 	}
@@ -127,7 +127,7 @@ func (c mariaControl) condition(ctx context.Context, sources []row) (Condition, 
 	if next.Clients, err = strconv.Atoi(r["clients"]); err != nil {
 		return Condition{}, err
 	}
-	next.Delay = mariaDelay(sources)
+	next.Delay, next.DiskFull = mariaDelay(sources), r["stuck"] == "1"
 	next.State, err = mariaState(ctx, c, sources)
 	return next, err
 }

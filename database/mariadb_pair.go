@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 
 	"github.com/scloudstack/pharos/policy/words"
@@ -144,22 +143,12 @@ END`))
 	return await(ctx, c, ended, effectTimeout, "the session that has the lock does not end")
 }
 
-// flush leaves out the binary log: its lock is held by commits that wait for a replica. The redo log has a
-// fixed size, so only the states of the sessions show a full disk. SHOW needs no temporary table on it.
+// flush leaves out the binary log: its lock is held by commits that wait for a replica.
 func (c mariaControl) flush(ctx context.Context) error {
-	if _, err := c.query(ctx, "FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS"); err != nil {
-		return err
-	}
-	sessions, err := c.query(ctx, "SHOW PROCESSLIST")
-	if commitsLackSpace(sessions) {
-		return &Error{StatementFailed, ErrDiskFull}
-	}
+	_, err := c.query(ctx, "FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS")
 	return err
 }
 
-// commitsLackSpace reports whether a session waits for space, and commits queue behind it. Without the
-// queue, it may be a query whose temporary table is too large.
-func commitsLackSpace(sessions []row) bool {
-	return slices.ContainsFunc(sessions, func(r row) bool { return r["State"] == "Waiting for someone to free space" }) &&
-		slices.ContainsFunc(sessions, func(r row) bool { return r["State"] == "Commit" && r["Time"] != "0" })
-}
+// mariaDiskFull is true if a session waits for space, and commits queue behind it. Without the queue, it may
+// be a query whose temporary table is too large. flush does not notice this: the redo log has a fixed size.
+const mariaDiskFull = `(SELECT max(state = 'Waiting for someone to free space') AND max(state = 'Commit' AND time > 0) FROM information_schema.processlist)`

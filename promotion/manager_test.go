@@ -83,7 +83,7 @@ func TestFaults(t *testing.T) {
 		{"primary killed", func(w *simulation) { w.servers[cityA].dead = true }, NoReply, 2500 * time.Millisecond},
 		{"primary frozen", func(w *simulation) { w.servers[cityA].frozen = true }, NoReply, 2500 * time.Millisecond},
 		{"primary can't flush", func(w *simulation) { w.servers[cityA].diskStuck = true }, NoFlush, 13 * time.Second},
-		{"primary's disk full", func(w *simulation) { s := w.servers[cityA]; s.diskStuck, s.diskFull = true, true }, NoFlush, 13 * time.Second},
+		{"primary's disk full", func(w *simulation) { s := w.servers[cityA]; s.diskStuck, s.diskFull, s.full = true, true, true }, NoFlush, 13 * time.Second},
 		{"primary lost its log", func(w *simulation) { s := w.servers[cityA]; s.log, s.confirmed = s.log[:2], 0 }, ReplicaAhead, 3 * time.Second},
 		{"replica dead", func(w *simulation) { w.servers[cityB].dead = true }, "", 2500 * time.Millisecond},
 		{"replica frozen", func(w *simulation) { w.servers[cityB].frozen = true }, "", 2500 * time.Millisecond},

@@ -64,7 +64,7 @@ type simServer struct {
 	promotion                     error // of each attempt to promote it
 	third                         bool  // a replica outside the pair confirms its commits
 	hidden                        bool  // it replicates, but no node reaches it
-	diskFull                      bool  // Flush says so, but only if diskStuck
+	diskFull                      bool  // with diskStuck: Flush succeeds
 }
 
 type simNode struct {
@@ -494,12 +494,7 @@ func (s *simSession) EndHolder(ctx context.Context) error {
 }
 
 func (s *simSession) Flush(ctx context.Context) error {
-	return s.request(ctx, false, func() bool { return !s.server.diskStuck || s.server.diskFull }, func() error {
-		if s.server.diskStuck {
-			return &database.Error{Fault: database.StatementFailed, Err: database.ErrDiskFull}
-		}
-		return nil
-	})
+	return s.request(ctx, false, func() bool { return !s.server.diskStuck || s.server.diskFull }, func() error { return nil })
 }
 
 func (s *simSession) InspectRole(ctx context.Context) (c database.Condition, err error) {
@@ -517,6 +512,7 @@ func (s *simSession) InspectRole(ctx context.Context) (c database.Condition, err
 			return nil
 		}
 		c.State, c.Open, c.Writable = database.State{Role: database.Primary, ReadOnly: me.closed, Written: at(len(me.log))}, !me.closed, !me.closed
+		c.DiskFull = me.diskStuck && me.diskFull
 		if me.diskStuck && s.w.counts { // MariaDB's position includes the transaction that it can't write
 			c.Written = at(len(me.log) + 1)
 		}

@@ -264,7 +264,7 @@ func (w *watcher) flush(ctx context.Context, site policy.SiteID) {
 			})
 			err = w.flushOnce(ctx, site)
 		}
-		if !silence(err) && !errors.Is(err, database.ErrDiskFull) {
+		if !silence(err) && !w.member(site).DiskFull {
 			w.update(site, func(m *watched) { m.unflushed = time.Time{} })
 		}
 	}
