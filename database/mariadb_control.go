@@ -220,6 +220,10 @@ BEGIN NOT ATOMIC
   CHANGE MASTER TO `+options+`;
   START SLAVE;
 END`)
+	// ER_MASTER_INFO: a full disk leaves an empty file master.info, which no statement replaces.
+	if e, is := errors.AsType[*mysql.MySQLError](err); is && e.Number == 1201 {
+		return fmt.Errorf("%w: it can't read its file master.info", ErrRebuild)
+	}
 	if err != nil {
 		return withoutPassword(err)
 	}
