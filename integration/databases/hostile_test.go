@@ -40,11 +40,13 @@ func (o *operator) testForeignOwner() {
 	const allowed = "SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database WHERE datallowconn AND datname IN ('archive', 'reports', 'shop')"
 	o.sql("city-a", "CREATE ROLE reports; CREATE DATABASE reports OWNER reports; CREATE DATABASE archive OWNER reports ALLOW_CONNECTIONS false;")
 	o.sql("city-a", "\\c shop shop\nCREATE TABLE orders (name text)")
-	l := startLoad(o.t, "owner", 1, o.inTurn)
-	defer l.stop()
-	l.more(o.t)
+	c := o.inTurn(0)
+	defer c.close()
+	if err := c.insert(o.t.Context(), "before"); err != nil {
+		o.t.Fatal(err)
+	}
 	n, err := o.members["city-a"].Fence(o.t.Context())
-	if open := o.sql("city-a", allowed); n == 0 || open != "reports" || err == nil || !strings.Contains(err.Error(), "must be owner of database reports") {
+	if open := o.sql("city-a", allowed); n != 1 || open != "reports" || err == nil || !strings.Contains(err.Error(), "must be owner of database reports") {
 		o.t.Errorf("found %d ended sessions, the open databases %q and %v, expected that only reports stays open", n, open, err)
 	}
 	err = o.members["city-a"].Open(o.t.Context())

@@ -363,8 +363,7 @@ func (m mariadb) failover() {
 // discard lets a transaction of city-b fail at remote, which then gives it up, and can still follow a server.
 func (m mariadb) discard(remote *database.Control, primary string) {
 	m.t.Helper()
-	m.sql("remote", "SET sql_log_bin = 0; CREATE DATABASE clash")
-	m.sql("city-b", "CREATE DATABASE clash; DROP DATABASE clash")
+	m.sql("city-b", "SET sql_log_bin = 0; CREATE DATABASE clash; SET sql_log_bin = 1; CREATE TABLE clash.t (n int); DROP DATABASE clash")
 	testkit.Eventually(m.t, func() error {
 		if found := inspect(m.t, remote); !strings.Contains(found.Stopped, "clash") || found.Applied.Covers(found.Received) {
 			return fmt.Errorf("found %+v, expected a transaction that fails", found)
@@ -375,7 +374,7 @@ func (m mariadb) discard(remote *database.Control, primary string) {
 	if found := inspect(m.t, remote); err != nil || found.Role != database.Replica || !found.Applied.Covers(found.Received) {
 		m.t.Fatalf("found %+v and %v, expected a replica that has applied its whole log", found, err)
 	}
-	m.sql("remote", "SET sql_log_bin = 0; DROP DATABASE clash")
+	m.sql("remote", "SET sql_log_bin = 0; CREATE DATABASE clash")
 	if err := remote.Follow(m.t.Context(), primary); err != nil {
 		m.t.Fatal(err)
 	}
