@@ -2,6 +2,7 @@ package database
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -33,6 +34,8 @@ type pgSession struct {
 	// cut closes the sockets of this connection. After a timeout, the driver would otherwise ask the
 	// server for 15 s to cancel the query.
 	cut context.CancelFunc
+	// frequent has the queries that are planned only once, each with its statement after the first use.
+	frequent map[string]*pgconn.StatementDescription
 }
 
 func openPostgreSQL(ctx context.Context, dsn string) (session, error) {
@@ -73,8 +76,24 @@ func dialPostgreSQL(ctx context.Context, cfg *pgconn.Config) (*pgSession, error)
 	return s, nil
 }
 
+// execute runs statements, or a frequent query as a prepared statement.
+func (s *pgSession) execute(ctx context.Context, text string) (_ []*pgconn.Result, err error) {
+	statement, frequent := s.frequent[text]
+	if !frequent {
+		return s.conn.Exec(ctx, text).ReadAll()
+	}
+	if statement == nil {
+		if statement, err = s.conn.Prepare(ctx, "pharos_"+rand.Text(), text, nil); err != nil {
+			return nil, err
+		}
+		s.frequent[text] = statement
+	}
+	result := s.conn.ExecPrepared(ctx, statement.Name, nil, nil, nil).Read()
+	return []*pgconn.Result{result}, result.Err
+}
+
 func (s *pgSession) query(ctx context.Context, text string) ([]row, error) {
-	results, err := s.conn.Exec(ctx, text).ReadAll()
+	results, err := s.execute(ctx, text)
 	if err != nil {
 		return nil, err
 	}

@@ -63,6 +63,8 @@ func controlPostgreSQL(ctx context.Context, dsn string) (controller, error) {
 		s.close()
 		return nil, err
 	}
+	// Each voter runs these five times a second. Planning them costs the server far more than running them.
+	s.frequent = map[string]*pgconn.StatementDescription{pgState: nil, pgStandbys: nil, pgStarting: nil, pgCondition: nil, pgPair: nil, pgPairObstacles: nil}
 	return pgControl{classified{s}, cfg.Host, strconv.Itoa(int(cfg.Port)), cfg}, nil
 }
 
