@@ -139,6 +139,9 @@ func (o Overview) Absent() policy.SiteID {
 	return ""
 }
 
+// Opens reports whether the voters decide when a fenced primary is opened.
+func (o Overview) Opens() bool { return o.other(o.Primary) != "" && o.obstacle(Observing) == nil }
+
 // other returns the other member of the pair, "" if site is not in the pair.
 func (o Overview) other(site policy.SiteID) policy.SiteID {
 	if i := slices.Index(o.Pair, site); i >= 0 {

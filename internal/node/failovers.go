@@ -78,7 +78,7 @@ func (n *Node) failingOver() (names []string) {
 func (n *Node) withFailovers(states map[string]lag.PlanState) map[string]lag.PlanState {
 	for _, o := range n.failovers() {
 		s := states[o.Database]
-		s.Absent = string(o.Absent())
+		s.Absent, s.Opens = string(o.Absent()), o.Opens()
 		states[o.Database] = s
 	}
 	return states

@@ -31,6 +31,7 @@ type PlanState struct {
 	// Absent is the site of a member that an alarm of the automatic failover reports as down or
 	// behind, or "". Its consequences raise no further alarms.
 	Absent string
+	Opens  bool // the automatic failover opens a fenced primary when that is safe
 }
 
 // Problems has the recent problems of replicas, by the cause of their alarm.
@@ -109,6 +110,8 @@ func (s Status) closed() bool {
 	return closedPrimary || onlyReplicas
 }
 
+const opensAdvice = "Pharos opens a fenced primary as soon as that is safe. If you open it by hand, acknowledged rows can be lost"
+
 // closedAlarm returns the alarm about a database that accepts no writes outside a run, or the zero value.
 func (recent Problems) closedAlarm(s Status, plan PlanState, now time.Time) policy.AlarmStatus {
 	key := s.Database + "/writes/all"
@@ -118,7 +121,11 @@ func (recent Problems) closedAlarm(s Status, plan PlanState, now time.Time) poli
 	}
 	text := "all members are replicas. Promote the member with the newest data"
 	if primaries := s.Primaries(); len(primaries) > 0 {
-		text = "the primary in " + words.Join(primaries, " and ") + " is read-only or fenced. Unless a run has replaced it, open it: " + s.OpenAdvice
+		advice := "Unless a run has replaced it, open it: " + s.OpenAdvice
+		if plan.Opens {
+			advice = opensAdvice
+		}
+		text = "the primary in " + words.Join(primaries, " and ") + " is read-only or fenced. " + advice
 	}
 	p := recent.observe(key, text, now, now)
 	if now.Sub(p.since) < closedAlarmAfter {

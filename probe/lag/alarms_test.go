@@ -159,6 +159,7 @@ func TestNoWrites(t *testing.T) {
 	}{
 		"restarted after a failover": {[]Member{closed, lost}, PlanState{Moving: true}, readOnly},
 		"only replicas":              {[]Member{orphan, orphan}, PlanState{}, title + "all members are replicas. Promote the member with the newest data"},
+		"fenced by the voters":       {[]Member{closed}, PlanState{Opens: true}, title + "the primary in a is read-only or fenced. " + opensAdvice},
 		"fenced by a run":            {[]Member{closed}, PlanState{Moving: true, Blocking: true}, ""},
 		"a fenced former primary":    {[]Member{closed, {Site: "b", Role: database.Primary}}, PlanState{}, ""},
 		"promoted by hand":           {[]Member{closed, {Site: "b", Role: database.Replica, Stopped: "stopped"}}, PlanState{}, ""},
