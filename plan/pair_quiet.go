@@ -11,7 +11,7 @@ import (
 	"github.com/scloudstack/pharos/probe/lag"
 )
 
-// Voters that are cut off from the owner of a failover can claim the other member for quietTime after they
+// Voters that are cut off from the owner of a failover can claim the other member for database.QuietTime after they
 // saw the pair in sync. A fence does not prevent that, because they lift it. So a failover within a pair waits
 // for that time, unless the register takes its claim, and the other member is fenced or waits.
 
@@ -63,7 +63,7 @@ func (r *databases) quietEnd(s replicaSet) time.Time {
 		q.began = r.run.Blocked
 	}
 	q.received, q.streamed = received, streams
-	return q.began.Add(quietTime)
+	return q.began.Add(database.QuietTime)
 }
 
 // quietSince returns the time since which the partner has not answered and the target has received nothing,

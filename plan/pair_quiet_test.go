@@ -48,7 +48,7 @@ func TestQuietPeriod(t *testing.T) {
 					w.leaveOnly("edge-b")
 				}
 				if tt.expected != "" {
-					time.Sleep(quietTime + 10*time.Second)
+					time.Sleep(database.QuietTime + 10*time.Second)
 					run = w.await(ctx, run.ID, func(r Run) bool { return r.ID != "" })
 					stop()
 				}
@@ -57,7 +57,7 @@ func TestQuietPeriod(t *testing.T) {
 					_ = w.console().Command(ctx, Command{Run: run.ID, Action: "confirm", Question: moved.Question})
 					w.await(ctx, run.ID, func(r Run) bool { return r.promoted() })
 				}
-				if took := time.Since(stopped); took < quietTime-tick || took > quietTime+10*time.Second {
+				if took := time.Since(stopped); took < database.QuietTime-tick || took > database.QuietTime+10*time.Second {
 					t.Errorf("promoted %s after the primary stopped", took)
 				}
 				return []string{run.Problem}

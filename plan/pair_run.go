@@ -18,9 +18,6 @@ import (
 const (
 	pairRollbackAfter = 30 * time.Second
 	pairTimeout       = 5 * time.Minute
-	// quietTime is the time without confirmed commits after which the voters claim no member of a free
-	// register any more.
-	quietTime = 60 * time.Second
 )
 
 // planOf returns the plan that a request executes, or nil if the configuration has none.

@@ -170,7 +170,7 @@ func TestPairFailover(t *testing.T) {
 				})
 				time.Sleep(voteExpiry + time.Second)
 				run := w.await(ctx, w.confirmed(ctx, within(Failover, "city-b")).ID, func(r Run) bool { return !r.Moved.IsZero() })
-				if took := run.Promoting.Sub(failed); tt.waits != (took >= quietTime) || took > quietTime+5*time.Second || !tt.waits && took > 15*time.Second {
+				if took := run.Promoting.Sub(failed); tt.waits != (took >= database.QuietTime) || took > database.QuietTime+5*time.Second || !tt.waits && took > 15*time.Second {
 					t.Errorf("the promotion began %s after the failure", took)
 				}
 				time.Sleep(2 * time.Second)
