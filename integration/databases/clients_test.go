@@ -85,6 +85,8 @@ func (s *servers) followDNS() func(errors int) client {
 type resolver struct {
 	host  *host.Host
 	nodes []string // last bytes of their addresses, in the order of the attempts; nil: all, in a random order
+	// recheck is the time without a new attempt after all nodes have failed (RFC 8767, section 5).
+	recheck time.Duration
 
 	mu      sync.Mutex
 	address string
@@ -106,6 +108,9 @@ func (r *resolver) lookUp() string {
 		if a, err := r.ask(node); err == nil {
 			r.address, r.expires = a.A.String(), time.Now().Add(time.Duration(a.Hdr.Ttl)*time.Second)
 		}
+	}
+	if r.address != "" && !time.Now().Before(r.expires) {
+		r.expires = time.Now().Add(r.recheck)
 	}
 	return r.address
 }

@@ -139,7 +139,7 @@ func (p *pair) keepBusy() {
 
 // resolver returns a resolver at a city, which prefers the node there.
 func (p *pair) resolver(site string) *resolver {
-	return &resolver{host: p.network.hosts[site], nodes: []string{addresses[site], addresses["remote"], addresses[otherCity(site)]}}
+	return &resolver{host: p.network.hosts[site], nodes: []string{addresses[site], addresses["remote"], addresses[otherCity(site)]}, recheck: faultTime}
 }
 
 func (p *pair) stopClients() {
