@@ -55,6 +55,10 @@ func (v *verdict) judgePossible(healthy Period) {
 	if slices.ContainsFunc(v.Steps, func(s Step) bool { return s.At.After(healthy.To) && s.At.Before(due) }) {
 		return
 	}
+	// Without its table, a primary that works can't be inspected, and looks stopped.
+	if slices.ContainsFunc(v.Mistakes, func(m Mistake) bool { return m.From.Before(due) && (m.To.IsZero() || m.To.After(healthy.To)) }) {
+		return
+	}
 	for _, w := range v.Views {
 		if !healthy.contains(w.At) || healthy.To.Sub(w.At) > settled {
 			continue
