@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-promotion soak-recovery clean
+.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-promotion soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -33,7 +33,7 @@ setup:
 
 # The simulation uses the core that the last unit tests leave free.
 test: setup build lint
-	@$(MAKE) $(BOTH) unit-race unit-plain sim
+	@$(MAKE) $(BOTH) unit-race unit-plain unit-race-short sim
 	@$(MAKE) --no-print-directory integration
 	@echo "all passed"
 
@@ -71,12 +71,14 @@ NO_RACE    := ./cmd/pharos ./policy/... ./internal/config ./internal/engine ./in
 SHORT_RACE := ./cluster ./recovery ./plan
 SOME_RACE  := ./replication ./probe/link ./promotion
 unit:
-	@$(MAKE) $(BOTH) unit-race unit-plain
+	@$(MAKE) $(BOTH) unit-race unit-plain unit-race-short
 
 # The slowest packages come first.
 unit-race:
 	$(RACE) -p 4 -parallel 6 -timeout 10m ./probe ./internal/node ./replication ./store \
 	  $$($(GO) list ./... | grep -v /integration | grep -vxF "$$($(GO) list $(NO_RACE) $(SHORT_RACE))")
+
+unit-race-short:
 	$(RACE) -timeout 10m -short $(SHORT_RACE)
 
 # make soak-sim has more random meshes. The tests that count allocations need a program without the race detector.
