@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion"
 )
 
 // pairFault is a failure or planned work, with its result.
@@ -387,7 +388,9 @@ func (p *pair) failWithOwner(primary, step string, fault ownerFault) {
 	failOwner(logs, func(observer string) {
 		testkit.Eventually(p.t, func() error {
 			s, err := p.status(observer)
-			if err == nil && len(s.Failover.Obstacles) > 0 {
+			// The failed owner is a voter, so too few are left for another failure.
+			other := func(o promotion.Obstacle) bool { return o.Reason != promotion.FewVoters }
+			if err == nil && slices.ContainsFunc(s.Failover.Obstacles, other) {
 				err = fmt.Errorf("found %+v, expected that another owner frees the register", s.Failover)
 			}
 			return err
