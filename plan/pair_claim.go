@@ -101,7 +101,7 @@ func (r *databases) withdraw(ctx context.Context, s replicaSet) error {
 		return err
 	}
 	now, err := r.cluster.commit(ctx, register.Change{Database: s.Name, Kind: register.Read})
-	// Later, an operator who is cut off with the target may have promoted it without a claim.
+	// After QuietTime, a failover at an isolated target may have promoted it without a claim.
 	lost := s.target.err != nil && time.Since(r.run.Blocked) < database.QuietTime-2*registerTimeout
 	if err != nil || now.Site != source.Site || now.State != register.Claimed && !lost {
 		return err

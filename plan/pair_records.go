@@ -32,9 +32,9 @@ func (r *Run) holds() bool {
 	return fencing && r.Moved.IsZero() && !r.State.Final()
 }
 
-// Holds reports whether automatic claims are forbidden for a database: a run holds it, or the register
-// does not have the decision of an operator yet. A rollback that is stuck holds nothing, because it may
-// wait for a primary that is lost.
+// Holds reports whether automatic claims are forbidden for a database. They are while a run holds it,
+// and until the register names the member of an operator's failover. A stuck rollback does not forbid
+// them, because it may wait for a lost primary.
 func (r *Runner) Holds(ctx context.Context, database string) bool {
 	all, err := readRecords(ctx, r.cluster)
 	if p, d := all.primaries[database], r.config().pair(database); err != nil || p.Unclaimed && d != nil && paired(d, p.Site) {
