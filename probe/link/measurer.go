@@ -237,7 +237,8 @@ func (m *Measurer) receive(p packet) {
 	s := m.sessions[r.session]
 	fromReflector := s != nil && s.to == p.from && m.nodes[p.from.Addr()]
 	if ok && fromReflector {
-		s.receive(r, p.at, time.Now())
+		r.back, r.backInUserspace = p.at, p.userspace
+		s.receive(r, time.Now())
 	}
 }
 

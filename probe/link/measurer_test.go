@@ -27,8 +27,13 @@ func run(t *testing.T, m *Measurer) (stop func()) {
 		}
 		stopped = true
 		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
+		select {
+		case err := <-done:
+			if err != nil {
+				t.Error(err)
+			}
+		case <-time.After(time.Minute):
+			t.Error("the measurer does not stop")
 		}
 	}
 	t.Cleanup(stop)

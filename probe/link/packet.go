@@ -79,6 +79,9 @@ type reply struct {
 	// kernel. It is valid if followSent is not 0.
 	followed   uint32
 	followSent int64
+
+	back            int64 // T4, which is not in the packet
+	backInUserspace bool
 }
 
 // parseReply returns the content of a reply, or false if b is none.

@@ -103,7 +103,8 @@ func FuzzPacket(f *testing.F) {
 		if ok {
 			w := newWorld(t, Budget{}, reflector1)
 			w.run(3 * interval)
-			w.track.sessions[0].receive(parsed, afterNewYear, w.now) // any content is possible
+			parsed.back = afterNewYear
+			w.track.sessions[0].receive(parsed, w.now) // any content is possible
 			w.run(3 * interval)
 		}
 		if len(b) < baseSize {

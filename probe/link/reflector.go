@@ -45,7 +45,8 @@ func (r *reflector) answer(from *socket, p packet, now time.Time) {
 	s := r.session(reflectorKey{p.from, sessionID(p.data)}, now)
 	count := s.count
 	s.reflect(p.data, p.ttl, p.at, time.Now().UnixNano())
-	if number, err := from.send(p.data, p.from); err == nil {
+	// Without the follow-up, the sender marks its result as one with userspace timestamps.
+	if number, err := from.send(p.data, p.from); err == nil && !p.userspace {
 		r.leaving[number%uint32(len(r.leaving))] = reflected{number, s, count}
 	}
 }

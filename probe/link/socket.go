@@ -26,6 +26,9 @@ type packet struct {
 	from netip.AddrPort
 	at   int64 // time of receipt in nanoseconds since 1970
 	ttl  byte
+	// userspace marks a time of receipt that is not from the kernel. Linux starts its timestamps in
+	// deferred work after the first socket of the host asks for them, so the first packets have none.
+	userspace bool
 }
 
 const timestamping = unix.SOF_TIMESTAMPING_SOFTWARE | unix.SOF_TIMESTAMPING_RX_SOFTWARE | unix.SOF_TIMESTAMPING_TX_SOFTWARE |
@@ -136,7 +139,10 @@ func (s *socket) readPacket(fd int, buffer, control []byte, received func(packet
 	}
 	m := parseControl(control[:n])
 	p.at, p.ttl = m.at, m.ttl
-	if p.at != 0 && size <= maxPacket {
+	if p.at == 0 {
+		p.at, p.userspace = time.Now().UnixNano(), true
+	}
+	if size <= maxPacket {
 		received(p)
 	}
 	return true

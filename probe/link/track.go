@@ -69,7 +69,6 @@ type sentPacket struct {
 type pending struct {
 	reply
 	packet sentPacket
-	back   int64 // T4
 }
 
 func newTrack(now time.Time) *track {
@@ -117,8 +116,8 @@ func (s *session) leave(seq uint32, at int64) {
 	}
 }
 
-// receive takes the reply to a packet of the session, which arrived at the time back (T4).
-func (s *session) receive(r reply, back int64, now time.Time) {
+// receive takes the reply to a packet of the session.
+func (s *session) receive(r reply, now time.Time) {
 	t, p := s.track, &s.sent[r.request%uint32(len(s.sent))]
 	if p.seq != r.request || p.done || r.request >= s.next {
 		return // duplicate, or too late
@@ -146,7 +145,7 @@ func (s *session) receive(r reply, back int64, now time.Time) {
 		s.lastCount = max(s.lastCount, r.count)
 		return
 	}
-	s.pending = pending{r, *p, back}
+	s.pending = pending{r, *p}
 }
 
 // finishPending computes the round-trip time of the previous reply with the data of the next reply.
@@ -154,7 +153,7 @@ func (t *track) finishPending(s *session, next reply) {
 	p := s.pending
 	sent, kernel := p.sent, false
 	if next.followSent != 0 && next.followed == p.count {
-		sent, kernel = next.followSent, p.packet.kernel
+		sent, kernel = next.followSent, p.packet.kernel && !p.backInUserspace
 	}
 	rtt := time.Duration(p.back - p.packet.at - (sent - p.received))
 	if rtt > 0 { // unless a clock was set meanwhile

@@ -17,6 +17,7 @@ type world struct {
 	lostIn     func(n int) bool
 	dead       map[netip.AddrPort]bool // reflectors that do not answer
 	reflectors map[*session]*reflection
+	userspace  bool // replies arrive without a timestamp
 	sent       int
 	buffer     buffer
 }
@@ -61,7 +62,8 @@ func (w *world) run(d time.Duration) Status {
 				if !ok {
 					w.t.Fatalf("not a reply: %x", b)
 				}
-				s.receive(parsed, left+int64(rtt+delay), w.now.Add(rtt+delay))
+				parsed.back, parsed.backInUserspace = left+int64(rtt+delay), w.userspace
+				s.receive(parsed, w.now.Add(rtt+delay))
 			}
 		}
 		w.track.update(w.now.Add(interval-1), 5*time.Microsecond, &w.buffer)
