@@ -137,8 +137,17 @@ type Service struct {
 	PickBy     PickBy
 	Endpoints  []Endpoint // at most MaxAddresses per family
 	Return     Return
+	Needs      Needs
 	Follows    Follows // zero if it follows no database
 	Plan       Plan    // moves the service with its data; zero if there is none
+}
+
+// Needs names the data that a service writes to.
+type Needs struct {
+	Databases []string
+	// Datasets have their source at the site that serves. A service with datasets is answered at one
+	// site at a time, and no other service needs them.
+	Datasets []string
 }
 
 // Plan names a disaster-recovery plan for status texts.

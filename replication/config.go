@@ -41,6 +41,7 @@ type Dataset struct {
 	Bandwidth   uint64        // bits per second; 0: no limit
 	RunOn       string        // the only node that copies; empty: any
 	Points      *Points       // nil: objects are copied
+	Service     string        // the store at the site that serves it is the source; empty: no service
 
 	trust *trust // set by Config.Find and by the Replicator
 }

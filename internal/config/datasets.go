@@ -19,7 +19,7 @@ const (
 func (r *settingsReader) datasetsSection(n *yamlNode) {
 	used := map[string]string{} // dataset by target store and folder
 	r.eachNamed(n, "dataset", func(name string, v *yamlNode) {
-		d := replication.Dataset{Name: name, MaxChange: defaultMaxChange, Trash: defaultTrash}
+		d := replication.Dataset{Name: name, MaxChange: defaultMaxChange, Trash: defaultTrash, Service: r.serviceThatNeeds(name)}
 		r.object(v, "datasets.NAME",
 			required("from", func(v *yamlNode) { r.origin(v, &d) }),
 			required("to", func(v *yamlNode) {

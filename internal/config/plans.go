@@ -100,7 +100,7 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 		if !hasEndpoint(r.s.Policy.Services[i], p.To) {
 			r.errorf(n.get("services"), "%s has no endpoint at %s", id, p.To)
 		}
-		for _, name := range r.needed[id] {
+		for _, name := range r.s.Policy.Services[i].Needs.Databases {
 			r.planDatabase(n, p, name)
 		}
 		if name := r.s.Policy.Services[i].Follows.Database; name != "" {
@@ -111,20 +111,35 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 		if slices.ContainsFunc(p.Databases, func(d plan.Database) bool { return d.Name == s.Follows.Database }) { // also if the plan does not list it
 			r.s.Policy.Services[i].Plan = cmp.Or(s.Plan, moved)
 		}
-		for _, name := range r.needed[s.ID] {
+		for _, name := range s.Needs.Databases {
 			if slices.ContainsFunc(p.Databases, func(d plan.Database) bool { return d.Name == name }) && !slices.Contains(p.Services, s.ID) {
 				r.errorf(n.get("services"), "%s is missing: it needs the database %s, which moves as a whole", s.ID, name)
 			}
 		}
 	}
+	r.planDatasets(n, p)
+	for _, site := range append(slices.Clone(p.From), p.To) {
+		if !slices.ContainsFunc(r.s.Nodes, func(m Node) bool { return m.Site == site && m.Roles.Plan }) {
+			r.errorf(n, "no node at %s has the role plan: add it to nodes.NAME.roles", site)
+		}
+	}
+}
+
+// planDatasets adds the datasets that the services need, and rejects datasets that can't move with the plan.
+func (r *settingsReader) planDatasets(n *yamlNode, p *plan.Plan) {
 	for _, d := range p.Datasets {
 		if d.StoreAt(string(p.To)) == "" {
 			r.errorf(n.get("datasets"), "%s has no store at %s", d.Name, p.To)
 		}
+		if d.Service != "" && !slices.Contains(p.Services, policy.ServiceID(d.Service)) {
+			r.errorf(n.get("services"), "%s is missing: it needs the dataset %s, whose source stays at the site that serves it", d.Service, d.Name)
+		}
 	}
-	for _, site := range append(slices.Clone(p.From), p.To) {
-		if !slices.ContainsFunc(r.s.Nodes, func(m Node) bool { return m.Site == site && m.Roles.Plan }) {
-			r.errorf(n, "no node at %s has the role plan: add it to nodes.NAME.roles", site)
+	for _, d := range r.s.Replication.Datasets {
+		listed := slices.ContainsFunc(p.Datasets, func(other replication.Dataset) bool { return other.Name == d.Name })
+		if !listed && slices.Contains(p.Services, policy.ServiceID(d.Service)) {
+			d, _ = r.s.Replication.Find(d.Name)
+			p.Datasets = append(p.Datasets, d)
 		}
 	}
 }

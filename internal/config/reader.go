@@ -36,8 +36,7 @@ type settingsReader struct {
 	addressChecks    map[netip.Addr][]*check     // checks of the services with an endpoint address
 	urlFiles         []urlSource                 // read once this node is known
 	storeNames       []string
-	keyFile          string                        // encryption.key_file
-	needed           map[policy.ServiceID][]string // names of databases
+	keyFile          string // encryption.key_file
 }
 
 // readAll reads the whole configuration.
@@ -47,7 +46,6 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.addressChecks = make(map[netip.Addr][]*check)
 	r.serviceNodes = make(map[string]*yamlNode)
 	r.zoneSet = make(map[string]bool)
-	r.needed = make(map[policy.ServiceID][]string)
 	r.s.Replication.Stores = make(map[string]replication.Settings)
 	r.s.Cluster = Cluster{Port: defaultClusterPort, StampPort: link.DefaultPort}
 	r.s.Alarms = alert.Config{HeartbeatEvery: defaultHeartbeat}
@@ -95,6 +93,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.setSocket(root)
 	r.setDNSDefaults(root)
 	r.setReplication(root)
+	r.validateNeededDatasets()
 	r.setPlans(root)
 	r.setPromotion(root)
 	r.validatePublishers()

@@ -67,6 +67,7 @@ func (r *settingsReader) service(name string, n *yamlNode) {
 	r.validateTTL(n, &s)
 	r.validateSteering(n, &s)
 	r.validateFollows(n, &s)
+	r.validateOneSite(n, &s)
 	r.validateEndpoints(n, &s)
 	r.s.Policy.Services = append(r.s.Policy.Services, s)
 }
@@ -86,16 +87,6 @@ func (r *settingsReader) serviceNames(s *policy.Service, n *yamlNode) {
 		r.validateZone(v, name)
 		s.Names = append(s.Names, name)
 	})
-}
-
-func (r *settingsReader) needs(s *policy.Service, n *yamlNode) {
-	r.object(n, "services.NAME.needs",
-		required("databases", func(v *yamlNode) {
-			var names []string
-			distinct(r.decoder, &names, "names of databases", false, r.databaseRef)(v)
-			r.needed[s.ID], s.Return.Policy = names, policy.ReturnManual
-		}),
-	)
 }
 
 // returnPolicy reads services.NAME.return.
