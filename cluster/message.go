@@ -43,7 +43,7 @@ const (
 	maxVote    = 64 << 10
 	maxReasons = 256 << 10
 	maxReport  = 1 << 20
-	maxList    = maxPacket - 1<<10 // 160,000 targets, of 26 octets each
+	maxList    = maxPacket - 1<<10 // 100,000 targets with one use, of 41 octets each
 	maxStamps  = 1024
 )
 

@@ -84,11 +84,12 @@ type Node struct {
 
 // Target has the settings of a health check that affect decisions.
 type Target struct {
-	ID    TargetID
-	Site  SiteID // site of the checked address
-	Label string // for display, such as "http 10.1.8.10"
-	Fall  int    // failures in a row that mark the target down
-	Rise  int    // successes in a row that mark the target up
+	ID      TargetID
+	Site    SiteID // site of the checked address
+	Label   string // for display, such as "http 10.1.8.10"
+	Address string // that is checked; unlike ID, it stays when the check changes
+	Fall    int    // failures in a row that mark the target down
+	Rise    int    // successes in a row that mark the target up
 }
 
 // Steering determines the choice among the eligible endpoints of a service.

@@ -183,7 +183,7 @@ func (r *settingsReader) target(c *check, address netip.Addr, site policy.SiteID
 		}
 	}
 	if _, known := r.s.Policy.Targets[t.ID]; !known {
-		r.s.Policy.Targets[t.ID] = policy.Target{ID: t.ID, Site: site, Label: t.Label, Fall: c.fall, Rise: c.rise}
+		r.s.Policy.Targets[t.ID] = policy.Target{ID: t.ID, Site: site, Label: t.Label, Address: address.String(), Fall: c.fall, Rise: c.rise}
 		r.targets = append(r.targets, checkedTarget{t, c})
 	}
 	return t.ID

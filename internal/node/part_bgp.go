@@ -108,12 +108,14 @@ func (a *announcer) useChecks(vips []config.VIP) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	checks, targets := map[policy.TargetID]*localCheck{}, []probe.Target{}
+	former := a.formerChecks(vips)
 	a.services = map[netip.Addr][]policy.ServiceID{}
 	for _, v := range vips {
 		a.services[v.Address] = v.Services
 		for _, c := range v.Checks {
 			if checks[c.ID] = a.checks[c.ID]; checks[c.ID] == nil {
-				checks[c.ID] = &localCheck{LocalCheck: decide.LocalCheck{Fall: c.Fall, Rise: c.Rise}, vip: v.Address}
+				f := former[v.Address]
+				checks[c.ID] = &localCheck{decide.LocalCheck{Fall: c.Fall, Rise: c.Rise, Health: f.Health, Reason: f.Reason}, v.Address, f.present}
 			}
 			targets = append(targets, c.Target)
 		}
@@ -121,6 +123,26 @@ func (a *announcer) useChecks(vips []config.VIP) {
 	a.checks = checks
 	a.prober.Set(targets)
 	signal(a.changed)
+}
+
+// formerChecks returns the state from which the new checks of each VIP start, so that a reload
+// changes no route: that of the worst check that ends, or else up. A new VIP has none.
+func (a *announcer) formerChecks(next []config.VIP) map[netip.Addr]localCheck {
+	former, stays := map[netip.Addr]localCheck{}, map[policy.TargetID]bool{}
+	for _, v := range next {
+		if _, known := a.services[v.Address]; known {
+			former[v.Address] = localCheck{LocalCheck: decide.LocalCheck{Health: policy.Up}}
+		}
+		for _, c := range v.Checks {
+			stays[c.ID] = true
+		}
+	}
+	for id, c := range a.checks {
+		if worst := former[c.vip].Health; !stays[id] && (worst == policy.Up || c.Health == policy.Unknown) {
+			former[c.vip] = *c
+		}
+	}
+	return former
 }
 
 // count takes the result of a local check.

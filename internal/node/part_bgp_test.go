@@ -1,12 +1,15 @@
 package node
 
 import (
+	"log/slog"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
+	"github.com/scloudstack/pharos/probe"
 )
 
 // TestLocalCheckNeedsTheVIP checks that a result counts only if the VIP was on this host during the
@@ -37,5 +40,56 @@ func TestObserveAnnouncesNothing(t *testing.T) {
 	p, err := (&Node{}).bgpPart(&builder{settings: &config.Settings{BGP: &config.BGP{}, Observe: true}})
 	if err != nil || p.run != nil {
 		t.Errorf("found a speaker, %v", err)
+	}
+}
+
+// A reload that changes the checks of a VIP does not change its route.
+func TestChangedLocalCheckKeepsTheRoute(t *testing.T) {
+	address := netip.MustParseAddr("127.0.0.77")
+	vips := func(checks string) []config.VIP {
+		v := config.VIP{Address: address}
+		for _, id := range strings.Fields(checks) {
+			target := probe.Target{ID: policy.TargetID(id), Address: address, Check: probe.Check{TCP: &probe.TCP{Port: 80}}}
+			v.Checks = append(v.Checks, config.VIPCheck{Target: target, Fall: 2, Rise: 2})
+		}
+		return []config.VIP{v}
+	}
+	for _, tc := range []struct {
+		before, after string // checks; their names tell their results
+		want, finally policy.RouteState
+	}{
+		{"up", "up2", policy.RouteAnnounced, policy.RouteAnnounced},
+		{"up", "down", policy.RouteAnnounced, policy.RouteLowPreference},
+		{"", "up", policy.RouteAnnounced, policy.RouteAnnounced},
+		{"up", "up up2", policy.RouteAnnounced, policy.RouteAnnounced},
+		{"down", "up", policy.RouteLowPreference, policy.RouteAnnounced},
+		{"up down", "up2 down2", policy.RouteLowPreference, policy.RouteLowPreference},
+		{"none down", "up", policy.RouteWithdrawn, policy.RouteAnnounced},
+	} {
+		a := &announcer{changed: make(chan struct{}, 1)}
+		a.prober = probe.New(probe.Config{}, a.count, slog.New(slog.DiscardHandler), nil)
+		results := func() {
+			for id := range a.checks {
+				outcome := map[byte]policy.Outcome{'u': policy.Success, 'd': policy.Refused, 'n': policy.Unable}[id[0]]
+				for range 3 {
+					a.count(policy.Observation{Target: id, Outcome: outcome})
+				}
+			}
+		}
+		expect := func(when string, want policy.RouteState) {
+			var checks []*decide.LocalCheck
+			for _, c := range a.checks {
+				checks = append(checks, &c.LocalCheck)
+			}
+			if got, _ := decide.Route(policy.VIP{Address: address}, checks); got != want {
+				t.Errorf("%q → %q, %s: found %s, expected %s", tc.before, tc.after, when, got, want)
+			}
+		}
+		a.useChecks(vips(tc.before))
+		results()
+		a.useChecks(vips(tc.after))
+		expect("after the reload", tc.want)
+		results()
+		expect("with results", tc.finally)
 	}
 }

@@ -78,7 +78,7 @@ func TestVotesOfUnreachableNodeAfterReload(t *testing.T) {
 	receiveFromPeers(s, 1, now, func(st States) { st.set(1, policy.Down) })
 	now = now.Add(time.Minute)
 	Step(s, Tick{}, now)
-	first := policy.Target{ID: "0", Site: "city-a", Fall: 3, Rise: 3}
+	first := policy.Target{ID: "0", Site: "city-a", Address: "10.9.9.9", Fall: 3, Rise: 3}
 	cfg := threeSites(bigConfig(2))
 	cfg.Targets[first.ID] = first
 	cfg.Services[0].Endpoints[0].At[0].Targets = append(cfg.Services[0].Endpoints[0].At[0].Targets, first.ID)

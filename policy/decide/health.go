@@ -197,11 +197,16 @@ func (t *target) vote() policy.HealthState {
 	return t.state
 }
 
-func (st *step) recordHealth(i int, before policy.HealthState) {
+func (st *step) storeHealth(i int) {
 	tg := &st.targets[i]
 	st.fx.Health = append(st.fx.Health, policy.HealthEntry{
 		Target: st.ix.targets[i].ID, State: tg.state, Since: tg.since, LastResult: tg.lastResult, Reason: tg.reason,
 	})
+}
+
+func (st *step) recordHealth(i int, before policy.HealthState) {
+	tg := &st.targets[i]
+	st.storeHealth(i)
 	st.touch(st.ix.byTarget[i]...)
 	if !st.ix.singleVoter {
 		st.logChange("vote", st.ix.targets[i].Label, before.String(), tg.state.String(), tg.reason)

@@ -18,12 +18,13 @@ type index struct {
 	sites              []policy.Site
 	siteOf             map[policy.SiteID]int
 	targets            []policy.Target   // by ID, so that the order is the same on all nodes
-	targetIDs          []policy.TargetID // in that order
+	targetList         []policy.TargetID // their IDs in that order, then their uses
+	targetOfUse        map[string]int
 	targetOf           map[policy.TargetID]int
 	services           []serviceInfo
 	svcOf              map[policy.ServiceID]int
 	nameOf             map[string]nameRef
-	targetListDigest   [32]byte           // digest of targets, as used in votes
+	targetListDigest   [32]byte           // digest of targetList, as used in votes
 	byTarget           [][]int            // target → services that depend on it
 	bySite             [][]int            // site → services with an endpoint there
 	checksEndpoint     []bool             // target → it checks an endpoint
@@ -99,9 +100,8 @@ func newIndex(cfg *policy.Config) *index {
 	x.targets = slices.SortedFunc(maps.Values(cfg.Targets), func(a, b policy.Target) int { return cmp.Compare(a.ID, b.ID) })
 	for i, t := range x.targets {
 		x.targetOf[t.ID] = i
-		x.targetIDs = append(x.targetIDs, t.ID)
+		x.targetList = append(x.targetList, t.ID)
 	}
-	x.targetListDigest = TargetListDigest(x.targetIDs)
 	x.addNodes()
 	x.byTarget = make([][]int, len(x.targets))
 	x.bySite = make([][]int, len(x.sites))
@@ -119,6 +119,8 @@ func newIndex(cfg *policy.Config) *index {
 		}
 	}
 	x.addRequirements()
+	x.addUses()
+	x.targetListDigest = TargetListDigest(x.targetList)
 	return x
 }
 

@@ -26,17 +26,19 @@ func (st *step) assignTargets(anew bool) {
 	observers := cmp.Or(st.ix.cfg.Observers, defaultObservers)
 	here := make([]bool, len(st.targets))
 	for i := range here {
-		here[i] = st.ix.checksEndpoint[i] && isObserver(st.ix.cfg.Self, rivals, st.ix.targets[i].ID, observers) ||
+		here[i] = st.ix.checksEndpoint[i] && isObserver(st.ix.cfg.Self, rivals, st.ix.targets[i], observers) ||
 			slices.ContainsFunc(st.ix.targetRequirements[i], func(k int) bool { return st.ix.requirements[k].site == own })
 	}
 	st.setProbed(here, anew)
 }
 
-// isObserver reports whether a node is among the first observers of a target.
-func isObserver(self policy.NodeID, rivals []policy.NodeID, id policy.TargetID, most int) bool {
+// isObserver reports whether a node is among the first observers of a target. They depend on its
+// address, so that a changed check stays on the nodes that have its results.
+func isObserver(self policy.NodeID, rivals []policy.NodeID, t policy.Target, most int) bool {
 	if len(rivals) < most {
 		return true
 	}
+	id := cmp.Or(t.Address, string(t.ID))
 	mine, above := observerHash(self, id), 0
 	for _, r := range rivals {
 		if c := observerHash(r, id); c > mine || c == mine && r < self {
@@ -46,7 +48,7 @@ func isObserver(self policy.NodeID, rivals []policy.NodeID, id policy.TargetID, 
 	return above < most
 }
 
-func observerHash(n policy.NodeID, id policy.TargetID) uint64 {
+func observerHash(n policy.NodeID, id string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(id)) // never returns an error
 	_, _ = h.Write([]byte{0})

@@ -14,7 +14,8 @@ import (
 const (
 	defaultVoteTTL      = 3 * time.Second
 	defaultObservers    = 2
-	listRequestInterval = 3 * time.Second // time between two requests for the same target list
+	listRequestInterval = 3 * time.Second         // time between two requests for the same target list
+	listWait            = 3 * listRequestInterval // for so long, the previous vote counts while a list is missing
 )
 
 // peer is the state of a node, which may be this node, from its votes.
@@ -23,11 +24,21 @@ type peer struct {
 	since      time.Time // last change of reachable
 	lastVoteAt time.Time // arrival of its last vote
 	vote       Vote
-	// States of its vote, in the order of this node's targets. Immutable, except for this node.
+	counted    countedVote
+	// States of the counted vote, in the order of this node's targets. Immutable, except for this node.
 	states        States
 	isolatedSince time.Time // zero if it does not consider itself isolated
 	reasons       []Reason
 	synced        bool // this node has exchanged all entries with it since the start
+}
+
+// countedVote is the vote of a peer whose states count. After a reload of the peer, it is the
+// previous vote until the new target list has arrived. Otherwise, all its states would be unknown
+// meanwhile, and a site that is down by its requirements would count as up.
+type countedVote struct {
+	list   [32]byte
+	states States
+	at     time.Time
 }
 
 // lastSeen returns the arrival of the last vote or, if there is none, the time since when a vote is
@@ -50,7 +61,7 @@ func (s *State) voteTTL() time.Duration { return cmp.Or(s.ix.cfg.VoteTTL, defaul
 // TargetList returns the targets of this node's votes, in order. Peers with another configuration
 // request it.
 func (s *State) TargetList() (digest [32]byte, list []policy.TargetID) {
-	return s.ix.targetListDigest, slices.Clone(s.ix.targetIDs)
+	return s.ix.targetListDigest, slices.Clone(s.ix.targetList)
 }
 
 // startPeers creates the peers of a new configuration. Nodes of the previous configuration keep
@@ -67,13 +78,16 @@ func (s *State) startPeers(old *index, peers []peer) {
 		}
 	}
 	if old != nil && old.targetListDigest != s.ix.targetListDigest {
-		s.targetLists.known[old.targetListDigest] = old.targetIDs
+		s.targetLists.known[old.targetListDigest] = old.targetList
 	}
 	for n := range s.peers {
 		if p := &s.peers[n]; n == s.ix.self {
 			p.reachable, p.states = true, newStates(len(s.targets))
 		} else { // also for unreachable nodes, because the status shows their last vote
-			p.states = s.mapStates(p.vote)
+			if s.knowsList(p.vote.TargetList) {
+				p.countLastVote()
+			}
+			p.states = s.mapStates(p.counted)
 		}
 	}
 	s.dropUnusedLists()
@@ -99,11 +113,14 @@ func (st *step) receiveVotes(list []Vote) {
 
 func (st *step) receiveVote(n int, v Vote) {
 	p := &st.peers[n]
-	last, lastVoteAt, old := p.vote, p.lastVoteAt, p.states
+	last, lastVoteAt, counted, old := p.vote, p.lastVoteAt, p.counted, p.states
 	p.vote, p.lastVoteAt = v, st.now
+	if !p.reachable || st.knowsList(v.TargetList) || st.now.Sub(counted.at) > listWait {
+		p.countLastVote()
+	}
 	if !p.reachable {
 		p.reachable, p.since = true, st.now
-		last, old = Vote{}, nil
+		last, counted, old = Vote{}, countedVote{}, nil
 		st.peersChanged = true
 		st.logChange("node", string(v.Node), "unreachable", "reachable", "")
 	}
@@ -119,7 +136,7 @@ func (st *step) receiveVote(n int, v Vote) {
 		st.peersChanged = true
 	}
 	st.requestTargetList(v)
-	if v.TargetList == last.TargetList && bytes.Equal(v.States, last.States) && len(p.states) > 0 {
+	if p.counted.list == counted.list && bytes.Equal(p.counted.states, counted.states) && len(p.states) > 0 {
 		if v.Isolated != last.Isolated {
 			st.recountVoted(p.states, nil)
 		} else if st.lastFailure.After(lastVoteAt) {
@@ -127,7 +144,7 @@ func (st *step) receiveVote(n int, v Vote) {
 		}
 		return
 	}
-	p.states = st.mapStates(v)
+	p.states = st.mapStates(p.counted)
 	if v.Isolated != last.Isolated {
 		st.recountVoted(p.states, old)
 		return
@@ -138,10 +155,19 @@ func (st *step) receiveVote(n int, v Vote) {
 	}
 }
 
+func (p *peer) countLastVote() {
+	p.counted = countedVote{p.vote.TargetList, p.vote.States, p.lastVoteAt}
+}
+
+func (s *State) knowsList(digest [32]byte) bool {
+	_, known := s.targetLists.known[digest]
+	return known || digest == s.ix.targetListDigest
+}
+
 // requestTargetList requests the target list of a vote if it is unknown. It repeats the request,
 // because the request or the response can be lost.
 func (st *step) requestTargetList(v Vote) {
-	if _, known := st.targetLists.known[v.TargetList]; known || v.TargetList == st.ix.targetListDigest {
+	if st.knowsList(v.TargetList) {
 		return
 	}
 	if at := st.targetLists.requested[v.TargetList]; at.IsZero() || st.now.Sub(at) >= listRequestInterval {
@@ -152,17 +178,17 @@ func (st *step) requestTargetList(v Vote) {
 
 // mapStates returns the states of a vote in the order of this node's targets. They are unknown
 // until the target list of the vote has arrived.
-func (s *State) mapStates(v Vote) States {
-	if v.TargetList == s.ix.targetListDigest {
-		if want := len(newStates(len(s.targets))); len(v.States) != want { // the length does not match the target list
+func (s *State) mapStates(v countedVote) States {
+	if v.list == s.ix.targetListDigest {
+		if want := len(newStates(len(s.targets))); len(v.states) != want { // the length does not match the target list
 			return newStates(len(s.targets))
 		}
-		return v.States
+		return v.states
 	}
 	states := newStates(len(s.targets))
-	for place, id := range s.targetLists.known[v.TargetList] {
-		if i, here := s.ix.targetOf[id]; here {
-			states.set(i, v.States.raw(place))
+	for i, places := range s.ix.counterparts(s.targetLists.known[v.list]) {
+		if agree(places, v.states.raw) {
+			states.set(i, v.states.raw(places[0]))
 		}
 	}
 	return states
@@ -182,7 +208,8 @@ func (st *step) receiveTargetList(list []policy.TargetID) {
 			continue
 		}
 		old := p.states
-		p.states = st.mapStates(p.vote)
+		p.countLastVote()
+		p.states = st.mapStates(p.counted)
 		st.recountChanged(old, p.states)
 	}
 	st.dropUnusedLists()
@@ -193,7 +220,7 @@ func (s *State) dropUnusedLists() {
 	named := map[[32]byte]bool{}
 	for n := range s.peers {
 		if s.peers[n].reachable && n != s.ix.self {
-			named[s.peers[n].vote.TargetList] = true
+			named[s.peers[n].vote.TargetList], named[s.peers[n].counted.list] = true, true
 		}
 	}
 	maps.DeleteFunc(s.targetLists.known, func(digest [32]byte, _ []policy.TargetID) bool { return !named[digest] })

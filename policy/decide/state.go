@@ -350,22 +350,23 @@ func (st *step) logChange(kind, subject, before, after, why string) {
 	st.fx.Changes = append(st.fx.Changes, Change{Kind: kind, Subject: subject, Before: before, After: after, Why: why})
 }
 
-// reconfigure applies a new configuration. It keeps the health of unchanged targets and the moves
-// of unchanged services.
+// reconfigure applies a new configuration. It keeps the moves of unchanged services and the health
+// of targets. A changed check continues from the state of the former one.
 func (st *step) reconfigure(cfg *policy.Config) {
 	s, oldIx, oldTargets, oldPaths, oldSvcs := st.State, st.ix, st.targets, st.paths, st.svcs
 	oldHere, oldVerdicts, oldNeeds, oldPeers := st.probed, st.targetHealth, st.requirementHealth, st.peers
 	s.useIndex(newIndex(cfg))
 	s.startPeers(oldIx, oldPeers)
-	for i := range s.ix.targets {
-		old, ok := oldIx.targetOf[s.ix.targets[i].ID]
-		if !ok { // the entry on disk may be older than the removal of the target
-			st.fx.Health = append(st.fx.Health, policy.HealthEntry{Target: s.ix.targets[i].ID})
-			continue
+	for i, former := range s.ix.counterparts(oldIx.targetList) {
+		if agree(former, func(old int) policy.HealthState { return oldTargets[old].state }) {
+			old := former[0]
+			s.targets[i] = oldTargets[old]
+			s.probed[i], s.targetHealth[i] = oldHere[old], oldVerdicts[old]
+			st.trackFailing(i)
 		}
-		s.targets[i] = oldTargets[old]
-		s.probed[i], s.targetHealth[i] = oldHere[old], oldVerdicts[old]
-		st.trackFailing(i)
+		if _, ok := oldIx.targetOf[s.ix.targets[i].ID]; !ok { // an entry on disk may be from an earlier configuration
+			st.storeHealth(i)
+		}
 	}
 	s.keepRequirements(oldIx, oldNeeds)
 	s.resetOwnVote()
@@ -402,11 +403,11 @@ func (st *step) keepAnswers(oldIx *index, i int, old service) {
 	}
 }
 
-// keepRequirements copies the health of unchanged requirements.
+// keepRequirements copies the health of the requirements that remain.
 func (s *State) keepRequirements(oldIx *index, old []combinedHealth) {
 	for k, n := range s.ix.requirements {
 		for was, o := range oldIx.requirements {
-			if o.name == n.name && oldIx.sites[o.site].ID == s.ix.sites[n.site].ID && oldIx.targets[o.target].ID == s.ix.targets[n.target].ID {
+			if o.name == n.name && oldIx.sites[o.site].ID == s.ix.sites[n.site].ID {
 				s.requirementHealth[k] = old[was]
 			}
 		}
