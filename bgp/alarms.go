@@ -27,12 +27,15 @@ func Alarms(s Status, reasons map[netip.Addr]string, now time.Time) []policy.Ala
 				Code: policy.AlarmBGPSessionDown, Cause: "bgp/" + peer, Since: p.Since,
 				Title: "the BGP session with " + peer + " is down", Detail: p.LastError,
 			})
-		case lasts && p.BFD != "" && p.BFD != "up":
+		case lasts && p.BFD != "" && p.BFD != "up" && p.BFDError == "":
 			add(policy.AlarmStatus{
 				Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since, Title: "no BFD with " + peer, Separator: ", ",
 				Detail: "so that it notices a dead node only after the hold time: " +
 					"check BFD on the router, the firewall, and that both sides agree on multihop; or set bfd: off",
 			})
+		}
+		if lasts && p.BFDError != "" { // also without a session: some routers require BFD first
+			add(policy.AlarmStatus{Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since, Title: "no BFD with " + peer, Detail: p.BFDError})
 		}
 		if p.RoutesReceived > maxReceived {
 			add(policy.AlarmStatus{

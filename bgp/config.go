@@ -12,8 +12,7 @@ import (
 type Config struct {
 	ASN uint32 // of this node
 
-	// Address is this node's address. Sessions of its address family start from it, which makes
-	// it the next hop of the routes; the kernel chooses the address of the others.
+	// Address is this node's address in the cluster. It gives the BGP identifier.
 	Address netip.Addr
 
 	Peers []Peer // with distinct addresses
@@ -26,6 +25,7 @@ type Config struct {
 // Peer is a core router.
 type Peer struct {
 	Address  netip.Addr
+	Source   netip.Addr    // of the session, and next hop of its routes; invalid: the address that faces the router
 	ASN      uint32        // differs from Config.ASN: only eBGP is supported
 	Password string        // of TCP-MD5 (RFC 2385); empty: none
 	Hold     time.Duration // hold time, in whole seconds from 3 s up; 0: 9 s

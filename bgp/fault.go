@@ -82,7 +82,7 @@ func faultOf(r slog.Record) fault {
 func connectFault(text string) string {
 	for errno, cause := range map[syscall.Errno]string{
 		syscall.ECONNREFUSED:  "connection refused: no BGP daemon listens at this address",
-		syscall.EADDRNOTAVAIL: "this host does not have the node's address",
+		syscall.EADDRNOTAVAIL: "this host does not have the source address of the session",
 		syscall.EHOSTUNREACH:  "no route to the router: check the address and the cable",
 		syscall.ENETUNREACH:   "no route to the router: check the address and this host's routes",
 	} {
@@ -114,10 +114,9 @@ var receivedFaults = map[notification]string{
 }
 
 var sentFaults = map[notification]string{
-	{2, 2}:  "wrong ASN: the router has another ASN than this configuration expects",
-	{2, 3}:  "the router has the same BGP identifier as this node",
-	{4, 0}:  "no message from the router within the hold time",
-	{6, 3}:  "this node's configuration of the session changed",
-	{6, 6}:  "this node's configuration of the session changed",
-	{6, 10}: "BFD reported that the router is unreachable",
+	{2, 2}: "wrong ASN: the router has another ASN than this configuration expects",
+	{2, 3}: "the router has the same BGP identifier as this node",
+	{4, 0}: "no message from the router within the hold time",
+	{6, 3}: "this node's configuration of the session changed",
+	{6, 4}: "BFD reported that the router is unreachable",
 }

@@ -37,18 +37,18 @@ type server struct {
 	asn       uint32
 	address   netip.Addr
 	gobgp     *gobgp.BgpServer
-	peers     map[netip.Addr]Peer
+	peers     map[netip.Addr]*peer
 	sessions  *sessions
 	stopWatch context.CancelFunc
 }
 
-// startServer starts GoBGP. Its log is limited, because BFD packets with a forged address cause warnings.
+// startServer starts GoBGP. Its log is limited, because a router can cause a warning with each message.
 func startServer(cfg Config, sessions *sessions, log *slog.Logger) (*server, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &server{
 		asn: cfg.ASN, address: cfg.Address,
 		gobgp:     gobgp.NewBgpServer(gobgp.LoggerOption(slog.New(&faultLog{sessions: sessions, out: admit.Log(log).Handler()}), nil)),
-		peers:     map[netip.Addr]Peer{},
+		peers:     map[netip.Addr]*peer{},
 		sessions:  sessions,
 		stopWatch: cancel,
 	}
@@ -96,45 +96,16 @@ func (s *server) acceptOwnRoutesOnly(ctx context.Context) error {
 func (s *server) stop() {
 	s.stopWatch()
 	s.gobgp.Stop()
-	for address := range s.peers {
+	for address, p := range s.peers {
+		p.stopBFD()
 		s.sessions.remove(address)
 	}
 }
 
-// configure adds, changes and removes peers. Sessions of unchanged peers stay up.
-func (s *server) configure(peers []Peer) error {
-	ctx := context.Background()
-	var errs []error
-	for address := range s.peers {
-		if !slices.ContainsFunc(peers, func(p Peer) bool { return p.Address == address }) {
-			errs = append(errs, s.gobgp.DeletePeer(ctx, &api.DeletePeerRequest{Address: address.String()}))
-			delete(s.peers, address)
-			s.sessions.remove(address)
-		}
-	}
-	for _, p := range peers {
-		old, known := s.peers[p.Address]
-		var err error
-		switch {
-		case !known:
-			s.sessions.add(p.Address)
-			err = s.gobgp.AddPeer(ctx, &api.AddPeerRequest{Peer: s.neighbor(p)})
-		case old != p:
-			_, err = s.gobgp.UpdatePeer(ctx, &api.UpdatePeerRequest{Peer: s.neighbor(p)})
-		}
-		if err != nil {
-			errs = append(errs, fmt.Errorf("BGP peer %s: %w", p.Address, err))
-			continue
-		}
-		s.peers[p.Address] = p
-	}
-	return errors.Join(errs...)
-}
-
-// neighbor returns GoBGP's settings of a peer. They name no address family: the session then
+// addNeighbor starts to connect to a peer. Its settings name no address family: the session then
 // carries only the family of its own address. An IPv6 route on an IPv4 session would have a next
 // hop that routers can't use.
-func (s *server) neighbor(p Peer) *api.Peer {
+func (s *server) addNeighbor(p *peer) error {
 	hold := uint64(cmp.Or(p.Hold, defaultHold) / time.Second)
 	n := &api.Peer{
 		Conf: &api.PeerConf{NeighborAddress: p.Address.String(), PeerAsn: p.ASN, AuthPassword: p.Password},
@@ -143,20 +114,22 @@ func (s *server) neighbor(p Peer) *api.Peer {
 		}},
 		Transport: &api.Transport{},
 	}
-	if s.address.Is4() == p.Address.Is4() {
-		n.Transport.LocalAddress = s.address.String()
+	if p.from.IsValid() {
+		n.Transport.LocalAddress = p.from.String()
 	}
 	if p.Multihop {
-		// GoBGP drops BFD packets with a TTL below 256 less this value. BIRD sends 64.
 		n.EbgpMultihop = &api.EbgpMultihop{Enabled: true, MultihopTtl: 255}
 	}
-	if p.BFD > 0 {
-		interval := uint32(p.BFD.Microseconds())
-		n.Bfd = &api.BfdPeerConfig{
-			Enabled: true, DesiredMinimumTxInterval: interval, RequiredMinimumReceive: interval, DetectionMultiplier: 3, Multihop: p.Multihop,
-		}
-	}
-	return n
+	return s.gobgp.AddPeer(context.Background(), &api.AddPeerRequest{Peer: n})
+}
+
+func (s *server) deleteNeighbor(address netip.Addr) error {
+	return s.gobgp.DeletePeer(context.Background(), &api.DeletePeerRequest{Address: address.String()})
+}
+
+// resetNeighbor ends a session, which then starts again. The router logs the reason.
+func (s *server) resetNeighbor(address netip.Addr, reason string) error {
+	return s.gobgp.ResetPeer(context.Background(), &api.ResetPeerRequest{Address: address.String(), Communication: reason})
 }
 
 // setRoutes sends routes to all peers, also to those that connect later. Sending a route again
@@ -219,16 +192,20 @@ func (s *server) status() []PeerStatus {
 	var list []PeerStatus
 	_ = s.gobgp.ListPeer(context.Background(), &api.ListPeerRequest{EnableAdvertised: true}, func(p *api.Peer) {
 		address, err := netip.ParseAddr(p.State.NeighborAddress)
-		if err != nil {
+		is := s.peers[address]
+		if err != nil || is == nil {
 			return // not a peer that configure added
 		}
 		history := s.sessions.get(address)
 		status := PeerStatus{
-			Address: address, ASN: s.peers[address].ASN, State: sessionStates[p.State.SessionState],
+			Address: address, ASN: is.ASN, Source: is.from, State: sessionStates[p.State.SessionState],
 			Up: history.up, Since: history.since, LastError: history.fault.text,
 		}
-		if s.peers[address].BFD > 0 {
-			status.BFD = bfdStates[p.State.BfdState.GetSessionState()]
+		if is.bfd != nil {
+			session, err := is.bfd.state()
+			if status.BFD = session.state.String(); err != nil {
+				status.BFDError = err.Error()
+			}
 		}
 		for _, family := range p.AfiSafis {
 			status.RoutesSent += int(family.State.GetAdvertised())
@@ -246,14 +223,6 @@ var sessionStates = map[api.PeerState_SessionState]string{
 	api.PeerState_SESSION_STATE_OPENSENT:    "opensent",
 	api.PeerState_SESSION_STATE_OPENCONFIRM: "openconfirm",
 	api.PeerState_SESSION_STATE_ESTABLISHED: "established",
-}
-
-var bfdStates = map[api.BfdSessionState]string{
-	api.BfdSessionState_BFD_SESSION_STATE_UNSPECIFIED: "down",
-	api.BfdSessionState_BFD_SESSION_STATE_ADMIN_DOWN:  "admin down",
-	api.BfdSessionState_BFD_SESSION_STATE_DOWN:        "down",
-	api.BfdSessionState_BFD_SESSION_STATE_INIT:        "init",
-	api.BfdSessionState_BFD_SESSION_STATE_UP:          "up",
 }
 
 // peerChanged records the start and the end of a session. The reasons that are no NOTIFICATION are

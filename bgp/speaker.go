@@ -87,27 +87,7 @@ func (s *Speaker) Reconfigure(cfg Config) error {
 		s.wake() // to send the routes
 	}
 	s.cfg = cfg
-	peers, _ := s.peers(time.Now())
-	return s.server.configure(peers)
-}
-
-// peers returns the settings that the peers must have now, and the time at which to ask again; zero
-// if only another event changes them. BFD starts some time after its BGP session: FRR restarts BFD
-// when the BGP session starts, and if it was up already, that ends the BGP session.
-func (s *Speaker) peers(now time.Time) (peers []Peer, next time.Time) {
-	peers = slices.Clone(s.cfg.Peers)
-	for i := range peers {
-		session := s.sessions.get(peers[i].Address)
-		start := session.since.Add(settle)
-		if session.up && !now.Before(start) {
-			continue
-		}
-		peers[i].BFD = 0
-		if session.up && (next.IsZero() || start.Before(next)) {
-			next = start
-		}
-	}
-	return peers, next
+	return s.server.configure(cfg.Peers)
 }
 
 func (s *Speaker) startServer() error {
@@ -183,14 +163,9 @@ func (s *Speaker) reconcile(now time.Time) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	next := now.Add(recheck)
-	wait := func(until time.Time) {
-		if !until.IsZero() && until.Before(next) {
-			next = until
-		}
-	}
-	peers, until := s.peers(now)
-	wait(until)
-	if err := s.server.configure(peers); err != nil {
+	wait := func(until time.Time) { next = earliest(next, until) }
+	s.server.followBFD()
+	if err := s.server.configure(s.cfg.Peers); err != nil {
 		s.log.Error("BGP peers not changed", "error", err)
 	}
 	for address, v := range s.vips {

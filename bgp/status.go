@@ -37,12 +37,14 @@ func latest(a, b time.Time) time.Time {
 type PeerStatus struct {
 	Address netip.Addr `json:"address"`
 	ASN     uint32     `json:"asn"`
+	Source  netip.Addr `json:"source,omitzero"` // this node's address in the session; invalid without a route to the router
 
 	Up        bool      `json:"up"`                   // the session is established
 	Since     time.Time `json:"since"`                // the session is up or down since then
 	State     string    `json:"state"`                // name from RFC 4271 in lower case: "established", "active" ...
 	LastError string    `json:"last_error,omitempty"` // why the session is down, or was the last time; empty if it never was
-	BFD       string    `json:"bfd,omitempty"`        // "up", "init", "down" or "admin down"; empty without BFD or session
+	BFD       string    `json:"bfd,omitempty"`        // "up", "init" or "down"; empty without BFD
+	BFDError  string    `json:"bfd_error,omitempty"`  // why this node can't use the port of BFD
 
 	RoutesSent     int `json:"routes_sent"`
 	RoutesReceived int `json:"routes_received"` // all of them are rejected; see maxReceived

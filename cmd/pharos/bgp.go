@@ -35,15 +35,24 @@ core routers then use the other nodes, if one of them announces it.`,
 }
 
 func (p *page) bgp(s *api.BGPStatus, now time.Time) {
-	peers := newTable("", "PEER", "ASN", "STATE", "BFD", "ROUTES")
+	peers := newTable("", "PEER", "ASN", "STATE", "BFD", "ROUTES", "SOURCE")
 	for _, peer := range s.Peers {
 		if !peer.Up {
-			peers.add(c(peer.Address.String()), cf("%d", peer.ASN), cs(red, "down for "+since(now, peer.Since)+words.Prefix(": ", peer.LastError)))
+			from := ""
+			if peer.Source.IsValid() {
+				from = " (from " + peer.Source.String() + ")"
+			}
+			peers.add(c(peer.Address.String()), cf("%d", peer.ASN), cs(red, "down for "+since(now, peer.Since)+words.Prefix(": ", peer.LastError)+from))
 			continue
 		}
-		peers.add(c(peer.Address.String()), cf("%d", peer.ASN), cs(green, "established for "+since(now, peer.Since)), c(peer.BFD), cf("%d sent", peer.RoutesSent))
+		peers.add(c(peer.Address.String()), cf("%d", peer.ASN), cs(green, "established for "+since(now, peer.Since)), c(peer.BFD), cf("%d sent", peer.RoutesSent), c(peer.Source.String()))
 	}
 	p.table(peers)
+	for _, peer := range s.Peers {
+		if peer.BFDError != "" {
+			p.linef("No BFD with %s: %s", peer.Address, peer.BFDError)
+		}
+	}
 	p.linef("")
 	p.vips("", s.VIPs, now)
 }

@@ -11,13 +11,14 @@ import (
 	"github.com/scloudstack/pharos/bgp"
 	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
 )
 
 // BGP has the settings of the speaker on this node.
 type BGP struct {
 	ASN   uint32
-	Peers []BGPPeer // of this node's site
+	Peers []BGPPeer // of this node, or else of its site
 	VIPs  []VIP     // of this node's site
 }
 
@@ -67,12 +68,15 @@ const (
 func (r *settingsReader) bgp(n *yamlNode) {
 	var own BGP
 	var vips []netip.Addr
-	peers := make(map[policy.SiteID][]BGPPeer)
+	peers := bgpPeers{map[policy.SiteID][]BGPPeer{}, map[policy.NodeID][]BGPPeer{}}
 	if n != nil {
 		r.object(n, "bgp",
 			required("asn", r.asn(&own.ASN)),
-			required("sites", func(v *yamlNode) {
-				r.eachNamed(v, "site", func(name string, v *yamlNode) { r.bgpSite(&own, peers, name, v) })
+			optional("sites", func(v *yamlNode) {
+				r.eachNamed(v, "site", func(name string, v *yamlNode) { r.bgpSite(own.ASN, peers, n, name, v) })
+			}),
+			optional("nodes", func(v *yamlNode) {
+				r.eachNamed(v, "node", func(name string, v *yamlNode) { r.bgpNode(own.ASN, peers, name, v) })
 			}),
 			required("vips", func(v *yamlNode) {
 				r.eachItem(v, "addresses of endpoints", false, func(v *yamlNode) { vips = r.vip(vips, v) })
@@ -90,9 +94,9 @@ func (r *settingsReader) bgp(n *yamlNode) {
 		r.errors = append(r.errors, finding{text: "the node " + string(r.s.Node.Name) + ` has the role bgp, but the section "bgp" is missing`})
 		return
 	}
-	own.Peers = peers[r.s.Node.Site]
-	if len(own.Peers) == 0 && n.get("sites") != nil {
-		r.errorf(n.get("sites"), "%q is missing: the node %s has the role bgp", r.s.Node.Site, r.s.Node.Name)
+	own.Peers = peers.of(r.s.Node.Name, r.s.Node.Site)
+	if len(own.Peers) == 0 && n.kind == mapping {
+		r.errorf(n, "the node %s has the role bgp, but no peers: expected sites.%s or nodes.%[1]s", r.s.Node.Name, r.s.Node.Site)
 	}
 	for _, a := range vips {
 		if slices.Contains(r.announcements[a].sites, r.s.Node.Site) {
@@ -104,45 +108,89 @@ func (r *settingsReader) bgp(n *yamlNode) {
 
 func (r *settingsReader) asn(dst *uint32) decodeFunc { return integer(r.decoder, dst, 1, maxASN) }
 
-func (r *settingsReader) bgpSite(own *BGP, peers map[policy.SiteID][]BGPPeer, name string, n *yamlNode) {
+// bgpPeers are the routers of all sites and nodes.
+type bgpPeers struct {
+	sites map[policy.SiteID][]BGPPeer
+	nodes map[policy.NodeID][]BGPPeer
+}
+
+// of returns the peers of a node. Its own replace those of its site.
+func (p bgpPeers) of(node policy.NodeID, site policy.SiteID) []BGPPeer {
+	if own, ok := p.nodes[node]; ok {
+		return own
+	}
+	return p.sites[site]
+}
+
+func (r *settingsReader) bgpSite(asn uint32, peers bgpPeers, section *yamlNode, name string, n *yamlNode) {
 	site := policy.SiteID(name)
 	if r.sites[site] == nil {
 		r.errorf(n, "%s", unknownNameText("site", name, r.siteNames))
 		return
 	}
-	r.object(n, "bgp.sites.NAME", required("peers", func(v *yamlNode) {
-		r.eachItem(v, "peers: {address: ADDRESS, asn: NUMBER}", false, func(v *yamlNode) {
-			p := BGPPeer{Peer: bgp.Peer{BFD: defaultBFDInterval}}
-			r.object(v, "bgp.sites.NAME.peers",
-				required("address", r.address(&p.Address)),
-				required("asn", r.asn(&p.ASN)),
-				optional("password_file", func(v *yamlNode) {
-					r.file(&p.PasswordFile)(v)
-					p.PasswordKey = v.path()
-					own := r.s.Node.Roles.BGP && r.s.Node.Site == site
-					if err := p.ReadPassword(); own && err != nil {
-						r.unusableFile(v, err.Error(), "no BGP session with this router until it can be used")
-					}
-				}),
-				optional("hold", r.seconds(&p.Hold, 3*time.Second, time.Hour)),
-				optional("bfd", func(v *yamlNode) {
-					if p.BFD = 0; v.text != "off" {
-						r.duration(&p.BFD, 10*time.Millisecond, 10*time.Second)(v)
-					}
-				}),
-				optional("multihop", r.boolean(&p.Multihop)),
-			)
-			switch {
-			case !p.Address.IsValid():
-				return
-			case p.ASN == own.ASN && own.ASN != 0:
-				r.errorf(v.get("asn"), "found %d, which is also bgp.asn: expected the ASN of the router (only eBGP is supported)", p.ASN)
-			case slices.ContainsFunc(peers[site], func(o BGPPeer) bool { return o.Address == p.Address }):
-				r.errorf(v.get("address"), "found %s twice", p.Address)
+	nodes := section.get("nodes")
+	used := r.s.Node.Site == site && (nodes == nil || nodes.get(string(r.s.Node.Name)) == nil)
+	r.object(n, "bgp.sites.NAME", required("peers", func(v *yamlNode) { peers.sites[site] = r.bgpPeerList(v, asn, used, false) }))
+}
+
+func (r *settingsReader) bgpNode(asn uint32, peers bgpPeers, name string, n *yamlNode) {
+	var names []string
+	for _, m := range r.s.Nodes {
+		if m.Roles.BGP {
+			names = append(names, string(m.Name))
+		}
+	}
+	if !slices.Contains(names, name) {
+		r.errorf(n, "found %q, expected a node with the role bgp%s", name, words.Prefix(": ", words.Or(names)))
+		return
+	}
+	node := policy.NodeID(name)
+	r.object(n, "bgp.nodes.NAME", required("peers", func(v *yamlNode) { peers.nodes[node] = r.bgpPeerList(v, asn, r.s.Node.Name == node, true) }))
+}
+
+// bgpPeerList reads the peers of a site or of a node. used is true if they apply to this node.
+func (r *settingsReader) bgpPeerList(n *yamlNode, asn uint32, used, ofNode bool) (list []BGPPeer) {
+	r.eachItem(n, "peers: {address: ADDRESS, asn: NUMBER}", false, func(v *yamlNode) {
+		p := r.bgpPeer(v, used)
+		switch {
+		case !p.Address.IsValid():
+			return
+		case p.ASN == asn && asn != 0:
+			r.errorf(v.get("asn"), "found %d, which is also bgp.asn: expected the ASN of the router (only eBGP is supported)", p.ASN)
+		case slices.ContainsFunc(list, func(o BGPPeer) bool { return o.Address == p.Address }):
+			r.errorf(v.get("address"), "found %s twice", p.Address)
+		case p.Source.IsValid() && !ofNode:
+			r.errorf(v.get("source"), "found an address of one node among the peers of a site: expected it in bgp.nodes.NAME.peers")
+		case p.Source.IsValid() && p.Source.Is4() != p.Address.Is4():
+			r.errorf(v.get("source"), "found %s, expected an %s address like that of the router", p.Source, addressFamily(p.Address))
+		}
+		list = append(list, p)
+	})
+	return list
+}
+
+func (r *settingsReader) bgpPeer(n *yamlNode, used bool) BGPPeer {
+	p := BGPPeer{Peer: bgp.Peer{BFD: defaultBFDInterval}}
+	r.object(n, "bgp.sites.NAME.peers",
+		required("address", r.address(&p.Address)),
+		required("asn", r.asn(&p.ASN)),
+		optional("source", r.address(&p.Source)),
+		optional("password_file", func(v *yamlNode) {
+			r.file(&p.PasswordFile)(v)
+			p.PasswordKey = v.path()
+			if err := p.ReadPassword(); used && r.s.Node.Roles.BGP && err != nil {
+				r.unusableFile(v, err.Error(), "no BGP session with this router until it can be used")
 			}
-			peers[site] = append(peers[site], p)
-		})
-	}))
+		}),
+		optional("hold", r.seconds(&p.Hold, 3*time.Second, time.Hour)),
+		optional("bfd", func(v *yamlNode) {
+			if p.BFD = 0; v.text != "off" {
+				r.duration(&p.BFD, 10*time.Millisecond, 10*time.Second)(v)
+			}
+		}),
+		optional("multihop", r.boolean(&p.Multihop)),
+	)
+	return p
 }
 
 // vip reads an address that nodes announce. It must be an endpoint with a check of each load
@@ -168,7 +216,7 @@ func (r *settingsReader) vip(vips []netip.Addr, n *yamlNode) []netip.Addr {
 }
 
 // validateVIPSites warns of sites that have a VIP, but no node to announce it or no peer of its address family.
-func (r *settingsReader) validateVIPSites(n *yamlNode, vips []netip.Addr, peers map[policy.SiteID][]BGPPeer) {
+func (r *settingsReader) validateVIPSites(n *yamlNode, vips []netip.Addr, peers bgpPeers) {
 	warned := make(map[policy.SiteID]bool)
 	for _, a := range vips {
 		for _, site := range r.announcements[a].sites {
@@ -177,8 +225,10 @@ func (r *settingsReader) validateVIPSites(n *yamlNode, vips []netip.Addr, peers 
 				warned[site] = true
 				r.warnf(n.get("vips"), "no node in %s has the role bgp, so %s is not announced there", site, a)
 			}
-			if announces && !slices.ContainsFunc(peers[site], func(p BGPPeer) bool { return p.Address.Is4() == a.Is4() }) {
-				r.warnf(n.get("vips"), "%s has no peer with an %s address, so %s is not announced there", site, addressFamily(a), a)
+			for _, m := range r.s.Nodes {
+				if m.Site == site && m.Roles.BGP && !slices.ContainsFunc(peers.of(m.Name, site), func(p BGPPeer) bool { return p.Address.Is4() == a.Is4() }) {
+					r.warnf(n.get("vips"), "%s has no peer with an %s address, so %s is not announced there", m.Name, addressFamily(a), a)
+				}
 			}
 		}
 	}

@@ -130,6 +130,12 @@ func (r *Router) Reset() error {
 	return err
 }
 
+// Show returns the output of the router's command "show SUBJECT".
+func (r *Router) Show(subject string) (string, error) {
+	terminal := r.resetAll[:len(r.resetAll)-1]
+	return r.Run(context.Background(), terminal[0], append(slices.Clone(terminal[1:]), "show "+subject)...)
+}
+
 // Output returns the text that the daemons wrote to standard output and standard error.
 func (r *Router) Output() string {
 	text, _ := os.ReadFile(r.output())

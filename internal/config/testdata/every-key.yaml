@@ -14,7 +14,7 @@ sites:
   remote: {metro: far}
 nodes:
   edge-a1: {site: city-a, address: 10.1.0.5, port: 7947, public_key: "ed25519:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", roles: [dns, probe, replicate, plan]}
-  edge-b1: {site: city-b, address: 10.2.0.5, roles: [dns, probe, replicate, plan]}
+  edge-b1: {site: city-b, address: 10.2.0.5, roles: [dns, probe, bgp, replicate, plan]}
   edge-r1: {site: remote, address: 10.9.0.5, roles: [dns, probe, replicate, plan]}
   ns1: {site: city-a, address: 192.0.2.53, exposed: true}
 links: {dwdm: {between: [city-a, city-b], kind: dwdm, rtt: 2ms, jitter: 0.5ms, loss: 0.1%, bandwidth: 10Gbit/s}}
@@ -85,6 +85,7 @@ services:
 bgp:
   asn: 65010
   sites: {city-a: {peers: [{address: 10.1.0.1, asn: 65000, password_file: bgp.key, hold: 9s, bfd: 300ms, multihop: true}]}}
+  nodes: {edge-b1: {peers: [{address: 10.1.0.1, asn: 65000, source: 10.1.0.6}]}}
   vips: [203.0.113.1]
 safety:
   kept: {assert: {service: failover, at_least: 1}}

@@ -1,0 +1,87 @@
+package bgp
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/bgp"
+	"github.com/scloudstack/pharos/integration/lab/cores"
+	"github.com/scloudstack/pharos/integration/soak"
+)
+
+// TestFirstSeconds checks that BFD is up before the BGP session, and then freezes the node. Its address
+// in the cluster is in a management network. The hold time is too long to notice the freeze in time.
+func TestFirstSeconds(t *testing.T) {
+	n := newNetwork(t)
+	bird := n.bird("hold time 9", "hold time 600")
+	h, cfg := n.node("edge-a1"), config("edge-a1")
+	n.ip(h, "address add 192.168.7.5/32 dev lo")
+	cfg.Address = netip.MustParseAddr("192.168.7.5")
+	cfg.Peers = []bgp.Peer{{Address: netip.MustParseAddr("10.1.0.1"), ASN: 65000, Password: "wrong", BFD: 300 * time.Millisecond, Hold: 600 * time.Second}}
+	s := startSpeaker(t, h, cfg)
+	s.set(route(vip, bgp.Announced))
+	sessions := func() (string, error) { return bird.Show("bfd sessions") }
+	n.shows(`10.1.0.5 .* Up `, sessions) // some routers require BFD first
+
+	cfg.Peers[0].Password = "change-me"
+	s.reconfigure(cfg)
+	n.routed(bird, vip, "10.1.0.5")
+	n.shows(`10.1.0.5 .* Up `, sessions)
+	if p := peerOf(s.status(), "10.1.0.1"); p.Source.String() != "10.1.0.5" {
+		t.Errorf("expected the source 10.1.0.5: %+v", p)
+	}
+	if err := s.process.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	n.lost("node frozen", []*cores.Router{bird})
+}
+
+// daemonConfig is a routing daemon that has a BFD session with the core router of city-a.
+const daemonConfig = `
+router id 10.1.0.7;
+protocol device { }
+protocol bfd { interface "*" { interval 300 ms; multiplier 3; }; neighbor 10.1.0.1 local %s; }
+`
+
+// TestRoutingDaemon runs BIRD on the host of a node. Its BFD session must stay up.
+func TestRoutingDaemon(t *testing.T) {
+	if !soak.Long() {
+		return
+	}
+	for address, want := range map[string]string{"10.1.0.6": "up ", "10.1.0.5": "down another program on this host has a BFD session"} {
+		t.Run(address, func(t *testing.T) {
+			n := newNetwork(t)
+			n.bird()
+			h, dir := n.node("edge-a1"), t.TempDir()
+			n.ip(h, "address add 10.1.0.6/24 dev", device("a"))
+			conf, socket := filepath.Join(dir, "bird.conf"), filepath.Join(dir, "socket")
+			if err := os.WriteFile(conf, fmt.Appendf(nil, daemonConfig, address), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			n.start(h, "bird", "-f", "-c", conf, "-s", socket)
+			sessions := func() (string, error) { return h.Run(t.Context(), "birdc", "-s", socket, "show bfd sessions") }
+			n.shows(` Up .* 0.900`, sessions)
+			before, _ := sessions()
+
+			s := startSpeaker(t, h, config("edge-a1"))
+			s.up("10.1.0.1")
+			n.shows("^"+want, func() (string, error) {
+				p := peerOf(s.status(), "10.1.0.1")
+				return p.BFD + " " + p.BFDError, nil
+			})
+			if err := s.process.Stop(stopTime); err != nil {
+				t.Error(err)
+			}
+			// BIRD prints the start of the session with milliseconds that vary.
+			if after, _ := sessions(); !strings.HasPrefix(after, before[:strings.Index(before, " Up ")+len(" Up         00:00:00")]) {
+				t.Errorf("the daemon's session changed from\n%s\nto\n%s", before, after)
+			}
+		})
+	}
+}
