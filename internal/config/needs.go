@@ -41,6 +41,9 @@ func (r *settingsReader) validateOneSite(n *yamlNode, s *policy.Service) {
 	if s.Return.Policy == policy.ReturnRamp {
 		reject("return.policy: ramp answers", "use hold or manual")
 	}
+	if s.AllDown == policy.AllDownAll {
+		reject("all_down: all answers", "use another value")
+	}
 	if i := slices.IndexFunc(s.Endpoints, func(e policy.Endpoint) bool { return len(e.At) > 1 }); i >= 0 {
 		reject("the shared address "+string(s.Endpoints[i].ID)+" serves", "give each site its own address")
 	}

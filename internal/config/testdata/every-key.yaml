@@ -47,7 +47,7 @@ services:
     order: roles
     ttl: 30s
     ttl_floor: 1s
-    all_down: all
+    all_down: primary
     min_healthy: 1
     endpoints: [{site: city-a, address: 203.0.113.1, check_address: 10.1.8.1, up_if: any}, {site: remote, address: 198.51.100.1}]
     check:
