@@ -42,7 +42,7 @@ func TestEntriesWithoutTheRoleAreRejected(t *testing.T) {
 	// These keys are valid for all kinds.
 	taken, fresh := policy.Revocation{Node: "n8", Key: publicOf(8)}.String(), policy.Revocation{Node: "n9", Key: publicOf(9)}.String()
 	for roles, kinds := range map[policy.NodeRoles][]policy.Kind{
-		{}:              {policy.KindRun, policy.KindPrimary, policy.KindRoles, policy.KindDirection},
+		{}:              {policy.KindRun, policy.KindPrimary, policy.KindRoles, policy.KindDirection, policy.KindCopy},
 		{Exposed: true}: append(policy.Kinds(func(k policy.KindInfo) bool { return k.Writers != policy.OwnNode }), "of-tomorrow"),
 	} {
 		g := newRig(t, 3, 1)

@@ -30,6 +30,8 @@ const (
 	KindRoles       Kind = "roles"        // the roles of the members of a database; key: the database; rank: see promotion.Publisher
 	KindPromotion   Kind = "promotion"    // the report of an automatic promotion; key: DATABASE/ID
 	KindDirection   Kind = "direction"    // the source of a dataset has changed; key: NODE/DATASET
+	KindCopy        Kind = "copy"         // the last complete copy of a dataset to a site; key: DATASET/SITE
+	KindCopyRequest Kind = "copy-request" // an order waits for a new copy; key: DATASET/SITE
 	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
 	KindRevoke      Kind = "revoke"       // a stolen key of a node; key: see Revocation
 	// KindAudit is a record of a node's audit chain; key: NODE/CHAIN/NUMBER. It does not affect
@@ -108,6 +110,8 @@ var kinds = []KindInfo{
 	{Kind: KindPrimary, Merge: MergeHighest, Writers: PlanNodes},
 	{Kind: KindRoles, Merge: MergeHighest, Decides: true, Writers: PlanNodes},
 	{Kind: KindDirection, AboutNodes: true, Writers: ReplicateNodes}, // the stores have it, even if it was written at a lost site
+	{Kind: KindCopy, Decides: true, Writers: ReplicateNodes},
+	{Kind: KindCopyRequest},
 	{Kind: KindSent},
 	{Kind: KindPromotion, Merge: MergeFirst, Writers: PlanNodes},
 	{Kind: KindRevoke, Merge: MergeFirst, AboutNodes: true},

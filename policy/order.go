@@ -16,6 +16,8 @@ type Preview struct {
 	Replaced []Entry `json:"replaced,omitempty"`
 	// Switches has the switchovers of databases that precede the drain of a site.
 	Switches []Switch `json:"switches,omitempty"`
+	// Copies has the copies that precede a return or a drain.
+	Copies []Copy `json:"copies,omitempty"`
 	// Cuts is the effect of a block, such as "edge-a from edge-b in city-b, and 1 of the 3
 	// targets that it probes".
 	Cuts     string   `json:"cuts,omitempty"`
@@ -83,6 +85,7 @@ type Refusal struct {
 	Rule       string // a built-in rule such as "last-endpoint", or a rule of the section safety
 	Text       string
 	Bypassable bool   // Order.BreakGlass can bypass the rule
+	Pending    bool   // the obstacle is being removed, so the order can be repeated at once
 	Remedy     *Order // order that removes the obstacle, or does the same safely; nil if there is none
 }
 
@@ -114,7 +117,11 @@ type Order struct {
 	For        time.Duration // 0: no expiry
 	BreakGlass []string      // names of the safety rules to bypass
 	Switches   []Switch      // for the drain of a site: the node adds one for each primary there
+	Copied     []Copy        // for return: the node adds the copies that it has run for the order
 }
+
+// CopiesFirst reports whether the order waits for the copies of the services that it moves.
+func (o Order) CopiesFirst() bool { return (o.Kind == KindReturn || o.Kind == KindDrain) && !o.Clear }
 
 // Query selects the name and the client for an Explanation.
 type Query struct {
@@ -135,10 +142,11 @@ const (
 	// RuleReachableSite rejects the loss of a site with a reachable node.
 	RuleReachableSite  = "reachable-site"
 	RulePrimary        = "primary"          // rejects the drain of a site with a primary that can't be switched
+	RuleCopy           = "copy"             // rejects a return or a drain until the datasets of its services are copied
 	RuleLastVotingSite = "last-voting-site" // rejects the loss of the last voting site; can't be bypassed
 )
 
 // BuiltinRules returns the names of the built-in rules that Order.BreakGlass can bypass.
 func BuiltinRules() []string {
-	return []string{RuleLastEndpoint, RuleDrainedSite, RuleLostSite, RuleReachableSite, RulePrimary}
+	return []string{RuleLastEndpoint, RuleDrainedSite, RuleLostSite, RuleReachableSite, RulePrimary, RuleCopy}
 }

@@ -233,10 +233,12 @@ type NameStatus struct {
 type WaitStatus struct {
 	Endpoint EndpointID `json:"endpoint"`
 	Site     SiteID     `json:"site"`
-	Until    time.Time  `json:"until,omitzero"` // end of the hold; zero if the return needs an operator
+	Until    time.Time  `json:"until,omitzero"` // end of the hold; zero if the return needs an operator or a copy
 	// Why is, for example, "hold of 5m0s", "return is manual" or "gate change-freeze is closed".
 	Why  string `json:"why"`
 	Gate string `json:"gate,omitempty"` // closed gate that prevents the return
+	// Datasets have no recent complete copy at the site. The return needs no operator once they do.
+	Datasets []string `json:"datasets,omitempty"`
 }
 
 // OverrideStatus is the state of an override.

@@ -19,6 +19,9 @@ out of service until it is undrained or the time limit (--for) ends; an alarm
 announces the end 15 minutes ahead. The safety rule last-endpoint rejects a drain
 of the last healthy endpoint of a service. --break-glass last-endpoint skips it.
 
+If a service that needs datasets leaves its site, they are first copied to its
+next site, and the command waits for that. --break-glass copy skips the copy.
+
 Before a site is drained, each primary of a database with failover is switched to
 the other site of its pair. The safety rule primary rejects the drain if that is
 impossible. The command returns when the servers at the site can be stopped.`,

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -92,7 +93,11 @@ func (a *app) giveOrder(ctx context.Context, r api.OrderRequest) error {
 
 // sendOrder does the same as giveOrder, for callers that have a client and have checked the order.
 func (a *app) sendOrder(ctx context.Context, c *api.Client, r api.OrderRequest) error {
+	start := time.Now()
 	res, err := c.Order(ctx, r)
+	for ; isPending(err); res, err = c.Order(ctx, r) {
+		fmt.Fprintf(a.err, "Still copying after %s: see 'pharos replication status'. To skip the copy, interrupt and add --break-glass copy.\n", words.Duration(time.Since(start)))
+	}
 	if err != nil {
 		if r.DryRun {
 			return err
@@ -108,7 +113,20 @@ func (a *app) sendOrder(ctx context.Context, c *api.Client, r api.OrderRequest) 
 	return nil
 }
 
+// isPending reports whether the node has stopped waiting for a copy that still runs.
+func isPending(err error) bool {
+	e, ok := errors.AsType[*api.Error](err)
+	return ok && e.Pending
+}
+
 func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
+	for _, c := range res.Preview.Copies {
+		if res.DryRun {
+			p.linef("First copies %s.", c)
+		} else {
+			p.linef("Copied %s.", c)
+		}
+	}
 	for _, s := range res.Preview.Switches {
 		if res.DryRun {
 			p.linef("First switches %s.", s)

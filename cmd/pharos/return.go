@@ -15,7 +15,10 @@ func (a *app) returnCmd() *cobra.Command {
 		Short: "Return services to endpoints that are healthy again",
 		Long: `Use this when endpoints have recovered but the return policy still keeps them out
 of service. With --all, every service with such an endpoint returns. Services
-stay inside their active metro: use 'pharos failover' to change it.`,
+stay inside their active metro: use 'pharos failover' to change it.
+
+The datasets that a service needs are first copied to the site, and the command
+waits for that. --break-glass copy skips the copy.`,
 		Example: `  pharos return shop --reason "city-a has been stable for an hour"
   pharos return --all --to city-a --reason "INC-7 is resolved" --dry-run`,
 		ValidArgsFunction: a.complete(services),

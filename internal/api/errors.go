@@ -46,6 +46,7 @@ type Error struct {
 	huma.ErrorModel
 	Rule       string          `json:"rule,omitempty" doc:"safety rule that rejected the order" example:"last-endpoint"`
 	BreakGlass bool            `json:"break_glass,omitempty" doc:"break_glass with the name of the rule overrides it"`
+	Pending    bool            `json:"pending,omitempty" doc:"a copy for the order is still running: repeat the request on this node to wait for it"`
 	Command    string          `json:"command,omitempty" doc:"next step: a command that removes the obstacle or corrects the order"`
 	Problems   policy.Problems `json:"problems,omitempty" doc:"problems in files, with their positions"`
 }
@@ -82,7 +83,7 @@ func ToError(err error) *Error {
 		return sent
 	case errors.As(err, &refusal):
 		e := newError(http.StatusConflict, "%s", refusal.Text)
-		e.Rule, e.BreakGlass = refusal.Rule, refusal.Bypassable
+		e.Rule, e.BreakGlass, e.Pending = refusal.Rule, refusal.Bypassable, refusal.Pending
 		if refusal.Remedy != nil {
 			e.Command = summary.Describe(*refusal.Remedy).Command
 		}

@@ -133,7 +133,7 @@ type OrderCopy struct {
 }
 
 // EffectDigest returns a digest of the answers before and after an order, the orders that it replaces, its
-// switchovers and the statements to confirm.
+// switchovers, its copies and the statements to confirm.
 func EffectDigest(p policy.Preview) string {
 	h := sha256.New()
 	for _, n := range p.Names {
@@ -144,6 +144,9 @@ func EffectDigest(p policy.Preview) string {
 	}
 	for _, s := range p.Switches {
 		fmt.Fprintln(h, s)
+	}
+	for _, c := range p.Copies {
+		fmt.Fprintln(h, c)
 	}
 	fmt.Fprintf(h, "%q %q", p.Cuts, p.Confirm)
 	return hex.EncodeToString(h.Sum(nil)[:16])
@@ -158,7 +161,7 @@ type OrderBackend interface {
 
 func (h handlers) registerOrders(api huma.API) {
 	register(api, newOperation(Operate, http.MethodPost, "/v1/orders", "order",
-		"Execute an order", "Checks, stores and applies an order, and waits for other nodes. The result lists the changed answers and the nodes that stored the order. With dry_run nothing changes. A rejected order (409) has the name of the safety rule. break_glass, gates, site-lost, active-metro, rejoin and block need the role approve, and so does an override that sends traffic outside the active metro, and the drain of a site with the primary of a database, which is switched first. The preview has the required role, and the statements that the operator must confirm first.",
+		"Execute an order", "Checks, stores and applies an order, and waits for other nodes. The result lists the changed answers and the nodes that stored the order. With dry_run nothing changes. A rejected order (409) has the name of the safety rule. break_glass, gates, site-lost, active-metro, rejoin and block need the role approve, and so does an override that sends traffic outside the active metro, and the drain of a site with the primary of a database, which is switched first. A return or a drain first copies the datasets of the services that it moves. The preview has the required role, and the statements that the operator must confirm first.",
 		http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *body[OrderRequest]) (OrderResult, error) {
 			return GiveOrder(ctx, h.backend, caller, in.Body)

@@ -191,6 +191,8 @@ var storedValues = map[policy.Kind][2]string{
 	policy.KindRoles:       {"orders", `{"primary":"nowhere","replicas":["city-b",""],"down":{"city-a":"2020-01-01T00:00:00Z"}}`},
 	policy.KindPromotion:   {"orders/0", `{"id":"0","database":"orders","opened":"2020-01-01T00:00:00+24:00"}`},
 	policy.KindDirection:   {"a1/photos", `{"source":"copy","since":"2020-01-01T00:00:00+24:00"}`},
+	policy.KindCopy:        {"photos/city-a", `{"from":"nowhere","until":"2020-01-01T00:00:00+24:00"}`},
+	policy.KindCopyRequest: {"photos", `{"from":""}`},
 	policy.KindSent:        {"down/shop", `{"problem":"down","cleared":true}`},
 	policy.KindAudit:       {"a1/7c1f/9", `{"time":"2020-01-01T00:00:00+24:00","what":"order","cut":{"through":8}}`},
 	"of-tomorrow":          {"", "\x00"},

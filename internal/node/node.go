@@ -79,6 +79,7 @@ type Node struct {
 	observer   *observe.Observer // nil unless in mode observe
 	replicator *replication.Replicator
 	lag        *lag.Prober
+	handover   *replication.Handover
 	roles      *promotion.Publisher
 	plans      *plan.Runner
 	promoter   *promoter

@@ -43,6 +43,9 @@ func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (a
 	if len(drain.Databases) > 0 {
 		return n.drainSite(ctx, drain, o, g)
 	}
+	if !g.DryRun && o.CopiesFirst() {
+		return n.copyFirst(ctx, o, g)
+	}
 	return n.giveOrder(ctx, o, g)
 }
 
@@ -53,6 +56,7 @@ func (n *Node) giveOrder(ctx context.Context, o policy.Order, g api.OrderOptions
 		o.Reason = cmp.Or(o.Reason, "dry run")
 		var err error
 		result.Preview, err = n.previewOrder(ctx, o)
+		result.Preview.Warnings = append(result.Preview.Warnings, n.handover.Warnings(result.Preview.Copies)...)
 		return result, err
 	}
 	recorded := make(chan struct{}, 1)

@@ -32,8 +32,8 @@ func (n *Node) drainOf(ctx context.Context, o policy.Order) (plan.Drain, error) 
 	return d, nil
 }
 
-// drainSite switches the primaries at a site, drains it, and waits until its replicas can be stopped.
-// It holds no lock during the switchovers, so that other orders are possible.
+// drainSite copies the datasets and switches the primaries at a site, drains it, and waits until its
+// replicas can be stopped. It holds no lock during the switchovers, so that other orders are possible.
 func (n *Node) drainSite(ctx context.Context, d plan.Drain, o policy.Order, g api.OrderOptions) (api.OrderResult, error) {
 	var err error
 	if o.Switches, err = d.Switches(ctx); err != nil {
@@ -49,17 +49,15 @@ func (n *Node) drainSite(ctx context.Context, d plan.Drain, o policy.Order, g ap
 	if err := admitOrder(planned.Preview, g, "a drain that switches the primary of a database"); err != nil {
 		return api.OrderResult{}, err
 	}
+	if err := n.handover.Copy(ctx, planned.Preview.Copies); err != nil {
+		return api.OrderResult{}, err
+	}
 	o.Switches, g.Expect = d.Switch(ctx, o.Switches), "" // the switchovers have changed the answers
 	result, err := n.giveOrder(ctx, o, g)
 	if err != nil {
 		return result, err
 	}
-	for i, name := range result.Preview.Names {
-		if j := slices.IndexFunc(planned.Preview.Names, func(p policy.PreviewName) bool { return p.Name == name.Name }); j >= 0 {
-			first := planned.Preview.Names[j]
-			result.Preview.Names[i].Before, result.Preview.Names[i].Changed = first.Before, name.Changed || first.Changed && first.Before != name.After
-		}
-	}
+	includePreparation(&result.Preview, planned.Preview)
 	result.Preview.Warnings = append(result.Preview.Warnings, d.Warnings(o.Switches)...)
 	result.Partial = strings.TrimPrefix(words.Prefix("; ", d.AwaitClaims(ctx, o.Switches))+words.Prefix("; ", result.Partial), "; ")
 	return result, nil

@@ -84,6 +84,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.agentPart,
 		n.observePart,
 		n.replicatePart,
+		n.handoverPart,
 		n.databasesPart,
 		n.rolesPart,
 		n.promotionPart, // before the plans, whose runs need the voter

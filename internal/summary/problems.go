@@ -19,6 +19,7 @@ func (v *view) problems(reports []NodeReport) []Problem {
 	})
 	list := slices.Concat(
 		v.waitingNodes(), v.downServices(), v.lostQuorum(), v.lostSites(), sites, v.redundancyProblem(failed), v.standbyProblem(failed), v.manualReturns(),
+		v.returnsAfterCopies(),
 		v.orderProblems(), v.conflictProblems(), v.nodeProblems(), faults,
 	)
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(rank(a), rank(b)) })
@@ -528,7 +529,7 @@ func (v *view) manualReturns() []Problem {
 	bySite := map[policy.SiteID][]string{}
 	for _, s := range v.Services {
 		for _, w := range s.Waiting {
-			if w.Until.IsZero() && w.Gate == "" {
+			if w.Until.IsZero() && w.Gate == "" && len(w.Datasets) == 0 {
 				bySite[w.Site] = append(bySite[w.Site], string(s.Service))
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // view is a status with the state of each service and site that follows from it.
@@ -160,6 +161,8 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		out.Level, out.Note = policy.Warning, "no redundancy"
 	case len(s.Waiting) > 0 && !s.Waiting[0].Until.IsZero():
 		out.Note = "returns to " + string(s.Waiting[0].Site) + " at " + s.Waiting[0].Until.UTC().Format(clockFormat)
+	case len(s.Waiting) > 0 && len(s.Waiting[0].Datasets) > 0:
+		out.Note = string(s.Waiting[0].Site) + " waits for a copy of " + words.And(s.Waiting[0].Datasets)
 	case len(s.Waiting) > 0:
 		out.Note = string(s.Waiting[0].Site) + " waits for 'pharos return'"
 	}

@@ -369,7 +369,8 @@ func (s *state) describeEffect(f *formData, p policy.Preview) {
 	switches := words.Each(p.Switches, func(s policy.Switch) string {
 		return fmt.Sprintf("This first switches %s. Writes are blocked meanwhile.", s)
 	})
-	f.More, f.Warn = max(0, changed-maxAnswers), append(switches, p.Warnings...)
+	copies := words.Each(p.Copies, func(c policy.Copy) string { return fmt.Sprintf("This first copies %s, and waits for that.", c) })
+	f.More, f.Warn = max(0, changed-maxAnswers), slices.Concat(copies, switches, p.Warnings)
 	switch {
 	case len(p.Names) == 0:
 	case changed == 0 && len(p.Waiting) > 0:
@@ -389,6 +390,9 @@ func (s *state) waitText(w summary.Wait) string {
 	subject, returns, waits := string(w.Services[0]), "returns", "waits"
 	if len(w.Services) > 1 {
 		subject, returns, waits = fmt.Sprintf("%d services", len(w.Services)), "return", "wait"
+	}
+	if len(w.Datasets) > 0 {
+		return fmt.Sprintf("%s %s to %s after the next complete copy of %s.", subject, returns, w.Site, words.And(w.Datasets))
 	}
 	if w.Until.IsZero() {
 		return fmt.Sprintf("%s then %s for your order to return to %s: %s.", subject, waits, w.Site, w.Why)

@@ -226,3 +226,10 @@ func TestFailoverOverridesDataLoss(t *testing.T) {
 		}
 	}
 }
+
+func TestDialogShowsTheCopies(t *testing.T) {
+	b := judged{fixed: node(services(1)), preview: policy.Preview{Copies: []policy.Copy{{Dataset: "uploads", From: "city-a", To: "city-b"}}}}
+	if got, want := dialog(t, b, "kind=drain&key=site/city-a"), "This first copies uploads from city-a to city-b"; !strings.Contains(got, want) {
+		t.Errorf("the dialog does not show %q: %s", want, got)
+	}
+}

@@ -68,6 +68,9 @@ func (st *step) applyEntries(list []policy.Entry, given bool) {
 		case policy.KindMove:
 			st.followMove(e)
 			continue
+		case policy.KindCopy:
+			st.touchCopy(e.Key)
+			continue
 		case policy.KindOverrideEnd:
 			st.touchAll()
 		case policy.KindRoles:

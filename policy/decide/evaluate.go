@@ -86,8 +86,8 @@ func (st *step) evaluateSiteOverride(svc int, v *override, chains map[policy.Sta
 	return d
 }
 
-// chainDue returns the next time at which a hold or a step of a ramp ends, missing votes are no
-// longer awaited, or this node must store a move.
+// chainDue returns the next time at which a hold or a step of a ramp ends, a copy gets too old, missing
+// votes are no longer awaited, or this node must store a move.
 func (st *step) chainDue(svc int, c chain, views []endpointView) time.Time {
 	in := &st.ix.services[svc]
 	due := c.writeAt
@@ -100,6 +100,7 @@ func (st *step) chainDue(svc int, c chain, views []endpointView) time.Time {
 			}
 		}
 		v := &views[e]
+		due = sooner(due, v.expires)
 		if v.awaitsReturn() && v.until.After(st.now) {
 			due = sooner(due, nextTTLChange(in, v.until, st.now))
 		}

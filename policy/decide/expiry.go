@@ -44,7 +44,7 @@ func (st *step) endExpiredOverrides() bool {
 }
 
 // endObstacle returns why an expired override must stay in force, or "". Without it, a name would
-// get an answer that is unhealthy or outside the active metro.
+// get an answer that is unhealthy, outside the active metro, or at a site that lacks its files.
 func (s *State) endObstacle(v *override) string {
 	for svc, in := range s.servicesInScope(v) {
 		for n := range in.Names {
@@ -53,6 +53,10 @@ func (s *State) endObstacle(v *override) string {
 			}
 			if why := s.problemWithout(svc, n, v); why != "" {
 				return in.Names[n] + " would be answered with " + why
+			}
+			copies := s.expiryCopies(svc, n, v)
+			if stale, _ := s.staleCopies(copies, v.Stamp.Time()); len(stale) > 0 {
+				return fmt.Sprintf("%s would be answered at %s, which %s", in.Names[n], copies[0].To, lacksCopies(stale))
 			}
 		}
 	}

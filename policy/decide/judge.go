@@ -76,6 +76,7 @@ func (s *State) previewTogether(orders []policy.Order) (policy.Preview, error) {
 		orderKinds[e.Kind].describe(s, after, e, &p)
 		refusals = append(refusals, orderKinds[e.Kind].rules(s, after, e)...)
 	}
+	refusals = append(refusals, s.previewCopies(after, o, &p)...)
 	if o.Kind.Info().Guarded {
 		refusals = append(refusals, s.configuredRules(after)...)
 	}

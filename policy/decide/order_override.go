@@ -99,6 +99,7 @@ func (overrideKind) describe(before, after *State, e policy.Entry, p *policy.Pre
 	if old, ok := before.standing(e.EntryKey()); ok {
 		p.Replaced = append(p.Replaced, old)
 	}
+	p.Warnings = append(p.Warnings, before.datasetWarnings(after)...)
 	v := after.overrideOf(e)
 	if v == nil {
 		return

@@ -21,7 +21,7 @@ func (returnKind) split(s *State, o policy.Order) (keys, notes []string, err err
 		return nil, nil, err
 	}
 	for svc, in := range s.ix.services {
-		if _, err := s.returnSite(svc, o.ReturnTo); err == nil {
+		if _, err := s.returnSite(svc, o); err == nil {
 			keys = append(keys, string(in.ID))
 		}
 	}
@@ -39,7 +39,7 @@ func (returnKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if err != nil {
 		return err
 	}
-	to, err := s.returnSite(svc, o.ReturnTo)
+	to, err := s.returnSite(svc, o)
 	if err != nil {
 		return s.suggestFailback(o, err)
 	}
@@ -72,9 +72,16 @@ func (returnKind) choice(e policy.Entry) string {
 	return "return to " + string(v.To)
 }
 
-// returnSite returns the site to which a service can return: to, or for "" the first site that waits.
-func (s *State) returnSite(svc int, to policy.SiteID) (policy.SiteID, error) {
-	in := &s.ix.services[svc]
+// returnSite returns the site to which a service can return: that of the order, or else the first site that waits.
+func (s *State) returnSite(svc int, o policy.Order) (policy.SiteID, error) {
+	in, to := &s.ix.services[svc], o.ReturnTo
+	for _, c := range o.Copied {
+		if slices.Contains(in.Needs.Datasets, c.Dataset) {
+			if to = c.To; s.servingSiteOf(svc) == to {
+				return to, nil // it has returned by itself, because of that copy
+			}
+		}
+	}
 	views := s.viewEndpoints(svc, s.mainBound(s.orders, svc), s.svcs[svc].main)
 	if to == "" {
 		first := slices.IndexFunc(in.preference, func(e int) bool { return returnObstacle(views[e]) == "" })

@@ -255,7 +255,7 @@ func (in *serviceInfo) waitingAmong(views []endpointView) []policy.WaitStatus {
 			continue
 		}
 		site := in.eps[e].At[0].Site
-		list = append(list, policy.WaitStatus{Endpoint: in.eps[e].ID, Site: site, Until: v.until, Why: v.why, Gate: v.gate})
+		list = append(list, policy.WaitStatus{Endpoint: in.eps[e].ID, Site: site, Until: v.until, Why: v.why, Gate: v.gate, Datasets: v.stale})
 	}
 	return list
 }
@@ -289,7 +289,12 @@ func addresses(c policy.Choice) (v4, v6 []string) {
 
 // decisionFor returns the decision for the current answer of a name.
 func (s *State) decisionFor(svc, n int) decision {
-	d := s.decisionOf(svc, n, s.overrideFor(svc, n, nil), func(v *override) decision {
+	return s.decisionUnder(svc, n, s.overrideFor(svc, n, nil))
+}
+
+// decisionUnder returns the decision for a name under an override, which may be nil.
+func (s *State) decisionUnder(svc, n int, under *override) decision {
+	d := s.decisionOf(svc, n, under, func(v *override) decision {
 		b, c := s.mainBound(s.orders, svc), s.svcs[svc].main
 		if v != nil {
 			b, c = bound{override: v}, s.svcs[svc].inOverride[v.Stamp]

@@ -25,7 +25,9 @@ type readmission struct {
 	until     time.Time // end of the hold; zero if there is none
 	preferred bool      // it would be chosen if it were ready
 	why       string
-	gate      string // closed gate that delays it; "" if there is none
+	gate      string    // closed gate that delays it; "" if there is none
+	stale     []string  // datasets whose copies delay it
+	expires   time.Time // when a copy gets too old; zero if no copy matters
 }
 
 // checkReadmission applies the return policy to an endpoint that is up and eligible but not in the
@@ -70,6 +72,11 @@ func (s *State) checkReadmission(in *serviceInfo, e int, b bound, c chain, views
 	}
 	if gate := s.closedGate(); gate != "" && r.ready {
 		r.ready, r.gate, r.why = false, gate, "gate "+gate+" is closed"
+	}
+	if r.ready && c.move != nil {
+		if r.stale, r.expires = s.staleCopies(s.returnCopies(in, e, views), c.move.Changed); len(r.stale) > 0 {
+			r.ready, r.why = false, "it "+lacksCopies(r.stale)
+		}
 	}
 	return r
 }

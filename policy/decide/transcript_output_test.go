@@ -70,6 +70,9 @@ func (s *story) status() {
 }
 
 func untilText(w policy.WaitStatus) string {
+	if len(w.Datasets) > 0 {
+		return "a copy"
+	}
 	if w.Until.IsZero() {
 		return "a return order"
 	}

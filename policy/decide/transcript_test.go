@@ -38,6 +38,7 @@ var update = flag.Bool("update", false, "rewrite the golden transcripts under te
 //	dry ORDER                       dry run of the order
 //	entry KIND KEY [by=NODE] [metro=M] [site=S] [service=S] [ended] [ago=D]   an entry of another node
 //	entry roles DATABASE rank=N primary=S [replicas=S,...] [down=S,...]
+//	entry copy DATASET/SITE from=S age=D limit=D · awaited · return SERVICE copied=DATASET,FROM,TO
 //	vip ADDRESS                     a VIP in the configuration; routes shows all of them
 //	answers · status · explain NAME [CLIENT]
 func TestTranscripts(t *testing.T) {
@@ -143,6 +144,8 @@ func (s *story) command(f []string) {
 		s.entry(f[1:])
 	case f[0] == "answers":
 		s.answers()
+	case f[0] == "awaited":
+		s.say("awaited: %v", s.state.AwaitedCopies())
 	case f[0] == "routes":
 		for _, v := range s.state.rev.VIPs {
 			state, why := Route(v, nil)
@@ -273,6 +276,7 @@ func (s *story) service(plain []string, opt map[string]string) {
 	}
 	sv.Return.AfterSiteLossSame = opt["after_site_loss"] == "same"
 	sv.Follows = policy.Follows{Database: opt["follows"], Replica: opt["role"] == "replica"}
+	sv.Needs.Datasets = list(opt["datasets"])
 	sv.MinHealthy, _ = strconv.Atoi(opt["min_healthy"])
 	s.cfg.Services = append(s.cfg.Services, sv)
 }
@@ -402,6 +406,9 @@ func (s *story) parseOrder(f []string) policy.Order {
 		if len(plain) > 2 {
 			o.ReturnTo = policy.SiteID(plain[2])
 		}
+		if v := list(opt["copied"]); v != nil {
+			o.Copied = []policy.Copy{{Dataset: v[0], From: policy.SiteID(v[1]), To: policy.SiteID(v[2])}}
+		}
 	case "gate-open", "gate-close":
 		o.Kind, o.GateOpen = policy.KindGate, plain[0] == "gate-open"
 	case "ack", "unack":
@@ -454,6 +461,9 @@ func tellPreview(say func(string, ...any), p policy.Preview, err error) bool {
 		}
 		say("%s %s: %s → %s", n.Name, mark, n.Before, n.After)
 	}
+	for _, c := range p.Copies {
+		say("copies %s", c)
+	}
 	for _, v := range p.Switches {
 		say("switches %s, with the role %s", v, p.Role)
 	}
@@ -493,6 +503,9 @@ func (s *story) entry(f []string) {
 		}
 		e.Rank, _ = strconv.ParseUint(opt["rank"], 10, 64)
 		e.Value = encodeValue(roles)
+	case policy.KindCopy:
+		complete := at.Add(-s.duration(opt["age"]))
+		e.Value = encodeValue(policy.CopyState{From: policy.SiteID(opt["from"]), CompleteTo: complete, Until: complete.Add(s.duration(opt["limit"]))})
 	case policy.KindRun:
 		e.Rank = uint64(at.UnixMilli())
 		e.Value = encodeValue(policy.RunEffect{Services: []policy.ServiceID{policy.ServiceID(opt["service"])}, LowTTL: !slices.Contains(plain, "ended")})
