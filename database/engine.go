@@ -46,6 +46,7 @@ type protocol struct {
 	read    func(context.Context, session) (State, error)
 	observe func(context.Context, session) (Observed, error)
 	control func(ctx context.Context, dsn string) (controller, error)
+	queued  func(context.Context, session) (bool, error) // see State.Queued
 }
 
 // Engines returns all supported engines.

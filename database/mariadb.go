@@ -26,7 +26,7 @@ var MariaDB = Engine{
 	ResumeAdvice:     "repair any error in SHOW SLAVE STATUS, then run START SLAVE there",
 	OpenAdvice:       "remove read_only and tx_read_only from its configuration, and run CALL pharos.keep_fence(FALSE); SET GLOBAL read_only = 0, GLOBAL tx_read_only = 0",
 	RestoresToServer: true,
-	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB},
+	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB},
 }
 
 // mariaSession is a connection to MariaDB.
@@ -137,6 +137,22 @@ const (
 	mariaPositions   = "SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied, @@rpl_semi_sync_master_enabled AS waits, @@read_only OR @@global.tx_read_only OR locate(" + mariaRejection + ", @@init_connect) AS closed"
 	mariaSemiSync    = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_master_status', 'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_slave_status')"
 )
+
+// mariaAwaitsReplica needs no privilege. It is also true if the next commit would wait for a missing replica.
+const mariaAwaitsReplica = `
+SELECT max(variable_name = 'Rpl_semi_sync_master_wait_sessions' AND variable_value <> '0' OR variable_name = 'Rpl_semi_sync_master_clients'
+  AND variable_value = '0' AND @@rpl_semi_sync_master_wait_no_slave AND ` + mariaWaitsForever + `) AS queued FROM information_schema.global_status`
+
+// queuedMariaDB sees the sessions of applications only with the privilege PROCESS. It avoids
+// information_schema.processlist, which needs a temporary file and so fails on a full disk.
+func queuedMariaDB(ctx context.Context, s session) (bool, error) {
+	if r, err := one(s.query(ctx, mariaAwaitsReplica)); err != nil || r["queued"] == "1" {
+		return err == nil, err
+	}
+	sessions, err := s.query(ctx, "SHOW PROCESSLIST")
+	waits := []string{"Commit", "Waiting for someone to free space", "Waiting for backup lock"}
+	return slices.ContainsFunc(sessions, func(r row) bool { return r["Time"] != "0" && slices.Contains(waits, r["State"]) }), err
+}
 
 func readMariaDB(ctx context.Context, s session) (State, error) {
 	sources, err := s.query(ctx, mariaReplication)

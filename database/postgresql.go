@@ -25,7 +25,7 @@ var PostgreSQL = Engine{
 	AppliesOnPromotion: true,
 	PromotesLate:       true,
 	SyncBlocksWrites:   true,
-	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL},
+	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL},
 }
 
 // pgSession is a connection to PostgreSQL.
@@ -153,6 +153,14 @@ const pgReadOnly = `CASE WHEN current_setting('default_transaction_read_only') =
 
 // pgStandbys lists the dead connection of a replica that has reconnected after the new one.
 const pgStandbys = `SELECT application_name, sync_state, flush_lsn FROM pg_stat_replication WHERE state = 'streaming' ORDER BY flush_lsn DESC`
+
+// pgQueued ignores the case of the events, which has changed in version 17.
+const pgQueued = `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync'))::int AS queued`
+
+func queuedPostgreSQL(ctx context.Context, s session) (bool, error) {
+	r, err := one(s.query(ctx, pgQueued))
+	return r["queued"] == "1", err
+}
 
 func readPostgreSQL(ctx context.Context, s session) (State, error) {
 	r, err := one(s.query(ctx, pgState))

@@ -65,6 +65,9 @@ type State struct {
 	Waiting bool
 	// Standbys are the replicas that are connected to a primary, if its engine lists them.
 	Standbys []Standby
+	// Queued reports whether writes wait on a primary: for its disk, a global lock or a replica. Only
+	// Server.Read sets it, and only while Written does not advance.
+	Queued bool
 
 	// Received and Applied are the positions of a replica.
 	Received, Applied Position
@@ -131,7 +134,8 @@ func driverFault(err error) Fault {
 type Server struct {
 	engine  Engine
 	dsnFile string
-	session session // nil if there is no connection
+	session session  // nil if there is no connection
+	written Position // at the last Read of a primary; nil before
 }
 
 // session is a connection to a server.
@@ -161,6 +165,12 @@ func (s *Server) Read(ctx context.Context) (State, error) {
 		}
 	}
 	state, err := s.engine.protocol.read(ctx, s.session)
+	if err == nil && state.Role == Primary {
+		if s.written == nil || s.written.Covers(state.Written) { // a busy server is spared the list of its sessions
+			state.Queued, err = s.engine.protocol.queued(ctx, s.session)
+		}
+		s.written = state.Written
+	}
 	if err == nil {
 		return state, nil
 	}

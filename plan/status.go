@@ -112,3 +112,29 @@ func MarkBlocked(services []policy.ServiceStatus, open []Run) {
 		}
 	}
 }
+
+// fenceAftermath is enough for the measurements and answers of all nodes to follow a promotion or a rollback.
+const fenceAftermath = 10 * time.Second
+
+// MarkRun sets the run that blocks the writes of a database, or has done so a moment ago.
+func MarkRun(d *policy.DatabaseStatus, runs []Run, now time.Time) {
+	for _, r := range runs {
+		fenced := !r.State.Final() && r.fenced()
+		if slices.Contains(r.Databases, d.Database) && (fenced || !d.Fenced && r.Planned() && r.settles(now)) {
+			d.Run, d.Planned, d.Fenced = r.ID, r.Planned(), fenced
+		}
+	}
+}
+
+// settles reports whether a run has just ended its fence.
+func (r *Run) settles(now time.Time) bool {
+	switch {
+	case r.Blocked.IsZero():
+		return false
+	case r.promoted():
+		return now.Sub(r.record(StepPromote).Ended) < fenceAftermath
+	case r.State.Final():
+		return now.Sub(r.Ended) < fenceAftermath
+	}
+	return !r.stuck(now)
+}

@@ -62,6 +62,15 @@ func (v view) outage(primary policy.SiteID, cause Cause) (Outage, policy.SiteID)
 	return "", ""
 }
 
+// stuckAfter is the time after which operators learn that a primary can't flush its log. A claim waits for flushLimit.
+const stuckAfter = 3 * time.Second
+
+// stuck reports whether a primary answers, but can't write its log.
+func (v view) stuck(primary policy.SiteID) bool {
+	return v.own.Members[primary].Known &&
+		(v.members[primary].DiskFull || v.majority(primary, func(m memberSighting) bool { return m.Unflushed >= stuckAfter }))
+}
+
 // unreachable reports whether a member is down for all voters that this node reaches, and that can check it.
 func (v view) unreachable(site policy.SiteID) bool {
 	silent := func(s sighting) bool { return s.Members[site].Silent >= v.failover.After }

@@ -113,6 +113,26 @@ func (o *Overview) SetReports(all []Report, movedAfter func(time.Time) bool) {
 	o.Promoted = len(all) > 0 && o.Reports[0].To == o.Primary && !movedAfter(o.Reports[0].Opened)
 }
 
+// Complement adds the findings of the voters to the state of their database. They have more
+// privileges than the measurements of the lag, and can make a primary write.
+func (o Overview) Complement(d *policy.DatabaseStatus) {
+	if d.Database != o.Database {
+		return
+	}
+	if o.Promoted {
+		d.Failover = policy.DatabaseFailover{From: o.Reports[0].From, Failed: o.Reports[0].Failed, Opened: o.Reports[0].Opened}
+	}
+	primary := []policy.SiteID{o.Primary}
+	switch unknown := d.Writes.State == policy.WritesUnknown; {
+	case d.Writes.Fail(), !unknown && !slices.Equal(d.Writes.Sites, primary):
+	case !o.Stuck.IsZero():
+		d.Writes = policy.Writes{State: policy.CommitsHang, Sites: primary, Since: o.Stuck}
+	case unknown && !o.Down.IsZero() && o.Outage != Unreachable:
+		state := map[Outage]policy.WriteState{Failed: policy.PrimarySilent, NotPromoted: policy.NoPrimary}[o.Outage]
+		d.Writes = policy.Writes{State: cmp.Or(state, policy.PrimaryReadOnly), Sites: primary, Since: o.Down}
+	}
+}
+
 // Possible reports whether the replica would be promoted if the primary failed now.
 func (o Overview) Possible() bool { return len(o.Obstacles) == 0 && o.Primary != "" && o.Down.IsZero() }
 

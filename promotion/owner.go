@@ -358,6 +358,9 @@ func (o *owner) nextStatus(v view, d decision, now time.Time) *Status {
 		s.InSync = v.inSyncAt
 	}
 	o.addOutage(s, v, d, now)
+	if v.stuck(d.primary) {
+		s.Stuck = cmp.Or(last.Stuck, now)
+	}
 	if v.register.State == register.Claimed {
 		s.Claimed = v.register.Site
 	}

@@ -15,6 +15,7 @@ type Status struct {
 	InSync   time.Time     `json:"in_sync_at,omitzero" doc:"last time at which the pair was seen in sync"`
 	// Obstacles is empty if an automatic failover is possible now.
 	Obstacles []Obstacle `json:"obstacles,omitempty"`
+	Stuck     time.Time  `json:"stuck_since,omitzero" doc:"the primary answers, but can't write its log"`
 	// Down is set while the primary serves no writes, and no claim ends that. So are the fields below.
 	Down   time.Time     `json:"down_since,omitzero"`
 	Outage Outage        `json:"outage,omitempty"`

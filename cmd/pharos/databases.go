@@ -133,6 +133,9 @@ func memberProblem(m lag.Member, now time.Time) string {
 	if m.ReadOnly && m.Role == database.Primary {
 		parts = append(parts, "accepts no writes")
 	}
+	if m.Stalled && now.Sub(m.Steady) >= lag.WritesPatience {
+		parts = append(parts, "writes hang since "+clockTime(now, m.Steady))
+	}
 	if !m.Unconfirmed.IsZero() {
 		parts = append(parts, "too few synchronous replicas since "+clockTime(now, m.Unconfirmed))
 	}

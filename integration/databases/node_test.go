@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -18,8 +19,10 @@ sites:
   remote: {metro: far, role: standby}
 nodes:
   edge: {site: city-a}
-dns: {listen: ["127.0.0.1:53"]}
+dns: {listen: ["127.0.0.1:53"], zones: [{name: example., file: example.zone}]}
 `
+
+const zone = "$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns\nns A 127.0.0.1\n"
 
 // databaseConfig is the configuration of a database: its name, engine and the prefix of its DSN files.
 const databaseConfig = `
@@ -33,11 +36,11 @@ const databaseConfig = `
 type node struct{ *testkit.Node }
 
 // startNode starts a node that connects to the servers over TLS. The directories have their certificates.
-func startNode(t *testing.T, n *network, postgresDir, mariadbDir string) *node {
+func startNode(t *testing.T, n *network, postgresDir, mariadbDir string, sections ...string) *node {
 	t.Helper()
 	dir := t.TempDir()
 	text := config + "databases:" + fmt.Sprintf(databaseConfig, "orders0", "postgresql", "pg") + fmt.Sprintf(databaseConfig, "stock0", "mariadb", "my")
-	files := map[string]string{"pharos.yaml": text}
+	files := map[string]string{"pharos.yaml": text + strings.Join(sections, ""), "example.zone": zone}
 	for name, from := range map[string]string{"pg.crt": postgresDir, "my.crt": mariadbDir} {
 		certificate, err := os.ReadFile(filepath.Join(from, "server.crt"))
 		if err != nil {

@@ -39,13 +39,18 @@ func (n *Node) claimed(database string) policy.SiteID {
 
 // failoversWithReports returns the state of each database with failover, and its promotions.
 func (n *Node) failoversWithReports() []promotion.Overview {
-	list := n.failovers()
-	if len(list) == 0 {
+	if len(n.state().running.settings.Promotion.Databases) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	runs, _ := n.plans.Runs(ctx) // fails only while the node stops
+	return n.failoversAfter(ctx, runs)
+}
+
+// failoversAfter is failoversWithReports for a caller that has all runs.
+func (n *Node) failoversAfter(ctx context.Context, runs []plan.Run) []promotion.Overview {
+	list := n.failovers()
 	for i, o := range list {
 		list[i].SetReports(n.promotionReports(ctx, o.Database), func(t time.Time) bool {
 			return slices.ContainsFunc(runs, func(r plan.Run) bool { return slices.Contains(r.Databases, o.Database) && r.Moved.After(t) })

@@ -115,6 +115,7 @@ func (n *Node) alarmMetrics(out scrape) {
 	if err != nil {
 		return // the node is stopping, or the loop is too busy
 	}
+	verdictMetrics(out, view)
 	for _, p := range view.Problems {
 		out.gauge(descAlarm, 1, p.Cause, string(p.Code), string(p.Severity), strconv.FormatBool(p.Ack != nil))
 	}

@@ -17,6 +17,16 @@ import (
 type databaseReport struct {
 	Files     int          `json:"files"` // number of DSN files on the node
 	Databases []lag.Status `json:"databases"`
+	// Made changes the report while a state is known. An equal report is not sent, so the state would expire on other nodes.
+	Made time.Time `json:"made,omitzero"`
+}
+
+func newDatabaseReport(prober *lag.Prober) databaseReport {
+	r := databaseReport{Files: prober.Files(), Databases: prober.Status()}
+	if slices.ContainsFunc(r.Databases, func(s lag.Status) bool { return len(s.Primaries()) > 0 }) {
+		r.Made = clock()
+	}
+	return r
 }
 
 // databasesPart measures the replication lag of databases, if this node has the role probe. Nodes without it only show
@@ -32,7 +42,7 @@ func (n *Node) databasesPart(b *builder) (part, error) {
 	}
 	if b.settings.Node.Roles.Probe {
 		p.run = func(ctx context.Context) error { return n.measureDatabases(ctx, prober) }
-		p.report = func() any { return databaseReport{prober.Files(), prober.Status()} }
+		p.report = func() any { return newDatabaseReport(prober) }
 		var mu sync.Mutex
 		var recent lag.Problems // guarded by mu
 		p.alarms = func() (list []policy.AlarmStatus) {

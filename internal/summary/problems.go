@@ -200,7 +200,7 @@ func (v *view) affected(site policy.SiteID, failed map[policy.SiteID]siteFailure
 	n := 0
 	for _, s := range v.services {
 		at := slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Site == site && c.State != Up && v.site(site).Metro == s.Metro })
-		if s.Level == policy.Warning && at && v.explained(s, failed) {
+		if s.bare && at && v.explained(s, failed) {
 			n++
 		}
 	}
@@ -233,7 +233,7 @@ func (v *view) lostQuorum() []Problem {
 			working = append(working, s.Site)
 		}
 	}
-	critical := slices.ContainsFunc(v.services, func(s Service) bool { return s.Level == policy.Critical })
+	critical := slices.ContainsFunc(v.services, func(s Service) bool { return s.unanswered })
 	switch {
 	case v.keyInvalid, len(v.rejected) > 0, v.WaitingForPeers != "", !v.IsolatedSince.IsZero(), v.quorum.Have == 0, len(gone) == 0:
 		// Such a node can't judge whether the others are lost. It has a problem of its own, with the next step.
@@ -270,7 +270,8 @@ func (v *view) waitingNodes() []Problem {
 	return list
 }
 
-// downServices reports all services that are answered only with endpoints that are down, or with SERVFAIL.
+// downServices reports all services that are answered only with endpoints that are down or with SERVFAIL, or
+// whose database accepts no writes.
 func (v *view) downServices() []Problem {
 	if v.WaitingForPeers != "" {
 		return nil // this node answers SERVFAIL, the others do not
@@ -278,27 +279,18 @@ func (v *view) downServices() []Problem {
 	p := Problem{Code: policy.AlarmServiceDown, Cause: "down", Severity: policy.Critical}
 	var down []Service
 	for _, s := range v.services {
-		if s.Level != policy.Critical {
-			continue
+		if s.down() {
+			item := v.downItem(s)
+			down, p.Items, p.Since = append(down, s), append(p.Items, item), latest(p.Since, item.Since)
 		}
-		down = append(down, s)
-		item := Item{Cause: "down/" + string(s.Service), Name: string(s.Service), Text: v.outage(s)}
-		if s.override != "" {
-			item.Text = after("", item.Text, "; ") + v.overrideNote(s.override)
-		}
-		for _, c := range s.Cells {
-			if c.Answered {
-				item.Since = latest(item.Since, c.Since)
-			}
-		}
-		p.Items, p.Since = append(p.Items, item), latest(p.Since, item.Since)
 	}
 	if len(down) == 0 {
 		return nil
 	}
+	unanswered := slices.DeleteFunc(slices.Clone(down), func(s Service) bool { return !s.unanswered })
 	state := "down"
 	gone, _ := v.unreachableSites()
-	if !v.decides() && len(gone) > 0 {
+	if !v.decides() && len(gone) > 0 && len(unanswered) > 0 {
 		state = "unreachable"
 		p.Advice = fmt.Sprintf("%s %s not respond to %s.", words.And(gone), words.Plural(len(gone), "does", "do"), v.ownSite)
 	}
@@ -310,6 +302,16 @@ func (v *view) downServices() []Problem {
 	default:
 		p.Title = fmt.Sprintf("%d of %d services are %s", len(down), len(v.services), state)
 	}
+	if len(unanswered) > 0 {
+		v.adviseAnswers(&p, unanswered)
+	} else {
+		v.adviseWrites(&p, down)
+	}
+	return []Problem{p}
+}
+
+// adviseAnswers sets the next step for services whose answers do not work.
+func (v *view) adviseAnswers(p *Problem, down []Service) {
 	p.Advice = addSentence(p.Advice, "The last answers stay in DNS.")
 	p.Command = explain(down) // New replaces the command if there is an order
 	// No order for its answers helps a service whose database is down.
@@ -337,7 +339,6 @@ func (v *view) downServices() []Problem {
 	if p.next != nil && p.next.Kind == policy.KindActiveMetro {
 		p.Advice = addSentence(p.Advice, "Pharos never moves traffic to another metro by itself.")
 	}
-	return []Problem{p}
 }
 
 // outage returns the reason why a service is down.
@@ -467,7 +468,7 @@ func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure) []Problem
 	p := Problem{Code: policy.AlarmNoRedundancy, Cause: "redundancy", Severity: policy.Warning}
 	var affected []Service
 	for _, s := range v.services {
-		if s.Level != policy.Warning || v.explained(s, failed) {
+		if !s.bare || v.explained(s, failed) {
 			continue
 		}
 		item := Item{Cause: "redundancy/" + string(s.Service), Name: string(s.Service), Text: v.outage(s)}

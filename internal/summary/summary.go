@@ -18,16 +18,17 @@ import (
 
 // Summary is the state of a cluster as a node sees it.
 type Summary struct {
-	Now      time.Time     `json:"now"`
-	Cluster  string        `json:"cluster"`
-	Node     policy.NodeID `json:"node"`
-	Site     policy.SiteID `json:"site"`
-	Verdict  Verdict       `json:"verdict"`
-	Problems []Problem     `json:"problems"` // the most severe first
-	Quorum   Quorum        `json:"quorum"`
-	Sites    []Site        `json:"sites"`
-	Nodes    []Node        `json:"nodes"`
-	Services []Service     `json:"services"` // in the order of the configuration
+	Now       time.Time               `json:"now"`
+	Cluster   string                  `json:"cluster"`
+	Node      policy.NodeID           `json:"node"`
+	Site      policy.SiteID           `json:"site"`
+	Verdict   Verdict                 `json:"verdict"`
+	Problems  []Problem               `json:"problems"` // the most severe first
+	Quorum    Quorum                  `json:"quorum"`
+	Sites     []Site                  `json:"sites"`
+	Nodes     []Node                  `json:"nodes"`
+	Services  []Service               `json:"services"` // in the order of the configuration
+	Databases []policy.DatabaseStatus `json:"databases,omitempty"`
 }
 
 // Verdict answers whether all services are up.
@@ -171,18 +172,23 @@ type Node struct {
 
 // Service is a service with its endpoints by site.
 type Service struct {
-	Service  policy.ServiceID `json:"service"`
-	Names    []string         `json:"names"`
-	Metro    policy.MetroID   `json:"metro"`
-	Level    policy.Severity  `json:"level"`
-	Note     string           `json:"note,omitempty"`
-	Answered []policy.SiteID  `json:"answered"`
-	TTL      uint32           `json:"ttl_seconds"`
-	Cells    []Cell           `json:"cells"`
+	Service    policy.ServiceID `json:"service"`
+	Names      []string         `json:"names"`
+	Metro      policy.MetroID   `json:"metro"`
+	Level      policy.Severity  `json:"level"`
+	Note       string           `json:"note,omitempty"`
+	Answered   []policy.SiteID  `json:"answered"`
+	TTL        uint32           `json:"ttl_seconds"`
+	Cells      []Cell           `json:"cells"`
+	BlockedBy  string           `json:"blocked_by,omitempty"` // the planned run that blocks its writes
+	Unmeasured []string         `json:"unmeasured,omitempty"` // needed databases whose state is unknown
 
-	override   string               // key of the override in force
-	follows    *policy.FollowStatus // nil if it follows no database
-	failedOver time.Time            // time of the order for the active metro; zero if there is none
+	bare       bool                     // it has lost its redundancy
+	unanswered bool                     // it is answered only with endpoints that are down, or with SERVFAIL
+	unwritable []*policy.DatabaseStatus // its databases that accept no writes outside a planned run
+	override   string                   // key of the override in force
+	follows    *policy.FollowStatus     // nil if it follows no database
+	failedOver time.Time                // time of the order for the active metro; zero if there is none
 }
 
 // NameText returns the first names, and the number of the others.
@@ -193,8 +199,15 @@ func (s Service) hasRole(site policy.SiteID) bool {
 	return s.follows != nil && slices.Contains(s.follows.Sites, site)
 }
 
-// Unknown reports whether the service is answered with endpoints of unknown health, and with none that is up.
+// down reports whether the service fails for another reason than a planned run.
+func (s Service) down() bool { return s.unanswered || len(s.unwritable) > 0 }
+
+// Unknown reports whether the state of a needed database is unknown, or the service is answered with
+// endpoints of unknown health, and with none that is up.
 func (s Service) Unknown() (unknown bool) {
+	if len(s.Unmeasured) > 0 {
+		return true
+	}
 	for _, c := range s.Cells {
 		switch {
 		case !c.Answered, c.State == Down, c.failed:
@@ -241,6 +254,8 @@ type NodeReport struct {
 	Faults  []policy.AlarmStatus
 	// FailingOver has the databases whose automatic failover is under way.
 	FailingOver []string
+	// Databases combines the findings of all nodes. Only the report of this node has it.
+	Databases []policy.DatabaseStatus
 }
 
 // New returns the summary of a cluster. reports has the last report of each node that sent any,
@@ -249,7 +264,7 @@ func New(st policy.Status, reports []NodeReport) Summary {
 	v := newView(st, reports)
 	s := Summary{
 		Now: st.Now, Cluster: st.Cluster, Node: st.Node, Site: v.ownSite, Quorum: v.quorum,
-		Services: v.services, Sites: v.sites, Nodes: v.nodeList(reports), Problems: []Problem{},
+		Services: v.services, Sites: v.sites, Nodes: v.nodeList(reports), Problems: []Problem{}, Databases: v.databases,
 	}
 	s.Problems = append(s.Problems, v.problems(reports)...)
 	for i, p := range s.Problems {

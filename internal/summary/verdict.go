@@ -23,7 +23,7 @@ func (v *view) verdict(s Summary) Verdict {
 	}
 	bare, unknown := 0, []string{}
 	for _, svc := range v.services {
-		if svc.Level == policy.Warning {
+		if svc.bare {
 			bare++
 		}
 		if svc.Unknown() {
@@ -33,6 +33,10 @@ func (v *view) verdict(s Summary) Verdict {
 	switch {
 	case len(unknown) > 0:
 		out.Level, out.Title = policy.Warning, fmt.Sprintf("The health of %s is unknown", shorten(unknown))
+		if i := slices.IndexFunc(v.services, func(s Service) bool { return len(s.Unmeasured) > 0 }); i >= 0 {
+			name := v.services[i].Unmeasured[0]
+			out.Text, out.Command = addSentence(fmt.Sprintf("No reachable node can measure whether %s accepts writes.", name), out.Text), "pharos databases "+name
+		}
 	case bare > 0 && bare == len(v.services) && v.lastSite():
 		out.Title += ", with no site left to fail over to"
 	case bare > 0 && bare == len(v.services):
@@ -51,7 +55,7 @@ func (v *view) verdict(s Summary) Verdict {
 func (v *view) blockedWrites() (_ Verdict, found bool) {
 	var run string
 	var services []string
-	for _, s := range v.Services {
+	for _, s := range v.services {
 		if s.BlockedBy != "" && (run == "" || run == s.BlockedBy) {
 			run, services = s.BlockedBy, append(services, string(s.Service))
 		}

@@ -21,6 +21,7 @@ type view struct {
 	rejected    []policy.NodeID // nodes that run, but whose messages are rejected
 	keyInvalid  bool            // this node reports that its own key is invalid
 	failingOver []string        // see NodeReport
+	databases   []policy.DatabaseStatus
 }
 
 func newView(st policy.Status, reports []NodeReport) *view {
@@ -43,6 +44,9 @@ func newView(st policy.Status, reports []NodeReport) *view {
 		}
 		votingPeer := m.Reachable && m.Probes && m.Node != st.Node
 		v.allFail = v.allFail && (m.Isolated || !votingPeer)
+	}
+	for _, r := range reports {
+		v.databases = append(v.databases, words.Each(r.Databases, v.judged)...)
 	}
 	v.services = slices.Grow(v.services, len(st.Services))
 	for i := range st.Services {
@@ -158,7 +162,7 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 	case s.Follows != nil: // the alarms of the database report its redundancy
 		out.Note = s.Follows.String()
 	case designed && !redundant:
-		out.Level, out.Note = policy.Warning, "no redundancy"
+		out.Level, out.Note, out.bare = policy.Warning, "no redundancy", true
 	case len(s.Waiting) > 0 && !s.Waiting[0].Until.IsZero():
 		out.Note = "returns to " + string(s.Waiting[0].Site) + " at " + s.Waiting[0].Until.UTC().Format(clockFormat)
 	case len(s.Waiting) > 0 && len(s.Waiting[0].Datasets) > 0:
@@ -166,6 +170,7 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 	case len(s.Waiting) > 0:
 		out.Note = string(s.Waiting[0].Site) + " waits for 'pharos return'"
 	}
+	v.addWrites(&out, s)
 	return out
 }
 

@@ -90,7 +90,7 @@ func combine(d database.Config, views []Status) Status {
 		if !best.Known() {
 			best = best.completed(views)
 		}
-		s.Members = append(s.Members, best)
+		s.Members = append(s.Members, best.withWitnesses(views))
 	}
 	return s
 }

@@ -65,6 +65,8 @@ type Member struct {
 	// Unconfirmed is the start of the time with too few replicas that confirm commits. It is zero if there are enough, or
 	// if the primary is not configured to wait for replicas.
 	Unconfirmed time.Time `json:"unconfirmed_since,omitzero" doc:"a primary should wait for replicas, but too few confirm its commits since then"`
+	Stalled     bool      `json:"stalled,omitempty" doc:"writes wait on a primary, and its log has not advanced since the measurement before"`
+	Steady      time.Time `json:"steady_since,omitzero" doc:"a primary has had these values of read_only and stalled since then"`
 
 	Reason      Reason         `json:"reason,omitempty" doc:"why the state or the lag is unknown"`
 	Error       string         `json:"error,omitempty" doc:"error message of the server or the network"`
@@ -72,6 +74,10 @@ type Member struct {
 	LastLag     *time.Duration `json:"last_received_ns,omitempty" doc:"last known lag of the received changes"`
 	CompleteTo  time.Time      `json:"complete_to,omitzero" doc:"everything that the primary wrote before this time has been received; a failover loses at most the changes since then"`
 	Synchronous time.Time      `json:"synchronous_at,omitzero" doc:"last measurement of the primary, if its commits waited for this replica then; if they did so to the end, a failover loses no confirmed commit"`
+
+	// Merge sets these fields.
+	silent    time.Time // since when the server has served no node; zero if it does, or if that is unknown
+	witnessed bool      // by two nodes, or by the only node
 }
 
 // Known reports whether the state of the member and its lag are known.

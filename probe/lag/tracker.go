@@ -41,6 +41,8 @@ type member struct {
 	// Of a primary:
 	written     history   // also while there are several primaries
 	unconfirmed time.Time // start of the time with too few replicas that confirm commits; zero if there are enough
+	stalled     bool      // see Member.Stalled
+	steady      time.Time // see Member.Steady
 	// Of a replica:
 	mode, lost   Mode      // lost is the mode before the primary stopped waiting
 	synchronous  time.Time // see Member.Synchronous
@@ -77,6 +79,11 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 		m.disconnected = time.Time{}
 	} else if m.disconnected.IsZero() || fmt.Sprint(state.Received) != fmt.Sprint(last.Received) {
 		m.disconnected = end
+	}
+	continues := m.err == nil && last.Role == database.Primary && state.Role == database.Primary
+	stalled := state.Queued && (!continues || last.Written.Covers(state.Written))
+	if !continues || stalled != m.stalled || state.ReadOnly != last.ReadOnly {
+		m.stalled, m.steady = stalled, start
 	}
 	m.state, m.read, m.ended, m.failed, m.err = state, start, end, time.Time{}, nil
 	if state.Role == database.Primary {
@@ -231,6 +238,7 @@ func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 	switch {
 	case s.Role == database.Primary && s.Known():
 		s.Unconfirmed, s.Required = m.unconfirmed, m.state.Required
+		s.Stalled, s.Steady = m.stalled, m.steady
 	case s.Role == database.Replica:
 		s.Mode, s.Lost, s.CompleteTo, s.Synchronous = m.mode, m.lost, m.received, m.synchronous
 		if m.failed.IsZero() {

@@ -1,0 +1,112 @@
+package summary
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// judged returns a database after a comparison of its measurements with the state of the sites.
+func (v *view) judged(d policy.DatabaseStatus) policy.DatabaseStatus {
+	w := &d.Writes
+	remains := func(id policy.SiteID) bool {
+		s := v.site(id)
+		return !s.Lost && (s.Health != policy.Down || v.siteState(*s) != Unreachable)
+	}
+	switch {
+	case !v.decides() && w.State == policy.PrimarySilent && !slices.Contains(w.Sites, v.ownSite): // this site may be cut off
+		w.State = policy.WritesUnknown
+	case v.decides() && w.State == policy.WritesUnknown && len(w.Sites) > 0 && !slices.ContainsFunc(w.Sites, remains):
+		w.State, w.Since = policy.PrimarySilent, v.site(w.Sites[0]).UnreachableSince
+	}
+	return d
+}
+
+// addWrites makes the state of a service depend on its databases. That changes no answer: all sites use the same primary.
+func (v *view) addWrites(out *Service, s *policy.ServiceStatus) {
+	out.unanswered, out.BlockedBy = out.Level == policy.Critical, s.BlockedBy
+	for i, d := range v.databases {
+		follows := s.Follows != nil && s.Follows.Database == d.Database
+		needs := slices.Contains(d.NeededBy, s.Service)
+		fails := d.Writes.Fail() && (needs || follows && !s.Follows.Replica)
+		switch {
+		case d.Planned && (fails || needs && d.Fenced || follows && out.unanswered): // measurements and answers are a moment behind the run
+			out.BlockedBy = cmp.Or(out.BlockedBy, d.Run)
+		case fails:
+			out.unwritable = append(out.unwritable, &v.databases[i])
+		case needs && d.Writes.State == policy.WritesUnknown:
+			out.Unmeasured = append(out.Unmeasured, d.Database)
+		}
+	}
+	if out.BlockedBy != "" && s.Follows != nil {
+		out.unanswered = false
+	}
+	switch {
+	case out.unanswered:
+	case len(out.unwritable) > 0:
+		out.Level, out.Note = policy.Critical, "down: "+out.unwritable[0].Database+" accepts no writes"
+	case out.BlockedBy != "":
+		out.Level, out.Note = policy.Critical, "writes blocked by run "+out.BlockedBy
+	case len(out.Unmeasured) > 0:
+		out.Level, out.Note = policy.Warning, "unknown: "+shorten(out.Unmeasured)+" can't be measured"
+	}
+}
+
+// writesText returns the reason why a database accepts no writes.
+func writesText(d *policy.DatabaseStatus) string {
+	primary := "the primary at " + words.Or(d.Writes.Sites)
+	text := d.Database + " accepts no writes: "
+	switch d.Writes.State {
+	case policy.PrimarySilent:
+		text += primary + " does not respond"
+	case policy.PrimaryReadOnly:
+		text += primary + " is read-only or fenced"
+	case policy.CommitsHang:
+		text += "commits hang on " + primary + "; check its disk, its locks and its synchronous replica"
+	case policy.CommitsWait:
+		text += primary + " waits for a synchronous replica"
+	case policy.CompetingPrimaries:
+		text = fmt.Sprintf("%s has primaries at %s, so writes are not safe", d.Database, words.And(d.Writes.Sites))
+	default:
+		text += "no member is a primary"
+	}
+	if d.Run != "" {
+		text += fmt.Sprintf("; writes are blocked until run %s has promoted a member", d.Run)
+	}
+	return text
+}
+
+// downItem returns the reasons why a service is down.
+func (v *view) downItem(s Service) Item {
+	item := Item{Cause: "down/" + string(s.Service), Name: string(s.Service)}
+	if s.unanswered {
+		if item.Text = v.outage(s); s.override != "" {
+			item.Text = after("", item.Text, "; ") + v.overrideNote(s.override)
+		}
+		for _, c := range s.Cells {
+			if c.Answered {
+				item.Since = latest(item.Since, c.Since)
+			}
+		}
+		return item
+	}
+	for _, d := range s.unwritable {
+		item.Text, item.Since = after("", item.Text, "; ")+writesText(d), latest(item.Since, d.Writes.Since)
+	}
+	return item
+}
+
+// adviseWrites sets the next step for services whose endpoints work, but whose database does not.
+func (v *view) adviseWrites(p *Problem, down []Service) {
+	d := down[0].unwritable[0]
+	p.Advice, p.Command = "DNS answers do not change, because all sites use the same primary.", "pharos databases "+d.Database
+	switch {
+	case d.Run != "":
+		p.Command = "pharos plan status " + d.Run
+	case slices.Contains(v.failingOver, d.Database):
+		p.Advice = fmt.Sprintf("An automatic failover of %s is under way: wait a few seconds.", d.Database)
+	}
+}
