@@ -90,10 +90,13 @@ func rtt(w link.Window, value time.Duration) cell {
 }
 
 func losses(w link.Window) (out, in cell) {
-	if w.Replies == 0 {
-		return cs(dim, "unknown"), cs(dim, "unknown")
+	known := func(loss float64) cell {
+		if w.Replies == 0 && loss == 0 {
+			return cs(dim, "unknown")
+		}
+		return c(link.Percent(loss))
 	}
-	return c(link.Percent(w.LossOut)), c(link.Percent(w.LossIn))
+	return known(w.LossOut), known(w.LossIn)
 }
 
 func linkError(l api.LinkStatus) cell {

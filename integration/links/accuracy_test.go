@@ -95,7 +95,11 @@ func (l *line) measure(replies int) (link.Status, time.Duration) {
 func (l *line) eventually(condition func(link.Status) bool) link.Status {
 	l.t.Helper()
 	var s link.Status
-	testkit.Within(l.t, 12*time.Minute, func() error { // the long form has a step after ten minutes
+	limit := time.Minute
+	if full {
+		limit = 12 * time.Minute // it has a step after ten minutes
+	}
+	testkit.Within(l.t, limit, func() error {
 		if s = l.near.Status()["dwdm"]; !condition(s) {
 			return fmt.Errorf("found %+v", s)
 		}

@@ -62,9 +62,12 @@ func (r *settingsReader) linksSection(n *yamlNode) {
 				}
 			}),
 			optional("kind", oneOf(r.decoder, &l.Kind, values("dwdm", "leased-line", "sd-wan", "vpn", "internet")...)),
-			optional("rtt", r.duration(&l.Budget.RTT, 100*time.Microsecond, time.Minute)),
-			optional("jitter", r.duration(&l.Budget.Jitter, 100*time.Microsecond, time.Minute)),
-			optional("loss", r.percent(&l.Budget.Loss)),
+			optional("rtt", r.duration(&l.Budget.RTT, 100*time.Microsecond, link.MaxRTT)),
+			optional("jitter", r.duration(&l.Budget.Jitter, 100*time.Microsecond, link.MaxJitter)),
+			optional("loss", func(v *yamlNode) {
+				l.Budget.Loss = new(float64)
+				r.percent(l.Budget.Loss)(v)
+			}),
 			optional("bandwidth", r.bandwidth(&l.Bandwidth)),
 		)
 		if l.Kind == "dwdm" && l.Budget.RTT == 0 {

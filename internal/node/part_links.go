@@ -200,7 +200,7 @@ func (v linksView) status() []api.LinkStatus {
 
 // link returns the state of a link: as measured here, or by the node with the newest results.
 func (v linksView) link(c config.Link) api.LinkStatus {
-	s := api.LinkStatus{Name: c.Name, Between: c.Between, Kind: c.Kind, Budget: c.Budget}
+	s := api.LinkStatus{Name: c.Name, Between: c.Between, Kind: c.Kind, Budget: c.Budget, Bandwidth: c.Bandwidth}
 	if active := v.settings.Links[slices.IndexFunc(v.settings.Links, c.SameSites)]; active.Name != c.Name {
 		s.State, s.Reason = link.Unknown, "not measured: see "+active.Name
 	} else if result, here := v.own.Links[c.Name]; here {

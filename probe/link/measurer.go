@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync"
@@ -46,9 +47,14 @@ type Measurer struct {
 	loopback  *track              // measures this node itself; nil if there is no link to measure
 	sessions  map[uint16]*session // by identifier
 	lastID    uint16
-	leaving   [1024]leaving // by the number of the packet
 	buffer    buffer
 	reflector reflector
+}
+
+// flow is a socket from which packets are sent. Measurer.mu guards leaving.
+type flow struct {
+	*socket
+	leaving [256]leaving // by the number of the packet
 }
 
 // leaving is a packet whose transmit time is expected.
@@ -61,6 +67,7 @@ type leaving struct {
 // New returns a measurer that does nothing until Run. Without a registerer there are no metrics.
 func New(cfg Config, log *slog.Logger, reg prometheus.Registerer) *Measurer {
 	m := &Measurer{cfg: cfg, log: log, tracks: map[string]*track{}, reflector: reflector{sessions: map[reflectorKey]*reflectorSession{}}}
+	m.lastID = uint16(rand.Uint32()) // so that reflectors do not continue the sessions from before a restart
 	if reg != nil {
 		reg.MustRegister(collector{m})
 	}
@@ -165,21 +172,23 @@ func (m *Measurer) measure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	sending, err := openSocket(netip.AddrPortFrom(m.cfg.Address, 0))
-	if err != nil {
-		reflecting.close()
-		return err
-	}
-	m.setFault(nil)
 	var readers sync.WaitGroup
+	defer readers.Wait()
+	defer reflecting.close()
 	readers.Go(func() {
 		reflecting.read(func(p packet) { m.answer(reflecting, p) }, m.reflector.left)
 	})
-	readers.Go(func() { sending.read(m.receive, m.left) })
-	m.send(ctx, sending)
-	reflecting.close()
-	sending.close()
-	readers.Wait()
+	var from [flows]flow
+	for i := range from {
+		f := &from[i]
+		if f.socket, err = openSocket(netip.AddrPortFrom(m.cfg.Address, 0)); err != nil {
+			return err
+		}
+		defer f.close()
+		readers.Go(func() { f.read(m.receive, func(number uint32, at int64) { m.left(f, number, at) }) })
+	}
+	m.setFault(nil)
+	m.send(ctx, &from)
 	return nil
 }
 
@@ -187,14 +196,14 @@ func (m *Measurer) measure(ctx context.Context) error {
 const updateEvery = 10
 
 // send sends the packets of all links until ctx ends.
-func (m *Measurer) send(ctx context.Context, from *socket) {
+func (m *Measurer) send(ctx context.Context, from *[flows]flow) {
 	tick := time.Tick(interval)
 	b := make([]byte, 0, packetSize)
 	for round := 0; ; round++ {
 		m.mu.Lock()
 		now := time.Now()
 		for _, t := range m.all() {
-			m.sendPacket(from, t, b, now)
+			m.sendPacket(&from[t.results.next%flows], t, b, now)
 		}
 		if round%updateEvery == 0 {
 			m.update(now)
@@ -209,22 +218,22 @@ func (m *Measurer) send(ctx context.Context, from *socket) {
 }
 
 // sendPacket sends the next packet of a track. A packet that can't be sent counts as lost.
-func (m *Measurer) sendPacket(from *socket, t *track, b []byte, now time.Time) {
+func (m *Measurer) sendPacket(from *flow, t *track, b []byte, now time.Time) {
 	s, seq := t.send(now)
 	if !m.nodes[s.to.Addr()] {
 		return
 	}
 	number, err := from.send(appendRequest(b, seq, s.id, time.Now().UnixNano()), s.to)
 	if err == nil {
-		m.leaving[number%uint32(len(m.leaving))] = leaving{number, s, seq}
+		from.leaving[number%uint32(len(from.leaving))] = leaving{number, s, seq}
 	}
 }
 
 // left records the transmit time of a packet.
-func (m *Measurer) left(number uint32, at int64) {
+func (m *Measurer) left(f *flow, number uint32, at int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if l := m.leaving[number%uint32(len(m.leaving))]; l.session != nil && l.number == number {
+	if l := f.leaving[number%uint32(len(f.leaving))]; l.session != nil && l.number == number {
 		l.session.leave(l.seq, at)
 	}
 }

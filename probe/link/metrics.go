@@ -33,9 +33,10 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			gauge(jitterMetric, w.Jitter.Seconds(), name)
 			gauge(errorMetric, s.Error.Seconds(), name)
 		}
-		if w := s.Last1m; w.Replies > 0 {
-			gauge(lossMetric, w.LossOut, name, "out")
-			gauge(lossMetric, w.LossIn, name, "in")
+		for direction, loss := range map[string]float64{"out": s.Last1m.LossOut, "in": s.Last1m.LossIn} {
+			if s.Last1m.Replies > 0 || loss > 0 {
+				gauge(lossMetric, loss, name, direction)
+			}
 		}
 	}
 }

@@ -19,8 +19,9 @@ type reflector struct {
 	leaving  [256]reflected // by the number of the packet
 }
 
+// reflectorKey identifies a session. It has no port, because a session uses several.
 type reflectorKey struct {
-	from netip.AddrPort
+	from netip.Addr
 	id   uint16
 }
 
@@ -42,7 +43,7 @@ func (r *reflector) answer(from *socket, p packet, now time.Time) {
 	if len(p.data) < baseSize || p.from.Port() == from.port() {
 		return
 	}
-	s := r.session(reflectorKey{p.from, sessionID(p.data)}, now)
+	s := r.session(reflectorKey{p.from.Addr(), sessionID(p.data)}, now)
 	count := s.count
 	s.reflect(p.data, p.ttl, p.at, time.Now().UnixNano())
 	// Without the follow-up, the sender marks its result as one with userspace timestamps.

@@ -59,7 +59,7 @@ func TestReflectorRules(t *testing.T) {
 func TestForgedSessionsKeepNoNodeOut(t *testing.T) {
 	r, now := reflector{sessions: map[reflectorKey]*reflectorSession{}}, time.Now()
 	request := func(id int) uint32 {
-		s := r.session(reflectorKey{netip.MustParseAddrPort("192.0.2.1:4000"), uint16(id)}, now)
+		s := r.session(reflectorKey{netip.MustParseAddr("192.0.2.1"), uint16(id)}, now)
 		s.count++
 		return s.count
 	}

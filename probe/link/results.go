@@ -31,6 +31,11 @@ func resultOf(rtt time.Duration, kernel bool) result {
 type results struct {
 	ring []result
 	next uint64 // slot of the next packet
+
+	answered uint64 // slot after the newest packet with a reply
+	// down makes the packets from that slot on count as lost on the way out. The next reply tells
+	// the true direction, or that only the node at the far end was down.
+	down bool
 }
 
 func newResults(size int) results { return results{ring: make([]result, size)} }
@@ -47,6 +52,33 @@ func (r *results) set(slot uint64, v result) {
 	if r.next-slot <= uint64(len(r.ring)) {
 		r.ring[slot%uint64(len(r.ring))] = v
 	}
+}
+
+// markLost marks the packets without a reply in the slots from first to before end as lost: those
+// before the slot turn on the way out, the others on the way back.
+func (r *results) markLost(first, end, turn uint64) {
+	size := uint64(len(r.ring))
+	for slot := max(first, r.next-min(r.next, size)); slot < end; slot++ {
+		switch v := &r.ring[slot%size]; {
+		case *v == noReply && slot < turn:
+			*v = lostOut
+		case *v == noReply:
+			*v = lostIn
+		}
+	}
+}
+
+// hasDeadFlow reports whether a flow has lost all of its last packets, while several others have lost
+// none. Neither an outage nor random loss looks like that.
+func (r *results) hasDeadFlow() bool {
+	var lost [flows]int
+	for slot := r.answered - min(r.answered, deadRounds*flows); slot < r.answered; slot++ {
+		if v := r.ring[slot%uint64(len(r.ring))]; v == lostOut || v == lostIn {
+			lost[slot%flows]++
+		}
+	}
+	slices.Sort(lost[:])
+	return lost[flows-1] == deadRounds && lost[2] == 0
 }
 
 // buffer is memory for the round-trip times of a sample.
@@ -66,6 +98,9 @@ func (r *results) newest(count int, b *buffer) sample {
 	for slot := r.next - min(r.next, uint64(count)); slot < r.next; slot++ {
 		switch v := r.ring[slot%uint64(len(r.ring))]; v {
 		case noReply:
+			if r.down && slot >= r.answered {
+				s.lostOut++
+			}
 		case lostOut:
 			s.lostOut++
 		case lostIn:
@@ -97,9 +132,8 @@ func (s *sample) jitter() time.Duration { return s.quantile(0.75) - s.quantile(0
 
 func (s *sample) window() Window {
 	w := Window{Replies: s.replies, P50: s.quantile(0.5), P99: s.quantile(0.99), Max: s.quantile(1), Jitter: s.jitter()}
-	if arrived := s.replies + s.lostIn; arrived > 0 {
-		w.LossOut = float64(s.lostOut) / float64(arrived+s.lostOut)
-		w.LossIn = float64(s.lostIn) / float64(arrived)
-	}
+	arrived := s.replies + s.lostIn
+	w.LossOut = float64(s.lostOut) / float64(max(arrived+s.lostOut, 1))
+	w.LossIn = float64(s.lostIn) / float64(max(arrived, 1))
 	return w
 }

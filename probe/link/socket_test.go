@@ -90,7 +90,7 @@ func TestPacketWithoutTimestamp(t *testing.T) {
 	sender := openLoopback(t, "127.0.0.1").conn.LocalAddr().(*net.UDPAddr).AddrPort()
 	r.answer(s, packet{data: appendRequest(nil, 0, 1, 1), from: sender, at: 1, userspace: true}, time.Now())
 	r.left(s.next-1, 2)
-	if got := r.sessions[reflectorKey{sender, 1}]; got.count != 1 || got.sent != 0 {
+	if got := r.sessions[reflectorKey{sender.Addr(), 1}]; got.count != 1 || got.sent != 0 {
 		t.Errorf("found %+v, want a reply without a follow-up", got)
 	}
 

@@ -8,16 +8,22 @@ type State string
 // The states of a link.
 const (
 	OK       State = "ok"
-	Degraded State = "degraded" // the budget was exceeded, or the link failed repeatedly, less than a minute ago
+	Degraded State = "degraded" // the budget was exceeded, flows were dead, or the link failed repeatedly, less than a minute ago
 	Down     State = "down"     // no reply for a second
 	Unknown  State = "unknown"  // not measured
 )
 
-// Budget has the limits of a link. Zero is no limit.
+// The highest limits that a link can exceed: longer round-trip times are not recorded.
+const (
+	MaxRTT    = 2 * time.Second
+	MaxJitter = time.Second
+)
+
+// Budget has the limits of a link. A duration of 0 and a nil Loss are no limit.
 type Budget struct {
 	RTT    time.Duration `json:"rtt_ns,omitempty" doc:"for the median of 3 seconds"`
 	Jitter time.Duration `json:"jitter_ns,omitempty" doc:"for the variation of 10 seconds"`
-	Loss   float64       `json:"loss,omitempty" doc:"for the last 1,000 packets in each direction, as a fraction of 1"`
+	Loss   *float64      `json:"loss,omitempty" doc:"for the last 1,000 packets in each direction, as a fraction of 1"`
 }
 
 // Status has the results of a link, measured from one of its ends.
@@ -35,9 +41,10 @@ type Status struct {
 	Userspace  bool          `json:"userspace,omitempty" doc:"most timestamps are not from the kernel, so the results are too high"`
 }
 
-// Window has the statistics of a period. Without a reply in the period, all values are unknown.
+// Window has the statistics of a period. Without a reply in the period, all values are unknown,
+// except for a loss above 0.
 type Window struct {
-	Replies int           `json:"replies" doc:"number of replies; 0: the other values are unknown"`
+	Replies int           `json:"replies" doc:"number of replies; 0: the other values are unknown, except for a loss above 0"`
 	P50     time.Duration `json:"rtt_p50_ns"`
 	P99     time.Duration `json:"rtt_p99_ns"`
 	Max     time.Duration `json:"rtt_max_ns"`

@@ -19,6 +19,12 @@ const (
 	recovery = time.Minute
 
 	lossPackets = 1000 // for the limit of the loss
+
+	// flows is the number of source ports, which the packets of a link use in turn. Routers choose
+	// the member of a bundle by a hash of the ports. All 32 miss one member of four in 0.01 % of cases.
+	flows = 32
+	// deadRounds is the number of lost packets in a row after which a flow is dead.
+	deadRounds = 10
 )
 
 // track measures a link. Its methods are pure functions of their arguments and earlier calls, with
@@ -32,10 +38,11 @@ type track struct {
 
 	started   time.Time // of the measurement
 	lastReply time.Time
-	outage    bool      // before the last reply, the link was interrupted
+	outage    bool      // an outage of the link has ended since the last update
 	restored  time.Time // end of the last outage
 	violated  time.Time // time of the last violation
 	violation string    // its text
+	lost      int       // at the last update: of the last lossPackets, in the worse direction
 	status    Status
 	minutes   time.Time // time of the last update of Status.Last10m
 }
@@ -51,7 +58,9 @@ type session struct {
 	sent [64]sentPacket // by sequence number; they cover the longest round-trip time
 
 	replied   time.Time // time of the last reply, zero if there is none
+	answering time.Time // time of the first reply after a silence
 	last      reply     // of the highest request so far
+	lastSlot  uint64    // of that request
 	lastCount uint32    // highest sequence number of the reflector
 	pending   pending
 }
@@ -124,28 +133,31 @@ func (s *session) receive(r reply, now time.Time) {
 	}
 	p.done = true
 	t.results.set(p.slot, received)
-	if s != t.sessions[t.current] && now.Sub(t.sessions[t.current].replied) >= downAfter {
-		t.current = slices.Index(t.sessions, s)
-	}
+	t.results.answered = max(t.results.answered, p.slot+1)
 	silent := now.Sub(s.replied) >= downAfter
-	if silent { // a reflector that has started meanwhile counts from 0: then its node was down, not the link
-		t.outage = !s.replied.IsZero() && r.count > s.lastCount
+	if silent {
+		s.answering = now
 	}
+	// A reflector that has started meanwhile counts from 0: then its node was down, not the link.
+	first := s.replied.IsZero() || r.count <= s.lastCount && r.request > s.last.request
 	s.replied, t.lastReply = now, now
 	switch {
-	case silent || r.count <= s.lastCount && r.request > s.last.request:
-		// The first reply, the first reply after an outage, or from a restarted reflector: the packets
-		// before it are no sign of packet loss.
-		s.last, s.lastCount = r, r.count
+	case first:
 	case r.request > s.last.request:
 		t.finishPending(s, r)
-		t.countLost(s, r)
-		s.last, s.lastCount = r, r.count
+		if s == t.sessions[t.current] && r.request > s.last.request+1 {
+			t.countLost(s, r, p.slot)
+			t.outage = t.outage || silent
+		}
 	default: // overtaken by a later reply
 		s.lastCount = max(s.lastCount, r.count)
 		return
 	}
-	s.pending = pending{r, *p}
+	s.last, s.lastCount, s.lastSlot, s.pending = r, r.count, p.slot, pending{r, *p}
+	// After an outage, the reflector in use gets time to answer too: only it can tell the loss.
+	if now.Sub(t.sessions[t.current].replied) >= downAfter && now.Sub(s.answering) >= silence {
+		t.current = slices.Index(t.sessions, s)
+	}
 }
 
 // finishPending computes the round-trip time of the previous reply with the data of the next reply.
@@ -161,28 +173,20 @@ func (t *track) finishPending(s *session, next reply) {
 	}
 }
 
-// countLost attributes the packets between the last reply and r. The reflector numbers its replies,
-// so the gap between two of its numbers is the number of lost replies.
-func (t *track) countLost(s *session, r reply) {
-	replies := r.count - s.lastCount - 1
-	out := r.request - s.last.request - 1 - min(replies, r.request-s.last.request-1)
-	for seq := s.last.request + 1; seq < r.request; seq++ {
-		p := &s.sent[seq%uint32(len(s.sent))]
-		if p.seq != seq || p.done {
-			continue
-		}
-		if out > 0 {
-			out--
-			t.results.set(p.slot, lostOut)
-		} else {
-			t.results.set(p.slot, lostIn)
-		}
-	}
+// countLost attributes the packets between the last reply and r, which has the given slot. The
+// reflector numbers its replies, so the gap between two of its numbers is the number of lost replies.
+// Packets that went to other reflectors meanwhile are attributed in the same proportion.
+func (t *track) countLost(s *session, r reply, slot uint64) {
+	requests := uint64(r.request - s.last.request - 1)
+	replies := min(uint64(r.count-s.lastCount-1), requests)
+	from := s.lastSlot + 1
+	t.results.markLost(from, slot, from+(slot-from)*(requests-replies)/requests)
 }
 
 // update computes the status for the time now. loopback is the measurement error of this node.
 func (t *track) update(now time.Time, loopback time.Duration, b *buffer) {
 	s := &t.status
+	t.results.down = now.Sub(latest(t.started, t.lastReply)) >= downAfter
 	short := t.results.newest(packetsIn(10*time.Second), b)
 	s.Last10s, s.Userspace = short.window(), 2*short.userspace > len(short.rtts)
 	minute := t.results.newest(packetsIn(time.Minute), b)
@@ -192,7 +196,11 @@ func (t *track) update(now time.Time, loopback time.Duration, b *buffer) {
 		s.Last10m, t.minutes = long.window(), now
 	}
 	s.Error, s.Unreliable = loopback, t.budget.RTT > 0 && loopback > t.budget.RTT/10
-	t.changeState(t.findViolation(b), now)
+	violation := ""
+	if !t.results.down { // the packets of an outage are not attributed yet
+		violation = t.findViolation(b)
+	}
+	t.changeState(violation, now)
 }
 
 // packetsIn returns the number of packets of a link in a period.
@@ -204,12 +212,16 @@ func (t *track) findViolation(b *buffer) string {
 	median := t.results.newest(packetsIn(3*time.Second), b)
 	rtt := median.quantile(0.5)
 	recent := t.results.newest(lossPackets, b)
-	loss := float64(max(recent.lostOut, recent.lostIn)) / lossPackets
+	before := t.lost
+	t.lost = max(recent.lostOut, recent.lostIn)
+	lost := min(before, t.lost) // a reply that another flow has overtaken counts as lost for a moment
 	switch limit := t.budget; {
+	case t.results.hasDeadFlow():
+		return "some flows lose all packets: a member of a bundle or an ECMP path has failed"
 	case limit.RTT > 0 && rtt > limit.RTT:
 		return "round-trip time above the budget of " + Milliseconds(limit.RTT)
-	case limit.Loss > 0 && loss > limit.Loss:
-		return "packet loss above the budget of " + Percent(limit.Loss)
+	case limit.Loss != nil && float64(lost) > *limit.Loss*lossPackets+1e-9: // 0.7 % is not exact as a float
+		return "packet loss above the budget of " + Percent(*limit.Loss)
 	case limit.Jitter > 0 && t.status.Last10s.Jitter > limit.Jitter:
 		return "variation of the round-trip time above the budget of " + Milliseconds(limit.Jitter)
 	}
@@ -225,17 +237,17 @@ func (t *track) changeState(violation string, now time.Time) {
 		s.Reason = reason
 	}
 	switch {
-	case now.Sub(alive) >= downAfter:
+	case t.results.down:
 		set(Down, alive, "no reply")
 		return
 	case t.lastReply.IsZero():
 		set(Unknown, t.started, "the measurement has just started")
 		return
-	case s.State == Down && t.outage:
+	case t.outage:
 		if violation == "" && now.Sub(t.restored) < recovery {
 			violation = "was down several times"
 		}
-		t.restored = now
+		t.restored, t.outage = now, false
 	}
 	if violation != "" {
 		t.violated, t.violation = now, violation

@@ -6,6 +6,8 @@ package link
 
 import (
 	"fmt"
+	"math"
+	"math/rand/v2"
 	"net/netip"
 	"strings"
 	"testing"
@@ -59,7 +61,7 @@ func TestLossByDirection(t *testing.T) {
 
 // TestStates follows a link through its states.
 func TestStates(t *testing.T) {
-	w := newWorld(t, Budget{RTT: 2 * time.Millisecond, Loss: 0.001}, reflector1)
+	w := newWorld(t, Budget{RTT: 2 * time.Millisecond, Loss: new(0.001)}, reflector1)
 	w.rtt = func(n int) time.Duration { return 1900*time.Microsecond + time.Duration(n%11-5)*10*time.Microsecond }
 	for range 600 { // ten minutes close to the budget
 		w.expect(w.run(time.Second), OK, "")
@@ -78,18 +80,76 @@ func TestStates(t *testing.T) {
 	w.expect(w.run(time.Minute), Down, "no reply")
 	w.dead[reflector1] = false
 	s := w.run(time.Second)
-	w.expect(s, OK, "")
-	if s.Last1m.LossOut != 0 || s.Last1m.LossIn != 0 {
-		t.Errorf("an outage is not packet loss: found %+v", s.Last1m)
-	}
-	w.dead[reflector1] = true
-	w.expect(w.run(2*time.Second), Down, "no reply")
-	w.dead[reflector1] = false
-	w.expect(w.run(50*time.Second), Degraded, "was down several times")
-	w.expect(w.run(15*time.Second), OK, "")
+	w.expect(s, Degraded, "packet loss")
+	w.expect(w.run(110*time.Second), OK, "")
 
 	w.lostIn = every(400)
 	w.expect(w.run(50*time.Second), Degraded, "packet loss above the budget of 0.1 %")
+}
+
+// TestOutages cuts a link without a budget for 6 s, in either direction. The result must not depend on
+// the reflector that answers first.
+func TestOutages(t *testing.T) {
+	for _, reflectors := range [][]netip.AddrPort{{reflector1}, {reflector1, reflector2}, {reflector2, reflector1}} {
+		for _, start := range []time.Duration{time.Minute, time.Minute + interval} {
+			for _, want := range []string{"10 % 0 %", "0 % 10 %"} {
+				w := newWorld(t, Budget{}, reflectors...)
+				direction := &w.lostOut
+				if want[0] == '0' {
+					direction = &w.lostIn
+				}
+				cut := func() Status {
+					*direction = func(int) bool { return true }
+					defer func() { *direction = nil }()
+					return w.run(6 * time.Second)
+				}
+				w.run(start)
+				s := cut()
+				w.expect(s, Down, "no reply")
+				during := Percent(s.Last1m.LossOut)
+				s = w.run(time.Second)
+				w.expect(s, OK, "")
+				if got := Percent(s.Last1m.LossOut) + " " + Percent(s.Last1m.LossIn); got != want || during != "10 %" {
+					t.Errorf("%v: found %s, then %s, want %s", reflectors, during, got, want)
+				}
+				cut()
+				w.expect(w.run(50*time.Second), Degraded, "was down several times")
+				w.expect(w.run(15*time.Second), OK, "")
+			}
+		}
+	}
+}
+
+func TestEachLossBudgetIsALimit(t *testing.T) {
+	for _, tc := range []struct {
+		percent float64
+		lost    int
+		want    State
+	}{{0, 0, OK}, {0, 1, Degraded}, {0.01, 1, Degraded}, {0.1, 1, OK}, {0.1, 2, Degraded}, {0.7, 7, OK}, {0.7, 8, Degraded}} {
+		w := newWorld(t, Budget{Loss: new(tc.percent / 100)}, reflector1)
+		w.lostOut = func(n int) bool { return n > 0 && n <= tc.lost }
+		if s := w.run(2 * time.Second); s.State != tc.want {
+			t.Errorf("%+v: found %s", tc, s.State)
+		}
+	}
+}
+
+// TestDeadMember needs no budget to find dead flows, and does not take random loss for them.
+func TestDeadMember(t *testing.T) {
+	for _, members := range []int{2, 4, 8} {
+		random := rand.New(rand.NewPCG(1, uint64(members)))
+		w := newWorld(t, Budget{}, reflector1, reflector2)
+		w.lostOut = func(int) bool { return random.IntN(members) == 0 }
+		w.expect(w.run(time.Minute), OK, "")
+		member := random.Perm(flows)
+		w.lostOut = func(n int) bool { return member[n%flows]%members == 0 }
+		w.expect(w.run(17*time.Second), Degraded, "a member of a bundle")
+		if s := w.run(time.Minute); math.Abs(s.Last1m.LossOut-1/float64(members)) > 0.01 || s.Last1m.LossIn != 0 {
+			t.Errorf("%d members: found %+v", members, s.Last1m)
+		}
+		w.lostOut = nil
+		w.expect(w.run(63*time.Second), OK, "")
+	}
 }
 
 // TestOutageWhileDegraded cuts a degraded link. It stays degraded until a minute has passed without a violation.
@@ -124,7 +184,7 @@ func TestNoReplyAtFirst(t *testing.T) {
 
 // TestNodeRestart restarts the only node at the far end, which is no fault of the link.
 func TestNodeRestart(t *testing.T) {
-	w := newWorld(t, Budget{}, reflector1)
+	w := newWorld(t, Budget{Loss: new(0.0)}, reflector1)
 	w.run(time.Minute)
 	w.dead[reflector1] = true
 	w.expect(w.run(5*time.Second), Down, "no reply")
@@ -135,7 +195,7 @@ func TestNodeRestart(t *testing.T) {
 
 // TestOtherReflector stops the reflector in use. The other one answers before the link is down.
 func TestOtherReflector(t *testing.T) {
-	w := newWorld(t, Budget{Loss: 0.001}, reflector1, reflector2)
+	w := newWorld(t, Budget{Loss: new(0.001)}, reflector1, reflector2)
 	w.run(time.Minute)
 	for _, dead := range []netip.AddrPort{reflector1, reflector2} {
 		clear(w.dead)
