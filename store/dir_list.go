@@ -32,11 +32,10 @@ func (d *directory) List(ctx context.Context, prefix, after string) iter.Seq2[Ob
 		if start != "" && checkKey(strings.TrimSuffix(start, "/")) != "" {
 			return // no file can have this prefix
 		}
-		if _, err := os.Stat(d.root); err != nil {
-			yield(Object{}, d.wrap("list", prefix, err))
-			return
-		}
-		if _, err := os.Stat(filepath.Join(d.root, start)); errors.Is(err, fs.ErrNotExist) {
+		if found, err := d.hasFolder(start); !found {
+			if err != nil {
+				yield(Object{}, d.wrap("list", prefix, err))
+			}
 			return
 		}
 		more, err := l.folder(start)
@@ -47,6 +46,19 @@ func (d *directory) List(ctx context.Context, prefix, after string) iter.Seq2[Ob
 			yield(Object{}, d.wrap("list", prefix, err))
 		}
 	}
+}
+
+// hasFolder reports whether a folder exists. It is an error if the root is missing, or if a symbolic link leads out of it.
+func (d *directory) hasFolder(key string) (bool, error) {
+	r, err := os.OpenRoot(d.root)
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = r.Close() }()
+	if _, err = r.Stat(filepath.Clean(key)); errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // checkLeft returns an error if a folder has no files after some vanished from it: they were probably not deleted, but the

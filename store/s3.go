@@ -122,14 +122,20 @@ func (p patient) RoundTrip(req *http.Request) (*http.Response, error) {
 // longLine is the round-trip time from which a connection uses BBR.
 const longLine = 5 * time.Millisecond
 
-// dial connects to a server. Over a long line it uses BBR if the kernel has it. Other algorithms take each lost packet
-// for congestion: with 1 % loss and 40 ms, a connection would reach only some Mbit/s.
+// dial connects to a server.
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	d := net.Dialer{Timeout: responseTimeout}
 	conn, err := d.DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
+	tune(conn)
+	return conn, nil
+}
+
+// tune makes a TCP connection over a long line use BBR if the kernel has it. Other algorithms take each lost packet for
+// congestion: with 1 % loss and 40 ms, a connection would reach only some Mbit/s.
+func tune(conn net.Conn) {
 	if raw, err := conn.(*net.TCPConn).SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) {
 			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
@@ -138,7 +144,6 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 			}
 		})
 	}
-	return conn, nil
 }
 
 // CheckBBR returns an error if connections of this process can't use BBR.

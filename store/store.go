@@ -28,7 +28,7 @@ var (
 	ErrClock       = errors.New("this node's clock differs too much from the store's")
 	ErrFull        = errors.New("the store is full")
 	ErrReadOnly    = errors.New("the store is read-only")
-	ErrUnavailable = errors.New("the proxy of the store reaches no server")
+	ErrUnavailable = errors.New("the proxy of the store reaches no server") // or another node is unreachable
 )
 
 // UnlistedError is the error of an object, or of all objects in a folder, that a listing leaves out.

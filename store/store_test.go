@@ -32,6 +32,10 @@ func TestDir(t *testing.T) {
 	storetest.Run(t, features, func(t *testing.T) store.Store { return openDir(t, t.TempDir()) })
 }
 
+func TestServedDir(t *testing.T) {
+	storetest.Run(t, features, func(t *testing.T) store.Store { return store.OpenServed(t, t.TempDir()) })
+}
+
 func TestS3(t *testing.T) {
 	server := storetest.StartServer(t)
 	storetest.Run(t, features, func(t *testing.T) store.Store { return server.Bucket(t, "") })
