@@ -97,6 +97,7 @@ const (
 	AlarmFileMissing          AlarmCode = "file-missing"
 	AlarmGossipFailing        AlarmCode = "gossip-failing"
 	AlarmAgentFailing         AlarmCode = "agent-failing"
+	AlarmStoresFailing        AlarmCode = "stores-failing"
 	AlarmAPIFailing           AlarmCode = "api-failing"
 	AlarmPanic                AlarmCode = "part-panicked"
 	AlarmTokenExpiring        AlarmCode = "token-expiring"

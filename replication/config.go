@@ -3,6 +3,7 @@ package replication
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -25,7 +26,10 @@ type Config struct {
 }
 
 // Node is a node that may copy datasets.
-type Node struct{ Name, Site string }
+type Node struct {
+	Name, Site string
+	Address    netip.AddrPort // on which it serves its directories; invalid if it has none
+}
 
 // Dataset is a set of objects that is copied to other stores.
 type Dataset struct {
@@ -61,21 +65,27 @@ type Settings struct {
 	// Shared reports that the nodes of all sites can use the directory.
 	Shared bool
 	S3     store.S3
+	// Servers are the nodes that serve the directory to the other nodes with the role replicate; nil if it is not served.
+	Servers []store.Peer
+
+	client *store.Client // nil unless this node reaches the directory through Servers
 }
 
-// Usable reports whether a node can reach the store.
+// Usable reports whether a node with the role replicate can reach the store.
 func (s Settings) Usable(node, site string) bool {
-	local := (s.Node == "" || s.Node == node) && (s.Site == "" || s.Site == site)
-	return s.Dir == "" || s.Shared || local
+	return s.local(node, site) || len(s.Servers) > 0
 }
 
 // Open opens the store.
 func (l Location) Open() (Place, error) {
 	var s store.Store
 	var err error
-	if l.Dir != "" {
+	switch {
+	case l.client != nil:
+		s, err = l.client.Open(l.Name, l.Dir, l.Servers)
+	case l.Dir != "":
 		s, err = store.OpenDir(l.Dir)
-	} else {
+	default:
 		s, err = store.OpenS3(l.S3)
 	}
 	if err != nil {

@@ -23,12 +23,14 @@ import (
 const sourceETag = "X-Amz-Meta-Pharos-Source-Etag"
 
 const (
-	workers      = 16       // objects that are copied at the same time
-	partsAtOnce  = 4        // of each large object
-	largestSmall = 4 << 20  // bytes of an object that is held in memory
-	largestPut   = 64 << 20 // bytes of an object that is sent with one request, if its checksum is known before
-	ownPartSize  = 16 << 20 // bytes of a part if the source has none
-	mostParts    = 10_000   // of a multipart upload
+	workers      = 16                                  // objects that are copied at the same time
+	farWorkers   = 128                                 // the same if each waits for a round trip to another node
+	tiny         = workers * largestSmall / farWorkers // bytes of an object of which farWorkers fit into memory
+	partsAtOnce  = 4                                   // of each large object
+	largestSmall = 4 << 20                             // bytes of an object that is held in memory
+	largestPut   = 64 << 20                            // bytes of an object that is sent with one request, if its checksum is known before
+	ownPartSize  = 16 << 20                            // bytes of a part if the source has none
+	mostParts    = 10_000                              // of a multipart upload
 )
 
 // copier copies objects from one place to another.
@@ -44,7 +46,8 @@ type copier struct {
 	progress *Progress
 	copied   atomic.Int64 // objects, including deletions
 
-	buffers sync.Pool // *[]byte for small objects; they grow
+	buffers sync.Pool     // *[]byte for small objects; they grow
+	large   chan struct{} // has an element for each running copy of an object that is not tiny
 
 	mu         sync.Mutex
 	unfinished map[string]store.Upload // of failed attempts, by the key in the store
@@ -53,7 +56,16 @@ type copier struct {
 func newCopier(from, to Place, plain bool, l *limiter, p *Progress) *copier {
 	c := &copier{from: from, to: to, plain: plain, limiter: l, progress: p, unfinished: map[string]store.Upload{}}
 	c.buffers.New = func() any { return new([]byte) }
+	c.large = make(chan struct{}, workers)
 	return c
+}
+
+// workers returns the number of objects that are handled at the same time.
+func (c *copier) workers() int {
+	if c.from.remote() || c.to.remote() {
+		return farWorkers
+	}
+	return workers
 }
 
 // settled is the age that a file must have when it is copied, because the resolution of its times is limited.
@@ -128,6 +140,10 @@ func inParts(o store.Object) bool {
 // that occurred later. growing is that of store.Range.
 func (c *copier) copy(ctx context.Context, source store.Object, condition string, growing bool) (store.Object, error) {
 	key, to := c.from.Prefix+source.Key, c.to.Prefix+source.Key
+	if source.Size > tiny {
+		c.large <- struct{}{} // the other copies end with ctx
+		defer func() { <-c.large }()
+	}
 	if inParts(source) {
 		return c.upload(ctx, key, to, condition, growing)
 	}
@@ -142,8 +158,11 @@ func (c *copier) copy(ctx context.Context, source store.Object, condition string
 	w := store.Write{Key: to, Size: o.Size, MD5: o.MD5(), If: condition}
 	w.Body = limited{body, ctx, c.limiter, &c.progress.DoneBytes}
 	if o.Size <= largestSmall {
-		buffer := c.buffers.Get().(*[]byte)
-		defer c.buffers.Put(buffer)
+		buffer := new([]byte)
+		if o.Size > tiny || c.workers() == workers { // else each of many workers could get a large buffer
+			buffer = c.buffers.Get().(*[]byte)
+			defer c.buffers.Put(buffer)
+		}
 		*buffer = slices.Grow((*buffer)[:0], int(o.Size))[:o.Size]
 		if err := c.fill(&w, *buffer); err != nil {
 			return store.Object{}, fmt.Errorf("read %s: %w", key, err)

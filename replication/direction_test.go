@@ -219,7 +219,7 @@ func TestRunResult(t *testing.T) {
 func TestOrderForSomeTargets(t *testing.T) {
 	b := newBench(t)
 	newFolders(t, b)
-	b.cfg.Nodes = []Node{{"a", "far"}, {"b", "near"}}
+	b.cfg.Nodes = []Node{{Name: "a", Site: "far"}, {Name: "b", Site: "near"}}
 	pause := func(o *Orders) { o.Paused = true }
 	synctest.Test(t, func(t *testing.T) {
 		all, stopAll := b.node(t, "a")

@@ -69,15 +69,22 @@ func newJob(cfg Config, d Dataset, target Location, log *slog.Logger) *job {
 // run runs the job until ctx ends.
 func (j *job) run(ctx context.Context) {
 	j.loadState()
-	for {
+	for logged := (time.Time{}); ; {
 		home, err := j.open(ctx, j.target)
 		if err = cmp.Or(j.dataset.trust.checkKey(), err); err == nil {
 			j.own(ctx, home)
 			return
 		}
 		j.report(func(s *State) { s.finish(err, time.Now()) })
-		j.log.Warn("can't replicate", "error", err)
-		if sleep(ctx, repeatOpen) != nil {
+		if time.Since(logged) >= repeatOpen {
+			logged = time.Now()
+			j.log.Warn("can't replicate", "error", err)
+		}
+		pause := repeatOpen
+		if errors.Is(err, store.ErrUnavailable) {
+			pause = time.Second // the node with the store may be starting, and a service may wait for the copy
+		}
+		if sleep(ctx, pause) != nil {
 			return
 		}
 	}

@@ -10,7 +10,7 @@ import (
 func TestAnnouncedOrder(t *testing.T) {
 	b, real := newBench(t), time.Now()
 	b.cfg.Datasets[0].Incremental = Every(time.Hour)
-	b.cfg.Nodes = []Node{{"a", "far"}, {"b", "far"}}
+	b.cfg.Nodes = []Node{{Name: "a", Site: "far"}, {Name: "b", Site: "far"}}
 	newFolders(t, b)
 	synctest.Test(t, func(t *testing.T) {
 		now(real)

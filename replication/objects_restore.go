@@ -94,7 +94,7 @@ func (d Dataset) openDestination(stores map[string]Settings, to string) (Place, 
 		locations = append(locations, Location{Name: name, Settings: settings})
 	}
 	for _, l := range locations {
-		if folder, inside := folderIn(l.Dir, path); inside {
+		if folder, inside := folderIn(l.Dir, path); inside && l.client == nil {
 			l.Prefix = folder
 			return l.Open()
 		}

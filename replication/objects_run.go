@@ -157,7 +157,7 @@ func (r *objectRun) each(ctx context.Context, list func(context.Context) iter.Se
 	}
 	defer waiting.close()
 	pool, poolCtx := supervise.WithContext(ctx)
-	pool.SetLimit(workers)
+	pool.SetLimit(r.workers())
 	var listing error
 	for p, err := range list(poolCtx) {
 		work := func() error { return handle(poolCtx, p) }
@@ -402,7 +402,7 @@ func (r *objectRun) apply(ctx context.Context) error {
 	r.progress.Objects.Add(int64(r.changes.count))
 	r.progress.Bytes.Add(r.changes.bytes)
 	pool, poolCtx := supervise.WithContext(ctx)
-	pool.SetLimit(workers)
+	pool.SetLimit(r.workers())
 	for p, err := range r.changes.all() {
 		if err != nil {
 			return errors.Join(err, pool.Wait())
@@ -465,7 +465,7 @@ func (r *objectRun) retry(ctx context.Context, comparisons bool) error {
 			return err
 		}
 		pool, poolCtx := supervise.WithContext(ctx)
-		pool.SetLimit(workers)
+		pool.SetLimit(r.workers())
 		for _, a := range failed {
 			pool.Go(func() error { return a.again(poolCtx) })
 		}

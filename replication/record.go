@@ -31,7 +31,12 @@ func (d Dataset) record(l Location, at store.Store) record {
 
 // boundTo returns the name of the store that is signed. Two names for the same bucket share one record.
 func (r record) boundTo() string {
-	place := func(l Location) [3]string { return [3]string{l.Dir, l.S3.Endpoint, l.S3.Bucket} }
+	place := func(l Location) [3]string {
+		if l.Dir != "" && !l.Shared { // the same path at another site is another store
+			return [3]string{l.Dir, l.Node, l.Site}
+		}
+		return [3]string{l.Dir, l.S3.Endpoint, l.S3.Bucket}
+	}
 	first := r.name
 	for _, own := range r.dataset.Stores() {
 		for _, other := range r.dataset.Stores() {

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -22,8 +23,9 @@ type Replicator struct {
 	// Clock dates the trash and the recovery points, and permits their expiry. It must not change once Run is called.
 	Clock recovery.Clock
 
-	log   *slog.Logger
-	trust *trust
+	log    *slog.Logger
+	trust  *trust
+	client *store.Client // for the directories of other nodes
 
 	mu      sync.Mutex // guards the fields below
 	cfg     Config
@@ -36,14 +38,15 @@ type Replicator struct {
 func New(cfg Config, cluster Cluster, log *slog.Logger) *Replicator {
 	r := &Replicator{log: log, jobs: map[string]*job{}, changed: make(chan struct{}, 1)}
 	r.trust = &trust{cluster: cluster, config: r.config, log: log}
-	r.cfg = cfg.withTrust(r.trust)
+	r.client = cfg.newClient(func() (ed25519.PrivateKey, error) { return cluster.Key, nil })
+	r.cfg = cfg.withTrust(r.trust).withClient(r.client)
 	return r
 }
 
 // Reconfigure replaces the settings. Jobs with changed settings start again.
 func (r *Replicator) Reconfigure(cfg Config) {
 	r.mu.Lock()
-	r.cfg = cfg.withTrust(r.trust)
+	r.cfg = cfg.withTrust(r.trust).withClient(r.client)
 	r.mu.Unlock()
 	select {
 	case r.changed <- struct{}{}:
@@ -59,6 +62,7 @@ func (r *Replicator) config() Config {
 
 // Run copies until ctx ends. It may be called again.
 func (r *Replicator) Run(ctx context.Context) error {
+	defer r.client.Close()
 	var upkeep supervise.WaitGroup // needs no lease
 	defer upkeep.Wait()
 	defer r.reconcile(ctx, Config{})

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/internal/node"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
@@ -35,10 +37,11 @@ func configFlag(cmd *cobra.Command, path *string) {
 
 // replicationConfig reads the configuration at path, or that of the running node if path is empty.
 func (a *app) replicationConfig(ctx context.Context, path string) (replication.Config, error) {
+	running := "" // the name of the node
 	if path == "" {
 		err := a.callNode(ctx, func(ctx context.Context, c *api.Client) error {
 			s, err := c.Status(ctx)
-			path = s.Node.Config
+			path, running = s.Node.Config, string(s.Node.Name)
 			return err
 		})
 		if err != nil {
@@ -49,7 +52,15 @@ func (a *app) replicationConfig(ctx context.Context, path string) (replication.C
 	if err != nil {
 		return replication.Config{}, err
 	}
-	return s.Replication, nil
+	cfg := s.Replication
+	key, err := node.LoadIdentity(s.KeyFile) // only the directories of other nodes need it
+	for _, n := range s.Nodes {              // the file may not name this node, and the same path is another store on each node
+		own := string(n.Name) == running || err == nil && n.PublicKey.Equal(key.Public())
+		if own && a.node == "" {
+			cfg.Node, cfg.Site, cfg.Active = string(n.Name), string(n.Site), n.Roles.Replicate
+		}
+	}
+	return cfg.WithKey(func() (ed25519.PrivateKey, error) { return key, err }), nil
 }
 
 // findDataset returns a dataset of the configuration at path, or of the running node if path is empty.

@@ -18,6 +18,7 @@ type Cluster struct {
 	KeysFile string // keys that encrypt gossip; if empty, the nodes do not communicate
 
 	StampPort uint16 // for UDP, to measure links
+	StorePort uint16 // for TCP, to serve directories
 }
 
 func (r *settingsReader) cluster(n *yamlNode) {
@@ -25,6 +26,7 @@ func (r *settingsReader) cluster(n *yamlNode) {
 	r.object(n, "cluster",
 		optional("name", r.name(&c.Cluster, "cluster")),
 		optional("port", integer(r.decoder, &s.Cluster.Port, 1, 65535)),
+		optional("store_port", integer(r.decoder, &s.Cluster.StorePort, 1, 65535)),
 		optional("stamp_port", integer(r.decoder, &s.Cluster.StampPort, 1, 65535)),
 		optional("keys_file", r.file(&s.Cluster.KeysFile)),
 		optional("rejoin_after", r.duration(&c.RejoinAfter, time.Second, 30*24*time.Hour)),

@@ -125,13 +125,15 @@ func (r *settingsReader) setReplication(root *yamlNode) {
 			c.Signers[string(n.Name)] = replication.Signer{Key: n.PublicKey, Replicates: n.Roles.Replicate}
 		}
 		if n.Roles.Replicate {
-			c.Nodes = append(c.Nodes, replication.Node{Name: string(n.Name), Site: string(n.Site)})
+			c.Nodes = append(c.Nodes, replication.Node{Name: string(n.Name), Site: string(n.Site), Address: n.StoreAddress()})
 		}
 	}
+	c.ServeDirectories()
+	r.validateStorePorts(root)
 	for _, d := range c.Datasets {
 		for _, t := range d.Targets {
 			if len(c.Eligible(d, t)) == 0 {
-				r.errorf(root.get("datasets").get(d.Name), "no node with the role replicate can use both %s and %s: see nodes.NAME.roles, stores.NAME.node and stores.NAME.site",
+				r.errorf(root.get("datasets").get(d.Name), "no node with the role replicate can use both %s and %s: see roles, address and public_key of the nodes, and node and site of the stores",
 					cmp.Or(d.Source.Name, "the source"), t.Name)
 			}
 		}

@@ -17,10 +17,14 @@ type Node struct {
 	Site      policy.SiteID
 	Address   netip.Addr        // invalid if not configured
 	Port      uint16            // for gossip
+	StorePort uint16            // for its directories
 	PublicKey ed25519.PublicKey // nil if not configured
 	Roles     Roles
 	Exposed   bool // a name server in a DMZ: other nodes accept no orders, moves or runs from it
 }
+
+// StoreAddress returns the address on which the node serves its directories.
+func (n Node) StoreAddress() netip.AddrPort { return netip.AddrPortFrom(n.Address, n.StorePort) }
 
 // Roles lists the parts that a node runs.
 type Roles struct {
@@ -54,6 +58,7 @@ func (r *settingsReader) nodesSection(n *yamlNode) {
 			required("site", r.siteRef(&m.Site)),
 			optional("address", r.address(&m.Address)),
 			optional("port", integer(r.decoder, &m.Port, 1, 65535)),
+			optional("store_port", integer(r.decoder, &m.StorePort, 1, 65535)),
 			optional("public_key", r.publicKey(&m.PublicKey)),
 			optional("roles", r.roles(&m.Roles)),
 			optional("exposed", r.boolean(&m.Exposed)),
@@ -92,7 +97,7 @@ func (r *settingsReader) validateNodeAddresses(root *yamlNode) {
 	seen := map[netip.AddrPort]position{}
 	for i := range r.s.Nodes {
 		m := &r.s.Nodes[i]
-		m.Port = cmp.Or(m.Port, r.s.Cluster.Port)
+		m.Port, m.StorePort = cmp.Or(m.Port, r.s.Cluster.Port), cmp.Or(m.StorePort, r.s.Cluster.StorePort)
 		v := root.get("nodes").get(string(m.Name))
 		here := netip.AddrPortFrom(m.Address, m.Port)
 		if first, twice := seen[here]; twice && m.Address.IsValid() {

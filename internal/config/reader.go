@@ -47,7 +47,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.serviceNodes = make(map[string]*yamlNode)
 	r.zoneSet = make(map[string]bool)
 	r.s.Replication.Stores = make(map[string]replication.Settings)
-	r.s.Cluster = Cluster{Port: defaultClusterPort, StampPort: link.DefaultPort}
+	r.s.Cluster = Cluster{Port: defaultClusterPort, StampPort: link.DefaultPort, StorePort: defaultStorePort}
 	r.s.Alarms = alert.Config{HeartbeatEvery: defaultHeartbeat}
 	r.s.Audit = Audit{Keep: defaultAuditKeep, Most: defaultAuditMost}
 	r.s.Policy = &policy.Config{

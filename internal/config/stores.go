@@ -1,6 +1,7 @@
 package config
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -9,6 +10,8 @@ import (
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/store"
 )
+
+const defaultStorePort = 7948
 
 // storesSection reads the buckets and directories of datasets.
 func (r *settingsReader) storesSection(n *yamlNode) {
@@ -36,6 +39,23 @@ func (r *settingsReader) storesSection(n *yamlNode) {
 		r.s.Replication.Stores[name] = s
 		r.storeNames = append(r.storeNames, name)
 	})
+}
+
+// validateStorePorts rejects a node that would serve its directories on a port that a node of its host uses.
+func (r *settingsReader) validateStorePorts(root *yamlNode) {
+	used := map[netip.AddrPort]policy.NodeID{}
+	for _, n := range r.s.Nodes {
+		used[netip.AddrPortFrom(n.Address, n.Port)] = n.Name
+	}
+	for _, n := range r.s.Nodes {
+		if len(r.s.Replication.Served(string(n.Name)).Stores) == 0 {
+			continue
+		}
+		if other, taken := used[n.StoreAddress()]; taken {
+			r.errorf(root.get("nodes").get(string(n.Name)), "would serve its directories on %s, which node %s uses: set another store_port", n.StoreAddress(), other)
+		}
+		used[n.StoreAddress()] = n.Name
+	}
 }
 
 // nodeRef reads the name of a configured node.

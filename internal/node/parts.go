@@ -83,6 +83,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.bgpPart, // after DNS, because routes are withdrawn before DNS stops
 		n.agentPart,
 		n.observePart,
+		n.storesPart,
 		n.replicatePart,
 		n.handoverPart,
 		n.databasesPart,

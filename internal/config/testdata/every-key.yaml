@@ -3,7 +3,7 @@ include: nothing-*.yaml
 node: {name: edge-a1, data_dir: /var/lib/pharos, key_file: a1.key, roles: [dns, probe, replicate, plan]}
 mode: observe
 observe: {compare: [10.1.0.53]}
-cluster: {name: prod, port: 7946, stamp_port: 862, keys_file: gossip.keys, rejoin_after: 30m, cold_start: wait, vote_ttl: 3s, observers: 2, drills: true}
+cluster: {name: prod, port: 7946, stamp_port: 862, store_port: 7948, keys_file: gossip.keys, rejoin_after: 30m, cold_start: wait, vote_ttl: 3s, observers: 2, drills: true}
 sites:
   city-a:
     metro: city
@@ -13,7 +13,7 @@ sites:
   city-b: {metro: city}
   remote: {metro: far}
 nodes:
-  edge-a1: {site: city-a, address: 10.1.0.5, port: 7947, public_key: "ed25519:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", roles: [dns, probe, replicate, plan]}
+  edge-a1: {site: city-a, address: 10.1.0.5, port: 7947, store_port: 7949, public_key: "ed25519:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", roles: [dns, probe, replicate, plan]}
   edge-b1: {site: city-b, address: 10.2.0.5, roles: [dns, probe, bgp, replicate, plan]}
   edge-r1: {site: remote, address: 10.9.0.5, roles: [dns, probe, replicate, plan]}
   ns1: {site: city-a, address: 192.0.2.53, exposed: true}
