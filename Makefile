@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-recovery soak-replication soak-plans soak-promotion soak-recovery clean
+.PHONY: run build shop shop-program soak-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery clean
 
 run: build
 	./bin/pharos demo
@@ -159,6 +159,10 @@ bench-replication: bench-setup
 	$(GO) run ./integration/bench -objects 100000 -unchanged replication
 	$(GO) run ./integration/bench -objects 100000 -size 100 files
 	$(GO) run ./integration/bench -objects 1000000 -size 100 files
+
+# 20,000 files of 10 KB and one of 1 GiB to the folder of another node over 40 ms, beside rsync over SSH. As root; needs 9 GB.
+bench-folders: bench-setup
+	$(GO) run ./integration/bench -rounds 3 folders
 
 # Backups and restores of an image of 1 GiB beside restic.
 bench-recovery: bench-setup

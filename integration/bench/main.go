@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|recovery|viewers|databases
+const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|folders|recovery|viewers|databases
 
   dns     server CPU a query and p99 latency of knotd, nsd, gdnsd and pharos
   rate-limit  CPU a query below the rate limit, beside pharos without it and knotd with mod-rrl (as root)
@@ -22,6 +22,7 @@ const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replicatio
   reload  the answer times beside a reload alone
   replication  time, CPU and memory of copies beside rclone, on two servers of versitygw and of MinIO
   files   the same of copies from one directory to another, with all files in one folder
+  folders  time of a copy to the folder of another node over 40 ms, beside rsync over SSH (as root)
   recovery  time, CPU and memory of backups and restores of an image beside restic, on versitygw
   viewers  CPU and answer times of a node with 1,000 services, without and with 50 viewers of its dashboard (as root)
   databases  CPU and memory of a node without databases and with ten (as root)
@@ -41,6 +42,7 @@ type options struct {
 	objects   int
 	unchanged bool
 	size      int64
+	large     int64
 	dir       string
 }
 
@@ -58,8 +60,9 @@ func main() {
 	flag.IntVar(&o.records, "records", 1_000_000, "zones: records of the large zone")
 	flag.IntVar(&o.zones, "zones", 10_000, "zones: number of small zones")
 	flag.BoolVar(&o.trace, "trace", false, "zones, reload: tell from a trace of the scheduler (perf, root) what of the worst answer was spent behind other programs")
-	flag.IntVar(&o.objects, "objects", 20_000, "replication, files: number of objects")
-	flag.Int64Var(&o.size, "size", 10_000, "replication, files: bytes of an object; recovery: of the image")
+	flag.IntVar(&o.objects, "objects", 20_000, "replication, files, folders: number of objects")
+	flag.Int64Var(&o.size, "size", 10_000, "replication, files, folders: bytes of an object; recovery: of the image")
+	flag.Int64Var(&o.large, "large", 1<<30, "folders: bytes of the large file")
 	flag.BoolVar(&o.unchanged, "unchanged", false, "replication: only compare unchanged objects, most of which are hard links")
 	flag.StringVar(&o.dir, "dir", "", "replication, files, recovery: folder for the data (default: that of temporary files)")
 	only := flag.String("only", "", "take only these servers, comma-separated")
@@ -99,6 +102,10 @@ func main() {
 		benchReplication(ctx, o)
 	case "files":
 		benchFiles(ctx, o)
+	case "folders":
+		benchFolders(ctx, o)
+	case "emulate": // a process of benchFolders
+		check(emulate(ctx))
 	case "recovery":
 		benchRecovery(ctx, o)
 	case "viewers":
