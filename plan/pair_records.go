@@ -45,6 +45,12 @@ func (r *Runner) Holds(ctx context.Context, database string) bool {
 	})
 }
 
+// Redirects reports whether a run has begun to move the data of a service, and has not changed its answer yet.
+func (r *Runner) Redirects(ctx context.Context, service policy.ServiceID) bool {
+	runs, _ := r.Runs(ctx) // fails only while the node stops
+	return slices.ContainsFunc(runs, func(run Run) bool { return run.holds() && slices.Contains(run.Services, service) })
+}
+
 // Recorded returns the site of the member of a database that was promoted last, or "", and the sites
 // whose members are not its replicas yet.
 func (r *Runner) Recorded(ctx context.Context, database string) (primary policy.SiteID, replaced []policy.SiteID) {

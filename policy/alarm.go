@@ -146,6 +146,7 @@ const (
 	AlarmCopyLate       AlarmCode = "replication-late"
 	AlarmCopyAtRisk     AlarmCode = "replication-at-risk"
 	AlarmCopyUnverified AlarmCode = "replication-unverified"
+	AlarmCopyConflicts  AlarmCode = "replication-conflicts"
 	AlarmForeignWrites  AlarmCode = "replication-foreign-writes"
 	AlarmLogGap         AlarmCode = "replication-log-gap"
 	AlarmLogRetained    AlarmCode = "replication-log-retained"

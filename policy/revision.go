@@ -3,6 +3,7 @@ package policy
 import (
 	"maps"
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -50,6 +51,24 @@ type Member struct {
 	Site   SiteID // to count answers per site; "" for an address that belongs to no endpoint
 	Weight uint32
 	Addrs  []netip.Addr
+}
+
+// SoleSite returns the site of all addresses that are answered for some names, or "" if there is no such site.
+func (r *Revision) SoleSite(names []string) SiteID {
+	var sites []SiteID
+	for _, name := range names {
+		if a := r.Answers[name]; a != nil && !a.Fail {
+			for _, c := range a.Choices {
+				for _, m := range slices.Concat(c.A, c.AAAA) {
+					sites = append(sites, m.Site)
+				}
+			}
+		}
+	}
+	if sites = slices.Compact(sites); len(sites) != 1 {
+		return ""
+	}
+	return sites[0]
 }
 
 // Next returns the revision after r. It has the changed answers, by name, and all other answers of

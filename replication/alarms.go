@@ -28,7 +28,22 @@ func Alarms(all, own []Status, now time.Time) []policy.AlarmStatus {
 		add(s, "replication-foreign", s.foreignAlarm())
 		add(s, "replication", s.copyAlarm(now))
 	}
+	alarmed := map[string]bool{}
+	for _, s := range all {
+		if s.Conflicts != nil && !alarmed[s.Dataset] { // several targets list those of the source
+			alarmed[s.Dataset] = true
+			list = append(list, s.conflictAlarm())
+		}
+	}
 	return list
+}
+
+func (s Status) conflictAlarm() policy.AlarmStatus {
+	return policy.AlarmStatus{
+		Code: policy.AlarmCopyConflicts, Severity: policy.Warning, Shared: true, Stage: 1, Cause: "replication-conflicts/" + s.Dataset,
+		Title:  fmt.Sprintf("files of %s were changed at two sites", s.Dataset),
+		Detail: "the site that serves has won, and the other versions are kept", Command: "pharos replication status " + s.Dataset,
+	}
 }
 
 // copyAlarm returns the alarm about the copy itself, without a code if there is none.
@@ -85,11 +100,15 @@ func (s Status) foreignAlarm() policy.AlarmStatus {
 	if s.Foreign == nil {
 		return policy.AlarmStatus{}
 	}
-	return policy.AlarmStatus{
+	a := policy.AlarmStatus{
 		Code: policy.AlarmForeignWrites, Stage: 1, Command: s.ReverseCommand(),
 		Title:  fmt.Sprintf("another program wrote to the copy of %s in %s (objects kept: %d)", s.Dataset, s.Target, s.Foreign.Count),
 		Detail: "if the application uses that store now, make it the source",
 	}
+	if s.Service != "" {
+		a.Command, a.Detail = "", fmt.Sprintf("%s is served at %s, so these objects are not copied", s.Service, s.SourceSite)
+	}
+	return a
 }
 
 // slotAlarm returns the alarm about log that a server retains because it is not stored, or the zero

@@ -42,6 +42,8 @@ type copier struct {
 	reversed bool
 	// restores reports that it copies back. The objects then get no copyMark.
 	restores bool
+	// versions is the name of the source if copies get a versionHeader; else empty.
+	versions string
 	limiter  *limiter
 	progress *Progress
 	copied   atomic.Int64 // objects, including deletions
@@ -202,6 +204,15 @@ func (c *copier) header(to string, o store.Object, sum []byte) map[string]string
 	maps.Copy(header, o.Header)
 	delete(header, sourceETag)
 	delete(header, copyMark)
+	delete(header, versionHeader)
+	if key := strings.TrimPrefix(to, c.to.Prefix); c.versions != "" {
+		if v := versionOf(c.versions, key, o); v.store != "" {
+			header[versionHeader] = v.String()
+		}
+		if original := o.Header[sourceETag]; original != "" && marked(key, o) { // the copy of a copy meets the original later
+			header[sourceETag] = original
+		}
+	}
 	if !c.plain || o.MD5() == nil {
 		header[sourceETag] = o.ETag
 	}

@@ -186,12 +186,8 @@ func (j *job) own(ctx context.Context, home target) {
 func (j *job) copyWithLease(ctx context.Context, home target) {
 	ctx, release := context.WithCancel(ctx)
 	defer release()
-	delay := time.Duration(0)
-	if j.dataset.Source.Site != "" && j.dataset.Source.Site != j.cfg.Site {
-		delay = priorityDelay
-	}
 	lease := store.NewLease(store.Lease{
-		Records: j.dataset.record(j.target, home.Store), Owner: j.cfg.Node, Delay: delay,
+		Records: j.dataset.record(j.target, home.Store), Owner: j.cfg.Node, Delay: j.delay,
 		State: func() json.RawMessage {
 			j.mu.Lock()
 			defer j.mu.Unlock()
@@ -218,6 +214,16 @@ func (j *job) copyWithLease(ctx context.Context, home target) {
 			release()
 		}
 	})
+}
+
+// delay returns store.Lease.Delay: the nodes at the site of the current source have priority.
+func (j *job) delay() time.Duration {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if from, _, _ := j.ends(j.orders.Direction); from.Site != "" && from.Site != j.cfg.Site {
+		return priorityDelay
+	}
+	return 0
 }
 
 // seen takes the state of another owner, and the orders of operators.
@@ -293,6 +299,9 @@ func (j *job) status() Status {
 	s.setDirection(j.orders.Direction)
 	from, to, _ := j.ends(s.Direction)                        // a run reports the error
 	s.Source, s.Target = cmp.Or(from.Name, from.Dir), to.Name // a path may be in no store
+	if j.dataset.Service != "" {
+		s.Service, s.SourceSite, s.Awaited = j.dataset.Service, from.Site, j.dataset.awaited(s.State, from.Name)
+	}
 	if j.orders.Paused && s.Condition != Copying {
 		s.Condition, s.Next = Paused, time.Time{}
 	}

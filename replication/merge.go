@@ -68,10 +68,18 @@ type pair struct {
 	key            string
 	source, target store.Object
 	compared       bool // the contents, because the listings show no difference. Only a full run finds such a fault
+	conflict       bool // both sides have changed, and the target is kept as a conflict
 }
 
 func newPair(source, target store.Object) pair {
 	return pair{key: cmp.Or(source.Key, target.Key), source: source, target: target}
+}
+
+func (p pair) reversed() pair { return newPair(p.target, p.source) }
+
+// outOfDate reports whether an error means that an object has changed since it was listed.
+func outOfDate(err error) bool {
+	return errors.Is(err, store.ErrChanged) || errors.Is(err, store.ErrNotFound)
 }
 
 func (p pair) missing() bool { return p.target.Key == "" }

@@ -22,6 +22,11 @@ type ObjectState struct {
 	// Foreign are objects that another program created or changed at the target later; nil if there are none.
 	Foreign *Kept         `json:"foreign,omitempty"`
 	History TargetHistory `json:"history,omitzero"`
+	// Conflicts are the versions that lost against the serving site, as "* STORE/KEY"; nil if there are none.
+	Conflicts *Kept `json:"conflicts,omitempty"`
+	// Collected has a time for each store that the application uses, or may still use. Both stores of the last complete run
+	// have the files that were written there before. It is nil unless the dataset follows a service.
+	Collected map[string]time.Time `json:"collected,omitempty"`
 }
 
 // mostFailures is the number of failures in a row after which an owner that can't read the source leaves the lease to others.
@@ -54,7 +59,11 @@ func (m objectMethod) run(ctx context.Context, j *job, req request, p *Progress)
 			}
 			r.protect(s, p.Started)
 		})
-		err = r.do(ctx)
+		if r.collector != nil {
+			err = r.doWithCollector(ctx)
+		} else {
+			err = r.do(ctx)
+		}
 	}
 	update := func(s *State) {
 		if r.full {
@@ -91,8 +100,10 @@ func (r *objectRun) connect(ctx context.Context, j *job) error {
 		return err
 	}
 	r.to, r.plain = written.Place, written.features.PlainETags
-	r.features, err = written.currentFeatures(ctx)
-	return err
+	if r.features, err = written.currentFeatures(ctx); err != nil || j.dataset.Service == "" {
+		return err
+	}
+	return r.startCollector(ctx, j, from)
 }
 
 func (objectMethod) restorable(context.Context, string, func(error)) (Restorable, error) {

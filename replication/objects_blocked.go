@@ -45,6 +45,11 @@ func (r *objectRun) duringRestore(ctx context.Context) (*BlockedError, error) {
 	return nil, nil
 }
 
+// tooMany reports whether some changes among all objects exceed max_change.
+func (r *objectRun) tooMany(some, all int64) bool {
+	return all >= countedFrom && float64(some) > r.dataset.MaxChange*float64(all)
+}
+
 // blockReason returns the reason not to apply the changes, or nil.
 func (r *objectRun) blockReason() *BlockedError {
 	b := r.pending()
@@ -52,17 +57,14 @@ func (r *objectRun) blockReason() *BlockedError {
 	if r.remainder.Accepted {
 		count, found.Differing = count-r.differing.Load(), 0
 	}
-	tooMany := func(some, all int64) bool {
-		return all >= countedFrom && float64(some) > r.dataset.MaxChange*float64(all)
-	}
 	switch {
 	case r.accept:
 		return nil
 	case r.sources == 0 && r.targets > 0:
 		b.Reason = "source is empty, nothing deleted"
-	case tooMany(count, int64(r.targets)):
+	case r.tooMany(count, int64(r.targets)):
 		b.Reason = fmt.Sprintf("%d of %d objects would be overwritten or deleted, more than max_change %.0f%%", count, r.targets, 100*r.dataset.MaxChange)
-	case tooMany(found.Differing, found.Compared): // a part of a full run finds only some of the damage
+	case r.tooMany(found.Differing, found.Compared): // a part of a full run finds only some of the damage
 		b.Reason = fmt.Sprintf("the contents of %d of %d compared objects differ, more than max_change %.0f%%", found.Differing, found.Compared, 100*r.dataset.MaxChange)
 	default:
 		return nil

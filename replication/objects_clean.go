@@ -17,6 +17,12 @@ const trashTime = "20060102T150405Z"
 
 func trashPrefix(dataset string) string { return store.Folder + "trash/" + dataset + "/" }
 
+// trashFolder returns the folder for the objects that are overwritten or deleted now.
+func (r *objectRun) trashFolder() string {
+	date, _ := r.clock.Now()
+	return trashPrefix(r.dataset.Name) + date.UTC().Format(trashTime) + "/"
+}
+
 // clean removes data at the target that is no longer needed, and returns the error of the run or its own. A run that
 // failed for single objects, or because the target is full, must not keep the rest from being removed. This is safe: the
 // trash never has the only current version of an object, because the target keeps the former version until the new
@@ -38,7 +44,7 @@ func (r *objectRun) clean(ctx context.Context, err error) error {
 // abortUploads removes interrupted uploads, except for the newest of each object, which the next run continues.
 // It removes none while another program writes to the target: they can't be distinguished from the uploads of that program.
 func (r *objectRun) abortUploads(ctx context.Context) error {
-	if r.foreign != nil {
+	if r.foreign != nil || r.collector.targetInUse() {
 		return nil
 	}
 	uploads, err := r.to.Store.Uploads(ctx, r.to.Prefix)

@@ -21,6 +21,12 @@ func mark(key, etag string) string {
 	return fmt.Sprintf("%x", md5.Sum([]byte(etag+" "+key)))
 }
 
+// marked reports whether an object with its header has a valid copyMark. key is relative to its place.
+func marked(key string, o store.Object) bool {
+	m := o.Header[copyMark]
+	return o.Hashed() && (m == mark(key, o.ETag) || m == mark(key, ""))
+}
+
 // TargetHistory has the times that a run needs to classify the objects without a copyMark.
 type TargetHistory struct {
 	Store string `json:"store"`
@@ -47,7 +53,15 @@ func newHistory(name string, d Direction, start time.Time) TargetHistory {
 // show no difference: they compare a file with its copy only by size and time.
 func (r *objectRun) recent(p pair) bool {
 	checked := r.history.Checked
-	return !p.source.Hashed() && !checked.IsZero() && !p.target.Modified.Before(checked)
+	return !p.source.Hashed() && (!checked.IsZero() && !p.target.Modified.Before(checked) || r.collector.mayBeAhead(p))
+}
+
+// classify returns the relation of a pair, and whether its target is foreign.
+func (r *objectRun) classify(ctx context.Context, p pair) (rel relation, foreign bool, err error) {
+	if rel, err = r.relate(ctx, p); err == nil && rel == unrelated {
+		foreign, err = r.isForeign(ctx, p)
+	}
+	return rel, foreign, err
 }
 
 // isForeign reports whether the target of a pair has content that another program wrote, and that the source never had.
@@ -63,7 +77,7 @@ func (r *objectRun) isForeign(ctx context.Context, p pair) (bool, error) {
 		if err == nil && now.ETag != p.target.ETag {
 			err = store.ErrChanged
 		}
-		if m := now.Header[copyMark]; err != nil || m == mark(p.key, now.ETag) || m == mark(p.key, "") {
+		if err != nil || marked(p.key, now) {
 			return false, err
 		}
 	}

@@ -2,11 +2,8 @@ package replication
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
-
-	"github.com/scloudstack/pharos/store"
 )
 
 // clockError is the possible error of Object.Modified.
@@ -28,7 +25,11 @@ func (r *objectRun) protect(s *State, start time.Time) {
 	if r.direction.Since.IsZero() {
 		return
 	}
-	r.reversed, r.first = true, s.CompleteTo.IsZero() && s.KeepBefore.IsZero()
+	if r.reversed = true; r.collector != nil { // it knows the changes of the former source
+		r.collector.first, r.collector.resumed = s.CompleteTo.IsZero(), s.CompleteTo.IsZero() || !s.Troubled.IsZero()
+		return
+	}
+	r.first = s.CompleteTo.IsZero() && s.KeepBefore.IsZero()
 	if r.first {
 		s.KeepBefore = start.Add(clockError)
 	}
@@ -54,7 +55,7 @@ func (r *objectRun) predates(p pair) bool {
 
 // examined reports whether an earlier run has found that the target of a pair is a copy.
 func (r *objectRun) examined(p pair) bool {
-	return r.history.Adopted && !r.predates(p) && p.target.Modified.Before(r.history.Checked)
+	return r.history.Adopted && !r.predates(p) && !r.collector.mayBeAhead(p) && !r.collector.targetInUse() && p.target.Modified.Before(r.history.Checked)
 }
 
 // keep notes for the operator that the target of a pair is neither overwritten nor deleted. If the operator has ordered
@@ -105,18 +106,31 @@ func (r *objectRun) handleExtra(ctx context.Context, p pair) error {
 	if r.predates(p) {
 		return r.keep(p)
 	}
-	foreign, err := r.isForeign(ctx, p)
+	rel, foreign, err := r.classify(ctx, p)
 	switch {
-	case errors.Is(err, store.ErrChanged), errors.Is(err, store.ErrNotFound):
+	case outOfDate(err):
 		return nil // the next run lists the change
 	case err != nil:
 		return r.fail(ctx, p.key, attempt{err: err, compares: true, again: func(ctx context.Context) error { return r.handleExtra(ctx, p) }})
+	case rel == newer:
+		return r.takeBack(ctx, p)
 	case foreign:
 		return r.keep(p)
 	case r.dataset.Deletes:
 		return r.changes.add(p)
 	}
 	return nil
+}
+
+// handleMissing copies an object that only the source has, unless it was deleted at a former source. Its error ends the run.
+func (r *objectRun) handleMissing(ctx context.Context, p pair) error {
+	switch rel, err := r.relate(ctx, p); {
+	case err != nil && !outOfDate(err):
+		return r.fail(ctx, p.key, attempt{err: err, compares: true, again: func(ctx context.Context) error { return r.handleMissing(ctx, p) }})
+	case rel == newer:
+		return r.takeBack(ctx, p)
+	}
+	return r.try(ctx, p, r.copying(p))
 }
 
 // warning returns the remark about a complete run, or "".
@@ -128,6 +142,8 @@ func (r *objectRun) warning() string {
 		return fmt.Sprintf("kept changes of the former source: %d", r.kept.Count)
 	case r.kept != nil:
 		return fmt.Sprintf("kept objects that the target had before the first run: %d", r.kept.Count)
+	case r.lost != nil:
+		return fmt.Sprintf("kept versions that lost a conflict: %d", r.lost.Count)
 	case r.sources == 0:
 		return "source is empty" // perhaps its folder is misspelled
 	}
@@ -144,6 +160,9 @@ func (r *objectRun) finishKept(s *State, err error, start time.Time) {
 	}
 	if err != nil {
 		return
+	}
+	if r.collector != nil {
+		s.Conflicts, s.Collected = r.lost, r.collector.known()
 	}
 	if r.kept == nil {
 		s.KeepBefore = time.Time{}

@@ -29,8 +29,10 @@ type objectRun struct {
 	written    string // name of the store that is written to in this direction
 	record     record // in that store
 	history    TargetHistory
-	first      bool      // the first run after a change of the direction
-	keepBefore time.Time // see State.KeepBefore
+	first      bool       // the first run after a change of the direction
+	keepBefore time.Time  // see State.KeepBefore
+	collector  *collector // nil unless the dataset follows a service
+	lost       *Kept      // see State.Conflicts
 
 	sources, targets int  // objects in the listings
 	partial          bool // the listings lack objects, so nothing may be deleted
@@ -111,8 +113,12 @@ func (r *objectRun) transfer(ctx context.Context) (*BlockedError, error) {
 	}
 	r.scanned = true
 	r.replaceUnreadable()
-	date, _ := r.clock.Now()
-	r.trash = trashPrefix(r.dataset.Name) + date.UTC().Format(trashTime) + "/"
+	r.trash = r.trashFolder()
+	if r.collector != nil {
+		if err := r.collect(ctx); err != nil {
+			return nil, err
+		}
+	}
 	if r.partial {
 		r.changes.dropDeletes()
 	}
@@ -243,16 +249,19 @@ func (r *objectRun) scan(ctx context.Context) iter.Seq2[pair, error] {
 // handle copies a new object, or notes another change. Its error ends the run.
 func (r *objectRun) handle(ctx context.Context, p pair) error {
 	if p.missing() {
-		return r.try(ctx, p, r.copying(p))
+		return r.handleMissing(ctx, p)
 	}
 	if p.extra() {
 		return r.handleExtra(ctx, p)
 	}
 	d, err := r.compare(ctx, p)
-	foreign := false
+	rel, foreign := unrelated, false
 	if mayDiffer := d != equal || r.verifies(p.key) || r.recent(p); err == nil && mayDiffer {
-		if foreign, err = r.isForeign(ctx, p); foreign {
+		switch rel, foreign, err = r.classify(ctx, p); {
+		case foreign, rel == newer, rel == concurrent:
 			d = different
+		case rel == identical && d == different:
+			d = equal
 		}
 	}
 	if p.compared = err == nil && d == equal && r.verifies(p.key) && !r.postpone(p.key, 0); p.compared {
@@ -267,7 +276,7 @@ func (r *objectRun) handle(ctx context.Context, p pair) error {
 	case errors.Is(err, errDamagedSource):
 		failed.again = nil
 		return r.fail(ctx, p.key, failed)
-	case errors.Is(err, store.ErrChanged), errors.Is(err, store.ErrNotFound):
+	case outOfDate(err):
 		d = equal // when it was listed; the next run copies the change
 	case err != nil:
 		return r.fail(ctx, p.key, failed)
@@ -282,7 +291,10 @@ func (r *objectRun) handle(ctx context.Context, p pair) error {
 	if d == equal {
 		return nil
 	}
-	if foreign || r.predates(p) {
+	if rel == newer {
+		return r.takeBack(ctx, p)
+	}
+	if p.conflict = rel == concurrent; foreign || r.predates(p) {
 		return r.keep(p)
 	}
 	if p.compared {
@@ -353,7 +365,7 @@ func (r *objectRun) unverify(key string, err error) {
 // try copies an object. Its error ends the run.
 func (r *objectRun) try(ctx context.Context, p pair, copyObject func(ctx context.Context) error) error {
 	err := copyObject(ctx)
-	if errors.Is(err, store.ErrChanged) || errors.Is(err, store.ErrNotFound) {
+	if outOfDate(err) {
 		err = r.arrived(ctx, p.key, err)
 	}
 	if err == nil {
@@ -419,10 +431,10 @@ func (r *objectRun) apply(ctx context.Context) error {
 func (r *objectRun) replace(p pair, unreadable bool) func(ctx context.Context) error {
 	former := p.target
 	former.Key = r.to.Prefix + p.key
-	saved, copyObject := r.features.Versioning, r.copying(p)
+	saved, copyObject := r.features.Versioning && !p.conflict, r.copying(p)
 	return func(ctx context.Context) error {
 		if !saved { // a second time it could replace the former object in the trash by its successor
-			err := r.to.Store.Copy(ctx, former, r.trash+p.key)
+			err := r.to.Store.Copy(ctx, former, r.formerKey(p))
 			if err != nil && !unreadable {
 				return err
 			}

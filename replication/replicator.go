@@ -27,16 +27,17 @@ type Replicator struct {
 	trust  *trust
 	client *store.Client // for the directories of other nodes
 
-	mu      sync.Mutex // guards the fields below
-	cfg     Config
-	jobs    map[string]*job // by dataset and target
-	slots   map[string]dblog.Slot
-	changed chan struct{}
+	mu        sync.Mutex // guards the fields below
+	cfg       Config
+	jobs      map[string]*job // by dataset and target
+	slots     map[string]dblog.Slot
+	followers map[string]*follower // by dataset
+	changed   chan struct{}
 }
 
 // New returns a replicator that does nothing until Run.
 func New(cfg Config, cluster Cluster, log *slog.Logger) *Replicator {
-	r := &Replicator{log: log, jobs: map[string]*job{}, changed: make(chan struct{}, 1)}
+	r := &Replicator{log: log, jobs: map[string]*job{}, followers: map[string]*follower{}, changed: make(chan struct{}, 1)}
 	r.trust = &trust{cluster: cluster, config: r.config, log: log}
 	r.client = cfg.newClient(func() (ed25519.PrivateKey, error) { return cluster.Key, nil })
 	r.cfg = cfg.withTrust(r.trust).withClient(r.client)
@@ -79,11 +80,15 @@ func (r *Replicator) Run(ctx context.Context) error {
 	}
 	r.checkBandwidth()
 	for {
-		r.reconcile(ctx, r.config())
+		cfg := r.config()
+		r.reconcile(ctx, cfg)
+		stopFollowing := start(ctx, func(ctx context.Context) { r.followServices(ctx, cfg) })
 		select {
 		case <-ctx.Done():
-			return nil
 		case <-r.changed:
+		}
+		if stopFollowing(); ctx.Err() != nil {
+			return nil
 		}
 	}
 }

@@ -26,8 +26,8 @@ type spool struct {
 
 // entry is a pair in a spool.
 type entry struct {
-	Source, Target store.Object
-	Compared       bool
+	Source, Target     store.Object
+	Compared, Conflict bool
 }
 
 func newSpool(dir string) (*spool, error) {
@@ -46,7 +46,7 @@ func (s *spool) add(p pair) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.count++
-	if err := s.encoder.Encode(entry{p.source, p.target, p.compared}); err != nil {
+	if err := s.encoder.Encode(entry{p.source, p.target, p.compared, p.conflict}); err != nil {
 		return fmt.Errorf("file for pending changes: %w", err)
 	}
 	return nil
@@ -65,7 +65,7 @@ func (s *spool) all() iter.Seq2[pair, error] {
 				err = d.Decode(&e)
 			}
 			p := newPair(e.Source, e.Target)
-			p.compared = e.Compared
+			p.compared, p.conflict = e.Compared, e.Conflict
 			if err == io.EOF || !yield(p, err) || err != nil {
 				return
 			}

@@ -17,6 +17,9 @@ var ErrUnknown = errors.New("unknown dataset")
 // ErrElsewhere is the error of an order on a node that cannot copy the dataset.
 var ErrElsewhere = errors.New("this node cannot copy it")
 
+// ErrFollows is the error of a change of the direction that the service of the dataset would take back.
+var ErrFollows = errors.New("follows the service")
+
 // ErrPartial is the error of an order that only some of the ordered copies got.
 var ErrPartial = errors.New("partially applied")
 
@@ -127,7 +130,7 @@ const brief = 3
 func (s Status) Brief() Status {
 	s.Pending, s.Failed, s.Unverified = s.Pending[:min(brief, len(s.Pending))], s.Failed.brief(), s.Unverified.brief()
 	s.Remainder = nil
-	s.Kept, s.Foreign = s.Kept.brief(), s.Foreign.brief()
+	s.Kept, s.Foreign, s.Conflicts = s.Kept.brief(), s.Foreign.brief(), s.Conflicts.brief()
 	return s
 }
 
@@ -154,10 +157,11 @@ func (s *State) setDirection(to Direction) {
 	if !to.newer(s.Direction) {
 		return
 	}
-	history := s.History
-	if s.begin(to); history.Store != to.Source {
-		s.History = history
+	before := s.ObjectState
+	if s.begin(to); before.History.Store != to.Source {
+		s.History = before.History
 	}
+	s.Conflicts, s.Collected = before.Conflicts, before.Collected
 }
 
 func (s *State) begin(d Direction) { *s = State{Condition: Waiting, Direction: d, Done: s.Done} }
@@ -170,7 +174,7 @@ type Orders struct {
 	Next   uint64 `json:"next,omitempty"`
 	Full   bool   `json:"full,omitempty"`
 	Accept bool   `json:"accept,omitempty"` // apply the changes that block the dataset, once
-	// Discard also overwrites and deletes the objects in State.Kept and State.Foreign, once.
+	// Discard also overwrites and deletes the objects in State.Kept, State.Foreign and State.Conflicts, once.
 	Discard bool `json:"discard,omitempty"`
 	// Direction is also stored beside the lease in all other stores of the dataset.
 	Direction Direction `json:"direction,omitzero"`
@@ -185,6 +189,11 @@ type Status struct {
 	Goal    time.Duration `json:"rpo_goal_ns,omitempty"` // 0 if there is none
 	Owner   string        `json:"owner,omitempty"`       // node; empty if there is none
 	Read    time.Time     `json:"read,omitzero"`         // when the owner published the state
+	// Service is the service whose site is the source, and SourceSite that site. Both are empty for other datasets.
+	Service    string `json:"service,omitempty"`
+	SourceSite string `json:"source_site,omitempty"`
+	// Awaited are the exceptions from CompleteTo: files that were written at former sources.
+	Awaited []Awaited `json:"awaited,omitempty"`
 	// Keys are the nodes with a key for recovery points; nil if the dataset has none.
 	Keys []KeyHolder `json:"keys,omitempty"`
 	// Slot is the replication slot of a database; nil if its engine has none, or if this node has not checked it.

@@ -25,6 +25,10 @@ type Cluster struct {
 	Entries func(context.Context) ([]policy.Entry, error)
 	// Store stores an entry, and an audit record with its reason.
 	Store func(context.Context, policy.Entry) error
+	// Serving returns the site of a service. Moving reports whether a run of a plan is about to move the service: the run
+	// changes the direction before the answer.
+	Serving func(ctx context.Context, service string) Serving
+	Moving  func(ctx context.Context, service string) bool
 }
 
 // Signer is a node whose control records are accepted.

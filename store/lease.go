@@ -55,9 +55,9 @@ type Records interface {
 type Lease struct {
 	Records Records
 	Owner   string // this node. Two processes must not use the same name
-	// Delay is added to the time after which this node takes over, so that others come first. Nodes without a delay have
+	// Delay returns what is added to the time after which this node takes over, so that others come first. Nodes without a delay have
 	// priority: the others leave the lease to them.
-	Delay time.Duration
+	Delay func() time.Duration
 	// State returns the state of the task, which is stored with each renewal.
 	State func() json.RawMessage
 	// Seen is called with each record that was read or written, or with the error of the store.
@@ -108,7 +108,7 @@ func (l *Lease) acquire(ctx context.Context) bool {
 				if l.write(ctx, next) == nil {
 					return true
 				}
-			} else if l.now.Yields && l.Delay == 0 && l.now.Successor == "" {
+			} else if l.now.Yields && l.Delay() == 0 && l.now.Successor == "" {
 				l.ask(ctx)
 			}
 		}
@@ -128,9 +128,9 @@ func (l *Lease) ask(ctx context.Context) {
 // patience returns how long this node waits for another owner.
 func (l *Lease) patience() time.Duration {
 	if l.now.Owner == "" {
-		return l.Delay
+		return l.Delay()
 	}
-	return leaseExpire + l.Delay
+	return leaseExpire + l.Delay()
 }
 
 // pause waits, and returns false when ctx ends.
@@ -161,7 +161,7 @@ func (l *Lease) hold(ctx context.Context, work func(ctx context.Context)) {
 		if errors.Is(err, ErrChanged) || errors.Is(err, ErrUntrusted) {
 			break // another node took over, or may have
 		}
-		yields = err == nil && l.Delay > 0 && l.now.Successor != ""
+		yields = err == nil && l.Delay() > 0 && l.now.Successor != ""
 		if err == nil && !expiry.Reset(leaseStop-time.Since(l.renewed)) {
 			break // too late: work is being stopped
 		}
@@ -213,7 +213,7 @@ func (l *Lease) read(ctx context.Context) error {
 
 func (l *Lease) write(ctx context.Context, next LeaseRecord) error {
 	next.Owner, next.State = l.Owner, l.State()
-	next.Renewal, next.Renewed, next.Yields = rand.Text(), time.Now(), l.Delay > 0
+	next.Renewal, next.Renewed, next.Yields = rand.Text(), time.Now(), l.Delay() > 0
 	sent := time.Now()
 	stored, err := l.Records.Write(ctx, next, l.stored)
 	if err == nil {

@@ -81,7 +81,7 @@ func (o *owners) list() []string {
 func (o *owners) node(t *testing.T, s store.Store, name string, delay time.Duration, seen func(store.LeaseRecord, error)) (*store.Lease, func()) {
 	t.Helper()
 	l := store.NewLease(store.Lease{
-		Records: leaseFile(s), Owner: name, Delay: delay, Seen: seen,
+		Records: leaseFile(s), Owner: name, Delay: func() time.Duration { return delay }, Seen: seen,
 		State: func() json.RawMessage { return json.RawMessage(`"of ` + name + `"`) },
 	})
 	ctx, cancel := context.WithCancel(t.Context())

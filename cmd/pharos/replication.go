@@ -147,7 +147,8 @@ func (a *app) replicationRunCmd() *cobra.Command {
 
 Objects that another program wrote to a target are kept, also with --accept.
 'pharos replication status DATASET' lists them. --discard gives them up, once:
-they are overwritten or deleted like copies, and go to the trash.
+they are overwritten or deleted like copies, and go to the trash. So do the
+versions that lost a conflict in a dataset that follows a service.
 --accept and --discard need the role approve.
 
 Exit codes: 0 everything was copied to the ordered targets · 1 failed or blocked.`,
@@ -185,6 +186,9 @@ func (a *app) dryRun(ctx context.Context, name, target string) error {
 	}
 	_, err = a.compareCopies(ctx, d, target, false, func(p *page, to string, f differences) {
 		p.linef("Dry run: %s to copy, %d to overwrite, %d %s. Nothing was changed.", words.Count(f.counts["+"], "object"), f.counts["*"], f.counts["-"], deleted)
+		if d.Service != "" {
+			p.linef("A run copies changes that %s made at a former site in the other direction instead.", d.Service)
+		}
 		if f.counts["*"]+f.counts["-"] > 0 {
 			p.linef("Of these objects, a run keeps those that another program wrote to the target.")
 			p.linef("If the dataset is blocked although these changes are intended: pharos replication run %s%s --accept", name, to)

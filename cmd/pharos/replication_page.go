@@ -32,7 +32,7 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 		}
 		state := cs(cmp.Or(conditionStyles[s.Condition], yellow), string(s.Condition))
 		t.add(c(s.Dataset), c(cmp.Or(s.Source, "-")), c(s.Target), state, rpo(s, now), c(goal), c(complete), c(due), c(backlog(s)))
-		if s.Foreign != nil {
+		if s.Foreign != nil && s.Service == "" {
 			next = s.ReverseCommand()
 		}
 		if s.Condition == replication.Blocked && (s.Untrusted || s.Overwrites+s.Deletes > 0 && next == "") {
@@ -40,6 +40,9 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 		}
 	}
 	p.table(t)
+	for _, f := range replication.Followed(all) {
+		p.linef("%s follows %s: %s", f.Dataset, f.Service, f.Text(func(t time.Time) string { return clockTime(now, t) }))
+	}
 	p.recoveryKeys(all)
 	for _, s := range all {
 		if s.Slot != nil && s.Slot.Unlimited {
@@ -85,7 +88,11 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 		p.linef("  %s created (-) or changed (*) at %s by another program:", words.Count(s.Foreign.Count, "object"), s.Target)
 		p.samples(s.Foreign.First, s.Foreign.Count)
 	}
-	if s.Kept != nil || s.Foreign != nil {
+	if s.Conflicts != nil {
+		p.linef("  %s that lost against the site that serves:", words.Count(s.Conflicts.Count, "version"))
+		p.samples(s.Conflicts.First, s.Conflicts.Count)
+	}
+	if s.Kept != nil || s.Foreign != nil || s.Conflicts != nil {
 		p.linef("  They are kept. To give them up for the data of %s: pharos replication run %s --to %s --discard", s.Source, s.Dataset, s.Target)
 	}
 	if len(s.Pending) > 0 {

@@ -20,6 +20,7 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 	used := map[string]string{} // dataset by target store and folder
 	r.eachNamed(n, "dataset", func(name string, v *yamlNode) {
 		d := replication.Dataset{Name: name, MaxChange: defaultMaxChange, Trash: defaultTrash, Service: r.serviceThatNeeds(name)}
+		d.Deletes = d.Service != "" // otherwise each move of the service would bring deleted files back
 		r.object(v, "datasets.NAME",
 			required("from", func(v *yamlNode) { r.origin(v, &d) }),
 			required("to", func(v *yamlNode) {

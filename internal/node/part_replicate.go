@@ -20,7 +20,12 @@ import (
 // replicatePart copies datasets, if this node has the role replicate. Nodes without it only show the state that the
 // others report.
 func (n *Node) replicatePart(b *builder) (part, error) {
-	r := replication.New(b.settings.Replication, replication.Cluster{Key: n.identity.key, Entries: n.directionEntries, Store: n.storeDirection}, n.log.With("part", "replicate"))
+	r := replication.New(b.settings.Replication, replication.Cluster{
+		Key: n.identity.key, Entries: n.directionEntries, Store: n.storeDirection, Serving: n.serving,
+		Moving: func(ctx context.Context, service string) bool {
+			return n.plans.Redirects(ctx, policy.ServiceID(service))
+		},
+	}, n.log.With("part", "replicate"))
 	r.Clock = func() (time.Time, bool) { return n.loop.Clock.Date(clock()) }
 	n.replicator = r
 	p := part{
@@ -54,6 +59,19 @@ func (n *Node) directionEntries(ctx context.Context) ([]policy.Entry, error) {
 	return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindDirection) })
 }
 
+// serving returns the site whose addresses this node answers for a service.
+func (n *Node) serving(ctx context.Context, service string) replication.Serving {
+	services := n.state().running.settings.Policy.Services
+	i := slices.IndexFunc(services, func(s policy.Service) bool { return string(s.ID) == service })
+	if i < 0 {
+		return replication.Serving{}
+	}
+	serving, _ := queryState(ctx, n.loop, func(s *decide.State, _ time.Time) replication.Serving { // fails only while the node stops
+		return replication.Serving{Site: string(s.Revision().SoleSite(services[i].Names)), Current: s.MakesMoves()}
+	})
+	return serving
+}
+
 // storeDirection stores an entry together with its audit record.
 func (n *Node) storeDirection(ctx context.Context, e policy.Entry) error {
 	e, err := queryState(ctx, n.loop, func(s *decide.State, now time.Time) policy.Entry { return s.Stamp(e, now) })
@@ -63,7 +81,8 @@ func (n *Node) storeDirection(ctx context.Context, e policy.Entry) error {
 	return err
 }
 
-// directionNotices returns the last change of the direction of each dataset.
+// directionNotices returns the last change of the direction of each dataset. That of a dataset in needs is part of the
+// move of its service.
 func (n *Node) directionNotices(ctx context.Context) []notify.Notice {
 	datasets := n.state().running.settings.Replication.Datasets
 	if len(datasets) == 0 {
@@ -73,7 +92,7 @@ func (n *Node) directionNotices(ctx context.Context) []notify.Notice {
 	directions := replication.Directions(entries)
 	var list []notify.Notice
 	for _, d := range datasets {
-		if now, changed := directions[d.Name]; changed {
+		if now, changed := directions[d.Name]; changed && d.Service == "" {
 			list = append(list, notify.Notice{
 				Code: policy.AlarmCopyReversed, Cause: "direction/" + d.Name, Title: now.Text(d.Name), Command: "pharos replication status " + d.Name,
 				Since: now.Since, Learned: replication.Learned(entries, d.Name),
@@ -155,7 +174,7 @@ func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.Repli
 	switch {
 	case errors.Is(err, replication.ErrUnknown):
 		return api.ErrNotFound.Errorf("%w", err)
-	case errors.Is(err, replication.ErrPartial), errors.Is(err, replication.ErrElsewhere), errors.Is(err, replication.ErrNotRenewed):
+	case errors.Is(err, replication.ErrPartial), errors.Is(err, replication.ErrElsewhere), errors.Is(err, replication.ErrNotRenewed), errors.Is(err, replication.ErrFollows):
 		err = api.ErrConflict.Errorf("%w", err)
 	}
 	if err != nil && !errors.Is(err, replication.ErrPartial) {
@@ -184,7 +203,10 @@ func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.Repli
 func (n *Node) orderReplication(ctx context.Context, dataset string, o api.ReplicationOrder) error {
 	switch o.Action {
 	case "reverse":
-		_, err := n.replicator.SetSource(ctx, dataset, o.Source)
+		err := n.replicator.CheckSource(ctx, dataset, o.Source)
+		if err == nil {
+			_, err = n.replicator.SetSource(ctx, dataset, o.Source)
+		}
 		return err
 	case "renew":
 		return n.replicator.Renew(ctx, dataset)

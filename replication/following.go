@@ -1,0 +1,76 @@
+package replication
+
+import (
+	"slices"
+	"time"
+)
+
+// Awaited is a former source whose last files a copy may lack.
+type Awaited struct {
+	Store string `json:"store"`
+	Site  string `json:"site"`
+	// After is the time from which files that were written to the store may be missing; zero if it was never copied.
+	After time.Time `json:"after,omitzero"`
+}
+
+// awaited returns Status.Awaited.
+func (d Dataset) awaited(s State, source string) []Awaited {
+	var list []Awaited
+	for _, l := range d.Stores() {
+		if after, used := s.Collected[l.Name]; used && l.Name != source {
+			list = append(list, Awaited{l.Name, l.Site, after})
+		}
+	}
+	return list
+}
+
+// Following is the state of a dataset that follows a service.
+type Following struct {
+	Dataset, Service string
+	Site             string // of the source
+	Moved            bool   // the direction was changed
+	// Awaited are the former sources that no run reaches, with the earliest time of all copies.
+	Awaited []Awaited
+}
+
+// Followed returns the datasets that follow a service, from the states of all copies.
+func Followed(all []Status) []Following {
+	var list []Following
+	for _, first := range all {
+		if first.Service == "" || slices.ContainsFunc(list, func(f Following) bool { return f.Dataset == first.Dataset }) {
+			continue
+		}
+		copies := slices.DeleteFunc(slices.Clone(all), func(s Status) bool { return s.Dataset != first.Dataset })
+		now := slices.MaxFunc(copies, func(a, b Status) int { return a.Direction.Since.Compare(b.Direction.Since) })
+		f := Following{Dataset: now.Dataset, Service: now.Service, Site: now.SourceSite, Moved: !now.Direction.Since.IsZero()}
+		for _, a := range now.Awaited {
+			reached := false
+			for _, s := range copies {
+				if after, used := s.Collected[a.Store]; used && after.Before(a.After) {
+					a.After = after
+				}
+				reached = reached || s.Target == a.Store && !now.Direction.newer(s.Direction) && !s.CompleteTo.IsZero() && s.Troubled.IsZero()
+			}
+			if !reached {
+				f.Awaited = append(f.Awaited, a)
+			}
+		}
+		list = append(list, f)
+	}
+	return list
+}
+
+// Text describes the state without the name of the dataset. clock formats a time.
+func (f Following) Text(clock func(time.Time) string) string {
+	text := "copied from " + f.Site
+	if f.Moved {
+		text = "now " + text
+	}
+	for _, a := range f.Awaited {
+		if text += "; files written at " + a.Site; !a.After.IsZero() {
+			text += " after " + clock(a.After)
+		}
+		text += " follow when it returns"
+	}
+	return text
+}
