@@ -264,10 +264,11 @@ soak-sim:
 soak-model:
 	PHAROS_SOAK=1 $(TEST) -timeout 0 -count=1 -v -run TestModel ./promotion
 
-# BFD for 10 minutes beside DNS at its full rate, with all processors busy; a reload of each key; a routing daemon on the host.
+# BFD for 10 minutes beside DNS at its full rate, with all processors busy; a reload of each key; a routing daemon on the host;
+# restarts in turn; a site that is down.
 soak-bgp:
 	PHAROS_BFD_LOAD=10m $(TEST) -run TestBFDUnderLoad -timeout 0 -count=1 -v ./integration/bgp
-	PHAROS_SOAK=1 $(TEST) -run 'TestReload|TestRoutingDaemon' -count=1 ./integration/bgp
+	PHAROS_SOAK=1 $(TEST) -run 'TestReload|TestRoutingDaemon|TestRestartsInTurn|TestSiteDownByRequirement' -count=1 ./integration/bgp
 
 # The dashboard with 1,000 services.
 soak-dashboard: build

@@ -74,9 +74,10 @@ type Requirement struct {
 
 // Node is an instance of pharos serve.
 type Node struct {
-	ID     NodeID
-	Site   SiteID
-	Probes bool // has the probe role, which makes its site a voting site
+	ID        NodeID
+	Site      SiteID
+	Probes    bool // has the probe role, which makes its site a voting site
+	Announces bool // announces the VIPs of its site: it has the role bgp, and the mode is not observe
 	// Exposed is set for a name server in a DMZ. It follows the decisions of the other nodes, and
 	// none of them depends on it.
 	Exposed bool

@@ -193,7 +193,8 @@ type EndpointStatus struct {
 	InSet   bool           `json:"in_set"`
 	Percent int            `json:"percent,omitempty"` // percentage of the full weight during a ramp; 0 without a ramp
 	Targets []TargetStatus `json:"targets"`
-	AnyUp   bool           `json:"any_up,omitempty"` // one healthy target is enough
+	AnyUp   bool           `json:"any_up,omitempty"`   // one healthy target is enough
+	NoRoute string         `json:"no_route,omitempty"` // why its VIP has no route; "" if it has one, or has several sites
 	// BySite has the state of a shared address at each of its Sites; nil if it has a single site.
 	BySite []EndpointSiteStatus `json:"by_site,omitempty"`
 }
@@ -204,7 +205,8 @@ type EndpointSiteStatus struct {
 	Health  HealthState    `json:"health"`
 	Since   time.Time      `json:"since,omitzero"`
 	Targets []TargetStatus `json:"targets"`
-	AnyUp   bool           `json:"any_up,omitempty"` // one healthy target is enough
+	AnyUp   bool           `json:"any_up,omitempty"`   // one healthy target is enough
+	NoRoute string         `json:"no_route,omitempty"` // why the site has no route to its VIP
 }
 
 // At returns the state of the endpoint at one of its sites.
@@ -214,7 +216,7 @@ func (e EndpointStatus) At(site SiteID) EndpointSiteStatus {
 			return at
 		}
 	}
-	return EndpointSiteStatus{Site: site, Health: e.Health, Since: e.Since, Targets: e.Targets, AnyUp: e.AnyUp}
+	return EndpointSiteStatus{Site: site, Health: e.Health, Since: e.Since, Targets: e.Targets, AnyUp: e.AnyUp, NoRoute: e.NoRoute}
 }
 
 // NameStatus is the current answer of a name.

@@ -103,7 +103,9 @@ func (c *clients) run(name string) {
 		}
 		var err error
 		if time.Now().After(expires) {
-			address, expires, err = resolve(name, "10.2.0.5")
+			if address, expires, err = resolve(name, "10.2.0.5"); err != nil { // like a resolver, ask the next server
+				address, expires, err = resolve(name, "10.1.0.5")
+			}
 		}
 		if err == nil {
 			err = request(address)

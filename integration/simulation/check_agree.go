@@ -189,7 +189,7 @@ func (c *checker) end() {
 }
 
 // compareRoutes compares the routes of each node with its DNS answer: an address that clients receive must have one, with
-// normal attributes if its load balancer works.
+// normal attributes if its load balancer and its uplink work.
 func (c *checker) compareRoutes() {
 	for _, n := range c.w.nodes {
 		if _, override := c.ordered(n); override || !slices.Contains(c.answerSites(n), n.site) {
@@ -198,6 +198,9 @@ func (c *checker) compareRoutes() {
 		check, want := decide.LocalCheck{Health: policy.Up}, policy.RouteAnnounced
 		if b := balancerOf(n.site); c.w.truth.refuses[b] || c.w.truth.silent[b] {
 			check.Health, want = policy.Down, policy.RouteLowPreference
+		}
+		if _, requires := c.w.top.targets[uplinkOf(n.site)]; requires && c.w.truth.silent[uplinkOf(n.site)] {
+			want = policy.RouteLowPreference
 		}
 		for _, v := range n.revision.VIPs {
 			if state, why := decide.Route(v, []*decide.LocalCheck{&check}); state != want {

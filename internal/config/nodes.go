@@ -68,7 +68,7 @@ func (r *settingsReader) nodesSection(n *yamlNode) {
 			m.Roles = Roles{DNS: true}
 		}
 		r.s.Nodes = append(r.s.Nodes, m)
-		r.s.Policy.Nodes = append(r.s.Policy.Nodes, policy.Node{ID: m.Name, Site: m.Site, Probes: m.Roles.Probe, Exposed: m.Exposed})
+		r.s.Policy.Nodes = append(r.s.Policy.Nodes, policy.Node{ID: m.Name, Site: m.Site, Probes: m.Roles.Probe, Announces: m.Roles.BGP && !r.s.Observe, Exposed: m.Exposed})
 	})
 	if len(r.s.Nodes) == 0 && n.kind == mapping {
 		r.errorf(n, "is empty: expected at least one node")

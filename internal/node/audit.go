@@ -147,7 +147,7 @@ func (l *loop) checkChain(list []policy.Entry) {
 // auditKinds are the kinds of audit records: those of decide.Change, of orders and loads, and of
 // the audit itself.
 var auditKinds = []string{
-	"alarm", "audit chain", "audit retention", "configuration", "drain", notify.AuditKind, "node", "order", "order set aside", "override", "plan", "replication", "service", "target", "vote", "zone",
+	"alarm", "audit chain", "audit retention", "configuration", "drain", notify.AuditKind, "node", "order", "order set aside", "override", "plan", "replication", "route", "service", "target", "vote", "zone",
 }
 
 // checkAuditQuery rejects an unknown kind or node, because an empty list would look as if nothing

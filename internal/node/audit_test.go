@@ -22,7 +22,7 @@ func TestUnknownAuditQuery(t *testing.T) {
 		{api.AuditQuery{Kind: "order", Node: "edge-a"}, ""},
 		{api.AuditQuery{Kind: "plan", Node: "old"}, ""},
 		{api.AuditQuery{Kind: "foo"}, `no kind "foo" in the audit: expected one of alarm, audit chain, audit retention, configuration, `},
-		{api.AuditQuery{Kind: "plans"}, "plan, replication, service"},
+		{api.AuditQuery{Kind: "plans"}, "plan, replication, route"},
 		{api.AuditQuery{Node: "nope"}, `no node "nope" in the audit: expected one of edge-a, edge-b, old`},
 	} {
 		err := checkAuditQuery(all, nodes, tt.q)

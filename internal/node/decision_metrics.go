@@ -22,6 +22,7 @@ var (
 	descNodeAge     = desc("cluster_node_vote_age_seconds", "Age of the node's last vote; absent if there is none.", "node", "site")
 	descNodeDiffers = desc("cluster_node_differs", "1 if a reachable node has other answers, another configuration or other zones than this one.", "node", "what")
 	descDenied      = desc("entries_denied_total", "Entries of other nodes that were rejected because their author lacks the role or has exceeded its quota.")
+	descNoRoute     = desc("endpoint_route_missing", "1 while an endpoint is down at a site because its VIP has no route; absent otherwise.", "service", "endpoint", "site")
 	descHeld        = desc("waiting_for_peers", "1 while this node waits for its peers and does not answer steered names.")
 	descQuorum      = desc("cluster_quorum", "1 while there is a quorum of voting sites.")
 	descMargin      = desc("cluster_margin", "Number of voting sites that can fail before the quorum is lost; below 0 if it is lost.")
@@ -43,9 +44,22 @@ func (n *Node) decisionMetrics(out scrape) {
 	if denied, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) uint64 { return l.Replica.Denied() }); err == nil {
 		out.counter(descDenied, denied)
 	}
+	routeMetrics(out, decision)
 	for _, t := range targets(decision) {
 		if t.Health != policy.Unknown {
 			out.gauge(descTarget, boolValue(t.Health == policy.Up), string(t.Target), t.Label)
+		}
+	}
+}
+
+func routeMetrics(out scrape, d policy.Status) {
+	for _, s := range d.Services {
+		for _, e := range s.Endpoints {
+			for _, site := range e.Sites {
+				if e.At(site).NoRoute != "" {
+					out.gauge(descNoRoute, 1, string(s.Service), string(e.Endpoint), string(site))
+				}
+			}
 		}
 	}
 }

@@ -69,7 +69,12 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 	a.prober = probe.New(probe.Config{}, a.count, log, nil)
 	a.useChecks(b.settings.BGP.VIPs)
 	n.announcer = a
-	p.run, p.stopWithin, p.capabilities = a.run, bgpStopWithin, []cap.Value{cap.NET_ADMIN} // to add VIPs to the host
+	voter := &routeVoter{node: n, announcer: a, log: log}
+	p.run, p.handOver = voter.run, voter.handOver
+	if len(speaker.Peers) > 0 { // without their passwords, no route is worth waiting for
+		p.warmUp = voter.warmUp
+	}
+	p.stopWithin, p.capabilities = bgpStopWithin, []cap.Value{cap.NET_ADMIN} // to add VIPs to the host
 	p.follow = func(r *policy.Revision, _ *deployment) { a.follow(r.VIPs, time.Now()) }
 	p.apply = func(s *config.Settings) error {
 		speaker, missing := speakerConfig(s)

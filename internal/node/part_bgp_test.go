@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
@@ -91,5 +92,22 @@ func TestChangedLocalCheckKeepsTheRoute(t *testing.T) {
 		expect("after the reload", tc.want)
 		results()
 		expect("with results", tc.finally)
+	}
+}
+
+// TestRoutesSettle checks that a route counts only after routeSettle, also when it returns, and that
+// its end counts at once.
+func TestRoutesSettle(t *testing.T) {
+	vip := []netip.Addr{netip.MustParseAddr("203.0.113.10")}
+	var ages routeAges
+	now := time.Now()
+	for i, step := range []struct {
+		routes []netip.Addr
+		want   int
+	}{{vip, 0}, {vip, 0}, {vip, 1}, {nil, 0}, {vip, 0}, {vip, 0}, {vip, 1}} {
+		now = now.Add(routeSettle / 2)
+		if got := ages.settled(step.routes, now); len(got) != step.want {
+			t.Errorf("step %d: found %v, expected %d routes", i, got, step.want)
+		}
 	}
 }

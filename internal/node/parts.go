@@ -24,6 +24,12 @@ type part struct {
 	run func(ctx context.Context) error
 	// ready is closed once the next part may start; nil if it may start at once.
 	ready <-chan struct{}
+	// warmUp returns once the part works, or after a limit. The node is ready only after that, but
+	// later parts start without it.
+	warmUp func(ctx context.Context)
+	// handOver passes the work of the part to other nodes before a clean stop, within a limit. All
+	// parts still run.
+	handOver func(ctx context.Context)
 	// stopWithin limits how long the node waits for run to end; 0 if run always ends.
 	stopWithin time.Duration
 	// capabilities lists those that the process keeps for this part, beside CAP_NET_BIND_SERVICE.
@@ -166,6 +172,11 @@ func (n *Node) runParts(ctx context.Context) error {
 			break
 		}
 	}
+	for _, r := range running {
+		if r.warmUp != nil && err == nil {
+			r.warmUp(ctx)
+		}
+	}
 	if err == nil && ctx.Err() == nil {
 		n.open()
 		select {
@@ -174,14 +185,24 @@ func (n *Node) runParts(ctx context.Context) error {
 		}
 	}
 	n.stopping()
-	var hanging error
-	for _, r := range slices.Backward(running) {
-		hanging = errors.Join(hanging, r.stop())
-	}
+	hanging := stopParts(context.WithoutCancel(ctx), running, err == nil)
 	if err == nil && len(failed) > 0 {
 		err = <-failed
 	}
 	return errors.Join(err, hanging)
+}
+
+// stopParts stops parts in the opposite order, and returns an error for each that did not stop.
+func stopParts(ctx context.Context, running []runningPart, clean bool) (hanging error) {
+	for _, r := range running {
+		if r.handOver != nil && clean {
+			r.handOver(ctx)
+		}
+	}
+	for _, r := range slices.Backward(running) {
+		hanging = errors.Join(hanging, r.stop())
+	}
+	return hanging
 }
 
 // startPart runs a part until it is stopped, also after ctx has ended. Its error goes to failed.

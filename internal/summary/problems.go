@@ -53,7 +53,7 @@ func (v *view) failedSites() map[policy.SiteID]siteFailure {
 					continue
 				}
 				all++
-				if c.State == Down {
+				if c.State == Down && !c.noRoute {
 					down, reason, since = down+1, c.Reason, latest(since, c.Since)
 				}
 			}

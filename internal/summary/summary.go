@@ -232,6 +232,7 @@ type Cell struct {
 
 	healthy bool                // also if it is drained or lost
 	failed  bool                // health checks say so, also if it is drained or lost
+	noRoute bool                // it is down only because its VIP has no route
 	drain   *policy.DrainStatus // nil if it is not drained
 }
 

@@ -222,6 +222,9 @@ func (v *view) cell(s *policy.ServiceStatus, ep *policy.EndpointStatus, site pol
 		t := decisiveTarget(at)
 		health, c.Own, c.Since, c.Reason = localHealth(t), true, cmp.Or(t.OwnSince, at.Since), cmp.Or(t.Reason, c.Reason)
 	}
+	if at.NoRoute != "" && localHealth(decisiveTarget(at)) != policy.Down { // a failed check says more
+		health, c.Own, c.Since, c.Reason, c.noRoute = policy.Down, false, at.Since, at.NoRoute, true
+	}
 	if health == policy.Unknown && v.allFail {
 		health = policy.Down
 	}

@@ -2,6 +2,7 @@ package decide
 
 import (
 	"bufio"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -17,12 +19,16 @@ import (
 // TestClusterTranscripts runs the transcripts of clusters under testdata/cluster. They have the
 // configuration lines of TestTranscripts, and these commands:
 //
-//	node NAME SITE [noprobe]        instead of self
+//	node NAME SITE [noprobe] [bgp]  instead of self
 //	set votettl|observers|rejoin_after|cold_start VALUE
 //	start [NODE...] · restart NODE · kill NODE...   the disk is kept; the first start does not wait for peers
 //	empty NODE                      deletes the data directory
 //	cut A B · deaf A B (A receives nothing from B) · mend [A B]   nodes or sites; alone A: cut from all
 //	fail TARGET|* [how] [NODE...] · heal TARGET|* [NODE...]
+//	routed NODE [VIP...]            the node has routes to exactly these VIPs
+//	stopping NODE · handover NODE · routes NODE
+//	quiet · verbose                 hide or show the changes
+//	endpoints NODE                  the health of each endpoint
 //	clock NODE DURATION
 //	+DURATION                       time passes, with checks and votes every second
 //	at NODE ORDER · dry NODE ORDER · status NODE · explain NODE NAME · answers
@@ -110,7 +116,7 @@ func (s *tale) members(words []string) []*member {
 func (s *tale) command(f []string) {
 	switch f[0] {
 	case "node":
-		s.cfg.Nodes = append(s.cfg.Nodes, policy.Node{ID: policy.NodeID(f[1]), Site: policy.SiteID(f[2]), Probes: !slices.Contains(f, "noprobe")})
+		s.cfg.Nodes = append(s.cfg.Nodes, policy.Node{ID: policy.NodeID(f[1]), Site: policy.SiteID(f[2]), Probes: !slices.Contains(f, "noprobe"), Announces: slices.Contains(f, "bgp")})
 		return
 	case "set":
 		s.setting(f[1:])
@@ -129,6 +135,10 @@ func (s *tale) command(f []string) {
 		s.network(f)
 	case "fail", "heal":
 		s.damage(f)
+	case "routed", "stopping", "handover", "routes", "endpoints":
+		s.routing(f[0], s.members(f[1:2])[0], f[2:])
+	case "quiet", "verbose":
+		s.m.quiet = f[0] == "quiet"
 	case "clock":
 		s.m.skew[policy.NodeID(f[1])] = s.duration(f[2])
 	case "at", "dry":
@@ -152,6 +162,34 @@ func (s *tale) command(f []string) {
 			s.t.Fatalf("unknown command %q", f[0])
 		}
 		s.m.pass(s.duration(f[0][1:]))
+	}
+}
+
+func (s *tale) routing(command string, n *member, vips []string) {
+	switch command {
+	case "routed":
+		s.m.step(n, Routed(words.Each(vips, netip.MustParseAddr)))
+	case "stopping":
+		s.m.step(n, Stopping{})
+	case "handover":
+		s.say("%+v", n.s.Handover())
+	case "routes":
+		for _, v := range n.s.rev.VIPs {
+			state, why := Route(v, nil)
+			s.say("  %s %s%s", v.Address, state, paren(why))
+		}
+	case "endpoints":
+		for _, svc := range n.s.Status(s.m.now).Services {
+			s.say("  %s: move %d, %s", svc.Service, svc.Move, svc.Names[0].Answer)
+			for _, e := range svc.Endpoints {
+				for _, site := range e.Sites {
+					s.say("    %s %s%s", site, e.At(site).Health, paren(e.At(site).NoRoute))
+				}
+			}
+			for _, w := range svc.Waiting {
+				s.say("    %s waits: %s", w.Site, w.Why)
+			}
+		}
 	}
 }
 

@@ -6,10 +6,22 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// healthAt returns the health of an endpoint at one of its sites. It is down if the site, the member
-// of its database or any of its targets is down, and up if all of them are up. With AnyUp, the best
-// target counts.
+// healthAt returns the health of an endpoint at one of its sites, by its checks and its routes.
 func (s *State) healthAt(at endpointAtSite) (policy.HealthState, time.Time) {
+	var h combinedHealth
+	h.state, h.since = s.checkedHealth(at)
+	for _, k := range at.routes {
+		if route := s.routes.health[k]; h.state != policy.Down {
+			h.require(route.state, route.since)
+		}
+	}
+	return h.state, h.since
+}
+
+// checkedHealth returns the health of an endpoint at one of its sites, without its routes. It is down
+// if the site, the member of its database or any of its targets is down, and up if all of them are up.
+// With AnyUp, the best target counts.
+func (s *State) checkedHealth(at endpointAtSite) (policy.HealthState, time.Time) {
 	h := s.siteHealth(at.site)
 	member, since, _ := s.memberHealth(at)
 	h.require(member, since)

@@ -17,8 +17,9 @@ type index struct {
 	cfg                *policy.Config
 	sites              []policy.Site
 	siteOf             map[policy.SiteID]int
-	targets            []policy.Target   // by ID, so that the order is the same on all nodes
-	targetList         []policy.TargetID // their IDs in that order, then their uses
+	targets            []policy.Target         // by ID, so that the order is the same on all nodes
+	targetList         []policy.TargetID       // their IDs in that order, then the routes, then the uses
+	routePlace         map[policy.TargetID]int // of the routes in targetList
 	targetOfUse        map[string]int
 	targetOf           map[policy.TargetID]int
 	services           []serviceInfo
@@ -36,9 +37,11 @@ type index struct {
 	gates              []policy.Rule // in the order of the configuration
 	nodes              []nodeInfo    // in the order of the configuration
 	nodeOf             map[policy.NodeID]int
-	self               int                  // index in nodes; -1 if this node is not configured
-	voters             [][]int              // site → nodes in the probe role; a site without any is no voting site
-	nodesOf            [][]int              // site → nodes
+	self               int     // index in nodes; -1 if this node is not configured
+	voters             [][]int // site → nodes in the probe role; a site without any is no voting site
+	nodesOf            [][]int // site → nodes
+	announcers         [][]int // site → nodes that announce its VIPs
+	routes             []routeInfo
 	singleVoter        bool                 // no other node votes
 	vipServices        map[netip.Addr][]int // services of each VIP; nil if this node announces none
 }
@@ -83,6 +86,7 @@ type endpointAtSite struct {
 	targets  []int  // -1 if the target is not configured; its health is then unknown
 	anyUp    bool   // a target that is up is sufficient
 	database string // that the service follows; "" if there is none
+	routes   []int  // of its addresses that nodes of the site announce
 }
 
 func newIndex(cfg *policy.Config) *index {
@@ -109,10 +113,11 @@ func newIndex(cfg *policy.Config) *index {
 	for i := range cfg.Services {
 		x.addService(i)
 	}
-	x.addCheckSets()
 	if len(cfg.VIPs) > 0 {
 		x.vipServices = x.byVIP()
 	}
+	x.addRoutes()
+	x.addCheckSets()
 	for _, r := range cfg.Rules {
 		if r.Service == "" {
 			x.gates = append(x.gates, r)
@@ -231,6 +236,7 @@ func (x *index) bestRole(ep endpointInfo) policy.SiteRole {
 
 func (x *index) addNodes() {
 	x.voters, x.nodesOf, x.singleVoter = make([][]int, len(x.sites)), make([][]int, len(x.sites)), true
+	x.announcers = make([][]int, len(x.sites))
 	for i, n := range x.cfg.Nodes {
 		site, ok := x.siteOf[n.Site]
 		if !ok {
@@ -243,6 +249,9 @@ func (x *index) addNodes() {
 		}
 		if ok {
 			x.nodesOf[site] = append(x.nodesOf[site], i)
+		}
+		if n.Announces && ok {
+			x.announcers[site] = append(x.announcers[site], i)
 		}
 		if n.Probes && ok {
 			x.voters[site] = append(x.voters[site], i)

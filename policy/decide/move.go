@@ -296,7 +296,8 @@ func (st *step) leaveHistory(in *serviceInfo, e int, m policy.EndpointHistory, v
 		return m // it leaves for a preferred endpoint, which is no failure
 	}
 	m.FailedReturns = failedReturns(m, st.now)
-	if down && !m.Returned.IsZero() && st.now.Sub(m.Returned) < failureMemory {
+	planned := !slices.ContainsFunc(in.eps[e].at, func(at endpointAtSite) bool { return len(at.routes) == 0 || !st.stoppedCleanly(at.site) })
+	if down && !planned && !m.Returned.IsZero() && st.now.Sub(m.Returned) < failureMemory {
 		m.FailedReturns++
 	}
 	m.Left = st.now
@@ -307,7 +308,7 @@ func (st *step) leaveHistory(in *serviceInfo, e int, m policy.EndpointHistory, v
 // wholeSiteLost reports whether all sites of an endpoint are down, declared lost or unreachable.
 func (st *step) wholeSiteLost(ep *endpointInfo) bool {
 	for _, at := range ep.at {
-		if st.IsLost(st.ix.sites[at.site].ID) || st.siteUnreachable(at.site) {
+		if st.IsLost(st.ix.sites[at.site].ID) || st.siteUnreachable(at.site) && !st.stoppedCleanly(at.site) {
 			continue
 		}
 		if st.siteHealth(at.site).state != policy.Down {
@@ -478,6 +479,9 @@ func (s *State) endpointDownReason(in *serviceInfo, e int) string {
 			if why := s.targetReason(i); why != "" {
 				return why
 			}
+		}
+		if health, why := s.routeHealth(at); health == policy.Down {
+			return why
 		}
 	}
 	return ""

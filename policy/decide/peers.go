@@ -82,7 +82,7 @@ func (s *State) startPeers(old *index, peers []peer) {
 	}
 	for n := range s.peers {
 		if p := &s.peers[n]; n == s.ix.self {
-			p.reachable, p.states = true, newStates(len(s.targets))
+			p.reachable, p.states = true, s.ix.newStates()
 		} else { // also for unreachable nodes, because the status shows their last vote
 			if s.knowsList(p.vote.TargetList) {
 				p.countLastVote()
@@ -132,7 +132,7 @@ func (st *step) receiveVote(n int, v Vote) {
 		p.isolatedSince = st.now
 	}
 	if v.Isolated != last.Isolated || v.WaitingForPeers != last.WaitingForPeers || v.MakesMoves != last.MakesMoves || !v.WaitEnded.Equal(last.WaitEnded) ||
-		v.Config != last.Config || v.Zones != last.Zones || v.CannotNotify != last.CannotNotify {
+		v.Config != last.Config || v.Zones != last.Zones || v.CannotNotify != last.CannotNotify || v.Stopping != last.Stopping {
 		st.peersChanged = true
 	}
 	st.requestTargetList(v)
@@ -144,7 +144,7 @@ func (st *step) receiveVote(n int, v Vote) {
 		}
 		return
 	}
-	p.states = st.mapStates(p.counted)
+	p.states, st.routesChanged = st.mapStates(p.counted), true
 	if v.Isolated != last.Isolated {
 		st.recountVoted(p.states, old)
 		return
@@ -180,15 +180,20 @@ func (st *step) requestTargetList(v Vote) {
 // until the target list of the vote has arrived.
 func (s *State) mapStates(v countedVote) States {
 	if v.list == s.ix.targetListDigest {
-		if want := len(newStates(len(s.targets))); len(v.states) != want { // the length does not match the target list
-			return newStates(len(s.targets))
+		if want := len(s.ix.newStates()); len(v.states) != want { // the length does not match the target list
+			return s.ix.newStates()
 		}
 		return v.states
 	}
-	states := newStates(len(s.targets))
+	states := s.ix.newStates()
 	for i, places := range s.ix.counterparts(s.targetLists.known[v.list]) {
 		if agree(places, v.states.raw) {
 			states.set(i, v.states.raw(places[0]))
+		}
+	}
+	for place, id := range s.targetLists.known[v.list] {
+		if here, ok := s.ix.routePlace[id]; ok {
+			states.set(here, v.states.raw(place))
 		}
 	}
 	return states
@@ -209,7 +214,7 @@ func (st *step) receiveTargetList(list []policy.TargetID) {
 		}
 		old := p.states
 		p.countLastVote()
-		p.states = st.mapStates(p.counted)
+		p.states, st.routesChanged = st.mapStates(p.counted), true
 		st.recountChanged(old, p.states)
 	}
 	st.dropUnusedLists()

@@ -185,10 +185,11 @@ type checkResults struct {
 	targets []policy.TargetStatus
 	bySite  []policy.EndpointSiteStatus
 	detail  string
+	noRoute string
 }
 
 func (r *checkResults) copyTo(st *policy.EndpointStatus) {
-	st.Targets, st.BySite, st.Detail = r.targets, r.bySite, r.detail
+	st.Targets, st.BySite, st.Detail, st.NoRoute = r.targets, r.bySite, r.detail, r.noRoute
 }
 
 // resultsAt returns the check results of an endpoint at its sites.
@@ -203,6 +204,12 @@ func (s *State) resultsAt(sites []endpointAtSite, targetStatus func(int) policy.
 		if _, _, why := s.memberHealth(at); why != "" {
 			details = append(details, why)
 		}
+		noRoute := ""
+		if health, why := s.routeHealth(at); health != policy.Up {
+			if details = append(details, why); health == policy.Down {
+				noRoute = why
+			}
+		}
 		first := len(r.targets)
 		for _, t := range at.targets {
 			if t >= 0 {
@@ -212,7 +219,9 @@ func (s *State) resultsAt(sites []endpointAtSite, targetStatus func(int) policy.
 		}
 		if len(sites) > 1 {
 			health, since := s.healthAt(at)
-			r.bySite = append(r.bySite, policy.EndpointSiteStatus{Site: site, Health: health, Since: since, Targets: slices.Clone(r.targets[first:]), AnyUp: at.anyUp})
+			r.bySite = append(r.bySite, policy.EndpointSiteStatus{Site: site, Health: health, Since: since, Targets: slices.Clone(r.targets[first:]), AnyUp: at.anyUp, NoRoute: noRoute})
+		} else {
+			r.noRoute = noRoute
 		}
 	}
 	if len(details) == 0 && sites[0].database != "" {

@@ -32,7 +32,8 @@ type State struct {
 	voteExpiry        time.Time        // no vote expires earlier
 	targetHealth      []combinedHealth // by target
 	requirementHealth []combinedHealth // by requirement
-	votingSites       []bool           // by site; nil before the first count
+	routes            routeState
+	votingSites       []bool // by site; nil before the first count
 	votingSiteCount   int
 	quorum            bool      // this node reaches more than half of the voting sites, including its own
 	peerWait          *peerWait // nil if this node does not wait for peers
@@ -92,11 +93,12 @@ type step struct {
 	touchedServices []int // services to evaluate
 	ordersChanged   bool
 	// peersChanged reports that a peer became reachable or unreachable, or changed its own state.
-	peersChanged bool
-	voteChanged  bool
-	changedNames []string // names whose answers changed
-	removedNames []string
-	vipsChanged  bool // an order or the wait for peers may have changed the VIPs
+	peersChanged  bool
+	voteChanged   bool
+	routesChanged bool     // a vote on a route may have changed
+	changedNames  []string // names whose answers changed
+	removedNames  []string
+	vipsChanged   bool // an order, the wait for peers or a change of health may have changed the VIPs
 }
 
 func newState(cfg *policy.Config, now time.Time) *State {
@@ -107,6 +109,7 @@ func newState(cfg *policy.Config, now time.Time) *State {
 	}
 	s.useIndex(newIndex(cfg))
 	s.startPeers(nil, nil)
+	s.startRoutes(nil)
 	return s
 }
 
@@ -167,6 +170,10 @@ func Step(s *State, e Event, now time.Time) Effects {
 		st.notifier, st.peersChanged = e, true
 	case ClockChecked:
 		st.setClock(policy.ClockVerdict(e))
+	case Routed:
+		st.routes.own, st.routesChanged = e, true
+	case Stopping:
+		st.startStopping()
 	case Tick:
 	}
 	return st.finish(force)
@@ -269,6 +276,9 @@ func (st *step) finish(force bool) Effects {
 		st.rereadOrders()
 	}
 	st.followPeers()
+	if st.routesChanged || st.peersChanged || st.ordersChanged || st.due(st.routes.due) {
+		st.countRoutes()
+	}
 	decided := st.evaluateTouched()
 	for (decided || st.ordersChanged || st.due(st.overrideEndDue)) && st.endExpiredOverrides() {
 		st.rereadOrders()
@@ -332,7 +342,7 @@ func (st *step) evaluateTouched() bool {
 // nextWake returns the next time at which something changes without an event, or the zero time.
 func (st *step) nextWake() time.Time {
 	next := st.orders.nextChange
-	for _, at := range []time.Time{st.voteExpiry, st.nextServiceDue, st.coldStartDue(), st.overrideEndDue} {
+	for _, at := range []time.Time{st.voteExpiry, st.nextServiceDue, st.coldStartDue(), st.overrideEndDue, st.routes.due} {
 		next = sooner(next, at)
 	}
 	return next
@@ -357,6 +367,7 @@ func (st *step) reconfigure(cfg *policy.Config) {
 	oldHere, oldVerdicts, oldNeeds, oldPeers := st.probed, st.targetHealth, st.requirementHealth, st.peers
 	s.useIndex(newIndex(cfg))
 	s.startPeers(oldIx, oldPeers)
+	s.startRoutes(oldIx)
 	for i, former := range s.ix.counterparts(oldIx.targetList) {
 		if agree(former, func(old int) policy.HealthState { return oldTargets[old].state }) {
 			old := former[0]

@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"net/netip"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -37,6 +38,10 @@ type (
 	// NotifierStatus reports whether all alarm receivers of this node fail. Another node then sends
 	// the notifications.
 	NotifierStatus struct{ Failing bool }
+	// Routed has all VIPs to which this node has a route, or would have one without an order.
+	Routed []netip.Addr
+	// Stopping reports that this node is about to withdraw its routes and to stop, see State.Handover.
+	Stopping struct{}
 	// ZonesLoaded has the digest of the zones that this node now serves.
 	ZonesLoaded struct{ Digest [8]byte }
 
@@ -69,6 +74,8 @@ func (Discarded) event()          {}
 func (Countersigned) event()      {}
 func (Delivered) event()          {}
 func (NotifierStatus) event()     {}
+func (Routed) event()             {}
+func (Stopping) event()           {}
 func (ZonesLoaded) event()        {}
 func (Merged) event()             {}
 func (VotesReceived) event()      {}
@@ -101,7 +108,7 @@ type ListRequest struct {
 
 // Change is a log record about a change of the state.
 type Change struct {
-	Kind    string // drain, node, override, service, target or vote (that of this node)
+	Kind    string // drain, node, override, route, service, target or vote (that of this node)
 	Subject string // for example "shop" or "http 10.1.8.10"
 	Before  string
 	After   string

@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -14,12 +15,53 @@ func (st *step) nextVIPs(force bool) (vips []policy.VIP, changed bool) {
 	if st.rev != nil && !force && !st.vipsChanged {
 		return st.rev.VIPs, false
 	}
+	lowered := map[netip.Addr]string{}
 	for _, a := range st.ix.cfg.VIPs {
 		if own := st.ix.ownSite(); own >= 0 && st.announcedAt(a, own) {
-			vips = append(vips, st.vip(a, own))
+			v := st.vip(a, own)
+			if lowered[a] = st.downReason(a, own); v.Withdrawn == "" {
+				v.LowPreference = cmp.Or(v.LowPreference, lowered[a])
+			}
+			vips = append(vips, v)
 		}
 	}
+	st.routes.lowered = lowered
 	return vips, st.rev != nil && !slices.Equal(vips, st.rev.VIPs)
+}
+
+// downReason returns why a VIP gets low preference at this node's site by the health in the cluster, or
+// "". The reason lasts until the site is up again. Failed checks count only while another site can take
+// the traffic: with low preference everywhere, nodes with a dead load balancer would get their share.
+// The role of a database goes before health, so services that follow one do not count.
+func (s *State) downReason(a netip.Addr, site int) string {
+	before := s.routes.lowered[a]
+	for _, svc := range s.ix.vipServices[a] {
+		in := &s.ix.services[svc]
+		ep := &in.eps[in.endpointAt(a)]
+		i := slices.IndexFunc(ep.at, func(at endpointAtSite) bool { return at.site == site })
+		if i < 0 || in.Follows.Database != "" {
+			continue
+		}
+		health, why := s.siteHealth(site).state, "site "+string(s.ix.sites[site].ID)+" is down: "+s.failedRequirements(site)
+		if health != policy.Down && s.servesElsewhere(in, ep, site, before == "") {
+			health, _ = s.checkedHealth(ep.at[i])
+			why = "most sites find service " + string(in.ID) + " down at " + string(s.ix.sites[site].ID)
+		}
+		if health == policy.Down || health == policy.Unknown && before != "" {
+			return cmp.Or(before, why)
+		}
+	}
+	return ""
+}
+
+// servesElsewhere reports whether a shared VIP works at another site. Unless sure is set, an unknown
+// health is enough.
+func (s *State) servesElsewhere(in *serviceInfo, ep *endpointInfo, site int, sure bool) bool {
+	return slices.ContainsFunc(ep.at, func(at endpointAtSite) bool {
+		health, _ := s.healthAt(at)
+		works := health == policy.Up || health == policy.Unknown && !sure
+		return at.site != site && works && s.orders.inactiveAt(in, ep, s.ix.sites[at.site].ID) == nil
+	})
 }
 
 // announcedAt reports whether a VIP is an endpoint of the site.

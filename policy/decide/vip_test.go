@@ -155,3 +155,36 @@ func TestAnyUp(t *testing.T) {
 		}
 	}
 }
+
+// The votes on routes count between nodes of which only some have reloaded.
+func TestRoutesSurviveAReload(t *testing.T) {
+	s := newTale(t)
+	s.run(`site city-a city
+site city-b city
+node edge-a city-a bgp
+node edge-b city-b bgp
+service shop failover
+endpoint city-a 203.0.113.10 check=a
+endpoint city-b 203.0.113.20 check=b
+vip 203.0.113.10
+vip 203.0.113.20
+start
+routed edge-a 203.0.113.10
+routed edge-b 203.0.113.20
++15s`)
+	cfg := s.cfg
+	cfg.Self, cfg.VIPs = "edge-b", []netip.Addr{cfg.VIPs[1], cfg.VIPs[0]}
+	b := s.m.nodes["edge-b"]
+	s.m.step(b, Reconfigured{&cfg})
+	for _, step := range []struct{ commands, want string }{
+		{"+15s", "203.0.113.10 (city-a, up)"},
+		{"routed edge-a\n+1s", "203.0.113.20 (city-b, up)"},
+	} {
+		s.run(step.commands)
+		for _, n := range s.m.all() {
+			if got := n.s.answerText(n.s.rev.Answers["www.shop.example."]); got != step.want {
+				t.Errorf("%q: %s answers %s, expected %s", step.commands, n.id, got, step.want)
+			}
+		}
+	}
+}

@@ -23,6 +23,7 @@ type Vote struct {
 	WaitingForPeers      bool      // it does not answer steered names and makes no moves
 	MakesMoves           bool      // it has quorum and does not wait for peers
 	CannotNotify         bool      // none of its alarm receivers works, so another node sends the notifications
+	Stopping             bool      // it is about to withdraw its routes and to stop
 	WaitEnded            time.Time // last time that it stopped waiting for peers; zero if it never waited
 	Revision             uint64
 	Digest               [8]byte // of its answers
@@ -71,8 +72,8 @@ func TargetListDigest(list []policy.TargetID) [32]byte {
 //
 //	octet    version, 1
 //	octets   2: length of the header
-//	header   flags (1 isolated, 2 waiting for peers, 4 makes moves, 8 cannot notify); target list
-//	         digest (32); end of the last wait for peers in ms since 1970, 0 for never (8);
+//	header   flags (1 isolated, 2 waiting for peers, 4 makes moves, 8 cannot notify, 16 stopping);
+//	         target list digest (32); end of the last wait for peers in ms since 1970, 0 for never (8);
 //	         revision (8); digest of the answers (8), the configuration (8) and the zones (8)
 //	octets   4: length of the states, then the states
 //
@@ -89,7 +90,7 @@ func EncodeVote(v Vote) []byte {
 	b = append(b, voteVersion)
 	b = binary.BigEndian.AppendUint16(b, voteHeader)
 	var flags byte
-	for i, set := range []bool{v.Isolated, v.WaitingForPeers, v.MakesMoves, v.CannotNotify} {
+	for i, set := range []bool{v.Isolated, v.WaitingForPeers, v.MakesMoves, v.CannotNotify, v.Stopping} {
 		if set {
 			flags |= 1 << i
 		}
@@ -121,7 +122,7 @@ func DecodeVote(data []byte) (Vote, error) {
 	}
 	h, rest := data[:n], data[n:]
 	v := Vote{
-		Isolated: h[0]&1 != 0, WaitingForPeers: h[0]&2 != 0, MakesMoves: h[0]&4 != 0, CannotNotify: h[0]&8 != 0,
+		Isolated: h[0]&1 != 0, WaitingForPeers: h[0]&2 != 0, MakesMoves: h[0]&4 != 0, CannotNotify: h[0]&8 != 0, Stopping: h[0]&16 != 0,
 		TargetList: [32]byte(h[1:]), Revision: binary.BigEndian.Uint64(h[41:]),
 		Digest: [8]byte(h[49:]), Config: [8]byte(h[57:]), Zones: [8]byte(h[65:]),
 	}
@@ -254,7 +255,7 @@ func (st *step) sendVote() {
 	}
 	v := Vote{
 		Node: st.ix.cfg.Self, TargetList: st.ix.targetListDigest, Isolated: !st.isolatedSince.IsZero(), WaitingForPeers: st.peerWait != nil, MakesMoves: st.MakesMoves(), CannotNotify: st.notifier.Failing, WaitEnded: st.waitEnded(),
-		Digest: [8]byte(st.rev.Digest[:8]), Config: st.ix.cfg.Digest, Zones: st.zonesDigest,
+		Digest: [8]byte(st.rev.Digest[:8]), Config: st.ix.cfg.Digest, Zones: st.zonesDigest, Stopping: st.peers[st.ix.self].vote.Stopping,
 	}
 	last := st.lastVote
 	if !st.voteChanged && v.TargetList == last.TargetList && v.Isolated == last.Isolated && v.WaitingForPeers == last.WaitingForPeers && v.MakesMoves == last.MakesMoves && v.CannotNotify == last.CannotNotify &&

@@ -19,6 +19,7 @@ func genVote(t *rapid.T) Vote {
 	}
 	v := Vote{
 		Isolated: rapid.Bool().Draw(t, "isolated"), WaitingForPeers: rapid.Bool().Draw(t, "waiting"), MakesMoves: rapid.Bool().Draw(t, "moves"), CannotNotify: rapid.Bool().Draw(t, "cannot notify"),
+		Stopping: rapid.Bool().Draw(t, "stopping"),
 		Revision: rapid.Uint64().Draw(t, "revision"), Digest: digest("digest"), Config: digest("config"), Zones: digest("zones"),
 	}
 	copy(v.TargetList[:], rapid.SliceOfN(rapid.Byte(), 32, 32).Draw(t, "list"))

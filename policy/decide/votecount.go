@@ -114,6 +114,7 @@ func (st *step) recount(i int, quiet bool) {
 			before := st.targetHealth[i].state
 			st.targetHealth[i] = combinedHealth{state: state, since: st.healthSince(i, state, st.targetHealth[i]), known: true}
 			st.touch(st.ix.byTarget[i]...)
+			st.vipsChanged = true
 			if !quiet {
 				st.logChange("target", st.ix.targets[i].Label, before.String(), state.String(), st.voteSummary(i))
 			}
@@ -130,6 +131,7 @@ func (st *step) recount(i int, quiet bool) {
 		}
 		st.requirementHealth[k].state, st.requirementHealth[k].known = state, known
 		st.touch(st.ix.byTarget[i]...)
+		st.vipsChanged = true
 		loggedByCheck := st.ix.singleVoter && st.ix.checksEndpoint[i]
 		if !quiet && state != was.state && !loggedByCheck {
 			label := st.ix.targets[i].Label

@@ -1,0 +1,116 @@
+package bgp
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/lab/cores"
+	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/policy"
+)
+
+const portalA, portalB = "203.0.113.40", "203.0.113.41"
+
+// startPortal starts BIRD and two nodes, and waits until both endpoints of portal are up.
+func startPortal(t *testing.T) (n *network, core *cores.Router, a, b *pharosNode) {
+	t.Helper()
+	n = newNetwork(t)
+	core = n.bird()
+	// These checks do not fail on a busy machine.
+	config := strings.ReplaceAll(nodeConfig, "interval: 200ms, timeout: 100ms, fall: 2", "interval: 500ms, timeout: 400ms, fall: 20")
+	a, b = startNodes(t, n, config)
+	for _, p := range []*pharosNode{a, b} {
+		p.awaitPortal()
+	}
+	return n, core, a, b
+}
+
+// awaitPortal waits until the node finds both endpoints of portal up, which includes their routes.
+func (p *pharosNode) awaitPortal() {
+	p.n.t.Helper()
+	eventually(p.n.t, func() error {
+		var status api.Status
+		out := p.pharos("status", "-o", "json")
+		if err := json.Unmarshal([]byte(out), &status); err != nil {
+			return err
+		}
+		if list := status.Decision.Services[1].Endpoints; list[0].Health != policy.Up || list[1].Health != policy.Up {
+			return fmt.Errorf("found the endpoints %v, expected that both are up", list)
+		}
+		return nil
+	})
+}
+
+func (n *network) answers(client *host.Host, want string) {
+	n.t.Helper()
+	eventually(n.t, func() error {
+		return client.Do(func() error {
+			got, _, err := resolve("portal.shop.example.", "10.2.0.5")
+			if err == nil && got != want {
+				err = fmt.Errorf("found the answer %s, expected %s", got, want)
+			}
+			return err
+		})
+	})
+}
+
+// TestAnswerFollowsTheRoute ends the sessions of city-a, whose load balancer still works.
+func TestAnswerFollowsTheRoute(t *testing.T) {
+	n, core, a, b := startPortal(t)
+	client := n.client()
+
+	n.ip(a.Host, "rule add ipproto tcp dport 179 blackhole")
+	n.ip(a.Host, "rule add ipproto udp dport 3784 blackhole")
+	n.routed(core, portalA)
+	n.answers(client, portalB)
+	eventually(t, func() error {
+		if out := b.pharos("status"); !strings.Contains(out, "no route to "+portalA+": edge-a1 does not announce it") {
+			return fmt.Errorf("the status does not name the cause:\n%s", out)
+		}
+		return nil
+	})
+}
+
+// TestRestartsInTurn restarts the only announcers of both sites, each while it serves. The next stop
+// follows as soon as a node is ready.
+func TestRestartsInTurn(t *testing.T) {
+	if !soak.Long() {
+		t.Skip("make soak-bgp runs it")
+	}
+	n, _, a, b := startPortal(t)
+	portal := startClients(t, n.client(), "portal.shop.example.")
+	for _, p := range []*pharosNode{a, b, a, b} {
+		p.node.Stop(stopTime)
+		p.node.Start()
+	}
+	if sent, _, failures := portal.stop(); len(failures) > 0 {
+		t.Errorf("%d of %d requests failed: %v", len(failures), sent, errors.Join(failures[:min(3, len(failures))]...))
+	}
+}
+
+// TestSiteDownByRequirement checks that a shared VIP avoids a site whose uplink has failed, although its
+// load balancer works. The route stays as a last resort.
+func TestSiteDownByRequirement(t *testing.T) {
+	if !soak.Long() {
+		t.Skip("make soak-bgp runs it")
+	}
+	n := newNetwork(t)
+	core, uplink := n.bird(), n.client()
+	_, b := startNodes(t, n, strings.Replace(nodeConfig, "city-a: {metro: city}", "city-a: {metro: city, requires: {wan: {icmp: 10.1.0.9}}}", 1))
+	const hopA, hopB = "10.1.0.5", "10.2.0.5"
+	n.routed(core, vip, hopA, hopB)
+	n.unplug(uplink, "a")
+	n.routed(core, vip, hopB)
+	n.routed(core, portalA, hopA)
+	n.plug(uplink, "a")
+	n.routed(core, vip, hopA, hopB)
+	n.unplug(uplink, "a")
+	n.routed(core, vip, hopB)
+	b.node.Kill()
+	n.routed(core, vip, hopA)
+}

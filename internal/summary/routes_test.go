@@ -1,0 +1,38 @@
+package summary
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// A site whose only announcer has stopped is not down: its load balancers respond. With and without
+// quorum, the missing route is the reason.
+func TestMissingRouteIsNoLossOfTheSite(t *testing.T) {
+	const why = "no route to 10.1.0.0: edge-a has stopped"
+	for _, quorum := range []bool{true, false} {
+		st := threeSites(1)
+		st.HasQuorum = quorum
+		cutOff(&st, "city-a")
+		answerWith(&st, 1)
+		ep := &st.Services[0].Endpoints[0]
+		ep.Health, ep.NoRoute = policy.Down, why
+		s := New(st, nil)
+		if c := s.Services[0].Cells[0]; c.State != Down || c.Reason != why {
+			t.Errorf("quorum %v: found %+v", quorum, c)
+		}
+		named := false
+		for _, p := range s.Problems {
+			if p.Code == policy.AlarmSiteDown {
+				t.Errorf("quorum %v: found %+v", quorum, p)
+			}
+			for _, item := range p.Items {
+				named = named || strings.Contains(item.Text, why)
+			}
+		}
+		if !named {
+			t.Errorf("quorum %v: no problem names the route: %+v", quorum, s.Problems)
+		}
+	}
+}
