@@ -39,7 +39,7 @@ services:
       - {site: city-b, address: 203.0.113.20, check_address: 10.2.0.5}
       - {site: remote, address: 198.51.100.10, check_address: 10.9.0.5}
     check: {http: {url: "http://{address}/healthz"}, timeout: 800ms, rise: 3}
-    needs: {databases: [orders]}
+    needs: {databases: [orders], datasets: [uploads]}
   orders-db:                      # the shop finds the primary by this name
     names: [orders-db.shop.example.]
     follows: {database: orders}
@@ -70,9 +70,9 @@ stores:
 encryption: {key_file: recovery.key}
 
 datasets:
-  uploads: {from: files-a/uploads/, to: [files-b, files-r], incremental: 10s, rpo: 1m, deletes: propagate}
+  uploads: {from: files-a/uploads/, to: [files-b, files-r], incremental: 10s, rpo: 1m}
   uploads-backup: {from: {node: edge-a1, path: /srv/s3/shop/uploads}, to: vault, incremental: hourly, rpo: 2h}
   orders: {from: {database: orders}, to: vault, incremental: daily, retention: {daily: 14}, rpo: 10s}
 
 plans:
-  to-remote: {from: [city-a, city-b], to: remote, services: [shop], datasets: [uploads], rto: 15m}
+  to-remote: {from: [city-a, city-b], to: remote, services: [shop], rto: 15m}

@@ -136,6 +136,17 @@ func (n *night) awaitOrder(site string) {
 	}))
 }
 
+// noFailedOrder returns an error if an order has failed since the night began.
+func (n *night) noFailedOrder() (err error) {
+	time.Sleep(orderTimeout) // an order that hangs is recorded at its end
+	n.with(func(r *judge.Record) {
+		if i := slices.IndexFunc(r.Orders, func(o judge.Order) bool { return o.Error != "" }); i >= 0 {
+			err = fmt.Errorf("order %d of %s failed: %s", r.Orders[i].ID, r.Orders[i].Began.UTC().Format(time.TimeOnly), r.Orders[i].Error)
+		}
+	})
+	return err
+}
+
 // morning repairs everything. It lets the operator work until all alarms have ended or have outlasted
 // their grace, but at most for a time. It then checks the backups and the data, and returns the record.
 func (n *night) morning(limit time.Duration) *judge.Record {
@@ -179,8 +190,9 @@ func (n *night) copied() error {
 	settled := n.healthy.From.Add(3 * time.Second)
 	for _, v := range n.lastViews() {
 		for _, d := range v.Datasets {
-			if d.Dataset == "uploads" && (d.CompleteTo.Before(settled) || d.Foreign != nil) {
-				return fmt.Errorf("%s: %s is complete to %s, with the foreign objects %v", v.Node, d.Target, d.CompleteTo, d.Foreign)
+			awaits := slices.ContainsFunc(d.Awaited, func(a replication.Awaited) bool { return a.After.Before(settled) })
+			if d.Dataset == "uploads" && (d.CompleteTo.Before(settled) || awaits || d.Foreign != nil) {
+				return fmt.Errorf("%s: %s is complete to %s but for %v, with the foreign objects %v", v.Node, d.Target, d.CompleteTo, d.Awaited, d.Foreign)
 			}
 		}
 	}

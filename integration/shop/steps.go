@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/scloudstack/pharos/integration/lab/lab"
 	"github.com/scloudstack/pharos/integration/shop/judge"
 )
@@ -70,6 +72,14 @@ var steps = []step{
 		n.awaitOrder(s.name)
 		return nil
 	})},
+	{"reload-all", "", "reload the configuration on all nodes at once", changes, func(n *night, _ []string) error {
+		var all errgroup.Group
+		for _, s := range n.sites {
+			all.Go(func() error { return n.runCommand([]string{s.name, "pharos reload"}) })
+		}
+		return all.Wait()
+	}},
+	{"flawless", "", "no order has failed so far", harmless, func(n *night, _ []string) error { return n.noFailedOrder() }},
 }
 
 // do carries out one line of a script.

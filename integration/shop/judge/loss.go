@@ -8,6 +8,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/replication"
 )
 
 const (
@@ -30,7 +31,8 @@ func (v *verdict) judgeLoss() {
 			if d.Dataset != "uploads" { // the backups are judged by restores
 				continue
 			}
-			if lost := v.missing(v.Files, v.StoreSites[d.Target], d.CompleteTo, w.At); len(lost) > 0 {
+			lost := v.missing(v.Files, v.StoreSites[d.Target], d.CompleteTo, w.At)
+			if lost = slices.DeleteFunc(lost, func(o Order) bool { return awaited(d, o) }); len(lost) > 0 {
 				v.report(LossCopy, d.Target, w.At, "%s says that %s is complete to %s, but it lacks the files of %s", w.Node, d.Target, clock(d.CompleteTo), describe(lost))
 			}
 		}
@@ -43,13 +45,19 @@ func (v *verdict) judgeLoss() {
 	}
 }
 
+// awaited reports whether the status of a copy says that the file of an order may still be at a former site.
+func awaited(d replication.Status, o Order) bool {
+	return slices.ContainsFunc(d.Awaited, func(a replication.Awaited) bool { return a.Site == o.File && !o.Ended.Before(a.After) })
+}
+
 func (v *verdict) judgeLag(w View, m lag.Member) {
 	copiedBack := func(m Mistake) bool { return Period{m.From, m.To.Add(detection)}.contains(w.At) }
 	if m.Role != database.Replica || slices.ContainsFunc(v.Mistakes, copiedBack) {
 		return
 	}
 	check := func(statement string, completeTo, at time.Time) {
-		if lost := v.missing(v.Rows, m.Site, completeTo, at); len(lost) > 0 {
+		lost := v.missing(v.Rows, m.Site, completeTo, at)
+		if lost = slices.DeleteFunc(lost, func(o Order) bool { return v.givenUp(v.Rows, o, at) }); len(lost) > 0 {
 			v.report(LossLag, w.Node+m.Site, w.At, "%s says that %s %s, but it lacks the rows of %s", w.Node, m.Site, statement, describe(lost))
 		}
 	}
@@ -70,7 +78,7 @@ func (r *Record) missing(places map[string]*History, site string, completeTo, at
 		return nil
 	}
 	lacks := places[site].lacking(at)
-	return r.acknowledged(func(o Order) bool { return o.Ended.Before(completeTo) && lacks(o.ID) && !r.givenUp(places, o, at) })
+	return r.acknowledged(func(o Order) bool { return o.Ended.Before(completeTo) && lacks(o.ID) })
 }
 
 // givenUp reports whether an operator had accepted the loss of an order at a time. judgeRunLoss checks

@@ -6,28 +6,38 @@ import (
 
 	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // judgeSilence checks the things that Pharos promises without a statement.
 func (v *verdict) judgeSilence() {
-	v.judgeMorning(SilentRow, "rows", v.Rows, v.Morning.Rows)
-	v.judgeMorning(SilentFile, "files", v.Files, v.Morning.Files)
+	v.judgeMorning(SilentRow, "rows", v.Morning.Rows, func(o Order, at time.Time) bool { return v.givenUp(v.Rows, o, at) })
+	v.judgeMorning(SilentFile, "files", v.Morning.Files, v.stillAwaited)
 	v.judgeWriters()
 	for _, h := range v.Healthy {
 		v.judgeAlarms(h)
 	}
 }
 
-// judgeMorning checks that the customer finds each acknowledged order, unless an operator gave it up.
-func (v *verdict) judgeMorning(rule Rule, kind string, places map[string]*History, found []int) {
+// judgeMorning checks that the customer finds each acknowledged order, unless it is excused at the end of the night.
+func (v *verdict) judgeMorning(rule Rule, kind string, found []int, excused func(Order, time.Time) bool) {
 	if len(v.Orders) == 0 {
 		return
 	}
 	end := v.Orders[len(v.Orders)-1].Ended
-	lost := v.acknowledged(func(o Order) bool { return !slices.Contains(found, o.ID) && !v.givenUp(places, o, end) })
+	lost := v.acknowledged(func(o Order) bool { return !slices.Contains(found, o.ID) && !excused(o, end) })
 	if len(lost) > 0 {
 		v.report(rule, kind, end, "the shop lacks the %s of %s", kind, describe(lost))
 	}
+}
+
+// stillAwaited reports whether the file of an order is at its former site, and the last status says that it will follow.
+// No operator can give a file up.
+func (v *verdict) stillAwaited(o Order, at time.Time) bool {
+	if len(v.Views) == 0 || v.Files[o.File].lacking(at.Add(-time.Second))(o.ID) {
+		return false
+	}
+	return slices.ContainsFunc(v.Views[len(v.Views)-1].Datasets, func(d replication.Status) bool { return awaited(d, o) })
 }
 
 // judgeWriters checks that another server acknowledges orders only after its promotion.

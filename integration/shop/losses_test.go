@@ -1,0 +1,78 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/shop/judge"
+	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
+)
+
+// TestPowerLosses takes the power from city-a PHAROS_LOSSES times with each engine, and logs the outages. The shop has a
+// TTL of 1 s, and the default times of the failover. The operator only moves it back for the next loss.
+func TestPowerLosses(t *testing.T) {
+	count := soak.Number(t, "PHAROS_LOSSES", 0)
+	if count == 0 {
+		return
+	}
+	sideBySide(t, []string{engines[0].name, engines[1].name}, func(t *testing.T, i int) {
+		n := newNight(t, engines[i], 1)
+		for _, s := range n.sites {
+			n.play(fmt.Sprintf("run %s sed -i -e 's/ttl: 2s/ttl: 1s/' -e 's/after: 4s/after: 2s/' /etc/pharos/pharos.yaml /etc/pharos/%s/orders.yaml", s.name, n.engine.name))
+		}
+		n.play("reload-all")
+		var outages []time.Duration
+		for range count {
+			time.Sleep(3 * time.Second)
+			testkit.Eventually(t, n.ready)
+			outages = append(outages, n.losePower())
+			t.Logf("orders succeeded again after %s", outages[len(outages)-1].Round(100*time.Millisecond))
+			n.play("run city-a pharos drain site/city-b --reason CHG-1\nrun city-a pharos undrain site/city-b --reason CHG-1\nawait city-a")
+		}
+		t.Logf("median: %s", slices.Sorted(slices.Values(outages))[count/2].Round(100*time.Millisecond))
+		expect(t, n.judge(t, n.morning(testkit.Timeout)), "power-losses", n.engine)
+	})
+}
+
+// losePower lets city-a fail and return without an operator, until every acknowledged upload is at all sites. It returns
+// the time until an order succeeded.
+func (n *night) losePower() (outage time.Duration) {
+	n.t.Helper()
+	off := time.Now()
+	n.play("off city-a")
+	var acknowledged []judge.Order
+	read := func() {
+		n.with(func(r *judge.Record) {
+			acknowledged = slices.DeleteFunc(slices.Clone(r.Orders), func(o judge.Order) bool { return o.Error != "" })
+		})
+	}
+	testkit.Eventually(n.t, func() error {
+		read()
+		if i := slices.IndexFunc(acknowledged, func(o judge.Order) bool { return o.Began.After(off) && o.File == "city-b" }); i >= 0 {
+			outage = acknowledged[i].Ended.Sub(off)
+			return nil
+		}
+		return fmt.Errorf("no order has succeeded since %s", off.Format(time.TimeOnly))
+	})
+	time.Sleep(5 * time.Second)
+	n.play("on city-a")
+	read()
+	testkit.Eventually(n.t, func() error {
+		for _, s := range n.sites {
+			files, err := readFiles(s.edge.Path(uploads))
+			if i := slices.IndexFunc(acknowledged, func(o judge.Order) bool { return !slices.Contains(files, o.ID) }); i >= 0 {
+				return fmt.Errorf("%s lacks the file of %+v (%v)", s.name, acknowledged[i], err)
+			}
+		}
+		for _, v := range n.lastViews() {
+			if !v.Failovers[0].Possible() {
+				return fmt.Errorf("%s: %s", v.Node, v.Failovers[0].FailoverText())
+			}
+		}
+		return n.copied()
+	})
+	return outage
+}
