@@ -103,6 +103,29 @@ func (r *settingsReader) validateStoresOf(n *yamlNode, s policy.Service, d repli
 	}
 }
 
+// warnCopies warns about each copy between the sites of a service that is in no needs.
+func (r *settingsReader) warnCopies(root *yamlNode) {
+	for _, d := range r.s.Replication.Datasets {
+		if d.Service != "" || d.Points != nil {
+			continue
+		}
+		for _, s := range r.s.Policy.Services {
+			sites := endpointSites(s)
+			i := slices.IndexFunc(d.Targets, func(t replication.Location) bool { return t.Site != d.Source.Site && slices.Contains(sites, t.Site) })
+			if i < 0 || !slices.Contains(sites, d.Source.Site) || s.Follows.Database != "" {
+				continue
+			}
+			advice := "add it to services." + string(s.ID) + ".needs.datasets"
+			if s.Steer != policy.Failover {
+				advice = "let all sites write to " + d.Source.Name
+			}
+			r.warnf(root.get("datasets").get(d.Name), "is copied from %s to %s, which are sites of the service %s, but is in no needs, so only a plan or an operator changes its direction. If the service writes to it, %s",
+				d.Source.Site, d.Targets[i].Site, s.ID, advice)
+			break
+		}
+	}
+}
+
 // endpointSites returns the sites of the endpoints of a service, each once.
 func endpointSites(s policy.Service) []string {
 	var sites []string

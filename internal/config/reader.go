@@ -151,6 +151,7 @@ func (r *settingsReader) addWarnings(root *yamlNode) {
 	r.warnQuorum(root)
 	r.warnCluster(root)
 	r.warnLinks(root)
+	r.warnCopies(root)
 	for _, s := range r.s.Policy.Services {
 		r.warnService(r.serviceNodes[string(s.ID)], s)
 	}
