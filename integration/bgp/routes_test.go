@@ -10,8 +10,6 @@ import (
 	"github.com/scloudstack/pharos/integration/lab/cores"
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/soak"
-	"github.com/scloudstack/pharos/internal/api"
-	"github.com/scloudstack/pharos/policy"
 )
 
 const portalA, portalB = "203.0.113.40", "203.0.113.41"
@@ -34,12 +32,16 @@ func startPortal(t *testing.T) (n *network, core *cores.Router, a, b *pharosNode
 func (p *pharosNode) awaitPortal() {
 	p.n.t.Helper()
 	eventually(p.n.t, func() error {
-		var status api.Status
+		var status struct {
+			Decision struct {
+				Services []struct{ Endpoints []struct{ Health string } }
+			}
+		}
 		out := p.pharos("status", "-o", "json")
 		if err := json.Unmarshal([]byte(out), &status); err != nil {
 			return err
 		}
-		if list := status.Decision.Services[1].Endpoints; list[0].Health != policy.Up || list[1].Health != policy.Up {
+		if list := status.Decision.Services[1].Endpoints; list[0].Health != "up" || list[1].Health != "up" {
 			return fmt.Errorf("found the endpoints %v, expected that both are up", list)
 		}
 		return nil
