@@ -119,6 +119,7 @@ const (
 	AlarmTooManyRoutes    AlarmCode = "bgp-too-many-routes"
 	AlarmVIPNotAnnounced  AlarmCode = "vip-not-announced"
 	AlarmVIPLowPreference AlarmCode = "vip-low-preference"
+	AlarmVIPAnswersARP    AlarmCode = "vip-answers-arp"
 
 	AlarmSeveralPrimaries   AlarmCode = "database-several-primaries"
 	AlarmPrimaryUnknown     AlarmCode = "database-primary-unknown"

@@ -212,7 +212,19 @@ func (r *settingsReader) vip(vips []netip.Addr, n *yamlNode) []netip.Addr {
 		r.errorf(r.checkAddresses[i].at, "%s is a VIP (%s), so a node that announces it would check its own load balancer for the whole site: "+
 			"set check_address to the addresses of the load balancers", a, n.at)
 	}
+	r.warnVIPInNetwork(n, a)
 	return append(vips, a)
+}
+
+// warnVIPInNetwork warns of a VIP among the clients of a site. The configuration does not tell their
+// subnets, so the running nodes also check their interfaces.
+func (r *settingsReader) warnVIPInNetwork(n *yamlNode, a netip.Addr) {
+	for _, site := range r.s.Policy.Sites {
+		if i := slices.IndexFunc(site.Networks, func(p netip.Prefix) bool { return p.Bits() > 0 && p.Contains(a) }); i >= 0 {
+			r.warnf(n, "%s is inside the network %s of %s: clients in the same subnet ignore its routes; "+
+				"see 'A VIP inside a network of the site' in docs/bgp.md", a, site.Networks[i], site.ID)
+		}
+	}
 }
 
 // validateVIPSites warns of sites that have a VIP, but no node to announce it or no peer of its address family.

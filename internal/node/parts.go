@@ -103,6 +103,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.reloadPart,
 		n.filesPart,
 		n.listenPart,
+		n.vipNetworksPart,
 		n.alarmsPart,
 		n.reportPart,
 		n.watchdogPart,

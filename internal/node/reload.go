@@ -115,7 +115,7 @@ func (n *Node) loadNext(before *deployment) (*deployment, error) {
 	if err != nil {
 		return nil, err
 	}
-	next.warnings = slices.Concat(warnings, addressWarnings(settings), next.warnings)
+	next.warnings = slices.Concat(warnings, addressWarnings(settings), vipWarnings(settings), next.warnings)
 	return next, nil
 }
 
@@ -200,7 +200,7 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 	if err != nil {
 		return result, &api.Rejected{Subject: "configuration " + path, Problems: policy.ProblemsOf(err)}
 	}
-	result.Warnings = append(warnings, addressWarnings(settings)...)
+	result.Warnings = slices.Concat(warnings, addressWarnings(settings), vipWarnings(settings))
 	rejected := &api.Rejected{Subject: "configuration " + path}
 	var loaded []*zones.Zone
 	steered := settings.SteeredNames()
