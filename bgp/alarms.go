@@ -11,9 +11,15 @@ import (
 // sessionAlarmAfter is the time after which a BGP or BFD session that is down is an alarm.
 const sessionAlarmAfter = 30 * time.Second
 
+// Sites locates the node and the routers.
+type Sites struct {
+	Own     policy.SiteID
+	Routers map[netip.Addr][]policy.SiteID // the sites whose nodes are neighbors of a router
+}
+
 // Alarms returns the alarms of sessions and VIPs. reasons has the cause of the low preference of
 // each VIP; a low preference without a cause is intended.
-func Alarms(s Status, reasons map[netip.Addr]string, now time.Time) []policy.AlarmStatus {
+func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time) []policy.AlarmStatus {
 	var list []policy.AlarmStatus
 	add := func(a policy.AlarmStatus) {
 		a.Severity, a.Command = policy.Warning, "pharos bgp"
@@ -26,6 +32,7 @@ func Alarms(s Status, reasons map[netip.Addr]string, now time.Time) []policy.Ala
 			add(policy.AlarmStatus{
 				Code: policy.AlarmBGPSessionDown, Cause: "bgp/" + peer, Since: p.Since,
 				Title: "the BGP session with " + peer + " is down", Detail: p.LastError,
+				DependsOn: append([]policy.SiteID{sites.Own}, sites.Routers[p.Address]...),
 			})
 		case lasts && p.BFD != "" && p.BFD != "up" && p.BFDError == "":
 			add(policy.AlarmStatus{
@@ -55,7 +62,7 @@ func Alarms(s Status, reasons map[netip.Addr]string, now time.Time) []policy.Ala
 		case v.State == policy.RouteLowPreference && reasons[v.Address] != "":
 			add(policy.AlarmStatus{
 				Code: policy.AlarmVIPLowPreference, Cause: "vip/" + vip, Since: v.Since,
-				Title: "the VIP " + vip + " has low preference here", Detail: reasons[v.Address],
+				Title: "the VIP " + vip + " has low preference here", Detail: reasons[v.Address], DependsOn: []policy.SiteID{sites.Own},
 			})
 		}
 	}

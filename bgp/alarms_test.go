@@ -48,7 +48,7 @@ func TestAlarms(t *testing.T) {
 	} {
 		tc.peer.Address, tc.vip.Address = router, vip
 		var got []string
-		for _, a := range Alarms(Status{Peers: []PeerStatus{tc.peer}, VIPs: []VIPStatus{tc.vip}}, map[netip.Addr]string{vip: tc.reason}, now) {
+		for _, a := range Alarms(Status{Peers: []PeerStatus{tc.peer}, VIPs: []VIPStatus{tc.vip}}, map[netip.Addr]string{vip: tc.reason}, Sites{}, now) {
 			got = append(got, string(a.Code)+" "+a.Cause+" "+a.Headline())
 		}
 		if diff := cmp.Diff(tc.want, got); diff != "" {

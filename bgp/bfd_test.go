@@ -98,7 +98,7 @@ func TestBFDPortInUse(t *testing.T) {
 	if _, err = openBFD(t.Context(), source, source.Next(), false); err == nil {
 		t.Fatal("the port was taken")
 	}
-	alarms := Alarms(Status{Peers: []PeerStatus{{Up: true, BFD: "down", BFDError: err.Error()}}}, nil, time.Now())
+	alarms := Alarms(Status{Peers: []PeerStatus{{Up: true, BFD: "down", BFDError: err.Error()}}}, nil, Sites{}, time.Now())
 	if len(alarms) != 1 || !strings.Contains(alarms[0].Detail, "does not share UDP port 3784") {
 		t.Errorf("found %+v", alarms)
 	}

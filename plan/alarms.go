@@ -49,7 +49,7 @@ func alarms(cfg Config, all records, status policy.Status, checks map[string]For
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing,
 				Title: fmt.Sprintf("a %s of plan %s would fail", f.Kind, p.Name), Detail: f.Obstacles[0],
-				Command: Request{Kind: f.Kind, Plan: p.Name}.dryRun(),
+				Command: Request{Kind: f.Kind, Plan: p.Name}.dryRun(), DependsOn: append(slices.Clone(p.From), p.To),
 			})
 		}
 	}

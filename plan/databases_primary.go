@@ -75,7 +75,7 @@ func (r records) unprotected(fenced map[string]policy.SiteID) []policy.AlarmStat
 		}
 		list = append(list, policy.AlarmStatus{
 			Code: policy.AlarmNoReplica, Severity: policy.Warning, Cause: "plan/primary/" + name, Shared: true, Since: run.Moved,
-			Title: title, Separator: ". ", Detail: text, Command: "pharos plan status " + p.Run,
+			Title: title, Separator: ". ", Detail: text, Command: "pharos plan status " + p.Run, DependsOn: p.Replaced, Database: name,
 		})
 	}
 	return list

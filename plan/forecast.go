@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // Forecast is the result of a dry run.
@@ -23,8 +24,8 @@ type Forecast struct {
 	// limit after which a run is rolled back. It is 0 if writes are not blocked.
 	Outage  time.Duration `json:"outage_ns"`
 	LastRun string        `json:"last_run,omitempty"`
-	// Failed is the time since which the services have no healthy endpoint at the source; zero if they
-	// are healthy there.
+	// Failed is the time since which the services have no healthy endpoint at the source, or a database
+	// has accepted no writes; zero if no such failure is known.
 	Failed time.Time     `json:"failed,omitzero"`
 	TTL    time.Duration `json:"ttl_ns"`
 	RTO    time.Duration `json:"rto_ns,omitempty"`
@@ -71,6 +72,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	}
 	if !run.Planned() {
 		f.Failed, _ = failedSince(status, plan.Services, run.From)
+		f.addWriteFailures(r.cluster.Lag(), run.Databases)
 	} else if len(x.work(StepFence).actions) > 0 {
 		f.expectOutage(all, plan)
 	}
@@ -81,6 +83,15 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 		}
 	}
 	return f, ctx.Err()
+}
+
+// addWriteFailures moves the start of the outage to the time since which a database has accepted no writes.
+func (f *Forecast) addWriteFailures(measured []lag.Status, databases []string) {
+	for _, name := range databases {
+		if w := findLag(measured, name).Writes(f.At); w.Fail() && (f.Failed.IsZero() || w.Since.Before(f.Failed)) {
+			f.Failed = w.Since
+		}
+	}
 }
 
 // expectOutage derives the expected outage from the last planned run.

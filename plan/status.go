@@ -116,11 +116,20 @@ func MarkBlocked(services []policy.ServiceStatus, open []Run) {
 // fenceAftermath is enough for the measurements and answers of all nodes to follow a promotion or a rollback.
 const fenceAftermath = 10 * time.Second
 
-// MarkRun sets the run that blocks the writes of a database, or has done so a moment ago.
+// protectPatience is the time after a promotion in which a run usually has restored the replicas.
+const protectPatience = 2 * time.Minute
+
+// MarkRun sets the run that moves a database, and the run that blocks its writes or has done so a moment ago.
 func MarkRun(d *policy.DatabaseStatus, runs []Run, now time.Time) {
 	for _, r := range runs {
-		fenced := !r.State.Final() && r.fenced()
-		if slices.Contains(r.Databases, d.Database) && (fenced || !d.Fenced && r.Planned() && r.settles(now)) {
+		if !slices.Contains(r.Databases, d.Database) {
+			continue
+		}
+		active := r.State == Running || r.State == RollingBack && !r.stuck(now) || r.State.Final() && now.Sub(r.Ended) < fenceAftermath
+		if r.Planned() && active && (!r.promoted() || now.Sub(r.record(StepPromote).Ended) < protectPatience) {
+			d.Moving = r.Started
+		}
+		if fenced := !r.State.Final() && r.fenced(); fenced || !d.Fenced && r.Planned() && r.settles(now) {
 			d.Run, d.Planned, d.Fenced = r.ID, r.Planned(), fenced
 		}
 	}

@@ -31,9 +31,11 @@ type AlarmStatus struct {
 	Shared bool   `json:"shared,omitempty"` // several nodes may report the fault with this cause
 	Peer   NodeID `json:"peer,omitempty"`   // the other node with the fault; "" if there is none
 	Site   SiteID `json:"site,omitempty"`   // the site that is up, but unreachable because of the fault
-	// DependsOn has the sites whose failure explains the fault. While one of them is down, a warning is a
-	// detail of that site's problem, with no notification of its own.
+	// DependsOn has the sites whose failure explains the fault. While one of them is down, a warning is an
+	// effect of that site's problem, with no notification of its own.
 	DependsOn []SiteID `json:"depends_on,omitempty"`
+	// Database is set if a planned run that moves this database causes the fault for a while.
+	Database string `json:"database,omitempty"`
 }
 
 // Headline returns the title and the detail as one line.

@@ -11,6 +11,8 @@ type DatabaseStatus struct {
 	Run     string `json:"run,omitempty"`
 	Planned bool   `json:"planned,omitempty"` // that run has caused the outage
 	Fenced  bool   `json:"fenced,omitempty"`  // that run still blocks the writes
+	// Moving is the start of the planned run that is moving it without trouble; zero if there is none.
+	Moving time.Time `json:"moving_since,omitzero"`
 	// Failover is the automatic failover to the current primary; zero if there was none.
 	Failover DatabaseFailover `json:"failover,omitzero"`
 }

@@ -70,11 +70,27 @@ func (o Overview) downAdvice() string {
 	return "repair the primary to lose nothing, or accept the loss and promote " + string(other)
 }
 
+// dependencies returns the sites whose failure explains an obstacle.
+func (o Overview) dependencies(b Obstacle) []policy.SiteID {
+	switch b.Reason {
+	case RunsAlone:
+		return []policy.SiteID{o.other(b.Site)}
+	case ReplicaDown, Restarted:
+		return []policy.SiteID{b.Site}
+	case FewVoters:
+		return []policy.SiteID{b.Missing}
+	case NotInSyncLately, NeverInSync, NoMajority, OtherMetro:
+		return o.Pair
+	}
+	return nil
+}
+
 func (o Overview) obstacleAlarm(b Obstacle) policy.AlarmStatus {
 	a := policy.AlarmStatus{
 		Code: policy.AlarmFailoverImpossible, Severity: policy.Warning, Cause: "failover/" + string(b.Reason), Since: b.Since,
 		Title: "automatic failover is not possible", Detail: o.reason(b), Advice: "it is possible again when " + o.remedy(b),
 	}
+	a.DependsOn, a.Database = o.dependencies(b), o.Database
 	switch b.Reason {
 	case RunsAlone:
 		a.Code, a.Detail = policy.AlarmRunsAlone, b.Detail

@@ -143,3 +143,22 @@ func TestOnlyTheLastMoveNamesThePromotion(t *testing.T) {
 		}
 	}
 }
+
+func TestVotersComplementMeasurements(t *testing.T) {
+	since := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
+	for name, tc := range map[string]struct {
+		status         Status
+		measured, want policy.WriteState
+	}{
+		"full disk":               {Status{Primary: "a", Stuck: since}, policy.Writable, policy.CommitsHang},
+		"a former primary":        {Status{Primary: "b", Stuck: since}, policy.Writable, policy.Writable},
+		"down for the voters":     {Status{Primary: "a", Down: since, Outage: Failed}, policy.WritesUnknown, policy.PrimarySilent},
+		"down for a minority":     {Status{Primary: "a", Down: since, Outage: Unreachable}, policy.WritesUnknown, policy.WritesUnknown},
+		"another node reaches it": {Status{Primary: "a", Down: since, Outage: Failed}, policy.Writable, policy.Writable},
+	} {
+		d := policy.DatabaseStatus{Writes: policy.Writes{State: tc.measured, Sites: []policy.SiteID{"a"}}}
+		if (Overview{Status: tc.status}).Complement(&d); d.Writes.State != tc.want {
+			t.Errorf("%s: found %s, expected %s", name, d.Writes.State, tc.want)
+		}
+	}
+}

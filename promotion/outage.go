@@ -20,12 +20,14 @@ func (v view) risks(primary policy.SiteID) (list []Obstacle) {
 		list = append(list, Obstacle{Reason: Restarted, Site: primary})
 	}
 	var missing []string
+	var absent policy.SiteID
 	survivors := 0
 	for _, n := range v.voters {
 		switch s, fresh := v.sightings[n.Name]; {
 		case n.Site == primary:
 		case !fresh:
 			missing = append(missing, string(n.Name)+" is unreachable from "+string(v.self.Name))
+			absent = n.Site
 		case s.Members[primary].Unchecked:
 			missing = append(missing, string(n.Name)+" can't use the admin_dsn_file of "+string(primary))
 		default:
@@ -33,7 +35,7 @@ func (v view) risks(primary policy.SiteID) (list []Obstacle) {
 		}
 	}
 	if 2*survivors <= len(v.voters) {
-		list = append(list, Obstacle{Reason: FewVoters, Site: primary, Detail: words.And(missing)})
+		list = append(list, Obstacle{Reason: FewVoters, Site: primary, Detail: words.And(missing), Missing: absent})
 	}
 	return list
 }

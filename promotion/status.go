@@ -37,10 +37,11 @@ const (
 
 // Obstacle prevents an automatic failover.
 type Obstacle struct {
-	Reason Reason        `json:"reason"`
-	Site   policy.SiteID `json:"site,omitempty"`
-	Detail string        `json:"detail,omitempty" doc:"the error or the setting of a server, with its remedy"`
-	Since  time.Time     `json:"since"`
+	Reason  Reason        `json:"reason"`
+	Site    policy.SiteID `json:"site,omitempty"`
+	Detail  string        `json:"detail,omitempty" doc:"the error or the setting of a server, with its remedy"`
+	Since   time.Time     `json:"since"`
+	Missing policy.SiteID `json:"missing,omitempty" doc:"a site whose voter is unreachable"`
 }
 
 // Reason is the kind of an obstacle.

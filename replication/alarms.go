@@ -3,6 +3,7 @@ package replication
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,12 +13,15 @@ import (
 
 // Alarms returns the alarms of datasets. all has the newest state of each dataset from any node, so
 // that its alarms remain if its owner dies. own has the states of this node, with their slots.
-func Alarms(all, own []Status, now time.Time) []policy.AlarmStatus {
+func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 	var list []policy.AlarmStatus
 	add := func(s Status, kind string, a policy.AlarmStatus) {
 		if a.Code != "" {
 			a.Severity, a.Shared, a.Cause = policy.Warning, true, kind+"/"+s.Dataset+"/"+s.Target
 			a.Command = cmp.Or(a.Command, "pharos replication status "+s.Dataset)
+			if slices.Contains(outageAlarms, a.Code) {
+				a.DependsOn = cfg.sitesOfCopy(s)
+			}
 			list = append(list, a)
 		}
 	}
@@ -44,6 +48,27 @@ func (s Status) conflictAlarm() policy.AlarmStatus {
 		Title:  fmt.Sprintf("files of %s were changed at two sites", s.Dataset),
 		Detail: "the site that serves has won, and the other versions are kept", Command: "pharos replication status " + s.Dataset,
 	}
+}
+
+// outageAlarms are the alarms that a failed site causes. The others need an operator in any case.
+var outageAlarms = []policy.AlarmCode{policy.AlarmCopyFailing, policy.AlarmCopyLate, policy.AlarmCopyAtRisk}
+
+// sitesOfCopy returns the sites of the stores of a copy, and of the nodes that it needs.
+func (c Config) sitesOfCopy(s Status) []policy.SiteID {
+	source, configured := c.Stores[s.Source]
+	d, _ := c.Find(s.Dataset) // a removed dataset has no sites
+	if !configured {
+		source = d.Source.Settings
+	}
+	sites := []string{source.Site, c.Stores[s.Target].Site}
+	for _, n := range c.Nodes {
+		if slices.Contains([]string{source.Node, c.Stores[s.Target].Node, d.RunOn, s.Owner}, n.Name) {
+			sites = append(sites, n.Site)
+		}
+	}
+	slices.Sort(sites)
+	sites = slices.DeleteFunc(slices.Compact(sites), func(site string) bool { return site == "" })
+	return words.Each(sites, func(site string) policy.SiteID { return policy.SiteID(site) })
 }
 
 // copyAlarm returns the alarm about the copy itself, without a code if there is none.

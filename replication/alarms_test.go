@@ -52,7 +52,7 @@ func TestAlarms(t *testing.T) {
 		s.Dataset, s.Target, s.Goal = "photos", "remote", 30*time.Minute
 		got := ""
 		all := []Status{s}
-		for _, a := range Alarms(all, all, now) {
+		for _, a := range Alarms(Config{}, all, all, now) {
 			got += a.Headline()
 			stage := 1
 			if strings.Contains(want, "will miss") || strings.Contains(want, "retains") {

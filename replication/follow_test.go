@@ -203,7 +203,7 @@ func TestFilesFollowAFailover(t *testing.T) {
 		time.Sleep(twoTurns)
 		const all = "ahead=2 changed=2 changed-late=3 conflict=at-b late=3 new=4 same=1 stale-client=5"
 		w.expectAll(all)
-		alarms := Alarms(w.r.Status(), nil, time.Now())
+		alarms := Alarms(Config{}, w.r.Status(), nil, time.Now())
 		if lost := w.hidden("conflicts"); !slices.Equal(lost, []string{"at-a"}) || len(alarms) != 1 || w.text() != "now copied from b" {
 			t.Errorf("conflicts %q, alarms %+v, %s", lost, alarms, w.text())
 		}
@@ -211,12 +211,12 @@ func TestFilesFollowAFailover(t *testing.T) {
 		w.move("a")
 		time.Sleep(twoTurns)
 		w.expectAll(all)
-		if alarms := Alarms(w.r.Status(), nil, time.Now()); len(alarms) != 1 {
+		if alarms := Alarms(Config{}, w.r.Status(), nil, time.Now()); len(alarms) != 1 {
 			t.Errorf("the conflict in the source has the alarms %+v", alarms)
 		}
 		order(t, w.r, func(o *Orders) { o.Run, o.Discard = o.Run+1, true })
 		time.Sleep(twoTurns)
-		if alarms := Alarms(w.r.Status(), nil, time.Now()); len(alarms) != 0 || w.hidden("conflicts") != nil || !slices.Contains(w.hidden("trash"), "at-a") {
+		if alarms := Alarms(Config{}, w.r.Status(), nil, time.Now()); len(alarms) != 0 || w.hidden("conflicts") != nil || !slices.Contains(w.hidden("trash"), "at-a") {
 			t.Errorf("after --discard: alarms %+v, conflicts %q", alarms, w.hidden("conflicts"))
 		}
 	})

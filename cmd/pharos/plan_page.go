@@ -53,6 +53,8 @@ func outageForecast(f plan.Forecast) string {
 		return blockedForecast(f)
 	case !f.Failed.IsZero():
 		return fmt.Sprintf("Outage so far: %s.", outageText(f.At.Sub(f.Failed)))
+	case f.Kind == plan.Failover, f.Unplanned:
+		return fmt.Sprintf("Outage so far: unknown. An outage lasts until the end of the run, plus %s.", ttl)
 	case f.Outage == 0:
 		return "No outage expected."
 	case f.LastRun == "":

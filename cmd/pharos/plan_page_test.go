@@ -32,6 +32,7 @@ func TestOutageForecast(t *testing.T) {
 		{"no database", plan.Forecast{}, "No outage expected."},
 		{"first run", plan.Forecast{Outage: 5 * time.Minute, TTL: 2 * time.Second}, "Expected outage: unknown before the first run, at most 5m plus up to 2s of DNS TTL."},
 		{"later run", plan.Forecast{Outage: 3100 * time.Millisecond, LastRun: "p-1", TTL: 2 * time.Second}, "Expected outage: 3.1s as in p-1, plus up to 2s of DNS TTL."},
+		{"failover", plan.Forecast{Request: plan.Request{Kind: plan.Failover}, TTL: time.Second}, "Outage so far: unknown. An outage lasts until the end of the run, plus up to 1s of DNS TTL."},
 		{"source lost", plan.Forecast{Failed: noon.Add(-time.Hour), At: noon}, "Outage so far: 1h."},
 	} {
 		if got := outageForecast(tt.f); got != tt.want {

@@ -80,11 +80,27 @@ func (p *page) problem(problem summary.Problem, now time.Time) {
 		look = dim
 	}
 	p.linef("%s%s", p.paint(look, levelMarks[problem.Severity]+" "+problem.Headline()), lasting(now, problem.Since))
+	p.effects(problem.Effects)
 	p.details(problem.Advice, "", problem.CommandText())
 	if a := problem.Ack; a != nil {
 		p.linef("  acknowledged by %s %s%s", a.Author, ago(now, a.Given), words.Prefix(": ", a.Reason))
 	}
 	p.items(problem, now)
+}
+
+// effects prints the consequences of a problem, with the states of objects as a table.
+func (p *page) effects(list []summary.Effect) {
+	t := newTable("  ")
+	for _, e := range list {
+		if e.Name != "" {
+			t.add(c(e.Name), c(e.Text))
+			continue
+		}
+		p.table(t)
+		t = newTable("  ")
+		p.linef("  %s", p.wrap(e.Text, 2, 4))
+	}
+	p.table(t)
 }
 
 // items prints the first objects with a problem.

@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"net/netip"
 	"slices"
@@ -17,6 +18,7 @@ import (
 
 // BGP has the settings of the speaker on this node.
 type BGP struct {
+	Sites bgp.Sites
 	ASN   uint32
 	Peers []BGPPeer // of this node, or else of its site
 	VIPs  []VIP     // of this node's site
@@ -103,7 +105,21 @@ func (r *settingsReader) bgp(n *yamlNode) {
 			own.VIPs = append(own.VIPs, VIP{a, r.announcements[a].services, r.vipChecks(a)})
 		}
 	}
+	own.Sites = bgp.Sites{Own: r.s.Node.Site, Routers: routerSites(peers.sites)}
 	r.s.BGP = &own
+}
+
+// routerSites returns the sites that reach each router without multihop.
+func routerSites(peers map[policy.SiteID][]BGPPeer) map[netip.Addr][]policy.SiteID {
+	sites := map[netip.Addr][]policy.SiteID{}
+	for _, site := range slices.Sorted(maps.Keys(peers)) {
+		for _, p := range peers[site] {
+			if !p.Multihop {
+				sites[p.Address] = append(sites[p.Address], site)
+			}
+		}
+	}
+	return sites
 }
 
 func (r *settingsReader) asn(dst *uint32) decodeFunc { return integer(r.decoder, dst, 1, maxASN) }

@@ -106,7 +106,10 @@ func eventRecords(replica *cluster.Replica, members map[policy.NodeID]cluster.Me
 	return list
 }
 
-var descAlarm = desc("alarm", "1 for each active alarm.", "alarm", "code", "level", "acknowledged")
+var (
+	descAlarm  = desc("alarm", "1 for each active alarm.", "alarm", "code", "level", "acknowledged")
+	descEffect = desc("alarm_effect", "1 for each warning that another alarm explains.", "alarm", "code", "explained_by")
+)
 
 func (n *Node) alarmMetrics(out scrape) {
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
@@ -118,5 +121,10 @@ func (n *Node) alarmMetrics(out scrape) {
 	verdictMetrics(out, view)
 	for _, p := range view.Problems {
 		out.gauge(descAlarm, 1, p.Cause, string(p.Code), string(p.Severity), strconv.FormatBool(p.Ack != nil))
+		for _, e := range p.Effects {
+			if e.Cause != "" {
+				out.gauge(descEffect, 1, e.Cause, string(e.Code), p.Cause)
+			}
+		}
 	}
 }

@@ -83,7 +83,7 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 		return a.speaker.Reconfigure(speaker)
 	}
 	p.alarms = func() []policy.AlarmStatus {
-		list := bgp.Alarms(a.speaker.Status(), a.reasonsNow(), time.Now())
+		list := bgp.Alarms(a.speaker.Status(), a.reasonsNow(), n.state().running.settings.BGP.Sites, time.Now())
 		if n.probes.prober == nil { // else the part probe reports them: it runs the same checks
 			list = append(list, a.prober.Alarms()...)
 		}

@@ -36,7 +36,7 @@ func (n *Node) replicatePart(b *builder) (part, error) {
 		apply: infallible(func(s *config.Settings) { r.Reconfigure(s.Replication) }),
 		alarms: func() []policy.AlarmStatus {
 			own := r.Status()
-			return replication.Alarms(n.newestReplication(own), own, clock())
+			return replication.Alarms(n.state().running.settings.Replication, n.newestReplication(own), own, clock())
 		},
 		metrics: func(out scrape) { replicationMetrics(n.newestReplication(r.Status()), clock(), out) },
 		report:  func() any { return ownReplication(r.Status(), string(b.settings.Node.Name)) },

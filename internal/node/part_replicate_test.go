@@ -30,7 +30,7 @@ func TestAlarmsOfLostOwner(t *testing.T) {
 	}
 	n.reports.byNode = map[policy.NodeID]received{"a": {report: report{Parts: map[string]json.RawMessage{"replicate": text}}}}
 	all := n.newestReplication(r.Status())
-	alarms := replication.Alarms(all, nil, now)
+	alarms := replication.Alarms(replication.Config{}, all, nil, now)
 	if len(alarms) != 1 || !strings.HasPrefix(alarms[0].Headline(), "replication of photos to remote is late") || !alarms[0].Shared {
 		t.Errorf("found %+v", alarms)
 	}

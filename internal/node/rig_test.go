@@ -179,7 +179,7 @@ func (r *rig) make() (*Node, error) {
 	if err == nil {
 		rules := &n.notifier.Rules
 		rules.Raise, rules.Clear, rules.Ease, rules.Start = time.Millisecond, time.Millisecond, time.Millisecond, time.Millisecond
-		n.notifier.Retry = time.Millisecond
+		rules.Provisional, rules.Recover, n.notifier.Retry = 0, 0, time.Millisecond
 	}
 	return n, err
 }

@@ -61,8 +61,11 @@ type status struct {
 func New(host Host, started time.Time) *Notifier {
 	return &Notifier{
 		History: newHistory(), Retry: time.Minute,
-		Rules: Rules{Raise: 3 * time.Second, Ease: 5 * time.Minute, Clear: 5 * time.Second, Start: 30 * time.Second, MoveAge: 15 * time.Minute, Acks: true},
-		host:  host, offered: make(chan status), tracker: tracker{started: started}, outbox: outbox{delivered: records{}},
+		Rules: Rules{
+			Raise: 3 * time.Second, Provisional: 10 * time.Second, Recover: time.Minute, Ease: 5 * time.Minute,
+			Clear: 5 * time.Second, Start: 30 * time.Second, MoveAge: 15 * time.Minute, Acks: true,
+		},
+		host: host, offered: make(chan status), tracker: tracker{started: started}, outbox: outbox{delivered: records{}},
 	}
 }
 

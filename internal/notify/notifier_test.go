@@ -391,3 +391,26 @@ func TestPollingDoesNotSpeedUpNotifier(t *testing.T) {
 		}
 	})
 }
+
+// The effects of a lost site are found before the site, and end after its return.
+func TestLostSiteIsOneNotification(t *testing.T) {
+	inWorld(t, func(w *world) {
+		alone, link := summary.Problem{Cause: "alone", Provisional: true}, summary.Problem{Cause: "link", Provisional: true}
+		site := summary.Problem{Cause: "site/a", Title: "a is down", Stage: 1, Provisional: true}
+		w.has(link)
+		w.expect(12*time.Second, "raised link")
+		w.has(link, alone)
+		w.expect(4 * time.Second)
+		site.Effects = []summary.Effect{{Cause: "alone", Text: "b runs alone"}, {Cause: "link", Text: "The link is degraded"}}
+		w.has(site)
+		w.expect(4 * time.Second)
+		site.Stage, site.Provisional = 2, false
+		w.has(site)
+		if sent := w.expect(time.Minute, "raised site/a"); sent[0].Alarm != "a is down. b runs alone. The link is degraded." {
+			t.Errorf("found the text %q", sent[0].Alarm)
+		}
+		w.has(link, alone)
+		w.expect(50*time.Second, "cleared site/a")
+		w.expect(20*time.Second, "raised alone")
+	})
+}

@@ -117,11 +117,12 @@ func (c change) event(view summary.Summary) alert.Event {
 	case alert.Raised:
 		p, items := c.problem, itemsText(c.problem.Items)
 		e.Code, e.Severity, e.Cause, e.Since = p.Code, p.Severity, p.Cause, cmp.Or(p.Since, view.Now)
-		e.Title, e.Detail, e.Advice, e.Command = p.Title, cmp.Or(p.Detail, items), p.Advice, p.CommandText()
+		e.Title, e.Detail, e.Command = p.Title, cmp.Or(p.Detail, items), p.CommandText()
 		if e.Alarm = p.Headline(); items != "" {
 			e.Alarm += " (" + items + ")"
 		}
-		e.Alarm += words.Prefix(". ", p.Advice)
+		e.Advice = strings.TrimSpace(p.Advice + " " + effectsText(p.Effects))
+		e.Alarm += words.Prefix(". ", e.Advice)
 	case alert.Cleared:
 		r := slices.MaxFunc(slices.Collect(maps.Values(c.records)), func(a, b policy.Sent) int { return a.Since.Compare(b.Since) })
 		e.Code, e.Severity, e.Cause, e.Since = r.Code, r.Severity, r.Problem, r.Since
@@ -141,6 +142,16 @@ func (c change) event(view summary.Summary) alert.Event {
 		e.Since, _ = moveTimes(c.services)
 	}
 	return e
+}
+
+// effectsText returns the first effects as sentences.
+func effectsText(effects []summary.Effect) string {
+	const most = 5
+	list := words.Each(effects, func(e summary.Effect) string { return strings.TrimSuffix(e.String(), ".") + "." })
+	if more := len(list) - most; more > 0 {
+		list = append(list[:most], fmt.Sprintf("%d more: see pharos status.", more))
+	}
+	return strings.Join(list, " ")
 }
 
 // itemsText returns the first items with a name as one line.

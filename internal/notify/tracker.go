@@ -18,7 +18,11 @@ const causeTime = 10 * time.Second
 
 // Rules select the changes that are worth a report.
 type Rules struct {
-	Raise   time.Duration // a problem must last so long: new votes take a while to reach all nodes
+	Raise time.Duration // a problem must last so long: new votes take a while to reach all nodes
+	// Provisional replaces Raise, if it is longer, for a problem that can be the first sign of a site's failure.
+	Provisional time.Duration
+	// Recover is the time that the effects of a failed site have to end after its return.
+	Recover time.Duration
 	Ease    time.Duration // a problem must be less severe so long
 	Clear   time.Duration // a problem must be gone so long
 	Start   time.Duration // nothing is cleared so long after a start: reports of other nodes are missing
@@ -49,6 +53,7 @@ type tracker struct {
 	decision  policy.Status
 	services  map[string]*summary.Service // of view, by name
 	sightings map[string]sighting         // by the key of the item
+	explained map[string]time.Time        // last observation as the effect of another problem, by cause
 }
 
 // sighting is an item of a problem that is present, or that has a record which is not cleared.
@@ -78,7 +83,8 @@ func open(r policy.Sent) bool { return r.Problem != "" && !r.Cleared }
 // observe updates the sightings. reported has all sets of records that are later passed to changes.
 func (t *tracker) observe(view summary.Summary, decision policy.Status, reported ...records) {
 	now, previous, before := view.Now, t.view.Now, t.sightings
-	*t = tracker{t.started, view, decision, map[string]*summary.Service{}, map[string]sighting{}}
+	*t = tracker{t.started, view, decision, map[string]*summary.Service{}, map[string]sighting{}, t.explained}
+	t.observeEffects()
 	for i, s := range view.Services {
 		t.services[string(s.Service)] = &view.Services[i]
 	}
@@ -110,6 +116,27 @@ func (t *tracker) observe(view summary.Summary, decision policy.Status, reported
 	}
 }
 
+// observeEffects updates the times at which warnings were effects of other problems.
+func (t *tracker) observeEffects() {
+	if t.explained == nil {
+		t.explained = map[string]time.Time{}
+	}
+	maps.DeleteFunc(t.explained, func(_ string, last time.Time) bool { return t.view.Now.Sub(last) > time.Hour })
+	for _, p := range t.view.Problems {
+		for _, e := range p.Effects {
+			if e.Cause != "" {
+				t.explained[e.Cause] = t.view.Now
+			}
+		}
+	}
+}
+
+// waits reports whether a new warning may still belong to the failure of a site, at its start or at its end.
+func (t *tracker) waits(p summary.Problem, first time.Time, rules Rules) bool {
+	last, explained := t.explained[p.Cause]
+	return p.Provisional && (t.view.Now.Sub(first) < rules.Provisional || explained && t.view.Now.Sub(last) < rules.Recover)
+}
+
 func latest(a, b time.Time) time.Time {
 	if a.Before(b) {
 		return b
@@ -117,9 +144,12 @@ func latest(a, b time.Time) time.Time {
 	return a
 }
 
-// unknown reports whether an absent problem may still exist: the node that reported it is
-// unreachable, or the service that was down is not known to be up.
+// unknown reports whether an absent problem may still exist: it is an effect of another problem, the node
+// that reported it is unreachable, or the service that was down is not known to be up.
 func (t *tracker) unknown(r policy.Sent) bool {
+	if last, explained := t.explained[r.Problem]; explained && last.Equal(t.view.Now) {
+		return true
+	}
 	if r.Code == policy.AlarmServiceDown {
 		s := t.services[r.Item]
 		return s != nil && (s.Level == policy.Critical || s.Unknown())
@@ -146,7 +176,7 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 			s, old := t.sightings[item.Cause], reported[item.Cause]
 			since, first, delay := s.began, s.first, rules.Raise
 			switch {
-			case item.Ack != nil && rules.Acks, open(old) && p.Stage == old.Stage:
+			case item.Ack != nil && rules.Acks, open(old) && p.Stage == old.Stage, !open(old) && t.waits(p, first, rules):
 				continue
 			case open(old) && p.Stage > old.Stage:
 				since, first = s.staged, s.staged

@@ -1,7 +1,6 @@
 package summary
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -138,6 +137,7 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 			p := Problem{
 				Code: f.Code, Cause: string(r.Node) + "/" + f.Cause, Severity: policy.Warning, Stage: f.Stage, Since: f.Since, Command: f.Command,
 				Title: fmt.Sprintf("%s: %s", r.Node, f.Title), Separator: f.Separator, Detail: f.Detail,
+				dependsOn: f.DependsOn, database: f.Database, Provisional: len(f.DependsOn) > 0,
 			}
 			if f.Severity == policy.Critical { // a report of another node may have any value
 				p.Severity = policy.Critical
@@ -160,10 +160,7 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 			list = append(list, p)
 		}
 	}
-	slices.SortFunc(list, func(a, b Problem) int { // of the same problem, the first report of the worst stage remains
-		return cmp.Or(strings.Compare(a.Cause, b.Cause), cmp.Compare(b.Stage, a.Stage), a.Since.Compare(b.Since), strings.Compare(a.Headline(), b.Headline()))
-	})
-	return slices.CompactFunc(list, func(a, b Problem) bool { return a.Cause == b.Cause })
+	return oneOfEach(list)
 }
 
 // ReplacedText describes an order that another order ends or replaces: "the drain of city-a by ann, without expiry: power".

@@ -23,7 +23,7 @@ func (v *view) problems(reports []NodeReport) []Problem {
 		v.orderProblems(), v.conflictProblems(), v.nodeProblems(), faults,
 	)
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(rank(a), rank(b)) })
-	return list
+	return v.group(list)
 }
 
 func rank(p Problem) int {
@@ -117,6 +117,7 @@ func (v *view) lostSites() []Problem {
 	if len(lost) == 0 {
 		return nil
 	}
+	p.explains = lost
 	p.Title = fmt.Sprintf("%s %s declared lost", words.And(lost), words.Plural(len(lost), "is", "are"))
 	p.Advice = fmt.Sprintf("No votes from there count and no endpoint there gets traffic until you readmit %s.", words.Plural(len(lost), "it", "them"))
 	if len(back) > 0 {
@@ -141,9 +142,7 @@ func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []Node
 			if s.State == Unreachable {
 				p.Stage = 2
 			}
-			if n := v.affected(s.Site, failed); n > 0 {
-				p.Advice = addSentence(p.Advice, fmt.Sprintf("%s %s without redundancy.", words.Count(n, "service"), words.Plural(n, "is", "are")))
-			}
+			p.Effects = v.siteEffects(s.Site, p.Since, v.affected(s.Site, failed))
 		case s.State == Unreachable && v.rejectsAll(s.Site): // that is a problem of its own
 			continue
 		case s.State == Unreachable && v.HasQuorum:
@@ -161,6 +160,11 @@ func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []Node
 		}
 		if s.State == Unreachable && v.HasQuorum && v.quorum.Margin == 0 {
 			p.Advice = addSentence(p.Advice, "Quorum at risk: if one more site fails, automatic failover stops.")
+		}
+		p.Provisional = p.Site != "" && p.Stage < 2
+		// While an endpoint or a node of a site works, the faults of its databases and stores have other causes.
+		if p.Site != "" && (s.State == SiteDown || s.State == Unreachable && (is || s.Up == 0)) {
+			p.explains = []policy.SiteID{s.Site}
 		}
 		list = append(list, p)
 	}
@@ -195,16 +199,15 @@ func (v *view) anyReachable(site policy.SiteID) bool {
 	return slices.ContainsFunc(v.Members, func(m policy.MemberStatus) bool { return m.Site == site && m.Reachable })
 }
 
-// affected counts the services that lack redundancy only because of failed sites, including the given site.
-func (v *view) affected(site policy.SiteID, failed map[policy.SiteID]siteFailure) int {
-	n := 0
+// affected returns the services that are up, and lack redundancy only because of failed sites, including the given site.
+func (v *view) affected(site policy.SiteID, failed map[policy.SiteID]siteFailure) (list []Service) {
 	for _, s := range v.services {
 		at := slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Site == site && c.State != Up && v.site(site).Metro == s.Metro })
-		if s.bare && at && v.explained(s, failed) {
-			n++
+		if s.bare && s.Level != policy.Critical && !s.Unknown() && at && v.explained(s, failed) {
+			list = append(list, s)
 		}
 	}
-	return n
+	return list
 }
 
 // unreachableSites returns the voting sites without a reachable node.
@@ -231,6 +234,8 @@ func (v *view) lostQuorum() []Problem {
 	for _, s := range v.sites {
 		if s.State == Unreachable && s.Up > 0 {
 			working = append(working, s.Site)
+		} else if s.State == Unreachable {
+			p.explains = append(p.explains, s.Site)
 		}
 	}
 	critical := slices.ContainsFunc(v.services, func(s Service) bool { return s.unanswered })
@@ -465,7 +470,7 @@ func (v *view) repairedMetro(services []Service) policy.MetroID {
 }
 
 func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure) []Problem {
-	p := Problem{Code: policy.AlarmNoRedundancy, Cause: "redundancy", Severity: policy.Warning}
+	p := Problem{Code: policy.AlarmNoRedundancy, Cause: "redundancy", Severity: policy.Warning, Provisional: true}
 	var affected []Service
 	for _, s := range v.services {
 		if !s.bare || v.explained(s, failed) {
@@ -500,7 +505,7 @@ func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure) []Problem
 
 // standbyProblem reports endpoints in other metros that are down: an operator could not fail over to them.
 func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
-	p := Problem{Code: policy.AlarmStandbyDown, Cause: "standby", Severity: policy.Warning}
+	p := Problem{Code: policy.AlarmStandbyDown, Cause: "standby", Severity: policy.Warning, Provisional: true}
 	var affected []Service
 	var site policy.SiteID
 	for _, s := range v.services {

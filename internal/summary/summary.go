@@ -57,11 +57,19 @@ type Problem struct {
 	Node  policy.NodeID `json:"node,omitempty"`
 	Since time.Time     `json:"since,omitzero"` // zero if unknown
 	Items []Item        `json:"items,omitempty"`
-	Ack   *Ack          `json:"ack,omitempty"` // nil if nobody has acknowledged it, or only some of its items
-	Stage int           `json:"-"`             // higher once the same problem has got worse
+	// Effects are the consequences of a failed site. They have no notifications of their own.
+	Effects []Effect `json:"effects,omitempty"`
+	Ack     *Ack     `json:"ack,omitempty"` // nil if nobody has acknowledged it, or only some of its items
+	Stage   int      `json:"-"`             // higher once the same problem has got worse
 
 	Site     policy.SiteID `json:"-"` // that has failed as a whole; "" for other problems
 	Reporter policy.NodeID `json:"-"` // the only node that can report the problem; "" if there is none
+	// Provisional is set if the problem can be the first sign of a site's failure.
+	Provisional bool `json:"-"`
+
+	explains  []policy.SiteID // the failed sites that it reports
+	dependsOn []policy.SiteID // see policy.AlarmStatus
+	database  string          // see policy.AlarmStatus
 
 	next *policy.Order // Command in other words; nil if there is none or it is no order
 	run  *Run          // that Command starts instead of next; nil if there is no plan for it
@@ -183,6 +191,7 @@ type Service struct {
 	BlockedBy  string           `json:"blocked_by,omitempty"` // the planned run that blocks its writes
 	Unmeasured []string         `json:"unmeasured,omitempty"` // needed databases whose state is unknown
 
+	status     *policy.ServiceStatus
 	bare       bool                     // it has lost its redundancy
 	unanswered bool                     // it is answered only with endpoints that are down, or with SERVFAIL
 	unwritable []*policy.DatabaseStatus // its databases that accept no writes outside a planned run

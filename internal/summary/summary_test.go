@@ -102,7 +102,7 @@ func TestFailedSiteIsOneProblem(t *testing.T) {
 	fail(&st, "city-a", "connection refused")
 	answerWith(&st, 1)
 	s := New(st, nil)
-	if len(s.Problems) != 1 || s.Problems[0].Title != "All 200 endpoints in city-a are down" || !strings.Contains(s.Problems[0].Advice, "200 services are without redundancy") {
+	if len(s.Problems) != 1 || s.Problems[0].Title != "All 200 endpoints in city-a are down" || !strings.Contains(s.Problems[0].Effects[0].Text, "200 services are up, without redundancy") {
 		t.Errorf("problems %+v", s.Problems)
 	}
 	if s.Verdict.Level != policy.Warning || s.Verdict.Title != "All 200 services are up, without redundancy" {

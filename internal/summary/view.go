@@ -133,7 +133,7 @@ func (v *view) nodeList(reports []NodeReport) []Node {
 }
 
 func (v *view) service(s *policy.ServiceStatus) Service {
-	out := Service{Service: s.Service, Metro: s.ActiveMetro, Level: policy.OK, Answered: []policy.SiteID{}, failedOver: s.MovedBy.Given, follows: s.Follows}
+	out := Service{Service: s.Service, Metro: s.ActiveMetro, Level: policy.OK, Answered: []policy.SiteID{}, failedOver: s.MovedBy.Given, follows: s.Follows, status: s}
 	out.Cells = make([]Cell, 0, len(s.Endpoints))
 	for e := range s.Endpoints {
 		ep := &s.Endpoints[e]

@@ -110,6 +110,9 @@ func (s *state) problem(p summary.Problem) problemData {
 		}
 		d.Items = append(d.Items, i)
 	}
+	for _, e := range p.Effects {
+		d.Items = append(d.Items, itemData{Name: e.Name, Text: e.Text})
+	}
 	return d
 }
 

@@ -54,6 +54,7 @@ func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.
 		for _, m := range s.Members {
 			found = append(found, recent.stoppedAlarm(s, m, plans[s.Database], now))
 			if a := s.memberAlarm(m, recent.missed(s, m, now), now); !plans[s.Database].covers(a.Code, m) {
+				a.DependsOn = s.dependencies(a.Code, m)
 				found = append(found, a)
 			}
 		}
@@ -66,6 +67,16 @@ func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.
 		}
 	}
 	return list, recent
+}
+
+// dependencies returns the sites whose failure explains an alarm about a member.
+func (s Status) dependencies(code policy.AlarmCode, about Member) []policy.SiteID {
+	return sitesOf(s.members(func(m Member) bool {
+		if code == policy.AlarmNotSynchronous {
+			return m.Lost != "" || !m.Known() && m.Mode != Async
+		}
+		return m.Site == about.Site || m.Role == database.Primary || m.Role == database.Unknown && len(s.Primaries()) == 0
+	}))
 }
 
 // covers reports whether an alarm about a member only repeats an alarm of the automatic failover.
@@ -143,7 +154,7 @@ func (s Status) memberAlarm(m Member, missed problem, now time.Time) policy.Alar
 	overdue := unknown && s.RPO > 0 && now.Sub(m.Since) > s.RPO
 	switch {
 	case !m.Unconfirmed.IsZero():
-		a := policy.AlarmStatus{Code: policy.AlarmNotSynchronous, Cause: "sync", Since: m.Unconfirmed, Separator: ", "}
+		a := policy.AlarmStatus{Code: policy.AlarmNotSynchronous, Cause: "sync", Since: m.Unconfirmed, Database: s.Database, Separator: ", "}
 		a.Title, a.Detail = "replication from "+m.Site+" fell back to asynchronous", "so a failover can lose confirmed commits"
 		if s.SyncBlocksWrites {
 			a.Title, a.Detail = "too few synchronous replicas confirm the commits of "+m.Site, "so its writes hang"
@@ -181,7 +192,7 @@ func (recent Problems) stoppedAlarm(s Status, m Member, plan PlanState, now time
 	if p := recent.observe(key, m.Stopped, now, now); p.last.Sub(p.since) >= stoppedAlarmAfter {
 		return policy.AlarmStatus{
 			Code: policy.AlarmReplicaStopped, Cause: "replication/" + m.Site, Since: p.since,
-			Title: "replication to " + m.Site + " is stopped", Detail: p.text,
+			Title: "replication to " + m.Site + " is stopped", Detail: p.text, DependsOn: s.dependencies(policy.AlarmReplicaStopped, m),
 		}
 	}
 	// Without a primary, no replica is connected. A run of a plan can take hours to rebuild a replica.

@@ -38,6 +38,9 @@ func Alarms(links []Measured, voteTTL time.Duration, now time.Time) []policy.Ala
 		default:
 			continue
 		}
+		if a.Code != policy.AlarmLinkDown { // that alarm has proof that the far site is up
+			a.DependsOn = []policy.SiteID{l.Far}
+		}
 		list = append(list, a)
 	}
 	return list

@@ -1,0 +1,71 @@
+package summary
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+func causes(s Summary) []string {
+	return words.Each(s.Problems, func(p Problem) string { return p.Cause })
+}
+
+func warning(cause string, dependsOn ...policy.SiteID) policy.AlarmStatus {
+	return policy.AlarmStatus{Code: "test", Severity: policy.Warning, Cause: cause, Title: cause + " fails", Shared: true, Since: noon, DependsOn: dependsOn}
+}
+
+func TestLostSiteExplainsItsEffects(t *testing.T) {
+	st, d, failed := threeSites(1), orders(policy.Writable), noon.Add(-time.Minute)
+	fail(&st, "city-a", "timeout")
+	cutOff(&st, "city-a")
+	answerWith(&st, 1)
+	svc := &st.Services[0]
+	svc.Reason, svc.From, svc.Moved = policy.MoveFailover, []policy.SiteID{"city-a"}, failed.Add(2*time.Second)
+	svc.Endpoints[0].Targets[0].FailingSince = failed
+	d.Writes.Sites, d.Failover = []policy.SiteID{"city-b"}, policy.DatabaseFailover{From: "city-a", Failed: failed.Add(time.Second), Opened: failed.Add(4200 * time.Millisecond)}
+	critical := warning("fence", "city-a")
+	critical.Severity = policy.Critical
+	s := New(st, []NodeReport{
+		{Node: st.Node, Databases: []policy.DatabaseStatus{d}, Faults: []policy.AlarmStatus{warning("link", "remote"), warning("copy", "remote"), critical}},
+		{Node: "edge-b", Faults: []policy.AlarmStatus{warning("link", "city-a"), warning("disk")}},
+	})
+	if diff := cmp.Diff([]string{"fence", "site/city-a", "copy", "disk"}, causes(s)); diff != "" {
+		t.Fatal(diff)
+	}
+	want := []string{"s000 is up at city-b, without redundancy. Outage: 4.2s.", "orders: primary at city-b; no data was lost", "Link fails"}
+	if diff := cmp.Diff(want, words.Each(s.Problems[1].Effects, Effect.String)); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestProblemsThatExplainWarnings(t *testing.T) {
+	lose := func(st *policy.Status, site policy.SiteID) { fail(st, site, "timeout"); cutOff(st, site) }
+	for name, tc := range map[string]struct {
+		change func(*policy.Status)
+		want   []string
+	}{
+		"only the nodes stop": {func(st *policy.Status) { cutOff(st, "city-b") }, []string{"site/city-b", "copy"}},
+		"declared lost":       {func(st *policy.Status) { lose(st, "city-b"); st.Sites[1].Lost = true }, []string{"lost", "redundancy"}},
+		"no quorum":           {func(st *policy.Status) { lose(st, "city-a"); lose(st, "city-b"); st.HasQuorum = false }, []string{"down", "quorum"}},
+	} {
+		st := threeSites(1)
+		tc.change(&st)
+		s := New(st, []NodeReport{{Node: st.Node, Faults: []policy.AlarmStatus{warning("copy", "city-b")}}})
+		if diff := cmp.Diff(tc.want, causes(s)); diff != "" {
+			t.Errorf("%s: %s", name, diff)
+		}
+	}
+}
+
+func TestPlannedRunHasItsWarnings(t *testing.T) {
+	d, alone, older := orders(policy.Writable), warning("alone"), warning("older")
+	d.Moving, alone.Database, older.Database, older.Since = noon, "orders", "orders", noon.Add(-time.Hour)
+	s := New(threeSites(1), []NodeReport{{Databases: []policy.DatabaseStatus{d}, Faults: []policy.AlarmStatus{alone, older, warning("other")}}})
+	if diff := cmp.Diff([]string{"older", "other"}, causes(s)); diff != "" {
+		t.Error(diff)
+	}
+}
