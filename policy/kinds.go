@@ -14,7 +14,7 @@ type Kind string
 
 const (
 	KindOverride    Kind = "override"     // key: name/NAME, service/SERVICE or all
-	KindDrain       Kind = "drain"        // key: site/SITE, endpoint/SERVICE/SITE or vip/PREFIX
+	KindDrain       Kind = "drain"        // key: site/SITE, node/NODE, endpoint/SERVICE/SITE or vip/PREFIX
 	KindActiveMetro Kind = "active-metro" // key: the service
 	KindSiteLost    Kind = "site-lost"    // key: the site
 	KindReturn      Kind = "return"       // key: the service

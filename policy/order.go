@@ -118,6 +118,7 @@ type Order struct {
 	BreakGlass []string      // names of the safety rules to bypass
 	Switches   []Switch      // for the drain of a site: the node adds one for each primary there
 	Copied     []Copy        // for return: the node adds the copies that it has run for the order
+	Routes     []NodeRoute   // for the drain of a node: the routes of all nodes, from their reports
 }
 
 // CopiesFirst reports whether the order waits for the copies of the services that it moves.
@@ -143,10 +144,11 @@ const (
 	RuleReachableSite  = "reachable-site"
 	RulePrimary        = "primary"          // rejects the drain of a site with a primary that can't be switched
 	RuleCopy           = "copy"             // rejects a return or a drain until the datasets of its services are copied
+	RuleLastAnnouncer  = "last-announcer"   // rejects the drain of a node if the other announcers of a VIP do not work
 	RuleLastVotingSite = "last-voting-site" // rejects the loss of the last voting site; can't be bypassed
 )
 
 // BuiltinRules returns the names of the built-in rules that Order.BreakGlass can bypass.
 func BuiltinRules() []string {
-	return []string{RuleLastEndpoint, RuleDrainedSite, RuleLostSite, RuleReachableSite, RulePrimary, RuleCopy}
+	return []string{RuleLastEndpoint, RuleDrainedSite, RuleLostSite, RuleReachableSite, RulePrimary, RuleCopy, RuleLastAnnouncer}
 }

@@ -17,6 +17,7 @@ const (
 	ScopeSite     ScopeType = "site"     // site/SITE
 	ScopeEndpoint ScopeType = "endpoint" // endpoint/SERVICE/SITE
 	ScopeVIP      ScopeType = "vip"      // vip/ADDRESS or vip/PREFIX
+	ScopeNode     ScopeType = "node"     // node/NODE
 )
 
 // AllServices is the key of an order for all services.
@@ -27,6 +28,7 @@ type Scope struct {
 	Type    ScopeType // "" if the key has none of the forms
 	Service ServiceID
 	Site    SiteID
+	Node    NodeID
 	VIP     netip.Addr
 	Name    string // a steered name; the whole key if Type is ""; the text of an invalid VIP
 }
@@ -48,6 +50,9 @@ func EndpointScope(service ServiceID, site SiteID) Scope {
 // VIPScope returns the scope of all endpoints with an address.
 func VIPScope(a netip.Addr) Scope { return Scope{Type: ScopeVIP, VIP: a} }
 
+// NodeScope returns the scope of all routes of a node.
+func NodeScope(id NodeID) Scope { return Scope{Type: ScopeNode, Node: id} }
+
 // ParseScope returns the scope of a key such as service/shop. The scope of any other text has no Type.
 func ParseScope(key string) Scope {
 	prefix, rest, _ := strings.Cut(key, "/")
@@ -63,6 +68,8 @@ func ParseScope(key string) Scope {
 		return ServiceScope(ServiceID(rest))
 	case t == ScopeSite && oneName:
 		return SiteScope(SiteID(rest))
+	case t == ScopeNode && oneName:
+		return NodeScope(NodeID(rest))
 	case t == ScopeEndpoint && twoNames:
 		return EndpointScope(ServiceID(first), SiteID(second))
 	case t == ScopeVIP && rest != "":
@@ -109,7 +116,7 @@ func (s Scope) object() string {
 	case s.VIP.IsValid():
 		return netip.PrefixFrom(s.VIP, s.VIP.BitLen()).String()
 	}
-	return string(s.Service) + string(s.Site) + s.Name // only one of them is set
+	return string(s.Service) + string(s.Site) + string(s.Node) + s.Name // only one of them is set
 }
 
 // Covers reports whether a drain with this scope applies to an endpoint of a service at a site.

@@ -274,7 +274,8 @@ type DrainStatus struct {
 	Age           time.Duration `json:"age_ns"`
 	Expires       time.Time     `json:"expires,omitzero"`
 	Suspended     bool          `json:"suspended,omitempty"`
-	Frees         []string      `json:"frees,omitempty"` // endpoints that become eligible when it ends soon
+	Frees         []string      `json:"frees,omitempty"`     // endpoints that become eligible when it ends soon
+	Endpoints     []string      `json:"endpoints,omitempty"` // for a node: keys of the endpoints whose announcers are all drained
 }
 
 // GateStatus is the state of a gate.

@@ -142,6 +142,11 @@ func services(s api.Status) []string {
 
 func drainable(s api.Status) []string {
 	candidates := words.Each(sites(s), func(site string) string { return policy.SiteScope(policy.SiteID(site)).String() })
+	for _, n := range s.Decision.Members {
+		if s.BGP != nil { // else the status does not show whether any node announces VIPs
+			candidates = append(candidates, policy.NodeScope(n.Node).String())
+		}
+	}
 	for _, svc := range s.Decision.Services {
 		for _, e := range svc.Endpoints {
 			candidates = append(candidates, words.Each(e.Sites, func(site policy.SiteID) string { return policy.EndpointScope(svc.Service, site).String() })...)

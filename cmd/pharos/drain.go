@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -12,8 +13,8 @@ import (
 func (a *app) drainCmd() *cobra.Command {
 	order := api.OrderRequest{Kind: policy.KindDrain}
 	cmd := a.orderCmd(&order, &cobra.Command{
-		Use:   "drain {site/SITE | endpoint/SERVICE/SITE | vip/ADDRESS} --reason REASON",
-		Short: "Take a site or an endpoint out of service",
+		Use:   "drain {site/SITE | node/NODE | endpoint/SERVICE/SITE | vip/ADDRESS} --reason REASON",
+		Short: "Take a site, a node or an endpoint out of service",
 		Long: `All services switch to other endpoints at once. A drained site or endpoint stays
 out of service until it is undrained or the time limit (--for) ends; an alarm
 announces the end 15 minutes ahead. The safety rule last-endpoint rejects a drain
@@ -24,8 +25,13 @@ next site, and the command waits for that. --break-glass copy skips the copy.
 
 Before a site is drained, each primary of a database with failover is switched to
 the other site of its pair. The safety rule primary rejects the drain if that is
-impossible. The command returns when the servers at the site can be stopped.`,
+impossible. The command returns when the servers at the site can be stopped.
+
+A drained node withdraws its BGP routes, and keeps its other roles. If it is the
+last announcer of a VIP, DNS changes first. The safety rule last-announcer
+rejects the drain if other announcers remain, but none of them works.`,
 		Example: `  pharos drain site/city-a --reason "power maintenance" --for 4h --dry-run
+  pharos drain node/edge-a1 --reason "kernel update"
   pharos drain endpoint/shop/city-a --reason "INC-7: load balancer"`,
 		ValidArgsFunction: a.complete(drainable),
 	}, checkDrain)
@@ -37,7 +43,7 @@ func (a *app) undrainCmd() *cobra.Command {
 	order := api.OrderRequest{Kind: policy.KindDrain, Clear: true}
 	var returnNow bool
 	cmd := a.orderCmd(&order, &cobra.Command{
-		Use:   "undrain {site/SITE | endpoint/SERVICE/SITE | vip/ADDRESS}",
+		Use:   "undrain {site/SITE | node/NODE | endpoint/SERVICE/SITE | vip/ADDRESS}",
 		Short: "End a drain",
 		Long: `The endpoints are eligible again, but this moves no traffic. It returns according
 to the service's return policy, with 'pharos return', or at once with
@@ -83,6 +89,9 @@ func (a *app) returnDrained(ctx context.Context, order api.OrderRequest) error {
 		if err != nil {
 			return err
 		}
+		if i := slices.IndexFunc(s.Decision.Members, func(n policy.MemberStatus) bool { return n.Node == scope.Node }); i >= 0 {
+			scope = policy.SiteScope(s.Decision.Members[i].Site)
+		}
 		var partial error
 		for _, svc := range s.Decision.Services {
 			for _, w := range svc.Waiting {
@@ -104,14 +113,14 @@ func (a *app) returnDrained(ctx context.Context, order api.OrderRequest) error {
 // checkDrain checks the form of the argument. The node checks whether the site or service exists.
 func checkDrain(args []string) error {
 	if len(args) != 1 {
-		return usagef("expected one of site/SITE, endpoint/SERVICE/SITE and vip/ADDRESS")
+		return usagef("expected one of site/SITE, node/NODE, endpoint/SERVICE/SITE and vip/ADDRESS")
 	}
 	switch policy.ParseScope(args[0]).Type {
-	case policy.ScopeSite, policy.ScopeEndpoint, policy.ScopeVIP:
+	case policy.ScopeSite, policy.ScopeNode, policy.ScopeEndpoint, policy.ScopeVIP:
 		return nil
 	}
 	if meant := policy.SiteScope(policy.SiteID(args[0])); policy.ParseScope(meant.String()) == meant {
 		return usagef("%q: did you mean %s?", args[0], meant)
 	}
-	return usagef("%q: expected site/SITE, endpoint/SERVICE/SITE or vip/ADDRESS", args[0])
+	return usagef("%q: expected site/SITE, node/NODE, endpoint/SERVICE/SITE or vip/ADDRESS", args[0])
 }

@@ -171,6 +171,9 @@ func TestNode(t *testing.T) {
 			return nil
 		})
 	}
+	n.shows("safety rule last-announcer", func() (string, error) {
+		return fmt.Sprint(b.node.Run("drain", "node/edge-b1", "--dry-run")), nil
+	})
 	if err := b.balancer.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -184,6 +187,17 @@ func TestNode(t *testing.T) {
 	routed("site drained on another node", hopB)
 	b.pharos("undrain", "site/city-a")
 	routed("drain ended", hopA, hopB)
+
+	b.pharos("drain", "node/edge-a1", "--reason", "maintenance")
+	routed("node drained", hopB)
+	n.routed(routers[0], "203.0.113.40")
+	n.shows("^203.0.113.41$", func() (answer string, err error) {
+		err = b.Do(func() error { answer, _, err = resolve("portal.shop.example.", "10.2.0.5"); return err })
+		return answer, err
+	})
+	n.shows("all bgp nodes of city-a are drained, edge-a1 by", func() (string, error) { return b.node.Run("status") })
+	b.pharos("undrain", "node/edge-a1", "--return-now", "--reason", "done")
+	routed("drain of the node ended", hopA, hopB)
 
 	b.pharos("drain", "vip/203.0.113.40", "--reason", "maintenance")
 	for _, core := range routers {

@@ -36,6 +36,9 @@ func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (a
 	if err := n.checkAck(ctx, o); err != nil {
 		return result, err
 	}
+	if policy.ParseScope(o.Key).Type == policy.ScopeNode {
+		o.Routes = n.allRoutes()
+	}
 	drain, err := n.drainOf(ctx, o)
 	if err != nil {
 		return result, err

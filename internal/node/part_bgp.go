@@ -271,8 +271,8 @@ func (a *announcer) status(others []section[routes]) *api.BGPStatus {
 	return status
 }
 
-// routesTo returns the routes to endpoints that are VIPs, on all nodes whose state is known.
-func (n *Node) routesTo(endpoints []policy.EndpointStatus) []policy.NodeRoute {
+// knownRoutes returns the routes of all nodes whose state is known, by node.
+func (n *Node) knownRoutes() []section[routes] {
 	all := slices.DeleteFunc(sections[routes](&n.reports, bgpName), func(s section[routes]) bool {
 		return !api.VIPOnNode{Received: s.Received}.Known(clock())
 	})
@@ -280,6 +280,22 @@ func (n *Node) routesTo(endpoints []policy.EndpointStatus) []policy.NodeRoute {
 		all = append(all, section[routes]{Node: n.state().running.settings.Node.Name, Value: n.announcer.routes()})
 	}
 	slices.SortFunc(all, func(x, y section[routes]) int { return cmp.Compare(x.Node, y.Node) })
+	return all
+}
+
+// allRoutes returns the routes to all VIPs, on all nodes whose state is known.
+func (n *Node) allRoutes() (list []policy.NodeRoute) {
+	for _, node := range n.knownRoutes() {
+		for address, route := range node.Value {
+			list = append(list, policy.NodeRoute{Address: address, Node: node.Node, RouteStatus: route})
+		}
+	}
+	return list
+}
+
+// routesTo returns the routes to endpoints that are VIPs, on all nodes whose state is known.
+func (n *Node) routesTo(endpoints []policy.EndpointStatus) []policy.NodeRoute {
+	all := n.knownRoutes()
 	var list []policy.NodeRoute
 	for _, e := range endpoints {
 		for _, text := range e.Addresses {

@@ -358,7 +358,9 @@ func (v *view) outage(s Service) string {
 }
 
 func (v *view) cellText(c Cell) string {
-	if c.drain != nil {
+	if c.drain != nil && len(c.drain.Endpoints) > 0 {
+		return fmt.Sprintf("all bgp nodes of %s are drained, %s by %s: %s", c.Site, object(c.drain.Key), c.drain.Author, c.drain.Reason)
+	} else if c.drain != nil {
 		return fmt.Sprintf("%s is drained by %s: %s", c.Site, c.drain.Author, c.drain.Reason)
 	}
 	text := fmt.Sprintf("%s is %s%s", c.Site, c.State, words.Prefix(": ", c.Reason))

@@ -275,6 +275,7 @@ func (v *view) drain(service policy.ServiceID, ep *policy.EndpointStatus, site p
 	for i, d := range v.Drains {
 		scope := policy.ParseScope(d.Key)
 		covers := scope.Covers(service, site, nil) || scope.VIP.IsValid() && slices.Contains(ep.Addresses, scope.VIP.String())
+		covers = covers || len(d.Endpoints) > 0 && slices.Contains(d.Endpoints, policy.EndpointScope(service, site).String())
 		if covers && !d.Suspended {
 			return &v.Drains[i]
 		}

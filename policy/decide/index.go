@@ -82,11 +82,12 @@ type endpointInfo struct {
 }
 
 type endpointAtSite struct {
-	site     int
-	targets  []int  // -1 if the target is not configured; its health is then unknown
-	anyUp    bool   // a target that is up is sufficient
-	database string // that the service follows; "" if there is none
-	routes   []int  // of its addresses that nodes of the site announce
+	site       int
+	targets    []int          // -1 if the target is not configured; its health is then unknown
+	anyUp      bool           // a target that is up is sufficient
+	database   string         // that the service follows; "" if there is none
+	routes     []int          // of its addresses that nodes of the site announce
+	announcers []policy.Scope // these nodes; nil without routes
 }
 
 func newIndex(cfg *policy.Config) *index {

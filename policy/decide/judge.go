@@ -72,6 +72,7 @@ func (s *State) previewTogether(orders []policy.Order) (policy.Preview, error) {
 	terms, _ := o.Terms() // the order is valid
 	p.Role = max(p.Role, terms.Role)
 	s.addApproval(after, usersOf(o), &p)
+	refusals = append(refusals, s.previewNodeDrain(after, o, &p)...)
 	for _, e := range list {
 		orderKinds[e.Kind].describe(s, after, e, &p)
 		refusals = append(refusals, orderKinds[e.Kind].rules(s, after, e)...)

@@ -104,7 +104,7 @@ func TestJudgeRefuses(t *testing.T) {
 		{"too few in service", "", set("service/pay", site), "service pay would have 1 healthy endpoints in service, expected at least 2", "in-service"},
 		{"to an unlisted page", "", set("all", policy.Override{Addresses: addrs("192.0.2.1"), Unlisted: true}), "service pay would have 0 healthy", "in-service"},
 		{"closed gate", "gate-close freeze", set("service/shop", site), "gate freeze is closed", "freeze"},
-		{"drain of what", "", policy.Order{Kind: policy.KindDrain, Key: "city-a", Author: "ann", Reason: "x"}, "expected site/NAME, endpoint/SERVICE/SITE or vip/PREFIX", ""},
+		{"drain of what", "", policy.Order{Kind: policy.KindDrain, Key: "city-a", Author: "ann", Reason: "x"}, "expected site/NAME, node/NAME, endpoint/SERVICE/SITE or vip/PREFIX", ""},
 		{"drain of no endpoint", "", policy.Order{Kind: policy.KindDrain, Key: "endpoint/pay/remote", Author: "ann", Reason: "x"}, "no endpoint at site remote", ""},
 		{"drain of a network", "", policy.Order{Kind: policy.KindDrain, Key: "vip/203.0.113.0/24", Author: "ann", Reason: "x"}, "expected an address or a prefix with one address", ""},
 		{"last endpoint", "drain endpoint/shop/city-a", policy.Order{Kind: policy.KindDrain, Key: "endpoint/shop/city-b", Author: "ann", Reason: "x"}, "last healthy endpoint of service shop", "last-endpoint"},

@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"net/netip"
@@ -12,7 +13,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// drainKind takes a site, the endpoints of a service at a site, or a VIP out of service.
+// drainKind takes a site, a node, the endpoints of a service at a site, or a VIP out of service.
 type drainKind struct{ plainKind }
 
 func (drainKind) entry(s *State, o policy.Order, e *policy.Entry) error {
@@ -26,6 +27,8 @@ func (drainKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	case policy.ScopeSite:
 		_, err := s.servingSite(scope.Site)
 		return err
+	case policy.ScopeNode:
+		return s.checkAnnouncer(scope.Node)
 	case policy.ScopeEndpoint:
 		svc, err := s.service(scope.Service)
 		if err != nil {
@@ -41,11 +44,13 @@ func (drainKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 		}
 		return nil
 	}
-	return fmt.Errorf("drain of %q: expected site/NAME, endpoint/SERVICE/SITE or vip/PREFIX", o.Key)
+	return fmt.Errorf("drain of %q: expected site/NAME, node/NAME, endpoint/SERVICE/SITE or vip/PREFIX", o.Key)
 }
 
 func (drainKind) read(s *State, o *orders, e policy.Entry) {
-	switch scope := policy.ParseScope(e.Key); {
+	scope := policy.ParseScope(e.Key)
+	o.drainStart[scope] = cmp.Or(e.Ends, e.Stamp).Time()
+	switch {
 	case e.Deleted:
 		o.undrained[scope] = later(o.undrained[scope], e.Stamp.Time())
 	case s.expired(e, s.now):
@@ -79,8 +84,8 @@ func (drainKind) describe(before, after *State, e policy.Entry, p *policy.Previe
 	if old, ok := before.standing(e.EntryKey()); ok {
 		p.Replaced = append(p.Replaced, old)
 	}
-	if !e.Deleted {
-		p.Warnings = append(p.Warnings, after.drainWarnings(offScope(e))...)
+	if off := offScope(e); !e.Deleted && (off.Type != policy.ScopeNode || len(after.endpointsDrainedBy(off)) > 0) {
+		p.Warnings = append(p.Warnings, after.drainWarnings(off)...)
 	}
 }
 
@@ -117,7 +122,7 @@ func drainScopes(in *serviceInfo, ep *endpointInfo, site policy.SiteID) iter.Seq
 
 // endpointIn reports whether the scope of a drain or a loss covers an endpoint at one of its sites.
 func (in *serviceInfo) endpointIn(ep *endpointInfo, off policy.Scope) bool {
-	return slices.ContainsFunc(ep.sites, func(site policy.SiteID) bool { return off.Covers(in.ID, site, ep.Addresses) })
+	return slices.ContainsFunc(ep.sites, func(site policy.SiteID) bool { return ep.coveredBy(off, in.ID, site) })
 }
 
 // drainsLast rejects a drain or loss that leaves a service without a healthy endpoint, or without any
@@ -155,7 +160,7 @@ func (s *State) drainWarnings(off policy.Scope) []string {
 			ep := &in.eps[i]
 			covered, free := 0, 0
 			for _, at := range ep.At {
-				if off.Covers(in.ID, at.Site, ep.Addresses) {
+				if ep.coveredBy(off, in.ID, at.Site) {
 					covered++
 				} else if s.orders.inactiveReason(in, ep, at.Site) == "" {
 					free++
@@ -235,7 +240,7 @@ func (s *State) freesEndpoint(o *orders, in *serviceInfo, ep *endpointInfo, b bo
 		case !takes && b.override == nil:
 		case o.inactiveReason(in, ep, site) == "": // it is eligible already
 			return false
-		case by.Covers(in.ID, site, ep.Addresses):
+		case ep.coveredBy(by, in.ID, site):
 			then = then || !o.staysInactive(in, ep, site, d.Expires)
 		}
 	}
@@ -253,7 +258,8 @@ func (o *orders) staysInactive(in *serviceInfo, ep *endpointInfo, site policy.Si
 			return true
 		}
 	}
-	return false
+	d := o.allDrained(ep.announcersAt(site))
+	return d != nil && !d.Expired(at)
 }
 
 // logEndedDrains logs the drains that have expired since the previous orders were read.

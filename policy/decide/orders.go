@@ -19,6 +19,7 @@ type orders struct {
 	lost         map[policy.SiteID]*order
 	drained      map[policy.Scope]*order     // the drains in force
 	undrained    map[policy.Scope]time.Time  // end of the last drain
+	drainStart   map[policy.Scope]time.Time  // start of the present or the last drain
 	readmitted   map[policy.SiteID]time.Time // end of the last loss
 	endingDrains map[drainedEndpoint]string  // key of the drain whose end makes the endpoint eligible soon
 	freedByDrain map[string][]string         // these endpoints, as text, by the key of the drain
@@ -96,7 +97,7 @@ func (o *orders) wakeAtExpiry(now time.Time, e policy.Entry) {
 func (s *State) readOrders() *orders {
 	o := &orders{
 		overrideOn: map[nameRef]*override{}, lost: map[policy.SiteID]*order{}, readmitted: map[policy.SiteID]time.Time{},
-		drained: map[policy.Scope]*order{}, undrained: map[policy.Scope]time.Time{},
+		drained: map[policy.Scope]*order{}, undrained: map[policy.Scope]time.Time{}, drainStart: map[policy.Scope]time.Time{},
 		endingDrains: map[drainedEndpoint]string{}, freedByDrain: map[string][]string{},
 		metros: map[policy.ServiceID]epoch{}, returns: map[policy.ServiceID]returnOrder{}, gates: map[string]bool{}, runs: map[policy.ServiceID]string{},
 		roles: map[string]policy.Roles{},
@@ -202,7 +203,7 @@ func (o *orders) inactiveAt(in *serviceInfo, ep *endpointInfo, site policy.SiteI
 			return d
 		}
 	}
-	return nil
+	return o.allDrained(ep.announcersAt(site))
 }
 
 // inactiveReason returns why an endpoint is inactive at one of its sites, or "" if it is active there.
@@ -216,6 +217,8 @@ func (o *orders) inactiveReason(in *serviceInfo, ep *endpointInfo, site policy.S
 		return "site " + string(site) + " is declared lost"
 	case scope.Type == policy.ScopeSite:
 		return "site " + string(site) + " is drained"
+	case scope.Type == policy.ScopeNode:
+		return "all bgp nodes of " + string(site) + " are drained"
 	case scope.Type == policy.ScopeVIP:
 		return "VIP " + scope.VIP.String() + " is drained"
 	}
@@ -246,6 +249,9 @@ func (o *orders) undrainedAt(in *serviceInfo, ep *endpointInfo) (last time.Time,
 			if t := o.undrained[scope]; t.After(last) {
 				last, drain = t, scope
 			}
+		}
+		if t, scope := o.allDrainedUntil(ep.announcersAt(at.Site)); t.After(last) {
+			last, drain = t, scope
 		}
 	}
 	return last, drain

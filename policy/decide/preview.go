@@ -138,7 +138,7 @@ func (s *State) endpointsWaitingAfter(order []policy.Entry) []policy.PreviewWait
 		in := &s.ix.services[svc]
 		for _, w := range s.waitingEndpoints(svc) {
 			freed := func(e policy.Entry) bool {
-				return e.Deleted && offScope(e).Covers(in.ID, w.Site, in.eps[in.epOf[w.Endpoint]].Addresses)
+				return e.Deleted && in.eps[in.epOf[w.Endpoint]].coveredBy(offScope(e), in.ID, w.Site)
 			}
 			if slices.ContainsFunc(order, freed) {
 				list = append(list, policy.PreviewWait{Service: in.ID, WaitStatus: w})

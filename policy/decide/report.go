@@ -33,6 +33,7 @@ func (s *State) Status(now time.Time) policy.Status {
 		st.Drains = append(st.Drains, policy.DrainStatus{
 			Key: d.Key, Stamp: d.Stamp, Author: d.Author, Countersigner: d.Countersigner, Reason: d.Reason, Given: d.Stamp.Time(),
 			Age: now.Sub(d.Stamp.Time()), Expires: d.Expires, Suspended: d.suspended != "", Frees: s.orders.freedByDrain[d.Key],
+			Endpoints: s.endpointsDrainedBy(offScope(d.Entry)),
 		})
 	}
 	for _, r := range s.ix.gates {

@@ -46,6 +46,7 @@ func (x *index) addRoutes() {
 			for i, at := range sites {
 				if len(x.announcers[at.site]) > 0 {
 					sites[i].routes = append(at.routes, x.addRoute(a, at.site))
+					sites[i].announcers = x.announcerScopes(at.site)
 				}
 			}
 		}
@@ -152,6 +153,8 @@ func (st *step) countRoute(r routeInfo, before combinedHealth) policy.HealthStat
 func (s *State) routeReports(r routeInfo) (reports tally, unreachable int) {
 	for _, n := range s.ix.announcers[r.site] {
 		switch p := &s.peers[n]; {
+		case s.standsAside(n):
+			reports.down++
 		case !p.reachable:
 			unreachable++
 		case p.vote.Stopping:
@@ -204,6 +207,8 @@ func (s *State) announcersText(r routeInfo) string {
 	for _, n := range s.ix.announcers[r.site] {
 		p, text := &s.peers[n], "does not announce it"
 		switch {
+		case s.standsAside(n):
+			text = "is drained"
 		case p.vote.Stopping && p.reachable:
 			text = "is stopping"
 		case p.vote.Stopping:
@@ -243,7 +248,7 @@ func (st *step) startStopping() {
 // maintenance: no failure of its endpoints, and no loss of the site.
 func (s *State) stoppedCleanly(site int) bool {
 	list := s.ix.announcers[site]
-	return len(list) > 0 && !slices.ContainsFunc(list, func(n int) bool { return !s.peers[n].vote.Stopping })
+	return len(list) > 0 && !slices.ContainsFunc(list, func(n int) bool { return !s.peers[n].vote.Stopping && !s.standsAside(n) })
 }
 
 // Handover is the time that a stopping node must still keep its routes.

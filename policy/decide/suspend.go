@@ -149,7 +149,7 @@ func (s *State) affectedServices(off policy.Scope, vips func() map[netip.Addr][]
 	if off.Type == policy.ScopeVIP {
 		return vips()[off.VIP]
 	}
-	return nil
+	return s.servicesAtNode(off.Node)
 }
 
 // spans returns the overrides to sites, the drains and the lost sites, both current and past, by

@@ -18,7 +18,7 @@ func (st *step) nextVIPs(force bool) (vips []policy.VIP, changed bool) {
 	lowered := map[netip.Addr]string{}
 	for _, a := range st.ix.cfg.VIPs {
 		if own := st.ix.ownSite(); own >= 0 && st.announcedAt(a, own) {
-			v := st.vip(a, own)
+			v := st.vipOn(a, st.ix.self)
 			if lowered[a] = st.downReason(a, own); v.Withdrawn == "" {
 				v.LowPreference = cmp.Or(v.LowPreference, lowered[a])
 			}
