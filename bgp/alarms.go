@@ -59,7 +59,7 @@ func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time)
 				Code: policy.AlarmVIPNotAnnounced, Cause: "vip/" + vip, Since: v.Since,
 				Title: "the VIP " + vip + " is not announced", Detail: v.Error,
 			})
-		case v.State == policy.RouteLowPreference && reasons[v.Address] != "":
+		case v.State == policy.RouteLowPreference && !v.Leaving && reasons[v.Address] != "":
 			add(policy.AlarmStatus{
 				Code: policy.AlarmVIPLowPreference, Cause: "vip/" + vip, Since: v.Since,
 				Title: "the VIP " + vip + " has low preference here", Detail: reasons[v.Address], DependsOn: []policy.SiteID{sites.Own},

@@ -25,6 +25,7 @@ func TestAlarms(t *testing.T) {
 		{name: "down for a short time", peer: PeerStatus{Since: old.Add(time.Second)}},
 		{name: "BFD starts", peer: PeerStatus{Up: true, Since: now, BFD: "init"}},
 		{name: "intended low preference", peer: PeerStatus{Up: true}, vip: VIPStatus{State: policy.RouteLowPreference}},
+		{name: "step of a drain", peer: PeerStatus{Up: true}, vip: VIPStatus{State: policy.RouteLowPreference, Leaving: true}, reason: "drained"},
 		{
 			name: "down", peer: PeerStatus{Since: old, LastError: "hold timer expired"},
 			want: []string{"bgp-session-down bgp/10.1.0.1 the BGP session with 10.1.0.1 is down: hold timer expired"},

@@ -216,7 +216,7 @@ func (s *Speaker) Status() Status {
 		status.Peers = s.server.status()
 	}
 	for address, v := range s.vips {
-		is := VIPStatus{Address: address, State: v.state, Since: v.since}
+		is := VIPStatus{Address: address, State: v.state, Since: v.since, Leaving: v.wanted == Withdrawn}
 		if v.missing != nil {
 			is.Error = v.missing.Error()
 		}

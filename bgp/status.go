@@ -55,6 +55,7 @@ type VIPStatus struct {
 	Address netip.Addr
 	State   State     // of the route at the peers; Withdrawn without a session of its address family
 	Since   time.Time // of the last change of State
+	Leaving bool      // the route must go, so that a low preference is only a step of its withdrawal
 	NoPeer  bool      // the route is ready, but no session of its address family is up
 	Error   string    // why the address is not on the host, and the command to run; empty if it is
 }
