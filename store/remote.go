@@ -58,6 +58,11 @@ func (s *remote) start(ctx context.Context, method string, c call, content io.Re
 	if err != nil {
 		return nil, err
 	}
+	if small, is := content.(*bytes.Reader); is && small.Len() <= portion { // in one frame, which saves system calls
+		all := bytes.NewBuffer(message)
+		_, _ = small.WriteTo(all) // it never fails
+		message, content = all.Bytes(), nil
+	}
 	var body io.Reader = bytes.NewReader(message)
 	source := &watchedReader{Reader: content}
 	release := func() {}

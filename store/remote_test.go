@@ -71,7 +71,7 @@ func OpenServed(t *testing.T, dir string) Store {
 }
 
 func putText(ctx context.Context, s Store, key, text string) error {
-	_, err := s.Put(ctx, Write{Key: key, Body: strings.NewReader(text), Size: int64(len(text))})
+	_, err := s.Put(ctx, Write{Key: key, Body: bytes.NewReader([]byte(text)), Size: int64(len(text))})
 	return err
 }
 
