@@ -76,13 +76,13 @@ func (s *remote) start(ctx context.Context, method string, c call, content io.Re
 	}
 	sent := time.Now()
 	resp, err := conn.RoundTrip(req)
-	release()
 	if err == nil {
 		if err = n.compareClocks(sent, resp.Header); err == nil {
-			return &response{ctx: ctx, node: n, body: resp.Body, behind: time.Duration(n.behind.Load())}, nil
+			return &response{ctx: ctx, node: n, body: resp.Body, release: release, behind: time.Duration(n.behind.Load())}, nil
 		}
 		_ = resp.Body.Close()
 	}
+	release()
 	if source.err != nil {
 		return nil, fmt.Errorf("%s: write %q: %w", s, c.Key, source.err)
 	}
@@ -105,16 +105,21 @@ func (r *watchedReader) Read(p []byte) (int, error) {
 
 // response reads the frames of a response.
 type response struct {
-	ctx    context.Context
-	node   *servingNode
-	body   io.ReadCloser
-	behind time.Duration // the clock of the node; constant for a listing
-	data   int           // bytes that are left in the current frame
-	left   int64         // bytes of content that must follow
-	end    error         // of Read
+	ctx  context.Context
+	node *servingNode
+	body io.ReadCloser
+	// release ends the use of the request's content. If that came earlier, it would reset the stream of an early answer.
+	release func()
+	behind  time.Duration // the clock of the node; constant for a listing
+	data    int           // bytes that are left in the current frame
+	left    int64         // bytes of content that must follow
+	end     error         // of Read
 }
 
-func (r *response) Close() error { return r.body.Close() }
+func (r *response) Close() error {
+	defer r.release()
+	return r.body.Close()
+}
 
 // next returns the next message with its error. If data follows instead, the reply is empty. A broken response has End.
 func (r *response) next() (m reply, err error) {

@@ -194,7 +194,9 @@ func TestErrorsOfOtherNodesKeepTheirKinds(t *testing.T) {
 	s, d := scripted(t, 0, &answer), &directory{}
 	for cause, want := range map[error]error{syscall.ENOSPC: ErrFull, syscall.EROFS: ErrReadOnly, syscall.EACCES: ErrCredentials, syscall.EISDIR: ErrKey, syscall.ENOENT: ErrNotFound, ErrChanged: ErrChanged} {
 		answer = frames(reply{End: true}.withError(d.wrap("write", "x", cause)))
-		if err := putText(t.Context(), s, "x", strings.Repeat("x", 2<<20)); !errors.Is(err, want) { // it is answered before all is sent
+		const size = 2000 // frames, so it is answered while it is sent. After 10,000, the server would suspect a flood
+		body := iotest.OneByteReader(bytes.NewReader(make([]byte, size)))
+		if _, err := s.Put(t.Context(), Write{Key: "x", Body: body, Size: size}); !errors.Is(err, want) {
 			t.Errorf("%v: %v", cause, err)
 		}
 	}
