@@ -3,6 +3,8 @@ package replication
 import (
 	"slices"
 	"time"
+
+	"github.com/scloudstack/pharos/policy"
 )
 
 // Awaited is a former source whose last files a copy may lack.
@@ -28,7 +30,6 @@ func (d Dataset) awaited(s State, source string) []Awaited {
 type Following struct {
 	Dataset, Service string
 	Site             string // of the source
-	Moved            bool   // the direction was changed
 	// Awaited are the former sources that no run reaches, with the earliest time of all copies.
 	Awaited []Awaited
 }
@@ -42,7 +43,7 @@ func Followed(all []Status) []Following {
 		}
 		copies := slices.DeleteFunc(slices.Clone(all), func(s Status) bool { return s.Dataset != first.Dataset })
 		now := slices.MaxFunc(copies, func(a, b Status) int { return a.Direction.Since.Compare(b.Direction.Since) })
-		f := Following{Dataset: now.Dataset, Service: now.Service, Site: now.SourceSite, Moved: !now.Direction.Since.IsZero()}
+		f := Following{Dataset: now.Dataset, Service: now.Service, Site: now.SourceSite}
 		for _, a := range now.Awaited {
 			reached := false
 			for _, s := range copies {
@@ -63,14 +64,17 @@ func Followed(all []Status) []Following {
 // Text describes the state without the name of the dataset. clock formats a time.
 func (f Following) Text(clock func(time.Time) string) string {
 	text := "copied from " + f.Site
-	if f.Moved {
-		text = "now " + text
-	}
 	for _, a := range f.Awaited {
-		if text += "; files written at " + a.Site; !a.After.IsZero() {
-			text += " after " + clock(a.After)
-		}
-		text += " follow when it returns"
+		text += "; " + policy.FilesAfter(policy.SiteID(a.Site), a.After, clock) + " are not copied yet"
 	}
 	return text
+}
+
+// Fact returns the state for the summary.
+func (f Following) Fact() policy.DatasetStatus {
+	s := policy.DatasetStatus{Dataset: f.Dataset, Source: policy.SiteID(f.Site), Awaited: map[policy.SiteID]time.Time{}}
+	for _, a := range f.Awaited {
+		s.Awaited[policy.SiteID(a.Site)] = a.After
+	}
+	return s
 }

@@ -136,7 +136,7 @@ func (n *Node) summarize(ctx context.Context) (api.Status, error) {
 	databases := n.databaseStates(ctx, runs)
 	runs = slices.DeleteFunc(runs, func(r plan.Run) bool { return r.State.Final() })
 	plan.MarkBlocked(decision.Services, runs)
-	reports := []summary.NodeReport{{Node: decision.Node, Version: n.opt.Version.Version, Faults: n.ownAlarms(), FailingOver: n.failingOver(), Databases: databases}}
+	reports := []summary.NodeReport{{Node: decision.Node, Version: n.opt.Version.Version, Faults: n.ownAlarms(), FailingOver: n.failingOver(), Databases: databases, Datasets: n.followingDatasets()}}
 	for node, r := range n.reports.all() {
 		report := summary.NodeReport{Node: node, Version: r.Version}
 		if slices.ContainsFunc(decision.Members, func(m policy.MemberStatus) bool { return m.Node == node && m.Reachable }) {

@@ -53,7 +53,7 @@ func (v *view) partOfRun(p Problem) bool {
 // sameFailure is the longest time by which a failover can precede the finding that a site is down.
 const sameFailure = time.Minute
 
-// siteEffects returns the state of the services and databases after the failure of a site.
+// siteEffects returns the state of the services, databases and datasets after the failure of a site.
 func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Service) (list []Effect) {
 	moved := slices.DeleteFunc(slices.Clone(v.databases), func(d policy.DatabaseStatus) bool {
 		return d.Failover.From != site || since.Sub(d.Failover.Opened) > sameFailure || d.Writes.State != policy.Writable
@@ -74,6 +74,12 @@ func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Servi
 	}
 	for _, d := range moved {
 		list = append(list, Effect{Name: d.Database, Text: fmt.Sprintf("primary at %s; no data was lost", words.And(d.Writes.Sites))})
+	}
+	for _, d := range v.datasets {
+		if after, awaited := d.Awaited[site]; awaited {
+			files := policy.FilesAfter(site, after, func(t time.Time) string { return t.UTC().Format(time.TimeOnly) })
+			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("now copied from %s; %s follow when it returns", d.Source, files)})
+		}
 	}
 	return list
 }

@@ -27,16 +27,20 @@ func TestLostSiteExplainsItsEffects(t *testing.T) {
 	svc.Reason, svc.From, svc.Moved = policy.MoveFailover, []policy.SiteID{"city-a"}, failed.Add(2*time.Second)
 	svc.Endpoints[0].Targets[0].FailingSince = failed
 	d.Writes.Sites, d.Failover = []policy.SiteID{"city-b"}, policy.DatabaseFailover{From: "city-a", Failed: failed.Add(time.Second), Opened: failed.Add(4200 * time.Millisecond)}
+	uploads := policy.DatasetStatus{Dataset: "uploads", Source: "city-b", Awaited: map[policy.SiteID]time.Time{"city-a": failed.Add(-9 * time.Second)}}
 	critical := warning("fence", "city-a")
 	critical.Severity = policy.Critical
 	s := New(st, []NodeReport{
-		{Node: st.Node, Databases: []policy.DatabaseStatus{d}, Faults: []policy.AlarmStatus{warning("link", "remote"), warning("copy", "remote"), critical}},
+		{Node: st.Node, Databases: []policy.DatabaseStatus{d}, Datasets: []policy.DatasetStatus{uploads}, Faults: []policy.AlarmStatus{warning("link", "remote"), warning("copy", "remote"), critical}},
 		{Node: "edge-b", Faults: []policy.AlarmStatus{warning("link", "city-a"), warning("disk")}},
 	})
 	if diff := cmp.Diff([]string{"fence", "site/city-a", "copy", "disk"}, causes(s)); diff != "" {
 		t.Fatal(diff)
 	}
-	want := []string{"s000 is up at city-b, without redundancy. Outage: 4.2s.", "orders: primary at city-b; no data was lost", "Link fails"}
+	want := []string{
+		"s000 is up at city-b, without redundancy. Outage: 4.2s.", "orders: primary at city-b; no data was lost",
+		"uploads: now copied from city-b; files written at city-a after 11:58:51 follow when it returns", "Link fails",
+	}
 	if diff := cmp.Diff(want, words.Each(s.Problems[1].Effects, Effect.String)); diff != "" {
 		t.Error(diff)
 	}

@@ -264,8 +264,9 @@ type NodeReport struct {
 	Faults  []policy.AlarmStatus
 	// FailingOver has the databases whose automatic failover is under way.
 	FailingOver []string
-	// Databases combines the findings of all nodes. Only the report of this node has it.
+	// Databases combines the findings of all nodes. Only the report of this node has it, like Datasets.
 	Databases []policy.DatabaseStatus
+	Datasets  []policy.DatasetStatus
 }
 
 // New returns the summary of a cluster. reports has the last report of each node that sent any,

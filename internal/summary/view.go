@@ -22,6 +22,7 @@ type view struct {
 	keyInvalid  bool            // this node reports that its own key is invalid
 	failingOver []string        // see NodeReport
 	databases   []policy.DatabaseStatus
+	datasets    []policy.DatasetStatus
 }
 
 func newView(st policy.Status, reports []NodeReport) *view {
@@ -47,6 +48,7 @@ func newView(st policy.Status, reports []NodeReport) *view {
 	}
 	for _, r := range reports {
 		v.databases = append(v.databases, words.Each(r.Databases, v.judged)...)
+		v.datasets = append(v.datasets, r.Datasets...)
 	}
 	v.services = slices.Grow(v.services, len(st.Services))
 	for i := range st.Services {
