@@ -44,6 +44,8 @@ type copier struct {
 	restores bool
 	// versions is the name of the source if copies get a versionHeader; else empty.
 	versions string
+	// arrival, if it is not nil, is called with the source of each copy, and its key in the place.
+	arrival  func(key string, o store.Object)
 	limiter  *limiter
 	progress *Progress
 	copied   atomic.Int64 // objects, including deletions
@@ -240,7 +242,9 @@ func (c *copier) finish(ctx context.Context, key string, read, written store.Obj
 			return fmt.Errorf("%s %w", key, errOutdated)
 		}
 	}
-	c.copied.Add(1)
+	if c.copied.Add(1); c.arrival != nil {
+		c.arrival(strings.TrimPrefix(key, c.from.Prefix), read)
+	}
 	return nil
 }
 

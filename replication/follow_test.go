@@ -94,10 +94,11 @@ func (w *town) rest(d time.Duration) {
 func (w *town) redate(before time.Time) {
 	const attribute = "user.pharos.etag"
 	for _, dir := range w.folders {
-		files, _ := os.ReadDir(dir) // it may be lost
-		for _, f := range files {
-			path, value := filepath.Join(dir, f.Name()), make([]byte, 200)
-			if info, err := f.Info(); err == nil && !f.IsDir() && info.ModTime().Before(before) {
+		files, _ := filepath.Glob(dir + "/[a-z]*")
+		below, _ := filepath.Glob(dir + "/[a-z]*/*")
+		for _, path := range append(files, below...) {
+			value := make([]byte, 200)
+			if info, err := os.Stat(path); err == nil && !info.IsDir() && info.ModTime().Before(before) {
 				n, _ := unix.Getxattr(path, attribute, value)
 				etag, _, _ := strings.Cut(string(value[:max(n, 0)]), " ")
 				_ = os.Chtimes(path, time.Time{}, time.Now())
@@ -123,6 +124,7 @@ func (w *town) put(site string, files ...string) {
 	w.t.Helper()
 	for _, file := range files {
 		key, text, _ := strings.Cut(file, "=")
+		_ = os.MkdirAll(filepath.Dir(filepath.Join(w.folders[site], key)), 0o700) // the write reports it
 		w.write(w.t, site, key, text)
 		if err := os.Chtimes(filepath.Join(w.folders[site], key), time.Time{}, time.Now()); err != nil {
 			w.t.Fatal(err)
@@ -193,7 +195,7 @@ func TestFilesFollowAFailover(t *testing.T) {
 		for _, site := range []string{"b", "r"} {
 			w.expect(t, site, "ahead=2 ahead-deleted=2 changed=2 changed-late=1 conflict=at-b deleted-at-a=1 new=4 same=1")
 		}
-		if got, want := w.text(), "now copied from b; files written at a after 2m0s ago follow when it returns"; got != want {
+		if got, want := w.text(), "copied from b; files written at a after 2m0s ago are not copied yet"; got != want {
 			t.Errorf("found %q, expected %q", got, want)
 		}
 		w.remove(t, "b", "ahead-deleted")
@@ -204,7 +206,7 @@ func TestFilesFollowAFailover(t *testing.T) {
 		const all = "ahead=2 changed=2 changed-late=3 conflict=at-b late=3 new=4 same=1 stale-client=5"
 		w.expectAll(all)
 		alarms := Alarms(Config{}, w.r.Status(), nil, time.Now())
-		if lost := w.hidden("conflicts"); !slices.Equal(lost, []string{"at-a"}) || len(alarms) != 1 || w.text() != "now copied from b" {
+		if lost := w.hidden("conflicts"); !slices.Equal(lost, []string{"at-a"}) || len(alarms) != 1 || w.text() != "copied from b" {
 			t.Errorf("conflicts %q, alarms %+v, %s", lost, alarms, w.text())
 		}
 
@@ -268,11 +270,54 @@ func TestDamagedFormerSource(t *testing.T) {
 				time.Sleep(twoTurns)
 				want := strings.Join(files, " ") + " last=good"
 				w.expect(t, "b", want)
-				order(t, w.r, func(o *Orders) { o.Run, o.Accept = o.Run+1, true })
-				time.Sleep(twoTurns)
 				w.expectAll(want)
 			})
 		})
+	}
+}
+
+// TestRenamedFolders renames a folder at each site. The files in it keep their old times.
+func TestRenamedFolders(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		rename := func(site, from, to string) {
+			if err := os.Rename(filepath.Join(w.folders[site], from), filepath.Join(w.folders[site], to)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.put("a", "one/x=1", "two/y=2", "z=3")
+		time.Sleep(11 * time.Minute)
+		w.move("b")
+		time.Sleep(twoTurns)
+		rename("a", "one", "first")
+		rename("b", "two", "second")
+		time.Sleep(2 * twoTurns)
+		w.expectAll("first/x=1 second/y=2 z=3")
+	})
+}
+
+// TestUnfinishedCopies has an object that fails in each run. A file that was collected beside it stays deleted.
+func TestUnfinishedCopies(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		w.put("a", "anchor=0")
+		time.Sleep(twoTurns)
+		w.move("b")
+		w.put("b", "clash/x=1")
+		w.put("a", "clash=2", "late=3")
+		time.Sleep(3 * twoTurns)
+		w.expect(t, "b", "anchor=0 clash/x=1 late=3")
+		w.remove(t, "b", "late")
+		time.Sleep(3 * twoTurns)
+		w.expect(t, "b", "anchor=0 clash/x=1")
+	})
+}
+
+func TestKnowledgeFromTheFuture(t *testing.T) {
+	tomorrow := time.Now().AddDate(0, 0, 1)
+	k := knowledge{Stores: map[string]writes{"a": {tomorrow, tomorrow}}}.withoutFuture()
+	if k.has("b", version{store: "a", id: "1", visible: time.Now().Add(-time.Hour)}) || !k.inUse("a") {
+		t.Errorf("found %+v, expected that all files of a are collected", k)
 	}
 }
 

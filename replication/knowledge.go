@@ -131,6 +131,17 @@ func (k *knowledge) merge(other knowledge) {
 	k.Listed = latest(k.Listed, other.Listed)
 }
 
+// withoutFuture forgets the times that a wrong clock has dated ahead. They would cover writes that no run has seen.
+func (k knowledge) withoutFuture() knowledge {
+	limit := time.Now().Add(time.Minute)
+	for name, w := range k.Stores {
+		if w.Before.After(limit) || w.Used.After(limit) {
+			k.Stores[name] = writes{Used: time.Now()}
+		}
+	}
+	return k
+}
+
 // knowledgeFile returns the object with the knowledge of the store of a control record.
 func (r record) knowledgeFile() store.LeaseFile {
 	return store.LeaseFile{Store: r.file.Store, Key: store.Folder + "knowledge/" + r.dataset.Name}
@@ -150,7 +161,7 @@ func (r record) readKnowledge(ctx context.Context) (knowledge, store.Object, err
 	}
 	var stored knowledge
 	if signer, _ := r.signer(l.Signer); signer.Replicates && ed25519.Verify(signer.Key, r.knowledgeMessage(l.State), l.Signature) && json.Unmarshal(l.State, &stored) == nil {
-		k.merge(stored)
+		k.merge(stored.withoutFuture())
 	}
 	return k, o, nil
 }

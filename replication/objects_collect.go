@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"iter"
+	"fmt"
+	"path"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/scloudstack/pharos/store"
 )
 
 // collector is the part of a run that brings the writes at former sources from the target to the source. Only datasets that
@@ -18,13 +21,14 @@ type collector struct {
 	start          time.Time  // of the run
 	first          bool       // no run in this direction was complete
 	resumed        bool       // first, or the last run was not complete
-	unrecorded     bool       // the source lacks the knowledge that it is used
+	folder         bool       // the source is a directory
 
-	created   atomic.Int64 // objects that the source lacked
-	undecided atomic.Bool  // an object changed before its versions were compared
+	doubtful *spool       // objects that only the target has, and that the source seems to have had
+	created  atomic.Int64 // objects that the source lacked
 
 	mu        sync.Mutex
-	collected knowledge // the versions that were given to back
+	collected knowledge       // the versions that back has copied
+	deleted   map[string]bool // by baseName: the objects that were deleted at the target
 }
 
 // side is a store of a run, with its knowledge from before the listings.
@@ -52,15 +56,15 @@ const durable = time.Minute
 // startCollector reads the knowledge of both stores. from is the source.
 func (r *objectRun) startCollector(ctx context.Context, j *job, from Location) error {
 	c := &collector{source: side{record: j.dataset.record(from, r.from.Store)}, target: side{record: r.record}, start: r.progress.Started, collected: newKnowledge()}
+	c.folder, c.deleted = from.Dir != "", map[string]bool{}
 	var errs [2]error
 	c.source.knowledge, _, errs[0] = c.source.readKnowledge(ctx)
 	c.target.knowledge, _, errs[1] = c.target.readKnowledge(ctx)
 	if err := errors.Join(errs[:]...); err != nil {
 		return err
 	}
-	c.unrecorded = c.source.Stores[from.Name].Used.IsZero()
-	for name, w := range c.target.Stores {
-		c.source.advance(name, writes{Used: w.Used})
+	if err := c.recordUse(ctx); err != nil {
+		return err
 	}
 	written := target{Place: r.from}
 	if from.Name == j.target.Name {
@@ -75,7 +79,37 @@ func (r *objectRun) startCollector(ctx context.Context, j *job, from Location) e
 		copier: newCopier(r.to, written.Place, written.features.PlainETags, r.limiter, r.progress), dataset: r.dataset, clock: r.clock, failed: map[string]attempt{},
 	}
 	c.back.reversed, c.back.versions, r.versions, r.collector = true, c.target.name, c.source.name, c
+	c.back.arrival = func(key string, o store.Object) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.collected.noteObject(versionOf(c.target.name, key, o), o.Size)
+	}
 	return nil
+}
+
+// recordUse tells each side which stores are in use. The target must know that before it gets their files: otherwise they
+// would be deleted after a failover if no run was complete.
+func (c *collector) recordUse(ctx context.Context) error {
+	used := newKnowledge()
+	used.advance(c.source.name, writes{Used: c.start})
+	var err error
+	if c.source.Stores[c.source.name].Used.IsZero() {
+		err = c.source.addKnowledge(ctx, used)
+	}
+	for name, w := range c.target.Stores {
+		c.source.advance(name, writes{Used: w.Used})
+	}
+	for name, w := range c.source.Stores {
+		if c.source.inUse(name) && name != c.target.name {
+			used.advance(name, writes{Used: w.Used})
+		}
+	}
+	for name := range used.Stores {
+		if !c.target.inUse(name) {
+			return cmp.Or(err, c.target.addKnowledge(ctx, used))
+		}
+	}
+	return err
 }
 
 func (c *collector) formerSources() (since time.Time, found bool) {
@@ -96,34 +130,27 @@ func (c *collector) mayBeAhead(p pair) bool {
 }
 
 // relate compares the versions of a pair.
-func (r *objectRun) relate(ctx context.Context, p pair) (rel relation, err error) {
+func (r *objectRun) relate(ctx context.Context, p pair) (relation, error) {
 	c := r.collector
 	if c == nil || p.source.ETag == p.target.ETag && p.source.Size == p.target.Size {
 		return unrelated, nil
 	}
-	defer func() {
-		if outOfDate(err) {
-			c.undecided.Store(true)
-		}
-	}()
 	if p.missing() {
 		return r.relateMissing(ctx, p)
 	}
 	var ours version
 	theirs, copied, err := r.to.version(ctx, c.target.name, p.target)
 	if err == nil && !p.extra() {
-		ours, _, err = r.from.version(ctx, c.source.name, p.source)
+		if ours, _, err = r.from.version(ctx, c.source.name, p.source); outOfDate(err) {
+			ours, err = version{store: c.source.name, written: time.Now(), visible: time.Now()}, nil
+		}
 	}
 	if err != nil {
 		return unrelated, err
 	}
-	switch rel = c.relate(p, ours, theirs, copied); {
-	case rel == newer:
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.collected.noteObject(theirs, p.target.Size)
-	case rel == concurrent && p.source.Size == p.target.Size:
-		if differ, err := r.contentsDiffer(ctx, p); !differ {
+	rel := c.relate(p, ours, theirs, copied)
+	if rel == concurrent && p.source.Size == p.target.Size {
+		if differ, err := r.contentsDiffer(ctx, p); !differ && !outOfDate(err) {
 			return older, err
 		}
 	}
@@ -153,19 +180,36 @@ func (c *collector) relate(p pair, ours, theirs version, copied bool) relation {
 }
 
 // relateMissing returns newer if an object was deleted at a former source. An object that the store may have lost with its
-// power, or with its whole disk, is not deleted.
+// power, or with its whole disk, is not deleted. Nor is an original in a directory: it looks old if its folder was renamed.
 func (r *objectRun) relateMissing(ctx context.Context, p pair) (relation, error) {
 	c := r.collector
 	sameDisk := !c.target.Stores[c.target.name].Used.IsZero()
 	if !r.dataset.Deletes || !c.targetInUse() || !sameDisk || !p.source.Modified.Before(r.direction.Since) {
 		return unrelated, nil
 	}
-	ours, _, err := r.from.version(ctx, c.source.name, p.source)
-	onDisk := ours.written.Add(durable).Before(c.source.Stores[c.target.name].Before)
-	if err == nil && ours.store != "" && ours.written.Before(r.direction.Since) && onDisk && c.target.had(ours) {
-		return newer, nil
+	ours, copied, err := r.from.version(ctx, c.source.name, p.source)
+	if err != nil || ours.store == "" || c.folder && !copied {
+		return unrelated, err
 	}
-	return unrelated, err
+	onDisk := ours.written.Add(durable).Before(c.source.Stores[c.target.name].Before)
+	if !onDisk || !ours.written.Before(r.direction.Since) || !c.target.had(ours) {
+		return unrelated, nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.deleted[baseName(p.source)] = true
+	return newer, nil
+}
+
+// baseName identifies an object whose folder may have been renamed.
+func baseName(o store.Object) string { return fmt.Sprint(o.Size, " ", path.Base(o.Key)) }
+
+// settle deletes an object that the source has had, unless it may be a deleted object in a renamed folder.
+func (r *objectRun) settle(ctx context.Context, p pair) error {
+	if r.collector.deleted[baseName(p.target)] {
+		return r.takeBack(ctx, p)
+	}
+	return r.changes.add(p)
 }
 
 // takeBack copies an object that only the target has to the source, or notes another change for collect.
@@ -183,6 +227,9 @@ func (r *objectRun) takeBack(ctx context.Context, p pair) error {
 // max_change, the target is damaged: the source wins, and the versions of the target are kept as conflicts.
 func (r *objectRun) collect(ctx context.Context) error {
 	c := r.collector
+	if err := r.each(ctx, c.doubtful.list, r.settle); err != nil {
+		return err
+	}
 	back := c.back
 	if back.trash, back.partial = r.trash, r.partial; r.partial {
 		back.changes.dropDeletes()
@@ -191,8 +238,7 @@ func (r *objectRun) collect(ctx context.Context) error {
 	switch count := int64(back.changes.count); {
 	case count == 0:
 	case r.targets == 0 || r.tooMany(count, int64(r.sources)):
-		clear(c.collected.Recent)
-		if err := r.each(ctx, func(context.Context) iter.Seq2[pair, error] { return back.changes.all() }, r.overrule); err != nil {
+		if err := r.each(ctx, back.changes.list, r.overrule); err != nil {
 			return err
 		}
 	default:
@@ -203,10 +249,15 @@ func (r *objectRun) collect(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := back.retry(ctx, false); err != nil || back.failure() != nil || back.copied.Load() == 0 {
-		return err // an object that fails does not stop the other direction: see finishCollector
+	return back.retry(ctx, false) // an object that fails does not stop the other direction: see finishCollector
+}
+
+// recordCollected adds the copies of this run to the knowledge of the source, also if the run has failed.
+func (c *collector) recordCollected(ctx context.Context) error {
+	if c.back.copied.Load() == 0 {
+		return nil
 	}
-	if err := back.to.Store.Sync(ctx); err != nil {
+	if err := c.back.to.Store.Sync(ctx); err != nil {
 		return err
 	}
 	return c.source.addKnowledge(ctx, c.collected)
@@ -218,6 +269,7 @@ func (r *objectRun) overrule(ctx context.Context, p pair) error {
 		return r.try(ctx, p, r.copying(p))
 	}
 	p.conflict = true
+	r.discarded.Add(1) // nothing is lost, so it does not block the run
 	return r.changes.add(p)
 }
 
@@ -228,12 +280,18 @@ func (r *objectRun) doWithCollector(ctx context.Context) error {
 		return err
 	}
 	defer pending.close()
-	r.collector.back.changes = &changes{spool: pending}
+	c := r.collector
+	if c.doubtful, err = newSpool(r.spoolDir); err != nil {
+		return err
+	}
+	defer c.doubtful.close()
+	c.back.changes = &changes{spool: pending}
 	if r.discard {
 		err = r.discardConflicts(ctx)
 	}
 	if err == nil {
 		err = r.do(ctx)
+		err = cmp.Or(err, c.recordCollected(ctx))
 	}
 	if err == nil {
 		err = r.finishCollector(ctx)
@@ -247,7 +305,8 @@ func (r *objectRun) doWithCollector(ctx context.Context) error {
 // finishCollector gives both stores the knowledge of the other, after a complete run.
 func (r *objectRun) finishCollector(ctx context.Context) error {
 	c := r.collector
-	if err := c.back.failure(); err != nil || c.undecided.Load() {
+	_, trusted := r.clock.Now()
+	if err := c.back.failure(); err != nil || !trusted {
 		return err
 	}
 	_, collects := c.formerSources()
@@ -265,7 +324,7 @@ func (r *objectRun) finishCollector(ctx context.Context) error {
 		}
 	}
 	err := c.target.addKnowledge(ctx, both)
-	if collects || c.unrecorded {
+	if collects {
 		err = cmp.Or(err, c.source.addKnowledge(ctx, both))
 	}
 	if err == nil {

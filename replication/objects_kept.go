@@ -116,6 +116,8 @@ func (r *objectRun) handleExtra(ctx context.Context, p pair) error {
 		return r.takeBack(ctx, p)
 	case foreign:
 		return r.keep(p)
+	case r.dataset.Deletes && r.collector.targetInUse():
+		return r.collector.doubtful.add(p)
 	case r.dataset.Deletes:
 		return r.changes.add(p)
 	}

@@ -38,7 +38,7 @@ type objectRun struct {
 	partial          bool // the listings lack objects, so nothing may be deleted
 	scanned          bool // all objects of the listings were compared
 	changes          *changes
-	discarded        atomic.Int64 // changes that the order to discard has added
+	discarded        atomic.Int64 // changes that do not count for max_change
 	trash            string       // folder for the objects that are overwritten or deleted
 	vanished         atomic.Bool  // a listed object was missing at the source when it was copied
 

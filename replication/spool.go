@@ -2,6 +2,7 @@ package replication
 
 import (
 	"bufio"
+	"context"
 	"encoding/gob"
 	"errors"
 	"fmt"
@@ -72,6 +73,8 @@ func (s *spool) all() iter.Seq2[pair, error] {
 		}
 	}
 }
+
+func (s *spool) list(context.Context) iter.Seq2[pair, error] { return s.all() }
 
 func (s *spool) close() { _ = s.file.Close() } // it has no name any more
 
