@@ -22,8 +22,10 @@ import (
 )
 
 const (
-	mostRequests  = 1024 // of one node at the same time
-	mostAnonymous = 64   // connections in the TLS handshake
+	mostRequests = 1024 // of one node at the same time
+	// requestBytes of a message count as one more request. Decoded, a message can need many times its size.
+	requestBytes  = 8 << 10
+	mostAnonymous = 64 // connections in the TLS handshake
 	handshakeTime = 10 * time.Second
 	largestObject = 1 << 46 // bytes
 	// stallTime ends a request whose content does not flow. Copies that share a low bandwidth pause for many seconds.
@@ -110,12 +112,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	admit.Authenticated(r.Context(), s.Clients[i].Name)
 	w.Header().Set(clockHeader, strconv.FormatInt(time.Now().UnixNano(), 10))
 	x := &request{w: w, body: r.Body, control: http.NewResponseController(w), traffic: s.traffic}
-	defer s.requests[i].Add(-1)
-	var last reply
-	var err error = &remoteError{"too many requests", ErrUnavailable}
-	if s.requests[i].Add(1) <= mostRequests {
-		last, err = s.handle(r.Context(), strings.TrimPrefix(r.URL.Path, remotePath), x)
-	}
+	last, err := s.handle(r.Context(), strings.TrimPrefix(r.URL.Path, remotePath), x, &s.requests[i])
 	if r.Context().Err() != nil && err != nil {
 		err = &remoteError{"the node has stopped serving", ErrUnavailable}
 	}
@@ -123,10 +120,20 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = x.send(last.withError(err)) // the client notices that the end is missing
 }
 
-// handle reads a call, checks it and carries it out. It returns the last reply.
-func (s *server) handle(ctx context.Context, method string, x *request) (reply, error) {
+// handle reads a call, checks it and carries it out. It returns the last reply. running counts the requests of its node.
+func (s *server) handle(ctx context.Context, method string, x *request, running *atomic.Int32) (reply, error) {
+	busy := &remoteError{"too many requests", ErrUnavailable}
+	defer running.Add(-1)
+	if running.Add(1) > mostRequests {
+		return reply{}, busy
+	}
 	var c call
 	_, length, err := readFrameHeader(x)
+	more := int32(length / requestBytes)
+	defer running.Add(-more)
+	if running.Add(more) > mostRequests {
+		return reply{}, busy
+	}
 	if err == nil {
 		err = readMessage(x, length, &c)
 	}

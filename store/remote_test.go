@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/iotest"
@@ -265,6 +266,30 @@ func TestAnotherNodeOfTheSiteServes(t *testing.T) {
 	}
 }
 
+// TestLongMessagesCountAsSeveralRequests limits the memory that one node can take with its messages.
+func TestLongMessagesCountAsSeveralRequests(t *testing.T) {
+	dir := t.TempDir()
+	s := &server{Served: Served{Stores: map[string]Export{"files": {dir, []string{""}}}}, dirs: map[string]Store{"files": check(OpenDir(dir))}}
+	for _, tt := range []struct {
+		others int32
+		bytes  int
+		want   error
+	}{
+		{mostRequests - 1, 100, ErrNotFound},
+		{mostRequests, 100, ErrUnavailable},
+		{mostRequests / 2, longestFrame - 100, ErrNotFound},
+		{mostRequests - 100, longestFrame - 100, ErrUnavailable},
+	} {
+		var running atomic.Int32
+		running.Store(tt.others)
+		body := bytes.NewReader(frames(call{Store: "files", Key: []byte("x"), ETag: strings.Repeat("x", tt.bytes)}))
+		_, err := s.handle(t.Context(), "stat", &request{body: body, control: http.NewResponseController(nil), traffic: &Traffic{}}, &running)
+		if !errors.Is(err, tt.want) || running.Load() != tt.others {
+			t.Errorf("%d bytes beside %d requests: found %v, then %d requests", tt.bytes, tt.others, err, running.Load())
+		}
+	}
+}
+
 func FuzzRemoteRequest(f *testing.F) {
 	f.Add("put", append(frames(call{Store: "files", Key: []byte("x"), Part: Part{Size: 1}}), 'x'))
 	f.Add("open", frames(call{Store: "files", Key: []byte("x"), Range: Range{Offset: 7}}))
@@ -272,6 +297,6 @@ func FuzzRemoteRequest(f *testing.F) {
 	dir := f.TempDir()
 	s := &server{Served: Served{Stores: map[string]Export{"files": {dir, []string{""}}}}, dirs: map[string]Store{"files": check(OpenDir(dir))}}
 	f.Fuzz(func(t *testing.T, method string, body []byte) {
-		_, _ = s.handle(t.Context(), method, &request{w: io.Discard, body: bytes.NewReader(body), control: http.NewResponseController(nil), traffic: &Traffic{}})
+		_, _ = s.handle(t.Context(), method, &request{w: io.Discard, body: bytes.NewReader(body), control: http.NewResponseController(nil), traffic: &Traffic{}}, new(atomic.Int32))
 	})
 }
