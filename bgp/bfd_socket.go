@@ -25,6 +25,7 @@ const (
 	bfdMultihopPort = 4784  // RFC 5883
 	bfdSourcePorts  = 49152 // and all above
 	bfdTTL          = 255
+	bfdClass        = 0xc0 // CS6, as routers use it: a full line must not end the session
 
 	// bfdListenFirst is the time in which a router sends a packet of a session that is up, with usual intervals.
 	bfdListenFirst = 1100 * time.Millisecond
@@ -85,12 +86,18 @@ func (d *detector) run(ctx context.Context) error {
 	}
 	defer c.close()
 	defer context.AfterFunc(ctx, func() { _ = c.in.Close() })()
+	return d.keep(c)
+}
 
+// keep runs the session until the receiving socket is closed.
+func (d *detector) keep(c *bfdSockets) (err error) {
 	// A router has one session for each address. If that is up with another program on this host,
 	// the first packet from here would end it.
 	var p *bfdPacket
 	if c.shared() {
-		p, err = c.read(time.Now().Add(bfdListenFirst))
+		if p, err = c.read(time.Now().Add(bfdListenFirst)); err != nil {
+			return err // without AdminDown, for the same reason
+		}
 	}
 	if p != nil && p.State == bfd.StateUp {
 		return fmt.Errorf("another program on this host has a BFD session with the router from %s: set another source for this peer", d.source)
@@ -139,9 +146,9 @@ func openBFD(ctx context.Context, source, router netip.Addr, multihop bool) (*bf
 	if multihop {
 		c.to = netip.AddrPortFrom(router, bfdMultihopPort)
 	}
-	level, receiveTTL, sendTTL := unix.IPPROTO_IP, unix.IP_RECVTTL, unix.IP_TTL
+	level, receiveTTL, sendTTL, class := unix.IPPROTO_IP, unix.IP_RECVTTL, unix.IP_TTL, unix.IP_TOS
 	if router.Is6() {
-		level, receiveTTL, sendTTL = unix.IPPROTO_IPV6, unix.IPV6_RECVHOPLIMIT, unix.IPV6_UNICAST_HOPS
+		level, receiveTTL, sendTTL, class = unix.IPPROTO_IPV6, unix.IPV6_RECVHOPLIMIT, unix.IPV6_UNICAST_HOPS, unix.IPV6_TCLASS
 	}
 	dialer := net.Dialer{Control: socketOptions([3]int{unix.SOL_SOCKET, unix.SO_REUSEADDR, 1}, [3]int{level, receiveTTL, 1})}
 	var err error
@@ -151,7 +158,7 @@ func openBFD(ctx context.Context, source, router netip.Addr, multihop bool) (*bf
 	} else if err != nil {
 		return nil, err
 	}
-	listener := net.ListenConfig{Control: socketOptions([3]int{level, sendTTL, bfdTTL})}
+	listener := net.ListenConfig{Control: socketOptions([3]int{level, sendTTL, bfdTTL}, [3]int{level, class, bfdClass})}
 	from := netip.AddrPortFrom(source, uint16(bfdSourcePorts+rand.IntN(1<<16-bfdSourcePorts)))
 	out, err := listener.ListenPacket(ctx, "udp", from.String()) // if the port is in use, the next attempt has another
 	if err != nil {
@@ -202,12 +209,23 @@ func (c *bfdSockets) read(deadline time.Time) (*bfdPacket, error) {
 		} else if errors.Is(err, net.ErrClosed) {
 			return nil, err
 		}
-		var p bfdPacket // other errors come from ICMP, which anyone can send
-		if err == nil && p.UnmarshalBinary(data[:n]) == nil && (c.to.Port() == bfdMultihopPort || fromNeighbor(control[:controlLen])) {
-			p.offersEcho = binary.BigEndian.Uint32(data[20:]) != 0
-			return &p, nil
+		if err != nil {
+			continue // from ICMP, which anyone can send
+		}
+		if p := decodeBFD(data[:n]); p != nil && (c.to.Port() == bfdMultihopPort || fromNeighbor(control[:controlLen])) {
+			return p, nil
 		}
 	}
+}
+
+// decodeBFD returns nil for a malformed packet. Padding may follow the packet (RFC 5880, section 6.8.6; RFC 9764).
+func decodeBFD(data []byte) *bfdPacket {
+	var p bfdPacket
+	if len(data) < 4 || int(data[3]) > len(data) || p.UnmarshalBinary(data[:data[3]]) != nil {
+		return nil
+	}
+	p.offersEcho = binary.BigEndian.Uint32(data[20:]) != 0
+	return &p
 }
 
 // fromNeighbor reports whether a packet has passed no router, by its TTL (RFC 5881, section 5).
