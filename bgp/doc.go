@@ -27,5 +27,5 @@
 //
 // Run owns all goroutines, sockets and timers, and ends them before it returns. The other methods
 // may be called from any goroutine, also before Run. gobgp.go is the only file that uses GoBGP's
-// server. BFD uses only its packet format: see docs/adr/0040.
+// server. BFD uses only its packet format: see docs/adr/0038.
 package bgp
