@@ -19,9 +19,11 @@ import (
 // folders are the directories of a dataset, by the name of the store.
 type folders map[string]string
 
+// write writes a file with the time of the clock, which may be virtual.
 func (f folders) write(t *testing.T, in, key, text string) {
 	t.Helper()
-	if err := os.WriteFile(filepath.Join(f[in], key), []byte(text), 0o600); err != nil {
+	path := filepath.Join(f[in], key)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600), os.Chtimes(path, time.Time{}, time.Now())); err != nil {
 		t.Fatal(err)
 	}
 }

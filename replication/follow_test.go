@@ -16,8 +16,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/store"
 )
@@ -48,7 +46,7 @@ func visit(t *testing.T, story func(*testing.T, *town)) {
 	}}}
 	real := time.Now()
 	synctest.Test(t, func(t *testing.T) {
-		now(real.AddDate(1, 0, 0))
+		now(real.Add(time.Hour)) // later than the ctime of each file
 		cluster := new(fakeCluster).of("b")
 		cluster.Serving = func(context.Context, string) Serving {
 			w.mu.Lock()
@@ -70,16 +68,7 @@ func visit(t *testing.T, story func(*testing.T, *town)) {
 const twoTurns = 65 * time.Second
 
 func (w *town) start() {
-	stopNode := start(w.t.Context(), func(ctx context.Context) { _ = w.r.Run(ctx) })
-	stopDating := start(w.t.Context(), func(ctx context.Context) {
-		for time.Sleep(time.Millisecond); sleep(ctx, time.Second) == nil; {
-			w.redate(time.Now().AddDate(0, -6, 0))
-		}
-	})
-	w.stop = func() {
-		stopNode()
-		stopDating()
-	}
+	w.stop = start(w.t.Context(), func(ctx context.Context) { _ = w.r.Run(ctx) })
 	time.Sleep(15*time.Second + 2*time.Millisecond) // the story never acts during a run
 }
 
@@ -88,24 +77,6 @@ func (w *town) rest(d time.Duration) {
 	w.stop()
 	time.Sleep(d)
 	w.start()
-}
-
-// redate gives new copies the time of the virtual clock.
-func (w *town) redate(before time.Time) {
-	const attribute = "user.pharos.etag"
-	for _, dir := range w.folders {
-		files, _ := filepath.Glob(dir + "/[a-z]*")
-		below, _ := filepath.Glob(dir + "/[a-z]*/*")
-		for _, path := range append(files, below...) {
-			value := make([]byte, 200)
-			if info, err := os.Stat(path); err == nil && !info.IsDir() && info.ModTime().Before(before) {
-				n, _ := unix.Getxattr(path, attribute, value)
-				etag, _, _ := strings.Cut(string(value[:max(n, 0)]), " ")
-				_ = os.Chtimes(path, time.Time{}, time.Now())
-				_ = unix.Setxattr(path, attribute, fmt.Appendf(nil, "%s %d %d", etag, info.Size(), time.Now().UnixNano()), 0)
-			}
-		}
-	}
 }
 
 func (w *town) serve(s Serving, moving bool) {
@@ -124,11 +95,7 @@ func (w *town) put(site string, files ...string) {
 	w.t.Helper()
 	for _, file := range files {
 		key, text, _ := strings.Cut(file, "=")
-		_ = os.MkdirAll(filepath.Dir(filepath.Join(w.folders[site], key)), 0o700) // the write reports it
 		w.write(w.t, site, key, text)
-		if err := os.Chtimes(filepath.Join(w.folders[site], key), time.Time{}, time.Now()); err != nil {
-			w.t.Fatal(err)
-		}
 	}
 	time.Sleep(time.Second)
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -122,13 +120,10 @@ func TestWriteOfSameSize(t *testing.T) {
 	}
 }
 
-// writeNow writes a file with the time of the virtual clock, and lets that advance.
+// writeNow writes a file, and lets the virtual clock advance.
 func (f folders) writeNow(t *testing.T, in, key, text string) {
 	t.Helper()
 	f.write(t, in, key, text)
-	if err := os.Chtimes(filepath.Join(f[in], key), time.Time{}, time.Now()); err != nil {
-		t.Fatal(err)
-	}
 	time.Sleep(5 * time.Second)
 }
 
@@ -181,7 +176,7 @@ func TestFailoverWithoutReverse(t *testing.T) {
 		if s := r.Status()[0]; s.ReverseCommand() != "pharos replication reverse photos --from here" {
 			t.Errorf("found the command %q", s.ReverseCommand())
 		}
-		expectKept(t, r, "here blocked {1 [* both]} {1 [- stray]}; cloud in sync none none")
+		expectKept(t, r, "here blocked {1 [* both]} {1 [- stray]}; cloud in sync {1 [* both]} none") // its copy is younger than the source
 
 		order(t, r, func(o *Orders) { o.Run, o.Full, o.Accept, o.Discard = o.Run+1, false, false, true })
 		f.remove(t, "there", "c") // the former source has the originals of these

@@ -283,6 +283,11 @@ type file struct {
 // setAttributes stores the description of an object with its file.
 func (f file) setAttributes() error {
 	info, err := f.Stat()
+	if err == nil && time.Since(info.ModTime()).Abs() > time.Second { // the server of a network file system has its own clock
+		now := unix.NsecToTimeval(time.Now().UnixNano())
+		_ = unix.Futimes(int(f.Fd()), []unix.Timeval{now, now}) // some servers don't allow it
+		info, err = f.Stat()
+	}
 	if err != nil {
 		return err
 	}
