@@ -127,14 +127,11 @@ func (s *State) previewNodeDrain(after *State, o policy.Order, p *policy.Preview
 		if !s.announcedAt(a, s.ix.nodes[n].site) || s.vipOn(a, n).Withdrawn != "" {
 			continue
 		}
-		failing := func(node policy.NodeID) bool {
-			return slices.ContainsFunc(o.Routes, func(r policy.NodeRoute) bool {
-				return r.Address == a && r.Node == node && r.State == policy.RouteLowPreference
-			})
-		}
+		// The vote of a drained node says only that it could announce, so its report must show that it does again.
+		failing, absent := reporting(o.Routes, a, policy.RouteLowPreference), reporting(o.Routes, a, policy.RouteWithdrawn)
 		v, others := after.vipOn(a, n), after.announcing(a)
 		works := slices.Contains(s.announcing(a), id) && !failing(id)
-		working := slices.DeleteFunc(slices.Clone(others), failing)
+		working := slices.DeleteFunc(slices.Clone(others), func(id policy.NodeID) bool { return failing(id) || absent(id) })
 		text := ""
 		switch {
 		case v.Withdrawn == "":
@@ -143,6 +140,8 @@ func (s *State) previewNodeDrain(after *State, o policy.Order, p *policy.Preview
 			text = fmt.Sprintf("%s is the last announcer of %s: DNS changes first", id, a)
 		case len(working) > 0:
 			text = fmt.Sprintf("%s withdraws its route of %s at once; it stays announced by %s", id, a, words.And(working))
+		case slices.ContainsFunc(others, absent):
+			text = fmt.Sprintf("%s has not yet reported a route to %s: try again in a few seconds", others[slices.IndexFunc(others, absent)], a)
 		case len(others) > 0:
 			text = fmt.Sprintf("without %s, the route of %s has low preference on all nodes (%s)", id, a, words.And(others))
 		default:
@@ -150,11 +149,20 @@ func (s *State) previewNodeDrain(after *State, o policy.Order, p *policy.Preview
 		}
 		p.Warnings = append(p.Warnings, text)
 		if works && len(working) == 0 && (after.standsAside(n) || len(others) > 0) && v.Withdrawn != "" {
-			text += "; repair the other nodes, or drain them first so that DNS changes before the route"
+			if !slices.ContainsFunc(others, absent) {
+				text += "; repair the other nodes, or drain them first so that DNS changes before the route"
+			}
 			refusals = append(refusals, &policy.Refusal{Rule: policy.RuleLastAnnouncer, Bypassable: true, Text: text})
 		}
 	}
 	return refusals
+}
+
+// reporting returns a function that tells whether a node reports a state for its route to a VIP.
+func reporting(routes []policy.NodeRoute, a netip.Addr, state policy.RouteState) func(policy.NodeID) bool {
+	return func(node policy.NodeID) bool {
+		return slices.ContainsFunc(routes, func(r policy.NodeRoute) bool { return r.Address == a && r.Node == node && r.State == state })
+	}
 }
 
 // endpointsDrainedBy returns the keys of the endpoints that the drain of a node takes out of service.

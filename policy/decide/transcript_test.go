@@ -33,7 +33,7 @@ var update = flag.Bool("update", false, "rewrite the golden transcripts under te
 //	+DURATION                       time passes, with the requested ticks
 //	probe [NxDURATION] TARGET=ok|timeout|refused|unable ...
 //	override KEY [site=S] [addrs=A,...] [ttl=D] [for=D] [unlisted] [keep-other] [break=RULE] · clear KEY
-//	drain KEY [for=D] [break=RULE] [switch=DATABASE,FROM,TO[,OBSTACLE]] · undrain KEY · return SERVICE [SITE] · gate-open NAME · gate-close NAME · ack CAUSE · unack CAUSE
+//	drain KEY [for=D] [break=RULE] [switch=DATABASE,FROM,TO[,OBSTACLE]] [withdrawn=NODE,VIP] [low=NODE,VIP] · undrain KEY · return SERVICE [SITE] · gate-open NAME · gate-close NAME · ack CAUSE · unack CAUSE
 //	lost SITE... · readmit SITE... · failover service/SERVICE|all to=METRO · rejoin · block KEY for=D · unblock KEY
 //	dry ORDER                       dry run of the order
 //	entry KIND KEY [by=NODE] [metro=M] [site=S] [service=S] [ended] [ago=D]   an entry of another node
@@ -374,6 +374,11 @@ func (s *story) parseOrder(f []string) policy.Order {
 	o := policy.Order{Author: "ann", Reason: "test", BreakGlass: list(opt["break"])}
 	if r, ok := opt["reason"]; ok {
 		o.Reason = r
+	}
+	for key, state := range map[string]policy.RouteState{"withdrawn": policy.RouteWithdrawn, "low": policy.RouteLowPreference} {
+		if r := list(opt[key]); len(r) == 2 {
+			o.Routes = append(o.Routes, policy.NodeRoute{Node: policy.NodeID(r[0]), Address: netip.MustParseAddr(r[1]), RouteStatus: policy.RouteStatus{State: state}})
+		}
 	}
 	if len(plain) > 1 {
 		o.Key = plain[1]
