@@ -143,22 +143,55 @@ const mariaAwaitsReplica = `
 SELECT max(variable_name = 'Rpl_semi_sync_master_wait_sessions' AND variable_value <> '0' OR variable_name = 'Rpl_semi_sync_master_clients'
   AND variable_value = '0' AND @@rpl_semi_sync_master_wait_no_slave AND ` + mariaWaitsForever + `) AS queued FROM information_schema.global_status`
 
-// queuedMariaDB sees the sessions of applications only with the privilege PROCESS. It avoids
-// information_schema.processlist, which needs a temporary file and so fails on a full disk.
+// mariaSessions is the result of SHOW PROCESSLIST. information_schema.processlist needs a temporary file, and so
+// fails on a full disk.
+type mariaSessions []row
+
+const mariaNoSpace = "Waiting for someone to free space"
+
+func listSessions(ctx context.Context, s session) (mariaSessions, error) {
+	return s.query(ctx, "SHOW PROCESSLIST")
+}
+
+// waitIn reports whether a session has been in one of the states for a second.
+func (all mariaSessions) waitIn(states ...string) bool {
+	return slices.ContainsFunc(all, func(r row) bool { return r["Time"] != "0" && slices.Contains(states, r["State"]) })
+}
+
+// diskFull reports whether a session waits for space, and commits queue behind it. Without the queue, it may
+// be a query whose temporary table is too large. flush does not notice this: the redo log has a fixed size.
+func (all mariaSessions) diskFull() bool { return all.waitIn(mariaNoSpace) && all.waitIn("Commit") }
+
+// clients counts the sessions that mariaClients selects for an account.
+func (all mariaSessions) clients(account string) (n int) {
+	for _, r := range all {
+		if !slices.Contains([]string{"system user", "event_scheduler", account}, r["User"]) && !strings.HasPrefix(r["Command"], "Binlog Dump") {
+			n++
+		}
+	}
+	return n
+}
+
 func queuedMariaDB(ctx context.Context, s session) (bool, error) {
 	if r, err := one(s.query(ctx, mariaAwaitsReplica)); err != nil || r["queued"] == "1" {
 		return err == nil, err
 	}
-	sessions, err := s.query(ctx, "SHOW PROCESSLIST")
-	waits := []string{"Commit", "Waiting for someone to free space", "Waiting for backup lock"}
-	return slices.ContainsFunc(sessions, func(r row) bool { return r["Time"] != "0" && slices.Contains(waits, r["State"]) }), err
+	sessions, err := listSessions(ctx, s)
+	return sessions.waitIn("Commit", mariaNoSpace, "Waiting for backup lock"), err
 }
+
+// mariaSeesSessions fails without the privilege PROCESS. SHOW PROCESSLIST would silently omit the sessions of
+// applications, and a primary whose commits hang would look writable.
+const mariaSeesSessions = "SELECT count(*) FROM information_schema.innodb_cmp"
 
 func readMariaDB(ctx context.Context, s session) (State, error) {
 	sources, err := s.query(ctx, mariaReplication)
+	if err == nil {
+		_, err = s.query(ctx, mariaSeesSessions)
+	}
 	if err != nil {
 		if s.fault(err) == PrivilegeMissing {
-			err = &Error{PrivilegeMissing, errors.New("run GRANT SLAVE MONITOR ON *.* TO the user of dsn_file")}
+			err = &Error{PrivilegeMissing, errors.New("run GRANT SLAVE MONITOR, PROCESS ON *.* TO the user of dsn_file")}
 		}
 		return State{}, err
 	}

@@ -119,15 +119,16 @@ func (c mariaControl) inspectRole(ctx context.Context) (Condition, error) {
 
 // condition reads the fence before the position, so that the position of a fenced server is final.
 func (c mariaControl) condition(ctx context.Context, sources []row) (Condition, error) {
-	r, err := one(c.query(ctx, "SELECT @@read_only AS fenced, locate("+mariaRejection+", @@init_connect) AS rejects, "+mariaDiskFull+" AS stuck, (SELECT count(*) FROM "+mariaClients+") AS clients"))
+	r, err := one(c.query(ctx, "SELECT @@read_only AS fenced, locate("+mariaRejection+", @@init_connect) AS rejects, substring_index(user(), '@', 1) AS account"))
 	if err != nil {
 		return Condition{}, err
 	}
 	next := Condition{Writable: r["fenced"] == "0", Open: r["fenced"] == "0" && r["rejects"] == "0" && len(sources) == 0, Follows: mariaPrimary(sources)}
-	if next.Clients, err = strconv.Atoi(r["clients"]); err != nil {
+	sessions, err := listSessions(ctx, c)
+	if err != nil {
 		return Condition{}, err
 	}
-	next.Delay, next.DiskFull = mariaDelay(sources), r["stuck"] == "1"
+	next.Delay, next.DiskFull, next.Clients = mariaDelay(sources), sessions.diskFull(), sessions.clients(r["account"])
 	next.State, err = mariaState(ctx, c, sources)
 	return next, err
 }

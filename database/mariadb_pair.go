@@ -148,7 +148,3 @@ func (c mariaControl) flush(ctx context.Context) error {
 	_, err := c.query(ctx, "FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS")
 	return err
 }
-
-// mariaDiskFull is true if a session waits for space, and commits queue behind it. Without the queue, it may
-// be a query whose temporary table is too large. flush does not notice this: the redo log has a fixed size.
-const mariaDiskFull = `(SELECT max(state = 'Waiting for someone to free space') AND max(state = 'Commit' AND time > 0) FROM information_schema.processlist)`

@@ -174,6 +174,7 @@ func (s *Server) Read(ctx context.Context) (State, error) {
 	if err == nil {
 		return state, nil
 	}
+	s.written = nil // a primary that returns must be asked at once whether its writes wait
 	var known *Error
 	if !errors.As(err, &known) {
 		known = &Error{s.session.fault(err), withoutTimeout(ctx, err)}

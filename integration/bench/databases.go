@@ -42,7 +42,7 @@ for i in 1 2 3; do
   until my $i -e "SELECT 1"; do sleep 0.1; done
   [ $i = 1 ] || my $i -e "CHANGE MASTER TO master_host = '127.0.0.1', master_port = 3301, master_user = 'root', master_use_gtid = slave_pos; START SLAVE"
 done
-my 1 -e "CREATE DATABASE shop; CREATE TABLE shop.t (n INT); CREATE USER pharos IDENTIFIED BY 'secret'; GRANT SLAVE MONITOR ON *.* TO pharos"
+my 1 -e "CREATE DATABASE shop; CREATE TABLE shop.t (n INT); CREATE USER pharos IDENTIFIED BY 'secret'; GRANT SLAVE MONITOR, PROCESS ON *.* TO pharos"
 write | my 1 shop &
 touch ready
 wait

@@ -262,7 +262,7 @@ func (m mariadb) statements() statements {
 		stopReplay: "STOP SLAVE SQL_THREAD", startReplay: "START SLAVE SQL_THREAD",
 		breakReplication: "SET sql_log_bin = 0; DROP TABLE shop.t;",
 		fix:              "SET sql_log_bin = 0; CREATE TABLE shop.t (id INT AUTO_INCREMENT PRIMARY KEY); START SLAVE;",
-		revoke:           "REVOKE SLAVE MONITOR ON *.* FROM pharos; KILL USER pharos;", grant: "GRANT SLAVE MONITOR ON *.* TO pharos",
+		revoke:           "REVOKE PROCESS ON *.* FROM pharos; KILL USER pharos;", grant: "GRANT PROCESS ON *.* TO pharos",
 		promote:     "STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = 0; INSERT INTO shop.t VALUES ();",
 		disconnect:  "STOP SLAVE;",
 		commonQuery: "SHOW SLAVE STATUS",

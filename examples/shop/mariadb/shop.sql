@@ -8,7 +8,7 @@ GRANT REPLICATION SLAVE ON *.* TO replicator;
 
 -- docs/databases.md: measures the lag
 CREATE USER pharos IDENTIFIED BY 'change-me';
-GRANT SLAVE MONITOR ON *.* TO pharos;
+GRANT SLAVE MONITOR, PROCESS ON *.* TO pharos;
 
 -- docs/recovery.md: makes backups
 CREATE USER pharos_backup IDENTIFIED BY 'change-me';
