@@ -50,7 +50,7 @@ func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.
 	recent := Problems{}
 	maps.Copy(recent, before)
 	for _, s := range all {
-		found := []policy.AlarmStatus{s.primariesAlarm(plans[s.Database]), recent.closedAlarm(s, plans[s.Database], now)}
+		found := []policy.AlarmStatus{s.primariesAlarm(plans[s.Database], now), recent.closedAlarm(s, plans[s.Database], now)}
 		for _, m := range s.Members {
 			found = append(found, recent.stoppedAlarm(s, m, plans[s.Database], now))
 			if a := s.memberAlarm(m, recent.missed(s, m, now), now); !plans[s.Database].covers(a.Code, m) {
@@ -85,16 +85,21 @@ func (plan PlanState) covers(code policy.AlarmCode, m Member) bool {
 }
 
 // primariesAlarm returns the alarm about several primaries, or the zero value.
-func (s Status) primariesAlarm(plan PlanState) policy.AlarmStatus {
-	primaries := s.Primaries()
-	if s.Member(plan.Absent).ReadOnly { // a former primary is fenced until it is rebuilt
-		primaries = slices.DeleteFunc(primaries, func(site string) bool { return site == plan.Absent })
-	}
+func (s Status) primariesAlarm(plan PlanState, now time.Time) policy.AlarmStatus {
+	// A former primary returns without a replica that confirms its commits, and a node that starts with it
+	// does not know Absent yet. The server is then fenced until it is rebuilt.
+	primaries := slices.DeleteFunc(s.Primaries(), func(site string) bool {
+		m := s.Member(site)
+		if m.ReadOnly {
+			return site == plan.Absent
+		}
+		return s.primaryWrites(m).Fail() && now.Sub(m.Steady) < closedAlarmAfter
+	})
 	if len(primaries) < 2 {
 		return policy.AlarmStatus{}
 	}
 	detail := "so their data diverges"
-	if open := slices.DeleteFunc(s.Primaries(), func(site string) bool { return s.Member(site).ReadOnly }); len(open) < 2 {
+	if open := slices.DeleteFunc(s.Primaries(), func(site string) bool { return s.primaryWrites(s.Member(site)).Fail() }); len(open) < 2 {
 		if plan.Moving { // the fenced source stays a primary until the last step
 			return policy.AlarmStatus{}
 		}

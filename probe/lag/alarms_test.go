@@ -212,8 +212,28 @@ func TestFencedPrimaryDoesNotDiverge(t *testing.T) {
 		want           string
 	}{{true, true, ""}, {true, false, "but at most one of them accepts writes"}, {false, true, "so their data diverges"}} {
 		s := Status{Members: []Member{{Site: "a", Role: database.Primary, ReadOnly: tt.fenced}, {Site: "b", Role: database.Primary}}}
-		if a := s.primariesAlarm(PlanState{Moving: tt.moving}); a.Detail != tt.want {
+		if a := s.primariesAlarm(PlanState{Moving: tt.moving}, time.Time{}); a.Detail != tt.want {
 			t.Errorf("%+v: found %+v", tt, a)
+		}
+	}
+}
+
+func TestFormerPrimaryReturns(t *testing.T) {
+	back := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
+	for name, tc := range map[string]struct {
+		former Member
+		after  time.Duration
+		want   string
+	}{
+		"PostgreSQL waits":    {Member{Unconfirmed: back}, 3 * time.Second, ""},
+		"MariaDB waits":       {Member{Stalled: true}, 3 * time.Second, ""},
+		"no fence follows":    {Member{Unconfirmed: back}, time.Minute, "but at most one of them accepts writes"},
+		"it does acknowledge": {Member{}, 0, "so their data diverges"},
+	} {
+		tc.former.Site, tc.former.Role, tc.former.Steady = "a", database.Primary, back
+		s := Status{SyncBlocksWrites: !tc.former.Stalled, Members: []Member{tc.former, {Site: "b", Role: database.Primary}}}
+		if a := s.primariesAlarm(PlanState{}, back.Add(tc.after)); a.Detail != tc.want {
+			t.Errorf("%s: found %+v", name, a)
 		}
 	}
 }
