@@ -16,6 +16,10 @@ type Measured struct {
 	UpFrom       []policy.SiteID // other sites that reach both ends
 }
 
+// reportedAfter is the time after the expiry of the votes by which an outage has been notified, as that of the link or
+// of a site. The packets that it has lost are then no further problem.
+const reportedAfter = 5 * time.Second
+
 // Alarms returns the alarms of links. A failed link is worse than a degraded link, and even worse
 // if a site is unreachable because of it. If no site reaches the far end, that site has failed,
 // which is another alarm. The nodes need voteTTL to agree on that.
@@ -25,7 +29,7 @@ func Alarms(links []Measured, voteTTL time.Duration, now time.Time) []policy.Ala
 		a := policy.AlarmStatus{Severity: policy.Warning, Cause: "link/" + l.Name, Shared: true, Since: l.Since, Command: "pharos links " + l.Name}
 		down := l.State == Down && now.Sub(l.Since) >= voteTTL+time.Second
 		switch {
-		case l.State == Degraded:
+		case l.State == Degraded && l.Outage < voteTTL+reportedAfter:
 			a.Code, a.Title, a.Detail = policy.AlarmLinkDegraded, "link "+l.Name+" is degraded", l.Reason
 		case down && l.FarReachable:
 			a.Code, a.Stage = policy.AlarmLinkFiltered, 1

@@ -31,6 +31,8 @@ type Status struct {
 	State  State     `json:"state" enum:"ok,degraded,down,unknown"`
 	Since  time.Time `json:"since,omitzero" doc:"time of the last change of state"`
 	Reason string    `json:"reason,omitempty" doc:"why the state is not ok"`
+	// Outage is the length of a past outage whose lost packets are the only reason for Degraded; otherwise 0.
+	Outage time.Duration `json:"-"`
 
 	Last10s Window `json:"last_10s"`
 	Last1m  Window `json:"last_1m"`

@@ -38,11 +38,16 @@ type track struct {
 
 	started   time.Time // of the measurement
 	lastReply time.Time
-	outage    bool      // an outage of the link has ended since the last update
-	restored  time.Time // end of the last outage
-	violated  time.Time // time of the last violation
-	violation string    // its text
-	lost      int       // at the last update: of the last lossPackets, in the worse direction
+	outage    bool          // an outage of the link has ended since the last update
+	restored  time.Time     // end of the last outage
+	violated  time.Time     // time of the last violation
+	violation string        // its text
+	lost      int           // at the last update: of the last lossPackets, in the worse direction
+	lostSince int           // of those, after the last outage
+	faulty    time.Time     // time of the last violation that is not just the loss in the last outage
+	resumed   uint64        // slot of the first packet after the last outage
+	gap       time.Duration // length of that outage
+	awake     uint64        // newest slot at the first reply after the start or any silence, also that of a node
 	status    Status
 	minutes   time.Time // time of the last update of Status.Last10m
 }
@@ -140,6 +145,9 @@ func (s *session) receive(r reply, now time.Time) {
 	}
 	// A reflector that has started meanwhile counts from 0: then its node was down, not the link.
 	first := s.replied.IsZero() || r.count <= s.lastCount && r.request > s.last.request
+	if now.Sub(t.lastReply) >= downAfter {
+		t.awake = t.results.next - 1
+	}
 	s.replied, t.lastReply = now, now
 	switch {
 	case first:
@@ -147,7 +155,9 @@ func (s *session) receive(r reply, now time.Time) {
 		t.finishPending(s, r)
 		if s == t.sessions[t.current] && r.request > s.last.request+1 {
 			t.countLost(s, r, p.slot)
-			t.outage = t.outage || silent
+			if silent {
+				t.outage, t.resumed, t.gap = true, p.slot, time.Duration(p.slot-s.lastSlot)*interval
+			}
 		}
 	default: // overtaken by a later reply
 		s.lastCount = max(s.lastCount, r.count)
@@ -196,45 +206,52 @@ func (t *track) update(now time.Time, loopback time.Duration, b *buffer) {
 		s.Last10m, t.minutes = long.window(), now
 	}
 	s.Error, s.Unreliable = loopback, t.budget.RTT > 0 && loopback > t.budget.RTT/10
-	violation := ""
+	violation, past := "", false
 	if !t.results.down { // the packets of an outage are not attributed yet
-		violation = t.findViolation(b)
+		violation, past = t.findViolation(b)
 	}
-	t.changeState(violation, now)
+	t.changeState(violation, past, now)
 }
 
 // packetsIn returns the number of packets of a link in a period.
 func packetsIn(d time.Duration) int { return int(d / interval) }
 
 // findViolation names the exceeded part of the budget, "" if there is none. The text has no measured
-// value, so that it stays the same while the value varies.
-func (t *track) findViolation(b *buffer) string {
+// value, so that it stays the same while the value varies. past is set if only the last outage exceeds it.
+func (t *track) findViolation(b *buffer) (text string, past bool) {
 	median := t.results.newest(packetsIn(3*time.Second), b)
 	rtt := median.quantile(0.5)
-	recent := t.results.newest(lossPackets, b)
-	before := t.lost
-	t.lost = max(recent.lostOut, recent.lostIn)
-	lost := min(before, t.lost) // a reply that another flow has overtaken counts as lost for a moment
+	tooLossy := func(packets uint64, last *int) bool {
+		recent, before := t.results.newest(int(min(packets, lossPackets)), b), *last
+		*last = max(recent.lostOut, recent.lostIn)
+		lost := min(before, *last)                                                     // a reply that another flow has overtaken counts as lost for a moment
+		return t.budget.Loss != nil && float64(lost) > *t.budget.Loss*lossPackets+1e-9 // 0.7 % is not exact as a float
+	}
+	lossy, stillLossy := tooLossy(lossPackets, &t.lost), tooLossy(t.results.next-t.resumed, &t.lostSince)
+	// The first replies after a silence are few, and have waited in queues, such as that for ARP.
+	full := func(period time.Duration) bool { return t.results.next-t.awake >= uint64(packetsIn(period)) }
 	switch limit := t.budget; {
 	case t.results.hasDeadFlow():
-		return "some flows lose all packets: a member of a bundle or an ECMP path has failed"
-	case limit.RTT > 0 && rtt > limit.RTT:
-		return "round-trip time above the budget of " + Milliseconds(limit.RTT)
-	case limit.Loss != nil && float64(lost) > *limit.Loss*lossPackets+1e-9: // 0.7 % is not exact as a float
-		return "packet loss above the budget of " + Percent(*limit.Loss)
-	case limit.Jitter > 0 && t.status.Last10s.Jitter > limit.Jitter:
-		return "variation of the round-trip time above the budget of " + Milliseconds(limit.Jitter)
+		return "some flows lose all packets: a member of a bundle or an ECMP path has failed", false
+	case limit.RTT > 0 && rtt > limit.RTT && full(3*time.Second):
+		return "round-trip time above the budget of " + Milliseconds(limit.RTT), false
+	case stillLossy:
+		return "packet loss above the budget of " + Percent(*limit.Loss), false
+	case limit.Jitter > 0 && t.status.Last10s.Jitter > limit.Jitter && full(10*time.Second):
+		return "variation of the round-trip time above the budget of " + Milliseconds(limit.Jitter), false
+	case lossy:
+		return "packet loss above the budget of " + Percent(*limit.Loss) + ", counting an outage that has ended", true
 	}
-	return ""
+	return "", false
 }
 
-func (t *track) changeState(violation string, now time.Time) {
+func (t *track) changeState(violation string, past bool, now time.Time) {
 	s, alive := &t.status, latest(t.started, t.lastReply)
 	set := func(state State, since time.Time, reason string) {
 		if s.State != state {
 			s.State, s.Since = state, since
 		}
-		s.Reason = reason
+		s.Reason, s.Outage = reason, 0
 	}
 	switch {
 	case t.results.down:
@@ -244,16 +261,22 @@ func (t *track) changeState(violation string, now time.Time) {
 		set(Unknown, t.started, "the measurement has just started")
 		return
 	case t.outage:
-		if violation == "" && now.Sub(t.restored) < recovery {
-			violation = "was down several times"
+		if (violation == "" || past) && now.Sub(t.restored) < recovery {
+			violation, past = "was down several times", false
 		}
 		t.restored, t.outage = now, false
 	}
 	if violation != "" {
 		t.violated, t.violation = now, violation
+		if !past {
+			t.faulty = now
+		}
 	}
 	if now.Sub(t.violated) < recovery { // also if the link was down meanwhile
 		set(Degraded, now, t.violation)
+		if now.Sub(t.faulty) >= recovery {
+			s.Outage = t.gap
+		}
 	} else {
 		set(OK, now, "")
 	}

@@ -255,3 +255,37 @@ pharos_link_state{link="dwdm"} 3
 		t.Error(err)
 	}
 }
+
+// A long outage has had its own alarm, or that of a site. Its lost packets must not hide another fault.
+func TestAlarmAfterOutage(t *testing.T) {
+	for name, tc := range map[string]struct {
+		outage time.Duration
+		lost   func(int) bool
+		alarms int
+	}{"long": {20 * time.Second, nil, 0}, "short": {2 * time.Second, nil, 1}, "long, then loss": {20 * time.Second, every(20), 1}} {
+		w := newWorld(t, Budget{Loss: new(0.001)}, reflector1)
+		w.run(time.Second)
+		w.dead[reflector1] = true
+		w.run(tc.outage)
+		w.dead[reflector1], w.lostOut = false, tc.lost
+		for _, d := range []time.Duration{3 * time.Second, 70 * time.Second} {
+			s := w.run(d)
+			w.expect(s, Degraded, "packet loss")
+			if found := Alarms([]Measured{{Status: s}}, 3*time.Second, w.now); len(found) != tc.alarms {
+				t.Errorf("%s: found %v", name, found)
+			}
+		}
+	}
+}
+
+func TestSlowFirstRepliesAfterPowerLoss(t *testing.T) {
+	w := newWorld(t, Budget{RTT: 2 * time.Millisecond, Jitter: time.Millisecond}, reflector1)
+	w.run(time.Second)
+	w.dead[reflector1] = true
+	w.run(20 * time.Second)
+	clear(w.reflectors)
+	w.dead[reflector1], w.rtt = false, func(int) time.Duration { return 30 * time.Millisecond }
+	w.run(time.Second)
+	w.rtt = nil
+	w.expect(w.run(15*time.Second), OK, "")
+}
