@@ -250,11 +250,16 @@ func TestNotificationSurvivesItsSender(t *testing.T) {
 	c.Site("city-a").KillBalancers()
 	c.Eventually(20*time.Second, c.Answers(steered, "203.0.113.20"))
 	c.a.Kill9()
-	c.Eventually(40*time.Second, c.r.count(1, "failover", "happened"))
-	want := "shop failed over from city-a to city-b"
-	if text := c.r.accepted("failover", "happened")[0].Alarm; !strings.HasPrefix(text, want) {
-		t.Errorf("the notification says %q, expected %q", text, want)
+	toldOnce := func() error { // alone, or with the failure of the site
+		told := c.r.find(func(e event) bool {
+			return e.accepted && strings.Contains(e.Alarm, "shop failed over from city-a to city-b")
+		})
+		if len(told) != 1 {
+			return fmt.Errorf("expected one notification of the failover, received %+v", told)
+		}
+		return nil
 	}
+	c.Eventually(40*time.Second, toldOnce)
 
 	c.a.Start()
 	c.Site("city-b").KillBalancers()
@@ -268,7 +273,7 @@ func TestNotificationSurvivesItsSender(t *testing.T) {
 	c.a.Start()
 	c.Eventually(20*time.Second, calm(c.Lab))
 	c.Steady(3*time.Second, func() error {
-		return errors.Join(c.r.count(1, "failover", "happened")(), c.r.count(1, "down", "raised")())
+		return errors.Join(toldOnce(), c.r.count(1, "down", "raised")())
 	})
 	verified(t, c.Lab)
 }

@@ -96,7 +96,7 @@ func (n *Node) promotionNotices(ctx context.Context) (list []notify.Notice) {
 			r := reports[len(reports)-1]
 			list = append(list, notify.Notice{
 				Code: policy.AlarmPromoted, Cause: "promotion/" + d.Name, Title: r.Title(), Command: "pharos databases " + d.Name,
-				Since: r.Opened, Order: r.Order, Learned: r.Opened,
+				Left: r.From, Since: r.Opened, Order: r.Order, Learned: r.Opened,
 			})
 		}
 	}

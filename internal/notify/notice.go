@@ -2,9 +2,12 @@ package notify
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/alert"
+	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -13,6 +16,7 @@ type Notice struct {
 	Code           policy.AlarmCode
 	Cause          string // a notice replaces the former notice with this cause
 	Title, Command string
+	Left           policy.SiteID // the site whose failure may be the reason; "" if there is none
 	Since          time.Time
 	Order          time.Time // grows with each notice of a cause, even if a clock is wrong; zero if Since does
 	Learned        time.Time // when the cluster got to know the change
@@ -27,4 +31,48 @@ func unsent(notices []Notice, sent records, now time.Time) []change {
 		}
 	}
 	return list
+}
+
+// longestHold limits the time for which a failover waits for the notification of a failed site.
+const longestHold = 15 * time.Second
+
+// withSites makes the failovers away from a failed site part of the notification about that site, and holds them
+// until it is due. If the site is reported already, or acknowledged, a failover has a notification of its own.
+func (t *tracker) withSites(due []change, reported records, rules Rules) (list []change) {
+	list = slices.DeleteFunc(slices.Clone(due), func(c change) bool { return c.state == alert.Happened })
+	var alone []change
+	for _, c := range due {
+		if c.state != alert.Happened {
+			continue
+		}
+		left, at := c.failover()
+		age := t.view.Now.Sub(at).Abs() // the time is from the clock of another node
+		announced := slices.ContainsFunc(t.view.Problems, func(p summary.Problem) bool {
+			old := reported[p.Cause]
+			return slices.Contains(left, p.Site) && p.Ack == nil && (!open(old) || p.Stage > old.Stage)
+		})
+		switch i := slices.IndexFunc(list, func(site change) bool { return slices.Contains(left, site.problem.Site) }); {
+		case i >= 0:
+			list[i].failovers = append(list[i].failovers, summary.Effect{Text: c.event(t.view).Alarm})
+			maps.Copy(list[i].records, c.records)
+		case announced && age < longestHold:
+		case c.notice != nil && len(left) > 0 && age < rules.Raise: // the votes of the site may not have expired yet
+		default:
+			alone = append(alone, c)
+		}
+	}
+	return append(alone, list...)
+}
+
+// failover returns the sites that an automatic failover has left, and its time. Other changes have no sites.
+func (c change) failover() (left []policy.SiteID, at time.Time) {
+	switch {
+	case c.notice != nil && c.notice.Left != "":
+		return []policy.SiteID{c.notice.Left}, c.notice.Learned
+	case len(c.services) > 0 && c.services[0].Reason == policy.MoveFailover:
+		first := c.services[0]
+		at, _ = moveTimes(c.services)
+		return slices.DeleteFunc(slices.Clone(first.From), func(s policy.SiteID) bool { return slices.Contains(first.To, s) }), at
+	}
+	return nil, at
 }

@@ -128,5 +128,5 @@ func (n *Notifier) round(ctx context.Context, s status) {
 	if role.Sends && n.host.Notices != nil {
 		due = append(due, unsent(n.host.Notices(ctx), role.Sent, s.view.Now)...)
 	}
-	n.send(due)
+	n.send(n.tracker.withSites(due, role.Sent, n.Rules))
 }

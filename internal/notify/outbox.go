@@ -121,7 +121,7 @@ func (c change) event(view summary.Summary) alert.Event {
 		if e.Alarm = p.Headline(); items != "" {
 			e.Alarm += " (" + items + ")"
 		}
-		e.Advice = strings.TrimSpace(p.Advice + " " + effectsText(p.Effects))
+		e.Advice = strings.TrimSpace(p.Advice + words.Prefix(" ", sentences(c.failovers)) + " " + effectsText(p.Effects))
 		e.Alarm += words.Prefix(". ", e.Advice)
 	case alert.Cleared:
 		r := slices.MaxFunc(slices.Collect(maps.Values(c.records)), func(a, b policy.Sent) int { return a.Since.Compare(b.Since) })
@@ -147,11 +147,14 @@ func (c change) event(view summary.Summary) alert.Event {
 // effectsText returns the first effects as sentences.
 func effectsText(effects []summary.Effect) string {
 	const most = 5
-	list := words.Each(effects, func(e summary.Effect) string { return strings.TrimSuffix(e.String(), ".") + "." })
-	if more := len(list) - most; more > 0 {
-		list = append(list[:most], fmt.Sprintf("%d more: see pharos status.", more))
+	if more := len(effects) - most; more > 0 {
+		return fmt.Sprintf("%s %d more: see pharos status.", sentences(effects[:most]), more)
 	}
-	return strings.Join(list, " ")
+	return sentences(effects)
+}
+
+func sentences(effects []summary.Effect) string {
+	return strings.Join(words.Each(effects, func(e summary.Effect) string { return strings.TrimSuffix(e.String(), ".") + "." }), " ")
 }
 
 // itemsText returns the first items with a name as one line.

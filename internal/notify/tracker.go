@@ -44,6 +44,8 @@ type change struct {
 	partial  bool                   // if it is cleared: the problem continues with other items
 	services []policy.ServiceStatus // if they moved
 	notice   *Notice                // if anything else happened
+
+	failovers []summary.Effect // that the raised problem of a site tells too
 }
 
 // tracker measures how long each problem has been present or gone.

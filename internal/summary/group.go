@@ -29,7 +29,7 @@ func (v *view) group(all []Problem) []Problem {
 		})
 		switch {
 		case p.Severity == policy.Critical:
-			p.Provisional = false
+			p.Provisional = p.Provisional && p.Code == policy.AlarmServiceDown
 			list = append(list, p)
 		case i >= 0:
 			effects[all[i].Cause] = append(effects[all[i].Cause], Effect{Text: p.Headline(), Code: p.Code, Cause: p.Cause})

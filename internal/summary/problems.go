@@ -292,6 +292,7 @@ func (v *view) downServices() []Problem {
 	if len(down) == 0 {
 		return nil
 	}
+	p.Provisional = !slices.ContainsFunc(down, func(s Service) bool { return !v.awaitsFailover(s) })
 	unanswered := slices.DeleteFunc(slices.Clone(down), func(s Service) bool { return !s.unanswered })
 	state := "down"
 	gone, _ := v.unreachableSites()

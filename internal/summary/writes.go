@@ -110,3 +110,11 @@ func (v *view) adviseWrites(p *Problem, down []Service) {
 		p.Advice = fmt.Sprintf("An automatic failover of %s is under way: wait a few seconds.", d.Database)
 	}
 }
+
+// awaitsFailover reports whether automatic failovers of databases that are under way will end the outage of a service.
+func (v *view) awaitsFailover(s Service) bool {
+	if s.unanswered && (s.follows == nil || !slices.Contains(v.failingOver, s.follows.Database)) {
+		return false
+	}
+	return !slices.ContainsFunc(s.unwritable, func(d *policy.DatabaseStatus) bool { return !slices.Contains(v.failingOver, d.Database) })
+}

@@ -68,3 +68,14 @@ func TestFollowerIsNotDownInPlannedRun(t *testing.T) {
 		t.Errorf("found %+v with %+v", s.Verdict, s.Problems)
 	}
 }
+
+// The outage is critical at once. Only its notification waits for the failover.
+func TestOutageDuringFailoverIsProvisional(t *testing.T) {
+	for failingOver, want := range map[string]bool{"orders": true, "stock": false} {
+		st := threeSites(1)
+		s := New(st, []NodeReport{{Node: st.Node, FailingOver: []string{failingOver}, Databases: []policy.DatabaseStatus{orders(policy.PrimarySilent)}}})
+		if p := s.Problems[0]; p.Severity != policy.Critical || p.Provisional != want {
+			t.Errorf("while %s fails over: found %+v", failingOver, p)
+		}
+	}
+}
