@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/config"
@@ -110,4 +111,16 @@ func TestRoutesSettle(t *testing.T) {
 			t.Errorf("step %d: found %v, expected %d routes", i, got, step.want)
 		}
 	}
+}
+
+// A node that waits for peers has no route, so the next node of a rolling restart must not stop yet.
+func TestWarmUpWhileWaitingForPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &Node{loop: &loop{}, current: nodeState{waitingForPeers: true}}
+		start := time.Now()
+		(&routeVoter{node: n}).warmUp(t.Context())
+		if waited := time.Since(start); waited != decide.RouteGrace {
+			t.Errorf("ready after %v, expected %v", waited, decide.RouteGrace)
+		}
+	})
 }

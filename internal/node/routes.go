@@ -96,11 +96,12 @@ func (ages *routeAges) settled(routes []netip.Addr, now time.Time) (list []netip
 }
 
 // warmUp waits until the first routes exist and other nodes count them, so that the next node of a
-// rolling restart can hand over to this node. A node that waits for peers is not ready anyway.
+// rolling restart can hand over to this node. That includes the wait for peers, during which it has
+// no routes.
 func (r *routeVoter) warmUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, decide.RouteGrace)
 	defer cancel()
-	for !r.node.state().waitingForPeers && pause(ctx, routePoll) {
+	for pause(ctx, routePoll) {
 		joined, _ := queryLoop(ctx, r.node.loop, func(l *loop, _ time.Time) bool { // false after an error
 			return l.State.MakesMoves() && !slices.ContainsFunc(l.Replica.Peers(), func(p cluster.Peer) bool { return p.Up && !p.Met })
 		})
