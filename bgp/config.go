@@ -17,6 +17,10 @@ type Config struct {
 
 	Peers []Peer // with distinct addresses
 
+	// RestartLimit is the longest time for which a session that starts delays the restart of another;
+	// 0: 15 s. It can't be changed.
+	RestartLimit time.Duration
+
 	// AddressFile records the VIP addresses that the speaker added to the host, so that it also
 	// removes them after a crash. Empty: a crash leaves them on the host.
 	AddressFile string

@@ -38,15 +38,18 @@ type server struct {
 	address   netip.Addr
 	gobgp     *gobgp.BgpServer
 	peers     map[netip.Addr]*peer
+	postponed bool // a changed peer still has its former settings
 	sessions  *sessions
 	stopWatch context.CancelFunc
+
+	restartLimit time.Duration
 }
 
 // startServer starts GoBGP. Its log is limited, because a router can cause a warning with each message.
 func startServer(cfg Config, sessions *sessions, log *slog.Logger) (*server, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &server{
-		asn: cfg.ASN, address: cfg.Address,
+		asn: cfg.ASN, address: cfg.Address, restartLimit: cmp.Or(cfg.RestartLimit, defaultRestartLimit),
 		gobgp:     gobgp.NewBgpServer(gobgp.LoggerOption(slog.New(&faultLog{sessions: sessions, out: admit.Log(log).Handler()}), nil)),
 		peers:     map[netip.Addr]*peer{},
 		sessions:  sessions,

@@ -15,20 +15,33 @@ type peer struct {
 	from  netip.Addr // this node's address in the session; invalid without a route to the router
 	bfd   *detector  // nil without BFD
 	ended time.Time  // start of the last BGP session that BFD ended
+	added time.Time  // with its present settings
 }
 
 // configure adds, changes and removes peers. A changed setting restarts the session, because most
-// are negotiated at its start. Only BFD changes while the session stays up.
+// are negotiated at its start. Only BFD changes while the session stays up. Sessions that are up
+// restart one at a time, so that a route stays: while s.postponed is set, configure must be repeated.
 func (s *server) configure(peers []Peer) error {
 	var errs []error
+	s.postponed = false
 	for address := range s.peers {
 		if !slices.ContainsFunc(peers, func(p Peer) bool { return p.Address == address }) {
 			errs = append(errs, s.removePeer(address))
 			s.sessions.remove(address)
 		}
 	}
+	var down, up []Peer
 	for _, p := range peers {
-		if err := s.configurePeer(p); err != nil {
+		if s.sessions.get(p.Address).up {
+			up = append(up, p)
+		} else {
+			down = append(down, p)
+		}
+	}
+	for _, p := range append(down, up...) { // those that are down may carry the route next
+		if is := s.peers[p.Address]; is != nil && is.restartsFor(p) && s.awaitsOther(p.Address, time.Now()) {
+			s.postponed = true
+		} else if err := s.configurePeer(p); err != nil {
 			errs = append(errs, fmt.Errorf("BGP peer %s: %w", p.Address, err))
 		}
 	}
@@ -55,7 +68,7 @@ func (s *server) configurePeer(p Peer) error {
 		is = nil
 	}
 	if is == nil {
-		is = &peer{Peer: p, from: from}
+		is = &peer{Peer: p, from: from, added: time.Now()}
 		if err := s.addNeighbor(is); err != nil {
 			return err
 		}

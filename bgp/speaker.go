@@ -68,8 +68,8 @@ func (s *Speaker) wake() {
 	}
 }
 
-// Reconfigure replaces the configuration. Only sessions whose settings changed are reset; a new
-// ASN or address of this node resets all of them. Config.AddressFile can't be changed.
+// Reconfigure replaces the configuration. Only sessions whose settings changed are reset, one at a
+// time; a new ASN or address of this node resets all at once. Config.AddressFile can't be changed.
 func (s *Speaker) Reconfigure(cfg Config) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,8 +84,8 @@ func (s *Speaker) Reconfigure(cfg Config) error {
 		}
 		s.stopServer()
 		s.server = server
-		s.wake() // to send the routes
 	}
+	s.wake() // to send the routes to a new server, and to restart the next session
 	s.cfg = cfg
 	return s.server.configure(cfg.Peers)
 }
@@ -167,6 +167,9 @@ func (s *Speaker) reconcile(now time.Time) time.Time {
 	s.server.followBFD()
 	if err := s.server.configure(s.cfg.Peers); err != nil {
 		s.log.Error("BGP peers not changed", "error", err)
+	}
+	if s.server.postponed {
+		wait(now.Add(settle))
 	}
 	for address, v := range s.vips {
 		gone, until := v.gone(now)

@@ -246,6 +246,7 @@ func TestFaults(t *testing.T) {
 	n.bird("neighbor 10.2.0.5 as 65010", "neighbor 10.2.0.9 as 65010")
 	n.frr("neighbor 10.2.0.5", "neighbor 10.2.0.9")
 	good := config("edge-a1")
+	good.RestartLimit = time.Millisecond // the first session will not return, so the second need not wait
 	s := startSpeaker(t, n.node("edge-a1"), good)
 	with := func(change func(*bgp.Peer)) bgp.Config {
 		cfg := good

@@ -108,6 +108,18 @@ func speakerConfig(s *config.Settings) (c bgp.Config, missing error) {
 	return c, missing
 }
 
+// sessionWarnings warns of a configuration whose reload leaves this node without routes.
+func (n *Node) sessionWarnings(s *config.Settings) policy.Problems {
+	if n.announcer == nil || s.BGP == nil {
+		return nil
+	}
+	if next, _ := speakerConfig(s); !n.announcer.speaker.Interrupts(next) { // the part reports missing passwords
+		return nil
+	}
+	return policy.Problems{{File: s.Path, Text: "bgp: this change leaves no session up, so this node loses its routes until a new one starts. " +
+		"Services fail over unless another node announces their VIPs: reload one node at a time"}}
+}
+
 // useChecks replaces the health checks. Those that did not change keep their results.
 func (a *announcer) useChecks(vips []config.VIP) {
 	a.mu.Lock()

@@ -53,7 +53,9 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 	if err == nil && r.Confirm > 0 {
 		err = n.markTrial(next)
 	}
+	var interrupted policy.Problems
 	if err == nil {
+		interrupted = n.sessionWarnings(next.settings)
 		rev, result.Names, err = n.replaceDeployment(ctx, next, before)
 	}
 	if err != nil {
@@ -70,7 +72,7 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 	}
 	n.saveZones(context.WithoutCancel(ctx))
 	result.Revision = rev.Number
-	result.Warnings = slices.Clone(next.warnings)
+	result.Warnings = slices.Concat(next.warnings, interrupted)
 	for i := range next.zones {
 		if z := &next.zones[i]; z.Err != nil || z.overlayErr != nil {
 			result.Zones = append(result.Zones, z.status(n.keeper.Unkept(), nil))
@@ -200,7 +202,7 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 	if err != nil {
 		return result, &api.Rejected{Subject: "configuration " + path, Problems: policy.ProblemsOf(err)}
 	}
-	result.Warnings = slices.Concat(warnings, addressWarnings(settings), vipWarnings(settings))
+	result.Warnings = slices.Concat(warnings, addressWarnings(settings), vipWarnings(settings), n.sessionWarnings(settings))
 	rejected := &api.Rejected{Subject: "configuration " + path}
 	var loaded []*zones.Zone
 	steered := settings.SteeredNames()
