@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"log/slog"
 	"net/netip"
 	"strings"
@@ -123,4 +124,20 @@ func TestWarmUpWhileWaitingForPeers(t *testing.T) {
 			t.Errorf("ready after %v, expected %v", waited, decide.RouteGrace)
 		}
 	})
+}
+
+// The routes are withdrawn right after the handover, however long other parts take to stop.
+func TestRoutesStopFirst(t *testing.T) {
+	for clean, want := range map[bool]string{true: "handover bgp plan dns", false: "bgp plan dns"} {
+		var events []string
+		var running []runningPart
+		for _, name := range []string{"dns", "bgp", "plan"} {
+			done := make(chan struct{})
+			running = append(running, runningPart{part{name: name}, func() { events = append(events, name); close(done) }, done})
+		}
+		running[1].handOver = func(context.Context) { events = append(events, "handover") }
+		if err := stopParts(t.Context(), running, clean); err != nil || strings.Join(events, " ") != want {
+			t.Errorf("found %v, %v, expected %s", events, err, want)
+		}
+	}
 }

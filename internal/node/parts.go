@@ -28,7 +28,7 @@ type part struct {
 	// later parts start without it.
 	warmUp func(ctx context.Context)
 	// handOver passes the work of the part to other nodes before a clean stop, within a limit. All
-	// parts still run.
+	// parts still run. The part then stops before the others.
 	handOver func(ctx context.Context)
 	// stopWithin limits how long the node waits for run to end; 0 if run always ends.
 	stopWithin time.Duration
@@ -193,15 +193,21 @@ func (n *Node) runParts(ctx context.Context) error {
 	return errors.Join(err, hanging)
 }
 
-// stopParts stops parts in the opposite order, and returns an error for each that did not stop.
+// stopParts stops parts in the opposite order, and returns an error for each that did not stop. Parts
+// with a handover stop first: the service manager may kill the node while a slow part stops.
 func stopParts(ctx context.Context, running []runningPart, clean bool) (hanging error) {
 	for _, r := range running {
-		if r.handOver != nil && clean {
-			r.handOver(ctx)
+		if r.handOver != nil {
+			if clean {
+				r.handOver(ctx)
+			}
+			hanging = errors.Join(hanging, r.stop())
 		}
 	}
 	for _, r := range slices.Backward(running) {
-		hanging = errors.Join(hanging, r.stop())
+		if r.handOver == nil {
+			hanging = errors.Join(hanging, r.stop())
+		}
 	}
 	return hanging
 }

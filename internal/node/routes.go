@@ -19,7 +19,7 @@ const (
 	// routeSettle is the time that routers get to install a route before DNS may name its VIP. It is
 	// also the time for other nodes to change their answers, and for requests under way.
 	routeSettle = time.Second
-	// handOverLimit leaves time for the rest of a stop within the 30 s of the systemd unit.
+	// handOverLimit leaves time for the rest of a stop within the 90 s of the systemd unit.
 	handOverLimit = 20 * time.Second
 )
 
