@@ -20,7 +20,7 @@ func TestDeadMember(t *testing.T) {
 	}
 	budget, want := link.Budget{Loss: new(0.0)}, "packet loss"
 	if soak.Long() {
-		budget, want = link.Budget{}, "a member of a bundle"
+		budget, want = link.Budget{}, "some flows lose all packets"
 	}
 	l.near.Set(link.Plan{Nodes: []netip.Addr{l.b}, Links: map[string]link.Target{"dwdm": {Reflectors: []netip.Addr{l.b}, Budget: budget}}})
 	s := l.eventually(func(s link.Status) bool {

@@ -232,7 +232,7 @@ func (t *track) findViolation(b *buffer) (text string, past bool) {
 	full := func(period time.Duration) bool { return t.results.next-t.awake >= uint64(packetsIn(period)) }
 	switch limit := t.budget; {
 	case t.results.hasDeadFlow():
-		return "some flows lose all packets: a member of a bundle or an ECMP path has failed", false
+		return "some flows lose all packets: look for a failed member of a bundle or ECMP path, or a firewall that drops some source ports", false
 	case limit.RTT > 0 && rtt > limit.RTT && full(3*time.Second):
 		return "round-trip time above the budget of " + Milliseconds(limit.RTT), false
 	case stillLossy:

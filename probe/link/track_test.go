@@ -143,7 +143,7 @@ func TestDeadMember(t *testing.T) {
 		w.expect(w.run(time.Minute), OK, "")
 		member := random.Perm(flows)
 		w.lostOut = func(n int) bool { return member[n%flows]%members == 0 }
-		w.expect(w.run(17*time.Second), Degraded, "a member of a bundle")
+		w.expect(w.run(17*time.Second), Degraded, "member of a bundle or ECMP path, or a firewall")
 		if s := w.run(time.Minute); math.Abs(s.Last1m.LossOut-1/float64(members)) > 0.01 || s.Last1m.LossIn != 0 {
 			t.Errorf("%d members: found %+v", members, s.Last1m)
 		}
