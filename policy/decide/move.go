@@ -296,7 +296,7 @@ func (st *step) leaveHistory(in *serviceInfo, e int, m policy.EndpointHistory, v
 		return m // it leaves for a preferred endpoint, which is no failure
 	}
 	m.FailedReturns = failedReturns(m, st.now)
-	planned := !slices.ContainsFunc(in.eps[e].at, func(at endpointAtSite) bool { return len(at.routes) == 0 || !st.stoppedCleanly(at.site) })
+	planned := !slices.ContainsFunc(in.eps[e].at, func(at endpointAtSite) bool { return len(at.routes) == 0 || !st.announcersStopped(at.site) })
 	if down && !planned && !m.Returned.IsZero() && st.now.Sub(m.Returned) < failureMemory {
 		m.FailedReturns++
 	}

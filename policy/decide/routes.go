@@ -244,9 +244,16 @@ func (st *step) startStopping() {
 	}
 }
 
-// stoppedCleanly reports whether all announcers of a site have announced their stop. That is
-// maintenance: no failure of its endpoints, and no loss of the site.
+// stoppedCleanly reports whether all nodes of a site have announced their stop, so that their absence
+// is no loss of the site. Its announcers alone are not enough: they may have stopped long before the
+// others failed. Exposed nodes do not count.
 func (s *State) stoppedCleanly(site int) bool {
+	return !slices.ContainsFunc(s.ix.nodesOf[site], func(n int) bool { return !s.ix.exposed(n) && !s.peers[n].vote.Stopping })
+}
+
+// announcersStopped reports whether all announcers of a site have announced their stop. That is
+// maintenance, and no failure of its endpoints.
+func (s *State) announcersStopped(site int) bool {
 	list := s.ix.announcers[site]
 	return len(list) > 0 && !slices.ContainsFunc(list, func(n int) bool { return !s.peers[n].vote.Stopping && !s.standsAside(n) })
 }
