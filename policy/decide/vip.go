@@ -30,20 +30,20 @@ func (st *step) nextVIPs(force bool) (vips []policy.VIP, changed bool) {
 }
 
 // downReason returns why a VIP gets low preference at this node's site by the health in the cluster, or
-// "". The reason lasts until the site is up again. Failed checks count only while another site can take
-// the traffic: with low preference everywhere, nodes with a dead load balancer would get their share.
-// The role of a database goes before health, so services that follow one do not count.
+// "". The reason lasts until the site is up again. A shared VIP is lowered only while another site can
+// take the traffic: with low preference everywhere, nodes with a dead load balancer would get their share.
 func (s *State) downReason(a netip.Addr, site int) string {
 	before := s.routes.lowered[a]
 	for _, svc := range s.ix.vipServices[a] {
 		in := &s.ix.services[svc]
 		ep := &in.eps[in.endpointAt(a)]
 		i := slices.IndexFunc(ep.at, func(at endpointAtSite) bool { return at.site == site })
-		if i < 0 || in.Follows.Database != "" {
+		elsewhere := s.servesElsewhere(svc, ep, site, before == "")
+		if i < 0 || !elsewhere && (len(ep.at) > 1 || in.Follows.Database != "") {
 			continue
 		}
 		health, why := s.siteHealth(site).state, "site "+string(s.ix.sites[site].ID)+" is down: "+s.failedRequirements(site)
-		if health != policy.Down && s.servesElsewhere(in, ep, site, before == "") {
+		if health != policy.Down && elsewhere {
 			health, _ = s.checkedHealth(ep.at[i])
 			why = "most sites find service " + string(in.ID) + " down at " + string(s.ix.sites[site].ID)
 		}
@@ -54,13 +54,15 @@ func (s *State) downReason(a netip.Addr, site int) string {
 	return ""
 }
 
-// servesElsewhere reports whether a shared VIP works at another site. Unless sure is set, an unknown
-// health is enough.
-func (s *State) servesElsewhere(in *serviceInfo, ep *endpointInfo, site int, sure bool) bool {
+// servesElsewhere reports whether a shared VIP works at another site, whose member has the role if the
+// service follows a database. Unless sure is set, an unknown health is enough.
+func (s *State) servesElsewhere(svc int, ep *endpointInfo, site int, sure bool) bool {
+	in, b := &s.ix.services[svc], s.mainBound(s.orders, svc)
 	return slices.ContainsFunc(ep.at, func(at endpointAtSite) bool {
 		health, _ := s.healthAt(at)
 		works := health == policy.Up || health == policy.Unknown && !sure
-		return at.site != site && works && s.orders.inactiveAt(in, ep, s.ix.sites[at.site].ID) == nil
+		hasRole := b.role == nil || b.includes(s.ix, at.site)
+		return at.site != site && works && hasRole && s.orders.inactiveAt(in, ep, s.ix.sites[at.site].ID) == nil
 	})
 }
 

@@ -188,3 +188,36 @@ routed edge-b 203.0.113.20
 		}
 	}
 }
+
+// A site that is down keeps its normal route only if no other site has the role that a service follows.
+func TestDownSiteOfAFollower(t *testing.T) {
+	s := newTale(t)
+	s.run(`site city-a city require=wan
+site city-b city
+site city-c city
+node edge-a city-a bgp
+node edge-b city-b
+node edge-c city-c
+service reports active-active follows=orders role=replica
+endpoint city-a+city-b+city-c 10.0.0.21 check=a,b,c
+vip 10.0.0.21
+start
+routed edge-a 10.0.0.21
++15s
+fail wan
++4s`)
+	a := s.m.nodes["edge-a"].s
+	for _, tc := range []struct {
+		roles   policy.Roles
+		lowered bool
+	}{
+		{policy.Roles{Primary: "city-c", Replicas: []policy.SiteID{"city-a", "city-b"}}, true},
+		{policy.Roles{Primary: "city-c", Replicas: []policy.SiteID{"city-a"}}, false},
+		{policy.Roles{Primary: "city-a"}, false},
+	} {
+		a.orders.roles["orders"] = tc.roles
+		if why := a.downReason(netip.MustParseAddr("10.0.0.21"), a.ix.ownSite()); (why != "") != tc.lowered {
+			t.Errorf("%+v: found %q", tc.roles, why)
+		}
+	}
+}
