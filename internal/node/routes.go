@@ -122,6 +122,9 @@ func (r *routeVoter) handOver(ctx context.Context) {
 		if err == nil && h.Answered {
 			continue
 		}
+		if len(h.Pinned) > 0 {
+			r.log.Warn("an override keeps names at a VIP that loses its last route: they are unreachable until the override ends or the route returns", "names", h.Pinned)
+		}
 		if ttl := max(h.TTL, r.announcer.drainLeft()); ttl > 0 {
 			r.log.Info("keeping the routes until resolvers have the new answers", "ttl", ttl, "limit", handOverLimit)
 			pause(ctx, ttl+routeSettle)

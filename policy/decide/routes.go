@@ -262,6 +262,7 @@ func (s *State) announcersStopped(site int) bool {
 type Handover struct {
 	Answered bool          // one of its VIPs is about to leave the answers
 	TTL      time.Duration // after that, resolvers keep the answers for so long; 0 if no client depends on this node
+	Pinned   []string      // names that an override keeps at a VIP that loses its last route
 }
 
 // Handover returns the wait of a node after the event Stopping. It is zero unless this node is the last
@@ -280,11 +281,35 @@ func (s *State) Handover() (h Handover) {
 			if views[e].eligible {
 				health = views[e].health // without its drained sites
 			}
-			if health == policy.Down && anyView(views, func(v *endpointView) bool { return v.eligible && v.health != policy.Down }) {
+			if health != policy.Down {
+				continue
+			}
+			pinned := s.pinnedNames(svc, a)
+			h.Pinned = append(h.Pinned, pinned...)
+			if len(pinned) < len(in.Names) && anyView(views, func(v *endpointView) bool { return v.eligible && v.health != policy.Down }) {
 				h.TTL = max(h.TTL, s.longestTTL(svc))
 				h.Answered = h.Answered || s.quorum && (views[e].inSet || !c.madeAt.IsZero())
 			}
 		}
 	}
 	return h
+}
+
+// pinnedNames returns the names of a service that an override keeps at an address that is down.
+func (s *State) pinnedNames(svc int, a netip.Addr) (list []string) {
+	in := &s.ix.services[svc]
+	for n, name := range in.Names {
+		o := s.overrideFor(svc, n, nil)
+		if o == nil {
+			continue
+		}
+		replaces := func(ep endpointInfo) bool {
+			health, _ := s.bestHealth(&ep)
+			return ep.inSite(o.site) && health != policy.Down
+		}
+		if slices.Contains(o.Addresses, a) || o.site >= 0 && in.eps[in.endpointAt(a)].inSite(o.site) && !slices.ContainsFunc(in.eps, replaces) {
+			list = append(list, name)
+		}
+	}
+	return list
 }
