@@ -184,13 +184,11 @@ func whole(in []byte) (n int, ok bool) {
 // read waits until there is a whole question. It has to come within the idle
 // time: an octet now and then does not keep a connection.
 func (t *tcpServer) read(c *tcpConn, in []byte) ([]byte, error) {
+	defer c.idle.Store(0)
 	if _, ok := whole(in); ok {
 		return in, nil
 	}
-	now := time.Now()
-	c.idle.Store(now.UnixNano())
-	defer c.idle.Store(0)
-	if err := c.SetReadDeadline(now.Add(t.limits.Load().Idle)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(t.limits.Load().Idle)); err != nil {
 		return in, err
 	}
 	for {
@@ -246,6 +244,8 @@ func (t *tcpServer) answer(c *tcpConn, w *tcpWorker, in []byte, from *sockaddr) 
 	rest := append(in[:0], in[at:]...)
 	if out > 0 {
 		end = cmp.Or(t.write(c, w.out[:out]), end)
+	} else {
+		c.idle.Store(time.Now().UnixNano())
 	}
 	return rest, end
 }
@@ -253,7 +253,6 @@ func (t *tcpServer) answer(c *tcpConn, w *tcpWorker, in []byte, from *sockaddr) 
 func (t *tcpServer) write(c *tcpConn, b []byte) error {
 	now := time.Now()
 	c.idle.Store(now.UnixNano()) // or clients that do not read could occupy all places
-	defer c.idle.Store(0)
 	if err := c.SetWriteDeadline(now.Add(min(t.limits.Load().Idle, maxWriteWait))); err != nil {
 		return err
 	}

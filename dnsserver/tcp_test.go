@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -151,18 +150,6 @@ func TestTCPGarbage(t *testing.T) {
 	}
 }
 
-// busy says whether a connection is between its question and its answer.
-func (t *tcpServer) busy() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for c := range t.conns {
-		if c.idle.Load() == 0 {
-			return true
-		}
-	}
-	return false
-}
-
 func TestTCPLimits(t *testing.T) {
 	s := serve(t, Config{Listen: loopback[:1], TCP: TCPConfig{MaxConns: 3, MaxPerSource: 2}}, smallData(t))
 	from := func(ip string) net.Conn {
@@ -187,14 +174,8 @@ func TestTCPLimits(t *testing.T) {
 		if _, err := c.Write(framed(packed(t, "www.shop.example.", dns.TypeA))); err != nil {
 			return false
 		}
-		if _, err := readFramed(c); err != nil {
-			return false
-		}
-		// The connection counts as idle a moment after its answer came.
-		for s.tcp.busy() {
-			runtime.Gosched()
-		}
-		return true
+		_, err := readFramed(c)
+		return err == nil
 	}
 	expect := func(what string, found, expected bool) {
 		t.Helper()
