@@ -28,11 +28,10 @@ type Budget struct {
 
 // Status has the results of a link, measured from one of its ends.
 type Status struct {
-	State  State     `json:"state" enum:"ok,degraded,down,unknown"`
-	Since  time.Time `json:"since,omitzero" doc:"time of the last change of state"`
-	Reason string    `json:"reason,omitempty" doc:"why the state is not ok"`
-	// Outage is the length of a past outage whose lost packets are the only reason for Degraded; otherwise 0.
-	Outage time.Duration `json:"-"`
+	State  State         `json:"state" enum:"ok,degraded,down,unknown"`
+	Since  time.Time     `json:"since,omitzero" doc:"time of the last change of state"`
+	Reason string        `json:"reason,omitempty" doc:"why the state is not ok"`
+	Outage time.Duration `json:"outage_ns,omitempty" doc:"length of a past outage whose lost packets are the only reason for the state degraded"`
 
 	Last10s Window `json:"last_10s"`
 	Last1m  Window `json:"last_1m"`
