@@ -3,6 +3,7 @@ package config
 import (
 	"slices"
 
+	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
@@ -103,7 +104,8 @@ func (r *settingsReader) validateStoresOf(n *yamlNode, s policy.Service, d repli
 	}
 }
 
-// warnCopies warns about each copy between the sites of a service that is in no needs.
+// warnCopies warns about each copy between the sites of a service that is in no needs. A copy to the site
+// of a plan follows the service too.
 func (r *settingsReader) warnCopies(root *yamlNode) {
 	for _, d := range r.s.Replication.Datasets {
 		if d.Service != "" || d.Points != nil {
@@ -111,7 +113,9 @@ func (r *settingsReader) warnCopies(root *yamlNode) {
 		}
 		for _, s := range r.s.Policy.Services {
 			sites := endpointSites(s)
-			i := slices.IndexFunc(d.Targets, func(t replication.Location) bool { return t.Site != d.Source.Site && slices.Contains(sites, t.Site) })
+			i := slices.IndexFunc(d.Targets, func(t replication.Location) bool {
+				return t.Site != d.Source.Site && slices.Contains(sites, t.Site) && !r.planMoves(s.ID, d.Name, t.Site)
+			})
 			if i < 0 || !slices.Contains(sites, d.Source.Site) || s.Follows.Database != "" {
 				continue
 			}
@@ -137,4 +141,12 @@ func endpointSites(s policy.Service) []string {
 		}
 	}
 	return sites
+}
+
+// planMoves reports whether a plan moves a service to a site together with a dataset.
+func (r *settingsReader) planMoves(service policy.ServiceID, dataset, site string) bool {
+	return slices.ContainsFunc(r.s.Plans.Plans, func(p plan.Plan) bool {
+		moves := slices.ContainsFunc(p.Datasets, func(d replication.Dataset) bool { return d.Name == dataset })
+		return moves && string(p.To) == site && slices.Contains(p.Services, service)
+	})
 }
