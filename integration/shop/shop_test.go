@@ -62,11 +62,11 @@ func TestFixedNights(t *testing.T) {
 	})
 }
 
-// sideBySide runs subtests in their order, three at a time on two cores. A night needs a third of a
-// core, and twice as much during its setup. With more, the shop really is down.
+// sideBySide runs subtests in their order, one for each core. A night needs half a core, and more during
+// its setup and its runs. With three on two cores, the shop really is down.
 func sideBySide(t *testing.T, names []string, test func(t *testing.T, i int)) {
 	var all errgroup.Group
-	all.SetLimit(runtime.GOMAXPROCS(0) * 3 / 2)
+	all.SetLimit(runtime.GOMAXPROCS(0))
 	for i, name := range names {
 		all.Go(func() error {
 			t.Run(name, func(t *testing.T) { test(t, i) })

@@ -31,7 +31,7 @@ func (v *verdict) judgeLoss() {
 			if d.Dataset != "uploads" { // the backups are judged by restores
 				continue
 			}
-			lost := v.missing(v.Files, v.StoreSites[d.Target], d.CompleteTo, w.At)
+			lost := v.lacked(v.Files[v.StoreSites[d.Target]], d.CompleteTo, w.At)
 			if lost = slices.DeleteFunc(lost, func(o Order) bool { return awaited(d, o) }); len(lost) > 0 {
 				v.report(LossCopy, d.Target, w.At, "%s says that %s is complete to %s, but it lacks the files of %s", w.Node, d.Target, clock(d.CompleteTo), describe(lost))
 			}
@@ -56,13 +56,11 @@ func (v *verdict) judgeLag(w View, m lag.Member) {
 		return
 	}
 	check := func(statement string, completeTo, at time.Time) {
-		lost := v.missing(v.Rows, m.Site, completeTo, at)
-		if lost = slices.DeleteFunc(lost, func(o Order) bool { return v.givenUp(v.Rows, o, at) }); len(lost) > 0 {
+		if lost := v.missing(v.Rows, m.Site, completeTo, at); len(lost) > 0 {
 			v.report(LossLag, w.Node+m.Site, w.At, "%s says that %s %s, but it lacks the rows of %s", w.Node, m.Site, statement, describe(lost))
 		}
 	}
-	if written := v.acknowledged(func(o Order) bool { return o.Ended.Before(w.Asked) }); m.Applied != nil && len(written) > 0 {
-		newest := written[len(written)-1].Ended // the loss does not grow while the primary is idle or dead
+	if newest := v.lastAcknowledged(w.Asked); m.Applied != nil && !newest.IsZero() { // the loss does not grow while the primary is idle or dead
 		check("has a lag of "+m.Applied.String(), newest.Add(-*m.Applied-measurementAge), w.At)
 	}
 	if m.Received != nil && m.Applied != nil && *m.Applied-*m.Received > time.Second {
@@ -72,12 +70,17 @@ func (v *verdict) judgeLag(w View, m lag.Member) {
 	check("is complete to "+clock(m.CompleteTo), m.CompleteTo, next.Began.Add(applyTime))
 }
 
-// missing returns the orders that were acknowledged before completeTo, and that a site lacked at a time.
+// missing is lacked without the orders that were given up.
 func (r *Record) missing(places map[string]*History, site string, completeTo, at time.Time) []Order {
+	return slices.DeleteFunc(r.lacked(places[site], completeTo, at), func(o Order) bool { return r.givenUp(places, o, at) })
+}
+
+// lacked returns the orders that were acknowledged before completeTo, and that a place lacked at a time.
+func (r *Record) lacked(place *History, completeTo, at time.Time) []Order {
 	if at.Before(completeTo) {
 		return nil
 	}
-	lacks := places[site].lacking(at)
+	lacks := place.lacking(at)
 	return r.acknowledged(func(o Order) bool { return o.Ended.Before(completeTo) && lacks(o.ID) })
 }
 

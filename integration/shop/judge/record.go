@@ -76,7 +76,11 @@ func (h *History) Add(i Inspection, orders []int) {
 		}
 	}
 	if len(orders) < len(h.FirstSeen) {
-		i.Gone = slices.DeleteFunc(slices.Sorted(maps.Keys(h.FirstSeen)), func(id int) bool { return slices.Contains(orders, id) })
+		slices.Sort(orders)
+		i.Gone = slices.DeleteFunc(slices.Sorted(maps.Keys(h.FirstSeen)), func(id int) bool {
+			_, found := slices.BinarySearch(orders, id)
+			return found
+		})
 	}
 	h.Inspections = append(h.Inspections, i)
 }
@@ -179,6 +183,16 @@ func (r *Record) acknowledged(condition func(Order) bool) []Order {
 		}
 	}
 	return list
+}
+
+// lastAcknowledged returns the end of the last order that had succeeded before a time, or zero.
+func (r *Record) lastAcknowledged(before time.Time) time.Time {
+	for i := len(r.Orders) - 1; i >= 0; i-- {
+		if o := &r.Orders[i]; o.Error == "" && o.Ended.Before(before) {
+			return o.Ended
+		}
+	}
+	return time.Time{}
 }
 
 // outages returns the periods of more than a second in which orders failed and none was acknowledged.
