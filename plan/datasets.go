@@ -87,8 +87,7 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 
 // catchesUp reports whether a copy that is behind only needs time.
 func catchesUp(s replication.Status) bool {
-	_, known := s.RPO(time.Now())
-	return known && s.Condition != replication.Blocked && s.Condition != replication.Failing
+	return !s.LastComplete().IsZero() && s.Condition != replication.Blocked && s.Condition != replication.Failing
 }
 
 // prefer returns the sites at which all datasets have a store.
@@ -128,8 +127,8 @@ func copyText(s replication.Status, now time.Time) (text string, inSync bool) {
 		return "not copied there", false
 	}
 	text = "never copied completely"
-	if _, known := s.RPO(now); known {
-		text, inSync = "changes since "+timeOfDay(s.CompleteTo), !s.Missed(now)
+	if last := s.LastComplete(); !last.IsZero() {
+		text, inSync = "changes since "+timeOfDay(last), !s.CompleteTo.IsZero() && !s.Missed(now)
 		if s.Goal > 0 {
 			text += fmt.Sprintf(" (RPO goal %s)", words.Exact(s.Goal))
 		}
