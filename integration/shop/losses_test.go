@@ -21,13 +21,13 @@ func TestPowerLosses(t *testing.T) {
 	sideBySide(t, []string{engines[0].name, engines[1].name}, func(t *testing.T, i int) {
 		n := newNight(t, engines[i], 1)
 		for _, s := range n.sites {
-			n.play(fmt.Sprintf("run %s sed -i -e 's/ttl: 2s/ttl: 1s/' -e 's/after: 4s/after: 2s/' /etc/pharos/pharos.yaml /etc/pharos/%s/orders.yaml", s.name, n.engine.name))
+			n.play(fmt.Sprintf("run %s sed -i -e 's/ttl: 2s/ttl: 1s/' -e 's/after: 4s/max_per_hour: 20/' /etc/pharos/pharos.yaml /etc/pharos/%s/orders.yaml", s.name, n.engine.name))
 		}
 		n.play("reload-all")
 		var outages []time.Duration
 		for range count {
 			time.Sleep(3 * time.Second)
-			testkit.Eventually(t, n.ready)
+			testkit.Eventually(t, n.redundant)
 			outages = append(outages, n.losePower())
 			t.Logf("orders succeeded again after %s", outages[len(outages)-1].Round(100*time.Millisecond))
 			n.play("run city-a pharos drain site/city-b --reason CHG-1\nrun city-a pharos undrain site/city-b --reason CHG-1\nawait city-a")
@@ -67,12 +67,18 @@ func (n *night) losePower() (outage time.Duration) {
 				return fmt.Errorf("%s lacks the file of %+v (%v)", s.name, acknowledged[i], err)
 			}
 		}
-		for _, v := range n.lastViews() {
-			if !v.Failovers[0].Possible() {
-				return fmt.Errorf("%s: %s", v.Node, v.Failovers[0].FailoverText())
-			}
-		}
-		return n.copied()
+		return n.redundant()
 	})
 	return outage
+}
+
+// redundant returns nil if the shop and its database could fail over. Alarms may outlast their causes.
+func (n *night) redundant() error {
+	views := n.lastViews()
+	for _, v := range views {
+		if title := v.Summary.Verdict.Title; len(views) < len(n.sites) || !v.Failovers[0].Possible() || title != "All 2 services are up" {
+			return fmt.Errorf("%s: %s. %s", v.Node, title, v.Failovers[0].FailoverText())
+		}
+	}
+	return nil
 }
