@@ -79,7 +79,8 @@ unit-race:
 	  $$($(GO) list ./... | grep -v /integration | grep -vxF "$$($(GO) list $(NO_RACE) $(SHORT_RACE))")
 
 unit-race-short:
-	$(RACE) -timeout 10m -short $(SHORT_RACE)
+	$(RACE) -timeout 10m -short ./cluster ./recovery
+	$(RACE) -timeout 10m -short -run 'Schedules|Owner' ./plan
 
 # make soak-sim has more random meshes. The tests that count allocations need a program without the race detector.
 unit-plain:
@@ -196,6 +197,7 @@ soak-replication: build
 	  PHAROS_S3=$$s3 PHAROS_CRASHES=90 PHAROS_SUSPENSIONS=20 PHAROS_LOSSES=50 PHAROS_LOSS_SECONDS=10 PHAROS_LINE_SECONDS=20 \
 	    $(TEST) -parallel 1 -count=1 -timeout 0 -v ./integration/replication || exit 1; \
 	done
+	PHAROS_SCHEDULES=500 $(TEST) -run TestRandomMoves -count=1 -timeout 0 ./replication
 	PHAROS_S3=minio $(TEST) -run 'S3$$|Large|DamagedCopies|DifficultKeys|BadSource' -count=1 -timeout 0 ./store ./replication
 
 # All scenarios of plans with both engines; make test has most of them with one. The owner of a run is killed, frozen and cut
@@ -232,7 +234,7 @@ soak-recovery: build
 	PHAROS_KILLS=20 PHAROS_RESTORES=20 $(TEST) -run TestPointInTime -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_KILLS=20 PHAROS_OUTAGES=5 PHAROS_OUTAGE_SECONDS=60 $(TEST) -run TestOnlyTheStoreIsLeft -count=1 -timeout 0 -v ./integration/recovery
 
-# All fixed nights of the shop with both engines, and 20 random ones from PHAROS_SEED (1) on: 35 minutes.
+# All fixed nights of the shop with both engines, and 20 random ones from PHAROS_SEED (1) on: 70 minutes.
 soak-shop: setup build
 	PHAROS_ALL_NIGHTS=1 PHAROS_NIGHTS=20 $(TEST) -count=1 -timeout 0 -v ./integration/shop
 

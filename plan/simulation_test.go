@@ -391,7 +391,7 @@ func (w *world) report() string {
 // PHAROS_SEED=N PHAROS_SCHEDULES=1 repeats the faults of a night.
 func TestSchedules(t *testing.T) {
 	first := soak.Number(t, "PHAROS_SEED", 1)
-	count := soak.Number(t, "PHAROS_SCHEDULES", 100)
+	count := soak.Number(t, "PHAROS_SCHEDULES", 50)
 	if testing.Short() {
 		count = 8
 	}

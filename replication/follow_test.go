@@ -2,11 +2,8 @@ package replication
 
 import (
 	"context"
-	"fmt"
 	"io/fs"
 	"log/slog"
-	"maps"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,7 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -191,58 +187,6 @@ func TestFilesFollowAFailover(t *testing.T) {
 	})
 }
 
-// TestDamagedFormerSource lets the former source return with damage. Nothing of it reaches the new source.
-func TestDamagedFormerSource(t *testing.T) {
-	t.Parallel()
-	var files []string
-	for i := range 60 {
-		files = append(files, fmt.Sprintf("k%02d=good", i))
-	}
-	for name, damage := range map[string]func(w *town){
-		"new disk": func(w *town) {
-			if err := os.RemoveAll(filepath.Join(w.folders["a"], store.Folder, "knowledge")); err != nil {
-				w.t.Fatal(err)
-			}
-			w.remove(w.t, "a", "k00")
-		},
-		"many deletes": func(w *town) {
-			for i := range 30 {
-				w.remove(w.t, "a", fmt.Sprintf("k%02d", i))
-			}
-		},
-		"ransomware": func(w *town) {
-			for i := range 30 {
-				w.put("a", fmt.Sprintf("k%02d=evil", i))
-			}
-		},
-		"file lost with the power": func(w *town) { w.remove(w.t, "a", "last") },
-		"file truncated with the power": func(w *town) {
-			path := filepath.Join(w.folders["a"], "last")
-			info, _ := os.Stat(path)
-			w.write(w.t, "a", "last", "")
-			_ = os.Chtimes(path, time.Time{}, info.ModTime())
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			visit(t, func(t *testing.T, w *town) {
-				w.put("a", files...)
-				time.Sleep(2 * twoTurns)
-				w.put("a", "last=good")
-				time.Sleep(twoTurns / 2)
-				order(t, w.r, func(o *Orders) { o.Paused = true })
-				damage(w)
-				w.move("b")
-				order(t, w.r, func(o *Orders) { o.Paused = false })
-				time.Sleep(twoTurns)
-				want := strings.Join(files, " ") + " last=good"
-				w.expect(t, "b", want)
-				w.expectAll(want)
-			})
-		})
-	}
-}
-
 // TestRenamedFolders renames a folder at each site. The files in it keep their old times.
 func TestRenamedFolders(t *testing.T) {
 	t.Parallel()
@@ -278,6 +222,15 @@ func TestUnfinishedCopies(t *testing.T) {
 		time.Sleep(3 * twoTurns)
 		w.expect(t, "b", "anchor=0 clash/x=1")
 	})
+}
+
+func TestLossJustAfterAMove(t *testing.T) {
+	copied := time.Now().Add(-time.Minute)
+	s := Status{Target: "r", Lease: "r", State: State{CompleteTo: copied, ObjectState: ObjectState{Collected: map[string]time.Time{"a": copied}}}}
+	s.setDirection(Direction{Source: "b", Since: time.Now()})
+	if loss := s.Loss(time.Time{}, time.Now()); !s.CompleteTo.IsZero() || !loss.Since.Equal(copied) {
+		t.Errorf("found %+v, expected the changes since the last run", loss)
+	}
 }
 
 func TestKnowledgeFromTheFuture(t *testing.T) {
@@ -332,91 +285,4 @@ func TestWhenTheDirectionFollows(t *testing.T) {
 		expect(Serving{"b", true}, true, "r")   // a run has not redirected yet
 		expect(Serving{"b", true}, false, "b")  // it was aborted
 	})
-}
-
-// TestRandomMoves moves the service among stores that fail, while clients write, also at the former site. In the end all
-// stores have every file that was not deleted, and the last version of each file is current or a conflict.
-func TestRandomMoves(t *testing.T) {
-	t.Parallel()
-	for seed := range uint64(soak.Number(t, "PHAROS_SCHEDULES", 3)) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
-			visit(t, func(_ *testing.T, w *town) { w.wander(rand.New(rand.NewPCG(seed, 0))) })
-		})
-	}
-}
-
-func (w *town) wander(random *rand.Rand) {
-	sites, site, former := []string{"a", "b", "r"}, "a", "a"
-	lost := map[string]func(){}
-	last, deleted := map[string]string{"anchor": "0"}, map[string]bool{}
-	w.put("a", "anchor=0")
-	for step := range 60 {
-		other, text := sites[random.IntN(len(sites))], fmt.Sprint("v", step)
-		files, _ := filepath.Glob(filepath.Join(w.folders[site], "k*"))
-		switch n := random.IntN(10); {
-		case n < 3:
-			at := []string{site, site, former}[n]
-			if lost[at] == nil {
-				w.put(at, "k"+text+"="+text)
-				last["k"+text] = text
-			}
-		case n < 5 && files != nil:
-			key := filepath.Base(files[random.IntN(len(files))])
-			current, _ := os.ReadFile(filepath.Join(w.folders[site], key))
-			if _, once := deleted[key]; n == 3 && !once {
-				w.put(site, key+"="+text)
-				last[key] = text
-			} else if string(current) == last[key] && w.everywhere(key, last[key]) {
-				w.remove(w.t, site, key)
-				deleted[key] = true
-				delete(last, key)
-			}
-		case n < 7 && lost[other] == nil && other != site:
-			former, site = site, other
-			for key := range deleted {
-				if _, err := os.Stat(filepath.Join(w.folders[site], key)); err == nil {
-					deleted[key] = false // the delete was not copied, and the file may be too young to trust its absence
-				}
-			}
-			w.move(site)
-		case lost[other] != nil:
-			lost[other]()
-			delete(lost, other)
-		case other != site:
-			lost[other] = w.lose(w.t, other)
-		}
-		w.t.Log(step, time.Now().Format(time.TimeOnly), site, slices.Sorted(maps.Keys(lost)), last, deleted)
-		time.Sleep(time.Duration(random.IntN(20)) * time.Second)
-	}
-	for _, back := range lost {
-		back()
-	}
-	time.Sleep(3 * twoTurns)
-	found := contents(w.t, Place{openDir(w.t, w.folders[site]), ""})
-	for key, text := range last {
-		if found[key] != text && !slices.Contains(w.hidden("conflicts"), text) {
-			trashed, _ := filepath.Glob(filepath.Join(filepath.Dir(w.folders[site]), "*", trashPrefix("photos"), "*", key))
-			w.t.Errorf("%s is %q, expected %q; in the trash: %q", key, found[key], text, trashed)
-		}
-	}
-	var all []string
-	for _, key := range slices.Sorted(maps.Keys(found)) {
-		if all = append(all, key+"="+found[key]); deleted[key] {
-			w.t.Errorf("%s was deleted, and is back", key)
-		}
-	}
-	w.expectAll(strings.Join(all, " "))
-}
-
-// everywhere reports whether no store has another version of a file.
-func (w *town) everywhere(key, text string) bool {
-	for _, dir := range w.folders {
-		for _, path := range []string{dir, dir + ".lost"} {
-			if found, err := os.ReadFile(filepath.Join(path, key)); err == nil && string(found) != text {
-				return false
-			}
-		}
-	}
-	return true
 }

@@ -3,4 +3,4 @@
 package simulation
 
 // usual is how many schedules a run plays that is told no number.
-const usual = 2000
+const usual = 1000

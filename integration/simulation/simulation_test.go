@@ -25,7 +25,7 @@ type finding struct {
 	violation *Violation
 }
 
-// TestSchedules plays random schedules: make sim, a part of make test, 2,000 of them, make soak-sim more. With real signatures,
+// TestSchedules plays random schedules: make sim, a part of make test, 1,000 of them, make soak-sim more. With real signatures,
 // which take four fifths of the time, 50.
 func TestSchedules(t *testing.T) {
 	first, many := uint64(soak.Number(t, "PHAROS_SEED", 1)), uint64(soak.Number(t, "PHAROS_SCHEDULES", usual))
