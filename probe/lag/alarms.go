@@ -93,6 +93,10 @@ func (s Status) primariesAlarm(plan PlanState, now time.Time) policy.AlarmStatus
 		if m.ReadOnly {
 			return site == plan.Absent
 		}
+		// The last measurement of a dead primary is still current when its replica is promoted.
+		if slices.ContainsFunc(s.Primaries(), func(other string) bool { return other != site && s.Member(other).Steady.After(now.Add(-m.Age)) }) {
+			return true
+		}
 		return s.primaryWrites(m).Fail() && now.Sub(m.Steady) < closedAlarmAfter
 	})
 	if len(primaries) < 2 {

@@ -218,6 +218,17 @@ func TestFencedPrimaryDoesNotDiverge(t *testing.T) {
 	}
 }
 
+func TestDeadPrimaryDoesNotDiverge(t *testing.T) {
+	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
+	for age, diverges := range map[time.Duration]bool{2400 * time.Millisecond: false, 100 * time.Millisecond: true} {
+		s := Status{Members: []Member{{Site: "a", Role: database.Primary}, {Site: "b", Role: database.Primary, Steady: now.Add(-time.Second)}}}
+		s.Members[0].Age = age
+		if a := s.primariesAlarm(PlanState{}, now); a.Code != "" != diverges {
+			t.Errorf("measured %s ago, and b was promoted a second ago: found %+v", age, a)
+		}
+	}
+}
+
 func TestFormerPrimaryReturns(t *testing.T) {
 	back := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
 	for name, tc := range map[string]struct {
