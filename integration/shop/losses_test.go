@@ -30,6 +30,7 @@ func TestPowerLosses(t *testing.T) {
 			testkit.Eventually(t, n.redundant)
 			outages = append(outages, n.losePower())
 			t.Logf("orders succeeded again after %s", outages[len(outages)-1].Round(100*time.Millisecond))
+			time.Sleep(6 * time.Second) // until the member of the database counts as up
 			n.play("run city-a pharos drain site/city-b --reason CHG-1\nrun city-a pharos undrain site/city-b --reason CHG-1\nawait city-a")
 		}
 		t.Logf("median: %s", slices.Sorted(slices.Values(outages))[count/2].Round(100*time.Millisecond))
