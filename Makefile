@@ -274,7 +274,7 @@ soak-model:
 # restarts in turn; a site that is down.
 soak-bgp:
 	PHAROS_BFD_LOAD=10m $(TEST) -run TestBFDUnderLoad -timeout 0 -count=1 -v ./integration/bgp
-	PHAROS_SOAK=1 $(TEST) -run 'TestReload|TestRoutingDaemon|TestRestartsInTurn|TestSiteDownByRequirement' -count=1 ./integration/bgp
+	PHAROS_SOAK=1 $(TEST) -tags soak -run 'TestReload|TestRoutingDaemon|TestRestartsInTurn|TestSiteDownByRequirement' -count=1 ./integration/bgp
 
 # The dashboard with 1,000 services.
 soak-dashboard: build
