@@ -2,7 +2,9 @@ package decide
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -361,6 +363,14 @@ func TestReturnAfterFailover(t *testing.T) {
 	}
 	if e, err := order("s0001", "remote"); e != nil || err == nil {
 		t.Errorf("return to the active metro: %v", err)
+	}
+	s.ix.services[0].Needs.Databases = []string{"orders"}
+	if e, err := order("s0000", "city-a"); e != nil || !strings.Contains(fmt.Sprint(err), "only the failback of a plan") {
+		t.Errorf("return without the database: %v", err)
+	}
+	p, err = s.PreviewOrder(policy.Order{Kind: policy.KindActiveMetro, Key: "service/s0000", Metro: "city", Author: "ann", Reason: "test"}, now)
+	if !slices.Contains(p.Warnings, "service s0000 moves without the primary of orders: a plan moves both") {
+		t.Errorf("failover without the database: %q, %v", p.Warnings, err)
 	}
 	receiveFromPeers(s, 2, now, func(st States) {
 		for i := range s.ix.targets {

@@ -103,6 +103,10 @@ func (failoverKind) scope(e policy.Entry) policy.Scope {
 
 func (failoverKind) describe(before, after *State, e policy.Entry, p *policy.Preview) {
 	p.Warnings = append(p.Warnings, slices.Concat(before.failoverWarnings(e), after.drainedMetroWarnings(e), after.returnWarnings(e))...)
+	v, _ := decodeValue[policy.ActiveMetro](e)
+	if needs := before.ix.services[before.ix.svcOf[policy.ServiceID(e.Key)]].Needs.Databases; len(needs) > 0 && v.Site == "" { // a run names its site
+		p.Warnings = append(p.Warnings, fmt.Sprintf("service %s moves without the primary of %s: a plan moves both", e.Key, words.And(needs)))
+	}
 }
 
 func (failoverKind) text(e policy.Entry, keys string) string {

@@ -158,6 +158,9 @@ func (s *State) suggestFailback(o policy.Order, err error) error {
 			if !s.worksAtHome(svc) {
 				return err
 			}
+			if len(in.Needs.Databases) > 0 { // a failover would leave them behind
+				return fmt.Errorf("%w; only the failback of a plan takes %s back to metro %s together with %s", err, in.ID, in.metro, words.And(in.Needs.Databases))
+			}
 		}
 	}
 	if !away || o.ReturnTo != "" && s.ix.sites[s.ix.siteOf[o.ReturnTo]].Metro != failback.Metro {
