@@ -64,6 +64,7 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 		source, err := r.source(ctx, d)
 		a.elsewhere = a.elsewhere || source != r.run.To
 		at := r.copyAt(d, r.run.To)
+		a.warnings = append(a.warnings, awaitedFiles(at)...)
 		a.question.Losses = append(a.question.Losses, at.Loss(failed, time.Now()))
 		switch text, inSync := copyText(at, time.Now()); {
 		case !r.run.Planned() && err == nil: // the question states the loss
@@ -208,7 +209,20 @@ func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition 
 	if changed > 0 {
 		return Condition{Text: fmt.Sprintf("%s had %d changed objects", d.Name, changed), Change: change}
 	}
+	c.remarks = awaitedFiles(r.copyAt(d, r.run.To))
 	return c
+}
+
+// awaitedFiles describes the files that a copy may lack although it is complete: those of an earlier source that no run
+// has reached since the service left it.
+func awaitedFiles(s replication.Status) (remarks []string) {
+	for _, a := range s.Awaited {
+		if a.After.Before(s.Direction.Since) {
+			files := policy.FilesAfter(policy.SiteID(a.Site), a.After, timeOfDay)
+			remarks = append(remarks, fmt.Sprintf("%s may still lack the %s: they follow when a copy reaches that site", s.Dataset, files))
+		}
+	}
+	return remarks
 }
 
 func (r *datasets) sync(ctx context.Context) error {

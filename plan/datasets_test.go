@@ -67,3 +67,15 @@ func TestMissedRPOOfDataset(t *testing.T) {
 		}
 	})
 }
+
+func TestAwaitedFiles(t *testing.T) {
+	moved := time.Date(2026, 3, 1, 3, 12, 9, 0, time.UTC)
+	s := replication.Status{Dataset: "uploads", Awaited: []replication.Awaited{
+		{Site: "city-a", After: moved.Add(-8 * time.Second)}, {Site: "reached", After: moved.Add(time.Second)},
+	}}
+	s.Direction.Since = moved
+	want := []string{"uploads may still lack the files written at city-a after 03:12:01: they follow when a copy reaches that site"}
+	if got := awaitedFiles(s); !slices.Equal(got, want) {
+		t.Errorf("found %q, expected %q", got, want)
+	}
+}

@@ -2,6 +2,7 @@ package judge
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -112,7 +113,11 @@ func (v *verdict) judgeRunLoss(r plan.Run, object string, places map[string]*His
 			stated, statement = loss, plan.Question{Losses: []policy.Loss{loss}}.Sentences()[0]
 		}
 	}
+	sync, _ := completed(r, plan.StepSync)
 	lost := v.acknowledged(func(o Order) bool {
+		if object == "uploads" && strings.Contains(sync.Evidence, "may still lack the files written at "+o.File) {
+			return false // judgeMorning checks that they follow
+		}
 		return o.Began.Before(r.Promoting) && places[string(r.To)].lacking(promotedAt(r))(o.ID) && !v.givenUp(places, o, r.Started)
 	})
 	if len(lost) > 0 && !covers(stated, lost) {
