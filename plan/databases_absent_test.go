@@ -61,7 +61,7 @@ func TestRebuiltMemberIsNotAbsent(t *testing.T) {
 		})
 		w.execute(ctx, Request{Kind: Switchover})
 	})
-	w.expect(t, f.Obstacles, "has not finished the rebuild of orders at city-a", "--watch. If it hangs, pharos plan abort p-")
+	w.expect(t, f.Obstacles, "has not finished the rebuild of orders at city-a", "--watch. If it hangs, end it with pharos plan abort p-")
 }
 
 // TestMemberDiesLate asks for city-b, which stops while writes are blocked.

@@ -68,7 +68,7 @@ func (r *databases) rebuildObstacles(all records) []words.Obstacle {
 		for _, m := range r.members.list {
 			if slices.Contains(protect.Rebuild, m.instance()) {
 				list = append(list, words.NewObstacle(fmt.Sprintf("%s %s has not finished the rebuild of %s", other.Kind, other.ID, m),
-					fmt.Sprintf("wait for it with pharos plan status %s --watch. If it hangs, pharos plan abort %[1]s ends it, but can leave that server stopped", other.ID)))
+					fmt.Sprintf("wait for it with pharos plan status %s --watch. If it hangs, end it with pharos plan abort %[1]s, which can leave that server stopped", other.ID)))
 			}
 		}
 	}
