@@ -32,8 +32,8 @@ func (r *Run) holds() bool {
 	return fencing && r.Moved.IsZero() && !r.State.Final()
 }
 
-// Holds reports whether automatic claims are forbidden for a database. They are while a run holds it,
-// and until the register names the member of an operator's failover. A stuck rollback does not forbid
+// Holds reports whether automatic claims are forbidden for a database. That is the case during a run's
+// move, and until the register names the member of an operator's failover. A stuck rollback does not forbid
 // them, because it may wait for a lost primary.
 func (r *Runner) Holds(ctx context.Context, database string) bool {
 	all, err := readRecords(ctx, r.cluster)

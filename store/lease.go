@@ -55,7 +55,7 @@ type Records interface {
 type Lease struct {
 	Records Records
 	Owner   string // this node. Two processes must not use the same name
-	// Delay returns what is added to the time after which this node takes over, so that others come first. Nodes without a delay have
+	// Delay returns the extra time that this node waits before it takes over, so that others come first. Nodes without a delay have
 	// priority: the others leave the lease to them.
 	Delay func() time.Duration
 	// State returns the state of the task, which is stored with each renewal.
