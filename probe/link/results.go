@@ -54,8 +54,8 @@ func (r *results) set(slot uint64, v result) {
 	}
 }
 
-// markLost marks the packets without a reply in the slots from first to before end as lost: those
-// before the slot turn on the way out, the others on the way back.
+// markLost marks the packets without a reply in the slots from first to before end as lost. Packets in
+// slots below turn count as lost on the way out, and the others as lost on the way back.
 func (r *results) markLost(first, end, turn uint64) {
 	size := uint64(len(r.ring))
 	for slot := max(first, r.next-min(r.next, size)); slot < end; slot++ {
