@@ -155,13 +155,14 @@ func (r *Repository) Close() { _ = r.kopia.Close(context.Background()) }
 
 // Point is a restorable state.
 type Point struct {
-	Time  time.Time `json:"time"` // when reading began
+	Time  time.Time `json:"time"` // the source had this state then; see also DateByEnd
 	End   time.Time `json:"end"`
 	Files int64     `json:"files"`
 	Size  int64     `json:"size_bytes"`
 	note
 
 	manifest *snapshot.Manifest
+	shown    time.Time // see ShownTime
 }
 
 // note is stored as the description of a recovery point in kopia.
@@ -175,7 +176,7 @@ type note struct {
 	Position string `json:"position,omitempty"`
 }
 
-func (p Point) name() string { return "recovery point " + p.Time.UTC().Format(time.DateTime) }
+func (p Point) name() string { return "recovery point " + FormatTime(p.ShownTime()) }
 
 // Consistent reports whether no file changed while it was read.
 func (p Point) Consistent() bool { return len(p.Changed) == 0 }
@@ -199,6 +200,7 @@ func (r *Repository) Points(ctx context.Context) ([]Point, error) {
 		points = append(points, p)
 	}
 	slices.SortFunc(points, func(a, b Point) int { return b.Time.Compare(a.Time) })
+	distinguish(points)
 	return points, nil
 }
 
@@ -260,6 +262,9 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 			return err
 		}
 		m.StartTime, m.EndTime = start, max(start, r.date())
+		if !from.Time.IsZero() {
+			m.StartTime = min(start, fs.UTCTimestampFromTime(from.Time))
+		}
 		if p = newPoint(m); p.Files == 0 && !from.AcceptEmpty { // a new file system has the folder lost+found
 			return ErrEmpty
 		}

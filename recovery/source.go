@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 )
 
 // ErrEmpty is the error of a source without files, such as a file system that is not mounted.
@@ -20,6 +21,8 @@ type Source struct {
 	size int64 // of a file or device
 	// AcceptEmpty makes a recovery point without files. Otherwise that is an error.
 	AcceptEmpty bool
+	// Time dates the recovery point of a snapshot that was made before reading begins. Zero: the beginning of reading.
+	Time time.Time
 
 	output   io.ReadCloser
 	position string

@@ -103,6 +103,7 @@ func (m databaseMethod) due(s State, failures int) (time.Time, bool) {
 func (m databaseMethod) run(ctx context.Context, j *job, r request, p *Progress) result {
 	run := &pointRun{request: r, job: j, progress: p}
 	res := m.makePoint(ctx, run, m)
+	res.completeTo = time.Time{}
 	updatePoints := res.update
 	res.retryBlocked, res.update = true, func(s *State) {
 		if updatePoints(s); res.err == nil {

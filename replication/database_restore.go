@@ -103,12 +103,13 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progre
 	if err != nil {
 		return Restored{}, err
 	}
+	r.At = intoRange(ranges(stored.list, state), r.At)
 	state = stateFor(r.At, stored.list, state)
 	i, err := m.chooseBase(r, stored.list, ranges(stored.list, state))
 	if err != nil {
 		return Restored{}, err
 	}
-	result := &RestoredDatabase{Base: stored.list[i].Time, To: cmp.Or(r.To, r.DSNFile)}
+	result := &RestoredDatabase{Base: stored.list[i].ShownTime(), To: cmp.Or(r.To, r.DSNFile)}
 	done, err := m.restoreBase(ctx, stored, i, dblog.Restore{To: result.To, At: r.At}, p)
 	if err != nil {
 		return Restored{}, err
@@ -134,11 +135,11 @@ func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ra
 	}
 	limit, baseLimit := orLatest(r.At), orLatest(r.Base)
 	for i, p := range points {
-		if !p.End.After(limit) && !p.Time.Truncate(time.Second).After(baseLimit) {
+		if !p.End.After(limit) && !p.End.After(baseLimit) {
 			return i, nil
 		}
 	}
-	return 0, m.noPointBefore(limit)
+	return 0, m.noPointBefore(slices.MinFunc([]time.Time{limit, baseLimit}, time.Time.Compare))
 }
 
 // restoreBase restores base backup i and the log after it. It completes r.
@@ -148,7 +149,7 @@ func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i 
 		return done, err
 	}
 	base := stored.list[i]
-	basePhase, logPhase := &Phase{Time: base.Time}, &Phase{Log: true, Time: r.At}
+	basePhase, logPhase := &Phase{Time: base.ShownTime()}, &Phase{Log: true, Time: r.At}
 	basePhase.Bytes.Store(base.Size)
 	p.continueWith(basePhase)
 	content, w := io.Pipe()
@@ -167,7 +168,7 @@ func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i 
 		return done, err
 	}
 	if i+1 < len(stored.list) { // the damage is the cause of err
-		return done, &DamagedBaseError{copyErr, stored.list[i+1].Time}
+		return done, &DamagedBaseError{copyErr, stored.list[i+1].ShownTime()}
 	}
 	return done, copyErr
 }
@@ -222,6 +223,22 @@ func checkRange(all []Range, at time.Time) error {
 	default:
 		return fmt.Errorf("the log has a gap: restore to %s or earlier, or to %s or later", all[after-1].last(), all[after].first())
 	}
+}
+
+// intoRange returns the beginning or end of a range for a whole second that misses it only because it was rounded for
+// printing. It returns other times unchanged.
+func intoRange(all []Range, at time.Time) time.Time {
+	if at.Nanosecond() != 0 || checkRange(all, at) == nil {
+		return at
+	}
+	for _, r := range all {
+		for _, edge := range []time.Time{r.From, r.To} {
+			if at.Sub(edge).Abs() < time.Second {
+				return edge
+			}
+		}
+	}
+	return at
 }
 
 func (r Range) String() string { return r.first() + " to " + r.last() }

@@ -39,7 +39,9 @@ func (m pointMethod) due(s State, failures int) (time.Time, bool) {
 
 func (m pointMethod) run(ctx context.Context, j *job, r request, p *Progress) result {
 	res := m.makePoint(ctx, &pointRun{request: r, job: j, progress: p}, m)
-	res.completeTo = p.Started
+	if res.completeTo.After(time.Now()) { // the system's clock is behind the dates of recovery points
+		res.completeTo = p.Started
+	}
 	return res
 }
 
@@ -69,7 +71,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	if err == nil {
 		err = source.expire(ctx, r)
 	}
-	res := result{err: err, update: func(s *State) { r.finishFull(s, err) }}
+	res := result{err: err, completeTo: point.Time, update: func(s *State) { r.finishFull(s, err) }}
 	if !point.Consistent() {
 		res.warning = "inconsistent: " + point.Changed[0] + " changed while it was read"
 	}
@@ -130,9 +132,16 @@ func (r *pointRun) finishFull(s *State, err error) {
 
 // backup makes a recovery point of the path, or of a snapshot if there are commands for snapshots.
 func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Point, err error) {
+	// The second that was printed for the last recovery point must never select this one.
+	if wait := time.Until(r.job.status().CompleteTo.Truncate(time.Second).Add(time.Second)); wait > 0 {
+		if err := sleep(ctx, min(wait, time.Second)); err != nil {
+			return point, err
+		}
+	}
+	began, _ := r.points.Options().Clock.Now()
 	err = m.Points.withSnapshot(ctx, snapshotMark(r.job.cfg.Folder, m.Name), func() error {
 		from, err := recovery.OpenSource(m.Source.Dir)
-		from.AcceptEmpty = r.accept
+		from.AcceptEmpty, from.Time = r.accept, began
 		if err == nil || r.accept && errors.Is(err, recovery.ErrEmpty) {
 			point, err = r.points.Backup(ctx, from, r.full, r.progress)
 			if !errors.Is(err, recovery.ErrEmpty) {
@@ -178,6 +187,9 @@ func (m pointMethod) open(ctx context.Context, from string, skipDamaged func(err
 	if s.list, err = s.ReadablePoints(ctx, skipDamaged); err != nil {
 		s.Close()
 	}
+	if m.Points.Database != nil {
+		recovery.DateByEnd(s.list)
+	}
 	return s, err
 }
 
@@ -192,7 +204,8 @@ func (m pointMethod) restorable(ctx context.Context, from string, skipDamaged fu
 // RestoredFiles is the result of a restore of a recovery point.
 type RestoredFiles struct {
 	recovery.Restored
-	Point time.Time `json:"-"`
+	Point   time.Time `json:"point"`
+	Changed []string  `json:"changed,omitempty"` // some of the files that make the recovery point inconsistent
 }
 
 func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
@@ -204,16 +217,24 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress)
 		return Restored{}, err
 	}
 	defer stored.Close()
-	limit := orLatest(r.At)
-	i := slices.IndexFunc(stored.list, func(p recovery.Point) bool { return !p.Time.After(limit) })
-	if i < 0 {
-		return Restored{}, m.noPointBefore(limit)
+	i, err := m.choose(stored, r.At)
+	if err != nil {
+		return Restored{}, err
+	}
+	if r.Selected != nil {
+		r.Selected(stored.list[i], stored.list[i+1:])
 	}
 	files, err := stored.Restore(ctx, stored.list[i], r.To, r.Overwrite, p)
 	if err != nil {
 		return Restored{}, &IncompleteError{err}
 	}
-	return Restored{Files: &RestoredFiles{files, stored.list[i].Time}}, nil
+	return Restored{Files: &RestoredFiles{files, stored.list[i].ShownTime(), stored.list[i].Changed}}, nil
+}
+
+// choose returns the index of the recovery point for a time, or of the latest if the time is zero.
+func (m pointMethod) choose(stored storedPoints, at time.Time) (int, error) {
+	i := recovery.Select(stored.list, orLatest(at))
+	return i, rejectIf(i < 0, m.noPointBefore(orLatest(at)))
 }
 
 // orLatest returns t, or a time after the latest recovery point if t is zero.

@@ -81,7 +81,7 @@ func (p *page) audit(records api.AuditPage) {
 	}
 	t := newTable("", "TIME", "NODE", "BY", "KIND", "CHANGE")
 	for _, r := range slices.Backward(records.Records) {
-		t.add(c(r.At.Local().Format(time.DateTime)), cf("%s/%d", r.Node, r.Number), auditAuthor(r), c(r.Kind), c(auditText(r)))
+		t.add(c(localTime(r.At, time.DateTime)), cf("%s/%d", r.Node, r.Number), auditAuthor(r), c(r.Kind), c(auditText(r)))
 	}
 	p.table(t)
 }

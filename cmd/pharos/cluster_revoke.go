@@ -92,9 +92,9 @@ func (p *page) revokedEntries(title string, list []api.RevokedEntry, discarded b
 			routine[e.Kind]++
 			continue
 		}
-		t.add(c(e.Given.Local().Format(time.DateTime)), c(e.Text), c("by "+cmp.Or(e.Author, "automation")+words.Prefix(": ", e.Reason)))
+		t.add(c(localTime(e.Given, time.DateTime)), c(e.Text), c("by "+cmp.Or(e.Author, "automation")+words.Prefix(": ", e.Reason)))
 		if was := e.Replaces; discarded && was.Node != "" {
-			t.add(c(""), cs(yellow, "the entry that it replaced does not return"), cf("from %s at %s", was.Node, was.Time().Local().Format(time.DateTime)))
+			t.add(c(""), cs(yellow, "the entry that it replaced does not return"), cf("from %s at %s", was.Node, localTime(was.Time(), time.DateTime)))
 		}
 	}
 	counts := words.Each(slices.Sorted(maps.Keys(routine)), func(k policy.Kind) string { return fmt.Sprintf("%s: %d", k, routine[k]) })
@@ -115,7 +115,7 @@ func (p *page) revocations(all []api.RevocationStatus, now time.Time) {
 	for _, r := range all {
 		scope := "all entries"
 		if !r.Since.IsZero() {
-			scope = "since " + r.Since.Local().Format(time.DateTime)
+			scope = "since " + localTime(r.Since, time.DateTime)
 		}
 		t.add(c(string(r.Node)), c(r.Key), c(scope), orderOrigin(r.By(), r.Reason, r.Given, time.Time{}, now, false, false))
 	}

@@ -112,7 +112,7 @@ func (p *page) step(s plan.StepRecord) {
 	if !s.Ended.IsZero() {
 		took = outageText(s.Ended.Sub(s.Started))
 	}
-	p.linef("%s  %-8s  %s  %-6s  %s", s.Started.Local().Format(time.TimeOnly), s.Step, p.paint(styles[s.Result], result), took, s.Evidence)
+	p.linef("%s  %-8s  %s  %-6s  %s", localTime(s.Started, time.TimeOnly), s.Step, p.paint(styles[s.Result], result), took, s.Evidence)
 }
 
 // options prints the commands that change a run now.
@@ -232,7 +232,7 @@ func (p *page) run(r plan.Run) {
 
 func (p *page) runSteps(r plan.Run) {
 	p.linef("%s %s from %s to %s: %s", r.Kind, r.ID, words.Join(r.From, ", "), r.To, p.paint(bold, string(r.State)))
-	p.linef("Started %s by %s: %s", r.Started.Local().Format(time.DateTime), r.Author, r.Reason)
+	p.linef("Started %s by %s: %s", localTime(r.Started, time.DateTime), r.Author, r.Reason)
 	for _, s := range r.Steps {
 		p.step(s)
 	}
@@ -242,14 +242,14 @@ func (p *page) runSteps(r plan.Run) {
 func (p *page) report(r plan.Run) {
 	p.runSteps(r)
 	if !r.Ended.IsZero() {
-		p.linef("Ended %s, after %s%s", r.Ended.Local().Format(time.DateTime), outageText(r.Ended.Sub(r.Started)), words.Prefix(": ", r.Problem))
+		p.linef("Ended %s, after %s%s", localTime(r.Ended, time.DateTime), outageText(r.Ended.Sub(r.Started)), words.Prefix(": ", r.Problem))
 	}
 	if !r.Moved.IsZero() {
 		p.movedText(r)
 	}
 	for _, done := range r.Confirmed {
 		for _, s := range done.Sentences() {
-			p.linef("Confirmed by %s at %s: %s", done.Author, done.At.Local().Format(time.TimeOnly), s)
+			p.linef("Confirmed by %s at %s: %s", done.Author, localTime(done.At, time.TimeOnly), s)
 		}
 	}
 }

@@ -50,6 +50,13 @@ func (a *app) terminal() bool {
 	return ok && term.IsTerminal(int(f.Fd())) && a.getenv("TERM") != "dumb"
 }
 
+// clearScreen clears a terminal for the next page. JSON is a stream of documents instead.
+func (a *app) clearScreen() {
+	if a.output != "json" && a.terminal() {
+		fmt.Fprint(a.out, "\x1b[H\x1b[2J")
+	}
+}
+
 func (a *app) printJSON(v any) error {
 	enc := json.NewEncoder(a.out)
 	enc.SetIndent("", "  ")
@@ -211,9 +218,9 @@ const clockTolerance = time.Second
 // clockTime returns the local time of t, with the date if it is not today.
 func clockTime(now, t time.Time) string {
 	if now.Local().Format(time.DateOnly) == t.Local().Format(time.DateOnly) {
-		return t.Local().Format(time.TimeOnly)
+		return localTime(t, time.TimeOnly)
 	}
-	return t.Local().Format(time.DateTime)
+	return localTime(t, time.DateTime)
 }
 
 var healthStyles = map[policy.HealthState]style{policy.Up: green, policy.Down: red}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -102,11 +103,11 @@ func (b *restoreBar) keep(now time.Time) {
 }
 
 func phaseText(p *replication.Phase, now time.Time) string {
-	text := "base backup " + p.Time.UTC().Format(time.DateTime)
+	text := "base backup " + recovery.FormatTime(p.Time)
 	if p.Log && p.Time.IsZero() {
 		text = "log"
 	} else if p.Log {
-		text = "log to " + p.Time.UTC().Format(time.DateTime)
+		text = "log to " + recovery.FormatTime(p.Time)
 	}
 	a := p.Amount(now)
 	text += "  " + words.Bytes(float64(a.DoneBytes))

@@ -91,7 +91,7 @@ func (p *page) reloaded(r api.ReloadResult, confirm time.Duration) {
 		p.zones(r.Zones)
 	}
 	if !r.ConfirmBy.IsZero() {
-		p.linef("%s", p.paint(yellow, "The previous configuration returns at "+r.ConfirmBy.Local().Format(time.TimeOnly)+", in "+words.Duration(confirm)+", unless you confirm:"))
+		p.linef("%s", p.paint(yellow, "The previous configuration returns at "+localTime(r.ConfirmBy, time.TimeOnly)+", in "+words.Duration(confirm)+", unless you confirm:"))
 		p.linef("  → pharos reload confirm")
 	}
 }

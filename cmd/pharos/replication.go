@@ -93,8 +93,8 @@ objects and pending changes.`,
 				if err != nil {
 					return err
 				}
-				if watch && a.terminal() {
-					fmt.Fprint(a.out, "\x1b[H\x1b[2J")
+				if watch {
+					a.clearScreen()
 				}
 				if err := a.printResult(all, func(p *page) { p.replication(all, dataset != "", time.Now()) }); err != nil || !watch {
 					return err
@@ -151,7 +151,8 @@ they are overwritten or deleted like copies, and go to the trash. So do the
 versions that lost a conflict in a dataset that follows a service.
 --accept and --discard need the role approve.
 
-Exit codes: 0 everything was copied to the ordered targets · 1 failed or blocked.`,
+Exit codes: 0 everything was copied to the ordered targets · 1 failed, blocked
+or interrupted.`,
 		Example: `  pharos replication run photos
   pharos replication run photos --dry-run
   pharos replication run photos --accept`,

@@ -22,8 +22,9 @@ func (a *app) replicationPointsCmd() *cobra.Command {
 		Short: "List the recovery points of a dataset",
 		Long: `List the states to which a dataset can be restored, the latest first. SENT is
 the size of the changes since the one before. A full run verifies a recovery
-point: it reads all data back from the target. A database can be restored to any
-time in the ranges below the list.`,
+point: it reads all data back from the target. Each TIME selects its own recovery
+point with --at. A database can be restored to any time in the ranges below the
+list, and TIME is the end of a base backup.`,
 		Example: `  pharos replication points vms
   pharos replication points vms --from cloud --config /etc/pharos/pharos.yaml`,
 		Args: requireArgs("DATASET"),
@@ -61,7 +62,7 @@ func (p *page) points(points []recovery.Point, ranges []replication.Range, now t
 		case one.Verified:
 			state = cs(green, "verified")
 		}
-		t.add(c(one.Time.UTC().Format(time.DateTime)), c(words.Duration(now.Sub(one.Time))), c(words.Thousands(one.Files)),
+		t.add(c(recovery.FormatTime(one.ShownTime())), c(words.Duration(now.Sub(one.Time))), c(words.Thousands(one.Files)),
 			c(words.Bytes(float64(one.Size))), c(words.Bytes(float64(one.Sent))), state)
 	}
 	p.table(t)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -18,7 +19,7 @@ import (
 
 func (a *app) replicationRestoreCmd() *cobra.Command {
 	var path, at, base string
-	r := replication.RestoreRequest{SkipDamaged: a.warnOfDamage}
+	r := replication.RestoreRequest{SkipDamaged: a.warnOfDamage, Selected: a.warnOfPoint}
 	cmd := &cobra.Command{
 		Use:   "restore DATASET --to DIR|STORE/FOLDER",
 		Short: "Copy a dataset back from one of its copies",
@@ -50,10 +51,10 @@ were kept (see --overwrite), or a part of the log of a database is missing.`,
 				return err
 			}
 			r.Stores = cfg.Stores
-			if r.At, err = parseTime("at", at); err != nil {
+			if r.At, err = parseTime("at", at, time.Now()); err != nil {
 				return err
 			}
-			if r.Base, err = parseTime("base", base); err != nil {
+			if r.Base, err = parseTime("base", base, time.Now()); err != nil {
 				return err
 			}
 			return a.restore(cmd.Context(), d, r)
@@ -68,19 +69,6 @@ were kept (see --overwrite), or a part of the log of a database is missing.`,
 	cmd.Flags().StringVar(&base, "base", "", "restore a database from its last base backup until this `time`, if a later one is damaged")
 	cmd.Flags().BoolVar(&r.Overwrite, "overwrite", false, "replace objects that have another content")
 	return cmd
-}
-
-// parseTime reads the time of a flag, in UTC or with an offset. It is zero if the flag is empty.
-func parseTime(flag, text string) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	for _, layout := range []string{time.RFC3339Nano, "2006-01-02 15:04:05Z07:00", "2006-01-02 15:04:05 Z07:00", time.DateTime, "2006-01-02T15:04:05", "2006-01-02 15:04", time.DateOnly} {
-		if t, err := time.Parse(layout, text); err == nil {
-			return t, nil
-		}
-	}
-	return time.Time{}, usagef("--%s: found %q, expected a time in UTC such as \"2026-12-17 16:01:59\", or with an offset such as 2026-12-17T17:01:59+01:00", flag, text)
 }
 
 // restore restores a dataset, and shows the progress and the result.
@@ -109,6 +97,18 @@ func (a *app) restore(ctx context.Context, d replication.Dataset, r replication.
 	return a.restoredDatabase(result.Database, d.Points.Database.Engine.Title)
 }
 
+// warnOfPoint prints the reasons why the files of a recovery point may not work.
+func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
+	if !p.Consistent() {
+		advice := "There is no consistent recovery point before it."
+		if i := slices.IndexFunc(earlier, recovery.Point.Consistent); i >= 0 {
+			advice = fmt.Sprintf("For the last consistent one before it, use --at %q", recovery.FormatTime(earlier[i].ShownTime()))
+		}
+		fmt.Fprintf(a.err, "Warning: recovery point %s is inconsistent: %s changed during the backup.\n%s\n",
+			recovery.FormatTime(p.ShownTime()), safe(strings.Join(p.Changed, ", ")), advice)
+	}
+}
+
 // restoreError adds the flag or the next step to the error of a restore.
 func restoreError(err error, d replication.Dataset, r replication.RestoreRequest) error {
 	if errors.Is(err, recovery.ErrDevice) {
@@ -134,7 +134,7 @@ func restoreError(err error, d replication.Dataset, r replication.RestoreRequest
 	case errors.Is(err, replication.ErrEmptyCopy):
 		return fmt.Errorf("%w: see 'pharos replication status %s' for other stores, and name one with --from", err, d.Name)
 	case errors.As(err, &damaged):
-		return fmt.Errorf("%w\nTo restore from the base backup before it, start the command again with an empty destination and --base %q", err, damaged.Earlier.UTC().Format(time.DateTime))
+		return fmt.Errorf("%w\nTo restore from the base backup before it, start the command again with an empty destination and --base %q", err, recovery.FormatTime(damaged.Earlier))
 	case errors.As(err, new(*replication.IncompleteError)):
 		return fmt.Errorf("%w\nStart the command again to continue", err)
 	}
@@ -149,7 +149,7 @@ func (a *app) restoredObjects(result *replication.RestoredObjects) error {
 }
 
 func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error {
-	name := result.Point.UTC().Format(time.DateTime)
+	name := recovery.FormatTime(result.Point)
 	err := a.printResult(result, func(p *page) {
 		p.linef("Restored %s of the recovery point %s to %s; %d were there already.", words.Count(int(result.Files), "file"), name, to, result.Present)
 	})
@@ -170,7 +170,7 @@ func conflictError(n int, noun string, first []string) error {
 
 func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine string) error {
 	err := a.printResult(result, func(p *page) {
-		p.linef("Restored the base backup of %s and the log after it.", result.Base.UTC().Format(time.DateTime))
+		p.linef("Restored the base backup of %s and the log after it.", recovery.FormatTime(result.Base))
 		if !result.LogEnd.IsZero() {
 			p.linef("The log is complete to %s. Later transactions may be missing.", result.LogEnd.UTC().Format(time.DateTime))
 		}
@@ -185,8 +185,8 @@ func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine stri
 		return err
 	}
 	end := result.Replayed.Position
-	if last := result.Replayed.Time; !last.IsZero() {
-		end = fmt.Sprintf("%s (%s)", last.UTC().Format(time.DateTime), end)
+	if last := result.Replayed.Time; !last.IsZero() { // the next second, so that --at includes the last transaction
+		end += ", before " + last.Add(time.Second).UTC().Format(time.DateTime)
 	}
 	return &partialError{fmt.Sprintf("a part of the log is missing: the restore ends at %s, but the log was stored up to %s (%s); try another store with --from",
 		end, result.Expected.Time.UTC().Format(time.DateTime), result.Expected.Position)}

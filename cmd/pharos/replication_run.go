@@ -68,7 +68,7 @@ func (a *app) runDataset(ctx context.Context, name string, order api.Replication
 		if ctx.Err() != nil {
 			bar.end()
 			fmt.Fprintf(a.err, "The run continues: pharos replication status %s\n", name)
-			return nil
+			return ctx.Err()
 		}
 		if err != nil {
 			return err

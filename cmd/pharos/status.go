@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
@@ -70,14 +69,12 @@ func (a *app) watchStatus(ctx context.Context, c *api.Client, service string, ev
 
 // redrawStatus replaces the page on the terminal with a new status, or with the error if the node is unreachable.
 func (a *app) redrawStatus(s api.Status, service string, unreachable error) error {
-	if a.output != "json" && a.terminal() {
-		fmt.Fprint(a.out, "\x1b[H\x1b[2J")
-	}
+	a.clearScreen()
 	if unreachable == nil {
 		return a.printStatus(s, service)
 	}
 	return a.printResult(map[string]string{"error": unreachable.Error()}, func(p *page) {
-		p.linef("%s %s", p.paint(red, time.Now().Format(time.TimeOnly)), safeLines(a.explainUnreachable(unreachable)))
+		p.linef("%s %s", p.paint(red, localTime(time.Now(), time.TimeOnly)), safeLines(a.explainUnreachable(unreachable)))
 	})
 }
 

@@ -195,7 +195,7 @@ func (p *page) zoneVersions(zones []api.Zone) {
 			if v.Serving {
 				now = cs(green, "served")
 			}
-			t.add(c(z.Name), cf("%d", v.Serial), cf("%d", v.Records), c(v.Taken.Local().Format(time.DateTime)), now)
+			t.add(c(z.Name), cf("%d", v.Serial), cf("%d", v.Records), c(localTime(v.Taken, time.DateTime)), now)
 		}
 	}
 	p.table(t)

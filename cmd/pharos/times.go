@@ -1,0 +1,49 @@
+package main
+
+import (
+	"strings"
+	"time"
+)
+
+// localTime formats a time in the local zone, with its offset unless that is zero. So a time without an offset is in UTC
+// wherever it is printed, and parseTime reads it back.
+func localTime(t time.Time, layout string) string {
+	return strings.TrimSuffix(t.Local().Format(layout+"Z07:00"), "Z")
+}
+
+// parseTime reads the time of a flag in any form that Pharos prints. It is zero if the flag is empty. A time of day
+// without a date is its last occurrence.
+func parseTime(flag, text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	bare := strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(text), "UTC"))
+	if t, err := time.Parse(time.DateOnly, bare); err == nil {
+		return t, nil
+	}
+	for _, date := range []string{"2006-01-02 ", "2006-01-02T", ""} {
+		for _, clock := range []string{"15:04:05", "15:04"} {
+			for _, zone := range []string{"", "Z07:00", " Z07:00", "Z0700", " Z0700", "Z07", " Z07"} {
+				t, err := time.ParseInLocation(date+clock+zone, bare, time.UTC)
+				if err != nil {
+					continue
+				}
+				if date == "" {
+					t = lastOccurrence(t, now.Add(time.Minute)) // clocks differ
+				}
+				return t, nil
+			}
+		}
+	}
+	return time.Time{}, usagef("--%s: found %q, expected a time in UTC such as \"2026-12-17 16:01:59\", or with an offset such as 2026-12-17T17:01:59+01:00", flag, text)
+}
+
+// lastOccurrence returns the last time until a limit that has the time of day of clock, in its zone.
+func lastOccurrence(clock, limit time.Time) time.Time {
+	year, month, day := limit.In(clock.Location()).Date()
+	t := time.Date(year, month, day, clock.Hour(), clock.Minute(), clock.Second(), clock.Nanosecond(), clock.Location())
+	if t.After(limit) {
+		return t.AddDate(0, 0, -1)
+	}
+	return t
+}
