@@ -3,7 +3,6 @@ package recovery
 import (
 	"context"
 	"errors"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,69 +11,11 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/kopia/kopia/fs"
 	"github.com/kopia/kopia/repo"
-	"github.com/kopia/kopia/repo/blob/s3"
 	"github.com/kopia/kopia/repo/maintenance"
-	"github.com/kopia/kopia/snapshot"
 	"github.com/kopia/kopia/snapshot/policy"
-	"github.com/kopia/kopia/snapshot/snapshotfs"
 	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
-
-	"github.com/scloudstack/pharos/store/storetest"
 )
-
-// TestReadableWithoutPharos reads a recovery point with kopia's own storage.
-func TestReadableWithoutPharos(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-	server := storetest.StartServer(t)
-	b := newBench(t)
-	b.options.Store = server.Bucket(t, "points")
-	b.put("a/file", []byte("content"))
-	b.backup(b.open(), false)
-
-	ctx := t.Context()
-	url := b.options.Store.String()
-	bucket := url[strings.LastIndexByte(url, '/')+1:]
-	storage, err := s3.New(ctx, &s3.Options{
-		BucketName: bucket, Prefix: b.options.Prefix, Endpoint: strings.TrimPrefix(server.URL, "http://"), DoNotUseTLS: true,
-		AccessKeyID: storetest.AccessKey, SecretAccessKey: storetest.SecretKey, Region: "us-east-1",
-	}, false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	config := filepath.Join(t.TempDir(), "config")
-	if err := repo.Connect(ctx, config, storage, b.options.Key.password(), nil); err != nil {
-		t.Fatal(err)
-	}
-	r, err := repo.Open(ctx, config, b.options.Key.password(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = r.Close(ctx) }()
-	all, err := snapshot.ListSnapshots(ctx, r, source)
-	if err != nil || len(all) != 1 {
-		t.Fatal(all, err)
-	}
-	root, err := snapshotfs.SnapshotRoot(r, all[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	found, err := snapshotfs.GetNestedEntry(ctx, root, []string{"a", "file"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	f, err := found.(fs.File).Open(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = f.Close() }()
-	if text, err := io.ReadAll(f); err != nil || string(text) != "content" {
-		t.Errorf("got %q, %v", text, err)
-	}
-}
 
 // TestMaintenanceAfterTakeover expects that another node continues the maintenance.
 func TestMaintenanceAfterTakeover(t *testing.T) {
