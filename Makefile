@@ -231,6 +231,7 @@ bench-plans: build
 # Recovery points while the owner, the database servers and the store fail: half an hour.
 soak-recovery: build
 	PHAROS_KILLS=20 $(TEST) -run TestOwnerKilled -count=1 -timeout 0 -v ./recovery
+	$(TEST) -tags soak -run TestRestoredPostgreSQL -count=1 -v ./integration/recovery
 	PHAROS_KILLS=20 PHAROS_RESTORES=20 $(TEST) -run TestPointInTime -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_KILLS=20 PHAROS_OUTAGES=5 PHAROS_OUTAGE_SECONDS=60 $(TEST) -run TestOnlyTheStoreIsLeft -count=1 -timeout 0 -v ./integration/recovery
 

@@ -2,6 +2,7 @@ package database
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,20 +12,20 @@ import (
 )
 
 func TestParsePostgreSQL(t *testing.T) {
-	for _, tc := range []struct{ dsn, public, password, keyPassword string }{
-		{"host=a user=u password=secret", "host=a user=u", "secret", ""},
-		{"host=a password = secret user=u", "host=a user=u", "secret", ""},
-		{"host=a\npassword=se\\ cr=et\nuser=u", "host=a user=u", "se cr=et", ""},
-		{`host='a'password='it\'s' sslpassword='k ey' options='-c a=b'`, "host=a options='-c a=b'", "it's", "k ey"},
-		{"postgresql://u:se%40c?ret@a:5433/db?sslmode=require", "user=u host=a port=5433 dbname=db sslmode=require", "se@c?ret", ""},
-		{"postgres://u@a/?password=se+cret&sslpassword=key", "user=u host=a", "se+cret", "key"},
-		{"postgres://[::1],b:5433?password=secret", "host=::1,b port=,5433", "secret", ""},
+	for _, tc := range []struct{ dsn, server, password string }{
+		{"host=a user=u password=secret", "u@a:5432", "secret"},
+		{"host=a password = secret user=u", "u@a:5432", "secret"},
+		{"host=a\npassword=se\\ cr=et\nuser=u", "u@a:5432", "se cr=et"},
+		{`host='a'password='it\'s' sslpassword='k ey' options='-c a=b' user=u`, "u@a:5432", "it's"},
+		{"postgresql://u:se%40c?ret@a:5433/db?sslmode=require", "u@a:5433", "se@c?ret"},
+		{"postgres://u@a/?password=se+cret&sslpassword=key", "u@a:5432", "se+cret"},
+		{"postgres://u@[::1],b:5433?password=secret", "u@::1:5432", "secret"},
 	} {
-		d, err := ParsePostgreSQL(tc.dsn)
+		c, err := ParsePostgreSQL(tc.dsn)
 		if err != nil {
 			t.Errorf("%s: %v", tc.dsn, err)
-		} else if d.Public != tc.public || d.Config.Password != tc.password || d.KeyPassword != tc.keyPassword {
-			t.Errorf("%s: found %q with the passwords %q and %q", tc.dsn, d.Public, d.Config.Password, d.KeyPassword)
+		} else if server := fmt.Sprintf("%s@%s:%d", c.User, c.Host, c.Port); server != tc.server || c.Password != tc.password {
+			t.Errorf("%s: found %s with the password %q", tc.dsn, server, c.Password)
 		}
 	}
 }

@@ -39,11 +39,11 @@ type pgSession struct {
 }
 
 func openPostgreSQL(ctx context.Context, dsn string) (session, error) {
-	d, err := ParsePostgreSQL(dsn)
+	cfg, err := ParsePostgreSQL(dsn)
 	if err != nil {
 		return nil, &Error{InvalidDSN, err}
 	}
-	return dialPostgreSQL(ctx, d.Config)
+	return dialPostgreSQL(ctx, cfg)
 }
 
 // errPooled rejects a connection pool. It shares the session with the lock among clients, and replicas

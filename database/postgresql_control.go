@@ -38,11 +38,10 @@ var pgControlSettings = map[string]string{
 }
 
 func controlPostgreSQL(ctx context.Context, dsn string) (controller, error) {
-	d, err := ParsePostgreSQL(dsn)
+	cfg, err := ParsePostgreSQL(dsn)
 	if err != nil {
 		return nil, &Error{InvalidDSN, err}
 	}
-	cfg := d.Config
 	cfg.Database = "postgres"
 	maps.Copy(cfg.RuntimeParams, pgControlSettings)
 	s, err := dialPostgreSQL(ctx, cfg)

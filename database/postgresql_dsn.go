@@ -13,15 +13,6 @@ import (
 	"github.com/scloudstack/pharos/internal/bounded"
 )
 
-// PostgreSQLDSN is the content of a DSN file, with its secrets set apart.
-type PostgreSQLDSN struct {
-	Config *pgconn.Config
-	// Public has all settings except the passwords, as 'host=… user=…'. It may be an argument of a program.
-	Public string
-	// KeyPassword decrypts the key of the client certificate; "" if there is none.
-	KeyPassword string
-}
-
 // dsnKeys are the settings of libpq that the driver supports too. It would send any other setting to
 // the server, whose error would quote it.
 var dsnKeys = []string{
@@ -37,32 +28,27 @@ var (
 
 // ParsePostgreSQL reads a DSN in either form of libpq. Its errors contain no password. It rejects the
 // mistakes that move a password into another setting, which the errors of connections would show.
-func ParsePostgreSQL(dsn string) (PostgreSQLDSN, error) {
+func ParsePostgreSQL(dsn string) (*pgconn.Config, error) {
 	settings, err := dsnSettings(dsn)
 	if err != nil {
-		return PostgreSQLDSN{}, err
+		return nil, err
 	}
-	var d PostgreSQLDSN
 	for i, s := range settings {
 		if err := s.check(); err != nil {
-			return PostgreSQLDSN{}, fmt.Errorf("setting %d: %w", i+1, err)
-		}
-		if s.key == "sslpassword" {
-			d.KeyPassword = s.value
+			return nil, fmt.Errorf("setting %d: %w", i+1, err)
 		}
 	}
-	d.Public = formatConninfo(slices.DeleteFunc(slices.Clone(settings), setting.isSecret))
-	d.Config, err = pgconn.ParseConfig(formatConninfo(settings))
+	config, err := pgconn.ParseConfig(formatConninfo(settings))
 	if e, is := errors.AsType[*pgconn.ParseConfigError](err); is {
 		e.ConnString = "" // the driver does not find every password in it
-		return PostgreSQLDSN{}, errors.New(strings.TrimPrefix(e.Error(), "cannot parse ``: "))
+		return nil, errors.New(strings.TrimPrefix(e.Error(), "cannot parse ``: "))
 	}
 	if err != nil {
-		return PostgreSQLDSN{}, err
+		return nil, err
 	}
 	// A function of an application could otherwise hide that of the server (CVE-2018-1058).
-	d.Config.RuntimeParams["search_path"] = "pg_catalog"
-	return d, nil
+	config.RuntimeParams["search_path"] = "pg_catalog"
+	return config, nil
 }
 
 // check returns an error that quotes nothing of an unknown setting, which may be a part of a password.

@@ -161,6 +161,7 @@ func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i 
 		w.CloseWithError(copyErr)
 	})
 	r.Base, r.Position = limited{content, ctx, newLimiter(0), &basePhase.DoneBytes}, base.Position
+	r.Size = base.Size
 	r.Progress = func(bytes int) { logPhase.DoneBytes.Add(int64(bytes)) }
 	done, err = server.Restore(ctx, r)
 	_ = content.Close()

@@ -178,6 +178,7 @@ func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine stri
 			p.linef("It could not be verified that the log is complete: the store has no trusted record of its end. Check the latest data.")
 		}
 		if result.Start != "" {
+			p.linef("The server starts without replication and jobs. Before it replaces the live server, see docs/recovery.md.")
 			p.linef("Start %s. It accepts connections when it has recovered:\n%s", engine, result.Start)
 		}
 	})

@@ -96,28 +96,21 @@ func (p postgresql) copyBack(live postgresql, comment string) {
 	p.run("bash", "-o", "pipefail", "-c", names.Replace(documented(p.t, "recovery.md", comment)))
 }
 
-// TestUnsupportedPostgreSQL expects clear errors before anything is stored.
+// TestUnsupportedPostgreSQL changes the size of the WAL segments of a server whose backup is in sync.
 func TestUnsupportedPostgreSQL(t *testing.T) {
 	t.Parallel()
-	p := newPostgreSQL(t)
-	p.run(postgresBin+"initdb", "--auth=trust", "--no-sync", "--wal-segsize=64", "--pgdata=data")
+	p := createPostgreSQL(t)
+	n := newBackupNode(t, "postgresql", p.dsn())
+	n.complete()
+	p.run(postgresBin+"pg_ctl", "-D", "data", "-m", "fast", "stop")
+	p.run(postgresBin+"pg_resetwal", "--wal-segsize=32", "data")
 	p.start()
-	p.sql(documented(t, "recovery.md", "grants of postgresql"))
-	rejected := func(want string) {
-		t.Helper()
-		server := p.source(dblog.Options{})
-		_, backup := server.StartBaseBackup(t.Context())
-		for _, err := range []error{backup, server.Stream(t.Context(), func() {})} {
-			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("found the error %v, want %q", err, want)
-			}
-		}
+	const want = "found wal_segment_size = 32MB, expected 16MB"
+	n.failsWith(want)
+	n.alarm(want)
+	if _, err := p.source(dblog.Options{}).StartBaseBackup(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("found the error %v of a base backup, want %q", err, want)
 	}
-	p.run("mkdir", "extra")
-	p.sql("CREATE TABLESPACE extra LOCATION '" + p.dir + "/extra'")
-	rejected("found the tablespace extra, expected only pg_default")
-	p.sql("DROP TABLESPACE extra")
-	rejected("found wal_segment_size = 64MB, expected 16MB")
 }
 
 func (p postgresql) rotate() { p.sql("SELECT pg_switch_wal()") }

@@ -174,7 +174,7 @@ func TestNoSecretIsShown(t *testing.T) {
 	s := newSecretNode(t)
 	s.peer.Start()
 	s.Start()
-	s.await("pg_basebackup --dbname", "mariadb-dump --no-defaults", "mariadb-binlog --no-defaults", "PHAROS_CAUSE=", "PHAROS_ADDRESS=",
+	s.await("mariadb-dump --no-defaults", "mariadb-binlog --no-defaults", "PHAROS_CAUSE=", "PHAROS_ADDRESS=",
 		"user=nobody", "user=no_admin", "wrong credentials", "answered 403")
 	for _, dataset := range []string{"vms", "orders", "stock"} {
 		testkit.Eventually(t, func() error { // the programs have got their passwords
@@ -294,7 +294,7 @@ func markedCertificate(t *testing.T) string {
 func (s *secretNode) recordPrograms(bin string) {
 	notes := filepath.Join(s.dir, "programs")
 	scripts := map[string]string{"hook": `echo hook "$@" "$(env)" "$(cat)" >>` + notes}
-	for _, name := range []string{"pg_basebackup", "mariadb-dump", "mariadb-binlog"} {
+	for _, name := range []string{"mariadb-dump", "mariadb-binlog"} {
 		path, err := exec.LookPath(name)
 		if err != nil {
 			s.t.Fatal(err)

@@ -3,52 +3,58 @@ package recovery
 import (
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 )
 
-// TestTablespaceAfterBaseBackup restores a log that creates a tablespace beside the live server, which uses that directory.
-func TestTablespaceAfterBaseBackup(t *testing.T) {
+// startRestored restores the latest state of the database "stock", and starts the server with the printed command.
+func (n *node) startRestored() postgresql {
+	n.t.Helper()
+	restored := newPostgreSQL(n.t)
+	out, err := n.restore("stock", "--to", filepath.Join(restored.dir, "new/data"))
+	_, start, found := strings.Cut(out, "when it has recovered:\n")
+	if err != nil || !found {
+		n.t.Fatalf("%v: %s", err, out)
+	}
+	restored.operate(start)
+	return restored
+}
+
+// addTablespace creates a tablespace in the folder spaces, with a table of the same name that has 1000 rows.
+func (p postgresql) addTablespace(name string) {
+	p.t.Helper()
+	p.run("mkdir", "-p", "spaces/"+name)
+	p.sql("CREATE TABLESPACE " + name + " LOCATION '" + p.dir + "/spaces/" + name + "'")
+	p.sql("CREATE TABLE " + name + " TABLESPACE " + name + " AS SELECT generate_series(1, 1000) AS n")
+}
+
+// TestTablespaces restores tablespaces of the base backup and of the log beside the live server, which has their directories.
+func TestTablespaces(t *testing.T) {
 	t.Parallel()
 	live := createPostgreSQL(t)
-	live.run("sh", "-c", `mkdir extra && echo "data_directory = '$PWD/data'" >>data/postgresql.conf`)
+	live.run("sh", "-c", `echo "data_directory = '$PWD/data'" >live.conf && echo "include '$PWD/live.conf'" >>data/postgresql.conf`)
+	live.addTablespace("early")
+	live.addTablespace("dropped")
 	n := newBackupNode(t, "postgresql", live.dsn())
 	n.complete()
-
-	// The node misses the first tablespace, so its records reach the store.
-	create := "CREATE TABLESPACE extra LOCATION '" + live.dir + "/extra'"
-	fill := "CREATE TABLE stock.far WITH (autovacuum_enabled = off) TABLESPACE extra AS SELECT generate_series(1, 1000) AS n"
-	n.Signal(syscall.SIGSTOP)
-	for _, statement := range []string{create, fill, "ALTER TABLE stock.far SET TABLESPACE pg_default", "CHECKPOINT", "DROP TABLESPACE extra"} {
-		live.sql(statement)
-	}
-	n.Signal(syscall.SIGCONT)
+	live.addTablespace("late")
+	live.sql("INSERT INTO early SELECT * FROM dropped; DROP TABLE dropped")
+	live.sql("DROP TABLESPACE dropped")
 	n.complete()
-
-	live.sql(create)
-	n.failsWith("found the tablespace extra")
-	n.alarm("found the tablespace extra")
-	live.sql("ALTER TABLE stock.far SET TABLESPACE extra")
-	folders := func() string { // their times change with each file that is created or deleted
-		out, err := live.command("find", "extra", "-type", "d", "-printf", "%p %T@\n").Output()
+	live.run(postgresBin+"pg_ctl", "-D", "data", "-m", "fast", "stop")
+	files := func() string {
+		out, err := live.command("find", "spaces", "data", "-printf", "%p %T@\n").Output()
 		if err != nil {
 			t.Fatal(err)
 		}
 		return string(out)
 	}
-	before := folders()
+	before := files()
 
-	restored := newPostgreSQL(t)
-	out, err := n.restore("stock", "--to", filepath.Join(restored.dir, "new/data"))
-	_, start, found := strings.Cut(out, "when it has recovered:\n")
-	if err != nil || !found {
-		t.Fatalf("%v: %s", err, out)
+	restored := n.startRestored()
+	if got := restored.sql("UPDATE early SET n = 0; UPDATE late SET n = 0; CHECKPOINT; SELECT (SELECT count(*) FROM early), count(*) FROM late"); got != "2000|1000" {
+		t.Errorf("restored %s rows, want 2000|1000", got)
 	}
-	restored.operate(start)
-	if got := restored.sql("SELECT count(*) FROM stock.far"); got != "1000" {
-		t.Errorf("restored %s rows, want 1000", got)
-	}
-	if after := folders(); after != before {
-		t.Errorf("the restore changed the live tablespace from\n%s to\n%s", before, after)
+	if after := files(); after != before {
+		t.Errorf("the restore changed the files of the live server from\n%s to\n%s", before, after)
 	}
 }

@@ -85,6 +85,7 @@ type Replayed struct {
 // Restore describes the restore of a database.
 type Restore struct {
 	Base     io.Reader // the content of a BaseBackup
+	Size     int64     // of Base in bytes
 	Position string    // see BaseBackup.Position
 	// To is a new data directory. With database.Engine.RestoresToServer, it is the DSN file of an empty server.
 	To       string
@@ -111,21 +112,15 @@ type BaseBackup struct {
 	// the backup is complete.
 	Position string
 	End      uint64
-	end      func() (uint64, error) // nil if End is set
+	stop     func() // ends a copy without a program; cmd is nil then
 }
 
 // Read returns io.EOF only if the program has succeeded. Otherwise a truncated backup would look complete.
 func (b *BaseBackup) Read(p []byte) (int, error) {
 	n, err := b.Reader.Read(p)
-	if err == io.EOF {
+	if err == io.EOF && b.cmd != nil {
 		if waitErr := b.cmd.Wait(); waitErr != nil {
 			return n, fmt.Errorf("%s: %w: %s", filepath.Base(b.cmd.Path), waitErr, strings.TrimSpace(b.errors.String()))
-		}
-		if b.end != nil {
-			var endErr error
-			if b.End, endErr = b.end(); endErr != nil {
-				return n, endErr
-			}
 		}
 	}
 	return n, err
@@ -133,7 +128,9 @@ func (b *BaseBackup) Read(p []byte) (int, error) {
 
 // Close ends the program if it still runs.
 func (b *BaseBackup) Close() error {
-	if b.cmd.ProcessState == nil {
+	if b.cmd == nil {
+		b.stop()
+	} else if b.cmd.ProcessState == nil {
 		_ = b.cmd.Process.Kill()
 		_ = b.cmd.Wait()
 	}

@@ -110,11 +110,11 @@ func (s *stream) close() {
 func (s *stream) connectSQL(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replies)
 	defer cancel()
-	dsn, err := database.ParsePostgreSQL(s.DSN)
+	cfg, err := database.ParsePostgreSQL(s.DSN)
 	if err != nil {
 		return err
 	}
-	s.sql, err = pgconn.ConnectConfig(ctx, dsn.Config)
+	s.sql, err = pgconn.ConnectConfig(ctx, cfg)
 	return err
 }
 
@@ -122,11 +122,10 @@ func (s *stream) connect(ctx context.Context) error {
 	if err := s.connectSQL(ctx); err != nil {
 		return err
 	}
-	dsn, err := database.ParsePostgreSQL(s.DSN)
+	cfg, err := database.ParsePostgreSQL(s.DSN)
 	if err != nil {
 		return err
 	}
-	cfg := dsn.Config
 	cfg.RuntimeParams["application_name"], cfg.RuntimeParams["replication"] = s.slot, "true"
 	ctx, cancel := context.WithTimeout(ctx, replies)
 	defer cancel()
@@ -303,9 +302,6 @@ func (s *stream) store(ctx context.Context) error {
 			return err
 		}
 		s.mark, s.markAt = now, at
-	}
-	if err := s.checkTablespaces(ctx); err != nil { // after the mark, so that the log is not complete to a later time
-		return err
 	}
 	if len(s.data) > 0 {
 		if err := s.add(ctx); err != nil {

@@ -1,72 +1,173 @@
 package dblog
 
 import (
+	"archive/tar"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
+	"io"
 	"strings"
+	"time"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
+// settingsFile is added to each base backup, because Debian keeps the configuration outside of the data directory.
+const settingsFile = "pharos-settings.conf"
+
+// settingsQuery returns the lines of settingsFile. The server hides paths and secrets from the user for backups.
+const settingsQuery = `SELECT coalesce(string_agg(format(E'%s = \'%s\'\n', name, replace(replace(setting, E'\\', E'\\\\'), '''', '''''')), '' ORDER BY name), '')
+FROM pg_settings WHERE source IN ('configuration file', 'command line') AND setting <> '(disabled)'`
+
 // StartBaseBackup starts a base backup. The slot retains the log that it needs.
+//
+// It uses the replication protocol, because pg_basebackup can't write a server with tablespaces to a pipe.
 func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	s := &stream{postgreSQL: p}
-	defer s.close()
 	system, name, err := s.open(ctx)
 	if err == nil {
 		err = s.createSlot(ctx)
 	}
+	var settings string
+	if err == nil {
+		settings, err = s.value(ctx, settingsQuery)
+	}
 	if err != nil {
+		s.close()
 		return nil, err
 	}
-	cmd, err := baseBackupCommand(ctx, p.DSN)
-	if err != nil {
-		return nil, err
-	}
-	b := &BaseBackup{
-		cmd:      cmd,
-		Position: position(walStream(name, system.Timeline), uint64(system.XLogPos)&^(Segment-1)),
-		end:      func() (uint64, error) { return p.flushed(ctx) },
-	}
-	b.cmd.Stderr = &b.errors
-	if b.Reader, err = b.cmd.StdoutPipe(); err != nil {
-		return nil, err
-	}
-	if err := b.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("pg_basebackup: %w", err)
+	r, w := io.Pipe()
+	b := &BaseBackup{Reader: r, Position: position(walStream(name, system.Timeline), uint64(system.XLogPos)&^(Segment-1))}
+	ctx, cancel := context.WithCancel(ctx)
+	task, ctx := supervise.WithContext(ctx)
+	task.Go(func() (err error) {
+		defer s.close()
+		err = errors.New("internal error") // after a panic
+		defer func() { w.CloseWithError(err) }()
+		if b.End, err = copyBase(ctx, s.replication, settings, w); err != nil {
+			return fmt.Errorf("base backup: %w", err)
+		}
+		return nil
+	})
+	b.stop = func() {
+		cancel()
+		_ = r.Close()
+		_ = task.Wait() // Read has returned the error
 	}
 	return b, nil
 }
 
-// flushed returns the end of the log on the server.
-func (p *postgreSQL) flushed(ctx context.Context) (uint64, error) {
-	s := &stream{postgreSQL: p}
-	defer s.close()
-	if err := s.connectSQL(ctx); err != nil {
+// copyBase writes a base backup as one tar archive, with each tablespace in pg_tblspc/OID. It returns the position up to which
+// a restore needs the log.
+func copyBase(ctx context.Context, c *pgconn.PgConn, settings string, to io.Writer) (uint64, error) {
+	// With WAIT, an archive_command that fails would hold up the backup forever.
+	c.Frontend().Send(&pgproto3.Query{String: "BASE_BACKUP (LABEL 'pharos', CHECKPOINT 'fast', WAIT false)"})
+	if err := c.Frontend().Flush(); err != nil {
 		return 0, err
 	}
-	return s.position(ctx, "SELECT pg_current_wal_flush_lsn()")
+	from, w := &archives{ctx: ctx, conn: c}, tar.NewWriter(to)
+	for {
+		if _, err := io.Copy(io.Discard, from); err != nil { // the messages before the next archive
+			return 0, err
+		}
+		if from.done {
+			break
+		}
+		folder := ""
+		if from.next != "base.tar" {
+			folder = "pg_tblspc/" + strings.TrimSuffix(from.next, ".tar") + "/"
+		}
+		from.next = ""
+		if err := appendArchive(w, tar.NewReader(from), folder); err != nil {
+			return 0, err
+		}
+	}
+	end, err := pglogrepl.ParseLSN(from.lastValue)
+	if err != nil {
+		return 0, err
+	}
+	if err := w.WriteHeader(&tar.Header{Name: settingsFile, Mode: 0o600, Size: int64(len(settings)), Uname: "postgres", ModTime: time.Now()}); err != nil {
+		return 0, err
+	}
+	_, err = io.WriteString(w, settings)
+	return uint64(end), errors.Join(err, w.Close())
 }
 
-// baseBackupCommand returns pg_basebackup for a server. No password is an argument, because other users can read those.
-func baseBackupCommand(ctx context.Context, text string) (*exec.Cmd, error) {
-	dsn, err := database.ParsePostgreSQL(text)
-	if err != nil {
-		return nil, err
+// appendArchive copies the entries of an archive into a folder of another archive.
+func appendArchive(w *tar.Writer, r *tar.Reader, folder string) error {
+	buffer := make([]byte, 128<<10)
+	for first := true; ; first = false {
+		h, err := r.Next()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if h.Typeflag == tar.TypeSymlink { // to the live directory of a tablespace
+			continue
+		}
+		if first && folder != "" {
+			own := *h // with its owner
+			own.Name, own.Typeflag, own.Mode, own.Size = folder, tar.TypeDir, 0o700, 0
+			if err := w.WriteHeader(&own); err != nil {
+				return err
+			}
+		}
+		h.Name, h.Format = folder+h.Name, tar.FormatUnknown
+		if err := w.WriteHeader(h); err != nil {
+			return err
+		}
+		if _, err := io.CopyBuffer(w, r, buffer); err != nil {
+			return err
+		}
 	}
-	cmd := exec.CommandContext(ctx, "pg_basebackup", "--dbname", dsn.Public, "--format", "tar", "--wal-method", "none", "--pgdata", "-", "--checkpoint", "fast", "--no-password")
-	cmd.Env = append(os.Environ(), "PGPASSWORD="+dsn.Config.Password)
-	if dsn.KeyPassword != "" { // libpq has no variable for it
-		cmd.Env = append(cmd.Env, "PGSERVICEFILE=/dev/stdin", "PGSERVICE=pharos")
-		cmd.Stdin = strings.NewReader("[pharos]\nsslpassword=" + dsn.KeyPassword + "\n")
+}
+
+// archives reads the reply to BASE_BACKUP: see "Streaming Replication Protocol" in the manual of PostgreSQL.
+type archives struct {
+	ctx       context.Context
+	conn      *pgconn.PgConn
+	data      []byte // received, but not read
+	next      string // the name of the next archive; Read returns io.EOF until it is reset
+	lastValue string // the first column of the last row; finally, the end of the backup in the log
+	done      bool   // the server has completed the backup
+}
+
+func (a *archives) Read(p []byte) (int, error) {
+	for len(a.data) == 0 {
+		if a.done || a.next != "" {
+			return 0, io.EOF
+		}
+		m, err := a.conn.ReceiveMessage(a.ctx)
+		if err != nil {
+			return 0, err
+		}
+		switch m := m.(type) {
+		case *pgproto3.ErrorResponse:
+			return 0, pgconn.ErrorResponseToPgError(m)
+		case *pgproto3.ReadyForQuery:
+			a.done = true
+		case *pgproto3.DataRow:
+			if len(m.Values) > 0 {
+				a.lastValue = string(m.Values[0])
+			}
+		case *pgproto3.CopyData:
+			if data, is := bytes.CutPrefix(m.Data, []byte("d")); is {
+				a.data = data
+			} else if names, is := bytes.CutPrefix(m.Data, []byte("n")); is {
+				a.next, _, _ = strings.Cut(string(names), "\x00")
+			}
+		}
 	}
-	return cmd, nil
+	n := copy(p, a.data)
+	a.data = a.data[n:]
+	return n, nil
 }
 
 // createSlot creates the slot if there is none, or if the server has invalidated it because of max_slot_wal_keep_size.

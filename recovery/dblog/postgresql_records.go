@@ -16,6 +16,8 @@ type scanner struct {
 	missing int     // bytes of it on later pages
 	start   uint64  // its position
 	patches []patch // see withoutLocation
+
+	each func(record []byte) // receives the beginning of each record; may be nil
 }
 
 const (
@@ -73,6 +75,9 @@ func (s *scanner) page(p []byte, found func(end uint64, t time.Time)) {
 		at, s.missing = (at+n+7)&^7, s.missing-n
 		if s.missing == 0 {
 			s.relocate(header)
+			if s.each != nil {
+				s.each(s.record)
+			}
 			if t, is := commitTime(s.record); is {
 				found(s.next+uint64(at), t)
 			}
@@ -97,6 +102,17 @@ func commitTime(r []byte) (time.Time, bool) {
 	}
 	micro := int64(binary.LittleEndian.Uint64(data))
 	return time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).Add(time.Duration(micro) * time.Microsecond), true
+}
+
+// Resource managers, which own the kinds of records.
+const xlogManager, originManager = 0, 19
+
+// dataOf returns the main data of a record of one kind, or nil for all other records.
+func dataOf(r []byte, manager, operation byte) []byte {
+	if len(r) < recordHeader || r[17] != manager || r[16]&0xF0 != operation {
+		return nil
+	}
+	return mainData(r)
 }
 
 // mainData returns the data after the headers of a record, or nil if the record refers to blocks.

@@ -4,12 +4,14 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"os/user"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -20,61 +22,51 @@ import (
 	"github.com/jackc/pglogrepl"
 )
 
-// Restore creates a data directory from the output of pg_basebackup and the log. When the server starts, it recovers all
-// transactions that were committed until r.At.
+// Restore creates a data directory from a base backup and the log. When the server starts, it recovers all transactions that
+// were committed until r.At.
 func (p *postgreSQL) Restore(ctx context.Context, r Restore) (done Replayed, err error) {
-	root, err := newDataDirectory(r.To)
+	if err := p.Log.checkStart(ctx, r.Position); err != nil {
+		return done, err
+	}
+	dir, err := newDataDirectory(r.To, r.Size)
 	if err != nil {
 		return done, err
 	}
-	defer func() { _ = root.Close() }()
-	if err := extract(ctx, r.Base, root); err != nil {
+	defer dir.close()
+	if err := extract(ctx, r.Base, dir.Root); err != nil {
 		return done, fmt.Errorf("base backup: %w", err)
 	}
-	info, err := root.Stat("backup_label")
+	info, err := dir.Stat("backup_label")
 	if err != nil {
 		return done, err
 	}
 	owner := info.Sys().(*syscall.Stat_t)
-	w := &segments{root: root, uid: int(owner.Uid), gid: int(owner.Gid), at: r.At, progress: r.Progress}
+	w := &segments{root: dir.Root, uid: int(owner.Uid), gid: int(owner.Gid), at: r.At, progress: r.Progress}
+	if w.needs, err = baseRequirements(dir.Root); err != nil {
+		return done, fmt.Errorf("base backup: %w", err)
+	}
 	if err := w.restore(ctx, p.Log, r.Position); err != nil {
 		return done, fmt.Errorf("WAL: %w", err)
 	}
-	if err := errors.Join(removePaths(root), w.configure()); err != nil {
+	if err := w.configure(); err != nil {
 		return done, err
 	}
-	w.done.Start, err = startCommand(r.To)
-	return w.done, err
+	if w.done.Start, err = startCommand(r.To); err != nil {
+		return done, err
+	}
+	return w.done, dir.finish()
 }
 
-// newDataDirectory creates and opens a directory, which must be empty if it exists.
-func newDataDirectory(dir string) (*os.Root, error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil { // the server's user must be able to enter the folders above
-		return nil, err
-	}
-	if list, err := os.ReadDir(dir); err != nil || len(list) > 0 {
-		return nil, errors.Join(err, fmt.Errorf("%s is not empty: a database needs a directory of its own", dir))
-	}
-	if err := os.Chmod(dir, 0o700); err != nil { // the server refuses to start if others can read it
-		return nil, err
-	}
-	return os.OpenRoot(dir)
-}
+var errNoLog = errors.New("the log that was written during the base backup is missing, so the server could not start: " +
+	"try another base backup with --base, or another store with --from")
 
-var pathSetting = regexp.MustCompile(`(?im)^[ \t]*(data_directory|external_pid_file|log_directory)\b`)
-
-// removePaths disables the settings with which the restored server would write to the files of the live server.
-func removePaths(root *os.Root) error {
-	for _, name := range []string{"postgresql.conf", "postgresql.auto.conf"} {
-		text, err := root.ReadFile(name)
-		if err == nil {
-			err = root.WriteFile(name, pathSetting.ReplaceAll(text, []byte("# disabled by the restore: $1")), 0o600)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
+// checkStart returns an error unless the log at the beginning of a base backup can be read.
+func (l Log) checkStart(ctx context.Context, from string) error {
+	stored, err := l.Covers(ctx, from, 0)
+	if err == nil && !stored {
+		return errNoLog
 	}
-	return nil
+	return err
 }
 
 func extract(ctx context.Context, base io.Reader, root *os.Root) error {
@@ -89,6 +81,9 @@ func extract(ctx context.Context, base io.Reader, root *os.Root) error {
 		if err != nil {
 			return err
 		}
+		if path.Clean(h.Name) == controlFile {
+			h.Name = unfinished
+		}
 		mode := fs.FileMode(h.Mode) & fs.ModePerm
 		switch h.Typeflag {
 		case tar.TypeDir:
@@ -96,7 +91,7 @@ func extract(ctx context.Context, base io.Reader, root *os.Root) error {
 		case tar.TypeReg:
 			err = write(root, h.Name, mode, r)
 		default:
-			err = errors.New("expected files and folders: additional tablespaces are not supported")
+			err = errors.New("expected a file or a folder")
 		}
 		if err == nil {
 			uid, gid := owner(h)
@@ -148,6 +143,11 @@ type segments struct {
 	done     Replayed
 	scanner  scanner
 	patches  []patch // of all timelines until now
+	needs    requirements
+
+	start      uint64 // of the base backup
+	first      int32  // its timeline
+	consistent bool   // the log has the end of the base backup
 }
 
 // restore writes the log from the start of the backup to its end, or to the first commit after the time to restore.
@@ -180,7 +180,7 @@ func (s *segments) restore(ctx context.Context, log Log, from string) error {
 	if err != nil {
 		return err
 	}
-	s.next = uint64(start)
+	s.next, s.start, s.first = uint64(start), uint64(start), int32(timeline)
 	for _, b := range line {
 		if err := s.branch(ctx, log, system, b); err != nil {
 			return err
@@ -191,6 +191,12 @@ func (s *segments) restore(ctx context.Context, log Log, from string) error {
 		if s.later || s.next < b.end {
 			break
 		}
+	}
+	if !s.consistent && s.later {
+		return errors.New("the base backup ended after that time, by the clock of the server: name an earlier base backup with --base")
+	}
+	if !s.consistent {
+		return errNoLog
 	}
 	s.done.End.Position, s.done.Reached = position(walStream(system, s.timeline), s.next), s.later
 	if s.at.IsZero() || s.gap {
@@ -226,7 +232,7 @@ func (s *segments) lookBeyond(ctx context.Context, log Log, system string, all [
 // branch writes the log of a timeline. The segment in which the timeline begins also has the end of the former timeline.
 func (s *segments) branch(ctx context.Context, log Log, system string, b branch) error {
 	s.timeline, s.next = b.timeline, s.next&^(Segment-1)
-	s.scanner = scanner{next: s.next}
+	s.scanner = scanner{next: s.next, each: s.note}
 	found := func(_ uint64, t time.Time) {
 		s.done.End.Time, s.later = t, s.later || !s.at.IsZero() && t.After(s.at)
 	}
@@ -249,6 +255,15 @@ func (s *segments) branch(ctx context.Context, log Log, system string, b branch)
 	}
 	s.scanner.finish(found)
 	return nil
+}
+
+// note looks for the end of the base backup and for required settings in a record.
+func (s *segments) note(record []byte) {
+	const backupEnd = 0x50
+	if data := dataOf(record, xlogManager, backupEnd); len(data) >= 8 && binary.LittleEndian.Uint64(data) == s.start {
+		s.consistent = !s.later
+	}
+	s.needs.addRecord(record)
 }
 
 // segmentName returns the file of the current timeline with a position.
@@ -283,62 +298,6 @@ func (s *segments) writeHistories(all []history) error {
 	for i := int32(2); i <= last; i++ {
 		name := fmt.Sprintf("pg_wal/%08X.history", i)
 		if err := errors.Join(s.root.WriteFile(name, texts[i], 0o600), s.root.Chown(name, s.uid, s.gid)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// recoverySettings end with those that the server removes when it has recovered. Otherwise its replicas would have them
-// too, and be promoted at once. Without its standbys, the first commit would wait forever. With hot_standby, the server
-// does not start if the former server had a larger max_connections.
-const recoverySettings = `
-# Written by pharos replication restore.
-synchronous_standby_names = ''
-primary_conninfo = ''
-primary_slot_name = ''
-archive_mode = off
-restore_command = 'false' # until recovered (all WAL is in pg_wal)
-recovery_target_action = 'promote' # until recovered
-recovery_target_timeline = '%d' # until recovered
-recovery_target_time = '%s' # until recovered
-hot_standby = off # until recovered
-allow_in_place_tablespaces = on # until recovered
-recovery_end_command = 'sed -i "/# until recovered/d" postgresql.auto.conf' # until recovered
-`
-
-// configure makes the server recover at its next start.
-func (s *segments) configure() error {
-	target := "" // also in place of that of an earlier restore
-	if s.later { // otherwise the server waits for a transaction after that time, and fails
-		target = s.at.UTC().Format("2006-01-02 15:04:05.999999-07")
-	}
-	text := fmt.Sprintf(recoverySettings, s.timeline, target)
-	// Debian keeps the configuration in /etc, outside of the data directory.
-	files := map[string]string{
-		"recovery.signal": "",
-		"postgresql.conf": "# See postgresql.auto.conf.\n",
-		"pg_hba.conf":     "local all all peer\n",
-		"pg_ident.conf":   "",
-	}
-	for name, content := range files {
-		if _, err := s.root.Stat(name); err == nil {
-			continue
-		}
-		if err := s.root.WriteFile(name, []byte(content), 0o600); err != nil {
-			return err
-		}
-	}
-	f, err := s.root.OpenFile("postgresql.auto.conf", os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text)
-	if err := errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	for _, name := range []string{".", "recovery.signal", "postgresql.conf", "pg_hba.conf", "pg_ident.conf", "postgresql.auto.conf"} {
-		if err := s.root.Chown(name, s.uid, s.gid); err != nil {
 			return err
 		}
 	}

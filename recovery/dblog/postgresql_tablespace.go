@@ -25,10 +25,7 @@ func withoutLocation(record []byte) []byte {
 		create      = 0x00
 		oidSize     = 4
 	)
-	if len(record) < recordHeader || record[17] != tablespaces || record[16]&0xF0 != create {
-		return nil
-	}
-	location := mainData(record)
+	location := dataOf(record, tablespaces, create)
 	if len(location) <= oidSize || binary.LittleEndian.Uint32(record[checksumAt:]) != checksum(record) {
 		return nil // it is incomplete, so the server does not replay it
 	}
