@@ -106,8 +106,9 @@ func Create(ctx context.Context, o Options) (*Repository, error) {
 	}
 	s := &storage{store: o.Store, prefix: o.Prefix}
 	// It takes half of the time of kopia's default, and a random key needs no expensive derivation.
-	derivation := &repo.NewRepositoryOptions{FormatBlockKeyDerivationAlgorithm: "pbkdf2-sha256-600000"}
-	if err := repo.Initialize(ctx, s, derivation, o.Key.password()); err != nil {
+	format := &repo.NewRepositoryOptions{FormatBlockKeyDerivationAlgorithm: "pbkdf2-sha256-600000"}
+	format.BlockFormat.Hash = "BLAKE2B-256-128" // see Repository.hash
+	if err := repo.Initialize(ctx, s, format, o.Key.password()); err != nil {
 		return nil, fmt.Errorf("%s: make a repository: %w", s.DisplayName(), err)
 	}
 	return Open(ctx, o)
@@ -241,27 +242,24 @@ type Progress interface {
 
 // Backup makes a recovery point. Unless all is true, it skips files whose size and times have not changed.
 func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress Progress) (Point, error) {
-	if _, err := r.Points(ctx); err != nil { // the repository may be that of another dataset
+	points, err := r.Points(ctx) // the repository may be that of another dataset
+	if err != nil {
 		return Point{}, err
+	}
+	var before file
+	if len(points) > 0 && !all {
+		before = points[0].top()
 	}
 	sent := r.storage.sent.Load()
 	var p Point
-	err := r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
+	err = r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		start := r.date()
-		before, err := snapshot.FindPreviousManifests(ctx, w, source, &start)
+		files := &reading{Repository: r, from: from, writer: w, progress: progress}
+		top, err := files.store(ctx, before)
 		if err != nil {
 			return err
 		}
-		files := &reading{Progress: progress}
-		if len(before) > 0 {
-			// It is compared with the times of files, and the system's clock may be behind the dates.
-			files.latest = before[0].StartTime.ToTime().Add(min(time.Since(start.ToTime()), 0))
-		}
-		m, err := files.upload(ctx, w, from, all, before)
-		if err != nil {
-			return err
-		}
-		m.StartTime, m.EndTime = start, max(start, r.date())
+		m := &snapshot.Manifest{Source: source, StartTime: start, EndTime: max(start, r.date()), RootEntry: new(newEntry(top).DirEntry)}
 		if !from.Time.IsZero() {
 			m.StartTime = min(start, fs.UTCTimestampFromTime(from.Time))
 		}
@@ -272,7 +270,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		if err := errors.Join(w.Flush(ctx), r.storage.store.Sync(ctx)); err != nil {
 			return err
 		}
-		m.Pins = []string{identity} // kopia deletes others by its own rules, even during a backup
+		m.Pins = []string{identity} // kopia's own program deletes others by its rules
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
 		p.describe()
 		if from.finish != nil {

@@ -1,29 +1,28 @@
 package recovery
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
 	"github.com/kopia/kopia/repo/content"
 	"github.com/kopia/kopia/repo/object"
 	"github.com/kopia/kopia/snapshot"
+	"golang.org/x/crypto/blake2b"
 
 	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/store"
 )
 
 // ErrDamaged is the error of data that is missing at the target or has changed there.
@@ -37,29 +36,28 @@ func damaged(err error) error {
 	return fmt.Errorf("%w: %w", ErrDamaged, err)
 }
 
-// file is a file, folder or symbolic link of a recovery point.
-type file struct {
-	path        string // relative to the source, which has the path "."
-	mode        os.FileMode
-	size        int64
-	modified    time.Time
-	user, group int
-	link        string // target of a symbolic link
-	id          object.ID
+// receiver receives the files of a recovery point, one after the other.
+type receiver interface {
+	// enter is called for a folder before its files, and reports whether they are wanted.
+	enter(folder file) bool
+	// start is called for all other files. It returns nil if the content is not wanted.
+	start(f file, blocks []block) sink
+	// lose is called instead of the others if the list of a folder or of the blocks of a file is damaged.
+	lose(f file)
 }
 
-// receiver receives the files of a recovery point. Only start is not called concurrently.
-type receiver interface {
-	// start is called for a folder before its files. It reports whether the content of a file or link is wanted.
-	start(f file) (wanted bool, err error)
-	write(f file, offset int64, data []byte) error
-	finish(f file, damaged bool) error
+// sink receives the blocks of a file, concurrently and in any order. Then either finish or discard is called.
+type sink interface {
+	write(offset int64, data []byte)
+	finish(damaged bool)
+	discard()
 }
 
 // pointReader passes a recovery point to a receiver.
 type pointReader struct {
 	*Repository
 	out     receiver
+	prefix  string      // path of the wanted file or folder
 	files   []*openFile // whose blocks wait
 	waiting []block
 
@@ -69,18 +67,24 @@ type pointReader struct {
 
 // openFile is a file of which some blocks are not read yet.
 type openFile struct {
-	file
+	sink
 	left    atomic.Int64 // blocks
 	damaged atomic.Bool
 }
 
-// readPoint passes a recovery point to a receiver, and returns the damaged objects.
-func (r *Repository) readPoint(ctx context.Context, p Point, out receiver) (lost []object.ID, err error) {
-	reader := &pointReader{Repository: r, out: out}
-	if err = reader.walk(ctx, ".", p.manifest.RootEntry); err == nil {
+// readPoint passes a file or folder of a recovery point to a receiver, after the folders that lead to it. It returns the
+// damaged objects.
+func (r *Repository) readPoint(ctx context.Context, p Point, prefix string, out receiver) (lost []object.ID, err error) {
+	reader := &pointReader{Repository: r, out: out, prefix: prefix}
+	if err = reader.walk(ctx, p.top()); err == nil {
 		err = reader.flush(ctx)
 	}
 	if err != nil {
+		for _, f := range reader.files {
+			if f.left.Load() > 0 {
+				f.discard()
+			}
+		}
 		err = fmt.Errorf("%s: %w", p.name(), err)
 	}
 	return reader.lost, err
@@ -93,69 +97,57 @@ func (r *pointReader) lose(id object.ID) {
 	r.lost = append(r.lost, id)
 }
 
-func (r *pointReader) walk(ctx context.Context, path string, e *snapshot.DirEntry) error {
-	f := file{
-		path: path, mode: os.FileMode(e.Permissions), size: e.FileSize, modified: e.ModTime.ToTime(),
-		user: int(e.UserID), group: int(e.GroupID), id: e.ObjectID,
-	}
-	var err error
-	switch e.Type {
-	case snapshot.EntryTypeDirectory:
-		f.mode |= os.ModeDir
+func (r *pointReader) walk(ctx context.Context, f file) (err error) {
+	switch {
+	case ctx.Err() != nil || !within(f.path, r.prefix) && !within(r.prefix, f.path):
+		return ctx.Err()
+	case f.mode.IsDir():
 		err = r.walkFolder(ctx, f)
-	case snapshot.EntryTypeSymlink:
-		f.mode |= os.ModeSymlink
-		var to []byte
-		if to, err = r.content(ctx, f.id); err == nil {
-			f.link = string(to)
-			err = r.pass(ctx, f)
-		}
 	default:
 		err = r.pass(ctx, f)
 	}
 	if errors.Is(err, ErrDamaged) {
 		r.lose(f.id)
-		return r.out.finish(f, true)
+		r.out.lose(f)
+		return nil
 	}
 	return err
 }
 
-func (r *pointReader) walkFolder(ctx context.Context, f file) error {
-	if _, err := r.out.start(f); err != nil {
+func (r *pointReader) walkFolder(ctx context.Context, folder file) error {
+	files, err := r.list(ctx, &folder)
+	if err != nil || !r.out.enter(folder) {
 		return err
 	}
-	list, err := r.list(ctx, f.id)
-	if err != nil {
-		return err
-	}
-	for _, child := range list {
-		if err := r.walk(ctx, filepath.Join(f.path, child.Name), child); err != nil {
+	for _, f := range files {
+		if err := r.walk(ctx, f); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// pass starts a file or link, whose blocks are read later together with those of others.
+// pass starts a file, whose blocks are read later together with those of others.
 func (r *pointReader) pass(ctx context.Context, f file) error {
-	const most = 1 << 18 // blocks in memory
-	if wanted, err := r.out.start(f); !wanted || err != nil {
-		return err
-	}
+	const mostBlocks, mostFiles = 1 << 18, 1 << 16 // in memory
 	blocks, err := r.blocks(ctx, f)
 	if err != nil {
 		return err
 	}
+	open := &openFile{sink: r.out.start(f, blocks)}
+	if open.sink == nil {
+		return nil
+	}
 	if len(blocks) == 0 {
-		return r.out.finish(f, false)
+		open.finish(false)
+		return nil
 	}
 	for i := range blocks {
 		blocks[i].file = len(r.files)
 	}
-	open := &openFile{file: f}
 	open.left.Store(int64(len(blocks)))
 	r.files, r.waiting = append(r.files, open), append(r.waiting, blocks...)
-	if len(r.waiting) > most {
+	if len(r.waiting) > mostBlocks || len(r.files) > mostFiles {
 		return r.flush(ctx)
 	}
 	return nil
@@ -163,35 +155,30 @@ func (r *pointReader) pass(ctx context.Context, f file) error {
 
 // flush reads the blocks that wait.
 func (r *pointReader) flush(ctx context.Context) error {
-	err := r.read(ctx, r.waiting, func(b block, data []byte, damage error) error {
+	err := r.read(ctx, r.waiting, func(b block, data []byte, damage error) {
 		f := r.files[b.file]
 		if damage != nil {
 			f.damaged.Store(true)
 			r.lose(b.id)
-		} else if err := r.out.write(f.file, b.offset, data); err != nil {
-			return err
+		} else {
+			f.write(b.offset, data)
 		}
-		if f.left.Add(-1) > 0 {
-			return nil
+		if f.left.Add(-1) == 0 {
+			f.finish(f.damaged.Load())
 		}
-		return r.out.finish(f.file, f.damaged.Load())
 	})
-	r.files, r.waiting = nil, nil
-	return err
-}
-
-// list returns the files of a folder.
-func (r *Repository) list(ctx context.Context, folder object.ID) ([]*snapshot.DirEntry, error) {
-	text, err := r.content(ctx, folder)
-	var list snapshot.DirManifest
 	if err == nil {
-		err = damaged(json.Unmarshal(text, &list))
+		r.files, r.waiting = nil, nil
 	}
-	return list.Entries, err
+	return err
 }
 
 // content reads a whole object: a block, the list of a folder or the target of a symbolic link.
 func (r *Repository) content(ctx context.Context, id object.ID) ([]byte, error) {
+	if one, compressed, is := id.ContentID(); is && !compressed { // without a copy
+		data, err := r.kopia.ContentReader().GetContent(ctx, one)
+		return data, damaged(err)
+	}
 	o, err := r.kopia.OpenObject(ctx, id)
 	if err != nil {
 		return nil, damaged(err)
@@ -243,7 +230,7 @@ func (r *Repository) blocks(ctx context.Context, f file) ([]block, error) {
 
 // read calls use with the data of each block, or with ErrDamaged, concurrently and in any order. It reads a pack with one
 // request, because a request for each block makes a restore many times slower.
-func (r *Repository) read(ctx context.Context, all []block, use func(block, []byte, error) error) error {
+func (r *Repository) read(ctx context.Context, all []block, use func(block, []byte, error)) error {
 	const (
 		parallel = 8
 		gap      = 1 << 20 // bytes between two blocks that are read too
@@ -264,30 +251,75 @@ func (r *Repository) read(ctx context.Context, all []block, use func(block, []by
 	return cmp.Or(pool.Wait(), ctx.Err())
 }
 
-// readTogether reads blocks that are close to each other in a pack, up to end.
-func (r *Repository) readTogether(ctx context.Context, blocks []block, end int64, use func(block, []byte, error) error) error {
+// readTogether reads blocks that are close to each other in a pack, up to end. It holds only one of them in memory.
+func (r *Repository) readTogether(ctx context.Context, blocks []block, end int64, use func(block, []byte, error)) error {
 	first := blocks[0]
-	data := buffer{bytes.NewBuffer(make([]byte, 0, end-first.from))}
-	err := damaged(r.storage.GetBlob(ctx, first.pack, first.from, end-first.from, data))
-	if err != nil && !errors.Is(err, ErrDamaged) {
+	part := &section{pack: first.pack, offset: first.from}
+	body, err := r.storage.open(ctx, first.pack, store.Range{Offset: first.from, Length: end - first.from})
+	if err = damaged(translate(err)); err == nil {
+		defer func() { _ = body.Close() }()
+		part.rest = bufio.NewReaderSize(body, 32<<10)
+	} else if !errors.Is(err, ErrDamaged) {
 		return err
 	}
-	if err == nil { // otherwise each block is read on its own
-		ctx = context.WithValue(ctx, sectionKey{}, &section{first.pack, first.from, data.Bytes()})
-	}
+	ctx = context.WithValue(ctx, sectionKey{}, part)
 	var content []byte
 	for i, b := range blocks {
 		if i == 0 || b.id != blocks[i-1].id { // equal blocks are stored once
+			part.advance(b.from, b.to)
 			content, err = r.content(ctx, b.id)
 		}
-		if err != nil && !errors.Is(err, ErrDamaged) {
-			return err
+		if ctx.Err() != nil || err != nil && !errors.Is(err, ErrDamaged) {
+			return cmp.Or(ctx.Err(), err)
 		}
-		if err := use(b, content, err); err != nil {
-			return err
-		}
+		use(b, content, err)
 	}
 	return nil
+}
+
+// hash returns the ID that a block with this data has, by the algorithm that Create chooses.
+func (r *Repository) hash(data []byte) object.ID {
+	h, err := blake2b.New256(r.kopia.ContentReader().ContentFormat().GetHmacSecret())
+	if err != nil {
+		return object.EmptyID // no block has it
+	}
+	h.Write(data)
+	id, _ := content.IDFromHash("", h.Sum(nil)[:16])
+	return object.DirectObjectID(id)
+}
+
+// holds reports whether a file consists of these blocks. It needs no request to the store.
+func (r *Repository) holds(h handle, blocks []block) bool {
+	if len(blocks) == 0 {
+		return true
+	}
+	f, err := h.reader()
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }()
+	var data []byte
+	for _, b := range blocks {
+		data = slices.Grow(data[:0], int(b.size))[:b.size]
+		if _, err := io.ReadFull(f, data); err != nil || r.hash(data) != b.id {
+			return false
+		}
+	}
+	return true
+}
+
+// withoutHoles returns the bytes that blocks need on a disk.
+func (r *Repository) withoutHoles(blocks []block) (size int64) {
+	var hole object.ID
+	if len(blocks) > 1 {
+		hole = r.hash(make([]byte, blockSize))
+	}
+	for _, b := range blocks {
+		if b.id != hole {
+			size += b.size
+		}
+	}
+	return size
 }
 
 // buffer implements blob.OutputBuffer.
@@ -323,7 +355,7 @@ func (r *Repository) Verify(ctx context.Context, p Point, progress Progress) err
 	}
 	defer fresh.Close()
 	v := &verification{progress: progress}
-	lost, err := fresh.readPoint(ctx, p, v)
+	lost, err := fresh.readPoint(ctx, p, ".", v)
 	if err != nil {
 		return err
 	}
@@ -344,21 +376,32 @@ type verification struct {
 	damaged  []string
 }
 
-func (v *verification) start(f file) (bool, error) { return true, nil }
+func (v *verification) enter(file) bool { return true }
 
-func (v *verification) write(_ file, _ int64, data []byte) error {
-	v.progress.Done(0, int64(len(data)))
-	return nil
+func (v *verification) start(f file, _ []block) sink {
+	if !f.mode.IsRegular() {
+		return nil
+	}
+	return verifiedFile{v, f.path}
 }
 
-func (v *verification) finish(f file, damaged bool) error {
-	v.progress.Done(1, 0)
+func (v *verification) lose(f file) { verifiedFile{v, f.path}.finish(true) }
+
+type verifiedFile struct {
+	*verification
+	path string
+}
+
+func (f verifiedFile) write(_ int64, data []byte) { f.progress.Done(0, int64(len(data))) }
+func (f verifiedFile) discard()                   {}
+
+func (f verifiedFile) finish(damaged bool) {
+	f.progress.Done(1, 0)
 	if damaged {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		v.damaged = append(v.damaged, f.path)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.damaged = append(f.damaged, f.path)
 	}
-	return nil
 }
 
 // CopyFile writes a file at the top of a recovery point to out, in its order. It reads ahead.
@@ -368,15 +411,11 @@ func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.
 			err = fmt.Errorf("%s: %s: %w", p.name(), name, err)
 		}
 	}()
-	list, err := r.list(ctx, p.manifest.RootEntry.ObjectID)
+	f, err := r.find(ctx, p, name)
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(list, func(e *snapshot.DirEntry) bool { return e.Name == name })
-	if i < 0 {
-		return os.ErrNotExist
-	}
-	blocks, err := r.blocks(ctx, file{id: list[i].ObjectID, size: list[i].FileSize})
+	blocks, err := r.blocks(ctx, f)
 	if err != nil {
 		return err
 	}

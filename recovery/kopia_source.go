@@ -1,246 +1,297 @@
 package recovery
 
 import (
-	"cmp"
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
+	"io"
+	"io/fs"
+	"path"
 	"path/filepath"
+	"runtime"
 	"slices"
+	"strings"
 	"sync"
-	"sync/atomic"
-	"syscall"
 	"time"
 
-	"github.com/kopia/kopia/fs"
-	"github.com/kopia/kopia/fs/virtualfs"
 	"github.com/kopia/kopia/repo"
-	"github.com/kopia/kopia/snapshot"
-	"github.com/kopia/kopia/snapshot/policy"
-	"github.com/kopia/kopia/snapshot/upload"
+	"github.com/kopia/kopia/repo/object"
+	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
-// reading is a run through the source. kopia reads it through the methods of directory, link and file, because its own
-// types skip block devices and files with certain names.
-type reading struct {
-	upload.NullUploadProgress
-	Progress
-	latest time.Time // start of the latest recovery point
-	cancel func()
+// blockSize is that of the parts of a file. It is fixed, because a change inside of an image does not move the data behind it.
+const blockSize = 128 << 10
 
-	mu      sync.Mutex // guards the fields below
-	err     error      // the first error
+// Formats of stored objects.
+var (
+	fileFormat    = object.WriterOptions{Splitter: "FIXED-128K", Compressor: compressor, MetadataCompressor: compressor}
+	outputFormat  = object.WriterOptions{Compressor: compressor, MetadataCompressor: compressor}
+	listingFormat = object.WriterOptions{Prefix: "k", Compressor: compressor, MetadataCompressor: compressor}
+)
+
+const compressor = "zstd-fastest"
+
+// reading is a run through the source. It replaces kopia's uploader, which has no room for more attributes (ADR 39).
+type reading struct {
+	*Repository
+	from     Source
+	writer   repo.RepositoryWriter
+	progress Progress
+	pool     *supervise.Group
+	volume   uint64 // of the source
+
+	mu      sync.Mutex // guards changed
 	changed []string   // files that changed while they were read, see note
 }
 
-// upload stores the source, but does not save the recovery point yet.
-func (r *reading) upload(ctx context.Context, w repo.RepositoryWriter, from Source, all bool, before []*snapshot.Manifest) (*snapshot.Manifest, error) {
-	rules := *policy.DefaultPolicy
-	if from.output == nil { // a change inside of an image does not move the blocks behind it
-		rules.SplitterPolicy.Algorithm = "FIXED-128K"
+// store stores the source and returns its top folder. Files that have not changed since the top folder before are not read.
+func (r *reading) store(ctx context.Context, before file) (top file, err error) {
+	// A single file gets a folder, so that all recovery points have the same shape.
+	around := file{path: ".", attributes: attributes{mode: fs.ModeDir | 0o755, modified: time.Now()}}
+	if r.from.output != nil {
+		defer func() { _ = r.from.output.Close() }()
+		f := file{path: r.from.path, attributes: attributes{mode: 0o600, modified: around.modified}}
+		if f.id, f.size, err = r.put(ctx, outputFormat, r.counted(r.from.output)); err != nil {
+			return top, fmt.Errorf("%s: %w", f.path, err)
+		}
+		r.progress.Done(1, 0)
+		return r.putFolder(ctx, around, []file{f})
 	}
-	rules.CompressionPolicy.CompressorName = "zstd-fastest"
-	u := upload.NewUploader(w)
-	u.Progress, u.DisableIgnoreRules = r, true
-	u.CheckpointInterval = 15 * time.Minute // an interrupted backup continues there
-	if all {
-		u.ForceHashPercentage = 100
+	h, err := openHandle(r.from.path)
+	if err != nil {
+		return top, err
 	}
-	r.cancel = u.Cancel
-	defer context.AfterFunc(ctx, u.Cancel)()
-	m, err := u.Upload(ctx, r.root(from), policy.BuildTree(nil, &rules), source, before...)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if err = cmp.Or(ctx.Err(), r.err, err); err == nil && m.IncompleteReason != "" {
-		err = errors.New(m.IncompleteReason)
+	defer h.close()
+	if top, err = h.describe(); err != nil {
+		return top, fmt.Errorf("%s: %w", r.from.path, cause(err))
 	}
-	return m, err
+	if top.path, r.volume = ".", top.inode.Volume; top.mode.IsDir() {
+		return r.tree(ctx, h, top, before)
+	}
+	r.progress.Found(1, r.from.size)
+	top.path = filepath.Base(r.from.path)
+	if !top.mode.IsRegular() { // the times of a block device say nothing about its content
+		top.mode, top.size, top.device, top.inode = top.mode&^fs.ModeType, r.from.size, 0, inode{}
+	}
+	before, _ = search(r.former(ctx, before), top.path)
+	if top, err = r.file(ctx, h, top, before); err != nil {
+		return top, fmt.Errorf("%s: %w", r.from.path, cause(err))
+	}
+	return r.putFolder(ctx, around, []file{top})
 }
 
-// Enabled makes kopia estimate the size of the source.
-func (r *reading) Enabled() bool { return true }
-
-// EstimationParameters implements upload.Progress.
-func (r *reading) EstimationParameters() upload.EstimationParameters {
-	return upload.EstimationParameters{Type: upload.EstimationTypeClassic}
+// tree stores a source that is a folder.
+func (r *reading) tree(ctx context.Context, h handle, top, before file) (file, error) {
+	r.pool, ctx = supervise.WithContext(ctx)
+	r.pool.SetLimit(min(runtime.NumCPU()+2, 8)) // each can hold a pack of 20 MB while the store is slow
+	r.pool.Go(func() (err error) {
+		top, err = r.folder(ctx, h, top, before)
+		return err
+	})
+	if before.total != nil {
+		r.progress.Found(before.contents())
+	} else {
+		r.estimate(ctx)
+	}
+	err := r.pool.Wait()
+	return top, err
 }
 
-// EstimatedDataSize implements upload.Progress.
-func (r *reading) EstimatedDataSize(files, bytes int64) { r.Found(files, bytes) }
-
-// HashedBytes implements upload.Progress.
-func (r *reading) HashedBytes(n int64) { r.Done(0, n) }
-
-// CachedFile implements upload.Progress.
-func (r *reading) CachedFile(_ string, size int64) { r.Done(0, size) }
-
-// FinishedFile implements upload.Progress.
-func (r *reading) FinishedFile(string, error) { r.Done(1, 0) }
-
-// Error implements upload.Progress. Without it, kopia would save a recovery point that lacks the files with errors.
-func (r *reading) Error(path string, err error, _ bool) {
-	if errors.Is(err, errDeleted) {
-		r.change(path)
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.err == nil {
-		r.err = fmt.Errorf("%s: %w", path, err)
-		r.cancel()
-	}
+// estimate reports the size of the source.
+func (r *reading) estimate(ctx context.Context) {
+	var files, bytes int64
+	_ = filepath.WalkDir(r.from.path, func(_ string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() {
+			if info, err := e.Info(); err == nil {
+				files, bytes = files+1, bytes+info.Size()
+			}
+		}
+		return ctx.Err()
+	})
+	r.progress.Found(files, bytes)
 }
 
-// errDeleted is the error of a file that was deleted after its folder was listed.
-var errDeleted = errors.New("deleted meanwhile")
+// former returns the files that a folder had in the latest recovery point. Without them, all files are read.
+func (r *reading) former(ctx context.Context, before file) []file {
+	if !before.mode.IsDir() {
+		return nil
+	}
+	files, _ := r.list(ctx, &before)
+	return files
+}
+
+// folder stores a folder with all its files. Idle goroutines of the pool help.
+func (r *reading) folder(ctx context.Context, h handle, folder, before file) (file, error) {
+	names, err := h.names()
+	if err != nil {
+		return folder, r.failed(folder.path, err)
+	}
+	slices.Sort(names)
+	former, files, errs := r.former(ctx, before), make([]file, len(names)), make([]error, len(names))
+	var running sync.WaitGroup
+	defer running.Wait()
+	for i := 0; i < len(names) && ctx.Err() == nil; i++ {
+		running.Add(1)
+		read := func() error {
+			defer running.Done()
+			at := path.Join(folder.path, names[i])
+			before, _ := search(former, at)
+			files[i], errs[i] = r.entry(ctx, h, at, before)
+			return errs[i]
+		}
+		if !r.pool.TryGo(read) && read() != nil {
+			break
+		}
+	}
+	running.Wait()
+	for _, err := range append(errs, ctx.Err()) {
+		if err != nil {
+			return folder, err
+		}
+	}
+	return r.putFolder(ctx, folder, slices.DeleteFunc(files, func(f file) bool { return f.path == "" }))
+}
+
+func (r *reading) failed(path string, err error) error {
+	return fmt.Errorf("%s: %w", filepath.Join(r.from.path, path), cause(err))
+}
+
+// entry stores an entry of a folder. The result has no path if the entry is left out: sockets, the temporary files of a
+// restore, and entries that have vanished since the folder was listed.
+func (r *reading) entry(ctx context.Context, folder handle, at string, before file) (file, error) {
+	h, err := folder.open(path.Base(at), unix.O_PATH|unix.O_DIRECTORY) // this flag lets the automounter mount it
+	if err == unix.ENOTDIR {
+		h, err = folder.open(path.Base(at), unix.O_PATH)
+	}
+	if err == unix.ENOENT {
+		return file{}, nil
+	}
+	if err != nil {
+		return file{}, r.failed(at, err)
+	}
+	defer h.close()
+	f, err := h.describe()
+	if f.path = at; f.mode.Type() == fs.ModeSocket || isTemporary(f.name()) {
+		return file{}, nil
+	}
+	switch {
+	case err != nil:
+		err = r.failed(at, err)
+	case f.mode.IsDir():
+		f, err = r.folder(ctx, h, f, before)
+	default:
+		if f, err = r.file(ctx, h, f, before); err != nil {
+			err = r.failed(at, err)
+		}
+	}
+	if err != nil && h.deleted() {
+		return file{}, nil
+	}
+	return f, err
+}
+
+// file stores the content of anything but a folder.
+func (r *reading) file(ctx context.Context, h handle, f, before file) (_ file, err error) {
+	const moment = 2 * time.Second // a later write in the same moment does not change the times
+	if f.inode.Volume == r.volume {
+		f.inode.Volume = 0
+	}
+	if time.Since(time.Unix(0, f.inode.Changed)) < moment {
+		f.inode.Changed = 0
+	}
+	switch {
+	case f.mode.Type() == fs.ModeSymlink:
+		f.id, _, err = r.put(ctx, fileFormat, strings.NewReader(f.link))
+	case !f.mode.IsRegular():
+	case f.unchangedSince(before):
+		f.id = before.id
+		r.progress.Done(1, f.size)
+	default:
+		return r.read(ctx, h, f)
+	}
+	return f, err
+}
+
+// unchangedSince reports whether a regular file has the content that it had. The time of modification does not prove that:
+// programs reset it, and another file with the same time can take its place.
+func (f file) unchangedSince(before file) bool {
+	return f.inode.Changed != 0 && f.inode.Changed == before.inode.Changed && f.inode.Number == before.inode.Number &&
+		f.size == before.size && f.mode == before.mode && f.modified.Equal(before.modified)
+}
+
+// read stores the content of a regular file or block device, and notes if it changes meanwhile.
+func (r *reading) read(ctx context.Context, h handle, f file) (file, error) {
+	in, err := h.reader()
+	if err != nil {
+		return f, err
+	}
+	defer func() { _ = in.Close() }()
+	format, size := fileFormat, f.size
+	if size > 8*blockSize {
+		format.AsyncWrites = min(runtime.NumCPU(), 4)
+	}
+	if f.id, f.size, err = r.put(ctx, format, r.counted(in)); err != nil {
+		return f, err
+	}
+	r.progress.Done(1, 0)
+	now, err := in.Stat()
+	if err == nil && now.Mode().IsRegular() && (now.Size() != size || !now.ModTime().Equal(f.modified)) {
+		r.change(f.path)
+	}
+	return f, err
+}
 
 func (r *reading) change(path string) {
 	const most = 10
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.changed) < most && !slices.Contains(r.changed, path) {
+	if len(r.changed) < most {
 		r.changed = append(r.changed, path)
 	}
 }
 
-// root returns the source as a folder. That of a single file or device has one file, so that it is compared with the
-// latest recovery point as well.
-func (r *reading) root(from Source) fs.Directory {
-	if from.output != nil {
-		return virtualfs.NewStaticDirectory("/", []fs.Entry{virtualfs.StreamingFileFromReader(from.path, from.output)})
-	}
-	if from.info.IsDir() {
-		return directory{entry: entry{from.info, from.path, r}}
-	}
-	f := &sourceFile{entry: entry{from.info, from.path, r}, size: from.size, device: !from.info.Mode().IsRegular()}
-	return directory{entry{rootInfo{from.info}, from.path, r}, f}
+// counted returns a reader that reports its progress.
+func (r *reading) counted(in io.Reader) io.Reader { return io.TeeReader(in, counter{r.progress}) }
+
+type counter struct{ Progress }
+
+func (c counter) Write(data []byte) (int, error) {
+	c.Done(0, int64(len(data)))
+	return len(data), nil
 }
 
-// rootInfo describes the folder with a single file.
-type rootInfo struct{ os.FileInfo }
+var buffers = sync.Pool{New: func() any { return new([blockSize]byte) }}
 
-func (rootInfo) Name() string      { return "/" }
-func (rootInfo) Mode() os.FileMode { return os.ModeDir | 0o755 }
-func (rootInfo) IsDir() bool       { return true }
-
-// entry implements fs.Entry.
-type entry struct {
-	os.FileInfo
-	path    string
-	reading *reading
-}
-
-func (e entry) Owner() fs.OwnerInfo {
-	s := e.Sys().(*syscall.Stat_t)
-	return fs.OwnerInfo{UserID: s.Uid, GroupID: s.Gid}
-}
-func (e entry) Device() fs.DeviceInfo       { return fs.DeviceInfo{} }
-func (e entry) LocalFilesystemPath() string { return "" }
-func (e entry) Close()                      {}
-
-// directory implements fs.Directory.
-type directory struct {
-	entry
-	only *sourceFile // nil: all files of the folder
-}
-
-func (d directory) Size() int64                      { return 0 }
-func (d directory) SupportsMultipleIterations() bool { return true }
-func (d directory) Child(ctx context.Context, name string) (fs.Entry, error) {
-	return fs.IterateEntriesAndFindChild(ctx, d, name)
-}
-
-func (d directory) Iterate(context.Context) (fs.DirectoryIterator, error) {
-	if d.only != nil {
-		return fs.StaticIterator([]fs.Entry{d.only}, nil), nil
-	}
-	list, err := os.ReadDir(d.path)
-	if err != nil {
-		return nil, err
-	}
-	var all []fs.Entry
-	for _, one := range list {
-		info, err := one.Info()
-		if errors.Is(err, os.ErrNotExist) {
-			continue
+// put stores an object.
+func (r *reading) put(ctx context.Context, format object.WriterOptions, in io.Reader) (id object.ID, size int64, err error) {
+	out, buffer := r.writer.NewObjectWriter(ctx, format), buffers.Get().(*[blockSize]byte)
+	defer func() { _ = out.Close() }()
+	defer buffers.Put(buffer)
+	for err == nil {
+		var n int
+		n, err = in.Read(buffer[:])
+		if _, failed := out.Write(buffer[:n]); failed != nil || ctx.Err() != nil {
+			return id, size, errors.Join(failed, ctx.Err())
 		}
-		if err != nil {
-			return nil, err
-		}
-		e := entry{info, filepath.Join(d.path, one.Name()), d.reading}
-		switch info.Mode().Type() { // others are sockets, pipes and devices
-		case os.ModeDir:
-			all = append(all, directory{entry: e})
-		case os.ModeSymlink:
-			all = append(all, link{e})
-		case 0:
-			all = append(all, &sourceFile{entry: e, size: info.Size()})
-		}
+		size += int64(n)
 	}
-	return fs.StaticIterator(all, nil), nil
+	if err == io.EOF {
+		id, err = out.Result()
+	}
+	return id, size, err
 }
 
-// link implements fs.Symlink.
-type link struct{ entry }
-
-func (l link) Readlink(context.Context) (string, error)  { return os.Readlink(l.path) }
-func (l link) Resolve(context.Context) (fs.Entry, error) { return nil, errors.ErrUnsupported }
-
-// sourceFile implements fs.File. It is a regular file or a block device.
-type sourceFile struct {
-	entry
-	size   int64
-	device bool
-	opened atomic.Bool
-}
-
-func (f *sourceFile) Size() int64       { return f.size }
-func (f *sourceFile) Mode() os.FileMode { return f.entry.Mode() &^ os.ModeType }
-
-// ModTime returns a time that no recovery point has if the file must be read again, until it is opened. kopia compares
-// only the modification time, which can be reset, and which a later write in the same moment does not change.
-func (f *sourceFile) ModTime() time.Time {
-	const moment = 2 * time.Second
-	if f.opened.Load() {
-		return f.entry.ModTime()
+// putFolder stores the list of a folder.
+func (r *reading) putFolder(ctx context.Context, folder file, files []file) (file, error) {
+	l := newListing(folder, files)
+	text, err := json.Marshal(l)
+	if err == nil {
+		folder.id, _, err = r.put(ctx, listingFormat, bytes.NewReader(text))
 	}
-	changed := time.Unix(f.Sys().(*syscall.Stat_t).Ctim.Unix())
-	if f.device || f.entry.ModTime().After(f.reading.latest.Add(-moment)) || changed.After(f.reading.latest.Add(-moment)) {
-		return time.Time{}
-	}
-	return f.entry.ModTime()
-}
-
-func (f *sourceFile) Open(context.Context) (fs.Reader, error) {
-	f.opened.Store(true)
-	opened, err := os.OpenFile(f.path, os.O_RDONLY|syscall.O_NOFOLLOW, 0)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, errDeleted
-	}
-	if err != nil {
-		return nil, err
-	}
-	info, err := opened.Stat()
-	if err != nil {
-		return nil, errors.Join(err, opened.Close())
-	}
-	return &fileReader{opened, f, info}, nil
-}
-
-// fileReader notes if the file changes while it is open.
-type fileReader struct {
-	*os.File
-	file  *sourceFile
-	begun os.FileInfo
-}
-
-func (r *fileReader) Entry() (fs.Entry, error) { return r.file, nil }
-
-func (r *fileReader) Close() error {
-	now, err := r.Stat()
-	if err == nil && !r.file.device && (now.Size() != r.begun.Size() || !now.ModTime().Equal(r.begun.ModTime())) {
-		r.file.reading.change(r.file.path)
-	}
-	return r.File.Close()
+	folder.total = l.Summary
+	return folder, err
 }

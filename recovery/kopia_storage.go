@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -9,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -27,8 +29,9 @@ type storage struct {
 	prefix string
 	sent   atomic.Int64 // bytes
 
-	mu    sync.Mutex
-	lists map[blob.ID][]byte // packs with the lists of folders, if kopia has no cache for them
+	mu     sync.Mutex
+	lists  map[blob.ID][]byte // packs with the lists of folders, if kopia has no cache for them
+	listed int                // their bytes
 }
 
 const storageType = "pharos"
@@ -51,11 +54,28 @@ func (s *storage) DisplayName() string {
 	return strings.TrimSuffix(s.store.String(), "/") + "/" + s.prefix
 }
 
-// section is a part of a pack that was read in advance. In a context it replaces many short requests.
+// section is the part of a pack that a long request has reached. In a context it replaces many short requests.
 type section struct {
 	pack   blob.ID
 	offset int64
 	data   []byte
+	rest   *bufio.Reader // after data; nil after an error
+}
+
+// advance reads the bytes [from, to) of the pack. After an error the section stays empty, so each block gets its own request.
+func (s *section) advance(from, to int64) {
+	skip := from - s.offset - int64(len(s.data))
+	if s.rest == nil || skip < 0 {
+		return
+	}
+	s.offset, s.data = from, slices.Grow(s.data[:0], int(to-from))[:to-from]
+	_, err := s.rest.Discard(int(skip))
+	if err == nil {
+		_, err = io.ReadFull(s.rest, s.data)
+	}
+	if err != nil {
+		s.data, s.rest = nil, nil
+	}
 }
 
 type sectionKey struct{}
@@ -145,7 +165,7 @@ const listPrefix = string(content.PackBlobIDPrefixSpecial)
 
 // readList reads from a pack of lists, which it reads as a whole and keeps.
 func (s *storage) readList(ctx context.Context, id blob.ID, offset, length int64, out blob.OutputBuffer) error {
-	const most = 8 // packs of 20 MB
+	const most = 64 << 20 // bytes. Each recovery point adds a pack, so there can be many small ones.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	pack, there := s.lists[id]
@@ -154,10 +174,10 @@ func (s *storage) readList(ctx context.Context, id blob.ID, offset, length int64
 		if err := s.GetBlob(ctx, id, 0, -1, whole); err != nil {
 			return err
 		}
-		if pack = whole.Bytes(); len(s.lists) >= most || s.lists == nil {
-			s.lists = map[blob.ID][]byte{}
+		if pack = whole.Bytes(); s.listed+len(pack) > most || s.lists == nil {
+			s.lists, s.listed = map[blob.ID][]byte{}, 0
 		}
-		s.lists[id] = pack
+		s.lists[id], s.listed = pack, s.listed+len(pack)
 	}
 	if offset+length > int64(len(pack)) {
 		return blob.ErrInvalidRange

@@ -137,15 +137,36 @@ func TestBlockDevice(t *testing.T) {
 	to := device(random(2, size))
 	r := b.open()
 	p := b.backup(r, false)
-	if _, err := r.Restore(t.Context(), p, to, false, &counts{}); !errors.Is(err, ErrDevice) {
+	if _, err := r.Restore(t.Context(), p, RestoreOptions{To: to}, &counts{}); !errors.Is(err, ErrDevice) {
 		t.Errorf("without overwrite: %v", err)
 	}
-	if _, err := r.Restore(t.Context(), p, to, true, &counts{}); err != nil {
+	refused := func(to, reason string) {
+		t.Helper()
+		before, _ := os.ReadFile(to)
+		_, err := r.Restore(t.Context(), p, RestoreOptions{To: to, Overwrite: true}, &counts{})
+		if after, _ := os.ReadFile(to); !errors.Is(err, ErrUnfit) || !strings.Contains(err.Error(), reason) || string(before) != string(after) {
+			t.Errorf("found %v, want %q and an unchanged device", err, reason)
+		}
+	}
+	refused(device(random(3, size/2)), "expected at least 4194304")
+	user, err := os.OpenFile(to, os.O_EXCL, 0) // as a mount does
+	if err != nil {
+		t.Fatal(err)
+	}
+	refused(to, "is mounted or in use")
+	_ = user.Close()
+	if _, err := r.Restore(t.Context(), p, RestoreOptions{To: to, Overwrite: true}, &counts{}); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile(to); err != nil || string(got) != string(want) {
 		t.Errorf("the devices differ: %v", err)
 	}
+	if err := os.Truncate(b.packs()[0], size/4); err != nil {
+		t.Fatal(err)
+	}
+	b.options.Folder = "" // without the cache
+	r = b.open()
+	refused(device(random(4, size)), "is damaged at the target")
 }
 
 func TestRetention(t *testing.T) {

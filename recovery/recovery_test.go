@@ -3,7 +3,6 @@ package recovery
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -105,11 +104,11 @@ func (b *bench) restore(p Point) string {
 		b.t.Fatal(err)
 	}
 	defer r.Close()
-	result, err := r.Restore(b.t.Context(), p, to, false, &counts{})
+	result, err := r.Restore(b.t.Context(), p, RestoreOptions{To: to}, &counts{})
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	if len(result.Conflicts)+len(result.Damaged) > 0 {
+	if !exact(result) {
 		b.t.Fatalf("restored: %+v", result)
 	}
 	return to
@@ -130,43 +129,6 @@ func random(seed uint64, size int) []byte {
 	data := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(data)
 	return data
-}
-
-// tree describes all files below a folder.
-func tree(t *testing.T, root string) map[string]string {
-	t.Helper()
-	all := map[string]string{}
-	err := filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		info, err := e.Info()
-		if err != nil {
-			return err
-		}
-		text := fmt.Sprint(info.Mode(), " ", info.ModTime().UnixNano())
-		switch info.Mode().Type() {
-		case fs.ModeSymlink:
-			to, err := os.Readlink(path)
-			if err != nil {
-				return err
-			}
-			text = "to " + to
-		case 0:
-			data, err := os.ReadFile(path)
-			if err != nil {
-				return err
-			}
-			text += fmt.Sprintf(" %d %x", len(data), sha256.Sum256(data))
-		}
-		name, _ := filepath.Rel(root, path)
-		all[name] = text
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return all
 }
 
 func TestBackupAndRestore(t *testing.T) {
@@ -229,14 +191,14 @@ func TestRestoreContinues(t *testing.T) {
 	r := b.open()
 	p := b.backup(r, false)
 	to := b.restore(p)
-	if err := errors.Join(os.Remove(filepath.Join(to, "1")), os.WriteFile(filepath.Join(to, "1"+Partial), []byte("cut"), 0o600), os.WriteFile(filepath.Join(to, "2"), []byte("other"), 0o600)); err != nil {
+	if err := errors.Join(os.Remove(filepath.Join(to, "1")), os.WriteFile(filepath.Join(to, temporaryName()), []byte("cut"), 0o600), os.WriteFile(filepath.Join(to, "2"), []byte("other"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	result, err := r.Restore(t.Context(), p, to, false, &counts{})
+	result, err := r.Restore(t.Context(), p, RestoreOptions{To: to}, &counts{})
 	if diff := cmp.Diff(Restored{Files: 1, Present: 3, Conflicts: []string{"2"}}, result); diff != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
 	}
-	if result, err = r.Restore(t.Context(), p, to, true, &counts{}); err != nil || result.Files != 1 {
+	if result, err = r.Restore(t.Context(), p, RestoreOptions{To: to, Overwrite: true}, &counts{}); err != nil || result.Files != 1 {
 		t.Errorf("with overwrite: %+v, %v", result, err)
 	}
 	if diff := cmp.Diff(tree(t, b.source), tree(t, to)); diff != "" {
@@ -254,7 +216,7 @@ func TestSingleFile(t *testing.T) {
 		t.Errorf("size %d, then %d", p.Size, again.Size)
 	}
 	to := filepath.Join(t.TempDir(), "new/disk-7")
-	if _, err := r.Restore(t.Context(), p, to, false, &counts{}); err != nil {
+	if _, err := r.Restore(t.Context(), p, RestoreOptions{To: to}, &counts{}); err != nil {
 		t.Fatal(err)
 	}
 	got, err := os.ReadFile(to)
@@ -262,7 +224,7 @@ func TestSingleFile(t *testing.T) {
 		t.Errorf("restored %d bytes, %v", len(got), err)
 	}
 	// To a folder, it keeps its name.
-	if _, err := r.Restore(t.Context(), p, filepath.Dir(to), false, &counts{}); err != nil {
+	if _, err := r.Restore(t.Context(), p, RestoreOptions{To: filepath.Dir(to)}, &counts{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(filepath.Dir(to), "disk.raw")); err != nil {
@@ -423,7 +385,7 @@ func TestDamage(t *testing.T) {
 				t.Fatal(err)
 			}
 			to := t.TempDir()
-			result, err := r.Restore(t.Context(), p, to, false, &counts{})
+			result, err := r.Restore(t.Context(), p, RestoreOptions{To: to}, &counts{})
 			if diff := cmp.Diff(Restored{Files: 1, Damaged: []string{"a"}}, result); diff != "" || err != nil {
 				t.Errorf("%v (-want +got):\n%s", err, diff)
 			}
@@ -501,7 +463,7 @@ func TestDamagedLists(t *testing.T) {
 		for _, p := range points {
 			var out bytes.Buffer
 			copyErr := r.CopyFile(t.Context(), p, "a", &out)
-			result, err := r.Restore(t.Context(), p, t.TempDir(), false, &counts{})
+			result, err := r.Restore(t.Context(), p, RestoreOptions{To: t.TempDir()}, &counts{})
 			switch {
 			case err != nil:
 				t.Error(err)
@@ -573,12 +535,13 @@ func TestRestoreReadsPacksAtOnce(t *testing.T) {
 	b.put("image", random(1, 50<<20))
 	for i := range 500 {
 		b.put(fmt.Sprint("small/", i), random(uint64(i), 1000))
+		check(t, os.Symlink(fmt.Sprint(i), fmt.Sprint(b.source, "/small/link", i)))
 	}
 	p := b.backup(b.open(), false)
 	counted := &requests{Store: b.options.Store}
 	b.options.Store = counted
 	b.restore(p)
 	if n := counted.opened.Load(); n > 20 {
-		t.Errorf("%d requests for an image of 400 blocks and 500 small files", n)
+		t.Errorf("%d requests for an image of 400 blocks, 500 small files and 500 links", n)
 	}
 }

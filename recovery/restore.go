@@ -1,90 +1,139 @@
 package recovery
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
+
+	"golang.org/x/sys/unix"
 )
 
-// Restored is the result of a restore.
-type Restored struct {
-	Files     int64    `json:"files"`             // written
-	Present   int64    `json:"present"`           // already there
-	Conflicts []string `json:"conflicts"`         // other files of the same name, which were kept
-	Damaged   []string `json:"damaged,omitempty"` // files of which parts are lost
+// RestoreOptions say what a restore writes, and where.
+type RestoreOptions struct {
+	// To is a folder. For a recovery point of a single file it can also be a file or a block device.
+	To string
+	// Prefix is the path of the only file or folder to restore, relative to the source. It keeps that path below To.
+	Prefix string
+	// Overwrite replaces files and links that have another content or type, and empty folders.
+	Overwrite bool
 }
 
-// ErrDevice is the error of a restore to a block device without the permission to overwrite it.
-var ErrDevice = errors.New("a block device")
+// Restored is the result of a restore. Its paths are relative to the destination, and sorted.
+type Restored struct {
+	Files     int64     `json:"files"`             // written
+	Present   int64     `json:"present"`           // already there, with the right content
+	Conflicts []string  `json:"conflicts"`         // other files of the same name, which were kept
+	Damaged   []string  `json:"damaged,omitempty"` // files and folders of which parts are lost
+	Failed    []Failure `json:"failed,omitempty"`  // files and folders that could not be written
+	Inexact   []Failure `json:"inexact,omitempty"` // restored, but without their owner or another attribute
+}
 
-// Partial ends the name of a file that is not restored completely.
-const Partial = ".pharos-partial"
+// Failure is an entry that was not restored as it was.
+type Failure struct {
+	Path  string `json:"path"`
+	Error string `json:"error"`
+}
 
-// restore writes a recovery point.
+// Errors of a restore that has written nothing.
+var (
+	ErrDevice  = errors.New("a block device") // without the permission to overwrite it
+	ErrNoEntry = errors.New("no such file or folder")
+	ErrUnfit   = errors.New("nothing was written") // a check of the destination has failed
+)
+
+// restore writes a recovery point to a folder. It never follows a link below that folder.
 type restore struct {
-	root      *os.Root
-	oneFile   bool   // the recovery point has a file without its folder
-	single    string // the new name of the only file, or empty
-	device    bool   // the only file is a block device
-	overwrite bool
-	progress  Progress
-	folders   []file
+	RestoreOptions
+	repository *Repository
+	progress   Progress
+	root       handle
+	made       bool   // the root did not exist
+	single     bool   // the recovery point has a file without its folder
+	rename     string // the new name of that file, or empty
+	alone      bool   // no other restore writes to the root
+
+	folders []file              // whose attributes are set at the end
+	volumes map[uint64]*os.File // a folder of each file system, by device number
+	links   hardLinks
 
 	mu     sync.Mutex // guards result
 	result Restored
 }
 
-// Restore writes a recovery point to a folder, or a single file to a file or block device. Files that are complete
-// already are skipped, so an interrupted restore can be started again. Other files are kept unless overwrite is true.
-func (r *Repository) Restore(ctx context.Context, p Point, to string, overwrite bool, progress Progress) (Restored, error) {
-	progress.Found(p.Files, p.Size)
-	out := &restore{oneFile: p.Single, overwrite: overwrite, progress: progress}
-	err := out.open(p, to)
-	if err == nil {
-		defer func() { _ = out.root.Close() }()
-		_, err = r.readPoint(ctx, p, out)
+// Restore writes a recovery point, and returns when it is on disk. An entry that can't be restored is no error: the result
+// lists it. Files with the right content are skipped, so an interrupted restore can be started again.
+func (r *Repository) Restore(ctx context.Context, p Point, o RestoreOptions, progress Progress) (Restored, error) {
+	wanted := p.top()
+	if o.Prefix != "" {
+		var err error
+		if wanted, err = r.find(ctx, p, o.Prefix); err == os.ErrNotExist {
+			return Restored{}, fmt.Errorf("%s: %s: %w", p.name(), o.Prefix, ErrNoEntry)
+		} else if err != nil {
+			return Restored{}, fmt.Errorf("%s: %w", p.name(), err)
+		}
 	}
-	if err == nil {
-		err = out.finishFolders()
+	o.Prefix = wanted.path
+	if now, err := os.Stat(o.To); err == nil && p.Single && now.Mode()&fs.ModeDevice != 0 {
+		return r.restoreDevice(ctx, p, o, progress)
 	}
-	slices.Sort(out.result.Damaged)
-	return out.result, err
+	out := &restore{RestoreOptions: o, repository: r, progress: progress, single: p.Single, volumes: map[uint64]*os.File{}}
+	if err := out.open(); err != nil {
+		return Restored{}, err
+	}
+	defer out.close()
+	if err := out.checkSpace(ctx, p); err != nil {
+		return Restored{}, err
+	}
+	progress.Found(wanted.contents())
+	_, err := r.readPoint(ctx, p, o.Prefix, out)
+	if err == nil {
+		err = out.finish()
+	}
+	return out.sorted(), err
 }
 
 // open opens the folder to write to.
-func (r *restore) open(p Point, to string) error {
-	var err error
-	if to, err = filepath.Abs(to); err != nil {
+func (r *restore) open() error {
+	to, err := filepath.Abs(r.To)
+	if err != nil {
 		return err
 	}
-	if now, err := os.Stat(to); p.Single && (err != nil || !now.IsDir()) {
-		if err == nil && now.Mode()&fs.ModeDevice != 0 {
-			if !r.overwrite {
-				return fmt.Errorf("%s is %w", to, ErrDevice)
-			}
-			r.device = true
-			if to, err = filepath.EvalSymlinks(to); err != nil {
-				return err
-			}
-		}
-		to, r.single = filepath.Split(to)
-	}
-	if p.Single {
-		err = os.MkdirAll(to, 0o755) // the file itself is private
-	} else {
+	now, err := os.Stat(to)
+	r.made = err != nil
+	if !r.single {
 		err = MakeDestination(to)
+	} else if err != nil || !now.IsDir() {
+		if !strings.HasSuffix(r.To, "/") {
+			to, r.rename = filepath.Split(to)
+		}
+		err = os.MkdirAll(to, 0o755) // the file itself is private
 	}
 	if err == nil {
-		r.root, err = os.OpenRoot(to)
+		r.root, err = openHandle(to)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	if f := r.noteVolume(r.root); f != nil {
+		r.alone = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
+		_ = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB)
+	}
+	return nil
+}
+
+func (r *restore) close() {
+	r.root.close()
+	for _, f := range r.volumes {
+		_ = f.Close()
+	}
 }
 
 // MakeDestination creates a private folder for a restore, unless it exists. Missing folders above it are not private,
@@ -100,143 +149,163 @@ func MakeDestination(folder string) error {
 	return nil
 }
 
-// path returns the new path of a file.
-func (r *restore) path(f file) string { return cmp.Or(r.single, f.path) }
-
-func (r *restore) note(list *[]string, path string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	*list = append(*list, path)
-}
-
-// start implements receiver.
-func (r *restore) start(f file) (wanted bool, err error) {
-	path := r.path(f)
-	if f.mode.IsDir() {
-		return false, r.startFolder(f)
-	}
-	if r.device {
-		return true, nil
-	}
-	now, err := r.root.Lstat(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return false, err
-	case r.present(f, now):
-		r.progress.Done(1, f.size)
-		r.result.Present++
-		return false, nil
-	case !r.overwrite:
-		r.progress.Done(1, f.size)
-		r.note(&r.result.Conflicts, path)
-		return false, nil
-	}
-	_ = r.root.Remove(path + Partial) // of an interrupted restore
-	if f.mode.Type() == fs.ModeSymlink {
-		return true, r.root.Symlink(f.link, path+Partial)
-	}
-	w, err := r.root.OpenFile(path+Partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return false, err
-	}
-	return true, errors.Join(w.Truncate(f.size), w.Close())
-}
-
-// startFolder creates a private folder. A folder that exists loses the rights that it will not have at the end, because
-// the modes of its files may rely on that.
-func (r *restore) startFolder(f file) error {
-	if r.oneFile || f.path == "." && f.modified.IsZero() {
-		return nil // it is not a folder of the source
-	}
-	r.folders = append(r.folders, f)
-	if err := r.root.MkdirAll(f.path, 0o700); err != nil {
-		return err
-	}
-	now, err := r.root.Stat(f.path)
-	if err != nil {
-		return err
-	}
-	err = r.root.Chmod(f.path, now.Mode()&(f.mode|^fs.ModePerm)|0o700)
-	if errors.Is(err, fs.ErrPermission) {
-		return nil // finishFolders reports it after all files are restored
-	}
-	return err
-}
-
-// present reports whether a file is restored already.
-func (r *restore) present(f file, now fs.FileInfo) bool {
-	if f.mode.Type() == fs.ModeSymlink {
-		to, err := r.root.Readlink(f.path)
-		return err == nil && to == f.link
-	}
-	return now.Mode().IsRegular() && now.Size() == f.size && now.ModTime().Equal(f.modified)
-}
-
-// write implements receiver.
-func (r *restore) write(f file, offset int64, data []byte) error {
-	path := r.path(f)
-	r.progress.Done(0, int64(len(data)))
-	if !r.device {
-		if bytes.Count(data, []byte{0}) == len(data) {
-			return nil // it stays a hole
-		}
-		path += Partial
-	}
-	w, err := r.root.OpenFile(path, os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
-	_, err = w.WriteAt(data, offset)
-	return errors.Join(err, w.Close())
-}
-
-// finish implements receiver. A complete file gets its attributes and its name.
-func (r *restore) finish(f file, damaged bool) error {
-	path := r.path(f)
-	r.progress.Done(1, 0)
-	if damaged {
-		r.note(&r.result.Damaged, path)
-		return nil
-	}
-	if !r.device {
-		if err := errors.Join(r.setAttributes(path+Partial, f), r.root.Rename(path+Partial, path)); err != nil {
-			return err
+// noteVolume remembers the file system of a folder, and returns an open folder of it, or nil.
+func (r *restore) noteVolume(folder handle) *os.File {
+	volume := volumeOf(folder)
+	if r.volumes[volume] == nil {
+		if f, err := folder.reader(); err == nil {
+			r.volumes[volume] = f
 		}
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.result.Files++
-	return nil
+	return r.volumes[volume]
 }
 
-func (r *restore) setAttributes(path string, f file) error {
-	mode := f.mode &^ fs.ModeType
-	err := r.root.Lchown(path, f.user, f.group) // first, because it removes the setuid bit
-	if errors.Is(err, fs.ErrPermission) {       // only root can give files to other users
-		mode, err = withoutOwner(mode, r.root.Lchown(path, -1, f.group) == nil), nil
-	}
-	if err != nil || f.mode.Type() == fs.ModeSymlink {
+// volumeOf returns the device number of the file system that has a file.
+func volumeOf(h handle) uint64 {
+	var s unix.Stat_t
+	_ = unix.Fstat(h.fd(), &s) // it fails only if the file system is lost, and then so does the next call
+	return s.Dev
+}
+
+// in calls use with the folder that has a path, and the name in it.
+func (r *restore) in(at string, use func(folder handle, name string) error) error {
+	folder, err := r.root.folder(path.Dir(at))
+	if err != nil {
 		return err
 	}
-	return errors.Join(r.root.Chmod(path, mode), r.root.Chtimes(path, f.modified, f.modified))
+	defer folder.close()
+	return use(folder, path.Base(at))
 }
 
-// withoutOwner returns the mode of a restored file whose owner could not be set. The file must not
-// run as the restoring user. If its group differs too, group and others get only their common rights.
-func withoutOwner(mode fs.FileMode, hasGroup bool) fs.FileMode {
-	if hasGroup {
-		return mode &^ fs.ModeSetuid
+// record changes the result.
+func (r *restore) record(change func(*Restored)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	change(&r.result)
+}
+
+// errConflict is the error of an entry whose place is taken, without the permission to overwrite.
+var errConflict = errors.New("another file is there")
+
+// fail lists an entry that is not restored.
+func (r *restore) fail(path string, err error) {
+	r.record(func(s *Restored) {
+		switch {
+		case err == errConflict:
+			s.Conflicts = append(s.Conflicts, path)
+		case errors.Is(err, ErrDamaged):
+			s.Damaged = append(s.Damaged, path)
+		default:
+			s.Failed = append(s.Failed, Failure{path, cause(err).Error()})
+		}
+	})
+}
+
+// setAttributes sets the attributes of f, or lists it as inexact.
+func (r *restore) setAttributes(h handle, f file) {
+	if err := h.set(f.attributes); err != nil {
+		r.record(func(s *Restored) { s.Inexact = append(s.Inexact, Failure{f.path, err.Error()}) })
 	}
-	common := mode >> 3 & mode & 0o007
-	return mode&^(fs.ModeSetuid|fs.ModeSetgid|0o077) | common<<3 | common
 }
 
-// finishFolders gives folders their attributes, the innermost first.
-func (r *restore) finishFolders() error {
+func (r *restore) sorted() Restored {
+	byPath := func(a, b Failure) int { return cmp.Compare(a.Path, b.Path) }
+	slices.Sort(r.result.Conflicts)
+	slices.Sort(r.result.Damaged)
+	slices.SortFunc(r.result.Failed, byPath)
+	slices.SortFunc(r.result.Inexact, byPath)
+	return r.result
+}
+
+// lose implements receiver.
+func (r *restore) lose(f file) {
+	r.progress.Done(f.contents())
+	r.fail(cmp.Or(r.rename, f.path), ErrDamaged)
+}
+
+// enter implements receiver. It makes a private folder.
+func (r *restore) enter(f file) bool {
+	err := r.in(f.path, func(parent handle, name string) (err error) {
+		made := r.made
+		if f.path != "." {
+			if made, err = r.makeFolder(parent, name); err != nil {
+				return err
+			}
+		}
+		h, err := parent.folder(name)
+		if err == nil {
+			defer h.close()
+			r.prepare(h, f, made)
+		}
+		return err
+	})
+	if err != nil {
+		r.progress.Done(f.contents())
+		r.fail(f.path, err)
+	}
+	return err == nil
+}
+
+// makeFolder reports whether the folder is new.
+func (r *restore) makeFolder(parent handle, name string) (made bool, err error) {
+	if err := unix.Mkdirat(parent.fd(), name, 0o700); err != unix.EEXIST {
+		return true, err
+	}
+	var s unix.Stat_t
+	if err := unix.Fstatat(parent.fd(), name, &s, unix.AT_SYMLINK_NOFOLLOW); err != nil || s.Mode&unix.S_IFMT == unix.S_IFDIR {
+		return false, err
+	}
+	if !r.Overwrite {
+		return false, errConflict
+	}
+	if err := unix.Unlinkat(parent.fd(), name, 0); err != nil {
+		return false, err
+	}
+	return true, unix.Mkdirat(parent.fd(), name, 0o700)
+}
+
+// prepare readies a folder for its files. If that fails, so do the files or finish, which report it.
+func (r *restore) prepare(h handle, f file, made bool) {
+	wanted := !r.single && within(f.path, r.Prefix) // otherwise it only leads to the wanted files
+	switch now, err := h.Stat(); {
+	case wanted && !made && err == nil:
+		// It loses the rights that it will not have at the end, because the modes of its files may rely on that.
+		_ = os.Chmod(h.path(), now.Mode()&(f.mode|^fs.ModePerm)|0o700)
+	case !wanted && made && !r.single:
+		// If the restore is interrupted, the next one takes it for a folder of the operator, and leaves it as it is.
+		open := f.attributes
+		open.mode |= 0o700
+		_ = h.set(open)
+	}
+	if wanted || made && !r.single {
+		r.folders = append(r.folders, f)
+	}
+	r.noteVolume(h)
+	if r.alone {
+		removeTemporaries(h)
+	}
+}
+
+// within reports whether a path is a folder or is below it.
+func within(path, folder string) bool {
+	return folder == "." || path == folder || strings.HasPrefix(path, folder+"/")
+}
+
+// finish makes the hard links, gives the folders their attributes, the innermost first, and waits for the disks.
+func (r *restore) finish() error {
+	r.makeLinks()
 	for _, f := range slices.Backward(r.folders) {
-		if err := r.setAttributes(f.path, f); err != nil {
-			return err
+		h, err := r.root.folder(f.path)
+		if err != nil {
+			r.fail(f.path, err)
+			continue
+		}
+		r.setAttributes(h, f)
+		h.close()
+	}
+	for _, f := range r.volumes {
+		if err := unix.Syncfs(int(f.Fd())); err != nil {
+			return fmt.Errorf("write %s to disk: %w", r.To, err)
 		}
 	}
 	return nil

@@ -1,12 +1,10 @@
 package recovery
 
 import (
-	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 )
 
 func expectMode(t *testing.T, path string, want fs.FileMode) {
@@ -20,53 +18,40 @@ func expectMode(t *testing.T, path string, want fs.FileMode) {
 	}
 }
 
-// startRestore passes the top folder and an image to a restore, and returns the function that completes it.
-func startRestore(t *testing.T, oneFile bool, to string, top fs.FileMode) (finish func()) {
-	t.Helper()
-	var p Point
-	p.Single = oneFile
-	r := &restore{oneFile: p.Single, progress: &counts{}}
-	if err := r.open(p, to); err != nil {
-		t.Fatal(err)
-	}
-	image := file{path: "disk.raw", mode: 0o644, size: 1, modified: time.Unix(1, 0), user: os.Getuid(), group: os.Getgid()}
-	folder := image
-	folder.path, folder.mode = ".", fs.ModeDir|top
-	_, errFolder := r.start(folder)
-	_, errImage := r.start(image)
-	if err := errors.Join(errFolder, errImage, r.write(image, 0, []byte{1})); err != nil {
-		t.Fatal(err)
-	}
-	return func() {
-		if err := errors.Join(r.finish(image, false), r.finishFolders(), r.root.Close()); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
 func TestImageIsPrivateDuringItsRestore(t *testing.T) {
+	b := newBench(t)
+	b.put("disk.raw", random(1, 3*blockSize))
+	check(t, os.Chmod(b.source, 0o750))
+	r := b.open()
+	p := b.backup(r, false)
 	to := filepath.Join(t.TempDir(), "images")
-	finish := startRestore(t, false, to, 0o755)
-	expectMode(t, to, 0o700)
-	expectMode(t, filepath.Join(to, "disk.raw"+Partial), 0o600)
-	finish()
-	expectMode(t, to, 0o755)
-	expectMode(t, filepath.Join(to, "disk.raw"), 0o644)
+	for _, during := range []fs.FileMode{0o700, 0o750} { // a new folder, then one that exists and is more open
+		seen := 0
+		_, err := r.Restore(t.Context(), p, RestoreOptions{To: to}, &touching{after: blockSize, change: func() {
+			expectMode(t, to, during)
+			files, _ := filepath.Glob(to + "/*")
+			for _, f := range files {
+				expectMode(t, f, 0o600)
+				seen++
+			}
+		}})
+		if err != nil || seen != 1 {
+			t.Fatalf("saw %d files, %v", seen, err)
+		}
+		expectMode(t, to, 0o750)
+		expectMode(t, filepath.Join(to, "disk.raw"), 0o640)
+		check(t, os.Remove(filepath.Join(to, "disk.raw")), os.Chmod(to, 0o755))
+	}
 }
 
-func TestRestoreOpensNoFolderThatExists(t *testing.T) {
-	to := t.TempDir()
-	if err := os.Chmod(to, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	finish := startRestore(t, false, to, 0o750)
-	expectMode(t, to, 0o750) // before a file has its mode
-	finish()
-
-	if err := os.Remove(filepath.Join(to, "disk.raw")); err != nil {
-		t.Fatal(err)
-	}
-	startRestore(t, true, to, 0o755)()
+func TestSingleFileLeavesItsFolderAlone(t *testing.T) {
+	b := newBench(t)
+	b.put("disk.raw", []byte("a"))
+	b.source = filepath.Join(b.source, "disk.raw")
+	r, to := b.open(), t.TempDir()
+	check(t, os.Chmod(to, 0o750))
+	_, err := r.Restore(t.Context(), b.backup(r, false), RestoreOptions{To: to}, &counts{})
+	check(t, err)
 	expectMode(t, to, 0o750)
 }
 

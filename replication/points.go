@@ -209,7 +209,7 @@ type RestoredFiles struct {
 }
 
 func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
-	if err := cmp.Or(rejectIf(r.Prefix != "", ErrNoObjects), rejectIf(!r.Base.IsZero(), ErrNoDatabase), r.checkPath()); err != nil {
+	if err := cmp.Or(rejectIf(!r.Base.IsZero(), ErrNoDatabase), r.checkPath()); err != nil {
 		return Restored{}, err
 	}
 	stored, err := m.open(ctx, r.From, r.SkipDamaged)
@@ -224,7 +224,10 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress)
 	if r.Selected != nil {
 		r.Selected(stored.list[i], stored.list[i+1:])
 	}
-	files, err := stored.Restore(ctx, stored.list[i], r.To, r.Overwrite, p)
+	files, err := stored.Restore(ctx, stored.list[i], recovery.RestoreOptions{To: r.To, Prefix: r.Prefix, Overwrite: r.Overwrite}, p)
+	if errors.Is(err, recovery.ErrDevice) || errors.Is(err, recovery.ErrNoEntry) || errors.Is(err, recovery.ErrUnfit) {
+		return Restored{}, err
+	}
 	if err != nil {
 		return Restored{}, &IncompleteError{err}
 	}

@@ -18,7 +18,7 @@ type RestoreRequest struct {
 	// DSNFile has the address and credentials of an empty server. It replaces To if the engine RestoresToServer.
 	DSNFile   string
 	Stores    map[string]Settings // all configured stores
-	Prefix    string              // only the objects whose keys begin with it
+	Prefix    string              // only the objects whose keys begin with it, or the file or folder with this path
 	At        time.Time           // the state at this time; zero: the latest state
 	Base      time.Time           // use the last base backup until this time; zero: no limit
 	Overwrite bool                // replace objects and files that have another content

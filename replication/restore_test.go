@@ -23,14 +23,14 @@ func TestRestoreRejectsRequests(t *testing.T) {
 		"objects of a time":             {objects, RestoreRequest{To: "x", At: now}, ErrNoPoints},
 		"objects from a base backup":    {objects, RestoreRequest{To: "x", Base: now}, ErrNoDatabase},
 		"objects to a server":           {objects, RestoreRequest{DSNFile: "x"}, ErrToServer},
-		"some files":                    {files, RestoreRequest{To: "x", Prefix: "a"}, ErrNoObjects},
-		"files from a base backup":      {files, RestoreRequest{To: "x", Base: now}, ErrNoDatabase},
-		"files to a store":              {files, RestoreRequest{To: "vault/x"}, ErrToStore},
-		"a part of a database":          {of(database.PostgreSQL), RestoreRequest{To: "x", Prefix: "a"}, ErrNoObjects},
-		"a data directory to a server":  {of(database.PostgreSQL), RestoreRequest{DSNFile: "x"}, ErrToServer},
-		"a data directory to a store":   {of(database.PostgreSQL), RestoreRequest{To: "vault"}, ErrToStore},
-		"a dump to a directory":         {of(database.MariaDB), RestoreRequest{To: "x"}, ErrNeedsServer},
-		"a dump to both":                {of(database.MariaDB), RestoreRequest{To: "x", DSNFile: "x"}, ErrNeedsServer},
+
+		"files from a base backup":     {files, RestoreRequest{To: "x", Base: now}, ErrNoDatabase},
+		"files to a store":             {files, RestoreRequest{To: "vault/x"}, ErrToStore},
+		"a part of a database":         {of(database.PostgreSQL), RestoreRequest{To: "x", Prefix: "a"}, ErrNoObjects},
+		"a data directory to a server": {of(database.PostgreSQL), RestoreRequest{DSNFile: "x"}, ErrToServer},
+		"a data directory to a store":  {of(database.PostgreSQL), RestoreRequest{To: "vault"}, ErrToStore},
+		"a dump to a directory":        {of(database.MariaDB), RestoreRequest{To: "x"}, ErrNeedsServer},
+		"a dump to both":               {of(database.MariaDB), RestoreRequest{To: "x", DSNFile: "x"}, ErrNeedsServer},
 	} {
 		c.request.Stores = map[string]Settings{"vault": {}}
 		if _, err := c.dataset.Restore(t.Context(), c.request, &Progress{}); !errors.Is(err, c.want) {

@@ -33,7 +33,7 @@ A dataset with recovery points is restored from the latest one, or from the last
 one before --at, to a directory, a file or a block device. A MariaDB database is
 restored to an empty server: see --dsn-file.
 
-Exit codes: 0 restored · 1 failed · 3 some objects exist with another content and
+Exit codes: 0 restored · 1 failed · 3 some entries were not restored exactly, or
 were kept (see --overwrite), or a part of the log of a database is missing.`,
 		Example: `  pharos replication restore photos --to /srv/photos
   pharos replication restore photos --from cloud --to city-b/photos/
@@ -117,7 +117,9 @@ func restoreError(err error, d replication.Dataset, r replication.RestoreRequest
 	var damaged *replication.DamagedBaseError
 	switch {
 	case errors.Is(err, replication.ErrNoObjects):
-		return usagef("--prefix is for objects: the recovery points of %s are restored completely", d.Name)
+		return usagef("dataset %s is a database, which is restored completely: remove --prefix", d.Name)
+	case errors.Is(err, recovery.ErrNoEntry):
+		return fmt.Errorf("%w: see 'pharos replication ls %s'", err, d.Name)
 	case errors.Is(err, replication.ErrNoPoints):
 		return usagef("--at is for recovery points: dataset %s has none", d.Name)
 	case errors.Is(err, replication.ErrNoDatabase):
@@ -153,11 +155,34 @@ func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error 
 	err := a.printResult(result, func(p *page) {
 		p.linef("Restored %s of the recovery point %s to %s; %d were there already.", words.Count(int(result.Files), "file"), name, to, result.Present)
 	})
-	if err == nil && len(result.Damaged) > 0 {
-		err = fmt.Errorf("recovery point %s is damaged at the target: %s. The readable parts are in files that end with %s. Try an earlier recovery point or another target",
-			name, strings.Join(result.Damaged, ", "), recovery.Partial)
+	failures := func(all []recovery.Failure) []string {
+		return words.Each(all, func(f recovery.Failure) string { return f.Path + ": " + f.Error })
 	}
-	return cmp.Or(err, conflictError(len(result.Conflicts), "file", result.Conflicts[:min(len(result.Conflicts), 10)]))
+	problems := slices.Concat(
+		entryList("Damaged at the target", "The readable parts are in files that end with "+recovery.Partial+". Try an earlier recovery point or another target.", result.Damaged),
+		entryList("Not restored", "", failures(result.Failed)),
+		entryList("Restored without some attributes", "Restore as root, to a file system that has extended attributes.", failures(result.Inexact)),
+		entryList("Kept, with another content", "Add --overwrite to replace them.", result.Conflicts))
+	if err != nil || len(problems) == 0 {
+		return err
+	}
+	return &partialError{"the restore is not complete\n" + strings.Join(problems, "\n")}
+}
+
+// entryList returns the lines about some entries of a restore, or nil if there are none.
+func entryList(title, advice string, entries []string) []string {
+	const most = 20
+	if len(entries) == 0 {
+		return nil
+	}
+	lines := []string{strings.TrimSpace(fmt.Sprintf("%s (%d). %s", title, len(entries), advice))}
+	for _, e := range entries[:min(len(entries), most)] {
+		lines = append(lines, "  "+string(safe(e)))
+	}
+	if len(entries) > most {
+		lines = append(lines, "  … -o json lists all")
+	}
+	return lines
 }
 
 // conflictError returns the error of a restore that kept n objects or files, or nil if n is 0.

@@ -112,7 +112,7 @@ func recoverOnce(ctx context.Context) error {
 	if restore != "" {
 		points, err := r.Points(ctx)
 		if err == nil {
-			_, err = r.Restore(ctx, points[0], restore, false, progress)
+			_, err = r.Restore(ctx, points[0], recovery.RestoreOptions{To: restore}, progress)
 		}
 		return err
 	}

@@ -1,0 +1,229 @@
+package recovery
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"strings"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+// Partial ends the name of a file with the readable parts of a damaged file.
+const Partial = ".pharos-partial"
+
+// A file is written under a temporary name, so that it replaces another file only when it is complete.
+const temporaryPrefix, temporarySuffix = ".pharos-restore-", ".tmp"
+
+func temporaryName() string { return temporaryPrefix + rand.Text() + temporarySuffix }
+
+func isTemporary(name string) bool {
+	return strings.HasPrefix(name, temporaryPrefix) && strings.HasSuffix(name, temporarySuffix)
+}
+
+// removeTemporaries removes the files that a killed restore has left in a folder.
+func removeTemporaries(folder handle) {
+	names, _ := folder.names()
+	for _, name := range names {
+		if isTemporary(name) {
+			_ = unix.Unlinkat(folder.fd(), name, 0)
+		}
+	}
+}
+
+var errFolder = errors.New("a folder with files is in the way: move it elsewhere")
+
+// start implements receiver.
+func (r *restore) start(f file, blocks []block) sink {
+	f.path = cmp.Or(r.rename, f.path)
+	var next *newFile
+	err := r.in(f.path, func(folder handle, name string) error {
+		source := r.links.source(f, folder)
+		present, err := r.makeRoom(folder, f, blocks, source != nil && source.path != "")
+		switch {
+		case err != nil:
+		case source != nil && source.path != "":
+			r.links.later = append(r.links.later, hardLink{f.path, source})
+		case present:
+			r.record(func(s *Restored) { s.Present++ })
+			source.take(f.path, true)
+		default:
+			source.take(f.path, false)
+			next = &newFile{restore: r, file: f, source: source}
+		}
+		return err
+	})
+	if err != nil {
+		r.fail(f.path, err)
+	}
+	if next == nil {
+		r.progress.Done(f.contents())
+		return nil
+	}
+	return next
+}
+
+// makeRoom examines the entry that has the place of f. If that has the right content, it gets the attributes of f and is
+// present, unless f becomes a hard link anyway. Without an error, f may take the place.
+func (r *restore) makeRoom(folder handle, f file, blocks []block, link bool) (present bool, err error) {
+	h, err := folder.open(f.name(), unix.O_PATH)
+	if err == unix.ENOENT {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer h.close()
+	now, err := h.describe()
+	// A file with other names, perhaps outside of the destination, must not be changed in place.
+	same := err == nil && !(now.inode.Shared && r.Overwrite) && !(link && r.Overwrite) &&
+		now.mode.Type() == f.mode.Type() && now.size == f.size && now.link == f.link && now.device == f.device &&
+		(!now.inode.Shared || now.equal(f.attributes)) && r.repository.holds(h, blocks)
+	switch {
+	case same && !link && !now.equal(f.attributes):
+		r.setAttributes(h, f)
+	case same:
+	case !r.Overwrite:
+		return false, errConflict
+	case now.mode.IsDir():
+		if err := unix.Unlinkat(folder.fd(), f.name(), unix.AT_REMOVEDIR); err == unix.ENOTEMPTY || err == unix.EEXIST {
+			return false, errFolder
+		} else if err != nil {
+			return false, err
+		}
+	}
+	return same, nil
+}
+
+// newFile is a file that is being restored. It holds no descriptor, because the blocks of many files arrive mixed.
+type newFile struct {
+	*restore
+	file
+	source *linkSource // nil if the file has one name
+
+	mu        sync.Mutex // guards the fields below
+	temporary string     // its name once it is made
+	err       error
+}
+
+// write implements sink.
+func (n *newFile) write(offset int64, data []byte) {
+	n.progress.Done(0, int64(len(data)))
+	if isZero(data) {
+		return // it stays a hole
+	}
+	err := n.in(n.path, func(folder handle, _ string) error {
+		h, err := n.openTemporary(folder)
+		if err != nil {
+			return err
+		}
+		_, err = h.WriteAt(data, offset)
+		return cmp.Or(err, h.Close())
+	})
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.err = cmp.Or(n.err, err)
+}
+
+func isZero(data []byte) bool {
+	return len(data) == 0 || data[0] == 0 && bytes.Count(data, data[:1]) == len(data)
+}
+
+// openTemporary opens the file under its temporary name, and makes it if this is the first call.
+func (n *newFile) openTemporary(folder handle) (h handle, err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.err != nil {
+		return h, n.err
+	}
+	if n.temporary != "" {
+		return folder.open(n.temporary, unix.O_WRONLY|unix.O_NONBLOCK)
+	}
+	n.temporary = temporaryName()
+	switch n.mode.Type() {
+	case 0:
+		return folder.open(n.temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
+	case fs.ModeSymlink:
+		err = unix.Symlinkat(n.link, folder.fd(), n.temporary)
+	case fs.ModeNamedPipe:
+		err = unix.Mknodat(folder.fd(), n.temporary, unix.S_IFIFO|0o600, 0)
+	case fs.ModeDevice:
+		err = unix.Mknodat(folder.fd(), n.temporary, unix.S_IFBLK|0o600, int(n.device))
+	default:
+		err = unix.Mknodat(folder.fd(), n.temporary, unix.S_IFCHR|0o600, int(n.device))
+	}
+	if err != nil {
+		return h, err
+	}
+	return folder.open(n.temporary, unix.O_PATH)
+}
+
+// finish implements sink. A complete file gets its attributes and its name.
+func (n *newFile) finish(damaged bool) {
+	if n.mode.IsRegular() {
+		n.progress.Done(1, 0)
+	}
+	err := n.in(n.path, func(folder handle, name string) error {
+		err := n.complete(folder, damaged)
+		if err != nil {
+			return err
+		}
+		if !damaged {
+			return n.place(folder, n.temporary, name)
+		}
+		name = name[:min(len(name), unix.NAME_MAX-len(Partial))] + Partial
+		_ = unix.Renameat(folder.fd(), n.temporary, folder.fd(), name)
+		return ErrDamaged
+	})
+	if err != nil {
+		n.discard()
+		n.fail(n.path, err)
+	} else if n.source != nil {
+		n.source.restored = true
+	}
+}
+
+// complete gives the temporary file its size, and its attributes unless it is damaged.
+func (n *newFile) complete(folder handle, damaged bool) error {
+	h, err := n.openTemporary(folder)
+	if err != nil {
+		return err
+	}
+	if n.mode.IsRegular() {
+		if now, statErr := h.Stat(); statErr != nil || now.Size() != n.size {
+			err = h.Truncate(n.size) // it ends with a hole
+		}
+	}
+	if err == nil && !damaged {
+		n.setAttributes(h, n.file)
+	}
+	return cmp.Or(err, h.Close())
+}
+
+// discard implements sink.
+func (n *newFile) discard() {
+	if n.temporary != "" {
+		_ = n.in(n.path, func(folder handle, _ string) error { return unix.Unlinkat(folder.fd(), n.temporary, 0) })
+	}
+}
+
+// place gives a temporary file its name, and counts it. Without Overwrite, it keeps a file that has appeared there meanwhile.
+func (r *restore) place(folder handle, temporary, name string) error {
+	var err error = unix.EINVAL // also of file systems without the flag
+	if !r.Overwrite {
+		err = unix.Renameat2(folder.fd(), temporary, folder.fd(), name, unix.RENAME_NOREPLACE)
+	}
+	switch err {
+	case unix.EEXIST:
+		return errConflict
+	case unix.EINVAL, unix.ENOSYS:
+		err = unix.Renameat(folder.fd(), temporary, folder.fd(), name)
+	}
+	if err == nil {
+		r.record(func(s *Restored) { s.Files++ })
+	}
+	return err
+}
