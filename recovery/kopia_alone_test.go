@@ -1,11 +1,14 @@
 package recovery
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"math"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"filippo.io/age"
@@ -46,6 +49,8 @@ func TestReadableWithoutPharos(t *testing.T) {
 	must(os.Symlink("b/image", filepath.Join(b.source, "a/link")))
 	must(os.Link(filepath.Join(b.source, "a/b/image"), filepath.Join(b.source, "hard link")))
 	must(os.Mkdir(filepath.Join(b.source, "no files"), 0o750))
+	must(syscall.Mkfifo(filepath.Join(b.source, "pipe"), 0o600))
+	b.put("latin \xe4", []byte("odd name"))
 	r := b.open()
 	b.backup(r, false)
 	b.put("größe 100%", []byte("second"))
@@ -56,16 +61,26 @@ func TestReadableWithoutPharos(t *testing.T) {
 		BucketName: url[strings.LastIndexByte(url, '/')+1:], Prefix: "vms/", Endpoint: strings.TrimPrefix(server.URL, "http://"), DoNotUseTLS: true,
 		AccessKeyID: storetest.AccessKey, SecretAccessKey: storetest.SecretKey, Region: "us-east-1",
 	}, regexp.MustCompile(`(?m)^AGE-SECRET-KEY-.*`).FindString(keyText))
-	want, got := tree(t, b.source), tree(t, to)
-	for name, text := range want {
-		if text[0] == 'd' { // kopia gives a folder the time of its latest entry
-			want[name], _, _ = strings.Cut(text, " ")
-			got[name], _, _ = strings.Cut(got[name], " ")
-		}
-	}
-	if diff := cmp.Diff(want, got); diff != "" {
+	want := plainTree(t, b.source)
+	want[fmt.Sprintf("latin _~%.4x", sha256.Sum256([]byte("latin \xe4")))] = want["latin \xe4"]
+	delete(want, "latin \xe4")
+	delete(want, "pipe")
+	if diff := cmp.Diff(want, plainTree(t, to)); diff != "" {
 		t.Errorf("(-source +restored):\n%s", diff)
 	}
+}
+
+// plainTree describes the properties that kopia restores. It makes no hard links, and changes the times of folders and links.
+func plainTree(t *testing.T, root string) map[string]string {
+	t.Helper()
+	all := tree(t, root)
+	for name, text := range all {
+		if text[0] != '-' {
+			text = regexp.MustCompile(`\{\d+ \d+\}`).ReplaceAllString(text, "")
+		}
+		all[name], _, _ = strings.Cut(text, " names ")
+	}
+	return all
 }
 
 // restoreWithKopia restores the latest snapshot with the calls of kopia's commands, and no code of Pharos.
