@@ -173,6 +173,8 @@ type note struct {
 	Verified bool     `json:"verified"`          // all data was read back from the target
 	Changed  []string `json:"changed,omitempty"` // some of the files that changed while they were read
 	Single   bool     `json:"single,omitempty"`  // the source is one file or block device
+	// Dependencies are the first files outside of the source that its images need.
+	Dependencies []Dependency `json:"dependencies,omitempty"`
 	// Position is that in the log of a database from which a restore needs it.
 	Position string `json:"position,omitempty"`
 }
@@ -254,7 +256,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 	var p Point
 	err = r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		start := r.date()
-		files := &reading{Repository: r, from: from, writer: w, progress: progress}
+		files := &reading{Repository: r, from: from, writer: w, progress: progress, images: images{source: from}}
 		top, err := files.store(ctx, before)
 		if err != nil {
 			return err
@@ -272,6 +274,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		}
 		m.Pins = []string{identity} // kopia's own program deletes others by its rules
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
+		p.Dependencies = files.images.dependencies(points)
 		p.describe()
 		if from.finish != nil {
 			if err := from.finish(ctx); err != nil {

@@ -43,6 +43,7 @@ type reading struct {
 	progress Progress
 	pool     *supervise.Group
 	volume   uint64 // of the source
+	images   images
 
 	mu      sync.Mutex // guards changed
 	changed []string   // files that changed while they were read, see note
@@ -230,6 +231,7 @@ func (r *reading) read(ctx context.Context, h handle, f file) (file, error) {
 		return f, err
 	}
 	defer func() { _ = in.Close() }()
+	r.images.inspect(f.path, in)
 	format, size := fileFormat, f.size
 	if size > 8*blockSize {
 		format.AsyncWrites = min(runtime.NumCPU(), 4)

@@ -458,6 +458,8 @@ func (j *job) once(ctx context.Context, r request) error {
 		}
 	case res.err != nil:
 		log.Warn("replication failed", "error", res.err)
+	case res.warning != "":
+		log.Warn("replicated", "warning", res.warning)
 	default:
 		log.Info("replicated")
 	}

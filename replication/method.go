@@ -3,6 +3,8 @@ package replication
 import (
 	"context"
 	"time"
+
+	"github.com/scloudstack/pharos/recovery"
 )
 
 // method is the part of a job that differs between the kinds of datasets. The job keeps the lease, the schedule and the
@@ -15,8 +17,9 @@ type method interface {
 	due(s State, failures int) (at time.Time, full bool)
 	// run copies the dataset once. It starts at p.Started.
 	run(ctx context.Context, j *job, r request, p *Progress) result
-	// restorable and restore implement the exported methods of Dataset.
+	// restorable, list and restore implement the exported methods of Dataset.
 	restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error)
+	list(ctx context.Context, r RestoreRequest, depth int, found func(recovery.Entry)) error
 	restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error)
 }
 

@@ -53,13 +53,7 @@ func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *Progress
 // restorePlaces opens the copy to read and the destination. Without From, the copy is the first target, or the source if
 // that target is the destination: it is the former source after 'reverse'.
 func (d Dataset) restorePlaces(r RestoreRequest) (copied, destination Place, err error) {
-	l := d.Source
-	if r.From == "" || r.From != l.Name {
-		l, err = d.Target(r.From)
-	}
-	if err == nil {
-		copied, err = l.Open()
-	}
+	copied, err = d.openCopy(r.From)
 	if err == nil {
 		destination, err = d.openDestination(r.Stores, r.To)
 	}
@@ -67,6 +61,18 @@ func (d Dataset) restorePlaces(r RestoreRequest) (copied, destination Place, err
 		copied, err = d.Source.Open()
 	}
 	return copied, destination, err
+}
+
+// openCopy opens the dataset in a store, by default in the first target.
+func (d Dataset) openCopy(from string) (Place, error) {
+	if from != "" && from == d.Source.Name {
+		return d.Source.Open()
+	}
+	l, err := d.Target(from)
+	if err != nil {
+		return Place{}, err
+	}
+	return l.Open()
 }
 
 // openDestination opens STORE/FOLDER if the store is configured, else a directory, which it creates. A directory inside a

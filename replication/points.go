@@ -8,6 +8,7 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -71,11 +72,19 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	if err == nil {
 		err = source.expire(ctx, r)
 	}
-	res := result{err: err, completeTo: point.Time, update: func(s *State) { r.finishFull(s, err) }}
-	if !point.Consistent() {
-		res.warning = "inconsistent: " + point.Changed[0] + " changed while it was read"
+	return result{err: err, warning: pointWarning(point), completeTo: point.Time, update: func(s *State) { r.finishFull(s, err) }}
+}
+
+// pointWarning returns the reasons why the files of a recovery point may not work, or "".
+func pointWarning(p recovery.Point) string {
+	var all []string
+	if !p.Consistent() {
+		all = append(all, "inconsistent: "+p.Changed[0]+" changed while it was read")
 	}
-	return res
+	if text := p.DependencyText(); text != "" {
+		all = append(all, "warning: "+text)
+	}
+	return strings.Join(all, "; ")
 }
 
 // create opens the repository of a run for writing. It creates the repository in the first run.
@@ -217,27 +226,30 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress)
 		return Restored{}, err
 	}
 	defer stored.Close()
-	i, err := m.choose(stored, r.At)
+	point, err := m.choose(stored, r)
 	if err != nil {
 		return Restored{}, err
 	}
-	if r.Selected != nil {
-		r.Selected(stored.list[i], stored.list[i+1:])
-	}
-	files, err := stored.Restore(ctx, stored.list[i], recovery.RestoreOptions{To: r.To, Prefix: r.Prefix, Overwrite: r.Overwrite}, p)
+	files, err := stored.Restore(ctx, point, recovery.RestoreOptions{To: r.To, Prefix: m.relative(r.Prefix), Overwrite: r.Overwrite}, p)
 	if errors.Is(err, recovery.ErrDevice) || errors.Is(err, recovery.ErrNoEntry) || errors.Is(err, recovery.ErrUnfit) {
 		return Restored{}, err
 	}
 	if err != nil {
 		return Restored{}, &IncompleteError{err}
 	}
-	return Restored{Files: &RestoredFiles{files, stored.list[i].ShownTime(), stored.list[i].Changed}}, nil
+	return Restored{Files: &RestoredFiles{files, point.ShownTime(), point.Changed}}, nil
 }
 
-// choose returns the index of the recovery point for a time, or of the latest if the time is zero.
-func (m pointMethod) choose(stored storedPoints, at time.Time) (int, error) {
-	i := recovery.Select(stored.list, orLatest(at))
-	return i, rejectIf(i < 0, m.noPointBefore(orLatest(at)))
+// choose returns the recovery point for a request, and passes it to r.Selected.
+func (m pointMethod) choose(stored storedPoints, r RestoreRequest) (recovery.Point, error) {
+	i := recovery.Select(stored.list, orLatest(r.At))
+	if i < 0 {
+		return recovery.Point{}, m.noPointBefore(orLatest(r.At))
+	}
+	if r.Selected != nil {
+		r.Selected(stored.list[i], stored.list[i+1:])
+	}
+	return stored.list[i], nil
 }
 
 // orLatest returns t, or a time after the latest recovery point if t is zero.

@@ -59,6 +59,8 @@ func (p *page) points(points []recovery.Point, ranges []replication.Range, now t
 		switch {
 		case !one.Consistent():
 			state = cs(yellow, "inconsistent: "+strings.Join(one.Changed, ", ")+" changed meanwhile")
+		case len(one.Dependencies) > 0:
+			state = cs(yellow, one.DependencyText())
 		case one.Verified:
 			state = cs(green, "verified")
 		}

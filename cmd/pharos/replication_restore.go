@@ -64,7 +64,7 @@ were kept (see --overwrite), or a part of the log of a database is missing.`,
 	cmd.Flags().StringVar(&r.To, "to", "", "`destination`: a directory, or STORE/FOLDER")
 	cmd.Flags().StringVar(&r.DSNFile, "dsn-file", "", "`file` with the address and credentials of an empty MariaDB server")
 	cmd.Flags().StringVar(&r.From, "from", "", "the `store` to read (default: the first target)")
-	cmd.Flags().StringVar(&r.Prefix, "prefix", "", "only the objects whose keys begin with this `text`: a folder, or one file")
+	cmd.Flags().StringVar(&r.Prefix, "prefix", "", "only the file or folder at this `path`; for objects, the beginning of their keys")
 	cmd.Flags().StringVar(&at, "at", "", "the state at this `time`, in UTC unless it has an offset (default: the latest)")
 	cmd.Flags().StringVar(&base, "base", "", "restore a database from its last base backup until this `time`, if a later one is damaged")
 	cmd.Flags().BoolVar(&r.Overwrite, "overwrite", false, "replace objects that have another content")
@@ -107,6 +107,9 @@ func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
 		fmt.Fprintf(a.err, "Warning: recovery point %s is inconsistent: %s changed during the backup.\n%s\n",
 			recovery.FormatTime(p.ShownTime()), safe(strings.Join(p.Changed, ", ")), advice)
 	}
+	for _, d := range p.Dependencies {
+		fmt.Fprintf(a.err, "Warning: the image %s needs %q, which is not in this recovery point.\n", safe(d.Image), d.Needs)
+	}
 }
 
 // restoreError adds the flag or the next step to the error of a restore.
@@ -117,7 +120,7 @@ func restoreError(err error, d replication.Dataset, r replication.RestoreRequest
 	var damaged *replication.DamagedBaseError
 	switch {
 	case errors.Is(err, replication.ErrNoObjects):
-		return usagef("dataset %s is a database, which is restored completely: remove --prefix", d.Name)
+		return usagef("dataset %s is a database, which is restored completely: it has no files for ls or --prefix", d.Name)
 	case errors.Is(err, recovery.ErrNoEntry):
 		return fmt.Errorf("%w: see 'pharos replication ls %s'", err, d.Name)
 	case errors.Is(err, replication.ErrNoPoints):

@@ -1,0 +1,41 @@
+package main
+
+import (
+	"io/fs"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/recovery"
+)
+
+func TestWarningOfInconsistentPoint(t *testing.T) {
+	point := func(hoursAgo time.Duration, changed ...string) recovery.Point {
+		p := recovery.Point{Time: noon.Add(-hoursAgo*time.Hour + time.Millisecond)}
+		p.Changed = changed
+		return p
+	}
+	const warning = "Warning: recovery point 2026-11-23 12:00:00 is inconsistent: a.raw, b\\u000a changed during the backup.\n"
+	for want, points := range map[string][]recovery.Point{
+		"": {point(0), point(1, "a.raw")},
+		warning + "For the last consistent one before it, use --at \"2026-11-23 10:00:00\"\n": {point(0, "a.raw", "b\n"), point(1, "a.raw"), point(2)},
+		warning + "There is no consistent recovery point before it.\n":                        {point(0, "a.raw", "b\n")},
+	} {
+		var out strings.Builder
+		if (&app{err: &out}).warnOfPoint(points[0], points[1:]); out.String() != want {
+			t.Errorf("found %q, want %q", out.String(), want)
+		}
+	}
+}
+
+func TestModeText(t *testing.T) {
+	for want, mode := range map[string]fs.FileMode{
+		"-rwsr-Sr--": fs.ModeSetuid | fs.ModeSetgid | 0o744,
+		"drwxrwxrwt": fs.ModeDir | fs.ModeSticky | 0o777,
+		"crw-rw----": fs.ModeDevice | fs.ModeCharDevice | 0o660,
+	} {
+		if got := modeText(mode); got != want {
+			t.Errorf("found %s, want %s", got, want)
+		}
+	}
+}
