@@ -191,7 +191,7 @@ soak-reload: build
 	PHAROS_RELOADS=$(RELOADS) $(TEST) -run TestReloads -count=1 -timeout 0 -v ./integration
 
 # Replication while nodes and servers are killed, links are cut, owners are suspended and sources destroyed: an hour. With
-# versitygw, then with MinIO. The first run builds both, which takes minutes.
+# versitygw, then with MinIO. The first run builds both, which takes minutes. Then SeaweedFS, which needs micromamba.
 soak-replication: build
 	for s3 in versitygw minio; do \
 	  PHAROS_S3=$$s3 PHAROS_CRASHES=90 PHAROS_SUSPENSIONS=20 PHAROS_LOSSES=50 PHAROS_LOSS_SECONDS=10 PHAROS_LINE_SECONDS=20 \
@@ -199,6 +199,8 @@ soak-replication: build
 	done
 	PHAROS_SCHEDULES=500 $(TEST) -run TestRandomMoves -count=1 -timeout 0 ./replication
 	PHAROS_S3=minio $(TEST) -run 'S3$$|Large|DamagedCopies|DifficultKeys|BadSource' -count=1 -timeout 0 ./store ./replication
+	PHAROS_S3=seaweedfs $(TEST) -run '^Test(S3|S3Errors|Run|CompareAndRestore|FolderOrder|Metadata|BitRotWithoutMD5)$$' -count=1 -timeout 0 ./store ./replication
+	PHAROS_S3=seaweedfs $(TEST) -run TestPointInTime -count=1 -timeout 0 ./integration/recovery
 
 # All scenarios of plans with both engines; make test has most of them with one. The owner of a run is killed, frozen and cut
 # off, before and after each change: half an hour. make test does one of the 48 kinds. Then all faults before the promotion,

@@ -28,15 +28,16 @@ func Check(ctx context.Context, s Store) (f Features, err error) {
 			_ = removeTestObject(ctx, s, key) // the first error names the cause
 		}
 	}()
-	f.PlainETags = first.ETag == fmt.Sprintf("%x", md5.Sum(body))
 	_, twice := put(Absent, md5.Sum(body))
 	_, stale := put("00000000000000000000000000000000", md5.Sum(body))
 	f.ConditionalWrites = errors.Is(twice, ErrChanged) && errors.Is(stale, ErrChanged)
 	_, damaged := put("", md5.Sum(nil))
 	f.Checksums = damaged != nil
-	if f.ConditionalUploads, err = checkUpload(ctx, s, key, body); err != nil {
+	var part Part
+	if part, f.ConditionalUploads, err = checkUpload(ctx, s, key, body); err != nil {
 		return f, err
 	}
+	f.PlainETags = first.ETag == fmt.Sprintf("%x", md5.Sum(body)) && part.ETag == first.ETag
 	if f.Versioning, err = s.Versioned(ctx); err != nil && !errors.Is(err, ErrCredentials) {
 		return f, err
 	}
@@ -62,10 +63,11 @@ func removeTestObject(ctx context.Context, s Store, key string) error {
 }
 
 // checkUpload reports whether a multipart upload fails if it would replace an object against its condition.
-func checkUpload(ctx context.Context, s Store, key string, body []byte) (bool, error) {
+// It also returns the uploaded part.
+func checkUpload(ctx context.Context, s Store, key string, body []byte) (Part, bool, error) {
 	u, err := s.StartUpload(ctx, key, nil)
 	if err != nil {
-		return false, err
+		return Part{}, false, err
 	}
 	p, err := s.PutPart(ctx, u, Part{Number: 1, Size: int64(len(body))}, bytes.NewReader(body))
 	if err == nil {
@@ -75,15 +77,15 @@ func checkUpload(ctx context.Context, s Store, key string, body []byte) (bool, e
 		}
 	}
 	if err == nil {
-		return false, nil
+		return p, false, nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 	defer cancel()
 	aborted := s.AbortUpload(ctx, u)
 	if errors.Is(err, ErrChanged) {
-		return true, aborted
+		return p, true, aborted
 	}
-	return false, errors.Join(err, aborted)
+	return p, false, errors.Join(err, aborted)
 }
 
 // abortTimeout limits the removal of a test upload or object, which must not stay in the store if

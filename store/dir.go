@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"crypto/md5"
-	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -26,8 +25,9 @@ import (
 // directory stores each object as a file. Files are written under a temporary name and renamed, so readers never see
 // a partial file. The ETag, the content type and the metadata are extended attributes.
 type directory struct {
-	root string // absolute path
-	mu   sync.Mutex
+	root  string   // absolute path
+	named []string // see OpenDir
+	mu    sync.Mutex
 }
 
 // The extended attributes of a file that Pharos wrote.
@@ -46,16 +46,19 @@ const (
 	lockFile  = Folder + "lock"
 )
 
-// OpenDir returns the directory as a store.
-func OpenDir(root string) (Store, error) {
+// OpenDir returns the directory as a store. It follows no symbolic links, except in the paths of the
+// named folders, which end with "/": an operator has chosen those.
+func OpenDir(root string, named ...string) (Store, error) {
 	root, err := filepath.Abs(root)
 	if err != nil {
 		return nil, fmt.Errorf("directory %s: %w", root, err)
 	}
-	return &directory{root: root}, nil
+	return &directory{root: root, named: named}, nil
 }
 
 func (d *directory) String() string { return d.root }
+
+func (d *directory) IsBucket() bool { return false }
 
 // checkKey returns the reason why a key cannot be a file, or "".
 func checkKey(key string) string {
@@ -100,6 +103,9 @@ func (d *directory) read(action, key string) (*os.File, Object, error) {
 		return nil, Object{}, err
 	}
 	defer func() { _ = r.Close() }()
+	if d.obstacle(key) != "" {
+		return nil, Object{}, d.wrap(action, key, fs.ErrNotExist)
+	}
 	f, err := r.OpenFile(key, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a FIFO must not block
 	if err != nil {
 		return nil, Object{}, d.wrap(action, key, err)
@@ -225,8 +231,7 @@ func (d *directory) Put(_ context.Context, w Write) (o Object, err error) {
 		return Object{}, err
 	}
 	defer func() { _ = r.Close() }()
-	name := temporary + rand.Text()
-	f, err := create(r, name)
+	f, name, err := createTemporary(r)
 	if err != nil {
 		return Object{}, d.wrap("write", w.Key, err)
 	}
@@ -323,6 +328,9 @@ func (d *directory) publish(r *os.Root, f file, key, condition string) (Object, 
 	if err := d.holds(key, condition); err != nil {
 		return Object{}, err
 	}
+	if err := d.makeWay(r, key, condition == Displace); err != nil {
+		return Object{}, err
+	}
 	if err := d.rename(r, f, key); err != nil {
 		return Object{}, err
 	}
@@ -362,7 +370,7 @@ func (d *directory) holds(key, condition string) error {
 		_ = f.Close()
 	}
 	switch {
-	case errors.Is(err, ErrNotFound) && condition == Absent:
+	case errors.Is(err, ErrNotFound) && (condition == Absent || condition == Displace):
 		return nil
 	case errors.Is(err, ErrNotFound), err == nil && now.ETag != condition:
 		return ErrChanged
@@ -455,27 +463,6 @@ func (d *directory) PartSize(_ context.Context, key string) (int64, error) {
 
 func (d *directory) Versioned(context.Context) (bool, error) { return false, nil }
 
-// Sync also removes the temporary files that writers left behind when they died.
-func (d *directory) Sync(context.Context) error {
-	const abandoned = time.Hour // without a change
-	f, err := os.Open(d.root)
-	if err != nil {
-		return d.wrap("sync", "", err)
-	}
-	defer func() { _ = f.Close() }()
-	folder := filepath.Join(d.root, temporary)
-	entries, err := os.ReadDir(folder)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return d.wrap("sync", "", err)
-	}
-	for _, e := range entries {
-		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > abandoned {
-			_ = os.Remove(filepath.Join(folder, e.Name()))
-		}
-	}
-	return d.wrap("sync", "", unix.Syncfs(int(f.Fd())))
-}
-
 // wrap adds the action and its object to an error, and classifies it.
 func (d *directory) wrap(action, key string, err error) error {
 	if err == nil {
@@ -487,7 +474,9 @@ func (d *directory) wrap(action, key string, err error) error {
 	case errors.Is(err, fs.ErrNotExist):
 		kind = ErrNotFound
 	case errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.EISDIR), errors.Is(err, unix.ENOTEMPTY), errors.Is(err, fs.ErrExist):
-		kind = fmt.Errorf("%w: another key is a file or folder of that name", ErrKey)
+		kind = ErrInTheWay
+	case errors.Is(err, unix.ENAMETOOLONG), errors.Is(err, unix.EILSEQ):
+		kind = ErrKey
 	case errors.Is(err, fs.ErrPermission):
 		kind = ErrCredentials
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):

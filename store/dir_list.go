@@ -48,13 +48,18 @@ func (d *directory) List(ctx context.Context, prefix, after string) iter.Seq2[Ob
 	}
 }
 
-// hasFolder reports whether a folder exists. It is an error if the root is missing, or if a symbolic link leads out of it.
+// hasFolder reports whether a folder exists. It is an error if the root is missing, or if a link or file is in the way.
 func (d *directory) hasFolder(key string) (bool, error) {
 	r, err := os.OpenRoot(d.root)
 	if err != nil {
 		return false, err
 	}
 	defer func() { _ = r.Close() }()
+	if key != "" {
+		if err := d.makeWay(r, key, false); err != nil {
+			return false, err
+		}
+	}
 	if _, err = r.Stat(filepath.Clean(key)); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -76,7 +81,7 @@ func (l *listing) folder(key string) (more bool, err error) {
 	for last, rest := "", true; rest; {
 		var names []string
 		names, rest, err = readNames(filepath.Join(l.root, key), last, namesAtOnce)
-		if errors.Is(err, fs.ErrNotExist) {
+		if vanished(err) {
 			l.vanished = true
 			return true, nil
 		}
@@ -93,6 +98,9 @@ func (l *listing) folder(key string) (more bool, err error) {
 	return true, nil
 }
 
+// vanished reports whether an error means that an entry was deleted, or its folder replaced by a file.
+func vanished(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) }
+
 // entry lists a file, or a folder with its files.
 func (l *listing) entry(key string) (more bool, err error) {
 	if err := l.ctx.Err(); err != nil {
@@ -106,7 +114,7 @@ func (l *listing) entry(key string) (more bool, err error) {
 	} else {
 		more, err = l.file(key)
 	}
-	if errors.Is(err, fs.ErrPermission) {
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.ENAMETOOLONG) {
 		if key == l.prefix+"lost+found/" { // mkfs creates it at the top of a volume, for root only
 			return true, nil
 		}
@@ -132,7 +140,7 @@ func (l *listing) skips(key string) bool {
 func (l *listing) file(key string) (more bool, err error) {
 	path := filepath.Join(l.root, key)
 	info, err := os.Lstat(path)
-	if errors.Is(err, fs.ErrNotExist) {
+	if vanished(err) {
 		l.vanished = true
 		return true, nil
 	}
@@ -156,7 +164,7 @@ const namesAtOnce = 1 << 16
 // more. Those of folders have "/" at the end. They are in the order of the keys: the folder "a" comes after the file
 // "a.txt", because "/" is greater than ".".
 func readNames(path, after string, atOnce int) (names []string, more bool, err error) {
-	f, err := os.Open(path)
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_DIRECTORY, 0) // a FIFO in its place must not block
 	if err != nil {
 		return nil, false, err
 	}

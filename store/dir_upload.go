@@ -26,7 +26,7 @@ const (
 
 // uploadRecord is the content of upload.json.
 type uploadRecord struct {
-	Key    string
+	Key    []byte // JSON would change a string that is not UTF-8
 	Header map[string]string
 }
 
@@ -37,10 +37,15 @@ func (d *directory) StartUpload(_ context.Context, key string, header map[string
 		return u, err
 	}
 	defer func() { _ = r.Close() }()
-	record, err := json.Marshal(uploadRecord{key, header})
+	record, err := json.Marshal(uploadRecord{[]byte(key), header})
 	if err != nil {
 		return u, d.wrap("start the upload of", key, err)
 	}
+	unlock, err := d.lock(r) // see removeAbandoned
+	if err != nil {
+		return u, d.wrap("start the upload of", key, err)
+	}
+	defer unlock()
 	for name, content := range map[string][]byte{uploadData: nil, uploadInfo: record} {
 		f, err := create(r, uploads+u.ID+"/"+name)
 		if err == nil {
@@ -180,11 +185,11 @@ func (d *directory) Uploads(_ context.Context, prefix string) ([]Upload, error) 
 	var all []Upload
 	for _, e := range entries {
 		record, err := readRecord(r, e.Name())
-		if err != nil || !strings.HasPrefix(record.Key, prefix) {
+		if err != nil || !strings.HasPrefix(string(record.Key), prefix) {
 			continue // it is being created or removed
 		}
 		if info, err := e.Info(); err == nil {
-			all = append(all, Upload{Key: record.Key, ID: e.Name(), Started: info.ModTime()})
+			all = append(all, Upload{Key: string(record.Key), ID: e.Name(), Started: info.ModTime()})
 		}
 	}
 	return all, d.wrap("list the uploads below", prefix, err)

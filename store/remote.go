@@ -219,6 +219,8 @@ func (s *remote) elements(ctx context.Context, method string, c call) iter.Seq2[
 	}
 }
 
+func (s *remote) IsBucket() bool { return false }
+
 func (s *remote) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		for m, err := range s.elements(ctx, "list", call{Key: []byte(prefix), Other: []byte(after)}) {

@@ -69,7 +69,7 @@ func Serve(ctx context.Context, l net.Listener, key ed25519.PrivateKey, served S
 	})
 	for name, e := range served.Stores {
 		if err == nil {
-			s.dirs[name], err = OpenDir(e.Dir)
+			s.dirs[name], err = OpenDir(e.Dir, e.Folders...)
 		}
 	}
 	if err != nil {

@@ -68,6 +68,7 @@ var errorKinds = []struct {
 	err  error
 }{
 	{"changed", ErrChanged},
+	{"in-the-way", ErrInTheWay},
 	{"key", ErrKey},
 	{"denied", ErrCredentials},
 	{"full", ErrFull},

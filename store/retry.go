@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -63,7 +64,7 @@ func (s *retrying) List(ctx context.Context, prefix, after string) iter.Seq2[Obj
 						}
 						return err
 					}
-					after = max(after, o.Key)
+					after = cmp.Or(o.Key, after) // not the greatest key: the server has its own order
 					if !yield(o, err) {
 						return nil
 					}

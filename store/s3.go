@@ -239,6 +239,8 @@ func (s *skew) RoundTrip(req *http.Request) (*http.Response, error) {
 
 func (b *bucket) String() string { return b.where }
 
+func (b *bucket) IsBucket() bool { return true }
+
 func (b *bucket) local(t time.Time) time.Time { return t.Add(-time.Duration(b.skew.ahead.Load())) }
 
 func (b *bucket) Stat(ctx context.Context, key string) (Object, error) {
@@ -262,7 +264,7 @@ func (b *bucket) object(o minio.ObjectInfo) Object {
 	}
 	return Object{
 		Key: o.Key, Size: o.Size, ETag: o.ETag, Modified: b.local(o.LastModified), Header: header,
-		Encrypted: strings.HasPrefix(o.Metadata.Get("X-Amz-Server-Side-Encryption"), "aws:kms"), Version: o.VersionID,
+		Encryption: o.Metadata.Get("X-Amz-Server-Side-Encryption"), Version: o.VersionID,
 	}
 }
 
@@ -331,15 +333,32 @@ func options(header map[string]string, condition string) minio.PutObjectOptions 
 const largestCopy = 5 << 30
 
 func (b *bucket) Copy(ctx context.Context, from Object, to string) error {
+	err := b.copy(ctx, from, to)
+	if code := minio.ToErrorResponse(err).Code; code != "InvalidArgument" && code != "PreconditionFailed" {
+		return b.wrap("copy", from.Key, err)
+	}
+	// SeaweedFS calls an absent object invalid, and rejects the right ETag of some multipart uploads.
+	now, statErr := b.Stat(ctx, from.Key)
+	if statErr != nil {
+		return statErr
+	}
+	if now.ETag == from.ETag {
+		from.ETag = ""
+		err = b.copy(ctx, from, to)
+	}
+	return b.wrap("copy", from.Key, err)
+}
+
+// copy copies an object if it has its ETag, or if that is empty.
+func (b *bucket) copy(ctx context.Context, from Object, to string) (err error) {
 	src := minio.CopySrcOptions{Bucket: b.name, Object: from.Key, MatchETag: from.ETag}
 	dst := minio.CopyDestOptions{Bucket: b.name, Object: to}
-	var err error
 	if from.Size <= largestCopy {
 		_, err = b.core.Client.CopyObject(ctx, dst, src)
 	} else {
 		_, err = b.core.ComposeObject(ctx, dst, src)
 	}
-	return b.wrap("copy", from.Key, err)
+	return err
 }
 
 func (b *bucket) Delete(ctx context.Context, key, etag string) error {
@@ -440,6 +459,18 @@ func (b *bucket) PartSize(ctx context.Context, key string) (int64, error) {
 	o, err := b.core.StatObject(ctx, b.name, key, minio.StatObjectOptions{PartNumber: 1})
 	if err != nil {
 		return 0, b.wrap("read", key, err)
+	}
+	whole, err := b.Stat(ctx, key)
+	if err != nil || o.Size < whole.Size || strings.HasSuffix(whole.ETag, "-1") {
+		return o.Size, err
+	}
+	// SeaweedFS ignores the number of the part in HEAD, but not in GET.
+	body, o, _, err := b.core.GetObject(ctx, b.name, key, minio.GetObjectOptions{PartNumber: 1})
+	if err != nil {
+		return 0, ctx.Err() // copies work with any size
+	}
+	if _ = body.Close(); o.Size >= whole.Size {
+		return 0, nil
 	}
 	return o.Size, nil
 }

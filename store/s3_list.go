@@ -21,13 +21,16 @@ import (
 )
 
 func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
+	if after < prefix {
+		after = "" // SeaweedFS would list nothing
+	}
 	return func(yield func(Object, error) bool) {
 		for o, err := range b.listed(ctx, prefix, after) {
 			if err != nil {
 				yield(Object{}, b.wrap("list", prefix, err))
 				return
 			}
-			if hidden(o.Key, prefix) {
+			if hidden(o.Key, prefix) || o.Key == after { // some servers begin with after
 				continue
 			}
 			if strings.ContainsRune(o.Key, utf8.RuneError) {

@@ -5,6 +5,7 @@ import (
 	"crypto/md5"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"strings"
@@ -18,6 +19,10 @@ const Folder = ".pharos/"
 // Absent is the condition of a write that must not replace an object.
 const Absent = "*"
 
+// Displace is like Absent, but the write also removes a link, file or empty folder that is in the
+// way of its key. Only directories support it.
+const Displace = "**"
+
 // Errors that callers distinguish. They are wrapped with the store, the key and the cause.
 var (
 	ErrNotFound    = errors.New("not found")
@@ -30,6 +35,9 @@ var (
 	ErrReadOnly    = errors.New("the store is read-only")
 	ErrUnavailable = errors.New("the proxy of the store reaches no server") // or another node is unreachable
 )
+
+// ErrInTheWay is the ErrKey of a directory that could have the key after something else was removed.
+var ErrInTheWay = fmt.Errorf("%w: a file, link or folder is in the way", ErrKey)
 
 // UnlistedError is the error of an object, or of all objects in a folder, that a listing leaves out.
 type UnlistedError struct {
@@ -53,8 +61,8 @@ type Object struct {
 	// That of a file has ModeHeader.
 	// Listings leave it nil.
 	Header map[string]string
-	// Encrypted reports that the server derived the ETag from encrypted content. Listings leave it false.
-	Encrypted bool
+	// Encryption is the method with which the server encrypts the object, or empty. Listings leave it empty.
+	Encryption string
 	// Version is the ID of this version, or empty if the store has no versions. Listings leave it empty.
 	Version string
 }
@@ -63,10 +71,11 @@ type Object struct {
 // derived from its size and times.
 func (o Object) Hashed() bool { return !strings.HasPrefix(o.ETag, statePrefix) }
 
-// MD5 returns the checksum of the content, or nil if the ETag is none.
+// MD5 returns the checksum of the content, or nil if the ETag is none. On some servers it only
+// looks like a checksum: see ETagsAreSums.
 func (o Object) MD5() []byte {
 	sum, err := hex.DecodeString(o.ETag)
-	if err != nil || len(sum) != md5.Size || o.Encrypted {
+	if err != nil || len(sum) != md5.Size || strings.HasPrefix(o.Encryption, "aws:kms") {
 		return nil
 	}
 	return sum
@@ -123,8 +132,12 @@ type Features struct {
 type Store interface {
 	// String names the store for messages.
 	String() string
-	// List returns the objects whose keys begin with prefix and are greater than after, in the byte order of their
-	// keys. It continues after an UnlistedError and ends after any other. A listing without an error is complete.
+	// IsBucket reports whether an S3 server has the store. The order of its listings and the meaning
+	// of its ETags then depend on that server.
+	IsBucket() bool
+	// List returns the objects whose keys begin with prefix and follow after. A directory lists them in the byte order of
+	// their keys. A bucket has the order of its server: SeaweedFS lists a/b before a.txt.
+	// It continues after an UnlistedError and ends after any other. A listing without an error is complete.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Object, error]
 	Stat(ctx context.Context, key string) (Object, error)
 	// Open reads an object. The reader fails with ErrChanged if the object changes meanwhile; see Range.Growing.

@@ -58,13 +58,16 @@ func TestS3Errors(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := store.Check(t.Context(), b); !errors.Is(err, c.want) {
-			t.Errorf("%v: %v", c, err)
-		}
 		for _, err := range b.List(t.Context(), "", "") {
 			if !errors.Is(err, c.want) {
 				t.Errorf("list %v: %v", c, err)
 			}
+		}
+		if c.want == store.ErrBucket && storetest.IsSeaweedFS() {
+			c.want = nil // the first write creates the bucket
+		}
+		if _, err := store.Check(t.Context(), b); !errors.Is(err, c.want) {
+			t.Errorf("%v: %v", c, err)
 		}
 	}
 }

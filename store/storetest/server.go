@@ -1,6 +1,7 @@
 // Package storetest tests stores: one suite for all implementations, and a real S3 server.
 //
 // The server is versitygw, or with PHAROS_S3=minio the MinIO server, whose first start builds it for some minutes.
+// With PHAROS_S3=seaweedfs it is SeaweedFS, whose first start installs it with micromamba.
 package storetest
 
 import (
@@ -33,7 +34,7 @@ const (
 	SecretKey = "pharos-secret"
 )
 
-// Server is a running S3 server. Each folder in Dir is a bucket.
+// Server is a running S3 server. Each folder in Dir is a bucket, except with SeaweedFS.
 type Server struct {
 	URL             string
 	Dir             string
@@ -87,6 +88,9 @@ func (s *Server) command(t testing.TB) *exec.Cmd {
 			cmd.Args = append(cmd.Args, "--certs-dir", certs)
 		}
 		return cmd
+	}
+	if IsSeaweedFS() {
+		return s.seaweedFS(t, peers)
 	}
 	arguments := []string{"--access", AccessKey, "--secret", SecretKey, "--port", s.address, "--quiet"}
 	if s.CAFile != "" {
@@ -181,7 +185,9 @@ func (s *Server) Settings(t testing.TB, word string) store.S3 {
 	t.Helper()
 	name := strings.ToLower(regexp.MustCompile("[^A-Za-z0-9]+").ReplaceAllString(t.Name(), "-"))
 	name = "b" + name[max(0, len(name)-40):] + "-0" + word
-	if err := os.MkdirAll(filepath.Join(s.Dir, name), 0o755); err != nil {
+	if IsSeaweedFS() {
+		s.makeBucket(t, name)
+	} else if err := os.MkdirAll(filepath.Join(s.Dir, name), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	return store.S3{Endpoint: s.URL, Bucket: name, CredentialsFile: s.CredentialsFile, CAFile: s.CAFile, VirtualHost: s.CAFile != ""}

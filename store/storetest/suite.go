@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/scloudstack/pharos/store"
 )
@@ -142,10 +144,20 @@ func testList(t *testing.T, s store.Store) {
 		{"a", "", want[:6]},
 		{"a/b", "", want[2:4]},
 		{"a/", "a/b.c", want[4:5]},
+		{"b/", "a0", want[6:]},
 		{"nothing/", "", nil},
 		{store.Folder, "", []string{store.Folder + "own"}},
 	} {
-		if diff := cmp.Diff(c.want, keysAfter(t, s, c.prefix, c.after)); diff != "" {
+		got := keysAfter(t, s, c.prefix, c.after)
+		if s.IsBucket() && IsSeaweedFS() { // it sorts by the names of the folders
+			c.want = slices.DeleteFunc(slices.Clone(want), func(key string) bool {
+				return !strings.HasPrefix(key, c.prefix) || byFolders(key, c.after) <= 0
+			})
+			if slices.SortFunc(c.want, byFolders); c.prefix == store.Folder {
+				c.want = []string{store.Folder + "own"}
+			}
+		}
+		if diff := cmp.Diff(c.want, got, cmpopts.EquateEmpty()); diff != "" {
 			t.Errorf("prefix %q after %q (-want +got):\n%s", c.prefix, c.after, diff)
 		}
 	}
@@ -160,13 +172,15 @@ func testList(t *testing.T, s store.Store) {
 	}
 }
 
+func byFolders(a, b string) int { return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/")) }
+
 func testPages(t *testing.T, s store.Store) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
 	var want []string
 	for i := range 1100 { // S3 returns 1000 at a time
-		want = append(want, fmt.Sprintf("k%04d", i))
+		want = append(want, fmt.Sprintf("%d/%d/k%04d", i/300, i%300/70, i))
 		Put(t, s, want[i], "")
 	}
 	if diff := cmp.Diff(want, Keys(t, s, "")); diff != "" {
@@ -257,6 +271,12 @@ func testDelete(t *testing.T, s store.Store) {
 			t.Fatal(err)
 		}
 	}
+	if s.IsBucket() && IsSeaweedFS() { // it removes empty folders minutes later
+		if keys := Keys(t, s, "a/b/x"); len(keys) > 0 {
+			t.Errorf("found %q", keys)
+		}
+		return
+	}
 	Put(t, s, "a", "a folder before") // an empty folder would be in the way
 }
 
@@ -321,9 +341,50 @@ func testUpload(t *testing.T, s store.Store) {
 	if size, err := s.PartSize(t.Context(), "big"); err != nil || size != partSize {
 		t.Errorf("part size %d, %v", size, err)
 	}
+	testReplaceUploaded(t, s, got)
 	if all, err := s.Uploads(t.Context(), ""); err != nil || len(all) > 0 {
 		t.Errorf("left behind: %+v, %v", all, err)
 	}
+}
+
+// testReplaceUploaded uses the ETag of a multipart upload as a condition.
+func testReplaceUploaded(t *testing.T, s store.Store, o store.Object) {
+	if err := s.Copy(t.Context(), o, "copy"); err != nil {
+		t.Error(err)
+	}
+	u, err := s.StartUpload(t.Context(), o.Key, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := s.PutPart(t.Context(), u, store.Part{Number: 1, Size: 1}, strings.NewReader("x"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if o, err = s.FinishUpload(t.Context(), u, []store.Part{p}, o.ETag); err != nil {
+		t.Fatal(err)
+	}
+	if listed := firstListed(t, s, o.Key); listed.ETag != o.ETag {
+		t.Errorf("the upload has the ETag %s, its listing %s", o.ETag, listed.ETag)
+	}
+	if got := read(t, s, o.Key, store.Range{ETag: o.ETag}); string(got) != "x" {
+		t.Errorf("found %q", got)
+	}
+	if err := s.Copy(t.Context(), o, "copy"); err != nil {
+		t.Error(err)
+	}
+	if _, err := put(s, o.Key, "y", o.ETag); err != nil {
+		t.Error(err)
+	}
+}
+
+func firstListed(t *testing.T, s store.Store, prefix string) store.Object {
+	for o, err := range s.List(t.Context(), prefix, "") {
+		if err != nil {
+			t.Fatal(err)
+		}
+		return o
+	}
+	return store.Object{}
 }
 
 func testAbort(t *testing.T, s store.Store) {

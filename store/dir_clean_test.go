@@ -1,0 +1,48 @@
+package store_test
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/storetest"
+)
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
+
+func TestSyncKeepsFilesOfWriters(t *testing.T) {
+	d := openDir(t, t.TempDir())
+	body := readerFunc(func([]byte) (int, error) {
+		if err := d.Sync(t.Context()); err != nil {
+			return 0, err
+		}
+		return 0, io.EOF
+	})
+	if _, err := d.Put(t.Context(), store.Write{Key: "x", Body: body}); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestOnlyNamedLinksAreFollowed(t *testing.T) {
+	root := t.TempDir()
+	d, err := store.OpenDir(root, "named/")
+	err = errors.Join(err, os.Mkdir(filepath.Join(root, "real"), 0o700), os.Symlink("real", filepath.Join(root, "named")), os.Symlink("real", filepath.Join(root, "other")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if storetest.Put(t, d, "named/x", "x"); len(storetest.Keys(t, d, "named/")) != 1 {
+		t.Error("the named folder is not listed")
+	}
+	if _, err := d.Stat(t.Context(), "other/x"); !errors.Is(err, store.ErrNotFound) {
+		t.Errorf("read: %v", err)
+	}
+	if _, err := store.OpenServed(t, root).Put(t.Context(), store.Write{Key: "other/y", Body: strings.NewReader("")}); !errors.Is(err, store.ErrInTheWay) {
+		t.Errorf("write: %v", err)
+	}
+}
