@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/url"
 	"sync/atomic"
 
@@ -33,6 +34,9 @@ func (c *copier) compareContents(ctx context.Context, p pair) (difference, error
 		return different, err
 	}
 	if bytes.Equal(source.sum, target.sum) {
+		if !maps.Equal(metadata(source.Header, source.Header), metadata(target.Header, source.Header)) {
+			return otherMetadata, nil
+		}
 		if store.MoreOpen(target.Object, source.Object) {
 			return unsettled, nil
 		}
@@ -45,11 +49,50 @@ func (c *copier) compareContents(ctx context.Context, p pair) (difference, error
 	return different, err
 }
 
+// metadata returns the part of a header that an application has set. If the source has no content
+// type, that is left out, because servers choose their own.
+func metadata(header, source map[string]string) map[string]string {
+	own := maps.Clone(header)
+	for _, name := range []string{sourceETag, copyMark, versionHeader, store.ModeHeader} {
+		delete(own, name)
+	}
+	if source["Content-Type"] == "" {
+		delete(own, "Content-Type")
+	}
+	return own
+}
+
+// contentsDiffer reads both objects of a pair, which have the same size, up to their first difference.
+func (c *copier) contentsDiffer(ctx context.Context, p pair) (bool, error) {
+	source, _, err := c.from.Store.Open(ctx, c.from.Prefix+p.key, store.Range{ETag: p.source.ETag})
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = source.Close() }()
+	target, _, err := c.to.Store.Open(ctx, c.to.Prefix+p.key, store.Range{ETag: p.target.ETag})
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = target.Close() }()
+	const block = 64 << 10
+	var ours, theirs bytes.Buffer
+	for {
+		n, errSource := ours.ReadFrom(io.LimitReader(source, block))
+		_, errTarget := theirs.ReadFrom(io.LimitReader(limited{target, ctx, c.limiter, &atomic.Int64{}}, block))
+		if err := errors.Join(errSource, errTarget); err != nil {
+			return false, err
+		}
+		if differ := !bytes.Equal(ours.Next(block), theirs.Next(block)); differ || n < block {
+			return differ, nil
+		}
+	}
+}
+
 // isGoodCopy reports whether the target, whose content has this MD5, is an undamaged copy of the
 // current version of the source.
 func (c *copier) isGoodCopy(ctx context.Context, p pair, sum []byte) (bool, error) {
-	if want := p.source.MD5(); want != nil {
-		return bytes.Equal(sum, want), nil
+	if bytes.Equal(sum, p.source.MD5()) { // a difference proves nothing: the ETag may only look like an MD5
+		return true, nil
 	}
 	if !p.source.Hashed() && !same(p.source, p.target) {
 		return false, nil // an unsettled file can change without a new ETag
@@ -134,7 +177,7 @@ func Compare(ctx context.Context, source, target Place, contents bool, found fun
 		batch = batch[:0]
 		return err
 	}
-	for p, err := range merge(source.list(ctx, ""), target.list(ctx, "")) {
+	for p, err := range merge(source.sorted(ctx, "", ""), target.sorted(ctx, "", "")) {
 		if u := unlisted(err); u != nil {
 			if err = flush(); err == nil {
 				found(Difference{Kind: "!", Key: u.Key, Error: u.Error()})

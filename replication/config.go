@@ -84,7 +84,7 @@ func (l Location) Open() (Place, error) {
 	case l.client != nil:
 		s, err = l.client.Open(l.Name, l.Dir, l.Servers)
 	case l.Dir != "":
-		s, err = store.OpenDir(l.Dir)
+		s, err = store.OpenDir(l.Dir, l.Prefix)
 	default:
 		s, err = store.OpenS3(l.S3)
 	}

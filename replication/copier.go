@@ -2,6 +2,7 @@ package replication
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"encoding/hex"
@@ -55,10 +56,14 @@ type copier struct {
 
 	mu         sync.Mutex
 	unfinished map[string]store.Upload // of failed attempts, by the key in the store
+
+	testing sync.Mutex      // held while the ETags of the source are tested
+	sums    map[string]bool // results of store.ETagsAreSums, by Object.Encryption
 }
 
 func newCopier(from, to Place, plain bool, l *limiter, p *Progress) *copier {
 	c := &copier{from: from, to: to, plain: plain, limiter: l, progress: p, unfinished: map[string]store.Upload{}}
+	c.sums = map[string]bool{}
 	c.buffers.New = func() any { return new([]byte) }
 	c.large = make(chan struct{}, workers)
 	return c
@@ -91,6 +96,7 @@ const (
 	// unsettled means that the target is a copy of this version, but that the file was so new that a later change may
 	// have the same time. It is copied again, which changes nothing in most cases.
 	unsettled
+	otherMetadata // the contents are equal
 	different
 )
 
@@ -160,6 +166,14 @@ func (c *copier) copy(ctx context.Context, source store.Object, condition string
 		return c.upload(ctx, key, to, condition, growing)
 	}
 	w := store.Write{Key: to, Size: o.Size, MD5: o.MD5(), If: condition}
+	if o.Size > largestSmall { // it is sent with its ETag as the checksum
+		if sum, err := c.hasSum(ctx, o); err != nil {
+			return store.Object{}, err
+		} else if !sum {
+			_ = body.Close()
+			return c.upload(ctx, key, to, condition, growing)
+		}
+	}
 	w.Body = limited{body, ctx, c.limiter, &c.progress.DoneBytes}
 	if o.Size <= largestSmall {
 		buffer := new([]byte)
@@ -168,7 +182,7 @@ func (c *copier) copy(ctx context.Context, source store.Object, condition string
 			defer c.buffers.Put(buffer)
 		}
 		*buffer = slices.Grow((*buffer)[:0], int(o.Size))[:o.Size]
-		if err := c.fill(&w, *buffer); err != nil {
+		if err := c.fill(ctx, o, &w, *buffer); err != nil {
 			return store.Object{}, fmt.Errorf("read %s: %w", key, err)
 		}
 	}
@@ -184,7 +198,7 @@ func (c *copier) copy(ctx context.Context, source store.Object, condition string
 }
 
 // fill reads the body of a small object into memory, so that it can be sent with its checksum, and again.
-func (c *copier) fill(w *store.Write, buffer []byte) error {
+func (c *copier) fill(ctx context.Context, o store.Object, w *store.Write, buffer []byte) error {
 	if _, err := io.ReadFull(w.Body, buffer); err != nil {
 		return err
 	}
@@ -194,10 +208,30 @@ func (c *copier) fill(w *store.Write, buffer []byte) error {
 	}
 	sum := md5.Sum(buffer)
 	if w.MD5 != nil && !bytes.Equal(sum[:], w.MD5) {
-		return fmt.Errorf("the content is damaged: its MD5 is %x, its ETag %x", sum, w.MD5)
+		if damaged, err := c.hasSum(ctx, o); damaged || err != nil {
+			return cmp.Or(err, fmt.Errorf("the content is damaged: its MD5 is %x, its ETag %x", sum, w.MD5))
+		}
 	}
 	w.MD5, w.Body = sum[:], bytes.NewReader(buffer)
 	return nil
+}
+
+// hasSum reports whether the ETag of an object of the source, which looks like an MD5 sum, is one.
+// o has its header, and its key in the store.
+func (c *copier) hasSum(ctx context.Context, o store.Object) (bool, error) {
+	if o.Header[copyMark] == mark(strings.TrimPrefix(o.Key, c.from.Prefix), o.ETag) {
+		return true, nil // the mark was made from the MD5
+	}
+	c.testing.Lock()
+	defer c.testing.Unlock()
+	if sums, tested := c.sums[o.Encryption]; tested {
+		return sums, nil
+	}
+	sums, err := store.ETagsAreSums(ctx, c.from.Store, c.from.Prefix, o)
+	if err == nil {
+		c.sums[o.Encryption] = sums
+	}
+	return sums, err
 }
 
 // header returns the header of the copy with the key to. sum is its MD5, or nil if it is uploaded in parts.
@@ -215,7 +249,7 @@ func (c *copier) header(to string, o store.Object, sum []byte) map[string]string
 			header[sourceETag] = original
 		}
 	}
-	if !c.plain || o.MD5() == nil {
+	if !c.plain || hex.EncodeToString(sum) != o.ETag {
 		header[sourceETag] = o.ETag
 	}
 	etag := ""
@@ -278,7 +312,7 @@ func (c *copier) upload(ctx context.Context, key, to, condition string, growing 
 	switch {
 	case err == nil:
 		return written, c.finish(ctx, key, source, written)
-	case errors.Is(err, store.ErrChanged) || errors.Is(err, store.ErrNotFound): // the upload has the header of a former version
+	case outOfDate(err), errors.Is(err, store.ErrKey): // the upload has the header of a former version, or can't be finished
 		return store.Object{}, errors.Join(err, c.to.Store.AbortUpload(ctx, u))
 	default:
 		c.postpone(u)

@@ -20,18 +20,13 @@ type Place struct {
 
 func (p Place) String() string { return strings.TrimSuffix(p.Store.String(), "/") + "/" + p.Prefix }
 
-// list returns the objects of the place. Their keys are relative to it. Empty objects whose keys end with "/" are
+// list returns the objects of the place in the order of its store. Their keys are relative to it. Empty objects whose keys end with "/" are
 // skipped: S3 tools create them to display empty folders.
 func (p Place) list(ctx context.Context, below string) iter.Seq2[store.Object, error] {
 	return func(yield func(store.Object, error) bool) {
-		last := ""
 		for o, err := range p.Store.List(ctx, p.Prefix+below, "") {
 			if err == nil {
 				o.Key = strings.TrimPrefix(o.Key, p.Prefix)
-				if last >= o.Key && last != "" { // the merge would treat other objects as deleted
-					err = fmt.Errorf("%s: lists %q after %q, expected the byte order of the keys", p, o.Key, last)
-				}
-				last = o.Key
 				if o.Size == 0 && (o.Key == "" || strings.HasSuffix(o.Key, "/")) {
 					continue
 				}
@@ -41,6 +36,25 @@ func (p Place) list(ctx context.Context, below string) iter.Seq2[store.Object, e
 				err = &store.UnlistedError{Key: strings.TrimPrefix(u.Key, p.Prefix), Err: u.Err}
 			}
 			if !yield(o, err) || err != nil && u == nil {
+				return
+			}
+		}
+	}
+}
+
+// sorted is list in the byte order of the keys. A large listing of a bucket waits in files in spoolDir.
+func (p Place) sorted(ctx context.Context, below, spoolDir string) iter.Seq2[store.Object, error] {
+	if p.Store.IsBucket() {
+		return sortListing(p.list(ctx, below), spoolDir, sortedAtOnce)
+	}
+	return func(yield func(store.Object, error) bool) {
+		last := ""
+		for o, err := range p.list(ctx, below) {
+			if err == nil && last >= o.Key { // the merge would treat other objects as deleted
+				yield(o, fmt.Errorf("%s: lists %q after %q, expected the byte order of the keys", p, o.Key, last))
+				return
+			}
+			if last = max(last, o.Key); !yield(o, err) {
 				return
 			}
 		}

@@ -149,7 +149,7 @@ func (r *objectRun) relate(ctx context.Context, p pair) (relation, error) {
 		return unrelated, err
 	}
 	rel := c.relate(p, ours, theirs, copied)
-	if rel == concurrent && p.source.Size == p.target.Size {
+	if (rel == concurrent || rel == newer) && !p.extra() && p.source.Size == p.target.Size { // chown and touch look like writes
 		if differ, err := r.contentsDiffer(ctx, p); !differ && !outOfDate(err) {
 			return older, err
 		}
@@ -231,6 +231,7 @@ func (r *objectRun) collect(ctx context.Context) error {
 		return err
 	}
 	back := c.back
+	back.scanned = true
 	if back.trash, back.partial = r.trash, r.partial; r.partial {
 		back.changes.dropDeletes()
 	}

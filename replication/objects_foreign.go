@@ -1,14 +1,11 @@
 package replication
 
 import (
-	"bytes"
 	"context"
 	"crypto/md5"
 	"fmt"
-	"sync/atomic"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -81,27 +78,10 @@ func (r *objectRun) isForeign(ctx context.Context, p pair) (bool, error) {
 			return false, err
 		}
 	}
-	sumsDiffer := r.plain && p.source.MD5() != nil && p.target.MD5() != nil // the ETags differ, and are MD5 sums
-	if p.extra() || p.source.Size != p.target.Size || sumsDiffer {
+	if p.extra() || p.source.Size != p.target.Size || r.sumsDiffer(ctx, p) {
 		return true, nil
 	}
 	return r.contentsDiffer(ctx, p)
-}
-
-// contentsDiffer reads both objects of a pair.
-func (r *objectRun) contentsDiffer(ctx context.Context, p pair) (bool, error) {
-	var source, target content
-	group, ctx := supervise.WithContext(ctx)
-	group.Go(func() (err error) {
-		source, err = r.contentSum(ctx, r.from, p.source, newLimiter(0), &atomic.Int64{})
-		return err
-	})
-	group.Go(func() (err error) {
-		target, err = r.contentSum(ctx, r.to, p.target, r.limiter, &atomic.Int64{})
-		return err
-	})
-	err := group.Wait()
-	return err == nil && !bytes.Equal(source.sum, target.sum), err
 }
 
 // conflict returns an error if objects of the source are not at the target, because another program changed them there.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"iter"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,7 +25,7 @@ type RestoredObjects struct {
 	Present   int      `json:"present"`          // were there already
 	Conflicts int      `json:"conflicts"`        // exist with another content and were not overwritten
 	First     []string `json:"first,omitempty"`  // keys of some conflicts
-	Failed    *Failed  `json:"failed,omitempty"` // nil if all were copied
+	Failed    *Failed  `json:"failed,omitempty"` // lists all of them; nil if there are none
 	To        string   `json:"-"`                // the folder that was written to
 }
 
@@ -40,10 +41,13 @@ func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *Progress
 		return Restored{}, err
 	}
 	result, err := restoreObjects(ctx, copied, destination, r.Prefix, r.Overwrite, p)
-	if err != nil {
+	if err != nil && result.Failed == nil {
 		return Restored{}, &IncompleteError{err}
 	}
-	if result.Objects == 0 {
+	if r.checkPath() == nil {
+		store.RemoveFolder(r.To)
+	}
+	if result.Objects == 0 && result.Failed == nil {
 		return Restored{}, fmt.Errorf("%w in %s%s", ErrEmptyCopy, copied, r.Prefix)
 	}
 	result.To = destination.String()
@@ -137,75 +141,160 @@ func restoreMarker(copied, to Place, prefix string) string {
 	return restoring + to.Prefix + folder + fmt.Sprintf("%x", md5.Sum([]byte(copied.String()+prefix)))
 }
 
-// restoreObjects copies the objects of a copy whose keys begin with prefix back to a place. Objects that are there already are
-// skipped, so an interrupted restore continues. Objects with another content are kept unless overwrite is set.
-func restoreObjects(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *Progress) (RestoredObjects, error) {
-	var result RestoredObjects
-	r := &objectRun{copier: newCopier(copied, to, false, newLimiter(0), progress), failed: map[string]attempt{}}
-	r.restores = true
-	marker, err := to.Store.Put(ctx, store.Write{Key: restoreMarker(copied, to, prefix), Body: strings.NewReader("")})
-	if err != nil {
-		return result, err
-	}
-	r.plain = marker.ETag == fmt.Sprintf("%x", md5.Sum(nil)) // then the objects need no record of the ETag that they had
-	list := func(ctx context.Context) iter.Seq2[pair, error] {
-		return func(yield func(pair, error) bool) {
-			for p, err := range r.pairs(ctx, prefix) {
-				if err == nil && p.extra() {
-					continue
-				}
-				if err == nil {
-					result.Objects++
-					progress.find(p.source, p.missing())
-				}
-				if !yield(p, err) || err != nil {
-					return
-				}
-			}
-		}
-	}
-	if err := r.each(ctx, list, func(ctx context.Context, p pair) error { return r.restore(ctx, p, overwrite, &result) }); err != nil {
-		return result, err
-	}
-	slices.Sort(result.First)
-	if err := cmp.Or(r.retry(ctx, false), r.failure()); err != nil {
-		errors.As(err, &result.Failed)
-		return result, err
-	}
-	if err := to.Store.Sync(ctx); err != nil {
-		return result, err
-	}
-	return result, to.Store.Delete(ctx, marker.Key, marker.ETag)
+// objectRestore is a restore of objects. The mutex of the run protects result.
+type objectRestore struct {
+	*objectRun
+	overwrite bool
+	result    RestoredObjects
 }
 
-func (r *objectRun) restore(ctx context.Context, p pair, overwrite bool, result *RestoredObjects) error {
-	if !p.missing() {
-		d, err := r.compare(ctx, p)
-		mayBeEqual := p.source.Size == p.target.Size && !p.target.Hashed() // a file system without extended attributes
-		if err == nil && d == different && mayBeEqual {
-			d, err = r.compareContents(ctx, p)
-		}
-		if err != nil {
-			return err
-		}
-		r.mu.Lock()
-		if d != different {
-			result.Present++
-		} else if !overwrite {
-			if result.Conflicts++; len(result.First) < sampled {
-				result.First = append(result.First, p.key)
+// restoreObjects copies the objects of a copy whose keys begin with prefix back to a place. Objects that are there already are
+// skipped, so an interrupted restore continues. Objects with another content are kept unless overwrite is set.
+// If only single objects have failed, the error is the Failed of the result.
+func restoreObjects(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *Progress) (RestoredObjects, error) {
+	r := &objectRestore{overwrite: overwrite, objectRun: &objectRun{
+		copier: newCopier(copied, to, false, newLimiter(0), progress), failed: map[string]attempt{}, allRejected: map[string]string{},
+	}}
+	r.restores = true
+	const text = "a restore to this folder has not finished\n" // not empty: servers do not encrypt empty objects
+	marker, err := to.Store.Put(ctx, store.Write{Key: restoreMarker(copied, to, prefix), Body: strings.NewReader(text), Size: int64(len(text))})
+	if err != nil {
+		return r.result, err
+	}
+	r.plain = marker.ETag == fmt.Sprintf("%x", md5.Sum([]byte(text))) // then the objects need no record of the ETag that they had
+	list := func(ctx context.Context) iter.Seq2[pair, error] { return r.list(ctx, prefix) }
+	if err := r.each(ctx, list, r.restore); err != nil {
+		return r.result, err
+	}
+	if err := cmp.Or(r.retry(ctx, false), r.abortLeftUploads(ctx, prefix), to.Store.Sync(ctx)); err != nil {
+		return r.result, err
+	}
+	slices.Sort(r.result.First)
+	for key, a := range r.failed {
+		r.allRejected[key] = a.err.Error()
+	}
+	if len(r.allRejected) > 0 { // the marker stays, or a run would delete these objects from the copy
+		r.result.Failed = &Failed{len(r.allRejected), r.allRejected}
+		return r.result, r.result.Failed
+	}
+	return r.result, to.Store.Delete(ctx, marker.Key, marker.ETag)
+}
+
+// list returns the pairs whose object is in the copy.
+func (r *objectRestore) list(ctx context.Context, prefix string) iter.Seq2[pair, error] {
+	return func(yield func(pair, error) bool) {
+		for p, err := range r.pairs(ctx, prefix) {
+			if err == nil && p.extra() {
+				continue
+			}
+			if err == nil {
+				r.result.Objects++
+				r.progress.find(p.source, p.missing())
+			}
+			if !yield(p, err) || err != nil {
+				return
 			}
 		}
-		r.mu.Unlock()
-		if d != different || !overwrite {
+	}
+}
+
+// restore restores an object, or notes why it does not. Its error ends the restore.
+func (r *objectRestore) restore(ctx context.Context, p pair) error {
+	if !p.missing() {
+		present, err := r.isPresent(ctx, p)
+		switch {
+		case errors.Is(err, errDamagedSource):
+			return r.fail(ctx, p.key, attempt{err: errors.New("the copy is damaged; the object at the destination is good and was kept")})
+		case err != nil && (!r.overwrite || !errors.Is(err, errUnreadable)):
+			return r.fail(ctx, p.key, attempt{err: err, again: func(ctx context.Context) error { return r.restore(ctx, p) }})
+		case present || !r.overwrite:
+			r.skip(p, present)
 			r.progress.DoneObjects.Add(1)
 			return nil
 		}
 		r.progress.Bytes.Add(p.source.Size)
 	}
+	return r.write(ctx, p, r.copying(p))
+}
+
+// write copies an object and counts it. Unlike a run it repeats a failed copy without a look at the
+// destination, where a damaged file can look like the copy.
+func (r *objectRestore) write(ctx context.Context, p pair, copyObject func(context.Context) error) error {
+	err := copyObject(ctx)
+	if errors.Is(err, store.ErrInTheWay) && r.overwrite {
+		err = r.displace(ctx, p, err)
+	}
+	if errors.Is(err, store.ErrChanged) { // the answer to an earlier attempt may have been lost
+		err = r.arrived(ctx, p.key, err)
+	}
+	switch {
+	case errors.Is(err, store.ErrInTheWay) && !r.overwrite:
+		r.skip(p, false)
+	case err != nil:
+		return r.fail(ctx, p.key, attempt{err: err, again: func(ctx context.Context) error { return r.write(ctx, p, copyObject) }})
+	default:
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.result.Copied++
+		r.result.Bytes += p.source.Size
+	}
+	r.progress.DoneObjects.Add(1)
+	return nil
+}
+
+// isPresent reports whether the destination has the content of the copy. Without overwrite the
+// ETags are enough, so that an interrupted restore does not read the copy again.
+func (r *objectRestore) isPresent(ctx context.Context, p pair) (bool, error) {
+	if p.source.Size != p.target.Size {
+		return false, nil
+	}
+	if !r.overwrite && p.source.Hashed() {
+		if d, err := r.compare(ctx, p); err != nil || d == equal {
+			return err == nil, err
+		}
+	}
+	d, err := r.compareContents(ctx, p)
+	return d != different, err
+}
+
+// skip counts an object that is there already, or a conflict.
+func (r *objectRestore) skip(p pair, present bool) {
 	r.mu.Lock()
-	result.Copied++
-	result.Bytes += p.source.Size
-	r.mu.Unlock()
-	return r.try(ctx, p, r.copying(p))
+	defer r.mu.Unlock()
+	if present {
+		r.result.Present++
+	} else if r.result.Conflicts++; len(r.result.First) < sampled {
+		r.result.First = append(r.result.First, p.key)
+	}
+}
+
+// displace copies an object and removes the entry in its way. It returns cause if that may be
+// another object of the copy: a bucket can have both a and a/b.
+func (r *objectRestore) displace(ctx context.Context, p pair, cause error) error {
+	for folder := path.Dir(p.key); folder != "."; folder = path.Dir(folder) {
+		if _, err := r.from.Store.Stat(ctx, r.from.Prefix+folder); !errors.Is(err, store.ErrNotFound) {
+			return cmp.Or(err, cause)
+		}
+	}
+	_, err := r.copy(ctx, p.source, store.Displace, false)
+	return err
+}
+
+// abortLeftUploads removes the uploads of killed restores. Those of objects that the copy lacks
+// belong to others, and those of failed objects are continued by the next restore.
+func (r *objectRestore) abortLeftUploads(ctx context.Context, prefix string) error {
+	uploads, err := r.to.Store.Uploads(ctx, r.to.Prefix)
+	if err != nil {
+		return ctx.Err() // the objects are restored, also without the permission for this
+	}
+	for _, u := range uploads {
+		key := strings.TrimPrefix(u.Key, r.to.Prefix)
+		if !strings.HasPrefix(key, prefix) || r.unfinished[u.Key].ID == u.ID {
+			continue
+		}
+		if _, err := r.from.Store.Stat(ctx, r.from.Prefix+key); err == nil {
+			_ = r.to.Store.AbortUpload(ctx, u)
+		}
+	}
+	return ctx.Err()
 }

@@ -40,21 +40,23 @@ type objectRun struct {
 	changes          *changes
 	discarded        atomic.Int64 // changes that do not count for max_change
 	trash            string       // folder for the objects that are overwritten or deleted
+	plainSource      atomic.Bool  // the ETag of an object at the source was found to be its MD5
 	vanished         atomic.Bool  // a listed object was missing at the source when it was copied
 
 	comparing           time.Duration // how long a full run compares objects; 0: no limit
 	compared, differing atomic.Int64  // objects whose contents were compared, and those of them that must be replaced
 
-	mu         sync.Mutex
-	until      time.Time          // the end of comparing, or zero
-	next       string             // the first key whose object was not compared, or empty
-	failed     map[string]attempt // by key; they are tried again
-	rejected   Failed             // objects for which another attempt is useless
-	unverified *Failed            // see State.Unverified
-	kept       *Kept              // see State.Kept
-	foreign    *Kept              // see State.Foreign
-	conflicts  int                // objects in foreign that the source has too
-	keptOld    bool               // an object from before the store was a target is kept
+	mu          sync.Mutex
+	until       time.Time          // the end of comparing, or zero
+	next        string             // the first key whose object was not compared, or empty
+	failed      map[string]attempt // by key; they are tried again
+	rejected    Failed             // objects for which another attempt is useless
+	allRejected map[string]string  // their errors by key; nil unless all are needed
+	unverified  *Failed            // see State.Unverified
+	kept        *Kept              // see State.Kept
+	foreign     *Kept              // see State.Foreign
+	conflicts   int                // objects in foreign that the source has too
+	keptOld     bool               // an object from before the store was a target is kept
 }
 
 // attempt is a failed copy of an object, or a failed comparison.
@@ -137,6 +139,9 @@ func (r *objectRun) transfer(ctx context.Context) (*BlockedError, error) {
 		}
 	}
 	if err := cmp.Or(r.retry(ctx, false), r.failure()); err != nil {
+		if ctx.Err() == nil {
+			_ = r.to.Store.Sync(ctx) // for the other objects; the first error names the cause
+		}
 		return blocked, err
 	}
 	return blocked, cmp.Or(r.checkSource(ctx), r.to.Store.Sync(ctx))
@@ -193,7 +198,7 @@ func (r *objectRun) each(ctx context.Context, list func(context.Context) iter.Se
 // pairs lists both sides. Objects that a listing leaves out count as failed.
 func (r *objectRun) pairs(ctx context.Context, below string) iter.Seq2[pair, error] {
 	return func(yield func(pair, error) bool) {
-		for p, err := range merge(r.from.list(ctx, below), r.to.list(ctx, below)) {
+		for p, err := range merge(r.from.sorted(ctx, below, r.spoolDir), r.targetListing(ctx, below)) {
 			if u := unlisted(err); u != nil {
 				r.partial = true
 				if err = r.fail(ctx, u.Key, attempt{err: u}); err == nil {
@@ -201,6 +206,17 @@ func (r *objectRun) pairs(ctx context.Context, below string) iter.Seq2[pair, err
 				}
 			}
 			if !yield(p, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// targetListing lists the target. If a file or link has the name of its folder, a restore finds it empty.
+func (r *objectRun) targetListing(ctx context.Context, below string) iter.Seq2[store.Object, error] {
+	return func(yield func(store.Object, error) bool) {
+		for o, err := range r.to.sorted(ctx, below, r.spoolDir) {
+			if r.restores && errors.Is(err, store.ErrInTheWay) || !yield(o, err) {
 				return
 			}
 		}
@@ -284,12 +300,19 @@ func (r *objectRun) handle(ctx context.Context, p pair) error {
 	if d == unsettled {
 		return r.try(ctx, p, r.copying(p))
 	}
+	if d == different && !p.compared && !foreign && rel != newer && rel != concurrent && r.onlyTouched(ctx, p) {
+		return r.try(ctx, p, r.refreshing(p))
+	}
 	r.progress.DoneObjects.Add(1)
 	if p.compared {
 		r.compared.Add(1)
 	}
 	if d == equal {
 		return nil
+	}
+	if d == otherMetadata { // the trash gets the former metadata, but it is no sign of an attack
+		r.discarded.Add(1)
+		return r.changes.add(p)
 	}
 	if rel == newer {
 		return r.takeBack(ctx, p)
@@ -301,25 +324,6 @@ func (r *objectRun) handle(ctx context.Context, p pair) error {
 		r.differing.Add(1)
 	}
 	return r.changes.add(p)
-}
-
-// copying returns the function that copies the source of a pair over its target. If a file changes meanwhile, it is
-// copied again at once.
-func (r *objectRun) copying(p pair) func(ctx context.Context) error {
-	condition := store.Absent
-	if !p.missing() {
-		condition = p.target.ETag
-	}
-	return func(ctx context.Context) error {
-		for try := 1; ; try++ {
-			written, err := r.copy(ctx, p.source, condition, try > 1)
-			condition = cmp.Or(written.ETag, condition)
-			changes := written.ETag != "" || !p.source.Hashed() && errors.Is(err, store.ErrChanged)
-			if err == nil || try == atOnce || !changes {
-				return err
-			}
-		}
-	}
 }
 
 // replaceUnreadable lets the next attempts replace the copies that can't be read.
@@ -392,7 +396,13 @@ func (r *objectRun) fail(ctx context.Context, key string, a attempt) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	refused := errors.Is(a.err, store.ErrKey) || errors.Is(a.err, store.ErrCredentials) && !a.compares
+	if errors.Is(a.err, store.ErrInTheWay) && !r.scanned && !r.restores {
+		refused = false // a folder has replaced a file, or the reverse, and the deletes are not applied yet
+	}
 	if a.again == nil || refused {
+		if r.allRejected != nil {
+			r.allRejected[key] = a.err.Error()
+		}
 		r.rejected.add(key, a.err)
 		if a.unverified {
 			r.unverify(key, a.err)

@@ -346,6 +346,8 @@ type rejected struct {
 	count int
 }
 
+func (many) IsBucket() bool { return false }
+
 func (r rejected) List(ctx context.Context, prefix, after string) iter.Seq2[store.Object, error] {
 	return func(yield func(store.Object, error) bool) {
 		for i := range r.count {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -149,8 +150,21 @@ func restoreError(err error, d replication.Dataset, r replication.RestoreRequest
 func (a *app) restoredObjects(result *replication.RestoredObjects) error {
 	err := a.printResult(result, func(p *page) {
 		p.linef("Restored %s to %s; %d were there already.", amount(int64(result.Copied), result.Bytes), result.To, result.Present)
+		if result.Failed != nil {
+			for _, key := range slices.Sorted(maps.Keys(result.Failed.First)) {
+				p.linef("Not restored: %q: %s", key, result.Failed.First[key])
+			}
+		}
 	})
-	return cmp.Or(err, conflictError(result.Conflicts, "object", result.First))
+	conflicts := conflictError(result.Conflicts, "object", result.First)
+	if err != nil || result.Failed == nil {
+		return cmp.Or(err, conflicts)
+	}
+	text := words.Count(result.Failed.Count, "object") + " could not be restored: fix the cause and start the command again"
+	if conflicts != nil {
+		text += "\n" + conflicts.Error()
+	}
+	return &partialError{text}
 }
 
 func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error {

@@ -1,0 +1,129 @@
+package replication
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/storetest"
+)
+
+// writeFiles writes files as an application does. Each is KEY=TEXT, or KEY->TARGET for a link.
+func writeFiles(t *testing.T, root string, files ...string) {
+	t.Helper()
+	for _, file := range files {
+		key, text, regular := strings.Cut(file, "=")
+		if !regular {
+			key, text, _ = strings.Cut(file, "->")
+		}
+		path := filepath.Join(root, key)
+		err := os.MkdirAll(filepath.Dir(path), 0o700)
+		if regular {
+			err = errors.Join(err, os.WriteFile(path, []byte(text), 0o600))
+		} else {
+			err = errors.Join(err, os.Symlink(text, path))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func sixtyFiles(text string) (files []string) {
+	for i := range 60 {
+		files = append(files, fmt.Sprintf("k%02d=%s", i, text))
+	}
+	return files
+}
+
+func TestNewTimesAreNoAttack(t *testing.T) {
+	root := t.TempDir()
+	source, target := Place{openDir(t, root), ""}, Place{openDir(t, t.TempDir()), ""}
+	for range 2 {
+		writeFiles(t, root, sixtyFiles("good")...)
+		if err := pass(t, source, target, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if trash := storetest.Keys(t, target.Store, store.Folder); len(trash) > 0 {
+		t.Errorf("the trash has %q", trash)
+	}
+	writeFiles(t, root, sixtyFiles("evil")...)
+	if err := pass(t, source, target, nil); !errors.As(err, new(*BlockedError)) {
+		t.Errorf("other contents of the same size: %v", err)
+	}
+}
+
+// New times at a former site neither reach the site that serves, nor count as damage.
+func TestNewTimesAtAFormerSite(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		files := sixtyFiles("good")
+		w.put("a", files...)
+		time.Sleep(2 * twoTurns)
+		w.move("b")
+		time.Sleep(twoTurns)
+		w.put("a", files...)
+		time.Sleep(2 * twoTurns)
+		w.expectAll(strings.Join(files, " "))
+		if saved := append(w.hidden("conflicts"), w.hidden("trash")...); len(saved) > 0 {
+			t.Errorf("replaced %q", saved)
+		}
+	})
+}
+
+func TestMetadata(t *testing.T) {
+	each(t, func(t *testing.T, source, target Place) {
+		for i, c := range []struct {
+			owner  string
+			copies int64
+		}{{"ann", 1}, {"bob", 1}, {"bob", 0}} {
+			w := store.Write{Key: "data/a", Body: strings.NewReader("x"), Size: 1, Header: map[string]string{"X-Amz-Meta-Owner": c.owner}}
+			if _, err := source.Store.Put(t.Context(), w); err != nil {
+				t.Fatal(err)
+			}
+			var r *objectRun
+			err := pass(t, source, target, func(next *objectRun) { r, next.full = next, true })
+			if got := stat(t, target, "a").Header["X-Amz-Meta-Owner"]; err != nil || got != c.owner || r.copied.Load() != c.copies {
+				t.Errorf("run %d: owner %s after %d copies, %v", i, got, r.copied.Load(), err)
+			}
+		}
+	})
+}
+
+// Files and folders take each other's names, between runs and during a run.
+func TestFilesBecomeFolders(t *testing.T) {
+	root := t.TempDir()
+	source, target := Place{openDir(t, root), ""}, Place{openDir(t, t.TempDir()), ""}
+	replace := func(name string, files ...string) {
+		if err := os.RemoveAll(filepath.Join(root, name)); err != nil {
+			t.Error(err)
+		}
+		writeFiles(t, root, files...)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		writeFiles(t, root, "a=file", "b/x=in a folder")
+		writeFiles(t, filepath.Join(root, "c"), sixtyFiles("short-lived")...)
+		once := sync.OnceFunc(func() { replace("c", "c=file") })
+		if err := pass(t, source, Place{broken{Store: target.Store, written: func(string) { once() }}, ""}, nil); err != nil {
+			t.Errorf("during a run: %v", err)
+		}
+		replace("a", "a/x=in a folder")
+		replace("b", "b=file")
+		if err := pass(t, source, target, func(r *objectRun) { r.accept = true }); err != nil {
+			t.Errorf("between runs: %v", err)
+		}
+	})
+	if diff := cmp.Diff(contents(t, source), contents(t, target)); diff != "" {
+		t.Errorf("(-source +target):\n%s", diff)
+	}
+}
