@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
@@ -144,8 +145,9 @@ func restoreMarker(copied, to Place, prefix string) string {
 // objectRestore is a restore of objects. The mutex of the run protects result.
 type objectRestore struct {
 	*objectRun
-	overwrite bool
-	result    RestoredObjects
+	overwrite  bool
+	result     RestoredObjects
+	obstructed atomic.Bool // an object is missing, because something that is in its way was kept
 }
 
 // restoreObjects copies the objects of a copy whose keys begin with prefix back to a place. Objects that are there already are
@@ -173,10 +175,14 @@ func restoreObjects(ctx context.Context, copied, to Place, prefix string, overwr
 	for key, a := range r.failed {
 		r.allRejected[key] = a.err.Error()
 	}
-	if len(r.allRejected) > 0 { // the marker stays, or a run would delete these objects from the copy
+	if len(r.allRejected) > 0 {
 		r.result.Failed = &Failed{len(r.allRejected), r.allRejected}
 		return r.result, r.result.Failed
 	}
+	if r.obstructed.Load() {
+		return r.result, nil
+	}
+	// Only now: without the marker, a run would delete the missing objects from the copy.
 	return r.result, to.Store.Delete(ctx, marker.Key, marker.ETag)
 }
 
@@ -229,6 +235,7 @@ func (r *objectRestore) write(ctx context.Context, p pair, copyObject func(conte
 	}
 	switch {
 	case errors.Is(err, store.ErrInTheWay) && !r.overwrite:
+		r.obstructed.Store(true)
 		r.skip(p, false)
 	case err != nil:
 		return r.fail(ctx, p.key, attempt{err: err, again: func(ctx context.Context) error { return r.write(ctx, p, copyObject) }})
