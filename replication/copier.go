@@ -85,7 +85,8 @@ func same(source, target store.Object) bool {
 	if source.Size != target.Size || !target.Hashed() {
 		return false
 	}
-	return source.ETag == target.ETag || !source.Hashed() && !source.Modified.Add(settled).After(target.Modified)
+	later := !source.Modified.Add(settled).After(target.Modified) && !inFuture(target.Modified, time.Now())
+	return source.ETag == target.ETag || !source.Hashed() && later
 }
 
 // difference is the relation between a source and its target.

@@ -319,7 +319,7 @@ func (j *job) status() Status {
 	if j.err != nil {
 		s.fail(j.err)
 	}
-	return s
+	return s.withoutFuture(time.Now())
 }
 
 // folders describes the configured source and target. A target in a directory may be mounted elsewhere: the lease in it
@@ -380,12 +380,13 @@ func (j *job) wait(ctx context.Context, failures int) (request, error) {
 	for {
 		j.mu.Lock()
 		j.state.setDirection(j.orders.Direction)
+		j.state = j.state.withoutFuture(time.Now())
 		state, orders := j.state, j.orders
 		if orders.Run <= j.inherited {
 			orders.Accept, orders.Discard = false, false
 		}
 		j.mu.Unlock()
-		at, full := j.dataset.method().due(state.withoutFuture(time.Now()), failures)
+		at, full := j.dataset.method().due(state, failures)
 		delay := time.Until(at)
 		if orders.Run > state.Done || delay <= 0 && !orders.Paused {
 			return newRequest(state, orders, full), nil
@@ -404,7 +405,7 @@ func (j *job) wait(ctx context.Context, failures int) (request, error) {
 		case <-ctx.Done():
 			return request{}, ctx.Err()
 		case <-j.changed:
-		case <-time.After(delay):
+		case <-time.After(min(delay, time.Minute)): // the clock may be set meanwhile
 		}
 	}
 }

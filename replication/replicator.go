@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/recovery"
@@ -344,10 +345,11 @@ func (j *job) readLease(ctx context.Context) error {
 // Newest returns, for each dataset and target, the state that was published last.
 func Newest(own []Status, others ...[]Status) []Status {
 	own = slices.Clone(own)
+	now := time.Now()
 	for _, o := range slices.Concat(others...) {
 		for i, s := range own {
-			if o.Dataset == s.Dataset && o.Lease == s.Lease && o.Read.After(s.Read) {
-				own[i] = o
+			if o.Dataset == s.Dataset && o.Lease == s.Lease && o.publishedAfter(s, now) {
+				own[i] = o.withoutFuture(now)
 			}
 		}
 	}

@@ -562,7 +562,7 @@ func TestSchedules(t *testing.T) {
 			t.Errorf("%s: %s, want %s", text, got, want)
 		}
 	}
-	for _, text := range []string{"", "monthlyish", "0 25 * * *", "* * * * * *"} {
+	for _, text := range []string{"", "monthlyish", "0 25 * * *", "0 0 30 2 *", "* * * * * *"} {
 		if _, err := ParseCron(text); err == nil || !strings.HasPrefix(err.Error(), fmt.Sprintf("found %q, expected a duration", text)) {
 			t.Errorf("%q: %v", text, err)
 		}

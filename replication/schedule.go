@@ -27,10 +27,48 @@ func ParseCron(text string) (Schedule, error) {
 		text = "@" + text
 	}
 	s, err := cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor).Parse(text)
-	if err != nil {
+	if err != nil || s.Next(time.Now()).IsZero() { // such as February 30
 		return nil, fmt.Errorf(`found %q, expected a duration such as 15m, hourly, daily, weekly, or a cron expression such as "0 2 * * sun"`, text)
 	}
+	if spec, is := s.(*cron.SpecSchedule); is {
+		return calendar{*spec}, nil
+	}
 	return s, nil
+}
+
+// calendar is a cron expression that follows cron(8) when daylight saving time begins or ends. A run in the skipped hour
+// starts after the change, and a run in the repeated hour starts once. Runs of every hour keep their interval.
+type calendar struct{ spec cron.SpecSchedule }
+
+func (c calendar) Next(t time.Time) time.Time {
+	const everyHour = 1<<24 - 1
+	zone := c.spec.Location
+	if t = t.In(zone); c.spec.Hour&everyHour == everyHour { // a stored time has the zone of its author
+		return c.spec.Next(t)
+	}
+	c.spec.Location = time.UTC // which has each reading of a clock once
+	_, offset := t.Zone()
+	for reading := t.Add(time.Duration(offset) * time.Second); ; {
+		if reading = c.spec.Next(reading); reading.IsZero() {
+			return reading
+		}
+		if at := firstTimeAt(reading, zone); at.After(t) {
+			return at
+		}
+	}
+}
+
+// firstTimeAt returns the first time at which the clocks in a zone show a reading, which is given as UTC, or a later reading.
+func firstTimeAt(reading time.Time, zone *time.Location) time.Time {
+	for from := reading.Add(-24 * time.Hour).In(zone); ; {
+		_, offset := from.Zone()
+		_, end := from.ZoneBounds()
+		at := reading.Add(-time.Duration(offset) * time.Second).In(zone)
+		if !end.After(from) || at.Before(end) {
+			return latest(at, from)
+		}
+		from = end
+	}
 }
 
 // next returns the time of the run after a run that started at start and ended at end, and the number of runs that were
@@ -68,17 +106,6 @@ func (d Dataset) due(s State, failures int) (at time.Time, full bool) {
 		return at, false
 	}
 	return next, true
-}
-
-// withoutFuture returns the state with runs that are dated ahead of now as long ago. A clock that was wrong must not
-// postpone the next run.
-func (s State) withoutFuture(now time.Time) State {
-	for _, t := range []*time.Time{&s.Started, &s.Full} {
-		if t.Round(0).Sub(now) > time.Hour { // the clock of the last owner may differ
-			*t = time.Unix(0, 0)
-		}
-	}
-	return s
 }
 
 // retryAt returns the time of the next run after some failures in a row.

@@ -207,9 +207,9 @@ func (s Status) ReverseCommand() string {
 }
 
 // RPO returns the time for which changes would be lost if the source were destroyed now. It is false if no run was
-// complete yet.
+// complete yet, or if a wrong clock has dated it.
 func (s Status) RPO(now time.Time) (time.Duration, bool) {
-	return now.Sub(s.CompleteTo), !s.CompleteTo.IsZero()
+	return max(now.Sub(s.CompleteTo), 0), !s.CompleteTo.IsZero() && !inFuture(s.CompleteTo, now)
 }
 
 // Missed reports whether the RPO is longer than its goal.

@@ -1,0 +1,56 @@
+package replication
+
+import (
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/recovery/dblog"
+)
+
+// clockTolerance is the normal difference between the clocks of nodes and stores.
+const clockTolerance = time.Minute
+
+// inFuture reports whether a stored time comes from a wrong clock. It compares wall clocks, so it also detects that the
+// clock of this process was set back.
+func inFuture(t, now time.Time) bool { return t.Round(0).After(now.Add(clockTolerance)) }
+
+// withoutFuture returns the state without the times that a wrong clock has dated ahead. They would postpone runs and hide
+// changes until then. CompleteTo stays, because it also records that a run was complete: see Status.withoutFuture.
+func (s State) withoutFuture(now time.Time) State {
+	for _, t := range []*time.Time{&s.Started, &s.Full, &s.History.Checked} {
+		if inFuture(*t, now) {
+			*t = time.Unix(0, 0) // the work is due
+		}
+	}
+	for _, t := range []*time.Time{&s.Troubled, &s.History.Since, &s.KeepBefore, &s.Base, &s.LogKnown} {
+		if inFuture(*t, now) {
+			*t = now // the latest time at which it can have happened
+		}
+	}
+	if r := s.Remainder; r != nil && (inFuture(r.Started, now) || inFuture(r.Retry, now.Add(longestVerifyRetry))) {
+		s.Remainder = new(*r)
+		s.Remainder.Started, s.Remainder.Retry = now, time.Time{}
+	}
+	if misdated := func(end dblog.Mark) bool { return inFuture(end.Time, now) }; slices.ContainsFunc(s.LogEnds, misdated) {
+		// The time of the gap is unknown, so only the next base backup begins a period that is known to be complete.
+		s.LogEnds, s.LogKnown, s.Base = nil, now, time.Time{}
+	}
+	return s
+}
+
+// withoutFuture returns the status with an unknown RPO if it is complete to a time in the future.
+func (s Status) withoutFuture(now time.Time) Status {
+	if inFuture(s.CompleteTo, now) {
+		s.CompleteTo = time.Time{}
+	}
+	return s
+}
+
+// publishedAfter reports whether s is newer than other. A status from the future would hide all later ones, so it only
+// replaces a status that was never read.
+func (s Status) publishedAfter(other Status, now time.Time) bool {
+	if wrong := inFuture(s.Read, now); wrong != inFuture(other.Read, now) && !s.Read.IsZero() && !other.Read.IsZero() {
+		return !wrong
+	}
+	return s.Read.After(other.Read)
+}
