@@ -151,6 +151,8 @@ const (
 	AlarmCopyUnverified AlarmCode = "replication-unverified"
 	AlarmCopyConflicts  AlarmCode = "replication-conflicts"
 	AlarmForeignWrites  AlarmCode = "replication-foreign-writes"
+	AlarmPointSuspect   AlarmCode = "replication-source-suspect"
+	AlarmPointsLost     AlarmCode = "replication-points-lost"
 	AlarmLogGap         AlarmCode = "replication-log-gap"
 	AlarmLogRetained    AlarmCode = "replication-log-retained"
 	AlarmLogDropped     AlarmCode = "replication-log-dropped"

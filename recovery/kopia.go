@@ -177,6 +177,10 @@ type note struct {
 	Dependencies []Dependency `json:"dependencies,omitempty"`
 	// Position is that in the log of a database from which a restore needs it.
 	Position string `json:"position,omitempty"`
+	// Serial grows with each recovery point, also if a clock is wrong.
+	Serial uint64 `json:"serial,omitempty"`
+	// Suspect is the change that exceeded Source.MaxChange; nil for a good recovery point.
+	Suspect *Change `json:"suspect,omitempty"`
 }
 
 func (p Point) name() string { return "recovery point " + FormatTime(p.ShownTime()) }
@@ -250,7 +254,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 	}
 	var before file
 	if len(points) > 0 && !all {
-		before = points[0].top()
+		before = points[Latest(points)].top()
 	}
 	sent := r.storage.sent.Load()
 	var p Point
@@ -275,6 +279,9 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		m.Pins = []string{identity} // kopia's own program deletes others by its rules
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
 		p.Dependencies = files.images.dependencies(points)
+		if err := r.follow(ctx, &p, points, from); err != nil {
+			return err
+		}
 		p.describe()
 		if from.finish != nil {
 			if err := from.finish(ctx); err != nil {
@@ -343,7 +350,10 @@ func (r *Repository) Expire(ctx context.Context, keep Retention, gaps ...time.Ti
 			params.Owner = owner
 			err = maintenance.SetParams(ctx, w, params)
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		return resumeMaintenance(ctx, w, params)
 	})
 	if err != nil {
 		return fmt.Errorf("delete expired recovery points: %w", err)

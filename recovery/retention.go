@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -20,12 +21,22 @@ func (c Clock) Now() (now time.Time, trusted bool) {
 // Retention is the number of recovery points to keep: the last point of each of the latest hours, days and so on that have
 // any. Calendar days and weeks are those of UTC.
 type Retention struct {
+	Last                                   int // recovery points, whatever their times are
 	Hourly, Daily, Weekly, Monthly, Yearly int
 }
 
-// expired returns the recovery points to delete. The latest point and the latest consistent point always stay, and so does
-// the last point of a period before a gap in the log of a database. The points are sorted, the latest first.
+// expired returns the recovery points to delete. Good points compete only with each other, so that no number of suspect
+// points displaces one. The points are sorted, the latest first.
 func (r Retention) expired(points []Point, gaps []time.Time) []Point {
+	points = slices.Clone(points)
+	slices.SortStableFunc(points, func(a, b Point) int { return cmp.Compare(b.Serial, a.Serial) })
+	suspect := slices.DeleteFunc(r.surplus(points, gaps), func(p Point) bool { return p.Suspect == nil })
+	return append(r.surplus(withoutSuspect(points), gaps), suspect...)
+}
+
+// surplus returns the points that the numbers do not keep. The latest point and the latest consistent point always stay,
+// and so does the last point of a period before a gap in the log of a database.
+func (r Retention) surplus(points []Point, gaps []time.Time) []Point {
 	keep := make([]bool, len(points))
 	for _, period := range []struct {
 		count int
@@ -55,7 +66,7 @@ func (r Retention) expired(points []Point, gaps []time.Time) []Point {
 	consistent := false
 	for i, p := range points {
 		expendable := consistent || !p.Consistent()
-		if !keep[i] && i > 0 && expendable {
+		if !keep[i] && i >= max(r.Last, 1) && expendable {
 			expired = append(expired, p)
 		}
 		consistent = consistent || p.Consistent()

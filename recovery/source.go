@@ -23,6 +23,9 @@ type Source struct {
 	AcceptEmpty bool
 	// Time dates the recovery point of a snapshot that was made before reading begins. Zero: the beginning of reading.
 	Time time.Time
+	// MaxChange is the share of the latest good recovery point that may change or vanish. With more, the new recovery
+	// point is suspect. nil accepts any change.
+	MaxChange *float64
 
 	output   io.ReadCloser
 	position string

@@ -17,7 +17,7 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 	var list []policy.AlarmStatus
 	add := func(s Status, kind string, a policy.AlarmStatus) {
 		if a.Code != "" {
-			a.Severity, a.Shared, a.Cause = policy.Warning, true, kind+"/"+s.Dataset+"/"+s.Target
+			a.Severity, a.Shared, a.Cause = cmp.Or(a.Severity, policy.Warning), true, kind+"/"+s.Dataset+"/"+s.Target
 			a.Command = cmp.Or(a.Command, "pharos replication status "+s.Dataset)
 			if slices.Contains(outageAlarms, a.Code) {
 				a.DependsOn = cfg.sitesOfCopy(s)
@@ -30,6 +30,7 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 	}
 	for _, s := range all {
 		add(s, "replication-foreign", s.foreignAlarm())
+		add(s, "replication-suspect", s.suspectAlarm())
 		add(s, "replication", s.copyAlarm(now))
 	}
 	alarmed := map[string]bool{}
@@ -84,6 +85,11 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 	case result == Blocked && s.Untrusted:
 		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyUntrusted, name+" is blocked", s.Reason, s.BlockedCommand()
 		a.Stage = 3 // it is also notified if the copy has another alarm already
+		return a
+	case s.Lost:
+		a.Code, a.Severity, a.Title, a.Detail = policy.AlarmPointsLost, policy.Critical, name+" is blocked", lostReason
+		a.Advice = "Mount or repair the store. If they are gone for good, start again with '" + s.AcceptCommand() + "'"
+		a.Stage = 4
 		return a
 	case result == Blocked:
 		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyBlocked, name+" is blocked", s.Reason, s.BlockedCommand()

@@ -40,7 +40,7 @@ type Dataset struct {
 	Full        Schedule      // nil: only incremental runs
 	RPO         time.Duration // the goal; 0 if there is none
 	Deletes     bool          // propagate deletes
-	MaxChange   float64       // share of the target that a run may overwrite or delete
+	MaxChange   float64       // share of the target that a run may overwrite or delete; see also recovery.Source
 	Trash       time.Duration // how long overwritten and deleted objects are kept
 	Bandwidth   uint64        // bits per second; 0: no limit
 	RunOn       string        // the only node that copies; empty: any

@@ -88,7 +88,7 @@ func (s LogState) LostLog() time.Time {
 func (m databaseMethod) own(ctx context.Context, j *job, home target) bool {
 	stop := start(ctx, logCopy{j, m, home.Place}.followPrimary)
 	defer stop()
-	return j.work(ctx, home, nil)
+	return m.pointMethod.own(ctx, j, home)
 }
 
 // due starts a base backup at once if the log continues none.
@@ -147,7 +147,7 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 	}
 	defer func() { _ = base.Close() }()
 	logStored := func(ctx context.Context) error { return waitForLog(ctx, log, base) }
-	return r.points.Backup(ctx, recovery.Output(BaseName, base, base.Position, logStored), r.full, r.progress)
+	return r.store(ctx, recovery.Output(BaseName, base, base.Position, logStored))
 }
 
 // waitForLog returns when the log that a base backup needs is stored.

@@ -109,6 +109,9 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progre
 	if err != nil {
 		return Restored{}, err
 	}
+	if r.Selected != nil {
+		r.Selected(stored.list[i], stored.list[i+1:])
+	}
 	result := &RestoredDatabase{Base: stored.list[i].ShownTime(), To: cmp.Or(r.To, r.DSNFile)}
 	done, err := m.restoreBase(ctx, stored, i, dblog.Restore{To: result.To, At: r.At}, p)
 	if err != nil {
@@ -121,7 +124,10 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progre
 
 // stateFor returns s, or no state if the last base backup before a time belongs to a state that was lost.
 func stateFor(at time.Time, points []recovery.Point, s State) State {
-	i := slices.IndexFunc(points, func(p recovery.Point) bool { return !p.End.After(orLatest(at)) })
+	i := slices.IndexFunc(points, func(p recovery.Point) bool { return !p.End.After(at) })
+	if at.IsZero() {
+		i = recovery.Latest(points)
+	}
 	if i >= 0 && points[i].End.Before(s.LogKnown) {
 		return State{}
 	}
@@ -133,9 +139,12 @@ func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ra
 	if err := checkRange(ranges, r.At); err != nil && !r.At.IsZero() {
 		return 0, fmt.Errorf("can't restore %s to %s: %w", m.Name, r.At.UTC().Format(time.DateTime), err)
 	}
+	if r.At.IsZero() && r.Base.IsZero() && len(points) > 0 {
+		return recovery.Latest(points), nil
+	}
 	limit, baseLimit := orLatest(r.At), orLatest(r.Base)
 	for i, p := range points {
-		if !p.End.After(limit) && !p.End.After(baseLimit) {
+		if (r.At.IsZero() || !p.End.After(limit)) && !p.End.After(baseLimit) {
 			return i, nil
 		}
 	}

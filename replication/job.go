@@ -41,7 +41,9 @@ type job struct {
 	changed   chan struct{} // see wake
 	announced chan struct{} // has a value after an order that announces another one
 
-	saved time.Time // State.CompleteTo in the node's data folder. Only run and its callees use it
+	// State.CompleteTo and State.Stored in the node's data folder. Only run and its callees use them.
+	saved      time.Time
+	savedPoint uint64
 }
 
 // activeRun is the current run of a job.
@@ -248,6 +250,9 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 		if state.Folders != "" && state.Folders != j.folders() {
 			state.begin(state.Direction)
 		}
+		if len(r.State) == 0 || state.Stored == 0 && state.Folders == j.folders() { // the record may be lost with the recovery points
+			state.PointState = j.state.PointState
+		}
 		j.state, j.inherited = state, orders.Run
 	}
 	j.owner, j.read = r.Owner, r.Renewed
@@ -316,7 +321,7 @@ func (j *job) status() Status {
 	if s.Unverified != nil && s.Condition == InSync {
 		s.Reason, s.Failed = "last full run: "+s.Unverified.Error(), s.Unverified
 	}
-	if j.err != nil {
+	if s.showPoints(); j.err != nil {
 		s.fail(j.err)
 	}
 	return s.withoutFuture(time.Now())

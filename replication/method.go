@@ -54,7 +54,7 @@ type result struct {
 	completeTo time.Time // of a complete run; zero if runs do not determine State.CompleteTo
 	objects    int       // at the source
 	copied     int64     // see State.Copied
-	unverified bool      // a full run could not verify all data
+	unverified bool      // a full run could not verify all data, or the recovery point is suspect
 	// retryBlocked repeats a blocked run like a failed run. Otherwise the next run is on schedule.
 	retryBlocked bool
 	// update sets the fields of the state that depend on the kind. The condition is set already.

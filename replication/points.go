@@ -30,7 +30,10 @@ type pointMethod struct {
 	folder string // of the recovery points, inside of the target's folder
 }
 
-func (pointMethod) own(ctx context.Context, j *job, home target) bool { return j.work(ctx, home, nil) }
+func (m pointMethod) own(ctx context.Context, j *job, home target) bool {
+	defer start(ctx, func(ctx context.Context) { m.watchRepository(ctx, j, home.Place) })()
+	return j.work(ctx, home, nil)
+}
 
 // due repeats a failed verification only after a new recovery point was made.
 func (m pointMethod) due(s State, failures int) (time.Time, bool) {
@@ -72,7 +75,11 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	if err == nil {
 		err = source.expire(ctx, r)
 	}
-	return result{err: err, warning: pointWarning(point), completeTo: point.Time, update: func(s *State) { r.finishFull(s, err) }}
+	return result{
+		err: err, warning: pointWarning(point), completeTo: point.Time, update: func(s *State) { r.finishFull(s, err) },
+		retryBlocked: r.points == nil, // a lost repository may return
+		unverified:   point.Suspect != nil,
+	}
 }
 
 // pointWarning returns the reasons why the files of a recovery point may not work, or "".
@@ -100,8 +107,19 @@ func (m pointMethod) create(ctx context.Context, r *pointRun) error {
 	}
 	o.Folder = filepath.Join(r.job.cfg.Folder, "recovery", m.Name, r.job.target.Name)
 	o.Clock = r.job.clock
-	r.points, err = recovery.Create(ctx, o)
-	return err
+	return r.openRepository(ctx, o)
+}
+
+// store makes a recovery point and notes it in the state, also if a later step of the run fails.
+func (r *pointRun) store(ctx context.Context, from recovery.Source) (recovery.Point, error) {
+	if !r.accept {
+		from.MaxChange = &r.job.dataset.MaxChange
+	}
+	point, err := r.points.Backup(ctx, from, r.full, r.progress)
+	if err == nil {
+		r.job.report(func(s *State) { s.Stored, s.Suspect = point.Serial, point.Suspect })
+	}
+	return point, err
 }
 
 func (m pointMethod) options(target Place) (recovery.Options, error) {
@@ -129,7 +147,7 @@ const longestVerifyRetry = 24 * time.Hour
 // finishFull sets the result of the verification if the run is a full run. After an error, it is repeated.
 func (r *pointRun) finishFull(s *State, err error) {
 	switch {
-	case !r.full:
+	case !r.full, s.Lost:
 	case err == nil:
 		s.Remainder, s.Full, s.Unverified = nil, r.remainder.Started, nil
 	default:
@@ -152,7 +170,7 @@ func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Po
 		from, err := recovery.OpenSource(m.Source.Dir)
 		from.AcceptEmpty, from.Time = r.accept, began
 		if err == nil || r.accept && errors.Is(err, recovery.ErrEmpty) {
-			point, err = r.points.Backup(ctx, from, r.full, r.progress)
+			point, err = r.store(ctx, from)
 			if !errors.Is(err, recovery.ErrEmpty) {
 				return err
 			}
@@ -242,7 +260,10 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress)
 
 // choose returns the recovery point for a request, and passes it to r.Selected.
 func (m pointMethod) choose(stored storedPoints, r RestoreRequest) (recovery.Point, error) {
-	i := recovery.Select(stored.list, orLatest(r.At))
+	i := recovery.Latest(stored.list)
+	if !r.At.IsZero() {
+		i = recovery.Select(stored.list, r.At)
+	}
 	if i < 0 {
 		return recovery.Point{}, m.noPointBefore(orLatest(r.At))
 	}

@@ -24,7 +24,7 @@ type RestoreRequest struct {
 	Overwrite bool                // replace objects and files that have another content
 	// SkipDamaged has the meaning that it has for Dataset.Restorable.
 	SkipDamaged func(error)
-	// Selected, unless it is nil, is called before a recovery point of files is restored or listed. earlier begins with the latest.
+	// Selected, unless it is nil, is called before a recovery point is restored or listed. earlier begins with the latest.
 	Selected func(p recovery.Point, earlier []recovery.Point)
 }
 

@@ -19,17 +19,17 @@ func (j *job) loadState() {
 	if err == nil && json.Unmarshal(text, &r) == nil {
 		r.Owner = "" // until the lease is read
 		j.seen(r, nil)
-		j.saved = j.state.CompleteTo
+		j.saved, j.savedPoint = j.state.CompleteTo, j.state.Stored
 	}
 }
 
-// saveState writes the file if the copy is complete to another time than before.
+// saveState writes the file if the copy is complete to another time than before, or has a new recovery point.
 func (j *job) saveState(r store.LeaseRecord) {
 	var s State // of the record: that of the job may be newer
-	if j.cfg.Folder == "" || json.Unmarshal(r.State, &s) != nil || s.CompleteTo.Equal(j.saved) {
+	if j.cfg.Folder == "" || json.Unmarshal(r.State, &s) != nil || s.CompleteTo.Equal(j.saved) && s.Stored == j.savedPoint {
 		return
 	}
-	j.saved = s.CompleteTo
+	j.saved, j.savedPoint = s.CompleteTo, s.Stored
 	if err := saveJSON(j.stateFile(), r); err != nil {
 		j.log.Warn("the state of a copy can't be saved", "error", err)
 	}

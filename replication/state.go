@@ -35,6 +35,7 @@ const (
 	Copying Condition = "copying"
 	InSync  Condition = "in sync" // the last run was complete
 	Blocked Condition = "blocked" // the last run did not apply its overwrites and deletes
+	Suspect Condition = "suspect" // the last recovery point has changed by more than max_change
 	Failing Condition = "failed"  // the last run was not complete
 	Paused  Condition = "paused"
 	Unknown Condition = "unknown" // this node has no information
@@ -78,6 +79,7 @@ type State struct {
 	// Direction is that of the runs to which the state belongs.
 	Direction Direction `json:"direction,omitzero"`
 	ObjectState
+	PointState
 	LogState
 }
 

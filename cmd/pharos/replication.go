@@ -144,6 +144,8 @@ func (a *app) replicationRunCmd() *cobra.Command {
 		Long: `Copy a dataset now, and show the progress. Ctrl-C ends only the display.
 --dry-run lists the changes instead: "+" is copied, "*" overwritten, "-" deleted.
 --accept applies the overwrites and deletes that block the dataset, once.
+For recovery points, it accepts a change of more than max_change, an empty
+source, or the loss of the recovery points at the target.
 
 Objects that another program wrote to a target are kept, also with --accept.
 'pharos replication status DATASET' lists them. --discard gives them up, once:
@@ -151,8 +153,8 @@ they are overwritten or deleted like copies, and go to the trash. So do the
 versions that lost a conflict in a dataset that follows a service.
 --accept and --discard need the role approve.
 
-Exit codes: 0 everything was copied to the ordered targets · 1 failed, blocked
-or interrupted.`,
+Exit codes: 0 everything was copied to the ordered targets · 1 failed, blocked,
+suspect or interrupted.`,
 		Example: `  pharos replication run photos
   pharos replication run photos --dry-run
   pharos replication run photos --accept`,
@@ -167,7 +169,7 @@ or interrupted.`,
 	}
 	cmd.Flags().StringVar(&order.Target, "to", "", "only to the `store` (default: all targets)")
 	cmd.Flags().BoolVar(&order.Full, "full", false, "also read and compare the contents of unchanged objects")
-	cmd.Flags().BoolVar(&order.Accept, "accept", false, "apply the overwrites and deletes that block the dataset")
+	cmd.Flags().BoolVar(&order.Accept, "accept", false, "accept the changes that block the dataset or make it suspect")
 	cmd.Flags().BoolVar(&order.Discard, "discard", false, "also overwrite and delete the objects that another program wrote to the target")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "list the changes, and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "accept")

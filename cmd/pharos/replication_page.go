@@ -35,6 +35,11 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 		if s.Foreign != nil && s.Service == "" {
 			next = s.ReverseCommand()
 		}
+		if s.Lost {
+			next = "mount or repair the store, or start again with '" + s.AcceptCommand() + "'"
+		} else if s.Suspect != nil && next == "" {
+			next = "repair the source, or accept the change with '" + s.AcceptCommand() + "'"
+		}
 		if s.Condition == replication.Blocked && (s.Untrusted || s.Overwrites+s.Deletes > 0 && next == "") {
 			next = s.BlockedCommand()
 		}

@@ -57,6 +57,10 @@ func (p *page) points(points []recovery.Point, ranges []replication.Range, now t
 	for _, one := range points {
 		state := c("-")
 		switch {
+		case one.Suspect != nil:
+			state = cs(red, "suspect: "+replication.ChangeText(one.Suspect))
+		case one.Time.After(now.Add(time.Minute)):
+			state = cs(yellow, "dated in the future")
 		case !one.Consistent():
 			state = cs(yellow, "inconsistent: "+strings.Join(one.Changed, ", ")+" changed meanwhile")
 		case len(one.Dependencies) > 0:
@@ -64,7 +68,7 @@ func (p *page) points(points []recovery.Point, ranges []replication.Range, now t
 		case one.Verified:
 			state = cs(green, "verified")
 		}
-		t.add(c(recovery.FormatTime(one.ShownTime())), c(words.Duration(now.Sub(one.Time))), c(words.Thousands(one.Files)),
+		t.add(c(recovery.FormatTime(one.ShownTime())), c(words.Duration(max(now.Sub(one.Time), 0))), c(words.Thousands(one.Files)),
 			c(words.Bytes(float64(one.Size))), c(words.Bytes(float64(one.Sent))), state)
 	}
 	p.table(t)

@@ -100,6 +100,10 @@ func (a *app) restore(ctx context.Context, d replication.Dataset, r replication.
 
 // warnOfPoint prints the reasons why the files of a recovery point may not work.
 func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
+	if c := p.Suspect; c != nil {
+		fmt.Fprintf(a.err, "Warning: recovery point %s is suspect: %s.\nFor the last good one, use --at %q\n",
+			recovery.FormatTime(p.ShownTime()), replication.ChangeText(c), c.Good.UTC().Format(time.DateTime))
+	}
 	if !p.Consistent() {
 		advice := "There is no consistent recovery point before it."
 		if i := slices.IndexFunc(earlier, recovery.Point.Consistent); i >= 0 {

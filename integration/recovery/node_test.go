@@ -18,15 +18,17 @@ import (
 	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // node is a pharos process that stores an image, a PostgreSQL and a MariaDB database in a bucket.
 type node struct {
 	*testkit.Node
-	t     *testing.T
-	dir   string
-	vault *storetest.Server
+	t      *testing.T
+	dir    string
+	vault  *storetest.Server
+	bucket store.S3
 }
 
 // nodeIn returns a node that is not running, with its configuration in a folder.
@@ -45,6 +47,7 @@ func newNode(t *testing.T, orders postgresql, stock *mariadb) *node {
 		t.Fatal(err)
 	}
 	bucket := n.vault.Settings(t, "vault")
+	n.bucket = bucket
 	testkit.WriteFiles(t, n.dir, map[string]string{
 		"images/a.raw": strings.Repeat("image", 1<<20),
 		"recovery.key": identity.String(),

@@ -11,8 +11,11 @@ import (
 // defaultSlotLimit is 10 GiB.
 const defaultSlotLimit = 10 << 30
 
+// defaultLast is the default of retention.last.
+const defaultLast = 3
+
 // defaultRetention applies to datasets without the key retention.
-var defaultRetention = recovery.Retention{Hourly: 24, Daily: 14, Monthly: 12}
+var defaultRetention = recovery.Retention{Last: defaultLast, Hourly: 24, Daily: 14, Monthly: 12}
 
 // origin reads the source of a dataset: a folder in a store, or a path on a node.
 func (r *settingsReader) origin(n *yamlNode, d *replication.Dataset) {
@@ -86,6 +89,7 @@ func (r *settingsReader) retention(n *yamlNode, p *replication.Points) {
 	var keep recovery.Retention
 	count := func(dst *int) decodeFunc { return integer(r.decoder, dst, 0, 10_000) }
 	r.object(n, "datasets.NAME.retention",
+		optional("last", count(&keep.Last)),
 		optional("hourly", count(&keep.Hourly)),
 		optional("daily", count(&keep.Daily)),
 		optional("weekly", count(&keep.Weekly)),
@@ -94,6 +98,9 @@ func (r *settingsReader) retention(n *yamlNode, p *replication.Points) {
 	)
 	if keep == (recovery.Retention{}) {
 		r.errorf(n, "expected at least one number, such as {daily: 14}")
+	}
+	if !n.has("last") {
+		keep.Last = defaultLast
 	}
 	if p != nil {
 		p.Retention = keep
@@ -104,7 +111,7 @@ func (r *settingsReader) retention(n *yamlNode, p *replication.Points) {
 func (r *settingsReader) validateKind(n *yamlNode, d replication.Dataset) {
 	without, reason := []string{"pre", "post", "retention"}, `has no meaning without recovery points: "from" names a store`
 	if d.Points != nil {
-		without, reason = []string{"deletes", "max_change", "trash"}, "has no meaning for recovery points: see retention"
+		without, reason = []string{"deletes", "trash"}, "has no meaning for recovery points: see retention"
 	}
 	for _, key := range without {
 		r.reject(n, key, true, "%s", reason)

@@ -98,7 +98,7 @@ stores:
 datasets:
   photos: {from: bucket/photos/, to: [files, far], incremental: 15m, full: "0 2 * * sun", rpo: 30m, deletes: propagate, max_change: 20%, trash: 30d, bandwidth: 80Mbit/s, run_on: edge-a1}
   uploads: {from: bucket/uploads/, to: far}
-  vms: {from: {node: edge-a1, path: /srv/images}, to: files, pre: [/bin/snap, make], post: [/bin/snap, remove], retention: {hourly: 24, daily: 14, weekly: 8, monthly: 12, yearly: 5}}
+  vms: {from: {node: edge-a1, path: /srv/images}, to: files, pre: [/bin/snap, make], post: [/bin/snap, remove], retention: {last: 3, hourly: 24, daily: 14, weekly: 8, monthly: 12, yearly: 5}}
   shared: {from: {site: city-a, path: /srv/shared}, to: bucket/shared}
   orders: {from: {database: orders}, to: bucket/orders, slot_limit: 20}
 databases:

@@ -1,0 +1,131 @@
+package replication
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/recovery"
+)
+
+// PointState is the part of a State that only datasets with recovery points have.
+type PointState struct {
+	// Stored is the serial number of the latest recovery point; 0 before the first one.
+	Stored uint64 `json:"stored_point,omitempty"`
+	// Lost reports that the target no longer has that recovery point. None is made until an operator accepts that.
+	Lost bool `json:"points_lost,omitempty"`
+	// Suspect is the change of the latest recovery point if it exceeds max_change; else nil.
+	Suspect *recovery.Change `json:"suspect,omitempty"`
+}
+
+const lostReason = "the recovery points have disappeared from the target"
+
+// ChangeText describes the change of a suspect recovery point.
+func ChangeText(c *recovery.Change) string {
+	amount := words.Bytes(float64(c.Bytes)) + " of " + words.Bytes(float64(c.OfBytes))
+	if c.Files > 0 {
+		amount = fmt.Sprintf("%s of %s files (%s)", words.Thousands(c.Files), words.Thousands(c.OfFiles), amount)
+	}
+	return amount + " have changed or vanished since " + c.Good.UTC().Format(time.DateTime)
+}
+
+// AcceptCommand returns the command that accepts a suspect recovery point, or the loss of recovery points.
+func (s Status) AcceptCommand() string {
+	return fmt.Sprintf("pharos replication run %s --to %s --accept", s.Dataset, s.Target)
+}
+
+// openRepository opens the repository of a run. It creates one only if the dataset never had a recovery point at the target,
+// or if an operator accepts the loss.
+func (r *pointRun) openRepository(ctx context.Context, o recovery.Options) (err error) {
+	lost, err := r.openIfComplete(ctx, o, r.job.status().Stored)
+	if err != nil {
+		return err
+	}
+	if lost && !r.accept {
+		r.job.report(func(s *State) { s.Lost = true })
+		return &BlockedError{Reason: lostReason}
+	}
+	if lost {
+		r.job.report(func(s *State) {
+			s.PointState, s.CompleteTo, s.Base, s.LogEnds = PointState{}, time.Time{}, time.Time{}, nil
+		})
+	} else {
+		r.job.report(func(s *State) { s.Lost = false })
+	}
+	if r.points == nil {
+		r.points, err = recovery.Create(ctx, o)
+	}
+	return err
+}
+
+// openIfComplete opens the repository if it exists and has the recovery point with a serial number, or a later one. It
+// reports whether that recovery point is lost.
+func (r *pointRun) openIfComplete(ctx context.Context, o recovery.Options, serial uint64) (lost bool, err error) {
+	exists, err := recovery.Exists(ctx, o)
+	if err != nil {
+		return false, err
+	}
+	if exists {
+		points, err := recovery.Open(ctx, o)
+		if err != nil {
+			return false, err
+		}
+		all, err := points.Points(ctx)
+		if err == nil && (serial == 0 || len(all) > 0 && all[recovery.Latest(all)].Serial >= serial) {
+			r.points = points
+			return false, nil
+		}
+		if points.Close(); err != nil {
+			return false, err
+		}
+	}
+	return serial > 0, recovery.DropCache(o)
+}
+
+// repositoryInterval is the time between two tests whether a repository still exists.
+const repositoryInterval = time.Minute
+
+// watchRepository makes a run due when the repository disappears, until ctx ends. The next run may be a day away, and the
+// log of a database is of no use without a base backup.
+func (m pointMethod) watchRepository(ctx context.Context, j *job, home Place) {
+	for sleep(ctx, repositoryInterval) == nil {
+		before := j.status()
+		if before.Stored == 0 || before.Lost {
+			continue
+		}
+		if exists, err := recovery.Exists(ctx, recovery.Options{Store: home.Store, Prefix: home.Prefix + m.folder}); exists || err != nil {
+			continue // the lease reports a store that fails
+		}
+		j.report(func(s *State) {
+			if s.Stored == before.Stored && j.active == nil {
+				s.Lost, s.Condition = true, Waiting
+			}
+		})
+		j.wake()
+	}
+}
+
+// showPoints sets the condition that follows from the PointState.
+func (s *Status) showPoints() {
+	switch {
+	case s.Lost:
+		s.Condition, s.Reason, s.CompleteTo = Blocked, lostReason, time.Time{}
+	case s.Suspect != nil && s.Condition == InSync:
+		s.Condition, s.Reason = Suspect, ChangeText(s.Suspect)
+	}
+}
+
+// suspectAlarm returns the alarm about a source that may be damaged, or the zero value.
+func (s Status) suspectAlarm() policy.AlarmStatus {
+	if s.Suspect == nil || s.Lost {
+		return policy.AlarmStatus{}
+	}
+	return policy.AlarmStatus{
+		Code: policy.AlarmPointSuspect, Stage: 1, Command: "pharos replication points " + s.Dataset + " --from " + s.Target,
+		Title:  fmt.Sprintf("the source of %s may be damaged", s.Dataset),
+		Detail: ChangeText(s.Suspect) + ", more than max_change",
+		Advice: "The good recovery points are kept. Repair the source, or accept the change with '" + s.AcceptCommand() + "'",
+	}
+}
