@@ -165,9 +165,10 @@ bench-replication: bench-setup
 bench-folders: bench-setup
 	$(GO) run ./integration/bench -rounds 3 folders
 
-# Backups and restores of an image of 1 GiB beside restic.
+# Backups and restores of an image of 1 GiB, and of a copy of /usr and /etc, beside restic. As root; needs four times their space.
 bench-recovery: bench-setup
 	$(GO) run ./integration/bench -rounds 3 -size 1073741824 recovery
+	$(GO) run ./integration/bench -rounds 1 -tree /usr,/etc recovery
 
 # The dashboard with 1,000 services and 50 viewers: processor time, and the time of DNS answers.
 bench-dashboard: build

@@ -44,6 +44,7 @@ type options struct {
 	size      int64
 	large     int64
 	dir       string
+	tree      string
 }
 
 // peer reports whether a server takes part in this run.
@@ -65,6 +66,7 @@ func main() {
 	flag.Int64Var(&o.large, "large", 1<<30, "folders: bytes of the large file")
 	flag.BoolVar(&o.unchanged, "unchanged", false, "replication: only compare unchanged objects, most of which are hard links")
 	flag.StringVar(&o.dir, "dir", "", "replication, files, recovery: folder for the data (default: that of temporary files)")
+	flag.StringVar(&o.tree, "tree", "", "recovery: a copy of these folders instead of an image, comma-separated")
 	only := flag.String("only", "", "take only these servers, comma-separated")
 	flag.Usage = func() { fmt.Fprint(os.Stderr, usage); flag.PrintDefaults() }
 	flag.Parse()

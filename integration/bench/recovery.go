@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"flag"
@@ -13,7 +14,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"filippo.io/age"
@@ -24,11 +27,11 @@ import (
 	"github.com/scloudstack/pharos/store"
 )
 
-// image is a file that is stored in buckets and restored.
+// image is a file, or a tree of files, that is stored in buckets and restored.
 type image struct {
 	ctx      context.Context
 	dir      string
-	size     int64
+	size     int64 // 0 for a tree
 	server   *s3Server
 	slow     string // URL of a proxy that delays each request to the server
 	requests atomic.Int64
@@ -45,7 +48,7 @@ func (i *image) delay(by time.Duration) {
 	})).URL
 }
 
-func (i *image) path() string     { return filepath.Join(i.dir, "image.raw") }
+func (i *image) path() string     { return filepath.Join(i.dir, "source") }
 func (i *image) restored() string { return filepath.Join(i.dir, "restored") }
 
 // change writes n blocks of random data at the same distance from each other.
@@ -79,13 +82,21 @@ func (i *image) process(program, url, bucket string, restore bool) *exec.Cmd {
 	return exec.CommandContext(i.ctx, "/proc/self/exe", "recover-once", i.dir, url, bucket)
 }
 
-// compare fails if the restored image differs, and deletes it.
-func (i *image) compare() {
-	restored := i.restored()
-	if must(os.Stat(restored)).IsDir() {
-		restored = filepath.Join(restored, i.path())
+// compare deletes the restored data. It fails if that of Pharos differs, and counts the differences of restic.
+func (i *image) compare(program string) {
+	source, restored := i.path(), i.restored()
+	if program == "restic" {
+		restored = filepath.Join(restored, source)
 	}
-	check(exec.CommandContext(i.ctx, "cmp", i.path(), restored).Run())
+	if i.size == 0 {
+		source += "/"
+	}
+	differences := must(exec.CommandContext(i.ctx, "rsync", "-aHAXnci", "--delete", "--modify-window=-1", source, restored).Output())
+	if n := bytes.Count(differences, []byte("\n")); n > 0 && program == "restic" {
+		fmt.Printf("restic has %d differences:\n%s\n", n, lastLines(differences, 3))
+	} else if n > 0 {
+		check(fmt.Errorf("%d differences:\n%s", n, lastLines(differences, 20)))
+	}
 	check(os.RemoveAll(i.restored()))
 }
 
@@ -116,7 +127,7 @@ func recoverOnce(ctx context.Context) error {
 		}
 		return err
 	}
-	from, err := recovery.OpenSource(filepath.Join(dir, "image.raw"))
+	from, err := recovery.OpenSource(filepath.Join(dir, "source"))
 	if err == nil {
 		_, err = r.Backup(ctx, from, false, progress)
 	}
@@ -126,7 +137,7 @@ func recoverOnce(ctx context.Context) error {
 	return err
 }
 
-// benchRecovery stores and restores an image with Pharos and restic.
+// benchRecovery stores and restores an image, or a copy of some folders, with Pharos and restic.
 func benchRecovery(ctx context.Context, o options) {
 	dir := must(os.MkdirTemp(o.dir, "pharos-bench-"))
 	defer func() { _ = os.RemoveAll(dir) }()
@@ -134,58 +145,90 @@ func benchRecovery(ctx context.Context, o options) {
 	check(os.WriteFile(filepath.Join(dir, "key"), []byte(must(age.GenerateX25519Identity()).String()), 0o600))
 	i := &image{ctx: ctx, dir: dir, size: o.size, server: startS3(ctx, "versitygw", filepath.Join(dir, "versitygw"))}
 	i.delay(40 * time.Millisecond)
+	works := imageWorks
+	if o.tree != "" {
+		works, i.size = treeWorks, 0
+		check(os.Mkdir(i.path(), 0o755))
+		check(exec.CommandContext(ctx, "cp", append([]string{"-a", "-t", i.path()}, strings.Split(o.tree, ",")...)...).Run())
+		time.Sleep(3 * time.Second) // see change
+	}
 	costs := map[string][]copyCost{} // by work and program
 	for round := range o.rounds {
-		i.round(round, costs)
+		i.round(round, works, costs)
 	}
-	for _, work := range imageWorks {
+	for _, work := range works {
 		p, r := medianCost(costs[work.name+"pharos"]), medianCost(costs[work.name+"restic"])
 		fmt.Printf("%-20s pharos %s   restic %s   %.2f of the time\n", work.name, p, r, p.wall/r.wall)
 	}
 }
 
-var imageWorks = []struct {
-	name   string
-	change func(*image) // nil: the image is restored
-}{
-	{"first backup", func(i *image) { i.change(1, i.size) }},
-	{"unchanged", func(*image) {}},
-	{"1 % changed", func(i *image) { i.change(1, i.size/100) }},
-	{"1 % in blocks", func(i *image) { i.change(i.size/100>>17, 1<<17) }},
-	{"restore", nil},
-	{"restore with delay", nil},
+// imageWork is a backup or a restore.
+type imageWork struct {
+	name    string
+	change  func(*image) // before a backup; nil: the image is restored
+	delayed bool
+	first   bool // it begins with empty buckets
 }
 
-// round does all works with new buckets. The programs take turns at being the first.
-func (i *image) round(n int, costs map[string][]copyCost) {
+var (
+	imageWorks = []imageWork{
+		{name: "first backup", change: func(i *image) { i.change(1, i.size) }, first: true},
+		{name: "unchanged", change: func(*image) {}},
+		{name: "1 % changed", change: func(i *image) { i.change(1, i.size/100) }},
+		{name: "1 % in blocks", change: func(i *image) { i.change(i.size/100>>17, 1<<17) }},
+		{name: "restore"},
+		{name: "restore with delay", delayed: true},
+	}
+	treeWorks = []imageWork{
+		{name: "first backup", change: func(*image) {}, first: true},
+		{name: "unchanged", change: func(*image) {}},
+		{name: "restore"},
+		{name: "backup with delay", change: func(*image) {}, first: true, delayed: true},
+		{name: "restore with delay", delayed: true},
+	}
+)
+
+// round does all works. The programs take turns at being the first.
+func (i *image) round(n int, works []imageWork, costs map[string][]copyCost) {
 	programs := []string{"pharos", "restic"}
 	if n%2 == 1 {
 		slices.Reverse(programs)
 	}
-	bucket := func(program string) string { return fmt.Sprintf("%s-%d", program, n) }
-	for _, program := range programs {
-		check(i.server.MakeBucket(i.ctx, bucket(program), minio.MakeBucketOptions{}))
-		defer i.server.drop(i.ctx, bucket(program))
-	}
-	runCopier(i.restic(i.server.url, bucket("restic"), "init"))
-	for _, work := range imageWorks {
-		url := i.server.url
+	var buckets map[string]string // by program
+	for k, work := range works {
+		if work.first {
+			buckets = map[string]string{}
+			for _, program := range programs {
+				buckets[program] = fmt.Sprintf("%s-%d-%d", program, n, k)
+				check(i.server.MakeBucket(i.ctx, buckets[program], minio.MakeBucketOptions{}))
+				defer i.server.drop(i.ctx, buckets[program])
+			}
+			runCopier(i.restic(i.server.url, buckets["restic"], "init"))
+		}
 		if work.change != nil {
 			work.change(i)
-		} else if work.name != "restore" {
-			url = i.slow
 		}
 		for _, program := range programs {
-			stored, requests := i.server.stored(i.ctx, bucket(program)), i.requests.Load()
-			cost := runCopier(i.process(program, url, bucket(program), work.change == nil))
-			costs[work.name+program] = append(costs[work.name+program], cost)
-			if work.change == nil {
-				i.compare()
-			}
-			stored = i.server.stored(i.ctx, bucket(program)) - stored
-			fmt.Printf("%-20s %s %s, %5.1f MB stored, %d requests delayed\n", work.name, program, cost, float64(stored)/1e6, i.requests.Load()-requests)
+			costs[work.name+program] = append(costs[work.name+program], i.measure(work, program, buckets[program]))
 		}
 	}
+}
+
+// measure does a work with a program.
+func (i *image) measure(work imageWork, program, bucket string) copyCost {
+	url := i.server.url
+	if work.delayed {
+		url = i.slow
+	}
+	stored, requests := i.server.stored(i.ctx, bucket), i.requests.Load()
+	syscall.Sync() // the data of the former work
+	cost := runCopier(i.process(program, url, bucket, work.change == nil))
+	if work.change == nil {
+		i.compare(program)
+	}
+	stored = i.server.stored(i.ctx, bucket) - stored
+	fmt.Printf("%-20s %s %s, %5.1f MB stored, %d requests delayed\n", work.name, program, cost, float64(stored)/1e6, i.requests.Load()-requests)
+	return cost
 }
 
 // stored returns the size of all objects in a bucket.
