@@ -110,9 +110,9 @@ func (h handle) set(a attributes) error {
 	}
 	mode := a.mode
 	// The owner comes first, because a new owner removes the setuid bit and the capabilities.
-	if err := os.Chown(h.path(), a.user, a.group); err != nil {
+	if err := unix.Fchownat(h.fd(), "", a.user, a.group, unix.AT_EMPTY_PATH); err != nil {
 		failed(fmt.Sprintf("owner %d:%d", a.user, a.group), err)
-		mode = withoutOwner(mode, os.Chown(h.path(), -1, a.group) == nil)
+		mode = withoutOwner(mode, unix.Fchownat(h.fd(), "", -1, a.group, unix.AT_EMPTY_PATH) == nil)
 	}
 	now, err := h.xattrs()
 	failed("former attributes", err)

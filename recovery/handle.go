@@ -4,8 +4,9 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path"
 	"strconv"
-	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -47,15 +48,9 @@ func (h handle) open(name string, flags int) (handle, error) {
 	}
 }
 
-// folder opens a folder at a relative path, which can be ".".
-func (h handle) folder(path string) (handle, error) {
-	name, rest, more := strings.Cut(path, "/")
-	next, err := h.open(name, unix.O_PATH|unix.O_DIRECTORY)
-	if err != nil || !more {
-		return next, err
-	}
-	defer next.close()
-	return next.folder(rest)
+// folder opens an entry that must be a folder.
+func (h handle) folder(name string) (handle, error) {
+	return h.open(name, unix.O_PATH|unix.O_DIRECTORY)
 }
 
 // reader opens the file for reading. That works also after the file was deleted.
@@ -84,4 +79,80 @@ func cause(err error) error {
 		return e.Err
 	}
 	return err
+}
+
+// folders opens the folders below a root, and keeps some open: opening them for each file took a third of a restore.
+type folders struct {
+	mu   sync.Mutex
+	open map[string]*openFolder // by relative path; "." stays
+}
+
+type openFolder struct {
+	handle
+	users int
+}
+
+func newFolders(root handle) *folders { return &folders{open: map[string]*openFolder{".": {root, 1}}} }
+
+// with calls use with a folder.
+func (c *folders) with(at string, use func(handle) error) error {
+	f, err := c.acquire(at)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		f.users--
+	}()
+	return use(f.handle)
+}
+
+// in calls use with the folder that has a path, and the name in it.
+func (c *folders) in(at string, use func(folder handle, name string) error) error {
+	return c.with(path.Dir(at), func(folder handle) error { return use(folder, path.Base(at)) })
+}
+
+func (c *folders) acquire(at string) (*openFolder, error) {
+	const most = 256
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.open) > most {
+		c.closeIdle()
+	}
+	f, err := c.lookUp(at)
+	if err == nil {
+		f.users++
+	}
+	return f, err
+}
+
+func (c *folders) lookUp(at string) (*openFolder, error) {
+	if f := c.open[at]; f != nil {
+		return f, nil
+	}
+	parent, err := c.lookUp(path.Dir(at))
+	if err != nil {
+		return nil, err
+	}
+	h, err := parent.folder(path.Base(at))
+	if err == nil {
+		c.open[at] = &openFolder{handle: h}
+	}
+	return c.open[at], err
+}
+
+func (c *folders) closeIdle() {
+	for at, f := range c.open {
+		if f.users == 0 {
+			f.close()
+			delete(c.open, at)
+		}
+	}
+}
+
+// close closes all folders, also the root.
+func (c *folders) close() {
+	c.open["."].users = 0
+	c.closeIdle()
 }

@@ -164,7 +164,7 @@ func (r *reading) failed(path string, err error) error {
 // entry stores an entry of a folder. The result has no path if the entry is left out: sockets, the temporary files of a
 // restore, and entries that have vanished since the folder was listed.
 func (r *reading) entry(ctx context.Context, folder handle, at string, before file) (file, error) {
-	h, err := folder.open(path.Base(at), unix.O_PATH|unix.O_DIRECTORY) // this flag lets the automounter mount it
+	h, err := folder.folder(path.Base(at)) // only this way lets the automounter mount it
 	if err == unix.ENOTDIR {
 		h, err = folder.open(path.Base(at), unix.O_PATH)
 	}

@@ -7,13 +7,16 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
 // RestoreOptions say what a restore writes, and where.
@@ -54,7 +57,7 @@ type restore struct {
 	RestoreOptions
 	repository *Repository
 	progress   Progress
-	root       handle
+	root       *folders
 	made       bool   // the root did not exist
 	single     bool   // the recovery point has a file without its folder
 	rename     string // the new name of that file, or empty
@@ -63,6 +66,7 @@ type restore struct {
 	folders []file              // whose attributes are set at the end
 	volumes map[uint64]*os.File // a folder of each file system, by device number
 	links   hardLinks
+	held    atomic.Int64 // files that are being written and stay open
 
 	mu     sync.Mutex // guards result
 	result Restored
@@ -93,6 +97,7 @@ func (r *Repository) Restore(ctx context.Context, p Point, o RestoreOptions, pro
 		return Restored{}, err
 	}
 	progress.Found(wanted.contents())
+	defer out.flushMeanwhile(ctx)()
 	_, err := r.readPoint(ctx, p, o.Prefix, out)
 	if err == nil {
 		err = out.finish()
@@ -116,13 +121,15 @@ func (r *restore) open() error {
 		}
 		err = os.MkdirAll(to, 0o755) // the file itself is private
 	}
-	if err == nil {
-		r.root, err = openHandle(to)
-	}
 	if err != nil {
 		return err
 	}
-	if f := r.noteVolume(r.root); f != nil {
+	root, err := openHandle(to)
+	if err != nil {
+		return err
+	}
+	r.root = newFolders(root)
+	if f := r.noteVolume(root); f != nil {
 		r.alone = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
 		_ = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB)
 	}
@@ -167,14 +174,27 @@ func volumeOf(h handle) uint64 {
 	return s.Dev
 }
 
-// in calls use with the folder that has a path, and the name in it.
-func (r *restore) in(at string, use func(folder handle, name string) error) error {
-	folder, err := r.root.folder(path.Dir(at))
-	if err != nil {
-		return err
-	}
-	defer folder.close()
-	return use(folder, path.Base(at))
+// flushMeanwhile keeps the disk busy, so that finish has little to wait for. finish also gets the errors of the disk.
+func (r *restore) flushMeanwhile(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running supervise.WaitGroup
+	running.Go(ctx, func() {
+		_ = r.root.with(".", func(root handle) error {
+			f, err := root.reader() // each open file gets an error once
+			if err != nil {
+				return err
+			}
+			for {
+				select {
+				case <-ctx.Done():
+					return f.Close()
+				case <-time.After(time.Second):
+					_ = unix.Syncfs(int(f.Fd()))
+				}
+			}
+		})
+	})
+	return func() { cancel(); running.Wait() }
 }
 
 // record changes the result.
@@ -225,20 +245,17 @@ func (r *restore) lose(f file) {
 
 // enter implements receiver. It makes a private folder.
 func (r *restore) enter(f file) bool {
-	err := r.in(f.path, func(parent handle, name string) (err error) {
-		made := r.made
-		if f.path != "." {
-			if made, err = r.makeFolder(parent, name); err != nil {
-				return err
-			}
-		}
-		h, err := parent.folder(name)
-		if err == nil {
-			defer h.close()
+	var err error
+	made := r.made
+	if f.path != "." {
+		made, err = r.makeFolder(f.path)
+	}
+	if err == nil {
+		err = r.root.with(f.path, func(h handle) error {
 			r.prepare(h, f, made)
-		}
-		return err
-	})
+			return nil
+		})
+	}
 	if err != nil {
 		r.progress.Done(f.contents())
 		r.fail(f.path, err)
@@ -247,21 +264,26 @@ func (r *restore) enter(f file) bool {
 }
 
 // makeFolder reports whether the folder is new.
-func (r *restore) makeFolder(parent handle, name string) (made bool, err error) {
-	if err := unix.Mkdirat(parent.fd(), name, 0o700); err != unix.EEXIST {
-		return true, err
-	}
-	var s unix.Stat_t
-	if err := unix.Fstatat(parent.fd(), name, &s, unix.AT_SYMLINK_NOFOLLOW); err != nil || s.Mode&unix.S_IFMT == unix.S_IFDIR {
-		return false, err
-	}
-	if !r.Overwrite {
-		return false, errConflict
-	}
-	if err := unix.Unlinkat(parent.fd(), name, 0); err != nil {
-		return false, err
-	}
-	return true, unix.Mkdirat(parent.fd(), name, 0o700)
+func (r *restore) makeFolder(at string) (made bool, err error) {
+	err = r.root.in(at, func(parent handle, name string) error {
+		err := unix.Mkdirat(parent.fd(), name, 0o700)
+		if made = err == nil; err != unix.EEXIST {
+			return err
+		}
+		var s unix.Stat_t
+		if err := unix.Fstatat(parent.fd(), name, &s, unix.AT_SYMLINK_NOFOLLOW); err != nil || s.Mode&unix.S_IFMT == unix.S_IFDIR {
+			return err
+		}
+		if !r.Overwrite {
+			return errConflict
+		}
+		if err := unix.Unlinkat(parent.fd(), name, 0); err != nil {
+			return err
+		}
+		made = true
+		return unix.Mkdirat(parent.fd(), name, 0o700)
+	})
+	return made, err
 }
 
 // prepare readies a folder for its files. If that fails, so do the files or finish, which report it.
@@ -281,7 +303,7 @@ func (r *restore) prepare(h handle, f file, made bool) {
 		r.folders = append(r.folders, f)
 	}
 	r.noteVolume(h)
-	if r.alone {
+	if r.alone && (!made || r.single) {
 		removeTemporaries(h)
 	}
 }
@@ -295,13 +317,13 @@ func within(path, folder string) bool {
 func (r *restore) finish() error {
 	r.makeLinks()
 	for _, f := range slices.Backward(r.folders) {
-		h, err := r.root.folder(f.path)
+		err := r.root.with(f.path, func(h handle) error {
+			r.setAttributes(h, f)
+			return nil
+		})
 		if err != nil {
 			r.fail(f.path, err)
-			continue
 		}
-		r.setAttributes(h, f)
-		h.close()
 	}
 	for _, f := range r.volumes {
 		if err := unix.Syncfs(int(f.Fd())); err != nil {

@@ -40,7 +40,7 @@ var errFolder = errors.New("a folder with files is in the way: move it elsewhere
 func (r *restore) start(f file, blocks []block) sink {
 	f.path = cmp.Or(r.rename, f.path)
 	var next *newFile
-	err := r.in(f.path, func(folder handle, name string) error {
+	err := r.root.in(f.path, func(folder handle, name string) error {
 		source := r.links.source(f, folder)
 		present, err := r.makeRoom(folder, f, blocks, source != nil && source.path != "")
 		switch {
@@ -98,7 +98,7 @@ func (r *restore) makeRoom(folder handle, f file, blocks []block, link bool) (pr
 	return same, nil
 }
 
-// newFile is a file that is being restored. It holds no descriptor, because the blocks of many files arrive mixed.
+// newFile is a file that is being restored.
 type newFile struct {
 	*restore
 	file
@@ -106,59 +106,77 @@ type newFile struct {
 
 	mu        sync.Mutex // guards the fields below
 	temporary string     // its name once it is made
+	out       handle     // if it is open
+	written   int64      // the end of its data
 	err       error
 }
 
 // write implements sink.
 func (n *newFile) write(offset int64, data []byte) {
+	const most = 256 // the blocks of many files can arrive mixed
 	n.progress.Done(0, int64(len(data)))
 	if isZero(data) {
 		return // it stays a hole
 	}
-	err := n.in(n.path, func(folder handle, _ string) error {
-		h, err := n.openTemporary(folder)
-		if err != nil {
-			return err
-		}
-		_, err = h.WriteAt(data, offset)
-		return cmp.Or(err, h.Close())
-	})
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.err = cmp.Or(n.err, err)
+	if n.openTemporary(); n.err == nil {
+		_, n.err = n.out.WriteAt(data, offset)
+		n.written = max(n.written, offset+int64(len(data)))
+	}
+	if n.held.Load() > most {
+		n.closeTemporary()
+	}
 }
 
 func isZero(data []byte) bool {
 	return len(data) == 0 || data[0] == 0 && bytes.Count(data, data[:1]) == len(data)
 }
 
-// openTemporary opens the file under its temporary name, and makes it if this is the first call.
-func (n *newFile) openTemporary(folder handle) (h handle, err error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.err != nil {
-		return h, n.err
+// openTemporary opens the file under its temporary name, unless it is open or has failed.
+func (n *newFile) openTemporary() {
+	if n.out.File != nil || n.err != nil {
+		return
 	}
-	if n.temporary != "" {
-		return folder.open(n.temporary, unix.O_WRONLY|unix.O_NONBLOCK)
+	n.err = n.root.in(n.path, func(folder handle, _ string) (err error) {
+		if n.temporary == "" {
+			n.temporary = temporaryName()
+			n.out, err = n.create(folder, n.temporary)
+		} else {
+			n.out, err = folder.open(n.temporary, unix.O_WRONLY|unix.O_NONBLOCK)
+		}
+		return err
+	})
+	if n.err == nil {
+		n.held.Add(1)
 	}
-	n.temporary = temporaryName()
-	switch n.mode.Type() {
+}
+
+func (n *newFile) closeTemporary() {
+	if n.out.File != nil {
+		n.err, n.out = cmp.Or(n.err, n.out.Close()), handle{}
+		n.held.Add(-1)
+	}
+}
+
+// create makes a private entry with the type of f.
+func (f file) create(folder handle, name string) (h handle, err error) {
+	switch f.mode.Type() {
 	case 0:
-		return folder.open(n.temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
+		return folder.open(name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
 	case fs.ModeSymlink:
-		err = unix.Symlinkat(n.link, folder.fd(), n.temporary)
+		err = unix.Symlinkat(f.link, folder.fd(), name)
 	case fs.ModeNamedPipe:
-		err = unix.Mknodat(folder.fd(), n.temporary, unix.S_IFIFO|0o600, 0)
+		err = unix.Mknodat(folder.fd(), name, unix.S_IFIFO|0o600, 0)
 	case fs.ModeDevice:
-		err = unix.Mknodat(folder.fd(), n.temporary, unix.S_IFBLK|0o600, int(n.device))
+		err = unix.Mknodat(folder.fd(), name, unix.S_IFBLK|0o600, int(f.device))
 	default:
-		err = unix.Mknodat(folder.fd(), n.temporary, unix.S_IFCHR|0o600, int(n.device))
+		err = unix.Mknodat(folder.fd(), name, unix.S_IFCHR|0o600, int(f.device))
 	}
 	if err != nil {
 		return h, err
 	}
-	return folder.open(n.temporary, unix.O_PATH)
+	return folder.open(name, unix.O_PATH)
 }
 
 // finish implements sink. A complete file gets its attributes and its name.
@@ -166,47 +184,34 @@ func (n *newFile) finish(damaged bool) {
 	if n.mode.IsRegular() {
 		n.progress.Done(1, 0)
 	}
-	err := n.in(n.path, func(folder handle, name string) error {
-		err := n.complete(folder, damaged)
-		if err != nil {
-			return err
-		}
-		if !damaged {
-			return n.place(folder, n.temporary, name)
-		}
-		name = name[:min(len(name), unix.NAME_MAX-len(Partial))] + Partial
-		_ = unix.Renameat(folder.fd(), n.temporary, folder.fd(), name)
-		return ErrDamaged
-	})
-	if err != nil {
+	if n.openTemporary(); n.err == nil && n.written < n.size {
+		n.err = n.out.Truncate(n.size) // it ends with a hole
+	}
+	if n.err == nil && !damaged {
+		n.setAttributes(n.out, n.file)
+	}
+	if n.closeTemporary(); n.err == nil {
+		n.err = n.root.in(n.path, func(folder handle, name string) error {
+			if !damaged {
+				return n.place(folder, n.temporary, name)
+			}
+			name = name[:min(len(name), unix.NAME_MAX-len(Partial))] + Partial
+			_ = unix.Renameat(folder.fd(), n.temporary, folder.fd(), name)
+			return ErrDamaged
+		})
+	}
+	if n.err != nil {
 		n.discard()
-		n.fail(n.path, err)
+		n.fail(n.path, n.err)
 	} else if n.source != nil {
 		n.source.restored = true
 	}
 }
 
-// complete gives the temporary file its size, and its attributes unless it is damaged.
-func (n *newFile) complete(folder handle, damaged bool) error {
-	h, err := n.openTemporary(folder)
-	if err != nil {
-		return err
-	}
-	if n.mode.IsRegular() {
-		if now, statErr := h.Stat(); statErr != nil || now.Size() != n.size {
-			err = h.Truncate(n.size) // it ends with a hole
-		}
-	}
-	if err == nil && !damaged {
-		n.setAttributes(h, n.file)
-	}
-	return cmp.Or(err, h.Close())
-}
-
 // discard implements sink.
 func (n *newFile) discard() {
-	if n.temporary != "" {
-		_ = n.in(n.path, func(folder handle, _ string) error { return unix.Unlinkat(folder.fd(), n.temporary, 0) })
+	if n.closeTemporary(); n.temporary != "" {
+		_ = n.root.in(n.path, func(folder handle, _ string) error { return unix.Unlinkat(folder.fd(), n.temporary, 0) })
 	}
 }
 

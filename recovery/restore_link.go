@@ -55,11 +55,11 @@ func (s *linkSource) take(path string, restored bool) {
 
 func (r *restore) makeLinks() {
 	for _, l := range r.links.later {
-		err := r.in(l.to.path, func(from handle, first string) error {
+		err := r.root.in(l.to.path, func(from handle, first string) error {
 			if !l.to.restored {
 				return fmt.Errorf("it is a hard link to %q, which is not restored", l.to.path)
 			}
-			return r.in(l.path, func(folder handle, name string) error { return r.makeLink(from, first, folder, name) })
+			return r.root.in(l.path, func(folder handle, name string) error { return r.makeLink(from, first, folder, name) })
 		})
 		if err != nil {
 			r.fail(l.path, err)

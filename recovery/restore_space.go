@@ -48,14 +48,14 @@ func (d *demand) lose(file) {}
 func (d *demand) enter(f file) bool {
 	const zfs = 0x2fc12fc1
 	d.folders[f.path] = d.folders[path.Dir(f.path)]
-	if h, err := d.root.folder(f.path); err == nil {
-		defer h.close()
+	_ = d.root.with(f.path, func(h handle) error { // it may not exist yet
 		var s unix.Statfs_t
 		if volume := volumeOf(h); d.spaces[volume] == nil && unix.Fstatfs(h.fd(), &s) == nil && s.Blocks > 0 {
 			d.spaces[volume] = &space{path: filepath.Join(d.To, f.path), free: int64(s.Bfree) * s.Bsize, compresses: s.Type == zfs || s.Type == unix.BTRFS_SUPER_MAGIC}
 		}
 		d.folders[f.path] = d.spaces[volumeOf(h)]
-	}
+		return nil
+	})
 	return true
 }
 
@@ -68,7 +68,7 @@ func (d *demand) start(f file, blocks []block) sink {
 		d.linked[f.inode] = true
 	}
 	var now unix.Stat_t
-	err := d.in(cmp.Or(d.rename, f.path), func(folder handle, name string) error {
+	err := d.root.in(cmp.Or(d.rename, f.path), func(folder handle, name string) error {
 		return unix.Fstatat(folder.fd(), name, &now, unix.AT_SYMLINK_NOFOLLOW)
 	})
 	if d.replaces = d.replaces || err == nil; err != nil || now.Size != f.size { // otherwise it may be restored already
