@@ -44,6 +44,8 @@ type LogState struct {
 	NoPrimary string `json:"no_primary,omitempty"`
 	// LogBlocked reports that the log is not stored until an operator changes a setting of the server.
 	LogBlocked bool `json:"log_blocked,omitempty"`
+	// Inexact is the reason why the log that is stored now may not restore the database exactly; empty if it does.
+	Inexact string `json:"inexact,omitempty"`
 	// LogPosition is the position up to which a restore must find the log to be complete to State.CompleteTo.
 	LogPosition string `json:"log_position,omitempty"`
 	// LogEnds are the marks before which the log is complete until its next gap. If Base is zero, the last gap continues.
@@ -146,6 +148,9 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 		return recovery.Point{}, err
 	}
 	defer func() { _ = base.Close() }()
+	if base.Method != "" {
+		r.job.log.Info("making a base backup", "method", base.Method)
+	}
 	logStored := func(ctx context.Context) error { return waitForLog(ctx, log, base) }
 	return r.store(ctx, recovery.Output(BaseName, base, base.Position, logStored))
 }
@@ -154,7 +159,7 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 func waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) (err error) {
 	const patience = time.Minute
 	for end := time.Now().Add(patience); err == nil; err = sleep(ctx, time.Second) {
-		if there, err := log.Covers(ctx, base.Position, base.End); there || err != nil {
+		if there, err := log.Covers(ctx, cmp.Or(base.EndsIn, base.Position), base.End); there || err != nil {
 			return err
 		}
 		if time.Now().After(end) {

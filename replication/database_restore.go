@@ -36,6 +36,8 @@ type RestoredDatabase struct {
 	Base  time.Time `json:"base_backup"`
 	To    string    `json:"to"`              // the data directory or the DSN file
 	Start string    `json:"start,omitempty"` // the command that starts the server; empty if it is running
+	// Events is the number of scheduled events of MariaDB that are disabled until the operator enables them.
+	Events int `json:"disabled_events,omitempty"`
 	// LogEnd is the time to which the log is known to be complete, if the restore went beyond it; else zero.
 	LogEnd time.Time `json:"-"`
 	// Log is the result of the comparison of the restored log with the signed state of the dataset.
@@ -88,8 +90,8 @@ func (e *DamagedBaseError) Unwrap() error { return e.error }
 
 func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
 	invalid := r.checkPath()
-	if m.db.Engine.RestoresToServer {
-		invalid = rejectIf(r.DSNFile == "" || r.To != "", ErrNeedsServer)
+	if m.db.Engine.RestoresToServer && r.DSNFile != "" {
+		invalid = rejectIf(r.To != "", ErrTwoDestinations)
 	}
 	if err := cmp.Or(rejectIf(r.Prefix != "", ErrNoObjects), invalid); err != nil {
 		return Restored{}, err
@@ -113,11 +115,11 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progre
 		r.Selected(stored.list[i], stored.list[i+1:])
 	}
 	result := &RestoredDatabase{Base: stored.list[i].ShownTime(), To: cmp.Or(r.To, r.DSNFile)}
-	done, err := m.restoreBase(ctx, stored, i, dblog.Restore{To: result.To, At: r.At}, p)
+	done, err := m.restoreBase(ctx, stored, i, dblog.Restore{To: r.To, DSNFile: r.DSNFile, At: r.At}, p)
 	if err != nil {
 		return Restored{}, err
 	}
-	result.Start = done.Start
+	result.Start, result.Events = done.Start, done.Events
 	result.check(done, r.At, state)
 	return Restored{Database: result}, nil
 }
@@ -136,7 +138,7 @@ func stateFor(at time.Time, points []recovery.Point, s State) State {
 
 // chooseBase returns the index of the latest base backup that the request permits.
 func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ranges []Range) (int, error) {
-	if err := checkRange(ranges, r.At); err != nil && !r.At.IsZero() {
+	if err := checkRange(ranges, r.At); err != nil && !r.At.IsZero() && r.Base.IsZero() { // a gap may have an inexact log
 		return 0, fmt.Errorf("can't restore %s to %s: %w", m.Name, r.At.UTC().Format(time.DateTime), err)
 	}
 	if r.At.IsZero() && r.Base.IsZero() && len(points) > 0 {

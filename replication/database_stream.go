@@ -71,7 +71,7 @@ func (j logCopy) setPrimary(stored dblog.Mark, err error) {
 	s := &j.state
 	changed := (s.NoPrimary == "") != (err == nil)
 	s.NoPrimary = reason
-	if err == nil && !s.Base.IsZero() && stored.Time.After(s.Base) {
+	if err == nil && s.Inexact == "" && !s.Base.IsZero() && stored.Time.After(s.Base) {
 		s.CompleteTo, s.LogPosition = stored.Time, stored.Position
 	}
 	j.mu.Unlock()
@@ -83,7 +83,29 @@ func (j logCopy) setPrimary(stored dblog.Mark, err error) {
 	}
 }
 
-// restartBaseBackup interrupts a running base backup, because the log of another server does not continue it.
+// setInexact notes why the log may not restore the database exactly. The log is still stored meanwhile, but it is not
+// complete. That period is a gap, so a new base backup follows it.
+func (j logCopy) setInexact(reason string) {
+	j.mu.Lock()
+	before := j.state.Inexact
+	j.mu.Unlock()
+	if reason == before {
+		return
+	}
+	if reason == "" {
+		j.restartBaseBackup()
+	} else {
+		j.log.Warn("the database can't be restored exactly", "reason", reason)
+	}
+	j.report(func(s *State) {
+		if s.Inexact = reason; reason == "" {
+			s.loseLog()
+		}
+	})
+	j.wake()
+}
+
+// restartBaseBackup interrupts a running base backup, because the log that follows does not continue it.
 func (j logCopy) restartBaseBackup() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -138,7 +160,7 @@ func (j logCopy) streamOnce(ctx context.Context, dsnFile string, complete func(d
 	}
 	log := logAt(base)
 	log.Store = j.to.Store // without retries: the stream repeats failed writes itself
-	server, err := j.method.server(j.job, dsnFile, dblog.Options{Log: log, Complete: complete, AfterGap: j.status().Base.IsZero()})
+	server, err := j.method.server(j.job, dsnFile, dblog.Options{Log: log, Complete: complete, Inexact: j.setInexact, AfterGap: j.status().Base.IsZero()})
 	if err != nil {
 		return err
 	}

@@ -315,6 +315,8 @@ func (j *job) status() Status {
 		s.Condition, s.Reason = Blocked, s.LogError
 	case s.NoPrimary != "" && s.Condition != Paused:
 		s.Condition, s.Reason = Failing, s.NoPrimary
+	case s.Inexact != "" && s.Condition != Paused && s.Condition != Failing:
+		s.Condition, s.Reason = Failing, s.Inexact
 	case s.LogError != "" && s.Condition == InSync:
 		s.Condition, s.Reason = Failing, s.LogError
 	}

@@ -15,7 +15,7 @@ type RestoreRequest struct {
 	From string // the store with the copy; empty: the first target
 	// To is a directory. For objects it can also be STORE/FOLDER, for a recovery point a file or a block device.
 	To string
-	// DSNFile has the address and credentials of an empty server. It replaces To if the engine RestoresToServer.
+	// DSNFile has the address and credentials of an empty server. It can replace To if the engine RestoresToServer.
 	DSNFile   string
 	Stores    map[string]Settings // all configured stores
 	Prefix    string              // only the objects whose keys begin with it, or the file or folder with this path
@@ -30,13 +30,13 @@ type RestoreRequest struct {
 
 // Errors of requests that do not fit the kind of the dataset. Nothing was written.
 var (
-	ErrNoObjects     = errors.New("the dataset has recovery points instead of objects")
-	ErrNoPoints      = errors.New("the dataset has no recovery points")
-	ErrNoDatabase    = errors.New("the dataset is not a database")
-	ErrNoDestination = errors.New("the destination is missing")
-	ErrToStore       = errors.New("a recovery point can't be restored to a store")
-	ErrToServer      = errors.New("the dataset can't be restored to a database server")
-	ErrNeedsServer   = errors.New("the database can only be restored to an empty server")
+	ErrNoObjects       = errors.New("the dataset has recovery points instead of objects")
+	ErrNoPoints        = errors.New("the dataset has no recovery points")
+	ErrNoDatabase      = errors.New("the dataset is not a database")
+	ErrNoDestination   = errors.New("the destination is missing")
+	ErrToStore         = errors.New("a recovery point can't be restored to a store")
+	ErrToServer        = errors.New("the dataset can't be restored to a database server")
+	ErrTwoDestinations = errors.New("the database is restored to either a directory or a server")
 )
 
 // ErrEmptyCopy is the error of a restore that found no objects.

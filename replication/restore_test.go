@@ -29,8 +29,8 @@ func TestRestoreRejectsRequests(t *testing.T) {
 		"a part of a database":         {of(database.PostgreSQL), RestoreRequest{To: "x", Prefix: "a"}, ErrNoObjects},
 		"a data directory to a server": {of(database.PostgreSQL), RestoreRequest{DSNFile: "x"}, ErrToServer},
 		"a data directory to a store":  {of(database.PostgreSQL), RestoreRequest{To: "vault"}, ErrToStore},
-		"a dump to a directory":        {of(database.MariaDB), RestoreRequest{To: "x"}, ErrNeedsServer},
-		"a dump to both":               {of(database.MariaDB), RestoreRequest{To: "x", DSNFile: "x"}, ErrNeedsServer},
+		"a dump to nowhere":            {of(database.MariaDB), RestoreRequest{}, ErrNoDestination},
+		"a dump to both":               {of(database.MariaDB), RestoreRequest{To: "x", DSNFile: "x"}, ErrTwoDestinations},
 	} {
 		c.request.Stores = map[string]Settings{"vault": {}}
 		if _, err := c.dataset.Restore(t.Context(), c.request, &Progress{}); !errors.Is(err, c.want) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -31,8 +32,9 @@ already are skipped: start an interrupted restore again to continue it. After
 'pharos replication reverse' the targets are those of the new direction.
 
 A dataset with recovery points is restored from the latest one, or from the last
-one before --at, to a directory, a file or a block device. A MariaDB database is
-restored to an empty server: see --dsn-file.
+one before --at, to a directory, a file or a block device. A database is restored
+to a new data directory. A dump of MariaDB can also be loaded into an empty
+server: see --dsn-file.
 
 Exit codes: 0 restored · 1 failed · 3 some entries were not restored exactly, or
 were kept (see --overwrite), or a part of the log of a database is missing.`,
@@ -132,8 +134,10 @@ func restoreError(err error, d replication.Dataset, r replication.RestoreRequest
 		return usagef("--at is for recovery points: dataset %s has none", d.Name)
 	case errors.Is(err, replication.ErrNoDatabase):
 		return usagef("dataset %s is not a database: remove --base", d.Name)
-	case errors.Is(err, replication.ErrNeedsServer):
-		return usagef("expected --dsn-file instead of --to: %s is a %s database, which is restored to an empty server", d.Name, d.Points.Database.Engine.Title)
+	case errors.Is(err, replication.ErrTwoDestinations):
+		return usagef("found --to and --dsn-file, expected one of them")
+	case errors.Is(err, dblog.ErrNeedsDirectory):
+		return fmt.Errorf("%w: use --to instead of --dsn-file", err)
 	case errors.Is(err, replication.ErrToServer):
 		return usagef("dataset %s is not restored to a database server: remove --dsn-file", d.Name)
 	case errors.Is(err, replication.ErrNoDestination):
@@ -222,6 +226,10 @@ func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine stri
 		}
 		if result.Log == replication.LogUnverified {
 			p.linef("It could not be verified that the log is complete: the store has no trusted record of its end. Check the latest data.")
+		}
+		if result.Events > 0 {
+			p.linef("Disabled %s. If this server replaces the live one, run this and restart it with event_scheduler = ON:\n%s",
+				words.Count(result.Events, "scheduled event"), dblog.EnableEvents)
 		}
 		if result.Start != "" {
 			p.linef("The server starts without replication and jobs. Before it replaces the live server, see docs/recovery.md.")

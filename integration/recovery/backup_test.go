@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -51,7 +52,9 @@ type backup struct {
 	log        dblog.Log
 	repository *recovery.Repository
 	complete   atomic.Pointer[dblog.Mark] // all commits before it are stored
+	inexact    atomic.Pointer[string]
 	server     dblog.Server
+	method     string // of the last base backup
 	stop       func()
 	ends       atomic.Int64 // of streams
 }
@@ -82,6 +85,7 @@ func (b *backup) stream(server database, gap bool) {
 	b.t.Helper()
 	b.stop()
 	to := dblog.Options{Log: b.log, Complete: func(at dblog.Mark) { b.complete.Store(&at) }}
+	to.Inexact = func(reason string) { b.inexact.Store(&reason) }
 	b.server = server.source(to)
 	if gap {
 		if err := b.server.Stream(b.t.Context(), func() {}); !errors.Is(err, dblog.ErrGap) {
@@ -123,9 +127,11 @@ func (b *backup) base() recovery.Point {
 	if err != nil {
 		b.t.Fatal(err)
 	}
+	defer func() { _ = base.Close() }()
+	b.method = base.Method
 	point, err := b.repository.Backup(b.t.Context(), recovery.Output(replication.BaseName, base, base.Position, func(ctx context.Context) error {
 		testkit.Eventually(b.t, func() error {
-			stored, err := b.log.Covers(ctx, base.Position, base.End)
+			stored, err := b.log.Covers(ctx, cmp.Or(base.EndsIn, base.Position), base.End)
 			if err == nil && !stored {
 				err = errors.New("the log of the base backup is not stored")
 			}
@@ -173,12 +179,15 @@ func dsnFile(t *testing.T, dsn string) string {
 }
 
 // restore restores a base backup and the log to a destination.
-func (b *backup) restore(engine db.Engine, point recovery.Point, at time.Time, to string) {
+func (b *backup) restore(engine db.Engine, point recovery.Point, at time.Time, to string) dblog.Replayed {
 	t := b.t
 	t.Helper()
 	r, w := io.Pipe()
 	go func() { w.CloseWithError(b.repository.CopyFile(t.Context(), point, replication.BaseName, w)) }()
 	restore := dblog.Restore{Base: r, Position: point.Position, To: to, At: at, Progress: func(int) {}}
+	if info, err := os.Stat(to); err == nil && !info.IsDir() {
+		restore.To, restore.DSNFile = "", to
+	}
 	want := b.complete.Load().Position
 	done, err := newSource(t, engine, "", dblog.Options{Log: b.log}).Restore(t.Context(), restore)
 	if err != nil {
@@ -187,4 +196,5 @@ func (b *backup) restore(engine db.Engine, point recovery.Point, at time.Time, t
 	if sameLog := engine == db.PostgreSQL || !at.IsZero(); sameLog && !done.Reached && done.End.Position < want { // a failover of MariaDB is a gap
 		t.Errorf("the restore to %v ends at %v, expected %s", at, done.End, want)
 	}
+	return done
 }

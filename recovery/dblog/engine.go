@@ -1,14 +1,10 @@
 package dblog
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -67,6 +63,9 @@ type Options struct {
 	AfterGap bool
 	// Complete receives times before which all commits are in the store, each with the end of the stored log.
 	Complete func(Mark)
+	// Inexact receives the reason why the stored log may not restore the database exactly, or "", before each call of
+	// Complete. It may be nil.
+	Inexact func(reason string)
 }
 
 // Mark is a time and a position in a log. Later positions sort behind earlier positions.
@@ -80,6 +79,8 @@ type Replayed struct {
 	Start   string // the command that starts the restored server; empty if that is running
 	End     Mark   // of the log that was read, with the time of its last transaction if it has one
 	Reached bool   // the log continues beyond Restore.At
+	// Events is the number of scheduled events of MariaDB that the restore has disabled.
+	Events int
 }
 
 // Restore describes the restore of a database.
@@ -87,8 +88,9 @@ type Restore struct {
 	Base     io.Reader // the content of a BaseBackup
 	Size     int64     // of Base in bytes
 	Position string    // see BaseBackup.Position
-	// To is a new data directory. With database.Engine.RestoresToServer, it is the DSN file of an empty server.
-	To       string
+	To       string    // a new data directory
+	// DSNFile names an empty server instead of To. It needs database.Engine.RestoresToServer.
+	DSNFile  string
 	At       time.Time       // later transactions are left out; zero: all of the log is used
 	Progress func(bytes int) // called for each part of the log
 }
@@ -103,36 +105,22 @@ type Slot struct {
 	Dropped time.Time `json:"dropped,omitzero"`
 }
 
-// BaseBackup is the output of the program that copies a database.
+// BaseBackup is the copy of a database. Its Reader returns io.EOF only if the copy is complete.
 type BaseBackup struct {
 	io.Reader
-	cmd    *exec.Cmd
-	errors bytes.Buffer
 	// Position is that in the log from which a restore needs it, and End the offset up to which it does. End is set when
 	// the backup is complete.
 	Position string
 	End      uint64
-	stop     func() // ends a copy without a program; cmd is nil then
+	// EndsIn is the position at the beginning of the stream of End, if that may be a later stream. It is set with End.
+	EndsIn string
+	// Method says how the backup is made, if the engine has several ways.
+	Method string
+	stop   func()
 }
 
-// Read returns io.EOF only if the program has succeeded. Otherwise a truncated backup would look complete.
-func (b *BaseBackup) Read(p []byte) (int, error) {
-	n, err := b.Reader.Read(p)
-	if err == io.EOF && b.cmd != nil {
-		if waitErr := b.cmd.Wait(); waitErr != nil {
-			return n, fmt.Errorf("%s: %w: %s", filepath.Base(b.cmd.Path), waitErr, strings.TrimSpace(b.errors.String()))
-		}
-	}
-	return n, err
-}
-
-// Close ends the program if it still runs.
+// Close ends the copy if it still runs.
 func (b *BaseBackup) Close() error {
-	if b.cmd == nil {
-		b.stop()
-	} else if b.cmd.ProcessState == nil {
-		_ = b.cmd.Process.Kill()
-		_ = b.cmd.Wait()
-	}
+	b.stop()
 	return nil
 }

@@ -125,7 +125,7 @@ func TestReplayEndsAtCutBinlog(t *testing.T) {
 			}
 		}
 		t.Setenv("PATH", fakeBinlogProgram(t))
-		done, err := (&mariaDB{Options{Log: l}}).replay(t.Context(), io.Discard, Restore{Position: position("a", 0), Progress: func(int) {}}, 4)
+		done, err := (&mariaDB{Options{Log: l}}).replay(t.Context(), io.Discard, Restore{Position: position("a", 0), Progress: func(int) {}}, logPosition{offset: 4})
 		if err != nil || done.End.Position != want {
 			t.Errorf("without object %d: found %+v, %v, expected the end %s", deleted, done, err, want)
 		}

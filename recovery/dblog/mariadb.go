@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -45,10 +44,16 @@ type binlog struct {
 
 	file, stream string // current file of the log, and its stream in the store
 	stored       uint64 // bytes of it
+	events       eventScanner
+	rules        rules
 
-	mark     time.Time // all commits before it are before markAt in markFile
-	markFile string
-	markAt   uint64
+	received uint64    // bytes in the folder
+	advanced time.Time // when that number changed, or the log was complete
+
+	mark      time.Time // all commits before it are before markAt in markFile
+	markFile  string
+	markAt    uint64
+	completed bool // a mark was reached
 }
 
 // Stream stores the log until ctx ends or an error occurs.
@@ -62,14 +67,22 @@ func (m *mariaDB) Stream(ctx context.Context, started func()) error {
 	if err := b.resume(ctx); err != nil {
 		return err
 	}
-	if err := errors.Join(os.RemoveAll(m.Folder), os.MkdirAll(m.Folder, 0o700)); err != nil {
-		return err
+	err = b.run(ctx, started)
+	if errors.Is(err, ErrGap) && b.AfterGap && !b.completed { // the gap is the one that is known already
+		b = &binlog{mariaDB: m, client: client}
+		if err = b.beginFile(ctx); err == nil {
+			err = b.run(ctx, started)
+		}
 	}
-	defer func() { _ = os.RemoveAll(m.Folder) }()
-	return b.run(ctx, started)
+	return err
 }
 
 func (b *binlog) run(ctx context.Context, started func()) error {
+	if err := errors.Join(os.RemoveAll(b.Folder), os.MkdirAll(b.Folder, 0o700)); err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(b.Folder) }()
+	b.advanced = time.Now()
 	copying, stop := context.WithCancel(ctx)
 	defer stop()
 	b.stop = stop
@@ -93,6 +106,9 @@ func (b *binlog) run(ctx context.Context, started func()) error {
 		select {
 		case err := <-ended:
 			err = fmt.Errorf("mariadb-binlog: %w: %s", cmp.Or(err, io.EOF), strings.TrimSpace(messages.String()))
+			if strings.Contains(messages.String(), cutLog) {
+				err = fmt.Errorf("%w: a full disk or a crash has cut a file: %w", ErrGap, err)
+			}
 			return errors.Join(err, b.storeAll(ctx)) // the server may be lost
 		case <-tick:
 		}
@@ -104,13 +120,19 @@ func (b *binlog) run(ctx context.Context, started func()) error {
 	}
 }
 
+// cutLog is the error of a server whose file ends inside of an event. It never sends the files after that file.
+const cutLog = "binlog truncated in the middle of event"
+
 // open returns a client of the server.
-func (m *mariaDB) open() (*sql.DB, error) {
+func (m *mariaDB) open() (*sql.DB, error) { return m.openFor(replies) }
+
+// openFor returns a client that waits for answers for a time, or without a limit if that is 0.
+func (m *mariaDB) openFor(patience time.Duration) (*sql.DB, error) {
 	cfg, _, err := database.ParseMariaDB(m.DSN)
 	if err != nil {
 		return nil, err
 	}
-	cfg.Timeout, cfg.ReadTimeout = replies, replies
+	cfg.Timeout, cfg.ReadTimeout = replies, patience
 	connector, err := mysql.NewConnector(cfg)
 	if err != nil {
 		return nil, err
@@ -155,9 +177,16 @@ func runProgram(cmd *exec.Cmd, out io.Writer) error {
 	var messages bytes.Buffer
 	cmd.Stdout, cmd.Stderr = out, &messages
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("%s: %w: %s", cmd.Args[0], err, strings.TrimSpace(messages.String()))
+		return fmt.Errorf("%s: %w: %s", cmd.Args[0], err, lastLines(messages.String()))
 	}
 	return nil
+}
+
+// lastLines returns the end of the messages of a program, which has the reason of a failure.
+func lastLines(messages string) string {
+	lines := strings.Split(strings.TrimSpace(messages), "\n")
+	text := strings.Join(lines[max(0, len(lines)-5):], "\n")
+	return text[max(0, len(text)-2000):]
 }
 
 // resume finds the end of the stored log. If a new base backup will follow a gap, it begins a new file: streams are sorted
@@ -171,10 +200,16 @@ func (b *binlog) resume(ctx context.Context) error {
 	if !errors.Is(err, ErrGap) || !b.AfterGap {
 		return err
 	}
+	return b.beginFile(ctx)
+}
+
+// beginFile continues with a new file of the log.
+func (b *binlog) beginFile(ctx context.Context) error {
 	if _, err := b.client.ExecContext(ctx, "FLUSH BINARY LOGS"); err != nil {
 		return err
 	}
-	if files, err = binlogFiles(ctx, b.client); err != nil {
+	files, err := binlogFiles(ctx, b.client)
+	if err != nil {
 		return err
 	}
 	b.file, b.stored = files[len(files)-1].name, 0
@@ -275,9 +310,8 @@ func linkStream(stream string) string { return stream + "_next" }
 func (b *binlog) store(ctx context.Context) error {
 	if b.mark.IsZero() {
 		now := time.Now()
-		var ignored any
 		status := b.client.QueryRowContext(ctx, "SHOW MASTER STATUS")
-		if err := status.Scan(&b.markFile, &b.markAt, &ignored, &ignored); err != nil {
+		if err := status.Scan(&b.markFile, &b.markAt, &b.rules.only, &b.rules.ignored); err != nil {
 			return err
 		}
 		b.mark = now
@@ -285,11 +319,31 @@ func (b *binlog) store(ctx context.Context) error {
 	if err := b.storeAll(ctx); err != nil {
 		return err
 	}
-	if later := compareFiles(b.file, b.markFile); later > 0 || later == 0 && b.stored >= b.markAt {
-		b.Complete(Mark{b.mark, position(b.stream, b.stored)})
-		b.mark = time.Time{}
+	if later := compareFiles(b.file, b.markFile); later < 0 || later == 0 && b.stored < b.markAt {
+		return b.checkProgress()
 	}
+	if b.Inexact != nil {
+		reason, err := b.rules.broken(ctx, b.mariaDB, b.client)
+		if err != nil {
+			return err
+		}
+		b.Inexact(reason)
+	}
+	b.Complete(Mark{b.mark, position(b.stream, b.stored)})
+	b.mark, b.completed, b.advanced = time.Time{}, true, time.Now()
 	return nil
+}
+
+// checkProgress returns an error if the rest of the log does not arrive. mariadb-binlog ignores writes that have failed.
+func (b *binlog) checkProgress() error {
+	size, err := sizeOf(b.Folder)
+	if size != b.received {
+		b.received, b.advanced = size, time.Now()
+	}
+	if err == nil && time.Since(b.advanced) > time.Minute {
+		err = fmt.Errorf("the copy of %s does not advance: check the free space in %s", b.file, b.Folder)
+	}
+	return err
 }
 
 // storeAll stores all of the log in the folder.
@@ -311,7 +365,7 @@ func (b *binlog) storeNext(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	path := filepath.Join(b.Folder, b.file)
-	data, err := readAt(path, b.stored, largest)
+	data, err := b.readEvents(path)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		return false, nil // not received yet
@@ -326,17 +380,45 @@ func (b *binlog) storeNext(ctx context.Context) (bool, error) {
 	case next == "":
 		return false, nil
 	}
+	if err := b.checkEnd(ctx); err != nil {
+		return false, err
+	}
 	header, err := readAt(filepath.Join(b.Folder, next), 0, 13)
 	if err != nil || len(header) < 13 {
 		return false, err
 	}
-	created, server := binary.LittleEndian.Uint32(header[4:]), binary.LittleEndian.Uint32(header[9:])
-	stream := streamName(created, fmt.Sprint(server), next)
+	stream := streamOfHeader(header, next)
 	if err := b.add(ctx, linkStream(b.stream), []byte(stream)); err != nil {
 		return false, err
 	}
-	b.file, b.stream, b.stored = next, stream, 0
+	b.file, b.stream, b.stored, b.events = next, stream, 0, eventScanner{}
 	return true, os.Remove(path)
+}
+
+// readEvents returns the next part of the current file that has only whole and intact events.
+func (b *binlog) readEvents(path string) ([]byte, error) {
+	if b.events.end <= b.stored {
+		statements, err := b.events.scan(path, b.stored)
+		if err != nil {
+			return nil, err
+		}
+		if statements {
+			b.rules.statement = time.Now()
+		}
+	}
+	return readAt(path, b.stored, int64(min(b.events.end-min(b.events.end, b.stored), largest)))
+}
+
+// checkEnd returns an error unless all of the current file is stored. A restore would not notice that its end is missing.
+func (b *binlog) checkEnd(ctx context.Context) error {
+	if b.events.closed {
+		return nil
+	}
+	files, err := binlogFiles(ctx, b.client) // the server has crashed, or the disk of this node was full
+	if err == nil && !slices.Contains(files, binlogFile{b.file, b.stored}) {
+		err = fmt.Errorf("the copy of %s is incomplete: check the free space in %s", b.file, b.Folder)
+	}
+	return err
 }
 
 // next returns the file after the current file, or "".

@@ -1,38 +1,72 @@
 package dblog
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
-	"io"
-	"regexp"
-	"strconv"
-	"strings"
+	"iter"
 	"time"
 )
 
-const userDatabases = `SELECT schema_name FROM information_schema.schemata
-WHERE schema_name NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') ORDER BY 1`
+const (
+	systemDatabases = "('mysql', 'sys', 'information_schema', 'performance_schema')"
+	userDatabases   = "SELECT schema_name FROM information_schema.schemata WHERE schema_name NOT IN " + systemDatabases + " ORDER BY 1"
+)
 
-// databases returns the names of all databases that are not part of the server itself.
-func databases(ctx context.Context, client *sql.DB) ([]string, error) {
-	rows, err := client.QueryContext(ctx, userDatabases)
-	if err != nil {
-		return nil, err
+// session is a sql.DB or a sql.Conn.
+type session interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+// query returns the rows of a query as text. NULL is empty.
+func query(ctx context.Context, s session, text string) iter.Seq2[[]string, error] {
+	return func(yield func([]string, error) bool) {
+		rows, err := s.QueryContext(ctx, text)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		defer func() { _ = rows.Close() }()
+		names, _ := rows.Columns() // fails only after Close
+		values, targets := make([]sql.NullString, len(names)), make([]any, len(names))
+		for i := range values {
+			targets[i] = &values[i]
+		}
+		for rows.Next() {
+			err, row := rows.Scan(targets...), make([]string, len(values))
+			for i, v := range values {
+				row[i] = v.String
+			}
+			if !yield(row, err) {
+				return
+			}
+		}
+		if err := rows.Err(); err != nil {
+			yield(nil, err)
+		}
 	}
-	defer func() { _ = rows.Close() }()
-	var names []string
-	for rows.Next() {
-		var name string
-		if err := rows.Scan(&name); err != nil {
+}
+
+// list returns the first column of a query.
+func list(ctx context.Context, s session, text string) (column []string, _ error) {
+	for row, err := range query(ctx, s, text) {
+		if err != nil {
 			return nil, err
 		}
-		names = append(names, name)
+		column = append(column, row[0])
 	}
-	return names, rows.Err()
+	return column, nil
+}
+
+func execute(ctx context.Context, s session, statements ...string) error {
+	for _, text := range statements {
+		if _, err := s.ExecContext(ctx, text); err != nil {
+			return fmt.Errorf("%.40s: %w", text, err)
+		}
+	}
+	return nil
 }
 
 // waitForStream begins a new file of the log, and returns when it is being stored. Otherwise, the log of a base backup
@@ -65,13 +99,7 @@ func (m *mariaDB) waitForStream(ctx context.Context, client *sql.DB) error {
 	}
 }
 
-// largestPacket is the largest limit that MariaDB has for a statement. A dump has a statement for each large row, in which binary
-// values need twice their size.
-const largestPacket = 1 << 30
-
-var maxAllowedPacket = fmt.Sprint("--max-allowed-packet=", largestPacket)
-
-// StartBaseBackup starts a dump of all databases and accounts, while Stream stores the log.
+// StartBaseBackup starts a copy of the files of the server if this node can read them, and else a dump.
 func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	client, err := m.open()
 	if err != nil {
@@ -81,60 +109,20 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err := m.waitForStream(ctx, client); err != nil {
 		return nil, err
 	}
-	names, err := databases(ctx, client)
+	names, err := list(ctx, client, userDatabases)
 	if err == nil && len(names) == 0 {
 		err = errors.New("the server has no databases")
 	}
 	if err != nil {
 		return nil, err
 	}
-	b := &BaseBackup{}
-	// --insert-ignore keeps the accounts that a new server has already. Comments would put the name of a database before
-	// the position in the log. Without "--", a name could be an option.
-	b.cmd, err = m.command(ctx, "mariadb-dump", append([]string{
-		"--single-transaction", "--master-data=2", "--gtid", "--routines", "--events", "--triggers", "--hex-blob", "--insert-ignore", "--system=users",
-		"--skip-comments", maxAllowedPacket, "--databases", "--",
-	}, names...)...)
-	if err != nil {
-		return nil, err
+	b, obstacle := m.startFileCopy(ctx, client)
+	if obstacle == nil {
+		b.Method = "mariadb-backup"
+		return b, nil
 	}
-	b.cmd.Stderr = &b.errors
-	out, err := b.cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
+	if b, err = m.startDump(ctx); err == nil {
+		b.Method = "a dump, because " + obstacle.Error()
 	}
-	if err := b.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("mariadb-dump: %w: install the package mariadb-client", err)
-	}
-	dump, file, offset, err := startOfDump(out)
-	if err != nil {
-		_ = b.Close()
-		return nil, fmt.Errorf("mariadb-dump: %w: %s", err, strings.TrimSpace(b.errors.String()))
-	}
-	stream, err := m.streamOf(ctx, file)
-	if err != nil {
-		return nil, errors.Join(err, b.Close())
-	}
-	b.Reader, b.Position, b.End = dump, position(stream, 0), offset
-	return b, nil
-}
-
-var dumpPosition = regexp.MustCompile(`^-- CHANGE MASTER TO MASTER_LOG_FILE='([^']+)', MASTER_LOG_POS=(\d+)`)
-
-// startOfDump returns the position in the log at which a dump was made, and a reader of the whole dump.
-func startOfDump(dump io.Reader) (whole io.Reader, file string, offset uint64, err error) {
-	var head bytes.Buffer
-	r := bufio.NewReader(dump)
-	for head.Len() < 64<<10 {
-		line, err := r.ReadBytes('\n')
-		head.Write(line)
-		if m := dumpPosition.FindSubmatch(line); m != nil {
-			offset, err := strconv.ParseUint(string(m[2]), 10, 64)
-			return io.MultiReader(&head, r), string(m[1]), offset, err
-		}
-		if err != nil {
-			return nil, "", 0, err
-		}
-	}
-	return nil, "", 0, errors.New("the dump has no position in the log")
+	return b, err
 }

@@ -1,7 +1,9 @@
 package dblog
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/binary"
@@ -10,7 +12,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -18,41 +19,118 @@ import (
 	"github.com/scloudstack/pharos/database"
 )
 
-// Restore loads a dump into an empty server, and replays all transactions of the log that began before r.At. Times in the
-// log have a resolution of one second.
+// ErrNeedsDirectory is the error of a restore of a copy of files to a running server.
+var ErrNeedsDirectory = errors.New("the base backup was made with mariadb-backup, so it can only be restored to a data directory")
+
+// largestPacket is the largest limit that MariaDB has for a statement. A dump has a statement for each large row.
+const largestPacket = 1 << 30
+
+var maxAllowedPacket = fmt.Sprint("--max-allowed-packet=", largestPacket)
+
+// Restore restores a base backup, and replays all transactions of the log that began before r.At. Times in the log have a
+// resolution of one second.
 func (m *mariaDB) Restore(ctx context.Context, r Restore) (done Replayed, err error) {
-	dsn, err := database.ReadDSN(r.To)
-	if err != nil {
+	if r.DSNFile == "" {
+		return m.restoreDirectory(ctx, r)
+	}
+	empty := &mariaDB{Options{Log: m.Log}}
+	if empty.DSN, err = database.ReadDSN(r.DSNFile); err != nil {
 		return done, err
 	}
-	empty := &mariaDB{Options{DSN: dsn, Log: m.Log}}
-	err = empty.load(ctx, r, &done)
-	return done, err
+	base := bufio.NewReader(r.Base)
+	if hasFiles(base) {
+		return done, ErrNeedsDirectory
+	}
+	from, err := startOfDump(base)
+	if err = cmp.Or(err, installed("mariadb", "mariadb-binlog"), empty.checkEmpty(ctx)); err != nil {
+		return done, err
+	}
+	r.Base = base
+	return empty.load(ctx, r, from)
 }
 
-func (m *mariaDB) load(ctx context.Context, r Restore, done *Replayed) error {
+// installed returns an error unless the programs are there.
+func installed(programs ...string) error {
+	for _, name := range programs {
+		if _, err := exec.LookPath(name); err != nil {
+			return fmt.Errorf("%s is missing: install the packages mariadb-server and mariadb-backup", name)
+		}
+	}
+	return nil
+}
+
+// checkEmpty returns an error unless a dump can be loaded into the server.
+func (m *mariaDB) checkEmpty(ctx context.Context) error {
 	client, err := m.open()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = client.Close() }()
+	for _, check := range [][2]string{
+		{userDatabases, "the server has the databases %s: expected an empty one"},
+		{"SHOW ALL SLAVES STATUS", "the server is a replica%.0s: expected one without a primary"},
+		{"SELECT @@secure_timestamp FROM DUAL WHERE @@secure_timestamp = 'YES'", "found secure_timestamp = %s, expected NO: the log sets the time"},
+	} {
+		found, err := list(ctx, client, check[0])
+		if err != nil {
+			return err
+		}
+		if len(found) > 0 {
+			return fmt.Errorf(check[1], strings.Join(found, ", "))
+		}
+	}
+	return nil
+}
+
+const (
+	// The transactions have the numbers of the former server, which this server may have used for others.
+	beforeBase = "SET SESSION sql_log_bin = 0, max_statement_time = 0, wait_timeout = 86400;\n"
+	// The log can grant any role, which only an administrator of that role may do.
+	beforeLog = `
+SET NAMES utf8mb4;
+INSERT INTO mysql.roles_mapping SELECT SUBSTRING_INDEX(CURRENT_USER, '@', -1), SUBSTRING_INDEX(CURRENT_USER, '@', 1), User, 'Y'
+FROM mysql.global_priv WHERE JSON_VALUE(Priv, '$.is_role') IN ('1', 'true') AND User <> 'PUBLIC' ON DUPLICATE KEY UPDATE Admin_option = 'Y';
+FLUSH PRIVILEGES;
+`
+	// EnableEvents enables the scheduled events that a restore has disabled.
+	EnableEvents = "UPDATE mysql.event SET status = 'ENABLED', created = created WHERE status = 'SLAVESIDE_DISABLED';"
+	// ALTER EVENT would change the definer.
+	disableEvents = "UPDATE mysql.event SET status = 'SLAVESIDE_DISABLED', created = created WHERE status = 'ENABLED'"
+)
+
+// load executes r.Base and the log from a position. No scheduled event runs meanwhile or afterwards.
+func (m *mariaDB) load(ctx context.Context, r Restore, from logPosition) (done Replayed, err error) {
+	client, err := m.open()
+	if err != nil {
+		return done, err
+	}
+	defer func() { _ = client.Close() }()
 	client.SetMaxIdleConns(0) // a restore can take hours
-	names, err := databases(ctx, client)
-	if err != nil {
-		return err
-	}
-	if len(names) > 0 {
-		return fmt.Errorf("the server has the databases %s: expected an empty one", strings.Join(names, ", "))
-	}
-	dump, _, offset, err := startOfDump(r.Base)
-	if err != nil {
-		return err
+	if err := execute(ctx, client, "SET GLOBAL event_scheduler = OFF"); err != nil {
+		return done, err
 	}
 	limit, err := limitPackets(ctx, client, largestPacket)
 	if err != nil {
-		return err
+		return done, err
 	}
-	defer func() { _, _ = limitPackets(context.WithoutCancel(ctx), client, limit) }()
+	err = m.pipe(ctx, func(in io.Writer) (err error) {
+		if _, err = io.Copy(in, io.MultiReader(strings.NewReader(beforeBase), r.Base, strings.NewReader(beforeLog))); err == nil {
+			done, err = m.replay(ctx, in, r, from)
+		}
+		return err
+	})
+	ctx = context.WithoutCancel(ctx) // a failed restore has events too
+	_, _ = limitPackets(ctx, client, limit)
+	result, failed := client.ExecContext(ctx, "SET STATEMENT sql_log_bin = 0 FOR "+disableEvents)
+	if failed == nil {
+		events, _ := result.RowsAffected() // the driver always has it
+		done.Events = int(events)
+	}
+	return done, cmp.Or(err, failed)
+}
+
+// pipe executes the SQL that a function writes.
+func (m *mariaDB) pipe(ctx context.Context, write func(io.Writer) error) error {
 	cmd, err := m.loadCommand(ctx)
 	if err != nil {
 		return err
@@ -64,26 +142,18 @@ func (m *mariaDB) load(ctx context.Context, r Restore, done *Replayed) error {
 	var messages bytes.Buffer
 	cmd.Stderr = &messages
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("mariadb: %w: install the package mariadb-client", err)
+		return err
 	}
-	// The transactions have the numbers of the former server, which this server may have used for others.
-	_, err = io.WriteString(in, "SET SESSION sql_log_bin = 0;\n")
-	if err == nil {
-		_, err = io.Copy(in, dump)
-	}
-	if err == nil {
-		*done, err = m.replay(ctx, in, r, offset)
-	}
-	err = errors.Join(err, in.Close())
+	err = errors.Join(write(in), in.Close())
 	if failed := cmd.Wait(); failed != nil { // it is the cause of the others
-		return fmt.Errorf("mariadb: %w: %s", failed, strings.TrimSpace(messages.String()))
+		return fmt.Errorf("mariadb: %w: %s", failed, lastLines(messages.String()))
 	}
 	return err
 }
 
 // loadCommand returns the program that executes the SQL of a restore.
 func (m *mariaDB) loadCommand(ctx context.Context) (*exec.Cmd, error) {
-	return m.command(ctx, "mariadb", "--binary-mode", maxAllowedPacket)
+	return m.command(ctx, "mariadb", "--binary-mode", "--comments", "--skip-reconnect", maxAllowedPacket)
 }
 
 // limitPackets sets the limit of new connections to the server, and returns the former limit.
@@ -97,23 +167,29 @@ func limitPackets(ctx context.Context, client *sql.DB, limit int) (before int, e
 	return before, nil
 }
 
-// replay writes the transactions of the log as SQL, file by file. It begins at an offset in the first file.
-func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, offset uint64) (done Replayed, err error) {
-	folder, err := os.MkdirTemp("", "pharos-restore-")
+// replay writes the transactions of the log from a position as SQL, file by file. r.Position can be in an earlier file.
+func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, from logPosition) (done Replayed, err error) {
+	f, err := os.CreateTemp("", "pharos-restore-")
 	if err != nil {
 		return done, err
 	}
-	defer func() { _ = os.RemoveAll(folder) }()
-	path, at := filepath.Join(folder, "binlog"), r.At
+	defer func() { _ = f.Close() }()
+	if err := os.Remove(f.Name()); err != nil { // a restore that is killed leaves nothing
+		return done, err
+	}
+	at := r.At
 	stream, _, _ := strings.Cut(r.Position, "/")
 	for stream != "" {
-		stored, err := m.fetch(ctx, stream, path, r.Progress)
+		stored, err := m.fetch(ctx, stream, f, r.Progress)
 		if err != nil {
 			return done, fmt.Errorf("%s: %w", stream, err)
 		}
-		size, latest, err := truncate(path)
-		if err == nil && size > offset {
-			err = convert(ctx, path, offset, at, to)
+		size, latest, err := truncate(f)
+		if from.file == "" || strings.HasSuffix(stream, "-"+from.file) {
+			if err == nil && size > max(from.offset, uint64(len(binlogMagic))) {
+				err = convert(ctx, f, from.offset, at, to)
+			}
+			from = logPosition{}
 		}
 		if err != nil {
 			return done, fmt.Errorf("%s: %w", stream, err)
@@ -129,23 +205,20 @@ func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, offset ui
 			done.Reached = true
 			break
 		}
-		offset = 0
 	}
 	return done, nil
 }
 
 // fetch writes a file of the log, and returns its size.
-func (m *mariaDB) fetch(ctx context.Context, stream, path string, progress func(bytes int)) (size uint64, err error) {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
+func (m *mariaDB) fetch(ctx context.Context, stream string, f *os.File, progress func(bytes int)) (size uint64, err error) {
+	if err := f.Truncate(0); err != nil {
 		return 0, err
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
 	for data, err := range m.Log.data(ctx, stream, 0) {
 		if err != nil {
 			return 0, err
 		}
-		if _, err := f.Write(data); err != nil {
+		if _, err := f.WriteAt(data, int64(size)); err != nil {
 			return 0, err
 		}
 		size += uint64(len(data))
@@ -167,38 +240,33 @@ func (m *mariaDB) successor(ctx context.Context, stream string, size uint64) (st
 }
 
 // convert writes the transactions of a file as SQL.
-func convert(ctx context.Context, path string, offset uint64, at time.Time, to io.Writer) error {
-	args := []string{"--no-defaults"}
+func convert(ctx context.Context, f *os.File, offset uint64, at time.Time, to io.Writer) error {
+	args := []string{"--no-defaults", "--skip-gtid-strict-mode"} // by default, servers accept GTIDs in any order
 	if offset > 0 {
 		args = append(args, fmt.Sprint("--start-position=", offset))
 	}
 	if !at.IsZero() {
 		args = append(args, "--stop-datetime="+at.UTC().Format(time.DateTime))
 	}
-	cmd := exec.CommandContext(ctx, "mariadb-binlog", append(args, path)...)
+	cmd := exec.CommandContext(ctx, "mariadb-binlog", append(args, "/dev/fd/3")...)
+	cmd.ExtraFiles = []*os.File{f}
 	cmd.Env = append(os.Environ(), "TZ=UTC")
 	return runProgram(cmd, to)
 }
 
 // truncate removes an incomplete event from the end of a file, and returns the new size and the latest time of an event.
-func truncate(path string) (_ uint64, latest time.Time, err error) {
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		return 0, latest, err
-	}
-	defer func() { _ = f.Close() }()
+func truncate(f *os.File) (_ uint64, latest time.Time, err error) {
 	info, err := f.Stat()
 	if err != nil {
 		return 0, latest, err
 	}
-	const magic, header = 4, 19
-	end := int64(magic)
-	for event := make([]byte, header); ; {
+	end := int64(len(binlogMagic))
+	for event := make([]byte, eventHeader); ; {
 		if _, err := f.ReadAt(event, end); err != nil {
 			break
 		}
 		size := int64(binary.LittleEndian.Uint32(event[9:]))
-		if size < header || end+size > info.Size() {
+		if size < eventHeader || end+size > info.Size() {
 			break
 		}
 		if t := time.Unix(int64(binary.LittleEndian.Uint32(event)), 0); t.After(latest) {

@@ -66,7 +66,7 @@ func TestRestoreChecksDSNFile(t *testing.T) {
 	if err := errors.Join(os.WriteFile(file, []byte("root:secret@tcp(127.0.0.1:1)/"), 0o600), os.Chmod(file, 0o644)); err != nil {
 		t.Fatal(err)
 	}
-	_, err := newMariaDB(Options{}).Restore(t.Context(), Restore{To: file})
+	_, err := newMariaDB(Options{}).Restore(t.Context(), Restore{DSNFile: file})
 	if known, is := errors.AsType[*database.Error](err); !is || known.Fault != database.InvalidDSN {
 		t.Errorf("found %v, want that a file that all users can read is rejected", err)
 	}

@@ -1,0 +1,302 @@
+package dblog
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/scloudstack/pharos/internal/supervise"
+)
+
+// dump is a base backup in SQL. mariadb-dump writes only its definitions, because it rounds the values of FLOAT columns.
+// The log can't be replayed on rounded rows: without a primary key, it finds a row by all of its values.
+type dump struct {
+	snapshot      *sql.Conn // has a transaction
+	file          string    // of the log, at the time of the snapshot
+	offset        uint64
+	tables        []dumpedTable
+	before, after bytes.Buffer // the definitions that the rows need, and the triggers, which must not fire for them
+}
+
+type dumpedTable struct {
+	name    string // quoted, with the database
+	history bool
+	columns []dumpedColumn
+}
+
+type dumpedColumn struct {
+	name, selected string
+	quote          string // the beginning of a string literal; empty for a number
+}
+
+// dumpSession returns the bytes of all values as they are stored, and lifts the limits that would end a long dump.
+const dumpSession = `SET sql_mode = '', time_zone = '+00:00', character_set_results = binary, sql_select_limit = 18446744073709551615,
+sql_big_selects = 1, max_statement_time = 0, net_write_timeout = 86400, wait_timeout = 86400, idle_transaction_timeout = 0,
+idle_readonly_transaction_timeout = 0`
+
+// loadSession accepts all values that a table can have, also from a time when the server was less strict.
+const loadSession = `SET NAMES utf8mb4, sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00',
+foreign_key_checks = 0, check_constraint_checks = 0, system_versioning_insert_history = 1;
+`
+
+// startDump starts a dump of all databases and accounts.
+func (m *mariaDB) startDump(ctx context.Context) (*BaseBackup, error) {
+	client, err := m.openFor(0)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	d := &dump{}
+	var writing supervise.WaitGroup
+	out, in := io.Pipe()
+	b := &BaseBackup{Reader: out, stop: func() {
+		cancel()
+		_ = out.Close()
+		writing.Wait()
+		if d.snapshot != nil {
+			_ = d.snapshot.Close()
+		}
+		_ = client.Close()
+	}}
+	if d.snapshot, err = client.Conn(ctx); err == nil {
+		err = m.takeSnapshot(ctx, d)
+	}
+	var stream string
+	if err == nil {
+		stream, err = m.streamOf(ctx, d.file)
+	}
+	if err != nil {
+		return nil, errors.Join(err, b.Close())
+	}
+	b.Position, b.End = position(stream, 0), d.offset
+	writing.Go(ctx, func() { in.CloseWithError(d.write(ctx, in)) })
+	return b, nil
+}
+
+// takeSnapshot starts the transaction of a dump, and reads the definitions. Meanwhile they can't change, but rows can.
+func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
+	lock, err := m.openFor(0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lock.Close() }() // releases the lock
+	locked, err := lock.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = locked.Close() }()
+	if err := execute(ctx, locked, dumpSession, "SET lock_wait_timeout = 60", "BACKUP STAGE START", "BACKUP STAGE BLOCK_DDL"); err != nil {
+		return err
+	}
+	err = execute(ctx, d.snapshot, "SET NAMES utf8mb4", dumpSession, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION WITH CONSISTENT SNAPSHOT")
+	if err != nil {
+		return err
+	}
+	var name string
+	err = errors.Join(
+		d.snapshot.QueryRowContext(ctx, "SHOW STATUS LIKE 'binlog_snapshot_file'").Scan(&name, &d.file),
+		d.snapshot.QueryRowContext(ctx, "SHOW STATUS LIKE 'binlog_snapshot_position'").Scan(&name, &d.offset),
+		d.listTables(ctx))
+	if err != nil {
+		return err
+	}
+	names, err := list(ctx, d.snapshot, userDatabases)
+	if err != nil {
+		return err
+	}
+	// --insert-ignore keeps the accounts that a new server has already.
+	return errors.Join(
+		m.dumpDefinitions(ctx, &d.before, names, "--skip-triggers", "--routines", "--events", "--system=users", "--insert-ignore"),
+		m.dumpDefinitions(ctx, &d.after, names, "--triggers", "--no-create-info", "--no-create-db"))
+}
+
+func (m *mariaDB) dumpDefinitions(ctx context.Context, to io.Writer, databases []string, options ...string) error {
+	options = append(options, "--no-data", "--skip-lock-tables", "--skip-comments", "--default-character-set=utf8mb4", "--databases", "--")
+	cmd, err := m.command(ctx, "mariadb-dump", append(options, databases...)...)
+	if err != nil {
+		return err
+	}
+	return runProgram(cmd, to)
+}
+
+const dumpedColumns = `SELECT table_schema, table_name, column_name, data_type, IFNULL(generation_expression, '')
+FROM information_schema.columns WHERE table_schema NOT IN ` + systemDatabases
+
+// dumpedTables leaves out the tables whose rows are in other tables or servers.
+const dumpedTables = `SELECT table_schema, table_name, table_type FROM information_schema.tables
+WHERE table_schema NOT IN ` + systemDatabases + ` AND table_type <> 'VIEW'
+AND IFNULL(engine, '') NOT IN ('MRG_MyISAM', 'CONNECT', 'OQGRAPH', 'SPIDER', 'FEDERATED', 'S3') ORDER BY 1, 2`
+
+func (d *dump) listTables(ctx context.Context) error {
+	columns := map[string][][]string{}
+	for row, err := range query(ctx, d.snapshot, dumpedColumns) {
+		if err != nil {
+			return err
+		}
+		name := quoteName(row[0]) + "." + quoteName(row[1])
+		columns[name] = append(columns[name], row[2:])
+	}
+	for row, err := range query(ctx, d.snapshot, dumpedTables) {
+		if err != nil {
+			return err
+		}
+		name := quoteName(row[0]) + "." + quoteName(row[1])
+		d.tables = append(d.tables, newDumpedTable(name, row[2] == "SYSTEM VERSIONED", columns[name]))
+	}
+	return nil
+}
+
+// newDumpedTable returns a table with columns, each of which has a name, a type and the expression that generates it.
+func newDumpedTable(name string, versioned bool, columns [][]string) dumpedTable {
+	t := dumpedTable{name: name, history: versioned}
+	hiddenPeriod := versioned
+	for _, c := range columns {
+		column, kind, generated := quoteName(c[0]), c[1], c[2]
+		if generated == "ROW START" || generated == "ROW END" {
+			hiddenPeriod, t.history = false, kind == "timestamp" // transaction IDs can't be loaded
+			if t.history {
+				generated = ""
+			}
+		}
+		if generated != "" {
+			t.columns = append(t.columns, dumpedColumn{column, "'DEFAULT'", ""})
+		} else {
+			t.columns = append(t.columns, exactColumn(column, kind))
+		}
+	}
+	if hiddenPeriod {
+		t.columns = append(t.columns, exactColumn("row_start", "timestamp"), exactColumn("row_end", "timestamp"))
+	}
+	return t
+}
+
+// exactColumn returns the way to read a column so that loading the text stores the same bytes.
+func exactColumn(name, kind string) dumpedColumn {
+	switch kind {
+	case "float": // only an underflow stores a negative zero
+		return dumpedColumn{name, fmt.Sprintf("IF(%[1]s = 0 AND ATAN2(%[1]s, -1) < 0, '-1e-60', %s)", name, exactText(name)), ""}
+	case "double":
+		return dumpedColumn{name, exactText(name), ""}
+	case "enum", "set", "bit": // the names of members are ambiguous
+		return dumpedColumn{name, "CAST(" + name + " AS UNSIGNED)", ""}
+	case "tinyint", "smallint", "mediumint", "int", "bigint", "decimal", "year":
+		return dumpedColumn{name, "CAST(" + name + " AS CHAR)", ""}
+	case "date", "time", "datetime", "timestamp", "uuid", "inet4", "inet6":
+		return dumpedColumn{name, "CAST(" + name + " AS CHAR)", "'"}
+	}
+	return dumpedColumn{name, name, "_binary'"}
+}
+
+// exactText returns an expression with all digits of a number. The driver would parse a number, and format it again.
+func exactText(name string) string { return "CAST(CAST(" + name + " AS DOUBLE) AS CHAR)" }
+
+func quoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
+
+func (d *dump) write(ctx context.Context, to io.Writer) error {
+	w := bufio.NewWriterSize(to, 1<<20) // it keeps the first error
+	_, _ = fmt.Fprintf(w, "-- CHANGE MASTER TO MASTER_LOG_FILE='%s', MASTER_LOG_POS=%d;\n%s\n%s", d.file, d.offset, d.before.Bytes(), loadSession)
+	for _, t := range d.tables {
+		if err := t.write(ctx, d.snapshot, w); err != nil {
+			return fmt.Errorf("dump %s: %w", t.name, err)
+		}
+	}
+	_, _ = fmt.Fprintf(w, "SET system_versioning_insert_history = 0;\n%s", d.after.Bytes())
+	return w.Flush()
+}
+
+// write writes the rows in statements of about a megabyte.
+func (t dumpedTable) write(ctx context.Context, from *sql.Conn, w io.Writer) error {
+	var names, selected []string
+	values, targets := make([]sql.RawBytes, len(t.columns)), make([]any, len(t.columns))
+	for i, c := range t.columns {
+		names, selected, targets[i] = append(names, c.name), append(selected, c.selected), &values[i]
+	}
+	text := "SELECT SQL_NO_CACHE " + strings.Join(selected, ", ") + " FROM " + t.name
+	if t.history {
+		text += " FOR SYSTEM_TIME ALL"
+	}
+	rows, err := from.QueryContext(ctx, text)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = rows.Close() }()
+	insert := "INSERT INTO " + t.name + " (" + strings.Join(names, ", ") + ") VALUES\n"
+	statement := []byte(insert)
+	for more := rows.Next(); more; {
+		if err := rows.Scan(targets...); err != nil {
+			return err
+		}
+		statement = t.appendRow(statement, values)
+		if more = rows.Next(); more && len(statement) < 1<<20 {
+			statement = append(statement, ",\n"...)
+			continue
+		}
+		if _, err := w.Write(append(statement, ";\n"...)); err != nil {
+			return err
+		}
+		statement = statement[:len(insert)]
+	}
+	return rows.Err()
+}
+
+func (t dumpedTable) appendRow(to []byte, values []sql.RawBytes) []byte {
+	to = append(to, '(')
+	for i, v := range values {
+		switch quote := t.columns[i].quote; {
+		case v == nil:
+			to = append(to, "NULL"...)
+		case quote == "":
+			to = append(to, v...)
+		default:
+			to = append(appendEscaped(append(to, quote...), v), '\'')
+		}
+		to = append(to, ',')
+	}
+	return append(to[:len(to)-1], ')')
+}
+
+var escapes = [256]byte{0: '0', '\n': 'n', '\r': 'r', '\'': '\'', '\\': '\\'}
+
+func appendEscaped(to, value []byte) []byte {
+	for _, c := range value {
+		if escapes[c] != 0 {
+			to, c = append(to, '\\'), escapes[c]
+		}
+		to = append(to, c)
+	}
+	return to
+}
+
+var dumpPosition = regexp.MustCompile(`^-- CHANGE MASTER TO MASTER_LOG_FILE='([^']+)', MASTER_LOG_POS=(\d+)`)
+
+// startOfDump returns the position in the log at which a dump was made. It leaves all of the dump in the reader.
+func startOfDump(dump *bufio.Reader) (logPosition, error) {
+	head, err := dump.Peek(1024)
+	if err != nil && err != io.EOF {
+		return logPosition{}, err
+	}
+	return findPosition(dumpPosition, head)
+}
+
+// logPosition is a position in the log as the server names it.
+type logPosition struct {
+	file   string
+	offset uint64
+}
+
+// findPosition returns the position in a text. The pattern has groups for the file and the offset.
+func findPosition(pattern *regexp.Regexp, text []byte) (logPosition, error) {
+	found := pattern.FindSubmatch(text)
+	if found == nil {
+		return logPosition{}, errors.New("the base backup has no position in the log")
+	}
+	offset, err := strconv.ParseUint(string(found[2]), 10, 64)
+	return logPosition{string(found[1]), offset}, err
+}

@@ -1,0 +1,208 @@
+package dblog
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"database/sql"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/internal/supervise"
+)
+
+// hasFiles reports whether a base backup is the output of mariadb-backup.
+func hasFiles(base *bufio.Reader) bool {
+	const magic = "XBSTCK01"
+	head, _ := base.Peek(len(magic)) // the next read has the error too
+	return string(head) == magic
+}
+
+// localStream returns the stream of the current file of the log, or an error unless that file is on this host. An address
+// proves nothing: behind a tunnel, mariadb-backup would copy the files of another server.
+func (m *mariaDB) localStream(ctx context.Context, client *sql.DB) (string, error) {
+	var base string
+	if err := client.QueryRowContext(ctx, "SELECT @@log_bin_basename").Scan(&base); err != nil {
+		return "", err
+	}
+	files, err := binlogFiles(ctx, client)
+	if err != nil {
+		return "", err
+	}
+	file := files[len(files)-1].name
+	stream, err := m.streamOf(ctx, file)
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(filepath.Dir(base), file)
+	if errors.Is(unix.Access(path, unix.R_OK), os.ErrPermission) { // like mariadb-backup
+		return "", fmt.Errorf("this node may not read %s: on the host of the server, install the drop-in mariadb-backup.conf", path)
+	}
+	header, _ := readAt(path, 0, 13)
+	if len(header) < 13 || streamOfHeader(header, file) != stream {
+		return "", errors.New("the server is on another host")
+	}
+	return stream, nil
+}
+
+// streamOfHeader returns the stream of a file that begins with these 13 bytes.
+func streamOfHeader(header []byte, file string) string {
+	return streamName(binary.LittleEndian.Uint32(header[4:]), fmt.Sprint(binary.LittleEndian.Uint32(header[9:])), file)
+}
+
+var filesPosition = regexp.MustCompile(`(?m)^\[\d+\] [-\d: ]+ MySQL binlog position: filename '([^']+)', position '(\d+)'`)
+
+// startFileCopy starts mariadb-backup, or returns the reason why it can't be used.
+func (m *mariaDB) startFileCopy(ctx context.Context, client *sql.DB) (*BaseBackup, error) {
+	stream, err := m.localStream(ctx, client)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := list(ctx, client, "SHOW ENGINE INNODB STATUS"); err != nil {
+		return nil, fmt.Errorf("mariadb-backup needs the privilege PROCESS: %w", err)
+	}
+	running, cancel := context.WithCancelCause(ctx)
+	cmd, err := m.command(running, "mariadb-backup", "--backup", "--stream=mbstream", "--target-dir="+os.TempDir())
+	if err != nil {
+		cancel(nil)
+		return nil, err
+	}
+	out, in := io.Pipe()
+	whole, messages := bufio.NewReaderSize(out, 1<<20), &backupMessages{}
+	cmd.Stdout, cmd.Stderr = lockGuard{in, messages, cancel}, messages
+	cmd.SysProcAttr = &syscall.SysProcAttr{AmbientCaps: readCapability()}
+	var copying supervise.WaitGroup
+	b := &BaseBackup{Reader: whole, Position: position(stream, 0), stop: func() {
+		cancel(nil)
+		_ = out.Close()
+		copying.Wait()
+	}}
+	copying.Go(ctx, func() {
+		if err := cmd.Run(); err != nil {
+			in.CloseWithError(fmt.Errorf("mariadb-backup has failed: %w: %s", cmp.Or(context.Cause(running), err), lastLines(string(messages.tail))))
+			return
+		}
+		in.CloseWithError(m.setEnd(ctx, b, messages.tail))
+	})
+	if _, err := whole.Peek(whole.Size()); err != nil { // it writes some kilobytes before it opens the tables
+		return nil, errors.Join(err, b.Close())
+	}
+	return b, nil
+}
+
+// setEnd sets the position at which a copy of files ends. It can be in a later file than at the start.
+func (m *mariaDB) setEnd(ctx context.Context, b *BaseBackup, messages []byte) error {
+	end, err := findPosition(filesPosition, messages)
+	if err != nil {
+		return err
+	}
+	stream, err := m.streamOf(ctx, end.file)
+	b.EndsIn, b.End = position(stream, 0), end.offset
+	return err
+}
+
+// readCapability returns CAP_DAC_READ_SEARCH if the node has it. Other programs that the node starts get no capability.
+func readCapability() []uintptr {
+	var sets [2]unix.CapUserData
+	err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0])
+	if err != nil || sets[0].Permitted&(1<<unix.CAP_DAC_READ_SEARCH) == 0 {
+		return nil
+	}
+	return []uintptr{unix.CAP_DAC_READ_SEARCH}
+}
+
+// backupMessages keeps the last messages of mariadb-backup, which has some for each file.
+type backupMessages struct {
+	mu     sync.Mutex
+	tail   []byte
+	locked bool // the server waits for mariadb-backup
+}
+
+func (m *backupMessages) Write(p []byte) (int, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.tail = append(m.tail[max(0, len(m.tail)-32<<10):], p...)
+	recent := m.tail[max(0, len(m.tail)-len(p)-100):]
+	m.locked = (m.locked || bytes.Contains(recent, []byte("BACKUP STAGE BLOCK_"))) && !bytes.Contains(recent, []byte("All tables unlocked"))
+	return len(p), nil
+}
+
+// lockPatience is the time for which the server may wait for the store.
+const lockPatience = 5 * time.Second
+
+var errStoreStalls = errors.New("the store was too slow while the server was locked")
+
+// lockGuard ends mariadb-backup if its output stalls while it blocks commits. A backup must never stop a database.
+type lockGuard struct {
+	to       io.Writer
+	messages *backupMessages
+	end      func(cause error)
+}
+
+func (g lockGuard) Write(p []byte) (int, error) {
+	written := make(chan struct{})
+	defer close(written)
+	watch := time.AfterFunc(lockPatience, func() {
+		for { // the lock can follow while the output stalls
+			g.messages.mu.Lock()
+			locked := g.messages.locked
+			g.messages.mu.Unlock()
+			if locked {
+				g.end(errStoreStalls)
+				return
+			}
+			select {
+			case <-written:
+				return
+			case <-time.After(interval):
+			}
+		}
+	})
+	defer watch.Stop()
+	return g.to.Write(p)
+}
+
+// unpackFiles restores the output of mariadb-backup to an empty directory, and returns its position in the log.
+func unpackFiles(ctx context.Context, base io.Reader, dir string) (logPosition, error) {
+	unpack := exec.CommandContext(ctx, "mbstream", "--extract", "--directory="+dir)
+	unpack.Stdin = base
+	if err := runProgram(unpack, nil); err != nil {
+		return logPosition{}, err
+	}
+	// Such a link leads to a table of the live server. The copy of the table is beside the link.
+	err := filepath.WalkDir(dir, func(path string, _ os.DirEntry, err error) error {
+		if err == nil && filepath.Ext(path) == ".isl" {
+			err = os.Remove(path)
+		}
+		return err
+	})
+	if err != nil {
+		return logPosition{}, err
+	}
+	prepare := exec.CommandContext(ctx, "mariadb-backup", "--no-defaults", "--prepare", "--target-dir="+dir)
+	if err := runProgram(prepare, nil); err != nil {
+		return logPosition{}, fmt.Errorf("%w\nmariadb-backup must have the version of the server that was copied", err)
+	}
+	info, err := os.ReadFile(filepath.Join(dir, "xtrabackup_binlog_info"))
+	if errors.Is(err, os.ErrNotExist) { // since 11.1
+		info, err = os.ReadFile(filepath.Join(dir, "mariadb_backup_binlog_info"))
+	}
+	if err != nil {
+		return logPosition{}, err
+	}
+	return findPosition(binlogInfo, info)
+}
+
+var binlogInfo = regexp.MustCompile(`^([^\t]+)\t(\d+)`)

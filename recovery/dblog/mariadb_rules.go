@@ -1,0 +1,83 @@
+package dblog
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// statementMemory is the time for which a statement in the log counts. Its session may write more of them.
+const statementMemory = time.Minute
+
+// rules checks the conditions of an exact restore, which docs/recovery.md lists.
+type rules struct {
+	only, ignored string    // binlog_do_db and binlog_ignore_db
+	statement     time.Time // when the log last changed rows by a statement
+	tables        []string  // those that break a rule
+	nextListing   time.Time
+}
+
+// Transaction IDs differ in a replay, and the server logs changes of tables that are versioned by them as statements.
+// The Aria tables of deploy/databases/mariadb.sql have no data of applications.
+const inexactTables = `SELECT CONCAT(table_schema, '.', table_name, ' (', engine, ')') FROM information_schema.tables
+WHERE table_schema NOT IN ` + systemDatabases + ` AND engine <> 'InnoDB' AND table_type <> 'TEMPORARY' AND table_schema <> 'pharos'
+UNION ALL SELECT CONCAT(table_schema, '.', table_name, ' (versioned by transaction IDs)') FROM information_schema.columns
+WHERE table_schema NOT IN ` + systemDatabases + ` AND generation_expression = 'ROW START' AND data_type = 'bigint' ORDER BY 1`
+
+// broken returns the rules that the server breaks, or "".
+func (r *rules) broken(ctx context.Context, m *mariaDB, client *sql.DB) (string, error) {
+	var version, format string
+	if err := client.QueryRowContext(ctx, "SELECT @@version, @@GLOBAL.binlog_format").Scan(&version, &format); err != nil {
+		return "", err
+	}
+	if err := r.listTables(ctx, m); err != nil {
+		return "", fmt.Errorf("list the tables: %w", err)
+	}
+	return r.describe(version, format, time.Now()), nil
+}
+
+// listTables takes at most 2 % of the time, because the server opens each table for it.
+func (r *rules) listTables(ctx context.Context, m *mariaDB) error {
+	started := time.Now()
+	if started.Before(r.nextListing) {
+		return nil
+	}
+	client, err := m.openFor(10 * time.Minute)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = client.Close() }()
+	r.tables, err = list(ctx, client, inexactTables)
+	r.nextListing = started.Add(min(50*time.Since(started), time.Hour))
+	return err
+}
+
+func (r *rules) describe(version, format string, now time.Time) string {
+	var found []string
+	var major, minor int
+	if _, _ = fmt.Sscanf(version, "%d.%d", &major, &minor); major*100+minor < 1011 {
+		found = append(found, fmt.Sprintf("found MariaDB %s, expected 10.11 or newer", version))
+	}
+	if format != "ROW" {
+		found = append(found, fmt.Sprintf("found binlog_format = %s, expected ROW", format))
+	} else if now.Sub(r.statement) < statementMemory {
+		found = append(found, "a session logs statements instead of rows: reconnect the clients, and let none set binlog_format")
+	}
+	if r.only+r.ignored != "" {
+		found = append(found, "the binary log leaves out databases: remove binlog_do_db and binlog_ignore_db")
+	}
+	if len(r.tables) > 0 {
+		const most = 10
+		names := strings.Join(r.tables[:min(len(r.tables), most)], ", ")
+		if len(r.tables) > most {
+			names += fmt.Sprintf(" and %d more", len(r.tables)-most)
+		}
+		found = append(found, "found the tables "+names+", expected InnoDB, with versions only by time")
+	}
+	if len(found) == 0 {
+		return ""
+	}
+	return "a restore may not be exact: " + strings.Join(found, "; ")
+}
