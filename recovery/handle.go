@@ -63,6 +63,11 @@ func (h handle) deleted() bool {
 	return err == nil && s.Nlink == 0
 }
 
+// has reports false if the folder h certainly has no such entry. With NFS, the handle of a deleted file can't tell.
+func (h handle) has(name string) bool {
+	return unix.Fstatat(h.fd(), name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW) != unix.ENOENT
+}
+
 // names lists the folder h.
 func (h handle) names() ([]string, error) {
 	f, err := h.reader()

@@ -41,7 +41,8 @@ type reading struct {
 	from     Source
 	writer   repo.RepositoryWriter
 	progress Progress
-	pool     *supervise.Group
+	helpers  chan struct{} // semaphore
+	fail     context.CancelCauseFunc
 	volume   uint64 // of the source
 	images   images
 
@@ -87,19 +88,17 @@ func (r *reading) store(ctx context.Context, before file) (top file, err error) 
 
 // tree stores a source that is a folder.
 func (r *reading) tree(ctx context.Context, h handle, top, before file) (file, error) {
-	r.pool, ctx = supervise.WithContext(ctx)
-	r.pool.SetLimit(min(runtime.NumCPU()+2, 8)) // each can hold a pack of 20 MB while the store is slow
-	r.pool.Go(func() (err error) {
-		top, err = r.folder(ctx, h, top, before)
-		return err
-	})
+	ctx, r.fail = context.WithCancelCause(ctx)
+	r.helpers = make(chan struct{}, min(runtime.NumCPU()+1, 7)) // each can hold a pack of 20 MB while the store is slow
+	var estimating supervise.WaitGroup
+	defer estimating.Wait()
+	defer r.fail(nil)
 	if before.total != nil {
 		r.progress.Found(before.contents())
 	} else {
-		r.estimate(ctx)
+		estimating.Go(ctx, func() { r.estimate(ctx) })
 	}
-	err := r.pool.Wait()
-	return top, err
+	return r.folder(ctx, h, top, before)
 }
 
 // estimate reports the size of the source.
@@ -113,7 +112,9 @@ func (r *reading) estimate(ctx context.Context) {
 		}
 		return ctx.Err()
 	})
-	r.progress.Found(files, bytes)
+	if ctx.Err() == nil {
+		r.progress.Found(files, bytes)
+	}
 }
 
 // former returns the files that a folder had in the latest recovery point. Without them, all files are read.
@@ -125,34 +126,37 @@ func (r *reading) former(ctx context.Context, before file) []file {
 	return files
 }
 
-// folder stores a folder with all its files. Idle goroutines of the pool help.
+// folder stores a folder with all its files. The first error ends the context.
 func (r *reading) folder(ctx context.Context, h handle, folder, before file) (file, error) {
 	names, err := h.names()
 	if err != nil {
 		return folder, r.failed(folder.path, err)
 	}
 	slices.Sort(names)
-	former, files, errs := r.former(ctx, before), make([]file, len(names)), make([]error, len(names))
-	var running sync.WaitGroup
+	former, files := r.former(ctx, before), make([]file, len(names))
+	var running supervise.WaitGroup
 	defer running.Wait()
 	for i := 0; i < len(names) && ctx.Err() == nil; i++ {
-		running.Add(1)
-		read := func() error {
-			defer running.Done()
+		read := func() {
 			at := path.Join(folder.path, names[i])
 			before, _ := search(former, at)
-			files[i], errs[i] = r.entry(ctx, h, at, before)
-			return errs[i]
+			var err error
+			if files[i], err = r.entry(ctx, h, at, before); err != nil {
+				r.fail(err)
+			}
 		}
-		if !r.pool.TryGo(read) && read() != nil {
-			break
+		select {
+		case r.helpers <- struct{}{}:
+			running.Go(ctx, func() {
+				defer func() { <-r.helpers }()
+				read()
+			})
+		default:
+			read()
 		}
 	}
-	running.Wait()
-	for _, err := range append(errs, ctx.Err()) {
-		if err != nil {
-			return folder, err
-		}
+	if running.Wait(); ctx.Err() != nil {
+		return folder, context.Cause(ctx)
 	}
 	return r.putFolder(ctx, folder, slices.DeleteFunc(files, func(f file) bool { return f.path == "" }))
 }
@@ -189,7 +193,7 @@ func (r *reading) entry(ctx context.Context, folder handle, at string, before fi
 			err = r.failed(at, err)
 		}
 	}
-	if err != nil && h.deleted() {
+	if err != nil && (h.deleted() || !folder.has(path.Base(at))) {
 		return file{}, nil
 	}
 	return f, err
