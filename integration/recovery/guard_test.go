@@ -51,9 +51,9 @@ func TestDatabaseShrinksAndBackupsDisappear(t *testing.T) {
 	run("blocked")
 	run("in sync", "--accept")
 	testkit.Eventually(t, func() error { // the next renewal of the lease publishes the end of the log
-		out, err := n.Command("replication", "points", "orders").CombinedOutput()
-		if err == nil && !strings.Contains(string(out), "Restorable to any time") {
-			err = fmt.Errorf("found %s, expected a period", out)
+		out, err := n.Command("replication", "status", "orders", "--config", "pharos.yaml", "-o", "json").CombinedOutput()
+		if err == nil && !strings.Contains(string(out), `"complete_to"`) {
+			err = fmt.Errorf("found %s, expected a complete log", out)
 		}
 		return err
 	})
