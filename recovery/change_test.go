@@ -50,6 +50,18 @@ func TestSuspectChanges(t *testing.T) {
 		b.put("image", data)
 		return nil
 	}
+	logs := func(text string) error {
+		for i := range 12 {
+			b.put(fmt.Sprint(i, ".log"), append(random(uint64(i), i*blockSize/8), text...))
+		}
+		return nil
+	}
+	large := func(size int, names ...string) error {
+		for _, name := range names {
+			b.put(name, random(1, fewBytes+size))
+		}
+		return nil
+	}
 	for _, tc := range []struct {
 		name    string
 		before  func()
@@ -70,6 +82,12 @@ func TestSuspectChanges(t *testing.T) {
 		}, false},
 		{"small source rewritten", small, func() error { return fill("data", 4, "edited") }, false},
 		{"volume not mounted", small, func() error { return errors.Join(os.RemoveAll(at("volume")), os.Mkdir(at("volume"), 0o755)) }, true},
+		{"mount point removed", small, func() error { return os.RemoveAll(at("volume")) }, true},
+		{"only an empty dump is left", func() { b.put("dump", []byte("rows")) }, func() error { return os.Truncate(at("dump"), 0) }, true},
+		{"logs grow", func() { _ = logs("one") }, func() error { return logs("one, two") }, false},
+		{"logs grow with another content", func() { _ = logs("one") }, func() error { return logs("two, one") }, true},
+		{"large log rotated", func() { _ = large(0, "log") }, func() error { b.put("log", []byte("new")); return large(9, "log.1") }, false},
+		{"one of two clones wiped", func() { _ = large(0, "a", "b") }, func() error { b.put("a", nil); return large(9, "b") }, true},
 		{"image in use", func() { _ = image(0) }, func() error { return image(1 << 20) }, false},
 		{"image encrypted", func() { _ = image(0) }, func() error { return image(fewBytes) }, true},
 	} {
@@ -82,6 +100,20 @@ func TestSuspectChanges(t *testing.T) {
 		if c := b.guardedBackup(r).Suspect; (c != nil) != tc.suspect || c != nil && !c.Good.Equal(good.Time) {
 			t.Errorf("%s: found the change %v, expected suspect: %v", tc.name, c, tc.suspect)
 		}
+	}
+}
+
+func TestHugeSourceIsComparedByASample(t *testing.T) {
+	b := newBench(t)
+	r := b.open()
+	b.put("image", random(1, 2*fewBytes))
+	good := b.backup(r, false)
+	b.put("image", random(2, 2*fewBytes))
+	now := b.backup(r, false)
+	now.Size = 100 << 30
+	c := comparison{Repository: r, Change: Change{OfBytes: good.Size}}
+	if err := c.trees(t.Context(), good, now); err != nil || c.Bytes == 0 || c.Bytes != c.OfBytes || c.Files != 1 || len(c.goneBlocks) > 128 {
+		t.Errorf("found %+v with %d of 256 blocks, %v", c.Change, len(c.goneBlocks), err)
 	}
 }
 

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
+	"math"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -11,7 +14,7 @@ import (
 )
 
 // Change is the content of a good recovery point that a later recovery point lacks. New files are no change, and neither
-// are other names, times or owners.
+// are appended data, other names, times or owners.
 type Change struct {
 	Good    time.Time `json:"good"`            // selects the good recovery point
 	Files   int64     `json:"files,omitempty"` // 0 for a database
@@ -53,7 +56,7 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 		return nil
 	}
 	good := earlier[Latest(earlier)]
-	c := comparison{Repository: r, Change: Change{Good: good.Time, OfBytes: good.Size}, gone: map[version]int64{}}
+	c := comparison{Repository: r, Change: Change{Good: good.Time, OfBytes: good.Size}, source: from.path}
 	if from.output != nil { // normal use changes all blocks of a base backup, so only its size shows a loss
 		c.Bytes, c.emptied = good.Size-p.Size, true
 		c.Good = good.End.Add(time.Second - 1) // see DateByEnd
@@ -73,42 +76,57 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 type comparison struct {
 	*Repository
 	Change
+	source  string
 	gone    map[version]int64 // files that have left their paths, minus those that have appeared at others
 	emptied bool              // a folder has lost all files, like the mount point of a missing volume
+
+	goneBlocks map[version]goneBlock // the same for the blocks of large files
+	oneIn      int64                 // only a random sample of the blocks is in goneBlocks, to limit the memory
+	seed       maphash.Seed
 }
 
-// version identifies the content of a file.
+type goneBlock struct {
+	count int64
+	share float64 // of the file that had it
+}
+
+// version identifies the content of a file or block.
 type version struct {
 	id   object.ID
 	size int64
 }
 
 func (c *comparison) trees(ctx context.Context, good, now Point) error {
-	c.OfFiles = good.Files
+	const mostBlocks = 1 << 18
+	c.OfFiles, c.gone, c.goneBlocks = good.Files, map[version]int64{}, map[version]goneBlock{}
+	c.oneIn, c.seed = 1+max(good.Size, now.Size)/blockSize/mostBlocks, maphash.MakeSeed()
+	c.emptied = now.Size == 0 // a dump that failed leaves an empty file
+	if now.Single {
+		c.source = filepath.Dir(c.source)
+	}
 	err := c.entries(ctx, good.top(), now.top())
 	for v, n := range c.gone {
 		if n > 0 {
 			c.Files, c.Bytes = c.Files+n, c.Bytes+n*v.size
 		}
 	}
+	var files float64
+	for v, b := range c.goneBlocks {
+		if n := b.count * c.oneIn; n > 0 {
+			files, c.Bytes = files+float64(n)*b.share, c.Bytes+n*v.size
+		}
+	}
+	c.Files, c.Bytes = min(c.Files+int64(math.Round(files)), c.OfFiles), min(c.Bytes, c.OfBytes)
 	return err
 }
 
 // entries compares the two entries of a path. A missing entry is the zero value. It skips data that is damaged at the
 // target, which must not prevent a new recovery point.
 func (c *comparison) entries(ctx context.Context, before, now file) (err error) {
-	regular := func(f file) bool { return f.path != "" && f.mode.IsRegular() }
-	switch {
-	case before.id == now.id && before.mode.Type() == now.mode.Type():
-	case regular(before) && regular(now) && before.size >= fewBytes:
-		err = c.largeFile(ctx, before, now)
-	default:
-		if regular(before) {
-			c.gone[version{before.id, before.size}]++
-		}
-		if regular(now) {
-			c.gone[version{now.id, now.size}]--
-		}
+	if before.id == now.id && before.mode.Type() == now.mode.Type() {
+		return nil
+	}
+	if err = c.files(ctx, before, now); err == nil {
 		err = c.folders(ctx, before, now)
 	}
 	if errors.Is(err, ErrDamaged) && ctx.Err() == nil {
@@ -117,12 +135,48 @@ func (c *comparison) entries(ctx context.Context, before, now file) (err error) 
 	return err
 }
 
+// files compares the contents at a path. A large file is compared by blocks, because the image of a running machine changes
+// in each run. Its blocks may have moved to another large file, like those of a rotated log.
+func (c *comparison) files(ctx context.Context, before, now file) (err error) {
+	had, has := before.path != "" && before.mode.IsRegular(), now.path != "" && now.mode.IsRegular()
+	switch {
+	case had && has && before.size >= fewBytes:
+		err = c.countBlocks(ctx, before, 1)
+	case had && has && before.size < now.size && c.beginsWith(ctx, before):
+		return nil
+	case had:
+		c.gone[version{before.id, before.size}]++
+	}
+	if !has || err != nil {
+		return err
+	}
+	if c.gone[version{now.id, now.size}]--; max(before.size, now.size) < fewBytes {
+		return nil
+	}
+	return c.countBlocks(ctx, now, -1)
+}
+
+// beginsWith reports whether a file at the source still begins with its former content, like a log. Reading it from the
+// store would need a request for each file.
+func (c *comparison) beginsWith(ctx context.Context, before file) bool {
+	h, err := openHandle(filepath.Join(c.source, before.path))
+	if err != nil {
+		return false
+	}
+	defer h.close()
+	if f, err := h.describe(); err != nil || !f.mode.IsRegular() { // a pipe would block
+		return false
+	}
+	blocks, err := c.blocks(ctx, before)
+	return err == nil && c.holds(h, blocks)
+}
+
 // folders compares the entries in two folders. An argument that is no folder has none.
 func (c *comparison) folders(ctx context.Context, before, now file) error {
-	if before.mode.IsDir() && now.mode.IsDir() {
+	if before.mode.IsDir() {
 		had, _ := before.contents()
 		has, _ := now.contents()
-		c.emptied = c.emptied || had > 0 && has == 0
+		c.emptied = c.emptied || had > 0 && (has == 0 || !now.mode.IsDir())
 	}
 	pairs := map[string][2]file{}
 	for side, folder := range []file{before, now} {
@@ -147,39 +201,33 @@ func (c *comparison) folders(ctx context.Context, before, now file) error {
 	return nil
 }
 
-// largeFile compares by blocks, because the image of a running machine changes in each run. Equal blocks count once, so
+// countBlocks adds the blocks of a former file (1) or subtracts those of a current file (-1). Equal blocks count once, so
 // the unused part of an image hides no damage.
-func (c *comparison) largeFile(ctx context.Context, before, now file) error {
-	former, err := c.blockSizes(ctx, before)
-	if err != nil {
-		return err
-	}
-	current, err := c.blockSizes(ctx, now)
-	if err != nil {
-		return err
-	}
-	var used, lost int64
-	for id, size := range former {
-		if used += size; current[id] == 0 {
-			lost += size
+func (c *comparison) countBlocks(ctx context.Context, f file, sign int64) (err error) {
+	parts := []object.IndirectObjectEntry{{Length: f.size, Object: f.id}}
+	if list, is := f.id.IndexObjectID(); is {
+		if parts, err = object.LoadIndexObject(ctx, index{c.kopia.ContentReader()}, list); err != nil {
+			return damaged(err)
 		}
 	}
-	c.Bytes, c.OfBytes = c.Bytes+lost, c.OfBytes-before.size+used
-	if lost > used/2 {
-		c.Files++
+	var used int64
+	sample := map[version]bool{}
+	for _, p := range parts {
+		if v := (version{p.Object, p.Length}); !sample[v] && maphash.Comparable(c.seed, v)%uint64(c.oneIn) == 0 {
+			sample[v], used = true, used+v.size*c.oneIn
+		}
+	}
+	for v := range sample {
+		b := c.goneBlocks[v]
+		if b.count += sign; sign > 0 {
+			b.share = float64(v.size) / float64(used)
+		}
+		if c.goneBlocks[v] = b; b.count == 0 {
+			delete(c.goneBlocks, v)
+		}
+	}
+	if sign > 0 {
+		c.OfBytes += used - f.size
 	}
 	return nil
-}
-
-func (c *comparison) blockSizes(ctx context.Context, f file) (map[object.ID]int64, error) {
-	list, is := f.id.IndexObjectID()
-	if !is {
-		return map[object.ID]int64{f.id: f.size}, nil
-	}
-	parts, err := object.LoadIndexObject(ctx, index{c.kopia.ContentReader()}, list)
-	sizes := map[object.ID]int64{}
-	for _, p := range parts {
-		sizes[p.Object] = p.Length
-	}
-	return sizes, damaged(err)
 }
