@@ -1,10 +1,13 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -18,7 +21,10 @@ import (
 	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
-const postgresBin = "/usr/lib/postgresql/15/bin/"
+// postgresBin has the programs of the tested version. make soak-postgresql names another folder.
+var postgresBin = cmp.Or(os.Getenv("PHAROS_POSTGRESQL"), "/usr/lib/postgresql/15/bin") + "/"
+
+var debianBin = regexp.MustCompile(`/usr/lib/postgresql/\d+/bin/`)
 
 type postgresql struct {
 	*server
@@ -68,7 +74,7 @@ func (p postgresql) replica() postgresql {
 	p.t.Helper()
 	r := newPostgreSQL(p.t)
 	r.connections = p.connections
-	r.run("pg_basebackup", "-h", p.dir, "-D", "data", "-X", "stream", "-R", "-c", "fast", "--no-sync")
+	r.run(postgresBin+"pg_basebackup", "-h", p.dir, "-D", "data", "-X", "stream", "-R", "-c", "fast", "--no-sync")
 	r.launchUntil("t")
 	return r
 }
@@ -78,7 +84,7 @@ func (p postgresql) replica() postgresql {
 func (p postgresql) operate(commands string, names ...string) {
 	p.t.Helper()
 	names = append(names, "sudo -u postgres", "runuser -u postgres --", "-p 5433", "-h '' -k "+p.dir, "/var/lib/postgresql/15/orders", p.dir+"/new/data")
-	commands = strings.NewReplacer(names...).Replace(commands)
+	commands = strings.NewReplacer(names...).Replace(debianBin.ReplaceAllLiteralString(commands, postgresBin))
 	if out, err := exec.Command("sh", "-ec", commands).CombinedOutput(); err != nil {
 		p.t.Fatalf("%s: %v: %s", commands, err, out)
 	}
@@ -92,7 +98,7 @@ func (p postgresql) operate(commands string, names ...string) {
 // copyBack runs a documented command that copies the table to a live server.
 func (p postgresql) copyBack(live postgresql, comment string) {
 	p.t.Helper()
-	names := strings.NewReplacer("sudo -u postgres ", "", "-p 5433", "-h "+p.dir, "-p 5432", "-h "+live.dir, "sales.invoices", "stock.t", " shop", " postgres")
+	names := strings.NewReplacer("sudo -u postgres ", postgresBin, "-p 5433", "-h "+p.dir, "-p 5432", "-h "+live.dir, "sales.invoices", "stock.t", " shop", " postgres")
 	p.run("bash", "-o", "pipefail", "-c", names.Replace(documented(p.t, "recovery.md", comment)))
 }
 
