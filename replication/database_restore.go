@@ -38,6 +38,8 @@ type RestoredDatabase struct {
 	Start string    `json:"start,omitempty"` // the command that starts the server; empty if it is running
 	// Events is the number of scheduled events of MariaDB that are disabled until the operator enables them.
 	Events int `json:"disabled_events,omitempty"`
+	// Unlogged reports that PostgreSQL had unlogged tables, which are restored empty.
+	Unlogged bool `json:"unlogged_tables,omitempty"`
 	// LogEnd is the time to which the log is known to be complete, if the restore went beyond it; else zero.
 	LogEnd time.Time `json:"-"`
 	// Log is the result of the comparison of the restored log with the signed state of the dataset.
@@ -119,7 +121,7 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progre
 	if err != nil {
 		return Restored{}, err
 	}
-	result.Start, result.Events = done.Start, done.Events
+	result.Start, result.Events, result.Unlogged = done.Start, done.Events, done.Unlogged
 	result.check(done, r.At, state)
 	return Restored{Database: result}, nil
 }

@@ -60,6 +60,7 @@ func TestRestoredPostgreSQLIsIsolated(t *testing.T) {
 
 	restored.run("sed", "-i", "s/^#include/include/", "new/data/postgresql.conf")
 	commands := strings.Replace(documented(t, "recovery.md", "end of the isolation"), "psql -p 5433", "psql -h "+restored.dir, 1)
+	commands = debianBin.ReplaceAllLiteralString(commands, postgresBin)
 	restored.run("sh", "-ec", strings.NewReplacer("sudo -u postgres ", "", "/var/lib/postgresql/15/orders", restored.dir+"/new/data").Replace(commands))
 	restored.await(state, "2|on|"+live.dir+"/pid|Asia/Tokyo|1")
 }
@@ -72,7 +73,8 @@ func TestRestoredPostgreSQLHasItsLimits(t *testing.T) {
 	live.addTablespace("early")
 	n := newBackupNode(t, "postgresql", live.dsn())
 	n.complete()
-	live.restartWith("postgresql.conf", "max_prepared_transactions = 3\nmax_replication_slots = 20\nmax_locks_per_transaction = 200")
+	origins := live.sql("SELECT min(name) FROM pg_settings WHERE name IN ('max_active_replication_origins', 'max_replication_slots')") // by version
+	live.restartWith("postgresql.conf", "max_prepared_transactions = 3\nmax_locks_per_transaction = 200\n"+origins+" = 20")
 	live.sql("SELECT pg_replication_origin_create('o' || n), pg_replication_origin_advance('o' || n, '0/1') FROM generate_series(1, 15) n")
 	live.sql("BEGIN; " + insert + "; PREPARE TRANSACTION 'open'")
 	n.complete()
@@ -152,4 +154,43 @@ func TestRestoredPostgreSQLAfterFailures(t *testing.T) {
 	if _, err := os.Stat(n.dir + "/unused"); err == nil || !strings.Contains(out, "the server could not start") {
 		t.Errorf("without the log: found %q, want an error before the destination is created", out)
 	}
+}
+
+// TestRestoredPostgreSQLAfterMinimalLevel loads rows with wal_level = minimal. The server keeps all of its log, but no restore
+// can continue through it.
+func TestRestoredPostgreSQLAfterMinimalLevel(t *testing.T) {
+	t.Parallel()
+	live := createPostgreSQL(t)
+	n := newBackupNode(t, "postgresql", live.dsn())
+	live.sql(insert)
+	n.complete()
+	before := live.moment().Format("2006-01-02 15:04:05.999999Z")
+	n.complete()
+	live.restartWith("postgresql.conf", "max_wal_senders = 0")
+	live.sql("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+	live.restartWith("postgresql.conf", "wal_level = minimal")
+	live.sql("CREATE TABLE loaded AS SELECT generate_series(1, 1000)")
+	live.restartWith("postgresql.conf", "wal_level = replica\nmax_wal_senders = 10")
+	n.complete()
+	n.startRestored().await("SELECT count(*) FROM loaded", "1000")
+	n.startRestored("--at", before).await("SELECT count(*), to_regclass('loaded') FROM stock.t", "1|")
+}
+
+// TestRestoredPostgreSQLNamesUnloggedTables expects a warning for such a table in the log, and in the base backup.
+func TestRestoredPostgreSQLNamesUnloggedTables(t *testing.T) {
+	t.Parallel()
+	live := createPostgreSQL(t)
+	expect := func(n *node, to string, want bool) {
+		t.Helper()
+		n.complete()
+		if out, err := n.restore("stock", "--to", to); err != nil || strings.Contains(out, "Unlogged tables") != want {
+			t.Errorf("%s: found %v: %s, want a warning: %t", to, err, out, want)
+		}
+	}
+	n := newBackupNode(t, "postgresql", live.dsn())
+	expect(n, "none", false)
+	live.sql("CREATE UNLOGGED TABLE cache (n int)")
+	expect(n, "log", true)
+	n.Kill()
+	expect(newBackupNode(t, "postgresql", live.dsn()), "base", true)
 }

@@ -6,11 +6,11 @@ import (
 	"testing"
 )
 
-// startRestored restores the latest state of the database "stock", and starts the server with the printed command.
-func (n *node) startRestored() postgresql {
+// startRestored restores the database "stock", and starts the server with the printed command.
+func (n *node) startRestored(args ...string) postgresql {
 	n.t.Helper()
 	restored := newPostgreSQL(n.t)
-	out, err := n.restore("stock", "--to", filepath.Join(restored.dir, "new/data"))
+	out, err := n.restore("stock", append(args, "--to", filepath.Join(restored.dir, "new/data"))...)
 	_, start, found := strings.Cut(out, "when it has recovered:\n")
 	if err != nil || !found {
 		n.t.Fatalf("%v: %s", err, out)

@@ -81,6 +81,8 @@ type Replayed struct {
 	Reached bool   // the log continues beyond Restore.At
 	// Events is the number of scheduled events of MariaDB that the restore has disabled.
 	Events int
+	// Unlogged reports that PostgreSQL had unlogged tables, whose rows are in no backup.
+	Unlogged bool
 }
 
 // Restore describes the restore of a database.

@@ -189,8 +189,14 @@ func (s *stream) start(ctx context.Context, afterGap bool) error {
 	if err != nil && !(afterGap && errors.Is(err, ErrGap)) {
 		return err
 	}
-	if err := s.createSlot(ctx); err != nil {
+	created, err := s.createSlot(ctx)
+	if err != nil {
 		return err
+	}
+	// Without the slot, the server may have run with wal_level = minimal. No restore can continue through such a log.
+	promoted := len(line) > 1 && end <= line[len(line)-2].end
+	if created && !promoted && !s.AfterGap {
+		return fmt.Errorf("the replication slot %s was dropped, so it is assumed that %w", s.slot, ErrGap)
 	}
 	if afterGap {
 		timeline = system.Timeline

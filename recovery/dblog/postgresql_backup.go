@@ -31,7 +31,7 @@ func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	s := &stream{postgreSQL: p}
 	system, name, err := s.open(ctx)
 	if err == nil {
-		err = s.createSlot(ctx)
+		_, err = s.createSlot(ctx)
 	}
 	var settings string
 	if err == nil {
@@ -171,18 +171,18 @@ func (a *archives) Read(p []byte) (int, error) {
 }
 
 // createSlot creates the slot if there is none, or if the server has invalidated it because of max_slot_wal_keep_size.
-func (s *stream) createSlot(ctx context.Context) error {
+func (s *stream) createSlot(ctx context.Context) (created bool, err error) {
 	const duplicate = "42710"
 	invalid, err := s.value(ctx, "SELECT count(*) FROM pg_replication_slots WHERE restart_lsn IS NULL AND slot_name = '"+s.slot+"'")
 	if err == nil && invalid != "0" {
 		err = s.drop(ctx)
 	}
 	if err != nil {
-		return err
+		return false, err
 	}
 	_, err = pglogrepl.CreateReplicationSlot(ctx, s.replication, s.slot, "", pglogrepl.CreateReplicationSlotOptions{Mode: pglogrepl.PhysicalReplication, SnapshotAction: "RESERVE_WAL"})
 	if known := new(pgconn.PgError); errors.As(err, &known) && known.Code == duplicate {
-		err = nil
+		return false, nil
 	}
-	return err
+	return err == nil, err
 }

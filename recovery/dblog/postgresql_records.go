@@ -105,7 +105,7 @@ func commitTime(r []byte) (time.Time, bool) {
 }
 
 // Resource managers, which own the kinds of records.
-const xlogManager, originManager = 0, 19
+const xlogManager, storageManager, originManager = 0, 2, 19
 
 // dataOf returns the main data of a record of one kind, or nil for all other records.
 func dataOf(r []byte, manager, operation byte) []byte {

@@ -45,6 +45,10 @@ func (p *postgreSQL) Restore(ctx context.Context, r Restore) (done Replayed, err
 	if w.needs, err = baseRequirements(dir.Root); err != nil {
 		return done, fmt.Errorf("base backup: %w", err)
 	}
+	for _, pattern := range []string{"base/*/*_init", "pg_tblspc/*/*/*/*_init"} {
+		files, _ := fs.Glob(dir.FS(), pattern) // the patterns are valid
+		w.done.Unlogged = w.done.Unlogged || len(files) > 0
+	}
 	if err := w.restore(ctx, p.Log, r.Position); err != nil {
 		return done, fmt.Errorf("WAL: %w", err)
 	}
@@ -144,6 +148,7 @@ type segments struct {
 	scanner  scanner
 	patches  []patch // of all timelines until now
 	needs    requirements
+	minimal  uint64 // the position of the record that sets wal_level = minimal, or 0
 
 	start      uint64 // of the base backup
 	first      int32  // its timeline
@@ -234,7 +239,9 @@ func (s *segments) branch(ctx context.Context, log Log, system string, b branch)
 	s.timeline, s.next = b.timeline, s.next&^(Segment-1)
 	s.scanner = scanner{next: s.next, each: s.note}
 	found := func(_ uint64, t time.Time) {
-		s.done.End.Time, s.later = t, s.later || !s.at.IsZero() && t.After(s.at)
+		if s.minimal == 0 {
+			s.done.End.Time, s.later = t, s.later || !s.at.IsZero() && t.After(s.at)
+		}
 	}
 	for data, err := range log.data(ctx, walStream(system, b.timeline), s.next) {
 		if s.gap = errors.Is(err, errMissing); s.gap { // a later base backup continues there
@@ -249,17 +256,29 @@ func (s *segments) branch(ctx context.Context, log Log, system string, b branch)
 		if err := s.write(data); err != nil {
 			return err
 		}
-		if s.later || s.next == b.end {
+		if s.later || s.minimal != 0 || s.next == b.end {
 			break
 		}
 	}
 	s.scanner.finish(found)
+	if s.minimal != 0 { // the server would refuse to start; a record with the length 0 ends its log
+		s.scanner.patches = append(s.scanner.patches, patch{s.minimal, 0})
+		s.next, s.gap = s.minimal, true
+	}
 	return nil
 }
 
-// note looks for the end of the base backup and for required settings in a record.
+// note looks for the end of the base backup, for settings and for unlogged tables in a record.
 func (s *segments) note(record []byte) {
-	const backupEnd = 0x50
+	const backupEnd, createFile, initFork = 0x50, 0x10, 3
+	if replayed := s.scanner.start >= s.start && !s.later && s.minimal == 0; replayed {
+		if setsMinimalLevel(record) {
+			s.minimal = s.scanner.start
+		}
+		if data := dataOf(record, storageManager, createFile); len(data) >= 16 && data[12] == initFork {
+			s.done.Unlogged = true
+		}
+	}
 	if data := dataOf(record, xlogManager, backupEnd); len(data) >= 8 && binary.LittleEndian.Uint64(data) == s.start {
 		s.consistent = !s.later
 	}
@@ -317,6 +336,9 @@ func startCommand(dir string) (string, error) {
 	version, err := strconv.Atoi(string(bytes.TrimSpace(text))) // it comes from the backup, and root runs the command
 	if err != nil {
 		return "", fmt.Errorf("PG_VERSION: found %q, expected a number", text)
+	}
+	if !plainPath.MatchString(dir) {
+		dir = "'" + strings.ReplaceAll(dir, "'", `'\''`) + "'"
 	}
 	return fmt.Sprintf(`sudo -u postgres /usr/lib/postgresql/%d/bin/pg_ctl -D %s -l %[2]s/restore.log -o "-p 5433" start`, version, dir), nil
 }

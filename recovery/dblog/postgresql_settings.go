@@ -69,9 +69,18 @@ func (q *requirements) addOrigin(id []byte) {
 	}
 }
 
+// parameterChange is the kind of record that a server writes when it starts with other settings.
+const parameterChange = 0x60
+
+// setsMinimalLevel reports whether the log after a record was written with wal_level = minimal, which leaves out changes.
+func setsMinimalLevel(r []byte) bool {
+	data := dataOf(r, xlogManager, parameterChange)
+	return len(data) >= 24 && binary.LittleEndian.Uint32(data[20:]) == 0
+}
+
 // addRecord adds the requirements of a record of the log.
 func (q *requirements) addRecord(r []byte) {
-	const parameterChange, setOrigin, hasOrigin = 0x60, 0x00, 253
+	const setOrigin, hasOrigin = 0x00, 253
 	if data := dataOf(r, xlogManager, parameterChange); len(data) >= 26 {
 		q.add(data, data[20:], data[24], data[25])
 	}
