@@ -29,11 +29,15 @@ type xattr struct {
 	Value []byte `json:"value"`
 }
 
+func (x xattr) equal(y xattr) bool {
+	return bytes.Equal(x.Name, y.Name) && bytes.Equal(x.Value, y.Value)
+}
+
 const accessACL = "system.posix_acl_access"
 
 func (a attributes) equal(b attributes) bool {
 	return a.mode == b.mode && a.user == b.user && a.group == b.group && a.modified.Equal(b.modified) &&
-		slices.EqualFunc(a.extended, b.extended, func(x, y xattr) bool { return bytes.Equal(x.Name, y.Name) && bytes.Equal(x.Value, y.Value) })
+		slices.EqualFunc(a.extended, b.extended, xattr.equal)
 }
 
 // describe returns all properties of a file but its path and content.
@@ -122,6 +126,9 @@ func (h handle) set(a attributes) error {
 		}
 	}
 	for _, x := range slices.Backward(a.extended) { // user.* needs the right to write, which an ACL can remove
+		if slices.ContainsFunc(now, x.equal) { // the file may be read-only by now
+			continue
+		}
 		if name := string(x.Name); failed(name, unix.Setxattr(h.path(), name, x.Value, 0)) && name == accessACL {
 			mode = withoutACL(mode, x.Value)
 		}

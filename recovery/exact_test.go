@@ -235,7 +235,7 @@ func TestTooLittleSpace(t *testing.T) {
 	b.put("a", []byte("new"))
 	b.put("large", random(1, 3<<20))
 	b.put("sparse", make([]byte, 3<<20))
-	r, to := b.open(), mount(t, "tmpfs", "size=2m")
+	r, to := b.open(), mount(t, "tmpfs", "size=2m,mode=755")
 	p := b.backup(r, false)
 	check(t, os.WriteFile(to+"/a", []byte("old"), 0o600))
 	before := tree(t, to)

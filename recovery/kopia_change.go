@@ -168,7 +168,7 @@ func (c *comparison) beginsWith(ctx context.Context, before file) bool {
 		return false
 	}
 	blocks, err := c.blocks(ctx, before)
-	return err == nil && c.holds(h, blocks)
+	return err == nil && c.holds(ctx, h, blocks)
 }
 
 // folders compares the entries in two folders. An argument that is no folder has none.

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -60,6 +61,8 @@ type pointReader struct {
 	prefix  string      // path of the wanted file or folder
 	files   []*openFile // whose blocks wait
 	waiting []block
+	bytes   int64 // of those files
+	most    int64 // limit of bytes, which only a single file exceeds
 
 	mu   sync.Mutex // guards lost
 	lost []object.ID
@@ -75,7 +78,12 @@ type openFile struct {
 // readPoint passes a file or folder of a recovery point to a receiver, after the folders that lead to it. It returns the
 // damaged objects.
 func (r *Repository) readPoint(ctx context.Context, p Point, prefix string, out receiver) (lost []object.ID, err error) {
-	reader := &pointReader{Repository: r, out: out, prefix: prefix}
+	return r.readInPortions(ctx, p, prefix, out, math.MaxInt64)
+}
+
+// readInPortions is readPoint with a limit for the size of the files that are incomplete at the same time.
+func (r *Repository) readInPortions(ctx context.Context, p Point, prefix string, out receiver, most int64) (lost []object.ID, err error) {
+	reader := &pointReader{Repository: r, out: out, prefix: prefix, most: most}
 	if err = reader.walk(ctx, p.top()); err == nil {
 		err = reader.flush(ctx)
 	}
@@ -131,6 +139,9 @@ func (r *pointReader) walkFolder(ctx context.Context, folder file) error {
 func (r *pointReader) pass(ctx context.Context, f file) error {
 	const mostBlocks, mostFiles = 1 << 18, 1 << 16 // in memory
 	blocks, err := r.blocks(ctx, f)
+	if err == nil && r.bytes+f.size > r.most {
+		err = r.flush(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -146,7 +157,7 @@ func (r *pointReader) pass(ctx context.Context, f file) error {
 		blocks[i].file = len(r.files)
 	}
 	open.left.Store(int64(len(blocks)))
-	r.files, r.waiting = append(r.files, open), append(r.waiting, blocks...)
+	r.files, r.waiting, r.bytes = append(r.files, open), append(r.waiting, blocks...), r.bytes+f.size
 	if len(r.waiting) > mostBlocks || len(r.files) > mostFiles {
 		return r.flush(ctx)
 	}
@@ -168,7 +179,7 @@ func (r *pointReader) flush(ctx context.Context) error {
 		}
 	})
 	if err == nil {
-		r.files, r.waiting = nil, nil
+		r.files, r.waiting, r.bytes = nil, nil, 0
 	}
 	return err
 }
@@ -289,7 +300,7 @@ func (r *Repository) hash(data []byte) object.ID {
 }
 
 // holds reports whether a file consists of these blocks. It needs no request to the store.
-func (r *Repository) holds(h handle, blocks []block) bool {
+func (r *Repository) holds(ctx context.Context, h handle, blocks []block) bool {
 	if len(blocks) == 0 {
 		return true
 	}
@@ -301,7 +312,7 @@ func (r *Repository) holds(h handle, blocks []block) bool {
 	var data []byte
 	for _, b := range blocks {
 		data = slices.Grow(data[:0], int(b.size))[:b.size]
-		if _, err := io.ReadFull(f, data); err != nil || r.hash(data) != b.id {
+		if _, err := io.ReadFull(f, data); err != nil || r.hash(data) != b.id || ctx.Err() != nil {
 			return false
 		}
 	}

@@ -33,7 +33,7 @@ type RestoreOptions struct {
 type Restored struct {
 	Files     int64     `json:"files"`             // written
 	Present   int64     `json:"present"`           // already there, with the right content
-	Conflicts []string  `json:"conflicts"`         // other files of the same name, which were kept
+	Conflicts []string  `json:"conflicts"`         // files of the same name that differ or can't be read, which were kept
 	Damaged   []string  `json:"damaged,omitempty"` // files and folders of which parts are lost
 	Failed    []Failure `json:"failed,omitempty"`  // files and folders that could not be written
 	Inexact   []Failure `json:"inexact,omitempty"` // restored, but without their owner or another attribute
@@ -57,6 +57,7 @@ type restore struct {
 	RestoreOptions
 	repository *Repository
 	progress   Progress
+	ctx        context.Context // for the methods of receiver: the comparison of an image can take minutes
 	root       *folders
 	made       bool   // the root did not exist
 	single     bool   // the recovery point has a file without its folder
@@ -88,31 +89,38 @@ func (r *Repository) Restore(ctx context.Context, p Point, o RestoreOptions, pro
 	if now, err := os.Stat(o.To); err == nil && p.Single && now.Mode()&fs.ModeDevice != 0 {
 		return r.restoreDevice(ctx, p, o, progress)
 	}
-	out := &restore{RestoreOptions: o, repository: r, progress: progress, single: p.Single, volumes: map[uint64]*os.File{}}
-	if err := out.open(); err != nil {
-		return Restored{}, err
+	out := &restore{RestoreOptions: o, repository: r, progress: progress, ctx: ctx, single: p.Single, volumes: map[uint64]*os.File{}}
+	if err := out.open(p.top()); err != nil {
+		return Restored{}, fmt.Errorf("%w: %w", ErrUnfit, err)
 	}
 	defer out.close()
-	if err := out.checkSpace(ctx, p); err != nil {
+	spare, err := out.checkSpace(ctx, p)
+	if err != nil {
 		return Restored{}, err
 	}
 	progress.Found(wanted.contents())
 	defer out.flushMeanwhile(ctx)()
-	_, err := r.readPoint(ctx, p, o.Prefix, out)
+	_, err = r.readInPortions(ctx, p, o.Prefix, out, spare)
 	if err == nil {
 		err = out.finish()
 	}
 	return out.sorted(), err
 }
 
-// open opens the folder to write to.
-func (r *restore) open() error {
+// open opens the folder to write the top folder to.
+func (r *restore) open(top file) error {
+	const shared = fs.ModeDir | fs.ModeSticky | 0o777
 	to, err := filepath.Abs(r.To)
 	if err != nil {
 		return err
 	}
 	now, err := os.Stat(to)
 	r.made = err != nil
+	if err == nil && now.Mode() == shared && top.mode != shared && !r.single && r.Prefix == "." {
+		if others, _ := os.ReadDir(to); len(others) > 0 { // a new tmpfs has this mode too
+			return fmt.Errorf("all users share %s, and it would get the owner and mode of the source: name a new folder in it", to)
+		}
+	}
 	if !r.single {
 		err = MakeDestination(to)
 	} else if err != nil || !now.IsDir() {
@@ -293,6 +301,12 @@ func (r *restore) prepare(h handle, f file, made bool) {
 	case wanted && !made && err == nil:
 		// It loses the rights that it will not have at the end, because the modes of its files may rely on that.
 		_ = os.Chmod(h.path(), now.Mode()&(f.mode|^fs.ModePerm)|0o700)
+	case !wanted && !made && !r.single && err == nil && unix.Access(h.path(), unix.W_OK|unix.X_OK) == unix.EACCES:
+		// An earlier restore of another path can have made it read-only. Only its owner can lift that, until the end.
+		if own, err := h.describe(); err == nil && own.user == os.Geteuid() && os.Chmod(h.path(), own.mode|0o700) == nil {
+			own.path = f.path
+			r.folders = append(r.folders, own)
+		}
 	case !wanted && made && !r.single:
 		// If the restore is interrupted, the next one takes it for a folder of the operator, and leaves it as it is.
 		open := f.attributes

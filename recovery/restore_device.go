@@ -31,7 +31,7 @@ func (r *Repository) restoreDevice(ctx context.Context, p Point, o RestoreOption
 		return Restored{}, fmt.Errorf("%w: %s is mounted or in use", ErrUnfit, o.To)
 	}
 	if err != nil {
-		return Restored{}, err
+		return Restored{}, fmt.Errorf("%w: %w", ErrUnfit, err)
 	}
 	defer func() { _ = f.Close() }()
 	if err := r.checkDevice(ctx, p, f, progress); err != nil {

@@ -81,7 +81,7 @@ func (r *restore) makeRoom(folder handle, f file, blocks []block, link bool) (pr
 	// A file with other names, perhaps outside of the destination, must not be changed in place.
 	same := err == nil && !(now.inode.Shared && r.Overwrite) && !(link && r.Overwrite) &&
 		now.mode.Type() == f.mode.Type() && now.size == f.size && now.link == f.link && now.device == f.device &&
-		(!now.inode.Shared || now.equal(f.attributes)) && r.repository.holds(h, blocks)
+		(!now.inode.Shared || now.equal(f.attributes)) && r.repository.holds(r.ctx, h, blocks)
 	switch {
 	case same && !link && !now.equal(f.attributes):
 		r.setAttributes(h, f)
@@ -124,7 +124,9 @@ func (n *newFile) write(offset int64, data []byte) {
 		_, n.err = n.out.WriteAt(data, offset)
 		n.written = max(n.written, offset+int64(len(data)))
 	}
-	if n.held.Load() > most {
+	if n.err != nil {
+		n.discard() // other files may need its space
+	} else if n.held.Load() > most {
 		n.closeTemporary()
 	}
 }
@@ -212,6 +214,7 @@ func (n *newFile) finish(damaged bool) {
 func (n *newFile) discard() {
 	if n.closeTemporary(); n.temporary != "" {
 		_ = n.root.in(n.path, func(folder handle, _ string) error { return unix.Unlinkat(folder.fd(), n.temporary, 0) })
+		n.temporary = ""
 	}
 }
 
