@@ -260,12 +260,15 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress)
 
 // choose returns the recovery point for a request, and passes it to r.Selected.
 func (m pointMethod) choose(stored storedPoints, r RestoreRequest) (recovery.Point, error) {
+	if len(stored.list) == 0 {
+		return recovery.Point{}, fmt.Errorf("%w: see 'pharos replication status %s'", recovery.ErrNone, m.Name)
+	}
 	i := recovery.Latest(stored.list)
 	if !r.At.IsZero() {
 		i = recovery.Select(stored.list, r.At)
 	}
 	if i < 0 {
-		return recovery.Point{}, m.noPointBefore(orLatest(r.At))
+		return recovery.Point{}, m.noPointBefore(r.At)
 	}
 	if r.Selected != nil {
 		r.Selected(stored.list[i], stored.list[i+1:])

@@ -211,3 +211,10 @@ func TestLeftSnapshot(t *testing.T) {
 		return err
 	})
 }
+
+// TestNoRecoveryPointYet expects no time in the error, because the operator has named none.
+func TestNoRecoveryPointYet(t *testing.T) {
+	if _, err := (pointMethod{}).choose(storedPoints{}, RestoreRequest{}); !errors.Is(err, recovery.ErrNone) {
+		t.Errorf("found %v, want %v", err, recovery.ErrNone)
+	}
+}

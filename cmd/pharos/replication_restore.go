@@ -36,6 +36,8 @@ one before --at, to a directory, a file or a block device. A database is restore
 to a new data directory. A dump of MariaDB can also be loaded into an empty
 server: see --dsn-file.
 
+Without --prefix, a directory gets the owner and mode of the source.
+
 Exit codes: 0 restored · 1 failed · 3 some entries were not restored exactly, or
 were kept (see --overwrite), or a part of the log of a database is missing.`,
 		Example: `  pharos replication restore photos --to /srv/photos
@@ -70,7 +72,7 @@ were kept (see --overwrite), or a part of the log of a database is missing.`,
 	cmd.Flags().StringVar(&r.Prefix, "prefix", "", "only the file or folder at this `path`; for objects, the beginning of their keys")
 	cmd.Flags().StringVar(&at, "at", "", "the state at this `time`, in UTC unless it has an offset (default: the latest)")
 	cmd.Flags().StringVar(&base, "base", "", "restore a database from its last base backup until this `time`, if a later one is damaged")
-	cmd.Flags().BoolVar(&r.Overwrite, "overwrite", false, "replace objects that have another content")
+	cmd.Flags().BoolVar(&r.Overwrite, "overwrite", false, "replace files and objects that differ, or the content of a block device")
 	return cmd
 }
 
@@ -89,6 +91,8 @@ func (a *app) restore(ctx context.Context, d replication.Dataset, r replication.
 	stop()
 	drawn.Wait()
 	switch {
+	case errors.Is(err, context.Canceled):
+		return errors.New("the restore was interrupted, and is not complete: start the command again")
 	case err != nil:
 		return restoreError(err, d, r)
 	case result.Objects != nil:
@@ -170,7 +174,7 @@ func (a *app) restoredObjects(result *replication.RestoredObjects) error {
 	}
 	text := words.Count(result.Failed.Count, "object") + " could not be restored: fix the cause and start the command again"
 	if conflicts != nil {
-		text += "\n" + conflicts.Error()
+		text += "; " + conflicts.Error()
 	}
 	return &partialError{text}
 }
@@ -184,14 +188,15 @@ func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error 
 		return words.Each(all, func(f recovery.Failure) string { return f.Path + ": " + f.Error })
 	}
 	problems := slices.Concat(
-		entryList("Damaged at the target", "The readable parts are in files that end with "+recovery.Partial+". Try an earlier recovery point or another target.", result.Damaged),
+		entryList("Damaged at the target", "The readable parts of a file have the ending "+recovery.Partial+". Try an earlier recovery point or another target.", result.Damaged),
 		entryList("Not restored", "", failures(result.Failed)),
 		entryList("Restored without some attributes", "Restore as root, to a file system that has extended attributes.", failures(result.Inexact)),
-		entryList("Kept, with another content", "Add --overwrite to replace them.", result.Conflicts))
+		entryList("Kept, because they differ or can't be read", "Add --overwrite to replace them.", result.Conflicts))
 	if err != nil || len(problems) == 0 {
 		return err
 	}
-	return &partialError{"the restore is not complete\n" + strings.Join(problems, "\n")}
+	fmt.Fprintln(a.err, strings.Join(problems, "\n")) // the text of an error has one line
+	return &partialError{"the restore is not complete"}
 }
 
 // entryList returns the lines about some entries of a restore, or nil if there are none.

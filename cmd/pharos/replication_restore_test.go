@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication"
 )
 
 func TestWarningOfInconsistentPoint(t *testing.T) {
@@ -25,6 +26,17 @@ func TestWarningOfInconsistentPoint(t *testing.T) {
 		if (&app{err: &out}).warnOfPoint(points[0], points[1:]); out.String() != want {
 			t.Errorf("found %q, want %q", out.String(), want)
 		}
+	}
+}
+
+func TestEntriesOfAnIncompleteRestoreHaveTheirOwnLines(t *testing.T) {
+	var out, errs strings.Builder
+	a := &app{out: &out, err: &errs, getenv: func(string) string { return "" }}
+	result := &replication.RestoredFiles{Restored: recovery.Restored{Failed: []recovery.Failure{{Path: "a\n", Error: "x"}, {Path: "b", Error: "y"}}}}
+	code := a.reportError(nil, &commandError{a.restoredFiles(result, "to")})
+	const want = "Not restored (2).\n  a\\u000a: x\n  b: y\npharos: partially applied: the restore is not complete\n"
+	if code != exitPartial || errs.String() != want {
+		t.Errorf("found %d and %q, want %q", code, errs.String(), want)
 	}
 }
 
