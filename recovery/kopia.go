@@ -177,6 +177,10 @@ type note struct {
 	Dependencies []Dependency `json:"dependencies,omitempty"`
 	// Position is that in the log of a database from which a restore needs it.
 	Position string `json:"position,omitempty"`
+	// Method says how a base backup was made, if its engine has several ways.
+	Method string `json:"method,omitempty"`
+	// Inexact is the reason why a base backup may not have all tables exactly; empty if it does.
+	Inexact string `json:"inexact,omitempty"`
 	// Serial grows with each recovery point, also if a clock is wrong.
 	Serial uint64 `json:"serial,omitempty"`
 	// Suspect is the change that exceeded Source.MaxChange; nil for a good recovery point.
@@ -278,6 +282,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		}
 		m.Pins = []string{identity} // kopia's own program deletes others by its rules
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
+		p.Method, p.Inexact = from.Method, from.Inexact
 		p.Dependencies = files.images.dependencies(points)
 		if err := r.follow(ctx, &p, points, from); err != nil {
 			return err

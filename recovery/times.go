@@ -34,6 +34,14 @@ func Select(points []Point, at time.Time) int {
 	return slices.IndexFunc(points, func(p Point) bool { return !p.Time.After(at) })
 }
 
+// Start returns the time at which the backup began, also after DateByEnd.
+func (p Point) Start() time.Time {
+	if p.manifest == nil {
+		return p.Time
+	}
+	return p.manifest.StartTime.ToTime()
+}
+
 // DateByEnd dates the base backups of a database by their end, because no earlier state can be restored from them.
 // The shown time is the next whole second, unless that selects a later base backup.
 func DateByEnd(points []Point) {

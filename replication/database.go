@@ -46,12 +46,46 @@ type LogState struct {
 	LogBlocked bool `json:"log_blocked,omitempty"`
 	// Inexact is the reason why the log that is stored now may not restore the database exactly; empty if it does.
 	Inexact string `json:"inexact,omitempty"`
+	// InexactLogs are the periods in which Inexact was set, the earliest first.
+	InexactLogs []InexactLog `json:"inexact_logs,omitempty"`
+	// TablesAtRisk names the tables that a base backup may not copy exactly. They do no harm to the log.
+	TablesAtRisk string `json:"tables_at_risk,omitempty"`
 	// LogPosition is the position up to which a restore must find the log to be complete to State.CompleteTo.
 	LogPosition string `json:"log_position,omitempty"`
 	// LogEnds are the marks before which the log is complete until its next gap. If Base is zero, the last gap continues.
 	LogEnds []dblog.Mark `json:"log_ends,omitempty"`
 	// LogKnown is the time from which LogEnds has all gaps. Earlier base backups belong to a state that was lost.
 	LogKnown time.Time `json:"log_known,omitzero"`
+}
+
+// InexactLog is a period in which the log was stored, but may not restore the database exactly.
+type InexactLog struct {
+	From   time.Time `json:"from,omitzero"` // zero if the log was never exact before
+	To     time.Time `json:"to,omitzero"`   // zero while the period continues
+	Reason string    `json:"reason"`
+}
+
+// setInexact begins or continues an inexact period of the log, or ends it for an empty reason. It is a gap then.
+func (s *State) setInexact(reason string, now time.Time) {
+	period, earlier := InexactLog{From: s.CompleteTo, Reason: cmp.Or(reason, s.Inexact)}, s.InexactLogs
+	if n := len(earlier); n > 0 && earlier[n-1].From.Equal(period.From) { // the log was never complete in between
+		earlier = earlier[:n-1]
+	}
+	if s.Inexact = reason; reason == "" {
+		period.To = now
+		s.loseLog()
+	}
+	s.InexactLogs = append(slices.Clone(earlier), period)
+}
+
+// inexactBetween returns the reason why a replay of the log between two times may not be exact, or "".
+func (s LogState) inexactBetween(from, to time.Time) string {
+	for _, period := range s.InexactLogs {
+		if to.After(period.From) && (period.To.IsZero() || from.Before(period.To)) {
+			return period.Reason
+		}
+	}
+	return ""
 }
 
 // startLog notes that the log is being stored. A base backup is due if it was blocked, or if it failed and there is none.
@@ -62,8 +96,12 @@ func (s *State) startLog() {
 	}
 }
 
-// finishBase notes a complete base backup, and forgets the gaps before the end of the oldest base backup.
+// finishBase notes a complete base backup, and forgets the gaps before the start of the oldest base backup.
 func (s *State) finishBase(oldest time.Time) {
+	s.InexactLogs = slices.DeleteFunc(slices.Clone(s.InexactLogs), func(l InexactLog) bool { return !l.To.IsZero() && oldest.After(l.To) })
+	if n := len(s.InexactLogs); n > 0 && s.InexactLogs[n-1].To.After(s.Started) {
+		return // it needs a part of an inexact log, so another base backup follows
+	}
 	if s.Base.IsZero() && len(s.LogEnds) == 0 {
 		s.LogKnown = s.Started
 	}
@@ -148,11 +186,10 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 		return recovery.Point{}, err
 	}
 	defer func() { _ = base.Close() }()
-	if base.Method != "" {
-		r.job.log.Info("making a base backup", "method", base.Method)
-	}
 	logStored := func(ctx context.Context) error { return waitForLog(ctx, log, base) }
-	return r.store(ctx, recovery.Output(BaseName, base, base.Position, logStored))
+	source := recovery.Output(BaseName, base, base.Position, logStored)
+	source.Method, source.Inexact = base.Method, base.Inexact
+	return r.store(ctx, source)
 }
 
 // waitForLog returns when the log that a base backup needs is stored.
@@ -182,7 +219,7 @@ func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	r.oldest = all[len(all)-1].End
+	r.oldest = all[len(all)-1].Start()
 	return logAt(r.points.Options()).DeleteBefore(ctx, firstPosition(all))
 }
 

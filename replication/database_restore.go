@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
@@ -42,6 +43,8 @@ type RestoredDatabase struct {
 	Unlogged bool `json:"unlogged_tables,omitempty"`
 	// LogEnd is the time to which the log is known to be complete, if the restore went beyond it; else zero.
 	LogEnd time.Time `json:"-"`
+	// Inexact is the reason why the restored data may differ from that of the server; empty if none is known.
+	Inexact string `json:"inexact,omitempty"`
 	// Log is the result of the comparison of the restored log with the signed state of the dataset.
 	Log LogCheck `json:"log"`
 	// Replayed is the end of the restored log, and Expected the end that the state has. Both are zero unless Log is LogPartial.
@@ -108,6 +111,7 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progre
 		return Restored{}, err
 	}
 	r.At = intoRange(ranges(stored.list, state), r.At)
+	known := state.LogState
 	state = stateFor(r.At, stored.list, state)
 	i, err := m.chooseBase(r, stored.list, ranges(stored.list, state))
 	if err != nil {
@@ -123,8 +127,12 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progre
 	}
 	result.Start, result.Events, result.Unlogged = done.Start, done.Events, done.Unlogged
 	result.check(done, r.At, state)
+	result.Inexact = joinReasons(known.inexactBetween(stored.list[i].Start(), orLatest(r.At)), stored.list[i].Inexact)
 	return Restored{Database: result}, nil
 }
+
+// joinReasons joins two reasons, each of which may be empty.
+func joinReasons(a, b string) string { return strings.Trim(a+"; "+b, "; ") }
 
 // stateFor returns s, or no state if the last base backup before a time belongs to a state that was lost.
 func stateFor(at time.Time, points []recovery.Point, s State) State {
@@ -216,6 +224,9 @@ func ranges(points []recovery.Point, s State) []Range {
 	for _, p := range slices.Backward(points) {
 		i := slices.IndexFunc(ends, func(end dblog.Mark) bool { return p.End.Before(end.Time) })
 		if i < 0 || p.End.Before(s.LogKnown) { // its log is not stored yet, or may have gaps
+			continue
+		}
+		if s.inexactBetween(p.Start(), p.End) != "" {
 			continue
 		}
 		if len(all) == 0 || all[len(all)-1].To != ends[i].Time {

@@ -117,3 +117,33 @@ func TestLostStateClaimsNoEarlierRange(t *testing.T) {
 		t.Error("a restore from the new base backup has no state")
 	}
 }
+
+// TestInexactLogIsNeverClaimed has a base backup that runs while the log becomes exact again.
+func TestInexactLogIsNeverClaimed(t *testing.T) {
+	hour := func(h int) time.Time { return time.Now().Truncate(time.Hour).Add(time.Duration(h) * time.Hour) }
+	points := []recovery.Point{{Time: hour(-3), End: hour(-2)}, {Time: hour(-6), End: hour(-4)}, {Time: hour(-10), End: hour(-9)}}
+	s := State{CompleteTo: hour(-8), Started: hour(-6), LogState: LogState{Base: hour(-9)}}
+	for _, reason := range []string{"MIXED", "", "MIXED"} {
+		s.setInexact(reason, hour(-7))
+	}
+	if s.inexactBetween(hour(-3), hour(0)) == "" {
+		t.Error("the log is exact while the cause continues")
+	}
+	s.setInexact("", hour(-5))
+	if s.finishBase(hour(-10)); !s.Base.IsZero() || len(s.InexactLogs) != 1 {
+		t.Errorf("found %+v, want one period and a base backup that is due", s.LogState)
+	}
+	s.Started, s.CompleteTo = hour(-3), hour(2)
+	s.finishBase(hour(-10))
+	if diff := cmp.Diff([]Range{{points[2].End, hour(-8)}, {points[0].End, s.CompleteTo}}, ranges(points, s)); diff != "" {
+		t.Error(diff)
+	}
+	for replay, want := range map[[2]int]string{{-10, -8}: "", {-10, -7}: "MIXED", {-10, 1}: "MIXED", {-6, 1}: "MIXED", {-3, 1}: ""} {
+		if got := s.inexactBetween(hour(replay[0]), hour(replay[1])); got != want {
+			t.Errorf("%v h: found %q, want %q", replay, got, want)
+		}
+	}
+	if s.finishBase(hour(-3)); len(s.InexactLogs) > 0 {
+		t.Errorf("found %v before the oldest base backup", s.InexactLogs)
+	}
+}

@@ -84,7 +84,8 @@ func (j logCopy) setPrimary(stored dblog.Mark, err error) {
 }
 
 // setInexact notes why the log may not restore the database exactly. The log is still stored meanwhile, but it is not
-// complete. That period is a gap, so a new base backup follows it.
+// complete. That period is a gap, so a new base backup follows it. A running base backup is not interrupted: if the
+// cause comes and goes, none would ever finish.
 func (j logCopy) setInexact(reason string) {
 	j.mu.Lock()
 	before := j.state.Inexact
@@ -92,17 +93,18 @@ func (j logCopy) setInexact(reason string) {
 	if reason == before {
 		return
 	}
-	if reason == "" {
-		j.restartBaseBackup()
-	} else {
+	if reason != "" {
 		j.log.Warn("the database can't be restored exactly", "reason", reason)
 	}
-	j.report(func(s *State) {
-		if s.Inexact = reason; reason == "" {
-			s.loseLog()
-		}
-	})
+	j.report(func(s *State) { s.setInexact(reason, time.Now()) })
 	j.wake()
+}
+
+// setTablesAtRisk notes the tables that a base backup may not copy exactly.
+func (j logCopy) setTablesAtRisk(reason string) {
+	if reason != j.status().TablesAtRisk {
+		j.report(func(s *State) { s.TablesAtRisk = reason })
+	}
 }
 
 // restartBaseBackup interrupts a running base backup, because the log that follows does not continue it.
@@ -160,7 +162,9 @@ func (j logCopy) streamOnce(ctx context.Context, dsnFile string, complete func(d
 	}
 	log := logAt(base)
 	log.Store = j.to.Store // without retries: the stream repeats failed writes itself
-	server, err := j.method.server(j.job, dsnFile, dblog.Options{Log: log, Complete: complete, Inexact: j.setInexact, AfterGap: j.status().Base.IsZero()})
+	server, err := j.method.server(j.job, dsnFile, dblog.Options{
+		Log: log, Complete: complete, Inexact: j.setInexact, TablesAtRisk: j.setTablesAtRisk, AfterGap: j.status().Base.IsZero(),
+	})
 	if err != nil {
 		return err
 	}

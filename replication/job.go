@@ -315,10 +315,10 @@ func (j *job) status() Status {
 		s.Condition, s.Reason = Blocked, s.LogError
 	case s.NoPrimary != "" && s.Condition != Paused:
 		s.Condition, s.Reason = Failing, s.NoPrimary
-	case s.Inexact != "" && s.Condition != Paused && s.Condition != Failing:
-		s.Condition, s.Reason = Failing, s.Inexact
 	case s.LogError != "" && s.Condition == InSync:
 		s.Condition, s.Reason = Failing, s.LogError
+	case s.Inexact+s.TablesAtRisk != "" && s.Condition != Paused && s.Condition != Failing:
+		s.Condition, s.Reason = Failing, "a restore may not be exact: "+joinReasons(s.Inexact, s.TablesAtRisk)
 	}
 	if s.Unverified != nil && s.Condition == InSync {
 		s.Reason, s.Failed = "last full run: "+s.Unverified.Error(), s.Unverified

@@ -55,7 +55,7 @@ type pointRun struct {
 	job      *job
 	progress *Progress
 	points   *recovery.Repository // nil until it is open
-	oldest   time.Time            // the end of the oldest base backup of a database, after expire
+	oldest   time.Time            // the start of the oldest base backup of a database, after expire
 }
 
 // pointSource is the part of a pointRun that differs between paths and databases.

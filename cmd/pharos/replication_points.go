@@ -53,7 +53,11 @@ func (a *app) warnOfDamage(damage error) {
 }
 
 func (p *page) points(points []recovery.Point, ranges []replication.Range, now time.Time) {
-	t := newTable("", "TIME (UTC)", "AGE", "FILES", "SIZE", "SENT", "STATE")
+	content, methods := "FILES", slices.ContainsFunc(points, func(one recovery.Point) bool { return one.Method != "" })
+	if methods { // a base backup is always one file
+		content = "METHOD"
+	}
+	t := newTable("", "TIME (UTC)", "AGE", content, "SIZE", "SENT", "STATE")
 	for _, one := range points {
 		state := c("-")
 		switch {
@@ -61,6 +65,8 @@ func (p *page) points(points []recovery.Point, ranges []replication.Range, now t
 			state = cs(red, "suspect: "+replication.ChangeText(one.Suspect))
 		case one.Time.After(now.Add(time.Minute)):
 			state = cs(yellow, "dated in the future")
+		case one.Inexact != "":
+			state = cs(yellow, "inexact: "+one.Inexact)
 		case !one.Consistent():
 			state = cs(yellow, "inconsistent: "+strings.Join(one.Changed, ", ")+" changed meanwhile")
 		case len(one.Dependencies) > 0:
@@ -68,10 +74,18 @@ func (p *page) points(points []recovery.Point, ranges []replication.Range, now t
 		case one.Verified:
 			state = cs(green, "verified")
 		}
-		t.add(c(recovery.FormatTime(one.ShownTime())), c(words.Duration(max(now.Sub(one.Time), 0))), c(words.Thousands(one.Files)),
+		files := words.Thousands(one.Files)
+		if methods {
+			files, _, _ = strings.Cut(strings.TrimPrefix(one.Method, "a "), ",")
+		}
+		t.add(c(recovery.FormatTime(one.ShownTime())), c(words.Duration(max(now.Sub(one.Time), 0))), c(files),
 			c(words.Bytes(float64(one.Size))), c(words.Bytes(float64(one.Sent))), state)
 	}
 	p.table(t)
+	if methods {
+		p.linef("Method of the latest base backup: %s", points[0].Method)
+		p.linef("Each base backup can be restored with --to, and only a dump with --dsn-file.")
+	}
 	for _, r := range ranges {
 		p.linef("Restorable to any time from %s", r)
 	}

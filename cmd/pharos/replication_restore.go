@@ -39,7 +39,7 @@ server: see --dsn-file.
 Without --prefix, a directory gets the owner and mode of the source.
 
 Exit codes: 0 restored · 1 failed · 3 some entries were not restored exactly, or
-were kept (see --overwrite), or a part of the log of a database is missing.`,
+were kept (see --overwrite), or the log of a database is incomplete or inexact.`,
 		Example: `  pharos replication restore photos --to /srv/photos
   pharos replication restore photos --from cloud --to city-b/photos/
   pharos replication restore photos --to /tmp/check --prefix 2026/12 --config pharos.yaml
@@ -117,6 +117,9 @@ func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
 		}
 		fmt.Fprintf(a.err, "Warning: recovery point %s is inconsistent: %s changed during the backup.\n%s\n",
 			recovery.FormatTime(p.ShownTime()), safe(strings.Join(p.Changed, ", ")), advice)
+	}
+	if p.Inexact != "" {
+		fmt.Fprintf(a.err, "Warning: the base backup of %s may not be exact: %s.\n", recovery.FormatTime(p.ShownTime()), safe(p.Inexact))
 	}
 	for _, d := range p.Dependencies {
 		fmt.Fprintf(a.err, "Warning: the image %s needs %q, which is not in this recovery point.\n", safe(d.Image), d.Needs)
@@ -244,13 +247,20 @@ func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine stri
 			p.linef("Start %s. It accepts connections when it has recovered:\n%s", engine, result.Start)
 		}
 	})
-	if err != nil || result.Log != replication.LogPartial {
+	inexact := ""
+	if result.Inexact != "" {
+		inexact = "the restored data may not be exact, so check it. During the backup: " + string(safe(result.Inexact))
+	}
+	switch {
+	case err != nil, result.Log != replication.LogPartial && inexact == "":
 		return err
+	case result.Log != replication.LogPartial:
+		return &partialError{inexact}
 	}
 	end := result.Replayed.Position
 	if last := result.Replayed.Time; !last.IsZero() { // the next second, so that --at includes the last transaction
 		end += ", before " + last.Add(time.Second).UTC().Format(time.DateTime)
 	}
-	return &partialError{fmt.Sprintf("a part of the log is missing: the restore ends at %s, but the log was stored up to %s (%s); try another store with --from",
-		end, result.Expected.Time.UTC().Format(time.DateTime), result.Expected.Position)}
+	return &partialError{strings.TrimSpace(fmt.Sprintf("a part of the log is missing: the restore ends at %s, but the log was stored up to %s (%s); try another store with --from\n%s",
+		end, result.Expected.Time.UTC().Format(time.DateTime), result.Expected.Position, inexact))}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -162,6 +163,51 @@ func TestMariaDBComesBackExactly(t *testing.T) {
 	}
 }
 
+// await returns the first status of the dataset that a function accepts.
+func (n *node) await(accept func(status) bool) (s status) {
+	n.t.Helper()
+	testkit.Eventually(n.t, func() error {
+		all, err := n.status()
+		for _, s = range all {
+			if accept(s) {
+				return nil
+			}
+		}
+		return errors.Join(err, fmt.Errorf("found %+v", all))
+	})
+	return s
+}
+
+// TestMariaDBScratchTable expects that a MyISAM table is named everywhere, but causes no gap in the log.
+func TestMariaDBScratchTable(t *testing.T) {
+	if !soak.Long() {
+		return
+	}
+	t.Parallel()
+	const table = "stock.old (MyISAM)"
+	m := createMariaDB(t)
+	m.sql("CREATE TABLE stock.old (n INT) ENGINE MyISAM")
+	n := newBackupNode(t, "mariadb", m.dsn("pharos_backup:change-me"))
+	warned := n.await(func(s status) bool { return !s.CompleteTo.IsZero() && strings.Contains(s.Reason, table) })
+	n.alarm(table)
+	n.await(func(s status) bool { return s.CompleteTo.After(warned.CompleteTo) })
+	points, err := n.Command("replication", "points", "stock", "--config", "pharos.yaml").CombinedOutput()
+	for _, want := range []string{"METHOD", " dump ", "privilege PROCESS", table} {
+		if err != nil || !strings.Contains(string(points), want) {
+			t.Errorf("%v: found no %q in\n%s", err, want, points)
+		}
+	}
+	var exit *exec.ExitError
+	out, err := n.restore("stock", "--to", newServer(t, "mysql").dir+"/new")
+	if !errors.As(err, &exit) || exit.ExitCode() != 3 || !strings.Contains(out, "Warning: the base backup") || !strings.Contains(out, table) {
+		t.Errorf("%v: %s", err, out)
+	}
+	m.sql("DROP TABLE stock.old")
+	if s := n.await(func(s status) bool { return s.Condition != "failed" }); !s.Base.Equal(warned.Base) {
+		t.Errorf("the table has caused the base backup of %v", s.Base)
+	}
+}
+
 // TestMariaDBRules expects that a node notices each broken rule while it runs, and makes a new base backup afterwards.
 func TestMariaDBRules(t *testing.T) {
 	if !soak.Long() {
@@ -171,37 +217,23 @@ func TestMariaDBRules(t *testing.T) {
 	m := createMariaDB(t)
 	m.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
 	n := newBackupNode(t, "mariadb", m.dsn("pharos_backup:change-me"))
-	await := func(accept func(status) bool) (s status) {
-		t.Helper()
-		testkit.Eventually(t, func() error {
-			all, err := n.status()
-			for _, s = range all {
-				if accept(s) {
-					return nil
-				}
-			}
-			return errors.Join(err, fmt.Errorf("found %+v", all))
-		})
-		return s
-	}
-	good := await(func(s status) bool { return !s.CompleteTo.IsZero() })
+	good := n.await(func(s status) bool { return !s.CompleteTo.IsZero() })
 	var inexact string // a time in a gap
 	for _, c := range [][3]string{
 		{"SET GLOBAL binlog_format = MIXED", "binlog_format = MIXED", "SET GLOBAL binlog_format = ROW"},
-		{"CREATE TABLE stock.old (n INT) ENGINE MyISAM", "stock.old (MyISAM)", "ALTER TABLE stock.old ENGINE InnoDB"},
 		{"SET binlog_format = STATEMENT;" + insert, "logs statements", ""},
 	} {
 		m.sql(c[0])
-		failing := await(func(s status) bool { return s.Condition == "failed" && strings.Contains(s.Reason, c[1]) })
+		failing := n.await(func(s status) bool { return s.Condition == "failed" && strings.Contains(s.Reason, c[1]) })
 		n.alarm(c[1])
 		time.Sleep(3 * time.Second)
-		if s := await(func(status) bool { return true }); !s.CompleteTo.Equal(failing.CompleteTo) {
+		if s := n.await(func(status) bool { return true }); !s.CompleteTo.Equal(failing.CompleteTo) {
 			t.Errorf("%s: the copy is complete to %v, want %v", c[1], s.CompleteTo, failing.CompleteTo)
 		}
 		if c[2] != "" {
 			inexact = time.Now().Add(-time.Second).UTC().Format(time.DateTime)
 			m.sql(c[2])
-			good = await(func(s status) bool { return s.Base.After(good.Base) && s.CompleteTo.After(s.Base) })
+			good = n.await(func(s status) bool { return s.Base.After(good.Base) && s.CompleteTo.After(s.Base) })
 		}
 	}
 	empty := newMariaDB(t)
@@ -211,10 +243,10 @@ func TestMariaDBRules(t *testing.T) {
 	if out, err := n.restore(good.Dataset, "--to", empty.dir+"/gap", "--at", inexact); err == nil || !strings.Contains(out, "the log has a gap") {
 		t.Errorf("a time in the gap was not refused: %s", out)
 	}
-	if out, err := n.restore(good.Dataset, "--to", empty.dir+"/gap", "--at", inexact, "--base", inexact); err != nil {
+	if out, err := n.restore(good.Dataset, "--to", empty.dir+"/gap", "--at", inexact, "--base", inexact); err == nil || !strings.Contains(out, "binlog_format = MIXED") {
 		t.Errorf("%v: %s", err, out)
 	}
-	if out, err := n.restore(good.Dataset, "--to", empty.dir+"/new"); err != nil || !strings.Contains(out, "Later transactions may be missing") {
+	if out, err := n.restore(good.Dataset, "--to", empty.dir+"/new"); err == nil || !strings.Contains(out, "logs statements") {
 		t.Errorf("%v: %s", err, out)
 	}
 }

@@ -66,6 +66,8 @@ type Options struct {
 	// Inexact receives the reason why the stored log may not restore the database exactly, or "", before each call of
 	// Complete. It may be nil.
 	Inexact func(reason string)
+	// TablesAtRisk receives the value that BaseBackup.Inexact would have now, from time to time. It may be nil.
+	TablesAtRisk func(reason string)
 }
 
 // Mark is a time and a position in a log. Later positions sort behind earlier positions.
@@ -118,7 +120,9 @@ type BaseBackup struct {
 	EndsIn string
 	// Method says how the backup is made, if the engine has several ways.
 	Method string
-	stop   func()
+	// Inexact names the tables that the backup may not have exactly; empty if there are none.
+	Inexact string
+	stop    func()
 }
 
 // Close ends the copy if it still runs.

@@ -67,6 +67,13 @@ func (m *mariaDB) Stream(ctx context.Context, started func()) error {
 	if err := b.resume(ctx); err != nil {
 		return err
 	}
+	if m.TablesAtRisk != nil {
+		var watch supervise.WaitGroup
+		defer watch.Wait()
+		watching, stop := context.WithCancel(ctx)
+		defer stop()
+		watch.Go(watching, func() { m.watchTables(watching) })
+	}
 	err = b.run(ctx, started)
 	if errors.Is(err, ErrGap) && b.AfterGap && !b.completed { // the gap is the one that is known already
 		b = &binlog{mariaDB: m, client: client}
@@ -323,7 +330,7 @@ func (b *binlog) store(ctx context.Context) error {
 		return b.checkProgress()
 	}
 	if b.Inexact != nil {
-		reason, err := b.rules.broken(ctx, b.mariaDB, b.client)
+		reason, err := b.rules.broken(ctx, b.client)
 		if err != nil {
 			return err
 		}

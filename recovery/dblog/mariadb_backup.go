@@ -116,13 +116,14 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err != nil {
 		return nil, err
 	}
+	inexact := m.tablesAtRisk(ctx)
 	b, obstacle := m.startFileCopy(ctx, client)
 	if obstacle == nil {
-		b.Method = "mariadb-backup"
+		b.Method, b.Inexact = "mariadb-backup", inexact
 		return b, nil
 	}
 	if b, err = m.startDump(ctx); err == nil {
-		b.Method = "a dump, because " + obstacle.Error()
+		b.Method, b.Inexact = "a dump, because "+obstacle.Error(), inexact
 	}
 	return b, err
 }

@@ -11,12 +11,10 @@ import (
 // statementMemory is the time for which a statement in the log counts. Its session may write more of them.
 const statementMemory = time.Minute
 
-// rules checks the conditions of an exact restore, which docs/recovery.md lists.
+// rules checks the conditions of an exact log, which docs/recovery.md lists.
 type rules struct {
 	only, ignored string    // binlog_do_db and binlog_ignore_db
 	statement     time.Time // when the log last changed rows by a statement
-	tables        []string  // those that break a rule
-	nextListing   time.Time
 }
 
 // Transaction IDs differ in a replay, and the server logs changes of tables that are versioned by them as statements.
@@ -27,31 +25,53 @@ UNION ALL SELECT CONCAT(table_schema, '.', table_name, ' (versioned by transacti
 WHERE table_schema NOT IN ` + systemDatabases + ` AND generation_expression = 'ROW START' AND data_type = 'bigint' ORDER BY 1`
 
 // broken returns the rules that the server breaks, or "".
-func (r *rules) broken(ctx context.Context, m *mariaDB, client *sql.DB) (string, error) {
+func (r *rules) broken(ctx context.Context, client *sql.DB) (string, error) {
 	var version, format string
 	if err := client.QueryRowContext(ctx, "SELECT @@version, @@GLOBAL.binlog_format").Scan(&version, &format); err != nil {
 		return "", err
 	}
-	if err := r.listTables(ctx, m); err != nil {
-		return "", fmt.Errorf("list the tables: %w", err)
-	}
 	return r.describe(version, format, time.Now()), nil
 }
 
-// listTables takes at most 2 % of the time, because the server opens each table for it.
-func (r *rules) listTables(ctx context.Context, m *mariaDB) error {
-	started := time.Now()
-	if started.Before(r.nextListing) {
-		return nil
+// watchTables reports the tables at risk until ctx ends. It runs beside the copy of the log, which must neither wait for it
+// nor fail with it. It takes at most 2 % of the time, because the server opens each table for it.
+func (m *mariaDB) watchTables(ctx context.Context) {
+	const shortestPause = 5 * time.Second
+	for {
+		started := time.Now()
+		reason := m.tablesAtRisk(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		m.TablesAtRisk(reason)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(min(max(50*time.Since(started), shortestPause), time.Hour)):
+		}
 	}
+}
+
+// tablesAtRisk returns a text that names the tables that a base backup may not copy exactly, or "" if there are none.
+func (m *mariaDB) tablesAtRisk(ctx context.Context) string {
+	var tables []string
 	client, err := m.openFor(10 * time.Minute)
-	if err != nil {
-		return err
+	if err == nil {
+		defer func() { _ = client.Close() }()
+		tables, err = list(ctx, client, "SET STATEMENT max_statement_time = 0 FOR "+inexactTables)
 	}
-	defer func() { _ = client.Close() }()
-	r.tables, err = list(ctx, client, inexactTables)
-	r.nextListing = started.Add(min(50*time.Since(started), time.Hour))
-	return err
+	if err != nil {
+		return "the engines of the tables could not be checked: " + err.Error()
+	}
+	if len(tables) == 0 {
+		return ""
+	}
+	const most = 10
+	names := strings.Join(tables[:min(len(tables), most)], ", ")
+	if len(tables) > most {
+		names += fmt.Sprintf(" and %d more", len(tables)-most)
+	}
+	return "found the tables " + names + ", expected InnoDB, with versions only by time"
 }
 
 func (r *rules) describe(version, format string, now time.Time) string {
@@ -68,16 +88,5 @@ func (r *rules) describe(version, format string, now time.Time) string {
 	if r.only+r.ignored != "" {
 		found = append(found, "the binary log leaves out databases: remove binlog_do_db and binlog_ignore_db")
 	}
-	if len(r.tables) > 0 {
-		const most = 10
-		names := strings.Join(r.tables[:min(len(r.tables), most)], ", ")
-		if len(r.tables) > most {
-			names += fmt.Sprintf(" and %d more", len(r.tables)-most)
-		}
-		found = append(found, "found the tables "+names+", expected InnoDB, with versions only by time")
-	}
-	if len(found) == 0 {
-		return ""
-	}
-	return "a restore may not be exact: " + strings.Join(found, "; ")
+	return strings.Join(found, "; ")
 }
