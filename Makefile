@@ -200,7 +200,7 @@ soak-replication: build
 	done
 	PHAROS_SCHEDULES=500 $(TEST) -run TestRandomMoves -count=1 -timeout 0 ./replication
 	PHAROS_S3=minio $(TEST) -run 'S3$$|Large|DamagedCopies|DifficultKeys|BadSource' -count=1 -timeout 0 ./store ./replication
-	PHAROS_S3=seaweedfs $(TEST) -run '^Test(S3|S3Errors|Run|CompareAndRestore|FolderOrder|Metadata|BitRotWithoutMD5)$$' -count=1 -timeout 0 ./store ./replication
+	PHAROS_S3=seaweedfs $(TEST) -run '^Test(S3|S3Errors|Run|CompareAndRestore|FolderOrder|Metadata|BitRotWithoutMD5|DifficultKeys)$$' -count=1 -timeout 0 ./store ./replication
 	PHAROS_S3=seaweedfs $(TEST) -run TestOnlyTheStoreIsLeft -count=1 -timeout 0 ./integration/recovery
 
 # All scenarios of plans with both engines; make test has most of them with one. The owner of a run is killed, frozen and cut

@@ -296,7 +296,7 @@ func (b *bucket) Open(ctx context.Context, key string, r Range) (io.ReadCloser, 
 }
 
 func (b *bucket) Put(ctx context.Context, w Write) (Object, error) {
-	if err := b.checkKey(ctx, w.Key); err != nil {
+	if err := b.checkKey(ctx, w.Key, w.Size); err != nil {
 		return Object{}, err
 	}
 	opt := options(w.Header, w.If)
@@ -377,7 +377,7 @@ func (b *bucket) Delete(ctx context.Context, key, etag string) error {
 }
 
 func (b *bucket) StartUpload(ctx context.Context, key string, header map[string]string) (Upload, error) {
-	if err := b.checkKey(ctx, key); err != nil {
+	if err := b.checkKey(ctx, key, 1); err != nil { // an upload is never empty
 		return Upload{}, err
 	}
 	id, err := b.core.NewMultipartUpload(ctx, b.name, key, options(header, ""))

@@ -15,7 +15,7 @@ import (
 
 // checkKey returns an error if the server can't have the key. Many servers replace characters that XML does not allow in
 // their listings, so the next run would not find the object.
-func (b *bucket) checkKey(ctx context.Context, key string) error {
+func (b *bucket) checkKey(ctx context.Context, key string, size int64) error {
 	for _, r := range key {
 		control := r < ' ' && !strings.ContainsRune("\t\n\r", r)
 		invalid := r == utf8.RuneError || r == '\uFFFE' || r == '\uFFFF'
@@ -24,50 +24,63 @@ func (b *bucket) checkKey(ctx context.Context, key string) error {
 		}
 	}
 	rooted := "/" + strings.TrimSuffix(key, "/")
-	if path.Clean(rooted) == rooted {
-		return nil
-	}
-	exact, err := b.keepsNames(ctx)
-	if err == nil && !exact {
-		err = fmt.Errorf(`%w: the server allows no empty folder, "." or ".." in it`, ErrKey)
-	}
-	if err != nil {
-		return fmt.Errorf("%s: write %q: %w", b.where, key, err)
+	for _, odd := range []struct {
+		applies        bool
+		sample, reason string
+	}{
+		{path.Clean(rooted) != rooted, "//x", `empty folder, "." or ".." in it`},
+		{strings.Contains(key, `\`), `\x`, "backslash in it"},
+		{strings.HasSuffix(key, "/") && size > 0, "/", `content if it ends with "/"`},
+	} {
+		if !odd.applies {
+			continue
+		}
+		exact, err := b.keepsName(ctx, odd.sample)
+		if err == nil && !exact {
+			err = fmt.Errorf("%w: the server allows no %s", ErrKey, odd.reason)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: write %q: %w", b.where, key, err)
+		}
 	}
 	return nil
 }
 
-// nameTest is the result of keepsNames.
+// nameTest has the results of keepsName.
 type nameTest struct {
 	sync.Mutex
-	done, exact bool
+	exact map[string]bool
 }
 
-// keepsNames reports whether the server stores an object such as a//b under that key. MinIO rejects it. versitygw writes
-// a/b instead, and for a/../b it writes b, which may be outside of the target's folder.
-func (b *bucket) keepsNames(ctx context.Context) (bool, error) {
+// keepsName reports whether the server stores an object under a key with this end. MinIO rejects a//b. versitygw and
+// SeaweedFS write a/b instead, and for a/../b they write b, which may be outside of the target's folder.
+func (b *bucket) keepsName(ctx context.Context, end string) (exact bool, _ error) {
 	b.names.Lock()
 	defer b.names.Unlock()
-	if b.names.done {
-		return b.names.exact, nil
+	if exact, known := b.names.exact[end]; known {
+		return exact, nil
 	}
-	key := Folder + "check//" + rand.Text()
-	_, err := b.core.PutObject(ctx, b.name, key, strings.NewReader(""), 0, "", "", minio.PutObjectOptions{})
+	start := Folder + "check/" + rand.Text()
+	key := start + end
+	_, err := b.core.PutObject(ctx, b.name, key, strings.NewReader("x"), 1, "", "", minio.PutObjectOptions{})
 	if err = b.wrap("write", key, err); err != nil && !errors.Is(err, ErrKey) {
 		return false, err
 	}
 	if err == nil {
-		for o, err := range b.List(ctx, key, "") {
+		for o, err := range b.List(ctx, start, "") { // not the key: SeaweedFS repeats the prefix as it was sent
 			if err != nil {
 				return false, err
 			}
-			b.names.exact = o.Key == key
+			exact = exact || o.Key == key && o.Size == 1
 		}
 		err = b.wrap("delete", key, b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{}))
 		if err != nil {
 			return false, err
 		}
 	}
-	b.names.done = true
-	return b.names.exact, nil
+	if b.names.exact == nil {
+		b.names.exact = map[string]bool{}
+	}
+	b.names.exact[end] = exact
+	return exact, nil
 }
