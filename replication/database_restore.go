@@ -266,7 +266,12 @@ func intoRange(all []Range, at time.Time) time.Time {
 	return at
 }
 
-func (r Range) String() string { return r.first() + " to " + r.last() }
+func (r Range) String() string {
+	if r.first() > r.last() { // it has no whole second
+		return recovery.FormatTime(r.From) + " to " + recovery.FormatTime(r.To)
+	}
+	return r.first() + " to " + r.last()
+}
 
 // first and last return whole seconds in UTC inside of the range.
 func (r Range) first() string { return r.From.Add(time.Second - 1).UTC().Format(time.DateTime) }

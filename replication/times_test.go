@@ -35,6 +35,9 @@ func TestPrintedTimesOfDatabase(t *testing.T) {
 			t.Errorf("%s selects the base backup %d, want %d", text, got, want)
 		}
 	}
+	if got := all[0].String(); got != "2026-12-17 03:00:10.3 to 2026-12-17 03:00:10.9" {
+		t.Errorf("a range within a second is %s", got)
+	}
 	for _, gap := range []time.Time{at(12_000), at(60_100), at(59_000)} {
 		if checkRange(all, intoRange(all, gap)) == nil {
 			t.Errorf("%v is in the gap, but was not refused", gap)
