@@ -39,9 +39,15 @@ func (st *step) evaluateService(svc int) {
 		return in
 	}
 	mainChoices := st.answerChoices(&st.ix.services[svc], d)
+	failedOver := false
 	for n := range sv.answers {
-		a, full := st.buildAnswer(svc, n, st.decisionOf(svc, n, st.overrideFor(svc, n, nil), decide), mainChoices)
+		ofName := st.decisionOf(svc, n, st.overrideFor(svc, n, nil), decide)
+		a, full := st.buildAnswer(svc, n, ofName, mainChoices)
 		st.setAnswer(sv, n, a, full)
+		failedOver = st.trackFailover(sv, n, ofName) || failedOver
+	}
+	if failedOver {
+		sv.failovers++
 	}
 	for _, stamp := range slices.SortedFunc(maps.Keys(sv.inOverride), policy.Stamp.Compare) {
 		if _, ok := chains[stamp]; ok {

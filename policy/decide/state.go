@@ -73,6 +73,8 @@ type service struct {
 	ttls       []uint32               // TTLs without a pending change, by name
 	digests    [][32]byte
 	status     *policy.ServiceStatus // cached until the next evaluation, without check results; immutable
+	working    []*policy.Answer      // by name: the last answer that was not due to all_down or a wait for peers
+	failovers  uint64                // see State.Failovers
 }
 
 // chain is the newest move of a service in an epoch or within a site override.
@@ -197,6 +199,7 @@ func (s *State) useIndex(ix *index) {
 	for i := range s.svcs {
 		s.svcs[i].inOverride = map[policy.Stamp]chain{}
 		s.svcs[i].answers = make([]*policy.Answer, len(ix.services[i].Names))
+		s.svcs[i].working = make([]*policy.Answer, len(ix.services[i].Names))
 		s.svcs[i].ttls = make([]uint32, len(ix.services[i].Names))
 		s.svcs[i].digests = make([][32]byte, len(ix.services[i].Names))
 	}
@@ -219,6 +222,7 @@ func (s *State) fork() *State {
 	for i := range f.svcs {
 		f.svcs[i].inOverride = maps.Clone(s.svcs[i].inOverride)
 		f.svcs[i].answers = slices.Clone(s.svcs[i].answers)
+		f.svcs[i].working = slices.Clone(s.svcs[i].working)
 		f.svcs[i].ttls = slices.Clone(s.svcs[i].ttls)
 		f.svcs[i].digests = slices.Clone(s.svcs[i].digests)
 	}
@@ -389,6 +393,9 @@ func (st *step) reconfigure(cfg *policy.Config) {
 	}
 	for i := range oldSvcs {
 		st.keepAnswers(oldIx, i, oldSvcs[i])
+		if svc, ok := s.ix.svcOf[oldIx.services[i].ID]; ok {
+			s.svcs[svc].failovers = oldSvcs[i].failovers
+		}
 	}
 	s.loadChains()
 	st.ordersChanged = true
