@@ -47,15 +47,21 @@ type result struct {
 	what    string // "503 from 203.0.113.10:443"; not for Timeout
 	detail  string // more, where there is more to say
 	fault   fault  // of this host, why nothing was asked; only for Timeout
+	// badStatus reports that Refused is due to an unexpected HTTP status.
+	badStatus bool
 }
 
-func success(what string) result         { return result{outcome: policy.Success, what: what} }
-func refused(what, detail string) result { return result{policy.Refused, what, detail, ""} }
-func noAnswer(detail string) result      { return result{outcome: policy.Timeout, detail: detail} }
+func success(what string) result { return result{outcome: policy.Success, what: what} }
+func refused(what, detail string) result {
+	return result{outcome: policy.Refused, what: what, detail: detail}
+}
+func noAnswer(detail string) result { return result{outcome: policy.Timeout, detail: detail} }
 
 // unasked returns the result of an attempt that failed before it sent a request: a fault of this
 // host, or no answer.
-func unasked(f fault, detail string) result { return result{policy.Timeout, "", detail, f} }
+func unasked(f fault, detail string) result {
+	return result{outcome: policy.Timeout, detail: detail, fault: f}
+}
 
 func (r result) after(d time.Duration) string {
 	s := r.what + " after " + duration(d)
@@ -181,7 +187,7 @@ func (c *check) attempt(n int) {
 	c.mu.Unlock()
 	switch {
 	case !none:
-		c.decide(policy.Observation{Outcome: r.outcome, Latency: latency, Reason: r.after(latency)})
+		c.decide(policy.Observation{Outcome: r.outcome, Latency: latency, Reason: r.after(latency)}, r.badStatus)
 	case exhausted:
 		c.giveUp()
 	}
@@ -203,7 +209,7 @@ func (c *check) giveUp() {
 	r, broken := c.unasked, c.broken
 	c.mu.Unlock()
 	if r.fault == "" || broken {
-		c.decide(c.unanswered())
+		c.decide(c.unanswered(), false)
 		return
 	}
 	if c.finish() {
@@ -229,9 +235,9 @@ func (c *check) unanswered() policy.Observation {
 }
 
 // decide ends the check with an observation, unless it is over already.
-func (c *check) decide(o policy.Observation) {
+func (c *check) decide(o policy.Observation, badStatus bool) {
 	if c.finish() {
-		c.p.tell(c.t, o)
+		c.p.tell(c.t, o, badStatus)
 		c.p.freeWorker()
 		c.release()
 	}
@@ -288,7 +294,7 @@ func (c *check) hung() {
 		c.p.tell(c.t, policy.Observation{
 			Outcome: policy.Timeout, Latency: d,
 			Reason: "no answer from " + c.t.checker.peer() + ": an earlier check hangs for " + duration(d),
-		})
+		}, false)
 		c.release()
 	}
 }

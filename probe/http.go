@@ -23,6 +23,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/net/idna"
+
+	"github.com/scloudstack/pharos/policy"
 )
 
 const (
@@ -241,7 +243,7 @@ func (c *httpChecker) judge(a answer, name string) result {
 	what := strconv.Itoa(a.status) + " from " + name
 	switch {
 	case !c.h.Expect.Has(a.status):
-		return refused(what, "")
+		return result{outcome: policy.Refused, what: what, badStatus: true}
 	case c.body != nil && !c.body.Match(a.body):
 		return refused(what, "body does not match, got "+quote(a.body))
 	}

@@ -14,12 +14,13 @@ var (
 // metrics counts checks. The series of each kind and outcome exist from the
 // start, so that counting looks nothing up.
 type metrics struct {
-	targets  prometheus.Gauge
-	running  prometheus.Gauge
-	late     prometheus.Counter
-	checks   map[string][]prometheus.Counter // by kind, then outcome
-	duration map[string]prometheus.Observer  // by kind
-	faults   map[fault]prometheus.Counter
+	targets   prometheus.Gauge
+	running   prometheus.Gauge
+	late      prometheus.Counter
+	checks    map[string][]prometheus.Counter // by kind, then outcome
+	badStatus prometheus.Counter
+	duration  map[string]prometheus.Observer // by kind
+	faults    map[fault]prometheus.Counter
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -50,6 +51,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		}
 		m.duration[kind] = duration.WithLabelValues(kind)
 	}
+	m.badStatus = checks.WithLabelValues("http", "bad_status")
 	faults := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "pharos_probe_local_faults_total", Help: "Checks that ended without an observation because of a fault of this host, by kind of fault.",
 	}, []string{"kind"})
@@ -62,7 +64,11 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-func (m *metrics) observe(kind string, o policy.Observation) {
-	m.checks[kind][o.Outcome].Inc()
+func (m *metrics) observe(kind string, o policy.Observation, badStatus bool) {
+	if badStatus {
+		m.badStatus.Inc()
+	} else {
+		m.checks[kind][o.Outcome].Inc()
+	}
 	m.duration[kind].Observe(o.Latency.Seconds())
 }

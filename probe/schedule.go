@@ -447,7 +447,7 @@ func (p *Prober) freeTarget(t *target) {
 }
 
 // tell reports an observation of t, unless nobody wants it any more.
-func (p *Prober) tell(t *target, o policy.Observation) {
+func (p *Prober) tell(t *target, o policy.Observation, badStatus bool) {
 	if p.ctx.Err() != nil {
 		return
 	}
@@ -455,7 +455,7 @@ func (p *Prober) tell(t *target, o policy.Observation) {
 		t.blind.Store(nil)
 	}
 	o.Target, o.At = t.ID, time.Now()
-	p.metrics.observe(t.Check.Kind(), o)
+	p.metrics.observe(t.Check.Kind(), o, badStatus)
 	p.report(o)
 }
 
