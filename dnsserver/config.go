@@ -41,6 +41,8 @@ type Data struct {
 	Revision *policy.Revision // nil: every steered name answers SERVFAIL
 	Zones    []*zones.Zone    // with the steered names put in by WithNames
 	Failed   []string         // zones (canonical names) that answer SERVFAIL to everything
+	// Services are those whose answers are exported as metrics, for each site of their endpoints.
+	Services []policy.Service
 }
 
 const (

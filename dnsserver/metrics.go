@@ -265,18 +265,44 @@ func (c *counters) Collect(ch chan<- prometheus.Metric) {
 		count(dropsDesc, n, dropNames[d])
 	}
 	ch <- prometheus.MustNewConstHistogram(latencyDesc, observed, float64(nanos)/1e9, buckets)
-	c.mu.Lock()
-	for k, number := range c.sites {
-		var n uint64
-		for i := range c.lanes {
-			n += c.lanes[i].sites.at(number).Load()
-		}
-		count(sitesDesc, n, string(k.service), string(k.site))
-	}
-	c.mu.Unlock()
+	c.collectSites(count)
 	gauge(connsDesc, float64(c.conns()))
 	c.collectLimited(count)
 	c.collectView(gauge)
+}
+
+// collectSites follows the configuration instead of the counters. So the series of a site exists
+// before its first answer, and ends when the site is removed.
+func (c *counters) collectSites(count func(*prometheus.Desc, uint64, ...string)) {
+	var sites []policy.SiteID
+	for _, s := range c.view().data.Services {
+		sites = append(sites[:0], "")
+		for _, e := range s.Endpoints {
+			for _, at := range e.At {
+				sites = append(sites, at.Site)
+			}
+		}
+		slices.Sort(sites)
+		for _, site := range slices.Compact(sites) {
+			if n, compiled := c.answers(siteKey{s.ID, site}); compiled || site != "" {
+				count(sitesDesc, n, string(s.ID), string(site))
+			}
+		}
+	}
+}
+
+// answers returns the number of answers with a site, and whether an answer with it was ever compiled.
+func (c *counters) answers(k siteKey) (n uint64, compiled bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	number, compiled := c.sites[k]
+	if !compiled {
+		return 0, false
+	}
+	for i := range c.lanes {
+		n += c.lanes[i].sites.at(number).Load()
+	}
+	return n, true
 }
 
 func (c *counters) collectLimited(count func(*prometheus.Desc, uint64, ...string)) {

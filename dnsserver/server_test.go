@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -340,6 +341,7 @@ func TestMetrics(t *testing.T) {
 	}
 	d := rulesData(t)
 	d.Revision.Made = time.Now().Add(-time.Minute)
+	d.Services = []policy.Service{{ID: "s", Endpoints: []policy.Endpoint{{At: []policy.EndpointSite{{Site: "a"}}}}}}
 	s.Set(d)
 	r := responder{counters: &s.counters.lanes[0], via: udp}
 	put := func(name string, qtype uint16, edit func([]byte)) {

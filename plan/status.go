@@ -54,6 +54,15 @@ func (o Overview) Failure(status policy.Status, databases []lag.Status) string {
 	return ""
 }
 
+// maxCheckAge is the age from which the result of a regular dry run is no proof. Plans are checked every 10 minutes.
+const maxCheckAge = 25 * time.Minute
+
+// Ready reports whether the last regular dry run found no obstacle. known is false if there was none, or if it is outdated.
+func (o Overview) Ready(now time.Time) (ready, known bool) {
+	known = o.Outdated == "" && now.Sub(o.Checked) <= maxCheckAge
+	return known && len(o.Obstacles) == 0, known
+}
+
 // failedSince returns the time of the first failed check after which the services had no healthy endpoint at the sites, and
 // the time at which they counted as failed. Both are zero if they have a healthy endpoint there.
 func failedSince(status policy.Status, services []policy.ServiceID, sites []policy.SiteID) (first, detected time.Time) {

@@ -139,7 +139,8 @@ func TestCluster(t *testing.T) {
 	c.all(t, addrA, "b1", "r1")
 	text := c["b1"].metrics()
 	for _, want := range []string{
-		"pharos_cluster_quorum 1", "pharos_cluster_margin 0", `pharos_cluster_node_reachable{node="a1",site="city-a"} 0`,
+		"pharos_quorum_voting_sites 3", "pharos_quorum_margin 0", `pharos_site_reachable{site="city-a"} 0`, `pharos_site_reachable{site="city-b"} 1`,
+		`pharos_cluster_node_reachable{node="a1",site="city-a"} 0`,
 		`pharos_cluster_node_reachable{node="r1",site="remote"} 1`, `pharos_cluster_node_differs{node="r1",what="configuration"} 0`, "pharos_waiting_for_peers 0",
 		`pharos_gossip_bytes_total{direction="received"}`, `pharos_gossip_packets_total{result="good"}`,
 	} {

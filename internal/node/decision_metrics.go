@@ -2,7 +2,7 @@ package node
 
 import (
 	"context"
-	"encoding/hex"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/summary"
@@ -13,66 +13,125 @@ import (
 const scrapeTimeout = 2 * time.Second
 
 var (
-	descReady       = desc("ready", "1 if the node is ready.")
-	descDecision    = desc("decision_info", "1; digest of the newest revision, equal on nodes with the same answers.", "digest")
-	descRevision    = desc("decision_revision", "Number of the newest revision.")
-	descMade        = desc("decision_made_timestamp_seconds", "Time when the newest revision was decided.")
-	descTarget      = desc("target_up", "1 if the target is up, 0 if it is down; absent if unknown.", "target", "check")
-	descNode        = desc("cluster_node_reachable", "1 if the node is reachable.", "node", "site")
-	descNodeAge     = desc("cluster_node_vote_age_seconds", "Age of the node's last vote; absent if there is none.", "node", "site")
-	descNodeDiffers = desc("cluster_node_differs", "1 if a reachable node has other answers, another configuration or other zones than this one.", "node", "what")
-	descDenied      = desc("entries_denied_total", "Entries of other nodes that were rejected because their author lacks the role or has exceeded its quota.")
-	descNoRoute     = desc("endpoint_route_missing", "1 while an endpoint is down at a site because its VIP has no route; absent otherwise.", "service", "endpoint", "site")
-	descHeld        = desc("waiting_for_peers", "1 while this node waits for its peers and does not answer steered names.")
-	descQuorum      = desc("cluster_quorum", "1 while there is a quorum of voting sites.")
-	descMargin      = desc("cluster_margin", "Number of voting sites that can fail before the quorum is lost; below 0 if it is lost.")
+	descNodeInfo  = desc("node_info", "1; name and site of this node.", "node", "site")
+	descReady     = desc("ready", "1 if the node is ready.")
+	descWaiting   = desc("waiting_for_peers", "1 while this node waits for its peers and does not answer steered names.")
+	descAvailable = desc("status_available", "0 if the node was too busy to compute its status, so that metrics are missing.")
+	descDecision  = desc("decision_hash", "A number that is equal on nodes with the same answers.")
+	descRevision  = desc("decision_revision", "Number of the newest revision.")
+	descMade      = desc("decision_made_timestamp_seconds", "Time when the newest revision was decided.")
+	descDenied    = desc("entries_denied_total", "Entries of other nodes that were rejected because their author lacks the role or has exceeded its quota.")
+	descFailovers = desc("failovers_total", "Automatic failovers and operator orders that changed the answer.", "service")
 )
 
 func (n *Node) decisionMetrics(out scrape) {
+	s := n.state()
+	self := s.running.settings.Node
+	out.gauge(descNodeInfo, 1, string(self.Name), string(self.Site))
 	out.gauge(descReady, boolValue(n.Ready().Ready))
-	r := n.state().revision
-	out.gauge(descDecision, 1, hex.EncodeToString(r.Digest[:]))
-	out.gauge(descRevision, float64(r.Number))
-	out.gauge(descMade, seconds(r.Made))
+	out.gauge(descWaiting, boolValue(s.waitingForPeers))
+	out.gauge(descDecision, hashValue(s.revision.Digest))
+	out.gauge(descRevision, float64(s.revision.Number))
+	out.gauge(descMade, seconds(s.revision.Made))
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
-	decision, err := n.decision(ctx)
+	out.gauge(descAvailable, boolValue(n.statusMetrics(ctx, out) == nil))
+}
+
+// statusMetrics sends the metrics that follow from the status. It computes the status once, so that
+// they agree with each other. It fails if the node is stopping, or the loop is too busy.
+func (n *Node) statusMetrics(ctx context.Context, out scrape) error {
+	status, err := n.summarize(ctx)
 	if err != nil {
-		return // the node is stopping, or the loop is too busy
+		return err
 	}
-	clusterMetrics(out, decision)
-	if denied, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) uint64 { return l.Replica.Denied() }); err == nil {
-		out.counter(descDenied, denied)
+	runs, err := n.plans.Runs(ctx)
+	if err != nil {
+		return err
 	}
-	routeMetrics(out, decision)
-	for _, t := range targets(decision) {
-		if t.Health != policy.Unknown {
-			out.gauge(descTarget, boolValue(t.Health == policy.Up), string(t.Target), t.Label)
+	var denied uint64
+	failovers, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) map[policy.ServiceID]uint64 {
+		denied = l.Replica.Denied()
+		return l.State.Failovers()
+	})
+	if err != nil {
+		return err
+	}
+	out.counter(descDenied, denied)
+	for service, count := range failovers {
+		out.counter(descFailovers, count, string(service))
+	}
+	verdictMetrics(out, status.Summary)
+	routeMetrics(out, status.Decision)
+	alarmMetrics(out, status.Summary)
+	siteMetrics(out, status.Decision)
+	orderMetrics(out, status.Decision)
+	clusterMetrics(out, status.Decision)
+	planMetrics(out, n.planOverviews(status.Decision), runs, status.Decision.Now)
+	return nil
+}
+
+var (
+	descSiteReachable = desc("site_reachable", "1 if a node of the site is reachable; absent if it has no nodes.", "site")
+	descSiteDrained   = desc("site_drained", "1 if an operator has drained the site.", "site")
+	descSiteLost      = desc("site_lost", "1 if an operator has declared the site lost.", "site")
+	descRequirement   = desc("site_requirement_up", "1 if the requirement of the site is up, 0 if it is down; absent if unknown.", "site", "requirement")
+)
+
+func siteMetrics(out scrape, d policy.Status) {
+	for _, s := range d.Sites {
+		site, reachable, hasNodes := string(s.Site), s.Reachable, false
+		for _, m := range d.Members {
+			if m.Site == s.Site {
+				hasNodes = true
+				reachable = reachable || !s.Voting && (m.Reachable || m.Node == d.Node)
+			}
+		}
+		out.flag(descSiteReachable, reachable, hasNodes, site)
+		out.gauge(descSiteDrained, boolValue(s.Drained), site)
+		out.gauge(descSiteLost, boolValue(s.Lost), site)
+		for _, r := range s.Requires {
+			out.flag(descRequirement, r.Target.Health == policy.Up, r.Target.Health != policy.Unknown, site, r.Name)
 		}
 	}
 }
 
-func routeMetrics(out scrape, d policy.Status) {
-	for _, s := range d.Services {
-		for _, e := range s.Endpoints {
-			for _, site := range e.Sites {
-				if e.At(site).NoRoute != "" {
-					out.gauge(descNoRoute, 1, string(s.Service), string(e.Endpoint), string(site))
-				}
-			}
+var (
+	descOrders      = desc("orders_in_force", "Drains, overrides and lost sites.", "kind")
+	descNodeDrained = desc("cluster_node_drained", "1 if an operator has drained the node.", "node", "site")
+)
+
+func orderMetrics(out scrape, d policy.Status) {
+	var drains []string
+	for _, o := range d.Drains {
+		if !o.Suspended {
+			drains = append(drains, o.Key)
 		}
 	}
+	out.gauge(descOrders, float64(len(drains)), "drain")
+	out.gauge(descOrders, countFunc(d.Overrides, func(o policy.OverrideStatus) bool { return !o.Suspended }), "override")
+	out.gauge(descOrders, countFunc(d.Sites, func(s policy.SiteStatus) bool { return s.Lost }), "site_lost")
+	for _, m := range d.Members {
+		out.gauge(descNodeDrained, boolValue(slices.Contains(drains, policy.NodeScope(m.Node).String())), string(m.Node), string(m.Site))
+	}
 }
+
+var (
+	descMargin      = desc("quorum_margin", "Voting sites that can fail before the quorum is lost; below 0 if it is lost.")
+	descVotingSites = desc("quorum_voting_sites", "Sites that vote.")
+	descNode        = desc("cluster_node_reachable", "1 if the node is reachable.", "node", "site")
+	descNodeAge     = desc("cluster_node_vote_age_seconds", "Age of the node's last vote; absent if there is none.", "node", "site")
+	descNodeDiffers = desc("cluster_node_differs", "1 if a reachable node has other answers, another configuration or other zones than this one.", "node", "what")
+)
 
 // clusterMetrics sends the metrics about the other nodes.
 func clusterMetrics(out scrape, d policy.Status) {
-	out.gauge(descHeld, boolValue(d.WaitingForPeers != ""))
 	if len(d.Members) < 2 {
 		return
 	}
-	m := summary.NewQuorum(d.Sites)
-	out.gauge(descQuorum, boolValue(m.Margin >= 0))
-	out.gauge(descMargin, float64(m.Margin))
+	quorum := summary.NewQuorum(d.Sites)
+	out.gauge(descMargin, float64(quorum.Margin))
+	out.gauge(descVotingSites, float64(quorum.Of))
 	for _, n := range d.Members {
 		if n.Node == d.Node {
 			continue
@@ -81,37 +140,16 @@ func clusterMetrics(out scrape, d policy.Status) {
 		if n.Age > 0 {
 			out.gauge(descNodeAge, n.Age.Seconds(), string(n.Node), string(n.Site))
 		}
-		if n.Reachable {
-			for subject, same := range map[string]bool{"answers": n.SameAnswers, "configuration": n.SameConfig, "zones": n.SameZones} {
-				out.gauge(descNodeDiffers, boolValue(!same), string(n.Node), subject)
-			}
+		for subject, same := range map[string]bool{"answers": n.SameAnswers, "configuration": n.SameConfig, "zones": n.SameZones} {
+			out.flag(descNodeDiffers, !same, n.Reachable, string(n.Node), subject)
 		}
 	}
 }
 
-// targets returns each target of a decision once.
-func targets(decision policy.Status) map[policy.TargetID]policy.TargetStatus {
-	all := map[policy.TargetID]policy.TargetStatus{}
-	for _, s := range decision.Services {
-		for _, e := range s.Endpoints {
-			for _, t := range e.Targets {
-				all[t.Target] = t
-			}
-		}
+// countFunc returns the number of elements that match.
+func countFunc[T any](list []T, matches func(T) bool) (count float64) {
+	for _, element := range list {
+		count += boolValue(matches(element))
 	}
-	for _, s := range decision.Sites {
-		for _, r := range s.Requires {
-			all[r.Target.Target] = r.Target
-		}
-	}
-	return all
-}
-
-func seconds(t time.Time) float64 { return float64(t.UnixNano()) / 1e9 }
-
-func boolValue(yes bool) float64 {
-	if yes {
-		return 1
-	}
-	return 0
+	return count
 }

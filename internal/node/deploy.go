@@ -55,7 +55,7 @@ func (z *zoneState) content() string {
 
 // data returns the input of the DNS server.
 func (d *deployment) data(r *policy.Revision) dnsserver.Data {
-	data := dnsserver.Data{Revision: r}
+	data := dnsserver.Data{Revision: r, Services: d.settings.Policy.Services}
 	for i := range d.zones {
 		if z := &d.zones[i]; z.served != nil {
 			data.Zones = append(data.Zones, z.served)

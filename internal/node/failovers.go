@@ -104,18 +104,14 @@ func (n *Node) promotionNotices(ctx context.Context) (list []notify.Notice) {
 }
 
 var (
-	descFailoverPossible = desc("database_failover_possible", "1 if an automatic failover of the database is possible now.", "database")
-	descPromotions       = desc("database_promotions_total", "Automatic promotions by any node of the cluster.", "database")
-	descOutage           = desc("database_promotion_outage_seconds", "Time from the failure to the last automatic promotion.", "database")
+	descFailoverReady = desc("database_failover_ready", "1 if an automatic failover of the database is possible now.", "database")
+	descPromotions    = desc("database_promotions_total", "Automatic promotions by any node of the cluster.", "database")
+	descOutage        = desc("database_promotion_outage_seconds", "Time from the failure to the last automatic promotion.", "database")
 )
 
 func (n *Node) failoverMetrics(out scrape) {
 	for _, o := range n.failoversWithReports() {
-		possible := 0.0
-		if o.Possible() {
-			possible = 1
-		}
-		out.gauge(descFailoverPossible, possible, o.Database)
+		out.gauge(descFailoverReady, boolValue(o.Possible()), o.Database)
 		out.counter(descPromotions, uint64(o.Promotions), o.Database)
 		if len(o.Reports) > 0 {
 			out.gauge(descOutage, o.Reports[0].Outage().Seconds(), o.Database)

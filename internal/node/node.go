@@ -62,6 +62,7 @@ type Node struct {
 	comparing mutex         // held while files are compared with the running configuration: two comparisons would need twice the memory
 	ready     chan struct{} // closed when DNS and the API are open
 
+	registry   *prometheus.Registry
 	parts      []part // in start order; unchanged after New
 	disk       *disk.Disk
 	identity   *identityCheck
@@ -118,6 +119,7 @@ func (n *Node) Close() { n.disk.Close() }
 // build creates the parts without starting them.
 func (n *Node) build(settings *config.Settings, st disk.Stored) error {
 	reg := prometheus.NewRegistry()
+	n.registry = reg
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	var err error
 	if n.keeper, err = zones.OpenKeeper(filepath.Join(settings.DataDir, "zones")); err != nil {

@@ -44,7 +44,7 @@ func (n *Node) alarmsPart(b *builder) (part, error) {
 		n.log.Warn("events before the start are lost", "error", err)
 	}
 	return part{
-		name: "alarms", missing: &r.files, apply: infallible(r.setConfig), alarms: sender.Alarms, metrics: n.alarmMetrics,
+		name: "alarms", missing: &r.files, apply: infallible(r.setConfig), alarms: sender.Alarms,
 		run: func(ctx context.Context) error {
 			var notifying sync.WaitGroup
 			defer notifying.Wait()
@@ -111,14 +111,7 @@ var (
 	descEffect = desc("alarm_effect", "1 for each warning that another alarm explains.", "alarm", "code", "explained_by")
 )
 
-func (n *Node) alarmMetrics(out scrape) {
-	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
-	defer cancel()
-	view, err := n.Summary(ctx)
-	if err != nil {
-		return // the node is stopping, or the loop is too busy
-	}
-	verdictMetrics(out, view)
+func alarmMetrics(out scrape, view summary.Summary) {
 	for _, p := range view.Problems {
 		out.gauge(descAlarm, 1, p.Cause, string(p.Code), string(p.Severity), strconv.FormatBool(p.Ack != nil))
 		for _, e := range p.Effects {

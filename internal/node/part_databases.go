@@ -34,7 +34,7 @@ func newDatabaseReport(prober *lag.Prober) databaseReport {
 func (n *Node) databasesPart(b *builder) (part, error) {
 	prober := lag.New(b.settings.Databases, n.log.With("part", "databases"))
 	n.lag = prober
-	b.reg.MustRegister(prober)
+	b.reg.MustRegister(lag.Collector(n.databases))
 	p := part{
 		name:   "databases",
 		apply:  infallible(func(s *config.Settings) { prober.Reconfigure(s.Databases) }),

@@ -77,16 +77,21 @@ func (n *Node) CommandPlan(ctx context.Context, c plan.Command) error {
 // Plans implements api.PlanBackend.
 func (n *Node) Plans(ctx context.Context) (api.Plans, error) {
 	runs, err := n.plans.Runs(ctx)
-	plans := newestChecks(n.plans.Plans(), sections[[]plan.Overview](&n.reports, "plan"))
-	if err != nil || len(plans) == 0 {
-		return api.Plans{Plans: plans, Runs: runs}, err
+	var status policy.Status
+	if err == nil && len(n.state().running.settings.Plans.Plans) > 0 {
+		status, err = n.decision(ctx)
 	}
-	status, err := n.decision(ctx)
+	return api.Plans{Plans: n.planOverviews(status), Runs: runs}, err
+}
+
+// planOverviews returns the plans with their newest dry run, and the failures that outdate it.
+func (n *Node) planOverviews(status policy.Status) []plan.Overview {
+	plans := newestChecks(n.plans.Plans(), sections[[]plan.Overview](&n.reports, "plan"))
 	databases := n.databases()
 	for i, p := range plans {
 		plans[i].Outdated = p.Failure(status, databases)
 	}
-	return api.Plans{Plans: plans, Runs: runs}, err
+	return plans
 }
 
 // newestChecks returns the plans with the newest regular dry run of any node. Only nodes with the role plan check them.

@@ -67,7 +67,7 @@ services:`)
 	if notices := b.node.promotionNotices(t.Context()); len(notices) != 1 || notices[0].Title != title {
 		t.Errorf("found the notifications %+v", notices)
 	}
-	for _, want := range []string{`promotions_total{database="orders"} 1`, `promotion_outage_seconds{database="orders"} 3`, `failover_possible{database="orders"} 0`} {
+	for _, want := range []string{`promotions_total{database="orders"} 1`, `promotion_outage_seconds{database="orders"} 3`, `failover_ready{database="orders"} 0`} {
 		if !strings.Contains(b.metrics(), "\npharos_database_"+want+"\n") {
 			t.Errorf("the metric %s is missing", want)
 		}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"runtime/debug"
 	"slices"
@@ -134,7 +133,7 @@ func (n *Node) configAlarms() []policy.AlarmStatus {
 }
 
 var (
-	descConfig       = desc("config_info", "1; digest of the running configuration, equal on nodes with the same configuration.", "digest")
+	descConfig       = desc("config_hash", "A number that is equal on nodes with the same configuration.")
 	descConfigLoaded = desc("config_loaded_timestamp_seconds", "Time when the running configuration was loaded.")
 	descReloadFailed = desc("config_last_reload_failed", "1 if the last reload was rejected.")
 	descConfirm      = desc("config_unconfirmed", "1 while the configuration waits for its confirmation.")
@@ -142,8 +141,7 @@ var (
 
 func (n *Node) configMetrics(out scrape) {
 	s := n.state()
-	digest := s.running.settings.Digest()
-	out.gauge(descConfig, 1, hex.EncodeToString(digest[:]))
+	out.gauge(descConfig, hashValue(s.running.settings.Digest()))
 	out.gauge(descConfigLoaded, seconds(s.running.loaded))
 	out.gauge(descReloadFailed, boolValue(s.failure != nil))
 	out.gauge(descConfirm, boolValue(!s.confirmBy.IsZero()))

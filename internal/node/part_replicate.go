@@ -159,6 +159,10 @@ func replicationMetrics(all []replication.Status, now time.Time, out scrape) {
 		if s.Goal > 0 {
 			out.gauge(descRPOGoal, s.Goal.Seconds(), s.Dataset, s.Target)
 		}
+		out.gauge(descReplication, 1, s.Dataset, s.Target, string(s.Condition))
+		if s.Condition == replication.Unknown {
+			continue
+		}
 		out.gauge(descBacklog, float64(s.Objects), s.Dataset, s.Target)
 		out.gauge(descBacklogBytes, float64(s.Bytes), s.Dataset, s.Target)
 		failed := 0
@@ -166,7 +170,6 @@ func replicationMetrics(all []replication.Status, now time.Time, out scrape) {
 			failed = s.Failed.Count
 		}
 		out.gauge(descFailedObjects, float64(failed), s.Dataset, s.Target)
-		out.gauge(descReplication, 1, s.Dataset, s.Target, string(s.Condition))
 	}
 }
 

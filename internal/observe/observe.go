@@ -109,9 +109,10 @@ func (o *Observer) Compare(ctx context.Context) {
 		if r.err != nil {
 			server.Error = r.err.Error()
 			silent = 1
+		} else {
+			o.differ.WithLabelValues(at.String()).Set(float64(len(r.differ)))
 		}
 		o.failed.WithLabelValues(at.String()).Set(silent)
-		o.differ.WithLabelValues(at.String()).Set(float64(len(r.differ)))
 		status.Servers = append(status.Servers, server)
 		status.Differ = append(status.Differ, r.differ...)
 	}

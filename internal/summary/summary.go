@@ -193,6 +193,7 @@ type Service struct {
 
 	status     *policy.ServiceStatus
 	bare       bool                     // it has lost its redundancy
+	redundant  bool                     // it can fail over automatically
 	unanswered bool                     // it is answered only with endpoints that are down, or with SERVFAIL
 	unwritable []*policy.DatabaseStatus // its databases that accept no writes outside a planned run
 	override   string                   // key of the override in force
@@ -229,6 +230,28 @@ func (s Service) Unknown() (unknown bool) {
 	return unknown
 }
 
+// Redundant reports whether the active metro has several endpoints that are up. known is false if
+// that depends on unknown health, or if the status does not judge the redundancy of the service.
+func (s Service) Redundant() (redundant, known bool) {
+	return s.redundant, s.redundant || s.bare && !slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.eligible && c.State == Unknown })
+}
+
+// Spare returns the number of healthy eligible endpoints that are not in the answer. known is false if
+// there is none, but the health of such an endpoint is unknown.
+func (s Service) Spare() (count int, known bool) {
+	known = true
+	for _, c := range s.Cells {
+		switch {
+		case !c.eligible, c.Answered:
+		case c.State == Up:
+			count++
+		case c.State == Unknown:
+			known = false
+		}
+	}
+	return count, known || count > 0
+}
+
 // Cell is the endpoint of a service at a site.
 type Cell struct {
 	Site     policy.SiteID `json:"site"`
@@ -239,11 +262,15 @@ type Cell struct {
 	Since    time.Time     `json:"since,omitzero"`
 	Reason   string        `json:"reason,omitempty"`
 
-	healthy bool                // also if it is drained or lost
-	failed  bool                // health checks say so, also if it is drained or lost
-	noRoute bool                // it is down only because its VIP has no route
-	drain   *policy.DrainStatus // nil if it is not drained
+	eligible bool
+	healthy  bool                // also if it is drained or lost
+	failed   bool                // health checks say so, also if it is drained or lost
+	noRoute  bool                // it is down only because its VIP has no route
+	drain    *policy.DrainStatus // nil if it is not drained
 }
+
+// Healthy reports whether the endpoint is up, also if it is drained or lost.
+func (c Cell) Healthy() (healthy, known bool) { return c.healthy, c.healthy || c.failed }
 
 // CellState is the state of an endpoint.
 type CellState string

@@ -172,6 +172,7 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 	case len(s.Waiting) > 0:
 		out.Note = string(s.Waiting[0].Site) + " waits for 'pharos return'"
 	}
+	out.redundant = redundant && out.Level == policy.OK && out.override == "" && s.Follows == nil
 	v.addWrites(&out, s)
 	return out
 }
@@ -208,7 +209,7 @@ func (v *view) markAnswered(out *Service, s *policy.ServiceStatus, n policy.Name
 // cell returns the state of an endpoint at one of its sites.
 func (v *view) cell(s *policy.ServiceStatus, ep *policy.EndpointStatus, site policy.SiteID) Cell {
 	at := ep.At(site)
-	c := Cell{Site: site, Since: at.Since}
+	c := Cell{Site: site, Since: at.Since, eligible: ep.Eligible}
 	if len(ep.Addresses) > 0 {
 		c.Address = ep.Addresses[0]
 	}

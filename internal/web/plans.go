@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
-	"time"
 
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
@@ -75,9 +74,6 @@ type planData struct {
 	Obstacles        []string
 }
 
-// maxCheckAge is the age from which the result of a regular check is no proof. Plans are checked every 10 minutes.
-const maxCheckAge = 25 * time.Minute
-
 // recoveryPlans returns the disaster-recovery plans with the result of their last regular check.
 func (s *state) recoveryPlans() any {
 	var list []planData
@@ -88,14 +84,14 @@ func (s *state) recoveryPlans() any {
 				d.Last = fmt.Sprintf("last run: %s, %s, %s", r.Kind, r.State, s.clock(r.Started))
 			}
 		}
-		switch {
+		switch ready, known := p.Ready(s.now()); {
 		case p.Outdated != "":
 			d.Level, d.State, d.Obstacles = policy.Warning, "needs a new dry run", []string{p.Outdated}
 		case p.Checked.IsZero():
 			d.State = "not checked yet"
-		case s.now().Sub(p.Checked) > maxCheckAge:
+		case !known:
 			d.Level, d.State = policy.Warning, "not checked since "+s.clock(p.Checked)
-		case len(p.Obstacles) > 0:
+		case !ready:
 			d.Level, d.State = policy.Warning, "a run would fail"
 		default:
 			d.Level, d.State = policy.OK, "ready"

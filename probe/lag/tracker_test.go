@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/scloudstack/pharos/database"
@@ -386,7 +385,8 @@ pharos_database_known{database="orders",role="replica",site="c"} 0
 pharos_database_lag_seconds{changes="applied",database="orders",site="b"} 0.2
 pharos_database_lag_seconds{changes="received",database="orders",site="b"} 0.2
 `
-	if err := testutil.CollectAndCompare(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) { collect([]Status{r.current()}, out) }), strings.NewReader(want)); err != nil {
+	if err := testutil.CollectAndCompare(Collector(func() []Status { return []Status{r.current()} }), strings.NewReader(want),
+		"pharos_database_complete_timestamp_seconds", "pharos_database_known", "pharos_database_lag_seconds"); err != nil {
 		t.Error(err)
 	}
 }

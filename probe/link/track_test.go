@@ -243,11 +243,13 @@ pharos_link_jitter_seconds{link="dwdm"} 0
 # TYPE pharos_link_loss_ratio gauge
 pharos_link_loss_ratio{direction="in",link="dwdm"} 0
 pharos_link_loss_ratio{direction="out",link="dwdm"} 0.02
-# HELP pharos_link_rtt_seconds Round-trip time of the last 10 seconds.
-# TYPE pharos_link_rtt_seconds gauge
-pharos_link_rtt_seconds{link="dwdm",quantile="0.5"} 0.001
-pharos_link_rtt_seconds{link="dwdm",quantile="0.99"} 0.001
-# HELP pharos_link_state State of the link: 0 unknown, 1 down, 2 degraded, 3 ok. Only the node that measures the link has it.
+# HELP pharos_link_rtt_median_seconds Median round-trip time of the last 10 seconds.
+# TYPE pharos_link_rtt_median_seconds gauge
+pharos_link_rtt_median_seconds{link="dwdm"} 0.001
+# HELP pharos_link_rtt_p99_seconds 99th percentile of the round-trip time of the last 10 seconds.
+# TYPE pharos_link_rtt_p99_seconds gauge
+pharos_link_rtt_p99_seconds{link="dwdm"} 0.001
+# HELP pharos_link_state State of the link: 1 down, 2 degraded, 3 ok; absent if unknown. Only the node that measures the link has it.
 # TYPE pharos_link_state gauge
 pharos_link_state{link="dwdm"} 3
 `
