@@ -45,6 +45,10 @@ func openListener(at netip.AddrPort, cfg Config, alone bool) (*listener, error) 
 	const tries = 16 // a free TCP port may be taken for UDP
 	for try := 1; ; try++ {
 		l, err := openOnce(at, cfg, alone)
+		if errors.Is(err, unix.EADDRINUSE) && at.Addr().IsUnspecified() && at.Port() != 0 {
+			return nil, fmt.Errorf("%w: if another server such as systemd-resolved has this port on one address, "+
+				"write the addresses for Pharos into dns.listen", err)
+		}
 		if err == nil || at.Port() != 0 || try == tries {
 			return l, err
 		}

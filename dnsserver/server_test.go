@@ -445,6 +445,19 @@ func TestListenWhileProgramsStart(t *testing.T) {
 	}
 }
 
+// The default of dns.listen fails beside systemd-resolved, so the error must name the way out.
+func TestWildcardBesideLocalResolver(t *testing.T) {
+	resolver, err := net.Listen("tcp", "127.0.0.53:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resolver.Close()
+	at := netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(resolver.Addr().(*net.TCPAddr).Port))
+	if _, err := openListener(at, Config{Threads: 1}, true); !errors.Is(err, unix.EADDRINUSE) || !strings.Contains(err.Error(), "dns.listen") {
+		t.Errorf("found %v, expected EADDRINUSE and a hint at dns.listen", err)
+	}
+}
+
 // TestEverySocketReceives checks that the kernel spreads queries over all UDP sockets, including the
 // first, which gets SO_REUSEPORT after its bind. A second group must not take the address.
 func TestEverySocketReceives(t *testing.T) {
