@@ -16,13 +16,22 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build shop shop-program soak-shop bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql clean
+.PHONY: run build packages test-packages shop shop-program soak-shop bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql clean
 
 run: build
 	./bin/pharos demo
 
 build:
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/pharos ./cmd/pharos
+
+# Packages, lists of components and checksums in dist/. The version comes from the git tag.
+packages:
+	GO='$(GO)' deploy/package/build
+
+# Builds the packages again elsewhere, lints them, and installs, upgrades and removes them in a fresh Debian. As root.
+test-packages: packages
+	$(PEERS)/install --lab $(PEERS)/packages-dist.txt
+	$(TEST) -tags packages -count=1 -timeout 30m ./integration/packages
 
 shop-program:
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w' -o bin/shop ./examples/shop/app
@@ -46,7 +55,7 @@ quick:
 lint:
 	$(GO) vet ./...
 	$(GO) vet -tags simulation ./cluster ./integration/simulation
-	$(GO) vet -tags soak ./integration/...
+	$(GO) vet -tags soak,packages ./integration/...
 	$(GO) vet -tags skew ./internal/node ./cmd/pharos
 	$(GO) tool staticcheck ./...
 	@out=$$($(GO) tool gofumpt -l .); test -z "$$out" || { echo "not formatted (go tool gofumpt -w .):"; echo "$$out"; exit 1; }
@@ -292,4 +301,4 @@ soak-dashboard: build
 	PHAROS_SOAK=1 $(TEST) -run TestOneCause -timeout 0 -count=1 -v ./integration/dashboard
 
 clean:
-	rm -rf bin
+	rm -rf bin dist

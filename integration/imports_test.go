@@ -66,6 +66,7 @@ var mayImport = map[string][]string{
 	"integration/dashboard": {},
 	"integration/faults":    {},
 	"integration/links":     {},
+	"integration/packages":  {},
 	"integration/recovery":  {},
 	"integration/stories":   {},
 
@@ -106,6 +107,7 @@ var testsMayImport = map[string][]string{
 	"integration/dashboard": {"integration/lab/host", "integration/soak", "internal/api"},
 	"integration/recovery":  {"integration/soak", "integration/lab/host", "database", "store", "store/storetest", "recovery", "recovery/dblog", "replication"},
 	"integration/faults":    {"integration/soak", "policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
+	"integration/packages":  {"integration/lab/host"},
 	"integration/stories":   {"integration/soak", "integration/lab/lab", "integration/lab/wan"},
 
 	"integration/shop":       {"plan", "integration/soak"},
@@ -118,7 +120,7 @@ var testsMayImport = map[string][]string{
 
 // buildTags are the sets of tags that packages are looked at with: each file
 // belongs to one of them.
-var buildTags = []string{"", "simulation", "skew", "soak"}
+var buildTags = []string{"", "simulation", "skew", "soak", "packages"}
 
 // imports is what go list says of a package.
 type imports struct {
