@@ -168,6 +168,8 @@ type Point struct {
 
 // note is stored as the description of a recovery point in kopia.
 type note struct {
+	// Format is 0 in this release. A later release raises it if this release would restore or expire the point wrongly.
+	Format   int      `json:"format,omitempty"`
 	Dataset  string   `json:"dataset,omitempty"` // empty if kopia's own program made it
 	Sent     int64    `json:"sent_bytes"`        // to the target
 	Verified bool     `json:"verified"`          // all data was read back from the target
@@ -204,6 +206,9 @@ func (r *Repository) Points(ctx context.Context) ([]Point, error) {
 			continue
 		}
 		p := newPoint(m)
+		if p.Format != 0 {
+			return nil, fmt.Errorf("%s: %s has the format %d: %w", r.storage.DisplayName(), p.name(), p.Format, store.ErrLaterRelease)
+		}
 		if p.Dataset != "" && p.Dataset != r.options.Dataset {
 			return nil, fmt.Errorf("%s: found recovery points of the dataset %s, expected %s: if the dataset was renamed, use its former name, or name another folder in \"to\"",
 				r.storage.DisplayName(), p.Dataset, r.options.Dataset)
@@ -307,7 +312,7 @@ func (r *Repository) date() fs.UTCTimestamp {
 
 // describe writes the note into the manifest.
 func (p Point) describe() {
-	text, _ := json.Marshal(p.note) // it has only plain fields
+	text, _ := store.Rewrite([]byte(p.manifest.Description), p.note) // it has only plain fields
 	p.manifest.Description = string(text)
 }
 

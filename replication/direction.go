@@ -120,7 +120,7 @@ func (r record) changeOrders(ctx context.Context, change func(*Orders)) error {
 			return nil, fmt.Errorf("orders of dataset %s: %w", r.dataset.Name, err)
 		}
 		change(&o)
-		return json.Marshal(o)
+		return store.Rewrite(text, o)
 	})
 }
 

@@ -97,7 +97,9 @@ func (r record) Read(ctx context.Context) (store.LeaseRecord, store.Object, erro
 	case o.ETag == store.Absent:
 		l, err = last.newRecord(), r.checkMissing(ctx, source, last)
 	default:
-		if err = r.check(l, last, known); err == nil {
+		if err = r.check(l, last, known); err == nil && l.Format != 0 { // after the signature, or anybody could block the dataset
+			return store.LeaseRecord{}, o, fmt.Errorf("store %s: the control record of %s has the format %d: %w", r.name, r.dataset.Name, l.Format, store.ErrLaterRelease)
+		} else if err == nil {
 			m.add(l)
 		}
 		if err == nil && !r.renews { // a slow disk must not delay the next direction

@@ -23,6 +23,9 @@ const (
 
 // LeaseRecord is the content of the object that represents a lease.
 type LeaseRecord struct {
+	// Format is 0 in this release. A later release raises it if this release must not work on the task anymore.
+	Format int `json:"format,omitempty"`
+
 	Owner string `json:"owner,omitempty"` // empty if the lease is free
 	// Token grows with each change of the owner.
 	Token uint64 `json:"token"`
@@ -40,7 +43,21 @@ type LeaseRecord struct {
 	Serial    int64  `json:"serial,omitempty"` // grows with each write
 	Signer    string `json:"signer,omitempty"`
 	Signature []byte `json:"signature,omitempty"`
+
+	decoded []byte // the text from which the record was decoded
 }
+
+// leaseFields is a LeaseRecord without its methods.
+type leaseFields LeaseRecord
+
+// UnmarshalJSON remembers the text for MarshalJSON.
+func (r *LeaseRecord) UnmarshalJSON(text []byte) error {
+	r.decoded = bytes.Clone(text)
+	return json.Unmarshal(text, (*leaseFields)(r))
+}
+
+// MarshalJSON keeps the fields of later releases, which a signature covers too.
+func (r LeaseRecord) MarshalJSON() ([]byte, error) { return Rewrite(r.decoded, leaseFields(r)) }
 
 // ErrUntrusted is the error of a record that is damaged, forged, outdated or missing. Nobody owns its lease.
 var ErrUntrusted = errors.New("the control record can't be trusted")

@@ -42,7 +42,7 @@ var errCorrupt = errors.New("the file is damaged")
 
 // errNewer is the error of a database from a later release. It is not replaced: after an
 // accidental downgrade its orders are still needed.
-var errNewer = errors.New("the file was written by a later release")
+var errNewer = errors.New("the file was written by a later release: install that release again")
 
 // journal is an open journal. Only the goroutine of Disk.Run uses it.
 type journal struct {
