@@ -1,6 +1,7 @@
 package register
 
 import (
+	"bytes"
 	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
@@ -192,10 +193,29 @@ func decodeProposal(b []byte) (*proposal, error) {
 		return nil, fmt.Errorf("found a proposal of %d bytes, expected at most %d", len(b), 32*maxText)
 	}
 	var p proposal
-	if err := json.Unmarshal(b, &p); err != nil {
+	if err := decodeExactly(b, &p); err != nil {
 		return nil, fmt.Errorf("proposal: %w", err)
 	}
+	if p.Change.Kind > Lease {
+		return nil, fmt.Errorf("found a change of kind %d, expected at most %d: %s", p.Change.Kind, Lease, upgradeHint)
+	}
 	return &p, checkTexts(p.Change.Database, string(p.Change.Site), p.Change.Started)
+}
+
+const upgradeHint = "if other voters run a later release, upgrade this node"
+
+// decodeExactly rejects unknown fields. A voter that ignored a part of a change would have another
+// register than the voters of a later release, and could allow a second primary.
+func decodeExactly(text []byte, into any) error {
+	if !json.Valid(text) {
+		return errors.New("found invalid JSON")
+	}
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	if err := d.Decode(into); err != nil {
+		return fmt.Errorf("%w: %s", err, upgradeHint)
+	}
+	return nil
 }
 
 func checkTexts(texts ...string) error {
@@ -215,7 +235,7 @@ func decodeSnapshot(s *pb.Snapshot) (registers map[string]Register, err error) {
 		len(conf.GetLearners())+len(conf.GetLearnersNext())+len(conf.GetVotersOutgoing()) > 0 {
 		return nil, errors.New("found a snapshot with invalid members, expected distinct voters only")
 	}
-	if err := json.Unmarshal(s.GetData(), &registers); err != nil {
+	if err := decodeExactly(s.GetData(), &registers); err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
 	if len(registers) > maxRegisters {
