@@ -2,13 +2,12 @@ package cluster
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -49,20 +48,12 @@ func packetsOfEveryType(t *testing.T) (packets [][]byte) {
 
 // Every later release that supports protocol version 1 reads the packets of the first one.
 func TestProtocol1IsRead(t *testing.T) {
-	path := filepath.Join("testdata", "packets-protocol-1.bin")
-	if *update {
-		var file []byte
+	file := testkit.Frozen(t, "packets-protocol-1.bin", func() (file []byte) {
 		for _, p := range packetsOfEveryType(t) {
 			file = putBytes(file, p)
 		}
-		if err := os.WriteFile(path, file, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	file, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+		return file
+	})
 	var got strings.Builder
 	decoder, seen := newRig(t, 2, 1).nodes["n2"].decoder, map[uint8]bool{}
 	for r := (reader{b: file}); len(r.b) > 0 && r.err == nil; {
@@ -102,16 +93,7 @@ func TestProtocol1IsRead(t *testing.T) {
 			t.Errorf("no packet of type %d", kind)
 		}
 	}
-	golden := strings.TrimSuffix(path, ".bin") + ".txt"
-	if *update {
-		if err := os.WriteFile(golden, []byte(got.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(golden)
-	if err != nil {
-		t.Fatal(err)
-	}
+	want := testkit.Frozen(t, "packets-protocol-1.txt", func() []byte { return []byte(got.String()) })
 	if diff := cmp.Diff(string(want), got.String()); diff != "" {
 		t.Error(diff)
 	}

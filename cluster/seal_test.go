@@ -5,8 +5,6 @@ import (
 	"crypto/ed25519"
 	"flag"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -186,7 +185,6 @@ func TestNothingOfASealedEntryCanBeAltered(t *testing.T) {
 
 // A file that the first release wrote is read by every later one.
 func TestFormat1IsRead(t *testing.T) {
-	path := filepath.Join("testdata", "sealed-format-1.bin")
 	entries := []policy.Entry{
 		{
 			Kind: policy.KindOverride, Key: "service/shop", Stamp: policy.Stamp{Wall: 1930000000123, Logical: 7, Node: "n1"},
@@ -196,19 +194,12 @@ func TestFormat1IsRead(t *testing.T) {
 		{Kind: policy.KindDrain, Key: "site/city-a", Stamp: policy.Stamp{Wall: 1930000000124, Node: "n1"}, Author: "bob", Deleted: true, Ends: policy.Stamp{Wall: 1929999990001, Logical: 1, Node: "n2"}},
 		{Kind: policy.KindMove, Key: "shop/0", Rank: 300, Stamp: policy.Stamp{Wall: 1930000000125, Node: "n1"}, Author: "machine", Value: []byte(`{"service":"shop"}`)},
 	}
-	if *update {
-		var file []byte
+	file := testkit.Frozen(t, "sealed-format-1.bin", func() (file []byte) {
 		for _, s := range sealed(t, 1, entries...) {
 			file = putBytes(file, s.Bytes())
 		}
-		if err := os.WriteFile(path, file, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	file, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+		return file
+	})
 	ring := newRig(t, 1, 1).nodes["n1"].r.Keyring()
 	r := reader{b: file}
 	for _, want := range entries {

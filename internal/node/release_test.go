@@ -1,0 +1,29 @@
+package node
+
+import (
+	"testing"
+
+	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion"
+	"github.com/scloudstack/pharos/replication"
+)
+
+func TestFieldsOfReleases(t *testing.T) {
+	testkit.KeepsFields(t, map[string]any{
+		"report": report{}, "report/api": []api.SignOuts{}, "report/bgp": routes{}, "report/databases": databaseReport{},
+		"report/links": linksReport{}, "report/plan": []plan.Overview{}, "report/promotion": []promotion.Status{},
+		"report/recovery-key": replication.KeyHolder{}, "report/replicate": []replication.Status{},
+
+		"entry/active-metro": policy.ActiveMetro{}, "entry/audit": cluster.Record{}, "entry/copy": policy.CopyState{},
+		"entry/copy-request": policy.CopyRequest{}, "entry/direction": replication.Direction{}, "entry/fall": policy.OverrideEnd{},
+		"entry/gate": policy.Gate{}, "entry/move": policy.Move{}, "entry/override": policy.Override{}, "entry/primary": plan.Primary{},
+		"entry/return": policy.ReturnOrder{}, "entry/roles": policy.Roles{}, "entry/run": plan.Run{},
+		"entry/run-command": plan.Command{}, "entry/sent": policy.Sent{},
+
+		"folder/configuration": savedConfig{}, "folder/health": policy.HealthEntry{}, "folder/keys": keyHistory{},
+	})
+}
