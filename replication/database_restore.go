@@ -52,6 +52,9 @@ type RestoredDatabase struct {
 	Expected dblog.Mark `json:"expected,omitzero"`
 }
 
+// EnableEvents is the statement that enables the events of a restored MariaDB server.
+const EnableEvents = dblog.EnableEvents
+
 // LogCheck says whether a restore has found all of the log that it needs.
 type LogCheck string
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
 // RestoreRequest describes a restore. Only the destination is required.
@@ -37,6 +38,7 @@ var (
 	ErrToStore         = errors.New("a recovery point can't be restored to a store")
 	ErrToServer        = errors.New("the dataset can't be restored to a database server")
 	ErrTwoDestinations = errors.New("the database is restored to either a directory or a server")
+	ErrNeedsDirectory  = dblog.ErrNeedsDirectory
 )
 
 // ErrEmptyCopy is the error of a restore that found no objects.

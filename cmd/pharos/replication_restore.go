@@ -15,7 +15,6 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -143,7 +142,7 @@ func restoreError(err error, d replication.Dataset, r replication.RestoreRequest
 		return usagef("dataset %s is not a database: remove --base", d.Name)
 	case errors.Is(err, replication.ErrTwoDestinations):
 		return usagef("found --to and --dsn-file, expected one of them")
-	case errors.Is(err, dblog.ErrNeedsDirectory):
+	case errors.Is(err, replication.ErrNeedsDirectory):
 		return fmt.Errorf("%w: use --to instead of --dsn-file", err)
 	case errors.Is(err, replication.ErrToServer):
 		return usagef("dataset %s is not restored to a database server: remove --dsn-file", d.Name)
@@ -240,7 +239,7 @@ func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine stri
 		}
 		if result.Events > 0 {
 			p.linef("Disabled %s. If this server replaces the live one, run this and restart it with event_scheduler = ON:\n%s",
-				words.Count(result.Events, "scheduled event"), dblog.EnableEvents)
+				words.Count(result.Events, "scheduled event"), replication.EnableEvents)
 		}
 		if result.Start != "" {
 			p.linef("The server starts without replication and jobs. Before it replaces the live server, see docs/recovery.md.")
