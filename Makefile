@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build packages test-packages shop shop-program soak-shop bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql clean
+.PHONY: run build packages test-packages shop shop-program soak-shop soak-monitoring bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql clean
 
 run: build
 	./bin/pharos demo
@@ -258,12 +258,16 @@ soak-postgresql: build
 soak-shop: setup build
 	PHAROS_ALL_NIGHTS=1 PHAROS_NIGHTS=20 $(TEST) -count=1 -timeout 0 -v ./integration/shop
 
+# Prometheus scrapes the shop during planned work and failures, with the alert rules and the queries of the dashboard: 6 minutes.
+soak-monitoring: setup build
+	PHAROS_SOAK=1 $(TEST) -count=1 -timeout 0 -v -run TestPrometheus ./integration/shop
+
 # City-a loses power ten times with each engine, without an operator: a quarter of an hour, on a machine that does nothing else.
 bench-shop: setup build
 	PHAROS_LOSSES=10 $(TEST) -count=1 -timeout 0 -v -run TestPowerLosses ./integration/shop
 
 # The long forms of the tests, one after the other: hours.
-soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop
+soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring
 
 # The stories of integration/stories, also those in long, with holds of a minute and losses of five.
 # PHAROS_SEED=N repeats a run's losses.

@@ -72,6 +72,8 @@ var mayImport = map[string][]string{
 
 	"integration/databases": {},
 
+	"integration/monitoring": {},
+
 	"integration/replication": {},
 
 	"integration/soak":    {},
