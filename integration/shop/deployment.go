@@ -181,7 +181,7 @@ func (d *deployment) installEdges() error {
 	return errors.Join(err, os.WriteFile(file, config, 0o644))
 }
 
-// installEdge installs Pharos as docs/operations.md says, and the application. It returns the node's
+// installEdge installs Pharos as docs/install.md says, and the application. It returns the node's
 // public key. The node and the store each have a disk of their own.
 func (d *deployment) installEdge(s *site) (key string, err error) {
 	_, err = run(s.edge, `
