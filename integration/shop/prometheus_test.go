@@ -55,8 +55,11 @@ func TestPrometheus(t *testing.T) {
 	p.play("reconnect lease-1\nreconnect lease-2")
 	p.expect(`ALERTS{severity="page"}`)
 
-	testkit.Eventually(t, func() error { return p.exists("min(pharos_plan_ready) == 1") })
+	testkit.Within(t, 2*time.Minute, func() error { // pharos_plan_ready can be older than the cut
+		return errors.Join(p.exists(`max(pharos_database_lag_seconds{site="remote"}) < 1`), n.do("run remote pharos switchover to-remote --dry-run"))
+	})
 	p.play("run remote pharos switchover to-remote --reason CHG-2")
+	testkit.Within(t, 2*time.Minute, func() error { return p.exists("pharos_plan_last_outage_seconds") })
 	p.expect(`ALERTS{severity="page"}`)
 
 	p.expect(`count_over_time(ALERTS{alertstate="firing"}[1h])`, "firing PharosSiteMissing city-a", "firing PharosSiteMissing remote")
