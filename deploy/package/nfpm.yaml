@@ -15,6 +15,22 @@ description: |
   files, buckets and databases, and runs switchovers and failbacks.
 recommends: [ca-certificates]
 
+# Both formats have the same scripts. dpkg passes an action; rpm passes the number of versions that will remain.
+scripts:
+  preinstall: package/preinstall
+  postinstall: package/postinstall
+  preremove: package/preremove
+  postremove: package/postremove
+
+overrides:
+  deb:
+    depends: [passwd]
+rpm:
+  buildhost: reproducible
+  group: System/Daemons
+  requires:
+    post: [/usr/sbin/useradd, /usr/sbin/groupadd, coreutils]
+
 # All files belong to root, so none needs the user pharos while it is unpacked.
 # /var/lib/pharos is no part of the package: postinstall creates it, and only a purge deletes it.
 contents:
@@ -34,7 +50,7 @@ contents:
   - {src: ../../pharos/CHANGELOG.md, dst: /usr/share/doc/pharos/CHANGELOG.md, type: symlink, file_info: {mode: 0777}}
   - {src: ../../pharos/docs, dst: /usr/share/doc/pharos/docs, type: symlink, file_info: {mode: 0777}}
   - {src: ../../pharos/examples, dst: /usr/share/doc/pharos/examples, type: symlink, file_info: {mode: 0777}}
-  - {src: man, dst: /usr/share/man/man1, type: tree}
+  - {src: man, dst: /usr/share/man/man1, type: tree, packager: deb}
 
   - {src: completion.bash, dst: /usr/share/bash-completion/completions/pharos}
   - {src: completion.fish, dst: /usr/share/fish/vendor_completions.d/pharos.fish}
@@ -47,19 +63,4 @@ contents:
   - {src: LICENSE, dst: /usr/share/pharos/LICENSE}
   - {dst: /usr/share/licenses/pharos, type: dir, packager: rpm}
   - {src: LICENSE, dst: /usr/share/licenses/pharos/LICENSE, type: license, packager: rpm}
-
-# Both formats have the same scripts. dpkg passes an action; rpm passes the number of versions that will remain.
-scripts:
-  preinstall: package/preinstall
-  postinstall: package/postinstall
-  preremove: package/preremove
-  postremove: package/postremove
-
-overrides:
-  deb:
-    depends: [passwd]
-rpm:
-  buildhost: reproducible
-  group: System/Daemons
-  requires:
-    post: [/usr/sbin/useradd, /usr/sbin/groupadd, coreutils]
+  # The script build appends the man pages of the rpm: the type doc takes single files only.
