@@ -155,7 +155,7 @@ func checkRemoval(r *root, f format, node *host.Process) {
 	r.expect(key, before)
 	r.expect("grep -lx '# mine' /etc/pharos/* | wc -l", "1")
 
-	r.expectLine(f.install, installed)
+	r.expectLine(f.upgrade, installed) // the version that was removed
 	r.expect(key, before)
 	if f.purge != "" {
 		r.run(f.purge + "; test ! -e /var/lib/pharos")
