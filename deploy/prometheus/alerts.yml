@@ -54,6 +54,15 @@ groups:
           summary: "Service {{ $labels.service }} is down."
           command: "pharos status {{ $labels.service }}"
 
+      # Each recovery restarts the delay of PharosServiceDown.
+      - alert: PharosServiceFlapping
+        expr: changes(service:pharos_service_up:trusted[10m]) >= 6 and avg_over_time(service:pharos_service_up:trusted[10m]) < 0.8
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "Service {{ $labels.service }} goes down again and again."
+          command: "pharos status {{ $labels.service }}"
+
       - alert: PharosQuorumLost
         expr: max by (cluster) (pharos_quorum_margin) < 0
         for: 2m
@@ -70,6 +79,23 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} waits for peers and answers steered names with SERVFAIL. Run the command there."
           command: "pharos status"
+
+      - alert: PharosZoneNotServed
+        expr: count by (cluster, zone) (last_over_time(pharos_zone_source{source="none"}[2m]))
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "Zone {{ $labels.zone }} answers SERVFAIL. Nodes: {{ $value }}."
+          command: "pharos alarm list"
+
+      - alert: PharosAddressMissing
+        expr: |
+          max by (cluster, node) (label_replace(alarm:pharos_alarm:trusted{code="address-missing"}, "node", "$1", "alarm", "([^/]+)/.*"))
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "The host of node {{ $labels.node }} lacks a listen address, so the node does not answer there."
+          command: "pharos alarm list"
 
       - alert: PharosSiteMissing
         expr: site:pharos_site_missing:trusted + on (cluster) group_left () max by (cluster) (pharos_quorum_margin)
@@ -114,6 +140,18 @@ groups:
           summary: "Run {{ $labels.run }} does not continue without an operator."
           command: "pharos plan status {{ $labels.run }}"
 
+      - alert: PharosRunBlocksWrites
+        expr: |
+          max by (cluster, run) (label_replace(
+            alarm:pharos_alarm:trusted{code="run-blocks-writes"} or alarm:pharos_alarm:trusted{code="run-waiting", level="critical"},
+            "run", "$1", "alarm", "plan/run/(.*)"
+          ))
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "No database accepts writes until run {{ $labels.run }} continues."
+          command: "pharos plan status {{ $labels.run }}"
+
       - alert: PharosRecoveryPointsLost
         expr: |
           max by (cluster, dataset, target) (label_replace(
@@ -131,7 +169,7 @@ groups:
         expr: |
           max by (cluster, alarm, code) (alarm:pharos_alarm:trusted{
             level="critical",
-            code!~"service-down|node-waiting|database-primary-down|database-no-writes|database-several-primaries|replication-points-lost|run-.*"
+            code!~"service-down|node-waiting|database-primary-down|database-no-writes|database-several-primaries|replication-points-lost|run-paused|run-abandoned|run-stuck|run-waiting|run-blocks-writes"
           })
         for: 1m
         labels: {severity: page}
@@ -151,6 +189,36 @@ groups:
 
       # Warnings
 
+      # The warnings that this alarm explains are not in pharos_alarm, so this is their only alert.
+      - alert: PharosSiteDown
+        expr: |
+          max by (cluster, site) (label_replace(alarm:pharos_alarm:trusted{code="site-down"} == 1, "site", "$1", "alarm", "site/(.*)"))
+          unless on (cluster, site) (site:pharos_site_missing:trusted or site:pharos_site_drained:trusted)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A requirement or all endpoints of {{ $labels.site }} are down."
+          command: "pharos status"
+
+      # pharos_service_drained_endpoints exists for every service.
+      - alert: PharosServiceHealthUnknown
+        expr: |
+          group by (cluster, service) (pharos_service_drained_endpoints and on (cluster, instance) instance:pharos_view:trusted == 1)
+          unless service:pharos_service_up:trusted
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The health of service {{ $labels.service }} is unknown, so its failure would give no page."
+          command: "pharos status {{ $labels.service }}"
+
+      - alert: PharosStandbyDown
+        expr: max by (cluster) (alarm:pharos_alarm:trusted{code="service-standby-down"} == 1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Endpoints in another metro are down, so services could not fail over to them."
+          command: "pharos status"
+
       - alert: PharosServiceWithoutRedundancy
         expr: |
           max by (cluster, service) (
@@ -162,7 +230,7 @@ groups:
           unless on (cluster, service) (
             pharos_endpoint_up == 0
             and on (cluster, instance) instance:pharos_view:trusted == 1
-            and on (cluster, site) site:pharos_site_missing:trusted
+            and on (cluster, site) (site:pharos_site_missing:trusted or ALERTS{alertname="PharosSiteDown"})
           )
         for: 5m
         labels: {severity: warning}
@@ -239,7 +307,7 @@ groups:
           command: "pharos alarm list"
 
       - alert: PharosZoneNotServedFromFile
-        expr: count by (cluster, zone) (max by (cluster, instance, zone) (last_over_time(pharos_zone_source[2m])))
+        expr: count by (cluster, zone) (max by (cluster, instance, zone) (last_over_time(pharos_zone_source{source!="none"}[2m])))
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -369,6 +437,17 @@ groups:
           summary: "A switchover or failback of plan {{ $labels.plan }} would fail."
           command: "pharos plan list"
 
+      - alert: PharosRunWaiting
+        expr: |
+          max by (cluster, run) (
+            label_replace(alarm:pharos_alarm:trusted{code="run-waiting", level="warning"} == 1, "run", "$1", "alarm", "plan/run/(.*)")
+          )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Run {{ $labels.run }} waits for a confirmation."
+          command: "pharos plan status {{ $labels.run }}"
+
       - alert: PharosLinkOverBudget
         expr: |
           max by (cluster, link) (label_replace(alarm:pharos_alarm:trusted{code=~"link-degraded|link-down"} == 1, "link", "$1", "alarm", "link/(.*)"))
@@ -386,3 +465,20 @@ groups:
         annotations:
           summary: "The BGP session with router {{ $labels.peer }} is down. Nodes: {{ $value }}."
           command: "pharos bgp"
+
+      # Faults that neither planned work nor another incident explains.
+      - alert: PharosWarningAlarm
+        expr: |
+          max by (cluster, alarm, code) ((
+            alarm:pharos_alarm:trusted{code=~"checks-not-running|checks-files-stale|node-isolated|link-not-measured|zone-not-steered"}
+            or alarm:pharos_alarm:trusted{code=~"node-clock-skew|node-messages-rejected|node-entries-denied|node-entries-invalid"}
+            or alarm:pharos_alarm:trusted{code=~"disk-damaged|file-missing|gossip-failing|stores-failing|api-failing|agent-failing|token-expiring"}
+            or alarm:pharos_alarm:trusted{code=~"bgp-bfd-down|bgp-too-many-routes|vip-not-announced|vip-answers-arp"}
+            or alarm:pharos_alarm:trusted{code=~"database-voter-failing|database-errant-transactions"}
+            or alarm:pharos_alarm:trusted{code="part-panicked", level="warning"}
+          ) == 1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Alarm {{ $labels.code }}: {{ $labels.alarm }}."
+          command: "pharos alarm list"

@@ -153,6 +153,39 @@ func TestNamesExist(t *testing.T) {
 	}
 }
 
+// TestEachAlarm makes the author of a new alarm decide on its alert.
+func TestEachAlarm(t *testing.T) {
+	var named []string
+	for _, m := range regexp.MustCompile(`\bcode=~?"(.*?)"`).FindAllStringSubmatch(document(t, rulesFile), -1) {
+		named = append(named, strings.Split(m[1], "|")...)
+	}
+	_, others, _ := strings.Cut(document(t, "docs/monitoring.md"), "## Alarms that no rule names")
+	_, codes, _ := strings.Cut(document(t, "docs/alarms.md"), "## Codes")
+	rows := regexp.MustCompile("(?m)^\\| `(.*?)` ").FindAllStringSubmatch(codes, -1)
+	if len(rows) == 0 {
+		t.Fatal("found no codes in docs/alarms.md")
+	}
+	for _, m := range rows {
+		if slices.Contains(named, m[1]) == strings.Contains(others, "`"+m[1]+"`") {
+			t.Errorf("the alarm %s must be either in a rule, or in the last table of docs/monitoring.md", m[1])
+		}
+	}
+}
+
+func TestDashboardCountsUnknownServices(t *testing.T) {
+	query := regexp.MustCompile(`"expr": "(.*)", "legendFormat": "unknown"`).FindStringSubmatch(document(t, dashboardFile))
+	if query == nil {
+		t.Fatal("the dashboard has no query for unknown services")
+	}
+	expr := strings.NewReplacer(`\"`, `"`, "$cluster", "shop", "$service", ".*").Replace(query[1])
+	c := newCluster()
+	c.set(all, shopUnknown)
+	promtool(t, object{"interval": "1m", "input_series": c.input("shop"), "promql_expr_test": []object{
+		{"eval_time": "1m", "expr": expr, "exp_samples": []object{{"labels": "{}", "value": 0}}},
+		{"eval_time": "3m", "expr": expr, "exp_samples": []object{{"labels": "{}", "value": 1}}},
+	}})
+}
+
 // TestDashboardQueries lets promtool parse each query. A query must not mix clusters.
 func TestDashboardQueries(t *testing.T) {
 	var dashboard struct {

@@ -2,6 +2,7 @@ package monitoring
 
 const (
 	shopDown      = `pharos_service_up{service="shop"} 0`
+	shopUnknown   = `pharos_service_up{service="shop"} ` + absent
 	noRedundancy  = `pharos_service_redundant{service="shop"} 0`
 	noWrites      = `pharos_database_writable{database="orders"} 0`
 	copyLate      = `pharos_replication_rpo_seconds{dataset="files",target="vault"} 90`
@@ -37,7 +38,7 @@ var plannedWork = []scenario{
 	}, nil},
 	{"drain of a site, whose servers are then stopped", func(c cluster) {
 		drain(c)
-		c.during(10, minutes).set(all, endpointBDown, warning("database-lag-unknown", "database/orders/sb"))
+		c.during(10, minutes).set(all, endpointBDown, warning("database-lag-unknown", "database/orders/sb"), warning("site-down", "site/sb"))
 		c.during(20, 27).stop("b")
 	}, nil},
 	{"drain of a node, which is then stopped", func(c cluster) {
@@ -49,7 +50,11 @@ var plannedWork = []scenario{
 		c.during(2, 7).set("a", "pharos_config_unconfirmed 1")
 		c.during(10, 11).set("b", "pharos_config_last_reload_failed 1")
 	}, nil},
-	{"switchover", func(c cluster) { c.during(2, 2).set(all, shopDown, noWrites) }, nil},
+	{"switchover and failback, each with a confirmation and under a minute without writes", func(c cluster) {
+		c.during(2, 10).set(all, warning("run-waiting", "plan/run/p-1"))
+		blockWrites(c.during(11, 11))
+		blockWrites(c.during(14, 14))
+	}, nil},
 	{"two voting sites", func(c cluster) {
 		c.during(0, minutes).set(all, "pharos_quorum_margin 0", "pharos_quorum_voting_sites 2")
 	}, nil},
@@ -58,6 +63,10 @@ var plannedWork = []scenario{
 func drain(c cluster) {
 	c.set(all, `pharos_site_drained{site="sb"} 1`, `pharos_service_drained_endpoints{service="shop"} 1`, noRedundancy,
 		warning("database-runs-alone", "database/orders/failover/runs-alone"), warning("plan-would-fail", "plan/p"))
+}
+
+func blockWrites(c cluster) {
+	c.set(all, shopDown, noWrites, critical("run-blocks-writes", "plan/run/p-1"))
 }
 
 var faults = []scenario{
@@ -69,6 +78,16 @@ var faults = []scenario{
 		critical("database-primary-down", "database/orders/down"), warning("database-primary-unknown", "database/orders/primary")),
 	everywhere("two primaries", `PharosDatabaseTwoPrimaries database="orders"`, noWrites, warning("database-several-primaries", "database/orders/primaries")),
 	everywhere("paused run", `PharosRunPaused run="p-1"`, critical("run-paused", "plan/run/p-1")),
+	everywhere("no confirmation of a run", `PharosRunWaiting run="p-1"`, warning("run-waiting", "plan/run/p-1")),
+	everywhere("no confirmation behind the fence", `PharosRunBlocksWrites run="p-1"`, critical("run-waiting", "plan/run/p-1")),
+	everywhere("slow failover", `PharosRunBlocksWrites run="p-1"`, warning("run-blocks-writes", "plan/run/p-1")),
+	everywhere("failed requirement", `PharosSiteDown site="sb"`, warning("site-down", "site/sb"), endpointBDown, noRedundancy, copyLate,
+		`pharos_alarm_effect{alarm="replication/files/vault",code="replication-late",explained_by="site/sb"} 1`),
+	everywhere("standby down", `PharosStandbyDown`, warning("service-standby-down", "standby")),
+	everywhere("unknown health", `PharosServiceHealthUnknown service="shop"`, shopUnknown),
+	everywhere("no checks", `PharosWarningAlarm alarm="a/probes",code="checks-not-running"`, warning("checks-not-running", "a/probes")),
+	everywhere("no address", `PharosAddressMissing node="a"`, warning("address-missing", "a/listen/192.0.2.53")),
+	only("zone without any version", `PharosZoneNotServed zone="example."`, `pharos_zone_source{zone="example.",source="none"} 1`),
 	everywhere("lost points", `PharosRecoveryPointsLost dataset="files",target="vault"`, critical("replication-points-lost", "replication/files/vault"), copyLate),
 	everywhere("failed fence", `PharosCriticalAlarm alarm="plan/fence/orders/sa",code="database-fence-failed"`, critical("database-fence-failed", "plan/fence/orders/sa")),
 	everywhere("isolated site", `PharosQuorumAtRisk`, "pharos_quorum_margin 0"),
@@ -90,6 +109,14 @@ var faults = []scenario{
 	everywhere("replica down", `PharosFailoverNotPossible database="orders"`, warning("database-runs-alone", "database/orders/failover/runs-alone")),
 	everywhere("obstacle", `PharosPlanNotReady plan="p"`, warning("plan-would-fail", "plan/p")),
 	everywhere("router down", `PharosBGPSessionDown peer="10.1.0.2"`, warning("bgp-session-down", "a/bgp/10.1.0.2"), warning("bgp-session-down", "b/bgp/10.1.0.2")),
+	{"switchover with over a minute without writes", func(c cluster) { blockWrites(c.during(2, 3)) }, []string{
+		`PharosRunBlocksWrites run="p-1"`, `PharosServiceDown service="shop"`, `PharosDatabaseAcceptsNoWrites database="orders"`,
+	}},
+	{"down every other minute", func(c cluster) {
+		for m := 2; m < minutes; m += 2 {
+			c.during(m, m).set(all, shopDown)
+		}
+	}, []string{`PharosServiceFlapping service="shop"`}},
 	{"node down", func(c cluster) { c.stop("d") }, []string{`PharosNodeMissing node="d",site="sc"`}},
 	{"expired certificate", func(c cluster) { c.failScrapes("a") }, []string{`PharosNodeNotScraped node="a"`}},
 	{"expired token", func(c cluster) { c.failScrapes(all) }, []string{`PharosMetricsMissing`}},
@@ -128,8 +155,8 @@ var partitions = []scenario{
 	{"a node that is cut off invents nothing", func(c cluster) {
 		c.cutOff("a")
 		c.set("a", shopDown, noWrites, copyLate, critical("database-primary-down", "database/orders/down"), warning("link-down", "link/dwdm"))
-		c.during(20, minutes).set("bcd", `pharos_service_up{service="shop"} `+absent)
-	}, []string{`PharosSiteMissing site="sa"`}},
+		c.during(20, minutes).set("bcd", shopUnknown)
+	}, []string{`PharosSiteMissing site="sa"`, `PharosServiceHealthUnknown service="shop"`}},
 	{"a node that is cut off hides nothing", func(c cluster) {
 		c.cutOff("a")
 		c.set("a", `pharos_site_drained{site="sa"} 1`, `pharos_service_drained_endpoints{service="shop"} 1`)
