@@ -78,6 +78,13 @@ func TestWithoutSystemd(t *testing.T) {
 	r.run(formats[0].purge + "; test ! -e /var/lib/pharos; test ! -e /etc/pharos")
 }
 
+func TestPurgeKeepsAMountedStore(t *testing.T) {
+	r := newRoot(t)
+	r.expectLine(formats[0].install, installed)
+	r.run(`mkdir /srv/store /var/lib/pharos/store; touch /srv/store/backup; mount --bind /srv/store /var/lib/pharos/store
+		` + formats[0].purge + `; umount /var/lib/pharos/store; test -e /srv/store/backup`)
+}
+
 func checkContent(r *root, f format) {
 	r.expect("getent passwd pharos | cut -d: -f6,7; id -Gn pharos; test $(id -u pharos) -lt 1000", "/var/lib/pharos:/usr/sbin/nologin\npharos")
 	r.expect("stat -c '%a %U:%G %n' /usr/bin/pharos /etc/pharos /etc/pharos/* /etc/default/pharos /var/lib/pharos", `755 root:root /usr/bin/pharos
@@ -92,6 +99,7 @@ func checkContent(r *root, f format) {
 		ls bash-completion/completions/pharos fish/vendor_completions.d/pharos.fish zsh/` + f.zsh + `/_pharos doc/pharos/{CHANGELOG.md,examples/failover}
 		man -w pharos pharos-status
 		cd pharos
+		grep -q hashicorp/memberlist THIRD-PARTY-LICENSES
 		ls LICENSE deploy/prometheus/alerts.yml deploy/grafana/pharos.json
 		test -x deploy/databases/rebuild-mariadb -a -x deploy/databases/rebuild-postgresql`)
 	// Every file that the documents name for operators.

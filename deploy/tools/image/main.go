@@ -44,7 +44,7 @@ type entry struct {
 func main() {
 	log.SetFlags(0)
 	if len(os.Args) < 5 {
-		log.Fatal("usage: SOURCE_DATE_EPOCH=SECONDS image ARCHIVE VERSION ARCH PROGRAM [CONFIGURATION_FILE...]")
+		log.Fatal("usage: SOURCE_DATE_EPOCH=SECONDS image ARCHIVE VERSION ARCH PROGRAM [CONFIGURATION_FILE|LICENSE_FILE...]")
 	}
 	archive, version, arch := os.Args[1], os.Args[2], os.Args[3]
 	date := time.Unix(must(strconv.ParseInt(os.Getenv("SOURCE_DATE_EPOCH"), 10, 64)), 0).UTC()
@@ -52,7 +52,7 @@ func main() {
 	check(os.WriteFile(archive, pack(layout(layer, version, arch, date), date), 0o644))
 }
 
-func files(program string, configuration []string) []entry {
+func files(program string, others []string) []entry {
 	all := []entry{
 		{name: "etc/", mode: 0o755},
 		{name: "etc/group", mode: 0o644, data: fmt.Appendf(nil, "root:x:0:\npharos:x:%d:\n", user)},
@@ -65,12 +65,18 @@ func files(program string, configuration []string) []entry {
 		{name: "usr/", mode: 0o755},
 		{name: "usr/bin/", mode: 0o755},
 		{name: "usr/bin/pharos", mode: 0o755, data: must(os.ReadFile(program)), capabilities: capabilities()},
+		{name: "usr/share/", mode: 0o755},
+		{name: "usr/share/pharos/", mode: 0o755},
 		{name: "var/", mode: 0o755},
 		{name: "var/lib/", mode: 0o755},
 		{name: "var/lib/pharos/", mode: 0o750, owner: user},
 	}
-	for _, file := range configuration {
-		all = append(all, entry{name: "etc/pharos/" + filepath.Base(file), mode: 0o644, data: must(os.ReadFile(file))})
+	for _, file := range others {
+		folder := "etc/pharos/"
+		if strings.Contains(filepath.Base(file), "LICENSE") {
+			folder = "usr/share/pharos/"
+		}
+		all = append(all, entry{name: folder + filepath.Base(file), mode: 0o644, data: must(os.ReadFile(file))})
 	}
 	return all
 }
