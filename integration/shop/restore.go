@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/integration/shop/judge"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
@@ -97,6 +99,32 @@ func (d *deployment) restoreFiles(s *site, r *judge.Restore) error {
 		to, r.Dataset, r.From.UTC().Format(time.RFC3339Nano)))
 	if err == nil {
 		r.Orders, err = readFiles(s.database.Path(to))
+	}
+	return err
+}
+
+// loseBackups deletes the backups at a site. Each dataset must raise its alarm, whose advice must start the backups again.
+func (n *night) loseBackups(s *site) error {
+	if _, err := run(s.edge, "rm -rf /srv/s3/vault/orders /srv/s3/vault/uploads-backup"); err != nil {
+		return err
+	}
+	accept := regexp.MustCompile(`'(pharos .* --accept)'`)
+	advice := map[string]string{} // by cause
+	err := testkit.Poll{For: 2 * time.Minute, Every: time.Second}.Until(func() error {
+		for _, v := range n.lastViews() {
+			for _, p := range v.Summary.Problems {
+				if m := accept.FindStringSubmatch(p.Advice); m != nil && p.Code == policy.AlarmPointsLost {
+					advice[p.Cause] = m[1]
+				}
+			}
+		}
+		if len(advice) < 2 {
+			return fmt.Errorf("found the advice %v, expected that for both backups", advice)
+		}
+		return nil
+	})
+	for _, command := range advice {
+		err = errors.Join(err, n.runCommand([]string{n.sites[0].name, command}))
 	}
 	return err
 }

@@ -47,6 +47,7 @@ var steps = []step{
 	})},
 	{"drop-table", "SITE", "drop the table of orders on the primary there", disturbs, atSite((*night).dropTable)},
 	{"restore-table", "SITE", "restore it as docs/recovery.md says", changes, atSite((*night).restoreTable)},
+	{"lose-backups", "SITE", "delete all backups in the vault there, wait for the alarms, and run their advice", disturbs, atSite((*night).loseBackups)},
 	{"new-owner", "SITE", "create a database with a new owner on the primary there", changes, atSite(func(n *night, s *site) error {
 		_, err := run(s.database, n.engine.newOwner)
 		return err
