@@ -300,7 +300,7 @@ ssl-cert = %[1]s/server.crt
 ssl-key = %[1]s/server.key
 `, m.dir, site, i+1, btoi(i < 2), btoi(i == 1)))
 	}
-	m.run("city-a", "mariadb-install-db", "--no-defaults", "--datadir="+m.dir+"/city-a", "--auth-root-authentication-method=normal", "--skip-test-db")
+	m.run("city-a", "mariadb-install-db", "--no-defaults", "--datadir="+m.dir+"/city-a", "--tmpdir="+m.dir+"/city-a", "--auth-root-authentication-method=normal", "--skip-test-db")
 	for _, site := range sites[1:] {
 		m.run(site, "cp", "-r", "city-a/.", site)
 	}

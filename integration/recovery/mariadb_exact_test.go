@@ -145,6 +145,19 @@ func TestMariaDBComesBackExactly(t *testing.T) {
 			if reason := b.inexact.Load(); *reason != "" {
 				t.Errorf("found the warning %q", *reason)
 			}
+			// A live server on this host would crash if the restored one deleted its temporary table.
+			table, err := os.CreateTemp("", "#sql-temptable-")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := errors.Join(table.Chown(int(m.owner.Uid), int(m.owner.Gid)), table.Close()); err != nil {
+				t.Fatal(err)
+			}
+			defer func() {
+				if err := os.Remove(table.Name()); err != nil {
+					t.Errorf("the restore has deleted the temporary table of another server: %v", err)
+				}
+			}()
 			const state = `USE stock; CHECKSUM TABLE plain, versioned, period, t, far, farther; SELECT * FROM period FOR SYSTEM_TIME ALL ORDER BY s, a;
 				SELECT count(*), sum(CRC32(row_start)), sum(CRC32(row_end)) FROM versioned FOR SYSTEM_TIME ALL; SELECT count(*) FROM computed, w; SELECT NEXTVAL(s);
 				SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = 'stock'; SELECT user FROM mysql.user WHERE user LIKE 'pharos%'`

@@ -29,7 +29,7 @@ func newMariaDB(t *testing.T) *mariadb {
 	t.Helper()
 	m := &mariadb{newServer(t, "mysql"), int(mariadbs.Add(1))}
 	m.client = []string{"mariadb", "--no-defaults", "-S", m.dir + "/sock", "-u", "root", "-NBe"}
-	m.create("mariadb-install-db", "--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db", "--datadir=")
+	m.create("mariadb-install-db", "--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db", "--tmpdir="+m.dir, "--datadir=")
 	m.start()
 	m.sql("DELETE FROM mysql.global_priv WHERE host NOT IN ('localhost', '%'); DELETE FROM mysql.proxies_priv WHERE host <> 'localhost'; FLUSH PRIVILEGES")
 	return m
@@ -48,7 +48,7 @@ func (m *mariadb) start() {
 	m.launch(func() error {
 		_, err := m.try("SELECT 1")
 		return err
-	}, "/usr/sbin/mariadbd", "--no-defaults", "--datadir="+m.dir+"/data", "--socket="+m.dir+"/sock", "--pid-file="+m.dir+"/pid", "--skip-networking",
+	}, "/usr/sbin/mariadbd", "--no-defaults", "--datadir="+m.dir+"/data", "--socket="+m.dir+"/sock", "--pid-file="+m.dir+"/pid", "--tmpdir="+m.dir, "--skip-networking",
 		"--server-id="+strconv.Itoa(m.id), "--log-bin=stock-bin", "--binlog-format=ROW", "--gtid-strict-mode", "--innodb-buffer-pool-size=16M", "--innodb-log-file-size=8M")
 }
 

@@ -37,12 +37,14 @@ const (
 )
 
 // isolated has the settings with which a server contacts nothing, runs no jobs, and writes only to its own directory.
+// A server that starts deletes all temporary tables in its tmpdir, which can crash a live server that shares it.
 const isolated = `
 skip-networking
 skip-slave-start
 event-scheduler=OFF
 skip-symbolic-links
 innodb-undo-directory=./
+tmpdir=.
 socket=` + restoredSocket + `
 log-error=restore.log
 pid-file=restored.pid
@@ -135,7 +137,7 @@ func (d serverDirectory) inUse() bool {
 
 // install creates the files of a server without databases.
 func (d serverDirectory) install(ctx context.Context) error {
-	return runProgram(exec.CommandContext(ctx, "mariadb-install-db", "--no-defaults", "--skip-test-db", "--skip-name-resolve", "--datadir="+d.path), nil)
+	return runProgram(exec.CommandContext(ctx, "mariadb-install-db", "--no-defaults", "--skip-test-db", "--skip-name-resolve", "--datadir="+d.path, "--tmpdir="+d.path), nil)
 }
 
 // configure writes the settings, and gives all files to the user of the server.

@@ -118,7 +118,7 @@ func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
 }
 
 func (m *mariaDB) dumpDefinitions(ctx context.Context, to io.Writer, databases []string, options ...string) error {
-	options = append(options, "--no-data", "--skip-lock-tables", "--skip-comments", "--default-character-set=utf8mb4", "--databases", "--")
+	options = append(options, "--no-data", "--no-tablespaces", "--skip-lock-tables", "--skip-comments", "--default-character-set=utf8mb4", "--databases", "--")
 	cmd, err := m.command(ctx, "mariadb-dump", append(options, databases...)...)
 	if err != nil {
 		return err
