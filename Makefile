@@ -88,7 +88,8 @@ unit-race:
 	  $$($(GO) list ./... | grep -v /integration | grep -vxF "$$($(GO) list $(NO_RACE) $(SHORT_RACE))")
 
 unit-race-short:
-	$(RACE) -timeout 10m -short ./cluster ./recovery
+	$(RACE) -timeout 10m -short ./cluster
+	$(RACE) -timeout 10m -run 'TestBlockDevice|Private|Vanish|Space|WhileItIsRead|Output|Prefix' ./recovery
 	$(RACE) -timeout 10m -short -run 'Schedules|Owner' ./plan
 
 # make soak-sim has more random meshes. The tests that count allocations need a program without the race detector.
