@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build packages test-packages shop shop-program soak-shop soak-monitoring bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql clean
+.PHONY: run build packages test-packages shop shop-program soak-shop soak-monitoring bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager clean
 
 run: build
 	./bin/pharos demo
@@ -255,6 +255,11 @@ soak-postgresql: build
 	dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && chmod 755 $$dir && micromamba create -qy -p $$dir/env -c conda-forge postgresql && \
 	  PHAROS_POSTGRESQL=$$dir/env/bin $(TEST) -tags soak -run 'PostgreSQL|Tablespaces|PointInTime/postgresql' -count=1 -v ./integration/recovery
 
+# The format for Alertmanager against the real program.
+soak-alertmanager:
+	$(PEERS)/install $(PEERS)/packages-soak.txt
+	$(TEST) -tags soak -run RealAlertmanager -count=1 -v ./internal/alert
+
 # All fixed nights of the shop with both engines, and 20 random ones from PHAROS_SEED (1) on: 70 minutes.
 soak-shop: setup build
 	PHAROS_ALL_NIGHTS=1 PHAROS_NIGHTS=20 $(TEST) -count=1 -timeout 0 -v ./integration/shop
@@ -268,7 +273,7 @@ bench-shop: setup build
 	PHAROS_LOSSES=10 $(TEST) -count=1 -timeout 0 -v -run TestPowerLosses ./integration/shop
 
 # The long forms of the tests, one after the other: hours.
-soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring
+soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring soak-alertmanager
 
 # The stories of integration/stories, also those in long, with holds of a minute and losses of five.
 # PHAROS_SEED=N repeats a run's losses.

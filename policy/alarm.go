@@ -15,6 +15,11 @@ const (
 	Critical Severity = "critical"
 )
 
+// Above reports whether s is more urgent than other. An unknown severity counts as OK.
+func (s Severity) Above(other Severity) bool {
+	return s == Critical && other != Critical || s == Warning && other != Critical && other != Warning
+}
+
 // AlarmStatus is a fault that a node found at itself, at another node or in a shared object.
 type AlarmStatus struct {
 	Code      AlarmCode `json:"code"`

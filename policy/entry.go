@@ -221,6 +221,9 @@ type Sent struct {
 	Stage    int       `json:"stage,omitempty"`    // of the alarm: see AlarmStatus
 	Cleared  bool      `json:"cleared,omitempty"`  // the end of the alarm was sent too
 
+	// Peak is an earlier severity of this alarm that was above Severity; "" if there was none.
+	Peak Severity `json:"peak,omitzero"`
+
 	// These fields name the alarm when it is cleared.
 	Code      AlarmCode `json:"code,omitempty"`
 	Severity  Severity  `json:"severity,omitempty"`

@@ -82,12 +82,15 @@ var secretFiles = []secretFile{
 
 // inlineSecrets are the keys whose values have the marker in secretsConfig, each with a mistake in such a value.
 var inlineSecrets = map[string]string{
-	"alarms.webhook":          `alarms: {webhook: "chat.example/{marker}"}`,
-	"alarms.heartbeat":        `alarms: {heartbeat: "https://ann:{marker}@chat.example/{marker}"}`,
-	"stores.NAME.s3.endpoint": `stores: {s: {s3: {endpoint: "https://ann:{marker}/x@s3.example", bucket: b, credentials_file: s3.key}}}`,
-	"check.http.url":          `sites: {a: {requires: {r: {address: 192.0.2.1, http: {url: "htp://{address}/?token={marker}"}}}}}`,
-	"check.http.headers":      `sites: {a: {requires: {r: {address: 192.0.2.1, http: {url: "http://{address}/", headers: {Authorization: "{marker}\n"}}}}}}`,
-	"check.tcp.send":          `sites: {a: {requires: {r: {address: 192.0.2.1, tcp: {port: 1, send: ["{marker}"]}}}}}`,
+	"alarms.webhook":                     `alarms: {webhook: "chat.example/{marker}"}`,
+	"alarms.heartbeat":                   `alarms: {heartbeat: "https://ann:{marker}@chat.example/{marker}"}`,
+	"alarms.receivers.NAME.webhook":      `alarms: {receivers: {a: {webhook: "chat.example/{marker}"}}}`,
+	"alarms.receivers.NAME.slack":        `alarms: {receivers: {a: {slack: "https://chat.example/{marker}"}}}`,
+	"alarms.receivers.NAME.alertmanager": `alarms: {receivers: {a: {alertmanager: "https://ann:{marker}@alerts.example"}}}`,
+	"stores.NAME.s3.endpoint":            `stores: {s: {s3: {endpoint: "https://ann:{marker}/x@s3.example", bucket: b, credentials_file: s3.key}}}`,
+	"check.http.url":                     `sites: {a: {requires: {r: {address: 192.0.2.1, http: {url: "htp://{address}/?token={marker}"}}}}}`,
+	"check.http.headers":                 `sites: {a: {requires: {r: {address: 192.0.2.1, http: {url: "http://{address}/", headers: {Authorization: "{marker}\n"}}}}}}`,
+	"check.tcp.send":                     `sites: {a: {requires: {r: {address: 192.0.2.1, tcp: {port: 1, send: ["{marker}"]}}}}}`,
 }
 
 // publicKeys are the keys that look as if they could have a secret, but have none.
@@ -104,7 +107,7 @@ nodes:
 api: {listen: ["{address}:8443"], tls: {cert_file: node.crt, key_file: api.key}, tokens_file: tokens}
 dns: {listen: ["127.0.0.1:53"], zones: [{name: shop.example., file: shop.zone}]}
 bgp: {asn: 65010, vips: [192.0.2.1], sites: {a: {peers: [{address: 127.0.0.179, asn: 65000, password_file: bgp.key, bfd: off}]}}}
-alarms: {webhook: {url_file: webhook.url}, heartbeat: "http://{web}/beat/{marker}", exec: [{bin}/hook]}
+alarms: {webhook: {url_file: webhook.url}, heartbeat: "http://{web}/beat/{marker}", exec: [{bin}/hook], receivers: {chat: {slack: {url_file: webhook.url}}}}
 services:
   shop:
     names: [www.shop.example.]

@@ -36,6 +36,10 @@ type Event struct {
 	Command  string           `json:"command,omitempty"` // next command for the operator
 	Since    time.Time        `json:"since"`             // start of the problem
 	At       time.Time        `json:"at"`                // time of the event
+
+	// Peak is an earlier severity of the alarm that was above Severity; "" if there was none.
+	// The receivers of that severity get all later events of the alarm.
+	Peak policy.Severity `json:"-"`
 }
 
 // Text returns the event as a sentence.
@@ -59,6 +63,6 @@ func (e Event) MarshalJSON() ([]byte, error) {
 // Delivery is the result of sending an event to a receiver.
 type Delivery struct {
 	Event    Event
-	Receiver string // webhook, exec or syslog
+	Receiver string // its name; "" if no receiver takes the severity of the event
 	Err      error  // nil if the receiver accepted it
 }

@@ -13,7 +13,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		deliveries: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "pharos_alert_deliveries_total",
-			Help: "Alarms by receiver (webhook, exec, syslog) and result: sent or given-up.",
+			Help: "Alarms by receiver and result: sent or given-up.",
 		}, []string{"receiver", "result"}),
 		failed: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "pharos_alert_attempts_failed_total",
@@ -29,12 +29,17 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		}, []string{"result"}),
 	}
 	reg.MustRegister(m.deliveries, m.failed, m.waiting, m.beats)
-	for _, l := range []string{"webhook", "exec", "syslog"} { // so that the series exist from the start
-		m.deliveries.WithLabelValues(l, "sent")
-		m.deliveries.WithLabelValues(l, "given-up")
-		m.failed.WithLabelValues(l)
+	for _, name := range []string{"webhook", "exec", "syslog"} {
+		m.addReceiver(name)
 	}
 	m.beats.WithLabelValues("sent")
 	m.beats.WithLabelValues("failed")
 	return m
+}
+
+// addReceiver creates the counters of a receiver, so that their first increase can be seen.
+func (m *metrics) addReceiver(name string) {
+	m.deliveries.WithLabelValues(name, "sent")
+	m.deliveries.WithLabelValues(name, "given-up")
+	m.failed.WithLabelValues(name)
 }

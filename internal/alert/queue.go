@@ -14,6 +14,7 @@ type queue struct {
 	sender  *Sender
 	name    string
 	changed chan struct{} // has capacity 1; signals a new event or another receiver
+	config  Receiver      // guarded by sender.mu; zero if not configured
 
 	mu       sync.Mutex // guards the fields below
 	receiver receiver   // nil if not configured
@@ -34,10 +35,11 @@ func (s *Sender) newQueue(name string) *queue {
 	return &queue{sender: s, name: name, changed: make(chan struct{}, 1)}
 }
 
-func (l *queue) configured() bool {
+// current returns the receiver, or nil if it is not configured.
+func (l *queue) current() receiver {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.receiver != nil
+	return l.receiver
 }
 
 // set changes the receiver; nil removes it.
@@ -156,9 +158,7 @@ func (l *queue) failure() (reason string, retry bool) {
 }
 
 func (l *queue) attempt(ctx context.Context, e Event) error {
-	l.mu.Lock()
-	to := l.receiver
-	l.mu.Unlock()
+	to := l.current()
 	if to == nil {
 		return ErrRemoved
 	}

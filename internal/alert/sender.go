@@ -1,6 +1,7 @@
 package alert
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -49,15 +50,6 @@ type permanentError struct{ error }
 
 func (r permanentError) Unwrap() error { return r.error }
 
-// Config is the section alarms of the configuration. An empty receiver is not used.
-type Config struct {
-	Webhook        string   // URL that receives each alarm as JSON
-	Exec           []string // program and its arguments; it reads the alarm as JSON from standard input
-	Syslog         string   // "local", or the address and UDP port of a syslog server
-	Heartbeat      string   // URL that is requested every HeartbeatEvery while the cluster works
-	HeartbeatEvery time.Duration
-}
-
 // Sender sends events to all receivers of the configuration.
 type Sender struct {
 	log     *slog.Logger
@@ -66,105 +58,153 @@ type Sender struct {
 	metrics *metrics
 	beat    *heartbeat
 
-	webhook, exec, syslog *queue
-
-	mu  sync.Mutex
-	cfg Config // guarded by mu
+	mu     sync.Mutex   // guards the fields below
+	queues []*queue     // one for each name that was ever configured
+	start  func(*queue) // runs a new queue; nil unless Run is running
 }
 
 // New returns a sender without receivers; see Set. host is the name of the node in syslog messages.
 func New(host string, log *slog.Logger, reg prometheus.Registerer) *Sender {
 	m := newMetrics(reg)
 	s := &Sender{log: log, timing: defaultTiming(), host: host, metrics: m}
-	s.webhook, s.exec, s.syslog = s.newQueue("webhook"), s.newQueue("exec"), s.newQueue("syslog")
 	s.beat = newHeartbeat(log, m)
 	return s
 }
 
-// Set changes the receivers. Pending events go to the new ones.
+// Set changes the receivers. Pending events go to the new receiver with the same name.
 func (s *Sender) Set(cfg Config) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.cfg.Webhook != cfg.Webhook {
-		s.webhook.set(nilUnless(cfg.Webhook != "", func() receiver { return newWebhook(cfg.Webhook) }))
+	byName := map[string]Receiver{}
+	for _, r := range cfg.All() {
+		byName[r.Name] = r
+		if !slices.ContainsFunc(s.queues, func(l *queue) bool { return l.name == r.Name }) {
+			l := s.newQueue(r.Name)
+			s.queues = append(s.queues, l)
+			s.metrics.addReceiver(r.Name)
+			if s.start != nil {
+				s.start(l)
+			}
+		}
 	}
-	if !slices.Equal(s.cfg.Exec, cfg.Exec) {
-		s.exec.set(nilUnless(len(cfg.Exec) > 0, func() receiver { return execReceiver{argv: cfg.Exec} }))
-	}
-	if s.cfg.Syslog != cfg.Syslog {
-		s.syslog.set(nilUnless(cfg.Syslog != "", func() receiver { return NewSyslog(cfg.Syslog, s.host) }))
+	for _, l := range s.queues {
+		r := byName[l.name]
+		if r.Kind != l.config.Kind || r.Address != l.config.Address || !slices.Equal(r.Argv, l.config.Argv) {
+			l.set(r.open(s.host))
+		}
+		l.config = r
 	}
 	s.beat.set(cfg.Heartbeat, cfg.HeartbeatEvery)
-	s.cfg = cfg
 }
 
-func nilUnless(there bool, make func() receiver) receiver {
-	if !there {
-		return nil
+// queuesFor returns the queues of the receivers that take a severity. The primary receivers decide
+// whether an event was delivered. Syslog is primary only if there is no other receiver: it accepts
+// every event, because UDP does not confirm a delivery.
+func (s *Sender) queuesFor(severity policy.Severity) (primary, others []*queue) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, l := range s.queues {
+		switch {
+		case l.config.Kind == "" || l.config.MinSeverity.Above(severity):
+		case l.config.Kind == KindSyslog:
+			others = append(others, l)
+		default:
+			primary = append(primary, l)
+		}
 	}
-	return make()
-}
-
-func (s *Sender) queues() []*queue { return []*queue{s.webhook, s.exec, s.syslog} }
-
-// primary returns the queues of the receivers that decide whether an event was delivered. Syslog counts
-// only if there is no other: it accepts every event, because UDP does not confirm a delivery.
-func (s *Sender) primary() []*queue {
-	if s.webhook.configured() || s.exec.configured() {
-		return []*queue{s.webhook, s.exec}
+	if len(primary) == 0 {
+		return others, nil
 	}
-	return []*queue{s.syslog}
+	return primary, others
 }
 
 // Configured reports whether there is a receiver.
 func (s *Sender) Configured() bool {
-	return slices.ContainsFunc(s.queues(), (*queue).configured)
+	primary, _ := s.queuesFor(policy.Critical)
+	return len(primary) > 0
 }
 
-// Failing reports whether no primary receiver accepts events from this node: there is none, or all have
-// failed for timing.handOver. reason is empty if there is none, and stays until a receiver accepts
-// an event. After timing.retry without an attempt, failing is false, so that the next event is
-// sent.
+// Failing reports whether another node should send: there is no receiver, or all primary receivers
+// of warnings or of critical alarms have failed for timing.handOver. reason is empty if there is
+// none, and stays until a receiver accepts an event. After timing.retry without an attempt, failing
+// is false, so that the next event is sent.
 func (s *Sender) Failing() (failing bool, reason string) {
-	var failures []string
-	failing = true
-	for _, l := range s.primary() {
-		if !l.configured() {
-			continue
+	for _, severity := range []policy.Severity{policy.Critical, policy.Warning} {
+		primary, _ := s.queuesFor(severity)
+		if reasons, retry := failures(primary); len(primary) > 0 && len(reasons) == len(primary) {
+			return !retry, strings.Join(reasons, "; ")
 		}
-		failure, retry := l.failure()
-		if failure == "" {
-			return false, ""
-		}
-		failures = append(failures, l.name+": "+failure)
-		failing = failing && !retry
 	}
-	return failing, strings.Join(failures, "; ")
+	return !s.Configured(), ""
 }
 
-// Alarms reports that the receivers accept no notification from this node.
+// failures returns a reason for each queue that fails, and whether a new attempt is due for any.
+func failures(queues []*queue) (reasons []string, retry bool) {
+	for _, l := range queues {
+		if reason, due := l.failure(); reason != "" {
+			reasons, retry = append(reasons, l.name+": "+reason), retry || due
+		}
+	}
+	return reasons, retry
+}
+
+// Alarms reports receivers that accept no notification from this node.
 func (s *Sender) Alarms() []policy.AlarmStatus {
-	_, reason := s.Failing()
-	if reason == "" {
+	a := policy.AlarmStatus{Code: policy.AlarmNotificationsFailing, Severity: policy.Warning, Cause: "receivers", Command: "pharos cluster status"}
+	primary, _ := s.queuesFor(policy.Critical)
+	if _, reason := s.Failing(); reason != "" {
+		a.Title, a.Separator, a.Detail = "notifications from this node are not delivered", ", ", "so another node sends them: "+reason
+	} else if reasons, _ := failures(primary); len(reasons) > 0 {
+		a.Title, a.Detail = "notifications from this node do not reach all receivers", strings.Join(reasons, "; ")
+	} else {
 		return nil
 	}
-	return []policy.AlarmStatus{{
-		Code: policy.AlarmNotificationsFailing, Severity: policy.Warning, Cause: "receivers", Command: "pharos cluster status",
-		Title: "notifications from this node are not delivered", Separator: ", ", Detail: "so another node sends them: " + reason,
-	}}
+	return []policy.AlarmStatus{a}
 }
 
-// Send queues an event for each receiver, or only for the primary receivers if it was sent before. It never blocks.
+// Send queues an event for each receiver of its severity, or only for the primary receivers if it was sent before. It never blocks.
 // Before each attempt it calls wanted; if that returns false, the event is dropped without a report. Otherwise it
-// calls done with the result for each primary receiver. Both functions run on any goroutine and must not block.
+// calls done with the result for each primary receiver. An event that no receiver takes counts as delivered.
+// Both functions run on any goroutine, also that of the caller, and must not block.
 func (s *Sender) Send(e Event, again bool, wanted func() bool, done func(Delivery)) {
-	primary := s.primary()
-	for _, l := range s.queues() {
-		switch {
-		case slices.Contains(primary, l):
-			l.push(queuedEvent{event: e, wanted: wanted, done: done})
-		case !again:
-			l.push(queuedEvent{event: e, wanted: wanted, done: func(Delivery) {}})
+	primary, others := s.queuesFor(cmp.Or(e.Peak, e.Severity))
+	if len(primary) == 0 && s.Configured() {
+		done(Delivery{Event: e})
+	}
+	for _, l := range primary {
+		l.push(queuedEvent{event: e, wanted: wanted, done: done})
+	}
+	if again {
+		return
+	}
+	for _, l := range others {
+		l.push(queuedEvent{event: e, wanted: wanted, done: func(Delivery) {}})
+	}
+}
+
+// SetActive passes the alarms that were sent and are not cleared to the receivers that need them
+// again and again. It must be called every few seconds. sends is false while another node sends.
+func (s *Sender) SetActive(active []Event, sends bool) {
+	s.mu.Lock()
+	minimum := map[*queue]policy.Severity{}
+	for _, l := range s.queues {
+		minimum[l] = l.config.MinSeverity
+	}
+	s.mu.Unlock()
+	for l, least := range minimum {
+		to, ok := l.current().(*alertmanager)
+		if !ok {
+			continue
+		}
+		taken := slices.DeleteFunc(slices.Clone(active), func(e Event) bool { return least.Above(cmp.Or(e.Peak, e.Severity)) })
+		// A node that has handed over continues with empty lists, to detect the end of the failure.
+		failure, _ := l.failure()
+		if to.setActive(taken, sends) && (sends || failure != "") && to.queued.CompareAndSwap(false, true) {
+			l.push(queuedEvent{
+				event:  Event{Cause: "active alarms"},
+				wanted: func() bool { return l.current() == receiver(to) },
+				done:   func(Delivery) { to.queued.Store(false) },
+			})
 		}
 	}
 }
@@ -176,13 +216,21 @@ func (s *Sender) SetHealthy(ok bool) { s.beat.setHealthy(ok, time.Now()) }
 // Run sends events until ctx ends. It does not report events that it is sending at that time.
 func (s *Sender) Run(ctx context.Context) error {
 	var all sync.WaitGroup
-	for _, l := range s.queues() {
-		all.Go(func() { l.run(ctx) })
+	s.mu.Lock()
+	s.start = func(l *queue) {
+		all.Go(func() {
+			l.run(ctx)
+			l.set(nil)
+		})
 	}
-	all.Go(func() { s.beat.run(ctx) })
+	for _, l := range s.queues {
+		s.start(l)
+	}
+	s.mu.Unlock()
+	s.beat.run(ctx)
+	s.mu.Lock()
+	s.start = nil
+	s.mu.Unlock()
 	all.Wait()
-	for _, l := range s.queues() {
-		l.set(nil)
-	}
 	return nil
 }

@@ -189,7 +189,7 @@ func TestWithoutReceiversNothingWaits(t *testing.T) {
 		t.Error("no receiver is configured")
 	}
 	r.Send(fire)
-	if _, ok := r.webhook.pop(); ok {
+	if len(r.queues) > 0 || len(r.done) > 0 {
 		t.Error("an event waits for nobody")
 	}
 	r.Set(Config{Exec: []string{"/bin/true"}})

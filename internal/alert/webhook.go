@@ -36,8 +36,10 @@ func newClient() *http.Client {
 
 func (h *webhook) Close() { h.client.CloseIdleConnections() }
 
-func (h *webhook) send(ctx context.Context, e Event) error {
-	content, err := json.Marshal(e)
+func (h *webhook) send(ctx context.Context, e Event) error { return h.post(ctx, e) }
+
+func (h *webhook) post(ctx context.Context, body any) error {
+	content, err := json.Marshal(body)
 	if err != nil {
 		return permanentError{err}
 	}

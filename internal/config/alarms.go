@@ -3,12 +3,14 @@ package config
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const (
@@ -22,10 +24,58 @@ func (r *settingsReader) alarms(n *yamlNode) {
 		optional("webhook", r.receiverURL(&a.Webhook)),
 		optional("exec", func(v *yamlNode) { a.Exec = r.argv(v) }),
 		optional("syslog", r.syslog(&a.Syslog)),
+		optional("receivers", func(v *yamlNode) { r.receivers(v, n) }),
 		optional("heartbeat", r.receiverURL(&a.Heartbeat)),
 		optional("heartbeat_every", r.duration(&a.HeartbeatEvery, time.Second, time.Hour)),
 	)
 	r.reject(n, "heartbeat_every", !n.has("heartbeat"), "requires heartbeat")
+}
+
+// receivers reads the receivers with names. section is the section alarms.
+func (r *settingsReader) receivers(n, section *yamlNode) {
+	if n.kind != mapping { // the value is not shown, because it may be a URL
+		r.errorf(n, "expected a mapping of receiver names")
+		return
+	}
+	list := make([]alert.Receiver, 0, len(n.fields)) // never reallocated: urlFiles point into it
+	r.eachNamed(n, "receiver", func(name string, v *yamlNode) {
+		if slices.Contains([]string{"webhook", "exec", "syslog"}, name) && section.has(name) {
+			r.errorf(v, "alarms.%s has this name already: choose another name", name)
+		}
+		list = append(list, alert.Receiver{Name: name})
+		r.receiver(v, &list[len(list)-1])
+	})
+	r.s.Alarms.Receivers = list
+}
+
+func (r *settingsReader) receiver(n *yamlNode, to *alert.Receiver) {
+	if n.kind == mapping {
+		r.object(n, "alarms.receivers.NAME",
+			optional("webhook", r.receiverURL(&to.Address)),
+			optional("slack", r.chatURL(&to.Address)),
+			optional("alertmanager", r.receiverURL(&to.Address)),
+			optional("exec", func(v *yamlNode) { to.Argv = r.argv(v) }),
+			optional("syslog", r.syslog(&to.Address)),
+			optional("min_severity", oneOf(r.decoder, &to.MinSeverity, values(policy.OK, policy.Warning, policy.Critical)...)),
+		)
+	}
+	kinds := slices.DeleteFunc(alert.Kinds(), func(k alert.Kind) bool { return !n.has(string(k)) })
+	if len(kinds) != 1 {
+		r.errorf(n, "expected a mapping with exactly one of the keys %s", words.Or(alert.Kinds()))
+		return
+	}
+	to.Kind = kinds[0]
+}
+
+// chatURL reads the file with the URL of a chat. Exposed nodes have the configuration too.
+func (r *settingsReader) chatURL(dst *string) decodeFunc {
+	return func(n *yamlNode) {
+		if n.kind != mapping {
+			r.errorf(n, "expected {url_file: FILE}: the URL of a chat is a secret")
+			return
+		}
+		r.receiverURL(dst)(n)
+	}
 }
 
 // receiverURL reads a URL, or the file that contains it. Such URLs often have a token, which does not
@@ -57,7 +107,7 @@ func (r *settingsReader) readURLFiles() {
 	for _, f := range r.urlFiles {
 		if err := readURL(f.path, f.dst); err != nil {
 			r.unusableFile(f.at, err.Error(), "nothing is sent there until it can be used")
-			r.s.missingURLs = append(r.s.missingURLs, urlFile{f.path, f.at.path()})
+			r.s.missingURLs = append(r.s.missingURLs, urlFile{f.path, f.at.path(), f.dst})
 		}
 	}
 }
@@ -65,7 +115,8 @@ func (r *settingsReader) readURLFiles() {
 // urlFile is a file with the URL of a receiver.
 type urlFile struct {
 	path string
-	key  string // alarms.webhook.url_file or alarms.heartbeat.url_file
+	key  string  // such as alarms.webhook.url_file
+	dst  *string // in the settings, which must not change any more
 }
 
 // readURL reads the URL in a file. The error does not have the text of the file, which is a secret.
@@ -91,10 +142,16 @@ func parseReceiverURL(text string, dst *string) bool {
 // loaded, and returns an error for each that still can't.
 func (s *Settings) Receivers() (receivers alert.Config, missing error) {
 	receivers = s.Alarms
+	receivers.Receivers = slices.Clone(receivers.Receivers)
 	for _, f := range s.missingURLs {
 		dst := &receivers.Webhook
 		if f.key != "alarms.webhook.url_file" {
 			dst = &receivers.Heartbeat
+		}
+		for i := range receivers.Receivers {
+			if f.dst == &s.Alarms.Receivers[i].Address {
+				dst = &receivers.Receivers[i].Address
+			}
 		}
 		if err := readURL(f.path, dst); err != nil {
 			missing = errors.Join(missing, policy.Problems{s.FileProblem(f.key, err)})

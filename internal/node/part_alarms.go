@@ -34,7 +34,7 @@ func (n *Node) alarmsPart(b *builder) (part, error) {
 		Status: func(ctx context.Context) (summary.Summary, policy.Status, error) {
 			s, err := n.summarize(ctx)
 			return s.Summary, s.Decision, err
-		}, Sync: r.sync, Send: sender.Send, Audit: n.record,
+		}, Sync: r.sync, Send: sender.Send, SetActive: sender.SetActive, Audit: n.record,
 		Notices: func(ctx context.Context) []notify.Notice {
 			return append(n.directionNotices(ctx), n.promotionNotices(ctx)...)
 		},

@@ -29,6 +29,8 @@ type Host struct {
 	Notices func(context.Context) []Notice // may be nil
 	Audit   func(context.Context, ...cluster.Record)
 	Save    func(history []byte) // for History.Restore after the next start
+	// SetActive is alert.Sender.SetActive.
+	SetActive func(active []alert.Event, sends bool)
 }
 
 // Role is the part of a node in the notifications of its cluster.
@@ -122,9 +124,11 @@ func (n *Notifier) round(ctx context.Context, s status) {
 		n.host.Audit(ctx, final...)
 	}
 	var due []change // if another node sends them, the events that wait are dropped
+	var active []alert.Event
 	if role.Sends {
-		due = n.tracker.changes(role.Sent, n.Rules)
+		due, active = n.tracker.changes(role.Sent, n.Rules), activeEvents(role.Sent, s.view)
 	}
+	n.host.SetActive(active, role.Sends)
 	if role.Sends && n.host.Notices != nil {
 		due = append(due, unsent(n.host.Notices(ctx), role.Sent, s.view.Now)...)
 	}

@@ -36,6 +36,7 @@ type world struct {
 	notices  []Notice
 	slow     bool // the test reports the result of each delivery
 	queue    []queued
+	active   []alert.Event
 }
 
 // queued is a call of Host.Send.
@@ -82,10 +83,11 @@ func (w *world) start() {
 			locked(func() {
 				w.queue = append(w.queue, queued{e, again, wanted, done})
 				if !w.slow {
-					go done(alert.Delivery{})
+					done(alert.Delivery{}) // at once, as for an event that no receiver takes
 				}
 			})
 		},
+		SetActive: func(active []alert.Event, _ bool) { locked(func() { w.active = active }) },
 		Notices: func(context.Context) (list []Notice) {
 			locked(func() { list = w.notices })
 			return list
@@ -412,5 +414,39 @@ func TestLostSiteIsOneNotification(t *testing.T) {
 		w.has(link, alone)
 		w.expect(50*time.Second, "cleared site/a")
 		w.expect(20*time.Second, "raised alone")
+	})
+}
+
+// A receiver of critical alarms needs the change of the severity, and the end, also from another process.
+func TestSeverityChangesWithinAStage(t *testing.T) {
+	inWorld(t, func(w *world) {
+		critical := lossyLink
+		critical.Severity = policy.Critical
+		step := func(d time.Duration, event string, severity, peak policy.Severity) {
+			w.t.Helper()
+			if e := w.expect(d, event)[0]; e.Severity != severity || e.Peak != peak {
+				w.t.Errorf("found %q after %q, expected %q after %q", e.Severity, e.Peak, severity, peak)
+			}
+		}
+		w.has(lossyLink)
+		step(time.Minute, "raised link/dwdm", policy.Warning, "")
+		w.has(critical)
+		step(5*time.Second, "raised link/dwdm", policy.Critical, "")
+		w.has(lossyLink)
+		w.expect(4 * time.Minute)
+		step(2*time.Minute, "raised link/dwdm", policy.Warning, policy.Critical)
+		w.stop()
+		w.start()
+		w.has()
+		w.expect(10*time.Second + roundInterval/2)
+		if len(w.active) != 1 || w.active[0].Title != lossyLink.Title || w.active[0].Peak != policy.Critical {
+			w.t.Errorf("active after a restart: %+v", w.active)
+		}
+		step(time.Minute, "cleared link/dwdm", policy.Warning, policy.Critical)
+		if len(w.active) > 0 {
+			w.t.Errorf("active after the end: %+v", w.active)
+		}
+		w.has(lossyLink)
+		step(time.Minute, "raised link/dwdm", policy.Warning, "")
 	})
 }

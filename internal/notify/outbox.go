@@ -33,6 +33,13 @@ type delivery struct {
 
 // send passes changes to the receivers, unless they are being delivered already.
 func (n *Notifier) send(due []change) {
+	for _, send := range n.updateOutbox(due) {
+		send() // without the lock, because Host.Send may report a result before it returns
+	}
+}
+
+// updateOutbox replaces the pending notifications, and returns the calls of Host.Send that are due.
+func (n *Notifier) updateOutbox(due []change) (sends []func()) {
 	o := &n.outbox
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -53,10 +60,13 @@ func (n *Notifier) send(due []change) {
 		}
 		if !again || d.retryDue() {
 			d.records, d.retryAt = c.records, time.Time{}
-			n.host.Send(c.event(n.tracker.view), again, func() bool { return o.wanted(d) }, func(r alert.Delivery) { o.finish(d, r.Err, n.Retry) })
+			sends = append(sends, func() {
+				n.host.Send(c.event(n.tracker.view), again, func() bool { return o.wanted(d) }, func(r alert.Delivery) { o.finish(d, r.Err, n.Retry) })
+			})
 		}
 		o.pending[id] = d
 	}
+	return sends
 }
 
 func (d *delivery) retryDue() bool {
@@ -113,6 +123,11 @@ func (c change) id() string {
 // event returns the notification of a change.
 func (c change) event(view summary.Summary) alert.Event {
 	e := alert.Event{ID: c.id(), Cluster: view.Cluster, Node: view.Node, State: c.state, At: view.Now}
+	for _, r := range c.records {
+		if r.Peak.Above(e.Peak) {
+			e.Peak = r.Peak
+		}
+	}
 	switch c.state {
 	case alert.Raised:
 		p, items := c.problem, itemsText(c.problem.Items)
@@ -142,6 +157,30 @@ func (c change) event(view summary.Summary) alert.Event {
 		e.Since, _ = moveTimes(c.services)
 	}
 	return e
+}
+
+// activeEvents returns an event for each alarm that was sent and is not cleared. Code and severity
+// are those that were sent last, so they change no more often than notifications do.
+func activeEvents(sent records, view summary.Summary) (list []alert.Event) {
+	alarms := map[string]records{}
+	for key, r := range sent {
+		if open(r) {
+			if alarms[r.Problem] == nil {
+				alarms[r.Problem] = records{}
+			}
+			alarms[r.Problem][key] = r
+		}
+	}
+	for _, cause := range slices.Sorted(maps.Keys(alarms)) {
+		e := change{state: alert.Cleared, records: alarms[cause]}.event(view) // has the texts of the records
+		e.State = alert.Raised
+		if i := slices.IndexFunc(view.Problems, func(p summary.Problem) bool { return p.Cause == cause }); i >= 0 {
+			now := change{state: alert.Raised, problem: view.Problems[i]}.event(view)
+			e.Title, e.Alarm, e.Command = now.Title, now.Alarm, now.Command
+		}
+		list = append(list, e)
+	}
+	return list
 }
 
 // effectsText returns the first effects as sentences.

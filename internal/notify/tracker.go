@@ -67,6 +67,8 @@ type sighting struct {
 	last   time.Time // last observation in which it was present, or its state unknown
 	gone   time.Time // first observation after last; zero if there is none
 
+	severity policy.Severity // a change counts as a new stage
+
 	observed   bool // it was present since the start of this process
 	withQuorum bool // this node had quorum while it was present
 }
@@ -95,10 +97,10 @@ func (t *tracker) observe(view summary.Summary, decision policy.Status, reported
 			s := before[item.Cause]
 			if s.first.IsZero() {
 				s.first, s.staged, s.began = now, now, latest(cmp.Or(item.Since, p.Since, now), previous)
-			} else if s.stage != p.Stage {
+			} else if s.stage != p.Stage || s.severity != p.Severity {
 				s.staged = now
 			}
-			s.stage, s.last, s.gone = p.Stage, now, time.Time{}
+			s.stage, s.severity, s.last, s.gone = p.Stage, p.Severity, now, time.Time{}
 			s.observed, s.withQuorum = true, s.withQuorum || decision.HasQuorum
 			t.sightings[item.Cause] = s
 		}
@@ -167,8 +169,8 @@ func (t *tracker) changes(reported records, rules Rules) []change {
 	return slices.Concat(t.moved(reported, rules), t.raised(reported, rules), t.cleared(reported, rules))
 }
 
-// raised returns the problems with new items or a new stage. A problem that gets better must stay
-// so, so that a problem that changes all the time is reported once.
+// raised returns the problems with new items, a new stage or a new severity. A problem that gets
+// better must stay so, so that a problem that changes all the time is reported once.
 func (t *tracker) raised(reported records, rules Rules) []change {
 	var list []change
 	for _, p := range t.view.Problems {
@@ -177,10 +179,11 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 		for _, item := range itemsOf(p) {
 			s, old := t.sightings[item.Cause], reported[item.Cause]
 			since, first, delay := s.began, s.first, rules.Raise
+			same := p.Stage == old.Stage && p.Severity == old.Severity
 			switch {
-			case item.Ack != nil && rules.Acks, open(old) && p.Stage == old.Stage, !open(old) && t.waits(p, first, rules):
+			case item.Ack != nil && rules.Acks, open(old) && same, !open(old) && t.waits(p, first, rules):
 				continue
-			case open(old) && p.Stage > old.Stage:
+			case open(old) && (p.Stage > old.Stage || p.Severity.Above(old.Severity)):
 				since, first = s.staged, s.staged
 			case open(old):
 				since, first, delay = s.staged, s.staged, rules.Ease
@@ -191,7 +194,7 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 			c.since, c.problem.Items = since, append(c.problem.Items, item)
 			c.records[item.Cause] = policy.Sent{
 				Problem: p.Cause, Item: item.Name, Reporter: p.Reporter, Since: cmp.Or(p.Since, s.first), Number: old.Number + 1, Stage: p.Stage,
-				Code: p.Code, Severity: p.Severity, Title: p.Title, Separator: p.Separator, Detail: p.Detail,
+				Code: p.Code, Severity: p.Severity, Peak: peakAbove(p.Severity, old), Title: p.Title, Separator: p.Separator, Detail: p.Detail,
 			}
 		}
 		if len(c.records) > 0 {
@@ -199,6 +202,15 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 		}
 	}
 	return list
+}
+
+// peakAbove returns the highest severity with which an open alarm was reported, or "" if that is
+// not above the current severity.
+func peakAbove(current policy.Severity, old policy.Sent) policy.Severity {
+	if peak := cmp.Or(old.Peak, old.Severity); open(old) && peak.Above(current) {
+		return peak
+	}
+	return ""
 }
 
 // cleared returns the reported problems with items that are gone.

@@ -18,7 +18,7 @@ nodes:
   edge-r1: {site: remote, address: 10.9.0.5, roles: [dns, probe, replicate, plan]}
   ns1: {site: city-a, address: 192.0.2.53, exposed: true}
 links: {dwdm: {between: [city-a, city-b], kind: dwdm, rtt: 2ms, jitter: 0.5ms, loss: 0.1%, bandwidth: 10Gbit/s}}
-alarms: {webhook: "https://chat.example/hook", exec: [/usr/local/bin/page], syslog: local, heartbeat: {url_file: deadman.url}, heartbeat_every: 30s}
+alarms: {webhook: "https://chat.example/hook", exec: [/usr/local/bin/page], syslog: local, heartbeat: {url_file: deadman.url}, heartbeat_every: 30s, receivers: {oncall: {alertmanager: "http://192.0.2.9:9093", min_severity: critical}, chat: {slack: {url_file: deadman.url}}}}
 audit: {keep: 400d, most: 100000, syslog: "192.0.2.9:514"}
 api:
   socket: /run/pharos.sock
