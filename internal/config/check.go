@@ -116,11 +116,15 @@ func (r *settingsReader) readCheck(c *check, kinds []key) *check {
 }
 
 // setTimes sets and validates the timeout and jitter of a check. A timeout of 0 means that the file
-// has none.
+// has none. Values from the section defaults are ignored if they don't fit the service's own times.
 func (r *settingsReader) setTimes(c *check, timeout, jitter time.Duration) {
+	if timeout > c.interval && c.at.inherits("timeout") && c.at.sets("interval") {
+		timeout = 0
+	}
 	c.timeout = cmp.Or(timeout, min(c.interval/2, longestDefaultTimeout))
 	c.jitter = jitter
-	if !c.at.has("jitter") {
+	ownTimes := c.at.sets("interval") || c.at.sets("timeout")
+	if !c.at.has("jitter") || jitter+c.timeout > c.interval && c.at.inherits("jitter") && ownTimes {
 		c.jitter = max(0, min(c.interval/10, c.interval-c.timeout))
 	}
 	if timeout > c.interval {

@@ -27,16 +27,27 @@ type decoder struct {
 	errors   []finding
 	warnings []finding
 	keys     map[string]bool // accepted keys, such as "check.http.url"; a test compares docs/config.md
+
+	affected map[finding][]string // services of each finding about a default
 }
 
 // errorf reports an error at the position of n.
 func (d *decoder) errorf(n *yamlNode, format string, args ...any) {
-	d.errors = append(d.errors, finding{n.at, withPath(n, fmt.Sprintf(format, args...))})
+	d.errors = append(d.errors, d.newFinding(n, fmt.Sprintf(format, args...)))
 }
 
 // warnf reports a warning at the position of n.
 func (d *decoder) warnf(n *yamlNode, format string, args ...any) {
-	d.warnings = append(d.warnings, finding{n.at, withPath(n, fmt.Sprintf(format, args...))})
+	d.warnings = append(d.warnings, d.newFinding(n, fmt.Sprintf(format, args...)))
+}
+
+// newFinding returns a finding about n. If n is a default, it records the service.
+func (d *decoder) newFinding(n *yamlNode, text string) finding {
+	f := finding{n.at, withPath(n, text)}
+	if services := d.affected[f]; n.origin != nil && (services == nil || services[len(services)-1] != n.service) {
+		d.affected[f] = append(services, n.service)
+	}
+	return f
 }
 
 func withPath(n *yamlNode, text string) string {
@@ -114,7 +125,8 @@ func (d *decoder) object(n *yamlNode, schema string, keys ...key) bool {
 	}
 	for _, f := range n.fields {
 		if !slices.Contains(names, f.key) {
-			d.errors = append(d.errors, finding{f.at, withPath(n, unknownNameText("key", f.key, names))})
+			// The parent is not n if the key is a default.
+			d.errors = append(d.errors, finding{f.at, withPath(f.value.parent, unknownNameText("key", f.key, names))})
 		}
 	}
 	return true

@@ -46,7 +46,7 @@ func newLoader(opt Options) *loader {
 	if opt.Getenv == nil {
 		opt.Getenv = os.Getenv
 	}
-	return &loader{decoder: decoder{keys: make(map[string]bool)}, opt: opt}
+	return &loader{decoder: decoder{keys: make(map[string]bool), affected: make(map[finding][]string)}, opt: opt}
 }
 
 // loader reads the files of a configuration.
@@ -85,6 +85,8 @@ func (l *loader) load(path string) *Settings {
 	}
 	r := &settingsReader{decoder: &l.decoder, opt: l.opt, dir: l.dir, s: s}
 	r.readAll(root)
+	l.nameServices(l.errors)
+	l.nameServices(l.warnings)
 	return s
 }
 

@@ -26,7 +26,7 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 		r.object(v, "plans.NAME",
 			required("from", distinct(r.decoder, &p.From, "sites of one metro", true, r.siteRef)),
 			required("to", r.siteRef(&p.To)),
-			required("services", distinct(r.decoder, &p.Services, "names of services", true, r.serviceRef)),
+			required("services", func(v *yamlNode) { r.planServices(&p, v) }), // depends on from
 			optional("datasets", distinct(r.decoder, &datasets, "names of datasets", true, r.copiedDataset)),
 			optional("rto", r.duration(&p.RTO, time.Second, 365*24*time.Hour)),
 			optional("rollback_after", r.duration(&p.RollbackAfter, 10*time.Second, 24*time.Hour)),
@@ -35,7 +35,7 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 				r.object(v, "plans.NAME.hooks", optional("start", r.hook(&p.Start)), optional("fence", r.hook(&p.Fence)))
 			}),
 		)
-		if len(r.errors) == before {
+		if len(r.errors) == before && len(p.Services) > 0 {
 			for _, name := range datasets {
 				d, _ := r.s.Replication.Find(name)
 				p.Datasets = append(p.Datasets, d)
@@ -44,6 +44,34 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 		}
 		r.s.Plans.Plans = append(r.s.Plans.Plans, p)
 	})
+}
+
+// planServices reads a list of services, or the word all: the services with an endpoint in p.From.
+func (r *settingsReader) planServices(p *plan.Plan, n *yamlNode) {
+	all := n.kind == scalar && n.text == "all"
+	if all && r.serviceNodes["all"] != nil { // the meaning in release 0.1.0
+		r.warnf(n, "means only the service with the name all: write [all], or rename that service")
+		all = false
+	}
+	if !all {
+		distinct(r.decoder, &p.Services, "names of services", true, r.serviceRef)(n)
+		return
+	}
+	if r.servicesInvalid || len(p.From) == 0 {
+		return // the error is already reported
+	}
+	for _, s := range r.s.Policy.Services {
+		// The name of a needed database moves with the database, and is no condition of the run.
+		needed := s.Follows.Database != "" && slices.ContainsFunc(r.s.Policy.Services, func(other policy.Service) bool {
+			return slices.Contains(other.Needs.Databases, s.Follows.Database)
+		})
+		if !needed && slices.ContainsFunc(p.From, func(site policy.SiteID) bool { return hasEndpoint(s, site) }) {
+			p.Services = append(p.Services, s.ID)
+		}
+	}
+	if len(p.Services) == 0 {
+		r.errorf(n, "found all, but no service has an endpoint at %s", words.Or(p.From))
+	}
 }
 
 func (r *settingsReader) hook(h *plan.Hook) decodeFunc {
@@ -93,6 +121,9 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 	moved := policy.Plan{Name: p.Name, From: r.sites[p.From[0]].Metro, To: r.sites[p.To].Metro}
 	for _, id := range p.Services {
 		i := slices.IndexFunc(r.s.Policy.Services, func(s policy.Service) bool { return s.ID == id })
+		if i < 0 {
+			continue // the service is not a mapping, which is already reported
+		}
 		if s := &r.s.Policy.Services[i]; s.Plan.Name == "" {
 			s.Plan = moved
 		}

@@ -24,6 +24,7 @@ type settingsReader struct {
 	sites            map[policy.SiteID]*policy.Site
 	siteNames        []string
 	sitesInvalid     bool // suppresses errors about unknown sites
+	servicesInvalid  bool // suppresses errors about plans for all services
 	nodeRoles        *Roles
 	firstPlaceholder *yamlNode // first address to listen on with addressPlaceholder, or nil
 	zonesInvalid     bool
@@ -59,6 +60,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 		Digest:      [8]byte(r.s.digest[:8]),
 	}
 	r.sitesInvalid = slices.ContainsFunc(root.fields, func(f field) bool { return words.Suggest(f.key, []string{"sites"}) != "" })
+	r.applyDefaults(root)
 	r.addStandaloneDefaults(root)
 	r.object(root, "",
 		optional("node", r.node),
@@ -76,6 +78,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 			r.object(v, "haproxy_agent", required("port", integer(r.decoder, &r.s.AgentPort, 1, 65535)))
 		}),
 		optional("databases", r.databasesSection),
+		optional("defaults", func(*yamlNode) {}), // read as a part of each service
 		optional("services", r.servicesSection),
 		optional("safety", r.safety),
 		optional("stores", r.storesSection),
@@ -152,6 +155,7 @@ func (r *settingsReader) addWarnings(root *yamlNode) {
 	r.warnCluster(root)
 	r.warnLinks(root)
 	r.warnCopies(root)
+	r.warnUnusedDefaults(root)
 	for _, s := range r.s.Policy.Services {
 		r.warnService(r.serviceNodes[string(s.ID)], s)
 	}

@@ -28,7 +28,9 @@ func (r *settingsReader) servicesSection(n *yamlNode) {
 		r.errorf(n, `requires the section "sites", which endpoints refer to`)
 		r.sitesInvalid = true
 	}
+	before := len(r.errors)
 	r.eachNamed(n, "service", r.service)
+	r.servicesInvalid = len(r.errors) > before
 }
 
 // service reads a service.
@@ -53,6 +55,7 @@ func (r *settingsReader) service(name string, n *yamlNode) {
 		}),
 		optional("needs", func(v *yamlNode) { r.needs(&s, v) }),
 		optional("return", func(v *yamlNode) { r.returnPolicy(&s, v) }), // needs sets the default
+		optional("defaults", r.boolean(new(bool))),                      // see applyDefaults
 	)
 	if !ok {
 		return
@@ -107,7 +110,7 @@ func (r *settingsReader) returnPolicy(s *policy.Service, n *yamlNode) {
 
 func (r *settingsReader) validateTTL(n *yamlNode, s *policy.Service) {
 	v := n.get("ttl_floor")
-	if v == nil {
+	if v == nil || s.TTLFloor > s.TTL && n.inherits("ttl_floor") && n.sets("ttl") {
 		s.TTLFloor = min(defaultTTLFloor, s.TTL)
 		return
 	}

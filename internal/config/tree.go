@@ -25,6 +25,10 @@ type yamlNode struct {
 	quoted bool      // whether the scalar is quoted or a block, and therefore always a text
 	items  []*yamlNode
 	fields []field
+
+	// Only in a copy from the section defaults:
+	origin  *yamlNode // the original
+	service string    // the service that has the copy
 }
 
 // field is a key of a mapping with its value.
@@ -49,6 +53,14 @@ func (n *yamlNode) get(key string) *yamlNode {
 
 // has reports whether n has a key.
 func (n *yamlNode) has(key string) bool { return n.get(key) != nil }
+
+// textOf returns the text of a key, or "" if it is missing.
+func (n *yamlNode) textOf(key string) string {
+	if v := n.get(key); v != nil {
+		return v.text
+	}
+	return ""
+}
 
 // addMapping adds an empty mapping to n, with the position of n, and returns it.
 func (n *yamlNode) addMapping(key string) *yamlNode {

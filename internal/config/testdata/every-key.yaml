@@ -40,6 +40,7 @@ dns:
   server_id: "{node}"
   nsid: "{node}"
   ecs: {trusted: [10.1.0.53/32]}
+defaults: {ttl: 20s}
 services:
   failover:
     names: [a.shop.example.]
@@ -71,6 +72,7 @@ services:
     return: {policy: hold, hold: 1m, after_site_loss: same}
   weighted:
     names: [b.shop.example.]
+    defaults: false
     steer: weighted
     pick_by: client
     endpoints: [{site: city-a, addresses: [203.0.113.2], weight: 3}]
