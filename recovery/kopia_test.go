@@ -80,7 +80,7 @@ func TestSuspendedOwnerContinues(t *testing.T) {
 	}
 }
 
-// TestKopiaDeletesNothing applies the retention rules of kopia, as it does during a long backup.
+// TestKopiaDeletesNothing applies the retention rules of kopia, as its own program does.
 func TestKopiaDeletesNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")

@@ -19,7 +19,7 @@ import (
 	"github.com/scloudstack/pharos/internal/supervise"
 )
 
-// RestoreOptions say what a restore writes, and where.
+// RestoreOptions select the files and the destination of a restore.
 type RestoreOptions struct {
 	// To is a folder. For a recovery point of a single file it can also be a file or a block device.
 	To string

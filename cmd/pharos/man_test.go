@@ -48,7 +48,7 @@ func TestManPages(t *testing.T) {
 	}
 }
 
-// Characters with a meaning in roff must reach the reader, who pastes the examples into a shell.
+// Characters that are special in roff must be shown unchanged, so that examples can be pasted.
 func TestManPageKeepsTheText(t *testing.T) {
 	c := &cobra.Command{
 		Use: "tool", Short: "Do it",

@@ -34,7 +34,7 @@ func TestInstallPagePlainProgram(t *testing.T) {
 	r.follow(installSteps(t, "Plain program"))
 }
 
-// The first node has already run alone, as for a reader who follows the page from its start.
+// The first node has already run alone, as it has after the first section of the page.
 func TestInstallPagePackageAndCluster(t *testing.T) {
 	steps := installSteps(t, "Package")
 	nodes := []*root{newMachine(t), newMachine(t), newMachine(t)}
@@ -110,7 +110,7 @@ func (r *root) follow(steps []step) {
 	}
 }
 
-// newMachine returns a root with the user reader, who may use sudo, and with the stand-ins of testdata.
+// newMachine returns a root with the stand-ins of testdata. Its account "reader" may use sudo.
 func newMachine(t *testing.T) *root {
 	t.Helper()
 	r := newRoot(t)
