@@ -23,7 +23,7 @@ data that queries see. For a database with 'failover', show whether an automatic
 failover is possible now. With NAME, also show the error messages of the servers
 and the reports of the last promotions.`,
 		Example: `  pharos databases
-  pharos databases orders
+  pharos databases shopdb
   pharos databases -o json | jq '.[].members[] | select(.reason)'`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: a.runWithStatus(func(s api.Status, args []string) error {

@@ -21,16 +21,16 @@ promote it. The former primary then becomes its replica. The pair must be in
 sync. The run is rolled back if writes are blocked for 30s before the promotion,
 or if that member is lost before the voters record it as the primary. A later
 loss blocks writes until the member returns, or until pharos databases failover.`,
-		Example: `  pharos databases switchover orders --to city-b --dry-run
-  pharos databases switchover orders --to city-a --reason "CHG-310: city-a is repaired"`,
+		Example: `  pharos databases switchover shopdb --to city-b --dry-run
+  pharos databases switchover shopdb --to city-a --reason "CHG-310: city-a is repaired"`,
 	}), a.pairRunCmd(plan.Failover, &cobra.Command{
 		Short: "Promote a member of a pair that Pharos does not promote automatically",
 		Long: `Make the member at SITE the primary, although the other member is lost. The
 command states the data loss and asks for a confirmation. If the member may lack
 acknowledged commits, the failover takes effect once it has confirmed none for
 60s, so that sites which return can't undo it.`,
-		Example: `  pharos databases failover orders --to city-b --dry-run
-  pharos databases failover orders --to city-b --reason "INC-9: city-a is lost"`,
+		Example: `  pharos databases failover shopdb --to city-b --dry-run
+  pharos databases failover shopdb --to city-b --reason "INC-9: city-a is lost"`,
 	}))
 	return databases
 }

@@ -1,7 +1,7 @@
 # A shop in three centers in two places: two production sites in one city, and a remote
 # standby. All nodes have this file. README.md has the steps that set it up.
 
-include: postgresql/orders.yaml   # the database: postgresql or mariadb
+include: postgresql/shopdb.yaml   # the database: postgresql or mariadb
 
 node: {name: edge-a1}              # PHAROS_NODE replaces it on each host
 
@@ -39,10 +39,10 @@ services:
       - {site: city-b, address: 203.0.113.20, check_address: 10.2.0.5}
       - {site: remote, address: 198.51.100.10, check_address: 10.9.0.5}
     check: {http: {url: "http://{address}/healthz"}, timeout: 800ms, rise: 3}
-    needs: {databases: [orders], datasets: [uploads]}
-  orders-db:                      # the shop finds the primary by this name
-    names: [orders-db.shop.example.]
-    follows: {database: orders}
+    needs: {databases: [shopdb], datasets: [uploads]}
+  shopdb:                         # the shop finds the primary by this name
+    names: [shopdb.shop.example.]
+    follows: {database: shopdb}
     endpoints:
       - {site: city-a, address: 10.1.0.20}
       - {site: city-b, address: 10.2.0.20}
@@ -72,7 +72,7 @@ encryption: {key_file: recovery.key}
 datasets:
   uploads: {from: files-a/uploads/, to: [files-b, files-r], incremental: 10s, rpo: 1m}
   uploads-backup: {from: {node: edge-a1, path: /srv/s3/shop/uploads}, to: vault, incremental: hourly, rpo: 2h}
-  orders: {from: {database: orders}, to: vault, incremental: daily, retention: {daily: 14}, rpo: 10s}
+  shopdb: {from: {database: shopdb}, to: vault, incremental: daily, retention: {daily: 14}, rpo: 10s}
 
 plans:
   to-remote: {from: [city-a, city-b], to: remote, services: [shop], rto: 15m}

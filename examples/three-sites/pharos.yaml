@@ -55,13 +55,13 @@ cluster:
 # Only a plan or an operator promotes a replica of this database. To fail it over
 # inside the city automatically, add failover and rebuild: see docs/failover.md.
 databases:
-  orders:
+  shopdb:
     engine: postgresql
     rpo: 5s
     members:
-      - {site: city-a, dsn_file: /etc/pharos/orders-a.dsn, admin_dsn_file: /etc/pharos/orders-a-admin.dsn}
-      - {site: city-b, dsn_file: /etc/pharos/orders-b.dsn, admin_dsn_file: /etc/pharos/orders-b-admin.dsn}
-      - {site: remote, dsn_file: /etc/pharos/orders-r.dsn, admin_dsn_file: /etc/pharos/orders-r-admin.dsn}
+      - {site: city-a, dsn_file: /etc/pharos/shopdb-a.dsn, admin_dsn_file: /etc/pharos/shopdb-a-admin.dsn}
+      - {site: city-b, dsn_file: /etc/pharos/shopdb-b.dsn, admin_dsn_file: /etc/pharos/shopdb-b-admin.dsn}
+      - {site: remote, dsn_file: /etc/pharos/shopdb-r.dsn, admin_dsn_file: /etc/pharos/shopdb-r-admin.dsn}
 
 # Moves the shop with its database to the remote site: pharos switchover to-remote, or
 # pharos failover to-remote after a loss.

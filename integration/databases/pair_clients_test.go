@@ -154,7 +154,7 @@ func (p *pair) startHAProxy() string {
 	port := map[string]string{"postgresql": ":5432", "mariadb": ":3306"}[p.servers.name]
 	p.servers.write("haproxy.cfg", strings.NewReplacer(
 		"10.1.0.20", "10.2.0.1", "10.2.0.20", "10.2.0.2", "10.9.0.20", "10.2.0.3", "10.2.0.5", "10.2.0.2",
-		"orders.db.example", primaryName, ":5432", port, ":5000", port).Replace(p.read("deploy/haproxy/database.cfg")))
+		"shopdb.db.example", primaryName, ":5432", port, ":5000", port).Replace(p.read("deploy/haproxy/database.cfg")))
 	p.startProgram("/usr/sbin/haproxy", "-db", "-n", "100", "-f", "haproxy.cfg")
 	return "127.0.0.1"
 }

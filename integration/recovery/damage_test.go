@@ -80,7 +80,7 @@ func TestLogWithoutPharos(t *testing.T) {
 	if err = errors.Join(err, numberErr); err != nil || len(streams) != 1 {
 		t.Fatal(streams, err)
 	}
-	names := strings.NewReplacer("/srv/vault/orders/log/68D94D3B2F0A1C5E-00000001", streams[0], "dataset=orders", "dataset=stock", "/etc/pharos", b.dir, "/tmp", b.dir,
+	names := strings.NewReplacer("/srv/vault/shopdb/log/68D94D3B2F0A1C5E-00000001", streams[0], "dataset=shopdb", "dataset=stock", "/etc/pharos", b.dir, "/tmp", b.dir,
 		"000000010000000000000003", segment, "skip=3", fmt.Sprint("skip=", number))
 	commands := names.Replace(documented(t, "recovery.md", "log without Pharos")) + "cmp --bytes " + end + " " + b.dir + "/" + segment + " " + p.dir + "/data/pg_wal/" + segment
 	if out, err := exec.Command("bash", "-ec", commands).CombinedOutput(); err != nil {

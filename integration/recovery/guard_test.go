@@ -21,7 +21,7 @@ func TestDatabaseShrinksAndBackupsDisappear(t *testing.T) {
 	n.complete()
 	run := func(want string, flags ...string) {
 		t.Helper()
-		out, err := n.Command(append([]string{"replication", "run", "orders"}, flags...)...).CombinedOutput()
+		out, err := n.Command(append([]string{"replication", "run", "shopdb"}, flags...)...).CombinedOutput()
 		if !strings.Contains(string(out), fmt.Sprintf(" %s ", want)) || (err == nil) != (want == "in sync") {
 			t.Fatalf("found %s, %v, expected %s", out, err, want)
 		}
@@ -31,7 +31,7 @@ func TestDatabaseShrinksAndBackupsDisappear(t *testing.T) {
 	for range 4 { // more than retention.last
 		run("suspect")
 	}
-	n.alarm("source of orders may be damaged")
+	n.alarm("source of shopdb may be damaged")
 	if got := n.restoreOrders(before).sql("SELECT count(*) FROM stock.large"); got != "1000000" {
 		t.Errorf("restored %s rows", got)
 	}
@@ -51,7 +51,7 @@ func TestDatabaseShrinksAndBackupsDisappear(t *testing.T) {
 	run("blocked")
 	run("in sync", "--accept")
 	testkit.Eventually(t, func() error { // the next renewal of the lease publishes the end of the log
-		out, err := n.Command("replication", "status", "orders", "--config", "pharos.yaml", "-o", "json").CombinedOutput()
+		out, err := n.Command("replication", "status", "shopdb", "--config", "pharos.yaml", "-o", "json").CombinedOutput()
 		if err == nil && !strings.Contains(string(out), `"complete_to"`) {
 			err = fmt.Errorf("found %s, expected a complete log", out)
 		}

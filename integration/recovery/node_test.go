@@ -38,7 +38,7 @@ func nodeIn(t *testing.T, dir string) *node {
 }
 
 // newNode starts a node.
-func newNode(t *testing.T, orders postgresql, stock *mariadb) *node {
+func newNode(t *testing.T, shopdb postgresql, stock *mariadb) *node {
 	t.Helper()
 	n := nodeIn(t, t.TempDir())
 	n.vault = storetest.StartServer(t)
@@ -51,7 +51,7 @@ func newNode(t *testing.T, orders postgresql, stock *mariadb) *node {
 	testkit.WriteFiles(t, n.dir, map[string]string{
 		"images/a.raw": strings.Repeat("image", 1<<20),
 		"recovery.key": identity.String(),
-		"orders.dsn":   orders.dsn(),
+		"shopdb.dsn":   shopdb.dsn(),
 		"stock.dsn":    stock.dsn("pharos_backup:change-me"),
 		"pharos.yaml": fmt.Sprintf(`
 node: {name: edge-a1, roles: [dns, probe, replicate]}
@@ -60,10 +60,10 @@ encryption: {key_file: recovery.key}
 stores: {vault: {s3: {endpoint: "%s", bucket: %s, credentials_file: %s}}}
 datasets:
   vms: {from: {node: edge-a1, path: images}, to: vault}
-  orders: {from: {database: orders}, to: vault, incremental: daily, slot_limit: 1, rpo: 5s}
+  shopdb: {from: {database: shopdb}, to: vault, incremental: daily, slot_limit: 1, rpo: 5s}
   stock: {from: {database: stock}, to: vault, incremental: daily, rpo: 5s}
 databases:
-  orders: {engine: postgresql, members: [{site: local, dsn_file: orders.dsn, backup_dsn_file: orders.dsn}]}
+  shopdb: {engine: postgresql, members: [{site: local, dsn_file: shopdb.dsn, backup_dsn_file: shopdb.dsn}]}
   stock: {engine: mariadb, members: [{site: local, dsn_file: stock.dsn, backup_dsn_file: stock.dsn}]}
 `, testkit.FreeAddress(t), bucket.Endpoint, bucket.Bucket, bucket.CredentialsFile),
 	})
@@ -111,7 +111,7 @@ func (n *node) complete() status {
 		}
 		return err
 	})
-	return all["orders"]
+	return all["shopdb"]
 }
 
 // alarm waits for an alarm with a text.
@@ -135,8 +135,8 @@ func (n *node) synchronous(p postgresql, standbys string) {
 	testkit.Eventually(n.t, func() error {
 		all, err := n.status()
 		streams := p.sql("SELECT count(*) FROM pg_stat_replication WHERE application_name LIKE 'pharos%'")
-		if s := all["orders"]; err == nil && (s.Condition != "blocked" || streams != "0" || !strings.Contains(s.Reason, fmt.Sprintf("synchronous_standby_names is %q", standbys))) {
-			err = fmt.Errorf("orders is %s: %s; commits wait for %s connections", s.Condition, s.Reason, streams)
+		if s := all["shopdb"]; err == nil && (s.Condition != "blocked" || streams != "0" || !strings.Contains(s.Reason, fmt.Sprintf("synchronous_standby_names is %q", standbys))) {
+			err = fmt.Errorf("shopdb is %s: %s; commits wait for %s connections", s.Condition, s.Reason, streams)
 		}
 		return err
 	})
@@ -172,7 +172,7 @@ func (n *node) restoreOrders(at string) postgresql {
 	if at != "" {
 		args = append(args, "--at", at)
 	}
-	out, err := n.restore("orders", args...)
+	out, err := n.restore("shopdb", args...)
 	_, start, found := strings.Cut(out, "Start PostgreSQL. It accepts connections when it has recovered:\n")
 	if err != nil || !found || at == "" && !strings.Contains(out, "The log is complete to ") {
 		n.t.Fatalf("%v: %s", err, out)
@@ -225,22 +225,22 @@ func TestOnlyTheStoreIsLeft(t *testing.T) {
 	p.kill()
 	m.kill()
 	n.breakConnections()
-	for _, lost := range []string{"data", "orders.dsn", "stock.dsn"} {
+	for _, lost := range []string{"data", "shopdb.dsn", "stock.dsn"} {
 		if err := os.RemoveAll(filepath.Join(n.dir, lost)); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	orders, stock := newPostgreSQL(t), newMariaDB(t)
-	if err := os.MkdirAll(filepath.Join(orders.dir, "new/data"), 0o755); err != nil {
+	shopdb, stock := newPostgreSQL(t), newMariaDB(t)
+	if err := os.MkdirAll(filepath.Join(shopdb.dir, "new/data"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	orders.operate(documented(t, "runbooks/only-the-copy-is-left.md", "images and databases"), "pharos replication", n.Command("replication").String(),
+	shopdb.operate(documented(t, "runbooks/only-the-copy-is-left.md", "images and databases"), "pharos replication", n.Command("replication").String(),
 		"/etc/pharos", n.dir, "new.dsn", n.dir+"/new.dsn", "/var/lib/images", n.dir+"/restored", "/run/mysqld/mysqld.sock", stock.dir+"/sock")
 	if out, err := exec.Command("diff", "-r", filepath.Join(n.dir, "images"), filepath.Join(n.dir, "restored")).CombinedOutput(); err != nil {
 		t.Errorf("the images differ: %s", out)
 	}
-	if got := orders.sql("SELECT count(*) FROM stock.t"); got != "0" {
+	if got := shopdb.sql("SELECT count(*) FROM stock.t"); got != "0" {
 		t.Errorf("restored %s rows, want none", got)
 	}
 	if got := stock.sql(checksum); got != want {
@@ -264,7 +264,7 @@ func TestStoreIsLost(t *testing.T) {
 	n := newNode(t, p, m)
 	n.synchronous(p, "*") // before the first base backup, or during it
 	base := n.complete().Base
-	n.synchronous(p, "FIRST 1 (standby, pharos_orders_vault)")
+	n.synchronous(p, "FIRST 1 (standby, pharos_shopdb_vault)")
 	p.sql(insert)
 	before := p.sql("SELECT clock_timestamp() AT TIME ZONE 'UTC'")
 	n.complete()
@@ -287,7 +287,7 @@ func TestStoreIsLost(t *testing.T) {
 	if !s.Base.After(base) || len(s.LogEnds) != 1 {
 		t.Errorf("found the base backup %v and gaps at %v, want a new one and one gap", s.Base, s.LogEnds)
 	}
-	if out, err := n.restore("orders", "--to", "new", "--at", gap); err == nil || !strings.Contains(out, "the log has a gap") {
+	if out, err := n.restore("shopdb", "--to", "new", "--at", gap); err == nil || !strings.Contains(out, "the log has a gap") {
 		t.Errorf("a time in the gap was not refused: %s", out)
 	}
 	expect := func(p postgresql, want string) {

@@ -61,7 +61,7 @@ func TestRestoredPostgreSQLIsIsolated(t *testing.T) {
 	restored.run("sed", "-i", "s/^#include/include/", "new/data/postgresql.conf")
 	commands := strings.Replace(documented(t, "recovery.md", "end of the isolation"), "psql -p 5433", "psql -h "+restored.dir, 1)
 	commands = debianBin.ReplaceAllLiteralString(commands, postgresBin)
-	restored.run("sh", "-ec", strings.NewReplacer("sudo -u postgres ", "", "/var/lib/postgresql/15/orders", restored.dir+"/new/data").Replace(commands))
+	restored.run("sh", "-ec", strings.NewReplacer("sudo -u postgres ", "", "/var/lib/postgresql/15/shopdb", restored.dir+"/new/data").Replace(commands))
 	restored.await(state, "2|on|"+live.dir+"/pid|Asia/Tokyo|1")
 }
 

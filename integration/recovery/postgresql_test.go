@@ -83,7 +83,7 @@ func (p postgresql) replica() postgresql {
 // folder. Other names in the commands can be replaced: see strings.NewReplacer.
 func (p postgresql) operate(commands string, names ...string) {
 	p.t.Helper()
-	names = append(names, "sudo -u postgres", "runuser -u postgres --", "-p 5433", "-h '' -k "+p.dir, "/var/lib/postgresql/15/orders", p.dir+"/new/data")
+	names = append(names, "sudo -u postgres", "runuser -u postgres --", "-p 5433", "-h '' -k "+p.dir, "/var/lib/postgresql/15/shopdb", p.dir+"/new/data")
 	commands = strings.NewReplacer(names...).Replace(debianBin.ReplaceAllLiteralString(commands, postgresBin))
 	if out, err := exec.Command("sh", "-ec", commands).CombinedOutput(); err != nil {
 		p.t.Fatalf("%s: %v: %s", commands, err, out)

@@ -50,7 +50,7 @@ var postgresql = engine{
 	newOwner:   `sudo -u postgres psql -c 'CREATE ROLE reports' -c 'CREATE DATABASE reports OWNER reports'`,
 	grantOwner: `sudo -u postgres psql -c 'GRANT reports TO pharos_admin'`,
 	drop:       `sudo -u postgres psql shop -c 'DROP TABLE orders'`,
-	restore: `start=$(pharos replication restore orders --at "$AT" --to /var/lib/restored --config /etc/pharos/pharos.yaml | tail -n 1)
+	restore: `start=$(pharos replication restore shopdb --at "$AT" --to /var/lib/restored --config /etc/pharos/pharos.yaml | tail -n 1)
 		eval "$start"
 		until sudo -u postgres psql -p 5433 -c 'SELECT 1'; do test -e /var/lib/restored/postmaster.pid; sleep 0.2; done`,
 	restoredRows: `sudo -u postgres psql -p 5433 -At shop -c 'SELECT id FROM orders'`,
@@ -78,7 +78,7 @@ var mariadb = engine{
 	grantOwner:   `true`, // its privileges are global
 	drop:         `mariadb -e 'DROP TABLE shop.orders'`,
 	prepare:      "second server of mariadb",
-	restore:      `pharos replication restore orders --at "$AT" --dsn-file new.dsn --config /etc/pharos/pharos.yaml`,
+	restore:      `pharos replication restore shopdb --at "$AT" --dsn-file new.dsn --config /etc/pharos/pharos.yaml`,
 	restoredRows: `mariadb -S /run/mysqld/restored.sock -N -e 'SELECT id FROM shop.orders'`,
 	stopRestored: `mariadb-admin -S /run/mysqld/restored.sock shutdown; while [ -e /run/mysqld/restored.sock ]; do sleep 0.1; done`,
 	copyTable:    "dropped table of mariadb",

@@ -21,7 +21,7 @@ func TestPowerLosses(t *testing.T) {
 	sideBySide(t, []string{engines[0].name, engines[1].name}, func(t *testing.T, i int) {
 		n := newNight(t, engines[i], 1)
 		for _, s := range n.sites {
-			n.play(fmt.Sprintf("run %s sed -i -e 's/ttl: 2s/ttl: 1s/' -e 's/after: 4s/max_per_hour: 20/' /etc/pharos/pharos.yaml /etc/pharos/%s/orders.yaml", s.name, n.engine.name))
+			n.play(fmt.Sprintf("run %s sed -i -e 's/ttl: 2s/ttl: 1s/' -e 's/after: 4s/max_per_hour: 20/' /etc/pharos/pharos.yaml /etc/pharos/%s/shopdb.yaml", s.name, n.engine.name))
 		}
 		n.play("reload-all")
 		var outages []time.Duration

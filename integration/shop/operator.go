@@ -79,7 +79,7 @@ func (o *operator) act() (changed bool) {
 }
 
 // readOnly matches the commands that only show something.
-var readOnly = regexp.MustCompile(`--dry-run|^pharos (status|explain|databases( orders)?$|links|bgp|check|\w+ status|audit)`)
+var readOnly = regexp.MustCompile(`--dry-run|^pharos (status|explain|databases( shopdb)?$|links|bgp|check|\w+ status|audit)`)
 
 // agrees reports whether the conditions are met that a problem names for its command.
 func (o *operator) agrees(v judge.View, p summary.Problem) bool {
@@ -165,7 +165,7 @@ func (o *operator) converse(s *site, c *judge.Command) error {
 
 var (
 	statement = regexp.MustCompile(`(?m)^  \d+\. (.*)$`)
-	noWrites  = regexp.MustCompile(`^orders at (\S+) accepts no writes`)
+	noWrites  = regexp.MustCompile(`^shopdb at (\S+) accepts no writes`)
 )
 
 // confirms reports whether all statements of a question are true. It does not confirm an unknown one.

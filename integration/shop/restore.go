@@ -39,7 +39,7 @@ func (d *deployment) points(s *site, dataset string) (list restorable, err error
 // restoreBackups restores the database to the last time that Pharos lists, and the last recovery point
 // of the uploads, on the database host of a site.
 func (w *witness) restoreBackups(s *site) {
-	rows, files := judge.Restore{Dataset: "orders"}, judge.Restore{Dataset: "uploads-backup", Site: w.sites[0].name}
+	rows, files := judge.Restore{Dataset: "shopdb"}, judge.Restore{Dataset: "uploads-backup", Site: w.sites[0].name}
 	list, err := w.points(s, rows.Dataset)
 	if n := len(list.Ranges); n > 0 {
 		last := list.Ranges[n-1]
@@ -105,7 +105,7 @@ func (d *deployment) restoreFiles(s *site, r *judge.Restore) error {
 
 // loseBackups deletes the backups at a site. Each dataset must raise its alarm, whose advice must start the backups again.
 func (n *night) loseBackups(s *site) error {
-	if _, err := run(s.edge, "rm -rf /srv/s3/vault/orders /srv/s3/vault/uploads-backup"); err != nil {
+	if _, err := run(s.edge, "rm -rf /srv/s3/vault/shopdb /srv/s3/vault/uploads-backup"); err != nil {
 		return err
 	}
 	accept := regexp.MustCompile(`'(pharos .* --accept)'`)
@@ -159,7 +159,7 @@ func (w *witness) restoreTable(s *site) error {
 		at = at.Add(time.Second)
 	}
 	command := strings.NewReplacer("sales.invoices", "orders", "invoices", "orders").Replace(codeBlock(document(w.t, "docs/recovery.md"), w.engine.copyTable))
-	restore := judge.Restore{Dataset: "orders"}
+	restore := judge.Restore{Dataset: "shopdb"}
 	_, err := w.points(s, restore.Dataset)
 	if err == nil {
 		err = w.restoreRows(s, &restore, at, command)

@@ -17,7 +17,7 @@ services:
       timeout: 500ms
       fall: 3                    # down after 3 consecutive failures
       rise: 10                   # up after 10 consecutive successes
-    needs: {databases: [orders]}
+    needs: {databases: [shopdb]}
     return: {policy: manual}     # return traffic with: pharos return shop
 
   # Images need no database. All healthy sites share the traffic by weight. A site

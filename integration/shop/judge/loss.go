@@ -40,7 +40,7 @@ func (v *verdict) judgeLoss() {
 	}
 	for _, r := range v.Runs {
 		if !r.Moved.IsZero() {
-			v.judgeRunLoss(r, "orders", v.Rows)
+			v.judgeRunLoss(r, "shopdb", v.Rows)
 			v.judgeRunLoss(r, "uploads", v.Files)
 		}
 	}

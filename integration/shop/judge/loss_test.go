@@ -48,7 +48,7 @@ func TestLossOfRun(t *testing.T) {
 		{policy.LossBetween("", midnight.Add(6*s), midnight.Add(7*s), 0), true},
 		{policy.Loss{Condition: policy.LossSourceFailed, AtMost: s, Since: midnight, Failed: midnight.Add(10 * s)}, true},
 	} {
-		tt.stated.Object = "orders"
+		tt.stated.Object = "shopdb"
 		violations := failover(tt.stated).Violations()
 		if slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == LossRun }) != tt.violated {
 			t.Errorf("%+v: found %v, expected a violation: %t", tt.stated, violations, tt.violated)
