@@ -16,7 +16,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// TestGossipKeyRotation replaces the gossip key of three live nodes as docs/operations.md describes. Every node
+// TestGossipKeyRotation replaces the gossip key of three live nodes as 'cluster keys --help' says. Every node
 // stays reachable for every other one during all steps, and a step that comes too early is refused.
 func TestGossipKeyRotation(t *testing.T) {
 	t.Parallel()

@@ -154,7 +154,7 @@ func TestForeignTextIsOnlyText(t *testing.T) {
 	}
 }
 
-// Each role is offered the orders that docs/operations.md lists for it, and no others.
+// Each role is offered the orders that docs/roles.md lists for it, and no others.
 func TestRolesSeeTheirOrders(t *testing.T) {
 	for role, want := range map[api.Role]string{
 		api.Read: "", api.Operate: "ack drain override return", api.Approve: "ack drain override return active-metro run", api.Admin: "ack drain override return active-metro run",
