@@ -87,10 +87,10 @@ type controller interface {
 	noteEvents(ctx context.Context, states map[string]bool) error
 }
 
-// Connect opens a session with the address and credentials in a file. After LockExpiry without a command,
+// Connect opens a session with the account of an administrator. After LockExpiry without a command,
 // the server closes it: call Ping every few seconds.
-func Connect(ctx context.Context, engine Engine, adminDSNFile string) (*Control, error) {
-	dsn, err := engine.readDSN(adminDSNFile)
+func Connect(ctx context.Context, engine Engine, admin Login) (*Control, error) {
+	dsn, err := engine.DSN(admin)
 	if err != nil {
 		return nil, err
 	}

@@ -3,7 +3,6 @@ package database
 import (
 	"context"
 	"errors"
-	"fmt"
 )
 
 // Engine is the product that a database runs on. The files that are named after an engine define its value.
@@ -11,6 +10,7 @@ import (
 type Engine struct {
 	Name  string // in the configuration, such as "postgresql"
 	Title string // in sentences, such as "PostgreSQL"
+	Port  uint16 // the default
 	// StopCommand stops a server that was installed from the packages of a distribution.
 	StopCommand string
 	// StartCommand starts such a server.
@@ -47,6 +47,7 @@ type protocol struct {
 	observe func(context.Context, session) (Observed, error)
 	control func(ctx context.Context, dsn string) (controller, error)
 	queued  func(context.Context, session) (bool, error) // see State.Queued
+	dsn     func(address string, p Purpose, c Credentials) string
 }
 
 // Engines returns all supported engines.
@@ -57,11 +58,3 @@ var ErrUnknownEngine = errors.New("unknown database engine")
 
 // String returns the name of the engine.
 func (e Engine) String() string { return e.Name }
-
-// readDSN returns the content of a DSN file for a server of this engine, or ErrUnknownEngine.
-func (e Engine) readDSN(file string) (string, error) {
-	if e.protocol == nil {
-		return "", &Error{InvalidDSN, fmt.Errorf("%w %q", ErrUnknownEngine, e)}
-	}
-	return ReadDSN(file)
-}

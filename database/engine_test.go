@@ -13,9 +13,9 @@ func TestUnknownEngine(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, engine := range []Engine{{}, {Name: "mysql"}} {
-		_, connect := Connect(t.Context(), engine, file)
-		_, read := NewServer(engine, file).Read(t.Context())
-		observe := Observe(t.Context(), engine, []string{file})[0].Err
+		_, connect := Connect(t.Context(), engine, Login{File: file})
+		_, read := NewServer(engine, Login{File: file}).Read(t.Context())
+		observe := Observe(t.Context(), engine, []Login{{File: file}})[0].Err
 		for name, err := range map[string]error{"Connect": connect, "Read": read, "Observe": observe} {
 			if !errors.Is(err, ErrUnknownEngine) {
 				t.Errorf("%s with the engine %q: found %v, want %v", name, engine, err, ErrUnknownEngine)

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -20,13 +21,14 @@ import (
 var MariaDB = Engine{
 	Name:             "mariadb",
 	Title:            "MariaDB",
+	Port:             3306,
 	WritableReplicas: true,
 	StopCommand:      "systemctl stop mariadb",
 	StartCommand:     "systemctl start mariadb",
 	ResumeAdvice:     "repair any error in SHOW SLAVE STATUS, then run START SLAVE there",
 	OpenAdvice:       "remove read_only and tx_read_only from its configuration, and run CALL pharos.keep_fence(FALSE); SET GLOBAL read_only = 0, GLOBAL tx_read_only = 0",
 	RestoresToServer: true,
-	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB},
+	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB, dsnMariaDB},
 }
 
 // mariaSession is a connection to MariaDB.
@@ -82,6 +84,35 @@ func ParseMariaDB(dsn string) (cfg *mysql.Config, ca string, err error) {
 	}
 	cfg.TLS, cfg.AllowFallbackToPlaintext = &tls.Config{RootCAs: roots}, false
 	return cfg, ca, nil
+}
+
+// dsnMariaDB returns a DSN. That of an administrator has a second line: see controlMariaDB.
+func dsnMariaDB(address string, p Purpose, c Credentials) string {
+	dsn := fmt.Sprintf("%s:%s@tcp(%s)/?%s", c.Accounts[p].User, c.Accounts[p].Password, address, c.Options)
+	if _, has := c.Accounts[Replication]; has && p == Admin {
+		dsn += "\n" + mariaSource(c)
+	}
+	return dsn
+}
+
+// mariaSource returns the options of CHANGE MASTER TO, but for the address. Replicas use TLS if the nodes do.
+func mariaSource(c Credentials) string {
+	a := c.Accounts[Replication]
+	options := fmt.Sprintf("MASTER_USER = %s, MASTER_PASSWORD = %s, MASTER_CONNECT_RETRY = 1", mariaString(a.User), mariaString(a.Password))
+	if c.ReplicationOptions != "" {
+		return options + ", " + c.ReplicationOptions
+	}
+	if mariaTLS.MatchString(c.Options) {
+		return options + ", MASTER_SSL = 1"
+	}
+	return options
+}
+
+var mariaTLS = regexp.MustCompile(`(^|&)(ssl_ca=|tls=(true|skip-verify))`)
+
+// mariaString quotes a text for a statement that accepts no hexadecimal literal.
+func mariaString(text string) string {
+	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(text) + "'"
 }
 
 func (s mariaSession) query(ctx context.Context, text string) ([]row, error) {
@@ -191,7 +222,7 @@ func readMariaDB(ctx context.Context, s session) (State, error) {
 	}
 	if err != nil {
 		if s.fault(err) == PrivilegeMissing {
-			err = &Error{PrivilegeMissing, errors.New("run GRANT SLAVE MONITOR, PROCESS ON *.* TO the user of dsn_file")}
+			err = &Error{PrivilegeMissing, errors.New("run GRANT SLAVE MONITOR, PROCESS ON *.* TO the account for monitoring")}
 		}
 		return State{}, err
 	}

@@ -357,7 +357,7 @@ func (c mariaControl) needsRebuild(_ context.Context, replica State) (bool, erro
 // password that is too long.
 func withoutPassword(err error) error {
 	if e, is := errors.AsType[*mysql.MySQLError](err); is && strings.Contains(e.Message, "'") {
-		return &Error{InvalidDSN, fmt.Errorf("CHANGE MASTER TO failed with error %d: check its options in the second line of admin_dsn_file", e.Number)}
+		return &Error{InvalidDSN, fmt.Errorf("CHANGE MASTER TO failed with error %d: check its options in credentials_file, or in the second line of admin_dsn_file", e.Number)}
 	}
 	return err
 }

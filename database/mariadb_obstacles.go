@@ -24,7 +24,8 @@ var mariaFilters = []string{
 	"Replicate_Do_Domain_Ids", "Replicate_Ignore_Domain_Ids",
 }
 
-var noReplicationAccount = words.NewObstacle("admin_dsn_file has no account for replication", "add a second line, MASTER_USER = '…', MASTER_PASSWORD = '…'")
+var noReplicationAccount = words.NewObstacle("this node has no account for replication",
+	"add the line replication to credentials_file, or a second line to admin_dsn_file: MASTER_USER = '…', MASTER_PASSWORD = '…'")
 
 // obstacles returns the obstacles to a change of the server's role.
 func (c mariaControl) obstacles(ctx context.Context, sources []row) ([]words.Obstacle, error) {

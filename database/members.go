@@ -27,17 +27,17 @@ type observation struct {
 	slow bool // the error came late, as it does from a lost site
 }
 
-// NewMembers returns the servers whose addresses and credentials are in these files. They are usable until ctx ends.
-func NewMembers(ctx context.Context, engine Engine, dsnFiles []string) *Members {
+// NewMembers returns the servers of these logins. They are usable until ctx ends.
+func NewMembers(ctx context.Context, engine Engine, logins []Login) *Members {
 	m := &Members{}
 	m.ctx, m.stop = context.WithCancel(ctx)
-	for _, file := range dsnFiles {
-		m.all = append(m.all, &member{server: NewServer(engine, file)})
+	for _, login := range logins {
+		m.all = append(m.all, &member{server: NewServer(engine, login)})
 	}
 	return m
 }
 
-// Observe asks all members whether they accept writes. The name of each is its DSN file. It waits only
+// Observe asks all members whether they accept writes. It waits only
 // once for a member at a lost site, and then asks that member in the background until it answers.
 func (m *Members) Observe() []Observed {
 	for _, s := range m.all {
@@ -66,9 +66,9 @@ func (m *Members) Observe() []Observed {
 	return all
 }
 
-// Observe asks the servers with these DSN files once, like Members.Observe.
-func Observe(ctx context.Context, engine Engine, dsnFiles []string) []Observed {
-	members := NewMembers(ctx, engine, dsnFiles)
+// Observe asks the servers of these logins once, like Members.Observe.
+func Observe(ctx context.Context, engine Engine, logins []Login) []Observed {
+	members := NewMembers(ctx, engine, logins)
 	defer members.Close()
 	return members.Observe()
 }
@@ -107,6 +107,6 @@ func (s *Server) observe(ctx context.Context) observation {
 		s.Close()
 		o = observation{Observed{Err: withoutTimeout(ctx, err)}, time.Since(start) > time.Second}
 	}
-	o.Name = s.dsnFile
+	o.Name, o.Login = s.login.String(), s.login
 	return o
 }

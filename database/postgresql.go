@@ -17,6 +17,7 @@ import (
 var PostgreSQL = Engine{
 	Name:               "postgresql",
 	Title:              "PostgreSQL",
+	Port:               5432,
 	StopCommand:        "systemctl stop postgresql",
 	StartCommand:       "systemctl start postgresql",
 	ResumeAdvice:       "run SELECT pg_wal_replay_resume() there if its replay is paused. Otherwise its log has the reason: compare SHOW primary_conninfo with the primary",
@@ -25,7 +26,7 @@ var PostgreSQL = Engine{
 	AppliesOnPromotion: true,
 	PromotesLate:       true,
 	SyncBlocksWrites:   true,
-	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL},
+	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL},
 }
 
 // pgSession is a connection to PostgreSQL.
@@ -168,7 +169,7 @@ func readPostgreSQL(ctx context.Context, s session) (State, error) {
 		return State{}, err
 	}
 	if r["privileged"] != "t" { // the server would return empty columns without an error
-		return State{}, &Error{PrivilegeMissing, errors.New("run GRANT pg_read_all_stats TO the user of dsn_file")}
+		return State{}, &Error{PrivilegeMissing, errors.New("run GRANT pg_read_all_stats TO the account for monitoring")}
 	}
 	if r["recovery"] == "t" {
 		return pgReplica(r)

@@ -51,6 +51,13 @@ func ParsePostgreSQL(dsn string) (*pgconn.Config, error) {
 	return config, nil
 }
 
+// dsnPostgreSQL returns a DSN for database postgres: the others reject connections while the primary changes.
+func dsnPostgreSQL(address string, p Purpose, c Credentials) string {
+	host, port, _ := net.SplitHostPort(address)
+	a := c.Accounts[p]
+	return c.Options + " " + formatConninfo([]setting{{"host", host}, {"port", port}, {"dbname", "postgres"}, {"user", a.User}, {"password", a.Password}})
+}
+
 // check returns an error that quotes nothing of an unknown setting, which may be a part of a password.
 func (s setting) check() error {
 	isOptions := s.key == "options" && strings.HasPrefix(s.value, "-")

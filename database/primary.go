@@ -8,8 +8,9 @@ import (
 
 // Observed is a member of a database at a moment, as far as it matters for the choice of the primary.
 type Observed struct {
-	Name string // in errors: the site or the DSN file of the member
-	Err  error  // nil if the member has answered; otherwise the fields below are ignored
+	Name  string // in errors: the site, the address or the DSN file of the member
+	Login Login  // set by Observe
+	Err   error  // nil if the member has answered; otherwise the fields below are ignored
 	// Primary reports whether the server does not replicate. A caller that needs a server for writes
 	// leaves it false while the server is read-only or fenced.
 	Primary bool

@@ -133,7 +133,7 @@ func driverFault(err error) Fault {
 // Server is a database server. Its methods must not be called concurrently.
 type Server struct {
 	engine  Engine
-	dsnFile string
+	login   Login
 	session session  // nil if there is no connection
 	written Position // at the last Read of a primary; nil before
 }
@@ -149,15 +149,15 @@ type session interface {
 // row is a row of a result by the name of the column. NULL is "".
 type row map[string]string
 
-// NewServer returns a server whose address and credentials are in a file.
-func NewServer(engine Engine, dsnFile string) *Server {
-	return &Server{engine: engine, dsnFile: dsnFile}
+// NewServer returns a server without connecting to it.
+func NewServer(engine Engine, login Login) *Server {
+	return &Server{engine: engine, login: login}
 }
 
-const maxDSN = 4096 // bytes of a DSN file
+const maxDSN = 4096 // bytes of a DSN file or a credentials file
 
 // Read returns the state of the server. It connects if there is no connection, and closes it after a failure.
-// All its errors are of type *Error, except that of a DSN file that does not exist: fs.ErrNotExist.
+// All its errors are of type *Error, except that of a file or an account that this host lacks: fs.ErrNotExist.
 func (s *Server) Read(ctx context.Context) (State, error) {
 	if s.session == nil {
 		if err := s.connect(ctx); err != nil {
@@ -183,9 +183,8 @@ func (s *Server) Read(ctx context.Context) (State, error) {
 	return State{}, known
 }
 
-// connect reads the DSN file each time, so that a new password needs no reload.
 func (s *Server) connect(ctx context.Context) error {
-	dsn, err := s.engine.readDSN(s.dsnFile)
+	dsn, err := s.engine.DSN(s.login)
 	if err != nil {
 		return err
 	}
@@ -199,11 +198,16 @@ func (s *Server) connect(ctx context.Context) error {
 
 // ReadDSN returns the content of a DSN file. The error is fs.ErrNotExist or of type *Error.
 func ReadDSN(file string) (string, error) {
+	text, err := readSecret(file)
+	return strings.TrimSpace(text), err
+}
+
+func readSecret(file string) (string, error) {
 	text, err := bounded.ReadSecret(file, maxDSN)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		err = &Error{InvalidDSN, err}
 	}
-	return strings.TrimSpace(string(text)), err
+	return string(text), err
 }
 
 // connectError returns the error of a failed connection as an *Error.

@@ -125,7 +125,7 @@ func (m *member) outage() words.Obstacle {
 	if known, is := errors.AsType[*database.Error](m.err); is && known.Fault == database.Unreachable {
 		return words.NewObstacle(m.problem(), fmt.Sprintf("run %s on its host, or repair the network to it", m.database.Engine.StartCommand))
 	}
-	return words.NewObstacle(m.problem(), fmt.Sprintf("check that server, and the account in %s", cmp.Or(m.AdminDSNFile, "its admin_dsn_file")))
+	return words.NewObstacle(m.problem(), fmt.Sprintf("check that server, and the account in %s", cmp.Or(m.Admin.File, "its admin_dsn_file")))
 }
 
 // targetObstacles returns the obstacles of the member at the target.

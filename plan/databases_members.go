@@ -54,7 +54,7 @@ type control interface {
 }
 
 func connectMember(ctx context.Context, d *Database, m Member) (control, error) {
-	c, err := database.Connect(ctx, d.Engine, m.AdminDSNFile)
+	c, err := database.Connect(ctx, d.Engine, m.Admin)
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ func (v view) risks(primary policy.SiteID) (list []Obstacle) {
 			missing = append(missing, string(n.Name)+" is unreachable from "+string(v.self.Name))
 			absent = n.Site
 		case s.Members[primary].Unchecked:
-			missing = append(missing, string(n.Name)+" can't use the admin_dsn_file of "+string(primary))
+			missing = append(missing, string(n.Name)+" can't use its admin account for "+string(primary))
 		default:
 			survivors++
 		}

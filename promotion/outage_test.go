@@ -57,8 +57,8 @@ func TestAlarmsOfFaultsThatNoClaimEnds(t *testing.T) {
 		{"site lost, and a voter has no DSN", func(w *simulation) {
 			loseCityA(w)
 			withoutDSN(w)
-		}, cityB, []string{down + "city-a is unreachable from here", "remote can't use the admin_dsn_file of city-a", "--to city-b"}},
-		{"voter has no DSN", withoutDSN, cityB, []string{"database-failover-impossible", "remote can't use the admin_dsn_file of city-a"}},
+		}, cityB, []string{down + "city-a is unreachable from here", "remote can't use its admin account for city-a", "--to city-b"}},
+		{"voter has no DSN", withoutDSN, cityB, []string{"database-failover-impossible", "remote can't use its admin account for city-a"}},
 		{"voter down", func(w *simulation) { w.kill(remote) }, cityA, []string{"database-failover-impossible", "remote is unreachable from city-a"}},
 		{"failover without the remote voter", func(w *simulation) {
 			w.kill(remote)

@@ -54,7 +54,7 @@ func (p *pair) dial(ctx context.Context, site policy.SiteID) (*database.Control,
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	control, err := database.Connect(ctx, p.db.Engine, p.db.Members[i].AdminDSNFile)
+	control, err := database.Connect(ctx, p.db.Engine, p.db.Members[i].Admin)
 	if err != nil {
 		return nil, fmt.Errorf("can't connect to %s: %w", site, err)
 	}

@@ -44,7 +44,7 @@ type dialer func(context.Context, policy.SiteID) (probe, error)
 func dialMember(db database.Config) dialer {
 	return func(ctx context.Context, site policy.SiteID) (probe, error) {
 		i := slices.IndexFunc(db.Members, func(m database.Member) bool { return m.Site == site })
-		control, err := database.Connect(ctx, db.Engine, db.Members[i].AdminDSNFile)
+		control, err := database.Connect(ctx, db.Engine, db.Members[i].Admin)
 		if err != nil {
 			return nil, err
 		}

@@ -16,9 +16,9 @@ import (
 
 // Database is a source whose log is streamed between the base backups.
 type Database struct {
-	Name     string
-	Engine   database.Engine
-	DSNFiles []string // one for each member; its user may replicate
+	Name   string
+	Engine database.Engine
+	Logins []database.Login // one for each member; its user may replicate
 	// SlotLimit is the log in bytes that is retained while the store is unreachable.
 	SlotLimit uint64
 }
@@ -158,9 +158,9 @@ func logAt(base recovery.Options) dblog.Log {
 	return dblog.Log{Store: base.Store, Prefix: strings.TrimSuffix(base.Prefix, baseFolder) + logFolder, Key: base.Key, Dataset: base.Dataset}
 }
 
-// server returns the member with the DSN in a file, for the copy that a job makes. It completes the options.
-func (m databaseMethod) server(j *job, dsnFile string, o dblog.Options) (_ dblog.Server, err error) {
-	if o.DSN, err = database.ReadDSN(dsnFile); err != nil {
+// server returns the member of a login, for the copy that a job makes. It completes the options.
+func (m databaseMethod) server(j *job, login database.Login, o dblog.Options) (_ dblog.Server, err error) {
+	if o.DSN, err = m.db.Engine.DSN(login); err != nil {
 		return nil, err
 	}
 	o.Dataset, o.Target, o.Folder, o.Limit = m.Name, j.target.Name, j.cfg.Folder, m.db.SlotLimit
@@ -170,11 +170,11 @@ func (m databaseMethod) server(j *job, dsnFile string, o dblog.Options) (_ dblog
 // backup makes a base backup of the primary.
 func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
 	log := logAt(r.points.Options())
-	primary, err := database.CurrentPrimary(database.Observe(ctx, m.db.Engine, m.db.DSNFiles))
+	primary, err := database.CurrentPrimary(database.Observe(ctx, m.db.Engine, m.db.Logins))
 	if err != nil {
 		return recovery.Point{}, fmt.Errorf("database %s: %w", m.db.Name, err)
 	}
-	server, err := m.server(r.job, primary.Name, dblog.Options{Log: log})
+	server, err := m.server(r.job, primary.Login, dblog.Options{Log: log})
 	if err != nil {
 		return recovery.Point{}, err
 	}

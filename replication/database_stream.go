@@ -34,7 +34,7 @@ type logStream struct {
 //
 // The log is complete to a time only if its server was still the only primary afterwards.
 func (j logCopy) followPrimary(ctx context.Context) {
-	members := database.NewMembers(ctx, j.method.db.Engine, j.method.db.DSNFiles)
+	members := database.NewMembers(ctx, j.method.db.Engine, j.method.db.Logins)
 	defer members.Close()
 	stream := logStream{stop: func() {}}
 	defer func() { stream.stop() }()
@@ -117,10 +117,10 @@ func (j logCopy) restartBaseBackup() {
 }
 
 func (j logCopy) startStream(ctx context.Context, primary database.Observed) logStream {
-	j.log.Info("storing the log of the primary", "dsn_file", primary.Name)
+	j.log.Info("storing the log of the primary", "server", primary.Name)
 	stored := make(chan dblog.Mark, 1)
 	stop := start(ctx, func(ctx context.Context) {
-		j.streamLog(ctx, primary.Name, func(t dblog.Mark) {
+		j.streamLog(ctx, primary.Login, func(t dblog.Mark) {
 			select {
 			case <-stored: // a search takes long: replace the former time
 			default:
@@ -132,10 +132,10 @@ func (j logCopy) startStream(ctx context.Context, primary database.Observed) log
 }
 
 // streamLog stores the log of a server until ctx ends. It starts again after errors.
-func (j logCopy) streamLog(ctx context.Context, dsnFile string, complete func(dblog.Mark)) {
+func (j logCopy) streamLog(ctx context.Context, login database.Login, complete func(dblog.Mark)) {
 	pauses := backoff.ExponentialBackOff{InitialInterval: time.Second, Multiplier: 2, MaxInterval: 30 * time.Second}
 	for ctx.Err() == nil {
-		err := j.streamOnce(ctx, dsnFile, complete, func() {
+		err := j.streamOnce(ctx, login, complete, func() {
 			pauses.Reset()
 			j.report((*State).startLog)
 			j.wake()
@@ -155,14 +155,14 @@ func (j logCopy) streamLog(ctx context.Context, dsnFile string, complete func(db
 	}
 }
 
-func (j logCopy) streamOnce(ctx context.Context, dsnFile string, complete func(dblog.Mark), started func()) error {
+func (j logCopy) streamOnce(ctx context.Context, login database.Login, complete func(dblog.Mark), started func()) error {
 	base, err := j.method.options(j.to)
 	if err != nil {
 		return err
 	}
 	log := logAt(base)
 	log.Store = j.to.Store // without retries: the stream repeats failed writes itself
-	server, err := j.method.server(j.job, dsnFile, dblog.Options{
+	server, err := j.method.server(j.job, login, dblog.Options{
 		Log: log, Complete: complete, Inexact: j.setInexact, TablesAtRisk: j.setTablesAtRisk, AfterGap: j.status().Base.IsZero(),
 	})
 	if err != nil {
@@ -190,7 +190,7 @@ func (r *Replicator) checkSlots(ctx context.Context) {
 				var slot *dblog.Slot
 				server, err := dblog.New(m.db.Engine, dblog.Options{Dataset: d.Name, Target: t.Name, Limit: m.db.SlotLimit})
 				if err == nil {
-					slot, err = server.LimitLog(ctx, m.db.DSNFiles, before[d.Name+"/"+t.Name])
+					slot, err = server.LimitLog(ctx, m.db.Logins, before[d.Name+"/"+t.Name])
 				}
 				if err != nil { // the owner reports that it can't copy the log
 					r.log.Debug("can't check a replication slot", "dataset", d.Name, "target", t.Name, "error", err)

@@ -27,7 +27,7 @@ func (m mariadb) control(site string) *database.Control {
 	}
 	var c *database.Control
 	err := m.network.hosts["edge"].Do(func() (err error) {
-		c, err = database.Connect(m.t.Context(), database.MariaDB, file)
+		c, err = database.Connect(m.t.Context(), database.MariaDB, database.Login{File: file})
 		return err
 	})
 	if err != nil {

@@ -32,7 +32,7 @@ func (p postgres) control(site string) *database.Control {
 	var control *database.Control
 	testkit.Eventually(p.t, func() error {
 		return p.network.hosts["edge"].Do(func() (err error) {
-			control, err = database.Connect(p.t.Context(), database.PostgreSQL, file)
+			control, err = database.Connect(p.t.Context(), database.PostgreSQL, database.Login{File: file})
 			return err
 		})
 	})

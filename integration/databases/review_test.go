@@ -61,7 +61,7 @@ func (p postgres) testFull() {
 	dir := p.t.TempDir()
 	testkit.WriteFiles(p.t, dir, map[string]string{"admin.dsn": "host=10.1.0.1 user=pharos_admin"})
 	err := p.network.hosts["edge"].Do(func() error {
-		_, err := database.Connect(p.t.Context(), database.PostgreSQL, filepath.Join(dir, "admin.dsn"))
+		_, err := database.Connect(p.t.Context(), database.PostgreSQL, database.Login{File: filepath.Join(dir, "admin.dsn")})
 		return err
 	})
 	if known, is := errors.AsType[*database.Error](err); !is || known.Fault != database.Refused {

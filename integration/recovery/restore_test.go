@@ -178,7 +178,7 @@ func TestPostgreSQLFailover(t *testing.T) {
 // dropped after the fence.
 func checkSlots(t *testing.T, former, primary postgresql) {
 	t.Helper()
-	files := []string{dsnFile(t, former.dsn()), dsnFile(t, primary.dsn()), dsnFile(t, primary.dsn())}
+	files := []db.Login{{File: dsnFile(t, former.dsn())}, {File: dsnFile(t, primary.dsn())}, {File: dsnFile(t, primary.dsn())}}
 	var slot *dblog.Slot
 	check := func(want string) (err error) {
 		t.Helper()

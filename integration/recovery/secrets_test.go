@@ -62,6 +62,10 @@ var secretFiles = []secretFile{
 	{key: "stores.NAME.s3.credentials_file", name: "s3.key", good: "pharos " + markedText, malformed: []string{"key: pharos secret: " + marker}},
 	{key: "encryption.key_file", name: "recovery.key", good: markedAge, malformed: []string{" " + markedAge}},
 	{
+		key: "databases.NAME.credentials_file", name: "ledger.credentials", good: "monitor nobody " + marker,
+		malformed: []string{"nobody:" + marker, "monitor nobody x\noptions " + marker + "=x"}, problem: "ledger.credentials:1:",
+	},
+	{
 		key: "databases.NAME.members.dsn_file", name: "pg.dsn", good: "host={pg} user=nobody password = " + marker,
 		malformed: []string{"host={pg} password = " + marker + " port=x"}, problem: "invalid dsn_file: invalid port",
 	},
@@ -134,6 +138,7 @@ databases:
     members:
       - {site: a, dsn_file: pg.dsn, backup_dsn_file: pg-backup.dsn, admin_dsn_file: pg-admin.dsn}
       - {site: b, dsn_file: pg.dsn, admin_dsn_file: pg-admin.dsn}
+  ledger: {engine: postgresql, members: [{site: a, address: 127.0.0.1:1}]}
   stock: {engine: mariadb, members: [{site: a, dsn_file: my.dsn, backup_dsn_file: my.dsn}]}
 plans: {away: {from: [a], to: b, services: [shop]}}
 `

@@ -1,7 +1,14 @@
 package config
 
 import (
+	"cmp"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -14,14 +21,16 @@ func (r *settingsReader) databasesSection(n *yamlNode) {
 		d, before := database.Config{Name: name}, len(r.errors)
 		r.object(v, "databases.NAME",
 			required("engine", oneOf(r.decoder, &d.Engine, values(database.Engines()...)...)),
+			optional("credentials_file", r.file(&d.CredentialsFile)),
 			required("members", func(v *yamlNode) {
-				r.eachItem(v, "members: {site: ..., dsn_file: ...}", false, func(v *yamlNode) { r.databaseMember(&d, v) })
+				r.eachItem(v, "members: {site: ..., address: ...}", false, func(v *yamlNode) { r.databaseMember(&d, v) })
 			}),
 			optional("rpo", r.duration(&d.RPO, time.Second, 365*24*time.Hour)),
 			optional("synchronous", r.boolean(&d.Synchronous)),
 			optional("rebuild", func(v *yamlNode) { d.Rebuild = r.argv(v) }),
 			optional("failover", func(v *yamlNode) { d.Failover, d.Synchronous = r.failover(v), true }),
 		)
+		r.reject(v, "credentials_file", len(r.errors) == before && !slices.ContainsFunc(d.Members, hasAddress), "has no meaning: no member has an address")
 		if d.Failover != nil && len(r.errors) == before {
 			r.validateFailover(v, &d)
 		}
@@ -31,16 +40,61 @@ func (r *settingsReader) databasesSection(n *yamlNode) {
 
 func (r *settingsReader) databaseMember(d *database.Config, n *yamlNode) {
 	var m database.Member
-	r.object(n, "databases.NAME.members",
+	var address string
+	isMapping := r.object(n, "databases.NAME.members",
 		required("site", r.siteRef(&m.Site)),
-		required("dsn_file", r.file(&m.MonitorDSNFile)),
-		optional("backup_dsn_file", r.file(&m.BackupDSNFile)),
-		optional("admin_dsn_file", r.file(&m.AdminDSNFile)),
+		optional("address", r.serverAddress(&address, d.Engine.Port)),
+		optional("dsn_file", r.file(&m.Monitor.File)),
+		optional("backup_dsn_file", r.file(&m.Backup.File)),
+		optional("admin_dsn_file", r.file(&m.Admin.File)),
 	)
+	if isMapping && !n.has("address") && !n.has("dsn_file") && !misspelled(n, "address", []string{"address"}) {
+		r.errorf(n, `"address" is missing`)
+	}
+	for purpose, login := range map[database.Purpose]*database.Login{database.Monitor: &m.Monitor, database.Backup: &m.Backup, database.Admin: &m.Admin} {
+		if address != "" && login.File == "" {
+			*login = database.Login{File: r.credentialsFile(d), Address: address, Purpose: purpose}
+		}
+	}
+	if address != "" && slices.ContainsFunc(d.Members, func(o database.Member) bool { return o.Monitor.Address == address }) {
+		r.errorf(n.get("address"), "found %s twice, expected another server for each member", address)
+	}
 	if m.Site != "" && slices.ContainsFunc(d.Members, func(o database.Member) bool { return o.Site == m.Site }) {
 		r.errorf(n.get("site"), "found %s twice, expected one member for each site", m.Site)
 	}
 	d.Members = append(d.Members, m)
+}
+
+func hasAddress(m database.Member) bool {
+	return m.Monitor.Address != "" || m.Backup.Address != "" || m.Admin.Address != ""
+}
+
+// credentialsFile returns the credentials file of a database, and sets it to the default if there is none.
+func (r *settingsReader) credentialsFile(d *database.Config) string {
+	d.CredentialsFile = cmp.Or(d.CredentialsFile, filepath.Join(r.dir, d.Name+".credentials"))
+	return d.CredentialsFile
+}
+
+// hostAndPort matches a host name, whose last label is no number, and an optional port.
+var hostAndPort = regexp.MustCompile(`^((?:[\w-]+\.)*[a-zA-Z][\w-]*\.?)(?::(\d+))?$`)
+
+// serverAddress reads an IP address or a host name, which a certificate may require, as host:port.
+func (d *decoder) serverAddress(dst *string, defaultPort uint16) decodeFunc {
+	return d.withText(func(n *yamlNode, text string) {
+		host, port := "", strconv.Itoa(int(cmp.Or(defaultPort, 1))) // an invalid engine has no port
+		if a, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
+			host = a.String()
+		} else if a, err := netip.ParseAddrPort(text); err == nil {
+			host, port = a.Addr().String(), strconv.Itoa(int(a.Port()))
+		} else if m := hostAndPort.FindStringSubmatch(text); m != nil {
+			host, port = m[1], cmp.Or(m[2], port)
+		}
+		if number, err := strconv.ParseUint(port, 10, 16); host == "" || err != nil || number == 0 {
+			d.errorf(n, `expected an IP address or a host name with an optional port, such as 10.1.0.20, db-a.example:5433 or "[2001:db8::1]:5433"`) // not quoted: it may be a DSN
+			return
+		}
+		*dst = net.JoinHostPort(host, port)
+	})
 }
 
 // findDatabase returns the database with this name, and reports whether there is such a database.

@@ -35,7 +35,7 @@ func (r *settingsReader) validateFailover(n *yamlNode, d *database.Config) {
 		}
 	}
 	for i, m := range d.Members {
-		if m.AdminDSNFile == "" {
+		if m.Admin.File == "" {
 			r.errorf(n.get("members").items[i], `"admin_dsn_file" is missing: failover needs it to change the role of the server`)
 		}
 	}

@@ -188,13 +188,13 @@ func (r *settingsReader) planDatabase(n *yamlNode, p *plan.Plan, name string) {
 	}
 	d, there := r.findDatabase(name)
 	if !there {
-		r.errorf(n.get("services"), "need the database %s: add it to the section databases, with admin_dsn_file for each member", name)
+		r.errorf(n.get("services"), "need the database %s: add it to the section databases, with the address of each member", name)
 		return
 	}
 	for _, site := range append(slices.Clone(p.From), p.To) {
 		if i := slices.IndexFunc(d.Members, func(m plan.Member) bool { return m.Site == site }); i < 0 {
 			r.errorf(n, "the database %s has no member at %s", name, site)
-		} else if d.Members[i].AdminDSNFile == "" {
+		} else if d.Members[i].Admin.File == "" {
 			r.errorf(n, "databases.%s.members: admin_dsn_file of %s is missing", name, site)
 		}
 	}

@@ -52,12 +52,12 @@ func (r *settingsReader) backupSource(n *yamlNode) *replication.Database {
 	configured, _ := r.findDatabase(d.Name)
 	d.Engine = configured.Engine
 	for _, m := range configured.Members {
-		if m.BackupDSNFile != "" {
-			d.DSNFiles = append(d.DSNFiles, m.BackupDSNFile)
+		if m.Backup.File != "" {
+			d.Logins = append(d.Logins, m.Backup)
 		}
 	}
-	if d.Name != "" && len(d.DSNFiles) == 0 {
-		r.errorf(n, "needs databases.%s.members.backup_dsn_file: see docs/recovery.md", d.Name)
+	if d.Name != "" && len(d.Logins) == 0 {
+		r.errorf(n, "needs databases.%s.members.address or backup_dsn_file: see docs/recovery.md", d.Name)
 	}
 	return d
 }

@@ -15,7 +15,7 @@ import (
 
 // databaseReport is the section of the node report about databases.
 type databaseReport struct {
-	Files     int          `json:"files"` // number of DSN files on the node
+	Files     int          `json:"files"` // number of members for which the node has an account
 	Databases []lag.Status `json:"databases"`
 	// Made changes the report while a state is known. An equal report is not sent, so the state would expire on other nodes.
 	Made time.Time `json:"made,omitzero"`
@@ -65,7 +65,7 @@ func (n *Node) databases() []lag.Status {
 	return lag.Merge(n.state().running.settings.Databases, clock(), reports...)
 }
 
-// measureDatabases runs the prober. Of the nodes of a site, the node with the most DSN files measures.
+// measureDatabases runs the prober. Of the nodes of a site, the node with accounts for the most members measures.
 func (n *Node) measureDatabases(ctx context.Context, prober *lag.Prober) error {
 	done := make(chan error)
 	go func() { done <- prober.Run(ctx) }()
@@ -80,7 +80,7 @@ func (n *Node) measureDatabases(ctx context.Context, prober *lag.Prober) error {
 	}
 }
 
-// otherMeasures reports whether another node of this site has more DSN files than this node, or as many and an earlier
+// otherMeasures reports whether another node of this site has more accounts than this node, or as many and an earlier
 // name.
 func (n *Node) otherMeasures(files int) bool {
 	settings := n.state().running.settings

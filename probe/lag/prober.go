@@ -23,7 +23,7 @@ const (
 // Config has the databases of all sites.
 type Config struct{ Databases []database.Config }
 
-// Prober measures the databases whose DSN files exist on this node.
+// Prober measures the databases for which this node has an account.
 type Prober struct {
 	log     *slog.Logger
 	changed chan struct{} // wakes Run
@@ -79,14 +79,17 @@ func (p *Prober) replace(next []*tracker) {
 	}
 }
 
-// Files returns the number of DSN files on this node.
+// Files returns the number of members for which this node has an account.
 func (p *Prober) Files() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0
 	for _, t := range p.trackers {
 		for _, m := range t.Members {
-			if _, err := os.Stat(m.MonitorDSNFile); err == nil {
+			if _, err := os.Stat(m.Monitor.File); err != nil {
+				continue
+			}
+			if _, err := t.Engine.DSN(m.Monitor); !errors.Is(err, fs.ErrNotExist) {
 				n++
 			}
 		}
@@ -135,7 +138,7 @@ func (p *Prober) startPolls(ctx context.Context) *sync.WaitGroup {
 	}
 	for _, t := range p.trackers {
 		for i, m := range t.members {
-			server := database.NewServer(t.Engine, t.Members[i].MonitorDSNFile)
+			server := database.NewServer(t.Engine, t.Members[i].Monitor)
 			polls.Go(func() { p.poll(ctx, t, m, server) })
 		}
 	}

@@ -61,7 +61,7 @@ func newTracker(d database.Config, now time.Time) *tracker {
 
 // measures reports whether the tracker measures the servers of a database.
 func (t *tracker) measures(d database.Config) bool {
-	same := func(a, b database.Member) bool { return a.Site == b.Site && a.MonitorDSNFile == b.MonitorDSNFile }
+	same := func(a, b database.Member) bool { return a.Site == b.Site && a.Monitor == b.Monitor }
 	return t.Name == d.Name && t.Engine == d.Engine && slices.EqualFunc(t.Members, d.Members, same)
 }
 

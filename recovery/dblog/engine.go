@@ -31,7 +31,7 @@ type Server interface {
 	Stream(ctx context.Context, started func()) error
 	// LimitLog keeps the log that the members of a database retain for Stream below Options.Limit. It needs neither
 	// Options.DSN nor the store. It returns the successor of last, also with an error, or nil if servers retain no log.
-	LimitLog(ctx context.Context, dsnFiles []string, last Slot) (*Slot, error)
+	LimitLog(ctx context.Context, members []database.Login, last Slot) (*Slot, error)
 	// Restore restores a base backup and the log after it. It needs only Options.Log.
 	Restore(ctx context.Context, r Restore) (Replayed, error)
 }

@@ -34,7 +34,7 @@ func newMariaDB(o Options) Server {
 }
 
 // LimitLog does nothing: the log waits for the store on this node, and the server deletes it by its own settings.
-func (*mariaDB) LimitLog(context.Context, []string, Slot) (*Slot, error) { return nil, nil }
+func (*mariaDB) LimitLog(context.Context, []database.Login, Slot) (*Slot, error) { return nil, nil }
 
 // binlog is a running copy of the log.
 type binlog struct {

@@ -13,8 +13,8 @@ import (
 
 // LimitLog drops the slot at the limit: a backup must never fill the disk of a database. Once the primary is known, it also
 // drops the slots of former primaries.
-func (p *postgreSQL) LimitLog(ctx context.Context, dsnFiles []string, slot Slot) (*Slot, error) {
-	observed := database.Observe(ctx, database.PostgreSQL, dsnFiles)
+func (p *postgreSQL) LimitLog(ctx context.Context, members []database.Login, slot Slot) (*Slot, error) {
+	observed := database.Observe(ctx, database.PostgreSQL, members)
 	slot.Limit = p.Limit
 	primary, all := database.CurrentPrimary(observed)
 	known := all == nil
@@ -22,7 +22,7 @@ func (p *postgreSQL) LimitLog(ctx context.Context, dsnFiles []string, slot Slot)
 	for _, m := range observed {
 		own, writable, err := slot, false, m.Err
 		if err == nil {
-			writable, err = p.checkSlot(ctx, m.Name, known && !m.SameServer(primary), &own)
+			writable, err = p.checkSlot(ctx, m.Login, known && !m.SameServer(primary), &own)
 		}
 		if all = errors.Join(all, err); writable {
 			measured = append(measured, own)
@@ -35,8 +35,8 @@ func (p *postgreSQL) LimitLog(ctx context.Context, dsnFiles []string, slot Slot)
 }
 
 // checkSlot updates s with the slot of a member that accepts writes. replaced reports that another server is the primary.
-func (p *postgreSQL) checkSlot(ctx context.Context, dsnFile string, replaced bool, s *Slot) (writable bool, err error) {
-	dsn, err := database.ReadDSN(dsnFile)
+func (p *postgreSQL) checkSlot(ctx context.Context, login database.Login, replaced bool, s *Slot) (writable bool, err error) {
+	dsn, err := database.PostgreSQL.DSN(login)
 	if err != nil {
 		return false, err
 	}

@@ -107,13 +107,14 @@ databases:
   orders:
     engine: postgresql
     rpo: 5s
+    credentials_file: database.credentials
     synchronous: true
     rebuild: [/usr/bin/ssh, "db.{site}", rebuild-postgresql]
     failover: {after: 2s, without_replica: continue, max_per_hour: 3}
     members:
       - {site: city-a, dsn_file: orders-a.dsn, admin_dsn_file: orders-a-admin.dsn, backup_dsn_file: orders-a-backup.dsn}
       - {site: city-b, dsn_file: orders-b.dsn, admin_dsn_file: orders-b-admin.dsn}
-      - {site: remote, dsn_file: orders-r.dsn, admin_dsn_file: orders-r-admin.dsn}
+      - {site: remote, address: 10.9.0.20}
 plans:
   to-remote:
     from: [city-a]
