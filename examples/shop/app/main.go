@@ -7,9 +7,11 @@
 // Its settings are environment variables: SITE, ENGINE (postgresql or mariadb), DATABASE_NAME (in
 // DNS, of the primary), DATABASES (SITE=ADDRESS of each server that it may write to),
 // DATABASE_PASSWORD, and the credentials of the store, ROOT_ACCESS_KEY and ROOT_SECRET_KEY.
+// With STORE_DIR, the store is that directory instead of an S3 server. LISTEN replaces 127.0.0.1:8080.
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -19,6 +21,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -36,6 +39,7 @@ const timeout = 3 * time.Second
 type shop struct {
 	site    string
 	store   *minio.Client
+	dir     string                 // replaces store unless it is empty
 	servers map[string]*server     // by address
 	primary atomic.Pointer[server] // nil if it is unknown, or not among the servers
 	healthy atomic.Bool
@@ -57,11 +61,11 @@ func main() {
 	go s.watchPrimary(os.Getenv("DATABASE_NAME"))
 	http.HandleFunc("POST /orders/{id}", s.serveOrder)
 	http.HandleFunc("GET /healthz", s.serveHealth)
-	log.Fatal(http.ListenAndServe("127.0.0.1:8080", nil))
+	log.Fatal(http.ListenAndServe(cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:8080"), nil))
 }
 
 func newShop() (*shop, error) {
-	s := &shop{site: os.Getenv("SITE"), servers: map[string]*server{}}
+	s := &shop{site: os.Getenv("SITE"), dir: os.Getenv("STORE_DIR"), servers: map[string]*server{}}
 	for _, member := range strings.Fields(os.Getenv("DATABASES")) {
 		site, address, _ := strings.Cut(member, "=")
 		pool, err := openDatabase(os.Getenv("ENGINE"), address, os.Getenv("DATABASE_PASSWORD"))
@@ -157,6 +161,23 @@ func (s *shop) order(ctx context.Context, to *server, id int64) error {
 }
 
 func (s *shop) put(ctx context.Context, key, text string) error {
+	if s.dir != "" {
+		return s.putFile(key, text)
+	}
 	_, err := s.store.PutObject(ctx, "shop", key, strings.NewReader(text), int64(len(text)), minio.PutObjectOptions{})
 	return err
+}
+
+// putFile writes the file outside of the folder uploads first, so that Pharos never copies a part of it.
+func (s *shop) putFile(key, text string) error {
+	f, err := os.CreateTemp(s.dir, "new")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(f.Name()) }()
+	_, err = f.WriteString(text)
+	if err := errors.Join(err, f.Chmod(0o644), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), filepath.Join(s.dir, key))
 }
