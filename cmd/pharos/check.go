@@ -74,7 +74,7 @@ that differs · 3 a parent zone did not answer.`,
 		},
 	}
 	cmd.Flags().StringVarP(&f.config, "config", "c", defaultConfig, "configuration `file`")
-	cmd.Flags().StringVar(&f.node, "node", "", "check for the node with this `name` (default: $PHAROS_NODE, node.name, or any)")
+	cmd.Flags().StringVar(&f.node, "node", "", "check for the node with this `name` (default: $PHAROS_NODE, node.name, the host name, or any)")
 	cmd.Flags().BoolVar(&f.diff, "diff", false, "show the answers of the running node that would change")
 	cmd.Flags().BoolVar(&f.delegation, "delegation", false, "compare the zones' NS, glue and DS records with those of their parents")
 	cmd.Flags().StringVar(&f.resolver, "resolver", "", "`address` of the resolver that finds the parents (default: from /etc/resolv.conf)")

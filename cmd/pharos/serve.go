@@ -48,7 +48,7 @@ them, and drops all others:
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.serve(cmd.Context(), f) },
 	}
 	cmd.Flags().StringVarP(&f.config, "config", "c", defaultConfig, "configuration `file`")
-	cmd.Flags().StringVar(&f.node, "node", "", "`name` of this node in the section nodes (default $PHAROS_NODE, else node.name)")
+	cmd.Flags().StringVar(&f.node, "node", "", "`name` of this node in the section nodes (default $PHAROS_NODE, node.name, or the host name)")
 	cmd.Flags().BoolVar(&f.volatile, "volatile", false, "accept orders in memory while the disk is not writable")
 	cmd.Flags().StringVar(&f.logFormat, "log-format", "text", "`format` of the log, which goes to standard error: text or json")
 	cmd.Flags().StringVar(&f.logLevel, "log-level", "info", "minimum `level` of log messages: debug, info, warn or error")

@@ -46,6 +46,9 @@ func newLoader(opt Options) *loader {
 	if opt.Getenv == nil {
 		opt.Getenv = os.Getenv
 	}
+	if opt.Hostname == "" {
+		opt.Hostname, _ = os.Hostname() // without it, the node needs another source of its name
+	}
 	return &loader{decoder: decoder{keys: make(map[string]bool), affected: make(map[finding][]string)}, opt: opt}
 }
 

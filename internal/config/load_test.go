@@ -153,6 +153,8 @@ func TestWhichNode(t *testing.T) {
 		{name: "default folder", text: nameless, opt: Options{Node: "a1"}, node: "a1", data: DefaultDataDir},
 		{name: "any", text: nameless, opt: Options{AnyNode: true}, node: "a1", data: DefaultDataDir},
 		{name: "any, but named", text: named, opt: Options{AnyNode: true, Node: "a2"}, node: "a2", data: "state"},
+		{name: "host", text: nameless, opt: Options{AnyNode: true, Hostname: "a2.example"}, node: "a2", data: DefaultDataDir},
+		{name: "host, but named", text: named, opt: Options{Hostname: "a2"}, node: "a1", data: "state"},
 		{name: "none", text: nameless, fail: "pharos.yaml:1:1: node.name is missing: set it, or use --node NAME or PHAROS_NODE"},
 		{name: "unknown flag", text: named, opt: Options{Node: "a3"}, fail: `--node: unknown node "a3": did you mean "a1"?`},
 		{name: "unknown environment", text: named, env: map[string]string{"PHAROS_NODE": "edge"}, fail: `PHAROS_NODE: unknown node "edge": expected a1 or a2`},

@@ -93,6 +93,9 @@ func (r *settingsReader) findNode(root, at *yamlNode, from string) {
 	if len(s.Nodes) == 1 && s.Node.Name == "" {
 		s.Node.Name = s.Nodes[0].Name
 	}
+	if host, _, _ := strings.Cut(r.opt.Hostname, "."); s.Node.Name == "" && slices.Contains(r.nodeNames(), host) {
+		s.Node.Name = policy.NodeID(host)
+	}
 	if s.Node.Name == "" {
 		if !r.opt.AnyNode || len(s.Nodes) == 0 {
 			const text = "node.name is missing: set it, or use --node NAME or PHAROS_NODE"

@@ -33,6 +33,9 @@ type Options struct {
 	Starting bool
 	// Getenv replaces os.Getenv unless it is nil.
 	Getenv func(string) string
+	// Hostname replaces the name of this host unless it is empty. Without another name, this node is
+	// the one that is named like the host.
+	Hostname string
 	// FS replaces the file system of the host unless it is nil. The path for Load is then
 	// inside FS.
 	FS fs.FS
