@@ -160,6 +160,7 @@ func (r records) fenceAlarms(cfg Config, unfenced map[Instance]failedFence, now 
 				Code: policy.AlarmFenceFailed, Severity: policy.Critical, Cause: fmt.Sprintf("plan/fence/%s/%s", db.Name, m.Site), Shared: true, Since: f.since,
 				Title:   fmt.Sprintf("database %s runs at %s, but writes at %s can't be blocked", db.Name, p.Site, m.Site),
 				Detail:  fmt.Sprintf("%v. Changes made there will be lost. Stop that server: run %s on its host", f.err, db.Engine.StopCommand),
+				Error:   fmt.Sprint(f.err),
 				Command: "pharos databases " + db.Name,
 			})
 		}

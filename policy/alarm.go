@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"cmp"
 	"time"
 )
 
@@ -28,6 +27,7 @@ type AlarmStatus struct {
 	Title     string    `json:"title"` // names the object and its state: "link dwdm is degraded"
 	Detail    string    `json:"detail,omitempty"`
 	Separator string    `json:"separator,omitempty"` // see Headline
+	Error     string    `json:"error,omitempty"`     // the part of Detail that is a raw error, if CutError may not recognize it
 	Advice    string    `json:"advice,omitempty"`    // next step that is no command, or precedes Command
 	Command   string    `json:"command"`             // suggested next command; "" if there is none
 	Since     time.Time `json:"since"`               // zero if unknown
@@ -45,24 +45,6 @@ type AlarmStatus struct {
 
 // Headline returns the title and the detail as one line.
 func (a AlarmStatus) Headline() string { return Headline(a.Title, a.Separator, a.Detail) }
-
-// Headline joins the title and the detail of an alarm. An empty separator means ": ".
-func Headline(title, separator, detail string) string {
-	if detail == "" {
-		return title
-	}
-	return title + cmp.Or(separator, ": ") + detail
-}
-
-// Fault is an error with a title and a detail, so that an alarm can have both as separate fields.
-type Fault struct {
-	Title     string
-	Separator string // see Headline
-	Detail    string // "" if there is none
-}
-
-// Error returns the title and the detail as one line.
-func (f Fault) Error() string { return Headline(f.Title, f.Separator, f.Detail) }
 
 // AlarmCode identifies a kind of fault. Alert rules depend on the codes, so they never change.
 type AlarmCode string

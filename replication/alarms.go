@@ -95,6 +95,9 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyBlocked, name+" is blocked", s.Reason, s.BlockedCommand()
 	case result == Failing:
 		a.Code, a.Title, a.Detail = policy.AlarmCopyFailing, name+" fails", s.Reason
+		if s.NoPrimary == "" && s.Inexact == "" && s.TablesAtRisk == "" { // these are Pharos's own words
+			a.Error = s.Reason
+		}
 	case !s.LostLog().IsZero():
 		a.Code, a.Title, a.Since = policy.AlarmLogGap, name+": the log of the database has a gap", s.LostLog()
 		a.Separator, a.Detail = " ", "from "+s.LostLog().UTC().Format(time.DateTime)+" on until a new base backup is complete"

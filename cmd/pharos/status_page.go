@@ -3,8 +3,10 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
@@ -19,7 +21,7 @@ var levelMarks = map[policy.Severity]string{policy.OK: "✓", policy.Warning: "!
 // status prints the verdict and the problems first. Healthy services are only counted, so that it fits on a screen.
 func (p *page) status(s api.Status) {
 	now := s.Summary.Now
-	p.verdict(s.Summary.Verdict, now)
+	p.verdict(s.Summary, now)
 	p.problems(s.Summary, now)
 	p.unconfirmed(s.Node)
 	p.observe(s.Observe, now)
@@ -40,9 +42,35 @@ func (p *page) status(s api.Status) {
 	p.footer(s)
 }
 
-func (p *page) verdict(v summary.Verdict, now time.Time) {
-	p.linef("%s%s", p.paint(levelStyles[v.Level], levelMarks[v.Level]+" "+v.Title), lasting(now, v.Since))
+// verdict prints the verdict, with the parts of the problem that it repeats.
+func (p *page) verdict(s summary.Summary, now time.Time) {
+	v, repeated := s.Verdict, summary.Problem{}
+	if i := slices.IndexFunc(s.Problems, func(problem summary.Problem) bool { return problem.Cause == v.Cause }); i >= 0 {
+		repeated = s.Problems[i]
+	}
+	p.title(levelStyles[v.Level], levelMarks[v.Level]+" "+v.Title, repeated.Separator, v.Explanation, lasting(now, v.Since))
 	p.details(v.Text, v.Check, v.Command)
+	p.items(repeated, now)
+	p.rawErrors(repeated)
+}
+
+// title prints the title of a problem. Its explanation follows in the same line only if both fit.
+func (p *page) title(look style, title, separator, explanation, age string) {
+	if both := policy.Headline(title, separator, explanation); p.width == 0 || utf8.RuneCountInString(both+age) <= p.width {
+		title, explanation = both, ""
+	}
+	p.linef("%s%s", p.paint(look, title), age)
+	p.details(explanation, "", "")
+}
+
+// rawErrors prints the errors of drivers, stores and programs in a problem and its effects.
+func (p *page) rawErrors(problem summary.Problem) {
+	all := append([]string{problem.Error}, words.Each(problem.Effects, func(e summary.Effect) string { return e.Error })...)
+	for _, text := range words.Unique(all) {
+		if text != "" {
+			p.linef("  %s", p.paint(dim, "error: "+text))
+		}
+	}
 }
 
 // details prints the texts below a title, and the next command.
@@ -62,11 +90,6 @@ func lasting(now, start time.Time) string { return words.Prefix("  for ", since(
 // problems prints all problems except the problem that the verdict repeats.
 func (p *page) problems(s summary.Summary, now time.Time) {
 	for _, problem := range s.Problems {
-		if problem.Cause == s.Verdict.Cause {
-			p.items(problem, now)
-		}
-	}
-	for _, problem := range s.Problems {
 		if problem.Cause != s.Verdict.Cause {
 			p.linef("")
 			p.problem(problem, now)
@@ -79,13 +102,17 @@ func (p *page) problem(problem summary.Problem, now time.Time) {
 	if problem.Ack != nil {
 		look = dim
 	}
-	p.linef("%s%s", p.paint(look, levelMarks[problem.Severity]+" "+problem.Headline()), lasting(now, problem.Since))
+	if problem.Explanation+problem.Error == "" { // from a node of release 0.1.0, or there is no detail
+		problem.Explanation = problem.Detail
+	}
+	p.title(look, levelMarks[problem.Severity]+" "+problem.Title, problem.Separator, problem.Explanation, lasting(now, problem.Since))
 	p.effects(problem.Effects)
 	p.details(problem.Advice, "", problem.CommandText())
 	if a := problem.Ack; a != nil {
 		p.linef("  acknowledged by %s %s%s", a.Author, ago(now, a.Given), words.Prefix(": ", a.Reason))
 	}
 	p.items(problem, now)
+	p.rawErrors(problem)
 }
 
 // effects prints the consequences of a problem, with the states of objects as a table.

@@ -31,6 +31,7 @@ type Event struct {
 	Severity policy.Severity  `json:"severity"` // if the alarm is cleared: as it was raised
 	Title    string           `json:"title"`
 	Detail   string           `json:"detail,omitempty"`
+	Error    string           `json:"error,omitempty"`   // the part of Detail that is a raw error
 	Advice   string           `json:"advice,omitempty"`  // consequences, and next steps that are no command
 	Alarm    string           `json:"alarm"`             // title, detail and advice as one line
 	Command  string           `json:"command,omitempty"` // next command for the operator

@@ -161,7 +161,8 @@ func (n *Node) ownAlarms() []policy.AlarmStatus {
 		}
 	}
 	for i := range all {
-		all[i].Title, all[i].Detail = firstLine(all[i].Title), firstLine(all[i].Detail)
+		a := &all[i]
+		a.Title, a.Detail, a.Error = firstLine(a.Title), firstLine(a.Detail), firstLine(a.Error)
 	}
 	return all
 }

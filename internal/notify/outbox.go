@@ -156,6 +156,9 @@ func (c change) event(view summary.Summary) alert.Event {
 		e.Title, e.Detail, e.Alarm = summary.MoveTitle(c.services), first.Evidence, summary.MoveText(c.services)
 		e.Since, _ = moveTimes(c.services)
 	}
+	f := policy.Fault{Title: e.Title, Detail: e.Detail}.Short()
+	e.Title, e.Detail = f.Title, f.Detail
+	_, e.Error = policy.CutError(e.Detail, c.problem.Error)
 	return e
 }
 

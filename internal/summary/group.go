@@ -14,6 +14,7 @@ import (
 type Effect struct {
 	Name  string           `json:"name,omitempty"` // of a database or a dataset; "" if Text names its object
 	Text  string           `json:"text"`
+	Error string           `json:"error,omitempty"` // the raw error of the warning
 	Code  policy.AlarmCode `json:"code,omitempty"`  // of the warning; "" for a state
 	Cause string           `json:"cause,omitempty"` // of the warning
 }
@@ -32,7 +33,7 @@ func (v *view) group(all []Problem) []Problem {
 			p.Provisional = p.Provisional && p.Code == policy.AlarmServiceDown
 			list = append(list, p)
 		case i >= 0:
-			effects[all[i].Cause] = append(effects[all[i].Cause], Effect{Text: p.Headline(), Code: p.Code, Cause: p.Cause})
+			effects[all[i].Cause] = append(effects[all[i].Cause], Effect{Text: p.Brief(), Error: p.Error, Code: p.Code, Cause: p.Cause})
 		case !v.partOfRun(p):
 			list = append(list, p)
 		}
@@ -110,7 +111,9 @@ func (v *view) outageTime(s Service, site policy.SiteID, since time.Time, moved 
 }
 
 // String returns an effect as one line.
-func (e Effect) String() string { return after("", e.Name, ": ") + e.Text }
+func (e Effect) String() string {
+	return after("", e.Name, ": ") + e.Text + words.Prefix(": ", e.Error)
+}
 
 // oneOfEach keeps the first report of the worst stage of each fault, with the sites that any of its reports depends on.
 func oneOfEach(reports []Problem) (list []Problem) {

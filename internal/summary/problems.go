@@ -22,6 +22,9 @@ func (v *view) problems(reports []NodeReport) []Problem {
 		v.returnsAfterCopies(),
 		v.orderProblems(), v.conflictProblems(), v.nodeProblems(), faults,
 	)
+	for i := range list {
+		list[i].split()
+	}
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(rank(a), rank(b)) })
 	return v.group(list)
 }

@@ -33,13 +33,16 @@ type Summary struct {
 
 // Verdict answers whether all services are up.
 type Verdict struct {
-	Cause   string          `json:"cause,omitempty"` // of the problem that it repeats; "" if none is critical
-	Level   policy.Severity `json:"level"`
-	Title   string          `json:"title"`
-	Text    string          `json:"text,omitempty"`
-	Check   string          `json:"check,omitempty"`   // to find out before the command is run
-	Command string          `json:"command,omitempty"` // next step; "" if there is none that is safe
-	Since   time.Time       `json:"since,omitzero"`
+	Cause string          `json:"cause,omitempty"` // of the problem that it repeats; "" if none is critical
+	Level policy.Severity `json:"level"`
+	Title string          `json:"title"`
+	// Explanation and Error are those of the problem.
+	Explanation string    `json:"explanation,omitempty"`
+	Error       string    `json:"error,omitempty"`
+	Text        string    `json:"text,omitempty"`
+	Check       string    `json:"check,omitempty"`   // to find out before the command is run
+	Command     string    `json:"command,omitempty"` // next step; "" if there is none that is safe
+	Since       time.Time `json:"since,omitzero"`
 }
 
 // Problem is an alarm as operators see it: one cause, with all services that it affects. Its fields
@@ -48,11 +51,15 @@ type Problem struct {
 	Code      policy.AlarmCode `json:"code"`
 	Severity  policy.Severity  `json:"severity"`
 	Cause     string           `json:"cause"` // the key of the alarm: the same on every node, as long as it lasts
-	Title     string           `json:"title"`
+	Title     string           `json:"title"` // at most policy.MaxTitle characters
 	Detail    string           `json:"detail,omitempty"`
 	Separator string           `json:"separator,omitempty"` // see policy.Headline
-	Advice    string           `json:"advice,omitempty"`    // consequences and next steps, in full sentences
-	Command   string           `json:"command,omitempty"`
+	// Explanation and Error are the parts of Detail that pages show: Pharos's own words below the title,
+	// and the raw errors of drivers, stores and programs, folded or last.
+	Explanation string `json:"explanation,omitempty"`
+	Error       string `json:"error,omitempty"`
+	Advice      string `json:"advice,omitempty"` // consequences and next steps, in full sentences
+	Command     string `json:"command,omitempty"`
 	// Node is the node on which Command must be run; "" for any.
 	Node  policy.NodeID `json:"node,omitempty"`
 	Since time.Time     `json:"since,omitzero"` // zero if unknown
@@ -77,6 +84,16 @@ type Problem struct {
 
 // Headline returns the title and the detail as one line.
 func (p Problem) Headline() string { return policy.Headline(p.Title, p.Separator, p.Detail) }
+
+// Brief returns the title and the explanation as one line: Headline without raw errors.
+func (p Problem) Brief() string { return policy.Headline(p.Title, p.Separator, p.Explanation) }
+
+// split shortens the title, and divides the detail. Every problem passes through it.
+func (p *Problem) split() {
+	f := policy.Fault{Title: p.Title, Separator: p.Separator, Detail: p.Detail}.Short()
+	p.Title, p.Separator, p.Detail = f.Title, f.Separator, f.Detail
+	p.Explanation, p.Error = policy.CutError(p.Detail, p.Error)
+}
 
 // CommandText returns Command for readers: "on edge-b: pharos status" if it must be run on a certain node.
 func (p Problem) CommandText() string {

@@ -12,7 +12,10 @@ import (
 func (v *view) verdict(s Summary) Verdict {
 	if i := slices.IndexFunc(s.Problems, func(p Problem) bool { return p.Severity == policy.Critical }); i >= 0 {
 		p := s.Problems[i]
-		return Verdict{Cause: p.Cause, Level: policy.Critical, Title: p.Headline(), Text: p.Advice, Check: v.check(p), Command: p.Command, Since: p.Since}
+		return Verdict{
+			Cause: p.Cause, Level: policy.Critical, Title: p.Title, Explanation: p.Explanation, Error: p.Error,
+			Text: p.Advice, Check: v.check(p), Command: p.Command, Since: p.Since,
+		}
 	}
 	if blocked, found := v.blockedWrites(); found {
 		return blocked

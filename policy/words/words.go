@@ -5,6 +5,7 @@ package words
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -68,6 +69,16 @@ func Each[T, U any](list []T, text func(T) U) []U {
 		all[i] = text(element)
 	}
 	return all
+}
+
+// Unique returns a list without the elements that repeat an earlier element.
+func Unique[T comparable](list []T) []T {
+	seen := map[T]bool{}
+	return slices.DeleteFunc(slices.Clone(list), func(element T) bool {
+		again := seen[element]
+		seen[element] = true
+		return again
+	})
 }
 
 // Join is strings.Join for names of any string type.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -177,9 +178,10 @@ func (s Status) memberAlarm(m Member, missed problem, now time.Time) policy.Alar
 	case overdue && !primaryFailed:
 		return policy.AlarmStatus{Code: policy.AlarmLagUnknown, Cause: m.Site, Since: m.Since, Title: "the lag of " + m.Site + " is unknown", Detail: string(m.Reason)}
 	case missed.text != "":
+		loss, goal, _ := strings.Cut(missed.text, ", ")
 		return policy.AlarmStatus{
 			Code: policy.AlarmRPOMissed, Cause: m.Site, Since: missed.since, Stage: 1, // worse than an unknown lag
-			Title: "a failover to " + m.Site + " would lose the changes", Separator: " ", Detail: "of " + missed.text,
+			Title: "a failover to " + m.Site + " would lose the changes of " + loss, Separator: ", ", Detail: goal,
 		}
 	}
 	return policy.AlarmStatus{}
