@@ -1,6 +1,6 @@
 // Command lab brings up a network of three sites on this machine, as root, with
 // a node in each, and takes orders: cut a link, kill a site, see what is
-// answered. With files it plays the stories in them. docs/lab.md has the words.
+// answered. With files it plays the stories in them. See docs/lab.md.
 package main
 
 import (

@@ -20,6 +20,5 @@
 // A lab that is killed leaves nothing behind: namespaces have no names, programs
 // die with the lab, and its folder is removed by a keeper that waits for its end.
 //
-// Scenarios (Script) are stories in text that run on a lab; docs/lab.md has the
-// words.
+// Scenarios (Script) are stories in text that run on a lab; Help lists the words.
 package lab

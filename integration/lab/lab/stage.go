@@ -9,7 +9,7 @@ import (
 )
 
 // Stage is where a story is played: a lab, once there is one, that does as it is
-// told by words. docs/lab.md lists them.
+// told by words. Help lists them.
 type Stage struct {
 	t       *stageTB
 	start   Topology // that the word lab starts from
