@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // startStep waits until the load balancers at the target accept connections. A resource can start
@@ -19,31 +20,43 @@ func (s startStep) condition() string {
 }
 
 func (s startStep) check(ctx context.Context) Condition {
-	balancers := unmet(s.refusedBalancers(ctx), "", "")
-	if !balancers.Met && !s.run.Planned() && s.waited(StepStart, time.Now()) && s.servesAll(ctx) {
+	refusing := s.refusingBalancers(ctx)
+	balancers := unmet(words.Each(refusing, refusedText), "", "")
+	if !balancers.Met && !s.run.Planned() && s.waited(StepStart, time.Now()) && s.servesAll(refusing) {
 		balancers = balancers.tolerated()
 	}
 	return join(s.condition(), ": ", append(s.checkEach(ctx), balancers))
 }
 
-// refusedBalancers returns the load balancers at the target that do not accept connections.
+// refusedBalancers describes the load balancers at the target that do not accept connections.
 func (x *execution) refusedBalancers(ctx context.Context) []string {
-	var refused []string
+	return words.Each(x.refusingBalancers(ctx), refusedText)
+}
+
+func refusedText(a netip.AddrPort) string { return fmt.Sprintf("%s does not accept connections", a) }
+
+// refusingBalancers returns the load balancers at the target that do not accept connections. It
+// connects once to a load balancer that several services share.
+func (x *execution) refusingBalancers(ctx context.Context) (refusing []netip.AddrPort) {
+	var all []netip.AddrPort
 	for _, service := range x.plan.Services {
-		for _, a := range x.cluster.Balancers(service, x.run.To) {
-			if !x.connects(ctx, a) {
-				refused = append(refused, fmt.Sprintf("%s does not accept connections", a))
-			}
+		all = append(all, x.cluster.Balancers(service, x.run.To)...)
+	}
+	slices.SortFunc(all, netip.AddrPort.Compare)
+	all = slices.Compact(all)
+	for i, connects := range inParallel(ctx, all, func(a netip.AddrPort) bool { return x.connects(ctx, a) }) {
+		if !connects {
+			refusing = append(refusing, all[i])
 		}
 	}
-	return refused
+	return refusing
 }
 
 // servesAll reports whether each service with load balancers at the target has one that works.
-func (s startStep) servesAll(ctx context.Context) bool {
+func (s startStep) servesAll(refusing []netip.AddrPort) bool {
 	return !slices.ContainsFunc(s.plan.Services, func(id policy.ServiceID) bool {
 		all := s.cluster.Balancers(id, s.run.To)
-		return len(all) > 0 && !slices.ContainsFunc(all, func(a netip.AddrPort) bool { return s.connects(ctx, a) })
+		return len(all) > 0 && !slices.ContainsFunc(all, func(a netip.AddrPort) bool { return !slices.Contains(refusing, a) })
 	})
 }
 

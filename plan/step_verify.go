@@ -6,8 +6,26 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
+
+// maxParallel limits the services or load balancers that a step checks at the same time.
+const maxParallel = 64
+
+// inParallel returns the result of check for each item. Writes may be blocked meanwhile, so the
+// durations of the checks must not add up.
+func inParallel[T, R any](ctx context.Context, items []T, check func(T) R) []R {
+	results := make([]R, len(items))
+	all, _ := supervise.WithContext(ctx)
+	all.SetLimit(maxParallel)
+	for i, item := range items {
+		all.Go(func() error { results[i] = check(item); return nil })
+	}
+	_ = all.Wait() // no goroutine returns an error
+	return results
+}
 
 // verifyStep proves that the services work at the target, before clients are sent there.
 type verifyStep work
@@ -19,9 +37,10 @@ func (s verifyStep) condition() string {
 func (s verifyStep) check(ctx context.Context) Condition {
 	var failed []string
 	usable := !s.run.Planned() && s.waited(StepVerify, time.Now())
-	for _, service := range s.plan.Services {
-		if err := s.cluster.CheckHealth(ctx, service, s.run.To); err != nil {
-			failed = append(failed, fmt.Sprintf("%s at %s: %v: see pharos status %[1]s", service, s.run.To, err))
+	errs := inParallel(ctx, s.plan.Services, func(id policy.ServiceID) error { return s.cluster.CheckHealth(ctx, id, s.run.To) })
+	for i, err := range errs {
+		if err != nil {
+			failed = append(failed, fmt.Sprintf("%s at %s: %v: see pharos status %[1]s", s.plan.Services[i], s.run.To, err))
 			usable = usable && errors.Is(err, ErrPartlyHealthy)
 		}
 	}
