@@ -82,6 +82,7 @@ func (r *settingsReader) chatURL(dst *string) decodeFunc {
 // belong into a configuration that many people can read.
 func (r *settingsReader) receiverURL(dst *string) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(form{Type: "string", Pattern: "://"})
 		if n.kind != mapping {
 			if !parseReceiverURL(n.text, dst) {
 				r.errorf(n, "expected a URL such as https://chat.example/hook, without a user name, or {url_file: FILE}")

@@ -156,7 +156,7 @@ func (r *settingsReader) bgpNode(asn uint32, peers bgpPeers, name string, n *yam
 			names = append(names, string(m.Name))
 		}
 	}
-	if !slices.Contains(names, name) {
+	if !slices.Contains(names, name) && n.shape == nil {
 		r.errorf(n, "found %q, expected a node with the role bgp%s", name, words.Prefix(": ", words.Or(names)))
 		return
 	}
@@ -200,6 +200,7 @@ func (r *settingsReader) bgpPeer(n *yamlNode, used bool) BGPPeer {
 		}),
 		optional("hold", r.seconds(&p.Hold, 3*time.Second, time.Hour)),
 		optional("bfd", func(v *yamlNode) {
+			v.accepts(wordsForm("off"))
 			if p.BFD = 0; v.text != "off" {
 				r.duration(&p.BFD, 10*time.Millisecond, 10*time.Second)(v)
 			}

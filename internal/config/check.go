@@ -159,6 +159,7 @@ func secondAttemptTime(c *check) time.Duration {
 // jitter reads a duration, or a percentage of the interval.
 func (r *settingsReader) jitter(dst *time.Duration, c *check) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(percentForm)
 		share, isShare := 0, false
 		if n.kind == scalar && !n.quoted {
 			_, err := fmt.Sscanf(n.text+"\n", "%d%%\n", &share)

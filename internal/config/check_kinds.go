@@ -54,6 +54,7 @@ func (r *settingsReader) headers(n *yamlNode) map[string]string {
 		r.expected(n, "a mapping of header names and values")
 		return nil
 	}
+	n.sampleEntries()
 	token := regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
 	for _, f := range n.fields {
 		if !token.MatchString(f.key) {
@@ -79,6 +80,7 @@ func (r *settingsReader) headers(n *yamlNode) map[string]string {
 func (r *settingsReader) statuses(dst *probe.Statuses) decodeFunc {
 	return func(n *yamlNode) {
 		r.eachItem(n, "HTTP statuses such as 200 or 200-299", true, func(v *yamlNode) {
+			v.accepts(nameForm)
 			if v.kind != scalar {
 				r.expected(v, "an HTTP status such as 200 or 200-299")
 				return

@@ -104,11 +104,15 @@ func (d *decoder) object(n *yamlNode, schema string, keys ...key) bool {
 	names := make([]string, len(keys))
 	for i, k := range keys {
 		names[i] = k.name
-		d.keys[strings.TrimPrefix(schema+"."+k.name, ".")] = true
+		d.keys[rowName(schema, k.name)] = true
 	}
 	if n.kind != mapping {
 		d.expected(n, "a mapping with "+words.And(names))
 		return false
+	}
+	if n.shape != nil {
+		n.sampleKeys(schema, keys)
+		return true
 	}
 	for _, k := range keys {
 		v := n.get(k.name)
@@ -148,6 +152,7 @@ func (d *decoder) eachNamed(n *yamlNode, object string, read func(name string, v
 		d.expected(n, "a mapping of "+object+" names")
 		return false
 	}
+	n.sampleEntries()
 	for _, f := range n.fields {
 		if reason := nameProblem(f.key); reason != "" {
 			d.errors = append(d.errors, finding{f.at, withPath(n, fmt.Sprintf("%q is not a valid %s name: %s", abbreviate(f.key), object, reason))})
@@ -186,6 +191,7 @@ func nameProblem(s string) string {
 // eachItem calls read for each item of a list. With single set, a value without brackets counts
 // as a list.
 func (d *decoder) eachItem(n *yamlNode, items string, single bool, read decodeFunc) {
+	n.sampleItems()
 	switch {
 	case n.kind == list && len(n.items) == 0:
 		d.errorf(n, "the list is empty, expected %s", items)

@@ -11,6 +11,9 @@ import (
 // small sections could otherwise fill the memory.
 const maxInherited = 2_000_000
 
+// notDefaults are the keys of a service that the section defaults can't have.
+var notDefaults = []string{"names", "follows", "defaults"}
+
 // applyDefaults copies the section defaults into each service, which is then read like any other.
 // The copies keep their positions and paths, so errors name the line that has the value.
 func (r *settingsReader) applyDefaults(root *yamlNode) {
@@ -23,7 +26,7 @@ func (r *settingsReader) applyDefaults(root *yamlNode) {
 		return
 	}
 	defaults.fields = slices.DeleteFunc(defaults.fields, func(f field) bool {
-		single := f.key == "names" || f.key == "follows" || f.key == "defaults"
+		single := slices.Contains(notDefaults, f.key)
 		if single {
 			r.errorf(f.value, "can't be a default: set it in the service")
 		}

@@ -45,6 +45,7 @@ func (r *settingsReader) dnsTCP(n *yamlNode) {
 
 func (r *settingsReader) dnsRateLimit(n *yamlNode) {
 	c := &r.s.DNS.RateLimit
+	n.accepts(wordsForm("off"))
 	switch {
 	case n.kind == mapping:
 		r.object(n, "dns.rate_limit",

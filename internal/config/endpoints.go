@@ -39,7 +39,7 @@ func (r *settingsReader) endpoint(s *policy.Service, taken map[netip.Addr]bool, 
 		optional("addresses", func(v *yamlNode) {
 			r.eachItem(v, "addresses", false, func(v *yamlNode) { r.endpointAddress(taken, &e, v) })
 		}),
-		optional("check_address", func(*yamlNode) {}), // read below, because it depends on the sites
+		optional("check_address", r.sampleCheckAddress), // read below, because it depends on the sites
 		optional("up_if", oneOf(r.decoder, &anyUp, choice[bool]{"all", false}, choice[bool]{"any", true})),
 		optional("weight", integer(r.decoder, &e.Weight, 0, 1_000_000)),
 	)
@@ -136,6 +136,14 @@ func (r *settingsReader) recordAnnouncement(n *yamlNode, service policy.ServiceI
 	}
 	first.services = append(first.services, service)
 	r.announcements[a] = first
+}
+
+// sampleCheckAddress records the forms that readCheckAddresses accepts, for Schema.
+func (r *settingsReader) sampleCheckAddress(n *yamlNode) {
+	read := func(_ string, v *yamlNode) { r.readCheckAddress(v, new(policy.Endpoint), "") }
+	if n.shape != nil && !r.eachNamed(n, "site", read) {
+		read("", n)
+	}
 }
 
 // readCheckAddresses returns the addresses to check for each site of an endpoint.

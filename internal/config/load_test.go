@@ -27,6 +27,7 @@ func loadText(t *testing.T, text string, opt Options) *Settings {
 	if err != nil {
 		t.Fatal(err)
 	}
+	wantValid(t, text)
 	return s
 }
 

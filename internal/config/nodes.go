@@ -81,6 +81,7 @@ func (r *settingsReader) nodesSection(n *yamlNode) {
 // publicKey reads the public key of a node: ed25519:BASE64.
 func (r *settingsReader) publicKey(dst *ed25519.PublicKey) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(form{Type: "string", Pattern: "^ed25519:"})
 		const form = "a key as printed by 'pharos cluster key show': ed25519: and 44 characters of base64"
 		text, ok := strings.CutPrefix(n.text, "ed25519:")
 		key, err := base64.StdEncoding.DecodeString(text)

@@ -85,8 +85,9 @@ func (r *settingsReader) readAll(root *yamlNode) {
 		optional("encryption", func(v *yamlNode) { r.object(v, "encryption", required("key_file", r.file(&r.keyFile))) }),
 		optional("datasets", r.datasetsSection),
 		optional("plans", r.plansSection),
-		optional("bgp", func(*yamlNode) {}),     // read below, because it depends on this node
-		optional("include", func(*yamlNode) {}), // read by the loader
+		optional("bgp", func(*yamlNode) {}), // read below, because it depends on this node
+		// The loader has read and removed it, so only Schema gets here.
+		optional("include", func(v *yamlNode) { r.eachItem(v, "file names", true, r.file(new(string))) }),
 	)
 	r.validateNodeAddresses(root)
 	r.identifyNode(root)

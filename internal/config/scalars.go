@@ -21,6 +21,7 @@ import (
 // text reads any scalar as written.
 func (d *decoder) text(dst *string) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(textForm)
 		switch {
 		case n.kind != scalar:
 			d.expected(n, "a text")
@@ -35,6 +36,9 @@ func (d *decoder) text(dst *string) decodeFunc {
 // withText returns a decodeFunc that passes on a text that is not empty.
 func (d *decoder) withText(read func(n *yamlNode, text string)) decodeFunc {
 	return func(n *yamlNode) {
+		if n.accepts(nameForm) {
+			return
+		}
 		var text string
 		if d.text(&text)(n); text != "" {
 			read(n, text)
@@ -61,6 +65,7 @@ func distinct[T comparable](d *decoder, dst *[]T, items string, single bool, rea
 
 func (d *decoder) boolean(dst *bool) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(booleanForm)
 		switch {
 		case n.kind == scalar && !n.quoted && n.text == "true":
 			*dst = true
@@ -75,6 +80,7 @@ func (d *decoder) boolean(dst *bool) decodeFunc {
 // integer reads a whole number from least to most.
 func integer[T ~int | ~uint8 | ~uint16 | ~uint32](d *decoder, dst *T, least, most int) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(form{Type: "integer", Minimum: &least, Maximum: &most})
 		v, err := strconv.Atoi(n.text)
 		isNumber := n.kind == scalar && !n.quoted && err == nil
 		if !isNumber || v < least || v > most {
@@ -107,9 +113,9 @@ func values[T any](all ...T) []choice[T] {
 // oneOf reads one of a few words.
 func oneOf[T any](d *decoder, dst *T, choices ...choice[T]) decodeFunc {
 	return func(n *yamlNode) {
-		texts := make([]string, len(choices))
-		for i, w := range choices {
-			texts[i] = w.text
+		texts := words.Each(choices, func(c choice[T]) string { return c.text })
+		n.accepts(wordsForm(texts...))
+		for _, w := range choices {
 			if n.kind == scalar && n.text == w.text {
 				*dst = w.value
 				return
@@ -128,6 +134,7 @@ func oneOf[T any](d *decoder, dst *T, choices ...choice[T]) decodeFunc {
 // duration reads a duration from least to most.
 func (d *decoder) duration(dst *time.Duration, least, most time.Duration) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(durationForm)
 		if n.kind != scalar {
 			d.expected(n, "a duration such as 500ms, 10s or 5m")
 			return
@@ -167,6 +174,7 @@ func formatDuration(v time.Duration) string {
 // address reads the IP address of a host.
 func (d *decoder) address(dst *netip.Addr) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(stringForm)
 		const form = "an IP address"
 		if n.kind != scalar {
 			d.expected(n, form+quotesHint(n))
@@ -207,6 +215,7 @@ func quotesHint(n *yamlNode) string {
 // prefix reads a network. Its host bits must be zero.
 func (d *decoder) prefix(dst *netip.Prefix) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(stringForm)
 		const form = "a network such as 10.1.0.0/16"
 		if n.kind != scalar {
 			d.expected(n, form+quotesHint(n))
@@ -231,6 +240,7 @@ func (d *decoder) prefix(dst *netip.Prefix) decodeFunc {
 // addrPort reads an address and port. port is the default port, or 0 if there is none.
 func (d *decoder) addrPort(dst *netip.AddrPort, port uint16) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(stringForm)
 		example := cmp.Or(port, 8443)
 		form := fmt.Sprintf(`an address and port, such as 192.0.2.1:%d or "[2001:db8::1]:%d"`, example, example)
 		if n.kind != scalar {
@@ -257,6 +267,7 @@ func (d *decoder) addrPort(dst *netip.AddrPort, port uint16) decodeFunc {
 // percent reads a percentage such as 0.1%, and stores it as a fraction of 1.
 func (d *decoder) percent(dst *float64) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(percentForm)
 		text, ok := strings.CutSuffix(n.text, "%")
 		v, err := strconv.ParseFloat(text, 64)
 		isPercentage := n.kind == scalar && ok && err == nil
@@ -271,6 +282,7 @@ func (d *decoder) percent(dst *float64) decodeFunc {
 // bandwidth reads a number of bits per second, such as 400Mbit/s.
 func (d *decoder) bandwidth(dst *uint64) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(form{Type: "string", Pattern: "[kMG]bit/s$"})
 		const form = "a bandwidth such as 100kbit/s, 400Mbit/s or 1Gbit/s"
 		for unit, size := range map[string]float64{"kbit/s": 1e3, "Mbit/s": 1e6, "Gbit/s": 1e9} {
 			if text, ok := strings.CutSuffix(n.text, unit); ok && n.kind == scalar {
@@ -366,7 +378,7 @@ func (r *settingsReader) argv(n *yamlNode) []string {
 	var argv []string
 	r.eachItem(n, "a program and its arguments", false, func(v *yamlNode) {
 		var s string
-		if v.kind != scalar || v.text != "" { // an argument can be empty
+		if v.kind != scalar || v.text != "" || v.shape != nil { // an argument can be empty
 			r.text(&s)(v)
 		}
 		argv = append(argv, s)
@@ -438,6 +450,7 @@ func (r *settingsReader) urlWithoutTemplate(dst *string) decodeFunc {
 // syslog reads the address of a syslog server.
 func (r *settingsReader) syslog(dst *string) decodeFunc {
 	return func(n *yamlNode) {
+		n.accepts(stringForm)
 		if n.text != "local" && !isAddrPort(n.text) {
 			r.expected(n, `local, or an address and UDP port such as 192.0.2.9:514`)
 			return

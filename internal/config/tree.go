@@ -25,6 +25,7 @@ type yamlNode struct {
 	quoted bool      // whether the scalar is quoted or a block, and therefore always a text
 	items  []*yamlNode
 	fields []field
+	shape  *shape // only in the samples of Schema: collects the accepted forms
 
 	// Only in a copy from the section defaults:
 	origin  *yamlNode // the original
