@@ -132,10 +132,11 @@ func driverFault(err error) Fault {
 
 // Server is a database server. Its methods must not be called concurrently.
 type Server struct {
-	engine  Engine
-	login   Login
-	session session  // nil if there is no connection
-	written Position // at the last Read of a primary; nil before
+	engine   Engine
+	login    Login
+	session  session  // nil if there is no connection
+	written  Position // at the last Read of a primary; nil before
+	timeline uint32   // that a PostgreSQL replica last streamed in this session
 }
 
 // session is a connection to a server.
@@ -172,7 +173,7 @@ func (s *Server) Read(ctx context.Context) (State, error) {
 		s.written = state.Written
 	}
 	if err == nil {
-		return state, nil
+		return s.withTimeline(state), nil
 	}
 	s.written = nil // a primary that returns must be asked at once whether its writes wait
 	var known *Error
@@ -181,6 +182,22 @@ func (s *Server) Read(ctx context.Context) (State, error) {
 	}
 	s.Close() // MariaDB applies a new privilege only to new connections
 	return State{}, known
+}
+
+// withTimeline corrects the positions of a PostgreSQL replica that has lost its primary. It then shows
+// the timeline of its last restart point, which can be older than the last promotion for minutes.
+// All its changes since that promotion would count as lost.
+func (s *Server) withTimeline(state State) State {
+	received, is := state.Received.(WAL)
+	applied, _ := state.Applied.(WAL)
+	switch {
+	case !is:
+	case state.Stopped != notConnected:
+		s.timeline = received.Timeline
+	case received.Timeline < s.timeline:
+		state.Received, state.Applied = WAL{s.timeline, received.LSN}, WAL{s.timeline, applied.LSN}
+	}
+	return state
 }
 
 func (s *Server) connect(ctx context.Context) error {
@@ -192,7 +209,7 @@ func (s *Server) connect(ctx context.Context) error {
 	if err != nil {
 		return connectError(ctx, err)
 	}
-	s.session = next
+	s.session, s.timeline = next, 0
 	return nil
 }
 
