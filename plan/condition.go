@@ -32,6 +32,8 @@ type Condition struct {
 	Unfenced []Unfenced `json:"unfenced,omitempty"`
 	// Elsewhere has the sites in the answers of each service that is not answered with the target.
 	Elsewhere map[policy.ServiceID][]policy.SiteID `json:"elsewhere,omitempty"`
+	// Diverted reports that an override or a reachable node still gives other answers.
+	Diverted bool `json:"-"`
 	// Obstacles prevent that the condition can be met. Each names its remedy.
 	Obstacles []string `json:"obstacles,omitempty"`
 	// Warnings are consequences of the run that do not prevent it, such as data that stays behind.

@@ -224,7 +224,7 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 		m.RealLosses = withLoss(m.RealLosses, loss)
 	}
 	if m.Step == StepRedirect {
-		m.Elsewhere = c.Elsewhere
+		m.Elsewhere, m.Diverted = c.Elsewhere, c.Diverted
 	}
 	if m.Outage.Failed.IsZero() {
 		m.Outage.Failed, m.Outage.Detected = c.Failed, c.Detected

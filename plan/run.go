@@ -128,6 +128,8 @@ type Run struct {
 	Unfenced []Unfenced `json:"unfenced,omitempty"`
 	// Elsewhere has the sites of each service that the step redirect left beside the target, in its metro.
 	Elsewhere map[policy.ServiceID][]policy.SiteID `json:"elsewhere,omitempty"`
+	// Diverted reports that an override or a reachable node still gave other answers after the step redirect.
+	Diverted bool `json:"diverted,omitempty"`
 	// Reopened reports that the rollback of a planned run has lifted the fence. A record of a promotion that
 	// arrives after that was not stored by a quorum, so the promotion has not started.
 	Reopened bool `json:"reopened,omitempty"`
@@ -229,6 +231,14 @@ func (r *Run) rank() uint64 { return uint64(r.Term)<<32 | uint64(r.Version) }
 func (r *Run) promoted() bool {
 	s := r.record(StepPromote)
 	return s != nil && (s.Result == "ok" || s.Result == "partial")
+}
+
+// Restored reports whether a run has done its job: the services work at the target, and a planned run has lost no
+// data. Unreachable nodes and missing copies do not count, because they have alarms.
+func (r *Run) Restored() bool {
+	verify := r.record(StepVerify)
+	return slices.Contains([]State{Done, Partial, Running}, r.State) && !r.Moved.IsZero() &&
+		!r.Diverted && len(r.Stray) == 0 && (verify == nil || verify.Result != "skipped")
 }
 
 // Compared reports whether a planned run has looked for lost transactions in the former primary of each database.

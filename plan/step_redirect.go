@@ -63,7 +63,8 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 	if c.Met {
 		c.Elsewhere = s.elsewhere(status)
 		overridden := words.Each(checkStep(s).overridden(status), words.Obstacle.String)
-		c.Partial = c.Partial || len(unreachable)+len(exposed)+len(behind)+len(beside)+len(overridden) > 0
+		c.Diverted = len(exposed)+len(behind)+len(overridden) > 0
+		c.Partial = c.Partial || c.Diverted || len(unreachable)+len(beside) > 0
 		c.Text += words.Prefix("; unreachable: ", strings.Join(unreachable, ", ")) +
 			words.Prefix("; waiting for peers: ", strings.Join(waiting, ", ")) +
 			words.Prefix("; still with other answers: ", strings.Join(behind, ", ")) +

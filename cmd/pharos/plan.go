@@ -17,6 +17,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (a *app) planCmd() *cobra.Command {
@@ -46,8 +47,9 @@ func (f *runFlags) add(cmd *cobra.Command) {
 const longRun = `The run is executed by a node with the role plan at the new site: Ctrl-C ends
 only the display. Needs the role approve.
 
-Exit codes: 0 done · 1 failed, rejected or rolled back · 2 usage error · 3 done,
-but some nodes or copies are missing.`
+Exit codes: 0 the services work at the new site; missing copies raise an alarm ·
+1 failed, rejected or rolled back · 2 usage error · 3 moved, but some answers
+differ, verify was skipped, or a planned run has lost data.`
 
 func (a *app) switchoverCmd() *cobra.Command {
 	f := runFlags{Request: plan.Request{Kind: plan.Switchover}}
@@ -190,21 +192,24 @@ func findRun(ctx context.Context, c *api.Client, id string) (plan.Run, error) {
 
 // endRun prints the result of a run and returns its exit code as an error.
 func (a *app) endRun(run plan.Run) error {
+	done := run.State == plan.Done || run.Restored()
 	err := a.printResult(run, func(p *page) {
-		if run.State == plan.Done {
-			p.linef("%s Report: pharos plan report %s", p.paint(green, "Done."), run.ID)
+		if !done {
+			return
 		}
+		if run.State == plan.Running { // an old site may be down for days
+			p.linef("Copies of the data are still missing. The run continues to make them:")
+			p.linef("  pharos plan status %s", run.ID)
+		} else if run.Problem != "" {
+			p.linef("%s", words.Sentence(run.Problem))
+		}
+		p.linef("%s Report: pharos plan report %s", p.paint(green, "Done."), run.ID)
 	})
-	if err != nil {
+	switch {
+	case err != nil, done:
 		return err
-	}
-	switch run.State {
-	case plan.Done:
-		return nil
-	case plan.Partial:
-		return &partialError{cmp.Or(run.Problem, incompleteSteps(run)) + ". Report: pharos plan report " + run.ID}
-	case plan.Running: // an old site may be down for days
-		return &partialError{"copies of the data are missing: " + run.Problem + ". The run continues to make them: pharos plan status " + run.ID}
+	case run.State == plan.Partial, run.State == plan.Running:
+		return &partialError{cmp.Or(incompleteSteps(run), run.Problem) + ". Report: pharos plan report " + run.ID}
 	}
 	return fmt.Errorf("%s %s was %s: %s", run.Kind, run.ID, run.State, run.Problem)
 }
@@ -213,7 +218,7 @@ func (a *app) endRun(run plan.Run) error {
 func incompleteSteps(run plan.Run) string {
 	var list []string
 	for _, s := range run.Steps {
-		if s.Result != "ok" {
+		if s.Result != "ok" && s.Result != "" {
 			list = append(list, fmt.Sprintf("%s %s: %s", s.Step, s.Result, s.Evidence))
 		}
 	}

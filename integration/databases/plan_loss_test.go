@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -73,9 +72,8 @@ func (e engineOfPlan) loseSites(c *cluster, round int) *load {
 	accept := []string{"--break-glass", "data-loss"} // on a busy machine, replication has stopped long before
 	c.ready("remote", "failover", accept...)
 	out, err := c.nodes["remote"].RunWith(late{strings.NewReader("yes\nyes\n"), time.Now().Add(confirmAfter)}, append([]string{"failover", "to-remote", "--reason", "INC-9: fire"}, accept...)...)
-	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != 3 { // some nodes are unreachable, and the data has no copy
-		e.t.Fatalf("%v, expected exit code 3\n%s", err, out)
+	if err != nil { // unreachable nodes and missing copies are alarms
+		e.t.Fatalf("%v, expected exit code 0\n%s", err, out)
 	}
 	for _, want := range []string{"Data loss: orders: all changes since ", "orders at city-a accepts no writes (primary, unreachable since ", "shop: now at remote."} {
 		if !strings.Contains(out, want) {
