@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -12,45 +13,59 @@ import (
 )
 
 func (a *app) demoCmd() *cobra.Command {
-	var port int
+	var d demo.Demo
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Run three sites on this machine, without root or configuration",
 		Long: `Starts a cluster of three sites on loopback addresses. Each site has a node and a
-load balancer:
+load balancer, and a server of the database shopdb if PostgreSQL is installed:
 
-  city-a   edge-a 127.0.0.1   load balancer 127.0.1.1
-  city-b   edge-b 127.0.0.2   load balancer 127.0.2.1
-  remote   edge-r 127.0.0.3   load balancer 127.0.3.1
+  city-a   edge-a 127.0.0.1   load balancer 127.0.1.1   database 127.0.1.20
+  city-b   edge-b 127.0.0.2   load balancer 127.0.2.1   database 127.0.2.20
+  remote   edge-r 127.0.0.3   load balancer 127.0.3.1   database 127.0.3.20
 
-The cluster steers www.shop.example. Use the other commands with --data-dir, and
-with --node for a node other than edge-a. A node that dies is restarted. Ctrl-C
-ends the demo; the next one continues with the same configuration and state.`,
+The cluster steers www.shop.example. With the database, a customer keeps ordering
+there, and the commands below wait for their effect. A cut link stops no copies
+of files.
+
+Use the other commands with --data-dir, and with --node for a node other than
+edge-a. A node that dies is restarted. Ctrl-C ends the demo; the next one
+continues with the same configuration and state.`,
 		Example: `  pharos demo
   dig @127.0.0.1 -p 5300 www.shop.example +short
   pharos demo fail city-a        # the load balancer answers 503; undo: repair
-  pharos demo kill city-a        # node and load balancer are gone; undo: revive
+  pharos demo kill city-a        # the whole site is gone; undo: revive
   pharos demo cut dwdm           # a link fails; undo: reconnect
-  pharos demo isolate remote     # all links of a site fail; undo: reconnect`,
+  pharos demo isolate remote     # all links of a site fail; undo: reconnect
+  pharos demo orders             # count the customer's orders in the database`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return a.runDemo(cmd, port) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return a.runDemo(cmd, &d) },
 	}
-	cmd.Flags().IntVar(&port, "port", demo.DefaultPort, "UDP and TCP `port` for DNS; 0 selects a free one")
+	cmd.Flags().IntVar(&d.Port, "port", demo.DefaultPort, "UDP and TCP `port` for DNS; 0 selects a free one")
+	cmd.Flags().BoolVar(&d.NoDatabase, "no-database", false, "run without PostgreSQL and the customer")
 	cmd.AddCommand(
 		a.demoControlCmd("fail", "SITE", "Make the load balancer of a site answer 503"),
 		a.demoControlCmd("repair", "SITE", "Repair the load balancer of a site"),
-		a.demoControlCmd("kill", "SITE", "Kill the node of a site with SIGKILL, and its load balancer"),
-		a.demoControlCmd("revive", "SITE", "Start the node and the load balancer of a site again"),
+		a.demoControlCmd("kill", "SITE", "Kill the node, the load balancer and the database of a site"),
+		a.demoControlCmd("revive", "SITE", "Start a killed site again"),
 		a.demoControlCmd("cut", "LINK", "Cut a link between two sites"),
 		a.demoControlCmd("isolate", "SITE", "Cut all links of a site"),
 		a.demoControlCmd("reconnect", "LINK|SITE", "Reconnect a link, or all links of a site"),
+		&cobra.Command{
+			Use: "orders", Short: "Count the customer's orders, and describe the last outage",
+			Example: "  pharos demo orders", Args: cobra.NoArgs, RunE: a.tellDemo,
+		},
+		&cobra.Command{
+			Use: "rebuild SITE PRIMARY", Short: "Rebuild a database server; the nodes of the demo run this",
+			Example: "  pharos demo rebuild city-a 127.0.2.20:5432", Hidden: true, Args: requireArgs("SITE", "PRIMARY"), RunE: a.tellDemo,
+		},
 	)
 	return cmd
 }
 
-func (a *app) runDemo(cmd *cobra.Command, port int) error {
-	if port < 0 || port > 65535 {
-		return usagef("--port %d: expected 0 to 65535", port)
+func (a *app) runDemo(cmd *cobra.Command, d *demo.Demo) error {
+	if d.Port < 0 || d.Port > 65535 {
+		return usagef("--port %d: expected 0 to 65535", d.Port)
 	}
 	if a.output == "json" {
 		return usagef("-o json is not supported by demo: use it with other commands")
@@ -63,29 +78,35 @@ func (a *app) runDemo(cmd *cobra.Command, port int) error {
 	if err != nil {
 		return fmt.Errorf("demo: %w", err)
 	}
-	d := &demo.Demo{Dir: dir, Port: port, Program: program, Say: commandName(), Out: a.out}
+	d.Dir, d.Program, d.Say, d.Out = dir, program, commandName(), a.out
 	return d.Run(cmd.Context())
 }
 
 func (a *app) demoControlCmd(verb, arg, short string) *cobra.Command {
 	return &cobra.Command{
-		Use:       verb + " " + arg,
+		Use:       verb + " " + arg + "...",
 		Short:     short,
 		Example:   "  pharos demo " + verb + " " + demo.Names(verb)[0],
-		Args:      requireArgs(arg),
+		Args:      func(cmd *cobra.Command, args []string) error { return requireArgs(arg)(cmd, args[:min(len(args), 1)]) },
 		ValidArgs: demo.Names(verb),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			dir, err := a.demoDir()
-			if err != nil {
-				return err
-			}
-			done, err := demo.Tell(cmd.Context(), dir, verb, args[0])
-			if err != nil {
-				return err
-			}
-			return a.printResult(map[string]string{"name": args[0], "done": done}, func(p *page) { p.linef("%s", done) })
-		},
+		RunE:      a.tellDemo,
 	}
+}
+
+// tellDemo sends a command to the running demo, and prints its effect.
+func (a *app) tellDemo(cmd *cobra.Command, args []string) error {
+	dir, err := a.demoDir()
+	if err != nil {
+		return err
+	}
+	if a.output != "json" {
+		return demo.Tell(cmd.Context(), dir, a.out, cmd.Name(), args...)
+	}
+	var done strings.Builder
+	if err := demo.Tell(cmd.Context(), dir, &done, cmd.Name(), args...); err != nil {
+		return err
+	}
+	return a.printJSON(map[string]string{"name": strings.Join(args, " "), "done": strings.TrimSpace(done.String())})
 }
 
 // demoDir returns the absolute path of the selected data folder, by default the demo's own.

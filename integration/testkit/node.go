@@ -164,13 +164,19 @@ type Demo struct {
 	Process *host.Process
 }
 
-// StartDemo starts the demo of a program, and waits until its three nodes are ready. The arguments are
-// added to the command. The demo and its nodes are gone when the test ends.
+// StartDemo starts the demo of a program without its database, and waits until its three nodes are ready.
+// The arguments are added to the command: --no-database=false starts the database too. The demo and its
+// nodes are gone when the test ends.
 func StartDemo(t TB, on *host.Host, program string, args ...string) Demo {
 	t.Helper()
 	d := Demo{Dir: filepath.Join(ShortDir(t), "d")}
-	d.Process = Start(t, on, exec.Command(program, append([]string{"demo", "--data-dir", d.Dir}, args...)...), NewLog(t, "the demo"))
-	t.Cleanup(func() { _ = d.Process.Stop(Timeout) }) // it waits for its nodes, which write to the folder
+	d.Process = Start(t, on, exec.Command(program, append([]string{"demo", "--no-database", "--data-dir", d.Dir}, args...)...), NewLog(t, "the demo"))
+	t.Cleanup(func() {
+		_ = d.Process.Stop(Timeout) // it waits for its nodes, which write to the folder
+		if outside, err := os.Readlink(filepath.Join(d.Dir, "databases")); err == nil {
+			_ = os.RemoveAll(outside)
+		}
+	})
 	for _, node := range []string{"edge-a", "edge-b", "edge-r"} {
 		Eventually(t, WhileRunning(d.Process, func() error { return Ready(Socket(filepath.Join(d.Dir, node))) }))
 	}

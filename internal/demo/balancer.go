@@ -19,6 +19,7 @@ type balancer struct {
 	site
 	port   uint16
 	broken atomic.Bool
+	shop   atomic.Pointer[shop] // nil in a demo without a database
 
 	mu      sync.Mutex
 	server  *http.Server // nil while killed
@@ -64,6 +65,8 @@ func (b *balancer) serve(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, b.name+" is broken", http.StatusServiceUnavailable)
 	case r.URL.Path == "/healthz":
 		_, _ = io.WriteString(w, "ok\n")
+	case b.shop.Load() != nil:
+		b.shop.Load().ServeHTTP(w, r)
 	default:
 		_, _ = fmt.Fprintf(w, "Hello from %s.\n", b.name)
 	}

@@ -12,31 +12,34 @@ import (
 	"time"
 )
 
-const stopWithin = 10 * time.Second // for the node to end after SIGTERM
+const stopWithin = 10 * time.Second // for a child to end after its signal
 
-// child is a run of the node.
+// child is a run of a program.
 type child struct {
 	pid   int
 	ended chan struct{} // closed when the process is gone
 	err   error         // how it ended; read after ended
 }
 
-// startChild starts the node. It runs until ctx ends, and the kernel kills it if this process dies.
-// That signal depends on the thread that started the child (prctl(2), PR_SET_PDEATHSIG), so the
-// thread is kept until the child ends.
-func startChild(ctx context.Context, program, demo, dir, name string) (*child, error) {
-	log, err := os.OpenFile(filepath.Join(dir, logFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)
+// nodeCommand prepares a node. It runs until ctx ends, and the kernel kills it if this process dies.
+func nodeCommand(ctx context.Context, program, demo, dir string, at site) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, program, "serve", "--config", filepath.Join(demo, configFile), "--data-dir", dir, "--node", at.node)
+	cmd.Env = environment(at.name)
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return cmd
+}
+
+// startChild starts a command with its output in a file. Its Pdeathsig depends on the thread that
+// started it (prctl(2), PR_SET_PDEATHSIG), so the thread is kept until the child ends.
+func startChild(cmd *exec.Cmd, logPath string) (*child, error) {
+	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)
 	if err != nil {
 		return nil, fmt.Errorf("demo: %w", err)
 	}
-	cmd := exec.CommandContext(ctx, program, "serve", "--config", filepath.Join(demo, configFile), "--data-dir", dir, "--node", name)
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = stopWithin
-	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Pdeathsig: syscall.SIGKILL,
-		Setpgid:   true, // Ctrl-C goes to the demo only, which then stops the node
-	}
+	cmd.SysProcAttr.Setpgid = true // Ctrl-C goes to the demo only, which then stops its children
 	c := &child{ended: make(chan struct{})}
 	started := make(chan error, 1)
 	go func() {
@@ -54,9 +57,22 @@ func startChild(ctx context.Context, program, demo, dir, name string) (*child, e
 	}()
 	if err := <-started; err != nil {
 		<-c.ended
-		return nil, fmt.Errorf("start the node: %w", err)
+		return nil, fmt.Errorf("demo: %w", err)
 	}
 	return c, nil
+}
+
+// running reports whether there is a child that has not ended.
+func (c *child) running() bool {
+	if c == nil {
+		return false
+	}
+	select {
+	case <-c.ended:
+		return false
+	default:
+		return true
+	}
 }
 
 // how describes the end of the child, such as "exit status 1".
@@ -67,9 +83,9 @@ func (c *child) how() string {
 	return "exit status 0"
 }
 
-// lastLines returns the last n lines of the node's log.
-func lastLines(dir string, n int) string {
-	text, err := os.ReadFile(filepath.Join(dir, logFile))
+// lastLines returns the last n lines of a log.
+func lastLines(path string, n int) string {
+	text, err := os.ReadFile(path)
 	if err != nil {
 		return err.Error()
 	}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,19 +24,43 @@ const controlTimeout = 5 * time.Second
 // verbs has the names that each control command accepts, and its effect.
 var verbs = map[string]struct {
 	sites, links bool
+	repairs      bool
 	effect       string
+	withDatabase string // replaces effect
 }{
-	"fail":      {sites: true, effect: "the load balancer answers 503."},
-	"repair":    {sites: true, effect: "the load balancer works again."},
-	"kill":      {sites: true, effect: "the node was killed and the load balancer does not listen."},
-	"revive":    {sites: true, effect: "the node and the load balancer are running again."},
+	"fail":   {sites: true, effect: "the load balancer answers 503."},
+	"repair": {sites: true, repairs: true, effect: "the load balancer works again."},
+	"kill": {
+		sites: true, effect: "the node was killed and the load balancer does not listen.",
+		withDatabase: "the node, the load balancer and the database were killed.",
+	},
+	"revive": {
+		sites: true, repairs: true, effect: "the node and the load balancer are running again.",
+		withDatabase: "the node, the load balancer and the database are running again.",
+	},
 	"cut":       {links: true, effect: "cut. The sites at its ends can't reach each other."},
 	"isolate":   {sites: true, effect: "all links are cut."},
-	"reconnect": {sites: true, links: true, effect: "reconnected."},
+	"reconnect": {sites: true, links: true, repairs: true, effect: "reconnected."},
 }
 
 // done describes the effect of a control command.
-func done(verb, name string) string { return name + ": " + verbs[verb].effect }
+func done(verb, name string, database bool) string {
+	v := verbs[verb]
+	if database && v.withDatabase != "" {
+		return name + ": " + v.withDatabase
+	}
+	return name + ": " + v.effect
+}
+
+// checkCommand returns an error if a verb does not accept one of the names.
+func checkCommand(verb string, names []string) error {
+	for _, name := range names {
+		if verb != "rebuild" && !slices.Contains(Names(verb), name) {
+			return fmt.Errorf("can't %s %q: expected %s", verb, name, strings.Join(Names(verb), ", "))
+		}
+	}
+	return nil
+}
 
 // Names returns the sites and links that a verb accepts.
 func Names(verb string) []string {
@@ -56,7 +81,7 @@ type control struct {
 }
 
 // openControl opens the control socket. It returns an error if another demo runs in the folder.
-func openControl(dir string, do func(ctx context.Context, verb, name string) error) (*control, error) {
+func openControl(dir string, do func(ctx context.Context, out io.Writer, verb string, names []string) error) (*control, error) {
 	path := filepath.Join(dir, controlFile)
 	if c, err := net.DialTimeout("unix", path, controlTimeout); err == nil {
 		_ = c.Close()
@@ -73,48 +98,58 @@ func openControl(dir string, do func(ctx context.Context, verb, name string) err
 		return nil, errors.Join(fmt.Errorf("demo: %w", err), l.Close())
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /{verb}/{name}", func(w http.ResponseWriter, r *http.Request) {
-		verb, name := r.PathValue("verb"), r.PathValue("name")
-		if !slices.Contains(Names(verb), name) {
-			http.Error(w, fmt.Sprintf("can't %s %q", verb, name), http.StatusUnprocessableEntity)
-			return
+	mux.HandleFunc("POST /{verb}", func(w http.ResponseWriter, r *http.Request) {
+		verb, names := r.PathValue("verb"), r.URL.Query()["name"]
+		err := checkCommand(verb, names)
+		if err == nil {
+			err = do(r.Context(), flushing{w}, verb, names)
 		}
-		if err := do(r.Context(), verb, name); err != nil {
+		if err != nil {
 			http.Error(w, err.Error(), http.StatusUnprocessableEntity)
-			return
 		}
-		_, _ = io.WriteString(w, done(verb, name))
 	})
 	return &control{l, &http.Server{Handler: mux, ReadHeaderTimeout: controlTimeout}}, nil
 }
 
-// Tell sends a control command to the demo in dir. It returns a sentence about the effect.
-func Tell(ctx context.Context, dir, verb, name string) (string, error) {
-	if !slices.Contains(Names(verb), name) {
-		return "", fmt.Errorf("can't %s %q: expected %s", verb, name, strings.Join(Names(verb), ", "))
+// flushing sends each write at once, so that a command shows its effect before it waits.
+type flushing struct{ http.ResponseWriter }
+
+func (f flushing) Write(p []byte) (int, error) {
+	n, err := f.ResponseWriter.Write(p)
+	return n, errors.Join(err, http.NewResponseController(f.ResponseWriter).Flush())
+}
+
+// Tell sends a control command to the demo in dir, and writes the lines about its effect to out. The
+// demo limits the time of each command.
+func Tell(ctx context.Context, dir string, out io.Writer, verb string, names ...string) error {
+	if err := checkCommand(verb, names); err != nil {
+		return err
 	}
 	path := filepath.Join(dir, controlFile)
-	client := &http.Client{Timeout: controlTimeout, Transport: &http.Transport{
+	client := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", path)
 		},
 	}}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://demo/"+verb+"/"+name, http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://demo/"+verb+"?"+url.Values{"name": names}.Encode(), http.NoBody)
 	if err != nil {
-		return "", fmt.Errorf("demo: %w", err)
+		return fmt.Errorf("demo: %w", err)
 	}
 	resp, err := client.Do(req)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
-		return "", fmt.Errorf("no demo is running in %s: start one with 'pharos demo', or select its folder with --data-dir", dir)
+		return fmt.Errorf("no demo is running in %s: start one with 'pharos demo', or select its folder with --data-dir", dir)
 	}
 	if err != nil {
-		return "", fmt.Errorf("demo: %w", err)
+		return fmt.Errorf("demo: %w", err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
 	if resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("demo: %s", strings.TrimSpace(string(text)))
+		text, _ := io.ReadAll(resp.Body)
+		return fmt.Errorf("demo: %s", strings.TrimSpace(string(text)))
 	}
-	return string(text), err
+	if _, err := io.Copy(out, resp.Body); err != nil {
+		return fmt.Errorf("the demo has ended: %w", err)
+	}
+	return nil
 }

@@ -11,12 +11,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const (
@@ -26,13 +29,24 @@ const (
 	defaultBalancers = 18080
 )
 
-// Demo runs a cluster of three sites on this machine. All exported fields are required.
+// Demo runs a cluster of three sites on this machine.
 type Demo struct {
 	Dir     string // absolute path of its folder
 	Port    int    // for DNS; 0 selects the port of the last run, or a free port
 	Program string // path of pharos
 	Say     string // command that starts pharos, for the examples that are printed
 	Out     io.Writer
+	// NoDatabase runs the demo without the database and the customer, also if PostgreSQL is installed.
+	NoDatabase bool
+
+	faults  atomic.Pointer[faults] // those of state, for readers that must not wait for mu
+	started chan struct{}          // closed when the demo takes commands; the fields below are then set
+	lacks   error                  // why there is no database although it is wanted
+
+	// These are nil without a database.
+	db       *database
+	customer *customer
+	window   net.Listener // for the customer's view of the shop
 
 	out       sync.Mutex // protects Out
 	mu        sync.Mutex // protects the fields below
@@ -48,6 +62,7 @@ func (d *Demo) Run(ctx context.Context) error {
 	if d.state, err = openFolder(d.Dir); err != nil {
 		return err
 	}
+	d.started = make(chan struct{})
 	control, err := openControl(d.Dir, d.do)
 	if err != nil {
 		return err
@@ -61,11 +76,19 @@ func (d *Demo) Run(ctx context.Context) error {
 		for _, e := range d.edges {
 			group.Go(func() error { return e.keep(gctx) })
 		}
+		if d.db != nil {
+			d.runBusiness(gctx, group)
+		} else {
+			close(d.started)
+		}
 		return nil
 	})
 	err = group.Wait()
 	for _, b := range d.balancers {
 		b.close()
+	}
+	if d.db != nil {
+		d.db.stop() // after the nodes, which would begin a failover
 	}
 	if ctx.Err() != nil {
 		d.sayf("\nThe demo has ended (%v). Its state is saved in %s.\n", context.Cause(ctx), d.Dir)
@@ -77,6 +100,9 @@ func (d *Demo) Run(ctx context.Context) error {
 // prepare starts the load balancers and writes the files.
 func (d *Demo) prepare(ctx context.Context) error {
 	if err := d.choosePorts(); err != nil {
+		return err
+	}
+	if err := errors.Join(d.save(), d.prepareDatabase(ctx)); err != nil {
 		return err
 	}
 	keys, err := d.makeKeys(ctx)
@@ -98,14 +124,19 @@ func (d *Demo) prepare(ctx context.Context) error {
 		}
 		d.edges = append(d.edges, &edge{site: b.site, d: d, killed: killed, turned: make(chan struct{}, 1)})
 	}
-	if err := makeStores(d.Dir); err != nil {
-		return err
+	if d.db != nil {
+		err = d.openShops()
+	} else {
+		err = makeStores(d.Dir)
 	}
-	edited, err := d.state.generate(d.Dir, keys)
 	if err != nil {
 		return err
 	}
-	if err := d.state.save(d.Dir); err != nil {
+	edited, err := d.state.generate(d.Dir, d.Program, keys)
+	if err != nil {
+		return err
+	}
+	if err := d.save(); err != nil {
 		return err
 	}
 	return d.introduce(edited)
@@ -166,44 +197,104 @@ func portFree(port int) error {
 	return nil
 }
 
-// do carries out a control command and saves the new state.
-func (d *Demo) do(ctx context.Context, verb, name string) error {
+// do carries out a control command, and writes its effect to out. With a database, it also waits
+// until the cluster has reacted, so that the next command can follow at once.
+func (d *Demo) do(ctx context.Context, out io.Writer, verb string, names []string) error {
+	if verb == "rebuild" {
+		return d.rebuild(ctx, names)
+	}
+	select {
+	case <-d.started:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	now := time.Now()
+	if verb == "orders" {
+		if d.db == nil {
+			return errors.New("this demo has no database, and so no customer")
+		}
+		_, err := io.WriteString(out, d.story(ctx, time.Time{}))
+		return err
+	}
+	var lines strings.Builder
+	for _, name := range names {
+		if err := d.change(ctx, verb, name); err != nil {
+			return err
+		}
+		line := done(verb, name, d.db != nil)
+		d.sayf("%s  %s\n", clock(), line)
+		lines.WriteString(line + "\n")
+	}
+	if _, err := io.WriteString(out, lines.String()); err != nil || d.db == nil {
+		return err
+	}
+	after := d.afterFailure
+	if verbs[verb].repairs {
+		after = d.afterRepair
+	}
+	_, err := io.WriteString(out, after(ctx, now))
+	return err
+}
+
+// rebuild rebuilds the server of a site from the primary at an address. Nodes ask for it, also
+// before the demo takes other commands.
+func (d *Demo) rebuild(ctx context.Context, args []string) error {
+	d.mu.Lock()
+	running := len(d.edges) > 0 && d.db != nil
+	d.mu.Unlock()
+	if !running || len(args) != 2 || siteIndex(args[0]) < 0 {
+		return errors.New("expected the site of a database server, and the address of its primary")
+	}
+	d.sayf("%s  %s: the database is rebuilt as a replica of %s.\n", clock(), args[0], args[1])
+	return d.db.servers[siteIndex(args[0])].rebuild(ctx, args[1])
+}
+
+// change causes or repairs a failure, and saves the new state.
+func (d *Demo) change(ctx context.Context, verb, name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(d.edges) == 0 {
-		return errors.New("the demo is still starting: try again in a few seconds")
-	}
 	var err error
 	switch verb {
 	case "fail", "repair":
-		b := d.balancers[d.siteIndex(name)]
+		b := d.balancers[siteIndex(name)]
 		b.broken.Store(verb == "fail")
 		mark(&d.state.Broken, name, verb == "fail")
-	case "kill", "revive":
-		err = d.kill(name, verb == "kill")
+	case "kill":
+		d.kill(name)
+	case "revive":
+		err = d.revive(ctx, name)
 	case "cut", "isolate":
 		err = d.cut(ctx, linksOf(name), true)
 	case "reconnect":
 		err = d.cut(ctx, linksOf(name), false)
 	}
-	d.sayf("%s  %s\n", clock(), done(verb, name))
-	return errors.Join(err, d.state.save(d.Dir))
+	return errors.Join(err, d.save())
 }
 
-func (d *Demo) siteIndex(name string) int {
-	return slices.IndexFunc(sites, func(s site) bool { return s.name == name })
+// save puts the faults of the state into effect, and writes it.
+func (d *Demo) save() error {
+	d.faults.Store(&faults{slices.Clone(d.state.Broken), slices.Clone(d.state.Killed), slices.Clone(d.state.Cut)})
+	return d.state.save(d.Dir)
 }
 
-func (d *Demo) kill(name string, dead bool) error {
-	i := d.siteIndex(name)
-	mark(&d.state.Killed, name, dead)
-	var err error
-	if dead {
-		d.balancers[i].close()
-	} else {
-		err = d.balancers[i].open()
+func (d *Demo) kill(name string) {
+	i := siteIndex(name)
+	mark(&d.state.Killed, name, true)
+	d.balancers[i].close()
+	d.edges[i].set(true)
+	if d.db != nil {
+		d.db.servers[i].kill()
 	}
-	d.edges[i].set(dead)
+}
+
+func (d *Demo) revive(ctx context.Context, name string) error {
+	i := siteIndex(name)
+	mark(&d.state.Killed, name, false)
+	err := d.balancers[i].open()
+	if d.db != nil {
+		err = errors.Join(err, d.db.servers[i].start(ctx))
+	}
+	d.edges[i].set(false)
 	return err
 }
 
@@ -260,7 +351,7 @@ func (d *Demo) oneReady() {
 	d.ready++
 	all := d.ready == len(sites)-len(d.state.Killed)
 	d.mu.Unlock()
-	if all {
+	if all && d.db == nil {
 		d.invite()
 	}
 }
@@ -276,6 +367,9 @@ func clock() string { return time.Now().Format(time.TimeOnly) }
 // introduce prints the sites, links and configuration.
 func (d *Demo) introduce(edited []string) error {
 	d.sayf("Pharos demo: three sites on this machine. Ctrl-C ends it; only the folder %s remains.\n\n", d.Dir)
+	if d.db != nil && d.db.owner != nil {
+		d.sayf("PostgreSQL runs as the user nobody, so its data is in %s.\n\n", d.db.dir)
+	}
 	for i, b := range d.balancers {
 		note := ""
 		if b.role == "standby" {
@@ -286,6 +380,9 @@ func (d *Demo) introduce(edited []string) error {
 		}
 		if d.edges[i].killed {
 			note += " (killed)"
+		}
+		if d.db != nil {
+			note = ", PostgreSQL" + note
 		}
 		d.sayf("  %-7s node %s at %s, load balancer http://%s  %s%s\n", b.name, b.node, b.at, netip.AddrPortFrom(b.address, b.port), b.role, note)
 	}
@@ -301,7 +398,11 @@ func (d *Demo) introduce(edited []string) error {
 	if err != nil {
 		return fmt.Errorf("demo: %w", err)
 	}
-	d.sayf("\nThe nodes' configuration, %s:\n\n%s\n", path, indented(text))
+	if d.db != nil {
+		d.sayf("\nThe nodes' configuration is %s.\n\n", path)
+	} else {
+		d.sayf("\nThe nodes' configuration, %s:\n\n%s\n", path, indented(text))
+	}
 	for _, path := range edited {
 		d.sayf("%s was edited, so it is not replaced. Delete it to get the default again.\n", path)
 	}
@@ -327,6 +428,9 @@ Move the shop with its files to the remote site, and return:
   %[2]s failback to-remote --reason "a test" --data-dir %[4]s
 
 `, d.Port, d.Say, d.dirFlag(), d.Dir)
+	if d.lacks != nil {
+		d.sayf("%s\n\n", words.Sentence(d.lacks.Error()))
+	}
 }
 
 // dirFlag returns the flag that the demo's commands need to find its folder, or "" for the default.

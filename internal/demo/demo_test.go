@@ -24,7 +24,7 @@ func TestFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Port, s.Balancers, s.Broken = 5300, 18080, []string{"city-a"}
-	if edited, err := s.generate(dir, map[string]string{"edge-a": "ed25519:A"}); err != nil || len(edited) > 0 {
+	if edited, err := s.generate(dir, "pharos", map[string]string{"edge-a": "ed25519:A"}); err != nil || len(edited) > 0 {
 		t.Fatal(edited, err)
 	}
 	if err := s.save(dir); err != nil {
@@ -39,7 +39,7 @@ func TestFolder(t *testing.T) {
 	})
 	t.Run("a file that nobody touched is written anew", func(t *testing.T) {
 		s.Port = 5301
-		if edited, err := s.generate(dir, map[string]string{"edge-a": "ed25519:A"}); err != nil || len(edited) > 0 {
+		if edited, err := s.generate(dir, "pharos", map[string]string{"edge-a": "ed25519:A"}); err != nil || len(edited) > 0 {
 			t.Fatal(edited, err)
 		}
 		text, err := os.ReadFile(filepath.Join(dir, configFile))
@@ -52,7 +52,7 @@ func TestFolder(t *testing.T) {
 		if err := os.WriteFile(path, []byte("mine"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		edited, err := s.generate(dir, map[string]string{"edge-a": "ed25519:A"})
+		edited, err := s.generate(dir, "pharos", map[string]string{"edge-a": "ed25519:A"})
 		if err != nil || len(edited) != 1 || edited[0] != path {
 			t.Fatal(edited, err)
 		}
@@ -145,12 +145,12 @@ func TestNodeThatWontRun(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var out bytes.Buffer
-	d := &Demo{Dir: filepath.Join(dir, "d"), Program: program, Say: "pharos", Out: &out}
+	d := &Demo{Dir: filepath.Join(dir, "d"), Program: program, Say: "pharos", NoDatabase: true, Out: &out}
 	err = d.Run(ctx)
 	if err == nil || !strings.Contains(err.Error(), "died 3 times (exit status 7)") || !strings.Contains(err.Error(), "no disk today") {
 		t.Errorf("got %v\n%s", err, &out)
 	}
-	if _, err := Tell(ctx, d.Dir, "fail", "city-a"); err == nil || !strings.Contains(err.Error(), "no demo is running in") {
+	if err := Tell(ctx, d.Dir, &out, "fail", "city-a"); err == nil || !strings.Contains(err.Error(), "no demo is running in") {
 		t.Errorf("got %v", err)
 	}
 }

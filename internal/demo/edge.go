@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -35,6 +35,7 @@ type edge struct {
 }
 
 func (e *edge) dir() string { return e.d.nodeDir(e.node) }
+func (e *edge) log() string { return filepath.Join(e.dir(), logFile) }
 
 // set kills the node, or lets it run again.
 func (e *edge) set(killed bool) {
@@ -57,7 +58,7 @@ func (e *edge) start(ctx context.Context) (*child, error) {
 	if e.killed {
 		return nil, nil
 	}
-	c, err := startChild(ctx, e.d.Program, e.d.Dir, e.dir(), e.node)
+	c, err := startChild(nodeCommand(ctx, e.d.Program, e.d.Dir, e.dir(), e.site), e.log())
 	e.child = c
 	return c, err
 }
@@ -101,7 +102,7 @@ func (e *edge) keep(ctx context.Context) error {
 			deaths = 1
 		}
 		if deaths >= maxQuickDeaths {
-			return fmt.Errorf("%s died %d times (%s); the end of %s:\n%s", e.node, deaths, node.how(), filepath.Join(e.dir(), logFile), lastLines(e.dir(), 5))
+			return fmt.Errorf("%s died %d times (%s); the end of %s:\n%s", e.node, deaths, node.how(), e.log(), lastLines(e.log(), 5))
 		}
 		e.sayf("died (%s) and is restarted. Its orders and health states are on disk.", node.how())
 	}
@@ -113,7 +114,7 @@ func (e *edge) follow(ctx context.Context, node *child) error {
 	client := api.NewSocketClient(api.SocketPath(e.dir()))
 	defer client.Close()
 	wait := followEvery
-	var last string
+	var last []string
 	begun := time.Now()
 	for responding, ready := false, false; ; {
 		select {
@@ -129,7 +130,7 @@ func (e *edge) follow(ctx context.Context, node *child) error {
 		overdue := !ready && ctx.Err() == nil && time.Since(begun) > startWithin
 		switch {
 		case err != nil && overdue:
-			return fmt.Errorf("%s is not ready after %s: %w; see %s", e.node, startWithin, err, filepath.Join(e.dir(), logFile))
+			return fmt.Errorf("%s is not ready after %s: %w; see %s", e.node, startWithin, err, e.log())
 		case err != nil || (!ready && !s.Node.Readiness.Ready):
 			continue
 		case !ready:
@@ -139,10 +140,16 @@ func (e *edge) follow(ctx context.Context, node *child) error {
 		}
 		// The status of many services costs the node time, which no real node spends.
 		wait = followEvery * time.Duration(1+len(s.Decision.Services)/10)
-		if now := answers(s); now != last {
-			e.sayf("%s", now)
+		if now := answers(s); !slices.Equal(now, last) {
+			e.sayChanges(last, now)
 			last = now
 		}
+	}
+}
+
+func (e *edge) sayChanges(before, now []string) {
+	for _, line := range less(now, before) {
+		e.sayf("%s", line)
 	}
 }
 
@@ -178,7 +185,7 @@ func (e *edge) block(ctx context.Context, far, back []string) error {
 }
 
 // answers returns the answer of each name with its reason.
-func answers(s api.Status) string {
+func answers(s api.Status) []string {
 	var lines []string
 	for _, svc := range s.Decision.Services {
 		for _, n := range svc.Names {
@@ -189,5 +196,5 @@ func answers(s api.Status) string {
 			lines = append(lines, fmt.Sprintf("%s → %s  [%s]", n.Name, n.Answer, why))
 		}
 	}
-	return strings.Join(lines, "; ")
+	return lines
 }

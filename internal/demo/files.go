@@ -41,6 +41,7 @@ type state struct {
 	Killed    []string          `json:"killed"`    // sites whose node and load balancer do not run
 	Cut       []string          `json:"cut"`       // links
 	Written   map[string]string `json:"written"`   // SHA-256 of each generated file, to detect edits
+	Database  databaseState     `json:"database,omitzero"`
 }
 
 // openFolder creates the folder, or reads the state of an earlier demo. It returns an error if the
@@ -84,17 +85,19 @@ func (s state) save(dir string) error {
 
 // generate writes the configuration and the zone, and returns the paths of files that it did not
 // replace because they were edited.
-func (s *state) generate(dir string, keys map[string]string) (edited []string, err error) {
+func (s *state) generate(dir, program string, keys map[string]string) (edited []string, err error) {
 	var config bytes.Buffer
 	t := template.Must(template.New(configFile).Parse(configText))
-	type namedNode struct{ Name, Site, Address, Key string }
+	type namedNode struct{ Name, Site, Address, Key, Database string }
 	values := struct {
 		Port, Balancers, Gossip, Stamp uint16
 		Nodes                          []namedNode
 		Links                          []link
-	}{Port: s.Port, Balancers: s.Balancers, Gossip: s.Gossip, Stamp: s.Stamp, Links: links}
+		Database                       databaseState
+		Dir, Program                   string
+	}{Port: s.Port, Balancers: s.Balancers, Gossip: s.Gossip, Stamp: s.Stamp, Links: links, Database: s.Database, Dir: dir, Program: program}
 	for _, x := range sites {
-		values.Nodes = append(values.Nodes, namedNode{x.node, x.name, x.at.String(), keys[x.node]})
+		values.Nodes = append(values.Nodes, namedNode{x.node, x.name, x.at.String(), keys[x.node], x.database.String()})
 	}
 	if err := t.Execute(&config, values); err != nil {
 		return nil, fmt.Errorf("demo configuration: %w", err)

@@ -5,20 +5,25 @@ import (
 	"slices"
 )
 
-// site has a node and a load balancer, each with its own address.
+// site has a node, a load balancer and a database server, each with its own address.
 type site struct {
-	name    string
-	role    string
-	metro   string
-	address netip.Addr // of the load balancer
-	node    string
-	at      netip.Addr // of the node
+	name     string
+	role     string
+	metro    string
+	address  netip.Addr // of the load balancer
+	node     string
+	at       netip.Addr // of the node
+	database netip.Addr
 }
 
 var sites = []site{
-	{"city-a", "production", "city", netip.MustParseAddr("127.0.1.1"), "edge-a", netip.MustParseAddr("127.0.0.1")},
-	{"city-b", "production", "city", netip.MustParseAddr("127.0.2.1"), "edge-b", netip.MustParseAddr("127.0.0.2")},
-	{"remote", "standby", "far", netip.MustParseAddr("127.0.3.1"), "edge-r", netip.MustParseAddr("127.0.0.3")},
+	{"city-a", "production", "city", netip.MustParseAddr("127.0.1.1"), "edge-a", netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.1.20")},
+	{"city-b", "production", "city", netip.MustParseAddr("127.0.2.1"), "edge-b", netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.2.20")},
+	{"remote", "standby", "far", netip.MustParseAddr("127.0.3.1"), "edge-r", netip.MustParseAddr("127.0.0.3"), netip.MustParseAddr("127.0.3.20")},
+}
+
+func siteIndex(name string) int {
+	return slices.IndexFunc(sites, func(s site) bool { return s.name == name })
 }
 
 // link connects two sites. A link is cut by drills on the nodes at its ends.

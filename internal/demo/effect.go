@@ -1,0 +1,198 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/policy"
+)
+
+const (
+	pollEvery     = 100 * time.Millisecond
+	noticeWithin  = 30 * time.Second // for the nodes to notice a failure or a repair
+	recoverWithin = 90 * time.Second // for the rebuilds and the copies after a repair
+)
+
+var errPending = errors.New("the customer has no confirmed order yet")
+
+// pause waits for a time, and reports whether ctx has not ended.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// await calls check until it returns nil. After the limit, it returns the last error.
+func await(ctx context.Context, limit time.Duration, check func() error) error {
+	for end := time.Now().Add(limit); ; {
+		if err := check(); err == nil || time.Now().After(end) || !pause(ctx, 2*pollEvery) {
+			return err
+		}
+	}
+}
+
+// faults are the failures that the demo causes at a time.
+type faults struct{ broken, killed, cut []string }
+
+func (f faults) none() bool               { return len(f.broken)+len(f.killed)+len(f.cut) == 0 }
+func (f faults) alive(site string) bool   { return !slices.Contains(f.killed, site) }
+func (f faults) isCut(a, b string) bool   { return slices.Contains(cutFrom(a, f.cut), b) }
+func (f faults) reaches(a, b string) bool { return f.alive(b) && !f.isCut(a, b) }
+func (f faults) serves(site string) bool  { return f.alive(site) && !slices.Contains(f.broken, site) }
+
+// isolated reports whether all links of a site are cut.
+func (f faults) isolated(site string) bool { return len(cutFrom(site, f.cut)) == len(sites)-1 }
+
+// metroServes reports whether a load balancer works in the metro of a site.
+func (f faults) metroServes(name string) bool {
+	return slices.ContainsFunc(sites, func(s site) bool { return s.metro == sites[siteIndex(name)].metro && f.serves(s.name) })
+}
+
+// afterFailure waits until the cluster has reacted to a failure at a time, and describes the result.
+func (d *Demo) afterFailure(ctx context.Context, at time.Time) string {
+	if err := await(ctx, noticeWithin, func() error { return d.eachNode(ctx, noticed) }); err != nil {
+		return d.stillWaiting(err)
+	}
+	last := lastReceipt(d.customer.record(), time.Now()).Shop
+	if last == "" || d.faults.Load().metroServes(last) {
+		return d.story(ctx, at)
+	}
+	return fmt.Sprintf("The customer's orders fail. Only an operator moves the shop to another metro:\n  %s\n", d.command("status"))
+}
+
+// afterRepair waits until the cluster has used a repair, and describes the result.
+func (d *Demo) afterRepair(ctx context.Context, at time.Time) string {
+	if !d.faults.Load().none() {
+		if err := await(ctx, noticeWithin, func() error { return d.eachNode(ctx, noticed) }); err != nil {
+			return d.stillWaiting(err)
+		}
+		return ""
+	}
+	if err := await(ctx, recoverWithin, func() error { return d.whole(ctx, at) }); err != nil {
+		return d.stillWaiting(err)
+	}
+	return "All sites have current copies of shopdb and of the uploads.\n" + d.photos(at)
+}
+
+func (d *Demo) stillWaiting(err error) string {
+	return fmt.Sprintf("The demo no longer waits: %v. For the cause and the next step:\n  %s\n", err, d.command("status"))
+}
+
+// eachNode returns the first error of check for the nodes that are not killed.
+func (d *Demo) eachNode(ctx context.Context, check func(faults, api.Status) error) error {
+	f := *d.faults.Load()
+	for _, s := range sites {
+		if !f.alive(s.name) {
+			continue
+		}
+		client := api.NewSocketClient(api.SocketPath(d.nodeDir(s.node)))
+		status, err := client.Status(ctx)
+		client.Close()
+		if err == nil {
+			err = check(f, status)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", s.node, err)
+		}
+	}
+	return nil
+}
+
+// noticed returns an error until the status of a node shows the faults, and no others.
+func noticed(f faults, s api.Status) error {
+	for _, pair := range s.Failovers {
+		if pair.UnderWay(s.Node.Now) && !f.metroServes(sites[0].name) {
+			return errors.New("it still expects an automatic failover")
+		}
+	}
+	for _, m := range s.Decision.Members {
+		if m.Reachable != f.reaches(s.Node.Site, string(m.Site)) {
+			return fmt.Errorf("the state of %s has not changed", m.Node)
+		}
+	}
+	if len(f.cut) > 0 || !s.Decision.HasQuorum {
+		return nil // the health depends on the votes that arrive
+	}
+	for _, service := range s.Decision.Services {
+		for _, e := range service.Endpoints {
+			for _, at := range sites {
+				if slices.Contains(e.Addresses, at.address.String()) && (e.Health == policy.Up) != f.serves(at.name) {
+					return fmt.Errorf("the load balancer of %s is %s", at.name, e.Health)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// whole returns an error until all sites have the data of a time, and can take over.
+func (d *Demo) whole(ctx context.Context, since time.Time) error {
+	return d.eachNode(ctx, func(f faults, s api.Status) error {
+		if !s.Node.Readiness.Ready {
+			return errors.New(s.Node.Readiness.Why)
+		}
+		if err := noticed(f, s); err != nil {
+			return err
+		}
+		if err := replicated(s, since); err != nil {
+			return err
+		}
+		return d.copied(ctx, s.Node.Name, since)
+	})
+}
+
+// replicated returns an error until all endpoints are up, and each database has one primary
+// and replicas that can replace it.
+func replicated(s api.Status, since time.Time) error {
+	if len(s.Runs) > 0 {
+		return fmt.Errorf("run %s has not ended", s.Runs[0].ID)
+	}
+	for _, service := range s.Decision.Services {
+		for _, e := range service.Endpoints {
+			if e.Health != policy.Up {
+				return fmt.Errorf("%s is %s", e.Addresses[0], e.Health)
+			}
+		}
+	}
+	for _, db := range s.Databases {
+		var others []string
+		for _, m := range db.Members {
+			if m.Role != "replica" || m.Stopped != "" || !m.CompleteTo.After(since) {
+				others = append(others, m.Site)
+			}
+		}
+		if len(others) != 1 {
+			return fmt.Errorf("%s lacks a replica", db.Database)
+		}
+		for _, pair := range s.Failovers {
+			if len(pair.Obstacles) > 0 && others[0] != "remote" {
+				return fmt.Errorf("%s can't fail over", db.Database)
+			}
+		}
+	}
+	return nil
+}
+
+// copied returns an error until a node shows all copies as complete to a time.
+func (d *Demo) copied(ctx context.Context, node string, since time.Time) error {
+	client := api.NewSocketClient(api.SocketPath(d.nodeDir(node)))
+	defer client.Close()
+	copies, err := client.Replication(ctx)
+	for _, c := range copies {
+		complete := c.CompleteTo.After(since)
+		for _, former := range c.Awaited {
+			complete = complete && former.After.After(since)
+		}
+		if !complete {
+			return fmt.Errorf("the copy of %s at %s is not complete", c.Dataset, c.Target)
+		}
+	}
+	return err
+}
