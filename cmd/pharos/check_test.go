@@ -22,7 +22,7 @@ func TestCheckDelegationExitCode(t *testing.T) {
 		{"no answer from the parent", delegation.Report{Error: "timeout"}, 3},
 	} {
 		c := &checked{Good: true, Delegation: []delegation.Report{tc.report}}
-		a := &app{err: new(bytes.Buffer)}
+		a := &app{err: new(bytes.Buffer), getenv: wide}
 		var err error
 		if verdict := c.verdict(); verdict != nil {
 			err = &commandError{verdict}

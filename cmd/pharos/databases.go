@@ -145,7 +145,7 @@ func memberProblem(m lag.Member, now time.Time) string {
 func (p *page) databaseErrors(d lag.Status) {
 	for _, m := range d.Members {
 		if m.Error != "" {
-			p.linef("\n%s: %s", m.Site, p.wrap(m.Error, len(m.Site)+2, 2))
+			p.linef("\n%s: %s", m.Site, p.paint(dim, m.Error))
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/demo"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // The exit codes.
@@ -71,10 +72,10 @@ func (a *app) reportError(cmd *cobra.Command, err error) int {
 	case err == nil:
 		return exitDone
 	case errors.As(err, new(*usageError)), !errors.As(err, new(*commandError)):
-		fmt.Fprintf(a.err, "pharos: %s\nSee '%s --help'.\n", safeLines(err), cmd.CommandPath())
+		a.errPage().linef("pharos: %s\nSee '%s --help'.", safeLines(err), cmd.CommandPath())
 		return exitUsage
 	case isPartial(err):
-		fmt.Fprintf(a.err, "pharos: partially applied: %s\n", escaped{err})
+		a.errPage().linef("pharos: partially applied: %s", err)
 		return exitPartial
 	case errors.As(err, &printed):
 		return printed.code
@@ -101,43 +102,40 @@ func (a *app) printError(cmd *cobra.Command, err error) {
 	}
 	switch {
 	case fromNode:
-		fmt.Fprintf(a.err, "pharos: %s\n", escaped{answer})
-		for _, p := range answer.Problems {
-			fmt.Fprintf(a.err, "  %s\n", escaped{p})
+		a.errPage().linef("pharos: %s", answer)
+		for _, p := range words.Unique(answer.Problems) {
+			a.errPage().linef("  %s", p)
 		}
 		a.printHint(cmd, answer)
 	case inFiles:
-		fmt.Fprintf(a.err, "%s\n", safeLines(invalid))
+		a.errPage().linef("%s", safeLines(invalid))
 	default:
-		fmt.Fprintf(a.err, "pharos: %s\n", safeLines(err))
+		a.errPage().linef("pharos: %s", safeLines(err))
 	}
 }
 
 // safeLines returns the text of an error of this program, which may have several lines, with each
 // line escaped.
 func safeLines(err error) safeText {
-	lines := strings.Split(err.Error(), "\n")
-	for i := range lines {
-		lines[i] = policy.Printable(lines[i])
-	}
-	return safeText(strings.Join(lines, "\n"))
+	lines := words.Unique(strings.Split(strings.ReplaceAll(err.Error(), "\t", "  "), "\n"))
+	return safeText(words.Join(words.Each(lines, safe), "\n"))
 }
 
 func (a *app) printHint(cmd *cobra.Command, e *api.Error) {
 	if e.Command != "" {
-		fmt.Fprintf(a.err, "  → %s\n", policy.Printable(e.Command))
+		a.errPage().linef("  → %s", e.Command)
 	}
 	switch {
 	case e.Rule != "" && e.BreakGlass:
-		fmt.Fprintf(a.err, "  Rejected by the safety rule %s. To skip this rule, add --break-glass %s\n", e.Rule, e.Rule)
+		a.errPage().linef("  Rejected by the safety rule %s. To skip this rule, add --break-glass %s", e.Rule, e.Rule)
 	case e.Rule != "":
-		fmt.Fprintf(a.err, "  Rejected by the safety rule %s.\n", e.Rule)
+		a.errPage().linef("  Rejected by the safety rule %s.", e.Rule)
 	case e.Status == 403:
-		fmt.Fprintf(a.err, "  Roles are assigned in the section api of the node's configuration.\n")
+		a.errPage().linef("  Roles are assigned in the section api of the node's configuration.")
 	case e.Status == 401:
-		fmt.Fprintf(a.err, "  Add --token-file FILE, or --cert FILE and --key FILE.\n")
+		a.errPage().linef("  Add --token-file FILE, or --cert FILE and --key FILE.")
 	case e.Status == 404 && strings.HasPrefix(cmd.CommandPath(), "pharos zone"):
-		fmt.Fprintf(a.err, "  'pharos zone list' shows the zones.\n")
+		a.errPage().linef("  'pharos zone list' shows the zones.")
 	}
 }
 

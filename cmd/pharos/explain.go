@@ -67,7 +67,7 @@ func (p *page) explanation(e policy.Explanation) {
 	t.add(cs(dim, "revision"), cf("%d (%s)", e.Revision, shortDigest(e.Digest)))
 	if m := e.Move; m != nil {
 		text := fmt.Sprintf("%d, %s: %s", m.Number, ago(e.Now, m.Start), m.Cause)
-		t.add(cs(dim, "move"), cell{text: p.wrap(text, 12, 12)})
+		t.add(cs(dim, "move"), c(text))
 	}
 	if r := e.Entry; r != nil {
 		t.add(cs(dim, "entry"), cf("%s %s, from %s at %s", r.Kind, r.Key, r.Stamp.Node, clockTime(e.Now, r.Stamp.Time())))
@@ -82,7 +82,7 @@ func (p *page) explanation(e policy.Explanation) {
 	}
 	p.heading("WHY")
 	for i, step := range e.Steps {
-		p.linef("  %d. %s", i+1, p.wrap(step, 5, 5))
+		p.linef("  %d. %s", i+1, step)
 	}
 	p.endpoints(e)
 	p.routes(e.Routes)

@@ -27,7 +27,7 @@ func TestHelp(t *testing.T) {
 				t.Errorf("code %d\n%s%s", code, &out, &errs)
 			}
 			for line := range strings.Lines(out.String()) {
-				if n := len([]rune(strings.TrimRight(line, "\n"))); n > 120 {
+				if n := len([]rune(strings.TrimRight(line, "\n"))); n > defaultWidth {
 					t.Errorf("a line of the help has %d columns: %q", n, line)
 				}
 			}

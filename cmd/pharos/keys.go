@@ -115,7 +115,7 @@ func (a *app) keysNewCmd() *cobra.Command {
 		RunE: func(*cobra.Command, []string) error {
 			key, fingerprint := node.NewGossipKey()
 			if a.output == "text" {
-				fmt.Fprintf(a.err, "fingerprint %s: add this key to cluster.keys_file on every node\n", fingerprint)
+				a.errPage().linef("fingerprint %s: add this key to cluster.keys_file on every node", fingerprint)
 			}
 			return a.printResult(map[string]string{"key": key, "fingerprint": fingerprint}, func(p *page) { p.linef("%s", key) })
 		},

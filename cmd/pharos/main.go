@@ -12,12 +12,12 @@ import (
 	"syscall"
 )
 
-func main() { os.Exit(run()) }
+func main() { os.Exit(run(nil)) }
 
 // run returns the exit code instead of exiting, so that deferred calls run.
-func run() int {
+func run(mirror *page) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	a := &app{out: os.Stdout, err: os.Stderr, getenv: os.Getenv}
+	a := &app{out: os.Stdout, err: os.Stderr, getenv: os.Getenv, mirror: mirror}
 	return a.execute(ctx, os.Args[1:])
 }

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	if err := os.Setenv("GORACE", quickExit); err != nil {
 		panic(err)
 	}
-	testscript.Main(leakChecked{m}, map[string]func(){"pharos": main})
+	testscript.Main(leakChecked{m}, map[string]func(){"pharos": checkedMain})
 }
 
 // leakChecked runs the tests and wants no goroutine to be left.
@@ -69,6 +69,7 @@ func TestScripts(t *testing.T) {
 			}
 			env.Setenv("EXAMPLES", examples)
 			env.Setenv("TZ", "UTC")
+			env.Setenv("COLUMNS", testkit.Columns) // see checkedMain
 			env.Setenv("GORACE", quickExit)
 			return nil
 		},
@@ -115,7 +116,7 @@ func cmdUntil(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(testkit.Poll{For: testTimeout}.Until(func() error {
 		cmd := exec.Command(args[1], args[2:]...) // not ts.Exec, which logs every try
 		cmd.Dir = ts.MkAbs(".")
-		for _, name := range []string{"PATH", "HOME", "TZ", "GORACE", "PHAROS_DATA_DIR"} {
+		for _, name := range []string{"PATH", "HOME", "TZ", "COLUMNS", "GORACE", "PHAROS_DATA_DIR"} {
 			cmd.Env = append(cmd.Env, name+"="+ts.Getenv(name))
 		}
 		if out, err := cmd.CombinedOutput(); err != nil || !want.Match(out) {

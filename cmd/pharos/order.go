@@ -96,7 +96,7 @@ func (a *app) sendOrder(ctx context.Context, c *api.Client, r api.OrderRequest) 
 	start := time.Now()
 	res, err := c.Order(ctx, r)
 	for ; isPending(err); res, err = c.Order(ctx, r) {
-		fmt.Fprintf(a.err, "Still copying after %s: see 'pharos replication status'. To skip the copy, interrupt and add --break-glass copy.\n", words.Duration(time.Since(start)))
+		a.errPage().linef("Still copying after %s: see 'pharos replication status'. To skip the copy, interrupt and add --break-glass copy.", words.Duration(time.Since(start)))
 	}
 	if err != nil {
 		if r.DryRun {
@@ -143,7 +143,7 @@ func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
 			p.linef("Replaces %s", summary.ReplacedText(e))
 		}
 	}
-	for i, w := range res.Preview.Warnings {
+	for i, w := range words.Unique(res.Preview.Warnings) {
 		if !slices.Contains(res.Preview.Warnings[:i], w) { // an order for several sites can repeat a warning
 			p.linef("%s %s", p.paint(yellow, "warning:"), w)
 		}
@@ -213,7 +213,7 @@ func (p *page) storedOn(nodes []api.OrderCopy) {
 		}
 		t.add(c(string(n.Node)), c(string(n.Site)), stored, revision, c(n.Note))
 	}
-	p.linef("Stored on %d of %d nodes:", copies, len(nodes))
+	p.linef("Stored on %d of %s:", copies, words.Count(len(nodes), "node"))
 	p.table(t)
 }
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"slices"
@@ -140,7 +141,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 	for {
 		run, err := findRun(ctx, c, id)
 		if ctx.Err() != nil {
-			fmt.Fprintf(a.err, "\nThe run continues. To follow it: pharos plan status %s --watch\n", id)
+			a.errPage().linef("\nThe run continues. To follow it: pharos plan status %s --watch", id)
 			return ctx.Err()
 		}
 		if err != nil {
@@ -227,11 +228,11 @@ func incompleteSteps(run plan.Run) string {
 
 // confirm shows the question of a run, and sends the answer to it.
 func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers *bufio.Reader) error {
-	fmt.Fprintf(a.err, "%s\n", safeLines(errors.New(questionText(*run.Question))))
-	fmt.Fprint(a.err, "Confirm (yes/no)? ")
+	a.errPage().linef("%s", questionText(*run.Question))
+	_, _ = io.WriteString(a.err, "Confirm (yes/no)? ")
 	answer, err := readLine(ctx, answers)
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
-		fmt.Fprintln(a.err) // a terminal shows the line break of the answer
+		a.errPage().linef("") // a terminal shows the line break of the answer
 	}
 	if err != nil {
 		return fmt.Errorf("run %s waits for the confirmation: pharos plan resume %s", run.ID, run.ID)
@@ -266,18 +267,18 @@ func readLine(ctx context.Context, from *bufio.Reader) (string, error) {
 	}
 }
 
-func questionText(q plan.Question) string {
+func questionText(q plan.Question) safeText {
 	var b strings.Builder
 	for _, e := range q.Consequences() {
-		fmt.Fprintf(&b, "%s\n", e)
+		fmt.Fprintf(&b, "%s\n", oneLine(e))
 	}
 	if len(q.Statements) > 0 {
 		b.WriteString("Pharos cannot check the following. Confirm it by phone or on site:\n")
 	}
 	for i, s := range q.Statements {
-		fmt.Fprintf(&b, "  %d. %s\n", i+1, s)
+		fmt.Fprintf(&b, "  %d. %s\n", i+1, oneLine(s.String()))
 	}
-	return strings.TrimSuffix(b.String(), "\n")
+	return safeText(strings.TrimSuffix(b.String(), "\n"))
 }
 
 func (a *app) planListCmd() *cobra.Command {

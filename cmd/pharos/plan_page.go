@@ -21,20 +21,26 @@ func (p *page) forecast(f plan.Forecast) {
 		if n := len(s.Now.Obstacles); n > 0 {
 			now = cs(red, "no: "+words.Count(n, "obstacle"))
 		} else if !s.Now.Met {
-			now = cell{p.wrap("no: "+s.Now.Text, 0, 0), yellow}
+			now = cs(yellow, "no: "+s.Now.Text)
 		}
 		t.add(c(string(s.Step)), c(s.Text), now, c(cmp.Or(s.Now.Change, map[bool]string{false: "wait"}[s.Now.Met])))
 	}
 	p.table(t)
+	var warnings, asked []string
+	var questions []safeText
 	for _, s := range f.Steps {
-		for _, w := range s.Now.Warnings {
-			if q := s.Now.Question; q == nil || !slices.Contains(q.Warnings, w) {
-				p.linef("%s %s", p.paint(yellow, "warning:"), safeText(w))
-			}
+		warnings = append(warnings, s.Now.Warnings...)
+		if q := s.Now.Question; q != nil {
+			asked, questions = append(asked, q.Warnings...), append(questions, questionText(*q))
 		}
-		if s.Now.Question != nil {
-			p.linef("%s", safeText(questionText(*s.Now.Question)))
+	}
+	for _, w := range words.Unique(warnings) {
+		if !slices.Contains(asked, w) {
+			p.linef("%s %s", p.paint(yellow, "warning:"), w)
 		}
+	}
+	for _, q := range words.Unique(questions) {
+		p.linef("%s", q)
 	}
 	for _, o := range f.Obstacles {
 		p.linef("%s %s", p.paint(red, "obstacle:"), o)
@@ -225,7 +231,7 @@ func (p *page) run(r plan.Run) {
 		p.linef("%s %s", p.paint(yellow, "problem:"), r.Problem)
 	}
 	if r.Question != nil {
-		p.linef("%s", safeText(questionText(*r.Question)))
+		p.linef("%s", questionText(*r.Question))
 	}
 	p.options(r)
 }

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
 	"github.com/scloudstack/pharos/policy"
@@ -29,25 +31,58 @@ const (
 	blue   style = "36"
 )
 
-// page prints text output: aligned, and colored if it goes to a terminal.
+// page prints text output: aligned, wrapped, and colored if it goes to a terminal. All text for
+// operators goes through a page, so that it fits the width (see wrap.go and table.go).
 type page struct {
-	w     io.Writer
-	color bool
-	width int // columns of the terminal; 0 disables line breaks, so that grep finds whole sentences
+	w      io.Writer
+	color  bool
+	width  int   // columns; 0 disables line breaks
+	mirror *page // see app.mirror; nil if there is none
 }
 
-func (a *app) page() *page {
-	p := &page{w: a.out, color: a.terminal() && a.getenv("NO_COLOR") == ""} // https://no-color.org
-	if f, ok := a.out.(*os.File); ok && a.terminal() {
-		p.width, _, _ = term.GetSize(int(f.Fd()))
+func (a *app) page() *page { return a.pageOn(a.out) }
+
+// errPage returns the page for errors, warnings and questions.
+func (a *app) errPage() *page { return a.pageOn(a.err) }
+
+func (a *app) pageOn(w io.Writer) *page {
+	p := &page{w: w, mirror: a.mirror}
+	if a.isTerminal(w) {
+		p.color = a.getenv("NO_COLOR") == ""                 // https://no-color.org
+		p.width, _, _ = term.GetSize(int(w.(*os.File).Fd())) // 0 on a serial line
 	}
+	if n, _ := strconv.Atoi(a.getenv("COLUMNS")); n > 0 {
+		p.width = n
+	}
+	p.width = max(cmp.Or(p.width, defaultWidth), leastWidth)
 	return p
 }
 
 // terminal reports whether the output goes to a terminal.
-func (a *app) terminal() bool {
-	f, ok := a.out.(*os.File)
+func (a *app) terminal() bool { return a.isTerminal(a.out) }
+
+func (a *app) isTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd())) && a.getenv("TERM") != "dumb"
+}
+
+// wrapHelp makes the help of all commands fit the width. Their examples stay as they are.
+func (a *app) wrapHelp(root *cobra.Command) {
+	help := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		var text strings.Builder
+		cmd.SetOut(&text)
+		help(cmd, args)
+		cmd.SetOut(nil)
+		p, examples := a.page(), strings.Split(cmd.Example, "\n")
+		for line := range strings.Lines(text.String()) {
+			if line = strings.TrimSuffix(line, "\n"); slices.Contains(examples, line) {
+				p.verbatimf("%s", safeText(line))
+			} else {
+				p.linef("%s", safeText(line))
+			}
+		}
+	})
 }
 
 // clearScreen clears a terminal for the next page. JSON is a stream of documents instead.
@@ -80,46 +115,43 @@ type safeText string
 // peer, which must not forge lines or control the terminal.
 func safe(text string) safeText { return safeText(policy.Printable(text)) }
 
-// escaped formats a value with its control characters escaped.
-type escaped struct{ value any }
+// oneLine is safe for sentences: it joins their lines instead of escaping the line breaks.
+func oneLine(text string) safeText {
+	return safe(strings.ReplaceAll(words.OneLine(text), "\t", " "))
+}
+
+// escaped formats a value, and passes the text through a function.
+type escaped struct {
+	value  any
+	escape func(string) safeText
+}
 
 func (v escaped) Format(f fmt.State, verb rune) {
-	_, _ = io.WriteString(f, policy.Printable(fmt.Sprintf(fmt.FormatString(f, verb), v.value)))
+	_, _ = io.WriteString(f, string(v.escape(fmt.Sprintf(fmt.FormatString(f, verb), v.value))))
 }
 
-// linef prints a line. It escapes all arguments except those of type safeText.
-func (p *page) linef(format string, args ...any) {
+func sprintf(escape func(string) safeText, format string, args ...any) string {
 	for i, a := range args {
 		if _, ok := a.(safeText); !ok {
-			args[i] = escaped{a}
+			args[i] = escaped{a, escape}
 		}
 	}
-	fmt.Fprintf(p.w, format+"\n", args...)
+	return fmt.Sprintf(format, args...)
 }
 
-// wrap breaks s at the width of the terminal. s starts at column after; the other lines are
-// indented.
-func (p *page) wrap(s string, after, indent int) safeText {
-	text := policy.Printable(s)
-	if p.width < indent+40 {
-		return safeText(text)
-	}
-	var b strings.Builder
-	for i, word := range strings.Split(text, " ") {
-		n := utf8.RuneCountInString(word)
-		switch {
-		case i == 0:
-		case after+1+n > p.width:
-			b.WriteString("\n" + strings.Repeat(" ", indent))
-			after = indent
-		default:
-			b.WriteByte(' ')
-			after++
+// linef prints lines, wrapped at the width. It escapes all arguments except those of type safeText.
+func (p *page) linef(format string, args ...any) {
+	for line := range strings.SplitSeq(sprintf(oneLine, format, args...), "\n") {
+		if p.mirror != nil {
+			p.mirror.linef("%s", safeText(line))
 		}
-		b.WriteString(word)
-		after += n
+		fmt.Fprintln(p.w, wrap(line, p.width))
 	}
-	return safeText(b.String())
+}
+
+// verbatimf is linef for commands, file names and other lines that must never be broken.
+func (p *page) verbatimf(format string, args ...any) {
+	fmt.Fprintln(p.w, sprintf(safe, format, args...))
 }
 
 func (p *page) heading(text string) { p.linef("\n%s", p.paint(bold, text)) }
@@ -131,64 +163,6 @@ func (p *page) cell(c cell) safeText {
 		return c.text
 	}
 	return "\x1b[" + safeText(c.style) + "m" + c.text + "\x1b[0m"
-}
-
-// cell is a field of a table. c, cf and cs make cells from text, a format, and styled text.
-type cell struct {
-	text  safeText
-	style style
-}
-
-func c(text string) cell { return cell{text: safe(text)} }
-
-func cf(format string, args ...any) cell { return c(fmt.Sprintf(format, args...)) }
-
-func cs(s style, text string) cell { return cell{safe(text), s} }
-
-// table aligns its columns. The last cell of a row does not widen its column.
-type table struct {
-	indent string
-	rows   [][]cell
-}
-
-// newTable returns a table that starts with a row of column names, if there are any.
-func newTable(indent string, columns ...string) *table {
-	t := &table{indent: indent}
-	var head []cell
-	for _, name := range columns {
-		head = append(head, cs(dim, name))
-	}
-	if head != nil {
-		t.add(head...)
-	}
-	return t
-}
-
-func (t *table) add(cells ...cell) { t.rows = append(t.rows, cells) }
-
-func (p *page) table(t *table) {
-	var width []int
-	for _, row := range t.rows {
-		for i, cell := range row {
-			if i == len(width) {
-				width = append(width, 0)
-			}
-			if i < len(row)-1 {
-				width[i] = max(width[i], utf8.RuneCountInString(string(cell.text)))
-			}
-		}
-	}
-	for _, row := range t.rows {
-		var b strings.Builder
-		b.WriteString(t.indent)
-		for i, cell := range row {
-			b.WriteString(string(p.cell(cell)))
-			if i < len(row)-1 {
-				b.WriteString(strings.Repeat(" ", width[i]-utf8.RuneCountInString(string(cell.text))+2))
-			}
-		}
-		p.linef("%s", safeText(strings.TrimRight(b.String(), " ")))
-	}
 }
 
 // since returns the time from t to now, or "" if t is zero. Both are times of the node's clock, but

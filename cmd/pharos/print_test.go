@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/spf13/cobra"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
@@ -19,7 +20,7 @@ import (
 // terminal.
 func TestPeersCannotForgeLines(t *testing.T) {
 	const forged = "x\n2026-11-26 15:00:00  c1/99  root  order \x1b[2J\u202e"
-	const want = `x\u000a2026-11-26 15:00:00  c1/99  root  order \u001b[2J\u202e`
+	const want = `x; 2026-11-26 15:00:00  c1/99  root  order \u001b[2J\u202e`
 	now := noon
 	for name, show := range map[string]func(p *page){
 		"audit": func(p *page) {
@@ -60,12 +61,12 @@ func TestErrorsCannotForgeLines(t *testing.T) {
 		err  error
 		want string
 	}{
-		"of the node":     {sent, "pharos: site b is declared lost already, by root (x\\u000apharos: done\\u001b[2J)\n  f: p\\u000aq\n"},
-		"partly applied":  {&partialError{"x\ny"}, "pharos: partially applied: x\\u000ay\n"},
+		"of the node":     {sent, "pharos: site b is declared lost already, by root (x; pharos: done\\u001b[2J)\n  f: p; q\n"},
+		"partly applied":  {&partialError{"x\ny"}, "pharos: partially applied: x; y\n"},
 		"of this program": {errors.New("x\x1b[2J\nhint"), "pharos: x\\u001b[2J\nhint\n"},
 	} {
 		var b strings.Builder
-		a := &app{err: &b}
+		a := &app{err: &b, getenv: wide}
 		a.reportError(&cobra.Command{}, &commandError{tt.err})
 		if b.String() != tt.want {
 			t.Errorf("%s: got %q, want %q", name, b.String(), tt.want)
@@ -114,22 +115,5 @@ func wantPage(t *testing.T, want string, show func(p *page)) {
 	}
 }
 
-// TestWrap checks that long lines are broken on a terminal, but not for
-// grep.
-func TestWrap(t *testing.T) {
-	text := strings.TrimSpace(strings.Repeat("four ", 20))
-	if got := (&page{}).wrap(text, 10, 4); string(got) != text {
-		t.Errorf("without a terminal: %q", got)
-	}
-	for i, line := range strings.Split(string((&page{width: 50}).wrap(text, 10, 4)), "\n") {
-		n := len(line)
-		if i == 0 {
-			n += 10
-		} else if !strings.HasPrefix(line, "    four") {
-			t.Errorf("%q is not indented", line)
-		}
-		if n > 50 || strings.HasSuffix(line, " ") {
-			t.Errorf("%q has %d columns", line, n)
-		}
-	}
-}
+// wide is the environment of an app that breaks no lines.
+func wide(name string) string { return map[string]string{"COLUMNS": testkit.Columns}[name] }

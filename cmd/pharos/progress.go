@@ -3,11 +3,8 @@ package main
 import (
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
-
-	"golang.org/x/term"
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
@@ -18,14 +15,14 @@ import (
 type progressBar struct {
 	w        io.Writer
 	terminal bool
+	width    int       // of the terminal
 	last     time.Time // of the last line
 }
 
 const linesEvery = 10 * time.Second
 
 func (a *app) progressBar() *progressBar {
-	f, ok := a.err.(*os.File)
-	return &progressBar{a.err, ok && term.IsTerminal(int(f.Fd())) && a.getenv("TERM") != "dumb", time.Now()}
+	return &progressBar{w: a.err, terminal: a.isTerminal(a.err), width: a.errPage().width, last: time.Now()}
 }
 
 func (b *progressBar) draw(a replication.Amount, now time.Time) {
@@ -37,7 +34,11 @@ func (b *progressBar) drawText(share float64, text string, now time.Time) {
 	switch {
 	case b.terminal:
 		done := int(share * width)
-		fmt.Fprintf(b.w, "\r\x1b[K[%s%s] %s", strings.Repeat("#", done), strings.Repeat(".", width-done), text)
+		line := fmt.Sprintf("[%s%s] %s", strings.Repeat("#", done), strings.Repeat(".", width-done), text)
+		if b.width > 0 && columns(line) >= b.width { // the next call could not erase a second line
+			line = fmt.Sprintf("%.*s", b.width-1, text)
+		}
+		fmt.Fprint(b.w, "\r\x1b[K"+line)
 	case now.Sub(b.last) >= linesEvery:
 		b.last = now
 		fmt.Fprintln(b.w, text)
@@ -55,8 +56,8 @@ func progressText(a replication.Amount) string {
 	if a.Objects+a.DoneObjects == 0 {
 		return "comparing"
 	}
-	text := fmt.Sprintf("%2.0f%%  %s of %s objects, %s of %s", 100*a.Share(), words.Thousands(a.DoneObjects), words.Thousands(a.Objects+a.DoneObjects),
-		words.Bytes(float64(a.DoneBytes)), words.Bytes(float64(a.Bytes+a.DoneBytes)))
+	text := fmt.Sprintf("%2.0f%%  %s of %s %s, %s of %s", 100*a.Share(), words.Thousands(a.DoneObjects), words.Thousands(a.Objects+a.DoneObjects),
+		words.Plural(int(a.Objects+a.DoneObjects), "object", "objects"), words.Bytes(float64(a.DoneBytes)), words.Bytes(float64(a.Bytes+a.DoneBytes)))
 	if a.Rate > 0 {
 		text += ", " + words.Bytes(float64(a.Rate)) + "/s"
 	}

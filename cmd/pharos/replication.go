@@ -329,7 +329,7 @@ func (a *app) compareDataset(ctx context.Context, from, to replication.Location,
 			found.all = append(found.all, one)
 			return
 		}
-		p.linef("%s %s%s", one.Kind, one.Key, words.Prefix(": ", one.Error))
+		p.verbatimf("%s %s%s", one.Kind, one.Key, words.Prefix(": ", words.OneLine(one.Error)))
 	})
 	return found, err
 }

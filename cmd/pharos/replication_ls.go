@@ -84,7 +84,7 @@ func (a *app) list(ctx context.Context, d replication.Dataset, r replication.Res
 	p := a.page()
 	r.Selected = func(point recovery.Point, earlier []recovery.Point) {
 		if result.Point = point.ShownTime(); a.output != "json" {
-			fmt.Fprintf(a.err, "Recovery point %s of %s:\n", recovery.FormatTime(result.Point), d.Name)
+			a.errPage().linef("Recovery point %s of %s:", recovery.FormatTime(result.Point), d.Name)
 		}
 		a.warnOfPoint(point, earlier)
 	}
@@ -141,5 +141,5 @@ func (p *page) entry(e listedEntry) {
 	if e.Type == "folder" {
 		e.Path += "/"
 	}
-	p.linef("%s%8s  %-19s  %s%s", owner, size, modified, e.Path, words.Prefix(" -> ", e.Target))
+	p.verbatimf("%s%8s  %-19s  %s%s", owner, size, modified, e.Path, words.Prefix(" -> ", e.Target))
 }

@@ -109,7 +109,7 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 // samples prints some of a number of objects.
 func (p *page) samples(lines []string, number int) {
 	for _, line := range lines {
-		p.linef("  %s", line)
+		p.verbatimf("  %s", line)
 	}
 	if more := number - len(lines); more > 0 {
 		p.linef("  and %d more", more)

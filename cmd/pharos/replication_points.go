@@ -49,7 +49,7 @@ list, and TIME is the end of a base backup.`,
 }
 
 func (a *app) warnOfDamage(damage error) {
-	fmt.Fprintf(a.err, "Warning: some recovery points may be missing: %s\n", escaped{damage})
+	a.errPage().linef("Warning: some recovery points may be missing: %s", damage)
 }
 
 func (p *page) points(points []recovery.Point, ranges []replication.Range, now time.Time) {

@@ -106,7 +106,7 @@ func (a *app) restore(ctx context.Context, d replication.Dataset, r replication.
 // warnOfPoint prints the reasons why the files of a recovery point may not work.
 func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
 	if c := p.Suspect; c != nil {
-		fmt.Fprintf(a.err, "Warning: recovery point %s is suspect: %s.\nFor the last good one, use --at %q\n",
+		a.errPage().linef("Warning: recovery point %s is suspect: %s.\nFor the last good one, use --at %q",
 			recovery.FormatTime(p.ShownTime()), replication.ChangeText(c), c.Good.UTC().Format(time.DateTime))
 	}
 	if !p.Consistent() {
@@ -114,14 +114,14 @@ func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
 		if i := slices.IndexFunc(earlier, recovery.Point.Consistent); i >= 0 {
 			advice = fmt.Sprintf("For the last consistent one before it, use --at %q", recovery.FormatTime(earlier[i].ShownTime()))
 		}
-		fmt.Fprintf(a.err, "Warning: recovery point %s is inconsistent: %s changed during the backup.\n%s\n",
+		a.errPage().linef("Warning: recovery point %s is inconsistent: %s changed during the backup.\n%s",
 			recovery.FormatTime(p.ShownTime()), safe(strings.Join(p.Changed, ", ")), advice)
 	}
 	if p.Inexact != "" {
-		fmt.Fprintf(a.err, "Warning: the base backup of %s may not be exact: %s.\n", recovery.FormatTime(p.ShownTime()), safe(p.Inexact))
+		a.errPage().linef("Warning: the base backup of %s may not be exact: %s.", recovery.FormatTime(p.ShownTime()), safe(p.Inexact))
 	}
 	for _, d := range p.Dependencies {
-		fmt.Fprintf(a.err, "Warning: the image %s needs %q, which is not in this recovery point.\n", safe(d.Image), d.Needs)
+		a.errPage().linef("Warning: the image %s needs %q, which is not in this recovery point.", safe(d.Image), d.Needs)
 	}
 }
 
@@ -163,7 +163,8 @@ func restoreError(err error, d replication.Dataset, r replication.RestoreRequest
 
 func (a *app) restoredObjects(result *replication.RestoredObjects) error {
 	err := a.printResult(result, func(p *page) {
-		p.linef("Restored %s to %s; %d were there already.", amount(int64(result.Copied), result.Bytes), result.To, result.Present)
+		p.linef("Restored %s to %s; %d %s there already.", amount(int64(result.Copied), result.Bytes), result.To, result.Present,
+			words.Plural(int(result.Present), "was", "were"))
 		if result.Failed != nil {
 			for _, key := range slices.Sorted(maps.Keys(result.Failed.First)) {
 				p.linef("Not restored: %q: %s", key, result.Failed.First[key])
@@ -184,7 +185,8 @@ func (a *app) restoredObjects(result *replication.RestoredObjects) error {
 func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error {
 	name := recovery.FormatTime(result.Point)
 	err := a.printResult(result, func(p *page) {
-		p.linef("Restored %s of the recovery point %s to %s; %d were there already.", words.Count(int(result.Files), "file"), name, to, result.Present)
+		p.linef("Restored %s of the recovery point %s to %s; %d %s there already.", words.Count(int(result.Files), "file"), name, to, result.Present,
+			words.Plural(int(result.Present), "was", "were"))
 	})
 	failures := func(all []recovery.Failure) []string {
 		return words.Each(all, func(f recovery.Failure) string { return f.Path + ": " + f.Error })
@@ -197,7 +199,7 @@ func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error 
 	if err != nil || len(problems) == 0 {
 		return err
 	}
-	fmt.Fprintln(a.err, strings.Join(problems, "\n")) // the text of an error has one line
+	a.errPage().linef("%s", safeText(strings.Join(problems, "\n"))) // the text of an error has one line
 	return &partialError{"the restore is not complete"}
 }
 
@@ -238,12 +240,14 @@ func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine stri
 			p.linef("Unlogged tables are restored empty. To list them: SELECT oid::regclass FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'")
 		}
 		if result.Events > 0 {
-			p.linef("Disabled %s. If this server replaces the live one, run this and restart it with event_scheduler = ON:\n%s",
-				words.Count(result.Events, "scheduled event"), replication.EnableEvents)
+			p.linef("Disabled %s. If this server replaces the live one, run this and restart it with event_scheduler = ON:",
+				words.Count(result.Events, "scheduled event"))
+			p.verbatimf("%s", replication.EnableEvents)
 		}
 		if result.Start != "" {
 			p.linef("The server starts without replication and jobs. Before it replaces the live server, see docs/recovery.md.")
-			p.linef("Start %s. It accepts connections when it has recovered:\n%s", engine, result.Start)
+			p.linef("Start %s. It accepts connections when it has recovered:", engine)
+			p.verbatimf("%s", result.Start)
 		}
 	})
 	inexact := ""

@@ -67,7 +67,7 @@ func (a *app) runDataset(ctx context.Context, name string, order api.Replication
 		all, err := a.replicationStatus(ctx, "", name)
 		if ctx.Err() != nil {
 			bar.end()
-			fmt.Fprintf(a.err, "The run continues: pharos replication status %s\n", name)
+			a.errPage().linef("The run continues: pharos replication status %s", name)
 			return ctx.Err()
 		}
 		if err != nil {

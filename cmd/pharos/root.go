@@ -21,6 +21,8 @@ const defaultConfig = "/etc/pharos/pharos.yaml"
 type app struct {
 	out, err io.Writer
 	getenv   func(string) string
+	// mirror also gets all wrapped text. With it, tests check the width while they match whole sentences.
+	mirror *page
 
 	output  string
 	dataDir string
@@ -50,6 +52,9 @@ metro. Manual orders always win over automation and survive restarts.
 Commands connect to the node through the Unix socket in its data folder, or over
 HTTPS with --server. The node identifies you by your Unix user, your client
 certificate or your token.
+
+Text fits the terminal, or 100 columns; $COLUMNS overrides that. Scripts should
+use -o json.
 
 Exit codes: 0 done · 1 failed or rejected · 2 usage error · 3 partially applied
 (for example, an order that one of the nodes has not stored yet).`,
@@ -101,6 +106,7 @@ Exit codes: 0 done · 1 failed or rejected · 2 usage error · 3 partially appli
 		return nil
 	}
 	wrapRunErrors(root)
+	a.wrapHelp(root)
 	return root
 }
 

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -133,6 +134,9 @@ func readRunbook(text string) ([]runbookStep, error) {
 		}
 	}
 	for i := range steps {
+		if err := layoutFault(steps[i].want, defaultWidth); err != nil {
+			return nil, fmt.Errorf("line %d: %w", steps[i].line, err)
+		}
 		steps[i].match = loosely(steps[i].want)
 	}
 	return steps, nil
@@ -168,15 +172,19 @@ var volatile = []struct{ found, accepted *regexp.Regexp }{
 	{regexp.MustCompile(`\b(\d+(\.\d+)? ?(µs|ms|s|m|h|d)\b)+( (ago|old))?|\bnow\b`), regexp.MustCompile(`(?:(?:\d+(?:\.\d+)? ?(?:µs|ms|s|m|h|d))+(?: (?:ago|old))?|now)`)},
 	{regexp.MustCompile(`\bby ann\b`), regexp.MustCompile(`by \S+`)},
 	{regexp.MustCompile(`\bann\b`), regexp.MustCompile(`\S+`)},
-	{regexp.MustCompile(`…`), regexp.MustCompile(`.*`)},
-	{regexp.MustCompile(` +`), regexp.MustCompile(` +`)},
+	{regexp.MustCompile(`…`), regexp.MustCompile(`.*(?:\n\x20+.*)*?`)},
+	{regexp.MustCompile(` +`), regexp.MustCompile(` `)},
 }
+
+// gap accepts spaces or the break of a wrapped line, whose place depends on what is volatile.
+const gap = `(?: *\n)? +`
 
 // loosely is what accepts an output, and others that differ in what is volatile.
 func loosely(want string) *regexp.Regexp {
 	var b strings.Builder
 	b.WriteString(`\A`)
-	for line := range strings.Lines(want) {
+	lines := slices.Collect(strings.Lines(want))
+	for i, line := range lines {
 		if line = strings.TrimRight(line, " \n"); line == "..." {
 			b.WriteString(`(?:.*\n)*?`)
 			continue
@@ -185,13 +193,15 @@ func loosely(want string) *regexp.Regexp {
 			at, end, with := len(line), len(line), ""
 			for _, v := range volatile {
 				if m := v.found.FindStringIndex(line); m != nil && m[0] < at {
-					at, end, with = m[0], m[1], v.accepted.String()
+					at, end, with = m[0], m[1], strings.ReplaceAll(v.accepted.String(), " ", "(?:"+gap+")")
 				}
 			}
 			b.WriteString(regexp.QuoteMeta(line[:at]) + with)
 			line = line[end:]
 		}
-		b.WriteString(` *\n`)
+		if i+1 == len(lines) || !strings.HasPrefix(lines[i+1], " ") { // else the next line starts with a gap
+			b.WriteString(` *\n`)
+		}
 	}
 	b.WriteString(`\z`)
 	return regexp.MustCompile(b.String())
@@ -204,7 +214,7 @@ func (r *running) step(s runbookStep) {
 	command = strings.ReplaceAll(command, "~/.local/share/pharos-demo", r.dir)
 	r.until(func() error {
 		cmd := exec.Command("sh", "-c", command)
-		cmd.Env = append(os.Environ(), "PHAROS_DATA_DIR="+r.dir, "TZ=UTC")
+		cmd.Env = append(os.Environ(), "PHAROS_DATA_DIR="+r.dir, "TZ=UTC", "COLUMNS=")
 		out, err := cmd.CombinedOutput()
 		if len(out) > 0 && !bytes.HasSuffix(out, []byte("\n")) {
 			out = append(out, '\n')
@@ -232,6 +242,8 @@ func TestLoosely(t *testing.T) {
 		{"  edge-a  city-a  silent for 6s\n", "  edge-a  city-a  alive\n", false},
 		{"ALARMS\n...\nNext: x\n", "ALARMS\n  one\n  two\nNext: x\n", true},
 		{"ALARMS\n...\nNext: x\n", "ALARMS\nNext: y\n", false},
+		{"drained by ann 5s ago: a\n  reason\n", "drained by\n  root 12s\n  ago: a reason\n", true},
+		{"a reason\n", "a\nreason\n", false},
 		{"127.0.2.1\n", "127.0.3.1\n", false},
 		{"127.0.2.1\n", "127.0.2.1\n127.0.3.1\n", false},
 		{"503 from 127.0.1.1:18080 after 12 ms\n", "503 from 127.0.1.1:4711 after 477 µs\n", true},

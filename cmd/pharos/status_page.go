@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
@@ -56,7 +55,7 @@ func (p *page) verdict(s summary.Summary, now time.Time) {
 
 // title prints the title of a problem. Its explanation follows in the same line only if both fit.
 func (p *page) title(look style, title, separator, explanation, age string) {
-	if both := policy.Headline(title, separator, explanation); p.width == 0 || utf8.RuneCountInString(both+age) <= p.width {
+	if both := policy.Headline(title, separator, explanation); p.width == 0 || columns(both+age) <= p.width {
 		title, explanation = both, ""
 	}
 	p.linef("%s%s", p.paint(look, title), age)
@@ -77,7 +76,7 @@ func (p *page) rawErrors(problem summary.Problem) {
 func (p *page) details(text, check, command string) {
 	for _, line := range []string{text, check} {
 		if line != "" {
-			p.linef("  %s", p.wrap(line, 2, 2))
+			p.linef("  %s", line)
 		}
 	}
 	if command != "" {
@@ -125,7 +124,7 @@ func (p *page) effects(list []summary.Effect) {
 		}
 		p.table(t)
 		t = newTable("  ")
-		p.linef("  %s", p.wrap(e.Text, 2, 4))
+		p.linef("  %s", e.Text)
 	}
 	p.table(t)
 }

@@ -104,9 +104,15 @@ func WriteFiles(t TB, dir string, texts map[string]string) {
 	}
 }
 
-// Program returns the path of pharos: that in $PHAROS, or the result of 'make build'.
+// Columns is the value of COLUMNS with which pharos breaks no line, so that tests find whole
+// sentences. The tests of cmd/pharos check the default width.
+const Columns = "100000"
+
+// Program returns the path of pharos: that in $PHAROS, or the result of 'make build'. It also sets
+// COLUMNS for all programs that the test starts.
 func Program(t TB) string {
 	t.Helper()
+	must(t, os.Setenv("COLUMNS", Columns))
 	path := os.Getenv("PHAROS")
 	if path == "" {
 		path = Path(t, "bin/pharos")

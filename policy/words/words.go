@@ -86,14 +86,14 @@ func Join[T ~string](names []T, separator string) string {
 	return strings.Join(Each(names, func(name T) string { return string(name) }), separator)
 }
 
-// And returns names as "a", "a and b" or "a, b and c".
+// And returns names as "a", "a and b" or "a, b and c", each once.
 func And[T ~string](names []T) string { return series(names, " and ") }
 
 // Or returns names as "a", "a or b" or "a, b or c".
 func Or[T ~string](names []T) string { return series(names, " or ") }
 
 func series[T ~string](names []T, conjunction string) string {
-	if len(names) < 2 {
+	if names = Unique(names); len(names) < 2 {
 		return Join(names, "")
 	}
 	last := len(names) - 1

@@ -64,3 +64,19 @@ func TestSuggest(t *testing.T) {
 		}
 	}
 }
+
+func TestOneLine(t *testing.T) {
+	for text, want := range map[string]string{
+		"a\nb\na\n":   "a; b",
+		"Done.\nNext": "Done. Next",
+		"failed:\n\t[::1]:5432 (db): dial tcp [::1]:5432: refused\n\t[::1]:5432 (db): dial tcp [::1]:5432: refused\n" +
+			"\t10.1.0.5:5432 (db): dial tcp 10.1.0.5:5432: refused": "failed: [::1]:5432 (db): dial tcp [::1]:5432: refused (also 10.1.0.5:5432)",
+	} {
+		if got := OneLine(text); got != want {
+			t.Errorf("found %q, expected %q", got, want)
+		}
+	}
+	if got := And([]string{"city-a", "city-b", "city-a"}); got != "city-a and city-b" {
+		t.Errorf("found %q, expected each site once", got)
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/integration/lab/cores"
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/lab/wan"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // TB is the part of testing.TB that a lab needs.
@@ -154,7 +155,7 @@ func (l *Lab) path(name string) string { return filepath.Join(l.dir, name) }
 
 // environment of all programs of the lab.
 func (l *Lab) environment(more ...string) []string {
-	return append(append(os.Environ(), labVariable+"="+l.name), more...)
+	return append(append(os.Environ(), labVariable+"="+l.name, "COLUMNS="+testkit.Columns), more...)
 }
 
 // Dir is the lab's folder, which goes with it.

@@ -153,7 +153,7 @@ func (m *Machine) Path(file string) string { return fmt.Sprintf("/proc/%d/root%s
 func (m *Machine) Command(ctx context.Context, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "nsenter", "--target", strconv.Itoa(m.init.PID), "--mount", "--pid", "--net", "--ipc", "--uts",
 		"bash", "-euo", "pipefail", "-c", script)
-	cmd.Env = []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin", "HOME=/root", "LANG=C.UTF-8", "TZ=UTC", labVariable + "=" + m.lab.name}
+	cmd.Env = []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin", "HOME=/root", "LANG=C.UTF-8", "TZ=UTC", "COLUMNS=" + testkit.Columns, labVariable + "=" + m.lab.name}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // for its own share of the processors, as in host.Start
 	cmd.WaitDelay = goneWithin                           // a killed nsenter leaves the script running
 	return cmd
