@@ -178,10 +178,20 @@ func (n *Node) redirect(ctx context.Context, r plan.Redirection) (policy.Preview
 		p.Names = slices.DeleteFunc(p.Names, func(name policy.PreviewName) bool { return !name.Changed && !slices.Contains(r.Services, name.Service) })
 		return p, err
 	}
-	for _, o := range orders {
-		if _, err := n.Order(ctx, o, api.OrderOptions{Caller: api.Caller{Role: api.Approve}, Wait: api.WaitReachable, WaitFor: api.DefaultWaitFor}); err != nil {
-			return policy.Preview{}, err
+	return policy.Preview{}, giveInTurn(ctx, orders, n.Order)
+}
+
+// giveInTurn gives the orders of a run. Of those for services, only the last waits for the other
+// nodes: a slow node would otherwise add seconds for each service. The step reads all answers back.
+func giveInTurn(ctx context.Context, orders []policy.Order, give func(context.Context, policy.Order, api.OrderOptions) (api.OrderResult, error)) error {
+	for i, o := range orders {
+		g := api.OrderOptions{Caller: api.Caller{Role: api.Approve}, Wait: api.WaitReachable, WaitFor: api.DefaultWaitFor}
+		if o.Kind == policy.KindActiveMetro && i < len(orders)-1 {
+			g.Wait = api.WaitLocal
+		}
+		if _, err := give(ctx, o, g); err != nil {
+			return err
 		}
 	}
-	return policy.Preview{}, nil
+	return nil
 }

@@ -1,13 +1,29 @@
 package node
 
 import (
+	"context"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 )
+
+func TestRedirectionWaitsOnceForAllServices(t *testing.T) {
+	move := policy.Order{Kind: policy.KindActiveMetro}
+	var waits []api.Wait
+	err := giveInTurn(t.Context(), []policy.Order{{Kind: policy.KindSiteLost}, move, move, move},
+		func(_ context.Context, _ policy.Order, g api.OrderOptions) (api.OrderResult, error) {
+			waits = append(waits, g.Wait)
+			return api.OrderResult{}, nil
+		})
+	if want := []api.Wait{api.WaitReachable, api.WaitLocal, api.WaitLocal, api.WaitReachable}; err != nil || !slices.Equal(waits, want) {
+		t.Errorf("found %v, %v, expected %v", waits, err, want)
+	}
+}
 
 // The loss of a site suspends the override to it, so the failover after that changes the answer.
 func TestDryRunOfRedirectionWithLostSites(t *testing.T) {
