@@ -48,6 +48,25 @@ type Condition struct {
 	remarks []string // sentences that follow the evidence of a step
 }
 
+// maxNamed is the number of services up to which a text names each.
+const maxNamed = 5
+
+// NameServices returns the names of a few services, or the number of many.
+func NameServices(ids []policy.ServiceID) string {
+	if len(ids) > maxNamed {
+		return words.Count(len(ids), "service")
+	}
+	return words.Join(ids, ", ")
+}
+
+// abridge returns only the first of many statements, each about one service.
+func abridge(statements []string) []string {
+	if len(statements) <= maxNamed {
+		return statements
+	}
+	return []string{statements[0], statements[1], words.Count(len(statements)-2, "more service")}
+}
+
 // unmet returns a condition with reasons; it is met if there are none.
 func unmet(reasons []string, evidence, change string) Condition {
 	if len(reasons) == 0 {

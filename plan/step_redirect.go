@@ -18,7 +18,7 @@ func (s redirectStep) condition() string {
 	if s.run.Database != "" { // the services that follow it need no order
 		return "all nodes have the same answers"
 	}
-	return fmt.Sprintf("all nodes answer %s with %s", words.Join(s.plan.Services, ", "), s.run.To)
+	return fmt.Sprintf("all nodes answer %s with %s", NameServices(s.plan.Services), s.run.To)
 }
 
 func (s redirectStep) check(ctx context.Context) Condition {
@@ -87,7 +87,7 @@ func (s redirectStep) answers(status policy.Status) string {
 		}
 		services[sites] = append(services[sites], id)
 	}
-	return "answer " + strings.Join(words.Each(order, func(sites string) string { return words.Join(services[sites], ", ") + " with " + sites }), "; ")
+	return "answer " + strings.Join(words.Each(order, func(sites string) string { return NameServices(services[sites]) + " with " + sites }), "; ")
 }
 
 // elsewhere returns the answered sites of the services whose answers lack the target; nil if there are none.
@@ -134,7 +134,7 @@ func (s redirectStep) describe(status policy.Status, match func(policy.ServiceSt
 			list = append(list, fmt.Sprintf("%s is answered with %s", id, words.And(answeredSites(v))))
 		}
 	}
-	return list
+	return abridge(list)
 }
 
 // redirectPatience limits the wait for exposed nodes, so that an intruder can't stop a run. It also limits
@@ -160,7 +160,7 @@ func (x *execution) otherAnswers(status policy.Status) []string {
 			list = append(list, string(id)+" is answered with "+names[0].Answer)
 		}
 	}
-	return list
+	return abridge(list)
 }
 
 // answeredElsewhere returns the names of a service that are not answered with a site's metro alone.

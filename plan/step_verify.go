@@ -31,7 +31,7 @@ func inParallel[T, R any](ctx context.Context, items []T, check func(T) R) []R {
 type verifyStep work
 
 func (s verifyStep) condition() string {
-	return fmt.Sprintf("%s is healthy at %s", words.Join(s.plan.Services, ", "), s.run.To)
+	return fmt.Sprintf("%s %s healthy at %s", NameServices(s.plan.Services), words.Plural(len(s.plan.Services), "is", "are"), s.run.To)
 }
 
 func (s verifyStep) check(ctx context.Context) Condition {
@@ -44,7 +44,7 @@ func (s verifyStep) check(ctx context.Context) Condition {
 			usable = usable && errors.Is(err, ErrPartlyHealthy)
 		}
 	}
-	health := unmet(failed, "3 of 3 checks passed", "")
+	health := unmet(abridge(failed), "3 of 3 checks passed", "")
 	if usable {
 		health = health.tolerated()
 	}

@@ -35,5 +35,11 @@ func TestManyServicesAreCheckedTogether(t *testing.T) {
 				t.Errorf("step %s took %v, want two rounds of 1s, and %q once: %+v", step, took, once, c)
 			}
 		}
+		if got := x.step(StepVerify).condition(); got != "65 services are healthy at remote" {
+			t.Errorf("found the condition %q", got)
+		}
+		if got := x.step(StepVerify).check(ctx).Text; !strings.HasSuffix(got, "status app1; 63 more services") {
+			t.Errorf("found the reason %q", got)
+		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -166,16 +167,17 @@ func (p *page) realLosses(run plan.Run) {
 
 // newSites names the sites with which the services were answered after a run.
 func newSites(run plan.Run) string {
-	var moved, parts []string
+	var moved []policy.ServiceID
+	var parts []string
 	for _, id := range run.Services {
 		if sites, other := run.Elsewhere[id]; other {
 			parts = append(parts, fmt.Sprintf("%s: now at %s instead of %s", id, cmp.Or(words.And(sites), "other addresses"), run.To))
 		} else {
-			moved = append(moved, string(id))
+			moved = append(moved, id)
 		}
 	}
 	if len(moved) > 0 {
-		parts = slices.Insert(parts, 0, fmt.Sprintf("%s: now at %s", strings.Join(moved, ", "), run.To))
+		parts = slices.Insert(parts, 0, fmt.Sprintf("%s: now at %s", plan.NameServices(moved), run.To))
 	}
 	return strings.Join(parts, "; ")
 }
@@ -211,7 +213,7 @@ func (p *page) plans(all api.Plans) {
 				last = r.ID + ", " + string(r.State) + ", " + ago(time.Now(), changed)
 			}
 		}
-		t.add(c(s.Name), c(words.Join(s.From, ", ")), c(string(s.To)), c(words.Join(s.Services, ", ")), c(cmp.Or(words.Join(s.Databases, ", "), "-")), c(cmp.Or(words.Join(s.Datasets, ", "), "-")), c(last))
+		t.add(c(s.Name), c(words.Join(s.From, ", ")), c(string(s.To)), c(plan.NameServices(s.Services)), c(cmp.Or(words.Join(s.Databases, ", "), "-")), c(cmp.Or(words.Join(s.Datasets, ", "), "-")), c(last))
 	}
 	p.table(t)
 	for _, s := range all.Plans {
