@@ -71,6 +71,18 @@ func TestOneOfTwoReceiversFails(t *testing.T) {
 	}
 }
 
+func TestPasswordInURL(t *testing.T) {
+	h := newHook(t, func(_ int, w http.ResponseWriter) { w.WriteHeader(http.StatusUnauthorized) })
+	r := newRig(t, Config{Receivers: []Receiver{{Name: "a", Kind: KindAlertmanager, Address: strings.Replace(h.URL, "//", "//ann:se%23cret@", 1)}}}).run()
+	r.Send(fire)
+	if d := r.delivery(); d.Err == nil || strings.Contains(d.Err.Error(), "cret") {
+		t.Errorf("found the error %v, expected one without the password", d.Err)
+	}
+	if user, password, _ := (&http.Request{Header: h.heads[0]}).BasicAuth(); user != "ann" || password != "se#cret" {
+		t.Errorf("found %q with the password %q", user, password)
+	}
+}
+
 func TestChatMessage(t *testing.T) {
 	e := Event{Cluster: "prod", Cause: "down", Severity: policy.Critical, Alarm: "```\n<!channel> @here & <http://x|y>", Command: "pharos status"}
 	want := "🔴 Critical\n```\n[prod] down: '''\\u000a&lt;!channel&gt; @\u200bhere &amp; &lt;http://x|y&gt;\n```\nNext step:\n```\npharos status\n```"

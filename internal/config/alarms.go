@@ -3,6 +3,8 @@ package config
 import (
 	"errors"
 	"fmt"
+	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -120,15 +122,20 @@ type urlFile struct {
 	dst  *string // in the settings, which must not change any more
 }
 
+var userInfo = regexp.MustCompile(`^(\w+://)[^/?#]*@`)
+
 // readURL reads the URL in a file. The error does not have the text of the file, which is a secret.
 func readURL(path string, dst *string) error {
 	text, err := bounded.ReadSecret(path, maxSecretFile)
 	if err != nil {
 		return err
 	}
-	if !parseReceiverURL(strings.TrimSpace(string(text)), dst) {
+	// Only a file may have a user and a password, which the HTTP client sends as basic authentication.
+	line := strings.TrimSpace(string(text))
+	if _, err := url.Parse(line); err != nil || !parseReceiverURL(userInfo.ReplaceAllString(line, "$1"), new(string)) {
 		return fmt.Errorf("%s: expected one line with a URL, such as https://chat.example/hook", path)
 	}
+	*dst = line
 	return nil
 }
 

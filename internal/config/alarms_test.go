@@ -37,12 +37,12 @@ func TestReceiversWithALateFile(t *testing.T) {
 	if cfg, missing := s.Receivers(); missing == nil || len(cfg.All()) != 2 {
 		t.Errorf("without the file: %+v, %v", cfg, missing)
 	}
-	writePrivate(t, dir, "b.url", "http://alerts.example")
+	writePrivate(t, dir, "b.url", "http://ann:p%23w@alerts.example")
 	cfg, missing := s.Receivers()
 	want := []alert.Receiver{
 		{Name: "syslog", Kind: alert.KindSyslog, Address: "local"},
 		{Name: "a", Kind: alert.KindSlack, Address: "https://chat.example/a"},
-		{Name: "b", Kind: alert.KindAlertmanager, Address: "http://alerts.example", MinSeverity: policy.Critical},
+		{Name: "b", Kind: alert.KindAlertmanager, Address: "http://ann:p%23w@alerts.example", MinSeverity: policy.Critical},
 	}
 	if diff := cmp.Diff(want, cfg.All()); diff != "" || missing != nil || cfg.Heartbeat != "" {
 		t.Errorf("%v, heartbeat %q (-want +got):\n%s", missing, cfg.Heartbeat, diff)
