@@ -41,7 +41,7 @@ const (
 
 // logJoinError logs why a node could not be joined.
 func (g *Gossip) logJoinError(node policy.NodeID, addr string, err error) {
-	if text := err.Error(); strings.Contains(text, errWrongKey.Error()) || strings.Contains(text, wrongKey) { // memberlist does not wrap errors
+	if text := err.Error(); strings.Contains(text, ErrWrongKey.Error()) || strings.Contains(text, wrongKey) { // memberlist does not wrap errors
 		g.warnOnce("key "+addr, "gossip: a node answers with a gossip key that is not installed here: compare the keys_file of both",
 			"node", node, "address", addr, "installed", g.fingerprints())
 		return

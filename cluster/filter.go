@@ -98,7 +98,7 @@ func (g *Gossip) filter() filter {
 		keys:   func() [][]byte { return *g.streamKeys.Load() },
 		dropped: func(from netip.Addr, reason error) {
 			g.stats.refused.Add(1)
-			if errors.Is(reason, errWrongKey) {
+			if errors.Is(reason, ErrWrongKey) {
 				g.logWrongKey(from.String())
 				return
 			}

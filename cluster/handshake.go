@@ -31,7 +31,8 @@ const (
 var (
 	errHandshake = errors.New("the stream does not start with a handshake")
 	errWrongNode = errors.New("the handshake is for the address of another node")
-	errWrongKey  = errors.New("the handshake has a gossip key that is not installed")
+	// ErrWrongKey is the error of a handshake with a node that has another gossip key.
+	ErrWrongKey = errors.New("the handshake has a gossip key that is not installed")
 )
 
 func newNonce() []byte {
@@ -54,7 +55,7 @@ func proof(key []byte, side string, transcript []byte) []byte {
 
 func checkProof(keys [][]byte, side string, transcript, given []byte) error {
 	if !slices.ContainsFunc(keys, func(key []byte) bool { return hmac.Equal(given, proof(key, side, transcript)) }) {
-		return errWrongKey
+		return ErrWrongKey
 	}
 	return nil
 }

@@ -75,8 +75,8 @@ func TestHandshakeCannotBeReplayed(t *testing.T) {
 		}{&r.written, io.Discard}
 	}
 	for _, err := range []error{serverHandshake(replay(client), keys, at), clientHandshake(replay(server), keys, at)} {
-		if !errors.Is(err, errWrongKey) {
-			t.Errorf("found %v, want %v", err, errWrongKey)
+		if !errors.Is(err, ErrWrongKey) {
+			t.Errorf("found %v, want %v", err, ErrWrongKey)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func (r relay) Write(b []byte) (int, error) { return r.Conn.Write(bytes.ReplaceA
 func TestHandshakeCannotBeRelayed(t *testing.T) {
 	keys := [][]byte{gossipKey(1)}
 	lost, victim := netip.MustParseAddrPort("192.0.2.1:7946"), netip.MustParseAddrPort("192.0.2.2:7946")
-	for claimed, want := range map[netip.AddrPort]error{lost: errWrongNode, victim: errWrongKey} {
+	for claimed, want := range map[netip.AddrPort]error{lost: errWrongNode, victim: ErrWrongKey} {
 		near, far := net.Pipe()
 		ended := make(chan error)
 		go func() { ended <- clientHandshake(relay{near, addressBytes(lost), addressBytes(claimed)}, keys, lost) }()

@@ -130,7 +130,7 @@ func (n *network) accept() {
 func (n *network) authenticate(conn *admit.Conn, from netip.AddrPort) {
 	s, err := n.open(conn, from, n.own, time.Now().Add(tcpTimeout), serverHandshake)
 	if err != nil {
-		if errors.Is(err, errHandshake) || errors.Is(err, errWrongNode) || errors.Is(err, errWrongKey) {
+		if errors.Is(err, errHandshake) || errors.Is(err, errWrongNode) || errors.Is(err, ErrWrongKey) {
 			n.filter.dropped(hostOf(from), err)
 		}
 		return

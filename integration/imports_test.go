@@ -59,9 +59,10 @@ var mayImport = map[string][]string{
 	"internal/node":         {"policy", "plan", "promotion", "promotion/register", "database", "probe/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/summary", "internal/web", "cluster", "store"},
 	"deploy":                {},
 	"internal/demo":         {"policy", "deploy", "internal/config", "internal/api"},
+	"internal/doctor":       {"policy", "plan", "cluster", "database", "probe", "probe/link", "recovery", "recovery/dblog", "replication", "store", "zones", "internal/alert", "internal/api", "internal/bounded", "internal/clockguard", "internal/config", "internal/delegation", "internal/node"},
 	"internal/delegation":   {"zones"},
 	"docs":                  {},
-	"cmd/pharos":            {"docs", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/summary", "internal/web", "internal/admit"},
+	"cmd/pharos":            {"docs", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "internal/summary", "internal/web", "internal/admit"},
 	"integration":           {},
 	"integration/bench":     {"recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/lab/wan", "integration/testkit"},
 	"integration/bgp":       {},
@@ -117,7 +118,7 @@ var testsMayImport = map[string][]string{
 	"integration/shop":       {"plan", "integration/soak"},
 	"integration/simulation": {"integration/soak"},
 
-	"integration/databases": {"integration/soak", "policy", "promotion", "database", "probe/lag", "integration/lab/host", "integration/lab/wan"},
+	"integration/databases": {"integration/soak", "internal/doctor", "store/storetest", "policy", "promotion", "database", "probe/lag", "integration/lab/host", "integration/lab/wan"},
 
 	"integration/replication": {"integration/soak", "store", "store/storetest", "internal/api", "integration/lab/host", "integration/lab/lab"},
 }

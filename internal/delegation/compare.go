@@ -23,7 +23,10 @@ type Report struct {
 	Servers  []string `json:"servers,omitempty"`  // of the parent, that answered
 	Findings []string `json:"findings,omitempty"` // the differences
 	Error    string   `json:"error,omitempty"`    // why nothing could be compared
+	Missing  bool     `json:"missing,omitempty"`  // the reason is that the parent does not delegate the zone
 }
+
+var errMissing = errors.New("does not delegate")
 
 // referral is a delegation: name servers, and addresses for some of them.
 type referral struct {
@@ -61,7 +64,8 @@ func (r Resolver) Check(ctx context.Context, z *zones.Zone) Report {
 		}
 	}
 	if len(report.Servers) == 0 {
-		report.Error = errors.Join(errs...).Error()
+		err := errors.Join(errs...)
+		report.Error, report.Missing = err.Error(), errors.Is(err, errMissing)
 	}
 	return report
 }
@@ -103,7 +107,7 @@ func referralFrom(ctx context.Context, server netip.AddrPort, zone string) (refe
 		}
 	}
 	if len(theirs.hosts) == 0 {
-		return referral{}, fmt.Errorf("%s does not delegate %s: %s without NS records", server, zone, dns.RcodeToString[m.Rcode])
+		return referral{}, fmt.Errorf("%s %w %s: %s without NS records", server, errMissing, zone, dns.RcodeToString[m.Rcode])
 	}
 	for _, host := range theirs.hosts {
 		theirs.glue[host] = addressesIn(m.Extra, host)

@@ -48,7 +48,7 @@ func (n *Node) linksPart(b *builder) (part, error) {
 	p := part{
 		name: "links",
 		fixed: func(s *config.Settings) []setting {
-			return []setting{{"whether this node measures links", measuresLinks(s)}, {"whether there are links", len(s.Links) > 0}, {"cluster.stamp_port", s.Cluster.StampPort}}
+			return []setting{{"whether this node measures links", MeasuresLinks(s, s.Node)}, {"whether there are links", len(s.Links) > 0}, {"cluster.stamp_port", s.Cluster.StampPort}}
 		},
 		apply:  infallible(func(s *config.Settings) { l.update(func() { l.settings = s }) }),
 		status: func(s *api.Status) { s.Links = l.view(clock()).status() },
@@ -56,7 +56,7 @@ func (n *Node) linksPart(b *builder) (part, error) {
 	if len(b.settings.Links) == 0 || !b.settings.Gossips() {
 		return p, nil
 	}
-	if measuresLinks(b.settings) {
+	if MeasuresLinks(b.settings, b.settings.Node) {
 		l.measurer = link.New(link.Config{Address: b.settings.Node.Address, Port: b.settings.Cluster.StampPort}, n.log.With("part", "links"), b.reg)
 	}
 	p.run = func(ctx context.Context) error { return l.run(ctx, n.loop) }
@@ -65,9 +65,9 @@ func (n *Node) linksPart(b *builder) (part, error) {
 	return p, nil
 }
 
-// measuresLinks reports whether the node may measure links or answer the measurements of others.
-func measuresLinks(s *config.Settings) bool {
-	return s.Node.Roles.Probe && s.Gossips() && slices.ContainsFunc(s.Links, func(l config.Link) bool { return slices.Contains(l.Between[:], s.Node.Site) })
+// MeasuresLinks reports whether a node may measure links or answer the measurements of others.
+func MeasuresLinks(s *config.Settings, n config.Node) bool {
+	return n.Roles.Probe && s.Gossips() && slices.ContainsFunc(s.Links, func(l config.Link) bool { return slices.Contains(l.Between[:], n.Site) })
 }
 
 // setBlocked sets the sites that a drill cuts off from this node.

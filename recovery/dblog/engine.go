@@ -25,6 +25,10 @@ var ErrSynchronous = errors.New("commits would wait for the store")
 // Server copies a database server and its log to a store, and restores them. Each engine has one implementation, in the
 // files that are named after it.
 type Server interface {
+	// Programs returns the programs that backups need on this host.
+	Programs() []string
+	// Check tests that the account may read the log of a primary or a replica. It changes nothing, and needs only Options.DSN.
+	Check(ctx context.Context) error
 	// StartBaseBackup starts a copy of all data. Stream must store the log meanwhile.
 	StartBaseBackup(ctx context.Context) (*BaseBackup, error)
 	// Stream stores the log until ctx ends or an error occurs. It calls started when it begins.

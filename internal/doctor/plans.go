@@ -1,0 +1,56 @@
+package doctor
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+func (d *doctor) plans() {
+	if !d.Settings.Node.Roles.Plan {
+		return
+	}
+	for _, p := range d.Settings.Plans.Plans {
+		if d.running() {
+			d.startAll(p.Name, func(ctx context.Context) []Finding { return d.dryRun(ctx, p.Name) })
+		} else {
+			d.add(p.Name, notTested("the dry run needs the running node", afterStart))
+		}
+		for _, argv := range [][]string{p.Start.Exec, p.Start.Undo, p.Fence.Exec, p.Fence.Undo} {
+			if len(argv) > 0 && !d.running() && !strings.Contains(argv[0], "{") { // otherwise the dry run names it
+				d.add(p.Name, installed(argv[0]))
+			}
+		}
+		if len(p.Start.Exec)+len(p.Fence.Exec) > 0 {
+			d.add(p.Name, notTested("its hooks are not called", "rehearse the plan"))
+		}
+	}
+}
+
+// dryRun tests the next planned run: a failback if the services are at the target.
+func (d *doctor) dryRun(ctx context.Context, name string) []Finding {
+	all, err := d.Node.Plans(ctx)
+	q := plan.Request{Plan: name, Kind: plan.Switchover}
+	for _, run := range slices.Backward(all.Runs) {
+		if run.Plan == name && (run.State == plan.Done || run.State == plan.Partial) {
+			if run.Kind != plan.Failback {
+				q.Kind = plan.Failback
+			}
+			break
+		}
+	}
+	var forecast plan.Forecast
+	if err == nil {
+		forecast, err = d.Node.DryRunPlan(ctx, q)
+	}
+	switch {
+	case err != nil:
+		return []Finding{notTested(err, "pharos "+string(q.Kind)+" "+name+" --dry-run")}
+	case len(forecast.Obstacles) > 0:
+		return words.Each(forecast.Obstacles, obstacle)
+	}
+	return []Finding{passed("the dry run of a %s finds no obstacle", q.Kind)}
+}

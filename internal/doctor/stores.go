@@ -1,0 +1,166 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+
+	"kernel.org/pub/linux/libs/security/libcap/cap"
+
+	"github.com/scloudstack/pharos/internal/node"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/store"
+)
+
+// datasets returns the datasets of a node with the role replicate, and nil on other nodes.
+func (d *doctor) datasets() []replication.Dataset {
+	s := d.Settings
+	if !s.Node.Roles.Replicate {
+		return nil
+	}
+	config := s.Replication.WithKey(func() (ed25519.PrivateKey, error) { return node.LoadIdentity(s.KeyFile) })
+	return words.Each(config.Datasets, func(ds replication.Dataset) replication.Dataset {
+		ds, _ = config.Find(ds.Name) // with the keys that verify its records
+		return ds
+	})
+}
+
+func (d *doctor) usable(l replication.Location) bool {
+	return l.Usable(string(d.Settings.Node.Name), string(d.Settings.Node.Site))
+}
+
+// copies reports whether this node may copy a dataset to any of its targets.
+func (d *doctor) copies(ds replication.Dataset) bool {
+	return slices.Contains(d.Settings.Replication.Eligible(ds, ds.Targets...), string(d.Settings.Node.Name))
+}
+
+func (d *doctor) stores() {
+	var written []replication.Location
+	unpinned := map[string][]string{} // datasets without run_on, by the store
+	for _, ds := range d.datasets() {
+		if !d.copies(ds) {
+			continue
+		}
+		d.source(ds)
+		targets := ds.Targets
+		if ds.Service != "" { // the direction follows the service
+			targets = ds.Stores()
+		}
+		for _, l := range targets {
+			if ds.RunOn == "" {
+				unpinned[l.Name] = append(unpinned[l.Name], ds.Name)
+			}
+			if d.usable(l) && !slices.ContainsFunc(written, func(o replication.Location) bool { return o.Name == l.Name }) {
+				written = append(written, l)
+			}
+		}
+	}
+	for _, l := range written {
+		d.start(l.Name, func(ctx context.Context) Finding { return d.write(ctx, l, unpinned[l.Name]) })
+	}
+}
+
+func (d *doctor) source(ds replication.Dataset) {
+	object := "source of " + ds.Name
+	switch points := ds.Points; {
+	case points == nil:
+		d.start(object, func(ctx context.Context) Finding { return d.list(ctx, ds.Source) })
+	case points.Database != nil: // the subject databases
+	case len(points.Pre) > 0: // the path exists only during a snapshot
+		d.add(object, installed(points.Pre[0]))
+		d.add(object, notTested("its snapshot is not made", "run pharos replication run "+ds.Name))
+	default:
+		d.start(object, func(context.Context) Finding { return d.readPath(ds.Source.Dir) })
+	}
+}
+
+func (d *doctor) readPath(path string) Finding {
+	f, err := os.Open(path)
+	if err != nil {
+		return d.unreadable(err)
+	}
+	f.Close()
+	return passed("%s is readable", path)
+}
+
+// unreadable returns the finding for a source on this host.
+func (d *doctor) unreadable(err error) Finding {
+	const remedy = "let the user of the node read it, or install a drop-in that gives the node CAP_DAC_READ_SEARCH"
+	switch {
+	case !errors.Is(err, fs.ErrPermission):
+		return failed(err, "create or mount it, or correct its path")
+	case !d.running():
+		return notTested(fmt.Sprintf("%v, but the service may get the right to read all files", err), remedy)
+	case hasCapability(d.Status.Node.PID, cap.DAC_READ_SEARCH):
+		return notTested(fmt.Sprintf("%v, but the node may read all files", err), "repeat the command with sudo")
+	}
+	return failed(err, remedy)
+}
+
+func (d *doctor) list(ctx context.Context, l replication.Location) Finding {
+	ctx, cancel := d.request(ctx)
+	defer cancel()
+	at, err := l.Open()
+	if err == nil {
+		for _, err = range at.Store.List(ctx, at.Prefix, "") {
+			break
+		}
+	}
+	switch {
+	case err == nil:
+		return passed("%s can be listed", l.Name)
+	case l.Dir != "" && !store.Remote(at.Store) && errors.Is(err, fs.ErrPermission):
+		return d.unreadable(err)
+	}
+	return d.storeFailure(l, err)
+}
+
+// write runs the test with which each job starts.
+func (d *doctor) write(ctx context.Context, l replication.Location, unpinned []string) Finding {
+	at, err := l.Open()
+	if err != nil {
+		return d.storeFailure(l, err)
+	}
+	if f := d.list(ctx, l); f.Result != OK { // a server that does not answer costs only one request
+		return f
+	}
+	features, err := store.Check(ctx, at.Store)
+	switch {
+	case err != nil:
+		return d.storeFailure(l, err)
+	case !features.ConditionalWrites && len(unpinned) > 0:
+		return failed("it ignores conditions on writes, so two nodes could overwrite each other's changes",
+			fmt.Sprintf("set run_on of %s to one node, or use a server that supports If-Match", words.And(unpinned)))
+	}
+	return passed("can be written: %s", features)
+}
+
+func (d *doctor) storeFailure(l replication.Location, err error) Finding {
+	switch {
+	case l.Dir != "" && errors.Is(err, store.ErrUnavailable) && !d.running():
+		return notTested("another node serves it, and does not answer", afterStart)
+	case l.Dir != "" && errors.Is(err, store.ErrUnavailable):
+		return failed(err, "run pharos doctor ports, and pharos doctor on the node that serves it")
+	case errors.Is(err, store.ErrFull):
+		return failed(err, "free space there, or raise the quota")
+	case l.Dir != "":
+		return failed(err, fmt.Sprintf("%s must exist, be writable for the user of the node, and support extended attributes", l.Dir))
+	case errors.Is(err, store.ErrBucket):
+		return failed(err, fmt.Sprintf("create the bucket %s at %s, or correct its name", l.S3.Bucket, l.S3.Endpoint))
+	case errors.Is(err, store.ErrClock):
+		return failed(err, "synchronize this host and the server with NTP")
+	case errors.Is(err, store.ErrCredentials), errors.Is(err, store.ErrReadOnly):
+		return failed(err, fmt.Sprintf("correct the access key in %s, or give it the rights for the bucket %s", l.S3.CredentialsFile, l.S3.Bucket))
+	}
+	if _, _, err := store.ReadCredentials(l.S3.CredentialsFile); err != nil {
+		return unusableSecret(err, l.S3.CredentialsFile, "write the access key and its secret into it")
+	}
+	return failed(err, fmt.Sprintf("check that %s runs, that the firewalls let this host through, and its certificate (%s)",
+		l.S3.Endpoint, cmp.Or(l.S3.CAFile, "ca_file")))
+}
