@@ -3,6 +3,8 @@ package database
 import (
 	"context"
 	"errors"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Engine is the product that a database runs on. The files that are named after an engine define its value.
@@ -19,10 +21,15 @@ type Engine struct {
 	ResumeAdvice string
 	// OpenAdvice tells an operator how to make a primary accept writes.
 	OpenAdvice string
+	// ReplicaAdvice tells an operator how to use the file (%s) with the account for replication.
+	ReplicaAdvice string
 
 	// RepointsFirst reports whether the other replicas must follow the new primary before its promotion.
 	// Otherwise, they follow it afterwards.
 	RepointsFirst bool
+	// NodesRepoint reports whether a node gives a replica the account for replication with each new primary.
+	// Otherwise, that account is in a file on the host of each member.
+	NodesRepoint bool
 	// AppliesOnPromotion reports whether a promotion first applies everything that the replica has
 	// received. The end of the received log can be an incomplete record, which is never applied.
 	AppliesOnPromotion bool
@@ -48,6 +55,10 @@ type protocol struct {
 	control func(ctx context.Context, dsn string) (controller, error)
 	queued  func(context.Context, session) (bool, error) // see State.Queued
 	dsn     func(address string, p Purpose, c Credentials) string
+
+	checkBackup func(ctx context.Context, dsn string) ([]words.Obstacle, error)
+	// install also returns a description of the connection. member is the address of any member.
+	install func(ctx context.Context, dsn, member string) (installer, string, error)
 }
 
 // Engines returns all supported engines.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io/fs"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -84,6 +85,14 @@ func cutWord(text string) (word, rest string) {
 		return text[:i], strings.TrimSpace(text[i:])
 	}
 	return text, ""
+}
+
+// Merge returns a copy of c, in which other fills the gaps.
+func (c Credentials) Merge(other Credentials) Credentials {
+	accounts := map[Purpose]Account{}
+	maps.Copy(accounts, other.Accounts)
+	maps.Copy(accounts, c.Accounts)
+	return Credentials{accounts, cmp.Or(c.Options, other.Options), cmp.Or(c.ReplicationOptions, other.ReplicationOptions)}
 }
 
 // Text returns a credentials file that has only the accounts for these purposes.

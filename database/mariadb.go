@@ -27,8 +27,10 @@ var MariaDB = Engine{
 	StartCommand:     "systemctl start mariadb",
 	ResumeAdvice:     "repair any error in SHOW SLAVE STATUS, then run START SLAVE there",
 	OpenAdvice:       "remove read_only and tx_read_only from its configuration, and run CALL pharos.keep_fence(FALSE); SET GLOBAL read_only = 0, GLOBAL tx_read_only = 0",
+	ReplicaAdvice:    "Run %s on each replica that does not use this account yet, while its replication is stopped.",
+	NodesRepoint:     true,
 	RestoresToServer: true,
-	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB, dsnMariaDB},
+	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB, dsnMariaDB, checkBackupMariaDB, installMariaDB},
 }
 
 // mariaSession is a connection to MariaDB.

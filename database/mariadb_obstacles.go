@@ -38,7 +38,20 @@ func (c mariaControl) obstacles(ctx context.Context, sources []row) ([]words.Obs
 		return nil, err
 	}
 	list = append(list, gaps...)
-	r, err := one(c.query(ctx, "SELECT @@log_bin AND @@log_slave_updates AS complete, @@wsrep_on AS galera"))
+	settings, err := serverObstacles(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	list = append(list, settings...)
+	if c.replication == "" {
+		list = append(list, noReplicationAccount)
+	}
+	return append(list, sourceObstacles(sources)...), nil
+}
+
+// serverObstacles returns the obstacles in the settings of a server.
+func serverObstacles(ctx context.Context, s session) (list []words.Obstacle, err error) {
+	r, err := one(s.query(ctx, "SELECT @@log_bin AND @@log_slave_updates AS complete, @@wsrep_on AS galera"))
 	if err != nil {
 		return nil, err
 	}
@@ -48,10 +61,7 @@ func (c mariaControl) obstacles(ctx context.Context, sources []row) ([]words.Obs
 	if r["galera"] == "1" {
 		list = append(list, words.NewObstacle("Galera controls this server, which is not supported", "set wsrep_on = OFF, and restart it").VitalIf(true))
 	}
-	if c.replication == "" {
-		list = append(list, noReplicationAccount)
-	}
-	return append(list, sourceObstacles(sources)...), nil
+	return list, nil
 }
 
 // sourceObstacles returns the obstacles in the replication of a replica.
@@ -73,24 +83,29 @@ func sourceObstacles(sources []row) []words.Obstacle {
 
 // privileges returns the obstacle that this account lacks privileges, if it does.
 func (c mariaControl) privileges(ctx context.Context, mayBeReplica bool) ([]words.Obstacle, error) {
-	rows, err := c.query(ctx, `
-SELECT privilege_type AS name, grantee FROM information_schema.user_privileges
-WHERE grantee = concat("'", replace(current_user(), '@', "'@'"), "'")`)
-	if err != nil || len(rows) == 0 {
+	missing, grant, err := missingPrivileges(ctx, c, mariaPrivileges)
+	if len(missing) == 0 {
 		return nil, err
 	}
-	missing := slices.DeleteFunc(slices.Clone(mariaPrivileges), func(name string) bool {
-		return slices.ContainsFunc(rows, func(r row) bool { return r["name"] == name })
-	})
-	if len(missing) == 0 {
-		return nil, nil
-	}
-	grant := fmt.Sprintf("GRANT %s ON *.* TO %s", strings.Join(missing, ", "), rows[0]["grantee"])
 	if mayBeReplica { // it would be an errant transaction
 		grant = "SET STATEMENT sql_log_bin = 0 FOR " + grant
 	}
 	promotes := func(name string) bool { return name != "PROCESS" && name != "CONNECTION ADMIN" } // only a fence needs these
 	return []words.Obstacle{words.NewObstacle("privilege missing", "run "+grant).VitalIf(slices.ContainsFunc(missing, promotes))}, nil
+}
+
+// missingPrivileges returns those of some global privileges that this account lacks, and the statement that grants them.
+func missingPrivileges(ctx context.Context, s session, needed []string) (missing []string, grant string, err error) {
+	rows, err := s.query(ctx, `
+SELECT privilege_type AS name, grantee FROM information_schema.user_privileges
+WHERE grantee = concat("'", replace(current_user(), '@', "'@'"), "'")`)
+	if err != nil || len(rows) == 0 {
+		return nil, "", err
+	}
+	missing = slices.DeleteFunc(slices.Clone(needed), func(name string) bool {
+		return slices.ContainsFunc(rows, func(r row) bool { return r["name"] == name })
+	})
+	return missing, fmt.Sprintf("GRANT %s ON *.* TO %s", strings.Join(missing, ", "), rows[0]["grantee"]), nil
 }
 
 // fenceGaps returns the ways to write to a fenced server: exempt accounts and events, and a restart.

@@ -22,11 +22,12 @@ var PostgreSQL = Engine{
 	StartCommand:       "systemctl start postgresql",
 	ResumeAdvice:       "run SELECT pg_wal_replay_resume() there if its replay is paused. Otherwise its log has the reason: compare SHOW primary_conninfo with the primary",
 	OpenAdvice:         "remove default_transaction_read_only from its configuration and reload it, or end a fence with ALTER DATABASE … ALLOW_CONNECTIONS true",
+	ReplicaAdvice:      "Add the line of %s to ~postgres/.pgpass (mode 0600) on all members.",
 	RepointsFirst:      true,
 	AppliesOnPromotion: true,
 	PromotesLate:       true,
 	SyncBlocksWrites:   true,
-	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL},
+	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL, checkBackupPostgreSQL, installPostgreSQL},
 }
 
 // pgSession is a connection to PostgreSQL.

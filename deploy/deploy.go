@@ -1,7 +1,7 @@
 // Package deploy has the files of this folder that the program itself runs.
 package deploy
 
-import _ "embed"
+import "embed"
 
 // PostgreSQLAccounts has the statements that create the accounts for a change of the primary.
 //
@@ -12,3 +12,8 @@ var PostgreSQLAccounts string
 //
 //go:embed databases/rebuild-postgresql
 var RebuildPostgreSQL string
+
+// Databases has the SQL scripts that 'pharos databases setup' runs.
+//
+//go:embed databases/*.sql
+var Databases embed.FS

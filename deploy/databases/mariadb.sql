@@ -1,5 +1,5 @@
--- The account in admin_dsn_file, with which Pharos changes the roles of MariaDB servers.
--- Run this as root on the primary. Replication copies it to the other members.
+-- The account admin, with which Pharos changes the roles of MariaDB servers.
+-- Run this as root on the primary, or let 'pharos databases setup' do it. Replication copies it to the other members.
 
 CREATE USER pharos_admin IDENTIFIED BY 'change-me';
 GRANT RELOAD, PROCESS, SLAVE MONITOR, BINLOG MONITOR, REPLICATION SLAVE ADMIN, REPLICATION MASTER ADMIN,

@@ -1,6 +1,7 @@
--- The users with which Pharos changes the roles of PostgreSQL 15 servers. Run this on the primary with psql, as a superuser.
+-- The users with which Pharos changes the roles of PostgreSQL 15 servers. Run this on the primary with psql, as a superuser,
+-- or let 'pharos databases setup' do it.
 
--- admin_dsn_file: blocks the writes of applications, disconnects them, and promotes a replica.
+-- The account admin blocks the writes of applications, disconnects them, and promotes a replica.
 -- Only automatic failover needs pg_checkpoint and wal_retrieve_retry_interval.
 CREATE ROLE pharos_admin LOGIN PASSWORD 'change-me';
 GRANT pg_monitor, pg_signal_backend, pg_checkpoint TO pharos_admin;
@@ -9,15 +10,15 @@ GRANT ALTER SYSTEM ON PARAMETER primary_conninfo, primary_slot_name, synchronous
 
 -- Before a former primary is rebuilt, these functions find its transactions that the new primary lacks. They must be in
 -- database postgres. pg_walinspect is a part of PostgreSQL's contrib modules.
-CREATE SCHEMA pharos;
+CREATE SCHEMA IF NOT EXISTS pharos;
 GRANT USAGE ON SCHEMA pharos TO pharos_admin;
-CREATE EXTENSION pg_walinspect SCHEMA pharos;
-CREATE FUNCTION pharos.promoted_at() RETURNS pg_lsn SECURITY DEFINER SET search_path = pg_catalog, pg_temp RETURN (
+CREATE EXTENSION IF NOT EXISTS pg_walinspect SCHEMA pharos;
+CREATE OR REPLACE FUNCTION pharos.promoted_at() RETURNS pg_lsn SECURITY DEFINER SET search_path = pg_catalog, pg_temp RETURN (
   SELECT m[1]::pg_lsn FROM regexp_matches(pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history'),
     '^\d+\t(\S+)', 'gn') WITH ORDINALITY AS line(m, n) ORDER BY n DESC LIMIT 1);
 -- A transaction counts if it changed rows, or did all its work before the start or in subtransactions. Rows of pg_database
 -- (a fence) and of statistics (autovacuum) do not count.
-CREATE FUNCTION pharos.commits_since(start pg_lsn) RETURNS bigint SECURITY DEFINER SET search_path = pg_catalog, pg_temp RETURN (
+CREATE OR REPLACE FUNCTION pharos.commits_since(start pg_lsn) RETURNS bigint SECURITY DEFINER SET search_path = pg_catalog, pg_temp RETURN (
   SELECT count(*) FROM (
     SELECT FROM pharos.pg_get_wal_records_info(start, pg_current_wal_flush_lsn()) GROUP BY xid::text
     HAVING bool_or(resource_manager = 'Transaction' AND record_type IN ('COMMIT', 'PREPARE', 'COMMIT_PREPARED'))
@@ -27,7 +28,7 @@ CREATE FUNCTION pharos.commits_since(start pg_lsn) RETURNS bigint SECURITY DEFIN
 -- Repeat this for the owner of each database. If that is a superuser, use ALTER DATABASE shop OWNER TO pharos_admin.
 GRANT shop TO pharos_admin;
 
--- rebuild-postgresql: copies data from the new primary to the former one. All members can also use this role for replication.
+-- The account replication: replicas follow the primary with it, and rebuild-postgresql copies data to a former primary.
 CREATE ROLE replicator LOGIN REPLICATION PASSWORD 'change-me';
 GRANT pg_checkpoint TO replicator;
 GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean),

@@ -29,7 +29,7 @@ const (
 	clientPatience = 20 * time.Second
 )
 
-// testClients loses the site of the primary under clients with the settings of docs/databases.md, and under a
+// testClients loses the site of the primary under clients with the settings of docs/connecting.md, and under a
 // pool without timeouts behind the example of HAProxy. All must write again.
 func (p *pair) testClients() {
 	clients := map[string]*load{
@@ -63,12 +63,12 @@ func (p *pair) testClients() {
 	p.awaitSync()
 }
 
-// documented returns the settings of a client in docs/databases.md.
+// documented returns the settings of a client in docs/connecting.md.
 func (p *pair) documented(client string) string {
 	p.t.Helper()
-	found := regexp.MustCompile(`(?m)^\| ` + client + " \\| `([^`]+)`").FindStringSubmatch(p.read("docs/databases.md"))
+	found := regexp.MustCompile(`(?m)^\| ` + client + " \\| `([^`]+)`").FindStringSubmatch(p.read("docs/connecting.md"))
 	if found == nil {
-		p.t.Fatalf("docs/databases.md has no settings for %s", client)
+		p.t.Fatalf("docs/connecting.md has no settings for %s", client)
 	}
 	return found[1]
 }

@@ -328,17 +328,13 @@ func (m mariadb) start(site string) {
 	m.launch(site, "/usr/sbin/mariadbd", "--defaults-file="+m.dir+"/"+site+".cnf")
 }
 
-// documentedGrants returns the statements of docs/databases.md that create the user of Pharos.
+// documentedGrants returns the statements that create the account monitor.
 func documentedGrants(t *testing.T, engine string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/databases.md")
+	text, err := os.ReadFile("../../deploy/databases/" + engine + "-monitor.sql")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, found := strings.Cut(string(text), "<!-- grants: "+engine+" -->\n```sql\n")
-	statements, _, ended := strings.Cut(section, "```")
-	if !found || !ended {
-		t.Fatalf("docs/databases.md has no statements for %s", engine)
-	}
+	_, statements, _ := strings.Cut(string(text), "\n") // after a comment
 	return statements
 }

@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // databasesSection reads the databases that are measured, copied and moved.
@@ -114,4 +116,27 @@ func (r *settingsReader) databaseRef(dst *string) decodeFunc {
 			r.knows(n, "database", *dst, words.Each(r.s.Databases.Databases, func(d database.Config) string { return d.Name }))
 		}
 	}
+}
+
+// Purposes returns the purposes for which a database needs accounts, given the features that use it.
+func (s *Settings) Purposes(d database.Config) []database.Purpose {
+	moves := d.Failover != nil || slices.ContainsFunc(s.Plans.Plans, func(p plan.Plan) bool {
+		return slices.ContainsFunc(p.Databases, func(o plan.Database) bool { return o.Name == d.Name })
+	})
+	copied := slices.ContainsFunc(s.Replication.Datasets, func(o replication.Dataset) bool {
+		return o.Points != nil && o.Points.Database != nil && o.Points.Database.Name == d.Name
+	})
+	return selectPurposes(true, moves, copied, moves)
+}
+
+// NodePurposes returns the purposes of the accounts that a node needs for a database, given its roles.
+func (s *Settings) NodePurposes(d database.Config, n Node) []database.Purpose {
+	used, roles := s.Purposes(d), n.Roles
+	return slices.DeleteFunc(selectPurposes(roles.Probe, roles.Plan, roles.Replicate, roles.Plan && d.Engine.NodesRepoint),
+		func(p database.Purpose) bool { return !slices.Contains(used, p) })
+}
+
+func selectPurposes(monitor, admin, backup, replicas bool) []database.Purpose {
+	selected := map[database.Purpose]bool{database.Monitor: monitor, database.Admin: admin, database.Backup: backup, database.Replication: replicas}
+	return slices.DeleteFunc(database.Purposes(), func(p database.Purpose) bool { return !selected[p] })
 }

@@ -19,6 +19,12 @@ func (o Obstacle) VitalIf(vital bool) Obstacle {
 // Vital reports whether the obstacle stops a rescue.
 func (o Obstacle) Vital() bool { return o.vital }
 
+// Cause returns the state that is in the way.
+func (o Obstacle) Cause() string { return o.cause }
+
+// Next returns the step that removes the obstacle.
+func (o Obstacle) Next() string { return o.next }
+
 // Of returns the obstacle with the name of its object in front.
 func (o Obstacle) Of(object string) Obstacle {
 	o.cause = object + ": " + o.cause

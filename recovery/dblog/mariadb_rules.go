@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // statementMemory is the time for which a statement in the log counts. Its session may write more of them.
@@ -75,18 +78,9 @@ func (m *mariaDB) tablesAtRisk(ctx context.Context) string {
 }
 
 func (r *rules) describe(version, format string, now time.Time) string {
-	var found []string
-	var major, minor int
-	if _, _ = fmt.Sscanf(version, "%d.%d", &major, &minor); major*100+minor < 1011 {
-		found = append(found, fmt.Sprintf("found MariaDB %s, expected 10.11 or newer", version))
-	}
-	if format != "ROW" {
-		found = append(found, fmt.Sprintf("found binlog_format = %s, expected ROW", format))
-	} else if now.Sub(r.statement) < statementMemory {
+	found := words.Each(database.MariaDBLogObstacles(version, format, r.only+r.ignored != ""), words.Obstacle.Cause)
+	if format == "ROW" && now.Sub(r.statement) < statementMemory {
 		found = append(found, "a session logs statements instead of rows: reconnect the clients, and let none set binlog_format")
-	}
-	if r.only+r.ignored != "" {
-		found = append(found, "the binary log leaves out databases: remove binlog_do_db and binlog_ignore_db")
 	}
 	return strings.Join(found, "; ")
 }

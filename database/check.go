@@ -1,0 +1,76 @@
+package database
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Check logs in at a member with the account for a purpose. It returns the privileges and the settings that prevent the
+// work of that account, and changes nothing. The error is of type *Error, or fs.ErrNotExist if this host lacks the account.
+func Check(ctx context.Context, d Config, m Member, p Purpose) ([]words.Obstacle, error) {
+	switch p {
+	case Admin:
+		return checkAdmin(ctx, d, m)
+	case Backup:
+		dsn, err := d.Engine.DSN(m.Backup)
+		if err != nil {
+			return nil, err
+		}
+		return d.Engine.protocol.checkBackup(ctx, dsn)
+	case Monitor:
+		s := NewServer(d.Engine, m.Monitor)
+		defer s.Close()
+		_, err := s.Read(ctx)
+		return nil, err
+	}
+	return nil, nil // only replicas use that account
+}
+
+// checkAdmin returns the obstacles of a plan and, for a member of a pair, those of an automatic failover.
+func checkAdmin(ctx context.Context, d Config, m Member) ([]words.Obstacle, error) {
+	c, err := Connect(ctx, d.Engine, m.Admin)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	condition, err := c.Inspect(ctx)
+	list := condition.Obstacles
+	if err != nil || condition.Role == Unknown {
+		return list, err
+	}
+	if condition.Role == Replica && condition.Writable && d.Engine.WritableReplicas {
+		list = append(list, words.NewObstacle("the replica accepts writes of applications", "run SET GLOBAL read_only = 1; CALL pharos.keep_fence(TRUE) there"))
+	}
+	review, err := c.Review(ctx)
+	list = append(list, review.Obstacles...)
+	if err == nil && d.Failover != nil && slices.Contains(d.Failover.Pair[:], m.Site) {
+		var pair PairState
+		pair, err = c.Pair(ctx)
+		list = append(list, words.Each(pair.Obstacles, parseObstacle)...)
+	}
+	return distinct(list), err
+}
+
+// parseObstacle reverses Obstacle.String.
+func parseObstacle(text string) words.Obstacle {
+	cause, next, _ := strings.Cut(text, ": ")
+	return words.NewObstacle(cause, next)
+}
+
+// distinct removes repetitions: plans and pairs have some obstacles in common.
+func distinct(list []words.Obstacle) (kept []words.Obstacle) {
+	for _, o := range list {
+		if !slices.ContainsFunc(kept, func(k words.Obstacle) bool { return k.String() == o.String() }) {
+			kept = append(kept, o)
+		}
+	}
+	return kept
+}
+
+// Login returns the login of a member for a purpose, or the zero value if it has none.
+func (m Member) Login(p Purpose) Login {
+	return map[Purpose]Login{Monitor: m.Monitor, Admin: m.Admin, Backup: m.Backup}[p]
+}
