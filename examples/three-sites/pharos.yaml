@@ -59,9 +59,9 @@ databases:
     engine: postgresql
     rpo: 5s
     members:
-      - {site: city-a, dsn_file: /etc/pharos/shopdb-a.dsn, admin_dsn_file: /etc/pharos/shopdb-a-admin.dsn}
-      - {site: city-b, dsn_file: /etc/pharos/shopdb-b.dsn, admin_dsn_file: /etc/pharos/shopdb-b-admin.dsn}
-      - {site: remote, dsn_file: /etc/pharos/shopdb-r.dsn, admin_dsn_file: /etc/pharos/shopdb-r-admin.dsn}
+      - {site: city-a, address: 10.1.0.20}
+      - {site: city-b, address: 10.2.0.20}
+      - {site: remote, address: 10.9.0.20}
 
 # Moves the shop with its database to the remote site: pharos switchover to-remote, or
 # pharos failover to-remote after a loss.

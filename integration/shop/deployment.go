@@ -178,7 +178,8 @@ func (d *deployment) installEdges() error {
 		key, err = d.installEdge(s)
 		config = regexp.MustCompile(`(`+s.node+`: .*public_key: ")[^"]*`).ReplaceAll(config, []byte("${1}"+key))
 	}
-	return errors.Join(err, os.WriteFile(file, config, 0o644))
+	// The setup of the database reads the file meanwhile.
+	return errors.Join(err, os.WriteFile(file+".new", config, 0o644), os.Rename(file+".new", file))
 }
 
 // installEdge installs Pharos as docs/install.md says, and the application. It returns the node's

@@ -192,14 +192,12 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-// TestDocumentedAccounts checks that the example creates the accounts exactly as the documents say.
+// TestDocumentedAccounts checks that the setup creates the account for backups exactly as the guide says.
 func TestDocumentedAccounts(t *testing.T) {
 	for _, e := range engines {
-		example := document(t, "examples/shop/"+e.name+"/shop.sql")
-		for page, comment := range map[string]string{"docs/databases.md": "grants: ", "docs/recovery.md": "grants of "} {
-			if statements := codeBlock(document(t, page), comment+e.name); !strings.Contains(example, statements) {
-				t.Errorf("%s/shop.sql lacks these statements of %s:\n%s", e.name, page, statements)
-			}
+		script := "deploy/databases/" + e.name + "-backup.sql"
+		if statements := codeBlock(document(t, "docs/recovery.md"), "grants of "+e.name); !strings.Contains(document(t, script), statements) {
+			t.Errorf("%s lacks these statements of docs/recovery.md:\n%s", script, statements)
 		}
 	}
 }
