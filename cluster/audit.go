@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Record is an event in the audit chain of the node where it happened.
@@ -241,7 +242,7 @@ func (a *Audit) retain(now time.Time) []policy.Entry {
 	}
 	a.cut = cut
 	a.kept = slices.Clone(a.kept[n:])
-	text := fmt.Sprintf("%d records of %s to %s", cut.Records, cut.From.Format(time.RFC3339), cut.To.Format(time.RFC3339))
+	text := fmt.Sprintf("%s of %s to %s", words.Count(int(cut.Records), "record"), cut.From.Format(time.RFC3339), cut.To.Format(time.RFC3339))
 	return []policy.Entry{a.append(Record{Time: now.UTC(), Who: machine, What: "audit retention", Subject: a.cfg.Chain, Before: text, Cut: &cut}, now)}
 }
 
@@ -267,7 +268,7 @@ func (a *Audit) SetBack(e policy.Entry) bool {
 // Restart begins another chain. Its first record contains the name of the previous chain and the
 // reason.
 func (a *Audit) Restart(chain, why string, now time.Time) []policy.Entry {
-	old := fmt.Sprintf("%s, %d records", a.cfg.Chain, a.number)
+	old := fmt.Sprintf("%s, %s", a.cfg.Chain, words.Count(int(a.number), "record"))
 	a.cfg.Chain, a.number, a.head, a.kept, a.cut = chain, 0, "", nil, Cut{}
 	return []policy.Entry{a.append(Record{Time: now.UTC(), Who: machine, What: "audit chain", Subject: chain, Before: old, After: chain, Why: why}, now)}
 }

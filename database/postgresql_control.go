@@ -127,7 +127,7 @@ func (c pgControl) settle(ctx context.Context) error {
 		before = still
 		select {
 		case <-ctx.Done():
-			return &Error{StatementFailed, fmt.Errorf("%d sessions are still starting", len(still))}
+			return &Error{StatementFailed, fmt.Errorf("still waiting for the start of %s", words.Count(len(still), "session"))}
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
@@ -299,7 +299,7 @@ func (c pgControl) fence(ctx context.Context) (disconnected int, err error) {
 		}
 		select {
 		case <-ctx.Done():
-			return len(ended), &Error{StatementFailed, fmt.Errorf("%d sessions do not end", len(sessions))}
+			return len(ended), &Error{StatementFailed, fmt.Errorf("%s did not end", words.Count(len(sessions), "session"))}
 		case <-time.After(10 * time.Millisecond):
 		}
 	}

@@ -26,10 +26,11 @@ UNION ALL
 SELECT format('prepared transaction %L in database %I is open', gid, database), 'run COMMIT PREPARED or ROLLBACK PREPARED there', false
 FROM pg_prepared_xacts
 UNION ALL
-SELECT format('%s sessions of superuser %s in database %s can''t be ended by %s', count(*), usename, database, current_user), 'close them', false
+SELECT format('%s session%s of superuser %s in database %s can''t be ended by %s', count(*), CASE WHEN count(*) > 1 THEN 's' END, usename, database, current_user), 'close them', false
 FROM ` + pgSessions + ` s WHERE protected AND NOT pg_is_in_recovery() GROUP BY usename, database
 UNION ALL
-SELECT format('%s sessions of %s use database postgres, which a fence leaves open', count(*), usename), 'move the data to another database', false
+SELECT format(CASE count(*) WHEN 1 THEN '%s session of %s uses' ELSE '%s sessions of %s use' END || ' database postgres, which a fence leaves open',
+  count(*), usename), 'move the data to another database', false
 FROM pg_stat_activity WHERE datname = 'postgres' AND backend_type = 'client backend' AND NOT pg_is_in_recovery()
   AND usename <> current_user AND NOT pg_has_role(usesysid, 'pg_read_all_stats', 'usage') -- administrators and monitoring
   AND usesysid NOT IN (SELECT oid FROM pg_roles WHERE rolreplication) -- backups and rebuilds

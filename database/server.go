@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Role is the part that a server has in replication.
@@ -112,7 +113,7 @@ type Error struct {
 	Err   error
 }
 
-func (e *Error) Error() string { return string(e.Fault) + ": " + e.Err.Error() }
+func (e *Error) Error() string { return string(e.Fault) + ": " + words.OneLine(e.Err.Error()) }
 
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }

@@ -72,7 +72,7 @@ func unmet(reasons []string, evidence, change string) Condition {
 	if len(reasons) == 0 {
 		return Condition{Met: true, Text: evidence}
 	}
-	return Condition{Text: strings.Join(reasons, "; "), Change: change}
+	return Condition{Text: strings.Join(words.Unique(reasons), "; "), Change: change}
 }
 
 // tolerated returns a condition that is met, with a warning if c is not.
@@ -84,7 +84,7 @@ func (c Condition) tolerated() Condition {
 }
 
 // unchecked returns the condition after a check that has failed.
-func unchecked(err error) Condition { return Condition{Text: err.Error()} }
+func unchecked(err error) Condition { return Condition{Text: words.OneLine(err.Error())} }
 
 // join returns the state of a step from the states of its parts. If all are met, the text is that
 // of the condition, a separator, and the evidence of the parts.

@@ -27,7 +27,7 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 		case m.pending(all):
 			open = append(open, fmt.Sprintf("the promotion of %s by %s can still take effect", m, all.primaries[m.database.Name].Run))
 		case m.state.Writable:
-			open = append(open, fmt.Sprintf("%s accepts writes of %d clients", m, m.state.Clients))
+			open = append(open, fmt.Sprintf("%s accepts writes of %s", m, words.Count(m.state.Clients, "client")))
 		}
 	}
 	switch {

@@ -207,7 +207,7 @@ func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition 
 	}
 	c, changed := r.completed(ctx, d, number)
 	if changed > 0 {
-		return Condition{Text: fmt.Sprintf("%s had %d changed objects", d.Name, changed), Change: change}
+		return Condition{Text: fmt.Sprintf("%s had %s", d.Name, words.Count(int(changed), "changed object")), Change: change}
 	}
 	c.remarks = awaitedFiles(r.copyAt(d, r.run.To))
 	return c
@@ -329,8 +329,9 @@ func (r *datasets) checkCopiedBack(ctx context.Context) Condition {
 				behind = append(behind, fmt.Sprintf("%s at %s: %s", d.Name, site, text))
 			}
 			if at.Kept != nil && at.Kept.Count > 0 {
-				late = append(late, fmt.Sprintf("%d objects of %s at %s were written after the last copy, so %s lacks them: see pharos replication status %s",
-					at.Kept.Count, d.Name, site, r.run.To, d.Name))
+				n := at.Kept.Count
+				late = append(late, fmt.Sprintf("%s of %s at %s %s written after the last copy, so %s lacks %s: see pharos replication status %s",
+					words.Count(n, "object"), d.Name, site, words.Plural(n, "was", "were"), r.run.To, words.Plural(n, "it", "them"), d.Name))
 			}
 		}
 	}

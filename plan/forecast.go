@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
 )
 
@@ -82,6 +83,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 			f.Obstacles = append(f.Obstacles, err.Error())
 		}
 	}
+	f.Obstacles = words.Unique(f.Obstacles)
 	return f, ctx.Err()
 }
 

@@ -324,7 +324,7 @@ func (m *Machine) end(s State, problem string, now time.Time) {
 func (m *Machine) Applied(err error, now time.Time) {
 	m.apply, m.failure = false, ""
 	if err != nil {
-		m.failure = err.Error()
+		m.failure = words.OneLine(err.Error())
 	} else {
 		m.deadline = m.deadline.Add(now.Sub(m.next)) // a program has a timeout of its own
 	}

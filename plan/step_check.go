@@ -39,6 +39,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 	obstacles, warnings := s.run.weigh(all)
 	found.warnings = append(warnings, found.warnings...)
 	if len(obstacles) > 0 {
+		obstacles = words.Unique(obstacles)
 		return Condition{Text: strings.Join(obstacles, "; "), Obstacles: obstacles, Warnings: found.warnings}
 	}
 	found.question.Lost = s.redirection(status, true).Lost

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/store"
 )
@@ -113,7 +114,7 @@ func (f *Failed) Error() string {
 	if f.Count == 1 {
 		return key + ": " + f.First[key]
 	}
-	return fmt.Sprintf("%d objects failed; %s: %s", f.Count, key, f.First[key])
+	return fmt.Sprintf("%s failed; %s: %s", words.Count(int(f.Count), "object"), key, f.First[key])
 }
 
 func (f *Failed) add(key string, err error) {

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // shape is the required form of the data of a type, for types where miekg's parser accepts less,
@@ -71,21 +73,21 @@ func normalize(typ uint16, data []byte) (normalized, warning string, err error) 
 	if !ok {
 		return "", "", nil
 	}
-	words := splitWords(data)
-	if len(words) > 0 && words[0].text == `\#` {
+	fields := splitWords(data)
+	if len(fields) > 0 && fields[0].text == `\#` {
 		return "", "", nil
 	}
-	if len(words) < sh.least || sh.most > 0 && len(words) > sh.most {
-		return "", "", fmt.Errorf("found %d fields: expected %s", len(words), rdataForm(typ))
+	if len(fields) < sh.least || sh.most > 0 && len(fields) > sh.most {
+		return "", "", fmt.Errorf("found %s: expected %s", words.Count(len(fields), "field"), rdataForm(typ))
 	}
 	if sh.normalize == nil {
 		return "", "", nil
 	}
-	if warning, err = sh.normalize(words); err != nil {
+	if warning, err = sh.normalize(fields); err != nil {
 		return "", "", err
 	}
 	var b strings.Builder
-	for _, w := range words {
+	for _, w := range fields {
 		b.WriteByte(' ')
 		if w.quoted {
 			b.WriteString(`"` + w.text + `"`)

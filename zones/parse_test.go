@@ -41,7 +41,7 @@ func TestErrors(t *testing.T) {
 		{start3 + "www TYPE65280 x\n", `5: TYPE65280 record with "x": expected \# LENGTH HEX (RFC 3597)`},
 		{start3 + "www A \\# 5 C000020201\n", `5: A record of www.z.example.: \# with 5 octets, of which 4 were understood: expected an IPv4 address`},
 		{start3 + "www A \\# 2 C000\n", `5: A record in RFC 3597 notation that is not its data: expected an IPv4 address`},
-		{start3 + "www HINFO x\n", `5: HINFO record: found 1 fields: expected "CPU" "OS"`},
+		{start3 + "www HINFO x\n", `5: HINFO record: found 1 field: expected "CPU" "OS"`},
 		{start3 + "www OPT x\n", `5: OPT record: expected a type that a zone can hold`},
 		{start3 + "www CNAME a\nwww TXT b\n", "5: CNAME record of www.z.example., which has TXT records (line 6): expected no other data beside a CNAME (RFC 1034 §3.6.2)"},
 		{start3 + "www CNAME a\nwww CNAME b\n", "6: another CNAME record of www.z.example.: expected one"},

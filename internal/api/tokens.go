@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // minTokenLength rejects tokens that are easy to guess.
@@ -102,7 +103,7 @@ func parseToken(line string) (*token, error) {
 		return nil, nil
 	}
 	if len(fields) != 3 && len(fields) != 4 {
-		return nil, fmt.Errorf("%d words: expected TOKEN ROLE NAME [EXPIRY]", len(fields))
+		return nil, fmt.Errorf("%s: expected TOKEN ROLE NAME [EXPIRY]", words.Count(len(fields), "word"))
 	}
 	if len(fields[0]) < minTokenLength {
 		return nil, fmt.Errorf("the token has %d characters: expected %d or more (openssl rand -hex 32)", len(fields[0]), minTokenLength)

@@ -134,8 +134,11 @@ func (r *settingsReader) setReplication(root *yamlNode) {
 	for _, d := range c.Datasets {
 		for _, t := range d.Targets {
 			if len(c.Eligible(d, t)) == 0 {
-				r.errorf(root.get("datasets").get(d.Name), "no node with the role replicate can use both %s and %s: see roles, address and public_key of the nodes, and node and site of the stores",
-					cmp.Or(d.Source.Name, "the source"), t.Name)
+				stores := t.Name
+				if d.Source.Name != t.Name {
+					stores = "both " + cmp.Or(d.Source.Name, "the source") + " and " + t.Name
+				}
+				r.errorf(root.get("datasets").get(d.Name), "no node with the role replicate can use %s: see roles, address and public_key of the nodes, and node and site of the stores", stores)
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -220,7 +221,7 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 			result.Refused = append(result.Refused, zoneFaults(spec, unsafe)...)
 		}
 		if old == nil {
-			result.Notes = append(result.Notes, fmt.Sprintf("zone %s is new: %d records", spec.Name, z.Records()))
+			result.Notes = append(result.Notes, fmt.Sprintf("zone %s is new: %s", spec.Name, words.Count(z.Records(), "record")))
 		} else if old.Zone == nil || old.Zone.Digest() != z.Digest() {
 			d := zoneDiff(spec.Name, old.Zone, z)
 			if unsafe != nil {

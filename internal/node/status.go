@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // nodeState is the state of the node at a moment, except its decision.
@@ -170,6 +171,9 @@ func (n *Node) ownAlarms() []policy.AlarmStatus {
 // firstLine returns the first line of a text and the number of the others, because an alarm is one
 // sentence, also in chats and syslog. 'pharos zone list' shows all faults of a zone.
 func firstLine(text string) string {
+	if strings.Contains(text, ":\n\t") { // pgx puts the reason into the next lines
+		return words.OneLine(text)
+	}
 	first, rest, more := strings.Cut(text, "\n")
 	if !more {
 		return text

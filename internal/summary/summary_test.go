@@ -241,9 +241,11 @@ func TestAcknowledgment(t *testing.T) {
 
 func TestMoveText(t *testing.T) {
 	one := policy.ServiceStatus{Service: "shop", Reason: policy.MoveFailover, From: []policy.SiteID{"city-a"}, To: []policy.SiteID{"city-b"}, Evidence: "503 from 10.1.8.10:443"}
+	other := one
+	other.Service = "mail"
 	for want, services := range map[string][]policy.ServiceStatus{
 		"shop failed over from city-a to city-b: 503 from 10.1.8.10:443":                       {one},
-		"2 services failed over from city-a to city-b: 503 from 10.1.8.10:443 (shop and shop)": {one, one},
+		"2 services failed over from city-a to city-b: 503 from 10.1.8.10:443 (shop and mail)": {one, other},
 		"shop returned from city-b to city-a":                                                  {{Service: "shop", Reason: policy.MoveReturn, From: []policy.SiteID{"city-b"}, To: []policy.SiteID{"city-a"}}},
 		"shop left city-b and is answered from city-a":                                         {{Service: "shop", Reason: policy.MoveFailover, From: []policy.SiteID{"city-a", "city-b"}, To: []policy.SiteID{"city-a"}}},
 	} {

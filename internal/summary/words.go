@@ -13,7 +13,7 @@ const clockFormat = "15:04 UTC"
 // shorten returns the first names and the number of the others.
 func shorten(names []string) string {
 	const most = 3
-	if len(names) <= most {
+	if names = words.Unique(names); len(names) <= most {
 		return words.And(names)
 	}
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)

@@ -103,7 +103,7 @@ func TestJudgeRefuses(t *testing.T) {
 		{"clear another", "override service/shop site=city-b", policy.Order{Kind: policy.KindOverride, Key: "all", Clear: true, Author: "ann"}, "active overrides: service/shop", ""},
 		{"drained site", "drain endpoint/shop/city-a\ndrain site/city-a break=in-service", set("service/shop", policy.Override{Site: "city-a"}), "site city-a is drained", "drained-site"},
 		{"lost site", "entry site-lost city-b by=x", set("service/shop", site), "declared lost by bob", "lost-site"},
-		{"too few in service", "", set("service/pay", site), "service pay would have 1 healthy endpoints in service, expected at least 2", "in-service"},
+		{"too few in service", "", set("service/pay", site), "service pay would have 1 healthy endpoint in service, expected at least 2", "in-service"},
 		{"to an unlisted page", "", set("all", policy.Override{Addresses: addrs("192.0.2.1"), Unlisted: true}), "service pay would have 0 healthy", "in-service"},
 		{"closed gate", "gate-close freeze", set("service/shop", site), "gate freeze is closed", "freeze"},
 		{"drain of what", "", policy.Order{Kind: policy.KindDrain, Key: "city-a", Author: "ann", Reason: "x"}, "expected site/NAME, node/NAME, endpoint/SERVICE/SITE or vip/PREFIX", ""},

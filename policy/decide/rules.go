@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // configuredRules returns the rules of the section safety that an order breaks: closed gates, and
@@ -28,8 +29,8 @@ func (s *State) configuredRules(after *State) []*policy.Refusal {
 		if had, has := s.healthyCount(svc), after.healthyCount(svc); has < r.AtLeast && has < had {
 			list = append(list, &policy.Refusal{
 				Rule: r.Name, Bypassable: true,
-				Text: fmt.Sprintf("service %s would have %d healthy endpoints in service, expected at least %d (now %d)",
-					r.Service, has, r.AtLeast, had),
+				Text: fmt.Sprintf("service %s would have %s in service, expected at least %d (now %d)",
+					r.Service, words.Count(has, "healthy endpoint"), r.AtLeast, had),
 			})
 		}
 	}
