@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build packages test-packages shop shop-program soak-shop soak-monitoring bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager clean
+.PHONY: run build soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager clean
 
 run: build
 	./bin/pharos demo
@@ -94,17 +94,18 @@ unit-race-short:
 
 # make soak-sim has more random meshes. The tests that count allocations need a program without the race detector.
 unit-plain:
-	$(TEST) -p 3 -parallel 6 -timeout 10m -skip TestMeshProperties $(SHORT_RACE) $(NO_RACE) $(SOME_RACE)
+	$(TEST) -p 3 -parallel 6 -timeout 10m -skip 'TestMeshProperties|TestTour$$' $(SHORT_RACE) $(NO_RACE) $(SOME_RACE)
 	$(TEST) -timeout 10m -run TestMeshProperties ./policy/decide -rapid.checks=20
 	$(TEST) -timeout 10m -run Alloc ./dnsserver
 
 # The tests of databases run alone: beside others, their servers wait so long for a processor that locks expire. So does
-# the shop, whose judge must not see the load of other tests. The packages in BUSY keep the processors busy, and run one after
+# the shop, whose judge must not see the load of other tests, and the README's tour. The packages in BUSY keep the processors busy, and run one after
 # the other. All others mostly wait, and run beside them.
 ALONE := ./integration/databases ./integration/shop/...
 BUSY  := ./integration/recovery ./integration/dashboard
 integration: build
 	$(TEST) -p 1 -parallel 3 -timeout 15m -count=1 $(ALONE)
+	$(TEST) -timeout 5m -count=1 -run 'TestTour$$' ./cmd/pharos
 	@$(MAKE) $(BOTH) integration-busy integration-waiting
 
 integration-busy:
@@ -255,6 +256,10 @@ soak-postgresql: build
 	dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && chmod 755 $$dir && micromamba create -qy -p $$dir/env -c conda-forge postgresql && \
 	  PHAROS_POSTGRESQL=$$dir/env/bin $(TEST) -tags soak -run 'PostgreSQL|Tablespaces|PointInTime/postgresql' -count=1 -v ./integration/recovery
 
+# The demo with its database as another user than root: cut links, a restart, a failover and a failback. Three minutes, as root.
+soak-demo:
+	PHAROS_SOAK=1 $(TEST) -run TestDemoWithDatabase -count=1 -timeout 0 -v ./cmd/pharos
+
 # The format for Alertmanager against the real program.
 soak-alertmanager:
 	$(PEERS)/install $(PEERS)/packages-soak.txt
@@ -273,7 +278,7 @@ bench-shop: setup build
 	PHAROS_LOSSES=10 $(TEST) -count=1 -timeout 0 -v -run TestPowerLosses ./integration/shop
 
 # The long forms of the tests, one after the other: hours.
-soak: fuzz soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring soak-alertmanager
+soak: fuzz soak-demo soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring soak-alertmanager
 
 # The stories of integration/stories, also those in long, with holds of a minute and losses of five.
 # PHAROS_SEED=N repeats a run's losses.

@@ -106,7 +106,7 @@ var testsMayImport = map[string][]string{
 	"promotion":             {"integration/soak"},
 	"recovery":              {"store/storetest"},
 	"replication":           {"integration/soak", "store/storetest"},
-	"cmd/pharos":            {"integration/lab/host"},
+	"cmd/pharos":            {"integration/lab/host", "integration/soak"},
 	"integration":           {"integration/soak", "policy", "zones", "dnsserver"},
 	"integration/bgp":       {"integration/soak", "bgp", "integration/lab/cores", "integration/lab/host"},
 	"integration/links":     {"integration/soak", "probe/link", "integration/lab/lab"},

@@ -100,13 +100,28 @@ func (a *app) tellDemo(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	if a.output != "json" {
-		return demo.Tell(cmd.Context(), dir, a.out, cmd.Name(), args...)
+		return demo.Tell(cmd.Context(), dir, &lineWriter{page: a.page()}, cmd.Name(), args...)
 	}
 	var done strings.Builder
 	if err := demo.Tell(cmd.Context(), dir, &done, cmd.Name(), args...); err != nil {
 		return err
 	}
 	return a.printJSON(map[string]string{"name": strings.Join(args, " "), "done": strings.TrimSpace(done.String())})
+}
+
+// lineWriter prints each complete line on a page.
+type lineWriter struct {
+	page *page
+	rest string
+}
+
+func (w *lineWriter) Write(text []byte) (int, error) {
+	lines := strings.Split(w.rest+string(text), "\n")
+	for _, line := range lines[:len(lines)-1] {
+		w.page.linef("%s", safe(line))
+	}
+	w.rest = lines[len(lines)-1]
+	return len(text), nil
 }
 
 // demoDir returns the absolute path of the selected data folder, by default the demo's own.

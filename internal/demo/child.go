@@ -39,7 +39,9 @@ func startChild(cmd *exec.Cmd, logPath string) (*child, error) {
 	}
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.WaitDelay = stopWithin
-	cmd.SysProcAttr.Setpgid = true // Ctrl-C goes to the demo only, which then stops its children
+	// Ctrl-C goes to the demo only, which then stops its children. On a busy machine, each session also
+	// gets its own share of the processors (sched(7), autogroup).
+	cmd.SysProcAttr.Setsid = true
 	c := &child{ended: make(chan struct{})}
 	started := make(chan error, 1)
 	go func() {

@@ -208,6 +208,9 @@ func (d *Demo) do(ctx context.Context, out io.Writer, verb string, names []strin
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	if verb == "kill" && d.db != nil && d.faults.Load().none() {
+		_ = await(ctx, arriveWithin, func() error { return d.arrived(ctx) }) // so that one story ends before the next
+	}
 	now := time.Now()
 	if verb == "orders" {
 		if d.db == nil {

@@ -138,8 +138,8 @@ func (e *edge) follow(ctx context.Context, node *child) error {
 			e.sayf("is ready (process %d).", node.pid)
 			e.d.oneReady()
 		}
-		// The status of many services costs the node time, which no real node spends.
-		wait = followEvery * time.Duration(1+len(s.Decision.Services)/10)
+		// The status of databases or of many services costs the node time, which no real node spends.
+		wait = followEvery * time.Duration(1+len(s.Decision.Services)/10+4*len(s.Databases))
 		if now := answers(s); !slices.Equal(now, last) {
 			e.sayChanges(last, now)
 			last = now

@@ -14,6 +14,7 @@ import (
 const (
 	pollEvery     = 100 * time.Millisecond
 	noticeWithin  = 30 * time.Second // for the nodes to notice a failure or a repair
+	arriveWithin  = 15 * time.Second // for the customer and the copies to follow a move
 	recoverWithin = 90 * time.Second // for the rebuilds and the copies after a repair
 )
 
@@ -32,7 +33,7 @@ func pause(ctx context.Context, d time.Duration) bool {
 // await calls check until it returns nil. After the limit, it returns the last error.
 func await(ctx context.Context, limit time.Duration, check func() error) error {
 	for end := time.Now().Add(limit); ; {
-		if err := check(); err == nil || time.Now().After(end) || !pause(ctx, 2*pollEvery) {
+		if err := check(); err == nil || time.Now().After(end) || !pause(ctx, 4*pollEvery) {
 			return err
 		}
 	}
@@ -53,6 +54,21 @@ func (f faults) isolated(site string) bool { return len(cutFrom(site, f.cut)) ==
 // metroServes reports whether a load balancer works in the metro of a site.
 func (f faults) metroServes(name string) bool {
 	return slices.ContainsFunc(sites, func(s site) bool { return s.metro == sites[siteIndex(name)].metro && f.serves(s.name) })
+}
+
+// arrived returns an error until the customer and the copies have followed the last move of the shop.
+func (d *Demo) arrived(ctx context.Context) error {
+	answer, err := d.resolver(shopName, "").resolve(ctx)
+	if err != nil {
+		return err
+	}
+	at := lastReceipt(d.customer.record(), time.Now()).Shop
+	if at == "" || sites[siteIndex(at)].address != answer {
+		return errPending
+	}
+	return d.eachNode(ctx, func(_ faults, s api.Status) error {
+		return d.copied(ctx, s.Node.Name, time.Time{}, at)
+	})
 }
 
 // afterFailure waits until the cluster has reacted to a failure at a time, and describes the result.
@@ -144,7 +160,7 @@ func (d *Demo) whole(ctx context.Context, since time.Time) error {
 		if err := replicated(s, since); err != nil {
 			return err
 		}
-		return d.copied(ctx, s.Node.Name, since)
+		return d.copied(ctx, s.Node.Name, since, "")
 	})
 }
 
@@ -180,13 +196,17 @@ func replicated(s api.Status, since time.Time) error {
 	return nil
 }
 
-// copied returns an error until a node shows all copies as complete to a time.
-func (d *Demo) copied(ctx context.Context, node string, since time.Time) error {
+// copied returns an error until a node shows all copies as complete to a time, and to their last
+// change of direction. Unless source is "", they must come from that site.
+func (d *Demo) copied(ctx context.Context, node string, since time.Time, source string) error {
 	client := api.NewSocketClient(api.SocketPath(d.nodeDir(node)))
 	defer client.Close()
 	copies, err := client.Replication(ctx)
 	for _, c := range copies {
-		complete := c.CompleteTo.After(since)
+		if c.Direction.Since.After(since) {
+			since = c.Direction.Since
+		}
+		complete := c.CompleteTo.After(since) && (source == "" || c.SourceSite == source)
 		for _, former := range c.Awaited {
 			complete = complete && former.After.After(since)
 		}

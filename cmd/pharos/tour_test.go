@@ -1,0 +1,175 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
+)
+
+// visitor has a home, in which the demo runs with its database, and a terminal.
+type visitor struct {
+	t       *testing.T
+	home    string
+	demo    *host.Process
+	exports string // the commands that have changed the terminal's environment
+}
+
+func newVisitor(t *testing.T) *visitor {
+	t.Helper()
+	v := &visitor{t: t, home: testkit.ShortDir(t)}
+	t.Cleanup(func() {
+		if outside, err := os.Readlink(filepath.Join(v.dir(), "databases")); err == nil {
+			_ = os.RemoveAll(outside)
+		}
+	})
+	return v
+}
+
+func (v *visitor) dir() string { return filepath.Join(v.home, ".local/share/pharos-demo") }
+
+func (v *visitor) command(line string) *exec.Cmd {
+	cmd := exec.Command("sh", "-c", v.exports+line)
+	cmd.Dir = v.home
+	cmd.Env = []string{"HOME=" + v.home, "PATH=" + os.Getenv("PATH"), "TZ=UTC", "LANG=xx_XX.UTF-8", "PGPORT=1"} // the last two must not matter
+	return cmd
+}
+
+// start starts the demo, and waits only for its socket.
+func (v *visitor) start(program string) {
+	v.t.Helper()
+	socket := filepath.Join(v.dir(), "demo.sock")
+	_ = os.Remove(socket)
+	demo := testkit.Start(v.t, nil, v.command("exec "+program+" demo --port 0"), testkit.NewLog(v.t, "the demo"))
+	v.demo = demo
+	v.t.Cleanup(func() { _ = demo.Stop(testTimeout) })
+	testkit.Within(v.t, testTimeout, testkit.WhileRunning(demo, func() error {
+		_, err := os.Stat(socket)
+		return err
+	}))
+}
+
+// run runs a command once. It must succeed, and print all of the texts.
+func (v *visitor) run(line string, texts ...string) string {
+	v.t.Helper()
+	out, err := v.command(line).CombinedOutput()
+	v.t.Logf("$ %s\n%s", line, out)
+	if err != nil || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(string(out), text) }) {
+		v.t.Fatalf("%s: %v, expected %q", line, err, texts)
+	}
+	if strings.HasPrefix(line, "export ") {
+		v.exports += line + "\n"
+	}
+	return strings.ReplaceAll(string(out), v.home, "~")
+}
+
+// end ends the demo with a signal, and waits until none of its processes is left.
+func (v *visitor) end(signal syscall.Signal) {
+	v.t.Helper()
+	servers, err := filepath.EvalSymlinks(filepath.Join(v.dir(), "databases"))
+	if err != nil {
+		v.t.Fatal(err)
+	}
+	var pids []int
+	folders, _ := filepath.Glob("/proc/[0-9]*/cwd")
+	for _, link := range folders {
+		if dir, _ := os.Readlink(link); dir == v.home || strings.HasPrefix(dir, servers) {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(link)))
+			pids = append(pids, pid)
+		}
+	}
+	if err := v.demo.Signal(signal); err != nil || len(pids) < 3 {
+		v.t.Fatalf("found the processes %v: %v", pids, err)
+	}
+	for _, pid := range pids {
+		testkit.Within(v.t, testTimeout, testkit.Gone(pid))
+	}
+}
+
+// tourVolatile has the parts of the tour's output that depend on the moment, beside those of volatile.
+var tourVolatile = []struct {
+	found *regexp.Regexp
+	with  string
+}{
+	{regexp.MustCompile(`(?m)^\d\d:\d\d:\d\d +\w+ +waiting .*\n(?: .*\n)*`), ""}, // shown after three seconds
+	{regexp.MustCompile(`\s+`), " "},
+	{regexp.MustCompile(`[\d,]+ of [\d,]+ photos; not yet copied from city-[ab]( and city-[ab])?`), "N of N photos"},
+	{regexp.MustCompile(`[\d,]+ of [\d,]+ (photos|confirmed)`), "N of N $1"},
+	{regexp.MustCompile(`of [\d,]+ orders lost`), "of N orders lost"},
+	{regexp.MustCompile(`(at remote|→ remote)(, which has N of N photos) \d+ of`), "$1$2 N of"}, // that replica is asynchronous
+	{regexp.MustCompile(`~/\S+`), "FOLDER"},
+	{regexp.MustCompile(`to-remote-\w{4}`), "RUN"},
+	{regexp.MustCompile(`\d+:[0-9A-F]+/[0-9A-F]+`), "POSITION"},
+}
+
+func withoutVolatile(text string) string {
+	for _, v := range tourVolatile {
+		text = v.found.ReplaceAllString(text, v.with)
+	}
+	return strings.TrimSpace(text) + "\n"
+}
+
+// TestTour pastes the tour of the README: each command runs once, without a pause, and prints all that is shown.
+func TestTour(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes a minute")
+	}
+	text, err := os.ReadFile("../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	steps, err := readRunbook(string(text))
+	if err != nil || len(steps) == 0 {
+		t.Fatalf("found %d commands: %v", len(steps), err)
+	}
+	v := newVisitor(t)
+	v.start("pharos")
+	for _, s := range steps {
+		if hides := regexp.MustCompile(`sleep|\.\.\.|…`); hides.MatchString(s.command + s.want) {
+			t.Errorf("line %d waits, or hides output", s.line)
+		}
+		if got, want := withoutVolatile(v.run(s.command)), withoutVolatile(s.want); !loosely(want).MatchString(got) {
+			t.Errorf("line %d: found\n%sexpected\n%s", s.line, got, want)
+		}
+	}
+	v.end(syscall.SIGKILL)
+}
+
+// TestDemoWithDatabase runs the demo as another user than root, through all its failures and a restart.
+func TestDemoWithDatabase(t *testing.T) {
+	t.Parallel()
+	if !soak.Long() {
+		t.Skip("takes minutes: make soak-demo")
+	}
+	const none, whole = "\n0 of ", "All sites have current copies"
+	const asNobody = "setpriv --reuid 65534 --regid 65534 --clear-groups ./pharos"
+	v := newVisitor(t)
+	v.run(`cp "$(command -v pharos)" . && chown 65534 .`)
+	v.run("export PHAROS_DATA_DIR=~/.local/share/pharos-demo")
+	v.start(asNobody)
+	v.run("pharos demo cut dwdm", "shopdb   at city-a", none)
+	v.run("pharos demo reconnect dwdm", whole)
+	v.run("pharos demo isolate city-a", "shopdb   city-a → city-b", none)
+	v.run("pharos demo reconnect city-a", whole)
+	v.end(syscall.SIGINT)
+
+	v.start(asNobody)
+	v.run("pharos demo kill city-a city-b", "Only an operator")
+	v.run("echo yes | pharos failover to-remote --reason flood --node edge-r", "Done.")
+	v.run("pharos status --node edge-r", "no replica")
+	v.run("pharos demo revive city-a city-b", whole)
+	v.run("pharos site readmit city-a city-b --reason dry")
+	v.run("pharos failback to-remote --reason dry", "Done.")
+	v.run("pharos demo orders", "shopdb   remote → city-a")
+	v.end(syscall.SIGKILL)
+}
