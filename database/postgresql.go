@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -112,7 +113,13 @@ func (s *pgSession) query(ctx context.Context, text string) ([]row, error) {
 	return rows, nil
 }
 
-func (s *pgSession) close() { s.cut() }
+// close sends the message Terminate first. Without it, a server with TLS logs a reset of the connection,
+// and each voter ends a session every 2 s.
+func (s *pgSession) close() {
+	defer s.cut()
+	defer time.AfterFunc(time.Second, s.cut).Stop() // the socket may be full
+	_, _ = s.conn.Conn().Write([]byte{'X', 0, 0, 0, 4})
+}
 
 func (s *pgSession) fault(err error) Fault {
 	var e *pgconn.PgError
