@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -89,7 +90,7 @@ func (d *deployment) site(name string) (*site, error) {
 
 func (s *site) machines() []*lab.Machine {
 	if s.router == nil {
-		return []*lab.Machine{s.edge, s.database}
+		return slices.Compact([]*lab.Machine{s.edge, s.database}) // the same in the tutorial
 	}
 	return []*lab.Machine{s.edge, s.database, s.router}
 }
@@ -318,7 +319,9 @@ func (d *deployment) logs() map[string]testkit.Log {
 	all := map[string]testkit.Log{}
 	for _, s := range d.sites {
 		all[s.node] = testkit.Log(s.edge.Path("/var/log/pharos.log"))
-		all[s.store] = testkit.Log(s.edge.Path("/var/log/versitygw.log"))
+		if s.store != "" {
+			all[s.store] = testkit.Log(s.edge.Path("/var/log/versitygw.log"))
+		}
 		all[s.database.Name()] = testkit.Log(s.database.Path(d.engine.log))
 	}
 	return all

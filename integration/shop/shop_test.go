@@ -47,12 +47,18 @@ var shortNights = []string{
 }
 
 // TestFixedNights plays the short nights. With PHAROS_ALL_NIGHTS=1, it plays all scripts with both engines.
+// The tutorial runs beside them, because it mostly waits.
 func TestFixedNights(t *testing.T) {
 	nights := shortNights
 	if soak.Number(t, "PHAROS_ALL_NIGHTS", 0) > 0 {
 		nights = allNights(t)
 	}
+	nights = append([]string{"tutorial"}, nights...)
 	sideBySide(t, nights, func(t *testing.T, i int) {
+		if i == 0 {
+			followTutorial(t)
+			return
+		}
 		name, e := splitNight(nights[i])
 		n := newNight(t, e, 1)
 		n.play(document(t, "integration/shop/nights/"+name+".txt"))
