@@ -102,7 +102,7 @@ func (a *app) confirmSetup(ctx context.Context, yes bool) error {
 	if yes {
 		return nil
 	}
-	fmt.Fprint(a.err, "\nRun the statements and write the files (yes/no)? ")
+	a.errPage().prompt("\nRun the statements and write the files (yes/no)? ")
 	answer, _ := readLine(ctx, bufio.NewReader(os.Stdin))
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
 		fmt.Fprintln(a.err) // a terminal shows the line break of the answer

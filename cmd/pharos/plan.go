@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"slices"
@@ -229,7 +228,7 @@ func incompleteSteps(run plan.Run) string {
 // confirm shows the question of a run, and sends the answer to it.
 func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers *bufio.Reader) error {
 	a.errPage().linef("%s", questionText(*run.Question))
-	_, _ = io.WriteString(a.err, "Confirm (yes/no)? ")
+	a.errPage().prompt("Confirm (yes/no)? ")
 	answer, err := readLine(ctx, answers)
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
 		a.errPage().linef("") // a terminal shows the line break of the answer

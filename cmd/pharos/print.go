@@ -149,6 +149,9 @@ func (p *page) linef(format string, args ...any) {
 	}
 }
 
+// prompt prints a question, and leaves its line open for the answer.
+func (p *page) prompt(text safeText) { fmt.Fprint(p.w, text) }
+
 // verbatimf is linef for commands, file names and other lines that must never be broken.
 func (p *page) verbatimf(format string, args ...any) {
 	fmt.Fprintln(p.w, sprintf(safe, format, args...))
