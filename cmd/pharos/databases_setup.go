@@ -44,7 +44,7 @@ Repeat it with the same folder after adding a node, a feature or a database to
 the server. Passwords stay the same, and files only get additional lines.
 After --new-password, nodes or replicas can't log in until they have the new file.`,
 		Example: `  sudo pharos databases setup shopdb --dry-run
-  sudo pharos databases setup shopdb --options "sslmode=verify-full sslrootcert=/etc/pharos/db-ca.crt"
+  sudo pharos databases setup shopdb --options "sslmode=verify-full sslrootcert=/etc/pharos/ca.crt"
   pharos databases setup shopdb --dsn-file superuser.dsn --config pharos.yaml --yes
   sudo pharos databases setup shopdb --new-password monitor`,
 		Args: requireArgs("NAME"),
