@@ -33,7 +33,9 @@ func (n fixedNode) Replication(context.Context) ([]replication.Status, error) { 
 
 func (fixedNode) Plans(context.Context) (api.Plans, error) { return api.Plans{}, nil }
 func (fixedNode) Dashboards() []web.Link                   { return nil }
-func (fixedNode) Version() api.Version                     { return api.Version{} }
+
+func (fixedNode) StoreSites() map[string]string { return nil }
+func (fixedNode) Version() api.Version          { return api.Version{} }
 
 func (fixedNode) Events(context.Context, time.Time, time.Time) ([]api.Event, error) {
 	return nil, nil

@@ -33,7 +33,7 @@ type demo struct {
 
 // startDemo starts the demo in its own network namespace and waits until it answers. The test then
 // runs beside others.
-func startDemo(t *testing.T) *demo {
+func startDemo(t *testing.T, args ...string) *demo {
 	t.Helper()
 	t.Parallel()
 	h, err := host.New(t.Name())
@@ -42,7 +42,7 @@ func startDemo(t *testing.T) *demo {
 	}
 	t.Cleanup(func() { _ = h.Close() })
 	d := &demo{t: t, host: h, program: testkit.Program(t)}
-	d.dir = testkit.StartDemo(t, h, d.program).Dir
+	d.dir = testkit.StartDemo(t, h, d.program, args...).Dir
 	d.until("the demo answers", func() bool { return d.dig("127.0.0.1") == "127.0.1.1" })
 	return d
 }
@@ -72,6 +72,14 @@ func (d *demo) run(name string, args ...string) string {
 func (d *demo) pharos(args ...string) string {
 	d.t.Helper()
 	return d.run(d.program, append(args, "--data-dir", d.dir)...)
+}
+
+// succeeds reports whether a command on the demo does.
+func (d *demo) succeeds(args ...string) bool {
+	ctx, cancel := context.WithTimeout(d.t.Context(), patience)
+	defer cancel()
+	_, err := d.host.Run(ctx, d.program, append(args, "--data-dir", d.dir)...)
+	return err == nil
 }
 
 // dig returns the address of the steered name that a node answers, or "".

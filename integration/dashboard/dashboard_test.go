@@ -252,10 +252,11 @@ func (b *tab) sendsNothingToCity() {
 	}
 }
 
-// TestRunOfAPlan fails over with a plan, and confirms the loss of data.
+// TestRunOfAPlan aborts a switchover. Then it fails over with a plan, and confirms the loss of data.
 func TestRunOfAPlan(t *testing.T) {
 	d := startDemo(t)
 	b := d.open(d.dashboard("edge-r"))
+	d.abortSwitchover(b)
 	d.pharos("override", "set", "--service", "shop", "--site", "city-a", "--reason", "the run suspends it")
 	d.pharos("demo", "kill", "city-a")
 	d.pharos("demo", "kill", "city-b")

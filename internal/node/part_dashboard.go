@@ -28,3 +28,12 @@ func (n *Node) Dashboards() []web.Link {
 	}
 	return list
 }
+
+// StoreSites implements web.Backend.
+func (n *Node) StoreSites() map[string]string {
+	sites := map[string]string{}
+	for name, store := range n.state().running.settings.Replication.Stores {
+		sites[name] = store.Site
+	}
+	return sites
+}

@@ -13,6 +13,8 @@ import (
 	"net/http"
 	"path"
 	"strings"
+
+	"github.com/scloudstack/pharos/policy"
 )
 
 //go:embed templates/*.html
@@ -21,7 +23,13 @@ var templateFiles embed.FS
 //go:embed assets
 var assetFiles embed.FS
 
-var templates = template.Must(template.ParseFS(templateFiles, "templates/*.html"))
+var templates = template.Must(template.New("").Funcs(template.FuncMap{"cutError": cutError}).ParseFS(templateFiles, "templates/*.html"))
+
+// cutError separates the raw errors in a text, so that the page can fold them.
+func cutError(text string) (parts struct{ Text, Error string }) {
+	parts.Text, parts.Error = policy.CutError(text, "")
+	return parts
+}
 
 // assets are the compressed files by name. assetsVersion is part of their URLs, so that browsers can keep them for good.
 var assets, assetsVersion = loadAssets()

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -17,9 +18,12 @@ import (
 // meterData is a measured value with its limit.
 type meterData struct {
 	Name, Text   string
-	Value, Limit string // Limit is "" if there is none
+	Value, Limit string // Limit is "" if there is none, or if Value is no number
+	Note         string // sentences below the value
+	Error        string // of a driver or a server; it is folded
 	Level        policy.Severity
 	Width        int        // of the bar, in percent of the limit
+	Empty        bool       // there is a bar, but no value
 	Chart        *chartData // instead of the bar; nil if the node has just started
 }
 
@@ -28,7 +32,7 @@ func (m *meterData) fill(value, limit time.Duration) {
 	if limit <= 0 {
 		return
 	}
-	m.Width = int(min(100, max(0, 100*value/limit)))
+	m.Limit, m.Width = "of "+words.Duration(limit), int(min(100, max(0, 100*value/limit)))
 	switch {
 	case value > limit:
 		m.Level = policy.Critical
@@ -74,22 +78,31 @@ func (s *state) routes() any {
 
 func linkMeter(l api.LinkStatus) meterData {
 	m := meterData{Name: l.Name, Text: string(l.Between[0]) + " – " + string(l.Between[1]), Value: roundTrip(l)}
-	if l.Budget.RTT > 0 {
-		m.Limit = "of " + milliseconds(l.Budget.RTT)
-		m.fill(l.Last10s.P50, l.Budget.RTT)
+	if !measured(l) || l.Reason != "" {
+		m.Note = "The link is " + string(l.State) + words.Prefix(": ", l.Reason) + "."
 	}
-	if loss := 100 * max(l.Last10s.LossIn, l.Last10s.LossOut); l.Last10s.Replies > 0 && loss > 0 {
-		m.Value += fmt.Sprintf(" · %.2g %% loss", loss)
+	switch {
+	case l.Budget.RTT > 0 && !measured(l):
+		m.Note += " Its budget is " + milliseconds(l.Budget.RTT) + "."
+	case l.Budget.RTT > 0:
+		m.fill(l.Last10s.P50, l.Budget.RTT)
+		m.Limit = "of " + milliseconds(l.Budget.RTT)
+	}
+	if loss := 100 * max(l.Last10s.LossIn, l.Last10s.LossOut); measured(l) && loss > 0 {
+		m.Text += fmt.Sprintf(" · %.2g %% loss", loss)
 	}
 	m.Level = map[link.State]policy.Severity{link.Degraded: policy.Warning, link.Unknown: policy.Warning, link.Down: policy.Critical}[l.State]
-	m.Text += words.Prefix(" · ", l.Reason)
 	return m
 }
 
 // dataCopy is a replica of a database or a copy of a dataset.
 type dataCopy struct {
 	name, target string
+	database     bool                       // a replica; the recovery points of a database are a dataset
+	from, to     string                     // sites; "" if unknown, or if a store has none
 	text         string                     // source, target and condition
+	note, err    string                     // see meterData
+	complete     time.Time                  // it has all changes before; zero if unknown
 	rpo          *time.Duration             // data loss if the source failed now; nil if unknown
 	goal         time.Duration              // 0 if there is none
 	endangered   bool                       // the goal will be missed
@@ -103,7 +116,9 @@ func (s *state) data() any {
 	var list []meterData
 	for _, c := range s.copies() {
 		m := recoveryPoint(c)
-		m.Chart = s.chart(c.key(), c.goal, c.format)
+		if m.Error = c.err; len(s.series[c.key()]) >= 10 { // a chart of a few minutes says less than the bar
+			m.Chart = s.chart(c.key(), c.goal, c.format)
+		}
 		list = append(list, m)
 	}
 	for _, o := range s.Failovers {
@@ -114,9 +129,9 @@ func (s *state) data() any {
 
 // failoverMeter returns the primary of a database, and whether it would fail over now.
 func (s *state) failoverMeter(o promotion.Overview) meterData {
-	m := meterData{Name: o.Database, Text: o.PrimaryText(s.clock), Value: "automatic failover possible"}
+	m := meterData{Name: o.Database, Note: o.PrimaryText(s.clock), Value: "automatic failover possible"}
 	if !o.Possible() {
-		m.Text += " " + o.FailoverText()
+		m.Note += " " + o.FailoverText()
 		m.Value, m.Level = "no automatic failover", policy.Warning
 	}
 	if !o.Down.IsZero() {
@@ -131,25 +146,31 @@ func (s *state) copies() []dataCopy {
 		list = append(list, s.replicas(d)...)
 	}
 	for _, d := range s.datasets {
-		c := dataCopy{format: words.Duration, name: d.Dataset, target: d.Target, text: "→ " + d.Target, goal: d.Goal, endangered: d.Endangered(s.now())}
-		if d.Condition != replication.InSync {
+		c := dataCopy{
+			format: words.Duration, name: d.Dataset, target: d.Target, from: s.storeSites[d.Source], to: s.storeSites[d.Target],
+			text: d.Source + " → " + d.Target, goal: d.Goal, endangered: d.Endangered(s.now()),
+		}
+		if d.Condition != replication.InSync && (d.Condition != replication.Copying || d.Objects == 0) {
 			c.text += " · " + string(d.Condition)
 		}
 		if d.Objects > 0 {
-			c.text += fmt.Sprintf(" · %d objects to copy", d.Objects)
+			c.text += " · " + words.Count(int(d.Objects), "object") + " to copy"
 		}
 		if rpo, known := d.RPO(s.now()); known {
-			c.rpo = &rpo
+			c.rpo, c.complete = &rpo, d.CompleteTo
+		} else {
+			c.note = "No complete copy is known."
 		}
 		list = append(list, c)
 	}
 	return list
 }
 
+func isPrimary(m lag.Member) bool { return m.Role == "primary" }
+
 // replicas returns the copies of a database.
 func (s *state) replicas(d lag.Status) []dataCopy {
-	primary := "unknown"
-	isPrimary := func(m lag.Member) bool { return m.Role == "primary" }
+	var primary string
 	if i := slices.IndexFunc(d.Members, isPrimary); i >= 0 && !slices.ContainsFunc(d.Members[i+1:], isPrimary) {
 		primary = d.Members[i].Site // also while it is unreachable
 	}
@@ -158,41 +179,44 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 		if isPrimary(m) {
 			continue
 		}
-		c := dataCopy{format: words.Lag, name: d.Database, target: m.Site, text: primary + " → " + m.Site, goal: d.RPO}
-		for _, w := range []string{string(m.Mode), string(m.Reason), m.Stopped} {
-			c.text += words.Prefix(" · ", w)
+		c := dataCopy{
+			database: true, format: words.Lag, name: d.Database, target: m.Site, from: primary, to: m.Site, goal: d.RPO, rpo: m.Received, complete: m.CompleteTo,
+			text: cmp.Or(primary, "unknown") + " → " + m.Site + words.Prefix(" · ", string(m.Mode)), err: cmp.Or(m.Stopped, m.Error),
 		}
-		if c.rpo = m.Received; c.rpo == nil {
-			c.text += s.lastKnown(m)
+		if m.Stopped != "" {
+			c.text += " · stopped"
+		}
+		if c.rpo == nil {
+			c.note = s.lastKnown(m)
 		}
 		list = append(list, c)
 	}
 	return list
 }
 
-// lastKnown returns the last lag of a replica whose lag is unknown, and the limit of its data loss.
-func (s *state) lastKnown(m lag.Member) (text string) {
+// lastKnown returns the reason why the lag of a replica is unknown, its last lag, and the limit of its data loss.
+func (s *state) lastKnown(m lag.Member) string {
+	text := "The lag is unknown" + words.Prefix(": ", string(m.Reason)) + "."
 	if m.LastLag != nil {
-		text = " · last lag " + words.Lag(*m.LastLag)
+		text += " It was " + words.Lag(*m.LastLag) + "."
 	}
 	if !m.CompleteTo.IsZero() {
 		loss := "data loss"
 		if !m.Synchronous.IsZero() {
 			loss = "no data loss if it stayed synchronous, otherwise"
 		}
-		text += fmt.Sprintf(" · complete up to %s, %s at most %s", s.clock(m.CompleteTo), loss, words.Duration(s.now().Sub(m.CompleteTo)))
+		text += fmt.Sprintf(" Complete up to %s: %s at most %s.", s.clock(m.CompleteTo), loss, words.Duration(s.now().Sub(m.CompleteTo)))
 	}
 	return text
 }
 
 func recoveryPoint(c dataCopy) meterData {
-	m := meterData{Name: c.name, Text: c.text, Value: "unknown", Level: policy.Warning}
-	if c.goal > 0 {
-		m.Limit = "of " + words.Duration(c.goal)
-	}
+	m := meterData{Name: c.name, Text: c.text, Note: c.note, Value: "unknown", Level: policy.Warning}
 	if c.rpo != nil {
 		m.Value, m.Level = c.format(*c.rpo), ""
 		m.fill(*c.rpo, c.goal)
+	} else if c.goal > 0 {
+		m.Note, m.Empty = m.Note+" The goal is "+words.Duration(c.goal)+".", true
 	}
 	if m.Level == "" && c.endangered {
 		m.Level = policy.Warning

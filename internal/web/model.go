@@ -24,6 +24,8 @@ type state struct {
 	events   []api.Event          // of the last hour, the newest first
 	series   map[string][]float64 // of the last hour, see history
 	role     api.Role
+
+	storeSites map[string]string
 }
 
 func (s *state) now() time.Time { return s.Summary.Now }
@@ -44,6 +46,7 @@ func (s *state) since(start time.Time) string {
 type verdictData struct {
 	problemData
 	Mark, Check string
+	Loss        []lossData
 }
 
 // levelMarks begin the title of the browser's tab.
@@ -55,18 +58,21 @@ func (s *state) verdict() any {
 	if i := slices.IndexFunc(s.Summary.Problems, func(p summary.Problem) bool { return p.Cause == v.Cause }); i >= 0 {
 		d = s.problem(s.Summary.Problems[i])
 	}
-	return verdictData{d, levelMarks[v.Level], v.Check}
+	return verdictData{d, levelMarks[v.Level], v.Check, s.losses()}
 }
 
 type problemData struct {
 	Key         string
 	Level       policy.Severity
 	Title, Text string
+	Detail      string
+	Error       string // of drivers and stores; it is folded
 	Ack, AckURL string
 	Next        stepData
 	For, Since  string
 	Items       []itemData // the affected services or other objects, each with the reason
 	More        int        // items that are not listed
+	Warnings    []string   // that the problem explains; they are folded
 }
 
 type itemData struct {
@@ -92,8 +98,11 @@ func (s *state) problems() any {
 
 func (s *state) problem(p summary.Problem) problemData {
 	d := problemData{
-		Key: p.Cause, Level: p.Severity, Title: p.Headline(), Text: p.Advice, Next: s.problemStep(p),
+		Key: p.Cause, Level: p.Severity, Title: p.Title, Detail: p.Explanation, Error: p.Error, Text: p.Advice, Next: s.problemStep(p),
 		For: s.since(p.Since), Since: s.clock(p.Since), More: max(0, len(p.Items)-maxItems),
+	}
+	if d.Detail != "" && (p.Separator == " " || p.Separator == ", ") && !strings.HasPrefix(d.Detail, "…") {
+		d.Detail = "… " + d.Detail // it continues the sentence of the title
 	}
 	if p.Ack != nil {
 		d.Ack = strings.TrimSuffix(p.Ack.Author+": "+p.Ack.Reason, ": ")
@@ -111,7 +120,11 @@ func (s *state) problem(p summary.Problem) problemData {
 		d.Items = append(d.Items, i)
 	}
 	for _, e := range p.Effects {
-		d.Items = append(d.Items, itemData{Name: e.Name, Text: e.Text})
+		if e.Code != "" {
+			d.Warnings = append(d.Warnings, e.String()) // with its error
+		} else {
+			d.Items = append(d.Items, itemData{Name: e.Name, Text: e.Text})
+		}
 	}
 	return d
 }
@@ -123,7 +136,7 @@ func (s *state) hasService(name string) bool {
 type headData struct {
 	Sites []string
 	Count int
-	Fold  bool // only services with a problem or a note are shown at first, and at most 30
+	Fold  bool // only the first 10 services are shown at first, or up to 30 with a problem or a note
 }
 
 // foldAbove is the number of services above which the healthy services are folded.

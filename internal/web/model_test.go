@@ -7,6 +7,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
+	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
@@ -68,7 +69,7 @@ func TestUnknownLagShowsTheLastOne(t *testing.T) {
 	b.status.Databases = []lag.Status{{Database: "orders", Members: []lag.Member{
 		{Site: "remote", Reason: "primary unreachable", LastLag: new(200 * time.Millisecond), CompleteTo: noon.Add(-6 * time.Minute)},
 	}}}
-	wantInElement(t, b, "data", ">unknown<", "last lag 0.2s · complete up to 11:54 UTC, data loss at most 6m")
+	wantInElement(t, b, "data", ">unknown<", "It was 0.2s. Complete up to 11:54 UTC: data loss at most 6m.")
 }
 
 func TestTwoPrimariesAreNoSource(t *testing.T) {
@@ -94,4 +95,17 @@ func TestDatabaseShowsWhetherItFailsOver(t *testing.T) {
 	wantInElement(t, b, "data", "primary at city-a.", ">automatic failover possible<")
 	b.status.Failovers[0].Obstacles = []promotion.Obstacle{{Reason: promotion.RunsAlone, Site: "city-a"}}
 	wantInElement(t, b, "data", "city-a runs alone", ">no automatic failover<")
+}
+
+func TestRawErrorsAreFolded(t *testing.T) {
+	const raw, folded = "dial tcp 192.0.2.1:5432: connection refused", "<samp>dial tcp 192.0.2.1:5432: connection refused</samp></details>"
+	b := withData()
+	b.status.Summary.Problems = []summary.Problem{{Cause: "lag", Title: "shopdb is unreachable", Explanation: "its lag is unknown", Error: raw}}
+	b.status.Databases[0].Members[1].Error = raw
+	b.plans.Plans = []plan.Overview{{Obstacles: []string{"shopdb is unreachable: " + raw}}}
+	b.plans.Runs = []plan.Run{{Steps: []plan.StepRecord{{Evidence: "shopdb is unreachable: " + raw}}}}
+	wantInElement(t, b, "problems", "<h3>shopdb is unreachable</h3>", "<p>its lag is unknown</p>")
+	for _, id := range []string{"problems", "data", "plans", "runs"} {
+		wantInElement(t, b, id, folded)
+	}
 }

@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"slices"
 
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -12,33 +15,92 @@ import (
 
 // runData is a run of a disaster-recovery plan that has not ended.
 type runData struct {
-	Mark, Title, For, By, Reason string
+	ID, Mark, Title, For, By, Reason string
 
+	Writes    string // when they are blocked
+	Blocks    bool   // they are blocked now
 	Problem   string
 	Questions []string
 	Steps     []runStepData
 	Next      stepData
+	Actions   []stepData // beside the next step
 }
 
 type runStepData struct{ Mark, Step, Result, Text string }
 
 // stepMarks are the marks of the results of a step. A step without a result is in progress.
-var stepMarks = map[string]string{"ok": "ok", "failed": "critical", "": "idle"}
+var stepMarks = map[string]string{"ok": "ok", "failed": "critical", "": "failover"}
 
-func needsOperator(r plan.Run) bool { return r.Question != nil || r.State == plan.Paused }
+// stepGoals describe the steps that have no evidence yet.
+var stepGoals = map[plan.Step]string{
+	plan.StepCheck: "check both sides", plan.StepStart: "start the load balancers at the target", plan.StepPrepare: "let the target catch up",
+	plan.StepFence: "block writes outside the target", plan.StepSync: "copy the last changes", plan.StepPromote: "accept writes at the target",
+	plan.StepVerify: "check the services at the target", plan.StepRedirect: "change the DNS answers", plan.StepProtect: "copy the data to the other sites",
+}
+
+// runCause returns the cause of the problems of a run.
+func runCause(r plan.Run) string { return "plan/run/" + r.ID }
+
+// resumable reports whether a run is paused, or has no node that continues it.
+func (s *state) resumable(r plan.Run) bool {
+	abandoned := func(e summary.Effect) bool { return e.Code == policy.AlarmRunAbandoned && e.Cause == runCause(r) }
+	return r.State == plan.Paused || slices.ContainsFunc(s.Summary.Problems, func(p summary.Problem) bool {
+		return abandoned(summary.Effect{Code: p.Code, Cause: p.Cause}) || slices.ContainsFunc(p.Effects, abandoned)
+	})
+}
 
 // runStep returns the next step of a run that has not ended.
 func (s *state) runStep(r plan.Run) stepData {
-	d := stepData{Command: "pharos plan status " + r.ID}
-	if needsOperator(r) {
-		d.Command = "pharos plan resume " + r.ID
-	}
-	if r.Question != nil {
-		if d.URL = s.runURL(url.Values{paramRun: {r.ID}}); d.URL != "" {
-			d.Label = "Confirm…"
-		}
+	d := stepData{Command: "pharos plan resume " + r.ID}
+	switch {
+	case r.Question != nil:
+		d.Label, d.URL = "Confirm…", s.runURL(url.Values{paramRun: {r.ID}})
+	case s.resumable(r):
+		d.Label, d.URL = "Resume…", s.runURL(url.Values{paramRun: {r.ID}, paramAction: {"resume"}})
+	default:
+		d.Command = "pharos plan status " + r.ID
 	}
 	return d
+}
+
+// runActions returns the buttons that a run permits beside its next step.
+func (s *state) runActions(r plan.Run) (list []stepData) {
+	for _, action := range []string{"skip", "abort"} {
+		address := s.runURL(url.Values{paramRun: {r.ID}, paramAction: {action}})
+		if address != "" && r.Permits(plan.Command{Action: action}) == nil && (action == "abort" || r.State == plan.Paused) {
+			list = append(list, stepData{URL: address, Label: words.Capital(action) + "…"})
+		}
+	}
+	return list
+}
+
+// writes returns a sentence about the time in which a run blocks writes, and whether that time is now.
+func (s *state) writes(r plan.Run) (text string, blocked bool) {
+	switch {
+	case slices.ContainsFunc(s.Summary.Services, func(v summary.Service) bool { return v.BlockedBy == r.ID }) && r.BlockedFor() == 0 && !r.Reopened,
+		slices.ContainsFunc(s.Summary.Databases, func(d policy.DatabaseStatus) bool { return d.Run == r.ID && d.Fenced }):
+		return fmt.Sprintf("Writes are blocked since %s, for %s.", r.Blocked.UTC().Format(clockFormat), s.since(r.Blocked)), true
+	case len(r.Databases) == 0:
+	case r.BlockedFor() > 0 && r.Planned():
+		text = fmt.Sprintf("Writes were blocked for %s.", words.Lag(r.BlockedFor()))
+	case r.Blocked.IsZero() && r.State != plan.RollingBack:
+		text = "Writes will be blocked from step fence to the end of step promote."
+	}
+	return text, false
+}
+
+// runSteps returns all steps of a run, also those that have not begun.
+func runSteps(r plan.Run) (list []runStepData) {
+	for _, step := range r.Steps {
+		mark, result := cmp.Or(stepMarks[step.Result], "warning"), cmp.Or(step.Result, "in progress")
+		list = append(list, runStepData{mark, string(step.Step), result, cmp.Or(step.Evidence, stepGoals[step.Step])})
+	}
+	for _, step := range r.Sequence {
+		if !slices.ContainsFunc(r.Steps, func(begun plan.StepRecord) bool { return begun.Step == step }) {
+			list = append(list, runStepData{"idle", string(step), "not begun", stepGoals[step]})
+		}
+	}
+	return list
 }
 
 // runs returns the runs that have not ended.
@@ -49,18 +111,18 @@ func (s *state) runs() any {
 			continue
 		}
 		d := runData{
-			Mark: "order", Title: fmt.Sprintf("%s of %s to %s: %s", r.Kind, r.Name(), r.To, r.State), For: s.since(r.Started),
-			By: r.Author, Reason: r.Reason, Problem: r.Problem, Next: s.runStep(r),
+			ID: r.ID, Mark: "order", Title: fmt.Sprintf("%s of %s to %s: %s", r.Kind, r.Name(), r.To, r.State), For: s.since(r.Started),
+			By: r.Author, Reason: r.Reason, Problem: r.Problem, Next: s.runStep(r), Actions: s.runActions(r), Steps: runSteps(r),
 		}
+		d.Writes, d.Blocks = s.writes(r)
 		if r.Question != nil {
 			d.Questions = append(r.Question.Consequences(), words.Each(r.Question.Statements, plan.Statement.String)...)
 		}
-		if needsOperator(r) {
+		if r.Question != nil || s.resumable(r) {
 			d.Mark = "warning"
 		}
-		for _, step := range r.Steps {
-			mark, result := cmp.Or(stepMarks[step.Result], "warning"), cmp.Or(step.Result, "in progress")
-			d.Steps = append(d.Steps, runStepData{mark, string(step.Step), result, step.Evidence})
+		if slices.ContainsFunc(d.Steps, func(step runStepData) bool { return step.Text == d.Problem }) {
+			d.Problem = ""
 		}
 		list = append(list, d)
 	}
@@ -72,6 +134,8 @@ type planData struct {
 	Level            policy.Severity
 	State            string
 	Obstacles        []string
+	Goals            []meterData
+	DryRun           string // address; "" if the role does not permit it
 }
 
 // recoveryPlans returns the disaster-recovery plans with the result of their last regular check.
@@ -79,6 +143,9 @@ func (s *state) recoveryPlans() any {
 	var list []planData
 	for _, p := range s.plans.Plans {
 		d := planData{Name: p.Name, Text: words.Join(p.From, ", ") + " → " + string(p.To), Obstacles: p.Obstacles, Last: "never executed"}
+		if d.Goals = append([]meterData{s.recoveryTime(p)}, s.planLoss(p)...); s.role >= api.Operate {
+			d.DryRun = dryRunURL(p.Name, s.nextKind(p))
+		}
 		for _, r := range s.plans.Runs { // the newest run is last
 			if r.Plan == p.Name {
 				d.Last = fmt.Sprintf("last run: %s, %s, %s", r.Kind, r.State, s.clock(r.Started))
@@ -99,4 +166,53 @@ func (s *state) recoveryPlans() any {
 		list = append(list, d)
 	}
 	return list
+}
+
+// recoveryTime returns the outage of the last run that had any, against the goal.
+func (s *state) recoveryTime(p plan.Overview) meterData {
+	m := meterData{Name: "RTO", Value: "not measured yet", Empty: p.RTO > 0}
+	if p.RTO > 0 {
+		m.Text = "goal " + words.Duration(p.RTO)
+	}
+	for _, r := range s.plans.Runs {
+		if outage := r.Duration(); r.Plan == p.Name && outage > 0 {
+			m = meterData{Name: "RTO", Text: fmt.Sprintf("in the %s of %s", r.Kind, s.clock(r.Started)), Value: words.Lag(outage)}
+			m.fill(outage, p.RTO)
+		}
+	}
+	return m
+}
+
+// planLoss returns the recovery points of the next run: those of the database and of the dataset that are nearest to their goals.
+func (s *state) planLoss(p plan.Overview) (list []meterData) {
+	targets := []policy.SiteID{p.To}
+	if s.nextKind(p) == plan.Failback {
+		targets = p.From
+	}
+	for kind, names := range [][]string{p.Databases, p.Datasets} {
+		copies := slices.DeleteFunc(s.copies(), func(c dataCopy) bool {
+			return c.database != (kind == 0) || !slices.Contains(names, c.name) || !slices.Contains(targets, policy.SiteID(c.to))
+		})
+		if len(copies) > 0 {
+			c := slices.MinFunc(copies, byRisk)
+			c.name, c.text = "RPO", "of "+c.name+" in a failover now"
+			list = append(list, recoveryPoint(c))
+		}
+	}
+	return list
+}
+
+// nextKind returns the kind of run that fits the state of the sites.
+func (s *state) nextKind(p plan.Overview) plan.Kind {
+	i := slices.IndexFunc(s.Summary.Sites, func(site summary.Site) bool { return site.Site == p.To })
+	atTarget := func(svc summary.Service) bool {
+		return i >= 0 && svc.Metro == s.Summary.Sites[i].Metro && slices.Contains(p.Services, svc.Service)
+	}
+	switch {
+	case slices.ContainsFunc(s.Summary.Services, atTarget):
+		return plan.Failback
+	case !slices.ContainsFunc(p.From, func(site policy.SiteID) bool { return !s.gone(string(site)) }):
+		return plan.Failover
+	}
+	return plan.Switchover
 }

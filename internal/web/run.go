@@ -19,7 +19,9 @@ import (
 // Parameters of the forms about runs of recovery plans. The others are the same as for orders.
 const (
 	paramPlan = "plan" // to start
-	paramRun  = "run"  // that waits for a confirmation
+	paramRun  = "run"  // to change
+
+	paramAction = "action" // resume, skip or abort; without it, the form answers the question of the run
 )
 
 // questionTimeout is the time in which a new run usually asks for its first confirmation.
@@ -35,6 +37,11 @@ func (s *state) runURL(q url.Values) string {
 
 // problemStep returns the next step of a problem.
 func (s *state) problemStep(p summary.Problem) stepData {
+	for _, r := range s.plans.Runs {
+		if p.Cause == runCause(r) && !r.State.Final() {
+			return s.runStep(r)
+		}
+	}
 	run := p.Run()
 	if run == nil {
 		d := s.nextStep(p.Next(), p.Command)
@@ -57,12 +64,12 @@ func runTitle(kind plan.Kind, name string) string {
 	return map[plan.Kind]string{plan.Failover: "Fail over", plan.Failback: "Fail back"}[kind] + " with plan " + name
 }
 
-// showRun sends the form that starts a run, or that answers its question.
+// showRun sends the form that starts or changes a run.
 func (d *Dashboard) showRun(w http.ResponseWriter, r *http.Request, caller api.Caller) {
 	d.sendRunForm(w, r, caller, r.URL.Query(), nil)
 }
 
-// changeRun starts a run, or confirms its question.
+// changeRun starts a run, confirms its question, or gives it a command.
 func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api.Caller) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	err := r.ParseForm()
@@ -74,9 +81,12 @@ func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api
 		return
 	}
 	asks := ""
-	if r.PostForm.Has(paramRun) {
+	switch {
+	case r.PostForm.Has(paramAction):
+		err = d.commandRun(r.Context(), caller, r.PostForm)
+	case r.PostForm.Has(paramRun):
 		err = d.confirmRun(r.Context(), caller, r.PostForm)
-	} else {
+	default:
 		asks, err = d.startRun(r.Context(), caller, r.PostForm)
 	}
 	switch {
@@ -85,7 +95,11 @@ func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api
 	case asks != "":
 		d.sendRunForm(w, r, caller, url.Values{paramRun: {asks}}, nil)
 	default:
-		d.send(w, r, http.StatusOK, "running", struct{ Assets, Title string }{assetsVersion, "The run is in progress"})
+		title := "The run is in progress"
+		if r.PostForm.Get(paramAction) == "abort" {
+			title = "The run is being aborted"
+		}
+		d.send(w, r, http.StatusOK, "running", struct{ Assets, Title string }{assetsVersion, title})
 	}
 }
 
@@ -166,9 +180,13 @@ func (d *Dashboard) run(ctx context.Context, id string) (plan.Run, error) {
 func (d *Dashboard) sendRunForm(w http.ResponseWriter, r *http.Request, caller api.Caller, f url.Values, rejected error) {
 	var form formData
 	err := caller.Authorize(api.Approve, "runs of plans")
-	if err == nil && f.Has(paramRun) {
+	switch {
+	case err != nil:
+	case f.Has(paramAction):
+		form, err = d.commandForm(r.Context(), f)
+	case f.Has(paramRun):
 		form, err = d.questionForm(r.Context(), f.Get(paramRun))
-	} else if err == nil {
+	default:
 		form, err = d.startForm(r.Context(), caller, runRequest(f, caller))
 	}
 	if err != nil {
@@ -263,4 +281,56 @@ func confirmations(q plan.Question) []string {
 		return statements
 	}
 	return append([]string{"I accept these consequences."}, statements...)
+}
+
+// commandForm returns the form that resumes or aborts a run, or skips its step.
+func (d *Dashboard) commandForm(ctx context.Context, f url.Values) (formData, error) {
+	run, err := d.run(ctx, f.Get(paramRun))
+	if err != nil {
+		return formData{}, err
+	}
+	action := f.Get(paramAction)
+	form := formData{
+		Assets: assetsVersion, Action: "/run", Title: words.Capital(action) + " " + run.ID, Reason: reasonOf(f), ReasonOptional: true,
+		Fields: []fieldData{{paramRun, run.ID}, {paramAction, action}}, Command: "pharos plan " + action + " " + run.ID, Danger: action != "resume",
+	}
+	switch {
+	case action == "resume":
+		form.Effect = fmt.Sprintf("Checks the condition of step %s again, and continues. A loss of data needs its own confirmation.", run.Step)
+	case action == "skip":
+		form.Title, form.Command = fmt.Sprintf("Skip step %s of %s", run.Step, run.ID), "pharos plan resume "+run.ID+" --skip"
+		form.Effect = fmt.Sprintf("Continues although the condition of step %s is not met.", run.Step)
+		form.Confirm = []string{fmt.Sprintf("I accept that the services may not work at %s.", run.To)}
+	case action != "abort":
+		return form, api.ErrInvalid.Errorf("found the action %q, expected resume, skip or abort", action)
+	case run.Step == plan.StepProtect:
+		form.Effect = fmt.Sprintf("Ends the run. The services and their data stay at %s.", run.To)
+		form.Confirm = []string{fmt.Sprintf("I accept that data without a copy is lost if %s fails.", run.To)}
+	default:
+		form.Effect = fmt.Sprintf("Undoes all steps. The services and their data stay at %s.", words.And(run.From))
+	}
+	if run.Problem != "" {
+		form.Warn = []string{run.Problem}
+	}
+	// The node decides about resume: it also continues a run that is not paused, if its owner is lost.
+	if err := run.Permits(plan.Command{Action: action}); err != nil && (action != "resume" || run.State.Final()) {
+		form.Effect, form.Problem = "", words.Sentence(err.Error())
+	}
+	form.Digest = form.Effect
+	return form, nil
+}
+
+// commandRun gives a run a command, if that still has the effect that the operator has seen.
+func (d *Dashboard) commandRun(ctx context.Context, caller api.Caller, f url.Values) error {
+	form, err := d.commandForm(ctx, f)
+	if err = cmp.Or(err, checkReason(form.Reason, false)); err != nil {
+		return err
+	}
+	if form.Digest == "" || form.Digest != f.Get(paramEffect) {
+		return api.ErrConflict.Errorf("the run has continued, so the command has another effect; nothing was changed")
+	}
+	if !slices.Equal(f[paramConfirm], form.Confirm) {
+		return errNotConfirmed
+	}
+	return d.backend.CommandPlan(ctx, plan.Command{Run: f.Get(paramRun), Action: f.Get(paramAction), Author: caller.Author, Reason: form.Reason})
 }

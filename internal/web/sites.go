@@ -3,6 +3,7 @@ package web
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
@@ -18,6 +19,7 @@ type mapData struct {
 	Width, Height int
 	Metros        []metroData
 	Links         []lineData
+	Flows         []flowData
 	Sites         []siteData
 }
 
@@ -34,7 +36,8 @@ type siteData struct {
 	Text               string // state, or number of healthy endpoints
 	Count              string // color of Answers: "serves", "fails" if a service is down that it answers, or ""
 	URL                string // of the form that drains the site, or ends the drain
-	X, Y               int
+	X, Y, Height       int
+	Holds              []holdingData
 }
 
 // lineData is a link on the map.
@@ -50,9 +53,9 @@ func (l lineData) Baseline() int { return l.Y + 4 }
 const (
 	maxSites   = 8
 	siteWidth  = 148
-	siteHeight = 64
+	siteHeight = 64 // without databases and datasets
 	metroStep  = siteWidth + 84
-	siteStep   = siteHeight + 40
+	siteGap    = 40
 	mapTop     = 20
 	mapMargin  = 8
 	laneStep   = 18 // between links below the boxes
@@ -65,12 +68,15 @@ var slots = []int{0, 28, -28, 56, -56, 42}
 func (s *state) sites() any {
 	var d mapData
 	byMetro := map[policy.MetroID]int{}
-	tallest := 0
+	tallest, height, holdings := 0, siteHeight, s.holdings()
 	for _, site := range s.Summary.Sites {
 		byMetro[site.Metro]++
 		tallest = max(tallest, byMetro[site.Metro])
+		for _, h := range holdings[string(site.Site)] {
+			height = max(height, h.Y+10)
+		}
 	}
-	placed := map[string]int{}
+	placed, siteStep := map[string]int{}, height+siteGap
 	for _, site := range s.Summary.Sites {
 		metro := string(site.Metro)
 		column := slices.IndexFunc(d.Metros, func(m metroData) bool { return m.Name == metro })
@@ -79,51 +85,67 @@ func (s *state) sites() any {
 			d.Metros = append(d.Metros, metroData{Name: metro, X: mapMargin + column*metroStep})
 		}
 		box := s.siteBox(site)
-		box.X = d.Metros[column].X
+		box.X, box.Height, box.Holds = d.Metros[column].X, height, holdings[box.Site]
 		box.Y = mapTop + (tallest-byMetro[site.Metro])*siteStep/2 + placed[metro]*siteStep
 		placed[metro]++
 		d.Sites = append(d.Sites, box)
 	}
-	bottom := mapTop + tallest*siteStep - (siteStep - siteHeight)
+	bottom := mapTop + tallest*siteStep - siteGap
 	d.Map = len(d.Sites) <= maxSites
-	d.Links, bottom = s.lines(d.Sites, bottom)
+	wires := wiring{d.Sites, bottom, map[[2]string]int{}}
+	d.Links, d.Flows = s.lines(wires), s.flows(wires)
 	for i := range d.Metros {
 		if len(d.Metros) > 1 {
 			d.Metros[i].URL = s.orderURL(policy.Order{Kind: policy.KindActiveMetro, Key: policy.AllServices, Metro: policy.MetroID(d.Metros[i].Name)})
 		}
 	}
 	d.Width = 2*mapMargin + max(1, len(d.Metros)-1)*metroStep + siteWidth // one metro is not drawn larger than two
-	d.Height = bottom + mapMargin
+	d.Height = bottom + wires.count[below]*laneStep + mapMargin
 	return d
 }
 
-// lines returns the links between the boxes, and the lower end of the map. bottom is that of the boxes.
-func (s *state) lines(boxes []siteData, bottom int) ([]lineData, int) {
+// wiring draws lines between boxes, each beside the earlier ones.
+type wiring struct {
+	boxes  []siteData
+	bottom int               // of the boxes
+	count  map[[2]string]int // of parallel lines
+}
+
+// below is the key of the lines that pass below the boxes.
+var below [2]string
+
+// add returns a line between two sites, and the possible places of its label. The path of a reversed line ends at from.
+func (w wiring) add(from, to string) (path string, places [][2]int, reversed bool) {
+	var a, b siteData
+	for _, box := range w.boxes {
+		switch box.Site {
+		case from:
+			a = box
+		case to:
+			b = box
+		}
+	}
+	if reversed = a.X > b.X || a.X == b.X && a.Y > b.Y; reversed {
+		a, b = b, a
+	}
+	parallel := [2]string{a.Site, b.Site}
+	switch {
+	case a.X == b.X:
+		parallel = [2]string{a.Metro, a.Metro}
+	case b.X > a.X+metroStep: // below the metro between them
+		parallel = below
+	}
+	path, places = connect(a, b, w.count[parallel], w.bottom)
+	w.count[parallel]++
+	return path, places, reversed
+}
+
+// lines returns the links between the boxes.
+func (s *state) lines(w wiring) []lineData {
 	var list []lineData
-	count, below := map[[2]string]int{}, [2]string{}
 	for _, l := range s.Links {
-		var ends [2]siteData
-		for _, b := range boxes {
-			for i, site := range l.Between {
-				if b.Site == string(site) {
-					ends[i] = b
-				}
-			}
-		}
-		a, b := ends[0], ends[1]
-		if a.X > b.X || a.X == b.X && a.Y > b.Y {
-			a, b = b, a
-		}
-		parallel := [2]string{a.Site, b.Site}
-		switch {
-		case a.X == b.X:
-			parallel = [2]string{a.Metro, a.Metro}
-		case b.X > a.X+metroStep: // below the metro between them
-			parallel = below
-		}
-		path, places := connect(a, b, count[parallel], bottom)
-		count[parallel]++
-		line := lineData{Name: l.Name, State: string(l.State), Label: roundTrip(l), Path: path}
+		path, places, _ := w.add(string(l.Between[0]), string(l.Between[1]))
+		line := lineData{Name: l.Name, State: string(l.State), Label: strings.Replace(roundTrip(l), "under ", "<", 1), Path: path}
 		free := func(p [2]int) bool {
 			return !slices.ContainsFunc(list, func(o lineData) bool { return max(p[0]-o.X, o.X-p[0]) < 40 && max(p[1]-o.Y, o.Y-p[1]) < 13 })
 		}
@@ -132,24 +154,28 @@ func (s *state) lines(boxes []siteData, bottom int) ([]lineData, int) {
 		}
 		list = append(list, line)
 	}
-	return list, bottom + count[below]*laneStep
+	return list
 }
 
 // connect returns the line between two boxes, and the possible places of its label. a is the left or upper box, n the number of
 // earlier parallel lines, and bottom the lower end of all boxes.
 func connect(a, b siteData, n, bottom int) (path string, places [][2]int) {
 	slot := slots[n%len(slots)]
-	x1, y1, x2, y2 := a.X+siteWidth, a.Y+siteHeight/2+slot/2, b.X, b.Y+siteHeight/2+slot/2
+	shift := slot * a.Height / (2 * siteHeight) // higher boxes have more space
+	if a.Y < b.Y {
+		shift = -shift // away from the lines of the boxes below
+	}
+	x1, y1, x2, y2 := a.X+siteWidth, a.Y+a.Height/2+shift, b.X, b.Y+a.Height/2+shift
 	switch {
 	case a.X == b.X:
-		x, y := a.X+siteWidth/2+slot, a.Y+siteHeight
+		x, y := a.X+siteWidth/2+slot, a.Y+a.Height
 		return fmt.Sprintf("M%d %dV%d", x, y, b.Y), [][2]int{{x, y + 19}, {x, y + 32}}
 	case b.X > a.X+metroStep:
-		y, aside := bottom+(n+1)*laneStep, min(5*(n+1), siteHeight)
-		path = fmt.Sprintf("M%d %dh%dV%dH%dV%dh%d", x1, a.Y+siteHeight-aside, aside, y, x2-aside, b.Y+siteHeight-aside, aside)
+		y, aside := bottom+(n+1)*laneStep, min(5*(n+1), a.Height)
+		path = fmt.Sprintf("M%d %dh%dV%dH%dV%dh%d", x1, a.Y+a.Height-aside, aside, y, x2-aside, b.Y+a.Height-aside, aside)
 		return path, [][2]int{{(x1 + x2) / 2, y}}
 	}
-	part := 2 + max(y1-y2, y2-y1)/siteStep // steep lines cross others in the middle
+	part := 2 + max(y1-y2, y2-y1)/(a.Height+siteGap) // steep lines cross others in the middle
 	x, y := (x2-x1)/part, (y2-y1)/part
 	return fmt.Sprintf("M%d %dL%d %d", x1, y1, x2, y2), [][2]int{{x1 + x, y1 + y}, {x2 - x, y2 - y}}
 }

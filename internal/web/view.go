@@ -138,7 +138,7 @@ func (v *view) renderRows(s *state, version int64) error {
 }
 
 func readState(ctx context.Context, b Backend, role api.Role) (*state, error) {
-	s := &state{role: role}
+	s := &state{role: role, storeSites: b.StoreSites()}
 	var err error
 	if s.Status, err = b.Status(ctx); err != nil {
 		return nil, err

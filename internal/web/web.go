@@ -24,6 +24,8 @@ type Backend interface {
 	api.EventBackend
 	api.PlanBackend
 	Replication(ctx context.Context) ([]replication.Status, error)
+	// StoreSites returns the site of each store; "" if it has none.
+	StoreSites() map[string]string
 	// Dashboards returns the addresses of the other nodes' dashboards.
 	Dashboards() []Link
 }
@@ -68,6 +70,7 @@ func (d *Dashboard) Register(s *api.Server) {
 		"POST /order":            d.requireRole(d.giveOrder),
 		"GET /run":               d.requireRole(d.showRun),
 		"POST /run":              d.requireRole(d.changeRun),
+		"GET /dry-run":           d.requireRole(d.showDryRun),
 		"GET /login":             func(w http.ResponseWriter, r *http.Request) { d.showLogin(w, r, http.StatusOK, "") },
 		"POST /login":            d.signIn,
 		"POST /logout":           d.signOut,

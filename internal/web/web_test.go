@@ -42,6 +42,10 @@ func (f *fixed) Events(context.Context, time.Time, time.Time) ([]api.Event, erro
 
 func (f *fixed) Dashboards() []Link { return []Link{{Node: "edge-b", URL: "https://192.0.2.2:8443/"}} }
 
+func (f *fixed) StoreSites() map[string]string {
+	return map[string]string{"nas-a": "city-a", "nas-b": "city-b", "cloud": ""}
+}
+
 func (f *fixed) Replication(context.Context) ([]replication.Status, error) { return f.datasets, nil }
 
 func (f *fixed) Plans(context.Context) (api.Plans, error) { return f.plans, nil }

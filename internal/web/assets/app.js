@@ -200,7 +200,7 @@ document.addEventListener('click', async (event) => {
     event.preventDefault();
     explain(new URL(link.href).searchParams.get('open'));
   }
-  const form = event.target.closest('a:is([href^="/order?"], [href^="/run?"])');
+  const form = event.target.closest('a:is([href^="/order?"], [href^="/run?"], [href^="/dry-run?"])');
   if (form && !event.ctrlKey && !event.metaKey) {
     event.preventDefault();
     order(form.getAttribute('href'));

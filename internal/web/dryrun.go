@@ -1,0 +1,88 @@
+package web
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/summary"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// dryRunData is the dialog with the dry run of a plan.
+type dryRunData struct {
+	Assets, Title, Result, Command string
+
+	Kinds []optionData // their values are addresses
+	Steps []forecastStepData
+	Warn  []string
+}
+
+type forecastStepData struct {
+	runStepData
+	Now string // why the condition is not met, and the change that meets it
+}
+
+var runKinds = []plan.Kind{plan.Switchover, plan.Failover, plan.Failback}
+
+func dryRunURL(name string, kind plan.Kind) string {
+	return "/dry-run?" + url.Values{paramPlan: {name}, paramKind: {string(kind)}}.Encode()
+}
+
+// showDryRun sends the state of each condition of a run.
+func (d *Dashboard) showDryRun(w http.ResponseWriter, r *http.Request, caller api.Caller) {
+	q := plan.Request{Plan: r.FormValue(paramPlan), Kind: plan.Kind(r.FormValue(paramKind)), Author: caller.Author}
+	err := caller.Authorize(api.Operate, "dry runs of plans")
+	if err == nil && !slices.Contains(runKinds, q.Kind) {
+		err = api.ErrInvalid.Errorf("found the kind %q, expected %s", q.Kind, words.Or(runKinds))
+	}
+	var f plan.Forecast
+	if err == nil {
+		f, err = d.backend.DryRunPlan(r.Context(), q)
+	}
+	if err != nil {
+		d.showError(w, r, err)
+		return
+	}
+	d.send(w, r, http.StatusOK, "dry-run", describeForecast(f))
+}
+
+func describeForecast(f plan.Forecast) dryRunData {
+	d := dryRunData{
+		Assets: assetsVersion, Title: "Dry run of " + f.Plan, Warn: slices.Clone(f.Obstacles),
+		Command: summary.Run{Plan: f.Plan, Kind: string(f.Kind)}.Command(),
+		Result:  fmt.Sprintf("A %s from %s to %s has no obstacles.", f.Kind, words.And(f.From), f.To),
+	}
+	if n := len(f.Obstacles); n > 0 {
+		d.Result, d.Command = fmt.Sprintf("A %s to %s can't start: it has %s.", f.Kind, f.To, words.Count(n, "obstacle")), ""
+	} else if f.LastRun != "" {
+		d.Result += fmt.Sprintf(" The outage in %s was %s, plus the DNS TTL.", f.LastRun, words.Lag(f.Outage))
+	}
+	for _, kind := range runKinds {
+		d.Kinds = append(d.Kinds, optionData{dryRunURL(f.Plan, kind), string(kind), kind == f.Kind})
+	}
+	for _, s := range f.Steps {
+		step := forecastStepData{runStepData: runStepData{"ok", string(s.Step), "met", s.Text}}
+		if len(s.Now.Obstacles) > 0 {
+			step.Mark, step.Result = "critical", "has obstacles"
+		} else if !s.Now.Met {
+			step.Mark, step.Result, step.Now = "idle", "not met yet", fmt.Sprintf("Now: %s. Action: %s.", s.Now.Text, cmp.Or(s.Now.Change, "wait"))
+		}
+		d.Steps = append(d.Steps, step)
+		var q plan.Question
+		if s.Now.Question != nil {
+			q = *s.Now.Question
+		}
+		q.Warnings = slices.Concat(s.Now.Warnings, q.Warnings)
+		for _, text := range q.Consequences() {
+			if !slices.Contains(d.Warn, text) {
+				d.Warn = append(d.Warn, text)
+			}
+		}
+	}
+	return d
+}
