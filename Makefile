@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager clean
+.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager clean
 
 run: build
 	./bin/pharos demo
@@ -311,9 +311,13 @@ soak-bgp:
 	PHAROS_BFD_LOAD=10m $(TEST) -run TestBFDUnderLoad -timeout 0 -count=1 -v ./integration/bgp
 	PHAROS_SOAK=1 $(TEST) -tags soak -run 'TestReload|TestRoutingDaemon|TestRestartsInTurn|TestSiteDownByRequirement' -count=1 ./integration/bgp
 
-# The dashboard with 1,000 services.
+# The pictures of the dashboard in docs/images, from the demo with its database. As root.
+screenshots: setup build
+	$(TEST) -tags soak -run TestPictures -count=1 ./integration/dashboard
+
+# The dashboard with 1,000 services, and its first screen with a database.
 soak-dashboard: build
-	PHAROS_SOAK=1 $(TEST) -run TestOneCause -timeout 0 -count=1 -v ./integration/dashboard
+	PHAROS_SOAK=1 $(TEST) -run 'TestOneCause|TestFirstScreen' -parallel 1 -timeout 0 -count=1 -v ./integration/dashboard
 
 clean:
 	rm -rf bin dist
