@@ -239,6 +239,16 @@ func TestWorseProblemIsSentAgain(t *testing.T) {
 	})
 }
 
+// Services with one cause are found to be down in different rounds.
+func TestSpreadingOutageIsOneNotification(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.has(outage("shop"))
+		w.expect(2 * time.Second)
+		w.has(outage("shop", "pay"))
+		w.expect(time.Minute, "raised down")
+	})
+}
+
 // The end of an outage is sent once, when no service is down. A service that fails again is sent again.
 func TestOutageOfSeveralServicesHasOneEnd(t *testing.T) {
 	inWorld(t, func(w *world) {

@@ -23,6 +23,7 @@ type Rules struct {
 	Provisional time.Duration
 	// Recover is the time that the effects of a failed site have to end after its return.
 	Recover time.Duration
+	Gather  time.Duration // a problem waits so long after Raise for items that are younger
 	Ease    time.Duration // a problem must be less severe so long
 	Clear   time.Duration // a problem must be gone so long
 	Start   time.Duration // nothing is cleared so long after a start: reports of other nodes are missing
@@ -170,12 +171,14 @@ func (t *tracker) changes(reported records, rules Rules) []change {
 }
 
 // raised returns the problems with new items, a new stage or a new severity. A problem that gets
-// better must stay so, so that a problem that changes all the time is reported once.
+// better must stay so, so that a problem that changes all the time is reported once. A problem that
+// is still spreading waits for its latest items, at most for Rules.Gather.
 func (t *tracker) raised(reported records, rules Rules) []change {
 	var list []change
 	for _, p := range t.view.Problems {
 		c := change{state: alert.Raised, problem: p, records: records{}}
 		c.problem.Items = nil
+		spreading, overdue := false, false
 		for _, item := range itemsOf(p) {
 			s, old := t.sightings[item.Cause], reported[item.Cause]
 			since, first, delay := s.began, s.first, rules.Raise
@@ -188,16 +191,19 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 			case open(old):
 				since, first, delay = s.staged, s.staged, rules.Ease
 			}
-			if t.view.Now.Sub(first) < delay {
+			age := t.view.Now.Sub(first)
+			if age < delay {
+				spreading = spreading || !open(old)
 				continue
 			}
+			overdue = overdue || age >= delay+rules.Gather
 			c.since, c.problem.Items = since, append(c.problem.Items, item)
 			c.records[item.Cause] = policy.Sent{
 				Problem: p.Cause, Item: item.Name, Reporter: p.Reporter, Since: cmp.Or(p.Since, s.first), Number: old.Number + 1, Stage: p.Stage,
 				Code: p.Code, Severity: p.Severity, Peak: peakAbove(p.Severity, old), Title: p.Title, Separator: p.Separator, Detail: p.Detail,
 			}
 		}
-		if len(c.records) > 0 {
+		if len(c.records) > 0 && (overdue || !spreading) {
 			list = append(list, c)
 		}
 	}
