@@ -22,6 +22,7 @@ type queue struct {
 
 	failingSince, lastFailure time.Time // first and last failure since the last success; zero if there was none
 	reason                    string    // of the last failure
+	refused                   bool      // the last event was rejected, and is not repeated
 }
 
 type queuedEvent struct {
@@ -115,7 +116,7 @@ func (l *queue) deliver(ctx context.Context, w queuedEvent) {
 		}
 		_, refused := errors.AsType[permanentError](err)
 		over := err == nil || errors.Is(err, ErrRemoved)
-		l.noteResult(over, err)
+		l.noteResult(over, refused, err)
 		if over || refused || time.Now().After(w.expires) {
 			l.finish(w, err)
 			return
@@ -132,9 +133,10 @@ func (l *queue) deliver(ctx context.Context, w queuedEvent) {
 }
 
 // noteResult updates the failure times of the receiver.
-func (l *queue) noteResult(over bool, err error) {
+func (l *queue) noteResult(over, refused bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.refused = refused
 	switch {
 	case over:
 		l.failingSince = time.Time{}
@@ -155,6 +157,18 @@ func (l *queue) failure() (reason string, retry bool) {
 		return "", false
 	}
 	return l.reason, time.Since(l.lastFailure) >= l.sender.timing.retry
+}
+
+// loss returns the reason why the receiver lacks events, or "". A rejection counts at once: if another
+// receiver has accepted the event, there is no second attempt.
+func (l *queue) loss() string {
+	reason, _ := l.failure()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.refused && !l.failingSince.IsZero() {
+		reason = l.reason
+	}
+	return reason
 }
 
 func (l *queue) attempt(ctx context.Context, e Event) error {

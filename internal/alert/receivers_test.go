@@ -146,3 +146,18 @@ func TestAlertmanagerFollowsTheActiveAlarms(t *testing.T) {
 		}
 	})
 }
+
+// An event that another receiver has accepted is not repeated, so a single rejection is a loss.
+func TestRejectionRaisesAnAlarm(t *testing.T) {
+	bad := newHook(t, func(_ int, w http.ResponseWriter) { w.WriteHeader(http.StatusUnauthorized) })
+	r := newRig(t, Config{Receivers: []Receiver{
+		{Name: "chat", Kind: KindSlack, Address: newHook(t, nil).URL},
+		{Name: "pager", Kind: KindWebhook, Address: bad.URL},
+	}}).run()
+	r.Send(fire)
+	r.delivery()
+	r.delivery()
+	if alarms := r.Alarms(); len(alarms) != 1 || !strings.Contains(alarms[0].Detail, "pager: ") {
+		t.Errorf("found the alarms %+v, expected one about the pager", alarms)
+	}
+}

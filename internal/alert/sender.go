@@ -152,9 +152,15 @@ func failures(queues []*queue) (reasons []string, retry bool) {
 func (s *Sender) Alarms() []policy.AlarmStatus {
 	a := policy.AlarmStatus{Code: policy.AlarmNotificationsFailing, Severity: policy.Warning, Cause: "receivers", Command: "pharos cluster status"}
 	primary, _ := s.queuesFor(policy.Critical)
+	var reasons []string
+	for _, l := range primary {
+		if reason := l.loss(); reason != "" {
+			reasons = append(reasons, l.name+": "+reason)
+		}
+	}
 	if _, reason := s.Failing(); reason != "" {
 		a.Title, a.Separator, a.Detail = "notifications from this node are not delivered", ", ", "so another node sends them: "+reason
-	} else if reasons, _ := failures(primary); len(reasons) > 0 {
+	} else if len(reasons) > 0 {
 		a.Title, a.Detail = "notifications from this node do not reach all receivers", strings.Join(reasons, "; ")
 	} else {
 		return nil
