@@ -31,13 +31,14 @@ func (v *view) addWrites(out *Service, s *policy.ServiceStatus) {
 	for i, d := range v.databases {
 		follows := s.Follows != nil && s.Follows.Database == d.Database
 		needs := slices.Contains(d.NeededBy, s.Service)
-		fails := d.Writes.Fail() && (needs || follows && !s.Follows.Replica)
+		writes := needs || follows && !s.Follows.Replica
+		fails := d.Writes.Fail() && writes
 		switch {
 		case d.Planned && (fails || needs && d.Fenced || follows && out.unanswered): // measurements and answers are a moment behind the run
 			out.BlockedBy = cmp.Or(out.BlockedBy, d.Run)
 		case fails:
 			out.unwritable = append(out.unwritable, &v.databases[i])
-		case needs && d.Writes.State == policy.WritesUnknown:
+		case writes && d.Writes.State == policy.WritesUnknown:
 			out.Unmeasured = append(out.Unmeasured, d.Database)
 		}
 	}

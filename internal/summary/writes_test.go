@@ -69,6 +69,15 @@ func TestFollowerIsNotDownInPlannedRun(t *testing.T) {
 	}
 }
 
+func TestFollowerOfUnmeasuredDatabaseIsUnknown(t *testing.T) {
+	st, d := threeSites(1), orders(policy.WritesUnknown)
+	st.Services[0].Follows = &policy.FollowStatus{Follows: policy.Follows{Database: "orders"}, Primary: "city-a", Sites: []policy.SiteID{"city-a"}}
+	d.NeededBy = nil
+	if s := New(st, []NodeReport{{Node: st.Node, Databases: []policy.DatabaseStatus{d}}}); s.Verdict.Title != "The health of s000 is unknown" {
+		t.Errorf("found %+v", s.Verdict)
+	}
+}
+
 // The outage is critical at once. Only its notification waits for the failover.
 func TestOutageDuringFailoverIsProvisional(t *testing.T) {
 	for failingOver, want := range map[string]bool{"orders": true, "stock": false} {
