@@ -131,11 +131,15 @@ func (a *app) startRun(ctx context.Context, f runFlags) error {
 	})
 }
 
+// usualWait is the time that a step of a healthy run may take, such as for the sessions at a lost site to expire. Until
+// then, the offer to abort would suggest a fault.
+const usualWait = 25 * time.Second
+
 // followRun prints the steps of a run as they end, and asks for confirmations.
 func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 	p := a.page()
 	var shown []plan.StepRecord
-	var waiting plan.Run // at the last wait that was shown
+	var waiting, offered plan.Run // at the last wait that was shown, and at the last with options
 	answers := bufio.NewReader(os.Stdin)
 	for {
 		run, err := findRun(ctx, c, id)
@@ -148,9 +152,14 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 		}
 		if a.output != "json" {
 			shown = p.newSteps(run, shown)
-			if s := run.Waiting(time.Now()); s != nil && (waiting.Step != s.Step || waiting.State != run.State) {
+			s := run.Waiting(time.Now())
+			if s != nil && (waiting.Step != s.Step || waiting.State != run.State) {
 				waiting = run
 				p.step(*s)
+			}
+			unusual := s != nil && (run.State != plan.Running || time.Since(s.Started) > usualWait)
+			if unusual && (offered.Step != s.Step || offered.State != run.State) {
+				offered = run
 				p.options(run)
 			}
 		}
