@@ -120,15 +120,36 @@ func (pgInstaller) secret(password string) string {
 	return "'" + scram(password, []byte(rand.Text()), rounds) + "'"
 }
 
-// expand replaces the example of an owner by the real owners.
-func (s pgInstaller) expand(ctx context.Context, statement, admin string) ([]string, error) {
+// pgOwners lists the owners of databases. unsafe is a role with which an owner could become a superuser: by SET ROLE, through
+// the files of the server, or before version 16 by granting itself access to them.
+const pgOwners = `
+SELECT quote_ident(datname) AS database, quote_ident(rolname) AS owner, rolsuper AS super, (
+  SELECT min(s.rolname::text) FROM pg_roles s WHERE pg_has_role(r.oid, s.oid, 'member') AND (s.rolsuper
+    OR s.rolname IN ('pg_execute_server_program', 'pg_read_server_files', 'pg_write_server_files')
+    OR s.rolcreaterole AND current_setting('server_version_num')::int < 160000)) AS unsafe
+FROM ` + pgApplications + ` d JOIN pg_roles r ON r.oid = datdba ORDER BY 1`
+
+// expand replaces the example of an owner by the real owners. Only they can close a database.
+func (s pgInstaller) expand(ctx context.Context, statement, admin string) (list []string, _ error) {
 	if !strings.HasPrefix(statement, "GRANT shop TO ") {
 		return []string{statement}, nil
 	}
-	rows, err := s.query(ctx, `
-SELECT DISTINCT CASE WHEN rolsuper THEN format('ALTER DATABASE %I OWNER TO ', datname) ELSE format('GRANT %I TO ', rolname) END AS head
-FROM `+pgApplications+` d JOIN pg_roles r ON r.oid = datdba WHERE quote_ident(rolname) <> `+pgLiteral(admin)+` ORDER BY 1`)
-	return words.Each(rows, func(r row) string { return r["head"] + admin }), err
+	rows, err := s.query(ctx, pgOwners)
+	for _, r := range rows {
+		takeOver := "ALTER DATABASE " + r["database"] + " OWNER TO " + admin
+		grant := "/* to fence it, the account can read, change and drop all that this owner has */ GRANT " + r["owner"] + " TO " + admin
+		switch {
+		case r["owner"] == admin:
+		case r["super"] == "t":
+			list = append(list, "/* to fence it, the account takes this database from a superuser, and can drop it */ "+takeOver)
+		case r["unsafe"] != "":
+			return nil, fmt.Errorf("%s owns the database %s and can become a superuser through the role %s, so %s could too: "+
+				"revoke that role or its CREATEROLE, or give the database another owner", r["owner"], r["database"], r["unsafe"], admin)
+		case !slices.Contains(list, grant):
+			list = append(list, grant)
+		}
+	}
+	return list, err
 }
 
 // run commits all statements or none. The commit does not wait for a synchronous replica, which may need these accounts first.

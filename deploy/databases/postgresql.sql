@@ -25,7 +25,9 @@ CREATE OR REPLACE FUNCTION pharos.commits_since(start pg_lsn) RETURNS bigint SEC
       AND (bool_and(resource_manager = 'Transaction') OR bool_or(record_type = 'COMMIT_PREPARED' OR description LIKE '%subxacts:%'
         OR resource_manager LIKE 'Heap%' AND record_type ~ 'INSERT|UPDATE|DELETE' AND block_ref !~ 'rel \d+/\d+/(1262|2619|2840|3429|3430) '))) t);
 
--- Repeat this for the owner of each database. If that is a superuser, use ALTER DATABASE shop OWNER TO pharos_admin.
+-- Only the owner of a database can close it, so repeat this for each owner. pharos_admin can then read, change and drop all that
+-- the owner has. Never grant a role that is a superuser or can become one (as a member of one or of the roles for the files and
+-- programs of the server, or with CREATEROLE in version 15). Use ALTER DATABASE shop OWNER TO pharos_admin, which lets it drop the database.
 GRANT shop TO pharos_admin;
 
 -- The account replication: replicas follow the primary with it, and rebuild-postgresql copies data to a former primary.

@@ -183,7 +183,10 @@ func TestSetupOfPostgreSQL(t *testing.T) {
 	p.sql(`CREATE DATABASE stock`)
 
 	o := newOperator(t, "postgresql", port, "PGHOST="+p.dir)
-	o.run(0, "", "--dry-run", `GRANT "Shop Owner" TO pharos_admin;`, "ALTER DATABASE stock OWNER TO pharos_admin;", "set it to on and restart the server",
+	p.sql(`CREATE ROLE staff IN ROLE postgres ROLE "Shop Owner"`)
+	o.run(1, "", "--yes", "can become a superuser through the role postgres")
+	p.sql(`DROP ROLE staff`)
+	o.run(0, "", "--dry-run", `all that this owner has */ GRANT "Shop Owner" TO pharos_admin;`, "can drop it */ ALTER DATABASE stock OWNER TO pharos_admin;", "set it to on and restart the server",
 		"reload the server host all pharos,pharos_admin 10.1.0.6/32 scram-sha-256 host all,replication pharos_backup 2001:db8::7/128 scram-sha-256 Dry run")
 	o.setUp(map[string]string{"prober": "monitor", "planner": "monitor admin", "copier": "monitor admin backup", "names": ""},
 		"wal_log_hints is off, so that pg_rewind can't turn a former primary into a replica",
