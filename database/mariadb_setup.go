@@ -19,6 +19,7 @@ import (
 // mariaInstaller is the session of an administrator with all privileges.
 type mariaInstaller struct {
 	session
+	login     *mysql.Config
 	validates bool // a plugin checks passwords, so the server accepts no hashes
 }
 
@@ -63,7 +64,7 @@ func newMariaInstaller(ctx context.Context, s session, cfg *mysql.Config) (insta
 	if err == nil && (len(sources) > 0 || r["closed"] != "0") { // the statements would be errant transactions
 		err = ErrReplica
 	}
-	return mariaInstaller{s, r["validates"] == "1"}, err
+	return mariaInstaller{s, cfg, r["validates"] == "1"}, err
 }
 
 func (mariaInstaller) script(p Purpose) string {
@@ -87,8 +88,23 @@ WHERE user = `+mariaString(user)+` AND host NOT IN ('', 'localhost') ORDER BY ho
 	if host := rows[0]["host"]; host != "%" {
 		quoted += "@" + mariaString(host)
 	}
-	hash := rows[0]["hash"] // only that of mysql_native_password can be compared
-	return quoted, func(password string) bool { return !strings.HasPrefix(hash, "*") || hash == nativeHash(password) }, nil
+	return quoted, func(password string) bool {
+		if hash := rows[0]["hash"]; strings.HasPrefix(hash, "*") { // only that of mysql_native_password can be compared
+			return hash == nativeHash(password)
+		}
+		return s.accepts(ctx, user, password)
+	}, nil
+}
+
+// accepts reports whether an account can log in where the administrator has.
+func (s mariaInstaller) accepts(ctx context.Context, user, password string) bool {
+	cfg := s.login.Clone()
+	cfg.User, cfg.Passwd, cfg.DBName = user, password, ""
+	other, err := dialMariaDB(ctx, cfg)
+	if err == nil {
+		other.close()
+	}
+	return err == nil
 }
 
 func nativeHash(password string) string {

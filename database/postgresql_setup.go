@@ -98,7 +98,7 @@ func (s pgInstaller) account(ctx context.Context, user string) (string, func(str
 			salt, _ := base64.StdEncoding.DecodeString(m[2])
 			return hash == scram(password, salt, rounds)
 		}
-		return hash == "" || hash == fmt.Sprintf("md5%x", md5.Sum([]byte(password+user))) // without one, it logs in by other means
+		return hash == "" && password == "" || hash == fmt.Sprintf("md5%x", md5.Sum([]byte(password+user))) // a certificate needs none
 	}, nil
 }
 

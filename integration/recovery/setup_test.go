@@ -194,6 +194,9 @@ func TestSetupOfPostgreSQL(t *testing.T) {
 	log, _ := os.ReadFile(filepath.Join(p.dir, "log"))
 	o.hidesPasswords("the log of the server", string(log))
 
+	p.sql("ALTER ROLE pharos PASSWORD NULL")
+	o.run(1, "", "--yes", "the account pharos exists")
+
 	replica := exec.Command("psql", "-XwAtc", "IDENTIFY_SYSTEM", fmt.Sprintf("host=127.0.0.1 port=%d user=replicator replication=true", port))
 	replica.Env = []string{"PGPASSFILE=" + filepath.Join(o.dir, "credentials/shopdb.pgpass")}
 	if out, err := replica.CombinedOutput(); err != nil {
@@ -224,6 +227,12 @@ func TestSetupOfMariaDB(t *testing.T) {
 	problems := []string{"a restart would end the fence", "found binlog_format = MIXED, expected ROW"}
 	o.setUp(map[string]string{"prober": "monitor", "planner": "monitor admin replication", "copier": "monitor admin backup replication", "names": ""}, problems...)
 	o.hidesPasswords("the binary log", m.sql("SHOW BINLOG EVENTS"))
+
+	m.sql("INSTALL SONAME 'auth_ed25519'; ALTER USER pharos IDENTIFIED VIA ed25519 USING PASSWORD('other')")
+	o.run(1, "", "--yes", "the account pharos exists")
+	known, _ := db.ReadCredentials(filepath.Join(o.dir, "credentials/shopdb.credentials"))
+	m.sql("ALTER USER pharos IDENTIFIED VIA ed25519 USING PASSWORD('" + known.Accounts[db.Monitor].Password + "')")
+	o.usable("", problems...)
 
 	m.sql("INSTALL SONAME 'simple_password_check'") // the server then rejects hashes
 	o.env = []string{}
