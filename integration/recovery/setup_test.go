@@ -155,8 +155,15 @@ func (o operator) setUp(accounts map[string]string, problems ...string) {
 	o.run(1, "", "--yes --to wrong", "the account pharos exists")
 	testkit.WriteFiles(o.t, o.dir, map[string]string{"credentials/prober/shopdb.credentials": "admin ann x"})
 	o.run(1, "", "--yes", "add --replace")
+	o.run(1, "", "--yes --new-password backup", "add --replace")
+	o.usable("--replace", problems...)
+	const own = "options timeout=9s\n"
+	testkit.WriteFiles(o.t, o.dir, map[string]string{"credentials/copier/shopdb.credentials": first["copier/shopdb.credentials"] + own})
 	o.usable("--new-password backup", problems...)
-	if now := o.files(); now["copier/shopdb.credentials"] == first["copier/shopdb.credentials"] || now["planner/shopdb.credentials"] != first["planner/shopdb.credentials"] {
+	if !strings.HasSuffix(o.files()["copier/shopdb.credentials"], own) {
+		o.t.Error("a new password has removed the options of a node")
+	}
+	if now := o.files(); now["copier/shopdb.credentials"] == first["copier/shopdb.credentials"]+own || now["planner/shopdb.credentials"] != first["planner/shopdb.credentials"] {
 		o.t.Error("expected a new password for backup, and for no other account")
 	}
 }
@@ -194,6 +201,14 @@ func TestSetupOfPostgreSQL(t *testing.T) {
 	log, _ := os.ReadFile(filepath.Join(p.dir, "log"))
 	o.hidesPasswords("the log of the server", string(log))
 
+	before := o.files()
+	p.sql("DROP FUNCTION pharos.promoted_at; CREATE FUNCTION pharos.promoted_at() RETURNS int RETURN 1") // fails the statements
+	o.run(1, "", "--yes --new-password monitor", "The files are unchanged")
+	for name, text := range before {
+		if o.files()[name] != text {
+			t.Errorf("a failed setup has changed %s", name)
+		}
+	}
 	p.sql("ALTER ROLE pharos PASSWORD NULL")
 	o.run(1, "", "--yes", "the account pharos exists")
 

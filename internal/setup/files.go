@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -74,42 +75,53 @@ func (s *Setup) planFiles(settings *config.Settings, r Request) ([]File, error) 
 	files := []File{{Path: mainFile(s.db, r), Accounts: all, text: c.Text(all...)}}
 	for _, n := range settings.Nodes {
 		if purposes := settings.NodePurposes(s.db, n); len(purposes) > 0 {
-			files = append(files, File{Path: nodeFile(s.db, r, n), Node: string(n.Name), Accounts: purposes, text: c.Text(purposes...)})
+			path, own := nodeFile(s.db, r, n), c
+			if present, err := database.ReadCredentials(path); err == nil && !r.Replace { // such as the paths of its certificates
+				own.Options = cmp.Or(r.Options, present.Options, c.Options)
+				own.ReplicationOptions = cmp.Or(present.ReplicationOptions, c.ReplicationOptions)
+			}
+			files = append(files, File{Path: path, Node: string(n.Name), Accounts: purposes, text: own.Text(purposes...)})
 		}
 	}
 	if name, text := s.server.ReplicaFile(s.accounts); name != "" {
 		files = append(files, File{Path: filepath.Join(r.Folder, name), ForReplicas: true, Accounts: []database.Purpose{database.Replication}, text: text})
 	}
 	for i := range files {
-		if err := files[i].compare(); err != nil {
+		lost, err := files[i].compare()
+		if err != nil {
 			return nil, err
 		}
-		if files[i].Change == Replace && !r.Replace && len(r.Renew) == 0 {
+		renewed := func(line string) bool {
+			purpose, _, _ := strings.Cut(line, " ")
+			return slices.Contains(r.Renew, database.Purpose(purpose)) || files[i].ForReplicas && slices.Contains(r.Renew, database.Replication)
+		}
+		if len(slices.DeleteFunc(lost, renewed)) > 0 && !r.Replace {
 			return nil, fmt.Errorf("%s has lines that this setup would remove or change, so nothing was done: add --replace", files[i].Path)
 		}
 	}
 	return files, nil
 }
 
-// compare sets the change of a file. Unless that is Replace, the present text stays, with its comments.
-func (f *File) compare() error {
+// compare sets the change of a file, and returns the lines that it loses. Without any, the present text stays, with its comments.
+func (f *File) compare() (lost []string, _ error) {
 	const maxFile = 1 << 16 // bytes
 	present, err := bounded.ReadSecret(f.Path, maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		f.Change = Create
-		return nil
+		return nil, nil
 	}
 	has, want := lines(string(present)), lines(f.text)
 	missing := slices.DeleteFunc(slices.Clone(want), func(line string) bool { return slices.Contains(has, line) })
+	lost = slices.DeleteFunc(has, func(line string) bool { return slices.Contains(want, line) })
 	switch {
-	case slices.ContainsFunc(has, func(line string) bool { return !slices.Contains(want, line) }):
+	case len(lost) > 0:
 		f.Change = Replace
 	case len(missing) == 0:
 		f.Change = Unchanged
 	default:
 		f.Change, f.text = Extend, strings.TrimRight(string(present), "\n")+"\n"+strings.Join(missing, "\n")+"\n"
 	}
-	return err
+	return lost, err
 }
 
 // lines returns the lines of a file without comments, and with single spaces after the first two words.
@@ -123,6 +135,33 @@ func lines(text string) (list []string) {
 }
 
 var firstWords = regexp.MustCompile(`^(\S+)\s+(\S+)\s+`)
+
+// writeAround writes the files before the statements run, so that no new password is lost. If these renew passwords, the files
+// have another name until they have succeeded, so that no working password is lost either.
+func writeAround(files []File, renews bool, statements func() error) error {
+	suffix, state := "", "The files are written"
+	if renews {
+		suffix = ".pending"
+		state = "The files are unchanged, and " + files[0].Path + suffix + " has any password that the server took"
+	}
+	for _, f := range files {
+		f.Path += suffix
+		if err := f.write(); err != nil {
+			return err
+		}
+	}
+	if err := statements(); err != nil {
+		return fmt.Errorf("%w\n%s. Repeat the command after the repair", err, state)
+	}
+	for _, f := range files {
+		if renews && f.Change != Unchanged {
+			if err := os.Rename(f.Path+suffix, f.Path); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
 
 // write writes a file that only its owner can read, completely or not at all.
 func (f File) write() error {

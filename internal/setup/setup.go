@@ -66,6 +66,7 @@ type Setup struct {
 
 	db       database.Config
 	purposes []database.Purpose
+	renews   bool // changes passwords that work now
 	server   *database.Superuser
 	accounts *database.Setup
 }
@@ -77,7 +78,7 @@ func Prepare(ctx context.Context, settings *config.Settings, d database.Config, 
 	if i := slices.IndexFunc(d.Members, func(m database.Member) bool { return m.Monitor.Address == "" }); i >= 0 {
 		return nil, fmt.Errorf("the member of %s at %s has a dsn_file: replace its DSN files by its address", d.Name, d.Members[i].Site)
 	}
-	s := &Setup{db: d, purposes: settings.Purposes(d)}
+	s := &Setup{db: d, purposes: settings.Purposes(d), renews: len(r.Renew) > 0}
 	known, err := knownCredentials(settings, d, r)
 	if err != nil {
 		return nil, err
@@ -156,13 +157,8 @@ func (s *Setup) checkPrimary(ctx context.Context, settings *config.Settings) err
 func (s *Setup) Apply(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for _, f := range s.Report.Files { // first, so that no password is lost
-		if err := f.write(); err != nil {
-			return err
-		}
-	}
-	if err := s.server.Apply(ctx, s.accounts); err != nil {
-		return fmt.Errorf("%w\nThe files are written. Repeat the command after the repair", err)
+	if err := writeAround(s.Report.Files, s.renews, func() error { return s.server.Apply(ctx, s.accounts) }); err != nil {
+		return err
 	}
 	s.Report.Applied = true
 	s.checkMembers(ctx)
