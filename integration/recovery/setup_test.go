@@ -23,6 +23,7 @@ nodes:
   prober: {site: a, address: 127.0.0.1, roles: [probe]}
   planner: {site: a, address: 10.1.0.6, roles: [probe, plan]}
   copier: {site: b, address: "2001:db8::7", roles: [probe, plan, replicate]}
+  spare: {site: b, address: 127.0.0.2, roles: [replicate]}
   names: {site: b, address: 10.2.0.8, roles: [dns]}
 dns: {zones: [{name: shop.example., file: shop.zone}]}
 services:
@@ -31,8 +32,8 @@ services:
     endpoints: [{site: a, address: 192.0.2.1}, {site: b, address: 192.0.2.2}]
     needs: {databases: [shopdb]}
 encryption: {key_file: recovery.key}
-stores: {vault: {dir: vault}}
-datasets: {shopdb: {from: {database: shopdb}, to: vault}}
+stores: {vault: {dir: vault, node: copier}}
+datasets: {shopdb: {from: {database: shopdb}, to: vault, run_on: copier}}
 plans: {away: {from: [a], to: b, services: [shop]}}
 databases:
   shopdb: {engine: %s, members: [{site: a, address: "127.0.0.1:%d"}, {site: b, address: "127.0.0.1:1"}]}
@@ -195,7 +196,7 @@ func TestSetupOfPostgreSQL(t *testing.T) {
 	p.sql(`DROP ROLE staff`)
 	o.run(0, "", "--dry-run", `all that this owner has */ GRANT "Shop Owner" TO pharos_admin;`, "can drop it */ ALTER DATABASE stock OWNER TO pharos_admin;", "set it to on and restart the server",
 		"reload the server host all pharos,pharos_admin 10.1.0.6/32 scram-sha-256 host all,replication pharos_backup 2001:db8::7/128 scram-sha-256 Dry run")
-	o.setUp(map[string]string{"prober": "monitor", "planner": "monitor admin", "copier": "monitor admin backup", "names": ""},
+	o.setUp(map[string]string{"prober": "monitor", "planner": "monitor admin", "copier": "monitor admin backup", "spare": "", "names": ""},
 		"wal_log_hints is off, so that pg_rewind can't turn a former primary into a replica",
 		"max_slot_wal_keep_size is unlimited, so that a backup can fill the disk while no node runs")
 	log, _ := os.ReadFile(filepath.Join(p.dir, "log"))
@@ -240,7 +241,7 @@ func TestSetupOfMariaDB(t *testing.T) {
 
 	o := newOperator(t, "mariadb", port, "MYSQL_UNIX_PORT="+m.dir+"/sock")
 	problems := []string{"a restart would end the fence", "found binlog_format = MIXED, expected ROW"}
-	o.setUp(map[string]string{"prober": "monitor", "planner": "monitor admin replication", "copier": "monitor admin backup replication", "names": ""}, problems...)
+	o.setUp(map[string]string{"prober": "monitor", "planner": "monitor admin replication", "copier": "monitor admin backup replication", "spare": "", "names": ""}, problems...)
 	o.hidesPasswords("the binary log", m.sql("SHOW BINLOG EVENTS"))
 
 	m.sql("INSTALL SONAME 'auth_ed25519'; ALTER USER pharos IDENTIFIED VIA ed25519 USING PASSWORD('other')")

@@ -123,16 +123,22 @@ func (s *Settings) Purposes(d database.Config) []database.Purpose {
 	moves := d.Failover != nil || slices.ContainsFunc(s.Plans.Plans, func(p plan.Plan) bool {
 		return slices.ContainsFunc(p.Databases, func(o plan.Database) bool { return o.Name == d.Name })
 	})
-	copied := slices.ContainsFunc(s.Replication.Datasets, func(o replication.Dataset) bool {
-		return o.Points != nil && o.Points.Database != nil && o.Points.Database.Name == d.Name
+	return selectPurposes(true, moves, len(s.backups(d)) > 0, moves)
+}
+
+// backups returns the datasets that copy a database.
+func (s *Settings) backups(d database.Config) []replication.Dataset {
+	return slices.DeleteFunc(slices.Clone(s.Replication.Datasets), func(o replication.Dataset) bool {
+		return o.Points == nil || o.Points.Database == nil || o.Points.Database.Name != d.Name
 	})
-	return selectPurposes(true, moves, copied, moves)
 }
 
 // NodePurposes returns the purposes of the accounts that a node needs for a database, given its roles.
 func (s *Settings) NodePurposes(d database.Config, n Node) []database.Purpose {
 	used, roles := s.Purposes(d), n.Roles
-	return slices.DeleteFunc(selectPurposes(roles.Probe, roles.Plan, roles.Replicate, roles.Plan && d.Engine.NodesRepoint),
+	// Without run_on, also nodes that can't reach the store get the account: they limit the slot while the copying node is down.
+	copies := slices.ContainsFunc(s.backups(d), func(o replication.Dataset) bool { return o.RunOn == "" || o.RunOn == string(n.Name) })
+	return slices.DeleteFunc(selectPurposes(roles.Probe, roles.Plan, roles.Replicate && copies, roles.Plan && d.Engine.NodesRepoint),
 		func(p database.Purpose) bool { return !slices.Contains(used, p) })
 }
 
