@@ -95,7 +95,7 @@ func (a *app) setUpDatabase(ctx context.Context, name string, f setupFlags) erro
 			return err
 		}
 	}
-	return a.printResult(s.Report, func(p *page) { p.setupResult(s.Report, d) })
+	return a.printResult(s.Report, func(p *page) { p.setupResult(s.Report, d, f.config) })
 }
 
 func (a *app) confirmSetup(ctx context.Context, yes bool) error {
@@ -139,7 +139,7 @@ func (p *page) setupChanges(r setup.Report, complete bool) {
 }
 
 // setupResult prints the settings that must change, and the next steps.
-func (p *page) setupResult(r setup.Report, d database.Config) {
+func (p *page) setupResult(r setup.Report, d database.Config, configFile string) {
 	item := func(text string) { p.linef("  - %s", text) }
 	if len(r.Settings)+len(r.HBA) > 0 {
 		p.heading("SETTINGS TO CHANGE")
@@ -173,7 +173,10 @@ func (p *page) setupResult(r setup.Report, d database.Config) {
 	}
 	p.heading("NEXT STEPS")
 	item("Copy the file of each node to it, and run there:")
-	p.verbatimf("      install -m 640 -g pharos %s %s/", filepath.Base(d.CredentialsFile), filepath.Dir(defaultConfig))
+	p.verbatimf("      install -m 640 -g pharos %s %s/", filepath.Base(d.CredentialsFile), filepath.Dir(d.CredentialsFile))
+	if configFile != defaultConfig { // it may be a copy
+		item(fmt.Sprintf("That folder follows from %s. Adapt it if the nodes have their configuration elsewhere.", configFile))
+	}
 	for _, f := range r.Files {
 		if f.ForReplicas {
 			item(fmt.Sprintf(d.Engine.ReplicaAdvice, f.Path))

@@ -127,7 +127,7 @@ func (o operator) setUp(accounts map[string]string, problems ...string) {
 	if files := o.files(); len(files) > 0 {
 		o.t.Fatalf("found %d files without a confirmation", len(files))
 	}
-	o.run(0, "yes\n", "", "CREATE", "NEXT STEPS")
+	o.run(0, "yes\n", "", "CREATE", "NEXT STEPS", "-g pharos shopdb.credentials "+o.dir+"/ ")
 	first := o.files()
 	for node, want := range accounts {
 		var found []string
