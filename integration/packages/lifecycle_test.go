@@ -100,7 +100,7 @@ func checkContent(r *root, f format) {
 		man -w pharos pharos-status
 		cd pharos
 		grep -q hashicorp/memberlist THIRD-PARTY-LICENSES
-		ls LICENSE deploy/prometheus/alerts.yml deploy/grafana/pharos.json
+		ls LICENSE docs/images/{sites.svg,dashboard.png} deploy/prometheus/alerts.yml deploy/grafana/pharos.json
 		test -x deploy/databases/rebuild-mariadb -a -x deploy/databases/rebuild-postgresql`)
 	// Every file that the documents name for operators.
 	r.run(`cd /usr/share/pharos
