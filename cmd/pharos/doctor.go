@@ -53,7 +53,7 @@ Exit codes: 0 no test has failed · 1 a test has failed.`,
 	cmd.Flags().StringVar(&f.resolver, "resolver", "", "`address` of the resolver that finds the parent zones (default: from /etc/resolv.conf)")
 	cmd.Flags().BoolVar(&f.notify, "notify", false, "send a test notification to each receiver of alarms")
 	cmd.Flags().BoolVarP(&f.verbose, "verbose", "v", false, "also list the tests that have passed")
-	cmd.Flags().DurationVar(&f.timeout, "timeout", 3*time.Second, "`time` to wait for the answer of a server")
+	cmd.Flags().DurationVar(&f.timeout, "timeout", 5*time.Second, "`time` to wait for the answer of a server")
 	return cmd
 }
 
@@ -96,7 +96,7 @@ func (a *app) checkDoctorFlags(f doctorFlags, subjects []string) (err error) {
 	case a.remote.URL != "":
 		return usagef("the tests start from this host: run the command on the host of the node, without --server")
 	case f.timeout <= 0:
-		return usagef("--timeout %s: expected a time such as 3s", f.timeout)
+		return usagef("--timeout %s: expected a time such as 5s", f.timeout)
 	case f.resolver != "":
 		_, err = resolverAddress(f.resolver)
 	}

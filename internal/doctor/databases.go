@@ -136,7 +136,11 @@ func administer(ctx context.Context, db database.Config, l database.Login, paire
 
 // obstacle returns the failure for the text of a words.Obstacle, which ends with its next step.
 func obstacle(text string) Finding {
-	if i := strings.LastIndex(text, ": "); i > 0 {
+	i := strings.Index(text, ": run ")
+	if i < 0 {
+		i = strings.LastIndex(text, ": ")
+	}
+	if i > 0 {
 		return failed(text[:i], text[i+2:])
 	}
 	return failed(text, "remove the cause, and repeat the test")
@@ -165,8 +169,6 @@ func backup(ctx context.Context, db database.Config, l database.Login) ([]Findin
 
 // primary returns the index of the member that is the primary.
 func (d *doctor) primary(ctx context.Context, db database.Config) (int, error) {
-	ctx, cancel := d.request(ctx)
-	defer cancel()
 	logins := words.Each(db.Members, func(m database.Member) database.Login {
 		if d.moves(db) && m.Admin.File != "" {
 			return m.Admin

@@ -45,7 +45,7 @@ func (d *doctor) keys() {
 	}
 	datasets := slices.DeleteFunc(d.datasets(), func(ds replication.Dataset) bool { return ds.Points == nil })
 	if len(datasets) > 0 {
-		d.startAll("recovery key", func(ctx context.Context) []Finding { return d.recoveryKey(ctx, datasets) })
+		d.recoveryKey(datasets)
 	}
 }
 
@@ -70,34 +70,45 @@ func (d *doctor) nodeKey(context.Context) Finding {
 }
 
 // recoveryKey compares the key with the recovery points, and with the keys of the other nodes.
-func (d *doctor) recoveryKey(ctx context.Context, datasets []replication.Dataset) []Finding {
+func (d *doctor) recoveryKey(datasets []replication.Dataset) {
+	const object = "recovery key"
 	file := datasets[0].Points.KeyFile // all datasets have the same key
 	key, err := recovery.ReadKey(file)
 	if err != nil {
-		return []Finding{unusableSecret(err, file, "run age-keygen -o "+file)}
+		d.add(object, unusableSecret(err, file, "run age-keygen -o "+file))
+		return
 	}
-	found := []Finding{passed("%s is valid and private", file)}
+	d.add(object, passed("%s is valid and private", file))
 	if d.running() {
-		found = append(found, d.otherRecoveryKeys(ctx, key.Fingerprint())...)
+		d.startAll(object, func(ctx context.Context) []Finding { return d.otherRecoveryKeys(ctx, key.Fingerprint()) })
 	}
+	opening := make(chan struct{}, maxOpenRepositories)
 	for _, ds := range datasets {
-		for _, target := range ds.Targets {
-			if d.usable(target) {
-				found = append(found, d.decrypts(ctx, ds, target.Name).of(fmt.Sprintf("for %s in %s", ds.Name, target.Name)))
-			}
+		for _, target := range slices.DeleteFunc(slices.Clone(ds.Targets), func(l replication.Location) bool { return !d.usable(l) }) {
+			d.start(fmt.Sprintf("%s for %s in %s", object, ds.Name, target.Name), func(ctx context.Context) Finding {
+				opening <- struct{}{}
+				defer func() { <-opening }()
+				return decrypts(ctx, ds, target.Name)
+			})
 		}
 	}
-	return found
 }
 
-func (d *doctor) decrypts(ctx context.Context, ds replication.Dataset, target string) Finding {
-	ctx, cancel := d.request(ctx)
-	defer cancel()
+// maxOpenRepositories limits the memory: each derives its key with scrypt, and holds its index.
+const maxOpenRepositories = 2
+
+func decrypts(ctx context.Context, ds replication.Dataset, target string) Finding {
+	slow := notTested("the recovery points were not read in time", "raise --timeout")
+	if ctx.Err() != nil {
+		return slow
+	}
 	switch _, err := ds.Restorable(ctx, target, nil); {
 	case err == nil:
 		return passed("decrypts the recovery points")
 	case errors.Is(err, recovery.ErrKey):
 		return failed(err, "install the key with which they were made, or give the dataset another folder")
+	case ctx.Err() != nil: // the error can call them damaged
+		return slow
 	default: // there are none yet, or the store has a failure of its own
 		return notTested(err, "")
 	}
