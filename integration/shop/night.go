@@ -41,6 +41,7 @@ func newNight(t lab.TB, e engine, seed uint64) *night {
 	})
 	n.awaitOrder("")
 	testkit.Eventually(t, func() error { return d.step(d.sites[0].edge, nil, "first backup") })
+	testkit.Eventually(t, func() error { return d.step(d.sites[0].edge, nil, "doctor") }) // sessions and replicas are still starting
 	testkit.Eventually(t, n.ready)
 	n.healthy = judge.Healthy{Period: judge.Period{From: time.Now()}}
 	n.with(func(r *judge.Record) { // the night begins now
