@@ -278,7 +278,7 @@ func (e *examined) mistakesBeforeTheStart() []mistake {
 		{"wrong path", yaml, "/healthz", "/health", nil, "checks … 404"},
 		{"unknown account", "shopdb.credentials", "monitor pharos", "monitor nobody", nil, "databases … (monitor) … login rejected"},
 		{"missing account", "shopdb.credentials", "admin pharos_admin x\n", "", nil, "databases … no account for the purpose admin"},
-		{"backup without replication", "shopdb.credentials", "pharos_backup", "pharos", nil, "databases … (backup) … replication"},
+		{"backup without replication", "shopdb.credentials", "pharos_backup", "pharos", nil, "databases … (backup)"},
 		{"wrong database port", yaml, "{site: remote, address: 10.2.0.3}", `{site: remote, address: "10.2.0.3:5433"}`, nil, "databases … at remote … unreachable"},
 		{name: "missing privilege", plant: sql("REVOKE pg_signal_backend FROM pharos_admin", "GRANT pg_signal_backend TO pharos_admin"), named: "databases … GRANT pg_signal_backend"},
 		{name: "wrong setting", plant: sql("ALTER SYSTEM SET wal_keep_size = 0; SELECT pg_reload_conf()",

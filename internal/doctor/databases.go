@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/plan"
@@ -14,13 +13,6 @@ import (
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
 )
-
-// account is a login that this node needs, and its test.
-type account struct {
-	purpose database.Purpose
-	login   database.Login
-	test    func(context.Context, database.Config, database.Login) ([]Finding, error)
-}
 
 func (d *doctor) databases() {
 	for _, db := range d.Settings.Databases.Databases {
@@ -41,42 +33,49 @@ func (d *doctor) moves(db database.Config) bool {
 	return d.Settings.Node.Roles.Plan && (db.Failover != nil || slices.ContainsFunc(d.Settings.Plans.Plans, inPlan))
 }
 
-func (d *doctor) accounts(db database.Config, m database.Member) (list []account) {
-	if d.Settings.Node.Roles.Probe {
-		list = append(list, account{database.Monitor, m.Monitor, monitor})
-	}
-	if d.moves(db) {
-		paired := db.Failover != nil && db.Failover.Other(m.Site) != ""
-		list = append(list, account{database.Admin, m.Admin, func(ctx context.Context, db database.Config, l database.Login) ([]Finding, error) {
-			return administer(ctx, db, l, paired)
-		}})
-	}
+// purposes returns the accounts that the roles of this node need at a member.
+func (d *doctor) purposes(db database.Config, m database.Member) []database.Purpose {
 	backsUp := func(ds replication.Dataset) bool {
 		return ds.Points != nil && ds.Points.Database != nil && ds.Points.Database.Name == db.Name && d.copies(ds)
 	}
-	if slices.ContainsFunc(d.datasets(), backsUp) {
-		list = append(list, account{database.Backup, m.Backup, backup})
+	needed := map[database.Purpose]bool{
+		database.Monitor: d.Settings.Node.Roles.Probe, database.Admin: d.moves(db), database.Backup: slices.ContainsFunc(d.datasets(), backsUp),
 	}
-	return slices.DeleteFunc(list, func(a account) bool { return a.login.File == "" })
+	return slices.DeleteFunc(database.Purposes(), func(p database.Purpose) bool { return !needed[p] || m.Login(p).File == "" })
 }
 
 // member tests the accounts at a server. An unreachable server is one failure.
 func (d *doctor) member(ctx context.Context, db database.Config, m database.Member) (all []Finding) {
-	for _, a := range d.accounts(db, m) {
-		asking, cancel := d.request(ctx)
-		found, err := a.test(asking, db, a.login)
-		cancel()
+	for _, purpose := range d.purposes(db, m) {
+		found, err := d.account(ctx, db, m, purpose)
 		if err != nil {
-			found = []Finding{loginFailure(db, a, err)}
+			found = []Finding{loginFailure(db, m.Login(purpose).File, purpose, err)}
 		}
 		if faultOf(err) == database.Unreachable {
 			return append(all, found...)
 		}
 		for _, f := range found {
-			all = append(all, f.of(fmt.Sprintf("(%s)", a.purpose)))
+			all = append(all, f.of(fmt.Sprintf("(%s)", purpose)))
 		}
 	}
 	return all
+}
+
+func (d *doctor) account(ctx context.Context, db database.Config, m database.Member, purpose database.Purpose) ([]Finding, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*d.Timeout) // the login, then the queries
+	defer cancel()
+	if purpose == database.Monitor {
+		return monitor(ctx, db, m.Monitor)
+	}
+	obstacles, err := database.Check(ctx, db, m, purpose)
+	found := words.Each(obstacles, func(o words.Obstacle) Finding { return failed(o.Cause(), o.Next()) })
+	if purpose == database.Backup {
+		found = append(found, slices.DeleteFunc(words.Each(dblog.Programs(db.Engine), installed), func(f Finding) bool { return f.Result == OK })...)
+	}
+	if len(found) == 0 {
+		found = []Finding{passed("has the privileges and settings that it needs")}
+	}
+	return found, err
 }
 
 func faultOf(err error) database.Fault {
@@ -86,21 +85,21 @@ func faultOf(err error) database.Fault {
 	return ""
 }
 
-func loginFailure(db database.Config, a account, err error) Finding {
+func loginFailure(db database.Config, file string, purpose database.Purpose, err error) Finding {
 	setup := "pharos databases setup " + db.Name
 	switch fault := faultOf(err); {
-	case errors.Is(err, fs.ErrNotExist) && a.purpose == database.Monitor: // other nodes may measure it
+	case errors.Is(err, fs.ErrNotExist) && purpose == database.Monitor: // other nodes may measure it
 		return Finding{Result: Warning, Text: "this node does not measure the lag: " + oneLine(err), Remedy: "install the file that " + setup + " writes"}
 	case errors.Is(err, fs.ErrNotExist):
 		return failed(err, "install the file that "+setup+" writes for this node")
 	case fault == database.InvalidDSN:
-		return failed(err, fmt.Sprintf("correct %s, and make it readable for the user of the node only", a.login.File))
+		return failed(err, fmt.Sprintf("correct %s, and make it readable for the user of the node only", file))
 	case fault == database.Unreachable:
 		return failed(err, fmt.Sprintf("run %s on its host, let the server listen on that address, and let this host through the firewalls", db.Engine.StartCommand))
 	case fault == database.LoginRejected:
-		return failed(err, fmt.Sprintf("correct the account in %s, or let the server accept it from this host", a.login.File))
+		return failed(err, fmt.Sprintf("correct the account in %s, or let the server accept it from this host", file))
 	}
-	return failed(err, fmt.Sprintf("let the server accept the account in %s from this host, with the privileges that %s shows", a.login.File, setup))
+	return failed(err, fmt.Sprintf("let the server accept the account in %s from this host, with the privileges that %s shows", file, setup))
 }
 
 func monitor(ctx context.Context, db database.Config, l database.Login) ([]Finding, error) {
@@ -111,60 +110,6 @@ func monitor(ctx context.Context, db database.Config, l database.Login) ([]Findi
 		return []Finding{failed("it does not replicate: "+state.Stopped, db.Engine.ResumeAdvice)}, err
 	}
 	return []Finding{passed("is a %s", state.Role)}, err
-}
-
-// administer lists the obstacles for which runs and automatic failovers look.
-func administer(ctx context.Context, db database.Config, l database.Login, paired bool) ([]Finding, error) {
-	control, err := database.Connect(ctx, db.Engine, l)
-	if err != nil {
-		return nil, err
-	}
-	defer control.Close()
-	condition, err := control.Inspect(ctx)
-	obstacles := words.Each(condition.Obstacles, words.Obstacle.String)
-	if err == nil && paired {
-		var pair database.PairState
-		pair, err = control.Pair(ctx)
-		obstacles = append(obstacles, pair.Obstacles...)
-	}
-	if len(obstacles) == 0 {
-		return []Finding{passed("has the privileges and settings for a change of the primary")}, err
-	}
-	slices.Sort(obstacles)
-	return words.Each(slices.Compact(obstacles), obstacle), err
-}
-
-// obstacle returns the failure for the text of a words.Obstacle, which ends with its next step.
-func obstacle(text string) Finding {
-	i := strings.Index(text, ": run ")
-	if i < 0 {
-		i = strings.LastIndex(text, ": ")
-	}
-	if i > 0 {
-		return failed(text[:i], text[i+2:])
-	}
-	return failed(text, "remove the cause, and repeat the test")
-}
-
-func backup(ctx context.Context, db database.Config, l database.Login) ([]Finding, error) {
-	dsn, err := db.Engine.DSN(l)
-	if err != nil {
-		return nil, err
-	}
-	server, err := dblog.New(db.Engine, dblog.Options{DSN: dsn, Dataset: "doctor"})
-	if err != nil {
-		return nil, err
-	}
-	found := []Finding{}
-	for _, program := range server.Programs() {
-		if f := installed(program); f.Result != OK {
-			found = append(found, f)
-		}
-	}
-	if len(found) > 0 {
-		return found, nil
-	}
-	return []Finding{passed("can read the transaction log")}, server.Check(ctx)
 }
 
 // primary returns the index of the member that is the primary.

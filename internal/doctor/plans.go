@@ -54,3 +54,15 @@ func (d *doctor) dryRun(ctx context.Context, name string) []Finding {
 	}
 	return []Finding{passed("the dry run of a %s finds no obstacle", q.Kind)}
 }
+
+// obstacle returns the failure for the text of a words.Obstacle, which ends with its next step.
+func obstacle(text string) Finding {
+	i := strings.Index(text, ": run ")
+	if i < 0 {
+		i = strings.LastIndex(text, ": ")
+	}
+	if i > 0 {
+		return failed(text[:i], text[i+2:])
+	}
+	return failed(text, "remove the cause, and repeat the test")
+}

@@ -25,10 +25,6 @@ var ErrSynchronous = errors.New("commits would wait for the store")
 // Server copies a database server and its log to a store, and restores them. Each engine has one implementation, in the
 // files that are named after it.
 type Server interface {
-	// Programs returns the programs that backups need on this host.
-	Programs() []string
-	// Check tests that the account may read the log of a primary or a replica. It changes nothing, and needs only Options.DSN.
-	Check(ctx context.Context) error
 	// StartBaseBackup starts a copy of all data. Stream must store the log meanwhile.
 	StartBaseBackup(ctx context.Context) (*BaseBackup, error)
 	// Stream stores the log until ctx ends or an error occurs. It calls started when it begins.
@@ -44,6 +40,11 @@ type Server interface {
 var engines = map[database.Engine]func(Options) Server{
 	database.PostgreSQL: newPostgreSQL,
 	database.MariaDB:    newMariaDB,
+}
+
+// Programs returns the programs that the backups of an engine need on this host.
+func Programs(engine database.Engine) []string {
+	return map[database.Engine][]string{database.MariaDB: {"mariadb-binlog", "mariadb-dump"}}[engine]
 }
 
 // New returns a Server without connecting to it, or database.ErrUnknownEngine.
