@@ -96,9 +96,13 @@ func (d *doctor) peerPorts(ctx context.Context, p *peer) []Finding {
 		go func() { answer <- t.ask(ctx, t.port) }()
 		return answer
 	})
+	if errors.Is(p.handshake(), cluster.ErrWrongKey) { // the ping would only wait for its time limit
+		answers[0] = make(chan error)
+		close(answers[0])
+	}
 	errs := append([]error{p.handshake()}, words.Each(answers, func(answer chan error) error { return <-answer })...)
 	tests = slices.Insert(tests, 0, portTest{port: port{"gossip", "tcp", p.gossip()}})
-	if errs[1] != nil && !errors.Is(errs[0], cluster.ErrWrongKey) && errs[0] != nil && !slices.Contains(errs[2:], nil) {
+	if !slices.Contains(errs, nil) {
 		return []Finding{d.absent(p, errs[0]).of(tests[0].String())}
 	}
 	var found []Finding
