@@ -24,6 +24,7 @@ import (
 type doctorFlags struct {
 	config, resolver string
 	notify, verbose  bool
+	callRebuild      bool
 	timeout          time.Duration
 }
 
@@ -39,8 +40,12 @@ Subjects: configuration, keys, ports, clocks, delegation, checks, databases,
 rebuild, stores, plans, alarms.
 
 Changes nothing, except for a test object in each store, which it deletes again.
-Rebuilds nothing, and notifies nobody without --notify. Tests that are not
-possible are listed as "not tested".
+Notifies nobody without --notify. Tests that are not possible are listed as
+"not tested".
+
+--call-rebuild calls the rebuild script with --check for each member, also the
+primary. The script of release 0.1.0, a wrapper or a forced command of ssh may
+take that for a real rebuild.
 
 Exit codes: 0 no test has failed · 1 a test has failed.`,
 		Example: `  sudo pharos doctor
@@ -52,6 +57,7 @@ Exit codes: 0 no test has failed · 1 a test has failed.`,
 	cmd.Flags().StringVarP(&f.config, "config", "c", "", "configuration `file` (default: that of the running node, else "+defaultConfig+")")
 	cmd.Flags().StringVar(&f.resolver, "resolver", "", "`address` of the resolver that finds the parent zones (default: from /etc/resolv.conf)")
 	cmd.Flags().BoolVar(&f.notify, "notify", false, "send a test notification to each receiver of alarms")
+	cmd.Flags().BoolVar(&f.callRebuild, "call-rebuild", false, "call the rebuild script with --check (read the warning above)")
 	cmd.Flags().BoolVarP(&f.verbose, "verbose", "v", false, "also list the tests that have passed")
 	cmd.Flags().DurationVar(&f.timeout, "timeout", 5*time.Second, "`time` to wait for the answer of a server")
 	return cmd
@@ -61,7 +67,7 @@ func (a *app) doctor(ctx context.Context, f doctorFlags, subjects []string) erro
 	if err := a.checkDoctorFlags(f, subjects); err != nil {
 		return err
 	}
-	in := doctor.Input{Subjects: subjects, Timeout: f.timeout, Notify: f.notify}
+	in := doctor.Input{Subjects: subjects, Timeout: f.timeout, Notify: f.notify, CallRebuild: f.callRebuild}
 	in.Resolver = func() (netip.AddrPort, error) { return resolverAddress(f.resolver) }
 	settings, err := a.findDoctorNode(ctx, f, &in)
 	if in.Node != nil {

@@ -189,7 +189,7 @@ func answerAsParent(w dns.ResponseWriter, q *dns.Msg) {
 
 // doctor runs the command on the host of city-a, with the files in dir.
 func (e *examined) doctor(dir string, args ...string) (string, error) {
-	return e.nodes["city-a"].Run(append([]string{"doctor", "--config", dir + "/pharos.yaml", "--node", "city-a", "--resolver", "10.2.0.4"}, args...)...)
+	return e.nodes["city-a"].Run(append([]string{"doctor", "--call-rebuild", "--config", dir + "/pharos.yaml", "--node", "city-a", "--resolver", "10.2.0.4"}, args...)...)
 }
 
 // findings returns the findings with a result as lines.

@@ -59,6 +59,8 @@ type Input struct {
 	Subjects []string      // nil for all
 	Timeout  time.Duration // for the answer of a server
 	Notify   bool          // send a test event to each receiver of alarms
+
+	CallRebuild bool // call the rebuild scripts with --check
 }
 
 type subject struct {

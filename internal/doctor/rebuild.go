@@ -12,8 +12,8 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// rebuild calls only the scripts of Pharos, which have the option --check. Any other program could
-// take that for the address of a primary, and delete the data.
+// rebuild calls a program only on request: a wrapper, a forced command of ssh or the script of release 0.1.0 could
+// take --check for the order to rebuild, and the configuration does not show them.
 func (d *doctor) rebuild() {
 	for _, db := range d.Settings.Databases.Databases {
 		switch {
@@ -21,15 +21,23 @@ func (d *doctor) rebuild() {
 		case len(db.Rebuild) == 0:
 			d.add(db.Name, Finding{Result: Warning, Text: "a former primary may need a rebuild by hand", Remedy: "set databases." + db.Name + ".rebuild"})
 		case !isOurScript(db):
-			if !strings.Contains(db.Rebuild[0], "{") {
-				d.add(db.Name, installed(db.Rebuild[0]))
-			}
+			d.rebuildInstalled(db)
 			d.add(db.Name, notTested("only rebuild-"+db.Engine.Name+" can be called without a rebuild", "rehearse a switchover"))
+		case !d.CallRebuild:
+			d.rebuildInstalled(db)
+			d.add(db.Name, notTested("the program was not called",
+				"add --call-rebuild, but only if each host has the script of this release and gets its arguments unchanged"))
 		default:
 			for i, m := range db.Members {
 				d.start(fmt.Sprintf("%s at %s", db.Name, m.Site), func(ctx context.Context) Finding { return d.checkScript(ctx, db, i) })
 			}
 		}
+	}
+}
+
+func (d *doctor) rebuildInstalled(db database.Config) {
+	if !strings.Contains(db.Rebuild[0], "{") {
+		d.add(db.Name, installed(db.Rebuild[0]))
 	}
 }
 

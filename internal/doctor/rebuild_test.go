@@ -1,0 +1,28 @@
+package doctor
+
+import (
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/internal/config"
+)
+
+// pairOf returns a node with the roles probe and plan, on whose host the credentials of a pair are missing.
+func pairOf(t *testing.T, subject string) Input {
+	login := database.Login{File: t.TempDir() + "/missing"}
+	s := &config.Settings{}
+	s.Node.Roles.Probe, s.Node.Roles.Plan = true, true
+	s.Databases.Databases = []database.Config{{
+		Name: "shopdb", Engine: database.PostgreSQL, Failover: &database.Failover{}, Rebuild: []string{"/bin/sh", "rebuild-postgresql"},
+		Members: []database.Member{{Site: "a", Monitor: login, Admin: login}, {Site: "b", Monitor: login, Admin: login}},
+	}}
+	return Input{Settings: s, Subjects: []string{subject}, Timeout: time.Minute}
+}
+
+func TestRebuildIsNotCalledByDefault(t *testing.T) {
+	found := Run(t.Context(), pairOf(t, "rebuild")).Findings
+	if len(found) != 2 || found[0].Result != OK || found[1].Text != "the program was not called" {
+		t.Errorf("found %+v, expected that the program is installed and not called", found)
+	}
+}
