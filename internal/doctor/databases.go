@@ -49,7 +49,7 @@ func (d *doctor) member(ctx context.Context, db database.Config, m database.Memb
 	for _, purpose := range d.purposes(db, m) {
 		found, err := d.account(ctx, db, m, purpose)
 		if err != nil {
-			found = []Finding{loginFailure(db, m.Login(purpose).File, purpose, err)}
+			found = []Finding{loginFailure(db, m.Login(purpose).File, err)}
 		}
 		if faultOf(err) == database.Unreachable {
 			return append(all, found...)
@@ -85,11 +85,9 @@ func faultOf(err error) database.Fault {
 	return ""
 }
 
-func loginFailure(db database.Config, file string, purpose database.Purpose, err error) Finding {
+func loginFailure(db database.Config, file string, err error) Finding {
 	setup := "pharos databases setup " + db.Name
 	switch fault := faultOf(err); {
-	case errors.Is(err, fs.ErrNotExist) && purpose == database.Monitor: // other nodes may measure it
-		return Finding{Result: Warning, Text: "this node does not measure the lag: " + oneLine(err), Remedy: "install the file that " + setup + " writes"}
 	case errors.Is(err, fs.ErrNotExist):
 		return failed(err, "install the file that "+setup+" writes for this node")
 	case fault == database.InvalidDSN:

@@ -26,3 +26,11 @@ func TestRebuildIsNotCalledByDefault(t *testing.T) {
 		t.Errorf("found %+v, expected that the program is installed and not called", found)
 	}
 }
+
+func TestMissingAccountsAreFailures(t *testing.T) {
+	in := pairOf(t, "databases")
+	in.Settings.Node.Roles.Plan = false
+	if r := Run(t.Context(), in); r.Good {
+		t.Errorf("found %+v, expected a failure without the account monitor", r.Findings)
+	}
+}
