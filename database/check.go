@@ -3,7 +3,6 @@ package database
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -49,15 +48,9 @@ func checkAdmin(ctx context.Context, d Config, m Member) ([]words.Obstacle, erro
 	if err == nil && d.Failover != nil && slices.Contains(d.Failover.Pair[:], m.Site) {
 		var pair PairState
 		pair, err = c.Pair(ctx)
-		list = append(list, words.Each(pair.Obstacles, parseObstacle)...)
+		list = append(list, words.Each(pair.Obstacles, words.ParseObstacle)...)
 	}
 	return distinct(list), err
-}
-
-// parseObstacle reverses Obstacle.String.
-func parseObstacle(text string) words.Obstacle {
-	cause, next, _ := strings.Cut(text, ": ")
-	return words.NewObstacle(cause, next)
 }
 
 // distinct removes repetitions: plans and pairs have some obstacles in common.

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -57,12 +58,6 @@ func (d *doctor) dryRun(ctx context.Context, name string) []Finding {
 
 // obstacle returns the failure for the text of a words.Obstacle, which ends with its next step.
 func obstacle(text string) Finding {
-	i := strings.Index(text, ": run ")
-	if i < 0 {
-		i = strings.LastIndex(text, ": ")
-	}
-	if i > 0 {
-		return failed(text[:i], text[i+2:])
-	}
-	return failed(text, "remove the cause, and repeat the test")
+	o := words.ParseObstacle(text)
+	return failed(o.Cause(), cmp.Or(o.Next(), "remove the cause, and repeat the test"))
 }

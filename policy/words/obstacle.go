@@ -1,5 +1,7 @@
 package words
 
+import "strings"
+
 // Obstacle is a state that prevents a change, with the step that removes it. It can only be made with both.
 type Obstacle struct {
 	cause, next string
@@ -32,3 +34,15 @@ func (o Obstacle) Of(object string) Obstacle {
 }
 
 func (o Obstacle) String() string { return o.cause + ": " + o.next }
+
+// ParseObstacle reverses String, for display only: both parts can have colons. Without any, the text is the cause.
+func ParseObstacle(text string) Obstacle {
+	i := strings.Index(text, ": run ")
+	if i < 0 {
+		i = strings.LastIndex(text, ": ")
+	}
+	if i < 0 {
+		return Obstacle{cause: text}
+	}
+	return NewObstacle(text[:i], text[i+len(": "):])
+}
