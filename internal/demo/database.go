@@ -64,6 +64,9 @@ func openDatabase(demo string, in installation, saved databaseState, isCut func(
 	if err != nil {
 		return nil, fmt.Errorf("the servers of the last demo are gone: delete %s to start again: %w", demo, err)
 	}
+	if err := checkOwn(filepath.Join(demo, databasesDir)); err != nil {
+		return nil, fmt.Errorf("%w: delete %s to start again", err, demo)
+	}
 	db := &database{installation: in, databaseState: saved, dir: dir}
 	err = errors.Join(
 		db.write("postgresql.conf", serverSettings),

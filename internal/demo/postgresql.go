@@ -80,6 +80,7 @@ func (in installation) usable(ctx context.Context) bool {
 	}
 	cmd := exec.CommandContext(ctx, filepath.Join(in.bin, "postgres"), "--version")
 	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Credential: in.owner}
+	cmd.Env = []string{"LC_ALL=C"}
 	out, _ := cmd.Output()
 	m := majorVersion.FindSubmatch(out)
 	if m == nil {
@@ -115,6 +116,19 @@ func (in installation) makeFolder(link string) error {
 	return errors.Join(os.Chmod(dir, 0o755), os.Symlink(dir, link), os.Symlink(link, filepath.Join(dir, backLink)))
 }
 
+// checkOwn returns an error if another user controls the folder of the servers. After a cleanup
+// of /var/tmp, anybody can create a folder or a link with its name.
+func checkOwn(dir string) error {
+	if target, err := os.Readlink(dir); err == nil {
+		dir = target
+	}
+	info, err := os.Lstat(dir)
+	if err == nil && (!info.IsDir() || int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid() || info.Mode()&0o022 != 0) {
+		return fmt.Errorf("%s is not a folder that only you can change", dir)
+	}
+	return err
+}
+
 // removeOrphans deletes the servers of root's demos whose folders were deleted.
 func removeOrphans(parent string) {
 	dirs, _ := filepath.Glob(filepath.Join(parent, outsidePrefix+"*"))
@@ -133,9 +147,14 @@ func removeOrphans(parent string) {
 	}
 }
 
-// environment returns the environment of a program at a site. The program names its site in each
-// connection to a database, so that a wire can tell which link the connection uses.
+// environment returns the environment of a node at a site.
 func environment(site string) []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "PG") })
-	return append(env, "PGOPTIONS="+siteOption(site), "PGSSLMODE=disable", "PGGSSENCMODE=disable")
+	return append(env, siteEnvironment(site)...)
+}
+
+// siteEnvironment makes a program name its site in each connection to a database, so that a wire can
+// tell which link the connection uses. It inherits nothing: the servers may belong to another user.
+func siteEnvironment(site string) []string {
+	return []string{"PGOPTIONS=" + siteOption(site), "PGSSLMODE=disable", "PGGSSENCMODE=disable"}
 }

@@ -49,7 +49,7 @@ func (s *server) own() string {
 func (s *server) command(ctx context.Context, signal syscall.Signal, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = s.dir()
-	cmd.Env = append(environment(s.name), "HOME="+s.dir(), "TMPDIR="+s.dir(), "LC_ALL=C", "PATH="+s.db.bin+":"+os.Getenv("PATH"),
+	cmd.Env = append(siteEnvironment(s.name), "HOME="+s.dir(), "TMPDIR="+s.dir(), "LC_ALL=C", "PATH="+s.db.bin+":"+os.Getenv("PATH"),
 		"PGPASSFILE="+filepath.Join(s.db.dir, "pgpass"), "REBUILD_SETTINGS="+filepath.Join(s.db.dir, s.name+".rebuild"))
 	cmd.Cancel = func() error { return cmd.Process.Signal(signal) }
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: signal, Credential: s.db.owner}
