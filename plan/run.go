@@ -233,12 +233,14 @@ func (r *Run) promoted() bool {
 	return s != nil && (s.Result == "ok" || s.Result == "partial")
 }
 
-// Restored reports whether a run has done its job: the services work at the target, and a planned run has lost no
-// data. Unreachable nodes and missing copies do not count, because they have alarms.
+// Restored reports whether a run has done its job: the services work at the target, the source can't harm their data, and a
+// planned run is known to have lost none. Unreachable nodes and missing copies do not count, because they have alarms.
 func (r *Run) Restored() bool {
-	verify := r.record(StepVerify)
+	ended := func(step Step, result string) bool { s := r.record(step); return s != nil && s.Result == result }
+	unsafe := ended(StepFence, "partial") || ended(StepPromote, "partial") // applications or copies may still write
+	lossless := len(r.Stray) == 0 && (!r.Planned() || r.Compared())
 	return slices.Contains([]State{Done, Partial, Running}, r.State) && !r.Moved.IsZero() &&
-		!r.Diverted && len(r.Stray) == 0 && (verify == nil || verify.Result != "skipped")
+		!r.Diverted && !unsafe && lossless && !ended(StepVerify, "skipped")
 }
 
 // Compared reports whether a planned run has looked for lost transactions in the former primary of each database.

@@ -49,7 +49,8 @@ only the display. Needs the role approve.
 
 Exit codes: 0 the services work at the new site; missing copies raise an alarm ·
 1 failed, rejected or rolled back · 2 usage error · 3 moved, but some answers
-differ, verify was skipped, or a planned run has lost data.`
+differ, verify was skipped, applications or copies at the source may still
+write, or a planned run has lost data or can't tell.`
 
 func (a *app) switchoverCmd() *cobra.Command {
 	f := runFlags{Request: plan.Request{Kind: plan.Switchover}}
@@ -165,6 +166,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 		}
 		switch {
 		case run.Question != nil:
+			p.asked = run.Question.Consequences()
 			if err := a.confirm(ctx, c, run, answers); err != nil {
 				return err
 			}
@@ -207,7 +209,7 @@ func (a *app) endRun(run plan.Run) error {
 			return
 		}
 		if run.State == plan.Running { // an old site may be down for days
-			p.linef("Copies of the data are still missing. The run continues to make them:")
+			p.linef("Copies of the data are still missing: %s. The run continues to make them:", run.Problem)
 			p.linef("  pharos plan status %s", run.ID)
 		} else if run.Problem != "" {
 			p.linef("%s", words.Sentence(run.Problem))

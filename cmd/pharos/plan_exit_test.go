@@ -23,11 +23,14 @@ func TestRunThatRestoredTheServiceSucceeds(t *testing.T) {
 		"one balancer works":    {plan.Run{State: plan.Partial, Moved: moved, Steps: step(plan.StepVerify, "partial")}, false},
 		"verify was skipped":    {plan.Run{State: plan.Partial, Moved: moved, Steps: step(plan.StepVerify, "skipped")}, true},
 		"answers differ":        {plan.Run{State: plan.Running, Moved: moved, Diverted: true}, true},
+		"applications may run":  {plan.Run{State: plan.Running, Moved: moved, Steps: step(plan.StepFence, "partial")}, true},
+		"copies may overwrite":  {plan.Run{State: plan.Partial, Moved: moved, Steps: step(plan.StepPromote, "partial")}, true},
+		"the loss is unknown":   {plan.Run{State: plan.Partial, Moved: moved, Databases: []string{"shopdb"}}, true},
 		"data was lost":         {plan.Run{State: plan.Partial, Moved: moved, Stray: []plan.Stray{{}}}, true},
 	} {
 		var out bytes.Buffer
 		err := (&app{out: &out, getenv: func(string) string { return "" }}).endRun(tc.Run)
-		if isPartial(err) != tc.partial || (err == nil) == tc.partial || strings.Contains(out.String(), "Done.") == tc.partial {
+		if isPartial(err) != tc.partial || (err == nil) == tc.partial || strings.Contains(out.String(), "Done.") == tc.partial || !strings.Contains(out.String(), tc.Problem) {
 			t.Errorf("%s: found %v and %q", name, err, &out)
 		}
 	}

@@ -154,7 +154,9 @@ func (p *page) movedText(run plan.Run) {
 	}
 	p.linef("%s", text)
 	for _, loss := range (plan.Question{Losses: run.Losses()}).Consequences() {
-		p.linef("%s", loss)
+		if !slices.Contains(p.asked, loss) {
+			p.linef("%s", loss)
+		}
 	}
 	p.realLosses(run)
 }

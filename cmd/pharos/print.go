@@ -38,6 +38,8 @@ type page struct {
 	color  bool
 	width  int   // columns; 0 disables line breaks
 	mirror *page // see app.mirror; nil if there is none
+
+	asked []string // the consequences in the last question of a run, which its result does not repeat
 }
 
 func (a *app) page() *page { return a.pageOn(a.out) }

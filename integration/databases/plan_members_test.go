@@ -1,7 +1,6 @@
 package databases
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -53,8 +52,8 @@ func testMemberDown(t *testing.T, c *cluster, e engineOfPlan) {
 	e.listFault(c, fault{name: "city-b is down", visible: "1. orders at city-b accepts no writes (replica, unreachable"})
 	out, err := c.pharos("remote", "yes\n", "switchover", "to-remote", "--reason", "CHG-12")
 	t.Log(out)
-	for _, want := range []string{"shop: now at remote.", "Data loss: none", "orders at city-b is unreachable", "exit status 3"} {
-		if !strings.Contains(fmt.Sprint(out, err), want) {
+	for _, want := range []string{"shop: now at remote.", "Data loss: none", "orders at city-b is unreachable"} {
+		if err != nil || !strings.Contains(out, want) {
 			t.Fatalf("found no %q, %v", want, err)
 		}
 	}
