@@ -102,7 +102,8 @@ var tourVolatile = []struct {
 }{
 	{regexp.MustCompile(`(?m)^\d\d:\d\d:\d\d +\w+ +waiting .*\n(?: .*\n)*`), ""}, // shown after three seconds
 	{regexp.MustCompile(`\s+`), " "},
-	{regexp.MustCompile(`[\d,]+ of [\d,]+ photos; not yet copied from city-[ab]( and city-[ab])?`), "N of N photos"},
+	{regexp.MustCompile(` \d+ photos? (is|are) only at city-[ab]( and city-[ab])?\.`), ""},
+	{regexp.MustCompile(`still missing: .+?\. The run continues`), "still missing: CAUSE. The run continues"},
 	{regexp.MustCompile(`[\d,]+ of [\d,]+ (photos|confirmed)`), "N of N $1"},
 	{regexp.MustCompile(`of [\d,]+ orders lost`), "of N orders lost"},
 	{regexp.MustCompile(`(at remote|→ remote)(, which has N of N photos) \d+ of`), "$1$2 N of"}, // that replica is asynchronous
@@ -111,7 +112,13 @@ var tourVolatile = []struct {
 	{regexp.MustCompile(`\d+:[0-9A-F]+/[0-9A-F]+`), "POSITION"},
 }
 
+// photosAfterRepair finds the counts of photos that must be equal.
+var photosAfterRepair = regexp.MustCompile(`(The shop is at \S+ which has) (\S+) of (\S+) photos`)
+
 func withoutVolatile(text string) string {
+	if m := photosAfterRepair.FindStringSubmatch(text); m != nil && m[2] == m[3] {
+		text = strings.Replace(text, m[0], m[1]+" all photos", 1)
+	}
 	for _, v := range tourVolatile {
 		text = v.found.ReplaceAllString(text, v.with)
 	}

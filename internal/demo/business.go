@@ -137,10 +137,11 @@ func (d *Demo) runBusiness(ctx context.Context, group *errgroup.Group) {
 	if ctx.Err() != nil {
 		return
 	}
-	if err != nil {
-		d.sayf("%s", d.stillWaiting(err))
-	}
 	close(d.started)
+	if err != nil { // the nodes keep running, so that they can be asked for the cause
+		d.sayf("The demo is not ready: %v\n", d.gaveUp(err))
+		return
+	}
 	d.sayf(`
 The demo is ready. A customer keeps ordering; watch the shop at http://%s/
 In another terminal, kill a site with its node, load balancer and database:

@@ -19,7 +19,10 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-const controlTimeout = 5 * time.Second
+const (
+	controlTimeout = 5 * time.Second
+	errorTrailer   = "Demo-Error" // a command can fail after its first lines, when the status has been sent
+)
 
 // verbs has the names that each control command accepts, and its effect.
 var verbs = map[string]struct {
@@ -100,12 +103,13 @@ func openControl(dir string, do func(ctx context.Context, out io.Writer, verb st
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /{verb}", func(w http.ResponseWriter, r *http.Request) {
 		verb, names := r.PathValue("verb"), r.URL.Query()["name"]
+		w.Header().Set("Trailer", errorTrailer)
 		err := checkCommand(verb, names)
 		if err == nil {
 			err = do(r.Context(), flushing{w}, verb, names)
 		}
 		if err != nil {
-			http.Error(w, err.Error(), http.StatusUnprocessableEntity)
+			w.Header().Set(errorTrailer, url.QueryEscape(err.Error()))
 		}
 	})
 	return &control{l, &http.Server{Handler: mux, ReadHeaderTimeout: controlTimeout}}, nil
@@ -150,6 +154,9 @@ func Tell(ctx context.Context, dir string, out io.Writer, verb string, names ...
 	}
 	if _, err := io.Copy(out, resp.Body); err != nil {
 		return fmt.Errorf("the demo has ended: %w", err)
+	}
+	if text, _ := url.QueryUnescape(resp.Trailer.Get(errorTrailer)); text != "" {
+		return fmt.Errorf("demo: %s", text)
 	}
 	return nil
 }

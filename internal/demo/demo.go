@@ -211,13 +211,16 @@ func (d *Demo) do(ctx context.Context, out io.Writer, verb string, names []strin
 	if verb == "kill" && d.db != nil && d.faults.Load().none() {
 		_ = await(ctx, arriveWithin, func() error { return d.arrived(ctx) }) // so that one story ends before the next
 	}
+	write := func(text string, failure error) error {
+		_, err := io.WriteString(out, text)
+		return errors.Join(failure, err)
+	}
 	now := time.Now()
 	if verb == "orders" {
 		if d.db == nil {
 			return errors.New("this demo has no database, and so no customer")
 		}
-		_, err := io.WriteString(out, d.story(ctx, time.Time{}))
-		return err
+		return write(d.story(ctx, time.Time{}))
 	}
 	var lines strings.Builder
 	for _, name := range names {
@@ -235,8 +238,7 @@ func (d *Demo) do(ctx context.Context, out io.Writer, verb string, names []strin
 	if verbs[verb].repairs {
 		after = d.afterRepair
 	}
-	_, err := io.WriteString(out, after(ctx, now))
-	return err
+	return write(after(ctx, now))
 }
 
 // rebuild rebuilds the server of a site from the primary at an address. Nodes ask for it, also

@@ -72,33 +72,33 @@ func (d *Demo) arrived(ctx context.Context) error {
 }
 
 // afterFailure waits until the cluster has reacted to a failure at a time, and describes the result.
-func (d *Demo) afterFailure(ctx context.Context, at time.Time) string {
+func (d *Demo) afterFailure(ctx context.Context, at time.Time) (string, error) {
 	if err := await(ctx, noticeWithin, func() error { return d.eachNode(ctx, noticed) }); err != nil {
-		return d.stillWaiting(err)
+		return "", d.gaveUp(err)
 	}
 	last := lastReceipt(d.customer.record(), time.Now()).Shop
 	if last == "" || d.faults.Load().metroServes(last) {
 		return d.story(ctx, at)
 	}
-	return fmt.Sprintf("The customer's orders fail. Only an operator moves the shop to another metro:\n  %s\n", d.command("status"))
+	return fmt.Sprintf("The customer's orders fail. Only an operator moves the shop to another metro:\n  %s\n", d.command("status")), nil
 }
 
 // afterRepair waits until the cluster has used a repair, and describes the result.
-func (d *Demo) afterRepair(ctx context.Context, at time.Time) string {
+func (d *Demo) afterRepair(ctx context.Context, at time.Time) (string, error) {
 	if !d.faults.Load().none() {
 		if err := await(ctx, noticeWithin, func() error { return d.eachNode(ctx, noticed) }); err != nil {
-			return d.stillWaiting(err)
+			return "", d.gaveUp(err)
 		}
-		return ""
+		return "", nil
 	}
 	if err := await(ctx, recoverWithin, func() error { return d.whole(ctx, at) }); err != nil {
-		return d.stillWaiting(err)
+		return "", d.gaveUp(err)
 	}
-	return "All sites have current copies of shopdb and of the uploads.\n" + d.photos(at)
+	return "All sites have current copies of shopdb and of the uploads.\n" + d.photos(at), nil
 }
 
-func (d *Demo) stillWaiting(err error) string {
-	return fmt.Sprintf("The demo no longer waits: %v. For the cause and the next step:\n  %s\n", err, d.command("status"))
+func (d *Demo) gaveUp(err error) error {
+	return fmt.Errorf("gave up waiting: %w. For the cause and the next step: %s", err, d.command("status"))
 }
 
 // eachNode returns the first error of check for the nodes that are not killed.
@@ -133,19 +133,27 @@ func noticed(f faults, s api.Status) error {
 			return fmt.Errorf("the state of %s has not changed", m.Node)
 		}
 	}
-	if len(f.cut) > 0 || !s.Decision.HasQuorum {
+	if len(f.cut) > 0 {
 		return nil // the health depends on the votes that arrive
 	}
 	for _, service := range s.Decision.Services {
 		for _, e := range service.Endpoints {
 			for _, at := range sites {
-				if slices.Contains(e.Addresses, at.address.String()) && (e.Health == policy.Up) != f.serves(at.name) {
-					return fmt.Errorf("the load balancer of %s is %s", at.name, e.Health)
+				if slices.Contains(e.Addresses, at.address.String()) && seemsUp(e, s.Decision.HasQuorum) != f.serves(at.name) {
+					return fmt.Errorf("the state of the load balancer of %s has not changed", at.name)
 				}
 			}
 		}
 	}
 	return nil
+}
+
+// seemsUp returns the health of an endpoint. Without a quorum, only the node's own checks change.
+func seemsUp(e policy.EndpointStatus, quorum bool) bool {
+	if quorum {
+		return e.Health == policy.Up
+	}
+	return !slices.ContainsFunc(e.Targets, func(t policy.TargetStatus) bool { return t.Own == policy.Down })
 }
 
 // whole returns an error until all sites have the data of a time, and can take over.

@@ -2,6 +2,7 @@ package demo
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -22,12 +23,13 @@ type stock struct {
 	receipt
 	orders, rows  int
 	photos, files int
-	only          []string // other sites that have missing files
+	elsewhere     int      // missing files that another site has
+	only          []string // those sites
 }
 
 // story waits until an order succeeds, and describes the customer's orders since a time. If that
 // is zero, it begins with the last outage.
-func (d *Demo) story(ctx context.Context, since time.Time) string {
+func (d *Demo) story(ctx context.Context, since time.Time) (string, error) {
 	now := time.Now()
 	var record []order
 	if await(ctx, orderWithin, func() error {
@@ -37,16 +39,16 @@ func (d *Demo) story(ctx context.Context, since time.Time) string {
 		}
 		return nil
 	}) != nil {
-		return fmt.Sprintf("The customer's orders still fail. For the cause and the next step:\n  %s\n", d.command("status"))
+		return "", d.gaveUp(errors.New("the customer's orders still fail"))
 	}
 	if since.IsZero() {
 		since = lastOutage(record)
 	}
 	found, err := d.count(ctx, record)
 	if err != nil {
-		return outage(record, since) + fmt.Sprintf("The orders can't be counted: %v\n", err)
+		return outage(record, since), fmt.Errorf("the orders can't be counted: %w", err)
 	}
-	return outage(record, since) + found.describe(lastReceipt(record, since))
+	return outage(record, since) + found.describe(lastReceipt(record, since)), nil
 }
 
 // lastOutage returns the start of the last series of orders that failed, or zero if there is none.
@@ -120,8 +122,9 @@ func (s *stock) countPhotos(demo string, record []order) {
 		}
 		if s.photos++; hasPhoto(demo, s.Shop, o.id) {
 			s.files++
-		} else if hasPhoto(demo, o.Shop, o.id) && !slices.Contains(s.only, o.Shop) {
-			s.only = append(s.only, o.Shop)
+		} else if hasPhoto(demo, o.Shop, o.id) {
+			s.elsewhere++
+			s.only = words.Unique(append(s.only, o.Shop))
 		}
 	}
 }
@@ -171,8 +174,12 @@ func (s stock) describe(before receipt) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "  shop     %s\n", place(before.Shop, s.Shop))
 	fmt.Fprintf(&b, "  %s   %s, which has the rows of %s confirmed orders\n", databaseName, place(before.Database, s.Database), of(s.rows, s.orders))
-	fmt.Fprintf(&b, "  uploads  %s, which has %s photos%s\n", place(before.Shop, s.Shop), of(s.files, s.photos),
-		words.Prefix("; not yet copied from ", words.And(s.only)))
-	fmt.Fprintf(&b, "%s orders lost.\n", of(s.orders-s.rows, s.orders))
-	return b.String()
+	fmt.Fprintf(&b, "  uploads  %s, which has %s photos\n", place(before.Shop, s.Shop), of(s.files, s.photos))
+	fmt.Fprintf(&b, "%s orders lost.", of(s.orders-s.rows, s.orders))
+	if s.elsewhere == 1 {
+		fmt.Fprintf(&b, " 1 photo is only at %s.", s.only[0])
+	} else if s.elsewhere > 1 {
+		fmt.Fprintf(&b, " %d photos are only at %s.", s.elsewhere, words.And(s.only))
+	}
+	return b.String() + "\n"
 }

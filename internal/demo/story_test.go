@@ -40,8 +40,8 @@ func TestStory(t *testing.T) {
 	const want = `The customer's orders failed for 2.5s, and succeed again.
   shop     city-a → city-b
   shopdb   city-a → city-b, which has the rows of 1,203 of 1,204 confirmed orders
-  uploads  city-a → city-b, which has 2 of 4 photos; not yet copied from city-a
-1 of 1,204 orders lost.
+  uploads  city-a → city-b, which has 2 of 4 photos
+1 of 1,204 orders lost. 1 photo is only at city-a.
 `
 	if got := outage(record, since) + s.describe(lastReceipt(record, since)); got != want {
 		t.Errorf("found\n%s", got)
