@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -159,16 +160,12 @@ func (d *Demo) choosePorts() error {
 	return portFree(d.Port)
 }
 
-// freePort finds a port that is free for UDP and TCP on the address of each node.
+// freePort finds a port that is free for UDP and TCP on the address of each node. It is below the ports
+// that the kernel gives to connections, which could take it while a node is not running.
 func freePort() (int, error) {
 	var err error
 	for range 20 {
-		var u *net.UDPConn
-		if u, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}); err != nil {
-			continue
-		}
-		port := u.LocalAddr().(*net.UDPAddr).Port
-		_ = u.Close()
+		port := 8000 + rand.IntN(10000)
 		if err = portFree(port); err == nil {
 			return port, nil
 		}
