@@ -63,6 +63,6 @@ func (r *Replica) refuse(s *Sealed, from policy.NodeID, reason error) {
 func (r *Replica) leaveOut(s *Sealed, reason error) {
 	r.note(Note{
 		Kind: NoteRefused, Node: s.Entry.Stamp.Node, Key: s.Entry.EntryKey(),
-		Title: fmt.Sprintf("stored entry %s left out", s), Detail: reason.Error(),
+		Title: "a stored entry was left out", Detail: fmt.Sprintf("%s: %v", s, reason),
 	})
 }
