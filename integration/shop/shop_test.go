@@ -42,8 +42,7 @@ func prioritize() (restore func()) {
 // shortNights are the scripts in the folder nights that 'make test' plays, each with one engine. The
 // longest ones come first.
 var shortNights = []string{
-	"both-cities-lost-postgresql", "city-a-lost-mariadb", "dwdm-cut-mariadb", "switchover-mariadb",
-	"dropped-table-postgresql", "quiet-postgresql",
+	"both-cities-lost-postgresql", "city-a-lost-mariadb", "dwdm-cut-mariadb", "switchover-mariadb", "quiet-postgresql",
 }
 
 // TestFixedNights plays the short nights. With PHAROS_ALL_NIGHTS=1, it plays all scripts with both engines.
