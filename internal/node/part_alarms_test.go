@@ -125,7 +125,10 @@ func TestNotificationIsSentUntilTaken(t *testing.T) {
 	testkit.Until(t, "its end is sent", func() bool { return web.has("a1/reload cleared") })
 	web.mu.Lock()
 	defer web.mu.Unlock()
-	if want := []string{"a1/reload raised", "a1/reload cleared"}; !slices.Equal(web.taken, want) {
+	// The rejections raise an alarm of their own, which is sent only if it lasts until the notifier's next round.
+	const rejections = "a1/receivers"
+	taken := slices.DeleteFunc(slices.Clone(web.taken), func(s string) bool { return strings.HasPrefix(s, rejections) })
+	if want := []string{"a1/reload raised", "a1/reload cleared"}; !slices.Equal(taken, want) {
 		t.Errorf("the webhook took %q, expected %q", web.taken, want)
 	}
 	if err := syslog.SetReadDeadline(time.Now().Add(testTimeout)); err != nil {
@@ -133,7 +136,11 @@ func TestNotificationIsSentUntilTaken(t *testing.T) {
 	}
 	for _, want := range []string{"[pharos] a1/reload", "[pharos] cleared: a1/reload"} {
 		message := make([]byte, 4096)
-		if n, _, err := syslog.ReadFrom(message); err != nil || !strings.Contains(string(message[:n]), want) {
+		n, _, err := syslog.ReadFrom(message)
+		for err == nil && strings.Contains(string(message[:n]), rejections) {
+			n, _, err = syslog.ReadFrom(message)
+		}
+		if err != nil || !strings.Contains(string(message[:n]), want) {
 			t.Errorf("syslog received %q, %v, expected %q", message[:n], err, want)
 		}
 	}
