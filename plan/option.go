@@ -10,6 +10,9 @@ type Option struct {
 
 // Options returns the commands that an operator can give now. The first command continues the run.
 func (r *Run) Options() []Option {
+	if r.Drill != nil {
+		return r.drillOptions()
+	}
 	var list []Option
 	add := func(c Command, command, effect string) {
 		if r.Permits(c) == nil {

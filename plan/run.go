@@ -59,7 +59,7 @@ const (
 
 // Final reports whether a run in this state has ended.
 func (s State) Final() bool {
-	return slices.Contains([]State{Done, Partial, RolledBack, Rejected, Replaced}, s)
+	return slices.Contains([]State{Done, Partial, RolledBack, Rejected, Replaced, DrillFailed, DrillCanceled}, s)
 }
 
 // Request starts a run.
@@ -133,6 +133,8 @@ type Run struct {
 	// Reopened reports that the rollback of a planned run has lifted the fence. A record of a promotion that
 	// arrives after that was not stored by a quorum, so the promotion has not started.
 	Reopened bool `json:"reopened,omitempty"`
+	// Drill is nil unless Kind is Drill.
+	Drill *DrillRecord `json:"drill,omitempty"`
 
 	Started   time.Time `json:"started"`
 	Ended     time.Time `json:"ended,omitzero"`

@@ -23,7 +23,7 @@ func (r *Run) valid() bool {
 	state := r.State.Final() || slices.Contains([]State{Running, Paused, RollingBack}, r.State)
 	sites := len(r.From) > 0 && validNames(r.From...) && validNames(r.To) && !slices.Contains(r.From, r.To)
 	object := r.Database == "" || r.Plan == "" && r.Site == r.To
-	return state && sites && object && validNames(r.ID, r.Name(), string(r.Kind))
+	return r.Drill == nil && state && sites && object && validNames(r.ID, r.Name(), string(r.Kind))
 }
 
 // valid reports whether a record has the form of a primary. A primary that replaces itself would

@@ -26,6 +26,7 @@ const (
 	KindOverrideEnd Kind = "fall"         // end of an expired override; key: the override's stamp
 	KindRun         Kind = "run"          // a run of a disaster-recovery plan; key: the run; rank: the version of the record
 	KindRunCommand  Kind = "run-command"  // an operator changed a run; key: the run
+	KindDrill       Kind = "drill"        // a drill of a plan; key: the run; rank: the version of the record
 	KindPrimary     Kind = "primary"      // a member of a database was promoted; key: the database; rank: the version of the record
 	KindRoles       Kind = "roles"        // the roles of the members of a database; key: the database; rank: see promotion.Publisher
 	KindPromotion   Kind = "promotion"    // the report of an automatic promotion; key: DATABASE/ID
@@ -107,6 +108,7 @@ var kinds = []KindInfo{
 	{Kind: KindOverrideEnd, Merge: MergeFirst, Decides: true},
 	{Kind: KindRun, Merge: MergeHighest, Decides: true, Writers: PlanNodes},
 	{Kind: KindRunCommand},
+	{Kind: KindDrill, Merge: MergeHighest, Writers: ReplicateNodes},
 	{Kind: KindPrimary, Merge: MergeHighest, Writers: PlanNodes},
 	{Kind: KindRoles, Merge: MergeHighest, Decides: true, Writers: PlanNodes},
 	{Kind: KindDirection, AboutNodes: true, Writers: ReplicateNodes}, // the stores have it, even if it was written at a lost site

@@ -22,6 +22,8 @@ type PlanBackend interface {
 type Plans struct {
 	Plans []plan.Overview `json:"plans"`
 	Runs  []plan.Run      `json:"runs" doc:"the oldest first"`
+	// Drills are apart from Runs, because they move nothing.
+	Drills []plan.Run `json:"drills,omitempty" doc:"the oldest first"`
 }
 
 func (h handlers) registerPlans(api huma.API) {

@@ -185,6 +185,7 @@ var storedValues = map[policy.Kind][2]string{
 	policy.KindBlock:       {"a1/city-b", ``},
 	policy.KindMove:        {"shop/" + policy.Stamp{}.String(), `{"service":"shop","set":["203.0.113.20"],"history":[{"endpoint":"203.0.113.20","ramp":true,"percent":-7}]}`},
 	policy.KindOverrideEnd: {policy.Stamp{Wall: 1, Node: "a1"}.String(), `{"override":"all"}`},
+	policy.KindDrill:       {"p-2", `{"id":"p-2","plan":"p","kind":"drill","owner":"a","to":"remote","state":"running","step":"check","drill":{"dir":"/nowhere"}}`},
 	policy.KindRun:         {"p-1", `{"id":"p-1","plan":"p","kind":"failover","from":[],"to":"remote","state":"running","services":["shop"],"low_ttl":true}`},
 	policy.KindRunCommand:  {"p-1", `{"run":"p-1","action":"confirm"}`},
 	policy.KindPrimary:     {"orders", `{"database":"orders"}`},

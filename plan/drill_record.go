@@ -1,0 +1,124 @@
+package plan
+
+import (
+	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Drill is the kind of a run that rehearses a plan on copies. Package drill executes it, and stores
+// its record as an entry of the kind drill, so Runner never does.
+const Drill Kind = "drill"
+
+// StepClean is the last step of a drill: no process, file or network of it is left.
+const StepClean Step = "clean"
+
+// The final states that only drills have. A drill that has passed is Done.
+const (
+	DrillFailed   State = "failed"
+	DrillCanceled State = "canceled" // by an operator or by a real run; it proves nothing
+)
+
+// DrillRecord is the part of a Run that only drills have.
+type DrillRecord struct {
+	Dir string `json:"dir"` // on the node Run.Owner; the drill has a folder in it
+	// Time is the time to which the data is restored; zero for the latest state.
+	Time time.Time     `json:"time,omitzero"`
+	Keep time.Duration `json:"keep_ns,omitempty"` // delay of the step clean
+	// Result is Done, DrillFailed or DrillCanceled from the end of the step verify or of a failed
+	// step, and "" before. It becomes the state of the run after the step clean.
+	Result    State     `json:"result,omitempty"`
+	Decided   time.Time `json:"decided,omitzero"`    // when Result was set
+	KeptUntil time.Time `json:"kept_until,omitzero"` // zero unless the step clean is or was delayed
+
+	// Unreachable is not stored. The API sets it while the node of a drill that has not ended is unreachable.
+	Unreachable bool `json:"unreachable,omitempty"`
+
+	Data []DrillData `json:"data,omitempty"`
+	// Recovery is the time from the start of the step check to the end of verify, without the time
+	// for copies of objects, which a real run does not restore. It is 0 unless the drill has passed.
+	Recovery time.Duration `json:"recovery_ns,omitempty"`
+	// Restore is the part of Recovery in which data was restored; 0 unless the step sync has passed.
+	Restore time.Duration `json:"restore_ns,omitempty"`
+	// DataAge is the age of the oldest restored state at the start, or at Time.
+	DataAge time.Duration `json:"data_age_ns,omitempty"`
+	// NotRehearsed names the steps and the parts of the plan about which the drill proves nothing.
+	NotRehearsed []string `json:"not_rehearsed"`
+}
+
+// DrillData is a dataset with recovery points that a drill has restored.
+type DrillData struct {
+	Dataset  string        `json:"dataset"`
+	Database string        `json:"database,omitempty"` // "" for files
+	Store    string        `json:"store"`
+	Until    time.Time     `json:"until"` // the last commit, or the time of the recovery point
+	Size     int64         `json:"bytes"`
+	Took     time.Duration `json:"took_ns"`
+}
+
+// Passed reports whether a run is a drill that has passed. Its step clean may not have ended.
+func (r *Run) Passed() bool { return r.Drill != nil && r.Drill.Result == Done }
+
+// MissedRTO reports whether a run is a drill that has passed, but too slowly.
+func (r *Run) MissedRTO() bool {
+	return r.Passed() && r.Outage.Goal > 0 && r.Drill.Recovery > r.Outage.Goal
+}
+
+// Kept reports whether a run is a drill whose step clean is delayed.
+func (r *Run) Kept() bool {
+	return r.Drill != nil && !r.Drill.KeptUntil.IsZero() && r.record(StepClean) == nil
+}
+
+// drillOptions is Options for a drill.
+func (r *Run) drillOptions() []Option {
+	abort := "pharos plan abort " + r.ID
+	switch {
+	case r.Kept():
+		return []Option{{"pharos drill shell " + r.ID, "open a shell in the sandbox, on " + string(r.Owner)}, {abort, "remove it now"}}
+	case r.Drill.Result == "":
+		return []Option{{abort, "end the drill"}}
+	}
+	return nil
+}
+
+// DrillResult returns "passed", "failed" or "canceled" for a drill, or "running" before it has a result.
+func (r *Run) DrillResult() string {
+	switch {
+	case r.Passed():
+		return "passed"
+	case r.Drill == nil || r.Drill.Result == "":
+		return string(Running)
+	}
+	return string(r.Drill.Result)
+}
+
+// RecoveryText describes the figures of a drill that has passed, such as "Recovery took 8m31s (RTO
+// goal 1h: met); the data was at most 1h old".
+func (r *Run) RecoveryText() string {
+	text := "Recovery took " + words.Lag(r.Drill.Recovery) + GoalText("RTO", r.Drill.Recovery, r.Outage.Goal)
+	if len(r.Drill.Data) > 0 {
+		text += "; the data was at most " + words.Duration(r.Drill.DataAge.Truncate(time.Second)+time.Second) + " old"
+	}
+	return text
+}
+
+// LastDrill returns the newest drill of a plan that has passed or failed, or nil. drills are sorted
+// with the oldest first.
+func LastDrill(drills []Run, plan string) (last *Run) {
+	for i, r := range drills {
+		if r.Plan == plan && r.Drill != nil && (r.Drill.Result == Done || r.Drill.Result == DrillFailed) {
+			last = &drills[i]
+		}
+	}
+	return last
+}
+
+// LastPassed returns the newest drill of a plan that has passed, or nil.
+func LastPassed(drills []Run, plan string) (last *Run) {
+	for i, r := range drills {
+		if r.Plan == plan && r.Passed() {
+			last = &drills[i]
+		}
+	}
+	return last
+}
