@@ -40,6 +40,7 @@ var mayImport = map[string][]string{
 	"recovery/dblog":        {"store", "recovery", "database"},
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "internal/bounded"},
 	"plan":                  {"policy", "database", "probe/lag", "promotion/register", "replication", "internal/bounded"},
+	"drill/sandbox":         {},
 	"promotion":             {"policy", "database", "probe/lag", "promotion/register", "internal/bounded"},
 	"promotion/register":    {"policy", "internal/bounded"},
 	"internal/admit":        {},
