@@ -21,7 +21,8 @@ type Points struct {
 	Database  *Database // the source, or nil if it is a path
 	Pre, Post []string  // programs that make and remove a snapshot, or nil
 	Retention recovery.Retention
-	KeyFile   string // see recovery.ReadKey
+	KeyFile   string         // see recovery.ReadKey
+	Places    []RestorePlace // at most one for each site
 }
 
 // pointMethod stores a path as recovery points.

@@ -15,8 +15,8 @@ func (s Settings) local(node, site string) bool {
 }
 
 // ServeDirectories sets the Servers of the directories that some node with the role replicate needs and lacks. That is
-// each store of a dataset of objects, because any of them can become the source. Recovery points have a fixed source, so
-// their target is served only if no node has both.
+// each store of a dataset of objects, because any of them can become the source. The target of recovery points is served
+// only if no node has both it and the source, or if the node of a place lacks it.
 func (c *Config) ServeDirectories() {
 	for i := range c.Datasets {
 		d := &c.Datasets[i]
@@ -24,7 +24,8 @@ func (c *Config) ServeDirectories() {
 			c.serve(&d.Source)
 		}
 		for j := range d.Targets {
-			if d.Points == nil || len(c.Eligible(*d, d.Targets[j])) == 0 {
+			lacks := func(p RestorePlace) bool { return !d.Targets[j].local(p.Node, p.Site) }
+			if d.Points == nil || len(c.Eligible(*d, d.Targets[j])) == 0 || slices.ContainsFunc(d.Places(), lacks) {
 				c.serve(&d.Targets[j])
 			}
 		}

@@ -47,6 +47,7 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 				r.snapshotCommand(v, d.Points, func(p *replication.Points, argv []string) { p.Post = argv })
 			}),
 			optional("retention", func(v *yamlNode) { r.retention(v, d.Points) }),
+			optional("restore", func(v *yamlNode) { r.restorePlaces(v, d) }),
 		)
 		r.validateKind(v, d)
 		if d.Incremental == nil && d.Full == nil {
@@ -132,6 +133,7 @@ func (r *settingsReader) setReplication(root *yamlNode) {
 	c.ServeDirectories()
 	r.validateStorePorts(root)
 	for _, d := range c.Datasets {
+		r.validateRestorers(root.get("datasets").get(d.Name).get("restore"), d)
 		for _, t := range d.Targets {
 			if len(c.Eligible(d, t)) == 0 {
 				stores := t.Name

@@ -109,7 +109,7 @@ func (r *settingsReader) retention(n *yamlNode, p *replication.Points) {
 
 // validateKind rejects keys that have no meaning for the kind of the dataset.
 func (r *settingsReader) validateKind(n *yamlNode, d replication.Dataset) {
-	without, reason := []string{"pre", "post", "retention"}, `has no meaning without recovery points: "from" names a store`
+	without, reason := []string{"pre", "post", "retention", "restore"}, `has no meaning without recovery points: "from" names a store`
 	if d.Points != nil {
 		without, reason = []string{"deletes", "trash"}, "has no meaning for recovery points: see retention"
 	}

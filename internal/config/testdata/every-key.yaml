@@ -102,7 +102,7 @@ datasets:
   uploads: {from: bucket/uploads/, to: far}
   vms: {from: {node: edge-a1, path: /srv/images}, to: files, pre: [/bin/snap, make], post: [/bin/snap, remove], retention: {last: 3, hourly: 24, daily: 14, weekly: 8, monthly: 12, yearly: 5}}
   shared: {from: {site: city-a, path: /srv/shared}, to: bucket/shared}
-  orders: {from: {database: orders}, to: bucket/orders, slot_limit: 20}
+  orders: {from: {database: orders}, to: bucket/orders, slot_limit: 20, restore: [{node: edge-r1, path: /var/lib/orders, stop: [/bin/server, stop], start: [/bin/server, start]}]}
 databases:
   orders:
     engine: postgresql
