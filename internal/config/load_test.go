@@ -420,7 +420,7 @@ func TestBounds(t *testing.T) {
 		"flow":    {"a: " + strings.Repeat("[", 100_000), "pharos.yaml:1:20: is nested too deeply (at most 16 levels)"},
 		"dashes":  {strings.Repeat("- ", 100_000), "pharos.yaml:1:33: is nested too deeply (at most 16 levels)"},
 		"indent":  {"a:\n" + strings.Repeat(" ", 300) + "b: 1\n", "pharos.yaml:2:301: is nested too deeply (at most 16 levels)"},
-		"levels":  {nested(17), "pharos.yaml:18:18: a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a: is nested too deeply (at most 16 levels)"},
+		"levels":  {nestedList(17), "pharos.yaml:18:18: a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a: is nested too deeply (at most 16 levels)"},
 		"key":     {strings.Repeat("k", maxKeyLength+1) + ": 1\n", "pharos.yaml:1:1: the key is longer than 100 characters"},
 		"empty":   {"a: |\n" + strings.Repeat("\n", 100_000), "pharos.yaml:102:1: contains more than 100 consecutive empty lines"},
 		"control": {"node: {name: \"a\x00\"}", "pharos.yaml:1:16: contains the control character U+0000"},
@@ -450,7 +450,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-func nested(levels int) string {
+func nestedList(levels int) string {
 	var b strings.Builder
 	for i := range levels {
 		b.WriteString(strings.Repeat(" ", i) + "a:\n")
