@@ -29,7 +29,7 @@ execute it, run 'pharos switchover', 'pharos failover' or 'pharos failback'.`,
 		Example: `  pharos plan list
   pharos plan status to-remote-7f3a
   pharos plan resume to-remote-7f3a`,
-	}, a.planListCmd(), a.planStatusCmd(), a.planReportCmd(), a.planResumeCmd(), a.planAbortCmd())
+	}, a.planListCmd(), a.planStatusCmd(), a.planReportCmd(), a.planVerifyCmd(), a.planResumeCmd(), a.planAbortCmd())
 }
 
 // runFlags are the flags of commands that start a run.
@@ -324,10 +324,16 @@ func (a *app) planStatusCmd() *cobra.Command {
 func (a *app) planReportCmd() *cobra.Command {
 	return &cobra.Command{
 		Use: "report [RUN]", Short: "Print the report of a run (default: the last one): evidence, outage and data loss",
-		Example:           "  pharos plan report to-remote-7f3a\n  pharos plan report to-remote-7f3a -o json",
+		Long: `-o html prints one page for a browser or a printer, which contains the signed
+entries. 'pharos plan verify' checks it.`,
+		Example:           "  pharos plan report to-remote-7f3a\n  pharos plan report to-remote-7f3a -o html > to-remote-7f3a.html",
+		Annotations:       map[string]string{printsHTML: "html"},
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completePlans(runIDs),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
+			if a.output == "html" {
+				return a.printHTMLReport(ctx, c, args)
+			}
 			return show(a, (*page).report)(selectRun(ctx, c, args))
 		}),
 	}

@@ -68,7 +68,7 @@ Exit codes: 0 done · 1 failed or rejected · 2 usage error · 3 partially appli
 	}
 	root.SetVersionTemplate("pharos {{.Version}}\n")
 	f := root.PersistentFlags()
-	f.StringVarP(&a.output, "output", "o", "text", "output `format`: text or json")
+	f.StringVarP(&a.output, "output", "o", "text", "output `format`: text or json; html for plan report")
 	f.StringVar(&a.dataDir, "data-dir", "", "the node's data `folder` (default $PHAROS_DATA_DIR, else "+config.DefaultDataDir+")")
 	f.StringVar(&a.node, "node", "", "`name` of the node, if the data folder has several (default: the first)")
 	f.StringVar(&a.socket, "socket", "", "`path` of the node's Unix socket (default "+api.SocketName+" in the data folder)")
@@ -99,9 +99,9 @@ Exit codes: 0 done · 1 failed or rejected · 2 usage error · 3 partially appli
 	commandGroup(root)
 	root.SetHelpCommandGroupID("run")
 	root.CompletionOptions.DisableDefaultCmd = true
-	root.PersistentPreRunE = func(*cobra.Command, []string) error {
-		if a.output != "text" && a.output != "json" {
-			return usagef("--output %q: expected text or json", a.output)
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if a.output != "text" && a.output != "json" && (a.output != "html" || cmd.Annotations[printsHTML] == "") {
+			return usagef("--output %q: expected text or json%s", a.output, words.Prefix(", or ", cmd.Annotations[printsHTML]))
 		}
 		return nil
 	}

@@ -130,8 +130,22 @@ func (c *releaseCluster) expectState() {
 	c.run(c.r, "override list", `^service/mail +site city-a`, `recorded-override`)
 	c.run(c.r, "status", `recorded-drain`)
 	c.run(c.r, "plan report", `to-remote`, `recorded-switchover`)
+	c.expectVerifiedReport()
 	c.run(c.r, "audit list --kind order", `recorded-drain`)
 	c.run(c.r, "audit verify")
+}
+
+// expectVerifiedReport writes the page of the recorded run, and verifies it.
+func (c *releaseCluster) expectVerifiedReport() {
+	page, err := c.r.Run("plan", "report", "-o", "html")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	testkit.WriteFiles(c.t, c.dir, map[string]string{"report.html": page, "changed.html": strings.Replace(page, "recorded-", "Recorded-", 1)})
+	c.run(c.r, "plan verify report.html --config pharos.yaml", `^Verified\.`, `^  run to-remote-\w+, signed by edge-r at `, `^Not proven:`)
+	if out, err := c.r.Run("plan", "verify", "changed.html", "--config", "pharos.yaml"); err == nil {
+		c.t.Errorf("a changed page is accepted: %s", out)
+	}
 }
 
 // expectWork starts the other nodes, and changes everything that the release has stored.

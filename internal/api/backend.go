@@ -11,4 +11,5 @@ type Backend interface {
 	EventBackend
 	ReplicationBackend
 	PlanBackend
+	ReportBackend
 }

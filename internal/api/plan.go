@@ -48,6 +48,7 @@ func (h handlers) registerPlans(api huma.API) {
 		})
 
 	h.registerPairRuns(api)
+	h.registerReports(api)
 
 	type command struct {
 		Run  string `path:"run" maxLength:"80" example:"to-remote-7f3a"`

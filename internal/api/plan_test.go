@@ -23,6 +23,10 @@ func (b *recorded) CommandPlan(_ context.Context, c plan.Command) error {
 	return b.note("%s %s by %s", c.Action, c.Run, c.Author)
 }
 
+func (b *recorded) RunEvidence(_ context.Context, run string) (RunEvidence, error) {
+	return RunEvidence{}, b.note("evidence of %s", run)
+}
+
 func TestPlans(t *testing.T) {
 	b := &recorded{}
 	c := NewSocketClient(serve(t, Config{}, b).cfg.Socket)

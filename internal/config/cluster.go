@@ -7,6 +7,7 @@ import (
 )
 
 const (
+	defaultClusterName = "pharos"
 	defaultClusterPort = 7946
 	defaultVoteTTL     = 3 * time.Second
 	defaultObservers   = 2

@@ -62,7 +62,8 @@ type loader struct {
 	size  int
 }
 
-func (l *loader) load(path string) *Settings {
+// mergedTree returns the tree of the main file with all included files; nil if one can't be read.
+func (l *loader) mergedTree(path string) *yamlNode {
 	name, base, err := l.open(path)
 	if err != nil {
 		l.errors = append(l.errors, finding{text: err.Error()})
@@ -81,6 +82,14 @@ func (l *loader) load(path string) *Settings {
 		return nil // keys of an unreadable file must not be reported as missing
 	}
 	l.removeDuplicates(root)
+	return root
+}
+
+func (l *loader) load(path string) *Settings {
+	root := l.mergedTree(path)
+	if root == nil {
+		return nil
+	}
 	s := &Settings{Path: path, steeredNames: make(map[string]steeredName), fileNames: make(map[string]position), digest: digest(root)}
 	for _, f := range l.files {
 		s.Files = append(s.Files, f.name)

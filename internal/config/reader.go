@@ -52,7 +52,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.s.Alarms = alert.Config{HeartbeatEvery: defaultHeartbeat}
 	r.s.Audit = Audit{Keep: defaultAuditKeep, Most: defaultAuditMost}
 	r.s.Policy = &policy.Config{
-		Cluster:     "pharos",
+		Cluster:     defaultClusterName,
 		Targets:     make(map[policy.TargetID]policy.Target),
 		RejoinAfter: 10 * time.Minute,
 		VoteTTL:     defaultVoteTTL,

@@ -1,0 +1,42 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/config"
+	runreport "github.com/scloudstack/pharos/internal/report"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// RunEvidence implements api.ReportBackend.
+func (n *Node) RunEvidence(ctx context.Context, run string) (api.RunEvidence, error) {
+	set := n.state().running.settings
+	entries, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) (list []runreport.SignedEntry) {
+		if s, found := l.Replica.Get(policy.EntryKey{Kind: policy.KindRun, Key: run}); found {
+			list = append(list, runreport.SignedEntry{Sealed: s.Bytes(), Key: l.Replica.Signer(s)})
+		}
+		return list
+	})
+	if err != nil {
+		return api.RunEvidence{}, err
+	}
+	if len(entries) == 0 {
+		return api.RunEvidence{}, api.ErrNotFound.Errorf("there is no run %s: see pharos plan list", run)
+	}
+	e := api.RunEvidence{Evidence: runreport.Evidence{Cluster: set.Policy.Cluster, Entries: entries}}
+	if err := e.Check(Signers(e.Cluster, set.Nodes)); err != nil {
+		e.Warning = err.Error()
+	}
+	return e, nil
+}
+
+// Signers returns the nodes of a configuration for the verification of reports.
+func Signers(cluster string, nodes []config.Node) []runreport.Signer {
+	list := make([]runreport.Signer, len(nodes))
+	for i, n := range nodes {
+		list[i] = runreport.Signer{Cluster: cluster, Node: n.Name, Key: n.PublicKey, Roles: writerRoles(n)}
+	}
+	return list
+}

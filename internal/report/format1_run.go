@@ -1,0 +1,262 @@
+package report
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// run1 has the fields of plan.Run that format 1 shows. Releases never change stored fields.
+type run1 struct {
+	ID, Plan, Database, Kind, Author, Reason, To, State, Problem string
+
+	From, Services, Databases, Datasets, Sequence, Searched []string
+
+	Unplanned, Diverted            bool
+	DataLoss                       bool `json:"data_loss"`
+	Started, Ended, Blocked, Moved time.Time
+
+	Steps     []step1
+	Confirmed []confirmation1
+	Elsewhere map[string][]string
+	CaughtUp  []instance1 `json:"caught_up"`
+	Stray     []stray1
+	Real      []stray1 `json:"real_losses"`
+	Outage    struct {
+		Failed time.Time
+		TTL    time.Duration `json:"ttl_ns"`
+		Goal   time.Duration `json:"goal_ns"`
+	}
+}
+
+type step1 struct {
+	Step, Result, Evidence string
+	Started, Ended         time.Time
+}
+
+type instance1 struct{ Object, Site string }
+
+// stray1 is the result of a search for lost transactions in the log of a former primary.
+type stray1 struct{ Object, Site, Primary, Transactions, Error string }
+
+type confirmation1 struct {
+	Author     string
+	At         time.Time
+	Losses     []loss1
+	Lost       []string
+	Statements []instance1
+}
+
+type loss1 struct {
+	Object, Condition, Donor string
+	Since, Failed            time.Time
+	AtMost                   time.Duration `json:"at_most_ns"`
+	Lag                      time.Duration `json:"lag_ns"`
+	Goal                     time.Duration `json:"goal_ns"`
+	Sites                    []string
+	Rest                     *loss1
+}
+
+func decodeRun1(e entry) (r run1, err error) {
+	if e.Entry.Kind != policy.KindRun {
+		return r, fmt.Errorf("found an entry of the kind %q, expected a run", e.Entry.Kind)
+	}
+	if err := json.Unmarshal(e.Entry.Value, &r); err != nil {
+		return r, fmt.Errorf("the record of %s can't be read: %w", e.Entry.Key, err)
+	}
+	if r.ID != e.Entry.Key {
+		return r, fmt.Errorf("found the record of %q in the entry of %s", r.ID, e.Entry.Key)
+	}
+	return r, nil
+}
+
+// step returns the zero value if a step has not begun.
+func (r run1) step(name string) step1 {
+	if i := slices.IndexFunc(r.Steps, func(s step1) bool { return s.Step == name }); i >= 0 {
+		return r.Steps[i]
+	}
+	return step1{}
+}
+
+func (r run1) planned() bool { return r.Kind != "failover" && !r.Unplanned }
+
+func (r run1) promoted() bool {
+	result := r.step("promote").Result
+	return result == "ok" || result == "partial" || !r.Moved.IsZero()
+}
+
+func (r run1) outcome() cell1 { return verdict1(r.State) }
+
+// facts returns names and values. Empty values are not shown.
+func (r run1) facts() [][2]string {
+	list := [][2]string{
+		{"Plan", r.Plan},
+		{"Sites", "from " + list1(r.From) + " to " + r.To + when1(r.Unplanned, ", unplanned")},
+		{"Services", list1(r.Services)},
+		{"Databases", cmp.Or(list1(r.Databases), r.Database)},
+		{"Datasets", list1(r.Datasets)},
+		{"Started", time1(r.Started) + " by " + r.Author + when1(r.DataLoss, ", with --break-glass data-loss")},
+		{"Reason", r.Reason},
+		{"Ended", cmp.Or(when1(!r.Ended.IsZero(), time1(r.Ended)+", after "+duration1(r.Ended.Sub(r.Started))), "not yet, when the entry was written")},
+		{"Problem", r.Problem},
+		{"Answers", when1(r.Diverted, "an override or a reachable node still gave other answers")},
+	}
+	for _, service := range slices.Sorted(maps.Keys(r.Elsewhere)) {
+		list = append(list, [2]string{"Answers", service + " is at " + cmp.Or(list1(r.Elsewhere[service]), "other addresses") + " instead of " + r.To})
+	}
+	return list
+}
+
+// result1 returns a row of goals and results. measured is negative if it is not known.
+func result1(objective string, goal, measured time.Duration, result string) []cell1 {
+	verdict := "met"
+	switch {
+	case goal == 0:
+		return []cell1{text1(objective), short1("none"), text1(result), short1("-")}
+	case measured < 0:
+		verdict = "not known"
+	case measured > goal:
+		verdict = "missed"
+	}
+	return []cell1{text1(objective), short1(exact1(goal)), text1(result), verdict1(verdict)}
+}
+
+const unknown1 = time.Duration(-1)
+
+func (r run1) results() [][]cell1 {
+	outage, text := r.outage()
+	if !r.Moved.IsZero() && (r.Diverted || r.step("verify").Result == "skipped") {
+		text += ". It may have lasted longer: the run has not proven that all clients reached a healthy service"
+		if outage <= r.Outage.Goal {
+			outage = unknown1
+		}
+	}
+	rows := [][]cell1{result1("Outage (RTO)", r.Outage.Goal, outage, text)}
+	if promote := r.step("promote"); r.planned() && r.promoted() && !r.Blocked.IsZero() && !promote.Ended.IsZero() {
+		rows = append(rows, result1("Blocked writes", 0, 0, duration1(promote.Ended.Sub(r.Blocked))))
+	}
+	switch {
+	case !r.promoted():
+		return rows
+	case r.planned():
+		return append(rows, r.plannedLoss())
+	}
+	for _, l := range r.losses() {
+		rows = append(rows, result1("Data loss (RPO) of "+l.Object, l.Goal, l.measured(), l.String()))
+	}
+	for _, s := range r.Real {
+		rows = append(rows, result1("Real data loss of "+s.Object, 0, 0, s.String()))
+	}
+	return rows
+}
+
+// outage returns the time without service, and its description.
+func (r run1) outage() (time.Duration, string) {
+	from, cause := r.Outage.Failed, "the first failed check"
+	if r.planned() {
+		from, cause = r.Blocked, "the fence"
+	}
+	switch {
+	case r.Moved.IsZero():
+		return unknown1, "the run has not moved the clients" + when1(!from.IsZero(), "; "+cause+" was at "+time1(from))
+	case from.IsZero() && r.planned():
+		return 0, "none"
+	case from.IsZero():
+		return unknown1, "its start is not known; all nodes answered with " + r.To + " at " + time1(r.Moved)
+	}
+	d := r.Moved.Sub(from) + r.Outage.TTL
+	return d, fmt.Sprintf("%s from %s at %s, including a DNS TTL of %s", duration1(d), cause, time1(from), exact1(r.Outage.TTL))
+}
+
+func (r run1) plannedLoss() []cell1 {
+	text, verdict := "none", "met"
+	switch {
+	case len(r.Stray) > 0:
+		text, verdict = r.Stray[0].String(), "missed"
+		for _, s := range r.Stray[1:] {
+			text += "; " + s.String()
+		}
+	case slices.ContainsFunc(r.Databases, func(name string) bool { return !slices.Contains(r.Searched, name) }):
+		text, verdict = "the log of the former primary has not been searched", "not known"
+	case len(r.Datasets) > 0:
+		text += ", except files of " + list1(r.Datasets) + " that were written after the last copy, or to a store other than its source"
+	}
+	return []cell1{text1("Data loss"), short1("no loss"), text1(text), verdict1(verdict)}
+}
+
+// losses returns the last confirmed loss of each object, less the data that came from a donor.
+func (r run1) losses() (list []loss1) {
+	for _, c := range r.Confirmed {
+		for _, l := range c.Losses {
+			if l.Rest != nil && slices.Contains(r.CaughtUp, instance1{l.Object, l.Donor}) {
+				l = *l.Rest
+			}
+			list = append(slices.DeleteFunc(list, func(earlier loss1) bool { return earlier.Object == l.Object }), l)
+		}
+	}
+	return list
+}
+
+// measured returns the time by which the target was behind, if the loss has such a bound.
+func (l loss1) measured() time.Duration {
+	if slices.Contains([]string{"source failed", "is primary", "primary works", "services work"}, l.Condition) {
+		return max(l.AtMost, l.Lag)
+	}
+	return unknown1
+}
+
+func (l loss1) String() string {
+	all, sites := "all changes since "+time1(l.Since), list1(l.Sites)
+	switch l.Condition {
+	case "source failed":
+		return fmt.Sprintf("%s. If the source accepted no writes after %s, that is %s", all, time1(l.Failed), cmp.Or(when1(l.AtMost > 0, "at most "+exact1(l.AtMost)), "none"))
+	case "is primary":
+		return "none: the target was the primary"
+	case "never measured":
+		return "not known: its lag was never measured"
+	case "never copied":
+		return "not known: it was never copied completely"
+	case "no primary":
+		return all + ". The time at which the primary failed is not known"
+	case "primary works":
+		return fmt.Sprintf("up to %s. The primary at %s still worked, and the replica was %s behind", all, sites, exact1(l.Lag))
+	case "primary answers":
+		return fmt.Sprintf("up to %s. The primary at %s answered with an error, and may have accepted writes", all, sites)
+	case "services work":
+		return fmt.Sprintf("up to %s. The services still worked, and the copy was %s behind", all, exact1(l.Lag))
+	case "diverged":
+		return "the changes that only " + sites + " had accepted"
+	case "promoted", "moved":
+		return "all changes made at " + sites + " since " + time1(l.Since)
+	}
+	return cmp.Or(when1(!l.Since.IsZero(), "up to "+all), "not known") + " (" + l.Condition + ")"
+}
+
+func (s stray1) String() string {
+	switch former := s.Object + " at " + s.Site; {
+	case s.Error != "":
+		return "not known, because the log of " + former + " could not be searched: " + s.Error
+	case s.Transactions == "":
+		return "none: " + s.Primary + " has all transactions in the log of " + former
+	default:
+		return former + " has transactions that " + s.Primary + " lacks (" + s.Transactions + ")"
+	}
+}
+
+func (c confirmation1) sentences() (list []string) {
+	for _, l := range c.Losses {
+		list = append(list, "Data loss of "+l.Object+": "+l.String()+when1(l.Rest != nil, ". Less if the target catches up from "+l.Donor))
+	}
+	if len(c.Lost) > 0 {
+		list = append(list, "The run declares "+list1(c.Lost)+" lost")
+	}
+	for _, s := range c.Statements {
+		list = append(list, s.Object+" at "+s.Site+" accepts no writes (Pharos could not check this)")
+	}
+	return list
+}
