@@ -2,8 +2,11 @@ package node
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	runreport "github.com/scloudstack/pharos/internal/report"
@@ -13,14 +16,19 @@ import (
 // RunEvidence implements api.ReportBackend.
 func (n *Node) RunEvidence(ctx context.Context, run string) (api.RunEvidence, error) {
 	set := n.state().running.settings
-	entries, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) (list []runreport.SignedEntry) {
-		if s, found := l.Replica.Get(policy.EntryKey{Kind: policy.KindRun, Key: run}); found {
-			list = append(list, runreport.SignedEntry{Sealed: s.Bytes(), Key: l.Replica.Signer(s)})
+	keys, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) map[*cluster.Sealed][]byte {
+		keys := map[*cluster.Sealed][]byte{}
+		for s := range l.Replica.Entries(policy.KindRun, policy.KindDrill) {
+			keys[s] = l.Replica.Signer(s)
 		}
-		return list
+		return keys
 	})
 	if err != nil {
 		return api.RunEvidence{}, err
+	}
+	var entries []runreport.SignedEntry
+	for _, s := range runreport.Select(run, slices.Collect(maps.Keys(keys))) {
+		entries = append(entries, runreport.SignedEntry{Sealed: s.Bytes(), Key: keys[s]})
 	}
 	if len(entries) == 0 {
 		return api.RunEvidence{}, api.ErrNotFound.Errorf("there is no run %s: see pharos plan list", run)

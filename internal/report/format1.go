@@ -38,15 +38,25 @@ func renderFormat1(cluster string, entries []entry) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(entries) > 1 {
-		return nil, fmt.Errorf("found %d entries, expected only that of the run", len(entries))
+	drills, err := earlierDrills1(run, entries[1:])
+	if err != nil {
+		return nil, err
 	}
 	var p page1
 	p.head(cluster, run)
 	p.facts(cluster, run)
 	p.table("Goals and results", []string{"Objective", "Goal", "Result", "Verdict"}, run.results())
-	p.steps(run)
-	p.confirmations(run)
+	if run.Drill != nil {
+		p.drill(run.Drill)
+		p.steps(run)
+	} else {
+		p.restores(run)
+		p.steps(run)
+		p.confirmations(run)
+	}
+	if run.Plan != "" {
+		p.earlierDrills(drills)
+	}
 	p.signatures(entries)
 	p.WriteString("</body>\n</html>\n")
 	return p.Bytes(), nil
@@ -145,6 +155,16 @@ func (p *page1) table(title string, columns []string, rows [][]cell1) {
 	p.WriteString("</table>\n")
 }
 
+func (p *page1) restores(r run1) {
+	var rows [][]cell1
+	for _, s := range r.Restores {
+		rows = append(rows, s.row())
+	}
+	if len(rows) > 0 {
+		p.table("Restored data", []string{"Dataset", "Store", "Recovery point", "Size", "State"}, rows)
+	}
+}
+
 func (p *page1) steps(r run1) {
 	var rows [][]cell1
 	for _, s := range r.Steps {
@@ -227,6 +247,17 @@ func exact1(d time.Duration) string {
 		text = strings.TrimSuffix(text, "0m")
 	}
 	return text
+}
+
+// size1 returns bytes in decimal units, rounded down to tenths.
+func size1(n int64) string {
+	unit, name := int64(1), "B"
+	for _, larger := range []string{"kB", "MB", "GB", "TB"} {
+		if n/unit >= 1000 {
+			unit, name = unit*1000, larger
+		}
+	}
+	return fmt.Sprint(n/unit) + when1(unit > 1, fmt.Sprintf(".%d", n%unit*10/unit)) + " " + name
 }
 
 func list1(names []string) string { return strings.Join(names, ", ") }

@@ -13,7 +13,7 @@ import (
 
 // run1 has the fields of plan.Run that format 1 shows. Releases never change stored fields.
 type run1 struct {
-	ID, Plan, Database, Kind, Author, Reason, To, State, Problem string
+	ID, Plan, Database, Kind, Author, Reason, Owner, To, State, Problem string
 
 	From, Services, Databases, Datasets, Sequence, Searched []string
 
@@ -21,6 +21,9 @@ type run1 struct {
 	DataLoss                       bool `json:"data_loss"`
 	Started, Ended, Blocked, Moved time.Time
 
+	RestoreAt time.Time `json:"restore_at"`
+	Restores  []restore1
+	Drill     *drill1 // nil for a real run
 	Steps     []step1
 	Confirmed []confirmation1
 	Elsewhere map[string][]string
@@ -39,6 +42,17 @@ type step1 struct {
 	Started, Ended         time.Time
 }
 
+type restore1 struct {
+	Dataset, Database, Store, Warning, Former string
+	Point                                     time.Time
+	Installed                                 bool
+	Prepared                                  struct {
+		LastCommit time.Time `json:"last_commit"`
+		Size       int64     `json:"size_bytes"`
+		Warnings   []string
+	}
+}
+
 type instance1 struct{ Object, Site string }
 
 // stray1 is the result of a search for lost transactions in the log of a former primary.
@@ -46,6 +60,8 @@ type stray1 struct{ Object, Site, Primary, Transactions, Error string }
 
 type confirmation1 struct {
 	Author     string
+	Method     string
+	Warnings   []string
 	At         time.Time
 	Losses     []loss1
 	Lost       []string
@@ -63,14 +79,15 @@ type loss1 struct {
 }
 
 func decodeRun1(e entry) (r run1, err error) {
-	if e.Entry.Kind != policy.KindRun {
-		return r, fmt.Errorf("found an entry of the kind %q, expected a run", e.Entry.Kind)
+	if e.Entry.Kind != policy.KindRun && e.Entry.Kind != policy.KindDrill {
+		return r, fmt.Errorf("found an entry of the kind %q, expected a run or a drill", e.Entry.Kind)
 	}
 	if err := json.Unmarshal(e.Entry.Value, &r); err != nil {
 		return r, fmt.Errorf("the record of %s can't be read: %w", e.Entry.Key, err)
 	}
-	if r.ID != e.Entry.Key {
-		return r, fmt.Errorf("found the record of %q in the entry of %s", r.ID, e.Entry.Key)
+	// The kind of the entry determines the role of its author, so the record must not claim another kind.
+	if drill := e.Entry.Kind == policy.KindDrill; r.ID != e.Entry.Key || drill != (r.Kind == "drill") || drill != (r.Drill != nil) {
+		return r, fmt.Errorf("found the record of %s %q in the entry %s %s", r.Kind, r.ID, e.Entry.Kind, e.Entry.Key)
 	}
 	return r, nil
 }
@@ -90,18 +107,29 @@ func (r run1) promoted() bool {
 	return result == "ok" || result == "partial" || !r.Moved.IsZero()
 }
 
-func (r run1) outcome() cell1 { return verdict1(r.State) }
+func (r run1) outcome() cell1 {
+	if r.Drill != nil {
+		return r.drillOutcome()
+	}
+	return verdict1(r.State)
+}
 
 // facts returns names and values. Empty values are not shown.
 func (r run1) facts() [][2]string {
+	drillNode := ""
+	if r.Drill != nil {
+		drillNode, r.RestoreAt = "on copies, in a sandbox on "+r.Owner, r.Drill.Time
+	}
 	list := [][2]string{
 		{"Plan", r.Plan},
 		{"Sites", "from " + list1(r.From) + " to " + r.To + when1(r.Unplanned, ", unplanned")},
+		{"Rehearsed", drillNode},
 		{"Services", list1(r.Services)},
 		{"Databases", cmp.Or(list1(r.Databases), r.Database)},
 		{"Datasets", list1(r.Datasets)},
 		{"Started", time1(r.Started) + " by " + r.Author + when1(r.DataLoss, ", with --break-glass data-loss")},
 		{"Reason", r.Reason},
+		{"Restore to", time1(r.RestoreAt)},
 		{"Ended", cmp.Or(when1(!r.Ended.IsZero(), time1(r.Ended)+", after "+duration1(r.Ended.Sub(r.Started))), "not yet, when the entry was written")},
 		{"Problem", r.Problem},
 		{"Answers", when1(r.Diverted, "an override or a reachable node still gave other answers")},
@@ -129,6 +157,9 @@ func result1(objective string, goal, measured time.Duration, result string) []ce
 const unknown1 = time.Duration(-1)
 
 func (r run1) results() [][]cell1 {
+	if r.Drill != nil {
+		return r.drillResults()
+	}
 	outage, text := r.outage()
 	if !r.Moved.IsZero() && (r.Diverted || r.step("verify").Result == "skipped") {
 		text += ". It may have lasted longer: the run has not proven that all clients reached a healthy service"
@@ -186,6 +217,9 @@ func (r run1) plannedLoss() []cell1 {
 	case len(r.Datasets) > 0:
 		text += ", except files of " + list1(r.Datasets) + " that were written after the last copy, or to a store other than its source"
 	}
+	for _, s := range r.Restores {
+		text += when1(s.Database == "", ". Files of "+s.Dataset+" that were written after the last recovery point are only at the source")
+	}
 	return []cell1{text1("Data loss"), short1("no loss"), text1(text), verdict1(verdict)}
 }
 
@@ -204,17 +238,29 @@ func (r run1) losses() (list []loss1) {
 
 // measured returns the time by which the target was behind, if the loss has such a bound.
 func (l loss1) measured() time.Duration {
-	if slices.Contains([]string{"source failed", "is primary", "primary works", "services work"}, l.Condition) {
+	if slices.Contains([]string{"source failed", "is primary", "primary works", "services work"}, l.Condition) || l.restored() && !l.Failed.IsZero() {
 		return max(l.AtMost, l.Lag)
 	}
 	return unknown1
 }
 
+// restoredEnds1 describes the end of restored data, by the condition of its loss.
+var restoredEnds1 = map[string]string{
+	"earlier time": "the chosen time", "earlier point": "the last recovery point before the chosen time",
+	"end of log": "the end of the stored log", "last point": "the last recovery point",
+}
+
+func (l loss1) restored() bool { return restoredEnds1[l.Condition] != "" }
+
 func (l loss1) String() string {
 	all, sites := "all changes since "+time1(l.Since), list1(l.Sites)
+	bound := fmt.Sprintf(". If the source accepted no writes after %s, that is %s", time1(l.Failed), cmp.Or(when1(l.AtMost > 0, "at most "+exact1(l.AtMost)), "none"))
+	if l.restored() {
+		return all + ", " + restoredEnds1[l.Condition] + when1(!l.Failed.IsZero(), bound)
+	}
 	switch l.Condition {
 	case "source failed":
-		return fmt.Sprintf("%s. If the source accepted no writes after %s, that is %s", all, time1(l.Failed), cmp.Or(when1(l.AtMost > 0, "at most "+exact1(l.AtMost)), "none"))
+		return all + bound
 	case "is primary":
 		return "none: the target was the primary"
 	case "never measured":
@@ -249,6 +295,12 @@ func (s stray1) String() string {
 }
 
 func (c confirmation1) sentences() (list []string) {
+	for _, w := range c.Warnings {
+		list = append(list, "Warning: "+w)
+	}
+	if c.Method != "" {
+		list = append(list, c.Method)
+	}
 	for _, l := range c.Losses {
 		list = append(list, "Data loss of "+l.Object+": "+l.String()+when1(l.Rest != nil, ". Less if the target catches up from "+l.Donor))
 	}
@@ -259,4 +311,17 @@ func (c confirmation1) sentences() (list []string) {
 		list = append(list, s.Object+" at "+s.Site+" accepts no writes (Pharos could not check this)")
 	}
 	return list
+}
+
+func (s restore1) row() []cell1 {
+	state, size := "not restored", "-"
+	if !s.Prepared.LastCommit.IsZero() {
+		state = "up to " + time1(s.Prepared.LastCommit) + cmp.Or(when1(s.Installed, ", in place"), ", prepared but not in place")
+		size = size1(s.Prepared.Size)
+	}
+	state += when1(s.Former != "", ". Former data: "+s.Former)
+	for _, w := range slices.Compact(append([]string{s.Warning}, s.Prepared.Warnings...)) {
+		state += when1(w != "", ". Warning: "+w)
+	}
+	return []cell1{text1(s.Dataset), text1(s.Store), short1(cmp.Or(time1(s.Point), "not chosen")), short1(size), text1(state)}
 }

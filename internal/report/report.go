@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/scloudstack/pharos/cluster"
 )
@@ -27,6 +28,27 @@ var formats = []func(cluster string, entries []entry) ([]byte, error){renderForm
 type entry struct {
 	*cluster.Sealed
 	key ed25519.PublicKey
+}
+
+// Select returns the entries for the page of a run or a drill, in their order; nil if it is not stored.
+func Select(id string, stored []*cluster.Sealed) []*cluster.Sealed {
+	runs := map[*cluster.Sealed]run1{}
+	var subject *cluster.Sealed
+	for _, s := range stored {
+		r, err := decodeRun1(entry{Sealed: s})
+		if err != nil {
+			continue
+		}
+		if runs[s] = r; r.ID == id && (subject == nil || r.Drill == nil) { // a drill can't hide a run
+			subject = s
+		}
+	}
+	if subject == nil {
+		return nil
+	}
+	drills := slices.DeleteFunc(slices.Clone(stored), func(s *cluster.Sealed) bool { return !runs[subject].follows(runs[s]) })
+	slices.SortFunc(drills, func(a, b *cluster.Sealed) int { return newerFirst1(runs[a], runs[b]) })
+	return slices.Insert(drills[:min(len(drills), maxDrills1)], 0, subject)
 }
 
 // Render returns the page. It is ASCII, and has no control characters but line feeds.

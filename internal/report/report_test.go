@@ -162,7 +162,7 @@ func ofRun(name string, r plan.Run, want ...string) example {
 }
 
 func examples() []example {
-	return []example{
+	return append(drillExamples(),
 		ofRun("failover", failover(),
 			"|Outage (RTO)|15m|5m29s from the first failed check at 2026-12-17 03:12:08 UTC, including a DNS TTL of 2s|met|",
 			"|Data loss (RPO) of orders|5s|all changes since 2026-12-17 03:12:06 UTC.", "that is at most 2s|met|", "that is at most 2m|missed|",
@@ -182,10 +182,27 @@ func examples() []example {
 			r.State, r.Problem, r.Moved, r.Steps = plan.RolledBack, "aborted by bob", time.Time{}, r.Steps[:2]
 			r.Sequence, r.DataLoss = []plan.Step{plan.StepCheck, plan.StepFence, plan.StepPromote}, true
 		}), "has not moved the clients", "|not known|", "|promote|not begun|", "aborted by bob", "--break-glass data-loss"),
+		example{"restore", []record{restoreRecord}, []string{
+			"|Restore to|2026-12-17 02:12:00 UTC|",
+			"02:12:00 UTC, the chosen time|not known|", "the last recovery point. If the source accepted no writes after 2026-12-17 03:12:08 UTC, that is at most 2m|met|",
+			"|orders|vault|2026-12-17 01:12:00 UTC|47.2 GB|up to 2026-12-17 02:11:59 UTC, in place. Former data: /db.before. Warning: a gap|",
+			"|not chosen|-|not restored|", "|cert:bob|Warning: photos has only its latest state|",
+		}},
 		ofRun("losses", changed(failover(), withAllLosses), "its start is not known", "never measured|not known|", "(of a later release)|not known|",
 			"|Data loss (RPO) of donated|5s|all changes since 2026-12-17 03:12:07 UTC"),
-	}
+	)
 }
+
+// restoreRecord is a stored run with restores.
+var restoreRecord = record{policy.KindRun, "repair-41c7", json.RawMessage(`{
+"id": "repair-41c7", "plan": "repair", "kind": "failover", "state": "done", "from": ["city-a"], "to": "city-a", "author": "alice",
+"restore_at": "2026-12-17T03:12:00+01:00", "started": "2026-12-17T03:17:00Z", "moved": "2026-12-17T03:27:00Z",
+"restores": [{"dataset": "uploads"}, {
+  "dataset": "orders", "store": "vault", "point": "2026-12-17T01:12:00Z", "warning": "a gap", "database": "orders", "installed": true, "former": "/db.before",
+  "prepared": {"last_commit": "2026-12-17T02:11:59.8Z", "size_bytes": 47260000000, "warnings": ["a gap"]}}],
+"confirmed": [{"author": "cert:bob", "at": "2026-12-17T03:18:00Z", "warnings": ["photos has only its latest state"], "method": "Restored: orders, uploads.", "losses": [
+  {"object": "orders", "condition": "earlier time", "since": "2026-12-17T02:12:00Z", "goal_ns": 60000000000},
+  {"object": "uploads", "condition": "last point", "since": "2026-12-17T03:10:08Z", "failed": "2026-12-17T03:12:08Z", "at_most_ns": 120000000000, "goal_ns": 3600000000000}]}]}`)}
 
 func withAllLosses(r *plan.Run) {
 	rest := policy.LossBetween("donated", at(7), at(8), 5*time.Second)

@@ -1,0 +1,100 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// drill returns the record of a drill that started some weeks before the failover.
+func drill(weeks int, change func(*plan.Run)) record {
+	start := -float64(weeks) * 7 * 24 * 3600
+	r := plan.Run{
+		ID: fmt.Sprint("to-remote-", weeks), Request: plan.Request{Plan: "to-remote", Kind: plan.Drill}, Author: "schedule", Owner: "edge-r",
+		From: []policy.SiteID{"city-a"}, To: "remote", State: plan.Done, Started: at(start), Ended: at(start + 513), Outage: plan.Outage{Goal: time.Hour},
+		Steps: []plan.StepRecord{step(plan.StepVerify, start+460, start+511, "shop is healthy: 3 of 3 checks passed")},
+		Drill: &plan.DrillRecord{
+			Result: plan.Done, Recovery: 511 * time.Second, DataAge: time.Hour, NotRehearsed: []string{"fence", "redirect"},
+			Data: []plan.DrillData{{Dataset: "orders", Store: "vault", Until: at(start - 1), Size: 999, Took: 460 * time.Second}},
+		},
+	}
+	if change != nil {
+		change(&r)
+	}
+	return record{policy.KindDrill, r.ID, r}
+}
+
+func failed(r *plan.Run) {
+	r.State, r.Drill.Result, r.Problem = plan.DrillFailed, plan.DrillFailed, "the query of orders returned false"
+}
+
+func drillExamples() []example {
+	slow := func(r *plan.Run) { r.Drill.Recovery = time.Hour + time.Millisecond }
+	return []example{
+		{"drill", []record{drill(1, nil), drill(2, failed), drill(3, slow)}, []string{
+			"drill to-remote-1: |passed|", "|Recovery time (RTO)|1h|8m31s, without", "|Age of the data|none|at most 1h|", "|fence|\n|redirect|",
+			"|orders|vault|2026-12-10 03:11:59 UTC|999 B|7m40s|", "|to-remote-2|failed|-|1h|the query of orders returned false|",
+			"|to-remote-3|passed, but too slow|1h0m1s|1h|",
+		}},
+		{"drill-failed", []record{drill(2, failed)}, []string{": |failed|", "has not passed|not known|", "returned false"}},
+		{"drill-before", []record{runRecord(failover()), drill(1, nil)}, []string{"|to-remote-1|passed|8m31s|1h|"}},
+	}
+}
+
+func TestDrillsCannotBeMisplaced(t *testing.T) {
+	run := failover()
+	for name, records := range map[string][]record{
+		"a failover by a node that may only drill": {{policy.KindDrill, run.ID, run}},
+		"the same with the fields of a drill":      {drill(1, func(r *plan.Run) { r.Kind = plan.Failover })},
+		"a drill by a node that may only plan":     {{policy.KindRun, "to-remote-1", drill(1, nil).value}},
+		"another plan":                             {runRecord(run), drill(1, func(r *plan.Run) { r.Plan = "other" })},
+		"twice":                                    {runRecord(run), drill(1, nil), drill(1, nil)},
+		"later":                                    {drill(2, nil), drill(1, nil)},
+	} {
+		if _, err := Render(sign(t, nil, records...)); err == nil {
+			t.Errorf("%s: found a page", name)
+		}
+	}
+	planner := signer("edge-r", "edge-r", policy.NodeRoles{Plan: true})
+	if _, err := Verify(render(t, sign(t, nil, runRecord(run), drill(1, nil))), []Signer{planner}); err == nil {
+		t.Error("a drill is accepted from a node without the role replicate")
+	}
+}
+
+func TestSelect(t *testing.T) {
+	records := []record{{policy.KindDrill, "damaged", 7}, drill(99, func(r *plan.Run) { r.Plan, r.Started = "other", at(0) }), runRecord(failover())}
+	for weeks := -1; weeks < 20; weeks++ {
+		records = append(records, drill(weeks, nil))
+	}
+	var stored []*cluster.Sealed
+	for _, e := range sign(t, nil, records...).Entries {
+		s, err := cluster.DecodeSealed(e.Sealed)
+		if err != nil {
+			t.Fatal(err)
+		}
+		stored = append(stored, s)
+	}
+	slices.Reverse(stored)
+	selected := func(id string) (keys []string) {
+		for _, s := range Select(id, stored) {
+			keys = append(keys, s.Entry.Key)
+		}
+		return keys
+	}
+	if diff := cmp.Diff([]string{"to-remote-17", "to-remote-18", "to-remote-19"}, selected("to-remote-17")); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+	if got := selected("to-remote-7f3a"); len(got) != 14 || got[1] != "to-remote-0" || got[13] != "to-remote-12" {
+		t.Errorf("found %v, expected the run and the 13 drills before it", got)
+	}
+	if got := selected("damaged"); got != nil {
+		t.Errorf("found %v for an invalid record", got)
+	}
+}
