@@ -181,6 +181,12 @@ type note struct {
 	Position string `json:"position,omitempty"`
 	// Method says how a base backup was made, if its engine has several ways.
 	Method string `json:"method,omitempty"`
+	// Version is the major version of the server of a base backup.
+	Version string `json:"version,omitempty"`
+	// Owners are the first owners of the files, as user:group in numbers.
+	Owners []string `json:"owners,omitempty"`
+	// Holes is the part of the size of large files that used no space at the source.
+	Holes int64 `json:"hole_bytes,omitempty"`
 	// Inexact is the reason why a base backup may not have all tables exactly; empty if it does.
 	Inexact string `json:"inexact,omitempty"`
 	// Serial grows with each recovery point, also if a clock is wrong.
@@ -287,7 +293,8 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		}
 		m.Pins = []string{identity} // kopia's own program deletes others by its rules
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
-		p.Method, p.Inexact = from.Method, from.Inexact
+		p.Method, p.Version, p.Inexact = from.Method, from.Version, from.Inexact
+		p.Owners, p.Holes = files.needs.result()
 		p.Dependencies = files.images.dependencies(points)
 		if err := r.follow(ctx, &p, points, from); err != nil {
 			return err

@@ -45,6 +45,7 @@ type reading struct {
 	fail     context.CancelCauseFunc
 	volume   uint64 // of the source
 	images   images
+	needs    needs
 
 	mu      sync.Mutex // guards changed
 	changed []string   // files that changed while they were read, see note
@@ -71,6 +72,7 @@ func (r *reading) store(ctx context.Context, before file) (top file, err error) 
 	if top, err = h.describe(); err != nil {
 		return top, fmt.Errorf("%s: %w", r.from.path, cause(err))
 	}
+	r.needs.add(h, top)
 	if top.path, r.volume = ".", top.inode.Volume; top.mode.IsDir() {
 		return r.tree(ctx, h, top, before)
 	}
@@ -182,6 +184,9 @@ func (r *reading) entry(ctx context.Context, folder handle, at string, before fi
 	f, err := h.describe()
 	if f.path = at; f.mode.Type() == fs.ModeSocket || isTemporary(f.name()) {
 		return file{}, nil
+	}
+	if err == nil {
+		r.needs.add(h, f)
 	}
 	switch {
 	case err != nil:

@@ -16,11 +16,12 @@ var ErrEmpty = errors.New("source is empty")
 
 // Source is a file, a directory, a block device or the output of a program.
 type Source struct {
-	// Method and Inexact are stored with the base backup of a database: see Point.
-	Method, Inexact string
-	path            string // of an output: its name in the recovery point
-	info            fs.FileInfo
-	size            int64 // of a file or device
+	// Method, Version and Inexact are stored with the base backup of a database: see Point.
+	Method, Version, Inexact string
+
+	path string // of an output: its name in the recovery point
+	info fs.FileInfo
+	size int64 // of a file or device
 	// AcceptEmpty makes a recovery point without files. Otherwise that is an error.
 	AcceptEmpty bool
 	// Time dates the recovery point of a snapshot that was made before reading begins. Zero: the beginning of reading.

@@ -188,7 +188,7 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 	defer func() { _ = base.Close() }()
 	logStored := func(ctx context.Context) error { return waitForLog(ctx, log, base) }
 	source := recovery.Output(BaseName, base, base.Position, logStored)
-	source.Method, source.Inexact = base.Method, base.Inexact
+	source.Method, source.Version, source.Inexact = base.Method, base.Version, base.Inexact
 	return r.store(ctx, source)
 }
 

@@ -34,6 +34,8 @@ type Server interface {
 	LimitLog(ctx context.Context, members []database.Login, last Slot) (*Slot, error)
 	// Restore restores a base backup and the log after it. It needs only Options.Log.
 	Restore(ctx context.Context, r Restore) (Replayed, error)
+
+	preparer
 }
 
 // engines has the constructor of the Server of each engine.
@@ -86,6 +88,8 @@ type Replayed struct {
 	Start   string // the command that starts the restored server; empty if that is running
 	End     Mark   // of the log that was read, with the time of its last transaction if it has one
 	Reached bool   // the log continues beyond Restore.At
+	// LastCommit is the time of the last transaction that Fetch has found until Restore.At; zero if the log has none.
+	LastCommit time.Time
 	// Events is the number of scheduled events of MariaDB that the restore has disabled.
 	Events int
 	// Unlogged reports that PostgreSQL had unlogged tables, whose rows are in no backup.
@@ -125,6 +129,8 @@ type BaseBackup struct {
 	EndsIn string
 	// Method says how the backup is made, if the engine has several ways.
 	Method string
+	// Version is the major version of the server, such as 15 or 10.11.
+	Version string
 	// Inexact names the tables that the backup may not have exactly; empty if there are none.
 	Inexact string
 	stop    func()

@@ -116,14 +116,18 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err != nil {
 		return nil, err
 	}
+	var version string
+	if err := client.QueryRowContext(ctx, "SELECT @@version").Scan(&version); err != nil {
+		return nil, err
+	}
 	inexact := m.tablesAtRisk(ctx)
 	b, obstacle := m.startFileCopy(ctx, client)
 	if obstacle == nil {
-		b.Method, b.Inexact = "mariadb-backup", inexact
+		b.Method, b.Version, b.Inexact = "mariadb-backup", majorOfMariaDB(version), inexact
 		return b, nil
 	}
 	if b, err = m.startDump(ctx); err == nil {
-		b.Method, b.Inexact = "a dump, because "+obstacle.Error(), inexact
+		b.Method, b.Version, b.Inexact = "a dump, because "+obstacle.Error(), majorOfMariaDB(version), inexact
 	}
 	return b, err
 }

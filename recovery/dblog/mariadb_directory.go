@@ -64,9 +64,7 @@ func checkDirectory(path string, files bool) (d serverDirectory, err error) {
 	if d.inUse() {
 		return d, fmt.Errorf("a server runs in %s: a database needs a directory of its own", d.path)
 	}
-	if d.server, err = exec.LookPath("mariadbd"); err != nil {
-		d.server = "/usr/sbin/mariadbd" // only root has it in PATH
-	}
+	d.server = mariaDBServer()
 	programs := []string{d.server, "mariadb", "mariadb-binlog", "mariadb-install-db"}
 	if files {
 		programs = append(programs, "mbstream", "mariadb-backup")
@@ -178,6 +176,13 @@ INSERT INTO mysql.proxies_priv (Host, User, With_grant) VALUES ('localhost', '%[
 FLUSH PRIVILEGES;
 `
 
+// lastStatements returns the statements that end each restore to a directory.
+func lastStatements() []string {
+	return []string{
+		"UPDATE IGNORE mysql.roles_mapping SET User = 'root' WHERE User = '" + restoreAccount + "'", "FLUSH PRIVILEGES", "DROP USER " + restoreAccount + "@localhost",
+	}
+}
+
 // serve runs the server while a function uses it. The passwords of the backup are unknown, so it has an account for that time.
 func (d serverDirectory) serve(ctx context.Context, use func(*mariaDB) error) error {
 	password, script := rand.Text(), filepath.Join(d.path, "restore.sql")
@@ -199,8 +204,7 @@ func (d serverDirectory) serve(ctx context.Context, use func(*mariaDB) error) er
 	exit := make(chan error, 1)
 	supervise.Go(ctx, cmd.Wait, func(err error) { ended(); exit <- err })
 	server := &mariaDB{Options{DSN: fmt.Sprintf("%s:%s@unix(%s)/", restoreAccount, password, filepath.Join(d.path, restoredSocket))}}
-	err := server.session(running, use,
-		"UPDATE IGNORE mysql.roles_mapping SET User = 'root' WHERE User = '"+restoreAccount+"'", "FLUSH PRIVILEGES", "DROP USER "+restoreAccount+"@localhost")
+	err := server.session(running, use, lastStatements()...)
 	_ = cmd.Process.Signal(syscall.SIGTERM)
 	if failed := <-exit; failed != nil && ctx.Err() == nil {
 		log, _ := os.ReadFile(filepath.Join(d.path, "restore.log"))

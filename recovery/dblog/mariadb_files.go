@@ -195,6 +195,11 @@ func unpackFiles(ctx context.Context, base io.Reader, dir string) (logPosition, 
 	if err := runProgram(prepare, nil); err != nil {
 		return logPosition{}, fmt.Errorf("%w\nmariadb-backup must have the version of the server that was copied", err)
 	}
+	return positionOfFiles(dir)
+}
+
+// positionOfFiles returns the position in the log at which mariadb-backup has made the copy in a directory.
+func positionOfFiles(dir string) (logPosition, error) {
 	info, err := os.ReadFile(filepath.Join(dir, "xtrabackup_binlog_info"))
 	if errors.Is(err, os.ErrNotExist) { // since 11.1
 		info, err = os.ReadFile(filepath.Join(dir, "mariadb_backup_binlog_info"))

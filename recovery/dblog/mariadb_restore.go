@@ -167,9 +167,15 @@ func limitPackets(ctx context.Context, client *sql.DB, limit int) (before int, e
 	return before, nil
 }
 
-// replay writes the transactions of the log from a position as SQL, file by file. r.Position can be in an earlier file.
-func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, from logPosition) (done Replayed, err error) {
-	f, err := os.CreateTemp("", "pharos-restore-")
+// replay writes the transactions of the log from a position as SQL.
+func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, from logPosition) (Replayed, error) {
+	return m.eachFile(ctx, r, from, os.TempDir(), func(f *os.File, offset uint64) error { return convert(ctx, f, offset, r.At, to) })
+}
+
+// eachFile passes the files of the log from a position to use, each as a temporary file in a folder. r.Position can be in an
+// earlier file.
+func (m *mariaDB) eachFile(ctx context.Context, r Restore, from logPosition, folder string, use func(f *os.File, offset uint64) error) (done Replayed, err error) {
+	f, err := os.CreateTemp(folder, "pharos-restore-")
 	if err != nil {
 		return done, err
 	}
@@ -187,7 +193,7 @@ func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, from logP
 		size, latest, err := truncate(f)
 		if from.file == "" || strings.HasSuffix(stream, "-"+from.file) {
 			if err == nil && size > max(from.offset, uint64(len(binlogMagic))) {
-				err = convert(ctx, f, from.offset, at, to)
+				err = use(f, from.offset)
 			}
 			from = logPosition{}
 		}
@@ -239,8 +245,8 @@ func (m *mariaDB) successor(ctx context.Context, stream string, size uint64) (st
 	return "", nil
 }
 
-// convert writes the transactions of a file as SQL.
-func convert(ctx context.Context, f *os.File, offset uint64, at time.Time, to io.Writer) error {
+// convertOptions returns the options of mariadb-binlog for the transactions from an offset until a time. TZ must be UTC.
+func convertOptions(offset uint64, at time.Time) []string {
 	args := []string{"--no-defaults", "--skip-gtid-strict-mode"} // by default, servers accept GTIDs in any order
 	if offset > 0 {
 		args = append(args, fmt.Sprint("--start-position=", offset))
@@ -248,7 +254,12 @@ func convert(ctx context.Context, f *os.File, offset uint64, at time.Time, to io
 	if !at.IsZero() {
 		args = append(args, "--stop-datetime="+at.UTC().Format(time.DateTime))
 	}
-	cmd := exec.CommandContext(ctx, "mariadb-binlog", append(args, "/dev/fd/3")...)
+	return args
+}
+
+// convert writes the transactions of a file as SQL.
+func convert(ctx context.Context, f *os.File, offset uint64, at time.Time, to io.Writer) error {
+	cmd := exec.CommandContext(ctx, "mariadb-binlog", append(convertOptions(offset, at), "/dev/fd/3")...)
 	cmd.ExtraFiles = []*os.File{f}
 	cmd.Env = append(os.Environ(), "TZ=UTC")
 	return runProgram(cmd, to)

@@ -43,6 +43,7 @@ func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	}
 	r, w := io.Pipe()
 	b := &BaseBackup{Reader: r, Position: position(walStream(name, system.Timeline), uint64(system.XLogPos)&^(Segment-1))}
+	b.Version = firstNumber.FindString(s.replication.ParameterStatus("server_version"))
 	ctx, cancel := context.WithCancel(ctx)
 	task, ctx := supervise.WithContext(ctx)
 	task.Go(func() (err error) {

@@ -24,7 +24,15 @@ import (
 
 // Restore creates a data directory from a base backup and the log. When the server starts, it recovers all transactions that
 // were committed until r.At.
-func (p *postgreSQL) Restore(ctx context.Context, r Restore) (done Replayed, err error) {
+func (p *postgreSQL) Restore(ctx context.Context, r Restore) (Replayed, error) {
+	return p.restore(ctx, r, func(_ dataDirectory, w *segments) (err error) {
+		w.done.Start, err = startCommand(r.To)
+		return err
+	})
+}
+
+// restore calls complete when all files are written, and before a server can start.
+func (p *postgreSQL) restore(ctx context.Context, r Restore, complete func(dataDirectory, *segments) error) (done Replayed, err error) {
 	if err := p.Log.checkStart(ctx, r.Position); err != nil {
 		return done, err
 	}
@@ -55,7 +63,7 @@ func (p *postgreSQL) Restore(ctx context.Context, r Restore) (done Replayed, err
 	if err := w.configure(); err != nil {
 		return done, err
 	}
-	if w.done.Start, err = startCommand(r.To); err != nil {
+	if err := complete(dir, w); err != nil {
 		return done, err
 	}
 	return w.done, dir.finish()
@@ -152,6 +160,8 @@ type segments struct {
 
 	start      uint64 // of the base backup
 	first      int32  // its timeline
+	commitEnd  uint64 // the position behind done.LastCommit
+	needed     uint64 // the server must replay the records that begin before it, also without a commit
 	consistent bool   // the log has the end of the base backup
 }
 
@@ -196,6 +206,8 @@ func (s *segments) restore(ctx context.Context, log Log, from string) error {
 		if s.later || s.next < b.end {
 			break
 		}
+		const longestPageHeader = 40
+		s.needed = max(s.needed, b.end+longestPageHeader+1) // the first record of the next timeline
 	}
 	if !s.consistent && s.later {
 		return errors.New("the base backup ended after that time, by the clock of the server: name an earlier base backup with --base")
@@ -238,9 +250,13 @@ func (s *segments) lookBeyond(ctx context.Context, log Log, system string, all [
 func (s *segments) branch(ctx context.Context, log Log, system string, b branch) error {
 	s.timeline, s.next = b.timeline, s.next&^(Segment-1)
 	s.scanner = scanner{next: s.next, each: s.note}
-	found := func(_ uint64, t time.Time) {
+	scanned := s.next
+	found := func(end uint64, t time.Time) {
 		if s.minimal == 0 {
 			s.done.End.Time, s.later = t, s.later || !s.at.IsZero() && t.After(s.at)
+		}
+		if whole := end <= (scanned+7)&^7; whole && s.minimal == 0 && !s.later {
+			s.done.LastCommit, s.commitEnd = t, end
 		}
 	}
 	for data, err := range log.data(ctx, walStream(system, b.timeline), s.next) {
@@ -252,6 +268,7 @@ func (s *segments) branch(ctx context.Context, log Log, system string, b branch)
 		}
 		data = data[:min(uint64(len(data)), b.end-s.next)]
 		s.progress(len(data))
+		scanned += uint64(len(data))
 		s.scanner.scan(data, found)
 		if err := s.write(data); err != nil {
 			return err
@@ -280,7 +297,7 @@ func (s *segments) note(record []byte) {
 		}
 	}
 	if data := dataOf(record, xlogManager, backupEnd); len(data) >= 8 && binary.LittleEndian.Uint64(data) == s.start {
-		s.consistent = !s.later
+		s.consistent, s.needed = !s.later, max(s.needed, s.scanner.start+1)
 	}
 	s.needs.addRecord(record)
 }

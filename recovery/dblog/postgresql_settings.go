@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/jackc/pglogrepl"
 )
 
 // requirements are the settings without which a server can't replay a log, or discards data. Each is the highest value that the
@@ -132,7 +134,8 @@ const recoverySettings = `
 restore_command = 'false' # until recovered (all WAL is in pg_wal)
 recovery_target_action = 'promote' # until recovered
 recovery_target_timeline = '%d' # until recovered
-recovery_target_time = '%s' # until recovered
+recovery_target_lsn = '%s' # until recovered
+recovery_target_inclusive = off # until recovered
 hot_standby = off # until recovered
 recovery_end_command = 'sed -i "/# until recovered/d" postgresql.auto.conf' # until recovered
 `
@@ -172,8 +175,10 @@ func (s *segments) configure() error {
 		required += "allow_in_place_tablespaces = on\n" // its replicas need that too
 	}
 	target := ""
-	if s.later { // otherwise the server waits for a transaction after that time, and fails
-		target = s.at.UTC().Format("2006-01-02 15:04:05.999999-07")
+	// With a time as its target, the server would replay all records before the next commit. Those of DROP DATABASE delete
+	// its files. Without a later record, it would fail.
+	if s.later {
+		target = pglogrepl.LSN(max(s.commitEnd, s.needed)).String()
 	}
 	const title = "# Written by pharos replication restore.\n"
 	files := map[string]string{

@@ -1,0 +1,271 @@
+package dblog
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"database/sql"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+)
+
+func (*mariaDB) serverUser() string { return "mysql" }
+
+// stageFolder has the dump and the log until they are applied.
+const stageFolder = ".pharos-restore"
+
+const stagedDump, layoutFile = stageFolder + "/base.sql", "backup-my.cnf"
+
+func stagedLog(i int) string { return fmt.Sprintf("%s/log.%06d", stageFolder, i) }
+
+var mariaDBVersion = regexp.MustCompile(`(\d+\.\d+)\.\d+`)
+
+// majorOfMariaDB returns a version such as 10.11, or "".
+func majorOfMariaDB(text string) string {
+	if found := mariaDBVersion.FindStringSubmatch(text); found != nil {
+		return found[1]
+	}
+	return ""
+}
+
+func mariaDBServer() string {
+	if path, err := exec.LookPath("mariadbd"); err == nil {
+		return path
+	}
+	return "/usr/sbin/mariadbd" // only root has it in PATH
+}
+
+func (*mariaDB) inspect(string) (found Installation) {
+	_, output, _ := strings.Cut(versionOf(mariaDBServer()), " Ver ")
+	if version := majorOfMariaDB(output); version != "" {
+		found.Versions = []string{version}
+	}
+	missing := func(names ...string) []string {
+		return slices.DeleteFunc(names, func(name string) bool { return installed(name) == nil })
+	}
+	found.Missing, found.MissingForFiles = missing("mariadb", "mariadb-binlog", "mariadb-install-db"), missing("mbstream", "mariadb-backup")
+	return found
+}
+
+func (m *mariaDB) stage(ctx context.Context, r Restore, owner *syscall.Credential) (done Replayed, err error) {
+	dir, err := newDataDirectory(r.To, r.Size)
+	if err != nil {
+		return done, err
+	}
+	defer dir.close()
+	base := bufio.NewReaderSize(r.Base, 1<<20)
+	d := &staged{dir, stageNote{Dir: r.To, At: r.At, Dump: !hasFiles(base)}, r.To, owner}
+	if err := cmp.Or(d.Mkdir(stageFolder, 0o700), d.give(".")); err != nil {
+		return done, err
+	}
+	from, err := d.stageBase(ctx, base)
+	if err != nil {
+		return done, fmt.Errorf("base backup: %w", err)
+	}
+	var last time.Time
+	done, err = m.eachFile(ctx, r, from, r.To, func(f *os.File, offset uint64) error {
+		if commit := lastCommit(f, r.At); commit.After(last) {
+			last = commit
+		}
+		d.Offsets = append(d.Offsets, offset)
+		_, err := f.Seek(0, io.SeekStart)
+		return cmp.Or(err, write(d.Root, stagedLog(len(d.Offsets)-1), 0o600, f))
+	})
+	if done.LastCommit = last; err != nil {
+		return done, err
+	}
+	return done, cmp.Or(d.saveNote(), d.give("."))
+}
+
+// layoutSetting matches the lines of layoutFile that describe the files. Others could load any library, or name any path.
+var layoutSetting = regexp.MustCompile(`(?m)^((innodb_(page_size|checksum_algorithm|data_file_path|log_file_size|undo_tablespaces|compression_level|encrypt_\w+)|plugin_load)=[\w:;=.]+|file_key_management_\w+=.*)\n`)
+
+// stageBase writes a base backup, and returns its position in the log.
+func (d *staged) stageBase(ctx context.Context, base *bufio.Reader) (logPosition, error) {
+	if d.Dump {
+		from, err := startOfDump(base)
+		return from, cmp.Or(err, write(d.Root, stagedDump, 0o600, base), d.put(layoutFile, ""))
+	}
+	if err := d.run(ctx, program{argv: []string{"mbstream", "--extract"}, in: base}); err != nil {
+		return logPosition{}, err
+	}
+	layout, err := d.ReadFile(layoutFile)
+	err = cmp.Or(err, d.put(layoutFile, "[mysqld]\n"+strings.Join(layoutSetting.FindAllString(string(layout), -1), "")),
+		d.removeMatches("*/*.isl", "*master*.info", "*relay-log*.info")) // links to tables of the live server, and its primaries
+	if err != nil {
+		return logPosition{}, err
+	}
+	return positionOfFiles(d.path)
+}
+
+// lastCommit returns the time of the last commit in a file of the log that convert passes on, or zero.
+func lastCommit(f *os.File, at time.Time) (last time.Time) {
+	const xidEvent = 16
+	r := bufio.NewReaderSize(io.NewSectionReader(f, int64(len(binlogMagic)), 1<<62), 128<<10)
+	for {
+		header, err := r.Peek(eventHeader)
+		if err != nil {
+			return last
+		}
+		when, kind, size := int64(binary.LittleEndian.Uint32(header)), header[4], binary.LittleEndian.Uint32(header[9:])
+		if !at.IsZero() && when >= at.Unix() {
+			return last
+		}
+		if kind == xidEvent || kind == queryEvent || kind == compressedQueryEvent {
+			last = time.Unix(when, 0).UTC()
+		}
+		_, _ = r.Discard(max(int(size), eventHeader)) // the next Peek has the error too
+	}
+}
+
+// startMariaDB starts a server with an account that has all privileges. It runs no jobs, and writes only to its directory.
+func (d *staged) startMariaDB(ctx context.Context, account string, networked bool, options ...string) (*process, error) {
+	const script = "pharos-private.sql"
+	if err := d.put(script, fmt.Sprintf(createAccount, account, d.Password)); err != nil {
+		return nil, err
+	}
+	argv := []string{
+		mariaDBServer(), "--defaults-file=" + filepath.Join(d.path, layoutFile), "--datadir=" + d.path, "--tmpdir=.", "--innodb-undo-directory=./",
+		"--socket=" + restoredSocket, "--pid-file=restored.pid", "--init-file=" + filepath.Join(d.path, script), "--secure-file-priv=" + d.path,
+		"--skip-slave-start", "--event-scheduler=OFF", "--skip-symbolic-links", "--skip-strict-password-validation", maxAllowedPacket,
+		"--innodb-buffer-pool-size=256M",
+	}
+	return d.start(ctx, program{argv: append(argv, options...), networked: networked})
+}
+
+func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings []string, err error) {
+	first := program{
+		argv:  []string{"mariadb-backup", "--no-defaults", "--prepare", "--target-dir=" + d.path},
+		watch: func(messages []byte) { o.Progress(len(messages)) },
+	}
+	if d.Dump {
+		first.argv = []string{"mariadb-install-db", "--no-defaults", "--skip-test-db", "--skip-name-resolve", "--auth-root-socket-user=root", "--datadir=" + d.path, "--tmpdir=."}
+	}
+	if err := d.run(ctx, first); err != nil {
+		return nil, err
+	}
+	d.Password = newPassword()
+	defer func() { d.Password = "" }()
+	// After a crash, the restore starts again.
+	server, err := d.startMariaDB(ctx, restoreAccount, false, "--skip-networking", "--innodb-flush-log-at-trx-commit=0", "--skip-innodb-doublewrite")
+	if err != nil {
+		return nil, err
+	}
+	client := &mariaDB{Options{DSN: fmt.Sprintf("%s:%s@unix(%s)/", restoreAccount, d.Password, d.socket(restoredSocket))}}
+	err = client.session(server.running, func(m *mariaDB) (err error) {
+		if err = d.load(server.running, o.Progress); err == nil {
+			warnings, err = m.keepFence(server.running)
+		}
+		return err
+	}, lastStatements()...)
+	_ = server.cmd.Process.Signal(syscall.SIGTERM)
+	if err = cmp.Or(server.wait(), err); err != nil { // a crash is the cause of other errors
+		return nil, cmp.Or(ctx.Err(), err)
+	}
+	return warnings, d.removeMatches(stageFolder, "pharos-private.*")
+}
+
+// load executes the dump and the log.
+func (d *staged) load(ctx context.Context, progress func(bytes int)) error {
+	statements, in, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	// With these options, the statements can neither run programs nor read files through the client.
+	client, err := d.start(ctx, program{in: statements, env: []string{"MYSQL_PWD=" + d.Password}, argv: []string{
+		"mariadb", "--no-defaults", "--user=" + restoreAccount, "--socket=./" + restoredSocket, "--binary-mode", "--local-infile=0",
+		"--comments", "--skip-reconnect", maxAllowedPacket,
+	}})
+	if err = cmp.Or(err, statements.Close()); err != nil {
+		return errors.Join(err, in.Close())
+	}
+	err = errors.Join(d.writeStatements(ctx, counted{in, progress}), in.Close())
+	return cmp.Or(client.wait(), err) // it is the cause of the others
+}
+
+func (d *staged) writeStatements(ctx context.Context, to io.Writer) error {
+	parts := []io.Reader{strings.NewReader(beforeBase)}
+	if d.Dump {
+		dump, err := d.Open(stagedDump)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = dump.Close() }()
+		parts = append(parts, strings.NewReader("DROP USER root@localhost;\n"), dump) // the dump keeps existing accounts
+	}
+	if _, err := io.Copy(to, io.MultiReader(append(parts, strings.NewReader(beforeLog))...)); err != nil {
+		return err
+	}
+	for i, offset := range d.Offsets {
+		argv := slices.Concat([]string{"mariadb-binlog"}, convertOptions(offset, d.At), []string{stagedLog(i)})
+		if err := cmp.Or(d.run(ctx, program{argv: argv, out: to}), d.Remove(stagedLog(i))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// counted reports the bytes that are written.
+type counted struct {
+	to       io.Writer
+	progress func(bytes int)
+}
+
+func (c counted) Write(p []byte) (int, error) {
+	n, err := c.to.Write(p)
+	c.progress(n)
+	return n, err
+}
+
+// keepFence makes the server start with a fence and without a role in a pair: see deploy/databases/mariadb-init.sql.
+func (m *mariaDB) keepFence(ctx context.Context) (warnings []string, err error) {
+	const noTable = 1146
+	client, err := m.open()
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = client.Close() }()
+	for i, statement := range []string{"REPLACE INTO pharos.fence VALUES (TRUE)", "DELETE FROM pharos.pair", "DELETE FROM pharos.event_note"} {
+		_, err := client.ExecContext(ctx, statement)
+		e, is := errors.AsType[*mysql.MySQLError](err)
+		if missing := is && e.Number == noTable; err != nil && !missing {
+			return nil, fmt.Errorf("%s: %w", statement, err)
+		} else if missing && i == 0 {
+			warnings = append(warnings, "the server accepts writes as soon as it starts, because the backup lacks deploy/databases/mariadb.sql")
+		}
+	}
+	return warnings, nil
+}
+
+func (*mariaDB) listen(ctx context.Context, d *staged, host, port string) (*process, error) {
+	return d.startMariaDB(ctx, drillAccount, true, "--bind-address="+host, "--port="+port, "--skip-name-resolve",
+		"--ssl-cert="+filepath.Join(d.path, drillCertificate), "--ssl-key="+filepath.Join(d.path, drillCertificate))
+}
+
+func (*mariaDB) applications() (name, text string) {
+	return "mysql", "SELECT schema_name FROM information_schema.schemata WHERE schema_name NOT IN " + systemDatabases + " AND schema_name <> 'pharos' ORDER BY 1"
+}
+
+func (*mariaDB) ask(ctx context.Context, d *staged, name, text string) ([]string, error) {
+	cfg := mysql.NewConfig()
+	cfg.User, cfg.Passwd, cfg.Net, cfg.Addr, cfg.DBName, cfg.Logger = drillAccount, d.Password, "unix", d.socket(restoredSocket), name, &mysql.NopLogger{}
+	connector, err := mysql.NewConnector(cfg)
+	if err != nil {
+		return nil, err
+	}
+	client := sql.OpenDB(connector)
+	defer func() { _ = client.Close() }()
+	return list(ctx, client, text)
+}

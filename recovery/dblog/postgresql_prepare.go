@@ -1,0 +1,270 @@
+package dblog
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+func (*postgreSQL) serverUser() string { return "postgres" }
+
+var firstNumber = regexp.MustCompile(`\d+`)
+
+// postgreSQLServers returns the installed servers by their major version. That in PATH wins.
+func postgreSQLServers() map[string]string {
+	servers := map[string]string{}
+	for _, pattern := range []string{"/usr/pgsql-*/bin/postgres", "/usr/lib/postgresql/*/bin/postgres"} {
+		paths, _ := filepath.Glob(pattern) // the patterns are valid
+		for _, path := range paths {
+			servers[firstNumber.FindString(path)] = path
+		}
+	}
+	if path, err := exec.LookPath("postgres"); err == nil {
+		servers[firstNumber.FindString(versionOf(path))] = path
+	}
+	delete(servers, "")
+	return servers
+}
+
+func (*postgreSQL) inspect(dir string) (found Installation) {
+	for version := range postgreSQLServers() {
+		found.Versions = append(found.Versions, version)
+	}
+	slices.Sort(found.Versions)
+	text, _ := readAt(filepath.Join(dir, "PG_VERSION"), 0, 8) // it may be missing
+	found.Present = string(firstNumber.Find(text))
+	return found
+}
+
+// postgres returns the server for the version of the directory.
+func (d *staged) postgres() (string, error) {
+	text, err := d.ReadFile("PG_VERSION")
+	if err != nil {
+		return "", err
+	}
+	version := string(firstNumber.Find(text))
+	if server := postgreSQLServers()[version]; server != "" {
+		return server, nil
+	}
+	return "", fmt.Errorf("the base backup needs PostgreSQL %s: install it", version)
+}
+
+func (p *postgreSQL) stage(ctx context.Context, r Restore, owner *syscall.Credential) (Replayed, error) {
+	return p.restore(ctx, r, func(dir dataDirectory, s *segments) error {
+		settings, err := dir.ReadFile("postgresql.conf")
+		d := &staged{dir, stageNote{Dir: r.To, Timeline: s.first, CommitEnd: s.commitEnd, Settings: string(settings)}, r.To, owner}
+		// A tablespace_map would link to folders of this host.
+		return cmp.Or(err, d.removeMatches("tablespace_map", "postmaster.pid", "pg_replslot/*"), d.saveNote(), d.give("."))
+	})
+}
+
+// privateSettings keep a server inside of its directory. The command line overrides all files.
+var privateSettings = []string{
+	"archive_mode=off", "synchronous_standby_names=", "max_logical_replication_workers=0", "external_pid_file=", "logging_collector=off",
+	"log_destination=stderr", "huge_pages=off", "shared_buffers=256MB", "dynamic_shared_memory_type=mmap", "default_transaction_read_only=off",
+	"hba_file=" + privateAccess, "ident_file=" + privateAccess + ".ident", "config_file=" + privateConfig, "data_directory=.",
+}
+
+const privateConfig, privateAccess = "pharos-private.conf", "pharos-private.hba"
+
+// postgresCommand returns the command line of a private server, and writes the files that it names.
+func (d *staged) postgresCommand(mode []string, settings ...string) ([]string, error) {
+	server, err := d.postgres()
+	argv := slices.Concat([]string{server}, mode, []string{"-D", d.path})
+	for _, setting := range slices.Concat(privateSettings, settings) {
+		argv = append(argv, "-c", setting)
+	}
+	const anybody = "local all all trust\nhost all all all trust\n"
+	return argv, cmp.Or(err, d.put(privateConfig, d.Settings), d.put(privateAccess, anybody), d.put(privateAccess+".ident", ""))
+}
+
+// singleUser recovers if that is due, and runs statements. In this mode, the server has no socket, no other process, no jobs
+// and no event triggers, and it needs no account of the backup.
+func (d *staged) singleUser(ctx context.Context, statements string, watch func([]byte), settings ...string) error {
+	argv, err := d.postgresCommand([]string{"--single"}, append(settings, "exit_on_error=on", "shared_preload_libraries=")...)
+	if err != nil {
+		return err
+	}
+	return d.run(ctx, program{argv: append(argv, "postgres"), in: strings.NewReader(statements), watch: watch})
+}
+
+// allowConnections has the effect of database.Control.Fence or Open, without the procedural language of the backup.
+const allowConnections = "UPDATE pg_catalog.pg_database SET datallowconn = %t WHERE datname <> 'postgres' AND NOT datistemplate\n"
+
+func (*postgreSQL) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings []string, err error) {
+	const next = "pharos: next file of the log"
+	err = d.singleUser(ctx, fmt.Sprintf(allowConnections, false),
+		func(messages []byte) { o.Progress(Segment * bytes.Count(messages, []byte(next))) },
+		"restore_command=echo "+next+" >&2; false", // all WAL is in pg_wal
+		"recovery_end_command=", "fsync=off", // Replay writes all files to the disk
+		"wal_keep_size=64MB") // the beginning of the new timeline is not stored yet
+	if err = cmp.Or(err, d.checkRecovered()); err != nil {
+		return nil, err
+	}
+	if prepared, _ := fs.ReadDir(d.FS(), "pg_twophase"); len(prepared) > 0 {
+		warnings = append(warnings, "found "+words.Count(len(prepared), "prepared transaction")+": the server needs max_prepared_transactions, and their locks stay until you end them")
+	}
+	dropped, err := d.configureService(o.Present)
+	if len(dropped) > 0 {
+		warnings = append(warnings, "these settings of the former server were left out: "+strings.Join(words.Unique(dropped), ", "))
+	}
+	return warnings, cmp.Or(err, d.removeMatches("pharos-private.*"))
+}
+
+// checkRecovered returns an error unless the new timeline begins behind the last commit that was fetched. The server takes an
+// invalid record for the end of the log, and reports no error.
+func (d *staged) checkRecovered() error {
+	names, _ := fs.Glob(d.FS(), "pg_wal/*.history") // the pattern is valid
+	if len(names) == 0 {
+		return fmt.Errorf("the server in %s has begun no timeline", d.path)
+	}
+	text, err := d.ReadFile(names[len(names)-1])
+	if err != nil {
+		return err
+	}
+	line, err := parseHistory(text, 0)
+	if end := line[max(0, len(line)-2):]; err == nil && (len(end) < 2 || end[0].end < d.CommitEnd) {
+		return fmt.Errorf("the server has stopped at the position %X, before the last commit at %X: the log is damaged", end[0].end, d.CommitEnd)
+	}
+	return err
+}
+
+// Patterns of the names of settings that a restored primary does not keep.
+var (
+	standbySetting = regexp.MustCompile(`^(primary_|recovery_(target|min_apply|end)|restore_command|archive_cleanup|promote_trigger|synchronous_standby_names|synchronized_standby_slots|default_transaction_read_only)`)
+	// foreignSetting makes the server run programs, or use other directories.
+	foreignSetting = regexp.MustCompile(`_command$|^(archive_mode|archive_library|data_directory|external_pid_file|dynamic_library_path)$`)
+	// hostSetting would override the configuration of the host from postgresql.auto.conf.
+	hostSetting = regexp.MustCompile(`_(file|dir|directory|directories|libraries)$|^(port|listen_addresses|cluster_name|ssl|include.*)$`)
+	settingName = regexp.MustCompile(`^\s*([\w.]+)`)
+)
+
+// withoutSettings returns a configuration without the settings of a standby, and without some others, whose names it returns.
+func withoutSettings(text []byte, others ...*regexp.Regexp) (kept string, dropped []string) {
+	var b strings.Builder
+	for line := range strings.Lines(string(text)) {
+		name := strings.ToLower(strings.TrimSpace(settingName.FindString(line)))
+		switch {
+		case standbySetting.MatchString(name):
+		case slices.ContainsFunc(others, func(pattern *regexp.Regexp) bool { return pattern.MatchString(name) }):
+			dropped = append(dropped, name)
+		default:
+			b.WriteString(strings.TrimSuffix(line, "\n") + "\n")
+		}
+	}
+	return b.String(), dropped
+}
+
+// configureService replaces the settings of the recovery. Files in the present data directory win over those of the backup.
+// Debian has only postgresql.auto.conf there. It returns the names of the settings of the backup that it has left out.
+func (d *staged) configureService(present string) (dropped []string, err error) {
+	const main, auto = "postgresql.conf", "postgresql.auto.conf"
+	former := func(name string) []byte {
+		text, _ := d.ReadFile(fmt.Sprintf("%s.timeline-%d", name, d.Timeline)) // it may be missing
+		return text
+	}
+	files, err := hostConfiguration(present)
+	if err != nil {
+		return nil, err
+	}
+	if _, has := files[main]; !has && former(main) != nil {
+		files[main], dropped = withoutSettings(former(main), foreignSetting)
+	}
+	ofBackup, more := withoutSettings(former(auto), foreignSetting, hostSetting)
+	ofHost, _ := withoutSettings([]byte(files[auto]))
+	ofBackup = strings.Join(slices.DeleteFunc(strings.SplitAfter(ofBackup, "\n"), func(line string) bool { return strings.Contains("\n"+ofHost, "\n"+line) }), "")
+	files[auto] = ofBackup + ofHost + "synchronous_standby_names = ''\n"
+	if tablespaces, _ := fs.ReadDir(d.FS(), "pg_tblspc"); len(tablespaces) > 0 {
+		files[auto] += "allow_in_place_tablespaces = on\n"
+	}
+	for name, text := range files {
+		folder := filepath.Dir(name)
+		if folder != "." {
+			err = cmp.Or(err, d.MkdirAll(folder, 0o700), d.give(folder))
+		}
+		err = cmp.Or(err, d.put(name, text))
+	}
+	more = slices.DeleteFunc(more, func(name string) bool { return strings.Contains("\n"+ofHost, "\n"+name+" ") })
+	return append(dropped, more...), err
+}
+
+// hostConfiguration returns the settings and certificates in a data directory, by the names of their files.
+func hostConfiguration(dir string) (map[string]string, error) {
+	files := map[string]string{}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return files, nil // there is none
+	}
+	defer func() { _ = root.Close() }()
+	for _, pattern := range []string{"*.conf", "conf.d/*.conf", "*.crt", "*.crl", "*.key", "*.pem"} {
+		names, _ := fs.Glob(root.FS(), pattern) // the patterns are valid
+		for _, name := range names {
+			if info, err := root.Stat(name); err != nil || !info.Mode().IsRegular() || strings.HasPrefix(name, "pharos-") {
+				continue
+			}
+			text, err := root.ReadFile(name)
+			if err != nil {
+				return nil, fmt.Errorf("the present configuration in %s: %w", dir, err)
+			}
+			files[name] = string(text)
+		}
+	}
+	return files, nil
+}
+
+func (*postgreSQL) listen(ctx context.Context, d *staged, host, port string) (*process, error) {
+	account := fmt.Sprintf("DROP ROLE IF EXISTS %s\nCREATE ROLE %[1]s SUPERUSER LOGIN\n", drillAccount)
+	if err := d.singleUser(ctx, fmt.Sprintf(allowConnections, true)+account, nil); err != nil {
+		return nil, err
+	}
+	argv, err := d.postgresCommand(nil, "listen_addresses="+host, "port="+port, "unix_socket_directories=.",
+		"ssl=on", "ssl_cert_file="+drillCertificate, "ssl_key_file="+drillCertificate)
+	if err != nil {
+		return nil, err
+	}
+	return d.start(ctx, program{argv: argv, networked: true, death: syscall.SIGQUIT}) // it then ends its other processes
+}
+
+func (*postgreSQL) applications() (name, text string) {
+	return "postgres", "SELECT datname FROM pg_catalog.pg_database WHERE datname <> 'postgres' AND NOT datistemplate ORDER BY 1"
+}
+
+func (*postgreSQL) ask(ctx context.Context, d *staged, name, text string) (column []string, _ error) {
+	cfg, err := pgconn.ParseConfig("host=/restored sslmode=disable user=" + drillAccount)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Database = name
+	cfg.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", d.socket(".s.PGSQL."+d.Port))
+	}
+	conn, err := pgconn.ConnectConfig(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close(ctx) }()
+	results, err := conn.Exec(ctx, text).ReadAll()
+	if err != nil || len(results) == 0 {
+		return nil, err
+	}
+	for _, row := range results[len(results)-1].Rows {
+		if len(row) > 0 {
+			column = append(column, string(row[0]))
+		}
+	}
+	return column, nil
+}

@@ -1,0 +1,243 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/recovery"
+)
+
+// Choice is the state of a dataset that a run restores. It is small, because it is stored in the entry of the run.
+type Choice struct {
+	Dataset string `json:"dataset"`
+	Store   string `json:"store,omitempty"`
+	// Point and Serial identify the recovery point, or the base backup.
+	Point  time.Time `json:"point,omitzero"`
+	Serial uint64    `json:"serial,omitempty"`
+	// Until is the time to which the restored data is complete.
+	Until time.Time `json:"until,omitzero"`
+	// WholeLog also restores the transactions after Until that the store has. The end of a log is published only every few
+	// seconds, and by another clock than that of its commits.
+	WholeLog bool `json:"whole_log,omitempty"`
+	// Warning is a reason why the state may not be the wanted state; empty if none is known.
+	Warning string `json:"warning,omitempty"`
+
+	// The other fields are for Destination.Obstacles. Earlier releases did not store Holes, Version and Owners.
+	Size    int64  `json:"size_bytes,omitempty"`
+	Holes   int64  `json:"hole_bytes,omitempty"` // the part of Size that used no space at the source
+	Version string `json:"version,omitempty"`    // the major version of the server
+	Dump    bool   `json:"dump,omitempty"`       // the base backup is SQL
+	Owners  string `json:"owners,omitempty"`     // of the files, such as "0:0 33:33"
+	Key     string `json:"key,omitempty"`        // fingerprint
+}
+
+// Equal reports whether two choices restore the same data.
+func (c Choice) Equal(o Choice) bool {
+	return c.Dataset == o.Dataset && c.Store == o.Store && c.Serial == o.Serial && c.WholeLog == o.WholeLog &&
+		c.Point.Equal(o.Point) && c.Until.Equal(o.Until)
+}
+
+// TimeError is the error of a time that can't be restored. Its text has the nearest times that can.
+type TimeError struct{ error }
+
+const (
+	// chooseTimeout limits the wait for the first store of a dataset, and chooseGrace that for its other stores.
+	chooseTimeout, chooseGrace = time.Minute, 5 * time.Second
+	// publishedWithin is the time after which the state in a store covers a commit, if the log is being stored.
+	publishedWithin = 15 * time.Second
+)
+
+// Choose returns the state of each dataset at a time, or the latest state if that is zero. The newest reachable copy wins.
+// Several databases get the same time, so that they fit each other. The datasets must come from Config.Find.
+func Choose(ctx context.Context, datasets []Dataset, at time.Time) ([]Choice, error) {
+	copies, choices, errs := make([][]pointCopy, len(datasets)), make([]Choice, len(datasets)), make([]error, len(datasets))
+	var reading supervise.WaitGroup
+	for i, d := range datasets {
+		reading.Go(ctx, func() {
+			if copies[i], errs[i] = d.readCopies(ctx, at); errs[i] == nil {
+				choices[i], errs[i] = newestChoice(copies[i], at)
+			}
+		})
+	}
+	reading.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	if at.IsZero() {
+		alignLogs(copies, choices)
+	}
+	return choices, nil
+}
+
+// alignLogs moves the latest states of several databases to the last second that all their logs have.
+func alignLogs(copies [][]pointCopy, choices []Choice) {
+	logs := slices.DeleteFunc(slices.Clone(choices), func(c Choice) bool { return !c.WholeLog })
+	if len(logs) < 2 {
+		return
+	}
+	first := slices.MinFunc(logs, func(a, b Choice) int { return a.Until.Compare(b.Until) })
+	common := first.Until.Truncate(time.Second) // the resolution of MariaDB
+	for i, latest := range choices {
+		if !latest.WholeLog {
+			continue
+		}
+		switch aligned, err := newestChoice(copies[i], common); {
+		case err == nil && latest.Until.Sub(common) > time.Minute:
+			aligned.Warning = joinReasons(aligned.Warning, fmt.Sprintf("its log is complete to %s, but that of %s ends earlier", utcSecond(latest.Until), first.Dataset))
+			fallthrough
+		case err == nil:
+			choices[i] = aligned
+		case latest.Dataset != first.Dataset:
+			choices[i].Warning = joinReasons(latest.Warning, "it can't be restored to the same time as "+first.Dataset)
+		}
+	}
+}
+
+func utcSecond(t time.Time) string { return t.UTC().Format(time.DateTime) }
+
+// pointCopy describes the recovery points of a dataset in a store.
+type pointCopy struct {
+	method
+	dataset, store, key string
+	points              []recovery.Point // the latest first; at least one
+	state               State            // of a database
+}
+
+// pointMethod returns the method that opens the recovery points of a dataset.
+func (d Dataset) pointMethod() (pointMethod, error) {
+	switch m := d.method().(type) {
+	case pointMethod:
+		return m, nil
+	case databaseMethod:
+		return m.pointMethod, nil
+	}
+	return pointMethod{}, fmt.Errorf("%s: %w", d.Name, ErrNoPoints)
+}
+
+// readCopies returns the copies that can be read, in the order of the targets. It fails only if there is none.
+func (d Dataset) readCopies(ctx context.Context, at time.Time) ([]pointCopy, error) {
+	ctx, cancel := context.WithTimeout(ctx, chooseTimeout)
+	defer cancel()
+	copies, errs := make([]pointCopy, len(d.Targets)), make([]error, len(d.Targets))
+	var reading supervise.WaitGroup
+	for i, t := range d.Targets {
+		reading.Go(ctx, func() {
+			if copies[i], errs[i] = d.readCopy(ctx, t.Name, at); errs[i] != nil {
+				copies[i], errs[i] = pointCopy{}, fmt.Errorf("can't read the recovery points of %s in %s: %w", d.Name, t.Name, errs[i])
+			} else if _, err := copies[i].choose(at); err == nil {
+				time.AfterFunc(chooseGrace, cancel) // a store at a lost site must not delay a rescue
+			}
+		})
+	}
+	reading.Wait()
+	if copies = slices.DeleteFunc(copies, func(c pointCopy) bool { return c.points == nil }); len(copies) == 0 {
+		return nil, cmp.Or(errors.Join(errs...), recovery.ErrNone)
+	}
+	return copies, nil
+}
+
+func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c pointCopy, err error) {
+	m, err := d.pointMethod()
+	if err != nil {
+		return c, err
+	}
+	stored, err := m.open(ctx, from, nil)
+	if err != nil {
+		return c, err
+	}
+	defer stored.Close()
+	if len(stored.list) == 0 {
+		return c, recovery.ErrNone
+	}
+	c = pointCopy{method: d.method(), dataset: d.Name, store: from, key: stored.Options().Key.Fingerprint(), points: stored.list}
+	for db, is := c.method.(databaseMethod); is; {
+		if c.state, err = db.state(ctx, stored); err != nil {
+			return c, err
+		}
+		age := time.Since(at)
+		if awaited := c.state.CompleteTo.Before(at) && age > 0 && age < publishedWithin; !awaited || sleep(ctx, time.Second) != nil {
+			break
+		}
+	}
+	return c, nil
+}
+
+// newestChoice returns the newest state until a time that any copy has.
+func newestChoice(copies []pointCopy, at time.Time) (best Choice, err error) {
+	var refusals []string
+	for _, stored := range copies {
+		c, err := stored.choose(at)
+		if err != nil {
+			refusals = append(refusals, "in "+stored.store+", "+err.Error())
+		} else if cmp.Or(c.Until.Compare(best.Until), c.Point.Compare(best.Point)) > 0 {
+			best = c
+		}
+	}
+	if best.Point.IsZero() {
+		return best, &TimeError{fmt.Errorf("can't restore %s to %s: %s", copies[0].dataset, utcSecond(at), strings.Join(refusals, "; "))}
+	}
+	return best, nil
+}
+
+func (s pointCopy) choose(at time.Time) (Choice, error) {
+	if at.After(time.Now()) {
+		latest, err := s.choose(time.Time{})
+		return Choice{}, cmp.Or(err, fmt.Errorf("that time is in the future: restore to %s or earlier", utcSecond(latest.Until)))
+	}
+	if db, is := s.method.(databaseMethod); is {
+		return s.chooseLog(db, at)
+	}
+	i := recovery.Latest(s.points)
+	if !at.IsZero() {
+		i = recovery.Select(s.points, at)
+	}
+	if i < 0 {
+		first := s.points[len(s.points)-1].ShownTime()
+		return Choice{}, fmt.Errorf("the first recovery point is of %s: restore to that time or a later one", recovery.FormatTime(first))
+	}
+	c := s.choice(s.points[i])
+	if change := s.points[i].Suspect; change != nil {
+		c.Warning = "the recovery point is suspect: " + ChangeText(change)
+	}
+	return c, nil
+}
+
+func (s pointCopy) choice(p recovery.Point) Choice {
+	return Choice{
+		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key,
+		Size: p.Size, Holes: p.Holes, Version: p.Version, Dump: strings.HasPrefix(p.Method, "a dump"), Owners: strings.Join(p.Owners, " "),
+	}
+}
+
+// chooseLog returns a base backup and a time in the log after it.
+func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
+	at = intoRange(ranges(s.points, s.state), at)
+	all := ranges(s.points, stateFor(at, s.points, s.state))
+	if !at.IsZero() && len(all) > 0 {
+		if last := all[len(all)-1]; at.After(last.To) {
+			return Choice{}, fmt.Errorf("the log is not complete to that time: restore to %s or earlier", last.last())
+		}
+		if err := checkRange(all, at); err != nil {
+			return Choice{}, err
+		}
+	}
+	i, err := m.chooseBase(RestoreRequest{At: at}, s.points, all)
+	if err != nil {
+		return Choice{}, cmp.Or(checkRange([]Range{{s.points[len(s.points)-1].End, time.Now()}}, at), err)
+	}
+	c := s.choice(s.points[i])
+	c.Until, c.WholeLog = cmp.Or(at, c.Point), at.IsZero()
+	covering := slices.IndexFunc(all, func(r Range) bool { return !c.Point.Before(r.From) && !c.Point.After(r.To) })
+	if covering < 0 {
+		c.Warning = "the log after the base backup of " + utcSecond(c.Point) + " is not known to be complete"
+	} else if c.WholeLog {
+		c.Until = all[covering].To
+	}
+	return c, nil
+}

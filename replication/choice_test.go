@@ -1,0 +1,150 @@
+package replication
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
+)
+
+func hourOfChoice(h float64) time.Time {
+	return time.Date(2020, 12, 17, 0, 0, 0, 0, time.UTC).Add(time.Duration(h * float64(time.Hour)))
+}
+
+// filesIn returns a copy with recovery points at some hours, the latest first.
+func filesIn(store string, hours ...float64) pointCopy {
+	c := pointCopy{method: pointMethod{}, dataset: "data", store: store}
+	for i, h := range hours {
+		p := recovery.Point{Time: hourOfChoice(h), End: hourOfChoice(h)}
+		p.Serial = uint64(len(hours) - i)
+		c.points = append(c.points, p)
+	}
+	return c
+}
+
+// logIn returns a copy of a database whose log is complete to an hour, and has a gap from another hour unless that is 0.
+func logIn(store string, complete, gap float64, bases ...float64) pointCopy {
+	c := filesIn(store, bases...)
+	if c.method = (databaseMethod{}); complete > 0 {
+		c.state.CompleteTo = hourOfChoice(complete)
+	}
+	if gap > 0 {
+		c.state.LogEnds = []dblog.Mark{{Time: hourOfChoice(gap)}}
+	}
+	return c
+}
+
+func describeChoice(c Choice) string {
+	text := c.Store + " " + c.Point.Format("15:04") + " " + c.Until.Format("15:04")
+	if c.WholeLog {
+		text += " and later"
+	}
+	return text + words.Prefix(": ", c.Warning)
+}
+
+func TestNewestChoice(t *testing.T) {
+	const future = 1e6
+	files, log := []pointCopy{filesIn("a", 9, 3), filesIn("b", 10, 2)}, []pointCopy{logIn("a", 20, 8, 12, 6, 3)}
+	for _, c := range []struct {
+		copies []pointCopy
+		at     float64
+		want   string
+	}{
+		{files, 0, "b 10:00 10:00"},
+		{files, 9.5, "a 09:00 09:00"},
+		{files, 2.5, "b 02:00 02:00"},
+		{files, 1, "in a, the first recovery point is of 2020-12-17 03:00:00: restore to that time or a later one; in b,"},
+		{files, future, "in b, that time is in the future: restore to 2020-12-17 10:00:00 or earlier"},
+		{log, 0, "a 12:00 20:00 and later"},
+		{log, 7, "a 06:00 07:00"},
+		{log, 1, "the first base backup ended at 2020-12-17 03:00:00"},
+		{log, 9, "the log has a gap: restore to 2020-12-17 08:00:00 or earlier, or to 2020-12-17 12:00:00 or later"},
+		{log, 21, "the log is not complete to that time: restore to 2020-12-17 20:00:00 or earlier"},
+		{log, future, "in the future: restore to 2020-12-17 20:00:00 or earlier"},
+		{append(log, logIn("b", 10, 0, 1)), 9, "b 01:00 09:00"},
+		{[]pointCopy{logIn("a", 0, 0, 3)}, 0, "a 03:00 03:00 and later: the log after the base backup of 2020-12-17 03:00:00 is not known"},
+		{[]pointCopy{logIn("a", 0, 0, 3)}, 5, "a 03:00 05:00: the log after"},
+		{[]pointCopy{logIn("a", 0, 0, 3)}, 2, "the first base backup ended at 2020-12-17 03:00:00"},
+	} {
+		var at time.Time
+		if c.at > 0 {
+			at = hourOfChoice(c.at)
+		}
+		choice, err := newestChoice(c.copies, at)
+		got := describeChoice(choice)
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, c.want) || choice.Warning != "" && !strings.Contains(c.want, "the log after") {
+			t.Errorf("at %v h: found %q, want %q", c.at, got, c.want)
+		}
+	}
+}
+
+func TestLogsGetOneTime(t *testing.T) {
+	copies := [][]pointCopy{{logIn("a", 20, 0, 18, 3)}, {logIn("a", 15, 0, 4)}, {logIn("a", 22, 0, 21)}, {filesIn("a", 19, 2)}}
+	var choices []Choice
+	for i, name := range []string{"orders", "stock", "new", "uploads"} {
+		copies[i][0].dataset = name
+		c, _ := newestChoice(copies[i], time.Time{})
+		choices = append(choices, c)
+	}
+	alignLogs(copies, choices)
+	for i, want := range []string{
+		"a 03:00 15:00: its log is complete to 2020-12-17 20:00:00, but that of stock ends earlier",
+		"a 04:00 15:00",
+		"a 21:00 22:00 and later: it can't be restored to the same time as stock",
+		"a 19:00 19:00",
+	} {
+		if got := describeChoice(choices[i]); got != want {
+			t.Errorf("found %q, want %q", got, want)
+		}
+	}
+}
+
+func TestObstaclesOfDestination(t *testing.T) {
+	server := func(present string, versions ...string) *dblog.Installation {
+		return &dblog.Installation{Title: "PostgreSQL", Versions: versions, Present: present}
+	}
+	for _, c := range []struct {
+		at    Destination
+		state Choice
+		want  string
+		vital bool
+	}{
+		{Destination{Free: 200, Key: "k", Owners: []string{"33:33"}}, Choice{Size: 100, Key: "k", Owners: "33:33"}, "", false},
+		{Destination{Free: 50}, Choice{Size: 100}, "found 50 B free", true},
+		{Destination{Free: 50, Compresses: true}, Choice{Size: 100}, "found 50 B free", false},
+		{Destination{Free: 50}, Choice{Size: 100, Holes: 90}, "", false},
+		{Destination{MountPoint: true}, Choice{}, "is a mount point", true},
+		{Destination{KeyError: "missing"}, Choice{Key: "k"}, "can't read the recovery key", true},
+		{Destination{Key: "other"}, Choice{Key: "k"}, "found the recovery key other", true},
+		{Destination{Owners: []string{"33:33"}}, Choice{Owners: "0:0 33:33"}, "has files of 0:0 (", true},
+		{Destination{Chown: true}, Choice{Owners: "0:0 33:33"}, "", false},
+		{Destination{Server: server("15", "15", "17")}, Choice{Version: "15"}, "", false},
+		{Destination{Server: server("17", "15", "17")}, Choice{Version: "15"}, "PostgreSQL 17, expected 15", true},
+		{Destination{Server: server("", "17")}, Choice{Version: "15"}, "PostgreSQL 17, expected 15", true},
+		{Destination{Server: server("")}, Choice{}, "found no server", true},
+	} {
+		got := c.at.Obstacles(c.state)
+		if c.want == "" && len(got) == 0 {
+			continue
+		}
+		if len(got) != 1 || c.want == "" || !strings.Contains(got[0].Cause(), c.want) || got[0].Vital() != c.vital {
+			t.Errorf("%+v for %+v: found %+v, want %q, vital: %t", c.at, c.state, got, c.want, c.vital)
+		}
+	}
+}
+
+func TestInspectDestination(t *testing.T) {
+	d := Dataset{Points: &Points{KeyFile: "/missing"}}
+	if got := d.InspectDestination(t.TempDir() + "/not/yet"); got.Free == 0 || got.Unwritable != "" || got.MountPoint || got.KeyError == "" {
+		t.Errorf("found %+v, want only a missing key", got)
+	}
+	if !d.InspectDestination("/proc").MountPoint || !d.InspectDestination("/dev/null").Device {
+		t.Error("expected a mount point and a device")
+	}
+}

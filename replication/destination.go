@@ -1,0 +1,139 @@
+package replication
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
+)
+
+// Destination has the facts about a path that decide whether a node can restore a dataset beside it, and replace it.
+type Destination struct {
+	Inspected  string `json:"inspected,omitempty"` // the path
+	Free       uint64 `json:"free_bytes"`
+	Compresses bool   `json:"compresses,omitempty"` // the file system does, or it has no known size
+	MountPoint bool   `json:"mount_point,omitempty"`
+	Device     bool   `json:"device,omitempty"`
+	Unwritable string `json:"unwritable,omitempty"` // the error of the folder above the path
+	Key        string `json:"key,omitempty"`        // fingerprint
+	KeyError   string `json:"key_error,omitempty"`
+	// Chown reports that the node can give files to any owner. Otherwise, it can only to Owners, such as "33:33".
+	Chown  bool     `json:"chown,omitempty"`
+	Owners []string `json:"owners,omitempty"`
+	// Server is nil unless the dataset is a database.
+	Server *dblog.Installation `json:"server,omitempty"`
+	// Foreign reports that the data directory belongs to another user, as whom the node can't run a server.
+	Foreign bool `json:"foreign,omitempty"`
+}
+
+// InspectDestination returns the facts about a path on this host. The path and the folders above it may be missing.
+func (d Dataset) InspectDestination(path string) Destination {
+	t := Destination{Inspected: path, Chown: hasCapability(unix.CAP_CHOWN)}
+	t.inspectFolder(filepath.Dir(path))
+	groups, _ := os.Getgroups() // without them, the own group remains
+	for _, group := range words.Unique(append([]int{os.Getegid()}, groups[:min(len(groups), 32)]...)) {
+		t.Owners = append(t.Owners, fmt.Sprintf("%d:%d", os.Geteuid(), group))
+	}
+	info, err := os.Stat(path)
+	if err == nil {
+		t.Device, t.MountPoint = info.Mode()&fs.ModeDevice != 0, isMountPoint(path)
+	}
+	if d.Points == nil {
+		return t
+	}
+	if db := d.Points.Database; db != nil {
+		t.Server = new(dblog.Inspect(db.Engine, path))
+		t.Foreign = err == nil && os.Geteuid() != 0 && int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid()
+	}
+	if key, err := recovery.ReadKey(d.Points.KeyFile); err != nil {
+		t.KeyError = err.Error()
+	} else {
+		t.Key = key.Fingerprint()
+	}
+	return t
+}
+
+// inspectFolder notes the rights and the space in a folder, or in the nearest folder above it that exists.
+func (t *Destination) inspectFolder(folder string) {
+	const zfs = 0x2FC12FC1
+	var disk unix.Statfs_t
+	err := unix.Statfs(folder, &disk)
+	for err == unix.ENOENT && folder != filepath.Dir(folder) {
+		folder = filepath.Dir(folder)
+		err = unix.Statfs(folder, &disk)
+	}
+	if err == nil {
+		kind := uint32(disk.Type)
+		t.Free, t.Compresses = disk.Bavail*uint64(disk.Bsize), kind == zfs || kind == unix.BTRFS_SUPER_MAGIC || disk.Blocks == 0
+		err = unix.Faccessat(unix.AT_FDCWD, folder, unix.W_OK|unix.X_OK, unix.AT_EACCESS)
+	}
+	if err != nil {
+		t.Unwritable = folder + ": " + err.Error()
+	}
+}
+
+// isMountPoint also finds bind mounts, which have the device of their parent.
+func isMountPoint(path string) bool {
+	var own, parent unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, path, 0, 0, &own) != nil || unix.Statx(unix.AT_FDCWD, filepath.Dir(path), 0, 0, &parent) != nil {
+		return false
+	}
+	if own.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+		return own.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
+	}
+	return own.Dev_major != parent.Dev_major || own.Dev_minor != parent.Dev_minor // before Linux 5.8
+}
+
+func hasCapability(capability int) bool {
+	var sets [2]unix.CapUserData
+	err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0])
+	return err == nil && sets[0].Effective&(1<<capability) != 0
+}
+
+// Obstacles returns the reasons why a state can't be restored at the destination. They are vital if the restore would fail.
+func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
+	add := func(found, vital bool, cause, next string) {
+		if found {
+			all = append(all, words.NewObstacle(cause, next).VitalIf(vital))
+		}
+	}
+	add(t.MountPoint, true, t.Inspected+" is a mount point, which can't be renamed", "move the data into a folder below it, and name that folder as the path")
+	add(t.Device, true, t.Inspected+" is a device, which can't be renamed", "restore it with 'pharos replication restore "+c.Dataset+"'")
+	add(t.Unwritable != "", true, "the node can't write to "+t.Unwritable, "allow that for its user, and in ReadWritePaths of its service")
+	add(t.KeyError != "", true, "the node can't read the recovery key ("+t.KeyError+")", "copy the key to encryption.key_file there")
+	add(t.Key != "" && c.Key != "" && t.Key != c.Key, true, "found the recovery key "+t.Key+", expected "+c.Key, "copy the key to encryption.key_file there")
+	add(t.Foreign, true, t.Inspected+" belongs to another user than the node", "run the node as the owner of the data directory")
+
+	least, wanted := c.space(t.Server != nil)
+	add(t.Unwritable == "" && int64(t.Free) < wanted, !t.Compresses && int64(t.Free) < least,
+		fmt.Sprintf("found %s free beside %s, expected %s", words.Bytes(float64(t.Free)), t.Inspected, words.Bytes(float64(wanted))),
+		"make room: the present data stays beside the restored data")
+
+	others := slices.DeleteFunc(strings.Fields(c.Owners), func(owner string) bool { return t.Chown || slices.Contains(t.Owners, owner) })
+	add(len(others) > 0, true, "the recovery point has files of "+someOf(others)+" (user:group), but the node would restore them as its own",
+		"run the node as their owner, or give it CAP_CHOWN, CAP_FOWNER and CAP_DAC_OVERRIDE")
+	if t.Server != nil {
+		all = append(all, t.Server.Obstacles(c.Version, c.Dump)...)
+	}
+	return all
+}
+
+// space returns the bytes without which a restore fails, and those that it probably needs.
+func (c Choice) space(database bool) (least, wanted int64) {
+	switch {
+	case c.Dump: // the SQL, and the tables with their indexes
+		return c.Size, 3 * c.Size
+	case database: // the size of the log is not known
+		return c.Size, c.Size + c.Size/10
+	}
+	return c.Size - c.Holes, c.Size - c.Holes + c.Size/100
+}

@@ -1,0 +1,191 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
+)
+
+// Prepared describes restored data.
+type Prepared struct {
+	// LastCommit is that of a database, or the end of its base backup if the log has none. For files, it is the time of the
+	// recovery point.
+	LastCommit time.Time `json:"last_commit,omitzero"`
+	Size       int64     `json:"size_bytes,omitempty"`
+	Files      int64     `json:"files,omitempty"` // 0 for a database
+	Warnings   []string  `json:"warnings,omitempty"`
+}
+
+// warn adds a warning, unless it is empty. It is shortened, because it becomes a part of an entry.
+func (p *Prepared) warn(text string) {
+	if text != "" {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("%.300s", words.OneLine(text)))
+	}
+}
+
+// Fetch writes a state to dir, and executes nothing of it. A database then needs dblog.Replay. The recovery point of a single
+// file makes dir that file. Damage and a log that ends early are errors.
+//
+// dir must be missing, or come from a call with the same choice. Files then continue, and a database starts again.
+func (d Dataset) Fetch(ctx context.Context, c Choice, dir string, p *Progress) (Prepared, error) {
+	m, err := d.pointMethod()
+	if err != nil {
+		return Prepared{}, err
+	}
+	stored, err := m.open(ctx, c.Store, nil)
+	if err != nil {
+		return Prepared{}, err
+	}
+	defer stored.Close()
+	i := slices.IndexFunc(stored.list, func(p recovery.Point) bool { return p.Serial == c.Serial && p.Time.Equal(c.Point) })
+	if i < 0 {
+		return Prepared{}, fmt.Errorf("%s no longer has the recovery point of %s: see 'pharos replication points %s'", c.Store, utcSecond(c.Point), d.Name)
+	}
+	if db, is := d.method().(databaseMethod); is {
+		return db.fetch(ctx, stored, stored.list[i], c, dir, p)
+	}
+	return fetchFiles(ctx, stored, stored.list[i], dir, p)
+}
+
+// Prepare is Fetch, and makes the result ready for its service. A database is then a fenced primary.
+func (d Dataset) Prepare(ctx context.Context, c Choice, dir string, p *Progress) (Prepared, error) {
+	result, err := d.Fetch(ctx, c, dir, p)
+	if err != nil || d.Points.Database == nil {
+		return result, err
+	}
+	work := p.DoneBytes.Load() // an estimate: the log, and a dump, are read once more
+	if !c.Dump {
+		work -= c.Size
+	}
+	p.Bytes.Add(work)
+	warnings, err := dblog.Replay(ctx, d.Points.Database.Engine, dir, dblog.ReplayOptions{Present: d.replacedBy(dir), Progress: p.advance})
+	if err != nil {
+		return Prepared{}, fmt.Errorf("apply the log of %s: %w", d.Name, err)
+	}
+	for _, text := range warnings {
+		result.warn(text)
+	}
+	p.DoneBytes.Store(p.Bytes.Load())
+	return result, nil
+}
+
+// advance counts work whose amount is not known exactly.
+func (p *Progress) advance(bytes int) {
+	if done := p.DoneBytes.Add(int64(bytes)); done > p.Bytes.Load() {
+		p.Bytes.Store(done)
+	}
+}
+
+// replacedBy returns the path of the place beside which a directory is prepared, or "".
+func (d Dataset) replacedBy(dir string) string {
+	for _, place := range d.Places() {
+		resolved, _ := filepath.EvalSymlinks(place.Path) // it may not exist
+		if resolved != "" && (strings.HasPrefix(dir, resolved+".") || strings.HasPrefix(dir, place.Path+".")) {
+			return resolved
+		}
+	}
+	return ""
+}
+
+func fetchFiles(ctx context.Context, stored storedPoints, point recovery.Point, dir string, p *Progress) (Prepared, error) {
+	files, err := stored.Restore(ctx, point, recovery.RestoreOptions{To: dir, Overwrite: true}, p)
+	if err != nil {
+		return Prepared{}, err
+	}
+	failure := func(f recovery.Failure) string { return f.Path + " (" + f.Error + ")" }
+	switch {
+	case len(files.Damaged) > 0:
+		return Prepared{}, fmt.Errorf("the recovery point of %s in %s is %w: %s", utcSecond(point.Time), stored.target.Name, recovery.ErrDamaged, someOf(files.Damaged))
+	case len(files.Failed)+len(files.Conflicts) > 0:
+		return Prepared{}, fmt.Errorf("can't write to %s: %s", dir, someOf(append(words.Each(files.Failed, failure), files.Conflicts...)))
+	}
+	result := Prepared{LastCommit: point.Time, Size: point.Size, Files: point.Files}
+	result.warn(strings.Replace(pointWarning(point), "warning: ", "", 1))
+	if len(files.Inexact) > 0 {
+		result.warn("restored without some attributes: " + someOf(words.Each(files.Inexact, failure)))
+	}
+	return result, nil
+}
+
+// someOf returns the first names of a list, and the number of the others.
+func someOf(names []string) string {
+	const most = 3
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+}
+
+func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, base recovery.Point, c Choice, dir string, p *Progress) (Prepared, error) {
+	state, err := m.state(ctx, stored)
+	if err != nil {
+		return Prepared{}, err
+	}
+	done, err := m.fetchBase(ctx, stored, base, c, dir, p)
+	if err != nil {
+		return Prepared{}, err
+	}
+	result := Prepared{LastCommit: done.LastCommit, Size: treeSize(dir)}
+	if result.LastCommit.IsZero() {
+		result.LastCommit = base.End
+	}
+	var log RestoredDatabase
+	switch log.check(done, c.Until, stateFor(c.Until, stored.list, state)); log.Log {
+	case LogPartial:
+		return Prepared{}, fmt.Errorf("the log of %s in %s has a gap: found it up to %s, expected %s: restore to an earlier time with --at",
+			m.Name, c.Store, utcSecond(result.LastCommit), utcSecond(c.Until))
+	case LogUnverified:
+		result.warn("the end of the log is not verified, so a gap would not be noticed: check the latest data")
+	}
+	result.warn(words.Prefix("the data may be inexact: ", joinReasons(state.inexactBetween(base.Start(), latest(c.Until, result.LastCommit)), base.Inexact)))
+	if done.Unlogged {
+		result.warn("unlogged tables are empty")
+	}
+	return result, nil
+}
+
+// fetchBase writes a base backup and the log after it.
+func (m databaseMethod) fetchBase(ctx context.Context, stored storedPoints, base recovery.Point, c Choice, dir string, p *Progress) (dblog.Replayed, error) {
+	p.Found(0, base.Size)
+	content, w := io.Pipe()
+	var copyErr error
+	stop := start(ctx, func(ctx context.Context) {
+		copyErr = stored.CopyFile(ctx, base, BaseName, w)
+		w.CloseWithError(copyErr)
+	})
+	r := dblog.Restore{
+		Base: limited{content, ctx, newLimiter(0), &p.DoneBytes}, Size: base.Size, Position: base.Position, To: dir, Progress: p.advance,
+	}
+	if !c.WholeLog {
+		r.At = c.Until
+	}
+	done, err := dblog.Fetch(ctx, m.db.Engine, logAt(stored.Options()), r, m.replacedBy(dir))
+	_ = content.Close()
+	if stop(); err != nil && errors.Is(copyErr, recovery.ErrDamaged) { // the damage is the cause of err
+		err = copyErr
+	}
+	return done, err
+}
+
+// treeSize returns the size of the files below a folder.
+func treeSize(dir string) (size int64) {
+	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() {
+			if info, err := e.Info(); err == nil {
+				size += info.Size()
+			}
+		}
+		return nil
+	})
+	return size
+}

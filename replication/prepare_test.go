@@ -1,0 +1,51 @@
+//go:build !race
+
+package replication
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/recovery"
+)
+
+// TestPrepareFiles has a second store that is missing, repeats the preparation, and then loses the stored blocks.
+func TestPrepareFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	r, _ := newPointRig(t)
+	if err := r.do(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	d, dir := r.dataset, filepath.Join(t.TempDir(), "vms.restore-1")
+	d.Targets = append([]Location{{Name: "lost", Settings: Settings{Dir: "/missing"}}}, d.Targets...)
+	choices, err := Choose(t.Context(), []Dataset{d}, time.Time{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := choices[0]
+	if obstacles := d.InspectDestination(dir).Obstacles(c); c.Store != "there" || c.Owners == "" || len(obstacles) > 0 {
+		t.Errorf("found %+v with the obstacles %v", c, obstacles)
+	}
+	for range 2 {
+		done, err := d.Prepare(t.Context(), c, dir, &Progress{})
+		text, _ := os.ReadFile(filepath.Join(dir, "image"))
+		if err != nil || string(text) != "content" || done.Files != 1 || len(done.Warnings) > 0 {
+			t.Fatalf("found %q, %+v, %v", text, done, err)
+		}
+		if err := os.Truncate(filepath.Join(dir, "image"), 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	packs, err := filepath.Glob(d.Targets[1].Dir + "/vms/p*")
+	for _, pack := range packs {
+		err = errors.Join(err, os.RemoveAll(pack))
+	}
+	if _, got := d.Prepare(t.Context(), c, dir, &Progress{}); err != nil || !errors.Is(got, recovery.ErrDamaged) {
+		t.Errorf("without %d packs (%v): found %v, expected damage", len(packs), err, got)
+	}
+}
