@@ -103,6 +103,27 @@ func TestSuspectChanges(t *testing.T) {
 	}
 }
 
+func TestChangesOfEachPoint(t *testing.T) {
+	b := newBench(t)
+	r := b.open()
+	var points []Point
+	for _, files := range []map[string]string{
+		{"a": "first", "b": "second", "log": "1"},
+		{"log": "12", "new": "12345"},
+		{"a": "encrypted"},
+	} {
+		for name, text := range files {
+			b.put(name, []byte(text))
+		}
+		points = slices.Insert(points, 0, b.guardedBackup(r))
+	}
+	got, err := r.Changes(t.Context(), points)
+	want := []*Change{{points[1].ShownTime(), 1, 4, 5, 18}, {points[2].ShownTime(), 0, 3, 0, 12}, nil}
+	if diff := cmp.Diff(want, got); err != nil || diff != "" {
+		t.Error(err, diff)
+	}
+}
+
 func TestHugeSourceIsComparedByASample(t *testing.T) {
 	b := newBench(t)
 	r := b.open()

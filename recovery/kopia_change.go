@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,8 @@ import (
 	"time"
 
 	"github.com/kopia/kopia/repo/object"
+
+	"github.com/scloudstack/pharos/internal/supervise"
 )
 
 // Change is the content of a good recovery point that a later recovery point lacks. New files are no change, and neither
@@ -72,11 +75,34 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 	return nil
 }
 
+// Changes returns the change of each recovery point since the next in the list, which begins with the latest. That of the
+// last recovery point is nil.
+func (r *Repository) Changes(ctx context.Context, points []Point) ([]*Change, error) {
+	all := make([]*Change, len(points))
+	pool, ctx := supervise.WithContext(ctx)
+	pool.SetLimit(4) // each waits for the store
+	for i := range max(0, len(points)-1) {
+		pool.Go(func() error {
+			before := points[i+1]
+			c := comparison{Repository: r, Change: Change{Good: before.ShownTime(), OfBytes: before.Size}}
+			if err := c.trees(ctx, before, points[i]); err != nil {
+				return fmt.Errorf("compare with the %s: %w", before.name(), err)
+			}
+			if before.Position != "" { // a base backup
+				c.Files, c.OfFiles = 0, 0
+			}
+			all[i] = new(c.Change)
+			return nil
+		})
+	}
+	return all, pool.Wait()
+}
+
 // comparison finds the Change between two recovery points.
 type comparison struct {
 	*Repository
 	Change
-	source  string
+	source  string            // empty if the later recovery point is not the present state of the source
 	gone    map[version]int64 // files that have left their paths, minus those that have appeared at others
 	emptied bool              // a folder has lost all files, like the mount point of a missing volume
 
@@ -101,7 +127,7 @@ func (c *comparison) trees(ctx context.Context, good, now Point) error {
 	c.OfFiles, c.gone, c.goneBlocks = good.Files, map[version]int64{}, map[version]goneBlock{}
 	c.oneIn, c.seed = 1+max(good.Size, now.Size)/blockSize/mostBlocks, maphash.MakeSeed()
 	c.emptied = now.Size == 0 // a dump that failed leaves an empty file
-	if now.Single {
+	if now.Single && c.source != "" {
 		c.source = filepath.Dir(c.source)
 	}
 	err := c.entries(ctx, good.top(), now.top())
@@ -142,7 +168,7 @@ func (c *comparison) files(ctx context.Context, before, now file) (err error) {
 	switch {
 	case had && has && before.size >= fewBytes:
 		err = c.countBlocks(ctx, before, 1)
-	case had && has && before.size < now.size && c.beginsWith(ctx, before):
+	case had && has && before.size < now.size && c.beginsWith(ctx, before, now):
 		return nil
 	case had:
 		c.gone[version{before.id, before.size}]++
@@ -156,9 +182,12 @@ func (c *comparison) files(ctx context.Context, before, now file) (err error) {
 	return c.countBlocks(ctx, now, -1)
 }
 
-// beginsWith reports whether a file at the source still begins with its former content, like a log. Reading it from the
-// store would need a request for each file.
-func (c *comparison) beginsWith(ctx context.Context, before file) bool {
+// beginsWith reports whether a file still begins with its former content, like a log. It prefers the source, because the
+// store needs requests for each file.
+func (c *comparison) beginsWith(ctx context.Context, before, now file) bool {
+	if c.source == "" {
+		return c.storedBeginsWith(ctx, before, now)
+	}
 	h, err := openHandle(filepath.Join(c.source, before.path))
 	if err != nil {
 		return false
@@ -169,6 +198,26 @@ func (c *comparison) beginsWith(ctx context.Context, before file) bool {
 	}
 	blocks, err := c.blocks(ctx, before)
 	return err == nil && c.holds(ctx, h, blocks)
+}
+
+func (c *comparison) storedBeginsWith(ctx context.Context, before, now file) bool {
+	had, err := c.blocks(ctx, before)
+	has, err2 := c.blocks(ctx, now)
+	if err != nil || err2 != nil || len(has) < len(had) {
+		return false
+	}
+	for i, b := range had {
+		if b.id == has[i].id {
+			continue
+		}
+		if b.size >= has[i].size { // only the last block can grow
+			return false
+		}
+		start, err := c.content(ctx, b.id)
+		whole, err2 := c.content(ctx, has[i].id)
+		return err == nil && err2 == nil && bytes.HasPrefix(whole, start)
+	}
+	return true
 }
 
 // folders compares the entries in two folders. An argument that is no folder has none.

@@ -29,7 +29,7 @@ func (m databaseMethod) restorable(ctx context.Context, from string, skipDamaged
 	}
 	defer stored.Close()
 	state, err := m.state(ctx, stored)
-	return Restorable{stored.list, ranges(stored.list, state)}, err
+	return Restorable{Points: stored.list, Ranges: ranges(stored.list, state)}, err
 }
 
 // RestoredDatabase is the result of a restore of a database.

@@ -67,6 +67,8 @@ func (d Dataset) Restore(ctx context.Context, r RestoreRequest, p *Progress) (Re
 type Restorable struct {
 	Points []recovery.Point `json:"points"`           // the latest first
 	Ranges []Range          `json:"ranges,omitempty"` // of a database
+	// Changes has an element for each of Points, if they were asked for: see Dataset.Changes.
+	Changes []*recovery.Change `json:"changes,omitempty"`
 }
 
 // Restorable returns the recovery points in a store, by default in the first target. For objects it returns ErrNoPoints.
@@ -75,6 +77,20 @@ type Restorable struct {
 // must pass nil: see recovery.Repository.ReadablePoints.
 func (d Dataset) Restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error) {
 	return d.method().restorable(ctx, from, skipDamaged)
+}
+
+// Changes returns the change of each recovery point of Restorable since the one before, and nil for the earliest.
+func (d Dataset) Changes(ctx context.Context, from string, points []recovery.Point) ([]*recovery.Change, error) {
+	m, err := d.pointMethod()
+	if err != nil {
+		return nil, err
+	}
+	stored, err := m.open(ctx, from, func(error) {}) // Restorable has reported the damage
+	if err != nil {
+		return nil, err
+	}
+	defer stored.Close()
+	return stored.Changes(ctx, points)
 }
 
 // checkTo returns an error unless the destination is To.

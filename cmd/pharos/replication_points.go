@@ -17,6 +17,7 @@ import (
 
 func (a *app) replicationPointsCmd() *cobra.Command {
 	var path, from string
+	var changes bool
 	cmd := &cobra.Command{
 		Use:   "points DATASET",
 		Short: "List the recovery points of a dataset",
@@ -24,8 +25,12 @@ func (a *app) replicationPointsCmd() *cobra.Command {
 the size of the changes since the one before. A full run verifies a recovery
 point: it reads all data back from the target. Each TIME selects its own recovery
 point with --at. A database can be restored to any time in the ranges below the
-list, and TIME is the end of a base backup.`,
+list, and TIME is the end of a base backup.
+
+--changes shows the share of the recovery point before that was overwritten or
+deleted. A sudden rise can be the start of an attack.`,
 		Example: `  pharos replication points vms
+  pharos replication points vms --changes
   pharos replication points vms --from cloud --config /etc/pharos/pharos.yaml`,
 		Args: requireArgs("DATASET"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -37,14 +42,18 @@ list, and TIME is the end of a base backup.`,
 			if errors.Is(err, replication.ErrNoPoints) {
 				err = fmt.Errorf("dataset %s has no recovery points, because its source is the store %s", d.Name, d.Source.Name)
 			}
+			if err == nil && changes {
+				found.Changes, err = d.Changes(cmd.Context(), from, found.Points)
+			}
 			if err != nil {
 				return err
 			}
-			return a.printResult(found, func(p *page) { p.points(found.Points, found.Ranges, time.Now()) })
+			return a.printResult(found, func(p *page) { p.points(found, time.Now()) })
 		},
 	}
 	configFlag(cmd, &path)
 	cmd.Flags().StringVar(&from, "from", "", "the `store` with the recovery points (default: the first target)")
+	cmd.Flags().BoolVar(&changes, "changes", false, "show the share of the data that each recovery point has changed")
 	return cmd
 }
 
@@ -52,13 +61,29 @@ func (a *app) warnOfDamage(damage error) {
 	a.errPage().linef("Warning: some recovery points may be missing: %s", damage)
 }
 
-func (p *page) points(points []recovery.Point, ranges []replication.Range, now time.Time) {
+// changeShare returns the larger of the shares of files and bytes. One large file must not hide many small files.
+func changeShare(change *recovery.Change) string {
+	if change == nil {
+		return "-"
+	}
+	share := 100 * max(float64(change.Bytes)/float64(max(1, change.OfBytes)), float64(change.Files)/float64(max(1, change.OfFiles)))
+	if share > 0 && share < 0.1 {
+		return "<0.1%"
+	}
+	return fmt.Sprintf("%.1f%%", share)
+}
+
+func (p *page) points(found replication.Restorable, now time.Time) {
+	points, amount := found.Points, "SENT"
+	if found.Changes != nil {
+		amount = "CHANGED"
+	}
 	content, methods := "FILES", slices.ContainsFunc(points, func(one recovery.Point) bool { return one.Method != "" })
 	if methods { // a base backup is always one file
 		content = "METHOD"
 	}
-	t := newTable("", "TIME (UTC)", "AGE", content, "SIZE", "SENT", "STATE")
-	for _, one := range points {
+	t := newTable("", "TIME (UTC)", "AGE", content, "SIZE", amount, "STATE")
+	for i, one := range points {
 		state := c("-")
 		switch {
 		case one.Suspect != nil:
@@ -78,15 +103,19 @@ func (p *page) points(points []recovery.Point, ranges []replication.Range, now t
 		if methods {
 			files, _, _ = strings.Cut(strings.TrimPrefix(one.Method, "a "), ",")
 		}
+		sent := words.Bytes(float64(one.Sent))
+		if found.Changes != nil {
+			sent = changeShare(found.Changes[i])
+		}
 		t.add(c(recovery.FormatTime(one.ShownTime())), c(words.Duration(max(now.Sub(one.Time), 0))), c(files),
-			c(words.Bytes(float64(one.Size))), c(words.Bytes(float64(one.Sent))), state)
+			c(words.Bytes(float64(one.Size))), c(sent), state)
 	}
 	p.table(t)
 	if methods {
 		p.linef("Method of the latest base backup: %s", points[0].Method)
 		p.linef("Each base backup can be restored with --to, and only a dump with --dsn-file.")
 	}
-	for _, r := range ranges {
+	for _, r := range found.Ranges {
 		p.linef("Restorable to any time from %s", r)
 	}
 }
