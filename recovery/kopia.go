@@ -39,6 +39,10 @@ type Options struct {
 	// only be read, also if a part is damaged, and the index is in memory: 50 MB for 100 GB of images.
 	Folder string
 	Clock  Clock
+	// Held reports whether Expire must keep a recovery point. It may be nil.
+	Held func(Point) bool
+	// Restores are times before which Expire keeps the recovery points that it would keep without the later points.
+	Restores []time.Time
 }
 
 // Errors that callers distinguish.
@@ -179,6 +183,8 @@ type note struct {
 	Dependencies []Dependency `json:"dependencies,omitempty"`
 	// Position is that in the log of a database from which a restore needs it.
 	Position string `json:"position,omitempty"`
+	// EndPosition is that up to which a restore needs the log. Release 0.1.0 did not store it.
+	EndPosition string `json:"end_position,omitempty"`
 	// Method says how a base backup was made, if its engine has several ways.
 	Method string `json:"method,omitempty"`
 	// Version is the major version of the server of a base backup.
@@ -299,9 +305,12 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		if err := r.follow(ctx, &p, points, from); err != nil {
 			return err
 		}
+		if from.EndPosition != nil {
+			p.EndPosition = from.EndPosition()
+		}
 		p.describe()
-		if from.finish != nil {
-			if err := from.finish(ctx); err != nil {
+		if from.Finish != nil {
+			if err := from.Finish(ctx); err != nil {
 				return err
 			}
 		}
@@ -353,7 +362,10 @@ func (r *Repository) Expire(ctx context.Context, keep Retention, gaps ...time.Ti
 		if err != nil {
 			return err
 		}
-		expired := keep.expired(points, gaps)
+		expired := keep.expiredDespite(points, gaps, r.options.Restores)
+		if r.options.Held != nil {
+			expired = slices.DeleteFunc(expired, r.options.Held)
+		}
 		for _, m := range all {
 			interrupted := m.IncompleteReason != "" // and followed by a complete recovery point
 			if interrupted || slices.ContainsFunc(expired, func(p Point) bool { return p.manifest.ID == m.ID }) {

@@ -34,6 +34,18 @@ func (r Retention) expired(points []Point, gaps []time.Time) []Point {
 	return append(r.surplus(withoutSuspect(points), gaps), suspect...)
 }
 
+// expiredDespite is expired, but no point after a restore displaces a point before it.
+func (r Retention) expiredDespite(points []Point, gaps, restores []time.Time) []Point {
+	expired := r.expired(points, gaps)
+	for _, at := range restores {
+		earlier := r.expired(slices.DeleteFunc(slices.Clone(points), func(p Point) bool { return p.Time.After(at) }), gaps)
+		expired = slices.DeleteFunc(expired, func(p Point) bool {
+			return !p.Time.After(at) && !slices.ContainsFunc(earlier, func(e Point) bool { return e.Time.Equal(p.Time) })
+		})
+	}
+	return expired
+}
+
 // surplus returns the points that the numbers do not keep. The latest point and the latest consistent point always stay,
 // and so does the last point of a period before a gap in the log of a database.
 func (r Retention) surplus(points []Point, gaps []time.Time) []Point {

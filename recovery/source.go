@@ -29,17 +29,20 @@ type Source struct {
 	// MaxChange is the share of the latest good recovery point that may change or vanish. With more, the new recovery
 	// point is suspect. nil accepts any change.
 	MaxChange *float64
+	// EndPosition returns the value for Point, when the output is stored. It may be nil.
+	EndPosition func() string
+	// Finish is called when the data is stored: after an error, there is no recovery point. It may be nil.
+	Finish func(context.Context) error
 
 	output   io.ReadCloser
 	position string
-	finish   func(context.Context) error
 }
 
 // Output returns the output of a program as a source. Its reader must return another error than io.EOF if the program
-// fails: otherwise the truncated output is a complete recovery point. The position in a log is stored with it. When the
-// output is stored, finish is called: after an error, there is no recovery point.
+// fails: otherwise the truncated output is a complete recovery point. The position in a log is stored with it. See
+// Source.Finish for the last argument.
 func Output(name string, output io.ReadCloser, position string, finish func(context.Context) error) Source {
-	return Source{path: name, output: output, position: position, finish: finish}
+	return Source{path: name, output: output, position: position, Finish: finish}
 }
 
 // OpenSource returns an error if the source cannot be read, or ErrEmpty.
