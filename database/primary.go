@@ -86,5 +86,13 @@ func CurrentPrimary(members []Observed) (Observed, error) {
 	return primaries[0], nil
 }
 
+// Follows reports whether a member receives the changes of another member. It is false if the engine does not report that.
+func (o Observed) Follows(other Observed) bool {
+	return o.Err == nil && o.sourceID != "" && o.sourceID == other.serverID
+}
+
+// Replicates reports whether a member is known to receive the changes of any server.
+func (o Observed) Replicates() bool { return o.sourceID != "" }
+
 // SameServer reports whether two members are known to lead to the same server.
 func (o Observed) SameServer(other Observed) bool { return o.ID != "" && o.ID == other.ID }

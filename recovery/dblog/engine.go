@@ -1,10 +1,12 @@
 package dblog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -18,6 +20,9 @@ const (
 
 // ErrGap is the error of a log of which the server has deleted a part that is not stored. A new base backup is needed.
 var ErrGap = errors.New("the server has deleted a part of its log that was not stored")
+
+// ErrFormer is the error of a former primary that lacks the changes of its successor. Nothing was stored.
+var ErrFormer = errors.New("the stored log continues on a later primary")
 
 // ErrSynchronous is the error of a server whose commits would wait for the store.
 var ErrSynchronous = errors.New("commits would wait for the store")
@@ -68,6 +73,12 @@ type Options struct {
 	Limit uint64
 	// AfterGap starts with the log that the server has now, because a new base backup will follow.
 	AfterGap bool
+	// Last is the end of the log that is known to be stored; zero if that is not known.
+	Last Mark
+	// KeepBranch makes Stream return ErrFormer for a former primary. Without it, that server begins a new branch.
+	KeepBranch bool
+	// Branched is called when a restored server or a former primary begins a new branch of the log. It may be nil.
+	Branched func()
 	// Complete receives times before which all commits are in the store, each with the end of the stored log.
 	Complete func(Mark)
 	// Inexact receives the reason why the stored log may not restore the database exactly, or "", before each call of
@@ -75,6 +86,14 @@ type Options struct {
 	Inexact func(reason string)
 	// TablesAtRisk receives the value that BaseBackup.Inexact would have now, from time to time. It may be nil.
 	TablesAtRisk func(reason string)
+
+	restoreID string // see mariaDB.identified
+}
+
+func (o Options) branched() {
+	if o.Branched != nil {
+		o.Branched()
+	}
 }
 
 // Mark is a time and a position in a log. Later positions sort behind earlier positions.
@@ -134,6 +153,12 @@ type BaseBackup struct {
 	// Inexact names the tables that the backup may not have exactly; empty if there are none.
 	Inexact string
 	stop    func()
+}
+
+// EndPosition returns the position up to which a restore needs the log, when the backup is complete.
+func (b *BaseBackup) EndPosition() string {
+	stream, _, _ := strings.Cut(cmp.Or(b.EndsIn, b.Position), "/")
+	return position(stream, b.End)
 }
 
 // Close ends the copy if it still runs.

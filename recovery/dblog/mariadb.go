@@ -63,6 +63,9 @@ func (m *mariaDB) Stream(ctx context.Context, started func()) error {
 		return err
 	}
 	defer func() { _ = client.Close() }()
+	if m, err = m.identified(ctx, client); err != nil {
+		return err
+	}
 	b := &binlog{mariaDB: m, client: client}
 	if err := b.resume(ctx); err != nil {
 		return err
@@ -203,7 +206,7 @@ func (b *binlog) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = b.find(ctx, files)
+	err = b.noteBranch(b.find(ctx, files))
 	if !errors.Is(err, ErrGap) || !b.AfterGap {
 		return err
 	}
@@ -257,22 +260,24 @@ func (b *binlog) find(ctx context.Context, files []binlogFile) (err error) {
 		if b.stream, err = b.streamOf(ctx, f.name); err != nil {
 			return err
 		}
-		for p, err := range b.Log.all(ctx, b.stream) {
-			if err != nil {
-				return err
-			}
-			if p.Stream != b.stream && p.Stream != linkStream(b.stream) { // another server has been the primary since then
-				return ErrGap
-			}
+		later, err := b.laterStream(ctx)
+		if err != nil {
+			return err
+		}
+		if later != "" && !b.KeepBranch { // another server has been the primary since then
+			return ErrGap
 		}
 		b.file = f.name
 		if b.stored, err = b.Log.last(ctx, b.stream, f.size); err != nil {
 			return err
 		}
-		if b.stored > f.size { // the server lost the end of its log in a crash
+		switch {
+		case b.stored == 0:
+		case later != "" && serverOf(later) != serverOf(b.stream):
+			return ErrFormer
+		case later != "", b.stored > f.size: // the server lost the end of its log in a crash
 			return ErrGap
-		}
-		if b.stored > 0 {
+		default:
 			return nil
 		}
 	}
@@ -302,10 +307,13 @@ func (m *mariaDB) streamOf(ctx context.Context, file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return streamName(uint32(created.Unix()), string(found[2]), file), nil
+	return m.streamName(uint32(created.Unix()), string(found[2]), file), nil
 }
 
-func streamName(created uint32, server, file string) string {
+func (m *mariaDB) streamName(created uint32, server, file string) string {
+	if m.restoreID != "" {
+		server += "." + m.restoreID
+	}
 	return fmt.Sprintf("%08X-%s-%s", created, server, file)
 }
 
@@ -394,7 +402,7 @@ func (b *binlog) storeNext(ctx context.Context) (bool, error) {
 	if err != nil || len(header) < 13 {
 		return false, err
 	}
-	stream := streamOfHeader(header, next)
+	stream := b.streamOfHeader(header, next)
 	if err := b.add(ctx, linkStream(b.stream), []byte(stream)); err != nil {
 		return false, err
 	}

@@ -106,6 +106,9 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 		return nil, err
 	}
 	defer func() { _ = client.Close() }()
+	if m, err = m.identified(ctx, client); err != nil {
+		return nil, err
+	}
 	if err := m.waitForStream(ctx, client); err != nil {
 		return nil, err
 	}

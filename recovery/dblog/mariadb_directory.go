@@ -179,6 +179,7 @@ FLUSH PRIVILEGES;
 // lastStatements returns the statements that end each restore to a directory.
 func lastStatements() []string {
 	return []string{
+		markRestore(),
 		"UPDATE IGNORE mysql.roles_mapping SET User = 'root' WHERE User = '" + restoreAccount + "'", "FLUSH PRIVILEGES", "DROP USER " + restoreAccount + "@localhost",
 	}
 }

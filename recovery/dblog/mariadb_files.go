@@ -51,15 +51,15 @@ func (m *mariaDB) localStream(ctx context.Context, client *sql.DB) (string, erro
 		return "", fmt.Errorf("this node may not read %s: on the host of the server, install the drop-in mariadb-backup.conf", path)
 	}
 	header, _ := readAt(path, 0, 13)
-	if len(header) < 13 || streamOfHeader(header, file) != stream {
+	if len(header) < 13 || m.streamOfHeader(header, file) != stream {
 		return "", errors.New("the server is on another host")
 	}
 	return stream, nil
 }
 
 // streamOfHeader returns the stream of a file that begins with these 13 bytes.
-func streamOfHeader(header []byte, file string) string {
-	return streamName(binary.LittleEndian.Uint32(header[4:]), fmt.Sprint(binary.LittleEndian.Uint32(header[9:])), file)
+func (m *mariaDB) streamOfHeader(header []byte, file string) string {
+	return m.streamName(binary.LittleEndian.Uint32(header[4:]), fmt.Sprint(binary.LittleEndian.Uint32(header[9:])), file)
 }
 
 var filesPosition = regexp.MustCompile(`(?m)^\[\d+\] [-\d: ]+ MySQL binlog position: filename '([^']+)', position '(\d+)'`)

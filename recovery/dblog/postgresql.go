@@ -180,7 +180,7 @@ func (s *stream) start(ctx context.Context, afterGap bool) error {
 	if err != nil {
 		return err
 	}
-	line, err := s.line(ctx, name, system.Timeline)
+	name, line, err := s.join(ctx, name, system.Timeline)
 	if err != nil {
 		return err
 	}
@@ -188,6 +188,11 @@ func (s *stream) start(ctx context.Context, afterGap bool) error {
 	timeline, end, err := s.end(ctx, name, line, uint64(system.XLogPos))
 	if err != nil && !(afterGap && errors.Is(err, ErrGap)) {
 		return err
+	}
+	if timeline == system.Timeline && end > uint64(system.XLogPos) {
+		if err := s.checkNotRolledBack(ctx, name, timeline, end); err != nil {
+			return err
+		}
 	}
 	created, err := s.createSlot(ctx)
 	if err != nil {
@@ -215,22 +220,6 @@ func checkGap(err error) error {
 		return fmt.Errorf("%w: %w", ErrGap, err)
 	}
 	return err
-}
-
-// line returns the timelines of the server. Their history is stored, because a restore needs it.
-func (s *stream) line(ctx context.Context, system string, timeline int32) ([]branch, error) {
-	now := history{timeline: timeline}
-	if timeline > 1 {
-		file, err := pglogrepl.TimelineHistory(ctx, s.replication, timeline)
-		if err != nil {
-			return nil, err
-		}
-		now.text = file.Content
-	}
-	if err := s.Log.addHistory(ctx, system, now); err != nil {
-		return nil, err
-	}
-	return parseHistory(now.text, timeline)
 }
 
 // end returns the end of the stored log and its timeline, or ErrGap if nothing is stored. If the timeline is stored

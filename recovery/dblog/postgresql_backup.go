@@ -31,6 +31,9 @@ func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	s := &stream{postgreSQL: p}
 	system, name, err := s.open(ctx)
 	if err == nil {
+		name, err = s.awaitJoin(ctx, name, system.Timeline)
+	}
+	if err == nil {
 		_, err = s.createSlot(ctx)
 	}
 	var settings string

@@ -188,7 +188,7 @@ func (s *segments) restore(ctx context.Context, log Log, from string) error {
 	if err != nil {
 		return err
 	}
-	if err := s.writeHistories(histories); err != nil {
+	if err := s.writeHistories(system, histories); err != nil {
 		return err
 	}
 	line, err := log.branches(ctx, system, int32(timeline), uint64(start), s.at, histories)
@@ -231,11 +231,14 @@ func (s *segments) lookBeyond(ctx context.Context, log Log, system string, all [
 			return err
 		}
 		parent := line[max(0, len(line)-2)]
-		if h.timeline <= s.timeline || s.done.End.Position < position(walStream(system, parent.timeline), parent.end) {
+		if h.timeline <= s.timeline || s.done.End.Position < max(position(walStream(system, parent.timeline), parent.end), h.Before.Position) {
 			continue
 		}
+		if s.done.Reached = !s.at.After(h.Before.Time); s.done.Reached { // the abandoned timeline was read to its end
+			break
+		}
 		stream := walStream(system, h.timeline)
-		first, end, err := log.firstCommit(ctx, stream, parent.end)
+		first, end, err := log.firstCommit(ctx, stream, parent.end, h.Before.Time)
 		if err != nil {
 			return err
 		}
@@ -324,16 +327,18 @@ func (s *segments) write(data []byte) error {
 }
 
 // writeHistories writes the history files of all timelines, so that the server begins a timeline with a new number. It looks
-// for the first number without a file.
-func (s *segments) writeHistories(all []history) error {
+// for the first number without a file. It copies the file of the former timeline into the new one, with the comment that
+// identifies this restore: two restores to the same time would have the same history otherwise.
+func (s *segments) writeHistories(system string, all []history) error {
+	comment := restoreComment(system)
 	texts := map[int32][]byte{}
 	last := int32(1)
 	for _, h := range all {
 		texts[h.timeline], last = h.text, h.timeline
 	}
-	for i := int32(2); i <= last; i++ {
+	for i := int32(1); i <= last; i++ {
 		name := fmt.Sprintf("pg_wal/%08X.history", i)
-		if err := errors.Join(s.root.WriteFile(name, texts[i], 0o600), s.root.Chown(name, s.uid, s.gid)); err != nil {
+		if err := errors.Join(s.root.WriteFile(name, append(texts[i], comment...), 0o600), s.root.Chown(name, s.uid, s.gid)); err != nil {
 			return err
 		}
 	}

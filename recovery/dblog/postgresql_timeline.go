@@ -3,6 +3,7 @@ package dblog
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -52,7 +53,18 @@ func parseHistory(text []byte, timeline int32) ([]branch, error) {
 type history struct {
 	timeline int32
 	text     []byte
+	takeover
 }
+
+// takeover dates the change to a timeline. Its commits can't: a restored server has some before it replaces the primary,
+// and may have none for long afterwards. It is zero for the timelines that release 0.1.0 has stored.
+type takeover struct {
+	// Before is the end of the former log. Only a restored server has its time, until which the former server was the primary.
+	Before Mark      `json:"before"`
+	Since  time.Time `json:"since"` // the timeline was that of the primary then
+}
+
+func takeoverStream(system string) string { return system + "-times" }
 
 // historyStream returns the stream with the history files of a database system. It sorts behind those of its timelines.
 func historyStream(system string) string { return system + "-history" }
@@ -68,40 +80,43 @@ func (l Log) histories(ctx context.Context, system string) ([]history, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, history{int32(p.From >> 32), text})
+		all = append(all, history{timeline: int32(p.From >> 32), text: text})
+	}
+	for p, err := range l.Pieces(ctx, takeoverStream(system), 0) {
+		if err != nil {
+			return nil, err
+		}
+		text, err := l.Read(ctx, p)
+		if i := slices.IndexFunc(all, func(h history) bool { return h.timeline == int32(p.From>>32) }); err == nil && i >= 0 {
+			err = json.Unmarshal(text, &all[i].takeover)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
 	return all, nil
 }
 
-// addHistory stores the history file of a server, unless the store has the log of a later server.
-func (l Log) addHistory(ctx context.Context, system string, now history) error {
-	const next = "rebuild it as a replica, or name another folder in \"to\""
-	stored, err := l.histories(ctx, system)
+// addHistory stores the history of a new timeline.
+func (l Log) addHistory(ctx context.Context, system string, h history) error {
+	add := func(stream string, text []byte) error {
+		from := uint64(h.timeline) << 32
+		return l.Add(ctx, Piece{Stream: stream, From: from, To: from + uint64(len(text))}, text)
+	}
+	times, err := json.Marshal(h.takeover)
+	if err == nil {
+		err = add(takeoverStream(system), times)
+	}
 	if err != nil {
 		return err
 	}
-	for _, h := range stored {
-		switch {
-		case h.timeline > now.timeline:
-			return fmt.Errorf("the server has the timeline %d, and the stored log has the timeline %d of a later primary: %s", now.timeline, h.timeline, next)
-		case h.timeline == now.timeline && !bytes.Equal(h.text, now.text):
-			return fmt.Errorf("the server has another timeline %d than the stored log: %s", now.timeline, next)
-		case h.timeline == now.timeline:
-			return nil
-		}
-	}
-	if len(now.text) == 0 {
-		return nil // the first timeline has no history
-	}
-	from := uint64(now.timeline) << 32
-	return l.Add(ctx, Piece{Stream: historyStream(system), From: from, To: from + uint64(len(now.text))}, now.text)
+	return add(historyStream(system), h.text)
 }
 
 // branches returns the timelines from a position to the state at a time, or to the latest state if at is zero. That is the
-// last timeline with a commit until then, because a server that was replaced can have transactions of its own.
+// last timeline that had begun then, because a server that was replaced can have transactions of its own.
 func (l Log) branches(ctx context.Context, system string, timeline int32, from uint64, at time.Time, all []history) ([]branch, error) {
-	result := []branch{{timeline, math.MaxUint64}}
-	for _, h := range all {
+	for _, h := range slices.Backward(all) {
 		line, err := parseHistory(h.text, h.timeline)
 		if err != nil {
 			return nil, err
@@ -110,25 +125,32 @@ func (l Log) branches(ctx context.Context, system string, timeline int32, from u
 		if i < 0 || i == len(line)-1 {
 			continue
 		}
-		first := time.Time{}
-		if !at.IsZero() {
-			if first, _, err = l.firstCommit(ctx, walStream(system, h.timeline), line[len(line)-2].end); err != nil {
-				return nil, err
-			}
-		}
-		if at.IsZero() || !first.IsZero() && !first.After(at) {
-			result = line[i:]
+		if begun, err := l.begun(ctx, system, h, line, at); begun || err != nil {
+			return line[i:], err
 		}
 	}
-	return result, nil
+	return []branch{{timeline, math.MaxUint64}}, nil
 }
 
-// firstCommit returns the time of the first commit after a position, or zero if there is none, and how far it has read.
-func (l Log) firstCommit(ctx context.Context, stream string, from uint64) (first time.Time, read uint64, err error) {
+// begun reports whether the last timeline of a line had replaced the former timelines at a time. Zero is the latest time.
+func (l Log) begun(ctx context.Context, system string, h history, line []branch, at time.Time) (bool, error) {
+	if at.IsZero() || !h.Since.IsZero() && !h.Since.After(at) {
+		return true, nil
+	}
+	if len(line) < 2 || !at.After(h.Before.Time) {
+		return false, nil
+	}
+	first, _, err := l.firstCommit(ctx, walStream(system, h.timeline), line[len(line)-2].end, h.Before.Time)
+	return !first.IsZero() && !first.After(at), err
+}
+
+// firstCommit returns the time of the first commit after a position and a time, or zero if there is none, and how far it
+// has read.
+func (l Log) firstCommit(ctx context.Context, stream string, from uint64, after time.Time) (first time.Time, read uint64, err error) {
 	read = from &^ (pageSize - 1)
 	s := scanner{next: read}
 	found := func(end uint64, t time.Time) {
-		if first.IsZero() && end > from {
+		if first.IsZero() && end > from && t.After(after) {
 			first = t
 		}
 	}
