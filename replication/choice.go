@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
 // Choice is the state of a dataset that a run restores. It is small, because it is stored in the entry of the run.
@@ -107,6 +108,7 @@ type pointCopy struct {
 	dataset, store, key string
 	points              []recovery.Point // the latest first; at least one
 	state               State            // of a database
+	timelines           dblog.Timelines
 }
 
 // pointMethod returns the method that opens the recovery points of a dataset.
@@ -162,10 +164,11 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 		}
 		age := time.Since(at)
 		if awaited := c.state.CompleteTo.Before(at) && age > 0 && age < publishedWithin; !awaited || sleep(ctx, time.Second) != nil {
+			c.timelines, err = stored.timelines(ctx, at)
 			break
 		}
 	}
-	return c, nil
+	return c, err
 }
 
 // newestChoice returns the newest state until a time that any copy has.
@@ -227,7 +230,7 @@ func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
 			return Choice{}, err
 		}
 	}
-	i, err := m.chooseBase(RestoreRequest{At: at}, s.points, all)
+	i, err := m.chooseBase(RestoreRequest{At: at}, s.points, all, s.timelines)
 	if err != nil {
 		return Choice{}, cmp.Or(checkRange([]Range{{s.points[len(s.points)-1].End, time.Now()}}, at), err)
 	}

@@ -19,6 +19,7 @@ type Database struct {
 	Name   string
 	Engine database.Engine
 	Logins []database.Login // one for each member; its user may replicate
+	Sites  []string         // of the Logins
 	// SlotLimit is the log in bytes that is retained while the store is unreachable.
 	SlotLimit uint64
 }
@@ -56,6 +57,9 @@ type LogState struct {
 	LogEnds []dblog.Mark `json:"log_ends,omitempty"`
 	// LogKnown is the time from which LogEnds has all gaps. Earlier base backups belong to a state that was lost.
 	LogKnown time.Time `json:"log_known,omitzero"`
+	// Fenced is the last mark of the log of a primary that did not accept writes.
+	Fenced    dblog.Mark `json:"fenced,omitzero"`
+	LogSource LogSource  `json:"log_source,omitzero"`
 }
 
 // InexactLog is a period in which the log was stored, but may not restore the database exactly.
@@ -112,7 +116,7 @@ func (s *State) finishBase(oldest time.Time) {
 // loseLog notes a gap in the log of a database. A new base backup is needed.
 func (s *State) loseLog() {
 	if !s.Base.IsZero() && !s.CompleteTo.IsZero() {
-		s.LogEnds = append(slices.Clone(s.LogEnds), dblog.Mark{Time: s.CompleteTo, Position: s.LogPosition})
+		s.LogEnds = append(slices.Clone(s.LogEnds), s.storedEnd())
 	}
 	s.Base = time.Time{}
 }
@@ -174,6 +178,13 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 	if err != nil {
 		return recovery.Point{}, fmt.Errorf("database %s: %w", m.db.Name, err)
 	}
+	if r.accept {
+		r.job.report(func(s *State) {
+			if s.LogBlocked {
+				s.LogSource.addHeir(primary.Name)
+			}
+		})
+	}
 	server, err := m.server(r.job, primary.Login, dblog.Options{Log: log})
 	if err != nil {
 		return recovery.Point{}, err
@@ -189,6 +200,7 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 	logStored := func(ctx context.Context) error { return waitForLog(ctx, log, base) }
 	source := recovery.Output(BaseName, base, base.Position, logStored)
 	source.Method, source.Version, source.Inexact = base.Method, base.Version, base.Inexact
+	source.EndPosition = base.EndPosition
 	return r.store(ctx, source)
 }
 
@@ -208,8 +220,9 @@ func waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) (err
 
 // expire deletes the expired base backups, and the log before the oldest remaining base backup.
 func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
-	var gaps []time.Time
-	for _, end := range r.job.status().LogEnds {
+	state := r.job.status()
+	gaps := slices.Clone(state.Branches)
+	for _, end := range state.LogEnds {
 		gaps = append(gaps, end.Time)
 	}
 	if err := r.points.Expire(ctx, m.Points.Retention, gaps...); err != nil {

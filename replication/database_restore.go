@@ -116,7 +116,11 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progre
 	r.At = intoRange(ranges(stored.list, state), r.At)
 	known := state.LogState
 	state = stateFor(r.At, stored.list, state)
-	i, err := m.chooseBase(r, stored.list, ranges(stored.list, state))
+	lines, err := stored.timelines(ctx, r.At)
+	if err != nil {
+		return Restored{}, err
+	}
+	i, err := m.chooseBase(r, stored.list, ranges(stored.list, state), lines)
 	if err != nil {
 		return Restored{}, err
 	}
@@ -149,21 +153,26 @@ func stateFor(at time.Time, points []recovery.Point, s State) State {
 	return s
 }
 
-// chooseBase returns the index of the latest base backup that the request permits.
-func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ranges []Range) (int, error) {
+// chooseBase returns the index of the latest base backup that the request permits, and that leads to its state.
+func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ranges []Range, lines dblog.Timelines) (int, error) {
 	if err := checkRange(ranges, r.At); err != nil && !r.At.IsZero() && r.Base.IsZero() { // a gap may have an inexact log
 		return 0, fmt.Errorf("can't restore %s to %s: %w", m.Name, r.At.UTC().Format(time.DateTime), err)
 	}
-	if r.At.IsZero() && r.Base.IsZero() && len(points) > 0 {
-		return recovery.Latest(points), nil
-	}
+	latest := r.At.IsZero() && r.Base.IsZero()
 	limit, baseLimit := orLatest(r.At), orLatest(r.Base)
+	var permitted []int
 	for i, p := range points {
-		if (r.At.IsZero() || !p.End.After(limit)) && !p.End.After(baseLimit) {
-			return i, nil
+		if latest || (r.At.IsZero() || !p.End.After(limit)) && !p.End.After(baseLimit) {
+			permitted = append(permitted, i)
 		}
 	}
-	return 0, m.noPointBefore(slices.MinFunc([]time.Time{limit, baseLimit}, time.Time.Compare))
+	if len(permitted) == 0 {
+		return 0, m.noPointBefore(slices.MinFunc([]time.Time{limit, baseLimit}, time.Time.Compare))
+	}
+	if latest { // a clock may have been wrong
+		slices.SortStableFunc(permitted, func(a, b int) int { return cmp.Compare(points[b].Serial, points[a].Serial) })
+	}
+	return m.ancestor(points, permitted, lines, r.At)
 }
 
 // restoreBase restores base backup i and the log after it. It completes r.
@@ -209,7 +218,7 @@ func (m databaseMethod) state(ctx context.Context, stored storedPoints) (State, 
 
 // logEnds returns the end of each part of the log, the earliest first.
 func (s State) logEnds() []dblog.Mark {
-	complete := dblog.Mark{Time: s.CompleteTo, Position: s.LogPosition}
+	complete := s.storedEnd()
 	if s.Base.After(complete.Time) { // the log after the gap is stored at least so far
 		complete = dblog.Mark{Time: s.Base}
 	}

@@ -15,6 +15,9 @@ import (
 // primaryInterval is the longest time between two searches for the primary. Each piece of the log causes a search too.
 const primaryInterval = 1500 * time.Millisecond
 
+// formerInterval is the longest time between two attempts to store the log of a former primary.
+const formerInterval = 5 * time.Second
+
 // logCopy stores the log of a database while a job has the lease.
 type logCopy struct {
 	*job
@@ -26,6 +29,7 @@ type logCopy struct {
 type logStream struct {
 	primary database.Observed
 	stored  chan dblog.Mark // all commits of the server before these times are in the store
+	retry   chan struct{}   // ends the pause after an error
 	stop    func()          // returns when the stream has ended
 }
 
@@ -39,7 +43,8 @@ func (j logCopy) followPrimary(ctx context.Context) {
 	stream := logStream{stop: func() {}}
 	defer func() { stream.stop() }()
 	for stored := (dblog.Mark{}); ; {
-		primary, err := database.CurrentPrimary(members.Observe())
+		observed := members.Observe()
+		primary, err := database.CurrentPrimary(observed)
 		if ctx.Err() != nil {
 			return
 		}
@@ -50,7 +55,14 @@ func (j logCopy) followPrimary(ctx context.Context) {
 			}
 			stream, stored = j.startStream(ctx, primary), dblog.Mark{}
 		}
-		j.setPrimary(stored, err)
+		if err == nil {
+			j.noteHeirs(primary, observed)
+		} else if _, none := errors.AsType[*database.NoPrimaryError](err); none {
+			j.noteFence(ctx, stream.primary.Name, stored, observed)
+		}
+		if changed := j.setPrimary(stored, err); changed && len(stream.retry) < cap(stream.retry) {
+			stream.retry <- struct{}{} // a restored server must not wait for the backoff of a long outage
+		}
 		select {
 		case <-ctx.Done():
 			return
@@ -61,8 +73,8 @@ func (j logCopy) followPrimary(ctx context.Context) {
 }
 
 // setPrimary notes the result of a search for the primary, whose log was stored up to a time before the search. That time
-// has no value before the end of the base backup.
-func (j logCopy) setPrimary(stored dblog.Mark, err error) {
+// has no value before the end of the base backup. It reports whether a primary was lost or found.
+func (j logCopy) setPrimary(stored dblog.Mark, err error) bool {
 	reason := ""
 	if err != nil {
 		reason = fmt.Sprintf("database %s: %v", j.method.db.Name, err)
@@ -76,11 +88,12 @@ func (j logCopy) setPrimary(stored dblog.Mark, err error) {
 	}
 	j.mu.Unlock()
 	if !changed {
-		return
+		return false
 	}
 	if j.poke(); err != nil {
 		j.log.Warn("the primary of the database is not known", "error", err)
 	}
+	return true
 }
 
 // setInexact notes why the log may not restore the database exactly. The log is still stored meanwhile, but it is not
@@ -118,9 +131,9 @@ func (j logCopy) restartBaseBackup() {
 
 func (j logCopy) startStream(ctx context.Context, primary database.Observed) logStream {
 	j.log.Info("storing the log of the primary", "server", primary.Name)
-	stored := make(chan dblog.Mark, 1)
+	stored, retry := make(chan dblog.Mark, 1), make(chan struct{}, 1)
 	stop := start(ctx, func(ctx context.Context) {
-		j.streamLog(ctx, primary.Login, func(t dblog.Mark) {
+		j.streamLog(ctx, primary.Login, retry, func(t dblog.Mark) {
 			select {
 			case <-stored: // a search takes long: replace the former time
 			default:
@@ -128,16 +141,20 @@ func (j logCopy) startStream(ctx context.Context, primary database.Observed) log
 			stored <- t
 		})
 	})
-	return logStream{primary, stored, stop}
+	return logStream{primary, stored, retry, stop}
 }
 
 // streamLog stores the log of a server until ctx ends. It starts again after errors.
-func (j logCopy) streamLog(ctx context.Context, login database.Login, complete func(dblog.Mark)) {
+func (j logCopy) streamLog(ctx context.Context, login database.Login, retry <-chan struct{}, complete func(dblog.Mark)) {
 	pauses := backoff.ExponentialBackOff{InitialInterval: time.Second, Multiplier: 2, MaxInterval: 30 * time.Second}
 	for ctx.Err() == nil {
 		err := j.streamOnce(ctx, login, complete, func() {
 			pauses.Reset()
-			j.report((*State).startLog)
+			j.report(func(s *State) {
+				if s.startLog(); s.LogSource.Member != login.String() {
+					s.LogSource = LogSource{Member: login.String(), Since: time.Now()}
+				}
+			})
 			j.wake()
 		})
 		if ctx.Err() != nil {
@@ -145,13 +162,21 @@ func (j logCopy) streamLog(ctx context.Context, login database.Login, complete f
 		}
 		j.log.Warn("the log of the database is not stored", "error", err)
 		j.report(func(s *State) {
-			s.LogError, s.LogBlocked = err.Error(), errors.Is(err, dblog.ErrSynchronous)
+			s.LogError, s.LogBlocked = err.Error(), errors.Is(err, dblog.ErrSynchronous) || errors.Is(err, dblog.ErrFormer)
 			if errors.Is(err, dblog.ErrGap) {
 				s.loseLog()
 			}
 		})
 		j.wake() // a base backup may be due
-		_ = sleep(ctx, pauses.NextBackOff())
+		pause := pauses.NextBackOff()
+		if errors.Is(err, dblog.ErrFormer) { // its record or an order may arrive at any time
+			pause = min(pause, formerInterval)
+		}
+		select {
+		case <-ctx.Done():
+		case <-retry:
+		case <-time.After(pause):
+		}
 	}
 }
 
@@ -162,13 +187,15 @@ func (j logCopy) streamOnce(ctx context.Context, login database.Login, complete 
 	}
 	log := logAt(base)
 	log.Store = j.to.Store // without retries: the stream repeats failed writes itself
+	state, member := j.status(), login.String()
 	server, err := j.method.server(j.job, login, dblog.Options{
-		Log: log, Complete: complete, Inexact: j.setInexact, TablesAtRisk: j.setTablesAtRisk, AfterGap: j.status().Base.IsZero(),
+		Log: log, Complete: complete, Inexact: j.setInexact, TablesAtRisk: j.setTablesAtRisk, AfterGap: state.Base.IsZero(),
+		Last: state.storedEnd(), KeepBranch: !j.mayReturn(ctx, member), Branched: func() { j.branch(member) },
 	})
 	if err != nil {
 		return err
 	}
-	return server.Stream(ctx, started)
+	return j.explainFormer(member, server.Stream(ctx, started))
 }
 
 const slotInterval = 10 * time.Second

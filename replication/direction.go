@@ -22,6 +22,8 @@ import (
 // data of its successor.
 type Direction struct {
 	Source string `json:"source,omitempty"` // name of the store; empty: the configured source
+	// Place reports that Source is the site of a place: see Dataset.Movable.
+	Place bool `json:"place,omitzero"`
 	// Since is the time of the last change in UTC, and later than that of all earlier changes that were known then.
 	Since time.Time `json:"since,omitzero"`
 	// Diverged is the time from which programs wrote to both the former source and a target; zero if no run found that.
@@ -47,6 +49,9 @@ func newest(all ...Direction) Direction {
 
 // Text describes the change of a dataset to this direction.
 func (d Direction) Text(dataset string) string {
+	if d.Place {
+		return fmt.Sprintf("the source of dataset %s is now at %s", dataset, d.Source)
+	}
 	return fmt.Sprintf("the source of dataset %s is now the store %s", dataset, d.Source)
 }
 
@@ -207,20 +212,20 @@ func (r *Replicator) active(dataset string) (Config, Dataset, error) {
 // SetSource makes a store the source of a dataset, from which all its other stores are copied. It returns when the new
 // source has the record. From then on, no run overwrites or deletes anything there. Stores that do not answer get the
 // record later. Records that can't be trusted are replaced.
+//
+// For a Movable dataset, name is the site of a place. It returns when any store has the record.
 func (r *Replicator) SetSource(ctx context.Context, dataset, name string) (Direction, error) {
 	cfg, d, err := r.active(dataset)
 	if err != nil {
 		return Direction{}, err
 	}
-	if _, err := d.From(name); err != nil {
-		return Direction{}, err
-	}
 	now, unread, err := d.readDirection(ctx)
-	if err != nil {
+	name, invalid := d.checkSourceName(name, now)
+	if err = cmp.Or(invalid, err); err != nil {
 		return now, err
 	}
 	if now.Source != name {
-		now = Direction{name, latest(time.Now(), now.Since.Add(time.Millisecond)).UTC(), d.diverged(ctx, unread)}
+		now = Direction{name, d.Movable(), latest(time.Now(), now.Since.Add(time.Millisecond)).UTC(), d.diverged(ctx, unread)}
 	}
 	errs := d.eachStore(ctx, func(ctx context.Context, i int, at record) error {
 		switch {
@@ -238,8 +243,11 @@ func (r *Replicator) SetSource(ctx context.Context, dataset, name string) (Direc
 		}
 		return err
 	})
+	if d.Movable() && !slices.Contains(errs[1:], nil) {
+		return now, errors.Join(errs...)
+	}
 	for i, l := range d.Stores() {
-		if errs[i] != nil && l.Name == name {
+		if errs[i] != nil && l.Name == name && !d.Movable() {
 			return now, errs[i]
 		}
 		if errs[i] != nil {
@@ -336,7 +344,7 @@ func (r *Replicator) RunResult(ctx context.Context, dataset, target string, orde
 // ends returns the locations between which the job copies: those of its dataset and target, or the reverse. If another
 // target is the source, that is copied to the job's target.
 func (j *job) ends(d Direction) (from, to Location, err error) {
-	reversed, err := j.dataset.From(d.Source)
+	reversed, err := j.dataset.directed(d.Source)
 	i := slices.IndexFunc(j.dataset.Targets, func(t Location) bool { return t.Name == j.target.Name })
 	return reversed.Source, reversed.Targets[i], err
 }

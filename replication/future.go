@@ -22,10 +22,13 @@ func (s State) withoutFuture(now time.Time) State {
 			*t = time.Unix(0, 0) // the work is due
 		}
 	}
-	for _, t := range []*time.Time{&s.Troubled, &s.History.Since, &s.KeepBefore, &s.Base, &s.LogKnown} {
+	for _, t := range []*time.Time{&s.Troubled, &s.History.Since, &s.KeepBefore, &s.Base, &s.LogKnown, &s.LogSource.Since} {
 		if inFuture(*t, now) {
 			*t = now // the latest time at which it can have happened
 		}
+	}
+	if inFuture(s.Fenced.Time, now) {
+		s.Fenced = dblog.Mark{}
 	}
 	if r := s.Remainder; r != nil && (inFuture(r.Started, now) || inFuture(r.Retry, now.Add(longestVerifyRetry))) {
 		s.Remainder = new(*r)

@@ -25,6 +25,7 @@ type job struct {
 	log     *slog.Logger
 	limiter *limiter
 	clock   recovery.Clock
+	held    *holds // nil if it does not run on this node
 	stop    func() // returns when the job has ended; nil if it does not run on this node
 
 	mu     sync.Mutex // guards the fields below
@@ -172,6 +173,9 @@ func (c conditional) FinishUpload(ctx context.Context, u store.Upload, parts []s
 
 // own copies whenever this node has the lease. If it can't read the source, it leaves the lease to another eligible node.
 func (j *job) own(ctx context.Context, home target) {
+	if j.dataset.Movable() {
+		j.ownAtSource(ctx, home)
+	}
 	for ctx.Err() == nil {
 		j.copyWithLease(ctx, home)
 		for sleep(ctx, repeatOpen) == nil {
@@ -199,6 +203,9 @@ func (j *job) copyWithLease(ctx context.Context, home target) {
 		Seen: func(r store.LeaseRecord, err error) {
 			if j.seen(r, err); err == nil {
 				j.saveState(r)
+			}
+			if j.lacksSource(j.direction()) {
+				release()
 			}
 		},
 	})
@@ -278,7 +285,7 @@ func (j *job) interrupts(before Orders) bool {
 	now := j.orders
 	paused, resumed := now.Paused && !before.Paused, before.Paused && !now.Paused
 	othersWait := now.Run > j.state.Done || resumed
-	return now.Direction.newer(j.state.Direction) || paused || j.active.full && othersWait
+	return now.Direction.newer(j.state.Direction) || paused || !now.Restored.Equal(before.Restored) || j.active.full && othersWait
 }
 
 // wake makes wait check again whether a run is due.
@@ -387,6 +394,7 @@ func (j *job) wait(ctx context.Context, failures int) (request, error) {
 	for {
 		j.mu.Lock()
 		j.state.setDirection(j.orders.Direction)
+		j.state.addBranch(j.orders.Restored)
 		j.state = j.state.withoutFuture(time.Now())
 		state, orders := j.state, j.orders
 		if orders.Run <= j.inherited {
@@ -420,7 +428,7 @@ func (j *job) wait(ctx context.Context, failures int) (request, error) {
 // newRequest returns the run that an operator has ordered, or else the scheduled run. A full run continues with the
 // remainder of an earlier full run.
 func newRequest(s State, orders Orders, full bool) request {
-	r := request{direction: s.Direction, order: s.Done, full: full, paused: orders.Paused}
+	r := request{direction: s.Direction, order: s.Done, full: full, paused: orders.Paused, restored: s.Restored}
 	if orders.Run > s.Done {
 		if orders.Full {
 			s.Remainder = nil // it begins again

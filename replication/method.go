@@ -44,6 +44,7 @@ type request struct {
 	remainder Remainder // of the full run when this run begins
 	accept    bool      // apply the changes that would block the run
 	discard   bool      // also overwrite and delete the objects that would be kept
+	restored  time.Time // see PointState.Restored
 	paused    bool      // no scheduled run waits for this run
 }
 

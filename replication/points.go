@@ -43,6 +43,10 @@ func (m pointMethod) due(s State, failures int) (time.Time, bool) {
 }
 
 func (m pointMethod) run(ctx context.Context, j *job, r request, p *Progress) result {
+	m, err := m.atSource(ctx, j, r)
+	if err != nil {
+		return result{err: err, update: func(*State) {}}
+	}
 	res := m.makePoint(ctx, &pointRun{request: r, job: j, progress: p}, m)
 	if res.completeTo.After(time.Now()) { // the system's clock is behind the dates of recovery points
 		res.completeTo = p.Started
@@ -107,18 +111,22 @@ func (m pointMethod) create(ctx context.Context, r *pointRun) error {
 		return err
 	}
 	o.Folder = filepath.Join(r.job.cfg.Folder, "recovery", m.Name, r.job.target.Name)
-	o.Clock = r.job.clock
+	o.Clock, o.Held, o.Restores = r.job.clock, r.job.isHeld, r.job.status().recentBranches()
 	return r.openRepository(ctx, o)
 }
 
 // store makes a recovery point and notes it in the state, also if a later step of the run fails.
 func (r *pointRun) store(ctx context.Context, from recovery.Source) (recovery.Point, error) {
-	if !r.accept {
+	if !r.accept && !isRecent(r.restored) {
 		from.MaxChange = &r.job.dataset.MaxChange
 	}
 	point, err := r.points.Backup(ctx, from, r.full, r.progress)
 	if err == nil {
-		r.job.report(func(s *State) { s.Stored, s.Suspect = point.Serial, point.Suspect })
+		r.job.report(func(s *State) {
+			if s.Stored, s.Suspect = point.Serial, point.Suspect; s.Restored.Equal(r.restored) {
+				s.Restored = time.Time{}
+			}
+		})
 	}
 	return point, err
 }
@@ -170,6 +178,7 @@ func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Po
 	err = m.Points.withSnapshot(ctx, snapshotMark(r.job.cfg.Folder, m.Name), func() error {
 		from, err := recovery.OpenSource(m.Source.Dir)
 		from.AcceptEmpty, from.Time = r.accept, began
+		from.Finish = func(ctx context.Context) error { return r.job.confirmDirection(ctx, r.direction, r.home) }
 		if err == nil || r.accept && errors.Is(err, recovery.ErrEmpty) {
 			point, err = r.store(ctx, from)
 			if !errors.Is(err, recovery.ErrEmpty) {
@@ -186,7 +195,7 @@ func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Po
 }
 
 func (m pointMethod) expire(ctx context.Context, r *pointRun) error {
-	return r.points.Expire(ctx, m.Points.Retention)
+	return r.points.Expire(ctx, m.Points.Retention, r.job.status().Branches...)
 }
 
 // storedPoints are the recovery points at a target, opened for reading.

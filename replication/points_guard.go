@@ -18,6 +18,10 @@ type PointState struct {
 	Lost bool `json:"points_lost,omitempty"`
 	// Suspect is the change of the latest recovery point if it exceeds max_change; else nil.
 	Suspect *recovery.Change `json:"suspect,omitempty"`
+	// Branches are the times at which the source was replaced by restored data.
+	Branches []time.Time `json:"branches,omitempty"`
+	// Restored is the last of them until a recovery point follows it. That point is never suspect.
+	Restored time.Time `json:"restored,omitzero"`
 }
 
 const lostReason = "the recovery points have disappeared from the target"

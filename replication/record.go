@@ -126,7 +126,7 @@ func untrusted(format string, args ...any) error {
 // checkMissing returns an error if the store must have a record. A store that was down when the direction changed may
 // never have had a record.
 func (r record) checkMissing(ctx context.Context, source string, last remembered) error {
-	reversed := source != r.dataset.Source.Name
+	reversed := source != r.dataset.Source.Name && r.dataset.Points == nil // no run writes to a path
 	if !reversed || r.name != source && last.Serial == 0 {
 		return nil
 	}

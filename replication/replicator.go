@@ -26,6 +26,7 @@ type Replicator struct {
 
 	log    *slog.Logger
 	trust  *trust
+	held   holds
 	client *store.Client // for the directories of other nodes
 
 	mu        sync.Mutex // guards the fields below
@@ -109,9 +110,9 @@ func (r *Replicator) reconcile(ctx context.Context, cfg Config) {
 	wanted := map[string]*job{}
 	for _, d := range cfg.Datasets {
 		for _, t := range d.Targets {
-			if cfg.Active && d.Eligible(t, cfg.Node, cfg.Site) {
+			if cfg.Active && d.mayCopy(t, cfg.Node, cfg.Site) {
 				j := newJob(cfg, d, t, r.log)
-				j.clock, wanted[d.Name+"/"+t.Name] = r.Clock, j
+				j.clock, j.held, wanted[d.Name+"/"+t.Name] = r.Clock, &r.held, j
 			}
 		}
 	}
@@ -218,7 +219,7 @@ func (r *Replicator) find(ctx context.Context, dataset, target string) ([]reache
 	if !slices.ContainsFunc(all, func(j reached) bool { return j.unread == nil }) {
 		return nil, cfg.elsewhere(d, all[0].unread)
 	}
-	if d, err = d.From(now.Source); err == nil {
+	if d, err = d.directed(now.Source); err == nil {
 		_, err = d.Target(target)
 	}
 	if err != nil {

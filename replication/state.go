@@ -160,11 +160,11 @@ func (s *State) setDirection(to Direction) {
 	if !to.newer(s.Direction) {
 		return
 	}
-	before := s.ObjectState
+	before, points := s.ObjectState, s.PointState
 	if s.begin(to); before.History.Store != to.Source {
 		s.History = before.History
 	}
-	s.Conflicts, s.Collected = before.Conflicts, before.Collected
+	s.Conflicts, s.Collected, s.PointState = before.Conflicts, before.Collected, points
 }
 
 func (s *State) begin(d Direction) { *s = State{Condition: Waiting, Direction: d, Done: s.Done} }
@@ -179,6 +179,8 @@ type Orders struct {
 	Accept bool   `json:"accept,omitempty"` // apply the changes that block the dataset, once
 	// Discard also overwrites and deletes the objects in State.Kept, State.Foreign and State.Conflicts, once.
 	Discard bool `json:"discard,omitempty"`
+	// Restored is the time of the last order that follows a restore of the source.
+	Restored time.Time `json:"restored,omitzero"`
 	// Direction is also stored beside the lease in all other stores of the dataset.
 	Direction Direction `json:"direction,omitzero"`
 }

@@ -16,7 +16,7 @@ func TestPrintedTimesOfDatabase(t *testing.T) {
 	choose := func(r RestoreRequest) int {
 		t.Helper()
 		r.At = intoRange(all, r.At)
-		i, err := databaseMethod{}.chooseBase(r, points, all)
+		i, err := databaseMethod{}.chooseBase(r, points, all, nil)
 		if err != nil {
 			t.Errorf("%+v: %v", r, err)
 		}

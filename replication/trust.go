@@ -29,6 +29,9 @@ type Cluster struct {
 	// changes the direction before the answer.
 	Serving func(ctx context.Context, service string) Serving
 	Moving  func(ctx context.Context, service string) bool
+	// Promoted returns the site of the member that a run or an automatic failover has promoted last, and the time of that
+	// record. It may be nil.
+	Promoted func(ctx context.Context, database string) (site string, at time.Time)
 }
 
 // Signer is a node whose control records are accepted.
@@ -107,7 +110,7 @@ func (t *trust) checkKey() error {
 
 // direction returns the direction that the cluster has; zero if it has none.
 func (t *trust) direction(ctx context.Context, d Dataset) (Direction, error) {
-	if t.cluster.Entries == nil || d.Points != nil {
+	if t.cluster.Entries == nil || d.Points != nil && !d.Movable() {
 		return Direction{}, nil
 	}
 	entries, err := t.cluster.Entries(ctx)
@@ -118,7 +121,7 @@ func (t *trust) direction(ctx context.Context, d Dataset) (Direction, error) {
 // is only logged. The next read of the record repeats the attempt.
 func (t *trust) learn(ctx context.Context, d Dataset, found, known Direction) {
 	cfg := t.config()
-	if !found.newer(known) || t.cluster.Entries == nil || !cfg.Active || d.Points != nil || !found.valid() {
+	if !found.newer(known) || t.cluster.Entries == nil || !cfg.Active || d.Points != nil && !d.Movable() || !found.valid() {
 		return
 	}
 	t.learning.Lock()

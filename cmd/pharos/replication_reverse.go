@@ -27,7 +27,9 @@ are kept until 'pharos replication run DATASET --discard'. Needs the role
 approve.
 
 --dry-run lists the differences: "+" only the new source has, "-" only the
-former one, "*" differs.`,
+former one, "*" differs.
+
+For files with recovery points, --from names a site of the key restore.`,
 		Example: `  pharos replication reverse photos --dry-run
   pharos replication reverse photos                 # after a failover to its copy
   pharos replication reverse photos --from city-a   # after the failback`,
@@ -46,6 +48,9 @@ func (a *app) reverse(ctx context.Context, name, from string, dryRun bool) error
 	if err != nil {
 		return err
 	}
+	if d.Movable() {
+		return a.moveSource(ctx, d, from, dryRun)
+	}
 	if from == "" && len(d.Targets) > 1 {
 		return usagef("--from is missing: dataset %s has several targets", name)
 	}
@@ -63,6 +68,21 @@ func (a *app) reverse(ctx context.Context, name, from string, dryRun bool) error
 	return a.printResult(order, func(p *page) {
 		p.linef("The source of %s is now the store %s.", name, order.Source)
 		p.linef("Next: pharos replication status %s", name)
+	})
+}
+
+// moveSource makes the place at a site the source of a dataset with recovery points.
+func (a *app) moveSource(ctx context.Context, d replication.Dataset, site string, dryRun bool) error {
+	if site == "" || dryRun {
+		return usagef("dataset %s has recovery points: name the site of its restored files with --from, without --dry-run", d.Name)
+	}
+	order := api.ReplicationOrder{Action: "reverse", Source: site}
+	if err := a.callNode(ctx, func(ctx context.Context, c *api.Client) error { return c.OrderReplication(ctx, d.Name, order) }); err != nil {
+		return err
+	}
+	return a.printResult(order, func(p *page) {
+		p.linef("The source of %s is now at %s.", d.Name, site)
+		p.linef("Next: pharos replication status %s", d.Name)
 	})
 }
 

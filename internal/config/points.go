@@ -53,7 +53,7 @@ func (r *settingsReader) backupSource(n *yamlNode) *replication.Database {
 	d.Engine = configured.Engine
 	for _, m := range configured.Members {
 		if m.Backup.File != "" {
-			d.Logins = append(d.Logins, m.Backup)
+			d.Logins, d.Sites = append(d.Logins, m.Backup), append(d.Sites, string(m.Site))
 		}
 	}
 	if d.Name != "" && len(d.Logins) == 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/notify"
+	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 	"github.com/scloudstack/pharos/policy/words"
@@ -22,7 +23,7 @@ import (
 // others report.
 func (n *Node) replicatePart(b *builder) (part, error) {
 	r := replication.New(b.settings.Replication, replication.Cluster{
-		Key: n.identity.key, Entries: n.directionEntries, Store: n.storeDirection, Serving: n.serving,
+		Key: n.identity.key, Entries: n.directionEntries, Store: n.storeDirection, Serving: n.serving, Promoted: n.recordedPrimary,
 		Moving: func(ctx context.Context, service string) bool {
 			return n.plans.Redirects(ctx, policy.ServiceID(service))
 		},
@@ -58,6 +59,19 @@ func (n *Node) replicatePart(b *builder) (part, error) {
 
 func (n *Node) directionEntries(ctx context.Context) ([]policy.Entry, error) {
 	return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindDirection) })
+}
+
+// recordedPrimary returns the site of the recorded primary of a database, and the time of that record.
+func (n *Node) recordedPrimary(ctx context.Context, database string) (site string, at time.Time) {
+	// It fails only while the node stops.
+	entries, _ := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindPrimary) })
+	for _, e := range entries {
+		var p plan.Primary
+		if e.Key == database && e.Value.Decode(&p) == nil {
+			return string(p.Site), e.Stamp.Time()
+		}
+	}
+	return "", time.Time{}
 }
 
 // serving returns the site whose addresses this node answers for a service.

@@ -1,0 +1,136 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
+)
+
+// LogSource is the member of a database whose log was stored last.
+type LogSource struct {
+	Member string    `json:"member"`
+	Since  time.Time `json:"since"`
+	// Heirs are the members that may follow it even if they are former primaries: they were its replicas, or an operator has
+	// accepted them.
+	Heirs []string `json:"heirs,omitempty"`
+}
+
+func (s *LogSource) addHeir(member string) {
+	if !slices.Contains(s.Heirs, member) {
+		s.Heirs = slices.Concat(s.Heirs, []string{member})
+	}
+}
+
+// storedEnd returns the last mark before which the log of the primary is stored, also while it is fenced.
+func (s State) storedEnd() dblog.Mark {
+	if s.Fenced.Time.After(s.CompleteTo) && !s.CompleteTo.IsZero() {
+		return s.Fenced
+	}
+	return dblog.Mark{Time: s.CompleteTo, Position: s.LogPosition}
+}
+
+// promoted returns the member that a run or an automatic failover has made the primary since the source of the log last
+// changed, or "".
+func (j logCopy) promoted(ctx context.Context) string {
+	db, promoted := j.method.db, j.dataset.trust.cluster.Promoted
+	if promoted == nil {
+		return ""
+	}
+	site, at := promoted(ctx, db.Name)
+	if i := slices.Index(db.Sites, site); i >= 0 && at.After(j.status().LogSource.Since) {
+		return db.Logins[i].String()
+	}
+	return ""
+}
+
+// mayReturn reports whether a member may store its log if it is a former primary. That it is the only reachable member
+// that accepts writes proves nothing.
+func (j logCopy) mayReturn(ctx context.Context, member string) bool {
+	return slices.Contains(j.status().LogSource.Heirs, member) || j.promoted(ctx) == member
+}
+
+// noteHeirs remembers the replicas of the source of the log.
+func (j logCopy) noteHeirs(primary database.Observed, members []database.Observed) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, m := range members {
+		if source := &j.state.LogSource; source.Member == primary.Name && m.Follows(primary) {
+			source.addHeir(m.Name)
+		}
+	}
+}
+
+// noteFence notes that the log of the last primary is stored up to a mark while no member accepts writes. A planned run
+// waits for that. The RPO does not count it, because an unreachable member may have been promoted.
+func (j logCopy) noteFence(ctx context.Context, last string, stored dblog.Mark, members []database.Observed) {
+	i := slices.IndexFunc(members, func(m database.Observed) bool { return m.Name == last })
+	if i < 0 || members[i].Err != nil || members[i].Replicates() || cmp.Or(j.promoted(ctx), last) != last {
+		return
+	}
+	j.mu.Lock()
+	s := &j.state
+	advanced := s.Inexact == "" && !s.Base.IsZero() && stored.Time.After(s.Base) && stored.Time.After(s.Fenced.Time)
+	if advanced {
+		s.Fenced = stored
+	}
+	awaited := advanced && stored.Time.Sub(s.CompleteTo) < time.Minute
+	j.mu.Unlock()
+	if awaited {
+		j.poke()
+	}
+}
+
+// branch notes that a server has abandoned the end of the stored log, and begins a base backup of that server.
+func (j logCopy) branch(member string) {
+	j.log.Info("the log of the database begins a new branch", "server", member)
+	j.report(func(s *State) {
+		s.addBranch(time.Now().UTC())
+		s.LogSource.Member = "" // it begins again when the log is stored
+		if j.active != nil {
+			j.active.cancel()
+		} else {
+			s.Condition = Waiting
+		}
+	})
+	j.wake()
+}
+
+// explainFormer adds the next step to the error of a former primary.
+func (j logCopy) explainFormer(member string, err error) error {
+	if !errors.Is(err, dblog.ErrFormer) {
+		return err
+	}
+	return fmt.Errorf("%s is a former primary: %w: rebuild it as a replica, or keep its data with '%s'", member, err, j.status().AcceptCommand())
+}
+
+func baseOf(p recovery.Point) dblog.Base { return dblog.Base{Position: p.Position, End: p.EndPosition} }
+
+// timelines reads the branches of the log for a restore to a time.
+func (s storedPoints) timelines(ctx context.Context, at time.Time) (dblog.Timelines, error) {
+	var bases []dblog.Base
+	for _, p := range s.list {
+		bases = append(bases, baseOf(p))
+	}
+	return logAt(s.Options()).Timelines(ctx, bases, at)
+}
+
+// ancestor returns the index of the first of some base backups that leads to the state at a time.
+func (m databaseMethod) ancestor(points []recovery.Point, candidates []int, lines dblog.Timelines, at time.Time) (int, error) {
+	var bases []dblog.Base
+	for _, i := range candidates {
+		bases = append(bases, baseOf(points[i]))
+	}
+	i := lines.Ancestor(bases, at)
+	if i < 0 {
+		return 0, fmt.Errorf("the base backups of %s until %s have changes that a restore has abandoned: see 'pharos replication points %[1]s', and name another time",
+			m.Name, recovery.FormatTime(points[candidates[0]].ShownTime()))
+	}
+	return candidates[i], nil
+}

@@ -1,0 +1,103 @@
+//go:build !race
+
+package replication
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/recovery"
+)
+
+func TestSourceAtPlace(t *testing.T) {
+	places := []RestorePlace{{Node: "a", Site: "x", Path: "/data"}, {Node: "b", Site: "y", Path: "/data"}}
+	for _, c := range []struct{ path, site, want string }{
+		{"/snapshot", "", "a:/snapshot [snap]"},
+		{"/snapshot", "x", "a:/snapshot [snap]"},
+		{"/snapshot", "y", "b:/data []"},
+		{"/data", "y", "b:/data [snap]"},
+		{"/data", "z", "expected x or y"},
+	} {
+		d := Dataset{Source: Location{Settings: Settings{Node: "a", Site: "x", Dir: c.path}}, Points: &Points{Pre: []string{"snap"}, Places: places}}
+		at, err := d.directed(c.site)
+		if got := fmt.Sprintf("%s:%s %v %v", at.Source.Node, at.Source.Dir, at.Points.Pre, err); !strings.Contains(got, c.want) || d.Points.Pre == nil {
+			t.Errorf("%s at %q: found %s, want %s", c.path, c.site, got, c.want)
+		}
+	}
+}
+
+// TestSourceMoves restores other files at another site while the source is down. That returns while the new source is down,
+// and the store has lost the direction.
+func TestSourceMoves(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	t.Parallel()
+	rig, source := newPointRig(t)
+	b, restored := newBench(t), t.TempDir()
+	d := &b.cfg.Datasets[0]
+	d.Source, d.Points = Location{Settings: Settings{Node: "a", Dir: source}}, rig.dataset.Points
+	d.Points.Places, d.Points.Retention = []RestorePlace{{Node: "b", Site: "remote", Path: restored}}, recovery.Retention{Last: 1}
+	testkit.WriteFiles(t, restored, map[string]string{"empty": ""}) // suspect without Restored
+	await := func(r *Replicator, order uint64, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		testkit.Until(t, "a recovery point", func() bool {
+			result, _ := r.RunResult(t.Context(), d.Name, "there", order)
+			return result.Complete
+		})
+	}
+	first, stop := b.node(t, "a")
+	testkit.Until(t, "the first recovery point", func() bool { return only(t, first).Condition == InSync })
+	stop()
+
+	b.cfg.Site, b.cfg.Folder = "remote", t.TempDir()
+	second, stop := b.node(t, "b")
+	now, err := second.SetSource(t.Context(), d.Name, "remote")
+	if err != nil || d.SourceSite(now) != "remote" {
+		t.Fatalf("found %+v, %v, want the site remote", now, err)
+	}
+	order, err := second.Restored(t.Context(), d.Name, Choice{Store: "there"})
+	await(second, order, err)
+	stop()
+
+	if err := os.Remove(filepath.Join(d.Targets[0].Dir, leaseKey(d.Name))); err != nil {
+		t.Fatal(err)
+	}
+	b.cfg.Site, b.cfg.Folder = "", t.TempDir()
+	returned, stop := b.node(t, "a")
+	testkit.Until(t, "the new source", func() bool { s := only(t, returned); return s.Source == restored && s.Owner == "" })
+	stop()
+	found, err := returned.config().Datasets[0].Restorable(t.Context(), "", nil)
+	if err != nil || len(found.Points) != 2 || found.Points[0].Size != 0 || found.Points[0].Suspect != nil {
+		t.Errorf("found %+v, %v, want the restored files after the recovery point of the former source", found.Points, err)
+	}
+}
+
+func TestHeldPointStays(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	t.Parallel()
+	rig, _ := newPointRig(t)
+	var r Replicator
+	rig.held = &r.held
+	for _, c := range []struct {
+		held []Choice
+		want int
+	}{{nil, 1}, {[]Choice{{Dataset: "vms", Store: "there", Serial: 1}}, 2}, {nil, 1}} {
+		r.Hold(c.held)
+		if err := rig.do(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if got := rig.points(t); got != c.want {
+			t.Errorf("held %v: found %d recovery points, want %d", c.held, got, c.want)
+		}
+	}
+}
