@@ -13,6 +13,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -197,6 +198,8 @@ func (d serverDirectory) serve(ctx context.Context, use func(*mariaDB) error) er
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	var messages bytes.Buffer
 	// The server ends if the restore is killed. It would lose that signal if it changed its user itself.
+	runtime.LockOSThread() // it also gets the signal when the thread that has started it ends
+	defer runtime.UnlockOSThread()
 	cmd.Stderr, cmd.SysProcAttr = &messages, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Credential: d.owner}
 	if err := cmd.Start(); err != nil {
 		return err
