@@ -39,6 +39,7 @@ var mayImport = map[string][]string{
 	"recovery":              {"internal/bounded", "store"},
 	"recovery/dblog":        {"store", "recovery", "database"},
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "internal/bounded"},
+	"replication/restorer":  {"policy", "replication", "internal/bounded"},
 	"plan":                  {"policy", "database", "probe/lag", "promotion/register", "replication", "internal/bounded"},
 	"drill/sandbox":         {},
 	"promotion":             {"policy", "database", "probe/lag", "promotion/register", "internal/bounded"},
@@ -55,17 +56,17 @@ var mayImport = map[string][]string{
 	"internal/setup":        {"policy", "database", "internal/bounded", "internal/config", "internal/disk"},
 	"internal/summary":      {"policy"},
 	"internal/report":       {"policy", "cluster"},
-	"internal/api":          {"policy", "plan", "promotion", "probe/lag", "bgp", "replication", "probe/link", "zones", "internal/bounded", "internal/report", "internal/summary", "internal/admit"},
+	"internal/api":          {"policy", "plan", "promotion", "probe/lag", "bgp", "replication", "probe/link", "zones", "internal/bounded", "internal/report", "internal/summary", "internal/admit", "replication/restorer"},
 	"internal/web":          {"policy", "plan", "promotion", "probe/lag", "probe/link", "replication", "internal/api", "internal/summary", "internal/admit"},
 	"internal/alert":        {"policy", "internal/bounded"},
 	"internal/notify":       {"policy", "cluster", "internal/alert", "internal/api", "internal/summary"},
-	"internal/node":         {"policy", "plan", "promotion", "promotion/register", "database", "probe/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/report", "internal/summary", "internal/web", "cluster", "store"},
+	"internal/node":         {"policy", "plan", "promotion", "promotion/register", "database", "probe/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/report", "internal/summary", "internal/web", "cluster", "store", "replication/restorer"},
 	"deploy":                {},
 	"internal/demo":         {"policy", "deploy", "internal/config", "internal/api"},
 	"internal/doctor":       {"policy", "plan", "cluster", "database", "probe", "probe/link", "recovery", "recovery/dblog", "replication", "store", "zones", "internal/alert", "internal/api", "internal/bounded", "internal/clockguard", "internal/config", "internal/delegation", "internal/node"},
 	"internal/delegation":   {"zones"},
 	"docs":                  {},
-	"cmd/pharos":            {"docs", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "internal/bounded", "internal/report", "internal/summary", "internal/web", "internal/admit"},
+	"cmd/pharos":            {"docs", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "internal/bounded", "internal/report", "internal/summary", "internal/web", "internal/admit", "replication/restorer"},
 	"integration":           {},
 	"integration/bench":     {"recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/lab/wan", "integration/testkit"},
 	"integration/bgp":       {},
@@ -235,7 +236,7 @@ func TestPolicyHasNoCommands(t *testing.T) {
 
 // TestGoroutinesAreSupervised checks that replication, plans and the dashboard start no goroutine whose panic would end the process.
 func TestGoroutinesAreSupervised(t *testing.T) {
-	for _, pkg := range []string{"replication", "recovery", "recovery/dblog", "store", "database", "plan", "internal/web"} {
+	for _, pkg := range []string{"replication", "replication/restorer", "recovery", "recovery/dblog", "store", "database", "plan", "internal/web"} {
 		paths, err := filepath.Glob("../" + pkg + "/*.go")
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("found no files in %s: %v", pkg, err)

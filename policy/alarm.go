@@ -143,6 +143,7 @@ const (
 	AlarmLogGap         AlarmCode = "replication-log-gap"
 	AlarmLogRetained    AlarmCode = "replication-log-retained"
 	AlarmLogDropped     AlarmCode = "replication-log-dropped"
+	AlarmRestoreFailing AlarmCode = "restore-failing"
 
 	AlarmPlanWouldFail   AlarmCode = "plan-would-fail"
 	AlarmRunWaiting      AlarmCode = "run-waiting"

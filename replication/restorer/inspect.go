@@ -1,0 +1,90 @@
+package restorer
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// measureEvery is the time after which former data is measured again. An operator may have deleted a part.
+const measureEvery = time.Hour
+
+// inspect renews the facts for dry runs until ctx ends.
+func (p *place) inspect(ctx context.Context) {
+	for ok := true; ok; ok = wait(ctx, nil, inspectEvery) {
+		want := p.desired()
+		if want.at.Path == "" {
+			continue
+		}
+		path, _ := resolve(want.at.Path) // the inspection reports a loop of links
+		facts := p.r.inspect(want.dataset, cmp.Or(path, want.at.Path))
+		p.locked(func() { p.inspected, p.destination = want.at.Path, facts })
+	}
+}
+
+// measureFormer lists the former data until ctx ends. Measuring it can take minutes, so it does not delay inspect.
+func (p *place) measureFormer(ctx context.Context) {
+	type measured struct {
+		size *int64
+		at   time.Time
+	}
+	known := map[string]measured{}
+	for ok := true; ok; ok = wait(ctx, p.measure, inspectEvery) {
+		paths := formerPaths(p.desired().at.Path)
+		publish := func() {
+			var list []FormerData
+			for _, path := range paths {
+				list = append(list, FormerData{path, known[path].size})
+			}
+			p.locked(func() { p.former = list })
+		}
+		publish()
+		for _, path := range paths {
+			if time.Since(known[path].at) > measureEvery {
+				known[path] = measured{sizeOf(ctx, path), time.Now()}
+				publish()
+			}
+		}
+	}
+}
+
+// maxFormer limits the former data of a place in the node report.
+const maxFormer = 50
+
+// formerPaths returns the paths of the data that restores to a configured path have replaced.
+func formerPaths(configured string) []string {
+	path, _ := resolve(configured)
+	if path == "" {
+		return nil
+	}
+	entries, _ := os.ReadDir(filepath.Dir(path)) // inspect reports a folder that can't be used
+	var paths []string
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), filepath.Base(path)+formerInfix) {
+			paths = append(paths, filepath.Join(filepath.Dir(path), e.Name()))
+		}
+	}
+	return paths[:min(len(paths), maxFormer)]
+}
+
+// sizeOf returns the size of the files in a tree, or nil if a part can't be read.
+func sizeOf(ctx context.Context, path string) *int64 {
+	var size int64
+	err := filepath.WalkDir(path, func(_ string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() {
+			var info fs.FileInfo
+			if info, err = e.Info(); err == nil {
+				size += info.Size()
+			}
+		}
+		return cmp.Or(err, ctx.Err())
+	})
+	if err != nil {
+		return nil
+	}
+	return &size
+}

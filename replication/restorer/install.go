@@ -1,0 +1,132 @@
+package restorer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+)
+
+// programTimeout limits the programs stop and start. A database may need minutes for its last checkpoint.
+const programTimeout = 10 * time.Minute
+
+// install replaces the data at the path by the prepared data.
+func (p *place) install(ctx context.Context, at replication.RestorePlace) error {
+	if err := p.enter(Installing); err != nil {
+		return err
+	}
+	if err := p.swap(ctx, at); err != nil {
+		return err
+	}
+	return p.finish(ctx, at, true)
+}
+
+// resume completes an interrupted installation, if the former data has left the path. Otherwise it does nothing: the
+// run may have ended long ago, and the data at the path may be in use again.
+func (p *place) resume(ctx context.Context, at replication.RestorePlace, start bool) error {
+	j := p.journal
+	occupied, err := exists(j.Path)
+	waiting, waitingErr := exists(j.prepared())
+	if err = errors.Join(err, waitingErr); err != nil {
+		return err
+	}
+	switch {
+	case waiting && !occupied && (j.Vacated || j.Former != ""):
+		if err := p.swap(ctx, at); err != nil {
+			return err
+		}
+	case !waiting && occupied && j.Vacated:
+	default:
+		return nil
+	}
+	return p.finish(ctx, at, start)
+}
+
+// swap stops the user of the path, and puts the prepared data there. It also stops it in each further attempt, because
+// the host may have started it again.
+func (p *place) swap(ctx context.Context, at replication.RestorePlace) error {
+	if err := p.execute(ctx, "stop", at.Stop); err != nil {
+		return err
+	}
+	if err := p.vacate(); err != nil {
+		return err
+	}
+	j := p.journal
+	j.Vacated = true
+	if err := p.save(j); err != nil {
+		return err
+	}
+	return p.r.rename(j.prepared(), j.Path)
+}
+
+// vacate moves the data at the path to a name that is not in use.
+func (p *place) vacate() error {
+	j := p.journal
+	occupied, err := exists(j.Path)
+	if err != nil {
+		return err
+	}
+	if occupied {
+		name, err := unusedName(j.Path + formerInfix + j.Run)
+		if err != nil {
+			return err
+		}
+		// After a crash between the renames, a service may have created the path again. The first name has the real data.
+		if moved, _ := exists(j.Former); !moved {
+			j.Former = name
+		}
+		j.Vacated = false
+		if err := p.save(j); err != nil {
+			return err
+		}
+		if err := p.r.rename(j.Path, name); err != nil {
+			return err
+		}
+	}
+	return p.r.sync(filepath.Dir(j.Path))
+}
+
+func unusedName(wanted string) (string, error) {
+	for name, n := wanted, 2; ; name, n = wanted+"."+strconv.Itoa(n), n+1 {
+		if taken, err := exists(name); !taken || err != nil {
+			return name, err
+		}
+	}
+}
+
+// finish starts the user of the path. The rename must be on disk first, or a loss of power would undo it after the
+// first writes.
+func (p *place) finish(ctx context.Context, at replication.RestorePlace, start bool) error {
+	signal(p.measure)
+	if err := p.r.sync(filepath.Dir(p.journal.Path)); err != nil {
+		return err
+	}
+	if start {
+		if err := p.execute(ctx, "start", at.Start); err != nil {
+			return err
+		}
+	}
+	return p.enter(Installed)
+}
+
+// execute runs the program with this key, if there is any.
+func (p *place) execute(ctx context.Context, key string, argv []string) error {
+	if argv == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, programTimeout)
+	defer cancel()
+	output, err := p.r.run(ctx, argv)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("did not end within %s", words.Exact(programTimeout))
+	}
+	if err != nil {
+		return fmt.Errorf("%s (%s): %w%s", key, argv[0], err, words.Prefix(": ", output))
+	}
+	return nil
+}

@@ -1,0 +1,105 @@
+package restorer
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/replication"
+)
+
+const (
+	journalSuffix = ".json"
+	maxJournal    = 1 << 20 // bytes
+
+	preparedInfix = ".restore-"
+	formerInfix   = ".before-"
+)
+
+// journal is the stored state of the last task of a place. It is zero if there is none. It stays after the
+// installation, so that a run whose new owner repeats a step does not replace the data twice.
+type journal struct {
+	Run        string               `json:"run"`
+	Choice     replication.Choice   `json:"choice"`
+	Configured string               `json:"configured"` // the path in the configuration
+	Path       string               `json:"path"`       // the same without symbolic links
+	Phase      Phase                `json:"phase"`
+	Result     replication.Prepared `json:"result,omitzero"`
+	Former     string               `json:"former,omitempty"` // stored before the first rename
+	// Vacated is stored between the renames. Without it, missing prepared data was deleted and not installed.
+	Vacated bool `json:"vacated,omitempty"`
+}
+
+// prepared returns the path of the prepared data.
+func (j journal) prepared() string { return j.Path + preparedInfix + j.Run }
+
+// isFor reports whether the journal describes the desired task.
+func (j journal) isFor(want desired) bool {
+	return j.Run != "" && j.Run == want.task.Run && j.Choice.Equal(want.task.Choice) && j.Configured == want.at.Path
+}
+
+func (p *place) journalFile() string { return filepath.Join(p.r.folder, p.name+journalSuffix) }
+
+// load reads the journal. Without it, a task begins again, which never deletes former data.
+func (p *place) load() {
+	var j journal
+	text, err := bounded.ReadFile(p.journalFile(), maxJournal)
+	if err == nil {
+		err = json.Unmarshal(text, &j)
+	}
+	if err == nil {
+		p.locked(func() { p.journal = j })
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		p.log.Error("the journal of restores can't be read", "error", err)
+	}
+}
+
+// enter stores another phase.
+func (p *place) enter(phase Phase) error {
+	j := p.journal
+	j.Phase = phase
+	return p.save(j)
+}
+
+// save replaces the journal, first on disk.
+func (p *place) save(j journal) error {
+	if err := p.write(j); err != nil {
+		return fmt.Errorf("write the journal: %w", err)
+	}
+	if j.Run != "" && (j.Run != p.journal.Run || j.Phase != p.journal.Phase) {
+		p.log.Info("restore", "run", j.Run, "phase", j.Phase, "path", j.Path)
+		defer p.r.changed()
+	}
+	p.locked(func() {
+		if j.Phase != p.journal.Phase {
+			p.failure = failure{}
+		}
+		p.journal = j
+	})
+	return nil
+}
+
+func (p *place) write(j journal) error {
+	text, err := json.Marshal(j)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(p.r.folder, 0o700); err != nil {
+		return err
+	}
+	next := p.journalFile() + ".new"
+	if err := os.WriteFile(next, text, 0o600); err != nil {
+		return err
+	}
+	if err := errors.Join(p.r.sync(next), p.r.sync(filepath.Dir(p.r.folder))); err != nil {
+		return err
+	}
+	if err := p.r.rename(next, p.journalFile()); err != nil {
+		return err
+	}
+	return p.r.sync(p.r.folder)
+}

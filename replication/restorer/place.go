@@ -1,0 +1,236 @@
+package restorer
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+)
+
+const (
+	firstRetry = time.Second
+	lastRetry  = 30 * time.Second
+	maxError   = 1000 // characters in the node report
+)
+
+// desired is the desired state of a place.
+type desired struct {
+	dataset replication.Dataset
+	at      replication.RestorePlace // zero if the place is no longer configured
+	task    Task                     // zero if there is none
+	known   bool                     // false until the tasks are known
+}
+
+// place restores one dataset.
+type place struct {
+	r       *Restorer
+	name    string // of the dataset
+	log     *slog.Logger
+	wake    chan struct{} // the desired state has changed
+	measure chan struct{} // there is new former data
+
+	// r.mu guards these fields. Only work changes the journal, so it reads it without the lock.
+	want        desired
+	journal     journal
+	progress    *replication.Progress // nil unless data is being prepared
+	cancel      context.CancelFunc    // ends the preparation; nil like progress
+	failure     failure
+	inspected   string // the configured path that destination describes
+	destination replication.Destination
+	former      []FormerData
+}
+
+// failure describes the failed attempts in a row.
+type failure struct {
+	count int
+	since time.Time
+	last  string
+}
+
+// update derives the desired state from the configuration and the tasks. The caller holds r.mu.
+func (p *place) update() {
+	cfg, before := p.r.cfg, p.want
+	p.want = desired{known: p.r.known}
+	d, _ := cfg.Find(p.name) // an unknown dataset has no places
+	if at, there := d.PlaceAt(cfg.Site); there && at.Node == cfg.Node {
+		p.want.dataset, p.want.at = d, at
+		if i := slices.IndexFunc(p.r.tasks, func(t Task) bool { return t.Dataset == p.name && t.Site == at.Site }); i >= 0 {
+			p.want.task = p.r.tasks[i]
+		}
+	}
+	same := p.want.task.Run == before.task.Run && p.want.task.Equal(before.task.Choice) && p.want.at.Path == before.at.Path
+	if !same && p.cancel != nil {
+		p.cancel()
+	}
+	if !same || p.want.task.Install != before.task.Install || p.want.known != before.known {
+		signal(p.wake)
+	}
+}
+
+func (p *place) locked(f func()) {
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+	f()
+}
+
+func (p *place) desired() desired {
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+	return p.want
+}
+
+// work reconciles the place with its desired state until ctx ends.
+func (p *place) work(ctx context.Context) {
+	p.load()
+	for {
+		err := p.reconcile(ctx)
+		if ctx.Err() != nil || !wait(ctx, p.wake, p.noteResult(err)) {
+			return
+		}
+	}
+}
+
+// noteResult records the result of an attempt, and returns the time until the next; 0 if it has succeeded.
+func (p *place) noteResult(err error) time.Duration {
+	var next failure
+	p.locked(func() {
+		if err != nil {
+			next = failure{p.failure.count + 1, p.failure.since, fmt.Sprintf("%.*s", maxError, words.OneLine(err.Error()))}
+		}
+		if next.count == 1 {
+			next.since = time.Now()
+		}
+		p.failure = next
+	})
+	p.r.changed()
+	if err == nil {
+		return 0
+	}
+	p.log.Warn("restore failed", "run", p.journal.Run, "error", err)
+	return min(firstRetry<<min(next.count-1, 10), lastRetry)
+}
+
+// reconcile does all that the desired state needs now.
+func (p *place) reconcile(ctx context.Context) error {
+	want := p.desired()
+	if p.journal.Phase == Installing {
+		// A program start that fails must not block the restore that is meant to repair it.
+		replaced := want.task.Run != "" && !p.journal.isFor(want)
+		if err := p.resume(ctx, want.at, !replaced); err != nil {
+			return err
+		}
+	}
+	if !want.known {
+		return nil
+	}
+	if !p.journal.isFor(want) {
+		if err := p.abandon(ctx, want); err != nil || want.task.Run == "" {
+			return err
+		}
+		if err := p.begin(want); err != nil {
+			return err
+		}
+	}
+	if p.journal.Phase == Installed {
+		return nil
+	}
+	if err := p.prepare(ctx, want); err != nil {
+		return err
+	}
+	if want = p.desired(); !want.task.Install || !p.journal.isFor(want) { // the preparation may have taken hours
+		return nil
+	}
+	return p.install(ctx, want.at)
+}
+
+// begin starts the journal of a task.
+func (p *place) begin(want desired) error {
+	path, err := resolve(want.at.Path)
+	if err != nil {
+		return err
+	}
+	j := journal{Run: want.task.Run, Choice: want.task.Choice, Configured: want.at.Path, Path: path, Phase: Preparing}
+	if err := removeAll(j.prepared()); err != nil { // its journal is lost, so its content is not known
+		return err
+	}
+	return p.save(j)
+}
+
+// prepare makes the data ready, unless it is. It returns nil if the task has changed meanwhile.
+func (p *place) prepare(ctx context.Context, want desired) error {
+	j := p.journal
+	if j.Phase != Preparing {
+		if there, err := exists(j.prepared()); there || err != nil {
+			return err
+		}
+		j.Phase, j.Vacated = Preparing, false // somebody has deleted it
+		if err := p.save(j); err != nil {
+			return err
+		}
+	}
+	attempt, cancel := context.WithCancel(ctx)
+	defer cancel()
+	progress := &replication.Progress{Started: time.Now()}
+	p.locked(func() {
+		if p.progress, p.cancel = progress, cancel; !j.isFor(p.want) {
+			cancel()
+		}
+	})
+	defer p.locked(func() { p.progress, p.cancel = nil, nil })
+	result, err := p.r.prepare(want.dataset, attempt, j.Choice, j.prepared(), progress)
+	if attempt.Err() != nil && !j.isFor(p.desired()) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	j.Phase, j.Result = Prepared, result
+	return p.save(j)
+}
+
+// abandon removes the prepared data and the journal of a task that was not installed.
+func (p *place) abandon(ctx context.Context, want desired) error {
+	j := p.journal
+	if j.Run == "" || j.Phase == Installed {
+		return nil
+	}
+	// The program stop may have worked. A database stays stopped: with its former data, it could be a second primary.
+	if j.Phase == Installing && want.task.Run == "" && want.at.Start != nil && want.dataset.Points.Database == nil {
+		if err := p.execute(ctx, "start", want.at.Start); err != nil {
+			p.log.Error("the user of the path may still be stopped", "run", j.Run, "error", err)
+		}
+	}
+	if err := removeAll(j.prepared()); err != nil {
+		return err
+	}
+	p.log.Info("restore abandoned", "run", j.Run, "phase", j.Phase)
+	return p.save(journal{})
+}
+
+// status returns the state of the place. The caller holds r.mu.
+func (p *place) status() Status {
+	at, j := p.want.at, p.journal
+	s := Status{Dataset: p.name, Node: at.Node, Site: at.Site, Path: at.Path, Destination: p.destination, Former: p.former}
+	if p.want.task.Run != "" && !j.isFor(p.want) { // it has not begun, for example because the journal can't be written
+		j = journal{Run: p.want.task.Run, Choice: p.want.task.Choice, Phase: Preparing}
+	}
+	if j.Run == "" {
+		return s
+	}
+	s.Task = &TaskStatus{
+		Run: j.Run, Choice: j.Choice, Phase: j.Phase, Prepared: j.Result, Former: j.Former,
+		Error: p.failure.last, Failures: p.failure.count, FailingSince: p.failure.since,
+	}
+	for part := p.progress; part != nil; {
+		s.Task.DoneBytes += part.DoneBytes.Load()
+		s.Task.Bytes += part.Bytes.Load()
+		next := part.Next.Load()
+		if part = nil; next != nil {
+			part = &next.Progress
+		}
+	}
+	return s
+}

@@ -1,0 +1,149 @@
+package restorer
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/replication"
+)
+
+const inspectEvery = 3 * time.Second
+
+// Restorer executes the tasks for the places of one node.
+type Restorer struct {
+	system
+	folder  string // of the journals
+	log     *slog.Logger
+	changed func()
+	added   chan struct{} // a place has no goroutines yet
+
+	mu     sync.Mutex // also guards the shared fields of the places
+	cfg    replication.Config
+	tasks  []Task
+	known  bool              // Set was called
+	places map[string]*place // by dataset. A place stays if it leaves the configuration: its journal may need work
+}
+
+// New returns a Restorer. It calls changed, which must not block, when a task has reached another phase or has failed.
+func New(cfg replication.Config, changed func(), log *slog.Logger) *Restorer {
+	r := &Restorer{
+		system: realSystem(), folder: filepath.Join(cfg.Folder, "restores"), log: log, changed: changed,
+		added: make(chan struct{}, 1), places: map[string]*place{},
+	}
+	r.Reconfigure(cfg)
+	return r
+}
+
+// Reconfigure changes the datasets and their places.
+func (r *Restorer) Reconfigure(cfg replication.Config) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.cfg = cfg
+	for _, d := range cfg.Datasets {
+		if at, there := d.PlaceAt(cfg.Site); there && at.Node == cfg.Node {
+			r.add(d.Name)
+		}
+	}
+	for _, p := range r.places {
+		p.update()
+		signal(p.wake) // a failed attempt may work now
+	}
+}
+
+// add creates the place of a dataset unless it exists. The caller holds r.mu.
+func (r *Restorer) add(dataset string) {
+	if r.places[dataset] == nil {
+		r.places[dataset] = &place{
+			r: r, name: dataset, log: r.log.With("dataset", dataset), wake: make(chan struct{}, 1), measure: make(chan struct{}, 1),
+		}
+		r.places[dataset].update()
+		signal(r.added)
+	}
+}
+
+// Set replaces the tasks. It ignores those for other places. Of several tasks for a place, the first counts.
+// The prepared data of a task that has disappeared is removed.
+func (r *Restorer) Set(tasks []Task) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.known = true
+	r.tasks = slices.DeleteFunc(slices.Clone(tasks), func(t Task) bool { // the run becomes a part of file names
+		return t.Run == "" || strings.ContainsAny(t.Run, "/\x00")
+	})
+	for _, p := range r.places {
+		p.update()
+	}
+}
+
+// Status returns the state of each configured place that has been inspected, by dataset. It does not use the disk.
+func (r *Restorer) Status() []Status {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := []Status{}
+	for _, name := range slices.Sorted(maps.Keys(r.places)) {
+		if p := r.places[name]; p.want.at.Path != "" && p.inspected == p.want.at.Path {
+			all = append(all, p.status())
+		}
+	}
+	return all
+}
+
+// Run restores until ctx ends.
+func (r *Restorer) Run(ctx context.Context) error {
+	journals, _ := os.ReadDir(r.folder) // a place reports the error when it writes its journal
+	r.mu.Lock()
+	for _, file := range journals {
+		if dataset, is := strings.CutSuffix(file.Name(), journalSuffix); is {
+			r.add(dataset)
+		}
+	}
+	r.mu.Unlock()
+	var all supervise.WaitGroup
+	defer all.Wait()
+	running := map[*place]bool{}
+	for {
+		r.mu.Lock()
+		places := slices.Collect(maps.Values(r.places))
+		r.mu.Unlock()
+		for _, p := range places {
+			if !running[p] {
+				running[p] = true
+				all.Go(ctx, func() { p.work(ctx) })
+				all.Go(ctx, func() { p.inspect(ctx) })
+				all.Go(ctx, func() { p.measureFormer(ctx) })
+			}
+		}
+		if !wait(ctx, r.added, 0) {
+			return nil
+		}
+	}
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// wait waits for a signal, at most for limit unless that is 0. It returns false if ctx has ended.
+func wait(ctx context.Context, c <-chan struct{}, limit time.Duration) bool {
+	var late <-chan time.Time
+	if limit > 0 {
+		late = time.After(limit)
+	}
+	select {
+	case <-ctx.Done():
+	case <-c:
+	case <-late:
+	}
+	return ctx.Err() == nil
+}

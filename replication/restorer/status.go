@@ -1,0 +1,100 @@
+package restorer
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
+)
+
+// Task is a restore that a run needs.
+type Task struct {
+	Run string
+	replication.Choice
+	Site    string // of the place
+	Install bool   // false: only prepare the data
+}
+
+// Phase is the state of a task.
+type Phase string
+
+// The phases of a task, in order.
+const (
+	Preparing  Phase = "preparing"
+	Prepared   Phase = "prepared"
+	Installing Phase = "installing"
+	Installed  Phase = "installed" // the data is at the path, and the program start has succeeded
+)
+
+// Status is the state of a place.
+type Status struct {
+	Dataset string `json:"dataset"`
+	Node    string `json:"node"`
+	Site    string `json:"site"`
+	Path    string `json:"path"`
+
+	replication.Destination `json:"destination"`
+
+	// Task is the current task, or the last one that was installed; nil if there is neither.
+	Task     *TaskStatus  `json:"task,omitempty"`
+	Former   []FormerData `json:"former,omitempty"`
+	Reported time.Time    `json:"reported,omitzero"` // set by the receiver
+}
+
+// TaskStatus is the progress of a task.
+type TaskStatus struct {
+	Run    string             `json:"run"`
+	Choice replication.Choice `json:"choice"`
+	Phase  Phase              `json:"phase"`
+	// DoneBytes and Bytes count the current attempt to prepare the data. Bytes is 0 if it is not known.
+	DoneBytes int64 `json:"done_bytes,omitempty"`
+	Bytes     int64 `json:"bytes,omitempty"`
+	// Error is that of the last attempt, also while the next one runs. Failures counts the failed attempts in a row.
+	Error        string               `json:"error,omitempty"`
+	Failures     int                  `json:"failures,omitempty"`
+	FailingSince time.Time            `json:"failing_since,omitzero"`
+	Prepared     replication.Prepared `json:"prepared,omitzero"`
+	Former       string               `json:"former,omitempty"` // path of the replaced data; "" if there was none
+}
+
+// FormerData is data that a restore has replaced. Only an operator deletes it.
+type FormerData struct {
+	Path string `json:"path"`
+	Size *int64 `json:"size,omitempty"` // bytes; nil if it is not known
+}
+
+// FormerSize returns the size of all former data in bytes, and whether it is known.
+func (s Status) FormerSize() (size int64, known bool) {
+	for _, f := range s.Former {
+		if f.Size == nil {
+			return 0, false
+		}
+		size += *f.Size
+	}
+	return size, true
+}
+
+// alarmAfter is the number of failed attempts that raises an alarm.
+const alarmAfter = 3
+
+// Alarms returns an alarm for each restore that keeps failing.
+func Alarms(places []Status) []policy.AlarmStatus {
+	var all []policy.AlarmStatus
+	for _, s := range places {
+		t := s.Task
+		if t == nil || t.Failures < alarmAfter {
+			continue
+		}
+		a := policy.AlarmStatus{
+			Code: policy.AlarmRestoreFailing, Severity: policy.Warning, Cause: "restore/" + s.Dataset + "/" + s.Node,
+			Title: "the restore of " + s.Dataset + " fails", Detail: t.Error, Error: t.Error, Since: t.FailingSince,
+			Advice: fmt.Sprintf("fix the cause on %s; the node tries again by itself", s.Node), Command: "pharos plan status " + t.Run,
+		}
+		if t.Phase == Installing { // the user of the path may be stopped
+			a.Severity, a.Title = policy.Critical, "the restored data of "+s.Dataset+" can't be put in service"
+		}
+		all = append(all, a)
+	}
+	return all
+}
