@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication/restorer"
 )
 
 var levelStyles = map[policy.Severity]style{policy.OK: green, policy.Warning: yellow, policy.Critical: red}
@@ -37,8 +38,28 @@ func (p *page) status(s api.Status) {
 	p.databaseSection(s.Databases, now)
 	p.drills(s.Decision.Blocks, now)
 	p.openRuns(s.Runs, now)
+	p.formerData(s.Places)
 	p.orders(s.Decision, now)
 	p.footer(s)
+}
+
+// formerData lists the data that restores have replaced. It takes space until an operator deletes it.
+func (p *page) formerData(places []restorer.Status) {
+	t := newTable("  ")
+	for _, s := range places {
+		for _, f := range s.Former {
+			size := "size unknown"
+			if f.Size != nil {
+				size = words.Bytes(float64(*f.Size))
+			}
+			t.add(c(s.Dataset), c(size), c(s.Node+":"+f.Path))
+		}
+	}
+	if len(t.rows) > 0 {
+		p.heading("FORMER DATA")
+		p.table(t)
+		p.linef("  Restores have replaced this data. Delete it when you no longer need it.")
+	}
 }
 
 // verdict prints the verdict, with the parts of the problem that it repeats.

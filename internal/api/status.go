@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
+	"github.com/scloudstack/pharos/replication/restorer"
 )
 
 // Version describes the running program.
@@ -50,6 +51,7 @@ type Status struct {
 	Databases []lag.Status         `json:"databases,omitempty" doc:"replication of the configured databases"`
 	Failovers []promotion.Overview `json:"failovers,omitempty" doc:"the databases with automatic failover"`
 	Runs      []plan.Run           `json:"runs,omitempty" doc:"runs of disaster-recovery plans that have not ended"`
+	Places    []restorer.Status    `json:"places,omitempty" doc:"the places where datasets can be restored, with the data that restores have replaced"`
 }
 
 // NodeStatus is the state of the process.

@@ -27,6 +27,7 @@ import (
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/restorer"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -61,6 +62,7 @@ type Node struct {
 	deploying mutex         // held while an order or a deployment changes answers
 	comparing mutex         // held while files are compared with the running configuration: two comparisons would need twice the memory
 	ready     chan struct{} // closed when DNS and the API are open
+	reportNow chan struct{} // the node report has a change that a run waits for
 
 	registry   *prometheus.Registry
 	parts      []part // in start order; unchanged after New
@@ -79,6 +81,7 @@ type Node struct {
 	announcer  *announcer        // nil in mode observe, and without the bgp role
 	observer   *observe.Observer // nil unless in mode observe
 	replicator *replication.Replicator
+	restorer   *restorer.Restorer
 	lag        *lag.Prober
 	handover   *replication.Handover
 	roles      *promotion.Publisher
@@ -99,7 +102,7 @@ func New(settings *config.Settings, opt Options) (*Node, error) {
 	n := &Node{
 		opt: opt, log: opt.Log, started: clock(),
 		manager: newServiceManager(opt.Log), loading: newMutex(), deploying: newMutex(), comparing: newMutex(), ready: make(chan struct{}),
-		trial: trial{changed: make(chan struct{}, 1)},
+		trial: trial{changed: make(chan struct{}, 1)}, reportNow: make(chan struct{}, 1),
 	}
 	d, st, err := disk.Open(settings.DataDir, clock, n.log)
 	if err != nil {

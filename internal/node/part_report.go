@@ -62,7 +62,7 @@ func (n *Node) reportPart(b *builder) (part, error) {
 func (n *Node) sendReports(ctx context.Context) error {
 	var last []byte
 	var sent time.Time
-	return every(ctx, reportInterval, func() {
+	for tick := time.Tick(reportInterval); ; {
 		next, err := json.Marshal(n.report(ctx))
 		if err != nil {
 			n.log.Error("the node report can't be encoded", "error", err)
@@ -70,7 +70,13 @@ func (n *Node) sendReports(ctx context.Context) error {
 			last, sent = next, time.Now()
 			_ = n.loop.submit(ctx, func(now time.Time) { n.loop.apply(n.loop.SendReport(next, now)) }) // it fails only while the node stops
 		}
-	})
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick:
+		case <-n.reportNow:
+		}
+	}
 }
 
 func (n *Node) report(ctx context.Context) report {
@@ -129,7 +135,7 @@ func (r report) permitted(by config.Node) report {
 	}
 	roles := map[string]bool{
 		"databases": by.Roles.Probe, bgpName: by.Roles.BGP, "plan": by.Roles.Plan, "promotion": by.Roles.Plan,
-		"replicate": by.Roles.Replicate, "recovery-key": by.Roles.Replicate,
+		"replicate": by.Roles.Replicate, "recovery-key": by.Roles.Replicate, "restore": by.Roles.Replicate,
 	}
 	r.Parts = maps.Clone(r.Parts)
 	maps.DeleteFunc(r.Parts, func(name string, _ json.RawMessage) bool {

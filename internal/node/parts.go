@@ -96,6 +96,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.rolesPart,
 		n.promotionPart, // before the plans, whose runs need the voter
 		n.planPart,
+		n.restorePart,
 		n.recoveryKeyPart,
 		n.dashboardPart, // before the API, which serves it
 		n.apiPart,

@@ -1,0 +1,147 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"kernel.org/pub/linux/libs/security/libcap/cap"
+
+	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/restorer"
+)
+
+const (
+	restoreInterval = 200 * time.Millisecond // between two readings of the runs
+	// restoreGrace is the time after a start in which other nodes may not have been found yet.
+	restoreGrace = 3 * time.Second
+)
+
+// restorePart restores datasets to the places of this node for runs of plans, if it has the role replicate. It also
+// keeps retention from deleting the states that runs have chosen. Other nodes only show the places.
+func (n *Node) restorePart(b *builder) (part, error) {
+	r := restorer.New(b.settings.Replication, func() { signal(n.reportNow) }, n.log.With("part", "restore"))
+	n.restorer = r
+	p := part{
+		name:   "restore",
+		apply:  infallible(func(s *config.Settings) { r.Reconfigure(s.Replication) }),
+		status: func(s *api.Status) { s.Places = n.places() },
+	}
+	if b.settings.Node.Roles.Replicate {
+		p.run, p.stopWithin = n.restore, stopWithin
+		p.capabilities = restoreCapabilities(b.settings.Replication)
+		p.report = func() any { return r.Status() }
+		p.alarms = func() []policy.AlarmStatus { return restorer.Alarms(r.Status()) }
+		p.metrics = func(out scrape) { restoreMetrics(r.Status(), out) }
+	}
+	return n.supervised(p), nil
+}
+
+// restoreCapabilities returns those that give files their owners and modes, if the node has a place for files. They
+// allow it to change the files of all users, so it does not keep them for a later reload.
+func restoreCapabilities(c replication.Config) []cap.Value {
+	for _, d := range c.Datasets {
+		if at, there := d.PlaceAt(c.Site); there && at.Node == c.Node && d.Points.Database == nil {
+			return []cap.Value{cap.CHOWN, cap.DAC_OVERRIDE, cap.FOWNER, cap.FSETID}
+		}
+	}
+	return nil
+}
+
+// restore runs the restorer, and passes it the tasks of the runs, until ctx ends.
+func (n *Node) restore(ctx context.Context) error {
+	all, ctx := supervise.WithContext(ctx)
+	all.Go(func() error { return n.restorer.Run(ctx) }) // at once: a crash may have left a path without data
+	all.Go(func() error {
+		select {
+		case <-n.loop.startupDone:
+		case <-ctx.Done():
+			return nil
+		}
+		started := time.Now()
+		return every(ctx, restoreInterval, func() { n.setRestores(ctx, time.Since(started) > restoreGrace) })
+	})
+	return all.Wait()
+}
+
+func (n *Node) setRestores(ctx context.Context, settled bool) {
+	set := n.state().running.settings
+	if !slices.ContainsFunc(set.Replication.Datasets, func(d replication.Dataset) bool { return d.Points != nil }) {
+		n.restorer.Set(nil)
+		return
+	}
+	// The peers come first: the runs must be at least as new as the exchanges with them.
+	peers, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []cluster.Peer { return l.Replica.Peers() })
+	runs, runsErr := n.plans.Runs(ctx)
+	if err != nil || runsErr != nil {
+		return // the node stops
+	}
+	var held []replication.Choice
+	for _, r := range runs {
+		held = append(held, r.HeldChoices()...)
+	}
+	n.replicator.Hold(held)
+	n.restorer.Set(restoreTasks(runs, func(owner policy.NodeID) bool {
+		if owner == set.Node.Name {
+			return settled && !slices.ContainsFunc(peers, func(p cluster.Peer) bool { return p.Up && !p.Met })
+		}
+		return slices.ContainsFunc(peers, func(p cluster.Peer) bool { return p.Node == owner && p.Up && p.Met })
+	}))
+}
+
+// restoreTasks returns the tasks of runs that are not done yet. current reports whether this node has the newest
+// records of an owner. Without them it only prepares data, because the run may have ended while the node was away.
+func restoreTasks(runs []plan.Run, current func(owner policy.NodeID) bool) []restorer.Task {
+	var tasks []restorer.Task
+	for _, r := range runs {
+		if slices.ContainsFunc(runs, func(later plan.Run) bool { return slices.Contains(later.Replaces, r.ID) }) {
+			continue
+		}
+		for _, t := range r.RestoreTasks() {
+			// A run can last for days after that. A node that has lost its journal must not replace the data again.
+			if !slices.ContainsFunc(r.Restores, func(s plan.Restore) bool { return s.Dataset == t.Dataset && s.Installed }) {
+				t.Install = t.Install && current(r.Owner)
+				tasks = append(tasks, t)
+			}
+		}
+	}
+	return tasks
+}
+
+// places returns the state of the places of all nodes. A node can only report those that the configuration gives it.
+func (n *Node) places() []restorer.Status {
+	all, c := n.restorer.Status(), n.state().running.settings.Replication
+	for i := range all {
+		all[i].Reported = clock()
+	}
+	for _, from := range sections[[]restorer.Status](&n.reports, "restore") {
+		for _, s := range from.Value {
+			d, _ := c.Find(s.Dataset) // an unknown dataset has no places
+			if at, _ := d.PlaceAt(s.Site); at.Node == s.Node && s.Node == string(from.Node) {
+				s.Reported = from.Received
+				all = append(all, s)
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b restorer.Status) int {
+		return cmp.Or(cmp.Compare(a.Dataset, b.Dataset), cmp.Compare(a.Site, b.Site))
+	})
+	return all
+}
+
+var descFormerBytes = desc("restore_former_bytes", "Size of the data that restores have replaced on this node.", "dataset")
+
+func restoreMetrics(own []restorer.Status, out scrape) {
+	for _, s := range own {
+		if size, known := s.FormerSize(); known {
+			out.gauge(descFormerBytes, float64(size), s.Dataset)
+		}
+	}
+}
