@@ -86,7 +86,8 @@ func (r *Run) blocksWrites(now time.Time) bool {
 		return now.Sub(r.Blocked) >= blockedPatience
 	}
 	s := r.Waiting(now)
-	return s != nil && min(now.Sub(s.Started), now.Sub(r.Blocked)) > lockExpiry
+	restoring := len(r.Restores) > 0 && r.State == Running && r.Step == StepSync // without progress, it pauses
+	return s != nil && !restoring && min(now.Sub(s.Started), now.Sub(r.Blocked)) > lockExpiry
 }
 
 // alarm returns the alarm about a run that has not ended. Its code is empty if there is none.

@@ -9,6 +9,7 @@ import (
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion/register"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/restorer"
 )
 
 // ErrPartlyHealthy means that a service works at a site, but not at all its addresses.
@@ -43,6 +44,8 @@ type Cluster struct {
 	// Copies returns the state of each dataset at each of its targets.
 	Copies     func() []replication.Status
 	Replicator Replicator
+	// Places returns the state of the places at which datasets are restored, from the reports of all nodes.
+	Places func() []restorer.Status
 
 	// Commit changes or reads the register of a pair through Raft. register.Voter documents it.
 	Commit func(context.Context, register.Change) (register.Register, error)

@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"regexp"
+	"time"
 )
 
 // Messages get every command line that starts a run from this file, so that it works as printed.
@@ -26,6 +27,9 @@ func (q Request) invocation() string {
 	line := fmt.Sprintf("pharos %s %s", q.Kind, q.Plan)
 	if q.Unplanned {
 		line += " --unplanned"
+	}
+	if !q.At.IsZero() {
+		line += ` --at "` + q.At.UTC().Format(time.DateTime+".999999999") + `"`
 	}
 	return line
 }
@@ -52,8 +56,12 @@ func (q Request) withoutSource() string {
 	return q.command()
 }
 
-// reverse returns the planned request that moves the services back.
+// reverse returns the planned request that moves the services back. After a restore in place, only
+// another restore returns to the state before.
 func (r *Run) reverse() Request {
+	if r.inPlace() {
+		return Request{Kind: Failover, Plan: r.Plan, Reason: "return", At: r.Started.Truncate(time.Second)}
+	}
 	if r.Database != "" {
 		return Request{Kind: Switchover, Database: r.Database, Site: r.From[0], Reason: "return"}
 	}
@@ -63,7 +71,7 @@ func (r *Run) reverse() Request {
 // back returns the command that moves the services back. Databases can return without loss only after the step protect,
 // which makes the former primary a replica.
 func (r *Run) back() string {
-	if len(r.Databases) > 0 && r.Step != StepProtect {
+	if len(r.Databases)+len(r.Restores) > 0 && r.Step != StepProtect {
 		return r.reverse().withoutSource()
 	}
 	return r.reverse().command()

@@ -45,7 +45,10 @@ type Condition struct {
 	// Question must be confirmed before the condition can be met; nil if there is none.
 	Question *Question `json:"question,omitempty"`
 
-	remarks []string // sentences that follow the evidence of a step
+	remarks  []string  // sentences that follow the evidence of a step
+	restores []Restore // replace Run.Restores; nil if they are unchanged
+	// progressed reports that the condition has come closer since the last check, so the timeout begins again.
+	progressed bool
 }
 
 // maxNamed is the number of services up to which a text names each.
@@ -100,7 +103,10 @@ func join(condition, separator string, parts []Condition) Condition {
 		all.Change, all.Question = cmp.Or(all.Change, p.Change), cmp.Or(all.Question, p.Question)
 		all.Partial, all.Stray = all.Partial || p.Partial, append(all.Stray, p.Stray...)
 		all.Searched, all.CaughtUp = append(all.Searched, p.Searched...), append(all.CaughtUp, p.CaughtUp...)
-		all.RealLosses = append(all.RealLosses, p.RealLosses...)
+		all.RealLosses, all.progressed = append(all.RealLosses, p.RealLosses...), all.progressed || p.progressed
+		if p.restores != nil {
+			all.restores = p.restores
+		}
 		all.Rebuild, remarks = append(all.Rebuild, p.Rebuild...), append(remarks, p.remarks...)
 	}
 	if len(reasons) > 0 {
@@ -108,5 +114,5 @@ func join(condition, separator string, parts []Condition) Condition {
 		return all
 	}
 	text := condition + words.Prefix(separator, strings.Join(evidence, ", ")) + words.Prefix(". ", strings.Join(remarks, ". "))
-	return Condition{Met: true, Text: text, Partial: all.Partial, Stray: all.Stray, Searched: all.Searched, CaughtUp: all.CaughtUp, RealLosses: all.RealLosses}
+	return Condition{Met: true, Text: text, Partial: all.Partial, Stray: all.Stray, Searched: all.Searched, CaughtUp: all.CaughtUp, RealLosses: all.RealLosses, restores: all.restores}
 }

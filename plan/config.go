@@ -28,14 +28,15 @@ type Node struct {
 type Plan struct {
 	Name          string
 	From          []policy.SiteID // sites of one metro, in the order of preference for a failback
-	To            policy.SiteID   // a site in another metro
+	To            policy.SiteID   // a site in another metro, or a site of From in a plan that restores in place
 	Services      []policy.ServiceID
 	Databases     []Database
-	Datasets      []replication.Dataset
-	TTLFloor      time.Duration // the highest ttl_floor of the services
-	RTO           time.Duration // the goal; 0 if there is none
-	RollbackAfter time.Duration // limit for blocked writes in a planned run
-	Timeout       time.Duration // until a run pauses in a step whose condition is not met
+	Datasets      []replication.Dataset // copies of objects and files
+	Restorable    []replication.Dataset // datasets with recovery points
+	TTLFloor      time.Duration         // the highest ttl_floor of the services
+	RTO           time.Duration         // the goal; 0 if there is none
+	RollbackAfter time.Duration         // limit for blocked writes in a planned run
+	Timeout       time.Duration         // until a run pauses in a step whose condition is not met
 	Start, Fence  Hook
 }
 
@@ -48,11 +49,13 @@ func (c Config) find(name string) *Plan {
 }
 
 // sites returns all sites of the plan, the target last.
-func (p *Plan) sites() []policy.SiteID { return append(slices.Clone(p.From), p.To) }
+func (p *Plan) sites() []policy.SiteID {
+	return append(slices.DeleteFunc(slices.Clone(p.From), func(s policy.SiteID) bool { return s == p.To }), p.To)
+}
 
-// shares reports whether two plans move the same service or database. o may be nil.
+// shares reports whether two plans move the same service, database or recovery points. o may be nil.
 func (p *Plan) shares(o *Plan) bool {
-	return o != nil && (overlap(p.Services, o.Services) || overlap(p.databaseNames(), o.databaseNames()))
+	return o != nil && (overlap(p.Services, o.Services) || overlap(p.databaseNames(), o.databaseNames()) || overlap(p.restorableNames(), o.restorableNames()))
 }
 
 func overlap[T comparable](a, b []T) bool {

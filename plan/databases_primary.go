@@ -67,10 +67,12 @@ func (r records) unprotected(fenced map[string]policy.SiteID) []policy.AlarmStat
 		}
 		title := fmt.Sprintf("database %s runs at %s since %s; %s has no replica of it yet", name, p.Site, p.Run, words.Join(p.Replaced, ", "))
 		text := "Once it has one, return with " + run.reverse().command()
-		if run.State.Final() {
+		if run.At = (time.Time{}); run.inPlace() { // each of these commands would restore again
+			text = "Set them up as new replicas"
+		} else if run.State.Final() {
 			text += ". For a new replica, run " + run.withoutSource()
 		}
-		if site := fenced[name]; slices.Contains(p.Replaced, site) {
+		if site := fenced[name]; slices.Contains(p.Replaced, site) && !run.inPlace() {
 			text += fmt.Sprintf(". Writes were blocked at %s, which accepted them after its return. If %s is lost, run %s", site, p.Site, run.reverse().withoutSource())
 		}
 		list = append(list, policy.AlarmStatus{

@@ -19,6 +19,8 @@ type Replicator interface {
 	SetSource(ctx context.Context, dataset, store string) (replication.Direction, error)
 	RunNow(ctx context.Context, dataset, target string) (uint64, error)
 	RunResult(ctx context.Context, dataset, target string, order uint64) (replication.RunResult, error)
+	Choose(ctx context.Context, datasets []string, at time.Time) ([]replication.Choice, error)
+	Restored(ctx context.Context, dataset string, c replication.Choice) (uint64, error)
 }
 
 // datasets is the resource of all copies of objects and files. Their direction follows the services.
@@ -63,6 +65,9 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 	for _, d := range r.plan.Datasets {
 		source, err := r.source(ctx, d)
 		a.elsewhere = a.elsewhere || source != r.run.To
+		if source == r.run.To && r.run.inPlace() {
+			continue // it stays as it is
+		}
 		at := r.copyAt(d, r.run.To)
 		a.warnings = append(a.warnings, awaitedFiles(at)...)
 		a.question.Losses = append(a.question.Losses, at.Loss(failed, time.Now()))

@@ -2,8 +2,8 @@
 // (switchover, failback) or after a loss (failover).
 //
 // A run has a sequence of steps. Each step is a condition: the run checks it, makes the change if
-// it is not met, and checks again. A step asks the resources of the plan (hooks, databases,
-// datasets) for their parts of the condition. Machine decides the next task without a clock,
+// it is not met, and checks again. A step asks the resources of the plan (hooks, restores,
+// databases, datasets) for their parts of the condition. Machine decides the next task without a clock,
 // sockets or databases. Runner is the part of a node that executes the tasks. It owns one goroutine
 // for each run, one for the regular dry runs, one that fences replaced primaries, and one that
 // completes the claims of runs. A run can also move only a database with automatic failover, within its pair.

@@ -17,6 +17,8 @@ type Forecast struct {
 	To    policy.SiteID   `json:"to"`
 	Lost  []policy.SiteID `json:"lost,omitempty"` // sites that the run declares lost
 	Steps []ForecastStep  `json:"steps"`
+	// Method says which data is restored and which is promoted; "" if nothing is restored.
+	Method string `json:"method,omitempty"`
 	// Preview is the effect of the run's orders on the answers. It is empty if they are rejected.
 	Preview policy.Preview `json:"preview"`
 	// Obstacles must be removed before the run can start.
@@ -49,7 +51,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	if err != nil {
 		return Forecast{}, err
 	}
-	f := Forecast{Request: q, From: run.From, To: run.To, Obstacles: []string{}, TTL: run.Outage.TTL, RTO: plan.RTO, At: time.Now()}
+	f := Forecast{Request: q, From: run.From, To: run.To, Method: run.Method(), Obstacles: []string{}, TTL: run.Outage.TTL, RTO: plan.RTO, At: time.Now()}
 	run.Outage.OldTTL = 0 // it delays the fence only in a run
 	x := r.dryExecution(*plan, &run)
 	defer x.close()
@@ -143,12 +145,14 @@ func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 	began, kind := time.Now(), Switchover
 	x := r.dryExecution(p, &Run{From: p.From, To: p.To})
 	defer x.close()
-	if found, err := x.assess(ctx, status); err == nil && !found.elsewhere {
+	if p.InPlace() {
+		kind = Failover // it has no planned run
+	} else if found, err := x.assess(ctx, status); err == nil && !found.elsewhere {
 		kind = Failback
 	}
 	f, err := r.DryRun(ctx, Request{Plan: p.Name, Kind: kind, Author: "machine"})
-	if err != nil {
-		return f, err
+	if err != nil || p.InPlace() && x.servedElsewhere(status) != "" { // it is of no use until the failback
+		return Forecast{}, err
 	}
 	all, err := readRecords(ctx, r.cluster)
 	overlaps := func(run Run) bool { return !run.State.Final() || run.Ended.After(began) }
@@ -181,7 +185,7 @@ func (r *Runner) Plans() []Overview {
 	list := []Overview{}
 	for _, p := range r.cfg.Plans {
 		list = append(list, Overview{
-			Name: p.Name, From: p.From, To: p.To, Services: p.Services, Databases: p.databaseNames(), Datasets: p.datasetNames(),
+			Name: p.Name, From: p.From, To: p.To, Services: p.Services, Databases: p.databaseNames(), Datasets: append(p.datasetNames(), p.restorableNames()...),
 			RTO: p.RTO, Checked: r.checks[p.Name].At, Obstacles: r.checks[p.Name].Obstacles,
 		})
 	}

@@ -26,6 +26,7 @@ type Hook struct {
 // hooks is the resource that starts applications at the target, and stops them at the source.
 type hooks struct {
 	*execution
+	started   bool  // the program of the hook start has succeeded
 	stopped   bool  // the program of the hook fence has run
 	stopError error // why applications may still run; nil if that program has succeeded for all sites
 }
@@ -53,13 +54,20 @@ func (h *hooks) prefer(_ context.Context, sites []policy.SiteID) []policy.SiteID
 
 func (h *hooks) close() {}
 
-// offerStart has no condition of its own: the program runs only if the step's condition is not met.
+// offerStart lets the program run only if the step's condition is not met. After a restore it always
+// runs: the load balancers may have stayed up while the hook fence stopped the applications.
 func (h *hooks) offerStart(context.Context) Condition {
-	return Condition{Met: true, Change: "run " + h.commandLine(h.plan.Start.Exec)}
+	c := Condition{Met: true, Change: "run " + h.commandLine(h.plan.Start.Exec)}
+	if !h.started && (len(h.run.Restores) > 0 || h.run.inPlace()) {
+		c.Met, c.Text = false, "the applications are not started"
+	}
+	return c
 }
 
 func (h *hooks) start(ctx context.Context) error {
-	return h.runHook(ctx, h.plan.Start.Exec, h.plan.Start.Timeout)
+	err := h.runHook(ctx, h.plan.Start.Exec, h.plan.Start.Timeout)
+	h.started = h.started || err == nil
+	return err
 }
 
 func (h *hooks) undoStart(ctx context.Context) Condition {

@@ -201,7 +201,7 @@ func (m *Machine) limitOutage(now time.Time) {
 // Checked records the result of a check.
 func (m *Machine) Checked(c Condition, now time.Time) {
 	r := m.current(now)
-	if m.deadline.IsZero() {
+	if m.deadline.IsZero() || c.progressed {
 		m.deadline = now.Add(m.timeout)
 		if m.Step == StepPrepare {
 			m.deadline = m.deadline.Add(max(0, m.oldTTL(now)))
@@ -211,6 +211,31 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 		c.Text += words.Prefix(": ", m.failure)
 	}
 	r.Evidence, r.Rebuild, m.Question, m.Unfenced = c.Text, c.Rebuild, c.Question, c.Unfenced
+	m.keepFindings(c)
+	switch {
+	case c.Met && c.Partial:
+		m.finish("partial", now)
+	case c.Met:
+		m.finish("ok", now)
+	case c.Question != nil:
+		m.Problem, m.next, m.deadline = "", now.Add(maxPause), time.Time{}
+	case m.Step == StepCheck && len(c.Obstacles) > 0 && m.Blocked.IsZero():
+		m.reject(c.Text, now)
+	case m.Step != StepProtect && !now.Before(m.deadline):
+		m.State, m.Problem = Paused, c.Text
+	default:
+		m.Problem, m.apply = c.Text, c.Change != ""
+		if !m.apply {
+			m.wait(now)
+		}
+	}
+}
+
+// keepFindings adds the facts that a check has found to the record.
+func (m *Machine) keepFindings(c Condition) {
+	if c.restores != nil {
+		m.Restores = c.restores
+	}
 	if len(c.Stray) > 0 {
 		m.Stray = c.Stray
 	}
@@ -228,23 +253,6 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	}
 	if m.Outage.Failed.IsZero() {
 		m.Outage.Failed, m.Outage.Detected = c.Failed, c.Detected
-	}
-	switch {
-	case c.Met && c.Partial:
-		m.finish("partial", now)
-	case c.Met:
-		m.finish("ok", now)
-	case c.Question != nil:
-		m.Problem, m.next, m.deadline = "", now.Add(maxPause), time.Time{}
-	case m.Step == StepCheck && len(c.Obstacles) > 0 && m.Blocked.IsZero():
-		m.reject(c.Text, now)
-	case m.Step != StepProtect && !now.Before(m.deadline):
-		m.State, m.Problem = Paused, c.Text
-	default:
-		m.Problem, m.apply = c.Text, c.Change != ""
-		if !m.apply {
-			m.wait(now)
-		}
 	}
 }
 

@@ -35,11 +35,11 @@ func (r *Run) Options() []Option {
 		return list
 	}
 	add(Command{Action: "abort"}, "pharos plan abort "+r.ID, "undo all steps")
-	halfPromoted := r.Step == StepPromote && (r.State == Paused || r.Database != "") && len(r.Databases) > 0
-	moved := r.Step == StepVerify || r.Step == StepRedirect || halfPromoted
+	halfPromoted := r.Step == StepPromote && (r.State == Paused || r.Database != "") && len(r.Databases)+len(r.Restores) > 0
+	moved := r.Step == StepStart && r.promoted() || r.Step == StepVerify || r.Step == StepRedirect || halfPromoted
 	if moved && !r.State.Final() {
 		effect := "move everything back"
-		if len(r.Databases) > 0 {
+		if len(r.Databases)+len(r.Restores) > 0 {
 			effect = fmt.Sprintf("return, without the changes made at %s since the promotion", r.To)
 		}
 		list = append(list, Option{r.back(), effect})

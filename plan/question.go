@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -16,6 +17,8 @@ type Question struct {
 	Statements []Statement     `json:"statements,omitempty"` // that the run can't check
 	// Warnings are shown with the question. A confirmation does not depend on them.
 	Warnings []string `json:"warnings,omitempty"`
+	// Method is that of the run, and is shown with the question too.
+	Method string `json:"method,omitempty"`
 }
 
 // Confirmation is an answer to a question.
@@ -70,8 +73,43 @@ func timeOfDay(t time.Time) string { return t.UTC().Format(time.TimeOnly) }
 
 // Consequences returns a sentence for each warning, for each loss of data, and for the sites that are declared lost.
 func (q Question) Consequences() []string {
-	return slices.Concat(words.Each(q.Warnings, func(w string) string { return "Warning: " + w }),
-		words.Each(q.Losses, func(l policy.Loss) string { return "Data loss: " + lossText(l) }), q.effects())
+	list := words.Each(q.Warnings, func(w string) string { return "Warning: " + w })
+	if q.Method != "" {
+		list = append(list, q.Method)
+	}
+	var restored []string
+	for _, l := range q.Losses {
+		if after := restoredUntil(l); after != "" {
+			restored = append(restored, l.Object+" "+after)
+		} else {
+			list = append(list, "Data loss: "+lossText(l))
+		}
+	}
+	if len(restored) > 0 {
+		list = append(list, "Data loss: "+strings.Join(restored, "; ")+". The present data is kept beside the restored one.")
+	}
+	return append(list, q.effects()...)
+}
+
+// restoredUntil describes the end of restored data, such as "after 09:55:00"; "" for the loss of a copy.
+func restoredUntil(l policy.Loss) string {
+	reason, restored := map[policy.LossCondition]string{
+		policy.LossEarlierTime:  "",
+		policy.LossEarlierPoint: " (its last recovery point before that time)",
+		policy.LossEndOfLog:     " (the end of the stored log)",
+		policy.LossLastPoint:    " (its last recovery point)",
+	}[l.Condition]
+	if !restored {
+		return ""
+	}
+	end := timeOfDay(l.Since)
+	if l.OtherDay {
+		end = l.Since.UTC().Format(time.DateTime)
+	}
+	if !l.Failed.IsZero() {
+		reason += fmt.Sprintf(", at most %s if the source accepted no writes after %s%s", l.AtMost, timeOfDay(l.Failed), GoalText("RPO", l.AtMost, l.Goal))
+	}
+	return "after " + end + reason
 }
 
 // Sentences returns all parts of the question, for a record of its confirmation.
@@ -92,6 +130,9 @@ func lossText(l policy.Loss) string { return l.Object + ": " + lostChanges(l) }
 func lostChanges(l policy.Loss) string {
 	if l.Rest != nil {
 		return fmt.Sprintf("%s. The target first catches up from the replica at %s. If that fails: %s", lostChanges(*l.Rest), l.Donor, lostChanges(l.Worst()))
+	}
+	if after := restoredUntil(l); after != "" {
+		return "all changes " + after
 	}
 	const planned = "A planned run loses nothing"
 	all, sites := "all changes since "+timeOfDay(l.Since), words.And(l.Sites)

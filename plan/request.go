@@ -116,8 +116,14 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 		run.From, run.To = []policy.SiteID{plan.To}, r.returnsTo(ctx, plan, status)
 	}
 	run.Databases, run.Datasets = plan.databaseNames(), plan.datasetNames()
-	if run.Planned() && len(plan.Databases)+len(plan.Datasets)+len(plan.Fence.Exec) > 0 {
+	if err := r.chooseRestores(ctx, plan, &run, status); err != nil {
+		return nil, run, err
+	}
+	if run.Planned() && len(plan.Databases)+len(plan.Datasets)+len(run.Restores)+len(plan.Fence.Exec) > 0 {
 		run.Sequence = preparedSequence
+	}
+	if len(run.Restores) > 0 || run.inPlace() {
+		run.Sequence = startAfterPromote(run.Sequence)
 	}
 	if q.Database != "" {
 		run.withinPair(&plan.Databases[0])
@@ -134,6 +140,12 @@ func (c Config) validate(q Request) error {
 		return refuse(ErrInvalid, "found an unplanned %s, expected a failback: only that has both forms", q.Kind)
 	case q.Database == "" && c.find(q.Plan) == nil:
 		return refuse(ErrUnknown, "there is no plan %s: see pharos plan list", q.Plan)
+	case !q.At.IsZero() && (q.Kind != Failover || q.Database != ""):
+		return refuse(ErrInvalid, "found a time for a %s of %s, expected a failover of a plan: only that restores an earlier state", q.Kind, q.Name())
+	case !q.At.IsZero() && len(c.find(q.Plan).Restorable) == 0:
+		return refuse(ErrInvalid, "plan %s can't restore an earlier state: add datasets with recovery points to plans.%[1]s.datasets", q.Plan)
+	case q.Database == "" && q.Kind != Failover && c.find(q.Plan).InPlace():
+		return refuse(ErrInvalid, "plan %s restores in place, so it has no %s: see pharos failover %[1]s --dry-run, and its flag --at", q.Plan, q.Kind)
 	case q.Database == "":
 	case d == nil:
 		return refuse(ErrUnknown, "there is no database %s with the key failover: see pharos databases", q.Database)
@@ -205,9 +217,9 @@ func (r *Run) replaces(other *Run, cfg Config) error {
 		return refuse(ErrConflict, "%s %s has not promoted %s yet. To return without a loss, run pharos plan abort %s", other.Kind, other.ID, other.To, other.ID)
 	case !r.Planned():
 		return nil
-	case back && len(plan.Databases) == 0 && (other.Step == StepVerify || other.Step == StepRedirect):
+	case back && len(plan.Databases)+len(other.Restores) == 0 && (other.Step == StepVerify || other.Step == StepRedirect):
 		return nil
-	case back && other.Step == StepVerify:
+	case back && len(plan.Databases) > 0 && other.Step == StepVerify:
 		return refuse(ErrConflict, "the former primary is not a replica of %s yet. To return without the changes that were made there since the promotion, run %s", other.To, other.back())
 	}
 	return refuse(ErrConflict, "%s %s is %s in step %s: see pharos plan status %s", other.Kind, other.ID, other.State, other.Step, other.ID)

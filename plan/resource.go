@@ -25,7 +25,7 @@ type resource interface {
 
 // resourceKinds is the only list of resources. Each function returns nil for a plan without its
 // kind. A step changes the resources in this order, and reverts them in the opposite order.
-var resourceKinds = []func(*execution) resource{newHooks, newDatabases, newDatasets}
+var resourceKinds = []func(*execution) resource{newHooks, newRestores, newDatabases, newDatasets}
 
 // assessment is the state of resources before a run.
 type assessment struct {
@@ -35,6 +35,7 @@ type assessment struct {
 	warnings  []string         // consequences of the run that do not prevent it
 	question  Question         // its losses are those of an unplanned run
 	delay     string           // why the run must wait after the confirmation; "" if it need not
+	restores  []Restore        // the states that an unplanned run has chosen
 }
 
 // action is the part of a step that concerns one resource.

@@ -74,6 +74,9 @@ type Request struct {
 	Author    string `json:"-"`
 	Reason    string `json:"reason" maxLength:"500" doc:"reason for the run"`
 	DataLoss  bool   `json:"data_loss,omitempty" doc:"accept a loss of data that is unknown or misses the RPO (--break-glass data-loss)"`
+
+	// At is the time whose state a failover restores; zero for the latest state.
+	At time.Time `json:"restore_at,omitzero" doc:"failover only: restore all datasets with recovery points to this time"`
 }
 
 // Name returns the name of the plan or the database.
@@ -93,6 +96,8 @@ type Run struct {
 	// Databases and Datasets name the data that the run moves.
 	Databases []string `json:"databases,omitempty"`
 	Datasets  []string `json:"datasets,omitempty"`
+	// Restores has the data that the run restores from recovery points.
+	Restores []Restore `json:"restores,omitempty"`
 
 	// Replaces are the IDs of the unfinished runs that this run has ended. Other nodes may not know their end yet.
 	Replaces []string `json:"replaces,omitempty"`

@@ -438,24 +438,34 @@ func (w *world) copies() []replication.Status {
 	return list
 }
 
-func (p *process) Direction(context.Context, string) (d replication.Direction, err error) {
+func (p *process) Direction(_ context.Context, dataset string) (d replication.Direction, err error) {
 	err = p.do("", func() error {
-		d.Source = string(p.w.files.source)
+		if d.Source = string(p.w.files.source); dataset == "uploads" {
+			d.Source = string(p.w.vault.source)
+		}
 		return nil
 	})
 	return d, err
 }
 
-func (p *process) SetSource(_ context.Context, _, store string) (replication.Direction, error) {
+func (p *process) SetSource(_ context.Context, dataset, store string) (replication.Direction, error) {
 	return replication.Direction{Source: store}, p.do("reverse", func() error {
+		if dataset == "uploads" {
+			p.w.vault.source = policy.SiteID(store)
+			return nil
+		}
 		p.w.files.source = policy.SiteID(store)
 		p.w.logf("%s: files are copied from %s", p.Name, store)
 		return nil
 	})
 }
 
-func (p *process) RunNow(context.Context, string, string) (number uint64, err error) {
+func (p *process) RunNow(_ context.Context, dataset, _ string) (number uint64, err error) {
 	err = p.do("copy", func() error {
+		if dataset != "photos" {
+			number = p.w.vault.order()
+			return nil
+		}
 		p.w.files.ordered = append(p.w.files.ordered, time.Now())
 		number = uint64(len(p.w.files.ordered))
 		return nil
@@ -464,8 +474,12 @@ func (p *process) RunNow(context.Context, string, string) (number uint64, err er
 }
 
 // RunResult lets each copy take a tick. Every second copy finds changes.
-func (p *process) RunResult(_ context.Context, _, _ string, number uint64) (r replication.RunResult, err error) {
+func (p *process) RunResult(_ context.Context, dataset, _ string, number uint64) (r replication.RunResult, err error) {
 	err = p.do("", func() error {
+		if dataset != "photos" {
+			r.Complete = p.w.vault.complete >= number
+			return nil
+		}
 		f := p.w.files
 		r = replication.RunResult{Complete: time.Since(f.ordered[number-1]) >= tick && time.Since(f.ordered[0]) >= f.backlog, Copied: int64(number % 2)}
 		return nil

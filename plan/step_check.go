@@ -46,9 +46,9 @@ func (s checkStep) check(ctx context.Context) Condition {
 	if s.run.Planned() {
 		found.question = Question{Statements: found.question.Statements}
 	}
-	found.question.Warnings = found.warnings
+	found.question.Warnings, found.question.Method = found.warnings, s.run.Method()
 	if c := s.ask(found.question); c != nil {
-		if c.Warnings = found.warnings; s.run.Planned() {
+		if c.Warnings, c.restores = found.warnings, found.restores; s.run.Planned() {
 			c.Text += " that " + words.And(words.Each(found.question.Statements, Statement.String))
 		}
 		return *c
@@ -58,7 +58,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 	}
 	failed, detected := failedSince(status, s.plan.Services, s.run.From)
 	text := strings.Join(append([]string{"no obstacles"}, found.warnings...), ". Warning: ")
-	return Condition{Met: true, Text: text, Warnings: found.warnings, Failed: failed, Detected: detected}
+	return Condition{Met: true, Text: text, Warnings: found.warnings, Failed: failed, Detected: detected, restores: found.restores}
 }
 
 // weigh returns the obstacles that stop a run, and those that are only warnings.
@@ -82,6 +82,7 @@ func (x *execution) assess(ctx context.Context, status policy.Status) (assessmen
 			return all, err
 		}
 		all.elsewhere, all.needed, all.question = all.elsewhere || a.elsewhere, all.needed || a.needed, all.question.and(a.question)
+		all.restores = append(all.restores, a.restores...)
 		all.delay = cmp.Or(all.delay, a.delay)
 		all.obstacles, all.warnings = append(all.obstacles, a.obstacles...), append(all.warnings, a.warnings...)
 	}

@@ -14,7 +14,14 @@ func (s fenceStep) condition() string {
 	if len(s.objects()) == 0 {
 		return "no database needs a fence"
 	}
-	return fmt.Sprintf("%s accepts no writes at %s", words.Join(s.objects(), ", "), words.Join(s.sitesOutside(), ", "))
+	sites := s.sitesOutside()
+	if s.run.inPlace() && len(s.run.promotedDatabases()) == 0 {
+		sites = s.plan.sites()
+	}
+	if len(sites) == 0 {
+		return "no restored database accepts writes"
+	}
+	return fmt.Sprintf("%s accepts no writes at %s", words.Join(s.objects(), ", "), words.Join(sites, ", "))
 }
 
 // check ends at the first part that is not met: an operator confirms the fence of a database only

@@ -72,6 +72,9 @@ func (s prepareStep) checkAgain(ctx context.Context) Condition {
 	if c := checkStep(s.work(StepCheck)).check(ctx); !c.Met {
 		return Condition{Text: c.Text, Question: c.Question}
 	}
+	if len(s.run.Restores) > 0 { // the step start comes later
+		return Condition{Met: true}
+	}
 	return unmet(s.refusedBalancers(ctx), "", "")
 }
 

@@ -21,9 +21,9 @@ func validNames[T ~string](names ...T) bool {
 // valid reports whether a record has the form of a run.
 func (r *Run) valid() bool {
 	state := r.State.Final() || slices.Contains([]State{Running, Paused, RollingBack}, r.State)
-	sites := len(r.From) > 0 && validNames(r.From...) && validNames(r.To) && !slices.Contains(r.From, r.To)
+	sites := len(r.From) > 0 && validNames(r.From...) && validNames(r.To) && (!r.inPlace() || r.Kind == Failover && r.Database == "")
 	object := r.Database == "" || r.Plan == "" && r.Site == r.To
-	return r.Drill == nil && state && sites && object && validNames(r.ID, r.Name(), string(r.Kind))
+	return r.Drill == nil && state && sites && object && validNames(r.ID, r.Name(), string(r.Kind)) && validNames(r.restoredNames()...)
 }
 
 // valid reports whether a record has the form of a primary. A primary that replaces itself would
@@ -35,7 +35,7 @@ func (p *Primary) valid() bool {
 // executable reports whether this node can continue a run with a plan, which may be nil. The
 // configuration may have changed since its start, or a later release may have started it.
 func (r *Run) executable(p *Plan) bool {
-	return !r.State.Final() && p != nil && r.followsPlan(p) && r.knownSequence()
+	return !r.State.Final() && p != nil && r.followsPlan(p) && r.restoresFollow(p) && r.knownSequence()
 }
 
 // followsPlan reports whether the plan has the sites of a run, in the direction of its kind. These
@@ -44,7 +44,8 @@ func (r *Run) followsPlan(p *Plan) bool {
 	target := []policy.SiteID{p.To}
 	switch r.Kind {
 	case Switchover, Failover:
-		return r.To == p.To && subset(r.From, p.From) && len(r.From) <= len(p.From)
+		again := len(r.Restores) > 0 && slices.Equal(r.From, target) // to an earlier time, after the move
+		return r.To == p.To && (again || subset(r.From, p.From) && len(r.From) <= len(p.From))
 	case Failback:
 		return slices.Contains(p.From, r.To) && slices.Equal(r.From, target)
 	}
@@ -54,6 +55,10 @@ func (r *Run) followsPlan(p *Plan) bool {
 // knownSequence reports whether a run has only known steps, each once and in their order. The steps
 // check and fence can't be left out.
 func (r *Run) knownSequence() bool {
-	ordered := slices.DeleteFunc(slices.Clone(preparedSequence), func(s Step) bool { return r.position(s) < 0 })
+	all := preparedSequence
+	if len(r.Restores) > 0 || r.inPlace() {
+		all = startAfterPromote(all)
+	}
+	ordered := slices.DeleteFunc(slices.Clone(all), func(s Step) bool { return r.position(s) < 0 })
 	return slices.Equal(ordered, r.Sequence) && subset([]Step{StepCheck, StepFence, r.Step}, r.Sequence)
 }

@@ -59,6 +59,7 @@ type world struct {
 	violations []string
 
 	voters voters // only in a world with a pair
+	vault  *vault // nil in a world without recovery points
 
 	promotedAlone bool // the owner of a failover has begun the promotion while it reached no other node
 	undoneByNext  bool // a later owner has begun to roll that failover back
@@ -71,6 +72,7 @@ type site struct {
 	declaredLost bool
 	drained      bool
 	balancer     bool // it accepts connections
+	paused       bool // the hook fence has stopped its applications
 	cutUntil     time.Time
 }
 
@@ -132,6 +134,7 @@ func (w *world) run(ctx context.Context) {
 		w.exchange()
 		w.replicate()
 		w.write()
+		w.backUp()
 		w.mu.Unlock()
 	}
 }
@@ -157,6 +160,7 @@ func (w *world) boot(ctx context.Context, n *node) {
 	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}, Pairs: w.voters.pairs}, Cluster{
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
 		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Commit: p.commit,
+		Places: w.reportedPlaces,
 		Publish: func(context.Context, string, policy.SiteID) error { return nil }, // no service follows a database
 	}, slog.New(slog.DiscardHandler))
 	p.runner.host, p.runner.kinds = host{p.connect, p.dial, p.exec, w.executable}, w.kinds
@@ -314,7 +318,7 @@ func (p *process) dial(_ context.Context, _, address string) (net.Conn, error) {
 
 func (p *process) checkHealth(_ context.Context, _ policy.ServiceID, at policy.SiteID) error {
 	return p.do("verify", func() error {
-		if !p.w.sites[at].writable() {
+		if !p.w.sites[at].writable() && len(p.w.plan.Databases) > 0 || p.w.vault != nil && p.w.sites[at].paused {
 			return errors.New("503 Service Unavailable")
 		}
 		return nil
@@ -353,6 +357,7 @@ func (p *process) exec(program bounded.Program, ctx context.Context) (string, er
 		if !at.off.IsZero() || !p.w.linked(p.Site, at.id) {
 			return errors.New("no route to host")
 		}
+		at.paused = name == "pause" || at.paused && name != "continue" && name != "start"
 		switch name {
 		case "start", "stop":
 			at.balancer = name == "start"

@@ -24,6 +24,8 @@ type Loss struct {
 	// Rest is the loss that remains if the target catches up from the member at Donor; nil if there is no such member.
 	Rest  *Loss  `json:"rest,omitempty"`
 	Donor SiteID `json:"donor,omitempty"`
+	// OtherDay reports that Since of a restore is not on the day of its run, so that texts need the date.
+	OtherDay bool `json:"other_day,omitempty"`
 }
 
 // Worst returns the loss without a catch-up.
@@ -51,6 +53,14 @@ const (
 	// The target is a former primary. Sites replaced it at Since, without or with the clients.
 	LossPromoted LossCondition = "promoted"
 	LossMoved    LossCondition = "moved"
+)
+
+// The conditions of data that is restored, and ends at Since.
+const (
+	LossEarlierTime  LossCondition = "earlier time"  // a database, at the time that an operator has chosen
+	LossEarlierPoint LossCondition = "earlier point" // files, at their last recovery point before that time
+	LossEndOfLog     LossCondition = "end of log"    // a database, as far as its log is stored
+	LossLastPoint    LossCondition = "last point"    // files, at their last recovery point
 )
 
 // LossBetween returns the loss of a copy that is complete to a time, and whose source does not respond

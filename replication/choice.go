@@ -244,3 +244,15 @@ func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
 	}
 	return c, nil
 }
+
+// Choose is the function Choose for the datasets with these names. It also reaches the directories that other nodes serve.
+func (r *Replicator) Choose(ctx context.Context, names []string, at time.Time) ([]Choice, error) {
+	datasets := make([]Dataset, len(names))
+	for i, name := range names {
+		var err error
+		if _, datasets[i], err = r.active(name); err != nil {
+			return nil, err
+		}
+	}
+	return Choose(ctx, datasets, at)
+}

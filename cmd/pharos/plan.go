@@ -141,6 +141,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 	p := a.page()
 	var shown []plan.StepRecord
 	var waiting, offered plan.Run // at the last wait that was shown, and at the last with options
+	var printed time.Time         // of that wait
 	answers := bufio.NewReader(os.Stdin)
 	for {
 		run, err := findRun(ctx, c, id)
@@ -154,8 +155,9 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 		if a.output != "json" {
 			shown = p.newSteps(run, shown)
 			s := run.Waiting(time.Now())
-			if s != nil && (waiting.Step != s.Step || waiting.State != run.State) {
-				waiting = run
+			restoring := s != nil && s.Step == plan.StepSync && len(run.Restores) > 0
+			if s != nil && (waiting.Step != s.Step || waiting.State != run.State || restoring && time.Since(printed) > usualWait) {
+				waiting, printed = run, time.Now()
 				p.step(*s)
 			}
 			unusual := s != nil && (run.State != plan.Running || time.Since(s.Started) > usualWait)

@@ -35,6 +35,9 @@ func (p *page) forecast(f plan.Forecast) {
 			asked, questions = append(asked, q.Warnings...), append(questions, questionText(*q))
 		}
 	}
+	if f.Method != "" && len(questions) == 0 { // a question has it too
+		p.linef("%s", f.Method)
+	}
 	for _, w := range words.Unique(warnings) {
 		if !slices.Contains(asked, w) {
 			p.linef("%s %s", p.paint(yellow, "warning:"), w)
@@ -196,6 +199,9 @@ func plannedLoss(run plan.Run) string {
 		return "Data loss: not known until step protect has checked the former primary."
 	case len(run.Datasets) > 0: // applications can write files after the last copy
 		text += fmt.Sprintf(", except files of %s that were written after the last copy, or to a store other than its source: see step protect", strings.Join(run.Datasets, ", "))
+	}
+	if files := run.RestoredFiles(); len(files) > 0 {
+		text += fmt.Sprintf(". Files of %s that were written after the last recovery point are only at the source", strings.Join(files, ", "))
 	}
 	return text + "."
 }

@@ -27,7 +27,7 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 			required("from", distinct(r.decoder, &p.From, "sites of one metro", true, r.siteRef)),
 			required("to", r.siteRef(&p.To)),
 			required("services", func(v *yamlNode) { r.planServices(&p, v) }), // depends on from
-			optional("datasets", distinct(r.decoder, &datasets, "names of datasets", true, r.copiedDataset)),
+			optional("datasets", distinct(r.decoder, &datasets, "names of datasets", true, r.datasetRef)),
 			optional("rto", r.duration(&p.RTO, time.Second, 365*24*time.Hour)),
 			optional("rollback_after", r.duration(&p.RollbackAfter, 10*time.Second, 24*time.Hour)),
 			optional("timeout", r.duration(&p.Timeout, 10*time.Second, 24*time.Hour)),
@@ -37,8 +37,11 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 		)
 		if len(r.errors) == before && len(p.Services) > 0 {
 			for _, name := range datasets {
-				d, _ := r.s.Replication.Find(name)
-				p.Datasets = append(p.Datasets, d)
+				if d, _ := r.s.Replication.Find(name); d.Points != nil {
+					p.Restorable = append(p.Restorable, d)
+				} else {
+					p.Datasets = append(p.Datasets, d)
+				}
 			}
 			r.validatePlan(v, &p)
 		}
@@ -95,18 +98,39 @@ func (r *settingsReader) serviceRef(dst *policy.ServiceID) decodeFunc {
 	})
 }
 
-// copiedDataset reads the name of a dataset of objects or files.
-func (r *settingsReader) copiedDataset(dst *string) decodeFunc {
+// datasetRef reads the name of a dataset.
+func (r *settingsReader) datasetRef(dst *string) decodeFunc {
 	return r.withText(func(n *yamlNode, name string) {
-		d, _ := r.s.Replication.Find(name)
-		switch {
-		case !r.knows(n, "dataset", name, words.Each(r.s.Replication.Datasets, func(d replication.Dataset) string { return d.Name })):
-		case d.Points != nil:
-			r.errorf(n, "found %s, which has recovery points, expected a dataset of objects or files", name)
-		default:
+		if r.knows(n, "dataset", name, words.Each(r.s.Replication.Datasets, func(d replication.Dataset) string { return d.Name })) {
 			*dst = name
 		}
 	})
+}
+
+// planRestores adds the databases of the datasets with recovery points, and rejects restores that can't work.
+func (r *settingsReader) planRestores(n *yamlNode, p *plan.Plan) {
+	datasetOf := map[string]string{}
+	for _, d := range p.Restorable {
+		if _, there := d.PlaceAt(string(p.To)); !there {
+			r.errorf(n.get("datasets"), "%s has no place at %s: add a node of that site to datasets.%[1]s.restore", d.Name, p.To)
+		}
+		db := d.Points.Database
+		if db == nil {
+			continue
+		}
+		if other := datasetOf[db.Name]; other != "" {
+			r.errorf(n.get("datasets"), "found %s and %s, expected one dataset of the database %s", other, d.Name, db.Name)
+		}
+		datasetOf[db.Name] = d.Name
+		r.planDatabase(n, p, db.Name)
+	}
+	switch {
+	case !p.InPlace():
+	case len(p.Restorable) == 0:
+		r.errorf(n.get("to"), "found %s, which is in from: such a plan restores in place, so it needs datasets with recovery points", p.To)
+	case len(p.Fence.Exec) > 0 && len(p.Start.Exec) == 0:
+		r.errorf(n.get("hooks"), `"fence" stops the applications at %s, where they must run afterwards: add "start"`, p.To)
+	}
 }
 
 // validatePlan adds the databases that the services need, and rejects a plan that can't work.
@@ -115,11 +139,14 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 		switch {
 		case r.sites[site].Metro != r.sites[p.From[0]].Metro:
 			r.errorf(n.get("from"), "found sites of the metros %s and %s, expected one metro", r.sites[p.From[0]].Metro, r.sites[site].Metro)
-		case r.sites[site].Metro == r.sites[p.To].Metro:
+		case r.sites[site].Metro == r.sites[p.To].Metro && !p.InPlace():
 			r.errorf(n.get("to"), "found %s, which is in the metro of %s, expected another metro", p.To, site)
 		}
 	}
 	moved := policy.Plan{Name: p.Name, From: r.sites[p.From[0]].Metro, To: r.sites[p.To].Metro}
+	if p.InPlace() { // the status must not suggest it for a failover
+		moved = policy.Plan{}
+	}
 	for _, id := range p.Services {
 		i := slices.IndexFunc(r.s.Policy.Services, func(s policy.Service) bool { return s.ID == id })
 		if i < 0 {
@@ -139,6 +166,7 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 			r.planDatabase(n, p, name)
 		}
 	}
+	r.planRestores(n, p)
 	for i, s := range r.s.Policy.Services {
 		if slices.ContainsFunc(p.Databases, func(d plan.Database) bool { return d.Name == s.Follows.Database }) { // also if the plan does not list it
 			r.s.Policy.Services[i].Plan = cmp.Or(s.Plan, moved)
@@ -150,7 +178,7 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 		}
 	}
 	r.planDatasets(n, p)
-	for _, site := range append(slices.Clone(p.From), p.To) {
+	for _, site := range words.Unique(append(slices.Clone(p.From), p.To)) {
 		if !slices.ContainsFunc(r.s.Nodes, func(m Node) bool { return m.Site == site && m.Roles.Plan }) {
 			r.errorf(n, "no node at %s has the role plan: add it to nodes.NAME.roles", site)
 		}
@@ -192,7 +220,7 @@ func (r *settingsReader) planDatabase(n *yamlNode, p *plan.Plan, name string) {
 		r.errorf(n.get("services"), "need the database %s: add it to the section databases, with the address of each member", name)
 		return
 	}
-	for _, site := range append(slices.Clone(p.From), p.To) {
+	for _, site := range words.Unique(append(slices.Clone(p.From), p.To)) {
 		if i := slices.IndexFunc(d.Members, func(m plan.Member) bool { return m.Site == site }); i < 0 {
 			r.errorf(n, "the database %s has no member at %s", name, site)
 		} else if d.Members[i].Admin.File == "" {
@@ -221,7 +249,7 @@ func (r *settingsReader) setPlans(root *yamlNode) {
 		if !m.Roles.Probe {
 			r.errorf(at, "the role plan needs the role probe, which checks the services at the target")
 		}
-		if usesDatasets := slices.ContainsFunc(c.Plans, func(p plan.Plan) bool { return len(p.Datasets) > 0 }); usesDatasets && !m.Roles.Replicate {
+		if usesDatasets := slices.ContainsFunc(c.Plans, func(p plan.Plan) bool { return len(p.Datasets)+len(p.Restorable) > 0 }); usesDatasets && !m.Roles.Replicate {
 			r.errorf(at, "the role plan needs the role replicate, because a plan has datasets")
 		}
 	}

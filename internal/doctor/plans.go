@@ -16,7 +16,7 @@ func (d *doctor) plans() {
 	}
 	for _, p := range d.Settings.Plans.Plans {
 		if d.running() {
-			d.startAll(p.Name, func(ctx context.Context) []Finding { return d.dryRun(ctx, p.Name) })
+			d.startAll(p.Name, func(ctx context.Context) []Finding { return d.dryRun(ctx, p) })
 		} else {
 			d.add(p.Name, notTested("the dry run needs the running node", afterStart))
 		}
@@ -31,8 +31,10 @@ func (d *doctor) plans() {
 	}
 }
 
-// dryRun tests the next planned run: a failback if the services are at the target.
-func (d *doctor) dryRun(ctx context.Context, name string) []Finding {
+// dryRun tests the next planned run: a failback if the services are at the target. A plan that restores
+// in place has only failovers.
+func (d *doctor) dryRun(ctx context.Context, p plan.Plan) []Finding {
+	name := p.Name
 	all, err := d.Node.Plans(ctx)
 	q := plan.Request{Plan: name, Kind: plan.Switchover}
 	for _, run := range slices.Backward(all.Runs) {
@@ -42,6 +44,9 @@ func (d *doctor) dryRun(ctx context.Context, name string) []Finding {
 			}
 			break
 		}
+	}
+	if p.InPlace() {
+		q.Kind = plan.Failover
 	}
 	var forecast plan.Forecast
 	if err == nil {

@@ -30,7 +30,7 @@ func (n *Node) planCluster() plan.Cluster {
 		CommandLine: func(o policy.Order) string { return summary.Describe(o).Command },
 		Lag:         n.databases, OwnLag: n.lag.Status, Replicator: n.replicator,
 		Copies: func() []replication.Status { return n.newestReplication(n.replicator.Status()) },
-		Commit: n.promoter.commit,
+		Commit: n.promoter.commit, Places: n.places,
 	}
 }
 

@@ -209,6 +209,8 @@ func (s *state) nextKind(p plan.Overview) plan.Kind {
 		return i >= 0 && svc.Metro == s.Summary.Sites[i].Metro && slices.Contains(p.Services, svc.Service)
 	}
 	switch {
+	case p.InPlace():
+		return plan.Failover
 	case slices.ContainsFunc(s.Summary.Services, atTarget):
 		return plan.Failback
 	case !slices.ContainsFunc(p.From, func(site policy.SiteID) bool { return !s.gone(string(site)) }):

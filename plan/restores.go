@@ -1,0 +1,263 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/restorer"
+)
+
+// restores is the resource of all datasets with recovery points. It changes no data itself: the
+// node of each place follows the record of the run, and reports its progress (ADR 42).
+type restores struct {
+	*execution
+	preview  preview
+	last     lastState
+	progress map[string]*taskProgress // by dataset
+	first    map[string]uint64        // by dataset: the order for its first recovery point after the restore
+}
+
+func newRestores(x *execution) resource {
+	if len(x.plan.Restorable) == 0 {
+		return nil
+	}
+	return &restores{execution: x, progress: map[string]*taskProgress{}, first: map[string]uint64{}}
+}
+
+func (r *restores) action(s Step) *action {
+	if s == StepProtect {
+		return &action{objects: r.run.RestoredFiles(), check: r.checkProtected, apply: r.protect}
+	}
+	if len(r.run.Restores) == 0 {
+		return nil
+	}
+	switch s {
+	case StepPrepare:
+		if len(r.files()) > 0 {
+			return &action{check: r.checkAdvancePoints, apply: r.orderPoints}
+		}
+	case StepSync:
+		return &action{check: r.checkPrepared, apply: r.orderLastPoints}
+	case StepPromote:
+		if len(r.plan.Databases) == 0 {
+			return &action{objects: r.run.RestoredFiles(), check: r.checkInstalled}
+		}
+		return &action{check: r.checkInstalled}
+	}
+	return nil
+}
+
+// prefer returns the sites that have a place for all files. A database may have a replica instead.
+func (r *restores) prefer(_ context.Context, sites []policy.SiteID) []policy.SiteID {
+	return slices.DeleteFunc(sites, func(site policy.SiteID) bool {
+		return slices.ContainsFunc(r.plan.Restorable, func(d replication.Dataset) bool {
+			_, there := d.PlaceAt(string(site))
+			return !there && d.Points.Database == nil
+		})
+	})
+}
+
+func (r *restores) close() {}
+
+// files returns the datasets of files that the run restores.
+func (r *restores) files() []replication.Dataset {
+	return words.Each(r.run.RestoredFiles(), r.plan.restorable)
+}
+
+// checkPrepared is met if each node has its data ready beside the present data.
+func (r *restores) checkPrepared(ctx context.Context) Condition {
+	if !r.run.Restores[0].chosen() {
+		if r.run.Planned() && r.owns != nil {
+			return r.chooseLastState(ctx)
+		}
+		return Condition{Text: "nothing is restored yet", Change: "restore " + words.Join(r.run.restoredNames(), ", ")}
+	}
+	c, all := r.reached(ctx, restorer.Prepared, restorer.Installing, restorer.Installed)
+	if !c.Met {
+		return c
+	}
+	c.Text = "restored: " + strings.Join(words.Each(all, Restore.String), ", ")
+	for _, s := range all {
+		c.remarks = append(c.remarks, words.Each(s.Prepared.Warnings, func(w string) string { return "Warning: " + s.Dataset + ": " + w })...)
+	}
+	return c
+}
+
+// checkInstalled is met if all data is in its place. The change is the record of the promotion
+// itself, so it has no function: the nodes install when they get that record.
+func (r *restores) checkInstalled(ctx context.Context) Condition {
+	if !r.run.installs() {
+		if r.owns != nil { // a node may have failed, or lost its data, since the step sync
+			if c, _ := r.reached(ctx, restorer.Prepared, restorer.Installing, restorer.Installed); !c.Met {
+				return c
+			}
+		}
+		return Condition{Text: "the restored data is not in its place", Change: promotion}
+	}
+	c, all := r.reached(ctx, restorer.Installed)
+	var former []string
+	for _, s := range all {
+		if s.Former != "" {
+			former = append(former, s.Former)
+		}
+	}
+	if len(former) > 0 {
+		c.remarks = []string{"Former data: " + strings.Join(former, ", ")}
+	}
+	return c
+}
+
+// reached is met if the tasks of all restores are in one of these phases. It also returns the
+// restores with the results that their nodes have reported.
+func (r *restores) reached(ctx context.Context, phases ...restorer.Phase) (Condition, []Restore) {
+	status, err := r.cluster.State(ctx)
+	if err != nil {
+		return unchecked(err), nil
+	}
+	all, progressed := slices.Clone(r.run.Restores), false
+	var reasons []string
+	for i, s := range all {
+		place, _ := r.plan.restorable(s.Dataset).PlaceAt(string(r.run.To))
+		switch task := r.task(s); {
+		case s.Installed:
+		case !reachable(status, place.Node) && !r.installed(s):
+			reasons = append(reasons, fmt.Sprintf("%s: node %s is unreachable: run systemctl start pharos on its host", s.Dataset, place.Node))
+		case task == nil:
+			reasons = append(reasons, fmt.Sprintf("%s: node %s has not begun the restore", s.Dataset, place.Node))
+		default:
+			progressed = r.advanced(s.Dataset, *task) || progressed
+			all[i] = s.with(*task)
+			if !slices.Contains(phases, task.Phase) {
+				reasons = append(reasons, fmt.Sprintf("%s on %s: %s", s.Dataset, place.Node, taskText(*task)))
+			}
+		}
+	}
+	c := unmet(reasons, "", "")
+	c.restores, c.progressed = all, progressed
+	return c, all
+}
+
+func reachable(status policy.Status, node string) bool {
+	return slices.ContainsFunc(status.Members, func(m policy.MemberStatus) bool { return string(m.Node) == node && m.Reachable })
+}
+
+func taskText(t restorer.TaskStatus) string {
+	switch {
+	case t.Error != "":
+		return words.OneLine(t.Error)
+	case t.Phase != restorer.Preparing:
+		return string(t.Phase)
+	case t.DoneBytes >= t.Bytes:
+		return words.Bytes(float64(t.DoneBytes)) + " restored so far"
+	}
+	return fmt.Sprintf("%s of %s restored", words.Bytes(float64(t.DoneBytes)), words.Bytes(float64(t.Bytes)))
+}
+
+// taskProgress is the history of a task, as far as this owner has seen it.
+type taskProgress struct {
+	last, most int64 // bytes
+	failed     bool
+}
+
+// advanced reports whether a task has made progress since the last call. A node that has restarted
+// begins again. So does a task that has failed, which may never get further than before.
+func (r *restores) advanced(dataset string, t restorer.TaskStatus) bool {
+	if r.progress[dataset] == nil {
+		r.progress[dataset] = &taskProgress{}
+	}
+	p := r.progress[dataset]
+	p.failed = p.failed || t.Error != ""
+	advanced := t.DoneBytes > p.most || t.DoneBytes > p.last && !p.failed
+	p.last, p.most = t.DoneBytes, max(p.most, t.DoneBytes)
+	return advanced
+}
+
+// checkProtected is met if each restored dataset has a recovery point from its new place.
+func (r *restores) checkProtected(ctx context.Context) Condition {
+	all, err := r.unstored(ctx)
+	if err != nil {
+		return unchecked(err)
+	}
+	var parts []Condition
+	for _, s := range all {
+		if order, ordered := r.first[s.Dataset]; ordered {
+			parts = append(parts, r.pointMade(ctx, s.Dataset, s.Store, order))
+		} else {
+			parts = append(parts, Condition{Text: s.Dataset + " has no recovery point of the restored data", Change: "make a recovery point"})
+		}
+	}
+	return join("", "", parts)
+}
+
+// unstored returns the restores that need a first recovery point: those of the run, and the files that
+// an earlier run has installed at the target without reaching its end.
+func (r *restores) unstored(ctx context.Context) ([]Restore, error) {
+	records, err := readRecords(ctx, r.cluster)
+	all := slices.Clone(r.run.Restores)
+	for _, d := range r.plan.Restorable {
+		s, there := records.installedAt(d.Name, r.run.To)
+		if !there || s.Database != "" || slices.Contains(r.run.restoredNames(), d.Name) {
+			continue
+		}
+		source, _ := r.sourceSite(ctx, d) // the change names the error
+		if _, ordered := r.first[d.Name]; ordered || source != r.run.To {
+			all = append(all, s)
+		}
+	}
+	return all, err
+}
+
+// pointMade is met if an ordered recovery point is complete.
+func (r *restores) pointMade(ctx context.Context, dataset, store string, order uint64) Condition {
+	switch result, err := r.cluster.Replicator.RunResult(ctx, dataset, store, order); {
+	case err != nil:
+		return unchecked(fmt.Errorf("%s: %w", dataset, err))
+	case !result.Complete:
+		return Condition{Text: fmt.Sprintf("%s has no new recovery point in %s yet%s", dataset, store, words.Prefix(": ", strings.TrimSpace(result.Reason)))}
+	}
+	return Condition{Met: true}
+}
+
+// protect makes the new places the sources of their datasets. That of a database follows its primary.
+func (r *restores) protect(ctx context.Context) error {
+	all, failed := r.unstored(ctx)
+	for _, s := range all {
+		if _, ordered := r.first[s.Dataset]; ordered {
+			continue
+		}
+		var order uint64
+		var err error
+		if s.Database == "" {
+			_, err = r.cluster.Replicator.SetSource(ctx, s.Dataset, string(r.run.To))
+		}
+		if err == nil {
+			order, err = r.cluster.Replicator.Restored(ctx, s.Dataset, s.Choice)
+		}
+		if err != nil {
+			failed = errors.Join(failed, fmt.Errorf("%s: %w", s.Dataset, err))
+			continue
+		}
+		r.first[s.Dataset] = order
+	}
+	return failed
+}
+
+// String describes restored data, such as "orders up to 09:54:59.8 (47 GB)".
+func (s Restore) String() string {
+	size := words.Bytes(float64(s.Prepared.Size))
+	switch last := s.Prepared.LastCommit; {
+	case s.Database == "":
+		return fmt.Sprintf("%s of %s (%s)", s.Dataset, timeOfDay(s.Point), size)
+	case last.IsZero():
+		return fmt.Sprintf("%s up to %s, without a commit after its base backup (%s)", s.Database, timeOfDay(s.Until), size)
+	default:
+		return fmt.Sprintf("%s up to %s (%s)", s.Database, last.UTC().Format(time.TimeOnly+".9"), size)
+	}
+}

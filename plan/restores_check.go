@@ -1,0 +1,277 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+)
+
+// chooseRestores fixes the datasets that a new run restores. Its steps depend on them.
+func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status policy.Status) error {
+	all, err := readRecords(ctx, r.cluster)
+	if err != nil || len(p.Restorable) == 0 {
+		return err
+	}
+	x := &execution{host: r.host, plan: *p, run: run, cluster: r.cluster, log: r.log}
+	if !run.At.IsZero() && !p.InPlace() && x.startedAtTarget(status, all) {
+		run.From = []policy.SiteID{run.To} // the hook fence must stop the applications there
+	}
+	targets := newMembers(p.Databases, r.host, nil)
+	defer targets.close()
+	targets.remove(func(m *member) bool { return m.Site != run.To })
+	if err := targets.inspect(ctx); err != nil {
+		return err
+	}
+	for _, d := range p.Restorable {
+		s, restored := Restore{Choice: replication.Choice{Dataset: d.Name}}, !run.At.IsZero()
+		if db := d.Points.Database; db != nil {
+			i := slices.IndexFunc(targets.list, func(m *member) bool { return m.database.Name == db.Name })
+			_, placed := d.PlaceAt(string(run.To))
+			s.Database, restored = db.Name, restored || placed && x.needsRestore(ctx, d, targets.list[i], status, all)
+		} else if !restored {
+			source, _ := x.sourceSite(ctx, d) // without a store, the choice names the error
+			_, installed := all.installedAt(d.Name, run.To)
+			restored = run.inPlace() || source != run.To && !installed
+		}
+		if restored {
+			run.Restores = append(run.Restores, s)
+		}
+	}
+	return nil
+}
+
+// startedAtTarget reports whether the applications may run at the target already.
+func (x *execution) startedAtTarget(status policy.Status, all records) bool {
+	started := func(o Run) bool { return o.sameObject(x.run.Request) && o.To == x.run.To && o.promoted() }
+	active := func(id policy.ServiceID) bool { return service(status, id).ActiveMetro == metro(status, x.run.To) }
+	return len(x.otherAnswers(status)) == 0 || slices.ContainsFunc(x.plan.Services, active) || slices.ContainsFunc(all.open(), started)
+}
+
+// needsRestore reports whether a member is neither a working replica nor the current primary.
+func (x *execution) needsRestore(ctx context.Context, d replication.Dataset, m *member, status policy.Status, all records) bool {
+	name := m.database.Name
+	last, recorded := all.primaries[name]
+	earlier, restored := all.lastRestore(d.Name)
+	measured := findLag(x.cluster.Lag(), name).Member(string(m.Site))
+	switch {
+	case restored && earlier.To == m.Site && !earlier.promoted():
+		return true // its installation may still replace the data of this server
+	case m.err != nil && measured.Known() && measured.Role == database.Replica:
+		return false // only this node can't reach it
+	case m.err != nil || m.is(database.Primary):
+		current := last.Site == m.Site || !recorded && len(x.otherAnswers(status)) == 0
+		return x.run.inPlace() || !current
+	case !m.is(database.Replica) || m.state.Stopped == "":
+		return false
+	case x.run.Planned():
+		return true
+	}
+	// Every replica of a lost primary has stopped. It counts as broken only if the store has more.
+	stored, err := x.cluster.Replicator.Choose(ctx, []string{d.Name}, time.Time{})
+	return err == nil && !measured.CompleteTo.IsZero() && stored[0].Until.Sub(measured.CompleteTo) > longestLoss
+}
+
+// sourceSite returns the site whose files are stored as recovery points, or "" and an error.
+func (x *execution) sourceSite(ctx context.Context, d replication.Dataset) (policy.SiteID, error) {
+	now, err := x.cluster.Replicator.Direction(ctx, d.Name)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", d.Name, err)
+	}
+	return policy.SiteID(d.SourceSite(now)), nil
+}
+
+// choose returns the restores of the run with the state that the stores have for it now.
+func (r *restores) choose(ctx context.Context) ([]Restore, error) {
+	choices, err := r.cluster.Replicator.Choose(ctx, r.run.restoredNames(), r.run.At)
+	if err != nil {
+		return nil, err
+	}
+	all := slices.Clone(r.run.Restores)
+	for i := range all {
+		all[i].Choice = choices[i]
+	}
+	return all, nil
+}
+
+// preview is the state for which a planned run looks for obstacles. The step prepare does that often.
+type preview struct {
+	restores []Restore
+	at       time.Time
+}
+
+const previewAge = 30 * time.Second
+
+// expected returns the state that the run has chosen, or would choose now.
+func (r *restores) expected(ctx context.Context) ([]Restore, error) {
+	if r.run.Restores[0].chosen() {
+		return r.run.Restores, nil
+	}
+	if time.Since(r.preview.at) > previewAge {
+		all, err := r.choose(ctx)
+		if err != nil {
+			return nil, err
+		}
+		r.preview = preview{all, time.Now()}
+	}
+	return r.preview.restores, nil
+}
+
+func (r *restores) assess(ctx context.Context, status policy.Status) (assessment, error) {
+	a, err := r.assessKept(ctx, status)
+	if err != nil || len(r.run.Restores) == 0 {
+		return a, err
+	}
+	a.elsewhere, a.needed = true, true
+	a.warnings = append(a.warnings, r.warnings()...)
+	all, err := r.expected(ctx)
+	if err != nil {
+		o := words.NewObstacle(words.OneLine(err.Error()), "see pharos replication status")
+		if _, named := errors.AsType[*replication.TimeError](err); named { // it ends with the nearest times
+			o = words.ParseObstacle(o.Cause())
+		}
+		a.obstacles = append(a.obstacles, o.VitalIf(true))
+		return a, ctx.Err()
+	}
+	failed, _ := failedSince(status, r.plan.Services, r.run.From)
+	for _, s := range all {
+		a.obstacles = append(a.obstacles, r.obstacles(s, status)...)
+		a.question.Losses = append(a.question.Losses, r.loss(s, failed))
+		if s.Warning != "" {
+			a.warnings = append(a.warnings, s.Dataset+": "+s.Warning)
+		}
+	}
+	if !r.run.Planned() {
+		a.restores = all
+	}
+	return a, nil
+}
+
+// assessKept inspects the files that the run leaves as they are, and the site of the services.
+func (r *restores) assessKept(ctx context.Context, status policy.Status) (a assessment, err error) {
+	if id := r.servedElsewhere(status); id != "" && r.plan.InPlace() {
+		cause := fmt.Sprintf("%s runs in another metro, where this plan can't stop it", id)
+		a.obstacles = append(a.obstacles, words.NewObstacle(cause, "use the plan that has moved it, with --at or as a failback").VitalIf(true))
+	}
+	all, err := readRecords(ctx, r.cluster)
+	for _, d := range r.plan.Restorable {
+		if d.Points.Database != nil || slices.Contains(r.run.restoredNames(), d.Name) {
+			continue
+		}
+		source, _ := r.sourceSite(ctx, d)
+		a.elsewhere = a.elsewhere || source != r.run.To
+		if moved, found := all.lastRestore(d.Name); found && moved.To != r.run.To { // that run has not reached its step protect
+			loss := policy.Loss{Object: d.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{moved.To}, Since: moved.Promoting.UTC().Truncate(time.Second)}
+			a.question.Losses, a.elsewhere = append(a.question.Losses, loss), true
+		}
+		if r.run.Planned() && source == r.run.To {
+			cause := fmt.Sprintf("the recovery points of %s are made at %s, so they lack the files of other sites", d.Name, r.run.To)
+			a.obstacles = append(a.obstacles, words.NewObstacle(cause, "to move without them, run "+r.run.withoutSource()))
+		}
+	}
+	return a, err
+}
+
+// servedElsewhere returns a service that has failed over to another metro than that of the target, or "".
+func (x *execution) servedElsewhere(status policy.Status) policy.ServiceID {
+	for _, id := range x.plan.Services {
+		if at := service(status, id).ActiveMetro; at != "" && at != metro(status, x.run.To) {
+			return id
+		}
+	}
+	return ""
+}
+
+// lastRestore returns the last run that has begun to install a dataset, or has returned from such a run.
+func (r records) lastRestore(dataset string) (last Run, found bool) {
+	for _, run := range r.runs {
+		returned := found && run.sameObject(last.Request) && run.To != last.To && run.promoted()
+		if returned || run.installs() && slices.Contains(run.restoredNames(), dataset) {
+			last, found = run, true
+		}
+	}
+	return last, found
+}
+
+// installedAt returns the last restore of a dataset, if that has put it in its place at a site.
+func (r records) installedAt(dataset string, site policy.SiteID) (Restore, bool) {
+	run, _ := r.lastRestore(dataset)
+	if i := slices.Index(run.restoredNames(), dataset); i >= 0 && run.To == site {
+		return run.Restores[i], run.Restores[i].Installed
+	}
+	return Restore{}, false
+}
+
+// obstacles returns the reasons why a restore would fail, or a planned run would wait in vain.
+func (r *restores) obstacles(s Restore, status policy.Status) (list []words.Obstacle) {
+	d := r.plan.restorable(s.Dataset)
+	place, configured := d.PlaceAt(string(r.run.To))
+	switch report, reported := r.place(d); {
+	case !configured:
+		list = append(list, words.NewObstacle("it has no place there", fmt.Sprintf("add it to datasets.%s.restore", d.Name)).VitalIf(true))
+	case !reachable(status, place.Node):
+		list = append(list, words.NewObstacle(fmt.Sprintf("node %s is unreachable", place.Node), "run systemctl start pharos on its host").VitalIf(true))
+	case !reported:
+		list = append(list, words.NewObstacle(fmt.Sprintf("node %s does not report its place", place.Node), "install the same file on all nodes, and run pharos reload there").VitalIf(true))
+	default:
+		list = report.Obstacles(s.Choice)
+	}
+	if at := r.stored(s); r.run.Planned() && slices.Contains([]replication.Condition{replication.Blocked, replication.Failing, replication.Paused}, at.Condition) {
+		cause := fmt.Sprintf("its copy in %s is %s, so the last changes would not be stored", s.Store, at.Condition)
+		list = append(list, words.NewObstacle(cause, "see pharos replication status "+d.Name))
+	}
+	return words.Each(list, func(o words.Obstacle) words.Obstacle { return o.Of(Instance{d.Name, r.run.To}.String()) })
+}
+
+// stored returns the state of the copy from which a dataset is restored, or the zero value.
+func (r *restores) stored(s Restore) replication.Status {
+	for _, at := range r.cluster.Copies() {
+		if at.Dataset == s.Dataset && at.Target == s.Store {
+			return at
+		}
+	}
+	return replication.Status{}
+}
+
+// warnings returns the limits of the run that an operator might not expect.
+func (r *restores) warnings() (list []string) {
+	if files := r.run.RestoredFiles(); r.run.Planned() && len(files) > 0 && len(r.plan.Fence.Exec) == 0 {
+		list = append(list, fmt.Sprintf("no hook fence stops the applications: files of %s that they write during the restore stay at the source", words.And(files)))
+	}
+	if r.run.At.IsZero() {
+		return list
+	}
+	for _, name := range r.plan.datasetNames() {
+		list = append(list, name+" is a copy of objects, which has only its latest state: --at does not apply to it")
+	}
+	for _, name := range r.run.promotedDatabases() {
+		list = append(list, name+" has no recovery points in this plan, so it keeps its latest state: --at does not apply to it")
+	}
+	return list
+}
+
+// loss returns the changes that a restored state lacks. failed is the start of the outage, or zero.
+func (r *restores) loss(s Restore, failed time.Time) policy.Loss {
+	l := policy.LossBetween(s.object(), s.Until, failed, r.stored(s).Goal)
+	if failed.IsZero() || !r.run.At.IsZero() { // the RPO is about the time before a failure
+		l = policy.Loss{Object: l.Object, Since: l.Since}
+	}
+	switch latest := r.run.At.IsZero(); {
+	case s.Database == "" && latest:
+		l.Condition = policy.LossLastPoint
+	case s.Database == "":
+		l.Condition = policy.LossEarlierPoint
+	case latest:
+		l.Condition = policy.LossEndOfLog
+	default:
+		l.Condition = policy.LossEarlierTime
+	}
+	l.OtherDay = l.Since.Format(time.DateOnly) != r.run.Started.UTC().Format(time.DateOnly)
+	return l
+}

@@ -1,0 +1,280 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/policy"
+)
+
+func withFiles(w *world)    { w.withVault(false) }
+func withDatabase(w *world) { w.withVault(true) }
+
+// inPlace makes the plan a repair of city-a.
+func inPlace(prepare func(*world)) func(*world) {
+	return func(w *world) {
+		prepare(w)
+		w.plan.From, w.plan.To = []policy.SiteID{"city-a"}, "city-a"
+	}
+}
+
+// restore executes a run, and judges its result.
+func (w *world) restore(ctx context.Context, q Request) Run {
+	var before policy.SiteID
+	w.locked(func() { before = w.answer })
+	run := w.execute(ctx, q)
+	time.Sleep(time.Second) // places remove their prepared data
+	w.locked(func() {
+		if w.judgeUploads(run); len(w.plan.Databases) > 0 && w.sites[before].up() && w.sites[run.To].up() {
+			w.judge(run, before)
+		}
+	})
+	return run
+}
+
+// second returns a time of the simulation.
+func (w *world) second(n int) time.Time { return w.began.Add(time.Duration(n) * time.Second).UTC() }
+
+// TestRepair returns to an earlier time, corrects that with a later time, and then restores the latest state.
+func TestRepair(t *testing.T) {
+	var texts []string
+	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {
+		time.Sleep(40 * time.Second)
+		for _, at := range []time.Time{w.second(15), w.second(35), {}} {
+			run := w.restore(ctx, Request{Kind: Failover, At: at})
+			if texts == nil && len(run.Confirmed) > 0 {
+				texts = append(run.Confirmed[0].Consequences(), recordTexts(run)...)
+			}
+			w.locked(func() {
+				for _, id := range w.sites["city-a"].log {
+					if x := w.written[id].at; !at.IsZero() && x.After(at) && x.Before(run.Started) {
+						w.violate("the restore to %s has the write of %s", at, x)
+					}
+				}
+			})
+		}
+	})
+	w.expect(t, texts,
+		"Warning: photos is a copy of objects, which has only its latest state: --at does not apply to it",
+		"Restored at city-a from recovery points: orders, uploads.",
+		"Data loss: orders after 00:00:15; uploads after 00:00:10 (its last recovery point before that time). The present data is kept beside the restored one.",
+		"sync ok: restored: orders up to 00:00:15 (12 GB), uploads of 00:00:10 (12 GB)",
+		"promote ok: orders accepts writes at city-a. Former data: /a/orders.before-RUN, /a/uploads.before-RUN")
+}
+
+// TestRestoreThereAndBack restores files at remote, and in the other direction for the failback.
+func TestRestoreThereAndBack(t *testing.T) {
+	for _, kind := range []Kind{Switchover, Failover} {
+		var steps [][]Step
+		w := simulate(t, schedule{engine: database.MariaDB}, withFiles, func(ctx context.Context, w *world) {
+			for _, kind := range []Kind{kind, Failback} {
+				if run := w.restore(ctx, Request{Kind: kind}); run.State == Done {
+					steps = append(steps, run.Sequence)
+				}
+			}
+		})
+		w.expect(t, nil)
+		want := []Step{StepCheck, StepPrepare, StepFence, StepSync, StepPromote, StepStart, StepVerify, StepRedirect, StepProtect}
+		if len(steps) != 2 || !slices.Equal(steps[1], want) {
+			t.Errorf("%s: found the steps %s, expected two runs, the second with %s", kind, steps, want)
+		}
+	}
+}
+
+// TestRestoreSchedules restores under random faults. Nothing may be lost that no operator has given up.
+func TestRestoreSchedules(t *testing.T) {
+	first := soak.Number(t, "PHAROS_SEED", 1)
+	for seed := first; seed < first+soak.Number(t, "PHAROS_SCHEDULES", 6); seed++ {
+		s := randomSchedule(seed)
+		w := simulate(t, s, withDatabase, func(ctx context.Context, w *world) {
+			w.locked(func() {
+				for _, id := range w.lost {
+					w.switchOff(id)
+				}
+			})
+			time.Sleep(voteExpiry + tick)
+			if run := w.restore(ctx, Request{Kind: w.kind}); run.State == Done {
+				w.restore(ctx, Request{Kind: Failback})
+			}
+		})
+		if len(w.violations) > 0 {
+			t.Error(w.report())
+		}
+	}
+}
+
+// follow starts a run, confirms its questions, and returns its record once until holds for it.
+func (w *world) follow(ctx context.Context, q Request, until func(Run) bool) (run Run) {
+	q.Plan, q.Author, q.Reason = "p", "ann", "a drill"
+	run, err := w.console().Start(ctx, q)
+	for end := time.Now().Add(5 * time.Minute); err == nil && !until(run) && !past(end); time.Sleep(tick) {
+		r := w.console()
+		all, _ := readRecords(ctx, r.cluster)
+		if now, err := all.find(run.ID); err == nil {
+			run = now
+		}
+		if run.Question != nil {
+			w.attend(ctx, r, run)
+		}
+	}
+	if !until(run) {
+		w.locked(func() { w.violate("the run is %s at %s: %s %v", run.State, run.Step, run.Problem, err) })
+	}
+	return run
+}
+
+// TestTimeoutWithoutProgress lets a long restore finish, and pauses one that fails again and again.
+func TestTimeoutWithoutProgress(t *testing.T) {
+	for damaged, want := range map[bool]string{false: "done: ", true: "paused: uploads on edge-r2: a block is damaged"} {
+		var run Run
+		w := simulate(t, schedule{engine: database.MariaDB}, withFiles, func(ctx context.Context, w *world) {
+			w.locked(func() { w.vault.takes, w.vault.damaged = w.plan.Timeout*3/2, damaged })
+			run = w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State != Running })
+		})
+		w.expect(t, recordTexts(run), want)
+	}
+}
+
+// TestRestoreIsRolledBack leaves the places as they are, and lets the applications continue.
+func TestRestoreIsRolledBack(t *testing.T) {
+	var run Run
+	w := simulate(t, schedule{engine: database.MariaDB}, withFiles, func(ctx context.Context, w *world) {
+		w.locked(func() { w.vault.takes = 2 * w.plan.RollbackAfter })
+		run = w.restore(ctx, Request{Kind: Switchover})
+	})
+	w.expect(t, recordTexts(run), "rolled back: writes were blocked for 40s: uploads on edge-r2: ")
+}
+
+// TestNewOwnerRestoresSameState lets the owner fail while newer recovery points appear.
+func TestNewOwnerRestoresSameState(t *testing.T) {
+	w := simulate(t, schedule{engine: database.MariaDB}, withFiles, func(ctx context.Context, w *world) {
+		chosen := w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepSync })
+		w.locked(func() { w.nodes[2].downUntil = time.Now().Add(time.Hour); w.nodes[2].crash() })
+		time.Sleep(time.Minute)
+		runs, _ := w.console().Runs(ctx)
+		if s := runs[0].Restores[0]; runs[0].Owner != "edge-r2" || !s.Installed || !s.Equal(chosen.Restores[0].Choice) {
+			t.Errorf("found %+v by %s, expected the installation of %+v", s, runs[0].Owner, chosen.Restores[0])
+		}
+	})
+	w.expect(t, nil)
+}
+
+// TestRepeatedRestore does not replace the files of a run that has not reached its end. A time does.
+func TestRepeatedRestore(t *testing.T) {
+	w := simulate(t, schedule{engine: database.MariaDB}, withFiles, func(ctx context.Context, w *world) {
+		w.locked(func() { w.nodes[0].otherAnswers = true })
+		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepRedirect })
+		back, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Failback, Unplanned: true})
+		if q := back.Steps[0].Now.Question; q == nil || !strings.Contains(strings.Join(q.Sentences(), "\n"), "uploads: all changes made at remote since") {
+			t.Errorf("the failback asks %+v, expected the loss of the new uploads", q)
+		}
+		again := w.follow(ctx, Request{Kind: Failover}, func(r Run) bool {
+			w.locked(func() { w.nodes[0].otherAnswers = w.nodes[0].otherAnswers && r.Step != StepRedirect })
+			return r.State == Done
+		})
+		w.locked(func() { w.judgeUploads(again) })
+		earlier := w.restore(ctx, Request{Kind: Failover, At: w.second(1)})
+		if len(again.Restores) > 0 || earlier.State != Done || !slices.Equal(earlier.From, []policy.SiteID{"remote"}) {
+			t.Errorf("found the restores %v, and then %q from %s", again.Restores, recordTexts(earlier), earlier.From)
+		}
+	})
+	w.expect(t, nil)
+}
+
+func TestRestoreOrPromote(t *testing.T) {
+	const restored, promoted = "Restored at remote from recovery points: orders, uploads. Promoted: photos.", "Restored at remote from recovery points: uploads. Promoted: orders, photos."
+	replica := func(w *world) { w.sites["remote"].startsAt = time.Now() }
+	for name, tt := range map[string]struct {
+		before, then func(*world)
+		at           int
+		want         string
+	}{
+		"no server":         {want: restored},
+		"a replica":         {before: replica, want: promoted},
+		"an earlier time":   {before: replica, at: 2, want: restored},
+		"a lost primary":    {before: replica, then: func(w *world) { w.switchOff("city-a") }, want: promoted},
+		"a broken replica":  {before: replica, then: func(w *world) { w.commit(w.sites["remote"].server, false) }, want: restored},
+		"an empty database": {before: func(w *world) { *w.sites["remote"].server = server{fenced: true} }, want: restored},
+		"a blind node":      {before: replica, then: func(w *world) { w.nodes[0].blindUntil = time.Now().Add(time.Hour) }, want: promoted},
+	} {
+		simulate(t, schedule{engine: database.MariaDB}, withDatabase, func(ctx context.Context, w *world) {
+			for _, change := range []func(*world){tt.before, tt.then} {
+				if change != nil {
+					w.locked(func() { change(w) })
+				}
+				time.Sleep(2 * longestLoss)
+			}
+			q, r := Request{Plan: "p", Kind: Failover}, w.console()
+			if tt.at > 0 {
+				q.At = w.second(tt.at)
+			}
+			if _, run, err := r.newRun(ctx, r.config(), q); err != nil || run.Method() != tt.want {
+				t.Errorf("%s: found %q, %v, expected %q", name, run.Method(), err, tt.want)
+			}
+		})
+	}
+}
+
+func TestRestoreIsRefused(t *testing.T) {
+	var texts []string
+	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withFiles), func(ctx context.Context, w *world) {
+		r := w.console()
+		start := func(q Request) {
+			q.Plan, q.Reason = "p", "a drill"
+			_, err := r.Start(ctx, q)
+			texts = append(texts, errors.Join(err, errors.New("")).Error())
+		}
+		start(Request{Kind: Switchover})
+		start(Request{Kind: Failback, At: w.second(1)})
+		start(Request{Kind: Failover, At: w.second(1000)})
+		if f, err := r.checkPlan(ctx, w.plan); err != nil || f.Kind != Failover || len(f.Obstacles) > 0 {
+			t.Errorf("the regular dry run is a %s with the obstacles %q, %v", f.Kind, f.Obstacles, err)
+		}
+		w.locked(func() { w.nodes[0].cutUntil = time.Now().Add(time.Hour) })
+		time.Sleep(voteExpiry + tick)
+		r = w.console()
+		start(Request{Kind: Failover})
+	})
+	w.expect(t, texts, "plan p restores in place, so it has no switchover", "expected a failover of a plan", "in the future", "uploads at city-a: node edge-a is unreachable")
+}
+
+// TestRestoreTasks installs only after the run's own promotion has begun.
+func TestRestoreTasks(t *testing.T) {
+	checked, promote := StepRecord{Step: StepCheck, Result: "ok"}, StepRecord{Step: StepPromote, Changed: true}
+	for want, run := range map[string]Run{
+		"none: not confirmed":       {State: Running, Steps: []StepRecord{{Step: StepCheck}}},
+		"none: rollback":            {State: RollingBack, Steps: []StepRecord{checked}},
+		"none: replaced":            {State: Replaced, Steps: []StepRecord{checked, promote}, Promoting: time.Now()},
+		"prepare: paused":           {State: Paused, Steps: []StepRecord{checked}},
+		"prepare: an earlier run":   {State: Running, Steps: []StepRecord{checked}, Promoting: time.Now()},
+		"prepare: record not saved": {State: Running, Steps: []StepRecord{checked, promote}},
+		"install: promotion":        {State: Running, Steps: []StepRecord{checked, promote}, Promoting: time.Now()},
+	} {
+		run.Restores = make([]Restore, 1)
+		run.Restores[0].Point = time.Now()
+		got := "none"
+		for _, task := range run.RestoreTasks() {
+			got = map[bool]string{false: "prepare", true: "install"}[task.Install]
+		}
+		if !strings.HasPrefix(want, got) {
+			t.Errorf("found %s, expected %s", got, want)
+		}
+	}
+}
+
+func TestCommandsKeepTheTime(t *testing.T) {
+	at := time.Date(2026, 12, 17, 10, 55, 0, 5e8, time.FixedZone("CET", 3600))
+	run := Run{Request: Request{Plan: "repair", Kind: Failover, Reason: "INC-12", At: at}, From: []policy.SiteID{"a"}, To: "a", Started: at.Add(time.Hour)}
+	want := []string{`pharos failover repair --at "2026-12-17 09:55:00.5" --reason "INC-12"`, `pharos failover repair --at "2026-12-17 10:55:00" --reason "return"`}
+	if diff := cmp.Diff(want, []string{run.withoutSource(), run.back()}); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
