@@ -206,7 +206,7 @@ soak-reload: build
 # versitygw, then with MinIO. The first run builds both, which takes minutes. Then SeaweedFS, which needs micromamba.
 soak-replication: build
 	for s3 in versitygw minio; do \
-	  PHAROS_S3=$$s3 PHAROS_CRASHES=90 PHAROS_SUSPENSIONS=20 PHAROS_LOSSES=50 PHAROS_LOSS_SECONDS=10 PHAROS_LINE_SECONDS=20 \
+	  PHAROS_SOAK=1 PHAROS_S3=$$s3 PHAROS_CRASHES=90 PHAROS_SUSPENSIONS=20 PHAROS_LOSSES=50 PHAROS_LOSS_SECONDS=10 PHAROS_LINE_SECONDS=20 \
 	    $(TEST) -parallel 1 -count=1 -timeout 0 -v ./integration/replication || exit 1; \
 	done
 	PHAROS_SCHEDULES=500 $(TEST) -run TestRandomMoves -count=1 -timeout 0 ./replication
