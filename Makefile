@@ -225,6 +225,7 @@ soak-plans: build
 	PHAROS_RETURNS=4 $(PLANS) -parallel 1 -run 'Plan/return'
 	PHAROS_SWITCHOVERS=10 PHAROS_LOSSES=10 $(PLANS) -parallel 1 -run 'Plan/(planned|loss)'
 	$(PLANS) -parallel 2 -run 'Plan/(catch-up|member-down|mistakes|promoted|setups|delayed|alarms|passed-fence)'
+	$(PLANS) -parallel 2 -run 'Test(PostgreSQL|MariaDB)Restore'
 	$(PLANS) -tags soak -parallel 2 -run 'Test(PostgreSQL|MariaDB)Waiting'
 
 # Automatic failover of databases with both engines, on a machine that does nothing else: each fault three times, a stale

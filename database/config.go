@@ -26,4 +26,6 @@ type Member struct {
 	Monitor Login
 	Backup  Login // zero if there is none
 	Admin   Login // zero if there is none
+	// RestoreOnly reports that the server never replicates: it is the primary, or waits for a restore.
+	RestoreOnly bool
 }

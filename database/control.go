@@ -72,6 +72,9 @@ type controller interface {
 	inspectRole(ctx context.Context) (Condition, error)
 	fence(ctx context.Context) (disconnected int, err error)
 	open(ctx context.Context) error
+	uptime(ctx context.Context) (time.Duration, error)
+	// branch makes a restored primary reject the members whose log continues the data from before the restore.
+	branch(ctx context.Context, reached Position) error
 	follow(ctx context.Context, primary string) error
 	relay(ctx context.Context) error
 	discard(ctx context.Context) error

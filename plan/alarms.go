@@ -29,7 +29,7 @@ func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Concat(alarms(r.cfg, all, status, r.checks), all.unprotected(r.fenced), all.strayAlarms(), r.errantAlarms(),
+	return slices.Concat(alarms(r.cfg, all, status, r.checks), all.unprotected(r.cfg, r.fenced), all.strayAlarms(), r.errantAlarms(),
 		all.fenceAlarms(r.cfg, r.unfenced, time.Now()))
 }
 

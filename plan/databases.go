@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
@@ -29,6 +30,7 @@ type databases struct {
 	*execution
 	members  *members
 	sets     []replicaSet
+	began    time.Time // of this owner's work
 	backlog  backlog
 	strays   []Stray             // that this owner or an earlier owner has found
 	searched []string            // see Run.Searched
@@ -43,6 +45,11 @@ type replicaSet struct {
 	*Database
 	target *member // at the site to which the run moves
 	others []*member
+	// restored reports that the run replaces the data of the target, instead of promoting it.
+	restored bool
+	// installed reports that the restored data was in its place before the last inspection of the step promote.
+	installed bool
+	reached   database.Position // see noteReached
 }
 
 func newDatabases(x *execution) resource {
@@ -51,13 +58,13 @@ func newDatabases(x *execution) resource {
 	}
 	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.host, x.owns), strays: slices.Clone(x.run.Stray), searched: slices.Clone(x.run.Searched)}
 	r.backlog = backlog{r, map[string]database.Position{}}
-	r.catchUps = map[string]*catchUp{}
+	r.catchUps, r.began = map[string]*catchUp{}, time.Now()
 	r.members.needsLock, r.far = r.needsLock, newMembers(nil, x.host, x.owns)
 	if x.run.switchesPair() {
 		r.far.list = r.members.remove(func(m *member) bool { return !paired(m.database, m.Site) })
 	}
 	for i := range x.plan.Databases {
-		set := replicaSet{Database: &x.plan.Databases[i]}
+		set := replicaSet{Database: &x.plan.Databases[i], restored: x.restoresDatabase(x.plan.Databases[i].Name)}
 		for _, m := range r.members.list {
 			if m.database == set.Database && m.Site == x.run.To {
 				set.target = m
@@ -105,12 +112,17 @@ func (r *databases) inspect(ctx context.Context) (records, error) {
 	if err := r.members.inspect(ctx); err != nil {
 		return records{}, err
 	}
-	return readRecords(ctx, r.cluster)
+	all, err := readRecords(ctx, r.cluster)
+	r.markSpares(ctx, all)
+	return all, err
 }
 
-// outside returns the members that are not at the target, of all databases that the run still changes.
+// outside returns the members that must accept no writes, of all databases that the run still changes: those
+// that are not at the target, and a target whose data a restore is going to replace.
 func (r *databases) outside() []*member {
-	return slices.DeleteFunc(slices.Clone(r.members.list), func(m *member) bool { return m.Site == r.run.To || r.handedOver(m.database) })
+	return slices.DeleteFunc(slices.Clone(r.members.list), func(m *member) bool {
+		return m.Site == r.run.To && !r.awaitsRestore(m) || r.handedOver(m.database) || m.spare && m.down()
+	})
 }
 
 // at returns the member at a site, which must have one.
@@ -131,6 +143,12 @@ func (s replicaSet) source(without ...policy.SiteID) (*member, error) {
 		}
 	}
 	primary, err := database.CurrentPrimary(observed)
+	if primaries(err) > 1 { // a former primary that never replicates stays fenced
+		primary, err = database.CurrentPrimary(slices.DeleteFunc(observed, func(o database.Observed) bool {
+			m := s.at(policy.SiteID(o.Name))
+			return m.RestoreOnly && !m.state.Writable
+		}))
+	}
 	if err != nil {
 		return nil, err
 	}

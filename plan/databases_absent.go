@@ -17,6 +17,9 @@ import (
 // current primary: otherwise, that member may have the newest data. A member that an earlier run has kept
 // for its transactions would lose them after its return.
 func (r *databases) dispensable(s replicaSet, m *member, all records) bool {
+	if m.spare && m.down() {
+		return true
+	}
 	last := all.primaries[s.Name]
 	source, err := s.source()
 	if err != nil || last.Site == m.Site || !m.down() {
@@ -54,7 +57,12 @@ func (m *member) down() bool {
 
 // sessionsRemain returns the reason why a confirmation for unreachable members is not in effect yet, or "".
 func (r *databases) sessionsRemain() string {
-	if wait := time.Until(r.members.lockedSince().Add(lockExpiry)); wait > 0 {
+	// The lock of a restored server is new after each restore, and says nothing about earlier owners.
+	since := r.members.lockedSince(func(m *member) bool { return m.Site == r.run.To && r.restoresDatabase(m.database.Name) })
+	if since.IsZero() && len(r.run.Restores) > 0 && (r.run.Term > 1 || len(r.run.Replaces) > 0) {
+		since = r.began
+	}
+	if wait := time.Until(since.Add(lockExpiry)); wait > 0 {
 		return fmt.Sprintf("an earlier run may still have a session at an unreachable site for %s", wait.Round(time.Second))
 	}
 	return ""

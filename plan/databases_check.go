@@ -27,6 +27,7 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 	if err != nil {
 		return assessment{}, err
 	}
+	r.markSpares(ctx, all)
 	a := assessment{needed: true, obstacles: r.sharedServers(), question: Question{Statements: r.statements(all)}}
 	if r.run.Planned() && len(a.question.Statements) > 0 { // step fence would wait with blocked writes
 		a.delay = r.sessionsRemain()
@@ -36,6 +37,10 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 	}
 	for _, s := range r.sets {
 		a.obstacles = append(a.obstacles, r.unusable("databases."+s.Name+".rebuild", s.Rebuild)...)
+		if s.restored {
+			r.assessRestored(ctx, s, all, &a)
+			continue
+		}
 		a.elsewhere = a.elsewhere || !s.target.open() || slices.ContainsFunc(s.others, (*member).writablePrimary)
 		if s.paired() {
 			r.assessPair(ctx, s, all, &a)
@@ -80,7 +85,7 @@ func (r *databases) sourceObstacles(s replicaSet, all records) []words.Obstacle 
 		if m.err != nil && !r.dispensable(s, m, all) {
 			list = append(list, m.outage())
 		}
-		if !m.is(database.Primary) {
+		if !m.is(database.Primary) || m.spare && !m.state.Writable {
 			continue
 		}
 		list = append(list, m.obstacles()...)

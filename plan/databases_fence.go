@@ -154,7 +154,7 @@ func (r *databases) reopen(ctx context.Context) Condition {
 		if r.run.overtaken(s.Database, all.primaries[s.Name]) {
 			continue
 		}
-		if s.target.open() || all.promoting(s.Name, r.run.To) {
+		if s.target.open() && !s.restored || all.promoting(s.Name, r.run.To) {
 			return Condition{Text: fmt.Sprintf("the promotion of %s has started", s.target)}
 		}
 		closed.Statements = append(closed.Statements, Statement{Instance: s.target.instance()})
@@ -186,6 +186,9 @@ func (r *databases) reopen(ctx context.Context) Condition {
 func (r *databases) reopenSource(ctx context.Context, s replicaSet, last Primary) (*member, error) {
 	if r.run.overtaken(s.Database, last) {
 		return s.reopenPromoted(ctx, last)
+	}
+	if s.restored && (r.run.inPlace() || last.Site == r.run.To) { // the run may have fenced its target as the primary
+		s.others = append(slices.Clone(s.others), s.target)
 	}
 	replaced := last.Replaced
 	if i := slices.IndexFunc(s.others, (*member).writablePrimary); i >= 0 {

@@ -71,7 +71,8 @@ func (r records) replacedBy(m Instance) (id string, found bool) {
 			missedRun = !earlier.Planned() && earlier.To != m.Site
 		}
 	}
-	return run.ID, err == nil && !run.Planned() && !reopened && !missedRun && slices.Contains(run.From, m.Site)
+	restored := slices.ContainsFunc(run.Restores, func(s Restore) bool { return s.Database == m.Object })
+	return run.ID, err == nil && !run.Planned() && !restored && !reopened && !missedRun && slices.Contains(run.From, m.Site)
 }
 
 // withRealLosses returns the runs, each with its own real losses. A later run may have found them.

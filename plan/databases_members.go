@@ -34,6 +34,7 @@ type control interface {
 	InspectRole(context.Context) (database.Condition, error)
 	Fence(context.Context) (disconnected int, err error)
 	Open(context.Context) error
+	Adopt(ctx context.Context, installing time.Duration, reached database.Position) error
 	Follow(ctx context.Context, primary string) error
 	Relay(context.Context) error
 	Discard(context.Context) error
@@ -75,6 +76,7 @@ type member struct {
 	unfenced error // of the last fence; nil if it succeeded
 	// unsearched reports that it has returned as a primary, although it is not the source of this planned run.
 	unsearched bool
+	spare      bool // see markSpares
 }
 
 // dialing is an attempt to open a session.
@@ -300,16 +302,16 @@ func (a *members) disconnect() {
 	}
 }
 
-// lockedSince returns the time at which the newest lock was taken. Those in pairs count only if there
-// are no others, because a run takes them late.
-func (a *members) lockedSince() time.Time {
+// lockedSince returns the time at which the newest lock was taken, without those of ignored members. Those in
+// pairs count only if there are no others, because a run takes them late.
+func (a *members) lockedSince(ignored func(*member) bool) time.Time {
 	var last, inPair time.Time
 	for _, m := range a.list {
 		newest := &last
 		if paired(m.database, m.Site) {
 			newest = &inPair
 		}
-		if m.locked.After(*newest) {
+		if m.locked.After(*newest) && !ignored(m) {
 			*newest = m.locked
 		}
 	}

@@ -42,6 +42,7 @@ func (b backlog) checkApplied(ctx context.Context) Condition {
 	var behind []string
 	for _, s := range b.sets {
 		switch m, goal := s.target, b.goals[s.Name]; {
+		case s.restored:
 		case m.err != nil:
 			behind = append(behind, m.problem())
 		case m.is(database.Replica) && !m.state.Applied.Covers(goal): // any other role is an obstacle

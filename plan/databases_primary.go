@@ -57,10 +57,11 @@ func (r records) precedence(p Plan, start time.Time) (after time.Time) {
 
 // unprotected returns an alarm for each database with members that are not replicas of its primary.
 // fenced has the last former primary of each database that this node has fenced after its return.
-func (r records) unprotected(fenced map[string]policy.SiteID) []policy.AlarmStatus {
+func (r records) unprotected(cfg Config, fenced map[string]policy.SiteID) []policy.AlarmStatus {
 	var list []policy.AlarmStatus
 	for _, name := range slices.Sorted(maps.Keys(r.primaries)) {
 		p := r.primaries[name]
+		p.Replaced = cfg.missingReplicas(p)
 		run, err := r.find(p.Run)
 		if len(p.Replaced) == 0 || err != nil || run.Moved.IsZero() || run.Database != "" { // a pair has alarms of its own
 			continue

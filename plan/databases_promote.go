@@ -25,9 +25,13 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 	if err := r.members.refresh(ctx, control.InspectRole, due); err != nil {
 		return unchecked(err)
 	}
+	r.noteReached()
 	var behind, evidence []string
 	var catchUps []Condition
 	for _, s := range r.sets {
+		if s.restored {
+			continue
+		}
 		position, reason := r.behind(s)
 		// The wait for the log of a donor has limits, unlike that for the target's own log.
 		if !r.run.Planned() && s.target.is(database.Replica) && !r.complete(s) && (reason == "" || r.catchUps[s.Name].fed()) {
@@ -70,9 +74,11 @@ func (r *databases) behind(s replicaSet) (database.Position, string) {
 
 // checkOpen is met if the members at the target accept writes, and are recorded as the primaries.
 func (r *databases) checkOpen(ctx context.Context) Condition {
+	r.noteInstalled()
 	if err := r.inspectTargets(ctx); err != nil {
 		return unchecked(err)
 	}
+	r.noteReached()
 	all, err := readRecords(ctx, r.cluster)
 	if err != nil {
 		return unchecked(err)
@@ -81,11 +87,18 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 	change := promotion
 	for _, s := range r.sets {
 		switch m := s.target; {
+		case s.restored && !s.installed:
+			missing = append(missing, fmt.Sprintf("%s does not run with the restored data yet", m))
+			if r.run.installs() {
+				change = ""
+			}
 		case m.err != nil:
 			missing = append(missing, m.outage().String())
 			if !r.run.switchesPair() || r.run.Promoting.IsZero() { // otherwise, promote can withdraw
 				change = ""
 			}
+		case s.restored && (!m.state.Open || all.primaries[s.Name].Run != r.run.ID):
+			missing = append(missing, fmt.Sprintf("%s is restored, and not opened yet", m))
 		case !m.state.Open:
 			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.state.Role)+words.Prefix(" of ", m.state.Follows))
 		case s.paired() && (all.primaries[s.Name].Run != r.run.ID || s.waitsInVain()):
@@ -110,6 +123,10 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 func (r *databases) promote(ctx context.Context) error {
 	var failed error
 	for _, s := range r.sets {
+		if s.restored && !s.installed {
+			r.claimRestored(ctx, s)
+			continue
+		}
 		if err := r.promoteTarget(ctx, s); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", s.Name, err))
 			if r.run.switchesPair() {
@@ -133,6 +150,11 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	m := s.target
 	if m.err != nil {
 		return m.err
+	}
+	if s.restored {
+		if err := r.adopt(ctx, s); err != nil {
+			return err
+		}
 	}
 	if err := r.storePrimary(ctx, s); err != nil || m.state.Open && !s.paired() {
 		return err

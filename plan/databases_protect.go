@@ -59,6 +59,10 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 		if r.kept(m) {
 			continue
 		}
+		if m.RestoreOnly {
+			missing = append(missing, r.checkIdle(ctx, s, m)...)
+			continue
+		}
 		if m.follows(s.target) {
 			m.rejoin = rejoin{rebuilt: m.rejoin.rebuilt}
 			continue
@@ -90,7 +94,7 @@ func (r *databases) protect(ctx context.Context) error {
 	for _, s := range r.sets {
 		for _, m := range s.others {
 			switch {
-			case s.paired(), s.target.err != nil, !m.rejoinDue(), m.follows(s.target), r.kept(m):
+			case s.paired(), m.RestoreOnly, s.target.err != nil, !m.rejoinDue(), m.follows(s.target), r.kept(m):
 			case !r.mayReplace(ctx, m, s.target):
 			case m.rejoin.rebuild:
 				r.rebuild(ctx, m, s.target)

@@ -55,7 +55,7 @@ func (r *Runner) Redirects(ctx context.Context, service policy.ServiceID) bool {
 // whose members are not its replicas yet.
 func (r *Runner) Recorded(ctx context.Context, database string) (primary policy.SiteID, replaced []policy.SiteID) {
 	all, _ := readRecords(ctx, r.cluster) // fails only while the node stops
-	return all.primaries[database].Site, all.primaries[database].Replaced
+	return all.primaries[database].Site, r.config().missingReplicas(all.primaries[database])
 }
 
 // RecordPromotion stores that the member at a site was promoted automatically, after a claim at a time.

@@ -66,7 +66,7 @@ func (r *databases) promoteInPair(ctx context.Context, s replicaSet) error {
 			return err
 		}
 	}
-	if !s.Failover.NeverAlone {
+	if !s.Failover.NeverAlone || s.restored { // the other member can't confirm a commit before its rebuild
 		return m.control.StopWaiting(ctx)
 	}
 	if !partner.is(database.Replica) {
@@ -113,7 +113,8 @@ func (r *databases) checkHandOver(ctx context.Context) Condition {
 func (r *databases) search(ctx context.Context, s replicaSet) {
 	for _, m := range s.others {
 		done := slices.Contains(r.searched, s.Name) || measured(slices.Concat(r.run.RealLosses, r.losses), m.instance())
-		if r.run.promoted() && s.target.is(database.Primary) && m.is(database.Primary) && !m.state.Writable && !done {
+		earlier := m.RestoreOnly && !slices.Contains(r.run.From, m.Site)
+		if r.run.promoted() && s.target.is(database.Primary) && m.is(database.Primary) && !m.state.Writable && !done && !earlier {
 			r.mayReplace(ctx, m, s.target)
 		}
 	}
@@ -132,7 +133,7 @@ func (r *databases) checkPair(ctx context.Context, s replicaSet, all records) Co
 	var missing []string
 	partner := s.partner()
 	for _, m := range s.others {
-		if (m == partner || r.run.Database == "") && !r.kept(m) && !m.follows(s.target) {
+		if (m == partner || r.run.Database == "") && !m.RestoreOnly && !r.kept(m) && !m.follows(s.target) {
 			missing = append(missing, r.replicationProblem(m))
 		}
 	}

@@ -30,7 +30,8 @@ type server struct {
 	relay   txLog
 	// checkpoints makes a primary write to its log when the first replica leaves, even if it is fenced.
 	checkpoints bool
-	boots       int // a restart ends all sessions
+	kept        bool // the programs of its place control another server, so that a restore does not reach it
+	boots       int  // a restart ends all sessions
 
 	stopped     time.Time // start of an outage; zero while it runs
 	startsAt    time.Time // end of that outage
@@ -301,6 +302,15 @@ func (c *session) Fence(ctx context.Context) (int, error) {
 
 func (c *session) Open(ctx context.Context) error {
 	return c.change(ctx, "open", func(w *world, s *site) error { return w.setFence(s, false) })
+}
+
+func (c *session) Adopt(ctx context.Context, _ time.Duration, _ database.Position) error {
+	return c.change(ctx, "adopt", func(_ *world, s *site) error {
+		if s.kept {
+			return errors.New("it still has its former data")
+		}
+		return nil
+	})
 }
 
 func (w *world) setFence(s *site, fenced bool) error {

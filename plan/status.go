@@ -43,7 +43,7 @@ func (o Overview) Failure(status policy.Status, databases []lag.Status) string {
 	for _, name := range o.Databases {
 		var failure string
 		for _, m := range findLag(databases, name).Members {
-			if !m.Known() && m.Reason != lag.NotMeasured && (failure == "" || m.Error != "") { // the cause, not its effect
+			if !m.Known() && m.Reason != lag.NotMeasured && m.Reason != lag.Idle && (failure == "" || m.Error != "") { // the cause, not its effect
 				failure = fmt.Sprintf("%s at %s: %s", name, m.Site, m.Reason)
 			}
 		}

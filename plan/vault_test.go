@@ -149,7 +149,7 @@ func (w *world) work(p *simulatedPlace) {
 	case now.Phase == restorer.Prepared && !now.Choice.Equal(task.Choice):
 		p.Task = nil
 	case now.Phase == restorer.Prepared && task.Install:
-		if now.Phase = restorer.Installing; p.Dataset == "orders" {
+		if now.Phase = restorer.Installing; p.Dataset == "orders" && !w.sites[policy.SiteID(p.Site)].kept {
 			w.sites[policy.SiteID(p.Site)].shutDown(time.Now().Add(24 * time.Hour))
 		}
 	}
@@ -157,10 +157,10 @@ func (w *world) work(p *simulatedPlace) {
 
 func (w *world) install(p *simulatedPlace) {
 	at, data := w.sites[policy.SiteID(p.Site)], w.vault.states[p.Dataset][p.Task.Choice.Serial].data
-	if p.Dataset == "orders" {
-		*at.server = server{log: data, fenced: true, boots: at.boots + 1}
-	} else {
+	if p.Dataset != "orders" {
 		w.vault.uploads[at.id] = data
+	} else if !at.kept {
+		*at.server = server{log: data, fenced: true, boots: at.boots + 1}
 	}
 	p.Task.Phase, p.Task.Former = restorer.Installed, p.Path+".before-RUN"
 	p.installs++

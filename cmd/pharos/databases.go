@@ -90,7 +90,11 @@ func (p *page) databases(list []lag.Status, now time.Time, indent string) {
 			if d.Missed(m) {
 				received.style = red
 			}
-			t.add(c(name), c(rpo), c(m.Site), c(string(m.Role)), c(mode), received, lagCell(m, m.Applied), cs(yellow, memberProblem(m, now)))
+			if m.Reason == lag.Idle {
+				t.add(c(name), c(rpo), c(m.Site), c("idle"), c(""), c(""), c(""), c(""))
+			} else {
+				t.add(c(name), c(rpo), c(m.Site), c(string(m.Role)), c(mode), received, lagCell(m, m.Applied), cs(yellow, memberProblem(m, now)))
+			}
 			name, rpo = "", ""
 		}
 	}

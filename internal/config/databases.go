@@ -43,13 +43,16 @@ func (r *settingsReader) databasesSection(n *yamlNode) {
 func (r *settingsReader) databaseMember(d *database.Config, n *yamlNode) {
 	var m database.Member
 	var address string
+	replica := true
 	isMapping := r.object(n, "databases.NAME.members",
 		required("site", r.siteRef(&m.Site)),
 		optional("address", r.serverAddress(&address, d.Engine.Port)),
 		optional("dsn_file", r.file(&m.Monitor.File)),
 		optional("backup_dsn_file", r.file(&m.Backup.File)),
 		optional("admin_dsn_file", r.file(&m.Admin.File)),
+		optional("replica", r.boolean(&replica)),
 	)
+	m.RestoreOnly = !replica
 	if isMapping && !n.has("address") && !n.has("dsn_file") && !misspelled(n, "address", []string{"address"}) {
 		r.errorf(n, `"address" is missing`)
 	}

@@ -50,6 +50,9 @@ func (r *settingsReader) findPair(members *yamlNode, d *database.Config) {
 	var shared []policy.MetroID
 	for _, m := range d.Members {
 		metro := r.site(m.Site).Metro
+		if m.RestoreOnly {
+			continue
+		}
 		if byMetro[metro] = append(byMetro[metro], m.Site); len(byMetro[metro]) == 2 {
 			shared = append(shared, metro)
 		}

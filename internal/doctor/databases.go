@@ -51,6 +51,9 @@ func (d *doctor) member(ctx context.Context, db database.Config, m database.Memb
 		if err != nil {
 			found = []Finding{loginFailure(db, m.Login(purpose).File, err)}
 		}
+		if faultOf(err) == database.Unreachable && m.RestoreOnly {
+			return []Finding{notTested("it does not answer, and has replica: false", "")}
+		}
 		if faultOf(err) == database.Unreachable {
 			return append(all, found...)
 		}

@@ -17,7 +17,7 @@ import (
 func (d *doctor) rebuild() {
 	for _, db := range d.Settings.Databases.Databases {
 		switch {
-		case !d.moves(db) || len(db.Members) < 2:
+		case !d.moves(db) || len(db.Members) < 2 || !slices.ContainsFunc(db.Members, replicates):
 		case len(db.Rebuild) == 0:
 			d.add(db.Name, Finding{Result: Warning, Text: "a former primary may need a rebuild by hand", Remedy: "set databases." + db.Name + ".rebuild"})
 		case !isOurScript(db):
@@ -29,11 +29,15 @@ func (d *doctor) rebuild() {
 				"add --call-rebuild, but only if each host has the script of this release and gets its arguments unchanged"))
 		default:
 			for i, m := range db.Members {
-				d.start(fmt.Sprintf("%s at %s", db.Name, m.Site), func(ctx context.Context) Finding { return d.checkScript(ctx, db, i) })
+				if replicates(m) {
+					d.start(fmt.Sprintf("%s at %s", db.Name, m.Site), func(ctx context.Context) Finding { return d.checkScript(ctx, db, i) })
+				}
 			}
 		}
 	}
 }
+
+func replicates(m database.Member) bool { return !m.RestoreOnly }
 
 func (d *doctor) rebuildInstalled(db database.Config) {
 	if !strings.Contains(db.Rebuild[0], "{") {

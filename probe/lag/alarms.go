@@ -74,7 +74,7 @@ func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.
 func (s Status) dependencies(code policy.AlarmCode, about Member) []policy.SiteID {
 	return sitesOf(s.members(func(m Member) bool {
 		if code == policy.AlarmNotSynchronous {
-			return m.Lost != "" || !m.Known() && m.Mode != Async
+			return m.Lost != "" || !m.Known() && m.Reason != Idle && m.Mode != Async
 		}
 		return m.Site == about.Site || m.Role == database.Primary || m.Role == database.Unknown && len(s.Primaries()) == 0
 	}))

@@ -119,6 +119,8 @@ func better(a, b Member) bool {
 	rank := func(m Member) int {
 		switch {
 		case m.Known():
+			return 3
+		case m.Reason == Idle: // that node reaches the primary
 			return 2
 		case m.Reason != NotMeasured:
 			return 1

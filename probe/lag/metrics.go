@@ -50,6 +50,9 @@ func (states Collector) Collect(out chan<- prometheus.Metric) {
 			gauge(descSynchronous, boolValue(primaries[0].Required > 0 && primaries[0].Unconfirmed.IsZero()), s.Database)
 		}
 		for _, m := range s.Members {
+			if m.Reason == Idle {
+				continue
+			}
 			gauge(descKnown, boolValue(m.Known()), s.Database, m.Site, string(m.Role))
 			if m.Received != nil {
 				gauge(descLag, m.Received.Seconds(), s.Database, m.Site, "received")

@@ -28,6 +28,8 @@ const (
 	Diverged         Reason = "has transactions that the primary lacks"
 	FarBehind        Reason = "lacks all changes"
 	NotMeasured      Reason = "not measured"
+	// Idle is no fault: a member that never replicates accepts no writes, and another member is the primary.
+	Idle Reason = "idle until a restore"
 )
 
 // Status is the state of a database.
@@ -111,7 +113,7 @@ func (s Status) Missed(m Member) bool { return s.RPO > 0 && m.Received != nil &&
 // OK reports whether the state of all members is known and no member has a problem.
 func (s Status) OK() bool {
 	return len(s.Primaries()) == 1 && !s.closed() && !slices.ContainsFunc(s.Members, func(m Member) bool {
-		return !m.Known() || m.Stopped != "" || !m.Unconfirmed.IsZero() || s.Missed(m)
+		return !m.Known() && m.Reason != Idle || m.Stopped != "" || !m.Unconfirmed.IsZero() || s.Missed(m)
 	})
 }
 

@@ -26,12 +26,13 @@ type tracker struct {
 
 // member is the last state of a server.
 type member struct {
-	site   string
-	state  database.State
-	read   time.Time // start of the last successful measurement; zero if there is none
-	ended  time.Time // its end
-	failed time.Time // start of the first failed measurement since then; zero if there is none
-	err    error     // of the last measurement
+	site        string
+	restoreOnly bool
+	state       database.State
+	read        time.Time // start of the last successful measurement; zero if there is none
+	ended       time.Time // its end
+	failed      time.Time // start of the first failed measurement since then; zero if there is none
+	err         error     // of the last measurement
 
 	received, applied       time.Time      // the changes up to these times have arrived
 	receivedLag, appliedLag *time.Duration // last known values
@@ -54,14 +55,16 @@ var errNotMeasured = errors.New("no measurement yet")
 func newTracker(d database.Config, now time.Time) *tracker {
 	t := &tracker{Config: d}
 	for _, m := range d.Members {
-		t.members = append(t.members, &member{site: string(m.Site), failed: now, known: now, err: errNotMeasured})
+		t.members = append(t.members, &member{site: string(m.Site), restoreOnly: m.RestoreOnly, failed: now, known: now, err: errNotMeasured})
 	}
 	return t
 }
 
 // measures reports whether the tracker measures the servers of a database.
 func (t *tracker) measures(d database.Config) bool {
-	same := func(a, b database.Member) bool { return a.Site == b.Site && a.Monitor == b.Monitor }
+	same := func(a, b database.Member) bool {
+		return a.Site == b.Site && a.Monitor == b.Monitor && a.RestoreOnly == b.RestoreOnly
+	}
 	return t.Name == d.Name && t.Engine == d.Engine && slices.EqualFunc(t.Members, d.Members, same)
 }
 
@@ -194,13 +197,21 @@ func (t *tracker) addReplica(m *member, last database.State) {
 func (t *tracker) primary() (*member, error) {
 	var observed []database.Observed
 	for _, m := range t.members {
-		observed = append(observed, database.Observed{Name: m.site, Err: m.err, Primary: m.state.Role == database.Primary})
+		observed = append(observed, database.Observed{Name: m.site, Err: m.err, Primary: m.state.Role == database.Primary && !t.idle(m)})
 	}
 	p, err := database.CurrentPrimary(observed)
 	if err != nil {
 		return nil, err
 	}
 	return t.members[slices.Index(observed, p)], nil
+}
+
+// idle reports whether a member has the reason Idle.
+func (t *tracker) idle(m *member) bool {
+	waits := func(m *member) bool { return m.restoreOnly && (m.err != nil || m.state.ReadOnly) }
+	return waits(m) && slices.ContainsFunc(t.members, func(o *member) bool {
+		return o.err == nil && o.state.Role == database.Primary && !waits(o)
+	})
 }
 
 // rounded returns a lag with the precision of its measurement.
@@ -226,6 +237,9 @@ func (m *member) age(now time.Time) time.Duration {
 
 // memberStatus returns the state of a member. primaryErr is the error of primary.
 func (t *tracker) memberStatus(m *member, primaryErr error) Member {
+	if t.idle(m) {
+		return Member{Site: m.site, Role: database.Unknown, Reason: Idle}
+	}
 	s := Member{Site: m.site, Role: m.state.Role, ReadOnly: m.err == nil && m.state.ReadOnly}
 	s.Reason, s.Since = t.unknown(m, primaryErr)
 	if m.err != nil {

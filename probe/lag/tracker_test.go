@@ -477,3 +477,26 @@ func TestDisconnected(t *testing.T) {
 	r.pass(1)
 	expect("not measured", 0)
 }
+
+// TestIdleMember never replicates. Stopped or fenced, it is no problem as long as another member is the primary.
+func TestIdleMember(t *testing.T) {
+	r := newRig()
+	r.members[2].restoreOnly = true
+	r.states["c"] = &database.State{Role: database.Primary, ReadOnly: true, Written: database.WAL{Timeline: 1, LSN: 10}}
+	check := func(state string, ok bool) {
+		t.Helper()
+		r.pass(30, "b")
+		s := Merge(Config{Databases: []database.Config{r.Config}}, r.now, Report{Databases: []Status{r.current()}})[0]
+		alarms, _ := Alarms([]Status{s}, nil, nil, r.now)
+		if s.OK() != ok || (len(alarms) == 0) != ok || (s.Member("c").Reason == Idle) != ok {
+			t.Errorf("%s: found %+v with the alarms %+v", state, s, alarms)
+		}
+	}
+	check("fenced", true)
+	r.states["c"].ReadOnly = false
+	check("open", false)
+	r.errs["c"] = errors.New("stopped")
+	check("stopped", true)
+	r.errs["a"] = errors.New("stopped")
+	check("without a primary", false)
+}

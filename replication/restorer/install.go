@@ -110,8 +110,31 @@ func (p *place) finish(ctx context.Context, at replication.RestorePlace, start b
 		if err := p.execute(ctx, "start", at.Start); err != nil {
 			return err
 		}
+		if err := p.checkServer(); err != nil {
+			return err
+		}
 	}
 	return p.enter(Installed)
+}
+
+// serverFiles exist in a data directory only while PostgreSQL or MariaDB uses it.
+var serverFiles = []string{"postmaster.pid", "ibtmp1", "ddl_recovery.log"}
+
+// checkServer returns an error if no server uses the restored data of a database. With a wrong path, start has started
+// the server with its former data, which the run would take for the restored data.
+func (p *place) checkServer() error {
+	p.r.mu.Lock()
+	points := p.want.dataset.Points
+	p.r.mu.Unlock()
+	if points == nil || points.Database == nil {
+		return nil
+	}
+	for _, name := range serverFiles {
+		if found, err := exists(filepath.Join(p.journal.Path, name)); found || err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("start has succeeded, but no server runs in %s: make it the data directory of that server", p.journal.Path)
 }
 
 // execute runs the program with this key, if there is any.

@@ -114,7 +114,7 @@ databases:
     members:
       - {site: city-a, dsn_file: orders-a.dsn, admin_dsn_file: orders-a-admin.dsn, backup_dsn_file: orders-a-backup.dsn}
       - {site: city-b, dsn_file: orders-b.dsn, admin_dsn_file: orders-b-admin.dsn}
-      - {site: remote, address: 10.9.0.20}
+      - {site: remote, address: 10.9.0.20, replica: true}
 plans:
   to-remote:
     from: [city-a]

@@ -1,0 +1,143 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/promotion/register"
+)
+
+// The target of a database that a run restores can be in any state: stopped, a broken replica or the primary.
+// The resource restores replaces its data, and starts it as a fenced primary. This file opens that primary.
+
+// clockMargin covers the difference between the clocks of two owners.
+const clockMargin = 2 * time.Second
+
+// assessRestored adds the state of a database that the run restores. The resource restores states its loss.
+func (r *databases) assessRestored(ctx context.Context, s replicaSet, all records, a *assessment) {
+	a.elsewhere = true
+	if r.run.Planned() {
+		a.obstacles = append(a.obstacles, r.sourceObstacles(s, all)...)
+	} else {
+		a.warnings = append(a.warnings, s.fenceWarnings()...)
+	}
+	replicas := slices.DeleteFunc(slices.Clone(s.others), func(m *member) bool { return m.RestoreOnly })
+	if len(replicas) > 0 && len(s.Rebuild) == 0 {
+		a.warnings = append(a.warnings, fmt.Sprintf("step protect will wait until you have set up %s as a new replica: set databases.%s.rebuild, or replica: false for such a member",
+			words.And(words.Each(replicas, (*member).String)), s.Name))
+	}
+	if !s.paired() {
+		return
+	}
+	if s.Failover.NeverAlone {
+		a.warnings = append(a.warnings, fmt.Sprintf("commits at %s will not wait until %s is rebuilt, despite without_replica: wait", r.run.To, s.partner().Site))
+	}
+	if _, err := r.cluster.commit(ctx, register.Change{Database: s.Name, Kind: register.Read}); err != nil {
+		// Voters that do not learn of the run would promote the other member as soon as the restore stops the target.
+		a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s has automatic failover, but %v", s.Name, err),
+			"start the nodes with the role plan, see pharos cluster status").VitalIf(s.partner().err == nil))
+	}
+}
+
+// awaitsRestore reports whether a member at the target serves data that the run is going to replace. A member that
+// does not answer needs no confirmation: the node that restores stops it before any other server is opened.
+func (r *databases) awaitsRestore(m *member) bool {
+	return r.restoresDatabase(m.database.Name) && !r.run.installs() && m.err == nil && m.state.Role != database.Replica
+}
+
+// noteInstalled must precede an inspection: the state that was read before the installation is that of the former data.
+func (r *databases) noteInstalled() {
+	for i, s := range r.sets {
+		r.sets[i].installed = s.restored && r.databaseInstalled(s.Name)
+	}
+}
+
+// noteReached records the first position that this owner reads from the fenced source of a planned restore. The
+// restored data has that position, and any later transaction has passed the fence.
+func (r *databases) noteReached() {
+	for i, s := range r.sets {
+		if source, err := s.source(); s.restored && r.run.Planned() && s.reached == nil && err == nil {
+			r.sets[i].reached = source.state.Written
+		}
+	}
+}
+
+// claimRestored makes the register of a pair name the target while the restore stops it. From then on, no voter can
+// promote the other member, even if it has missed the run. The promotion repeats a claim that has failed.
+func (r *databases) claimRestored(ctx context.Context, s replicaSet) {
+	if !s.paired() {
+		return
+	}
+	if err := r.cluster.force(ctx, s.target.instance(), func(register.Register) error { return r.owns(ctx) }); err != nil {
+		r.log.Warn("the register does not name the restored member yet", "database", s.Name, "error", err)
+	}
+}
+
+// adopt returns an error unless the target runs with the restored data.
+func (r *databases) adopt(ctx context.Context, s replicaSet) error {
+	m := s.target
+	all, err := readRecords(ctx, r.cluster)
+	if err != nil || all.primaries[s.Name].Run == r.run.ID { // only an adopted member is recorded
+		return err
+	}
+	if !m.is(database.Primary) || m.state.Open {
+		err = fmt.Errorf("%s is a %s that the restore has not fenced", m, m.state.Role)
+	} else {
+		err = m.control.Adopt(ctx, time.Since(r.run.Promoting)+clockMargin, s.reached)
+	}
+	if err != nil {
+		place, _ := r.databasePlace(s.Name)
+		return fmt.Errorf("%w. That server must run with %s on the host of %s: check stop and start of that place, and the address of the member", err, place.Path, place.Node)
+	}
+	return nil
+}
+
+// markSpares marks the members that never replicate, while another member is known to be the primary. If they are down,
+// they need no confirmation. Their site must be reachable: otherwise, a run there may have restored them.
+func (r *databases) markSpares(ctx context.Context, all records) {
+	for _, m := range r.members.list {
+		if !m.RestoreOnly {
+			continue
+		}
+		primary := all.primaries[m.database.Name].Site
+		for _, o := range findLag(r.cluster.Lag(), m.database.Name).Members {
+			if all.primaries[m.database.Name].Site == "" && o.Role == database.Primary && primary != m.Site {
+				primary = policy.SiteID(o.Site)
+			}
+		}
+		status, err := r.cluster.State(ctx)
+		m.spare = err == nil && !siteLost(status, m.Site) && primary != "" && primary != m.Site && m.Site != r.run.To
+	}
+}
+
+// checkIdle returns the reason why the step protect must wait for a member that never replicates, if there is any.
+// That member keeps its data and its fence until a restore replaces them.
+func (r *databases) checkIdle(ctx context.Context, s replicaSet, m *member) []string {
+	if m.err == nil && m.state.Writable {
+		return []string{fmt.Sprintf("%s accepts writes", m)}
+	}
+	source := r.run.Planned() && m.is(database.Primary) && slices.Contains(r.run.From, m.Site)
+	if source && !slices.Contains(r.searched, s.Name) && !r.mayReplace(ctx, m, s.target) && !r.kept(m) {
+		return []string{fmt.Sprintf("%s: %v", m, m.rejoin.err)}
+	}
+	return nil
+}
+
+// missingReplicas returns the replaced members that must become replicas. The others stay in the record, so
+// that they are fenced whenever they return.
+func (c Config) missingReplicas(p Primary) []policy.SiteID {
+	sites := slices.Clone(p.Replaced)
+	for _, d := range c.databases() {
+		for _, m := range d.Members {
+			if d.Name == p.Database && m.RestoreOnly {
+				sites = slices.DeleteFunc(sites, func(site policy.SiteID) bool { return site == m.Site })
+			}
+		}
+	}
+	return sites
+}

@@ -1,0 +1,80 @@
+package plan
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+)
+
+// TestAbortedRepair fences the primary at the target, and opens it again.
+func TestAbortedRepair(t *testing.T) {
+	w := simulate(t, schedule{engine: database.PostgreSQL}, inPlace(withDatabase), func(ctx context.Context, w *world) {
+		w.locked(func() { w.vault.takes = time.Hour })
+		run := w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepSync })
+		expect := func(writable bool) {
+			w.locked(func() {
+				if w.sites["city-a"].writable() != writable {
+					w.violate("found that city-a is writable: %t", !writable)
+				}
+			})
+		}
+		expect(false)
+		if err := w.console().Command(ctx, Command{Run: run.ID, Action: "abort", Author: "ann"}); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(10 * time.Second)
+		expect(true)
+	})
+	w.expect(t, nil)
+}
+
+// TestFormerDataStaysFenced restores with programs that stop and start another server.
+func TestFormerDataStaysFenced(t *testing.T) {
+	var run Run
+	w := simulate(t, schedule{engine: database.PostgreSQL}, inPlace(withDatabase), func(ctx context.Context, w *world) {
+		w.locked(func() { w.sites["city-a"].kept = true })
+		run = w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State != Running })
+		w.locked(func() {
+			if w.sites["city-a"].writable() {
+				w.violate("the former data was opened")
+			}
+		})
+	})
+	w.expect(t, recordTexts(run), "it still has its former data. That server must run with /a on the host of edge-a")
+}
+
+// TestIdleMember is stopped. No run asks for it, waits for it or rebuilds it, also after it was the primary.
+func TestIdleMember(t *testing.T) {
+	idle := func(w *world) {
+		withDatabase(w)
+		w.plan.Databases[0].Members[2].RestoreOnly = true
+	}
+	done := func(r Run) bool { return r.State == Done }
+	for _, engine := range database.Engines() {
+		w := simulate(t, schedule{engine: engine}, inPlace(idle), func(ctx context.Context, w *world) {
+			run := w.follow(ctx, Request{Kind: Failover}, done)
+			if asked := run.Accepted().Statements; len(asked) > 0 {
+				t.Errorf("%s: found the statements %v, expected none", engine, asked)
+			}
+		})
+		w.expect(t, nil)
+		w = simulate(t, schedule{engine: engine}, idle, func(ctx context.Context, w *world) {
+			w.follow(ctx, Request{Kind: Switchover}, done)
+			if back := w.follow(ctx, Request{Kind: Failback}, done); !back.Compared() {
+				t.Errorf("%s: the former primary was not searched", engine)
+			}
+			time.Sleep(5 * time.Second)
+			r := w.console()
+			all, _ := readRecords(ctx, r.cluster)
+			alarms := all.unprotected(r.config(), nil)
+			w.locked(func() {
+				if s := w.sites["remote"]; s.source != "" || s.writable() || len(alarms) > 0 {
+					w.violate("remote follows %q, is writable: %t, and has the alarms %v", s.source, s.writable(), alarms)
+				}
+			})
+		})
+		w.expect(t, nil)
+	}
+}
