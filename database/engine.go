@@ -55,6 +55,7 @@ type protocol struct {
 	control func(ctx context.Context, dsn string) (controller, error)
 	queued  func(context.Context, session) (bool, error) // see State.Queued
 	dsn     func(address string, p Purpose, c Credentials) string
+	address func(dsn string) (string, error)
 
 	checkBackup func(ctx context.Context, dsn string) ([]words.Obstacle, error)
 	// install also returns a description of the connection. member is the address of any member.

@@ -40,6 +40,7 @@ var mayImport = map[string][]string{
 	"recovery/dblog":        {"store", "recovery", "database"},
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "internal/bounded"},
 	"replication/restorer":  {"policy", "replication", "internal/bounded"},
+	"drill":                 {"policy", "plan", "probe", "database", "replication", "recovery/dblog", "drill/sandbox", "internal/bounded"},
 	"drill/sandbox":         {},
 	"plan":                  {"policy", "database", "probe/lag", "promotion/register", "replication", "replication/restorer", "internal/bounded"},
 	"promotion":             {"policy", "database", "probe/lag", "promotion/register", "internal/bounded"},
@@ -52,21 +53,21 @@ var mayImport = map[string][]string{
 	"internal/engine":       {"policy", "policy/decide", "cluster", "internal/clockguard"},
 	"internal/disk":         {"policy", "cluster", "internal/bounded"},
 	"internal/observe":      {"policy", "internal/api"},
-	"internal/config":       {"policy", "plan", "promotion", "database", "probe/lag", "bgp", "store", "recovery", "replication", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/api", "internal/alert"},
+	"internal/config":       {"policy", "plan", "promotion", "database", "probe/lag", "bgp", "store", "recovery", "replication", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/api", "internal/alert", "drill"},
 	"internal/setup":        {"policy", "database", "internal/bounded", "internal/config", "internal/disk"},
 	"internal/summary":      {"policy"},
 	"internal/report":       {"policy", "cluster"},
-	"internal/api":          {"policy", "plan", "promotion", "probe/lag", "bgp", "replication", "probe/link", "zones", "internal/bounded", "internal/report", "internal/summary", "internal/admit", "replication/restorer"},
+	"internal/api":          {"policy", "plan", "promotion", "probe/lag", "bgp", "replication", "probe/link", "zones", "internal/bounded", "internal/report", "internal/summary", "internal/admit", "replication/restorer", "drill"},
 	"internal/web":          {"policy", "plan", "promotion", "probe/lag", "probe/link", "replication", "internal/api", "internal/summary", "internal/admit"},
 	"internal/alert":        {"policy", "internal/bounded"},
 	"internal/notify":       {"policy", "cluster", "internal/alert", "internal/api", "internal/summary"},
-	"internal/node":         {"policy", "plan", "promotion", "promotion/register", "database", "probe/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/report", "internal/summary", "internal/web", "cluster", "store", "replication/restorer"},
+	"internal/node":         {"policy", "plan", "promotion", "promotion/register", "database", "probe/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/link", "dnsserver", "internal/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/report", "internal/summary", "internal/web", "cluster", "store", "replication/restorer", "drill"},
 	"deploy":                {},
 	"internal/demo":         {"policy", "deploy", "internal/config", "internal/api"},
 	"internal/doctor":       {"policy", "plan", "cluster", "database", "probe", "probe/link", "recovery", "recovery/dblog", "replication", "store", "zones", "internal/alert", "internal/api", "internal/bounded", "internal/clockguard", "internal/config", "internal/delegation", "internal/node"},
 	"internal/delegation":   {"zones"},
 	"docs":                  {},
-	"cmd/pharos":            {"docs", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "internal/bounded", "internal/report", "internal/summary", "internal/web", "internal/admit", "replication/restorer"},
+	"cmd/pharos":            {"docs", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "internal/bounded", "internal/report", "internal/summary", "internal/web", "internal/admit", "replication/restorer", "drill", "drill/sandbox"},
 	"integration":           {},
 	"integration/bench":     {"recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/lab/wan", "integration/testkit"},
 	"integration/bgp":       {},
@@ -236,7 +237,7 @@ func TestPolicyHasNoCommands(t *testing.T) {
 
 // TestGoroutinesAreSupervised checks that replication, plans and the dashboard start no goroutine whose panic would end the process.
 func TestGoroutinesAreSupervised(t *testing.T) {
-	for _, pkg := range []string{"replication", "replication/restorer", "recovery", "recovery/dblog", "store", "database", "plan", "internal/web"} {
+	for _, pkg := range []string{"replication", "replication/restorer", "recovery", "recovery/dblog", "store", "database", "plan", "drill", "internal/web"} {
 		paths, err := filepath.Glob("../" + pkg + "/*.go")
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("found no files in %s: %v", pkg, err)
@@ -259,6 +260,61 @@ func TestGoroutinesAreSupervised(t *testing.T) {
 				return true
 			})
 		}
+	}
+}
+
+// drillMayUse lists all names of other parts that package drill may use. None of them changes an answer, a dataset or a
+// member. The functions of dblog work on a directory in the sandbox.
+var drillMayUse = map[string]string{
+	"plan": "Run Request State Step StepRecord Outage Command DrillRecord DrillData Drill Running Done DrillFailed DrillCanceled " +
+		"StepCheck StepSync StepStart StepVerify StepClean StepFence StepPromote StepRedirect StepProtect LastDrill LastPassed NameServices",
+	"replication": "Dataset Schedule Choice Choose Prepared Progress ReadCopy",
+	"database":    "Engine Engines Login",
+	"dblog":       "Replay ReplayOptions Serve Query",
+}
+
+// TestDrillsCannotChangeProduction also checks the functions of drill.Cluster, and the methods of datasets and engines.
+func TestDrillsCannotChangeProduction(t *testing.T) {
+	paths, err := filepath.Glob("../drill/*.go")
+	if err != nil || len(paths) < 8 {
+		t.Fatalf("found %d files: %v", len(paths), err)
+	}
+	changing := strings.Fields("Restore Prepare Open Control Connect DSN")
+	var functions []string
+	for _, path := range slices.DeleteFunc(paths, func(p string) bool { return strings.HasSuffix(p, "_test.go") }) {
+		files := token.NewFileSet()
+		file, err := parser.ParseFile(files, path, nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ast.Inspect(file, func(n ast.Node) bool {
+			switch n := n.(type) {
+			case *ast.TypeSpec:
+				if s, is := n.Type.(*ast.StructType); is && n.Name.Name == "Cluster" {
+					for _, field := range s.Fields.List {
+						for _, name := range field.Names {
+							functions = append(functions, name.Name)
+						}
+					}
+				}
+			case *ast.CallExpr:
+				if s, is := n.Fun.(*ast.SelectorExpr); is && slices.Contains(changing, s.Sel.Name) {
+					t.Errorf("%s: found a call of %s, which can reach production", files.Position(n.Pos()), s.Sel.Name)
+				}
+			case *ast.SelectorExpr:
+				from, _ := n.X.(*ast.Ident)
+				if from == nil || drillMayUse[from.Name] == "" {
+					break
+				}
+				if !slices.Contains(strings.Fields(drillMayUse[from.Name]), n.Sel.Name) || from.Name == "dblog" && filepath.Base(path) != "inside.go" {
+					t.Errorf("%s: found %s.%s, which drills must not use there", files.Position(n.Pos()), from.Name, n.Sel.Name)
+				}
+			}
+			return true
+		})
+	}
+	if diff := cmp.Diff([]string{"Entries", "Store", "Runs", "Dataset"}, functions); diff != "" {
+		t.Errorf("the functions of drill.Cluster (-want +got):\n%s", diff)
 	}
 }
 

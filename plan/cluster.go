@@ -47,6 +47,9 @@ type Cluster struct {
 	// Places returns the state of the places at which datasets are restored, from the reports of all nodes.
 	Places func() []restorer.Status
 
+	// Drills returns the drills of all plans, the oldest first. It may be nil.
+	Drills func(context.Context) ([]Run, error)
+
 	// Commit changes or reads the register of a pair through Raft. register.Voter documents it.
 	Commit func(context.Context, register.Change) (register.Register, error)
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // Drill is the kind of a run that rehearses a plan on copies. Package drill executes it, and stores
@@ -34,7 +35,8 @@ type DrillRecord struct {
 	// Unreachable is not stored. The API sets it while the node of a drill that has not ended is unreachable.
 	Unreachable bool `json:"unreachable,omitempty"`
 
-	Data []DrillData `json:"data,omitempty"`
+	Choices []replication.Choice `json:"choices,omitempty"` // from the end of the step check
+	Data    []DrillData          `json:"data,omitempty"`
 	// Recovery is the time from the start of the step check to the end of verify, without the time
 	// for copies of objects, which a real run does not restore. It is 0 unless the drill has passed.
 	Recovery time.Duration `json:"recovery_ns,omitempty"`

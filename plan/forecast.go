@@ -19,6 +19,8 @@ type Forecast struct {
 	Steps []ForecastStep  `json:"steps"`
 	// Method says which data is restored and which is promoted; "" if nothing is restored.
 	Method string `json:"method,omitempty"`
+	// Estimate is nil unless a drill has restored the same datasets.
+	Estimate *Estimate `json:"estimate,omitempty"`
 	// Preview is the effect of the run's orders on the answers. It is empty if they are rejected.
 	Preview policy.Preview `json:"preview"`
 	// Obstacles must be removed before the run can start.
@@ -55,6 +57,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	run.Outage.OldTTL = 0 // it delays the fence only in a run
 	x := r.dryExecution(*plan, &run)
 	defer x.close()
+	f.Estimate = run.estimate(x.lastDrill(ctx))
 	for _, name := range run.Sequence {
 		step := x.step(name)
 		now := step.check(ctx)

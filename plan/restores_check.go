@@ -130,6 +130,7 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 	}
 	a.elsewhere, a.needed = true, true
 	a.warnings = append(a.warnings, r.warnings()...)
+	a.obstacles = append(a.obstacles, r.run.drillObstacles(r.lastDrill(ctx), r.plan.RollbackAfter)...)
 	all, err := r.expected(ctx)
 	if err != nil {
 		o := words.NewObstacle(words.OneLine(err.Error()), "see pharos replication status")

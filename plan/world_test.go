@@ -160,7 +160,7 @@ func (w *world) boot(ctx context.Context, n *node) {
 	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}, Pairs: w.voters.pairs}, Cluster{
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
 		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Commit: p.commit,
-		Places: w.reportedPlaces,
+		Places:  w.reportedPlaces,
 		Publish: func(context.Context, string, policy.SiteID) error { return nil }, // no service follows a database
 	}, slog.New(slog.DiscardHandler))
 	p.runner.host, p.runner.kinds = host{p.connect, p.dial, p.exec, w.executable}, w.kinds

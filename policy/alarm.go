@@ -151,4 +151,9 @@ const (
 	AlarmRunAbandoned    AlarmCode = "run-abandoned"
 	AlarmRunStuck        AlarmCode = "run-stuck"
 	AlarmRunBlocksWrites AlarmCode = "run-blocks-writes"
+
+	AlarmDrillFailed  AlarmCode = "drill-failed"
+	AlarmDrillSlow    AlarmCode = "drill-missed-rto"
+	AlarmDrillOverdue AlarmCode = "drill-overdue"
+	AlarmDrillLeft    AlarmCode = "drill-not-removed"
 )

@@ -112,10 +112,11 @@ func planNames(all api.Plans) []string {
 }
 
 func runIDs(all api.Plans) []string {
-	return words.Each(all.Runs, func(r plan.Run) string { return r.ID })
+	return words.Each(slices.Concat(all.Runs, all.Drills), func(r plan.Run) string { return r.ID })
 }
 
 func openRunIDs(all api.Plans) []string {
+	all.Drills = nil
 	all.Runs = slices.DeleteFunc(all.Runs, func(r plan.Run) bool { return r.State.Final() })
 	return runIDs(all)
 }

@@ -56,6 +56,11 @@ continues with the same configuration and state.`,
 			Example: "  pharos demo orders", Args: cobra.NoArgs, RunE: a.tellDemo,
 		},
 		&cobra.Command{
+			Use: "shop ADDRESS", Short: "Serve the working directory; the drill of the demo runs this",
+			Example: "  pharos demo shop 127.0.3.1:8080", Hidden: true, Args: requireArgs("ADDRESS"),
+			RunE: func(cmd *cobra.Command, args []string) error { return demo.ServeDrill(cmd.Context(), args[0]) },
+		},
+		&cobra.Command{
 			Use: "rebuild SITE PRIMARY", Short: "Rebuild a database server; the nodes of the demo run this",
 			Example: "  pharos demo rebuild city-a 127.0.2.20:5432", Hidden: true, Args: requireArgs("SITE", "PRIMARY"), RunE: a.tellDemo,
 		},

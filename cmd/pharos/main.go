@@ -10,12 +10,15 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"github.com/scloudstack/pharos/drill"
 )
 
 func main() { os.Exit(run(nil)) }
 
 // run returns the exit code instead of exiting, so that deferred calls run.
 func run(mirror *page) int {
+	drill.Inside()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	a := &app{out: os.Stdout, err: os.Stderr, getenv: os.Getenv, mirror: mirror}

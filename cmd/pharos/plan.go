@@ -196,6 +196,7 @@ func findRun(ctx context.Context, c *api.Client, id string) (plan.Run, error) {
 	if err != nil {
 		return plan.Run{}, err
 	}
+	all.Runs = append(all.Runs, all.Drills...)
 	i := slices.IndexFunc(all.Runs, func(r plan.Run) bool { return r.ID == id })
 	if i < 0 {
 		return plan.Run{}, fmt.Errorf("there is no run %s: see 'pharos plan list'", id)
@@ -313,6 +314,9 @@ func (a *app) planStatusCmd() *cobra.Command {
 		ValidArgsFunction: a.completePlans(runIDs),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
 			run, err := selectRun(ctx, c, args)
+			if watch && err == nil && run.Drill != nil {
+				return a.followDrill(ctx, c, run.ID, false)
+			}
 			if watch && err == nil {
 				return a.followRun(ctx, c, run.ID)
 			}
@@ -347,6 +351,11 @@ func selectRun(ctx context.Context, c *api.Client, args []string) (plan.Run, err
 		return findRun(ctx, c, args[0])
 	}
 	all, err := c.Plans(ctx)
+	if n := len(all.Runs); len(all.Drills) > 0 { // a real run that has not ended matters more
+		if last := all.Drills[len(all.Drills)-1]; n == 0 || all.Runs[n-1].State.Final() && last.Started.After(all.Runs[n-1].Started) {
+			return last, nil
+		}
+	}
 	if err == nil && len(all.Runs) == 0 {
 		err = errors.New("no plan has been executed yet: see 'pharos plan list'")
 	}
@@ -423,7 +432,11 @@ at the target has started, a run can't be canceled: return with
 			if err != nil {
 				return err
 			}
-			if err := a.command(ctx, c, run, plan.Command{Run: run.ID, Action: "abort", Reason: reason}); err != nil {
+			abort := plan.Command{Run: run.ID, Action: "abort", Reason: reason}
+			if run.Drill != nil {
+				return a.abortDrill(ctx, c, abort)
+			}
+			if err := a.command(ctx, c, run, abort); err != nil {
 				return err
 			}
 			err = a.followRun(ctx, c, run.ID)

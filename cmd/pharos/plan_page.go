@@ -38,6 +38,9 @@ func (p *page) forecast(f plan.Forecast) {
 	if f.Method != "" && len(questions) == 0 { // a question has it too
 		p.linef("%s", f.Method)
 	}
+	if f.Estimate != nil {
+		p.linef("%s", f.Estimate.String())
+	}
 	for _, w := range words.Unique(warnings) {
 		if !slices.Contains(asked, w) {
 			p.linef("%s %s", p.paint(yellow, "warning:"), w)
@@ -208,6 +211,7 @@ func plannedLoss(run plan.Run) string {
 
 func (p *page) plans(all api.Plans) {
 	defer p.pairRuns(all.Runs)
+	defer p.lastDrills(all)
 	if len(all.Plans) == 0 {
 		p.linef("No plans are configured: see docs/plans.md.")
 		return
@@ -236,6 +240,10 @@ func (p *page) plans(all api.Plans) {
 
 // run prints the state of a run and the commands that change it.
 func (p *page) run(r plan.Run) {
+	if r.Drill != nil {
+		p.drill(r)
+		return
+	}
 	p.runSteps(r)
 	if r.Problem != "" && !slices.ContainsFunc(r.Steps, func(s plan.StepRecord) bool { return s.Evidence == r.Problem }) {
 		p.linef("%s %s", p.paint(yellow, "problem:"), r.Problem)
@@ -256,6 +264,10 @@ func (p *page) runSteps(r plan.Run) {
 
 // report prints the result of a run, with its figures and confirmations.
 func (p *page) report(r plan.Run) {
+	if r.Drill != nil {
+		p.drill(r)
+		return
+	}
 	p.runSteps(r)
 	if !r.Ended.IsZero() {
 		p.linef("Ended %s, after %s%s", localTime(r.Ended, time.DateTime), outageText(r.Ended.Sub(r.Started)), words.Prefix(": ", r.Problem))

@@ -437,6 +437,18 @@ groups:
           summary: "A switchover or failback of plan {{ $labels.plan }} would fail."
           command: "pharos plan list"
 
+      - alert: PharosDrillNotPassed
+        expr: |
+          max by (cluster, plan, code) (label_replace(
+            alarm:pharos_alarm:trusted{code=~"drill-failed|drill-missed-rto|drill-overdue|drill-not-removed"} == 1,
+            "plan", "$1", "alarm", "drill/([^/]+).*"
+          ))
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The drill of plan {{ $labels.plan }} needs attention: {{ $labels.code }}."
+          command: "pharos plan list"
+
       - alert: PharosRunWaiting
         expr: |
           max by (cluster, run) (

@@ -157,6 +157,10 @@ func refusal(cause error) error {
 	if cause == nil {
 		cause = errors.New("its first process did not start")
 	}
+	// Ubuntu lets programs create the namespaces, but takes their capabilities away.
+	if text, _ := os.ReadFile("/proc/sys/kernel/apparmor_restrict_unprivileged_userns"); string(text) == "1\n" {
+		cause = fmt.Errorf("%w (AppArmor restricts user namespaces on this host)", cause)
+	}
 	return fmt.Errorf("the sandbox can't be created: %w: see docs/drills.md", cause)
 }
 

@@ -12,4 +12,5 @@ type Backend interface {
 	ReplicationBackend
 	PlanBackend
 	ReportBackend
+	DrillBackend
 }

@@ -23,7 +23,8 @@ type Plans struct {
 	Plans []plan.Overview `json:"plans"`
 	Runs  []plan.Run      `json:"runs" doc:"the oldest first"`
 	// Drills are apart from Runs, because they move nothing.
-	Drills []plan.Run `json:"drills,omitempty" doc:"the oldest first"`
+	Drills    []plan.Run    `json:"drills,omitempty" doc:"the last 100 of each plan, the oldest first"`
+	Schedules []DrillStatus `json:"drill_schedules,omitempty" doc:"one for each plan with the key drill"`
 }
 
 func (h handlers) registerPlans(api huma.API) {
@@ -49,6 +50,7 @@ func (h handlers) registerPlans(api huma.API) {
 
 	h.registerPairRuns(api)
 	h.registerReports(api)
+	h.registerDrills(api)
 
 	type command struct {
 		Run  string `path:"run" maxLength:"80" example:"to-remote-7f3a"`

@@ -31,6 +31,7 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 			optional("rto", r.duration(&p.RTO, time.Second, 365*24*time.Hour)),
 			optional("rollback_after", r.duration(&p.RollbackAfter, 10*time.Second, 24*time.Hour)),
 			optional("timeout", r.duration(&p.Timeout, 10*time.Second, 24*time.Hour)),
+			optional("drill", func(v *yamlNode) { r.drill(v, name) }),
 			optional("hooks", func(v *yamlNode) {
 				r.object(v, "plans.NAME.hooks", optional("start", r.hook(&p.Start)), optional("fence", r.hook(&p.Fence)))
 			}),

@@ -36,6 +36,7 @@ type settingsReader struct {
 	checkAddresses   []checkedAddress            // validated when all services are known
 	addressChecks    map[netip.Addr][]*check     // checks of the services with an endpoint address
 	urlFiles         []urlSource                 // read once this node is known
+	namedPaths       []string                    // all files and directories that keys name
 	storeNames       []string
 	keyFile          string // encryption.key_file
 }
@@ -99,6 +100,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.setReplication(root)
 	r.validateNeededDatasets()
 	r.setPlans(root)
+	r.setDrills(root)
 	r.setPromotion(root)
 	r.validatePublishers()
 	r.validateCheckAddresses()

@@ -369,7 +369,7 @@ func (r *settingsReader) file(dst *string) decodeFunc {
 			path = filepath.Join(r.dir, path)
 		}
 		*dst = filepath.Clean(path)
-		r.s.fileNames[n.path()] = n.at
+		r.s.fileNames[n.path()], r.namedPaths = n.at, append(r.namedPaths, *dst)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/scloudstack/pharos/dnsserver"
+	"github.com/scloudstack/pharos/drill"
 	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
@@ -70,6 +71,7 @@ type Settings struct {
 	Replication replication.Config
 	Databases   lag.Config
 	Plans       plan.Config
+	Drills      drill.Config
 	Promotion   promotion.Config
 
 	Policy  *policy.Config

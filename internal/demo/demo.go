@@ -425,6 +425,8 @@ Watch the cluster:
   %[2]s dashboard --data-dir %[4]s --node edge-r     (in a browser)
 Set an answer by hand, on any node:
   %[2]s override set www.shop.example --site remote --reason "a test" --data-dir %[4]s
+Rehearse the move in a sandbox:
+  %[2]s drill to-remote --data-dir %[4]s
 Move the shop with its files to the remote site, and return:
   %[2]s switchover to-remote --reason "a test" --data-dir %[4]s
   %[2]s failback to-remote --reason "a test" --data-dir %[4]s

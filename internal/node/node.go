@@ -15,6 +15,7 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/scloudstack/pharos/dnsserver"
+	"github.com/scloudstack/pharos/drill"
 	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
@@ -86,6 +87,7 @@ type Node struct {
 	handover   *replication.Handover
 	roles      *promotion.Publisher
 	plans      *plan.Runner
+	drills     *drill.Manager
 	promoter   *promoter
 	dashboard  *web.Dashboard
 	trial      trial

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,7 +64,10 @@ func (n *Node) CommandPlan(ctx context.Context, c plan.Command) error {
 	if err := n.acceptsOrders(); err != nil {
 		return err
 	}
-	err := n.plans.Command(ctx, c)
+	isDrill, err := n.commandDrill(ctx, c)
+	if !isDrill && err == nil {
+		err = n.plans.Command(ctx, c)
+	}
 	if err == nil {
 		r := cluster.Record{Who: c.Author, What: "plan", Subject: c.Action + " " + c.Run, Why: c.Reason}
 		if c.Question != nil {
@@ -81,7 +85,8 @@ func (n *Node) Plans(ctx context.Context) (api.Plans, error) {
 	if err == nil && len(n.state().running.settings.Plans.Plans) > 0 {
 		status, err = n.decision(ctx)
 	}
-	return api.Plans{Plans: n.planOverviews(status), Runs: runs}, err
+	all := api.Plans{Plans: n.planOverviews(status), Runs: runs}
+	return all, cmp.Or(err, n.addDrills(ctx, &all, status))
 }
 
 // planOverviews returns the plans with their newest dry run, and the failures that outdate it.

@@ -9,6 +9,7 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/drill"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/supervise"
@@ -83,7 +84,8 @@ func (n *Node) setRestores(ctx context.Context, settled bool) {
 	if err != nil || runsErr != nil {
 		return // the node stops
 	}
-	var held []replication.Choice
+	drills, _ := n.drills.Drills(ctx)
+	held := drill.Held(drills, clock())
 	for _, r := range runs {
 		held = append(held, r.HeldChoices()...)
 	}

@@ -97,6 +97,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.promotionPart, // before the plans, whose runs need the voter
 		n.planPart,
 		n.restorePart,
+		n.drillPart,
 		n.recoveryKeyPart,
 		n.dashboardPart, // before the API, which serves it
 		n.apiPart,

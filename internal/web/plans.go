@@ -146,6 +146,7 @@ func (s *state) recoveryPlans() any {
 		if d.Goals = append([]meterData{s.recoveryTime(p)}, s.planLoss(p)...); s.role >= api.Operate {
 			d.DryRun = dryRunURL(p.Name, s.nextKind(p))
 		}
+		d.Goals = append(d.Goals, s.lastDrill(p)...)
 		for _, r := range s.plans.Runs { // the newest run is last
 			if r.Plan == p.Name {
 				d.Last = fmt.Sprintf("last run: %s, %s, %s", r.Kind, r.State, s.clock(r.Started))
@@ -181,6 +182,25 @@ func (s *state) recoveryTime(p plan.Overview) meterData {
 		}
 	}
 	return m
+}
+
+// lastDrill returns the result of the last drill against the goal, if the plan has drills.
+func (s *state) lastDrill(p plan.Overview) []meterData {
+	i := slices.IndexFunc(s.plans.Schedules, func(d api.DrillStatus) bool { return d.Plan == p.Name })
+	if i < 0 {
+		return nil
+	}
+	m := meterData{Name: "Drill", Value: "none yet"}
+	if r := plan.LastDrill(s.plans.Drills, p.Name); r != nil && r.Passed() {
+		m.Text, m.Value = "passed "+s.since(r.Drill.Decided)+" ago", words.Lag(r.Drill.Recovery)
+		m.fill(r.Drill.Recovery, p.RTO)
+	} else if r != nil {
+		m.Text, m.Value, m.Level = r.ID+", "+s.since(r.Drill.Decided)+" ago", "failed", policy.Warning
+	}
+	if !s.plans.Schedules[i].Overdue.IsZero() {
+		m.Value, m.Level = "overdue", policy.Warning
+	}
+	return []meterData{m}
 }
 
 // planLoss returns the recovery points of the next run: those of the database and of the dataset that are nearest to their goals.

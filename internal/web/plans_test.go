@@ -117,3 +117,14 @@ func TestPlanShowsItsGoals(t *testing.T) {
 	b.plans.Runs, b.status.Summary.Sites[0].State = []plan.Run{run}, summary.Unreachable
 	wantInElement(t, b, "plans", "45.0s", `width="75"`, "kind=failover")
 }
+
+func TestPlanShowsItsLastDrill(t *testing.T) {
+	b := node(nil)
+	b.plans.Plans, b.plans.Schedules = []plan.Overview{{Name: "p", RTO: time.Hour}}, []api.DrillStatus{{Plan: "p"}}
+	wantInElement(t, b, "plans", "none yet")
+	last := &plan.DrillRecord{Result: plan.Done, Decided: noon.Add(-2 * time.Hour), Recovery: time.Minute}
+	b.plans.Drills = []plan.Run{{ID: "p-1", Request: plan.Request{Plan: "p"}, Drill: last}}
+	wantInElement(t, b, "plans", "passed 2h ago")
+	last.Result = plan.DrillFailed
+	wantInElement(t, b, "plans", "failed")
+}

@@ -124,6 +124,7 @@ plans:
     rto: 15m
     rollback_after: 5m
     timeout: 15m
+    drill: {schedule: weekly, node: edge-a1, dir: /srv/drills, gateways: [10.1.8.1/24], start: [/etc/pharos/start-shop, "{dir}"], queries: {}}
     hooks:
       start: {exec: [/etc/pharos/machines, start, "{to}"], undo: [/etc/pharos/machines, stop, "{to}"], timeout: 10m}
       fence: {exec: [/etc/pharos/applications, stop, "{from}"]}

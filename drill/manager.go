@@ -1,0 +1,225 @@
+package drill
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
+)
+
+const (
+	pollInterval = 250 * time.Millisecond
+	// requestLife is the time after which a node that was away does not begin a drill any more.
+	requestLife = 10 * time.Minute
+	// maxLead is the lead of a record's clock from which it is ignored. It would stop the schedule and its alarm.
+	maxLead = time.Hour
+)
+
+// canceled is the reason why a drill ends without a result.
+type canceled struct{ error }
+
+var errStopping = canceled{errors.New("the node was stopped")}
+
+// Manager shows the drills of all nodes, and executes those of this node.
+type Manager struct {
+	cluster Cluster
+	log     *slog.Logger
+
+	mu      sync.Mutex // guards the fields below
+	cfg     Config
+	since   map[string]time.Time // by plan: when its drill first was in the configuration of this process
+	decoded map[string]decoded   // by run; the history is long, and is read several times a second
+
+	active map[string]*execution // by run; only Run uses it
+}
+
+type decoded struct {
+	stamp policy.Stamp
+	run   plan.Run
+	valid bool
+}
+
+// New returns a manager that executes nothing until Run.
+func New(cfg Config, cluster Cluster, log *slog.Logger) *Manager {
+	m := &Manager{cluster: cluster, log: log, since: map[string]time.Time{}, decoded: map[string]decoded{}, active: map[string]*execution{}}
+	m.Reconfigure(cfg)
+	return m
+}
+
+// Reconfigure replaces the settings. A drill that has begun keeps its own.
+func (m *Manager) Reconfigure(cfg Config) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	since := map[string]time.Time{}
+	for _, p := range cfg.Plans {
+		since[p.Name] = cmp.Or(m.since[p.Name], time.Now())
+	}
+	m.cfg, m.since = cfg, since
+}
+
+// config returns the settings and the field since. Neither is changed later.
+func (m *Manager) config() (Config, map[string]time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.cfg, m.since
+}
+
+// Drills returns all drills, the oldest first. The caller must not change their slices and pointers.
+func (m *Manager) Drills(ctx context.Context) ([]plan.Run, error) {
+	drills, _, err := m.read(ctx)
+	return drills, err
+}
+
+// read returns the drills, and the entries of the commands by run.
+func (m *Manager) read(ctx context.Context) (drills []plan.Run, commands map[string]policy.Entry, err error) {
+	entries, err := m.cluster.Entries(ctx)
+	commands, latest := map[string]policy.Entry{}, time.Now().Add(maxLead)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, e := range entries {
+		if e.Kind != policy.KindDrill {
+			commands[e.Key] = e
+			continue
+		}
+		d, known := m.decoded[e.Key]
+		if !known || d.stamp != e.Stamp {
+			d.run, d.valid = decode(e)
+			d.stamp = e.Stamp
+			m.decoded[e.Key] = d
+		}
+		if d.valid && d.run.Started.Before(latest) {
+			drills = append(drills, d.run)
+		}
+	}
+	slices.SortFunc(drills, func(a, b plan.Run) int { return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID)) })
+	return drills, commands, err
+}
+
+// Start stores the record of a new drill, which its node then begins.
+func (m *Manager) Start(ctx context.Context, q Request) (plan.Run, error) {
+	cfg, _ := m.config()
+	p := cfg.Find(q.Plan)
+	if p == nil {
+		return plan.Run{}, fmt.Errorf("%w: the configuration has no plans.%s.drill: see docs/drills.md", ErrRefused, q.Plan)
+	}
+	drills, err := m.Drills(ctx)
+	runs, errRuns := m.cluster.Runs(ctx)
+	if err := cmp.Or(err, errRuns, mayBegin(p, drills, runs, time.Now())); err != nil {
+		return plan.Run{}, err
+	}
+	r := newRecord(p, q, time.Now())
+	for slices.ContainsFunc(slices.Concat(drills, runs), func(o plan.Run) bool { return o.ID == r.ID }) { // years of drills make that likely
+		r = newRecord(p, q, time.Now())
+	}
+	return r, m.cluster.Store(ctx, r)
+}
+
+// Held returns the states that the drills of all nodes are restoring, which retention must keep.
+func Held(drills []plan.Run, now time.Time) (held []replication.Choice) {
+	const longest = 7 * 24 * time.Hour // the node of a drill may never return
+	for _, r := range drills {
+		if !r.State.Final() && r.Drill.Result == "" && now.Sub(r.Started) < longest {
+			held = append(held, r.Drill.Choices...)
+		}
+	}
+	return held
+}
+
+// Run executes the drills of this node until ctx ends, and then cancels and cleans them.
+func (m *Manager) Run(ctx context.Context) error {
+	var running supervise.WaitGroup
+	defer running.Wait()
+	for tick := time.Tick(pollInterval); ; {
+		m.reconcile(ctx, &running)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick:
+		}
+	}
+}
+
+// reconcile begins, ends and schedules drills.
+func (m *Manager) reconcile(ctx context.Context, running *supervise.WaitGroup) {
+	// Before the records are read: an execution that has ended has stored its last record.
+	for id, x := range m.active {
+		if x.ended.Load() {
+			delete(m.active, id)
+		}
+	}
+	cfg, since := m.config()
+	drills, commands, err := m.read(ctx)
+	own := slices.DeleteFunc(slices.Clone(drills), func(r plan.Run) bool { return r.Owner != cfg.Node || r.State.Final() })
+	if err != nil || len(own) == 0 && !cfg.Executes() {
+		return
+	}
+	runs, err := m.cluster.Runs(ctx)
+	if err != nil {
+		return // the node stops
+	}
+	for i, r := range own {
+		waits := len(r.Steps) == 0 && slices.ContainsFunc(own[:i], func(o plan.Run) bool { return o.Plan == r.Plan })
+		if m.active[r.ID] == nil && !waits {
+			m.active[r.ID] = m.begin(ctx, running, cfg, r)
+		}
+		if x, reason := m.active[r.ID], endReason(r, commands[r.ID], runs); x != nil && reason != nil {
+			x.cancel(canceled{reason})
+		}
+	}
+	for i := range cfg.Plans {
+		p := &cfg.Plans[i]
+		if due := p.next(drills, since[p.Name]); p.Node == cfg.Node && !due.IsZero() && time.Now().After(due) {
+			if _, err := m.Start(ctx, Request{Plan: p.Name, Author: "machine", Reason: "drill.schedule"}); err != nil {
+				m.log.Debug("a scheduled drill waits", "plan", p.Name, "error", err) // if that lasts, it is overdue
+			}
+		}
+	}
+}
+
+func (m *Manager) begin(ctx context.Context, running *supervise.WaitGroup, cfg Config, r plan.Run) *execution {
+	x := newExecution(cfg, m.cluster, r, m.log.With("run", r.ID))
+	work, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	x.cancel = cancel
+	running.Go(ctx, func() {
+		defer x.ended.Store(true)
+		defer cancel(nil)
+		defer context.AfterFunc(ctx, func() { cancel(errStopping) })()
+		x.execute(work, ctx)
+	})
+	return x
+}
+
+// endReason returns the reason why a drill must end now, or nil.
+func endReason(r plan.Run, command policy.Entry, runs []plan.Run) error {
+	var c plan.Command
+	if command.Key == r.ID && command.Value.Decode(&c) == nil && c.Action == "abort" {
+		return fmt.Errorf("ended by %s", command.Author)
+	}
+	if run := realRun(runs, r.Plan, r.Started); run != nil {
+		return fmt.Errorf("ended by %s %s", run.Kind, run.ID)
+	}
+	return nil
+}
+
+// next returns the time of the next scheduled drill, or zero. One that was missed is due at once.
+// since counts as the time of the last drill if there was none.
+func (p *Plan) next(drills []plan.Run, since time.Time) time.Time {
+	if p.Schedule == nil {
+		return time.Time{}
+	}
+	for _, r := range drills {
+		if r.Plan == p.Name {
+			since = r.Started
+		}
+	}
+	return p.Schedule.Next(since.Local())
+}

@@ -1,0 +1,117 @@
+package drill
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// MaxKeep is the longest delay of the step clean.
+const MaxKeep = 7 * 24 * time.Hour
+
+// ErrRefused is wrapped by the errors of requests that can't be carried out now.
+var ErrRefused = errors.New("no drill was started")
+
+// Request starts a drill.
+type Request struct {
+	Plan   string        `json:"-"`
+	Author string        `json:"-"`
+	Reason string        `json:"reason,omitempty" maxLength:"500" doc:"reason for the drill"`
+	At     time.Time     `json:"at,omitzero" doc:"restore the state at this time, instead of the latest state"`
+	Keep   time.Duration `json:"keep_ns,omitempty" minimum:"0" maximum:"604800000000000" doc:"delay of the step clean"`
+}
+
+var sequence = []plan.Step{plan.StepCheck, plan.StepSync, plan.StepStart, plan.StepVerify, plan.StepClean}
+
+// newRecord returns the record of a drill that has not begun.
+func newRecord(p *Plan, q Request, now time.Time) plan.Run {
+	r := plan.Run{
+		ID: p.Name + "-" + strings.ToLower(rand.Text()[:4]), Request: plan.Request{Plan: p.Name, Kind: plan.Drill, Reason: q.Reason},
+		Author: q.Author, From: p.From, To: p.To, Owner: p.Node, Datasets: slices.Concat(p.Restorable, p.Copies),
+		Sequence: sequence, State: plan.Running, Step: plan.StepCheck, Steps: []plan.StepRecord{}, Started: now.UTC().Truncate(time.Millisecond),
+		Outage: plan.Outage{Goal: p.RTO}, Drill: &plan.DrillRecord{Dir: p.Dir, Time: q.At, Keep: q.Keep, NotRehearsed: p.notRehearsed()},
+	}
+	r.Services = words.Each(p.Services, func(s Service) policy.ServiceID { return s.ID })
+	r.Databases = words.Each(p.Databases, func(d Database) string { return d.Name })
+	return r
+}
+
+// notRehearsed returns the parts of a real run about which no drill of the plan proves anything.
+func (p *Plan) notRehearsed() []string {
+	list := []string{string(plan.StepFence), string(plan.StepPromote), string(plan.StepRedirect), string(plan.StepProtect)}
+	if p.Hooks {
+		list = append(list, "hooks")
+	}
+	for _, d := range p.Databases {
+		if d.Dataset == "" {
+			list = append(list, "the database "+d.Name+" (no recovery points)")
+		} else if p.Queries[d.Name] == "" {
+			list = append(list, "the contents of "+d.Name+" (no query)")
+		}
+	}
+	if p.Start == nil {
+		return append(list, "the applications (no drill.start)")
+	}
+	var unchecked []policy.ServiceID
+	for _, s := range p.Services {
+		if len(s.Checks) == 0 {
+			unchecked = append(unchecked, s.ID)
+		}
+	}
+	if len(unchecked) > 0 {
+		list = append(list, "the health of "+plan.NameServices(unchecked)+" (no check)")
+	}
+	return list
+}
+
+// Folder returns the folder of a drill on its node. The prefix keeps a forged record from naming
+// another folder, which the step clean would delete.
+func Folder(r plan.Run) string { return filepath.Join(r.Drill.Dir, "drill-"+r.ID) }
+
+// validName matches the names that become a part of paths, and of commands that operators paste.
+var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+
+// decode returns the record of an entry, and whether it has the form of a drill.
+func decode(e policy.Entry) (r plan.Run, valid bool) {
+	if e.Value.Decode(&r) != nil || r.ID != e.Key || r.Kind != plan.Drill || r.Drill == nil {
+		return r, false
+	}
+	r.Term, r.Version = uint32(e.Rank>>32), uint32(e.Rank) // the next record must exceed the rank
+	names := validName.MatchString(r.ID) && validName.MatchString(r.Plan) && validName.MatchString(string(r.Owner))
+	result := slices.Contains([]plan.State{"", plan.Done, plan.DrillFailed, plan.DrillCanceled}, r.Drill.Result)
+	return r, names && result && (r.State == plan.Running || r.State.Final()) && filepath.IsAbs(r.Drill.Dir) && r.Drill.Keep <= MaxKeep
+}
+
+// realRun returns a real run of a plan that has not moved its services yet, or that has started
+// since a time; nil if there is none. A run that only waits for a lost site can last for days.
+func realRun(runs []plan.Run, name string, since time.Time) *plan.Run {
+	i := slices.IndexFunc(runs, func(r plan.Run) bool {
+		return r.Plan == name && (!r.State.Final() && r.Moved.IsZero() || r.Started.After(since) && r.Started.Before(time.Now()))
+	})
+	if i < 0 {
+		return nil
+	}
+	return &runs[i]
+}
+
+// mayBegin returns an error if a drill of a plan can't begin now.
+func mayBegin(p *Plan, drills, runs []plan.Run, now time.Time) error {
+	if r := realRun(runs, p.Name, now); r != nil {
+		return fmt.Errorf("%w: %s %s has not ended: see pharos plan status %[3]s", ErrRefused, r.Kind, r.ID)
+	}
+	for _, r := range drills {
+		if r.Plan == p.Name && r.Owner == p.Node && !r.State.Final() {
+			return fmt.Errorf("%w: drill %s has not ended: wait, or end it with pharos plan abort %[2]s", ErrRefused, r.ID)
+		}
+	}
+	return nil
+}

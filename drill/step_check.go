@@ -1,0 +1,134 @@
+package drill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/scloudstack/pharos/drill/sandbox"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+)
+
+// restore is a dataset with recovery points in a drill.
+type restore struct {
+	dataset  replication.Dataset
+	choice   replication.Choice
+	database *Database      // nil for files
+	address  netip.AddrPort // of the database
+	progress replication.Progress
+}
+
+// check chooses the states to restore, and creates the sandbox.
+func (x *execution) check(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, x.plan.Timeout, x.timedOut())
+	defer cancel()
+	if err := x.choose(ctx); err != nil {
+		return "", err
+	}
+	if obstacles := x.obstacles(); len(obstacles) > 0 {
+		return "", errors.New(strings.Join(obstacles, "; "))
+	}
+	var err error
+	x.box, err = sandbox.Start(ctx, x.sandboxConfig())
+	return fmt.Sprintf("no obstacles; the sandbox runs on %s in %s", x.cfg.Node, Folder(x.run)), err
+}
+
+func (x *execution) timedOut() error {
+	return fmt.Errorf("no result within the timeout of the plan (%s)", words.Exact(x.plan.Timeout))
+}
+
+func (x *execution) choose(ctx context.Context) (err error) {
+	for _, name := range x.plan.Restorable {
+		r := &restore{}
+		if r.dataset, err = x.cluster.Dataset(name); err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(x.plan.Databases, func(d Database) bool { return d.Dataset == name }); i >= 0 {
+			r.database = &x.plan.Databases[i]
+			if r.address, err = r.database.address(ctx); err != nil {
+				return fmt.Errorf("the address of %s at %s is not known: %w", r.database.Name, x.plan.To, err)
+			}
+		}
+		x.restores = append(x.restores, r)
+	}
+	choices, err := replication.Choose(ctx, words.Each(x.restores, func(r *restore) replication.Dataset { return r.dataset }), x.run.Drill.Time)
+	for i, c := range choices {
+		x.restores[i].choice = c
+	}
+	x.run.Drill.Choices = choices
+	return err
+}
+
+// address returns the address of the member at the target. The sandbox has no DNS.
+func (d *Database) address(ctx context.Context) (netip.AddrPort, error) {
+	address, err := d.Engine.Address(d.Member)
+	if err != nil {
+		return netip.AddrPort{}, err
+	}
+	host, port, err := net.SplitHostPort(address)
+	number, errPort := strconv.ParseUint(port, 10, 16)
+	if err != nil || errPort != nil {
+		return netip.AddrPort{}, fmt.Errorf("found %s, expected a host and a port", address)
+	}
+	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		return netip.AddrPort{}, err
+	}
+	return netip.AddrPortFrom(found[0].Unmap(), uint16(number)), nil
+}
+
+// obstacles returns the reasons why the restores would fail. Each has the space that the earlier ones leave.
+func (x *execution) obstacles() (list []string) {
+	var used uint64
+	for _, r := range x.restores {
+		to := r.dataset.InspectDestination(filepath.Join(Folder(x.run), r.dataset.Name))
+		to.Chown, to.Free = true, to.Free-min(to.Free, used) // the sandbox has one user anyway
+		used += uint64(max(0, r.choice.Size-r.choice.Holes))
+		for _, o := range to.Obstacles(r.choice) {
+			if o.Vital() {
+				list = append(list, r.dataset.Name+": "+o.Cause())
+			}
+		}
+	}
+	return list
+}
+
+func (x *execution) sandboxConfig() sandbox.Config {
+	c := sandbox.Config{Folder: Folder(x.run), Gateways: x.plan.Gateways, Hide: slices.Concat(x.cfg.Hide, privateEntries(x.cfg.Folder))}
+	c.Show = slices.Clone(x.plan.Start[:min(1, len(x.plan.Start))])
+	for _, r := range x.restores {
+		if r.database != nil {
+			c.Addresses = append(c.Addresses, r.address.Addr())
+		}
+	}
+	for _, s := range x.plan.Services {
+		for _, t := range s.Checks {
+			if c.Addresses = append(c.Addresses, t.Address); t.Check.Exec != nil {
+				c.Show = append(c.Show, t.Check.Exec.Argv[0])
+			}
+		}
+	}
+	c.Addresses, c.Show = words.Unique(c.Addresses), words.Unique(c.Show)
+	return c
+}
+
+// privateEntries returns the entries of a folder that other users can't read, except for programs.
+// Secrets must have such a mode, so this finds also those that the configuration does not name.
+func privateEntries(folder string) (list []string) {
+	entries, _ := os.ReadDir(folder) // the sandbox can't read it then either
+	for _, e := range entries {
+		path := filepath.Join(folder, e.Name())
+		if info, err := os.Stat(path); err == nil && info.Mode()&0o004 == 0 && (info.IsDir() || info.Mode()&0o100 == 0) {
+			list = append(list, path)
+		}
+	}
+	return list
+}

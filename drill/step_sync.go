@@ -1,0 +1,165 @@
+package drill
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/drill/sandbox"
+	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+)
+
+// sync restores all data. The node has written its last file before the sandbox executes anything,
+// which could replace a folder by a link to production data.
+func (x *execution) sync(ctx context.Context) (string, error) {
+	data, warnings := make([]plan.DrillData, len(x.restores)), make([][]string, len(x.restores))
+	err := x.eachRestore(ctx, data, func(ctx context.Context, i int, r *restore) error {
+		got, err := x.fetch(ctx, r)
+		data[i].Until, data[i].Size, warnings[i] = got.LastCommit, got.Size, got.Warnings
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	copies, err := x.readCopies(ctx)
+	if err != nil {
+		return "", err
+	}
+	err = x.eachRestore(ctx, data, func(ctx context.Context, i int, r *restore) (err error) {
+		var more []string
+		if r.database != nil {
+			err = x.box.Call(ctx, callReplay, x.server(r), &more)
+		}
+		warnings[i] = append(warnings[i], more...)
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	x.run.Drill.Restore = time.Since(lastStep(x.run).Started) - x.uncounted
+	restored, warned := x.describe(data, warnings)
+	return strings.Join(slices.Concat(restored, copies), "; ") + words.Prefix(". Warning: ", strings.Join(warned, "; ")), nil
+}
+
+// eachRestore calls work for all restores at the same time, and adds its duration to their data.
+func (x *execution) eachRestore(ctx context.Context, data []plan.DrillData, work func(context.Context, int, *restore) error) error {
+	all, ctx := supervise.WithContext(ctx)
+	for i, r := range x.restores {
+		all.Go(func() error {
+			began := time.Now()
+			if err := work(ctx, i, r); err != nil {
+				return fmt.Errorf("%s: %w", r.dataset.Name, err)
+			}
+			data[i].Took += time.Since(began)
+			return nil
+		})
+	}
+	return all.Wait()
+}
+
+func (x *execution) path(dataset string) string { return filepath.Join(x.box.Dir(), dataset) }
+
+func (x *execution) fetch(ctx context.Context, r *restore) (got replication.Prepared, err error) {
+	err = whileProgressing(ctx, &r.progress, x.plan.Timeout, func(ctx context.Context) (err error) {
+		got, err = r.dataset.Fetch(ctx, r.choice, x.path(r.dataset.Name), &r.progress)
+		return err
+	})
+	if err != nil {
+		return got, err
+	}
+	return got, sandbox.Adopt(x.path(r.dataset.Name))
+}
+
+// whileProgressing calls work, and ends its context if p stays the same for a time.
+func whileProgressing(ctx context.Context, p *replication.Progress, limit time.Duration, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watching supervise.WaitGroup
+	defer watching.Wait()
+	defer cancel(nil)
+	watching.Go(ctx, func() {
+		for last, changed := int64(0), time.Now(); sleep(ctx, limit/10); {
+			if done := p.DoneBytes.Load() + p.DoneObjects.Load() + p.Objects.Load(); done != last {
+				last, changed = done, time.Now()
+			} else if time.Since(changed) >= limit {
+				cancel(fmt.Errorf("no progress within the timeout of the plan (%s)", words.Exact(limit)))
+			}
+		}
+	})
+	if err := work(ctx); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
+}
+
+// describe completes the record of the restored data, and returns its evidence and its warnings.
+func (x *execution) describe(data []plan.DrillData, warnings [][]string) (evidence, warned []string) {
+	d := x.run.Drill
+	var parts []string
+	for i, r := range x.restores {
+		data[i].Dataset, data[i].Store = r.dataset.Name, r.choice.Store
+		name, relation := r.dataset.Name, "of"
+		if r.database != nil {
+			name, relation, data[i].Database = r.database.Name, "up to", r.database.Name
+		}
+		parts = append(parts, fmt.Sprintf("%s %s %s (%s)", name, relation, data[i].Until.UTC().Format(time.DateTime+" MST"), words.Bytes(float64(data[i].Size))))
+		d.DataAge = max(d.DataAge, cmp.Or(d.Time, x.run.Started).Sub(r.choice.Until))
+		for _, w := range append(warnings[i], r.choice.Warning) {
+			if w != "" {
+				warned = append(warned, name+": "+w)
+			}
+		}
+	}
+	if d.Data = data; len(parts) > 0 {
+		evidence = []string{"restored: " + strings.Join(parts, ", ")}
+	} else if len(x.plan.Copies) == 0 {
+		evidence = []string{"the plan has no data to restore"}
+	}
+	return evidence, warned
+}
+
+// readCopies compares the copies of objects at the target with their checksums, and keeps them for the
+// applications if there is room. A real run finds them in place, so the time does not count.
+func (x *execution) readCopies(ctx context.Context) (evidence []string, err error) {
+	defer func(began time.Time) { x.uncounted += time.Since(began) }(time.Now())
+	for _, name := range x.plan.Copies {
+		var read replication.ReadCopy
+		var progress replication.Progress
+		d, err := x.cluster.Dataset(name)
+		if err == nil {
+			err = whileProgressing(ctx, &progress, x.plan.Timeout, func(ctx context.Context) (err error) {
+				read, err = d.ReadCopy(ctx, string(x.plan.To), x.path(name), freeSpace(x.box.Dir())/2, &progress)
+				return err
+			})
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		evidence = append(evidence, fmt.Sprintf("%s: %d of %s match their checksums", name, read.Objects-read.Unverified, words.Count(int(read.Objects), "object")))
+		x.omitIf(read.Unverified > 0, "the contents of %s of %s (no checksum)", words.Count(int(read.Unverified), "object"), name)
+		x.omitIf(read.Unwritten > 0, "the use of %s of %s (no room, or no valid file name)", words.Count(int(read.Unwritten), "object"), name)
+		x.omitIf(!x.run.Drill.Time.IsZero(), "the earlier state of %s (copies of objects have only their latest state)", name)
+	}
+	return evidence, nil
+}
+
+// omitIf adds to the things that were not rehearsed.
+func (x *execution) omitIf(omitted bool, format string, args ...any) {
+	if omitted {
+		x.run.Drill.NotRehearsed = append(x.run.Drill.NotRehearsed, fmt.Sprintf(format, args...))
+	}
+}
+
+func freeSpace(dir string) int64 {
+	var disk unix.Statfs_t
+	_ = unix.Statfs(dir, &disk) // then there is no room
+	return int64(disk.Bavail) * int64(disk.Bsize)
+}

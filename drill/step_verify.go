@@ -1,0 +1,120 @@
+package drill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/drill/sandbox"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// startLog is the file in {dir} with the output of the program start. No dataset has such a name.
+const startLog = ".start.log"
+
+func (x *execution) server(r *restore) server {
+	d := r.database
+	return server{Engine: d.Engine.Name, Dir: x.path(r.dataset.Name), Address: r.address, Name: d.Name, Query: x.plan.Queries[d.Name], Timeout: x.plan.Timeout}
+}
+
+// start starts the databases, and then the applications.
+func (x *execution) start(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, x.plan.Timeout, x.timedOut())
+	defer cancel()
+	var evidence []string
+	for _, r := range x.restores {
+		if r.database == nil {
+			continue
+		}
+		if err := x.box.Call(ctx, callServe, x.server(r), nil); err != nil {
+			return "", fmt.Errorf("%s does not start: %w", r.database.Name, err)
+		}
+		evidence = append(evidence, fmt.Sprintf("%s listens on %s", r.database.Name, r.address))
+	}
+	if x.plan.Start == nil {
+		return strings.Join(append(evidence, "no application is started"), "; "), nil
+	}
+	fill := strings.NewReplacer("{dir}", x.box.Dir(), "{to}", string(x.plan.To)).Replace
+	err := x.box.Run(ctx, sandbox.Command{
+		Argv: words.Each(x.plan.Start, fill), Env: []string{"PHAROS_DRILL=" + x.run.ID}, Dir: x.box.Dir(), Log: filepath.Join(x.box.Dir(), startLog),
+	})
+	switch {
+	case err == nil:
+		return strings.Join(append(evidence, x.plan.Start[0]+" has succeeded"), "; "), nil
+	case ctx.Err() != nil:
+		return "", fmt.Errorf("%s: %w: it must start its daemons in the background, and exit", x.plan.Start[0], err)
+	}
+	return "", fmt.Errorf("%s: %w", x.plan.Start[0], err)
+}
+
+// verify runs the queries and the health checks, and names all that fail.
+func (x *execution) verify(ctx context.Context) (string, error) {
+	var passed, failed []string
+	for _, r := range x.restores {
+		if r.database == nil || x.plan.Queries[r.database.Name] == "" {
+			continue
+		}
+		if err := x.query(ctx, r); err != nil {
+			failed = append(failed, fmt.Sprintf("the query of %s %v", r.database.Name, err))
+		}
+		passed = append(passed, fmt.Sprintf("the query of %s returned true", r.database.Name))
+	}
+	patience := x.plan.Timeout
+	if len(failed) > 0 {
+		patience = 0 // the result is known
+	}
+	services := slices.DeleteFunc(slices.Clone(x.plan.Services), func(s Service) bool { return len(s.Checks) == 0 || x.plan.Start == nil })
+	if failed = append(failed, x.awaitHealth(ctx, services, patience)...); len(failed) > 0 {
+		return "", errors.New(strings.Join(failed, "; "))
+	}
+	if ids := words.Each(services, func(s Service) policy.ServiceID { return s.ID }); len(ids) > 0 {
+		passed = slices.Insert(passed, 0, fmt.Sprintf("%s %s healthy: 3 of 3 checks passed", plan.NameServices(ids), words.Plural(len(ids), "is", "are")))
+	}
+	if len(passed) == 0 {
+		return "the drill has no health check and no query", nil
+	}
+	return strings.Join(passed, "; "), nil
+}
+
+// query returns the end of a sentence about the query of a database, unless it returns only true.
+func (x *execution) query(ctx context.Context, r *restore) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, x.plan.Timeout, x.timedOut())
+	defer cancel()
+	var column []string
+	if err := x.box.Call(ctx, callQuery, x.server(r), &column); err != nil {
+		return fmt.Errorf("has failed: %w", err)
+	}
+	switch i := slices.IndexFunc(column, func(v string) bool { return v != "t" && v != "1" }); {
+	case len(column) == 0:
+		return errors.New("returned no row, expected true")
+	case i < 0:
+		return nil
+	case column[i] == "f" || column[i] == "0":
+		return errors.New("returned false")
+	}
+	return errors.New("returned a value other than true or false") // which may be personal data
+}
+
+// awaitHealth repeats the checks until all services pass in one round, or patience has passed. It
+// returns the failures of the last round.
+func (x *execution) awaitHealth(ctx context.Context, services []Service, patience time.Duration) (failed []string) {
+	if len(services) == 0 {
+		return nil
+	}
+	request, err := newHealthRequest(services)
+	for end := time.Now().Add(patience); err == nil; {
+		round, cancel := context.WithTimeoutCause(ctx, x.plan.Timeout+request.longest(), x.timedOut())
+		failed = nil
+		err = x.box.Call(round, callHealth, request, &failed)
+		if cancel(); err == nil && (len(failed) == 0 || time.Now().After(end) || !sleep(ctx, checkPause)) {
+			return failed
+		}
+	}
+	return []string{"the health checks can't be run: " + err.Error()}
+}

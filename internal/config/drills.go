@@ -1,0 +1,148 @@
+package config
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"path/filepath"
+	"slices"
+
+	"github.com/scloudstack/pharos/drill"
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+)
+
+// drill reads the drill of a plan. setDrills completes it.
+func (r *settingsReader) drill(n *yamlNode, name string) {
+	d := drill.Plan{Name: name, Queries: map[string]string{}}
+	r.object(n, "plans.NAME.drill",
+		required("node", r.nodeRef((*string)(&d.Node))),
+		required("dir", r.file(&d.Dir)),
+		optional("schedule", r.schedule(&d.Schedule)),
+		optional("gateways", distinct(r.decoder, &d.Gateways, "addresses with the length of their network", true, r.gateway)),
+		optional("start", func(v *yamlNode) { d.Start = r.argv(v) }),
+		optional("queries", func(v *yamlNode) {
+			r.eachNamed(v, "database", func(database string, v *yamlNode) {
+				r.withText(func(_ *yamlNode, query string) { d.Queries[database] = query })(v)
+			})
+		}),
+	)
+	d.Dir, _ = filepath.Abs(d.Dir) // it is a part of the record
+	r.s.Drills.Plans = append(r.s.Drills.Plans, d)
+}
+
+func (r *settingsReader) gateway(dst *netip.Prefix) decodeFunc {
+	return r.withText(func(n *yamlNode, text string) {
+		p, err := netip.ParsePrefix(text)
+		if a := p.Addr(); err != nil || !a.IsGlobalUnicast() || a.Is4In6() || p == p.Masked() && p.Bits() < a.BitLen()-1 {
+			r.expected(n, "the address of a router with the length of its network, such as 10.1.8.1/24")
+			return
+		}
+		*dst = p
+	})
+}
+
+// setDrills adds the contents of their plans to the drills, and rejects drills that can't work.
+func (r *settingsReader) setDrills(root *yamlNode) {
+	c := &r.s.Drills
+	if c.Node = r.s.Node.Name; len(c.Plans) == 0 || len(r.errors) > 0 {
+		return
+	}
+	c.Folder, c.Hide = r.dir, r.hiddenPaths()
+	for _, p := range r.s.Plans.Plans {
+		if d := c.Find(p.Name); d != nil {
+			r.completeDrill(d, p)
+			r.validateDrill(root.get("plans").get(p.Name).get("drill"), d)
+		}
+	}
+}
+
+// hiddenPaths returns the data folder, the files of the configuration, and all paths that it names.
+func (r *settingsReader) hiddenPaths() []string {
+	paths := slices.Concat([]string{r.s.DataDir, r.s.KeyFile, r.s.API.Socket}, r.s.Files, r.namedPaths)
+	for _, d := range r.s.Databases.Databases {
+		paths = append(paths, d.CredentialsFile)
+	}
+	for _, t := range r.targets {
+		paths = append(paths, drill.KeyFile(t.Target))
+	}
+	// A backup of a system folder must not hide the programs. Its files are read-only anyway.
+	return slices.DeleteFunc(words.Unique(paths), func(path string) bool {
+		return slices.Contains([]string{"", "/", "/etc", "/usr", "/usr/local", "/opt"}, path)
+	})
+}
+
+func (r *settingsReader) completeDrill(d *drill.Plan, p plan.Plan) {
+	name := func(d replication.Dataset) string { return d.Name }
+	d.From, d.To, d.RTO, d.Timeout, d.Hooks = p.From, p.To, p.RTO, p.Timeout, len(p.Start.Exec)+len(p.Fence.Exec) > 0
+	d.Restorable, d.Copies = words.Each(p.Restorable, name), words.Each(p.Datasets, name)
+	for _, db := range p.Databases {
+		one := drill.Database{Name: db.Name, Engine: db.Engine}
+		if i := slices.IndexFunc(db.Members, func(m plan.Member) bool { return m.Site == p.To }); i >= 0 {
+			one.Member = db.Members[i].Monitor
+		}
+		for _, set := range slices.Concat(p.Restorable, r.s.Replication.Datasets) { // also that of a database with a replica
+			if set.Points != nil && set.Points.Database != nil && set.Points.Database.Name == db.Name {
+				one.Dataset = cmp.Or(one.Dataset, set.Name)
+			}
+		}
+		if one.Dataset != "" && !slices.Contains(d.Restorable, one.Dataset) {
+			d.Restorable = append(d.Restorable, one.Dataset)
+		}
+		d.Databases = append(d.Databases, one)
+	}
+	for _, s := range r.s.Policy.Services {
+		if slices.Contains(p.Services, s.ID) && s.Follows.Database == "" {
+			d.Services = append(d.Services, r.drillService(s, p.To))
+		}
+	}
+}
+
+// drillService returns a service with its checks at a site. The node of a drill may not have the role probe.
+func (r *settingsReader) drillService(s policy.Service, site policy.SiteID) drill.Service {
+	service := drill.Service{ID: s.ID}
+	for _, e := range s.Endpoints {
+		for _, at := range e.At {
+			for _, t := range r.targets {
+				if at.Site == site && slices.Contains(at.Targets, t.ID) {
+					service.Checks = append(service.Checks, t.Target)
+				}
+			}
+		}
+	}
+	return service
+}
+
+func (r *settingsReader) validateDrill(n *yamlNode, d *drill.Plan) {
+	i := slices.IndexFunc(r.s.Nodes, func(m Node) bool { return m.Name == d.Node })
+	if i < 0 {
+		return // the error is already reported
+	}
+	node, site := string(d.Node), string(r.s.Nodes[i].Site)
+	r.reject(n, "node", !r.s.Nodes[i].Roles.Replicate, "found %s, which lacks the role replicate: add it to nodes.%[1]s.roles", node)
+	for _, name := range slices.Sorted(maps.Keys(d.Queries)) {
+		if !slices.ContainsFunc(d.Databases, func(db drill.Database) bool { return db.Name == name && db.Dataset != "" }) {
+			r.errorf(n.get("queries").get(name), "found a query of %s, expected a database of the plan that has a dataset with recovery points", name)
+		}
+	}
+	overlap := func(path, owner string) {
+		path, _ = filepath.Abs(path)
+		r.reject(n, "dir", nested(path, d.Dir), "found %s, which overlaps with %s (%s): expected another directory", d.Dir, owner, path)
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.s.Replication.Stores)) {
+		if s := r.s.Replication.Stores[name]; s.Dir != "" && s.Usable(node, site) {
+			overlap(s.Dir, "the store "+name)
+		}
+	}
+	for _, set := range r.s.Replication.Datasets {
+		if at, there := set.PlaceAt(site); there && at.Node == node {
+			overlap(at.Path, "the place of dataset "+set.Name)
+		} else if set.Points != nil && set.Source.Dir != "" && set.Source.Usable(node, site) {
+			overlap(set.Source.Dir, "the source of dataset "+set.Name)
+		}
+		usable := slices.ContainsFunc(set.Targets, func(t replication.Location) bool { return t.Usable(node, site) })
+		r.reject(n, "node", slices.Contains(d.Restorable, set.Name) && !usable, "found %s, which can't use a store with the recovery points of %s", node, set.Name)
+	}
+}

@@ -1,0 +1,55 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Estimate is the time that the restores of a run took in a drill.
+type Estimate struct {
+	Drill   string        `json:"drill"`
+	Restore time.Duration `json:"restore_ns"`
+}
+
+func (e Estimate) String() string {
+	return fmt.Sprintf("Expected time for the restores: %s, as in drill %s.", words.Lag(e.Restore), e.Drill)
+}
+
+// lastDrill returns the last drill of the plan that has passed, or nil.
+func (x *execution) lastDrill(ctx context.Context) *Run {
+	if x.cluster.Drills == nil {
+		return nil
+	}
+	drills, _ := x.cluster.Drills(ctx) // fails only while the node stops
+	return LastPassed(drills, x.plan.Name)
+}
+
+// estimate returns nil unless a drill has restored all datasets that the run restores. They are
+// restored at the same time.
+func (r *Run) estimate(drill *Run) *Estimate {
+	if drill == nil || len(r.Restores) == 0 {
+		return nil
+	}
+	e := &Estimate{Drill: drill.ID}
+	for _, s := range r.Restores {
+		i := slices.IndexFunc(drill.Drill.Data, func(d DrillData) bool { return d.Dataset == s.Dataset })
+		if i < 0 {
+			return nil
+		}
+		e.Restore = max(e.Restore, drill.Drill.Data[i].Took)
+	}
+	return e
+}
+
+// drillObstacles returns the obstacle of a planned run with restores that would block writes and then be rolled back.
+func (r *Run) drillObstacles(drill *Run, rollbackAfter time.Duration) []words.Obstacle {
+	if drill == nil || !r.Planned() || drill.Drill.Recovery <= rollbackAfter {
+		return nil
+	}
+	cause := fmt.Sprintf("drill %s took %s, but rollback_after is %s", drill.ID, words.Lag(drill.Drill.Recovery), words.Exact(rollbackAfter))
+	return []words.Obstacle{words.NewObstacle(cause, "raise plans."+r.Plan+".rollback_after, if writes may be blocked for so long")}
+}
