@@ -19,6 +19,8 @@ func Check(ctx context.Context, d Config, m Member, p Purpose) ([]words.Obstacle
 			return nil, err
 		}
 		return d.Engine.protocol.checkBackup(ctx, dsn)
+	case Compare:
+		return checkCompare(ctx, d, m)
 	case Monitor:
 		s := NewServer(d.Engine, m.Monitor)
 		defer s.Close()
@@ -65,5 +67,5 @@ func distinct(list []words.Obstacle) (kept []words.Obstacle) {
 
 // Login returns the login of a member for a purpose, or the zero value if it has none.
 func (m Member) Login(p Purpose) Login {
-	return map[Purpose]Login{Monitor: m.Monitor, Admin: m.Admin, Backup: m.Backup}[p]
+	return map[Purpose]Login{Monitor: m.Monitor, Admin: m.Admin, Backup: m.Backup, Compare: m.Compare}[p]
 }

@@ -26,6 +26,7 @@ type Member struct {
 	Monitor Login
 	Backup  Login // zero if there is none
 	Admin   Login // zero if there is none
+	Compare Login // zero if there is none
 	// RestoreOnly reports that the server never replicates: it is the primary, or waits for a restore.
 	RestoreOnly bool
 }

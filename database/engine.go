@@ -60,6 +60,7 @@ type protocol struct {
 	checkBackup func(ctx context.Context, dsn string) ([]words.Obstacle, error)
 	// install also returns a description of the connection. member is the address of any member.
 	install func(ctx context.Context, dsn, member string) (installer, string, error)
+	compare comparing
 }
 
 // Engines returns all supported engines.

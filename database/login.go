@@ -18,10 +18,11 @@ const (
 	Admin       Purpose = "admin"       // changes the role of a server
 	Backup      Purpose = "backup"      // copies the data and the log
 	Replication Purpose = "replication" // is used by replicas, not by nodes
+	Compare     Purpose = "compare"     // reads all rows
 )
 
 // Purposes returns all purposes.
-func Purposes() []Purpose { return []Purpose{Monitor, Admin, Backup, Replication} }
+func Purposes() []Purpose { return []Purpose{Monitor, Admin, Backup, Replication, Compare} }
 
 // Login names a server and the account for it. The zero value means that there is none.
 type Login struct {
@@ -69,7 +70,7 @@ func ReadCredentials(file string) (Credentials, error) {
 		case slices.Contains(Purposes(), Purpose(key)) && user != "":
 			c.Accounts[Purpose(key)] = Account{user, password}
 		default:
-			problem = "expected monitor, admin, backup or replication with a user and a password, or options or replication_options"
+			problem = "expected monitor, admin, backup, replication or compare with a user and a password, or options or replication_options"
 		}
 		if seen[key] = true; problem != "" {
 			return Credentials{}, &Error{InvalidDSN, fmt.Errorf("%s:%d: %s", file, i+1, problem)}

@@ -28,7 +28,7 @@ var PostgreSQL = Engine{
 	AppliesOnPromotion: true,
 	PromotesLate:       true,
 	SyncBlocksWrites:   true,
-	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL, addressPostgreSQL, checkBackupPostgreSQL, installPostgreSQL},
+	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL, addressPostgreSQL, checkBackupPostgreSQL, installPostgreSQL, pgComparing},
 }
 
 // pgSession is a connection to PostgreSQL.

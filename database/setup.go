@@ -16,7 +16,7 @@ import (
 )
 
 // defaultUsers are the users in the scripts.
-var defaultUsers = map[Purpose]string{Monitor: "pharos", Admin: "pharos_admin", Backup: "pharos_backup", Replication: "replicator"}
+var defaultUsers = map[Purpose]string{Monitor: "pharos", Admin: "pharos_admin", Backup: "pharos_backup", Replication: "replicator", Compare: "pharos_compare"}
 
 // ErrReplica is the error of a setup at a server that is no open primary.
 var ErrReplica = errors.New("the server is a replica or read-only: run the setup at the primary, whose accounts are replicated")

@@ -37,6 +37,7 @@ type Plan struct {
 	RTO           time.Duration         // the goal; 0 if there is none
 	RollbackAfter time.Duration         // limit for blocked writes in a planned run
 	Timeout       time.Duration         // until a run pauses in a step whose condition is not met
+	Compare       bool                  // planned runs compare the replicas at the target with their primaries
 	Start, Fence  Hook
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
@@ -35,8 +36,11 @@ type Forecast struct {
 	TTL    time.Duration `json:"ttl_ns"`
 	RTO    time.Duration `json:"rto_ns,omitempty"`
 	At     time.Time     `json:"at"`
+	// Comparing is set while the comparison of the databases runs. That is an obstacle until it has ended.
+	Comparing *database.CompareProgress `json:"comparing,omitzero"`
 
-	failing time.Time // time of the first regular check in a row that found an obstacle
+	compared []Database // see FullDryRun
+	failing  time.Time  // time of the first regular check in a row that found an obstacle
 }
 
 // ForecastStep is the state of one condition before a run.
@@ -57,6 +61,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	run.Outage.OldTTL = 0 // it delays the fence only in a run
 	x := r.dryExecution(*plan, &run)
 	defer x.close()
+	f.compared = x.compared()
 	f.Estimate = run.estimate(x.lastDrill(ctx))
 	for _, name := range run.Sequence {
 		step := x.step(name)
@@ -157,6 +162,7 @@ func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 	if err != nil || p.InPlace() && x.servedElsewhere(status) != "" { // it is of no use until the failback
 		return Forecast{}, err
 	}
+	r.addLastDifferences(&f)
 	all, err := readRecords(ctx, r.cluster)
 	overlaps := func(run Run) bool { return !run.State.Final() || run.Ended.After(began) }
 	if slices.ContainsFunc(all.runs, func(run Run) bool { return overlaps(run) && p.shares(r.config().planOf(run.Request)) }) {

@@ -210,7 +210,7 @@ func (r *Run) replaces(other *Run, cfg Config) error {
 	back := r.sameObject(other.Request) && slices.Contains(other.From, r.To)
 	cancelable := other.State != RollingBack && !other.Blocked.IsZero() && other.Promoting.IsZero()
 	switch {
-	case !r.competes(other, cfg), other.Step == StepProtect:
+	case !r.competes(other, cfg), other.Step == StepProtect, !r.Planned() && other.onlyCompares(cfg):
 		return nil
 	case r.Database != "" && other.Database == "": // r would leave its services and datasets halfway
 	case back && cancelable && !r.Planned(): // a rollback of r would not lift the fence of the other run

@@ -32,6 +32,8 @@ type Runner struct {
 	log     *slog.Logger
 	quorum  quorumWatch // used only by the goroutine of Run
 
+	comparisons *comparisons
+
 	mu       sync.Mutex // guards the fields below
 	cfg      Config
 	driven   map[string]*driver              // by run
@@ -60,7 +62,7 @@ func New(cfg Config, cluster Cluster, log *slog.Logger) *Runner {
 	return &Runner{
 		cluster: cluster, host: realHost, kinds: resourceKinds, log: log,
 		cfg: cfg, driven: map[string]*driver{}, checks: map[string]Forecast{}, fenced: map[string]policy.SiteID{},
-		unfenced: map[Instance]failedFence{},
+		unfenced: map[Instance]failedFence{}, comparisons: &comparisons{compare: Database.Compare, byPlan: map[string]*comparison{}},
 	}
 }
 
@@ -81,6 +83,7 @@ func (r *Runner) config() Config {
 func (r *Runner) Run(ctx context.Context) error {
 	var background supervise.WaitGroup
 	defer background.Wait()
+	defer r.comparisons.close()
 	defer r.waitForDrivers()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -94,6 +97,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		r.stopIfSuspended(time.Now())
 		r.forgetEnded()
 		if all, err := readRecords(ctx, r.cluster); err == nil {
+			r.comparisons.cancel(func(c *comparison) bool { return c.mayRun(all) })
 			r.follow(ctx, all)
 		}
 		select {
@@ -237,7 +241,7 @@ func (r *Runner) drive(ctx context.Context, m *Machine, plan Plan) {
 
 // execution returns the resources of a run, which the caller must close. owns is nil in a dry run.
 func (r *Runner) execution(plan Plan, run *Run, log *slog.Logger, owns func(context.Context) error) *execution {
-	x := &execution{host: r.host, plan: plan, run: run, cluster: r.cluster, log: log, owns: owns, observe: r.config().Observe}
+	x := &execution{host: r.host, plan: plan, run: run, cluster: r.cluster, log: log, owns: owns, observe: r.config().Observe, comparisons: r.comparisons}
 	for _, kind := range r.kinds {
 		if res := kind(x); res != nil {
 			x.resources = append(x.resources, res)

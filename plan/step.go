@@ -51,6 +51,8 @@ type execution struct {
 	log       *slog.Logger
 	resources []resource
 	rounds    rounds // of the step prepare
+
+	comparisons *comparisons
 	// owns returns an error if another node may have continued the run. It is nil in a dry run,
 	// which takes no locks.
 	owns    func(context.Context) error

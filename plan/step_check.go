@@ -23,6 +23,10 @@ func (s checkStep) condition() string {
 }
 
 func (s checkStep) check(ctx context.Context) Condition {
+	compared, comparing := s.compare(ctx) // before assess, whose locks would hold up an automatic failover
+	if comparing != nil {
+		return *comparing
+	}
 	status, err := s.cluster.State(ctx)
 	if err != nil {
 		return unchecked(err)
@@ -31,6 +35,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 	if err != nil {
 		return unchecked(err)
 	}
+	found.obstacles, found.warnings = append(found.obstacles, compared.obstacles...), append(found.warnings, compared.warnings...)
 	all := s.obstacles(ctx, status, found)
 	if !found.elsewhere && !s.unprotected(ctx) {
 		there := fmt.Sprintf("%s already runs at %s", s.run.Objects(), s.run.To)
@@ -57,7 +62,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 		return Condition{Text: found.delay, Warnings: found.warnings}
 	}
 	failed, detected := failedSince(status, s.plan.Services, s.run.From)
-	text := strings.Join(append([]string{"no obstacles"}, found.warnings...), ". Warning: ")
+	text := strings.Join(append([]string{"no obstacles" + compared.evidence}, found.warnings...), ". Warning: ")
 	return Condition{Met: true, Text: text, Warnings: found.warnings, Failed: failed, Detected: detected, restores: found.restores}
 }
 

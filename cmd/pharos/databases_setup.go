@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/setup"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -23,6 +24,7 @@ type setupFlags struct {
 	setup.Request
 	config      string
 	renew       []string
+	compare     []string
 	dryRun, yes bool
 }
 
@@ -54,7 +56,8 @@ After --new-password, nodes or replicas can't log in until they have the new fil
 	cmd.Flags().StringVar(&f.Folder, "to", "credentials", "`folder` for the files")
 	cmd.Flags().StringVar(&f.DSNFile, "dsn-file", "", "`file` with the DSN of a superuser at the primary (default: the local socket)")
 	cmd.Flags().StringVar(&f.Options, "options", "", "`text` that the nodes add to each DSN, such as the settings of TLS")
-	cmd.Flags().StringSliceVar(&f.renew, "new-password", nil, "change the password for a `purpose`: monitor, admin, backup or replication")
+	cmd.Flags().StringSliceVar(&f.renew, "new-password", nil, "change the password for a `purpose`: monitor, admin, backup, replication or compare")
+	cmd.Flags().StringSliceVar(&f.compare, "compare", nil, "give a `node` the account for 'pharos databases compare', which reads all rows")
 	cmd.Flags().BoolVar(&f.Replace, "replace", false, "replace files with other content")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "show the complete statements and the settings, and change nothing")
 	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask")
@@ -70,7 +73,8 @@ func (a *app) setUpDatabase(ctx context.Context, name string, f setupFlags) erro
 	if err != nil {
 		return err
 	}
-	used := settings.Purposes(d)
+	f.Compare = words.Each(f.compare, func(name string) policy.NodeID { return policy.NodeID(name) })
+	used := words.Unique(append(settings.Purposes(d), database.Compare))
 	for _, p := range f.renew {
 		if f.Renew = append(f.Renew, database.Purpose(p)); !slices.Contains(used, database.Purpose(p)) {
 			return usagef("--new-password %s: expected one of %s", p, words.And(used))

@@ -115,7 +115,7 @@ func (a *app) startRun(ctx context.Context, f runFlags) error {
 	}
 	return a.callNode(ctx, func(ctx context.Context, c *api.Client) error {
 		if f.dryRun {
-			forecast, err := c.DryRunPlan(ctx, f.Request)
+			forecast, err := a.completeDryRun(ctx, c, f.Request)
 			if err != nil {
 				return err
 			}

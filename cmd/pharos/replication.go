@@ -35,9 +35,8 @@ func configFlag(cmd *cobra.Command, path *string) {
 	cmd.Flags().StringVarP(path, "config", "c", "", "read the configuration `file` and the stores directly (default: the file of the running node)")
 }
 
-// replicationConfig reads the configuration at path, or that of the running node if path is empty.
-func (a *app) replicationConfig(ctx context.Context, path string) (replication.Config, error) {
-	running := "" // the name of the node
+// loadSettings reads the configuration at path, or that of the running node if path is empty. It then also returns its name.
+func (a *app) loadSettings(ctx context.Context, path string) (_ *config.Settings, running string, _ error) {
 	if path == "" {
 		err := a.callNode(ctx, func(ctx context.Context, c *api.Client) error {
 			s, err := c.Status(ctx)
@@ -45,10 +44,16 @@ func (a *app) replicationConfig(ctx context.Context, path string) (replication.C
 			return err
 		})
 		if err != nil {
-			return replication.Config{}, fmt.Errorf("%w\nWithout a running node, name the configuration with --config FILE", err)
+			return nil, "", fmt.Errorf("%w\nWithout a running node, name the configuration with --config FILE", err)
 		}
 	}
 	s, _, err := config.Load(path, config.Options{Node: a.node, DataDir: a.dataDir, AnyNode: true, Getenv: a.getenv})
+	return s, running, err
+}
+
+// replicationConfig reads the configuration at path, or that of the running node if path is empty.
+func (a *app) replicationConfig(ctx context.Context, path string) (replication.Config, error) {
+	s, running, err := a.loadSettings(ctx, path)
 	if err != nil {
 		return replication.Config{}, err
 	}

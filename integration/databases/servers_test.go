@@ -269,7 +269,10 @@ func (m mariadb) statements() statements {
 	}
 }
 
-func (m mariadb) create() {
+func (m mariadb) create() { m.createWith("") }
+
+// createWith is create with another line in the configuration.
+func (m mariadb) createWith(setting string) {
 	m.t.Helper()
 	restoreFence, err := os.ReadFile("../../deploy/databases/mariadb-init.sql")
 	if err != nil {
@@ -298,7 +301,7 @@ rpl-semi-sync-master-timeout = 1000
 slave-net-timeout = 60
 ssl-cert = %[1]s/server.crt
 ssl-key = %[1]s/server.key
-`, m.dir, site, i+1, btoi(i < 2), btoi(i == 1)))
+`, m.dir, site, i+1, btoi(i < 2), btoi(i == 1))+setting+"\n")
 	}
 	m.run("city-a", "mariadb-install-db", "--no-defaults", "--datadir="+m.dir+"/city-a", "--tmpdir="+m.dir+"/city-a", "--auth-root-authentication-method=normal", "--skip-test-db")
 	for _, site := range sites[1:] {

@@ -50,13 +50,14 @@ func (r *settingsReader) databaseMember(d *database.Config, n *yamlNode) {
 		optional("dsn_file", r.file(&m.Monitor.File)),
 		optional("backup_dsn_file", r.file(&m.Backup.File)),
 		optional("admin_dsn_file", r.file(&m.Admin.File)),
+		optional("compare_dsn_file", r.file(&m.Compare.File)),
 		optional("replica", r.boolean(&replica)),
 	)
 	m.RestoreOnly = !replica
 	if isMapping && !n.has("address") && !n.has("dsn_file") && !misspelled(n, "address", []string{"address"}) {
 		r.errorf(n, `"address" is missing`)
 	}
-	for purpose, login := range map[database.Purpose]*database.Login{database.Monitor: &m.Monitor, database.Backup: &m.Backup, database.Admin: &m.Admin} {
+	for purpose, login := range map[database.Purpose]*database.Login{database.Monitor: &m.Monitor, database.Backup: &m.Backup, database.Admin: &m.Admin, database.Compare: &m.Compare} {
 		if address != "" && login.File == "" {
 			*login = database.Login{File: r.credentialsFile(d), Address: address, Purpose: purpose}
 		}
@@ -71,7 +72,7 @@ func (r *settingsReader) databaseMember(d *database.Config, n *yamlNode) {
 }
 
 func hasAddress(m database.Member) bool {
-	return m.Monitor.Address != "" || m.Backup.Address != "" || m.Admin.Address != ""
+	return m.Monitor.Address != "" || m.Backup.Address != "" || m.Admin.Address != "" || m.Compare.Address != ""
 }
 
 // credentialsFile returns the credentials file of a database, and sets it to the default if there is none.
@@ -123,10 +124,13 @@ func (r *settingsReader) databaseRef(dst *string) decodeFunc {
 
 // Purposes returns the purposes for which a database needs accounts, given the features that use it.
 func (s *Settings) Purposes(d database.Config) []database.Purpose {
-	moves := d.Failover != nil || slices.ContainsFunc(s.Plans.Plans, func(p plan.Plan) bool {
-		return slices.ContainsFunc(p.Databases, func(o plan.Database) bool { return o.Name == d.Name })
-	})
-	return selectPurposes(true, moves, len(s.backups(d)) > 0, moves)
+	moves, compares := d.Failover != nil, false
+	for _, p := range s.Plans.Plans {
+		if slices.ContainsFunc(p.Databases, func(o plan.Database) bool { return o.Name == d.Name }) {
+			moves, compares = true, compares || p.Compare
+		}
+	}
+	return selectPurposes(true, moves, len(s.backups(d)) > 0, moves, compares)
 }
 
 // backups returns the datasets that copy a database.
@@ -141,11 +145,11 @@ func (s *Settings) NodePurposes(d database.Config, n Node) []database.Purpose {
 	used, roles := s.Purposes(d), n.Roles
 	// Without run_on, also nodes that can't reach the store get the account: they limit the slot while the copying node is down.
 	copies := slices.ContainsFunc(s.backups(d), func(o replication.Dataset) bool { return o.RunOn == "" || o.RunOn == string(n.Name) })
-	return slices.DeleteFunc(selectPurposes(roles.Probe, roles.Plan, roles.Replicate && copies, roles.Plan && d.Engine.NodesRepoint),
+	return slices.DeleteFunc(selectPurposes(roles.Probe, roles.Plan, roles.Replicate && copies, roles.Plan && d.Engine.NodesRepoint, roles.Plan),
 		func(p database.Purpose) bool { return !slices.Contains(used, p) })
 }
 
-func selectPurposes(monitor, admin, backup, replicas bool) []database.Purpose {
-	selected := map[database.Purpose]bool{database.Monitor: monitor, database.Admin: admin, database.Backup: backup, database.Replication: replicas}
+func selectPurposes(monitor, admin, backup, replicas, compare bool) []database.Purpose {
+	selected := map[database.Purpose]bool{database.Monitor: monitor, database.Admin: admin, database.Backup: backup, database.Replication: replicas, database.Compare: compare}
 	return slices.DeleteFunc(database.Purposes(), func(p database.Purpose) bool { return !selected[p] })
 }

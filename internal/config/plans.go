@@ -29,6 +29,7 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 			required("services", func(v *yamlNode) { r.planServices(&p, v) }), // depends on from
 			optional("datasets", distinct(r.decoder, &datasets, "names of datasets", true, r.datasetRef)),
 			optional("rto", r.duration(&p.RTO, time.Second, 365*24*time.Hour)),
+			optional("compare", r.boolean(&p.Compare)),
 			optional("rollback_after", r.duration(&p.RollbackAfter, 10*time.Second, 24*time.Hour)),
 			optional("timeout", r.duration(&p.Timeout, 10*time.Second, 24*time.Hour)),
 			optional("drill", func(v *yamlNode) { r.drill(v, name) }),
@@ -178,6 +179,9 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 			}
 		}
 	}
+	if p.Compare && len(p.Databases) == 0 {
+		r.errorf(n.get("compare"), "has no meaning: no service of the plan needs a database")
+	}
 	r.planDatasets(n, p)
 	for _, site := range words.Unique(append(slices.Clone(p.From), p.To)) {
 		if !slices.ContainsFunc(r.s.Nodes, func(m Node) bool { return m.Site == site && m.Roles.Plan }) {
@@ -226,6 +230,8 @@ func (r *settingsReader) planDatabase(n *yamlNode, p *plan.Plan, name string) {
 			r.errorf(n, "the database %s has no member at %s", name, site)
 		} else if d.Members[i].Admin.File == "" {
 			r.errorf(n, "databases.%s.members: admin_dsn_file of %s is missing", name, site)
+		} else if p.Compare && d.Members[i].Compare.File == "" {
+			r.errorf(n.get("compare"), "databases.%s.members: compare_dsn_file of %s is missing", name, site)
 		}
 	}
 	p.Databases = append(p.Databases, inLockOrder(d))

@@ -40,6 +40,7 @@ func (d *doctor) purposes(db database.Config, m database.Member) []database.Purp
 	}
 	needed := map[database.Purpose]bool{
 		database.Monitor: d.Settings.Node.Roles.Probe, database.Admin: d.moves(db), database.Backup: slices.ContainsFunc(d.datasets(), backsUp),
+		database.Compare: slices.Contains(d.Settings.NodePurposes(db, d.Settings.Node), database.Compare),
 	}
 	return slices.DeleteFunc(database.Purposes(), func(p database.Purpose) bool { return !needed[p] || m.Login(p).File == "" })
 }

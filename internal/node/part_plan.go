@@ -43,7 +43,7 @@ func (n *Node) DryRunPlan(ctx context.Context, q plan.Request) (plan.Forecast, e
 	if err := n.executesPlans(); err != nil {
 		return plan.Forecast{}, err
 	}
-	f, err := n.plans.DryRun(ctx, q)
+	f, err := n.plans.FullDryRun(ctx, q)
 	return f, planError(err)
 }
 

@@ -74,7 +74,7 @@ func (s *Setup) planFiles(settings *config.Settings, r Request) ([]File, error) 
 	all := slices.DeleteFunc(database.Purposes(), func(p database.Purpose) bool { return c.Accounts[p].User == "" })
 	files := []File{{Path: mainFile(s.db, r), Accounts: all, text: c.Text(all...)}}
 	for _, n := range settings.Nodes {
-		if purposes := settings.NodePurposes(s.db, n); len(purposes) > 0 {
+		if purposes := s.byNode[n.Name]; len(purposes) > 0 {
 			path, own := nodeFile(s.db, r, n), c
 			if present, err := database.ReadCredentials(path); err == nil && !r.Replace { // such as the paths of its certificates
 				own.Options = cmp.Or(r.Options, present.Options, c.Options)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -30,6 +31,7 @@ type Request struct {
 	DSNFile string             // of a superuser; "" for the local socket
 	Options string             // replaces Credentials.Options, unless it is ""
 	Renew   []database.Purpose // these accounts get new passwords
+	Compare []policy.NodeID    // these nodes get the account compare, also if no plan needs it
 	Replace bool               // permits the replacement of files
 }
 
@@ -66,6 +68,7 @@ type Setup struct {
 
 	db       database.Config
 	purposes []database.Purpose
+	byNode   map[policy.NodeID][]database.Purpose
 	renews   bool // changes passwords that work now
 	server   *database.Superuser
 	accounts *database.Setup
@@ -78,8 +81,11 @@ func Prepare(ctx context.Context, settings *config.Settings, d database.Config, 
 	if i := slices.IndexFunc(d.Members, func(m database.Member) bool { return m.Monitor.Address == "" }); i >= 0 {
 		return nil, fmt.Errorf("the member of %s at %s has a dsn_file: replace its DSN files by its address", d.Name, d.Members[i].Site)
 	}
-	s := &Setup{db: d, purposes: settings.Purposes(d), renews: len(r.Renew) > 0}
+	s := &Setup{db: d, renews: len(r.Renew) > 0}
 	known, err := knownCredentials(settings, d, r)
+	if err == nil {
+		err = s.choosePurposes(settings, known, r)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -104,6 +110,29 @@ func Prepare(ctx context.Context, settings *config.Settings, d database.Config, 
 		return nil, err
 	}
 	return s, s.checkPrimary(ctx, settings)
+}
+
+// choosePurposes determines the accounts. No setting asks for the account compare of an operator, so the files of an
+// earlier setup keep it.
+func (s *Setup) choosePurposes(settings *config.Settings, known database.Credentials, r Request) error {
+	withCompare := func(list []database.Purpose, has database.Credentials, requested bool) []database.Purpose {
+		if _, kept := has.Accounts[database.Compare]; kept || requested {
+			return words.Unique(append(list, database.Compare))
+		}
+		return list
+	}
+	s.purposes = withCompare(settings.Purposes(s.db), known, len(r.Compare) > 0 || slices.Contains(r.Renew, database.Compare))
+	s.byNode = map[policy.NodeID][]database.Purpose{}
+	for _, n := range settings.Nodes {
+		present, _ := database.ReadCredentials(nodeFile(s.db, r, n)) // knownCredentials has reported any error
+		s.byNode[n.Name] = withCompare(settings.NodePurposes(s.db, n), present, slices.Contains(r.Compare, n.Name))
+	}
+	for _, name := range r.Compare {
+		if _, exists := s.byNode[name]; !exists {
+			return fmt.Errorf("--compare %s: expected %s", name, words.Or(slices.Sorted(maps.Keys(s.byNode))))
+		}
+	}
+	return nil
 }
 
 func connect(ctx context.Context, d database.Config, dsnFile string) (_ *database.Superuser, err error) {
@@ -141,7 +170,7 @@ func (s *Setup) checkPrimary(ctx context.Context, settings *config.Settings) err
 		}
 	}
 	for _, n := range settings.Nodes {
-		admit(n.Address, settings.NodePurposes(s.db, n))
+		admit(n.Address, s.byNode[n.Name])
 	}
 	for _, m := range s.db.Members {
 		host, _, _ := net.SplitHostPort(m.Monitor.Address)
@@ -201,7 +230,7 @@ func (s *Setup) checkMember(ctx context.Context, m database.Member) (list []word
 	login := func(p database.Purpose) database.Login {
 		return database.Login{File: s.Report.Files[0].Path, Address: m.Monitor.Address, Purpose: p}
 	}
-	m = database.Member{Site: m.Site, Monitor: login(database.Monitor), Admin: login(database.Admin), Backup: login(database.Backup)}
+	m = database.Member{Site: m.Site, Monitor: login(database.Monitor), Admin: login(database.Admin), Backup: login(database.Backup), Compare: login(database.Compare)}
 	for _, p := range s.purposes {
 		found, err := database.Check(ctx, s.db, m, p)
 		if err != nil {

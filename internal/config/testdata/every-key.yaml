@@ -112,7 +112,7 @@ databases:
     rebuild: [/usr/bin/ssh, "db.{site}", rebuild-postgresql]
     failover: {after: 2s, without_replica: continue, max_per_hour: 3}
     members:
-      - {site: city-a, dsn_file: orders-a.dsn, admin_dsn_file: orders-a-admin.dsn, backup_dsn_file: orders-a-backup.dsn}
+      - {site: city-a, dsn_file: orders-a.dsn, admin_dsn_file: orders-a-admin.dsn, backup_dsn_file: orders-a-backup.dsn, compare_dsn_file: orders-a-compare.dsn}
       - {site: city-b, dsn_file: orders-b.dsn, admin_dsn_file: orders-b-admin.dsn}
       - {site: remote, address: 10.9.0.20, replica: true}
 plans:
@@ -122,6 +122,7 @@ plans:
     services: [failover]
     datasets: [photos]
     rto: 15m
+    compare: false
     rollback_after: 5m
     timeout: 15m
     drill: {schedule: weekly, node: edge-a1, dir: /srv/drills, gateways: [10.1.8.1/24], start: [/etc/pharos/start-shop, "{dir}"], queries: {}}
