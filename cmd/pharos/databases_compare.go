@@ -20,9 +20,9 @@ func (a *app) databasesCompareCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "compare NAME",
 		Short: "Compare the tables of the replicas with those of the primary",
-		Long: `Read all tables at the primary and at each replica, and list the rows that differ.
-Clients can write meanwhile: nothing is changed. Parts that could not be compared
-are listed too, such as rows that always change.
+		Long: `Read all tables at the primary and at each replica, and list the rows that
+differ. Clients can write meanwhile: nothing is changed. Parts that could not be
+compared are listed too, such as rows that always change.
 
 The command connects to the servers itself, with the account 'compare' of the
 credentials file. 'pharos databases setup NAME --compare NODE' creates it.
