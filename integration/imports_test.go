@@ -124,7 +124,7 @@ var testsMayImport = map[string][]string{
 	"integration/shop":       {"plan", "integration/soak"},
 	"integration/simulation": {"integration/soak"},
 
-	"integration/databases": {"integration/soak", "internal/doctor", "store/storetest", "policy", "promotion", "database", "probe/lag", "integration/lab/host", "integration/lab/wan"},
+	"integration/databases": {"integration/soak", "internal/doctor", "store/storetest", "policy", "plan", "promotion", "database", "probe/lag", "integration/lab/host", "integration/lab/wan"},
 
 	"integration/replication": {"integration/soak", "store", "store/storetest", "internal/api", "integration/lab/host", "integration/lab/lab"},
 }
