@@ -18,6 +18,19 @@ import (
 
 // These tests are chosen nights in the world of the simulation.
 
+// TestSitesAreDeclaredLostWithoutARedirection has a service that moves with its database, before the step redirect.
+func TestSitesAreDeclaredLostWithoutARedirection(t *testing.T) {
+	var run Run
+	w := simulate(t, schedule{engine: database.MariaDB}, func(w *world) { w.follows = true }, func(ctx context.Context, w *world) {
+		w.locked(func() { w.switchOff("city-a"); w.switchOff("city-b") })
+		time.Sleep(voteExpiry + tick)
+		run = w.execute(ctx, Request{Kind: Failover})
+	})
+	if !slices.ContainsFunc(w.history, func(line string) bool { return strings.Contains(line, "DNS answers with remote") }) || len(w.violations) > 0 {
+		t.Errorf("found no order after the confirmations %+v, and the violations %q", run.Confirmed, w.violations)
+	}
+}
+
 // TestEvidence compares the texts that the steps join from the parts of the resources.
 func TestEvidence(t *testing.T) {
 	for kind, want := range map[Kind][]string{

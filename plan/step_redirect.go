@@ -32,7 +32,21 @@ func (s redirectStep) check(ctx context.Context) Condition {
 	if other := s.describe(status, s.lacksChoice); len(other) > 0 {
 		return unmet(other, "", fmt.Sprintf("choose site %s", s.run.To))
 	}
+	if lost := s.undeclared(status); len(lost) > 0 {
+		return Condition{Text: status.Quorum, Change: "declare " + words.And(lost) + " lost"}
+	}
 	return s.readBack(ctx, status)
+}
+
+// undeclared returns the sites that the run must still declare lost, as its confirmation has said. Services that
+// follow a database have moved without any order, and so the run does not wait long for this one.
+func (s redirectStep) undeclared(status policy.Status) []policy.SiteID {
+	lost := s.redirection(status, false).Lost
+	confirmed := slices.ContainsFunc(s.run.Confirmed, func(c Confirmation) bool { return slices.Equal(c.Lost, lost) })
+	if !confirmed || s.waited(StepRedirect, status.Now) {
+		return nil
+	}
+	return lost
 }
 
 // readBack compares the answers of all nodes with those of this node, and names their sites.
@@ -185,7 +199,7 @@ func (s redirectStep) apply(ctx context.Context) error {
 	if err == nil {
 		err = s.actions.apply(ctx)
 	}
-	if err == nil && len(s.otherAnswers(status))+len(s.describe(status, s.lacksChoice)) > 0 {
+	if err == nil && len(s.otherAnswers(status))+len(s.describe(status, s.lacksChoice))+len(s.undeclared(status)) > 0 {
 		_, err = s.cluster.Failover(ctx, s.redirection(status, false))
 	}
 	return err

@@ -40,6 +40,7 @@ type world struct {
 	kinds   []func(*execution) resource
 	observe func(bounded.Program) // is called with mu for each program; may be nil
 	missing string                // a program that is not installed
+	follows bool                  // the shop follows the primary of its database
 	began   time.Time
 	running sync.WaitGroup // all goroutines
 	// staleReads is the age of the entries when the loop of a runner gets them.
@@ -161,7 +162,7 @@ func (w *world) boot(ctx context.Context, n *node) {
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
 		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Commit: p.commit,
 		Places:  w.reportedPlaces,
-		Publish: func(context.Context, string, policy.SiteID) error { return nil }, // no service follows a database
+		Publish: p.publish,
 	}, slog.New(slog.DiscardHandler))
 	p.runner.host, p.runner.kinds = host{p.connect, p.dial, p.exec, w.executable}, w.kinds
 	for _, other := range w.nodes {
@@ -337,6 +338,13 @@ func (p *process) redirect(_ context.Context, r Redirection) (policy.Preview, er
 		p.w.logf("%s: DNS answers with %s", p.Name, r.To)
 		return nil
 	})
+}
+
+func (p *process) publish(_ context.Context, _ string, primary policy.SiteID) error {
+	if p.w.follows {
+		p.w.locked(func() { p.w.answer = primary })
+	}
+	return nil
 }
 
 func (w *world) executable(path string) error {
