@@ -70,6 +70,7 @@ func testRestoreAfterLoss(t *testing.T, e restorable) {
 	for _, site := range cities {
 		r.nodes[site].Kill()
 	}
+	// It lasts until the cities return: the kernel would still deliver the last packets of a killed server.
 	e.network.unplug("remote", "replicas")
 	if err := e.at("city-a")(0).insertOnce(t, "lost"); err != nil {
 		t.Fatal(err)
@@ -77,7 +78,6 @@ func testRestoreAfterLoss(t *testing.T, e restorable) {
 	for _, site := range cities {
 		r.kill(site)
 	}
-	e.network.plug("remote", "replicas")
 	testkit.Eventually(t, func() error { // until the quorum is lost
 		out, _ := r.pharos("remote", "", "failover", "to-remote", "--dry-run")
 		return testkit.True("that the cities are declared lost", func() bool { return strings.Contains(out, "declares") })()
@@ -86,6 +86,7 @@ func testRestoreAfterLoss(t *testing.T, e restorable) {
 	r.write("at-remote")
 	r.expectRows("remote")
 
+	e.network.plug("remote", "replicas")
 	for _, site := range cities {
 		e.start(site)
 		r.nodes[site].Start()
