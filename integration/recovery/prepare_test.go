@@ -107,6 +107,11 @@ func (p *preparation) install(c replication.Choice) replication.Prepared {
 	if progress.DoneBytes.Load() <= c.Size || done.LastCommit.After(c.Until) || !done.LastCommit.After(c.Point.Add(-time.Second)) {
 		t.Errorf("found %+v after %d bytes for %+v", done, progress.DoneBytes.Load(), c)
 	}
+	for _, name := range []string{"postmaster.pid", "ibtmp1", "ddl_recovery.log"} {
+		if _, err := os.Stat(data + "/" + name); err == nil {
+			t.Errorf("found %s, which package restorer takes for the sign of a running server", name)
+		}
+	}
 	if _, err := p.dataset.Fetch(t.Context(), c, data, progress); err == nil || !strings.Contains(err.Error(), "is not empty") {
 		t.Fatalf("found %v, expected that installed data is never replaced", err)
 	}

@@ -139,6 +139,26 @@ func TestAbandonedDatabaseIsNotStarted(t *testing.T) {
 	})
 }
 
+// TestStartOfAnotherServer has a program start that succeeds before any server uses the restored data.
+func TestStartOfAnotherServer(t *testing.T) {
+	for _, file := range []string{"postmaster.pid", "ibtmp1", "ddl_recovery.log"} {
+		withRig(t, func(r *rig) {
+			r.cfg.Datasets[0].Points.Database = &replication.Database{}
+			r.must(os.WriteFile(filepath.Join(r.dir, "data", file), nil, 0o600)) // of the former server
+			r.start()
+			r.set(task("a", true))
+			if s := r.Status()[0].Task; s.Phase != Installing || !strings.Contains(s.Error, "no server runs in "+r.dir+"/data:") {
+				r.t.Errorf("found %+v without %s, expected an error", s, file)
+			}
+			r.must(os.WriteFile(filepath.Join(r.dir, "data", file), nil, 0o600))
+			r.pass(firstRetry)
+			if s := r.Status()[0].Task; s.Phase != Installed || s.Error != "" || len(formerPaths(r.dir+"/data")) != 1 {
+				r.t.Errorf("found %+v with %s and the data %q, expected one installation", s, file, r.data())
+			}
+		})
+	}
+}
+
 func TestFailingStartDoesNotBlockTheNextRun(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.failing["start"] = true
