@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-compare bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager clean
+.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-compare bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery bench-restore soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager clean
 
 run: build
 	./bin/pharos demo
@@ -180,6 +180,12 @@ bench-folders: bench-setup
 bench-recovery: bench-setup
 	$(GO) run ./integration/bench -rounds 3 -size 1073741824 recovery
 	$(GO) run ./integration/bench -rounds 1 -tree /usr,/etc recovery
+
+# From pharos failover to the first write of PostgreSQL with 1 GiB and 256 MiB of WAL, beside pgBackRest and a drill. As root;
+# needs 6 GB and five minutes. RESTORE_SIZE sets the bytes of the database.
+RESTORE_SIZE ?= 1073741824
+bench-restore: bench-setup
+	$(GO) run ./integration/bench -rounds 3 -size $(RESTORE_SIZE) restore
 
 # The dashboard with 1,000 services and 50 viewers: processor time, and the time of DNS answers.
 bench-dashboard: build

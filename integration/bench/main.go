@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|folders|recovery|viewers|databases
+const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|folders|recovery|restore|viewers|databases
 
   dns     server CPU a query and p99 latency of knotd, nsd, gdnsd and pharos
   rate-limit  CPU a query below the rate limit, beside pharos without it and knotd with mod-rrl (as root)
@@ -24,6 +24,7 @@ const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replicatio
   files   the same of copies from one directory to another, with all files in one folder
   folders  time of a copy to the folder of another node over 40 ms, beside rsync over SSH (as root)
   recovery  time, CPU and memory of backups and restores of an image beside restic, on versitygw
+  restore  time from pharos failover to the first write of a restored PostgreSQL, beside pgBackRest and a drill (as root)
   viewers  CPU and answer times of a node with 1,000 services, without and with 50 viewers of its dashboard (as root)
   databases  CPU and memory of a node without databases and with ten (as root)
 `
@@ -62,7 +63,7 @@ func main() {
 	flag.IntVar(&o.zones, "zones", 10_000, "zones: number of small zones")
 	flag.BoolVar(&o.trace, "trace", false, "zones, reload: tell from a trace of the scheduler (perf, root) what of the worst answer was spent behind other programs")
 	flag.IntVar(&o.objects, "objects", 20_000, "replication, files, folders: number of objects")
-	flag.Int64Var(&o.size, "size", 10_000, "replication, files, folders: bytes of an object; recovery: of the image")
+	flag.Int64Var(&o.size, "size", 10_000, "replication, files, folders: bytes of an object; recovery: of the image; restore: of the database")
 	flag.Int64Var(&o.large, "large", 1<<30, "folders: bytes of the large file")
 	flag.BoolVar(&o.unchanged, "unchanged", false, "replication: only compare unchanged objects, most of which are hard links")
 	flag.StringVar(&o.dir, "dir", "", "replication, files, recovery: folder for the data (default: that of temporary files)")
@@ -110,6 +111,8 @@ func main() {
 		check(emulate(ctx))
 	case "recovery":
 		benchRecovery(ctx, o)
+	case "restore":
+		benchRestore(ctx, o)
 	case "viewers":
 		benchViewers(ctx, o)
 	case "databases":
