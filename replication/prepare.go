@@ -132,6 +132,9 @@ func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, base rec
 		return Prepared{}, err
 	}
 	done, err := m.fetchBase(ctx, stored, base, c, dir, p)
+	if errors.Is(err, dblog.ErrMissing) {
+		err = fmt.Errorf("the log of %s in %s has a gap (%w): restore to an earlier time with --at", m.Name, c.Store, err)
+	}
 	if err != nil {
 		return Prepared{}, err
 	}

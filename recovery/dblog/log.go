@@ -128,10 +128,10 @@ func (l Log) unpack(p Piece, sealed []byte) ([]byte, error) {
 	return data, err
 }
 
-// errMissing is the error of a log with a gap.
-var errMissing = errors.New("a part of the log is missing")
+// ErrMissing is the error of a log with a gap.
+var ErrMissing = errors.New("a part of the log is missing")
 
-// data returns the log from a position to its end, or to errMissing. It reads ahead.
+// data returns the log from a position to its end, or to ErrMissing. It reads ahead.
 func (l Log) data(ctx context.Context, stream string, from uint64) iter.Seq2[[]byte, error] {
 	return recovery.ReadAhead(ctx, func(yield func(recovery.Read) bool) {
 		next := from
@@ -140,7 +140,7 @@ func (l Log) data(ctx context.Context, stream string, from uint64) iter.Seq2[[]b
 				continue // before the position, or stored twice because the owner changed
 			}
 			if err == nil && p.From > next {
-				err = fmt.Errorf("%w before %s", errMissing, p.key())
+				err = fmt.Errorf("%w before %s", ErrMissing, p.key())
 			}
 			if err != nil {
 				yield(func(context.Context) ([]byte, error) { return nil, err })

@@ -263,7 +263,7 @@ func (s *segments) branch(ctx context.Context, log Log, system string, b branch)
 		}
 	}
 	for data, err := range log.data(ctx, walStream(system, b.timeline), s.next) {
-		if s.gap = errors.Is(err, errMissing); s.gap { // a later base backup continues there
+		if s.gap = errors.Is(err, ErrMissing); s.gap { // a later base backup continues there
 			break
 		}
 		if err != nil {

@@ -155,7 +155,7 @@ func (l Log) firstCommit(ctx context.Context, stream string, from uint64, after 
 		}
 	}
 	for data, err := range l.data(ctx, stream, s.next) {
-		if errors.Is(err, errMissing) {
+		if errors.Is(err, ErrMissing) {
 			break
 		}
 		if err != nil {
