@@ -258,7 +258,7 @@ soak-recovery: build
 	PHAROS_SOAK=1 $(TEST) -run TestDatabaseShrinksAndBackupsDisappear -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_KILLS=20 $(TEST) -run TestOwnerKilled -count=1 -timeout 0 -v ./recovery
 	$(TEST) -tags soak -run TestRestoredPostgreSQL -count=1 -v ./integration/recovery
-	PHAROS_SOAK=1 $(TEST) -run 'TestMariaDB|TestPrepare|TestBranches' -count=1 -timeout 0 -v ./integration/recovery
+	PHAROS_SOAK=1 $(TEST) -run 'TestMariaDB|TestPrepare|TestBranches|Drill' -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_KILLS=20 PHAROS_RESTORES=20 $(TEST) -run TestPointInTime -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_KILLS=20 PHAROS_OUTAGES=5 PHAROS_OUTAGE_SECONDS=60 $(TEST) -run TestOnlyTheStoreIsLeft -count=1 -timeout 0 -v ./integration/recovery
 

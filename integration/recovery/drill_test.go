@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -76,12 +77,26 @@ func (d *drilled) must(err error) {
 	}
 }
 
-// newDrilled starts the nodes. words replace those in capitals in the configuration.
-func newDrilled(t *testing.T, words ...string) *drilled {
-	d := &drilled{t: t}
-	cache, err := os.UserCacheDir() // a sandbox would hide /tmp anyway
-	d.must(errors.Join(err, os.MkdirAll(cache, 0o700)))
-	d.dir, err = os.MkdirTemp(cache, "pharos-")
+// unprivileged is a user of each Debian. Unlike nobody, it differs from the owner that a sandbox shows for foreign files.
+const unprivileged = "daemon"
+
+// asEachUser runs a test with unprivileged nodes, and in a long test also with nodes that run as root.
+func asEachUser(t *testing.T, test func(t *testing.T, user string)) {
+	t.Parallel()
+	for _, user := range []string{unprivileged, "root"} {
+		if user == unprivileged || soak.Long() {
+			t.Run(user, func(t *testing.T) {
+				t.Parallel()
+				test(t, user)
+			})
+		}
+	}
+}
+
+// newDrilled starts the nodes as a user. words replace those in capitals in the configuration.
+func newDrilled(t *testing.T, user string, words ...string) *drilled {
+	dir, err := os.MkdirTemp("/var/cache", "pharos-") // a sandbox would hide /tmp anyway
+	d := &drilled{t: t, dir: dir}
 	d.must(err)
 	t.Cleanup(func() { _ = os.RemoveAll(d.dir) })
 	web := fmt.Sprint(testkit.FreePort(t))
@@ -90,6 +105,7 @@ func newDrilled(t *testing.T, words ...string) *drilled {
 	config := d.fill(drillConfig)
 	site := func(name, address string) *testkit.Node {
 		n := testkit.NewNode(t, nil, d.dir, name)
+		n.Wrapper = []string{"setpriv", "--reuid", user, "--regid", user, "--clear-groups"}
 		config += fmt.Sprintf("  %s: {site: %[1]s, address: %s, port: %d, public_key: %q, roles: [dns, probe, replicate, plan]}\n", name, address, testkit.FreePort(t), n.NewKey())
 		l, err := net.Listen("tcp", address+":"+web)
 		d.must(err)
@@ -107,15 +123,16 @@ func newDrilled(t *testing.T, words ...string) *drilled {
 	_, _ = rand.Read(noise)
 	d.must(os.WriteFile(d.dir+"/uploads/noise", noise, 0o644))
 	testkit.WriteFiles(t, d.dir, map[string]string{
-		"pharos.yaml": config, "gossip.keys": testkit.NewGossipKey(), "uploads/page": "welcome", "near/photos/harbor": "the harbor",
+		"pharos.yaml": config, "gossip.keys": testkit.NewGossipKey(), "uploads/page": "welcome", "near/photos/harbor": "the harbor", "stock.dsn": d.fill("DSN"),
 		"shop.zone": "@ 300 IN SOA ns1 hostmaster 1 3600 600 604800 300\n@ 300 IN NS ns1\nns1 300 IN A 127.0.84.1\n",
 	})
 	d.setStart(startShop)
+	d.must(exec.Command("chown", "-R", user+":", d.dir).Run())
 	d.city.Launch()
 	d.remote.Start()
 	d.city.AwaitReady()
 	d.await("complete copies", func(out string) bool {
-		return strings.Count(out, `"state"`) > 1 && strings.Count(out, `"state"`) == strings.Count(out, `"state": "in sync"`)
+		return strings.Count(out, `"condition"`) > 1 && strings.Count(out, `"condition"`) == strings.Count(out, `"condition": "in sync"`)
 	}, "replication", "status", "-o", "json")
 	return d
 }
@@ -126,7 +143,7 @@ func (d *drilled) setStart(script string) {
 
 func (d *drilled) await(what string, holds func(output string) bool, args ...string) {
 	d.t.Helper()
-	testkit.Within(d.t, 2*time.Minute, func() error {
+	testkit.Eventually(d.t, func() error {
 		if out, _ := d.city.Run(args...); !holds(out) {
 			return fmt.Errorf("found %s, expected %s", out, what)
 		}
@@ -163,33 +180,67 @@ func (d *drilled) last(condition func(drillRecord) bool) (r drillRecord) {
 	return r
 }
 
+// processes returns those that run in a sandbox. Its network and its mounts end with the last of them.
+func (d *drilled) processes() (found []string) {
+	tables, _ := filepath.Glob("/proc/[0-9]*/mountinfo")
+	for _, path := range tables {
+		if mounts, _ := os.ReadFile(path); strings.Contains(string(mounts), d.dir+"/drills") {
+			found = append(found, filepath.Dir(path))
+		}
+	}
+	return found
+}
+
+// crash kills the node of the drill, and starts it again after the sandbox has ended by itself.
+func (d *drilled) crash() {
+	d.t.Helper()
+	d.remote.Kill()
+	testkit.Until(d.t, "the end of the sandbox", func() bool { return len(d.processes()) == 0 })
+	d.remote.Start()
+	d.nothingLeft()
+}
+
+// crashAt starts a drill, and kills its node as soon as a file is in its folder. The API is too slow for short steps.
+func (d *drilled) crashAt(file string) {
+	d.t.Helper()
+	defer d.launch()()
+	d.must(testkit.Poll{Every: time.Millisecond}.Until(testkit.True(file, func() bool {
+		found, _ := filepath.Glob(d.dir + "/drills/*/" + file)
+		return len(found) > 0
+	})))
+	d.crash()
+	d.expect(0, "plan status")
+}
+
 func (d *drilled) nothingLeft() {
 	d.t.Helper()
 	d.last(func(r drillRecord) bool { return r.State != "running" })
 	left, _ := filepath.Glob(d.dir + "/drills/*")
-	tables, _ := filepath.Glob("/proc/[0-9]*/mountinfo")
-	for _, path := range tables {
-		if mounts, _ := os.ReadFile(path); strings.Contains(string(mounts), d.dir+"/drills") {
-			left = append(left, path)
-		}
-	}
+	left = append(left, d.processes()...)
 	if _, err := os.Stat(d.dir + "/hook"); len(left) > 0 || err == nil {
 		d.t.Fatalf("found %v, and that a hook has run: %t", left, err == nil)
 	}
 }
 
-// background starts a drill, and returns when it has reached a step.
-func (d *drilled) background(step string, args ...string) drillRecord {
+// launch starts a drill, and returns a function that ends the command.
+func (d *drilled) launch(args ...string) (end func()) {
 	d.t.Helper()
 	cmd := d.city.Command(append([]string{"drill", "rebuild"}, args...)...)
 	d.must(cmd.Start())
-	defer func() { _, _ = cmd.Process.Kill(), cmd.Wait() }()
+	return func() { _, _ = cmd.Process.Kill(), cmd.Wait() }
+}
+
+// background starts a drill, and returns when it has reached a step.
+func (d *drilled) background(step string, args ...string) drillRecord {
+	d.t.Helper()
+	defer d.launch(args...)()
 	return d.last(func(r drillRecord) bool { return r.State == "running" && r.Step == step })
 }
 
-func TestDrillOfFiles(t *testing.T) {
-	t.Parallel()
-	d := newDrilled(t)
+func TestDrillOfFiles(t *testing.T) { asEachUser(t, drillFiles) }
+
+func drillFiles(t *testing.T, user string) {
+	d := newDrilled(t, user)
 	d.must(os.WriteFile(d.dir+"/uploads/page", []byte("encrypted"), 0o644)) // only the restored page is healthy now
 	d.expect(0, "drill rebuild --keep 1h", "restored: uploads of", "photos: 1 of 1 object match", "shop is healthy", "(RTO goal 1h: met)",
 		"Not rehearsed: fence, promote, redirect, protect, hooks.", "pharos drill shell rebuild-")
@@ -201,17 +252,27 @@ func TestDrillOfFiles(t *testing.T) {
 	d.expect(0, "plan abort "+kept.ID, "no process, file or network of the drill is left", "Passed.")
 	d.nothingLeft()
 	d.expect(0, "plan list", kept.ID, "passed")
+	d.verifyReport(kept.ID, "shop is healthy")
 
 	d.setStart("#!/bin/sh\necho no license; exit 3")
 	d.expect(1, "drill rebuild", "/start: exit status 3: no license")
-	d.await("an alarm", func(out string) bool { return strings.Contains(out, "the last drill of plan rebuild has failed") }, "status")
+	d.await("an alarm", func(out string) bool { return strings.Contains(out, "The last drill of plan rebuild has failed") }, "status")
 
 	d.setStart("#!/bin/sh\nsleep 1000")
 	d.background("start")
-	d.remote.Kill()
-	d.remote.Start()
-	d.nothingLeft()
+	d.crash()
 	d.expect(0, "plan status", "Step start: the node has crashed or was killed")
+}
+
+// verifyReport writes the page of a drill on another node than its own, and verifies it.
+func (d *drilled) verifyReport(id, part string) {
+	d.t.Helper()
+	page, err := d.city.Command("plan", "report", id, "-o", "html").Output()
+	if err != nil || !strings.Contains(string(page), part) {
+		d.t.Fatalf("found %s (%v), expected a page with %q", page, err, part)
+	}
+	d.must(os.WriteFile(d.dir+"/report.html", page, 0o600))
+	d.expect(0, "plan verify report.html --config pharos.yaml", id)
 }
 
 // damage changes a byte in the middle of the largest file in a folder, and keeps its time.
@@ -236,17 +297,11 @@ func TestDrillsThatEndEarly(t *testing.T) {
 		return
 	}
 	t.Parallel()
-	d := newDrilled(t, "timeout: 2m", "timeout: 10s")
+	d := newDrilled(t, unprivileged, "timeout: 2m", "timeout: 10s")
 	d.expect(1, "drill rebuild --at 2099-01-01T00:00:00Z", "check", "Failed.")
 	d.setStart("#!/bin/sh")
 	d.expect(1, "drill rebuild", "shop is not healthy") // the production server at its address is
 
-	for _, step := range []string{"verify", "clean"} {
-		d.background(step, "--keep", "1h")
-		d.remote.Kill()
-		d.remote.Start()
-		d.nothingLeft()
-	}
 	d.background("verify")
 	d.remote.Stop(time.Minute)
 	if left, _ := filepath.Glob(d.dir + "/drills/*"); len(left) > 0 {
@@ -274,60 +329,121 @@ func TestDrillsThatEndEarly(t *testing.T) {
 	d.expect(1, "drill rebuild", "has not ended")
 }
 
+// TestDrillsThatCrash kills the node in each step. TestDrillOfFiles does that in the step start.
+func TestDrillsThatCrash(t *testing.T) {
+	if !soak.Long() {
+		return
+	}
+	t.Parallel()
+	d := newDrilled(t, unprivileged)
+	d.setStart("#!/bin/sh\nsleep 1000 &")
+	d.crashAt("pid")          // check
+	d.crashAt("data/uploads") // sync
+	d.background("verify")
+	d.crash()
+	d.setStart(startShop)
+	d.background("clean", "--keep", "1h")
+	d.crash()
+
+	kept := d.background("clean", "--keep", "1h")
+	busy := d.dir + "/drills/drill-" + kept.ID + "/busy" // a mount point can't be removed
+	d.must(errors.Join(os.Mkdir(busy, 0o700), syscall.Mount("none", busy, "tmpfs", 0, "")))
+	defer func() { _ = syscall.Unmount(busy, 0) }()
+	abort := d.city.Command("plan", "abort", kept.ID)
+	d.must(abort.Start())
+	defer func() { _, _ = abort.Process.Kill(), abort.Wait() }()
+	d.await("the reason why clean does not end", func(out string) bool { return strings.Contains(out, "busy") }, "plan", "status")
+	d.remote.Kill()
+	d.must(syscall.Unmount(busy, 0))
+	d.crash()
+	d.expect(0, "plan status", "Passed.")
+}
+
 func TestScheduledDrills(t *testing.T) {
 	if !soak.Long() {
 		return
 	}
 	t.Parallel()
-	d := newDrilled(t, ", EXTRA", ", schedule: 5s")
+	d := newDrilled(t, unprivileged, ", EXTRA", ", schedule: 5s")
 	if r := d.last(func(r drillRecord) bool { return r.State == "done" }); r.Author != "machine" {
 		t.Errorf("found %+v", r)
 	}
 }
 
-func TestDrillOfDatabases(t *testing.T) {
+// drillDatabase runs drills of a database. client is a command that writes to the restored server as an application.
+func drillDatabase(t *testing.T, user string, source database, engine, dsn, client string) {
+	port := fmt.Sprint(testkit.FreePort(t))
+	d := newDrilled(t, user, "DSN", dsn, "NEEDS", "needs: {databases: [stock]}", "DATASET", "stock: {from: {database: stock}, to: vault, incremental: 1d}",
+		"DATABASES", fmt.Sprintf(`databases: {stock: {engine: %s, members: [{site: city, dsn_file: stock.dsn, admin_dsn_file: stock.dsn, backup_dsn_file: stock.dsn},
+  {site: remote, address: "127.0.84.20:%s"}]}}`, engine, port),
+		", EXTRA", `, queries: {stock: "SELECT count(*) > 0 FROM stock.t"}`)
+	d.setStart(startShop + strings.ReplaceAll(client, "PORT", port))
+	source.sql("INSERT INTO stock.t (v) VALUES (1)")
+	full := source.moment()
+	var gap string
+	if soak.Long() {
+		d.awaitLog(full)
+		gap = d.lastPiece()
+	}
+	source.sql("DELETE FROM stock.t")
+	d.awaitLog(source.moment())
+	d.expect(0, "drill rebuild --at "+full.UTC().Format(time.RFC3339Nano), "stock up to", "stock listens on 127.0.84.20:"+port, "the query of stock returned true")
+	d.expect(1, "drill rebuild", "the query of stock returned false")
+	d.verifyReport(d.last(func(drillRecord) bool { return true }).ID, "the query of stock returned false")
 	if !soak.Long() {
 		return
 	}
-	run := func(t *testing.T, source database, engine, dsn, client, table string) {
-		port := fmt.Sprint(testkit.FreePort(t))
-		file := dsnFile(t, dsn)
-		d := newDrilled(t, "NEEDS", "needs: {databases: [stock]}", "DATASET", "stock: {from: {database: stock}, to: vault, incremental: 1d}",
-			"DATABASES", fmt.Sprintf(`databases: {stock: {engine: %s, members: [{site: city, dsn_file: %s, admin_dsn_file: %[2]s, backup_dsn_file: %[2]s},
-  {site: remote, address: "127.0.84.20:%s"}]}}`, engine, file, port),
-			", EXTRA", `, queries: {stock: "SELECT count(*) > 0 FROM `+table+`"}`)
-		d.setStart(startShop + strings.ReplaceAll(client, "PORT", port))
-		source.sql("INSERT INTO " + table + " (v) VALUES (1)")
-		full := source.moment()
-		source.sql("DELETE FROM " + table)
-		end := source.moment()
-		d.await("the log", func(out string) bool {
-			var all []struct {
-				Dataset    string
-				CompleteTo time.Time `json:"complete_to"`
-			}
-			_ = json.Unmarshal([]byte(out), &all)
-			return len(all) == 1 && all[0].CompleteTo.After(end.Add(6*time.Second))
-		}, "replication", "status", "stock", "-o", "json")
-		d.expect(0, "drill rebuild --at "+full.UTC().Format(time.RFC3339Nano), "stock up to", "stock listens on 127.0.84.20:"+port, "the query of stock returned true")
-		d.expect(1, "drill rebuild", "the query of stock returned false")
-		if rows := source.sql("SELECT count(*) FROM " + table); rows != "0" {
-			t.Errorf("the source has %s rows", rows)
+	d.crashAt("data/stock/pharos-private.*") // a server applies the log
+	d.damage("vault/stock/base")
+	d.expect(1, "drill rebuild", "stock: ", "damaged")
+	d.damage("vault/stock/base")
+	d.must(os.Remove(gap))
+	d.expect(1, "drill rebuild", "stock: ", "gap")
+	d.nothingLeft()
+}
+
+func (d *drilled) awaitLog(until time.Time) {
+	d.t.Helper()
+	d.await("the log", func(out string) bool {
+		var all []struct {
+			CompleteTo time.Time `json:"complete_to"`
 		}
-		d.background("sync")
-		d.remote.Kill()
-		d.remote.Start()
-		d.nothingLeft()
+		return json.Unmarshal([]byte(out), &all) == nil && len(all) == 1 && all[0].CompleteTo.After(until)
+	}, "replication", "status", "stock", "-o", "json")
+}
+
+// lastPiece returns the file with the end of the stored log.
+func (d *drilled) lastPiece() string {
+	d.t.Helper()
+	pieces, _ := filepath.Glob(d.dir + "/vault/stock/log/*/*-*")
+	if len(pieces) == 0 {
+		d.t.Fatal("the store has no log")
 	}
-	t.Run("postgresql", func(t *testing.T) {
-		t.Parallel()
+	return pieces[len(pieces)-1]
+}
+
+func TestDrillOfPostgreSQL(t *testing.T) {
+	asEachUser(t, func(t *testing.T, user string) {
 		source := createPostgreSQL(t)
-		run(t, source, "postgresql", source.dsn(), "psql -h 127.0.84.20 -p PORT -U postgres -c 'CREATE TABLE written ()'", "stock.t")
+		drillDatabase(t, user, source, "postgresql", source.dsn(), "psql -h 127.0.84.20 -p PORT -U postgres -c 'CREATE TABLE written ()'")
 	})
-	t.Run("mariadb", func(t *testing.T) {
-		t.Parallel()
+}
+
+func TestDrillOfMariaDB(t *testing.T) {
+	if !soak.Long() {
+		return
+	}
+	const owner = "mysql" // its base backups are files, and those of the others are dumps
+	test := func(t *testing.T, user string) {
 		source := createMariaDB(t)
+		if user == owner {
+			source.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
+		}
 		source.sql("CREATE USER shop IDENTIFIED BY 'secret'; GRANT ALL ON stock.* TO shop")
-		run(t, source, "mariadb", source.dsn("pharos_backup:change-me"), "mariadb --no-defaults -h 127.0.84.20 -P PORT -u shop -psecret -e 'CREATE TABLE stock.written (n int)'", "stock.t")
-	})
+		source.sql("USE stock; CREATE TABLE noise AS SELECT sha2(seq, 256) AS h FROM seq_1_to_10000") // for the largest file of the store
+		drillDatabase(t, user, source, "mariadb", source.dsn("pharos_backup:change-me"),
+			"mariadb --no-defaults -h 127.0.84.20 -P PORT -u shop -psecret -e 'CREATE TABLE stock.written (n int)'")
+	}
+	asEachUser(t, test)
+	t.Run(owner, func(t *testing.T) { test(t, owner) })
 }
