@@ -238,7 +238,7 @@ func (r *restores) protect(ctx context.Context) error {
 			_, err = r.cluster.Replicator.SetSource(ctx, s.Dataset, string(r.run.To))
 		}
 		if err == nil {
-			order, err = r.cluster.Replicator.Restored(ctx, s.Dataset, s.Choice)
+			order, err = r.cluster.Replicator.Restored(ctx, s.Choice, string(r.run.To), r.run.Promoting)
 		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", s.Dataset, err))

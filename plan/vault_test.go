@@ -208,7 +208,7 @@ func (p *process) Choose(_ context.Context, datasets []string, at time.Time) (li
 	return list, err
 }
 
-func (p *process) Restored(context.Context, string, replication.Choice) (order uint64, err error) {
+func (p *process) Restored(context.Context, replication.Choice, string, time.Time) (order uint64, err error) {
 	err = p.do("restored", func() error {
 		order = p.w.vault.order()
 		return nil

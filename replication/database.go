@@ -130,9 +130,12 @@ func (s LogState) LostLog() time.Time {
 }
 
 func (m databaseMethod) own(ctx context.Context, j *job, home target) bool {
-	stop := start(ctx, logCopy{j, m, home.Place}.followPrimary)
-	defer stop()
-	return m.pointMethod.own(ctx, j, home)
+	log := logCopy{j, m, home.Place}
+	defer start(ctx, log.followPrimary)()
+	defer start(ctx, func(ctx context.Context) { m.watchRepository(ctx, j, home.Place) })()
+	return j.work(ctx, home, func(int) bool { // another node may reach the restored member
+		return log.awaited(ctx) != "" && len(j.cfg.Eligible(j.dataset, j.target)) > 1
+	})
 }
 
 // due starts a base backup at once if the log continues none.
@@ -174,8 +177,10 @@ func (m databaseMethod) server(j *job, login database.Login, o dblog.Options) (_
 // backup makes a base backup of the primary.
 func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
 	log := logAt(r.points.Options())
-	primary, err := database.CurrentPrimary(database.Observe(ctx, m.db.Engine, m.db.Logins))
-	if err != nil {
+	primary, err := logCopy{job: r.job, method: m}.primary(ctx, database.Observe(ctx, m.db.Engine, m.db.Logins))
+	if r.accept && errors.Is(err, errReplaced) {
+		r.job.report(func(s *State) { s.LogSource.Since = time.Now() }) // later than the order of the restore
+	} else if err != nil {
 		return recovery.Point{}, fmt.Errorf("database %s: %w", m.db.Name, err)
 	}
 	if r.accept {

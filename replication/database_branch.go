@@ -36,24 +36,62 @@ func (s State) storedEnd() dblog.Mark {
 	return dblog.Mark{Time: s.CompleteTo, Position: s.LogPosition}
 }
 
-// promoted returns the member that a run or an automatic failover has made the primary since the source of the log last
-// changed, or "".
-func (j logCopy) promoted(ctx context.Context) string {
-	db, promoted := j.method.db, j.dataset.trust.cluster.Promoted
-	if promoted == nil {
-		return ""
-	}
-	site, at := promoted(ctx, db.Name)
-	if i := slices.Index(db.Sites, site); i >= 0 && at.After(j.status().LogSource.Since) {
-		return db.Logins[i].String()
+// memberAt returns the name of the member at a site, or "".
+func (d Database) memberAt(site string) string {
+	if i := slices.Index(d.Sites, site); i >= 0 {
+		return d.Logins[i].String()
 	}
 	return ""
+}
+
+// followsRestore reports whether the log of a member has begun a branch since a time, whose base backup runs or is stored.
+func (s State) followsRestore(member string, since time.Time) bool {
+	return s.LogSource.Member == member && slices.ContainsFunc(s.Branches, since.Before) && (s.Restored.IsZero() || s.Condition == Copying)
+}
+
+// promoted returns the member that a run or an automatic failover has made the primary since the source of the log last
+// changed, or "". It reports whether the record is the order that follows a restore.
+func (j logCopy) promoted(ctx context.Context) (member string, restored bool) {
+	j.mu.Lock()
+	site, at, since := j.orders.RestoredTo, j.orders.Restored, j.state.LogSource.Since
+	j.mu.Unlock()
+	restored = true
+	if promoted := j.dataset.trust.cluster.Promoted; promoted != nil {
+		if other, then := promoted(ctx, j.method.db.Name); then.After(at) {
+			site, at, restored = other, then, false
+		}
+	}
+	if !at.After(since) {
+		return "", false
+	}
+	return j.method.db.memberAt(site), restored
+}
+
+// awaited returns the member that a run has restored if its log is not stored yet, or "".
+func (j logCopy) awaited(ctx context.Context) string {
+	if member, restored := j.promoted(ctx); restored && member != j.status().LogSource.Member {
+		return member
+	}
+	return ""
+}
+
+// errReplaced is the error of a primary that the run of a restore could not fence.
+var errReplaced = errors.New("a restore has replaced it")
+
+// primary returns the only primary, unless a restore has replaced it. Its log can't show that before its successor's is stored.
+func (j logCopy) primary(ctx context.Context, members []database.Observed) (database.Observed, error) {
+	primary, err := database.CurrentPrimary(members)
+	if awaited := j.awaited(ctx); err == nil && awaited != "" && awaited != primary.Name {
+		err = fmt.Errorf("%s accepts writes, but %w: make %s reachable, or keep the former data with '%s'", primary.Name, errReplaced, awaited, j.status().AcceptCommand())
+	}
+	return primary, err
 }
 
 // mayReturn reports whether a member may store its log if it is a former primary. That it is the only reachable member
 // that accepts writes proves nothing.
 func (j logCopy) mayReturn(ctx context.Context, member string) bool {
-	return slices.Contains(j.status().LogSource.Heirs, member) || j.promoted(ctx) == member
+	promoted, _ := j.promoted(ctx)
+	return slices.Contains(j.status().LogSource.Heirs, member) || promoted == member
 }
 
 // noteHeirs remembers the replicas of the source of the log.
@@ -71,7 +109,7 @@ func (j logCopy) noteHeirs(primary database.Observed, members []database.Observe
 // waits for that. The RPO does not count it, because an unreachable member may have been promoted.
 func (j logCopy) noteFence(ctx context.Context, last string, stored dblog.Mark, members []database.Observed) {
 	i := slices.IndexFunc(members, func(m database.Observed) bool { return m.Name == last })
-	if i < 0 || members[i].Err != nil || members[i].Replicates() || cmp.Or(j.promoted(ctx), last) != last {
+	if promoted, _ := j.promoted(ctx); i < 0 || members[i].Err != nil || members[i].Replicates() || cmp.Or(promoted, last) != last {
 		return
 	}
 	j.mu.Lock()

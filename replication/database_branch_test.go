@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"testing"
 	"time"
@@ -29,6 +30,54 @@ func TestFormerPrimaryNeedsReason(t *testing.T) {
 		j := logCopy{job: newJob(Config{}, d, d.Targets[0], slog.New(slog.DiscardHandler)), method: databaseMethod{db: db}}
 		j.state.LogSource = LogSource{"b", now.Add(-time.Hour), c.heirs}
 		if got := j.mayReturn(t.Context(), "a"); got != c.want {
+			t.Errorf("%s: found %t, want %t", name, got, c.want)
+		}
+	}
+}
+
+// TestReplacedPrimaryIsRefused has an owner that reaches only the member a, and the order of a restore to b an hour ago.
+func TestReplacedPrimaryIsRefused(t *testing.T) {
+	ago := func(hours time.Duration) time.Time { return time.Now().Add(-hours * time.Hour) }
+	db := Database{Logins: []database.Login{{Address: "a"}, {Address: "b"}}, Sites: []string{"city", "remote"}}
+	for name, c := range map[string]struct {
+		source   LogSource
+		promoted time.Time // a
+		want     error
+	}{
+		"the owner is cut off":       {LogSource{Member: "a", Since: ago(3)}, ago(2), errReplaced},
+		"a run has opened a again":   {LogSource{Member: "a", Since: ago(3)}, ago(0), nil},
+		"an operator has accepted a": {LogSource{Member: "a", Since: ago(0)}, ago(2), nil},
+		"the log of b decides":       {LogSource{Member: "b", Since: ago(2)}, ago(3), nil},
+	} {
+		promoted := func(context.Context, string) (string, time.Time) { return "city", c.promoted }
+		d := Dataset{Targets: []Location{{}}, trust: &trust{cluster: Cluster{Promoted: promoted}}}
+		j := logCopy{job: newJob(Config{}, d, d.Targets[0], slog.New(slog.DiscardHandler)), method: databaseMethod{db: db}}
+		j.state.LogSource, j.orders = c.source, Orders{Restored: ago(1), RestoredTo: "remote"}
+		_, err := j.primary(t.Context(), []database.Observed{{Name: "a", Primary: true}, {Name: "b", Err: context.DeadlineExceeded}})
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: found %v, want %v", name, err, c.want)
+		}
+	}
+}
+
+func TestBaseBackupOfBranchNeedsNoOrder(t *testing.T) {
+	installed := time.Now()
+	before, after := installed.Add(-time.Hour), installed.Add(time.Second)
+	for name, c := range map[string]struct {
+		member           string
+		branch, unstored time.Time
+		condition        Condition
+		want             bool
+	}{
+		"it runs":            {"b", after, after, Copying, true},
+		"it is stored":       {"b", after, time.Time{}, InSync, true},
+		"it has failed":      {"b", after, after, Failing, false},
+		"an earlier restore": {"b", before, time.Time{}, InSync, false},
+		"the former source":  {"a", after, time.Time{}, InSync, false},
+	} {
+		s := State{Condition: c.condition}
+		s.LogSource.Member, s.Branches, s.Restored = c.member, []time.Time{c.branch}, c.unstored
+		if got := s.followsRestore("b", installed); got != c.want {
 			t.Errorf("%s: found %t, want %t", name, got, c.want)
 		}
 	}

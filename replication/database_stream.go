@@ -44,7 +44,7 @@ func (j logCopy) followPrimary(ctx context.Context) {
 	defer func() { stream.stop() }()
 	for stored := (dblog.Mark{}); ; {
 		observed := members.Observe()
-		primary, err := database.CurrentPrimary(observed)
+		primary, err := j.primary(ctx, observed)
 		if ctx.Err() != nil {
 			return
 		}
@@ -57,6 +57,9 @@ func (j logCopy) followPrimary(ctx context.Context) {
 		}
 		if err == nil {
 			j.noteHeirs(primary, observed)
+		} else if errors.Is(err, errReplaced) {
+			stream.stop()
+			stream = logStream{stop: func() {}}
 		} else if _, none := errors.AsType[*database.NoPrimaryError](err); none {
 			j.noteFence(ctx, stream.primary.Name, stored, observed)
 		}

@@ -320,25 +320,30 @@ func (r *Replicator) RunNow(ctx context.Context, dataset, target string) (uint64
 }
 
 // RunResult returns the result of the last complete run to a target, which counts if it started after an order of
-// RunNow.
+// RunNow. It does not count while a restore or a gap in a log needs another recovery point.
 func (r *Replicator) RunResult(ctx context.Context, dataset, target string, order uint64) (RunResult, error) {
-	jobs, err := r.find(ctx, dataset, target)
+	s, err := r.storedState(ctx, dataset, target)
 	if err != nil {
 		return RunResult{}, err
 	}
-	at, err := jobs[0].openRecord()
-	if err != nil {
-		return RunResult{}, err
-	}
-	s, err := at.readState(ctx)
-	if err != nil {
-		return RunResult{}, err
-	}
-	result := RunResult{Complete: s.Complete >= order, Copied: s.Copied}
+	result := RunResult{Complete: s.Complete >= order && s.Restored.IsZero() && s.LostLog().IsZero(), Copied: s.Copied}
 	if !result.Complete {
 		result.Reason = s.Reason
 	}
 	return result, nil
+}
+
+// storedState reads the state of a dataset from a target.
+func (r *Replicator) storedState(ctx context.Context, dataset, target string) (State, error) {
+	jobs, err := r.find(ctx, dataset, target)
+	if err != nil {
+		return State{}, err
+	}
+	at, err := jobs[0].openRecord()
+	if err != nil {
+		return State{}, err
+	}
+	return at.readState(ctx)
 }
 
 // ends returns the locations between which the job copies: those of its dataset and target, or the reverse. If another

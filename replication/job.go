@@ -179,8 +179,8 @@ func (j *job) own(ctx context.Context, home target) {
 	for ctx.Err() == nil {
 		j.copyWithLease(ctx, home)
 		for sleep(ctx, repeatOpen) == nil {
-			_ = j.readLease(ctx) // the direction may have changed
-			if j.readSource(ctx) == nil {
+			_ = j.readLease(ctx)                                     // the direction may have changed
+			if j.dataset.Points != nil || j.readSource(ctx) == nil { // a database is no store
 				break
 			}
 		}

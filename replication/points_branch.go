@@ -31,27 +31,37 @@ func (s PointState) recentBranches() []time.Time {
 	return slices.DeleteFunc(slices.Clone(s.Branches), func(at time.Time) bool { return !isRecent(at) })
 }
 
-// Restored orders the first recovery point after a restore of the source, and returns the number of the order for
-// RunResult. That point may differ from the last one by any amount. It is an error only if the store of the choice does not
-// get the order. Each call orders another point.
-func (r *Replicator) Restored(ctx context.Context, dataset string, c Choice) (order uint64, err error) {
-	d, err := r.config().Find(dataset)
+// Restored orders the first recovery point after a restore that has replaced the data at a site since a time, and returns the
+// number of the order for RunResult. That point may differ from the last one by any amount. It is an error only if the store of
+// the choice does not get the order. A database needs none if its base backup has begun by itself.
+func (r *Replicator) Restored(ctx context.Context, c Choice, site string, since time.Time) (order uint64, err error) {
+	d, err := r.config().Find(c.Dataset)
 	if err != nil {
 		return 0, err
 	}
 	now := time.Now().UTC()
 	change := func(o *Orders) {
-		o.Run, o.Restored = max(o.Run+1, order), now
+		o.Run, o.Restored, o.RestoredTo = max(o.Run+1, order), now, site
 		o.Full, o.Accept, o.Discard = false, false, false
 	}
-	if err := r.Order(ctx, dataset, c.Store, func(o *Orders) { change(o); order = o.Run }); err != nil {
+	tell := func(target string, change func(*Orders)) error {
+		if m, is := d.method().(databaseMethod); is {
+			ctx, cancel := context.WithTimeout(ctx, patience) // the other targets are waiting
+			defer cancel()
+			if s, err := r.storedState(ctx, d.Name, target); err == nil && s.followsRestore(m.db.memberAt(site), since) {
+				return nil
+			}
+		}
+		return r.Order(ctx, d.Name, target, change)
+	}
+	if err := tell(c.Store, func(o *Orders) { change(o); order = o.Run }); err != nil {
 		return 0, err
 	}
 	for _, t := range d.Targets {
 		if t.Name == c.Store {
 			continue
 		}
-		if err := r.Order(ctx, dataset, t.Name, change); err != nil {
+		if err := tell(t.Name, change); err != nil {
 			r.log.Warn("the next recovery point may be suspect, because its store was not told of the restore", "error", err)
 		}
 	}

@@ -8,7 +8,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
 )
@@ -63,7 +65,7 @@ func TestSourceMoves(t *testing.T) {
 	if err != nil || d.SourceSite(now) != "remote" {
 		t.Fatalf("found %+v, %v, want the site remote", now, err)
 	}
-	order, err := second.Restored(t.Context(), d.Name, Choice{Store: "there"})
+	order, err := second.Restored(t.Context(), Choice{Dataset: d.Name, Store: "there"}, "remote", time.Now())
 	await(second, order, err)
 	stop()
 
@@ -78,6 +80,27 @@ func TestSourceMoves(t *testing.T) {
 	if err != nil || len(found.Points) != 2 || found.Points[0].Size != 0 || found.Points[0].Suspect != nil {
 		t.Errorf("found %+v, %v, want the restored files after the recovery point of the former source", found.Points, err)
 	}
+}
+
+// TestOwnerLeavesRestoredDatabase has an owner that can't reach the member that a run has restored.
+func TestOwnerLeavesRestoredDatabase(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	t.Parallel()
+	rig, _ := newPointRig(t)
+	b := newBench(t)
+	d := &b.cfg.Datasets[0]
+	b.cfg.Nodes, d.Source, d.Points = []Node{{Name: "a"}, {Name: "b"}}, Location{}, rig.dataset.Points
+	d.Points.Database = &Database{Engine: database.PostgreSQL, Logins: []database.Login{{File: "/missing"}}, Sites: []string{"remote"}}
+	r, stop := b.node(t, "a")
+	defer stop()
+	testkit.Until(t, "a failed base backup", func() bool { s := only(t, r); return s.Owner == "a" && !s.Troubled.IsZero() })
+	if _, err := r.Restored(t.Context(), Choice{Dataset: d.Name, Store: "there"}, "remote", time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	j := newJob(b.cfg, r.config().Datasets[0], d.Targets[0], r.log)
+	testkit.Until(t, "a free lease", func() bool { return j.readLease(t.Context()) == nil && j.status().Owner == "" })
 }
 
 func TestHeldPointStays(t *testing.T) {

@@ -181,6 +181,8 @@ type Orders struct {
 	Discard bool `json:"discard,omitempty"`
 	// Restored is the time of the last order that follows a restore of the source.
 	Restored time.Time `json:"restored,omitzero"`
+	// RestoredTo is the site of that restore. The owner may be cut off from the cluster, and still reach the former source.
+	RestoredTo string `json:"restored_to,omitempty"`
 	// Direction is also stored beside the lease in all other stores of the dataset.
 	Direction Direction `json:"direction,omitzero"`
 }
