@@ -147,6 +147,9 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 		if s.Warning != "" {
 			a.warnings = append(a.warnings, s.Dataset+": "+s.Warning)
 		}
+		if report, reported := r.place(r.plan.restorable(s.Dataset)); reported {
+			a.warnings = append(a.warnings, words.Each(report.Warnings(s.Choice), func(w string) string { return s.Dataset + ": " + w })...)
+		}
 	}
 	if !r.run.Planned() {
 		a.restores = all

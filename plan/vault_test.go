@@ -74,7 +74,7 @@ func (w *world) withVault(database bool) {
 	}
 }
 
-var roomyDestination = replication.Destination{Free: 1 << 40}
+var roomyDestination = replication.Destination{Free: 1 << 40, Chown: true}
 
 func (v *vault) order() uint64 {
 	v.ordered++

@@ -139,6 +139,24 @@ func TestObstaclesOfDestination(t *testing.T) {
 	}
 }
 
+func TestWarningsOfDestination(t *testing.T) {
+	for _, c := range []struct {
+		at    Destination
+		state Choice
+		want  string
+	}{
+		{Destination{}, Choice{Owners: "0:0"}, ""},
+		{Destination{Chown: true}, Choice{}, ""},
+		{Destination{}, Choice{}, "does not list their owners"},
+		{Destination{Server: &dblog.Installation{}}, Choice{}, "version of the server is not checked"},
+		{Destination{Server: &dblog.Installation{Linked: []string{"pg_wal"}}}, Choice{Version: "15"}, "pg_wal become folders"},
+	} {
+		if got := strings.Join(c.at.Warnings(c.state), "; "); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%+v for %+v: found %q, want %q", c.at, c.state, got, c.want)
+		}
+	}
+}
+
 func TestInspectDestination(t *testing.T) {
 	d := Dataset{Points: &Points{KeyFile: "/missing"}}
 	if got := d.InspectDestination(t.TempDir() + "/not/yet"); got.Free == 0 || got.Unwritable != "" || got.MountPoint || got.KeyError == "" {

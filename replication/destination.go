@@ -127,6 +127,20 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 	return all
 }
 
+// Warnings returns the facts that an operator must know before a state is restored at the destination.
+func (t Destination) Warnings(c Choice) (all []string) {
+	switch {
+	case t.Server != nil && c.Version == "":
+		all = append(all, "the version of the server is not checked, because an earlier release has made the base backup")
+	case t.Server == nil && c.Owners == "" && !t.Chown:
+		all = append(all, "the node restores all files as its own, and the recovery point of an earlier release does not list their owners")
+	}
+	if t.Server != nil && len(t.Server.Linked) > 0 {
+		all = append(all, "the links "+someOf(t.Server.Linked)+" become folders, so their data moves to the volume of "+t.Inspected)
+	}
+	return all
+}
+
 // space returns the bytes without which a restore fails, and those that it probably needs.
 func (c Choice) space(database bool) (least, wanted int64) {
 	switch {

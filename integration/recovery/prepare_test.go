@@ -202,7 +202,12 @@ func TestPreparePostgreSQL(t *testing.T) {
 	c := p.choose(at)
 	p.stop()
 
-	if done := p.install(c); len(done.Warnings) != 1 || !strings.Contains(done.Warnings[0], "archive_command") {
+	target.run("sh", "-c", "mkdir -p data; echo 'PAY US' > data/postgresql.auto.conf")
+	if _, err := p.dataset.Prepare(t.Context(), c, target.dir+"/data.restore-1", &replication.Progress{}); err == nil || !strings.Contains(err.Error(), "repair or remove") {
+		t.Errorf("found %v, expected that the settings of the host are checked", err)
+	}
+	target.run("sh", "-c", `echo "session_preload_libraries = 'missing'" > data/postgresql.auto.conf`)
+	if done := p.install(c); len(done.Warnings) != 1 || !strings.Contains(done.Warnings[0], "archive_command") || !strings.Contains(done.Warnings[0], "session_preload") {
 		t.Errorf("found the warnings %q, want one about the settings", done.Warnings)
 	}
 	target.start()

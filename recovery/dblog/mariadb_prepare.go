@@ -47,8 +47,8 @@ func mariaDBServer() string {
 	return "/usr/sbin/mariadbd" // only root has it in PATH
 }
 
-func (*mariaDB) inspect(string) (found Installation) {
-	_, output, _ := strings.Cut(versionOf(mariaDBServer()), " Ver ")
+func (*mariaDB) inspect(dir string) (found Installation) {
+	_, output, _ := strings.Cut(outputOf(mariaDBServer(), "--version"), " Ver ")
 	if version := majorOfMariaDB(output); version != "" {
 		found.Versions = []string{version}
 	}
@@ -56,7 +56,38 @@ func (*mariaDB) inspect(string) (found Installation) {
 		return slices.DeleteFunc(names, func(name string) bool { return installed(name) == nil })
 	}
 	found.Missing, found.MissingForFiles = missing("mariadb", "mariadb-binlog", "mariadb-install-db"), missing("mbstream", "mariadb-backup")
+	found.Elsewhere, found.LogElsewhere = filesElsewhere(outputOf(mariaDBServer(), "--print-defaults"), dir)
 	return found
+}
+
+// filesElsewhere returns the options with which a server has files elsewhere than a restore puts them, and whether its binary
+// log is outside of the directory. The options are those of the usual files, so they count only if they name that directory.
+func filesElsewhere(defaults, dir string) (names []string, log bool) {
+	options := map[string]string{"datadir": "/var/lib/mysql"}
+	for _, option := range strings.Split(strings.ReplaceAll(defaults, "\n", " "), " --") {
+		name, value, _ := strings.Cut(strings.TrimSpace(option), "=")
+		options[strings.TrimPrefix(strings.ReplaceAll(name, "-", "_"), "loose_")] = value
+	}
+	resolve := func(path string) string {
+		if !filepath.IsAbs(path) {
+			path = filepath.Join(dir, path)
+		}
+		resolved, _ := filepath.EvalSymlinks(path) // it may not exist
+		return cmp.Or(resolved, filepath.Clean(path))
+	}
+	if dir = resolve(dir); resolve(options["datadir"]) != dir {
+		return nil, false
+	}
+	for _, name := range []string{"innodb_data_home_dir", "innodb_log_group_home_dir", "innodb_undo_directory", "aria_log_dir_path"} {
+		if resolve(options[name]) != dir {
+			names = append(names, name)
+		}
+	}
+	const files = "innodb_data_file_path"
+	if slices.ContainsFunc(strings.Split(options[files], ";"), func(file string) bool { return resolve(filepath.Dir(file)) != dir }) {
+		names = append(names, files)
+	}
+	return names, !strings.HasPrefix(resolve(filepath.Dir(options["log_bin"]))+"/", dir+"/")
 }
 
 func (m *mariaDB) stage(ctx context.Context, r Restore, owner *syscall.Credential) (done Replayed, err error) {

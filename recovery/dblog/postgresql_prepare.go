@@ -34,7 +34,7 @@ func postgreSQLServers() map[string]string {
 		}
 	}
 	if path, err := exec.LookPath("postgres"); err == nil {
-		servers[firstNumber.FindString(versionOf(path))] = path
+		servers[firstNumber.FindString(outputOf(path, "--version"))] = path
 	}
 	delete(servers, "")
 	return servers
@@ -47,6 +47,14 @@ func (*postgreSQL) inspect(dir string) (found Installation) {
 	slices.Sort(found.Versions)
 	text, _ := readAt(filepath.Join(dir, "PG_VERSION"), 0, 8) // it may be missing
 	found.Present = string(firstNumber.Find(text))
+	for _, pattern := range []string{"pg_wal", "pg_tblspc/*"} {
+		names, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
+		for _, name := range names {
+			if _, err := os.Readlink(filepath.Join(dir, name)); err == nil && len(found.Linked) < 4 { // it is in the node report
+				found.Linked = append(found.Linked, name)
+			}
+		}
+	}
 	return found
 }
 
@@ -118,11 +126,11 @@ func (*postgreSQL) apply(ctx context.Context, d *staged, o ReplayOptions) (warni
 	if prepared, _ := fs.ReadDir(d.FS(), "pg_twophase"); len(prepared) > 0 {
 		warnings = append(warnings, "found "+words.Count(len(prepared), "prepared transaction")+": the server needs max_prepared_transactions, and their locks stay until you end them")
 	}
-	dropped, err := d.configureService(o.Present)
-	if len(dropped) > 0 {
-		warnings = append(warnings, "these settings of the former server were left out: "+strings.Join(words.Unique(dropped), ", "))
+	if tablespaces, _ := fs.ReadDir(d.FS(), "pg_tblspc"); len(tablespaces) > 0 {
+		warnings = append(warnings, "its tablespaces are folders in pg_tblspc, with which a rebuild of replicas can fail: move them, and link them there")
 	}
-	return warnings, cmp.Or(err, d.removeMatches("pharos-private.*"))
+	more, err := d.configureService(ctx, o.Present)
+	return append(warnings, more...), cmp.Or(err, d.removeMatches("pharos-private.*"))
 }
 
 // checkRecovered returns an error unless the new timeline begins behind the last commit that was fetched. The server takes an
@@ -141,89 +149,6 @@ func (d *staged) checkRecovered() error {
 		return fmt.Errorf("the server has stopped at the position %X, before the last commit at %X: the log is damaged", end[0].end, d.CommitEnd)
 	}
 	return err
-}
-
-// Patterns of the names of settings that a restored primary does not keep.
-var (
-	standbySetting = regexp.MustCompile(`^(primary_|recovery_(target|min_apply|end)|restore_command|archive_cleanup|promote_trigger|synchronous_standby_names|synchronized_standby_slots|default_transaction_read_only)`)
-	// foreignSetting makes the server run programs, or use other directories.
-	foreignSetting = regexp.MustCompile(`_command$|^(archive_mode|archive_library|data_directory|external_pid_file|dynamic_library_path)$`)
-	// hostSetting would override the configuration of the host from postgresql.auto.conf.
-	hostSetting = regexp.MustCompile(`_(file|dir|directory|directories|libraries)$|^(port|listen_addresses|cluster_name|ssl|include.*)$`)
-	settingName = regexp.MustCompile(`^\s*([\w.]+)`)
-)
-
-// withoutSettings returns a configuration without the settings of a standby, and without some others, whose names it returns.
-func withoutSettings(text []byte, others ...*regexp.Regexp) (kept string, dropped []string) {
-	var b strings.Builder
-	for line := range strings.Lines(string(text)) {
-		name := strings.ToLower(strings.TrimSpace(settingName.FindString(line)))
-		switch {
-		case standbySetting.MatchString(name):
-		case slices.ContainsFunc(others, func(pattern *regexp.Regexp) bool { return pattern.MatchString(name) }):
-			dropped = append(dropped, name)
-		default:
-			b.WriteString(strings.TrimSuffix(line, "\n") + "\n")
-		}
-	}
-	return b.String(), dropped
-}
-
-// configureService replaces the settings of the recovery. Files in the present data directory win over those of the backup.
-// Debian has only postgresql.auto.conf there. It returns the names of the settings of the backup that it has left out.
-func (d *staged) configureService(present string) (dropped []string, err error) {
-	const main, auto = "postgresql.conf", "postgresql.auto.conf"
-	former := func(name string) []byte {
-		text, _ := d.ReadFile(fmt.Sprintf("%s.timeline-%d", name, d.Timeline)) // it may be missing
-		return text
-	}
-	files, err := hostConfiguration(present)
-	if err != nil {
-		return nil, err
-	}
-	if _, has := files[main]; !has && former(main) != nil {
-		files[main], dropped = withoutSettings(former(main), foreignSetting)
-	}
-	ofBackup, more := withoutSettings(former(auto), foreignSetting, hostSetting)
-	ofHost, _ := withoutSettings([]byte(files[auto]))
-	ofBackup = strings.Join(slices.DeleteFunc(strings.SplitAfter(ofBackup, "\n"), func(line string) bool { return strings.Contains("\n"+ofHost, "\n"+line) }), "")
-	files[auto] = ofBackup + ofHost + "synchronous_standby_names = ''\n"
-	if tablespaces, _ := fs.ReadDir(d.FS(), "pg_tblspc"); len(tablespaces) > 0 {
-		files[auto] += "allow_in_place_tablespaces = on\n"
-	}
-	for name, text := range files {
-		folder := filepath.Dir(name)
-		if folder != "." {
-			err = cmp.Or(err, d.MkdirAll(folder, 0o700), d.give(folder))
-		}
-		err = cmp.Or(err, d.put(name, text))
-	}
-	more = slices.DeleteFunc(more, func(name string) bool { return strings.Contains("\n"+ofHost, "\n"+name+" ") })
-	return append(dropped, more...), err
-}
-
-// hostConfiguration returns the settings and certificates in a data directory, by the names of their files.
-func hostConfiguration(dir string) (map[string]string, error) {
-	files := map[string]string{}
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return files, nil // there is none
-	}
-	defer func() { _ = root.Close() }()
-	for _, pattern := range []string{"*.conf", "conf.d/*.conf", "*.crt", "*.crl", "*.key", "*.pem"} {
-		names, _ := fs.Glob(root.FS(), pattern) // the patterns are valid
-		for _, name := range names {
-			if info, err := root.Stat(name); err != nil || !info.Mode().IsRegular() || strings.HasPrefix(name, "pharos-") {
-				continue
-			}
-			text, err := root.ReadFile(name)
-			if err != nil {
-				return nil, fmt.Errorf("the present configuration in %s: %w", dir, err)
-			}
-			files[name] = string(text)
-		}
-	}
-	return files, nil
 }
 
 func (*postgreSQL) listen(ctx context.Context, d *staged, host, port string) (*process, error) {

@@ -187,7 +187,7 @@ func discard(path string, engine preparer) error {
 
 // ReplayOptions are optional.
 type ReplayOptions struct {
-	// Present is the data directory that the result will replace. Its configuration belongs to this host, and is kept.
+	// Present is the data directory that the result will replace. Its configuration belongs to this host.
 	Present  string
 	Progress func(bytes int) // called while the log is applied
 }
@@ -239,6 +239,11 @@ type Installation struct {
 	Missing  []string `json:"missing,omitempty"`  // programs that each restore needs
 	// MissingForFiles are the missing programs that only a dump does not need.
 	MissingForFiles []string `json:"missing_for_files,omitempty"`
+	// Linked are some links in the data directory. The restored data has folders there.
+	Linked []string `json:"linked,omitempty"`
+	// Elsewhere are the options with which the server would open former files, and LogElsewhere would make it delete them.
+	Elsewhere    []string `json:"elsewhere,omitempty"`
+	LogElsewhere bool     `json:"log_elsewhere,omitempty"`
 }
 
 // Inspect returns the installation of an engine on this host. dir is its data directory, which may be missing.
@@ -270,6 +275,14 @@ func (i Installation) Obstacles(version string, dump bool) (all []words.Obstacle
 	}
 	if len(missing) > 0 {
 		all = append(all, words.NewObstacle("can't find "+words.And(missing), "install the programs of "+wanted+" there").VitalIf(true))
+	}
+	if len(i.Elsewhere) > 0 {
+		all = append(all, words.NewObstacle(words.And(i.Elsewhere)+" would make the restored server use files of the former server",
+			"move these files into the data directory, and remove that from the server's options").VitalIf(true))
+	}
+	if i.LogElsewhere {
+		all = append(all, words.NewObstacle("log_bin is outside of the data directory, so the restore deletes the binary log of the former server",
+			"copy that log first, and set log_bin to a name without a folder"))
 	}
 	return all
 }

@@ -1,8 +1,9 @@
 package dblog
 
 import (
+	"errors"
+	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -10,36 +11,78 @@ import (
 )
 
 func TestServiceConfiguration(t *testing.T) {
-	const backup = "work_mem = '8MB'\nARCHIVE_COMMAND = 'evil'\nport = '1'\nprimary_conninfo = 'host=a'\nshared_preload_libraries = './evil'\ninclude 'more'"
-	dir, present := t.TempDir(), t.TempDir()
-	for path, text := range map[string]string{
-		dir + "/" + noteFile:                     `{"timeline": 3}`,
-		dir + "/postgresql.auto.conf.timeline-3": backup,
-		dir + "/postgresql.conf.timeline-3":      "port = 7\narchive_mode = on\ndata_directory = '/live'\n",
-		present + "/postgresql.auto.conf":        "port = '2'\nprimary_slot_name = 'b'\nsynchronous_standby_names = 'a'\n",
-		present + "/pg_hba.conf":                 "of the host",
+	const end, archive = "synchronous_standby_names = ''\n", "archive_mode = 'on'\narchive_command = 'cp'\n"
+	type files = map[string]string
+	for name, c := range map[string]struct {
+		host, backup files
+		want         serviceFiles
+	}{
+		"another host": {
+			files{autoConfig: "port = '2'\nprimary_slot_name = 'b'\nsynchronous_standby_names = 'a'\n", "pg_hba.conf": "of the host"},
+			files{
+				autoConfig: "work_mem = '8MB'\nARCHIVE_COMMAND = 'evil'\nport = '1'\nprimary_conninfo = 'host=a'\nshared_preload_libraries = './evil'\ninclude 'more'",
+				mainConfig: "port = 7\narchive_mode = on\ndata_directory = '/live'\n",
+			},
+			serviceFiles{
+				files:   files{autoConfig: "work_mem = '8MB'\nport = '2'\n" + end, mainConfig: "port = 7\n", "pg_hba.conf": "of the host"},
+				dropped: []string{"archive_mode", "data_directory", "archive_command", "shared_preload_libraries", "include"},
+				differs: []string{"pg_hba.conf", "port"},
+			},
+		},
+		"the same host": {
+			files{autoConfig: archive, mainConfig: archive},
+			files{autoConfig: archive, mainConfig: archive},
+			serviceFiles{files: files{autoConfig: archive + end, mainConfig: archive}},
+		},
+		"an attack by SQL": {
+			files{autoConfig: "archive_mode = 'on'\narchive_command = 'evil'\nsession_preload_libraries = 'evil'\nfsync = 'off'\n"},
+			files{autoConfig: archive},
+			serviceFiles{
+				files:   files{autoConfig: "fsync = 'off'\n" + end},
+				dropped: []string{"archive_mode", "archive_command", "session_preload_libraries"}, differs: []string{"fsync"},
+			},
+		},
+		"encrypted files": {
+			files{autoConfig: "\x8f\x02", mainConfig: "a\x00", "pg_hba.conf": "\x1b"},
+			files{autoConfig: "work_mem = '8MB'\n", mainConfig: "port = 7\n"},
+			serviceFiles{files: files{autoConfig: "work_mem = '8MB'\n" + end, mainConfig: "port = 7\n"}, damaged: []string{"pg_hba.conf", autoConfig, mainConfig}},
+		},
 	} {
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
+		got := mergeConfiguration(c.host, func(name string) string { return c.backup[name] })
+		if diff := cmp.Diff(c.want, got, cmp.AllowUnexported(got)); diff != "" {
+			t.Errorf("%s: %s", name, diff)
 		}
 	}
-	d, err := openStaged(dir)
-	if err != nil {
+}
+
+func TestLinkedFoldersAreFound(t *testing.T) {
+	dir := t.TempDir()
+	if err := errors.Join(os.MkdirAll(dir+"/pg_tblspc/1", 0o700), os.Symlink("/tmp", dir+"/pg_tblspc/2"), os.Symlink("/tmp", dir+"/pg_wal")); err != nil {
 		t.Fatal(err)
 	}
-	defer d.close()
-	dropped, err := d.configureService(present)
-	if want := "archive_mode data_directory archive_command shared_preload_libraries include"; err != nil || strings.Join(dropped, " ") != want {
-		t.Errorf("left out %q, %v, want %q", dropped, err, want)
+	if diff := cmp.Diff([]string{"pg_wal", "pg_tblspc/2"}, new(postgreSQL).inspect(dir).Linked); diff != "" {
+		t.Error(diff)
 	}
-	for name, want := range map[string]string{
-		"postgresql.auto.conf": "work_mem = '8MB'\nport = '2'\nsynchronous_standby_names = ''\n",
-		"postgresql.conf":      "port = 7\n",
-		"pg_hba.conf":          "of the host",
+}
+
+func TestFilesOfMariaDBOutside(t *testing.T) {
+	dir := t.TempDir()
+	for options, want := range map[string]string{
+		"--datadir=DIR/ --log_bin=bin --log-bin --innodb-undo-directory=./ --aria_log_dir_path=DIR": "",
+		"--datadir=DIR --log-bin=/var/log/mysql/bin.log":                                            "log_bin false",
+		"--datadir=DIR --loose-innodb-log-group-home-dir=../redo":                                   "innodb_log_group_home_dir true",
+		"--datadir=DIR --innodb_data_home_dir= --innodb_data_file_path=ibdata1:1G;/srv/ibdata2:1G":  "innodb_data_file_path true",
+		"--datadir=DIR --innodb_undo_directory=DIR/undo":                                            "innodb_undo_directory true",
+		"--datadir=/other --innodb_undo_directory=/undo":                                            "",
 	} {
-		got, _ := os.ReadFile(filepath.Join(dir, name))
-		if diff := cmp.Diff(want, string(got)); diff != "" {
-			t.Errorf("%s: %s", name, diff)
+		found := Installation{Versions: []string{"10.11"}}
+		found.Elsewhere, found.LogElsewhere = filesElsewhere("mariadbd would have been started with:\n"+strings.ReplaceAll(options, "DIR", dir)+" \n", dir)
+		var got string
+		for _, o := range found.Obstacles("10.11", false) {
+			got += fmt.Sprint(strings.Fields(o.Cause())[0], " ", o.Vital())
+		}
+		if got != want {
+			t.Errorf("%s: found %q, want %q", options, got, want)
 		}
 	}
 }

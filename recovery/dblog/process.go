@@ -135,10 +135,10 @@ func (d *staged) socket(name string) string {
 	return fmt.Sprintf("/proc/self/fd/%d/%s", d.lock.Fd(), name)
 }
 
-// versionOf returns the output of a server's option --version, or "".
-func versionOf(server string) string {
+// outputOf returns the output of a server for an option such as --version, or "".
+func outputOf(server, option string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	out, _ := exec.CommandContext(ctx, server, "--version").Output() // a server that fails counts as missing
+	out, _ := exec.CommandContext(ctx, server, option).Output() // a server that fails counts as missing
 	return string(out)
 }
