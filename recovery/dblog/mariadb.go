@@ -281,6 +281,9 @@ func (b *binlog) find(ctx context.Context, files []binlogFile) (err error) {
 			return nil
 		}
 	}
+	if b.KeepBranch && b.restoreID == "" && b.lastRestoreID() != "" { // its successors would have the ID too
+		return ErrFormer
+	}
 	return ErrGap // or another server was promoted, which has a log of its own
 }
 

@@ -48,10 +48,15 @@ func (b *binlog) laterStream(ctx context.Context) (string, error) {
 	return "", nil
 }
 
+// lastRestoreID returns the ID of the restore from which the stored log comes, or "".
+func (b *binlog) lastRestoreID() string {
+	_, id, _ := strings.Cut(serverOf(b.Last.Position), ".")
+	return id
+}
+
 // noteBranch returns the result of find, and reports a gap that a restore has caused.
 func (b *binlog) noteBranch(found error) error {
-	_, last, _ := strings.Cut(serverOf(b.Last.Position), ".")
-	if errors.Is(found, ErrGap) && !b.AfterGap && last != b.restoreID {
+	if errors.Is(found, ErrGap) && !b.AfterGap && b.lastRestoreID() != b.restoreID {
 		b.branched()
 	}
 	return found

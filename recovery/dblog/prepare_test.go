@@ -94,3 +94,21 @@ func TestLayoutHasOnlyHarmlessSettings(t *testing.T) {
 		t.Errorf("found %q, want %q", got, harmless)
 	}
 }
+
+// TestFormerMariaDBWithoutStoredFiles has a server whose log has expired while a restored server was the primary.
+func TestFormerMariaDBWithoutStoredFiles(t *testing.T) {
+	restored := Mark{Position: position("68000000-1.AAAAAAAAAAAA-bin.000001", 4)}
+	for name, c := range map[string]struct {
+		o    Options
+		want error
+	}{
+		"it has returned":     {Options{Last: restored, KeepBranch: true}, ErrFormer},
+		"it was promoted":     {Options{Last: restored}, ErrGap},
+		"it is a replica":     {Options{Last: restored, KeepBranch: true, restoreID: "AAAAAAAAAAAA"}, ErrGap},
+		"there is no restore": {Options{Last: Mark{Position: position("68000000-1-bin.000001", 4)}, KeepBranch: true}, ErrGap},
+	} {
+		if err := (&binlog{mariaDB: &mariaDB{c.o}}).find(t.Context(), nil); !errors.Is(err, c.want) {
+			t.Errorf("%s: found %v, want %v", name, err, c.want)
+		}
+	}
+}
