@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 )
@@ -36,6 +37,8 @@ type Choice struct {
 	Dump    bool   `json:"dump,omitempty"`       // the base backup is SQL
 	Owners  string `json:"owners,omitempty"`     // of the files, such as "0:0 33:33"
 	Key     string `json:"key,omitempty"`        // fingerprint
+
+	unverified bool // the state in the store does not cover the log
 }
 
 // Equal reports whether two choices restore the same data.
@@ -107,8 +110,9 @@ type pointCopy struct {
 	method
 	dataset, store, key string
 	points              []recovery.Point // the latest first; at least one
-	state               State            // of a database
+	state               State
 	timelines           dblog.Timelines
+	unread              []string // the other stores of the dataset that can't be read
 }
 
 // pointMethod returns the method that opens the recovery points of a dataset.
@@ -138,6 +142,15 @@ func (d Dataset) readCopies(ctx context.Context, at time.Time) ([]pointCopy, err
 		})
 	}
 	reading.Wait()
+	var unread []string
+	for i, err := range errs {
+		if err != nil { // a directory that is not mounted only seems empty
+			unread = append(unread, d.Targets[i].Name)
+		}
+	}
+	for i := range copies {
+		copies[i].unread = unread
+	}
 	if copies = slices.DeleteFunc(copies, func(c pointCopy) bool { return c.points == nil }); len(copies) == 0 {
 		return nil, cmp.Or(errors.Join(errs...), recovery.ErrNone)
 	}
@@ -158,15 +171,19 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 		return c, recovery.ErrNone
 	}
 	c = pointCopy{method: d.method(), dataset: d.Name, store: from, key: stored.Options().Key.Fingerprint(), points: stored.list}
-	for db, is := c.method.(databaseMethod); is; {
-		if c.state, err = db.state(ctx, stored); err != nil {
-			return c, err
-		}
+	c.state, err = m.state(ctx, stored)
+	if m.Points.Database == nil {
+		return c, nil // files need the state only for a warning
+	}
+	awaited := func() bool {
 		age := time.Since(at)
-		if awaited := c.state.CompleteTo.Before(at) && age > 0 && age < publishedWithin; !awaited || sleep(ctx, time.Second) != nil {
-			c.timelines, err = stored.timelines(ctx, at)
-			break
-		}
+		return c.state.CompleteTo.Before(at) && age > 0 && age < publishedWithin
+	}
+	for err == nil && awaited() && sleep(ctx, time.Second) == nil {
+		c.state, err = m.state(ctx, stored)
+	}
+	if err == nil {
+		c.timelines, err = stored.timelines(ctx, at)
 	}
 	return c, err
 }
@@ -174,18 +191,37 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 // newestChoice returns the newest state until a time that any copy has.
 func newestChoice(copies []pointCopy, at time.Time) (best Choice, err error) {
 	var refusals []string
+	var restored time.Time
 	for _, stored := range copies {
+		restored = latest(restored, stored.state.Restored)
 		c, err := stored.choose(at)
 		if err != nil {
 			refusals = append(refusals, "in "+stored.store+", "+err.Error())
-		} else if cmp.Or(c.Until.Compare(best.Until), c.Point.Compare(best.Point)) > 0 {
+		} else if c.beats(best) {
 			best = c
 		}
 	}
 	if best.Point.IsZero() {
 		return best, &TimeError{fmt.Errorf("can't restore %s to %s: %s", copies[0].dataset, utcSecond(at), strings.Join(refusals, "; "))}
 	}
+	if at.IsZero() && restored.After(best.Until) {
+		best.Warning = joinReasons(best.Warning, "the restore of "+utcSecond(restored)+" has abandoned this state, and its data is not stored yet: name a time with --at")
+	}
+	if unread := copies[0].unread; len(unread) > 0 {
+		best.Warning = joinReasons(best.Warning, "no recovery point can be read in "+words.And(unread)+", so a newer one may be missed")
+	}
 	return best, nil
+}
+
+// beats reports whether a choice has a later state than another choice, or the same state with less risk or less log.
+func (c Choice) beats(o Choice) bool {
+	switch {
+	case !c.Until.Equal(o.Until):
+		return c.Until.After(o.Until)
+	case c.unverified != o.unverified:
+		return o.unverified
+	}
+	return c.Point.After(o.Point)
 }
 
 func (s pointCopy) choose(at time.Time) (Choice, error) {
@@ -226,7 +262,7 @@ func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
 		if last := all[len(all)-1]; at.After(last.To) {
 			return Choice{}, fmt.Errorf("the log is not complete to that time: restore to %s or earlier", last.last())
 		}
-		if err := checkRange(all, at); err != nil {
+		if err := checkTime(all, s.timelines.Outages(), at); err != nil {
 			return Choice{}, err
 		}
 	}
@@ -238,7 +274,7 @@ func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
 	c.Until, c.WholeLog = cmp.Or(at, c.Point), at.IsZero()
 	covering := slices.IndexFunc(all, func(r Range) bool { return !c.Point.Before(r.From) && !c.Point.After(r.To) })
 	if covering < 0 {
-		c.Warning = "the log after the base backup of " + utcSecond(c.Point) + " is not known to be complete"
+		c.unverified, c.Warning = true, "the log after the base backup of "+utcSecond(c.Point)+" is not known to be complete"
 	} else if c.WholeLog {
 		c.Until = all[covering].To
 	}

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -48,6 +49,10 @@ func describeChoice(c Choice) string {
 func TestNewestChoice(t *testing.T) {
 	const future = 1e6
 	files, log := []pointCopy{filesIn("a", 9, 3), filesIn("b", 10, 2)}, []pointCopy{logIn("a", 20, 8, 12, 6, 3)}
+	replaced := func(c pointCopy, hour float64) []pointCopy {
+		c.state.Restored = hourOfChoice(hour)
+		return []pointCopy{c}
+	}
 	for _, c := range []struct {
 		copies []pointCopy
 		at     float64
@@ -65,6 +70,11 @@ func TestNewestChoice(t *testing.T) {
 		{log, 21, "the log is not complete to that time: restore to 2020-12-17 20:00:00 or earlier"},
 		{log, future, "in the future: restore to 2020-12-17 20:00:00 or earlier"},
 		{append(log, logIn("b", 10, 0, 1)), 9, "b 01:00 09:00"},
+		{append(log, logIn("b", 0, 0, 14)), 15, "a 12:00 15:00"},
+		{replaced(log[0], 21), 0, "a 12:00 20:00 and later: the restore of 2020-12-17 21:00:00 has abandoned this state"},
+		{replaced(log[0], 21), 15, "a 12:00 15:00"},
+		{replaced(log[0], 19), 0, "a 12:00 20:00 and later"},
+		{append(replaced(files[0], 11), files[1]), 0, "b 10:00 10:00: the restore of 2020-12-17 11:00:00"},
 		{[]pointCopy{logIn("a", 0, 0, 3)}, 0, "a 03:00 03:00 and later: the log after the base backup of 2020-12-17 03:00:00 is not known"},
 		{[]pointCopy{logIn("a", 0, 0, 3)}, 5, "a 03:00 05:00: the log after"},
 		{[]pointCopy{logIn("a", 0, 0, 3)}, 2, "the first base backup ended at 2020-12-17 03:00:00"},
@@ -78,9 +88,26 @@ func TestNewestChoice(t *testing.T) {
 		if err != nil {
 			got = err.Error()
 		}
-		if !strings.Contains(got, c.want) || choice.Warning != "" && !strings.Contains(c.want, "the log after") {
+		if !strings.Contains(got, c.want) || choice.Warning != "" && !strings.Contains(c.want, ": the ") {
 			t.Errorf("at %v h: found %q, want %q", c.at, got, c.want)
 		}
+	}
+}
+
+func TestOutagesAreGaps(t *testing.T) {
+	between := func(from, to float64) Range { return Range{hourOfChoice(from), hourOfChoice(to)} }
+	var outages []dblog.Outage
+	for _, r := range []Range{between(19, 21), between(9, 10), between(2, 2.5)} {
+		outages = append(outages, dblog.Outage(r))
+	}
+	for at, refused := range map[float64]bool{9: false, 9.5: true, 10: false} {
+		if err := checkTime([]Range{between(3, 8)}, outages, hourOfChoice(at)); refused != (err != nil) {
+			t.Errorf("at %v h: found %v", at, err)
+		}
+	}
+	got := withoutOutages([]Range{between(1, 2), between(3, 20)}, outages)
+	if want := []Range{between(1, 2), between(3, 9), between(10, 19), between(21, 21)}; !slices.Equal(got, want) {
+		t.Errorf("found %v, want %v", got, want)
 	}
 }
 

@@ -29,7 +29,11 @@ func (m databaseMethod) restorable(ctx context.Context, from string, skipDamaged
 	}
 	defer stored.Close()
 	state, err := m.state(ctx, stored)
-	return Restorable{Points: stored.list, Ranges: ranges(stored.list, state)}, err
+	lines, unread := stored.timelines(ctx, time.Time{})
+	if unread != nil && skipDamaged != nil {
+		skipDamaged(unread)
+	}
+	return Restorable{Points: stored.list, Ranges: withoutOutages(ranges(stored.list, state), lines.Outages())}, err
 }
 
 // RestoredDatabase is the result of a restore of a database.
@@ -155,7 +159,7 @@ func stateFor(at time.Time, points []recovery.Point, s State) State {
 
 // chooseBase returns the index of the latest base backup that the request permits, and that leads to its state.
 func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ranges []Range, lines dblog.Timelines) (int, error) {
-	if err := checkRange(ranges, r.At); err != nil && !r.At.IsZero() && r.Base.IsZero() { // a gap may have an inexact log
+	if err := checkTime(ranges, lines.Outages(), r.At); err != nil && !r.At.IsZero() && r.Base.IsZero() { // a gap may have an inexact log
 		return 0, fmt.Errorf("can't restore %s to %s: %w", m.Name, r.At.UTC().Format(time.DateTime), err)
 	}
 	latest := r.At.IsZero() && r.Base.IsZero()
@@ -208,7 +212,7 @@ func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i 
 }
 
 // state returns the state of the dataset at a target. It is empty if it is lost or can't be trusted.
-func (m databaseMethod) state(ctx context.Context, stored storedPoints) (State, error) {
+func (m pointMethod) state(ctx context.Context, stored storedPoints) (State, error) {
 	j := newJob(Config{}, m.Dataset, stored.target, slog.New(slog.DiscardHandler))
 	if err := j.readLease(ctx); err != nil && !errors.Is(err, store.ErrUntrusted) {
 		return State{}, err
@@ -246,6 +250,25 @@ func ranges(points []recovery.Point, s State) []Range {
 		}
 	}
 	return all
+}
+
+// withoutOutages returns ranges without some periods. The log continues through them, so they need no new base backup.
+func withoutOutages(all []Range, outages []dblog.Outage) []Range {
+	for _, o := range outages {
+		if i := slices.IndexFunc(all, func(r Range) bool { return !r.From.After(o.From) && r.To.After(o.From) }); i >= 0 {
+			all = slices.Concat(all[:i], []Range{{all[i].From, o.From}, {o.To, latest(o.To, all[i].To)}}, all[i+1:])
+		}
+	}
+	return all
+}
+
+// checkTime is checkRange, and also refuses a time in an outage. The ranges may not reach that yet.
+func checkTime(all []Range, outages []dblog.Outage, at time.Time) error {
+	err := checkRange(all, at)
+	for _, o := range outages {
+		err = cmp.Or(err, checkRange([]Range{{To: o.From}, {o.To, o.To}}, at))
+	}
+	return err
 }
 
 // checkRange returns an error that names the nearest times if a time is before the ranges or between them. The log may be

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -30,6 +31,9 @@ func TestPrepareFiles(t *testing.T) {
 	c := choices[0]
 	if obstacles := d.InspectDestination(dir).Obstacles(c); c.Store != "there" || c.Owners == "" || len(obstacles) > 0 {
 		t.Errorf("found %+v with the obstacles %v", c, obstacles)
+	}
+	if !strings.Contains(c.Warning, "can be read in lost") {
+		t.Errorf("found the warning %q, want the store that can't be read", c.Warning)
 	}
 	for range 2 {
 		done, err := d.Prepare(t.Context(), c, dir, &Progress{})

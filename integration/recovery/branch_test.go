@@ -21,6 +21,8 @@ type branches struct {
 	files *server
 	stop  func() // shuts the server down
 	fence string
+	// outage is the last time at which no server ran.
+	outage *time.Time
 }
 
 func newBranches(t *testing.T, engine string) branches {
@@ -28,12 +30,12 @@ func newBranches(t *testing.T, engine string) branches {
 		m := createMariaDB(t)
 		m.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
 		stop := func() { m.sql("SHUTDOWN"); testkit.Until(t, "the end of the server", m.ended); m.kill() }
-		return branches{newBackupNode(t, engine, m.dsn("pharos_backup:change-me")), m, m.server, stop, "SET GLOBAL read_only = 1"}
+		return branches{newBackupNode(t, engine, m.dsn("pharos_backup:change-me")), m, m.server, stop, "SET GLOBAL read_only = 1", new(time.Time)}
 	}
 	p := createPostgreSQL(t)
 	p.sql("CREATE DATABASE shop")
 	stop := func() { p.run(postgresBin+"pg_ctl", "-D", "data", "-m", "fast", "stop"); p.kill() }
-	return branches{newBackupNode(t, engine, p.dsn()), p, p.server, stop, "ALTER DATABASE shop ALLOW_CONNECTIONS false"}
+	return branches{newBackupNode(t, engine, p.dsn()), p, p.server, stop, "ALTER DATABASE shop ALLOW_CONNECTIONS false", new(time.Time)}
 }
 
 func (b branches) pharos(args ...string) string {
@@ -71,6 +73,7 @@ func (b branches) install(name, commands, want string) {
 	b.t.Helper()
 	b.stop()
 	b.files.run("sh", "-ec", "mv data swap; mv $0 data; mv swap $0; "+commands, name)
+	*b.outage = time.Now()
 	b.start()
 	if got := strings.Join(strings.Fields(b.sql("SELECT v FROM stock.t ORDER BY v")), " "); got != want {
 		b.t.Fatalf("%s: found the rows %q, want %q", name, got, want)
@@ -114,6 +117,9 @@ func TestBranches(t *testing.T) {
 			b.restoreTo("twin", early)
 			b.install("first", "cp first/stock-bin.* data || true", "1") // as if the binary log were outside of the data directory
 			abandoned := b.add(4)
+			if out, _ := b.restore("stock", "--to", b.files.dir+"/outage", "--at", b.outage.UTC().Format("2006-01-02 15:04:05.999999Z")); !strings.Contains(out, "the log has a gap") {
+				t.Errorf("found %q, expected that a time between two servers is refused", out)
+			}
 			b.restoreTo("second", late)
 			b.install("second", "", "1 2 3")
 			b.add(5)

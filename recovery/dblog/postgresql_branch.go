@@ -189,6 +189,24 @@ type Timelines map[string][]datedLine
 type datedLine struct {
 	line  []branch
 	since time.Time
+	// lost is the end of the log that a restored server has replaced; zero for other servers.
+	lost time.Time
+}
+
+// Outage is the period between the end of a log and the restored server that follows it. The former server may have had
+// commits then.
+type Outage struct{ From, To time.Time }
+
+// Outages returns the outage before each restored server.
+func (t Timelines) Outages() (all []Outage) {
+	for _, lines := range t {
+		for _, d := range lines {
+			if !d.lost.IsZero() && d.lost.Before(d.since) {
+				all = append(all, Outage{d.lost, d.since})
+			}
+		}
+	}
+	return all
 }
 
 // Timelines reads the timelines that follow base backups. Their times are exact for at, and else up to some seconds late.
@@ -220,7 +238,7 @@ func (l Log) Timelines(ctx context.Context, bases []Base, at time.Time) (Timelin
 			case !begun && h.Since.IsZero():
 				continue
 			}
-			found[system] = append(found[system], datedLine{line, h.Since})
+			found[system] = append(found[system], datedLine{line, h.Since, h.Before.Time})
 		}
 	}
 	return found, nil
