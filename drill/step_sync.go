@@ -24,7 +24,7 @@ func (x *execution) sync(ctx context.Context) (string, error) {
 	data, warnings := make([]plan.DrillData, len(x.restores)), make([][]string, len(x.restores))
 	err := x.eachRestore(ctx, data, func(ctx context.Context, i int, r *restore) error {
 		got, err := x.fetch(ctx, r)
-		data[i].Until, data[i].Size, warnings[i] = got.LastCommit, got.Size, got.Warnings
+		data[i].Until, data[i].Size, warnings[i] = cmp.Or(got.LastCommit, r.choice.Until), got.Size, got.Warnings
 		return err
 	})
 	if err != nil {

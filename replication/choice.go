@@ -250,7 +250,7 @@ func (s pointCopy) choose(at time.Time) (Choice, error) {
 func (s pointCopy) choice(p recovery.Point) Choice {
 	return Choice{
 		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key,
-		Size: p.Size, Holes: p.Holes, Version: p.Version, Dump: strings.HasPrefix(p.Method, "a dump"), Owners: strings.Join(p.Owners, " "),
+		Size: p.Size, Holes: p.Holes, Version: p.Version, Dump: strings.HasPrefix(p.Method, dblog.DumpMethod), Owners: strings.Join(p.Owners, " "),
 	}
 }
 

@@ -189,26 +189,39 @@ func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i 
 	basePhase, logPhase := &Phase{Time: base.ShownTime()}, &Phase{Log: true, Time: r.At}
 	basePhase.Bytes.Store(base.Size)
 	p.continueWith(basePhase)
-	content, w := io.Pipe()
-	var copyErr error
-	stop := start(ctx, func(ctx context.Context) {
-		if copyErr = stored.CopyFile(ctx, base, BaseName, w); copyErr == nil {
-			basePhase.continueWith(logPhase)
-		}
-		w.CloseWithError(copyErr)
-	})
-	r.Base, r.Position = limited{content, ctx, newLimiter(0), &basePhase.DoneBytes}, base.Position
-	r.Size = base.Size
+	content, end := stored.readBase(ctx, base, &basePhase.Progress, func() { basePhase.continueWith(logPhase) })
+	r.Base, r.Size, r.Position = content, base.Size, base.Position
 	r.Progress = func(bytes int) { logPhase.DoneBytes.Add(int64(bytes)) }
 	done, err = server.Restore(ctx, r)
-	_ = content.Close()
-	if stop(); err == nil || !errors.Is(copyErr, recovery.ErrDamaged) {
+	damage := end()
+	if err == nil || damage == nil {
 		return done, err
 	}
-	if i+1 < len(stored.list) { // the damage is the cause of err
-		return done, &DamagedBaseError{copyErr, stored.list[i+1].ShownTime()}
+	if i+1 < len(stored.list) {
+		return done, &DamagedBaseError{damage, stored.list[i+1].ShownTime()}
 	}
-	return done, copyErr
+	return done, damage
+}
+
+// readBase returns the content of a base backup, and calls copied after its last byte. The caller must call end, which returns
+// the damage that has made a reader fail, or nil.
+func (s storedPoints) readBase(ctx context.Context, base recovery.Point, p *Progress, copied func()) (_ io.Reader, end func() error) {
+	content, w := io.Pipe()
+	var damage error
+	stop := start(ctx, func(ctx context.Context) {
+		err := s.CopyFile(ctx, base, BaseName, w)
+		if err == nil {
+			copied()
+		} else if errors.Is(err, recovery.ErrDamaged) {
+			damage = err
+		}
+		w.CloseWithError(err)
+	})
+	return limited{content, ctx, newLimiter(0), &p.DoneBytes}, func() error {
+		_ = content.Close()
+		stop()
+		return damage
+	}
 }
 
 // state returns the state of the dataset at a target. It is empty if it is lost or can't be trusted.

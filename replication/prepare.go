@@ -1,10 +1,10 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -18,8 +18,7 @@ import (
 
 // Prepared describes restored data.
 type Prepared struct {
-	// LastCommit is that of a database, or the end of its base backup if the log has none. For files, it is the time of the
-	// recovery point.
+	// LastCommit is that of a database; zero if its log has none. For files, it is the time of the recovery point.
 	LastCommit time.Time `json:"last_commit,omitzero"`
 	Size       int64     `json:"size_bytes,omitempty"`
 	Files      int64     `json:"files,omitempty"` // 0 for a database
@@ -131,22 +130,25 @@ func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, base rec
 	if err != nil {
 		return Prepared{}, err
 	}
-	done, err := m.fetchBase(ctx, stored, base, c, dir, p)
+	p.Found(0, base.Size)
+	content, end := stored.readBase(ctx, base, p, func() {})
+	r := dblog.Restore{Base: content, Size: base.Size, Position: base.Position, To: dir, Progress: p.advance}
+	if !c.WholeLog {
+		r.At = c.Until
+	}
+	done, err := dblog.Fetch(ctx, m.db.Engine, logAt(stored.Options()), r, m.replacedBy(dir))
 	if errors.Is(err, dblog.ErrMissing) {
 		err = fmt.Errorf("the log of %s in %s has a gap (%w): restore to an earlier time with --at", m.Name, c.Store, err)
 	}
-	if err != nil {
-		return Prepared{}, err
+	if damage := end(); err != nil {
+		return Prepared{}, cmp.Or(damage, err)
 	}
 	result := Prepared{LastCommit: done.LastCommit, Size: treeSize(dir)}
-	if result.LastCommit.IsZero() {
-		result.LastCommit = base.End
-	}
 	var log RestoredDatabase
 	switch log.check(done, c.Until, stateFor(c.Until, stored.list, state)); log.Log {
 	case LogPartial:
 		return Prepared{}, fmt.Errorf("the log of %s in %s has a gap: found it up to %s, expected %s: restore to an earlier time with --at",
-			m.Name, c.Store, utcSecond(result.LastCommit), utcSecond(c.Until))
+			m.Name, c.Store, utcSecond(latest(result.LastCommit, base.End)), utcSecond(c.Until))
 	case LogUnverified:
 		result.warn("the end of the log is not verified, so a gap would not be noticed: check the latest data")
 	}
@@ -155,29 +157,6 @@ func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, base rec
 		result.warn("unlogged tables are empty")
 	}
 	return result, nil
-}
-
-// fetchBase writes a base backup and the log after it.
-func (m databaseMethod) fetchBase(ctx context.Context, stored storedPoints, base recovery.Point, c Choice, dir string, p *Progress) (dblog.Replayed, error) {
-	p.Found(0, base.Size)
-	content, w := io.Pipe()
-	var copyErr error
-	stop := start(ctx, func(ctx context.Context) {
-		copyErr = stored.CopyFile(ctx, base, BaseName, w)
-		w.CloseWithError(copyErr)
-	})
-	r := dblog.Restore{
-		Base: limited{content, ctx, newLimiter(0), &p.DoneBytes}, Size: base.Size, Position: base.Position, To: dir, Progress: p.advance,
-	}
-	if !c.WholeLog {
-		r.At = c.Until
-	}
-	done, err := dblog.Fetch(ctx, m.db.Engine, logAt(stored.Options()), r, m.replacedBy(dir))
-	_ = content.Close()
-	if stop(); err != nil && errors.Is(copyErr, recovery.ErrDamaged) { // the damage is the cause of err
-		err = copyErr
-	}
-	return done, err
 }
 
 // treeSize returns the size of the files below a folder.

@@ -137,6 +137,9 @@ type Slot struct {
 	Dropped time.Time `json:"dropped,omitzero"`
 }
 
+// DumpMethod begins the BaseBackup.Method of a base backup that is SQL. Stored recovery points have it, so it must not change.
+const DumpMethod = "a dump"
+
 // BaseBackup is the copy of a database. Its Reader returns io.EOF only if the copy is complete.
 type BaseBackup struct {
 	io.Reader

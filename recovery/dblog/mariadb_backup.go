@@ -130,7 +130,7 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 		return b, nil
 	}
 	if b, err = m.startDump(ctx); err == nil {
-		b.Method, b.Version, b.Inexact = "a dump, because "+obstacle.Error(), majorOfMariaDB(version), inexact
+		b.Method, b.Version, b.Inexact = DumpMethod+", because "+obstacle.Error(), majorOfMariaDB(version), inexact
 	}
 	return b, err
 }

@@ -10,11 +10,9 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"regexp"
 	"runtime"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -73,17 +71,8 @@ func checkDirectory(path string, files bool) (d serverDirectory, err error) {
 	if err := installed(programs...); err != nil {
 		return d, err
 	}
-	if os.Geteuid() != 0 {
-		return d, nil
-	}
-	owner, err := user.Lookup("mysql")
-	if err != nil {
-		return d, err
-	}
-	uid, _ := strconv.Atoi(owner.Uid) // always numbers on Linux
-	gid, _ := strconv.Atoi(owner.Gid)
-	d.owner = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
-	return d, nil
+	d.owner, err = serverOwner("", new(mariaDB))
+	return d, err
 }
 
 func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replayed, err error) {

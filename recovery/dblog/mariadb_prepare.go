@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -16,7 +15,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/go-sql-driver/mysql"
 )
@@ -105,16 +103,12 @@ func (m *mariaDB) stage(ctx context.Context, r Restore, owner *syscall.Credentia
 	if err != nil {
 		return done, fmt.Errorf("base backup: %w", err)
 	}
-	var last time.Time
 	done, err = m.eachFile(ctx, r, from, r.To, func(f *os.File, offset uint64) error {
-		if commit := lastCommit(f, r.At); commit.After(last) {
-			last = commit
-		}
 		d.Offsets = append(d.Offsets, offset)
 		_, err := f.Seek(0, io.SeekStart)
 		return cmp.Or(err, write(d.Root, stagedLog(len(d.Offsets)-1), 0o600, f))
 	})
-	if done.LastCommit = last; err != nil {
+	if err != nil {
 		return done, err
 	}
 	return done, cmp.Or(d.saveNote(), d.give("."))
@@ -139,26 +133,6 @@ func (d *staged) stageBase(ctx context.Context, base *bufio.Reader) (logPosition
 		return logPosition{}, err
 	}
 	return positionOfFiles(d.path)
-}
-
-// lastCommit returns the time of the last commit in a file of the log that convert passes on, or zero.
-func lastCommit(f *os.File, at time.Time) (last time.Time) {
-	const xidEvent = 16
-	r := bufio.NewReaderSize(io.NewSectionReader(f, int64(len(binlogMagic)), 1<<62), 128<<10)
-	for {
-		header, err := r.Peek(eventHeader)
-		if err != nil {
-			return last
-		}
-		when, kind, size := int64(binary.LittleEndian.Uint32(header)), header[4], binary.LittleEndian.Uint32(header[9:])
-		if !at.IsZero() && when >= at.Unix() {
-			return last
-		}
-		if kind == xidEvent || kind == queryEvent || kind == compressedQueryEvent {
-			last = time.Unix(when, 0).UTC()
-		}
-		_, _ = r.Discard(max(int(size), eventHeader)) // the next Peek has the error too
-	}
 }
 
 // startMariaDB starts a server with an account that has all privileges. It runs no jobs, and writes only to its directory.

@@ -190,7 +190,7 @@ func (m *mariaDB) eachFile(ctx context.Context, r Restore, from logPosition, fol
 		if err != nil {
 			return done, fmt.Errorf("%s: %w", stream, err)
 		}
-		size, latest, err := truncate(f)
+		size, err := truncate(f, at, &done)
 		if from.file == "" || strings.HasSuffix(stream, "-"+from.file) {
 			if err == nil && size > max(from.offset, uint64(len(binlogMagic))) {
 				err = use(f, from.offset)
@@ -200,9 +200,7 @@ func (m *mariaDB) eachFile(ctx context.Context, r Restore, from logPosition, fol
 		if err != nil {
 			return done, fmt.Errorf("%s: %w", stream, err)
 		}
-		if done.End.Position = position(stream, stored); latest.After(done.End.Time) {
-			done.End.Time = latest
-		}
+		done.End.Position = position(stream, stored)
 		done.Reached = !at.IsZero() && done.End.Time.Unix() >= at.Unix()
 		if stream, err = m.successor(ctx, stream, stored); err != nil {
 			return done, err
@@ -265,25 +263,32 @@ func convert(ctx context.Context, f *os.File, offset uint64, at time.Time, to io
 	return runProgram(cmd, to)
 }
 
-// truncate removes an incomplete event from the end of a file, and returns the new size and the latest time of an event.
-func truncate(f *os.File) (_ uint64, latest time.Time, err error) {
-	info, err := f.Stat()
-	if err != nil {
-		return 0, latest, err
+// truncate removes an incomplete event from the end of a file, and returns the new size. It adds the latest time of an event
+// to a result, and that of the last commit that convert passes on for a time.
+func truncate(f *os.File, at time.Time, done *Replayed) (uint64, error) {
+	const xidEvent = 16
+	end, stopped := int64(len(binlogMagic)), false
+	for r := bufio.NewReaderSize(io.NewSectionReader(f, end, 1<<62), 128<<10); ; {
+		header, err := r.Peek(eventHeader)
+		var when time.Time
+		var kind byte
+		var size int
+		if err == nil {
+			when, kind, size = time.Unix(int64(binary.LittleEndian.Uint32(header)), 0), header[4], int(binary.LittleEndian.Uint32(header[9:]))
+			_, err = r.Discard(max(size, 0))
+		}
+		if err != nil && err != io.EOF {
+			return 0, err
+		}
+		if err != nil || size < eventHeader {
+			return uint64(end), f.Truncate(end)
+		}
+		if end += int64(size); when.After(done.End.Time) {
+			done.End.Time = when
+		}
+		stopped = stopped || !at.IsZero() && when.Unix() >= at.Unix()
+		if commits := kind == xidEvent || kind == queryEvent || kind == compressedQueryEvent; commits && !stopped && when.After(done.LastCommit) {
+			done.LastCommit = when.UTC()
+		}
 	}
-	end := int64(len(binlogMagic))
-	for event := make([]byte, eventHeader); ; {
-		if _, err := f.ReadAt(event, end); err != nil {
-			break
-		}
-		size := int64(binary.LittleEndian.Uint32(event[9:]))
-		if size < eventHeader || end+size > info.Size() {
-			break
-		}
-		if t := time.Unix(int64(binary.LittleEndian.Uint32(event)), 0); t.After(latest) {
-			latest = t
-		}
-		end += size
-	}
-	return uint64(end), latest, f.Truncate(end)
 }
