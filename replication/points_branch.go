@@ -72,15 +72,46 @@ func (r *Replicator) Restored(ctx context.Context, c Choice, site string, since 
 type holds struct{ choices atomic.Pointer[[]Choice] }
 
 // Hold replaces the choices whose recovery points the retention must keep. A base backup keeps the log after it.
+// Of the choices in one store, only the last one also holds for an owner that is cut off from the cluster.
 func (r *Replicator) Hold(choices []Choice) { r.held.choices.Store(new(slices.Clone(choices))) }
+
+func (h *holds) all() []Choice {
+	if h == nil || h.choices.Load() == nil {
+		return nil
+	}
+	return *h.choices.Load()
+}
+
+const (
+	holdInterval = 10 * time.Second
+	holdTime     = time.Hour // for which a store keeps a hold that is not renewed
+)
+
+// storeHolds writes the holds to the stores until ctx ends. The owner of a dataset may reach its store, but not the run.
+func (r *Replicator) storeHolds(ctx context.Context) {
+	written := map[[2]string]Orders{}
+	for sleep(ctx, holdInterval) == nil {
+		wanted := map[[2]string]uint64{}
+		for _, c := range r.held.all() {
+			wanted[[2]string{c.Dataset, c.Store}] = c.Serial
+		}
+		for at, serial := range wanted {
+			if last := written[at]; last.Held == serial && time.Until(last.HeldUntil) > holdTime/2 {
+				continue
+			}
+			next := Orders{Held: serial, HeldUntil: time.Now().Add(holdTime).UTC()}
+			if err := r.Order(ctx, at[0], at[1], func(o *Orders) { o.Held, o.HeldUntil = next.Held, next.HeldUntil }); err == nil {
+				written[at] = next // otherwise this node may not use the store, or tries again
+			}
+		}
+	}
+}
 
 // isHeld reports whether a restore needs a recovery point of the job.
 func (j *job) isHeld(p recovery.Point) bool {
-	if j.held == nil {
-		return false
-	}
-	choices := j.held.choices.Load()
-	return choices != nil && slices.ContainsFunc(*choices, func(c Choice) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.orders.Held == p.Serial && time.Now().Before(j.orders.HeldUntil) || slices.ContainsFunc(j.held.all(), func(c Choice) bool {
 		return c.Dataset == j.dataset.Name && c.Store == j.target.Name && c.Serial == p.Serial
 	})
 }

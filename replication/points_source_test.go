@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -123,4 +124,29 @@ func TestHeldPointStays(t *testing.T) {
 			t.Errorf("held %v: found %d recovery points, want %d", c.held, got, c.want)
 		}
 	}
+}
+
+// TestHoldReachesOwnerByStore has an owner that does not know the run.
+func TestHoldReachesOwnerByStore(t *testing.T) {
+	b := newBench(t)
+	synctest.Test(t, func(t *testing.T) {
+		owner, stopOwner := b.node(t, "a")
+		defer stopOwner()
+		time.Sleep(time.Minute)
+		b.cfg.Folder = t.TempDir()
+		other, stop := b.node(t, "b")
+		defer stop()
+		other.Hold([]Choice{{Dataset: "photos", Store: "there", Serial: 7}})
+		time.Sleep(time.Minute)
+		jobs, err := owner.find(t.Context(), "photos", "there")
+		if err != nil {
+			t.Fatal(err)
+		}
+		var point recovery.Point
+		for point.Serial = 6; point.Serial <= 8; point.Serial++ {
+			if got := jobs[0].isHeld(point); got != (point.Serial == 7) {
+				t.Errorf("recovery point %d is held: %t", point.Serial, got)
+			}
+		}
+	})
 }

@@ -72,6 +72,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	upkeep.Go(ctx, func() { r.checkSlots(ctx) })
+	upkeep.Go(ctx, func() { r.storeHolds(ctx) })
 	cfg := r.config()
 	for _, d := range cfg.withPoints() {
 		upkeep.Go(ctx, func() {

@@ -183,6 +183,9 @@ type Orders struct {
 	Restored time.Time `json:"restored,omitzero"`
 	// RestoredTo is the site of that restore. The owner may be cut off from the cluster, and still reach the former source.
 	RestoredTo string `json:"restored_to,omitempty"`
+	// Held is the serial number of a recovery point that must not expire before HeldUntil: see Replicator.storeHolds.
+	Held      uint64    `json:"held,omitempty"`
+	HeldUntil time.Time `json:"held_until,omitzero"`
 	// Direction is also stored beside the lease in all other stores of the dataset.
 	Direction Direction `json:"direction,omitzero"`
 }
