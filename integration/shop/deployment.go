@@ -30,6 +30,7 @@ type deployment struct {
 	sites    []*site
 	internet *lab.Machine // of the customer, the resolver and the receiver of alarms
 	readme   string
+	restores bool // the variant "Restores instead of copies" of the README
 }
 
 // site has the machines of one data center.
@@ -39,18 +40,19 @@ type site struct {
 	address           netip.Addr   // of the shop
 	edge, database    *lab.Machine // see examples/shop/README.md
 	router            *lab.Machine // nil at remote
+	restorer          string       // the node on the database host; "" if there is none
 }
 
 // webhook is the address in the configuration of the example.
 var webhook = netip.MustParseAddrPort("192.0.2.100:8080")
 
 // deploy builds the network and the machines, and sets the shop up as its README says.
-func deploy(t lab.TB, e engine, seed uint64) *deployment {
+func deploy(t lab.TB, e engine, seed uint64, restores bool) *deployment {
 	t.Helper()
 	topology := lab.Default()
 	topology.Bare, topology.Cores, topology.Seed = true, true, seed
 	topology.Links[0].To.Delay = 150 * time.Microsecond // 30 km of fiber
-	d := &deployment{t: t, engine: e, lab: lab.New(t, topology), readme: document(t, "examples/shop/README.md")}
+	d := &deployment{t: t, engine: e, lab: lab.New(t, topology), readme: document(t, "examples/shop/README.md"), restores: restores}
 	for _, spec := range topology.Sites {
 		d.addSite(spec)
 	}
@@ -58,7 +60,13 @@ func deploy(t lab.TB, e engine, seed uint64) *deployment {
 	t.Cleanup(d.printLogs)
 	d.copyRepository()
 	d.must(d.step(d.internet, nil, "secrets"))
+	if restores {
+		d.must(d.step(d.internet, nil, "restores"))
+	}
 	d.must(parallel(d.installDatabases, d.installEdges, d.installResolver))
+	if restores {
+		d.must(d.installRestorers())
+	}
 	d.must(d.forSites(d.sites, func(s *site) error { return d.step(s.edge, s, "node") }))
 	d.awaitNodes(d.sites...)
 	return d
@@ -147,6 +155,9 @@ func (d *deployment) copyRepository() {
 // installDatabases sets up the primary and its replicas.
 func (d *deployment) installDatabases() error {
 	primary, replicas := d.sites[:1], d.sites[1:]
+	if d.restores {
+		replicas = replicas[:1]
+	}
 	err := d.forSites(d.sites, func(s *site) error {
 		_, err := run(s.database, "mount -t tmpfs -o mode=755 disk /var/lib; systemctl start ssh\n"+d.engine.install)
 		return err
@@ -177,21 +188,32 @@ func (d *deployment) installEdges() error {
 		}
 		var key string
 		key, err = d.installEdge(s)
-		config = regexp.MustCompile(`(`+s.node+`: .*public_key: ")[^"]*`).ReplaceAll(config, []byte("${1}"+key))
+		config = withKey(config, s.node, key)
 	}
 	// The setup of the database reads the file meanwhile.
 	return errors.Join(err, os.WriteFile(file+".new", config, 0o644), os.Rename(file+".new", file))
 }
 
-// installEdge installs Pharos as docs/install.md says, and the application. It returns the node's
-// public key. The node and the store each have a disk of their own.
-func (d *deployment) installEdge(s *site) (key string, err error) {
-	_, err = run(s.edge, `
+// withKey returns a configuration with the public key that a node has printed.
+func withKey(config []byte, node, printed string) []byte {
+	key := regexp.MustCompile(`ed25519:\S+`).FindString(printed)
+	return regexp.MustCompile(`(`+node+`: .*public_key: ")[^"]*`).ReplaceAll(config, []byte("${1}"+key))
+}
+
+// installPharos returns a script that does the same as docs/install.md. The node has a disk of its own.
+func (d *deployment) installPharos() string {
+	return `
 		id pharos || useradd --system --user-group --home-dir /var/lib/pharos --shell /usr/sbin/nologin pharos
 		mkdir -p /var/lib/pharos /etc/pharos
 		mount -t tmpfs -o mode=750,uid=pharos,gid=pharos disk /var/lib/pharos
-		mount -t tmpfs -o mode=755 disk /srv
-		install -m 644 `+d.lab.Dir()+`/deploy/pharos.service /etc/systemd/system/`)
+		install -m 644 ` + d.lab.Dir() + `/deploy/pharos.service /etc/systemd/system/
+		`
+}
+
+// installEdge installs Pharos and the application, whose store has a disk of its own. It returns the
+// line with the node's public key.
+func (d *deployment) installEdge(s *site) (key string, err error) {
+	_, err = run(s.edge, d.installPharos()+"mount -t tmpfs -o mode=755 disk /srv")
 	if err == nil && unix.Setxattr(s.edge.Path("/srv"), "user.test", nil, 0) != nil { // tmpfs before Linux 6.6
 		_, err = run(s.edge, `install -d -m 777 /srv/metadata; sed -i '1a export VGW_META_SIDECAR=/srv/metadata' --follow-symlinks /usr/local/bin/systemctl`)
 	}
@@ -204,8 +226,7 @@ func (d *deployment) installEdge(s *site) (key string, err error) {
 	if err != nil {
 		return "", err
 	}
-	out, err := run(s.edge, d.script(s, "key"))
-	return regexp.MustCompile(`ed25519:\S+`).FindString(out), err
+	return run(s.edge, d.script(s, "key"))
 }
 
 // nameServers returns the resolv.conf of an edge host, which asks its own node first.
@@ -321,6 +342,9 @@ func (d *deployment) logs() map[string]testkit.Log {
 		all[s.node] = testkit.Log(s.edge.Path("/var/log/pharos.log"))
 		if s.store != "" {
 			all[s.store] = testkit.Log(s.edge.Path("/var/log/versitygw.log"))
+		}
+		if s.restorer != "" {
+			all[s.restorer] = testkit.Log(s.database.Path("/var/log/pharos.log"))
 		}
 		all[s.database.Name()] = testkit.Log(s.database.Path(d.engine.log))
 	}

@@ -23,6 +23,10 @@ type engine struct {
 	newOwner   string                                             // creates a database with an owner that Pharos has no privileges of
 	grantOwner string                                             // gives Pharos the privileges that it needs for that database
 
+	data    string // the data directory in the variant with restores
+	ballast string // adds a table with $MIB mebibytes
+	weigh   string // prints the number of its rows and their checksum
+
 	prepare string // the comment in docs/recovery.md above the commands that precede a restore; "" for none
 	// restore restores the database to the time $AT in /var/lib/restored, and starts a server there.
 	restore      string
@@ -50,6 +54,10 @@ var postgresql = engine{
 	newOwner:   `sudo -u postgres psql -c 'CREATE ROLE reports' -c 'CREATE DATABASE reports OWNER reports'`,
 	grantOwner: `sudo -u postgres psql -c 'GRANT reports TO pharos_admin'`,
 	drop:       `sudo -u postgres psql shop -c 'DROP TABLE orders'`,
+	data:       "/var/lib/postgresql/15/main",
+	ballast: `sudo -u postgres psql shop -c "CREATE TABLE ballast AS SELECT i, (SELECT string_agg(md5(i || '.' || j), '') FROM generate_series(1, 30) j) AS t
+		FROM generate_series(1, $MIB * 1024) i"`,
+	weigh: `sudo -u postgres psql -At shop -c 'SELECT count(*), sum(hashtext(t)) FROM ballast'`,
 	restore: `start=$(pharos replication restore shopdb --at "$AT" --to /var/lib/restored --config /etc/pharos/pharos.yaml | tail -n 1)
 		eval "$start"
 		until sudo -u postgres psql -p 5433 -c 'SELECT 1'; do test -e /var/lib/restored/postmaster.pid; sleep 0.2; done`,
@@ -73,10 +81,14 @@ var mariadb = engine{
 		}
 		return sql.OpenDB(connector), nil
 	},
-	writable:     "SELECT NOT @@read_only",
-	newOwner:     `mariadb -e 'CREATE DATABASE reports; CREATE USER reports; GRANT ALL ON reports.* TO reports'`,
-	grantOwner:   `true`, // its privileges are global
-	drop:         `mariadb -e 'DROP TABLE shop.orders'`,
+	writable:   "SELECT NOT @@read_only",
+	newOwner:   `mariadb -e 'CREATE DATABASE reports; CREATE USER reports; GRANT ALL ON reports.* TO reports'`,
+	grantOwner: `true`, // its privileges are global
+	drop:       `mariadb -e 'DROP TABLE shop.orders'`,
+	data:       "/srv/mysql/data",
+	ballast: `mariadb shop -e 'CREATE TABLE ballast (i INT PRIMARY KEY AUTO_INCREMENT, t BLOB)'
+		for _ in $(seq $MIB); do echo 'INSERT INTO ballast (t) SELECT random_bytes(900) FROM seq_1_to_1024;'; done | mariadb shop`,
+	weigh:        `mariadb -N shop -e 'SELECT count(*), sum(crc32(t)) FROM ballast'`,
 	prepare:      "second server of mariadb",
 	restore:      `pharos replication restore shopdb --at "$AT" --dsn-file new.dsn --config /etc/pharos/pharos.yaml`,
 	restoredRows: `mariadb -S /run/mysqld/restored.sock -N -e 'SELECT id FROM shop.orders'`,

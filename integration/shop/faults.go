@@ -87,6 +87,9 @@ func (f *faults) powerOn(sites []*site) error {
 		}
 		_, failed := run(s.edge, "systemctl start versitygw shop haproxy pharos")
 		f.startDatabase(s.database)
+		if s.restorer != "" && failed == nil {
+			_, failed = run(s.database, "systemctl start pharos")
+		}
 		return errors.Join(err, failed)
 	})
 }

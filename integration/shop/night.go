@@ -23,14 +23,15 @@ type night struct {
 	faults   *faults
 	operator *operator
 	work     sync.WaitGroup // commands in the background
+	weight   string         // the checksums of the ballast
 	healthy  judge.Healthy  // the current such period; From is zero while something is broken
 }
 
 // newNight sets the shop up. It returns when the customer can order, all data has its copies, and no
-// node shows a problem.
-func newNight(t lab.TB, e engine, seed uint64) *night {
+// node shows a problem. The script that it is going to play may choose a variant of the shop.
+func newNight(t lab.TB, e engine, seed uint64, script ...string) *night {
 	t.Helper()
-	d := deploy(t, e, seed)
+	d := deploy(t, e, seed, slices.Contains(script, withRestores))
 	n := &night{witness: newWitness(d), faults: newFaults(d)}
 	n.operator = &operator{witness: n.witness, phone: n}
 	t.Cleanup(n.work.Wait)

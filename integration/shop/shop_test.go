@@ -59,8 +59,9 @@ func TestFixedNights(t *testing.T) {
 			return
 		}
 		name, e := splitNight(nights[i])
-		n := newNight(t, e, 1)
-		n.play(document(t, "integration/shop/nights/"+name+".txt"))
+		script := document(t, "integration/shop/nights/"+name+".txt")
+		n := newNight(t, e, 1, strings.Split(script, "\n")...)
+		n.play(script)
 		record := n.morning(testkit.Timeout)
 		expect(t, n.judge(t, record), name, e)
 		testAlterations(t, nights[i], record)

@@ -30,7 +30,9 @@ const (
 	disturbs        // something that Pharos needs time to detect
 )
 
-var steps = []step{
+var steps = slices.Concat(basicSteps, restoreSteps)
+
+var basicSteps = []step{
 	{"off", "SITE...", "the sites lose power", disturbs, atSites(func(n *night, s []*site) error { return n.faults.powerOff(s) })},
 	{"on", "SITE...", "power returns, and all programs start", changes, atSites(func(n *night, s []*site) error { return n.faults.powerOn(s) })},
 	{"cut", "LINK", "dwdm, lease-1 or lease-2 loses all frames", disturbs, atLink((*faults).cutLink)},
@@ -157,7 +159,7 @@ func (n *night) runCommand(args []string) error {
 	if c.Exit != 0 {
 		return fmt.Errorf("exit code %d: %s%s", c.Exit, c.Stdout, c.Stderr)
 	}
-	n.t.Logf("%s\n%s", c.Text, c.Stdout)
+	n.t.Logf("%s\n%s%s", c.Text, c.Stderr, c.Stdout)
 	return nil
 }
 

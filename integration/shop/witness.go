@@ -25,7 +25,6 @@ import (
 
 const (
 	name         = "www.shop.example."
-	orderEvery   = 100 * time.Millisecond
 	orderTimeout = 5 * time.Second
 	watchEvery   = 400 * time.Millisecond
 	watchTimeout = 2 * time.Second
@@ -103,7 +102,7 @@ func (w *witness) keepOrdering(ctx context.Context) {
 	var orders sync.WaitGroup
 	defer orders.Wait()
 	id := 0
-	every(ctx, orderEvery, func() {
+	every(ctx, time.Second/time.Duration(parameter("PHAROS_ORDERS", 10)), func() {
 		id++
 		o := judge.Order{ID: id, Began: time.Now()}
 		orders.Go(func() {

@@ -86,7 +86,11 @@ func (v *verdict) judgeProtection(r plan.Run, s plan.StepRecord) {
 			continue
 		}
 		v.judgeWritable(r, s, site, false)
-		for _, places := range []map[string]*History{v.Rows, v.Files} {
+		copies := []map[string]*History{v.Rows}
+		if len(r.RestoredFiles()) == 0 {
+			copies = append(copies, v.Files)
+		}
+		for _, places := range copies {
 			if lost := v.missing(places, site, r.Started, s.Ended.Add(detection)); len(lost) > 0 {
 				v.contradict(EvidenceServers, r, s, site+" lacks "+describe(lost))
 			}
@@ -130,6 +134,9 @@ func (v *verdict) judgeOutage(r plan.Run) {
 		if outage.overlaps(Period{r.Started, r.Moved}) && outage.length() > longest.length() {
 			longest = outage
 		}
+	}
+	if slices.ContainsFunc(v.Mistakes, func(m Mistake) bool { return m.overlaps(longest) }) {
+		return
 	}
 	if longest.length() > r.Duration()+understated || longest.length() < r.Duration()-overstated {
 		v.report(EvidenceOutage, r.ID, r.Moved, "%s reports an outage of %s, but all orders failed %s", r.ID, r.Duration().Round(100*time.Millisecond), longest)

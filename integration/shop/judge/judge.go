@@ -50,7 +50,7 @@ func (v Violation) String() string { return fmt.Sprintf("%s at %s: %s", v.Rule, 
 // returns the first.
 func (r *Record) Violations() []Violation {
 	v := verdict{Record: r, reported: map[[2]string]bool{}}
-	for _, rules := range []func(){v.judgeUp, v.judgeLoss, v.judgeFailovers, v.judgeRestores, v.judgeEvidence, v.judgeCommands, v.judgeSilence} {
+	for _, rules := range []func(){v.judgeUp, v.judgeLoss, v.judgeFailovers, v.judgeRestores, v.judgeRestoringRuns, v.judgeEvidence, v.judgeCommands, v.judgeSilence} {
 		rules()
 	}
 	slices.SortStableFunc(v.violations, func(a, b Violation) int { return a.At.Compare(b.At) })

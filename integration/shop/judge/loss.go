@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -41,7 +42,7 @@ func (v *verdict) judgeLoss() {
 	for _, r := range v.Runs {
 		if !r.Moved.IsZero() {
 			v.judgeRunLoss(r, "shopdb", v.Rows)
-			v.judgeRunLoss(r, "uploads", v.Files)
+			v.judgeRunLoss(r, cmp.Or(append(r.RestoredFiles(), "uploads")...), v.Files)
 		}
 	}
 }
@@ -90,10 +91,19 @@ func (r *Record) lacked(place *History, completeTo, at time.Time) []Order {
 func (r *Record) givenUp(places map[string]*History, o Order, at time.Time) bool {
 	return slices.ContainsFunc(r.Runs, func(run plan.Run) bool {
 		promoted := !run.Planned() && !run.Promoting.IsZero() && run.Promoting.Before(at)
-		return promoted && o.Began.Before(run.Promoting) && places[string(run.To)].lacking(promotedAt(run))(o.ID)
+		return promoted && o.Began.Before(run.Promoting) && lackingAfter(run, places)(o.ID)
 	}) || slices.ContainsFunc(r.Mistakes, func(m Mistake) bool {
 		return m.From.Before(at) && o.Began.Before(m.From) && o.Ended.After(m.RestoredTo)
 	})
+}
+
+// lackingAfter returns a function that reports whether the target of a run lacked an order after its promotion.
+func lackingAfter(r plan.Run, places map[string]*History) func(id int) bool {
+	target, at := places[string(r.To)], promotedAt(r)
+	if first, found := target.after(at); found && len(r.Restores) > 0 {
+		at = first.Began.Add(time.Nanosecond) // the inspection before it can be one of the former data
+	}
+	return target.lacking(at)
 }
 
 // promotedAt returns the time from which the target of a run has all data that it will get.
@@ -118,7 +128,7 @@ func (v *verdict) judgeRunLoss(r plan.Run, object string, places map[string]*His
 		if object == "uploads" && strings.Contains(sync.Evidence, "may still lack the files written at "+o.File) {
 			return false // judgeMorning checks that they follow
 		}
-		return o.Began.Before(r.Promoting) && places[string(r.To)].lacking(promotedAt(r))(o.ID) && !v.givenUp(places, o, r.Started)
+		return o.Began.Before(r.Promoting) && lackingAfter(r, places)(o.ID) && !v.givenUp(places, o, r.Started)
 	})
 	if len(lost) > 0 && !covers(stated, lost) {
 		v.report(LossRun, r.ID+object, r.Moved, "%s %s states the loss of %s as %q, but %s lacks %s", r.Kind, r.ID, object, statement, r.To, describe(lost))
@@ -131,7 +141,7 @@ func covers(stated policy.Loss, lost []Order) bool {
 	if stated.Known && (stated.AtMost == 0 || last.Began.Sub(first.Ended) > stated.AtMost) {
 		return false
 	}
-	bounded := stated.Condition == policy.LossSourceFailed && !last.Began.After(stated.Failed) // its condition holds
+	bounded := !stated.Failed.IsZero() && !last.Began.After(stated.Failed) // its condition holds
 	if bounded && last.Began.Sub(first.Ended) > stated.AtMost {
 		return false
 	}

@@ -65,7 +65,7 @@ type History struct {
 type Inspection struct {
 	Began    time.Time
 	Writable bool  // the database server accepts writes of the shop
-	Gone     []int // orders that an earlier inspection found, and this one did not
+	Gone     []int // orders that an earlier inspection found, and this one did not; sorted
 }
 
 // Add records an inspection that found some orders.
@@ -109,8 +109,13 @@ func (h *History) lacking(t time.Time) func(id int) bool {
 	before, after := h.Inspections[max(0, next-1)], h.Inspections[next]
 	return func(id int) bool {
 		first, seen := h.FirstSeen[id]
-		return !seen || first.After(after.Began) || slices.Contains(before.Gone, id) && slices.Contains(after.Gone, id)
+		return !seen || first.After(after.Began) || before.lost(id) && after.lost(id)
 	}
+}
+
+func (i Inspection) lost(id int) bool {
+	_, gone := slices.BinarySearch(i.Gone, id)
+	return gone
 }
 
 // Mistake is the time from the drop of the table of orders until its restore. No health check can

@@ -12,7 +12,9 @@ import (
 // judgeSilence checks the things that Pharos promises without a statement.
 func (v *verdict) judgeSilence() {
 	v.judgeMorning(SilentRow, "rows", v.Morning.Rows, func(o Order, at time.Time) bool { return v.givenUp(v.Rows, o, at) })
-	v.judgeMorning(SilentFile, "files", v.Morning.Files, v.stillAwaited)
+	v.judgeMorning(SilentFile, "files", v.Morning.Files, func(o Order, at time.Time) bool {
+		return v.stillAwaited(o, at) || !v.certain(o, backupOfFiles, at)
+	})
 	v.judgeWriters()
 	for _, h := range v.Healthy {
 		v.judgeAlarms(h)
@@ -32,7 +34,7 @@ func (v *verdict) judgeMorning(rule Rule, kind string, found []int, excused func
 }
 
 // stillAwaited reports whether the file of an order is at its former site, and the last status says that it will follow.
-// No operator can give a file up.
+// Only a restore can give a file up.
 func (v *verdict) stillAwaited(o Order, at time.Time) bool {
 	if len(v.Views) == 0 || v.Files[o.File].lacking(at.Add(-time.Second))(o.ID) {
 		return false

@@ -1,0 +1,16 @@
+datasets:
+  shopdb:
+    from: {database: shopdb}
+    to: vault
+    incremental: daily
+    retention: {daily: 14}
+    rpo: 10s
+    restore:
+      - node: db-a1
+        path: /srv/mysql/data
+        stop: [/usr/bin/systemctl, stop, mariadb]
+        start: [/usr/bin/systemctl, start, mariadb]
+      - node: db-r1
+        path: /srv/mysql/data
+        stop: [/usr/bin/systemctl, stop, mariadb]
+        start: [/usr/bin/systemctl, start, mariadb]
