@@ -102,6 +102,7 @@ func TestFailoverIsUnderWayForSeconds(t *testing.T) {
 		"a voter is down":       {overviewOf(Status{Obstacles: []Obstacle{lasting(FewVoters, "a")}}, failed(1)), true},
 		"it takes too long":     {overviewOf(Status{}, failed(20)), false},
 		"b was just promoted":   {overviewOf(Status{Primary: "b", Obstacles: []Obstacle{{Reason: RunsAlone, Site: "b", Since: secondsAgo(2)}}}), true},
+		"a run restores a":      {overviewOf(Status{Primary: "a", Obstacles: []Obstacle{lasting(HeldByRun, ""), {Reason: RunsAlone, Site: "a", Since: secondsAgo(2)}}}), false},
 		"b runs alone for long": {overviewOf(Status{Primary: "b", Obstacles: []Obstacle{lasting(RunsAlone, "b")}}), false},
 	} {
 		if got := tc.UnderWay(shownAt); got != tc.want {

@@ -139,7 +139,7 @@ func (o Overview) Possible() bool { return len(o.Obstacles) == 0 && o.Primary !=
 // UnderWay reports whether the primary has just failed and can be replaced, or a member has just
 // been claimed. Services that need the database then recover without an operator.
 func (o Overview) UnderWay(now time.Time) bool {
-	if !o.Down.IsZero() {
+	if !o.Down.IsZero() || o.obstacle(HeldByRun) != nil {
 		return false
 	}
 	if alone := o.obstacle(RunsAlone); alone != nil {
