@@ -68,8 +68,14 @@ func (r records) unprotected(cfg Config, fenced map[string]policy.SiteID) []poli
 		}
 		title := fmt.Sprintf("database %s runs at %s since %s; %s has no replica of it yet", name, p.Site, p.Run, words.Join(p.Replaced, ", "))
 		text := "Once it has one, return with " + run.reverse().command()
+		if !slices.Contains(run.promotedDatabases(), name) {
+			text = "A restore needs none: return with " + run.reverse().command()
+		}
 		if run.At = (time.Time{}); run.inPlace() { // each of these commands would restore again
-			text = "Set them up as new replicas"
+			text = "The run waits for a rebuild"
+			if run.State.Final() {
+				text = "Set up a new replica there"
+			}
 		} else if run.State.Final() {
 			text += ". For a new replica, run " + run.withoutSource()
 		}

@@ -12,12 +12,17 @@ func TestMarkRun(t *testing.T) {
 	promoted := func(state State, ago time.Duration) Run {
 		return Run{State: state, Step: StepProtect, Steps: []StepRecord{{Step: StepPromote, Result: "ok", Ended: now.Add(-ago)}}}
 	}
+	failover := func(from policy.SiteID) Run {
+		return Run{Request: Request{Kind: Failover}, From: []policy.SiteID{from}, To: "a", State: Running, Step: StepSync}
+	}
 	for name, tc := range map[string]struct {
 		run                    Run
 		blocks, fenced, moving bool
 	}{
 		"fenced":              {Run{State: Running, Step: StepSync}, true, true, true},
 		"paused in its fence": {Run{State: Paused, Step: StepSync}, true, true, false},
+		"a failover":          {failover("b"), true, true, false},
+		"a restore in place":  {failover("a"), true, true, true},
 		"just promoted":       {promoted(Running, time.Second), true, false, true},
 		"restores replicas":   {promoted(Running, time.Minute), false, false, true},
 		"waits for replicas":  {promoted(Running, time.Hour), false, false, false},

@@ -135,7 +135,8 @@ func MarkRun(d *policy.DatabaseStatus, runs []Run, now time.Time) {
 			continue
 		}
 		active := r.State == Running || r.State == RollingBack && !r.stuck(now) || r.State.Final() && now.Sub(r.Ended) < fenceAftermath
-		if r.Planned() && active && (!r.promoted() || now.Sub(r.record(StepPromote).Ended) < protectPatience) {
+		// A restore in place causes the faults of its database itself, like a planned run.
+		if (r.Planned() || r.inPlace()) && active && (!r.promoted() || now.Sub(r.record(StepPromote).Ended) < protectPatience) {
 			d.Moving = r.Started
 		}
 		if fenced := !r.State.Final() && r.fenced(); fenced || !d.Fenced && r.Planned() && r.settles(now) {

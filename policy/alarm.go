@@ -39,7 +39,7 @@ type AlarmStatus struct {
 	// DependsOn has the sites whose failure explains the fault. While one of them is down, a warning is an
 	// effect of that site's problem, with no notification of its own.
 	DependsOn []SiteID `json:"depends_on,omitempty"`
-	// Database is set if a planned run that moves this database causes the fault for a while.
+	// Database is set if a run that moves or restores this database causes the fault for a while.
 	Database string `json:"database,omitempty"`
 }
 

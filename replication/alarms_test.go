@@ -69,3 +69,12 @@ func TestAlarms(t *testing.T) {
 		}
 	}
 }
+
+// A run that fences the database must be able to explain the alarm.
+func TestFailingLogNamesItsDatabase(t *testing.T) {
+	cfg := Config{Datasets: []Dataset{{Name: "log", Points: &Points{Database: &Database{Name: "orders"}}}}}
+	all := []Status{{Dataset: "log", Owner: "a", State: State{Condition: Failing}}}
+	if found := Alarms(cfg, all, nil, time.Now()); len(found) != 1 || found[0].Database != "orders" {
+		t.Errorf("found %+v", found)
+	}
+}

@@ -44,7 +44,7 @@ func (v *view) group(all []Problem) []Problem {
 	return list
 }
 
-// partOfRun reports whether a fault has begun during a planned run that moves its database.
+// partOfRun reports whether a fault has begun during a run that causes such faults of its database.
 func (v *view) partOfRun(p Problem) bool {
 	return slices.ContainsFunc(v.databases, func(d policy.DatabaseStatus) bool {
 		return d.Database == p.database && !d.Moving.IsZero() && !p.Since.Before(d.Moving)

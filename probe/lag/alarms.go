@@ -54,7 +54,7 @@ func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.
 		found := []policy.AlarmStatus{s.primariesAlarm(plans[s.Database], now), recent.closedAlarm(s, plans[s.Database], now)}
 		for _, m := range s.Members {
 			found = append(found, recent.stoppedAlarm(s, m, plans[s.Database], now))
-			if a := s.memberAlarm(m, recent.missed(s, m, now), now); !plans[s.Database].covers(a.Code, m) {
+			if a := s.memberAlarm(m, recent.missed(s, m, plans[s.Database], now), now); !plans[s.Database].covers(a.Code, m) {
 				a.DependsOn = s.dependencies(a.Code, m)
 				found = append(found, a)
 			}
@@ -188,12 +188,16 @@ func (s Status) memberAlarm(m Member, missed problem, now time.Time) policy.Alar
 }
 
 // missed returns the problem of a replica whose lag exceeds the RPO.
-func (recent Problems) missed(s Status, m Member, now time.Time) problem {
-	text, since := "", now
+func (recent Problems) missed(s Status, m Member, plan PlanState, now time.Time) problem {
+	key, text, since := s.Database+"/"+m.Site, "", now
 	if s.Missed(m) {
 		text, since = words.Lag(*m.Received)+", the RPO is "+words.Exact(s.RPO), now.Add(s.RPO-*m.Received)
 	}
-	return recent.observe(s.Database+"/"+m.Site, text, since, now)
+	p := recent.observe(key, text, since, now)
+	if m.Stopped != "" && plan.Moving { // the run rebuilds it, so its lag will not return
+		delete(recent, key)
+	}
+	return p
 }
 
 // stoppedAlarm returns the alarm about a replica that has not received or applied changes for some

@@ -145,6 +145,20 @@ func TestStoppedReplica(t *testing.T) {
 	}
 }
 
+func TestMissedRPOEndsWithTheRebuild(t *testing.T) {
+	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
+	with := func(replica Member) []Status {
+		replica.Site, replica.Role = "b", database.Replica
+		return []Status{{Database: "orders", RPO: time.Second, Members: []Member{{Site: "a", Role: database.Primary}, replica}}}
+	}
+	for moving, want := range map[bool]int{true: 0, false: 1} {
+		during, recent := Alarms(with(Member{Received: new(time.Minute), Stopped: "not connected"}), map[string]PlanState{"orders": {Moving: moving}}, nil, now)
+		if after, _ := Alarms(with(Member{Received: new(time.Millisecond)}), nil, recent, now.Add(time.Second)); len(during) != 1 || len(after) != want {
+			t.Errorf("with a run: %t: found %+v, and afterwards %+v", moving, during, after)
+		}
+	}
+}
+
 func TestNoWrites(t *testing.T) {
 	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
 	closed := Member{Site: "a", Role: database.Primary, ReadOnly: true}
