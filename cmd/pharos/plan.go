@@ -182,7 +182,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 		case run.State.Final():
 			return a.endRun(run)
 		case run.AwaitsReturn():
-			if run.Planned() && a.output != "json" {
+			if run.Planned() && a.output != "json" && plannedLoss(run) != p.loss {
 				p.linef("%s", plannedLoss(run))
 			}
 			return a.endRun(run)

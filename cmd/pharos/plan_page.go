@@ -154,9 +154,13 @@ func (p *page) movedText(run plan.Run) {
 		text = newSites(run) + ". Outage: " + outageText(d) + run.OutageParts() + plan.GoalText("RTO", d, run.Outage.Goal) + "."
 	case !run.Planned():
 		text = newSites(run) + ". The start of the outage is unknown."
+		if blocked := run.BlockedFor(); blocked > 0 && len(run.Restores) > 0 {
+			text += " The run blocked writes for " + outageText(blocked) + "."
+		}
 	}
 	if run.Planned() {
-		text += " " + plannedLoss(run)
+		p.loss = plannedLoss(run)
+		text += " " + p.loss
 	}
 	p.linef("%s", text)
 	for _, loss := range (plan.Question{Losses: run.Losses()}).Consequences() {

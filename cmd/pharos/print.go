@@ -40,6 +40,7 @@ type page struct {
 	mirror *page // see app.mirror; nil if there is none
 
 	asked []string // the consequences in the last question of a run, which its result does not repeat
+	loss  string   // the loss of a planned run, as it was printed after the step redirect
 }
 
 func (a *app) page() *page { return a.pageOn(a.out) }
