@@ -224,7 +224,9 @@ func (l *Lease) read(ctx context.Context) error {
 	if err == nil {
 		l.now, l.stored = now, stored
 	}
-	l.Seen(now, err)
+	if !errors.Is(err, context.Canceled) { // the end of the task is no fault of the store
+		l.Seen(now, err)
+	}
 	return err
 }
 
@@ -236,7 +238,7 @@ func (l *Lease) write(ctx context.Context, next LeaseRecord) error {
 	if err == nil {
 		l.now, l.stored, l.renewed = next, stored, sent
 	}
-	if !errors.Is(err, ErrChanged) { // then the record is read again
+	if !errors.Is(err, ErrChanged) && !errors.Is(err, context.Canceled) { // a changed record is read again
 		l.Seen(next, err)
 	}
 	return err

@@ -229,3 +229,24 @@ func TestLeaseInVersionedBucket(t *testing.T) {
 		}
 	}
 }
+
+// silent is a store whose writes never end.
+type silent struct{ store.Store }
+
+func (silent) Put(ctx context.Context, _ store.Write) (store.Object, error) {
+	<-ctx.Done()
+	return store.Object{}, ctx.Err()
+}
+
+func TestEndOfALeaseIsNoFaultOfTheStore(t *testing.T) {
+	s := silent{openDir(t, t.TempDir())}
+	synctest.Test(t, func(t *testing.T) {
+		_, stop := new(owners).node(t, s, "a", 0, func(_ store.LeaseRecord, err error) {
+			if errors.Is(err, context.Canceled) {
+				t.Errorf("found %v, expected no report", err)
+			}
+		})
+		synctest.Wait()
+		stop()
+	})
+}
