@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-compare bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery bench-restore soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager clean
+.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop bench-shop-restores quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-compare bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery bench-restore soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager clean
 
 run: build
 	./bin/pharos demo
@@ -287,6 +287,12 @@ soak-monitoring: setup build
 # City-a loses power ten times with each engine, without an operator: a quarter of an hour, on a machine that does nothing else.
 bench-shop: setup build
 	PHAROS_LOSSES=10 $(TEST) -count=1 -timeout 0 -v -run TestPowerLosses ./integration/shop
+
+# The nights with restores at full size. The first two need 20 GiB of memory, and run one after the other.
+bench-shop-restores: setup build
+	PHAROS_ALL_NIGHTS=1 PHAROS_MIB=1024 PHAROS_ORDERS=200 $(TEST) -count=1 -timeout 0 -v -run TestFixedNights/city-destroyed-postgresql ./integration/shop
+	PHAROS_ALL_NIGHTS=1 PHAROS_MIB=1024 PHAROS_ORDERS=200 $(TEST) -count=1 -timeout 0 -v -run TestFixedNights/city-destroyed-mariadb ./integration/shop
+	PHAROS_ALL_NIGHTS=1 PHAROS_ROUNDS=2 $(TEST) -count=1 -timeout 0 -v -run 'TestFixedNights/(ransomware|repair-)' ./integration/shop
 
 # The long forms of the tests, one after the other: hours.
 soak: fuzz soak-demo soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring soak-alertmanager
