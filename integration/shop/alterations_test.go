@@ -44,6 +44,12 @@ var alterations = []struct {
 	{"quiet", "a later time was restored", judge.RestoreContent, shiftRestore(4 * time.Second)},
 	{"quiet", "an earlier time was restored", judge.RestoreContent, shiftRestore(-4 * time.Second)},
 
+	{"table-repaired", "the run restored a later time", judge.RestoreContent, shiftRun(time.Second)},
+	{"table-repaired", "the run restored an earlier time", judge.RestoreContent, shiftRun(-time.Second)},
+	{"table-repaired", "the replica accepted writes", judge.EvidenceServers, func(r *judge.Record) {
+		r.Rows["city-b"].Inspections = []judge.Inspection{{Began: r.Runs[0].Promoting, Writable: true}}
+	}},
+
 	{"switchover", "the fence began earlier", judge.EvidenceServers, inStep(plan.StepFence, func(s *plan.StepRecord) { s.Ended = s.Started.Add(-5 * time.Second) })},
 	{"switchover", "the nodes answer with another site", judge.EvidenceDNS, inStep(plan.StepRedirect, func(s *plan.StepRecord) {
 		s.Evidence = strings.Replace(s.Evidence, "with remote", "with city-b", 1)
@@ -113,6 +119,17 @@ func neverWritable(site string) func(*judge.Record) {
 func shiftRestore(d time.Duration) func(*judge.Record) {
 	return func(r *judge.Record) {
 		r.Restores[0].Period = judge.Period{From: r.Restores[0].From.Add(d), To: r.Restores[0].To.Add(d)}
+	}
+}
+
+// shiftRun changes the time that the first run claims to have restored.
+func shiftRun(d time.Duration) func(*judge.Record) {
+	return func(r *judge.Record) {
+		run := &r.Runs[0]
+		run.At = run.At.Add(d)
+		for i := range run.Restores {
+			run.Restores[i].Until = run.Restores[i].Until.Add(d)
+		}
 	}
 }
 
