@@ -189,34 +189,39 @@ func (n *night) interrupt(node string) error {
 	return nil
 }
 
-// killInEachStep starts a repair, and returns it when it is done.
+// killInEachStep starts a repair, and returns it when it is done. The steps start and redirect are mostly too short to be seen.
 func (n *night) killInEachStep(s *site, victim *lab.Machine, delay time.Duration) (r plan.Run, err error) {
-	began := time.Now()
+	var began, killed time.Time
 	var hit []plan.Step
-	if err := n.tryCommand([]string{s.name, "pharos failover repair --reason INC-14"}); err != nil {
-		return r, err
-	}
+	start := func(command string) { _ = n.tryCommand([]string{s.name, command}) }
 	err = testkit.Poll{For: 2 * testkit.Timeout, Every: 10 * time.Millisecond}.Until(func() (err error) {
-		if r, err = lastRun(s); err != nil || r.Started.Before(began) {
+		if began.IsZero() {
+			began = time.Now()
+			start("pharos failover repair --reason INC-14")
+		}
+		r, err = lastRun(s)
+		switch {
+		case err != nil || r.Started.Before(began):
 			return errors.Join(errors.New("found no new run"), err)
-		}
-		if r.State.Final() {
+		case r.State == plan.Rejected && !killed.IsZero(): // its check has found the node unreachable
+			began, killed = time.Time{}, time.Time{}
+			n.wait(10 * time.Second)
+		case r.State == plan.Done:
 			return nil
-		}
-		if r.State == plan.Paused {
-			n.operator.act()
-		} else if r.Step != plan.StepCheck && !slices.Contains(hit, r.Step) {
-			hit = append(hit, r.Step)
+		case r.State.Final(), r.State == plan.Paused && r.Question == nil:
+			return testkit.Final(fmt.Errorf("%s is %s after kills in %v: %s", r.ID, r.State, hit, r.Problem))
+		case !slices.Contains(hit, r.Step):
 			time.Sleep(delay)
+			hit, killed = append(hit, r.Step), time.Now()
 			if err := n.killNode(victim, r.Step); err != nil {
 				return testkit.Final(err)
 			}
+		case r.Question != nil && victim == s.edge && !killed.IsZero(): // the command was killed with the node
+			killed = time.Time{}
+			start("pharos plan resume " + r.ID)
 		}
 		return fmt.Errorf("%s is %s in step %s: %s", r.ID, r.State, r.Step, r.Problem)
 	})
-	if err == nil && r.State != plan.Done {
-		err = fmt.Errorf("%s is %s after kills in %v: %s", r.ID, r.State, hit, r.Problem)
-	}
 	return r, err
 }
 
