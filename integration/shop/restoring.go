@@ -75,14 +75,12 @@ func (d *deployment) installRestorers() error {
 	})
 }
 
-func (n *night) addBallast(s *site) (err error) {
+func (n *night) addBallast(s *site) error {
 	size := fmt.Sprintf("MIB=%d\n", parameter("PHAROS_MIB", 4))
 	_, files := run(s.edge, size+`install -d -o shop -m 750 `+uploads+`/ballast; cd `+uploads+`/ballast
 		head -c ${MIB}M /dev/urandom | setpriv --reuid shop --regid shop --clear-groups split -b 1M -a 4`)
 	_, rows := run(s.database, size+n.engine.ballast)
-	for _, dataset := range []string{"uploads-backup", "shopdb"} {
-		err = errors.Join(err, n.runCommand([]string{s.name, "pharos replication run", dataset}))
-	}
+	_, err := run(s.edge, "pharos replication run uploads-backup; pharos replication run shopdb")
 	weight, weighed := n.weigh(s)
 	n.weight = weight
 	return errors.Join(files, rows, err, weighed)
