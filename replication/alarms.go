@@ -110,7 +110,8 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 		a.Code, a.Title, a.Since = policy.AlarmCopyUnverified, name+": the last full run could not verify all data", s.Full
 		a.Separator, a.Detail = " ", fmt.Sprintf("(%d failed), so the source or the copy may be damaged", s.Unverified.Count)
 	case s.Endangered(now):
-		a.Code, a.Title = policy.AlarmCopyAtRisk, fmt.Sprintf("%s will miss its goal of %s at the current rate", name, words.Exact(s.Goal))
+		a.Code, a.Title = policy.AlarmCopyAtRisk, fmt.Sprintf("%s will miss its goal of %s", name, words.Exact(s.Goal))
+		a.Separator, a.Detail = " ", "at the current rate"
 		a.Stage, a.Since = 0, s.Started // it has not missed its goal yet
 	}
 	if rpo, _ := s.RPO(now); s.Missed(now) {
