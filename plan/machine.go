@@ -284,15 +284,17 @@ func (m *Machine) current(now time.Time) *StepRecord {
 	return r
 }
 
-// wait delays the next task, each time by twice as much. While a planned run waits for data, the pause
-// grows by an eighth, because it adds to the outage.
+// wait delays the next task, each time by twice as much. While a run waits for data, the pause grows
+// slowly, because it adds to the outage: it is then a thirty-second of a restore, or an eighth of a copy.
 func (m *Machine) wait(now time.Time) {
 	longest := maxPause
 	if m.Step == StepProtect {
 		longest = copyPause
 	}
 	growth := m.pause
-	if m.Planned() && (m.Step == StepPrepare || m.Step == StepSync) {
+	if len(m.Restores) > 0 && (m.Step == StepSync || m.Step == StepPromote) {
+		growth /= 32
+	} else if m.Planned() && (m.Step == StepPrepare || m.Step == StepSync) {
 		growth /= 8
 	}
 	m.pause = min(max(m.pause+growth, firstPause), longest)

@@ -55,6 +55,23 @@ func TestTranscripts(t *testing.T) {
 	}
 }
 
+// TestEndOfARestoreIsNoticedSoon also limits the number of checks, each of which asks the database servers.
+func TestEndOfARestoreIsNoticedSoon(t *testing.T) {
+	for _, step := range []Step{StepSync, StepPromote} {
+		m := newMachine(Run{Request: Request{Kind: Failover}, State: Running, Step: step, Restores: []Restore{{}}}, Plan{Timeout: time.Hour})
+		start, checks := time.Unix(1e9, 0), 0
+		for now := start; now.Sub(start) < 10*time.Minute; now, checks = m.next, checks+1 {
+			m.Checked(Condition{Text: "restoring"}, now)
+			if pause, took := m.next.Sub(now), now.Sub(start); pause > 25*time.Millisecond+took/30 {
+				t.Fatalf("found a pause of %s after %s of the step %s", pause, took, step)
+			}
+		}
+		if checks > 750 {
+			t.Errorf("found %d checks in ten minutes of the step %s", checks, step)
+		}
+	}
+}
+
 func transcript(t *testing.T, script string) string {
 	var b strings.Builder
 	var m *Machine
