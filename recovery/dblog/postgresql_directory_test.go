@@ -60,3 +60,15 @@ func TestRestoreWithoutSpace(t *testing.T) {
 		t.Errorf("found the error %v, want the free space", err)
 	}
 }
+
+// TestWriteInPortions has files that end around the end of a portion.
+func TestWriteInPortions(t *testing.T) {
+	root := must(os.OpenRoot(t.TempDir()))
+	defer func() { _ = root.Close() }()
+	data := bytes.Repeat([]byte("abc"), Segment/3+1)
+	for _, size := range []int{0, Segment, Segment + 1} {
+		if err := write(root, "file", 0o600, bytes.NewReader(data[:size])); err != nil || !bytes.Equal(must(root.ReadFile("file")), data[:size]) {
+			t.Errorf("found %v or other data for %d bytes", err, size)
+		}
+	}
+}

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+	"golang.org/x/sys/unix"
 )
 
 // Restore creates a data directory from a base backup and the log. When the server starts, it recovers all transactions that
@@ -136,8 +137,17 @@ func write(root *os.Root, name string, mode fs.FileMode, from io.Reader) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, from)
+	for n := int64(Segment); n == Segment && err == nil; {
+		if n, err = io.Copy(f, io.LimitReader(from, Segment)); n == Segment {
+			startWriteback(f)
+		}
+	}
 	return errors.Join(err, f.Close())
+}
+
+// startWriteback lets the disk work while the next data is read. Otherwise it would begin at the end of the restore.
+func startWriteback(f *os.File) {
+	_ = unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE) // the final sync reports the errors
 }
 
 var startOfBackup = regexp.MustCompile(`START WAL LOCATION: ([0-9A-F]+/[0-9A-F]+) \(file ([0-9A-F]{8})`)
@@ -317,7 +327,9 @@ func (s *segments) write(data []byte) error {
 		if err != nil {
 			return err
 		}
-		_, err = f.WriteAt(data[:n], int64(s.next%Segment))
+		if _, err = f.WriteAt(data[:n], int64(s.next%Segment)); (s.next+n)%Segment == 0 {
+			startWriteback(f)
+		}
 		if err := errors.Join(err, f.Truncate(Segment), f.Chown(s.uid, s.gid), f.Close()); err != nil {
 			return err
 		}
