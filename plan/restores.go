@@ -202,11 +202,12 @@ func (r *restores) unstored(ctx context.Context) ([]Restore, error) {
 	records, err := readRecords(ctx, r.cluster)
 	all := slices.Clone(r.run.Restores)
 	for _, d := range r.plan.Restorable {
-		s, there := records.installedAt(d.Name, r.run.To)
+		last, _ := records.lastRestore(d.Name)
+		s, there := last.installedAt(d.Name, r.run.To)
 		if !there || s.Database != "" || slices.Contains(r.run.restoredNames(), d.Name) {
 			continue
 		}
-		source, _ := r.sourceSite(ctx, d) // the change names the error
+		source, _ := r.locate(ctx, d, records) // the change names the error
 		if _, ordered := r.first[d.Name]; ordered || source != r.run.To {
 			all = append(all, s)
 		}

@@ -36,8 +36,8 @@ func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status p
 			_, placed := d.PlaceAt(string(run.To))
 			s.Database, restored = db.Name, restored || placed && x.needsRestore(ctx, d, targets.list[i], status, all)
 		} else if !restored {
-			source, _ := x.sourceSite(ctx, d) // without a store, the choice names the error
-			_, installed := all.installedAt(d.Name, run.To)
+			source, mover := x.locate(ctx, d, all) // without a store, the choice names the error
+			_, installed := mover.installedAt(d.Name, run.To)
 			restored = run.inPlace() || source != run.To && !installed
 		}
 		if restored {
@@ -78,13 +78,18 @@ func (x *execution) needsRestore(ctx context.Context, d replication.Dataset, m *
 	return err == nil && !measured.CompleteTo.IsZero() && stored[0].Until.Sub(measured.CompleteTo) > longestLoss
 }
 
-// sourceSite returns the site whose files are stored as recovery points, or "" and an error.
-func (x *execution) sourceSite(ctx context.Context, d replication.Dataset) (policy.SiteID, error) {
+// locate returns the site whose files are stored as recovery points, or "" if no store answers. It also
+// returns the last run that has moved the files since that site became their source, or the zero value.
+func (x *execution) locate(ctx context.Context, d replication.Dataset, all records) (policy.SiteID, Run) {
+	mover, _ := all.lastRestore(d.Name)
 	now, err := x.cluster.Replicator.Direction(ctx, d.Name)
 	if err != nil {
-		return "", fmt.Errorf("%s: %w", d.Name, err)
+		return "", mover
 	}
-	return policy.SiteID(d.SourceSite(now)), nil
+	if now.Since.After(mover.Promoting) {
+		mover = Run{}
+	}
+	return policy.SiteID(d.SourceSite(now)), mover
 }
 
 // choose returns the restores of the run with the state that the stores have for it now.
@@ -168,15 +173,20 @@ func (r *restores) assessKept(ctx context.Context, status policy.Status) (a asse
 		if d.Points.Database != nil || slices.Contains(r.run.restoredNames(), d.Name) {
 			continue
 		}
-		source, _ := r.sourceSite(ctx, d)
-		a.elsewhere = a.elsewhere || source != r.run.To
-		if moved, found := all.lastRestore(d.Name); found && moved.To != r.run.To { // that run has not reached its step protect
-			loss := policy.Loss{Object: d.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{moved.To}, Since: moved.Promoting.UTC().Truncate(time.Second)}
+		source, mover := r.locate(ctx, d, all)
+		lost := func(sites []policy.SiteID, since time.Time) {
+			loss := policy.Loss{Object: d.Name, Condition: policy.LossMoved, Sites: sites, Since: since.UTC().Truncate(time.Second)}
 			a.question.Losses, a.elsewhere = append(a.question.Losses, loss), true
 		}
-		if r.run.Planned() && source == r.run.To {
-			cause := fmt.Sprintf("the recovery points of %s are made at %s, so they lack the files of other sites", d.Name, r.run.To)
-			a.obstacles = append(a.obstacles, words.NewObstacle(cause, "to move without them, run "+r.run.withoutSource()))
+		cause := fmt.Sprintf("the recovery points of %s are made at %s, so they lack the files of other sites", d.Name, r.run.To)
+		if s, installed := mover.installedAt(d.Name, r.run.To); installed && source != r.run.To {
+			lost(r.run.From, s.Until)
+			cause = fmt.Sprintf("%s keeps the files that %s has restored at %s", d.Name, mover.ID, r.run.To)
+		} else if mover.ID != "" && mover.To != r.run.To { // that run has not reached its step protect
+			lost([]policy.SiteID{mover.To}, mover.Promoting)
+		}
+		if r.run.Planned() {
+			a.obstacles = append(a.obstacles, words.NewObstacle(cause, "to move without a restore, run "+r.run.withoutSource()))
 		}
 	}
 	return a, err
@@ -203,11 +213,10 @@ func (r records) lastRestore(dataset string) (last Run, found bool) {
 	return last, found
 }
 
-// installedAt returns the last restore of a dataset, if that has put it in its place at a site.
-func (r records) installedAt(dataset string, site policy.SiteID) (Restore, bool) {
-	run, _ := r.lastRestore(dataset)
-	if i := slices.Index(run.restoredNames(), dataset); i >= 0 && run.To == site {
-		return run.Restores[i], run.Restores[i].Installed
+// installedAt returns the restore of a dataset, and whether the run has put it in its place at a site.
+func (r *Run) installedAt(dataset string, site policy.SiteID) (Restore, bool) {
+	if i := slices.Index(r.restoredNames(), dataset); i >= 0 && r.To == site {
+		return r.Restores[i], r.Restores[i].Installed
 	}
 	return Restore{}, false
 }

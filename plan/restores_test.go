@@ -185,6 +185,25 @@ func TestRepeatedRestore(t *testing.T) {
 		if len(again.Restores) > 0 || earlier.State != Done || !slices.Equal(earlier.From, []policy.SiteID{"remote"}) {
 			t.Errorf("found the restores %v, and then %q from %s", again.Restores, recordTexts(earlier), earlier.From)
 		}
+		if got := again.confirmedLoss("uploads"); got.Condition != policy.LossMoved {
+			t.Errorf("found the loss %+v, expected that of the files at the source", got)
+		}
+	})
+	w.expect(t, nil)
+}
+
+// TestRestoreAfterReturnByHand does not take the files of an earlier run for the current files.
+func TestRestoreAfterReturnByHand(t *testing.T) {
+	w := simulate(t, schedule{engine: database.MariaDB}, withFiles, func(ctx context.Context, w *world) {
+		w.restore(ctx, Request{Kind: Failover})
+		w.locked(func() {
+			w.vault.uploads["city-a"], w.answer, w.sites["city-a"].paused = w.vault.uploads["remote"], "city-a", false
+			w.vault.setSource("city-a")
+		})
+		time.Sleep(2 * pointInterval)
+		if run := w.restore(ctx, Request{Kind: Failover}); len(run.Restores) == 0 {
+			t.Errorf("found no restore in %q", recordTexts(run))
+		}
 	})
 	w.expect(t, nil)
 }

@@ -451,7 +451,7 @@ func (w *world) copies() []replication.Status {
 func (p *process) Direction(_ context.Context, dataset string) (d replication.Direction, err error) {
 	err = p.do("", func() error {
 		if d.Source = string(p.w.files.source); dataset == "uploads" {
-			d.Source = string(p.w.vault.source)
+			d.Source, d.Since = string(p.w.vault.source), p.w.vault.since
 		}
 		return nil
 	})
@@ -461,7 +461,7 @@ func (p *process) Direction(_ context.Context, dataset string) (d replication.Di
 func (p *process) SetSource(_ context.Context, dataset, store string) (replication.Direction, error) {
 	return replication.Direction{Source: store}, p.do("reverse", func() error {
 		if dataset == "uploads" {
-			p.w.vault.source = policy.SiteID(store)
+			p.w.vault.setSource(policy.SiteID(store))
 			return nil
 		}
 		p.w.files.source = policy.SiteID(store)

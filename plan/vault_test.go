@@ -20,6 +20,7 @@ type vault struct {
 	pending storedState              // the log reaches the store one tick after it was read
 	primary policy.SiteID            // whose log is stored
 	source  policy.SiteID            // whose files are stored
+	since   time.Time                // last change of source
 	ordered uint64
 	// complete is the last order with a recovery point.
 	complete uint64
@@ -79,6 +80,12 @@ var roomyDestination = replication.Destination{Free: 1 << 40, Chown: true}
 func (v *vault) order() uint64 {
 	v.ordered++
 	return v.ordered
+}
+
+func (v *vault) setSource(site policy.SiteID) {
+	if site != v.source {
+		v.source, v.since = site, time.Now()
+	}
 }
 
 // backUp lets clients upload a file, stores recovery points and the log, and lets the places work.
