@@ -72,9 +72,10 @@ type controller interface {
 	inspectRole(ctx context.Context) (Condition, error)
 	fence(ctx context.Context) (disconnected int, err error)
 	open(ctx context.Context) error
-	uptime(ctx context.Context) (time.Duration, error)
+	started(ctx context.Context) (time.Time, error)
+	parse(position string) (Position, error)
 	// branch makes a restored primary reject the members whose log continues the data from before the restore.
-	branch(ctx context.Context, reached Position) error
+	branch(ctx context.Context, reached string) error
 	follow(ctx context.Context, primary string) error
 	relay(ctx context.Context) error
 	discard(ctx context.Context) error

@@ -5,46 +5,69 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 )
 
-// Adopt prepares a fenced primary, whose data a restore has replaced, for Open. installing is the time since
-// the start of that replacement: a server that has run for longer still has its former data, and is an error.
+// startMargin covers the resolution of the time at which a server has started.
+const startMargin = 2 * time.Second
+
+// Adopt prepares a fenced primary, whose data a restore has replaced, for Open. swapped is the time of that
+// replacement by the clock of its host: a server that has started earlier still has its former data, and is an error.
 // Afterwards no member that has changes from after the restored state can replicate from this server.
-// reached is the position of the former primary that the restored data has, for History; nil if it is unknown.
-func (c *Control) Adopt(ctx context.Context, installing time.Duration, reached Position) error {
+// reached is the text of the former primary's position that the restored data has, for History; "" if it is unknown.
+func (c *Control) Adopt(ctx context.Context, swapped time.Time, reached string) error {
 	return c.change(func() error {
-		up, err := c.server.uptime(ctx)
+		started, err := c.server.started(ctx)
 		if err != nil {
 			return err
 		}
-		if up > installing {
-			return fmt.Errorf("the server at %s has run for %s, so it still has its former data", c.Address(), up)
+		if started.Add(startMargin).Before(swapped) {
+			return fmt.Errorf("the server at %s runs since %s UTC, so it still has its former data", c.Address(), started.UTC().Format(time.DateTime))
 		}
 		return c.server.branch(ctx, reached)
 	})
 }
 
-// seconds returns the column "seconds" of the only row.
-func seconds(rows []row, err error) (time.Duration, error) {
-	r, err := one(rows, err)
+// StraySince is Stray for the transactions after an earlier position of this primary, which is given as its text.
+func (c *Control) StraySince(ctx context.Context, position string) (string, error) {
+	p, err := c.server.parse(position)
 	if err != nil {
-		return 0, err
+		return "", err
 	}
-	n, err := strconv.ParseInt(r["seconds"], 10, 64)
-	return time.Duration(n) * time.Second, err
+	return c.Stray(ctx, p)
 }
 
-func (c pgControl) uptime(ctx context.Context) (time.Duration, error) {
-	return seconds(c.query(ctx, "SELECT floor(extract(epoch FROM now() - pg_postmaster_start_time()))::bigint AS seconds"))
+// unixTime returns the column "seconds" of the only row.
+func unixTime(rows []row, err error) (time.Time, error) {
+	r, err := one(rows, err)
+	if err != nil {
+		return time.Time{}, err
+	}
+	n, err := strconv.ParseInt(r["seconds"], 10, 64)
+	return time.Unix(n, 0), err
+}
+
+func (c pgControl) started(ctx context.Context) (time.Time, error) {
+	return unixTime(c.query(ctx, "SELECT floor(extract(epoch FROM pg_postmaster_start_time()))::bigint AS seconds"))
+}
+
+// parse leaves out the timeline, which stray does not need.
+func (pgControl) parse(position string) (Position, error) {
+	_, text, _ := strings.Cut(position, ":")
+	lsn, err := parseLSN(text)
+	return WAL{LSN: lsn}, err
 }
 
 // branch has nothing to do: the restore has begun a timeline.
-func (pgControl) branch(context.Context, Position) error { return nil }
+func (pgControl) branch(context.Context, string) error { return nil }
 
-func (c mariaControl) uptime(ctx context.Context) (time.Duration, error) {
-	return seconds(c.query(ctx, "SELECT variable_value AS seconds FROM information_schema.global_status WHERE variable_name = 'UPTIME'"))
+func (c mariaControl) started(ctx context.Context) (time.Time, error) {
+	return unixTime(c.query(ctx, `SELECT unix_timestamp() - CAST(variable_value AS SIGNED) AS seconds
+FROM information_schema.global_status WHERE variable_name = 'UPTIME'`))
 }
+
+func (mariaControl) parse(position string) (Position, error) { return parseGTIDs(position) }
 
 // mariaEndReaders ends the sessions of replicas, which are checked only when they connect.
 const mariaEndReaders = `
@@ -54,12 +77,15 @@ const mariaEndReaders = `
 
 // branch begins a new binary log. MariaDB has no timelines: the restored server would use the GTIDs of the
 // abandoned transactions again, and a replica that has those would continue without an error.
-func (c mariaControl) branch(ctx context.Context, reached Position) error {
+func (c mariaControl) branch(ctx context.Context, reached string) error {
 	r, err := one(c.query(ctx, "SELECT @@log_bin AS logs, @@server_id AS server, @@gtid_domain_id AS domain, unix_timestamp() AS now"))
 	if err != nil || r["logs"] != "1" {
 		return err
 	}
-	state, _ := reached.(GTIDs)
+	state, err := parseGTIDs(reached)
+	if err != nil {
+		return err
+	}
 	// No server commits a million transactions a second, so this number is beyond those of all earlier branches.
 	start, err := parseGTIDs(r["domain"] + "-" + r["server"] + "-" + r["now"] + "000000")
 	if err != nil {

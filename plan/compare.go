@@ -55,7 +55,7 @@ func (x *execution) compared() []Database {
 	if !x.plan.Compare || !x.run.Planned() {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(x.plan.Databases), func(d Database) bool { return x.restoresDatabase(d.Name) })
+	return slices.DeleteFunc(slices.Clone(x.plan.Databases), func(d Database) bool { return x.run.restoresDatabase(d.Name) })
 }
 
 // ensure returns the comparison of a plan. It starts a new one, unless the present one is of the same run and still of use.

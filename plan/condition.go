@@ -49,6 +49,8 @@ type Condition struct {
 	restores []Restore // replace Run.Restores; nil if they are unchanged
 	// progressed reports that the condition has come closer since the last check, so the timeout begins again.
 	progressed bool
+	// futile reports that the condition can no longer be met without a loss, so the run is rolled back.
+	futile bool
 }
 
 // maxNamed is the number of services up to which a text names each.
@@ -104,6 +106,7 @@ func join(condition, separator string, parts []Condition) Condition {
 		all.Partial, all.Stray = all.Partial || p.Partial, append(all.Stray, p.Stray...)
 		all.Searched, all.CaughtUp = append(all.Searched, p.Searched...), append(all.CaughtUp, p.CaughtUp...)
 		all.RealLosses, all.progressed = append(all.RealLosses, p.RealLosses...), all.progressed || p.progressed
+		all.futile = all.futile || p.futile
 		if p.restores != nil {
 			all.restores = p.restores
 		}

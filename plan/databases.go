@@ -49,7 +49,6 @@ type replicaSet struct {
 	restored bool
 	// installed reports that the restored data was in its place before the last inspection of the step promote.
 	installed bool
-	reached   database.Position // see noteReached
 }
 
 func newDatabases(x *execution) resource {
@@ -64,7 +63,7 @@ func newDatabases(x *execution) resource {
 		r.far.list = r.members.remove(func(m *member) bool { return !paired(m.database, m.Site) })
 	}
 	for i := range x.plan.Databases {
-		set := replicaSet{Database: &x.plan.Databases[i], restored: x.restoresDatabase(x.plan.Databases[i].Name)}
+		set := replicaSet{Database: &x.plan.Databases[i], restored: x.run.restoresDatabase(x.plan.Databases[i].Name)}
 		for _, m := range r.members.list {
 			if m.database == set.Database && m.Site == x.run.To {
 				set.target = m
@@ -88,7 +87,7 @@ func (r *databases) action(s Step) *action {
 	case StepPrepare:
 		return &action{check: r.backlog.checkApplied, apply: r.backlog.mark}
 	case StepFence:
-		return &action{names, r.checkFenced, r.fence, r.reopen}
+		return &action{names, r.checkFenceStep, r.fence, r.reopen}
 	case StepSync:
 		return &action{check: r.checkSynced, apply: r.catchUp}
 	case StepPromote:

@@ -58,7 +58,7 @@ func (m *member) down() bool {
 // sessionsRemain returns the reason why a confirmation for unreachable members is not in effect yet, or "".
 func (r *databases) sessionsRemain() string {
 	// The lock of a restored server is new after each restore, and says nothing about earlier owners.
-	since := r.members.lockedSince(func(m *member) bool { return m.Site == r.run.To && r.restoresDatabase(m.database.Name) })
+	since := r.members.lockedSince(func(m *member) bool { return m.Site == r.run.To && r.run.restoresDatabase(m.database.Name) })
 	if since.IsZero() && len(r.run.Restores) > 0 && (r.run.Term > 1 || len(r.run.Replaces) > 0) {
 		since = r.began
 	}

@@ -34,7 +34,7 @@ type control interface {
 	InspectRole(context.Context) (database.Condition, error)
 	Fence(context.Context) (disconnected int, err error)
 	Open(context.Context) error
-	Adopt(ctx context.Context, installing time.Duration, reached database.Position) error
+	Adopt(ctx context.Context, swapped time.Time, reached string) error
 	Follow(ctx context.Context, primary string) error
 	Relay(context.Context) error
 	Discard(context.Context) error
@@ -48,6 +48,7 @@ type control interface {
 	NeedsRebuild(ctx context.Context, replica database.State) (bool, error)
 	History(context.Context) (database.Position, error)
 	Stray(ctx context.Context, history database.Position) (string, error)
+	StraySince(ctx context.Context, position string) (string, error)
 	Review(context.Context) (database.Review, error)
 	Events(context.Context) (database.Events, error)
 	AdoptEvent(ctx context.Context, name string, enabled bool) error

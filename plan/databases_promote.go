@@ -25,7 +25,6 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 	if err := r.members.refresh(ctx, control.InspectRole, due); err != nil {
 		return unchecked(err)
 	}
-	r.noteReached()
 	var behind, evidence []string
 	var catchUps []Condition
 	for _, s := range r.sets {
@@ -78,7 +77,9 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 	if err := r.inspectTargets(ctx); err != nil {
 		return unchecked(err)
 	}
-	r.noteReached()
+	if reason := r.passedFence(ctx); reason != "" {
+		return Condition{Text: reason, futile: true}
+	}
 	all, err := readRecords(ctx, r.cluster)
 	if err != nil {
 		return unchecked(err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
@@ -14,9 +13,6 @@ import (
 
 // The target of a database that a run restores can be in any state: stopped, a broken replica or the primary.
 // The resource restores replaces its data, and starts it as a fenced primary. This file opens that primary.
-
-// clockMargin covers the difference between the clocks of two owners.
-const clockMargin = 2 * time.Second
 
 // assessRestored adds the state of a database that the run restores. The resource restores states its loss.
 func (r *databases) assessRestored(ctx context.Context, s replicaSet, all records, a *assessment) {
@@ -47,24 +43,55 @@ func (r *databases) assessRestored(ctx context.Context, s replicaSet, all record
 // awaitsRestore reports whether a member at the target serves data that the run is going to replace. A member that
 // does not answer needs no confirmation: the node that restores stops it before any other server is opened.
 func (r *databases) awaitsRestore(m *member) bool {
-	return r.restoresDatabase(m.database.Name) && !r.run.installs() && m.err == nil && m.state.Role != database.Replica
+	return r.run.restoresDatabase(m.database.Name) && !r.run.installs() && m.err == nil && m.state.Role != database.Replica
 }
 
 // noteInstalled must precede an inspection: the state that was read before the installation is that of the former data.
 func (r *databases) noteInstalled() {
 	for i, s := range r.sets {
-		r.sets[i].installed = s.restored && r.databaseInstalled(s.Name)
+		r.sets[i].installed = s.restored && r.latest(r.run.restoreOf(s.Name)).Installed
 	}
 }
 
-// noteReached records the first position that this owner reads from the fenced source of a planned restore. The
-// restored data has that position, and any later transaction has passed the fence.
-func (r *databases) noteReached() {
-	for i, s := range r.sets {
-		if source, err := s.source(); s.restored && r.run.Planned() && s.reached == nil && err == nil {
-			r.sets[i].reached = source.state.Written
+// checkFenceStep is checkFenced for the step fence. A planned run records the positions of the fenced sources
+// before it chooses a state, so the restored data has them, whichever node continues the run.
+func (r *databases) checkFenceStep(ctx context.Context) Condition {
+	c := r.checkFenced(ctx)
+	if !c.Met || len(r.run.Restores) == 0 {
+		return c
+	}
+	c.restores = slices.Clone(r.run.Restores)
+	for _, s := range r.sets {
+		i := slices.IndexFunc(c.restores, func(x Restore) bool { return x.Database == s.Name })
+		if i < 0 || !r.run.Planned() || c.restores[i].chosen() {
+			continue
+		}
+		source, err := s.source()
+		if err != nil {
+			return Condition{Text: s.noSource(err)}
+		}
+		c.restores[i].Reached = source.state.Written.String()
+	}
+	return c
+}
+
+// passedFence returns the reason why a planned run must not install its restores, or "". A search that fails
+// does not prolong the outage: the step protect repeats it, before the data of the source is replaced.
+func (r *databases) passedFence(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry/2)
+	defer cancel()
+	for _, s := range r.sets {
+		source, err := s.source()
+		if !s.restored || !r.run.Planned() || !r.run.Promoting.IsZero() || err != nil || source.control == nil {
+			continue
+		}
+		if found, err := source.control.StraySince(ctx, r.run.restoreOf(s.Name).Reached); err != nil {
+			r.log.Warn("can't look for transactions that have passed the fence", "database", s.Name, "error", err)
+		} else if found != "" {
+			return fmt.Sprintf("transactions have passed the fence of %s (%s), and the restored data may lack them: stop the client that wrote them", source, found)
 		}
 	}
+	return ""
 }
 
 // claimRestored makes the register of a pair name the target while the restore stops it. From then on, no voter can
@@ -80,7 +107,7 @@ func (r *databases) claimRestored(ctx context.Context, s replicaSet) {
 
 // adopt returns an error unless the target runs with the restored data.
 func (r *databases) adopt(ctx context.Context, s replicaSet) error {
-	m := s.target
+	m, restore := s.target, r.latest(r.run.restoreOf(s.Name))
 	all, err := readRecords(ctx, r.cluster)
 	if err != nil || all.primaries[s.Name].Run == r.run.ID { // only an adopted member is recorded
 		return err
@@ -88,10 +115,10 @@ func (r *databases) adopt(ctx context.Context, s replicaSet) error {
 	if !m.is(database.Primary) || m.state.Open {
 		err = fmt.Errorf("%s is a %s that the restore has not fenced", m, m.state.Role)
 	} else {
-		err = m.control.Adopt(ctx, time.Since(r.run.Promoting)+clockMargin, s.reached)
+		err = m.control.Adopt(ctx, restore.Swapped, restore.Reached)
 	}
 	if err != nil {
-		place, _ := r.databasePlace(s.Name)
+		place, _ := r.plan.restorable(restore.Dataset).PlaceAt(string(r.run.To))
 		return fmt.Errorf("%w. That server must run with %s on the host of %s: check stop and start of that place, and the address of the member", err, place.Path, place.Node)
 	}
 	return nil

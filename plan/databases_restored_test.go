@@ -78,3 +78,31 @@ func TestIdleMember(t *testing.T) {
 		w.expect(t, nil)
 	}
 }
+
+// TestWritePassesFenceOfRestore commits at the source after the choice of the state, and restarts the owner.
+func TestWritePassesFenceOfRestore(t *testing.T) {
+	for passes, want := range map[bool]string{false: "done: ", true: "rolled back: "} {
+		var run Run
+		w := simulate(t, schedule{engine: database.MariaDB}, withDatabase, func(ctx context.Context, w *world) {
+			w.locked(func() { w.vault.takes = 15 * time.Second })
+			run = w.follow(ctx, Request{Kind: Switchover}, func(r Run) bool { return r.Restores[0].chosen() })
+			var fenced string
+			w.locked(func() {
+				if fenced = w.sites["city-a"].log.String(); passes {
+					w.commit(w.sites["city-a"].server, true)
+				}
+				w.nodes[2].crash()
+			})
+			run = w.followUntil(ctx, run, func(r Run) bool { return r.State.Final() })
+			w.locked(func() {
+				if got := w.sites["remote"].adopted; !passes && got != fenced {
+					w.violate("remote was adopted at %q, expected %q", got, fenced)
+				}
+				if w.sites["city-a"].writable() != passes {
+					w.violate("found that city-a is writable: %t", !passes)
+				}
+			})
+		})
+		w.expect(t, recordTexts(run), want)
+	}
+}

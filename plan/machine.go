@@ -217,6 +217,8 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 		m.finish("partial", now)
 	case c.Met:
 		m.finish("ok", now)
+	case c.futile:
+		m.rollBack(c.Text, now)
 	case c.Question != nil:
 		m.Problem, m.next, m.deadline = "", now.Add(maxPause), time.Time{}
 	case m.Step == StepCheck && len(c.Obstacles) > 0 && m.Blocked.IsZero():

@@ -46,10 +46,11 @@ func (r *restores) action(s Step) *action {
 	case StepSync:
 		return &action{check: r.checkPrepared, apply: r.orderLastPoints}
 	case StepPromote:
+		a := &action{check: r.checkInstalled}
 		if len(r.plan.Databases) == 0 {
-			return &action{objects: r.run.RestoredFiles(), check: r.checkInstalled}
+			a.objects = r.run.RestoredFiles()
 		}
-		return &action{check: r.checkInstalled}
+		return a
 	}
 	return nil
 }
@@ -127,7 +128,7 @@ func (r *restores) reached(ctx context.Context, phases ...restorer.Phase) (Condi
 		place, _ := r.plan.restorable(s.Dataset).PlaceAt(string(r.run.To))
 		switch task := r.task(s); {
 		case s.Installed:
-		case !reachable(status, place.Node) && !r.installed(s):
+		case !reachable(status, place.Node) && !r.latest(s).Installed:
 			reasons = append(reasons, fmt.Sprintf("%s: node %s is unreachable: run systemctl start pharos on its host", s.Dataset, place.Node))
 		case task == nil:
 			reasons = append(reasons, fmt.Sprintf("%s: node %s has not begun the restore", s.Dataset, place.Node))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
@@ -15,11 +16,15 @@ import (
 type Restore struct {
 	replication.Choice
 	Database string `json:"database,omitempty"` // "" for files
+	// Reached is the position of a database at the fence of a planned run. The restored data has all up to it.
+	Reached string `json:"reached,omitempty"`
 	// Prepared describes the restored data, from the end of the step sync on.
 	Prepared replication.Prepared `json:"prepared,omitzero"`
 	// Installed reports that the data is in its place. Former is the path of the data that it has replaced, or "".
 	Installed bool   `json:"installed,omitempty"`
 	Former    string `json:"former,omitempty"`
+	// Swapped is the time of the installation, by the clock of the host that has the data.
+	Swapped time.Time `json:"swapped,omitzero"`
 }
 
 func (s Restore) chosen() bool { return !s.Point.IsZero() }
@@ -60,28 +65,22 @@ func (r *Run) inPlace() bool { return slices.Contains(r.From, r.To) }
 
 // restoresDatabase reports whether the run restores a database, instead of promoting its replica.
 // The result is the same from the start of the run to its end.
-func (x *execution) restoresDatabase(name string) bool {
-	return slices.ContainsFunc(x.run.Restores, func(s Restore) bool { return s.Database == name })
-}
+func (r *Run) restoresDatabase(name string) bool { return r.restoreOf(name).Database != "" }
 
-// databaseInstalled reports whether the restored data of a database is in its place, and the program start has run.
-func (x *execution) databaseInstalled(name string) bool {
-	return slices.ContainsFunc(x.run.Restores, func(s Restore) bool { return s.Database == name && x.installed(s) })
-}
-
-// databasePlace returns the place at the target at which the run restores a database.
-func (x *execution) databasePlace(name string) (replication.RestorePlace, bool) {
-	for _, s := range x.run.Restores {
-		if s.Database == name {
-			return x.plan.restorable(s.Dataset).PlaceAt(string(x.run.To))
-		}
+// restoreOf returns the restore of a database, or the zero value.
+func (r *Run) restoreOf(database string) Restore {
+	if i := slices.IndexFunc(r.Restores, func(s Restore) bool { return s.Database == database }); i >= 0 {
+		return r.Restores[i]
 	}
-	return replication.RestorePlace{}, false
+	return Restore{}
 }
 
-func (x *execution) installed(s Restore) bool {
-	task := x.task(s)
-	return s.Installed || task != nil && task.Phase == restorer.Installed
+// latest returns a restore with the last report of its node, which the record may lack.
+func (x *execution) latest(s Restore) Restore {
+	if task := x.task(s); task != nil && !s.Installed {
+		return s.with(*task)
+	}
+	return s
 }
 
 // place returns the last report of the node that restores a dataset at the target.
@@ -130,7 +129,7 @@ const maxRestoreWarnings = 3
 
 // with returns s with the results of its task.
 func (s Restore) with(t restorer.TaskStatus) Restore {
-	s.Prepared, s.Former, s.Installed = t.Prepared, t.Former, t.Phase == restorer.Installed
+	s.Prepared, s.Former, s.Swapped, s.Installed = t.Prepared, t.Former, t.Swapped, t.Phase == restorer.Installed
 	s.Prepared.Warnings = s.Prepared.Warnings[:min(len(s.Prepared.Warnings), maxRestoreWarnings)]
 	return s
 }
@@ -151,9 +150,7 @@ func (r *Run) RestoredFiles() (names []string) {
 
 // promotedDatabases returns the databases of a run that it does not restore.
 func (r *Run) promotedDatabases() []string {
-	return slices.DeleteFunc(slices.Clone(r.Databases), func(name string) bool {
-		return slices.ContainsFunc(r.Restores, func(s Restore) bool { return s.Database == name })
-	})
+	return slices.DeleteFunc(slices.Clone(r.Databases), r.restoresDatabase)
 }
 
 // Method says which data a run restores and which it promotes; "" if it restores nothing.

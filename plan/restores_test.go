@@ -115,7 +115,16 @@ func TestRestoreSchedules(t *testing.T) {
 func (w *world) follow(ctx context.Context, q Request, until func(Run) bool) (run Run) {
 	q.Plan, q.Author, q.Reason = "p", "ann", "a drill"
 	run, err := w.console().Start(ctx, q)
-	for end := time.Now().Add(5 * time.Minute); err == nil && !until(run) && !past(end); time.Sleep(tick) {
+	if err != nil {
+		w.locked(func() { w.violate("the run does not start: %v", err) })
+		return run
+	}
+	return w.followUntil(ctx, run, until)
+}
+
+// followUntil is follow for a run that has started.
+func (w *world) followUntil(ctx context.Context, run Run, until func(Run) bool) Run {
+	for end := time.Now().Add(5 * time.Minute); !until(run) && !past(end); time.Sleep(tick) {
 		r := w.console()
 		all, _ := readRecords(ctx, r.cluster)
 		if now, err := all.find(run.ID); err == nil {
@@ -126,7 +135,7 @@ func (w *world) follow(ctx context.Context, q Request, until func(Run) bool) (ru
 		}
 	}
 	if !until(run) {
-		w.locked(func() { w.violate("the run is %s at %s: %s %v", run.State, run.Step, run.Problem, err) })
+		w.locked(func() { w.violate("the run is %s at %s: %s", run.State, run.Step, run.Problem) })
 	}
 	return run
 }

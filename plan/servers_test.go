@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -30,8 +31,10 @@ type server struct {
 	relay   txLog
 	// checkpoints makes a primary write to its log when the first replica leaves, even if it is fenced.
 	checkpoints bool
-	kept        bool // the programs of its place control another server, so that a restore does not reach it
-	boots       int  // a restart ends all sessions
+	kept        bool      // the programs of its place control another server, so that a restore does not reach it
+	started     time.Time // with restored data
+	adopted     string    // the position that Adopt has got
+	boots       int       // a restart ends all sessions
 
 	stopped     time.Time // start of an outage; zero while it runs
 	startsAt    time.Time // end of that outage
@@ -304,9 +307,9 @@ func (c *session) Open(ctx context.Context) error {
 	return c.change(ctx, "open", func(w *world, s *site) error { return w.setFence(s, false) })
 }
 
-func (c *session) Adopt(ctx context.Context, _ time.Duration, _ database.Position) error {
+func (c *session) Adopt(ctx context.Context, swapped time.Time, reached string) error {
 	return c.change(ctx, "adopt", func(_ *world, s *site) error {
-		if s.kept {
+		if s.adopted = reached; s.started.Before(swapped) {
 			return errors.New("it still has its former data")
 		}
 		return nil
@@ -417,6 +420,16 @@ func (c *session) Stray(ctx context.Context, history database.Position) (found s
 		return nil
 	})
 	return found, err
+}
+
+func (c *session) StraySince(ctx context.Context, position string) (string, error) {
+	n, err := strconv.Atoi(position)
+	if err != nil {
+		return "", err
+	}
+	var history txLog
+	c.p.w.locked(func() { history = c.s.log[:n] })
+	return c.Stray(ctx, history)
 }
 
 // files is the dataset. Its stores have the names of their sites.

@@ -164,10 +164,11 @@ func (w *world) work(p *simulatedPlace) {
 
 func (w *world) install(p *simulatedPlace) {
 	at, data := w.sites[policy.SiteID(p.Site)], w.vault.states[p.Dataset][p.Task.Choice.Serial].data
+	p.Task.Swapped = time.Now().Add(-time.Hour) // the clock of that host is behind
 	if p.Dataset != "orders" {
 		w.vault.uploads[at.id] = data
 	} else if !at.kept {
-		*at.server = server{log: data, fenced: true, boots: at.boots + 1}
+		*at.server = server{log: data, fenced: true, boots: at.boots + 1, started: p.Task.Swapped}
 	}
 	p.Task.Phase, p.Task.Former = restorer.Installed, p.Path+".before-RUN"
 	p.installs++

@@ -57,7 +57,7 @@ func (p *place) swap(ctx context.Context, at replication.RestorePlace) error {
 		return err
 	}
 	j := p.journal
-	j.Vacated = true
+	j.Vacated, j.Swapped = true, time.Now().UTC()
 	if err := p.save(j); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/replication"
@@ -31,7 +32,8 @@ type journal struct {
 	Result     replication.Prepared `json:"result,omitzero"`
 	Former     string               `json:"former,omitempty"` // stored before the first rename
 	// Vacated is stored between the renames. Without it, missing prepared data was deleted and not installed.
-	Vacated bool `json:"vacated,omitempty"`
+	Vacated bool      `json:"vacated,omitempty"`
+	Swapped time.Time `json:"swapped,omitzero"` // stored with Vacated
 }
 
 // prepared returns the path of the prepared data.

@@ -221,7 +221,7 @@ func (p *place) status() Status {
 		return s
 	}
 	s.Task = &TaskStatus{
-		Run: j.Run, Choice: j.Choice, Phase: j.Phase, Prepared: j.Result, Former: j.Former,
+		Run: j.Run, Choice: j.Choice, Phase: j.Phase, Prepared: j.Result, Former: j.Former, Swapped: j.Swapped,
 		Error: p.failure.last, Failures: p.failure.count, FailingSince: p.failure.since,
 	}
 	for part := p.progress; part != nil; {

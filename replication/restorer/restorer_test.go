@@ -29,7 +29,7 @@ func TestInstallation(t *testing.T) {
 		r.set(task("a", true)) // a new owner repeats the step
 		r.expectEvents()
 		s := r.Status()[0]
-		if size, _ := s.FormerSize(); size != 3 || s.Task.Former != s.Path+".before-a" || s.Former[0].Path != s.Task.Former || s.Task.Prepared.Size != 3 {
+		if size, _ := s.FormerSize(); size != 3 || s.Task.Former != s.Path+".before-a" || s.Former[0].Path != s.Task.Former || s.Task.Prepared.Size != 3 || s.Task.Swapped.IsZero() {
 			t.Errorf("found %+v with %+v", s, s.Task)
 		}
 		r.must(os.RemoveAll(s.Task.Former))

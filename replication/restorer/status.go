@@ -56,6 +56,8 @@ type TaskStatus struct {
 	FailingSince time.Time            `json:"failing_since,omitzero"`
 	Prepared     replication.Prepared `json:"prepared,omitzero"`
 	Former       string               `json:"former,omitempty"` // path of the replaced data; "" if there was none
+	// Swapped is the time at which the data got to the path, by the clock of this host.
+	Swapped time.Time `json:"swapped,omitzero"`
 }
 
 // FormerData is data that a restore has replaced. Only an operator deletes it.
