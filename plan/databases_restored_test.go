@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -105,4 +106,18 @@ func TestWritePassesFenceOfRestore(t *testing.T) {
 		})
 		w.expect(t, recordTexts(run), want)
 	}
+}
+
+// TestSecondRepairIsNotRolledBack replaces a run that has begun to install, and has opened nothing.
+func TestSecondRepairIsNotRolledBack(t *testing.T) {
+	var refused error
+	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {
+		w.locked(func() { w.sites["city-a"].kept = true })
+		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State == Paused })
+		w.locked(func() { w.sites["city-a"].kept = false })
+		run := w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepSync })
+		refused = w.console().Command(ctx, Command{Run: run.ID, Action: "abort", Author: "ann"})
+		w.followUntil(ctx, run, func(r Run) bool { return r.promoted() })
+	})
+	w.expect(t, []string{fmt.Sprint(refused)}, "can't be rolled back")
 }

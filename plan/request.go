@@ -66,7 +66,10 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 	for _, other := range all.runs {
 		if run.competes(&other, cfg) {
 			if other.To == run.To && !other.promoted() {
-				run.Blocked = other.Blocked // a rollback of this run must lift the fence
+				run.Blocked = other.Blocked  // a rollback of this run must lift the fence
+				if len(other.Restores) > 0 { // a part of its data may be installed, and must not be opened
+					run.Promoting = other.Promoting
+				}
 			}
 			run.Replaces = append(run.Replaces, other.ID)
 			other.Term, other.Version = other.Term+1, 0
