@@ -129,6 +129,8 @@ func TestBlockedWritesAreCritical(t *testing.T) {
 
 func TestPromoted(t *testing.T) {
 	p := Plan{Name: "p", From: []policy.SiteID{"city-a", "city-b"}, To: "remote", Databases: []Database{{Name: "orders"}}}
+	p.From, p.Databases[0].Members = append(p.From, "city-c"), []Member{{Site: "city-c", RestoreOnly: true}}
+	repair := Plan{Name: "repair", From: p.From[:1], To: "city-a", Databases: p.Databases}
 	for _, tt := range []struct {
 		name      string
 		last      policy.SiteID // the primary after the last run; "" if there was none
@@ -141,6 +143,7 @@ func TestPromoted(t *testing.T) {
 		{"after a switchover", "remote", nil, []string{"city-b", "remote"}, ". city-b was promoted outside a plan. To keep its data, and replace that of remote, run pharos failback p --unplanned --reason \"plan p\"."},
 		{"in the same metro", "city-a", nil, []string{"city-a", "city-b"}, ". city-b was promoted outside a plan. Stop this server"},
 		{"a former primary returns", "remote", []policy.SiteID{"city-a"}, []string{"city-a", "remote"}, ""},
+		{"a spare", "remote", []policy.SiteID{"city-a"}, []string{"remote", "city-c"}, ". city-c was promoted outside a plan. It has replica: false"},
 		{"unknown", "", nil, []string{"city-a", "city-b"}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -148,7 +151,7 @@ func TestPromoted(t *testing.T) {
 			if tt.last != "" {
 				entries = append(entries, entry(t, policy.KindPrimary, Primary{Database: "orders", Site: tt.last, Replaced: tt.replaced}))
 			}
-			r := New(Config{Plans: []Plan{p}}, Cluster{Entries: func(context.Context) ([]policy.Entry, error) { return entries, nil }}, nil)
+			r := New(Config{Plans: []Plan{repair, p}}, Cluster{Entries: func(context.Context) ([]policy.Entry, error) { return entries, nil }}, nil)
 			if got := r.Promoted(t.Context(), "orders", tt.primaries); !strings.HasPrefix(got, tt.want) || tt.want == "" && got != "" {
 				t.Errorf("found %q, expected %q", got, tt.want)
 			}

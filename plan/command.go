@@ -56,6 +56,12 @@ func (q Request) withoutSource() string {
 	return q.command()
 }
 
+// forReplicas returns the command that repeats only the step protect of a move. With a time, it would restore again.
+func (q Request) forReplicas() string {
+	q.At = time.Time{}
+	return q.withoutSource()
+}
+
 // reverse returns the planned request that moves the services back. After a restore in place, only
 // another restore returns to the state before.
 func (r *Run) reverse() Request {

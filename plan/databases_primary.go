@@ -71,13 +71,13 @@ func (r records) unprotected(cfg Config, fenced map[string]policy.SiteID) []poli
 		if !slices.Contains(run.promotedDatabases(), name) {
 			text = "A restore needs none: return with " + run.reverse().command()
 		}
-		if run.At = (time.Time{}); run.inPlace() { // each of these commands would restore again
+		if run.inPlace() { // each of these commands would restore again
 			text = "The run waits for a rebuild"
 			if run.State.Final() {
 				text = "Set up a new replica there"
 			}
 		} else if run.State.Final() {
-			text += ". For a new replica, run " + run.withoutSource()
+			text += ". For a new replica, run " + run.forReplicas()
 		}
 		if site := fenced[name]; slices.Contains(p.Replaced, site) && !run.inPlace() {
 			text += fmt.Sprintf(". Writes were blocked at %s, which accepted them after its return. If %s is lost, run %s", site, p.Site, run.reverse().withoutSource())
@@ -96,7 +96,7 @@ func (r *Runner) Promoted(ctx context.Context, name string, primaries []string) 
 	all, err := readRecords(ctx, r.cluster)
 	last, recorded := all.primaries[name]
 	plans := r.config().Plans
-	i := slices.IndexFunc(plans, func(p Plan) bool { return slices.Contains(p.databaseNames(), name) })
+	i := slices.IndexFunc(plans, func(p Plan) bool { return slices.Contains(p.databaseNames(), name) && !p.InPlace() })
 	if err != nil || i < 0 {
 		return ""
 	}
@@ -113,6 +113,8 @@ func (r *Runner) Promoted(ctx context.Context, name string, primaries []string) 
 	}
 	text := fmt.Sprintf(". %s was promoted outside a plan", words.Join(promoted, ", "))
 	switch {
+	case slices.ContainsFunc(promoted, func(s policy.SiteID) bool { return p.restoreOnly(name, s) }):
+		return text + ". It has replica: false, so a run would replace its data by a restore. Stop this server"
 	case slices.Contains(promoted, p.To):
 		text += ". To keep its data, and replace that of the others, run " + Request{Kind: Failover, Plan: p.Name}.command()
 	case last.Site == p.To:

@@ -218,8 +218,10 @@ func (r *databases) replicationProblem(m *member) string {
 	}
 	text += ": " + m.rejoin.err.Error()
 	if m.rejoin.failed == maxCopies {
-		text += fmt.Sprintf(". It is not repeated after %d copies. Repair the cause, then run it yourself, or let a new run do so: pharos plan abort %s, then %s",
-			maxCopies, r.run.ID, r.run.withoutSource())
+		text += fmt.Sprintf(". It is not repeated after %d copies. Repair the cause, then run it yourself", maxCopies)
+		if !r.plan.InPlace() { // each run of such a plan restores again
+			text += fmt.Sprintf(", or let a new run do so: pharos plan abort %s, then %s", r.run.ID, r.run.forReplicas())
+		}
 	}
 	return text
 }

@@ -158,13 +158,13 @@ func (r *databases) checkIdle(ctx context.Context, s replicaSet, m *member) []st
 // missingReplicas returns the replaced members that must become replicas. The others stay in the record, so
 // that they are fenced whenever they return.
 func (c Config) missingReplicas(p Primary) []policy.SiteID {
-	sites := slices.Clone(p.Replaced)
-	for _, d := range c.databases() {
-		for _, m := range d.Members {
-			if d.Name == p.Database && m.RestoreOnly {
-				sites = slices.DeleteFunc(sites, func(site policy.SiteID) bool { return site == m.Site })
-			}
-		}
-	}
-	return sites
+	all := Plan{Databases: c.databases()}
+	return slices.DeleteFunc(slices.Clone(p.Replaced), func(site policy.SiteID) bool { return all.restoreOnly(p.Database, site) })
+}
+
+// restoreOnly reports whether the member of a database at a site never replicates.
+func (p *Plan) restoreOnly(database string, site policy.SiteID) bool {
+	return slices.ContainsFunc(p.Databases, func(d Database) bool {
+		return d.Name == database && slices.ContainsFunc(d.Members, func(m Member) bool { return m.Site == site && m.RestoreOnly })
+	})
 }

@@ -3,10 +3,13 @@ package plan
 import (
 	"context"
 	"fmt"
+	"io"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
 )
 
 // TestAbortedRepair fences the primary at the target, and opens it again.
@@ -120,4 +123,15 @@ func TestSecondRepairIsNotRolledBack(t *testing.T) {
 		w.followUntil(ctx, run, func(r Run) bool { return r.promoted() })
 	})
 	w.expect(t, []string{fmt.Sprint(refused)}, "can't be rolled back")
+}
+
+// TestAdviceForReplicasRestoresNothing has the advice after the last failed rebuild.
+func TestAdviceForReplicasRestoresNothing(t *testing.T) {
+	for from, want := range map[policy.SiteID]string{"remote": "run it yourself", "city-a": `pharos failover p --reason "plan p"`} {
+		run := &Run{Request: Request{Plan: "p", Kind: Failover, At: time.Now()}, To: "remote"}
+		r := databases{execution: &execution{plan: Plan{From: []policy.SiteID{from}, To: "remote"}, run: run}}
+		if got := r.replicationProblem(&member{database: &Database{}, rejoin: rejoin{err: io.EOF, failed: maxCopies}}); !strings.HasSuffix(got, want) {
+			t.Errorf("found %q, expected the end %q", got, want)
+		}
+	}
 }

@@ -54,7 +54,8 @@ func (x *execution) startedAtTarget(status policy.Status, all records) bool {
 	return len(x.otherAnswers(status)) == 0 || slices.ContainsFunc(x.plan.Services, active) || slices.ContainsFunc(all.open(), started)
 }
 
-// needsRestore reports whether a member is neither a working replica nor the current primary.
+// needsRestore reports whether a member is neither a working replica, nor the current primary, nor a replica that
+// was promoted by hand.
 func (x *execution) needsRestore(ctx context.Context, d replication.Dataset, m *member, status policy.Status, all records) bool {
 	name := m.database.Name
 	last, recorded := all.primaries[name]
@@ -67,7 +68,8 @@ func (x *execution) needsRestore(ctx context.Context, d replication.Dataset, m *
 		return false // only this node can't reach it
 	case m.err != nil || m.is(database.Primary):
 		current := last.Site == m.Site || !recorded && len(x.otherAnswers(status)) == 0
-		return x.run.inPlace() || !current
+		byHand := m.writablePrimary() && !m.RestoreOnly && !m.replaced(all) // a spare server may run without the data
+		return x.run.inPlace() || !current && !byHand
 	case !m.is(database.Replica) || m.state.Stopped == "":
 		return false
 	case x.run.Planned():

@@ -231,6 +231,7 @@ func TestRestoreOrPromote(t *testing.T) {
 		"a lost primary":    {before: replica, then: func(w *world) { w.switchOff("city-a") }, want: promoted},
 		"a broken replica":  {before: replica, then: func(w *world) { w.commit(w.sites["remote"].server, false) }, want: restored},
 		"an empty database": {before: func(w *world) { *w.sites["remote"].server = server{fenced: true} }, want: restored},
+		"promoted by hand":  {before: replica, then: func(w *world) { *w.sites["remote"].server = server{unfenced: true} }, want: promoted},
 		"a blind node":      {before: replica, then: func(w *world) { w.nodes[0].blindUntil = time.Now().Add(time.Hour) }, want: promoted},
 	} {
 		simulate(t, schedule{engine: database.MariaDB}, withDatabase, func(ctx context.Context, w *world) {
