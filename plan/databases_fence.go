@@ -201,7 +201,7 @@ func (r *databases) reopenSource(ctx context.Context, s replicaSet, last Primary
 	}
 	m, err := s.source(replaced...)
 	switch {
-	case err != nil && !r.run.Planned() && r.run.Blocked.IsZero():
+	case err != nil && !r.run.Planned() && (r.run.Blocked.IsZero() || primaries(err) == 0 && r.downBeforeFence(s)):
 		return nil, nil // it was lost before this run, so no owner has fenced it
 	case err != nil:
 		return nil, errors.New(s.noSource(err))

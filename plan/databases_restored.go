@@ -8,6 +8,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion/register"
 )
 
@@ -21,6 +22,12 @@ func (r *databases) assessRestored(ctx context.Context, s replicaSet, all record
 		a.obstacles = append(a.obstacles, r.sourceObstacles(s, all)...)
 	} else {
 		a.warnings = append(a.warnings, s.fenceWarnings()...)
+	}
+	if r.run.inPlace() && s.target.err == nil { // the backup is of this server
+		a.obstacles = append(a.obstacles, s.target.obstacles()...)
+	}
+	if !r.run.At.IsZero() {
+		a.warnings = append(a.warnings, s.Name+" gets the accounts and passwords of that time: step promote waits until the account admin can log in")
 	}
 	replicas := slices.DeleteFunc(slices.Clone(s.others), func(m *member) bool { return m.RestoreOnly })
 	if len(replicas) > 0 && len(s.Rebuild) == 0 {
@@ -43,7 +50,8 @@ func (r *databases) assessRestored(ctx context.Context, s replicaSet, all record
 // awaitsRestore reports whether a member at the target serves data that the run is going to replace. A member that
 // does not answer needs no confirmation: the node that restores stops it before any other server is opened.
 func (r *databases) awaitsRestore(m *member) bool {
-	return r.run.restoresDatabase(m.database.Name) && !r.run.installs() && m.err == nil && m.state.Role != database.Replica
+	serves := m.err == nil && m.state.Role != database.Replica || m.refuses() && r.run.inPlace()
+	return r.run.restoresDatabase(m.database.Name) && !r.run.installs() && serves
 }
 
 // noteInstalled must precede an inspection: the state that was read before the installation is that of the former data.
@@ -63,6 +71,9 @@ func (r *databases) checkFenceStep(ctx context.Context) Condition {
 	c.restores = slices.Clone(r.run.Restores)
 	for _, s := range r.sets {
 		i := slices.IndexFunc(c.restores, func(x Restore) bool { return x.Database == s.Name })
+		if i >= 0 && r.run.inPlace() && s.target.err != nil && !s.target.refuses() {
+			c.remarks = append(c.remarks, fmt.Sprintf("%s is unreachable, so it is not checked: step promote stops it", s.target))
+		}
 		if i < 0 || !r.run.Planned() || c.restores[i].chosen() {
 			continue
 		}
@@ -92,6 +103,17 @@ func (r *databases) passedFence(ctx context.Context) string {
 		}
 	}
 	return ""
+}
+
+// downBeforeFence reports whether a restored target has been down since before the fence, so that a rollback has
+// nothing to open there.
+func (r *databases) downBeforeFence(s replicaSet) bool {
+	if !s.restored || !r.run.inPlace() || !s.target.down() {
+		return false
+	}
+	last := findLag(r.cluster.Lag(), s.Name).Member(string(s.target.Site))
+	down := last.Reason == lag.Reason(database.Unreachable) || last.Reason == lag.Reason(database.Restarting)
+	return down && last.Since.Before(r.run.Blocked)
 }
 
 // claimRestored makes the register of a pair name the target while the restore stops it. From then on, no voter can
@@ -127,18 +149,20 @@ func (r *databases) adopt(ctx context.Context, s replicaSet) error {
 // markSpares marks the members that never replicate, while another member is known to be the primary. If they are down,
 // they need no confirmation. Their site must be reachable: otherwise, a run there may have restored them.
 func (r *databases) markSpares(ctx context.Context, all records) {
-	for _, m := range r.members.list {
-		if !m.RestoreOnly {
-			continue
-		}
+	spares := slices.DeleteFunc(slices.Clone(r.members.list), func(m *member) bool { return !m.RestoreOnly })
+	if len(spares) == 0 {
+		return
+	}
+	status, _ := r.cluster.State(ctx) // after an error, no node is reachable
+	for _, m := range spares {
 		primary := all.primaries[m.database.Name].Site
 		for _, o := range findLag(r.cluster.Lag(), m.database.Name).Members {
 			if all.primaries[m.database.Name].Site == "" && o.Role == database.Primary && primary != m.Site {
 				primary = policy.SiteID(o.Site)
 			}
 		}
-		status, err := r.cluster.State(ctx)
-		m.spare = err == nil && !siteLost(status, m.Site) && primary != "" && primary != m.Site && m.Site != r.run.To
+		seen := slices.ContainsFunc(status.Members, func(n policy.MemberStatus) bool { return n.Site == m.Site && n.Reachable })
+		m.spare = seen && !siteLost(status, m.Site) && primary != "" && primary != m.Site && m.Site != r.run.To
 	}
 }
 

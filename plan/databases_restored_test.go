@@ -10,7 +10,14 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
+
+// withSpare gives the member at remote replica: false.
+func withSpare(w *world) {
+	withDatabase(w)
+	w.plan.Databases[0].Members[2].RestoreOnly = true
+}
 
 // TestAbortedRepair fences the primary at the target, and opens it again.
 func TestAbortedRepair(t *testing.T) {
@@ -51,20 +58,16 @@ func TestFormerDataStaysFenced(t *testing.T) {
 
 // TestIdleMember is stopped. No run asks for it, waits for it or rebuilds it, also after it was the primary.
 func TestIdleMember(t *testing.T) {
-	idle := func(w *world) {
-		withDatabase(w)
-		w.plan.Databases[0].Members[2].RestoreOnly = true
-	}
 	done := func(r Run) bool { return r.State == Done }
 	for _, engine := range database.Engines() {
-		w := simulate(t, schedule{engine: engine}, inPlace(idle), func(ctx context.Context, w *world) {
+		w := simulate(t, schedule{engine: engine}, inPlace(withSpare), func(ctx context.Context, w *world) {
 			run := w.follow(ctx, Request{Kind: Failover}, done)
 			if asked := run.Accepted().Statements; len(asked) > 0 {
 				t.Errorf("%s: found the statements %v, expected none", engine, asked)
 			}
 		})
 		w.expect(t, nil)
-		w = simulate(t, schedule{engine: engine}, idle, func(ctx context.Context, w *world) {
+		w = simulate(t, schedule{engine: engine}, withSpare, func(ctx context.Context, w *world) {
 			w.follow(ctx, Request{Kind: Switchover}, done)
 			if back := w.follow(ctx, Request{Kind: Failback}, done); !back.Compared() {
 				t.Errorf("%s: the former primary was not searched", engine)
@@ -134,4 +137,58 @@ func TestAdviceForReplicasRestoresNothing(t *testing.T) {
 			t.Errorf("found %q, expected the end %q", got, want)
 		}
 	}
+}
+
+// TestCheckOfRepair has the questions and obstacles of a run in place.
+func TestCheckOfRepair(t *testing.T) {
+	for want, change := range map[string]func(*world, *Request){
+		"orders at city-a accepts no writes (primary, but the server runs and answers": func(w *world, _ *Request) {
+			w.sites["city-a"].refusal = &database.Error{Fault: database.Refused, Err: io.EOF}
+		},
+		"obstacle: orders at city-a: Patroni controls it": func(w *world, _ *Request) {
+			w.sites["city-a"].obstacles = []words.Obstacle{words.NewObstacle("Patroni controls it", "stop it").VitalIf(true)}
+		},
+		"orders gets the accounts and passwords of that time": func(w *world, q *Request) { q.At = w.second(1) },
+		"orders at remote accepts no writes": func(w *world, _ *Request) {
+			w.sites["remote"].voteless, w.sites["remote"].cutUntil = true, time.Now().Add(time.Hour)
+		},
+	} {
+		var texts []string
+		w := simulate(t, schedule{engine: database.PostgreSQL}, inPlace(withSpare), func(ctx context.Context, w *world) {
+			q := Request{Plan: "p", Kind: Failover}
+			w.locked(func() { change(w, &q) })
+			time.Sleep(voteExpiry + tick)
+			texts = w.checkTexts(ctx, q)
+		})
+		w.expect(t, texts, want)
+	}
+}
+
+// checkTexts returns the obstacles, the warnings and the question of a dry run.
+func (w *world) checkTexts(ctx context.Context, q Request) []string {
+	f, err := w.console().DryRun(ctx, q)
+	if err != nil {
+		return []string{err.Error()}
+	}
+	c := f.Steps[0].Now
+	texts := append(words.Each(c.Obstacles, func(o string) string { return "obstacle: " + o }), c.Warnings...)
+	if c.Question != nil {
+		texts = append(texts, c.Question.Sentences()...)
+	}
+	return texts
+}
+
+// TestAbortedRepairOfDeadServer has nothing to open, and lets the applications continue.
+func TestAbortedRepairOfDeadServer(t *testing.T) {
+	var run Run
+	w := simulate(t, schedule{engine: database.PostgreSQL}, inPlace(withSpare), func(ctx context.Context, w *world) {
+		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State == Done }) // records the primary
+		w.locked(func() { w.vault.takes = time.Hour; w.sites["city-a"].shutDown(time.Now().Add(time.Hour)) })
+		run = w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepSync })
+		if err := w.console().Command(ctx, Command{Run: run.ID, Action: "abort", Author: "ann"}); err != nil {
+			t.Error(err)
+		}
+		run = w.followUntil(ctx, run, func(r Run) bool { return r.State == RolledBack })
+	})
+	w.expect(t, recordTexts(run), "orders at city-a is unreachable, so it is not checked")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/replication"
 )
@@ -46,6 +47,7 @@ type server struct {
 	unfenced bool
 	// refusal is the answer to new sessions, and fenceError that to a fence; nil if they work.
 	refusal, fenceError error
+	obstacles           []words.Obstacle
 	review              database.Review
 	events              database.Events
 }
@@ -279,6 +281,7 @@ func (c *session) Inspect(ctx context.Context) (now database.Condition, err erro
 	err = c.command(ctx, "", func() error {
 		s := c.s
 		now = database.Condition{State: database.State{Role: database.Primary, Written: s.log, Required: s.required}, Writable: s.writable(), Open: s.writable()}
+		now.Obstacles = s.obstacles
 		if s.source != "" {
 			now.State = database.State{Role: database.Replica, Received: s.log, Applied: s.log, Stopped: c.p.w.replicationFault(s)}
 			now.Follows = string(s.source)

@@ -71,6 +71,7 @@ type site struct {
 	id           policy.SiteID
 	off          time.Time // start of a power failure; zero if the site has power
 	declaredLost bool
+	voteless     bool
 	drained      bool
 	balancer     bool // it accepts connections
 	paused       bool // the hook fence has stopped its applications
@@ -287,7 +288,7 @@ func (p *process) state(context.Context) (s policy.Status, err error) {
 		for _, id := range allSites {
 			at := p.w.sites[id]
 			reachable := slices.ContainsFunc(s.Members, func(m policy.MemberStatus) bool { return m.Site == id && m.Reachable })
-			s.Sites = append(s.Sites, policy.SiteStatus{Site: id, Metro: policy.MetroID(id[:4]), Voting: !at.declaredLost, Reachable: reachable, Lost: at.declaredLost, Drained: at.drained})
+			s.Sites = append(s.Sites, policy.SiteStatus{Site: id, Metro: policy.MetroID(id[:4]), Voting: !at.declaredLost && !at.voteless, Reachable: reachable, Lost: at.declaredLost, Drained: at.drained})
 			if !at.declaredLost {
 				margin += map[bool]int{true: 1, false: -1}[reachable]
 			}
