@@ -192,3 +192,40 @@ func TestAbortedRepairOfDeadServer(t *testing.T) {
 	})
 	w.expect(t, recordTexts(run), "orders at city-a is unreachable, so it is not checked")
 }
+
+// TestStaleLog needs --break-glass if the database has more than its stored log.
+func TestStaleLog(t *testing.T) {
+	stall := func(w *world) { w.vault.stalled = true }
+	lose := func(w *world) { w.switchOff("city-a"); w.switchOff("city-b") }
+	for name, tt := range map[string]struct {
+		first, then func(*world)
+		q           Request
+		refused     bool
+	}{
+		"the primary works":     {first: stall, refused: true},
+		"the primary was lost":  {first: stall, then: lose, refused: true},
+		"both stopped together": {first: lose},
+		"accepted":              {first: stall, q: Request{DataLoss: true}},
+		"the replica has more": {
+			first: func(w *world) { w.sites["remote"].startsAt = time.Now() },
+			then: func(w *world) {
+				w.vault.states["orders"], w.vault.stalled = w.vault.states["orders"][:len(w.vault.states["orders"])-int(20*time.Second/tick)], true
+				w.vault.pending = storedState{}
+				w.sites["remote"].shutDown(time.Now().Add(time.Hour))
+			},
+			refused: true,
+		},
+	} {
+		simulate(t, schedule{engine: database.MariaDB}, withDatabase, func(ctx context.Context, w *world) {
+			w.locked(func() { tt.first(w) })
+			if time.Sleep(logDelay + 5*time.Second); tt.then != nil {
+				w.locked(func() { tt.then(w) })
+			}
+			time.Sleep(voteExpiry + tick)
+			tt.q.Plan, tt.q.Kind = "p", Failover
+			if texts := strings.Join(w.checkTexts(ctx, tt.q), "\n"); strings.Contains(texts, "obstacle: data loss of orders") != tt.refused {
+				t.Errorf("%s: found %s", name, texts)
+			}
+		})
+	}
+}

@@ -151,6 +151,9 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 	for _, s := range all {
 		a.obstacles = append(a.obstacles, r.obstacles(s, status)...)
 		a.question.Losses = append(a.question.Losses, r.loss(s, failed))
+		if o, broken := r.staleLog(s); broken {
+			a.obstacles = append(a.obstacles, o)
+		}
 		if s.Warning != "" {
 			a.warnings = append(a.warnings, s.Dataset+": "+s.Warning)
 		}
@@ -289,4 +292,37 @@ func (r *restores) loss(s Restore, failed time.Time) policy.Loss {
 	}
 	l.OtherDay = l.Since.Format(time.DateOnly) != r.run.Started.UTC().Format(time.DateOnly)
 	return l
+}
+
+// logDelay is the loss of a stored log that needs only a confirmation, also if the RPO is shorter.
+const logDelay = time.Minute
+
+// staleLog applies the rule data-loss to a restored database. It is broken if the log had stopped while
+// the database still worked, or if the replaced replica has more.
+func (r *restores) staleLog(s Restore) (o words.Obstacle, broken bool) {
+	if s.Database == "" || r.run.Planned() || r.run.DataLoss || !r.run.At.IsZero() {
+		return o, false
+	}
+	for _, m := range findLag(r.cluster.Lag(), s.Database).Members {
+		worked, limit := m.CompleteTo, max(r.stored(s).Goal, logDelay)
+		switch {
+		case m.Role == database.Replica && m.Site == string(r.run.To):
+			limit = longestLoss
+		case m.Role != database.Primary || m.Known() && m.ReadOnly:
+		case m.Known():
+			worked = r.run.Started
+		default:
+			worked = m.Since
+		}
+		if worked.After(r.run.Started) { // the state stays the same while the run waits for its confirmation
+			worked = r.run.Started
+		}
+		if worked.Sub(s.Until) > limit {
+			q := r.run.Request
+			q.DataLoss = true
+			return words.NewObstacle(fmt.Sprintf("data loss of %s: its stored log ends at %s UTC, but %s may have changes of another %s. To accept this loss",
+				s.Database, s.Until.UTC().Format(time.DateTime), m.Site, words.Exact(worked.Sub(s.Until).Round(time.Second))), q.command()).VitalIf(true), true
+		}
+	}
+	return o, false
 }

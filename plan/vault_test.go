@@ -29,6 +29,7 @@ type vault struct {
 	uploaded []time.Time // by number of the file
 	places   []*simulatedPlace
 	takes    time.Duration // to prepare data
+	stalled  bool          // the log is not stored
 	damaged  bool          // each attempt fails halfway
 }
 
@@ -109,7 +110,7 @@ func (w *world) backUp() {
 	if !v.pending.at.IsZero() {
 		v.states["orders"] = append(v.states["orders"], v.pending)
 	}
-	if v.pending = (storedState{}); w.sites[v.primary].up() {
+	if v.pending = (storedState{}); w.sites[v.primary].up() && !v.stalled {
 		v.pending = storedState{time.Now(), w.sites[v.primary].log}
 	}
 	for _, p := range v.places {
