@@ -262,6 +262,11 @@ func (r *restores) warnings() (list []string) {
 	if files := r.run.RestoredFiles(); r.run.Planned() && len(files) > 0 && len(r.plan.Fence.Exec) == 0 {
 		list = append(list, fmt.Sprintf("no hook fence stops the applications: files of %s that they write during the restore stay at the source", words.And(files)))
 	}
+	for _, d := range r.files() {
+		if place, _ := d.PlaceAt(string(r.run.To)); r.run.inPlace() && place.Stop == nil && len(r.plan.Fence.Exec) == 0 {
+			list = append(list, "neither stop nor a hook fence stops the users of "+d.Name+": restart them after the run, or they may write to the former data")
+		}
+	}
 	if r.run.At.IsZero() {
 		return list
 	}

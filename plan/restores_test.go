@@ -307,3 +307,15 @@ func TestCommandsKeepTheTime(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+func TestRepairUnderRunningApplications(t *testing.T) {
+	var texts []string
+	unstopped := func(w *world) {
+		withFiles(w)
+		w.plan.Fence, w.plan.Restorable[0].Points.Places[0].Stop = Hook{}, nil
+	}
+	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(unstopped), func(ctx context.Context, w *world) {
+		texts = w.checkTexts(ctx, Request{Plan: "p", Kind: Failover})
+	})
+	w.expect(t, texts, "neither stop nor a hook fence stops the users of uploads")
+}
