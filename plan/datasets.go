@@ -19,8 +19,8 @@ type Replicator interface {
 	SetSource(ctx context.Context, dataset, store string) (replication.Direction, error)
 	RunNow(ctx context.Context, dataset, target string) (uint64, error)
 	RunResult(ctx context.Context, dataset, target string, order uint64) (replication.RunResult, error)
-	Choose(ctx context.Context, datasets []string, at time.Time) ([]replication.Choice, error)
 	Restored(ctx context.Context, c replication.Choice, site string, since time.Time) (uint64, error)
+	Choose(ctx context.Context, datasets []string, site string, at time.Time) ([]replication.Choice, error)
 }
 
 // datasets is the resource of all copies of objects and files. Their direction follows the services.

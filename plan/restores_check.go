@@ -76,7 +76,7 @@ func (x *execution) needsRestore(ctx context.Context, d replication.Dataset, m *
 		return true
 	}
 	// Every replica of a lost primary has stopped. It counts as broken only if the store has more.
-	stored, err := x.cluster.Replicator.Choose(ctx, []string{d.Name}, time.Time{})
+	stored, err := x.cluster.Replicator.Choose(ctx, []string{d.Name}, string(m.Site), time.Time{})
 	return err == nil && !measured.CompleteTo.IsZero() && stored[0].Until.Sub(measured.CompleteTo) > longestLoss
 }
 
@@ -96,7 +96,7 @@ func (x *execution) locate(ctx context.Context, d replication.Dataset, all recor
 
 // choose returns the restores of the run with the state that the stores have for it now.
 func (r *restores) choose(ctx context.Context) ([]Restore, error) {
-	choices, err := r.cluster.Replicator.Choose(ctx, r.run.restoredNames(), r.run.At)
+	choices, err := r.cluster.Replicator.Choose(ctx, r.run.restoredNames(), string(r.run.To), r.run.At)
 	if err != nil {
 		return nil, err
 	}

@@ -192,7 +192,7 @@ func (w *world) reportedPlaces() (list []restorer.Status) {
 	return list
 }
 
-func (p *process) Choose(_ context.Context, datasets []string, at time.Time) (list []replication.Choice, err error) {
+func (p *process) Choose(_ context.Context, datasets []string, _ string, at time.Time) (list []replication.Choice, err error) {
 	err = p.do("choose", func() error {
 		if at.After(time.Now()) {
 			return errors.New("that time is in the future")

@@ -282,13 +282,21 @@ func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
 }
 
 // Choose is the function Choose for the datasets with these names. It also reaches the directories that other nodes serve.
-func (r *Replicator) Choose(ctx context.Context, names []string, at time.Time) ([]Choice, error) {
+// It leaves out the stores that the place at a site can't use.
+func (r *Replicator) Choose(ctx context.Context, names []string, site string, at time.Time) ([]Choice, error) {
 	datasets := make([]Dataset, len(names))
 	for i, name := range names {
 		var err error
 		if _, datasets[i], err = r.active(name); err != nil {
 			return nil, err
 		}
+		datasets[i].Targets = datasets[i].targetsFor(site)
 	}
 	return Choose(ctx, datasets, at)
+}
+
+// targetsFor returns the targets from which the place at a site can restore; all if there is no such place.
+func (d Dataset) targetsFor(site string) []Location {
+	place, found := d.PlaceAt(site)
+	return slices.DeleteFunc(slices.Clone(d.Targets), func(t Location) bool { return found && !t.Usable(place.Node, place.Site) })
 }

@@ -193,3 +193,15 @@ func TestInspectDestination(t *testing.T) {
 		t.Error("expected a mount point and a device")
 	}
 }
+
+func TestTargetsForPlace(t *testing.T) {
+	d := Dataset{
+		Targets: []Location{{Name: "disk", Settings: Settings{Dir: "/backup", Site: "a"}}, {Name: "vault"}},
+		Points:  &Points{Places: []RestorePlace{{Node: "a1", Site: "a"}, {Node: "r1", Site: "r"}}},
+	}
+	for site, first := range map[string]string{"a": "disk", "r": "vault", "none": "disk"} {
+		if got := d.targetsFor(site); got[0].Name != first {
+			t.Errorf("%s: found the first target %s, expected %s", site, got[0].Name, first)
+		}
+	}
+}
