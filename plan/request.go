@@ -85,6 +85,15 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 // firstOwner returns the node that begins a run. A rescue does not need a node at the target, unless
 // it would declare that site lost.
 func (c Config) firstOwner(status policy.Status, run *Run) (policy.NodeID, error) {
+	if len(run.Restores) > 0 || run.inPlace() { // a node with an older file or release may ignore the run
+		same := c
+		same.Nodes = slices.DeleteFunc(slices.Clone(c.Nodes), func(n Node) bool {
+			return slices.ContainsFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == n.Name && !m.SameConfig })
+		})
+		if owner, err := same.owner(status, run.To); err == nil {
+			return owner, nil
+		}
+	}
 	owner, err := c.owner(status, run.To)
 	if err == nil {
 		return owner, nil

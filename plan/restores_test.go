@@ -319,3 +319,13 @@ func TestRepairUnderRunningApplications(t *testing.T) {
 	})
 	w.expect(t, texts, "neither stop nor a hook fence stops the users of uploads")
 }
+
+// TestOwnerOfRestore prefers a node that has the places in its configuration.
+func TestOwnerOfRestore(t *testing.T) {
+	for same, want := range map[bool]policy.NodeID{true: "edge-r2", false: "edge-r1"} {
+		status := policy.Status{Members: []policy.MemberStatus{{Node: "edge-r1", Reachable: true}, {Node: "edge-r2", Reachable: true, SameConfig: same}}}
+		if got, err := (Config{Node: "edge-a", Nodes: allNodes}).firstOwner(status, &Run{To: "remote", Restores: make([]Restore, 1)}); got != want {
+			t.Errorf("found %s, %v, expected %s", got, err, want)
+		}
+	}
+}
