@@ -20,15 +20,15 @@ type restores struct {
 	*execution
 	preview  preview
 	last     lastState
-	progress map[string]*taskProgress // by dataset
-	first    map[string]uint64        // by dataset: the order for its first recovery point after the restore
+	progress map[storedAt]*taskProgress // of recovery points; that of a restore has no store
+	first    map[string]uint64          // by dataset: the order for its first recovery point after the restore
 }
 
 func newRestores(x *execution) resource {
 	if len(x.plan.Restorable) == 0 {
 		return nil
 	}
-	return &restores{execution: x, progress: map[string]*taskProgress{}, first: map[string]uint64{}}
+	return &restores{execution: x, progress: map[storedAt]*taskProgress{}, first: map[string]uint64{}}
 }
 
 func (r *restores) action(s Step) *action {
@@ -133,7 +133,7 @@ func (r *restores) reached(ctx context.Context, phases ...restorer.Phase) (Condi
 		case task == nil:
 			reasons = append(reasons, fmt.Sprintf("%s: node %s has not begun the restore", s.Dataset, place.Node))
 		default:
-			progressed = r.advanced(s.Dataset, *task) || progressed
+			progressed = r.advanced(storedAt{dataset: s.Dataset}, task.DoneBytes, task.Error) || progressed
 			all[i] = s.with(*task)
 			if !slices.Contains(phases, task.Phase) {
 				reasons = append(reasons, fmt.Sprintf("%s on %s: %s", s.Dataset, place.Node, taskText(*task)))
@@ -169,14 +169,14 @@ type taskProgress struct {
 
 // advanced reports whether a task has made progress since the last call. A node that has restarted
 // begins again. So does a task that has failed, which may never get further than before.
-func (r *restores) advanced(dataset string, t restorer.TaskStatus) bool {
-	if r.progress[dataset] == nil {
-		r.progress[dataset] = &taskProgress{}
+func (r *restores) advanced(task storedAt, done int64, failure string) bool {
+	if r.progress[task] == nil {
+		r.progress[task] = &taskProgress{}
 	}
-	p := r.progress[dataset]
-	p.failed = p.failed || t.Error != ""
-	advanced := t.DoneBytes > p.most || t.DoneBytes > p.last && !p.failed
-	p.last, p.most = t.DoneBytes, max(p.most, t.DoneBytes)
+	p := r.progress[task]
+	p.failed = p.failed || failure != ""
+	advanced := done > p.most || done > p.last && !p.failed
+	p.last, p.most = done, max(p.most, done)
 	return advanced
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -327,5 +328,26 @@ func TestOwnerOfRestore(t *testing.T) {
 		if got, err := (Config{Node: "edge-a", Nodes: allNodes}).firstOwner(status, &Run{To: "remote", Restores: make([]Restore, 1)}); got != want {
 			t.Errorf("found %s, %v, expected %s", got, err, want)
 		}
+	}
+}
+
+// TestSlowLastPoint does not pause while a recovery point makes progress, before and after the fence.
+func TestSlowLastPoint(t *testing.T) {
+	patient := func(w *world) {
+		withFiles(w)
+		w.plan.RollbackAfter, w.plan.Timeout = time.Hour, 10*time.Second
+	}
+	for _, early := range []bool{true, false} {
+		var run Run
+		w := simulate(t, schedule{engine: database.MariaDB}, patient, func(ctx context.Context, w *world) {
+			slow := func(bounded.Program) { w.vault.slowUntil, w.observe = time.Now().Add(2*w.plan.Timeout), nil }
+			w.locked(func() {
+				if w.observe = slow; early { // otherwise at the hook fence
+					slow(bounded.Program{})
+				}
+			})
+			run = w.follow(ctx, Request{Kind: Switchover}, func(r Run) bool { return r.State != Running })
+		})
+		w.expect(t, recordTexts(run), "done: ")
 	}
 }

@@ -461,6 +461,9 @@ func (w *world) copies() []replication.Status {
 			list = append(list, s)
 		}
 	}
+	if w.vault != nil && !past(w.vault.slowUntil) {
+		list = append(list, replication.Status{Dataset: "uploads", Target: "vault", State: replication.State{Amount: replication.Amount{DoneBytes: int64(time.Since(w.began))}}})
+	}
 	return list
 }
 

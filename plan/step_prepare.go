@@ -48,7 +48,7 @@ func (s prepareStep) check(ctx context.Context) Condition {
 			return Condition{Text: "the backlog is not copied yet", Change: change}
 		}
 		if c := join("", "", s.checkEach(ctx)); !c.Met {
-			return Condition{Text: c.Text}
+			return Condition{Text: c.Text, progressed: c.progressed}
 		}
 		if !r.end(time.Now(), s.plan.RollbackAfter) {
 			return Condition{Text: fmt.Sprintf("%s needed %s for the last backlog", s.run.To, r.last.Round(100*time.Millisecond)), Change: change}

@@ -25,12 +25,13 @@ type vault struct {
 	// complete is the last order with a recovery point.
 	complete uint64
 
-	uploads  map[policy.SiteID]txLog
-	uploaded []time.Time // by number of the file
-	places   []*simulatedPlace
-	takes    time.Duration // to prepare data
-	stalled  bool          // the log is not stored
-	damaged  bool          // each attempt fails halfway
+	uploads   map[policy.SiteID]txLog
+	uploaded  []time.Time // by number of the file
+	places    []*simulatedPlace
+	takes     time.Duration // to prepare data
+	slowUntil time.Time     // an ordered recovery point makes progress until then
+	stalled   bool          // the log is not stored
+	damaged   bool          // each attempt fails halfway
 }
 
 type storedState struct {
@@ -99,7 +100,7 @@ func (w *world) backUp() {
 		v.uploads[at.id], v.uploaded = append(slices.Clip(v.uploads[at.id]), len(v.uploaded)), append(v.uploaded, time.Now())
 	}
 	points := v.states["uploads"]
-	if due := len(points) == 0 || time.Since(points[len(points)-1].at) >= pointInterval || v.ordered > v.complete; due && w.sites[v.source].off.IsZero() {
+	if due := len(points) == 0 || time.Since(points[len(points)-1].at) >= pointInterval || v.ordered > v.complete; due && w.sites[v.source].off.IsZero() && past(v.slowUntil) {
 		v.states["uploads"], v.complete = append(points, storedState{time.Now(), v.uploads[v.source]}), v.ordered
 	}
 	for _, id := range allSites {
