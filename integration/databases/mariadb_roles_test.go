@@ -95,6 +95,15 @@ func wantStray(t *testing.T, member, primary *database.Control, want string) {
 	}
 }
 
+// wantStraySince is wantStray for the transactions after an earlier position of the member.
+func wantStraySince(t *testing.T, member *database.Control, position database.Position, want string) {
+	t.Helper()
+	found, err := member.StraySince(t.Context(), position.String())
+	if err != nil || !strings.HasPrefix(found, want) || want == "" && found != "" {
+		t.Fatalf("%s: found the transactions %q after %s, %v, expected %q", member.Address(), found, position, err, want)
+	}
+}
+
 // switchover makes another member the primary, as a plan does.
 func (m mariadb) switchover(from, to string) {
 	m.t.Helper()
@@ -354,6 +363,8 @@ func (m mariadb) failover() {
 	all["city-a"].Close()
 	former := m.locked("city-a")["city-a"]
 	wantStray(m.t, former, m.control("city-b"), "up to GTID 0-1-")
+	wantStraySince(m.t, former, inspect(m.t, former).Written, "")
+	wantStraySince(m.t, former, database.GTIDs{{Server: 1, Sequence: 1}}, "up to GTID 0-1-")
 	if err := former.Follow(ctx, primary); !errors.Is(err, database.ErrRebuild) || inspect(m.t, former).Writable {
 		m.t.Fatalf("found %v, expected a fenced server that needs a rebuild", err)
 	}

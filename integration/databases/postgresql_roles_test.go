@@ -181,6 +181,7 @@ func (o *operator) switchover(from, to string) time.Duration {
 	outage := time.Since(start)
 	o.sql(from, "SET synchronous_commit = local; VACUUM ANALYZE; CHECKPOINT")
 	wantStray(o.t, o.members[from], o.members[to], "")
+	wantStraySince(o.t, o.members[from], written, "")
 	primary := o.members[to].Address()
 	o.demote(from, primary)
 	o.waitFor(others[0], "follows "+to, func(c database.Condition) bool { return c.Follows == primary })
@@ -528,7 +529,12 @@ func (o *operator) testStray() {
 	o.start("remote")
 	former, primary := o.control("remote"), o.control("city-a")
 	wantStray(o.t, former, primary, "")
+	before, err := former.InspectRole(o.t.Context())
+	if err != nil {
+		o.t.Fatal(err)
+	}
 	o.sql("remote", "ALTER DATABASE shop ALLOW_CONNECTIONS true;\n\\c shop\nINSERT INTO orders VALUES ('a');\n"+
 		"BEGIN; SAVEPOINT s; DELETE FROM orders; COMMIT;\nBEGIN; INSERT INTO orders VALUES ('b'); ROLLBACK;\nVACUUM ANALYZE orders; CHECKPOINT")
 	wantStray(o.t, former, primary, "2 after LSN ")
+	wantStraySince(o.t, former, before.Written, "2 after LSN ")
 }
