@@ -25,9 +25,8 @@ import (
 
 // hasFiles reports whether a base backup is the output of mariadb-backup.
 func hasFiles(base *bufio.Reader) bool {
-	const magic = "XBSTCK01"
-	head, _ := base.Peek(len(magic)) // the next read has the error too
-	return string(head) == magic
+	head, _ := base.Peek(len(streamMagic)) // the next read has the error too
+	return string(head) == streamMagic
 }
 
 // localStream returns the stream of the current file of the log, or an error unless that file is on this host. An address

@@ -53,7 +53,7 @@ func (*mariaDB) inspect(dir string) (found Installation) {
 	missing := func(names ...string) []string {
 		return slices.DeleteFunc(names, func(name string) bool { return installed(name) == nil })
 	}
-	found.Missing, found.MissingForFiles = missing("mariadb", "mariadb-binlog", "mariadb-install-db"), missing("mbstream", "mariadb-backup")
+	found.Missing, found.MissingForFiles = missing("mariadb", "mariadb-binlog", "mariadb-install-db"), missing("mariadb-backup")
 	found.Elsewhere, found.LogElsewhere = filesElsewhere(outputOf(mariaDBServer(), "--print-defaults"), dir)
 	return found
 }
@@ -96,10 +96,10 @@ func (m *mariaDB) stage(ctx context.Context, r Restore, owner *syscall.Credentia
 	defer dir.close()
 	base := bufio.NewReaderSize(r.Base, 1<<20)
 	d := &staged{dir, stageNote{Dir: r.To, At: r.At, Dump: !hasFiles(base)}, r.To, owner}
-	if err := cmp.Or(d.Mkdir(stageFolder, 0o700), d.give(".")); err != nil {
+	if err := d.Mkdir(stageFolder, 0o700); err != nil {
 		return done, err
 	}
-	from, err := d.stageBase(ctx, base)
+	from, err := d.stageBase(base)
 	if err != nil {
 		return done, fmt.Errorf("base backup: %w", err)
 	}
@@ -118,12 +118,12 @@ func (m *mariaDB) stage(ctx context.Context, r Restore, owner *syscall.Credentia
 var layoutSetting = regexp.MustCompile(`(?m)^((innodb_(page_size|checksum_algorithm|data_file_path|log_file_size|undo_tablespaces|compression_level|encrypt_\w+)|plugin_load)=[\w:;=.]+|file_key_management_\w+=.*)\n`)
 
 // stageBase writes a base backup, and returns its position in the log.
-func (d *staged) stageBase(ctx context.Context, base *bufio.Reader) (logPosition, error) {
+func (d *staged) stageBase(base *bufio.Reader) (logPosition, error) {
 	if d.Dump {
 		from, err := startOfDump(base)
 		return from, cmp.Or(err, write(d.Root, stagedDump, 0o600, base), d.put(layoutFile, ""))
 	}
-	if err := d.run(ctx, program{argv: []string{"mbstream", "--extract"}, in: base}); err != nil {
+	if err := unpackStream(base, d.Root); err != nil {
 		return logPosition{}, err
 	}
 	layout, err := d.ReadFile(layoutFile)
