@@ -112,3 +112,17 @@ func TestFormerMariaDBWithoutStoredFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestQueriesHaveOneDatabase(t *testing.T) {
+	for _, tc := range []struct{ applications, query, want string }{
+		{"a orders", "Q", "orders: Q"},
+		{"shop", "Q", "shop: Q"},
+		{"shop staging", "Q", "system: Q"},
+		{"", "Q", "system: Q"},
+		{"orders staging", " use `shop`;\nQ;", "shop: Q;"},
+	} {
+		if name, text := chooseDatabase(strings.Fields(tc.applications), "system", "orders", tc.query); name+": "+text != tc.want {
+			t.Errorf("%+v: found %s: %s", tc, name, text)
+		}
+	}
+}

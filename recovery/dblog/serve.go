@@ -12,7 +12,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -90,7 +92,8 @@ func selfSigned() (string, error) {
 }
 
 // Query returns the first column of a query as text, from the server that Serve runs in a directory. True is "t" in PostgreSQL,
-// and "1" in MariaDB. It uses the database with a name if the server has it, and else the first in which the query works.
+// and "1" in MariaDB. The query runs in the database that it names by a leading "USE NAME;", else in that with the name
+// given here, else in the only database of applications, and else in that of the system.
 func Query(ctx context.Context, engine database.Engine, dir, name, text string) (column []string, err error) {
 	err = withStaged(engine, dir, func(server preparer, d *staged) error {
 		system, list := server.applications()
@@ -98,17 +101,30 @@ func Query(ctx context.Context, engine database.Engine, dir, name, text string) 
 		if err != nil {
 			return err
 		}
-		if names = append(names, system); slices.Contains(names, name) {
-			names = []string{name}
+		name, text := chooseDatabase(names, system, name, text)
+		if column, err = server.ask(ctx, d, name, text); err == nil {
+			return nil
 		}
-		var first error
-		for _, name := range names {
-			if column, err = server.ask(ctx, d, name, text); err == nil {
-				return nil
-			}
-			first = cmp.Or(first, fmt.Errorf("in the database %s: %w", name, err))
+		if name == system && len(names) > 1 {
+			err = fmt.Errorf(`%w: the server has several databases: begin the query with "USE NAME;"`, err)
 		}
-		return first
+		return fmt.Errorf("in the database %s: %w", name, err)
 	})
 	return column, err
+}
+
+var useStatement = regexp.MustCompile(`(?is)^\s*USE\s+([^;]+?)\s*;\s*(.*)`)
+
+// chooseDatabase returns the database for a query, and the query. It never tries several: a test database could answer
+// for damaged data.
+func chooseDatabase(applications []string, system, name, text string) (string, string) {
+	switch use := useStatement.FindStringSubmatch(text); {
+	case use != nil:
+		return strings.Trim(use[1], "`\""), use[2]
+	case slices.Contains(applications, name):
+		return name, text
+	case len(applications) == 1:
+		return applications[0], text
+	}
+	return system, text
 }
