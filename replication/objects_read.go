@@ -23,8 +23,9 @@ func (r *Replicator) Dataset(name string) (Dataset, error) { return r.config().F
 // ReadCopy is the result of reading a copy of objects.
 type ReadCopy struct {
 	Objects    int64
-	Unverified int64 // the store has no checksum of them
-	Unwritten  int64 // they were read, but are not in the directory
+	Unverified int64  // they may be damaged
+	Reason     string // why they can't be verified
+	Unwritten  int64  // they were read, but are not in the directory
 }
 
 // copyReader reads a copy. Its mutex protects the fields below it.
@@ -40,7 +41,7 @@ type copyReader struct {
 }
 
 // ReadCopy reads all objects of the store at a site, and compares them with their checksums. If they
-// have at most room bytes, it also writes them to dir. It changes no store. Damage is an error.
+// have at most room bytes, it also writes them to dir. It changes no store. Damage and an empty copy are errors.
 func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *Progress) (_ ReadCopy, err error) {
 	r := &copyReader{progress: p}
 	if r.from, err = d.openCopy(d.StoreAt(site)); err != nil {
@@ -64,13 +65,27 @@ func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *
 	if err := r.readAll(ctx); err != nil {
 		return r.result, err
 	}
-	// On some servers, ETags only look like checksums. To be sure, store.ETagsAreSums would write an object.
-	if len(r.differing) > 0 && (r.matching > 0 || !r.from.Store.IsBucket()) {
-		slices.Sort(r.differing)
-		return r.result, fmt.Errorf("objects in %s do not match their checksums: %s", r.from, someOf(r.differing))
-	}
 	r.result.Unverified = r.result.Objects - int64(r.matching)
-	return r.result, nil
+	r.result.Reason, err = r.unverified(r.from.Store.IsBucket())
+	return r.result, err
+}
+
+// unverified returns the reason why objects were not verified, or an error if the copy is useless.
+func (r *copyReader) unverified(bucket bool) (reason string, err error) {
+	switch {
+	case r.result.Objects == 0:
+		return "", fmt.Errorf("%s has no objects", r.from)
+	case len(r.differing) > 0 && (r.matching > 0 || !bucket):
+		slices.Sort(r.differing)
+		return "", fmt.Errorf("objects in %s do not match their checksums: %s", r.from, someOf(r.differing))
+	case len(r.differing) > 0: // to be sure, store.ETagsAreSums would write an object
+		return "none matches its ETag: all are damaged, or the ETags of this server are no checksums", nil
+	case bucket:
+		return "no checksum", nil
+	case r.matching == 0:
+		return "", fmt.Errorf("another program has written or changed all files in %s", r.from)
+	}
+	return "another program has written or changed them", nil // an application does, while its site is the source
 }
 
 func (r *copyReader) readAll(ctx context.Context) error {
