@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,7 +12,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// cleanPatience is the time after which a step clean that has not ended raises an alarm.
+// cleanPatience is the time after which a step clean that has not ended, or the unreachable node of an open drill, raises an alarm.
 const cleanPatience = 10 * time.Minute
 
 // Status is the state of the drills of a plan.
@@ -40,7 +41,7 @@ func (p *Plan) overdue(drills []plan.Run, since, now time.Time) time.Time {
 	}
 	if last := plan.LastDrill(drills, p.Name); last != nil {
 		since = last.Started
-	} else if i := slices.IndexFunc(drills, func(r plan.Run) bool { return r.Plan == p.Name }); i >= 0 && drills[i].Started.Before(since) {
+	} else if i := slices.IndexFunc(drills, func(r plan.Run) bool { return r.Rehearses(p.Name) }); i >= 0 && drills[i].Started.Before(since) {
 		since = drills[i].Started
 	}
 	due, takes := p.Schedule.Next(since.Local()), p.RTO
@@ -53,16 +54,17 @@ func (p *Plan) overdue(drills []plan.Run, since, now time.Time) time.Time {
 	return due
 }
 
-// Alarms returns the drills that have failed, were too slow, are overdue, or can't be removed.
-func (m *Manager) Alarms(ctx context.Context) []policy.AlarmStatus {
+// Alarms returns the drills that have failed, were too slow, are overdue, or can't be removed. gone returns the time since
+// which a node is unreachable, which is zero if it is not known.
+func (m *Manager) Alarms(ctx context.Context, gone func(policy.NodeID) (time.Time, bool)) []policy.AlarmStatus {
 	drills, err := m.Drills(ctx)
 	if err != nil {
 		return nil
 	}
-	return alarms(m.Status(drills, time.Now()), drills, time.Now())
+	return alarms(m.Status(drills, time.Now()), drills, gone, time.Now())
 }
 
-func alarms(plans []Status, drills []plan.Run, now time.Time) (list []policy.AlarmStatus) {
+func alarms(plans []Status, drills []plan.Run, gone func(policy.NodeID) (time.Time, bool), now time.Time) (list []policy.AlarmStatus) {
 	add := func(code policy.AlarmCode, cause string, since time.Time, title, detail, command string) {
 		list = append(list, policy.AlarmStatus{
 			Code: code, Severity: policy.Warning, Cause: "drill/" + cause, Shared: true, Since: since, Title: title, Detail: detail, Command: command,
@@ -81,10 +83,18 @@ func alarms(plans []Status, drills []plan.Run, now time.Time) (list []policy.Ala
 			detail := fmt.Sprintf("it was due on %s at %s", p.Node, p.Overdue.UTC().Format("2006-01-02 15:04 MST"))
 			add(policy.AlarmDrillOverdue, p.Plan+"/overdue", p.Overdue, "the drill of plan "+p.Plan+" is overdue", detail, "pharos drill "+p.Plan)
 		}
-		for _, r := range drills {
-			if s := lastStep(r); r.Plan == p.Plan && r.Owner == p.Node && !r.State.Final() && s.Step == plan.StepClean && now.Sub(s.Started) > cleanPatience {
-				add(policy.AlarmDrillLeft, p.Plan+"/"+r.ID, s.Started, fmt.Sprintf("drill %s is not removed from %s", r.ID, r.Owner), s.Evidence, "pharos plan status "+r.ID)
-			}
+	}
+	for _, r := range drills {
+		if r.State.Final() || len(r.Steps) == 0 {
+			continue
+		}
+		s := lastStep(r)
+		since, detail, stuck := s.Started, s.Evidence, s.Step == plan.StepClean
+		if from, away := gone(r.Owner); away && !stuck {
+			since, detail, stuck = cmp.Or(from, s.Started), "the node is unreachable, and has restored data in "+Folder(r), true
+		}
+		if stuck && now.Sub(since) > cleanPatience {
+			add(policy.AlarmDrillLeft, r.Plan+"/"+r.ID, since, fmt.Sprintf("drill %s is not removed from %s", r.ID, r.Owner), detail, "pharos plan status "+r.ID)
 		}
 	}
 	return list

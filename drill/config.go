@@ -40,9 +40,24 @@ type Plan struct {
 	Databases  []Database
 	Restorable []string // datasets with recovery points, also those of Databases
 	Copies     []string // datasets of objects
-	Hooks      bool     // the plan has some
-	RTO        time.Duration
-	Timeout    time.Duration // of each step; that of sync counts only while no progress is made
+	// Places has the site of Node for each dataset, of any plan, that real runs restore on that node.
+	Places  map[string]policy.SiteID
+	Hooks   bool // the plan has some
+	RTO     time.Duration
+	Timeout time.Duration // of each step; that of sync counts only while no progress is made
+}
+
+// Surviving returns the stores of a dataset that are not at the sites whose loss the plan is for, or all if there are
+// no others.
+func (p *Plan) Surviving(d replication.Dataset) []replication.Location {
+	if left := slices.DeleteFunc(slices.Clone(d.Targets), p.loses); len(left) > 0 {
+		return left
+	}
+	return d.Targets
+}
+
+func (p *Plan) loses(store replication.Location) bool {
+	return slices.Contains(p.From, policy.SiteID(store.Site)) && !slices.Contains(p.From, p.To)
 }
 
 // Service is a service with its health checks at the target.

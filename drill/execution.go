@@ -55,15 +55,27 @@ func (x *execution) execute(ctx, node context.Context) {
 	case len(x.run.Steps) > 0:
 		x.endStep("", errors.New("the node has crashed or was killed"))
 	case x.plan == nil:
-		x.decide(canceled{fmt.Errorf("the configuration of %s has no such drill for it", x.cfg.Node)})
+		x.refuse(node, canceled{fmt.Errorf("the configuration of %s has no such drill for it", x.cfg.Node)})
+		return
 	case time.Since(x.run.Started) > requestLife:
-		x.decide(canceled{fmt.Errorf("%s was unreachable or busy at its start", x.cfg.Node)})
+		x.refuse(node, errLate)
+		return
 	default:
-		d.Dir, d.NotRehearsed, x.run.Outage.Goal = x.plan.Dir, x.plan.notRehearsed(), x.plan.RTO // only the own configuration counts
+		// Another node may have written the request, and this node signs the rest: only its own configuration counts.
+		q := x.run
+		x.run = newRecord(x.plan, Request{Author: q.Author, Reason: q.Reason, At: d.Time, Keep: d.Keep}, q.Started)
+		x.run.ID = q.ID
 		x.rehearse(ctx)
 		x.keep(ctx)
 	}
 	x.clean(node)
+}
+
+// refuse ends a drill that has not begun. It deletes nothing, because a request can name any folder.
+func (x *execution) refuse(ctx context.Context, reason canceled) {
+	x.decide(reason)
+	x.run.State, x.run.Ended = x.run.Drill.Result, time.Now()
+	_ = x.save(ctx) // otherwise the manager begins it again
 }
 
 // rehearse runs the steps before clean, and sets the result.
@@ -107,7 +119,7 @@ func (x *execution) decide(err error) {
 		d.Result, x.run.Problem = plan.DrillFailed, printable(err.Error())
 	}
 	if _, is := errors.AsType[canceled](err); is {
-		d.Result = plan.DrillCanceled
+		d.Result, d.Interrupted = plan.DrillCanceled, errors.Is(err, errStopping) || errors.Is(err, errLate)
 	}
 	x.log.Info("drill "+x.run.DrillResult(), "problem", x.run.Problem)
 }

@@ -17,17 +17,24 @@ import (
 )
 
 const (
-	pollInterval = 250 * time.Millisecond
+	// pollInterval is that of a node with an open drill or with a drill in its configuration, idleInterval that of the others.
+	pollInterval, idleInterval = 250 * time.Millisecond, 5 * time.Second
 	// requestLife is the time after which a node that was away does not begin a drill any more.
 	requestLife = 10 * time.Minute
 	// maxLead is the lead of a record's clock from which it is ignored. It would stop the schedule and its alarm.
 	maxLead = time.Hour
+	// scheduler is the author of scheduled drills.
+	scheduler = "machine"
 )
 
 // canceled is the reason why a drill ends without a result.
 type canceled struct{ error }
 
-var errStopping = canceled{errors.New("the node was stopped")}
+// The reasons for which the schedule repeats a drill.
+var (
+	errStopping = canceled{errors.New("the node was stopped")}
+	errLate     = canceled{errors.New("the node was unreachable or busy at its start")}
+)
 
 // Manager shows the drills of all nodes, and executes those of this node.
 type Manager struct {
@@ -100,8 +107,33 @@ func (m *Manager) read(ctx context.Context) (drills []plan.Run, commands map[str
 			drills = append(drills, d.run)
 		}
 	}
+	for i, r := range drills {
+		drills[i] = m.cfg.markForeign(r, commands[r.ID])
+	}
 	slices.SortFunc(drills, func(a, b plan.Run) int { return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID)) })
 	return drills, commands, err
+}
+
+// markForeign sets the field Foreign of a drill. The node of a foreign drill may be gone for good, so an abort ends it
+// for all other nodes.
+func (c Config) markForeign(r plan.Run, command policy.Entry) plan.Run {
+	p := c.Find(r.Plan)
+	foreign := p == nil || p.Node != r.Owner
+	if !foreign && !r.Drill.Foreign {
+		return r
+	}
+	r.Drill = new(*r.Drill)
+	if r.Drill.Foreign = foreign; foreign && r.Owner != c.Node && !r.State.Final() && aborts(command) {
+		r.Drill.Result, r.Drill.KeptUntil = plan.DrillCanceled, time.Time{}
+		r.State, r.Ended = plan.DrillCanceled, command.Stamp.Time()
+		r.Problem = fmt.Sprintf("ended by %s. %s has not confirmed that: delete %s there", command.Author, r.Owner, Folder(r))
+	}
+	return r
+}
+
+func aborts(command policy.Entry) bool {
+	var c plan.Command
+	return command.Value.Decode(&c) == nil && c.Action == "abort"
 }
 
 // Start stores the record of a new drill, which its node then begins.
@@ -117,9 +149,6 @@ func (m *Manager) Start(ctx context.Context, q Request) (plan.Run, error) {
 		return plan.Run{}, err
 	}
 	r := newRecord(p, q, time.Now())
-	for slices.ContainsFunc(slices.Concat(drills, runs), func(o plan.Run) bool { return o.ID == r.ID }) { // years of drills make that likely
-		r = newRecord(p, q, time.Now())
-	}
 	return r, m.cluster.Store(ctx, r)
 }
 
@@ -138,12 +167,14 @@ func Held(drills []plan.Run, now time.Time) (held []replication.Choice) {
 func (m *Manager) Run(ctx context.Context) error {
 	var running supervise.WaitGroup
 	defer running.Wait()
-	for tick := time.Tick(pollInterval); ; {
+	for {
 		m.reconcile(ctx, &running)
-		select {
-		case <-ctx.Done():
+		pause := idleInterval
+		if cfg, _ := m.config(); cfg.Executes() || len(m.active) > 0 {
+			pause = pollInterval
+		}
+		if !sleep(ctx, pause) {
 			return nil
-		case <-tick:
 		}
 	}
 }
@@ -171,14 +202,14 @@ func (m *Manager) reconcile(ctx context.Context, running *supervise.WaitGroup) {
 		if m.active[r.ID] == nil && !waits {
 			m.active[r.ID] = m.begin(ctx, running, cfg, r)
 		}
-		if x, reason := m.active[r.ID], endReason(r, commands[r.ID], runs); x != nil && reason != nil {
+		if x, reason := m.active[r.ID], cfg.endReason(r, commands[r.ID], runs); x != nil && reason != nil {
 			x.cancel(canceled{reason})
 		}
 	}
 	for i := range cfg.Plans {
 		p := &cfg.Plans[i]
 		if due := p.next(drills, since[p.Name]); p.Node == cfg.Node && !due.IsZero() && time.Now().After(due) {
-			if _, err := m.Start(ctx, Request{Plan: p.Name, Author: "machine", Reason: "drill.schedule"}); err != nil {
+			if _, err := m.Start(ctx, Request{Plan: p.Name, Author: scheduler, Reason: "drill.schedule"}); err != nil {
 				m.log.Debug("a scheduled drill waits", "plan", p.Name, "error", err) // if that lasts, it is overdue
 			}
 		}
@@ -199,26 +230,29 @@ func (m *Manager) begin(ctx context.Context, running *supervise.WaitGroup, cfg C
 }
 
 // endReason returns the reason why a drill must end now, or nil.
-func endReason(r plan.Run, command policy.Entry, runs []plan.Run) error {
-	var c plan.Command
-	if command.Key == r.ID && command.Value.Decode(&c) == nil && c.Action == "abort" {
+func (c Config) endReason(r plan.Run, command policy.Entry, runs []plan.Run) error {
+	if aborts(command) {
 		return fmt.Errorf("ended by %s", command.Author)
 	}
-	if run := realRun(runs, r.Plan, r.Started); run != nil {
+	if run := cmp.Or(c.Find(r.Plan), &Plan{Name: r.Plan}).realRun(runs, r.Started); run != nil {
 		return fmt.Errorf("ended by %s %s", run.Kind, run.ID)
 	}
 	return nil
 }
 
-// next returns the time of the next scheduled drill, or zero. One that was missed is due at once.
+// next returns the time of the next scheduled drill, or zero. A drill that was missed or interrupted is due at once.
 // since counts as the time of the last drill if there was none.
 func (p *Plan) next(drills []plan.Run, since time.Time) time.Time {
 	if p.Schedule == nil {
 		return time.Time{}
 	}
-	for _, r := range drills {
-		if r.Plan == p.Name {
-			since = r.Started
+	for _, r := range slices.Backward(drills) {
+		switch {
+		case !r.Rehearses(p.Name):
+		case !r.Drill.Interrupted:
+			return p.Schedule.Next(r.Started.Local())
+		case r.Author == scheduler:
+			return r.Started
 		}
 	}
 	return p.Schedule.Next(since.Local())

@@ -34,8 +34,9 @@ var sequence = []plan.Step{plan.StepCheck, plan.StepSync, plan.StepStart, plan.S
 
 // newRecord returns the record of a drill that has not begun.
 func newRecord(p *Plan, q Request, now time.Time) plan.Run {
+	// The ID is longer than that of a real run, which must never get the commands for a drill.
 	r := plan.Run{
-		ID: p.Name + "-" + strings.ToLower(rand.Text()[:4]), Request: plan.Request{Plan: p.Name, Kind: plan.Drill, Reason: q.Reason},
+		ID: p.Name + "-" + strings.ToLower(rand.Text()[:6]), Request: plan.Request{Plan: p.Name, Kind: plan.Drill, Reason: q.Reason},
 		Author: q.Author, From: p.From, To: p.To, Owner: p.Node, Datasets: slices.Concat(p.Restorable, p.Copies),
 		Sequence: sequence, State: plan.Running, Step: plan.StepCheck, Steps: []plan.StepRecord{}, Started: now.UTC().Truncate(time.Millisecond),
 		Outage: plan.Outage{Goal: p.RTO}, Drill: &plan.DrillRecord{Dir: p.Dir, Time: q.At, Keep: q.Keep, NotRehearsed: p.notRehearsed()},
@@ -80,9 +81,14 @@ func Folder(r plan.Run) string { return filepath.Join(r.Drill.Dir, "drill-"+r.ID
 // validName matches the names that become a part of paths, and of commands that operators paste.
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
-// decode returns the record of an entry, and whether it has the form of a drill.
+// decode returns the record of an entry, and whether it has the form of a drill. Other nodes than its
+// owner can only request a drill.
 func decode(e policy.Entry) (r plan.Run, valid bool) {
 	if e.Value.Decode(&r) != nil || r.ID != e.Key || r.Kind != plan.Drill || r.Drill == nil {
+		return r, false
+	}
+	request := e.Rank == 0 && r.State == plan.Running && len(r.Steps) == 0 && r.Drill.Result == ""
+	if e.Stamp.Node != r.Owner && !request {
 		return r, false
 	}
 	r.Term, r.Version = uint32(e.Rank>>32), uint32(e.Rank) // the next record must exceed the rank
@@ -91,11 +97,13 @@ func decode(e policy.Entry) (r plan.Run, valid bool) {
 	return r, names && result && (r.State == plan.Running || r.State.Final()) && filepath.IsAbs(r.Drill.Dir) && r.Drill.Keep <= MaxKeep
 }
 
-// realRun returns a real run of a plan that has not moved its services yet, or that has started
-// since a time; nil if there is none. A run that only waits for a lost site can last for days.
-func realRun(runs []plan.Run, name string, since time.Time) *plan.Run {
+// realRun returns a real run that has not moved its services yet, or that has started since a time; nil if there is
+// none. It is of the plan, or restores on the node of its drill and so needs the disk. A run that only waits for a lost
+// site can last for days.
+func (p *Plan) realRun(runs []plan.Run, since time.Time) *plan.Run {
 	i := slices.IndexFunc(runs, func(r plan.Run) bool {
-		return r.Plan == name && (!r.State.Final() && r.Moved.IsZero() || r.Started.After(since) && r.Started.Before(time.Now()))
+		here := slices.ContainsFunc(r.Restores, func(s plan.Restore) bool { return p.Places[s.Dataset] == r.To })
+		return (r.Plan == p.Name || here) && (!r.State.Final() && r.Moved.IsZero() || r.Started.After(since) && r.Started.Before(time.Now()))
 	})
 	if i < 0 {
 		return nil
@@ -105,7 +113,7 @@ func realRun(runs []plan.Run, name string, since time.Time) *plan.Run {
 
 // mayBegin returns an error if a drill of a plan can't begin now.
 func mayBegin(p *Plan, drills, runs []plan.Run, now time.Time) error {
-	if r := realRun(runs, p.Name, now); r != nil {
+	if r := p.realRun(runs, now); r != nil {
 		return fmt.Errorf("%w: %s %s has not ended: see pharos plan status %[3]s", ErrRefused, r.Kind, r.ID)
 	}
 	for _, r := range drills {

@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,12 +60,30 @@ func (x *execution) choose(ctx context.Context) (err error) {
 		}
 		x.restores = append(x.restores, r)
 	}
-	choices, err := replication.Choose(ctx, words.Each(x.restores, func(r *restore) replication.Dataset { return r.dataset }), x.run.Drill.Time)
+	at := x.run.Drill.Time
+	choices, err := replication.Choose(ctx, words.Each(x.restores, func(r *restore) replication.Dataset {
+		d := r.dataset
+		d.Targets = x.plan.Surviving(d)
+		return d
+	}), at)
+	if _, is := errors.AsType[*replication.TimeError](err); is && !at.IsZero() { // a mistake of the operator
+		return canceled{err}
+	}
 	for i, c := range choices {
 		x.restores[i].choice = c
+		x.omitStores(x.restores[i])
 	}
 	x.run.Drill.Choices = choices
 	return err
+}
+
+// omitStores notes the stores of a dataset that the drill does not read, or on which it must not depend.
+func (x *execution) omitStores(r *restore) {
+	for _, t := range r.dataset.Targets {
+		read := t.Name == r.choice.Store
+		x.omitIf(!read, "the recovery points of %s in %s", r.dataset.Name, t.Name)
+		x.omitIf(read && x.plan.loses(t), "the loss of %s (%s has no store elsewhere)", t.Site, r.dataset.Name)
+	}
 }
 
 // address returns the address of the member at the target. The sandbox has no DNS.
@@ -102,7 +121,7 @@ func (x *execution) obstacles() (list []string) {
 }
 
 func (x *execution) sandboxConfig() sandbox.Config {
-	c := sandbox.Config{Folder: Folder(x.run), Gateways: x.plan.Gateways, Hide: slices.Concat(x.cfg.Hide, privateEntries(x.cfg.Folder))}
+	c := sandbox.Config{Folder: Folder(x.run), Gateways: x.plan.Gateways, Hide: slices.Concat(x.cfg.Hide, besidePlaces(x.cfg.Hide), privateEntries(x.cfg.Folder))}
 	c.Show = slices.Clone(x.plan.Start[:min(1, len(x.plan.Start))])
 	for _, r := range x.restores {
 		if r.database != nil {
@@ -118,6 +137,19 @@ func (x *execution) sandboxConfig() sandbox.Config {
 	}
 	c.Addresses, c.Show = words.Unique(c.Addresses), words.Unique(c.Show)
 	return c
+}
+
+// besidePlaces returns the former and the prepared data that real runs keep beside any of the paths.
+func besidePlaces(paths []string) (list []string) {
+	escape := strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace
+	for _, path := range paths {
+		resolved, _ := filepath.EvalSymlinks(path) // it may not exist
+		for _, suffix := range []string{".before-*", ".restore-*"} {
+			found, _ := filepath.Glob(escape(cmp.Or(resolved, path)) + suffix) // the pattern is valid
+			list = append(list, found...)
+		}
+	}
+	return list
 }
 
 // privateEntries returns the entries of a folder that other users can't read, except for programs.

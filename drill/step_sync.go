@@ -21,10 +21,10 @@ import (
 // sync restores all data. The node has written its last file before the sandbox executes anything,
 // which could replace a folder by a link to production data.
 func (x *execution) sync(ctx context.Context) (string, error) {
-	data, warnings := make([]plan.DrillData, len(x.restores)), make([][]string, len(x.restores))
+	data := make([]plan.DrillData, len(x.restores))
 	err := x.eachRestore(ctx, data, func(ctx context.Context, i int, r *restore) error {
 		got, err := x.fetch(ctx, r)
-		data[i].Until, data[i].Size, warnings[i] = cmp.Or(got.LastCommit, r.choice.Until), got.Size, got.Warnings
+		data[i].Until, data[i].Size, data[i].Warnings = cmp.Or(got.LastCommit, r.choice.Until), got.Size, got.Warnings
 		return err
 	})
 	if err != nil {
@@ -39,15 +39,14 @@ func (x *execution) sync(ctx context.Context) (string, error) {
 		if r.database != nil {
 			err = x.box.Call(ctx, callReplay, x.server(r), &more)
 		}
-		warnings[i] = append(warnings[i], more...)
+		data[i].Warnings = append(data[i].Warnings, more...)
 		return err
 	})
 	if err != nil {
 		return "", err
 	}
 	x.run.Drill.Restore = time.Since(lastStep(x.run).Started) - x.uncounted
-	restored, warned := x.describe(data, warnings)
-	return strings.Join(slices.Concat(restored, copies), "; ") + words.Prefix(". Warning: ", strings.Join(warned, "; ")), nil
+	return strings.Join(append(x.describe(data), copies...), "; "), nil
 }
 
 // eachRestore calls work for all restores at the same time, and adds its duration to their data.
@@ -100,8 +99,9 @@ func whileProgressing(ctx context.Context, p *replication.Progress, limit time.D
 	return nil
 }
 
-// describe completes the record of the restored data, and returns its evidence and its warnings.
-func (x *execution) describe(data []plan.DrillData, warnings [][]string) (evidence, warned []string) {
+// describe completes the record of the restored data, and returns its evidence.
+func (x *execution) describe(data []plan.DrillData) (evidence []string) {
+	const maxWarnings = 4 // an entry has at most 64 KiB
 	d := x.run.Drill
 	var parts []string
 	for i, r := range x.restores {
@@ -110,20 +110,18 @@ func (x *execution) describe(data []plan.DrillData, warnings [][]string) (eviden
 		if r.database != nil {
 			name, relation, data[i].Database = r.database.Name, "up to", r.database.Name
 		}
-		parts = append(parts, fmt.Sprintf("%s %s %s (%s)", name, relation, data[i].Until.UTC().Format(time.DateTime+" MST"), words.Bytes(float64(data[i].Size))))
-		d.DataAge = max(d.DataAge, cmp.Or(d.Time, x.run.Started).Sub(r.choice.Until))
-		for _, w := range append(warnings[i], r.choice.Warning) {
-			if w != "" {
-				warned = append(warned, name+": "+w)
-			}
-		}
+		parts = append(parts, fmt.Sprintf("%s %s %s (%s from %s)", name, relation, data[i].Until.UTC().Format(time.DateTime+" MST"), words.Bytes(float64(data[i].Size)), r.choice.Store))
+		data[i].Age, data[i].Goal = max(0, cmp.Or(d.Time, x.run.Started).Sub(r.choice.Until)), r.dataset.RPO
+		d.DataAge = max(d.DataAge, data[i].Age)
+		warnings := slices.DeleteFunc(slices.Insert(data[i].Warnings, 0, r.choice.Warning), func(w string) bool { return w == "" })
+		data[i].Warnings = words.Each(warnings[:min(len(warnings), maxWarnings)], func(w string) string { return fmt.Sprintf("%.300s", printable(w)) })
 	}
 	if d.Data = data; len(parts) > 0 {
 		evidence = []string{"restored: " + strings.Join(parts, ", ")}
 	} else if len(x.plan.Copies) == 0 {
 		evidence = []string{"the plan has no data to restore"}
 	}
-	return evidence, warned
+	return evidence
 }
 
 // readCopies compares the copies of objects at the target with their checksums, and keeps them for the
@@ -144,7 +142,8 @@ func (x *execution) readCopies(ctx context.Context) (evidence []string, err erro
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 		evidence = append(evidence, fmt.Sprintf("%s: %d of %s match their checksums", name, read.Objects-read.Unverified, words.Count(int(read.Objects), "object")))
-		x.omitIf(read.Unverified > 0, "the contents of %s of %s (no checksum)", words.Count(int(read.Unverified), "object"), name)
+		x.omitIf(true, "the age and completeness of %s", name)
+		x.omitIf(read.Unverified > 0, "the contents of %s of %s (%s)", words.Count(int(read.Unverified), "object"), name, read.Reason)
 		x.omitIf(read.Unwritten > 0, "the use of %s of %s (no room, or no valid file name)", words.Count(int(read.Unwritten), "object"), name)
 		x.omitIf(!x.run.Drill.Time.IsZero(), "the earlier state of %s (copies of objects have only their latest state)", name)
 	}

@@ -53,9 +53,21 @@ func (x *execution) start(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("%s: %w", x.plan.Start[0], err)
 }
 
-// verify runs the queries and the health checks, and names all that fail.
+// outdated returns a text for each dataset whose latest state misses its RPO.
+func outdated(d *plan.DrillRecord) (list []string) {
+	const slack = time.Minute // a store learns of the end of a log later, and clocks differ
+	for _, data := range d.Data {
+		if d.Time.IsZero() && data.Goal > 0 && data.Age > data.Goal+slack {
+			list = append(list, fmt.Sprintf("%s in %s is %s old, but its rpo is %s", data.Dataset, data.Store, words.Duration(data.Age), words.Exact(data.Goal)))
+		}
+	}
+	return list
+}
+
+// verify checks the age of the data, runs the queries and the health checks, and names all that fail.
 func (x *execution) verify(ctx context.Context) (string, error) {
-	var passed, failed []string
+	var passed []string
+	failed := outdated(x.run.Drill)
 	for _, r := range x.restores {
 		if r.database == nil || x.plan.Queries[r.database.Name] == "" {
 			continue
@@ -74,7 +86,7 @@ func (x *execution) verify(ctx context.Context) (string, error) {
 		return "", errors.New(strings.Join(failed, "; "))
 	}
 	if ids := words.Each(services, func(s Service) policy.ServiceID { return s.ID }); len(ids) > 0 {
-		passed = slices.Insert(passed, 0, fmt.Sprintf("%s %s healthy: 3 of 3 checks passed", plan.NameServices(ids), words.Plural(len(ids), "is", "are")))
+		passed = slices.Insert(passed, 0, fmt.Sprintf("%s %s healthy: %d of %[3]d checks passed", plan.NameServices(ids), words.Plural(len(ids), "is", "are"), healthyChecks))
 	}
 	if len(passed) == 0 {
 		return "the drill has no health check and no query", nil

@@ -266,9 +266,9 @@ func TestGoroutinesAreSupervised(t *testing.T) {
 // drillMayUse lists all names of other parts that package drill may use. None of them changes an answer, a dataset or a
 // member. The functions of dblog work on a directory in the sandbox.
 var drillMayUse = map[string]string{
-	"plan": "Run Request State Step StepRecord Outage Command DrillRecord DrillData Drill Running Done DrillFailed DrillCanceled " +
+	"plan": "Run Request State Step StepRecord Outage Command DrillRecord DrillData Restore Drill Running Done DrillFailed DrillCanceled " +
 		"StepCheck StepSync StepStart StepVerify StepClean StepFence StepPromote StepRedirect StepProtect LastDrill LastPassed NameServices",
-	"replication": "Dataset Schedule Choice Choose Prepared Progress ReadCopy",
+	"replication": "Dataset Location Schedule Choice Choose TimeError Prepared Progress ReadCopy",
 	"database":    "Engine Engines Login",
 	"dblog":       "Replay ReplayOptions Serve Query",
 }

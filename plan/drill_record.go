@@ -34,6 +34,10 @@ type DrillRecord struct {
 
 	// Unreachable is not stored. The API sets it while the node of a drill that has not ended is unreachable.
 	Unreachable bool `json:"unreachable,omitempty"`
+	// Foreign is set by each reader whose configuration names another node for the drills of the plan, or none.
+	Foreign bool `json:"foreign,omitempty"`
+	// Interrupted reports that the drill was canceled because its node was stopped, or was away at its start.
+	Interrupted bool `json:"interrupted,omitempty"`
 
 	Choices []replication.Choice `json:"choices,omitempty"` // from the end of the step check
 	Data    []DrillData          `json:"data,omitempty"`
@@ -56,6 +60,10 @@ type DrillData struct {
 	Until    time.Time     `json:"until"` // the last commit, or the time of the recovery point
 	Size     int64         `json:"bytes"`
 	Took     time.Duration `json:"took_ns"`
+	// Age is that of the restored state at the start of the drill, or at DrillRecord.Time. Goal is the RPO of the dataset, or 0.
+	Age      time.Duration `json:"age_ns"`
+	Goal     time.Duration `json:"goal_ns,omitempty"`
+	Warnings []string      `json:"warnings,omitempty"` // the reasons why the state may not be the wanted state
 }
 
 // Passed reports whether a run is a drill that has passed. Its step clean may not have ended.
@@ -95,30 +103,39 @@ func (r *Run) DrillResult() string {
 }
 
 // RecoveryText describes the figures of a drill that has passed, such as "Recovery took 8m31s (RTO
-// goal 1h: met); the data was at most 1h old".
+// goal 1h: met); the restored data was at most 1h old".
 func (r *Run) RecoveryText() string {
 	text := "Recovery took " + words.Lag(r.Drill.Recovery) + GoalText("RTO", r.Drill.Recovery, r.Outage.Goal)
 	if len(r.Drill.Data) > 0 {
-		text += "; the data was at most " + words.Duration(r.Drill.DataAge.Truncate(time.Second)+time.Second) + " old"
+		text += "; the restored data was at most " + words.Duration(r.Drill.DataAge.Truncate(time.Second)+time.Second) + " old"
+		if !r.Drill.Time.IsZero() {
+			text += " at the chosen time"
+		}
 	}
 	return text
 }
 
-// LastDrill returns the newest drill of a plan that has passed or failed, or nil. drills are sorted
+// Rehearses reports whether a run is a drill that counts for the alarms, the schedule and the estimates of a plan. An
+// earlier state proves nothing about the latest, and any node with the role replicate can sign a record of its own.
+func (r *Run) Rehearses(plan string) bool {
+	return r.Plan == plan && r.Drill != nil && r.Drill.Time.IsZero() && !r.Drill.Foreign
+}
+
+// LastDrill returns the newest drill that rehearses a plan and has passed or failed, or nil. drills are sorted
 // with the oldest first.
 func LastDrill(drills []Run, plan string) (last *Run) {
 	for i, r := range drills {
-		if r.Plan == plan && r.Drill != nil && (r.Drill.Result == Done || r.Drill.Result == DrillFailed) {
+		if r.Rehearses(plan) && (r.Drill.Result == Done || r.Drill.Result == DrillFailed) {
 			last = &drills[i]
 		}
 	}
 	return last
 }
 
-// LastPassed returns the newest drill of a plan that has passed, or nil.
+// LastPassed returns the newest drill that rehearses a plan and has passed, or nil.
 func LastPassed(drills []Run, plan string) (last *Run) {
 	for i, r := range drills {
-		if r.Plan == plan && r.Passed() {
+		if r.Rehearses(plan) && r.Passed() {
 			last = &drills[i]
 		}
 	}

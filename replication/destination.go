@@ -116,7 +116,7 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 	least, wanted := c.space(t.Server != nil)
 	add(t.Unwritable == "" && int64(t.Free) < wanted, !t.Compresses && int64(t.Free) < least,
 		fmt.Sprintf("found %s free beside %s, expected %s", words.Bytes(float64(t.Free)), t.Inspected, words.Bytes(float64(wanted))),
-		"make room: the present data stays beside the restored data")
+		"make room, or end a drill on that node: the present data stays beside the restored data")
 
 	others := slices.DeleteFunc(strings.Fields(c.Owners), func(owner string) bool { return t.Chown || slices.Contains(t.Owners, owner) })
 	add(len(others) > 0, true, "the recovery point has files of "+someOf(others)+" (user:group), but the node would restore them as its own",

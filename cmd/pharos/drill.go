@@ -129,6 +129,11 @@ func (p *page) drillResult(r plan.Run) {
 		p.linef("%s %s is unreachable. It removes the drill when it returns.", p.paint(yellow, "problem:"), r.Owner)
 	case r.Passed():
 		p.linef("%s %s.", p.paint(green, "Passed."), r.RecoveryText())
+		for _, data := range d.Data {
+			for _, w := range data.Warnings {
+				p.linef("%s %s: %s.", p.paint(yellow, "Warning:"), data.Dataset, w)
+			}
+		}
 		p.linef("Not rehearsed: %s.", strings.Join(d.NotRehearsed, ", "))
 	case d.Result == plan.DrillFailed:
 		p.linef("%s %s", p.paint(red, "Failed."), words.Sentence(r.Problem))

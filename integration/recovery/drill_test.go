@@ -243,7 +243,7 @@ func drillFiles(t *testing.T, user string) {
 	d := newDrilled(t, user)
 	d.must(os.WriteFile(d.dir+"/uploads/page", []byte("encrypted"), 0o644)) // only the restored page is healthy now
 	d.expect(0, "drill rebuild --keep 1h", "restored: uploads of", "photos: 1 of 1 object match", "shop is healthy", "(RTO goal 1h: met)",
-		"Not rehearsed: fence, promote, redirect, protect, hooks.", "pharos drill shell rebuild-")
+		"Not rehearsed: fence, promote, redirect, protect, hooks, the age and", "pharos drill shell rebuild-")
 	kept := d.last(func(drillRecord) bool { return true })
 	if out, err := d.remote.RunWith(strings.NewReader("cat uploads/page"), "drill", "shell", kept.ID); out != "welcome" {
 		t.Errorf("the shell has printed %q: %v", out, err)
@@ -252,7 +252,7 @@ func drillFiles(t *testing.T, user string) {
 	d.expect(0, "plan abort "+kept.ID, "no process, file or network of the drill is left", "Passed.")
 	d.nothingLeft()
 	d.expect(0, "plan list", kept.ID, "passed")
-	d.verifyReport(kept.ID, "shop is healthy")
+	d.verifyReport(kept.ID, "Age (RPO) of uploads")
 
 	d.setStart("#!/bin/sh\necho no license; exit 3")
 	d.expect(1, "drill rebuild", "/start: exit status 3: no license")
@@ -298,7 +298,7 @@ func TestDrillsThatEndEarly(t *testing.T) {
 	}
 	t.Parallel()
 	d := newDrilled(t, unprivileged, "timeout: 2m", "timeout: 10s")
-	d.expect(1, "drill rebuild --at 2099-01-01T00:00:00Z", "check", "Failed.")
+	d.expect(1, "drill rebuild --at 2099-01-01T00:00:00Z", "Canceled.", "in the future")
 	d.setStart("#!/bin/sh")
 	d.expect(1, "drill rebuild", "shop is not healthy") // the production server at its address is
 
@@ -433,10 +433,10 @@ func TestDrillOfMariaDB(t *testing.T) {
 	if !soak.Long() {
 		return
 	}
-	const owner = "mysql" // its base backups are files, and those of the others are dumps
+	const owner = "mysql" // its base backups and those of root are files, and the others are dumps
 	test := func(t *testing.T, user string) {
 		source := createMariaDB(t)
-		if user == owner {
+		if user != unprivileged {
 			source.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
 		}
 		source.sql("CREATE USER shop IDENTIFIED BY 'secret'; GRANT ALL ON stock.* TO shop")

@@ -78,6 +78,14 @@ func (r *settingsReader) completeDrill(d *drill.Plan, p plan.Plan) {
 	name := func(d replication.Dataset) string { return d.Name }
 	d.From, d.To, d.RTO, d.Timeout, d.Hooks = p.From, p.To, p.RTO, p.Timeout, len(p.Start.Exec)+len(p.Fence.Exec) > 0
 	d.Restorable, d.Copies = words.Each(p.Restorable, name), words.Each(p.Datasets, name)
+	d.Places = map[string]policy.SiteID{}
+	for _, set := range r.s.Replication.Datasets {
+		for _, place := range set.Places() {
+			if place.Node == string(d.Node) {
+				d.Places[set.Name] = policy.SiteID(place.Site)
+			}
+		}
+	}
 	for _, db := range p.Databases {
 		one := drill.Database{Name: db.Name, Engine: db.Engine}
 		if i := slices.IndexFunc(db.Members, func(m plan.Member) bool { return m.Site == p.To }); i >= 0 {
@@ -101,12 +109,13 @@ func (r *settingsReader) completeDrill(d *drill.Plan, p plan.Plan) {
 }
 
 // drillService returns a service with its checks at a site. The node of a drill may not have the role probe.
+// The kernel answers a ping also without an application, so those checks are left out.
 func (r *settingsReader) drillService(s policy.Service, site policy.SiteID) drill.Service {
 	service := drill.Service{ID: s.ID}
 	for _, e := range s.Endpoints {
 		for _, at := range e.At {
 			for _, t := range r.targets {
-				if at.Site == site && slices.Contains(at.Targets, t.ID) {
+				if at.Site == site && slices.Contains(at.Targets, t.ID) && t.Check.ICMP == nil {
 					service.Checks = append(service.Checks, t.Target)
 				}
 			}
@@ -142,7 +151,7 @@ func (r *settingsReader) validateDrill(n *yamlNode, d *drill.Plan) {
 		} else if set.Points != nil && set.Source.Dir != "" && set.Source.Usable(node, site) {
 			overlap(set.Source.Dir, "the source of dataset "+set.Name)
 		}
-		usable := slices.ContainsFunc(set.Targets, func(t replication.Location) bool { return t.Usable(node, site) })
-		r.reject(n, "node", slices.Contains(d.Restorable, set.Name) && !usable, "found %s, which can't use a store with the recovery points of %s", node, set.Name)
+		usable := slices.ContainsFunc(d.Surviving(set), func(t replication.Location) bool { return t.Usable(node, site) })
+		r.reject(n, "node", slices.Contains(d.Restorable, set.Name) && !usable, "found %s, which can't use a store with the recovery points of %s after the loss of the sites in from", node, set.Name)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"path/filepath"
 	"time"
 )
 
@@ -16,6 +17,12 @@ func ServeDrill(ctx context.Context, address string) error {
 	}
 	pages := http.NewServeMux()
 	pages.Handle("/", http.FileServer(http.Dir(".")))
-	pages.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok\n") })
+	pages.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
+		if files, _ := filepath.Glob("*/*"); len(files) == 0 { // the pattern is valid
+			http.Error(w, "no dataset has a file", http.StatusServiceUnavailable)
+			return
+		}
+		_, _ = io.WriteString(w, "ok\n")
+	})
 	return serveUntil(ctx, &http.Server{Handler: pages, ReadHeaderTimeout: 5 * time.Second}, l)
 }

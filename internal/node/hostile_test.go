@@ -216,6 +216,20 @@ func TestNodeStartsWithAnyEntries(t *testing.T) {
 	}
 }
 
+func TestDrillCannotTakeTheCommandsOfARun(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.edit("a1: {site: city-a}", "a1: {site: city-a, roles: [dns, probe, plan, replicate]}")
+	r.start()
+	r.sign(policy.KindRun, "p-1", `{"id":"p-1","plan":"p","kind":"failover","from":["city-a"],"to":"remote","state":"done"}`)
+	for _, id := range []string{"p-1", "p-2"} {
+		r.sign(policy.KindDrill, id, `{"id":"`+id+`","plan":"p","kind":"drill","owner":"a1","state":"failed","drill":{"dir":"/x","result":"failed"}}`)
+		if err := r.node.CommandPlan(t.Context(), plan.Command{Run: id, Action: "abort"}); strings.Contains(fmt.Sprint(err), "drill") != (id == "p-2") {
+			t.Errorf("%s: found %v", id, err)
+		}
+	}
+}
+
 // FuzzStoredEntry starts the engine with a signed entry of any kind, and passes the result to the
 // DNS server, the status and the audit. FuzzRecords in plan executes the records of runs.
 func FuzzStoredEntry(f *testing.F) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -37,7 +38,13 @@ func (n *Node) drillPart(b *builder) (part, error) {
 			}
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			defer cancel()
-			return m.Alarms(ctx)
+			return m.Alarms(ctx, func(node policy.NodeID) (since time.Time, gone bool) {
+				status, err := n.decision(ctx)
+				if i := slices.IndexFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == node }); i >= 0 {
+					since = status.Members[i].Since
+				}
+				return since, err == nil && !reachable(status, node)
+			})
 		},
 		metrics: n.drillMetrics,
 	}
@@ -108,20 +115,20 @@ func reachable(status policy.Status, node policy.NodeID) bool {
 	return node == status.Node || slices.ContainsFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == node && m.Reachable })
 }
 
-// commandDrill ends a drill. It reports false if the command is not about a drill.
-func (n *Node) commandDrill(ctx context.Context, c plan.Command) (bool, error) {
+// commandDrill ends a drill. It returns unknown if the command is not about a drill.
+func (n *Node) commandDrill(ctx context.Context, c plan.Command, unknown error) error {
 	drills, err := n.drills.Drills(ctx)
 	i := slices.IndexFunc(drills, func(r plan.Run) bool { return r.ID == c.Run })
 	switch {
 	case i < 0:
-		return false, err
+		return cmp.Or(err, unknown)
 	case drills[i].State.Final():
-		return true, api.ErrConflict.Errorf("drill %s has ended: %s", c.Run, drills[i].DrillResult())
+		return api.ErrConflict.Errorf("drill %s has ended: %s", c.Run, drills[i].DrillResult())
 	case c.Action != "abort":
-		return true, api.ErrConflict.Errorf("a drill can only be ended: pharos plan abort %s", c.Run)
+		return api.ErrConflict.Errorf("a drill can only be ended: pharos plan abort %s", c.Run)
 	}
 	value, _ := json.Marshal(c) // plain fields
-	return true, n.storeEntry(ctx, policy.Entry{Kind: policy.KindRunCommand, Key: c.Run, Author: c.Author, Reason: c.Reason, Value: value}, false)
+	return n.storeEntry(ctx, policy.Entry{Kind: policy.KindRunCommand, Key: c.Run, Author: c.Author, Reason: c.Reason, Value: value}, false)
 }
 
 // addDrills adds the newest drills of each plan, and their schedules. status is only needed for open drills.

@@ -64,9 +64,9 @@ func (n *Node) CommandPlan(ctx context.Context, c plan.Command) error {
 	if err := n.acceptsOrders(); err != nil {
 		return err
 	}
-	isDrill, err := n.commandDrill(ctx, c)
-	if !isDrill && err == nil {
-		err = n.plans.Command(ctx, c)
+	err := n.plans.Command(ctx, c) // first, so that no record of a drill can block a real run
+	if errors.Is(err, plan.ErrUnknown) {
+		err = n.commandDrill(ctx, c, err)
 	}
 	if err == nil {
 		r := cluster.Record{Who: c.Author, What: "plan", Subject: c.Action + " " + c.Run, Why: c.Reason}

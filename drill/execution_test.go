@@ -1,0 +1,86 @@
+package drill
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
+)
+
+// A request can come from any node with the role replicate.
+func TestRequestsDeleteNothing(t *testing.T) {
+	p := daily
+	p.Dir = t.TempDir()
+	for name, tt := range map[string]struct {
+		plans       []Plan
+		age         time.Duration
+		interrupted bool
+	}{"no such drill": {}, "late": {[]Plan{daily}, time.Hour, true}} {
+		r := newRecord(&p, Request{}, time.Now().Add(-tt.age))
+		if err := os.Mkdir(Folder(r), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		store := func(_ context.Context, stored plan.Run) error { r = stored; return nil }
+		newExecution(Config{Node: "n", Plans: tt.plans}, Cluster{Store: store}, r, slog.New(slog.DiscardHandler)).execute(t.Context(), t.Context())
+		if _, err := os.Stat(Folder(r)); err != nil || r.State != plan.DrillCanceled || r.Drill.Interrupted != tt.interrupted {
+			t.Errorf("%s: found %s with %+v, and %v", name, r.State, r.Drill, err)
+		}
+	}
+}
+
+func TestAbortEndsTheDrillOfAFormerNode(t *testing.T) {
+	r, moved := newRecord(&daily, Request{}, time.Now()), daily
+	moved.Node = "new"
+	abort, _ := json.Marshal(plan.Command{Action: "abort"})
+	for _, tt := range []struct {
+		cfg     Config
+		command []byte
+		want    plan.State
+	}{
+		{Config{Node: "a", Plans: []Plan{moved}}, abort, plan.DrillCanceled},
+		{Config{Node: "a", Plans: []Plan{moved}}, nil, plan.Running},
+		{Config{Node: "n", Plans: []Plan{moved}}, abort, plan.Running}, // it must clean first
+		{Config{Node: "a", Plans: []Plan{daily}}, abort, plan.Running},
+	} {
+		got := tt.cfg.markForeign(r, policy.Entry{Value: tt.command})
+		if got.State != tt.want || got.Drill.Foreign != (tt.cfg.Plans[0].Node == "new") {
+			t.Errorf("%+v: found %s with %+v", tt, got.State, got.Drill)
+		}
+	}
+}
+
+func TestOldDataFails(t *testing.T) {
+	for _, tt := range []struct {
+		age, rpo time.Duration
+		at       time.Time
+		failures int
+	}{{3 * day, time.Hour, time.Time{}, 1}, {3 * day, 0, time.Time{}, 0}, {3 * day, time.Hour, time.Now(), 0}, {15 * time.Second, time.Second, time.Time{}, 0}} {
+		x := &execution{plan: &daily, run: newRecord(&daily, Request{At: tt.at}, time.Now())}
+		x.restores = []*restore{{dataset: replication.Dataset{RPO: tt.rpo}, choice: replication.Choice{Until: time.Now().Add(-tt.age), Warning: "suspect"}}}
+		x.describe(make([]plan.DrillData, 1))
+		if _, err := x.verify(t.Context()); (err != nil) != (tt.failures > 0) || !cmp.Equal(x.run.Drill.Data[0].Warnings, []string{"suspect"}) {
+			t.Errorf("%+v: found %v and %+v", tt, err, x.run.Drill.Data)
+		}
+	}
+}
+
+func TestFormerDataIsHidden(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"/[main]", "/[main].before-p-1", "/[main].restore-p-2", "/other"} {
+		if err := os.Mkdir(dir+name, 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	x := &execution{cfg: Config{Hide: []string{dir + "/[main]"}}, plan: &daily, run: newRecord(&daily, Request{}, time.Now())}
+	if diff := cmp.Diff([]string{dir + "/[main]", dir + "/[main].before-p-1", dir + "/[main].restore-p-2"}, x.sandboxConfig().Hide); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
