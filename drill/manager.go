@@ -200,6 +200,9 @@ func (m *Manager) reconcile(ctx context.Context, running *supervise.WaitGroup) {
 	for i, r := range own {
 		waits := len(r.Steps) == 0 && slices.ContainsFunc(own[:i], func(o plan.Run) bool { return o.Plan == r.Plan })
 		if m.active[r.ID] == nil && !waits {
+			if len(r.Steps) == 0 {
+				r.Follow(drills)
+			}
 			m.active[r.ID] = m.begin(ctx, running, cfg, r)
 		}
 		if x, reason := m.active[r.ID], cfg.endReason(r, commands[r.ID], runs); x != nil && reason != nil {

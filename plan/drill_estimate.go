@@ -21,11 +21,14 @@ func (e Estimate) String() string {
 
 // lastDrill returns the last drill of the plan that has passed, or nil.
 func (x *execution) lastDrill(ctx context.Context) *Run {
-	if x.cluster.Drills == nil {
-		return nil
+	return LastPassed(x.cluster.drills(ctx), x.plan.Name)
+}
+
+func (c Cluster) drills(ctx context.Context) (drills []Run) {
+	if c.Drills != nil {
+		drills, _ = c.Drills(ctx) // fails only while the node stops
 	}
-	drills, _ := x.cluster.Drills(ctx) // fails only while the node stops
-	return LastPassed(drills, x.plan.Name)
+	return drills
 }
 
 // estimate returns nil unless a drill has restored all datasets that the run restores. They are

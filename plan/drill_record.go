@@ -141,3 +141,13 @@ func LastPassed(drills []Run, plan string) (last *Run) {
 	}
 	return last
 }
+
+// Follow sets PreviousDrill.
+func (r *Run) Follow(drills []Run) {
+	r.PreviousDrill = ""
+	for _, d := range drills {
+		if d.Plan == r.Plan && d.Started.Before(r.Started) {
+			r.PreviousDrill = d.ID
+		}
+	}
+}

@@ -62,6 +62,7 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 		return run, err
 	}
 	run.ID = q.Name() + "-" + strings.ToLower(rand.Text()[:4])
+	run.Follow(r.cluster.drills(ctx))
 	run.Precedence = all.precedence(*plan, run.Started)
 	for _, other := range all.runs {
 		if run.competes(&other, cfg) {

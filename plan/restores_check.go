@@ -283,7 +283,7 @@ func (r *restores) warnings() (list []string) {
 func (r *restores) loss(s Restore, failed time.Time) policy.Loss {
 	l := policy.LossBetween(s.object(), s.Until, failed, r.stored(s).Goal)
 	if failed.IsZero() || !r.run.At.IsZero() { // the RPO is about the time before a failure
-		l = policy.Loss{Object: l.Object, Since: l.Since}
+		l = policy.Loss{Object: l.Object, Since: l.Since, Goal: l.Goal}
 	}
 	switch latest := r.run.At.IsZero(); {
 	case s.Database == "" && latest:

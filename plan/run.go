@@ -140,6 +140,8 @@ type Run struct {
 	Reopened bool `json:"reopened,omitempty"`
 	// Drill is nil unless Kind is Drill.
 	Drill *DrillRecord `json:"drill,omitempty"`
+	// PreviousDrill is the last drill of the plan before this run, or "". With it, a report shows if a drill was left out.
+	PreviousDrill string `json:"previous_drill,omitempty"`
 
 	Started   time.Time `json:"started"`
 	Ended     time.Time `json:"ended,omitzero"`

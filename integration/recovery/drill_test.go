@@ -326,6 +326,7 @@ func TestDrillsThatEndEarly(t *testing.T) {
 	_, _ = d.city.Run("failover", "rebuild", "--reason", "a fire") // it waits for its confirmation
 	ended := d.last(func(r drillRecord) bool { return r.State != "running" })
 	d.expect(0, "plan status "+ended.ID, "Canceled. Ended by failover rebuild-")
+	d.expect(0, "plan status -o json", `"kind": "failover"`, `"previous_drill": "`+ended.ID)
 	d.expect(1, "drill rebuild", "has not ended")
 }
 

@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,29 +22,43 @@ func drill(weeks int, change func(*plan.Run)) record {
 		From: []policy.SiteID{"city-a"}, To: "remote", State: plan.Done, Started: at(start), Ended: at(start + 513), Outage: plan.Outage{Goal: time.Hour},
 		Steps: []plan.StepRecord{step(plan.StepVerify, start+460, start+511, "shop is healthy: 3 of 3 checks passed")},
 		Drill: &plan.DrillRecord{
-			Result: plan.Done, Recovery: 511 * time.Second, DataAge: time.Hour, NotRehearsed: []string{"fence", "redirect"},
-			Data: []plan.DrillData{{Dataset: "orders", Store: "vault", Until: at(start - 1), Size: 999, Took: 460 * time.Second}},
+			Result: plan.Done, Recovery: 511 * time.Second, NotRehearsed: []string{"fence", "redirect"},
+			Data: []plan.DrillData{{
+				Dataset: "orders", Database: "orders", Until: at(start - 7200.2), Size: 999, Took: 460 * time.Second, Age: time.Hour, Goal: time.Minute, Warnings: []string{"suspect"},
+			}},
 		},
 	}
+	r.Datasets, r.Sequence = []string{"orders", "photos"}, []plan.Step{plan.StepVerify, plan.StepClean}
+	r.Drill.Choices = append(r.Drill.Choices, choice("orders", at(start-9000), at(start-3600)).Choice)
+	r.Follow([]plan.Run{{ID: fmt.Sprint("to-remote-", weeks+1), Request: r.Request}})
 	if change != nil {
 		change(&r)
 	}
 	return record{policy.KindDrill, r.ID, r}
 }
 
+func choice(dataset string, point, until time.Time) (s plan.Restore) {
+	s.Dataset, s.Store, s.Point, s.Until = dataset, "vault", point, until
+	return s
+}
+
 func failed(r *plan.Run) {
-	r.State, r.Drill.Result, r.Problem = plan.DrillFailed, plan.DrillFailed, "the query of orders returned false"
+	r.State, r.Drill.Result, r.Problem, r.Drill.Data, r.Steps = plan.DrillFailed, plan.DrillFailed, "a block is damaged", nil, nil
 }
 
 func drillExamples() []example {
 	slow := func(r *plan.Run) { r.Drill.Recovery = time.Hour + time.Millisecond }
 	return []example{
 		{"drill", []record{drill(1, nil), drill(2, failed), drill(3, slow)}, []string{
-			"drill to-remote-1: |passed|", "|Recovery time (RTO)|1h|8m31s, without", "|Age of the data|none|at most 1h|", "|fence|\n|redirect|",
-			"|orders|vault|2026-12-10 03:11:59 UTC|999 B|7m40s|", "|to-remote-2|failed|-|1h|the query of orders returned false|",
-			"|to-remote-3|passed, but too slow|1h0m1s|1h|",
+			"drill to-remote-1: |passed|", "|Recovery time (RTO)|1h|8m31s, without", "without the time to read copies of objects",
+			"|Age (RPO) of orders|1m|at most 1h at the start of the drill|missed|", "|fence|\n|redirect|",
+			"|orders|vault|2026-12-10 00:42:00 UTC|2026-12-10 02:12:00 UTC|999 B|restored in 7m40s. Last commit: 2026-12-10 01:11:59.8 UTC. Warning: suspect|",
+			"|to-remote-2|failed|-|1h|on edge-r: a block is damaged|", "|to-remote-3|passed, but too slow|1h0m1s|1h|",
 		}},
-		{"drill-failed", []record{drill(2, failed)}, []string{": |failed|", "has not passed|not known|", "returned false"}},
+		{"drill-failed", []record{drill(2, failed)}, []string{": |failed|", "has not passed|not known|", "|verify (the step has not passed)|", "|orders|vault|", "|-|not restored|"}},
+		{"drill-kept", []record{drill(1, func(r *plan.Run) { r.State, r.Drill.KeptUntil, r.Drill.Time = plan.Running, at(0), at(-1e6) })}, []string{
+			"|passed, but not removed|", "|Kept until|2026-12-17 03:12:00 UTC|", "|does not apply|at most 1h at the chosen time|-|",
+		}},
 		{"drill-before", []record{runRecord(failover()), drill(1, nil)}, []string{"|to-remote-1|passed|8m31s|1h|"}},
 	}
 }
@@ -55,6 +70,7 @@ func TestDrillsCannotBeMisplaced(t *testing.T) {
 		"the same with the fields of a drill":      {drill(1, func(r *plan.Run) { r.Kind = plan.Failover })},
 		"a drill by a node that may only plan":     {{policy.KindRun, "to-remote-1", drill(1, nil).value}},
 		"another plan":                             {runRecord(run), drill(1, func(r *plan.Run) { r.Plan = "other" })},
+		"the drill of another node":                {drill(1, func(r *plan.Run) { r.Owner = "test-r1" })},
 		"twice":                                    {runRecord(run), drill(1, nil), drill(1, nil)},
 		"later":                                    {drill(2, nil), drill(1, nil)},
 	} {
@@ -65,6 +81,21 @@ func TestDrillsCannotBeMisplaced(t *testing.T) {
 	planner := signer("edge-r", "edge-r", policy.NodeRoles{Plan: true})
 	if _, err := Verify(render(t, sign(t, nil, runRecord(run), drill(1, nil))), []Signer{planner}); err == nil {
 		t.Error("a drill is accepted from a node without the role replicate")
+	}
+}
+
+func TestOmittedDrillsAreShown(t *testing.T) {
+	for omitted := range maxDrills1 + 1 { // 0 omits none
+		var records []record
+		for weeks := 0; len(records) <= maxDrills1; weeks++ {
+			if weeks != omitted || weeks == 0 {
+				records = append(records, drill(weeks, nil))
+			}
+		}
+		text := visible(render(t, sign(t, nil, records...)))
+		if strings.Count(text, "|missing|") != min(1, omitted) || omitted > 0 && !strings.Contains(text, fmt.Sprintf("|to-remote-%d|missing|", omitted)) {
+			t.Errorf("without drill %d, found\n%s", omitted, text)
+		}
 	}
 }
 

@@ -47,7 +47,7 @@ func renderFormat1(cluster string, entries []entry) ([]byte, error) {
 	p.facts(cluster, run)
 	p.table("Goals and results", []string{"Objective", "Goal", "Result", "Verdict"}, run.results())
 	if run.Drill != nil {
-		p.drill(run.Drill)
+		p.drill(run)
 		p.steps(run)
 	} else {
 		p.restores(run)
@@ -55,7 +55,7 @@ func renderFormat1(cluster string, entries []entry) ([]byte, error) {
 		p.confirmations(run)
 	}
 	if run.Plan != "" {
-		p.earlierDrills(drills)
+		p.earlierDrills(run, drills)
 	}
 	p.signatures(entries)
 	p.WriteString("</body>\n</html>\n")
@@ -127,7 +127,7 @@ func verdict1(word string) cell1 {
 	switch word {
 	case "ok", "done", "met", "passed":
 		return cell1{"good", word}
-	case "failed", "missed", "rolled back", "rejected":
+	case "failed", "missed", "rolled back", "rejected", "missing":
 		return cell1{"bad", word}
 	}
 	return cell1{"open", word}
@@ -158,10 +158,10 @@ func (p *page1) table(title string, columns []string, rows [][]cell1) {
 func (p *page1) restores(r run1) {
 	var rows [][]cell1
 	for _, s := range r.Restores {
-		rows = append(rows, s.row())
+		rows = append(rows, s.row(r.step("promote").Step != ""))
 	}
 	if len(rows) > 0 {
-		p.table("Restored data", []string{"Dataset", "Store", "Recovery point", "Size", "State"}, rows)
+		p.table("Restored data", restoreColumns1, rows)
 	}
 }
 
@@ -226,6 +226,11 @@ func time1(t time.Time) string {
 		return ""
 	}
 	return t.UTC().Format("2006-01-02 15:04:05 UTC")
+}
+
+// precise1 is time1 with milliseconds, unless they are zero.
+func precise1(t time.Time) string {
+	return when1(!t.IsZero(), t.UTC().Format("2006-01-02 15:04:05.999 UTC"))
 }
 
 // duration1 rounds up, so that a result which misses its goal never reads as equal to it.

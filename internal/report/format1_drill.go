@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -13,15 +14,21 @@ const maxDrills1 = 13
 type drill1 struct {
 	Result       string
 	Time         time.Time
+	KeptUntil    time.Time     `json:"kept_until"`
 	Recovery     time.Duration `json:"recovery_ns"`
-	DataAge      time.Duration `json:"data_age_ns"`
 	NotRehearsed []string      `json:"not_rehearsed"`
-	Data         []struct {
-		Dataset, Store string
-		Until          time.Time
-		Bytes          int64
-		Took           time.Duration `json:"took_ns"`
-	}
+	Choices      []restore1
+	Data         []drillData1
+}
+
+type drillData1 struct {
+	Dataset, Database string
+	Until             time.Time
+	Bytes             int64
+	Took              time.Duration `json:"took_ns"`
+	Age               time.Duration `json:"age_ns"`
+	Goal              time.Duration `json:"goal_ns"`
+	Warnings          []string
 }
 
 // newerFirst1 orders runs by their start.
@@ -57,41 +64,65 @@ func (r run1) drillOutcome() cell1 {
 		return verdict1(cmp.Or(r.Drill.Result, "running"))
 	case r.Outage.Goal > 0 && r.Drill.Recovery > r.Outage.Goal:
 		return cell1{"bad", "passed, but too slow"}
+	case r.State != "done":
+		return verdict1("passed, but not removed")
 	}
 	return verdict1("passed")
 }
 
 func (r run1) drillResults() [][]cell1 {
-	if r.Drill.Result != "done" {
-		return [][]cell1{result1("Recovery time (RTO)", r.Outage.Goal, unknown1, "not measured: the drill has not passed")}
+	rows := [][]cell1{result1("Recovery time (RTO)", r.Outage.Goal, unknown1, "not measured: the drill has not passed")}
+	if r.Drill.Result == "done" {
+		rows[0] = result1("Recovery time (RTO)", r.Outage.Goal, r.Drill.Recovery, duration1(r.Drill.Recovery)+", without the time to detect a failure and to decide, "+
+			when1(len(r.Datasets) > len(r.Drill.Data), "without the time to read copies of objects, ")+"and without the parts that were not rehearsed")
 	}
-	text := duration1(r.Drill.Recovery) + ", without the time to detect a failure and to decide, and without the parts that were not rehearsed"
-	rows := [][]cell1{result1("Recovery time (RTO)", r.Outage.Goal, r.Drill.Recovery, text)}
-	if len(r.Drill.Data) > 0 {
-		rows = append(rows, result1("Age of the data", 0, 0, "at most "+duration1(r.Drill.DataAge)))
+	for _, d := range r.Drill.Data {
+		row := result1("Age (RPO) of "+d.Dataset, d.Goal, d.Age, "at most "+duration1(d.Age)+" at "+cmp.Or(when1(r.Drill.Time.IsZero(), "the start of the drill"), "the chosen time"))
+		if !r.Drill.Time.IsZero() {
+			row[1], row[3] = short1("does not apply"), short1("-")
+		}
+		rows = append(rows, row)
 	}
 	return rows
 }
 
 // drill writes the sections that only drills have.
-func (p *page1) drill(d *drill1) {
+func (p *page1) drill(r run1) {
 	var omitted, restored [][]cell1
-	for _, part := range d.NotRehearsed {
+	for _, name := range r.Sequence {
+		if name != "clean" && r.step(name).Result != "ok" {
+			omitted = append(omitted, []cell1{text1(name + " (the step has not passed)")})
+		}
+	}
+	for _, part := range r.Drill.NotRehearsed {
 		omitted = append(omitted, []cell1{text1(part)})
 	}
 	p.table("Not rehearsed", []string{"The drill proves nothing about"}, omitted)
-	for _, s := range d.Data {
-		restored = append(restored, []cell1{text1(s.Dataset), text1(s.Store), short1(time1(s.Until)), short1(size1(s.Bytes)), short1(duration1(s.Took))})
+	for _, c := range r.Drill.Choices {
+		size, state := "-", "not restored"+warnings1([]string{c.Warning})
+		if i := slices.IndexFunc(r.Drill.Data, func(d drillData1) bool { return d.Dataset == c.Dataset }); i >= 0 {
+			d := r.Drill.Data[i]
+			size, state = size1(d.Bytes), "restored in "+duration1(d.Took)+when1(d.Database != "", ". Last commit: "+precise1(d.Until))+warnings1(d.Warnings)
+		}
+		restored = append(restored, c.cells(size, state))
 	}
-	p.table("Restored data", []string{"Dataset", "Store", "Up to", "Size", "Took"}, restored)
+	p.table("Restored data", restoreColumns1, restored)
 }
 
-func (p *page1) earlierDrills(drills []run1) {
+// earlierDrills also lists the drills that a record names as its predecessor, but that the page lacks. Anybody can remove
+// an entry and render the page again.
+func (p *page1) earlierDrills(run run1, drills []run1) {
 	var rows [][]cell1
-	for _, r := range drills {
-		recovery := cmp.Or(when1(r.Drill.Result == "done", duration1(r.Drill.Recovery)), "-")
-		goal := cmp.Or(when1(r.Outage.Goal > 0, exact1(r.Outage.Goal)), "none")
-		rows = append(rows, []cell1{short1(time1(r.Started)), short1(r.ID), r.drillOutcome(), short1(recovery), short1(goal), text1(r.Problem)})
+	for i, r := range append([]run1{run}, drills...) {
+		if i > 0 {
+			recovery := cmp.Or(when1(r.Drill.Result == "done", duration1(r.Drill.Recovery)), "-")
+			goal := cmp.Or(when1(r.Outage.Goal > 0, exact1(r.Outage.Goal)), "none")
+			remark := "on " + r.Owner + when1(!r.Drill.Time.IsZero(), ", restored to "+time1(r.Drill.Time)) + when1(r.Problem != "", ": "+r.Problem)
+			rows = append(rows, []cell1{short1(time1(r.Started)), short1(r.ID), r.drillOutcome(), short1(recovery), short1(goal), text1(remark)})
+		}
+		if r.Previous != "" && i < maxDrills1 && !slices.ContainsFunc(drills, func(d run1) bool { return d.ID == r.Previous }) {
+			rows = append(rows, []cell1{short1("-"), short1(r.Previous), verdict1("missing"), short1("-"), short1("-"), text1("it came before " + r.ID + ", but is not in this file")})
+		}
 	}
-	p.table(fmt.Sprintf("Earlier drills in this file (at most %d)", maxDrills1), []string{"Start", "Drill", "Result", "Recovery", "Goal", "Problem"}, rows)
+	p.table(fmt.Sprintf("Earlier drills (at most %d)", maxDrills1), []string{"Start", "Drill", "Result", "Recovery", "Goal", "Details"}, rows)
 }

@@ -24,6 +24,7 @@ type run1 struct {
 	RestoreAt time.Time `json:"restore_at"`
 	Restores  []restore1
 	Drill     *drill1 // nil for a real run
+	Previous  string  `json:"previous_drill"`
 	Steps     []step1
 	Confirmed []confirmation1
 	Elsewhere map[string][]string
@@ -44,7 +45,7 @@ type step1 struct {
 
 type restore1 struct {
 	Dataset, Database, Store, Warning, Former string
-	Point                                     time.Time
+	Point, Until                              time.Time
 	Installed                                 bool
 	Prepared                                  struct {
 		LastCommit time.Time `json:"last_commit"`
@@ -58,6 +59,12 @@ type instance1 struct{ Object, Site string }
 // stray1 is the result of a search for lost transactions in the log of a former primary.
 type stray1 struct{ Object, Site, Primary, Transactions, Error string }
 
+// statement1 says that a server accepts no writes, with the facts that the operator was shown.
+type statement1 struct {
+	Object, Site, Role, Fault, Answer, Reopens string
+	Since                                      time.Time
+}
+
 type confirmation1 struct {
 	Author     string
 	Method     string
@@ -65,7 +72,7 @@ type confirmation1 struct {
 	At         time.Time
 	Losses     []loss1
 	Lost       []string
-	Statements []instance1
+	Statements []statement1
 }
 
 type loss1 struct {
@@ -88,6 +95,10 @@ func decodeRun1(e entry) (r run1, err error) {
 	// The kind of the entry determines the role of its author, so the record must not claim another kind.
 	if drill := e.Entry.Kind == policy.KindDrill; r.ID != e.Entry.Key || drill != (r.Kind == "drill") || drill != (r.Drill != nil) {
 		return r, fmt.Errorf("found the record of %s %q in the entry %s %s", r.Kind, r.ID, e.Entry.Kind, e.Entry.Key)
+	}
+	// Other nodes than its owner can only request a drill.
+	if author := string(e.Entry.Stamp.Node); r.Drill != nil && author != r.Owner && (len(r.Steps) > 0 || r.Drill.Result != "" || r.State != "running") {
+		return r, fmt.Errorf("found the drill %s signed by %s, expected its node %s", r.ID, author, r.Owner)
 	}
 	return r, nil
 }
@@ -116,9 +127,12 @@ func (r run1) outcome() cell1 {
 
 // facts returns names and values. Empty values are not shown.
 func (r run1) facts() [][2]string {
-	drillNode := ""
+	drillNode, kept, datasets := "", "", slices.Clone(r.Datasets)
 	if r.Drill != nil {
-		drillNode, r.RestoreAt = "on copies, in a sandbox on "+r.Owner, r.Drill.Time
+		drillNode, kept, r.RestoreAt = "on copies, in a sandbox on "+r.Owner, time1(r.Drill.KeptUntil), r.Drill.Time
+	}
+	for _, s := range r.Restores {
+		datasets = append(datasets, s.Dataset)
 	}
 	list := [][2]string{
 		{"Plan", r.Plan},
@@ -126,10 +140,11 @@ func (r run1) facts() [][2]string {
 		{"Rehearsed", drillNode},
 		{"Services", list1(r.Services)},
 		{"Databases", cmp.Or(list1(r.Databases), r.Database)},
-		{"Datasets", list1(r.Datasets)},
+		{"Datasets", list1(datasets)},
 		{"Started", time1(r.Started) + " by " + r.Author + when1(r.DataLoss, ", with --break-glass data-loss")},
 		{"Reason", r.Reason},
-		{"Restore to", time1(r.RestoreAt)},
+		{"Restore to", precise1(r.RestoreAt)},
+		{"Kept until", kept},
 		{"Ended", cmp.Or(when1(!r.Ended.IsZero(), time1(r.Ended)+", after "+duration1(r.Ended.Sub(r.Started))), "not yet, when the entry was written")},
 		{"Problem", r.Problem},
 		{"Answers", when1(r.Diverted, "an override or a reachable node still gave other answers")},
@@ -168,7 +183,7 @@ func (r run1) results() [][]cell1 {
 		}
 	}
 	rows := [][]cell1{result1("Outage (RTO)", r.Outage.Goal, outage, text)}
-	if promote := r.step("promote"); r.planned() && r.promoted() && !r.Blocked.IsZero() && !promote.Ended.IsZero() {
+	if promote := r.step("promote"); (r.planned() || r.interrupts()) && r.promoted() && !r.Blocked.IsZero() && !promote.Ended.IsZero() {
 		rows = append(rows, result1("Blocked writes", 0, 0, duration1(promote.Ended.Sub(r.Blocked))))
 	}
 	switch {
@@ -178,7 +193,11 @@ func (r run1) results() [][]cell1 {
 		return append(rows, r.plannedLoss())
 	}
 	for _, l := range r.losses() {
-		rows = append(rows, result1("Data loss (RPO) of "+l.Object, l.Goal, l.measured(), l.String()))
+		row := result1("Data loss (RPO) of "+l.Object, l.Goal, l.measured(), l.String())
+		if l.Condition == "earlier time" || l.Condition == "earlier point" {
+			row[1], row[3] = short1("does not apply"), short1("-")
+		}
+		rows = append(rows, row)
 	}
 	for _, s := range r.Real {
 		rows = append(rows, result1("Real data loss of "+s.Object, 0, 0, s.String()))
@@ -186,11 +205,18 @@ func (r run1) results() [][]cell1 {
 	return rows
 }
 
+// interrupts reports whether an unplanned run has replaced the data of services that had not failed.
+func (r run1) interrupts() bool {
+	return !r.planned() && r.Outage.Failed.IsZero() && len(r.Restores) > 0
+}
+
 // outage returns the time without service, and its description.
 func (r run1) outage() (time.Duration, string) {
 	from, cause := r.Outage.Failed, "the first failed check"
 	if r.planned() {
 		from, cause = r.Blocked, "the fence"
+	} else if r.interrupts() {
+		from, cause = cmp.Or(r.Blocked, r.step("fence").Started), "the fence (no failure was detected before)"
 	}
 	switch {
 	case r.Moved.IsZero():
@@ -214,12 +240,16 @@ func (r run1) plannedLoss() []cell1 {
 		}
 	case slices.ContainsFunc(r.Databases, func(name string) bool { return !slices.Contains(r.Searched, name) }):
 		text, verdict = "the log of the former primary has not been searched", "not known"
-	case len(r.Datasets) > 0:
-		text += ", except files of " + list1(r.Datasets) + " that were written after the last copy, or to a store other than its source"
 	}
+	// No run checks that the applications have stopped writing files.
+	files := when1(len(r.Datasets) > 0, ". Files of "+list1(r.Datasets)+" that were written after the last copy, or to a store other than its source, are missing")
 	for _, s := range r.Restores {
-		text += when1(s.Database == "", ". Files of "+s.Dataset+" that were written after the last recovery point are only at the source")
+		files += when1(s.Database == "", ". Files of "+s.Dataset+" that were written after the last recovery point are only at the source")
 	}
+	if files != "" && verdict == "met" {
+		text, verdict = "none was found", cmp.Or(when1(len(r.Databases) > 0, "met for databases"), "not known")
+	}
+	text += files
 	return []cell1{text1("Data loss"), short1("no loss"), text1(text), verdict1(verdict)}
 }
 
@@ -308,20 +338,37 @@ func (c confirmation1) sentences() (list []string) {
 		list = append(list, "The run declares "+list1(c.Lost)+" lost")
 	}
 	for _, s := range c.Statements {
-		list = append(list, s.Object+" at "+s.Site+" accepts no writes (Pharos could not check this)")
+		list = append(list, s.Object+" at "+s.Site+" accepts no writes (Pharos could not check this)"+
+			when1(s.Role != "", ". Last known role: "+s.Role)+
+			when1(s.Fault != "", ". Fault: "+s.Fault+when1(!s.Since.IsZero(), " since "+time1(s.Since)))+
+			when1(s.Answer != "", ". But the server ran, and answered: "+s.Answer)+
+			when1(s.Reopens != "", ". The server had to be stopped, because a node there could lift the fence of "+s.Reopens))
 	}
 	return list
 }
 
-func (s restore1) row() []cell1 {
+// row describes restored data. Once the step promote has begun, a node may have installed it without reporting that.
+func (s restore1) row(promoting bool) []cell1 {
 	state, size := "not restored", "-"
 	if !s.Prepared.LastCommit.IsZero() {
-		state = "up to " + time1(s.Prepared.LastCommit) + cmp.Or(when1(s.Installed, ", in place"), ", prepared but not in place")
+		state = cmp.Or(when1(s.Installed, "in place"), when1(promoting, "prepared, and not known to be in place"), "prepared, but not in place")
+		state += when1(s.Database != "", ". Last commit: "+precise1(s.Prepared.LastCommit))
 		size = size1(s.Prepared.Size)
 	}
 	state += when1(s.Former != "", ". Former data: "+s.Former)
-	for _, w := range slices.Compact(append([]string{s.Warning}, s.Prepared.Warnings...)) {
-		state += when1(w != "", ". Warning: "+w)
+	state += warnings1(append([]string{s.Warning}, s.Prepared.Warnings...))
+	return s.cells(size, state)
+}
+
+var restoreColumns1 = []string{"Dataset", "Store", "Recovery point", "Complete to", "Size", "State"}
+
+func (s restore1) cells(size, state string) []cell1 {
+	return []cell1{text1(s.Dataset), text1(s.Store), text1(cmp.Or(time1(s.Point), "not chosen")), text1(cmp.Or(precise1(s.Until), "-")), short1(size), text1(state)}
+}
+
+func warnings1(list []string) (text string) {
+	for _, w := range slices.Compact(slices.Clone(list)) {
+		text += when1(w != "", ". Warning: "+w)
 	}
-	return []cell1{text1(s.Dataset), text1(s.Store), short1(cmp.Or(time1(s.Point), "not chosen")), short1(size), text1(state)}
+	return text
 }

@@ -24,7 +24,9 @@ var update = flag.Bool("update", false, "record the pages of the newest format, 
 
 var night = time.Date(2026, 12, 17, 3, 12, 0, 0, time.UTC)
 
-func at(seconds float64) time.Time { return night.Add(time.Duration(seconds * float64(time.Second))) }
+func at(seconds float64) time.Time {
+	return night.Add(time.Duration(seconds * float64(time.Second)).Round(time.Millisecond))
+}
 
 func keyOf(name string) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%-32s", "a test key: "+name))
@@ -168,41 +170,52 @@ func examples() []example {
 			"|Data loss (RPO) of orders|5s|all changes since 2026-12-17 03:12:06 UTC.", "that is at most 2s|met|", "that is at most 2m|missed|",
 			"orders at city-a has transactions that remote lacks", "|cert:bob|orders at city-a accepts no writes",
 			"|2026-12-17 03:17:30 UTC|fence|ok|300ms|orders accepts no writes at city-a, city-b|"),
-		ofRun("switchover", switchover(), "|7s from the fence", "|Blocked writes|none|2s|", "|Data loss|no loss|none, except files of photos"),
+		ofRun("switchover", switchover(), "|7s from the fence", "|Blocked writes|none|2s|", "|no loss|none was found. Files of photos", "|met for databases|"),
 		ofRun("stray", changed(switchover(), func(r *plan.Run) {
 			r.Stray, r.Outage.Goal, r.Moved = []plan.Stray{failover().RealLosses[0].Stray}, 7*time.Second, at(335.001)
 			r.Diverted, r.Elsewhere = true, map[policy.ServiceID][]policy.SiteID{"shop": {"far"}, "mail": nil}
-		}), "|7s|7.1s from the fence", "healthy service|missed|", "0/4065F00)|missed|", "shop is at far instead of remote", "still gave other answers"),
+		}), "|7s|7.1s from the fence", "healthy service|missed|", "0/4065F00). Files of photos", "are missing|missed|", "shop is at far instead of remote", "still gave other answers"),
 		ofRun("skipped", changed(switchover(), func(r *plan.Run) {
 			r.State, r.Steps = plan.Partial, append(r.Steps, plan.StepRecord{Step: plan.StepVerify, Result: "skipped", Started: at(333)})
 		}), "healthy service|not known|", "|verify|skipped|"),
 		ofRun("running", changed(switchover(), func(r *plan.Run) { r.State, r.Ended, r.Searched = plan.Running, time.Time{}, nil }),
-			"|Ended|not yet", "has not been searched|not known|"),
+			"|Ended|not yet", "has not been searched. Files", "are missing|not known|"),
 		ofRun("rolled-back", changed(failover(), func(r *plan.Run) {
 			r.State, r.Problem, r.Moved, r.Steps = plan.RolledBack, "aborted by bob", time.Time{}, r.Steps[:2]
 			r.Sequence, r.DataLoss = []plan.Step{plan.StepCheck, plan.StepFence, plan.StepPromote}, true
 		}), "has not moved the clients", "|not known|", "|promote|not begun|", "aborted by bob", "--break-glass data-loss"),
-		example{"restore", []record{restoreRecord}, []string{
-			"|Restore to|2026-12-17 02:12:00 UTC|",
-			"02:12:00 UTC, the chosen time|not known|", "the last recovery point. If the source accepted no writes after 2026-12-17 03:12:08 UTC, that is at most 2m|met|",
-			"|orders|vault|2026-12-17 01:12:00 UTC|47.2 GB|up to 2026-12-17 02:11:59 UTC, in place. Former data: /db.before. Warning: a gap|",
-			"|not chosen|-|not restored|", "|cert:bob|Warning: photos has only its latest state|",
-		}},
+		ofRun("restore", repair(),
+			"|Restore to|2026-12-17 02:12:00 UTC|", "|Datasets|photos, uploads, orders|", "|Blocked writes|none|2s|",
+			"|Outage (RTO)|1h|3h0m2s from the fence (no failure was detected before)", "TTL of 2s|missed|",
+			"|does not apply|all changes since 2026-12-17 02:12:00 UTC, the chosen time|-|",
+			"|orders|vault|2026-12-17 01:12:00 UTC|2026-12-17 02:12:00 UTC|47.2 GB|in place. Last commit: 2026-12-17 02:11:59.8 UTC. Former data: /db.before. Warning: a gap|",
+			"|0 B|prepared, and not known to be in place|", "|cert:bob|Warning: photos has only its latest state|",
+			"Last known role: primary. But the server ran, and answered: denied. The server had to be stopped"),
+		ofRun("rebuild", changed(failover(), func(r *plan.Run) {
+			r.Restores = []plan.Restore{choice("uploads", time.Time{}, time.Time{})}
+			r.Confirmed[0].Losses[1].Condition, r.Confirmed[0].Losses[1].Goal = policy.LossLastPoint, time.Hour
+		}), "the last recovery point. If the source accepted no writes after 2026-12-17 03:12:08 UTC, that is at most 2m|met|", "|not chosen|-|-|not restored|"),
 		ofRun("losses", changed(failover(), withAllLosses), "its start is not known", "never measured|not known|", "(of a later release)|not known|",
 			"|Data loss (RPO) of donated|5s|all changes since 2026-12-17 03:12:07 UTC"),
 	)
 }
 
-// restoreRecord is a stored run with restores.
-var restoreRecord = record{policy.KindRun, "repair-41c7", json.RawMessage(`{
-"id": "repair-41c7", "plan": "repair", "kind": "failover", "state": "done", "from": ["city-a"], "to": "city-a", "author": "alice",
-"restore_at": "2026-12-17T03:12:00+01:00", "started": "2026-12-17T03:17:00Z", "moved": "2026-12-17T03:27:00Z",
-"restores": [{"dataset": "uploads"}, {
-  "dataset": "orders", "store": "vault", "point": "2026-12-17T01:12:00Z", "warning": "a gap", "database": "orders", "installed": true, "former": "/db.before",
-  "prepared": {"last_commit": "2026-12-17T02:11:59.8Z", "size_bytes": 47260000000, "warnings": ["a gap"]}}],
-"confirmed": [{"author": "cert:bob", "at": "2026-12-17T03:18:00Z", "warnings": ["photos has only its latest state"], "method": "Restored: orders, uploads.", "losses": [
-  {"object": "orders", "condition": "earlier time", "since": "2026-12-17T02:12:00Z", "goal_ns": 60000000000},
-  {"object": "uploads", "condition": "last point", "since": "2026-12-17T03:10:08Z", "failed": "2026-12-17T03:12:08Z", "at_most_ns": 120000000000, "goal_ns": 3600000000000}]}]}`)}
+// repair returns a run that restores an earlier state of services whose checks pass.
+func repair() plan.Run {
+	r := failover()
+	r.At, r.Outage.Failed, r.Outage.Goal, r.Moved, r.RealLosses = at(-3600), time.Time{}, time.Hour, at(330+3*3600), nil
+	uploads, orders := choice("uploads", at(-7200), at(-7200)), choice("orders", at(-7200), r.At)
+	uploads.Prepared.LastCommit = uploads.Point
+	orders.Database, orders.Warning, orders.Installed, orders.Former = "orders", "a gap", true, "/db.before"
+	orders.Prepared.LastCommit, orders.Prepared.Size, orders.Prepared.Warnings = at(-3600.2), 47260000000, []string{"a gap"}
+	r.Restores = []plan.Restore{uploads, orders}
+	r.Confirmed[0].Question = plan.Question{
+		Warnings: []string{"photos has only its latest state"}, Method: r.Method(),
+		Losses:     []policy.Loss{{Object: "orders", Condition: policy.LossEarlierTime, Since: r.At, Goal: time.Minute}},
+		Statements: []plan.Statement{{Instance: plan.Instance{Object: "orders", Site: "city-a"}, Role: "primary", Answer: "denied", Reopens: "repair-1"}},
+	}
+	return r
+}
 
 func withAllLosses(r *plan.Run) {
 	rest := policy.LossBetween("donated", at(7), at(8), 5*time.Second)
