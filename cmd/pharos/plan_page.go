@@ -152,6 +152,9 @@ func (p *page) movedText(run plan.Run) {
 		text = movedInPair(run)
 	case d > 0:
 		text = newSites(run) + ". Outage: " + outageText(d) + run.OutageParts() + plan.GoalText("RTO", d, run.Outage.Goal) + "."
+	case !run.Planned() && len(run.Restores) > 0 && !run.Blocked.IsZero(): // no check notices ransomware or a dropped table
+		d = run.Moved.Sub(run.Blocked) + run.Outage.TTL
+		text = newSites(run) + ". Outage since the fence: " + outageText(d) + plan.GoalText("RTO", d, run.Outage.Goal) + "."
 	case !run.Planned():
 		text = newSites(run) + ". The start of the outage is unknown."
 		if blocked := run.BlockedFor(); blocked > 0 && len(run.Restores) > 0 {

@@ -72,4 +72,8 @@ func TestMovedTextAfterFailover(t *testing.T) {
 	run.RealLosses = []plan.RealLoss{{Stray: plan.Stray{Instance: plan.Instance{Object: "orders", Site: "remote"}, Primary: "city-b", Transactions: "2 after LSN 0/1"}}}
 	wantPage(t, "pay: now at city-b; shop: now at city-a instead of city-b. The start of the outage is unknown.\n"+
 		"Real data loss: orders at remote has transactions that city-b lacks (2 after LSN 0/1).\n", func(p *page) { p.movedText(run) })
+
+	run.Services, run.RealLosses, run.Restores, run.Outage.Goal = run.Services[1:], nil, make([]plan.Restore, 1), time.Hour
+	run.Blocked, run.Moved, run.Elsewhere = time.Unix(0, 0), time.Unix(3*3600, 0), nil
+	wantPage(t, "pay: now at city-b. Outage since the fence: 3h (RTO goal 1h: missed).\n", func(p *page) { p.movedText(run) })
 }
