@@ -99,6 +99,16 @@ func TestOmittedDrillsAreShown(t *testing.T) {
 	}
 }
 
+func TestLogWithoutCommit(t *testing.T) {
+	run := changed(repair(), func(r *plan.Run) { r.Restores[1].Prepared.LastCommit = time.Time{} })
+	rehearsal := drill(1, func(r *plan.Run) { r.Drill.Data[0].Until = r.Drill.Choices[0].Until })
+	for _, r := range []record{runRecord(run), rehearsal} {
+		if text := visible(render(t, sign(t, nil, r))); strings.Contains(text, "Last commit") || strings.Contains(text, "not restored") {
+			t.Errorf("found\n%s", text)
+		}
+	}
+}
+
 func TestSelect(t *testing.T) {
 	records := []record{{policy.KindDrill, "damaged", 7}, drill(99, func(r *plan.Run) { r.Plan, r.Started = "other", at(0) }), runRecord(failover())}
 	for weeks := -1; weeks < 20; weeks++ {

@@ -102,7 +102,7 @@ func (p *page1) drill(r run1) {
 		size, state := "-", "not restored"+warnings1([]string{c.Warning})
 		if i := slices.IndexFunc(r.Drill.Data, func(d drillData1) bool { return d.Dataset == c.Dataset }); i >= 0 {
 			d := r.Drill.Data[i]
-			size, state = size1(d.Bytes), "restored in "+duration1(d.Took)+when1(d.Database != "", ". Last commit: "+precise1(d.Until))+warnings1(d.Warnings)
+			size, state = size1(d.Bytes), "restored in "+duration1(d.Took)+when1(d.Database != "" && !d.Until.Equal(c.Until), ". Last commit: "+precise1(d.Until))+warnings1(d.Warnings)
 		}
 		restored = append(restored, c.cells(size, state))
 	}

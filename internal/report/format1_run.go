@@ -350,9 +350,9 @@ func (c confirmation1) sentences() (list []string) {
 // row describes restored data. Once the step promote has begun, a node may have installed it without reporting that.
 func (s restore1) row(promoting bool) []cell1 {
 	state, size := "not restored", "-"
-	if !s.Prepared.LastCommit.IsZero() {
+	if !s.Prepared.LastCommit.IsZero() || s.Prepared.Size > 0 { // a log may have no commit
 		state = cmp.Or(when1(s.Installed, "in place"), when1(promoting, "prepared, and not known to be in place"), "prepared, but not in place")
-		state += when1(s.Database != "", ". Last commit: "+precise1(s.Prepared.LastCommit))
+		state += when1(s.Database != "" && !s.Prepared.LastCommit.IsZero(), ". Last commit: "+precise1(s.Prepared.LastCommit))
 		size = size1(s.Prepared.Size)
 	}
 	state += when1(s.Former != "", ". Former data: "+s.Former)
