@@ -23,7 +23,7 @@ const (
 // hours. They hold no lock, and only planned runs and the dry runs of operators start them.
 type comparisons struct {
 	compare func(Database, context.Context, policy.SiteID, func(database.CompareProgress)) database.Comparison
-	running sync.WaitGroup
+	running supervise.WaitGroup
 
 	mu     sync.Mutex // also guards the fields of each comparison
 	byPlan map[string]*comparison
@@ -73,7 +73,7 @@ func (all *comparisons) ensure(ctx context.Context, plan, run string, databases 
 	c.databases = words.Each(databases, func(d Database) string { return d.Name })
 	ctx, c.stop = context.WithCancel(context.WithoutCancel(ctx))
 	all.byPlan[plan] = c
-	all.running.Add(1)
+	all.running.Go(ctx, func() { <-c.done })
 	var found []database.Comparison
 	supervise.Go(ctx, func() error {
 		for _, d := range databases {
@@ -87,7 +87,6 @@ func (all *comparisons) ensure(ctx context.Context, plan, run string, databases 
 		all.locked(func() { c.found, c.ended = found, time.Now() })
 		c.stop()
 		close(c.done)
-		all.running.Done()
 	})
 	return c
 }
