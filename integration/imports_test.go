@@ -69,7 +69,7 @@ var mayImport = map[string][]string{
 	"docs":                  {},
 	"cmd/pharos":            {"docs", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "internal/bounded", "internal/report", "internal/summary", "internal/web", "internal/admit", "replication/restorer", "drill", "drill/sandbox"},
 	"integration":           {},
-	"integration/bench":     {"recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/lab/wan", "integration/testkit"},
+	"integration/bench":     {"plan", "recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/lab/wan", "integration/testkit"},
 	"integration/bgp":       {},
 	"integration/dashboard": {},
 	"integration/faults":    {},
@@ -90,7 +90,7 @@ var mayImport = map[string][]string{
 	"integration/simulation": {"policy", "policy/decide", "cluster", "internal/engine", "internal/summary"},
 
 	"examples/shop/app":      {},
-	"integration/shop":       {"policy", "recovery", "replication", "internal/alert", "internal/api", "internal/summary", "integration/lab/lab", "integration/testkit", "integration/shop/judge"},
+	"integration/shop":       {"policy", "plan", "recovery", "replication", "internal/alert", "internal/api", "internal/summary", "integration/lab/lab", "integration/testkit", "integration/shop/judge"},
 	"integration/shop/judge": {"policy", "plan", "promotion", "database", "probe/lag", "replication", "internal/alert", "internal/summary"},
 
 	"integration/lab":       {"integration/lab/lab"},
