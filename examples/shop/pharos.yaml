@@ -75,4 +75,6 @@ datasets:
   shopdb: {from: {database: shopdb}, to: vault, incremental: daily, retention: {daily: 14}, rpo: 10s}
 
 plans:
-  to-remote: {from: [city-a, city-b], to: remote, services: [shop], rto: 15m}
+  to-remote: {from: [city-a, city-b], to: remote, services: [shop], rto: 15m,
+    # pharos drill to-remote. Add "schedule: weekly" after it has passed.
+    drill: {node: edge-r1, dir: /srv/drills, start: [/etc/pharos/start-shop, "{dir}"], queries: {shopdb: "SELECT count(*) > 0 FROM orders WHERE id > 0"}}}
