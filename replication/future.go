@@ -55,5 +55,8 @@ func (s Status) publishedAfter(other Status, now time.Time) bool {
 	if wrong := inFuture(s.Read, now); wrong != inFuture(other.Read, now) && !s.Read.IsZero() && !other.Read.IsZero() {
 		return !wrong
 	}
+	if s.Read.Equal(other.Read) { // between two renewals of the lease, only the report of the owner follows a log
+		return s.CompleteTo.After(other.CompleteTo) && !inFuture(s.CompleteTo, now)
+	}
 	return s.Read.After(other.Read)
 }

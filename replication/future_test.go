@@ -104,3 +104,14 @@ func TestDaylightSavingTime(t *testing.T) {
 		}
 	}
 }
+
+// TestReportBetweenRenewals expects that reading the lease does not take the RPO back to the time of its renewal.
+func TestReportBetweenRenewals(t *testing.T) {
+	renewed := time.Now().Add(-4 * time.Second)
+	lease, report := []Status{{Read: renewed}}, []Status{{Read: renewed, State: State{CompleteTo: time.Now()}}}
+	for _, s := range []Status{Newest(lease, report, lease)[0], Newest(report, lease)[0]} {
+		if !s.CompleteTo.Equal(report[0].CompleteTo) {
+			t.Errorf("found %s, expected the time of the report", s.CompleteTo)
+		}
+	}
+}
