@@ -257,6 +257,12 @@ func drillFiles(t *testing.T, user string) {
 	d.setStart("#!/bin/sh\necho no license; exit 3")
 	d.expect(1, "drill rebuild", "/start: exit status 3: no license")
 	d.await("an alarm", func(out string) bool { return strings.Contains(out, "The last drill of plan rebuild has failed") }, "status")
+	metrics, err := exec.Command("curl", "-s", "--unix-socket", testkit.Socket(d.city.DataDir), "http://node/metrics").Output()
+	for _, want := range []string{`pharos_drill_passed{plan="rebuild"} 0`, `pharos_drill_recovery_seconds{plan="rebuild"}`} {
+		if !strings.Contains(string(metrics), want) {
+			t.Errorf("the metrics lack %s: %v", want, err)
+		}
+	}
 
 	d.setStart("#!/bin/sh\nsleep 1000")
 	d.background("start")
