@@ -105,8 +105,22 @@ type comparison struct {
 	total  int64
 }
 
-// WritablePrimary returns the member that accepts writes, using the account compare.
-func (d Config) WritablePrimary(ctx context.Context) (Member, error) {
+// ComparableReplicas returns the sites of the members that should replicate from the present primary.
+func (d Config) ComparableReplicas(ctx context.Context) (sites []policy.SiteID, _ error) {
+	primary, err := d.writablePrimary(ctx)
+	for _, m := range d.Members {
+		if m.Site != primary.Site && !m.RestoreOnly {
+			sites = append(sites, m.Site)
+		}
+	}
+	if err == nil && len(sites) == 0 {
+		err = fmt.Errorf("%s has no replica to compare", d.Name)
+	}
+	return sites, err
+}
+
+// writablePrimary returns the member that accepts writes, using the account compare.
+func (d Config) writablePrimary(ctx context.Context) (Member, error) {
 	members := slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return m.Compare.File == "" })
 	observed := Observe(ctx, d.Engine, words.Each(members, func(m Member) Login { return m.Compare }))
 	for i := range observed {
@@ -143,7 +157,7 @@ func inOrder(tableA, whereA, tableB, whereB string) int {
 }
 
 func (c *comparison) run(ctx context.Context) (err error) {
-	if c.primary, err = c.config.WritablePrimary(ctx); err != nil {
+	if c.primary, err = c.config.writablePrimary(ctx); err != nil {
 		return err
 	}
 	c.result.Primary = c.primary.Site
@@ -151,14 +165,17 @@ func (c *comparison) run(ctx context.Context) (err error) {
 	if i < 0 {
 		return fmt.Errorf("there is no member at %s with an address or a compare_dsn_file", c.result.Replica)
 	}
-	if c.replica = c.config.Members[i]; c.replica.Site == c.primary.Site {
+	switch c.replica = c.config.Members[i]; {
+	case c.replica.Site == c.primary.Site:
 		return fmt.Errorf("the member at %s is the primary, expected a replica", c.replica.Site)
+	case c.replica.RestoreOnly:
+		return fmt.Errorf("the member at %s has replica: false, expected a replica", c.replica.Site)
 	}
 	if err = c.compareServers(ctx); err != nil && len(c.result.Differences) == 0 {
 		return err
 	}
 	// After a promotion, the replica follows another server than the former primary, which may still accept writes.
-	now, unsure := c.config.WritablePrimary(ctx)
+	now, unsure := c.config.writablePrimary(ctx)
 	if unsure == nil && now.Site != c.primary.Site {
 		unsure = fmt.Errorf("the primary has moved from %s to %s meanwhile", c.primary.Site, now.Site)
 	}
@@ -276,7 +293,7 @@ func (c *comparison) compareTables(ctx context.Context, links []*link, tables []
 		case !is || e.Fault != StatementFailed && e.Fault != PrivilegeMissing:
 			return err
 		}
-		o := Omission{Table: t.name, Reason: words.OneLine(err.Error()), Failed: !links[0].primary.interrupted(err)}
+		o := Omission{Table: t.name, Reason: words.OneLine(err.Error()), Failed: true}
 		now, err := links[0].primary.tables(ctx)
 		if err != nil {
 			return err

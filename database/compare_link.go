@@ -20,6 +20,8 @@ const (
 	loginLimit     = 10 * time.Second
 	lagLimit       = 30 * time.Second // of the wait for a position
 	stoppedLimit   = 3 * time.Second  // the same while the replica does not replicate
+
+	statementAttempts = 3
 )
 
 // side is a session of a comparison at one member. The errors of its queries name the site, and wrap an *Error.
@@ -54,14 +56,18 @@ type comparing struct {
 	privileges func(context.Context, session) ([]words.Obstacle, error)
 }
 
+// query repeats a statement that was in the way of replication or of a change of its table.
 func (s *side) query(ctx context.Context, text string) ([]row, error) {
-	ctx, cancel := context.WithTimeout(ctx, statementLimit+loginLimit)
-	defer cancel()
-	rows, err := s.session.query(ctx, text)
-	if err != nil {
-		err = fmt.Errorf("at %s: %w", s.site, err)
+	for attempt := 1; ; attempt++ {
+		limited, cancel := context.WithTimeout(ctx, statementLimit+loginLimit)
+		rows, err := s.session.query(limited, text)
+		if cancel(); err == nil {
+			return rows, nil
+		}
+		if attempt == statementAttempts || !s.conflicted(err) {
+			return nil, fmt.Errorf("at %s: %w", s.site, err)
+		}
 	}
-	return rows, err
 }
 
 // checkCompare implements Check for the account compare.
@@ -122,6 +128,24 @@ func (l *link) await(ctx context.Context) error {
 	}
 }
 
+// awaitCommits waits for the commits that are in progress at the primary. A replica shows one too early while it waits for
+// another replica, and too late while the primary has not written it to the disk.
+func (l *link) awaitCommits(ctx context.Context) error {
+	query, err := l.primary.pendingCommits(ctx)
+	for began := time.Now(); err == nil; {
+		var r row
+		switch r, err = one(l.primary.query(ctx, query)); {
+		case err != nil || r["pending"] == "0":
+			return err
+		case time.Since(began) > lagLimit:
+			return fmt.Errorf("commits at %s have waited for %s: check its disk and its synchronous replica", l.primary.site, lagLimit)
+		case !pause(ctx, 20*time.Millisecond+time.Since(began)/8):
+			return ctx.Err()
+		}
+	}
+	return err
+}
+
 // pause returns false if ctx ends first.
 func pause(ctx context.Context, d time.Duration) bool {
 	select {
@@ -158,7 +182,7 @@ func (l *link) read(ctx context.Context, items readItems, only []string) (map[st
 	return both, err
 }
 
-// patience says how often items are read. The confirmations take longer than PostgreSQL needs to send an asynchronous commit.
+// patience says how often items are read.
 type patience struct {
 	confirmations int // readings in a row with the same two checksums, after which they are a difference
 	readings      int // after which an item counts as always changing
@@ -174,27 +198,32 @@ var (
 
 // settle reads items until each is equal once, or has differed in the same way often enough. It returns the latter, and the
 // items that changed all the time.
-func (l *link) settle(ctx context.Context, p patience, items readItems) (differ map[string]checksums, changing []string, _ error) {
+func (l *link) settle(ctx context.Context, p patience, reader readItems) (differ map[string]checksums, changing []string, _ error) {
 	differ, repeated := map[string]checksums{}, map[string]int{}
-	suspects, err := l.read(ctx, items, nil)
+	suspects, err := l.read(ctx, reader, nil)
 	maps.DeleteFunc(suspects, func(_ string, sums checksums) bool { return sums.primary == sums.replica })
 	for reading := 1; err == nil && len(suspects) > 0 && reading < p.readings; reading++ {
 		if !pause(ctx, p.pause+rand.N(p.pause/2)) { // at random, because writers can be periodic
 			return nil, nil, ctx.Err()
 		}
-		var now map[string]checksums
-		if now, err = l.read(ctx, items, slices.Collect(maps.Keys(suspects))); err != nil {
-			break
+		decides := func(item string) bool { return repeated[item]+2 == p.confirmations }
+		items := slices.Collect(maps.Keys(suspects))
+		if slices.ContainsFunc(items, decides) {
+			if err := l.awaitCommits(ctx); err != nil {
+				return nil, nil, err
+			}
 		}
-		var hidden bool
-		hidden, err = l.primary.hidesCommits(ctx)
+		now, err := l.read(ctx, reader, items)
+		if err != nil {
+			return nil, nil, err
+		}
 		for item, before := range suspects {
 			switch sums := now[item]; {
 			case sums.primary == sums.replica:
 				delete(suspects, item)
-			case sums != before || hidden:
+			case sums != before:
 				suspects[item], repeated[item] = sums, 0
-			case repeated[item]+2 < p.confirmations:
+			case !decides(item):
 				repeated[item]++
 			default:
 				differ[item] = sums

@@ -16,9 +16,8 @@ import (
 type tableReader interface {
 	// state returns the role and the positions of the server.
 	state(context.Context) (State, error)
-	// hidesCommits reports whether commits have waited for a synchronous replica for a while. Other replicas
-	// show them already.
-	hidesCommits(context.Context) (bool, error)
+	// pendingCommits returns a query whose column pending is 0 once the commits that are in progress now are complete.
+	pendingCommits(context.Context) (string, error)
 	catalogs(context.Context) ([]catalog, error)
 	// tables returns the tables by their quoted names.
 	tables(context.Context) (map[string]*table, error)
@@ -26,8 +25,8 @@ type tableReader interface {
 	bound(ctx context.Context, t *table, after rowKey, n int) (rowKey, error)
 	// compareKey returns the condition that the key of a row is >, <= or = a key.
 	compareKey(t *table, operator string, k rowKey) string
-	// interrupted reports whether a statement has failed only because it was slow, or in the way.
-	interrupted(error) bool
+	// conflicted reports whether a statement has failed only because of a change at the same time.
+	conflicted(error) bool
 }
 
 // catalog is a set of tables that one session can read: a database of PostgreSQL, or a whole server of MariaDB.
@@ -55,6 +54,8 @@ type column struct {
 	// text is an expression for the value of a key in hexadecimal digits. literal turns the decoded digits into SQL.
 	text    string
 	literal func(value string) string
+	// enumerated is at least the number of the values of an ENUM of MariaDB; 0 for other columns.
+	enumerated int
 }
 
 // rowKey is the key of a row: "k", and for each column a comma and hexadecimal digits. So binary values survive, and an

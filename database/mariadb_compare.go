@@ -49,9 +49,10 @@ func (s mariaReader) state(ctx context.Context) (State, error) {
 	return mariaState(ctx, s, sources)
 }
 
-func (s mariaReader) hidesCommits(ctx context.Context) (bool, error) {
-	r, err := one(s.query(ctx, "SELECT count(*) > 0 AS hides FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%' AND time_ms > 500"))
-	return r["hides"] == "1", err
+func (s mariaReader) pendingCommits(ctx context.Context) (string, error) {
+	r, err := one(s.query(ctx, "SELECT max(query_id) AS newest FROM information_schema.processlist"))
+	return "SELECT count(*) AS pending FROM information_schema.processlist WHERE (state = 'Commit' OR state LIKE 'Waiting for semi-sync ACK%') " +
+		"AND query_id <= " + mariaNumberOf(r["newest"]), err
 }
 
 func (mariaReader) catalogs(context.Context) ([]catalog, error) { return []catalog{{}}, nil }
@@ -85,18 +86,24 @@ func (s mariaReader) tables(ctx context.Context) (map[string]*table, error) {
 	}
 	tables := map[string]*table{}
 	for quoted, rows := range byTable[0] {
-		tables[quoted] = mariaTable(quoted, rows[0], byTable[1][quoted])
-		tables[quoted].chooseKey(byTable[2][quoted])
+		tables[quoted] = mariaTable(quoted, rows[0], byTable[1][quoted], byTable[2][quoted])
 	}
 	return tables, nil
 }
 
 func mariaName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
 
-// mariaTable returns a table without a key, from the rows of mariaTables and mariaColumns.
-func mariaTable(quoted string, r row, columns []row) *table {
+// largestUndivided is the number of rows that one statement may read. While it runs, a change of the table's definition waits,
+// and all clients of the table wait behind that.
+const largestUndivided = 1_000_000
+
+// mariaTable returns a table from its rows of mariaTables, mariaColumns and mariaKeys.
+func mariaTable(quoted string, r row, columns, keys []row) *table {
 	t := &table{name: r["s"] + "." + r["t"], quoted: quoted, from: quoted, columns: words.Each(columns, mariaColumn)}
 	t.estimate, _ = strconv.ParseInt(r["estimate"], 10, 64)
+	if t.chooseKey(keys); len(t.key) == 0 && t.estimate > largestUndivided {
+		t.skipped = "it is large, and has no key that divides it into ranges"
+	}
 	if slices.Contains([]string{"FEDERATED", "CONNECT", "SPIDER", "SPHINX", "BLACKHOLE", "MRG_MyISAM"}, r["engine"]) {
 		t.skipped = "the engine " + r["engine"] + " stores no rows itself"
 	}
@@ -121,6 +128,9 @@ var (
 	mariaCharset  = regexp.MustCompile(`^\w+$`)
 )
 
+// mariaNumberOf returns a number that a server has sent as SQL.
+func mariaNumberOf(value string) string { return cmp.Or(mariaNumber.FindString(value), "NULL") }
+
 // mariaValue returns a number for the value of a column. Texts could contain the separator, have collations that can't be
 // mixed, or exceed max_allowed_packet together.
 func mariaValue(r row) string {
@@ -137,13 +147,15 @@ func mariaValue(r row) string {
 // mariaColumn returns a column. Its literal is nil if it can't bound a range.
 func mariaColumn(r row) column {
 	c := column{name: r["name"], quoted: mariaName(r["name"]), definition: r["definition"]}
-	number := func(value string) string { return cmp.Or(mariaNumber.FindString(value), "NULL") }
 	switch kind := r["type"]; {
-	case kind == "float" || kind == "double":
-	case slices.Contains([]string{"enum", "set", "bit", "year"}, kind): // an index orders them by their numbers
-		c.text, c.literal = "hex(concat(cast("+c.quoted+" AS UNSIGNED)))", number
+	case kind == "float" || kind == "double" || kind == "set":
+	case kind == "enum" || kind == "bit" || kind == "year": // an index orders them by their numbers
+		c.text, c.literal = "hex(concat(cast("+c.quoted+" AS UNSIGNED)))", mariaNumberOf
+		if kind == "enum" {
+			c.enumerated = strings.Count(c.definition, ",") + 1
+		}
 	case slices.Contains(mariaIntegers, kind) || kind == "decimal":
-		c.text, c.literal = "hex(concat("+c.quoted+"))", number
+		c.text, c.literal = "hex(concat("+c.quoted+"))", mariaNumberOf
 	default: // the collation of the column takes precedence over that of a literal
 		charset := cmp.Or(mariaCharset.FindString(r["charset"]), "latin1")
 		if strings.HasSuffix(kind, "binary") || strings.HasSuffix(kind, "blob") {
@@ -181,19 +193,36 @@ func (mariaReader) compareKey(t *table, operator string, k rowKey) string {
 	var alternatives []string
 	equal := ""
 	for i, value := range t.literals(k) {
-		name := t.key[i].quoted
 		if i == len(t.key)-1 {
-			alternatives = append(alternatives, equal+name+" "+operator+" "+value)
+			alternatives = append(alternatives, equal+mariaCompare(t.key[i], operator, value))
 		} else if operator != "=" {
-			alternatives = append(alternatives, equal+name+" "+operator[:1]+" "+value)
+			alternatives = append(alternatives, equal+mariaCompare(t.key[i], operator[:1], value))
 		}
-		equal += name + " = " + value + " AND "
+		equal += t.key[i].quoted + " = " + value + " AND "
 	}
 	return "(" + strings.Join(alternatives, " OR ") + ")"
 }
 
-func (mariaReader) interrupted(err error) bool {
+// mariaCompare returns a condition for a column. It lists the values of an ENUM, because MariaDB would read the whole table for
+// < and >. The list for > ends with a number that no row has: with a single value left, MariaDB would sort the rows.
+func mariaCompare(c column, operator, value string) string {
+	n, err := strconv.Atoi(value)
+	if c.enumerated == 0 || operator == "=" || err != nil {
+		return c.quoted + " " + operator + " " + value
+	}
+	var numbers []string
+	for i := range c.enumerated + 2 { // 0 stands for invalid values
+		if i > n && operator == ">" || i < n && operator != ">" || i == n && operator == "<=" {
+			numbers = append(numbers, strconv.Itoa(i))
+		}
+	}
+	if len(numbers) == 0 {
+		return "FALSE"
+	}
+	return c.quoted + " IN (" + strings.Join(numbers, ", ") + ")"
+}
+
+func (mariaReader) conflicted(err error) bool {
 	e, is := errors.AsType[*mysql.MySQLError](err)
-	// ER_STATEMENT_TIMEOUT, ER_LOCK_WAIT_TIMEOUT, ER_QUERY_INTERRUPTED, ER_TABLE_DEF_CHANGED
-	return is && slices.Contains([]uint16{1969, 1205, 1317, 1412}, e.Number)
+	return is && (e.Number == 1213 || e.Number == 1412) // ER_LOCK_DEADLOCK, ER_TABLE_DEF_CHANGED
 }

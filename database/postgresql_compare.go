@@ -35,6 +35,7 @@ func openPostgreSQLReader(ctx context.Context, dsn, catalog string) (session, er
 		"default_transaction_read_only": "on", "default_transaction_isolation": "read committed",
 		"statement_timeout": strconv.FormatInt(statementLimit.Milliseconds(), 10), "idle_session_timeout": "0",
 		"client_connection_check_interval": "1000", // a canceled comparison must not delay a promotion
+		"synchronous_commit":               "off",  // pendingCommits must not wait for a replica itself
 		"jit":                              "off", "max_parallel_workers_per_gather": "0",
 	})
 	s, err := dialPostgreSQL(ctx, cfg)
@@ -66,9 +67,11 @@ func (s pgReader) state(ctx context.Context) (State, error) {
 	return state, err
 }
 
-func (s pgReader) hidesCommits(ctx context.Context) (bool, error) {
-	r, err := one(s.query(ctx, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query_start < now() - interval '0.5 s') AS hides`))
-	return r["hides"] == "t", err
+// pendingCommits takes a transaction ID. The primary then writes its log soon, also if it is idle.
+func (s pgReader) pendingCommits(ctx context.Context) (string, error) {
+	r, err := one(s.query(ctx, "SELECT pg_current_xact_id(), pg_current_wal_insert_lsn() AS position, clock_timestamp() AS now"))
+	return fmt.Sprintf(`SELECT (pg_current_wal_flush_lsn() < %s
+  OR EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query_start < %s))::int AS pending`, pgLiteral(r["position"]), pgLiteral(r["now"])), err
 }
 
 func (s pgReader) catalogs(ctx context.Context) ([]catalog, error) {
@@ -104,7 +107,7 @@ func (s pgReader) tables(ctx context.Context) (map[string]*table, error) {
 
 // pgColumn returns a column. concat uses the output function of a type, whereas an application can define a cast.
 func pgColumn(r row) column {
-	return column{r["attname"], r["identifier"], r["type"], "encode(textsend(concat(" + r["identifier"] + ")), 'hex')", pgLiteral}
+	return column{name: r["attname"], quoted: r["identifier"], definition: r["type"], text: "encode(textsend(concat(" + r["identifier"] + ")), 'hex')", literal: pgLiteral}
 }
 
 // pgPlace is the key of a table without a usable primary key. A replica has each row in the same place as its primary.
@@ -154,8 +157,7 @@ func (pgReader) compareKey(t *table, operator string, k rowKey) string {
 	return fmt.Sprintf("(%s) %s (%s)", t.keyColumns(), operator, strings.Join(t.literals(k), ", "))
 }
 
-func (pgReader) interrupted(err error) bool {
+func (pgReader) conflicted(err error) bool {
 	e, is := errors.AsType[*pgconn.PgError](err)
-	// query_canceled, lock_not_available, and two conflicts with recovery
-	return is && slices.Contains([]string{"57014", "55P03", "40001", "40P01"}, e.Code)
+	return is && e.SeverityUnlocalized == "ERROR" && (e.Code == "40001" || e.Code == "40P01") // conflicts with recovery
 }

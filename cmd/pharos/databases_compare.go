@@ -54,11 +54,10 @@ Exit codes: 0 no differences · 1 failed · 3 differences.`,
 
 // replicasToCompare returns a site with a member, or the sites of all replicas if site is "".
 func replicasToCompare(ctx context.Context, d database.Config, site string) ([]policy.SiteID, error) {
-	sites := words.Each(d.Members, func(m database.Member) policy.SiteID { return m.Site })
 	if site == "" {
-		primary, err := d.WritablePrimary(ctx)
-		return slices.DeleteFunc(sites, func(s policy.SiteID) bool { return s == primary.Site }), err
+		return d.ComparableReplicas(ctx)
 	}
+	sites := words.Each(d.Members, func(m database.Member) policy.SiteID { return m.Site })
 	if !slices.Contains(sites, policy.SiteID(site)) {
 		return nil, usagef("--site %s: expected %s", site, words.Or(sites))
 	}

@@ -37,13 +37,14 @@ databases:
 type compared struct {
 	*servers
 	edge *testkit.Node
+	dir  string // of its files
 }
 
 func newCompared(s *servers, engine, superuser string) compared {
 	s.t.Helper()
 	dir := testkit.ShortDir(s.t)
 	testkit.WriteFiles(s.t, dir, map[string]string{"pharos.yaml": fmt.Sprintf(comparedConfig, engine), "root.dsn": superuser})
-	c := compared{s, testkit.NewNode(s.t, s.network.hosts["edge"], dir, "edge")}
+	c := compared{s, testkit.NewNode(s.t, s.network.hosts["edge"], dir, "edge"), dir}
 	c.expect(1, "run pharos databases setup shopdb --compare NODE")
 	for _, flags := range []string{"--compare edge --new-password monitor", ""} { // a repetition keeps the account
 		if _, err := c.edge.Run(strings.Fields("databases setup shopdb --config pharos.yaml --dsn-file root.dsn --yes " + flags)...); err != nil {
@@ -134,10 +135,13 @@ func (c compared) hideCommit(site, table, release string) {
 	c.t.Helper()
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
-	defer c.sql("city-a", release)
 	waiting.Go(func() { _, _ = c.try("city-a", "INSERT INTO "+table+" VALUES (77)") })
 	testkit.Until(c.t, "the replica has the row", func() bool { return c.sql(site, "SELECT max(id) FROM "+table) == "77" })
-	c.expect(0, "the row always changes", "--site", site)
+	waiting.Go(func() {
+		time.Sleep(5 * time.Second) // longer than all readings of a row
+		_, _ = c.try("city-a", release)
+	})
+	c.expect(0, "No differences", "--site", site)
 }
 
 const busyTable = "CREATE TABLE busy (id INT PRIMARY KEY, n INT); INSERT INTO busy VALUES (1, 0), (2, 0);"
@@ -221,6 +225,8 @@ func TestCompareMariaDB(t *testing.T) {
 	c.expect(1, "both accept writes")
 	m.sql("remote", "SET GLOBAL read_only = 1")
 	c.expect(1, "the member at remote is no replica", "--site", "remote")
+	testkit.WriteFiles(t, c.dir, map[string]string{"pharos.yaml": strings.Replace(fmt.Sprintf(comparedConfig, "mariadb"), "10.2.0.3", "10.2.0.3, replica: false", 1)})
+	c.expect(0, "shopdb at city-b")
 	m.sql("city-a", "REVOKE SELECT ON *.* FROM pharos_compare")
 	c.expect(1, "the account compare lacks SELECT", "--site", "city-b")
 	if soak.Long() {
@@ -296,6 +302,12 @@ func TestComparePostgreSQL(t *testing.T) {
 	if soak.Long() {
 		p.sql("city-a", "ALTER ROLE pharos_compare BYPASSRLS; ALTER SYSTEM SET synchronous_standby_names = 'none'; SELECT pg_reload_conf()")
 		c.hideCommit("city-b", "t", requireOne)
+		// The primary shows an asynchronous commit seconds before it sends it.
+		p.sql("city-a", "ALTER SYSTEM SET wal_writer_delay = '5s'; ALTER SYSTEM SET wal_writer_flush_after = '100MB'; SELECT pg_reload_conf()")
+		for range 2 { // the first commit can wake the WAL writer
+			p.sql("city-a", "SET synchronous_commit = off; INSERT INTO t DEFAULT VALUES;")
+			c.expect(0, "No differences", "--site", "city-b")
+		}
 		p.sql("remote", "SELECT pg_wal_replay_pause()")
 		p.sql("city-a", "INSERT INTO t DEFAULT VALUES")
 		c.expect(1, "the replica at remote has stopped (replay is paused)", "--site", "remote")
@@ -308,9 +320,9 @@ func TestCompareMillion(t *testing.T) {
 	if runs == 0 {
 		return
 	}
-	const orders = 1_000_000
+	const million = 1_000_000
+	orders := soak.Number(t, "PHAROS_ROWS", million)
 	timed := func(f func()) time.Duration { began := time.Now(); f(); return time.Since(began) }
-	median := func(all []time.Duration) time.Duration { return slices.Sorted(slices.Values(all))[len(all)/2] }
 	t.Run("postgresql", func(t *testing.T) {
 		p := newPostgres(t, newNetwork(t))
 		c := p.createCompared(orders)
@@ -329,6 +341,7 @@ func TestCompareMillion(t *testing.T) {
 		for range runs {
 			c.finds("city-b", 0)
 		}
+		t.Logf("no difference in %d runs", runs)
 		m.sql("remote", "STOP SLAVE") // it would repeat the work of pt-table-checksum on the same processors
 		damage, differences := damagedOrders(orders)
 		m.sql("city-b", damage)
@@ -346,7 +359,7 @@ func TestCompareMillion(t *testing.T) {
 			}))
 		}
 		ratio := median(ours).Seconds() / median(theirs).Seconds()
-		if t.Logf("Pharos %s, pt-table-checksum %s: %.2f", ours, theirs, ratio); ratio > 1.2 {
+		if t.Logf("Pharos %s, pt-table-checksum %s: %.2f", ours, theirs, ratio); ratio > 1.2 && orders >= million {
 			t.Error("expected at most 1.2")
 		}
 	})
