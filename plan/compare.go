@@ -15,8 +15,8 @@ import (
 
 const (
 	comparePatience = 3 * time.Second  // of one dry run, which the operator's command then repeats
-	comparisonFresh = 10 * time.Minute // a dry run can fetch the result of its comparison for so long
-	comparisonKept  = 24 * time.Hour   // the regular dry runs repeat its differences for so long
+	comparisonFresh = 10 * time.Minute // the comparison of a dry run goes on, and its result is kept, for so long after a request
+	comparisonKept  = 24 * time.Hour   // differences are remembered for so long
 )
 
 // comparisons has the newest comparison of each plan with Compare. They run in the background, because they can take
@@ -27,6 +27,18 @@ type comparisons struct {
 
 	mu     sync.Mutex // also guards the fields of each comparison
 	byPlan map[string]*comparison
+	// differed has the time at which differences were last found. Only a comparison without failures removes it.
+	differed map[replicaAt]time.Time
+}
+
+// replicaAt names the member of a database at a site.
+type replicaAt struct {
+	database string
+	site     policy.SiteID
+}
+
+func newComparisons() *comparisons {
+	return &comparisons{compare: Database.Compare, byPlan: map[string]*comparison{}, differed: map[replicaAt]time.Time{}}
 }
 
 // comparison compares the replicas of some databases at one site.
@@ -39,6 +51,7 @@ type comparison struct {
 
 	progress database.CompareProgress
 	found    []database.Comparison
+	asked    time.Time // last request for the result
 	ended    time.Time // zero while it runs
 	fetched  bool      // a dry run has shown the result, so the next one compares again
 }
@@ -52,10 +65,15 @@ type findings struct {
 
 // compared returns the databases that a run compares before it changes anything.
 func (x *execution) compared() []Database {
-	if !x.plan.Compare || !x.run.Planned() {
+	if !x.run.Planned() {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(x.plan.Databases), func(d Database) bool { return x.run.restoresDatabase(d.Name) })
+	return x.comparable()
+}
+
+// comparable returns the databases whose replicas a run promotes, if its plan has Compare.
+func (x *execution) comparable() []Database {
+	return slices.DeleteFunc(slices.Clone(x.plan.Databases), func(d Database) bool { return !x.plan.Compare || x.run.restoresDatabase(d.Name) })
 }
 
 // ensure returns the comparison of a plan. It starts a new one, unless the present one is of the same run and still of use.
@@ -65,11 +83,12 @@ func (all *comparisons) ensure(ctx context.Context, plan, run string, databases 
 	if c := all.byPlan[plan]; c != nil {
 		outdated := run == "" && !c.ended.IsZero() && (c.fetched || time.Since(c.ended) > comparisonFresh)
 		if c.run == run && c.to == to && !outdated {
+			c.asked = time.Now()
 			return c
 		}
 		c.stop()
 	}
-	c := &comparison{run: run, to: to, done: make(chan struct{}), progress: database.CompareProgress{Database: databases[0].Name, Replica: to}}
+	c := &comparison{run: run, to: to, asked: time.Now(), done: make(chan struct{}), progress: database.CompareProgress{Database: databases[0].Name, Replica: to}}
 	c.databases = words.Each(databases, func(d Database) string { return d.Name })
 	ctx, c.stop = context.WithCancel(context.WithoutCancel(ctx))
 	all.byPlan[plan] = c
@@ -84,11 +103,37 @@ func (all *comparisons) ensure(ctx context.Context, plan, run string, databases 
 		if panicked != nil {
 			found = append(found, database.Comparison{Database: databases[len(found)].Name, Replica: to, Error: panicked.Error()})
 		}
-		all.locked(func() { c.found, c.ended = found, time.Now() })
+		all.end(c, found)
 		c.stop()
 		close(c.done)
 	})
 	return c
+}
+
+// end records the results of a comparison.
+func (all *comparisons) end(c *comparison, results []database.Comparison) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	c.found, c.ended = results, time.Now()
+	for _, found := range results {
+		if replica := (replicaAt{found.Database, found.Replica}); len(found.Differences) > 0 {
+			all.differed[replica] = c.ended
+		} else if found.Error == "" && len(found.Failures()) == 0 {
+			delete(all.differed, replica)
+		}
+	}
+}
+
+// lastDifferences returns a statement for each replica at a site in which this node has found differences.
+func (all *comparisons) lastDifferences(databases []Database, at policy.SiteID) (statements []string) {
+	for _, d := range databases {
+		all.locked(func() {
+			if found := all.differed[replicaAt{d.Name, at}]; time.Since(found) < comparisonKept {
+				statements = append(statements, fmt.Sprintf("%s at %s differed from its primary at %s", d.Name, at, timeOfDay(found)))
+			}
+		})
+	}
+	return statements
 }
 
 func (all *comparisons) locked(f func()) {
@@ -103,13 +148,15 @@ func (all *comparisons) snapshot(c *comparison) (now comparison) {
 	return now
 }
 
-// mayRun reports whether the runs permit a comparison. That of a run ends with its first step. That of a dry run gives way to any run.
+// mayRun reports whether a comparison may go on. That of a run ends with its first step. That of a dry run gives way to any
+// run, and ends if no operator waits for it.
 func (c *comparison) mayRun(stored records) bool {
 	if c.run != "" {
 		run, err := stored.find(c.run)
 		return err == nil && run.Step == StepCheck && !run.State.Final() && run.State != RollingBack
 	}
-	return !slices.ContainsFunc(stored.open(), func(run Run) bool { return run.Step != StepProtect && overlap(run.Databases, c.databases) })
+	return time.Since(c.asked) < comparisonFresh &&
+		!slices.ContainsFunc(stored.open(), func(run Run) bool { return run.Step != StepProtect && overlap(run.Databases, c.databases) })
 }
 
 // cancel stops and forgets the unfinished comparisons that must not go on. It does not wait for them.
@@ -131,8 +178,11 @@ func (all *comparisons) close() {
 }
 
 // compare returns the findings of the run's comparison, or a condition that waits for it. The check of step prepare and
-// a run that finds writes blocked compare nothing.
+// a run that finds writes blocked compare nothing. An unplanned run only warns of known differences.
 func (s checkStep) compare(ctx context.Context) (findings, *Condition) {
+	if !s.run.Planned() {
+		return findings{warnings: s.comparisons.lastDifferences(s.comparable(), s.run.To)}, nil
+	}
 	databases := s.compared()
 	if len(databases) == 0 || s.owns == nil || s.run.Step != StepCheck {
 		return findings{}, nil
@@ -152,7 +202,10 @@ func (s checkStep) compare(ctx context.Context) (findings, *Condition) {
 func (c comparison) findings() (a findings) {
 	for _, found := range c.found {
 		member, command := fmt.Sprintf("%s at %s", found.Database, found.Replica), fmt.Sprintf("pharos databases compare %s --site %s", found.Database, found.Replica)
-		a.evidence += fmt.Sprintf("; %s equals its primary in %s compared rows", member, words.Thousands(found.Rows))
+		if found.Primary == found.Replica { // an earlier run has promoted it
+			continue
+		}
+		a.evidence += fmt.Sprintf("; no differences in %s compared rows of %s", words.Thousands(found.Rows), member)
 		failed := found.Failures()
 		switch {
 		case len(found.Differences) > 0:
@@ -181,10 +234,9 @@ func (r *Runner) FullDryRun(ctx context.Context, q Request) (Forecast, error) {
 	if err != nil || len(f.compared) == 0 {
 		return f, err
 	}
-	stored, err := readRecords(ctx, r.cluster)
-	planned := comparison{databases: words.Each(f.compared, func(d Database) string { return d.Name })}
-	if err != nil || !planned.mayRun(stored) { // the other run is an obstacle
-		return f, err
+	if len(f.Obstacles) > 0 {
+		f.add(findings{warnings: []string{"the databases are compared only if there is no other obstacle"}})
+		return f, nil
 	}
 	running := r.comparisons.ensure(ctx, q.Plan, "", f.compared, f.To)
 	select {
@@ -206,18 +258,9 @@ func (r *Runner) FullDryRun(ctx context.Context, q Request) (Forecast, error) {
 
 // addLastDifferences adds the differences that this node has found last to a regular dry run, which compares nothing itself.
 func (r *Runner) addLastDifferences(f *Forecast) {
-	var last comparison
-	r.comparisons.locked(func() {
-		if c := r.comparisons.byPlan[f.Plan]; c != nil && c.to == f.To && time.Since(c.ended) < comparisonKept {
-			last = *c
-		}
-	})
-	for _, found := range last.found {
-		if len(found.Differences) > 0 && len(f.compared) > 0 {
-			f.add(findings{obstacles: []words.Obstacle{words.NewObstacle(
-				fmt.Sprintf("%s at %s differed from its primary at %s", found.Database, found.Replica, timeOfDay(last.ended)),
-				fmt.Sprintf("set it up as a new replica, then run %s on node %s", f.dryRun(), r.config().Node))}})
-		}
+	for _, statement := range r.comparisons.lastDifferences(f.compared, f.To) {
+		f.add(findings{obstacles: []words.Obstacle{words.NewObstacle(statement,
+			fmt.Sprintf("set it up as a new replica, then run %s on node %s", f.dryRun(), r.config().Node))}})
 	}
 }
 

@@ -14,7 +14,8 @@ import (
 // slowComparisons take longer than the timeout of a step.
 type slowComparisons struct {
 	begun, running atomic.Int32
-	differ         atomic.Bool
+	differ, fail   atomic.Bool
+	endless        atomic.Bool
 }
 
 const comparisonTime = 2 * time.Minute
@@ -23,7 +24,12 @@ func (s *slowComparisons) compare(d Database, ctx context.Context, at policy.Sit
 	s.begun.Add(1)
 	s.running.Add(1)
 	defer s.running.Add(-1)
-	sleep(ctx, comparisonTime)
+	if sleep(ctx, comparisonTime); s.endless.Load() {
+		<-ctx.Done()
+	}
+	if s.fail.Load() {
+		return database.Comparison{Database: d.Name, Replica: at, Error: "the replica has stopped"}
+	}
 	found := database.Comparison{Database: d.Name, Replica: at, NotCompared: []database.Omission{{Table: "shop.carts"}}}
 	if s.differ.Load() {
 		found.Differences = []database.Difference{{Table: "shop.orders", Where: "email = 'private'"}}
@@ -73,6 +79,49 @@ func TestDryRunCompares(t *testing.T) {
 		}
 		if run := w.execute(ctx, Request{Kind: Failover, DataLoss: true}); run.Moved.IsZero() || slow.begun.Load() != 2 || slow.running.Load() != 0 {
 			t.Errorf("found a failover that is %s, and %d running comparisons", run.State, slow.running.Load())
+		}
+	})
+}
+
+// TestDifferencesAreRemembered checks that only a complete comparison ends the obstacle, and the warning of a failover.
+func TestDifferencesAreRemembered(t *testing.T) {
+	simulateComparisons(t, schedule{engine: database.MariaDB}, func(ctx context.Context, w *world, slow *slowComparisons) {
+		r := w.console()
+		for _, c := range []struct{ differ, fail, remembered bool }{{true, false, true}, {false, true, true}, {false, false, false}} {
+			slow.differ.Store(c.differ)
+			slow.fail.Store(c.fail)
+			_, _ = r.FullDryRun(ctx, comparedSwitchover)
+			time.Sleep(comparisonTime)
+			_, _ = r.FullDryRun(ctx, comparedSwitchover)
+			regular, _ := r.checkPlan(ctx, w.plan)
+			failover, _ := r.FullDryRun(ctx, Request{Plan: "p", Kind: Failover})
+			for _, found := range [][]string{regular.Obstacles, failover.Steps[0].Now.Warnings} {
+				if strings.Contains(strings.Join(found, ""), "differed from its primary") != c.remembered {
+					t.Errorf("%+v: found %q", c, found)
+				}
+			}
+		}
+	})
+}
+
+// TestNoNeedlessComparison checks that production is not read for a run that has other obstacles, or after the operator has left.
+func TestNoNeedlessComparison(t *testing.T) {
+	simulateComparisons(t, schedule{engine: database.MariaDB}, func(ctx context.Context, w *world, slow *slowComparisons) {
+		slow.endless.Store(true)
+		r, failback := w.console(), Request{Plan: "p", Kind: Failback, Author: "ann", Reason: "the services have not moved"}
+		_, _ = r.FullDryRun(ctx, failback)
+		if _, err := r.Start(ctx, failback); err == nil || slow.begun.Load() > 0 {
+			t.Errorf("found %v after %d comparisons, expected a refusal without one", err, slow.begun.Load())
+		}
+		for range 3 {
+			_, _ = r.FullDryRun(ctx, comparedSwitchover)
+			time.Sleep(comparisonFresh / 2)
+		}
+		if slow.begun.Load() != 1 || slow.running.Load() != 1 {
+			t.Errorf("found %d comparisons, of which %d run, expected one while an operator asks", slow.begun.Load(), slow.running.Load())
+		}
+		if time.Sleep(comparisonFresh); slow.running.Load() != 0 {
+			t.Error("the comparison goes on without an operator")
 		}
 	})
 }

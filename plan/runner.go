@@ -62,7 +62,7 @@ func New(cfg Config, cluster Cluster, log *slog.Logger) *Runner {
 	return &Runner{
 		cluster: cluster, host: realHost, kinds: resourceKinds, log: log,
 		cfg: cfg, driven: map[string]*driver{}, checks: map[string]Forecast{}, fenced: map[string]policy.SiteID{},
-		unfenced: map[Instance]failedFence{}, comparisons: &comparisons{compare: Database.Compare, byPlan: map[string]*comparison{}},
+		unfenced: map[Instance]failedFence{}, comparisons: newComparisons(),
 	}
 }
 
