@@ -232,6 +232,7 @@ soak-plans: build
 	PHAROS_SWITCHOVERS=10 PHAROS_LOSSES=10 $(PLANS) -parallel 1 -run 'Plan/(planned|loss)'
 	$(PLANS) -parallel 2 -run 'Plan/(catch-up|member-down|mistakes|promoted|setups|delayed|alarms|passed-fence)'
 	$(PLANS) -parallel 2 -run 'Test(PostgreSQL|MariaDB)Restore'
+	$(PLANS) -parallel 2 -run 'TestCompare(PostgreSQL|MariaDB|InPlan)'
 	$(PLANS) -tags soak -parallel 2 -run 'Test(PostgreSQL|MariaDB)Waiting'
 
 # Automatic failover of databases with both engines, on a machine that does nothing else: each fault three times, a stale
@@ -244,12 +245,14 @@ bench-failover: setup bench-setup
 	PHAROS_ROUNDS=3 $(PLANS) -parallel 1 -run 'Pair$$/(site|primary|replica|dwdm)-'
 	$(PLANS) -tags soak -parallel 1 -run Patroni
 
+# pharos databases compare with a million rows under load: 20 runs with each engine, then beside pt-table-checksum. It takes
+# five minutes. PHAROS_ROWS sets another size.
+COMPARISONS ?= 20
+bench-compare: bench-setup
+	PHAROS_COMPARISONS=$(COMPARISONS) $(PLANS) -parallel 1 -run TestCompareMillion
+
 # The time for which planned runs block writes, with both engines and a dataset that is a minute behind: four minutes, on a
 # machine that does nothing else.
-# pharos databases compare with a million rows under load, beside pt-table-checksum: 5 minutes.
-bench-compare: build
-	PHAROS_COMPARISONS=20 $(PLANS) -parallel 1 -run TestCompare
-
 bench-plans: build
 	PHAROS_BLOCKED=3 $(PLANS) -parallel 1 -run 'Plan/blocked'
 

@@ -342,7 +342,7 @@ func TestCompareMillion(t *testing.T) {
 			c.finds("city-b", 0)
 		}
 		t.Logf("no difference in %d runs", runs)
-		m.sql("remote", "STOP SLAVE") // it would repeat the work of pt-table-checksum on the same processors
+		m.sql("remote", "SET GLOBAL read_only = 1; STOP SLAVE") // it would repeat the work of pt-table-checksum on the same processors
 		damage, differences := damagedOrders(orders)
 		m.sql("city-b", damage)
 		m.sql("city-a", "CREATE TABLE mysql.dsns (id INT PRIMARY KEY, parent_id INT, dsn TEXT); INSERT INTO mysql.dsns VALUES (1, NULL, 'h=10.2.0.2')")

@@ -209,7 +209,7 @@ func (r planRun) end(step string) (at time.Time) {
 }
 
 func (r planRun) ended() bool {
-	return slices.Contains([]string{"done", "partially done", "rolled back"}, r.State)
+	return slices.Contains([]string{"done", "partially done", "rolled back", "rejected"}, r.State)
 }
 
 // lastRun returns the newest run as a node sees it.
