@@ -58,6 +58,9 @@ var basicSteps = []step{
 		_, err := run(s.database, n.engine.grantOwner)
 		return err
 	})},
+	{"prepare-compare", "SITE", "create a table of prices on the primary there, and compare the replicas", changes, atSite((*night).prepareComparison)},
+	{"change-price", "SITE", "change a price on the replica there", disturbs, atSite((*night).changePrice)},
+	{"find-price", "SITE", "a comparison finds that price, and nothing else", harmless, atSite((*night).findPrice)},
 	{"run", "SITE COMMAND...", "run a command on the edge host; it must succeed", changes, (*night).runCommand},
 	{"try", "SITE COMMAND...", "the same in the background; it may fail", disturbs, (*night).tryCommand},
 	{"restore", "SITE", "restore both backups on the database host there, for the judge", harmless, atSite(func(n *night, s *site) error {
