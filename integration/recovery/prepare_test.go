@@ -290,3 +290,41 @@ func deployed(t *testing.T, name string) string {
 	}
 	return string(text)
 }
+
+// TestPrepareTablespaces has a tablespace in the base backup and another one in the log, which also raises max_connections.
+// The live tablespaces are on this host.
+func TestPrepareTablespaces(t *testing.T) {
+	if !soak.Long() {
+		return
+	}
+	t.Parallel()
+	source, target := createPostgreSQL(t), newPostgreSQL(t)
+	create := func(name string) {
+		source.run("mkdir", name)
+		source.sql(fmt.Sprintf("CREATE TABLESPACE %s LOCATION '%s/%[1]s'", name, source.dir))
+		source.sql(fmt.Sprintf("CREATE TABLE %s TABLESPACE %[1]s AS SELECT 1", name))
+	}
+	create("early")
+	source.run("chmod", "400", "data/postgresql.auto.conf")
+	p := newPreparation(t, db.PostgreSQL, source.dsn(), target.server)
+	source.run("chmod", "600", "data/postgresql.auto.conf")
+	source.sql("ALTER SYSTEM SET max_locks_per_transaction = 200")
+	source.connections = 400
+	source.kill()
+	source.start()
+	create("late")
+	c := p.choose(source.moment())
+	p.stop()
+
+	if done := p.install(c); !strings.Contains(strings.Join(done.Warnings, "; "), "its tablespaces are folders") {
+		t.Errorf("found the warnings %q, want one about tablespaces", done.Warnings)
+	}
+	target.start()
+	target.sql("INSERT INTO early VALUES (2); INSERT INTO late VALUES (2); CHECKPOINT")
+	source.kill()
+	source.start()
+	const rows = "SELECT (SELECT count(*) FROM early), (SELECT count(*) FROM late)"
+	if restored, live := target.sql(rows), source.sql(rows); restored != "2|2" || live != "1|1" {
+		t.Errorf("found %s restored and %s live rows, want 2|2 and 1|1", restored, live)
+	}
+}
