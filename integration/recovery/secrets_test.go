@@ -79,6 +79,10 @@ var secretFiles = []secretFile{
 		malformed: []string{"host={pg} user= password=" + marker}, problem: "in the value of user",
 	},
 	{
+		key: "databases.NAME.members.compare_dsn_file", name: "pg.dsn", good: "host={pg} user=nobody password = " + marker,
+		malformed: []string{"host={pg} password = " + marker + " port=x"}, problem: "invalid port",
+	},
+	{
 		key: "databases.NAME.members.backup_dsn_file", name: "my.dsn", good: "pharos_backup:" + marker + "@unix({my})/",
 		malformed: []string{"pharos_backup:" + marker + "/x@unix({my})"}, problem: "expected one line such as pharos:PASSWORD",
 	},
@@ -136,8 +140,8 @@ databases:
   orders:
     engine: postgresql
     members:
-      - {site: a, dsn_file: pg.dsn, backup_dsn_file: pg-backup.dsn, admin_dsn_file: pg-admin.dsn}
-      - {site: b, dsn_file: pg.dsn, admin_dsn_file: pg-admin.dsn}
+      - {site: a, dsn_file: pg.dsn, backup_dsn_file: pg-backup.dsn, admin_dsn_file: pg-admin.dsn, compare_dsn_file: pg.dsn}
+      - {site: b, dsn_file: pg.dsn, admin_dsn_file: pg-admin.dsn, compare_dsn_file: pg.dsn}
   ledger: {engine: postgresql, members: [{site: a, address: 127.0.0.1:1}]}
   stock: {engine: mariadb, members: [{site: a, dsn_file: my.dsn, backup_dsn_file: my.dsn}]}
 plans: {away: {from: [a], to: b, services: [shop]}}
@@ -402,7 +406,7 @@ func (s *secretNode) unseen(texts []string) []string {
 func (s *secretNode) runCommands() {
 	for _, command := range []string{
 		"status", "databases", "bgp", "replication status", "alarm list", "audit list", "cluster status", "explain www.shop.example",
-		"switchover away --dry-run", "check --node a1 --diff pharos.yaml", "reload",
+		"switchover away --dry-run", "databases compare orders", "check --node a1 --diff pharos.yaml", "reload",
 		"replication compare photos --config pharos.yaml --node a1", "replication restore vms --to restored --config pharos.yaml --node a1",
 	} {
 		if out := s.run(strings.Fields(command)...); strings.Contains(out, "--help") {
