@@ -128,6 +128,27 @@ func TestSecondRepairIsNotRolledBack(t *testing.T) {
 	w.expect(t, []string{fmt.Sprint(refused)}, "can't be rolled back")
 }
 
+// TestSecondRepairIsDeclined can't be rolled back either, but must not ask for ever or restore anything.
+func TestSecondRepairIsDeclined(t *testing.T) {
+	var declined Run
+	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {
+		w.locked(func() { w.sites["city-a"].kept = true })
+		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State == Paused })
+		w.locked(func() { w.sites["city-a"].kept = false })
+		run := w.follow(ctx, Request{Kind: Failover}, func(Run) bool { return true })
+		run = w.await(ctx, run.ID, func(r Run) bool { return r.Question != nil })
+		if err := w.console().Command(ctx, Command{Run: run.ID, Action: "abort", Question: run.Question, Author: "ann"}); err != nil {
+			t.Error(err)
+		}
+		declined = w.await(ctx, run.ID, func(r Run) bool { return r.State == Paused })
+		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.promoted() })
+	})
+	if declined.Question != nil || len(declined.RestoreTasks()) > 0 {
+		t.Errorf("found the question %v and the tasks %v, expected none", declined.Question, declined.RestoreTasks())
+	}
+	w.expect(t, recordTexts(declined), "paused: not confirmed by ann")
+}
+
 // TestAdviceForReplicasRestoresNothing has the advice after the last failed rebuild.
 func TestAdviceForReplicasRestoresNothing(t *testing.T) {
 	for from, want := range map[policy.SiteID]string{"remote": "run it yourself", "city-a": `pharos failover p --reason "plan p"`} {

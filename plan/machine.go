@@ -391,7 +391,7 @@ func (r *Run) Permits(c Command) error {
 		return fmt.Errorf("run %s is %s in step %s: only the steps start and verify can be skipped", r.ID, r.State, r.Step)
 	case c.Action == "abort" && r.State == RollingBack:
 		return fmt.Errorf("run %s is already being rolled back", r.ID)
-	case c.Action == "abort" && !r.Promoting.IsZero() && r.Step != StepProtect:
+	case c.Action == "abort" && !r.Promoting.IsZero() && r.Step != StepProtect && !answers:
 		return fmt.Errorf("run %s can't be rolled back, because the promotion at %s has started: to return, run %s", r.ID, r.To, r.back())
 	}
 	return nil
@@ -415,6 +415,9 @@ func (m *Machine) Obey(c Command, stamp policy.Stamp, now time.Time) {
 	case m.Step == StepProtect: // abort: the services run at the target already
 		m.current(now).Result = "skipped"
 		m.end(Partial, "the data is not protected: "+m.Problem, now)
+	case !m.Promoting.IsZero(): // a question is declined. The run stays open, so that its successor inherits the fence
+		m.State, m.Question = Paused, nil
+		m.Problem = fmt.Sprintf("not confirmed by %s. The promotion at %s has started, so resume this run or start another", c.Author, m.To)
 	default:
 		m.rollBack("aborted by "+c.Author+words.Prefix(": ", c.Reason), now)
 	}
