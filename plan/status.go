@@ -135,9 +135,9 @@ func MarkRun(d *policy.DatabaseStatus, runs []Run, now time.Time) {
 			continue
 		}
 		active := r.State == Running || r.State == RollingBack && !r.stuck(now) || r.State.Final() && now.Sub(r.Ended) < fenceAftermath
-		// A restore in place causes the faults of its database itself, like a planned run.
-		if (r.Planned() || r.inPlace()) && active && (!r.promoted() || now.Sub(r.record(StepPromote).Ended) < protectPatience) {
-			d.Moving = r.Started
+		// From its fence on, a restore in place causes the faults of its database itself, like a planned run.
+		if (r.Planned() || r.inPlace() && !r.Blocked.IsZero()) && active && (!r.promoted() || now.Sub(r.record(StepPromote).Ended) < protectPatience) {
+			d.Moving, d.Blocked = r.Started, r.Blocked
 		}
 		if fenced := !r.State.Final() && r.fenced(); fenced || !d.Fenced && r.Planned() && r.settles(now) {
 			d.Run, d.Planned, d.Fenced = r.ID, r.Planned(), fenced

@@ -13,6 +13,8 @@ type DatabaseStatus struct {
 	Fenced  bool   `json:"fenced,omitempty"`  // that run still blocks the writes
 	// Moving is the start of the planned run that is moving it without trouble; zero if there is none.
 	Moving time.Time `json:"moving_since,omitzero"`
+	// Blocked is the start of that run's fence; zero before it.
+	Blocked time.Time `json:"blocked_since,omitzero"`
 	// Failover is the automatic failover to the current primary; zero if there was none.
 	Failover DatabaseFailover `json:"failover,omitzero"`
 }

@@ -46,8 +46,10 @@ func (v *view) group(all []Problem) []Problem {
 
 // partOfRun reports whether a fault has begun during a run that causes such faults of its database.
 func (v *view) partOfRun(p Problem) bool {
+	backup := p.Code == policy.AlarmCopyFailing || p.Code == policy.AlarmCopyLate || p.Code == policy.AlarmCopyAtRisk
 	return slices.ContainsFunc(v.databases, func(d policy.DatabaseStatus) bool {
-		return d.Database == p.database && !d.Moving.IsZero() && !p.Since.Before(d.Moving)
+		// Only the fence stops the log, and the steps before it can take hours.
+		return d.Database == p.database && !d.Moving.IsZero() && !p.Since.Before(d.Moving) && !(backup && d.Blocked.IsZero())
 	})
 }
 

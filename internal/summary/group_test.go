@@ -65,6 +65,17 @@ func TestProblemsThatExplainWarnings(t *testing.T) {
 	}
 }
 
+func TestOnlyTheFenceExplainsAFailingBackup(t *testing.T) {
+	for blocked, want := range map[time.Time]int{{}: 1, noon: 0} {
+		d, failing := orders(policy.Writable), warning("backup")
+		d.Moving, d.Blocked, failing.Database, failing.Code = noon, blocked, "orders", policy.AlarmCopyFailing
+		s := New(threeSites(1), []NodeReport{{Databases: []policy.DatabaseStatus{d}, Faults: []policy.AlarmStatus{failing}}})
+		if len(s.Problems) != want {
+			t.Errorf("fence at %s: found %q, expected %d problems", blocked, causes(s), want)
+		}
+	}
+}
+
 func TestPlannedRunHasItsWarnings(t *testing.T) {
 	d, alone, older := orders(policy.Writable), warning("alone"), warning("older")
 	d.Moving, alone.Database, older.Database, older.Since = noon, "orders", "orders", noon.Add(-time.Hour)
