@@ -157,9 +157,6 @@ func (p *page) movedText(run plan.Run) {
 		text = newSites(run) + ". Outage since the fence: " + outageText(d) + plan.GoalText("RTO", d, run.Outage.Goal) + "."
 	case !run.Planned():
 		text = newSites(run) + ". The start of the outage is unknown."
-		if blocked := run.BlockedFor(); blocked > 0 && len(run.Restores) > 0 {
-			text += " The run blocked writes for " + outageText(blocked) + "."
-		}
 	}
 	if run.Planned() {
 		p.loss = plannedLoss(run)

@@ -41,15 +41,6 @@ func TestOutageForecast(t *testing.T) {
 	}
 }
 
-func TestMovedTextOfARepair(t *testing.T) {
-	fenced := time.Date(2026, 12, 17, 10, 31, 0, 0, time.UTC)
-	run := plan.Run{
-		Request: plan.Request{Kind: plan.Failover}, RunEffect: policy.RunEffect{Services: []policy.ServiceID{"shop"}}, To: "city-a",
-		Restores: []plan.Restore{{}}, Blocked: fenced, Steps: []plan.StepRecord{{Step: plan.StepPromote, Result: "ok", Ended: fenced.Add(9 * time.Second)}},
-	}
-	wantPage(t, "shop: now at city-a. The start of the outage is unknown. The run blocked writes for 9s.\n", func(p *page) { p.movedText(run) })
-}
-
 // TestMovedText states the loss of a planned run only as far as it is known.
 func TestMovedText(t *testing.T) {
 	run := plan.Run{Request: plan.Request{Kind: plan.Switchover}, RunEffect: policy.RunEffect{Services: []policy.ServiceID{"shop"}}, To: "remote"}
