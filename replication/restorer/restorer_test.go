@@ -105,7 +105,7 @@ func TestRunEndsAfterACrashAtEachPoint(t *testing.T) {
 
 func TestFailingStopRenamesNothing(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.failing["stop"] = true
+		r.failing.Store("stop", true)
 		r.start()
 		r.set(task("a", true))
 		if alarms := Alarms(r.Status()); alarms != nil {
@@ -118,7 +118,7 @@ func TestFailingStopRenamesNothing(t *testing.T) {
 		}
 
 		r.must(os.RemoveAll(filepath.Join(r.dir, "data.restore-a"))) // the old data must not count as installed
-		r.failing["stop"] = false
+		r.failing.Store("stop", false)
 		r.pass(lastRetry)
 		r.expect(Installed, replaced)
 		if alarms := Alarms(r.Status()); alarms != nil {
@@ -130,7 +130,7 @@ func TestFailingStopRenamesNothing(t *testing.T) {
 func TestAbandonedDatabaseIsNotStarted(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.cfg.Datasets[0].Points.Database = &replication.Database{}
-		r.failing["stop"] = true
+		r.failing.Store("stop", true)
 		r.start()
 		r.set(task("a", true))
 		r.set()
@@ -161,14 +161,14 @@ func TestStartOfAnotherServer(t *testing.T) {
 
 func TestFailingStartDoesNotBlockTheNextRun(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.failing["start"] = true
+		r.failing.Store("start", true)
 		r.start()
 		r.set(task("a", true))
 		r.pass(time.Minute)
 		r.expect(Installing, replaced)
 		r.set(task("b", false))
 		r.expect(Prepared, replaced+" data.restore-b=new")
-		r.failing["start"] = false
+		r.failing.Store("start", false)
 		r.set(task("b", true))
 		r.expect(Installed, replaced+" data.before-b=new")
 	})
@@ -184,7 +184,8 @@ func TestPreparation(t *testing.T) {
 			t.Errorf("found %d bytes done", done)
 		}
 		r.must(os.Chmod(filepath.Join(r.dir, "data.restore-a"), 0o500))
-		r.slow, r.failing["prepare"] = false, true
+		r.slow = false
+		r.failing.Store("prepare", true)
 		r.set(task("b", true))
 		r.pass(time.Minute)
 		r.expect(Preparing, "data=old data.restore-b=half")

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,18 +26,18 @@ type rig struct {
 	cfg  replication.Config
 	stop func() // ends the node
 
-	running bool            // the service
-	failing map[string]bool // "prepare", "stop" or "start"
-	slow    bool            // the preparation does not end
-	events  []string        // operations, without those on the journal
-	left    int             // operations until the node crashes; negative: it does not
+	running bool     // the service
+	failing sync.Map // true for "prepare", "stop" or "start". A retry reads it after a timer, which synchronizes nothing
+	slow    bool     // the preparation does not end
+	events  []string // operations, without those on the journal
+	left    int      // operations until the node crashes; negative: it does not
 }
 
 // withRig runs a test with a place that has the data "old".
 func withRig(t *testing.T, test func(*rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, dir: t.TempDir(), running: true, failing: map[string]bool{}, left: -1, stop: func() {}}
+		r := &rig{t: t, dir: t.TempDir(), running: true, left: -1, stop: func() {}}
 		at := replication.RestorePlace{Node: "r1", Site: "remote", Path: filepath.Join(r.dir, "data"), Stop: []string{"stop"}, Start: []string{"start"}}
 		r.cfg = replication.Config{Node: "r1", Site: "remote", Folder: t.TempDir(), Datasets: []replication.Dataset{
 			{Name: "files", Points: &replication.Points{Places: []replication.RestorePlace{at}}},
@@ -74,7 +75,7 @@ func (r *rig) fakeSystem(alive context.Context, crash func()) system {
 		if !strings.Contains(event, r.cfg.Folder) {
 			r.events = append(r.events, strings.ReplaceAll(event, r.dir, "."))
 		}
-		if r.failing[event] {
+		if fails, _ := r.failing.Load(event); fails == true {
 			return errors.New("exit status 1")
 		}
 		return f()
