@@ -76,7 +76,7 @@ BOTH := --no-print-directory --jobs=2 --keep-going
 # The race detector runs only where tests share memory between goroutines. It leaves out the packages in NO_RACE, the long
 # tests of those in SHORT_RACE, and files with the tag !race, which are in SOME_RACE. The nodes of cmd/pharos are those of
 # internal/node.
-NO_RACE    := ./cmd/pharos ./policy/... ./internal/config ./internal/engine ./internal/summary
+NO_RACE    := ./cmd/pharos ./policy/... ./internal/config ./internal/engine ./internal/report ./internal/summary
 SHORT_RACE := ./cluster ./recovery ./plan
 SOME_RACE  := ./replication ./probe/link ./promotion
 unit:
