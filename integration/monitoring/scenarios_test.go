@@ -107,7 +107,7 @@ var faults = []scenario{
 	everywhere("damaged source", `PharosSourceDamaged dataset="files"`, warning("replication-source-suspect", "replication-suspect/files/vault")),
 	everywhere("mass deletion", `PharosCopyBlocked dataset="files"`, warning("replication-blocked", "replication/files/vault"), copyLate),
 	everywhere("replica down", `PharosFailoverNotPossible database="orders"`, warning("database-runs-alone", "database/orders/failover/runs-alone")),
-	everywhere("drill", `PharosDrillNotPassed code="drill-overdue" plan="p"`, warning("drill-overdue", "drill/p/overdue")),
+	everywhere("drill", `PharosDrillNotPassed code="drill-overdue",plan="p"`, warning("drill-overdue", "drill/p/overdue")),
 	everywhere("obstacle", `PharosPlanNotReady plan="p"`, warning("plan-would-fail", "plan/p")),
 	everywhere("router down", `PharosBGPSessionDown peer="10.1.0.2"`, warning("bgp-session-down", "a/bgp/10.1.0.2"), warning("bgp-session-down", "b/bgp/10.1.0.2")),
 	{"switchover with over a minute without writes", func(c cluster) { blockWrites(c.during(2, 3)) }, []string{
