@@ -173,6 +173,7 @@ func TestPlansRestoreFiles(t *testing.T) {
 	city, remote := newShop(t)
 	city.Kill()
 	city.check(os.RemoveAll(city.files))
+	remote.says("no quorum", "failover", "rebuild", "--dry-run") // before that, the question would change, and be asked again
 	remote.execute("failover", "rebuild")
 	remote.hasPages("first")
 	remote.publish("second")
