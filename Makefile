@@ -111,10 +111,11 @@ integration: build
 integration-busy:
 	$(TEST) -p 1 -parallel 4 -timeout 15m -count=1 $(BUSY)
 
-# The slowest packages come first.
+# The slowest packages come first. The stories have the tightest limits, so they wait until the restores of BUSY are over.
+WAITING := ./integration/faults ./integration ./integration/replication ./integration/bgp ./integration/lab/lab ./integration/stories
 integration-waiting:
-	$(TEST) -p 2 -parallel 6 -timeout 15m -count=1 ./integration/faults ./integration/stories ./integration/replication \
-	  $$($(GO) list ./integration/... | grep -vxF "$$($(GO) list $(ALONE) $(BUSY))")
+	$(TEST) -p 2 -parallel 6 -timeout 15m -count=1 $(WAITING) \
+	  $$($(GO) list ./integration/... | grep -vxF "$$($(GO) list $(ALONE) $(BUSY) $(WAITING))")
 
 # Random schedules of cuts, crashes and orders on the real deciding and the real exchange, with quick stand-ins for
 # signatures; with real ones a few are among the tests of integration. The Raft group of the voters has schedules of its own.
