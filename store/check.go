@@ -41,6 +41,15 @@ func Check(ctx context.Context, s Store) (f Features, err error) {
 	if f.Versioning, err = s.Versioned(ctx); err != nil && !errors.Is(err, ErrCredentials) {
 		return f, err
 	}
+	if b, is := s.(*bucket); is && (f.Versioning || b.lock.Period > 0) {
+		if f.DefaultRetention, err = b.checkLockSettings(ctx); err == nil && b.lock.Period > 0 {
+			err = b.proveLock(ctx)
+			f.Lock = err == nil
+		}
+		if err != nil {
+			return f, err
+		}
+	}
 	last, err := s.Stat(ctx, key)
 	if err != nil {
 		return f, err
@@ -69,7 +78,7 @@ func checkUpload(ctx context.Context, s Store, key string, body []byte) (Part, b
 	if err != nil {
 		return Part{}, false, err
 	}
-	p, err := s.PutPart(ctx, u, Part{Number: 1, Size: int64(len(body))}, bytes.NewReader(body))
+	p, err := s.PutPart(ctx, u, Part{Number: 1, Size: int64(len(body)), ETag: fmt.Sprintf("%x", md5.Sum(body))}, bytes.NewReader(body))
 	if err == nil {
 		_, err = s.FinishUpload(ctx, u, []Part{p}, Absent)
 		if notImplemented(err) { // the server rejects the condition instead of ignoring it
@@ -114,6 +123,9 @@ func (f Features) String() string {
 		} else {
 			lacks = append(lacks, feature.name)
 		}
+	}
+	if f.Lock {
+		has = append(has, "Object Lock")
 	}
 	if len(lacks) == 0 {
 		return strings.Join(has, ", ")

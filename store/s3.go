@@ -34,6 +34,7 @@ type S3 struct {
 	CredentialsFile string // see ReadCredentials
 	CAFile          string // PEM; empty: the system's authorities
 	VirtualHost     bool   // address the bucket as a host name instead of a path
+	Lock            Lock
 }
 
 type bucket struct {
@@ -42,6 +43,7 @@ type bucket struct {
 	where string
 	skew  *skew
 	names nameTest
+	lock  Lock
 }
 
 const (
@@ -77,7 +79,7 @@ func OpenS3(cfg S3) (Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %w", cfg.Endpoint, err)
 	}
-	return &bucket{core: core, name: cfg.Bucket, where: strings.TrimSuffix(cfg.Endpoint, "/") + "/" + cfg.Bucket, skew: s}, nil
+	return &bucket{core: core, name: cfg.Bucket, where: strings.TrimSuffix(cfg.Endpoint, "/") + "/" + cfg.Bucket, skew: s, lock: cfg.Lock}, nil
 }
 
 func newTransport(caFile string) (http.RoundTripper, error) {
@@ -219,6 +221,7 @@ const maxSkew = 15 * time.Minute
 type skew struct {
 	next  http.RoundTripper
 	ahead atomic.Int64 // nanoseconds by which the store's clock is ahead
+	last  atomic.Pointer[clockReading]
 }
 
 // RoundTrip compares the date of the response with the times of the request and of the response. The difference is only
@@ -232,6 +235,7 @@ func (s *skew) RoundTrip(req *http.Request) (*http.Response, error) {
 	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
 		const age = 2 * time.Second // the header has whole seconds, and some servers renew it once per second
 		least, most := time.Until(date), date.Add(age).Sub(sent)
+		s.last.Store(&clockReading{date, time.Now()})
 		s.ahead.Store(int64(max(least, min(most, 0))))
 	}
 	return resp, nil
@@ -296,10 +300,14 @@ func (b *bucket) Open(ctx context.Context, key string, r Range) (io.ReadCloser, 
 }
 
 func (b *bucket) Put(ctx context.Context, w Write) (Object, error) {
-	if err := b.checkKey(ctx, w.Key, w.Size); err != nil {
+	err := cmp.Or(b.checkKey(ctx, w.Key, w.Size), b.checkSum(w.Key, w.MD5))
+	if err != nil {
 		return Object{}, err
 	}
 	opt := options(w.Header, w.If)
+	if opt.Mode, opt.RetainUntilDate, err = b.lockOf(ctx, w.Key); err != nil {
+		return Object{}, err
+	}
 	opt.DisableContentSha256 = true // the MD5 protects the content, and its header is signed
 	body, release := lend(w.Body)
 	defer release()
@@ -353,6 +361,9 @@ func (b *bucket) Copy(ctx context.Context, from Object, to string) error {
 func (b *bucket) copy(ctx context.Context, from Object, to string) (err error) {
 	src := minio.CopySrcOptions{Bucket: b.name, Object: from.Key, MatchETag: from.ETag}
 	dst := minio.CopyDestOptions{Bucket: b.name, Object: to}
+	if dst.Mode, dst.RetainUntilDate, err = b.lockOf(ctx, to); err != nil {
+		return err
+	}
 	if from.Size <= largestCopy {
 		_, err = b.core.Client.CopyObject(ctx, dst, src)
 	} else {
@@ -377,17 +388,26 @@ func (b *bucket) Delete(ctx context.Context, key, etag string) error {
 }
 
 func (b *bucket) StartUpload(ctx context.Context, key string, header map[string]string) (Upload, error) {
-	if err := b.checkKey(ctx, key, 1); err != nil { // an upload is never empty
+	err := b.checkKey(ctx, key, 1) // an upload is never empty
+	if err != nil {
 		return Upload{}, err
 	}
-	id, err := b.core.NewMultipartUpload(ctx, b.name, key, options(header, ""))
+	opt := options(header, "")
+	if opt.Mode, opt.RetainUntilDate, err = b.lockOf(ctx, key); err != nil {
+		return Upload{}, err
+	}
+	id, err := b.core.NewMultipartUpload(ctx, b.name, key, opt)
 	return Upload{Key: key, ID: id, Started: time.Now()}, b.wrap("start the upload of", key, err)
 }
 
 func (b *bucket) PutPart(ctx context.Context, u Upload, p Part, body io.Reader) (Part, error) {
 	opt := minio.PutObjectPartOptions{DisableContentSha256: true}
-	if sum, err := hex.DecodeString(p.ETag); err == nil {
+	sum, err := hex.DecodeString(p.ETag)
+	if err == nil {
 		opt.Md5Base64 = base64.StdEncoding.EncodeToString(sum)
+	}
+	if err := b.checkSum(u.Key, sum); err != nil {
+		return p, err
 	}
 	body, release := lend(body)
 	defer release()

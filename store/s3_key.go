@@ -62,8 +62,8 @@ func (b *bucket) keepsName(ctx context.Context, end string) (exact bool, _ error
 	}
 	start := Folder + "check/" + rand.Text()
 	key := start + end
-	_, err := b.core.PutObject(ctx, b.name, key, strings.NewReader("x"), 1, "", "", minio.PutObjectOptions{})
-	if err = b.wrap("write", key, err); err != nil && !errors.Is(err, ErrKey) {
+	_, err := b.putTestObject(ctx, key, minio.PutObjectOptions{})
+	if err != nil && !errors.Is(err, ErrKey) {
 		return false, err
 	}
 	if err == nil {

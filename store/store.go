@@ -126,6 +126,10 @@ type Features struct {
 	Checksums          bool `json:"checksums"`           // a body that does not match its MD5 is rejected
 	PlainETags         bool `json:"plain_etags"`         // the ETag of an object is its MD5. Encryption can prevent that
 	Versioning         bool `json:"versioning"`          // overwritten and deleted objects stay available
+	// Lock reports that a locked version could not be deleted. It is only tested in a bucket with a Lock.
+	Lock bool `json:"lock,omitzero"`
+	// DefaultRetention reports that the bucket locks every new version, also those of leases.
+	DefaultRetention bool `json:"default_retention,omitzero"`
 }
 
 // Store is a bucket or a directory. All methods can be called concurrently.

@@ -50,6 +50,11 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 			optional("restore", func(v *yamlNode) { r.restorePlaces(v, d) }),
 		)
 		r.validateKind(v, d)
+		if d.Points != nil { // copies of objects, and restores to a store, get no lock
+			for i, t := range d.Targets {
+				d.Targets[i].S3.Lock = r.storeLocks[t.Name]
+			}
+		}
 		if d.Incremental == nil && d.Full == nil {
 			d.Incremental = replication.Every(defaultIncremental)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/link"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/store"
 )
 
 // settingsReader turns the merged YAML tree into Settings. It reads a section after those that it
@@ -38,6 +39,7 @@ type settingsReader struct {
 	urlFiles         []urlSource                 // read once this node is known
 	namedPaths       []string                    // all files and directories that keys name
 	storeNames       []string
+	storeLocks       map[string]store.Lock
 	keyFile          string // encryption.key_file
 }
 

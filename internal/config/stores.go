@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -15,14 +16,18 @@ const defaultStorePort = 7948
 
 // storesSection reads the buckets and directories of datasets.
 func (r *settingsReader) storesSection(n *yamlNode) {
+	r.storeLocks = map[string]store.Lock{}
 	r.eachNamed(n, "store", func(name string, v *yamlNode) {
 		var s replication.Settings
+		var lock store.Lock
 		r.object(v, "stores.NAME",
 			optional("site", r.siteRef((*policy.SiteID)(&s.Site))),
 			optional("node", r.nodeRef(&s.Node)),
 			optional("dir", r.file(&s.Dir)),
 			optional("shared", r.boolean(&s.Shared)),
 			optional("s3", func(v *yamlNode) { r.s3(&s.S3, v) }),
+			optional("lock", r.duration(&lock.Period, time.Minute, 3650*24*time.Hour)),
+			optional("lock_mode", oneOf(r.decoder, &lock.Governance, choice[bool]{"compliance", false}, choice[bool]{"governance", true})),
 		)
 		if v.kind != mapping {
 			return
@@ -32,11 +37,13 @@ func (r *settingsReader) storesSection(n *yamlNode) {
 		}
 		r.reject(v, "node", v.has("s3"), `has no meaning beside "s3": every node can reach a bucket`)
 		r.reject(v, "shared", !v.has("dir"), `requires "dir": every node can reach a bucket`)
+		r.reject(v, "lock", v.has("dir"), `found a directory, expected "s3": only a bucket with Object Lock can lock objects`)
+		r.reject(v, "lock_mode", !v.has("lock"), `requires "lock"`)
 		r.reject(v, "site", v.has("node"), `has no meaning beside "node", which has a site`)
 		if i := slices.IndexFunc(r.s.Nodes, func(n Node) bool { return string(n.Name) == s.Node }); i >= 0 {
 			s.Site = string(r.s.Nodes[i].Site)
 		}
-		r.s.Replication.Stores[name] = s
+		r.s.Replication.Stores[name], r.storeLocks[name] = s, lock
 		r.storeNames = append(r.storeNames, name)
 	})
 }

@@ -1,0 +1,169 @@
+package store_test
+
+import (
+	"crypto/md5"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/storetest"
+)
+
+func openLocked(t *testing.T, settings store.S3, lock store.Lock) store.Store {
+	t.Helper()
+	settings.Lock = lock
+	b, err := store.OpenS3(settings)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func putWithSum(t *testing.T, s store.Store, key string) (store.Object, error) {
+	sum := md5.Sum([]byte(key))
+	return s.Put(t.Context(), store.Write{Key: key, Body: strings.NewReader(key), Size: int64(len(key)), MD5: sum[:]})
+}
+
+// through returns the settings of a bucket behind a proxy, which passes each response to change.
+func through(t *testing.T, settings store.S3, change func(*http.Response)) store.S3 {
+	server, _ := url.Parse(settings.Endpoint)
+	proxy := httptest.NewServer(&httputil.ReverseProxy{
+		Rewrite:        func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", server.Host },
+		ModifyResponse: func(r *http.Response) error { change(r); return nil },
+	})
+	t.Cleanup(proxy.Close)
+	settings.Endpoint = proxy.URL
+	return settings
+}
+
+func TestLockS3(t *testing.T) {
+	t.Parallel()
+	server := storetest.StartVersionedServer(t)
+	client, hours := server.Client(t), store.Lock{Period: 4 * time.Hour}
+	check := func(t *testing.T, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	expectLock := func(t *testing.T, bucket, key string, mode minio.RetentionMode, left time.Duration) {
+		t.Helper()
+		has, until := storetest.Retention(t, client, bucket, key)
+		if has != mode || (time.Until(until)-left).Abs() > 2*time.Minute {
+			t.Errorf("%s: found %q until %s, expected %s for %s", key, has, until, mode, left)
+		}
+	}
+
+	t.Run("all writes have the lock and an MD5", func(t *testing.T) {
+		settings := through(t, server.LockedSettings(t, "writes"), func(r *http.Response) {
+			if q := r.Request; q.Method == http.MethodPut && q.ContentLength > 0 && q.Header.Get("Content-Md5") == "" {
+				t.Errorf("%s has no Content-MD5", q.URL)
+			}
+		})
+		b := openLocked(t, settings, hours)
+		o, err := putWithSum(t, b, "put")
+		check(t, err)
+		check(t, b.Copy(t.Context(), o, "copy"))
+		u, err := b.StartUpload(t.Context(), "parts", nil)
+		check(t, err)
+		if _, err := b.PutPart(t.Context(), u, store.Part{Number: 1, Size: 1}, strings.NewReader("x")); err == nil {
+			t.Error("a part without an MD5 was sent")
+		}
+		p, err := b.PutPart(t.Context(), u, store.Part{Number: 1, Size: 1, ETag: fmt.Sprintf("%x", md5.Sum([]byte("x")))}, strings.NewReader("x"))
+		check(t, err)
+		_, err = b.FinishUpload(t.Context(), u, []store.Part{p}, "")
+		check(t, err)
+		for _, key := range []string{"put", "copy", "parts"} {
+			expectLock(t, settings.Bucket, key, minio.Compliance, 5*time.Hour)
+		}
+		_, err = putWithSum(t, b, store.Folder+"lease/x")
+		check(t, err)
+		if deleted, refused := storetest.DeleteVersions(t, client, settings.Bucket, ""); deleted != 1 || refused != 3 {
+			t.Errorf("%d versions were deleted and %d not, expected only the lease", deleted, refused)
+		}
+		if f, err := store.Check(t.Context(), b); err != nil || !f.Lock || f.DefaultRetention {
+			t.Errorf("found %+v (%v), expected a lock without a default", f, err)
+		}
+	})
+
+	t.Run("extension", func(t *testing.T) {
+		settings := server.LockedSettings(t, "extension")
+		b := openLocked(t, settings, hours).(store.Locker)
+		for key, before := range map[string]struct {
+			lock store.Lock
+			left time.Duration
+		}{
+			"unlocked": {store.Lock{}, 5 * time.Hour},
+			"shorter":  {store.Lock{Period: time.Hour}, 5 * time.Hour},
+			"longer":   {store.Lock{Period: 8 * time.Hour}, 10 * time.Hour},
+			"trial":    {store.Lock{Period: time.Hour, Governance: true}, 5 * time.Hour},
+		} {
+			o, err := putWithSum(t, openLocked(t, settings, before.lock), key)
+			check(t, err)
+			has, err := b.Extend(t.Context(), o, time.Now().Add(hours.Period))
+			check(t, err)
+			expectLock(t, settings.Bucket, key, map[bool]minio.RetentionMode{false: minio.Compliance, true: minio.Governance}[has.Governance], before.left)
+			if has.Governance && !before.lock.Governance || (time.Until(has.Until)-before.left).Abs() > 2*time.Minute {
+				t.Errorf("%s: found %+v, expected %s", key, has, before.left)
+			}
+			o.ETag = "other"
+			if _, err := b.Extend(t.Context(), o, time.Now()); !errors.Is(err, store.ErrChanged) {
+				t.Errorf("%s after a change: %v", key, err)
+			}
+		}
+	})
+
+	t.Run("the store's clock dates the lock", func(t *testing.T) {
+		settings := server.LockedSettings(t, "clock")
+		ahead := func(d time.Duration) store.Store {
+			date := func(r *http.Response) { r.Header.Set("Date", time.Now().Add(d).UTC().Format(http.TimeFormat)) }
+			return openLocked(t, through(t, settings, date), hours)
+		}
+		_, err := putWithSum(t, ahead(-10*time.Minute), "near")
+		check(t, err)
+		expectLock(t, settings.Bucket, "near", minio.Compliance, 5*time.Hour-10*time.Minute)
+		if _, err := putWithSum(t, ahead(9000*time.Hour), "far"); !errors.Is(err, store.ErrClock) {
+			t.Errorf("found %v, expected no write with a clock that is a year ahead", err)
+		}
+	})
+
+	t.Run("a bucket without Object Lock", func(t *testing.T) {
+		_, err := store.Check(t.Context(), openLocked(t, server.Settings(t, ""), hours))
+		if !errors.Is(err, store.ErrNoLock) || !strings.Contains(err.Error(), "put-object-lock-configuration") {
+			t.Errorf("found %v, expected the way to enable it", err)
+		}
+	})
+
+	t.Run("a server that deletes locked versions", func(t *testing.T) {
+		settings := server.LockedSettings(t, "careless")
+		settings = through(t, settings, func(r *http.Response) {
+			if version := r.Request.URL.Query().Get("versionId"); r.Request.Method == http.MethodDelete && version != "" {
+				key := strings.TrimPrefix(r.Request.URL.Path, "/"+settings.Bucket+"/")
+				_ = client.RemoveObject(t.Context(), settings.Bucket, key, minio.RemoveObjectOptions{VersionID: version, GovernanceBypass: true})
+			}
+		})
+		_, err := store.Check(t.Context(), openLocked(t, settings, store.Lock{Period: time.Hour, Governance: true}))
+		if !errors.Is(err, store.ErrNoLock) {
+			t.Errorf("found %v, expected that the test fails", err)
+		}
+	})
+
+	t.Run("default retention", func(t *testing.T) {
+		settings := server.LockedSettings(t, "default")
+		check(t, client.SetObjectLockConfig(t.Context(), settings.Bucket, new(minio.Compliance), new(uint(1)), new(minio.Days)))
+		for _, lock := range []store.Lock{{}, hours} {
+			if f, err := store.Check(t.Context(), openLocked(t, settings, lock)); err != nil || !f.DefaultRetention {
+				t.Errorf("with %+v: found %+v (%v), expected a default retention", lock, f, err)
+			}
+		}
+	})
+}
