@@ -140,6 +140,7 @@ const (
 	AlarmForeignWrites  AlarmCode = "replication-foreign-writes"
 	AlarmPointSuspect   AlarmCode = "replication-source-suspect"
 	AlarmPointsLost     AlarmCode = "replication-points-lost"
+	AlarmLockBehind     AlarmCode = "replication-lock-behind"
 	AlarmLogGap         AlarmCode = "replication-log-gap"
 	AlarmLogRetained    AlarmCode = "replication-log-retained"
 	AlarmLogDropped     AlarmCode = "replication-log-dropped"

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -112,6 +113,12 @@ func (s *storage) GetBlob(ctx context.Context, id blob.ID, offset, length int64,
 	}
 	return blob.EnsureLengthExactly(out.Length(), length)
 }
+
+// objectName matches the settings, the packs and the parts of the index. Manifests are in packs.
+var objectName = regexp.MustCompile(`^(kopia\.(repository(\.copy)?|blobcfg|maintenance)|[pq][0-9a-f]{32}[-0-9a-z]*|x[a-z][0-9]+(_[-_0-9a-z]+)?)$`)
+
+// IsObject reports whether a key, without the prefix of a repository, names an object that the repository needs.
+func IsObject(name string) bool { return objectName.MatchString(name) }
 
 // sizeLimit returns the most bytes that an object of kopia can have. It is in memory before it is authenticated.
 func sizeLimit(id blob.ID) int64 {

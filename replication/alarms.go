@@ -34,6 +34,7 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 	for _, s := range all {
 		add(s, "replication-foreign", s.foreignAlarm())
 		add(s, "replication-suspect", s.suspectAlarm())
+		add(s, "replication-lock", s.lockAlarm(now))
 		add(s, "replication", s.copyAlarm(now))
 	}
 	alarmed := map[string]bool{}

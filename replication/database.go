@@ -133,6 +133,7 @@ func (m databaseMethod) own(ctx context.Context, j *job, home target) bool {
 	log := logCopy{j, m, home.Place}
 	defer start(ctx, log.followPrimary)()
 	defer start(ctx, func(ctx context.Context) { m.watchRepository(ctx, j, home.Place) })()
+	defer start(ctx, func(ctx context.Context) { m.keepLocks(ctx, j, home) })()
 	return j.work(ctx, home, func(int) bool { // another node may reach the restored member
 		return log.awaited(ctx) != "" && len(j.cfg.Eligible(j.dataset, j.target)) > 1
 	})

@@ -45,6 +45,9 @@ type job struct {
 	// State.CompleteTo and State.Stored in the node's data folder. Only run and its callees use them.
 	saved      time.Time
 	savedPoint uint64
+
+	extending sync.Mutex // held during an extension of the locks; guards extended
+	extended  bool       // this job has tried one
 }
 
 // activeRun is the current run of a job.
@@ -97,6 +100,7 @@ func (j *job) run(ctx context.Context) {
 type target struct {
 	Place
 	features store.Features
+	locker   store.Locker // nil unless it is a bucket
 }
 
 // open opens and tests a store that is written to.
@@ -106,13 +110,17 @@ func (j *job) open(ctx context.Context, l Location) (target, error) {
 		return target{}, err
 	}
 	f, err := store.Check(ctx, at.Store)
+	if errors.Is(err, store.ErrNoLock) {
+		return target{}, &BlockedError{Reason: fmt.Sprintf("store %s: %v", l.Name, err)}
+	}
 	if err != nil {
 		return target{}, fmt.Errorf("test of store %s: %w", l.Name, err)
 	}
 	if !f.ConditionalWrites && j.dataset.RunOn == "" {
 		err = &BlockedError{Reason: fmt.Sprintf("store %s ignores conditions on writes, so two nodes could overwrite each other's changes: set datasets.%s.run_on to one node", l.Name, j.dataset.Name)}
 	}
-	return target{Place{conditional{at.Store, f, new(sync.Mutex)}, at.Prefix}, f}, err
+	locker, _ := at.Store.(store.Locker)
+	return target{Place{conditional{at.Store, f, new(sync.Mutex)}, at.Prefix}, f, locker}, err
 }
 
 // currentFeatures returns the features with the versioning of this moment: it can be suspended at any time.
@@ -308,6 +316,7 @@ func (j *job) status() Status {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	s := Status{Dataset: j.dataset.Name, Lease: j.target.Name, Goal: j.dataset.RPO, Owner: j.owner, Read: j.read, State: j.current()}
+	s.Lock = j.target.S3.Lock
 	s.setDirection(j.orders.Direction)
 	from, to, _ := j.ends(s.Direction)                        // a run reports the error
 	s.Source, s.Target = cmp.Or(from.Name, from.Dir), to.Name // a path may be in no store

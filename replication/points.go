@@ -33,6 +33,7 @@ type pointMethod struct {
 
 func (m pointMethod) own(ctx context.Context, j *job, home target) bool {
 	defer start(ctx, func(ctx context.Context) { m.watchRepository(ctx, j, home.Place) })()
+	defer start(ctx, func(ctx context.Context) { m.keepLocks(ctx, j, home) })()
 	return j.work(ctx, home, nil)
 }
 
@@ -75,6 +76,10 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	err := m.create(ctx, r)
 	if err == nil {
 		defer r.points.Close()
+		// The recovery point shares old blocks. If their extension fails, it is still better than none.
+		if s := r.job.status(); s.Lock.Period > 0 && s.Locks.Until.Before(time.Now().Add(s.Lock.Period)) {
+			m.extendLocks(ctx, r.job, r.home)
+		}
 		point, err = r.backup(ctx, source)
 	}
 	if err == nil {

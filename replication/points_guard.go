@@ -22,6 +22,7 @@ type PointState struct {
 	Branches []time.Time `json:"branches,omitempty"`
 	// Restored is the last of them until a recovery point follows it. That point is never suspect.
 	Restored time.Time `json:"restored,omitzero"`
+	Locks    Locks     `json:"locks,omitzero"`
 }
 
 const lostReason = "the recovery points have disappeared from the target"

@@ -208,6 +208,8 @@ type Status struct {
 	Keys []KeyHolder `json:"keys,omitempty"`
 	// Slot is the replication slot of a database; nil if its engine has none, or if this node has not checked it.
 	Slot *dblog.Slot `json:"slot,omitempty"`
+	// Lock is the configured lock of recovery points.
+	Lock store.Lock `json:"lock,omitzero"`
 	State
 }
 

@@ -50,6 +50,7 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 	}
 	p.recoveryKeys(all)
 	for _, s := range all {
+		p.locks(s, now)
 		if s.Slot != nil && s.Slot.Unlimited {
 			p.linef("Warning: max_slot_wal_keep_size is unlimited on the server of %s, so the log for %s can fill its disk while no node runs. Set it to 20GB, for example.", s.Dataset, s.Target)
 		}
@@ -61,6 +62,26 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 	}
 	if next != "" {
 		p.linef("Next: %s", next)
+	}
+}
+
+// locks prints how long the recovery points at a target are locked.
+func (p *page) locks(s replication.Status, now time.Time) {
+	switch until := s.LockedUntil(); {
+	case until.After(now):
+		mode := "compliance"
+		if s.Locks.Governance || s.Lock.Governance {
+			mode = "governance"
+		}
+		p.linef("%s in %s: locked until %s UTC (%s mode)", s.Dataset, s.Target, until.UTC().Format(time.DateTime), mode)
+	case s.LockBehind(now):
+		p.linef("Warning: the recovery points of %s in %s are not locked.", s.Dataset, s.Target)
+	}
+	if s.Locks.Error != "" {
+		p.linef("Warning: the locks of %s in %s can't be extended: %s", s.Dataset, s.Target, s.Locks.Error)
+	}
+	if s.Features.DefaultRetention {
+		p.linef("Warning: the bucket of %s has a default retention: remove it, and use stores.%[1]s.lock.", s.Target)
 	}
 }
 

@@ -400,6 +400,17 @@ groups:
           summary: "The source of {{ $labels.dataset }} has changed by more than max_change, and may be damaged. Earlier recovery points are kept."
           command: "pharos replication points {{ $labels.dataset }}"
 
+      - alert: PharosLockBehind
+        expr: |
+          max by (cluster, dataset) (
+            label_replace(alarm:pharos_alarm:trusted{code="replication-lock-behind"} == 1, "dataset", "$1", "alarm", "[^/]+/([^/]+)/.*")
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The recovery points of {{ $labels.dataset }} are not locked as configured."
+          command: "pharos replication status {{ $labels.dataset }}"
+
       - alert: PharosCopyBlocked
         expr: |
           max by (cluster, dataset) (label_replace(

@@ -56,8 +56,10 @@ func (d *doctor) stores() {
 			if ds.RunOn == "" {
 				unpinned[l.Name] = append(unpinned[l.Name], ds.Name)
 			}
-			if d.usable(l) && !slices.ContainsFunc(written, func(o replication.Location) bool { return o.Name == l.Name }) {
+			if i := slices.IndexFunc(written, func(o replication.Location) bool { return o.Name == l.Name }); i < 0 && d.usable(l) {
 				written = append(written, l)
+			} else if i >= 0 && l.S3.Lock.Period > 0 { // only targets of recovery points have the lock
+				written[i] = l
 			}
 		}
 	}
@@ -137,6 +139,11 @@ func (d *doctor) write(ctx context.Context, l replication.Location, unpinned []s
 	case !features.ConditionalWrites && len(unpinned) > 0:
 		return failed("it ignores conditions on writes, so two nodes could overwrite each other's changes",
 			fmt.Sprintf("set run_on of %s to one node, or use a server that supports If-Match", words.And(unpinned)))
+	case features.DefaultRetention:
+		return Finding{
+			Result: Warning, Remedy: fmt.Sprintf("remove it from the bucket %s, and use stores.%s.lock", l.S3.Bucket, l.Name),
+			Text: "it has a default retention, which ends for old blocks that are still needed, and keeps every version of a lease",
+		}
 	}
 	return passed("can be written: %s", features)
 }
@@ -151,6 +158,8 @@ func (d *doctor) storeFailure(l replication.Location, err error) Finding {
 		return failed(err, "free space there, or raise the quota")
 	case l.Dir != "":
 		return failed(err, fmt.Sprintf("%s must exist, be writable for the user of the node, and support extended attributes", l.Dir))
+	case errors.Is(err, store.ErrNoLock):
+		return failed(err, "see docs/locked-copies.md")
 	case errors.Is(err, store.ErrBucket):
 		return failed(err, fmt.Sprintf("create the bucket %s at %s, or correct its name", l.S3.Bucket, l.S3.Endpoint))
 	case errors.Is(err, store.ErrClock):

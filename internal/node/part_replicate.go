@@ -151,6 +151,7 @@ func (n *Node) newestReplication(own []replication.Status) []replication.Status 
 var (
 	descRPO           = desc("replication_rpo_seconds", "Time for which changes would be lost if the source were destroyed now.", "dataset", "target")
 	descRPOGoal       = desc("replication_rpo_goal_seconds", "Longest time for which changes may be lost.", "dataset", "target")
+	descLockedUntil   = desc("replication_locked_until_timestamp_seconds", "Time before which no recovery point can be destroyed.", "dataset", "target")
 	descBacklog       = desc("replication_backlog_objects", "Objects of the current run that are not copied yet.", "dataset", "target")
 	descBacklogBytes  = desc("replication_backlog_bytes", "Bytes of the current run that are not copied yet.", "dataset", "target")
 	descFailedObjects = desc("replication_failed_objects", "Objects that the last run could not copy.", "dataset", "target")
@@ -169,6 +170,9 @@ func replicationMetrics(all []replication.Status, now time.Time, out scrape) {
 		sent[key] = true
 		if rpo, known := s.RPO(now); known {
 			out.gauge(descRPO, rpo.Seconds(), s.Dataset, s.Target)
+		}
+		if until := s.LockedUntil(); !until.IsZero() {
+			out.gauge(descLockedUntil, float64(until.Unix()), s.Dataset, s.Target)
 		}
 		if s.Goal > 0 {
 			out.gauge(descRPOGoal, s.Goal.Seconds(), s.Dataset, s.Target)

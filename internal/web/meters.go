@@ -156,6 +156,9 @@ func (s *state) copies() []dataCopy {
 		if d.Objects > 0 {
 			c.text += " · " + words.Count(int(d.Objects), "object") + " to copy"
 		}
+		if until := d.LockedUntil(); until.After(s.now()) {
+			c.text += " · locked for " + words.Duration(until.Sub(s.now()))
+		}
 		if rpo, known := d.RPO(s.now()); known {
 			c.rpo, c.complete = &rpo, d.CompleteTo
 		} else {

@@ -48,6 +48,12 @@ func parsePiece(o store.Object, prefix string) (Piece, error) {
 	return Piece{stream, a, b}, nil
 }
 
+// IsPiece reports whether a key, without the prefix of a log, names a piece.
+func IsPiece(key string) bool {
+	_, err := parsePiece(store.Object{Key: key}, "")
+	return err == nil
+}
+
 // name returns the name with which a piece is authenticated. It stays the same if the log is moved to another folder.
 func (l Log) name(p Piece) string { return l.Dataset + "/log/" + p.key() }
 

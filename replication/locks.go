@@ -1,0 +1,172 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/store"
+)
+
+// Locks is the result of the last extension of the locks at a target. Its times are by the store's clock. See ADR 49.
+type Locks struct {
+	Settings store.Lock `json:"settings,omitzero"` // with which it was made
+	// Until is the time before which no lock ends, also of objects that were written later. It is zero if that is not known.
+	Until time.Time `json:"until,omitzero"`
+	Due   time.Time `json:"due,omitzero"` // of the next extension
+	// Governance reports that some objects have that mode.
+	Governance bool   `json:"governance,omitzero"`
+	Error      string `json:"error,omitzero"` // of a later attempt
+}
+
+// lockMargin returns how long an extension may take, or be late, before less than the period remains.
+func lockMargin(l store.Lock) time.Duration { return min(l.Period/16, 24*time.Hour) }
+
+// needs reports whether a key, without the target's prefix, belongs to the recovery points or the log. That includes
+// blocks that no recovery point has at present, because the next one may use them again.
+func (m pointMethod) needs(key string) bool {
+	if piece, is := strings.CutPrefix(key, logFolder); is {
+		return m.Points.Database != nil && dblog.IsPiece(piece)
+	}
+	name, is := strings.CutPrefix(key, m.folder)
+	return is && recovery.IsObject(name)
+}
+
+// keepLocks extends the locks whenever that is due, until ctx ends. It does not depend on runs, which may be paused or fail.
+func (m pointMethod) keepLocks(ctx context.Context, j *job, home target) {
+	lock := j.target.S3.Lock
+	if lock.Period == 0 {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		j.state.Locks = Locks{} // new objects get no lock
+		return
+	}
+	for {
+		m.extendLocks(ctx, j, home)
+		if sleep(ctx, min(lockMargin(lock)/4, time.Minute)) != nil {
+			return
+		}
+	}
+}
+
+// extendLocks extends the locks if that is due, and notes the result. Each job also reads them once after its start,
+// because the state may have been copied with the bucket.
+func (m pointMethod) extendLocks(ctx context.Context, j *job, home target) {
+	j.extending.Lock()
+	defer j.extending.Unlock()
+	s := j.status()
+	now, err := home.locker.Now(ctx)
+	if s.Lost || err == nil && j.extended && s.Locks.Settings == s.Lock && now.Before(s.Locks.Due) {
+		return
+	}
+	var locks Locks
+	if err == nil {
+		locks, err = m.extendAll(ctx, home, s, now)
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		j.log.Warn("can't extend the locks of recovery points", "error", err)
+		locks = s.Locks
+		locks.Settings, locks.Error, locks.Due = s.Lock, err.Error(), now.Add(min(lockMargin(s.Lock)/4, time.Hour))
+	}
+	j.extended = true
+	j.report(func(s *State) { s.Locks = locks })
+}
+
+// extendAll extends the locks of all needed objects, and returns the earliest date that the store reports afterwards.
+func (m pointMethod) extendAll(ctx context.Context, home target, s Status, now time.Time) (Locks, error) {
+	const parallel, mostFailures = 32, 1000 // a day of a log has up to 86,400 pieces
+	margin := lockMargin(s.Lock)
+	due := now.Add(s.Lock.Term() - min(margin, 10*time.Minute)) // a write that began earlier may be missing in the listing
+	locks, found := Locks{Settings: s.Lock, Until: due.Truncate(time.Second)}, false
+	var failed Failed
+	var mu sync.Mutex // guards locks and failed
+	pool, poolCtx := supervise.WithContext(ctx)
+	pool.SetLimit(parallel)
+	for o, err := range store.WithRetries(home.Store).List(poolCtx, home.Prefix, "") {
+		if err != nil && !errors.As(err, new(*store.UnlistedError)) {
+			return Locks{}, errors.Join(pool.Wait(), err)
+		}
+		if err != nil || !m.needs(strings.TrimPrefix(o.Key, home.Prefix)) {
+			continue
+		}
+		found = true
+		pool.Go(func() error {
+			has, err := home.locker.Extend(poolCtx, o, due)
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case errors.Is(err, store.ErrNotFound), errors.Is(err, store.ErrChanged): // by a run, since it was listed
+			case err != nil:
+				if failed.add(o.Key, err); failed.Count == mostFailures {
+					return err
+				}
+			case has.Until.Before(now.Add(s.Lock.Period)):
+				failed.add(o.Key, errors.New("the store has accepted a longer lock, but does not report it"))
+			default:
+				if locks.Governance = locks.Governance || has.Governance; has.Until.Before(locks.Until) {
+					locks.Until = has.Until
+				}
+			}
+			return nil
+		})
+	}
+	if _ = pool.Wait(); failed.Count > 0 {
+		return Locks{}, &failed
+	}
+	if locks.Due = locks.Until.Add(-s.Lock.Period - margin); found {
+		return locks, nil
+	}
+	if s.Stored > 0 {
+		return Locks{}, errors.New(lostReason)
+	}
+	locks.Due = now // the locks of the first objects are read back soon
+	return locks, nil
+}
+
+// LockedUntil returns the time before which nobody can destroy a recovery point or the log. It is zero if there are none,
+// or if they are not known to be locked.
+func (s Status) LockedUntil() time.Time {
+	if s.Lock.Period == 0 || s.Stored == 0 || s.Lost {
+		return time.Time{}
+	}
+	return s.Locks.Until
+}
+
+// LockBehind reports whether recovery points are locked for less than the configured period.
+func (s Status) LockBehind(now time.Time) bool {
+	return s.Lock.Period > 0 && s.Stored > 0 && !s.Lost && s.Locks.Until.Before(now.Add(s.Lock.Period))
+}
+
+// lockAlarm returns the alarm about locks that are shorter or weaker than configured, or the zero value.
+func (s Status) lockAlarm(now time.Time) policy.AlarmStatus {
+	a := policy.AlarmStatus{Code: policy.AlarmLockBehind, Stage: 1, Error: s.Locks.Error}
+	name, until := fmt.Sprintf("recovery points of %s in %s", s.Dataset, s.Target), s.Locks.Until
+	switch {
+	case s.LockBehind(now) && until.After(now):
+		a.Title = fmt.Sprintf("%s are locked for less than %s", name, words.Exact(s.Lock.Period))
+		a.Detail, a.Since = "the first lock ends at "+utcSecond(until), until.Add(-s.Lock.Period)
+	case s.LockBehind(now):
+		a.Title, a.Detail, a.Stage = name+" are not locked", "a stolen key could destroy them", 2
+		if !until.IsZero() { // else the lock was just turned on
+			a.Severity, a.Since, a.Stage = policy.Critical, until, 3
+		}
+	case !s.LockedUntil().IsZero() && s.Locks.Governance && !s.Lock.Governance:
+		a.Title, a.Detail = name+" are locked in governance mode", "the node may not change older objects to compliance mode"
+		a.Advice = "See 'From a trial to compliance mode' in docs/locked-copies.md"
+	default:
+		return policy.AlarmStatus{}
+	}
+	a.Detail = joinReasons(a.Detail, s.Locks.Error)
+	return a
+}
