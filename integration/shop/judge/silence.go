@@ -78,7 +78,8 @@ func Grace(code policy.AlarmCode) time.Duration {
 // judgeAlarms checks that no alarm was shown or sent while everything worked.
 func (v *verdict) judgeAlarms(h Healthy) {
 	needless := func(code policy.AlarmCode, at time.Time) bool {
-		return h.contains(at) && (!h.Repaired || at.Sub(h.From) > Grace(code))
+		overdue := h.contains(at) && (!h.Repaired || at.Sub(h.From) > Grace(code))
+		return overdue && (code != policy.AlarmNoRedundancy || !v.awaitsFailback(at))
 	}
 	for _, w := range v.Views {
 		for _, p := range w.Summary.Problems {
@@ -92,4 +93,13 @@ func (v *verdict) judgeAlarms(h Healthy) {
 			v.report(SilentAlarm, e.Cause, e.At, "all parts work since %s, but %s sent %s", clock(h.From), e.Node, e.Text())
 		}
 	}
+}
+
+// awaitsFailback reports whether the remote site, which has no redundancy, served the customer at a time, and a later
+// order was served elsewhere. Without that order, the operator has found no way back.
+func (r *Record) awaitsFailback(at time.Time) bool {
+	const remote = "remote"
+	before := r.acknowledged(func(o Order) bool { return o.Ended.Before(at) })
+	returned := r.acknowledged(func(o Order) bool { return o.Began.After(at) && o.Row != remote })
+	return len(before) > 0 && before[len(before)-1].Row == remote && len(returned) > 0
 }
