@@ -354,6 +354,17 @@ func (j *job) ends(d Direction) (from, to Location, err error) {
 	return reversed.Source, reversed.Targets[i], err
 }
 
+// knownDirection returns the direction that the cluster has. The first call also reads all stores: a node that starts
+// may have missed a failover, and so may its peers at the same site and both stores of its run.
+func (j *job) knownDirection(ctx context.Context) (Direction, error) {
+	if j.surveyed || len(j.dataset.Targets) == 1 {
+		return j.dataset.trust.direction(ctx, j.dataset)
+	}
+	now, _, err := j.dataset.readDirection(ctx)
+	j.surveyed = err == nil && ctx.Err() == nil
+	return now, err
+}
+
 // agree stores the direction of a run in the store without the lease. If that has a newer direction, agree follows it.
 func agree(ctx context.Context, now Direction, home, other record) error {
 	there, err := other.readDirection(ctx)

@@ -1,8 +1,10 @@
 package replication
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -178,6 +180,43 @@ func TestLostSuccessor(t *testing.T) {
 		}
 		if d, err := r.Direction(t.Context(), "photos"); err != nil || d.Source != "here" {
 			t.Errorf("%+v, %v", d, err)
+		}
+	})
+}
+
+// TestReturnAfterAMissedFailover starts a node whose entries, source and target are all from before a failover. Its
+// first run must not call that target complete.
+func TestReturnAfterAMissedFailover(t *testing.T) {
+	b, real := newBench(t), time.Now()
+	b.cfg.Datasets[0].Incremental = Every(time.Hour)
+	f := newFolders(t, b)
+	f.write(t, "here", "a", "1")
+	synctest.Test(t, func(t *testing.T) {
+		now(real)
+		_, stop := b.node(t, "a")
+		time.Sleep(time.Minute)
+		stop()
+		here, there := f.lose(t, "here"), f.lose(t, "there")
+		b.cluster, b.cfg.Folder = &fakeCluster{}, t.TempDir()
+		survivor, stop := b.node(t, "b")
+		setSource(t, survivor, "cloud")
+		f.write(t, "cloud", "new", "2")
+		stop()
+		time.Sleep(2 * time.Hour)
+		here()
+		there()
+
+		b.cluster, b.cfg.Folder = &fakeCluster{}, t.TempDir()
+		b.cfg.Node = "a"
+		r := New(b.cfg, b.cluster.of("a"), slog.New(slog.DiscardHandler))
+		cfg := r.config()
+		j := newJob(cfg, cfg.Datasets[0], cfg.Datasets[0].Targets[0], r.log) // the other job would find the direction too
+		j.clock = r.Clock
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		j.run(ctx)
+		if s := j.status(); s.Source != "cloud" {
+			t.Errorf("%s to %s is %s and complete to %s, expected the source cloud", s.Source, s.Target, s.Condition, s.CompleteTo)
 		}
 	})
 }

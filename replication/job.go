@@ -46,6 +46,8 @@ type job struct {
 	saved      time.Time
 	savedPoint uint64
 
+	surveyed bool // see knownDirection. Only runs use it
+
 	extending sync.Mutex // held during an extension of the locks; guards extended
 	extended  bool       // this job has tried one
 }

@@ -81,7 +81,7 @@ func (r *objectRun) connect(ctx context.Context, j *job) error {
 		return err
 	}
 	home := j.dataset.record(j.target, r.home.Store)
-	known, err := home.direction(ctx, j.dataset)
+	known, err := j.knownDirection(ctx)
 	if err := cmp.Or(err, follow(ctx, r.direction, known, home)); err != nil {
 		return err
 	}
