@@ -26,7 +26,8 @@ func TestLocksAreExtended(t *testing.T) {
 	t.Parallel()
 	server := storetest.StartVersionedServer(t)
 	rig, source := newPointRig(t)
-	settings, client := server.LockedSettings(t, "vault"), server.Client(t)
+	client := server.Client(t)
+	settings, _ := server.WithPolicies(t, server.LockedSettings(t, "vault"))
 	d := rig.dataset
 	d.Incremental, d.Targets = Every(time.Hour), []Location{{Name: "vault", Settings: Settings{S3: settings}, Prefix: "vms/"}}
 	b := &bench{cluster: &fakeCluster{}, cfg: Config{Active: true, Signers: signers("a"), Folder: t.TempDir(), Datasets: []Dataset{d}}}

@@ -44,6 +44,8 @@ type bucket struct {
 	skew  *skew
 	names nameTest
 	lock  Lock
+	// keepsVersions reports that the deletion of a version was denied. Each further attempt would be in the audit log.
+	keepsVersions atomic.Bool
 }
 
 const (
@@ -319,8 +321,9 @@ func (b *bucket) Put(ctx context.Context, w Write) (Object, error) {
 		return Object{}, err
 	}
 	// While versioning is suspended, all versions have the same ID. Without permission, a lifecycle rule deletes them.
-	if w.Replaces != "" && u.VersionID != "" && u.VersionID != w.Replaces {
-		_ = b.core.RemoveObject(ctx, b.name, w.Key, minio.RemoveObjectOptions{VersionID: w.Replaces})
+	if w.Replaces != "" && u.VersionID != "" && u.VersionID != w.Replaces && !b.keepsVersions.Load() {
+		err := b.core.RemoveObject(ctx, b.name, w.Key, minio.RemoveObjectOptions{VersionID: w.Replaces})
+		b.keepsVersions.Store(minio.ToErrorResponse(err).Code == "AccessDenied")
 	}
 	return Object{Key: w.Key, Size: w.Size, ETag: u.ETag, Modified: time.Now(), Version: u.VersionID}, nil
 }

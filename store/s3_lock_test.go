@@ -9,10 +9,12 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -45,7 +47,7 @@ func through(t *testing.T, settings store.S3, change func(*http.Response)) store
 	return settings
 }
 
-func TestLockS3(t *testing.T) {
+func TestObjectLock(t *testing.T) {
 	t.Parallel()
 	server := storetest.StartVersionedServer(t)
 	client, hours := server.Client(t), store.Lock{Period: 4 * time.Hour}
@@ -155,6 +157,42 @@ func TestLockS3(t *testing.T) {
 		if !errors.Is(err, store.ErrNoLock) {
 			t.Errorf("found %v, expected that the test fails", err)
 		}
+	})
+
+	t.Run("the policies of deploy/s3", func(t *testing.T) {
+		node, read := server.WithPolicies(t, server.LockedSettings(t, "policies"))
+		var denied atomic.Int64
+		b := openLocked(t, through(t, node, func(r *http.Response) {
+			if r.StatusCode == http.StatusForbidden {
+				denied.Add(1)
+			}
+		}), store.Lock{Period: time.Hour, Governance: true})
+		lease, former := store.LeaseFile{Store: b, Key: store.Folder + "lease/x"}, store.Object{ETag: store.Absent}
+		for token := range uint64(4) {
+			var err error
+			former, err = lease.Write(t.Context(), store.LeaseRecord{Token: token}, former)
+			check(t, err)
+		}
+		if denied.Load() != 1 {
+			t.Errorf("%d requests were denied, expected only the first deletion of a version", denied.Load())
+		}
+		_, err := store.Check(t.Context(), b)
+		check(t, err)
+		o, err := putWithSum(t, b, "x")
+		check(t, err)
+		thief, err := minio.New(strings.TrimPrefix(server.URL, "http://"), &minio.Options{Creds: credentials.NewStaticV4("node", storetest.SecretKey, ""), Region: "us-east-1"})
+		check(t, err)
+		if thief.RemoveObject(t.Context(), node.Bucket, "x", minio.RemoveObjectOptions{VersionID: o.Version, GovernanceBypass: true}) == nil {
+			t.Error("the node has bypassed a lock")
+		}
+		reader := openLocked(t, read, store.Lock{})
+		_, err = reader.Stat(t.Context(), "x")
+		check(t, err)
+		_, put := putWithSum(t, reader, "y")
+		if deleted := reader.Delete(t.Context(), "x", o.ETag); !errors.Is(put, store.ErrCredentials) || !errors.Is(deleted, store.ErrCredentials) {
+			t.Errorf("the reader's write: %v; its delete: %v", put, deleted)
+		}
+		check(t, b.Delete(t.Context(), "x", o.ETag))
 	})
 
 	t.Run("default retention", func(t *testing.T) {

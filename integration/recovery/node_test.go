@@ -40,14 +40,23 @@ func nodeIn(t *testing.T, dir string) *node {
 // newNode starts a node.
 func newNode(t *testing.T, shopdb postgresql, stock *mariadb) *node {
 	t.Helper()
+	vault := storetest.StartServer(t)
+	return newNodeWith(t, shopdb, stock, vault, vault.Settings(t, "vault"))
+}
+
+// newNodeWith starts a node that uses a bucket, with its Lock.
+func newNodeWith(t *testing.T, shopdb postgresql, stock *mariadb, vault *storetest.Server, bucket store.S3) *node {
+	t.Helper()
 	n := nodeIn(t, t.TempDir())
-	n.vault = storetest.StartServer(t)
+	n.vault, n.bucket = vault, bucket
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
 	}
-	bucket := n.vault.Settings(t, "vault")
-	n.bucket = bucket
+	lock := ""
+	if bucket.Lock.Period > 0 {
+		lock = fmt.Sprintf(", lock: %.0fs", bucket.Lock.Period.Seconds())
+	}
 	testkit.WriteFiles(t, n.dir, map[string]string{
 		"images/a.raw": strings.Repeat("image", 1<<20),
 		"recovery.key": identity.String(),
@@ -57,7 +66,7 @@ func newNode(t *testing.T, shopdb postgresql, stock *mariadb) *node {
 node: {name: edge-a1, roles: [dns, probe, replicate]}
 dns: {listen: ["%s"]}
 encryption: {key_file: recovery.key}
-stores: {vault: {s3: {endpoint: "%s", bucket: %s, credentials_file: %s}}}
+stores: {vault: {s3: {endpoint: "%s", bucket: %s, credentials_file: %s}%s}}
 datasets:
   vms: {from: {node: edge-a1, path: images}, to: vault}
   shopdb: {from: {database: shopdb}, to: vault, incremental: daily, slot_limit: 1, rpo: 5s}
@@ -65,7 +74,7 @@ datasets:
 databases:
   shopdb: {engine: postgresql, members: [{site: local, dsn_file: shopdb.dsn, backup_dsn_file: shopdb.dsn}]}
   stock: {engine: mariadb, members: [{site: local, dsn_file: stock.dsn, backup_dsn_file: stock.dsn}]}
-`, testkit.FreeAddress(t), bucket.Endpoint, bucket.Bucket, bucket.CredentialsFile),
+`, testkit.FreeAddress(t), bucket.Endpoint, bucket.Bucket, bucket.CredentialsFile, lock),
 	})
 	n.Start()
 	return n

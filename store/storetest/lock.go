@@ -1,7 +1,13 @@
 package storetest
 
 import (
+	"bytes"
 	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -9,13 +15,47 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/store"
 )
 
 // StartVersionedServer starts a server whose buckets can have versions and Object Lock.
 func StartVersionedServer(t testing.TB) *Server {
 	t.Helper()
-	return StartServer(t, "--versioning-dir", t.TempDir())
+	s := newServer(t, []string{"--versioning-dir", t.TempDir()})
+	s.users = t.TempDir()
+	testkit.WriteFiles(t, s.users, map[string]string{"users.json": fmt.Sprintf(`{"accessAccounts": {
+		"node": {"access": "node", "secret": %[1]q, "role": "user"}, "read": {"access": "read", "secret": %[1]q, "role": "user"}}}`, SecretKey)})
+	s.start(t)
+	return s
+}
+
+// WithPolicies returns the settings of a bucket for the users of the two policies in deploy/s3. Only versitygw has them.
+func (s *Server) WithPolicies(t testing.TB, bucket store.S3) (node, read store.S3) {
+	t.Helper()
+	var statements []map[string]any
+	allow := func(user string) store.S3 {
+		var policy struct{ Statement []map[string]any }
+		text, err := os.ReadFile(testkit.Path(t, "deploy/s3/"+user+"-policy.json"))
+		if err := errors.Join(err, json.Unmarshal(bytes.ReplaceAll(text, []byte("BUCKET"), []byte(bucket.Bucket)), &policy)); err != nil {
+			t.Fatal(err)
+		}
+		for _, statement := range policy.Statement {
+			statement["Principal"], statement["Sid"] = user, fmt.Sprint(user, statement["Sid"])
+		}
+		statements = append(statements, policy.Statement...)
+		bucket.CredentialsFile = filepath.Join(t.TempDir(), user)
+		if err := os.WriteFile(bucket.CredentialsFile, []byte(user+" "+SecretKey), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return bucket
+	}
+	node, read = allow("node"), allow("read")
+	text, err := json.Marshal(map[string]any{"Version": "2012-10-17", "Statement": statements})
+	if err := errors.Join(err, s.Client(t).SetBucketPolicy(t.Context(), bucket.Bucket, string(text))); err != nil {
+		t.Fatal(err)
+	}
+	return node, read
 }
 
 // Client returns a client with all rights, for requests that Pharos does not make.

@@ -43,6 +43,7 @@ type Server struct {
 
 	address string
 	options []string
+	users   string // folder with the further accounts of versitygw, or empty
 	log     testkit.Log
 	process *host.Process
 }
@@ -93,6 +94,9 @@ func (s *Server) command(t testing.TB) *exec.Cmd {
 		return s.seaweedFS(t, peers)
 	}
 	arguments := []string{"--access", AccessKey, "--secret", SecretKey, "--port", s.address, "--quiet"}
+	if s.users != "" {
+		arguments = append(arguments, "--iam-dir", s.users)
+	}
 	if s.CAFile != "" {
 		arguments = append(arguments, "--cert", s.CAFile, "--key", filepath.Join(certs, keyFile), "--virtual-domain", strings.TrimPrefix(s.URL, "https://"))
 	}
