@@ -30,13 +30,18 @@ func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Concat(alarms(r.cfg, all, status, r.checks), all.unprotected(r.cfg, r.fenced), all.strayAlarms(), r.errantAlarms(),
-		all.fenceAlarms(r.cfg, r.unfenced, time.Now()))
+		all.fenceAlarms(r.cfg, r.unfenced, time.Now()), all.bypassAlarms(time.Now()))
 }
 
 // alarms returns the alarms about the runs that have not ended, and about the regular dry runs.
 func alarms(cfg Config, all records, status policy.Status, checks map[string]Forecast) []policy.AlarmStatus {
-	open := all.open()
+	open := all.withApprovals(all.open(), cfg)
 	var list []policy.AlarmStatus
+	for _, run := range all.withApprovals(all.requested, cfg) {
+		if run.Question != nil {
+			list = append(list, run.alarm(cfg, status, all))
+		}
+	}
 	for _, run := range open {
 		if a := run.alarm(cfg, status, all); a.Code != "" {
 			list = append(list, a)
@@ -98,6 +103,8 @@ func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmS
 		a.Severity = policy.Critical
 	}
 	switch {
+	case r.Question != nil && r.Question.Terms != nil:
+		return r.approvalAlarm(a)
 	case r.Question != nil:
 		a.Code, a.Title = policy.AlarmRunWaiting, name+" waits for a confirmation"
 	case r.State == Paused:

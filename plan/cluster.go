@@ -17,7 +17,7 @@ var ErrPartlyHealthy = errors.New("other addresses are healthy")
 
 // Cluster has the functions of the node that runs need. All of them may be called concurrently.
 type Cluster struct {
-	// Entries returns the stored entries of the kinds run, run-command and primary.
+	// Entries returns the stored entries of the kinds run, run-command, approval, bypass and primary.
 	Entries func(context.Context) ([]policy.Entry, error)
 	// Store signs and stores an entry of this node. With everywhere it waits for all reachable nodes,
 	// and fails if any of them does not confirm.

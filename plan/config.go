@@ -39,6 +39,13 @@ type Plan struct {
 	Timeout       time.Duration         // until a run pauses in a step whose condition is not met
 	Compare       bool                  // planned runs compare the replicas at the target with their primaries
 	Start, Fence  Hook
+	Approvals     int      // number of operators who must confirm each run; 0 and 1 mean no such rule
+	Digest        [32]byte // of the settings of the plan, its databases and its datasets
+}
+
+// executes reports whether a node has the role plan.
+func (c Config) executes(node policy.NodeID) bool {
+	return slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Name == node })
 }
 
 // find returns the plan with this name, or nil.
@@ -53,6 +60,9 @@ func (c Config) find(name string) *Plan {
 func (p *Plan) sites() []policy.SiteID {
 	return append(slices.DeleteFunc(slices.Clone(p.From), func(s policy.SiteID) bool { return s == p.To }), p.To)
 }
+
+// Shares reports whether two plans move the same service, database or recovery points.
+func (p *Plan) Shares(o Plan) bool { return p.shares(&o) }
 
 // shares reports whether two plans move the same service, database or recovery points. o may be nil.
 func (p *Plan) shares(o *Plan) bool {

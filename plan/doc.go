@@ -5,8 +5,9 @@
 // it is not met, and checks again. A step asks the resources of the plan (hooks, restores,
 // databases, datasets) for their parts of the condition. Machine decides the next task without a clock,
 // sockets or databases. Runner is the part of a node that executes the tasks. It owns one goroutine
-// for each run, one for the regular dry runs, one that fences replaced primaries, and one that
-// completes the claims of runs. A run can also move only a database with automatic failover, within its pair.
+// for each run, one for the regular dry runs, one that fences replaced primaries, one that
+// completes the claims of runs, and one for the runs that wait for their approvals.
+// A run can also move only a database with automatic failover, within its pair.
 //
 // The record of a run is a replicated entry, so another node can continue the run. Locks in all
 // database servers prevent that two nodes change them at the same time.

@@ -82,7 +82,7 @@ func (d Drain) switchOf(db Placement, status policy.Status) policy.Switch {
 		s.Obstacle = "it has no automatic failover there: move it with a plan first"
 	case slices.ContainsFunc(status.Sites, func(v policy.SiteStatus) bool { return v.Site == s.To && (v.Drained || v.Lost) }):
 		s.Obstacle = fmt.Sprintf("%s is drained or declared lost: see pharos status", s.To)
-	case !slices.ContainsFunc(cfg.Nodes, func(n Node) bool { return n.Name == cfg.Node }):
+	case !cfg.executes(cfg.Node):
 		s.Obstacle = "this node does not have the role plan: run the command on " + words.Or(words.Each(cfg.Nodes, func(n Node) policy.NodeID { return n.Name }))
 	}
 	return s

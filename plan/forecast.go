@@ -36,6 +36,8 @@ type Forecast struct {
 	TTL    time.Duration `json:"ttl_ns"`
 	RTO    time.Duration `json:"rto_ns,omitempty"`
 	At     time.Time     `json:"at"`
+	// Approvals is the number of operators who must confirm the run; 0 if there is no such rule.
+	Approvals int `json:"approvals,omitzero"`
 	// Comparing is set while the comparison of the databases runs. That is an obstacle until it has ended.
 	Comparing *database.CompareProgress `json:"comparing,omitzero"`
 
@@ -58,6 +60,9 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 		return Forecast{}, err
 	}
 	f := Forecast{Request: q, From: run.From, To: run.To, Method: run.Method(), Obstacles: []string{}, TTL: run.Outage.TTL, RTO: plan.RTO, At: time.Now()}
+	if q.needsApprovals(*plan) {
+		f.Approvals = plan.Approvals
+	}
 	run.Outage.OldTTL = 0 // it delays the fence only in a run
 	x := r.dryExecution(*plan, &run)
 	defer x.close()
@@ -180,6 +185,7 @@ type Overview struct {
 	Databases []string           `json:"databases"`
 	Datasets  []string           `json:"datasets"`
 	RTO       time.Duration      `json:"rto_ns,omitempty"`
+	Approvals int                `json:"approvals,omitzero"` // see Plan
 	// Checked is the time of the last regular dry run.
 	Checked   time.Time `json:"checked,omitzero"`
 	Obstacles []string  `json:"obstacles"` // that it found
@@ -195,7 +201,7 @@ func (r *Runner) Plans() []Overview {
 	for _, p := range r.cfg.Plans {
 		list = append(list, Overview{
 			Name: p.Name, From: p.From, To: p.To, Services: p.Services, Databases: p.databaseNames(), Datasets: append(p.datasetNames(), p.restorableNames()...),
-			RTO: p.RTO, Checked: r.checks[p.Name].At, Obstacles: r.checks[p.Name].Obstacles,
+			RTO: p.RTO, Approvals: p.Approvals, Checked: r.checks[p.Name].At, Obstacles: r.checks[p.Name].Obstacles,
 		})
 	}
 	return list

@@ -43,6 +43,7 @@ const (
 type Machine struct {
 	Run
 	rollbackAfter, timeout time.Duration
+	plan                   Plan
 	handsOver              bool // the target belongs to the pair of a database
 
 	// The other fields are not stored. Another owner begins with their zero values.
@@ -84,7 +85,7 @@ func withoutReasons(r Run) Run {
 }
 
 func newMachine(r Run, p Plan) *Machine {
-	m := &Machine{Run: r, rollbackAfter: p.RollbackAfter, timeout: p.Timeout}
+	m := &Machine{Run: r, plan: p, rollbackAfter: p.RollbackAfter, timeout: p.Timeout}
 	m.handsOver = slices.ContainsFunc(p.Databases, func(d Database) bool { return paired(&d, r.To) })
 	m.undo = m.lastStep()
 	return m
@@ -211,6 +212,9 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 		c.Text += words.Prefix(": ", m.failure)
 	}
 	r.Evidence, r.Rebuild, m.Question, m.Unfenced = c.Text, c.Rebuild, c.Question, c.Unfenced
+	if m.needsApprovals(m.plan) {
+		m.Question = m.withTerms(c.Question, m.plan)
+	}
 	m.keepFindings(c)
 	switch {
 	case c.Met && c.Partial:
@@ -375,7 +379,7 @@ func (m *Machine) Reverted(c Condition, now time.Time) {
 // Permits returns an error if a command has no effect on the run in its current state.
 func (r *Run) Permits(c Command) error {
 	skippable := r.State != RollingBack && (r.Step == StepStart || r.Step == StepVerify)
-	answers := r.Question != nil && c.Question != nil && c.Question.covers(*r.Question)
+	answers := r.Question != nil && c.Question != nil && c.Question.answers(*r.Question)
 	switch {
 	case r.State.Final():
 		return fmt.Errorf("run %s has ended: %s", r.ID, r.State)
@@ -397,6 +401,17 @@ func (r *Run) Permits(c Command) error {
 	return nil
 }
 
+// Approved confirms the question if these approvals are enough. It rejects a run that a node without the
+// rule has started.
+func (m *Machine) Approved(approvals []Approval, now time.Time) {
+	if m.State == Running && m.Step == StepCheck && len(m.Steps)+len(m.Confirmed) == 0 && m.needsApprovals(m.plan) {
+		m.reject("it was started without the approvals that its plan needs: install the same file and release on all nodes", now)
+	}
+	if m.accept(approvals) {
+		m.next = time.Time{}
+	}
+}
+
 // Obey carries out a command. It ignores commands that have no effect.
 func (m *Machine) Obey(c Command, stamp policy.Stamp, now time.Time) {
 	m.Command = stamp
@@ -404,8 +419,9 @@ func (m *Machine) Obey(c Command, stamp policy.Stamp, now time.Time) {
 		return
 	}
 	switch {
+	case c.Action == "confirm" && m.Question.Terms != nil: // only approvals count: see Approved
 	case c.Action == "confirm":
-		m.Confirmed = append(m.Confirmed, Confirmation{*m.Question, c.Author, now})
+		m.Confirmed = append(m.Confirmed, Confirmation{Question: *m.Question, Author: c.Author, At: now})
 		m.Question, m.next = nil, time.Time{}
 	case c.Action == "resume":
 		m.State = Running

@@ -19,6 +19,8 @@ type Question struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Method is that of the run, and is shown with the question too.
 	Method string `json:"method,omitempty"`
+	// Terms is nil if one confirmation is enough.
+	Terms *Terms `json:"terms,omitempty"`
 }
 
 // Confirmation is an answer to a question.
@@ -26,6 +28,8 @@ type Confirmation struct {
 	Question
 	Author string    `json:"author"`
 	At     time.Time `json:"at"`
+	// Bypass describes the use of --break-glass approvals; "" if it was not used.
+	Bypass string `json:"bypass,omitempty"`
 }
 
 // Instance is an object of a plan at one site, such as the server of a database.
@@ -114,7 +118,11 @@ func restoredUntil(l policy.Loss) string {
 
 // Sentences returns all parts of the question, for a record of its confirmation.
 func (q Question) Sentences() []string {
-	return slices.Concat(words.Each(q.Losses, lossText), q.effects(), words.Each(q.Statements, Statement.String))
+	var request []string
+	if q.Terms != nil {
+		request = []string{q.Method}
+	}
+	return slices.Concat(request, words.Each(q.Losses, lossText), q.effects(), words.Each(q.Statements, Statement.String))
 }
 
 func (q Question) effects() []string {

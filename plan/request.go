@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -54,16 +55,37 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 	if c := r.ready(ctx, *plan, run); len(c.Obstacles) > 0 {
 		return run, refuse(ErrConflict, "%s", c.Text)
 	}
-	status, err := r.cluster.State(ctx)
-	if err != nil {
-		return run, err
-	}
-	if run.Owner, err = cfg.firstOwner(status, &run); err != nil {
+	if err := r.assign(ctx, cfg, &run, all); err != nil {
 		return run, err
 	}
 	run.ID = q.Name() + "-" + strings.ToLower(rand.Text()[:4])
+	if run.SkipApprovals = q.SkipApprovals && plan.Approvals > 1; run.SkipApprovals {
+		run.Confirmed = []Confirmation{Confirmation{Author: q.Author, At: run.Started}.bypassing(plan.Approvals)}
+		if err := r.RecordBypass(ctx, q.Author, q.Reason, fmt.Sprintf("%s %s", run.Kind, run.ID)); err != nil {
+			return run, err
+		}
+	}
+	if run.needsApprovals(*plan) {
+		return r.request(ctx, run, all)
+	}
+	return r.begin(ctx, cfg, *plan, run, all)
+}
+
+// assign sets the first owner of a run. It returns an error if there is none, or if another run must end before.
+func (r *Runner) assign(ctx context.Context, cfg Config, run *Run, all records) error {
+	status, err := r.cluster.State(ctx)
+	if err != nil {
+		return err
+	}
+	run.Owner, err = cfg.firstOwner(status, run)
+	return cmp.Or(run.mayBegin(all, cfg), err)
+}
+
+// begin ends the runs that a run replaces, and stores it for its owner.
+func (r *Runner) begin(ctx context.Context, cfg Config, plan Plan, run Run, all records) (Run, error) {
+	q := run.Request
 	run.Follow(r.cluster.drills(ctx))
-	run.Precedence = all.precedence(*plan, run.Started)
+	run.Precedence = all.precedence(plan, run.Started)
 	for _, other := range all.runs {
 		if run.competes(&other, cfg) {
 			if other.To == run.To && !other.promoted() {
@@ -100,7 +122,7 @@ func (c Config) firstOwner(status policy.Status, run *Run) (policy.NodeID, error
 		return owner, nil
 	}
 	staysIn := status.HasQuorum || !slices.Contains(unreachableSites(status), run.To)
-	if !run.Planned() && staysIn && slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Name == c.Node }) {
+	if !run.Planned() && staysIn && c.executes(c.Node) {
 		return c.Node, nil
 	}
 	return "", refuse(ErrConflict, "%s", words.NewObstacle(err.Error(), "run systemctl start pharos on its host, or give the command there if only the network has failed"))
@@ -244,7 +266,7 @@ func (r *Runner) Command(ctx context.Context, c Command) error {
 	if err != nil {
 		return err
 	}
-	run, err := all.find(c.Run)
+	run, err := all.findAny(c.Run)
 	if err != nil {
 		return err
 	}
@@ -253,19 +275,26 @@ func (r *Runner) Command(ctx context.Context, c Command) error {
 		return err
 	}
 	cfg := r.config()
-	takesOver := abandoned(cfg, status, run) // this node, with any command
-	if takesOver && !slices.ContainsFunc(cfg.Nodes, func(n Node) bool { return n.Name == cfg.Node }) {
+	takesOver := run.State != Requested && abandoned(cfg, status, run) // this node, with any command
+	if takesOver && !cfg.executes(cfg.Node) {
 		return refuse(ErrConflict, "no node at %s can continue run %s: run the command on a node with the role plan", run.To, run.ID)
 	}
 	resumesHere := takesOver && c.Action == "resume" && !run.State.Final()
 	if err := run.Permits(c); err != nil && !resumesHere {
 		return refuse(ErrConflict, "%v%s", err, run.alternatives())
 	}
-	c.Step = run.Step
+	if c.Action == "confirm" && run.Question.Terms != nil {
+		if err := r.approve(ctx, cfg, run, c); err != nil || !takesOver {
+			return err
+		}
+	}
+	if c.Step = run.Step; run.State == Requested {
+		c.Question = nil // the abort counts also if the run is just starting
+	}
 	return storeRecord(ctx, r.cluster, policy.KindRunCommand, c.Run, c, 0, c.Author, c.Reason, false)
 }
 
-// Runs returns all runs, the oldest first.
+// Runs returns all runs that have started or ended, the oldest first.
 func (r *Runner) Runs(ctx context.Context) ([]Run, error) {
 	all, err := readRecords(ctx, r.cluster)
 	return all.withRealLosses(), err

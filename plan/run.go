@@ -47,6 +47,7 @@ type State string
 
 // The states of a run. The last five are final.
 const (
+	Requested   State = "requested" // waits for its approvals; nothing has begun
 	Running     State = "running"
 	Paused      State = "paused" // waits for an operator
 	RollingBack State = "rolling back"
@@ -69,11 +70,12 @@ type Request struct {
 	Database string        `json:"database,omitempty"`
 	Site     policy.SiteID `json:"site,omitempty" maxLength:"63" doc:"for a database: the site of the member that becomes the primary"`
 
-	Kind      Kind   `json:"kind" enum:"switchover,failover,failback"`
-	Unplanned bool   `json:"unplanned,omitempty" doc:"failback only: the target is lost, so it is not needed"`
-	Author    string `json:"-"`
-	Reason    string `json:"reason" maxLength:"500" doc:"reason for the run"`
-	DataLoss  bool   `json:"data_loss,omitempty" doc:"accept a loss of data that is unknown or misses the RPO (--break-glass data-loss)"`
+	Kind          Kind   `json:"kind" enum:"switchover,failover,failback"`
+	Unplanned     bool   `json:"unplanned,omitempty" doc:"failback only: the target is lost, so it is not needed"`
+	Author        string `json:"-"`
+	Reason        string `json:"reason" maxLength:"500" doc:"reason for the run"`
+	DataLoss      bool   `json:"data_loss,omitempty" doc:"accept a loss of data that is unknown or misses the RPO (--break-glass data-loss)"`
+	SkipApprovals bool   `json:"skip_approvals,omitzero" doc:"decide alone in a plan with approvals; needs the role admin (--break-glass approvals)"`
 
 	// At is the time whose state a failover restores; zero for the latest state.
 	At time.Time `json:"restore_at,omitzero" doc:"failover only: restore all datasets with recovery points to this time"`
@@ -121,6 +123,8 @@ type Run struct {
 	// Question is set while the run waits for a confirmation.
 	Question  *Question      `json:"question,omitempty"`
 	Confirmed []Confirmation `json:"confirmed,omitempty"`
+	// Approvals count for Question now. Only RunsAndRequests sets them: they are stored as entries of their own.
+	Approvals []Approval `json:"approvals,omitempty"`
 	// Stray has the writes that passed the fence of a planned run, and that the target lacks.
 	Stray []Stray `json:"stray,omitempty"`
 	// Searched has the databases whose former primary was searched for such writes.
@@ -185,6 +189,9 @@ type Command struct {
 	// Question is the question that Action answers: it confirms the question, or aborts the run.
 	// The command has no effect if the run asks for more by now.
 	Question *Question `json:"question,omitempty"`
+
+	User          policy.User `json:"-"` // who Author is
+	SkipApprovals bool        `json:"skip_approvals,omitzero" doc:"confirm alone in a plan with approvals; needs the role admin"`
 }
 
 // Objects returns the names of the services of a run, or that of its only database.

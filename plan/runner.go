@@ -91,6 +91,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	background.Go(ctx, func() { r.guard(ctx) })
 	background.Go(ctx, func() { r.watchErrant(ctx) })
 	background.Go(ctx, func() { r.completeClaims(ctx) })
+	requests := make(chan struct{}, 1) // this goroutine signals that runs are requested
+	background.Go(ctx, func() { r.attendRequests(ctx, requests) })
 	tick := time.NewTicker(readInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
@@ -99,6 +101,9 @@ func (r *Runner) Run(ctx context.Context) error {
 		if all, err := readRecords(ctx, r.cluster); err == nil {
 			r.comparisons.cancel(func(c *comparison) bool { return c.mayRun(all) })
 			r.follow(ctx, all)
+			if len(all.requested) > 0 && len(requests) == 0 {
+				requests <- struct{}{}
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -278,6 +283,7 @@ func (r *Runner) obey(ctx context.Context, m *Machine, plan Plan) {
 	if c, given := all.newCommand(m.Run); err == nil && given {
 		m.Obey(c.Command, c.stamp, time.Now())
 	}
+	m.Approved(all.approvalsOf(&m.Run, r.config(), time.Now()), time.Now())
 }
 
 // save stores the record of a run if it has changed.

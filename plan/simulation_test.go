@@ -18,13 +18,14 @@ import (
 
 // schedule is one simulated night: a run to the remote site and a failback, with faults.
 type schedule struct {
-	seed    int
-	engine  database.Engine
-	kind    Kind            // of the first run
-	lost    []policy.SiteID // sites that lose their power before a failover
-	pair    bool            // the database has automatic failover in the city
-	faults  []fault
-	without protection // that this world lacks; "" if it has all
+	seed      int
+	engine    database.Engine
+	kind      Kind            // of the first run
+	lost      []policy.SiteID // sites that lose their power before a failover
+	pair      bool            // the database has automatic failover in the city
+	approvals int             // operators who must confirm each run
+	faults    []fault
+	without   protection // that this world lacks; "" if it has all
 }
 
 // protection is a rule on which runs depend.
@@ -89,6 +90,18 @@ func randomSchedule(seed int) schedule {
 		}
 	}
 	return s
+}
+
+// TestSchedulesWithApprovals has two operators. No run may begin before both have confirmed it.
+func TestSchedulesWithApprovals(t *testing.T) {
+	first := soak.Number(t, "PHAROS_SEED", 1)
+	for seed := first; seed < first+soak.Number(t, "PHAROS_SCHEDULES", 3); seed++ {
+		s := randomSchedule(seed)
+		s.approvals = 2
+		if w := simulate(t, s, nil, thereAndBack); len(w.violations) > 0 {
+			t.Error(w.report())
+		}
+	}
 }
 
 // twoOwners returns faults that let another node continue a run while its owner is about to change a
@@ -166,6 +179,9 @@ func (w *world) noteRecord(p *process, e policy.Entry, everywhere bool) {
 	} else {
 		w.logf("%s: %s %s", by, e.Kind, e.Value)
 	}
+	if begun := r.ID != "" && r.State != Requested && !r.State.Final(); begun && w.approvals > 1 && !(strings.Contains(r.Approvers(), "ann") && strings.Contains(r.Approvers(), "bob")) {
+		w.violate("%s is %s with the approval of %q", r.ID, r.State, r.Approvers())
+	}
 	w.promotedAlone = w.promotedAlone || everywhere && w.kind == Failover && !past(p.cutUntil)
 	w.undoneByNext = w.undoneByNext || r.Kind == Failover && r.Term > 1 && r.State == RollingBack
 }
@@ -200,7 +216,7 @@ func (w *world) console() *Runner {
 func (w *world) abortAfter(d time.Duration) {
 	time.Sleep(d)
 	r := w.console()
-	if runs, err := r.Runs(context.Background()); err == nil && len(runs) > 0 {
+	if runs, err := r.RunsAndRequests(context.Background()); err == nil && len(runs) > 0 {
 		_ = r.Command(context.Background(), Command{Run: runs[len(runs)-1].ID, Action: "abort", Author: "ann"}) // it may be too late
 	}
 }
@@ -219,8 +235,8 @@ func (w *world) execute(ctx context.Context, q Request) (run Run) {
 			}
 			continue
 		}
-		if all, _ := readRecords(ctx, r.cluster); slices.ContainsFunc(all.runs, func(x Run) bool { return x.ID == run.ID }) {
-			run, _ = all.find(run.ID)
+		if runs, _ := r.RunsAndRequests(ctx); slices.ContainsFunc(runs, func(x Run) bool { return x.ID == run.ID }) {
+			run, _ = records{runs: runs}.find(run.ID)
 			w.attend(ctx, r, run)
 		}
 		if run.State.Final() && w.quiet() {
@@ -247,13 +263,17 @@ func (w *world) start(ctx context.Context, r *Runner, q Request) (Run, error) {
 // attend gives the commands that alarms ask for. Before the operator confirms that a server
 // accepts no writes, it is switched off. A rollback without quorum is never confirmed.
 func (w *world) attend(ctx context.Context, r *Runner, run Run) {
-	if !run.Moved.IsZero() || run.State != Running && run.State != Paused {
+	if !run.Moved.IsZero() || run.State != Running && run.State != Paused && run.State != Requested {
 		w.locked(w.repair)
 	}
 	for _, a := range r.Alarms(ctx) {
 		c := Command{Run: run.ID, Action: "resume", Author: "ann"}
 		switch {
-		case a.Code == policy.AlarmRunWaiting && run.Question != nil && run.State == Running:
+		case a.Code == policy.AlarmRunWaiting && run.Question != nil && run.State == Running, a.Code == policy.AlarmRunNeedsApproval && run.Question != nil:
+			if slices.ContainsFunc(run.Approvals, func(a Approval) bool { return a.Author == "ann" }) {
+				c.Author = "bob"
+			}
+			c.User.Name = c.Author
 			c.Action, c.Question = "confirm", run.Question
 			w.locked(func() {
 				w.accepted = append(w.accepted, run.Question.Losses...)

@@ -13,7 +13,10 @@ import (
 
 // records are the stored entries of all runs.
 type records struct {
-	runs         []Run // the oldest first
+	runs         []Run                 // the oldest first
+	requested    []Run                 // not among runs; the oldest first
+	approvals    map[string][]Approval // by run, the oldest first
+	bypasses     []Bypass
 	commands     map[string]stamped
 	primaries    map[string]Primary // by database
 	primaryRanks map[string]uint64  // by database, also of invalid records
@@ -26,7 +29,7 @@ type stamped struct {
 
 // readRecords returns the stored entries. It skips invalid entries, and those of a later release.
 func readRecords(ctx context.Context, c Cluster) (records, error) {
-	all := records{commands: map[string]stamped{}, primaries: map[string]Primary{}, primaryRanks: map[string]uint64{}}
+	all := records{approvals: map[string][]Approval{}, commands: map[string]stamped{}, primaries: map[string]Primary{}, primaryRanks: map[string]uint64{}}
 	list, err := c.Entries(ctx)
 	for _, e := range list {
 		switch e.Kind {
@@ -41,6 +44,16 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 			if e.Value.Decode(&c) == nil && c.Run == e.Key {
 				all.commands[c.Run] = stamped{c, e.Stamp}
 			}
+		case policy.KindApproval:
+			a := Approval{node: e.Stamp.Node}
+			if e.Value.Decode(&a) == nil && a.key() == e.Key && a.User.Name != "" {
+				all.approvals[a.Run] = append(all.approvals[a.Run], a)
+			}
+		case policy.KindBypass:
+			b := Bypass{entry: e}
+			if e.Value.Decode(&b) == nil {
+				all.bypasses = append(all.bypasses, b)
+			}
 		case policy.KindPrimary:
 			all.primaryRanks[e.Key] = e.Rank
 			var p Primary
@@ -51,6 +64,15 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 		}
 	}
 	slices.SortFunc(all.runs, func(a, b Run) int { return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID)) })
+	for _, r := range all.runs {
+		if r.State == Requested {
+			all.requested = append(all.requested, r)
+		}
+	}
+	all.runs = slices.DeleteFunc(all.runs, func(r Run) bool { return r.State == Requested })
+	for _, list := range all.approvals {
+		slices.SortFunc(list, func(a, b Approval) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.key(), b.key())) })
+	}
 	return all, err
 }
 

@@ -20,7 +20,7 @@ func validNames[T ~string](names ...T) bool {
 
 // valid reports whether a record has the form of a run.
 func (r *Run) valid() bool {
-	state := r.State.Final() || slices.Contains([]State{Running, Paused, RollingBack}, r.State)
+	state := r.State.Final() || slices.Contains([]State{Requested, Running, Paused, RollingBack}, r.State)
 	sites := len(r.From) > 0 && validNames(r.From...) && validNames(r.To) && (!r.inPlace() || r.Kind == Failover && r.Database == "")
 	object := r.Database == "" || r.Plan == "" && r.Site == r.To
 	return r.Drill == nil && state && sites && object && validNames(r.ID, r.Name(), string(r.Kind)) && validNames(r.restoredNames()...)

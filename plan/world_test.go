@@ -114,7 +114,7 @@ func newWorld(s schedule) *world {
 	}
 	w.plan = Plan{
 		Name: "p", From: allSites[:2:2], To: "remote", Services: []policy.ServiceID{"shop"}, Databases: []Database{db}, Datasets: []replication.Dataset{photos},
-		TTLFloor: time.Second, RollbackAfter: 40 * time.Second, Timeout: 30 * time.Second,
+		Approvals: s.approvals, TTLFloor: time.Second, RollbackAfter: 40 * time.Second, Timeout: 30 * time.Second,
 		Start: Hook{Exec: []string{"start", "{to}"}, Undo: []string{"stop", "{to}"}, Timeout: time.Minute},
 		Fence: Hook{Exec: []string{"pause", "{from}"}, Undo: []string{"continue", "{from}"}, Timeout: time.Minute},
 	}

@@ -146,12 +146,15 @@ const (
 	AlarmLogDropped     AlarmCode = "replication-log-dropped"
 	AlarmRestoreFailing AlarmCode = "restore-failing"
 
-	AlarmPlanWouldFail   AlarmCode = "plan-would-fail"
-	AlarmRunWaiting      AlarmCode = "run-waiting"
-	AlarmRunPaused       AlarmCode = "run-paused"
-	AlarmRunAbandoned    AlarmCode = "run-abandoned"
-	AlarmRunStuck        AlarmCode = "run-stuck"
-	AlarmRunBlocksWrites AlarmCode = "run-blocks-writes"
+	AlarmPlanWouldFail    AlarmCode = "plan-would-fail"
+	AlarmRunWaiting       AlarmCode = "run-waiting"
+	AlarmRunNeedsApproval AlarmCode = "run-needs-approval"
+	AlarmRunPaused        AlarmCode = "run-paused"
+	AlarmRunAbandoned     AlarmCode = "run-abandoned"
+	AlarmRunStuck         AlarmCode = "run-stuck"
+	AlarmRunBlocksWrites  AlarmCode = "run-blocks-writes"
+
+	AlarmApprovalsBypassed AlarmCode = "approvals-bypassed"
 
 	AlarmDrillFailed  AlarmCode = "drill-failed"
 	AlarmDrillSlow    AlarmCode = "drill-missed-rto"

@@ -142,6 +142,8 @@ type Service struct {
 	Needs      Needs
 	Follows    Follows // zero if it follows no database
 	Plan       Plan    // moves the service with its data; zero if there is none
+	// ApprovedBy names a plan that moves the service only with the approval of several operators; "" if there is none.
+	ApprovedBy string
 }
 
 // Needs names the data that a service writes to.

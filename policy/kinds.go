@@ -26,6 +26,8 @@ const (
 	KindOverrideEnd Kind = "fall"         // end of an expired override; key: the override's stamp
 	KindRun         Kind = "run"          // a run of a disaster-recovery plan; key: the run; rank: the version of the record
 	KindRunCommand  Kind = "run-command"  // an operator changed a run; key: the run
+	KindApproval    Kind = "approval"     // an operator confirmed the question of a run that needs several; key: RUN/USER
+	KindBypass      Kind = "bypass"       // an operator used --break-glass approvals; key: NODE/TIME
 	KindDrill       Kind = "drill"        // a drill of a plan; key: the run; rank: the version of the record
 	KindPrimary     Kind = "primary"      // a member of a database was promoted; key: the database; rank: the version of the record
 	KindRoles       Kind = "roles"        // the roles of the members of a database; key: the database; rank: see promotion.Publisher
@@ -108,6 +110,8 @@ var kinds = []KindInfo{
 	{Kind: KindOverrideEnd, Merge: MergeFirst, Decides: true},
 	{Kind: KindRun, Merge: MergeHighest, Decides: true, Writers: PlanNodes},
 	{Kind: KindRunCommand},
+	{Kind: KindApproval, Writers: PlanNodes},
+	{Kind: KindBypass, Merge: MergeFirst, AboutNodes: true}, // it counts even if it was written at a lost site
 	{Kind: KindDrill, Merge: MergeHighest, Writers: ReplicateNodes},
 	{Kind: KindPrimary, Merge: MergeHighest, Writers: PlanNodes},
 	{Kind: KindRoles, Merge: MergeHighest, Decides: true, Writers: PlanNodes},

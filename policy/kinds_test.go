@@ -57,7 +57,7 @@ func TestMayWrite(t *testing.T) {
 		{NodeRoles{Plan: true, Replicate: true}, "a", func(Kind) bool { return false }},
 		{NodeRoles{Plan: true, Replicate: true}, "b", func(k Kind) bool { return k == KindRejoin || k == KindAudit }},
 		{NodeRoles{}, "a", func(k Kind) bool {
-			return k == KindRun || k == KindPrimary || k == KindRoles || k == KindPromotion || k == KindDirection || k == KindCopy || k == KindDrill
+			return k == KindRun || k == KindApproval || k == KindPrimary || k == KindRoles || k == KindPromotion || k == KindDirection || k == KindCopy || k == KindDrill
 		}},
 		{NodeRoles{Exposed: true}, "a", func(k Kind) bool { return k != KindRejoin && k != KindAudit }},
 		{NodeRoles{Exposed: true}, "a/7c1f/1", func(k Kind) bool { return k != KindAudit }},

@@ -26,6 +26,8 @@ type Preview struct {
 	Waiting []PreviewWait `json:"waiting,omitempty"`
 	// Role is the lowest role that may give the order, by its kind and its effect.
 	Role Role `json:"role"`
+	// SkipsApprovals reports that the order breaks the rule approvals.
+	SkipsApprovals bool `json:"skips_approvals,omitzero"`
 	// Metro is the other metro to which the order sends users; "" if they stay in the active metro.
 	Metro MetroID `json:"metro,omitempty"`
 	// Confirm has the statements that the operator must confirm before users are sent there.
@@ -118,6 +120,7 @@ type Order struct {
 	BreakGlass []string      // names of the safety rules to bypass
 	Switches   []Switch      // for the drain of a site: the node adds one for each primary there
 	Copied     []Copy        // for return: the node adds the copies that it has run for the order
+	OfRun      bool          // a run gives it, so the rule approvals does not apply
 	Routes     []NodeRoute   // for the drain of a node: the routes of all nodes, from their reports
 }
 
@@ -146,6 +149,9 @@ const (
 	RuleCopy           = "copy"             // rejects a return or a drain until the datasets of its services are copied
 	RuleLastAnnouncer  = "last-announcer"   // rejects the drain of a node if the other announcers of a VIP do not work
 	RuleLastVotingSite = "last-voting-site" // rejects the loss of the last voting site; can't be bypassed
+	// RuleApprovals rejects an order that moves a service of a plan with approvals. It is not among
+	// BuiltinRules, because a rule of the section safety may have the same name.
+	RuleApprovals = "approvals"
 )
 
 // BuiltinRules returns the names of the built-in rules that Order.BreakGlass can bypass.

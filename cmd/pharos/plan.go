@@ -17,6 +17,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -45,12 +46,13 @@ func (f *runFlags) add(cmd *cobra.Command) {
 }
 
 const longRun = `The run is executed by a node with the role plan at the new site: Ctrl-C ends
-only the display. Needs the role approve.
+only the display. Needs the role approve. In a plan with approvals, the run
+starts when enough operators have confirmed it with 'pharos plan resume'.
 
 Exit codes: 0 the services work at the new site; missing copies raise an alarm ·
-1 failed, rejected or rolled back · 2 usage error · 3 moved, but some answers
-differ, verify was skipped, applications or copies at the source may still
-write, or a planned run has lost data or can't tell.`
+1 failed, rejected, rolled back or not approved yet · 2 usage error · 3 moved,
+but some answers differ, verify was skipped, applications or copies at the
+source may still write, or a planned run has lost data or can't tell.`
 
 func (a *app) switchoverCmd() *cobra.Command {
 	f := runFlags{Request: plan.Request{Kind: plan.Switchover}}
@@ -69,8 +71,11 @@ back.
 		RunE:              func(cmd *cobra.Command, args []string) error { return a.runPlan(cmd.Context(), args[0], f) },
 	}
 	f.add(cmd)
+	cmd.Flags().StringArrayVar(&f.breakGlass, "break-glass", nil, breakGlassApprovals)
 	return cmd
 }
+
+const breakGlassApprovals = "skip the safety `rule` approvals: decide without other operators (role admin)"
 
 func (a *app) failbackCmd() *cobra.Command {
 	f := runFlags{Request: plan.Request{Kind: plan.Failback}}
@@ -92,7 +97,7 @@ site is lost, or if the services do not work there after a switchover.
 	}
 	f.add(cmd)
 	cmd.Flags().BoolVar(&f.Unplanned, "unplanned", false, "the current site is lost or does not work: accept the stated data loss")
-	cmd.Flags().StringArrayVar(&f.breakGlass, "break-glass", nil, "skip the safety `rule` data-loss: accept a large or unknown loss of data")
+	cmd.Flags().StringArrayVar(&f.breakGlass, "break-glass", nil, "skip a safety `rule`: data-loss accepts a large or unknown loss, approvals decides without other operators (role admin)")
 	return cmd
 }
 
@@ -105,10 +110,16 @@ func (a *app) runPlan(ctx context.Context, name string, f runFlags) error {
 // startRun starts a run and shows its progress.
 func (a *app) startRun(ctx context.Context, f runFlags) error {
 	for _, rule := range f.breakGlass {
-		if rule != "data-loss" {
-			return usagef("--break-glass %s: expected data-loss", rule)
+		switch {
+		case rule == policy.RuleApprovals:
+			f.SkipApprovals = true
+		case rule == "data-loss" && f.Kind != plan.Switchover:
+			f.DataLoss = true
+		case f.Kind == plan.Switchover:
+			return usagef("--break-glass %s: expected approvals", rule)
+		default:
+			return usagef("--break-glass %s: expected data-loss or approvals", rule)
 		}
-		f.DataLoss = true
 	}
 	if f.Reason == "" && !f.dryRun {
 		return usagef("a run needs a reason: --reason \"CHG-204: power maintenance\"")
@@ -167,6 +178,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 			}
 		}
 		switch {
+		case run.Question != nil && run.Question.Terms != nil && run.MissingApprovals() == 0: // the owner is about to continue
 		case run.Question != nil:
 			p.asked = run.Question.Consequences()
 			if err := a.confirm(ctx, c, run, answers); err != nil {
@@ -242,6 +254,12 @@ func incompleteSteps(run plan.Run) string {
 // confirm shows the question of a run, and sends the answer to it.
 func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers *bufio.Reader) error {
 	a.errPage().linef("%s", questionText(*run.Question))
+	if run.State == plan.Requested && run.Problem != "" {
+		a.errPage().linef("Obstacle: %s", run.Problem)
+	}
+	if text := run.ApprovalText(); text != "" {
+		a.errPage().linef("%s.", text)
+	}
 	a.errPage().prompt("Confirm (yes/no)? ")
 	answer, err := readLine(ctx, answers)
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
@@ -250,15 +268,32 @@ func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers 
 	if err != nil {
 		return fmt.Errorf("run %s waits for the confirmation: pharos plan resume %s", run.ID, run.ID)
 	}
-	command := plan.Command{Run: run.ID, Action: "confirm", Question: run.Question}
+	command := plan.Command{Run: run.ID, Action: "confirm", Question: run.Question, SkipApprovals: a.decidesAlone && run.Question.Terms != nil}
 	if strings.TrimSpace(answer) != "yes" {
 		command = plan.Command{Run: run.ID, Action: "abort", Question: run.Question, Reason: "not confirmed"}
 	}
+	send := a.command
+	if command.Action == "confirm" && run.Question.Terms != nil {
+		send = a.approve
+	}
 	var refused *api.Error
-	if err = a.command(ctx, c, run, command); errors.As(err, &refused) && refused.Status == http.StatusConflict {
+	if err = send(ctx, c, run, command); errors.As(err, &refused) && refused.Status == http.StatusConflict {
 		return nil // the question has changed: the caller asks again
 	}
 	return err
+}
+
+// approve sends an approval. If the run needs more, it says so and returns an error.
+func (a *app) approve(ctx context.Context, c *api.Client, run plan.Run, command plan.Command) error {
+	if err := c.CommandPlan(ctx, command); err != nil {
+		return err
+	}
+	run, err := findRun(ctx, c, run.ID)
+	if err != nil || run.MissingApprovals() == 0 || len(run.Approvals) == 0 { // without approvals, the question has changed
+		return err
+	}
+	err = a.printResult(run, func(p *page) { p.linef("%s: pharos plan resume %s", run.ApprovalText(), run.ID) })
+	return errors.Join(err, printedError{exitFailed})
 }
 
 // readLine returns the next line, or an error if ctx ends first, as after Ctrl-C.
@@ -386,22 +421,27 @@ func openRun(ctx context.Context, c *api.Client, args []string) (plan.Run, error
 
 func (a *app) planResumeCmd() *cobra.Command {
 	var skip bool
+	var breakGlass string
 	cmd := &cobra.Command{
 		Use: "resume [RUN]", Short: "Continue a paused run, or answer its question",
 		Long: `Check the condition of the current step again, and continue. --skip continues
 without it: only the steps start and verify can be skipped. RUN is needed only if
-several runs have not ended.
+several runs have not ended. In a plan with approvals, each operator confirms
+the question with this command.
 
 If no node at the new site can continue the run, the node of this command does.`,
 		Example:           "  pharos plan resume\n  pharos plan resume to-remote-7f3a --skip",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completePlans(openRunIDs),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
+			if a.decidesAlone = breakGlass == policy.RuleApprovals; breakGlass != "" && !a.decidesAlone {
+				return usagef("--break-glass %s: expected approvals", breakGlass)
+			}
 			run, err := openRun(ctx, c, args)
 			if err != nil {
 				return err
 			}
-			if run.Question == nil || skip {
+			if run.Question == nil && run.State != plan.Requested || skip {
 				command := plan.Command{Run: run.ID, Action: "resume"}
 				if skip {
 					command.Action = "skip"
@@ -414,6 +454,7 @@ If no node at the new site can continue the run, the node of this command does.`
 		}),
 	}
 	cmd.Flags().BoolVar(&skip, "skip", false, "continue although the condition is not met")
+	cmd.Flags().StringVar(&breakGlass, "break-glass", "", breakGlassApprovals)
 	return cmd
 }
 
@@ -459,7 +500,7 @@ func (a *app) command(ctx context.Context, c *api.Client, run plan.Run, command 
 	}
 	for {
 		now, err := findRun(ctx, c, run.ID)
-		if err != nil || now.Command != run.Command {
+		if err != nil || now.Command != run.Command || now.State.Final() {
 			return err
 		}
 		sleep(ctx, 100*time.Millisecond)

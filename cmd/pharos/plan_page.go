@@ -55,6 +55,9 @@ func (p *page) forecast(f plan.Forecast) {
 	if len(f.Obstacles) == 0 {
 		p.linef("No obstacles.%s%s", words.Prefix(" ", outageForecast(f)), rtoGoal(f.RTO))
 	}
+	if f.Approvals > 0 {
+		p.linef("The run starts only after %d operators have confirmed it.", f.Approvals)
+	}
 	p.linef("%s Nothing was changed.", p.paint(bold, "Dry run."))
 }
 
@@ -255,12 +258,18 @@ func (p *page) run(r plan.Run) {
 	if r.Question != nil {
 		p.linef("%s", questionText(*r.Question))
 	}
+	if text := r.ApprovalText(); text != "" {
+		p.linef("%s.", text)
+	}
 	p.options(r)
 }
 
 func (p *page) runSteps(r plan.Run) {
 	p.linef("%s %s from %s to %s: %s", r.Kind, r.ID, words.Join(r.From, ", "), r.To, p.paint(bold, string(r.State)))
 	p.linef("Started %s by %s: %s", localTime(r.Started, time.DateTime), r.Author, r.Reason)
+	if by := r.Approvers(); by != "" {
+		p.linef("Approved by %s", by)
+	}
 	for _, s := range r.Steps {
 		p.step(s)
 	}

@@ -29,6 +29,8 @@ type app struct {
 	node    string
 	socket  string
 	remote  api.Remote
+
+	decidesAlone bool // plan resume --break-glass approvals
 }
 
 // execute runs the command in args and returns the exit code.

@@ -463,7 +463,7 @@ groups:
       - alert: PharosRunWaiting
         expr: |
           max by (cluster, run) (
-            label_replace(alarm:pharos_alarm:trusted{code="run-waiting", level="warning"} == 1, "run", "$1", "alarm", "plan/run/(.*)")
+            label_replace(alarm:pharos_alarm:trusted{code=~"run-waiting|run-needs-approval", level="warning"} == 1, "run", "$1", "alarm", "plan/run/(.*)")
           )
         for: 10m
         labels: {severity: warning}

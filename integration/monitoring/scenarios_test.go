@@ -79,6 +79,7 @@ var faults = []scenario{
 	everywhere("two primaries", `PharosDatabaseTwoPrimaries database="orders"`, noWrites, warning("database-several-primaries", "database/orders/primaries")),
 	everywhere("paused run", `PharosRunPaused run="p-1"`, critical("run-paused", "plan/run/p-1")),
 	everywhere("no confirmation of a run", `PharosRunWaiting run="p-1"`, warning("run-waiting", "plan/run/p-1")),
+	everywhere("no approval of a switchover", `PharosRunWaiting run="p-1"`, warning("run-needs-approval", "plan/run/p-1")),
 	everywhere("no confirmation behind the fence", `PharosRunBlocksWrites run="p-1"`, critical("run-waiting", "plan/run/p-1")),
 	everywhere("slow failover", `PharosRunBlocksWrites run="p-1"`, warning("run-blocks-writes", "plan/run/p-1")),
 	everywhere("failed requirement", `PharosSiteDown site="sb"`, warning("site-down", "site/sb"), endpointBDown, noRedundancy, copyLate,

@@ -17,6 +17,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/admit"
 	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -24,6 +25,7 @@ import (
 // replaced as a whole by a reload.
 type credentials struct {
 	uid     uint32 // user of the node
+	user    string // its name
 	groups  Grants // Unix groups
 	clients Grants // common names of certificates
 	tokens  []token
@@ -74,6 +76,7 @@ func (f *files) read(key, path string, readFile func(string, int) ([]byte, error
 // readCredentials reads the files of the configuration. Its error is FileErrors.
 func readCredentials(cfg Config) (*credentials, error) {
 	a := &credentials{uid: uint32(os.Geteuid()), groups: cfg.Groups, clients: cfg.Clients}
+	a.user = userName(a.uid)
 	f := files{cfg: cfg}
 	if len(cfg.Listen) > 0 {
 		a.tls = f.tls()
@@ -145,6 +148,11 @@ func describeGrants(g Grants) string {
 // become the node's user.
 func (a *credentials) unixCaller(p peerCredentials) Caller {
 	c := Caller{Author: userName(p.uid)}
+	c.User = a.userOf(c.Author)
+	if p.uid == 0 {
+		c.User = a.userOf("root")
+	}
+	c.User.UID = fmt.Sprintf("uid:%d", p.uid)
 	switch {
 	case p.uid == a.uid:
 		c.Role, c.RoleSource = Admin, "the node runs as this user"
@@ -157,6 +165,19 @@ func (a *credentials) unixCaller(p peerCredentials) Caller {
 		}
 	}
 	return c
+}
+
+// userOf returns the user with the name of an account, a token or a certificate. Root and the node's own
+// user are one user.
+func (a *credentials) userOf(author string) policy.User {
+	name := author
+	if kind, rest, _ := strings.Cut(author, ":"); kind == "token" || kind == "cert" {
+		name = rest
+	}
+	if name = strings.ToLower(name); name == "root" || name == strings.ToLower(a.user) {
+		return policy.User{Name: "root", Alias: strings.ToLower(a.user)}
+	}
+	return policy.User{Name: name}
 }
 
 // bearerToken returns the token in the Authorization header, and whether the header has a token.
@@ -249,6 +270,7 @@ func (a *credentials) identify(r *http.Request) context.Context {
 		found = newError(http.StatusForbidden, "can't read the peer credentials of the connection: %s", p)
 	default:
 		c, err := a.tlsCaller(r)
+		c.User = a.userOf(c.Author)
 		if found = c; err != nil {
 			found = err
 		}

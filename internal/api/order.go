@@ -48,7 +48,7 @@ type OrderRequest struct {
 	GateOpen   bool           `json:"gate_open,omitempty"`
 	Reason     string         `json:"reason,omitempty" doc:"reason for the order; required except for acknowledgments, dry runs and the end of an override, a drain or a block" maxLength:"500"`
 	For        Duration       `json:"for,omitzero" doc:"time after which the order expires; 0: never. Required for a block, 24h at most"`
-	BreakGlass []string       `json:"break_glass,omitempty" doc:"names of safety rules to ignore; needs the role approve"`
+	BreakGlass []string       `json:"break_glass,omitempty" doc:"names of safety rules to ignore; needs the role approve, and admin for the rule approvals"`
 	DryRun     bool           `json:"dry_run,omitempty" doc:"show the effect without changing anything"`
 	Expect     string         `json:"expect,omitempty" doc:"digest of a dry run: the order is rejected if its effect has changed since" maxLength:"64"`
 	Wait       Wait           `json:"wait,omitempty" enum:"local,reachable,all" doc:"nodes that must have stored the order before the request returns; empty: reachable"`

@@ -45,6 +45,9 @@ func (h handlers) registerPlans(api huma.API) {
 		"Start a run", "Stores the run. A node with the role plan at the new site executes it.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *request) (plan.Run, error) {
 			in.Body.Plan, in.Body.Database, in.Body.Site, in.Body.Author = in.Plan, "", "", caller.Author
+			if err := caller.mayBypassApprovals(in.Body.SkipApprovals); err != nil {
+				return plan.Run{}, err
+			}
 			return h.backend.StartPlan(ctx, in.Body)
 		})
 
@@ -59,7 +62,10 @@ func (h handlers) registerPlans(api huma.API) {
 	register(api, newOperation(Approve, http.MethodPost, "/v1/runs/{run}", "run-command",
 		"Resume, confirm or abort a run", "The owner of the run carries the command out.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *command) (plan.Command, error) {
-			in.Body.Run, in.Body.Author = in.Run, caller.Author
+			in.Body.Run, in.Body.Author, in.Body.User = in.Run, caller.Author, caller.User
+			if err := caller.mayBypassApprovals(in.Body.SkipApprovals); err != nil {
+				return plan.Command{}, err
+			}
 			return in.Body, h.backend.CommandPlan(ctx, in.Body)
 		})
 }

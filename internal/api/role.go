@@ -10,10 +10,19 @@ const NoRole, Read, Operate, Approve, Admin = policy.NoRole, policy.Read, policy
 
 // Caller is the authenticated client of a request.
 type Caller struct {
-	Author     string // for orders and the log: "alice", "cert:alice", "token:deploy"
+	Author     string      // for orders and the log: "alice", "cert:alice", "token:deploy"
+	User       policy.User // who Author is, for approvals
 	Role       Role
 	RoleSource string // setting that gives, or could give, the role: for error messages
 	Session    bool   // signed in to the dashboard with a token
+}
+
+// mayBypassApprovals returns an error if a request skips approvals, and the caller may not.
+func (c Caller) mayBypassApprovals(skips bool) error {
+	if !skips {
+		return nil
+	}
+	return c.Authorize(Admin, "--break-glass approvals")
 }
 
 // Authorize returns an error if the caller does not have the role that an action needs.

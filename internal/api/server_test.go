@@ -102,7 +102,7 @@ func TestOrderOptions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	caller := Caller{Author: userName(s.credentials.Load().uid), Role: Admin, RoleSource: b.given[0].Caller.RoleSource}
+	caller := Caller{Author: userName(s.credentials.Load().uid), User: b.given[0].Caller.User, Role: Admin, RoleSource: b.given[0].Caller.RoleSource}
 	if want := (OrderOptions{Wait: WaitAll, WaitFor: 10 * time.Second, Caller: caller}); b.given[0] != want {
 		t.Errorf("given as %+v, want %+v", b.given[0], want)
 	}

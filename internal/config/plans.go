@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"slices"
 	"time"
 
@@ -29,6 +30,7 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 			required("services", func(v *yamlNode) { r.planServices(&p, v) }), // depends on from
 			optional("datasets", distinct(r.decoder, &datasets, "names of datasets", true, r.datasetRef)),
 			optional("rto", r.duration(&p.RTO, time.Second, 365*24*time.Hour)),
+			optional("approvals", integer(r.decoder, &p.Approvals, 1, plan.MaxApprovals)),
 			optional("compare", r.boolean(&p.Compare)),
 			optional("rollback_after", r.duration(&p.RollbackAfter, 10*time.Second, 24*time.Hour)),
 			optional("timeout", r.duration(&p.Timeout, 10*time.Second, 24*time.Hour)),
@@ -170,6 +172,10 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 	}
 	r.planRestores(n, p)
 	for i, s := range r.s.Policy.Services {
+		moves := slices.Contains(p.Services, s.ID) || slices.ContainsFunc(p.Databases, func(d plan.Database) bool { return d.Name == s.Follows.Database })
+		if moves && p.Approvals > 1 && !p.InPlace() {
+			r.s.Policy.Services[i].ApprovedBy = cmp.Or(s.ApprovedBy, p.Name)
+		}
 		if slices.ContainsFunc(p.Databases, func(d plan.Database) bool { return d.Name == s.Follows.Database }) { // also if the plan does not list it
 			r.s.Policy.Services[i].Plan = cmp.Or(s.Plan, moved)
 		}
@@ -266,4 +272,32 @@ func (r *settingsReader) setPlans(root *yamlNode) {
 		}
 	}
 	slices.SortFunc(c.Nodes, func(a, b plan.Node) int { return cmp.Compare(a.Name, b.Name) })
+	for i := range c.Plans {
+		r.planApprovals(root, &c.Plans[i])
+	}
+}
+
+// planApprovals sets the digest of a plan with approvals, and warns of other plans that bypass them.
+func (r *settingsReader) planApprovals(root *yamlNode, p *plan.Plan) {
+	if p.Approvals <= 1 {
+		return
+	}
+	parts := []*yamlNode{root.get("plans").get(p.Name)}
+	for _, d := range p.Databases {
+		parts = append(parts, root.get("databases").get(d.Name))
+	}
+	for _, d := range slices.Concat(p.Datasets, p.Restorable) {
+		parts = append(parts, root.get("datasets").get(d.Name))
+	}
+	for _, n := range parts {
+		if n != nil { // else an error is reported
+			part := digest(n)
+			p.Digest = sha256.Sum256(append(p.Digest[:], part[:]...))
+		}
+	}
+	for _, other := range r.s.Plans.Plans {
+		if p.Shares(other) && other.Approvals < p.Approvals {
+			r.warnf(cmp.Or(root.get("plans").get(other.Name), root), "moves the same services or data as plan %s, with fewer operators: add approvals: %d", p.Name, p.Approvals)
+		}
+	}
 }

@@ -45,7 +45,7 @@ func (n *Node) statusMetrics(ctx context.Context, out scrape) error {
 	if err != nil {
 		return err
 	}
-	runs, err := n.plans.Runs(ctx)
+	runs, err := n.plans.RunsAndRequests(ctx)
 	if err != nil {
 		return err
 	}

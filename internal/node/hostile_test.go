@@ -188,6 +188,8 @@ var storedValues = map[policy.Kind][2]string{
 	policy.KindDrill:       {"p-2", `{"id":"p-2","plan":"p","kind":"drill","owner":"a","to":"remote","state":"running","step":"check","drill":{"dir":"/nowhere"}}`},
 	policy.KindRun:         {"p-1", `{"id":"p-1","plan":"p","kind":"failover","from":[],"to":"remote","state":"running","services":["shop"],"low_ttl":true}`},
 	policy.KindRunCommand:  {"p-1", `{"run":"p-1","action":"confirm"}`},
+	policy.KindApproval:    {"p-1/ann", `{"run":"p-1","user":{"name":"ann"},"question":{"terms":{"operators":-1}}}`},
+	policy.KindBypass:      {"a1/0", `{"subject":"\u0000","at":"2020-01-01T00:00:00+24:00"}`},
 	policy.KindPrimary:     {"orders", `{"database":"orders"}`},
 	policy.KindRoles:       {"orders", `{"primary":"nowhere","replicas":["city-b",""],"down":{"city-a":"2020-01-01T00:00:00Z"}}`},
 	policy.KindPromotion:   {"orders/0", `{"id":"0","database":"orders","opened":"2020-01-01T00:00:00+24:00"}`},

@@ -112,11 +112,19 @@ func (n *Node) commitOrder(ctx context.Context, o policy.Order, g api.OrderOptio
 	if err := admitOrder(preview, g, "an order that sends traffic to another metro, a standby site or an unlisted address"); err != nil {
 		return nil, err
 	}
+	if preview.SkipsApprovals {
+		if err := n.plans.RecordBypass(ctx, o.Author, o.Reason, decide.OrderText(preview.Entries)); err != nil {
+			return nil, err
+		}
+	}
 	return n.commitEntries(ctx, preview.Entries, result, []cluster.Record{orderRecord(o, preview)}, recorded)
 }
 
 // admitOrder returns an error if an effect needs a higher role than the caller has, or differs from g.Expect.
 func admitOrder(p policy.Preview, g api.OrderOptions, action string) error {
+	if p.SkipsApprovals {
+		action = "--break-glass approvals"
+	}
 	if err := g.Caller.Authorize(p.Role, action); err != nil {
 		return err
 	}

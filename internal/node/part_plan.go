@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/cluster"
@@ -54,7 +55,7 @@ func (n *Node) StartPlan(ctx context.Context, q plan.Request) (plan.Run, error) 
 	}
 	run, err := n.plans.Start(ctx, q)
 	if err == nil {
-		n.record(ctx, cluster.Record{Who: q.Author, What: "plan", Subject: string(q.Kind) + " " + q.Name() + " (" + run.ID + ")", Why: q.Reason})
+		n.record(ctx, cluster.Record{Who: q.Author, What: "plan", Subject: string(q.Kind) + " " + q.Name() + " (" + run.ID + ")", Why: auditReason(q.Reason, run.SkipApprovals)})
 	}
 	return run, planError(err)
 }
@@ -69,7 +70,7 @@ func (n *Node) CommandPlan(ctx context.Context, c plan.Command) error {
 		err = n.commandDrill(ctx, c, err)
 	}
 	if err == nil {
-		r := cluster.Record{Who: c.Author, What: "plan", Subject: c.Action + " " + c.Run, Why: c.Reason}
+		r := cluster.Record{Who: c.Author, What: "plan", Subject: c.Action + " " + c.Run, Why: auditReason(c.Reason, c.SkipApprovals)}
 		if c.Question != nil {
 			r.After = fmt.Sprint(c.Question.Sentences())
 		}
@@ -78,9 +79,16 @@ func (n *Node) CommandPlan(ctx context.Context, c plan.Command) error {
 	return planError(err)
 }
 
+func auditReason(reason string, skipsApprovals bool) string {
+	if skipsApprovals {
+		return strings.TrimSpace(reason + " (break-glass " + policy.RuleApprovals + ")")
+	}
+	return reason
+}
+
 // Plans implements api.PlanBackend.
 func (n *Node) Plans(ctx context.Context) (api.Plans, error) {
-	runs, err := n.plans.Runs(ctx)
+	runs, err := n.plans.RunsAndRequests(ctx)
 	var status policy.Status
 	if err == nil && len(n.state().running.settings.Plans.Plans) > 0 {
 		status, err = n.decision(ctx)

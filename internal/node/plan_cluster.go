@@ -37,7 +37,7 @@ func (n *Node) planCluster() plan.Cluster {
 
 func (n *Node) planEntries(ctx context.Context) ([]policy.Entry, error) {
 	return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry {
-		return l.stored(policy.KindRun, policy.KindRunCommand, policy.KindPrimary)
+		return l.stored(policy.KindRun, policy.KindRunCommand, policy.KindApproval, policy.KindBypass, policy.KindPrimary)
 	})
 }
 
@@ -164,14 +164,14 @@ func (n *Node) redirect(ctx context.Context, r plan.Redirection) (policy.Preview
 	}
 	var orders []policy.Order
 	if len(r.Lost) > 0 {
-		orders = append(orders, policy.Order{Kind: policy.KindSiteLost, Sites: r.Lost, Author: r.Author, Reason: r.Reason})
+		orders = append(orders, policy.Order{Kind: policy.KindSiteLost, Sites: r.Lost, Author: r.Author, Reason: r.Reason, OfRun: true})
 	}
 	for _, s := range r.Services {
 		if slices.ContainsFunc(set.Services, func(v policy.Service) bool { return v.ID == s && v.Follows.Database != "" }) {
 			continue // it moves with its database
 		}
 		orders = append(orders, policy.Order{
-			Kind: policy.KindActiveMetro, Key: policy.ServiceScope(s).String(), Metro: set.Sites[i].Metro, Site: r.To, Author: r.Author, Reason: r.Reason,
+			Kind: policy.KindActiveMetro, Key: policy.ServiceScope(s).String(), Metro: set.Sites[i].Metro, Site: r.To, Author: r.Author, Reason: r.Reason, OfRun: true,
 		})
 	}
 	if r.DryRun {

@@ -20,7 +20,7 @@ func planMetrics(out scrape, plans []plan.Overview, runs []plan.Run, now time.Ti
 	for i, r := range runs {
 		switch {
 		case !r.State.Final():
-			open[r.Plan] = true
+			open[r.Plan] = open[r.Plan] || r.State != plan.Requested
 			out.gauge(descRunOpen, 1, r.ID, r.Plan, r.Database, string(r.Kind), string(r.State))
 		case r.State == plan.Done, r.State == plan.Partial:
 			last[r.Plan] = &runs[i]

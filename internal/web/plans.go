@@ -118,6 +118,12 @@ func (s *state) runs() any {
 		if r.Question != nil {
 			d.Questions = append(r.Question.Consequences(), words.Each(r.Question.Statements, plan.Statement.String)...)
 		}
+		if text := r.ApprovalText(); text != "" {
+			d.Questions = append(d.Questions, text+".")
+		}
+		if by := r.Approvers(); by != "" {
+			d.By += ", approved by " + by
+		}
 		if r.Question != nil || s.resumable(r) {
 			d.Mark = "warning"
 		}
@@ -149,7 +155,7 @@ func (s *state) recoveryPlans() any {
 		d.Goals = append(d.Goals, s.lastDrill(p)...)
 		for _, r := range s.plans.Runs { // the newest run is last
 			if r.Plan == p.Name {
-				d.Last = fmt.Sprintf("last run: %s, %s, %s", r.Kind, r.State, s.clock(r.Started))
+				d.Last = fmt.Sprintf("last run: %s, %s, %s", r.Kind, r.State, s.clock(r.Started)) + words.Prefix(", approved by ", r.Approvers())
 			}
 		}
 		switch ready, known := p.Ready(s.now()); {

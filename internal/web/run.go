@@ -98,6 +98,8 @@ func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api
 		title := "The run is in progress"
 		if r.PostForm.Get(paramAction) == "abort" {
 			title = "The run is being aborted"
+		} else if run, err := d.run(r.Context(), r.PostForm.Get(paramRun)); err == nil && run.MissingApprovals() > 0 {
+			title = run.ApprovalText()
 		}
 		d.send(w, r, http.StatusOK, "running", struct{ Assets, Title string }{assetsVersion, title})
 	}
@@ -105,7 +107,7 @@ func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api
 
 // confirmRun answers the question that the operator has seen.
 func (d *Dashboard) confirmRun(ctx context.Context, caller api.Caller, f url.Values) error {
-	c := plan.Command{Run: f.Get(paramRun), Action: "confirm", Author: caller.Author, Reason: reasonOf(f)}
+	c := plan.Command{Run: f.Get(paramRun), Action: "confirm", Author: caller.Author, User: caller.User, Reason: reasonOf(f)}
 	if err := json.Unmarshal([]byte(f.Get(paramEffect)), &c.Question); err != nil || c.Question == nil {
 		return api.ErrInvalid.Errorf("the form has no question")
 	}
@@ -153,7 +155,7 @@ func (d *Dashboard) asks(ctx context.Context, id string) bool {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
 	for {
-		if run, err := d.run(ctx, id); err != nil || run.Question != nil || len(run.Steps) > 1 || run.State != plan.Running {
+		if run, err := d.run(ctx, id); err != nil || run.Question != nil || len(run.Steps) > 1 || run.State != plan.Running && run.State != plan.Requested {
 			return err == nil && run.Question != nil
 		}
 		select {
@@ -231,6 +233,9 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 			form.Warn = append(form.Warn, step.Now.Question.Consequences()...)
 		}
 	}
+	if forecast.Approvals > 0 {
+		form.Warn = append(form.Warn, fmt.Sprintf("The run starts only after %d operators have confirmed it.", forecast.Approvals))
+	}
 	if q.Kind == plan.Failover {
 		form.Confirm = forecast.Preview.Confirm
 	}
@@ -267,10 +272,14 @@ func (d *Dashboard) questionForm(ctx context.Context, id string) (formData, erro
 		return formData{}, api.ErrConflict.Errorf("run %s waits for no confirmation", id)
 	}
 	question, err := json.Marshal(run.Question)
+	effect := "The run has started and waits for this confirmation."
+	if text := run.ApprovalText(); text != "" {
+		effect = text + "."
+	}
 	return formData{
 		Assets: assetsVersion, Action: "/run", Title: "Confirm " + id, Reason: run.Reason, Danger: true,
 		Fields: []fieldData{{paramRun, id}}, Digest: string(question), Command: "pharos plan resume " + id,
-		Effect: "The run has started and waits for this confirmation.", Warn: run.Question.Consequences(), Confirm: confirmations(*run.Question),
+		Effect: effect, Warn: run.Question.Consequences(), Confirm: confirmations(*run.Question),
 	}, err
 }
 

@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
@@ -36,6 +37,22 @@ func (s *State) addApproval(after *State, users string, p *policy.Preview) {
 		}
 	}
 	p.Confirm = policy.NotServing(users, reachable, unreachable)
+}
+
+// previewApprovals applies the rule approvals: only a run may cause the departure of a service whose plan
+// needs several operators. The receiver is the state before the order.
+func (s *State) previewApprovals(after *State, o policy.Order, p *policy.Preview) []*policy.Refusal {
+	if o.OfRun {
+		return nil
+	}
+	for _, d := range s.departures(after) {
+		if in := &s.ix.services[d.svc]; in.ApprovedBy != "" {
+			p.Role, p.SkipsApprovals = policy.Admin, true
+			text := fmt.Sprintf("service %s moves only with the approvals of plan %s: run that plan. To decide alone, you need the role admin", in.ID, in.ApprovedBy)
+			return []*policy.Refusal{{Rule: policy.RuleApprovals, Bypassable: true, Text: text}}
+		}
+	}
+	return nil
 }
 
 // usersOf names the users whom an order concerns.

@@ -26,6 +26,26 @@ func fourSites() *policy.Config {
 	return cfg
 }
 
+// checkRuleApprovals gives orders to services whose plan has approvals. The last breaks that rule if it is a departure.
+func checkRuleApprovals(t *testing.T, title string, orders []policy.Order, departs bool) {
+	t.Helper()
+	cfg := fourSites()
+	for i := range cfg.Services {
+		cfg.Services[i].ApprovedBy = "p"
+	}
+	s, now := upState(cfg)
+	for i, o := range orders {
+		o.Author, o.Reason = "ann", "test"
+		_, refused := s.PreviewOrder(o, now)
+		o.BreakGlass = append(slices.Clone(o.BreakGlass), policy.RuleApprovals)
+		p, err := s.PreviewOrder(o, now)
+		if last := i == len(orders)-1; err != nil || last && ((refused != nil) != departs || (p.Role == policy.Admin) != departs) {
+			t.Errorf("%s, with approvals: found %v, and with break-glass %v and the role %s", title, refused, err, p.Role)
+		}
+		Step(s, Ordered(p.Entries), now)
+	}
+}
+
 func TestRoleAndStatementsOfAnOrder(t *testing.T) {
 	site := func(key string, id policy.SiteID) policy.Order {
 		return policy.Order{Kind: policy.KindOverride, Key: key, Override: &policy.Override{Site: id}}
@@ -87,6 +107,7 @@ func TestRoleAndStatementsOfAnOrder(t *testing.T) {
 			}
 			Step(s, Ordered(p.Entries), now)
 		}
+		checkRuleApprovals(t, title, tt.orders, tt.want.Role == policy.Approve)
 		if diff := cmp.Diff(tt.want, policy.Preview{Role: p.Role, Metro: p.Metro, Confirm: p.Confirm}); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", title, diff)
 		}

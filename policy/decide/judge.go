@@ -72,6 +72,7 @@ func (s *State) previewTogether(orders []policy.Order) (policy.Preview, error) {
 	terms, _ := o.Terms() // the order is valid
 	p.Role = max(p.Role, terms.Role)
 	s.addApproval(after, usersOf(o), &p)
+	refusals = append(refusals, s.previewApprovals(after, o, &p)...)
 	refusals = append(refusals, s.previewNodeDrain(after, o, &p)...)
 	for _, e := range list {
 		orderKinds[e.Kind].describe(s, after, e, &p)
@@ -146,7 +147,7 @@ func (s *State) checkOrder(o policy.Order) error {
 	case o.For != 0 && !terms.CanExpire:
 		return fmt.Errorf("only a new %s can have a duration", words.Or(policy.Kinds(func(k policy.KindInfo) bool { return k.Expires })))
 	}
-	known := policy.BuiltinRules()
+	known := append(policy.BuiltinRules(), policy.RuleApprovals)
 	for _, r := range s.ix.cfg.Rules {
 		known = append(known, r.Name)
 	}

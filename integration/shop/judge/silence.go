@@ -56,7 +56,7 @@ func (v *verdict) judgeWriters() {
 // PlanAlarms are the codes of the alarms about plans and their runs.
 var PlanAlarms = []policy.AlarmCode{
 	policy.AlarmPlanWouldFail, policy.AlarmNoReplica, policy.AlarmRunWaiting, policy.AlarmRunPaused,
-	policy.AlarmRunAbandoned, policy.AlarmRunStuck, policy.AlarmRunBlocksWrites,
+	policy.AlarmRunAbandoned, policy.AlarmRunStuck, policy.AlarmRunBlocksWrites, policy.AlarmRunNeedsApproval,
 }
 
 // Grace returns the time for which an alarm may outlast its cause. Some alarms end only after a

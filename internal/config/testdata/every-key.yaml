@@ -122,6 +122,7 @@ plans:
     services: [failover]
     datasets: [photos]
     rto: 15m
+    approvals: 1
     compare: false
     rollback_after: 5m
     timeout: 15m

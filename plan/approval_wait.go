@@ -1,0 +1,214 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// A run in the state Requested has no driver, and is not among records.runs. So it holds no lock, replaces no
+// run and delays no automatic failover. Older releases ignore a record with this state (ADR 51).
+
+// reviewInterval is the time between two dry runs that renew the question of a requested run.
+const reviewInterval = 15 * time.Second
+
+// request stores a run that waits for its approvals. If the same run waits already, it returns that one: two
+// operators who give the same command must not wait for each other.
+func (r *Runner) request(ctx context.Context, run Run, all records) (Run, error) {
+	for _, other := range all.requested {
+		if _, aborted := all.newCommand(other); !aborted && run.invocation() == other.invocation() && run.DataLoss == other.DataLoss {
+			return other, nil
+		}
+	}
+	run.State, run.LowTTL = Requested, false
+	return run, r.storeRequested(ctx, run)
+}
+
+func (r *Runner) storeRequested(ctx context.Context, run Run) error {
+	run.Version++
+	return storeRecord(ctx, r.cluster, policy.KindRun, run.ID, run, run.rank(), run.Author, run.Reason, false)
+}
+
+// attendRequests reviews the requested runs after each signal, until ctx ends.
+func (r *Runner) attendRequests(ctx context.Context, due <-chan struct{}) {
+	reviewed := map[string]time.Time{} // by run
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-due:
+		}
+		all, err := readRecords(ctx, r.cluster)
+		if err != nil {
+			continue
+		}
+		maps.DeleteFunc(reviewed, func(_ string, at time.Time) bool { return time.Since(at) >= reviewInterval })
+		for _, run := range all.requested {
+			_, recently := reviewed[run.ID]
+			if r.attend(ctx, run, all, recently) {
+				reviewed[run.ID] = time.Now()
+			}
+		}
+	}
+}
+
+// attend ends or reviews a requested run, if that is due and the duty of this node. It reports whether it did.
+func (r *Runner) attend(ctx context.Context, run Run, all records, recently bool) bool {
+	cfg := r.config()
+	r.mu.Lock()
+	settling := run.Started.Before(r.awake) && time.Since(r.awake) < settleTime
+	r.mu.Unlock()
+	counted := run
+	approvals := all.approvalsOf(&run, cfg, time.Now())
+	approved := counted.accept(approvals)
+	state, problem := all.endOfRequest(run, cfg, len(approvals) > 0)
+	if settling || recently && !approved && state == Requested {
+		return false
+	}
+	status, err := r.cluster.State(ctx)
+	if err != nil || cfg.attendant(status, run) != cfg.Node {
+		return false
+	}
+	if state == Requested {
+		err = r.review(ctx, cfg, run)
+	} else {
+		run.Command = all.commands[run.ID].stamp
+		err = r.endRequest(ctx, run, state, problem)
+	}
+	if err != nil && ctx.Err() == nil {
+		r.log.Error("can't review the requested run", "run", run.ID, "error", err)
+	}
+	return true
+}
+
+// attendant returns the node that reviews a requested run: its owner, else a node at its target, else any node.
+func (c Config) attendant(status policy.Status, run Run) policy.NodeID {
+	if run.Owner == c.Node || !unreachable(status, run.Owner) {
+		return run.Owner
+	}
+	for _, n := range slices.Concat([]Node{{Site: run.To}}, c.Nodes) {
+		if node, err := c.owner(status, n.Site); err == nil {
+			return node
+		}
+	}
+	return ""
+}
+
+// endOfRequest returns the final state of a requested run with its reason, or Requested if it still waits.
+func (r records) endOfRequest(run Run, cfg Config, hasApprovals bool) (State, string) {
+	plan := cfg.planOf(run.Request)
+	later := slices.IndexFunc(r.runs, func(o Run) bool {
+		began := len(o.Steps) > 0 && o.State != Rejected || !o.State.Final()
+		return began && o.Database == "" && o.Started.After(run.Started) && plan != nil && plan.shares(cfg.planOf(o.Request))
+	})
+	switch c, given := r.newCommand(run); {
+	case given && c.Action == "abort":
+		return RolledBack, "aborted by " + c.Author + words.Prefix(": ", c.Reason)
+	case later >= 0:
+		return Rejected, fmt.Sprintf("%s has started meanwhile", r.runs[later].ID)
+	case !hasApprovals && time.Since(run.Started) >= approvalLife:
+		return Rejected, "it was not approved within " + words.Exact(approvalLife)
+	}
+	return Requested, ""
+}
+
+func (r *Runner) endRequest(ctx context.Context, run Run, state State, problem string) error {
+	run.State, run.Problem, run.Question, run.Ended = state, problem, nil, time.Now().UTC()
+	return r.storeRequested(ctx, run)
+}
+
+// review makes a requested run anew, from the present plan and state. It starts that run if the approvals
+// count for its question. Otherwise, it stores the question.
+func (r *Runner) review(ctx context.Context, cfg Config, requested Run) error {
+	q := requested.Request
+	q.Author = requested.Author
+	plan, run, err := r.newRun(ctx, cfg, q)
+	if err != nil {
+		return r.rejectRequest(ctx, requested, err)
+	}
+	c := r.ready(ctx, *plan, run)
+	run.ID, run.Owner, run.Term, run.Version = requested.ID, requested.Owner, requested.Term, requested.Version
+	question := c.Question
+	if question == nil && requested.Question != nil && !c.Met { // the check has ended before the question
+		question = &Question{Losses: requested.Question.Losses, Lost: requested.Question.Lost, Statements: requested.Question.Statements}
+	} else if question == nil {
+		question = &Question{Warnings: c.Warnings, Method: run.Method()}
+	}
+	run.Question = run.withTerms(question, *plan)
+
+	all, err := readRecords(ctx, r.cluster) // the check may have taken seconds
+	if err != nil {
+		return err
+	}
+	approvals := all.approvalsOf(&run, cfg, time.Now())
+	now, _ := all.findAny(run.ID)
+	if state, _ := all.endOfRequest(requested, cfg, len(approvals) > 0); state != Requested || now.rank() != requested.rank() {
+		return nil
+	}
+	if run.accept(approvals) {
+		return r.startApproved(ctx, cfg, *plan, run, c, all, requested)
+	}
+	run.State, run.LowTTL, run.Started = Requested, false, requested.Started
+	if len(c.Obstacles) > 0 {
+		run.Problem = c.Text
+	}
+	if reflect.DeepEqual(run.Question, requested.Question) && run.Problem == requested.Problem {
+		return nil
+	}
+	return r.storeRequested(ctx, run)
+}
+
+// startApproved starts a run that has its approvals. An obstacle ends it: nobody would expect it to start later.
+func (r *Runner) startApproved(ctx context.Context, cfg Config, plan Plan, run Run, c Condition, all records, requested Run) error {
+	requested.Confirmed = run.Confirmed
+	if len(c.Obstacles) > 0 {
+		return r.rejectRequest(ctx, requested, refuse(ErrConflict, "%s", c.Text))
+	}
+	if err := r.assign(ctx, cfg, &run, all); err != nil {
+		return r.rejectRequest(ctx, requested, err)
+	}
+	if c.restores != nil { // the state that the question names
+		run.Restores = c.restores
+	}
+	if run.Version++; requested.Owner != cfg.Node { // that owner may have started the run too, behind a partition
+		run.Term++
+	}
+	_, err := r.begin(ctx, cfg, plan, run, all)
+	return err
+}
+
+// rejectRequest ends a requested run if cause is a refusal. It returns other errors, after which the run still waits.
+func (r *Runner) rejectRequest(ctx context.Context, run Run, cause error) error {
+	if _, refused := errors.AsType[refusal](cause); !refused || ctx.Err() != nil {
+		return cause
+	}
+	return r.endRequest(ctx, run, Rejected, cause.Error())
+}
+
+// findAny is find, also for requested runs.
+func (r records) findAny(id string) (Run, error) {
+	return records{runs: slices.Concat(r.runs, r.requested)}.find(id)
+}
+
+// RunsAndRequests returns all runs, also those that are only requested, with their approvals. The oldest is first.
+func (r *Runner) RunsAndRequests(ctx context.Context) ([]Run, error) {
+	all, err := readRecords(ctx, r.cluster)
+	runs := all.withApprovals(slices.Concat(all.withRealLosses(), all.requested), r.config())
+	slices.SortStableFunc(runs, func(a, b Run) int { return a.Started.Compare(b.Started) })
+	return runs, err
+}
+
+// withApprovals sets Approvals of the runs, and returns them.
+func (r records) withApprovals(runs []Run, cfg Config) []Run {
+	for i := range runs {
+		runs[i].Approvals = r.approvalsOf(&runs[i], cfg, time.Now())
+	}
+	return runs
+}
