@@ -216,6 +216,7 @@ soak-replication: build
 	  PHAROS_SOAK=1 PHAROS_S3=$$s3 PHAROS_CRASHES=90 PHAROS_SUSPENSIONS=20 PHAROS_LOSSES=50 PHAROS_LOSS_SECONDS=10 PHAROS_LINE_SECONDS=20 \
 	    $(TEST) -parallel 1 -count=1 -timeout 0 -v ./integration/replication || exit 1; \
 	done
+	$(TEST) -tags soak -run TestIdleDataset -count=1 -timeout 0 -v ./integration/replication
 	PHAROS_SCHEDULES=500 $(TEST) -run TestRandomMoves -count=1 -timeout 0 ./replication
 	PHAROS_S3=minio $(TEST) -run 'S3$$|Large|DamagedCopies|DifficultKeys|BadSource' -count=1 -timeout 0 ./store ./replication
 	PHAROS_S3=seaweedfs $(TEST) -run '^Test(S3|S3Errors|Run|CompareAndRestore|FolderOrder|Metadata|BitRotWithoutMD5|DifficultKeys)$$' -count=1 -timeout 0 ./store ./replication
@@ -262,6 +263,7 @@ soak-recovery: build
 	PHAROS_SOAK=1 $(TEST) -run TestDatabaseShrinksAndBackupsDisappear -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_SOAK=1 $(TEST) -run TestLocksOutliveTheirPeriod -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_KILLS=20 $(TEST) -run TestOwnerKilled -count=1 -timeout 0 -v ./recovery
+	$(TEST) -tags soak -run TestRenewedCredentials -count=1 -timeout 0 -v ./integration/recovery
 	$(TEST) -tags soak -run TestRestoredPostgreSQL -count=1 -v ./integration/recovery
 	PHAROS_SOAK=1 $(TEST) -run 'TestMariaDB|TestPrepare|TestBranches|Drill' -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_KILLS=20 PHAROS_RESTORES=20 $(TEST) -run TestPointInTime -count=1 -timeout 0 -v ./integration/recovery

@@ -2,6 +2,6 @@
 //
 // Both implementations list in the byte order of the keys, write an object completely or not at all, and write
 // conditionally, so that two nodes never overwrite each other's changes. A Lease gives a task one owner in the cluster.
-// The package starts no goroutines, except that a held lease is renewed and
+// The package starts no goroutines, except that a held lease and temporary credentials are renewed, and
 // S3 listings read ahead.
 package store

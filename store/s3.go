@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"net/url"
@@ -22,8 +21,6 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"golang.org/x/sys/unix"
-
-	"github.com/scloudstack/pharos/internal/bounded"
 )
 
 // S3 are the settings of a bucket.
@@ -31,7 +28,8 @@ type S3 struct {
 	Endpoint        string // URL of the server
 	Bucket          string
 	Region          string // "us-east-1" if empty
-	CredentialsFile string // see ReadCredentials
+	CredentialsFile string // empty: the role of the host
+	Profile         string // in CredentialsFile
 	CAFile          string // PEM; empty: the system's authorities
 	VirtualHost     bool   // address the bucket as a host name instead of a path
 	Lock            Lock
@@ -61,21 +59,21 @@ func OpenS3(cfg S3) (Store, error) {
 	if !isHTTP || u.Host == "" {
 		return nil, fmt.Errorf("endpoint %q: expected a URL such as https://s3.example:9000", cfg.Endpoint)
 	}
-	key := credentials.New(&credentialsFile{path: cfg.CredentialsFile})
-	if _, err := key.GetWithContext(nil); err != nil {
+	keys, err := openKeychain(cfg)
+	if err != nil {
 		return nil, err
 	}
 	transport, err := newTransport(cfg.CAFile)
 	if err != nil {
 		return nil, err
 	}
-	s := &skew{next: transport}
+	s := &skew{next: metered{transport, cfg.Bucket, keys}}
 	lookup := minio.BucketLookupPath
 	if cfg.VirtualHost {
 		lookup = minio.BucketLookupDNS
 	}
 	core, err := minio.NewCore(u.Host, &minio.Options{
-		Creds: key, Secure: u.Scheme == "https", Transport: s,
+		Creds: credentials.New(&provider{keys: keys}), Secure: u.Scheme == "https", Transport: s,
 		Region: cmp.Or(cfg.Region, "us-east-1"), BucketLookup: lookup, MaxRetries: tries,
 	})
 	if err != nil {
@@ -157,63 +155,6 @@ func CheckBBR() error {
 		return err
 	}
 	return errors.Join(unix.SetsockoptString(s, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "bbr"), unix.Close(s))
-}
-
-// ReadCredentials reads an access key and its secret from a file: the first two words, or the lines
-// aws_access_key_id = … and aws_secret_access_key = … of the AWS tools.
-func ReadCredentials(path string) (id, secret string, err error) {
-	const maxFile = 1 << 20 // bytes
-	data, err := bounded.ReadSecret(path, maxFile)
-	if err != nil {
-		return "", "", fmt.Errorf("credentials: %w", err)
-	}
-	text := string(data)
-	for line := range strings.Lines(text) {
-		name, value, _ := strings.Cut(line, "=")
-		switch strings.TrimSpace(name) {
-		case "aws_access_key_id":
-			id = strings.TrimSpace(value)
-		case "aws_secret_access_key":
-			secret = strings.TrimSpace(value)
-		}
-	}
-	if words := strings.Fields(text); id == "" && secret == "" && len(words) == 2 {
-		id, secret = words[0], words[1]
-	}
-	if id == "" || secret == "" {
-		return "", "", fmt.Errorf("credentials %s: expected an access key and a secret key, separated by a space or a new line", path)
-	}
-	return id, secret, nil
-}
-
-// credentialsFile is read again when it has changed, so new credentials need no restart.
-type credentialsFile struct {
-	path string
-	read fs.FileInfo // of the file when it was read
-}
-
-func (f *credentialsFile) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
-	return f.Retrieve()
-}
-
-// Retrieve reads the file.
-func (f *credentialsFile) Retrieve() (credentials.Value, error) {
-	info, err := os.Stat(f.path) // before the file is read, so a later change is noticed
-	if err != nil {
-		return credentials.Value{}, fmt.Errorf("credentials: %w", err)
-	}
-	id, secret, err := ReadCredentials(f.path)
-	if err == nil {
-		f.read = info
-	}
-	return credentials.Value{AccessKeyID: id, SecretAccessKey: secret, SignerType: credentials.SignatureV4}, err
-}
-
-// IsExpired reports whether the file has changed.
-func (f *credentialsFile) IsExpired() bool {
-	now, err := os.Stat(f.path)
-	replaced := err != nil || !os.SameFile(now, f.read)
-	return replaced || !now.ModTime().Equal(f.read.ModTime()) || now.Size() != f.read.Size()
 }
 
 // maxSkew is the largest difference of the clocks with which S3 servers accept a signature.
@@ -553,6 +494,7 @@ var codes = map[string]error{
 	"NoSuchKey": ErrNotFound, "InvalidRange": ErrNotFound, "NoSuchUpload": ErrNotFound, "NoSuchBucket": ErrBucket,
 	"PreconditionFailed": ErrChanged, "ConditionalRequestConflict": ErrChanged,
 	"AccessDenied": ErrCredentials, "InvalidAccessKeyId": ErrCredentials, "SignatureDoesNotMatch": ErrCredentials,
+	"ExpiredToken": ErrCredentials, "InvalidToken": ErrCredentials, "InvalidTokenId": ErrCredentials,
 	"XAdminUserNotFound":   ErrCredentials, // versitygw
 	"RequestTimeTooSkewed": ErrClock,
 	"KeyTooLongError":      ErrKey, "XMinioInvalidObjectName": ErrKey, "XMinioInvalidResourceName": ErrKey, "DirectoryObjectContainsData": ErrKey,

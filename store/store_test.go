@@ -107,22 +107,6 @@ func TestChangedCredentials(t *testing.T) {
 	}
 }
 
-func TestCredentials(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "key")
-	for text, ok := range map[string]bool{
-		"id secret": true, "id\nsecret\n": true, "[default]\naws_access_key_id=id\naws_secret_access_key = secret\n": true,
-		"": false, "id": false, "id secret more": false, "aws_access_key_id = id": false,
-	} {
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		id, secret, err := store.ReadCredentials(path)
-		if (err == nil) != ok || ok && (id != "id" || secret != "secret") {
-			t.Errorf("%q: %q, %q, %v", text, id, secret, err)
-		}
-	}
-}
-
 // TestForeignFiles reads files that other programs write.
 func TestForeignFiles(t *testing.T) {
 	root := t.TempDir()

@@ -122,6 +122,7 @@ func (a *app) load(f checkFlags) *checked {
 	}
 	c.settings = settings
 	c.apiFiles()
+	c.Errors = append(c.Errors, settings.UnknownProfiles()...)
 	c.warn(node.CheckKeysFile(settings))
 	c.loadZones(settings.Zones, settings.SteeredNames())
 	warnings, err = config.CheckZones(settings, c.zones)

@@ -104,7 +104,7 @@ var inlineSecrets = map[string]string{
 // publicKeys are the keys that look as if they could have a secret, but have none.
 var publicKeys = strings.Fields(`include nodes.NAME.public_key api.socket api.tls.cert_file api.tls.client_ca_file dns.version dns.server_id
 	dns.nsid dns.zones.file check.http.host check.tls.server_name check.tls.ca_file check.tls.cert_file check.dns.answer check.exec.argv
-	stores.NAME.s3.bucket stores.NAME.s3.region stores.NAME.s3.ca_file`)
+	stores.NAME.s3.bucket stores.NAME.s3.profile stores.NAME.s3.region stores.NAME.s3.ca_file`)
 
 const secretsConfig = `
 cluster: {keys_file: gossip.keys}

@@ -49,13 +49,25 @@ func (e *StartError) Unwrap() error { return e.Err }
 // if that killed the program, an *exec.ExitError, or an error of input or output.
 func (p Program) Run(ctx context.Context) (output string, err error) {
 	var out excerpt
+	err = p.run(ctx, &out, &out)
+	return out.String(), err
+}
+
+// Output is like Run, but returns stdout unchanged and discards stderr. Output over 8 KiB is shortened in the middle.
+func (p Program) Output(ctx context.Context) ([]byte, error) {
+	var out excerpt
+	err := p.run(ctx, &out, nil)
+	return out.text, err
+}
+
+func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 	cmd := exec.Cmd{
 		Path:        p.Argv[0],
 		Args:        p.Argv,
 		Env:         append([]string{"PATH=" + os.Getenv("PATH")}, p.Env...),
 		Dir:         "/",
-		Stdout:      &out,
-		Stderr:      &out,
+		Stdout:      stdout,
+		Stderr:      stderr,
 		SysProcAttr: &syscall.SysProcAttr{Setpgid: true},
 		WaitDelay:   linger,
 	}
@@ -63,7 +75,7 @@ func (p Program) Run(ctx context.Context) (output string, err error) {
 		cmd.Stdin = bytes.NewReader(p.Input)
 	}
 	if err := cmd.Start(); err != nil {
-		return "", &StartError{err}
+		return &StartError{err}
 	}
 	group := cmd.Process.Pid
 	stop := context.AfterFunc(ctx, func() { _ = unix.Kill(-group, unix.SIGKILL) })
@@ -73,14 +85,14 @@ func (p Program) Run(ctx context.Context) (output string, err error) {
 	}
 	stop()
 	_ = unix.Kill(-group, unix.SIGKILL)
-	err = cmd.Wait()
+	err := cmd.Wait()
 	switch {
 	case ctx.Err() != nil:
 		err = ctx.Err()
 	case errors.Is(err, exec.ErrWaitDelay): // it succeeded, but a process that it started still has its output open
 		err = nil
 	}
-	return out.String(), err
+	return err
 }
 
 // excerpt keeps the beginning and the end of the output.

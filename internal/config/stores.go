@@ -1,6 +1,8 @@
 package config
 
 import (
+	"errors"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -82,10 +84,30 @@ func (r *settingsReader) s3(s *store.S3, n *yamlNode) {
 	r.object(n, "stores.NAME.s3",
 		required("endpoint", r.urlWithoutTemplate(&s.Endpoint)),
 		required("bucket", r.text(&s.Bucket)),
-		required("credentials_file", r.file(&s.CredentialsFile)),
+		optional("credentials_file", r.file(&s.CredentialsFile)),
+		optional("profile", func(v *yamlNode) {
+			r.text(&s.Profile)(v)
+			r.s.fileNames[v.path()] = v.at
+		}),
 		optional("region", r.text(&s.Region)),
 		optional("ca_file", r.file(&s.CAFile)),
 		optional("style", oneOf(r.decoder, &s.VirtualHost, choice[bool]{"path", false}, choice[bool]{"virtual-host", true})),
 	)
+	r.reject(n, "profile", !n.has("credentials_file"), `requires "credentials_file": the role of the host has no profiles`)
 	r.reject(n, "bucket", strings.Contains(s.Bucket, "/"), "found %s, expected the name of a bucket without a folder: datasets name folders", s.Bucket)
+}
+
+// UnknownProfiles returns the stores whose credentials file lacks their profile. It skips files that can't be read: only
+// some hosts have them. Load does not check this, so a changed file never keeps a node from answering DNS.
+func (s *Settings) UnknownProfiles() (found policy.Problems) {
+	for _, name := range slices.Sorted(maps.Keys(s.Replication.Stores)) {
+		bucket, key := s.Replication.Stores[name].S3, "profile"
+		if bucket.Profile == "" {
+			key = "credentials_file"
+		}
+		if err := store.CheckCredentials(bucket); errors.Is(err, store.ErrProfile) {
+			found = append(found, s.FileProblem("stores."+name+".s3."+key, err))
+		}
+	}
+	return found
 }

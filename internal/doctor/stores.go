@@ -164,10 +164,16 @@ func (d *doctor) storeFailure(l replication.Location, err error) Finding {
 		return failed(err, fmt.Sprintf("create the bucket %s at %s, or correct its name", l.S3.Bucket, l.S3.Endpoint))
 	case errors.Is(err, store.ErrClock):
 		return failed(err, "synchronize this host and the server with NTP")
+	case errors.Is(err, store.ErrProfile):
+		return failed(err, fmt.Sprintf("correct stores.%s.s3.profile", l.Name))
+	case errors.Is(err, store.ErrNoCredentials) && l.S3.CredentialsFile != "":
+		return failed(err, "correct credential_process in "+l.S3.CredentialsFile)
+	case l.S3.CredentialsFile == "" && (errors.Is(err, store.ErrNoCredentials) || errors.Is(err, store.ErrCredentials)):
+		return failed(err, fmt.Sprintf("give this host a role with the rights for the bucket %s, or set stores.%s.s3.credentials_file", l.S3.Bucket, l.Name))
 	case errors.Is(err, store.ErrCredentials), errors.Is(err, store.ErrReadOnly):
 		return failed(err, fmt.Sprintf("correct the access key in %s, or give it the rights for the bucket %s", l.S3.CredentialsFile, l.S3.Bucket))
 	}
-	if _, _, err := store.ReadCredentials(l.S3.CredentialsFile); err != nil {
+	if err := store.CheckCredentials(l.S3); err != nil {
 		return unusableSecret(err, l.S3.CredentialsFile, "write the access key and its secret into it")
 	}
 	return failed(err, fmt.Sprintf("check that %s runs, that the firewalls let this host through, and its certificate (%s)",

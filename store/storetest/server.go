@@ -157,6 +157,21 @@ func (s *Server) WithoutConditions(t testing.TB) string {
 	return proxy.URL
 }
 
+// Guarded returns the URL of a proxy that passes only the requests for which admit returns true.
+func (s *Server) Guarded(t testing.TB, admit func(*http.Request) bool) string {
+	t.Helper()
+	pass := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", s.address }}
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if admit(r) {
+			pass.ServeHTTP(w, r)
+		} else {
+			w.WriteHeader(http.StatusForbidden)
+		}
+	}))
+	t.Cleanup(proxy.Close)
+	return proxy.URL
+}
+
 // wait returns when the server answers. The first run builds it.
 func (s *Server) wait(t testing.TB) {
 	t.Helper()

@@ -94,7 +94,7 @@ safety:
   gate: {gate: closed}
 encryption: {key_file: recovery.key}
 stores:
-  bucket: {site: city-a, s3: {endpoint: "https://s3.example", bucket: shop, region: eu-1, credentials_file: s3.key, ca_file: ca.crt, style: path}, lock: 30d, lock_mode: governance}
+  bucket: {site: city-a, s3: {endpoint: "https://s3.example", bucket: shop, region: eu-1, credentials_file: s3.key, profile: backup, ca_file: ca.crt, style: path}, lock: 30d, lock_mode: governance}
   files: {node: edge-a1, dir: /srv/files}
   far: {site: remote, dir: /srv/far, shared: true}
 datasets:
