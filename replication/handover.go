@@ -120,11 +120,17 @@ func (h *Handover) publish(ctx context.Context, runs map[policy.Copy]requestedRu
 	awaited, err := h.Awaited(ctx)
 	for _, s := range h.Replicator.Status() {
 		d, _ := cfg.Find(s.Dataset)
-		if s.Owner != cfg.Node || d.Service == "" {
+		if d.Service == "" {
 			continue
 		}
 		c := cfg.copyOf(s)
 		last := findCopyEntries(entries, c)
+		if s.Owner != cfg.Node {
+			if last.requested() && !last.answered() {
+				h.Replicator.needOwner(s)
+			}
+			continue
+		}
 		next, ended := last.state, false
 		if last.requested() && !last.answered() {
 			if failure, done := h.runFor(ctx, s, last.request, c, runs); done {

@@ -25,6 +25,7 @@ type job struct {
 	log     *slog.Logger
 	limiter *limiter
 	clock   recovery.Clock
+	meter   store.Meter
 	held    *holds // nil if it does not run on this node
 	stop    func() // returns when the job has ended; nil if it does not run on this node
 
@@ -35,6 +36,8 @@ type job struct {
 	// because a store can replay it to a node that has not seen the later records.
 	inherited uint64
 	owner     string
+	idle      bool      // the owner has released the lease
+	requested time.Time // see Replicator.needOwner
 	read      time.Time
 	err       error      // of the last access to the lease
 	active    *activeRun // nil between runs
@@ -76,6 +79,7 @@ func newJob(cfg Config, d Dataset, target Location, log *slog.Logger) *job {
 
 // run runs the job until ctx ends.
 func (j *job) run(ctx context.Context) {
+	ctx = store.WithMeter(ctx, &j.meter)
 	j.loadState()
 	for logged := (time.Time{}); ; {
 		home, err := j.open(ctx, j.target)
@@ -203,7 +207,7 @@ func (j *job) copyWithLease(ctx context.Context, home target) {
 	ctx, release := context.WithCancel(ctx)
 	defer release()
 	lease := store.NewLease(store.Lease{
-		Records: j.dataset.record(j.target, home.Store), Owner: j.cfg.Node, Delay: j.delay,
+		Records: j.dataset.record(j.target, home.Store), Owner: j.cfg.Node, Delay: j.delay, Due: j.due,
 		State: func() json.RawMessage {
 			j.mu.Lock()
 			defer j.mu.Unlock()
@@ -253,7 +257,7 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 		if !errors.Is(j.err, store.ErrUntrusted) {
 			j.log.Warn("replication is blocked", "reason", err)
 		}
-		j.owner, j.read = "", time.Now() // newer than the report of the last owner
+		j.owner, j.idle, j.read = "", false, time.Now() // newer than the report of the last owner
 	}
 	if j.err = err; err != nil {
 		return
@@ -272,9 +276,12 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 		}
 		j.state, j.inherited = state, orders.Run
 	}
-	j.owner, j.read = r.Owner, r.Renewed
+	j.owner, j.idle, j.read = r.Owner, r.Idle(), r.Renewed
 	before := j.orders
 	j.orders = orders
+	if j.idle && j.cfg.Node != "" && !j.hasWork() {
+		j.read = time.Now() // the state is still current, so it is newer than that of a node that can't read it
+	}
 	if j.active != nil && j.interrupts(before) {
 		j.active.cancel()
 	}
@@ -317,7 +324,10 @@ func (j *job) report(change func(*State)) {
 func (j *job) status() Status {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	s := Status{Dataset: j.dataset.Name, Lease: j.target.Name, Goal: j.dataset.RPO, Owner: j.owner, Read: j.read, State: j.current()}
+	s := Status{Dataset: j.dataset.Name, Lease: j.target.Name, Goal: j.dataset.RPO, Owner: j.owner, Idle: j.idle, Read: j.read, State: j.current()}
+	if usage, used := j.meter.Usage(); used {
+		s.Usage = &Usage{j.cfg.Node, usage}
+	}
 	s.Lock = j.target.S3.Lock
 	s.setDirection(j.orders.Direction)
 	from, to, _ := j.ends(s.Direction)                        // a run reports the error
@@ -415,7 +425,13 @@ func (j *job) wait(ctx context.Context, failures int) (request, error) {
 		at, full := j.dataset.method().due(state, failures)
 		delay := time.Until(at)
 		if orders.Run > state.Done || delay <= 0 && !orders.Paused {
-			return newRequest(state, orders, full), nil
+			if !j.lease.Resume(ctx) {
+				return newRequest(state, orders, full), nil
+			}
+			if ctx.Err() != nil {
+				return request{}, ctx.Err()
+			}
+			continue
 		}
 		if orders.Paused {
 			delay = time.Hour // until an order arrives
@@ -427,6 +443,7 @@ func (j *job) wait(ctx context.Context, failures int) (request, error) {
 				}
 			})
 		}
+		j.rest(delay)
 		select {
 		case <-ctx.Done():
 			return request{}, ctx.Err()

@@ -346,14 +346,18 @@ func (j *job) readLease(ctx context.Context) error {
 
 // Newest returns, for each dataset and target, the state that was published last.
 func Newest(own []Status, others ...[]Status) []Status {
+	all := slices.Concat(own, slices.Concat(others...))
 	own = slices.Clone(own)
 	now := time.Now()
-	for _, o := range slices.Concat(others...) {
+	for _, o := range all[len(own):] {
 		for i, s := range own {
 			if o.Dataset == s.Dataset && o.Lease == s.Lease && o.publishedAfter(s, now) {
 				own[i] = o.withoutFuture(now)
 			}
 		}
+	}
+	for i, s := range own {
+		own[i].Usage = s.ownersUsage(all)
 	}
 	return own
 }

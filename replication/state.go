@@ -199,6 +199,10 @@ type Status struct {
 	Goal    time.Duration `json:"rpo_goal_ns,omitempty"` // 0 if there is none
 	Owner   string        `json:"owner,omitempty"`       // node; empty if there is none
 	Read    time.Time     `json:"read,omitzero"`         // when the owner published the state
+	// Idle reports that Owner has released the lease until the next run or order. Read is then the last time at which a node
+	// has read the state.
+	Idle  bool   `json:"idle,omitzero"`
+	Usage *Usage `json:"usage,omitzero"` // nil if no bucket is used, or without a node
 	// Service is the service whose site is the source, and SourceSite that site. Both are empty for other datasets.
 	Service    string `json:"service,omitempty"`
 	SourceSite string `json:"source_site,omitempty"`

@@ -32,6 +32,9 @@ type LeaseRecord struct {
 	// Renewal is different after each renewal. Orders leave it unchanged.
 	Renewal string    `json:"renewal"`
 	Renewed time.Time `json:"renewed"` // by the owner's clock, for display
+	// Released equals Renewal while the lease is released: see Idle. It is no boolean, because release 0.1.0 keeps the
+	// field when it takes over.
+	Released string `json:"released,omitzero"`
 	// Yields reports that the owner leaves the lease to a node with priority. Such a node names itself in Successor.
 	Yields    bool   `json:"yields,omitempty"`
 	Successor string `json:"successor,omitempty"`
@@ -68,7 +71,7 @@ type Records interface {
 	Write(ctx context.Context, r LeaseRecord, former Object) (Object, error)
 }
 
-// Lease gives a task one owner in the cluster. All fields must be set.
+// Lease gives a task one owner in the cluster. All fields but Due must be set.
 type Lease struct {
 	Records Records
 	Owner   string // this node. Two processes must not use the same name
@@ -79,16 +82,20 @@ type Lease struct {
 	State func() json.RawMessage
 	// Seen is called with each record that was read or written, or with the error of the store.
 	Seen func(LeaseRecord, error)
+	// Due reports whether the task has work, according to the last record. It must be set if the work calls Rest.
+	Due func() bool
 
-	poke    chan struct{}
-	now     LeaseRecord
-	stored  Object    // the object with this record
-	renewed time.Time // when the last successful write was sent
+	poke      chan struct{}
+	idle      *idleness
+	published json.RawMessage // the state of the last successful write
+	now       LeaseRecord
+	stored    Object    // the object with this record
+	renewed   time.Time // when the last successful write was sent
 }
 
 // NewLease returns a lease that is ready for Run.
 func NewLease(l Lease) *Lease {
-	l.poke = make(chan struct{}, 1)
+	l.poke, l.idle = make(chan struct{}, 1), new(idleness)
 	return &l
 }
 
@@ -112,13 +119,20 @@ func (l *Lease) Run(ctx context.Context, work func(ctx context.Context)) {
 func (l *Lease) acquire(ctx context.Context) bool {
 	var renewal string
 	var seen time.Time // when the renewal was first seen
+	var due time.Time  // since when a released lease has work; zero if it has none
 	for {
 		if l.read(ctx) == nil {
 			if l.now.Renewal != renewal || seen.IsZero() {
-				renewal, seen = l.now.Renewal, time.Now()
+				renewal, seen, due = l.now.Renewal, time.Now(), time.Time{}
 			}
+			if !l.now.Idle() || !l.Due() {
+				due = time.Time{}
+			} else if due.IsZero() {
+				due = time.Now()
+			}
+			neglected := !due.IsZero() && time.Since(due) >= idleGrace+l.Delay()
 			// A former process of this node is dead, because its data folder was locked.
-			if l.now.Owner == l.Owner || time.Since(seen) >= l.patience() {
+			if l.now.Owner == l.Owner || neglected || time.Since(seen) >= l.patience() {
 				next := l.now
 				next.Token++
 				next.Successor = ""
@@ -147,6 +161,9 @@ func (l *Lease) patience() time.Duration {
 	if l.now.Owner == "" {
 		return l.Delay()
 	}
+	if l.now.Idle() {
+		return idleRenew + leaseExpire + l.Delay()
+	}
 	return leaseExpire + l.Delay()
 }
 
@@ -164,6 +181,7 @@ func pause(ctx context.Context, d time.Duration, poke <-chan struct{}) bool {
 // hold runs work and renews the lease until it is lost or ctx ends.
 func (l *Lease) hold(ctx context.Context, work func(ctx context.Context)) {
 	var worker supervise.WaitGroup
+	defer func() { *l.idle = idleness{} }()
 	defer worker.Wait() // after a panic too: work must have ended before the lease is taken again
 	working, stop := context.WithCancel(ctx)
 	defer stop()
@@ -171,16 +189,23 @@ func (l *Lease) hold(ctx context.Context, work func(ctx context.Context)) {
 	expiry := time.AfterFunc(leaseStop-time.Since(l.renewed), stop)
 	defer expiry.Stop()
 	yields := false
-	for !yields && pause(working, leaseRenew, l.poke) {
+	for !yields && pause(working, leaseRenew, l.poke) && working.Err() == nil {
 		attempt, cancel := context.WithTimeout(working, leaseStop/2)
-		err := l.renew(attempt)
+		err := l.keep(attempt)
 		cancel()
 		if errors.Is(err, ErrChanged) || errors.Is(err, ErrUntrusted) {
 			break // another node took over, or may have
 		}
 		yields = err == nil && l.Delay() > 0 && l.now.Successor != ""
-		if err == nil && !expiry.Reset(leaseStop-time.Since(l.renewed)) {
-			break // too late: work is being stopped
+		switch {
+		case err != nil:
+		case l.now.Idle():
+			expiry.Stop() // the work does nothing that needs the lease
+		default:
+			expiry.Reset(leaseStop - time.Since(l.renewed))
+			if time.Since(l.renewed) < leaseStop {
+				l.idle.end()
+			}
 		}
 	}
 	stop()
@@ -193,17 +218,13 @@ func (l *Lease) hold(ctx context.Context, work func(ctx context.Context)) {
 // renew writes the state. ErrChanged means that another node owns the lease.
 func (l *Lease) renew(ctx context.Context) error {
 	for {
-		token := l.now.Token
 		err := l.write(ctx, l.now)
 		if !errors.Is(err, ErrChanged) {
 			return err
 		}
 		// An operator gave an order, or the answer to an earlier write was lost.
-		if err := l.read(ctx); err != nil {
+		if err := l.confirm(ctx); err != nil {
 			return err
-		}
-		if l.now.Owner != l.Owner || l.now.Token != token {
-			return ErrChanged
 		}
 	}
 }
@@ -233,10 +254,13 @@ func (l *Lease) read(ctx context.Context) error {
 func (l *Lease) write(ctx context.Context, next LeaseRecord) error {
 	next.Owner, next.State = l.Owner, l.State()
 	next.Renewal, next.Renewed, next.Yields = rand.Text(), time.Now(), l.Delay() > 0
+	if next.Released = ""; l.idle.begin() {
+		next.Released = next.Renewal
+	}
 	sent := time.Now()
 	stored, err := l.Records.Write(ctx, next, l.stored)
 	if err == nil {
-		l.now, l.stored, l.renewed = next, stored, sent
+		l.now, l.stored, l.renewed, l.published = next, stored, sent, next.State
 	}
 	if !errors.Is(err, ErrChanged) && !errors.Is(err, context.Canceled) { // a changed record is read again
 		l.Seen(next, err)

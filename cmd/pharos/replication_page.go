@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/store"
 )
 
 // replication prints a line for each dataset and target, and with details the objects that need attention.
@@ -86,11 +87,16 @@ func (p *page) locks(s replication.Status, now time.Time) {
 }
 
 func (p *page) replicationDetails(s replication.Status, now time.Time) {
-	if s.Owner != "" {
+	if s.Idle {
+		p.linef("\n%s to %s: copied by %s, idle until the next run or order", s.Dataset, s.Target, s.Owner)
+	} else if s.Owner != "" {
 		p.linef("\n%s to %s: copied by %s, state of %s", s.Dataset, s.Target, s.Owner, ago(now, s.Read))
 	}
 	if text := s.Features.String(); text != "" {
 		p.linef("  %s supports %s", s.Target, text)
+	}
+	if s.Usage != nil {
+		p.bucketUsage(*s.Usage, now)
 	}
 	if s.Slot != nil {
 		p.linef("  the server retains %s of log that is not stored yet, at most %s", words.Bytes(float64(s.Slot.Retained)), words.Bytes(float64(s.Slot.Limit)))
@@ -124,6 +130,30 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 	if len(s.Pending) > 0 {
 		p.linef("  %s pending:", words.Count(s.Overwrites+s.Deletes, "change"))
 		p.samples(s.Pending, s.Overwrites+s.Deletes)
+	}
+}
+
+// bucketUsage prints the credentials of a node, and its requests to buckets.
+func (p *page) bucketUsage(u replication.Usage, now time.Time) {
+	for _, c := range u.Credentials {
+		expiry := ""
+		if !c.Expires.IsZero() {
+			expiry = ", valid until " + clockTime(now, c.Expires)
+		}
+		p.linef("  credentials for bucket %s: %s%s", c.Bucket, c.Source, expiry)
+		if c.Error != "" {
+			p.linef("  the last renewal failed: %s", c.Error)
+		}
+	}
+	traffic := func(period string, t store.Requests) {
+		p.linef("  %s: %s writes, %s listings, %s reads; %s sent, %s received", period,
+			words.Thousands(t.Writes), words.Thousands(t.Lists), words.Thousands(t.Reads), words.Bytes(float64(t.Sent)), words.Bytes(float64(t.Received)))
+	}
+	if u.Period < 24*time.Hour {
+		traffic(fmt.Sprintf("%s in %s", u.Node, words.Duration(u.Period)), u.Requests)
+		traffic("per day at this rate", u.PerDay())
+	} else {
+		traffic(u.Node+" per day", u.PerDay())
 	}
 }
 

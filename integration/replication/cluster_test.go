@@ -59,6 +59,7 @@ datasets: {all: {from: source, %s}}
 type status struct {
 	Dataset    string
 	Owner      string
+	Idle       bool
 	Read       time.Time
 	State      string    `json:"condition"`
 	Reason     string    `json:"reason"`

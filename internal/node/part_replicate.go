@@ -117,11 +117,11 @@ func (n *Node) directionNotices(ctx context.Context) []notify.Notice {
 	return list
 }
 
-// ownReplication returns the states that this node publishes: as the owner, or because there is none.
+// ownReplication returns the states that this node publishes: as the owner, or because no node holds the lease.
 func ownReplication(all []replication.Status, node string) []replication.Status {
 	own := []replication.Status{}
 	for _, s := range all {
-		if s.Owner == node || s.Owner == "" && !s.Read.IsZero() {
+		if s.Owner == node || s.Idle || s.Owner == "" && !s.Read.IsZero() {
 			own = append(own, s.Brief())
 		}
 	}
