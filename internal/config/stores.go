@@ -98,7 +98,7 @@ func (r *settingsReader) s3(s *store.S3, n *yamlNode) {
 }
 
 // UnknownProfiles returns the stores whose credentials file lacks their profile. It skips files that can't be read: only
-// some hosts have them. Load does not check this, so a changed file never keeps a node from answering DNS.
+// some hosts have them. Load does not check this, so a changed file never keeps a node from starting.
 func (s *Settings) UnknownProfiles() (found policy.Problems) {
 	for _, name := range slices.Sorted(maps.Keys(s.Replication.Stores)) {
 		bucket, key := s.Replication.Stores[name].S3, "profile"

@@ -111,7 +111,7 @@ func (n *Node) loadNext(before *deployment) (*deployment, error) {
 	if err != nil {
 		return nil, &api.Rejected{Subject: subject, Problems: policy.ProblemsOf(err)}
 	}
-	if ps := n.needRestart(before.settings, settings); len(ps) > 0 {
+	if ps := slices.Concat(n.needRestart(before.settings, settings), settings.UnknownProfiles()); len(ps) > 0 {
 		return nil, &api.Rejected{Subject: subject, Problems: ps}
 	}
 	next, err := n.nextDeployment(settings, before)
@@ -247,7 +247,7 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 			result.Refused = append(result.Refused, policy.ProblemsOf(err)...)
 		}
 	}
-	result.Refused = append(result.Refused, n.needRestart(before.settings, settings)...)
+	result.Refused = slices.Concat(result.Refused, n.needRestart(before.settings, settings), settings.UnknownProfiles())
 	if result.Names, err = n.previewConfig(ctx, settings.Policy); err != nil {
 		return result, err
 	}
