@@ -140,7 +140,7 @@ func (p *page) bucketUsage(u replication.Usage, now time.Time) {
 		if !c.Expires.IsZero() {
 			expiry = ", valid until " + clockTime(now, c.Expires)
 		}
-		p.linef("  credentials for bucket %s: %s%s", c.Bucket, c.Source, expiry)
+		p.linef("  credentials of %s for %s: %s%s", u.Node, c.Bucket, c.Source, expiry)
 		if c.Error != "" {
 			p.linef("  the last renewal failed: %s", c.Error)
 		}

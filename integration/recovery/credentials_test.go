@@ -44,11 +44,10 @@ func TestRenewedCredentials(t *testing.T) {
 	}))
 	defer issuer.Close()
 	guarded := n.vault.Guarded(t, func(r *http.Request) bool {
-		end, known := expiries.Load(r.Header.Get("X-Amz-Security-Token"))
+		end, known := expiries.Load(r.Header.Get("X-Amz-Security-Token") + r.URL.Query().Get("X-Amz-Security-Token"))
 		valid := known && time.Now().Before(end.(time.Time))
 		if !valid {
 			refused.Add(1)
-			t.Logf("refused %s %s from %s: expiry %v", r.Method, r.URL, r.UserAgent(), end)
 		}
 		return valid
 	})
