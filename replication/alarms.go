@@ -93,6 +93,9 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 	case s.Lost:
 		a.Code, a.Severity, a.Title, a.Detail = policy.AlarmPointsLost, policy.Critical, name+" is blocked", lostReason
 		a.Advice = "Mount or repair the store. If they are gone for good, start again with '" + s.AcceptCommand() + "'"
+		if until := s.LockedUntil(); until.After(now) {
+			a.Detail += "; their versions are locked until " + utcSecond(until)
+		}
 		a.Stage = 4
 		return a
 	case result == Blocked:

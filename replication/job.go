@@ -50,9 +50,6 @@ type job struct {
 	savedPoint uint64
 
 	surveyed bool // see knownDirection. Only runs use it
-
-	extending sync.Mutex // held during an extension of the locks; guards extended
-	extended  bool       // this job has tried one
 }
 
 // activeRun is the current run of a job.

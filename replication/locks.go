@@ -28,7 +28,7 @@ type Locks struct {
 }
 
 // lockMargin returns how long an extension may take, or be late, before less than the period remains.
-func lockMargin(l store.Lock) time.Duration { return min(l.Period/16, 24*time.Hour) }
+func lockMargin(l store.Lock) time.Duration { return min(l.Period/8, 24*time.Hour) }
 
 // needs reports whether a key, without the target's prefix, belongs to the recovery points or the log. That includes
 // blocks that no recovery point has at present, because the next one may use them again.
@@ -49,25 +49,23 @@ func (m pointMethod) keepLocks(ctx context.Context, j *job, home target) {
 		j.state.Locks = Locks{} // new objects get no lock
 		return
 	}
-	for {
-		m.extendLocks(ctx, j, home)
-		if sleep(ctx, min(lockMargin(lock)/4, time.Minute)) != nil {
+	for first := true; ; first = false { // the state may have been copied with the bucket, so each owner reads the locks
+		s := j.status()
+		now, err := home.locker.Now(ctx)
+		if err == nil && (first || s.Locks.Settings != lock || !now.Before(s.Locks.Due)) {
+			m.extendLocks(ctx, j, home, now)
+		}
+		if sleep(ctx, min(lockMargin(lock)/8, time.Minute)) != nil { // the lease reports a store that fails
 			return
 		}
 	}
 }
 
-// extendLocks extends the locks if that is due, and notes the result. Each job also reads them once after its start,
-// because the state may have been copied with the bucket.
-func (m pointMethod) extendLocks(ctx context.Context, j *job, home target) {
-	j.extending.Lock()
-	defer j.extending.Unlock()
+// extendLocks extends the locks and notes the result. After an error the date stays, because it is also the time until
+// which hidden versions can be rescued.
+func (m pointMethod) extendLocks(ctx context.Context, j *job, home target, now time.Time) {
 	s := j.status()
-	now, err := home.locker.Now(ctx)
-	if s.Lost || err == nil && j.extended && s.Locks.Settings == s.Lock && now.Before(s.Locks.Due) {
-		return
-	}
-	var locks Locks
+	locks, err := s.Locks, rejectIf(s.Lost, errors.New(lostReason))
 	if err == nil {
 		locks, err = m.extendAll(ctx, home, s, now)
 	}
@@ -78,17 +76,37 @@ func (m pointMethod) extendLocks(ctx context.Context, j *job, home target) {
 		j.log.Warn("can't extend the locks of recovery points", "error", err)
 		locks = s.Locks
 		locks.Settings, locks.Error, locks.Due = s.Lock, err.Error(), now.Add(min(lockMargin(s.Lock)/4, time.Hour))
+		if latest := earliestNewLock(s.Lock, now); locks.Until.After(latest) { // the period was shortened
+			locks.Until = latest
+		}
 	}
-	j.extended = true
 	j.report(func(s *State) { s.Locks = locks })
+}
+
+// earliestNewLock returns the time before which no lock ends of the objects that are written now or later.
+func earliestNewLock(l store.Lock, now time.Time) time.Time {
+	upload := min(lockMargin(l)/4, 10*time.Minute) // it got its date when it began
+	return now.Add(l.Term() - upload).Truncate(time.Second)
+}
+
+// awaitLocks gives a running extension some time, because the next recovery point shares old blocks. It does not wait for
+// hours: a recovery point with short locks is better than none, and has an alarm.
+func (j *job) awaitLocks(ctx context.Context) {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); {
+		if s := j.status(); !s.LockBehind(time.Now()) || s.Lost || s.Locks.Error != "" || sleep(ctx, 100*time.Millisecond) != nil {
+			return
+		}
+	}
 }
 
 // extendAll extends the locks of all needed objects, and returns the earliest date that the store reports afterwards.
 func (m pointMethod) extendAll(ctx context.Context, home target, s Status, now time.Time) (Locks, error) {
 	const parallel, mostFailures = 32, 1000 // a day of a log has up to 86,400 pieces
-	margin := lockMargin(s.Lock)
-	due := now.Add(s.Lock.Term() - min(margin, 10*time.Minute)) // a write that began earlier may be missing in the listing
-	locks, found := Locks{Settings: s.Lock, Until: due.Truncate(time.Second)}, false
+	locks, found := Locks{Settings: s.Lock, Until: earliestNewLock(s.Lock, now)}, false
+	margin, due := lockMargin(s.Lock), locks.Until
+	if soon := now.Add(s.Lock.Period + 2*margin); soon.Before(due) && (s.Locks.Error != "" || now.Before(s.Locks.Due)) {
+		due = soon // a restart or another attempt must not write all locks again
+	}
 	var failed Failed
 	var mu sync.Mutex // guards locks and failed
 	pool, poolCtx := supervise.WithContext(ctx)
@@ -102,11 +120,15 @@ func (m pointMethod) extendAll(ctx context.Context, home target, s Status, now t
 		}
 		found = true
 		pool.Go(func() error {
-			has, err := home.locker.Extend(poolCtx, o, due)
+			has, err := home.locker.Extend(poolCtx, o.Key, due)
+			if errors.Is(err, store.ErrNotFound) {
+				if _, err := home.Store.Stat(poolCtx, o.Key); errors.Is(err, store.ErrNotFound) {
+					return nil // it has expired since it was listed
+				}
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case errors.Is(err, store.ErrNotFound), errors.Is(err, store.ErrChanged): // by a run, since it was listed
 			case err != nil:
 				if failed.add(o.Key, err); failed.Count == mostFailures {
 					return err
@@ -137,7 +159,7 @@ func (m pointMethod) extendAll(ctx context.Context, home target, s Status, now t
 // LockedUntil returns the time before which nobody can destroy a recovery point or the log. It is zero if there are none,
 // or if they are not known to be locked.
 func (s Status) LockedUntil() time.Time {
-	if s.Lock.Period == 0 || s.Stored == 0 || s.Lost {
+	if s.Lock.Period == 0 || s.Stored == 0 {
 		return time.Time{}
 	}
 	return s.Locks.Until
@@ -145,7 +167,7 @@ func (s Status) LockedUntil() time.Time {
 
 // LockBehind reports whether recovery points are locked for less than the configured period.
 func (s Status) LockBehind(now time.Time) bool {
-	return s.Lock.Period > 0 && s.Stored > 0 && !s.Lost && s.Locks.Until.Before(now.Add(s.Lock.Period))
+	return s.Lock.Period > 0 && s.Stored > 0 && s.Locks.Until.Before(now.Add(s.Lock.Period))
 }
 
 // lockAlarm returns the alarm about locks that are shorter or weaker than configured, or the zero value.

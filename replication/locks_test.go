@@ -68,6 +68,46 @@ func TestLocksAreExtended(t *testing.T) {
 	}
 }
 
+// TestLockedUntilStaysTrue extends the locks by hand, after a restart, a shorter period and a loss.
+func TestLockedUntilStaysTrue(t *testing.T) {
+	t.Parallel()
+	server := storetest.StartVersionedServer(t)
+	rig, _ := newPointRig(t)
+	const day, key = 24 * time.Hour, "vms/kopia.blobcfg"
+	settings := server.LockedSettings(t, "vault")
+	extend := func(period time.Duration) Status {
+		t.Helper()
+		settings.Lock.Period = period
+		rig.target = Location{Name: "vault", Settings: Settings{S3: settings}, Prefix: "vms/"}
+		rig.dataset.Targets = []Location{rig.target}
+		home, err := rig.open(t.Context(), rig.target)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pointMethod{Dataset: rig.dataset}.extendLocks(t.Context(), rig.job, home, time.Now())
+		return rig.status()
+	}
+	bucket, err := store.OpenS3(settings)
+	if err != nil {
+		t.Fatal(err)
+	}
+	storetest.Put(t, bucket, key, "settings")
+	rig.state.Stored = 1
+	extend(30 * day)
+	_, first := storetest.Retention(t, server.Client(t), settings.Bucket, key)
+	s := extend(31 * day)
+	if _, now := storetest.Retention(t, server.Client(t), settings.Bucket, key); !now.Equal(first) || !s.LockedUntil().Equal(first) {
+		t.Errorf("found a lock until %s and %+v, expected %s: it is not due", now, s.Locks, first)
+	}
+	rig.state.Lost = true
+	if s := extend(31 * day); !s.LockedUntil().Equal(first) || !strings.Contains(s.copyAlarm(time.Now()).Detail, utcSecond(first)) {
+		t.Errorf("found %+v after a loss, expected %s in the status and the alarm", s.Locks, first)
+	}
+	if s := extend(4 * day); s.LockedUntil().After(time.Now().Add(5 * day)) {
+		t.Errorf("found %+v, but new objects are locked for 5 days", s.Locks)
+	}
+}
+
 func TestBucketWithoutLockBlocks(t *testing.T) {
 	t.Parallel()
 	server := storetest.StartVersionedServer(t)

@@ -159,7 +159,8 @@ func restoreObjects(ctx context.Context, copied, to Place, prefix string, overwr
 	}}
 	r.restores = true
 	const text = "a restore to this folder has not finished\n" // not empty: servers do not encrypt empty objects
-	marker, err := to.Store.Put(ctx, store.Write{Key: restoreMarker(copied, to, prefix), Body: strings.NewReader(text), Size: int64(len(text))})
+	sum := md5.Sum([]byte(text))
+	marker, err := to.Store.Put(ctx, store.Write{Key: restoreMarker(copied, to, prefix), Body: strings.NewReader(text), Size: int64(len(text)), MD5: sum[:]})
 	if err != nil {
 		return r.result, err
 	}

@@ -76,10 +76,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	err := m.create(ctx, r)
 	if err == nil {
 		defer r.points.Close()
-		// The recovery point shares old blocks. If their extension fails, it is still better than none.
-		if s := r.job.status(); s.Lock.Period > 0 && s.Locks.Until.Before(time.Now().Add(s.Lock.Period)) {
-			m.extendLocks(ctx, r.job, r.home)
-		}
+		r.job.awaitLocks(ctx)
 		point, err = r.backup(ctx, source)
 	}
 	if err == nil {

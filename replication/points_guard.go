@@ -54,7 +54,7 @@ func (r *pointRun) openRepository(ctx context.Context, o recovery.Options) (err 
 	}
 	if lost {
 		r.job.report(func(s *State) {
-			s.PointState, s.CompleteTo, s.Base, s.LogEnds = PointState{}, time.Time{}, time.Time{}, nil
+			s.PointState, s.CompleteTo, s.Base, s.LogEnds = PointState{Locks: Locks{Until: s.Locks.Until}}, time.Time{}, time.Time{}, nil
 		})
 	} else {
 		r.job.report(func(s *State) { s.Lost = false })

@@ -42,8 +42,8 @@ type bucket struct {
 	skew  *skew
 	names nameTest
 	lock  Lock
-	// keepsVersions reports that the deletion of a version was denied. Each further attempt would be in the audit log.
-	keepsVersions atomic.Bool
+	// denied is the Unix time at which the deletion of a version was last denied. Each attempt is in the audit log.
+	denied atomic.Int64
 }
 
 const (
@@ -262,9 +262,11 @@ func (b *bucket) Put(ctx context.Context, w Write) (Object, error) {
 		return Object{}, err
 	}
 	// While versioning is suspended, all versions have the same ID. Without permission, a lifecycle rule deletes them.
-	if w.Replaces != "" && u.VersionID != "" && u.VersionID != w.Replaces && !b.keepsVersions.Load() {
+	if w.Replaces != "" && u.VersionID != "" && u.VersionID != w.Replaces && time.Since(time.Unix(b.denied.Load(), 0)).Abs() > time.Hour {
 		err := b.core.RemoveObject(ctx, b.name, w.Key, minio.RemoveObjectOptions{VersionID: w.Replaces})
-		b.keepsVersions.Store(minio.ToErrorResponse(err).Code == "AccessDenied")
+		if minio.ToErrorResponse(err).Code == "AccessDenied" {
+			b.denied.Store(time.Now().Unix())
+		}
 	}
 	return Object{Key: w.Key, Size: w.Size, ETag: u.ETag, Modified: time.Now(), Version: u.VersionID}, nil
 }

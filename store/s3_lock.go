@@ -2,12 +2,15 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"crypto/rand"
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -45,9 +48,9 @@ type Retention struct {
 type Locker interface {
 	// Now returns the time by the store's clock. It is at most 2 s behind.
 	Now(ctx context.Context) (time.Time, error)
-	// Extend locks an object for the Term of the Lock if its lock ends before due. The object must still have its ETag.
-	// Extend returns the lock that the store reports afterwards.
-	Extend(ctx context.Context, o Object, due time.Time) (Retention, error)
+	// Extend locks an object for the Term of the Lock if its lock ends before due. It returns
+	// the lock that the store reports afterwards.
+	Extend(ctx context.Context, key string, due time.Time) (Retention, error)
 }
 
 // clockReading is the Date of a response.
@@ -90,28 +93,23 @@ func (b *bucket) checkSum(key string, sum []byte) error {
 	return nil
 }
 
-func (b *bucket) Extend(ctx context.Context, o Object, due time.Time) (Retention, error) {
-	current, had, err := b.retention(ctx, o.Key, "")
-	switch {
-	case err != nil:
+func (b *bucket) Extend(ctx context.Context, key string, due time.Time) (Retention, error) {
+	current, had, err := b.retention(ctx, key, "")
+	if err != nil || !had.Until.Before(due) {
 		return had, err
-	case current.ETag != o.ETag:
-		return had, b.wrap("extend the lock of", o.Key, ErrChanged)
-	case !had.Until.Before(due):
-		return had, nil
 	}
-	mode, until, err := b.lockOf(ctx, o.Key)
+	mode, until, err := b.lockOf(ctx, key)
 	if err != nil {
 		return had, err
 	}
-	err = b.retain(ctx, o.Key, current.VersionID, mode, until)
+	err = b.retain(ctx, key, current.VersionID, mode, until)
 	if err != nil && !had.Until.IsZero() && had.Governance != b.lock.Governance { // a change of the mode may need more rights
-		err = b.retain(ctx, o.Key, current.VersionID, Lock{Governance: had.Governance}.mode(), until)
+		err = b.retain(ctx, key, current.VersionID, Lock{Governance: had.Governance}.mode(), until)
 	}
 	if err != nil {
 		return had, err
 	}
-	_, has, err := b.retention(ctx, o.Key, current.VersionID)
+	_, has, err := b.retention(ctx, key, current.VersionID)
 	return has, err
 }
 
@@ -160,7 +158,7 @@ func (b *bucket) proveLock(ctx context.Context) error {
 		return err
 	}
 	shortened := b.retain(ctx, key, written.VersionID, mode, until.Add(-2*time.Second))
-	deleted := b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{VersionID: written.VersionID})
+	deleted := b.wrap("delete", key, b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{VersionID: written.VersionID}))
 	_, has, err := b.retention(ctx, key, written.VersionID)
 	switch {
 	case errors.Is(err, ErrNotFound) || deleted == nil && err != nil:
@@ -171,10 +169,17 @@ func (b *bucket) proveLock(ctx context.Context) error {
 		return fmt.Errorf("%w: it reports no lock for a locked version: allow s3:GetObjectRetention", ErrNoLock)
 	case shortened == nil && has.Until.Before(until):
 		return fmt.Errorf("%w: a lock could be shortened: use a server that enforces Object Lock", ErrNoLock)
-	case minio.ToErrorResponse(deleted).Code == "" && deleted != nil: // no answer is no proof
-		return b.wrap("delete", key, deleted)
 	}
-	return nil
+	return cmp.Or(unlessRefused(shortened), unlessRefused(deleted))
+}
+
+// unlessRefused returns nil for the refusal of a request. A timeout or a fault of the server proves nothing.
+func unlessRefused(err error) error {
+	r, _ := errors.AsType[minio.ErrorResponse](err)
+	if errors.Is(err, ErrCredentials) || slices.Contains([]int{http.StatusBadRequest, http.StatusMethodNotAllowed, http.StatusConflict}, r.StatusCode) {
+		return nil
+	}
+	return err
 }
 
 // putTestObject writes one byte. It sends the MD5, which AWS requires if the object gets a retention.

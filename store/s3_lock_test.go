@@ -109,17 +109,13 @@ func TestObjectLock(t *testing.T) {
 			"longer":   {store.Lock{Period: 8 * time.Hour}, 10 * time.Hour},
 			"trial":    {store.Lock{Period: time.Hour, Governance: true}, 5 * time.Hour},
 		} {
-			o, err := putWithSum(t, openLocked(t, settings, before.lock), key)
+			_, err := putWithSum(t, openLocked(t, settings, before.lock), key)
 			check(t, err)
-			has, err := b.Extend(t.Context(), o, time.Now().Add(hours.Period))
+			has, err := b.Extend(t.Context(), key, time.Now().Add(hours.Period))
 			check(t, err)
 			expectLock(t, settings.Bucket, key, map[bool]minio.RetentionMode{false: minio.Compliance, true: minio.Governance}[has.Governance], before.left)
 			if has.Governance && !before.lock.Governance || (time.Until(has.Until)-before.left).Abs() > 2*time.Minute {
 				t.Errorf("%s: found %+v, expected %s", key, has, before.left)
-			}
-			o.ETag = "other"
-			if _, err := b.Extend(t.Context(), o, time.Now()); !errors.Is(err, store.ErrChanged) {
-				t.Errorf("%s after a change: %v", key, err)
 			}
 		}
 	})
@@ -156,6 +152,18 @@ func TestObjectLock(t *testing.T) {
 		_, err := store.Check(t.Context(), openLocked(t, settings, store.Lock{Period: time.Hour, Governance: true}))
 		if !errors.Is(err, store.ErrNoLock) {
 			t.Errorf("found %v, expected that the test fails", err)
+		}
+	})
+
+	t.Run("a fault is no refusal", func(t *testing.T) {
+		settings := through(t, server.LockedSettings(t, "faulty"), func(r *http.Response) {
+			if r.Request.Method == http.MethodDelete && r.Request.URL.Query().Has("versionId") {
+				r.StatusCode, r.Body = http.StatusNotImplemented, http.NoBody
+				r.Header.Del("Content-Length")
+			}
+		})
+		if f, err := store.Check(t.Context(), openLocked(t, settings, hours)); err == nil || f.Lock {
+			t.Errorf("found %+v, expected that the test fails", f)
 		}
 	})
 
