@@ -167,7 +167,7 @@ func (h *Handover) runFor(ctx context.Context, s Status, request policy.Stamp, c
 		run = requestedRun{request, o.Run}
 	})
 	if err != nil {
-		return err.Error(), ctx.Err() == nil
+		return err.Error(), ctx.Err() == nil && !s.Idle // another node may reach the store, and take over
 	}
 	runs[c] = run
 	return "", false
@@ -262,7 +262,7 @@ func (h *Handover) request(ctx context.Context, list []policy.Copy) error {
 // giveUp returns the refusal for the copies of a list that are left after handoverWait.
 func (h *Handover) giveUp(list, left []policy.Copy) error {
 	for _, c := range left {
-		if s := h.reported(c); s.Owner == "" || time.Since(s.Read) > ownerSilence {
+		if s := h.reported(c); s.Owner == "" || s.Idle || time.Since(s.Read) > ownerSilence {
 			return copyFailed(c, "no reachable node with the role replicate runs it"+words.Prefix(": ", s.Reason))
 		}
 	}

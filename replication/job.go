@@ -36,8 +36,7 @@ type job struct {
 	// because a store can replay it to a node that has not seen the later records.
 	inherited uint64
 	owner     string
-	idle      bool      // the owner has released the lease
-	requested time.Time // see Replicator.needOwner
+	idleState
 	read      time.Time
 	err       error      // of the last access to the lease
 	active    *activeRun // nil between runs
@@ -257,6 +256,7 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 		j.owner, j.idle, j.read = "", false, time.Now() // newer than the report of the last owner
 	}
 	if j.err = err; err != nil {
+		j.noteUnread()
 		return
 	}
 	orders, _ := parseOrders(r.Orders)                                                           // an error means a later release
@@ -273,12 +273,9 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 		}
 		j.state, j.inherited = state, orders.Run
 	}
-	j.owner, j.idle, j.read = r.Owner, r.Idle(), r.Renewed
 	before := j.orders
 	j.orders = orders
-	if j.idle && j.cfg.Node != "" && !j.hasWork() {
-		j.read = time.Now() // the state is still current, so it is newer than that of a node that can't read it
-	}
+	j.noteOwner(r)
 	if j.active != nil && j.interrupts(before) {
 		j.active.cancel()
 	}

@@ -7,8 +7,21 @@ import (
 	"github.com/scloudstack/pharos/store"
 )
 
-// restBefore is the time until the next run above which the owner releases its lease.
-const restBefore = time.Minute
+const (
+	restBefore = time.Minute // the time until the next run above which the owner releases its lease
+	// unreadFor is the time for which no node must have read a released lease before the error of a node counts.
+	unreadFor = 15 * time.Second
+)
+
+// idleState has the facts of a job about a released lease. See ADR 48.
+type idleState struct {
+	idle      bool          // the owner has released the lease
+	wasIdle   bool          // idle, of the last record that was not missing
+	renewal   string        // of the last record
+	ahead     time.Duration // of this node's clock, compared with the time of that record when it was first read
+	requested time.Time     // see Replicator.needOwner
+	displaced time.Time     // when another node took the lease that this node had released, although there was no work
+}
 
 // Usage is the use of buckets by one node for a copy.
 type Usage struct {
@@ -16,12 +29,39 @@ type Usage struct {
 	store.Usage
 }
 
+// noteOwner takes the owner and the time of a record. The caller holds mu.
+func (j *job) noteOwner(r store.LeaseRecord) {
+	if j.idle && j.owner == j.cfg.Node && r.Owner != j.owner && !j.hasWork() {
+		j.displaced = time.Now()
+	}
+	if r.Renewal != j.renewal {
+		j.renewal, j.ahead = r.Renewal, time.Since(r.Renewed)
+	}
+	j.owner, j.idle, j.read = r.Owner, r.Idle(), r.Renewed
+	if r.Renewal != "" {
+		j.wasIdle = j.idle
+	}
+	if j.idle && j.cfg.Node != "" && !j.hasWork() {
+		j.read = time.Now() // the state is still current, so it is newer than that of a node that can't read it
+	}
+}
+
+// noteUnread dates the error of a released lease, so that it replaces the last report of a dead node. The caller holds mu.
+func (j *job) noteUnread() {
+	if j.wasIdle {
+		j.read = latest(j.read, time.Now().Add(-unreadFor))
+	}
+}
+
 // rest releases the lease unless the next run starts soon. The log of a database is stored all the time, and short locks
 // can't wait until a dead owner of a released lease is replaced.
 func (j *job) rest(untilRun time.Duration) {
+	j.mu.Lock()
+	contested := time.Since(j.displaced) < time.Hour // a node of release 0.1.0 would take it and give it back all the time
+	j.mu.Unlock()
 	_, streams := j.dataset.method().(databaseMethod)
 	lock := j.target.S3.Lock
-	if shortLock := lock.Period > 0 && lockMargin(lock) < time.Hour; untilRun > restBefore && !streams && !shortLock {
+	if shortLock := lock.Period > 0 && lockMargin(lock) < time.Hour; untilRun > restBefore && !streams && !shortLock && !contested {
 		j.lease.Rest()
 	}
 }
@@ -29,7 +69,7 @@ func (j *job) rest(untilRun time.Duration) {
 // hasWork reports whether the owner of a released lease should have taken it again. The caller holds mu.
 func (j *job) hasWork() bool {
 	ordered := j.orders.Run > j.state.Done || j.orders.Direction.newer(j.state.Direction)
-	return ordered || !j.orders.Paused && !time.Now().Before(j.state.Next)
+	return ordered || !j.orders.Paused && !time.Now().Add(-j.ahead).Before(j.state.Next)
 }
 
 // due implements store.Lease.Due.
@@ -46,8 +86,12 @@ func (r *Replicator) needOwner(s Status) {
 	r.mu.Unlock()
 	if j != nil {
 		j.mu.Lock()
-		defer j.mu.Unlock()
+		first := time.Since(j.requested) >= time.Second
 		j.requested = time.Now()
+		j.mu.Unlock()
+		if first {
+			j.poke()
+		}
 	}
 }
 

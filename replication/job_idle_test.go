@@ -1,9 +1,14 @@
 package replication
 
 import (
+	"encoding/json"
+	"log/slog"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/scloudstack/pharos/store"
 )
 
 func TestIdleOwner(t *testing.T) {
@@ -43,6 +48,41 @@ func TestIdleOwner(t *testing.T) {
 		time.Sleep(2 * time.Hour)
 		if s := stored(); s.Idle || !s.Missed(time.Now()) {
 			t.Errorf("without nodes: %+v", s)
+		}
+	})
+}
+
+// TestIdleStoreIsLost loses a store together with the node that has read its record last.
+func TestIdleStoreIsLost(t *testing.T) {
+	b := newBench(t)
+	b.cfg.Datasets[0].Incremental = Every(time.Hour)
+	synctest.Test(t, func(t *testing.T) {
+		first, stop := b.node(t, "a")
+		defer stop()
+		time.Sleep(time.Minute + time.Second)
+		dead := only(t, first)
+		dead.Read = time.Now()
+		target := b.cfg.Datasets[0].Targets[0].Dir
+		if err := os.Rename(target, target+"-lost"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if s := Newest(first.Status(), []Status{dead})[0]; !dead.Idle || s.Condition != Failing {
+			t.Errorf("found %+v after %+v", s, dead)
+		}
+	})
+}
+
+func TestIdleOwnerWithAnotherClock(t *testing.T) {
+	b := newBench(t)
+	synctest.Test(t, func(t *testing.T) {
+		j := newJob(b.cfg, b.cfg.Datasets[0], b.cfg.Datasets[0].Targets[0], slog.New(slog.DiscardHandler))
+		there := time.Now().Add(-10 * time.Minute)
+		state, _ := json.Marshal(State{Condition: InSync, Next: there.Add(5 * time.Minute)})
+		j.seen(store.LeaseRecord{Owner: "b", Renewal: "1", Released: "1", Renewed: there, State: state}, nil)
+		early := j.due()
+		if time.Sleep(5 * time.Minute); early || !j.due() {
+			t.Errorf("due at once: %t, after 5 minutes: %t", early, j.due())
 		}
 	})
 }

@@ -52,6 +52,7 @@ type session struct {
 	issuer
 	value    credentials.Value
 	usable   time.Time     // until then, a request reaches the store before value expires; zero: forever
+	asked    time.Time     // when the last renewal ended
 	renewAt  time.Time     // zero: never
 	err      error         // of the last renewal
 	renewing chan struct{} // closed at the end of the current renewal; nil if there is none
@@ -101,7 +102,7 @@ func newSession(from issuer) *session {
 	return s
 }
 
-// current returns usable credentials, or an error, or a channel that is closed when it is worth asking again.
+// current returns usable credentials, or else the last error and the channel of a renewal that has not ended.
 func (k *keychain) current() (credentials.Value, <-chan struct{}, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -117,7 +118,7 @@ func (k *keychain) current() (credentials.Value, <-chan struct{}, error) {
 	case s.value.AccessKeyID != "" && (s.usable.IsZero() || now.Before(s.usable)):
 		return s.value, nil, nil
 	case s.renewing != nil:
-		return credentials.Value{}, s.renewing, nil
+		return credentials.Value{}, s.renewing, s.err
 	}
 	return credentials.Value{}, nil, s.err
 }
@@ -141,7 +142,7 @@ func (k *keychain) renew(s *session) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	close(s.renewing)
-	s.renewing = nil
+	s.renewing, s.asked = nil, now
 	if err != nil {
 		// The cause is not wrapped: a timeout or a missing file of the issuer is not one of the request.
 		s.err, s.renewAt = fmt.Errorf("%w from %s: %s", ErrNoCredentials, s.name, err.Error()), now.Add(issuePause)
@@ -151,6 +152,15 @@ func (k *keychain) renew(s *session) {
 	s.value, s.err, s.usable, s.renewAt = v, nil, time.Time{}, time.Time{}
 	if !v.Expiration.IsZero() {
 		s.usable, s.renewAt = v.Expiration.Add(-min(life/10, time.Minute)), now.Add(life/2)
+	}
+}
+
+// rejected makes a renewal due, at most once a minute. Credentials can be revoked or rotated before they expire.
+func (k *keychain) rejected() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if s := k.session; s.issue != nil && time.Since(s.asked) >= time.Minute {
+		s.renewAt = s.asked
 	}
 }
 
@@ -174,7 +184,8 @@ func (p *provider) RetrieveWithCredContext(*credentials.CredContext) (credential
 	return p.Retrieve()
 }
 
-// Retrieve returns the current credentials. It waits for them if there are none.
+// Retrieve returns the current credentials. It waits for them if there are none, but only briefly after a failure:
+// minio-go blocks other requests meanwhile, whatever their deadlines.
 func (p *provider) Retrieve() (credentials.Value, error) {
 	for {
 		v, renewed, err := p.keys.current()
@@ -182,7 +193,15 @@ func (p *provider) Retrieve() (credentials.Value, error) {
 			p.given = v
 			return v, err
 		}
-		<-renewed
+		var impatient <-chan time.Time
+		if err != nil {
+			impatient = time.After(time.Second)
+		}
+		select {
+		case <-renewed:
+		case <-impatient:
+			return v, err
+		}
 	}
 }
 

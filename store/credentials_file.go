@@ -45,7 +45,7 @@ func readProfile(path, profile string) (issuer, error) {
 	case profile != "" && all[profile] == nil:
 		return issuer{}, fmt.Errorf("%w %q: %s has credentials for %s", ErrProfile, profile, path, cmp.Or(found, "no profile"))
 	case profile == "" && len(all) > 1 && last != "default": // release 0.1.0 used the last, and the AWS tools use the default
-		return issuer{}, fmt.Errorf("%w: %s has several: set profile to %s", ErrProfile, path, found)
+		return issuer{}, fmt.Errorf("%w: %s has several: set profile to %s, or move the profile to a file of its own", ErrProfile, path, found)
 	}
 	keys, name := all[cmp.Or(profile, last)], path
 	if profile != "" {

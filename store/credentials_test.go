@@ -87,7 +87,16 @@ func TestRenewalOfCredentials(t *testing.T) {
 		expectKey(t, k, "no answer within 20s")
 		hangs.Store(false)
 		time.Sleep(issuePause)
+		expectKey(t, k, "no answer") // the last attempt still hangs
+		time.Sleep(issueTimeout + issuePause)
 		expectKey(t, k, "3 s")
+		for _, want := range []string{"3 s", "4 s"} {
+			k.rejected()
+			expectKey(t, k, "3 s")
+			synctest.Wait()
+			expectKey(t, k, want)
+			time.Sleep(time.Minute)
+		}
 	})
 }
 

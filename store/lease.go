@@ -143,7 +143,11 @@ func (l *Lease) acquire(ctx context.Context) bool {
 				l.ask(ctx)
 			}
 		}
-		if !pause(ctx, leaseRenew, l.poke) {
+		next := leaseRenew
+		if left := idleGrace + l.Delay() - time.Since(due); !due.IsZero() && left > 0 {
+			next = min(next, left)
+		}
+		if !pause(ctx, next, l.poke) {
 			return false
 		}
 	}

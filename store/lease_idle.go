@@ -10,7 +10,7 @@ import (
 // The times of a released lease. See ADR 48.
 const (
 	idleRenew = 10 * time.Minute // between two writes of its last owner
-	idleGrace = 2 * leaseRenew   // for which other nodes leave work that is due to the last owner
+	idleGrace = 7 * time.Second  // for which other nodes leave work that is due to the last owner
 )
 
 // Idle reports whether the owner has released the lease until it has work again.

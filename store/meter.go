@@ -26,13 +26,13 @@ func (t *Requests) add(more Requests) {
 // Usage is the use of buckets in the last day, or since the first request if that is later.
 type Usage struct {
 	Requests
-	Period      time.Duration `json:"period_ns"`
+	Since       time.Time     `json:"since"`
 	Credentials []Credentials `json:"credentials"`
 }
 
 // PerDay returns the traffic of a day at the same rate.
-func (u Usage) PerDay() Requests {
-	scale := func(n int64) int64 { return int64(float64(n) * 24 / max(u.Period, time.Second).Hours()) }
+func (u Usage) PerDay(now time.Time) Requests {
+	scale := func(n int64) int64 { return int64(float64(n) * 24 / max(now.Sub(u.Since), time.Second).Hours()) }
 	return Requests{scale(u.Writes), scale(u.Lists), scale(u.Reads), scale(u.Sent), scale(u.Received)}
 }
 
@@ -40,8 +40,8 @@ func (u Usage) PerDay() Requests {
 type Meter struct {
 	mu      sync.Mutex
 	first   time.Time
-	hours   map[int]*Requests // by the hours since first
-	buckets map[string]*keychain
+	hours   map[int]*Requests  // by the hours since first
+	buckets map[string]metered // by endpoint and name
 }
 
 const meteredHours = 24 // before the current hour
@@ -57,7 +57,7 @@ func (m *Meter) count(from metered, t Requests) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.hours == nil {
-		m.first, m.hours, m.buckets = time.Now(), map[int]*Requests{}, map[string]*keychain{}
+		m.first, m.hours, m.buckets = time.Now(), map[int]*Requests{}, map[string]metered{}
 	}
 	now := int(time.Since(m.first) / time.Hour)
 	if m.hours[now] == nil {
@@ -65,36 +65,38 @@ func (m *Meter) count(from metered, t Requests) {
 		maps.DeleteFunc(m.hours, func(hour int, _ *Requests) bool { return hour < now-meteredHours })
 	}
 	m.hours[now].add(t)
-	m.buckets[from.bucket] = from.keys
+	m.buckets[from.endpoint+"/"+from.bucket] = from
 }
 
 // Usage returns false if no request was made.
 func (m *Meter) Usage() (Usage, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	age := time.Since(m.first)
-	oldest := max(int(age/time.Hour)-meteredHours, 0)
-	u := Usage{Period: age - time.Duration(oldest)*time.Hour}
+	oldest := max(int(time.Since(m.first)/time.Hour)-meteredHours, 0)
+	u := Usage{Since: m.first.Add(time.Duration(oldest) * time.Hour)}
 	for hour, t := range m.hours {
 		if hour >= oldest {
 			u.add(*t)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.buckets)) {
-		u.Credentials = append(u.Credentials, m.buckets[name].describe(name))
+		u.Credentials = append(u.Credentials, m.buckets[name].keys.describe(m.buckets[name].bucket))
 	}
 	return u, m.hours != nil
 }
 
-// metered counts each request that a bucket has answered in the Meter of its context.
+// metered counts each request that a bucket has answered in the Meter of its context, and reports refusals to its keychain.
 type metered struct {
-	next   http.RoundTripper
-	bucket string
-	keys   *keychain
+	next             http.RoundTripper
+	endpoint, bucket string
+	keys             *keychain
 }
 
 func (t metered) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := t.next.RoundTrip(req)
+	if err == nil && (resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusBadRequest) { // ExpiredToken has 400
+		t.keys.rejected()
+	}
 	m, _ := req.Context().Value(meterKey{}).(*Meter)
 	if m == nil || err != nil {
 		return resp, err

@@ -67,7 +67,7 @@ func OpenS3(cfg S3) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &skew{next: metered{transport, cfg.Bucket, keys}}
+	s := &skew{next: metered{transport, cfg.Endpoint, cfg.Bucket, keys}}
 	lookup := minio.BucketLookupPath
 	if cfg.VirtualHost {
 		lookup = minio.BucketLookupDNS

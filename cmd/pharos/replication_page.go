@@ -88,7 +88,7 @@ func (p *page) locks(s replication.Status, now time.Time) {
 
 func (p *page) replicationDetails(s replication.Status, now time.Time) {
 	if s.Idle {
-		p.linef("\n%s to %s: copied by %s, idle until the next run or order", s.Dataset, s.Target, s.Owner)
+		p.linef("\n%s to %s: copied by %s, idle, state of %s", s.Dataset, s.Target, s.Owner, ago(now, s.Read))
 	} else if s.Owner != "" {
 		p.linef("\n%s to %s: copied by %s, state of %s", s.Dataset, s.Target, s.Owner, ago(now, s.Read))
 	}
@@ -149,11 +149,11 @@ func (p *page) bucketUsage(u replication.Usage, now time.Time) {
 		p.linef("  %s: %s writes, %s listings, %s reads; %s sent, %s received", period,
 			words.Thousands(t.Writes), words.Thousands(t.Lists), words.Thousands(t.Reads), words.Bytes(float64(t.Sent)), words.Bytes(float64(t.Received)))
 	}
-	if u.Period < 24*time.Hour {
-		traffic(fmt.Sprintf("%s in %s", u.Node, words.Duration(u.Period)), u.Requests)
-		traffic("per day at this rate", u.PerDay())
+	if period := now.Sub(u.Since); period < 24*time.Hour {
+		traffic(fmt.Sprintf("%s in %s", u.Node, words.Duration(period)), u.Requests)
+		traffic("per day at this rate", u.PerDay(now))
 	} else {
-		traffic(u.Node+" per day", u.PerDay())
+		traffic(u.Node+" per day", u.PerDay(now))
 	}
 }
 
