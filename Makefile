@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop bench-shop-restores quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-compare bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery bench-restore soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager clean
+.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop bench-shop-restores quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-compare bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery bench-restore soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager soak-cloud clean
 
 run: build
 	./bin/pharos demo
@@ -291,6 +291,11 @@ soak-shop: setup build
 soak-monitoring: setup build
 	PHAROS_SOAK=1 $(TEST) -count=1 -timeout 0 -v -run TestPrometheus ./integration/shop
 
+# A load balancer changes its addresses 50 times, and the resolver stops for 10 minutes; PowerDNS runs beside Pharos.
+soak-cloud: setup build
+	$(PEERS)/install $(PEERS)/packages-soak.txt
+	$(TEST) -tags soak -count=1 -timeout 0 -v ./integration/cloud
+
 # City-a loses power ten times with each engine, without an operator: a quarter of an hour, on a machine that does nothing else.
 bench-shop: setup build
 	PHAROS_LOSSES=10 $(TEST) -count=1 -timeout 0 -v -run TestPowerLosses ./integration/shop
@@ -302,7 +307,7 @@ bench-shop-restores: setup build
 	PHAROS_ALL_NIGHTS=1 PHAROS_ROUNDS=2 $(TEST) -count=1 -timeout 0 -v -run 'TestFixedNights/(ransomware|repair-)' ./integration/shop
 
 # The long forms of the tests, one after the other: hours.
-soak: fuzz soak-demo soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring soak-alertmanager
+soak: fuzz soak-demo soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring soak-alertmanager soak-cloud
 
 # The stories of integration/stories, also those in long, with holds of a minute and losses of five.
 # PHAROS_SEED=N repeats a run's losses.

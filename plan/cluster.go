@@ -27,6 +27,8 @@ type Cluster struct {
 
 	// Balancers returns the addresses of a service's load balancers at a site.
 	Balancers func(policy.ServiceID, policy.SiteID) []netip.AddrPort
+	// NamedBalancers returns those that have a host instead. It may be nil.
+	NamedBalancers func(context.Context, policy.ServiceID, policy.SiteID) []Balancer
 	// CheckHealth runs the health checks of a service at a site three times in a row. The error wraps
 	// ErrPartlyHealthy if some of its addresses there have passed.
 	CheckHealth func(context.Context, policy.ServiceID, policy.SiteID) error

@@ -20,44 +20,66 @@ func (s startStep) condition() string {
 }
 
 func (s startStep) check(ctx context.Context) Condition {
-	refusing := s.refusingBalancers(ctx)
-	balancers := unmet(words.Each(refusing, refusedText), "", "")
-	if !balancers.Met && !s.run.Planned() && s.waited(StepStart, time.Now()) && s.servesAll(refusing) {
+	refused, servesAll := s.tryBalancers(ctx)
+	balancers := unmet(refused, "", "")
+	if !balancers.Met && !s.run.Planned() && s.waited(StepStart, time.Now()) && servesAll {
 		balancers = balancers.tolerated()
 	}
 	return join(s.condition(), ": ", append(s.checkEach(ctx), balancers))
 }
 
-// refusedBalancers describes the load balancers at the target that do not accept connections.
-func (x *execution) refusedBalancers(ctx context.Context) []string {
-	return words.Each(x.refusingBalancers(ctx), refusedText)
+// Balancer is a load balancer. It works if any of its addresses accepts connections.
+type Balancer struct {
+	Host      string           // "" if its address is configured
+	Addresses []netip.AddrPort // empty while Host is missing in DNS; the port is 0 if the health check has none
 }
 
-func refusedText(a netip.AddrPort) string { return fmt.Sprintf("%s does not accept connections", a) }
+func (b Balancer) refusal() string {
+	switch {
+	case b.Host == "":
+		return fmt.Sprintf("%s does not accept connections", b.Addresses[0])
+	case len(b.Addresses) == 0:
+		return b.Host + " has no address in DNS"
+	}
+	return b.Host + " does not accept connections"
+}
 
-// refusingBalancers returns the load balancers at the target that do not accept connections. It
-// connects once to a load balancer that several services share.
-func (x *execution) refusingBalancers(ctx context.Context) (refusing []netip.AddrPort) {
+// balancers returns the load balancers of a service at the target.
+func (x *execution) balancers(ctx context.Context, id policy.ServiceID) []Balancer {
+	list := words.Each(x.cluster.Balancers(id, x.run.To), func(a netip.AddrPort) Balancer { return Balancer{Addresses: []netip.AddrPort{a}} })
+	if x.cluster.NamedBalancers != nil {
+		list = append(list, x.cluster.NamedBalancers(ctx, id, x.run.To)...)
+	}
+	return list
+}
+
+// refusedBalancers describes the load balancers at the target that do not accept connections.
+func (x *execution) refusedBalancers(ctx context.Context) []string {
+	refused, _ := x.tryBalancers(ctx)
+	return refused
+}
+
+// tryBalancers describes the load balancers at the target that do not accept connections, and reports
+// whether each service with load balancers there has one that works. It connects once to an address that
+// several services share.
+func (x *execution) tryBalancers(ctx context.Context) (refused []string, servesAll bool) {
+	byService := words.Each(x.plan.Services, func(id policy.ServiceID) []Balancer { return x.balancers(ctx, id) })
 	var all []netip.AddrPort
-	for _, service := range x.plan.Services {
-		all = append(all, x.cluster.Balancers(service, x.run.To)...)
+	for _, b := range slices.Concat(byService...) {
+		all = append(all, b.Addresses...)
 	}
 	slices.SortFunc(all, netip.AddrPort.Compare)
 	all = slices.Compact(all)
-	for i, connects := range inParallel(ctx, all, func(a netip.AddrPort) bool { return x.connects(ctx, a) }) {
-		if !connects {
-			refusing = append(refusing, all[i])
-		}
+	connects := inParallel(ctx, all, func(a netip.AddrPort) bool { return a.Port() == 0 || x.connects(ctx, a) })
+	works := func(b Balancer) bool {
+		return slices.ContainsFunc(b.Addresses, func(a netip.AddrPort) bool { return connects[slices.Index(all, a)] })
 	}
-	return refusing
-}
-
-// servesAll reports whether each service with load balancers at the target has one that works.
-func (s startStep) servesAll(refusing []netip.AddrPort) bool {
-	return !slices.ContainsFunc(s.plan.Services, func(id policy.ServiceID) bool {
-		all := s.cluster.Balancers(id, s.run.To)
-		return len(all) > 0 && !slices.ContainsFunc(all, func(a netip.AddrPort) bool { return !slices.Contains(refusing, a) })
-	})
+	servesAll = true
+	for _, list := range byService {
+		servesAll = servesAll && (len(list) == 0 || slices.ContainsFunc(list, works))
+		refused = append(refused, words.Each(slices.DeleteFunc(list, works), Balancer.refusal)...)
+	}
+	return words.Unique(refused), servesAll
 }
 
 func (x *execution) connects(ctx context.Context, a netip.AddrPort) bool {

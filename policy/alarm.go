@@ -94,6 +94,9 @@ const (
 	AlarmChecksNotRunning     AlarmCode = "checks-not-running"
 	AlarmCheckFilesStale      AlarmCode = "checks-files-stale"
 
+	AlarmHostUnresolved     AlarmCode = "host-unresolved"
+	AlarmHostAddressIgnored AlarmCode = "host-address-ignored"
+
 	AlarmZoneNotServed  AlarmCode = "zone-not-served"
 	AlarmZoneNotSteered AlarmCode = "zone-not-steered"
 	AlarmZoneOutdated   AlarmCode = "zone-outdated"

@@ -14,7 +14,7 @@ type (
 	// TargetID identifies a check of an address. It is a hash of all settings of the check, so
 	// identical checks have the same ID on every node.
 	TargetID string
-	// EndpointID identifies an endpoint within its service: its first address.
+	// EndpointID identifies an endpoint within its service: its first address, or its host.
 	EndpointID string
 )
 
@@ -88,7 +88,7 @@ type Target struct {
 	ID      TargetID
 	Site    SiteID // site of the checked address
 	Label   string // for display, such as "http 10.1.8.10"
-	Address string // that is checked; unlike ID, it stays when the check changes
+	Address string // or host that is checked; unlike ID, it stays when the check changes
 	Fall    int    // failures in a row that mark the target down
 	Rise    int    // successes in a row that mark the target up
 }
@@ -166,8 +166,12 @@ type Plan struct {
 type Endpoint struct {
 	ID        EndpointID
 	At        []EndpointSite // several sites if they share the address
-	Addresses []netip.Addr
-	Weight    uint32 // for Weighted; an endpoint with weight 0 is answered only if no other endpoint is up
+	Addresses []netip.Addr   // nil with Host
+	// Host is the DNS name of the load balancer, without the final dot; "" if it has fixed addresses.
+	// Its addresses are an entry of KindAddresses. Such an endpoint has one site and one target.
+	Host     string
+	OnDemand bool   // Host may be missing until the hook start of a plan has created it
+	Weight   uint32 // for Weighted; an endpoint with weight 0 is answered only if no other endpoint is up
 }
 
 // EndpointSite has the health checks of an endpoint at one of its sites.

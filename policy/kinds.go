@@ -35,6 +35,7 @@ const (
 	KindDirection   Kind = "direction"    // the source of a dataset has changed; key: NODE/DATASET
 	KindCopy        Kind = "copy"         // the last complete copy of a dataset to a site; key: DATASET/SITE
 	KindCopyRequest Kind = "copy-request" // an order waits for a new copy; key: DATASET/SITE
+	KindAddresses   Kind = "addresses"    // the addresses of an endpoint with a host; key: see HostKey
 	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
 	KindRevoke      Kind = "revoke"       // a stolen key of a node; key: see Revocation
 	// KindAudit is a record of a node's audit chain; key: NODE/CHAIN/NUMBER. It does not affect
@@ -118,6 +119,7 @@ var kinds = []KindInfo{
 	{Kind: KindDirection, AboutNodes: true, Writers: ReplicateNodes}, // the stores have it, even if it was written at a lost site
 	{Kind: KindCopy, Decides: true, Writers: ReplicateNodes},
 	{Kind: KindCopyRequest},
+	{Kind: KindAddresses, Decides: true},
 	{Kind: KindSent},
 	{Kind: KindPromotion, Merge: MergeFirst, Writers: PlanNodes},
 	{Kind: KindRevoke, Merge: MergeFirst, AboutNodes: true},

@@ -182,6 +182,7 @@ type EndpointStatus struct {
 	Endpoint  EndpointID  `json:"endpoint"`
 	Sites     []SiteID    `json:"sites"`
 	Addresses []string    `json:"addresses"`
+	Host      HostStatus  `json:"host,omitzero"` // zero if its addresses are configured
 	Weight    uint32      `json:"weight,omitempty"`
 	Health    HealthState `json:"health"`
 	Since     time.Time   `json:"since,omitzero"`

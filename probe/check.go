@@ -39,6 +39,9 @@ func (t Target) FileProblems() []Problem {
 
 // Problems returns the errors in the target's settings. It reads no files.
 func (t Target) Problems() []Problem {
+	if t.Host != "" {
+		t = t.At(StandIn)
+	}
 	var found []Problem
 	add := func(key, format string, args ...any) {
 		found = append(found, Problem{key, fmt.Sprintf(format, args...)})

@@ -23,13 +23,28 @@ type Target struct {
 	ID      policy.TargetID // names the target in observations: Hash of its settings
 	Label   string          // for people and logs: "http 10.1.8.10"; no part of the identity
 	Address netip.Addr
-	Check   Check
+	// Host is a name whose addresses are checked, instead of Address. A Prober takes only the results of At.
+	Host  string
+	Check Check
 
 	Interval time.Duration // time between the starts of two checks; 0: DefaultInterval
 	Timeout  time.Duration // of a check, all its attempts included; 0: DefaultTimeout
 	Jitter   time.Duration // each check starts up to this much after its due time, at random
 	Attempts int           // limit for each check; 0: DefaultAttempts. Exec makes a single attempt
 }
+
+// At returns the check of an address of the target's host.
+func (t Target) At(a netip.Addr) Target {
+	t.ID, t.Label = t.ID+"/"+policy.TargetID(a.String()), t.Label+" at "+a.String()
+	t.Address, t.Host = a, ""
+	return t
+}
+
+// IsOfHost reports whether an ID is that of a result of At.
+func IsOfHost(id policy.TargetID) bool { return strings.Contains(string(id), "/") }
+
+// StandIn is an address for a host where there is no DNS (RFC 5737).
+var StandIn = netip.AddrFrom4([4]byte{192, 0, 2, 254})
 
 // Check is the request and the condition for success. Exactly one field is set.
 type Check struct {
@@ -150,7 +165,8 @@ func (t Target) Hash(fall, rise int) policy.TargetID {
 		Check                     Check
 		Interval, Timeout, Jitter time.Duration
 		Attempts, Fall, Rise      int
-	}{t.Address, t.Check, t.Interval, t.Timeout, t.Jitter, t.Attempts, fall, rise})
+		Host                      string `json:",omitzero"`
+	}{t.Address, t.Check, t.Interval, t.Timeout, t.Jitter, t.Attempts, fall, rise, t.Host})
 	if err != nil {
 		panic(err) // plain structs of strings and numbers
 	}

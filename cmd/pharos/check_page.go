@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -111,6 +112,7 @@ func (p *page) delegation(c *checked) {
 // answersIfAllUp returns the answer of each name while all endpoints are up. Groups of clients that
 // get a different answer have their own line.
 func answersIfAllUp(cfg *policy.Config) []ifAllUp {
+	cfg, hosts := withStandIns(cfg)
 	rev := decide.IfAllUp(cfg)
 	var all []ifAllUp
 	for _, name := range slices.Sorted(maps.Keys(rev.Answers)) {
@@ -122,8 +124,8 @@ func answersIfAllUp(cfg *policy.Config) []ifAllUp {
 			continue
 		}
 		for i, choice := range answer.Choices {
-			if line.Answer = choiceWord(choice); i > 0 {
-				if line.Answer == choiceWord(answer.Choices[0]) {
+			if line.Answer = choiceWord(choice, hosts); i > 0 {
+				if line.Answer == choiceWord(answer.Choices[0], hosts) {
 					continue
 				}
 				line.Group = rev.Groups[i-1].Site
@@ -134,8 +136,26 @@ func answersIfAllUp(cfg *policy.Config) []ifAllUp {
 	return all
 }
 
+// withStandIns returns a configuration in which a multicast address stands for each host, and these hosts.
+// No endpoint can have such an address.
+func withStandIns(cfg *policy.Config) (*policy.Config, map[netip.Addr]string) {
+	out, hosts, a := *cfg, map[netip.Addr]string{}, netip.MustParseAddr("224.0.0.0")
+	out.Services = slices.Clone(cfg.Services)
+	for i := range out.Services {
+		s := &out.Services[i]
+		s.Endpoints = slices.Clone(s.Endpoints)
+		for j := range s.Endpoints {
+			if e := &s.Endpoints[j]; e.Host != "" {
+				a = a.Next()
+				hosts[a], e.Host, e.Addresses = e.Host, "", []netip.Addr{a}
+			}
+		}
+	}
+	return &out, hosts
+}
+
 // choiceWord formats a choice: "203.0.113.10 (city-a), 2001:db8::1 (city-a)".
-func choiceWord(choice policy.Choice) string {
+func choiceWord(choice policy.Choice, hosts map[netip.Addr]string) string {
 	var words []string
 	for _, family := range [][]policy.Member{choice.A, choice.AAAA} {
 		var total uint32
@@ -148,7 +168,7 @@ func choiceWord(choice policy.Choice) string {
 				note += fmt.Sprintf(", %.4g %%", 100*float64(m.Weight)/float64(total))
 			}
 			for _, addr := range m.Addrs {
-				word := addr.String()
+				word := cmp.Or(hosts[addr], addr.String())
 				if note != "" {
 					word += " (" + note + ")"
 				}

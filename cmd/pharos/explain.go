@@ -121,8 +121,13 @@ func (p *page) endpoints(e policy.Explanation) {
 			mark = p.paint(green, "*")
 		}
 		h := healthCell(ep.Health)
-		p.linef("%s %s in %s · %s%s · %s", mark, p.paint(bold, strings.Join(ep.Addresses, " ")), words.Join(ep.Sites, "+"),
+		p.linef("%s %s in %s · %s%s · %s", mark, p.paint(bold, ep.Label()), words.Join(ep.Sites, "+"),
 			p.cell(h), words.Prefix(" for ", since(e.Now, ep.Since)), p.cell(eligible))
+		if !ep.Host.Changed.IsZero() {
+			t := newTable("      ")
+			t.add(c("addresses changed "+ago(e.Now, ep.Host.Changed)), c(strings.Join(ep.Addresses, " ")))
+			p.table(t)
+		}
 		t := newTable("      ")
 		for _, target := range ep.Targets {
 			t.add(targetCells(target, e.Now)...)

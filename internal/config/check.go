@@ -180,7 +180,10 @@ func (r *settingsReader) jitter(dst *time.Duration, c *check) decodeFunc {
 // target adds the target for a check of an address, unless an equal target exists, and returns its
 // ID.
 func (r *settingsReader) target(c *check, address netip.Addr, site policy.SiteID) policy.TargetID {
-	t := c.of(address)
+	return r.addTarget(c, c.of(address), site)
+}
+
+func (r *settingsReader) addTarget(c *check, t probe.Target, site policy.SiteID) policy.TargetID {
 	if !c.validated {
 		c.validated = true
 		for _, p := range t.Problems() {
@@ -188,7 +191,7 @@ func (r *settingsReader) target(c *check, address netip.Addr, site policy.SiteID
 		}
 	}
 	if _, known := r.s.Policy.Targets[t.ID]; !known {
-		r.s.Policy.Targets[t.ID] = policy.Target{ID: t.ID, Site: site, Label: t.Label, Address: address.String(), Fall: c.fall, Rise: c.rise}
+		r.s.Policy.Targets[t.ID] = policy.Target{ID: t.ID, Site: site, Label: t.Label, Address: cmp.Or(t.Host, t.Address.String()), Fall: c.fall, Rise: c.rise}
 		r.targets = append(r.targets, checkedTarget{t, c})
 	}
 	return t.ID
@@ -245,6 +248,17 @@ func (c *check) of(address netip.Addr) probe.Target {
 	}
 	if c.TCP != nil {
 		t.Label = "tcp " + netip.AddrPortFrom(address, c.TCP.Port).String()
+	}
+	t.ID = t.Hash(c.fall, c.rise)
+	return t
+}
+
+// ofHost returns the target for the check of all addresses of a host.
+func (c *check) ofHost(host string) probe.Target {
+	t := c.of(netip.Addr{})
+	t.Host, t.Label = host, c.Kind()+" "+host
+	if c.TCP != nil {
+		t.Label += fmt.Sprintf(":%d", c.TCP.Port)
 	}
 	t.ID = t.Hash(c.fall, c.rise)
 	return t

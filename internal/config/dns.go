@@ -15,6 +15,7 @@ func (r *settingsReader) dns(n *yamlNode) {
 	ok := r.object(n, "dns",
 		optional("listen", r.listen(&c.Listen, 53)),
 		optional("zones", r.zonesList),
+		optional("resolvers", distinct(r.decoder, &r.s.Hosts.Resolver.Servers, "addresses of resolvers", true, func(dst *netip.AddrPort) decodeFunc { return r.addrPort(dst, 53) })),
 		optional("edns_size", integer(r.decoder, &c.EDNSSize, 512, 4096)),
 		optional("tcp", r.dnsTCP),
 		optional("rate_limit", r.dnsRateLimit),

@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -116,6 +117,9 @@ func (r *settingsReader) drillService(s policy.Service, site policy.SiteID) dril
 		for _, at := range e.At {
 			for _, t := range r.targets {
 				if at.Site == site && slices.Contains(at.Targets, t.ID) && t.Check.ICMP == nil {
+					if t.Host != "" { // the sandbox has no DNS
+						t.Target = t.At(probe.StandIn)
+					}
 					service.Checks = append(service.Checks, t.Target)
 				}
 			}

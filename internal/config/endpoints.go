@@ -22,7 +22,7 @@ type checkedAddress struct {
 	at      *yamlNode
 }
 
-var endpointKeys = []string{"site", "sites", "address", "addresses", "check_address", "up_if", "weight"}
+var endpointKeys = []string{"site", "sites", "address", "addresses", "host", "check_address", "up_if", "weight"}
 
 // endpoint reads an endpoint of a service. taken has the addresses of the endpoints before it.
 func (r *settingsReader) endpoint(s *policy.Service, taken map[netip.Addr]bool, c *check, n *yamlNode) {
@@ -39,6 +39,7 @@ func (r *settingsReader) endpoint(s *policy.Service, taken map[netip.Addr]bool, 
 		optional("addresses", func(v *yamlNode) {
 			r.eachItem(v, "addresses", false, func(v *yamlNode) { r.endpointAddress(taken, &e, v) })
 		}),
+		optional("host", r.domain(&e.Host)),
 		optional("check_address", r.sampleCheckAddress), // read below, because it depends on the sites
 		optional("up_if", oneOf(r.decoder, &anyUp, choice[bool]{"all", false}, choice[bool]{"any", true})),
 		optional("weight", integer(r.decoder, &e.Weight, 0, 1_000_000)),
@@ -47,7 +48,15 @@ func (r *settingsReader) endpoint(s *policy.Service, taken map[netip.Addr]bool, 
 		return
 	}
 	r.exactlyOne(n, "site", "sites")
-	r.exactlyOne(n, "address", "addresses")
+	if n.has("host") {
+		if r.rejectBesideHost(n); len(r.errors) == before && len(sites) == 1 {
+			r.hostEndpoint(s, e, sites[0], c, n)
+		}
+		return
+	}
+	if !misspelled(n, "host", endpointKeys) {
+		r.exactlyOne(n, "address", "addresses")
+	}
 	if len(r.errors) > before || len(sites) == 0 || len(e.Addresses) == 0 {
 		return
 	}

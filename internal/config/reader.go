@@ -36,6 +36,7 @@ type settingsReader struct {
 	serviceNodes     map[string]*yamlNode        // by service name
 	checkAddresses   []checkedAddress            // validated when all services are known
 	addressChecks    map[netip.Addr][]*check     // checks of the services with an endpoint address
+	hostUses         map[string]hostUse          // by host
 	urlFiles         []urlSource                 // read once this node is known
 	namedPaths       []string                    // all files and directories that keys name
 	storeNames       []string
@@ -49,6 +50,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.announcements = make(map[netip.Addr]announcement)
 	r.addressChecks = make(map[netip.Addr][]*check)
 	r.serviceNodes = make(map[string]*yamlNode)
+	r.hostUses = make(map[string]hostUse)
 	r.zoneSet = make(map[string]bool)
 	r.s.Replication.Stores = make(map[string]replication.Settings)
 	r.s.Cluster = Cluster{Port: defaultClusterPort, StampPort: link.DefaultPort, StorePort: defaultStorePort}
@@ -107,6 +109,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.validatePublishers()
 	r.validateCheckAddresses()
 	r.bgp(root.get("bgp"))
+	r.setHosts()
 	r.selectTargets()
 	if len(r.errors) == 0 {
 		r.addWarnings(root)

@@ -148,6 +148,9 @@ func (r *settingsReader) validateEndpoints(n *yamlNode, s *policy.Service) {
 	}
 	v4, v6 := 0, 0
 	for _, e := range s.Endpoints {
+		if e.Host != "" {
+			v4, v6 = v4+policy.MaxHostAddresses, v6+policy.MaxHostAddresses
+		}
 		for _, a := range e.Addresses {
 			if a.Is4() {
 				v4++

@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe"
+	"github.com/scloudstack/pharos/probe/hosts"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
@@ -76,6 +77,7 @@ type Settings struct {
 
 	Policy  *policy.Config
 	Targets []probe.Target // targets that this node checks, without duplicates
+	Hosts   hosts.Config   // endpoints with a host; Targets has their checks too
 	Absent  int            // number of warnings about unusable files, with AnyNode or FS
 
 	digest       [32]byte

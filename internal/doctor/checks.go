@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
+	"github.com/scloudstack/pharos/probe/hosts"
 )
 
 // checkInterval replaces longer intervals of health checks.
@@ -24,25 +25,74 @@ func (d *doctor) healthChecks() {
 		return
 	}
 	d.startAll("", func(ctx context.Context) []Finding {
-		last := d.observe(ctx)
-		return words.Each(d.Settings.Targets, func(t probe.Target) Finding {
-			site := d.Settings.Policy.Targets[t.ID].Site
-			o, observed := last[t.ID]
-			return d.checkFinding(site, o, observed).of(t.Label + words.Prefix(" at ", string(site)))
-		})
+		checks, findings := d.resolveTargets(ctx)
+		last := d.observe(ctx, checks)
+		return append(findings, words.Each(checks, func(c check) Finding {
+			o, observed := last[c.ID]
+			return d.checkFinding(c.of.Site, o, observed).of(c.Label + words.Prefix(" at ", string(c.of.Site)))
+		})...)
 	})
+}
+
+// check is the health check of an address, and the configured target that it belongs to.
+type check struct {
+	probe.Target
+	of policy.Target
+}
+
+// resolveTargets returns the checks of all addresses, and the findings of hosts that lack some.
+func (d *doctor) resolveTargets(ctx context.Context) (checks []check, findings []Finding) {
+	lookups := map[string]hosts.Lookup{}
+	for _, t := range d.Settings.Targets {
+		of := d.Settings.Policy.Targets[t.ID]
+		if t.Host == "" {
+			checks = append(checks, check{t, of})
+			continue
+		}
+		l, known := lookups[t.Host]
+		if !known {
+			l = d.Settings.Hosts.Resolver.Resolve(ctx, t.Host)
+			lookups[t.Host], findings = l, append(findings, d.hostFinding(of.Site, l).of(t.Host+" at "+string(of.Site)))
+		}
+		for _, a := range slices.Concat(l[0].Addresses, l[1].Addresses) {
+			checks = append(checks, check{t.At(a), of})
+		}
+	}
+	return checks, findings
+}
+
+func (d *doctor) hostFinding(site policy.SiteID, l hosts.Lookup) Finding {
+	found, ignored := len(l[0].Addresses)+len(l[1].Addresses), slices.Concat(l[0].Ignored, l[1].Ignored)
+	switch {
+	case len(ignored) > 0:
+		return failed("it resolves to "+ignored[0].String()+", which is ignored", "correct the records of that name, or the key host")
+	case found > 0:
+		return passed("it has %d %s", found, words.Plural(found, "address", "addresses"))
+	case l[0].Err != nil:
+		return failed("it can't be resolved: "+l[0].Err.Error(), "repair the resolver, or set dns.resolvers")
+	case d.startedByPlan(site):
+		return notTested("it has no address in DNS, but a plan starts the applications of this site", "rehearse the plan")
+	}
+	return failed("it has no address in DNS", "create the load balancer, or correct the key host")
+}
+
+func (d *doctor) startedByPlan(site policy.SiteID) bool {
+	return slices.ContainsFunc(d.Settings.Plans.Plans, func(p plan.Plan) bool { return p.To == site && len(p.Start.Exec) > 0 })
 }
 
 // observe returns the last result of each health check. As in a node, a check fails only after
 // several failures in a row.
-func (d *doctor) observe(ctx context.Context) map[policy.TargetID]policy.Observation {
+func (d *doctor) observe(ctx context.Context, checks []check) map[policy.TargetID]policy.Observation {
+	if len(checks) == 0 {
+		return nil
+	}
 	ctx, done := context.WithCancel(ctx)
 	defer done()
 	var mu sync.Mutex
 	last, left := map[policy.TargetID]policy.Observation{}, map[policy.TargetID]int{}
-	targets := slices.Clone(d.Settings.Targets)
+	targets := words.Each(checks, func(c check) probe.Target { return c.Target })
 	for i, t := range targets {
-		left[t.ID] = d.Settings.Policy.Targets[t.ID].Fall
+		left[t.ID] = checks[i].of.Fall
 		targets[i].Interval, targets[i].Jitter = min(cmp.Or(t.Interval, checkInterval), checkInterval), 0
 	}
 	prober := probe.New(probe.Config{}, func(o policy.Observation) {
@@ -65,7 +115,6 @@ func (d *doctor) observe(ctx context.Context) map[policy.TargetID]policy.Observa
 }
 
 func (d *doctor) checkFinding(site policy.SiteID, o policy.Observation, observed bool) Finding {
-	startedByPlan := slices.ContainsFunc(d.Settings.Plans.Plans, func(p plan.Plan) bool { return p.To == site && len(p.Start.Exec) > 0 })
 	switch {
 	case !observed:
 		return notTested("the check has not ended in time", "raise --timeout")
@@ -75,7 +124,7 @@ func (d *doctor) checkFinding(site policy.SiteID, o policy.Observation, observed
 		return notTested(o.Reason, "if the service has the rights that you lack, repeat the command with sudo")
 	case o.Outcome == policy.Timeout:
 		return failed(o.Reason, "let this host through the firewalls to that address, and check that it is up")
-	case startedByPlan:
+	case d.startedByPlan(site):
 		return notTested(o.Reason+", but a plan starts the applications of this site", "rehearse the plan")
 	}
 	return failed(o.Reason, "start or repair the service there, or correct the check in the configuration")

@@ -11,19 +11,23 @@ import (
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe"
+	"github.com/scloudstack/pharos/probe/hosts"
 )
 
 // probes gives the prober its targets: those of the configuration that the decision wants checked
 // here. Setting targets may read certificate files, and the loop must not wait for that.
 type probes struct {
-	prober  *probe.Prober // nil without the role probe
+	prober  *probe.Prober  // nil without the role probe
+	hosts   *hosts.Watcher // nil without the role probe
 	changed chan struct{}
 
-	mu      sync.Mutex // guards the fields below
-	all     []probe.Target
-	wanted  map[policy.TargetID]bool
-	blocked map[policy.SiteID]bool
-	sites   map[policy.TargetID]policy.SiteID
+	mu       sync.Mutex // guards the fields below
+	all      []probe.Target
+	named    hosts.Config
+	resolved map[policy.TargetID][]probe.Target // checks of the addresses of the targets with a host
+	wanted   map[policy.TargetID]bool
+	blocked  map[policy.SiteID]bool
+	sites    map[policy.TargetID]policy.SiteID
 }
 
 func (n *Node) probePart(b *builder) (part, error) {
@@ -38,13 +42,22 @@ func (n *Node) probePart(b *builder) (part, error) {
 		apply: infallible(a.setConfig),
 	}
 	if b.settings.Node.Roles.Probe {
-		a.prober = probe.New(probe.Config{}, func(o policy.Observation) { n.loop.Observe(o) }, n.log.With("part", "probe"), b.reg)
+		a.prober = probe.New(probe.Config{}, n.observe, n.log.With("part", "probe"), b.reg)
 		p.run, p.alarms = a.run, a.prober.Alarms
 		if hasICMP(b.settings) {
 			p.capabilities = []cap.Value{cap.NET_RAW} // not needed if the kernel offers ping sockets (net.ipv4.ping_group_range)
 		}
 	}
 	return p, p.apply(b.settings)
+}
+
+// observe passes on the result of a check. Those of the addresses of a host are combined first.
+func (n *Node) observe(o policy.Observation) {
+	if probe.IsOfHost(o.Target) {
+		n.probes.hosts.Observe(o)
+	} else {
+		n.loop.Observe(o)
+	}
 }
 
 func hasICMP(s *config.Settings) bool {
@@ -57,12 +70,17 @@ func (a *probes) setConfig(s *config.Settings) {
 	for id, t := range s.Policy.Targets {
 		sites[id] = t.Site
 	}
-	a.update(func() { a.all, a.sites = s.Targets, sites })
+	a.update(func() { a.all, a.named, a.sites = s.Targets, s.Hosts, sites })
 }
 
 // setWanted sets the targets that this node must check.
 func (a *probes) setWanted(ids []policy.TargetID) {
 	a.update(func() { a.wanted = setOf(ids) })
+}
+
+// setResolved sets the checks of the addresses of hosts.
+func (a *probes) setResolved(checks map[policy.TargetID][]probe.Target) {
+	a.update(func() { a.resolved = checks })
 }
 
 // setBlocked sets the sites that a drill cuts off from this node.
@@ -112,12 +130,20 @@ func (a *probes) updateProber() {
 		if !a.wanted[t.ID] {
 			continue
 		}
-		targets = append(targets, t)
-		if a.blocked[a.sites[t.ID]] {
-			cut = append(cut, t.ID)
+		checks := []probe.Target{t}
+		if t.Host != "" {
+			checks = a.resolved[t.ID]
+		}
+		for _, c := range checks {
+			if targets = append(targets, c); a.blocked[a.sites[t.ID]] {
+				cut = append(cut, c.ID)
+			}
 		}
 	}
+	named := a.named
+	named.Endpoints = slices.DeleteFunc(slices.Clone(named.Endpoints), func(e hosts.Endpoint) bool { return !a.wanted[e.Target.ID] })
 	a.mu.Unlock()
+	a.hosts.Set(named)
 	a.prober.Cut(cut)
 	a.prober.Set(targets)
 }

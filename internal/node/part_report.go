@@ -134,7 +134,7 @@ func (r report) permitted(by config.Node) report {
 		return report{Format: r.Format, Version: r.Version, Alarms: exposedAlarms(r.Alarms)}
 	}
 	roles := map[string]bool{
-		"databases": by.Roles.Probe, bgpName: by.Roles.BGP, "plan": by.Roles.Plan, "promotion": by.Roles.Plan,
+		"databases": by.Roles.Probe, hostsName: by.Roles.Probe, bgpName: by.Roles.BGP, "plan": by.Roles.Plan, "promotion": by.Roles.Plan,
 		"replicate": by.Roles.Replicate, "recovery-key": by.Roles.Replicate, "restore": by.Roles.Replicate,
 	}
 	r.Parts = maps.Clone(r.Parts)

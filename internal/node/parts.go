@@ -83,6 +83,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.probePart,
 		n.linksPart,
 		n.loopPart,
+		n.hostsPart,
 		n.clockPart,
 		n.gossipPart,
 		n.dnsPart,

@@ -26,7 +26,7 @@ import (
 func (n *Node) planCluster() plan.Cluster {
 	return plan.Cluster{
 		Entries: n.planEntries, Store: n.storeEntry, State: n.decision,
-		Balancers: n.balancers, CheckHealth: n.checkHealth, Failover: n.redirect, Publish: n.roles.Publish,
+		Balancers: n.balancers, NamedBalancers: n.namedBalancers, CheckHealth: n.checkHealth, Failover: n.redirect, Publish: n.roles.Publish,
 		CommandLine: func(o policy.Order) string { return summary.Describe(o).Command },
 		Lag:         n.databases, OwnLag: n.lag.Status, Replicator: n.replicator,
 		Drills: func(ctx context.Context) ([]plan.Run, error) { return n.drills.Drills(ctx) },
@@ -72,14 +72,14 @@ func (n *Node) storeEntry(ctx context.Context, e policy.Entry, everywhere bool) 
 	}
 }
 
-// endpointsAt calls use for each checked address of a service at a site.
+// endpointsAt calls use for each checked address of a service at a site, except for those of hosts.
 func (n *Node) endpointsAt(id policy.ServiceID, site policy.SiteID, use func(probe.Target)) {
 	set := n.state().running.settings
 	for _, s := range set.Policy.Services {
 		for _, e := range s.Endpoints {
 			for _, at := range e.At {
 				for _, t := range set.Targets {
-					if s.ID == id && at.Site == site && slices.Contains(at.Targets, t.ID) {
+					if s.ID == id && at.Site == site && slices.Contains(at.Targets, t.ID) && t.Host == "" {
 						use(t)
 					}
 				}
@@ -104,8 +104,16 @@ const healthyChecks = 3
 // checkHealth checks all addresses of a service at a site. Without a check, it counts as healthy.
 func (n *Node) checkHealth(ctx context.Context, id policy.ServiceID, site policy.SiteID) error {
 	byAddress := map[netip.Addr][]probe.Target{}
-	n.endpointsAt(id, site, func(t probe.Target) { byAddress[t.Address] = append(byAddress[t.Address], t) })
+	add := func(t probe.Target) { byAddress[t.Address] = append(byAddress[t.Address], t) }
+	n.endpointsAt(id, site, add)
+	resolved, unresolved := n.hostChecks(ctx, id, site)
+	for _, t := range resolved {
+		add(t)
+	}
 	errs := make([]error, len(byAddress))
+	for _, host := range unresolved {
+		errs = append(errs, fmt.Errorf("no address of %s has passed its health check yet", host))
+	}
 	var all supervise.WaitGroup
 	for i, address := range slices.SortedFunc(maps.Keys(byAddress), netip.Addr.Compare) {
 		all.Go(ctx, func() { errs[i] = checkTargets(ctx, byAddress[address]) })

@@ -8,6 +8,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/probe/hosts"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 )
@@ -15,6 +16,7 @@ import (
 func TestFieldsOfReleases(t *testing.T) {
 	testkit.KeepsFields(t, map[string]any{
 		"report": report{}, "report/api": []api.SignOuts{}, "report/bgp": routes{}, "report/databases": databaseReport{},
+		"report/hosts": hosts.Report{}, "entry/addresses": policy.HostAddresses{},
 		"report/links": linksReport{}, "report/plan": []plan.Overview{}, "report/promotion": []promotion.Status{},
 		"report/recovery-key": replication.KeyHolder{}, "report/replicate": []replication.Status{},
 

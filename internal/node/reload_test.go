@@ -81,19 +81,19 @@ func TestRejectedReloadIsForgotten(t *testing.T) {
 	}
 	defer taken.Close()
 	r := newRig(t)
-	r.writeZone(1, hosts(100))
+	r.writeZone(1, hostsOf(100))
 	r.start()
 	r.wantKept(1)
 
 	r.listen = taken.Addr().String()
 	r.writeConfig()
-	r.writeZone(2, hosts(85))
+	r.writeZone(2, hostsOf(85))
 	if err := r.reload(0); err == nil {
 		t.Fatal("a reload onto an address that is taken succeeds")
 	}
 	r.listen = "127.0.0.1:0"
 	r.writeConfig()
-	r.writeZone(3, hosts(72)) // 15 % less than the rejected zone, 28 % less than the served one
+	r.writeZone(3, hostsOf(72)) // 15 % less than the rejected zone, 28 % less than the served one
 	if text := rejected(t, r.reload(0)); !strings.Contains(text, "20 %") {
 		t.Errorf("refused with %s", text)
 	}
@@ -109,7 +109,7 @@ func TestRejectedReloadIsForgotten(t *testing.T) {
 	}
 }
 
-func hosts(n int) string {
+func hostsOf(n int) string {
 	var b strings.Builder
 	for i := range n {
 		b.WriteString("host" + string(rune('a'+i/26)) + string(rune('a'+i%26)) + " A 192.0.2.9\n")

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"cmp"
+
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -43,7 +45,7 @@ func serviceMetrics(out scrape, s summary.Service) {
 	for _, c := range s.Cells {
 		answered[c.Site] += boolValue(c.Answered)
 		healthy, known := c.Healthy()
-		out.flag(descEndpointUp, healthy, known, service, string(c.Site), c.Address)
+		out.flag(descEndpointUp, healthy, known, service, string(c.Site), cmp.Or(c.Host, c.Address))
 	}
 	for site, count := range answered {
 		out.gauge(descAnswered, count, service, string(site))

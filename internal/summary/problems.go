@@ -52,7 +52,7 @@ func (v *view) failedSites() map[policy.SiteID]siteFailure {
 		down, all, reason, since := 0, 0, "", time.Time{}
 		for _, svc := range v.services {
 			for _, c := range svc.Cells {
-				if c.Site != s.Site || c.State == Drained || c.State == Lost {
+				if c.Site != s.Site || c.State == Drained || c.State == Lost || c.State == Absent {
 					continue
 				}
 				all++

@@ -36,11 +36,11 @@ func (v *view) drainedStandby(s Service) *Cell {
 	return nil
 }
 
-// canFailOver reports whether a service has a healthy, reachable endpoint in another metro.
+// canFailOver reports whether a service has a healthy, reachable endpoint in another metro, or a plan creates it.
 func (v *view) canFailOver(s Service, metro policy.MetroID) bool {
 	return s.Metro != metro && slices.ContainsFunc(s.Cells, func(c Cell) bool {
 		site := v.site(c.Site)
-		return site.Metro == metro && c.State == Up && v.siteState(*site) != Unreachable
+		return site.Metro == metro && (c.State == Up || c.State == Absent) && v.siteState(*site) != Unreachable
 	})
 }
 

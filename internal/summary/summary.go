@@ -273,6 +273,7 @@ func (s Service) Spare() (count int, known bool) {
 type Cell struct {
 	Site     policy.SiteID `json:"site"`
 	Address  string        `json:"address"`
+	Host     string        `json:"host,omitempty"` // of an endpoint whose addresses change
 	State    CellState     `json:"state"`
 	Own      bool          `json:"own,omitempty"` // seen from this site alone, because there is no quorum
 	Answered bool          `json:"answered,omitempty"`
@@ -299,6 +300,8 @@ const (
 	Unknown CellState = "unknown"
 	Drained CellState = "drained"
 	Lost    CellState = "lost"
+	// Absent is a load balancer at a standby site that the hook start of a plan has yet to create.
+	Absent CellState = "absent"
 )
 
 // NodeReport is the newest report of a node about itself.

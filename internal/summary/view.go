@@ -100,7 +100,7 @@ func (v *view) siteList() []Site {
 				site.Answers++
 			}
 			for _, c := range svc.Cells {
-				if c.Site != s.Site {
+				if c.Site != s.Site || c.State == Absent {
 					continue
 				}
 				site.Endpoints++
@@ -182,7 +182,7 @@ func (v *view) markAnswered(out *Service, s *policy.ServiceStatus, n policy.Name
 	answered, bad, cell := 0, 0, 0
 	for e := range s.Endpoints {
 		ep := &s.Endpoints[e]
-		is := slices.ContainsFunc(ep.Addresses, func(a string) bool { return slices.Contains(n.A, a) || slices.Contains(n.AAAA, a) })
+		is := hasAddressOf(n, ep)
 		// The routers send the traffic of a shared address to the sites where it is up.
 		// If the service follows a database, they prefer the sites with its role.
 		anyUp := slices.ContainsFunc(out.Cells[cell:cell+len(ep.Sites)], func(c Cell) bool { return c.State == Up })
@@ -209,7 +209,7 @@ func (v *view) markAnswered(out *Service, s *policy.ServiceStatus, n policy.Name
 // cell returns the state of an endpoint at one of its sites.
 func (v *view) cell(s *policy.ServiceStatus, ep *policy.EndpointStatus, site policy.SiteID) Cell {
 	at := ep.At(site)
-	c := Cell{Site: site, Since: at.Since, eligible: ep.Eligible}
+	c := Cell{Site: site, Host: ep.Host.Name, Since: at.Since, eligible: ep.Eligible}
 	if len(ep.Addresses) > 0 {
 		c.Address = ep.Addresses[0]
 	}
@@ -241,6 +241,8 @@ func (v *view) cell(s *policy.ServiceStatus, ep *policy.EndpointStatus, site pol
 		}
 	case drain != nil:
 		c.State, c.Since, c.Reason, c.drain = Drained, drain.Given, "", drain
+	case ep.Host.Missing && ep.Host.OnDemand && !ep.Eligible && !c.healthy && !answeredWith(s, ep):
+		c.State, c.Reason = Absent, "a plan creates "+ep.Host.Name
 	case c.healthy:
 		c.State, c.Reason = Up, ""
 	case c.failed:
@@ -249,6 +251,15 @@ func (v *view) cell(s *policy.ServiceStatus, ep *policy.EndpointStatus, site pol
 		c.State = Unknown
 	}
 	return c
+}
+
+// answeredWith reports whether an override answers a name with an endpoint, or fails for lack of its addresses.
+func answeredWith(s *policy.ServiceStatus, ep *policy.EndpointStatus) bool {
+	return slices.ContainsFunc(s.Names, func(n policy.NameStatus) bool { return n.Override != "" && (n.Fail || hasAddressOf(n, ep)) })
+}
+
+func hasAddressOf(n policy.NameStatus, ep *policy.EndpointStatus) bool {
+	return slices.ContainsFunc(ep.Addresses, func(a string) bool { return slices.Contains(n.A, a) || slices.Contains(n.AAAA, a) })
 }
 
 // localHealth returns the health of a target as seen from this node, or else from its site.
@@ -291,6 +302,9 @@ func (v *view) drain(service policy.ServiceID, ep *policy.EndpointStatus, site p
 func (v *view) redundancy(s Service) (redundant, designed bool) {
 	healthy, metros := 0, make([]policy.MetroID, 0, 8)
 	for _, c := range s.Cells {
+		if c.State == Absent {
+			continue
+		}
 		site := v.site(c.Site)
 		designed = designed || slices.Contains(metros, site.Metro)
 		metros = append(metros, site.Metro)

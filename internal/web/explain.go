@@ -58,10 +58,16 @@ func (s *state) endpoint(svc summary.Service, ep policy.EndpointStatus) []endpoi
 		if !since.IsZero() {
 			state += " for " + s.since(since)
 		}
-		return endpointData{sites, strings.Join(ep.Addresses, " "), state, cmp.Or(reason, ep.Why)}
+		if !ep.Host.Changed.IsZero() {
+			state += ", addresses changed " + s.since(ep.Host.Changed) + " ago"
+		}
+		return endpointData{sites, ep.Label(), state, cmp.Or(reason, ep.Why)}
 	}
 	var local []endpointData
 	for _, c := range svc.Cells {
+		if c.State == summary.Absent && c.Host == ep.Host.Name {
+			return []endpointData{line(string(c.Site), string(c.State), time.Time{}, c.Reason)}
+		}
 		known := c.State == summary.Up || c.State == summary.Down
 		if c.Own && known && slices.Contains(ep.Addresses, c.Address) {
 			d := line(string(c.Site), string(c.State), c.Since, c.Reason)

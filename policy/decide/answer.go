@@ -47,6 +47,10 @@ func (c change) ttl(in *serviceInfo, full uint32, now time.Time) uint32 {
 // never on health.
 func (s *State) resolveAnswer(svc int, b bound, c chain, views []endpointView) decision {
 	in := &s.ix.services[svc]
+	return in.withoutUnresolved(in.decideEndpoints(b, c, views))
+}
+
+func (in *serviceInfo) decideEndpoints(b bound, c chain, views []endpointView) decision {
 	d := decision{bound: b, override: b.override, chain: c, steer: in.Steer, rule: "move", allDown: c.move != nil && c.move.NoneUp, views: views}
 	if b.override != nil {
 		d.rule = "site override"

@@ -51,6 +51,7 @@ func (st *step) replaceEntries(list []policy.Entry) {
 	}
 	st.dropObsolete(true)
 	st.loadChains()
+	st.loadAddresses()
 	st.ordersChanged = true
 	st.touchAll()
 }
@@ -67,6 +68,9 @@ func (st *step) applyEntries(list []policy.Entry, given bool) {
 		switch e.Kind {
 		case policy.KindMove:
 			st.followMove(e)
+			continue
+		case policy.KindAddresses:
+			st.followAddresses(e.Key)
 			continue
 		case policy.KindCopy:
 			st.touchCopy(e.Key)

@@ -10,6 +10,9 @@ import (
 func (s *State) healthAt(at endpointAtSite) (policy.HealthState, time.Time) {
 	var h combinedHealth
 	h.state, h.since = s.checkedHealth(at)
+	if at.unresolved {
+		h.require(policy.Unknown, time.Time{})
+	}
 	for _, k := range at.routes {
 		if route := s.routes.health[k]; h.state != policy.Down {
 			h.require(route.state, route.since)

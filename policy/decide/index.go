@@ -73,8 +73,9 @@ type serviceInfo struct {
 
 type endpointInfo struct {
 	*policy.Endpoint
-	at    []endpointAtSite
-	place int
+	at       []endpointAtSite
+	place    int
+	resolved policy.HostAddresses // of an endpoint with a host; see hosts.go
 
 	// Shared by all results of Status.
 	sites        []policy.SiteID
@@ -85,6 +86,7 @@ type endpointAtSite struct {
 	site       int
 	targets    []int          // -1 if the target is not configured; its health is then unknown
 	anyUp      bool           // a target that is up is sufficient
+	unresolved bool           // its host has no address yet
 	database   string         // that the service follows; "" if there is none
 	routes     []int          // of its addresses that nodes of the site announce
 	announcers []policy.Scope // these nodes; nil without routes

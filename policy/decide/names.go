@@ -73,9 +73,10 @@ func (s *State) sitesOf(svc int) string {
 	return words.Join(list, ", ")
 }
 
+// isEndpointAddress reports whether an address is configured. Orders can't name those of a host, which change.
 func (s *State) isEndpointAddress(a netip.Addr, svc int) bool {
 	for i := range s.ix.services {
-		if (svc < 0 || svc == i) && s.ix.services[i].endpointAt(a) >= 0 {
+		if (svc < 0 || svc == i) && s.ix.services[i].configures(a) {
 			return true
 		}
 	}

@@ -170,12 +170,22 @@ func (s *State) checkAddresses(v *policy.Override, svc int) error {
 }
 
 func (s *State) notEndpointError(a netip.Addr, svc int) error {
+	for i := range s.ix.services {
+		if in := &s.ix.services[i]; (svc < 0 || svc == i) && in.endpointAt(a) >= 0 {
+			ep := in.eps[in.endpointAt(a)]
+			return fmt.Errorf("address %v belongs to %s only for now; override to site %s to follow its addresses, or use the option unlisted", a, ep.Host, ep.where())
+		}
+	}
 	if svc < 0 {
 		return fmt.Errorf("address %v is not an endpoint of any service; use the option unlisted to answer with it anyway", a)
 	}
 	var have []string
 	for _, ep := range s.ix.services[svc].eps {
-		have = append(have, ep.addressTexts...)
+		if ep.Host != "" {
+			have = append(have, ep.Host)
+		} else {
+			have = append(have, ep.addressTexts...)
+		}
 	}
 	return fmt.Errorf("address %v is not an endpoint of service %s, which has %s; use the option unlisted to answer with it anyway",
 		a, s.ix.services[svc].ID, strings.Join(have, ", "))

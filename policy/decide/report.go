@@ -167,7 +167,7 @@ func (s *State) endpointStatus(in *serviceInfo, b bound, c chain, views []endpoi
 		ep, v := &in.eps[e], &views[e]
 		st := policy.EndpointStatus{
 			Endpoint: ep.ID, Weight: ep.Weight, Health: v.health, Since: v.since, Eligible: v.eligible, InSet: v.inSet,
-			Sites: ep.sites, Addresses: ep.addressTexts, AnyUp: ep.at[0].anyUp,
+			Sites: ep.sites, Addresses: ep.addressTexts, Host: ep.hostStatus(), AnyUp: ep.at[0].anyUp,
 		}
 		if !v.inBound && v.inactiveReason == "" { // still show its health
 			st.Health, st.Since = s.bestHealth(ep)

@@ -17,6 +17,7 @@ func (st *step) discardEntries(keys []policy.EntryKey) {
 		}
 	}
 	st.loadChains()
+	st.loadAddresses()
 	st.ordersChanged = true
 	st.touchAll()
 }

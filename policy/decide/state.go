@@ -166,6 +166,8 @@ func Step(s *State, e Event, now time.Time) Effects {
 		st.discardEntries(e)
 	case Countersigned:
 		st.setCountersigners(e)
+	case Resolved:
+		st.writeAddresses(e)
 	case Delivered:
 		st.recordSent(e)
 	case NotifierStatus:
@@ -398,6 +400,7 @@ func (st *step) reconfigure(cfg *policy.Config) {
 		}
 	}
 	s.loadChains()
+	s.loadAddresses()
 	st.ordersChanged = true
 	st.touchAll()
 	st.checkIsolation()

@@ -32,6 +32,7 @@ dns:
   listen: ["127.0.0.1:53"]
   zones: [{name: shop.example., file: shop.zone}]
   edns_size: 1400
+  resolvers: [10.1.0.53, "10.2.0.53:5353"]
   tcp: {max_connections: 100, max_per_source: 10, idle: 5s}
   rate_limit: {responses: 200, exempt: [198.51.100.0/24]}
   threads: 2
@@ -50,7 +51,7 @@ services:
     ttl_floor: 1s
     all_down: primary
     min_healthy: 1
-    endpoints: [{site: city-a, address: 203.0.113.1, check_address: 10.1.8.1, up_if: any}, {site: remote, address: 198.51.100.1}]
+    endpoints: [{site: city-a, address: 203.0.113.1, check_address: 10.1.8.1, up_if: any}, {site: remote, address: 198.51.100.1}, {site: remote, host: lb.elb.example}]
     check:
       http:
         url: "https://{address}/"

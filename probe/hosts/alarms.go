@@ -1,0 +1,46 @@
+package hosts
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// alarmAfter is the time for which lookups may fail without an alarm.
+const alarmAfter = 5 * time.Minute
+
+// alarms returns the hosts that this node can't resolve, and those with addresses that it ignores.
+func (t *tracker) alarms(now time.Time) (list []policy.AlarmStatus) {
+	for _, host := range slices.Sorted(maps.Keys(t.names)) {
+		n, e := t.names[host], t.endpoints[slices.IndexFunc(t.endpoints, func(e *endpoint) bool { return e.Target.Host == host })]
+		subject := fmt.Sprintf("the host of %s at %s", e.Service, e.Site)
+		if n.err != nil && now.Sub(n.failingSince) >= alarmAfter {
+			list = append(list, policy.AlarmStatus{
+				Code: policy.AlarmHostUnresolved, Severity: policy.Warning, Cause: "host/" + host, Since: n.failingSince,
+				Title: subject + " can't be resolved", Detail: fmt.Sprintf("%s: %v", host, n.err), Error: n.err.Error(),
+				Advice:  "while no node resolves it, its last addresses stay in use: repair the resolver, or set dns.resolvers",
+				Command: "pharos doctor",
+			})
+		}
+		if len(n.ignored) > 0 {
+			list = append(list, policy.AlarmStatus{
+				Code: policy.AlarmHostAddressIgnored, Severity: policy.Warning, Cause: "host-address/" + host, Since: n.ignoredSince, Shared: true,
+				Title:   subject + " has addresses that are ignored",
+				Detail:  fmt.Sprintf("%s resolves to %s, expected no loopback, link-local or multicast address, and none of the configuration", host, addressList(n.ignored)),
+				Advice:  "correct the records of that name, or the key host",
+				Command: "pharos status " + string(e.Service),
+			})
+		}
+	}
+	return list
+}
+
+func addressList(list []netip.Addr) string {
+	return strings.Join(words.Each(list, netip.Addr.String), ", ")
+}

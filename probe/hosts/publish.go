@@ -1,0 +1,174 @@
+package hosts
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// holdDown is the time for which a node leaves the entry of another node alone. It limits the changes
+// while two nodes both consider themselves the writer.
+const holdDown = 3 * time.Second
+
+// Insight ranks how much a node has found out about a host. A node with a broken resolver, an outdated
+// cache or a broken path must not write the addresses while another node can.
+type Insight uint8
+
+// The insights, the lowest first.
+const (
+	ResolverFails Insight = iota
+	NameMissing
+	Resolves
+	Reaches // an address has passed its last health check
+)
+
+// Sighting is the state of a host on a node.
+type Sighting struct {
+	Insight   Insight      `json:"insight"`
+	Addresses []netip.Addr `json:"addresses,omitempty"` // of recent responses, whatever their health
+}
+
+// Report has the hosts that a node checks.
+type Report map[string]Sighting
+
+// Peer is a reachable node that may write addresses. It can be this node.
+type Peer struct {
+	Node   policy.NodeID
+	Site   policy.SiteID
+	Report Report
+}
+
+// View is the state of the cluster.
+type View struct {
+	Stored  map[string]policy.HostAddresses // by Endpoint.Key
+	Authors map[string]policy.NodeID        // of Stored
+	Peers   []Peer
+}
+
+// Writer returns the node that writes the addresses of an endpoint: the one with the best insight, then
+// at the site of the endpoint, then the first by name. It is the zero Peer if no node checks the host.
+func (v View) Writer(e Endpoint) (best Peer) {
+	rank := func(p Peer) int {
+		s, checks := p.Report[e.Target.Host]
+		switch {
+		case !checks:
+			return 0
+		case p.Site == e.Site:
+			return 2*int(s.Insight) + 2
+		}
+		return 2*int(s.Insight) + 1
+	}
+	for _, p := range v.Peers {
+		if cmp.Or(cmp.Compare(rank(p), rank(best)), cmp.Compare(best.Node, p.Node)) > 0 {
+			best = p
+		}
+	}
+	return best
+}
+
+// endpoint is an Endpoint with its entry.
+type endpoint struct {
+	Endpoint
+	target    *target
+	stored    policy.HostAddresses
+	heldUntil time.Time
+}
+
+// report returns the hosts whose first lookup has ended.
+func (t *tracker) report() Report {
+	r := Report{}
+	for _, tg := range t.targets {
+		if !tg.name.answered {
+			continue
+		}
+		s := Sighting{Insight: Resolves}
+		switch {
+		case tg.name.err != nil:
+			s.Insight = ResolverFails
+		case tg.name.empty:
+			s.Insight = NameMissing
+		case len(tg.matching(passes)) > 0:
+			s.Insight = Reaches
+		}
+		if !tg.name.empty {
+			s.Addresses = tg.name.current()
+		}
+		s.Insight = max(s.Insight, r[tg.Target.Host].Insight)
+		r[tg.Target.Host] = s
+	}
+	return r
+}
+
+func passes(a *address) bool { return a.successes > 0 || a.state == policy.Up }
+
+func (tg *target) matching(match func(*address) bool) (list []netip.Addr) {
+	for _, a := range tg.addresses {
+		if match(a) {
+			list = append(list, a.check.Address)
+		}
+	}
+	return list
+}
+
+// follow applies the stored entries. A new address in an entry counts as a part of a response: its
+// writer has seen it, and this node may have got other subsets, or have just started.
+func (t *tracker) follow(v View, now time.Time) {
+	for _, e := range t.endpoints {
+		next, n := v.Stored[e.Key()], e.target.name
+		if sameEntry(next, e.stored) {
+			continue
+		}
+		for _, a := range next.Addresses {
+			if !next.Missing && !slices.Contains(e.stored.Addresses, a) {
+				n.missing[a] = 0
+			}
+		}
+		if n.prune(); v.Authors[e.Key()] != t.node && n.answered {
+			e.heldUntil = now.Add(holdDown)
+		}
+		e.stored = next
+	}
+}
+
+func sameEntry(a, b policy.HostAddresses) bool {
+	return a.Missing == b.Missing && slices.Equal(a.Addresses, b.Addresses)
+}
+
+// changes returns the entries that this node must write, by their keys.
+func (t *tracker) changes(v View, now time.Time) map[string]policy.HostAddresses {
+	all := map[string]policy.HostAddresses{}
+	for _, e := range t.endpoints {
+		held := now.Before(e.heldUntil) && len(e.stored.Addresses) > 0
+		if held || v.Writer(e.Endpoint).Node != t.node {
+			continue
+		}
+		if next := e.wanted(); !sameEntry(next, e.stored) {
+			if !slices.Equal(next.Addresses, e.stored.Addresses) {
+				next.Changed = now
+			}
+			all[e.Key()] = next
+		}
+	}
+	return all
+}
+
+// wanted returns the entry that follows from the responses and the health checks of this node.
+func (e *endpoint) wanted() policy.HostAddresses {
+	next, n := e.stored, e.target.name
+	list := e.target.matching(func(a *address) bool {
+		stays := a.state == policy.Unknown && !e.stored.Missing && slices.Contains(e.stored.Addresses, a.check.Address)
+		return a.state == policy.Up || stays
+	})
+	if len(list) == 0 { // an address that has failed needs Rise successes only while another one works
+		list = e.target.matching(passes)
+	}
+	if len(list) > 0 { // the last addresses are never removed
+		next.Addresses, next.Missing = list, false
+	} else if n.empty && n.err == nil && len(n.ignored) == 0 {
+		next.Missing = true
+	}
+	return next
+}

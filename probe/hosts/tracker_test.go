@@ -1,0 +1,190 @@
+package hosts
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/probe"
+)
+
+var shop = Endpoint{Service: "shop", Site: "cloud", Fall: 3, Rise: 10, Target: probe.Target{ID: "t", Host: "lb.example", Interval: time.Second}}
+
+func addrs(text string) []netip.Addr { return words.Each(strings.Fields(text), netip.MustParseAddr) }
+
+// found returns a lookup with IPv4 addresses.
+func found(text string, ttl time.Duration) Lookup { return Lookup{{Addresses: addrs(text), TTL: ttl}} }
+
+var servfail = Response{Err: errors.New("SERVFAIL")}
+
+// rig runs a tracker alone, on a virtual clock.
+type rig struct {
+	tracker
+	t       *testing.T
+	now     time.Time
+	dns     Lookup
+	dead    string // addresses that fail their check
+	stored  policy.HostAddresses
+	last    policy.Observation
+	lookups int
+}
+
+func newRig(t *testing.T, dns Lookup) *rig {
+	r := &rig{t: t, now: time.Unix(1e9, 0), dns: dns}
+	r.configure("a", []Endpoint{shop})
+	return r
+}
+
+// after runs for some seconds, and compares the entry and the health of the endpoint.
+func (r *rig) after(seconds int, want string, up bool) {
+	r.t.Helper()
+	for range seconds {
+		r.second()
+	}
+	if !slices.Equal(r.stored.Addresses, addrs(want)) || up != (r.last.Outcome == policy.Success) {
+		r.t.Fatalf("found %v and %+v, expected %s and up = %v", r.stored.Addresses, r.last, want, up)
+	}
+}
+
+func (r *rig) second() {
+	r.now = r.now.Add(time.Second)
+	view := View{Stored: map[string]policy.HostAddresses{shop.Key(): r.stored}, Authors: map[string]policy.NodeID{shop.Key(): "a"}}
+	r.follow(view, r.now)
+	due, _ := r.due(r.now)
+	for _, host := range due {
+		r.lookups++
+		r.names[host].apply(r.dns, r.now)
+	}
+	checks := r.checks()
+	results := r.withoutAddresses(r.now)
+	for _, c := range checks["t"] {
+		o := policy.Observation{Target: c.ID}
+		if slices.Contains(addrs(r.dead), c.Address) {
+			o.Outcome = policy.Refused
+		}
+		combined, _ := r.observe(o)
+		results = append(results, combined...)
+	}
+	if len(results) != 1 {
+		r.t.Fatalf("found the results %v, expected one in each interval", results)
+	}
+	r.last, view.Peers = results[0], []Peer{{Node: "a", Report: r.report()}}
+	if next, changed := r.changes(view, r.now)[shop.Key()]; changed {
+		r.stored = next
+	}
+}
+
+func TestLookupsFollowTheTTL(t *testing.T) {
+	for ttl, want := range map[time.Duration]int{0: 24, 5 * time.Second: 24, 30 * time.Second: 4, time.Hour: 2} {
+		r := newRig(t, found("192.0.2.1", ttl))
+		if r.after(120, "192.0.2.1", true); r.lookups != want {
+			t.Errorf("TTL %v: found %d lookups in 2 minutes, expected %d", ttl, r.lookups, want)
+		}
+	}
+}
+
+func TestSubsetsAddUpAndExpire(t *testing.T) {
+	r := newRig(t, found("192.0.2.1 192.0.2.2", 20*time.Second))
+	r.after(1, "192.0.2.1 192.0.2.2", true)
+	r.dns = found("192.0.2.2 192.0.2.3", 5*time.Second) // the remainder in a cache
+	r.after(59, "192.0.2.1 192.0.2.2 192.0.2.3", true)
+	r.after(1, "192.0.2.2 192.0.2.3", true)
+}
+
+func TestChecksAddAndRemove(t *testing.T) {
+	r := newRig(t, found("192.0.2.1 192.0.2.2", 0))
+	r.dead = "192.0.2.2"
+	r.after(5, "192.0.2.1", true)
+	r.dead = ""
+	r.after(1, "192.0.2.1 192.0.2.2", true)
+	r.dead = "192.0.2.1"
+	r.after(2, "192.0.2.1 192.0.2.2", true)
+	r.after(1, "192.0.2.2", true)
+	r.dead = ""
+	r.after(9, "192.0.2.2", true)
+	r.after(1, "192.0.2.1 192.0.2.2", true)
+	r.dead = "192.0.2.1 192.0.2.2"
+	r.after(60, "192.0.2.1 192.0.2.2", false)
+	r.dead = "192.0.2.1"
+	r.after(1, "192.0.2.2", true)
+}
+
+func TestOutageOfTheResolverExpiresNothing(t *testing.T) {
+	r := newRig(t, found("192.0.2.1 192.0.2.2", 0))
+	r.after(5, "192.0.2.1 192.0.2.2", true)
+	r.dns = Lookup{servfail, servfail}
+	if r.after(300, "192.0.2.1 192.0.2.2", true); len(r.alarms(r.now)) > 0 {
+		t.Errorf("found %v before 5 minutes", r.alarms(r.now))
+	}
+	if r.after(1, "192.0.2.1 192.0.2.2", true); len(r.alarms(r.now)) != 1 {
+		t.Error("found no alarm after 5 minutes")
+	}
+	r.tracker = tracker{} // a restart
+	r.configure("a", []Endpoint{shop})
+	r.after(60, "192.0.2.1 192.0.2.2", true)
+	r.dns = found("192.0.2.2", 0)
+	r.after(10, "192.0.2.1 192.0.2.2", true)
+	r.after(5, "192.0.2.2", true)
+}
+
+func TestFailingAAAAIsNoOutage(t *testing.T) {
+	r := newRig(t, Lookup{found("192.0.2.1", 0)[0], servfail})
+	if r.after(600, "192.0.2.1", true); len(r.alarms(r.now)) > 0 {
+		t.Errorf("found %v", r.alarms(r.now))
+	}
+	r.dns[1] = Response{Addresses: addrs("2001:db8::1")}
+	r.after(5, "192.0.2.1 2001:db8::1", true)
+	r.dns = Lookup{found("192.0.2.2", 0)[0], servfail}
+	r.after(60, "192.0.2.2 2001:db8::1", true)
+}
+
+func TestMissingNameIsDownAlthoughItsAddressesAnswer(t *testing.T) {
+	r := newRig(t, found("192.0.2.1", 0))
+	r.after(5, "192.0.2.1", true)
+	r.dns = Lookup{}
+	r.after(15, "192.0.2.1", true)
+	r.after(1, "192.0.2.1", false)
+	r.tracker = tracker{} // a restart
+	r.configure("a", []Endpoint{shop})
+	if r.after(1, "192.0.2.1", false); !r.stored.Missing {
+		t.Error("the entry does not say that the name is missing")
+	}
+	r.dns = found("192.0.2.7", 0)
+	if r.after(5, "192.0.2.7", true); r.stored.Missing {
+		t.Error("the entry still says that the name is missing")
+	}
+}
+
+func TestAddressesAreBounded(t *testing.T) {
+	r := newRig(t, Lookup{})
+	for i := range 100 {
+		r.dns = Lookup{{TTL: time.Hour}}
+		for j := range policy.MaxHostAddresses {
+			r.dns[0].Addresses = append(r.dns[0].Addresses, netip.MustParseAddr(fmt.Sprintf("198.18.%d.%d", i, j)))
+		}
+		r.now = r.now.Add(time.Minute)
+		r.after(1, strings.Trim(fmt.Sprint(r.dns[0].Addresses), "[]"), true)
+	}
+}
+
+func TestWriter(t *testing.T) {
+	peer := func(node policy.NodeID, site policy.SiteID, i Insight) Peer {
+		return Peer{node, site, Report{"lb.example": {Insight: i}}}
+	}
+	for want, peers := range map[policy.NodeID][]Peer{
+		"at-site":  {peer("a", "city", Reaches), peer("at-site", "cloud", Reaches)},
+		"first":    {peer("second", "city", Reaches), peer("first", "city", Reaches), {Node: "checks-nothing", Site: "cloud"}},
+		"resolves": {peer("a", "cloud", ResolverFails), peer("b", "cloud", NameMissing), peer("resolves", "city", Resolves)},
+		"":         {{Node: "checks-nothing"}},
+	} {
+		if got := (View{Peers: peers}).Writer(shop).Node; got != want {
+			t.Errorf("found %q, expected %q", got, want)
+		}
+	}
+}
