@@ -277,7 +277,7 @@ func (r *settingsReader) setPlans(root *yamlNode) {
 	}
 }
 
-// planApprovals sets the digest of a plan with approvals, and warns of other plans that bypass them.
+// planApprovals sets the digest of a plan with approvals, and rejects other plans that would bypass them.
 func (r *settingsReader) planApprovals(root *yamlNode, p *plan.Plan) {
 	if p.Approvals <= 1 {
 		return
@@ -297,7 +297,7 @@ func (r *settingsReader) planApprovals(root *yamlNode, p *plan.Plan) {
 	}
 	for _, other := range r.s.Plans.Plans {
 		if p.Shares(other) && other.Approvals < p.Approvals {
-			r.warnf(cmp.Or(root.get("plans").get(other.Name), root), "moves the same services or data as plan %s, with fewer operators: add approvals: %d", p.Name, p.Approvals)
+			r.errorf(cmp.Or(root.get("plans").get(other.Name), root), "found approvals: %d, expected %d as in plan %s, which moves the same services or data", max(other.Approvals, 1), p.Approvals, p.Name)
 		}
 	}
 }
