@@ -96,6 +96,14 @@ func (r *Run) MissingApprovals() int {
 	return max(r.Question.Terms.Operators-len(r.Approvals), 0)
 }
 
+// AwaitsOwner reports whether the owner must still ask the question of a requested run, or count enough approvals.
+func (r *Run) AwaitsOwner() bool {
+	if r.Question == nil {
+		return r.State == Requested
+	}
+	return r.Question.Terms != nil && r.MissingApprovals() == 0
+}
+
 // ApprovalText describes the state of a question with Terms, such as "Confirmed by ann. 1 more operator must
 // confirm until 05:02 UTC". It returns "" if no approval is missing.
 func (r *Run) ApprovalText() string {

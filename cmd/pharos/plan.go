@@ -147,12 +147,16 @@ func (a *app) startRun(ctx context.Context, f runFlags) error {
 // then, the offer to abort would suggest a fault.
 const usualWait = 25 * time.Second
 
+// reviewPatience is enough for the takeover of a requested run, and its dry run.
+const reviewPatience = time.Minute
+
 // followRun prints the steps of a run as they end, and asks for confirmations.
 func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 	p := a.page()
 	var shown []plan.StepRecord
 	var waiting, offered plan.Run // at the last wait that was shown, and at the last with options
 	var printed time.Time         // of that wait
+	attended := time.Now()        // the run has last waited for anything but its owner
 	answers := bufio.NewReader(os.Stdin)
 	for {
 		run, err := findRun(ctx, c, id)
@@ -177,13 +181,19 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 				p.options(run)
 			}
 		}
+		if !run.AwaitsOwner() {
+			attended = time.Now()
+		}
 		switch {
-		case run.Question != nil && run.Question.Terms != nil && run.MissingApprovals() == 0: // the owner is about to continue
+		case run.AwaitsOwner() && time.Since(attended) > reviewPatience:
+			return fmt.Errorf("node %s does not continue run %s: see pharos status, or run pharos plan resume %[2]s there", run.Owner, id)
+		case run.AwaitsOwner():
 		case run.Question != nil:
 			p.asked = run.Question.Consequences()
 			if err := a.confirm(ctx, c, run, answers); err != nil {
 				return err
 			}
+			attended = time.Now()
 		case run.State == plan.Paused:
 			if a.output == "json" {
 				return errors.Join(a.printJSON(run), printedError{exitFailed})
@@ -269,7 +279,9 @@ func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers 
 		return fmt.Errorf("run %s waits for the confirmation: pharos plan resume %s", run.ID, run.ID)
 	}
 	command := plan.Command{Run: run.ID, Action: "confirm", Question: run.Question, SkipApprovals: a.decidesAlone && run.Question.Terms != nil}
-	if strings.TrimSpace(answer) != "yes" {
+	if answer = strings.TrimSpace(answer); run.Question.Terms != nil && answer != "yes" && answer != "no" { // a slip must not discard the approvals of others
+		return fmt.Errorf("found %q, expected yes or no. The run still waits: pharos plan resume %s", answer, run.ID)
+	} else if answer != "yes" {
 		command = plan.Command{Run: run.ID, Action: "abort", Question: run.Question, Reason: "not confirmed"}
 	}
 	send := a.command
