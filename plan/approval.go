@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -45,26 +46,32 @@ type Approval struct {
 func (a Approval) key() string { return a.Run + "/" + a.User.Name }
 
 // withTerms returns a question of a run as the operators of a plan must confirm it. q may be nil.
-func (r *Run) withTerms(q *Question, p Plan) *Question {
+// healthy reports that an unplanned run leaves services that work: an approval from an outage must not outlast it.
+func (r *Run) withTerms(q *Question, p Plan, healthy bool) *Question {
 	if q == nil {
 		return nil
 	}
 	request := r.Request
 	request.Reason = ""
-	subject, _ := json.Marshal([]any{p.Digest, request, r.From, r.To, r.Services, r.Databases, r.Datasets, r.restoredNames(), len(r.Confirmed)}) // it has only plain values
+	subject, _ := json.Marshal([]any{p.Digest, request, r.From, r.To, r.Services, r.Databases, r.Datasets, r.restoredNames(), len(r.Confirmed), healthy}) // it has only plain values
 	digest := sha256.Sum256(subject)
 	asked := *q
-	asked.Terms = &Terms{Operators: max(p.Approvals, 1), Digest: hex.EncodeToString(digest[:16])}
+	asked.Terms = &Terms{Operators: max(p.Approvals, r.Operators), Digest: hex.EncodeToString(digest[:16])}
 	move := fmt.Sprintf("It moves %s from %s to %s.", NameServices(r.Services), words.And(r.From), r.To)
 	if r.inPlace() {
 		move = fmt.Sprintf("It replaces the data of %s at %s.", NameServices(r.Services), r.To)
+	}
+	if healthy {
+		move += " No failure of the services is detected."
 	}
 	asked.Method = fmt.Sprintf("%s has requested: %s. %s%s", r.Author, r.command(), move, words.Prefix(" ", q.Method))
 	return &asked
 }
 
-// needsApprovals reports whether several operators must confirm the questions of a request.
-func (q Request) needsApprovals(p Plan) bool { return p.Approvals > 1 && !q.SkipApprovals }
+// needsApprovals reports whether several operators must confirm the questions of a run.
+func (r *Run) needsApprovals(p Plan) bool {
+	return max(p.Approvals, r.Operators) > 1 && !r.SkipApprovals
+}
 
 // answers reports whether the confirmation of q is valid for the present question of a run.
 func (q Question) answers(present Question) bool {
@@ -77,7 +84,15 @@ func (r records) approvalsOf(run *Run, cfg Config, now time.Time) (valid []Appro
 	if run.Question == nil || run.Question.Terms == nil {
 		return nil
 	}
-	for _, a := range r.approvals[run.ID] {
+	all := slices.Clone(r.approvals[run.ID])
+	// Two operators may have requested the same on two nodes. The digest tells; only the older request counts both.
+	if i := slices.IndexFunc(r.requested, func(o Run) bool { return o.ID == run.ID }); i >= 0 {
+		for _, twin := range r.requested[i+1:] {
+			all = append(all, r.approvals[twin.ID]...)
+		}
+	}
+	slices.SortFunc(all, func(a, b Approval) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.key(), b.key())) })
+	for _, a := range all {
 		current := a.At.Before(now.Add(approvalSkew)) && now.Before(a.At.Add(approvalLife))
 		// An older release stores this kind from all nodes (ADR 27).
 		if !current || !cfg.executes(a.node) || !a.Question.answers(*run.Question) {
@@ -157,10 +172,13 @@ func (c Confirmation) bypassing(operators int) Confirmation {
 }
 
 // approve stores the confirmation of a question with Terms.
-func (r *Runner) approve(ctx context.Context, cfg Config, run Run, c Command) error {
+func (r *Runner) approve(ctx context.Context, cfg Config, status policy.Status, run Run, c Command) error {
 	if !cfg.executes(cfg.Node) {
 		return refuse(ErrInvalid, "node %s does not have the role plan, so it accepts no approvals: run the command on %s",
 			cfg.Node, words.Or(words.Each(cfg.Nodes, func(n Node) policy.NodeID { return n.Name })))
+	}
+	if status.ClockDoubt == policy.ClockDiffers && run.Owner != cfg.Node && !unreachable(status, run.Owner) { // the approval would count at another time
+		return refuse(ErrInvalid, "the clock of node %s differs from the others: run the command on %s", cfg.Node, run.Owner)
 	}
 	if c.SkipApprovals {
 		if err := r.RecordBypass(ctx, c.Author, c.Reason, fmt.Sprintf("%s %s", run.Kind, run.ID)); err != nil {

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 	"slices"
@@ -40,7 +41,7 @@ func (d *desk) at(name policy.NodeID) (r *Runner) {
 
 func (d *desk) request(q Request) {
 	d.t.Helper()
-	q.Plan, q.Author, q.Reason = "p", "ann", "a test"
+	q.Plan, q.Author, q.Reason = "p", cmp.Or(q.Author, "ann"), "a test"
 	run, err := d.at("edge-r1").Start(d.ctx, q)
 	if err != nil {
 		d.t.Errorf("the request is refused: %v", err)
@@ -122,8 +123,8 @@ func TestOneUserCountsOnce(t *testing.T) {
 
 func TestRequestedRunHoldsNothing(t *testing.T) {
 	withApprovals(t, func(d *desk) {
-		d.request(Request{Kind: Failover, DataLoss: true})
-		d.confirm("edge-a", "ann")
+		d.request(Request{Kind: Failover, DataLoss: true, Author: "eve"})
+		d.confirm("edge-a", "eve")
 		d.waits(1)
 		runs, _ := d.at("edge-a").Runs(d.ctx)
 		d.locked(func() {
@@ -174,10 +175,12 @@ func TestChangedPlanVoidsApprovals(t *testing.T) {
 		cfg := d.at("edge-r1").config()
 		cfg.Plans = slices.Clone(cfg.Plans)
 		cfg.Plans[0].Digest[0]++
+		cfg.Plans[0].Approvals = 0 // the request keeps its number
 		d.at("edge-r1").Reconfigure(cfg)
 		d.confirm("edge-a", "bob") // before the question is renewed
 		d.waits(0)
 		d.confirm("edge-a", "bob")
+		d.waits(1)
 		d.confirm("edge-a", "ann")
 		d.ends(Done, "bob and ann")
 	})
@@ -214,6 +217,56 @@ func TestApprovalsAcrossACut(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestApprovalsEndWithTheOutage(t *testing.T) {
+	withApprovals(t, func(d *desk) {
+		d.locked(func() { d.switchOff("city-a"); d.switchOff("city-b") })
+		time.Sleep(voteExpiry + tick)
+		for _, n := range d.nodes[2:] { // without data, the recovery only makes the question smaller
+			cfg := d.at(n.Name).config()
+			cfg.Plans = slices.Clone(cfg.Plans)
+			cfg.Plans[0].Databases, cfg.Plans[0].Datasets = nil, nil
+			d.at(n.Name).Reconfigure(cfg)
+		}
+		d.request(Request{Kind: Failover})
+		d.confirm("edge-r1", "ann")
+		d.waits(1)
+		d.locked(d.repair)
+		d.waits(0)
+	})
+}
+
+func TestApprovalsOfTwinRequests(t *testing.T) {
+	withApprovals(t, func(d *desk) {
+		d.locked(func() { d.nodes[3].cutUntil = time.Now().Add(2 * time.Second) })
+		twin, _ := d.at("edge-r2").Start(d.ctx, Request{Plan: "p", Kind: Switchover, Author: "bob", Reason: "a test"})
+		time.Sleep(tick)
+		d.request(Request{Kind: Switchover})
+		if d.id == twin.ID {
+			t.Error("the cut has not separated the requests")
+		}
+		d.confirm("edge-r1", "ann")
+		newer := d.id
+		d.id = twin.ID
+		d.confirm("edge-r2", "bob")
+		d.ends(Done, "ann and bob")
+		d.id = newer
+		d.ends(Rejected, "")
+	})
+}
+
+func TestOneRequestForApprovalsOfEachAuthor(t *testing.T) {
+	withApprovals(t, func(d *desk) {
+		ahead := Run{ID: "p-0", Request: Request{Plan: "p", Kind: Failback}, From: allSites[2:], To: "city-a", State: Done, Steps: []StepRecord{{}}, Started: time.Now().AddDate(1, 0, 0)}
+		_ = storeRecord(d.ctx, d.at("edge-r1").cluster, policy.KindRun, ahead.ID, ahead, 0, "ann", "a wrong clock", false)
+		d.request(Request{Kind: Failover, DataLoss: true})
+		first := d.id
+		d.request(Request{Kind: Switchover})
+		d.waits(0)
+		d.id = first
+		d.ends(RolledBack, "")
+	})
 }
 
 func TestBreakGlassOfApprovals(t *testing.T) {
@@ -266,14 +319,14 @@ func TestLaterQuestionsNeedApprovals(t *testing.T) {
 }
 
 func TestEveryTimeOfARequestIsShownAndApproved(t *testing.T) {
-	plain := (&Run{}).withTerms(&Question{}, Plan{Approvals: 2})
+	plain := (&Run{}).withTerms(&Question{}, Plan{Approvals: 2}, false)
 	for field := range reflect.TypeFor[Request]().Fields() {
 		if field.Type != reflect.TypeFor[time.Time]() {
 			continue
 		}
 		var run Run
 		reflect.ValueOf(&run.Request).Elem().FieldByIndex(field.Index).Set(reflect.ValueOf(time.Date(2026, 12, 17, 3, 12, 39, 0, time.UTC)))
-		if q := run.withTerms(&Question{}, Plan{Approvals: 2}); plain.answers(*q) || !strings.Contains(q.Method, "2026-12-17 03:12:39") {
+		if q := run.withTerms(&Question{}, Plan{Approvals: 2}, false); plain.answers(*q) || !strings.Contains(q.Method, "2026-12-17 03:12:39") {
 			t.Errorf("%s: found the question %q with the terms %+v", field.Name, q.Method, q.Terms)
 		}
 	}

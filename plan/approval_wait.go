@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,14 +21,33 @@ import (
 const reviewInterval = 15 * time.Second
 
 // request stores a run that waits for its approvals. If the same run waits already, it returns that one: two
-// operators who give the same command must not wait for each other.
-func (r *Runner) request(ctx context.Context, run Run, all records) (Run, error) {
+// operators who give the same command must not wait for each other. It aborts other requests of the same
+// author for the plan, because many of them would delay the review of all others.
+func (r *Runner) request(ctx context.Context, cfg Config, plan Plan, run Run) (Run, error) {
+	all, err := readRecords(ctx, r.cluster) // the check may have taken seconds
+	if err != nil {
+		return run, err
+	}
+	status, err := r.cluster.State(ctx)
+	if err != nil {
+		return run, err
+	}
 	for _, other := range all.requested {
-		if _, aborted := all.newCommand(other); !aborted && run.invocation() == other.invocation() && run.DataLoss == other.DataLoss {
+		switch _, aborted := all.newCommand(other); {
+		case aborted:
+		case run.invocation() == other.invocation() && run.DataLoss == other.DataLoss:
 			return other, nil
+		case run.Author == other.Author && run.sameObject(other.Request):
+			if err := r.Command(ctx, Command{Run: other.ID, Action: "abort", Author: run.Author, Reason: "replaced by " + run.ID}); err != nil {
+				return run, err
+			}
 		}
 	}
-	run.State, run.LowTTL = Requested, false
+	owner, _ := cfg.withSameFile(status).owner(status, run.To) // a node with an older release ignores the request
+	run.State, run.LowTTL, run.Owner, run.Operators = Requested, false, cmp.Or(owner, cfg.Node), plan.Approvals
+	if n := len(all.runs); n > 0 {
+		run.LastStart = all.runs[n-1].Started
+	}
 	return run, r.storeRequested(ctx, run)
 }
 
@@ -77,7 +97,7 @@ func (r *Runner) attend(ctx context.Context, run Run, all records, recently bool
 		return false
 	}
 	if state == Requested {
-		err = r.review(ctx, cfg, run)
+		err = r.review(ctx, cfg, status, run)
 	} else {
 		run.Command = all.commands[run.ID].stamp
 		err = r.endRequest(ctx, run, state, problem)
@@ -90,7 +110,7 @@ func (r *Runner) attend(ctx context.Context, run Run, all records, recently bool
 
 // attendant returns the node that reviews a requested run: its owner, else a node at its target, else any node.
 func (c Config) attendant(status policy.Status, run Run) policy.NodeID {
-	if run.Owner == c.Node || !unreachable(status, run.Owner) {
+	if run.Owner == c.Node || c.executes(run.Owner) && !unreachable(status, run.Owner) {
 		return run.Owner
 	}
 	for _, n := range slices.Concat([]Node{{Site: run.To}}, c.Nodes) {
@@ -106,7 +126,7 @@ func (r records) endOfRequest(run Run, cfg Config, hasApprovals bool) (State, st
 	plan := cfg.planOf(run.Request)
 	later := slices.IndexFunc(r.runs, func(o Run) bool {
 		began := len(o.Steps) > 0 && o.State != Rejected || !o.State.Final()
-		return began && o.Database == "" && o.Started.After(run.Started) && plan != nil && plan.shares(cfg.planOf(o.Request))
+		return began && o.Database == "" && o.Started.After(run.LastStart) && plan != nil && plan.shares(cfg.planOf(o.Request))
 	})
 	switch c, given := r.newCommand(run); {
 	case given && c.Action == "abort":
@@ -126,7 +146,7 @@ func (r *Runner) endRequest(ctx context.Context, run Run, state State, problem s
 
 // review makes a requested run anew, from the present plan and state. It starts that run if the approvals
 // count for its question. Otherwise, it stores the question.
-func (r *Runner) review(ctx context.Context, cfg Config, requested Run) error {
+func (r *Runner) review(ctx context.Context, cfg Config, status policy.Status, requested Run) error {
 	q := requested.Request
 	q.Author = requested.Author
 	plan, run, err := r.newRun(ctx, cfg, q)
@@ -135,13 +155,15 @@ func (r *Runner) review(ctx context.Context, cfg Config, requested Run) error {
 	}
 	c := r.ready(ctx, *plan, run)
 	run.ID, run.Owner, run.Term, run.Version = requested.ID, requested.Owner, requested.Term, requested.Version
+	run.Operators, run.LastStart = requested.Operators, requested.LastStart
 	question := c.Question
 	if question == nil && requested.Question != nil && !c.Met { // the check has ended before the question
 		question = &Question{Losses: requested.Question.Losses, Lost: requested.Question.Lost, Statements: requested.Question.Statements}
 	} else if question == nil {
 		question = &Question{Warnings: c.Warnings, Method: run.Method()}
 	}
-	run.Question = run.withTerms(question, *plan)
+	failed, _ := failedSince(status, plan.Services, run.From)
+	run.Question = run.withTerms(question, *plan, !run.Planned() && failed.IsZero())
 
 	all, err := readRecords(ctx, r.cluster) // the check may have taken seconds
 	if err != nil {

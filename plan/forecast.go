@@ -60,7 +60,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 		return Forecast{}, err
 	}
 	f := Forecast{Request: q, From: run.From, To: run.To, Method: run.Method(), Obstacles: []string{}, TTL: run.Outage.TTL, RTO: plan.RTO, At: time.Now()}
-	if q.needsApprovals(*plan) {
+	if run.needsApprovals(*plan) {
 		f.Approvals = plan.Approvals
 	}
 	run.Outage.OldTTL = 0 // it delays the fence only in a run

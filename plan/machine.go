@@ -213,7 +213,7 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	}
 	r.Evidence, r.Rebuild, m.Question, m.Unfenced = c.Text, c.Rebuild, c.Question, c.Unfenced
 	if m.needsApprovals(m.plan) {
-		m.Question = m.withTerms(c.Question, m.plan)
+		m.Question = m.withTerms(c.Question, m.plan, false)
 	}
 	m.keepFindings(c)
 	switch {

@@ -66,7 +66,7 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 		}
 	}
 	if run.needsApprovals(*plan) {
-		return r.request(ctx, run, all)
+		return r.request(ctx, cfg, *plan, run)
 	}
 	return r.begin(ctx, cfg, *plan, run, all)
 }
@@ -109,11 +109,7 @@ func (r *Runner) begin(ctx context.Context, cfg Config, plan Plan, run Run, all 
 // it would declare that site lost.
 func (c Config) firstOwner(status policy.Status, run *Run) (policy.NodeID, error) {
 	if len(run.Restores) > 0 || run.inPlace() { // a node with an older file or release may ignore the run
-		same := c
-		same.Nodes = slices.DeleteFunc(slices.Clone(c.Nodes), func(n Node) bool {
-			return slices.ContainsFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == n.Name && !m.SameConfig })
-		})
-		if owner, err := same.owner(status, run.To); err == nil {
+		if owner, err := c.withSameFile(status).owner(status, run.To); err == nil {
 			return owner, nil
 		}
 	}
@@ -126,6 +122,14 @@ func (c Config) firstOwner(status policy.Status, run *Run) (policy.NodeID, error
 		return c.Node, nil
 	}
 	return "", refuse(ErrConflict, "%s", words.NewObstacle(err.Error(), "run systemctl start pharos on its host, or give the command there if only the network has failed"))
+}
+
+// withSameFile returns c without the nodes that have another configuration.
+func (c Config) withSameFile(status policy.Status) Config {
+	c.Nodes = slices.DeleteFunc(slices.Clone(c.Nodes), func(n Node) bool {
+		return slices.ContainsFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == n.Name && !m.SameConfig })
+	})
+	return c
 }
 
 // ready checks the first condition of a run without taking locks.
@@ -284,7 +288,7 @@ func (r *Runner) Command(ctx context.Context, c Command) error {
 		return refuse(ErrConflict, "%v%s", err, run.alternatives())
 	}
 	if c.Action == "confirm" && run.Question.Terms != nil {
-		if err := r.approve(ctx, cfg, run, c); err != nil || !takesOver {
+		if err := r.approve(ctx, cfg, status, run, c); err != nil || !takesOver {
 			return err
 		}
 	}

@@ -123,6 +123,10 @@ type Run struct {
 	// Question is set while the run waits for a confirmation.
 	Question  *Question      `json:"question,omitempty"`
 	Confirmed []Confirmation `json:"confirmed,omitempty"`
+	// Operators is Plan.Approvals at the time of the request; 0 if it needed none. An owner with another file can't lower it.
+	Operators int `json:"operators,omitzero"`
+	// LastStart is the latest Started of the runs before a request. Unlike its own Started, it depends on no other clock.
+	LastStart time.Time `json:"last_start,omitzero"`
 	// Approvals count for Question now. Only RunsAndRequests sets them: they are stored as entries of their own.
 	Approvals []Approval `json:"approvals,omitempty"`
 	// Stray has the writes that passed the fence of a planned run, and that the target lacks.

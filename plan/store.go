@@ -15,7 +15,7 @@ import (
 type records struct {
 	runs         []Run                 // the oldest first
 	requested    []Run                 // not among runs; the oldest first
-	approvals    map[string][]Approval // by run, the oldest first
+	approvals    map[string][]Approval // by run
 	bypasses     []Bypass
 	commands     map[string]stamped
 	primaries    map[string]Primary // by database
@@ -70,9 +70,6 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 		}
 	}
 	all.runs = slices.DeleteFunc(all.runs, func(r Run) bool { return r.State == Requested })
-	for _, list := range all.approvals {
-		slices.SortFunc(list, func(a, b Approval) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.key(), b.key())) })
-	}
 	return all, err
 }
 
