@@ -225,7 +225,12 @@ var copied = map[string]bool{
 }
 
 func (b *bucket) Open(ctx context.Context, key string, r Range) (io.ReadCloser, Object, error) {
-	opt := minio.GetObjectOptions{}
+	return b.open(ctx, key, "", r)
+}
+
+// open reads a version of an object; the current version if that is empty.
+func (b *bucket) open(ctx context.Context, key, version string, r Range) (io.ReadCloser, Object, error) {
+	opt := minio.GetObjectOptions{VersionID: version}
 	if r.ETag != "" {
 		opt.Set("If-Match", `"`+r.ETag+`"`)
 	}
