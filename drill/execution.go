@@ -63,7 +63,7 @@ func (x *execution) execute(ctx, node context.Context) {
 	default:
 		// Another node may have written the request, and this node signs the rest: only its own configuration counts.
 		q := x.run
-		x.run = newRecord(x.plan, Request{Author: q.Author, Reason: q.Reason, At: d.Time, Keep: d.Keep}, q.Started)
+		x.run = newRecord(x.plan, Request{Author: q.Author, Reason: q.Reason, At: d.Time, AsOf: d.AsOf, Keep: d.Keep}, q.Started)
 		x.run.ID, x.run.PreviousDrill = q.ID, q.PreviousDrill
 		x.rehearse(ctx)
 		x.keep(ctx)

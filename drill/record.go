@@ -27,6 +27,7 @@ type Request struct {
 	Author string        `json:"-"`
 	Reason string        `json:"reason,omitempty" maxLength:"500" doc:"reason for the drill"`
 	At     time.Time     `json:"at,omitzero" doc:"restore the state at this time, instead of the latest state"`
+	AsOf   time.Time     `json:"as_of,omitzero" doc:"read the versions that the buckets had at this time"`
 	Keep   time.Duration `json:"keep_ns,omitempty" minimum:"0" maximum:"604800000000000" doc:"delay of the step clean"`
 }
 
@@ -39,7 +40,7 @@ func newRecord(p *Plan, q Request, now time.Time) plan.Run {
 		ID: p.Name + "-" + strings.ToLower(rand.Text()[:6]), Request: plan.Request{Plan: p.Name, Kind: plan.Drill, Reason: q.Reason},
 		Author: q.Author, From: p.From, To: p.To, Owner: p.Node, Datasets: slices.Concat(p.Restorable, p.Copies),
 		Sequence: sequence, State: plan.Running, Step: plan.StepCheck, Steps: []plan.StepRecord{}, Started: now.UTC().Truncate(time.Millisecond),
-		Outage: plan.Outage{Goal: p.RTO}, Drill: &plan.DrillRecord{Dir: p.Dir, Time: q.At, Keep: q.Keep, NotRehearsed: p.notRehearsed()},
+		Outage: plan.Outage{Goal: p.RTO}, Drill: &plan.DrillRecord{Dir: p.Dir, Time: q.At, AsOf: q.AsOf, Keep: q.Keep, NotRehearsed: p.notRehearsed()},
 	}
 	r.Services = words.Each(p.Services, func(s Service) policy.ServiceID { return s.ID })
 	r.Databases = words.Each(p.Databases, func(d Database) string { return d.Name })

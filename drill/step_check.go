@@ -62,11 +62,11 @@ func (x *execution) choose(ctx context.Context) (err error) {
 	}
 	at := x.run.Drill.Time
 	choices, err := replication.Choose(ctx, words.Each(x.restores, func(r *restore) replication.Dataset {
-		d := r.dataset
+		d := r.dataset.AsOf(x.run.Drill.AsOf)
 		d.Targets = x.plan.Surviving(d)
 		return d
 	}), at)
-	if _, is := errors.AsType[*replication.TimeError](err); is && !at.IsZero() { // a mistake of the operator
+	if _, is := errors.AsType[*replication.TimeError](err); is && x.run.Drill.Earlier() { // a mistake of the operator
 		return canceled{err}
 	}
 	for i, c := range choices {

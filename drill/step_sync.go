@@ -145,7 +145,7 @@ func (x *execution) readCopies(ctx context.Context) (evidence []string, err erro
 		x.omitIf(true, "the age and completeness of %s", name)
 		x.omitIf(read.Unverified > 0, "the contents of %s of %s (%s)", words.Count(int(read.Unverified), "object"), name, read.Reason)
 		x.omitIf(read.Unwritten > 0, "the use of %s of %s (no room, or no valid file name)", words.Count(int(read.Unwritten), "object"), name)
-		x.omitIf(!x.run.Drill.Time.IsZero(), "the earlier state of %s (copies of objects have only their latest state)", name)
+		x.omitIf(x.run.Drill.Earlier(), "the earlier state of %s (copies of objects have only their latest state)", name)
 	}
 	return evidence, nil
 }

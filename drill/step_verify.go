@@ -57,7 +57,7 @@ func (x *execution) start(ctx context.Context) (string, error) {
 func outdated(d *plan.DrillRecord) (list []string) {
 	const slack = time.Minute // a store learns of the end of a log later, and clocks differ
 	for _, data := range d.Data {
-		if d.Time.IsZero() && data.Goal > 0 && data.Age > data.Goal+slack {
+		if !d.Earlier() && data.Goal > 0 && data.Age > data.Goal+slack {
 			list = append(list, fmt.Sprintf("%s in %s is %s old, but its rpo is %s", data.Dataset, data.Store, words.Duration(data.Age), words.Exact(data.Goal)))
 		}
 	}

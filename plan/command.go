@@ -31,6 +31,9 @@ func (q Request) invocation() string {
 	if !q.At.IsZero() {
 		line += ` --at "` + q.At.UTC().Format(time.DateTime+".999999999") + `"`
 	}
+	if !q.AsOf.IsZero() {
+		line += ` --as-of "` + q.AsOf.UTC().Format(time.DateTime+".999999999") + `"`
+	}
 	return line
 }
 
@@ -58,7 +61,7 @@ func (q Request) withoutSource() string {
 
 // forReplicas returns the command that repeats only the step protect of a move. With a time, it would restore again.
 func (q Request) forReplicas() string {
-	q.At = time.Time{}
+	q.At, q.AsOf = time.Time{}, time.Time{}
 	return q.withoutSource()
 }
 

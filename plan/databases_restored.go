@@ -26,7 +26,7 @@ func (r *databases) assessRestored(ctx context.Context, s replicaSet, all record
 	if r.run.inPlace() && s.target.err == nil { // the backup is of this server
 		a.obstacles = append(a.obstacles, s.target.obstacles()...)
 	}
-	if !r.run.At.IsZero() {
+	if r.run.earlier() {
 		a.warnings = append(a.warnings, s.Name+" gets the accounts and passwords of that time: step promote waits until the account admin can log in")
 	}
 	replicas := slices.DeleteFunc(slices.Clone(s.others), func(m *member) bool { return m.RestoreOnly })

@@ -24,7 +24,9 @@ const (
 type DrillRecord struct {
 	Dir string `json:"dir"` // on the node Run.Owner; the drill has a folder in it
 	// Time is the time to which the data is restored; zero for the latest state.
-	Time time.Time     `json:"time,omitzero"`
+	Time time.Time `json:"time,omitzero"`
+	// AsOf is the time whose versions are read from the stores; zero for the current versions.
+	AsOf time.Time     `json:"as_of,omitzero"`
 	Keep time.Duration `json:"keep_ns,omitempty"` // delay of the step clean
 	// Result is Done, DrillFailed or DrillCanceled from the end of the step verify or of a failed
 	// step, and "" before. It becomes the state of the run after the step clean.
@@ -115,10 +117,13 @@ func (r *Run) RecoveryText() string {
 	return text
 }
 
+// Earlier reports whether the drill restores a state that an operator has named, instead of the latest state.
+func (d *DrillRecord) Earlier() bool { return !d.Time.IsZero() || !d.AsOf.IsZero() }
+
 // Rehearses reports whether a run is a drill that counts for the alarms, the schedule and the estimates of a plan. An
 // earlier state proves nothing about the latest, and any node with the role replicate can sign a record of its own.
 func (r *Run) Rehearses(plan string) bool {
-	return r.Plan == plan && r.Drill != nil && r.Drill.Time.IsZero() && !r.Drill.Foreign
+	return r.Plan == plan && r.Drill != nil && !r.Drill.Earlier() && !r.Drill.Foreign
 }
 
 // LastDrill returns the newest drill that rehearses a plan and has passed or failed, or nil. drills are sorted

@@ -164,6 +164,7 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 	if len(run.Restores) > 0 || run.inPlace() {
 		run.Sequence = startAfterPromote(run.Sequence)
 	}
+	run.Sequence = q.withAsOf(run.Sequence)
 	if q.Database != "" {
 		run.withinPair(&plan.Databases[0])
 	}
@@ -179,9 +180,9 @@ func (c Config) validate(q Request) error {
 		return refuse(ErrInvalid, "found an unplanned %s, expected a failback: only that has both forms", q.Kind)
 	case q.Database == "" && c.find(q.Plan) == nil:
 		return refuse(ErrUnknown, "there is no plan %s: see pharos plan list", q.Plan)
-	case !q.At.IsZero() && (q.Kind != Failover || q.Database != ""):
+	case q.earlier() && (q.Kind != Failover || q.Database != ""):
 		return refuse(ErrInvalid, "found a time for a %s of %s, expected a failover of a plan: only that restores an earlier state", q.Kind, q.Name())
-	case !q.At.IsZero() && len(c.find(q.Plan).Restorable) == 0:
+	case q.earlier() && len(c.find(q.Plan).Restorable) == 0:
 		return refuse(ErrInvalid, "plan %s can't restore an earlier state: add datasets with recovery points to plans.%[1]s.datasets", q.Plan)
 	case q.Database == "" && q.Kind != Failover && c.find(q.Plan).InPlace():
 		return refuse(ErrInvalid, "plan %s restores in place, so it has no %s: see pharos failover %[1]s --dry-run, and its flag --at", q.Plan, q.Kind)

@@ -188,7 +188,9 @@ func (r *restores) checkProtected(ctx context.Context) Condition {
 	}
 	var parts []Condition
 	for _, s := range all {
-		if order, ordered := r.first[s.Dataset]; ordered {
+		if order, ordered := r.first[s.Dataset]; ordered && r.stored(s).Versions.Hidden != nil { // only an operator ends that
+			parts = append(parts, Condition{Text: s.Dataset + " has no backups: " + r.stored(s).Reason}.tolerated())
+		} else if ordered {
 			parts = append(parts, r.pointMade(ctx, s.Dataset, s.Store, order))
 		} else {
 			parts = append(parts, Condition{Text: s.Dataset + " has no recovery point of the restored data", Change: "make a recovery point"})

@@ -20,7 +20,7 @@ func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status p
 		return err
 	}
 	x := &execution{host: r.host, plan: *p, run: run, cluster: r.cluster, log: r.log}
-	if !run.At.IsZero() && !p.InPlace() && x.startedAtTarget(status, all) {
+	if run.earlier() && !p.InPlace() && x.startedAtTarget(status, all) {
 		run.From = []policy.SiteID{run.To} // the hook fence must stop the applications there
 	}
 	targets := newMembers(p.Databases, r.host, nil)
@@ -30,7 +30,7 @@ func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status p
 		return err
 	}
 	for _, d := range p.Restorable {
-		s, restored := Restore{Choice: replication.Choice{Dataset: d.Name}}, !run.At.IsZero()
+		s, restored := Restore{Choice: replication.Choice{Dataset: d.Name}}, run.earlier()
 		if db := d.Points.Database; db != nil {
 			i := slices.IndexFunc(targets.list, func(m *member) bool { return m.database.Name == db.Name })
 			_, placed := d.PlaceAt(string(run.To))
@@ -76,7 +76,7 @@ func (x *execution) needsRestore(ctx context.Context, d replication.Dataset, m *
 		return true
 	}
 	// Every replica of a lost primary has stopped. It counts as broken only if the store has more.
-	stored, err := x.cluster.Replicator.Choose(ctx, []string{d.Name}, string(m.Site), time.Time{})
+	stored, err := x.cluster.Replicator.Choose(ctx, []string{d.Name}, string(m.Site), time.Time{}, time.Time{})
 	return err == nil && !measured.CompleteTo.IsZero() && stored[0].Until.Sub(measured.CompleteTo) > longestLoss
 }
 
@@ -96,7 +96,7 @@ func (x *execution) locate(ctx context.Context, d replication.Dataset, all recor
 
 // choose returns the restores of the run with the state that the stores have for it now.
 func (r *restores) choose(ctx context.Context) ([]Restore, error) {
-	choices, err := r.cluster.Replicator.Choose(ctx, r.run.restoredNames(), string(r.run.To), r.run.At)
+	choices, err := r.cluster.Replicator.Choose(ctx, r.run.restoredNames(), string(r.run.To), r.run.At, r.run.AsOf)
 	if err != nil {
 		return nil, err
 	}
@@ -267,14 +267,18 @@ func (r *restores) warnings() (list []string) {
 			list = append(list, "neither stop nor a hook fence stops the users of "+d.Name+": restart them after the run, or they may write to the former data")
 		}
 	}
-	if r.run.At.IsZero() {
+	if !r.run.earlier() {
 		return list
 	}
+	flag := "--at"
+	if r.run.At.IsZero() {
+		flag = "--as-of"
+	}
 	for _, name := range r.plan.datasetNames() {
-		list = append(list, name+" is a copy of objects, which has only its latest state: --at does not apply to it")
+		list = append(list, name+" is a copy of objects, which has only its latest state: "+flag+" does not apply to it")
 	}
 	for _, name := range r.run.promotedDatabases() {
-		list = append(list, name+" has no recovery points in this plan, so it keeps its latest state: --at does not apply to it")
+		list = append(list, name+" has no recovery points in this plan, so it keeps its latest state: "+flag+" does not apply to it")
 	}
 	return list
 }
@@ -282,10 +286,10 @@ func (r *restores) warnings() (list []string) {
 // loss returns the changes that a restored state lacks. failed is the start of the outage, or zero.
 func (r *restores) loss(s Restore, failed time.Time) policy.Loss {
 	l := policy.LossBetween(s.object(), s.Until, failed, r.stored(s).Goal)
-	if failed.IsZero() || !r.run.At.IsZero() { // the RPO is about the time before a failure
+	if failed.IsZero() || r.run.earlier() { // the RPO is about the time before a failure
 		l = policy.Loss{Object: l.Object, Since: l.Since, Goal: l.Goal}
 	}
-	switch latest := r.run.At.IsZero(); {
+	switch latest := !r.run.earlier(); {
 	case s.Database == "" && latest:
 		l.Condition = policy.LossLastPoint
 	case s.Database == "":
@@ -305,7 +309,7 @@ const logDelay = time.Minute
 // staleLog applies the rule data-loss to a restored database. It is broken if the log had stopped while
 // the database still worked, or if the replaced replica has more.
 func (r *restores) staleLog(s Restore) (o words.Obstacle, broken bool) {
-	if s.Database == "" || r.run.Planned() || r.run.DataLoss || !r.run.At.IsZero() {
+	if s.Database == "" || r.run.Planned() || r.run.DataLoss || r.run.earlier() {
 		return o, false
 	}
 	for _, m := range findLag(r.cluster.Lag(), s.Database).Members {

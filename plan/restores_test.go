@@ -71,6 +71,27 @@ func TestRepair(t *testing.T) {
 		"promote ok: orders accepts writes at city-a. Former data: /a/orders.before-RUN, /a/uploads.before-RUN")
 }
 
+func TestRestoreAsOf(t *testing.T) {
+	var run Run
+	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {
+		time.Sleep(40 * time.Second)
+		run = w.restore(ctx, Request{Kind: Failover, AsOf: w.second(15)})
+	})
+	if len(run.Confirmed) == 0 {
+		t.Fatalf("found no confirmation in %+v", run)
+	}
+	w.expect(t, append(run.Confirmed[0].Consequences(), recordTexts(run)...),
+		"Warning: photos is a copy of objects, which has only its latest state: --as-of does not apply to it",
+		"uploads after 00:00:10 (its last recovery point before that time)",
+		"as-of ok: the stores are read as they were at 2000-01-01 00:00:15 UTC")
+	if !run.knownSequence() {
+		t.Errorf("another node would not continue the steps %s", run.Sequence)
+	}
+	if run.AsOf = (time.Time{}); run.knownSequence() {
+		t.Error("a node that ignores the time would continue the run")
+	}
+}
+
 // TestRestoreThereAndBack restores files at remote, and in the other direction for the failback.
 func TestRestoreThereAndBack(t *testing.T) {
 	for _, kind := range []Kind{Switchover, Failover} {

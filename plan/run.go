@@ -16,6 +16,7 @@ type Step string
 // The steps of runs.
 const (
 	StepCheck    Step = "check"    // both sides are ready
+	StepAsOf     Step = "as-of"    // the stores have the versions of an earlier time
 	StepStart    Step = "start"    // the load balancers at the target accept connections
 	StepPrepare  Step = "prepare"  // the target has caught up, and the old TTL has passed
 	StepFence    Step = "fence"    // no database outside the target accepts writes
@@ -79,7 +80,12 @@ type Request struct {
 
 	// At is the time whose state a failover restores; zero for the latest state.
 	At time.Time `json:"restore_at,omitzero" doc:"failover only: restore all datasets with recovery points to this time"`
+	// AsOf is the time whose versions a failover reads from the stores; zero for the current versions.
+	AsOf time.Time `json:"as_of,omitzero" doc:"failover only: restore all datasets with recovery points from the versions that their buckets had at this time"`
 }
+
+// earlier reports whether the operator has named the state to restore.
+func (q Request) earlier() bool { return !q.At.IsZero() || !q.AsOf.IsZero() }
 
 // Name returns the name of the plan or the database.
 func (q Request) Name() string { return cmp.Or(q.Database, q.Plan) }

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -193,7 +194,7 @@ func (w *world) reportedPlaces() (list []restorer.Status) {
 	return list
 }
 
-func (p *process) Choose(_ context.Context, datasets []string, _ string, at time.Time) (list []replication.Choice, err error) {
+func (p *process) Choose(_ context.Context, datasets []string, _ string, at, asOf time.Time) (list []replication.Choice, err error) {
 	err = p.do("choose", func() error {
 		if at.After(time.Now()) {
 			return errors.New("that time is in the future")
@@ -201,13 +202,13 @@ func (p *process) Choose(_ context.Context, datasets []string, _ string, at time
 		for _, name := range datasets {
 			states := p.w.vault.states[name]
 			i := len(states) - 1
-			for i >= 0 && !at.IsZero() && states[i].at.After(at) {
+			for limit := cmp.Or(at, asOf); i >= 0 && !limit.IsZero() && states[i].at.After(limit); {
 				i--
 			}
 			if i < 0 {
 				return fmt.Errorf("%s has no recovery point before that time", name)
 			}
-			c := replication.Choice{Dataset: name, Store: "vault", Point: states[i].at.UTC(), Serial: uint64(i), Until: states[i].at.UTC()}
+			c := replication.Choice{Dataset: name, Store: "vault", Point: states[i].at.UTC(), Serial: uint64(i), Until: states[i].at.UTC(), AsOf: asOf}
 			if name == "orders" && !at.IsZero() {
 				c.Until = at
 			}

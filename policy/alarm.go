@@ -142,6 +142,7 @@ const (
 	AlarmCopyConflicts  AlarmCode = "replication-conflicts"
 	AlarmForeignWrites  AlarmCode = "replication-foreign-writes"
 	AlarmPointSuspect   AlarmCode = "replication-source-suspect"
+	AlarmPointsHidden   AlarmCode = "replication-points-hidden"
 	AlarmPointsLost     AlarmCode = "replication-points-lost"
 	AlarmLockBehind     AlarmCode = "replication-lock-behind"
 	AlarmLogGap         AlarmCode = "replication-log-gap"

@@ -85,6 +85,8 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 		result = s.Previous
 	}
 	switch {
+	case s.Versions.Hidden != nil:
+		return s.hiddenAlarm()
 	case s.Condition == Unknown:
 	case result == Blocked && s.Untrusted:
 		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyUntrusted, name+" is blocked", s.Reason, s.BlockedCommand()
@@ -113,6 +115,9 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 	case s.Unverified != nil:
 		a.Code, a.Title, a.Since = policy.AlarmCopyUnverified, name+": the last full run could not verify all data", s.Full
 		a.Separator, a.Detail = " ", fmt.Sprintf("(%d failed), so the source or the copy may be damaged", s.Unverified.Count)
+	case s.unlisted(now):
+		a.Code, a.Title, a.Since = policy.AlarmCopyUnverified, name+": the versions can't be listed", s.Versions.Listed
+		a.Detail = "an attack on the store would not be noticed: see the log of the node"
 	case s.Endangered(now):
 		a.Code, a.Title = policy.AlarmCopyAtRisk, fmt.Sprintf("%s will miss its goal of %s", name, words.Exact(s.Goal))
 		a.Separator, a.Detail = " ", "at the current rate"

@@ -27,6 +27,8 @@ type Choice struct {
 	// WholeLog also restores the transactions after Until that the store has. The end of a log is published only every few
 	// seconds, and by another clock than that of its commits.
 	WholeLog bool `json:"whole_log,omitempty"`
+	// AsOf is the time whose versions are read; zero for the current versions.
+	AsOf time.Time `json:"as_of,omitzero"`
 	// Warning is a reason why the state may not be the wanted state; empty if none is known.
 	Warning string `json:"warning,omitempty"`
 
@@ -44,7 +46,7 @@ type Choice struct {
 // Equal reports whether two choices restore the same data.
 func (c Choice) Equal(o Choice) bool {
 	return c.Dataset == o.Dataset && c.Store == o.Store && c.Serial == o.Serial && c.WholeLog == o.WholeLog &&
-		c.Point.Equal(o.Point) && c.Until.Equal(o.Until)
+		c.Point.Equal(o.Point) && c.Until.Equal(o.Until) && c.AsOf.Equal(o.AsOf)
 }
 
 // TimeError is the error of a time that can't be restored. Its text has the nearest times that can.
@@ -86,6 +88,14 @@ func alignLogs(copies [][]pointCopy, choices []Choice) {
 		return
 	}
 	first := slices.MinFunc(logs, func(a, b Choice) int { return a.Until.Compare(b.Until) })
+	if !first.AsOf.IsZero() && first.AsOf.Sub(first.Until) > time.Minute { // its log may have had nothing to store since then
+		for i, c := range choices {
+			if c.WholeLog && c.Dataset != first.Dataset {
+				choices[i].Warning = joinReasons(c.Warning, "it may be ahead of "+first.Dataset+": name a time with --at to restore both to it")
+			}
+		}
+		return
+	}
 	common := first.Until.Truncate(time.Second) // the resolution of MariaDB
 	for i, latest := range choices {
 		if !latest.WholeLog {
@@ -112,6 +122,8 @@ type pointCopy struct {
 	points              []recovery.Point // the latest first; at least one
 	state               State
 	timelines           dblog.Timelines
+	asOf                time.Time
+	hidden              *Hidden  // nil if none was found
 	unread              []string // the other stores of the dataset that can't be read
 }
 
@@ -135,7 +147,7 @@ func (d Dataset) readCopies(ctx context.Context, at time.Time) ([]pointCopy, err
 	for i, t := range d.Targets {
 		reading.Go(ctx, func() {
 			if copies[i], errs[i] = d.readCopy(ctx, t.Name, at); errs[i] != nil {
-				copies[i], errs[i] = pointCopy{}, fmt.Errorf("can't read the recovery points of %s in %s: %w", d.Name, t.Name, errs[i])
+				copies[i], errs[i] = pointCopy{}, d.unreadable(ctx, t.Name, errs[i])
 			} else if _, err := copies[i].choose(at); err == nil {
 				time.AfterFunc(chooseGrace, cancel) // a store at a lost site must not delay a rescue
 			}
@@ -157,6 +169,14 @@ func (d Dataset) readCopies(ctx context.Context, at time.Time) ([]pointCopy, err
 	return copies, nil
 }
 
+// unreadable returns the error of a store whose recovery points can't be read.
+func (d Dataset) unreadable(ctx context.Context, from string, err error) error {
+	if hidden, is := errors.AsType[*Hidden](d.explain(ctx, from, err)); is {
+		return &TimeError{fmt.Errorf("%w: add --as-of %q", hidden, utcSecond(hidden.AsOf()))}
+	}
+	return fmt.Errorf("can't read the recovery points of %s in %s: %w", d.Name, from, err)
+}
+
 func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c pointCopy, err error) {
 	m, err := d.pointMethod()
 	if err != nil {
@@ -170,14 +190,17 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 	if len(stored.list) == 0 {
 		return c, recovery.ErrNone
 	}
-	c = pointCopy{method: d.method(), dataset: d.Name, store: from, key: stored.Options().Key.Fingerprint(), points: stored.list}
+	c = pointCopy{method: d.method(), dataset: d.Name, store: from, key: stored.Options().Key.Fingerprint(), points: stored.list, asOf: d.asOf}
 	c.state, err = m.state(ctx, stored)
+	if c.hidden = c.state.Versions.Hidden; c.hidden == nil {
+		c.hidden = d.findHidden(ctx, from, indexFirst)
+	}
 	if m.Points.Database == nil {
 		return c, nil // files need the state only for a warning
 	}
 	awaited := func() bool {
 		age := time.Since(at)
-		return c.state.CompleteTo.Before(at) && age > 0 && age < publishedWithin
+		return c.state.CompleteTo.Before(at) && age > 0 && age < publishedWithin && d.asOf.IsZero()
 	}
 	for err == nil && awaited() && sleep(ctx, time.Second) == nil {
 		c.state, err = m.state(ctx, stored)
@@ -206,6 +229,11 @@ func newestChoice(copies []pointCopy, at time.Time) (best Choice, err error) {
 	}
 	if at.IsZero() && restored.After(best.Until) {
 		best.Warning = joinReasons(best.Warning, "the restore of "+utcSecond(restored)+" has abandoned this state, and its data is not stored yet: name a time with --at")
+	}
+	for _, stored := range copies {
+		if h := stored.hidden; h != nil {
+			best.Warning = joinReasons(best.Warning, fmt.Sprintf("%v, so a newer state may be missed: add --as-of %q", h, utcSecond(h.AsOf())))
+		}
 	}
 	if unread := copies[0].unread; len(unread) > 0 {
 		best.Warning = joinReasons(best.Warning, "no recovery point can be read in "+words.And(unread)+", so a newer one may be missed")
@@ -249,7 +277,7 @@ func (s pointCopy) choose(at time.Time) (Choice, error) {
 
 func (s pointCopy) choice(p recovery.Point) Choice {
 	return Choice{
-		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key,
+		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key, AsOf: s.asOf,
 		Size: p.Size, Holes: p.Holes, Version: p.Version, Dump: strings.HasPrefix(p.Method, dblog.DumpMethod), Owners: strings.Join(p.Owners, " "),
 	}
 }
@@ -282,15 +310,15 @@ func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
 }
 
 // Choose is the function Choose for the datasets with these names. It also reaches the directories that other nodes serve.
-// It leaves out the stores that the place at a site can't use.
-func (r *Replicator) Choose(ctx context.Context, names []string, site string, at time.Time) ([]Choice, error) {
+// It leaves out the stores that the place at a site can't use. See Dataset.AsOf for asOf.
+func (r *Replicator) Choose(ctx context.Context, names []string, site string, at, asOf time.Time) ([]Choice, error) {
 	datasets := make([]Dataset, len(names))
 	for i, name := range names {
 		var err error
 		if _, datasets[i], err = r.active(name); err != nil {
 			return nil, err
 		}
-		datasets[i].Targets = datasets[i].targetsFor(site)
+		datasets[i].Targets, datasets[i].asOf = datasets[i].targetsFor(site), asOf
 	}
 	return Choose(ctx, datasets, at)
 }

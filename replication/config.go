@@ -47,7 +47,8 @@ type Dataset struct {
 	Points      *Points       // nil: objects are copied
 	Service     string        // the store at the site that serves it is the source; empty: no service
 
-	trust *trust // set by Config.Find and by the Replicator
+	trust *trust    // set by Config.Find and by the Replicator
+	asOf  time.Time // see AsOf
 }
 
 // Location is a folder in a configured store.

@@ -245,5 +245,7 @@ func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
 // firstPosition returns the position from which base backups need the log. It is not always that of the base backup with the
 // earliest time, because a clock may have been wrong.
 func firstPosition(points []recovery.Point) string {
-	return slices.MinFunc(points, func(a, b recovery.Point) int { return cmp.Compare(a.Position, b.Position) }).Position
+	return slices.MinFunc(points, byPosition).Position
 }
+
+func byPosition(a, b recovery.Point) int { return cmp.Compare(a.Position, b.Position) }

@@ -226,6 +226,9 @@ func (s storedPoints) readBase(ctx context.Context, base recovery.Point, p *Prog
 
 // state returns the state of the dataset at a target. It is empty if it is lost or can't be trusted.
 func (m pointMethod) state(ctx context.Context, stored storedPoints) (State, error) {
+	if !m.asOf.IsZero() {
+		return m.formerState(ctx, stored)
+	}
 	j := newJob(Config{}, m.Dataset, stored.target, slog.New(slog.DiscardHandler))
 	if err := j.readLease(ctx); err != nil && !errors.Is(err, store.ErrUntrusted) {
 		return State{}, err

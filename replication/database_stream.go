@@ -188,8 +188,15 @@ func (j logCopy) streamOnce(ctx context.Context, login database.Login, complete 
 	if err != nil {
 		return err
 	}
+	if v := j.status().Versions; v.Hidden != nil { // the stream would find a gap
+		return v.Hidden
+	} else if j.target.locked() && v.Listed.IsZero() {
+		if err := j.checkVersions(ctx, indexFirst); err != nil {
+			return err
+		}
+	}
 	log := logAt(base)
-	log.Store = j.to.Store // without retries: the stream repeats failed writes itself
+	log.Store = base.Key.Signing(j.to.Store, j.logNote) // without retries: the stream repeats failed writes itself
 	state, member := j.status(), login.String()
 	server, err := j.method.server(j.job, login, dblog.Options{
 		Log: log, Complete: complete, Inexact: j.setInexact, TablesAtRisk: j.setTablesAtRisk, AfterGap: state.Base.IsZero(),

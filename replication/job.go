@@ -29,6 +29,8 @@ type job struct {
 	held    *holds // nil if it does not run on this node
 	stop    func() // returns when the job has ended; nil if it does not run on this node
 
+	listing sync.Mutex // held while the versions are listed
+
 	mu     sync.Mutex // guards the fields below
 	state  State
 	orders Orders
@@ -77,6 +79,9 @@ func newJob(cfg Config, d Dataset, target Location, log *slog.Logger) *job {
 func (j *job) run(ctx context.Context) {
 	ctx = store.WithMeter(ctx, &j.meter)
 	j.loadState()
+	if j.target.locked() {
+		defer start(ctx, j.watchVersions)()
+	}
 	for logged := (time.Time{}); ; {
 		home, err := j.open(ctx, j.target)
 		if err = cmp.Or(j.dataset.trust.checkKey(), err); err == nil {
@@ -271,6 +276,7 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 		if len(r.State) == 0 || state.Stored == 0 && state.Folders == j.folders() { // the record may be lost with the recovery points
 			state.PointState = j.state.PointState
 		}
+		state.Versions = j.state.Versions.newest(state.Versions)
 		j.state, j.inherited = state, orders.Run
 	}
 	before := j.orders
@@ -348,6 +354,7 @@ func (j *job) status() Status {
 	if s.showPoints(); j.err != nil {
 		s.fail(j.err)
 	}
+	s.showHidden()
 	return s.withoutFuture(time.Now())
 }
 

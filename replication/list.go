@@ -13,7 +13,7 @@ import (
 // List passes the entries that a request would restore to found. It needs no destination. A depth above 0 limits the levels
 // of folders below the prefix. Objects have only a path, a size and a time.
 func (d Dataset) List(ctx context.Context, r RestoreRequest, depth int, found func(recovery.Entry)) error {
-	return d.method().list(ctx, r, depth, found)
+	return d.explain(ctx, r.From, d.method().list(ctx, r, depth, found))
 }
 
 func (databaseMethod) list(context.Context, RestoreRequest, int, func(recovery.Entry)) error {
@@ -48,7 +48,7 @@ func (m objectMethod) list(ctx context.Context, r RestoreRequest, depth int, fou
 	if now, err := m.Current(ctx); err == nil { // else no store answers with a direction
 		m.Dataset = now
 	}
-	copied, err := m.openCopy(r.From)
+	copied, err := m.openCopy(ctx, r.From)
 	if err != nil {
 		return err
 	}

@@ -44,7 +44,7 @@ type copyReader struct {
 // have at most room bytes, it also writes them to dir. It changes no store. Damage and an empty copy are errors.
 func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *Progress) (_ ReadCopy, err error) {
 	r := &copyReader{progress: p}
-	if r.from, err = d.openCopy(d.StoreAt(site)); err != nil {
+	if r.from, err = d.openCopy(ctx, d.StoreAt(site)); err != nil {
 		return r.result, err
 	}
 	for o, err := range r.from.list(ctx, "") {

@@ -37,7 +37,7 @@ func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *Progress
 	if now, err := m.Current(ctx); err == nil { // else no store answers with a direction
 		m.Dataset = now
 	}
-	copied, destination, err := m.restorePlaces(r)
+	copied, destination, err := m.restorePlaces(ctx, r)
 	if err != nil {
 		return Restored{}, err
 	}
@@ -57,27 +57,27 @@ func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *Progress
 
 // restorePlaces opens the copy to read and the destination. Without From, the copy is the first target, or the source if
 // that target is the destination: it is the former source after 'reverse'.
-func (d Dataset) restorePlaces(r RestoreRequest) (copied, destination Place, err error) {
-	copied, err = d.openCopy(r.From)
+func (d Dataset) restorePlaces(ctx context.Context, r RestoreRequest) (copied, destination Place, err error) {
+	copied, err = d.openCopy(ctx, r.From)
 	if err == nil {
 		destination, err = d.openDestination(r.Stores, r.To)
 	}
-	if err == nil && r.From == "" && copied.String() == destination.String() {
+	if err == nil && r.From == "" && d.asOf.IsZero() && copied.String() == destination.String() {
 		copied, err = d.Source.Open()
 	}
 	return copied, destination, err
 }
 
 // openCopy opens the dataset in a store, by default in the first target.
-func (d Dataset) openCopy(from string) (Place, error) {
+func (d Dataset) openCopy(ctx context.Context, from string) (Place, error) {
 	if from != "" && from == d.Source.Name {
-		return d.Source.Open()
+		return d.read(ctx, d.Source)
 	}
 	l, err := d.Target(from)
 	if err != nil {
 		return Place{}, err
 	}
-	return l.Open()
+	return d.read(ctx, l)
 }
 
 // openDestination opens STORE/FOLDER if the store is configured, else a directory, which it creates. A directory inside a

@@ -82,6 +82,9 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	if err == nil {
 		err = source.expire(ctx, r)
 	}
+	if errors.Is(err, recovery.ErrDamaged) {
+		err = r.job.causeOf(ctx, err)
+	}
 	return result{
 		err: err, warning: pointWarning(point), completeTo: point.Time, update: func(s *State) { r.finishFull(s, err) },
 		retryBlocked: r.points == nil, // a lost repository may return
@@ -135,7 +138,7 @@ func (r *pointRun) store(ctx context.Context, from recovery.Source) (recovery.Po
 
 func (m pointMethod) options(target Place) (recovery.Options, error) {
 	key, err := recovery.ReadKey(m.Points.KeyFile)
-	return recovery.Options{Store: store.WithRetries(target.Store), Prefix: target.Prefix + m.folder, Key: key, Dataset: m.Name}, err
+	return recovery.Options{Store: key.Signing(store.WithRetries(target.Store), nil), Prefix: target.Prefix + m.folder, Key: key, Dataset: m.Name}, err
 }
 
 // backup makes a recovery point. A full run also verifies it.
@@ -212,7 +215,7 @@ func (m pointMethod) open(ctx context.Context, from string, skipDamaged func(err
 	if s.target, err = m.Target(from); err != nil {
 		return s, err
 	}
-	at, err := s.target.Open()
+	at, err := m.read(ctx, s.target)
 	if err != nil {
 		return s, err
 	}

@@ -1,7 +1,9 @@
 package replication
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -22,7 +24,9 @@ type PointState struct {
 	Branches []time.Time `json:"branches,omitempty"`
 	// Restored is the last of them until a recovery point follows it. That point is never suspect.
 	Restored time.Time `json:"restored,omitzero"`
-	Locks    Locks     `json:"locks,omitzero"`
+	// Versions is zero unless the versions in a bucket were listed.
+	Versions VersionState `json:"versions,omitzero"`
+	Locks    Locks        `json:"locks,omitzero"`
 }
 
 const lostReason = "the recovery points have disappeared from the target"
@@ -44,7 +48,19 @@ func (s Status) AcceptCommand() string {
 // openRepository opens the repository of a run. It creates one only if the dataset never had a recovery point at the target,
 // or if an operator accepts the loss.
 func (r *pointRun) openRepository(ctx context.Context, o recovery.Options) (err error) {
+	if hidden := r.job.status().Versions.Hidden != nil; hidden || r.job.target.locked() {
+		// A run must not compact or free anything by an index that lacks parts.
+		if err = r.job.checkVersions(ctx, depth(r.full)); hidden || err != nil {
+			err = cmp.Or(err, recovery.DropCache(o)) // it may have replaced objects
+		}
+		if err != nil {
+			return err
+		}
+	}
 	lost, err := r.openIfComplete(ctx, o, r.job.status().Stored)
+	if r.points == nil { // the repository is new, lost or damaged
+		err = r.job.causeOf(ctx, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -54,7 +70,7 @@ func (r *pointRun) openRepository(ctx context.Context, o recovery.Options) (err 
 	}
 	if lost {
 		r.job.report(func(s *State) {
-			s.PointState, s.CompleteTo, s.Base, s.LogEnds = PointState{Locks: Locks{Until: s.Locks.Until}}, time.Time{}, time.Time{}, nil
+			s.PointState, s.CompleteTo, s.Base, s.LogEnds = PointState{Locks: Locks{Until: s.Locks.Until}, Versions: s.Versions}, time.Time{}, time.Time{}, nil
 		})
 	} else {
 		r.job.report(func(s *State) { s.Lost = false })
@@ -97,11 +113,14 @@ const repositoryInterval = time.Minute
 func (m pointMethod) watchRepository(ctx context.Context, j *job, home Place) {
 	for sleep(ctx, repositoryInterval) == nil {
 		before := j.status()
-		if before.Stored == 0 || before.Lost {
+		if before.Stored == 0 || before.Lost || before.Versions.Hidden != nil {
 			continue
 		}
 		if exists, err := recovery.Exists(ctx, recovery.Options{Store: home.Store, Prefix: home.Prefix + m.folder}); exists || err != nil {
 			continue // the lease reports a store that fails
+		}
+		if errors.As(j.checkVersions(ctx, everything), new(*BlockedError)) {
+			continue
 		}
 		j.report(func(s *State) {
 			if s.Stored == before.Stored && j.active == nil {
@@ -124,7 +143,7 @@ func (s *Status) showPoints() {
 
 // suspectAlarm returns the alarm about a source that may be damaged, or the zero value.
 func (s Status) suspectAlarm() policy.AlarmStatus {
-	if s.Suspect == nil || s.Lost {
+	if s.Suspect == nil || s.Lost || s.Versions.Hidden != nil {
 		return policy.AlarmStatus{}
 	}
 	return policy.AlarmStatus{

@@ -37,6 +37,12 @@ func (p *Prepared) warn(text string) {
 //
 // dir must be missing, or come from a call with the same choice. Files then continue, and a database starts again.
 func (d Dataset) Fetch(ctx context.Context, c Choice, dir string, p *Progress) (Prepared, error) {
+	d = d.AsOf(c.AsOf)
+	result, err := d.fetch(ctx, c, dir, p)
+	return result, d.explain(ctx, c.Store, err)
+}
+
+func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *Progress) (Prepared, error) {
 	m, err := d.pointMethod()
 	if err != nil {
 		return Prepared{}, err

@@ -351,9 +351,14 @@ func Newest(own []Status, others ...[]Status) []Status {
 	now := time.Now()
 	for _, o := range all[len(own):] {
 		for i, s := range own {
-			if o.Dataset == s.Dataset && o.Lease == s.Lease && o.publishedAfter(s, now) {
+			if o.Dataset != s.Dataset || o.Lease != s.Lease {
+				continue
+			}
+			if o.publishedAfter(s, now) {
 				own[i] = o.withoutFuture(now)
 			}
+			own[i].Versions = s.Versions.newest(o.Versions)
+			own[i].showHidden()
 		}
 	}
 	for i, s := range own {

@@ -55,12 +55,20 @@ type Restored struct {
 	Objects  *RestoredObjects
 	Files    *RestoredFiles
 	Database *RestoredDatabase
+	// Hidden is nil unless others have tampered with the store, so the restored state may not be the wanted state.
+	Hidden *Hidden
 }
 
 // Restore copies the dataset back from one of its copies. It needs no running node and no lease. Conflicts and damaged
 // files are no errors: the result lists them. The restore of a database has phases: see Progress.Next.
 func (d Dataset) Restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
-	return d.method().restore(ctx, r, p)
+	result, err := d.method().restore(ctx, r, p)
+	if err != nil || d.Points == nil {
+		return result, d.explain(ctx, r.From, err)
+	}
+	incomplete := result.Files != nil && len(result.Files.Damaged) > 0 || result.Database != nil && result.Database.Log != LogComplete
+	result.Hidden = d.findHidden(ctx, r.From, depth(incomplete))
+	return result, nil
 }
 
 // Restorable are the states to which a dataset can be restored.
@@ -72,11 +80,23 @@ type Restorable struct {
 }
 
 // Restorable returns the recovery points in a store, by default in the first target. For objects it returns ErrNoPoints.
+// After an attack, the error is a *Hidden.
 //
 // If skipDamaged is not nil, damage to the list of recovery points is passed to it instead of being an error. A running node
 // must pass nil: see recovery.Repository.ReadablePoints.
 func (d Dataset) Restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error) {
-	return d.method().restorable(ctx, from, skipDamaged)
+	if target, err := d.Target(from); err == nil && target.locked() { // the list would name states that can't be restored
+		if hidden := d.findHidden(ctx, from, everything); hidden != nil {
+			return Restorable{}, hidden
+		}
+	}
+	found, err := d.method().restorable(ctx, from, skipDamaged)
+	if err == nil && len(found.Points) == 0 {
+		if hidden := d.findHidden(ctx, from, everything); hidden != nil {
+			return found, hidden
+		}
+	}
+	return found, d.explain(ctx, from, err)
 }
 
 // Changes returns the change of each recovery point of Restorable since the one before, and nil for the earliest.

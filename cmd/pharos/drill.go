@@ -23,6 +23,7 @@ import (
 func (a *app) drillCmd() *cobra.Command {
 	var q drill.Request
 	var at string
+	var asOf asOfFlag
 	cmd := &cobra.Command{
 		Use:   "drill PLAN",
 		Short: "Rehearse a plan on restored copies that can't reach production",
@@ -42,6 +43,9 @@ slower than the RTO goal.`,
 			if q.At, err = parseTime("at", at, time.Now()); err != nil {
 				return err
 			}
+			if q.AsOf, err = asOf.time(); err != nil {
+				return err
+			}
 			switch q.Plan = args[0]; {
 			case cmd.Flags().Changed("at") && at == "":
 				return usagef(`--at needs a time, such as "2026-12-17 09:55"`)
@@ -53,11 +57,19 @@ slower than the RTO goal.`,
 				if err != nil {
 					return mayBeApplied(err)
 				}
-				return a.followDrill(ctx, c, run.ID, false)
+				followed := a.followDrill(ctx, c, run.ID, false)
+				if q.AsOf.IsZero() {
+					return followed
+				}
+				if run, err := findRun(ctx, c, run.ID); err == nil && run.Drill.AsOf.IsZero() {
+					return fmt.Errorf("%s has ignored --as-of, and read the current versions: upgrade Pharos on that node", run.Owner)
+				}
+				return followed
 			})
 		},
 	}
 	cmd.Flags().StringVar(&at, "at", "", "restore the state at this `time`, in UTC unless it has an offset (default: the latest)")
+	asOf.add(cmd, asOfUsage)
 	durationFlag{value: &q.Keep}.add(cmd, "keep", 0, "keep the sandbox for this `duration` after the result, for 'pharos drill shell'")
 	cmd.Flags().StringVarP(&q.Reason, "reason", "r", "", "`reason` for the drill, shown in the report and the audit")
 	cmd.AddCommand(a.drillShellCmd())

@@ -15,6 +15,7 @@ func (a *app) failoverCmd() *cobra.Command {
 	order := api.OrderRequest{Kind: policy.KindActiveMetro}
 	var service, at string
 	var all bool
+	var asOf asOfFlag
 	cmd := &cobra.Command{
 		Use:   "failover {PLAN | --service S --to METRO | --all --to METRO} --reason REASON",
 		Short: "Move a plan, a service or all services away from a lost site",
@@ -22,7 +23,8 @@ func (a *app) failoverCmd() *cobra.Command {
 although the source is lost. The command states the data loss and asks for a
 confirmation. While the source works, use 'pharos switchover': it loses no data.
 Data without a working replica there is restored from its recovery points. With
---at, all data with recovery points is, as it was at that time.
+--at, all data with recovery points is, as it was at that time. With --as-of, it
+is restored from the versions that the buckets had before an attack.
 For a database within its metro, see 'pharos databases failover'.
 
 With --service or --all, change DNS answers only: no server is fenced and no
@@ -39,6 +41,8 @@ old answer, and until when. Needs the role approve.`,
 			switch {
 			case cmd.Flags().Changed("at") && (len(args) == 0 || at == ""): // an unset variable must not mean the latest state
 				return usagef("--at needs a plan and a time: pharos failover PLAN --at \"2026-12-17 09:55\"")
+			case cmd.Flags().Changed("as-of") && len(args) == 0:
+				return usagef("--as-of needs a plan: pharos failover PLAN --as-of \"2026-12-17 03:12:39\"")
 			case len(args) == 1 && service == "" && !all && order.Metro == "":
 				if cmd.Flags().Changed("wait") || cmd.Flags().Changed("wait-for") {
 					return usagef("--wait and --wait-for do not apply to a plan, whose run waits for all reachable nodes: leave them out")
@@ -46,6 +50,9 @@ old answer, and until when. Needs the role approve.`,
 				f := runFlags{Request: plan.Request{Kind: plan.Failover, Reason: order.Reason}, dryRun: order.DryRun, breakGlass: order.BreakGlass}
 				var err error
 				if f.At, err = parseTime("at", at, time.Now()); err != nil {
+					return err
+				}
+				if f.AsOf, err = asOf.time(); err != nil {
 					return err
 				}
 				return a.runPlan(cmd.Context(), args[0], f)
@@ -67,6 +74,7 @@ old answer, and until when. Needs the role approve.`,
 	cmd.Flags().BoolVar(&all, "all", false, "fail over every service that has endpoints in the metro")
 	cmd.Flags().StringVar((*string)(&order.Metro), "to", "", "the `metro` to fail over to")
 	cmd.Flags().StringVar(&at, "at", "", "with PLAN: restore the state at this `time`, in UTC unless it has an offset")
+	asOf.add(cmd, "with PLAN: restore from the versions that the buckets had at this `time`")
 	cmd.MarkFlagsMutuallyExclusive("service", "all")
 	a.completeFlag(cmd, "service", services)
 	a.completeFlag(cmd, "to", metros)

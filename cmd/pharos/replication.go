@@ -27,7 +27,7 @@ func (a *app) replicationCmd() *cobra.Command {
   pharos replication run photos --dry-run
   pharos replication restore photos --to /srv/photos`,
 	}, a.replicationStatusCmd(), a.replicationRunCmd(), a.replicationPauseCmd("pause", "Stop copying a dataset until it is resumed"),
-		a.replicationPauseCmd("resume", "Copy a paused dataset again"), a.replicationReverseCmd(), a.replicationRenewCmd(), a.replicationCompareCmd(), a.replicationRestoreCmd(), a.replicationPointsCmd(), a.replicationLsCmd())
+		a.replicationPauseCmd("resume", "Copy a paused dataset again"), a.replicationReverseCmd(), a.replicationRenewCmd(), a.replicationRepairCmd(), a.replicationCompareCmd(), a.replicationRestoreCmd(), a.replicationPointsCmd(), a.replicationLsCmd())
 }
 
 // configFlag adds the flag of the commands that work without a running node.

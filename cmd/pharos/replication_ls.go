@@ -19,6 +19,7 @@ import (
 func (a *app) replicationLsCmd() *cobra.Command {
 	var path, at string
 	var depth uint16
+	var asOf asOfFlag
 	r := replication.RestoreRequest{SkipDamaged: a.warnOfDamage}
 	cmd := &cobra.Command{
 		Use:   "ls DATASET [PATH]",
@@ -39,6 +40,10 @@ restore, the command reads the copy directly.`,
 			if r.At, err = parseTime("at", at, time.Now()); err != nil {
 				return err
 			}
+			versions, err := asOf.time()
+			if err != nil {
+				return err
+			}
 			d, err := a.findDataset(cmd.Context(), path, args[0])
 			if err != nil {
 				return err
@@ -46,10 +51,11 @@ restore, the command reads the copy directly.`,
 			if len(args) == 2 {
 				r.Prefix = args[1]
 			}
-			return restoreError(a.list(cmd.Context(), d, r, int(depth)), d, r)
+			return restoreError(a.list(cmd.Context(), d.AsOf(versions), r, int(depth)), d, r)
 		},
 	}
 	configFlag(cmd, &path)
+	asOf.add(cmd, asOfUsage)
 	cmd.Flags().StringVar(&r.From, "from", "", "the `store` to read (default: the first target)")
 	cmd.Flags().StringVar(&at, "at", "", "the recovery point at this `time`, in UTC unless it has an offset (default: the latest)")
 	cmd.Flags().Uint16Var(&depth, "depth", 0, "only this `number` of levels below PATH (default: all)")

@@ -36,6 +36,10 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 		if s.Foreign != nil && s.Service == "" {
 			next = s.ReverseCommand()
 		}
+		if h := s.Versions.Hidden; h != nil {
+			next = h.Command("points")
+			continue
+		}
 		if s.Lost {
 			next = "mount or repair the store, or start again with '" + s.AcceptCommand() + "'"
 		} else if s.Suspect != nil && next == "" {

@@ -18,6 +18,7 @@ import (
 func (a *app) replicationPointsCmd() *cobra.Command {
 	var path, from string
 	var changes bool
+	var asOf asOfFlag
 	cmd := &cobra.Command{
 		Use:   "points DATASET",
 		Short: "List the recovery points of a dataset",
@@ -31,13 +32,19 @@ list, and TIME is the end of a base backup.
 deleted. A sudden rise can be the start of an attack.`,
 		Example: `  pharos replication points vms
   pharos replication points vms --changes
+  pharos replication points vms --as-of "2026-12-17 03:12:39"
   pharos replication points vms --from cloud --config /etc/pharos/pharos.yaml`,
 		Args: requireArgs("DATASET"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			at, err := asOf.time()
+			if err != nil {
+				return err
+			}
 			d, err := a.findDataset(cmd.Context(), path, args[0])
 			if err != nil {
 				return err
 			}
+			d = d.AsOf(at)
 			found, err := d.Restorable(cmd.Context(), from, a.warnOfDamage)
 			if errors.Is(err, replication.ErrNoPoints) {
 				err = fmt.Errorf("dataset %s has no recovery points, because its source is the store %s", d.Name, d.Source.Name)
@@ -46,12 +53,13 @@ deleted. A sudden rise can be the start of an attack.`,
 				found.Changes, err = d.Changes(cmd.Context(), from, found.Points)
 			}
 			if err != nil {
-				return err
+				return withAsOfHint(err)
 			}
 			return a.printResult(found, func(p *page) { p.points(found, time.Now()) })
 		},
 	}
 	configFlag(cmd, &path)
+	asOf.add(cmd, asOfUsage)
 	cmd.Flags().StringVar(&from, "from", "", "the `store` with the recovery points (default: the first target)")
 	cmd.Flags().BoolVar(&changes, "changes", false, "show the share of the data that each recovery point has changed")
 	return cmd

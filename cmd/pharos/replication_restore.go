@@ -20,6 +20,7 @@ import (
 
 func (a *app) replicationRestoreCmd() *cobra.Command {
 	var path, at, base string
+	var asOf asOfFlag
 	r := replication.RestoreRequest{SkipDamaged: a.warnOfDamage, Selected: a.warnOfPoint}
 	cmd := &cobra.Command{
 		Use:   "restore DATASET --to DIR|STORE/FOLDER",
@@ -35,6 +36,7 @@ one before --at, to a directory, a file or a block device. A database is restore
 to a new data directory. A dump of MariaDB can also be loaded into an empty
 server: see --dsn-file.
 
+After an attack, --as-of reads the versions that a bucket had at an earlier time.
 Without --prefix, a directory gets the owner and mode of the source.
 
 Exit codes: 0 restored · 1 failed · 3 some entries were not restored exactly, or
@@ -61,10 +63,15 @@ were kept (see --overwrite), or the log of a database is incomplete or inexact.`
 			if r.Base, err = parseTime("base", base, time.Now()); err != nil {
 				return err
 			}
-			return a.restore(cmd.Context(), d, r)
+			versions, err := asOf.time()
+			if err != nil {
+				return err
+			}
+			return a.restore(cmd.Context(), d.AsOf(versions), r)
 		},
 	}
 	configFlag(cmd, &path)
+	asOf.add(cmd, asOfUsage)
 	cmd.Flags().StringVar(&r.To, "to", "", "`destination`: a directory, or STORE/FOLDER")
 	cmd.Flags().StringVar(&r.DSNFile, "dsn-file", "", "`file` with the address and credentials of an empty MariaDB server")
 	cmd.Flags().StringVar(&r.From, "from", "", "the `store` to read (default: the first target)")
@@ -75,10 +82,10 @@ were kept (see --overwrite), or the log of a database is incomplete or inexact.`
 	return cmd
 }
 
-// restore restores a dataset, and shows the progress and the result.
-func (a *app) restore(ctx context.Context, d replication.Dataset, r replication.RestoreRequest) error {
+// startRestoreBar draws a bar until stop is called.
+func (a *app) startRestoreBar(ctx context.Context) (_ *restoreBar, stop func()) {
 	bar := &restoreBar{progressBar: a.progressBar(), progress: &replication.Progress{Started: time.Now()}}
-	drawing, stop := context.WithCancel(ctx)
+	drawing, cancel := context.WithCancel(ctx)
 	var drawn sync.WaitGroup
 	drawn.Go(func() {
 		for ; drawing.Err() == nil; sleep(drawing, 200*time.Millisecond) {
@@ -86,9 +93,20 @@ func (a *app) restore(ctx context.Context, d replication.Dataset, r replication.
 		}
 		bar.end()
 	})
+	return bar, func() {
+		cancel()
+		drawn.Wait()
+	}
+}
+
+// restore restores a dataset, and shows the progress and the result.
+func (a *app) restore(ctx context.Context, d replication.Dataset, r replication.RestoreRequest) error {
+	bar, stop := a.startRestoreBar(ctx)
 	result, err := d.Restore(ctx, r, bar.progress)
 	stop()
-	drawn.Wait()
+	if h := result.Hidden; h != nil {
+		a.errPage().linef("Warning: %s, so this restore may lack data.\nFor the versions before that, use --as-of %q", h, h.AsOf().Format(time.DateTime))
+	}
 	switch {
 	case errors.Is(err, context.Canceled):
 		return errors.New("the restore was interrupted, and is not complete: start the command again")
@@ -158,7 +176,7 @@ func restoreError(err error, d replication.Dataset, r replication.RestoreRequest
 	case errors.As(err, new(*replication.IncompleteError)):
 		return fmt.Errorf("%w\nStart the command again to continue", err)
 	}
-	return err
+	return withAsOfHint(err)
 }
 
 func (a *app) restoredObjects(result *replication.RestoredObjects) error {

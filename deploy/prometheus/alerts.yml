@@ -164,12 +164,24 @@ groups:
           summary: "The recovery points of {{ $labels.dataset }} have disappeared from {{ $labels.target }}."
           command: "pharos replication status {{ $labels.dataset }}"
 
+      - alert: PharosRecoveryPointsHidden
+        expr: |
+          max by (cluster, dataset, target) (label_replace(
+            label_replace(alarm:pharos_alarm:trusted{code="replication-points-hidden"}, "dataset", "$1", "alarm", "[^/]+/([^/]+)/.*"),
+            "target", "$1", "alarm", "[^/]+/[^/]+/(.*)"
+          ))
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "Others have deleted or replaced objects of {{ $labels.dataset }} in {{ $labels.target }}."
+          command: "pharos replication status {{ $labels.dataset }}"
+
       # All critical alarms that have no rule above, also those of later versions.
       - alert: PharosCriticalAlarm
         expr: |
           max by (cluster, alarm, code) (alarm:pharos_alarm:trusted{
             level="critical",
-            code!~"service-down|node-waiting|database-primary-down|database-no-writes|database-several-primaries|replication-points-lost|run-paused|run-abandoned|run-stuck|run-waiting|run-blocks-writes"
+            code!~"service-down|node-waiting|database-primary-down|database-no-writes|database-several-primaries|replication-points-lost|replication-points-hidden|run-paused|run-abandoned|run-stuck|run-waiting|run-blocks-writes"
           })
         for: 1m
         labels: {severity: page}
@@ -381,7 +393,7 @@ groups:
               or copy:pharos_replication_rpo_missed:trusted and on (cluster, alarm) alarm:pharos_alarm:trusted
             )
             unless on (cluster, alarm) (pharos_alarm_effect and on (cluster, instance) instance:pharos_view:trusted == 1)
-            unless on (cluster, alarm) alarm:pharos_alarm:trusted{code=~"replication-points-lost|replication-blocked|replication-record-untrusted"}
+            unless on (cluster, alarm) alarm:pharos_alarm:trusted{code=~"replication-points-lost|replication-points-hidden|replication-blocked|replication-record-untrusted"}
           )
         for: 5m
         labels: {severity: warning}

@@ -89,6 +89,7 @@ var faults = []scenario{
 	everywhere("no checks", `PharosWarningAlarm alarm="a/probes",code="checks-not-running"`, warning("checks-not-running", "a/probes")),
 	everywhere("no address", `PharosAddressMissing node="a"`, warning("address-missing", "a/listen/192.0.2.53")),
 	only("zone without any version", `PharosZoneNotServed zone="example."`, `pharos_zone_source{zone="example.",source="none"} 1`),
+	everywhere("hidden points", `PharosRecoveryPointsHidden dataset="files",target="vault"`, critical("replication-points-hidden", "replication/files/vault"), copyLate),
 	everywhere("lost points", `PharosRecoveryPointsLost dataset="files",target="vault"`, critical("replication-points-lost", "replication/files/vault"), copyLate),
 	everywhere("failed fence", `PharosCriticalAlarm alarm="plan/fence/orders/sa",code="database-fence-failed"`, critical("database-fence-failed", "plan/fence/orders/sa")),
 	everywhere("isolated site", `PharosQuorumAtRisk`, "pharos_quorum_margin 0"),
