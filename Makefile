@@ -180,6 +180,7 @@ bench-folders: bench-setup
 # Backups and restores of an image of 1 GiB, and of a copy of /usr and /etc, beside restic. As root; needs four times their space.
 bench-recovery: bench-setup
 	$(GO) run ./integration/bench -rounds 3 -size 1073741824 recovery
+	$(GO) run ./integration/bench -rounds 5 -size 536870912 as-of
 	$(GO) run ./integration/bench -rounds 1 -tree /usr,/etc recovery
 
 # From pharos failover to the first write of PostgreSQL with 1 GiB and 256 MiB of WAL, beside pgBackRest and a drill. As root;
@@ -262,6 +263,7 @@ bench-plans: build
 soak-recovery: build
 	PHAROS_SOAK=1 $(TEST) -run TestDatabaseShrinksAndBackupsDisappear -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_SOAK=1 $(TEST) -run TestLocksOutliveTheirPeriod -count=1 -timeout 0 -v ./integration/recovery
+	PHAROS_SOAK=1 $(TEST) -run Attack -count=1 -timeout 0 -v ./replication ./integration/recovery
 	PHAROS_KILLS=20 $(TEST) -run TestOwnerKilled -count=1 -timeout 0 -v ./recovery
 	$(TEST) -tags soak -run TestRenewedCredentials -count=1 -timeout 0 -v ./integration/recovery
 	$(TEST) -tags soak -run TestRestoredPostgreSQL -count=1 -v ./integration/recovery

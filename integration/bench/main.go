@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|folders|recovery|restore|viewers|databases
+const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|folders|recovery|as-of|restore|viewers|databases
 
   dns     server CPU a query and p99 latency of knotd, nsd, gdnsd and pharos
   rate-limit  CPU a query below the rate limit, beside pharos without it and knotd with mod-rrl (as root)
@@ -24,6 +24,7 @@ const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replicatio
   files   the same of copies from one directory to another, with all files in one folder
   folders  time of a copy to the folder of another node over 40 ms, beside rsync over SSH (as root)
   recovery  time, CPU and memory of backups and restores of an image beside restic, on versitygw
+  as-of   time of a restore after an attack, beside kopia with PointInTime and a normal restore
   restore  time from pharos failover to the first write of a restored PostgreSQL, beside pgBackRest and a drill (as root)
   viewers  CPU and answer times of a node with 1,000 services, without and with 50 viewers of its dashboard (as root)
   databases  CPU and memory of a node without databases and with ten (as root)
@@ -111,6 +112,10 @@ func main() {
 		check(emulate(ctx))
 	case "recovery":
 		benchRecovery(ctx, o)
+	case "as-of":
+		benchAsOf(ctx, o)
+	case "as-of-once": // a process of benchAsOf
+		asOfOnce(ctx)
 	case "restore":
 		benchRestore(ctx, o)
 	case "viewers":

@@ -36,15 +36,15 @@ type s3Server struct {
 	dir string // has a folder for each bucket, with a file or folder for each object
 }
 
-// startS3 starts integration/peers/KIND, which ends with this process.
-func startS3(ctx context.Context, kind, dir string) *s3Server {
+// startS3 starts integration/peers/KIND, which ends with this process. The options are those of versitygw's backend.
+func startS3(ctx context.Context, kind, dir string, options ...string) *s3Server {
 	port, release, err := testkit.ReservePort()
 	check(err)
 	defer release()
 	address := fmt.Sprintf("127.0.0.1:%d", port)
 	check(os.MkdirAll(dir, 0o755))
 	args := map[string][]string{
-		"versitygw": {"--access", accessKey, "--secret", secretKey, "--port", address, "--quiet", "posix", dir},
+		"versitygw": slices.Concat([]string{"--access", accessKey, "--secret", secretKey, "--port", address, "--quiet", "posix"}, options, []string{dir}),
 		"minio":     {"server", "--quiet", "--address", address, dir},
 	}[kind]
 	cmd := exec.CommandContext(ctx, "integration/peers/"+kind, args...)
