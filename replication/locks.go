@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,11 +67,13 @@ func (m pointMethod) keepLocks(ctx context.Context, j *job, home target) {
 func (m pointMethod) extendLocks(ctx context.Context, j *job, home target, now time.Time) {
 	s := j.status()
 	locks, err := s.Locks, rejectIf(s.Lost, errors.New(lostReason))
-	if hidden, found := errors.AsType[*BlockedError](j.checkVersions(ctx, everything)); found {
+	unchecked := j.checkVersions(ctx, everything)
+	if hidden, found := errors.AsType[*BlockedError](unchecked); found {
 		err = hidden // the objects of an attacker must neither get a lock nor count as locked
 	}
 	if err == nil {
 		locks, err = m.extendAll(ctx, home, s, now)
+		err = cmp.Or(err, unchecked) // a hidden version would have kept its former date
 	}
 	if ctx.Err() != nil {
 		return
