@@ -73,6 +73,9 @@ type PreviewName struct {
 	Before  string    `json:"before"` // for example "203.0.113.10 (city-a, up)"
 	After   string    `json:"after"`
 	Changed bool      `json:"changed"`
+	// BeforeByHost and AfterByHost name hosts instead of their changing addresses; "" if the answer has none.
+	BeforeByHost string `json:"before_by_host,omitzero"`
+	AfterByHost  string `json:"after_by_host,omitzero"`
 }
 
 // UncheckedService is a service that depends on new targets without a check result. Its answer may

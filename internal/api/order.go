@@ -137,7 +137,7 @@ type OrderCopy struct {
 func EffectDigest(p policy.Preview) string {
 	h := sha256.New()
 	for _, n := range p.Names {
-		fmt.Fprintf(h, "%q %q %q\n", n.Name, n.Before, n.After)
+		fmt.Fprintf(h, "%q %q %q\n", n.Name, cmp.Or(n.BeforeByHost, n.Before), cmp.Or(n.AfterByHost, n.After))
 	}
 	for _, e := range p.Replaced {
 		fmt.Fprintln(h, e.Stamp)

@@ -60,8 +60,9 @@ func (r *settingsReader) setHosts() {
 	for name := range r.s.steeredNames {
 		c.Resolver.Steered[name] = true
 	}
-	for a := range r.announcements { // each VIP is the address of an endpoint
-		c.Resolver.Reserved[a] = true
+	for a, used := range r.announcements {
+		beside := func(e hosts.Endpoint) bool { return slices.Contains(used.services, e.Service) }
+		c.Resolver.Reserved[a] = slices.Contains(r.s.Policy.VIPs, a) || slices.ContainsFunc(c.Endpoints, beside)
 	}
 	for host, use := range r.hostUses {
 		_, parent, _ := strings.Cut(host+".", ".")

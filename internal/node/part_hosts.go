@@ -2,12 +2,15 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/probe/hosts"
 )
@@ -74,18 +77,17 @@ func (n *Node) namedBalancers(ctx context.Context, id policy.ServiceID, site pol
 	return list
 }
 
-// hostChecks returns the checks of the addresses that clients would get for the hosts of a service at a
-// site, and the hosts without such an address.
-func (n *Node) hostChecks(ctx context.Context, id policy.ServiceID, site policy.SiteID) (checks []probe.Target, unresolved []string) {
-	n.hostsAt(ctx, id, site, func(e hosts.Endpoint, v hosts.View) {
-		stored := v.Stored[e.Key()]
-		if stored.Missing || len(stored.Addresses) == 0 {
-			unresolved = append(unresolved, e.Target.Host)
-			return
-		}
-		for _, a := range stored.Addresses {
-			checks = append(checks, e.Target.At(a))
-		}
-	})
-	return checks, unresolved
+// checkHost checks the addresses that clients would get for a host. It passes if any of them does: this
+// node may not reach all, and the writer removes those that fail.
+func checkHost(ctx context.Context, e hosts.Endpoint, stored policy.HostAddresses) error {
+	if stored.Missing || len(stored.Addresses) == 0 {
+		return fmt.Errorf("no address of %s has passed its health check yet", e.Target.Host)
+	}
+	errs := inParallel(ctx, words.Each(stored.Addresses, func(a netip.Addr) func() error {
+		return func() error { return checkTargets(ctx, []probe.Target{e.Target.At(a)}) }
+	}))
+	if slices.Contains(errs, nil) {
+		return nil
+	}
+	return errs[0]
 }

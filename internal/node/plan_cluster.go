@@ -19,6 +19,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 	"github.com/scloudstack/pharos/probe"
+	"github.com/scloudstack/pharos/probe/hosts"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -104,26 +105,30 @@ const healthyChecks = 3
 // checkHealth checks all addresses of a service at a site. Without a check, it counts as healthy.
 func (n *Node) checkHealth(ctx context.Context, id policy.ServiceID, site policy.SiteID) error {
 	byAddress := map[netip.Addr][]probe.Target{}
-	add := func(t probe.Target) { byAddress[t.Address] = append(byAddress[t.Address], t) }
-	n.endpointsAt(id, site, add)
-	resolved, unresolved := n.hostChecks(ctx, id, site)
-	for _, t := range resolved {
-		add(t)
+	n.endpointsAt(id, site, func(t probe.Target) { byAddress[t.Address] = append(byAddress[t.Address], t) })
+	var checks []func() error
+	for _, address := range slices.SortedFunc(maps.Keys(byAddress), netip.Addr.Compare) {
+		checks = append(checks, func() error { return checkTargets(ctx, byAddress[address]) })
 	}
-	errs := make([]error, len(byAddress))
-	for _, host := range unresolved {
-		errs = append(errs, fmt.Errorf("no address of %s has passed its health check yet", host))
-	}
-	var all supervise.WaitGroup
-	for i, address := range slices.SortedFunc(maps.Keys(byAddress), netip.Addr.Compare) {
-		all.Go(ctx, func() { errs[i] = checkTargets(ctx, byAddress[address]) })
-	}
-	all.Wait()
+	n.hostsAt(ctx, id, site, func(e hosts.Endpoint, v hosts.View) {
+		checks = append(checks, func() error { return checkHost(ctx, e, v.Stored[e.Key()]) })
+	})
+	errs := inParallel(ctx, checks)
 	err := cmp.Or(errs...)
 	if err != nil && slices.Contains(errs, nil) {
 		return fmt.Errorf("%w (%w)", err, plan.ErrPartlyHealthy)
 	}
 	return err
+}
+
+func inParallel(ctx context.Context, checks []func() error) []error {
+	errs := make([]error, len(checks))
+	var all supervise.WaitGroup
+	for i, check := range checks {
+		all.Go(ctx, func() { errs[i] = check() })
+	}
+	all.Wait()
+	return errs
 }
 
 // checkTargets runs checks until each has succeeded three times, or any has failed. Checks of the past

@@ -135,11 +135,15 @@ func (ep *endpointInfo) hostStatus() policy.HostStatus {
 }
 
 // withoutUnresolved removes the endpoints from a decision that have no address yet. If none remains, the
-// answer is SERVFAIL: resolvers would keep an empty answer, and another site needs a move.
+// answer is SERVFAIL: resolvers would keep an empty answer, and another site needs a move. The last addresses
+// of a missing name stay only if the answer has no others.
 func (in *serviceInfo) withoutUnresolved(d decision) decision {
-	removed := ""
+	removed, others := "", false
 	for e := range d.set {
-		if d.set[e] && in.eps[e].at[0].unresolved {
+		others = others || d.set[e] && !in.eps[e].at[0].unresolved && !in.eps[e].resolved.Missing
+	}
+	for e := range d.set {
+		if d.set[e] && (in.eps[e].at[0].unresolved || in.eps[e].resolved.Missing && others) {
 			d.set[e], removed = false, in.eps[e].Host
 		}
 	}
@@ -147,4 +151,22 @@ func (in *serviceInfo) withoutUnresolved(d decision) decision {
 		d.fail, d.fallback = true, "no address of "+removed+" has passed its health check yet: answering with SERVFAIL"
 	}
 	return d
+}
+
+// withHosts returns the text of an answer with hosts instead of their addresses, or "" if it has none.
+func (in *serviceInfo) withHosts(text string) string {
+	parts, found := strings.SplitAfter(text+" ", ") "), false
+	for i, part := range parts {
+		for _, ep := range in.eps {
+			for _, a := range ep.resolved.Addresses {
+				if before, after, is := strings.Cut(" "+part, " "+a.String()+" ("); is {
+					parts[i], found = before+" "+ep.Host+" ("+after, true
+				}
+			}
+		}
+	}
+	if !found {
+		return ""
+	}
+	return strings.TrimSpace(strings.Join(slices.Compact(parts), ""))
 }

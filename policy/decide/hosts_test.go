@@ -43,6 +43,9 @@ func TestAddressesOfAHost(t *testing.T) {
 	if after := s.Failovers()["shop"]; after != before {
 		t.Errorf("found %d failovers, expected %d", after, before)
 	}
+	if p := s.compareName(s, "shop."); p.AfterByHost != "lb (cloud, up)" {
+		t.Errorf("found the effect %q, expected one that new addresses do not change", p.AfterByHost)
+	}
 	err := s.checkAddresses(&policy.Override{Addresses: []netip.Addr{netip.MustParseAddr("198.51.100.2")}}, 0)
 	if !strings.Contains(fmt.Sprint(err), "override to site cloud") {
 		t.Errorf("an override with a resolved address: found %v, expected a rejection", err)

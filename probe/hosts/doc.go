@@ -37,6 +37,6 @@ type Resolver struct {
 	Servers []netip.AddrPort // asked in this order; nil for those of /etc/resolv.conf
 	// Steered has the canonical names of all services. A host that is an alias of one would follow its own answers.
 	Steered map[string]bool
-	// Reserved has the VIPs and the configured addresses of endpoints. No host can have them.
+	// Reserved has the VIPs and the configured addresses of the services with a host. No host can have them.
 	Reserved map[netip.Addr]bool
 }

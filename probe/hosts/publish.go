@@ -84,13 +84,8 @@ func (t *tracker) report() Report {
 		if !tg.name.answered {
 			continue
 		}
-		s := Sighting{Insight: Resolves}
-		switch {
-		case tg.name.err != nil:
-			s.Insight = ResolverFails
-		case tg.name.empty:
-			s.Insight = NameMissing
-		case len(tg.matching(passes)) > 0:
+		s := Sighting{Insight: tg.name.insight()}
+		if s.Insight == Resolves && len(tg.matching(passes)) > 0 {
 			s.Insight = Reaches
 		}
 		if !tg.name.empty {
@@ -131,6 +126,39 @@ func (t *tracker) follow(v View, now time.Time) {
 		}
 		e.stored = next
 	}
+	t.deferToWriters(v)
+}
+
+// deferToWriters gives the addresses of the entries to each host for which the resolver of the writer has a
+// better result. This node's resolver may fail, or have NXDOMAIN in its cache long after the name was created.
+func (t *tracker) deferToWriters(v View) {
+	replaced := map[*name]bool{}
+	for _, e := range t.endpoints {
+		n, writer := e.target.name, v.Writer(e.Endpoint)
+		if own := n.insight(); !n.answered || own >= Resolves || writer.Node == t.node || writer.Report[e.Target.Host].Insight <= own {
+			continue
+		}
+		if !replaced[n] {
+			replaced[n] = true
+			clear(n.missing)
+		}
+		for _, a := range e.stored.Addresses {
+			if !e.stored.Missing {
+				n.missing[a] = 0
+			}
+		}
+	}
+}
+
+// insight returns the insight from the last lookup, without the health checks.
+func (n *name) insight() Insight {
+	switch {
+	case n.err != nil:
+		return ResolverFails
+	case n.empty:
+		return NameMissing
+	}
+	return Resolves
 }
 
 func sameEntry(a, b policy.HostAddresses) bool {
@@ -165,10 +193,17 @@ func (e *endpoint) wanted() policy.HostAddresses {
 	if len(list) == 0 { // an address that has failed needs Rise successes only while another one works
 		list = e.target.matching(passes)
 	}
-	if len(list) > 0 { // the last addresses are never removed
+	inDNS := e.target.matching(func(a *address) bool { return slices.Contains(e.stored.Addresses, a.check.Address) })
+	switch {
+	case slices.ContainsFunc(list, netip.Addr.Is4):
 		next.Addresses, next.Missing = list, false
-	} else if n.empty && n.err == nil && len(n.ignored) == 0 {
+	case len(list) > 0: // many clients have no IPv6, so the last IPv4 addresses stay too
+		next.Addresses, next.Missing = append(slices.DeleteFunc(inDNS, netip.Addr.Is6), list...), false
+	case n.err != nil: // the last addresses stay
+	case n.empty && len(n.ignored) == 0:
 		next.Missing = true
+	case next.Missing: // the name exists again, and its former addresses belong to others
+		next.Addresses, next.Missing = inDNS, false
 	}
 	return next
 }

@@ -33,6 +33,7 @@ type rig struct {
 	stored  policy.HostAddresses
 	last    policy.Observation
 	lookups int
+	others  []Peer
 }
 
 func newRig(t *testing.T, dns Lookup) *rig {
@@ -54,13 +55,14 @@ func (r *rig) after(seconds int, want string, up bool) {
 
 func (r *rig) second() {
 	r.now = r.now.Add(time.Second)
-	view := View{Stored: map[string]policy.HostAddresses{shop.Key(): r.stored}, Authors: map[string]policy.NodeID{shop.Key(): "a"}}
+	view := View{Stored: map[string]policy.HostAddresses{shop.Key(): r.stored}, Authors: map[string]policy.NodeID{shop.Key(): "a"}, Peers: r.others}
 	r.follow(view, r.now)
 	due, _ := r.due(r.now)
 	for _, host := range due {
 		r.lookups++
 		r.names[host].apply(r.dns, r.now)
 	}
+	r.follow(view, r.now)
 	checks := r.checks()
 	results := r.withoutAddresses(r.now)
 	for _, c := range checks["t"] {
@@ -74,7 +76,7 @@ func (r *rig) second() {
 	if len(results) != 1 {
 		r.t.Fatalf("found the results %v, expected one in each interval", results)
 	}
-	r.last, view.Peers = results[0], []Peer{{Node: "a", Report: r.report()}}
+	r.last, view.Peers = results[0], append(view.Peers, Peer{Node: "a", Report: r.report()})
 	if next, changed := r.changes(view, r.now)[shop.Key()]; changed {
 		r.stored = next
 	}
@@ -158,6 +160,42 @@ func TestMissingNameIsDownAlthoughItsAddressesAnswer(t *testing.T) {
 	r.dns = found("192.0.2.7", 0)
 	if r.after(5, "192.0.2.7", true); r.stored.Missing {
 		t.Error("the entry still says that the name is missing")
+	}
+}
+
+func TestNameThatExistsAgainIsNotMissing(t *testing.T) {
+	r := newRig(t, found("192.0.2.1", 0))
+	r.after(5, "192.0.2.1", true)
+	r.dns = Lookup{}
+	r.after(20, "192.0.2.1", false)
+	r.dns, r.dead = found("192.0.2.7", 0), "192.0.2.7"
+	if r.after(5, "", false); r.stored.Missing {
+		t.Error("the entry hides a broken load balancer as a missing one")
+	}
+}
+
+func TestLastIPv4AddressStaysBesideIPv6(t *testing.T) {
+	r := newRig(t, Lookup{found("192.0.2.1", 0)[0], {Addresses: addrs("2001:db8::1")}})
+	r.after(1, "192.0.2.1 2001:db8::1", true)
+	r.dead = "192.0.2.1"
+	r.after(30, "192.0.2.1 2001:db8::1", true)
+	r.dns[0] = Response{}
+	r.after(20, "2001:db8::1", true)
+}
+
+func TestNodeWithoutResponsesFollowsTheWriter(t *testing.T) {
+	writer := func(i Insight) []Peer { return []Peer{{"w", "cloud", Report{"lb.example": {Insight: i}}}} }
+	for _, own := range []Lookup{{{TTL: time.Hour}}, {servfail, servfail}} { // a cached NXDOMAIN, and an outage
+		r := newRig(t, own)
+		r.others = writer(Reaches)
+		for i := range 2 * policy.MaxHostAddresses {
+			address := fmt.Sprintf("198.18.0.%d", i)
+			r.stored.Addresses = addrs(address)
+			r.after(70, address, true)
+			r.dead += " " + address
+		}
+		r.stored, r.others = policy.HostAddresses{Addresses: addrs("192.0.2.1"), Missing: true}, writer(NameMissing)
+		r.after(1, "192.0.2.1", false)
 	}
 }
 
