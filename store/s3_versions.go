@@ -59,8 +59,9 @@ type Versioner interface {
 }
 
 func (b *bucket) Histories(ctx context.Context, prefix, after string) iter.Seq2[History, error] {
-	// Some servers list the delete markers of a page after its versions. So a history is complete only two pages later.
-	const window = 2000
+	// Some servers list the delete markers of a page apart from its versions. So a history is complete, and in the order of
+	// the keys, only two pages later.
+	const page = 1000
 	type pending struct {
 		History
 		last int // number of its last entry in the listing
@@ -72,6 +73,7 @@ func (b *bucket) Histories(ctx context.Context, prefix, after string) iter.Seq2[
 		var queue []*pending
 		open, n := map[string]*pending{}, 0
 		flush := func(before int) bool {
+			slices.SortFunc(queue, func(a, b *pending) int { return cmp.Compare(a.Key(), b.Key()) })
 			for ; len(queue) > 0 && queue[0].last < before; queue = queue[1:] {
 				if delete(open, queue[0].Key()); !yield(queue[0].sorted(), nil) {
 					return false
@@ -92,7 +94,7 @@ func (b *bucket) Histories(ctx context.Context, prefix, after string) iter.Seq2[
 				queue = append(queue, open[o.Key])
 			}
 			p := open[o.Key]
-			if p.History, p.last = append(p.History, b.version(o)), n; !flush(n - window) {
+			if p.History, p.last = append(p.History, b.version(o)), n; n%page == 0 && !flush(n-2*page) {
 				return
 			}
 		}

@@ -105,7 +105,7 @@ func TestAsOfNeedsVersions(t *testing.T) {
 	}
 }
 
-// The versions of a key are on two pages, and versitygw lists the delete markers of a page after its versions.
+// The versions of a key are on two pages, and versitygw lists the delete markers of a page before its versions.
 func TestHistoriesOfSeveralPages(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
@@ -116,13 +116,15 @@ func TestHistoriesOfSeveralPages(t *testing.T) {
 	for n := range keys {
 		key := fmt.Sprintf("log/%04d", n)
 		storetest.Put(t, b, key, "good")
-		attacker.Delete(key)
-		attacker.Write(key)
+		if n != 100 {
+			attacker.Delete(key)
+			attacker.Write(key)
+		}
 	}
 	for _, first := range []int{0, 3} {
 		n := first
 		for h, err := range b.Histories(t.Context(), "log/", fmt.Sprintf("log/%04d", first-1)) {
-			if err != nil || h.Key() != fmt.Sprintf("log/%04d", n) || len(h) != 3 || !h[1].Marker || h[2].Size != int64(len("good")) {
+			if err != nil || h.Key() != fmt.Sprintf("log/%04d", n) || n != 100 && (len(h) != 3 || !h[1].Marker || h[2].Size != int64(len("good"))) {
 				t.Fatalf("found %+v as number %d: %v", h, n, err)
 			}
 			n++
