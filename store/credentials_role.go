@@ -54,3 +54,8 @@ func (m metadataVersion2) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	return m.next.RoundTrip(req)
 }
+
+// RoleFiles returns the files with tokens for the role of the host. A name is empty if its variable is not set.
+func RoleFiles() []string {
+	return []string{os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE"), os.Getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")}
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/store"
 )
 
 // drill reads the drill of a plan. setDrills completes it.
@@ -60,9 +61,10 @@ func (r *settingsReader) setDrills(root *yamlNode) {
 	}
 }
 
-// hiddenPaths returns the data folder, the files of the configuration, and all paths that it names.
+// hiddenPaths returns the data folder, the files of the configuration, all paths that it names, and
+// the tokens of the host's role.
 func (r *settingsReader) hiddenPaths() []string {
-	paths := slices.Concat([]string{r.s.DataDir, r.s.KeyFile, r.s.API.Socket}, r.s.Files, r.namedPaths)
+	paths := slices.Concat([]string{r.s.DataDir, r.s.KeyFile, r.s.API.Socket}, r.s.Files, r.namedPaths, store.RoleFiles())
 	for _, d := range r.s.Databases.Databases {
 		paths = append(paths, d.CredentialsFile)
 	}

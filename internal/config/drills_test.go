@@ -1,6 +1,7 @@
 package config
 
 import (
+	"slices"
 	"testing"
 )
 
@@ -20,7 +21,11 @@ datasets:
 plans:
   p: {from: city, to: remote, services: shop, datasets: [uploads], drill: {node: r1, dir: /srv/drills}}
 `
+	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", "/srv/token")
 	s := loadText(t, text, Options{})
+	if !slices.Contains(s.Drills.Hide, "/srv/token") {
+		t.Errorf("found the hidden paths %q, expected the token of the host's role", s.Drills.Hide)
+	}
 	d := s.Drills.Find("p")
 	if stores := d.Surviving(s.Replication.Datasets[0]); len(d.Services[0].Checks) > 0 || len(stores) != 1 || stores[0].Name != "vault" || d.Places["uploads"] != "remote" {
 		t.Errorf("found %+v with the stores %v", d, stores)
