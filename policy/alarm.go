@@ -144,6 +144,7 @@ const (
 	AlarmPointSuspect   AlarmCode = "replication-source-suspect"
 	AlarmPointsHidden   AlarmCode = "replication-points-hidden"
 	AlarmPointsLost     AlarmCode = "replication-points-lost"
+	AlarmCredentials    AlarmCode = "replication-credentials"
 	AlarmLockBehind     AlarmCode = "replication-lock-behind"
 	AlarmLogGap         AlarmCode = "replication-log-gap"
 	AlarmLogRetained    AlarmCode = "replication-log-retained"

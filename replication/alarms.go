@@ -35,6 +35,7 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 		add(s, "replication-foreign", s.foreignAlarm())
 		add(s, "replication-suspect", s.suspectAlarm())
 		add(s, "replication-lock", s.lockAlarm(now))
+		add(s, "replication-credentials", s.credentialsAlarm(now))
 		add(s, "replication", s.copyAlarm(now))
 	}
 	alarmed := map[string]bool{}
@@ -55,8 +56,25 @@ func (s Status) conflictAlarm() policy.AlarmStatus {
 	}
 }
 
+// credentialsAlarm returns the alarm about credentials that can't be renewed. Once they have expired, the copy fails.
+func (s Status) credentialsAlarm(now time.Time) policy.AlarmStatus {
+	if s.Usage == nil {
+		return policy.AlarmStatus{}
+	}
+	for _, c := range s.Usage.Credentials {
+		if c.Error != "" && c.Expires.After(now) {
+			return policy.AlarmStatus{
+				Code: policy.AlarmCredentials, Stage: 1, Error: c.Error,
+				Title:  fmt.Sprintf("%s can't renew its credentials for %s", s.Usage.Node, s.Dataset),
+				Detail: fmt.Sprintf("those for the bucket %s expire at %s UTC", c.Bucket, utcSecond(c.Expires)),
+			}
+		}
+	}
+	return policy.AlarmStatus{}
+}
+
 // outageAlarms are the alarms that a failed site causes. The others need an operator in any case.
-var outageAlarms = []policy.AlarmCode{policy.AlarmCopyFailing, policy.AlarmCopyLate, policy.AlarmCopyAtRisk}
+var outageAlarms = []policy.AlarmCode{policy.AlarmCopyFailing, policy.AlarmCopyLate, policy.AlarmCopyAtRisk, policy.AlarmCredentials}
 
 // sitesOfCopy returns the sites of the stores of a copy, and of the nodes that it needs.
 func (c Config) sitesOfCopy(s Status) []policy.SiteID {

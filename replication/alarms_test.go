@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/store"
 )
 
 // TestAlarms compares the texts of the alarms, also of an owner that no longer publishes its state.
@@ -76,5 +77,28 @@ func TestFailingLogNamesItsDatabase(t *testing.T) {
 	all := []Status{{Dataset: "log", Owner: "a", State: State{Condition: Failing}}}
 	if found := Alarms(cfg, all, nil, time.Now()); len(found) != 1 || found[0].Database != "orders" {
 		t.Errorf("found %+v", found)
+	}
+}
+
+func TestFailedRenewalWarnsBeforeTheExpiry(t *testing.T) {
+	expiry := time.Date(2026, 12, 17, 14, 0, 0, 0, time.UTC)
+	for _, c := range []struct {
+		err  string
+		left time.Duration
+		want string
+	}{
+		{"exit status 1", time.Minute, "those for the bucket vault expire at 2026-12-17 14:00:00 UTC"},
+		{"exit status 1", -time.Minute, ""},
+		{"", time.Minute, ""},
+	} {
+		usage := store.Usage{Credentials: []store.Credentials{{Bucket: "vault", Expires: expiry, Error: c.err}}}
+		s := Status{Dataset: "photos", Target: "remote", Owner: "a", Usage: &Usage{"a", usage}, State: State{Condition: InSync}}
+		got := ""
+		for _, a := range Alarms(Config{}, []Status{s}, nil, expiry.Add(-c.left)) {
+			got += a.Detail
+		}
+		if got != c.want {
+			t.Errorf("error %q, %s left: found %q, expected %q", c.err, c.left, got, c.want)
+		}
 	}
 }

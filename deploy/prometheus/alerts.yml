@@ -412,6 +412,17 @@ groups:
           summary: "The source of {{ $labels.dataset }} has changed by more than max_change, and may be damaged. Earlier recovery points are kept."
           command: "pharos replication points {{ $labels.dataset }}"
 
+      - alert: PharosCredentialsExpiring
+        expr: |
+          max by (cluster, dataset) (
+            label_replace(alarm:pharos_alarm:trusted{code="replication-credentials"} == 1, "dataset", "$1", "alarm", "[^/]+/([^/]+)/.*")
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The temporary credentials for {{ $labels.dataset }} can't be renewed. Its copies fail when they expire."
+          command: "pharos replication status {{ $labels.dataset }}"
+
       - alert: PharosLockBehind
         expr: |
           max by (cluster, dataset) (

@@ -106,6 +106,7 @@ var faults = []scenario{
 	everywhere("lag", `PharosDatabaseRPOMissed database="orders"`, warning("database-rpo-missed", "database/orders/sb"), warning("database-lag-unknown", "database/orders/sc")),
 	everywhere("late copy", `PharosDatasetRPOMissed dataset="files",target="vault"`, copyLate),
 	everywhere("no copy", `PharosDatasetRPOMissed dataset="files",target="vault"`, `pharos_replication_rpo_seconds{dataset="files",target="vault"} `+absent),
+	everywhere("failed renewal", `PharosCredentialsExpiring dataset="files"`, warning("replication-credentials", "replication-credentials/files/vault")),
 	everywhere("short lock", `PharosLockBehind dataset="files"`, warning("replication-lock-behind", "replication-lock/files/vault")),
 	everywhere("damaged source", `PharosSourceDamaged dataset="files"`, warning("replication-source-suspect", "replication-suspect/files/vault")),
 	everywhere("mass deletion", `PharosCopyBlocked dataset="files"`, warning("replication-blocked", "replication/files/vault"), copyLate),
