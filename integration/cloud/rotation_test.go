@@ -117,3 +117,32 @@ func TestTenMinutesWithoutResolver(t *testing.T) {
 		})
 	})
 }
+
+// customer keeps an answer for its whole TTL, tries one address of it, and repeats nothing.
+type customer struct {
+	servers          []string
+	requests, failed int
+	firstErr         error
+}
+
+// run makes up to ten requests a second until ctx ends.
+func (c *customer) run(ctx context.Context, w *world) {
+	var addresses []string
+	var expires time.Time
+	for tick := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-tick {
+		var err error
+		if !time.Now().Before(expires) {
+			var ttl time.Duration
+			addresses, ttl, err = w.lookUp(c.servers[rand.N(len(c.servers))], steered)
+			expires = time.Now().Add(ttl)
+		}
+		if err == nil {
+			err = w.get(addresses[rand.N(len(addresses))])
+		}
+		if c.requests++; err != nil {
+			if c.failed++; c.firstErr == nil {
+				c.firstErr = err
+			}
+		}
+	}
+}
