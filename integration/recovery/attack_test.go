@@ -151,6 +151,7 @@ func TestAttackOnLockedStore(t *testing.T) {
 	}
 	a.expectRestores(func(string) []string { return nil })
 
+	a.insert() // its piece is the first that notes a complete log since the repair
 	storetest.EndSecond()
 	began = time.Now()
 	for _, dataset := range []string{"shopdb", "stock"} {
