@@ -47,7 +47,7 @@ type site struct {
 var webhook = netip.MustParseAddrPort("192.0.2.100:8080")
 
 // deploy builds the network and the machines, and sets the shop up as its README says.
-func deploy(t lab.TB, e engine, seed uint64, restores bool) *deployment {
+func deploy(t lab.TB, e engine, seed uint64, restores, lock bool) *deployment {
 	t.Helper()
 	topology := lab.Default()
 	topology.Bare, topology.Cores, topology.Seed = true, true, seed
@@ -64,6 +64,9 @@ func deploy(t lab.TB, e engine, seed uint64, restores bool) *deployment {
 		d.must(d.step(d.internet, nil, "restores"))
 	}
 	d.must(parallel(d.installDatabases, d.installEdges, d.installResolver))
+	if lock {
+		d.must(d.lockVault())
+	}
 	if restores {
 		d.must(d.installRestorers())
 	}

@@ -31,7 +31,7 @@ type night struct {
 // node shows a problem. The script that it is going to play may choose a variant of the shop.
 func newNight(t lab.TB, e engine, seed uint64, script ...string) *night {
 	t.Helper()
-	d := deploy(t, e, seed, slices.Contains(script, withRestores))
+	d := deploy(t, e, seed, slices.Contains(script, withRestores), slices.Contains(script, withLock))
 	n := &night{witness: newWitness(d), faults: newFaults(d)}
 	n.operator = &operator{witness: n.witness, phone: n}
 	t.Cleanup(n.work.Wait)

@@ -30,7 +30,7 @@ const (
 	disturbs        // something that Pharos needs time to detect
 )
 
-var steps = slices.Concat(basicSteps, restoreSteps)
+var steps = slices.Concat(basicSteps, restoreSteps, lockSteps)
 
 var basicSteps = []step{
 	{"off", "SITE...", "the sites lose power", disturbs, atSites(func(n *night, s []*site) error { return n.faults.powerOff(s) })},
