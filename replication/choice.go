@@ -140,7 +140,11 @@ func (d Dataset) pointMethod() (pointMethod, error) {
 
 // readCopies returns the copies that can be read, in the order of the targets. It fails only if there is none.
 func (d Dataset) readCopies(ctx context.Context, at time.Time) ([]pointCopy, error) {
-	ctx, cancel := context.WithTimeout(ctx, chooseTimeout)
+	timeout := chooseTimeout
+	if !d.asOf.IsZero() || slices.ContainsFunc(d.Targets, Location.locked) {
+		timeout *= 5 // after an attack, the log since the last base backup is listed
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	copies, errs := make([]pointCopy, len(d.Targets)), make([]error, len(d.Targets))
 	var reading supervise.WaitGroup

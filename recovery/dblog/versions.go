@@ -2,6 +2,7 @@ package dblog
 
 import (
 	"context"
+	"strconv"
 	"strings"
 	"time"
 
@@ -56,13 +57,13 @@ func (l Log) Tampered(ctx context.Context, i recovery.Inspector, from string, af
 	return append(found, added...), err
 }
 
-// LastNote returns the note of the last piece that has a signature, in the stream of a position or a later one. It is nil if
-// there is none.
+// LastNote returns the note of the last piece that has a signature, from a position on. It is nil if there is none.
 func (l Log) LastNote(ctx context.Context, from string) ([]byte, error) {
 	const tried = 8
 	var last []Piece
-	stream, _, _ := strings.Cut(from, "/")
-	for p, err := range l.all(ctx, stream) {
+	stream, text, _ := strings.Cut(from, "/")
+	offset, _ := strconv.ParseUint(text, 16, 64) // without one, the whole stream is listed
+	for p, err := range l.list(ctx, l.Prefix, l.Prefix+position(stream, offset-min(offset, readLimit))) {
 		if err != nil {
 			return nil, err
 		}
