@@ -74,14 +74,20 @@ func (m pointMethod) formerState(ctx context.Context, stored storedPoints) (s St
 	if err != nil || json.Unmarshal(r.State, &s) != nil {
 		s = State{}
 	}
-	if s.Versions = (VersionState{}); m.Points.Database == nil || len(stored.list) == 0 {
+	s.Versions = VersionState{}
+	return m.withLogNote(ctx, stored, s)
+}
+
+// withLogNote returns a state, or that of the last piece of a log if it is newer.
+func (m pointMethod) withLogNote(ctx context.Context, stored storedPoints, s State) (State, error) {
+	if m.Points.Database == nil || len(stored.list) == 0 {
 		return s, nil
 	}
 	last := slices.MaxFunc(stored.list, byPosition)
 	text, err := logAt(stored.Options()).LastNote(ctx, last.Position)
 	var note logNote
 	if json.Unmarshal(text, &note) == nil && !note.Base.IsZero() && note.CompleteTo.After(s.CompleteTo) {
-		s = State{CompleteTo: note.CompleteTo, LogState: LogState{Base: note.Base, LogPosition: note.Position, LogKnown: note.Known}}
+		s.CompleteTo, s.LogState = note.CompleteTo, LogState{Base: note.Base, LogPosition: note.Position, LogKnown: note.Known}
 	}
 	return s, err
 }

@@ -233,6 +233,11 @@ func (m pointMethod) state(ctx context.Context, stored storedPoints) (State, err
 	if err := j.readLease(ctx); err != nil && !errors.Is(err, store.ErrUntrusted) {
 		return State{}, err
 	}
+	if stored.target.locked() && len(j.state.logEnds()) == 0 { // a repair brings the log back, but not the control record
+		if noted, err := m.withLogNote(ctx, stored, j.state); err == nil {
+			return noted, nil
+		}
+	}
 	return j.state, nil
 }
 

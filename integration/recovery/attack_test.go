@@ -76,9 +76,19 @@ func (a *attacked) expectRestores(arguments func(dataset string) []string) {
 	}
 }
 
-func (a *attacked) repair(dataset, asOf string) {
+// expectRange expects that a database can be restored to the times of one range, which ends before a time.
+func (a *attacked) expectRange(before time.Time, args ...string) {
 	a.t.Helper()
-	if out, err := a.Command("replication", "repair", dataset, "--as-of", asOf).CombinedOutput(); err != nil {
+	var found replication.Restorable
+	out, err := a.Command(append([]string{"replication", "points", "-o", "json"}, args...)...).Output()
+	if err != nil || json.Unmarshal(out, &found) != nil || len(found.Ranges) != 1 || found.Ranges[0].To.After(before) {
+		a.t.Errorf("%s: found %s, expected one range that ends before %s: %v", args, out, before, err)
+	}
+}
+
+func (a *attacked) repair(dataset, asOf string, more ...string) {
+	a.t.Helper()
+	if out, err := a.Command(append([]string{"replication", "repair", dataset, "--as-of", asOf}, more...)...).CombinedOutput(); err != nil {
 		a.t.Fatalf("%v: %s", err, out)
 	}
 }
@@ -136,12 +146,10 @@ func TestAttackOnLockedStore(t *testing.T) {
 	}
 	a.expectRestores(func(dataset string) []string { return []string{"--as-of", asOf[dataset]} })
 	for _, dataset := range []string{"shopdb", "stock"} { // the control records are gone
-		var found replication.Restorable
-		out, err := a.Command("replication", "points", dataset, "--as-of", asOf[dataset], "-o", "json").Output()
-		if err != nil || json.Unmarshal(out, &found) != nil || len(found.Ranges) != 1 || found.Ranges[0].To.After(ended) {
-			t.Errorf("found %s, expected one range that ends before the attack: %v", out, err)
-		}
+		a.expectRange(ended, dataset, "--as-of", asOf[dataset])
 	}
+	a.repair("shopdb", asOf["shopdb"], "--config", "pharos.yaml") // no node continues the log yet
+	a.expectRange(time.Now(), "shopdb")                           // a repair also keeps the pieces that were stored just after the attack
 	for dataset, at := range asOf {
 		a.repair(dataset, at)
 	}
