@@ -141,7 +141,10 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 	all, err := r.expected(ctx)
 	if err != nil {
 		o := words.NewObstacle(words.OneLine(err.Error()), "see pharos replication status")
-		if _, named := errors.AsType[*replication.TimeError](err); named { // it ends with the nearest times
+		switch refused, named := errors.AsType[*replication.TimeError](err); {
+		case named && refused.Hidden() != nil && r.run.Kind != Failover: // only a failover has --as-of
+			o = words.NewObstacle(refused.Hidden().Error(), "replace the credentials, then run "+refused.Hidden().Command("repair"))
+		case named: // it ends with the nearest times
 			o = words.ParseObstacle(o.Cause())
 		}
 		a.obstacles = append(a.obstacles, o.VitalIf(true))

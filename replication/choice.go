@@ -52,6 +52,12 @@ func (c Choice) Equal(o Choice) bool {
 // TimeError is the error of a time that can't be restored. Its text has the nearest times that can.
 type TimeError struct{ error }
 
+// Hidden returns the hidden versions that have caused the error, or nil.
+func (e *TimeError) Hidden() *Hidden {
+	hidden, _ := errors.AsType[*Hidden](e.error)
+	return hidden
+}
+
 const (
 	// chooseTimeout limits the wait for the first store of a dataset, and chooseGrace that for its other stores.
 	chooseTimeout, chooseGrace = time.Minute, 5 * time.Second
