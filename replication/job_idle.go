@@ -11,6 +11,8 @@ const (
 	restBefore = time.Minute // the time until the next run above which the owner releases its lease
 	// unreadFor is the time for which no node must have read a released lease before the error of a node counts.
 	unreadFor = 15 * time.Second
+	// abandonedAfter is an age that the record of a living owner never has, and so no difference of clocks.
+	abandonedAfter = 12 * time.Minute
 )
 
 // idleState has the facts of a job about a released lease. See ADR 48.
@@ -35,7 +37,10 @@ func (j *job) noteOwner(r store.LeaseRecord) {
 		j.displaced = time.Now()
 	}
 	if r.Renewal != j.renewal {
-		j.renewal, j.ahead = r.Renewal, time.Since(r.Renewed)
+		if j.ahead = time.Since(r.Renewed); j.renewal == "" && j.ahead > abandonedAfter {
+			j.ahead = 0
+		}
+		j.renewal = r.Renewal
 	}
 	j.owner, j.idle, j.read = r.Owner, r.Idle(), r.Renewed
 	if r.Renewal != "" {

@@ -86,3 +86,13 @@ func TestIdleOwnerWithAnotherClock(t *testing.T) {
 		}
 	})
 }
+
+func TestIdleOwnerDiedLongAgo(t *testing.T) {
+	b := newBench(t)
+	j := newJob(b.cfg, b.cfg.Datasets[0], b.cfg.Datasets[0].Targets[0], slog.New(slog.DiscardHandler))
+	died := time.Now().Add(-2 * time.Hour)
+	state, _ := json.Marshal(State{Condition: InSync, Next: died.Add(time.Hour)})
+	if j.seen(store.LeaseRecord{Owner: "b", Renewal: "1", Released: "1", Renewed: died, State: state}, nil); !j.due() {
+		t.Error("a run that is an hour late is not due")
+	}
+}
