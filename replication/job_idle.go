@@ -110,3 +110,19 @@ func (s Status) ownersUsage(all []Status) *Usage {
 	}
 	return all[i].Usage
 }
+
+// lastCompleteTo returns CompleteTo. A node that can't read a released lease has a new error but an old state, so the
+// reports of the others count then.
+func (s Status) lastCompleteTo(all []Status, now time.Time) time.Time {
+	last := s.CompleteTo
+	if !s.Idle || s.Condition != Failing || last.IsZero() {
+		return last
+	}
+	for _, o := range all {
+		same := o.Dataset == s.Dataset && o.Lease == s.Lease && o.Folders == s.Folders && o.Direction.Since.Equal(s.Direction.Since)
+		if same && !inFuture(o.CompleteTo, now) {
+			last = latest(last, o.CompleteTo)
+		}
+	}
+	return last
+}

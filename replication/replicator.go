@@ -362,7 +362,7 @@ func Newest(own []Status, others ...[]Status) []Status {
 		}
 	}
 	for i, s := range own {
-		own[i].Usage = s.ownersUsage(all)
+		own[i].Usage, own[i].CompleteTo = s.ownersUsage(all), s.lastCompleteTo(all, now)
 	}
 	return own
 }
