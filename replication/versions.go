@@ -230,7 +230,11 @@ func (j *job) checkVersions(ctx context.Context, search depth) error {
 		return rejectIf(before != nil || !errors.Is(err, store.ErrNoVersions), err)
 	}
 	if search == everything || found != nil {
-		j.report(func(s *State) { s.Versions = VersionState{start, found} })
+		j.report(func(s *State) {
+			if s.Versions = (VersionState{start, found}); before != nil && found == nil {
+				s.Locks.Due = time.Time{} // the finding has stopped the extension
+			}
+		})
 	}
 	if found == nil {
 		return nil

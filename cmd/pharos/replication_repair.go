@@ -55,7 +55,7 @@ too. No version is destroyed: start an interrupted repair again to continue it.
 Replace the credentials of the store first.
 
 The command uses the store directly. It then orders a run from the running node.
-With --config, the nodes notice the repair within 10 minutes.`,
+With --config, order it yourself: pharos replication run DATASET.`,
 		Example: `  pharos replication repair orders --as-of "2026-12-17 03:12:39"`,
 		Args:    requireArgs("DATASET"),
 		RunE: func(cmd *cobra.Command, args []string) error {
