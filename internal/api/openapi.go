@@ -16,7 +16,18 @@ const (
 	maxBody     = 64 << 10         // bytes of a request
 	bodyTimeout = 5 * time.Second  // for reading the body of a request
 	opTimeout   = 50 * time.Second // for an operation; less than writeTimeout
+	// longTimeout replaces opTimeout for the checks of a plan, which may list a long log in a store.
+	longTimeout = 6 * time.Minute
 )
+
+// longKey marks an operation that has longTimeout.
+const longKey = "long"
+
+// long returns an operation with longTimeout.
+func long(op huma.Operation) huma.Operation {
+	op.Metadata[longKey] = true
+	return op
+}
 
 // roleKey is the OpenAPI extension with the role that an operation needs.
 const roleKey = "x-pharos-role"
@@ -102,12 +113,16 @@ func authorize(api huma.API) func(huma.Context, func(huma.Context)) {
 		if err == nil {
 			err = caller.Authorize(need, op.OperationID)
 		}
+		_, w := humago.Unwrap(ctx)
 		if err != nil {
-			_, w := humago.Unwrap(ctx)
 			writeError(w, err)
 			return
 		}
-		limited, cancel := context.WithTimeout(ctx.Context(), opTimeout)
+		timeout := opTimeout
+		if op.Metadata[longKey] != nil && http.NewResponseController(w).SetWriteDeadline(time.Now().Add(longTimeout+writeTimeout)) == nil {
+			timeout = longTimeout
+		}
+		limited, cancel := context.WithTimeout(ctx.Context(), timeout)
 		defer cancel()
 		next(huma.WithContext(ctx, limited))
 	}

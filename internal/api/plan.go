@@ -34,15 +34,15 @@ func (h handlers) registerPlans(api huma.API) {
 		Plan string `path:"plan" maxLength:"63" example:"to-remote"`
 		Body plan.Request
 	}
-	register(api, newOperation(Operate, http.MethodPost, "/v1/plans/{plan}/dry-run", "plan-dry-run",
-		"Check all conditions of a run", "Changes nothing. Only nodes with the role plan can check.", http.StatusNotFound, http.StatusConflict),
+	register(api, long(newOperation(Operate, http.MethodPost, "/v1/plans/{plan}/dry-run", "plan-dry-run",
+		"Check all conditions of a run", "Changes nothing. Only nodes with the role plan can check.", http.StatusNotFound, http.StatusConflict)),
 		func(ctx context.Context, caller Caller, in *request) (plan.Forecast, error) {
 			in.Body.Plan, in.Body.Database, in.Body.Site, in.Body.Author = in.Plan, "", "", caller.Author
 			return h.backend.DryRunPlan(ctx, in.Body)
 		})
 
-	register(api, newOperation(Approve, http.MethodPost, "/v1/plans/{plan}/runs", "plan-start",
-		"Start a run", "Stores the run. A node with the role plan at the new site executes it.", http.StatusNotFound, http.StatusConflict),
+	register(api, long(newOperation(Approve, http.MethodPost, "/v1/plans/{plan}/runs", "plan-start",
+		"Start a run", "Stores the run. A node with the role plan at the new site executes it.", http.StatusNotFound, http.StatusConflict)),
 		func(ctx context.Context, caller Caller, in *request) (plan.Run, error) {
 			in.Body.Plan, in.Body.Database, in.Body.Site, in.Body.Author = in.Plan, "", "", caller.Author
 			if err := caller.mayBypassApprovals(in.Body.SkipApprovals); err != nil {

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/plan"
 )
@@ -11,7 +12,10 @@ func (b *recorded) Plans(context.Context) (Plans, error) {
 	return Plans{Plans: []plan.Overview{{Name: "to-remote"}}}, b.note("plans")
 }
 
-func (b *recorded) DryRunPlan(_ context.Context, r plan.Request) (plan.Forecast, error) {
+func (b *recorded) DryRunPlan(ctx context.Context, r plan.Request) (plan.Forecast, error) {
+	if end, _ := ctx.Deadline(); time.Until(end) <= opTimeout {
+		return plan.Forecast{}, context.DeadlineExceeded // as with a long log
+	}
 	return plan.Forecast{To: "remote"}, b.note("dry run of %s %s", r.Kind, r.Plan)
 }
 
