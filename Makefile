@@ -262,7 +262,7 @@ bench-plans: build
 # Recovery points while the owner, the database servers and the store fail: half an hour.
 soak-recovery: build
 	PHAROS_SOAK=1 $(TEST) -run TestDatabaseShrinksAndBackupsDisappear -count=1 -timeout 0 -v ./integration/recovery
-	PHAROS_SOAK=1 $(TEST) -run TestLocksOutliveTheirPeriod -count=1 -timeout 0 -v ./integration/recovery
+	$(TEST) -tags soak -run TestLocksOutliveTheirPeriod -count=1 -timeout 0 -v ./integration/recovery
 	PHAROS_SOAK=1 $(TEST) -run Attack -count=1 -timeout 0 -v ./replication ./integration/recovery
 	PHAROS_KILLS=20 $(TEST) -run TestOwnerKilled -count=1 -timeout 0 -v ./recovery
 	$(TEST) -tags soak -run TestRenewedCredentials -count=1 -timeout 0 -v ./integration/recovery

@@ -1,3 +1,5 @@
+//go:build soak
+
 package recovery
 
 import (
@@ -16,9 +18,6 @@ import (
 // TestLocksOutliveTheirPeriod makes backups for five periods of the lock, with the policy of a node. The latest recovery
 // points then share blocks with the first. An administrator deletes every version that the store lets go.
 func TestLocksOutliveTheirPeriod(t *testing.T) {
-	if !soak.Long() {
-		return // it takes ten minutes. TestLocksAreExtended in package replication is the short form
-	}
 	period := time.Duration(soak.Number(t, "PHAROS_LOCK_MINUTES", 2)) * time.Minute
 	p, m := createPostgreSQL(t), createMariaDB(t)
 	vault := storetest.StartVersionedServer(t)
