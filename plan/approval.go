@@ -103,7 +103,7 @@ func (r records) approvalsOf(run *Run, cfg Config, now time.Time) (valid []Appro
 	return valid
 }
 
-// MissingApprovals returns the number of operators who must still confirm the question; 0 if it has no Terms.
+// MissingApprovals returns the number of approvals that the question still needs; 0 if it has no Terms.
 func (r *Run) MissingApprovals() int {
 	if r.Question == nil || r.Question.Terms == nil || slices.ContainsFunc(r.Approvals, func(a Approval) bool { return a.BreakGlass }) {
 		return 0

@@ -21,7 +21,7 @@ import (
 const reviewInterval = 15 * time.Second
 
 // request stores a run that waits for its approvals. If the same run waits already, it returns that one: two
-// operators who give the same command must not wait for each other. It aborts other requests of the same
+// operators with the same command must not wait for each other. It aborts other requests of the same
 // author for the plan, because many of them would delay the review of all others.
 func (r *Runner) request(ctx context.Context, cfg Config, plan Plan, run Run) (Run, error) {
 	all, err := readRecords(ctx, r.cluster) // the check may have taken seconds

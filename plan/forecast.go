@@ -36,7 +36,7 @@ type Forecast struct {
 	TTL    time.Duration `json:"ttl_ns"`
 	RTO    time.Duration `json:"rto_ns,omitempty"`
 	At     time.Time     `json:"at"`
-	// Approvals is the number of operators who must confirm the run; 0 if there is no such rule.
+	// Approvals is the number of approvals that the run needs; 0 if there is no such rule.
 	Approvals int `json:"approvals,omitzero"`
 	// Comparing is set while the comparison of the databases runs. That is an obstacle until it has ended.
 	Comparing *database.CompareProgress `json:"comparing,omitzero"`
