@@ -109,7 +109,7 @@ func (d Dataset) Target(name string) (Location, error) {
 // Eligible reports whether a node may copy the dataset to the target.
 func (d Dataset) Eligible(target Location, node, site string) bool {
 	allowed := d.RunOn == "" || d.RunOn == node
-	return d.Source.Usable(node, site) && target.Usable(node, site) && allowed
+	return d.reaches(node, site) && target.Usable(node, site) && allowed
 }
 
 // Eligible returns the names of the nodes that may copy a dataset to any of these targets.

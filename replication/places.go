@@ -1,12 +1,17 @@
 package replication
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/scloudstack/pharos/machine"
+)
 
 // RestorePlace is the place at a site that can run the data of a dataset with recovery points.
 type RestorePlace struct {
 	Node, Site  string
-	Path        string
-	Stop, Start []string // programs that stop and start the user of Path, or nil
+	Path        string        // "" for a machine
+	Stop, Start []string      // programs that stop and start the user of Path, or nil
+	Machine     machine.Place // zero unless the dataset is a machine
 }
 
 // Places returns the places of the dataset. A copy of objects has none.

@@ -16,9 +16,11 @@ import (
 	"github.com/scloudstack/pharos/store"
 )
 
-// Points are the settings of a dataset that is stored as recovery points. Its source is the path Dataset.Source.Dir.
+// Points are the settings of a dataset that is stored as recovery points. Its source is a database, a machine, or
+// the path Dataset.Source.Dir.
 type Points struct {
-	Database  *Database // the source, or nil if it is a path
+	Database  *Database // the source, or nil
+	Machine   *Machine  // the source, or nil
 	Pre, Post []string  // programs that make and remove a snapshot, or nil
 	Retention recovery.Retention
 	KeyFile   string         // see recovery.ReadKey

@@ -21,7 +21,7 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 	r.eachNamed(n, "dataset", func(name string, v *yamlNode) {
 		d := replication.Dataset{Name: name, MaxChange: defaultMaxChange, Trash: defaultTrash, Service: r.serviceThatNeeds(name)}
 		d.Deletes = d.Service != "" // otherwise each move of the service would bring deleted files back
-		r.object(v, "datasets.NAME",
+		r.object(v, "datasets.NAME", append([]key{
 			required("from", func(v *yamlNode) { r.origin(v, &d) }),
 			required("to", func(v *yamlNode) {
 				r.eachItem(v, "stores", true, func(v *yamlNode) {
@@ -48,7 +48,7 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 			}),
 			optional("retention", func(v *yamlNode) { r.retention(v, d.Points) }),
 			optional("restore", func(v *yamlNode) { r.restorePlaces(v, d) }),
-		)
+		}, r.machineKeys(&d, n)...)...)
 		r.validateKind(v, d)
 		if d.Points != nil { // copies of objects, and restores to a store, get no lock
 			for i, t := range d.Targets {
@@ -58,8 +58,12 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 		if d.Incremental == nil && d.Full == nil {
 			d.Incremental = replication.Every(defaultIncremental)
 		}
+		if d.Machine() != nil && d.Full == nil {
+			d.Full, _ = replication.ParseCron(defaultMachineFull)
+		}
 		r.s.Replication.Datasets = append(r.s.Replication.Datasets, d)
 	})
+	r.validateMachines(n)
 }
 
 // location reads STORE or STORE/FOLDER. A store alone means the given folder.
@@ -140,7 +144,7 @@ func (r *settingsReader) setReplication(root *yamlNode) {
 	for _, d := range c.Datasets {
 		r.validateRestorers(root.get("datasets").get(d.Name).get("restore"), d)
 		for _, t := range d.Targets {
-			if len(c.Eligible(d, t)) == 0 {
+			if len(c.Eligible(d, t)) == 0 && (d.Machine() == nil || len(r.errors) == 0) { // a missing hypervisor has its own error
 				stores := t.Name
 				if d.Source.Name != t.Name {
 					stores = "both " + cmp.Or(d.Source.Name, "the source") + " and " + t.Name

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -20,7 +21,8 @@ type Node struct {
 	StorePort uint16            // for its directories
 	PublicKey ed25519.PublicKey // nil if not configured
 	Roles     Roles
-	Exposed   bool // a name server in a DMZ: other nodes accept no orders, moves or runs from it
+	Libvirt   machine.URI // of the hypervisor on its host; "" if it has none
+	Exposed   bool        // a name server in a DMZ: other nodes accept no orders, moves or runs from it
 }
 
 // StoreAddress returns the address on which the node serves its directories.
@@ -61,8 +63,10 @@ func (r *settingsReader) nodesSection(n *yamlNode) {
 			optional("store_port", integer(r.decoder, &m.StorePort, 1, 65535)),
 			optional("public_key", r.publicKey(&m.PublicKey)),
 			optional("roles", r.roles(&m.Roles)),
+			optional("libvirt", r.libvirt(&m.Libvirt)),
 			optional("exposed", r.boolean(&m.Exposed)),
 		)
+		r.reject(v, "libvirt", !m.Roles.Replicate, "needs the role replicate: add it to nodes.%s.roles", name)
 		if m.Exposed {
 			r.requireOnlyDNS(v.get("roles"), m.Roles)
 			m.Roles = Roles{DNS: true}

@@ -14,12 +14,15 @@ func (r *settingsReader) restorePlaces(n *yamlNode, d replication.Dataset) {
 	r.eachItem(n, "places", true, func(v *yamlNode) {
 		var p replication.RestorePlace
 		before := len(r.errors)
-		r.object(v, "datasets.NAME.restore",
+		r.object(v, "datasets.NAME.restore", append([]key{
 			required("node", r.nodeRef(&p.Node)),
-			required("path", r.file(&p.Path)),
+			optional("path", r.file(&p.Path)),
 			optional("stop", func(v *yamlNode) { p.Stop = r.argv(v) }),
 			optional("start", func(v *yamlNode) { p.Start = r.argv(v) }),
-		)
+		}, r.machinePlaceKeys(&p.Machine)...)...)
+		if v.kind == mapping {
+			r.validateMachinePlace(v, d.Machine(), p.Node)
+		}
 		i := slices.IndexFunc(r.s.Nodes, func(m Node) bool { return string(m.Name) == p.Node })
 		if len(r.errors) > before || i < 0 || d.Points == nil {
 			return // the error is reported elsewhere
@@ -68,8 +71,11 @@ func (r *settingsReader) validatePlacePath(n *yamlNode, p replication.RestorePla
 	}
 }
 
-// nested reports whether two clean paths are equal, or one of them is inside the other.
+// nested reports whether two clean paths are equal, or one of them is inside the other. "" is no path.
 func nested(a, b string) bool {
+	if a == "" || b == "" {
+		return false
+	}
 	a, b = strings.TrimSuffix(a, "/")+"/", strings.TrimSuffix(b, "/")+"/"
 	return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
 }

@@ -17,7 +17,7 @@ const defaultLast = 3
 // defaultRetention applies to datasets without the key retention.
 var defaultRetention = recovery.Retention{Last: defaultLast, Hourly: 24, Daily: 14, Monthly: 12}
 
-// origin reads the source of a dataset: a folder in a store, or a path on a node.
+// origin reads the source of a dataset: a folder in a store, or a path, a database or a machine.
 func (r *settingsReader) origin(n *yamlNode, d *replication.Dataset) {
 	if n.kind != mapping {
 		d.Source = r.location(n, "")
@@ -30,9 +30,13 @@ func (r *settingsReader) origin(n *yamlNode, d *replication.Dataset) {
 		optional("site", r.siteRef((*policy.SiteID)(&from.Site))),
 		optional("path", r.file(&from.Dir)),
 		optional("database", func(v *yamlNode) { d.Points.Database = r.backupSource(v) }),
+		optional("machine", func(v *yamlNode) { d.Points.Machine = r.machineSource(v, *from) }),
 	)
-	if n.has("path") == n.has("database") {
-		r.errorf(n, `expected either "path" or "database"`)
+	if kinds := slices.DeleteFunc([]string{"path", "database", "machine"}, n.has); len(kinds) != 2 {
+		r.errorf(n, `expected one of "path", "database" or "machine"`)
+	}
+	if n.has("machine") && n.has("node") == n.has("site") {
+		r.errorf(n, `expected either "node" or "site", between whose hypervisors the machine can migrate`)
 	}
 	if n.has("path") && n.has("node") == n.has("site") {
 		r.errorf(n, `expected either "node" or "site", whose nodes share the path`)
@@ -116,5 +120,5 @@ func (r *settingsReader) validateKind(n *yamlNode, d replication.Dataset) {
 	for _, key := range without {
 		r.reject(n, key, true, "%s", reason)
 	}
-	r.reject(n, "pre", d.Points != nil && d.Source.Node == "", "needs from.node: other nodes of the site can't remove the snapshot")
+	r.reject(n, "pre", d.Points != nil && d.Machine() == nil && d.Source.Node == "", "needs from.node: other nodes of the site can't remove the snapshot")
 }

@@ -15,7 +15,7 @@ sites:
 nodes:
   edge-a1: {site: city-a, address: 10.1.0.5, port: 7947, store_port: 7949, public_key: "ed25519:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", roles: [dns, probe, replicate, plan]}
   edge-b1: {site: city-b, address: 10.2.0.5, roles: [dns, probe, bgp, replicate, plan]}
-  edge-r1: {site: remote, address: 10.9.0.5, roles: [dns, probe, replicate, plan]}
+  edge-r1: {site: remote, address: 10.9.0.5, roles: [dns, probe, replicate, plan], libvirt: "qemu:///system"}
   ns1: {site: city-a, address: 192.0.2.53, exposed: true}
 links: {dwdm: {between: [city-a, city-b], kind: dwdm, rtt: 2ms, jitter: 0.5ms, loss: 0.1%, bandwidth: 10Gbit/s}}
 alarms: {webhook: "https://chat.example/hook", exec: [/usr/local/bin/page], syslog: local, heartbeat: {url_file: deadman.url}, heartbeat_every: 30s, receivers: {oncall: {alertmanager: "http://192.0.2.9:9093", min_severity: critical}, chat: {slack: {url_file: deadman.url}}}}
@@ -102,6 +102,8 @@ datasets:
   photos: {from: bucket/photos/, to: [files, far], incremental: 15m, full: "0 2 * * sun", rpo: 30m, deletes: propagate, max_change: 20%, trash: 30d, bandwidth: 80Mbit/s, run_on: edge-a1}
   uploads: {from: bucket/uploads/, to: far}
   vms: {from: {node: edge-a1, path: /srv/images}, to: files, pre: [/bin/snap, make], post: [/bin/snap, remove], retention: {last: 3, hourly: 24, daily: 14, weekly: 8, monthly: 12, yearly: 5}}
+  cache: {from: {site: remote, machine: cache-1}, to: bucket/cache, skip_disks: [vdb], ready: {tcp: "10.1.8.12:6379"}}
+  web: {from: {node: edge-r1, machine: web-1}, to: bucket/web, after: [cache], restore: {node: edge-r1, pool: default, networks: {br-city: br-remote}, cpus: 2, memory: 4GiB}}
   shared: {from: {site: city-a, path: /srv/shared}, to: bucket/shared}
   orders: {from: {database: orders}, to: bucket/orders, slot_limit: 20, restore: [{node: edge-r1, path: /var/lib/orders, stop: [/bin/server, stop], start: [/bin/server, start]}]}
 databases:

@@ -1,0 +1,45 @@
+package machine
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+)
+
+// Place describes how a machine is defined at another hypervisor.
+type Place struct {
+	Pool     string            // libvirt's storage pool for the disks
+	Networks map[string]string // the bridges and networks here, by their names at the source; others keep their names
+	CPUs     int               // 0: as at the source
+	Memory   uint64            // bytes; 0: as at the source
+}
+
+// URI is the address of a libvirt daemon on this host: qemu:///system or qemu:///session, optionally with the parameter
+// socket (https://libvirt.org/uri.html).
+type URI string
+
+// Validate returns an error that names the expected form, unless u has it.
+func (u URI) Validate() error {
+	_, _, err := u.parse()
+	return err
+}
+
+// parse returns the name by which the daemon knows its driver, and the sockets on which it may listen.
+func (u URI) parse() (name string, sockets []string, err error) {
+	p, err := url.Parse(string(u))
+	if err != nil || p.Scheme != "qemu" && p.Scheme != "qemu+unix" || p.Host != "" || p.Path != "/system" && p.Path != "/session" {
+		return "", nil, fmt.Errorf("found %q, expected the libvirt on the node's own host: qemu:///system or qemu:///session", u)
+	}
+	name = "qemu://" + p.Path
+	if socket := p.Query().Get("socket"); socket != "" {
+		return name, []string{socket}, nil
+	}
+	dir := "/run"
+	if p.Path == "/session" {
+		cache, _ := os.UserCacheDir() // the connection then fails, and names the socket
+		dir = cmp.Or(os.Getenv("XDG_RUNTIME_DIR"), cache)
+	}
+	return name, []string{filepath.Join(dir, "libvirt/libvirt-sock"), filepath.Join(dir, "libvirt/virtqemud-sock")}, nil
+}
