@@ -371,23 +371,33 @@ func (s *State) pendingChange(d decision) change {
 }
 
 // answerText describes an answer, for example "203.0.113.10 (city-a, up)".
-func (s *State) answerText(a *policy.Answer) string {
+func (s *State) answerText(a *policy.Answer) string { return s.describeAnswer(a, false) }
+
+// answerTextByHost is answerText with hosts instead of their addresses, or "" if the answer has none.
+func (s *State) answerTextByHost(a *policy.Answer) string {
+	if text := s.describeAnswer(a, true); text != s.answerText(a) {
+		return text
+	}
+	return ""
+}
+
+func (s *State) describeAnswer(a *policy.Answer, byHost bool) string {
 	if a == nil {
 		return "nothing"
 	}
 	if a.Fail {
 		return "SERVFAIL"
 	}
-	text := s.choiceText(a, a.Choices[0])
+	text := s.choiceText(a, a.Choices[0], byHost)
 	for i, g := range s.ix.groups {
 		if i+1 < len(a.Choices) && !equalChoices(a.Choices[0], a.Choices[i+1]) {
-			text += fmt.Sprintf("; clients of %s: %s", g.Site, s.choiceText(a, a.Choices[i+1]))
+			text += fmt.Sprintf("; clients of %s: %s", g.Site, s.choiceText(a, a.Choices[i+1], byHost))
 		}
 	}
 	return text
 }
 
-func (s *State) choiceText(a *policy.Answer, c policy.Choice) string {
+func (s *State) choiceText(a *policy.Answer, c policy.Choice, byHost bool) string {
 	in := &s.ix.services[s.ix.svcOf[a.Service]]
 	var total uint32
 	if list := weights(c); len(list) > 0 {
@@ -400,7 +410,13 @@ func (s *State) choiceText(a *policy.Answer, c policy.Choice) string {
 			share = fmt.Sprintf(", %.3g %%", 100*float64(m.Weight)/float64(total))
 		}
 		for _, addr := range m.Addrs {
-			parts = append(parts, addr.String()+" ("+s.addrText(in, addr, m.Site)+share+")")
+			name := addr.String()
+			if e := in.endpointAt(addr); byHost && e >= 0 && in.eps[e].Host != "" {
+				name = in.eps[e].Host
+			}
+			if part := name + " (" + s.addrText(in, addr, m.Site) + share + ")"; !byHost || !slices.Contains(parts, part) {
+				parts = append(parts, part)
+			}
 		}
 	}
 	if len(parts) == 0 {

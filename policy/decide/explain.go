@@ -42,7 +42,7 @@ func (s *State) Explain(q policy.Query, now time.Time) (policy.Explanation, erro
 		if group < len(a.Choices) {
 			choice = a.Choices[group]
 		}
-		ex.Answer = s.choiceText(a, choice)
+		ex.Answer = s.choiceText(a, choice, false)
 		ex.A, ex.AAAA = addresses(choice)
 		ex.Weights = weights(choice)
 	}

@@ -152,21 +152,3 @@ func (in *serviceInfo) withoutUnresolved(d decision) decision {
 	}
 	return d
 }
-
-// withHosts returns the text of an answer with hosts instead of their addresses, or "" if it has none.
-func (in *serviceInfo) withHosts(text string) string {
-	parts, found := strings.SplitAfter(text+" ", ") "), false
-	for i, part := range parts {
-		for _, ep := range in.eps {
-			for _, a := range ep.resolved.Addresses {
-				if before, after, is := strings.Cut(" "+part, " "+a.String()+" ("); is {
-					parts[i], found = before+" "+ep.Host+" ("+after, true
-				}
-			}
-		}
-	}
-	if !found {
-		return ""
-	}
-	return strings.TrimSpace(strings.Join(slices.Compact(parts), ""))
-}

@@ -49,12 +49,12 @@ func (s *State) compareName(after *State, name string) policy.PreviewName {
 	if had {
 		a = s.svcs[was.svc].answers[was.name]
 		p.Service, p.Before = s.ix.services[was.svc].ID, s.answerText(a)
-		p.BeforeByHost = s.ix.services[was.svc].withHosts(p.Before)
+		p.BeforeByHost = s.answerTextByHost(a)
 	}
 	if has {
 		b = after.svcs[is.svc].answers[is.name]
 		p.Service, p.After = after.ix.services[is.svc].ID, after.answerText(b)
-		p.AfterByHost = after.ix.services[is.svc].withHosts(p.After)
+		p.AfterByHost = after.answerTextByHost(b)
 	}
 	if had && has {
 		p.Changed = s.svcs[was.svc].digests[was.name] != after.svcs[is.svc].digests[is.name]
