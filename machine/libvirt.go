@@ -143,6 +143,45 @@ func (m Machine) describe(flags libvirt.DomainXMLFlags) (*libvirtxml.Domain, err
 
 // Fences: shutdown, pause and autostart.
 
+// Instance returns the number of the machine's process at the time of Hypervisor.Machine, or -1 if it had none. Each start
+// has another number, until the host restarts.
+func (m Machine) Instance() int32 { return m.domain.ID }
+
+// Start boots a machine that is shut off.
+func (m Machine) Start() error { return m.rpc.DomainCreate(m.domain) }
+
+// Shutdown asks the guest to shut down: through its agent, or else by ACPI. The guest can ignore that.
+func (m Machine) Shutdown() error { return m.rpc.DomainShutdown(m.domain) }
+
+// Destroy ends the process of the machine, like a loss of power.
+func (m Machine) Destroy() error { return m.rpc.DomainDestroy(m.domain) }
+
+// Pause stops the processors of the guest.
+func (m Machine) Pause() error { return m.rpc.DomainSuspend(m.domain) }
+
+// Resume ends a pause.
+func (m Machine) Resume() error { return m.rpc.DomainResume(m.domain) }
+
+// Persistent reports whether the machine stays defined when it is shut off.
+func (m Machine) Persistent() (bool, error) {
+	is, err := m.rpc.DomainIsPersistent(m.domain)
+	return is != 0, err
+}
+
+// Autostart reports whether libvirt starts the machine with its host.
+func (m Machine) Autostart() (bool, error) {
+	on, err := m.rpc.DomainGetAutostart(m.domain)
+	return on != 0, err
+}
+
+// SetAutostart changes that.
+func (m Machine) SetAutostart(on bool) error {
+	if on {
+		return m.rpc.DomainSetAutostart(m.domain, 1)
+	}
+	return m.rpc.DomainSetAutostart(m.domain, 0)
+}
+
 // End of fences.
 
 // Drills: transient machines.
