@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop bench-shop-restores quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-compare bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery bench-restore soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager soak-cloud clean
+.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop bench-shop-restores quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-compare bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery bench-restore soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager soak-cloud soak-machines bench-machines clean
 
 run: build
 	./bin/pharos demo
@@ -39,6 +39,7 @@ shop-program:
 setup:
 	$(PEERS)/install --lab $(PEERS)/packages.txt $(PEERS)/packages-lab.txt
 	$(PEERS)/versitygw --version
+	$(PEERS)/guest
 
 # The simulation uses the core that the last unit tests leave free.
 test: setup build lint
@@ -102,7 +103,7 @@ unit-plain:
 # the shop, whose judge must not see the load of other tests, and the README's tour. The packages in BUSY keep the processors busy, and run one after
 # the other. All others mostly wait, and run beside them.
 ALONE := ./integration/databases ./integration/shop/...
-BUSY  := ./integration/recovery ./integration/dashboard
+BUSY  := ./integration/recovery ./integration/machines ./integration/dashboard
 integration: build
 	$(TEST) -p 1 -parallel 3 -timeout 15m -count=1 $(ALONE)
 	$(TEST) -timeout 5m -count=1 -run 'TestTour$$' ./cmd/pharos
@@ -280,6 +281,15 @@ soak-postgresql: build
 soak-demo:
 	PHAROS_SOAK=1 $(TEST) -run TestDemoWithDatabase -count=1 -timeout 0 -v ./cmd/pharos
 
+# Virtual machines while nodes, hypervisors and stores fail.
+MACHINES := $(TEST) -tags soak -parallel 1 -count=1 -timeout 0 -v ./integration/machines
+soak-machines: setup build
+	$(MACHINES) -run TestSoak
+
+# Backups and boots of virtual machines, beside virtnbdbackup: on a machine that does nothing else.
+bench-machines: setup bench-setup
+	$(MACHINES) -run TestBench
+
 # The format for Alertmanager against the real program.
 soak-alertmanager:
 	$(PEERS)/install $(PEERS)/packages-soak.txt
@@ -309,7 +319,7 @@ bench-shop-restores: setup build
 	PHAROS_ALL_NIGHTS=1 PHAROS_ROUNDS=2 $(TEST) -count=1 -timeout 0 -v -run 'TestFixedNights/(ransomware|repair-)' ./integration/shop
 
 # The long forms of the tests, one after the other: hours.
-soak: fuzz soak-demo soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring soak-alertmanager soak-cloud
+soak: fuzz soak-demo soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring soak-alertmanager soak-cloud soak-machines
 
 # The stories of integration/stories, also those in long, with holds of a minute and losses of five.
 # PHAROS_SEED=N repeats a run's losses.

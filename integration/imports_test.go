@@ -87,6 +87,9 @@ var mayImport = map[string][]string{
 
 	"integration/replication": {},
 
+	"integration/hypervisor": {"integration/lab/host", "integration/testkit"},
+	"integration/machines":   {},
+
 	"integration/soak":    {},
 	"integration/testkit": {"integration/lab/host"},
 
@@ -124,6 +127,8 @@ var testsMayImport = map[string][]string{
 	"integration/packages":  {"integration/lab/host"},
 	"integration/cloud":     {"integration/lab/host"},
 	"integration/stories":   {"integration/soak", "integration/lab/lab", "integration/lab/wan"},
+
+	"integration/machines": {"integration/hypervisor", "integration/soak", "store/storetest"},
 
 	"integration/shop":       {"plan", "integration/soak"},
 	"integration/simulation": {"integration/soak"},
