@@ -39,6 +39,7 @@ var mayImport = map[string][]string{
 	"store/storetest":       {"store", "integration/lab/host", "integration/testkit"},
 	"recovery":              {"internal/bounded", "store"},
 	"machine":               {"policy", "machine/nbd", "internal/bounded"},
+	"machine/nbd":           {},
 	"recovery/dblog":        {"store", "recovery", "database"},
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "machine", "probe", "internal/bounded"},
 	"replication/restorer":  {"policy", "replication", "internal/bounded"},
