@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/kopia/kopia/fs"
@@ -172,7 +173,7 @@ type Point struct {
 
 // note is stored as the description of a recovery point in kopia.
 type note struct {
-	// Format is 0 in this release. A later release raises it if this release would restore or expire the point wrongly.
+	// Format is 0 or machineFormat. A later release raises it if this release would restore or expire the point wrongly.
 	Format   int      `json:"format,omitempty"`
 	Dataset  string   `json:"dataset,omitempty"` // empty if kopia's own program made it
 	Sent     int64    `json:"sent_bytes"`        // to the target
@@ -199,6 +200,8 @@ type note struct {
 	Serial uint64 `json:"serial,omitempty"`
 	// Suspect is the change that exceeded Source.MaxChange; nil for a good recovery point.
 	Suspect *Change `json:"suspect,omitempty"`
+	// Machine is nil unless the source is a virtual machine.
+	Machine *MachineNote `json:"machine,omitempty"`
 }
 
 func (p Point) name() string { return "recovery point " + FormatTime(p.ShownTime()) }
@@ -218,7 +221,7 @@ func (r *Repository) Points(ctx context.Context) ([]Point, error) {
 			continue
 		}
 		p := newPoint(m)
-		if p.Format != 0 {
+		if p.Format != 0 && p.Format != machineFormat {
 			return nil, fmt.Errorf("%s: %s has the format %d: %w", r.storage.DisplayName(), p.name(), p.Format, store.ErrLaterRelease)
 		}
 		if p.Dataset != "" && p.Dataset != r.options.Dataset {
@@ -273,16 +276,12 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 	if err != nil {
 		return Point{}, err
 	}
-	var before file
-	if len(points) > 0 && !all {
-		before = points[Latest(points)].top()
-	}
 	sent := r.storage.sent.Load()
 	var p Point
 	err = r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		start := r.date()
 		files := &reading{Repository: r, from: from, writer: w, progress: progress, images: images{source: from}}
-		top, err := files.store(ctx, before)
+		top, err := files.store(ctx, points, all)
 		if err != nil {
 			return err
 		}
@@ -301,6 +300,9 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
 		p.Method, p.Version, p.Inexact = from.Method, from.Version, from.Inexact
 		p.Owners, p.Holes = files.needs.result()
+		if files.machine != nil {
+			p.Format, p.Machine, p.Holes = machineFormat, files.machine, files.machine.holes()
+		}
 		p.Dependencies = files.images.dependencies(points)
 		if err := r.follow(ctx, &p, points, from); err != nil {
 			return err
@@ -391,7 +393,7 @@ func (r *Repository) Expire(ctx context.Context, keep Retention, gaps ...time.Ti
 		if _, trusted := r.options.Clock.Now(); !trusted { // kopia reads the clock again
 			return nil
 		}
-		return snapshotmaintenance.Run(ctx, w, maintenance.ModeAuto, false, safety)
+		return snapshotmaintenance.Run(ctx, sharedSegments{w, new(sync.Map)}, maintenance.ModeAuto, false, safety)
 	})
 	if err != nil {
 		return fmt.Errorf("free the space of expired recovery points: %w", err)

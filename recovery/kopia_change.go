@@ -2,10 +2,12 @@ package recovery
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"io/fs"
 	"math"
 	"path/filepath"
 	"slices"
@@ -20,7 +22,7 @@ import (
 // are appended data, other names, times or owners.
 type Change struct {
 	Good    time.Time `json:"good"`            // selects the good recovery point
-	Files   int64     `json:"files,omitempty"` // 0 for a database
+	Files   int64     `json:"files,omitempty"` // 0 for a database or a machine
 	OfFiles int64     `json:"of_files,omitempty"`
 	Bytes   int64     `json:"bytes"`
 	OfBytes int64     `json:"of_bytes"`
@@ -124,6 +126,9 @@ type version struct {
 
 func (c *comparison) trees(ctx context.Context, good, now Point) error {
 	const mostBlocks = 1 << 18
+	if good.Machine != nil && now.Machine != nil {
+		return c.machines(ctx, good, now)
+	}
 	c.OfFiles, c.gone, c.goneBlocks = good.Files, map[version]int64{}, map[version]goneBlock{}
 	c.oneIn, c.seed = 1+max(good.Size, now.Size)/blockSize/mostBlocks, maphash.MakeSeed()
 	c.emptied = now.Size == 0 // a dump that failed leaves an empty file
@@ -197,7 +202,7 @@ func (c *comparison) beginsWith(ctx context.Context, before, now file) bool {
 		return false
 	}
 	blocks, err := c.blocks(ctx, before)
-	return err == nil && c.holds(ctx, h, blocks)
+	return err == nil && c.holds(ctx, h, before.size, blocks)
 }
 
 func (c *comparison) storedBeginsWith(ctx context.Context, before, now file) bool {
@@ -252,12 +257,10 @@ func (c *comparison) folders(ctx context.Context, before, now file) error {
 
 // countBlocks adds the blocks of a former file (1) or subtracts those of a current file (-1). Equal blocks count once, so
 // the unused part of an image hides no damage.
-func (c *comparison) countBlocks(ctx context.Context, f file, sign int64) (err error) {
-	parts := []object.IndirectObjectEntry{{Length: f.size, Object: f.id}}
-	if list, is := f.id.IndexObjectID(); is {
-		if parts, err = object.LoadIndexObject(ctx, index{c.kopia.ContentReader()}, list); err != nil {
-			return damaged(err)
-		}
+func (c *comparison) countBlocks(ctx context.Context, f file, sign int64) error {
+	parts, err := c.parts(ctx, f.id, f.size)
+	if err != nil {
+		return err
 	}
 	var used int64
 	sample := map[version]bool{}
@@ -279,4 +282,62 @@ func (c *comparison) countBlocks(ctx context.Context, f file, sign int64) (err e
 		c.OfBytes += used - f.size
 	}
 	return nil
+}
+
+// machines counts the data of the disks that was overwritten, trimmed or removed. It reads only the lists of segments that
+// differ. Disks are paired by name; a disk that has only got another name is no change.
+func (c *comparison) machines(ctx context.Context, good, now Point) error {
+	c.OfBytes = good.Size - good.Holes
+	for _, d := range good.Machine.Disks {
+		lost, err := c.lostData(ctx, good, now, d.Name, d.Name)
+		for _, other := range now.Machine.Disks {
+			if err == nil && lost > d.Data/2 && other.Name != d.Name && other.Size == d.Size {
+				var less int64
+				less, err = c.lostData(ctx, good, now, d.Name, other.Name)
+				lost = min(lost, less)
+			}
+		}
+		if err != nil && (!errors.Is(err, ErrDamaged) || ctx.Err() != nil) { // damage must not prevent a new recovery point
+			return err
+		}
+		c.Bytes += lost
+	}
+	return nil
+}
+
+// lostData returns the size of the blocks with data of a disk in good that a disk in now does not have at the same offset.
+func (c *comparison) lostData(ctx context.Context, good, now Point, name, nameNow string) (lost int64, _ error) {
+	before, err := c.find(ctx, good, name+imageSuffix)
+	after, err2 := c.find(ctx, now, nameNow+imageSuffix)
+	if err2 == fs.ErrNotExist {
+		d, _ := good.Machine.Disk(name)
+		return d.Data, nil
+	}
+	if err := cmp.Or(err, err2); err != nil || before.id == after.id {
+		return 0, err
+	}
+	hole := c.hole()
+	err = differing(ctx, before, after, c.segments, func(had, has part) error {
+		return differing(ctx, had, has, c.segmentBlocks, func(had, _ part) error {
+			if had.Object != hole {
+				lost += had.Length
+			}
+			return nil
+		})
+	})
+	return lost, err
+}
+
+// differing passes each part of before to found that after does not have at the same offset, with the part of after or zero.
+func differing[T any](ctx context.Context, before, after T, parts func(context.Context, T) ([]part, error), found func(had, has part) error) error {
+	had, err := parts(ctx, before)
+	has, err2 := parts(ctx, after)
+	err = cmp.Or(err, err2)
+	has = append(has, make([]part, max(0, len(had)-len(has)))...)
+	for i := 0; i < len(had) && err == nil; i++ {
+		if had[i] != has[i] {
+			err = found(had[i], has[i])
+		}
+	}
+	return err
 }

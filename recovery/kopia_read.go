@@ -206,6 +206,7 @@ type block struct {
 	// pack is the object in the store that has the block at [from, to).
 	pack     blob.ID
 	from, to int64
+	damage   error // if it is not in the index; then it has no pack
 }
 
 // index adds a method that kopia's object package wants, but does not use here.
@@ -213,30 +214,41 @@ type index struct{ content.Reader }
 
 func (index) PrefetchContents(context.Context, []content.ID, string) []content.ID { return nil }
 
-// blocks returns the blocks of a regular file.
+// blocks returns the blocks of a regular file, in their order. Gaps between the blocks of a disk are zeros.
 func (r *Repository) blocks(ctx context.Context, f file) ([]block, error) {
 	if f.size == 0 || !f.mode.IsRegular() {
 		return nil, nil
 	}
-	in := index{r.kopia.ContentReader()}
-	parts := []object.IndirectObjectEntry{{Length: f.size, Object: f.id}}
-	if list, is := f.id.IndexObjectID(); is {
-		var err error
-		if parts, err = object.LoadIndexObject(ctx, in, list); err != nil {
-			return nil, damaged(err)
-		}
+	parts, err := r.parts(ctx, f.id, f.size)
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(parts, isList) {
+		return r.diskBlocks(ctx, parts)
 	}
 	all := make([]block, len(parts))
 	for i, p := range parts {
-		id, _, _ := p.Object.ContentID()
-		at, err := in.ContentInfo(ctx, id)
-		if err != nil {
-			return nil, damaged(err)
+		if all[i], err = r.locate(ctx, 0, p); err != nil {
+			return nil, err
 		}
-		from := int64(at.PackOffset)
-		all[i] = block{offset: p.Start, size: p.Length, id: p.Object, pack: at.PackBlobID, from: from, to: from + int64(at.PackedLength)}
 	}
 	return all, nil
+}
+
+// locate finds a block in the index. Its list begins at an offset of the file.
+func (r *Repository) locate(ctx context.Context, offset int64, p part) (block, error) {
+	id, _, _ := p.Object.ContentID()
+	at, err := r.kopia.ContentReader().ContentInfo(ctx, id)
+	from := int64(at.PackOffset)
+	return block{offset: offset + p.Start, size: p.Length, id: p.Object, pack: at.PackBlobID, from: from, to: from + int64(at.PackedLength)}, damaged(err)
+}
+
+// gaps returns the bytes of a file that are in none of its blocks.
+func gaps(f file, blocks []block) int64 {
+	for _, b := range blocks {
+		f.size -= b.size
+	}
+	return f.size
 }
 
 // read calls use with the data of each block, or with ErrDamaged, concurrently and in any order. It reads a pack with one
@@ -247,6 +259,9 @@ func (r *Repository) read(ctx context.Context, all []block, use func(block, []by
 		gap      = 1 << 20 // bytes between two blocks that are read too
 	)
 	slices.SortFunc(all, func(a, b block) int { return cmp.Or(cmp.Compare(a.pack, b.pack), cmp.Compare(a.from, b.from)) })
+	for ; len(all) > 0 && all[0].damage != nil; all = all[1:] { // they have no pack, so they come first
+		use(all[0], nil, all[0].damage)
+	}
 	pool, poolCtx := supervise.WithContext(ctx)
 	pool.SetLimit(parallel)
 	for len(all) > 0 && poolCtx.Err() == nil {
@@ -299,8 +314,8 @@ func (r *Repository) hash(data []byte) object.ID {
 	return object.DirectObjectID(id)
 }
 
-// holds reports whether a file consists of these blocks. It needs no request to the store.
-func (r *Repository) holds(ctx context.Context, h handle, blocks []block) bool {
+// holds reports whether the first size bytes of a file consist of these blocks. It needs no request to the store.
+func (r *Repository) holds(ctx context.Context, h handle, size int64, blocks []block) bool {
 	if len(blocks) == 0 {
 		return true
 	}
@@ -310,20 +325,22 @@ func (r *Repository) holds(ctx context.Context, h handle, blocks []block) bool {
 	}
 	defer func() { _ = f.Close() }()
 	var data []byte
+	var end int64
 	for _, b := range blocks {
 		data = slices.Grow(data[:0], int(b.size))[:b.size]
-		if _, err := io.ReadFull(f, data); err != nil || r.hash(data) != b.id || ctx.Err() != nil {
+		if _, err := f.ReadAt(data, b.offset); err != nil || r.hash(data) != b.id || !hasZeros(ctx, f, end, b.offset) || ctx.Err() != nil {
 			return false
 		}
+		end = b.offset + b.size
 	}
-	return true
+	return hasZeros(ctx, f, end, size)
 }
 
 // withoutHoles returns the bytes that blocks need on a disk.
 func (r *Repository) withoutHoles(blocks []block) (size int64) {
 	var hole object.ID
 	if len(blocks) > 1 {
-		hole = r.hash(make([]byte, blockSize))
+		hole = r.hole()
 	}
 	for _, b := range blocks {
 		if b.id != hole {
@@ -342,16 +359,29 @@ func (b buffer) Length() int { return b.Len() }
 func (r *Repository) forget(ctx context.Context, ids []object.ID) error {
 	return r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		for _, id := range ids {
-			for list, is := id.IndexObjectID(); is; list, is = id.IndexObjectID() {
-				id = list
-			}
-			content, _, _ := id.ContentID()
-			if err := w.ContentManager().DeleteContent(ctx, content); err != nil {
-				return fmt.Errorf("remove damaged blocks from the index: %w", err)
+			for _, one := range r.ownContents(ctx, id) {
+				if err := w.ContentManager().DeleteContent(ctx, one); err != nil && !errors.Is(err, content.ErrContentNotFound) {
+					return fmt.Errorf("remove damaged blocks from the index: %w", err)
+				}
 			}
 		}
 		return nil
 	})
+}
+
+// ownContents returns the content of a block, or the contents of the list of a longer object. A long list has parts too.
+func (r *Repository) ownContents(ctx context.Context, id object.ID) []content.ID {
+	list, is := id.IndexObjectID()
+	if !is {
+		one, _, _ := id.ContentID()
+		return []content.ID{one}
+	}
+	all := r.ownContents(ctx, list)
+	parts, _ := r.parts(ctx, list, 0) // they may be lost too
+	for _, p := range parts {
+		all = append(all, r.ownContents(ctx, p.Object)...)
+	}
+	return all
 }
 
 // Verify reads all data of a recovery point from the target. If some is damaged, it returns ErrDamaged with the names of
@@ -389,10 +419,11 @@ type verification struct {
 
 func (v *verification) enter(file) bool { return true }
 
-func (v *verification) start(f file, _ []block) sink {
+func (v *verification) start(f file, blocks []block) sink {
 	if !f.mode.IsRegular() {
 		return nil
 	}
+	v.progress.Done(0, gaps(f, blocks))
 	return verifiedFile{v, f.path}
 }
 
@@ -415,7 +446,7 @@ func (f verifiedFile) finish(damaged bool) {
 	}
 }
 
-// CopyFile writes a file at the top of a recovery point to out, in its order. It reads ahead.
+// CopyFile writes a file at the top of a recovery point to out, in its order. It reads ahead. For disks, see OpenMachine.
 func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.Writer) (err error) {
 	defer func() {
 		if err != nil {
@@ -429,6 +460,9 @@ func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.
 	blocks, err := r.blocks(ctx, f)
 	if err != nil {
 		return err
+	}
+	if gaps(f, blocks) > 0 {
+		return errors.New("found a disk, expected a file")
 	}
 	var reads []Read
 	for _, b := range blocks {

@@ -46,13 +46,22 @@ type reading struct {
 	volume   uint64 // of the source
 	images   images
 	needs    needs
+	machine  *MachineNote // after a machine is stored
 
 	mu      sync.Mutex // guards changed
 	changed []string   // files that changed while they were read, see note
 }
 
-// store stores the source and returns its top folder. Files that have not changed since the top folder before are not read.
-func (r *reading) store(ctx context.Context, before file) (top file, err error) {
+// store stores the source and returns its top folder. Unless all is true, it does not read the files that have not changed
+// since the latest of the earlier recovery points.
+func (r *reading) store(ctx context.Context, earlier []Point, all bool) (top file, err error) {
+	if r.from.machine != nil {
+		return r.storeMachine(ctx, *r.from.machine, all)
+	}
+	var before file
+	if len(earlier) > 0 && !all {
+		before = earlier[Latest(earlier)].top()
+	}
 	// A single file gets a folder, so that all recovery points have the same shape.
 	around := file{path: ".", attributes: attributes{mode: fs.ModeDir | 0o755, modified: time.Now()}}
 	if r.from.output != nil {

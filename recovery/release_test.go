@@ -29,7 +29,7 @@ func TestPointOfLaterRelease(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := points[0]
-	p.manifest.Description, p.Format = `{"later":true}`, 1
+	p.manifest.Description, p.Format = `{"later":true}`, machineFormat+1
 	if p.describe(); !strings.Contains(p.manifest.Description, `"later":true`) {
 		t.Errorf("found the note %s, expected the later field", p.manifest.Description)
 	}

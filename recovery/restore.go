@@ -61,6 +61,7 @@ type restore struct {
 	root       *folders
 	made       bool   // the root did not exist
 	single     bool   // the recovery point has a file without its folder
+	machine    bool   // it has the files of a machine, which have no owner and no folder at the source
 	rename     string // the new name of that file, or empty
 	alone      bool   // no other restore writes to the root
 
@@ -89,7 +90,7 @@ func (r *Repository) Restore(ctx context.Context, p Point, o RestoreOptions, pro
 	if now, err := os.Stat(o.To); err == nil && p.Single && now.Mode()&fs.ModeDevice != 0 {
 		return r.restoreDevice(ctx, p, o, progress)
 	}
-	out := &restore{RestoreOptions: o, repository: r, progress: progress, ctx: ctx, single: p.Single, volumes: map[uint64]*os.File{}}
+	out := &restore{RestoreOptions: o, repository: r, progress: progress, ctx: ctx, single: p.Single, machine: p.Machine != nil, volumes: map[uint64]*os.File{}}
 	if err := out.open(p.top()); err != nil {
 		return Restored{}, fmt.Errorf("%w: %w", ErrUnfit, err)
 	}
@@ -116,7 +117,7 @@ func (r *restore) open(top file) error {
 	}
 	now, err := os.Stat(to)
 	r.made = err != nil
-	if err == nil && now.Mode() == shared && top.mode != shared && !r.single && r.Prefix == "." {
+	if err == nil && now.Mode() == shared && top.mode != shared && r.hasFolder() && r.Prefix == "." {
 		if others, _ := os.ReadDir(to); len(others) > 0 { // a new tmpfs has this mode too
 			return fmt.Errorf("all users share %s, and it would get the owner and mode of the source: name a new folder in it", to)
 		}
@@ -143,6 +144,9 @@ func (r *restore) open(top file) error {
 	}
 	return nil
 }
+
+// hasFolder reports whether the source is a folder, whose attributes the destination gets.
+func (r *restore) hasFolder() bool { return !r.single && !r.machine }
 
 func (r *restore) close() {
 	r.root.close()
@@ -231,6 +235,9 @@ func (r *restore) fail(path string, err error) {
 
 // setAttributes sets the attributes of f, or lists it as inexact.
 func (r *restore) setAttributes(h handle, f file) {
+	if r.machine {
+		f.user, f.group = -1, -1 // no change
+	}
 	if err := h.set(f.attributes); err != nil {
 		r.record(func(s *Restored) { s.Inexact = append(s.Inexact, Failure{f.path, err.Error()}) })
 	}
@@ -296,24 +303,24 @@ func (r *restore) makeFolder(at string) (made bool, err error) {
 
 // prepare readies a folder for its files. If that fails, so do the files or finish, which report it.
 func (r *restore) prepare(h handle, f file, made bool) {
-	wanted := !r.single && within(f.path, r.Prefix) // otherwise it only leads to the wanted files
+	wanted := r.hasFolder() && within(f.path, r.Prefix) // otherwise it only leads to the wanted files
 	switch now, err := h.Stat(); {
 	case wanted && !made && err == nil:
 		// It loses the rights that it will not have at the end, because the modes of its files may rely on that.
 		_ = os.Chmod(h.path(), now.Mode()&(f.mode|^fs.ModePerm)|0o700)
-	case !wanted && !made && !r.single && err == nil && unix.Access(h.path(), unix.W_OK|unix.X_OK) == unix.EACCES:
+	case !wanted && !made && r.hasFolder() && err == nil && unix.Access(h.path(), unix.W_OK|unix.X_OK) == unix.EACCES:
 		// An earlier restore of another path can have made it read-only. Only its owner can lift that, until the end.
 		if own, err := h.describe(); err == nil && own.user == os.Geteuid() && os.Chmod(h.path(), own.mode|0o700) == nil {
 			own.path = f.path
 			r.folders = append(r.folders, own)
 		}
-	case !wanted && made && !r.single:
+	case !wanted && made && r.hasFolder():
 		// If the restore is interrupted, the next one takes it for a folder of the operator, and leaves it as it is.
 		open := f.attributes
 		open.mode |= 0o700
 		_ = h.set(open)
 	}
-	if wanted || made && !r.single {
+	if wanted || made && r.hasFolder() {
 		r.folders = append(r.folders, f)
 	}
 	r.noteVolume(h)

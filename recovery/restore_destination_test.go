@@ -92,8 +92,8 @@ func TestComparisonEndsWithItsContext(t *testing.T) {
 	check(t, err)
 	defer h.close()
 	blocks := []block{{size: 1, id: r.hash([]byte("a"))}}
-	before := r.holds(ctx, h, blocks)
-	if cancel(); !before || r.holds(ctx, h, blocks) {
+	before := r.holds(ctx, h, 1, blocks)
+	if cancel(); !before || r.holds(ctx, h, 1, blocks) {
 		t.Error("expected a match only before the end")
 	}
 }

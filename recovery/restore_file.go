@@ -3,9 +3,11 @@ package recovery
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/rand"
 	"errors"
 	"io/fs"
+	"os"
 	"strings"
 	"sync"
 
@@ -63,6 +65,7 @@ func (r *restore) start(f file, blocks []block) sink {
 		r.progress.Done(f.contents())
 		return nil
 	}
+	r.progress.Done(0, gaps(f, blocks))
 	return next
 }
 
@@ -81,7 +84,7 @@ func (r *restore) makeRoom(folder handle, f file, blocks []block, link bool) (pr
 	// A file with other names, perhaps outside of the destination, must not be changed in place.
 	same := err == nil && !(now.inode.Shared && r.Overwrite) && !(link && r.Overwrite) &&
 		now.mode.Type() == f.mode.Type() && now.size == f.size && now.link == f.link && now.device == f.device &&
-		(!now.inode.Shared || now.equal(f.attributes)) && r.repository.holds(r.ctx, h, blocks)
+		(!now.inode.Shared || now.equal(f.attributes)) && r.repository.holds(r.ctx, h, f.size, blocks)
 	switch {
 	case same && !link && !now.equal(f.attributes):
 		r.setAttributes(h, f)
@@ -133,6 +136,24 @@ func (n *newFile) write(offset int64, data []byte) {
 
 func isZero(data []byte) bool {
 	return len(data) == 0 || data[0] == 0 && bytes.Count(data, data[:1]) == len(data)
+}
+
+// hasZeros reports whether a range of a file has only zeros. It skips holes.
+func hasZeros(ctx context.Context, f *os.File, from, to int64) bool {
+	buffer := buffers.Get().(*[blockSize]byte)
+	defer buffers.Put(buffer)
+	for ; from < to; from += blockSize {
+		next, err := f.Seek(from, unix.SEEK_DATA)
+		if errors.Is(err, unix.ENXIO) || next >= to {
+			break
+		}
+		from = max(from, next)
+		data := buffer[:min(blockSize, to-from)]
+		if _, err := f.ReadAt(data, from); err != nil || !isZero(data) || ctx.Err() != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // openTemporary opens the file under its temporary name, unless it is open or has failed.

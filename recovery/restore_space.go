@@ -90,7 +90,7 @@ func (d *demand) start(f file, blocks []block) sink {
 		used := now.Blocks * 512
 		// A file with the right content needs no space. Reading it takes long, so that is left out while the space is ample.
 		if now.Size == f.size && now.Nlink == 1 && now.Mode&unix.S_IFMT == unix.S_IFREG &&
-			(size > used+1<<20 || size > (s.free-s.needed)/2) && d.repository.holds(d.ctx, h, blocks) {
+			(size > used+1<<20 || size > (s.free-s.needed)/2) && d.repository.holds(d.ctx, h, f.size, blocks) {
 			size = 0
 			return nil
 		}

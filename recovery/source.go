@@ -14,7 +14,7 @@ import (
 // ErrEmpty is the error of a source without files, such as a file system that is not mounted.
 var ErrEmpty = errors.New("source is empty")
 
-// Source is a file, a directory, a block device or the output of a program.
+// Source is a file, a directory, a block device, the output of a program or a machine.
 type Source struct {
 	// Method, Version and Inexact are stored with the base backup of a database: see Point.
 	Method, Version, Inexact string
@@ -36,6 +36,7 @@ type Source struct {
 
 	output   io.ReadCloser
 	position string
+	machine  *Machine
 }
 
 // Output returns the output of a program as a source. Its reader must return another error than io.EOF if the program

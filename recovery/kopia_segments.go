@@ -1,0 +1,152 @@
+package recovery
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+
+	"github.com/kopia/kopia/repo"
+	"github.com/kopia/kopia/repo/content"
+	"github.com/kopia/kopia/repo/object"
+)
+
+// segmentSize is that of the parts of a disk, each of which is a list of blocks. With one list of all blocks, each backup
+// would take time in proportion to the size of the disk (ADR 53).
+const segmentSize = 16 << 20
+
+// part is a block or a segment. Its start is relative to the object that has it.
+type part = object.IndirectObjectEntry
+
+var partsFormat = object.WriterOptions{Prefix: "x", Splitter: "FIXED-128K", Compressor: compressor, MetadataCompressor: compressor}
+
+// putParts makes an object of others. kopia's ConcatenateObjects would open each of them.
+func (r *reading) putParts(ctx context.Context, parts []part) (object.ID, error) {
+	text := append(make([]byte, 0, 80*len(parts)+64), `{"stream":"kopia:indirect","entries":[`...)
+	for i, p := range parts { // encoding/json would take most of the time of a backup of a thin disk
+		if i > 0 {
+			text = append(text, ',')
+		}
+		text = strconv.AppendInt(append(text, `{"s":`...), p.Start, 10)
+		text = strconv.AppendInt(append(text, `,"l":`...), p.Length, 10)
+		text = append(p.Object.Append(append(text, `,"o":"`...)), `"}`...)
+	}
+	list, _, err := r.put(ctx, partsFormat, bytes.NewReader(append(text, "]}"...)))
+	if err != nil {
+		return list, err
+	}
+	return object.ParseID("I" + list.String())
+}
+
+// parts returns the parts of an object. A short object is its only part.
+func (r *Repository) parts(ctx context.Context, id object.ID, size int64) ([]part, error) {
+	list, is := id.IndexObjectID()
+	if !is {
+		return []part{{Length: size, Object: id}}, nil
+	}
+	parts, err := object.LoadIndexObject(ctx, index{r.kopia.ContentReader()}, list)
+	return parts, damaged(err)
+}
+
+// evenParts returns the segments of a disk or the blocks of a segment. All but the last must have the length step.
+func (r *Repository) evenParts(ctx context.Context, id object.ID, size, step int64) ([]part, error) {
+	if size == 0 {
+		return nil, nil
+	}
+	parts, err := r.parts(ctx, id, size)
+	if err != nil {
+		return nil, err
+	}
+	valid := int64(len(parts)) == (size+step-1)/step
+	for i, p := range parts {
+		valid = valid && p.Start == int64(i)*step && p.Length == min(step, size-p.Start)
+	}
+	if !valid {
+		return nil, damaged(fmt.Errorf("found an invalid list, expected parts of %d bytes", step))
+	}
+	return parts, nil
+}
+
+func (r *Repository) segments(ctx context.Context, disk file) ([]part, error) {
+	return r.evenParts(ctx, disk.id, disk.size, segmentSize)
+}
+
+func (r *Repository) segmentBlocks(ctx context.Context, segment part) ([]part, error) {
+	return r.evenParts(ctx, segment.Object, segment.Length, blockSize)
+}
+
+// isList reports whether a part has parts.
+func isList(p part) bool {
+	_, is := p.Object.IndexObjectID()
+	return is
+}
+
+// hole returns the ID of a whole block of zeros.
+func (r *Repository) hole() object.ID { return r.hash(make([]byte, blockSize)) }
+
+// diskBlocks returns the blocks of the segments of a disk. Of its holes it returns only the first, so that a verification
+// reads that object too. A damaged segment is returned as one damaged block.
+func (r *Repository) diskBlocks(ctx context.Context, segments []part) (all []block, _ error) {
+	hole, hasHole := r.hole(), false
+	empty := map[object.ID]bool{} // segments without data
+	for _, s := range segments {
+		if empty[s.Object] {
+			continue
+		}
+		parts, err := r.segmentBlocks(ctx, s)
+		if errors.Is(err, ErrDamaged) {
+			all = append(all, block{offset: s.Start, size: s.Length, id: s.Object, damage: err})
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		before := len(all)
+		for _, p := range parts {
+			if p.Object == hole && hasHole {
+				continue
+			}
+			b, err := r.locate(ctx, s.Start, p)
+			if b.damage = err; err != nil && !errors.Is(err, ErrDamaged) {
+				return nil, err
+			}
+			all, hasHole = append(all, b), hasHole || p.Object == hole
+		}
+		if len(all) == before {
+			empty[s.Object] = true
+		}
+	}
+	return all, nil
+}
+
+// sharedSegments makes kopia's garbage collection visit each segment once. On its own it visits each block of each disk of
+// each recovery point, also the holes. That collection only adds the results of VerifyObject to one set.
+type sharedSegments struct {
+	repo.DirectRepositoryWriter
+	visited *sync.Map // its keys are the IDs of segments
+}
+
+// VerifyObject returns the contents of an object, except those of segments that it has returned before.
+func (w sharedSegments) VerifyObject(ctx context.Context, id object.ID) ([]content.ID, error) {
+	list, is := id.IndexObjectID()
+	if !is {
+		return w.DirectRepositoryWriter.VerifyObject(ctx, id)
+	}
+	parts, err := object.LoadIndexObject(ctx, index{w.ContentReader()}, list)
+	if err != nil {
+		return nil, err
+	}
+	all, err := w.DirectRepositoryWriter.VerifyObject(ctx, list)
+	for i := 0; i < len(parts) && err == nil; i++ {
+		if isList(parts[i]) {
+			if _, visited := w.visited.LoadOrStore(parts[i].Object, nil); visited {
+				continue
+			}
+		}
+		var more []content.ID
+		more, err = w.DirectRepositoryWriter.VerifyObject(ctx, parts[i].Object)
+		all = append(all, more...)
+	}
+	return all, err
+}
