@@ -120,10 +120,8 @@ func (m *StoredMachine) fetch(get func(context.Context) error, done func(error))
 		err := errors.New("panic")
 		defer func() { done(err) }()
 		if err = get(ctx); errors.Is(err, ErrDamaged) {
-			if refreshErr := m.repository.kopia.Refresh(ctx); refreshErr == nil {
+			if err = m.repository.kopia.Refresh(ctx); err == nil {
 				err = get(ctx)
-			} else if errors.Is(refreshErr, errStore) {
-				err = refreshErr
 			}
 		}
 		if err != nil && ctx.Err() != nil {

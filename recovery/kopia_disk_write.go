@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"runtime"
 	"slices"
@@ -237,7 +238,7 @@ func (w *diskWriter) copyBlock(ctx context.Context, offset int64, b *part) (err 
 	defer buffers.Put(buffer)
 	data := buffer[:b.Length]
 	if n, err := w.Reader.ReadAt(data, offset); n < len(data) {
-		return err
+		return cmp.Or(err, io.ErrUnexpectedEOF)
 	}
 	if w.progress.Done(0, b.Length); !isZero(data) { // else it is a hole already
 		b.Object, _, err = w.put(ctx, fileFormat, bytes.NewReader(data))
