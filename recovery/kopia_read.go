@@ -209,11 +209,6 @@ type block struct {
 	damage   error // if it is not in the index; then it has no pack
 }
 
-// index adds a method that kopia's object package wants, but does not use here.
-type index struct{ content.Reader }
-
-func (index) PrefetchContents(context.Context, []content.ID, string) []content.ID { return nil }
-
 // blocks returns the blocks of a regular file, in their order. Gaps between the blocks of a disk are zeros.
 func (r *Repository) blocks(ctx context.Context, f file) ([]block, error) {
 	if f.size == 0 || !f.mode.IsRegular() {

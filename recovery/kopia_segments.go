@@ -2,10 +2,13 @@ package recovery
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/kopia/kopia/repo"
@@ -24,8 +27,19 @@ var partsFormat = object.WriterOptions{Prefix: "x", Splitter: "FIXED-128K", Comp
 
 // putParts makes an object of others. kopia's ConcatenateObjects would open each of them.
 func (r *reading) putParts(ctx context.Context, parts []part) (object.ID, error) {
-	text := append(make([]byte, 0, 80*len(parts)+64), `{"stream":"kopia:indirect","entries":[`...)
-	for i, p := range parts { // encoding/json would take most of the time of a backup of a thin disk
+	list, _, err := r.put(ctx, partsFormat, bytes.NewReader(encodeParts(parts)))
+	if err != nil {
+		return list, err
+	}
+	return object.ParseID("I" + list.String())
+}
+
+// A list of parts is JSON. With encoding/json, the segments of 1 TiB took three quarters of the time of a small backup.
+const partsStart, partsEnd = `{"stream":"kopia:indirect","entries":[`, `]}`
+
+func encodeParts(parts []part) []byte {
+	text := append(make([]byte, 0, 80*len(parts)+64), partsStart...)
+	for i, p := range parts {
 		if i > 0 {
 			text = append(text, ',')
 		}
@@ -33,11 +47,29 @@ func (r *reading) putParts(ctx context.Context, parts []part) (object.ID, error)
 		text = strconv.AppendInt(append(text, `,"l":`...), p.Length, 10)
 		text = append(p.Object.Append(append(text, `,"o":"`...)), `"}`...)
 	}
-	list, _, err := r.put(ctx, partsFormat, bytes.NewReader(append(text, "]}"...)))
-	if err != nil {
-		return list, err
+	return append(text, partsEnd...)
+}
+
+func decodeParts(text []byte) (parts []part, err error) {
+	if !bytes.HasPrefix(text, []byte(partsStart+`{"s":0,`)) { // kopia's own lists omit a start of 0
+		var list struct{ Entries []part }
+		err := json.Unmarshal(text, &list)
+		return list.Entries, err
 	}
-	return object.ParseID("I" + list.String())
+	rest := string(text[len(partsStart):])
+	between := func(start, end string) string {
+		rest = strings.TrimPrefix(rest, start)
+		value, after, _ := strings.Cut(rest, end)
+		rest = after
+		return value
+	}
+	for parts = make([]part, 0, strings.Count(rest, "{")); rest != partsEnd && err == nil; rest = strings.TrimPrefix(rest, ",") {
+		start, err1 := strconv.ParseInt(between(`{"s":`, ","), 10, 64)
+		length, err2 := strconv.ParseInt(between(`"l":`, ","), 10, 64)
+		id, err3 := object.ParseID(between(`"o":"`, `"}`))
+		parts, err = append(parts, part{Start: start, Length: length, Object: id}), cmp.Or(err1, err2, err3)
+	}
+	return parts, err
 }
 
 // parts returns the parts of an object. A short object is its only part.
@@ -46,7 +78,11 @@ func (r *Repository) parts(ctx context.Context, id object.ID, size int64) ([]par
 	if !is {
 		return []part{{Length: size, Object: id}}, nil
 	}
-	parts, err := object.LoadIndexObject(ctx, index{r.kopia.ContentReader()}, list)
+	text, err := r.content(ctx, list)
+	if err != nil {
+		return nil, err
+	}
+	parts, err := decodeParts(text)
 	return parts, damaged(err)
 }
 
@@ -133,7 +169,7 @@ func (w sharedSegments) VerifyObject(ctx context.Context, id object.ID) ([]conte
 	if !is {
 		return w.DirectRepositoryWriter.VerifyObject(ctx, id)
 	}
-	parts, err := object.LoadIndexObject(ctx, index{w.ContentReader()}, list)
+	parts, err := (&Repository{kopia: w.DirectRepositoryWriter}).parts(ctx, id, 0)
 	if err != nil {
 		return nil, err
 	}
