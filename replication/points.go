@@ -250,6 +250,8 @@ type RestoredFiles struct {
 	recovery.Restored
 	Point   time.Time `json:"point"`
 	Changed []string  `json:"changed,omitempty"` // some of the files that make the recovery point inconsistent
+	// Machine is nil unless the files are those of a machine.
+	Machine *recovery.MachineNote `json:"machine,omitempty"`
 }
 
 func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
@@ -272,7 +274,7 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress)
 	if err != nil {
 		return Restored{}, &IncompleteError{err}
 	}
-	return Restored{Files: &RestoredFiles{files, point.ShownTime(), point.Changed}}, nil
+	return Restored{Files: &RestoredFiles{files, point.ShownTime(), point.Changed, point.Machine}}, nil
 }
 
 // choose returns the recovery point for a request, and passes it to r.Selected.

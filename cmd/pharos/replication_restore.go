@@ -34,7 +34,8 @@ already are skipped: start an interrupted restore again to continue it. After
 A dataset with recovery points is restored from the latest one, or from the last
 one before --at, to a directory, a file or a block device. A database is restored
 to a new data directory. A dump of MariaDB can also be loaded into an empty
-server: see --dsn-file.
+server: see --dsn-file. A machine is restored to a directory, without libvirt:
+its definition, and a sparse raw image of each disk.
 
 After an attack, --as-of reads the versions that a bucket had at an earlier time.
 Without --prefix, a directory gets the owner and mode of the source.
@@ -135,6 +136,9 @@ func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
 		a.errPage().linef("Warning: recovery point %s is inconsistent: %s changed during the backup.\n%s",
 			recovery.FormatTime(p.ShownTime()), safe(strings.Join(p.Changed, ", ")), advice)
 	}
+	if p.Machine != nil && p.Machine.Consistency == recovery.CrashConsistent {
+		a.errPage().linef("Warning: recovery point %s is crash-consistent: its disks are as after a power failure.", recovery.FormatTime(p.ShownTime()))
+	}
 	if p.Inexact != "" {
 		a.errPage().linef("Warning: the base backup of %s may not be exact: %s.", recovery.FormatTime(p.ShownTime()), safe(p.Inexact))
 	}
@@ -205,6 +209,9 @@ func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error 
 	err := a.printResult(result, func(p *page) {
 		p.linef("Restored %s of the recovery point %s to %s; %d %s there already.", words.Count(int(result.Files), "file"), name, to, result.Present,
 			words.Plural(int(result.Present), "was", "were"))
+		if result.Machine != nil {
+			p.linef("The disks are sparse raw images. %s still names the disks of the source: see docs/machines.md before you start it.", recovery.DefinitionFile)
+		}
 	})
 	failures := func(all []recovery.Failure) []string {
 		return words.Each(all, func(f recovery.Failure) string { return f.Path + ": " + f.Error })
