@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"time"
 
 	"github.com/digitalocean/go-libvirt"
 	"github.com/digitalocean/go-libvirt/socket/dialers"
@@ -55,6 +56,8 @@ func dialFirst(ctx context.Context, sockets []string) (conn net.Conn, err error)
 // Close ends the connection, and with it the machines that were started with autodestroy.
 func (h *Hypervisor) Close() {
 	h.unset()
+	defer time.AfterFunc(time.Second, func() { h.conn.Close() }).Stop()
+	_ = h.rpc.ConnectClose() // otherwise libvirt logs an error
 	h.conn.Close()
 }
 
@@ -134,6 +137,155 @@ func (m Machine) describe(flags libvirt.DomainXMLFlags) (*libvirtxml.Domain, err
 }
 
 // Backups: the guest agent, jobs and checkpoints.
+
+// presence returns Moving for both ends of a migration, and for the definition that it leaves behind.
+func (m Machine) presence() (Presence, error) {
+	state, reason, err := m.rpc.DomainGetState(m.domain, 0)
+	switch libvirt.DomainState(state) {
+	case libvirt.DomainShutoff:
+		if libvirt.DomainShutoffReason(reason) == libvirt.DomainShutoffMigrated {
+			return Moving, err
+		}
+	case libvirt.DomainPaused:
+		if r := libvirt.DomainPausedReason(reason); r == libvirt.DomainPausedMigration || r == libvirt.DomainPausedPostcopy {
+			return Moving, err
+		}
+	case libvirt.DomainCrashed:
+	default:
+		return Active, err
+	}
+	return Stopped, err
+}
+
+// Version returns the version of libvirt as major * 1,000,000 + minor * 1,000 + release.
+func (h *Hypervisor) Version() (uint64, error) { return h.rpc.ConnectGetLibVersion() }
+
+func (h *Hypervisor) hostCapabilities() (*libvirtxml.Caps, error) {
+	text, err := h.rpc.ConnectGetCapabilities()
+	if err != nil {
+		return nil, err
+	}
+	c := new(libvirtxml.Caps)
+	return c, c.Unmarshal(text)
+}
+
+// fullDefinition returns the text of Definition with its passwords.
+func (m Machine) fullDefinition() (string, error) {
+	return m.rpc.DomainGetXMLDesc(m.domain, libvirt.DomainXMLInactive|libvirt.DomainXMLSecure)
+}
+
+func (m Machine) hasSavedState() (bool, error) {
+	has, err := m.rpc.DomainHasManagedSaveImage(m.domain, 0)
+	return has != 0, err
+}
+
+// startPaused starts the machine once with another definition. It ends with the connection.
+func (m Machine) startPaused(definition string) error {
+	_, err := m.rpc.DomainCreateXML(definition, libvirt.DomainStartPaused|libvirt.DomainStartAutodestroy)
+	return err
+}
+
+// hasLiveMetadata reports whether the process of the machine has metadata in an XML namespace.
+func (m Machine) hasLiveMetadata(namespace string) bool {
+	_, err := m.rpc.DomainGetMetadata(m.domain, int32(libvirt.DomainMetadataElement), libvirt.OptString{namespace}, libvirt.DomainAffectLive)
+	return err == nil
+}
+
+// terminate ends the process of the machine, and lets it write its bitmaps.
+func (m Machine) terminate() error {
+	return m.rpc.DomainDestroyFlags(m.domain, libvirt.DomainDestroyGraceful)
+}
+
+// freeze returns the number of file systems that the guest has frozen.
+func (m Machine) freeze() (int32, error) { return m.rpc.DomainFsfreeze(m.domain, nil, 0) }
+
+// thaw returns the number of file systems that were frozen.
+func (m Machine) thaw() (int32, error) { return m.rpc.DomainFsthaw(m.domain, nil, 0) }
+
+// unanswered reports whether the guest agent may still carry out a command that has failed.
+func unanswered(err error) bool {
+	return !errors.As(err, new(libvirt.Error)) || hasCode(err, libvirt.ErrAgentUnresponsive) ||
+		hasCode(err, libvirt.ErrAgentUnsynced) || hasCode(err, libvirt.ErrAgentCommandTimeout)
+}
+
+func hasCode(err error, code libvirt.ErrorNumber) bool {
+	e, is := errors.AsType[libvirt.Error](err)
+	return is && e.Code == uint32(code)
+}
+
+// beginBackup starts a job, and creates a checkpoint at the same instant unless that is "".
+func (m Machine) beginBackup(job, checkpoint string) error {
+	var optional libvirt.OptString
+	if checkpoint != "" {
+		optional = append(optional, checkpoint)
+	}
+	return m.rpc.DomainBackupBegin(m.domain, job, optional, 0)
+}
+
+// backupJob returns nil if the machine has no backup job.
+func (m Machine) backupJob() (*libvirtxml.DomainBackup, error) {
+	text, err := m.rpc.DomainBackupGetXMLDesc(m.domain, 0)
+	if hasCode(err, libvirt.ErrNoDomainBackup) || libvirt.IsNotFound(err) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	job := new(libvirtxml.DomainBackup)
+	return job, job.Unmarshal(text)
+}
+
+// hasJob reports whether a backup, a migration or a dump of the active machine is running.
+func (m Machine) hasJob() (bool, error) {
+	kind, _, err := m.rpc.DomainGetJobStats(m.domain, 0)
+	return libvirt.DomainJobType(kind) != libvirt.DomainJobNone, err
+}
+
+func (m Machine) abortJob() error { return m.rpc.DomainAbortJob(m.domain) }
+
+func (m Machine) checkpointNames() ([]string, error) {
+	all, _, err := m.rpc.DomainListAllCheckpoints(m.domain, 1, 0)
+	names := make([]string, len(all))
+	for i, c := range all {
+		names[i] = c.Name
+	}
+	return names, err
+}
+
+func (m Machine) createCheckpoint(checkpoint string) error {
+	_, err := m.rpc.DomainCheckpointCreateXML(m.domain, checkpoint, 0)
+	return err
+}
+
+// recordCheckpoint replaces libvirt's record of a checkpoint, and changes no bitmap.
+func (m Machine) recordCheckpoint(checkpoint string) error {
+	_, err := m.rpc.DomainCheckpointCreateXML(m.domain, checkpoint, uint32(libvirt.DomainCheckpointCreateRedefine))
+	return err
+}
+
+// validateCheckpoint is recordCheckpoint if all bitmaps of the checkpoint are intact. It reports whether they are.
+func (m Machine) validateCheckpoint(checkpoint string) (bool, error) {
+	const flags = libvirt.DomainCheckpointCreateRedefine | libvirt.DomainCheckpointCreateRedefineValidate
+	_, err := m.rpc.DomainCheckpointCreateXML(m.domain, checkpoint, uint32(flags))
+	if hasCode(err, libvirt.ErrCheckpointInconsistent) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// deleteCheckpoint deletes the record and the bitmaps. It changes nothing if a bitmap is missing.
+func (m Machine) deleteCheckpoint(name string) error {
+	return m.rpc.DomainCheckpointDelete(libvirt.DomainCheckpoint{Name: name, Dom: m.domain}, 0)
+}
+
+// forgetCheckpoint deletes only libvirt's record, if there is one.
+func (m Machine) forgetCheckpoint(name string) error {
+	err := m.rpc.DomainCheckpointDelete(libvirt.DomainCheckpoint{Name: name, Dom: m.domain}, libvirt.DomainCheckpointDeleteMetadataOnly)
+	if hasCode(err, libvirt.ErrNoDomainCheckpoint) {
+		return nil
+	}
+	return err
+}
 
 // End of backups.
 

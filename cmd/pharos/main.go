@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/scloudstack/pharos/drill"
+	"github.com/scloudstack/pharos/machine"
 )
 
 func main() { os.Exit(run(nil)) }
@@ -19,6 +20,7 @@ func main() { os.Exit(run(nil)) }
 // run returns the exit code instead of exiting, so that deferred calls run.
 func run(mirror *page) int {
 	drill.Inside()
+	machine.Helper()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	a := &app{out: os.Stdout, err: os.Stderr, getenv: os.Getenv, mirror: mirror}

@@ -1,0 +1,112 @@
+package machine
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"libvirt.org/go/libvirtxml"
+)
+
+// definitionWith returns the definition for the next start, but with the disks of the running machine. An operator can
+// attach and detach a disk in each of the two alone.
+func (m Machine) definitionWith(live *libvirtxml.Domain, skip []string) ([]byte, error) {
+	text, err := m.fullDefinition()
+	var next libvirtxml.Domain
+	if err == nil {
+		err = next.Unmarshal(text)
+	}
+	if err != nil {
+		return nil, err
+	}
+	present, planned := storedDisks(live, skip), storedDisks(&next, skip)
+	changed := false
+	for _, d := range planned {
+		if !slices.ContainsFunc(present, sameTarget(d)) {
+			next.Devices.Disks, changed = slices.DeleteFunc(next.Devices.Disks, sameTarget(d)), true
+		}
+	}
+	for _, d := range present {
+		if !slices.ContainsFunc(planned, sameTarget(d)) {
+			d.Address, d.Alias, d.BackingStore = nil, nil, nil
+			next.Devices.Disks, changed = append(next.Devices.Disks, d), true
+		}
+	}
+	if changed {
+		text, err = next.Marshal()
+	}
+	return []byte(text), err
+}
+
+func sameTarget(a libvirtxml.DomainDisk) func(libvirtxml.DomainDisk) bool {
+	return func(b libvirtxml.DomainDisk) bool { return a.Target.Dev == b.Target.Dev }
+}
+
+// VariablesPath returns the file with the UEFI variables of a machine, or "".
+func VariablesPath(d *libvirtxml.Domain) string {
+	if d.OS == nil || d.OS.NVRam == nil {
+		return ""
+	}
+	if s := d.OS.NVRam.Source; s != nil {
+		return imageName(s)
+	}
+	return strings.TrimSpace(d.OS.NVRam.NVRam)
+}
+
+// readVariables returns nil for a machine without UEFI variables.
+func readVariables(d *libvirtxml.Domain) ([]byte, error) {
+	path := VariablesPath(d)
+	if path == "" {
+		return nil, nil
+	}
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("read the UEFI variables: %w", err)
+	}
+	return data, nil
+}
+
+// HasAgent reports whether a guest agent is connected, according to the definition of the running machine.
+func HasAgent(live *libvirtxml.Domain) bool {
+	return slices.ContainsFunc(live.Devices.Channels, func(c libvirtxml.DomainChannel) bool {
+		return c.Target != nil && c.Target.VirtIO != nil && c.Target.VirtIO.Name == "org.qemu.guest_agent.0" && c.Target.VirtIO.State == "connected"
+	})
+}
+
+// layers returns the image of a disk, and its backing stores.
+func layers(d libvirtxml.DomainDisk) []*libvirtxml.DomainDiskSource {
+	all := []*libvirtxml.DomainDiskSource{d.Source}
+	for b := d.BackingStore; b != nil && b.Source != nil; b = b.BackingStore {
+		all = append(all, b.Source)
+	}
+	return all
+}
+
+// imageName identifies an image on its host.
+func imageName(s *libvirtxml.DomainDiskSource) string {
+	switch {
+	case s == nil:
+	case s.File != nil:
+		return s.File.File
+	case s.Block != nil:
+		return s.Block.Dev
+	case s.Volume != nil:
+		return s.Volume.Pool + "/" + s.Volume.Volume
+	case s.Network != nil:
+		return s.Network.Protocol + ":" + s.Network.Name
+	}
+	return ""
+}
+
+// readsExport reports whether a disk still has a backing store that the node serves on a socket below a folder.
+func readsExport(d *libvirtxml.Domain, folder string) bool {
+	for _, disk := range d.Devices.Disks {
+		for _, s := range layers(disk)[1:] {
+			if s.Network != nil && len(s.Network.Hosts) > 0 && strings.HasPrefix(s.Network.Hosts[0].Socket, folder+"/") {
+				return true
+			}
+		}
+	}
+	return false
+}
