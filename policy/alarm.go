@@ -142,6 +142,8 @@ const (
 	AlarmCopyConflicts  AlarmCode = "replication-conflicts"
 	AlarmForeignWrites  AlarmCode = "replication-foreign-writes"
 	AlarmPointSuspect   AlarmCode = "replication-source-suspect"
+	AlarmChangesMissed  AlarmCode = "replication-changes-missed"
+	AlarmMachineFrozen  AlarmCode = "machine-frozen"
 	AlarmPointsHidden   AlarmCode = "replication-points-hidden"
 	AlarmPointsLost     AlarmCode = "replication-points-lost"
 	AlarmCredentials    AlarmCode = "replication-credentials"

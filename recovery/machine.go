@@ -52,7 +52,10 @@ type MachineState struct {
 	Checkpoint  string        `json:"checkpoint,omitempty"` // since which the hypervisor tracks changes
 	Consistency Consistency   `json:"consistency"`
 	Frozen      time.Duration `json:"frozen_ns,omitempty"`
-	Cause       Reason        `json:"cause,omitempty"` // of CrashConsistent
+	Cause       Reason        `json:"cause,omitempty"`       // of CrashConsistent
+	AgentError  string        `json:"agent_error,omitempty"` // why the guest agent refused to freeze
+	// Images identifies the image of each disk that has a bitmap of the checkpoint.
+	Images map[string]string `json:"images,omitempty"`
 }
 
 // Consistency is the state of the file systems in the recovery point of a machine.

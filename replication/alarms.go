@@ -34,10 +34,12 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 	for _, s := range all {
 		add(s, "replication-foreign", s.foreignAlarm())
 		add(s, "replication-suspect", s.suspectAlarm())
+		add(s, "replication-missed", s.missedAlarm())
 		add(s, "replication-lock", s.lockAlarm(now))
 		add(s, "replication-credentials", s.credentialsAlarm(now))
 		add(s, "replication", s.copyAlarm(now))
 	}
+	list = append(list, cfg.frozenAlarms()...)
 	alarmed := map[string]bool{}
 	for _, s := range all {
 		if s.Conflicts != nil && !alarmed[s.Dataset] { // several targets list those of the source

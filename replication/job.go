@@ -26,8 +26,9 @@ type job struct {
 	limiter *limiter
 	clock   recovery.Clock
 	meter   store.Meter
-	held    *holds // nil if it does not run on this node
-	stop    func() // returns when the job has ended; nil if it does not run on this node
+	held    *holds   // nil if it does not run on this node
+	surveys *surveys // nil if it does not run on this node
+	stop    func()   // returns when the job has ended; nil if it does not run on this node
 
 	listing sync.Mutex // held while the versions are listed
 
@@ -188,7 +189,7 @@ func (c conditional) FinishUpload(ctx context.Context, u store.Upload, parts []s
 
 // own copies whenever this node has the lease. If it can't read the source, it leaves the lease to another eligible node.
 func (j *job) own(ctx context.Context, home target) {
-	if j.dataset.Movable() {
+	if j.dataset.Movable() || j.dataset.Machine() != nil {
 		j.ownAtSource(ctx, home)
 	}
 	for ctx.Err() == nil {
@@ -332,6 +333,9 @@ func (j *job) status() Status {
 	s.setDirection(j.orders.Direction)
 	from, to, _ := j.ends(s.Direction)                        // a run reports the error
 	s.Source, s.Target = cmp.Or(from.Name, from.Dir), to.Name // a path may be in no store
+	if m := j.dataset.Machine(); m != nil {
+		s.Source = "machine " + m.Name
+	}
 	if j.dataset.Service != "" {
 		s.Service, s.SourceSite, s.Awaited = j.dataset.Service, from.Site, j.dataset.awaited(s.State, from.Name)
 	}

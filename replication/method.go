@@ -28,6 +28,8 @@ func (d Dataset) method() method {
 	switch {
 	case d.Points == nil:
 		return objectMethod{d}
+	case d.Points.Machine != nil:
+		return machineMethod{pointMethod{Dataset: d}}
 	case d.Points.Database == nil:
 		return pointMethod{Dataset: d}
 	default:

@@ -50,9 +50,14 @@ func (m pointMethod) run(ctx context.Context, j *job, r request, p *Progress) re
 	if err != nil {
 		return result{err: err, update: func(*State) {}}
 	}
-	res := m.makePoint(ctx, &pointRun{request: r, job: j, progress: p}, m)
+	return m.makeDatedPoint(ctx, &pointRun{request: r, job: j, progress: p}, m)
+}
+
+// makeDatedPoint is makePoint for a source without a log, whose copy is complete to the time of its recovery point.
+func (m pointMethod) makeDatedPoint(ctx context.Context, r *pointRun, source pointSource) result {
+	res := m.makePoint(ctx, r, source)
 	if res.completeTo.After(time.Now()) { // the system's clock is behind the dates of recovery points
-		res.completeTo = p.Started
+		res.completeTo = r.progress.Started
 	}
 	return res
 }
@@ -66,7 +71,7 @@ type pointRun struct {
 	oldest   time.Time            // the start of the oldest base backup of a database, after expire
 }
 
-// pointSource is the part of a pointRun that differs between paths and databases.
+// pointSource is the part of a pointRun that differs between paths, machines and databases.
 type pointSource interface {
 	backup(context.Context, *pointRun) (recovery.Point, error)
 	expire(context.Context, *pointRun) error // deletes the data that the retention does not keep
@@ -102,6 +107,9 @@ func pointWarning(p recovery.Point) string {
 	}
 	if text := p.DependencyText(); text != "" {
 		all = append(all, "warning: "+text)
+	}
+	if text := machineWarning(p.Machine); text != "" {
+		all = append(all, text)
 	}
 	return strings.Join(all, "; ")
 }
@@ -175,11 +183,8 @@ func (r *pointRun) finishFull(s *State, err error) {
 
 // backup makes a recovery point of the path, or of a snapshot if there are commands for snapshots.
 func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Point, err error) {
-	// The second that was printed for the last recovery point must never select this one.
-	if wait := time.Until(r.job.status().CompleteTo.Truncate(time.Second).Add(time.Second)); wait > 0 {
-		if err := sleep(ctx, min(wait, time.Second)); err != nil {
-			return point, err
-		}
+	if err := r.awaitNewSecond(ctx); err != nil {
+		return point, err
 	}
 	began, _ := r.points.Options().Clock.Now()
 	err = m.Points.withSnapshot(ctx, snapshotMark(r.job.cfg.Folder, m.Name), func() error {
@@ -199,6 +204,14 @@ func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Po
 		return &BlockedError{Reason: reason}
 	})
 	return point, err
+}
+
+// awaitNewSecond waits until the second that was printed for the last recovery point can't select the next one.
+func (r *pointRun) awaitNewSecond(ctx context.Context) error {
+	if wait := time.Until(r.job.status().CompleteTo.Truncate(time.Second).Add(time.Second)); wait > 0 {
+		return sleep(ctx, min(wait, time.Second))
+	}
+	return nil
 }
 
 func (m pointMethod) expire(ctx context.Context, r *pointRun) error {

@@ -27,6 +27,7 @@ type PointState struct {
 	// Versions is zero unless the versions in a bucket were listed.
 	Versions VersionState `json:"versions,omitzero"`
 	Locks    Locks        `json:"locks,omitzero"`
+	Machine  MachineState `json:"machine,omitzero"`
 }
 
 const lostReason = "the recovery points have disappeared from the target"

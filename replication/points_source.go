@@ -11,7 +11,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// Movable reports whether the source is a path that can move to the places of the dataset. Its Direction names a site.
+// Movable reports whether the source is a path or a machine that can move to the places of the dataset. Its Direction names a site.
 func (d Dataset) Movable() bool { return len(d.Places()) > 0 && d.Points.Database == nil }
 
 // SourceSite returns the site of the source in a direction, or "". A database has none: its backups follow its primary.
@@ -43,19 +43,28 @@ func (d Dataset) directed(name string) (Dataset, error) {
 	if d.RunOn != "" {
 		d.RunOn = place.Node
 	}
+	migrates := d.Machine() != nil && d.Source.Node == ""
 	d.Source = Location{Settings: Settings{Site: place.Site, Node: place.Node, Dir: place.Path}}
+	if migrates {
+		d.Source.Node = ""
+	}
 	return d, nil
 }
 
 // readsPlace reports whether the configured source is the path of a place, or a snapshot of it.
 func (d Dataset) readsPlace(p RestorePlace) bool {
+	if d.Machine() != nil {
+		return d.reaches(p.Node, p.Site)
+	}
 	return d.Source.local(p.Node, p.Site) && (p.Path == d.Source.Dir || d.Points.Pre != nil)
 }
 
-// mayCopy reports whether a node is eligible in any direction of a path.
+// mayCopy reports whether a node is eligible in any direction of a path or a machine.
 func (d Dataset) mayCopy(target Location, node, site string) bool {
-	isPlace := d.Movable() && slices.ContainsFunc(d.Places(), func(p RestorePlace) bool { return p.Node == node })
-	return d.Eligible(target, node, site) || isPlace && target.Usable(node, site)
+	return d.Eligible(target, node, site) || d.Movable() && slices.ContainsFunc(d.Places(), func(p RestorePlace) bool {
+		there, _ := d.directed(p.Site)
+		return p.Node == node && target.Usable(node, site) || d.Machine() != nil && there.Eligible(target, node, site)
+	})
 }
 
 // checkSourceName returns the name with which a Direction makes a store or a site the source.
@@ -78,16 +87,16 @@ func (j *job) direction() Direction {
 	return newest(j.orders.Direction, j.state.Direction)
 }
 
-// lacksSource reports whether the source of a path is on another node.
+// lacksSource reports whether the path or the machine is on another node.
 func (j *job) lacksSource(now Direction) bool {
 	d, _ := j.dataset.directed(now.Source) // the configured source reports an unknown site
-	return d.Movable() && !d.Eligible(j.target, j.cfg.Node, j.cfg.Site)
+	return d.Movable() && !d.Eligible(j.target, j.cfg.Node, j.cfg.Site) || j.leavesMachine()
 }
 
 // sourceInterval is the time between two reads of the direction by a node whose path is not the source.
 const sourceInterval = 2 * time.Second
 
-// ownAtSource takes the lease only while the path of this node is the source, until ctx ends.
+// ownAtSource takes the lease only while this node has the source, until ctx ends.
 func (j *job) ownAtSource(ctx context.Context, home target) {
 	at := j.dataset.record(j.target, home.Store)
 	for {
@@ -98,7 +107,7 @@ func (j *job) ownAtSource(ctx context.Context, home target) {
 		if _, moved := errors.AsType[*reversedError](err); !moved && !j.lacksSource(j.direction()) {
 			j.copyWithLease(ctx, home)
 		}
-		if sleep(ctx, sourceInterval) != nil {
+		if j.awaitTurn(ctx) != nil {
 			return
 		}
 	}

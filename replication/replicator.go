@@ -24,10 +24,11 @@ type Replicator struct {
 	// Clock dates the trash and the recovery points, and permits their expiry. It must not change once Run is called.
 	Clock recovery.Clock
 
-	log    *slog.Logger
-	trust  *trust
-	held   holds
-	client *store.Client // for the directories of other nodes
+	log     *slog.Logger
+	trust   *trust
+	held    holds
+	surveys surveys
+	client  *store.Client // for the directories of other nodes
 
 	mu        sync.Mutex // guards the fields below
 	cfg       Config
@@ -82,14 +83,17 @@ func (r *Replicator) Run(ctx context.Context) error {
 		})
 	}
 	r.checkBandwidth()
+	r.surveys.began = time.Now()
 	for {
 		cfg := r.config()
 		r.reconcile(ctx, cfg)
 		stopFollowing := start(ctx, func(ctx context.Context) { r.followServices(ctx, cfg) })
+		stopWatching := start(ctx, func(ctx context.Context) { r.watchHypervisor(ctx, cfg) })
 		select {
 		case <-ctx.Done():
 		case <-r.changed:
 		}
+		stopWatching()
 		if stopFollowing(); ctx.Err() != nil {
 			return nil
 		}
@@ -113,7 +117,7 @@ func (r *Replicator) reconcile(ctx context.Context, cfg Config) {
 		for _, t := range d.Targets {
 			if cfg.Active && d.mayCopy(t, cfg.Node, cfg.Site) {
 				j := newJob(cfg, d, t, r.log)
-				j.clock, j.held, wanted[d.Name+"/"+t.Name] = r.Clock, &r.held, j
+				j.clock, j.held, j.surveys, wanted[d.Name+"/"+t.Name] = r.Clock, &r.held, &r.surveys, j
 			}
 		}
 	}

@@ -32,6 +32,8 @@ type Cluster struct {
 	// Promoted returns the site of the member that a run or an automatic failover has promoted last, and the time of that
 	// record. It may be nil.
 	Promoted func(ctx context.Context, database string) (site string, at time.Time)
+	// Surveys returns those of the other nodes that are younger than SurveyLife. It may be nil.
+	Surveys func() map[string]Survey
 }
 
 // Signer is a node whose control records are accepted.

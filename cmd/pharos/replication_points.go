@@ -26,7 +26,8 @@ func (a *app) replicationPointsCmd() *cobra.Command {
 the size of the changes since the one before. A full run verifies a recovery
 point: it reads all data back from the target. Each TIME selects its own recovery
 point with --at. A database can be restored to any time in the ranges below the
-list, and TIME is the end of a base backup.
+list, and TIME is the end of a base backup. For a machine, READ is the amount
+that was read from its disks, and STATE says whether its guest was frozen.
 
 --changes shows the share of the recovery point before that was overwritten or
 deleted. A sudden rise can be the start of an attack.`,
@@ -86,6 +87,10 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 	if found.Changes != nil {
 		amount = "CHANGED"
 	}
+	if len(points) > 0 && points[0].Machine != nil {
+		p.machinePoints(found, amount, now)
+		return
+	}
 	content, methods := "FILES", slices.ContainsFunc(points, func(one recovery.Point) bool { return one.Method != "" })
 	if methods { // a base backup is always one file
 		content = "METHOD"
@@ -126,6 +131,48 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 	for _, r := range found.Ranges {
 		p.linef("Restorable to any time from %s", r)
 	}
+}
+
+// machinePoints prints each further statement about a recovery point on a line of its own.
+func (p *page) machinePoints(found replication.Restorable, amount string, now time.Time) {
+	t := newTable("", "TIME (UTC)", "AGE", "SIZE", "READ", amount, "STATE")
+	for i, one := range found.Points {
+		read, sent, states := "-", words.Bytes(float64(one.Sent)), machineStates(one, now)
+		if one.Machine != nil {
+			read = words.Bytes(float64(one.Machine.Read()))
+		}
+		if found.Changes != nil {
+			sent = changeShare(found.Changes[i])
+		}
+		t.add(c(recovery.FormatTime(one.ShownTime())), c(words.Duration(max(now.Sub(one.Time), 0))),
+			c(words.Bytes(float64(one.Size))), c(read), c(sent), states[0])
+		for _, state := range states[1:] {
+			t.add(c(""), c(""), c(""), c(""), c(""), state)
+		}
+	}
+	p.table(t)
+}
+
+func machineStates(one recovery.Point, now time.Time) (states []cell) {
+	if one.Suspect != nil {
+		states = append(states, cs(red, "suspect: "+replication.ChangeText(one.Suspect)))
+	}
+	if one.Time.After(now.Add(time.Minute)) {
+		states = append(states, cs(yellow, "dated in the future"))
+	}
+	switch m := one.Machine; {
+	case m == nil:
+		return append(states, c("files, not a machine"))
+	case m.Consistency == recovery.CrashConsistent:
+		states = append(states, cs(yellow, replication.ConsistencyText(m.MachineState)))
+	default:
+		states = append(states, c(replication.ConsistencyText(m.MachineState)))
+	}
+	states = append(states, words.Each(replication.ReadTexts(*one.Machine), c)...)
+	if one.Verified {
+		states = append(states, cs(green, "verified"))
+	}
+	return states
 }
 
 // recoveryKeys prints the nodes with the key of recovery points, and a warning if only one site has it.

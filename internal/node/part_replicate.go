@@ -23,7 +23,7 @@ import (
 // others report.
 func (n *Node) replicatePart(b *builder) (part, error) {
 	r := replication.New(b.settings.Replication, replication.Cluster{
-		Key: n.identity.key, Entries: n.directionEntries, Store: n.storeDirection, Serving: n.serving, Promoted: n.recordedPrimary,
+		Key: n.identity.key, Entries: n.directionEntries, Store: n.storeDirection, Serving: n.serving, Promoted: n.recordedPrimary, Surveys: n.surveys,
 		Moving: func(ctx context.Context, service string) bool {
 			return n.plans.Redirects(ctx, policy.ServiceID(service))
 		},

@@ -100,6 +100,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.restorePart,
 		n.drillPart,
 		n.recoveryKeyPart,
+		n.surveysPart,
 		n.dashboardPart, // before the API, which serves it
 		n.apiPart,
 		n.zonesPart,

@@ -1,0 +1,318 @@
+package replication
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/scloudstack/pharos/machine"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Survey lists the machines of a node's hypervisor. The nodes exchange it to find the host of each machine.
+type Survey struct {
+	Machines map[string]machine.Presence `json:"machines,omitempty"` // those of datasets
+	Others   []string                    `json:"others,omitempty"`   // the names of some of the rest
+	Error    string                      `json:"error,omitempty"`    // why the lists are unknown
+}
+
+const (
+	surveyInterval = time.Second
+	surveyTimeout  = 20 * time.Second
+	// SurveyLife is the age at which the survey of another node no longer counts: its host may have failed.
+	SurveyLife = 15 * time.Second
+	// settleTime is the time in which the surveys of all nodes show a migration.
+	settleTime   = 5 * time.Second
+	undoInterval = 5 * time.Second
+	mostOthers   = 500
+)
+
+// surveys has the latest Survey of each node.
+type surveys struct {
+	began  time.Time
+	byNode atomic.Pointer[map[string]Survey]
+}
+
+func (s *surveys) all() map[string]Survey {
+	if all := s.byNode.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// OwnSurvey returns nil if this node has no hypervisor, or no dataset is a machine.
+func (r *Replicator) OwnSurvey() *Survey {
+	if s, made := r.surveys.all()[r.config().Node]; made {
+		return &s
+	}
+	return nil
+}
+
+// hypervisor returns that of this node, or "" if it has none or needs none.
+func (c Config) hypervisor() machine.URI {
+	for _, d := range c.Datasets {
+		if m := d.Machine(); m != nil {
+			return m.Hypervisors[c.Node]
+		}
+	}
+	return ""
+}
+
+// machineNames returns the machines of all datasets, or nil if this node has no hypervisor.
+func (c Config) machineNames() (names []string) {
+	for _, d := range c.Datasets {
+		if m := d.Machine(); m != nil && m.Hypervisors[c.Node] != "" {
+			names = append(names, m.Name)
+		}
+	}
+	return words.Unique(names)
+}
+
+// watchHypervisor renews the surveys and undoes interrupted backups, until ctx ends.
+func (r *Replicator) watchHypervisor(ctx context.Context, cfg Config) {
+	if cfg.hypervisor() == "" {
+		r.surveys.byNode.Store(nil)
+		return
+	}
+	defer start(ctx, func(ctx context.Context) { r.undoInterrupted(ctx, cfg) })()
+	publish := func(own Survey) {
+		all := map[string]Survey{cfg.Node: own}
+		if others := r.trust.cluster.Surveys; others != nil {
+			maps.Copy(all, others())
+		}
+		if ctx.Err() == nil {
+			r.surveys.byNode.Store(&all)
+		}
+	}
+	for {
+		err := repeatSurvey(ctx, cfg, publish)
+		if publish(Survey{Error: err.Error()}); sleep(ctx, surveyInterval) != nil {
+			return
+		}
+	}
+}
+
+func (r *Replicator) undoInterrupted(ctx context.Context, cfg Config) {
+	for failed := false; ctx.Err() == nil; _ = sleep(ctx, undoInterval) {
+		err := machine.UndoInterrupted(ctx, cfg.hypervisor(), cfg.ScratchFolder())
+		if err != nil && !failed && ctx.Err() == nil {
+			r.log.Warn("can't clean up after the backup of a machine yet", "error", err)
+		}
+		failed = err != nil
+	}
+}
+
+// repeatSurvey publishes surveys until ctx ends or the connection fails.
+func repeatSurvey(ctx context.Context, cfg Config, publish func(Survey)) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timeout := time.AfterFunc(surveyTimeout, cancel)
+	defer timeout.Stop()
+	h, err := machine.Connect(ctx, cfg.hypervisor())
+	if err != nil {
+		return err
+	}
+	defer h.Close()
+	for wanted := cfg.machineNames(); err == nil; err = sleep(ctx, surveyInterval) {
+		s, err := makeSurvey(h, wanted)
+		if err != nil {
+			return fmt.Errorf("libvirt does not answer: %w", err)
+		}
+		publish(s)
+		timeout.Reset(surveyTimeout)
+	}
+	return err
+}
+
+func makeSurvey(h *machine.Hypervisor, wanted []string) (Survey, error) {
+	names, err := h.Names()
+	slices.Sort(names) // a report is sent when it changes
+	s := Survey{Machines: map[string]machine.Presence{}}
+	for _, name := range names {
+		if slices.Contains(wanted, name) && err == nil {
+			s.Machines[name], err = h.Presence(name)
+		} else if len(s.Others) < mostOthers {
+			s.Others = append(s.Others, name)
+		}
+	}
+	return s, err
+}
+
+// whereabouts has the nodes of a machine's site, by the presence of the machine.
+type whereabouts struct {
+	name    string
+	with    map[machine.Presence][]string
+	silent  []string // without a survey
+	surveys map[string]Survey
+}
+
+// locate compares the surveys of the nodes that may have a machine.
+func locate(name string, nodes []string, surveys map[string]Survey) whereabouts {
+	w := whereabouts{name: name, with: map[machine.Presence][]string{}, surveys: surveys}
+	for _, node := range nodes {
+		if s, made := surveys[node]; !made || s.Error != "" {
+			w.silent = append(w.silent, node)
+		} else {
+			w.with[s.Machines[name]] = append(w.with[s.Machines[name]], node)
+		}
+	}
+	return w
+}
+
+// host returns the node that has the machine, or "". last is the former result. A definition that a migration has left
+// behind may have old disks, so a machine that does not run counts only if no other node can have a newer one.
+func (w whereabouts) host(last string) string {
+	active, stopped := w.with[machine.Active], w.with[machine.Stopped]
+	switch {
+	case len(active) == 1:
+		return active[0]
+	case len(active) > 1:
+		return ""
+	case slices.Contains(stopped, last):
+		return last
+	case len(stopped) == 1 && len(w.silent) == 0:
+		return stopped[0]
+	}
+	return ""
+}
+
+// problem returns the reason why the machine has no host. It is a BlockedError if an operator must act.
+func (w whereabouts) problem() error {
+	active, stopped, moving := w.with[machine.Active], w.with[machine.Stopped], w.with[machine.Moving]
+	blocked := func(format string, args ...any) error { return &BlockedError{Reason: fmt.Sprintf(format, args...)} }
+	switch {
+	case len(active) > 1:
+		return blocked("the machine %s runs on %s: shut down or rename all but one", w.name, words.And(active))
+	case len(stopped) > 1:
+		return blocked("the machine %s is defined on %s, and runs on none: start the right one, or undefine the others", w.name, words.And(stopped))
+	case len(w.silent) > 0:
+		node := w.silent[0]
+		if reason := w.surveys[node].Error; reason != "" {
+			return fmt.Errorf("the machine %s may be on %s: %s", w.name, node, reason)
+		}
+		return fmt.Errorf("the machine %s may be on %s, which is unreachable", w.name, node)
+	case len(moving) > 0:
+		return fmt.Errorf("the machine %s is migrating from %s, or has migrated to a hypervisor without a node at its site", w.name, words.Or(moving))
+	}
+	var names []string
+	for _, node := range w.with[machine.Absent] {
+		names = slices.AppendSeq(append(names, w.surveys[node].Others...), maps.Keys(w.surveys[node].Machines))
+	}
+	return blocked("there is no machine %s on %s: %s", w.name, words.Or(w.with[machine.Absent]), SimilarMachines(w.name, names))
+}
+
+// SimilarMachines returns the advice for the name of a machine that is not among the known names.
+func SimilarMachines(name string, known []string) string {
+	const most = 3
+	known = slices.Compact(slices.Sorted(slices.Values(known)))
+	similar := slices.DeleteFunc(slices.Clone(known), func(other string) bool {
+		return words.Suggest(name, []string{other}) == "" && !strings.Contains(other, name)
+	})
+	if len(similar) == 0 {
+		return "define it, or set from.machine to a name in 'virsh list --all'"
+	}
+	best := words.Suggest(name, similar)
+	if i := slices.Index(similar, best); i > 0 {
+		similar[0], similar[i] = best, similar[0]
+	}
+	return "did you mean " + words.Or(similar[:min(most, len(similar))]) + "?"
+}
+
+// findHost returns the node that must read the machine of a job, or else "" and the whereabouts with the reason.
+func (j *job) findHost() (string, whereabouts) {
+	d, _ := j.dataset.directed(j.direction().Source) // runs report an unknown site
+	var nodes []string
+	for _, n := range j.cfg.Nodes {
+		if d.reaches(n.Name, n.Site) {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	j.mu.Lock()
+	last := j.state.Machine.Host
+	j.mu.Unlock()
+	if place, has := d.PlaceAt(d.Source.Site); has && last != "" && !slices.Contains(nodes, last) { // a plan has moved it
+		last = place.Node
+	}
+	w := locate(d.Machine().Name, nodes, j.surveys.all())
+	return w.host(last), w
+}
+
+// leavesMachine reports whether another node must own the dataset. Without a host, any node reports the problem, but only
+// after the first surveys had time to arrive.
+func (j *job) leavesMachine() bool {
+	if j.dataset.Machine() == nil {
+		return false
+	}
+	host, w := j.findHost()
+	if host == "" {
+		return len(w.silent) > 0 && time.Since(j.surveys.began) < SurveyLife
+	}
+	return host != j.cfg.Node
+}
+
+// awaitHost returns nil when this node has the machine, or the reason why no node has it.
+func (j *job) awaitHost(ctx context.Context) error {
+	for began := time.Now(); ; {
+		host, w := j.findHost()
+		if host == j.cfg.Node {
+			return nil
+		}
+		if host == "" && time.Since(began) > settleTime {
+			return w.problem()
+		}
+		if err := sleep(ctx, surveyInterval/4); err != nil { // another host gets the lease meanwhile
+			return err
+		}
+	}
+}
+
+// watchHost follows the machine for the owner of a job, until ctx ends. A run becomes due when a machine is found that
+// the last run has missed, and when it runs twice.
+func (j *job) watchHost(ctx context.Context) {
+	var twice time.Time // since when
+	for ; ctx.Err() == nil; _ = sleep(ctx, surveyInterval) {
+		host, w := j.findHost()
+		if len(w.with[machine.Active]) < 2 {
+			twice = time.Now()
+		}
+		s := j.status()
+		switch found := host == j.cfg.Node; {
+		case host != "" && !found:
+			j.poke() // the renewal gives up the lease
+		case found && s.Machine.Unlocated, !s.Machine.Unlocated && time.Since(twice) > settleTime:
+			j.report(func(s *State) {
+				if j.active == nil {
+					s.Condition, s.Machine.Unlocated = Waiting, !found
+				}
+			})
+			j.wake()
+		case found && s.Machine.Host != host:
+			j.report(func(s *State) { s.Machine.Host = host })
+		}
+	}
+}
+
+// awaitTurn waits between two reads of the lease by a node that lacks the source. A site can have many hypervisors, so
+// those without the machine read it seldom.
+func (j *job) awaitTurn(ctx context.Context) error {
+	m := j.dataset.Machine()
+	if m == nil {
+		return sleep(ctx, sourceInterval)
+	}
+	for began := time.Now(); ; {
+		if err := sleep(ctx, surveyInterval/4); err != nil {
+			return err
+		}
+		interval := sourceInterval
+		if j.surveys.all()[j.cfg.Node].Machines[m.Name] == machine.Absent {
+			interval = repeatOpen
+		}
+		if time.Since(began) >= interval || !j.lacksSource(j.direction()) {
+			return nil
+		}
+	}
+}
