@@ -3,6 +3,7 @@ package machine
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -10,10 +11,15 @@ import (
 
 // Place describes how a machine is defined at another hypervisor.
 type Place struct {
-	Pool     string            // libvirt's storage pool for the disks
-	Networks map[string]string // the bridges and networks here, by their names at the source; others keep their names
-	CPUs     int               // 0: as at the source
-	Memory   uint64            // bytes; 0: as at the source
+	Pool     string            `json:"pool"`                   // libvirt's storage pool for the disks
+	Networks map[string]string `json:"networks,omitempty"`     // the bridges and networks here, by their names at the source; others keep their names
+	CPUs     int               `json:"cpus,omitempty"`         // 0: as at the source
+	Memory   uint64            `json:"memory_bytes,omitempty"` // bytes; 0: as at the source
+}
+
+// Equal reports whether two places have the same settings.
+func (at Place) Equal(o Place) bool {
+	return at.Pool == o.Pool && at.CPUs == o.CPUs && at.Memory == o.Memory && maps.Equal(at.Networks, o.Networks)
 }
 
 // URI is the address of a libvirt daemon on this host: qemu:///system or qemu:///session, optionally with the parameter

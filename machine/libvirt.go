@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -290,6 +292,156 @@ func (m Machine) forgetCheckpoint(name string) error {
 // End of backups.
 
 // Starts: pools, definitions and block jobs.
+
+// Define creates a persistent machine, or replaces the definition of the machine with that name and UUID.
+func (h *Hypervisor) Define(d *libvirtxml.Domain) error {
+	text, err := d.Marshal()
+	if err == nil {
+		_, err = h.rpc.DomainDefineXML(text)
+	}
+	return err
+}
+
+// withSecrets is Definition with the passwords of consoles, so that it can be defined again.
+func (m Machine) withSecrets() (*libvirtxml.Domain, error) {
+	return m.describe(libvirt.DomainXMLInactive | libvirt.DomainXMLSecure)
+}
+
+// Undefine removes the definition, with libvirt's records of checkpoints and snapshots and with the saved memory. The
+// disks and the UEFI variables stay.
+func (m Machine) Undefine() error {
+	return m.rpc.DomainUndefineFlags(m.domain, libvirt.DomainUndefineManagedSave|libvirt.DomainUndefineKeepNvram|
+		libvirt.DomainUndefineSnapshotsMetadata|libvirt.DomainUndefineCheckpointsMetadata)
+}
+
+// AgentAnswers returns an error unless the guest agent of a machine answers within a few seconds.
+func AgentAnswers(h *Hypervisor, name string) error {
+	const seconds = 3
+	m, err := h.Machine(name)
+	if err == nil {
+		_, err = h.rpc.QEMUDomainAgentCommand(m.domain, `{"execute":"guest-ping"}`, seconds, 0)
+	}
+	return err
+}
+
+// pull begins to copy the backing stores of a disk into it.
+func (m Machine) pull(disk string) error { return m.rpc.DomainBlockPull(m.domain, disk, 0, 0) }
+
+// blockJob reports whether a disk has a block job, and the offset that it has reached.
+func (m Machine) blockJob(disk string) (found bool, done int64, err error) {
+	n, _, _, at, _, err := m.rpc.DomainGetBlockJobInfo(m.domain, disk, 0)
+	return n > 0, int64(at), err
+}
+
+// flush writes QEMU's caches of the image with an index of the live definition. libvirt has no call for that.
+func (m Machine) flush(index uint) error {
+	const humanMonitor = 1
+	output, err := m.rpc.QEMUDomainMonitorCommand(m.domain, fmt.Sprintf("qemu-io libvirt-%d-format flush", index), humanMonitor)
+	if err == nil && output != "" {
+		err = errors.New(output)
+	}
+	return err
+}
+
+// identities returns all machines.
+func (h *Hypervisor) identities() ([]Identity, error) {
+	domains, _, err := h.rpc.ConnectListAllDomains(1, 0)
+	all := make([]Identity, len(domains))
+	for i, d := range domains {
+		all[i] = Identity{d.Name, uuidText(d.UUID), d.ID > 0}
+	}
+	return all, err
+}
+
+func (h *Hypervisor) capabilities() (caps libvirtxml.Caps, err error) {
+	text, err := h.rpc.ConnectGetCapabilities()
+	if err == nil {
+		err = caps.Unmarshal(text)
+	}
+	return caps, err
+}
+
+// networks returns the names of libvirt's active networks.
+func (h *Hypervisor) networks() (names []string, err error) {
+	all, _, err := h.rpc.ConnectListAllNetworks(1, libvirt.ConnectListNetworksActive)
+	for _, n := range all {
+		names = append(names, n.Name)
+	}
+	return names, err
+}
+
+// availableMemory returns the bytes of the host's memory that are free or used as a cache.
+func (h *Hypervisor) availableMemory() (available uint64, err error) {
+	const allCells = -1
+	_, count, err := h.rpc.NodeGetMemoryStats(0, allCells, 0)
+	if err != nil {
+		return 0, err
+	}
+	stats, _, err := h.rpc.NodeGetMemoryStats(count, allCells, 0)
+	for _, s := range stats {
+		if s.Field != "total" {
+			available += s.Value << 10
+		}
+	}
+	return available, err
+}
+
+// pools returns the active storage pools, with the figures of their last refresh.
+func (h *Hypervisor) pools() (all []libvirtxml.StoragePool, err error) {
+	pools, _, err := h.rpc.ConnectListAllStoragePools(1, libvirt.ConnectListStoragePoolsActive)
+	all = make([]libvirtxml.StoragePool, len(pools))
+	for i, p := range pools {
+		text, describeErr := h.rpc.StoragePoolGetXMLDesc(p, 0)
+		err = errors.Join(err, cmp.Or(describeErr, all[i].Unmarshal(text)))
+	}
+	return all, err
+}
+
+// volumes returns the names of the volumes in an active pool.
+func (h *Hypervisor) volumes(pool string) (names []string, err error) {
+	p, err := h.rpc.StoragePoolLookupByName(pool)
+	if err != nil {
+		return nil, err
+	}
+	_ = h.rpc.StoragePoolRefresh(p, 0) // it finds files that were deleted by hand, but fails while a volume is being created
+	all, _, err := h.rpc.StoragePoolListAllVolumes(p, 1, 0)
+	for _, v := range all {
+		names = append(names, v.Name)
+	}
+	return names, err
+}
+
+// createVolume returns the path of a new volume. content may be nil.
+func (h *Hypervisor) createVolume(pool string, v libvirtxml.StorageVolume, content []byte) (path string, err error) {
+	p, err := h.rpc.StoragePoolLookupByName(pool)
+	if err != nil {
+		return "", err
+	}
+	text, err := v.Marshal()
+	if err != nil {
+		return "", err
+	}
+	created, err := h.rpc.StorageVolCreateXML(p, text, 0)
+	if err == nil && content != nil {
+		err = h.rpc.StorageVolUpload(created, bytes.NewReader(content), 0, uint64(len(content)), 0)
+	}
+	if err != nil {
+		return "", err
+	}
+	return h.rpc.StorageVolGetPath(created)
+}
+
+func (h *Hypervisor) deleteVolume(pool, name string) error {
+	p, err := h.rpc.StoragePoolLookupByName(pool)
+	if err != nil {
+		return err
+	}
+	v, err := h.rpc.StorageVolLookupByName(p, name)
+	if err != nil {
+		return err
+	}
+	return h.rpc.StorageVolDelete(v, 0)
+}
 
 // End of starts.
 

@@ -153,6 +153,10 @@ const (
 	AlarmLogDropped     AlarmCode = "replication-log-dropped"
 	AlarmRestoreFailing AlarmCode = "restore-failing"
 
+	AlarmMachinePaused    AlarmCode = "machine-paused"
+	AlarmMachineDamaged   AlarmCode = "machine-damaged"
+	AlarmMachineCopyStuck AlarmCode = "machine-copy-stuck"
+
 	AlarmPlanWouldFail    AlarmCode = "plan-would-fail"
 	AlarmRunWaiting       AlarmCode = "run-waiting"
 	AlarmRunNeedsApproval AlarmCode = "run-needs-approval"

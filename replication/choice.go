@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
@@ -39,6 +40,8 @@ type Choice struct {
 	Dump    bool   `json:"dump,omitempty"`       // the base backup is SQL
 	Owners  string `json:"owners,omitempty"`     // of the files, such as "0:0 33:33"
 	Key     string `json:"key,omitempty"`        // fingerprint
+	// Machine is nil unless the dataset is a machine.
+	Machine *machine.Needs `json:"machine,omitempty"`
 
 	unverified bool // the state in the store does not cover the log
 }
@@ -74,6 +77,9 @@ func Choose(ctx context.Context, datasets []Dataset, at time.Time) ([]Choice, er
 		reading.Go(ctx, func() {
 			if copies[i], errs[i] = d.readCopies(ctx, at); errs[i] == nil {
 				choices[i], errs[i] = newestChoice(copies[i], at)
+			}
+			if errs[i] == nil && d.Machine() != nil {
+				choices[i].Machine, errs[i] = d.needsOf(ctx, choices[i])
 			}
 		})
 	}

@@ -109,8 +109,7 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 	add(t.MountPoint, true, t.Inspected+" is a mount point, which can't be renamed", "move the data into a folder below it, and name that folder as the path")
 	add(t.Device, true, t.Inspected+" is a device, which can't be renamed", "restore it with 'pharos replication restore "+c.Dataset+"'")
 	add(t.Unwritable != "", true, "the node can't write to "+t.Unwritable, "allow that for its user, and in ReadWritePaths of its service")
-	add(t.KeyError != "", true, "the node can't read the recovery key ("+t.KeyError+")", "copy the key to encryption.key_file there")
-	add(t.Key != "" && c.Key != "" && t.Key != c.Key, true, "found the recovery key "+t.Key+", expected "+c.Key, "copy the key to encryption.key_file there")
+	all = append(all, t.KeyObstacles(c)...)
 	add(t.Foreign, true, t.Inspected+" belongs to another user than the node", "run the node as the owner of the data directory")
 
 	least, wanted := c.space(t.Server != nil)
@@ -125,6 +124,17 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 		all = append(all, t.Server.Obstacles(c.Version, c.Dump)...)
 	}
 	return all
+}
+
+// KeyObstacles returns those of Obstacles that are about the recovery key.
+func (t Destination) KeyObstacles(c Choice) []words.Obstacle {
+	cause := "the node can't read the recovery key (" + t.KeyError + ")"
+	if t.Key != "" && c.Key != "" && t.Key != c.Key {
+		cause = "found the recovery key " + t.Key + ", expected " + c.Key
+	} else if t.KeyError == "" {
+		return nil
+	}
+	return []words.Obstacle{words.NewObstacle(cause, "copy the key to encryption.key_file there").VitalIf(true)}
 }
 
 // Warnings returns the facts that an operator must know before a state is restored at the destination.

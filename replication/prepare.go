@@ -42,20 +42,28 @@ func (d Dataset) Fetch(ctx context.Context, c Choice, dir string, p *Progress) (
 	return result, d.explain(ctx, c.Store, err)
 }
 
-func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *Progress) (Prepared, error) {
+// openChosen opens the store of a choice, and returns the index of its recovery point. The caller must close the store.
+func (d Dataset) openChosen(ctx context.Context, c Choice) (stored storedPoints, i int, err error) {
 	m, err := d.pointMethod()
-	if err != nil {
-		return Prepared{}, err
+	if err == nil {
+		stored, err = m.open(ctx, c.Store, nil)
 	}
-	stored, err := m.open(ctx, c.Store, nil)
+	if err != nil {
+		return stored, 0, err
+	}
+	if i = slices.IndexFunc(stored.list, func(p recovery.Point) bool { return p.Serial == c.Serial && p.Time.Equal(c.Point) }); i < 0 {
+		stored.Close()
+		err = fmt.Errorf("%s no longer has the recovery point of %s: see 'pharos replication points %s'", c.Store, utcSecond(c.Point), d.Name)
+	}
+	return stored, i, err
+}
+
+func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *Progress) (Prepared, error) {
+	stored, i, err := d.openChosen(ctx, c)
 	if err != nil {
 		return Prepared{}, err
 	}
 	defer stored.Close()
-	i := slices.IndexFunc(stored.list, func(p recovery.Point) bool { return p.Serial == c.Serial && p.Time.Equal(c.Point) })
-	if i < 0 {
-		return Prepared{}, fmt.Errorf("%s no longer has the recovery point of %s: see 'pharos replication points %s'", c.Store, utcSecond(c.Point), d.Name)
-	}
 	if db, is := d.method().(databaseMethod); is {
 		return db.fetch(ctx, stored, stored.list[i], c, dir, p)
 	}

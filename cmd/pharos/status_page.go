@@ -38,9 +38,25 @@ func (p *page) status(s api.Status) {
 	p.databaseSection(s.Databases, now)
 	p.drills(s.Decision.Blocks, now)
 	p.openRuns(s.Runs, now)
+	p.exports(s.Places)
 	p.formerData(s.Places)
 	p.orders(s.Decision, now)
 	p.footer(s)
+}
+
+// exports lists the machines whose disks are not copied yet.
+func (p *page) exports(places []restorer.Status) {
+	t := newTable("  ")
+	for _, s := range places {
+		for _, e := range s.Exports {
+			t.add(c(cmp.Or(e.Machine, s.Dataset)), c(s.Node), c(e.Text()))
+		}
+	}
+	if len(t.rows) > 0 {
+		p.heading("MACHINES THAT DEPEND ON A STORE")
+		p.table(t)
+		p.linef("  Their guests pause while that store or their node is unavailable.")
+	}
 }
 
 // formerData lists the data that restores have replaced. It takes space until an operator deletes it.

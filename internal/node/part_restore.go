@@ -38,7 +38,7 @@ func (n *Node) restorePart(b *builder) (part, error) {
 	if b.settings.Node.Roles.Replicate {
 		p.run, p.stopWithin = n.restore, stopWithin
 		p.capabilities = restoreCapabilities(b.settings.Replication)
-		p.report = func() any { return r.Status() }
+		p.report = func() any { return restorer.Pack(r.Status()) }
 		p.alarms = func() []policy.AlarmStatus { return restorer.Alarms(r.Status()) }
 		p.metrics = func(out scrape) { restoreMetrics(r.Status(), out) }
 	}
@@ -49,7 +49,7 @@ func (n *Node) restorePart(b *builder) (part, error) {
 // allow it to change the files of all users, so it does not keep them for a later reload.
 func restoreCapabilities(c replication.Config) []cap.Value {
 	for _, d := range c.Datasets {
-		if at, there := d.PlaceAt(c.Site); there && at.Node == c.Node && d.Points.Database == nil {
+		if at, there := d.PlaceAt(c.Site); there && at.Node == c.Node && d.Points.Database == nil && d.Machine() == nil {
 			return []cap.Value{cap.CHOWN, cap.DAC_OVERRIDE, cap.FOWNER, cap.FSETID}
 		}
 	}
@@ -89,6 +89,11 @@ func (n *Node) setRestores(ctx context.Context, settled bool) {
 	for _, r := range runs {
 		held = append(held, r.HeldChoices()...)
 	}
+	for _, s := range n.places() { // last: a store holds only one for an owner that is cut off
+		for _, e := range s.Exports {
+			held = append(held, e.Choice)
+		}
+	}
 	n.replicator.Hold(held)
 	n.restorer.Set(restoreTasks(runs, func(owner policy.NodeID) bool {
 		if owner == set.Node.Name {
@@ -124,7 +129,7 @@ func (n *Node) places() []restorer.Status {
 		all[i].Reported = clock()
 	}
 	for _, from := range sections[[]restorer.Status](&n.reports, "restore") {
-		for _, s := range from.Value {
+		for _, s := range restorer.Unpack(from.Value) {
 			d, _ := c.Find(s.Dataset) // an unknown dataset has no places
 			if at, _ := d.PlaceAt(s.Site); at.Node == s.Node && s.Node == string(from.Node) {
 				s.Reported = from.Received
@@ -138,12 +143,30 @@ func (n *Node) places() []restorer.Status {
 	return all
 }
 
-var descFormerBytes = desc("restore_former_bytes", "Size of the data that restores have replaced on this node.", "dataset")
+var (
+	descFormerBytes = desc("restore_former_bytes", "Size of the data that restores have replaced on this node.", "dataset")
+	descUncopied    = desc("machine_uncopied_bytes", "Size of the parts of a restored machine's disks that are not copied from the store yet.", "dataset")
+	descPaused      = desc("machine_paused", "Whether the guest of a restored machine is paused because its disks are unavailable.", "dataset")
+)
 
 func restoreMetrics(own []restorer.Status, out scrape) {
 	for _, s := range own {
 		if size, known := s.FormerSize(); known {
 			out.gauge(descFormerBytes, float64(size), s.Dataset)
 		}
+		if s.Machine == "" {
+			continue
+		}
+		var uncopied, paused float64
+		for _, e := range s.Exports {
+			if e.Machine == s.Machine {
+				uncopied = float64(cmp.Or(e.Bytes, e.Choice.Size) - e.DoneBytes)
+			}
+			if e.Paused {
+				paused = 1
+			}
+		}
+		out.gauge(descUncopied, uncopied, s.Dataset)
+		out.gauge(descPaused, paused, s.Dataset)
 	}
 }

@@ -7,5 +7,9 @@
 // the prepared data to PATH, and runs the program start. A journal in the node's data folder lets it continue after a
 // crash. Only a current task can move data away from PATH; the rest of an installation needs none.
 //
-// Restorer.Run owns all goroutines: for each place, one restores, one inspects the path, and one measures former data.
+// A machine gets empty volumes above an export of its recovery point. The installation defines it, and keeps the present
+// machine as NAME.before-RUN. An export has a record of its own and needs no task: it serves until the disks are copied.
+//
+// Restorer.Run owns all goroutines: one inspects the hypervisor; for each place, one restores, one inspects the path, one
+// measures former data, and one owns those of the exports.
 package restorer

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/scloudstack/pharos/replication"
 )
 
 // measureEvery is the time after which former data is measured again. An operator may have deleted a part.
@@ -17,12 +19,15 @@ const measureEvery = time.Hour
 func (p *place) inspect(ctx context.Context) {
 	for ok := true; ok; ok = wait(ctx, nil, inspectEvery) {
 		want := p.desired()
-		if want.at.Path == "" {
+		if want.target() == "" {
 			continue
 		}
 		path, _ := resolve(want.at.Path) // the inspection reports a loop of links
-		facts := p.r.inspect(want.dataset, cmp.Or(path, want.at.Path))
-		p.locked(func() { p.inspected, p.destination = want.at.Path, facts })
+		facts := p.r.inspect(want.dataset, cmp.Or(path, want.at.Path, p.r.folder))
+		if want.dataset.Machine() != nil {
+			facts = replication.Destination{Key: facts.Key, KeyError: facts.KeyError}
+		}
+		p.locked(func() { p.inspected, p.destination = want.target(), facts })
 	}
 }
 

@@ -26,7 +26,7 @@ const (
 type journal struct {
 	Run        string               `json:"run"`
 	Choice     replication.Choice   `json:"choice"`
-	Configured string               `json:"configured"` // the path in the configuration
+	Configured string               `json:"configured"` // see desired.target
 	Path       string               `json:"path"`       // the same without symbolic links
 	Phase      Phase                `json:"phase"`
 	Result     replication.Prepared `json:"result,omitzero"`
@@ -34,6 +34,12 @@ type journal struct {
 	// Vacated is stored between the renames. Without it, missing prepared data was deleted and not installed.
 	Vacated bool      `json:"vacated,omitempty"`
 	Swapped time.Time `json:"swapped,omitzero"` // stored with Vacated
+
+	// The other fields are zero unless the dataset is a machine.
+	Machine    *machineJournal `json:"machine,omitempty"`
+	Definition string          `json:"definition,omitempty"` // from the preparation to the installation
+	Volumes    int             `json:"volumes,omitempty"`    // that were created
+	Boot       Boot            `json:"boot,omitzero"`
 }
 
 // prepared returns the path of the prepared data.
@@ -41,7 +47,10 @@ func (j journal) prepared() string { return j.Path + preparedInfix + j.Run }
 
 // isFor reports whether the journal describes the desired task.
 func (j journal) isFor(want desired) bool {
-	return j.Run != "" && j.Run == want.task.Run && j.Choice.Equal(want.task.Choice) && j.Configured == want.at.Path
+	if j.Machine != nil && j.Phase != Installed && !j.Machine.Place.Equal(want.at.Machine) {
+		return false // an operator has corrected the place
+	}
+	return j.Run != "" && j.Run == want.task.Run && j.Choice.Equal(want.task.Choice) && j.Configured == want.target()
 }
 
 func (p *place) journalFile() string { return filepath.Join(p.r.folder, p.name+journalSuffix) }
@@ -49,15 +58,19 @@ func (p *place) journalFile() string { return filepath.Join(p.r.folder, p.name+j
 // load reads the journal. Without it, a task begins again, which never deletes former data.
 func (p *place) load() {
 	var j journal
-	text, err := bounded.ReadFile(p.journalFile(), maxJournal)
-	if err == nil {
-		err = json.Unmarshal(text, &j)
-	}
-	if err == nil {
+	if err := readJSON(p.journalFile(), &j); err == nil {
 		p.locked(func() { p.journal = j })
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		p.log.Error("the journal of restores can't be read", "error", err)
 	}
+}
+
+func readJSON(file string, value any) error {
+	text, err := bounded.ReadFile(file, maxJournal)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(text, value)
 }
 
 // enter stores another phase.
@@ -69,15 +82,15 @@ func (p *place) enter(phase Phase) error {
 
 // save replaces the journal, first on disk.
 func (p *place) save(j journal) error {
-	if err := p.write(j); err != nil {
+	if err := p.r.write(p.journalFile(), j); err != nil {
 		return fmt.Errorf("write the journal: %w", err)
 	}
-	if j.Run != "" && (j.Run != p.journal.Run || j.Phase != p.journal.Phase) {
+	if j.Run != "" && (j.Run != p.journal.Run || j.Phase != p.journal.Phase || j.Boot != p.journal.Boot) {
 		p.log.Info("restore", "run", j.Run, "phase", j.Phase, "path", j.Path)
 		defer p.r.changed()
 	}
 	p.locked(func() {
-		if j.Phase != p.journal.Phase {
+		if j.Phase != p.journal.Phase || j.Boot != p.journal.Boot {
 			p.failure = failure{}
 		}
 		p.journal = j
@@ -85,23 +98,24 @@ func (p *place) save(j journal) error {
 	return nil
 }
 
-func (p *place) write(j journal) error {
-	text, err := json.Marshal(j)
+// write replaces a file in the folder of the journals.
+func (r *Restorer) write(file string, value any) error {
+	text, err := json.Marshal(value)
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(p.r.folder, 0o700); err != nil {
+	if err := os.MkdirAll(r.folder, 0o700); err != nil {
 		return err
 	}
-	next := p.journalFile() + ".new"
+	next := file + ".new"
 	if err := os.WriteFile(next, text, 0o600); err != nil {
 		return err
 	}
-	if err := errors.Join(p.r.sync(next), p.r.sync(filepath.Dir(p.r.folder))); err != nil {
+	if err := errors.Join(r.sync(next), r.sync(filepath.Dir(r.folder))); err != nil {
 		return err
 	}
-	if err := p.r.rename(next, p.journalFile()); err != nil {
+	if err := r.rename(next, file); err != nil {
 		return err
 	}
-	return p.r.sync(p.r.folder)
+	return r.sync(r.folder)
 }

@@ -25,13 +25,22 @@ type desired struct {
 	known   bool                     // false until the tasks are known
 }
 
+// target returns the path or the machine that the place replaces; "" if it is no longer configured.
+func (d desired) target() string {
+	if m := d.dataset.Machine(); m != nil {
+		return "machine " + m.Name
+	}
+	return d.at.Path
+}
+
 // place restores one dataset.
 type place struct {
-	r       *Restorer
-	name    string // of the dataset
-	log     *slog.Logger
-	wake    chan struct{} // the desired state has changed
-	measure chan struct{} // there is new former data
+	r        *Restorer
+	name     string // of the dataset
+	log      *slog.Logger
+	wake     chan struct{} // the desired state has changed
+	measure  chan struct{} // there is new former data
+	exported chan struct{} // there is a new export
 
 	// r.mu guards these fields. Only work changes the journal, so it reads it without the lock.
 	want        desired
@@ -39,9 +48,11 @@ type place struct {
 	progress    *replication.Progress // nil unless data is being prepared
 	cancel      context.CancelFunc    // ends the preparation; nil like progress
 	failure     failure
-	inspected   string // the configured path that destination describes
+	inspected   string // the target that destination describes
 	destination replication.Destination
 	former      []FormerData
+	waiting     string             // see Boot
+	exports     map[string]*export // by ID
 }
 
 // failure describes the failed attempts in a row.
@@ -62,11 +73,11 @@ func (p *place) update() {
 			p.want.task = p.r.tasks[i]
 		}
 	}
-	same := p.want.task.Run == before.task.Run && p.want.task.Equal(before.task.Choice) && p.want.at.Path == before.at.Path
+	same := p.want.task.Run == before.task.Run && p.want.task.Equal(before.task.Choice) && p.want.target() == before.target()
 	if !same && p.cancel != nil {
 		p.cancel()
 	}
-	if !same || p.want.task.Install != before.task.Install || p.want.known != before.known {
+	if !same || p.want.task.Install != before.task.Install || p.want.task.Start != before.task.Start || p.want.known != before.known {
 		signal(p.wake)
 	}
 }
@@ -99,7 +110,7 @@ func (p *place) noteResult(err error) time.Duration {
 	var next failure
 	p.locked(func() {
 		if err != nil {
-			next = failure{p.failure.count + 1, p.failure.since, fmt.Sprintf("%.*s", maxError, words.OneLine(err.Error()))}
+			next = failure{p.failure.count + 1, p.failure.since, shorten(err)}
 		}
 		if next.count == 1 {
 			next.since = time.Now()
@@ -114,10 +125,16 @@ func (p *place) noteResult(err error) time.Duration {
 	return min(firstRetry<<min(next.count-1, 10), lastRetry)
 }
 
+func shorten(err error) string { return fmt.Sprintf("%.*s", maxError, words.OneLine(err.Error())) }
+
 // reconcile does all that the desired state needs now.
 func (p *place) reconcile(ctx context.Context) error {
 	want := p.desired()
-	if p.journal.Phase == Installing {
+	if p.journal.Phase == Installing && p.journal.Machine != nil {
+		if err := p.resumeMachine(ctx, want); err != nil {
+			return err
+		}
+	} else if p.journal.Phase == Installing {
 		// A program start that fails must not block the restore that is meant to repair it.
 		replaced := want.task.Run != "" && !p.journal.isFor(want)
 		if err := p.resume(ctx, want.at, !replaced); err != nil {
@@ -135,6 +152,9 @@ func (p *place) reconcile(ctx context.Context) error {
 			return err
 		}
 	}
+	if p.journal.Machine != nil {
+		return p.advanceMachine(ctx, want)
+	}
 	if p.journal.Phase == Installed {
 		return nil
 	}
@@ -149,6 +169,9 @@ func (p *place) reconcile(ctx context.Context) error {
 
 // begin starts the journal of a task.
 func (p *place) begin(want desired) error {
+	if m := want.dataset.Machine(); m != nil {
+		return p.beginMachine(want, m)
+	}
 	path, err := resolve(want.at.Path)
 	if err != nil {
 		return err
@@ -203,7 +226,11 @@ func (p *place) abandon(ctx context.Context, want desired) error {
 			p.log.Error("the user of the path may still be stopped", "run", j.Run, "error", err)
 		}
 	}
-	if err := removeAll(j.prepared()); err != nil {
+	discard := func(context.Context) error { return removeAll(j.prepared()) }
+	if j.Machine != nil {
+		discard = p.discardMachine
+	}
+	if err := discard(ctx); err != nil {
 		return err
 	}
 	p.log.Info("restore abandoned", "run", j.Run, "phase", j.Phase)
@@ -213,7 +240,10 @@ func (p *place) abandon(ctx context.Context, want desired) error {
 // status returns the state of the place. The caller holds r.mu.
 func (p *place) status() Status {
 	at, j := p.want.at, p.journal
-	s := Status{Dataset: p.name, Node: at.Node, Site: at.Site, Path: at.Path, Destination: p.destination, Former: p.former}
+	s := Status{Dataset: p.name, Node: at.Node, Site: at.Site, Path: at.Path, Destination: p.destination, Former: p.former, Exports: p.exportStatus()}
+	if m := p.want.dataset.Machine(); m != nil {
+		s.Machine, s.Place, s.Host, s.Former = m.Name, at.Machine, p.r.host, formerMachines(p.r.host, m.Name)
+	}
 	if p.want.task.Run != "" && !j.isFor(p.want) { // it has not begun, for example because the journal can't be written
 		j = journal{Run: p.want.task.Run, Choice: p.want.task.Choice, Phase: Preparing}
 	}
@@ -223,6 +253,9 @@ func (p *place) status() Status {
 	s.Task = &TaskStatus{
 		Run: j.Run, Choice: j.Choice, Phase: j.Phase, Prepared: j.Result, Former: j.Former, Swapped: j.Swapped,
 		Error: p.failure.last, Failures: p.failure.count, FailingSince: p.failure.since,
+	}
+	if !j.Boot.Started.IsZero() {
+		s.Task.Boot = &Boot{j.Boot.Started, j.Boot.Ready, p.waiting}
 	}
 	for part := p.progress; part != nil; {
 		s.Task.DoneBytes += part.DoneBytes.Load()

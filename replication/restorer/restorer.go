@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -21,6 +22,7 @@ const inspectEvery = 3 * time.Second
 type Restorer struct {
 	system
 	folder  string // of the journals
+	sockets string // the folder of the exports
 	log     *slog.Logger
 	changed func()
 	added   chan struct{} // a place has no goroutines yet
@@ -28,6 +30,7 @@ type Restorer struct {
 	mu     sync.Mutex // also guards the shared fields of the places
 	cfg    replication.Config
 	tasks  []Task
+	host   *machine.Host     // nil until a hypervisor was inspected
 	known  bool              // Set was called
 	places map[string]*place // by dataset. A place stays if it leaves the configuration: its journal may need work
 }
@@ -36,7 +39,7 @@ type Restorer struct {
 func New(cfg replication.Config, changed func(), log *slog.Logger) *Restorer {
 	r := &Restorer{
 		system: realSystem(), folder: filepath.Join(cfg.Folder, "restores"), log: log, changed: changed,
-		added: make(chan struct{}, 1), places: map[string]*place{},
+		sockets: filepath.Join(cfg.Folder, "exports"), added: make(chan struct{}, 1), places: map[string]*place{},
 	}
 	r.Reconfigure(cfg)
 	return r
@@ -63,6 +66,7 @@ func (r *Restorer) add(dataset string) {
 	if r.places[dataset] == nil {
 		r.places[dataset] = &place{
 			r: r, name: dataset, log: r.log.With("dataset", dataset), wake: make(chan struct{}, 1), measure: make(chan struct{}, 1),
+			exported: make(chan struct{}, 1), exports: map[string]*export{},
 		}
 		r.places[dataset].update()
 		signal(r.added)
@@ -89,7 +93,8 @@ func (r *Restorer) Status() []Status {
 	defer r.mu.Unlock()
 	all := []Status{}
 	for _, name := range slices.Sorted(maps.Keys(r.places)) {
-		if p := r.places[name]; p.want.at.Path != "" && p.inspected == p.want.at.Path {
+		p := r.places[name]
+		if target := p.want.target(); target != "" && p.inspected == target && (r.host != nil || p.want.dataset.Machine() == nil) {
 			all = append(all, p.status())
 		}
 	}
@@ -103,11 +108,14 @@ func (r *Restorer) Run(ctx context.Context) error {
 	for _, file := range journals {
 		if dataset, is := strings.CutSuffix(file.Name(), journalSuffix); is {
 			r.add(dataset)
+		} else if id, is := strings.CutSuffix(file.Name(), exportSuffix); is {
+			r.loadExport(id)
 		}
 	}
 	r.mu.Unlock()
 	var all supervise.WaitGroup
 	defer all.Wait()
+	all.Go(ctx, func() { r.inspectHost(ctx) })
 	running := map[*place]bool{}
 	for {
 		r.mu.Lock()
@@ -119,6 +127,7 @@ func (r *Restorer) Run(ctx context.Context) error {
 				all.Go(ctx, func() { p.work(ctx) })
 				all.Go(ctx, func() { p.inspect(ctx) })
 				all.Go(ctx, func() { p.measureFormer(ctx) })
+				all.Go(ctx, func() { p.serveExports(ctx) })
 			}
 		}
 		if !wait(ctx, r.added, 0) {

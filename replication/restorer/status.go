@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
 )
@@ -14,6 +15,9 @@ type Task struct {
 	replication.Choice
 	Site    string // of the place
 	Install bool   // false: only prepare the data
+	// Start boots a machine once it is installed. Installed reports that the run has recorded that installation, so
+	// that a node without its journal does not repeat it.
+	Start, Installed bool
 }
 
 // Phase is the state of a task.
@@ -24,7 +28,7 @@ const (
 	Preparing  Phase = "preparing"
 	Prepared   Phase = "prepared"
 	Installing Phase = "installing"
-	Installed  Phase = "installed" // the data is at the path, and the program start has succeeded
+	Installed  Phase = "installed" // the data is at the path, and the program start has succeeded; a machine is defined
 )
 
 // Status is the state of a place.
@@ -32,7 +36,13 @@ type Status struct {
 	Dataset string `json:"dataset"`
 	Node    string `json:"node"`
 	Site    string `json:"site"`
-	Path    string `json:"path"`
+	Path    string `json:"path"` // "" for a machine
+
+	// These fields are zero unless the dataset is a machine.
+	Machine string        `json:"machine,omitempty"`
+	Place   machine.Place `json:"place,omitzero"`
+	Host    *machine.Host `json:"host,omitempty"`
+	Exports []Export      `json:"exports,omitempty"`
 
 	replication.Destination `json:"destination"`
 
@@ -55,14 +65,15 @@ type TaskStatus struct {
 	Failures     int                  `json:"failures,omitempty"`
 	FailingSince time.Time            `json:"failing_since,omitzero"`
 	Prepared     replication.Prepared `json:"prepared,omitzero"`
-	Former       string               `json:"former,omitempty"` // path of the replaced data; "" if there was none
+	Former       string               `json:"former,omitempty"` // path of the replaced data, or name of the replaced machine; "" if there was none
 	// Swapped is the time at which the data got to the path, by the clock of this host.
 	Swapped time.Time `json:"swapped,omitzero"`
+	Boot    *Boot     `json:"boot,omitempty"` // nil until a machine was started
 }
 
 // FormerData is data that a restore has replaced. Only an operator deletes it.
 type FormerData struct {
-	Path string `json:"path"`
+	Path string `json:"path"`           // or the name of a machine
 	Size *int64 `json:"size,omitempty"` // bytes; nil if it is not known
 }
 
@@ -80,10 +91,15 @@ func (s Status) FormerSize() (size int64, known bool) {
 // alarmAfter is the number of failed attempts that raises an alarm.
 const alarmAfter = 3
 
-// Alarms returns an alarm for each restore that keeps failing.
+// Alarms returns an alarm for each restore that keeps failing, and for each machine that its store holds up.
 func Alarms(places []Status) []policy.AlarmStatus {
 	var all []policy.AlarmStatus
 	for _, s := range places {
+		for _, e := range s.Exports {
+			if a, raised := e.alarm(s, time.Now()); raised {
+				all = append(all, a)
+			}
+		}
 		t := s.Task
 		if t == nil || t.Failures < alarmAfter {
 			continue
@@ -93,7 +109,7 @@ func Alarms(places []Status) []policy.AlarmStatus {
 			Title: "the restore of " + s.Dataset + " fails", Detail: t.Error, Error: t.Error, Since: t.FailingSince,
 			Advice: fmt.Sprintf("fix the cause on %s; the node tries again by itself", s.Node), Command: "pharos plan status " + t.Run,
 		}
-		if t.Phase == Installing { // the user of the path may be stopped
+		if t.Phase == Installing || t.Phase == Installed { // the user of the path may be stopped, or a machine does not start
 			a.Severity, a.Title = policy.Critical, "the restored data of "+s.Dataset+" can't be put in service"
 		}
 		all = append(all, a)

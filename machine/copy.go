@@ -1,0 +1,207 @@
+package machine
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"libvirt.org/go/libvirtxml"
+)
+
+// CopyState is the state of a machine that was defined above an Export.
+type CopyState string
+
+// The states of a copy.
+const (
+	CopyLocal       CopyState = "local" // the machine does not read from the export
+	CopyReading     CopyState = "reading"
+	CopyShutOff     CopyState = "shut-off" // only QEMU can copy
+	CopyUnavailable CopyState = "store-unavailable"
+	CopyDamaged     CopyState = "damaged"
+)
+
+// Copy describes how a machine depends on an Export.
+type Copy struct {
+	State  CopyState `json:"state"`
+	Paused bool      `json:"paused,omitempty"` // by an I/O error, which the guest does not see
+	// Bytes is the size of the disks, with their holes; 0 until the recovery point is open.
+	DoneBytes int64  `json:"done_bytes"`
+	Bytes     int64  `json:"bytes"`
+	Error     string `json:"error,omitempty"`
+	// Disk is damaged. Intact is the latest earlier recovery point without that damage; zero if none was found.
+	Disk   string    `json:"disk,omitempty"`
+	Intact time.Time `json:"intact,omitzero"`
+}
+
+// parallelPulls limits the disks that are copied at once. They share one cache.
+const parallelPulls = 2
+
+// copier is the history of the copy.
+type copier struct {
+	done    map[string]int64     // by disk; a repeated job begins at 0, but skips the copied blocks
+	pulled  map[string]time.Time // by disk: the start of its last job
+	flushed map[string]bool
+}
+
+// Resume continues the guest of a machine that was paused because the export had failed. It must be called again and again:
+// after a restart of the export, the first attempt only makes QEMU connect (ADR 54).
+func (e *Export) Resume(h *Hypervisor, name string) (Copy, error) {
+	return e.follow(h, name, nil)
+}
+
+// Copy is Resume, and also follows the copy of the disks until the state is CopyLocal. With start, it starts the jobs for
+// that, also again: a job that has failed leaves no trace.
+func (e *Export) Copy(h *Hypervisor, name string, start bool) (Copy, error) {
+	return e.follow(h, name, func(m Machine, live *libvirtxml.Domain, remote []string, state CopyState) error {
+		if err := e.complete(m, live, remote); err != nil {
+			return err
+		}
+		return e.advance(m, remote, state, start)
+	})
+}
+
+// serves returns the disks of a definition that read from the export.
+func (e *Export) serves(d *libvirtxml.Domain) []string {
+	return disksWith(d, func(s *libvirtxml.DomainDiskSource) bool {
+		return s.Network != nil && len(s.Network.Hosts) == 1 && s.Network.Hosts[0].Socket == e.socket
+	})
+}
+
+func (e *Export) follow(h *Hypervisor, name string, copyDisks func(Machine, *libvirtxml.Domain, []string, CopyState) error) (Copy, error) {
+	m, err := h.Machine(name)
+	if err != nil {
+		return Copy{}, err
+	}
+	live, err := m.Live()
+	if err != nil {
+		return Copy{}, err
+	}
+	state, err := m.State() // after Live: the export can't pause a guest whose disks are local
+	if err != nil {
+		return Copy{}, err
+	}
+	remote := e.serves(live)
+	c, resumable := e.condition(remote)
+	switch c.Paused = state == Stalled; {
+	case state == ShutOff && len(remote) > 0 && c.State == CopyReading:
+		c.State = CopyShutOff
+	case c.Paused && resumable:
+		e.locked(func() { e.interrupted = false })
+		err = m.Resume()
+	}
+	if err == nil && copyDisks != nil && state != ShutOff && live.ID != nil {
+		err = copyDisks(m, live, remote, c.State)
+	}
+	e.count(&c, remote)
+	if err == nil && len(remote) == 0 && !c.Paused {
+		c.State = CopyLocal
+	}
+	return c, err
+}
+
+// condition returns the state of the export for some disks, and whether a paused guest may continue.
+func (e *Export) condition(remote []string) (c Copy, resumable bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	maps.DeleteFunc(e.damage, func(disk string, _ fault) bool { return !slices.Contains(remote, disk) }) // the guest has overwritten it
+	switch {
+	case len(remote) == 0:
+	case e.outage != nil || e.closed != nil:
+		return Copy{State: CopyUnavailable, Error: cmp.Or(e.closed, e.outage).Error()}, false
+	case e.sizes == nil:
+		return Copy{State: CopyUnavailable, Error: "the recovery point is not open yet"}, false
+	case len(e.damage) > 0:
+		f := e.damage[slices.Min(slices.Collect(maps.Keys(e.damage)))]
+		if !f.searched { // the block may only have moved
+			return Copy{State: CopyUnavailable, Error: f.err.Error()}, false
+		}
+		// The copy may have found the damage. Only if the guest pauses without another cause, it needs that block.
+		return Copy{State: CopyDamaged, Error: f.err.Error(), Disk: f.disk, Intact: f.intact}, e.interrupted
+	}
+	return Copy{State: CopyReading}, true
+}
+
+// advance notes the progress of the jobs, and may start the next.
+func (e *Export) advance(m Machine, remote []string, state CopyState, start bool) error {
+	var idle []string
+	for _, disk := range remote {
+		found, done, err := m.blockJob(disk)
+		if err != nil {
+			return err
+		}
+		if e.done[disk] = max(e.done[disk], done); !found {
+			idle = append(idle, disk)
+		}
+	}
+	if !start || state != CopyReading && state != CopyDamaged {
+		return nil
+	}
+	slices.SortStableFunc(idle, func(a, b string) int { return e.pulled[a].Compare(e.pulled[b]) }) // a damaged disk must not block others
+	for _, disk := range idle[:max(0, min(len(idle), parallelPulls-len(remote)+len(idle)))] {
+		if state == CopyDamaged && time.Since(e.pulled[disk]) < damageEvery {
+			continue
+		}
+		e.pulled[disk] = time.Now()
+		if err := m.pull(disk); err != nil {
+			return fmt.Errorf("copy %s: %w", disk, err)
+		}
+	}
+	return nil
+}
+
+// complete makes the copies of disks last. QEMU ends a job with the tables of the image only in its memory, so a crash would
+// turn copied blocks into zeros. And libvirt does not update a definition that was replaced during the job.
+func (e *Export) complete(m Machine, live *libvirtxml.Domain, remote []string) error {
+	for _, disk := range live.Devices.Disks {
+		name := disk.Target.Dev
+		if e.flushed[name] || slices.Contains(remote, name) || fileOf(disk) == "" || isDrive(disk) {
+			continue
+		}
+		if err := m.flush(disk.Source.Index); err != nil {
+			return fmt.Errorf("flush %s: %w", name, err)
+		}
+		e.flushed[name] = true
+	}
+	if len(remote) > 0 {
+		return nil
+	}
+	next, err := m.withSecrets()
+	if err != nil {
+		return err
+	}
+	stale := e.serves(next)
+	if len(stale) == 0 {
+		return nil
+	}
+	for i, disk := range next.Devices.Disks {
+		if !slices.Contains(stale, disk.Target.Dev) {
+			continue
+		}
+		if !slices.ContainsFunc(live.Devices.Disks, func(d libvirtxml.DomainDisk) bool { return fileOf(d) != "" && fileOf(d) == fileOf(disk) }) {
+			return fmt.Errorf("%s is not attached, so it can't be copied: restart the machine", disk.Target.Dev)
+		}
+		next.Devices.Disks[i].BackingStore = nil
+	}
+	return (&Hypervisor{rpc: m.rpc}).Define(next)
+}
+
+func fileOf(disk libvirtxml.DomainDisk) string {
+	if disk.Source == nil || disk.Source.File == nil {
+		return ""
+	}
+	return disk.Source.File.File
+}
+
+// count sets the progress of c.
+func (e *Export) count(c *Copy, remote []string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for disk, size := range e.sizes {
+		if c.Bytes += size; slices.Contains(remote, disk) {
+			size = min(size, e.done[disk])
+		}
+		c.DoneBytes += size
+	}
+}

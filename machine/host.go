@@ -1,0 +1,174 @@
+package machine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Needs are the demands of a stored machine on a host.
+type Needs struct {
+	UUID     string   `json:"uuid"`
+	Type     string   `json:"type"`  // kvm or qemu
+	Arch     string   `json:"arch"`  // x86_64
+	Model    string   `json:"model"` // the machine type, such as pc-q35-7.2
+	Memory   uint64   `json:"memory_bytes"`
+	Networks []string `json:"networks,omitempty"` // of libvirt
+	Bridges  []string `json:"bridges,omitempty"`  // and other network devices of the host
+	Devices  int      `json:"devices,omitempty"`  // that are passed through
+	Skipped  []string `json:"skipped,omitempty"`  // disks without an image
+	TPM      bool     `json:"tpm,omitempty"`
+}
+
+// NeedsOf returns the needs of a stored definition. stored reports whether the recovery point has a disk.
+func NeedsOf(definition string, stored func(disk string) bool) (*Needs, error) {
+	d, err := parseDefinition(definition)
+	if err != nil {
+		return nil, err
+	}
+	n := &Needs{
+		UUID: d.UUID, Type: d.Type, Arch: d.OS.Type.Arch, Model: d.OS.Type.Machine, Memory: uint64(d.Memory.Value) << 10, // libvirt writes KiB
+		Devices: len(d.Devices.Hostdevs), TPM: len(d.Devices.TPMs) > 0,
+	}
+	for _, nic := range d.Devices.Interfaces {
+		switch name, device := networkOf(nic); {
+		case isPassedThrough(nic):
+			n.Devices++
+		case device:
+			n.Bridges = words.Unique(append(n.Bridges, *name))
+		case name != nil:
+			n.Networks = words.Unique(append(n.Networks, *name))
+		}
+	}
+	for _, disk := range d.Devices.Disks {
+		if !isDrive(disk) && !stored(disk.Target.Dev) {
+			n.Skipped = append(n.Skipped, disk.Target.Dev)
+		}
+	}
+	return n, nil
+}
+
+// Warnings returns the parts of the machine that it will lack.
+func (n Needs) Warnings() (all []string) {
+	if len(n.Skipped) > 0 {
+		all = append(all, "the machine starts without "+words.And(n.Skipped)+", which the recovery point does not have")
+	}
+	if n.TPM {
+		all = append(all, "the state of its TPM is not stored: keep the recovery keys of encrypted disks at hand")
+	}
+	return all
+}
+
+// Host has the facts about a hypervisor that decide whether it can start a machine.
+type Host struct {
+	Error    string          `json:"error,omitempty"` // why the facts are not known
+	Memory   uint64          `json:"memory_bytes"`    // available
+	Pools    map[string]Pool `json:"pools,omitempty"` // the active ones
+	Networks []string        `json:"networks,omitempty"`
+	Bridges  []string        `json:"bridges,omitempty"` // and other network devices
+	Archs    map[string]Arch `json:"archs,omitempty"`
+	Machines []Identity      `json:"machines,omitempty"`
+}
+
+// Pool is a storage pool.
+type Pool struct {
+	Type string `json:"type"`
+	Free uint64 `json:"free_bytes"`
+}
+
+// Arch has the values of Needs.Type and Needs.Model that a host supports for an architecture.
+type Arch struct {
+	Types  []string `json:"types"`
+	Models []string `json:"models"`
+}
+
+// Identity names a machine of a host.
+type Identity struct {
+	Name   string `json:"name"`
+	UUID   string `json:"uuid"`
+	Active bool   `json:"active,omitempty"` // not shut off
+}
+
+// Inspect returns the facts about this host.
+func Inspect(h *Hypervisor) (Host, error) {
+	host := Host{Pools: map[string]Pool{}, Archs: map[string]Arch{}}
+	var memoryErr, machinesErr error
+	host.Memory, memoryErr = h.availableMemory()
+	host.Machines, machinesErr = h.identities()
+	host.Networks, _ = h.networks() // a daemon without that driver has none
+	devices, devicesErr := net.Interfaces()
+	for _, d := range devices {
+		if !strings.HasPrefix(d.Name, "vnet") && !strings.HasPrefix(d.Name, "macvtap") { // those of guests
+			host.Bridges = append(host.Bridges, d.Name)
+		}
+	}
+	caps, guestsErr := h.capabilities()
+	for _, g := range caps.Guests {
+		var a Arch
+		models := g.Arch.Machines
+		for _, d := range g.Arch.Domains {
+			a.Types, models = append(a.Types, d.Type), append(models, d.Machines...)
+		}
+		for _, m := range models {
+			a.Models = append(a.Models, m.Name)
+		}
+		host.Archs[g.Arch.Name] = a
+	}
+	pools, poolsErr := h.pools()
+	for _, p := range pools {
+		pool := Pool{Type: p.Type}
+		var disk unix.Statfs_t
+		if p.Target != nil && unix.Statfs(p.Target.Path, &disk) == nil { // libvirt's figure can be months old
+			pool.Free = disk.Bavail * uint64(disk.Bsize)
+		} else if p.Available != nil {
+			pool.Free = p.Available.Value
+		}
+		host.Pools[p.Name] = pool
+	}
+	return host, errors.Join(memoryErr, machinesErr, devicesErr, guestsErr, poolsErr)
+}
+
+// filePools are the types of pools that can have qcow2 files.
+var filePools = []string{"dir", "fs", "netfs"}
+
+// Obstacles returns the reasons, other than memory and space, why a machine can't be started at a place of the host. They are
+// vital if the start would fail.
+func (h Host) Obstacles(name string, n Needs, at Place) (all []words.Obstacle) {
+	add := func(found, vital bool, cause, next string) {
+		if found {
+			all = append(all, words.NewObstacle(cause, next).VitalIf(vital))
+		}
+	}
+	if add(h.Error != "", true, "the node can't use its hypervisor ("+h.Error+")", "start libvirt there"); all != nil {
+		return all
+	}
+	pool, active := h.Pools[at.Pool]
+	add(!active, true, "the hypervisor has no active pool "+at.Pool, "see virsh pool-list --all")
+	add(active && !slices.Contains(filePools, pool.Type), true,
+		fmt.Sprintf("pool %s has the type %s, expected %s", at.Pool, pool.Type, words.Or(filePools)), "name another pool in its place")
+	missing := func(kind string, wanted, present []string) {
+		for _, source := range wanted {
+			here := cmp.Or(at.Networks[source], source)
+			add(!slices.Contains(present, here), true, "the hypervisor has no "+kind+" "+here, "create it, or add networks: {"+source+": NAME} to its place")
+		}
+	}
+	missing("active network", n.Networks, h.Networks)
+	missing("bridge", n.Bridges, h.Bridges)
+	arch := h.Archs[n.Arch]
+	runs := slices.Contains(arch.Types, n.Type)
+	add(!runs, true, fmt.Sprintf("the hypervisor can't run %s machines with %s", n.Arch, n.Type), "see virt-host-validate qemu")
+	add(runs && !slices.Contains(arch.Models, n.Model), true, "the hypervisor has no machine type "+n.Model, "install the QEMU of the source there")
+	add(n.Devices > 0, false, "the machine has "+words.Count(n.Devices, "passed-through device")+", which it would lose", "remove that from the machine")
+	for _, m := range h.Machines {
+		add(m.Name == name && m.UUID != n.UUID && m.Active, true, "another machine with the name "+name+" runs there", "shut it down")
+		add(m.Name != name && m.UUID == n.UUID, true, "the machine "+m.Name+" there has the same UUID", "run virsh domrename "+m.Name+" "+name)
+	}
+	return all
+}

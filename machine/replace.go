@@ -1,0 +1,71 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// shutdownTime is the time that the guest of a replaced machine gets to shut down.
+const shutdownTime = 5 * time.Minute
+
+// SetAside frees a name for the machine with a UUID. A machine of that name is shut down, and kept under the name former
+// with a new UUID and without autostart. Its disks stay where they are. A second call completes an interrupted call.
+func SetAside(ctx context.Context, h *Hypervisor, name, uuid, former string) error {
+	m, err := h.Machine(name)
+	if errors.Is(err, ErrUnknown) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	kept, err := m.withSecrets()
+	if err != nil {
+		return err
+	}
+	if state, err := m.State(); err != nil {
+		return err
+	} else if state != ShutOff && kept.UUID != uuid {
+		return fmt.Errorf("another machine with the name %s is %s: shut it down", name, state)
+	}
+	// The copy comes first: a transient machine disappears when it stops.
+	if _, err = h.Machine(former); errors.Is(err, ErrUnknown) {
+		Rename(kept, former, "")
+		err = h.Define(kept)
+	}
+	if err != nil {
+		return fmt.Errorf("keep %s as %s: %w", name, former, err)
+	}
+	if err = turnOff(ctx, m); err == nil {
+		err = m.Undefine()
+	}
+	if _, remains := h.Machine(name); errors.Is(remains, ErrUnknown) {
+		return nil
+	} else if err == nil {
+		err = errors.New("it was started again")
+	}
+	return fmt.Errorf("remove the former %s: %w", name, err)
+}
+
+// turnOff shuts a guest down, or destroys it if it can't or does not react.
+func turnOff(ctx context.Context, m Machine) error {
+	state, err := m.State()
+	if err == nil && state == Running && m.Shutdown() == nil {
+		for end := time.Now().Add(shutdownTime); err == nil && state == Running && time.Now().Before(end) && pause(ctx, 200*time.Millisecond); {
+			state, err = m.State()
+		}
+	}
+	if err != nil || state == ShutOff {
+		return err
+	}
+	return m.Destroy() // it fails if ctx has ended, and with it the connection
+}
+
+// pause waits for a time, and reports whether ctx is still alive.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}

@@ -1,0 +1,146 @@
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"libvirt.org/go/libvirtxml"
+)
+
+const (
+	diskSuffix      = ".qcow2"
+	variablesSuffix = ".nvram"
+)
+
+// Prepare creates the empty volumes PREFIX.DISK.qcow2 and the UEFI variables PREFIX.nvram in the pool of a place. It returns
+// the definition of a machine that reads the rest of its disks from the Export at socket. Earlier volumes with that prefix
+// are replaced, unless a machine uses them.
+func Prepare(h *Hypervisor, s *Stored, at Place, prefix, socket string) (*libvirtxml.Domain, error) {
+	const longestSocket = 107
+	if len(socket) > longestSocket {
+		return nil, fmt.Errorf("found the socket %s, expected at most %d characters: use a shorter data folder", socket, longestSocket)
+	}
+	d, err := parseDefinition(s.Definition)
+	if err != nil {
+		return nil, err
+	}
+	if err := DeleteVolumes(h, at.Pool, prefix); err != nil {
+		return nil, err
+	}
+	paths := map[string]string{}
+	for _, disk := range slices.Sorted(maps.Keys(s.Disks)) {
+		// libvirt's default format, 0.10, has no bitmaps for backups.
+		v := newVolume(prefix+"."+disk+diskSuffix, "qcow2", s.Disks[disk].Size())
+		v.Target.Compat = "1.1"
+		if paths[disk], err = h.createVolume(at.Pool, v, nil); err != nil {
+			return nil, fmt.Errorf("create %s in pool %s: %w", v.Name, at.Pool, err)
+		}
+	}
+	if d.OS.NVRam != nil { // its path may belong to another machine here
+		d.OS.NVRam.NVRam, d.OS.NVRam.Source = "", nil
+	}
+	if s.Variables != nil {
+		v := newVolume(prefix+variablesSuffix, "raw", int64(len(s.Variables)))
+		if d.OS.NVRam == nil {
+			d.OS.NVRam = new(libvirtxml.DomainNVRam)
+		}
+		if d.OS.NVRam.NVRam, err = h.createVolume(at.Pool, v, s.Variables); err != nil {
+			return nil, fmt.Errorf("create %s in pool %s: %w", v.Name, at.Pool, err)
+		}
+	}
+	replaceDisks(d, paths, socket)
+	at.apply(d)
+	return d, nil
+}
+
+func newVolume(name, format string, size int64) libvirtxml.StorageVolume {
+	return libvirtxml.StorageVolume{
+		Name: name, Capacity: &libvirtxml.StorageVolumeSize{Value: uint64(size)}, Allocation: new(libvirtxml.StorageVolumeSize),
+		Target: &libvirtxml.StorageVolumeTarget{Format: &libvirtxml.StorageVolumeTargetFormat{Type: format}},
+	}
+}
+
+// isVolume reports whether a name or a path is that of a volume from Prepare with this prefix.
+func isVolume(path, prefix string) bool {
+	rest, has := strings.CutPrefix(filepath.Base(path), prefix+".")
+	disk, isDisk := strings.CutSuffix(rest, diskSuffix)
+	return has && (isDisk && !strings.Contains(disk, ".") || "."+rest == variablesSuffix)
+}
+
+// Volumes returns the names of the volumes from Prepare with this prefix.
+func Volumes(h *Hypervisor, pool, prefix string) ([]string, error) {
+	names, err := h.volumes(pool)
+	if err != nil {
+		return nil, fmt.Errorf("list pool %s: %w", pool, err)
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !isVolume(name, prefix) }), nil
+}
+
+// ErrInUse is the error about volumes that belong to a machine.
+var ErrInUse = errors.New("a machine uses the volumes")
+
+// DeleteVolumes deletes the volumes from Prepare with this prefix, or returns ErrInUse. libvirt would delete them under a
+// running guest.
+func DeleteVolumes(h *Hypervisor, pool, prefix string) error {
+	names, err := Volumes(h, pool, prefix)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	if user, err := UserOf(h, prefix); err != nil {
+		return err
+	} else if user != "" {
+		return fmt.Errorf("%w %s.*: %s", ErrInUse, prefix, user)
+	}
+	for _, name := range names {
+		if err := h.deleteVolume(pool, name); err != nil {
+			return fmt.Errorf("delete %s in pool %s: %w", name, pool, err)
+		}
+	}
+	return nil
+}
+
+// UserOf returns the name of the machine that has volumes from Prepare with this prefix, or "".
+func UserOf(h *Hypervisor, prefix string) (string, error) {
+	names, err := h.Names()
+	if err != nil {
+		return "", err
+	}
+	for _, name := range names {
+		if uses, err := Uses(h, name, prefix); uses || err != nil {
+			return name, err
+		}
+	}
+	return "", nil
+}
+
+// Uses reports whether there is a machine with this name that has volumes from Prepare with this prefix.
+func Uses(h *Hypervisor, name, prefix string) (bool, error) {
+	m, err := h.Machine(name)
+	if errors.Is(err, ErrUnknown) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	d, err := m.Definition()
+	if err != nil {
+		return false, err
+	}
+	return len(disksWith(d, func(s *libvirtxml.DomainDiskSource) bool { return s.File != nil && isVolume(s.File.File, prefix) })) > 0, nil
+}
+
+// disksWith returns the targets of the disks whose image, or one of its backing stores, matches.
+func disksWith(d *libvirtxml.Domain, matches func(*libvirtxml.DomainDiskSource) bool) (targets []string) {
+	for _, disk := range d.Devices.Disks {
+		for layer := (&libvirtxml.DomainDiskBackingStore{Source: disk.Source, BackingStore: disk.BackingStore}); layer != nil; layer = layer.BackingStore {
+			if layer.Source != nil && matches(layer.Source) {
+				targets = append(targets, disk.Target.Dev)
+				break
+			}
+		}
+	}
+	return targets
+}

@@ -1,0 +1,111 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/machine"
+	"github.com/scloudstack/pharos/machine/nbd"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/probe"
+	"github.com/scloudstack/pharos/recovery"
+)
+
+// OpenChoice opens the recovery point of a machine for an export. The caller must close it.
+func (d Dataset) OpenChoice(ctx context.Context, c Choice) (*machine.Stored, error) {
+	stored, i, err := d.AsOf(c.AsOf).openChosen(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	m, err := stored.OpenMachine(ctx, stored.list[i])
+	if err != nil {
+		stored.Close()
+		return nil, err
+	}
+	s := &machine.Stored{
+		Definition: string(m.Definition), Variables: m.Variables, Disks: map[string]nbd.Export{},
+		Damaged: func(err error) bool { return errors.Is(err, recovery.ErrDamaged) },
+		Close:   func() { m.Close(); stored.Close() },
+	}
+	for name, disk := range m.Disks {
+		s.Disks[name] = disk
+	}
+	// Recovery points share their blocks, so the one before may have the same damage.
+	s.Intact = func(ctx context.Context, disk string, offset, length int64) time.Time {
+		for _, p := range stored.list[i+1:] {
+			if stored.canRead(ctx, p, disk, offset, length) {
+				return p.ShownTime()
+			}
+		}
+		return time.Time{}
+	}
+	return s, nil
+}
+
+// canRead reports whether a range of a disk is intact, as far as that disk has it.
+func (s storedPoints) canRead(ctx context.Context, p recovery.Point, disk string, offset, length int64) bool {
+	m, err := s.OpenMachine(ctx, p)
+	if err != nil {
+		return false
+	}
+	defer m.Close()
+	d := m.Disks[disk]
+	return d == nil || offset >= d.Size() || d.Read(ctx, make([]byte, min(length, d.Size()-offset)), offset) == nil
+}
+
+// needsOf returns the needs of the machine in a chosen recovery point.
+func (d Dataset) needsOf(ctx context.Context, c Choice) (*machine.Needs, error) {
+	ctx, cancel := context.WithTimeout(ctx, chooseTimeout)
+	defer cancel()
+	stored, i, err := d.openChosen(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	defer stored.Close()
+	point := stored.list[i]
+	definition, err := stored.Definition(ctx, point)
+	if err != nil {
+		return nil, fmt.Errorf("%s in %s: %w", d.Name, c.Store, err)
+	}
+	return machine.NeedsOf(string(definition), func(disk string) bool {
+		return slices.ContainsFunc(point.Machine.Disks, func(n recovery.DiskNote) bool { return n.Name == disk })
+	})
+}
+
+// CheckReady returns the reason why the machine on a hypervisor is not ready, or nil.
+func (m *Machine) CheckReady(ctx context.Context, h *machine.Hypervisor) error {
+	domain, err := h.Machine(m.Name)
+	if err != nil {
+		return err
+	}
+	if state, err := domain.State(); err != nil || state != machine.Running { // another machine may answer at its address
+		return cmp.Or(err, fmt.Errorf("it is %s", state))
+	}
+	if m.Ready == nil {
+		return machine.AgentAnswers(h, m.Name)
+	}
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	result := errors.New("the check has not run")
+	prober := probe.New(probe.Config{}, func(o policy.Observation) {
+		if result = nil; o.Outcome != policy.Success {
+			result = errors.New(o.Reason)
+		}
+		stop()
+	}, slog.New(slog.DiscardHandler), nil)
+	target := *m.Ready
+	if problems := append(target.Problems(), target.FileProblems()...); len(problems) > 0 { // the prober would never report
+		return problems[0]
+	}
+	target.ID, target.Jitter = "ready", 0
+	prober.Set([]probe.Target{target})
+	if err := prober.Run(running); err != nil {
+		return err
+	}
+	return result
+}
