@@ -1,0 +1,51 @@
+package machines
+
+import (
+	"os"
+	"syscall"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/hypervisor"
+	"github.com/scloudstack/pharos/recovery"
+)
+
+// lastPoint returns the note of the latest recovery point of a machine.
+func (n *node) lastPoint(dataset string) (note recovery.MachineNote, sent int64) {
+	n.t.Helper()
+	var found struct{ Points []recovery.Point }
+	must(n.t, n.decode("replication points "+dataset, &found))
+	return *found.Points[0].Machine, found.Points[0].Sent
+}
+
+// TestRestoreWithoutLibvirt changes and trims a thin disk of 1 TiB, and restores it when its node and hypervisor are gone.
+func TestRestoreWithoutLibvirt(t *testing.T) {
+	t.Parallel()
+	hv, c := hypervisor.Start(t, "city"), newCluster(t)
+	image := hv.Define(hypervisor.Spec{Name: "web-1", Disks: []hypervisor.Disk{{Size: 1 << 40, Data: 8 << 20}}}).Image("vdb")
+	n := c.add("hv-a1", "city", hv)
+	c.start(`sites: {city: {metro: city}}
+stores: {vault: {dir: vault}}
+datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [vda]}}`)
+	n.await("replication status", "in sync")
+	hypervisor.Run(t, "qemu-io", "-d", "unmap", "-c", "write -P 1 1000k 4k", "-c", "write -P 2 900G 64k", "-c", "discard 4M 1G", image)
+	n.expect(0, "replication run web-1")
+	if note, _ := n.lastPoint("web-1"); note.Read() != 256<<10 || note.Disks[0].Data != 4<<20+128<<10 {
+		t.Errorf("found %+v, expected that two blocks were read", note)
+	}
+	n.expect(1, "replication compare web-1", "pharos replication run web-1 --full")
+
+	n.Kill()
+	hv.PowerOff()
+	config, to := " --config "+n.Config, c.dir+"/restored"
+	n.expect(0, "replication ls web-1"+config, "machine.xml", "1.1 TB", "vdb.raw")
+	n.expect(0, "replication restore web-1 --to "+to+config, "Restored 2 files", "sparse raw images")
+	must(t, hypervisor.Compare(image, to+"/vdb.raw"))
+	info, err := os.Stat(to + "/vdb.raw")
+	must(t, err)
+	if used := info.Sys().(*syscall.Stat_t).Blocks * 512; used > 8<<20 {
+		t.Errorf("found an image that uses %d bytes", used)
+	}
+	definition, err := os.ReadFile(to + "/machine.xml")
+	must(t, err)
+	must(t, contains(string(definition), "<name>web-1</name>"))
+}
