@@ -120,6 +120,7 @@ func (m *StoredMachine) fetch(get func(context.Context) error, done func(error))
 		err := errors.New("panic")
 		defer func() { done(err) }()
 		if err = get(ctx); errors.Is(err, ErrDamaged) {
+			m.repository.storage.dropLists() // a repair may have replaced them
 			if err = m.repository.kopia.Refresh(ctx); err == nil {
 				err = get(ctx)
 			}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"runtime"
 	"slices"
 	"time"
 
@@ -216,7 +215,7 @@ func (w *diskWriter) begin(ctx context.Context, s *part) (next newSegment, err e
 // so that a reader gets many with one request.
 func (w *diskWriter) complete(ctx context.Context, segments []newSegment) error {
 	pool, poolCtx := supervise.WithContext(ctx)
-	pool.SetLimit(min(runtime.NumCPU()+2, 7)) // each can hold a pack of 20 MB while the store is slow
+	pool.SetLimit(4) // each can hold a pack of 20 MB while the store is slow
 	for _, s := range segments {
 		for i, b := range s.blocks {
 			if at := s.Start + b.Start; w.wanted.any(at, 1) && poolCtx.Err() == nil {

@@ -193,6 +193,12 @@ func (s *storage) readList(ctx context.Context, id blob.ID, offset, length int64
 	return err
 }
 
+func (s *storage) dropLists() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lists = nil
+}
+
 // errStore is the error of a store that cannot be reached, in contrast to missing data.
 var errStore = errors.New("store")
 
