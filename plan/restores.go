@@ -133,7 +133,7 @@ func (r *restores) reached(ctx context.Context, phases ...restorer.Phase) (Condi
 		case task == nil:
 			reasons = append(reasons, fmt.Sprintf("%s: node %s has not begun the restore", s.Dataset, place.Node))
 		default:
-			progressed = r.advanced(storedAt{dataset: s.Dataset}, task.DoneBytes, task.Error) || progressed
+			progressed = r.advanced(storedAt{dataset: s.Dataset}, task.DoneBytes, task.Error) || task.Queued || progressed
 			all[i] = s.with(*task)
 			if !slices.Contains(phases, task.Phase) {
 				reasons = append(reasons, fmt.Sprintf("%s on %s: %s", s.Dataset, place.Node, taskText(*task)))
@@ -153,6 +153,8 @@ func taskText(t restorer.TaskStatus) string {
 	switch {
 	case t.Error != "":
 		return words.OneLine(t.Error)
+	case t.Queued:
+		return fmt.Sprintf("queued: the node restores %d other datasets", replication.MaxRestores)
 	case t.Phase != restorer.Preparing:
 		return string(t.Phase)
 	case t.DoneBytes >= t.Bytes:

@@ -37,7 +37,7 @@ func (r *Run) RestoreTasks() (tasks []restorer.Task) {
 	}
 	for _, s := range r.Restores {
 		if s.chosen() {
-			tasks = append(tasks, restorer.Task{Run: r.ID, Choice: s.Choice, Site: string(r.To), Install: r.installs()})
+			tasks = append(tasks, restorer.Task{Run: r.ID, Choice: s.Choice, Site: string(r.To), Install: r.installs(), Paused: r.State == Paused})
 		}
 	}
 	return tasks

@@ -16,6 +16,9 @@ import (
 	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
+// MaxRestores is the number of datasets that a node restores at the same time for runs of plans, and for each drill.
+const MaxRestores = 4
+
 // Prepared describes restored data.
 type Prepared struct {
 	// LastCommit is that of a database; zero if its log has none. For files, it is the time of the recovery point.

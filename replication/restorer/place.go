@@ -47,6 +47,7 @@ type place struct {
 	journal     journal
 	progress    *replication.Progress // nil unless data is being prepared
 	cancel      context.CancelFunc    // ends the preparation; nil like progress
+	turn        *turn                 // nil unless it restores, or waits for that
 	failure     failure
 	inspected   string // the target that destination describes
 	destination replication.Destination
@@ -204,7 +205,11 @@ func (p *place) prepare(ctx context.Context, want desired) error {
 		}
 	})
 	defer p.locked(func() { p.progress, p.cancel = nil, nil })
-	result, err := p.r.prepare(want.dataset, attempt, j.Choice, j.prepared(), progress)
+	var result replication.Prepared
+	err := p.inTurn(attempt, func(ctx context.Context) (err error) {
+		result, err = p.r.prepare(want.dataset, ctx, j.Choice, j.prepared(), progress)
+		return err
+	})
 	if attempt.Err() != nil && !j.isFor(p.desired()) {
 		return nil
 	} else if err != nil {
@@ -252,7 +257,7 @@ func (p *place) status() Status {
 	}
 	s.Task = &TaskStatus{
 		Run: j.Run, Choice: j.Choice, Phase: j.Phase, Prepared: j.Result, Former: j.Former, Swapped: j.Swapped,
-		Error: p.failure.last, Failures: p.failure.count, FailingSince: p.failure.since,
+		Error: p.failure.last, Failures: p.failure.count, FailingSince: p.failure.since, Queued: p.turn != nil && !p.turn.active,
 	}
 	if !j.Boot.Started.IsZero() {
 		s.Task.Boot = &Boot{j.Boot.Started, j.Boot.Ready, p.waiting}

@@ -85,6 +85,7 @@ func (r *Restorer) Set(tasks []Task) {
 	for _, p := range r.places {
 		p.update()
 	}
+	r.admit()
 }
 
 // Status returns the state of each configured place that has been inspected, by dataset. It does not use the disk.

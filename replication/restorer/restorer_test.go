@@ -240,3 +240,40 @@ func TestTasksNameNoPaths(t *testing.T) {
 		r.expectEvents()
 	})
 }
+
+// TestRestoresTakeTurns has six restores that do not end.
+func TestRestoresTakeTurns(t *testing.T) {
+	withRig(t, func(r *rig) {
+		var tasks []Task
+		for _, name := range []string{"f", "e", "d", "c", "b", "a"} {
+			at := replication.RestorePlace{Node: "r1", Site: "remote", Path: filepath.Join(r.dir, name)}
+			r.cfg.Datasets = append(r.cfg.Datasets, replication.Dataset{Name: name, Points: &replication.Points{Places: []replication.RestorePlace{at}}})
+			tasks = append(tasks, task("run-"+name, false))
+			tasks[len(tasks)-1].Dataset = name
+		}
+		expectQueued := func(want string) {
+			t.Helper()
+			got := ""
+			for _, s := range r.Status() {
+				if s.Task != nil && (s.Task.Queued || s.Task.Error != "") {
+					got += s.Dataset + s.Task.Error
+				}
+			}
+			if got != want {
+				t.Errorf("found %q in the queue, expected %q", got, want)
+			}
+		}
+		r.slow = true
+		r.start()
+		r.set(tasks[:4]...)
+		r.set(tasks...)
+		expectQueued("ab")
+		r.set(tasks[1:]...)
+		expectQueued("a")
+		tasks[2].Paused = true
+		r.set(tasks[1:]...)
+		expectQueued("d")
+		r.set(tasks[2:]...)
+		expectQueued("")
+	})
+}

@@ -18,6 +18,7 @@ type Task struct {
 	// Start boots a machine once it is installed. Installed reports that the run has recorded that installation, so
 	// that a node without its journal does not repeat it.
 	Start, Installed bool
+	Paused           bool // its run is paused, so the task gives way to others
 }
 
 // Phase is the state of a task.
@@ -57,6 +58,8 @@ type TaskStatus struct {
 	Run    string             `json:"run"`
 	Choice replication.Choice `json:"choice"`
 	Phase  Phase              `json:"phase"`
+	// Queued reports that the task waits for the end of other restores on its node.
+	Queued bool `json:"queued,omitzero"`
 	// DoneBytes and Bytes count the current attempt to prepare the data. Bytes is 0 if it is not known.
 	DoneBytes int64 `json:"done_bytes,omitempty"`
 	Bytes     int64 `json:"bytes,omitempty"`
