@@ -45,6 +45,12 @@ type Plan struct {
 	Hooks   bool // the plan has some
 	RTO     time.Duration
 	Timeout time.Duration // of each step; that of sync counts only while no progress is made
+
+	After []string // see plan.Plan
+	// Parts is empty unless Name is that of a group. The other fields then have the data and services of all parts.
+	Parts []Plan
+	// Omitted has the plans of a group that are not in Parts, because they have no drill on Node.
+	Omitted []string
 }
 
 // Surviving returns the stores of a dataset that are not at the sites whose loss the plan is for, or all if there are

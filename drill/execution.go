@@ -80,7 +80,11 @@ func (x *execution) refuse(ctx context.Context, reason canceled) {
 
 // rehearse runs the steps before clean, and sets the result.
 func (x *execution) rehearse(ctx context.Context) {
-	for i, step := range []func(context.Context) (string, error){x.check, x.sync, x.start, x.verify} {
+	start, verify := x.start, x.verify
+	if len(x.plan.Parts) > 0 {
+		start, verify = x.startParts, x.verifyParts
+	}
+	for i, step := range []func(context.Context) (string, error){x.check, x.sync, start, verify} {
 		x.beginStep(sequence[i])
 		evidence, err := "", x.save(ctx) // after a crash, only the record leads to the folder
 		if err == nil {

@@ -50,6 +50,21 @@ func newRecord(p *Plan, q Request, now time.Time) plan.Run {
 // notRehearsed returns the parts of a real run about which no drill of the plan proves anything.
 func (p *Plan) notRehearsed() []string {
 	list := []string{string(plan.StepFence), string(plan.StepPromote), string(plan.StepRedirect), string(plan.StepProtect)}
+	if len(p.Parts) == 0 {
+		return append(list, p.gaps()...)
+	}
+	var gaps plan.Sentences
+	for _, part := range p.Parts {
+		gaps.Add(part.Name, part.gaps()...)
+	}
+	for _, name := range p.Omitted {
+		gaps.Add(name, fmt.Sprintf("everything (no drill on %s)", p.Node))
+	}
+	return append(list, gaps.List(len(p.Parts)+len(p.Omitted))...)
+}
+
+// gaps returns the parts of a plan that its drill leaves out.
+func (p *Plan) gaps() (list []string) {
 	if p.Hooks {
 		list = append(list, "hooks")
 	}
@@ -104,7 +119,8 @@ func decode(e policy.Entry) (r plan.Run, valid bool) {
 func (p *Plan) realRun(runs []plan.Run, since time.Time) *plan.Run {
 	i := slices.IndexFunc(runs, func(r plan.Run) bool {
 		here := slices.ContainsFunc(r.Restores, func(s plan.Restore) bool { return p.Places[s.Dataset] == r.To })
-		return (r.Plan == p.Name || here) && (!r.State.Final() && r.Moved.IsZero() || r.Started.After(since) && r.Started.Before(time.Now()))
+		own := slices.ContainsFunc(p.plans(), func(part Plan) bool { return part.Name == r.Plan })
+		return (own || here) && (!r.State.Final() && r.Moved.IsZero() || r.Started.After(since) && r.Started.Before(time.Now()))
 	})
 	if i < 0 {
 		return nil

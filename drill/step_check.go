@@ -122,7 +122,9 @@ func (x *execution) obstacles() (list []string) {
 
 func (x *execution) sandboxConfig() sandbox.Config {
 	c := sandbox.Config{Folder: Folder(x.run), Gateways: x.plan.Gateways, Hide: slices.Concat(x.cfg.Hide, besidePlaces(x.cfg.Hide), privateEntries(x.cfg.Folder))}
-	c.Show = slices.Clone(x.plan.Start[:min(1, len(x.plan.Start))])
+	for _, p := range x.plan.plans() {
+		c.Show = append(c.Show, p.Start[:min(1, len(p.Start))]...)
+	}
 	for _, r := range x.restores {
 		if r.database != nil {
 			c.Addresses = append(c.Addresses, r.address.Addr())

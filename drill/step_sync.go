@@ -49,9 +49,10 @@ func (x *execution) sync(ctx context.Context) (string, error) {
 	return strings.Join(append(x.describe(data), copies...), "; "), nil
 }
 
-// eachRestore calls work for all restores at the same time, and adds its duration to their data.
+// eachRestore calls work for several restores at the same time, and adds its duration to their data.
 func (x *execution) eachRestore(ctx context.Context, data []plan.DrillData, work func(context.Context, int, *restore) error) error {
 	all, ctx := supervise.WithContext(ctx)
+	all.SetLimit(replication.MaxRestores)
 	for i, r := range x.restores {
 		all.Go(func() error {
 			began := time.Now()

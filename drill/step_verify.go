@@ -41,8 +41,12 @@ func (x *execution) start(ctx context.Context) (string, error) {
 		return strings.Join(append(evidence, "no application is started"), "; "), nil
 	}
 	fill := strings.NewReplacer("{dir}", x.box.Dir(), "{to}", string(x.plan.To)).Replace
+	log := startLog
+	if x.plan.Name != x.run.Plan { // a part of a group
+		log = "." + x.plan.Name + startLog
+	}
 	err := x.box.Run(ctx, sandbox.Command{
-		Argv: words.Each(x.plan.Start, fill), Env: []string{"PHAROS_DRILL=" + x.run.ID}, Dir: x.box.Dir(), Log: filepath.Join(x.box.Dir(), startLog),
+		Argv: words.Each(x.plan.Start, fill), Env: []string{"PHAROS_DRILL=" + x.run.ID}, Dir: x.box.Dir(), Log: filepath.Join(x.box.Dir(), log),
 	})
 	switch {
 	case err == nil:

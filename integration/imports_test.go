@@ -129,7 +129,7 @@ var testsMayImport = map[string][]string{
 	"integration/cloud":     {"integration/lab/host"},
 	"integration/stories":   {"integration/soak", "integration/lab/lab", "integration/lab/wan"},
 
-	"integration/machines": {"integration/hypervisor", "integration/soak", "store/storetest"},
+	"integration/machines": {"plan", "integration/hypervisor", "integration/soak", "store/storetest"},
 
 	"integration/shop":       {"plan", "integration/soak"},
 	"integration/simulation": {"integration/soak"},
@@ -276,9 +276,9 @@ func TestGoroutinesAreSupervised(t *testing.T) {
 // drillMayUse lists all names of other parts that package drill may use. None of them changes an answer, a dataset or a
 // member. The functions of dblog work on a directory in the sandbox.
 var drillMayUse = map[string]string{
-	"plan": "Run Request State Step StepRecord Outage Command DrillRecord DrillData Restore Drill Running Done DrillFailed DrillCanceled " +
+	"plan": "Sentences GoalText Run Request State Step StepRecord Outage Command DrillRecord DrillData Restore Drill Running Done DrillFailed DrillCanceled " +
 		"StepCheck StepSync StepStart StepVerify StepClean StepFence StepPromote StepRedirect StepProtect LastDrill LastPassed NameServices",
-	"replication": "Dataset Location Schedule Choice Choose TimeError Prepared Progress ReadCopy",
+	"replication": "Dataset MaxRestores Location Schedule Choice Choose TimeError Prepared Progress ReadCopy",
 	"database":    "Engine Engines Login",
 	"dblog":       "Replay ReplayOptions Serve Query",
 }

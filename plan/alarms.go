@@ -37,8 +37,14 @@ func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
 func alarms(cfg Config, all records, status policy.Status, checks map[string]Forecast) []policy.AlarmStatus {
 	open := all.withApprovals(all.open(), cfg)
 	var list []policy.AlarmStatus
-	for _, run := range all.withApprovals(all.requested, cfg) {
-		if run.Question != nil {
+	requested := all.withApprovals(all.requested, cfg)
+	for _, g := range GroupRuns(slices.Concat(open, requested)) {
+		if a, waits := g.alarm(); waits {
+			list = append(list, a)
+		}
+	}
+	for _, run := range requested {
+		if run.Question != nil && run.Group == nil {
 			list = append(list, run.alarm(cfg, status, all))
 		}
 	}
@@ -103,6 +109,7 @@ func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmS
 		a.Severity = policy.Critical
 	}
 	switch {
+	case r.Question != nil && r.unconfirmed(): // its group has the alarm
 	case r.Question != nil && r.Question.Terms != nil:
 		return r.approvalAlarm(a)
 	case r.Question != nil:

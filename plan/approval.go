@@ -53,7 +53,11 @@ func (r *Run) withTerms(q *Question, p Plan, healthy bool) *Question {
 	}
 	request := r.Request
 	request.Reason = ""
-	subject, _ := json.Marshal([]any{p.Digest, request, r.From, r.To, r.Services, r.Databases, r.Datasets, r.restoredNames(), len(r.Confirmed), healthy}) // it has only plain values
+	parts := []any{p.Digest, request, r.From, r.To, r.Services, r.Databases, r.Datasets, r.restoredNames(), len(r.Confirmed), healthy}
+	if r.Group != nil {
+		parts = append(parts, r.Group.Name, r.Group.Plans)
+	}
+	subject, _ := json.Marshal(parts) // it has only plain values
 	digest := sha256.Sum256(subject)
 	asked := *q
 	asked.Terms = &Terms{Operators: max(p.Approvals, r.Operators), Digest: hex.EncodeToString(digest[:16])}
@@ -64,7 +68,9 @@ func (r *Run) withTerms(q *Question, p Plan, healthy bool) *Question {
 	if healthy {
 		move += " No failure of the services is detected."
 	}
-	asked.Method = fmt.Sprintf("%s has requested: %s. %s%s", r.Author, r.command(), move, words.Prefix(" ", q.Method))
+	if asked.Method, asked.Group = move+words.Prefix(" ", q.Method), r.groupID(); r.Group == nil {
+		asked.Method = fmt.Sprintf("%s has requested: %s. %s", r.Author, r.command(), asked.Method)
+	}
 	return &asked
 }
 
@@ -181,7 +187,7 @@ func (r *Runner) approve(ctx context.Context, cfg Config, status policy.Status, 
 		return refuse(ErrInvalid, "the clock of node %s differs from the others: run the command on %s", cfg.Node, run.Owner)
 	}
 	if c.SkipApprovals {
-		if err := r.RecordBypass(ctx, c.Author, c.Reason, fmt.Sprintf("%s %s", run.Kind, run.ID)); err != nil {
+		if err := r.recordBypassOnce(ctx, c, fmt.Sprintf("%s %s", run.Kind, cmp.Or(run.groupID(), run.ID))); err != nil {
 			return err
 		}
 	}
@@ -212,6 +218,18 @@ type Bypass struct {
 func (r *Runner) RecordBypass(ctx context.Context, author, reason, subject string) error {
 	b := Bypass{Subject: subject, At: time.Now().UTC()}
 	return storeRecord(ctx, r.cluster, policy.KindBypass, fmt.Sprintf("%s/%d", r.config().Node, b.At.UnixMilli()), b, 0, author, reason, false)
+}
+
+// recordBypassOnce is RecordBypass, unless the same command has just recorded it for another run of a group.
+func (r *Runner) recordBypassOnce(ctx context.Context, c Command, subject string) error {
+	all, err := readRecords(ctx, r.cluster)
+	same := func(b Bypass) bool {
+		return b.Subject == subject && b.entry.Author == c.Author && b.entry.Stamp.Node == r.config().Node && time.Since(b.At) < time.Minute
+	}
+	if err != nil || slices.ContainsFunc(all.bypasses, same) {
+		return err
+	}
+	return r.RecordBypass(ctx, c.Author, c.Reason, subject)
 }
 
 func (r records) bypassAlarms(now time.Time) (list []policy.AlarmStatus) {

@@ -33,9 +33,9 @@ func (r *Runner) request(ctx context.Context, cfg Config, plan Plan, run Run) (R
 		return run, err
 	}
 	for _, other := range all.requested {
-		switch _, aborted := all.newCommand(other); {
-		case aborted:
-		case run.invocation() == other.invocation() && run.DataLoss == other.DataLoss:
+		switch {
+		case all.isAborted(other):
+		case run.invocation() == other.invocation() && run.DataLoss == other.DataLoss && run.Group == nil && other.Group == nil:
 			return other, nil
 		case run.Author == other.Author && run.sameObject(other.Request):
 			if err := r.Command(ctx, Command{Run: other.ID, Action: "abort", Author: run.Author, Reason: "replaced by " + run.ID}); err != nil {
@@ -70,11 +70,16 @@ func (r *Runner) attendRequests(ctx context.Context, due <-chan struct{}) {
 			continue
 		}
 		maps.DeleteFunc(reviewed, func(_ string, at time.Time) bool { return time.Since(at) >= reviewInterval })
-		for _, run := range all.requested {
-			_, recently := reviewed[run.ID]
-			if r.attend(ctx, run, all, recently) {
-				reviewed[run.ID] = time.Now()
+		for rest := all.requested; len(rest) > 0; {
+			// The runs of a group share nothing, so they are reviewed at the same time. Other runs may replace each other.
+			together := func(o Run) bool { return o.ID == rest[0].ID || o.Group != nil && o.Group.ID == rest[0].groupID() }
+			batch := slices.DeleteFunc(slices.Clone(rest), func(o Run) bool { return !together(o) })
+			for i, attended := range inParallel(ctx, batch, func(run Run) bool { return r.attend(ctx, run, all, !reviewed[run.ID].IsZero()) }) {
+				if attended {
+					reviewed[batch[i].ID] = time.Now()
+				}
 			}
+			rest = slices.DeleteFunc(slices.Clone(rest), together)
 		}
 	}
 }
@@ -131,6 +136,8 @@ func (r records) endOfRequest(run Run, cfg Config, hasApprovals bool) (State, st
 	switch c, given := r.newCommand(run); {
 	case given && c.Action == "abort":
 		return RolledBack, "aborted by " + c.Author + words.Prefix(": ", c.Reason)
+	case !run.groupIsReady(StepCheck, r.runs).Met:
+		return Rejected, run.groupIsReady(StepCheck, r.runs).Text
 	case later >= 0:
 		return Rejected, fmt.Sprintf("%s has started meanwhile", r.runs[later].ID)
 	case !hasApprovals && time.Since(run.Started) >= approvalLife:
@@ -155,7 +162,7 @@ func (r *Runner) review(ctx context.Context, cfg Config, status policy.Status, r
 	}
 	c := r.ready(ctx, *plan, run)
 	run.ID, run.Owner, run.Term, run.Version = requested.ID, requested.Owner, requested.Term, requested.Version
-	run.Operators, run.LastStart = requested.Operators, requested.LastStart
+	run.Operators, run.LastStart, run.Group = requested.Operators, requested.LastStart, requested.Group
 	question := c.Question
 	if question == nil && requested.Question != nil && !c.Met { // the check has ended before the question
 		question = &Question{Losses: requested.Question.Losses, Lost: requested.Question.Lost, Statements: requested.Question.Statements}

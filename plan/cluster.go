@@ -54,6 +54,8 @@ type Cluster struct {
 
 	// Commit changes or reads the register of a pair through Raft. register.Voter documents it.
 	Commit func(context.Context, register.Change) (register.Register, error)
+
+	decoded *decodedEntries // set by New
 }
 
 // Redirection is an order to answer services with another metro.

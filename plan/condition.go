@@ -36,6 +36,8 @@ type Condition struct {
 	Diverted bool `json:"-"`
 	// Obstacles prevent that the condition can be met. Each names its remedy.
 	Obstacles []string `json:"obstacles,omitempty"`
+	// Arrived reports that the only obstacle is that everything is at the target already.
+	Arrived bool `json:"arrived,omitzero"`
 	// Warnings are consequences of the run that do not prevent it, such as data that stays behind.
 	Warnings []string `json:"warnings,omitempty"`
 	// Failed is the time of the first failed check after which the services had no healthy endpoint
@@ -45,6 +47,7 @@ type Condition struct {
 	// Question must be confirmed before the condition can be met; nil if there is none.
 	Question *Question `json:"question,omitempty"`
 
+	awaits   []string  // plans whose runs must continue before the condition is checked
 	remarks  []string  // sentences that follow the evidence of a step
 	restores []Restore // replace Run.Restores; nil if they are unchanged
 	// progressed reports that the condition has come closer since the last check, so the timeout begins again.

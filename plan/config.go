@@ -27,6 +27,8 @@ type Node struct {
 // Plan describes the move of services between sites.
 type Plan struct {
 	Name          string
+	Group         string          // "" if it is in none
+	After         []string        // plans that pass the step verify before the step start of this plan
 	From          []policy.SiteID // sites of one metro, in the order of preference for a failback
 	To            policy.SiteID   // a site in another metro, or a site of From in a plan that restores in place
 	Services      []policy.ServiceID

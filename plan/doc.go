@@ -7,6 +7,7 @@
 // sockets or databases. Runner is the part of a node that executes the tasks. It owns one goroutine
 // for each run, one for the regular dry runs, one that fences replaced primaries, one that
 // completes the claims of runs, and one for the runs that wait for their approvals.
+// A group starts a run for each of its plans; these wait for each other by reading their records.
 // A run can also move only a database with automatic failover, within its pair.
 //
 // The record of a run is a replicated entry, so another node can continue the run. Locks in all

@@ -18,6 +18,7 @@ type Forecast struct {
 	To    policy.SiteID   `json:"to"`
 	Lost  []policy.SiteID `json:"lost,omitempty"` // sites that the run declares lost
 	Steps []ForecastStep  `json:"steps"`
+	After []string        `json:"after,omitempty"` // see Plan
 	// Method says which data is restored and which is promoted; "" if nothing is restored.
 	Method string `json:"method,omitempty"`
 	// Estimate is nil unless a drill has restored the same datasets.
@@ -59,7 +60,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	if err != nil {
 		return Forecast{}, err
 	}
-	f := Forecast{Request: q, From: run.From, To: run.To, Method: run.Method(), Obstacles: []string{}, TTL: run.Outage.TTL, RTO: plan.RTO, At: time.Now()}
+	f := Forecast{Request: q, From: run.From, To: run.To, After: plan.After, Method: run.Method(), Obstacles: []string{}, TTL: run.Outage.TTL, RTO: plan.RTO, At: time.Now()}
 	if run.needsApprovals(*plan) {
 		f.Approvals = plan.Approvals
 	}
@@ -179,6 +180,8 @@ func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 // Overview describes a plan.
 type Overview struct {
 	Name      string             `json:"name"`
+	Group     string             `json:"group,omitzero"`
+	After     []string           `json:"after,omitempty"`
 	From      []policy.SiteID    `json:"from"`
 	To        policy.SiteID      `json:"to"`
 	Services  []policy.ServiceID `json:"services"`
@@ -200,7 +203,7 @@ func (r *Runner) Plans() []Overview {
 	list := []Overview{}
 	for _, p := range r.cfg.Plans {
 		list = append(list, Overview{
-			Name: p.Name, From: p.From, To: p.To, Services: p.Services, Databases: p.databaseNames(), Datasets: append(p.datasetNames(), p.restorableNames()...),
+			Name: p.Name, Group: p.Group, After: p.After, From: p.From, To: p.To, Services: p.Services, Databases: p.databaseNames(), Datasets: append(p.datasetNames(), p.restorableNames()...),
 			RTO: p.RTO, Approvals: p.Approvals, Checked: r.checks[p.Name].At, Obstacles: r.checks[p.Name].Obstacles,
 		})
 	}

@@ -85,6 +85,7 @@ func withoutReasons(r Run) Run {
 }
 
 func newMachine(r Run, p Plan) *Machine {
+	r.Steps, r.Confirmed, r.Restores = slices.Clone(r.Steps), slices.Clone(r.Confirmed), slices.Clone(r.Restores) // readers share them
 	m := &Machine{Run: r, plan: p, rollbackAfter: p.RollbackAfter, timeout: p.Timeout}
 	m.handsOver = slices.ContainsFunc(p.Databases, func(d Database) bool { return paired(&d, r.To) })
 	m.undo = m.lastStep()
@@ -111,7 +112,7 @@ func (m *Machine) TakeOver(node policy.NodeID) {
 		first = max(first, m.position(StepPromote))
 	}
 	if m.State == Running && m.position(m.Step) > first && (!m.handsOver || m.Moved.IsZero()) {
-		m.Step = m.Sequence[first]
+		m.Step, m.Awaits = m.Sequence[first], nil
 	}
 }
 
@@ -202,6 +203,10 @@ func (m *Machine) limitOutage(now time.Time) {
 // Checked records the result of a check.
 func (m *Machine) Checked(c Condition, now time.Time) {
 	r := m.current(now)
+	if len(m.Awaits) > 0 && len(c.awaits) == 0 {
+		r.Started, m.deadline, m.pause = now, time.Time{}, 0
+	}
+	m.Awaits = c.awaits
 	if m.deadline.IsZero() || c.progressed {
 		m.deadline = now.Add(m.timeout)
 		if m.Step == StepPrepare {
@@ -229,6 +234,8 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 		m.reject(c.Text, now)
 	case m.Step != StepProtect && !now.Before(m.deadline):
 		m.State, m.Problem = Paused, c.Text
+	case len(c.awaits) > 0:
+		m.Problem, m.next = c.Text, now.Add(awaitPause)
 	default:
 		m.Problem, m.apply = c.Text, c.Change != ""
 		if !m.apply {
@@ -334,6 +341,7 @@ func (m *Machine) begins(s Step) {
 
 func (m *Machine) end(s State, problem string, now time.Time) {
 	m.State, m.Problem, m.Question, m.Ended, m.LowTTL = s, problem, nil, now, false
+	m.Awaits = nil
 }
 
 // Applied records the end of a change. Only the next check decides whether it had the effect.
@@ -355,7 +363,7 @@ func (m *Machine) rollBack(reason string, now time.Time) {
 	if r := m.current(now); r.Result == "" {
 		r.Result, r.Ended = "failed", now
 	}
-	m.State, m.Problem, m.Question = RollingBack, reason, nil
+	m.State, m.Problem, m.Question, m.Awaits = RollingBack, reason, nil, nil
 	m.undo, m.next, m.pause = m.lastStep(), time.Time{}, 0
 }
 
@@ -378,7 +386,7 @@ func (m *Machine) Reverted(c Condition, now time.Time) {
 
 // Permits returns an error if a command has no effect on the run in its current state.
 func (r *Run) Permits(c Command) error {
-	skippable := r.State != RollingBack && (r.Step == StepStart || r.Step == StepVerify)
+	skippable := r.State != RollingBack && (r.Step == StepStart || r.Step == StepVerify || len(r.Awaits) > 0)
 	answers := r.Question != nil && c.Question != nil && c.Question.answers(*r.Question)
 	switch {
 	case r.State.Final():
@@ -387,6 +395,8 @@ func (r *Run) Permits(c Command) error {
 		return fmt.Errorf("found the command %q, expected resume, skip, abort or confirm", c.Action)
 	case c.Action == "skip" && c.Step != "" && c.Step != r.Step:
 		return fmt.Errorf("run %s has left step %s", r.ID, c.Step)
+	case c.Action == "skip" && c.Awaiting && len(r.Awaits) == 0:
+		return fmt.Errorf("run %s waits for no other plan by now", r.ID)
 	case (c.Action == "confirm" || c.Question != nil) && !answers:
 		return fmt.Errorf("run %s asks for another confirmation by now", r.ID)
 	case c.Action == "resume" && r.State != Paused:
@@ -425,6 +435,9 @@ func (m *Machine) Obey(c Command, stamp policy.Stamp, now time.Time) {
 		m.Question, m.next = nil, time.Time{}
 	case c.Action == "resume":
 		m.State = Running
+		m.begins(m.Step)
+	case c.Action == "skip" && len(m.Awaits) > 0:
+		m.State, m.NotAwaited = Running, m.Awaits
 		m.begins(m.Step)
 	case c.Action == "skip":
 		m.finish("skipped", now)

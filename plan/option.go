@@ -29,7 +29,11 @@ func (r *Run) Options() []Option {
 	if r.State == RollingBack {
 		return append(list, Option{r.withoutSource(), "complete the move instead, if the source is lost"})
 	}
-	add(Command{Action: "skip"}, "pharos plan resume "+r.ID+" --skip", "continue without this condition")
+	without := "this condition"
+	if len(r.Awaits) > 0 {
+		without = "waiting for " + NamePlans(r.Awaits)
+	}
+	add(Command{Action: "skip"}, "pharos plan resume "+r.ID+" --skip", "continue without "+without)
 	if r.Step == StepProtect {
 		add(Command{Action: "abort"}, "pharos plan abort "+r.ID, "end the run without these copies")
 		return list

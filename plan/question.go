@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,6 +20,8 @@ type Question struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Method is that of the run, and is shown with the question too.
 	Method string `json:"method,omitempty"`
+	// Group is the ID of the run of a group, whose start needs a confirmation even if the question has no other part.
+	Group string `json:"group,omitzero"`
 	// Terms is nil if one confirmation is enough.
 	Terms *Terms `json:"terms,omitempty"`
 }
@@ -92,7 +95,7 @@ func (q Question) Consequences() []string {
 	if len(restored) > 0 {
 		list = append(list, "Data loss: "+strings.Join(restored, "; ")+". The present data is kept beside the restored one.")
 	}
-	return append(list, q.effects()...)
+	return slices.Concat(list, q.effects(), q.membership())
 }
 
 // restoredUntil describes the end of restored data, such as "after 09:55:00"; "" for the loss of a copy.
@@ -122,7 +125,14 @@ func (q Question) Sentences() []string {
 	if q.Terms != nil {
 		request = []string{q.Method}
 	}
-	return slices.Concat(request, words.Each(q.Losses, lossText), q.effects(), words.Each(q.Statements, Statement.String))
+	return slices.Concat(request, words.Each(q.Losses, lossText), q.effects(), words.Each(q.Statements, Statement.String), q.membership())
+}
+
+func (q Question) membership() []string {
+	if q.Group == "" {
+		return nil
+	}
+	return []string{"The plan moves as a part of " + q.Group}
 }
 
 func (q Question) effects() []string {
@@ -199,7 +209,7 @@ func GoalText(objective string, result, goal time.Duration) string {
 func (q Question) covers(later Question) bool {
 	sameInstance := func(a, b Statement) bool { return a.Instance == b.Instance }
 	return coverAll(q.Losses, later.Losses, policy.Loss.Covers) && subset(later.Lost, q.Lost) &&
-		coverAll(q.Statements, later.Statements, sameInstance)
+		coverAll(q.Statements, later.Statements, sameInstance) && (later.Group == "" || later.Group == q.Group)
 }
 
 // coverAll reports whether each later value is covered by a confirmed value.
@@ -215,7 +225,10 @@ func subset[T comparable](list, of []T) bool {
 
 // and returns a question with the parts of both questions.
 func (q Question) and(o Question) Question {
-	return Question{Losses: slices.Concat(q.Losses, o.Losses), Lost: slices.Concat(q.Lost, o.Lost), Statements: slices.Concat(q.Statements, o.Statements)}
+	return Question{
+		Losses: slices.Concat(q.Losses, o.Losses), Lost: slices.Concat(q.Lost, o.Lost), Statements: slices.Concat(q.Statements, o.Statements),
+		Group: cmp.Or(q.Group, o.Group),
+	}
 }
 
 // Accepted returns everything that operators have confirmed, the oldest first.

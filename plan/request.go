@@ -3,7 +3,6 @@ package plan
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -36,39 +35,67 @@ func (r refusal) Unwrap() error { return r.kind }
 
 // Start checks a request and stores a run. Its owner is a node at the new site, which begins at once.
 func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
-	if strings.TrimSpace(q.Reason) == "" {
-		return Run{}, refuse(ErrInvalid, "a %s needs a reason: %s", q.Kind, q.command())
+	if err := q.hasReason(); err != nil {
+		return Run{}, err
 	}
 	cfg := r.config()
-	plan, run, err := r.newRun(ctx, cfg, q)
-	if err != nil {
-		return run, err
+	c := r.candidate(ctx, cfg, q)
+	if c.err != nil {
+		return c.run, c.err
 	}
-	all, err := readRecords(ctx, r.cluster)
-	if err != nil {
-		return run, err
-	}
-	if err := run.mayBegin(all, cfg); err != nil {
-		return run, err
-	}
-	// A run that is rejected later would have replaced an earlier run that still copies data.
-	if c := r.ready(ctx, *plan, run); len(c.Obstacles) > 0 {
-		return run, refuse(ErrConflict, "%s", c.Text)
-	}
-	if err := r.assign(ctx, cfg, &run, all); err != nil {
-		return run, err
-	}
-	run.ID = q.Name() + "-" + strings.ToLower(rand.Text()[:4])
-	if run.SkipApprovals = q.SkipApprovals && plan.Approvals > 1; run.SkipApprovals {
-		run.Confirmed = []Confirmation{Confirmation{Author: q.Author, At: run.Started}.bypassing(plan.Approvals)}
-		if err := r.RecordBypass(ctx, q.Author, q.Reason, fmt.Sprintf("%s %s", run.Kind, run.ID)); err != nil {
-			return run, err
+	c.run.ID = q.Name() + c.all.freeSuffix([]string{q.Name()})
+	if q.SkipApprovals && c.plan.Approvals > 1 {
+		if err := r.RecordBypass(ctx, q.Author, q.Reason, fmt.Sprintf("%s %s", q.Kind, c.run.ID)); err != nil {
+			return c.run, err
 		}
 	}
-	if run.needsApprovals(*plan) {
-		return r.request(ctx, cfg, *plan, run)
+	return r.launch(ctx, cfg, c.plan, c.run, c.all)
+}
+
+func (q Request) hasReason() error {
+	if strings.TrimSpace(q.Reason) == "" {
+		return refuse(ErrInvalid, "a %s needs a reason: %s", q.Kind, q.command())
 	}
-	return r.begin(ctx, cfg, *plan, run, all)
+	return nil
+}
+
+// candidate is a run that is checked, but not stored.
+type candidate struct {
+	plan    Plan
+	run     Run
+	all     records // before the check
+	err     error   // nil if it can start
+	arrived bool    // see Condition.Arrived
+}
+
+func (r *Runner) candidate(ctx context.Context, cfg Config, q Request) (c candidate) {
+	var plan *Plan
+	if plan, c.run, c.err = r.newRun(ctx, cfg, q); c.err != nil {
+		return c
+	}
+	c.plan = *plan
+	c.all, c.err = readRecords(ctx, r.cluster)
+	if c.err = cmp.Or(c.err, c.run.mayBegin(c.all, cfg)); c.err != nil {
+		return c
+	}
+	// A run that is rejected later would have replaced an earlier run that still copies data.
+	if now := r.ready(ctx, c.plan, c.run); len(now.Obstacles) > 0 {
+		c.err, c.arrived = refuse(ErrConflict, "%s", now.Text), now.Arrived
+	} else {
+		c.err = r.assign(ctx, cfg, &c.run, c.all)
+	}
+	return c
+}
+
+// launch stores a run that has its ID and its owner: as requested if it needs approvals.
+func (r *Runner) launch(ctx context.Context, cfg Config, plan Plan, run Run, all records) (Run, error) {
+	if run.SkipApprovals = run.SkipApprovals && plan.Approvals > 1; run.SkipApprovals {
+		run.Confirmed = []Confirmation{Confirmation{Author: run.Author, At: run.Started}.bypassing(plan.Approvals)}
+	}
+	if run.needsApprovals(plan) {
+		return r.request(ctx, cfg, plan, run)
+	}
+	return r.begin(ctx, cfg, plan, run, all)
 }
 
 // assign sets the first owner of a run. It returns an error if there is none, or if another run must end before.
@@ -108,7 +135,7 @@ func (r *Runner) begin(ctx context.Context, cfg Config, plan Plan, run Run, all 
 // firstOwner returns the node that begins a run. A rescue does not need a node at the target, unless
 // it would declare that site lost.
 func (c Config) firstOwner(status policy.Status, run *Run) (policy.NodeID, error) {
-	if len(run.Restores) > 0 || run.inPlace() { // a node with an older file or release may ignore the run
+	if p := c.planOf(run.Request); len(run.Restores) > 0 || run.inPlace() || p != nil && (p.Group != "" || len(p.After) > 0) { // a node with an older file or release may ignore the run
 		if owner, err := c.withSameFile(status).owner(status, run.To); err == nil {
 			return owner, nil
 		}
@@ -293,7 +320,7 @@ func (r *Runner) Command(ctx context.Context, c Command) error {
 			return err
 		}
 	}
-	if c.Step = run.Step; run.State == Requested {
+	if c.Step, c.Awaiting = run.Step, len(run.Awaits) > 0; run.State == Requested {
 		c.Question = nil // the abort counts also if the run is just starting
 	}
 	return storeRecord(ctx, r.cluster, policy.KindRunCommand, c.Run, c, 0, c.Author, c.Reason, false)

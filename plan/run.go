@@ -107,6 +107,12 @@ type Run struct {
 	// Restores has the data that the run restores from recovery points.
 	Restores []Restore `json:"restores,omitempty"`
 
+	// Group is nil unless the run was started with those of the other plans of its group.
+	Group *Membership `json:"group,omitzero"`
+	// Awaits has the plans for whose runs the current step waits, and NotAwaited those for which an operator has ended the wait.
+	Awaits     []string `json:"awaits,omitempty"`
+	NotAwaited []string `json:"not_awaited,omitempty"`
+
 	// Replaces are the IDs of the unfinished runs that this run has ended. Other nodes may not know their end yet.
 	Replaces []string `json:"replaces,omitempty"`
 
@@ -196,6 +202,8 @@ type Command struct {
 	Author string `json:"author"`
 	Reason string `json:"reason,omitempty"`
 	Step   Step   `json:"step,omitempty" readOnly:"true"` // of the run at that time: a late skip must not skip a later step
+	// Awaiting reports that the run waited for other plans at that time. A skip then ends only that wait.
+	Awaiting bool `json:"awaiting,omitzero" readOnly:"true"`
 	// Question is the question that Action answers: it confirms the question, or aborts the run.
 	// The command has no effect if the run asks for more by now.
 	Question *Question `json:"question,omitempty"`
@@ -208,7 +216,7 @@ type Command struct {
 func (r *Run) Objects() string { return cmp.Or(r.Database, words.Join(r.Services, ", ")) }
 
 // Planned reports whether the run needs both sides and loses no data.
-func (r *Run) Planned() bool { return r.Kind != Failover && !r.Unplanned }
+func (q Request) Planned() bool { return q.Kind != Failover && !q.Unplanned }
 
 // opposite returns the planned run that moves the services back.
 func (r *Run) opposite() Kind {

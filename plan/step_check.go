@@ -37,7 +37,8 @@ func (s checkStep) check(ctx context.Context) Condition {
 	}
 	found.obstacles, found.warnings = append(found.obstacles, compared.obstacles...), append(found.warnings, compared.warnings...)
 	all := s.obstacles(ctx, status, found)
-	if !found.elsewhere && !s.unprotected(ctx) {
+	arrived := !found.elsewhere && !s.unprotected(ctx)
+	if arrived {
 		there := fmt.Sprintf("%s already runs at %s", s.run.Objects(), s.run.To)
 		all = []words.Obstacle{words.NewObstacle(there, "to return, run "+s.run.reverse().command()).VitalIf(true)}
 	}
@@ -45,16 +46,16 @@ func (s checkStep) check(ctx context.Context) Condition {
 	found.warnings = append(warnings, found.warnings...)
 	if len(obstacles) > 0 {
 		obstacles = words.Unique(obstacles)
-		return Condition{Text: strings.Join(obstacles, "; "), Obstacles: obstacles, Warnings: found.warnings}
+		return Condition{Text: strings.Join(obstacles, "; "), Obstacles: obstacles, Warnings: found.warnings, Arrived: arrived}
 	}
 	found.question.Lost = s.redirection(status, true).Lost
 	if s.run.Planned() {
 		found.question = Question{Statements: found.question.Statements}
 	}
-	found.question.Warnings, found.question.Method = found.warnings, s.run.Method()
+	found.question.Warnings, found.question.Method, found.question.Group = found.warnings, s.run.Method(), s.run.groupID()
 	if c := s.ask(found.question); c != nil {
 		if c.Warnings, c.restores = found.warnings, found.restores; s.run.Planned() {
-			c.Text += " that " + words.And(words.Each(found.question.Statements, Statement.String))
+			c.Text += words.Prefix(" that ", words.And(words.Each(found.question.Statements, Statement.String)))
 		}
 		return *c
 	}

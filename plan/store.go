@@ -1,11 +1,15 @@
 package plan
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -31,23 +35,20 @@ type stamped struct {
 func readRecords(ctx context.Context, c Cluster) (records, error) {
 	all := records{approvals: map[string][]Approval{}, commands: map[string]stamped{}, primaries: map[string]Primary{}, primaryRanks: map[string]uint64{}}
 	list, err := c.Entries(ctx)
+	var runs []*Run
 	for _, e := range list {
 		switch e.Kind {
 		case policy.KindRun:
-			var r Run
-			if e.Value.Decode(&r) == nil && r.ID == e.Key && r.valid() {
-				r.Term, r.Version = uint32(e.Rank>>32), uint32(e.Rank) // the next record must exceed the rank
-				all.runs = append(all.runs, r)
+			if r := decodeOnce(c.decoded, e, decodeRun); r != nil {
+				runs = append(runs, r)
 			}
 		case policy.KindRunCommand:
-			var c Command
-			if e.Value.Decode(&c) == nil && c.Run == e.Key {
-				all.commands[c.Run] = stamped{c, e.Stamp}
+			if command := decodeOnce(c.decoded, e, decodeCommand); command != nil {
+				all.commands[e.Key] = stamped{*command, e.Stamp}
 			}
 		case policy.KindApproval:
-			a := Approval{node: e.Stamp.Node}
-			if e.Value.Decode(&a) == nil && a.key() == e.Key && a.User.Name != "" {
-				all.approvals[a.Run] = append(all.approvals[a.Run], a)
+			if a := decodeOnce(c.decoded, e, decodeApproval); a != nil {
+				all.approvals[a.Run] = append(all.approvals[a.Run], *a)
 			}
 		case policy.KindBypass:
 			b := Bypass{entry: e}
@@ -63,14 +64,80 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 			}
 		}
 	}
-	slices.SortFunc(all.runs, func(a, b Run) int { return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID)) })
-	for _, r := range all.runs {
+	slices.SortFunc(runs, func(a, b *Run) int { return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID)) })
+	all.runs = slices.Grow(all.runs, len(runs))
+	for _, r := range runs {
 		if r.State == Requested {
-			all.requested = append(all.requested, r)
+			all.requested = append(all.requested, *r)
+		} else {
+			all.runs = append(all.runs, *r)
 		}
 	}
-	all.runs = slices.DeleteFunc(all.runs, func(r Run) bool { return r.State == Requested })
 	return all, err
+}
+
+func decodeRun(e policy.Entry, r *Run) bool {
+	valid := e.Value.Decode(r) == nil && r.ID == e.Key && r.valid()
+	r.Term, r.Version = uint32(e.Rank>>32), uint32(e.Rank) // the next record must exceed the rank
+	r.Confirmed = slices.Clip(r.Confirmed)                 // readers append to it
+	return valid
+}
+
+func decodeCommand(e policy.Entry, c *Command) bool {
+	return e.Value.Decode(c) == nil && c.Run == e.Key
+}
+
+func decodeApproval(e policy.Entry, a *Approval) bool {
+	a.node = e.Stamp.Node
+	return e.Value.Decode(a) == nil && a.key() == e.Key && a.User.Name != ""
+}
+
+// decodedEntries has the last value of each entry. Each run reads all entries several times a second, and a group has many runs.
+type decodedEntries struct {
+	mu    sync.Mutex
+	byKey map[policy.EntryKey]decodedEntry
+}
+
+type decodedEntry struct {
+	policy.Entry
+	value any
+}
+
+// decodeOnce returns the value of an entry, which the caller must not change; nil if it is invalid. all may be nil.
+func decodeOnce[T any](all *decodedEntries, e policy.Entry, decode func(policy.Entry, *T) bool) *T {
+	if all != nil {
+		all.mu.Lock()
+		defer all.mu.Unlock()
+		if d, known := all.byKey[e.EntryKey()]; known && d.Stamp == e.Stamp && d.Rank == e.Rank && bytes.Equal(d.Value, e.Value) {
+			return d.value.(*T)
+		}
+	}
+	value := new(T)
+	if !decode(e, value) {
+		value = nil
+	}
+	if all != nil {
+		all.byKey[e.EntryKey()] = decodedEntry{e, value}
+	}
+	return value
+}
+
+// isAborted reports whether a requested run has a command, which can only be an abort.
+func (r records) isAborted(requested Run) bool {
+	_, given := r.newCommand(requested)
+	return given
+}
+
+// freeSuffix returns an end for the IDs of runs, such as "-7f3a", that no run of these plans or groups has.
+func (r records) freeSuffix(names []string) string {
+	for {
+		suffix := "-" + strings.ToLower(rand.Text()[:4])
+		if !slices.ContainsFunc(slices.Concat(r.runs, r.requested), func(run Run) bool {
+			return slices.ContainsFunc(names, func(name string) bool { return run.ID == name+suffix || run.groupID() == name+suffix })
+		}) {
+			return suffix
+		}
+	}
 }
 
 // open returns the runs that have not ended.

@@ -23,7 +23,8 @@ func (r *Run) valid() bool {
 	state := r.State.Final() || slices.Contains([]State{Requested, Running, Paused, RollingBack}, r.State)
 	sites := len(r.From) > 0 && validNames(r.From...) && validNames(r.To) && (!r.inPlace() || r.Kind == Failover && r.Database == "")
 	object := r.Database == "" || r.Plan == "" && r.Site == r.To
-	return r.Drill == nil && state && sites && object && validNames(r.ID, r.Name(), string(r.Kind)) && validNames(r.restoredNames()...)
+	group := r.Group == nil || validNames(r.Group.Name, r.Group.ID) && validNames(r.Group.Plans...) && slices.Contains(r.Group.Plans, r.Plan)
+	return r.Drill == nil && group && validNames(r.Awaits...) && state && sites && object && validNames(r.ID, r.Name(), string(r.Kind)) && validNames(r.restoredNames()...)
 }
 
 // valid reports whether a record has the form of a primary. A primary that replaces itself would

@@ -159,6 +159,8 @@ type Plan struct {
 	Name string  `json:"name"`
 	From MetroID `json:"from"`
 	To   MetroID `json:"to"`
+	// Group is that of the plan, or "".
+	Group string `json:"group,omitzero"`
 }
 
 // Endpoint is the address of a service's load balancer, at a site or at several sites that share

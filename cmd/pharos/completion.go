@@ -108,11 +108,12 @@ func blockedSites(s api.Status) []string {
 }
 
 func planNames(all api.Plans) []string {
-	return words.Each(all.Plans, func(p plan.Overview) string { return p.Name })
+	return append(words.Each(all.Plans, func(p plan.Overview) string { return p.Name }), all.Groups()...)
 }
 
 func runIDs(all api.Plans) []string {
-	return words.Each(slices.Concat(all.Runs, all.Drills), func(r plan.Run) string { return r.ID })
+	groups := words.Each(plan.GroupRuns(all.Runs), func(g plan.GroupRun) string { return g.ID })
+	return append(groups, words.Each(slices.Concat(all.Runs, all.Drills), func(r plan.Run) string { return r.ID })...)
 }
 
 func openRunIDs(all api.Plans) []string {

@@ -30,7 +30,8 @@ func (a *app) drillCmd() *cobra.Command {
 		Long: `Restore the data of a plan on the node of its key drill, start the databases and
 the applications in a sandbox, check them there, and remove everything. Nothing
 in production changes. Ctrl-C ends only the display; 'pharos plan abort' ends
-the drill. Needs the role operate.
+the drill. Needs the role operate. If PLAN is a group, its plans share one
+sandbox, and start in the order of their key after.
 
 Exit codes: 0 passed · 1 failed or canceled · 2 usage error · 3 passed, but
 slower than the RTO goal.`,

@@ -25,6 +25,7 @@ confirmation. While the source works, use 'pharos switchover': it loses no data.
 Data without a working replica there is restored from its recovery points. With
 --at, all data with recovery points is, as it was at that time. With --as-of, it
 is restored from the versions that the buckets had before an attack.
+PLAN can be a group: all its plans then move, after one confirmation.
 For a database within its metro, see 'pharos databases failover'.
 
 With --service or --all, change DNS answers only: no server is fenced and no

@@ -26,7 +26,8 @@ func (a *app) planCmd() *cobra.Command {
 		Use:   "plan",
 		Short: "Show disaster-recovery plans, and continue or cancel their runs",
 		Long: `A plan moves services with their databases and datasets to another site. To
-execute it, run 'pharos switchover', 'pharos failover' or 'pharos failback'.`,
+execute it, run 'pharos switchover', 'pharos failover' or 'pharos failback'.
+The run of a group has a run for each plan. The commands accept both.`,
 		Example: `  pharos plan list
   pharos plan status to-remote-7f3a
   pharos plan resume to-remote-7f3a`,
@@ -48,6 +49,8 @@ func (f *runFlags) add(cmd *cobra.Command) {
 const longRun = `The run is executed by a node with the role plan at the new site: Ctrl-C ends
 only the display. Needs the role approve. In a plan with approvals, the run
 starts when enough operators have confirmed it with 'pharos plan resume'.
+
+PLAN can be a group: all its plans then move, after one confirmation.
 
 Exit codes: 0 the services work at the new site; missing copies raise an alarm ·
 1 failed, rejected, rolled back or not approved yet · 2 usage error · 3 moved,
@@ -125,6 +128,9 @@ func (a *app) startRun(ctx context.Context, f runFlags) error {
 		return usagef("a run needs a reason: --reason \"CHG-204: power maintenance\"")
 	}
 	return a.callNode(ctx, func(ctx context.Context, c *api.Client) error {
+		if all, _ := c.Plans(ctx); len(all.Members(f.Plan)) > 0 { // the next request gets the same error
+			return a.startGroup(ctx, c, f)
+		}
 		if f.dryRun {
 			forecast, err := a.completeDryRun(ctx, c, f.Request)
 			if err != nil {
@@ -270,18 +276,12 @@ func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers 
 	if text := run.ApprovalText(); text != "" {
 		a.errPage().linef("%s.", text)
 	}
-	a.errPage().prompt("Confirm (yes/no)? ")
-	answer, err := readLine(ctx, answers)
-	if !term.IsTerminal(int(os.Stdin.Fd())) {
-		a.errPage().linef("") // a terminal shows the line break of the answer
-	}
+	yes, err := a.ask(ctx, answers, run.ID, run.Question.Terms != nil)
 	if err != nil {
-		return fmt.Errorf("run %s waits for the confirmation: pharos plan resume %s", run.ID, run.ID)
+		return err
 	}
 	command := plan.Command{Run: run.ID, Action: "confirm", Question: run.Question, SkipApprovals: a.decidesAlone && run.Question.Terms != nil}
-	if answer = strings.TrimSpace(answer); run.Question.Terms != nil && answer != "yes" && answer != "no" { // a slip must not discard the approvals of others
-		return fmt.Errorf("found %q, expected yes or no. The run still waits: pharos plan resume %s", answer, run.ID)
-	} else if answer != "yes" {
+	if !yes {
 		command = plan.Command{Run: run.ID, Action: "abort", Question: run.Question, Reason: "not confirmed"}
 	}
 	send := a.command
@@ -293,6 +293,22 @@ func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers 
 		return nil // the question has changed: the caller asks again
 	}
 	return err
+}
+
+// ask reads the answer to the question of a run. With strict, only no means no: a slip must not discard the approvals of others.
+func (a *app) ask(ctx context.Context, answers *bufio.Reader, id string, strict bool) (yes bool, err error) {
+	a.errPage().prompt("Confirm (yes/no)? ")
+	answer, err := readLine(ctx, answers)
+	if !term.IsTerminal(int(os.Stdin.Fd())) {
+		a.errPage().linef("") // a terminal shows the line break of the answer
+	}
+	if err != nil {
+		return false, fmt.Errorf("run %s waits for the confirmation: pharos plan resume %[1]s", id)
+	}
+	if answer = strings.TrimSpace(answer); strict && answer != "yes" && answer != "no" {
+		return false, fmt.Errorf("found %q, expected yes or no. The run still waits: pharos plan resume %s", answer, id)
+	}
+	return answer == "yes", nil
 }
 
 // approve sends an approval. If the run needs more, it says so and returns an error.
@@ -327,15 +343,17 @@ func readLine(ctx context.Context, from *bufio.Reader) (string, error) {
 	}
 }
 
-func questionText(q plan.Question) safeText {
+func questionText(q plan.Question) safeText { return listQuestion(q.Consequences(), q.Statements) }
+
+func listQuestion(consequences []string, statements []plan.Statement) safeText {
 	var b strings.Builder
-	for _, e := range q.Consequences() {
+	for _, e := range consequences {
 		fmt.Fprintf(&b, "%s\n", oneLine(e))
 	}
-	if len(q.Statements) > 0 {
+	if len(statements) > 0 {
 		b.WriteString("Pharos cannot check the following. Confirm it by phone or on site:\n")
 	}
-	for i, s := range q.Statements {
+	for i, s := range statements {
 		fmt.Fprintf(&b, "  %d. %s\n", i+1, oneLine(s.String()))
 	}
 	return safeText(strings.TrimSuffix(b.String(), "\n"))
@@ -360,6 +378,11 @@ func (a *app) planStatusCmd() *cobra.Command {
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completePlans(runIDs),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
+			if g, is := selectGroup(ctx, c, args, lastRun); is && watch {
+				return a.followGroup(ctx, c, g.ID)
+			} else if is {
+				return show(a, (*page).group)(g, nil)
+			}
 			run, err := selectRun(ctx, c, args)
 			if watch && err == nil && run.Drill != nil {
 				return a.followDrill(ctx, c, run.ID, false)
@@ -387,6 +410,9 @@ entries. 'pharos plan verify' checks it.`,
 			if a.output == "html" {
 				return a.printHTMLReport(ctx, c, args)
 			}
+			if g, is := selectGroup(ctx, c, args, lastRun); is {
+				return show(a, (*page).groupReport)(g, nil)
+			}
 			return show(a, (*page).report)(selectRun(ctx, c, args))
 		}),
 	}
@@ -398,18 +424,21 @@ func selectRun(ctx context.Context, c *api.Client, args []string) (plan.Run, err
 		return findRun(ctx, c, args[0])
 	}
 	all, err := c.Plans(ctx)
-	if n := len(all.Runs); len(all.Drills) > 0 { // a real run that has not ended matters more
-		if last := all.Drills[len(all.Drills)-1]; n == 0 || all.Runs[n-1].State.Final() && last.Started.After(all.Runs[n-1].Started) {
-			return last, nil
-		}
+	if last := lastRun(all); last != nil {
+		return *last, nil
 	}
-	if err == nil && len(all.Runs) == 0 {
-		err = errors.New("no plan has been executed yet: see 'pharos plan list'")
+	return plan.Run{}, cmp.Or(err, errors.New("no plan has been executed yet: see 'pharos plan list'"))
+}
+
+// lastRun returns the last run or drill, or nil. A real run that has not ended matters more than a drill.
+func lastRun(all api.Plans) (last *plan.Run) {
+	if n := len(all.Runs); n > 0 {
+		last = &all.Runs[n-1]
 	}
-	if err != nil {
-		return plan.Run{}, err
+	if n := len(all.Drills); n > 0 && (last == nil || last.State.Final() && all.Drills[n-1].Started.After(last.Started)) {
+		return &all.Drills[n-1]
 	}
-	return all.Runs[len(all.Runs)-1], nil
+	return last
 }
 
 // openRun returns the run in the arguments, or the only run that has not ended.
@@ -449,6 +478,9 @@ If no node at the new site can continue the run, the node of this command does.`
 			if a.decidesAlone = breakGlass == policy.RuleApprovals; breakGlass != "" && !a.decidesAlone {
 				return usagef("--break-glass %s: expected approvals", breakGlass)
 			}
+			if g, is := selectGroup(ctx, c, args, onlyOpenGroup); is {
+				return a.resumeGroup(ctx, c, g, skip)
+			}
 			run, err := openRun(ctx, c, args)
 			if err != nil {
 				return err
@@ -481,6 +513,9 @@ at the target has started, a run can't be canceled: return with
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completePlans(openRunIDs),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
+			if g, is := selectGroup(ctx, c, args, onlyOpenGroup); is {
+				return a.abortGroup(ctx, c, g, reason)
+			}
 			run, err := openRun(ctx, c, args)
 			if err != nil {
 				return err

@@ -92,7 +92,15 @@ func (p *page) openRuns(runs []plan.Run, now time.Time) {
 		return
 	}
 	p.heading("PLANS")
+	for _, g := range plan.GroupRuns(runs) {
+		p.linef("  %s of group %s %s is %s: %d of %s not ended", g.Kind, g.Plan, g.Route(), g.State, len(g.Runs), words.Count(g.Size(), "run"))
+		p.linef("    by %s %s: %s", g.Author, ago(now, g.Started), g.Reason)
+		p.linef("    → pharos plan status %s", g.ID)
+	}
 	for _, r := range runs {
+		if r.Group != nil {
+			continue
+		}
 		p.linef("  %s of %s to %s is %s in step %s%s", r.Kind, r.Objects(), r.To, r.State, r.Step, words.Prefix(": ", r.Problem))
 		p.linef("    by %s %s: %s", r.Author, ago(now, r.Started), r.Reason)
 		p.linef("    → pharos plan status %s", r.ID)
@@ -121,14 +129,17 @@ func (p *page) newSteps(run plan.Run, shown []plan.StepRecord) []plan.StepRecord
 	return shown
 }
 
-func (p *page) step(s plan.StepRecord) {
+func (p *page) step(s plan.StepRecord) { p.stepOf("", s) }
+
+// stepOf prints a step after the column with the name of its plan, which may be "".
+func (p *page) stepOf(column string, s plan.StepRecord) {
 	styles := map[string]style{"ok": green, "partial": yellow, "skipped": yellow, "failed": red, "": blue}
 	result := fmt.Sprintf("%-7s", cmp.Or(s.Result, "waiting"))
 	took := "-"
 	if !s.Ended.IsZero() {
 		took = outageText(s.Ended.Sub(s.Started))
 	}
-	p.linef("%s  %-8s  %s  %-6s  %s", localTime(s.Started, time.TimeOnly), s.Step, p.paint(styles[s.Result], result), took, s.Evidence)
+	p.linef("%s  %s%-8s  %s  %-6s  %s", localTime(s.Started, time.TimeOnly), column, s.Step, p.paint(styles[s.Result], result), took, s.Evidence)
 }
 
 // options prints the commands that change a run now.
@@ -219,6 +230,7 @@ func plannedLoss(run plan.Run) string {
 func (p *page) plans(all api.Plans) {
 	defer p.pairRuns(all.Runs)
 	defer p.lastDrills(all)
+	defer p.groups(all)
 	if len(all.Plans) == 0 {
 		p.linef("No plans are configured: see docs/plans.md.")
 		return

@@ -23,7 +23,9 @@ const printsHTML = "html"
 // printHTMLReport prints the page of a run.
 func (a *app) printHTMLReport(ctx context.Context, c *api.Client, args []string) error {
 	run, err := selectRun(ctx, c, args)
-	if err != nil {
+	if g, is := selectGroup(ctx, c, args, lastRun); is {
+		run.ID = g.ID
+	} else if err != nil {
 		return err
 	}
 	evidence, err := c.RunEvidence(ctx, run.ID)

@@ -11,6 +11,7 @@ type Backend interface {
 	EventBackend
 	ReplicationBackend
 	PlanBackend
+	GroupBackend
 	ReportBackend
 	DrillBackend
 }

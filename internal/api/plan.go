@@ -51,6 +51,7 @@ func (h handlers) registerPlans(api huma.API) {
 			return h.backend.StartPlan(ctx, in.Body)
 		})
 
+	h.registerGroups(api)
 	h.registerPairRuns(api)
 	h.registerReports(api)
 	h.registerDrills(api)

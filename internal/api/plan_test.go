@@ -49,3 +49,11 @@ func TestPlans(t *testing.T) {
 		t.Errorf("%v, %q", err, b.last())
 	}
 }
+
+func (b *recorded) DryRunGroup(_ context.Context, r plan.Request) (plan.GroupForecast, error) {
+	return plan.GroupForecast{}, b.note("dry run of group %s", r.Plan)
+}
+
+func (b *recorded) StartGroup(_ context.Context, r plan.Request) (plan.GroupRun, error) {
+	return plan.GroupRun{}, b.note("%s of group %s by %s", r.Kind, r.Plan, r.Author)
+}

@@ -59,6 +59,7 @@ func (r *settingsReader) setDrills(root *yamlNode) {
 			r.validateDrill(root.get("plans").get(p.Name).get("drill"), d)
 		}
 	}
+	r.addGroupDrills()
 }
 
 // hiddenPaths returns the data folder, the files of the configuration, all paths that it names, and
@@ -80,7 +81,7 @@ func (r *settingsReader) hiddenPaths() []string {
 func (r *settingsReader) completeDrill(d *drill.Plan, p plan.Plan) {
 	name := func(d replication.Dataset) string { return d.Name }
 	d.From, d.To, d.RTO, d.Timeout, d.Hooks = p.From, p.To, p.RTO, p.Timeout, len(p.Start.Exec)+len(p.Fence.Exec) > 0
-	d.Restorable, d.Copies = words.Each(p.Restorable, name), words.Each(p.Datasets, name)
+	d.After, d.Restorable, d.Copies = p.After, words.Each(p.Restorable, name), words.Each(p.Datasets, name)
 	d.Places = map[string]policy.SiteID{}
 	for _, set := range r.s.Replication.Datasets {
 		for _, place := range set.Places() {

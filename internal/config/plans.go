@@ -29,6 +29,8 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 			required("to", r.siteRef(&p.To)),
 			required("services", func(v *yamlNode) { r.planServices(&p, v) }), // depends on from
 			optional("datasets", distinct(r.decoder, &datasets, "names of datasets", true, r.datasetRef)),
+			optional("group", r.name(&p.Group, "group")),
+			optional("after", distinct(r.decoder, &p.After, "names of plans", true, func(dst *string) decodeFunc { return r.planRef(dst, n) })),
 			optional("rto", r.duration(&p.RTO, time.Second, 365*24*time.Hour)),
 			optional("approvals", integer(r.decoder, &p.Approvals, 1, plan.MaxApprovals)),
 			optional("compare", r.boolean(&p.Compare)),
@@ -51,6 +53,7 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 		}
 		r.s.Plans.Plans = append(r.s.Plans.Plans, p)
 	})
+	r.validateGroups(n)
 }
 
 // planServices reads a list of services, or the word all: the services with an endpoint in p.From.
@@ -147,7 +150,7 @@ func (r *settingsReader) validatePlan(n *yamlNode, p *plan.Plan) {
 			r.errorf(n.get("to"), "found %s, which is in the metro of %s, expected another metro", p.To, site)
 		}
 	}
-	moved := policy.Plan{Name: p.Name, From: r.sites[p.From[0]].Metro, To: r.sites[p.To].Metro}
+	moved := policy.Plan{Name: p.Name, Group: p.Group, From: r.sites[p.From[0]].Metro, To: r.sites[p.To].Metro}
 	if p.InPlace() { // the status must not suggest it for a failover
 		moved = policy.Plan{}
 	}

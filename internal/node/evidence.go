@@ -27,13 +27,18 @@ func (n *Node) RunEvidence(ctx context.Context, run string) (api.RunEvidence, er
 		return api.RunEvidence{}, err
 	}
 	var entries []runreport.SignedEntry
-	for _, s := range runreport.Select(run, slices.Collect(maps.Keys(keys))) {
+	selected := runreport.SelectGroup(run, slices.Collect(maps.Keys(keys)))
+	group := len(selected) > 0
+	if !group {
+		selected = runreport.Select(run, slices.Collect(maps.Keys(keys)))
+	}
+	for _, s := range selected {
 		entries = append(entries, runreport.SignedEntry{Sealed: s.Bytes(), Key: keys[s]})
 	}
 	if len(entries) == 0 {
 		return api.RunEvidence{}, api.ErrNotFound.Errorf("there is no run %s: see pharos plan list", run)
 	}
-	e := api.RunEvidence{Evidence: runreport.Evidence{Cluster: set.Policy.Cluster, Entries: entries}}
+	e := api.RunEvidence{Evidence: runreport.Evidence{Cluster: set.Policy.Cluster, Entries: entries, Group: group}}
 	if err := e.Check(Signers(e.Cluster, set.Nodes)); err != nil {
 		e.Warning = err.Error()
 	}

@@ -60,6 +60,27 @@ func (n *Node) StartPlan(ctx context.Context, q plan.Request) (plan.Run, error) 
 	return run, planError(err)
 }
 
+// DryRunGroup implements api.GroupBackend.
+func (n *Node) DryRunGroup(ctx context.Context, q plan.Request) (plan.GroupForecast, error) {
+	if err := n.executesPlans(); err != nil {
+		return plan.GroupForecast{}, err
+	}
+	f, err := n.plans.DryRunGroup(ctx, q)
+	return f, planError(err)
+}
+
+// StartGroup implements api.GroupBackend.
+func (n *Node) StartGroup(ctx context.Context, q plan.Request) (plan.GroupRun, error) {
+	if err := n.executesPlans(); err != nil {
+		return plan.GroupRun{}, err
+	}
+	g, err := n.plans.StartGroup(ctx, q)
+	if err == nil {
+		n.record(context.WithoutCancel(ctx), cluster.Record{Who: q.Author, What: "plan", Subject: string(q.Kind) + " " + q.Plan + " (" + g.ID + ")", Why: auditReason(q.Reason, g.SkipApprovals)})
+	}
+	return g, planError(err)
+}
+
 // CommandPlan implements api.PlanBackend.
 func (n *Node) CommandPlan(ctx context.Context, c plan.Command) error {
 	if err := n.acceptsOrders(); err != nil {

@@ -13,6 +13,7 @@ import (
 type Evidence struct {
 	Cluster string        `json:"cluster"`
 	Entries []SignedEntry `json:"entries" doc:"the run, then earlier drills of its plan, the newest first"`
+	Group   bool          `json:"group,omitzero" doc:"the entries are the runs of a group instead"`
 }
 
 // SignedEntry is an entry as nodes store it.
@@ -21,8 +22,8 @@ type SignedEntry struct {
 	Key    []byte `json:"key" doc:"the public key that has signed it"`
 }
 
-// formats has every format that a release has written. Render writes the last one.
-var formats = []func(cluster string, entries []entry) ([]byte, error){renderFormat1}
+// formats has every format that a release has written. Render writes format 2 for a group, otherwise format 1.
+var formats = []func(cluster string, entries []entry) ([]byte, error){renderFormat1, renderFormat2}
 
 // entry is a decoded SignedEntry.
 type entry struct {
@@ -51,13 +52,28 @@ func Select(id string, stored []*cluster.Sealed) []*cluster.Sealed {
 	return slices.Insert(drills[:min(len(drills), maxDrills1)], 0, subject)
 }
 
+// SelectGroup returns the entries for the page of the run of a group, in their order; nil if none is stored.
+func SelectGroup(id string, stored []*cluster.Sealed) (runs []*cluster.Sealed) {
+	position := map[*cluster.Sealed]int{}
+	for _, s := range stored {
+		if m, err := decodeMember2(entry{Sealed: s}); err == nil && m.Group.ID == id {
+			runs, position[s] = append(runs, s), m.position()
+		}
+	}
+	slices.SortFunc(runs, func(a, b *cluster.Sealed) int { return position[a] - position[b] })
+	return runs
+}
+
 // Render returns the page. It is ASCII, and has no control characters but line feeds.
 func Render(e Evidence) ([]byte, error) {
 	entries, err := e.decode()
 	if err != nil {
 		return nil, err
 	}
-	return formats[len(formats)-1](e.Cluster, entries)
+	if e.Group {
+		return renderFormat2(e.Cluster, entries)
+	}
+	return renderFormat1(e.Cluster, entries)
 }
 
 func (e Evidence) decode() ([]entry, error) {

@@ -241,9 +241,41 @@ func TestPages(t *testing.T) {
 			}
 		}
 		if *update {
-			if err := os.WriteFile(fmt.Sprintf("testdata/format%d-%s.html", len(formats), e.name), page, 0o644); err != nil {
+			if err := os.WriteFile(fmt.Sprintf("testdata/format1-%s.html", e.name), page, 0o644); err != nil {
 				t.Fatal(err)
 			}
+		}
+	}
+}
+
+func TestPageOfAGroup(t *testing.T) {
+	var records []record
+	for _, name := range []string{"login", "shop"} {
+		r := failover()
+		r.ID, r.Plan, r.Group = name+"-7f3a", name, &plan.Membership{Name: "city", ID: "city-7f3a", Plans: []string{"login", "mail", "shop"}}
+		r.Confirmed[0].Group = r.Group.ID
+		records = append(records, runRecord(r))
+	}
+	evidence := sign(t, nil, records...)
+	evidence.Group = true
+	page := render(t, evidence)
+	for _, want := range []string{"city-7f3a of group city: 2 of 3 plans moved", "missing", "shop-7f3a", "The plan moves as a part of city-7f3a"} {
+		if !strings.Contains(visible(page), want) {
+			t.Errorf("found no %q in\n%s", want, visible(page))
+		}
+	}
+	if v, err := Verify(page, []Signer{edgeR}); err != nil || v.Format != 2 || len(v.Entries) != 2 {
+		t.Errorf("found %+v, %v", v, err)
+	}
+	if *update {
+		if err := os.WriteFile("testdata/format2-group.html", page, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, other := range []record{records[0], runRecord(failover())} {
+		evidence.Entries[1] = sign(t, nil, other).Entries[0]
+		if _, err := Render(evidence); err == nil {
+			t.Errorf("the page has %s as its second run", other.key)
 		}
 	}
 }

@@ -25,17 +25,21 @@ func (r Run) Command() string { return fmt.Sprintf(`pharos %s %s --reason "…"`
 func (r Run) DryRunCommand() string { return fmt.Sprintf("pharos %s %s --dry-run", r.Kind, r.Plan) }
 
 // Planned returns the run that does the same as a failover of the services in the scope of a key, but moves the data too. It is
-// nil if metro is "", or if none of the services has a plan.
+// nil if metro is "", or if none of the services has a plan. For all services, the group of that plan stands for it.
 func Planned(services []policy.ServiceStatus, key string, metro policy.MetroID) *Run {
 	scope := policy.ParseScope(key)
 	for _, s := range services {
 		inScope := scope.Type == policy.ScopeAll || scope.Service == s.Service
+		name := s.Plan.Name
+		if scope.Type == policy.ScopeAll && s.Plan.Group != "" {
+			name = s.Plan.Group
+		}
 		switch {
 		case !inScope, metro == "", metro == s.ActiveMetro:
 		case metro == s.Plan.To:
-			return &Run{s.Plan.Name, "failover"}
+			return &Run{name, "failover"}
 		case metro == s.Plan.From:
-			return &Run{s.Plan.Name, "failback"}
+			return &Run{name, "failback"}
 		}
 	}
 	return nil

@@ -49,7 +49,7 @@ func (v *view) canFailOver(s Service, metro policy.MetroID) bool {
 func (v *view) planEffect(plan string, to policy.MetroID) string {
 	var healthy, omitted, stranded []string
 	for i, s := range v.services {
-		planned := v.Services[i].Plan.Name == plan
+		planned := v.Services[i].Plan.Name == plan || v.Services[i].Plan.Group == plan
 		switch {
 		case planned && s.Level != policy.Critical:
 			healthy = append(healthy, string(s.Service))

@@ -124,6 +124,7 @@ plans:
     to: remote
     services: [failover]
     datasets: [photos]
+    group: city
     rto: 15m
     approvals: 1
     compare: false
@@ -133,3 +134,4 @@ plans:
     hooks:
       start: {exec: [/etc/pharos/machines, start, "{to}"], undo: [/etc/pharos/machines, stop, "{to}"], timeout: 10m}
       fence: {exec: [/etc/pharos/applications, stop, "{from}"]}
+  later: {from: [city-a], to: remote, services: [failover], after: [to-remote]}

@@ -1,0 +1,265 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Membership ties a run to the others that one command has started for a group of plans.
+type Membership struct {
+	Name  string   `json:"name"`  // of the group
+	ID    string   `json:"id"`    // of the run of the group
+	Plans []string `json:"plans"` // that have a run in it; each follows the plans in its key after
+}
+
+func (r *Run) groupID() string {
+	if r.Group == nil {
+		return ""
+	}
+	return r.Group.ID
+}
+
+// Members returns the plans of a group. Each follows those of Plan.After, which must have no cycle.
+func (c Config) Members(group string) (list []Plan) {
+	seen := map[string]bool{}
+	var add func(name string)
+	add = func(name string) {
+		p := c.find(name)
+		if p == nil || p.Group != group || group == "" || seen[name] {
+			return
+		}
+		seen[name] = true
+		for _, earlier := range p.After {
+			add(earlier)
+		}
+		list = append(list, *p)
+	}
+	for _, p := range c.Plans {
+		add(p.Name)
+	}
+	return list
+}
+
+// groupRequests returns a request for each plan of the group q.Plan, and the number of operators who must confirm all.
+// A time applies only to the plans with recovery points.
+func (c Config) groupRequests(q Request) (list []Request, operators int, err error) {
+	members := c.Members(q.Plan)
+	if len(members) == 0 {
+		return nil, 0, refuse(ErrUnknown, "there is no group %s: see pharos plan list", q.Plan)
+	}
+	restores := slices.ContainsFunc(members, func(p Plan) bool { return len(p.Restorable) > 0 })
+	for _, p := range members {
+		one := q
+		if one.Plan = p.Name; restores && len(p.Restorable) == 0 && q.Kind == Failover {
+			one.At, one.AsOf = time.Time{}, time.Time{}
+		}
+		if err := c.validate(one); err != nil {
+			return nil, 0, err
+		}
+		list, operators = append(list, one), max(operators, p.Approvals)
+	}
+	return list, operators, nil
+}
+
+// GroupForecast is the result of the dry run of a group.
+type GroupForecast struct {
+	Request            // Plan is the name of the group
+	Plans   []Forecast `json:"plans"` // each follows the plans in its key after
+	// Approvals is the highest number that any of the plans needs; 0 if there is no such rule.
+	Approvals int `json:"approvals,omitzero"`
+}
+
+// DryRunGroup is FullDryRun for all plans of the group q.Plan.
+func (r *Runner) DryRunGroup(ctx context.Context, q Request) (GroupForecast, error) {
+	requests, operators, err := r.config().groupRequests(q)
+	if err != nil {
+		return GroupForecast{}, err
+	}
+	g := GroupForecast{Request: q}
+	if operators > 1 && !q.SkipApprovals {
+		g.Approvals = operators
+	}
+	type result struct {
+		Forecast
+		err error
+	}
+	for _, one := range inParallel(ctx, requests, func(q Request) result { f, err := r.FullDryRun(ctx, q); return result{f, err} }) {
+		g.Plans, err = append(g.Plans, one.Forecast), cmp.Or(err, one.err)
+	}
+	return g, err
+}
+
+// Arrived reports whether the only obstacle is that the plan runs at the target already. A group leaves it out.
+func (f Forecast) Arrived() bool { return len(f.Obstacles) == 1 && f.Steps[0].Now.Arrived }
+
+// Moving returns the plans that have no obstacle.
+func (g GroupForecast) Moving() []Forecast {
+	return slices.DeleteFunc(slices.Clone(g.Plans), func(f Forecast) bool { return len(f.Obstacles) > 0 })
+}
+
+// Obstacles returns those of all plans, each after the names of its plans.
+func (g GroupForecast) Obstacles() []string {
+	var all Sentences
+	for _, f := range g.Plans {
+		if !f.Arrived() {
+			all.Add(f.Plan, f.Obstacles...)
+		}
+	}
+	if len(all.texts) == 0 && len(g.Moving()) == 0 {
+		return []string{g.allArrived()}
+	}
+	return all.List(0)
+}
+
+func (q Request) allArrived() string {
+	return fmt.Sprintf("all plans of group %s run at the target of a %s already: see pharos plan list", q.Plan, q.Kind)
+}
+
+// Starts reports whether the command would start any run. A planned move is all or nothing.
+func (g GroupForecast) Starts() bool {
+	return len(g.Moving()) > 0 && (!g.Planned() || len(g.Obstacles()) == 0)
+}
+
+// Verdict returns a sentence about the plans that the command would move.
+func (g GroupForecast) Verdict() string {
+	switch moving := words.Count(len(g.Moving()), "plan"); {
+	case len(g.Obstacles()) == 0:
+		return fmt.Sprintf("No obstacles. The %s would move %s.", g.Kind, moving)
+	case g.Starts():
+		return fmt.Sprintf("The %s would move %s, and leave out those with obstacles. Plans after these would wait.", g.Kind, moving)
+	}
+	return fmt.Sprintf("The %s would move no plan.", g.Kind)
+}
+
+// Questions returns the questions of the plans that have no obstacle.
+func (g GroupForecast) Questions() (list Questions) {
+	for _, f := range g.Moving() {
+		var q Question
+		if first := f.Steps[0].Now; first.Question != nil {
+			q = *first.Question
+		}
+		q.Method, q.Warnings = f.Method, slices.Concat(f.Steps[0].Now.Warnings, g.ignoredBy(f.Request))
+		list = append(list, PlanQuestion{Plan: f.Plan, Question: q})
+	}
+	return list
+}
+
+// ignoredBy returns a warning if the request of a group has a time, and that of one of its plans has none.
+func (q Request) ignoredBy(member Request) []string {
+	if q.earlier() && !member.earlier() {
+		return []string{"the plan has no recovery points, so it keeps its latest state: --at and --as-of do not apply to it"}
+	}
+	return nil
+}
+
+// StartGroup stores a run for each plan of the group q.Plan that is not at the target yet. They all wait for a
+// confirmation. An obstacle rejects a planned move of all plans. Otherwise, only the run of its plan is stored as rejected.
+func (r *Runner) StartGroup(ctx context.Context, q Request) (GroupRun, error) {
+	cfg := r.config()
+	requests, operators, err := cfg.groupRequests(q)
+	if err := cmp.Or(err, q.hasReason()); err != nil {
+		return GroupRun{}, err
+	}
+	candidates := inParallel(ctx, requests, func(q Request) candidate { return r.candidate(ctx, cfg, q) })
+	candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.arrived })
+	all, err := readRecords(ctx, r.cluster)
+	if err := cmp.Or(err, q.mayStartGroup(candidates)); err != nil {
+		return GroupRun{}, err
+	}
+	for _, waiting := range GroupRuns(slices.DeleteFunc(slices.Clone(all.requested), all.isAborted)) {
+		if same := waiting.Request; same.invocation() == q.invocation() && same.DataLoss == q.DataLoss && !q.SkipApprovals {
+			return waiting, nil // two operators with the same command must not wait for each other
+		}
+	}
+	suffix := all.freeSuffix(append(words.Each(requests, Request.Name), q.Plan))
+	group := &Membership{Name: q.Plan, ID: q.Plan + suffix, Plans: words.Each(candidates, func(c candidate) string { return c.run.Plan })}
+	if q.SkipApprovals && operators > 1 {
+		if err := r.RecordBypass(ctx, q.Author, q.Reason, fmt.Sprintf("%s %s", q.Kind, group.ID)); err != nil {
+			return GroupRun{}, err
+		}
+	}
+	// A client that disconnects must not leave a part of the group.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	defer cancel()
+	runs := make([]Run, len(candidates))
+	started := time.Now().UTC().Truncate(time.Millisecond)
+	for i, c := range candidates {
+		c.run.ID, c.run.Group = c.run.Plan+suffix, group
+		c.run.Started = started.Add(time.Duration(i) * time.Millisecond) // nodes restore in this order
+		if runs[i], err = r.startMember(ctx, cfg, c, operators, all); err != nil {
+			return GroupRun{}, fmt.Errorf("store the run of %s: %w. To end the runs before it, run pharos plan abort %s", c.run.Plan, err, group.ID)
+		}
+	}
+	return GroupRuns(runs)[0], nil
+}
+
+// mayStartGroup returns the obstacles of a group as an error, if they prevent all its runs.
+func (q Request) mayStartGroup(candidates []candidate) error {
+	var obstacles Sentences
+	for _, c := range candidates {
+		if _, refused := errors.AsType[refusal](c.err); refused {
+			obstacles.Add(c.run.Plan, c.err.Error())
+		} else if c.err != nil {
+			return c.err
+		}
+	}
+	switch n := len(obstacles.all); {
+	case len(candidates) == 0:
+		return refuse(ErrConflict, "%s", q.allArrived())
+	case n == len(candidates), n > 0 && q.Planned():
+		list := obstacles.List(0)
+		return refuse(ErrConflict, "no plan of group %s was started. %s. For all obstacles, run %s", q.Plan, strings.Join(list[:min(len(list), maxNamed)], ". "), q.dryRun())
+	}
+	return nil
+}
+
+func (r *Runner) startMember(ctx context.Context, cfg Config, c candidate, operators int, all records) (Run, error) {
+	if c.err == nil {
+		c.plan.Approvals = operators
+		return r.launch(ctx, cfg, c.plan, c.run, all)
+	}
+	run := c.run
+	run.Owner, run.State, run.Problem, run.Ended, run.LowTTL = cfg.Node, Rejected, c.err.Error(), run.Started, false
+	return run, storeRecord(ctx, r.cluster, policy.KindRun, run.ID, run, run.rank(), run.Author, run.Reason, false)
+}
+
+// Sentences collects sentences about plans, so that each is shown once.
+type Sentences struct {
+	texts []string
+	plans map[string][]string // by text
+	all   []string            // plans with any text
+}
+
+// Add adds the sentences about a plan.
+func (b *Sentences) Add(plan string, texts ...string) {
+	if b.plans == nil {
+		b.plans = map[string][]string{}
+	}
+	for _, text := range words.Unique(texts) {
+		if b.plans[text] == nil {
+			b.texts = append(b.texts, text)
+		}
+		b.plans[text] = append(b.plans[text], plan)
+	}
+	if len(texts) > 0 {
+		b.all = append(b.all, plan)
+	}
+}
+
+// List returns each text after the names of its plans, but alone if it is about several plans, and these are all.
+func (b *Sentences) List(all int) []string {
+	return words.Each(b.texts, func(text string) string {
+		if all > 1 && len(b.plans[text]) == all {
+			return text
+		}
+		return words.Join(b.plans[text], ", ") + ": " + text
+	})
+}
