@@ -2,6 +2,7 @@ package web
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -19,6 +20,7 @@ type dryRunData struct {
 
 	Kinds []optionData // their values are addresses
 	Steps []forecastStepData
+	Group bool // Steps has a row for each plan of a group
 	Warn  []string
 }
 
@@ -40,15 +42,30 @@ func (d *Dashboard) showDryRun(w http.ResponseWriter, r *http.Request, caller ap
 	if err == nil && !slices.Contains(runKinds, q.Kind) {
 		err = api.ErrInvalid.Errorf("found the kind %q, expected %s", q.Kind, words.Or(runKinds))
 	}
-	var f plan.Forecast
+	var data dryRunData
 	if err == nil {
-		f, err = d.backend.DryRunPlan(r.Context(), q)
+		data, err = d.dryRunOf(r.Context(), q)
 	}
 	if err != nil {
 		d.showError(w, r, err)
 		return
 	}
-	d.send(w, r, http.StatusOK, "dry-run", describeForecast(f))
+	d.send(w, r, http.StatusOK, "dry-run", data)
+}
+
+func (d *Dashboard) dryRunOf(ctx context.Context, q plan.Request) (dryRunData, error) {
+	if d.isGroup(ctx, q.Plan) {
+		f, err := d.backend.DryRunGroup(ctx, q)
+		return describeGroupForecast(f), err
+	}
+	f, err := d.backend.DryRunPlan(ctx, q)
+	return describeForecast(f), err
+}
+
+func kindOptions(q plan.Request) []optionData {
+	return words.Each(runKinds, func(kind plan.Kind) optionData {
+		return optionData{dryRunURL(q.Plan, kind), string(kind), kind == q.Kind}
+	})
 }
 
 func describeForecast(f plan.Forecast) dryRunData {
@@ -62,9 +79,7 @@ func describeForecast(f plan.Forecast) dryRunData {
 	} else if f.LastRun != "" {
 		d.Result += fmt.Sprintf(" The outage in %s was %s, plus the DNS TTL.", f.LastRun, words.Lag(f.Outage))
 	}
-	for _, kind := range runKinds {
-		d.Kinds = append(d.Kinds, optionData{dryRunURL(f.Plan, kind), string(kind), kind == f.Kind})
-	}
+	d.Kinds = kindOptions(f.Request)
 	for _, s := range f.Steps {
 		step := forecastStepData{runStepData: runStepData{"ok", string(s.Step), "met", s.Text}}
 		if len(s.Now.Obstacles) > 0 {

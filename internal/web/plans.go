@@ -22,6 +22,7 @@ type runData struct {
 	Problem   string
 	Questions []string
 	Steps     []runStepData
+	Group     bool // Steps has a row for each plan of a group
 	Next      stepData
 	Actions   []stepData // beside the next step
 }
@@ -106,9 +107,9 @@ func runSteps(r plan.Run) (list []runStepData) {
 
 // runs returns the runs that have not ended.
 func (s *state) runs() any {
-	var list []runData
+	list := words.Each(s.openGroups(), s.groupRun)
 	for _, r := range s.plans.Runs {
-		if r.State.Final() {
+		if r.State.Final() || r.Group != nil && !s.resumable(r) { // the card of its group has a row for it
 			continue
 		}
 		d := runData{
@@ -149,7 +150,7 @@ type planData struct {
 func (s *state) recoveryPlans() any {
 	var list []planData
 	for _, p := range s.plans.Plans {
-		d := planData{Name: p.Name, Text: words.Join(p.From, ", ") + " → " + string(p.To), Obstacles: p.Obstacles, Last: "never executed"}
+		d := planData{Name: p.Name, Text: words.Join(p.From, ", ") + " → " + string(p.To) + words.Prefix(", after ", plan.NamePlans(p.After)), Obstacles: p.Obstacles, Last: "never executed"}
 		if d.Goals = append([]meterData{s.recoveryTime(p)}, s.planLoss(p)...); s.role >= api.Operate {
 			d.DryRun = dryRunURL(p.Name, s.nextKind(p))
 		}
@@ -173,7 +174,7 @@ func (s *state) recoveryPlans() any {
 		}
 		list = append(list, d)
 	}
-	return list
+	return append(s.groups(list), list...)
 }
 
 // recoveryTime returns the outage of the last run that had any, against the goal.

@@ -37,12 +37,17 @@ func (s *state) runURL(q url.Values) string {
 
 // problemStep returns the next step of a problem.
 func (s *state) problemStep(p summary.Problem) stepData {
+	run := p.Run()
+	for _, g := range s.openGroups() {
+		if p.Cause == runCause(plan.Run{ID: g.ID}) || run != nil && run.Plan == g.Plan && run.Kind == string(g.Kind) {
+			return s.groupStep(g)
+		}
+	}
 	for _, r := range s.plans.Runs {
 		if p.Cause == runCause(r) && !r.State.Final() {
 			return s.runStep(r)
 		}
 	}
-	run := p.Run()
 	if run == nil {
 		d := s.nextStep(p.Next(), p.Command)
 		d.Node = string(p.Node)
@@ -55,13 +60,17 @@ func (s *state) problemStep(p summary.Problem) stepData {
 	}
 	d := stepData{Command: p.Command, URL: s.runURL(url.Values{paramPlan: {run.Plan}, paramKind: {run.Kind}})}
 	if d.URL != "" {
-		d.Label = runTitle(plan.Kind(run.Kind), run.Plan) + "…"
+		d.Label = s.runTitle(plan.Kind(run.Kind), run.Plan) + "…"
 	}
 	return d
 }
 
-func runTitle(kind plan.Kind, name string) string {
-	return map[plan.Kind]string{plan.Failover: "Fail over", plan.Failback: "Fail back"}[kind] + " with plan " + name
+func (s *state) runTitle(kind plan.Kind, name string) string {
+	object := " with plan "
+	if len(s.plans.Members(name)) > 0 {
+		object = " with group "
+	}
+	return map[plan.Kind]string{plan.Failover: "Fail over", plan.Failback: "Fail back"}[kind] + object + name
 }
 
 // showRun sends the form that starts or changes a run.
@@ -71,17 +80,19 @@ func (d *Dashboard) showRun(w http.ResponseWriter, r *http.Request, caller api.C
 
 // changeRun starts a run, confirms its question, or gives it a command.
 func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api.Caller) {
-	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
-	err := r.ParseForm()
+	r.Body = http.MaxBytesReader(w, r.Body, api.MaxGroupCommand)
+	err := caller.Authorize(api.Approve, "runs of plans")
 	if err == nil {
-		err = caller.Authorize(api.Approve, "runs of plans")
+		err = r.ParseForm()
 	}
 	if err != nil {
 		d.showError(w, r, err)
 		return
 	}
-	asks := ""
+	var asks url.Values
 	switch {
+	case r.PostForm.Has(paramGroupRun):
+		err = d.changeGroup(r.Context(), caller, r.PostForm)
 	case r.PostForm.Has(paramAction):
 		err = d.commandRun(r.Context(), caller, r.PostForm)
 	case r.PostForm.Has(paramRun):
@@ -92,14 +103,17 @@ func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api
 	switch {
 	case err != nil:
 		d.sendRunForm(w, r, caller, r.PostForm, err)
-	case asks != "":
-		d.sendRunForm(w, r, caller, url.Values{paramRun: {asks}}, nil)
+	case asks != nil:
+		d.sendRunForm(w, r, caller, asks, nil)
 	default:
 		title := "The run is in progress"
 		if r.PostForm.Get(paramAction) == "abort" {
 			title = "The run is being aborted"
 		} else if run, err := d.run(r.Context(), r.PostForm.Get(paramRun)); err == nil && run.MissingApprovals() > 0 {
 			title = run.ApprovalText()
+		} else if g, err := d.groupRun(r.Context(), cmp.Or(r.PostForm.Get(paramGroupRun), r.PostForm.Get(paramPlan))); err == nil && len(g.Checking())+len(g.Questions()) > 0 {
+			least := g.LeastApproved()
+			title = cmp.Or(least.ApprovalText(), "The overview shows the runs, and asks for any confirmation that they need")
 		}
 		d.send(w, r, http.StatusOK, "running", struct{ Assets, Title string }{assetsVersion, title})
 	}
@@ -117,28 +131,31 @@ func (d *Dashboard) confirmRun(ctx context.Context, caller api.Caller, f url.Val
 	return d.backend.CommandPlan(ctx, c)
 }
 
-// startRun starts a run. It returns the ID of the run if that waits for a confirmation, else "".
-func (d *Dashboard) startRun(ctx context.Context, caller api.Caller, f url.Values) (asks string, err error) {
+// startRun starts a run. It returns the parameters of the form that confirms it, or nil if it needs none.
+func (d *Dashboard) startRun(ctx context.Context, caller api.Caller, f url.Values) (asks url.Values, err error) {
 	q := runRequest(f, caller)
 	if err := checkReason(q.Reason, true); err != nil {
-		return "", err
+		return nil, err
 	}
 	form, err := d.startForm(ctx, caller, q)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if form.Digest == "" || form.Digest != f.Get(paramEffect) {
-		return "", api.ErrConflict.Errorf("the effect of the run has changed since its dry run; nothing was changed")
+		return nil, api.ErrConflict.Errorf("the effect of the run has changed since its dry run; nothing was changed")
 	}
 	if !slices.Equal(f[paramConfirm], form.Confirm) {
-		return "", errNotConfirmed
+		return nil, errNotConfirmed
 	}
 	q.DataLoss = slices.Contains(form.Confirm, ignoreDataLoss)
+	if d.isGroup(ctx, q.Plan) {
+		return d.startGroup(ctx, q)
+	}
 	run, err := d.backend.StartPlan(ctx, q)
 	if err != nil || !d.asks(ctx, run.ID) {
-		return "", err
+		return nil, err
 	}
-	return run.ID, nil
+	return url.Values{paramRun: {run.ID}}, nil
 }
 
 // runRequest returns the run of a form. It is a failover unless the form says otherwise.
@@ -184,6 +201,8 @@ func (d *Dashboard) sendRunForm(w http.ResponseWriter, r *http.Request, caller a
 	err := caller.Authorize(api.Approve, "runs of plans")
 	switch {
 	case err != nil:
+	case f.Has(paramGroupRun):
+		form, err = d.groupForm(r.Context(), f)
 	case f.Has(paramAction):
 		form, err = d.commandForm(r.Context(), f)
 	case f.Has(paramRun):
@@ -202,7 +221,7 @@ func (d *Dashboard) sendRunForm(w http.ResponseWriter, r *http.Request, caller a
 func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Request) (formData, error) {
 	run := summary.Run{Plan: q.Plan, Kind: string(q.Kind)}
 	form := formData{
-		Assets: assetsVersion, Action: "/run", Title: runTitle(q.Kind, q.Plan), Reason: q.Reason, Danger: true,
+		Assets: assetsVersion, Action: "/run", Reason: q.Reason, Danger: true,
 		Fields:  []fieldData{{paramPlan, q.Plan}, {paramKind, string(q.Kind)}},
 		Command: run.Command(),
 	}
@@ -210,6 +229,9 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 	s, err := readState(ctx, d.backend, caller.Role)
 	if err != nil {
 		return form, err
+	}
+	if form.Title = s.runTitle(q.Kind, q.Plan); len(s.plans.Members(q.Plan)) > 0 {
+		return d.completeGroupForm(ctx, form, q), nil
 	}
 	if !slices.ContainsFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan }) { // the name comes from the URL, so it must not reach a command unchecked
 		return form, api.ErrNotFound.Errorf("there is no plan %q", q.Plan)
@@ -306,6 +328,10 @@ func (d *Dashboard) commandForm(ctx context.Context, f url.Values) (formData, er
 	switch {
 	case action == "resume":
 		form.Effect = fmt.Sprintf("Checks the condition of step %s again, and continues. A loss of data needs its own confirmation.", run.Step)
+	case action == "skip" && len(run.Awaits) > 0:
+		form.Title, form.Command = "End the wait of "+run.ID, "pharos plan resume "+run.ID+" --skip"
+		form.Effect = fmt.Sprintf("Continues step %s without waiting for %s.", run.Step, plan.NamePlans(run.Awaits))
+		form.Confirm = []string{fmt.Sprintf("I accept that the services may not work at %s.", run.To)}
 	case action == "skip":
 		form.Title, form.Command = fmt.Sprintf("Skip step %s of %s", run.Step, run.ID), "pharos plan resume "+run.ID+" --skip"
 		form.Effect = fmt.Sprintf("Continues although the condition of step %s is not met.", run.Step)

@@ -23,6 +23,7 @@ type Backend interface {
 	api.OrderBackend
 	api.EventBackend
 	api.PlanBackend
+	api.GroupBackend
 	Replication(ctx context.Context) ([]replication.Status, error)
 	// StoreSites returns the site of each store; "" if it has none.
 	StoreSites() map[string]string

@@ -28,6 +28,7 @@ type fixed struct {
 	api.OrderBackend
 	api.EventBackend
 	api.PlanBackend
+	api.GroupBackend
 	status   api.Status
 	datasets []replication.Status
 	events   []api.Event
