@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/probe"
 )
 
 // The drill of a group restores the data of all its plans into one sandbox. The steps start and verify then
@@ -86,4 +87,25 @@ func (x *execution) verifyParts(ctx context.Context) (string, error) {
 		return "", errors.New(strings.Join(failed, ". "))
 	}
 	return strings.Join(passed, ". "), nil
+}
+
+// sharedStandIns describes the checks of a part that the application of another part can answer. In the sandbox, all
+// endpoints with a host have one address.
+func (p *Plan) sharedStandIns(part Plan) (list []string) {
+	ports := func(of Plan) (all []uint16) {
+		for _, s := range of.Services {
+			for _, t := range s.Checks {
+				if t.Address == probe.StandIn && t.Port() != 0 {
+					all = append(all, t.Port())
+				}
+			}
+		}
+		return all
+	}
+	for _, port := range ports(part) {
+		if slices.ContainsFunc(p.Parts, func(o Plan) bool { return o.Name != part.Name && slices.Contains(ports(o), port) }) {
+			list = append(list, fmt.Sprintf("the health of each service on its own (their hosts share %s:%d)", probe.StandIn, port))
+		}
+	}
+	return list
 }

@@ -55,7 +55,7 @@ func (p *Plan) notRehearsed() []string {
 	}
 	var gaps plan.Sentences
 	for _, part := range p.Parts {
-		gaps.Add(part.Name, part.gaps()...)
+		gaps.Add(part.Name, append(part.gaps(), p.sharedStandIns(part)...)...)
 	}
 	for _, name := range p.Omitted {
 		gaps.Add(name, fmt.Sprintf("everything (no drill on %s)", p.Node))

@@ -3,11 +3,13 @@ package plan
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // A run waits for the runs of other plans by reading their records, so no node coordinates a group (ADR 57).
@@ -22,7 +24,8 @@ func (x *execution) checkInTurn(ctx context.Context, s Step) Condition {
 		if err != nil {
 			return unchecked(err)
 		}
-		if c := x.turn(s, slices.Concat(all.runs, all.requested)); !c.Met {
+		if c := x.turn(s, all.runs); !c.Met {
+			c.deferred = true
 			return c
 		}
 	}
@@ -39,7 +42,7 @@ func (x *execution) checkInTurn(ctx context.Context, s Step) Condition {
 // waitsBefore reports whether other runs can delay a step. After a takeover, they delay no step that has had an effect.
 func (x *execution) waitsBefore(s Step) bool {
 	r := x.run
-	if r.Group == nil && len(x.plan.After) == 0 || len(r.NotAwaited) > 0 || s != StepStart && r.position(s) > 1 {
+	if r.Group == nil && len(x.plan.After) == 0 || !slices.Contains([]Step{StepCheck, StepStart, StepPrepare, StepFence}, s) {
 		return false
 	}
 	return !slices.ContainsFunc(r.Steps, func(begun StepRecord) bool {
@@ -49,38 +52,97 @@ func (x *execution) waitsBefore(s Step) bool {
 
 // turn is met if no other run delays a step.
 func (x *execution) turn(s Step, runs []Run) Condition {
-	if c := x.run.groupIsReady(s, runs); !c.Met {
+	r := x.run
+	switch c := r.groupIsReady(s, runs); {
+	case !c.Met:
+		return c
+	case s == StepStart:
+		return r.awaitPlans(x.plan.After, runs, "passed verify", (*Run).verified)
+	case s != StepPrepare || len(r.Restores) == 0:
 		return c
 	}
-	switch s {
-	case StepStart:
-		return x.run.awaitPlans(x.plan.After, runs, "passed verify", (*Run).verified)
-	case StepPrepare: // the step start follows the promotion, which must not leave the services waiting for a run that is rolled back
-		return x.run.awaitPlans(x.plan.After, runs, "begun promote", func(o *Run) bool { return !o.Promoting.IsZero() || o.promoted() })
+	// The step start follows the promotion, which must not leave the services waiting for a run that is rolled back.
+	if c := r.awaitPlans(x.plan.After, runs, "begun promote", func(o *Run) bool { return !o.Promoting.IsZero() || !o.Moved.IsZero() }); !c.Met {
+		return c
+	}
+	return x.nodesAreFree(runs)
+}
+
+// groupIsReady lets a planned run change nothing until all runs of its group have passed their step check.
+func (r *Run) groupIsReady(s Step, runs []Run) Condition {
+	if r.Group == nil || !r.Planned() || !r.Blocked.IsZero() || !r.Promoting.IsZero() {
+		return Condition{Met: true}
+	}
+	checking := slices.Clone(r.Group.Plans)
+	stored := 0
+	for i := range runs {
+		o := &runs[i]
+		if o.groupID() != r.Group.ID {
+			continue
+		}
+		if stored++; o.passed(StepCheck) {
+			checking = slices.DeleteFunc(checking, func(name string) bool { return name == o.Plan })
+		} else if o.State.Final() {
+			text := "another run of the group has ended in its step check: see pharos plan status " + r.Group.ID
+			return Condition{Text: text, Obstacles: []string{text}, futile: s != StepCheck}
+		}
+	}
+	switch {
+	case s == StepCheck || len(checking) == 0:
+		return Condition{Met: true}
+	case stored < len(r.Group.Plans):
+		return Condition{Text: "not all runs of the group have started: see pharos plan status " + r.Group.ID}
+	}
+	return Condition{Text: "waiting for the step check of " + NamePlans(checking), progressed: true}
+}
+
+// nodesAreFree is met if the restores of a planned run would not queue behind those of earlier plans of its group.
+// Its writes would be blocked meanwhile.
+func (x *execution) nodesAreFree(runs []Run) Condition {
+	r := x.run
+	if r.Group == nil {
+		return Condition{Met: true}
+	}
+	places := x.cluster.Places()
+	nodesOf := func(o *Run) (nodes []string) { // one for each restore
+		for _, s := range places {
+			if s.Machine == "" && s.Site == string(o.To) && slices.Contains(o.restoredNames(), s.Dataset) {
+				nodes = append(nodes, s.Node)
+			}
+		}
+		return nodes
+	}
+	taken := map[string]int{}
+	for i := range runs {
+		o := &runs[i]
+		ahead := !o.Blocked.IsZero() || slices.Index(r.Group.Plans, o.Plan) < slices.Index(r.Group.Plans, r.Plan)
+		if o.groupID() == r.Group.ID && o.ID != r.ID && ahead && o.State == Running && len(o.Awaits) == 0 && !o.passed(StepSync) {
+			for _, node := range nodesOf(o) {
+				taken[node]++
+			}
+		}
+	}
+	before := maps.Clone(taken)
+	for _, node := range nodesOf(r) {
+		if taken[node]++; before[node] > 0 && taken[node] > replication.MaxRestores {
+			return Condition{Text: fmt.Sprintf("waiting until %s has restored the data of other plans", node), progressed: true}
+		}
 	}
 	return Condition{Met: true}
 }
 
-// groupIsReady lets a planned run leave its first step only if all runs of its group have passed theirs.
-func (r *Run) groupIsReady(s Step, runs []Run) Condition {
-	if r.Group == nil || !r.Planned() || r.position(s) > 1 || !r.Blocked.IsZero() {
-		return Condition{Met: true}
+// laterWaits returns a warning for each run outside of its group for which the step start would wait.
+func (x *execution) laterWaits(ctx context.Context) (list []string) {
+	if len(x.plan.After) == 0 {
+		return nil
 	}
-	checking := slices.Clone(r.Group.Plans)
-	for i := range runs {
-		switch o := &runs[i]; {
-		case o.groupID() != r.Group.ID:
-		case o.State == Rejected:
-			text := "another plan of the group is rejected: see pharos plan status " + r.Group.ID
-			return Condition{Text: text, Obstacles: []string{text}, futile: s != StepCheck}
-		case o.State.Final(), o.passed(StepCheck):
-			checking = slices.DeleteFunc(checking, func(name string) bool { return name == o.Plan })
+	all, _ := readRecords(ctx, x.cluster) // fails only while the node stops
+	for _, name := range x.plan.After {
+		if o, needed := x.run.predecessor(name, all.runs); needed && o != nil && !o.verified() && (o.Group == nil || o.Group.ID != x.run.groupID()) {
+			list = append(list, fmt.Sprintf("the step start waits until %s has passed verify, which is %s", o.ID, o.State))
 		}
 	}
-	if s == StepCheck || len(checking) == 0 {
-		return Condition{Met: true}
-	}
-	return Condition{Text: "waiting for the step check of " + NamePlans(checking), awaits: checking, progressed: true}
+	return list
 }
 
 // awaitPlans is met if the runs of plans have reached a state. A paused run is no reason to pause r too: r continues
@@ -90,10 +152,10 @@ func (r *Run) awaitPlans(plans []string, runs []Run, state string, reached func(
 	var moving, ended []string
 	for _, name := range plans {
 		switch o, needed := r.predecessor(name, runs); {
-		case !needed, o != nil && r.sameDirection(o) && reached(o):
+		case !needed, slices.Contains(r.NotAwaited, name), o != nil && r.sameDirection(o) && !o.undone() && reached(o):
 			continue
 		case o == nil:
-			ended = append(ended, fmt.Sprintf("%s must have %s, but its run in %s is not stored", name, state, r.Group.ID))
+			ended = append(ended, fmt.Sprintf("%s must have %s, but its run in %s has not started", name, state, r.Group.ID))
 		case o.State.Final() || !r.sameDirection(o):
 			ended = append(ended, fmt.Sprintf("%s must have %s, but its %s %s is %s", name, state, o.Kind, o.ID, o.State))
 			c.futile = r.Planned() && r.Promoting.IsZero()
@@ -110,7 +172,8 @@ func (r *Run) awaitPlans(plans []string, runs []Run, state string, reached func(
 }
 
 // predecessor returns the newest run of another plan, and whether r depends on it. It does if both are in the same run of
-// a group, or if that plan is on its way in the same direction. The run is nil while its record is missing.
+// a group, or if that plan is on its way in the same direction; a rescue waits only for another rescue. The run is nil
+// while its record is missing.
 func (r *Run) predecessor(plan string, runs []Run) (newest *Run, needed bool) {
 	together := r.Group != nil && slices.Contains(r.Group.Plans, plan)
 	var sibling *Run
@@ -126,7 +189,7 @@ func (r *Run) predecessor(plan string, runs []Run) (newest *Run, needed bool) {
 		}
 	}
 	if !together {
-		return newest, newest != nil && (slices.Contains(r.Awaits, plan) || !newest.State.Final() && r.sameDirection(newest))
+		return newest, newest != nil && (slices.Contains(r.Awaits, plan) || !newest.State.Final() && r.sameDirection(newest) && (r.Planned() || !newest.Planned()))
 	}
 	// The sibling may be rejected because an earlier run of its plan has not ended.
 	if sibling != nil && newest != nil && sibling.State.Final() && !sibling.verified() && (newest.Started.After(sibling.Started) || !newest.State.Final()) {
@@ -143,7 +206,9 @@ func (r *Run) passed(s Step) bool {
 	return step != nil && step.Result != "" && step.Result != "failed"
 }
 
-func (r *Run) verified() bool { return r.passed(StepVerify) }
+func (r *Run) undone() bool { return r.State == RollingBack || r.State == RolledBack }
+
+func (r *Run) verified() bool { return r.passed(StepVerify) && !r.undone() }
 
 // NamePlans returns the names of a few plans, or the number of many.
 func NamePlans(names []string) string {

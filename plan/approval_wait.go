@@ -234,8 +234,9 @@ func (r *Runner) RunsAndRequests(ctx context.Context) ([]Run, error) {
 	return runs, err
 }
 
-// withApprovals sets Approvals of the runs, and returns them.
+// withApprovals returns the runs with their Approvals.
 func (r records) withApprovals(runs []Run, cfg Config) []Run {
+	runs = slices.Clone(runs)
 	for i := range runs {
 		runs[i].Approvals = r.approvalsOf(&runs[i], cfg, time.Now())
 	}

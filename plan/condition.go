@@ -36,8 +36,6 @@ type Condition struct {
 	Diverted bool `json:"-"`
 	// Obstacles prevent that the condition can be met. Each names its remedy.
 	Obstacles []string `json:"obstacles,omitempty"`
-	// Arrived reports that the only obstacle is that everything is at the target already.
-	Arrived bool `json:"arrived,omitzero"`
 	// Warnings are consequences of the run that do not prevent it, such as data that stays behind.
 	Warnings []string `json:"warnings,omitempty"`
 	// Failed is the time of the first failed check after which the services had no healthy endpoint
@@ -52,6 +50,10 @@ type Condition struct {
 	restores []Restore // replace Run.Restores; nil if they are unchanged
 	// progressed reports that the condition has come closer since the last check, so the timeout begins again.
 	progressed bool
+	// arrived reports that the only obstacle is that everything is at the target already.
+	arrived bool
+	// deferred reports that the condition was not checked, because other runs come first.
+	deferred bool
 	// futile reports that the condition can no longer be met without a loss, so the run is rolled back.
 	futile bool
 }

@@ -19,6 +19,8 @@ type Forecast struct {
 	Lost  []policy.SiteID `json:"lost,omitempty"` // sites that the run declares lost
 	Steps []ForecastStep  `json:"steps"`
 	After []string        `json:"after,omitempty"` // see Plan
+	// LeftOut is the reason why a group would start no run for the plan although that is no obstacle, or "".
+	LeftOut string `json:"left_out,omitzero"`
 	// Method says which data is restored and which is promoted; "" if nothing is restored.
 	Method string `json:"method,omitempty"`
 	// Estimate is nil unless a drill has restored the same datasets.

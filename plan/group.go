@@ -91,25 +91,28 @@ func (r *Runner) DryRunGroup(ctx context.Context, q Request) (GroupForecast, err
 		Forecast
 		err error
 	}
+	all, err := readRecords(ctx, r.cluster)
 	for _, one := range inParallel(ctx, requests, func(q Request) result { f, err := r.FullDryRun(ctx, q); return result{f, err} }) {
+		if id := all.underWay(one.Request); id != "" {
+			one.LeftOut = id + " is moving it"
+		} else if len(one.Obstacles) == 1 && len(one.Steps) > 0 && one.Steps[0].Now.arrived {
+			one.LeftOut = "it runs there already"
+		}
 		g.Plans, err = append(g.Plans, one.Forecast), cmp.Or(err, one.err)
 	}
 	return g, err
 }
 
-// Arrived reports whether the only obstacle is that the plan runs at the target already. A group leaves it out.
-func (f Forecast) Arrived() bool { return len(f.Obstacles) == 1 && f.Steps[0].Now.Arrived }
-
-// Moving returns the plans that have no obstacle.
+// Moving returns the plans that would get a run.
 func (g GroupForecast) Moving() []Forecast {
-	return slices.DeleteFunc(slices.Clone(g.Plans), func(f Forecast) bool { return len(f.Obstacles) > 0 })
+	return slices.DeleteFunc(slices.Clone(g.Plans), func(f Forecast) bool { return len(f.Obstacles) > 0 || f.LeftOut != "" })
 }
 
 // Obstacles returns those of all plans, each after the names of its plans.
 func (g GroupForecast) Obstacles() []string {
 	var all Sentences
 	for _, f := range g.Plans {
-		if !f.Arrived() {
+		if f.LeftOut == "" {
 			all.Add(f.Plan, f.Obstacles...)
 		}
 	}
@@ -120,7 +123,7 @@ func (g GroupForecast) Obstacles() []string {
 }
 
 func (q Request) allArrived() string {
-	return fmt.Sprintf("all plans of group %s run at the target of a %s already: see pharos plan list", q.Plan, q.Kind)
+	return fmt.Sprintf("all plans of group %s run at the target of a %s already, or are on their way: see pharos plan list", q.Plan, q.Kind)
 }
 
 // Starts reports whether the command would start any run. A planned move is all or nothing.
@@ -160,8 +163,8 @@ func (q Request) ignoredBy(member Request) []string {
 	return nil
 }
 
-// StartGroup stores a run for each plan of the group q.Plan that is not at the target yet. They all wait for a
-// confirmation. An obstacle rejects a planned move of all plans. Otherwise, only the run of its plan is stored as rejected.
+// StartGroup stores a run for each plan of the group q.Plan that is neither at the target nor on its way. They all wait
+// for a confirmation. An obstacle rejects a planned move of all plans. Otherwise, only the run of its plan is stored as rejected.
 func (r *Runner) StartGroup(ctx context.Context, q Request) (GroupRun, error) {
 	cfg := r.config()
 	requests, operators, err := cfg.groupRequests(q)
@@ -169,15 +172,13 @@ func (r *Runner) StartGroup(ctx context.Context, q Request) (GroupRun, error) {
 		return GroupRun{}, err
 	}
 	candidates := inParallel(ctx, requests, func(q Request) candidate { return r.candidate(ctx, cfg, q) })
-	candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.arrived })
-	all, err := readRecords(ctx, r.cluster)
+	all, err := readRecords(ctx, r.cluster) // the checks may have taken seconds
+	if waiting, found := all.unconfirmedGroup(q); found {
+		return waiting, nil
+	}
+	candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.arrived || all.underWay(c.run.Request) != "" })
 	if err := cmp.Or(err, q.mayStartGroup(candidates)); err != nil {
 		return GroupRun{}, err
-	}
-	for _, waiting := range GroupRuns(slices.DeleteFunc(slices.Clone(all.requested), all.isAborted)) {
-		if same := waiting.Request; same.invocation() == q.invocation() && same.DataLoss == q.DataLoss && !q.SkipApprovals {
-			return waiting, nil // two operators with the same command must not wait for each other
-		}
 	}
 	suffix := all.freeSuffix(append(words.Each(requests, Request.Name), q.Plan))
 	group := &Membership{Name: q.Plan, ID: q.Plan + suffix, Plans: words.Each(candidates, func(c candidate) string { return c.run.Plan })}
@@ -189,16 +190,46 @@ func (r *Runner) StartGroup(ctx context.Context, q Request) (GroupRun, error) {
 	// A client that disconnects must not leave a part of the group.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	runs := make([]Run, len(candidates))
 	started := time.Now().UTC().Truncate(time.Millisecond)
-	for i, c := range candidates {
-		c.run.ID, c.run.Group = c.run.Plan+suffix, group
-		c.run.Started = started.Add(time.Duration(i) * time.Millisecond) // nodes restore in this order
-		if runs[i], err = r.startMember(ctx, cfg, c, operators, all); err != nil {
-			return GroupRun{}, fmt.Errorf("store the run of %s: %w. To end the runs before it, run pharos plan abort %s", c.run.Plan, err, group.ID)
+	for i := range candidates {
+		run := &candidates[i].run
+		run.ID, run.Group = run.Plan+suffix, group
+		run.Started = started.Add(time.Duration(i) * time.Millisecond) // nodes restore in this order
+	}
+	var runs []Run
+	for _, c := range inParallel(ctx, candidates, func(c candidate) candidate { c.run, c.err = r.startMember(ctx, cfg, c, operators, all); return c }) {
+		if runs = append(runs, c.run); c.err != nil {
+			return GroupRun{}, fmt.Errorf("store the run of %s: %w. To end the others, run pharos plan abort %s", c.run.Plan, c.err, group.ID)
 		}
 	}
 	return GroupRuns(runs)[0], nil
+}
+
+// unconfirmedGroup returns the runs that the same command has started, if they still wait for their confirmation. Two
+// operators must not wait for each other.
+func (r records) unconfirmedGroup(q Request) (GroupRun, bool) {
+	for _, g := range GroupRuns(slices.Concat(r.runs, r.requested)) {
+		waiting := g.Count(func(run *Run) bool {
+			c, given := r.newCommand(*run)
+			return run.unconfirmed() && !(given && c.Action == "abort")
+		})
+		if waiting > 0 && len(g.Missing) == 0 && g.invocation() == q.invocation() && g.DataLoss == q.DataLoss && !q.SkipApprovals {
+			return g, true
+		}
+	}
+	return GroupRun{}, false
+}
+
+// underWay returns the ID of a run that is making the move of a request, or "". A group leaves its plan out: a new
+// run would replace it before the confirmation, and begin its restores again.
+func (r records) underWay(q Request) string {
+	for i := range r.runs {
+		o := &r.runs[i]
+		if (o.State == Running || o.State == Paused) && o.passed(StepCheck) && o.Moved.IsZero() && o.invocation() == q.invocation() {
+			return o.ID
+		}
+	}
+	return ""
 }
 
 // mayStartGroup returns the obstacles of a group as an error, if they prevent all its runs.

@@ -22,6 +22,8 @@ type GroupRun struct {
 	Ended   time.Time `json:"ended,omitzero"`
 	Runs    []Run     `json:"runs"`              // each follows the plans in its key after
 	Missing []string  `json:"missing,omitempty"` // plans whose record this node lacks
+	// Settled reports that no run continues without an operator, or without a site that is lost. Only FindGroupRun sets it.
+	Settled bool `json:"settled,omitzero"`
 }
 
 // GroupRuns returns the runs of groups among runs, in the order of their first run.
@@ -48,6 +50,7 @@ func FindGroupRun(runs []Run, name string) (GroupRun, bool) {
 	all := GroupRuns(runs)
 	for _, g := range slices.Backward(all) {
 		if g.ID == name || g.Plan == name {
+			g.Settled = g.settled(runs)
 			return g, true
 		}
 	}
@@ -113,8 +116,8 @@ func (g GroupRun) Progress() string {
 	return fmt.Sprintf("%d of %s %s moved", moved, words.Count(g.Size(), "plan"), words.Plural(moved, "has", "have"))
 }
 
-// Settled reports whether no run continues without an operator, or without a site that is lost. all has the runs of all plans.
-func (g GroupRun) Settled(all []Run) bool {
+// settled returns the value of Settled. all has the runs of all plans.
+func (g GroupRun) settled(all []Run) bool {
 	settled := map[string]bool{}
 	var is func(r *Run) bool
 	is = func(r *Run) bool {

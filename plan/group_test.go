@@ -19,6 +19,8 @@ import (
 	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/restorer"
 )
 
 // town is one node with the group city: login, shop after login, pay after shop, and mail. Each plan has a service of its
@@ -234,7 +236,7 @@ func TestPausedRunDelaysOnlyThoseAfterIt(t *testing.T) {
 		w.give("ann", "confirm")
 		w.expect("login paused, shop running, pay running, mail done", "login")
 		w.expectAlarms(policy.AlarmRunPaused)
-		if !w.group().Settled(w.runs()) {
+		if !w.group().Settled {
 			t.Error("the command would wait forever")
 		}
 		w.stop()
@@ -368,4 +370,112 @@ func TestGroupWithoutApprovalsRaisesOneAlarm(t *testing.T) {
 		w.expect(allDone, "login shop pay")
 		w.expectAlarms(policy.AlarmApprovalsBypassed)
 	})
+}
+
+// After a restart of its owner, an obstacle ends a run as rolled back.
+func TestObstacleAfterARestartRejectsAll(t *testing.T) {
+	inTown(t, 0, func(w *town) {
+		w.begin(Switchover)
+		w.stop()
+		w.setBroken("start-pay", true)
+		w.boot(w.config())
+		w.expect("login rolled back, shop rolled back, pay rolled back, mail rolled back", "")
+	})
+}
+
+func TestRepeatedCommandReplacesNoRun(t *testing.T) {
+	inTown(t, 0, func(w *town) {
+		w.setBroken("shop", true)
+		w.begin(Failover)
+		w.begin(Failover) // by another operator
+		w.give("ann", "confirm")
+		w.expect("login done, shop paused, pay running, mail done", "login shop")
+		f, err := w.DryRunGroup(w.t.Context(), request(Failover, "city"))
+		if w.must(err); f.Starts() || f.Plans[1].LeftOut != w.group().Runs[1].ID+" is moving it" {
+			w.t.Errorf("found %+v", f.Plans[1])
+		}
+		if _, err := w.StartGroup(w.t.Context(), request(Failover, "city")); !errors.Is(err, ErrConflict) || len(w.runs()) != 4 {
+			w.t.Errorf("found %v and %d runs, expected the first 4", err, len(w.runs()))
+		}
+	})
+}
+
+func TestPlannedGroupPausesWithoutARecord(t *testing.T) {
+	inTown(t, 0, func(w *town) {
+		w.begin(Switchover)
+		w.stop()
+		delete(w.entries, policy.EntryKey{Kind: policy.KindRun, Key: w.group().Runs[3].ID})
+		w.boot(w.config())
+		w.give("ann", "confirm")
+		w.expect("login paused, shop paused, pay paused", "")
+	})
+}
+
+func TestRescueWaitsForNoPlannedRun(t *testing.T) {
+	inTown(t, 0, func(w *town) {
+		w.setBroken("login", true)
+		for _, q := range []Request{request(Switchover, "login"), request(Failover, "shop")} {
+			_, err := w.Start(w.t.Context(), q)
+			w.must(err)
+			time.Sleep(10 * time.Second)
+		}
+		if shop := w.runs()[1]; shop.State != Done {
+			w.t.Errorf("found %+v", shop)
+		}
+	})
+}
+
+// TestTurnToRestore has the planned runs a to f, each with one restore on the same node. f is after a.
+func TestTurnToRestore(t *testing.T) {
+	group := &Membership{ID: "city-1", Plans: []string{"a", "b", "c", "d", "e", "f"}}
+	var runs []Run
+	var places []restorer.Status
+	for _, name := range group.Plans {
+		runs = append(runs, Run{
+			ID: name + "-1", Request: request(Switchover, name), Group: group, To: "remote", State: Running,
+			Restores: []Restore{{Choice: replication.Choice{Dataset: name}}}, Steps: []StepRecord{{Step: StepCheck, Result: "ok"}},
+		})
+		places = append(places, restorer.Status{Dataset: name, Node: "r1", Site: "remote"})
+	}
+	expect := func(want string) {
+		t.Helper()
+		got := ""
+		for i, r := range runs {
+			x := &execution{run: &runs[i], cluster: Cluster{Places: func() []restorer.Status { return places }}}
+			if r.Plan == "f" {
+				x.plan.After = []string{"a"}
+			}
+			if !x.turn(StepPrepare, runs).Met {
+				got += r.Plan
+			}
+		}
+		if got != want {
+			t.Errorf("found that %q wait, expected %q", got, want)
+		}
+	}
+	expect("ef")
+	runs[0].Steps = append(runs[0].Steps, StepRecord{Step: StepSync, Result: "ok"}, StepRecord{Step: StepPromote, Result: "ok"})
+	runs[1].State = Paused
+	expect("f") // a can still be rolled back
+	runs[0].Promoting = time.Now()
+	expect("")
+}
+
+// A run with a queued restore pauses only if another of its own restores has stalled.
+func TestQueueIsProgress(t *testing.T) {
+	x := &execution{run: &Run{ID: "p-1", To: "remote"}}
+	var places []restorer.Status
+	for _, name := range []string{"a", "b"} {
+		choice, at := replication.Choice{Dataset: name}, replication.RestorePlace{Node: "r1", Site: "remote", Path: "/" + name}
+		x.run.Restores = append(x.run.Restores, Restore{Choice: choice})
+		x.plan.Restorable = append(x.plan.Restorable, replication.Dataset{Name: name, Points: &replication.Points{Places: []replication.RestorePlace{at}}})
+		places = append(places, restorer.Status{Dataset: name, Node: "r1", Site: "remote", Task: &restorer.TaskStatus{Run: "p-1", Choice: choice, Phase: restorer.Preparing, Queued: true}})
+	}
+	x.cluster = Cluster{Places: func() []restorer.Status { return places }, State: new(town).state}
+	for _, queued := range []bool{true, false} {
+		places[0].Task.Queued = queued
+		if c, _ := newRestores(x).(*restores).reached(t.Context(), restorer.Prepared); c.progressed != queued || !strings.Contains(c.Text, "b on r1: queued") {
+			t.Errorf("with the first restore queued: %t, found %+v", queued, c)
+		}
+	}
 }

@@ -48,6 +48,7 @@ type Machine struct {
 
 	// The other fields are not stored. Another owner begins with their zero values.
 	apply    bool      // the change of the current step is next
+	deferred bool      // the last check has found that other runs come first
 	failure  string    // error of the last change; "" if it succeeded
 	next     time.Time // earliest time of the next task
 	pause    time.Duration
@@ -206,7 +207,7 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	if len(m.Awaits) > 0 && len(c.awaits) == 0 {
 		r.Started, m.deadline, m.pause = now, time.Time{}, 0
 	}
-	m.Awaits = c.awaits
+	m.Awaits, m.deferred = c.awaits, c.deferred
 	if m.deadline.IsZero() || c.progressed {
 		m.deadline = now.Add(m.timeout)
 		if m.Step == StepPrepare {
@@ -234,7 +235,7 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 		m.reject(c.Text, now)
 	case m.Step != StepProtect && !now.Before(m.deadline):
 		m.State, m.Problem = Paused, c.Text
-	case len(c.awaits) > 0:
+	case c.deferred:
 		m.Problem, m.next = c.Text, now.Add(awaitPause)
 	default:
 		m.Problem, m.apply = c.Text, c.Change != ""
@@ -437,7 +438,7 @@ func (m *Machine) Obey(c Command, stamp policy.Stamp, now time.Time) {
 		m.State = Running
 		m.begins(m.Step)
 	case c.Action == "skip" && len(m.Awaits) > 0:
-		m.State, m.NotAwaited = Running, m.Awaits
+		m.State, m.NotAwaited = Running, slices.Concat(m.NotAwaited, m.Awaits)
 		m.begins(m.Step)
 	case c.Action == "skip":
 		m.finish("skipped", now)

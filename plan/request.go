@@ -65,7 +65,7 @@ type candidate struct {
 	run     Run
 	all     records // before the check
 	err     error   // nil if it can start
-	arrived bool    // see Condition.Arrived
+	arrived bool    // see Condition
 }
 
 func (r *Runner) candidate(ctx context.Context, cfg Config, q Request) (c candidate) {
@@ -80,7 +80,7 @@ func (r *Runner) candidate(ctx context.Context, cfg Config, q Request) (c candid
 	}
 	// A run that is rejected later would have replaced an earlier run that still copies data.
 	if now := r.ready(ctx, c.plan, c.run); len(now.Obstacles) > 0 {
-		c.err, c.arrived = refuse(ErrConflict, "%s", now.Text), now.Arrived
+		c.err, c.arrived = refuse(ErrConflict, "%s", now.Text), now.arrived
 	} else {
 		c.err = r.assign(ctx, cfg, &c.run, c.all)
 	}

@@ -124,6 +124,7 @@ func (r *restores) reached(ctx context.Context, phases ...restorer.Phase) (Condi
 	}
 	all, progressed := slices.Clone(r.run.Restores), false
 	var reasons []string
+	var queued, working bool
 	for i, s := range all {
 		place, _ := r.plan.restorable(s.Dataset).PlaceAt(string(r.run.To))
 		switch task := r.task(s); {
@@ -133,7 +134,8 @@ func (r *restores) reached(ctx context.Context, phases ...restorer.Phase) (Condi
 		case task == nil:
 			reasons = append(reasons, fmt.Sprintf("%s: node %s has not begun the restore", s.Dataset, place.Node))
 		default:
-			progressed = r.advanced(storedAt{dataset: s.Dataset}, task.DoneBytes, task.Error) || task.Queued || progressed
+			progressed = r.advanced(storedAt{dataset: s.Dataset}, task.DoneBytes, task.Error) || progressed
+			queued, working = queued || task.Queued, working || !task.Queued && task.Phase == restorer.Preparing
 			all[i] = s.with(*task)
 			if !slices.Contains(phases, task.Phase) {
 				reasons = append(reasons, fmt.Sprintf("%s on %s: %s", s.Dataset, place.Node, taskText(*task)))
@@ -141,7 +143,7 @@ func (r *restores) reached(ctx context.Context, phases ...restorer.Phase) (Condi
 		}
 	}
 	c := unmet(reasons, "", "")
-	c.restores, c.progressed = all, progressed
+	c.restores, c.progressed = all, progressed || queued && !working // the queue must not hide its own restores that have stalled
 	return c, all
 }
 

@@ -59,7 +59,7 @@ func (d *driver) superseded(run Run, node policy.NodeID) bool {
 
 // New returns a runner that does nothing until Run.
 func New(cfg Config, cluster Cluster, log *slog.Logger) *Runner {
-	cluster.decoded = &decodedEntries{byKey: map[policy.EntryKey]decodedEntry{}}
+	cluster.decoded = &decodedEntries{}
 	return &Runner{
 		cluster: cluster, host: realHost, kinds: resourceKinds, log: log,
 		cfg: cfg, driven: map[string]*driver{}, checks: map[string]Forecast{}, fenced: map[string]policy.SiteID{},
@@ -235,7 +235,7 @@ func (r *Runner) drive(ctx context.Context, m *Machine, plan Plan) {
 			sleep(ctx, time.Second)
 		case task.Do == End:
 			return
-		case task.Do == Wait && (r.inTheWay(ctx, m) || len(m.Awaits) > 0 && m.Blocked.IsZero()): // locks would hold up an automatic failover
+		case task.Do == Wait && (r.inTheWay(ctx, m) || m.deferred && m.Blocked.IsZero()): // locks would hold up an automatic failover
 			x.close()
 			x = r.execution(plan, &m.Run, log, owns)
 			fallthrough

@@ -43,10 +43,10 @@ func (s checkStep) check(ctx context.Context) Condition {
 		all = []words.Obstacle{words.NewObstacle(there, "to return, run "+s.run.reverse().command()).VitalIf(true)}
 	}
 	obstacles, warnings := s.run.weigh(all)
-	found.warnings = append(warnings, found.warnings...)
+	found.warnings = slices.Concat(warnings, found.warnings, s.laterWaits(ctx))
 	if len(obstacles) > 0 {
 		obstacles = words.Unique(obstacles)
-		return Condition{Text: strings.Join(obstacles, "; "), Obstacles: obstacles, Warnings: found.warnings, Arrived: arrived}
+		return Condition{Text: strings.Join(obstacles, "; "), Obstacles: obstacles, Warnings: found.warnings, arrived: arrived}
 	}
 	found.question.Lost = s.redirection(status, true).Lost
 	if s.run.Planned() {

@@ -31,27 +31,83 @@ type stamped struct {
 	stamp policy.Stamp
 }
 
-// readRecords returns the stored entries. It skips invalid entries, and those of a later release.
+// readRecords returns the stored entries, which the caller must not change. It skips invalid entries, and those of a later release.
 func readRecords(ctx context.Context, c Cluster) (records, error) {
-	all := records{approvals: map[string][]Approval{}, commands: map[string]stamped{}, primaries: map[string]Primary{}, primaryRanks: map[string]uint64{}}
 	list, err := c.Entries(ctx)
+	if c.decoded == nil || err != nil {
+		return new(decodedEntries).records(list), err
+	}
+	return c.decoded.records(list), nil
+}
+
+// decodedEntries has the result of the last read. Each run reads all entries several times a second, and a group has many runs.
+type decodedEntries struct {
+	mu    sync.Mutex
+	byKey map[policy.EntryKey]*decodedEntry
+	last  records
+	count int // of the entries in last
+}
+
+type decodedEntry struct {
+	policy.Entry
+	value any // nil until decodeOnce
+}
+
+// records decodes the entries that have changed since the last call.
+func (d *decodedEntries) records(list []policy.Entry) records {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	same := d.byKey != nil && len(list) == d.count
+	if d.byKey == nil {
+		d.byKey = map[policy.EntryKey]*decodedEntry{}
+	}
+	entries := make([]*decodedEntry, len(list))
+	for i := range list {
+		e := &list[i]
+		known := d.byKey[e.EntryKey()]
+		if known == nil || known.Stamp != e.Stamp || known.Rank != e.Rank || !bytes.Equal(known.Value, e.Value) {
+			known, same = &decodedEntry{Entry: *e}, false
+			d.byKey[e.EntryKey()] = known
+		}
+		entries[i] = known
+	}
+	if !same {
+		d.last, d.count = newRecords(entries), len(list)
+	}
+	return d.last
+}
+
+// decodeOnce returns the value of an entry; nil if it is invalid.
+func decodeOnce[T any](e *decodedEntry, decode func(policy.Entry, *T) bool) *T {
+	if e.value == nil {
+		value := new(T)
+		if !decode(e.Entry, value) {
+			value = nil
+		}
+		e.value = value
+	}
+	return e.value.(*T)
+}
+
+func newRecords(list []*decodedEntry) records {
+	all := records{approvals: map[string][]Approval{}, commands: map[string]stamped{}, primaries: map[string]Primary{}, primaryRanks: map[string]uint64{}}
 	var runs []*Run
 	for _, e := range list {
 		switch e.Kind {
 		case policy.KindRun:
-			if r := decodeOnce(c.decoded, e, decodeRun); r != nil {
+			if r := decodeOnce(e, decodeRun); r != nil {
 				runs = append(runs, r)
 			}
 		case policy.KindRunCommand:
-			if command := decodeOnce(c.decoded, e, decodeCommand); command != nil {
+			if command := decodeOnce(e, decodeCommand); command != nil {
 				all.commands[e.Key] = stamped{*command, e.Stamp}
 			}
 		case policy.KindApproval:
-			if a := decodeOnce(c.decoded, e, decodeApproval); a != nil {
+			if a := decodeOnce(e, decodeApproval); a != nil {
 				all.approvals[a.Run] = append(all.approvals[a.Run], *a)
 			}
 		case policy.KindBypass:
-			b := Bypass{entry: e}
+			b := Bypass{entry: e.Entry}
 			if e.Value.Decode(&b) == nil {
 				all.bypasses = append(all.bypasses, b)
 			}
@@ -73,7 +129,8 @@ func readRecords(ctx context.Context, c Cluster) (records, error) {
 			all.runs = append(all.runs, *r)
 		}
 	}
-	return all, err
+	all.runs, all.requested = slices.Clip(all.runs), slices.Clip(all.requested)
+	return all
 }
 
 func decodeRun(e policy.Entry, r *Run) bool {
@@ -90,36 +147,6 @@ func decodeCommand(e policy.Entry, c *Command) bool {
 func decodeApproval(e policy.Entry, a *Approval) bool {
 	a.node = e.Stamp.Node
 	return e.Value.Decode(a) == nil && a.key() == e.Key && a.User.Name != ""
-}
-
-// decodedEntries has the last value of each entry. Each run reads all entries several times a second, and a group has many runs.
-type decodedEntries struct {
-	mu    sync.Mutex
-	byKey map[policy.EntryKey]decodedEntry
-}
-
-type decodedEntry struct {
-	policy.Entry
-	value any
-}
-
-// decodeOnce returns the value of an entry, which the caller must not change; nil if it is invalid. all may be nil.
-func decodeOnce[T any](all *decodedEntries, e policy.Entry, decode func(policy.Entry, *T) bool) *T {
-	if all != nil {
-		all.mu.Lock()
-		defer all.mu.Unlock()
-		if d, known := all.byKey[e.EntryKey()]; known && d.Stamp == e.Stamp && d.Rank == e.Rank && bytes.Equal(d.Value, e.Value) {
-			return d.value.(*T)
-		}
-	}
-	value := new(T)
-	if !decode(e, value) {
-		value = nil
-	}
-	if all != nil {
-		all.byKey[e.EntryKey()] = decodedEntry{e, value}
-	}
-	return value
 }
 
 // isAborted reports whether a requested run has a command, which can only be an abort.

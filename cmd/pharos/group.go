@@ -29,7 +29,7 @@ func (a *app) startGroup(ctx context.Context, c *api.Client, f runFlags) error {
 	}
 	forecast, err := c.DryRunGroup(ctx, f.Request)
 	for i, one := range forecast.Plans {
-		if err == nil && one.Comparing != nil {
+		if err == nil && one.Comparing != nil && one.LeftOut == "" {
 			forecast.Plans[i], err = a.completeDryRun(ctx, c, one.Request)
 		}
 	}
@@ -80,7 +80,7 @@ type groupDisplay struct {
 func (a *app) followGroup(ctx context.Context, c *api.Client, id string) error {
 	d := groupDisplay{app: a, client: c, answers: bufio.NewReader(os.Stdin), lines: newGroupLines(a.page()), attended: time.Now()}
 	for ; ; sleep(ctx, 200*time.Millisecond) {
-		g, all, err := findGroup(ctx, c, id)
+		g, err := c.GroupRun(ctx, id)
 		if ctx.Err() != nil {
 			a.errPage().linef("\nThe runs continue. To follow them: pharos plan status %s --watch", id)
 			return ctx.Err()
@@ -94,19 +94,10 @@ func (a *app) followGroup(ctx context.Context, c *api.Client, id string) error {
 		if err := d.attend(ctx, g); err != nil {
 			return err
 		}
-		if len(g.Questions()) == 0 && g.Settled(all) {
+		if len(g.Questions()) == 0 && g.Settled {
 			return a.endGroup(g)
 		}
 	}
-}
-
-func findGroup(ctx context.Context, c *api.Client, id string) (plan.GroupRun, []plan.Run, error) {
-	all, err := c.Plans(ctx)
-	g, found := plan.FindGroupRun(all.Runs, id)
-	if err == nil && !found {
-		err = fmt.Errorf("there is no run %s: see 'pharos plan list'", id)
-	}
-	return g, all.Runs, err
 }
 
 // attend asks the question of the group, as soon as it is complete.
@@ -147,6 +138,7 @@ func (d *groupDisplay) confirm(ctx context.Context, g plan.GroupRun) error {
 	}
 	g, err = changeGroup(ctx, d.client, g, command)
 	if refused, is := errors.AsType[*api.Error](err); is && refused.Status == http.StatusConflict {
+		d.errPage().linef("Not accepted: %v.", err)
 		return nil // a question has changed: the caller asks again
 	}
 	if least = g.LeastApproved(); err != nil || !yes || least.MissingApprovals() == 0 || len(least.Approvals) == 0 {
@@ -165,9 +157,9 @@ func changeGroup(ctx context.Context, c *api.Client, before plan.GroupRun, comma
 		same := func(r plan.Run) bool { return r.ID == now.ID && r.Command == now.Command && r.State == now.State }
 		return slices.Contains(changed, now.ID) && !approves && !now.State.Final() && slices.ContainsFunc(before.Runs, same)
 	}
-	for end := time.Now().Add(reviewPatience); err == nil; sleep(ctx, 50*time.Millisecond) {
+	for end := time.Now().Add(reviewPatience); err == nil; sleep(ctx, 200*time.Millisecond) {
 		var g plan.GroupRun
-		if g, _, err = findGroup(ctx, c, before.ID); err == nil && (!slices.ContainsFunc(g.Runs, unread) || time.Now().After(end)) {
+		if g, err = c.GroupRun(ctx, before.ID); err == nil && (!slices.ContainsFunc(g.Runs, unread) || time.Now().After(end)) {
 			return g, nil
 		}
 	}
@@ -215,7 +207,7 @@ func (a *app) abortGroup(ctx context.Context, c *api.Client, g plan.GroupRun, re
 		return err
 	}
 	err := a.followGroup(ctx, c, g.ID)
-	if g, _, found := findGroup(ctx, c, g.ID); found == nil && (g.State == plan.RolledBack || g.State == plan.Rejected) {
+	if g, found := c.GroupRun(ctx, g.ID); found == nil && (g.State == plan.RolledBack || g.State == plan.Rejected) {
 		if a.output != "json" {
 			a.page().linef("The %s was rolled back: %s did not move.", g.Kind, words.Count(g.Size(), "plan"))
 		}

@@ -17,8 +17,8 @@ func (p *page) groupForecast(g plan.GroupForecast) {
 	t := newTable("", "PLAN", "AFTER", "TO", "READY", "OUTAGE")
 	for _, f := range g.Plans {
 		ready, outage := cs(green, "yes"), outageForecast(f)
-		if f.Arrived() {
-			ready, outage = c("left out: it runs there"), "-"
+		if f.LeftOut != "" {
+			ready, outage = c("left out: "+f.LeftOut), "-"
 		} else if n := len(f.Obstacles); n > 0 {
 			ready, outage = cs(red, "no: "+words.Count(n, "obstacle")), "-"
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/plan"
 )
 
@@ -59,6 +60,15 @@ func (h handlers) registerGroups(api huma.API) {
 			return h.backend.StartGroup(ctx, in.Body)
 		})
 
+	type run struct {
+		Run string `path:"run" maxLength:"80" example:"city-7f3a"`
+	}
+	register(api, newOperation(Read, http.MethodGet, "/v1/group-runs/{run}", "group-run",
+		"The runs that one command has started for a group", "The name of a group stands for its last run.", http.StatusNotFound),
+		func(ctx context.Context, _ Caller, in *run) (plan.GroupRun, error) {
+			return FindGroupRun(ctx, h.backend, in.Run)
+		})
+
 	type command struct {
 		Run  string `path:"run" maxLength:"80" example:"city-7f3a"`
 		Body plan.GroupCommand
@@ -75,15 +85,21 @@ func (h handlers) registerGroups(api huma.API) {
 		})
 }
 
-// CommandGroup gives a command to the runs of a group, and returns the IDs of those that have got it.
-func CommandGroup(ctx context.Context, b PlanBackend, caller Caller, id string, c plan.GroupCommand) (runs []string, err error) {
+// FindGroupRun returns the run of a group with this ID, or the last run of a group with this name.
+func FindGroupRun(ctx context.Context, b PlanBackend, name string) (plan.GroupRun, error) {
 	all, err := b.Plans(ctx)
+	g, found := plan.FindGroupRun(all.Runs, name)
+	if err == nil && !found {
+		err = ErrNotFound.Errorf("there is no run %s of a group: see pharos plan list", name)
+	}
+	return g, err
+}
+
+// CommandGroup gives a command to the runs of a group, and returns the IDs of those that it concerns.
+func CommandGroup(ctx context.Context, b PlanBackend, caller Caller, id string, c plan.GroupCommand) ([]string, error) {
+	g, err := FindGroupRun(ctx, b, id)
 	if err != nil {
 		return nil, err
-	}
-	g, found := plan.FindGroupRun(all.Runs, id)
-	if !found || g.ID != id {
-		return nil, ErrNotFound.Errorf("there is no run %s of a group: see pharos plan list", id)
 	}
 	commands, err := g.Commands(c)
 	if err != nil {
@@ -91,15 +107,21 @@ func CommandGroup(ctx context.Context, b PlanBackend, caller Caller, id string, 
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute) // a client that disconnects must not confirm only a part
 	defer cancel()
-	for _, one := range commands {
-		one.Author, one.User = caller.Author, caller.User
-		if failed := b.CommandPlan(ctx, one); failed == nil {
-			runs = append(runs, one.Run)
-		} else {
-			err = cmp.Or(err, failed)
+	runs, failed := make([]string, len(commands)), make([]error, len(commands))
+	var all supervise.WaitGroup
+	for i, one := range commands {
+		one.Author, one.User, runs[i] = caller.Author, caller.User, one.Run
+		if all.Go(ctx, func() { failed[i] = b.CommandPlan(ctx, one) }); one.SkipApprovals {
+			all.Wait() // the first command raises the alarm for all
 		}
 	}
-	return runs, err
+	all.Wait()
+	return runs, cmp.Or(failed...)
+}
+
+// GroupRun returns the runs that one command has started for a group.
+func (c *Client) GroupRun(ctx context.Context, id string) (plan.GroupRun, error) {
+	return get[plan.GroupRun](ctx, c, "/v1/group-runs/"+url.PathEscape(id), nil)
 }
 
 // DryRunGroup checks all conditions for the plans of the group r.Plan.

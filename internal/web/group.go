@@ -103,8 +103,8 @@ func describeGroupForecast(g plan.GroupForecast) dryRunData {
 	d.Kinds = kindOptions(g.Request)
 	for _, f := range g.Plans {
 		row := runStepData{"ok", f.Plan, "ready", "moves to " + string(f.To) + words.Prefix(", after ", plan.NamePlans(f.After))}
-		if f.Arrived() {
-			row = runStepData{"idle", f.Plan, "left out", "runs there already"}
+		if f.LeftOut != "" {
+			row = runStepData{"idle", f.Plan, "left out", f.LeftOut}
 		} else if len(f.Obstacles) > 0 {
 			row.Mark, row.Result, row.Text = "critical", "has obstacles", words.Count(len(f.Obstacles), "obstacle")
 		}
@@ -141,25 +141,16 @@ func (d *Dashboard) completeGroupForm(ctx context.Context, form formData, q plan
 func (d *Dashboard) startGroup(ctx context.Context, q plan.Request) (url.Values, error) {
 	g, err := d.backend.StartGroup(ctx, q)
 	for end := time.Now().Add(questionTimeout); err == nil && ctx.Err() == nil && time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if now, err := d.groupRun(ctx, g.ID); err == nil && len(now.Checking()) == 0 && len(now.Questions()) > 0 {
+		if now, err := api.FindGroupRun(ctx, d.backend, g.ID); err == nil && len(now.Checking()) == 0 && len(now.Questions()) > 0 {
 			return url.Values{paramGroupRun: {g.ID}}, nil
 		}
 	}
 	return nil, err
 }
 
-func (d *Dashboard) groupRun(ctx context.Context, id string) (plan.GroupRun, error) {
-	all, err := d.backend.Plans(ctx)
-	g, found := plan.FindGroupRun(all.Runs, id)
-	if err == nil && !found {
-		err = api.ErrNotFound.Errorf("there is no run %s", id)
-	}
-	return g, err
-}
-
 // groupForm returns the form that confirms or aborts the runs of a group.
 func (d *Dashboard) groupForm(ctx context.Context, f url.Values) (formData, error) {
-	g, err := d.groupRun(ctx, f.Get(paramGroupRun))
+	g, err := api.FindGroupRun(ctx, d.backend, f.Get(paramGroupRun))
 	if err != nil {
 		return formData{}, err
 	}

@@ -111,7 +111,7 @@ func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api
 			title = "The run is being aborted"
 		} else if run, err := d.run(r.Context(), r.PostForm.Get(paramRun)); err == nil && run.MissingApprovals() > 0 {
 			title = run.ApprovalText()
-		} else if g, err := d.groupRun(r.Context(), cmp.Or(r.PostForm.Get(paramGroupRun), r.PostForm.Get(paramPlan))); err == nil && len(g.Checking())+len(g.Questions()) > 0 {
+		} else if g, err := api.FindGroupRun(r.Context(), d.backend, cmp.Or(r.PostForm.Get(paramGroupRun), r.PostForm.Get(paramPlan))); err == nil && len(g.Checking())+len(g.Questions()) > 0 {
 			least := g.LeastApproved()
 			title = cmp.Or(least.ApprovalText(), "The overview shows the runs, and asks for any confirmation that they need")
 		}

@@ -62,6 +62,7 @@ func (st *step) applyEntries(list []policy.Entry, given bool) {
 	ends := false
 	for _, e := range list {
 		st.observeStamp(e.Stamp, st.now)
+		old := st.entries[e.EntryKey()]
 		if !st.mergeEntry(e) || !e.Kind.Info().Decides {
 			continue
 		}
@@ -80,8 +81,11 @@ func (st *step) applyEntries(list []policy.Entry, given bool) {
 		case policy.KindRoles:
 			st.touchFollowers(e.Key)
 		case policy.KindRun:
-			v, _ := decodeValue[policy.RunEffect](e)
-			for _, id := range v.Services {
+			before, now := loweredServices(old), loweredServices(e)
+			if slices.Equal(before, now) { // as for most records of a run
+				continue
+			}
+			for _, id := range slices.Concat(before, now) {
 				st.touchService(id)
 			}
 		default:

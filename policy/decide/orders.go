@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"bytes"
 	"cmp"
 	"iter"
 	"net/netip"
@@ -135,12 +136,22 @@ func (s *State) readOrder(o *orders, e policy.Entry) {
 	case e.Kind == policy.KindRoles:
 		o.readRoles(e)
 	case e.Kind == policy.KindRun:
-		if v, ok := decodeValue[policy.RunEffect](e); ok && v.LowTTL {
-			for _, id := range v.Services {
-				o.runs[id] = e.Key
-			}
+		for _, id := range loweredServices(e) {
+			o.runs[id] = e.Key
 		}
 	}
+}
+
+// loweredServices returns the services that the record of a run answers with ttl_floor. Runs that have ended stay stored,
+// so it decodes only records with that field.
+func loweredServices(run policy.Entry) []policy.ServiceID {
+	if !bytes.Contains(run.Value, []byte(`"low_ttl"`)) {
+		return nil
+	}
+	if v, ok := decodeValue[policy.RunEffect](run); ok && v.LowTTL {
+		return v.Services
+	}
+	return nil
 }
 
 // overrideFor returns the most specific override for a name, or nil. With below, it returns the
