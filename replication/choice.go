@@ -146,6 +146,8 @@ func (d Dataset) pointMethod() (pointMethod, error) {
 		return m, nil
 	case databaseMethod:
 		return m.pointMethod, nil
+	case machineMethod:
+		return m.pointMethod, nil
 	}
 	return pointMethod{}, fmt.Errorf("%s: %w", d.Name, ErrNoPoints)
 }
