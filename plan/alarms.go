@@ -79,7 +79,11 @@ func abandoned(cfg Config, status policy.Status, run Run) bool {
 // stuck reports whether a rollback has not ended in the time in which it usually does.
 func (r *Run) stuck(now time.Time) bool {
 	last := r.record(r.Step)
-	return r.State == RollingBack && last != nil && now.Sub(last.Ended) > rollbackPatience
+	patience := rollbackPatience
+	if len(r.RestoredMachines()) > 0 {
+		patience += bootPatience / 2
+	}
+	return r.State == RollingBack && last != nil && now.Sub(last.Ended) > patience
 }
 
 // fenced reports whether the run has begun its fence, and has neither lifted it nor completed the promotion.

@@ -9,6 +9,7 @@ import (
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion/register"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/fencer"
 	"github.com/scloudstack/pharos/replication/restorer"
 )
 
@@ -48,6 +49,8 @@ type Cluster struct {
 	Replicator Replicator
 	// Places returns the state of the places at which datasets are restored, from the reports of all nodes.
 	Places func() []restorer.Status
+	// Guests returns the state of the machines that plans can move, from the reports of all hypervisors.
+	Guests func() []fencer.Status
 
 	// Drills returns the drills of all plans, the oldest first. It may be nil.
 	Drills func(context.Context) ([]Run, error)

@@ -118,7 +118,7 @@ func join(condition, separator string, parts []Condition) Condition {
 		all.Rebuild, remarks = append(all.Rebuild, p.Rebuild...), append(remarks, p.remarks...)
 	}
 	if len(reasons) > 0 {
-		all.Text, all.Partial = strings.Join(reasons, "; "), false
+		all.Text, all.Partial = strings.Join(words.Unique(reasons), "; "), false
 		return all
 	}
 	text := condition + words.Prefix(separator, strings.Join(evidence, ", ")) + words.Prefix(". ", strings.Join(remarks, ". "))

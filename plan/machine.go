@@ -306,7 +306,7 @@ func (m *Machine) wait(now time.Time) {
 		longest = copyPause
 	}
 	growth := m.pause
-	if len(m.Restores) > 0 && (m.Step == StepSync || m.Step == StepPromote) {
+	if len(m.Restores) > 0 && (m.Step == StepSync || m.Step == StepPromote) || len(m.RestoredMachines()) > 0 && (m.Step == StepFence || m.Step == StepStart) {
 		growth /= 32
 	} else if m.Planned() && (m.Step == StepPrepare || m.Step == StepSync) {
 		growth /= 8
@@ -370,6 +370,9 @@ func (m *Machine) rollBack(reason string, now time.Time) {
 
 // Reverted records the attempt to revert a step. It is repeated until it succeeds.
 func (m *Machine) Reverted(c Condition, now time.Time) {
+	if c.restores != nil {
+		m.Restores = c.restores
+	}
 	if m.Question = c.Question; !c.Met {
 		m.current(now).Evidence = c.Text
 		m.wait(now)

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/scloudstack/pharos/policy"
@@ -25,7 +26,7 @@ type resource interface {
 
 // resourceKinds is the only list of resources. Each function returns nil for a plan without its
 // kind. A step changes the resources in this order, and reverts them in the opposite order.
-var resourceKinds = []func(*execution) resource{newHooks, newRestores, newDatabases, newDatasets}
+var resourceKinds = []func(*execution) resource{newHooks, newRestores, newMachines, newDatabases, newDatasets}
 
 // assessment is the state of resources before a run.
 type assessment struct {
@@ -71,13 +72,18 @@ func (all actions) checkEach(ctx context.Context) []Condition {
 	return list
 }
 
-// apply makes the changes one after the other, until a change fails.
+// errInProgress is the result of a change that has begun, and must be complete before the next resource is changed.
+var errInProgress = errors.New("in progress")
+
+// apply makes the changes one after the other, until a change fails or is in progress.
 func (all actions) apply(ctx context.Context) error {
 	for _, a := range all {
 		if a.apply == nil {
 			continue
 		}
-		if err := a.apply(ctx); err != nil {
+		if err := a.apply(ctx); errors.Is(err, errInProgress) {
+			return nil
+		} else if err != nil {
 			return err
 		}
 	}

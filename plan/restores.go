@@ -33,7 +33,7 @@ func newRestores(x *execution) resource {
 
 func (r *restores) action(s Step) *action {
 	if s == StepProtect {
-		return &action{objects: r.run.RestoredFiles(), check: r.checkProtected, apply: r.protect}
+		return &action{objects: r.run.withoutLog(), check: r.checkProtected, apply: r.protect}
 	}
 	if len(r.run.Restores) == 0 {
 		return nil
@@ -67,9 +67,9 @@ func (r *restores) prefer(_ context.Context, sites []policy.SiteID) []policy.Sit
 
 func (r *restores) close() {}
 
-// files returns the datasets of files that the run restores.
+// files returns the datasets of files and machines that the run restores.
 func (r *restores) files() []replication.Dataset {
-	return words.Each(r.run.RestoredFiles(), r.plan.restorable)
+	return words.Each(r.run.withoutLog(), r.plan.restorable)
 }
 
 // checkPrepared is met if each node has its data ready beside the present data.
@@ -196,6 +196,8 @@ func (r *restores) checkProtected(ctx context.Context) Condition {
 			parts = append(parts, Condition{Text: s.Dataset + " has no backups: " + r.stored(s).Reason}.tolerated())
 		} else if ordered {
 			parts = append(parts, r.pointMade(ctx, s.Dataset, s.Store, order))
+		} else if r.copiesDisks(s) {
+			parts = append(parts, Condition{Text: "recovery points follow the copy of the disks"})
 		} else {
 			parts = append(parts, Condition{Text: s.Dataset + " has no recovery point of the restored data", Change: "make a recovery point"})
 		}
@@ -215,7 +217,7 @@ func (r *restores) unstored(ctx context.Context) ([]Restore, error) {
 			continue
 		}
 		source, _ := r.locate(ctx, d, records) // the change names the error
-		if _, ordered := r.first[d.Name]; ordered || source != r.run.To {
+		if _, ordered := r.first[d.Name]; ordered || source != r.run.To || r.copiesDisks(s) {
 			all = append(all, s)
 		}
 	}
@@ -237,7 +239,7 @@ func (r *restores) pointMade(ctx context.Context, dataset, store string, order u
 func (r *restores) protect(ctx context.Context) error {
 	all, failed := r.unstored(ctx)
 	for _, s := range all {
-		if _, ordered := r.first[s.Dataset]; ordered {
+		if _, ordered := r.first[s.Dataset]; ordered || r.copiesDisks(s) {
 			continue
 		}
 		var order uint64
@@ -261,6 +263,8 @@ func (r *restores) protect(ctx context.Context) error {
 func (s Restore) String() string {
 	size := words.Bytes(float64(s.Prepared.Size))
 	switch last := s.Prepared.LastCommit; {
+	case s.isMachine():
+		return fmt.Sprintf("%s of %s (%s, copied while it runs)", s.Dataset, timeOfDay(s.Point), size)
 	case s.Database == "":
 		return fmt.Sprintf("%s of %s (%s)", s.Dataset, timeOfDay(s.Point), size)
 	case last.IsZero():

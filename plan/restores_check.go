@@ -35,6 +35,10 @@ func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status p
 			i := slices.IndexFunc(targets.list, func(m *member) bool { return m.database.Name == db.Name })
 			_, placed := d.PlaceAt(string(run.To))
 			s.Database, restored = db.Name, restored || placed && x.needsRestore(ctx, d, targets.list[i], status, all)
+		} else if d.Machine() != nil {
+			var kept bool
+			s.Guest, kept = x.newGuest(ctx, d, all)
+			restored = restored || !kept
 		} else if !restored {
 			source, mover := x.locate(ctx, d, all) // without a store, the choice names the error
 			_, installed := mover.installedAt(d.Name, run.To)
@@ -164,7 +168,7 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 			a.warnings = append(a.warnings, words.Each(report.Warnings(s.Choice), func(w string) string { return s.Dataset + ": " + w })...)
 		}
 	}
-	if !r.run.Planned() {
+	if a.obstacles = append(a.obstacles, r.shortages(all)...); !r.run.Planned() {
 		a.restores = all
 	}
 	return a, nil
@@ -265,7 +269,7 @@ func (r *restores) warnings() (list []string) {
 	if files := r.run.RestoredFiles(); r.run.Planned() && len(files) > 0 && len(r.plan.Fence.Exec) == 0 {
 		list = append(list, fmt.Sprintf("no hook fence stops the applications: files of %s that they write during the restore stay at the source", words.And(files)))
 	}
-	for _, d := range r.files() {
+	for _, d := range words.Each(r.run.RestoredFiles(), r.plan.restorable) {
 		if place, _ := d.PlaceAt(string(r.run.To)); r.run.inPlace() && place.Stop == nil && len(r.plan.Fence.Exec) == 0 {
 			list = append(list, "neither stop nor a hook fence stops the users of "+d.Name+": restart them after the run, or they may write to the former data")
 		}

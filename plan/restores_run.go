@@ -15,7 +15,8 @@ import (
 // the run. Until the state is chosen, Choice has only the name of the dataset.
 type Restore struct {
 	replication.Choice
-	Database string `json:"database,omitempty"` // "" for files
+	Database string `json:"database,omitempty"` // "" for files and machines
+	Guest    Guest  `json:"guest,omitzero"`     // zero unless it is a virtual machine
 	// Reached is the position of a database at the fence of a planned run. The restored data has all up to it.
 	Reached string `json:"reached,omitempty"`
 	// Prepared describes the restored data, from the end of the step sync on.
@@ -37,7 +38,8 @@ func (r *Run) RestoreTasks() (tasks []restorer.Task) {
 	}
 	for _, s := range r.Restores {
 		if s.chosen() {
-			tasks = append(tasks, restorer.Task{Run: r.ID, Choice: s.Choice, Site: string(r.To), Install: r.installs(), Paused: r.State == Paused})
+			start := s.isMachine() && (s.Guest.Start || r.startsAll())
+			tasks = append(tasks, restorer.Task{Run: r.ID, Choice: s.Choice, Site: string(r.To), Install: r.installs(), Start: start, Paused: r.State == Paused})
 		}
 	}
 	return tasks
@@ -138,10 +140,19 @@ func (r *Run) restoredNames() []string {
 	return words.Each(r.Restores, func(s Restore) string { return s.Dataset })
 }
 
-// RestoredFiles returns the names of the restored datasets that are no databases.
-func (r *Run) RestoredFiles() (names []string) {
+// RestoredFiles returns the names of the restored datasets that are neither databases nor machines.
+func (r *Run) RestoredFiles() []string {
+	return r.restoredIf(func(s Restore) bool { return s.Database == "" && !s.isMachine() })
+}
+
+// withoutLog returns the names of the restored datasets that have only recovery points: files and machines.
+func (r *Run) withoutLog() []string {
+	return r.restoredIf(func(s Restore) bool { return s.Database == "" })
+}
+
+func (r *Run) restoredIf(match func(Restore) bool) (names []string) {
 	for _, s := range r.Restores {
-		if s.Database == "" {
+		if match(s) {
 			names = append(names, s.Dataset)
 		}
 	}
@@ -166,7 +177,7 @@ func (r *Run) Method() string {
 func (r *Run) restoresFollow(p *Plan) bool {
 	return !slices.ContainsFunc(r.Restores, func(s Restore) bool {
 		points := p.restorable(s.Dataset).Points
-		return points == nil || points.Database == nil && s.Database != "" || points.Database != nil && points.Database.Name != s.Database
+		return points == nil || (points.Machine != nil) != s.isMachine() || points.Database == nil && s.Database != "" || points.Database != nil && points.Database.Name != s.Database
 	})
 }
 

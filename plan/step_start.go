@@ -20,12 +20,17 @@ func (s startStep) condition() string {
 }
 
 func (s startStep) check(ctx context.Context) Condition {
+	parts := s.checkEach(ctx)
+	if c := join("", "", parts); !c.Met && !slices.ContainsFunc(parts, func(p Condition) bool { return !p.Met && p.Change != "" }) {
+		c.Change = "" // machines boot: the hook need not run again meanwhile
+		return c
+	}
 	refused, servesAll := s.tryBalancers(ctx)
 	balancers := unmet(refused, "", "")
 	if !balancers.Met && !s.run.Planned() && s.waited(StepStart, time.Now()) && servesAll {
 		balancers = balancers.tolerated()
 	}
-	return join(s.condition(), ": ", append(s.checkEach(ctx), balancers))
+	return join(s.condition(), ": ", append(parts, balancers))
 }
 
 // Balancer is a load balancer. It works if any of its addresses accepts connections.

@@ -120,6 +120,7 @@ func (w *world) backUp() {
 			w.work(p)
 		}
 	}
+	w.runGuests()
 }
 
 // task returns the task of a place in the entries of its node.

@@ -35,6 +35,7 @@ var (
 )
 
 type world struct {
+	guests []*simulatedGuest
 	schedule
 	plan    Plan
 	kinds   []func(*execution) resource
@@ -163,6 +164,7 @@ func (w *world) boot(ctx context.Context, n *node) {
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
 		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Commit: p.commit,
 		Places:  w.reportedPlaces,
+		Guests:  w.reportedGuests,
 		Publish: p.publish,
 	}, slog.New(slog.DiscardHandler))
 	p.runner.host, p.runner.kinds = host{p.connect, p.dial, p.exec, w.executable}, w.kinds

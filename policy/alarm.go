@@ -158,6 +158,7 @@ const (
 	AlarmMachineCopyStuck AlarmCode = "machine-copy-stuck"
 
 	AlarmPlanWouldFail    AlarmCode = "plan-would-fail"
+	AlarmMachineReplaced  AlarmCode = "machine-replaced"
 	AlarmRunWaiting       AlarmCode = "run-waiting"
 	AlarmRunNeedsApproval AlarmCode = "run-needs-approval"
 	AlarmRunPaused        AlarmCode = "run-paused"

@@ -28,6 +28,7 @@ import (
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/fencer"
 	"github.com/scloudstack/pharos/replication/restorer"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -83,6 +84,7 @@ type Node struct {
 	observer   *observe.Observer // nil unless in mode observe
 	replicator *replication.Replicator
 	restorer   *restorer.Restorer
+	fencer     *fencer.Fencer
 	lag        *lag.Prober
 	handover   *replication.Handover
 	roles      *promotion.Publisher

@@ -113,8 +113,9 @@ func restoreTasks(runs []plan.Run, current func(owner policy.NodeID) bool) []res
 		}
 		for _, t := range r.RestoreTasks() {
 			// A run can last for days after that. A node that has lost its journal must not replace the data again.
-			if !slices.ContainsFunc(r.Restores, func(s plan.Restore) bool { return s.Dataset == t.Dataset && s.Installed }) {
-				t.Install = t.Install && current(r.Owner)
+			t.Installed = slices.ContainsFunc(r.Restores, func(s plan.Restore) bool { return s.Dataset == t.Dataset && s.Installed })
+			if !t.Installed || slices.Contains(r.RestoredMachines(), t.Dataset) {
+				t.Install, t.Start = t.Install && !t.Installed && current(r.Owner), t.Start && current(r.Owner)
 				tasks = append(tasks, t)
 			}
 		}

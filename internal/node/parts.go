@@ -98,6 +98,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.promotionPart, // before the plans, whose runs need the voter
 		n.planPart,
 		n.restorePart,
+		n.fencePart,
 		n.drillPart,
 		n.recoveryKeyPart,
 		n.surveysPart,

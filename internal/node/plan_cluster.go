@@ -32,7 +32,7 @@ func (n *Node) planCluster() plan.Cluster {
 		Lag:         n.databases, OwnLag: n.lag.Status, Replicator: n.replicator,
 		Drills: func(ctx context.Context) ([]plan.Run, error) { return n.drills.Drills(ctx) },
 		Copies: func() []replication.Status { return n.newestReplication(n.replicator.Status()) },
-		Commit: n.promoter.commit, Places: n.places,
+		Commit: n.promoter.commit, Places: n.places, Guests: n.guests,
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/probe/hosts"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/fencer"
 )
 
 func TestFieldsOfReleases(t *testing.T) {
@@ -18,7 +19,7 @@ func TestFieldsOfReleases(t *testing.T) {
 		"report": report{}, "report/api": []api.SignOuts{}, "report/bgp": routes{}, "report/databases": databaseReport{},
 		"report/hosts": hosts.Report{}, "entry/addresses": policy.HostAddresses{},
 		"report/links": linksReport{}, "report/plan": []plan.Overview{}, "report/promotion": []promotion.Status{},
-		"report/recovery-key": replication.KeyHolder{}, "report/replicate": []replication.Status{},
+		"report/recovery-key": replication.KeyHolder{}, "report/fence": []fencer.Status{}, "report/replicate": []replication.Status{},
 
 		"entry/active-metro": policy.ActiveMetro{}, "entry/audit": cluster.Record{}, "entry/copy": policy.CopyState{},
 		"entry/copy-request": policy.CopyRequest{}, "entry/direction": replication.Direction{}, "entry/fall": policy.OverrideEnd{},
