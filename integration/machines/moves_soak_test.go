@@ -1,0 +1,78 @@
+//go:build soak
+
+package machines
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+)
+
+// TestSoakThreeMachinesThereAndBack also lets the guests check the order: each needs the one before it.
+func TestSoakThreeMachinesThereAndBack(t *testing.T) {
+	s := newTwoSites(t, "5m", "cache-1", "app-1", "web-1")
+	c := s.startCustomer()
+	s.switchOver(c)
+	s.move("failback", s.names[0]+" is shut off on hv-r1", "ready at hv-a1", "Former data: "+s.names[0]+".before-shop-")
+	s.expectWrites(c, "127.0.86.1")
+	s.expectAutostart(s.remote, "disable")
+	s.expectAutostart(s.city, "enable")
+	for _, name := range s.names[1:] {
+		if found, want := s.city.hv.Machine(name).Exec("cat /data/order"), "stop ok\nstart ok\nstop ok\nstart ok"; found != want {
+			t.Errorf("%s: found %q, expected %q", name, found, want)
+		}
+	}
+}
+
+// TestSoakRollbackOfMachines has a guest that does not shut down in time. The node of the source is killed meanwhile.
+func TestSoakRollbackOfMachines(t *testing.T) {
+	s := newTwoSites(t, "40s", "cache-1", "web-1")
+	c, cache, web := s.startCustomer(), s.city.hv.Machine("cache-1"), s.city.hv.Machine("web-1")
+	cache.Exec("echo 'until [ -e /run/obey ]; do sleep 1; done' >/stop; sync")
+	s.remote.await("switchover shop --dry-run", "no obstacles")
+
+	s.city.hv.Virsh("suspend", "web-1")
+	s.remote.await("switchover shop --dry-run", "it is paused on hv-a1")
+	s.city.hv.Virsh("resume", "web-1")
+	s.remote.await("switchover shop --dry-run", "no obstacles")
+
+	testkit.Start(t, nil, s.remote.Command("switchover", "shop", "--reason", "test"), testkit.NewLog(t, "switchover"))
+	web.AwaitState("shut off")
+	s.city.Kill()
+	s.city.Start()
+	s.awaitRun("rolled back", "cache-1 on hv-a1", "web-1 is running on hv-a1")
+	s.expectAutostart(s.city, "enable")
+	s.expectWrites(c, "127.0.86.1")
+	if found := s.remote.hv.Machines(); len(found) > 0 {
+		t.Errorf("found %s at the target, expected no machines", found)
+	}
+}
+
+// TestSoakFailoverOfMachines loses the source, which returns and starts its machines by itself.
+func TestSoakFailoverOfMachines(t *testing.T) {
+	s := newTwoSites(t, "5m", "cache-1", "web-1")
+	s.remote.await("switchover shop --dry-run", "no obstacles")
+	s.city.Kill()
+	s.city.hv.PowerOff()
+	s.remote.await("failover shop --dry-run", "hv-a1 is unreachable")
+	out, err := s.remote.RunWith(strings.NewReader("yes\n"), "failover", "shop", "--reason", "fire")
+	t.Log(out)
+	must(t, err)
+	must(t, contains(out, "cache-1 at city accepts no writes (hv-a1 is unreachable since"))
+	s.awaitRun("web-1 by confirmation", "2 of 2 machines are ready at hv-r1", "all disks are local")
+
+	s.city.hv.Restart()
+	s.city.hv.Machine("web-1").AwaitState("running")
+	s.city.Start()
+	for _, name := range s.names {
+		s.city.hv.Machine(name).AwaitState("paused")
+	}
+	t.Log(s.remote.await("status", "replaced machine web-1 ran on hv-a1"))
+	s.expectAutostart(s.city, "disable")
+
+	c := s.startCustomer()
+	s.expectWrites(c, "127.0.86.2")
+	s.move("failback", "2 of 2 machines are ready at hv-a1")
+	s.expectWrites(c, "127.0.86.1")
+}
