@@ -4,9 +4,11 @@ import (
 	"os"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // lastPoint returns the note of the latest recovery point of a machine.
@@ -17,15 +19,19 @@ func (n *node) lastPoint(dataset string) (note recovery.MachineNote, sent int64)
 	return *found.Points[0].Machine, found.Points[0].Sent
 }
 
-// TestRestoreWithoutLibvirt changes and trims a thin disk of 1 TiB, and restores it when its node and hypervisor are gone.
+// TestRestoreWithoutLibvirt changes and trims a thin disk of 1 TiB, and restores it when its node and hypervisor are gone,
+// and all objects of its locked bucket are deleted.
 func TestRestoreWithoutLibvirt(t *testing.T) {
 	t.Parallel()
 	hv, c := hypervisor.Start(t, "city"), newCluster(t)
 	image := hv.Define(hypervisor.Spec{Name: "web-1", Disks: []hypervisor.Disk{{Size: 1 << 40, Data: 8 << 20}}}).Image("vdb")
 	n := c.add("hv-a1", "city", hv)
+	s3 := storetest.StartVersionedServer(t)
+	bucket := s3.LockedSettings(t, "vault")
+	hypervisor.Run(t, "cp", bucket.CredentialsFile, c.dir+"/s3.credentials")
 	c.start(`sites: {city: {metro: city}}
-stores: {vault: {dir: vault}}
-datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [vda]}}`)
+stores: {vault: {s3: {endpoint: "ENDPOINT", bucket: BUCKET, credentials_file: s3.credentials}, lock: 1d}}
+datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [vda]}}`, "ENDPOINT", s3.URL, "BUCKET", bucket.Bucket)
 	n.await("replication status", "in sync")
 	hypervisor.Run(t, "qemu-io", "-d", "unmap", "-c", "write -P 1 1000k 4k", "-c", "write -P 2 900G 64k", "-c", "discard 4M 1G", image)
 	n.expect(0, "replication run web-1")
@@ -36,7 +42,10 @@ datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [v
 
 	n.Kill()
 	hv.PowerOff()
-	config, to := " --config "+n.Config, c.dir+"/restored"
+	config, to := " --config "+n.Config+" --as-of "+storetest.EndSecond().Format(time.RFC3339), c.dir+"/restored"
+	attacker := storetest.Attacker{T: t, Client: s3.Client(t), Bucket: bucket.Bucket}
+	attacker.Delete(attacker.Keys("")...)
+	storetest.DeleteVersions(t, attacker.Client, bucket.Bucket, "")
 	n.expect(0, "replication ls web-1"+config, "machine.xml", "1.1 TB", "vdb.raw")
 	n.expect(0, "replication restore web-1 --to "+to+config, "Restored 2 files", "sparse raw images")
 	must(t, hypervisor.Compare(image, to+"/vdb.raw"))
