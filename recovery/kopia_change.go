@@ -201,8 +201,8 @@ func (c *comparison) beginsWith(ctx context.Context, before, now file) bool {
 	if f, err := h.describe(); err != nil || !f.mode.IsRegular() { // a pipe would block
 		return false
 	}
-	blocks, err := c.blocks(ctx, before)
-	return err == nil && c.holds(ctx, h, before.size, blocks)
+	content, err := c.layout(ctx, before)
+	return err == nil && c.holds(ctx, h, content)
 }
 
 func (c *comparison) storedBeginsWith(ctx context.Context, before, now file) bool {

@@ -42,7 +42,7 @@ type receiver interface {
 	// enter is called for a folder before its files, and reports whether they are wanted.
 	enter(folder file) bool
 	// start is called for all other files. It returns nil if the content is not wanted.
-	start(f file, blocks []block) sink
+	start(f file, content layout) sink
 	// lose is called instead of the others if the list of a folder or of the blocks of a file is damaged.
 	lose(f file)
 }
@@ -50,6 +50,7 @@ type receiver interface {
 // sink receives the blocks of a file, concurrently and in any order. Then either finish or discard is called.
 type sink interface {
 	write(offset int64, data []byte)
+	skip(zeros int64) // the holes of a disk, which are not written
 	finish(damaged bool)
 	discard()
 }
@@ -138,26 +139,35 @@ func (r *pointReader) walkFolder(ctx context.Context, folder file) error {
 // pass starts a file, whose blocks are read later together with those of others.
 func (r *pointReader) pass(ctx context.Context, f file) error {
 	const mostBlocks, mostFiles = 1 << 18, 1 << 16 // in memory
-	blocks, err := r.blocks(ctx, f)
+	content, err := r.layout(ctx, f)
 	if err == nil && r.bytes+f.size > r.most {
 		err = r.flush(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	open := &openFile{sink: r.out.start(f, blocks)}
+	open := &openFile{sink: r.out.start(f, content)}
 	if open.sink == nil {
 		return nil
 	}
-	if len(blocks) == 0 {
-		open.finish(false)
-		return nil
+	open.left.Store(1) // until its last portion waits
+	for p, err := range content {
+		for i := range p.blocks {
+			p.blocks[i].file = len(r.files)
+		}
+		open.skip(p.gaps())
+		open.left.Add(int64(len(p.blocks)))
+		r.files, r.waiting = append(r.files, open), append(r.waiting, p.blocks...)
+		if err == nil && p.to < f.size {
+			err = r.flush(ctx)
+		}
+		if err != nil {
+			return err
+		}
 	}
-	for i := range blocks {
-		blocks[i].file = len(r.files)
+	if r.bytes += f.size; open.left.Add(-1) == 0 {
+		open.finish(open.damaged.Load())
 	}
-	open.left.Store(int64(len(blocks)))
-	r.files, r.waiting, r.bytes = append(r.files, open), append(r.waiting, blocks...), r.bytes+f.size
 	if len(r.waiting) > mostBlocks || len(r.files) > mostFiles {
 		return r.flush(ctx)
 	}
@@ -209,22 +219,48 @@ type block struct {
 	damage   error // if it is not in the index; then it has no pack
 }
 
-// blocks returns the blocks of a regular file, in their order. Gaps between the blocks of a disk are zeros.
-func (r *Repository) blocks(ctx context.Context, f file) ([]block, error) {
-	if f.size == 0 || !f.mode.IsRegular() {
-		return nil, nil
+// layout lists the blocks of a file. A disk has several portions, because all blocks of 1 TiB would need 1 GB of memory.
+// Its error is never ErrDamaged: see block.damage.
+type layout = iter.Seq2[portion, error]
+
+// portion has the blocks of a file in [from, to), in their order. Gaps between them are zeros.
+type portion struct {
+	from, to int64
+	blocks   []block
+}
+
+func (p portion) gaps() int64 {
+	size := p.to - p.from
+	for _, b := range p.blocks {
+		size -= b.size
 	}
-	parts, err := r.parts(ctx, f.id, f.size)
+	return size
+}
+
+func (r *Repository) layout(ctx context.Context, f file) (_ layout, err error) {
+	var parts []part
+	if f.size > 0 && f.mode.IsRegular() {
+		parts, err = r.parts(ctx, f.id, f.size)
+	}
+	if slices.ContainsFunc(parts, isList) {
+		return r.diskLayout(ctx, parts), err
+	}
+	all := make([]block, len(parts))
+	for i := 0; i < len(parts) && err == nil; i++ {
+		all[i], err = r.locate(ctx, 0, parts[i])
+	}
+	return func(yield func(portion, error) bool) { yield(portion{0, f.size, all}, nil) }, err
+}
+
+// blocks returns the blocks of a file that is no disk.
+func (r *Repository) blocks(ctx context.Context, f file) (all []block, _ error) {
+	content, err := r.layout(ctx, f)
 	if err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(parts, isList) {
-		return r.diskBlocks(ctx, parts)
-	}
-	all := make([]block, len(parts))
-	for i, p := range parts {
-		if all[i], err = r.locate(ctx, 0, p); err != nil {
-			return nil, err
+	for p, err := range content {
+		if all = p.blocks; err != nil || p.to < f.size || p.gaps() > 0 {
+			return nil, cmp.Or(err, errors.New("found a disk, expected a file"))
 		}
 	}
 	return all, nil
@@ -236,14 +272,6 @@ func (r *Repository) locate(ctx context.Context, offset int64, p part) (block, e
 	at, err := r.kopia.ContentReader().ContentInfo(ctx, id)
 	from := int64(at.PackOffset)
 	return block{offset: offset + p.Start, size: p.Length, id: p.Object, pack: at.PackBlobID, from: from, to: from + int64(at.PackedLength)}, damaged(err)
-}
-
-// gaps returns the bytes of a file that are in none of its blocks.
-func gaps(f file, blocks []block) int64 {
-	for _, b := range blocks {
-		f.size -= b.size
-	}
-	return f.size
 }
 
 // read calls use with the data of each block, or with ErrDamaged, concurrently and in any order. It reads a pack with one
@@ -309,37 +337,45 @@ func (r *Repository) hash(data []byte) object.ID {
 	return object.DirectObjectID(id)
 }
 
-// holds reports whether the first size bytes of a file consist of these blocks. It needs no request to the store.
-func (r *Repository) holds(ctx context.Context, h handle, size int64, blocks []block) bool {
-	if len(blocks) == 0 {
-		return true
+// holds reports whether a file begins with this content. It reads no blocks from the store.
+func (r *Repository) holds(ctx context.Context, h handle, content layout) bool {
+	for p, err := range content {
+		if err != nil || p.to > 0 && !r.holdsPortion(ctx, h, p) {
+			return false
+		}
 	}
+	return true
+}
+
+func (r *Repository) holdsPortion(ctx context.Context, h handle, p portion) bool {
 	f, err := h.reader()
 	if err != nil {
 		return false
 	}
 	defer func() { _ = f.Close() }()
 	var data []byte
-	var end int64
-	for _, b := range blocks {
+	end := p.from
+	for _, b := range p.blocks {
 		data = slices.Grow(data[:0], int(b.size))[:b.size]
 		if _, err := f.ReadAt(data, b.offset); err != nil || r.hash(data) != b.id || !hasZeros(ctx, f, end, b.offset) || ctx.Err() != nil {
 			return false
 		}
 		end = b.offset + b.size
 	}
-	return hasZeros(ctx, f, end, size)
+	return hasZeros(ctx, f, end, p.to)
 }
 
-// withoutHoles returns the bytes that blocks need on a disk.
-func (r *Repository) withoutHoles(blocks []block) (size int64) {
-	var hole object.ID
-	if len(blocks) > 1 {
-		hole = r.hole()
-	}
-	for _, b := range blocks {
-		if b.id != hole {
-			size += b.size
+// withoutHoles returns the bytes that a content needs on a disk.
+func (r *Repository) withoutHoles(content layout) (size int64) {
+	for p := range content { // the restore reports an error
+		var hole object.ID
+		if len(p.blocks) > 1 {
+			hole = r.hole()
+		}
+		for _, b := range p.blocks {
+			if b.id != hole {
+				size += b.size
+			}
 		}
 	}
 	return size
@@ -414,11 +450,10 @@ type verification struct {
 
 func (v *verification) enter(file) bool { return true }
 
-func (v *verification) start(f file, blocks []block) sink {
+func (v *verification) start(f file, _ layout) sink {
 	if !f.mode.IsRegular() {
 		return nil
 	}
-	v.progress.Done(0, gaps(f, blocks))
 	return verifiedFile{v, f.path}
 }
 
@@ -430,6 +465,7 @@ type verifiedFile struct {
 }
 
 func (f verifiedFile) write(_ int64, data []byte) { f.progress.Done(0, int64(len(data))) }
+func (f verifiedFile) skip(zeros int64)           { f.progress.Done(0, zeros) }
 func (f verifiedFile) discard()                   {}
 
 func (f verifiedFile) finish(damaged bool) {
@@ -455,9 +491,6 @@ func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.
 	blocks, err := r.blocks(ctx, f)
 	if err != nil {
 		return err
-	}
-	if gaps(f, blocks) > 0 {
-		return errors.New("found a disk, expected a file")
 	}
 	var reads []Read
 	for _, b := range blocks {

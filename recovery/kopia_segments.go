@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -122,7 +123,20 @@ func isList(p part) bool {
 // hole returns the ID of a whole block of zeros.
 func (r *Repository) hole() object.ID { return r.hash(make([]byte, blockSize)) }
 
-// diskBlocks returns the blocks of the segments of a disk. Of its holes it returns only the first, so that a verification
+func (r *Repository) diskLayout(ctx context.Context, segments []part) layout {
+	const together = 1024 // 16 GiB
+	return func(yield func(portion, error) bool) {
+		for some := range slices.Chunk(segments, together) {
+			last := some[len(some)-1]
+			blocks, err := r.diskBlocks(ctx, some)
+			if !yield(portion{some[0].Start, last.Start + last.Length, blocks}, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// diskBlocks returns the blocks of some segments of a disk. Of its holes it returns only the first, so that a verification
 // reads that object too. A damaged segment is returned as one damaged block.
 func (r *Repository) diskBlocks(ctx context.Context, segments []part) (all []block, _ error) {
 	hole, hasHole := r.hole(), false

@@ -91,9 +91,11 @@ func TestComparisonEndsWithItsContext(t *testing.T) {
 	h, err := openHandle(b.source + "/a")
 	check(t, err)
 	defer h.close()
-	blocks := []block{{size: 1, id: r.hash([]byte("a"))}}
-	before := r.holds(ctx, h, 1, blocks)
-	if cancel(); !before || r.holds(ctx, h, 1, blocks) {
+	blocks := func(yield func(portion, error) bool) {
+		yield(portion{0, 1, []block{{size: 1, id: r.hash([]byte("a"))}}}, nil)
+	}
+	before := r.holds(ctx, h, blocks)
+	if cancel(); !before || r.holds(ctx, h, blocks) {
 		t.Error("expected a match only before the end")
 	}
 }

@@ -70,10 +70,11 @@ func (r *Repository) checkDevice(ctx context.Context, p Point, f *os.File, progr
 	return err
 }
 
-func (d *device) enter(file) bool          { return true }
-func (d *device) start(file, []block) sink { return d }
-func (d *device) lose(file)                { d.damaged = true }
-func (d *device) discard()                 {}
+func (d *device) enter(file) bool         { return true }
+func (d *device) start(file, layout) sink { return d }
+func (d *device) skip(int64)              {} // a single file has no gaps
+func (d *device) lose(file)               { d.damaged = true }
+func (d *device) discard()                {}
 
 func (d *device) write(offset int64, data []byte) {
 	d.progress.Done(0, int64(len(data)))

@@ -39,12 +39,12 @@ func removeTemporaries(folder handle) {
 var errFolder = errors.New("a folder with files is in the way: move it elsewhere")
 
 // start implements receiver.
-func (r *restore) start(f file, blocks []block) sink {
+func (r *restore) start(f file, content layout) sink {
 	f.path = cmp.Or(r.rename, f.path)
 	var next *newFile
 	err := r.root.in(f.path, func(folder handle, name string) error {
 		source := r.links.source(f, folder)
-		present, err := r.makeRoom(folder, f, blocks, source != nil && source.path != "")
+		present, err := r.makeRoom(folder, f, content, source != nil && source.path != "")
 		switch {
 		case err != nil:
 		case source != nil && source.path != "":
@@ -65,13 +65,12 @@ func (r *restore) start(f file, blocks []block) sink {
 		r.progress.Done(f.contents())
 		return nil
 	}
-	r.progress.Done(0, gaps(f, blocks))
 	return next
 }
 
 // makeRoom examines the entry that has the place of f. If that has the right content, it gets the attributes of f and is
 // present, unless f becomes a hard link anyway. Without an error, f may take the place.
-func (r *restore) makeRoom(folder handle, f file, blocks []block, link bool) (present bool, err error) {
+func (r *restore) makeRoom(folder handle, f file, content layout, link bool) (present bool, err error) {
 	h, err := folder.open(f.name(), unix.O_PATH)
 	if err == unix.ENOENT {
 		return false, nil
@@ -84,7 +83,7 @@ func (r *restore) makeRoom(folder handle, f file, blocks []block, link bool) (pr
 	// A file with other names, perhaps outside of the destination, must not be changed in place.
 	same := err == nil && !(now.inode.Shared && r.Overwrite) && !(link && r.Overwrite) &&
 		now.mode.Type() == f.mode.Type() && now.size == f.size && now.link == f.link && now.device == f.device &&
-		(!now.inode.Shared || now.equal(f.attributes)) && r.repository.holds(r.ctx, h, f.size, blocks)
+		(!now.inode.Shared || now.equal(f.attributes)) && r.repository.holds(r.ctx, h, content)
 	switch {
 	case same && !link && !now.equal(f.attributes):
 		r.setAttributes(h, f)
@@ -133,6 +132,9 @@ func (n *newFile) write(offset int64, data []byte) {
 		n.closeTemporary()
 	}
 }
+
+// skip implements sink.
+func (n *newFile) skip(zeros int64) { n.progress.Done(0, zeros) }
 
 func isZero(data []byte) bool {
 	return len(data) == 0 || data[0] == 0 && bytes.Count(data, data[:1]) == len(data)

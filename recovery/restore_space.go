@@ -70,7 +70,7 @@ func (d *demand) enter(f file) bool {
 	return true
 }
 
-func (d *demand) start(f file, blocks []block) sink {
+func (d *demand) start(f file, content layout) sink {
 	s := d.folders[path.Dir(f.path)]
 	if s == nil || d.linked[f.inode] {
 		return nil
@@ -78,7 +78,7 @@ func (d *demand) start(f file, blocks []block) sink {
 	if f.inode.Shared {
 		d.linked[f.inode] = true
 	}
-	size := (d.repository.withoutHoles(blocks) + s.unit - 1) / s.unit * s.unit
+	size := (d.repository.withoutHoles(content) + s.unit - 1) / s.unit * s.unit
 	_ = d.root.in(cmp.Or(d.rename, f.path), func(folder handle, name string) error { // it may not exist yet
 		var now unix.Stat_t
 		h, err := folder.open(name, unix.O_PATH)
@@ -90,7 +90,7 @@ func (d *demand) start(f file, blocks []block) sink {
 		used := now.Blocks * 512
 		// A file with the right content needs no space. Reading it takes long, so that is left out while the space is ample.
 		if now.Size == f.size && now.Nlink == 1 && now.Mode&unix.S_IFMT == unix.S_IFREG &&
-			(size > used+1<<20 || size > (s.free-s.needed)/2) && d.repository.holds(d.ctx, h, f.size, blocks) {
+			(size > used+1<<20 || size > (s.free-s.needed)/2) && d.repository.holds(d.ctx, h, content) {
 			size = 0
 			return nil
 		}
