@@ -141,7 +141,7 @@ func (w *diskWriter) planChanges(before DiskNote) error {
 func (w *diskWriter) store(ctx context.Context) (object.ID, error) {
 	id, err := w.storeSegments(ctx)
 	if errors.Is(err, ErrDamaged) {
-		w.former, w.note.Missed = nil, 0
+		w.former = nil
 		if err = w.planFull(BaseDamaged); err == nil {
 			id, err = w.storeSegments(ctx)
 		}

@@ -107,6 +107,11 @@ func (n MachineNote) Disk(name string) (d DiskNote, found bool) {
 // Read returns the bytes that were read from all disks.
 func (n MachineNote) Read() int64 { return n.sum(func(d DiskNote) int64 { return d.Read }) }
 
+// FoundDamage reports whether the backup found damage at the target. The new recovery point may share it.
+func (n MachineNote) FoundDamage() bool {
+	return slices.ContainsFunc(n.Disks, func(d DiskNote) bool { return d.Reason == BaseDamaged })
+}
+
 // Missed returns the sum of DiskNote.Missed.
 func (n MachineNote) Missed() int64 { return n.sum(func(d DiskNote) int64 { return d.Missed }) }
 

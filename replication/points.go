@@ -151,16 +151,24 @@ func (m pointMethod) options(target Place) (recovery.Options, error) {
 	return recovery.Options{Store: key.Signing(store.WithRetries(target.Store), nil), Prefix: target.Prefix + m.folder, Key: key, Dataset: m.Name}, err
 }
 
-// backup makes a recovery point. A full run also verifies it.
+// backup makes a recovery point. A full run also verifies it, and so does a run that found damage: equal data is stored once,
+// so the new recovery point shares the damage.
 func (r *pointRun) backup(ctx context.Context, source pointSource) (recovery.Point, error) {
 	point, err := source.backup(ctx, r)
-	if err != nil || !r.full {
+	if err != nil || !r.full && (point.Machine == nil || !point.Machine.FoundDamage()) {
 		return point, err
 	}
-	if err = r.points.Verify(ctx, point, r.progress); errors.Is(err, recovery.ErrDamaged) { // store the damaged blocks again
-		if point, err = source.backup(ctx, r); err == nil {
-			err = r.points.Verify(ctx, point, r.progress)
+	repairs := 1
+	if point.Machine != nil { // a lost list hides the damage below it, and a disk has two levels of lists
+		repairs = 3
+	}
+	full := *r
+	full.full = true
+	for err = r.points.Verify(ctx, point, r.progress); errors.Is(err, recovery.ErrDamaged) && repairs > 0; repairs-- {
+		if point, err = source.backup(ctx, &full); err != nil { // it stores the damaged blocks again
+			break
 		}
+		err = r.points.Verify(ctx, point, r.progress)
 	}
 	return point, err
 }

@@ -1,7 +1,10 @@
 package machines
 
 import (
+	"cmp"
 	"os"
+	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -57,4 +60,29 @@ datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [v
 	definition, err := os.ReadFile(to + "/machine.xml")
 	must(t, err)
 	must(t, contains(string(definition), "<name>web-1</name>"))
+}
+
+// TestLostListsAreStoredAgain damages the lists of a disk. The next incremental run must not store the same damage.
+func TestLostListsAreStoredAgain(t *testing.T) {
+	t.Parallel()
+	hv, c := hypervisor.Start(t, "city"), newCluster(t)
+	image := hv.Define(hypervisor.Spec{Name: "web-1", Disks: []hypervisor.Disk{{Size: 96 << 20, Data: 64 << 20}}}).Image("vdb")
+	n := c.add("hv-a1", "city", hv)
+	c.start(`sites: {city: {metro: city}}
+stores: {vault: {dir: vault}}
+datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [vda]}}`)
+	n.await("replication status", "in sync")
+	packs, err := filepath.Glob(c.dir + "/vault/web-1/q*")
+	must(t, err)
+	size := func(path string) int64 {
+		info, err := os.Stat(path)
+		must(t, err)
+		return info.Size()
+	}
+	must(t, os.Remove(slices.MaxFunc(packs, func(a, b string) int { return cmp.Compare(size(a), size(b)) }))) // the others have manifests
+	must(t, os.RemoveAll(n.DataDir+"/recovery")) // the cache
+	n.expect(0, "replication run web-1")
+	n.expect(0, "replication restore web-1 --to "+c.dir+"/restored")
+	must(t, hypervisor.Compare(image, c.dir+"/restored/vdb.raw"))
+	n.expect(0, "replication points web-1", "damaged")
 }
