@@ -58,6 +58,9 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 		if d.Incremental == nil && d.Full == nil {
 			d.Incremental = replication.Every(defaultIncremental)
 		}
+		if d.Machine() != nil && !v.has("max_change") {
+			d.MaxChange = defaultMachineMaxChange
+		}
 		if d.Machine() != nil && d.Full == nil {
 			d.Full, _ = replication.ParseCron(defaultMachineFull)
 		}

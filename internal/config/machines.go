@@ -13,6 +13,9 @@ import (
 // defaultMachineFull is the default of full for a machine, because only a full read finds a wrong bitmap.
 const defaultMachineFull = "weekly"
 
+// defaultMachineMaxChange is higher than that of files, because a small write changes a whole block of a disk.
+const defaultMachineMaxChange = 0.5
+
 // libvirt reads the address of a node's hypervisor.
 func (r *settingsReader) libvirt(dst *machine.URI) decodeFunc {
 	return r.withText(func(n *yamlNode, text string) {
