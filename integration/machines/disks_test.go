@@ -80,7 +80,7 @@ datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [v
 		return info.Size()
 	}
 	must(t, os.Remove(slices.MaxFunc(packs, func(a, b string) int { return cmp.Compare(size(a), size(b)) }))) // the others have manifests
-	must(t, os.RemoveAll(n.DataDir+"/recovery")) // the cache
+	must(t, os.RemoveAll(n.DataDir+"/recovery"))                                                              // the cache
 	n.expect(0, "replication run web-1")
 	n.expect(0, "replication restore web-1 --to "+c.dir+"/restored")
 	must(t, hypervisor.Compare(image, c.dir+"/restored/vdb.raw"))
