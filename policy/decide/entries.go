@@ -25,7 +25,7 @@ func (st *step) mergeEntry(e policy.Entry) bool {
 		st.fx.Drop = append(st.fx.Drop, key)
 		return false
 	}
-	st.entries[key] = e
+	st.entries[key] = withOnlyItsEffect(e)
 	if ok {
 		st.detectConflict(e, old)
 	}
@@ -81,7 +81,7 @@ func (st *step) applyEntries(list []policy.Entry, given bool) {
 		case policy.KindRoles:
 			st.touchFollowers(e.Key)
 		case policy.KindRun:
-			before, now := loweredServices(old), loweredServices(e)
+			before, now := loweredServices(old), loweredServices(st.entries[e.EntryKey()])
 			if slices.Equal(before, now) { // as for most records of a run
 				continue
 			}

@@ -1,8 +1,8 @@
 package decide
 
 import (
-	"bytes"
 	"cmp"
+	"encoding/json"
 	"iter"
 	"net/netip"
 	"slices"
@@ -142,12 +142,20 @@ func (s *State) readOrder(o *orders, e policy.Entry) {
 	}
 }
 
-// loweredServices returns the services that the record of a run answers with ttl_floor. Runs that have ended stay stored,
-// so it decodes only records with that field.
-func loweredServices(run policy.Entry) []policy.ServiceID {
-	if !bytes.Contains(run.Value, []byte(`"low_ttl"`)) {
-		return nil
+// withOnlyItsEffect shortens the record of a run. All runs stay stored, and each change of an order decodes them again.
+func withOnlyItsEffect(e policy.Entry) policy.Entry {
+	if e.Kind != policy.KindRun {
+		return e
 	}
+	services := loweredServices(e)
+	if e.Value = nil; len(services) > 0 {
+		e.Value, _ = json.Marshal(policy.RunEffect{Services: services, LowTTL: true}) // plain fields
+	}
+	return e
+}
+
+// loweredServices returns the services that the record of a run answers with ttl_floor.
+func loweredServices(run policy.Entry) []policy.ServiceID {
 	if v, ok := decodeValue[policy.RunEffect](run); ok && v.LowTTL {
 		return v.Services
 	}
