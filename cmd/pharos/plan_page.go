@@ -73,6 +73,8 @@ func outageForecast(f plan.Forecast) string {
 		return fmt.Sprintf("Outage so far: unknown. An outage lasts until the end of the run, plus %s.", ttl)
 	case f.Outage == 0:
 		return "No outage expected."
+	case f.LastRun == "" && f.Method != "": // rollback_after ends at the promotion, and the step start follows it
+		return fmt.Sprintf("Expected outage: unknown before the first run, at most %s plus the step start and %s.", api.Duration(f.Outage), ttl)
 	case f.LastRun == "":
 		return fmt.Sprintf("Expected outage: unknown before the first run, at most %s plus %s.", api.Duration(f.Outage), ttl)
 	}
