@@ -178,7 +178,7 @@ func (m *machines) checkStopped(ctx context.Context) Condition {
 		return unchecked(err)
 	}
 	all, list := m.guests()
-	reports, overdue := m.cluster.Guests(), !m.run.Planned() && time.Since(m.stopping) > shutdownPatience
+	reports, overdue := m.cluster.Guests(), !m.run.Planned() && time.Since(m.stopping) > min(shutdownPatience, m.plan.Timeout/2)
 	var doubts Question
 	var reasons, running, evidence []string
 	for _, name := range order {
