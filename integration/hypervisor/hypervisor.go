@@ -121,7 +121,10 @@ func (h *Hypervisor) PowerOff() {
 			kill(h.t, file)
 		}
 	}
-	_ = os.Remove(h.Dir + "/run/libvirt/qemu/run/autostarted")
+	// A host loses these files with its power. With them, libvirtd would start no machine.
+	for _, file := range append(h.glob("run/libvirt/qemu/run/*.xml"), h.Dir+"/run/libvirt/qemu/run/autostarted") {
+		_ = os.Remove(file)
+	}
 }
 
 func (h *Hypervisor) end() {

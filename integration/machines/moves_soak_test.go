@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
 )
 
@@ -25,17 +26,17 @@ func TestSoakThreeMachinesThereAndBack(t *testing.T) {
 	}
 }
 
-// TestSoakRollbackOfMachines has a guest that does not shut down in time. The node of the source is killed meanwhile.
+// TestSoakRollbackOfMachines has a guest that shuts down only after the rollback. The node of the source is killed meanwhile.
 func TestSoakRollbackOfMachines(t *testing.T) {
 	s := newTwoSites(t, "40s", "cache-1", "web-1")
 	c, cache, web := s.startCustomer(), s.city.hv.Machine("cache-1"), s.city.hv.Machine("web-1")
-	cache.Exec("echo 'until [ -e /run/obey ]; do sleep 1; done' >/stop; sync")
-	s.remote.await("switchover shop --dry-run", "no obstacles")
+	cache.Exec("echo 'until grep -q obey /data/writes; do sleep 1; done' >/stop; sync")
+	s.remote.await("switchover shop --dry-run", "No obstacles")
 
 	s.city.hv.Virsh("suspend", "web-1")
 	s.remote.await("switchover shop --dry-run", "it is paused on hv-a1")
 	s.city.hv.Virsh("resume", "web-1")
-	s.remote.await("switchover shop --dry-run", "no obstacles")
+	s.remote.await("switchover shop --dry-run", "No obstacles")
 
 	testkit.Start(t, nil, s.remote.Command("switchover", "shop", "--reason", "test"), testkit.NewLog(t, "switchover"))
 	web.AwaitState("shut off")
@@ -43,6 +44,11 @@ func TestSoakRollbackOfMachines(t *testing.T) {
 	s.city.Start()
 	s.awaitRun("rolled back", "cache-1 on hv-a1", "web-1 is running on hv-a1")
 	s.expectAutostart(s.city, "enable")
+	s.expectWrites(c, "127.0.86.1")
+	process := s.city.hv.Virsh("domid", "cache-1")
+	_, _ = hypervisor.Get("http://" + s.address(0) + "/cgi-bin/write?obey") // the guest may shut down before it answers
+	testkit.Until(t, "another start of cache-1", func() bool { return cache.State() == "running" && s.city.hv.Virsh("domid", "cache-1") != process })
+	cache.AwaitAgent()
 	s.expectWrites(c, "127.0.86.1")
 	if found := s.remote.hv.Machines(); len(found) > 0 {
 		t.Errorf("found %s at the target, expected no machines", found)
@@ -52,7 +58,7 @@ func TestSoakRollbackOfMachines(t *testing.T) {
 // TestSoakFailoverOfMachines loses the source, which returns and starts its machines by itself.
 func TestSoakFailoverOfMachines(t *testing.T) {
 	s := newTwoSites(t, "5m", "cache-1", "web-1")
-	s.remote.await("switchover shop --dry-run", "no obstacles")
+	s.remote.await("switchover shop --dry-run", "No obstacles")
 	s.city.Kill()
 	s.city.hv.PowerOff()
 	s.remote.await("failover shop --dry-run", "hv-a1 is unreachable")
@@ -73,6 +79,9 @@ func TestSoakFailoverOfMachines(t *testing.T) {
 
 	c := s.startCustomer()
 	s.expectWrites(c, "127.0.86.2")
+	// A guest that boots misses the first requests to shut down.
+	s.remote.hv.Machine("web-1").Exec("echo 'rm /start; sync; sleep 25' >/start; sync")
+	s.remote.hv.Virsh("reset", "web-1")
 	s.move("failback", "2 of 2 machines are ready at hv-a1")
 	s.expectWrites(c, "127.0.86.1")
 }

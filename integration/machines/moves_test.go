@@ -42,7 +42,7 @@ datasets:
 
 // The scripts of a guest record whether the machine that it needs works. The pauses would reveal a wrong order.
 const (
-	needScript = `wget -q -T 20 -O /dev/null http://%s/health && echo %s ok >>/data/order || echo %[2]s failed >>/data/order`
+	needScript = `timeout 20 wget -q -O /dev/null http://%s/health && echo %s ok >>/data/order || echo %[2]s failed >>/data/order`
 	slowStart  = "sleep 2"
 )
 
