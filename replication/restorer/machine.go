@@ -220,13 +220,12 @@ func (p *place) start(ctx context.Context, h *machine.Hypervisor) error {
 	if err == nil {
 		err = m.SetAutostart(true)
 	}
-	if err == nil {
+	if j.Boot.Started = time.Now().UTC(); err == nil {
 		err = startUnlessActive(m)
 	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", j.Machine.Name, err)
 	}
-	j.Boot.Started = time.Now().UTC()
 	return p.save(j)
 }
 

@@ -1,0 +1,237 @@
+//go:build soak
+
+package machines
+
+import (
+	"crypto/md5"
+	"fmt"
+	"net/http"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/hypervisor"
+	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/restorer"
+)
+
+func isPackRead(r *http.Request) bool {
+	return r.Method == http.MethodGet && strings.HasPrefix(path.Base(r.URL.Path), "p")
+}
+
+// busyGuest reads random blocks of vdb and writes them back, which makes QEMU read the rest of their clusters.
+const busyGuest = `(until [ -e /run/end ]; do b=$(( (RANDOM * 32768 + RANDOM) %% %d ))
+dd if=/dev/vdb of=/run/block bs=4k skip=$b count=1 iflag=direct && dd if=/run/block of=/dev/vdb bs=4k seek=$b oflag=direct || echo $b >>/run/errors
+echo $b $(md5sum </run/block) >>/run/reads; sleep 0.2; done; touch /run/ended) >/dev/null 2>&1 &`
+
+// TestSoakFaultsDuringCopy kills the node and the store ten times each, and libvirtd once, while the disks are copied.
+func TestSoakFaultsDuringCopy(t *testing.T) {
+	const size, rounds = 1 << 30, 10
+	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: size, Data: size, Format: "raw"}}}, "")
+	source := s.web.Image("vdb")
+	var line sync.Mutex
+	s.admit.Store(new(func(r *http.Request) bool {
+		if isPackRead(r) { // at most 20 MiB/s
+			line.Lock()
+			defer line.Unlock()
+			time.Sleep(50 * time.Millisecond)
+		}
+		return true
+	}))
+	s.repair()
+	s.web.Exec(fmt.Sprintf(busyGuest, size/4096))
+	var done int64
+	progress := func() {
+		p := s.awaitPlace(func(p restorer.Status) bool {
+			if len(p.Exports) == 0 {
+				t.Fatal("the copy has ended before the faults")
+			}
+			return p.Exports[0].DoneBytes > done && !p.Exports[0].Paused && p.Exports[0].State == "reading"
+		})
+		done = p.Exports[0].DoneBytes
+		s.web.AwaitState("running")
+	}
+	outage := func(what string, begin, end func()) {
+		progress()
+		begin()
+		s.web.AwaitState("paused")
+		end()
+		since := time.Now()
+		progress()
+		t.Logf("RESULT %s: the guest and the copy go on after %.1f s, at %d MiB", what, time.Since(since).Seconds(), done>>20)
+	}
+	for range rounds {
+		outage("node", s.Kill, s.Start)
+		outage("store", s.s3.Kill, func() { s.s3.Restart(t) })
+	}
+	s.hv.Restart()
+	s.admit.Store(nil)
+	s.awaitLocal()
+
+	reads := s.web.Exec("touch /run/end; until [ -e /run/ended ]; do sleep 0.1; done; sync; cat /run/reads; test ! -e /run/errors; ! dmesg | grep 'I/O error'")
+	disk, err := os.Open(source)
+	must(t, err)
+	defer disk.Close()
+	for read := range strings.Lines(reads) {
+		var block int64
+		data := make([]byte, 4096)
+		_, err := fmt.Sscan(read, &block)
+		must(t, err)
+		_, err = disk.ReadAt(data, block*4096)
+		must(t, err)
+		must(t, contains(read, fmt.Sprintf("%x", md5.Sum(data))))
+	}
+	t.Logf("RESULT %d reads of the guest were right", strings.Count(reads, "\n")+1)
+	must(t, hypervisor.Compare(source, s.web.Image("vdb")))
+}
+
+// damage overwrites packs, and returns a function that repairs them.
+func damage(t *testing.T, packs []string) (repair func()) {
+	intact := map[string]string{}
+	for _, file := range packs {
+		data, err := os.ReadFile(file)
+		must(t, err)
+		intact[file] = string(data)
+		must(t, os.WriteFile(file, make([]byte, len(data)), 0o644))
+	}
+	return func() {
+		for file, data := range intact {
+			must(t, os.WriteFile(file, []byte(data), 0o644))
+		}
+	}
+}
+
+// TestSoakDamagedBlock follows the advice of the alarm. The machine that it replaces keeps its recovery point.
+func TestSoakDamagedBlock(t *testing.T) {
+	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 64 << 20, Data: 32 << 20}}}, "")
+	first := s.web.Checksum("vdb")
+	repair := damage(t, s.storeChange())
+	var stored struct{ Points []recovery.Point }
+	must(t, s.decode("replication points web", &stored))
+	earlier := stored.Points[1].ShownTime().UTC().Format(time.DateTime)
+
+	damaged := s.repair()
+	s.await("status", "disk vdb of web has a damaged block", earlier)
+	s.readChange() // the guest has run until now
+	s.await("status", "is paused: a block of vdb is damaged")
+	s.Kill()
+	s.Start()
+	t.Log(s.await("status", "is paused: a block of vdb is damaged"))
+	for range 20 {
+		if time.Sleep(200 * time.Millisecond); s.web.State() != "paused" {
+			t.Fatal("the guest does not stay paused")
+		}
+	}
+
+	second := s.repair("--at", earlier)
+	t.Log(s.await("status", second.Former+"  hv-a1  "))
+	s.awaitPlace(func(p restorer.Status) bool { return len(p.Exports) == 1 && p.Exports[0].Run == damaged.Run })
+	if s.web.Checksum("vdb") != first {
+		t.Error("the disk is not that of the earlier recovery point")
+	}
+
+	// The former machine may have writes that an operator needs.
+	repair()
+	s.web.Shutdown()
+	s.web = s.hv.Machine(second.Former).Boot()
+	s.readChange()
+	s.expectChange()
+	s.awaitLocal()
+}
+
+// TestSoakObstaclesAndUEFI starts a machine that has more than disks.
+func TestSoakObstaclesAndUEFI(t *testing.T) {
+	network := hypervisor.NewNetwork(t)
+	const devices = "<disk type='file' device='cdrom'><source file='/usr/share/OVMF/OVMF_VARS.fd'/><target dev='hdc'/></disk><graphics type='vnc' port='5987'/>"
+	s := newRepairSite(t, hypervisor.Spec{UEFI: true, Network: network, Devices: devices}, ", memory: 60000GiB, networks: {"+network.Bridge+": br-gone}")
+	s.web.Boot().Shutdown() // the firmware writes its variables
+	s.expect(0, "replication run web")
+	variables := func() string {
+		_, rest, _ := strings.Cut(s.web.XML(), "<nvram")
+		file := rest[strings.Index(rest, ">")+1 : strings.Index(rest, "<")]
+		return hypervisor.Checksum(t, file)
+	}
+	before, mac := variables(), strings.Fields(s.hv.Virsh("domiflist", "web"))[4]
+	s.hv.Virsh("pool-destroy", "default")
+	t.Log(s.await("failover repair --dry-run", "no active pool default", "no bridge br-gone", "of free memory"))
+
+	s.hv.Virsh("pool-start", "default")
+	hypervisor.Run(t, "sed", "-i", "s/60000GiB/192MiB/; s/br-gone/"+network.Stretch().Bridge+"/", s.Dir+"/pharos.yaml")
+	s.expect(0, "reload")
+	s.awaitPlace(func(p restorer.Status) bool {
+		return len(p.Host.Pools) > 0 && slices.Contains(p.Host.Bridges, p.Place.Networks[network.Bridge])
+	})
+	task := s.repair()
+	must(t, contains(s.web.XML(), mac, "web."+task.Run+".nvram"))
+	if s.web = s.hv.Machine(task.Former); variables() != before {
+		t.Error("the variables of the former machine have changed")
+	}
+	_, err := hypervisor.Get("http://" + network.Address(10).String() + "/health")
+	must(t, err)
+}
+
+func medianOf(times []time.Duration) time.Duration {
+	return slices.Sorted(slices.Values(times))[len(times)/2]
+}
+
+// TestBenchBoot compares boots and copies from a store with 40 ms for each request with local boots and with restores.
+func TestBenchBoot(t *testing.T) {
+	size, rounds := int64(soak.Number(t, "PHAROS_BOOT_GIB", 1))<<30, soak.Number(t, "PHAROS_BOOT_ROUNDS", 3)
+	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: size, Data: size}}}, "")
+	s.admit.Store(new(func(*http.Request) bool { time.Sleep(40 * time.Millisecond); return true }))
+	folder := testkit.ShortDir(t)
+	hypervisor.Own(t, folder)
+	var local, ready, restore, copied []time.Duration
+	for range rounds {
+		began := time.Now()
+		s.expect(0, "replication restore web --to "+folder+"/restored")
+		restore = append(restore, time.Since(began))
+		must(t, os.RemoveAll(folder+"/restored"))
+		hypervisor.Run(t, "sync")
+
+		began = time.Now()
+		s.web.Boot()
+		local = append(local, time.Since(began))
+		s.web.Shutdown()
+
+		task := s.repair()
+		s.awaitLocal()
+		ready, copied = append(ready, task.Boot.Ready.Sub(task.Boot.Started)), append(copied, time.Since(task.Boot.Ready))
+		s.await("plan status "+task.Run, "all disks are local")
+		s.web.Shutdown()
+		must(t, os.Remove(s.hv.Machine(task.Former).Image("vdb")))
+	}
+	t.Logf("RESULT %d GiB: local boot %v, ready %v, restore %v, copy %v", size>>30, local, ready, restore, copied)
+	if medianOf(ready) > 2*medianOf(local) || medianOf(copied) > 2*medianOf(restore) {
+		t.Error("expected at most twice the time of a local boot, and of a restore")
+	}
+}
+
+// TestBenchBootOfPeer restores a machine with virtnbdrestore from a local folder, and boots it.
+func TestBenchBootOfPeer(t *testing.T) {
+	size := int64(soak.Number(t, "PHAROS_BOOT_GIB", 1)) << 30
+	hv := hypervisor.Start(t, "city")
+	web := hv.Define(hypervisor.Spec{Name: "web", Disks: []hypervisor.Disk{{Size: size, Data: size}}}).Boot()
+	folder := testkit.ShortDir(t)
+	hypervisor.Own(t, folder)
+	run := func(program string, args ...string) {
+		hypervisor.Run(t, slices.Concat(hypervisor.AsUser(), []string{"env", "HOME=" + folder, program, "-U", hv.URI, "--user", "none", "--password", "none", "-f", folder + "/nbd", "-n"}, args)...)
+	}
+	run("virtnbdbackup", "-d", "web", "-o", folder+"/backup", "-S", folder, "-l", "copy")
+	web.Shutdown()
+	must(t, os.Remove(web.Image("vdb")))
+	hypervisor.Run(t, "sync")
+	began := time.Now()
+	run("virtnbdrestore", "-i", folder+"/backup", "-o", folder+"/restored")
+	for _, disk := range []string{"vda", "vdb"} {
+		must(t, os.Rename(folder+"/restored/"+path.Base(web.Image(disk)), web.Image(disk)))
+	}
+	web.Boot()
+	t.Logf("RESULT %d GiB: virtnbdrestore and a boot: %v", size>>30, time.Since(began))
+}

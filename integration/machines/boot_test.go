@@ -1,0 +1,141 @@
+package machines
+
+import (
+	"fmt"
+	"io/fs"
+	"net/http"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/hypervisor"
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/replication/restorer"
+	"github.com/scloudstack/pharos/store/storetest"
+)
+
+// repairSite is a node with the machine web, which is shut off, and the plan repair, which restores it in place.
+type repairSite struct {
+	*node
+	web   *hypervisor.Machine
+	s3    *storetest.Server
+	admit atomic.Pointer[func(*http.Request) bool] // decides on the requests to the store; nil admits all
+}
+
+const repairConfig = `sites: {city: {metro: city}}
+stores: {vault: VAULT}
+plans: {repair: {from: [city], to: city, datasets: [web]}}
+datasets:
+  web: {from: {site: city, machine: web}, to: vault, incremental: 24h, full: 1000h, restore: {node: hv-a1, pool: default PLACE}}
+`
+
+// newRepairSite waits for the first recovery point. place has more keys of the place.
+func newRepairSite(t *testing.T, spec hypervisor.Spec, place string) *repairSite {
+	c, hv := newCluster(t), hypervisor.Start(t, "city")
+	spec.Name = "web"
+	s := &repairSite{node: c.add("hv-a1", "city", hv), web: hv.Define(spec), s3: storetest.StartServer(t)}
+	proxy := s.s3.Guarded(t, func(r *http.Request) bool { admit := s.admit.Load(); return admit == nil || (*admit)(r) })
+	c.start(repairConfig, "VAULT", c.bucket(s.s3, proxy), " PLACE", place)
+	s.await("replication status", "in sync")
+	return s
+}
+
+// packs returns the files of the store with the blocks of disks.
+func (s *repairSite) packs() (all []string) {
+	must(s.t, filepath.WalkDir(s.s3.Dir, func(file string, e fs.DirEntry, err error) error {
+		if err == nil && !e.IsDir() && strings.HasPrefix(e.Name(), "p") && len(e.Name()) > 32 {
+			all = append(all, file)
+		}
+		return nil // the server removes its temporary files
+	}))
+	return all
+}
+
+// storeChange makes a second recovery point, in which one block of vdb at 24 MiB differs. It returns the new packs.
+func (s *repairSite) storeChange() []string {
+	before := s.packs()
+	hypervisor.Run(s.t, "qemu-io", "-c", "write -P 7 24M 4k", s.web.Image("vdb"))
+	s.expect(0, "replication run web")
+	return slices.DeleteFunc(s.packs(), func(file string) bool { return slices.Contains(before, file) })
+}
+
+// readChange makes the guest read the block of storeChange in the background.
+func (s *repairSite) readChange() {
+	s.web.Exec("(sleep 1; dd if=/dev/vdb bs=4k skip=6144 count=1 iflag=direct | tr '\\7' x >/run/part; mv /run/part /run/read) >/dev/null 2>&1 &")
+}
+
+// expectChange waits for the result of readChange. The guest must have seen no error.
+func (s *repairSite) expectChange() {
+	s.t.Helper()
+	if found := s.web.Exec("until [ -e /run/read ]; do sleep 0.1; done; cat /run/read; ! dmesg | grep 'I/O error'"); found != strings.Repeat("x", 4096) {
+		s.t.Errorf("the guest has read %q", found)
+	}
+}
+
+// repair starts a run, and returns when its machine is ready.
+func (s *repairSite) repair(flags ...string) *restorer.TaskStatus {
+	s.t.Helper()
+	last := s.awaitPlace(func(restorer.Status) bool { return true }).Task
+	command := s.Command(append([]string{"failover", "repair", "--reason", "test"}, flags...)...)
+	command.Stdin = strings.NewReader("yes\n")
+	process := testkit.Start(s.t, nil, command, testkit.NewLog(s.t, "failover"))
+	return s.awaitPlace(func(p restorer.Status) bool {
+		ready := p.Task != nil && (last == nil || p.Task.Run != last.Run) && p.Task.Boot != nil && !p.Task.Boot.Ready.IsZero()
+		if !ready {
+			must(s.t, testkit.WhileRunning(process, func() error { return nil })())
+		}
+		return ready
+	}).Task
+}
+
+func (s *repairSite) awaitPlace(condition func(restorer.Status) bool) restorer.Status {
+	s.t.Helper()
+	var status struct{ Places []restorer.Status }
+	testkit.Eventually(s.t, func() error {
+		status.Places = nil
+		if err := s.decode("status", &status); err != nil || len(status.Places) == 1 && condition(status.Places[0]) {
+			return err
+		}
+		return fmt.Errorf("found the places %+v", status.Places)
+	})
+	return status.Places[0]
+}
+
+func (s *repairSite) awaitLocal() {
+	s.t.Helper()
+	s.awaitPlace(func(p restorer.Status) bool { return len(p.Exports) == 0 })
+	if xml := s.web.XML() + s.hv.Virsh("dumpxml", "web", "--inactive"); strings.Contains(xml, "protocol='nbd'") {
+		s.t.Fatalf("a disk still has its backing store: %s", xml)
+	}
+}
+
+// TestGuestOutlastsStoreAndNode withholds one block, so that the copy can't end before the test has done its work.
+func TestGuestOutlastsStoreAndNode(t *testing.T) {
+	t.Parallel()
+	// A copy that reads the holes would take half an hour.
+	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 512 << 30, Data: 32 << 20}}}, ", cpus: 2, memory: 160MiB")
+	withheld, source, uuid := s.storeChange(), s.web.Image("vdb"), s.hv.Virsh("domuuid", "web")
+	s.admit.Store(new(func(r *http.Request) bool {
+		return !slices.ContainsFunc(withheld, func(file string) bool { return path.Base(file) == path.Base(r.URL.Path) })
+	}))
+
+	task := s.repair()
+	must(t, contains(s.web.XML(), uuid, ">2</vcpu>", ">163840</memory>"))
+	if former := s.hv.Machine("web.before-" + task.Run); task.Former != former.Name || former.Image("vdb") != source {
+		t.Errorf("found the former machine %q, expected %s with its disks", task.Former, former.Name)
+	}
+	s.await("status", "DEPEND ON A STORE", "vault is unavailable", task.Former)
+	s.readChange()
+	t.Log(s.await("status", "is paused: vault is unavailable"))
+
+	s.Kill()
+	s.admit.Store(nil)
+	s.Start()
+	s.expectChange()
+	s.awaitLocal()
+	s.web.Kill() // the copy must be on the disk, although the guest has never flushed it
+	must(t, hypervisor.Compare(source, s.web.Image("vdb")))
+}
