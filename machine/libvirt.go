@@ -308,9 +308,9 @@ func (m Machine) withSecrets() (*libvirtxml.Domain, error) {
 }
 
 // Undefine removes the definition, with libvirt's records of checkpoints and snapshots and with the saved memory. The
-// disks and the UEFI variables stay.
+// disks, the UEFI variables and the state of the TPM stay.
 func (m Machine) Undefine() error {
-	return m.rpc.DomainUndefineFlags(m.domain, libvirt.DomainUndefineManagedSave|libvirt.DomainUndefineKeepNvram|
+	return m.rpc.DomainUndefineFlags(m.domain, libvirt.DomainUndefineManagedSave|libvirt.DomainUndefineKeepNvram|libvirt.DomainUndefineKeepTpm|
 		libvirt.DomainUndefineSnapshotsMetadata|libvirt.DomainUndefineCheckpointsMetadata)
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -150,26 +151,26 @@ func TestSoakObstaclesAndUEFI(t *testing.T) {
 	network := hypervisor.NewNetwork(t)
 	const devices = "<disk type='file' device='cdrom'><source file='/usr/share/OVMF/OVMF_VARS.fd'/><target dev='hdc'/></disk><graphics type='vnc' port='5987'/>"
 	s := newRepairSite(t, hypervisor.Spec{UEFI: true, Network: network, Devices: devices}, ", memory: 60000GiB, networks: {"+network.Bridge+": br-gone}")
-	s.web.Boot().Shutdown() // the firmware writes its variables
+	// As with virt-install, libvirt chooses the firmware.
+	s.hv.DefineXML(regexp.MustCompile(`(?s)<os>(.*)<loader.*</nvram>`).ReplaceAllString(s.web.XML(), "<os firmware='efi'>$1"))
+	s.web.Boot() // the firmware writes its variables
+	variables := regexp.MustCompile(`>(.*)</nvram>`).FindStringSubmatch(s.web.XML())[1]
+	s.web.Shutdown()
 	s.expect(0, "replication run web")
-	variables := func() string {
-		_, rest, _ := strings.Cut(s.web.XML(), "<nvram")
-		file := rest[strings.Index(rest, ">")+1 : strings.Index(rest, "<")]
-		return hypervisor.Checksum(t, file)
-	}
-	before, mac := variables(), strings.Fields(s.hv.Virsh("domiflist", "web"))[4]
+	before, mac := hypervisor.Checksum(t, variables), strings.Fields(s.hv.Virsh("domiflist", "web"))[4]
 	s.hv.Virsh("pool-destroy", "default")
 	t.Log(s.await("failover repair --dry-run", "no active pool default", "no bridge br-gone", "of free memory"))
 
 	s.hv.Virsh("pool-start", "default")
-	hypervisor.Run(t, "sed", "-i", "s/60000GiB/192MiB/; s/br-gone/"+network.Stretch().Bridge+"/", s.Dir+"/pharos.yaml")
+	hypervisor.Run(t, "sed", "-i", "s/60000GiB/192MiB/; s/br-gone/"+network.Stretch().Bridge+"/", s.dir+"/pharos.yaml")
 	s.expect(0, "reload")
 	s.awaitPlace(func(p restorer.Status) bool {
 		return len(p.Host.Pools) > 0 && slices.Contains(p.Host.Bridges, p.Place.Networks[network.Bridge])
 	})
 	task := s.repair()
 	must(t, contains(s.web.XML(), mac, "web."+task.Run+".nvram"))
-	if s.web = s.hv.Machine(task.Former); variables() != before {
+	must(t, contains(s.hv.Machine(task.Former).XML(), variables))
+	if hypervisor.Checksum(t, variables) != before {
 		t.Error("the variables of the former machine have changed")
 	}
 	_, err := hypervisor.Get("http://" + network.Address(10).String() + "/health")

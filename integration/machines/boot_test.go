@@ -20,14 +20,17 @@ import (
 // repairSite is a node with the machine web, which is shut off, and the plan repair, which restores it in place.
 type repairSite struct {
 	*node
+	dir   string // of the configuration
 	web   *hypervisor.Machine
 	s3    *storetest.Server
 	admit atomic.Pointer[func(*http.Request) bool] // decides on the requests to the store; nil admits all
 }
 
+// repairConfig has a service only because a plan needs one. The proxy of the store stands in for it.
 const repairConfig = `sites: {city: {metro: city}}
 stores: {vault: VAULT}
-plans: {repair: {from: [city], to: city, datasets: [web]}}
+services: {shop: {names: [www.shop.example.], check: {tcp: {port: S3PORT}}, endpoints: [{site: city, address: 127.0.0.1}]}}
+plans: {repair: {from: [city], to: city, services: [shop], datasets: [web]}}
 datasets:
   web: {from: {site: city, machine: web}, to: vault, incremental: 24h, full: 1000h, restore: {node: hv-a1, pool: default PLACE}}
 `
@@ -36,9 +39,9 @@ datasets:
 func newRepairSite(t *testing.T, spec hypervisor.Spec, place string) *repairSite {
 	c, hv := newCluster(t), hypervisor.Start(t, "city")
 	spec.Name = "web"
-	s := &repairSite{node: c.add("hv-a1", "city", hv), web: hv.Define(spec), s3: storetest.StartServer(t)}
+	s := &repairSite{node: c.add("hv-a1", "city", hv), dir: c.dir, web: hv.Define(spec), s3: storetest.StartServer(t)}
 	proxy := s.s3.Guarded(t, func(r *http.Request) bool { admit := s.admit.Load(); return admit == nil || (*admit)(r) })
-	c.start(repairConfig, "VAULT", c.bucket(s.s3, proxy), " PLACE", place)
+	c.start(repairConfig, "VAULT", c.bucket(s.s3, proxy), " PLACE", place, "S3PORT", proxy[strings.LastIndex(proxy, ":")+1:])
 	s.await("replication status", "in sync")
 	return s
 }
