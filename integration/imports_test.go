@@ -130,7 +130,7 @@ var testsMayImport = map[string][]string{
 	"integration/cloud":     {"integration/lab/host"},
 	"integration/stories":   {"integration/soak", "integration/lab/lab", "integration/lab/wan"},
 
-	"integration/machines": {"plan", "recovery", "integration/hypervisor", "integration/soak", "store/storetest"},
+	"integration/machines": {"replication/restorer", "plan", "recovery", "integration/hypervisor", "integration/soak", "store/storetest"},
 
 	"integration/shop":       {"plan", "integration/soak"},
 	"integration/simulation": {"integration/soak"},

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"libvirt.org/go/libvirtxml"
 )
 
@@ -20,6 +22,7 @@ const (
 	CopyShutOff     CopyState = "shut-off" // only QEMU can copy
 	CopyUnavailable CopyState = "store-unavailable"
 	CopyDamaged     CopyState = "damaged"
+	CopyFull        CopyState = "pool-full"
 )
 
 // Copy describes how a machine depends on an Export.
@@ -48,18 +51,14 @@ type copier struct {
 // Resume continues the guest of a machine that was paused because the export had failed. It must be called again and again:
 // after a restart of the export, the first attempt only makes QEMU connect (ADR 54).
 func (e *Export) Resume(h *Hypervisor, name string) (Copy, error) {
-	return e.follow(h, name, nil)
+	return e.Copy(h, name, CopyOptions{})
 }
 
-// Copy is Resume, and also follows the copy of the disks until the state is CopyLocal. With start, it starts the jobs for
-// that, also again: a job that has failed leaves no trace.
-func (e *Export) Copy(h *Hypervisor, name string, start bool) (Copy, error) {
-	return e.follow(h, name, func(m Machine, live *libvirtxml.Domain, remote []string, state CopyState) error {
-		if err := e.complete(m, live, remote); err != nil {
-			return err
-		}
-		return e.advance(m, remote, state, start)
-	})
+// CopyOptions are the settings of Export.Copy.
+type CopyOptions struct {
+	Volumes string // the prefix that Prepare got; "": the disks are never copied
+	Start   bool   // start jobs, also again: a job that has failed leaves no trace
+	Fenced  bool   // the guest must stay paused
 }
 
 // serves returns the disks of a definition that read from the export.
@@ -69,7 +68,8 @@ func (e *Export) serves(d *libvirtxml.Domain) []string {
 	})
 }
 
-func (e *Export) follow(h *Hypervisor, name string, copyDisks func(Machine, *libvirtxml.Domain, []string, CopyState) error) (Copy, error) {
+// Copy is Resume, and also copies the disks. It must be called until the state is CopyLocal.
+func (e *Export) Copy(h *Hypervisor, name string, o CopyOptions) (Copy, error) {
 	m, err := h.Machine(name)
 	if err != nil {
 		return Copy{}, err
@@ -84,21 +84,47 @@ func (e *Export) follow(h *Hypervisor, name string, copyDisks func(Machine, *lib
 	}
 	remote := e.serves(live)
 	c, resumable := e.condition(remote)
-	switch c.Paused = state == Stalled; {
-	case state == ShutOff && len(remote) > 0 && c.State == CopyReading:
-		c.State = CopyShutOff
-	case c.Paused && resumable:
+	if c.Paused = state == Stalled && !o.Fenced; c.Paused && resumable {
 		e.locked(func() { e.interrupted = false })
 		err = m.Resume()
 	}
-	if err == nil && copyDisks != nil && state != ShutOff && live.ID != nil {
-		err = copyDisks(m, live, remote, c.State)
+	switch active := state != ShutOff && live.ID != nil; {
+	case err != nil:
+	case !active && len(remote) > 0:
+		if c.State == CopyReading {
+			c.State = CopyShutOff
+		}
+	case o.Volumes == "":
+	case !active:
+		remote, err = e.attachAgain(m, o.Volumes)
+	default:
+		if err = e.complete(m, live, remote); err == nil {
+			err = e.advance(m, live, remote, &c, o.Start)
+		}
 	}
 	e.count(&c, remote)
 	if err == nil && len(remote) == 0 && !c.Paused {
 		c.State = CopyLocal
 	}
 	return c, err
+}
+
+// attachAgain gives the disks their backing stores back if the machine has crashed before they were flushed, and returns them.
+// That is always right: a copy only adds the blocks that the backing store has.
+func (e *Export) attachAgain(m Machine, volumes string) ([]string, error) {
+	if clean, err := m.endedCleanly(); clean || err != nil {
+		return nil, err
+	}
+	d, err := m.withSecrets()
+	if err != nil {
+		return nil, err
+	}
+	for i, disk := range d.Devices.Disks {
+		if isVolume(fileOf(disk), volumes) {
+			d.Devices.Disks[i].BackingStore = backingStore(disk.Target.Dev, e.socket)
+		}
+	}
+	return e.serves(d), (&Hypervisor{rpc: m.rpc}).Define(d)
 }
 
 // condition returns the state of the export for some disks, and whether a paused guest may continue.
@@ -123,11 +149,21 @@ func (e *Export) condition(remote []string) (c Copy, resumable bool) {
 	return Copy{State: CopyReading}, true
 }
 
-// advance notes the progress of the jobs, and may start the next.
-func (e *Export) advance(m Machine, remote []string, state CopyState, start bool) error {
+// advance notes the progress of the jobs, and may start the next. It ends them before they fill the pool, which would pause
+// all guests in it.
+func (e *Export) advance(m Machine, live *libvirtxml.Domain, remote []string, c *Copy, start bool) error {
+	full := slices.ContainsFunc(live.Devices.Disks, func(d libvirtxml.DomainDisk) bool {
+		return slices.Contains(remote, d.Target.Dev) && nearlyFull(filepath.Dir(fileOf(d)))
+	})
+	if full && c.State == CopyReading {
+		c.State = CopyFull
+	}
 	var idle []string
 	for _, disk := range remote {
 		found, done, err := m.blockJob(disk)
+		if found && full {
+			err = m.abortBlockJob(disk)
+		}
 		if err != nil {
 			return err
 		}
@@ -135,12 +171,12 @@ func (e *Export) advance(m Machine, remote []string, state CopyState, start bool
 			idle = append(idle, disk)
 		}
 	}
-	if !start || state != CopyReading && state != CopyDamaged {
+	if !start || full || c.State != CopyReading && c.State != CopyDamaged {
 		return nil
 	}
 	slices.SortStableFunc(idle, func(a, b string) int { return e.pulled[a].Compare(e.pulled[b]) }) // a damaged disk must not block others
 	for _, disk := range idle[:max(0, min(len(idle), parallelPulls-len(remote)+len(idle)))] {
-		if state == CopyDamaged && time.Since(e.pulled[disk]) < damageEvery {
+		if c.State == CopyDamaged && time.Since(e.pulled[disk]) < damageEvery {
 			continue
 		}
 		e.pulled[disk] = time.Now()
@@ -151,12 +187,22 @@ func (e *Export) advance(m Machine, remote []string, state CopyState, start bool
 	return nil
 }
 
+// nearlyFull reports whether less than 2 GiB, and less than a tenth, of the file system of a folder are free.
+func nearlyFull(folder string) bool {
+	var s unix.Statfs_t
+	return unix.Statfs(folder, &s) == nil && s.Bavail*uint64(s.Bsize) < min(2<<30, s.Blocks*uint64(s.Bsize)/10)
+}
+
 // complete makes the copies of disks last. QEMU ends a job with the tables of the image only in its memory, so a crash would
 // turn copied blocks into zeros. And libvirt does not update a definition that was replaced during the job.
 func (e *Export) complete(m Machine, live *libvirtxml.Domain, remote []string) error {
 	for _, disk := range live.Devices.Disks {
 		name := disk.Target.Dev
-		if e.flushed[name] || slices.Contains(remote, name) || fileOf(disk) == "" || isDrive(disk) {
+		if slices.Contains(remote, name) {
+			delete(e.flushed, name)
+			continue
+		}
+		if e.flushed[name] || fileOf(disk) == "" || isDrive(disk) {
 			continue
 		}
 		if err := m.flush(disk.Source.Index); err != nil {

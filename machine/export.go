@@ -6,8 +6,6 @@ import (
 	"maps"
 	"net"
 	"os"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -104,16 +102,9 @@ func (e *Export) Serve(ctx context.Context) {
 
 // ShareFolder creates a folder for the sockets of exports. Only this user and QEMU can enter it.
 func (h *Hypervisor) ShareFolder(folder string) error {
-	caps, err := h.capabilities()
+	group, err := h.QEMUGroup()
 	if err != nil {
 		return err
-	}
-	group := os.Getgid()
-	for _, model := range caps.Host.SecModel {
-		if model.Name == "dac" && len(model.Labels) > 0 {
-			_, text, _ := strings.Cut(model.Labels[0].Value, ":") // +UID:+GID
-			group, _ = strconv.Atoi(text)
-		}
 	}
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return err

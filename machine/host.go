@@ -91,16 +91,18 @@ type Arch struct {
 
 // Identity names a machine of a host.
 type Identity struct {
-	Name   string `json:"name"`
-	UUID   string `json:"uuid"`
-	Active bool   `json:"active,omitempty"` // not shut off
+	Name    string `json:"name"`
+	UUID    string `json:"uuid"`
+	Active  bool   `json:"active,omitempty"` // not shut off
+	Running bool   `json:"running,omitempty"`
 }
 
-// Inspect returns the facts about this host.
-func Inspect(h *Hypervisor) (Host, error) {
+// Inspect returns the facts about this host. It measures the free space only in some pools, because others may hang on the
+// file server of a lost site.
+func Inspect(h *Hypervisor, measured ...string) (Host, error) {
 	host := Host{Pools: map[string]Pool{}, Archs: map[string]Arch{}}
-	var memoryErr, machinesErr error
-	host.Memory, memoryErr = h.availableMemory()
+	var machinesErr error
+	host.Memory, _ = h.availableMemory() // 0 stops no rescue
 	host.Machines, machinesErr = h.identities()
 	host.Networks, _ = h.networks() // a daemon without that driver has none
 	devices, devicesErr := net.Interfaces()
@@ -109,7 +111,10 @@ func Inspect(h *Hypervisor) (Host, error) {
 			host.Bridges = append(host.Bridges, d.Name)
 		}
 	}
-	caps, guestsErr := h.capabilities()
+	caps, err := h.hostCapabilities()
+	if err != nil {
+		return host, err
+	}
 	for _, g := range caps.Guests {
 		var a Arch
 		models := g.Arch.Machines
@@ -124,15 +129,16 @@ func Inspect(h *Hypervisor) (Host, error) {
 	pools, poolsErr := h.pools()
 	for _, p := range pools {
 		pool := Pool{Type: p.Type}
+		if p.Available != nil {
+			pool.Free = p.Available.Value // it can be months old
+		}
 		var disk unix.Statfs_t
-		if p.Target != nil && unix.Statfs(p.Target.Path, &disk) == nil { // libvirt's figure can be months old
+		if slices.Contains(measured, p.Name) && p.Target != nil && unix.Statfs(p.Target.Path, &disk) == nil {
 			pool.Free = disk.Bavail * uint64(disk.Bsize)
-		} else if p.Available != nil {
-			pool.Free = p.Available.Value
 		}
 		host.Pools[p.Name] = pool
 	}
-	return host, errors.Join(memoryErr, machinesErr, devicesErr, guestsErr, poolsErr)
+	return host, errors.Join(machinesErr, devicesErr, poolsErr)
 }
 
 // filePools are the types of pools that can have qcow2 files.

@@ -2,12 +2,12 @@ package machine
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/digitalocean/go-libvirt"
@@ -333,6 +333,17 @@ func (m Machine) blockJob(disk string) (found bool, done int64, err error) {
 	return n > 0, int64(at), err
 }
 
+func (m Machine) abortBlockJob(disk string) error {
+	return m.rpc.DomainBlockJobAbort(m.domain, disk, 0)
+}
+
+// endedCleanly reports whether QEMU is known to have closed the images of a machine that is shut off.
+func (m Machine) endedCleanly() (bool, error) {
+	state, reason, err := m.rpc.DomainGetState(m.domain, 0)
+	r := libvirt.DomainShutoffReason(reason)
+	return libvirt.DomainState(state) == libvirt.DomainShutoff && (r == libvirt.DomainShutoffShutdown || r == libvirt.DomainShutoffSaved), err
+}
+
 // flush writes QEMU's caches of the image with an index of the live definition. libvirt has no call for that.
 func (m Machine) flush(index uint) error {
 	const humanMonitor = 1
@@ -345,20 +356,16 @@ func (m Machine) flush(index uint) error {
 
 // identities returns all machines.
 func (h *Hypervisor) identities() ([]Identity, error) {
+	running, _, err := h.rpc.ConnectListAllDomains(1, libvirt.ConnectListDomainsRunning)
+	if err != nil {
+		return nil, err
+	}
 	domains, _, err := h.rpc.ConnectListAllDomains(1, 0)
 	all := make([]Identity, len(domains))
 	for i, d := range domains {
-		all[i] = Identity{d.Name, uuidText(d.UUID), d.ID > 0}
+		all[i] = Identity{d.Name, uuidText(d.UUID), d.ID > 0, slices.Contains(running, d)}
 	}
 	return all, err
-}
-
-func (h *Hypervisor) capabilities() (caps libvirtxml.Caps, err error) {
-	text, err := h.rpc.ConnectGetCapabilities()
-	if err == nil {
-		err = caps.Unmarshal(text)
-	}
-	return caps, err
 }
 
 // networks returns the names of libvirt's active networks.
@@ -389,10 +396,11 @@ func (h *Hypervisor) availableMemory() (available uint64, err error) {
 // pools returns the active storage pools, with the figures of their last refresh.
 func (h *Hypervisor) pools() (all []libvirtxml.StoragePool, err error) {
 	pools, _, err := h.rpc.ConnectListAllStoragePools(1, libvirt.ConnectListStoragePoolsActive)
-	all = make([]libvirtxml.StoragePool, len(pools))
-	for i, p := range pools {
-		text, describeErr := h.rpc.StoragePoolGetXMLDesc(p, 0)
-		err = errors.Join(err, cmp.Or(describeErr, all[i].Unmarshal(text)))
+	for _, p := range pools {
+		var pool libvirtxml.StoragePool
+		if text, err := h.rpc.StoragePoolGetXMLDesc(p, 0); err == nil && pool.Unmarshal(text) == nil { // otherwise it can't be used
+			all = append(all, pool)
+		}
 	}
 	return all, err
 }

@@ -40,18 +40,22 @@ func replaceDisks(d *libvirtxml.Domain, paths map[string]string, socket string) 
 			disk.Driver = cmp.Or(disk.Driver, new(libvirtxml.DomainDiskDriver))
 			disk.Driver.Name, disk.Driver.Type, disk.Driver.ErrorPolicy, disk.Driver.RErrorPolicy = "qemu", "qcow2", "stop", "stop"
 			disk.Source = &libvirtxml.DomainDiskSource{File: &libvirtxml.DomainDiskSourceFile{File: path}}
-			disk.BackingStore = &libvirtxml.DomainDiskBackingStore{
-				Format: &libvirtxml.DomainDiskFormat{Type: "raw"}, BackingStore: new(libvirtxml.DomainDiskBackingStore),
-				Source: &libvirtxml.DomainDiskSource{Network: &libvirtxml.DomainDiskSourceNetwork{
-					Protocol: "nbd", Name: disk.Target.Dev, Hosts: []libvirtxml.DomainDiskSourceHost{{Transport: "unix", Socket: socket}},
-				}},
-			}
+			disk.BackingStore = backingStore(disk.Target.Dev, socket)
 		} else if !isDrive(disk) {
 			continue
 		}
 		disks = append(disks, disk)
 	}
 	d.Devices.Disks = disks
+}
+
+func backingStore(disk, socket string) *libvirtxml.DomainDiskBackingStore {
+	return &libvirtxml.DomainDiskBackingStore{
+		Format: &libvirtxml.DomainDiskFormat{Type: "raw"}, BackingStore: new(libvirtxml.DomainDiskBackingStore),
+		Source: &libvirtxml.DomainDiskSource{Network: &libvirtxml.DomainDiskSourceNetwork{
+			Protocol: "nbd", Name: disk, Hosts: []libvirtxml.DomainDiskSourceHost{{Transport: "unix", Socket: socket}},
+		}},
+	}
 }
 
 // apply changes a definition for the place, and removes the settings that fit only the hardware of the source.
@@ -113,6 +117,9 @@ func (at Place) resize(d *libvirtxml.Domain) {
 	d.MaximumMemory, d.Devices.Memorydevs = nil, nil // they need NUMA cells
 	if d.CPU != nil {
 		d.CPU.Numa = nil
+	}
+	if b := d.MemoryBacking; b != nil && b.MemoryHugePages != nil {
+		b.MemoryHugePages.Hugepages = nil // they name cells
 	}
 	if at.Memory > 0 {
 		d.Memory.Value, d.Memory.Unit, d.CurrentMemory, d.MemoryTune = uint(at.Memory>>10), "KiB", nil, nil

@@ -71,7 +71,7 @@ func TestObstaclesOfAHost(t *testing.T) {
 	} {
 		host := Host{
 			Pools: map[string]Pool{"fast": {Type: "dir"}}, Networks: []string{"backend"}, Bridges: []string{"br-remote"},
-			Archs: map[string]Arch{"x86_64": {[]string{"kvm"}, []string{"pc-q35-7.2"}}}, Machines: []Identity{{"web", "u-1", true}},
+			Archs: map[string]Arch{"x86_64": {[]string{"kvm"}, []string{"pc-q35-7.2"}}}, Machines: []Identity{{"web", "u-1", true, true}},
 		}
 		change(&host)
 		found := map[bool]string{}

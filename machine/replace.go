@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,13 +48,41 @@ func SetAside(ctx context.Context, h *Hypervisor, name, uuid, former string) err
 	return fmt.Errorf("remove the former %s: %w", name, err)
 }
 
+// Try starts a copy of a definition under another name, paused and without networks, and ends it. So it finds all that keeps
+// libvirt and QEMU from starting the machine, such as a processor model, a missing firmware or a rule of AppArmor.
+func Try(h *Hypervisor, definition, name string) error {
+	d, err := parseDefinition(definition)
+	if err != nil {
+		return err
+	}
+	Rename(d, name, "")
+	d.Metadata, d.Devices.Interfaces = nil, nil // a virtual switch would move the port of the running source here
+	if definition, err = d.Marshal(); err == nil {
+		err = Machine{rpc: h.rpc}.startPaused(definition)
+	}
+	return cmp.Or(err, EndTry(h, name))
+}
+
+// EndTry ends the copy of an interrupted Try, if there is any.
+func EndTry(h *Hypervisor, name string) error {
+	m, err := h.Machine(name)
+	if errors.Is(err, ErrUnknown) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return m.Destroy()
+}
+
 // turnOff shuts a guest down, or destroys it if it can't or does not react.
 func turnOff(ctx context.Context, m Machine) error {
 	state, err := m.State()
-	if err == nil && state == Running && m.Shutdown() == nil {
-		for end := time.Now().Add(shutdownTime); err == nil && state == Running && time.Now().Before(end) && pause(ctx, 200*time.Millisecond); {
-			state, err = m.State()
+	var asked time.Time
+	for end := time.Now().Add(shutdownTime); err == nil && state == Running && time.Now().Before(end) && pause(ctx, 200*time.Millisecond); {
+		if time.Since(asked) > 5*time.Second { // a guest that boots, or is frozen, misses the request
+			asked, _ = time.Now(), m.Shutdown()
 		}
+		state, err = m.State()
 	}
 	if err != nil || state == ShutOff {
 		return err

@@ -246,6 +246,9 @@ func (r *restores) obstacles(s Restore, status policy.Status) (list []words.Obst
 		list = append(list, words.NewObstacle(fmt.Sprintf("node %s does not report its place", place.Node), "install the same file on all nodes, and run pharos reload there").VitalIf(true))
 	default:
 		list = report.Obstacles(s.Choice)
+		if report.Runs() && !r.run.inPlace() {
+			list = append(list, words.NewObstacle("the machine runs there, and would be shut down and replaced", "make sure that it has no newer data, and shut it down"))
+		}
 	}
 	if at := r.stored(s); r.run.Planned() && slices.Contains([]replication.Condition{replication.Blocked, replication.Failing, replication.Paused}, at.Condition) {
 		cause := fmt.Sprintf("its copy in %s is %s, so the last changes would not be stored", s.Store, at.Condition)

@@ -4,10 +4,12 @@ package machines
 
 import (
 	"crypto/md5"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -92,6 +94,12 @@ func TestSoakFaultsDuringCopy(t *testing.T) {
 	must(t, hypervisor.Compare(source, s.web.Image("vdb")))
 }
 
+// awaitEnd waits for the first recovery point after a run, which freezes the guest.
+func (s *repairSite) awaitEnd(run string) {
+	s.t.Helper()
+	s.await("plan status "+run+" -o json", `"state": "done"`)
+}
+
 // damage overwrites packs, and returns a function that repairs them.
 func damage(t *testing.T, packs []string) (repair func()) {
 	intact := map[string]string{}
@@ -139,6 +147,7 @@ func TestSoakDamagedBlock(t *testing.T) {
 
 	// The former machine may have writes that an operator needs.
 	repair()
+	s.awaitEnd(second.Run)
 	s.web.Shutdown()
 	s.web = s.hv.Machine(second.Former).Boot()
 	s.readChange()
@@ -156,6 +165,11 @@ func TestSoakObstaclesAndUEFI(t *testing.T) {
 	s.web.Boot() // the firmware writes its variables
 	variables := regexp.MustCompile(`>(.*)</nvram>`).FindStringSubmatch(s.web.XML())[1]
 	s.web.Shutdown()
+	const mark = "not from the template"
+	file, err := os.OpenFile(variables, os.O_WRONLY, 0)
+	must(t, err)
+	_, err = file.WriteAt([]byte(mark), 0xe000) // OVMF does not use this page
+	must(t, errors.Join(err, file.Close()))
 	s.expect(0, "replication run web")
 	before, mac := hypervisor.Checksum(t, variables), strings.Fields(s.hv.Virsh("domiflist", "web"))[4]
 	s.hv.Virsh("pool-destroy", "default")
@@ -169,12 +183,43 @@ func TestSoakObstaclesAndUEFI(t *testing.T) {
 	})
 	task := s.repair()
 	must(t, contains(s.web.XML(), mac, "web."+task.Run+".nvram"))
-	must(t, contains(s.hv.Machine(task.Former).XML(), variables))
 	if hypervisor.Checksum(t, variables) != before {
 		t.Error("the variables of the former machine have changed")
 	}
-	_, err := hypervisor.Get("http://" + network.Address(10).String() + "/health")
+	restored, err := os.ReadFile(s.hv.Pool + "/web." + task.Run + ".nvram")
+	if err != nil || !strings.Contains(string(restored), mark) {
+		t.Errorf("the variables are not those of the source (%v)", err)
+	}
+	_, err = hypervisor.Get("http://" + network.Address(10).String() + "/health")
 	must(t, err)
+}
+
+// TestSoakFullPoolAndCrash keeps the copy from starting with a pool that is nearly full. Then the host fails just as libvirt
+// has removed the backing stores, and none of the copied blocks has reached the disk.
+func TestSoakFullPoolAndCrash(t *testing.T) {
+	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 32 << 20, Data: 32 << 20}}}, "")
+	source, pool := s.web.Image("vdb"), testkit.ShortDir(t)
+	hypervisor.Run(t, "mount", "-t", "tmpfs", "-o", "size=200M", "pool", pool)
+	t.Cleanup(func() { hypervisor.Run(t, "umount", "--lazy", pool) })
+	hypervisor.Run(t, "fallocate", "-l", "182M", pool+"/filler")
+	s.hv.Virsh("pool-define-as small dir --target " + pool + "; pool-autostart small; pool-start small")
+	hypervisor.Run(t, "sed", "-i", "s/pool: default/pool: small/", s.dir+"/pharos.yaml")
+	s.expect(0, "reload")
+	s.awaitPlace(func(p restorer.Status) bool { return p.Host.Pools["small"].Free > 0 })
+	s.repair()
+	s.await("status", "its pool is nearly full")
+
+	s.web.Kill()
+	s.Kill()
+	s.hv.DefineXML(regexp.MustCompile(`(?s)<backingStore type='network'.*?</backingStore>`).ReplaceAllString(s.web.XML(), ""))
+	records, err := filepath.Glob(s.DataDir + "/restores/*.export")
+	must(t, err)
+	hypervisor.Run(t, "sed", "-i", `s/"host_boot":"/&former-/`, records[0])
+	must(t, os.Remove(pool+"/filler"))
+	s.Start()
+	s.web.AwaitAgent()
+	s.awaitLocal()
+	must(t, hypervisor.Compare(source, s.web.Image("vdb")))
 }
 
 func medianOf(times []time.Duration) time.Duration {
@@ -204,7 +249,7 @@ func TestBenchBoot(t *testing.T) {
 		task := s.repair()
 		s.awaitLocal()
 		ready, copied = append(ready, task.Boot.Ready.Sub(task.Boot.Started)), append(copied, time.Since(task.Boot.Ready))
-		s.await("plan status "+task.Run, "all disks are local")
+		s.awaitEnd(task.Run)
 		s.web.Shutdown()
 		must(t, os.Remove(s.hv.Machine(task.Former).Image("vdb")))
 	}

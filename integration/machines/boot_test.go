@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -118,8 +119,7 @@ func (s *repairSite) awaitLocal() {
 // TestGuestOutlastsStoreAndNode withholds one block, so that the copy can't end before the test has done its work.
 func TestGuestOutlastsStoreAndNode(t *testing.T) {
 	t.Parallel()
-	// A copy that reads the holes would take half an hour.
-	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 512 << 30, Data: 32 << 20}}}, ", cpus: 2, memory: 160MiB")
+	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 2 << 30, Data: 32 << 20}}}, ", cpus: 2, memory: 160MiB")
 	withheld, source, uuid := s.storeChange(), s.web.Image("vdb"), s.hv.Virsh("domuuid", "web")
 	s.admit.Store(new(func(r *http.Request) bool {
 		return !slices.ContainsFunc(withheld, func(file string) bool { return path.Base(file) == path.Base(r.URL.Path) })
@@ -141,4 +141,7 @@ func TestGuestOutlastsStoreAndNode(t *testing.T) {
 	s.awaitLocal()
 	s.web.Kill() // the copy must be on the disk, although the guest has never flushed it
 	must(t, hypervisor.Compare(source, s.web.Image("vdb")))
+	if info, err := os.Stat(s.web.Image("vdb")); err != nil || info.Size() > 64<<20 {
+		t.Errorf("found %v (%v), expected a thin image", info, err)
+	}
 }

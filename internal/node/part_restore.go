@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/fencer"
 	"github.com/scloudstack/pharos/replication/restorer"
 )
 
@@ -95,6 +96,13 @@ func (n *Node) setRestores(ctx context.Context, settled bool) {
 		}
 	}
 	n.replicator.Hold(held)
+	var fenced []string
+	for _, s := range n.fencer.Status() {
+		if s.Do == fencer.Pause || s.Replaced.Run != "" {
+			fenced = append(fenced, s.Dataset)
+		}
+	}
+	n.restorer.SetFenced(fenced)
 	n.restorer.Set(restoreTasks(runs, func(owner policy.NodeID) bool {
 		if owner == set.Node.Name {
 			return settled && !slices.ContainsFunc(peers, func(p cluster.Peer) bool { return p.Up && !p.Met })
@@ -123,7 +131,8 @@ func restoreTasks(runs []plan.Run, current func(owner policy.NodeID) bool) []res
 	return tasks
 }
 
-// places returns the state of the places of all nodes. A node can only report those that the configuration gives it.
+// places returns the state of the places of all nodes. A node can only report those that the configuration gives it,
+// and those whose machines still depend on a store.
 func (n *Node) places() []restorer.Status {
 	all, c := n.restorer.Status(), n.state().running.settings.Replication
 	for i := range all {
@@ -132,7 +141,7 @@ func (n *Node) places() []restorer.Status {
 	for _, from := range sections[[]restorer.Status](&n.reports, "restore") {
 		for _, s := range restorer.Unpack(from.Value) {
 			d, _ := c.Find(s.Dataset) // an unknown dataset has no places
-			if at, _ := d.PlaceAt(s.Site); at.Node == s.Node && s.Node == string(from.Node) {
+			if at, _ := d.PlaceAt(s.Site); (at.Node == s.Node || len(s.Exports) > 0 && d.Machine() != nil) && s.Node == string(from.Node) {
 				s.Reported = from.Received
 				all = append(all, s)
 			}

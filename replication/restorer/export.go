@@ -25,6 +25,8 @@ const (
 	searchEvery  = 10 * time.Second // for a machine that uses the volumes
 	// bootTime is the time for which a guest that is not ready has the store for itself.
 	bootTime = time.Minute
+	// rebootDelay is the time in which the node learns from its peers that a machine was replaced, and turns its autostart off.
+	rebootDelay = 30 * time.Second
 	// mostCopies limits the machines of a node whose disks are copied at once, so that guests can still read.
 	mostCopies = 4
 )
@@ -89,12 +91,15 @@ func (p *place) attach(id string, record exportRecord) {
 	if p.exports[id] != nil {
 		return
 	}
+	var d replication.Dataset // the last known, if a reload removes it
 	open := func(ctx context.Context) (*machine.Stored, error) {
-		var cfg replication.Config
-		p.locked(func() { cfg = p.r.cfg })
-		d, err := cfg.Find(p.name)
-		if err != nil {
-			return nil, err
+		p.locked(func() {
+			if now, err := p.r.cfg.Find(p.name); err == nil {
+				d = now
+			}
+		})
+		if d.Name == "" {
+			return nil, fmt.Errorf("dataset %s has left the configuration: add it again", p.name)
 		}
 		return d.OpenChoice(ctx, record.Choice)
 	}
@@ -208,9 +213,9 @@ func (x *export) pending() bool { return x.p.journal.Run == x.Run && x.p.journal
 
 // step does the next work for the machine, and reports whether the export is no longer needed.
 func (x *export) step(h *machine.Hypervisor) (done bool, err error) {
-	var pending bool
+	var pending, fenced bool
 	var name string
-	if x.p.locked(func() { pending, name = x.pending(), x.status.Machine }); pending {
+	if x.p.locked(func() { pending, fenced, name = x.pending(), slices.Contains(x.p.r.fenced, x.p.name), x.status.Machine }); pending {
 		x.update(func(s *Export) { s.Since = time.Now() })
 		return false, nil
 	}
@@ -224,7 +229,7 @@ func (x *export) step(h *machine.Hypervisor) (done bool, err error) {
 		return false, err
 	}
 	copying := x.takeTurn()
-	c, err := x.server.Copy(h, name, copying)
+	c, err := x.server.Copy(h, name, machine.CopyOptions{Volumes: x.Volumes, Start: copying, Fenced: fenced})
 	if err != nil {
 		return false, err
 	}
@@ -262,7 +267,7 @@ func (x *export) search(h *machine.Hypervisor, now bool) (deleted bool, err erro
 // startAfterReboot starts a machine with autostart, which libvirt could not start before the export existed.
 func (x *export) startAfterReboot(h *machine.Hypervisor, name string) error {
 	boot := hostBoot()
-	if x.HostBoot == boot {
+	if x.HostBoot == boot || time.Since(x.p.r.started) < rebootDelay {
 		return nil
 	}
 	select {
@@ -318,13 +323,15 @@ func (x *export) update(change func(*Export)) {
 	}
 }
 
-// exportStatus returns the exports of the machines that were defined, the oldest recovery point first. The caller holds r.mu.
+// exportStatus returns the exports of the machines that were defined, that of the last run last. The caller holds r.mu.
 func (p *place) exportStatus() (all []Export) {
 	for _, id := range slices.Sorted(maps.Keys(p.exports)) {
 		if x := p.exports[id]; !x.pending() {
 			all = append(all, x.status)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b Export) int { return a.Choice.Point.Compare(b.Choice.Point) })
+	if i := slices.IndexFunc(all, func(e Export) bool { return e.Run == p.journal.Run }); i >= 0 {
+		all[i], all[len(all)-1] = all[len(all)-1], all[i]
+	}
 	return all
 }

@@ -28,6 +28,9 @@ type machineJournal struct {
 // volumes returns the prefix of the names of the machine's volumes.
 func (j journal) volumes() string { return j.Machine.Name + "." + j.Run }
 
+// trial returns the name under which the machine is tried.
+func (j journal) trial() string { return j.Machine.Name + ".try-" + j.Run }
+
 // withLibvirt calls use with a new connection.
 func withLibvirt(ctx context.Context, uri machine.URI, use func(context.Context, *machine.Hypervisor) error) error {
 	ctx, cancel := context.WithTimeout(ctx, libvirtTimeout)
@@ -92,6 +95,15 @@ func (p *place) prepareMachine(ctx context.Context, h *machine.Hypervisor, want 
 	if err := p.enter(Preparing); err != nil {
 		return err
 	}
+	return p.createMachine(ctx, h, want)
+}
+
+// createMachine creates the volumes, the export and the definition.
+func (p *place) createMachine(ctx context.Context, h *machine.Hypervisor, want desired) error {
+	j := p.journal
+	if err := machine.EndTry(h, j.trial()); err != nil {
+		return err
+	}
 	stored, err := want.dataset.OpenChoice(ctx, j.Choice)
 	if err != nil {
 		return err
@@ -106,11 +118,20 @@ func (p *place) prepareMachine(ctx context.Context, h *machine.Hypervisor, want 
 	if j.Definition, err = d.Marshal(); err != nil {
 		return err
 	}
-	if present, err = machine.Volumes(h, j.Machine.Place.Pool, j.volumes()); err != nil {
+	present, err := machine.Volumes(h, j.Machine.Place.Pool, j.volumes())
+	if err == nil {
+		err = p.addExport(h)
+	}
+	if err == nil {
+		err = p.awaitExport(ctx, p.exportID(j))
+	}
+	if err != nil {
 		return err
 	}
-	if err := p.addExport(h); err != nil {
-		return err
+	if want.task.Try {
+		if err := machine.Try(h, j.Definition, j.trial()); err != nil {
+			return fmt.Errorf("%s would not start: %w", d.Name, err)
+		}
 	}
 	j.Phase, j.Volumes, j.Result = Prepared, len(present), replication.Prepared{LastCommit: j.Choice.Point, Size: j.Choice.Size}
 	return p.save(j)
@@ -172,6 +193,9 @@ func (p *place) discardMachine(ctx context.Context) error {
 				}
 			}
 		}
+		if err := machine.EndTry(h, j.trial()); err != nil {
+			return err
+		}
 		err := machine.DeleteVolumes(h, j.Machine.Place.Pool, j.volumes())
 		if errors.Is(err, machine.ErrInUse) {
 			return nil
@@ -217,11 +241,11 @@ func (p *place) start(ctx context.Context, h *machine.Hypervisor) error {
 	if err == nil {
 		err = p.awaitExport(ctx, p.exportID(j))
 	}
-	if err == nil {
-		err = m.SetAutostart(true)
-	}
 	if j.Boot.Started = time.Now().UTC(); err == nil {
 		err = startUnlessActive(m)
+	}
+	if err == nil {
+		err = m.SetAutostart(true)
 	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", j.Machine.Name, err)

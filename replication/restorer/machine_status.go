@@ -60,6 +60,8 @@ func (e Export) Text() string {
 		return cmp.Or(paused, "can't be copied: ") + store + " is unavailable: " + e.Error
 	case e.State == machine.CopyDamaged:
 		return cmp.Or(paused, "can't be copied: ") + "a block of " + e.Disk + " is damaged in " + store
+	case e.State == machine.CopyFull:
+		return cmp.Or(paused, "can't be copied: ") + "its pool is nearly full"
 	case e.Paused:
 		return paused + "a read or a write has failed, as when its pool is full"
 	case e.Bytes == 0:
@@ -103,10 +105,16 @@ func (e Export) alarm(s Status, now time.Time) (policy.AlarmStatus, bool) {
 
 // Obstacles returns the reasons why a state can't be restored at the place, but for Shortages. They are vital if the restore would fail.
 func (s Status) Obstacles(c replication.Choice) []words.Obstacle {
-	if s.Host == nil || c.Machine == nil {
+	if c.Machine == nil {
 		return s.Destination.Obstacles(c)
 	}
-	return append(s.KeyObstacles(c), s.Host.Obstacles(s.Machine, *c.Machine, s.Place)...)
+	host := cmp.Or(s.Host, &machine.Host{Error: "it has not answered yet"})
+	return append(s.KeyObstacles(c), host.Obstacles(s.Machine, *c.Machine, s.Place)...)
+}
+
+// Runs reports whether the machine that a restore would replace is running at the place.
+func (s Status) Runs() bool {
+	return s.Host != nil && slices.ContainsFunc(s.Host.Machines, func(m machine.Identity) bool { return m.Name == s.Machine && m.Running })
 }
 
 // Warnings returns the facts that an operator must know before a state is restored at the place.
@@ -156,10 +164,11 @@ func (r *Restorer) inspectHost(ctx context.Context) {
 	const timeout = 20 * time.Second
 	for ok := true; ok; ok = wait(ctx, nil, inspectEvery) {
 		var uri machine.URI
+		var pools []string
 		r.mu.Lock()
 		for _, p := range r.places {
 			if m := p.want.dataset.Machine(); m != nil {
-				uri = m.Hypervisors[r.cfg.Node]
+				uri, pools = m.Hypervisors[r.cfg.Node], append(pools, p.want.at.Machine.Pool)
 			}
 		}
 		r.mu.Unlock()
@@ -169,7 +178,7 @@ func (r *Restorer) inspectHost(ctx context.Context) {
 		var host machine.Host
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		err := withLibvirt(limited, uri, func(_ context.Context, h *machine.Hypervisor) (err error) {
-			host, err = machine.Inspect(h)
+			host, err = machine.Inspect(h, pools...)
 			return err
 		})
 		if cancel(); err != nil {
@@ -183,7 +192,7 @@ func (r *Restorer) inspectHost(ctx context.Context) {
 
 // formerMachines returns the machines that restores have replaced.
 func formerMachines(host *machine.Host, name string) (all []FormerData) {
-	for _, m := range host.Machines {
+	for _, m := range cmp.Or(host, new(machine.Host)).Machines {
 		if strings.HasPrefix(m.Name, name+formerInfix) {
 			all = append(all, FormerData{Path: m.Name})
 		}

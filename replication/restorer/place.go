@@ -245,7 +245,7 @@ func (p *place) abandon(ctx context.Context, want desired) error {
 // status returns the state of the place. The caller holds r.mu.
 func (p *place) status() Status {
 	at, j := p.want.at, p.journal
-	s := Status{Dataset: p.name, Node: at.Node, Site: at.Site, Path: at.Path, Destination: p.destination, Former: p.former, Exports: p.exportStatus()}
+	s := Status{Dataset: p.name, Node: p.r.cfg.Node, Site: p.r.cfg.Site, Path: at.Path, Destination: p.destination, Former: p.former, Exports: p.exportStatus()}
 	if m := p.want.dataset.Machine(); m != nil {
 		s.Machine, s.Place, s.Host, s.Former = m.Name, at.Machine, p.r.host, formerMachines(p.r.host, m.Name)
 	}

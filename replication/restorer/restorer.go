@@ -25,11 +25,13 @@ type Restorer struct {
 	sockets string // the folder of the exports
 	log     *slog.Logger
 	changed func()
+	started time.Time
 	added   chan struct{} // a place has no goroutines yet
 
 	mu     sync.Mutex // also guards the shared fields of the places
 	cfg    replication.Config
 	tasks  []Task
+	fenced []string          // see SetFenced
 	host   *machine.Host     // nil until a hypervisor was inspected
 	known  bool              // Set was called
 	places map[string]*place // by dataset. A place stays if it leaves the configuration: its journal may need work
@@ -39,7 +41,7 @@ type Restorer struct {
 func New(cfg replication.Config, changed func(), log *slog.Logger) *Restorer {
 	r := &Restorer{
 		system: realSystem(), folder: filepath.Join(cfg.Folder, "restores"), log: log, changed: changed,
-		sockets: filepath.Join(cfg.Folder, "exports"), added: make(chan struct{}, 1), places: map[string]*place{},
+		started: time.Now(), sockets: filepath.Join(cfg.Folder, "exports"), added: make(chan struct{}, 1), places: map[string]*place{},
 	}
 	r.Reconfigure(cfg)
 	return r
@@ -88,14 +90,22 @@ func (r *Restorer) Set(tasks []Task) {
 	r.admit()
 }
 
-// Status returns the state of each configured place that has been inspected, by dataset. It does not use the disk.
+// SetFenced replaces the datasets whose guests must not be resumed, because a run has stopped or replaced them.
+func (r *Restorer) SetFenced(datasets []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.fenced = datasets
+}
+
+// Status returns the state of each configured place that has been inspected, and of each with an export, by dataset.
+// It does not use the disk.
 func (r *Restorer) Status() []Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all := []Status{}
 	for _, name := range slices.Sorted(maps.Keys(r.places)) {
 		p := r.places[name]
-		if target := p.want.target(); target != "" && p.inspected == target && (r.host != nil || p.want.dataset.Machine() == nil) {
+		if target := p.want.target(); target != "" && p.inspected == target && (r.host != nil || p.want.dataset.Machine() == nil) || len(p.exportStatus()) > 0 {
 			all = append(all, p.status())
 		}
 	}
