@@ -222,6 +222,19 @@ func TestSoakFullPoolAndCrash(t *testing.T) {
 	must(t, hypervisor.Compare(source, s.web.Image("vdb")))
 }
 
+// TestSoakMachineThatCannotStart has more processors than its machine type allows, which no dry run finds.
+func TestSoakMachineThatCannotStart(t *testing.T) {
+	s := newTwoSites(t, "40s", "web-1")
+	hypervisor.Run(t, "sed", "-i", "s/node: hv-r1, pool: default/&, cpus: 4096/", s.dir+"/pharos.yaml")
+	for _, n := range s.nodes {
+		n.expect(0, "reload")
+	}
+	s.remote.await("switchover shop --dry-run", "no obstacles")
+	s.remote.expect(1, "switchover shop --reason test", "web-1 would not start")
+	s.awaitRun("rolled back", "web-1 is running on hv-a1")
+	testkit.Until(t, "an empty pool", func() bool { return s.remote.hv.Virsh("vol-list", "default") == "" })
+}
+
 func medianOf(times []time.Duration) time.Duration {
 	return slices.Sorted(slices.Values(times))[len(times)/2]
 }
@@ -234,7 +247,13 @@ func TestBenchBoot(t *testing.T) {
 	folder := testkit.ShortDir(t)
 	hypervisor.Own(t, folder)
 	var local, ready, restore, copied []time.Duration
+	var task *restorer.TaskStatus
 	for range rounds {
+		if task != nil {
+			s.awaitEnd(task.Run)
+			s.web.Shutdown()
+			must(t, os.Remove(s.hv.Machine(task.Former).Image("vdb")))
+		}
 		began := time.Now()
 		s.expect(0, "replication restore web --to "+folder+"/restored")
 		restore = append(restore, time.Since(began))
@@ -246,14 +265,13 @@ func TestBenchBoot(t *testing.T) {
 		local = append(local, time.Since(began))
 		s.web.Shutdown()
 
-		task := s.repair()
+		task = s.repair()
+		ready = append(ready, task.Boot.Ready.Sub(task.Boot.Started))
+		t.Logf("RESULT %d GiB: local boot %v, ready %v", size>>30, local, ready)
 		s.awaitLocal()
-		ready, copied = append(ready, task.Boot.Ready.Sub(task.Boot.Started)), append(copied, time.Since(task.Boot.Ready))
-		s.awaitEnd(task.Run)
-		s.web.Shutdown()
-		must(t, os.Remove(s.hv.Machine(task.Former).Image("vdb")))
+		copied = append(copied, time.Since(task.Boot.Ready))
+		t.Logf("RESULT restore %v, copy %v", restore, copied)
 	}
-	t.Logf("RESULT %d GiB: local boot %v, ready %v, restore %v, copy %v", size>>30, local, ready, restore, copied)
 	if medianOf(ready) > 2*medianOf(local) || medianOf(copied) > 2*medianOf(restore) {
 		t.Error("expected at most twice the time of a local boot, and of a restore")
 	}
