@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -26,6 +27,7 @@ const (
 	AgentRefused Reason = "agent_refused"
 	ThawedEarly  Reason = "thawed_early" // or the guest agent did not confirm the thaw
 	NotRunning   Reason = "not_running"  // the guest is paused, or its memory is saved
+	PoweredOff   Reason = "powered_off"  // the machine has crashed, or was destroyed
 )
 
 // The reasons why a disk is read in full.
@@ -46,6 +48,8 @@ type Source struct {
 	// Folder has the sockets and scratch files. It is in the node's data folder, which QEMU must be able to search.
 	Folder string
 	Log    *slog.Logger
+	// Queued is called while Read waits for another backup of the machine.
+	Queued func()
 }
 
 // Base is the state of a machine in a recovery point.
@@ -94,7 +98,7 @@ func (s Source) Restoring(ctx context.Context) (restoring bool, err error) {
 
 // Read passes a snapshot to store. If that returns nil, the checkpoint of the snapshot replaces that of base.
 func (s Source) Read(ctx context.Context, base Base, store func(context.Context, *Snapshot) error) error {
-	lock, err := s.workspace().lock(ctx)
+	lock, err := s.workspace().lock(ctx, s.Queued)
 	if err != nil {
 		return err
 	}
@@ -145,7 +149,7 @@ func (b *backup) read(ctx context.Context, base Base, store func(context.Context
 			return err
 		}
 		if err = b.machine.beginBackup(b.jobXML(snapshot.Disks, base), checkpointXML(snapshot.Base.Checkpoint, tracked...)); err != nil {
-			return fmt.Errorf("start the backup job: %w", err)
+			return fmt.Errorf("start the backup job: %w%s", err, b.hypervisor.confinementHint(b.Folder))
 		}
 		return nil
 	}
@@ -185,10 +189,14 @@ func (b *backup) activate() (live *libvirtxml.Domain, cause Reason, err error) {
 		return nil, "", err
 	}
 	if state == ShutOff {
-		err = b.machine.startForBackup(b.SkipDisks)
+		if cause, err = b.workspace().offCause(b.machine); err == nil {
+			err = b.machine.startForBackup(b.SkipDisks)
+		}
 		b.started = err == nil
 	} else if busy, _ := b.machine.hasJob(); busy { // the start of ours would wait with a frozen guest
 		err = fmt.Errorf("it has a job of another program, such as a backup or a migration: see 'virsh domjobinfo %s'", b.Name)
+	} else {
+		_ = os.Remove(b.workspace().offNote()) // it seldom exists
 	}
 	if err == nil {
 		live, err = b.machine.Live()
@@ -197,7 +205,7 @@ func (b *backup) activate() (live *libvirtxml.Domain, cause Reason, err error) {
 	case err != nil, b.started && !saved:
 	case state != Running:
 		cause = NotRunning
-	case !HasAgent(live):
+	case !hasAgent(live):
 		cause = NoAgent
 	}
 	return live, cause, err
@@ -210,7 +218,7 @@ func (b *backup) chooseDisks(s *Snapshot, disks []libvirtxml.DomainDisk, base Ba
 	}
 	b.checkpoints = checkpoints{machine: b.machine, series: b.Series}
 	for _, d := range disks {
-		if d.Driver != nil && d.Driver.Type == "qcow2" {
+		if isQcow2(d) {
 			b.checkpoints.devices = append(b.checkpoints.devices, d.Target.Dev)
 		}
 	}

@@ -43,8 +43,8 @@ func sameTarget(a libvirtxml.DomainDisk) func(libvirtxml.DomainDisk) bool {
 	return func(b libvirtxml.DomainDisk) bool { return a.Target.Dev == b.Target.Dev }
 }
 
-// VariablesPath returns the file with the UEFI variables of a machine, or "".
-func VariablesPath(d *libvirtxml.Domain) string {
+// variablesPath returns the file with the UEFI variables of a machine, or "".
+func variablesPath(d *libvirtxml.Domain) string {
 	if d.OS == nil || d.OS.NVRam == nil {
 		return ""
 	}
@@ -56,7 +56,7 @@ func VariablesPath(d *libvirtxml.Domain) string {
 
 // readVariables returns nil for a machine without UEFI variables.
 func readVariables(d *libvirtxml.Domain) ([]byte, error) {
-	path := VariablesPath(d)
+	path := variablesPath(d)
 	if path == "" {
 		return nil, nil
 	}
@@ -67,12 +67,14 @@ func readVariables(d *libvirtxml.Domain) ([]byte, error) {
 	return data, nil
 }
 
-// HasAgent reports whether a guest agent is connected, according to the definition of the running machine.
-func HasAgent(live *libvirtxml.Domain) bool {
+// hasAgent reports whether a guest agent is connected, according to the definition of the running machine.
+func hasAgent(live *libvirtxml.Domain) bool {
 	return slices.ContainsFunc(live.Devices.Channels, func(c libvirtxml.DomainChannel) bool {
 		return c.Target != nil && c.Target.VirtIO != nil && c.Target.VirtIO.Name == "org.qemu.guest_agent.0" && c.Target.VirtIO.State == "connected"
 	})
 }
+
+func isQcow2(d libvirtxml.DomainDisk) bool { return d.Driver != nil && d.Driver.Type == "qcow2" }
 
 // layers returns the image of a disk, and its backing stores.
 func layers(d libvirtxml.DomainDisk) []*libvirtxml.DomainDiskSource {

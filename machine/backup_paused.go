@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -21,7 +22,7 @@ func (m Machine) startForBackup(skip []string) error {
 		return err
 	}
 	d.Metadata = &libvirtxml.DomainMetadata{XML: `<pharos:backup xmlns:pharos="` + backupNamespace + `"/>`}
-	d.MemoryBacking = nil
+	d.Title, d.MemoryBacking = "shut off, and paused only for a backup of Pharos", nil
 	devices := d.Devices
 	devices.Disks = storedDisks(d, skip)
 	devices.Interfaces, devices.Hostdevs, devices.Filesystems, devices.Graphics, devices.Videos = nil, nil, nil, nil, nil
@@ -35,6 +36,23 @@ func (m Machine) startForBackup(skip []string) error {
 		return fmt.Errorf("it is shut off, and can't be started paused: %w", err)
 	}
 	return nil
+}
+
+// offCause returns PoweredOff if the guest of a machine that is shut off was not shut down, or else "". The end of a
+// process for a backup replaces libvirt's reason, so a file keeps the result for the next backup.
+func (w workspace) offCause(m Machine) (cause Reason, err error) {
+	shutDown, crashed, destroyed, err := m.lastEnd()
+	if err != nil {
+		return "", err
+	}
+	switch former, unread := os.ReadFile(w.offNote()); {
+	case shutDown:
+	case crashed, destroyed && unread != nil:
+		cause = PoweredOff
+	default:
+		cause = Reason(former)
+	}
+	return cause, os.WriteFile(w.offNote(), []byte(cause), 0o600)
 }
 
 // StartedForBackup reports whether a machine has a process only because a backup reads it. Its guest is shut off.

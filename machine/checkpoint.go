@@ -9,6 +9,8 @@ import (
 	"libvirt.org/go/libvirtxml"
 )
 
+const checkpointPrefix = "pharos."
+
 // checkpoints are those of one dataset and target on an active machine.
 //
 // A checkpoint is a bitmap in each image, and a record in libvirt. Only the bitmaps count. The record is written
@@ -22,7 +24,7 @@ type checkpoints struct {
 // newName returns a name that no checkpoint ever had: an old copy of an image may still have its bitmap.
 func (c checkpoints) newName() string { return c.name(strconv.FormatInt(time.Now().UnixMicro(), 10)) }
 
-func (c checkpoints) name(suffix string) string { return "pharos." + c.series + "." + suffix }
+func (c checkpoints) name(suffix string) string { return checkpointPrefix + c.series + "." + suffix }
 
 // checkpointXML returns "" without devices.
 func checkpointXML(name string, devices ...string) string {

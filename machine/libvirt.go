@@ -159,8 +159,15 @@ func (m Machine) presence() (Presence, error) {
 	return Stopped, err
 }
 
-// Version returns the version of libvirt as major * 1,000,000 + minor * 1,000 + release.
-func (h *Hypervisor) Version() (uint64, error) { return h.rpc.ConnectGetLibVersion() }
+// lastEnd reports how the last process of a machine that is shut off has ended. libvirt forgets that when it restarts.
+func (m Machine) lastEnd() (shutDown, crashed, destroyed bool, err error) {
+	_, reason, err := m.rpc.DomainGetState(m.domain, 0)
+	r := libvirt.DomainShutoffReason(reason)
+	return r == libvirt.DomainShutoffShutdown, r == libvirt.DomainShutoffCrashed, r == libvirt.DomainShutoffDestroyed, err
+}
+
+// version returns that of libvirt as major * 1,000,000 + minor * 1,000 + release.
+func (h *Hypervisor) version() (uint64, error) { return h.rpc.ConnectGetLibVersion() }
 
 func (h *Hypervisor) hostCapabilities() (*libvirtxml.Caps, error) {
 	text, err := h.rpc.ConnectGetCapabilities()

@@ -34,6 +34,7 @@ func (s Source) workspace() workspace { return workspaceOf(s.Folder, s.Name) }
 func (w workspace) socket() string               { return string(w) + "/nbd" }
 func (w workspace) scratch(device string) string { return string(w) + "/" + device + ".qcow2" }
 func (w workspace) frozenMark() string           { return string(w) + frozenSuffix }
+func (w workspace) offNote() string              { return string(w) + ".off" }
 func (w workspace) tryLock() (*os.File, error)   { return tryLock(string(w)+".lock", os.O_CREATE) }
 
 var errLocked = errors.New("another process has its lock")
@@ -54,7 +55,7 @@ func tryLock(path string, flags int) (*os.File, error) {
 }
 
 // lock waits for the backups of the machine to other targets, because it can have only one job.
-func (w workspace) lock(ctx context.Context) (*os.File, error) {
+func (w workspace) lock(ctx context.Context, queued func()) (*os.File, error) {
 	parent := filepath.Dir(string(w))
 	if err := errors.Join(os.MkdirAll(parent, 0o711), os.Chmod(parent, 0o711)); err != nil {
 		return nil, err
@@ -63,6 +64,7 @@ func (w workspace) lock(ctx context.Context) (*os.File, error) {
 		if f, err := w.tryLock(); !errors.Is(err, errLocked) {
 			return f, err
 		}
+		queued()
 		if err := pauseFor(ctx, 100*time.Millisecond); err != nil {
 			return nil, err
 		}

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/machine"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 )
 
@@ -19,20 +21,33 @@ type machineMethod struct{ pointMethod }
 type MachineState struct {
 	// Host is the last node that was found to have the machine.
 	Host string `json:"host,omitempty"`
-	// Unlocated reports that the last run found no such node.
-	Unlocated bool `json:"unlocated,omitempty"`
+	// Left reports that the machine was seen to leave Host, and was not found since. Its definition there has old disks.
+	Left bool `json:"left,omitempty"`
+	// Consistency is that of the latest recovery point.
+	Consistency recovery.Consistency `json:"consistency,omitempty"`
 	// Missed is the size of the changes that the last full run found outside of the bitmaps, and MissedAt its time.
 	Missed   int64     `json:"missed_bytes,omitempty"`
 	MissedAt time.Time `json:"missed_at,omitzero"`
 }
 
+// CrashConsistent reports whether the file systems in the latest recovery point were neither frozen nor unmounted.
+func (s MachineState) CrashConsistent() bool { return s.Consistency == recovery.CrashConsistent }
+
 // ScratchFolder returns the machine.Source.Folder of this node.
 func (c Config) ScratchFolder() string { return filepath.Join(c.Folder, "scratch") }
+
+func (d Dataset) series(target Location) string { return d.Name + "." + target.Name }
+
+// HasSeries reports whether a machine.Source.Series is that of a configured dataset and target.
+func (c Config) HasSeries(series string) bool {
+	return slices.ContainsFunc(c.Datasets, func(d Dataset) bool { return slices.Contains(words.Each(d.Targets, d.series), series) })
+}
 
 func (m machineMethod) source(j *job) machine.Source {
 	return machine.Source{
 		URI: m.Machine().Hypervisors[j.cfg.Node], Name: m.Machine().Name, SkipDisks: m.Machine().SkipDisks,
-		Series: m.Name + "." + j.target.Name, Folder: j.cfg.ScratchFolder(), Log: j.log,
+		Series: m.series(j.target), Folder: j.cfg.ScratchFolder(), Log: j.log,
+		Queued: func() { j.awaits("the backup to another target") },
 	}
 }
 
@@ -47,15 +62,26 @@ func (m machineMethod) run(ctx context.Context, j *job, r request, p *Progress) 
 		return result{err: err, update: func(*State) {}}
 	}
 	if err := j.awaitHost(ctx); err != nil {
-		return result{err: err, update: func(s *State) { s.Machine.Unlocated = true }}
+		return result{err: err, update: func(s *State) { s.Unlocated = true }}
 	}
-	j.report(func(s *State) { s.Machine.Host, s.Machine.Unlocated = j.cfg.Node, false })
+	j.report(func(s *State) { s.Machine.Host, s.Machine.Left, s.Unlocated = j.cfg.Node, false, false })
+	defer j.awaits("")
 	for {
-		if restoring, _ := m.source(j).Restoring(ctx); !restoring || sleep(ctx, surveyInterval) != nil { // the backup reports errors
+		if restoring, _ := m.source(j).Restoring(ctx); !restoring { // the backup reports errors
+			break
+		}
+		if j.awaits("the copy of the machine's disks"); sleep(ctx, surveyInterval) != nil {
 			break
 		}
 	}
 	return m.makeDatedPoint(ctx, &pointRun{request: r, job: j, progress: p}, m)
+}
+
+// awaits sets State.Awaits.
+func (j *job) awaits(what string) {
+	if j.status().Awaits != what {
+		j.report(func(s *State) { s.Awaits = what })
+	}
 }
 
 // backup makes a recovery point of the machine, between the commands for snapshots.
@@ -69,16 +95,20 @@ func (m machineMethod) backup(ctx context.Context, r *pointRun) (point recovery.
 	if i := recovery.Latest(points); i >= 0 && points[i].Machine != nil {
 		latest = points[i]
 		base = machine.Base{Checkpoint: latest.Machine.Checkpoint, Images: latest.Machine.Images}
+		r.noteMachine(latest) // the node may have been killed just after it was stored
 	}
 	err = m.Points.withSnapshot(ctx, snapshotMark(r.job.cfg.Folder, m.Name), func() error {
 		err := m.source(r.job).Read(ctx, base, func(ctx context.Context, s *machine.Snapshot) (err error) {
+			r.job.awaits("")
 			from := recovery.MachineSource(describeSnapshot(s, latest))
 			now, _ := r.points.Options().Clock.Now()
 			from.Time = now.Add(-time.Since(s.Time))
 			from.Finish = func(ctx context.Context) error {
 				return cmp.Or(s.Confirm(), r.job.confirmDirection(ctx, r.direction, r.home))
 			}
-			point, err = r.store(ctx, from)
+			if point, err = r.store(ctx, from); err == nil {
+				r.noteMachine(point)
+			}
 			return err
 		})
 		if err != nil && !errors.Is(err, context.Canceled) {
@@ -86,18 +116,18 @@ func (m machineMethod) backup(ctx context.Context, r *pointRun) (point recovery.
 		}
 		return err
 	})
-	if point.Machine != nil && r.full && err == nil {
-		r.noteMissed(point)
-	}
 	return point, err
 }
 
-// noteMissed keeps the result of a comparison until that of a later full run.
-func (r *pointRun) noteMissed(p recovery.Point) {
+// noteMachine puts the latest recovery point into the state. The difference that a full run has found stays until a later
+// one has compared the disks, and found none.
+func (r *pointRun) noteMachine(p recovery.Point) {
+	compared := slices.ContainsFunc(p.Machine.Disks, func(d recovery.DiskNote) bool { return d.Reason == recovery.FullRun })
 	r.job.report(func(s *State) {
+		s.Machine.Consistency = p.Machine.Consistency
 		if missed := p.Machine.Missed(); missed > 0 {
 			s.Machine.Missed, s.Machine.MissedAt = missed, p.Time
-		} else if s.Machine.MissedAt.Before(r.remainder.Started) { // a full run reads again if its verification fails
+		} else if compared && s.Machine.MissedAt.Before(r.remainder.Started) { // a full run reads again if its verification fails
 			s.Machine.Missed, s.Machine.MissedAt = 0, time.Time{}
 		}
 	})
@@ -116,7 +146,9 @@ func describeSnapshot(s *machine.Snapshot, base recovery.Point) recovery.Machine
 	m := recovery.Machine{Definition: s.Definition, Variables: s.Variables, Base: base, State: state}
 	for _, d := range s.Disks {
 		disk := recovery.Disk{Name: d.Device, Reader: d.Client, Reason: recovery.Reason(d.Reason)}
-		if d.Reason == "" {
+		if base.Machine == nil {
+			disk.Reason = recovery.NewDisk
+		} else if d.Reason == "" {
 			disk.Changed = d.Dirty
 		}
 		m.Disks = append(m.Disks, disk)

@@ -148,6 +148,8 @@ type whereabouts struct {
 	with    map[machine.Presence][]string
 	silent  []string // without a survey
 	surveys map[string]Survey
+	left    string // the node that the machine was seen to leave, or ""
+	strayed string // another hypervisor of the site on which it runs, although the dataset names a node; or ""
 }
 
 // locate compares the surveys of the nodes that may have a machine.
@@ -164,13 +166,14 @@ func locate(name string, nodes []string, surveys map[string]Survey) whereabouts 
 }
 
 // host returns the node that has the machine, or "". last is the former result. A definition that a migration has left
-// behind may have old disks, so a machine that does not run counts only if no other node can have a newer one.
+// behind may have old disks, so a machine that does not run counts only there, or if all other nodes lack it.
 func (w whereabouts) host(last string) string {
-	active, stopped := w.with[machine.Active], w.with[machine.Stopped]
+	active := w.with[machine.Active]
+	stopped := slices.DeleteFunc(slices.Clone(w.with[machine.Stopped]), func(node string) bool { return node == w.left })
 	switch {
 	case len(active) == 1:
 		return active[0]
-	case len(active) > 1:
+	case len(active) > 1, w.strayed != "":
 		return ""
 	case slices.Contains(stopped, last):
 		return last
@@ -187,6 +190,8 @@ func (w whereabouts) problem() error {
 	switch {
 	case len(active) > 1:
 		return blocked("the machine %s runs on %s: shut down or rename all but one", w.name, words.And(active))
+	case w.strayed != "":
+		return blocked("the machine %s runs on %s: move it back, or replace from.node by from.site", w.name, w.strayed)
 	case len(stopped) > 1:
 		return blocked("the machine %s is defined on %s, and runs on none: start the right one, or undefine the others", w.name, words.And(stopped))
 	case len(w.silent) > 0:
@@ -195,8 +200,9 @@ func (w whereabouts) problem() error {
 			return fmt.Errorf("the machine %s may be on %s: %s", w.name, node, reason)
 		}
 		return fmt.Errorf("the machine %s may be on %s, which is unreachable", w.name, node)
-	case len(moving) > 0:
-		return fmt.Errorf("the machine %s is migrating from %s, or has migrated to a hypervisor without a node at its site", w.name, words.Or(moving))
+	case len(moving)+len(stopped) > 0:
+		return fmt.Errorf("the machine %s is migrating from %s, or has left it: start it there, or give its new host a node in from.site",
+			w.name, words.Or(slices.Concat(moving, stopped)))
 	}
 	var names []string
 	for _, node := range w.with[machine.Absent] {
@@ -232,13 +238,34 @@ func (j *job) findHost() (string, whereabouts) {
 		}
 	}
 	j.mu.Lock()
-	last := j.state.Machine.Host
+	known := j.state.Machine
 	j.mu.Unlock()
+	last := known.Host
 	if place, has := d.PlaceAt(d.Source.Site); has && last != "" && !slices.Contains(nodes, last) { // a plan has moved it
 		last = place.Node
 	}
 	w := locate(d.Machine().Name, nodes, j.surveys.all())
+	if w.strayed = j.cfg.strayHost(d, w.surveys); known.Left {
+		w.left = known.Host
+	}
 	return w.host(last), w
+}
+
+// strayHost returns another hypervisor of the site that runs the machine of a dataset with from.node, or "". A machine of
+// that name that is the source of another dataset does not count.
+func (c Config) strayHost(d Dataset, surveys map[string]Survey) string {
+	name := d.Machine().Name
+	for _, n := range c.Nodes {
+		if n.Site != d.Source.Site || d.reaches(n.Name, n.Site) || surveys[n.Name].Machines[name] != machine.Active {
+			continue
+		}
+		if !slices.ContainsFunc(c.Datasets, func(o Dataset) bool {
+			return o.Name != d.Name && o.Machine() != nil && o.Machine().Name == name && o.mayCopy(o.Targets[0], n.Name, n.Site)
+		}) {
+			return n.Name
+		}
+	}
+	return ""
 }
 
 // leavesMachine reports whether another node must own the dataset. Without a host, any node reports the problem, but only
@@ -280,18 +307,21 @@ func (j *job) watchHost(ctx context.Context) {
 			twice = time.Now()
 		}
 		s := j.status()
+		if gone := w.strayed != "" || slices.Contains(w.with[machine.Moving], s.Machine.Host); gone && host == "" && !s.Machine.Left {
+			j.report(func(s *State) { s.Machine.Left = true })
+		}
 		switch found := host == j.cfg.Node; {
 		case host != "" && !found:
 			j.poke() // the renewal gives up the lease
-		case found && s.Machine.Unlocated, !s.Machine.Unlocated && time.Since(twice) > settleTime:
+		case found && s.Unlocated, !s.Unlocated && time.Since(twice) > settleTime:
 			j.report(func(s *State) {
 				if j.active == nil {
-					s.Condition, s.Machine.Unlocated = Waiting, !found
+					s.Condition, s.Unlocated = Waiting, !found
 				}
 			})
 			j.wake()
-		case found && s.Machine.Host != host:
-			j.report(func(s *State) { s.Machine.Host = host })
+		case found && (s.Machine.Host != host || s.Machine.Left):
+			j.report(func(s *State) { s.Machine.Host, s.Machine.Left = host, false })
 		}
 	}
 }

@@ -48,6 +48,10 @@ type State struct {
 	Reason    string    `json:"reason,omitempty"` // of Blocked and Failing
 	// Untrusted reports that the copy is blocked until a control record is renewed.
 	Untrusted bool `json:"untrusted,omitempty"`
+	// Unlocated reports that the last run found no host of a machine. The next run is due when one is found.
+	Unlocated bool `json:"unlocated,omitempty"`
+	// Awaits names the work for which the current run of a machine waits. It is only valid during Copying.
+	Awaits string `json:"awaits,omitempty"`
 	// Previous is the condition before the current run. It is only valid during Copying.
 	Previous Condition `json:"previous,omitempty"`
 	// CompleteTo is the time before which everything written to the source is at the target; zero before the first

@@ -37,7 +37,7 @@ func (a *app) doctorCmd() *cobra.Command {
 beside it. Run it with sudo on each host: it continues as the user of the node.
 
 Subjects: configuration, keys, ports, clocks, delegation, checks, databases,
-rebuild, stores, plans, alarms.
+rebuild, stores, machines, plans, alarms.
 
 Changes nothing, except for a test object in each store, which it deletes again.
 Notifies nobody without --notify. Tests that are not possible are listed as

@@ -189,6 +189,8 @@ func backlog(s replication.Status) string {
 	switch {
 	case s.Condition != replication.Copying:
 		return cmp.Or(s.Reason, "-")
+	case s.Awaits != "":
+		return "waits for " + s.Awaits
 	case s.Objects == 0:
 		return "comparing"
 	}

@@ -74,7 +74,7 @@ func (a *app) reverse(ctx context.Context, name, from string, dryRun bool) error
 // moveSource makes the place at a site the source of a dataset with recovery points.
 func (a *app) moveSource(ctx context.Context, d replication.Dataset, site string, dryRun bool) error {
 	if site == "" || dryRun {
-		return usagef("dataset %s has recovery points: name the site of its restored files with --from, without --dry-run", d.Name)
+		return usagef("dataset %s has recovery points: name the site of its restored files or machine with --from, without --dry-run", d.Name)
 	}
 	order := api.ReplicationOrder{Action: "reverse", Source: site}
 	if err := a.callNode(ctx, func(ctx context.Context, c *api.Client) error { return c.OrderReplication(ctx, d.Name, order) }); err != nil {

@@ -78,6 +78,7 @@ var subjects = []subject{
 	{"databases", (*doctor).databases},
 	{"rebuild", (*doctor).rebuild},
 	{"stores", (*doctor).stores},
+	{"machines", (*doctor).machines},
 	{"plans", (*doctor).plans},
 	{"alarms", (*doctor).alarms},
 }

@@ -73,7 +73,7 @@ func (d *doctor) source(ds replication.Dataset) {
 	switch points := ds.Points; {
 	case points == nil:
 		d.start(object, func(ctx context.Context) Finding { return d.list(ctx, ds.Source) })
-	case points.Database != nil: // the subject databases
+	case points.Database != nil, points.Machine != nil: // the subjects databases and machines
 	case len(points.Pre) > 0: // the path exists only during a snapshot
 		d.add(object, installed(points.Pre[0]))
 		d.add(object, notTested("its snapshot is not made", "run pharos replication run "+ds.Name))

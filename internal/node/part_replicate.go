@@ -149,13 +149,14 @@ func (n *Node) newestReplication(own []replication.Status) []replication.Status 
 }
 
 var (
-	descRPO           = desc("replication_rpo_seconds", "Time for which changes would be lost if the source were destroyed now.", "dataset", "target")
-	descRPOGoal       = desc("replication_rpo_goal_seconds", "Longest time for which changes may be lost.", "dataset", "target")
-	descLockedUntil   = desc("replication_locked_until_timestamp_seconds", "Time before which no recovery point can be destroyed.", "dataset", "target")
-	descBacklog       = desc("replication_backlog_objects", "Objects of the current run that are not copied yet.", "dataset", "target")
-	descBacklogBytes  = desc("replication_backlog_bytes", "Bytes of the current run that are not copied yet.", "dataset", "target")
-	descFailedObjects = desc("replication_failed_objects", "Objects that the last run could not copy.", "dataset", "target")
-	descReplication   = desc("replication_state", "1 for the current state.", "dataset", "target", "state")
+	descRPO             = desc("replication_rpo_seconds", "Time for which changes would be lost if the source were destroyed now.", "dataset", "target")
+	descRPOGoal         = desc("replication_rpo_goal_seconds", "Longest time for which changes may be lost.", "dataset", "target")
+	descLockedUntil     = desc("replication_locked_until_timestamp_seconds", "Time before which no recovery point can be destroyed.", "dataset", "target")
+	descBacklog         = desc("replication_backlog_objects", "Objects of the current run that are not copied yet.", "dataset", "target")
+	descBacklogBytes    = desc("replication_backlog_bytes", "Bytes of the current run that are not copied yet.", "dataset", "target")
+	descFailedObjects   = desc("replication_failed_objects", "Objects that the last run could not copy.", "dataset", "target")
+	descCrashConsistent = desc("replication_crash_consistent", "1 if the latest recovery point of a machine is only crash-consistent.", "dataset", "target")
+	descReplication     = desc("replication_state", "1 for the current state.", "dataset", "target", "state")
 )
 
 // replicationMetrics sends the metrics of all datasets. All nodes have them, so that they remain if the owner dies. After
@@ -176,6 +177,11 @@ func replicationMetrics(all []replication.Status, now time.Time, out scrape) {
 		}
 		if s.Goal > 0 {
 			out.gauge(descRPOGoal, s.Goal.Seconds(), s.Dataset, s.Target)
+		}
+		if s.Machine.CrashConsistent() {
+			out.gauge(descCrashConsistent, 1, s.Dataset, s.Target)
+		} else if s.Machine.Consistency != "" {
+			out.gauge(descCrashConsistent, 0, s.Dataset, s.Target)
 		}
 		out.gauge(descReplication, 1, s.Dataset, s.Target, string(s.Condition))
 		if s.Condition == replication.Unknown {
