@@ -1,0 +1,116 @@
+package machines
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/hypervisor"
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/recovery"
+)
+
+const smallDisk = 8 << 20
+
+func TestBackupOfRunningMachine(t *testing.T) {
+	t.Parallel()
+	hv, c := hypervisor.Start(t, "a"), newCluster(t)
+	m := hv.Define(hypervisor.Spec{Name: "db", Disks: []hypervisor.Disk{{Size: 1 << 30, Data: smallDisk}}}).Boot()
+	b := c.addWithTripwire("a", hv, m)
+	c.startBackups(b, "vault", "")
+	if d, _ := b.latest("vault").Machine.Disk("vdb"); d.Read != smallDisk {
+		t.Errorf("the first backup has read %d bytes, expected no holes", d.Read)
+	}
+
+	t.Log("only the freeze brings a file to the disk")
+	m.Change("vdb", 3, smallDisk)
+	m.Exec("echo unsynced >/data/file")
+	note, dir := b.run(""), b.restore("vault")
+	if d, _ := note.Disk("vdb"); note.Consistency != recovery.Frozen || d.Read != 3<<17 {
+		t.Errorf("found %+v, expected a frozen guest and 3 blocks of vdb", note)
+	}
+	hypervisor.Run(t, "e2fsck", "-fn", dir+"/vda.raw")
+	must(t, contains(hypervisor.Run(t, "debugfs", "-R", "cat /data/file", dir+"/vda.raw"), "unsynced"))
+
+	t.Log("the node is killed while the guest is frozen")
+	m.Change("vdb", 2, smallDisk)
+	b.during(procThaw, b.Kill)
+	testkit.Until(t, "a thawed guest", func() bool { return !m.Frozen() })
+	hv.Virsh("backup-dumpxml", "db")
+	b.Start()
+	b.run("")
+
+	t.Log("the job of another program stays")
+	testkit.WriteFiles(t, hv.Dir, map[string]string{"job.xml": "<domainbackup mode='pull'><server transport='unix' socket='" + hv.Dir + "/other'/></domainbackup>"})
+	hv.Virsh("backup-begin", "db", hv.Dir+"/job.xml")
+	b.expect(1, "replication run db", "job of another program")
+	hv.Virsh("domjobabort", "db")
+
+	t.Log("QEMU is killed, and has not written the bitmaps that it has loaded")
+	m.Kill()
+	b.run("vda:bitmap_missing vdb:bitmap_missing")
+	hv.Virsh("start", "db", "--paused")
+	m.Kill()
+	b.run("vda:bitmap_broken vdb:bitmap_broken")
+	b.expect(0, "replication points db", "READ", "file systems frozen for", "crash-consistent: the machine had crashed", "read in full: the bitmap was broken")
+}
+
+func TestBackupOfStoppedMachine(t *testing.T) {
+	t.Parallel()
+	hv, c := hypervisor.Start(t, "a"), newCluster(t)
+	small := hypervisor.Disk{Size: smallDisk, Data: smallDisk / 2}
+	m := hv.Define(hypervisor.Spec{
+		Name: "db", UEFI: true, Disks: []hypervisor.Disk{small, {Size: smallDisk, Data: 1 << 20, Format: "raw"}, small, small},
+		Devices: "<disk type='file' device='cdrom'><source file='/missing.iso'/><target dev='hda'/></disk>" +
+			"<interface type='bridge'><source bridge='missing'/></interface>",
+	})
+	hypervisor.Run(t, "qemu-img", "amend", "-o", "compat=0.10", m.Image("vdd"))
+	b := c.addWithTripwire("a", hv, m)
+	c.startBackups(b, "vault, second", ", skip_disks: [vde, vdz]")
+	b.expect(0, "doctor machines", "each run reads all of vdc", "skip_disks has vdz")
+	const always = "vdc:no_bitmaps vdd:no_bitmaps"
+	image, dir := m.Image("vdb"), b.restore("vault")
+	definition, err := os.ReadFile(dir + "/machine.xml")
+	must(t, err)
+	must(t, contains(string(definition), "/missing.iso", "bridge='missing'"))
+	hypervisor.Run(t, "cmp", dir+"/nvram.fd", hv.Dir+"/config/libvirt/qemu/nvram/db_VARS.fd")
+	if _, err := os.Stat(dir + "/vde.raw"); err == nil {
+		t.Error("the skipped disk is stored")
+	}
+	hypervisor.Run(t, "cp", image, c.dir+"/older.qcow2")
+
+	t.Log("each target has its checkpoint; a disk is trimmed and grown")
+	b.write("vdb", "write -P 1 5M 64k", "discard 1M 1M", "truncate 16M", "write -P 2 12M 64k")
+	b.run(always)
+	b.expect(0, "replication run db --to second")
+	b.check("second", always)
+
+	t.Log("an image is replaced by an older copy, and a disk is added")
+	hypervisor.Run(t, "qemu-img", "resize", c.dir+"/older.qcow2", "16M")
+	hypervisor.Run(t, "cp", c.dir+"/older.qcow2", image)
+	hv.Virsh("attach-disk", "db", hv.NewDisk("added", small), "vdf", "--config", "--subdriver", "qcow2")
+	b.run("vdb:bitmap_missing " + always + " vdf:new_disk")
+
+	t.Log("a change bypasses the bitmap")
+	bypassBitmap(t, image)
+	b.expect(0, "replication run db --to vault --full")
+	if missed := b.check("vault", "*").Missed(); missed != 128<<10 {
+		t.Errorf("the full run found %d bytes, expected one block", missed)
+	}
+	b.expect(0, "status", "Earlier recovery points of db may lack changes")
+	if log, _ := os.ReadFile(hv.Dir + "/db.console"); len(log) > 0 || m.State() != "shut off" {
+		t.Errorf("the machine is %s, and its guest has printed %q", m.State(), log)
+	}
+}
+
+// bypassBitmap changes the first block of a disk in its image.
+func bypassBitmap(t *testing.T, image string) {
+	t.Helper()
+	var extents []struct{ Offset int64 }
+	must(t, json.Unmarshal([]byte(hypervisor.Run(t, "qemu-img", "map", "--output=json", image)), &extents))
+	f, err := os.OpenFile(image, os.O_WRONLY, 0)
+	must(t, err)
+	_, err = f.WriteAt([]byte("written past QEMU"), extents[0].Offset)
+	must(t, errors.Join(err, f.Close()))
+}
