@@ -48,6 +48,7 @@ type Condition struct {
 	awaits   []string  // plans whose runs must continue before the condition is checked
 	remarks  []string  // sentences that follow the evidence of a step
 	restores []Restore // replace Run.Restores; nil if they are unchanged
+	expected []Restore // see assessment; only in the step check
 	// progressed reports that the condition has come closer since the last check, so the timeout begins again.
 	progressed bool
 	// arrived reports that the only obstacle is that everything is at the target already.

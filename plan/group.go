@@ -11,6 +11,8 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/restorer"
 )
 
 // Membership ties a run to the others that one command has started for a group of plans.
@@ -18,6 +20,8 @@ type Membership struct {
 	Name  string   `json:"name"`  // of the group
 	ID    string   `json:"id"`    // of the run of the group
 	Plans []string `json:"plans"` // that have a run in it; each follows the plans in its key after
+	// Warnings concern all plans together. They are shown with the question.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 func (r *Run) groupID() string {
@@ -75,6 +79,8 @@ type GroupForecast struct {
 	Plans   []Forecast `json:"plans"` // each follows the plans in its key after
 	// Approvals is the highest number that any of the plans needs; 0 if there is no such rule.
 	Approvals int `json:"approvals,omitzero"`
+	// Shortages are the memory and the space that hosts lack for the machines of all plans. They stop only a planned move.
+	Shortages []string `json:"shortages,omitempty"`
 }
 
 // DryRunGroup is FullDryRun for all plans of the group q.Plan.
@@ -100,7 +106,27 @@ func (r *Runner) DryRunGroup(ctx context.Context, q Request) (GroupForecast, err
 		}
 		g.Plans, err = append(g.Plans, one.Forecast), cmp.Or(err, one.err)
 	}
+	g.Shortages = r.groupShortages(words.Each(g.Moving(), func(f Forecast) candidate { return candidate{run: Run{To: f.To}, expected: f.Steps[0].Now.expected} }))
 	return g, err
+}
+
+// groupShortages returns the obstacles of machines whose plans fit their hypervisors alone, but not together.
+func (r *Runner) groupShortages(candidates []candidate) []string {
+	candidates = slices.DeleteFunc(slices.Clone(candidates), func(c candidate) bool { return !slices.ContainsFunc(c.expected, Restore.isMachine) })
+	if len(candidates) < 2 {
+		return nil
+	}
+	var places []restorer.Status
+	var choices []replication.Choice
+	reported := r.cluster.Places()
+	for _, c := range candidates {
+		for _, s := range c.expected {
+			if i := slices.IndexFunc(reported, func(at restorer.Status) bool { return at.Dataset == s.Dataset && at.Site == string(c.run.To) }); i >= 0 {
+				places, choices = append(places, reported[i]), append(choices, s.Choice)
+			}
+		}
+	}
+	return words.Each(restorer.Shortages(places, choices), words.Obstacle.String)
 }
 
 // Moving returns the plans that would get a run.
@@ -119,7 +145,18 @@ func (g GroupForecast) Obstacles() []string {
 	if len(all.texts) == 0 && len(g.Moving()) == 0 {
 		return []string{g.allArrived()}
 	}
+	if g.Planned() {
+		return append(all.List(0), g.Shortages...)
+	}
 	return all.List(0)
+}
+
+// Consequences returns the text of the question, without its statements.
+func (g GroupForecast) Consequences() []string {
+	if g.Planned() {
+		return g.Questions().Consequences()
+	}
+	return append(Question{Warnings: g.Shortages}.Consequences(), g.Questions().Consequences()...)
 }
 
 func (q Request) allArrived() string {
@@ -180,8 +217,12 @@ func (r *Runner) StartGroup(ctx context.Context, q Request) (GroupRun, error) {
 	if err := cmp.Or(err, q.mayStartGroup(candidates)); err != nil {
 		return GroupRun{}, err
 	}
+	shortages := r.groupShortages(candidates)
+	if q.Planned() && len(shortages) > 0 {
+		return GroupRun{}, refuse(ErrConflict, "no plan of group %s was started. %s", q.Plan, strings.Join(shortages, ". "))
+	}
 	suffix := all.freeSuffix(append(words.Each(requests, Request.Name), q.Plan))
-	group := &Membership{Name: q.Plan, ID: q.Plan + suffix, Plans: words.Each(candidates, func(c candidate) string { return c.run.Plan })}
+	group := &Membership{Name: q.Plan, ID: q.Plan + suffix, Warnings: shortages, Plans: words.Each(candidates, func(c candidate) string { return c.run.Plan })}
 	if q.SkipApprovals && operators > 1 {
 		if err := r.RecordBypass(ctx, q.Author, q.Reason, fmt.Sprintf("%s %s", q.Kind, group.ID)); err != nil {
 			return GroupRun{}, err

@@ -222,6 +222,7 @@ func (g GroupRun) Consequences() (list []string) {
 	}
 	if len(starting) > 0 {
 		list = append([]string{fmt.Sprintf("%s It moves %s %s: %s.", g.requestText(), words.Count(len(starting), "plan"), g.Route(), strings.Join(starting, ", "))}, obstacles.List(0)...)
+		list = append(list, Question{Warnings: g.Runs[0].Group.Warnings}.Consequences()...)
 	}
 	return append(list, asked.Consequences()...)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/replication"
@@ -478,4 +479,49 @@ func TestQueueIsProgress(t *testing.T) {
 			t.Errorf("with the first restore queued: %t, found %+v", queued, c)
 		}
 	}
+}
+
+func TestMachinesOfAGroupShareTheirHost(t *testing.T) {
+	var places []restorer.Status
+	var candidates []candidate
+	for _, name := range []string{"login", "shop"} {
+		places = append(places, restorer.Status{Dataset: name, Machine: name, Node: "r1", Site: "remote", Host: &machine.Host{Memory: 3e9}})
+		needs := Restore{Choice: replication.Choice{Dataset: name, Machine: &machine.Needs{Memory: 2e9}}, Guest: Guest{Name: name}}
+		candidates = append(candidates, candidate{run: Run{To: "remote"}, expected: []Restore{needs}})
+	}
+	r := New(Config{}, Cluster{Places: func() []restorer.Status { return places }}, nil)
+	g := GroupForecast{Request: request(Switchover, "city"), Plans: []Forecast{{Steps: []ForecastStep{{}}}}, Shortages: r.groupShortages(candidates)}
+	if len(g.Obstacles()) != 1 || !strings.Contains(g.Obstacles()[0], "for login and shop") || g.Starts() {
+		t.Errorf("found the obstacles %q", g.Obstacles())
+	}
+	if g.Kind = Failover; !g.Starts() || len(g.Consequences()) != 1 {
+		t.Errorf("found %q and %q, expected only a warning for a failover", g.Obstacles(), g.Consequences())
+	}
+}
+
+// The check of a plan takes seconds while a site is lost. Meanwhile, another plan declares that site lost.
+func TestSiteIsDeclaredLostDuringACheck(t *testing.T) {
+	inTown(t, 0, func(w *town) {
+		w.cluster.State = func(ctx context.Context) (policy.Status, error) {
+			s, err := w.state(ctx)
+			lost := w.fails("city-a") != nil
+			s.HasQuorum, s.Sites[0].Voting, s.Sites[0].Lost = lost, !lost, lost
+			return s, err
+		}
+		w.cluster.Failover = func(ctx context.Context, r Redirection) (policy.Preview, error) {
+			if r.DryRun && r.Services[0] == "shop" {
+				sleep(ctx, 5*time.Second)
+			}
+			if len(r.Lost) > 0 && w.fails("city-a") != nil {
+				return policy.Preview{}, errors.New("site city-a was already declared lost")
+			} else if len(r.Lost) > 0 && !r.DryRun {
+				w.setBroken("city-a", true)
+			}
+			return w.redirect(ctx, r)
+		}
+		w.begin(Failover)
+		time.Sleep(10 * time.Second)
+		w.give("ann", "confirm")
+		w.expect(allDone, "login shop pay")
+	})
 }

@@ -66,6 +66,8 @@ type candidate struct {
 	all     records // before the check
 	err     error   // nil if it can start
 	arrived bool    // see Condition
+
+	expected []Restore // see assessment
 }
 
 func (r *Runner) candidate(ctx context.Context, cfg Config, q Request) (c candidate) {
@@ -82,7 +84,7 @@ func (r *Runner) candidate(ctx context.Context, cfg Config, q Request) (c candid
 	if now := r.ready(ctx, c.plan, c.run); len(now.Obstacles) > 0 {
 		c.err, c.arrived = refuse(ErrConflict, "%s", now.Text), now.arrived
 	} else {
-		c.err = r.assign(ctx, cfg, &c.run, c.all)
+		c.err, c.expected = r.assign(ctx, cfg, &c.run, c.all), now.expected
 	}
 	return c
 }

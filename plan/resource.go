@@ -37,6 +37,7 @@ type assessment struct {
 	question  Question         // its losses are those of an unplanned run
 	delay     string           // why the run must wait after the confirmation; "" if it need not
 	restores  []Restore        // the states that an unplanned run has chosen
+	expected  []Restore        // the same, or those that a planned run would choose now
 }
 
 // action is the part of a step that concerns one resource.

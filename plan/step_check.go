@@ -54,7 +54,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 	}
 	found.question.Warnings, found.question.Method, found.question.Group = found.warnings, s.run.Method(), s.run.groupID()
 	if c := s.ask(found.question); c != nil {
-		if c.Warnings, c.restores = found.warnings, found.restores; s.run.Planned() {
+		if c.Warnings, c.restores, c.expected = found.warnings, found.restores, found.expected; s.run.Planned() {
 			c.Text += words.Prefix(" that ", words.And(words.Each(found.question.Statements, Statement.String)))
 		}
 		return *c
@@ -64,7 +64,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 	}
 	failed, detected := failedSince(status, s.plan.Services, s.run.From)
 	text := strings.Join(append([]string{"no obstacles" + compared.evidence}, found.warnings...), ". Warning: ")
-	return Condition{Met: true, Text: text, Warnings: found.warnings, Failed: failed, Detected: detected, restores: found.restores}
+	return Condition{Met: true, Text: text, Warnings: found.warnings, Failed: failed, Detected: detected, restores: found.restores, expected: found.expected}
 }
 
 // weigh returns the obstacles that stop a run, and those that are only warnings.
@@ -88,7 +88,7 @@ func (x *execution) assess(ctx context.Context, status policy.Status) (assessmen
 			return all, err
 		}
 		all.elsewhere, all.needed, all.question = all.elsewhere || a.elsewhere, all.needed || a.needed, all.question.and(a.question)
-		all.restores = append(all.restores, a.restores...)
+		all.restores, all.expected = append(all.restores, a.restores...), append(all.expected, a.expected...)
 		all.delay = cmp.Or(all.delay, a.delay)
 		all.obstacles, all.warnings = append(all.obstacles, a.obstacles...), append(all.warnings, a.warnings...)
 	}
@@ -115,10 +115,24 @@ func (s checkStep) obstacles(ctx context.Context, status policy.Status, resource
 	if len(s.otherAnswers(status)) == 0 {
 		return list
 	}
-	if _, err := s.cluster.Failover(ctx, s.redirection(status, true)); err != nil {
+	if err := s.tryOrders(ctx, status); err != nil {
 		list = append(list, s.rejectedOrder(err).VitalIf(len(s.unmoved(status)) > 0))
 	}
 	return list
+}
+
+// tryOrders returns the error of a dry run of the orders of the step redirect. status can be seconds old, and the run
+// of another plan may have declared the same sites lost since.
+func (s checkStep) tryOrders(ctx context.Context, status policy.Status) error {
+	orders := s.redirection(status, true)
+	_, err := s.cluster.Failover(ctx, orders)
+	if err == nil || len(orders.Lost) == 0 {
+		return err
+	}
+	if status, err = s.cluster.State(ctx); err == nil {
+		_, err = s.cluster.Failover(ctx, s.redirection(status, true))
+	}
+	return err
 }
 
 // rejectedOrder returns the obstacle that the order of the step redirect would fail.

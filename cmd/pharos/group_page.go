@@ -25,7 +25,7 @@ func (p *page) groupForecast(g plan.GroupForecast) {
 		t.add(c(f.Plan), c(cmp.Or(plan.NamePlans(f.After), "-")), c(string(f.To)), ready, c(outage))
 	}
 	p.table(t)
-	if q := listQuestion(g.Questions().Consequences(), g.Questions().Statements()); q != "" {
+	if q := listQuestion(g.Consequences(), g.Questions().Statements()); q != "" {
 		p.linef("%s", q)
 	}
 	for _, o := range g.Obstacles() {

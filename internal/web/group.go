@@ -96,7 +96,7 @@ func (d *Dashboard) isGroup(ctx context.Context, name string) bool {
 }
 
 func describeGroupForecast(g plan.GroupForecast) dryRunData {
-	d := dryRunData{Assets: assetsVersion, Title: "Dry run of group " + g.Plan, Group: true, Result: g.Verdict(), Warn: slices.Concat(g.Obstacles(), g.Questions().Consequences())}
+	d := dryRunData{Assets: assetsVersion, Title: "Dry run of group " + g.Plan, Group: true, Result: g.Verdict(), Warn: slices.Concat(g.Obstacles(), g.Consequences())}
 	if g.Starts() {
 		d.Command = summary.Run{Plan: g.Plan, Kind: string(g.Kind)}.Command()
 	}
@@ -133,7 +133,7 @@ func (d *Dashboard) completeGroupForm(ctx context.Context, form formData, q plan
 	}
 	form.Digest = words.Join(words.Each(f.Moving(), plan.Forecast.Name), ", ")
 	form.Effect = fmt.Sprintf("%s The next page asks for the confirmation of %s.", f.Verdict(), form.Digest)
-	form.Warn = slices.Concat(f.Obstacles(), f.Questions().Consequences())
+	form.Warn = slices.Concat(f.Obstacles(), f.Consequences())
 	return form
 }
 
