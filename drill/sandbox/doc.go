@@ -2,8 +2,8 @@
 // and PID namespaces, with one bridge and no route out. It needs no privilege.
 //
 // Start executes this program again, which must call Main first. That process builds the sandbox and
-// then only reaps orphans. Its child, the agent, has no capability to change mounts. It serves calls
-// on a Unix socket outside the sandbox, one for each connection.
+// then only reaps orphans and relays the frames of cables. Its child, the agent, has no capability to
+// change mounts. It serves calls on a Unix socket outside the sandbox, one for each connection.
 //
 // The first process ends when its standard input is closed, so also when the node is killed. The
 // kernel then ends all other processes and removes the mounts and the network. Clean removes the files.

@@ -117,7 +117,7 @@ func (s setup) makeNetwork() error {
 	if err := netlink.LinkAdd(bridge); err != nil {
 		return fmt.Errorf("create a bridge: %w", err)
 	}
-	err = errors.Join(netlink.LinkSetUp(lo), netlink.LinkSetUp(bridge))
+	err = errors.Join(s.connectCables(bridge), netlink.LinkSetUp(lo), netlink.LinkSetUp(bridge))
 	for _, p := range s.Gateways {
 		err = errors.Join(err, addAddress(bridge, p))
 	}

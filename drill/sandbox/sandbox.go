@@ -45,6 +45,7 @@ type Config struct {
 	Show      []string
 	Gateways  []netip.Prefix // addresses of the bridge
 	Addresses []netip.Addr   // further local addresses, on the device lo
+	Cables    int            // one for each network interface of a virtual machine
 }
 
 // Sandbox is a running sandbox.
@@ -52,6 +53,7 @@ type Sandbox struct {
 	folder   string
 	first    *exec.Cmd
 	lifeline io.Closer // standard input of first
+	cables   []Cable
 }
 
 // Start creates a sandbox. After an error too, the caller must call Clean.
@@ -65,6 +67,14 @@ func Start(ctx context.Context, cfg Config) (*Sandbox, error) {
 	}
 	defer listener.Close()
 	s := &Sandbox{folder: cfg.Folder, first: firstProcess(listener)}
+	for range cfg.Cables {
+		cable, socket, err := newCable()
+		if err != nil {
+			return nil, fmt.Errorf("open a UDP socket for a machine: %w", err)
+		}
+		defer socket.Close()
+		s.cables, s.first.ExtraFiles = append(s.cables, cable), append(s.first.ExtraFiles, socket)
+	}
 	input, errIn := s.first.StdinPipe()
 	output, errOut := s.first.StdoutPipe()
 	if err := errors.Join(errIn, errOut); err != nil {
@@ -167,6 +177,9 @@ func refusal(cause error) error {
 // Dir returns the only directory of the host that programs can change, beside their own /tmp. The
 // node must not use it once a program has run: that may have left symbolic links.
 func (s *Sandbox) Dir() string { return filepath.Join(s.folder, dataFolder) }
+
+// Cables returns as many cables as Config.Cables has asked for.
+func (s *Sandbox) Cables() []Cable { return s.cables }
 
 // Close kills all processes of the sandbox, and waits for them.
 func (s *Sandbox) Close() {
