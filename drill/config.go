@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe"
@@ -22,6 +23,9 @@ type Config struct {
 	// Folder is that of the configuration. Its entries that other users can't read are hidden too,
 	// except for programs.
 	Folder string
+
+	Libvirt machine.URI // of this node; "" if it has no hypervisor
+	Sockets string      // the folder in which QEMU finds the exports of recovery points
 }
 
 // Plan is the drill of a plan.
@@ -40,6 +44,7 @@ type Plan struct {
 	Databases  []Database
 	Restorable []string // datasets with recovery points, also those of Databases
 	Copies     []string // datasets of objects
+	Machines   bool     // some of Restorable are virtual machines
 	// Places has the site of Node for each dataset, of any plan, that real runs restore on that node.
 	Places  map[string]policy.SiteID
 	Hooks   bool // the plan has some
@@ -66,10 +71,15 @@ func (p *Plan) loses(store replication.Location) bool {
 	return slices.Contains(p.From, policy.SiteID(store.Site)) && !slices.Contains(p.From, p.To)
 }
 
+// startsApplications reports whether the drill has anything that can answer a health check.
+func (p *Plan) startsApplications() bool { return p.Start != nil || p.Machines }
+
 // Service is a service with its health checks at the target.
 type Service struct {
 	ID     policy.ServiceID
 	Checks []probe.Target
+	// Local has the checked addresses that the sandbox gives to itself. The others are left to virtual machines.
+	Local []netip.Addr
 }
 
 // Database is a database of a plan.

@@ -8,5 +8,5 @@
 //
 // A drill can't change production. Cluster has no function for that, and integration/imports_test.go
 // lists all that this package may use of the others. The node only fetches data. Everything that
-// executes it is in inside.go, and runs in the sandbox.
+// executes it is in inside.go, and runs in the sandbox, or is a virtual machine of machines.go.
 package drill

@@ -143,6 +143,9 @@ func (x *execution) keep(ctx context.Context) {
 }
 
 func (x *execution) closeSandbox() {
+	for _, r := range x.machines() {
+		r.guest.close()
+	}
 	if x.box != nil {
 		x.box.Close()
 		x.box = nil
@@ -158,9 +161,13 @@ func (x *execution) clean(node context.Context) {
 	}
 	_ = x.save(node) // the drill may have filled the disk, so this must not stop it
 	for {
-		err := sandbox.Clean(Folder(x.run))
+		err := errors.Join(x.removeMachines(node), sandbox.Clean(Folder(x.run)))
 		if s := &x.run.Steps[len(x.run.Steps)-1]; err == nil {
-			x.endStep("no process, file or network of the drill is left", nil)
+			kinds := "process, file or network"
+			if len(x.run.Drill.Machines) > 0 {
+				kinds = "machine, volume, " + kinds
+			}
+			x.endStep("no "+kinds+" of the drill is left", nil)
 			x.run.State, x.run.Ended = x.run.Drill.Result, time.Now()
 			if x.save(node) == nil {
 				return

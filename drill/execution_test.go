@@ -84,3 +84,13 @@ func TestFormerDataIsHidden(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+func TestKeptMachinesHoldTheirRecoveryPoints(t *testing.T) {
+	r := newRecord(&daily, Request{Keep: MaxKeep}, time.Now().Add(-MaxKeep-time.Minute))
+	r.Drill.Result, r.Drill.Choices = plan.Done, []replication.Choice{{Dataset: "web"}}
+	files := len(Held([]plan.Run{r}, time.Now()))
+	r.Drill.Machines = []plan.DrillMachine{{Name: "web"}}
+	if machines := len(Held([]plan.Run{r}, time.Now())); files != 0 || machines != 1 {
+		t.Errorf("found %d held states for files and %d for machines, expected 0 and 1", files, machines)
+	}
+}

@@ -152,11 +152,11 @@ func (m *Manager) Start(ctx context.Context, q Request) (plan.Run, error) {
 	return r, m.cluster.Store(ctx, r)
 }
 
-// Held returns the states that the drills of all nodes are restoring, which retention must keep.
+// Held returns the states that the drills of all nodes are restoring, or from which their machines read. Retention must keep them.
 func Held(drills []plan.Run, now time.Time) (held []replication.Choice) {
 	const longest = 7 * 24 * time.Hour // the node of a drill may never return
 	for _, r := range drills {
-		if !r.State.Final() && r.Drill.Result == "" && now.Sub(r.Started) < longest {
+		if !r.State.Final() && (r.Drill.Result == "" || len(r.Drill.Machines) > 0) && now.Sub(r.Started) < longest+r.Drill.Keep {
 			held = append(held, r.Drill.Choices...)
 		}
 	}

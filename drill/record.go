@@ -75,7 +75,7 @@ func (p *Plan) gaps() (list []string) {
 			list = append(list, "the contents of "+d.Name+" (no query)")
 		}
 	}
-	if p.Start == nil {
+	if !p.startsApplications() {
 		return append(list, "the applications (no drill.start)")
 	}
 	var unchecked []policy.ServiceID
@@ -85,7 +85,11 @@ func (p *Plan) gaps() (list []string) {
 		}
 	}
 	if len(unchecked) > 0 {
-		list = append(list, "the health of "+plan.NameServices(unchecked)+" (no check)")
+		reason := "no check"
+		if p.Start == nil {
+			reason += " of an address in drill.gateways"
+		}
+		list = append(list, "the health of "+plan.NameServices(unchecked)+" ("+reason+")")
 	}
 	return list
 }

@@ -25,6 +25,7 @@ type restore struct {
 	database *Database      // nil for files
 	address  netip.AddrPort // of the database
 	progress replication.Progress
+	guest    *guest // nil unless it is a virtual machine
 }
 
 // check chooses the states to restore, and creates the sandbox.
@@ -34,7 +35,7 @@ func (x *execution) check(ctx context.Context) (string, error) {
 	if err := x.choose(ctx); err != nil {
 		return "", err
 	}
-	if obstacles := x.obstacles(); len(obstacles) > 0 {
+	if obstacles := append(x.obstacles(), x.checkMachines(ctx)...); len(obstacles) > 0 {
 		return "", errors.New(strings.Join(obstacles, "; "))
 	}
 	var err error
@@ -58,6 +59,7 @@ func (x *execution) choose(ctx context.Context) (err error) {
 				return fmt.Errorf("the address of %s at %s is not known: %w", r.database.Name, x.plan.To, err)
 			}
 		}
+		r.guest = x.newGuest(r)
 		x.restores = append(x.restores, r)
 	}
 	at := x.run.Drill.Time
@@ -108,6 +110,9 @@ func (d *Database) address(ctx context.Context) (netip.AddrPort, error) {
 func (x *execution) obstacles() (list []string) {
 	var used uint64
 	for _, r := range x.restores {
+		if r.guest != nil {
+			continue
+		}
 		to := r.dataset.InspectDestination(filepath.Join(Folder(x.run), r.dataset.Name))
 		to.Chown, to.Free = true, to.Free-min(to.Free, used) // the sandbox has one user anyway
 		used += uint64(max(0, r.choice.Size-r.choice.Holes))
@@ -124,19 +129,21 @@ func (x *execution) sandboxConfig() sandbox.Config {
 	c := sandbox.Config{Folder: Folder(x.run), Gateways: x.plan.Gateways, Hide: slices.Concat(x.cfg.Hide, besidePlaces(x.cfg.Hide), privateEntries(x.cfg.Folder))}
 	for _, p := range x.plan.plans() {
 		c.Show = append(c.Show, p.Start[:min(1, len(p.Start))]...)
+		for _, s := range p.Services {
+			c.Addresses = append(c.Addresses, s.Local...)
+			for _, t := range s.Checks {
+				if t.Check.Exec != nil {
+					c.Show = append(c.Show, t.Check.Exec.Argv[0])
+				}
+			}
+		}
 	}
 	for _, r := range x.restores {
 		if r.database != nil {
 			c.Addresses = append(c.Addresses, r.address.Addr())
 		}
 	}
-	for _, s := range x.plan.Services {
-		for _, t := range s.Checks {
-			if c.Addresses = append(c.Addresses, t.Address); t.Check.Exec != nil {
-				c.Show = append(c.Show, t.Check.Exec.Argv[0])
-			}
-		}
-	}
+	x.connectMachines(&c)
 	c.Addresses, c.Show = words.Unique(c.Addresses), words.Unique(c.Show)
 	return c
 }

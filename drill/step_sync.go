@@ -22,6 +22,7 @@ import (
 // which could replace a folder by a link to production data.
 func (x *execution) sync(ctx context.Context) (string, error) {
 	data := make([]plan.DrillData, len(x.restores))
+	x.assignCables()
 	err := x.eachRestore(ctx, data, func(ctx context.Context, i int, r *restore) error {
 		got, err := x.fetch(ctx, r)
 		data[i].Until, data[i].Size, data[i].Warnings = cmp.Or(got.LastCommit, r.choice.Until), got.Size, got.Warnings
@@ -30,6 +31,7 @@ func (x *execution) sync(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	x.omitForMachines()
 	copies, err := x.readCopies(ctx)
 	if err != nil {
 		return "", err
@@ -69,6 +71,9 @@ func (x *execution) eachRestore(ctx context.Context, data []plan.DrillData, work
 func (x *execution) path(dataset string) string { return filepath.Join(x.box.Dir(), dataset) }
 
 func (x *execution) fetch(ctx context.Context, r *restore) (got replication.Prepared, err error) {
+	if r.guest != nil {
+		return x.prepareMachine(ctx, r)
+	}
 	err = whileProgressing(ctx, &r.progress, x.plan.Timeout, func(ctx context.Context) (err error) {
 		got, err = r.dataset.Fetch(ctx, r.choice, x.path(r.dataset.Name), &r.progress)
 		return err
@@ -111,7 +116,11 @@ func (x *execution) describe(data []plan.DrillData) (evidence []string) {
 		if r.database != nil {
 			name, relation, data[i].Database = r.database.Name, "up to", r.database.Name
 		}
-		parts = append(parts, fmt.Sprintf("%s %s %s (%s from %s)", name, relation, data[i].Until.UTC().Format(time.DateTime+" MST"), words.Bytes(float64(data[i].Size)), r.choice.Store))
+		size := words.Bytes(float64(data[i].Size))
+		if r.guest != nil {
+			size += ", read on demand"
+		}
+		parts = append(parts, fmt.Sprintf("%s %s %s (%s from %s)", name, relation, data[i].Until.UTC().Format(time.DateTime+" MST"), size, r.choice.Store))
 		data[i].Age, data[i].Goal = max(0, cmp.Or(d.Time, x.run.Started).Sub(r.choice.Until)), r.dataset.RPO
 		d.DataAge = max(d.DataAge, data[i].Age)
 		warnings := slices.DeleteFunc(slices.Insert(data[i].Warnings, 0, r.choice.Warning), func(w string) bool { return w == "" })

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/drill/sandbox"
+	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -23,7 +24,7 @@ func (x *execution) server(r *restore) server {
 	return server{Engine: d.Engine.Name, Dir: x.path(r.dataset.Name), Address: r.address, Name: d.Name, Query: x.plan.Queries[d.Name], Timeout: x.plan.Timeout}
 }
 
-// start starts the databases, and then the applications.
+// start starts the databases. Then it starts the machines and the program at the same time, as a real run does.
 func (x *execution) start(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, x.plan.Timeout, x.timedOut())
 	defer cancel()
@@ -37,9 +38,22 @@ func (x *execution) start(ctx context.Context) (string, error) {
 		}
 		evidence = append(evidence, fmt.Sprintf("%s listens on %s", r.database.Name, r.address))
 	}
-	if x.plan.Start == nil {
-		return strings.Join(append(evidence, "no application is started"), "; "), nil
+	var machines []string
+	all, ctx := supervise.WithContext(ctx)
+	all.Go(func() (err error) { machines, err = x.startMachines(ctx); return err })
+	if x.plan.Start != nil {
+		all.Go(func() error { return x.startProgram(ctx) })
+		evidence = append(evidence, x.plan.Start[0]+" has succeeded")
+	} else if !x.plan.Machines {
+		evidence = append(evidence, "no application is started")
 	}
+	if err := all.Wait(); err != nil {
+		return "", err
+	}
+	return strings.Join(append(evidence, machines...), "; "), nil
+}
+
+func (x *execution) startProgram(ctx context.Context) error {
 	fill := strings.NewReplacer("{dir}", x.box.Dir(), "{to}", string(x.plan.To)).Replace
 	log := startLog
 	if x.plan.Name != x.run.Plan { // a part of a group
@@ -50,11 +64,11 @@ func (x *execution) start(ctx context.Context) (string, error) {
 	})
 	switch {
 	case err == nil:
-		return strings.Join(append(evidence, x.plan.Start[0]+" has succeeded"), "; "), nil
+		return nil
 	case ctx.Err() != nil:
-		return "", fmt.Errorf("%s: %w: it must start its daemons in the background, and exit", x.plan.Start[0], err)
+		return fmt.Errorf("%s: %w: it must start its daemons in the background, and exit", x.plan.Start[0], err)
 	}
-	return "", fmt.Errorf("%s: %w", x.plan.Start[0], err)
+	return fmt.Errorf("%s: %w", x.plan.Start[0], err)
 }
 
 // outdated returns a text for each dataset whose latest state misses its RPO.
@@ -68,7 +82,7 @@ func outdated(d *plan.DrillRecord) (list []string) {
 	return list
 }
 
-// verify checks the age of the data, runs the queries and the health checks, and names all that fail.
+// verify checks the age of the data, runs the queries and the checks of services and machines, and names all that fail.
 func (x *execution) verify(ctx context.Context) (string, error) {
 	var passed []string
 	failed := outdated(x.run.Drill)
@@ -85,9 +99,13 @@ func (x *execution) verify(ctx context.Context) (string, error) {
 	if len(failed) > 0 {
 		patience = 0 // the result is known
 	}
-	services := slices.DeleteFunc(slices.Clone(x.plan.Services), func(s Service) bool { return len(s.Checks) == 0 || x.plan.Start == nil })
-	if failed = append(failed, x.awaitHealth(ctx, services, patience)...); len(failed) > 0 {
+	services := slices.DeleteFunc(slices.Clone(x.plan.Services), func(s Service) bool { return len(s.Checks) == 0 || !x.plan.startsApplications() })
+	failed = append(failed, x.awaitHealth(ctx, services, patience)...)
+	if failed = append(failed, x.verifyMachines(ctx, len(failed) == 0)...); len(failed) > 0 {
 		return "", errors.New(strings.Join(failed, "; "))
+	}
+	if n := len(x.machines()); n > 0 {
+		passed = append(passed, fmt.Sprintf("%d of %s %s ready", n, words.Count(n, "machine"), words.Plural(n, "is", "are")))
 	}
 	if ids := words.Each(services, func(s Service) policy.ServiceID { return s.ID }); len(ids) > 0 {
 		passed = slices.Insert(passed, 0, fmt.Sprintf("%s %s healthy: %d of %[3]d checks passed", plan.NameServices(ids), words.Plural(len(ids), "is", "are"), healthyChecks))

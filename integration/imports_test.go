@@ -6,6 +6,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io"
 	"os/exec"
 	"path/filepath"
@@ -44,7 +45,7 @@ var mayImport = map[string][]string{
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "machine", "machine/nbd", "probe", "internal/bounded"},
 	"replication/restorer":  {"policy", "machine", "replication", "internal/bounded"},
 	"replication/fencer":    {"policy", "machine", "replication", "internal/bounded"},
-	"drill":                 {"policy", "plan", "probe", "database", "replication", "recovery/dblog", "drill/sandbox", "internal/bounded"},
+	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "recovery/dblog", "drill/sandbox", "internal/bounded"},
 	"drill/sandbox":         {},
 	"plan":                  {"policy", "database", "probe/lag", "promotion/register", "replication", "machine", "replication/fencer", "replication/restorer", "internal/bounded"},
 	"promotion":             {"policy", "database", "probe/lag", "promotion/register", "internal/bounded"},
@@ -277,11 +278,13 @@ func TestGoroutinesAreSupervised(t *testing.T) {
 // drillMayUse lists all names of other parts that package drill may use. None of them changes an answer, a dataset or a
 // member. The functions of dblog work on a directory in the sandbox.
 var drillMayUse = map[string]string{
-	"plan": "Sentences GoalText Run Request State Step StepRecord Outage Command DrillRecord DrillData Restore Drill Running Done DrillFailed DrillCanceled " +
+	"plan": "Sentences GoalText Run Request State Step StepRecord Outage Command DrillRecord DrillData DrillMachine Restore Drill Running Done DrillFailed DrillCanceled " +
 		"StepCheck StepSync StepStart StepVerify StepClean StepFence StepPromote StepRedirect StepProtect LastDrill LastPassed NameServices",
 	"replication": "Dataset MaxRestores Location Schedule Choice Choose TimeError Prepared Progress ReadCopy",
 	"database":    "Engine Engines Login",
-	"dblog":       "Replay ReplayOptions Serve Query",
+	"machine": "URI Connect Hypervisor Inspect Host Place Stored NewExport Export Cable Transient PrepareTransient RemoveTransient " +
+		"Copy Pool Pools CopyDamaged CopyUnavailable State Running Crashed ErrUnknown AgentAnswers",
+	"dblog": "Replay ReplayOptions Serve Query",
 }
 
 // TestDrillsCannotChangeProduction also checks the functions of drill.Cluster, and the methods of datasets and engines.
@@ -290,7 +293,7 @@ func TestDrillsCannotChangeProduction(t *testing.T) {
 	if err != nil || len(paths) < 8 {
 		t.Fatalf("found %d files: %v", len(paths), err)
 	}
-	changing := strings.Fields("Restore Prepare Open Control Connect DSN")
+	changing := strings.Fields("Restore Prepare Open Control Connect DSN Define Undefine Shutdown Destroy Pause SetAutostart")
 	var functions []string
 	for _, path := range slices.DeleteFunc(paths, func(p string) bool { return strings.HasSuffix(p, "_test.go") }) {
 		files := token.NewFileSet()
@@ -309,7 +312,7 @@ func TestDrillsCannotChangeProduction(t *testing.T) {
 					}
 				}
 			case *ast.CallExpr:
-				if s, is := n.Fun.(*ast.SelectorExpr); is && slices.Contains(changing, s.Sel.Name) {
+				if s, is := n.Fun.(*ast.SelectorExpr); is && slices.Contains(changing, s.Sel.Name) && types.ExprString(s) != "machine.Connect" {
 					t.Errorf("%s: found a call of %s, which can reach production", files.Position(n.Pos()), s.Sel.Name)
 				}
 			case *ast.SelectorExpr:

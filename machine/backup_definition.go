@@ -70,7 +70,7 @@ func readVariables(d *libvirtxml.Domain) ([]byte, error) {
 // hasAgent reports whether a guest agent is connected, according to the definition of the running machine.
 func hasAgent(live *libvirtxml.Domain) bool {
 	return slices.ContainsFunc(live.Devices.Channels, func(c libvirtxml.DomainChannel) bool {
-		return c.Target != nil && c.Target.VirtIO != nil && c.Target.VirtIO.Name == "org.qemu.guest_agent.0" && c.Target.VirtIO.State == "connected"
+		return c.Target != nil && c.Target.VirtIO != nil && c.Target.VirtIO.Name == agentChannel && c.Target.VirtIO.State == "connected"
 	})
 }
 

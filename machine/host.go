@@ -25,6 +25,8 @@ type Needs struct {
 	Devices  int      `json:"devices,omitempty"`  // that are passed through
 	Skipped  []string `json:"skipped,omitempty"`  // disks without an image
 	TPM      bool     `json:"tpm,omitempty"`
+	// Interfaces counts the network interfaces that are not passed through.
+	Interfaces int `json:"interfaces,omitempty"`
 }
 
 // NeedsOf returns the needs of a stored definition. stored reports whether the recovery point has a disk.
@@ -37,6 +39,7 @@ func NeedsOf(definition string, stored func(disk string) bool) (*Needs, error) {
 		UUID: d.UUID, Type: d.Type, Arch: d.OS.Type.Arch, Model: d.OS.Type.Machine, Memory: uint64(d.Memory.Value) << 10, // libvirt writes KiB
 		Devices: len(d.Devices.Hostdevs), TPM: len(d.Devices.TPMs) > 0,
 	}
+	n.Interfaces = len(slices.DeleteFunc(slices.Clone(d.Devices.Interfaces), isPassedThrough))
 	for _, nic := range d.Devices.Interfaces {
 		switch name, device := networkOf(nic); {
 		case isPassedThrough(nic):
@@ -100,7 +103,7 @@ type Identity struct {
 // Inspect returns the facts about this host. It measures the free space only in some pools, because others may hang on the
 // file server of a lost site.
 func Inspect(h *Hypervisor, measured ...string) (Host, error) {
-	host := Host{Pools: map[string]Pool{}, Archs: map[string]Arch{}}
+	host := Host{Archs: map[string]Arch{}}
 	var machinesErr error
 	host.Memory, _ = h.availableMemory() // 0 stops no rescue
 	host.Machines, machinesErr = h.identities()
@@ -126,7 +129,15 @@ func Inspect(h *Hypervisor, measured ...string) (Host, error) {
 		}
 		host.Archs[g.Arch.Name] = a
 	}
-	pools, poolsErr := h.pools()
+	var poolsErr error
+	host.Pools, poolsErr = Pools(h, measured...)
+	return host, errors.Join(machinesErr, devicesErr, poolsErr)
+}
+
+// Pools returns the active storage pools by their names. See Inspect for measured.
+func Pools(h *Hypervisor, measured ...string) (map[string]Pool, error) {
+	all := map[string]Pool{}
+	pools, err := h.pools()
 	for _, p := range pools {
 		pool := Pool{Type: p.Type}
 		if p.Available != nil {
@@ -136,9 +147,9 @@ func Inspect(h *Hypervisor, measured ...string) (Host, error) {
 		if slices.Contains(measured, p.Name) && p.Target != nil && unix.Statfs(p.Target.Path, &disk) == nil {
 			pool.Free = disk.Bavail * uint64(disk.Bsize)
 		}
-		host.Pools[p.Name] = pool
+		all[p.Name] = pool
 	}
-	return host, errors.Join(machinesErr, devicesErr, poolsErr)
+	return all, err
 }
 
 // filePools are the types of pools that can have qcow2 files.

@@ -505,4 +505,13 @@ func (m Machine) SetAutostart(on bool) error {
 
 // Drills: transient machines.
 
+// createTransient boots a machine without defining it. It ends with the connection.
+func (h *Hypervisor) createTransient(d *libvirtxml.Domain) error {
+	text, err := d.Marshal()
+	if err == nil {
+		_, err = h.rpc.DomainCreateXML(text, libvirt.DomainStartAutodestroy)
+	}
+	return err
+}
+
 // End of drills.

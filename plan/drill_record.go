@@ -43,6 +43,8 @@ type DrillRecord struct {
 
 	Choices []replication.Choice `json:"choices,omitempty"` // from the end of the step check
 	Data    []DrillData          `json:"data,omitempty"`
+	// Machines are the transient machines that the step clean removes; from the end of the step check.
+	Machines []DrillMachine `json:"machines,omitempty"`
 	// Recovery is the time from the start of the step check to the end of verify, without the time
 	// for copies of objects, which a real run does not restore. It is 0 unless the drill has passed.
 	Recovery time.Duration `json:"recovery_ns,omitempty"`
@@ -52,6 +54,12 @@ type DrillRecord struct {
 	DataAge time.Duration `json:"data_age_ns,omitempty"`
 	// NotRehearsed names the steps and the parts of the plan about which the drill proves nothing.
 	NotRehearsed []string `json:"not_rehearsed"`
+}
+
+// DrillMachine is the copy of a virtual machine on the hypervisor of a drill's node.
+type DrillMachine struct {
+	Name string `json:"name"`
+	Pool string `json:"pool"` // with its volumes
 }
 
 // DrillData is a dataset with recovery points that a drill has restored.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -109,3 +110,6 @@ func (m *Machine) CheckReady(ctx context.Context, h *machine.Hypervisor) error {
 	}
 	return result
 }
+
+// Exports returns the folder with the sockets from which machines read their recovery points.
+func (c Config) Exports() string { return filepath.Join(c.Folder, "exports") }

@@ -49,6 +49,10 @@ func (r *settingsReader) gateway(dst *netip.Prefix) decodeFunc {
 // setDrills adds the contents of their plans to the drills, and rejects drills that can't work.
 func (r *settingsReader) setDrills(root *yamlNode) {
 	c := &r.s.Drills
+	// A node removes the machines of an interrupted drill also if its plan is gone.
+	if i := slices.IndexFunc(r.s.Nodes, func(m Node) bool { return m.Name == r.s.Node.Name }); i >= 0 && r.s.Nodes[i].Libvirt != "" {
+		c.Libvirt, c.Sockets = r.s.Nodes[i].Libvirt, r.s.Replication.Exports()
+	}
 	if c.Node = r.s.Node.Name; len(c.Plans) == 0 || len(r.errors) > 0 {
 		return
 	}
@@ -82,6 +86,7 @@ func (r *settingsReader) completeDrill(d *drill.Plan, p plan.Plan) {
 	name := func(d replication.Dataset) string { return d.Name }
 	d.From, d.To, d.RTO, d.Timeout, d.Hooks = p.From, p.To, p.RTO, p.Timeout, len(p.Start.Exec)+len(p.Fence.Exec) > 0
 	d.After, d.Restorable, d.Copies = p.After, words.Each(p.Restorable, name), words.Each(p.Datasets, name)
+	d.Machines = slices.ContainsFunc(p.Restorable, func(d replication.Dataset) bool { return d.Machine() != nil })
 	d.Places = map[string]policy.SiteID{}
 	for _, set := range r.s.Replication.Datasets {
 		for _, place := range set.Places() {
@@ -107,21 +112,28 @@ func (r *settingsReader) completeDrill(d *drill.Plan, p plan.Plan) {
 	}
 	for _, s := range r.s.Policy.Services {
 		if slices.Contains(p.Services, s.ID) && s.Follows.Database == "" {
-			d.Services = append(d.Services, r.drillService(s, p.To))
+			d.Services = append(d.Services, r.drillService(s, d))
 		}
 	}
 }
 
-// drillService returns a service with its checks at a site. The node of a drill may not have the role probe.
-// The kernel answers a ping also without an application, so those checks are left out.
-func (r *settingsReader) drillService(s policy.Service, site policy.SiteID) drill.Service {
+// drillService returns a service with its checks at the target. The node of a drill may not have the role probe.
+// The kernel answers a ping also without an application, so those checks are left out. So are those of local addresses if
+// only machines are started.
+func (r *settingsReader) drillService(s policy.Service, d *drill.Plan) drill.Service {
 	service := drill.Service{ID: s.ID}
 	for _, e := range s.Endpoints {
 		for _, at := range e.At {
 			for _, t := range r.targets {
-				if at.Site == site && slices.Contains(at.Targets, t.ID) && t.Check.ICMP == nil {
+				if at.Site == d.To && slices.Contains(at.Targets, t.ID) && t.Check.ICMP == nil {
 					if t.Host != "" { // the sandbox has no DNS
 						t.Target = t.At(probe.StandIn)
+					}
+					if !d.Machines || !d.OnBridge(t.Address) {
+						if d.Machines && d.Start == nil {
+							continue
+						}
+						service.Local = append(service.Local, t.Address)
 					}
 					service.Checks = append(service.Checks, t.Target)
 				}
@@ -143,6 +155,8 @@ func (r *settingsReader) validateDrill(n *yamlNode, d *drill.Plan) {
 			r.errorf(n.get("queries").get(name), "found a query of %s, expected a database of the plan that has a dataset with recovery points", name)
 		}
 	}
+	r.reject(n, "node", d.Machines && r.s.Nodes[i].Libvirt == "",
+		`found %s, which has no hypervisor for the machines of the plan: expected libvirt: "qemu:///system" in nodes.%[1]s`, node)
 	overlap := func(path, owner string) {
 		path, _ = filepath.Abs(path)
 		r.reject(n, "dir", nested(path, d.Dir), "found %s, which overlaps with %s (%s): expected another directory", d.Dir, owner, path)
@@ -153,7 +167,11 @@ func (r *settingsReader) validateDrill(n *yamlNode, d *drill.Plan) {
 		}
 	}
 	for _, set := range r.s.Replication.Datasets {
-		if at, there := set.PlaceAt(site); there && at.Node == node {
+		if m := set.Machine(); m != nil {
+			if m.Ready != nil && slices.Contains(d.Restorable, set.Name) && !d.OnBridge(m.Ready.Address) {
+				r.errorf(cmp.Or(n.get("gateways"), n), "the drill can't reach %s, the address in datasets.%s.ready: expected the router of its network in gateways, such as 10.1.8.1/24", m.Ready.Address, set.Name)
+			}
+		} else if at, there := set.PlaceAt(site); there && at.Node == node {
 			overlap(at.Path, "the place of dataset "+set.Name)
 		} else if set.Points != nil && set.Source.Dir != "" && set.Source.Usable(node, site) {
 			overlap(set.Source.Dir, "the source of dataset "+set.Name)

@@ -41,7 +41,7 @@ type Restorer struct {
 func New(cfg replication.Config, changed func(), log *slog.Logger) *Restorer {
 	r := &Restorer{
 		system: realSystem(), folder: filepath.Join(cfg.Folder, "restores"), log: log, changed: changed,
-		started: time.Now(), sockets: filepath.Join(cfg.Folder, "exports"), added: make(chan struct{}, 1), places: map[string]*place{},
+		started: time.Now(), sockets: cfg.Exports(), added: make(chan struct{}, 1), places: map[string]*place{},
 	}
 	r.Reconfigure(cfg)
 	return r
