@@ -3,7 +3,6 @@ package plan
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,14 +40,13 @@ type machines struct {
 	due       Step
 	stopping  time.Time            // start of the orders of the step fence
 	restarted map[string]time.Time // by dataset: the order of a rollback
-	copying   map[string]bool      // by dataset: the target has become its source
 }
 
 func newMachines(x *execution) resource {
 	if !slices.ContainsFunc(x.run.Restores, Restore.isMachine) {
 		return nil
 	}
-	return &machines{execution: x, restarted: map[string]time.Time{}, copying: map[string]bool{}}
+	return &machines{execution: x, restarted: map[string]time.Time{}}
 }
 
 func (m *machines) action(s Step) *action {
@@ -60,7 +58,7 @@ func (m *machines) action(s Step) *action {
 	case StepStart:
 		return &action{check: m.checkReady, apply: func(context.Context) error { m.due = StepStart; return nil }}
 	case StepProtect:
-		return &action{check: m.checkLocal, apply: m.moveSource}
+		return &action{check: m.checkLocal}
 	}
 	return nil
 }
@@ -216,8 +214,8 @@ func (m *machines) checkLocal(context.Context) Condition {
 	var reasons []string
 	for _, s := range list {
 		switch export, depends := m.export(*s); {
-		case !m.copying[s.Dataset]:
-			return Condition{Text: "the disks are not copied", Change: "copy them while the machines run"}
+		case m.owns == nil:
+			return Condition{Text: "the disks are not copied"}
 		case depends:
 			reasons = append(reasons, s.Dataset+" "+export.Text())
 		case m.copiesDisks(*s):
@@ -225,18 +223,4 @@ func (m *machines) checkLocal(context.Context) Condition {
 		}
 	}
 	return unmet(reasons, "all disks are local", "")
-}
-
-// moveSource ends the backups of the replaced machines. It does not wait for the copy of the disks, which can take hours.
-func (m *machines) moveSource(ctx context.Context) (failed error) {
-	for _, name := range m.run.RestoredMachines() {
-		if m.copying[name] {
-			continue
-		}
-		_, err := m.cluster.Replicator.SetSource(ctx, name, string(m.run.To))
-		if m.copying[name] = err == nil; err != nil {
-			failed = errors.Join(failed, fmt.Errorf("%s: %w", name, err))
-		}
-	}
-	return failed
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
@@ -26,6 +27,10 @@ func (m *machines) assess(ctx context.Context, status policy.Status) (a assessme
 			if !slices.Contains(m.plan.restorableNames(), name) {
 				a.warnings = append(a.warnings, fmt.Sprintf("%s does not wait for %s, which is not in this plan", s.Dataset, name))
 			}
+		}
+		if _, mover := m.locate(ctx, d, all); mover.ID != "" && mover.ID != m.run.ID && mover.To != m.run.To { // no recovery point was made there
+			since := mover.Promoting.UTC().Truncate(time.Second)
+			a.question.Losses = append(a.question.Losses, policy.Loss{Object: d.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{mover.To}, Since: since})
 		}
 		if !m.run.Planned() {
 			continue

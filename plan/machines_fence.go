@@ -90,6 +90,8 @@ func (m *machines) hosts(s *Restore, status policy.Status, reports []fencer.Stat
 			silent.Role = node + " does not report the machine"
 		case reports[i].State == "":
 			silent.Role = node + ": " + reports[i].Error
+		case reports[i].Namesake:
+			silent.Role = node + " runs a machine of that name"
 		case reports[i].Run == m.run.ID && reports[i].Do == fencer.Pause && !reports[i].Stopped && reports[i].Error != "":
 			silent.Role = node + " can't stop it: " + reports[i].Error // as when its storage hangs
 		default:
@@ -118,6 +120,9 @@ func (h hosts) doubts(s *Restore) (list []Statement) {
 	now := h.current()
 	if s.Guest.Host == "" && now.State == machine.Running || slices.ContainsFunc(h.answering, func(r fencer.Status) bool { return r.Node == s.Guest.Host }) {
 		return nil
+	}
+	if now.Node == "" && len(h.silent) == 0 { // it may be on a hypervisor without a node
+		return []Statement{{Instance: Instance{s.Dataset, s.Guest.Site}, Role: "no node has found the machine"}}
 	}
 	for _, host := range h.silent {
 		if !slices.ContainsFunc(list, func(o Statement) bool { return o.Instance == host.Instance }) {
@@ -222,7 +227,7 @@ func (h hosts) evidence(s *Restore) string {
 	case len(h.doubts(s)) > 0:
 		return s.Dataset + " by confirmation"
 	case now.Node == "":
-		return s.Dataset + " is on no hypervisor there"
+		return s.Dataset + " has left " + s.Guest.Host
 	}
 	return fmt.Sprintf("%s is %s on %s", s.Dataset, now.State, now.Node)
 }

@@ -131,6 +131,8 @@ func (w *world) bootGuest(g *simulatedGuest) {
 	p := g.place
 	switch task, _ := p.task(); {
 	case p.Task == nil || p.Task.Phase != restorer.Installed:
+	case p.Task.Boot == nil && g.State == fencer.Absent:
+		g.State = machine.ShutOff
 	case p.Task.Boot == nil && task.Start:
 		w.enter(g, machine.Running)
 		p.Task.Boot = &restorer.Boot{Started: time.Now(), Waiting: "connection refused"}
@@ -219,15 +221,44 @@ func TestHungMachinesNeedConfirmation(t *testing.T) {
 
 // TestRepeatedFailoverKeepsMachines keeps the machines that have run, and restores the one that has not.
 func TestRepeatedFailoverKeepsMachines(t *testing.T) {
+	var texts []string
 	w := simulate(t, schedule{engine: database.MariaDB}, withMachines, func(ctx context.Context, w *world) {
 		w.locked(func() { w.guest("app", "edge-r2").broken = true })
 		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepStart && r.State == Paused })
+		back, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Failback, Unplanned: true})
 		again := w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepVerify || r.Step == StepProtect })
+		texts = append(again.Confirmed[0].Warnings, back.Steps[0].Now.Question.Sentences()...)
 		if found := again.Restores; len(found) != 1 || found[0].Guest != (Guest{"web", "remote", 1, "", fencer.Shutdown, true, true, true}) {
 			t.Errorf("found %+v, expected the restore of web", found)
 		}
 	})
-	w.expect(t, nil)
+	w.expect(t, texts, "but was not ready: this run neither starts it", "cache: all changes made at remote since")
+}
+
+func TestMissingMachinesNeedConfirmation(t *testing.T) {
+	var run Run
+	w := simulate(t, schedule{engine: database.MariaDB}, withMachines, func(ctx context.Context, w *world) {
+		w.locked(func() { w.guest("cache", "edge-a").State = fencer.Absent })
+		run = w.restore(ctx, Request{Kind: Failover})
+	})
+	w.expect(t, recordTexts(run), "cache at city-a accepts no writes (no node has found the machine)")
+}
+
+func TestSlowMachinesStayUp(t *testing.T) {
+	var run Run
+	w := simulate(t, schedule{engine: database.MariaDB}, withMachines, func(ctx context.Context, w *world) {
+		w.locked(func() { w.vault.slowUntil = time.Now().Add(time.Minute) })
+		run = w.follow(ctx, Request{Kind: Switchover}, func(r Run) bool {
+			w.locked(func() {
+				if v := w.vault; past(v.slowUntil) && v.complete == v.ordered {
+					v.slowUntil = time.Now().Add(time.Minute)
+				}
+			})
+			return r.State.Final()
+		})
+	})
+	w.expect(t, recordTexts(run), "rolled back: each round of recovery points takes")
+	w.expectEvents(t)
 }
 
 func TestUnreachableMachines(t *testing.T) {

@@ -22,13 +22,14 @@ type restores struct {
 	last     lastState
 	progress map[storedAt]*taskProgress // of recovery points; that of a restore has no store
 	first    map[string]uint64          // by dataset: the order for its first recovery point after the restore
+	moved    map[string]bool            // by dataset: the target has become its source
 }
 
 func newRestores(x *execution) resource {
 	if len(x.plan.Restorable) == 0 {
 		return nil
 	}
-	return &restores{execution: x, progress: map[storedAt]*taskProgress{}, first: map[string]uint64{}}
+	return &restores{execution: x, progress: map[storedAt]*taskProgress{}, first: map[string]uint64{}, moved: map[string]bool{}}
 }
 
 func (r *restores) action(s Step) *action {
@@ -196,7 +197,7 @@ func (r *restores) checkProtected(ctx context.Context) Condition {
 			parts = append(parts, Condition{Text: s.Dataset + " has no backups: " + r.stored(s).Reason}.tolerated())
 		} else if ordered {
 			parts = append(parts, r.pointMade(ctx, s.Dataset, s.Store, order))
-		} else if r.copiesDisks(s) {
+		} else if r.copiesDisks(s) && r.moved[s.Dataset] {
 			parts = append(parts, Condition{Text: "recovery points follow the copy of the disks"})
 		} else {
 			parts = append(parts, Condition{Text: s.Dataset + " has no recovery point of the restored data", Change: "make a recovery point"})
@@ -217,7 +218,7 @@ func (r *restores) unstored(ctx context.Context) ([]Restore, error) {
 			continue
 		}
 		source, _ := r.locate(ctx, d, records) // the change names the error
-		if _, ordered := r.first[d.Name]; ordered || source != r.run.To || r.copiesDisks(s) {
+		if _, ordered := r.first[d.Name]; ordered || r.moved[d.Name] || source != r.run.To || r.copiesDisks(s) {
 			all = append(all, s)
 		}
 	}
@@ -239,13 +240,16 @@ func (r *restores) pointMade(ctx context.Context, dataset, store string, order u
 func (r *restores) protect(ctx context.Context) error {
 	all, failed := r.unstored(ctx)
 	for _, s := range all {
-		if _, ordered := r.first[s.Dataset]; ordered || r.copiesDisks(s) {
+		if _, ordered := r.first[s.Dataset]; ordered {
 			continue
 		}
 		var order uint64
 		var err error
-		if s.Database == "" {
+		if s.Database == "" && !r.moved[s.Dataset] {
 			_, err = r.cluster.Replicator.SetSource(ctx, s.Dataset, string(r.run.To))
+		}
+		if r.moved[s.Dataset] = err == nil; err == nil && r.copiesDisks(s) {
+			continue
 		}
 		if err == nil {
 			order, err = r.cluster.Replicator.Restored(ctx, s.Choice, string(r.run.To), r.run.Promoting)

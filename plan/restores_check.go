@@ -190,6 +190,9 @@ func (r *restores) assessKept(ctx context.Context, status policy.Status) (a asse
 			loss := policy.Loss{Object: d.Name, Condition: policy.LossMoved, Sites: sites, Since: since.UTC().Truncate(time.Second)}
 			a.question.Losses, a.elsewhere = append(a.question.Losses, loss), true
 		}
+		if s, _ := mover.installedAt(d.Name, r.run.To); s.isMachine() && !s.Guest.Ready {
+			a.warnings = append(a.warnings, fmt.Sprintf("%s was started by %s, but was not ready: this run neither starts it nor waits for it", d.Name, mover.ID))
+		}
 		cause := fmt.Sprintf("the recovery points of %s are made at %s, so they lack the files of other sites", d.Name, r.run.To)
 		if s, installed := mover.installedAt(d.Name, r.run.To); installed && source != r.run.To {
 			lost(r.run.From, s.Until)

@@ -50,7 +50,11 @@ func (s prepareStep) check(ctx context.Context) Condition {
 		if c := join("", "", s.checkEach(ctx)); !c.Met {
 			return Condition{Text: c.Text, progressed: c.progressed}
 		}
-		if !r.end(time.Now(), s.plan.RollbackAfter) {
+		if before, limit := r.last, s.plan.RollbackAfter; !r.end(time.Now(), limit) {
+			if len(s.run.RestoredMachines()) > 0 && limit > 0 && min(before, r.last) >= limit && r.last >= before*9/10 { // disks without bitmaps
+				return Condition{futile: true, Text: fmt.Sprintf("each round of recovery points takes %s, and the machines would be off for so long: raise plans.%s.rollback_after",
+					r.last.Round(time.Second), s.plan.Name)}
+			}
 			return Condition{Text: fmt.Sprintf("%s needed %s for the last backlog", s.run.To, r.last.Round(100*time.Millisecond)), Change: change}
 		}
 	}

@@ -61,6 +61,9 @@ func (m machineMethod) run(ctx context.Context, j *job, r request, p *Progress) 
 	if m.pointMethod, err = m.atSource(ctx, j, r); err != nil {
 		return result{err: err, update: func(*State) {}}
 	}
+	if err := j.checkCurrent(); err != nil {
+		return result{err: err, update: func(*State) {}}
+	}
 	if err := j.awaitHost(ctx); err != nil {
 		return result{err: err, update: func(s *State) { s.Unlocated = true }}
 	}
@@ -104,7 +107,7 @@ func (m machineMethod) backup(ctx context.Context, r *pointRun) (point recovery.
 			now, _ := r.points.Options().Clock.Now()
 			from.Time = now.Add(-time.Since(s.Time))
 			from.Finish = func(ctx context.Context) error {
-				return cmp.Or(s.Confirm(), r.job.confirmDirection(ctx, r.direction, r.home))
+				return cmp.Or(s.Confirm(), r.job.checkCurrent(), r.job.confirmDirection(ctx, r.direction, r.home))
 			}
 			if point, err = r.store(ctx, from); err == nil {
 				r.noteMachine(point)

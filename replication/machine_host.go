@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -33,8 +34,21 @@ const (
 
 // surveys has the latest Survey of each node.
 type surveys struct {
-	began  time.Time
-	byNode atomic.Pointer[map[string]Survey]
+	began    time.Time
+	byNode   atomic.Pointer[map[string]Survey]
+	replaced atomic.Pointer[[]string] // see SetReplaced
+}
+
+// SetReplaced names the datasets whose machine on this node a run has restored elsewhere. They are not read, although the
+// direction changes only in the step protect.
+func (r *Replicator) SetReplaced(datasets []string) { r.surveys.replaced.Store(&datasets) }
+
+// checkCurrent returns an error if the machine of this node is replaced. Its recovery points would hide the missed RPO.
+func (j *job) checkCurrent() error {
+	if all := j.surveys.replaced.Load(); all != nil && slices.Contains(*all, j.dataset.Name) {
+		return errors.New("a run has replaced this machine: the restored one gets recovery points from its step protect on")
+	}
+	return nil
 }
 
 func (s *surveys) all() map[string]Survey {

@@ -53,6 +53,13 @@ func (n *Node) setFences(ctx context.Context, uptime time.Duration) {
 	if n.state().running.settings.Node.Libvirt == "" {
 		return
 	}
+	var replaced []string
+	for _, s := range n.fencer.Status() {
+		if s.Replaced.Run != "" {
+			replaced = append(replaced, s.Dataset)
+		}
+	}
+	n.replicator.SetReplaced(replaced)
 	var directions map[string]replication.Direction
 	behind, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) bool {
 		directions = replication.Directions(l.stored(policy.KindDirection))

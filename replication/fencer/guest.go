@@ -43,6 +43,7 @@ type found struct {
 	origin     machine.Origin
 	persistent bool
 	autostart  bool
+	namesake   bool // see Status
 }
 
 // reconcile makes the changes that the order needs now, and returns the state after them.
@@ -74,7 +75,7 @@ func (g *guest) change(ctx context.Context, h *machine.Hypervisor, s *Status) er
 	var failed error
 	switch replaced := g.replaced(m); {
 	case m.state == Absent:
-		s.State, s.Stopped = Absent, true
+		s.State, s.Stopped, s.Namesake = Absent, true, m.namesake
 		return nil
 	case replaced:
 		s.Replaced, failed = g.order.Home, g.keepStopped(m)
@@ -116,7 +117,7 @@ func (g *guest) inspect(h *machine.Hypervisor) (m found, err error) {
 		return m, err
 	}
 	if m.origin = machine.OriginOf(definition); !g.belongs(m.origin) {
-		return found{state: Absent}, nil
+		return found{state: Absent, namesake: m.Instance() > 0 && m.origin == machine.Origin{}}, nil
 	}
 	var errs [3]error
 	m.state, errs[0] = m.State()

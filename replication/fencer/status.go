@@ -41,6 +41,8 @@ type Status struct {
 	Machine string        `json:"machine"`
 	Node    string        `json:"node"`
 	State   machine.State `json:"state,omitempty"` // "" if libvirt does not answer
+	// Namesake reports that a machine with its name runs here, which the node leaves alone: it may be unrelated.
+	Namesake bool `json:"namesake,omitempty"`
 	// Transient reports that the machine disappears when it shuts down.
 	Transient bool `json:"transient,omitempty"`
 	// Replaced is the run that has restored the machine elsewhere; zero if this is the current machine.
