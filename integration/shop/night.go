@@ -219,7 +219,11 @@ func (n *night) readMorning() {
 	defer client.Close()
 	plans, err := client.Plans(context.Background())
 	n.must(err)
-	n.record.Runs = plans.Runs
+	for _, r := range plans.Runs {
+		if r.Plan != "login" { // the other plan of the night group has no customer
+			n.record.Runs = append(n.record.Runs, r)
+		}
+	}
 }
 
 func (n *night) hasPower(name string) bool {
