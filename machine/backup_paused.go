@@ -81,7 +81,7 @@ func (m Machine) checkPaused() error {
 
 // awaitRelease returns when libvirt has ended the process that a closed connection had started for a backup.
 func (m Machine) awaitRelease(ctx context.Context) {
-	for m.StartedForBackup() && pauseFor(ctx, 20*time.Millisecond) == nil {
+	for m.StartedForBackup() && pause(ctx, 20*time.Millisecond) {
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"libvirt.org/go/libvirtxml"
 )
 
@@ -187,10 +186,9 @@ func (e *Export) advance(m Machine, live *libvirtxml.Domain, remote []string, c 
 	return nil
 }
 
-// nearlyFull reports whether less than 2 GiB, and less than a tenth, of the file system of a folder are free.
 func nearlyFull(folder string) bool {
-	var s unix.Statfs_t
-	return unix.Statfs(folder, &s) == nil && s.Bavail*uint64(s.Bsize) < min(2<<30, s.Blocks*uint64(s.Bsize)/10)
+	_, low, _ := freeSpace(folder) // QEMU pauses the guest if that is wrong
+	return low
 }
 
 // complete makes the copies of disks last. QEMU ends a job with the tables of the image only in its memory, so a crash would

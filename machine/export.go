@@ -101,19 +101,7 @@ func (e *Export) Serve(ctx context.Context) {
 }
 
 // ShareFolder creates a folder for the sockets of exports. Only this user and QEMU can enter it.
-func (h *Hypervisor) ShareFolder(folder string) error {
-	group, err := h.QEMUGroup()
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(folder, 0o700); err != nil {
-		return err
-	}
-	if err := os.Chown(folder, -1, group); err != nil {
-		return fmt.Errorf("%w: add the user of the node to the group %d of QEMU", err, group)
-	}
-	return os.Chmod(folder, 0o710)
-}
+func (h *Hypervisor) ShareFolder(folder string) error { return h.shareFolder(folder, 0o710) }
 
 func listenForQEMU(socket string) (net.Listener, error) {
 	_ = os.Remove(socket) // of a process that was killed

@@ -72,7 +72,7 @@ func holdFrozen(ctx context.Context, uri URI, name string) bool {
 			send(reply{FileSystems: frozen})
 			return true
 		}
-		if pauseFor(ctx, 500*time.Millisecond) != nil {
+		if !pause(ctx, 500*time.Millisecond) {
 			return false
 		}
 	}
@@ -105,15 +105,6 @@ func withMachine(ctx context.Context, uri URI, name string, use func(Machine) er
 		return err
 	}
 	return use(m)
-}
-
-func pauseFor(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // Freeze describes the state of the guest's file systems in a Snapshot.

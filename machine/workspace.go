@@ -65,8 +65,8 @@ func (w workspace) lock(ctx context.Context, queued func()) (*os.File, error) {
 			return f, err
 		}
 		queued()
-		if err := pauseFor(ctx, 100*time.Millisecond); err != nil {
-			return nil, err
+		if !pause(ctx, 100*time.Millisecond) {
+			return nil, ctx.Err()
 		}
 	}
 }
@@ -86,29 +86,38 @@ func (h *Hypervisor) QEMUGroup() (int, error) {
 	return os.Getgid(), nil
 }
 
-// create makes the folder, in which QEMU creates its socket.
-func (w workspace) create(h *Hypervisor) error {
+// shareFolder creates a folder of this user, and gives it a mode and the group of QEMU.
+func (h *Hypervisor) shareFolder(folder string, mode fs.FileMode) error {
 	group, err := h.QEMUGroup()
 	if err != nil {
 		return err
 	}
-	if err := os.Mkdir(string(w), 0o700); err != nil {
+	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return err
 	}
-	if err := os.Chown(string(w), -1, group); err != nil {
+	if err := os.Chown(folder, -1, group); err != nil {
 		return fmt.Errorf("%w: add the user of the node to the group %d of QEMU", err, group)
 	}
-	return os.Chmod(string(w), 0o770)
+	return os.Chmod(folder, mode)
+}
+
+// create makes the folder, in which QEMU creates its socket.
+func (w workspace) create(h *Hypervisor) error { return h.shareFolder(string(w), 0o770) }
+
+// freeSpace returns the free bytes in the file system of a folder. They are low below both 2 GiB and a tenth of its size.
+func freeSpace(folder string) (free uint64, low bool, err error) {
+	var s unix.Statfs_t
+	err = unix.Statfs(folder, &s)
+	free = s.Bavail * uint64(s.Bsize)
+	return free, free < min(2<<30, s.Blocks*uint64(s.Bsize)/10), err
 }
 
 // checkSpace returns an error if little space is left. When a scratch file can't grow, the writes of the guest fail.
 func (w workspace) checkSpace() error {
-	const reserve = 2 << 30
-	var s unix.Statfs_t
-	if err := unix.Statfs(string(w), &s); err != nil {
+	switch free, low, err := freeSpace(string(w)); {
+	case err != nil:
 		return fmt.Errorf("free space of %s: %w", w, err)
-	}
-	if free := s.Bavail * uint64(s.Bsize); free < min(reserve, s.Blocks*uint64(s.Bsize)/10) {
+	case low:
 		return fmt.Errorf("only %s are free for the scratch files in %s: free space there, or mount a larger file system",
 			words.Bytes(float64(free)), filepath.Dir(string(w)))
 	}
@@ -131,9 +140,10 @@ func (w workspace) endJob(ctx context.Context, m Machine) error {
 		err = m.abortJob()
 	}
 	for own && err == nil {
-		if err = pauseFor(ctx, 5*time.Millisecond); err == nil {
-			own, err = w.hasJob(m)
+		if !pause(ctx, 5*time.Millisecond) {
+			return fmt.Errorf("end the backup job: %w", ctx.Err())
 		}
+		own, err = w.hasJob(m)
 	}
 	if err != nil {
 		return fmt.Errorf("end the backup job: %w", err)
