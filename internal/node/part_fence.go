@@ -22,8 +22,23 @@ func (n *Node) fencePart(b *builder) (part, error) {
 	if !b.settings.Node.Roles.Replicate {
 		return p, nil
 	}
-	p.run, p.stopWithin = n.fence, stopWithin
-	p.apply = infallible(func(s *config.Settings) { n.fencer.Reconfigure(s.Replication) })
+	hypervisor := make(chan struct{}, 1) // a reload can add it
+	configure := func(s *config.Settings) {
+		if n.fencer.Reconfigure(s.Replication); s.Node.Libvirt != "" {
+			signal(hypervisor)
+		}
+	}
+	configure(b.settings)
+	p.run = func(ctx context.Context) error {
+		select {
+		case <-hypervisor:
+			defer signal(hypervisor) // for the restart after a panic
+			return n.fence(ctx)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	p.apply, p.stopWithin = infallible(configure), stopWithin
 	p.report = func() any { return n.fencer.Status() }
 	p.alarms = func() []policy.AlarmStatus { return fencer.Alarms(n.fencer.Status()) }
 	return n.supervised(p), nil

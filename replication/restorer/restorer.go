@@ -126,7 +126,7 @@ func (r *Restorer) Run(ctx context.Context) error {
 	r.mu.Unlock()
 	var all supervise.WaitGroup
 	defer all.Wait()
-	all.Go(ctx, func() { r.inspectHost(ctx) })
+	inspectHost := sync.OnceFunc(func() { all.Go(ctx, func() { r.inspectHost(ctx) }) })
 	running := map[*place]bool{}
 	for {
 		r.mu.Lock()
@@ -135,6 +135,7 @@ func (r *Restorer) Run(ctx context.Context) error {
 		for _, p := range places {
 			if !running[p] {
 				running[p] = true
+				inspectHost()
 				all.Go(ctx, func() { p.work(ctx) })
 				all.Go(ctx, func() { p.inspect(ctx) })
 				all.Go(ctx, func() { p.measureFormer(ctx) })
