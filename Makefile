@@ -281,10 +281,11 @@ soak-postgresql: build
 soak-demo:
 	PHAROS_SOAK=1 $(TEST) -run TestDemoWithDatabase -count=1 -timeout 0 -v ./cmd/pharos
 
-# Virtual machines while nodes, hypervisors and stores fail.
+# Virtual machines while nodes, hypervisors and stores fail. Then with libvirtd as root, and QEMU as a user of its own.
 MACHINES := $(TEST) -tags soak -parallel 1 -count=1 -timeout 0 -v ./integration/machines
 soak-machines: setup build
 	$(MACHINES) -run TestSoak
+	PHAROS_LIBVIRT=system $(MACHINES) -run 'TestBackupOf|TestSwitchoverOf|TestDrillOf|UEFI'
 
 # Backups and boots of virtual machines, beside virtnbdbackup: on a machine that does nothing else.
 bench-machines: setup bench-setup

@@ -49,6 +49,7 @@ type Hypervisor struct {
 	Pool string // the folder of the storage pool
 	URI  string
 
+	state   string // the folder with the files of running machines
 	t       testing.TB
 	log     testkit.Log
 	process *host.Process
@@ -58,19 +59,22 @@ type Hypervisor struct {
 func Start(t testing.TB, name string) *Hypervisor {
 	t.Helper()
 	dir := testkit.ShortDir(t)
-	h := &Hypervisor{
-		Dir: dir, Pool: dir + "/pool", URI: "qemu+unix:///session?socket=" + dir + "/run/libvirt/libvirt-sock",
-		t: t, log: testkit.NewLog(t, "libvirtd of "+name),
+	h := &Hypervisor{Dir: dir, Pool: dir + "/pool", state: dir + "/run/libvirt/qemu/run", t: t, log: testkit.NewLog(t, "libvirtd of "+name)}
+	driver, settings := "session", fmt.Sprintf("host_uuid = %q\n", newUUID()) // a migration needs different hosts
+	if system {
+		driver, settings, h.state = "system", settings+systemSettings, dir+"/run/libvirt/qemu"
 	}
+	h.URI = "qemu+unix:///" + driver + "?socket=" + dir + "/run/libvirt/libvirt-sock"
 	testkit.WriteFiles(t, dir, map[string]string{
 		// The first line replaces virtlogd.
 		"config/libvirt/qemu.conf":     fmt.Sprintf("stdio_handler = \"file\"\nmax_core = 0\nbridge_helper = %q\n", serveTaps(t, dir)),
-		"config/libvirt/libvirtd.conf": fmt.Sprintf("host_uuid = %q\n", newUUID()), // a migration needs different hosts
+		"config/libvirt/libvirtd.conf": settings,
 	})
 	for _, folder := range []string{h.Pool, dir + "/run"} {
 		must(t, os.Mkdir(folder, 0o755))
 	}
 	must(t, os.Chmod(dir, 0o755))
+	must(t, os.Chmod(h.Pool, 0o777)) // QEMU may have a user of its own
 	Own(t, dir)
 	t.Cleanup(h.end)
 	h.Restart()
@@ -84,6 +88,9 @@ func (h *Hypervisor) Restart() {
 	h.Kill()
 	line := append(AsUser(), "/usr/sbin/libvirtd")
 	cmd := exec.Command(line[0], line[1:]...)
+	if system {
+		cmd = systemDaemon(h.t)
+	}
 	cmd.Dir = h.Dir
 	cmd.Env = []string{
 		"PATH=/usr/bin:/usr/sbin", "HOME=" + h.Dir, "XDG_CONFIG_HOME=" + h.Dir + "/config", "XDG_CACHE_HOME=" + h.Dir + "/cache",
@@ -116,13 +123,13 @@ func (h *Hypervisor) Kill() {
 func (h *Hypervisor) PowerOff() {
 	h.t.Helper()
 	h.Kill()
-	for _, file := range h.glob("run/libvirt/qemu/run/*.pid") {
+	for _, file := range glob(h.state + "/*.pid") {
 		if filepath.Base(file) != "driver.pid" {
 			kill(h.t, file)
 		}
 	}
 	// A host loses these files with its power. With them, libvirtd would start no machine.
-	for _, file := range append(h.glob("run/libvirt/qemu/run/*.xml"), h.Dir+"/run/libvirt/qemu/run/autostarted") {
+	for _, file := range append(glob(h.state+"/*.xml"), h.state+"/autostarted") {
 		_ = os.Remove(file)
 	}
 }
@@ -130,14 +137,14 @@ func (h *Hypervisor) PowerOff() {
 func (h *Hypervisor) end() {
 	h.PowerOff()
 	if h.t.Failed() {
-		for _, file := range h.glob("*.console") {
+		for _, file := range glob(h.Dir + "/*.console") {
 			testkit.Log(file).Print(h.t, filepath.Base(file))
 		}
 	}
 }
 
-func (h *Hypervisor) glob(pattern string) []string {
-	files, _ := filepath.Glob(filepath.Join(h.Dir, pattern)) // the patterns are valid
+func glob(pattern string) []string {
+	files, _ := filepath.Glob(pattern) // the patterns are valid
 	return files
 }
 

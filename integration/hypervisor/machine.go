@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -46,13 +48,16 @@ const kernelOptions = "console=ttyS0 quiet mitigations=off no_timer_check tsc=re
 	"audit=0 lsm=capability initcall_blacklist=tracer_init_tracefs,trace_eval_init,ftrace_check_for_weak_functions,init_kprobe_trace," +
 	"load_system_certificate_list,crypto_kdf108_init,blake2s_mod_init,slab_sysfs_init"
 
+// guestFolder returns the folder with the kernel and the system disk, which it builds if necessary.
+func guestFolder(t testing.TB) string { return Run(t, testkit.Path(t, "integration/peers/guest")) }
+
 // Define creates the disks of a machine in the pool, and defines it. It does not start it.
 func (h *Hypervisor) Define(s Spec) *Machine {
 	h.t.Helper()
-	guest := Run(h.t, testkit.Path(h.t, "integration/peers/guest"))
-	system := h.Pool + "/" + s.Name + "-vda.qcow2"
-	Run(h.t, "install", "-m", "644", "-o", User, "-g", User, guest+"/system.qcow2", system)
-	devices := DiskXML("vda", system, "qcow2") + s.Devices
+	guest := guestFolder(h.t)
+	image := h.Pool + "/" + s.Name + "-vda.qcow2"
+	Run(h.t, "install", "-m", "644", "-o", User, "-g", User, guest+"/system.qcow2", image)
+	devices := DiskXML("vda", image, "qcow2") + s.Devices
 	for i, d := range s.Disks {
 		device := fmt.Sprintf("vd%c", 'b'+i)
 		devices += DiskXML(device, h.NewDisk(s.Name+"-"+device, d), d.format())
@@ -69,7 +74,8 @@ func (h *Hypervisor) Define(s Spec) *Machine {
 		devices += "<interface type='bridge'><source bridge='" + n.Bridge + "'/><model type='virtio'/><rom enabled='no'/></interface>"
 	}
 	if s.UEFI {
-		firmware = "<loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE.fd</loader><nvram template='/usr/share/OVMF/OVMF_VARS.fd'/>"
+		firmware = "<loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE.fd</loader><nvram template='/usr/share/OVMF/OVMF_VARS.fd'>" +
+			h.Dir + "/" + s.Name + "_VARS.fd</nvram>"
 	}
 	h.DefineXML(fmt.Sprintf(domain, s.Name, firmware, guest, options, devices))
 	h.Virsh("pool-refresh", "default")
@@ -115,7 +121,7 @@ func (m *Machine) Shutdown() {
 // Kill ends QEMU with SIGKILL, and waits until libvirtd has noticed it.
 func (m *Machine) Kill() {
 	m.h.t.Helper()
-	kill(m.h.t, m.h.Dir+"/run/libvirt/qemu/run/"+m.Name+".pid")
+	kill(m.h.t, m.h.state+"/"+m.Name+".pid")
 	m.AwaitState("shut off")
 }
 
@@ -138,6 +144,12 @@ func (m *Machine) AwaitState(state string) {
 func (m *Machine) XML() string {
 	m.h.t.Helper()
 	return m.h.Virsh("dumpxml", m.Name)
+}
+
+// Variables returns the path of the UEFI variables.
+func (m *Machine) Variables() string {
+	m.h.t.Helper()
+	return regexp.MustCompile(`>(.*)</nvram>`).FindStringSubmatch(m.XML())[1]
 }
 
 // Checkpoints returns the names of the machine's checkpoints.

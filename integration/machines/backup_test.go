@@ -42,7 +42,7 @@ func TestBackupOfRunningMachine(t *testing.T) {
 	b.run("")
 
 	t.Log("the job of another program stays")
-	testkit.WriteFiles(t, hv.Dir, map[string]string{"job.xml": "<domainbackup mode='pull'><server transport='unix' socket='" + hv.Dir + "/other'/></domainbackup>"})
+	testkit.WriteFiles(t, hv.Dir, map[string]string{"job.xml": "<domainbackup mode='pull'><server transport='unix' socket='" + hv.Pool + "/other'/></domainbackup>"})
 	hv.Virsh("backup-begin", "db", hv.Dir+"/job.xml")
 	b.expect(1, "replication run db", "job of another program")
 	hv.Virsh("domjobabort", "db")
@@ -74,7 +74,7 @@ func TestBackupOfStoppedMachine(t *testing.T) {
 	definition, err := os.ReadFile(dir + "/machine.xml")
 	must(t, err)
 	must(t, contains(string(definition), "/missing.iso", "bridge='missing'"))
-	hypervisor.Run(t, "cmp", dir+"/nvram.fd", hv.Dir+"/config/libvirt/qemu/nvram/db_VARS.fd")
+	hypervisor.Run(t, "cmp", dir+"/nvram.fd", m.Variables())
 	if _, err := os.Stat(dir + "/vde.raw"); err == nil {
 		t.Error("the skipped disk is stored")
 	}

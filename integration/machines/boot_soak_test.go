@@ -161,9 +161,9 @@ func TestSoakObstaclesAndUEFI(t *testing.T) {
 	const devices = "<disk type='file' device='cdrom'><source file='/usr/share/OVMF/OVMF_VARS.fd'/><target dev='hdc'/></disk><graphics type='vnc' port='5987'/>"
 	s := newRepairSite(t, hypervisor.Spec{UEFI: true, Network: network, Devices: devices}, ", memory: 60000GiB, networks: {"+network.Bridge+": br-gone}")
 	// As with virt-install, libvirt chooses the firmware.
-	s.hv.DefineXML(regexp.MustCompile(`(?s)<os>(.*)<loader.*</nvram>`).ReplaceAllString(s.web.XML(), "<os firmware='efi'>$1"))
+	s.hv.DefineXML(regexp.MustCompile(`(?s)<os>(.*)<loader.*<nvram[^>]*>`).ReplaceAllString(s.web.XML(), "<os firmware='efi'>$1<nvram>"))
 	s.web.Boot() // the firmware writes its variables
-	variables := regexp.MustCompile(`>(.*)</nvram>`).FindStringSubmatch(s.web.XML())[1]
+	variables := s.web.Variables()
 	s.web.Shutdown()
 	const mark = "not from the template"
 	file, err := os.OpenFile(variables, os.O_WRONLY, 0)

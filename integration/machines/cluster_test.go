@@ -61,7 +61,7 @@ func newCluster(t *testing.T) *cluster {
 func (c *cluster) add(name, site string, hv *hypervisor.Hypervisor) *node {
 	c.t.Helper()
 	n := &node{Node: testkit.NewNode(c.t, nil, c.dir, name), hv: hv, t: c.t, address: fmt.Sprint("127.0.85.", len(c.nodes)+1)}
-	n.Wrapper = hypervisor.AsUser()
+	hypervisor.Admit(c.t, n.Node)
 	libvirt := ""
 	if hv != nil {
 		libvirt = fmt.Sprintf(", libvirt: %q", hv.URI)
