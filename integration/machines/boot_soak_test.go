@@ -229,7 +229,7 @@ func TestSoakMachineThatCannotStart(t *testing.T) {
 	for _, n := range s.nodes {
 		n.expect(0, "reload")
 	}
-	s.remote.await("switchover shop --dry-run", "no obstacles")
+	s.remote.await("switchover shop --dry-run", "No obstacles")
 	s.remote.expect(1, "switchover shop --reason test", "web-1 would not start")
 	s.awaitRun("rolled back", "web-1 is running on hv-a1")
 	testkit.Until(t, "an empty pool", func() bool { return s.remote.hv.Virsh("vol-list", "default") == "" })
