@@ -83,7 +83,7 @@ func (e *Export) Copy(h *Hypervisor, name string, o CopyOptions) (Copy, error) {
 	}
 	remote := e.serves(live)
 	c, resumable := e.condition(remote)
-	if c.Paused = state == Stalled && !o.Fenced; c.Paused && resumable {
+	if c.Paused = state == Stalled; c.Paused && resumable && !o.Fenced {
 		e.locked(func() { e.interrupted = false })
 		err = m.Resume()
 	}

@@ -96,10 +96,15 @@ func (n *Node) setRestores(ctx context.Context, settled bool) {
 		}
 	}
 	n.replicator.Hold(held)
-	var fenced []string
+	fenced := map[string]bool{}
+	for _, d := range set.Replication.Datasets {
+		if !fencer.Watches(d, set.Replication.Node, set.Replication.Site) {
+			fenced[d.Name] = false
+		}
+	}
 	for _, s := range n.fencer.Status() {
-		if s.Do == fencer.Pause || s.Replaced.Run != "" {
-			fenced = append(fenced, s.Dataset)
+		if s.State != "" { // otherwise it has not seen the machine
+			fenced[s.Dataset] = s.Do == fencer.Pause || s.Replaced.Run != ""
 		}
 	}
 	n.restorer.SetFenced(fenced)

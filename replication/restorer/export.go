@@ -27,8 +27,6 @@ const (
 	bootTime = time.Minute
 	// rebootDelay is the time in which the node learns from its peers that a machine was replaced, and turns its autostart off.
 	rebootDelay = 30 * time.Second
-	// mostCopies limits the machines of a node whose disks are copied at once, so that guests can still read.
-	mostCopies = 4
 )
 
 // exportRecord is the stored state of an export. It outlasts the journal of its run: it exists until the disks are copied,
@@ -52,7 +50,7 @@ type export struct {
 	status  Export
 	stop    context.CancelFunc // nil until it runs
 	stopped chan struct{}
-	copying bool // it counts for mostCopies
+	copying bool // it counts for replication.MaxRestores
 
 	running, searched time.Time // since when the machine runs; when it was last searched
 }
@@ -213,9 +211,13 @@ func (x *export) pending() bool { return x.p.journal.Run == x.Run && x.p.journal
 
 // step does the next work for the machine, and reports whether the export is no longer needed.
 func (x *export) step(h *machine.Hypervisor) (done bool, err error) {
-	var pending, fenced bool
+	var pending, fenced, known bool
 	var name string
-	if x.p.locked(func() { pending, fenced, name = x.pending(), slices.Contains(x.p.r.fenced, x.p.name), x.status.Machine }); pending {
+	x.p.locked(func() {
+		pending, name = x.pending(), x.status.Machine
+		fenced, known = x.p.r.fenced[x.p.name]
+	})
+	if pending {
 		x.update(func(s *Export) { s.Since = time.Now() })
 		return false, nil
 	}
@@ -229,7 +231,7 @@ func (x *export) step(h *machine.Hypervisor) (done bool, err error) {
 		return false, err
 	}
 	copying := x.takeTurn()
-	c, err := x.server.Copy(h, name, machine.CopyOptions{Volumes: x.Volumes, Start: copying, Fenced: fenced})
+	c, err := x.server.Copy(h, name, machine.CopyOptions{Volumes: x.Volumes, Start: copying, Fenced: fenced || !known})
 	if err != nil {
 		return false, err
 	}
@@ -238,7 +240,7 @@ func (x *export) step(h *machine.Hypervisor) (done bool, err error) {
 	} else if x.running.IsZero() {
 		x.running = time.Now()
 	}
-	c.Error = shorten(errors.New(c.Error))
+	c.Paused, c.Error = c.Paused && !fenced, shorten(errors.New(c.Error)) // the fencer reports that pause
 	x.update(func(s *Export) {
 		waiting := c.State == machine.CopyReading && !c.Paused && !copying
 		if waiting || c.DoneBytes > s.DoneBytes && !c.Paused || c.Paused != s.Paused {
@@ -298,13 +300,16 @@ func (x *export) takeTurn() bool {
 	booting := j.Run == x.Run && j.Boot.Ready.IsZero() && (x.running.IsZero() || time.Since(x.running) < bootTime)
 	others := 0
 	for _, p := range x.p.r.places {
+		if p.turn != nil && p.turn.active { // a run waits for that restore, so it never waits for a copy
+			others++
+		}
 		for _, o := range p.exports {
 			if o != x && o.copying {
 				others++
 			}
 		}
 	}
-	x.copying = !booting && x.status.State == machine.CopyReading && others < mostCopies
+	x.copying = !booting && x.status.State == machine.CopyReading && others < replication.MaxRestores
 	return x.copying || x.status.State == machine.CopyDamaged
 }
 

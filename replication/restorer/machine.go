@@ -133,7 +133,11 @@ func (p *place) createMachine(ctx context.Context, h *machine.Hypervisor, want d
 			return fmt.Errorf("%s would not start: %w", d.Name, err)
 		}
 	}
-	j.Phase, j.Volumes, j.Result = Prepared, len(present), replication.Prepared{LastCommit: j.Choice.Point, Size: j.Choice.Size}
+	j.Phase, j.Volumes = Prepared, len(present)
+	j.Result = replication.Prepared{
+		LastCommit: j.Choice.Point, Size: j.Choice.Size,
+		Warnings: []string{"its disks depend on " + j.Choice.Store + " until the step protect has ended"}, // also for the report
+	}
 	return p.save(j)
 }
 

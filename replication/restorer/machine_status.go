@@ -89,7 +89,12 @@ func (e Export) alarm(s Status, now time.Time) (policy.AlarmStatus, bool) {
 		a.Code, a.Title = policy.AlarmMachineDamaged, "disk "+e.Disk+" of "+s.Dataset+" has a damaged block"
 		a.Advice, a.Command = "no earlier recovery point there has that block: repair the store", "pharos replication points "+s.Dataset
 		if !e.Intact.IsZero() {
-			a.Advice = fmt.Sprintf("repair the store, or repeat the run with --at %q, the latest recovery point without that damage", e.Intact.UTC().Format(time.DateTime))
+			flags := fmt.Sprintf("--at %q", e.Intact.UTC().Format(time.DateTime))
+			if !e.Choice.AsOf.IsZero() {
+				flags += fmt.Sprintf(" --as-of %q", e.Choice.AsOf.UTC().Format(time.DateTime))
+			}
+			a.Advice = fmt.Sprintf("repair the store, or run 'pharos failover PLAN %s' with a single plan whose target is %s: "+
+				"all its datasets then return to that time, the latest without this damage", flags, s.Site)
 		}
 	case e.Paused && now.Sub(e.Since) > resumeTime:
 		a.Code, a.Title = policy.AlarmMachinePaused, "the guest of "+s.Dataset+" is paused"

@@ -31,7 +31,7 @@ type Restorer struct {
 	mu     sync.Mutex // also guards the shared fields of the places
 	cfg    replication.Config
 	tasks  []Task
-	fenced []string          // see SetFenced
+	fenced map[string]bool   // see SetFenced
 	host   *machine.Host     // nil until a hypervisor was inspected
 	known  bool              // Set was called
 	places map[string]*place // by dataset. A place stays if it leaves the configuration: its journal may need work
@@ -41,7 +41,7 @@ type Restorer struct {
 func New(cfg replication.Config, changed func(), log *slog.Logger) *Restorer {
 	r := &Restorer{
 		system: realSystem(), folder: filepath.Join(cfg.Folder, "restores"), log: log, changed: changed,
-		started: time.Now(), sockets: cfg.Exports(), added: make(chan struct{}, 1), places: map[string]*place{},
+		started: time.Now(), sockets: cfg.Exports(), added: make(chan struct{}, 1), places: map[string]*place{}, fenced: map[string]bool{},
 	}
 	r.Reconfigure(cfg)
 	return r
@@ -90,11 +90,12 @@ func (r *Restorer) Set(tasks []Task) {
 	r.admit()
 }
 
-// SetFenced replaces the datasets whose guests must not be resumed, because a run has stopped or replaced them.
-func (r *Restorer) SetFenced(datasets []string) {
+// SetFenced notes for some datasets whether a run has stopped or replaced their machines here. A guest is resumed only once
+// that is known to be false: its successor may have started while this node was down.
+func (r *Restorer) SetFenced(datasets map[string]bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.fenced = datasets
+	maps.Copy(r.fenced, datasets)
 }
 
 // Status returns the state of each configured place that has been inspected, and of each with an export, by dataset.
