@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // Estimate is the time that the restores of a run took in a drill.
@@ -31,19 +32,20 @@ func (c Cluster) drills(ctx context.Context) (drills []Run) {
 	return drills
 }
 
-// estimate returns nil unless a drill has restored all datasets that the run restores. They are
-// restored at the same time.
+// estimate returns nil unless a drill has restored all datasets that the run restores. As in the drill,
+// each takes the first of replication.MaxRestores turns that is free.
 func (r *Run) estimate(drill *Run) *Estimate {
 	if drill == nil || len(r.Restores) == 0 {
 		return nil
 	}
-	e := &Estimate{Drill: drill.ID}
+	e, turns := &Estimate{Drill: drill.ID}, make([]time.Duration, replication.MaxRestores)
 	for _, s := range r.Restores {
 		i := slices.IndexFunc(drill.Drill.Data, func(d DrillData) bool { return d.Dataset == s.Dataset })
 		if i < 0 {
 			return nil
 		}
-		e.Restore = max(e.Restore, drill.Drill.Data[i].Took)
+		turns[slices.Index(turns, slices.Min(turns))] += drill.Drill.Data[i].Took
+		e.Restore = slices.Max(turns)
 	}
 	return e
 }

@@ -525,3 +525,14 @@ func TestSiteIsDeclaredLostDuringACheck(t *testing.T) {
 		w.expect(allDone, "login shop pay")
 	})
 }
+
+func TestEstimateIncludesTheQueue(t *testing.T) {
+	run, drill := Run{}, Run{Drill: &DrillRecord{}}
+	for _, name := range strings.Split("abcdefghi", "") {
+		run.Restores = append(run.Restores, Restore{Choice: replication.Choice{Dataset: name}})
+		drill.Drill.Data = append(drill.Drill.Data, DrillData{Dataset: name, Took: time.Minute})
+	}
+	if e := run.estimate(&drill); e.Restore != 3*time.Minute {
+		t.Errorf("found %s for 9 restores of a minute, expected 3m", e.Restore)
+	}
+}
