@@ -27,8 +27,11 @@ echo libvirt-qemu:x:` + qemuID + `: >>group
 for file in passwd group; do mount --bind $file /etc/$file; done
 mount --bind "$guest" "./$guest"
 mount -t tmpfs dev dev
-cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/net dev
-mount --bind dev /dev
+cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/net /dev/ptmx dev
+mkdir dev/pts
+mount --bind /dev/pts dev/pts
+umount --lazy /dev
+mount --rbind dev /dev
 mount --rbind var /var
 mount --bind run /run
 mount --bind config/libvirt /etc/libvirt
