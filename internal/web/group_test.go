@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/scloudstack/pharos/internal/api"
@@ -15,6 +16,7 @@ import (
 // grouped is a node with a group of two plans. It records the commands for their runs.
 type grouped struct {
 	*fixed
+	mu       *sync.Mutex // the commands of a group are given at the same time
 	commands *[]plan.Command
 }
 
@@ -38,12 +40,14 @@ func (b grouped) StartGroup(_ context.Context, q plan.Request) (plan.GroupRun, e
 }
 
 func (b grouped) CommandPlan(_ context.Context, c plan.Command) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	*b.commands = append(*b.commands, c)
 	return nil
 }
 
 func TestGroupIsStartedAndConfirmed(t *testing.T) {
-	b, ann := grouped{node(nil), new([]plan.Command)}, api.Caller{Author: "ann", Role: api.Approve}
+	b, ann := grouped{node(nil), new(sync.Mutex), new([]plan.Command)}, api.Caller{Author: "ann", Role: api.Approve}
 	b.plans.Plans = []plan.Overview{{Name: "login", Group: "city", To: "remote"}, {Name: "shop", Group: "city", To: "remote"}}
 	d := New(b, slog.New(slog.DiscardHandler), nil, nil)
 	form, err := d.startForm(t.Context(), ann, plan.Request{Plan: "city", Kind: plan.Failover})
