@@ -100,10 +100,10 @@ unit-plain:
 	$(TEST) -timeout 10m -run Alloc ./dnsserver
 
 # The tests of databases run alone: beside others, their servers wait so long for a processor that locks expire. So does
-# the shop, whose judge must not see the load of other tests, and the README's tour. The packages in BUSY keep the processors busy, and run one after
-# the other. All others mostly wait, and run beside them.
-ALONE := ./integration/databases ./integration/shop/...
-BUSY  := ./integration/recovery ./integration/machines ./integration/dashboard
+# the shop, whose judge must not see the load of other tests, the emulated guests, and the README's tour. The packages in BUSY keep the
+# processors busy, and run one after the other. All others mostly wait, and run beside them.
+ALONE := ./integration/databases ./integration/shop/... ./integration/machines
+BUSY  := ./integration/recovery ./integration/dashboard
 integration: build
 	$(TEST) -p 1 -parallel 3 -timeout 15m -count=1 $(ALONE)
 	$(TEST) -timeout 5m -count=1 -run 'TestTour$$' ./cmd/pharos
