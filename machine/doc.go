@@ -1,5 +1,5 @@
 // Package machine reads and starts the virtual machines of a libvirt hypervisor (version 9 and later) on this host.
 //
-// It knows no stores and no recovery points: it passes disks as readers and NBD exports. Only libvirt.go speaks
-// libvirt's protocol.
+// Disks are passed as readers and NBD exports, so the package imports neither store nor recovery.
+// Only libvirt.go uses go-libvirt.
 package machine

@@ -52,8 +52,8 @@ func (c Config) Members(group string) (list []Plan) {
 	return list
 }
 
-// groupRequests returns a request for each plan of the group q.Plan, and the number of operators who must confirm all.
-// A time applies only to the plans with recovery points.
+// groupRequests returns a request for each plan of the group q.Plan, and the highest number of
+// approvals among these plans. q.At and q.AsOf apply only to plans with recovery points.
 func (c Config) groupRequests(q Request) (list []Request, operators int, err error) {
 	members := c.Members(q.Plan)
 	if len(members) == 0 {
