@@ -20,7 +20,6 @@ const (
 // the definition of a machine that reads the rest of its disks from the Export at socket. Earlier volumes with that prefix
 // are replaced, unless a machine uses them.
 func Prepare(h *Hypervisor, s *Stored, at Place, prefix, socket string) (*libvirtxml.Domain, error) {
-	const longestSocket = 107
 	if len(socket) > longestSocket {
 		return nil, fmt.Errorf("found the socket %s, expected at most %d characters: use a shorter data folder", socket, longestSocket)
 	}
