@@ -16,7 +16,7 @@ PEERS    := integration/peers
 RACE     := $(GO) test -ldflags=-w -race
 TEST     := CGO_ENABLED=0 $(GO) test -ldflags=-w
 
-.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop bench-shop-restores quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-compare bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery bench-restore soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager soak-cloud soak-machines bench-machines clean
+.PHONY: run build screenshots soak-demo packages test-packages shop shop-program soak-shop soak-monitoring bench-shop bench-shop-restores quick test setup lint audit unit unit-race unit-race-short unit-plain integration integration-busy integration-waiting sim fuzz lab lab-accuracy bench-dns bench-rate-limit bench-zones bench-dashboard bench-compare bench-databases bench-plans bench-probe bench-failover soak soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-bgp soak-dashboard bench-replication bench-folders bench-recovery bench-restore soak-replication soak-plans soak-promotion soak-recovery soak-postgresql soak-alertmanager soak-cloud soak-machines bench-machines soak-dnssec bench-dnssec clean
 
 run: build
 	./bin/pharos demo
@@ -291,6 +291,16 @@ soak-machines: setup build
 bench-machines: setup bench-setup
 	$(MACHINES) -run TestBench
 
+# Signed zones and secondaries with BIND, Knot, NSD and Unbound: long series of failovers, and the move from PowerDNS.
+DNSSEC := PHAROS_SOAK=1 $(TEST) -tags soak -parallel 1 -count=1 -timeout 0 -v ./integration/dnssec
+soak-dnssec: setup build
+	$(PEERS)/install $(PEERS)/packages-soak.txt
+	$(DNSSEC) -skip TestBench
+
+# The costs of signing, and the delay of secondaries: on a machine that does nothing else.
+bench-dnssec: setup bench-setup
+	$(DNSSEC) -run TestBench
+
 # The format for Alertmanager against the real program.
 soak-alertmanager:
 	$(PEERS)/install $(PEERS)/packages-soak.txt
@@ -320,7 +330,7 @@ bench-shop-restores: setup build
 	PHAROS_ALL_NIGHTS=1 PHAROS_ROUNDS=2 $(TEST) -count=1 -timeout 0 -v -run 'TestFixedNights/(ransomware|repair-)' ./integration/shop
 
 # The long forms of the tests, one after the other: hours.
-soak: fuzz soak-demo soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring soak-alertmanager soak-cloud soak-machines
+soak: fuzz soak-demo soak-crash soak-reload soak-stories soak-failover soak-scale soak-sim soak-model soak-replication soak-bgp soak-dashboard soak-plans soak-promotion soak-recovery soak-postgresql soak-shop soak-monitoring soak-alertmanager soak-cloud soak-machines soak-dnssec
 
 # The stories of integration/stories, also those in long, with holds of a minute and losses of five.
 # PHAROS_SEED=N repeats a run's losses.

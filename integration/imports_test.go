@@ -93,6 +93,8 @@ var mayImport = map[string][]string{
 	"integration/hypervisor": {"integration/lab/host", "integration/testkit"},
 	"integration/machines":   {},
 
+	"integration/dnssec": {"integration/lab/host", "integration/testkit"},
+
 	"integration/soak":    {},
 	"integration/testkit": {"integration/lab/host"},
 
@@ -135,6 +137,7 @@ var testsMayImport = map[string][]string{
 
 	"integration/shop":       {"plan", "integration/soak"},
 	"integration/simulation": {"integration/soak"},
+	"integration/dnssec":     {"integration/soak"},
 
 	"integration/databases": {"integration/soak", "internal/doctor", "store/storetest", "policy", "plan", "promotion", "database", "probe/lag", "integration/lab/host", "integration/lab/wan"},
 

@@ -1,0 +1,6 @@
+// Package dnssec tests signed zones and zone transfers with real peers: BIND, Knot and NSD as
+// secondaries, BIND as the parent zone, and Unbound and delv as validators.
+//
+// Each test has its own Network, in which every server is a host with port 53. That needs root.
+// Tests with the build tag soak run in 'make soak-dnssec' or 'make bench-dnssec'.
+package dnssec
