@@ -31,6 +31,9 @@ type Answer struct {
 	TTL     uint32 // in seconds
 	NegTTL  uint32 // in seconds; the longest time that resolvers may cache a NODATA answer
 	PickBy  PickBy // selects a member if the members have weights
+	// FullTTL and FullNegTTL are TTL and NegTTL while no change is pending. Signatures are made for
+	// them, so that a lowered TTL needs no new signature.
+	FullTTL, FullNegTTL uint32
 	// Choices has the records for each client group: [0] for clients of no group, [i] for
 	// Groups[i-1]. A single element is for all clients.
 	Choices []Choice

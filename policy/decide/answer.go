@@ -356,6 +356,7 @@ func (s *State) buildAnswer(svc, name int, d decision, main []policy.Choice) (*p
 	full := seconds(ttl)
 	a.TTL = s.pendingChange(d).ttl(in, full, s.now)
 	a.NegTTL = min(a.TTL, seconds(in.TTL))
+	a.FullTTL, a.FullNegTTL = full, min(full, seconds(in.TTL))
 	return a, full
 }
 
