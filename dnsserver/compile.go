@@ -3,6 +3,7 @@ package dnsserver
 import (
 	"encoding/binary"
 	"slices"
+	"sync/atomic"
 
 	"github.com/miekg/dns"
 
@@ -16,6 +17,7 @@ type zoneAnswers struct {
 	apex   []byte
 	labels int
 	table  table
+	soa    atomic.Pointer[soaRecord] // the only field that changes after compiling
 
 	// missing is the answer for names and types that are not there. It holds
 	// the SOA record alone, for a question that is the apex.
@@ -59,6 +61,7 @@ const unlistedType = 0xFF00 - 1
 // compileZone makes a zone ready. yield is called every so often.
 func compileZone(zone *zones.Zone, yield func()) *zoneAnswers {
 	z := &zoneAnswers{zone: zone, apex: zone.Apex(), negTTL: zone.NegativeTTL()}
+	z.setSerial(zone.Serial())
 	c := &compiler{z: z}
 	c.name.set(z.apex)
 	z.labels = c.name.labels
@@ -249,6 +252,9 @@ func (c *composer) encode() answer {
 	meta := byte(c.out.rcode)
 	if c.out.aa {
 		meta |= answerAA
+	}
+	if c.out.soa {
+		meta |= answerSOA
 	}
 	a := make(answer, answerHead, answerHead+len(m.buf)-m.start)
 	a[0] = meta

@@ -34,6 +34,7 @@ type outcome struct {
 	rcode     int
 	aa        bool
 	truncated bool
+	soa       bool // the last record is an SOA record
 	end       ending
 	matched   int // see question
 
@@ -131,14 +132,23 @@ func (c *composer) put(s section, owner []byte, ttl uint32, set zones.RRset) boo
 }
 
 func (c *composer) positive(z *zoneAnswers, owner []byte, set zones.RRset) {
-	if c.put(answerSection, owner, set.TTL, set) {
+	if set.Type == dns.TypeSOA {
+		c.putSOA(answerSection, z, set.TTL)
+	} else if c.put(answerSection, owner, set.TTL, set) {
 		c.additional(z, set)
 	}
 }
 
 // negative adds the zone's SOA record. Its TTL limits the caching of the answer (RFC 2308 §3).
 func (c *composer) negative(z *zoneAnswers, ttl uint32) {
-	c.put(authoritySection, z.apex, ttl, z.zone.SOA())
+	c.putSOA(authoritySection, z, ttl)
+}
+
+// putSOA adds the zone's SOA record with the serial that is served.
+func (c *composer) putSOA(s section, z *zoneAnswers, ttl uint32) {
+	if c.out.soa = c.put(s, z.apex, ttl, z.zone.SOA()); c.out.soa {
+		z.putSerial(c.msg.buf)
+	}
 }
 
 // follow adds a CNAME, which may be synthesized from a DNAME, and continues at its target.

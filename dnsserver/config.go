@@ -41,6 +41,8 @@ type Data struct {
 	Revision *policy.Revision // nil: every steered name answers SERVFAIL
 	Zones    []*zones.Zone    // with the steered names put in by WithNames
 	Failed   []string         // zones (canonical names) that answer SERVFAIL to everything
+	// Serials replace the serials of the zones' files, by canonical name. A new serial compiles nothing.
+	Serials map[string]uint32
 	// Services are those whose answers are exported as metrics, for each site of their endpoints.
 	Services []policy.Service
 }

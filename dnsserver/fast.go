@@ -168,7 +168,7 @@ func (r *responder) fast(v *view, buf []byte) (n int, ok bool) {
 		case found && sp != nil && sp.alias != nil && a.negative():
 			return r.absent(v, v.steered[sp.end], sp.alias, buf)
 		case found:
-			return r.copy(v, buf, a, 0)
+			return r.copy(v, z, buf, a, 0)
 		case s != nil && s.zone == z:
 			return r.missing(v, z, buf, dns.RcodeSuccess, s.negTTL)
 		}
@@ -199,7 +199,7 @@ func (r *responder) fastBelow(v *view, z *zoneAnswers, nested bool, rel int, buf
 			if a.clashes(nm.hash[skip-1]) {
 				return 0, false
 			}
-			return r.copy(v, buf, a, at)
+			return r.copy(v, z, buf, a, at)
 		case f&hasStar != 0:
 			return r.fastStar(v, z, nested, rel, skip, buf)
 		}
@@ -246,12 +246,12 @@ func (r *responder) fastStar(v *view, z *zoneAnswers, nested bool, rel, skip int
 	if a.clashes(nm.hash[skip-1]) {
 		return 0, false
 	}
-	return r.copy(v, buf, a, at-2)
+	return r.copy(v, z, buf, a, at-2)
 }
 
 // copy puts a compiled answer behind the question. delta is by how much the
 // question is longer than the question that it was compiled for.
-func (r *responder) copy(v *view, buf []byte, a answer, delta int) (n int, ok bool) {
+func (r *responder) copy(v *view, z *zoneAnswers, buf []byte, a answer, delta int) (n int, ok bool) {
 	q := &r.q
 	if len(a) == 0 {
 		return 0, false
@@ -263,6 +263,9 @@ func (r *responder) copy(v *view, buf []byte, a answer, delta int) (n int, ok bo
 	copy(buf[q.end:], records)
 	if delta != 0 && a[1] != 0 {
 		a.relocate(buf[q.end:], delta)
+	}
+	if a[0]&answerSOA != 0 {
+		z.putSerial(buf[:q.end+len(records)])
 	}
 	copy(buf[6:headerLen], a[3:answerHead])
 	return r.finish(v, buf, q.end+len(records), a[0]>>2&flagAA, int(a[0]&0xF)), true
@@ -289,6 +292,7 @@ func (r *responder) missing(v *view, z *zoneAnswers, buf []byte, rcode int, ttl 
 	copy(buf[q.end:], records)
 	a.relocate(buf[q.end:], q.name.len-len(z.apex))
 	binary.BigEndian.PutUint32(buf[q.end+z.ttlAt:], ttl)
+	z.putSerial(buf[:q.end+len(records)])
 	copy(buf[6:headerLen], a[3:answerHead])
 	return r.finish(v, buf, q.end+len(records), flagAA, rcode), true
 }
@@ -344,7 +348,7 @@ func (r *responder) absent(v *view, s *steered, a *alias, buf []byte) (n int, ok
 	if a == nil {
 		return r.missing(v, s.zone, buf, dns.RcodeSuccess, s.negTTL)
 	}
-	n, ok = r.copy(v, buf, a.absent, 0)
+	n, ok = r.copy(v, s.zone, buf, a.absent, 0)
 	if ok {
 		binary.BigEndian.PutUint32(buf[r.q.end+a.ttlAt:], s.negTTL)
 	}

@@ -172,7 +172,7 @@ func (e entry) answer(typ uint16) (a answer, found bool) {
 
 // answer is a compiled message without header, question and OPT:
 //
-//	rcode (low 4 bits) and AA (bit 4); numbers of relocations r and of clashes c (1 octet each)
+//	rcode (low 4 bits) and flags; numbers of relocations r and of clashes c (1 octet each)
 //	ANCOUNT, NSCOUNT, ARCOUNT
 //	the records
 //	r times 2 octets, c times 4 octets
@@ -187,6 +187,7 @@ type answer []byte
 const (
 	answerHead = 9
 	answerAA   = 0x10
+	answerSOA  = 0x20 // the last record is the SOA record, whose serial may be outdated
 )
 
 // records returns the part that is copied behind the question.

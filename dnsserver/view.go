@@ -326,6 +326,7 @@ func (v *view) next(d Data, yield func()) *view {
 		w.index.build(w.zones)
 		w.special = w.settle()
 	}
+	w.setSerials()
 	var answers map[string]*policy.Answer
 	var groups []policy.Group
 	if d.Revision != nil {

@@ -1,6 +1,7 @@
 package dnsserver
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -79,6 +80,32 @@ func TestOnlyWhatChangedIsCompiled(t *testing.T) {
 	d.Zones, d.Failed = d.Zones[:1], []string{"other.test."}
 	if got := brief(reply(t, nextView(x, d), ask{name: "www.other.test.", typ: "A"})); got != "SERVFAIL" {
 		t.Error(got)
+	}
+}
+
+func TestNewSerialCompilesNothing(t *testing.T) {
+	d := rulesData(t)
+	v := newView(Config{}, d)
+	for _, serials := range []map[string]uint32{{"shop.example.": 4711}, nil} {
+		d.Serials = serials
+		w := nextView(v, d)
+		if w.zones[0] != v.zones[0] || w.special != v.special {
+			t.Error("a new serial compiled the zones")
+		}
+		want := fmt.Sprintf(" hostmaster~ %d ", cmp.Or(serials["shop.example."], 7))
+		for _, q := range []ask{
+			{name: "shop.example.", typ: "SOA"},
+			{name: "absent.shop.example.", typ: "A"},
+			{name: "ns1.shop.example.", typ: "TXT"},
+			{name: "alias.shop.example.", typ: "AAAA"},
+			{name: "to-absent.shop.example.", typ: "A"},
+			{name: "to-steered.shop.example.", typ: "AAAA"},
+			{name: "back.other.test.", typ: "AAAA"},
+		} {
+			if got := brief(reply(t, w, q)); !strings.Contains(got, want) {
+				t.Errorf("%s %s: %s\nwant%s", q.name, q.typ, got, want)
+			}
+		}
 	}
 }
 
