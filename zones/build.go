@@ -31,6 +31,9 @@ type builder struct {
 	key    []byte
 
 	soa []byte // rdata
+
+	signed  bool     // as in Options
+	ignored []uint16 // types that already have a warning
 }
 
 const (
@@ -91,7 +94,14 @@ func (b *builder) add(r record, from place) {
 		b.report.warnf(from, "%s is not in the zone %s: the record is ignored", NameText(r.owner), NameText(b.apex))
 		return
 	}
-	if len(rel) == 0 && signedApex[r.typ] {
+	if b.signed && madeBySigner(r.typ, len(rel) == 0) {
+		if !slices.Contains(b.ignored, r.typ) {
+			b.ignored = append(b.ignored, r.typ)
+			b.report.warnf(from, "the %s records of the file are ignored, because Pharos signs the zone", typeText(r.typ))
+		}
+		return
+	}
+	if !b.signed && len(rel) == 0 && signedApex[r.typ] {
 		b.report.reject(from, signedZone, typeText(r.typ), NameText(b.apex))
 		return
 	}
@@ -359,20 +369,12 @@ func uvarintLen(n int) int {
 // appendNode writes a node in the format of node.go.
 func (z *Zone) appendNode(rel []byte, flags NodeFlags, g *group) {
 	z.index.add(rel, uint32(len(z.data)))
-	d := append(z.data, uint8(len(rel)))
-	d = append(d, rel...)
-	d = append(d, uint8(flags))
-	d = binary.AppendUvarint(d, uint64(len(g.sets)))
+	d := appendNodeHead(z.data, rel, flags, len(g.sets))
 	for i := range g.sets {
 		s := &g.sets[i]
-		d = binary.BigEndian.AppendUint16(d, s.typ)
-		d = binary.BigEndian.AppendUint32(d, s.ttl)
-		d = binary.AppendUvarint(d, uint64(len(s.recs)))
-		d = binary.AppendUvarint(d, uint64(s.size))
+		d = appendSetHead(d, s.typ, s.ttl, len(s.recs), s.size)
 		for _, h := range s.recs {
-			rdata := h.rdata()
-			d = binary.BigEndian.AppendUint16(d, uint16(len(rdata)))
-			d = append(d, rdata...)
+			d = appendRecord(d, h.rdata())
 		}
 		z.records += len(s.recs)
 	}

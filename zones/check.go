@@ -11,7 +11,7 @@ import (
 // All checks follow the checkers of named, knotd and nsd. A zone that all three reject is rejected.
 // A zone that any of them loads is loaded, with a warning if another server rejects it or warns.
 // These are always rejected: several SOA records, an SOA record below the apex, no NS record at the
-// apex, signed zones, and text that a server silently misreads.
+// apex, signed zones without dnssec, and text that a server silently misreads.
 
 // signedApex are the types that every signed zone has at its apex, and an unsigned zone has not
 // (RFC 4035 §2, RFC 5155 §4). DS, CDS and CDNSKEY records are valid in unsigned zones too.
@@ -19,9 +19,8 @@ var signedApex = map[uint16]bool{
 	dns.TypeRRSIG: true, dns.TypeDNSKEY: true, dns.TypeNSEC: true, dns.TypeNSEC3PARAM: true,
 }
 
-const signedZone = "the zone is signed with DNSSEC (%s record of %s), but Pharos does not serve signatures yet: " +
-	"validating resolvers would reject its answers. Remove the DS record at the parent, " +
-	"wait until its TTL has passed, then load the unsigned zone file"
+const signedZone = "the zone is signed with DNSSEC (%s record of %s), but its configuration has no dnssec: " +
+	"validating resolvers would reject its answers. Add dnssec with the zone's key (docs/dnssec.md)"
 
 // checker checks each owner's records before the zone is laid out.
 type checker struct {

@@ -64,14 +64,16 @@ type Keeper struct {
 	served map[string]Loaded // copy on write; only entries with a zone, by name; nil before the first Take
 	unkept map[string]error  // copy on write; errors of the last Save, by name
 
-	saving sync.Mutex
-	saved  map[string]*Zone // newest known version on disk, by name; guarded by saving
+	saving      sync.Mutex
+	saved       map[string]*Zone  // newest known version on disk, by name; guarded by saving
+	savedChains map[string]*chain // by the path of their file; guarded by saving
 }
 
 // reading identifies the files that a zone was read from, so that unchanged files are not parsed
 // again.
 type reading struct {
 	inputs   inputs
+	signed   bool // as in Options
 	warnings policy.Problems
 }
 
@@ -186,10 +188,10 @@ func (k *Keeper) Judge(z *Zone) error {
 
 // readAgain reads the zone's files. If they are unchanged, it returns the served zone instead.
 func readAgain(spec Spec, served *Loaded, opt Options) (*Zone, *reading, error) {
-	if served.reading != nil && served.reading.inputs.unchanged(spec.File, opt) {
+	if served.reading != nil && served.reading.signed == opt.Signed && served.reading.inputs.unchanged(spec.File, opt) {
 		return served.Zone, served.reading, nil
 	}
-	now := &reading{inputs: inputs{file: spec.File}}
+	now := &reading{inputs: inputs{file: spec.File}, signed: opt.Signed}
 	z, warnings, err := parseFile(spec.Name, spec.File, &now.inputs, opt)
 	now.warnings = slices.Clip(warnings)
 	return z, now, err
@@ -198,6 +200,7 @@ func readAgain(spec Spec, served *Loaded, opt Options) (*Zone, *reading, error) 
 // load selects the version of a zone to serve.
 func (k *Keeper) load(spec Spec, served Loaded, kept []Version, accept bool, opt Options) Loaded {
 	l := Loaded{Spec: spec}
+	opt.Signed = spec.Signed()
 	z, now, err := readAgain(spec, &served, opt)
 	l.Warnings = now.warnings
 	before := previousVersion(served, kept)
@@ -291,7 +294,7 @@ func (k *Keeper) fallBack(l, served *Loaded, kept []Version, opt Options) {
 func (k *Keeper) LastGood(l Loaded, err error) Loaded {
 	found, _ := k.store.list() // as in Load
 	last := Loaded{Spec: l.Spec, Err: err, Warnings: l.Warnings}
-	k.fallBack(&last, &Loaded{}, found[fileName(l.Spec.Name)], Options{})
+	k.fallBack(&last, &Loaded{}, found[fileName(l.Spec.Name)], Options{Signed: l.Spec.Signed()})
 	return last
 }
 
@@ -340,7 +343,7 @@ func (k *Keeper) Rollback(name string) (Loaded, error) {
 			continue
 		}
 		limit = v.before
-		z, err := k.store.open(name, v, Options{Yield: Pause})
+		z, err := k.store.open(name, v, Options{Yield: Pause, Signed: served.Spec.Signed()})
 		if err != nil {
 			errs = append(errs, err)
 			continue

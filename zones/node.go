@@ -59,3 +59,16 @@ func (n node) skip() []byte {
 	}
 	return d
 }
+
+// appendNodeHead appends the start of a node, which its RRsets must follow.
+func appendNodeHead(d, rel []byte, flags NodeFlags, sets int) []byte {
+	d = append(append(d, uint8(len(rel))), rel...)
+	return binary.AppendUvarint(append(d, uint8(flags)), uint64(sets))
+}
+
+// appendSetHead appends the start of an RRset, which its records of size octets must follow.
+func appendSetHead(d []byte, typ uint16, ttl uint32, count, size int) []byte {
+	d = binary.BigEndian.AppendUint16(d, typ)
+	d = binary.BigEndian.AppendUint32(d, ttl)
+	return binary.AppendUvarint(binary.AppendUvarint(d, uint64(count)), uint64(size))
+}

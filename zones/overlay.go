@@ -19,13 +19,13 @@ type overlay struct {
 
 // WithNames returns a zone that shares z's data and steers exactly these names, which are in
 // presentation form and may be wildcards. The names and their ancestors exist, and their A and AAAA
-// records come from steering. All other records stay.
+// records come from steering. All other records stay. The result is not signed.
 //
 // Its error lists all names that are outside the zone, at or below a delegation, below a DNAME, or
 // at a CNAME.
 func (z *Zone) WithNames(names ...string) (*Zone, error) {
 	c := *z
-	c.overlay = nil
+	c.overlay, c.chain = nil, nil
 	if len(names) == 0 {
 		return &c, nil
 	}

@@ -16,10 +16,14 @@ func newPacer(yield func()) *pacer { return &pacer{yield: yield, last: time.Now(
 
 // tick must be called after each few microseconds of work, such as a record.
 func (p *pacer) tick() {
-	if p.ticks++; p.ticks%16 != 0 || p.yield == nil {
-		return
+	if p.ticks++; p.ticks%16 == 0 {
+		p.check()
 	}
-	if time.Since(p.last) >= timeSlice {
+}
+
+// check must be called after longer work, such as a signature.
+func (p *pacer) check() {
+	if p.yield != nil && time.Since(p.last) >= timeSlice {
 		p.yield()
 		p.last = time.Now()
 	}

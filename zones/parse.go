@@ -20,6 +20,9 @@ type Options struct {
 	// Yield, if not nil, is called after about each 200 µs of work, so that loading does not starve
 	// the threads that answer queries: see Pause.
 	Yield func()
+	// Signed is true if the zone will be signed. The file may then have DNSKEY records, and its other
+	// DNSSEC records except DS are ignored. Otherwise a signed file is rejected.
+	Signed bool
 }
 
 const (
@@ -82,6 +85,7 @@ func parse(origin string, r io.Reader, filename string, includes bool, in *input
 		includes: includes, dir: filepath.Dir(filename), inputs: in,
 		b: newBuilder(apex, newPacer(opt.Yield)), generate: maxGenerated,
 	}
+	p.b.signed = opt.Signed
 	return p.run(r, filename)
 }
 

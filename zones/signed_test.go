@@ -84,8 +84,8 @@ func TestSignedZone(t *testing.T) {
 }
 
 var signedError = regexp.MustCompile(`^the zone is signed with DNSSEC \((RRSIG|DNSKEY|NSEC|NSEC3PARAM) record of z\.example\.\), ` +
-	`but Pharos does not serve signatures yet: validating resolvers would reject its answers\. ` +
-	`Remove the DS record at the parent, wait until its TTL has passed, then load the unsigned zone file$`)
+	`but its configuration has no dnssec: validating resolvers would reject its answers\. ` +
+	`Add dnssec with the zone's key \(docs/dnssec\.md\)$`)
 
 // wantSigned expects one error: that the zone is signed.
 func wantSigned(t *testing.T, file string) {

@@ -1,12 +1,22 @@
 package zones
 
-import "iter"
+import (
+	"bytes"
+	"iter"
+	"slices"
+)
 
 // Spec is a configured zone.
 type Spec struct {
 	Name string `json:"name"` // canonical: lower case, with the final dot
 	File string `json:"file"` // the master file; a relative path starts at the working directory
+
+	KeyFiles []string `json:"key_files,omitempty"` // of the DNSSEC keys, as in Key.File; none: the zone is not signed
+	Keys     []*Key   `json:"-"`                   // read from KeyFiles; nil on nodes that do not sign
 }
+
+// Signed reports whether the zone is configured with DNSSEC.
+func (s Spec) Signed() bool { return len(s.KeyFiles) > 0 }
 
 // Zone is an immutable, checked zone. It keeps its nodes in canonical order (RFC 4034 §6.1) in a
 // single byte array, with a hash table of offsets. The garbage collector has no pointers to scan.
@@ -23,6 +33,7 @@ type Zone struct {
 	negTTL  uint32
 	digest  [32]byte
 	overlay *overlay // nil: no steered names
+	chain   *chain   // nil: not signed
 	cut     bool     // a file of the zone does not end with a newline
 }
 
@@ -75,6 +86,17 @@ type RRset struct {
 	TTL   uint32 // seconds
 	count int
 	data  []byte // count times: length in two octets, rdata
+}
+
+// NewRRset returns an RRset with copies of these rdatas, in canonical order and without duplicates.
+// The owner and the rdatas must be in canonical wire form.
+func NewRRset(owner []byte, typ uint16, ttl uint32, rdatas ...[]byte) RRset {
+	rdatas = slices.CompactFunc(slices.SortedFunc(slices.Values(rdatas), bytes.Compare), bytes.Equal)
+	s := RRset{Owner: owner, Type: typ, TTL: ttl, count: len(rdatas)}
+	for _, rdata := range rdatas {
+		s.data = appendRecord(s.data, rdata)
+	}
+	return s
 }
 
 // Len returns the number of records.

@@ -37,7 +37,7 @@ func (t *trial) keepZones(now *deployment, name string) {
 	for i := range restored.zones {
 		z := &restored.zones[i]
 		named := name == "" || name == z.Spec.Name
-		if loaded := now.zone(z.Spec.Name); loaded != nil && loaded.Spec == z.Spec && named {
+		if loaded := now.zone(z.Spec.Name); loaded != nil && loaded.Spec.File == z.Spec.File && named {
 			z.Loaded, z.since = loaded.Loaded, loaded.since
 		}
 	}
