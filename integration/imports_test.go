@@ -28,6 +28,7 @@ var mayImport = map[string][]string{
 	"policy/decide":         {"policy"},
 	"policy/words":          {},
 	"zones":                 {"policy"},
+	"zones/serial":          {"policy", "zones", "zones/transfer"},
 	"probe":                 {"policy", "internal/bounded"},
 	"probe/hosts":           {"policy", "probe"},
 	"probe/link":            {"policy"},
@@ -98,7 +99,7 @@ var mayImport = map[string][]string{
 	"integration/soak":    {},
 	"integration/testkit": {"integration/lab/host"},
 
-	"integration/simulation": {"policy", "policy/decide", "cluster", "internal/engine", "internal/summary"},
+	"integration/simulation": {"policy", "policy/decide", "cluster", "internal/engine", "internal/summary", "zones/serial"},
 
 	"examples/shop/app":      {},
 	"integration/shop":       {"policy", "plan", "recovery", "replication", "internal/alert", "internal/api", "internal/summary", "integration/lab/lab", "integration/testkit", "integration/shop/judge"},

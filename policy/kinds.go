@@ -36,6 +36,7 @@ const (
 	KindCopy        Kind = "copy"         // the last complete copy of a dataset to a site; key: DATASET/SITE
 	KindCopyRequest Kind = "copy-request" // an order waits for a new copy; key: DATASET/SITE
 	KindAddresses   Kind = "addresses"    // the addresses of an endpoint with a host; key: see HostKey
+	KindSerial      Kind = "serial"       // the newest version of a zone with secondaries; key: the zone; rank: see serial.Version
 	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
 	KindRevoke      Kind = "revoke"       // a stolen key of a node; key: see Revocation
 	// KindAudit is a record of a node's audit chain; key: NODE/CHAIN/NUMBER. It does not affect
@@ -82,7 +83,7 @@ type KindInfo struct {
 	Kind    Kind
 	Merge   Merge
 	Decides bool // the decision reads it; other entries are only stored and forwarded
-	// AboutNodes is set if the entry concerns nodes and sites instead of answers. It then counts
+	// AboutNodes is set if the entry concerns nodes, sites or other servers instead of answers. It then counts
 	// even if it was written at a lost site.
 	AboutNodes bool
 	Writers    Writers // the nodes from which others accept it
@@ -120,6 +121,7 @@ var kinds = []KindInfo{
 	{Kind: KindCopy, Decides: true, Writers: ReplicateNodes},
 	{Kind: KindCopyRequest},
 	{Kind: KindAddresses, Decides: true},
+	{Kind: KindSerial, Merge: MergeHighest, AboutNodes: true}, // secondaries have it, even if it was written at a lost site
 	{Kind: KindSent},
 	{Kind: KindPromotion, Merge: MergeFirst, Writers: PlanNodes},
 	{Kind: KindRevoke, Merge: MergeFirst, AboutNodes: true},

@@ -26,6 +26,8 @@ type verb struct {
 //	clock NODE DURATION                    from the next start on
 //	refuse SITE · silence SITE · answer SITE   the balancer there
 //	uplink SITE up|down                    what the site requires
+//	deploy NODE EDITION                    another zone file
+//	unplug NODE NUMBER                     between a node and a secondary, until the heal
 //	order NODE ORDER...                    see parseOrder
 func verbs() map[string]verb {
 	both := func(set bool) func(w *World, a Action) {
@@ -70,6 +72,8 @@ func verbs() map[string]verb {
 		"silence": {1, 1, "site", (*World).doBalancer},
 		"answer":  {1, 1, "site", (*World).doBalancer},
 		"uplink":  {2, 2, "site", (*World).doUplink},
+		"deploy":  {2, 2, "node", (*World).doDeploy},
+		"unplug":  {2, 2, "node", (*World).doUnplug},
 		"order":   {2, 12, "node", (*World).doOrder},
 	}
 }
@@ -140,6 +144,7 @@ func (w *World) doEmpty(a Action) {
 	w.doKill(a)
 	n := w.node(a.Args[0])
 	w.check.emptied(n)
+	w.zone.forgetDisk(n)
 	n.empty()
 }
 
@@ -174,6 +179,7 @@ func (w *World) doUplink(a Action) {
 func (w *World) heal() {
 	w.say("* heal")
 	w.net.heal()
+	w.zone.heal()
 	for _, n := range w.nodes {
 		n.frozen, n.stalled = w.now, w.now
 	}

@@ -44,6 +44,10 @@ func (n *node) apply(r engine.Ready) {
 		n.writer.tick()
 		n.w.check.answered(n)
 	}
+	n.receiveReports(r.Reports)
+	if r.Started || r.Revision != nil || len(r.Merged)+len(r.Reports) > 0 {
+		n.wakePublisher()
+	}
 }
 
 // tickAt sets the timer for Engine.Tick.

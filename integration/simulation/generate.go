@@ -22,6 +22,9 @@ func Generate(seed uint64) *Schedule {
 		at += g.gap()
 	}
 	g.s.End = max(at, g.last) + g.span(4*time.Second)
+	if seed%4 == 0 {
+		addSecondaries(g.s)
+	}
 	return g.s
 }
 

@@ -11,12 +11,13 @@ import (
 
 // Schedule is one story: who there is, and what befalls them.
 type Schedule struct {
-	Seed    uint64 // of the network's delays and losses
-	Sites   []Site
-	Return  string        // hold DURATION, manual, or ramp DURATION
-	Steer   string        // failover or active-active
-	Actions []Action      // by time
-	End     time.Duration // when everything is healed; the check of what is then left follows
+	Seed        uint64 // of the network's delays and losses
+	Sites       []Site
+	Return      string        // hold DURATION, manual, or ramp DURATION
+	Steer       string        // failover or active-active
+	Secondaries int           // of the zone with the steered name
+	Actions     []Action      // by time
+	End         time.Duration // when everything is healed; the check of what is then left follows
 }
 
 // Site is one site of a schedule. Its nodes are called by its name and a number from 1.
@@ -51,6 +52,9 @@ func (s *Schedule) String() string {
 		b.WriteString("\n")
 	}
 	fmt.Fprintf(&b, "return %s\nsteer %s\n", s.Return, s.Steer)
+	if s.Secondaries > 0 {
+		fmt.Fprintf(&b, "secondaries %d\n", s.Secondaries)
+	}
 	for _, a := range s.Actions {
 		fmt.Fprintln(&b, a)
 	}
@@ -100,6 +104,9 @@ func (s *Schedule) parseLine(words []string) (err error) {
 		site.Nodes, err = strconv.Atoi(rest[3])
 		s.Sites = append(s.Sites, site)
 		return err
+	case "secondaries":
+		s.Secondaries, err = strconv.Atoi(strings.Join(rest, " "))
+		return err
 	case "return":
 		s.Return = strings.Join(rest, " ")
 		return nil
@@ -109,7 +116,7 @@ func (s *Schedule) parseLine(words []string) (err error) {
 	}
 	at, err := time.ParseDuration(words[0])
 	if err != nil || len(words) < 2 {
-		return fmt.Errorf("expected seed, site, return, steer, or a time and an action")
+		return fmt.Errorf("expected seed, site, return, steer, secondaries, or a time and an action")
 	}
 	if words[1] == "heal" {
 		s.End = at

@@ -24,6 +24,7 @@ type World struct {
 	nodes []*node
 	truth *truth
 	check *checker
+	zone  *zone
 	story func(line string) // nil: nobody reads it
 }
 
@@ -37,7 +38,7 @@ type Result struct {
 
 // Violation is something that must hold and did not.
 type Violation struct {
-	Rule string // I1 to I10, "form" where something could not be read or sealed, "panic"
+	Rule string // I1 to I10, S1 to S3, "form" where something could not be read or sealed, "panic"
 	At   time.Duration
 	Text string
 }
@@ -66,6 +67,7 @@ func Play(s *Schedule, story func(line string)) (result Result, err error) {
 	w.net = newNetwork(top, w.rand)
 	w.truth = newTruth(w)
 	w.check = newChecker(w, s)
+	w.zone = newZone(w, s)
 	for _, p := range top.nodes {
 		w.nodes = append(w.nodes, &node{w: w, place: p, disk: newDisk()})
 	}
@@ -101,6 +103,7 @@ func (w *World) play(s *Schedule) {
 	w.after(s.End, w.heal)
 	w.run(s.End + settled)
 	w.check.end()
+	w.zone.checkEnd()
 }
 
 // spins is how many events may share a moment.

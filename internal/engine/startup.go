@@ -120,3 +120,13 @@ func (e *Engine) isNewcomer(now time.Time) bool {
 	}
 	return now.Sub(e.emptyAt) < newcomerLimit && slices.ContainsFunc(e.Replica.Peers(), func(p cluster.Peer) bool { return !p.Met })
 }
+
+// Rejoined returns the last time that the node returned with a data folder that was empty or old; zero
+// if it never did. Entries that it wrote before may be lost.
+func (e *Engine) Rejoined() time.Time {
+	s, ok := e.Replica.Get(policy.EntryKey{Kind: policy.KindRejoin, Key: string(e.self)})
+	if ok && s.Entry.Stamp.Time().After(e.emptyAt) {
+		return s.Entry.Stamp.Time()
+	}
+	return e.emptyAt
+}

@@ -197,6 +197,7 @@ var storedValues = map[policy.Kind][2]string{
 	policy.KindCopy:        {"photos/city-a", `{"from":"nowhere","until":"2020-01-01T00:00:00+24:00"}`},
 	policy.KindCopyRequest: {"photos", `{"from":""}`},
 	policy.KindAddresses:   {"shop/lb.example", `{"addresses":["","127.0.0.1","fe80::1%eth0","203.0.113.10"]}`},
+	policy.KindSerial:      {"shop.example.", `{"digest":"0"}`},
 	policy.KindSent:        {"down/shop", `{"problem":"down","cleared":true}`},
 	policy.KindAudit:       {"a1/7c1f/9", `{"time":"2020-01-01T00:00:00+24:00","what":"order","cut":{"through":8}}`},
 	"of-tomorrow":          {"", "\x00"},

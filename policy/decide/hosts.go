@@ -37,11 +37,7 @@ func (s *State) HostAddresses() (values map[string]policy.HostAddresses, authors
 func (s *State) AddressWriters() map[policy.NodeID]policy.SiteID {
 	writers := map[policy.NodeID]policy.SiteID{}
 	for i, n := range s.ix.nodes {
-		ready := s.peers[i].reachable && !s.peers[i].vote.WaitingForPeers
-		if i == s.ix.self {
-			ready = s.peerWait == nil
-		}
-		if ready && n.Probes && !n.Exposed && !s.IsLost(n.Site) {
+		if n.Probes && s.isReady(i) {
 			writers[n.ID] = n.Site
 		}
 	}

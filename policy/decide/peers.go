@@ -268,6 +268,27 @@ func (st *step) receiveReasons(e ReasonsReceived) {
 	}
 }
 
+// ReadyNodes returns the reachable nodes whose entries count, sorted. They do not wait for peers, and are
+// neither exposed nor at a lost site.
+func (s *State) ReadyNodes() []policy.NodeID {
+	var list []policy.NodeID
+	for i, n := range s.ix.nodes {
+		if s.isReady(i) {
+			list = append(list, n.ID)
+		}
+	}
+	slices.Sort(list)
+	return list
+}
+
+func (s *State) isReady(n int) bool {
+	ready := s.peers[n].reachable && !s.peers[n].vote.WaitingForPeers
+	if n == s.ix.self {
+		ready = s.peerWait == nil
+	}
+	return ready && !s.ix.nodes[n].Exposed && !s.IsLost(s.ix.nodes[n].Site)
+}
+
 // ReachableNodes returns the nodes whose last vote has not expired, and this node.
 func (s *State) ReachableNodes() []policy.NodeID {
 	var list []policy.NodeID
