@@ -101,6 +101,8 @@ const (
 	AlarmZoneNotSteered AlarmCode = "zone-not-steered"
 	AlarmZoneOutdated   AlarmCode = "zone-outdated"
 
+	AlarmSecondaryBehind AlarmCode = "secondary-behind"
+
 	AlarmLinkDegraded     AlarmCode = "link-degraded"
 	AlarmLinkDown         AlarmCode = "link-down"
 	AlarmLinkFiltered     AlarmCode = "link-filtered"

@@ -34,6 +34,7 @@ func (p *page) status(s api.Status) {
 	if len(s.Summary.Nodes) > 1 {
 		p.nodeTable(s.Summary, now)
 	}
+	p.secondarySection(s.Secondaries, now)
 	p.linkSection(s.Links)
 	p.databaseSection(s.Databases, now)
 	p.drills(s.Decision.Blocks, now)

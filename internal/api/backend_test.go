@@ -108,6 +108,10 @@ func (b *recorded) ZoneDump(_ context.Context, name string, w io.Writer) error {
 	return err
 }
 
+func (b *recorded) ZoneStatus(_ context.Context, name string) (ZoneStatus, error) {
+	return ZoneStatus{}, b.note("zonestatus %s", name)
+}
+
 func (b *recorded) ZoneDiff(_ context.Context, name string) (ZoneDiff, error) {
 	return ZoneDiff{Name: name}, b.note("zonediff %s", name)
 }

@@ -67,6 +67,7 @@ func newAPI(mux *router, b Backend) huma.API {
 	h.registerConfig(api)
 	h.registerOrders(api)
 	h.registerZones(api)
+	h.registerZoneStatus(api)
 	h.registerCluster(api)
 	h.registerAudit(api)
 	h.registerEvents(api)

@@ -47,6 +47,7 @@ func TestEveryCallReachesTheNode(t *testing.T) {
 		}, "audit {Node:edge-a1 Kind:order Since:1970-01-01 00:00:01.000000005 +0000 UTC Limit:7}"},
 		{func() error { _, err := c.Audit(ctx, AuditQuery{Limit: 1}); return err }, "audit {Node: Kind: Since:0001-01-01 00:00:00 +0000 UTC Limit:1}"},
 		{func() error { _, err := c.VerifyAudit(ctx); return err }, "verify"},
+		{func() error { _, err := c.ZoneStatus(ctx, "shop.example"); return err }, "zonestatus shop.example."},
 		{func() error { _, err := c.ZoneDiff(ctx, "shop.example"); return err }, "zonediff shop.example."},
 		{func() error { _, err := c.ZoneReload(ctx, "", false); return err }, `zonereload "" false by ` + me},
 		{func() error { _, err := c.ZoneReload(ctx, "Shop.example", true); return err }, `zonereload "shop.example." true by ` + me},

@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication/restorer"
+	"github.com/scloudstack/pharos/zones/serial"
 )
 
 // Version describes the running program.
@@ -47,6 +48,8 @@ type Status struct {
 	BGP      *BGPStatus      `json:"bgp,omitempty" doc:"only on nodes with the role bgp"`
 	Links    []LinkStatus    `json:"links,omitempty" doc:"the connections between sites"`
 	Observe  *ObserveStatus  `json:"observe,omitempty" doc:"only in mode observe"`
+
+	Secondaries []serial.Status `json:"secondaries,omitempty" doc:"the zones with secondaries; only on nodes with the role dns"`
 
 	Databases []lag.Status         `json:"databases,omitempty" doc:"replication of the configured databases"`
 	Failovers []promotion.Overview `json:"failovers,omitempty" doc:"the databases with automatic failover"`

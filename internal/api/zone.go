@@ -56,6 +56,7 @@ type ZoneDiff struct {
 // ZoneBackend manages the zones. Names are canonical: in lower case, with the final dot.
 type ZoneBackend interface {
 	Zones(ctx context.Context) ([]Zone, error)
+	ZoneStatus(ctx context.Context, name string) (ZoneStatus, error)
 	// ZoneDump writes the served zone as a master file. It writes nothing if it fails to find the
 	// zone.
 	ZoneDump(ctx context.Context, name string, w io.Writer) error

@@ -70,6 +70,7 @@ var sections = []struct {
 	{"sites", (*state).sites},
 	{"history", (*state).history},
 	{"routes", (*state).routes},
+	{"secondaries", (*state).secondaries},
 	{"data", (*state).data},
 	{"plans", (*state).recoveryPlans},
 	{"foot", (*state).foot},

@@ -14,7 +14,7 @@ type Cluster struct {
 	Nodes []policy.NodeID // all configured nodes, sorted
 	// Ready has the nodes whose entries count, sorted: see decide.State.ReadyNodes.
 	Ready   []policy.NodeID
-	Reports map[policy.NodeID]Report // the last report of each node, also of Self
+	Reports map[policy.NodeID]Report // the last report of each reachable node, also of Self
 	Quorum  bool
 	// Rejoined is the last time that Self returned with a data folder that was empty or old; zero if it never did.
 	Rejoined time.Time

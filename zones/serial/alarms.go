@@ -1,0 +1,40 @@
+package serial
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// alarmAfter is the time for which a secondary may be out of sync without an alarm.
+const alarmAfter = 5 * time.Minute
+
+// Alarms returns one alarm for each overdue secondary, however many zones it has. Only the writer of a
+// zone reports it, or every node while there is no writer.
+func Alarms(zones []Status, self policy.NodeID, now time.Time) (list []policy.AlarmStatus) {
+	zones = slices.DeleteFunc(slices.Clone(zones), func(z Status) bool { return z.Writer != self && z.Writer != "" })
+	for _, s := range Servers(zones) {
+		if !s.Overdue(now) {
+			continue
+		}
+		zone := strings.TrimSuffix(s.Zone, ".")
+		a := policy.AlarmStatus{
+			Code: policy.AlarmSecondaryBehind, Severity: policy.Warning, Cause: "secondary/" + s.Address(), Since: s.Since, Shared: true,
+			Title:  fmt.Sprintf("secondary %s is not in sync", s.Address()),
+			Detail: fmt.Sprintf("%s is %s at %s%s", zone, s.State, s.Name, words.Prefix(": ", s.Reason)),
+			Advice: s.Advice, Command: "pharos zone status " + zone,
+		}
+		if s.State == Unknown {
+			a.Detail = fmt.Sprintf("the serial of %s at %s is unknown%s", zone, s.Name, words.Prefix(": ", s.Reason))
+		}
+		if more := s.Zones - s.InSync - 1; more > 0 {
+			a.Detail += fmt.Sprintf(" (and %s)", words.Count(more, "more zone"))
+		}
+		list = append(list, a)
+	}
+	return list
+}

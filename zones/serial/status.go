@@ -1,0 +1,122 @@
+package serial
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// Status is the state of a zone with secondaries, as one node sees it.
+type Status struct {
+	Zone        string            `json:"zone"`
+	Serial      uint32            `json:"serial" doc:"of the newest version; 0 before the first"`
+	Writer      policy.NodeID     `json:"writer,omitzero" doc:"the node that writes the versions; absent if no node can"`
+	Nodes       []policy.NodeID   `json:"nodes" doc:"the reachable nodes that transfer the newest version"`
+	Secondaries []SecondaryStatus `json:"secondaries"`
+}
+
+// State compares the serial of a secondary with the newest version.
+type State string
+
+// The states of a secondary.
+const (
+	InSync  State = "in sync"
+	Behind  State = "behind"
+	Ahead   State = "ahead"
+	Unknown State = "unknown" // the last query for its serial has failed, or there was none
+)
+
+// SecondaryStatus is the result of the last query for the serial of a secondary.
+type SecondaryStatus struct {
+	Secondary
+	State   State     `json:"state" enum:"in sync,behind,ahead,unknown"`
+	Serial  uint32    `json:"serial,omitzero"`
+	Since   time.Time `json:"since,omitzero" doc:"time since which it is not in sync"`
+	Checked time.Time `json:"checked,omitzero" doc:"time of the last query"`
+	Reason  string    `json:"reason,omitzero" doc:"why it is not in sync, if that is known"`
+	Advice  string    `json:"advice,omitzero" doc:"next step"`
+}
+
+// Address returns the address of the server, with its port unless that is 53.
+func (s Secondary) Address() string {
+	if s.Server.Port() == 53 {
+		return s.Server.Addr().String()
+	}
+	return s.Server.String()
+}
+
+// Text returns the state with its duration and reason: "behind for 6m: it answers SERVFAIL".
+func (s SecondaryStatus) Text(now time.Time) string {
+	if s.Since.IsZero() {
+		return string(s.State)
+	}
+	return fmt.Sprintf("%s for %s%s", s.State, words.Age(now.Sub(s.Since)), words.Prefix(": ", s.Reason))
+}
+
+// Overdue reports whether the secondary has not been in sync for five minutes.
+func (s SecondaryStatus) Overdue(now time.Time) bool {
+	return !s.Since.IsZero() && now.Sub(s.Since) >= alarmAfter
+}
+
+// status returns the state of the zone after the last step.
+func (z *Zone) status(c Cluster) Status {
+	s := Status{Zone: z.name, Serial: z.newest.Serial(), Writer: c.Writer(z.name), Nodes: []policy.NodeID{}}
+	for _, node := range c.Nodes {
+		if s.Serial != 0 && c.Reports[node].Zones[z.name] == s.Serial {
+			s.Nodes = append(s.Nodes, node)
+		}
+	}
+	s.Secondaries = words.Each(z.secondaries, func(sec *secondary) SecondaryStatus { return sec.status(z.newest) })
+	return s
+}
+
+func (s *secondary) status(newest Version) SecondaryStatus {
+	st := SecondaryStatus{Secondary: s.Secondary, State: Unknown, Serial: s.serial, Since: s.behind, Checked: s.checked}
+	switch {
+	case s.has(newest):
+		st.State, st.Since = InSync, time.Time{}
+	case s.err != nil:
+		st.Reason, st.Advice = s.err.Error(), fmt.Sprintf("check that %s is running, is reachable from the nodes, and has the zone", s.Address())
+	case !s.known || newest.Number == 0:
+	case higher(s.serial, newest.Serial()):
+		st.State, st.Advice = Ahead, fmt.Sprintf("check that %s has no other primary, and does not change the serial itself", s.Address())
+	default:
+		st.State, st.Advice = Behind, fmt.Sprintf("check that %s accepts NOTIFY from the nodes, and can reach them over TCP", s.Address())
+	}
+	return st
+}
+
+// Server is a secondary with all its zones.
+type Server struct {
+	Zone            string // the zone that has not been in sync for the longest time, or the first zone
+	SecondaryStatus        // for that zone
+	Zones, InSync   int
+}
+
+// Servers groups the states of zones by their secondaries, which are sorted.
+func Servers(zones []Status) []Server {
+	var list []Server
+	index := map[netip.AddrPort]int{}
+	for _, z := range zones {
+		for _, s := range z.Secondaries {
+			i, listed := index[s.Server]
+			if !listed {
+				i, index[s.Server] = len(list), len(list)
+				list = append(list, Server{Zone: z.Zone, SecondaryStatus: s})
+			}
+			server := &list[i]
+			if server.Zones++; s.State == InSync {
+				server.InSync++
+			} else if server.Since.IsZero() || s.Since.Before(server.Since) {
+				server.Zone, server.SecondaryStatus = z.Zone, s
+			}
+		}
+	}
+	slices.SortFunc(list, func(a, b Server) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.Server.Compare(b.Server)) })
+	return list
+}
