@@ -100,6 +100,7 @@ const (
 	AlarmZoneNotServed  AlarmCode = "zone-not-served"
 	AlarmZoneNotSteered AlarmCode = "zone-not-steered"
 	AlarmZoneOutdated   AlarmCode = "zone-outdated"
+	AlarmZoneDSMismatch AlarmCode = "zone-ds-mismatch"
 
 	AlarmSecondaryBehind AlarmCode = "secondary-behind"
 

@@ -187,7 +187,7 @@ func (c *checked) delegations(ctx context.Context, resolver string) error {
 		return err
 	}
 	for _, z := range c.zones {
-		c.Delegation = append(c.Delegation, delegation.Resolver{Address: server}.Check(ctx, z))
+		c.Delegation = append(c.Delegation, delegation.Resolver{Address: server}.Check(ctx, z, c.settings.Zones...))
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/miekg/dns"
 	"github.com/spf13/cobra"
 
 	"github.com/scloudstack/pharos/internal/api"
@@ -17,6 +18,7 @@ import (
 func (a *app) reloadCmd() *cobra.Command {
 	var confirm time.Duration
 	var unlessTrial bool
+	var accept []string
 	cmd := &cobra.Command{
 		Use:   "reload",
 		Short: "Load the configuration of one node again",
@@ -26,7 +28,11 @@ reachable nodes that still run different files.
 A configuration with an error is rejected as a whole, and the node keeps the one
 that it runs. With --confirm, the node returns to the previous configuration
 unless 'pharos reload confirm' follows in time. A later reload without --confirm
-also confirms.`,
+also confirms.
+
+A change of a zone's DNSSEC keys is rejected if it comes too early for the
+caches of resolvers, or for the DS record at the parent. --accept skips this
+check: validating resolvers may then reject the answers of the zone.`,
 		Example: `  pharos check --diff && pharos reload
   pharos reload --confirm 5m
   pharos reload confirm`,
@@ -36,7 +42,9 @@ also confirms.`,
 				return usagef("--confirm %s: expected a positive duration", confirm)
 			}
 			return a.callNode(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				r, err := c.Reload(ctx, api.ReloadRequest{Confirm: api.Duration(confirm), UnlessTrial: unlessTrial})
+				r, err := c.Reload(ctx, api.ReloadRequest{
+					Confirm: api.Duration(confirm), UnlessTrial: unlessTrial, Accept: words.Each(accept, dns.CanonicalName),
+				})
 				if err != nil {
 					return mayBeApplied(err)
 				}
@@ -57,6 +65,7 @@ also confirms.`,
 	}
 	durationFlag{value: &confirm}.add(cmd, "confirm", 0, "return to the previous configuration after this `time` unless confirmed")
 	cmd.Flags().BoolVar(&unlessTrial, "unless-trial", false, "fail while a configuration waits for its confirmation; for scripts")
+	cmd.Flags().StringSliceVar(&accept, "accept", nil, "change the DNSSEC keys of this `zone`, also if it is too early")
 	cmd.AddCommand(a.reloadConfirmCmd())
 	return cmd
 }

@@ -32,7 +32,8 @@ type DiffResult struct {
 type ReloadRequest struct {
 	Confirm Duration `json:"confirm,omitzero" doc:"time after which the previous configuration returns unless this one is confirmed; 0: keep it"`
 	// UnlessTrial is for scripts, which must not confirm a trial.
-	UnlessTrial bool `json:"unless_trial,omitempty" doc:"fail (409) while a configuration is on trial, instead of confirming it"`
+	UnlessTrial bool     `json:"unless_trial,omitempty" doc:"fail (409) while a configuration is on trial, instead of confirming it"`
+	Accept      []string `json:"accept,omitempty" doc:"zones, in lower case and with the final dot, whose DNSSEC keys may change at once"`
 }
 
 // ReloadResult is the effect of a reload.

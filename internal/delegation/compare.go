@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/miekg/dns"
@@ -32,11 +31,13 @@ var errMissing = errors.New("does not delegate")
 type referral struct {
 	hosts []string
 	glue  map[string][]netip.Addr
-	keys  []string // key tags of the DS records at the parent
+	spec  zones.Spec // of the zone
+	ds    []*dns.DS  // at the parent
 }
 
-// Check compares a zone with the answers of each server of its parent.
-func (r Resolver) Check(ctx context.Context, z *zones.Zone) Report {
+// Check compares a zone with the answers of each server of its parent. The keys of the zone are in
+// configured.
+func (r Resolver) Check(ctx context.Context, z *zones.Zone, configured ...zones.Spec) Report {
 	report := Report{Zone: z.Name()}
 	if report.Zone == "." {
 		report.Error = "the root has no parent"
@@ -49,6 +50,9 @@ func (r Resolver) Check(ctx context.Context, z *zones.Zone) Report {
 	}
 	report.Parent = up.zone
 	own := ofZone(z)
+	if i := slices.IndexFunc(configured, func(s zones.Spec) bool { return s.Name == z.Name() }); i >= 0 {
+		own.spec = configured[i]
+	}
 	var errs []error
 	for _, server := range up.servers {
 		theirs, err := referralFrom(ctx, server, z.Name())
@@ -112,36 +116,13 @@ func referralFrom(ctx context.Context, server netip.AddrPort, zone string) (refe
 	for _, host := range theirs.hosts {
 		theirs.glue[host] = addressesIn(m.Extra, host)
 	}
-	theirs.keys, err = signingKeys(ctx, server, zone)
+	theirs.ds, err = dsFrom(ctx, server, zone)
 	return theirs, err
-}
-
-// signingKeys returns the key tags of the DS records that a server of the parent has for the zone.
-func signingKeys(ctx context.Context, server netip.AddrPort, zone string) ([]string, error) {
-	m, err := ask(ctx, server, zone, dns.TypeDS, false)
-	if err != nil {
-		return nil, err
-	}
-	if m.Rcode != dns.RcodeSuccess {
-		return nil, fmt.Errorf("ask %s for %s DS: %s", server, zone, dns.RcodeToString[m.Rcode])
-	}
-	var keys []string
-	for _, rr := range m.Answer {
-		if ds, ok := rr.(*dns.DS); ok {
-			keys = append(keys, strconv.Itoa(int(ds.KeyTag)))
-		}
-	}
-	slices.Sort(keys)
-	return slices.Compact(keys), nil
 }
 
 // compare lists the differences that an operator has to fix, and on which side.
 func compare(zone string, own, theirs referral) []string {
-	var found []string
-	if len(theirs.keys) > 0 {
-		found = append(found, fmt.Sprintf("the parent has a DS record (key tag %s), but the zone is served without signatures: "+
-			"validating resolvers reject its answers. Remove the DS record at the parent", strings.Join(theirs.keys, ", ")))
-	}
+	found := compareDS(own.spec, theirs.ds)
 	for _, host := range own.hosts {
 		if !slices.Contains(theirs.hosts, host) {
 			found = append(found, fmt.Sprintf("NS %s is in the zone, not at the parent", host))

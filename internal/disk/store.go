@@ -31,6 +31,8 @@ import (
 const (
 	// ConfigurationFile is a copy of the last confirmed configuration.
 	ConfigurationFile = "configuration.json"
+	// KeyHistoryFile has the public keys of signed zones, with the times of their rollovers.
+	KeyHistoryFile = "dnssec-keys.json"
 
 	DatabaseFile = "state.db"
 )

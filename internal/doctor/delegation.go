@@ -27,7 +27,7 @@ func (d *doctor) delegationOf(ctx context.Context, z *zones.Zone) []Finding {
 	}
 	asking, cancel := context.WithTimeout(ctx, 2*d.Timeout) // the resolver, then the parent
 	defer cancel()
-	r := delegation.Resolver{Address: resolver}.Check(asking, z)
+	r := delegation.Resolver{Address: resolver}.Check(asking, z, d.Settings.Zones...)
 	switch {
 	case r.Missing:
 		if answer, err := d.askSOA(ctx, port{network: "udp", address: resolver}, z.Name()); err == nil && len(answer.Answer) > 0 {

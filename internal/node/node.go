@@ -92,6 +92,7 @@ type Node struct {
 	drills     *drill.Manager
 	promoter   *promoter
 	dashboard  *web.Dashboard
+	zoneKeys   zoneKeys
 	trial      trial
 	copies     configCopies
 	mainFile   string // path of the configuration, as given
@@ -133,7 +134,8 @@ func (n *Node) build(settings *config.Settings, st disk.Stored) error {
 		return err
 	}
 	n.mainFile = settings.Path
-	settings, wentBack := n.startSettings(settings)
+	n.loadKeyHistory(settings.DataDir)
+	settings, wentBack := n.startSettings(settings, n.startsWithEarlyKeyStep(settings, st.Stamped))
 	first := n.firstDeployment(settings)
 	n.keeper.Take(first.loadedZones())
 	n.current.running, n.current.rolledBack = first, wentBack

@@ -105,6 +105,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.dashboardPart, // before the API, which serves it
 		n.apiPart,
 		n.zonesPart,
+		n.keysPart,
 		n.reloadPart,
 		n.filesPart,
 		n.listenPart,

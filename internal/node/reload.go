@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/cluster"
@@ -49,6 +50,9 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 			"otherwise the previous one returns at %s", n.state().confirmBy.UTC().Format(time.DateTime))
 	}
 	next, err := n.loadNext(before)
+	if err == nil {
+		err = n.checkKeySteps(ctx, next, r.Accept)
+	}
 	var rev *policy.Revision
 	copies := n.copies
 	if err == nil && r.Confirm > 0 {
@@ -95,6 +99,9 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 		why = "ends the trial of the previous one"
 	case r.Confirm > 0:
 		why = "on trial until " + result.ConfirmBy.UTC().Format(time.DateTime)
+	}
+	if len(r.Accept) > 0 {
+		why = strings.TrimPrefix(why+"; keys of "+words.And(r.Accept)+" accepted with --accept", "; ")
 	}
 	n.record(ctx, deployRecords(author, why, before, next, result.Names)...)
 	signal(n.trial.changed)
@@ -247,7 +254,7 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 			result.Refused = append(result.Refused, policy.ProblemsOf(err)...)
 		}
 	}
-	result.Refused = slices.Concat(result.Refused, n.needRestart(before.settings, settings), settings.UnknownProfiles())
+	result.Refused = slices.Concat(result.Refused, n.needRestart(before.settings, settings), settings.UnknownProfiles(), n.earlyKeySteps(ctx, settings, nil))
 	if result.Names, err = n.previewConfig(ctx, settings.Policy); err != nil {
 		return result, err
 	}

@@ -51,10 +51,10 @@ func (k savedConfig) load(dataDir string, opt config.Options) (*config.Settings,
 	return settings, err
 }
 
-// startSettings returns the settings to start with. If the given settings were rejected, or on
-// trial and never confirmed, it returns the last confirmed settings and the time when they were
-// saved.
-func (n *Node) startSettings(given *config.Settings) (*config.Settings, time.Time) {
+// startSettings returns the settings to start with. If the given settings are unsafe, were
+// rejected, or were on trial and never confirmed, it returns the last confirmed settings and the time
+// when they were saved.
+func (n *Node) startSettings(given *config.Settings, unsafe bool) (*config.Settings, time.Time) {
 	onDisk, err := takeSnapshot(given)
 	if err != nil {
 		n.log.Warn("can't save a copy of the configuration", "error", err)
@@ -64,6 +64,9 @@ func (n *Node) startSettings(given *config.Settings) (*config.Settings, time.Tim
 	k, err := readSavedConfig(filepath.Join(given.DataDir, disk.ConfigurationFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.log.Error("can't read the confirmed configuration", "error", err)
+	}
+	if unsafe {
+		k.Rejected = onDisk.digest()
 	}
 	if err == nil && k.Rejected != "" && k.Rejected == onDisk.digest() && k.Rejected != k.Files.digest() {
 		settings, err := k.load(given.DataDir, n.opt.Load)

@@ -219,6 +219,7 @@ func (n *Node) deploy(ctx context.Context, next *deployment, reconfigured bool) 
 	if err == nil {
 		n.updateState(func(s *nodeState) { s.running = next })
 		n.keeper.Take(next.loadedZones())
+		n.trackKeys(next)
 	}
 	return rev, err
 }

@@ -37,10 +37,7 @@ type Lookup [2]Response
 
 // Resolve asks for both address families of a host.
 func (r Resolver) Resolve(ctx context.Context, host string) (l Lookup) {
-	servers := r.Servers
-	if len(servers) == 0 {
-		servers = systemServers(resolvConf) // each time, because DHCP can change the file
-	}
+	servers := r.Addresses()
 	var both sync.WaitGroup
 	for i, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
 		both.Go(func() {
@@ -49,6 +46,14 @@ func (r Resolver) Resolve(ctx context.Context, host string) (l Lookup) {
 	}
 	both.Wait()
 	return l
+}
+
+// Addresses returns the resolvers to ask, at least one.
+func (r Resolver) Addresses() []netip.AddrPort {
+	if len(r.Servers) > 0 {
+		return r.Servers
+	}
+	return systemServers(resolvConf) // each time, because DHCP can change the file
 }
 
 // systemServers returns the resolvers in a file like resolv.conf, or else the default of the C library.

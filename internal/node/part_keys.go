@@ -1,0 +1,176 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/internal/delegation"
+	"github.com/scloudstack/pharos/internal/disk"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/zones"
+	"github.com/scloudstack/pharos/zones/rollover"
+)
+
+const (
+	parentInterval = 5 * time.Minute  // between two queries for the DS records of a zone
+	parentTimeout  = 15 * time.Second // for the resolvers and the parent together
+	maxKeyHistory  = 64 << 20         // bytes of disk.KeyHistoryFile
+)
+
+// zoneKeys is the history of the keys of all signed zones.
+type zoneKeys struct {
+	rollover.Tracker
+	path     string
+	deployed chan struct{} // signals that the node serves other zones
+}
+
+// keysPart stores the history of the keys of signed zones, and compares them with the DS records at
+// their parents.
+func (n *Node) keysPart(b *builder) (part, error) {
+	n.trackKeys(b.first)
+	return part{
+		name: "keys", run: n.watchParents, stopWithin: stopWithin,
+		alarms: func() []policy.AlarmStatus { return rollover.Alarms(n.zoneKeys.Status(clock())) },
+	}, nil
+}
+
+// loadKeyHistory reads the history. Without it, the configured keys count as the first of their zones.
+func (n *Node) loadKeyHistory(dataDir string) {
+	n.zoneKeys.path, n.zoneKeys.deployed = filepath.Join(dataDir, disk.KeyHistoryFile), make(chan struct{}, 1)
+	data, err := bounded.ReadFile(n.zoneKeys.path, maxKeyHistory)
+	if err == nil {
+		err = n.zoneKeys.Load(data)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		n.log.Error("can't read the history of DNSSEC keys; the waiting times of a rollover are lost", "error", err)
+	}
+}
+
+func (n *Node) saveKeyHistory() {
+	if err := n.zoneKeys.Save(func(data []byte) error { return disk.WriteFile(n.zoneKeys.path, data) }); err != nil {
+		n.log.Warn("can't save the history of DNSSEC keys", "error", err)
+	}
+}
+
+// publishedKeys returns the keys with which the node signs a zone, in their order.
+func publishedKeys(s *config.Settings, zone zones.Spec) (keys []rollover.PublicKey) {
+	if s.Observe || !s.Node.Roles.DNS {
+		return nil
+	}
+	for _, k := range zone.Keys {
+		keys = append(keys, rollover.PublicKey{Flags: k.DNSKEY.Flags, Algorithm: k.DNSKEY.Algorithm, Base64: k.DNSKEY.PublicKey})
+	}
+	return keys
+}
+
+// trackKeys records that the node serves a deployment.
+func (n *Node) trackKeys(d *deployment) {
+	versions := make(map[string]rollover.Served, len(d.zones))
+	for i := range d.zones {
+		z := &d.zones[i]
+		v := rollover.Served{Keys: publishedKeys(d.settings, z.Spec)}
+		if len(v.Keys) > 0 && z.served != nil {
+			v.KeyTTL, v.MaxTTL = rollover.TTLs(z.served, d.settings.Policy.Services)
+		}
+		versions[z.Spec.Name] = v
+	}
+	n.zoneKeys.Serve(versions, clock())
+	signal(n.zoneKeys.deployed)
+}
+
+// watchParents asks the parents of all signed zones, at intervals and after each deployment.
+func (n *Node) watchParents(ctx context.Context) error {
+	for {
+		var again <-chan time.Time
+		select {
+		case <-n.zoneKeys.deployed: // this round covers it
+		default:
+		}
+		n.saveKeyHistory()
+		for _, zone := range n.zoneKeys.Zones() {
+			_ = n.askParent(ctx, n.state().running.settings, zone) // the status has the error
+			again = time.After(parentInterval)
+		}
+		n.saveKeyHistory()
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-n.zoneKeys.deployed:
+		case <-again:
+		}
+	}
+}
+
+// askParent updates the DS records of a zone.
+func (n *Node) askParent(ctx context.Context, s *config.Settings, zone string) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, parentTimeout)
+	defer cancel()
+	var records []*dns.DS
+	for _, resolver := range s.Hosts.Resolver.Addresses() {
+		if records, err = (delegation.Resolver{Address: resolver}).DS(ctx, zone); err == nil {
+			break
+		}
+	}
+	n.zoneKeys.SetDS(zone, records, err, clock())
+	return err
+}
+
+// earlyKeySteps returns a problem for each zone whose list of keys changes too early, except for
+// the accepted zones.
+func (n *Node) earlyKeySteps(ctx context.Context, next *config.Settings, accepted []string) (ps policy.Problems) {
+	for _, spec := range next.Zones {
+		keys := publishedKeys(next, spec)
+		if slices.Contains(accepted, spec.Name) {
+			continue
+		}
+		var err error
+		if n.zoneKeys.State(spec.Name).Removes(keys) {
+			if err = n.askParent(ctx, next, spec.Name); err != nil {
+				err = fmt.Errorf("a key is removed, but the parent can't be asked for its DS records: %w", err)
+			}
+		}
+		if err == nil {
+			err = n.zoneKeys.State(spec.Name).Check(keys, clock())
+		}
+		if err != nil {
+			ps = append(ps, policy.Problem{File: next.Path, Text: fmt.Sprintf(
+				"zone %s: %v; `pharos reload --accept %[1]s` skips this check", spec.Name, err)})
+		}
+	}
+	return ps
+}
+
+// checkKeySteps returns *api.Rejected if a reload changes a list of keys too early.
+func (n *Node) checkKeySteps(ctx context.Context, next *deployment, accepted []string) error {
+	for _, name := range accepted {
+		if next.zone(name) == nil {
+			return api.ErrNotFound.Errorf("no zone %s is configured; see pharos zone list", name)
+		}
+	}
+	if ps := n.earlyKeySteps(ctx, next.settings, accepted); len(ps) > 0 {
+		return &api.Rejected{Subject: "configuration " + next.settings.Path, Problems: ps}
+	}
+	return nil
+}
+
+// startsWithEarlyKeyStep reports whether a start with these settings would change a list of keys too
+// early. DNS must not wait for the parent, so its last answer counts.
+func (n *Node) startsWithEarlyKeyStep(s *config.Settings, lastServed time.Time) bool {
+	for _, spec := range s.Zones {
+		if err := n.zoneKeys.State(spec.Name).CheckStart(publishedKeys(s, spec), lastServed, clock()); err != nil {
+			n.log.Error("the list of DNSSEC keys changed too early", "zone", spec.Name, "error", err)
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,163 @@
+package rollover
+
+import (
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/miekg/dns"
+)
+
+const zone = "shop.example."
+
+// keys returns a key for each letter.
+func keys(letters string) (list []PublicKey) {
+	for _, letter := range []byte(letters) {
+		list = append(list, PublicKey{257, dns.ED25519, base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{letter}, 32))})
+	}
+	return list
+}
+
+// history changes a zone whose DNSKEY records have a TTL of 1 h, its other records 4 h, and its DS records 24 h.
+type history struct {
+	Tracker
+	now time.Time
+}
+
+func (h *history) serve(letters string) *history { return h.serveWith(letters, time.Hour) }
+
+func (h *history) serveWith(letters string, keyTTL time.Duration) *history {
+	h.Serve(map[string]Served{zone: {keys(letters), keyTTL, 4 * time.Hour}}, h.now)
+	return h
+}
+
+func (h *history) ds(letters string) *history {
+	var records []*dns.DS
+	for _, k := range keys(letters) {
+		ds := k.record(zone).ToDS(dns.SHA384)
+		ds.Hdr.Ttl, ds.Digest = 86400, strings.ToUpper(ds.Digest)
+		records = append(records, ds)
+	}
+	h.SetDS(zone, records, nil, h.now)
+	return h
+}
+
+func (h *history) wait(hours time.Duration) *history {
+	h.now = h.now.Add(hours * time.Hour)
+	return h
+}
+
+func signed() *history { return (&history{now: time.Unix(1.8e9, 0).UTC()}).serve("a").ds("a").wait(99) }
+func moved() *history  { return signed().serve("ab").wait(1).serve("ba") }
+
+func TestCheck(t *testing.T) {
+	for name, tc := range map[string]struct {
+		history    *history
+		next, want string
+	}{
+		"first key":                    {new(history), "a", ""},
+		"no change":                    {signed(), "a", ""},
+		"append":                       {signed(), "ab", ""},
+		"prepend":                      {signed(), "ba", "not published yet"},
+		"replace":                      {signed(), "b", "not published yet"},
+		"move early":                   {signed().serve("ab"), "ba", "DNSKEY records without it: wait until 2027-01-19 12:00:00 UTC"},
+		"move":                         {signed().serve("ab").wait(1), "ba", ""},
+		"a reload restarts no wait":    {signed().serve("ab").wait(1).serve("ab"), "ba", ""},
+		"TTL lowered just before":      {signed().serveWith("a", 9*time.Hour).serve("a").serve("ab").wait(8), "ba", "DNSKEY records without it"},
+		"unchanged after an emergency": {signed().serve("ba"), "ba", ""},
+		"move back":                    {moved(), "ab", ""},
+		"give up":                      {signed().serve("ab"), "a", ""},
+		"move and remove":              {signed().serve("ab").ds("b").wait(99), "b", "still signs the answers"},
+		"remove with DS":               {moved().wait(99).ds("ab"), "b", "the DS record at the parent refers to it"},
+		"remove with cached DS":        {moved().wait(99).ds("b").wait(23).ds("b"), "b", "may have its DS record"},
+		"remove with cached answers":   {signed().serve("ab").ds("b").wait(99).serve("ba").wait(3), "b", "answers with its signatures"},
+		"remove":                       {moved().ds("b").wait(24), "b", ""},
+		"unsign with DS":               {signed(), "", "the parent has a DS record"},
+		"unsign with cached DS":        {signed().ds("").wait(23), "", "may have its DS record"},
+		"unsign":                       {signed().ds("").wait(24), "", ""},
+		"repair a mismatch":            {signed().ds("c"), "c", ""},
+	} {
+		err := tc.history.State(zone).Check(keys(tc.next), tc.history.now)
+		if (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) {
+			t.Errorf("%s: found %v, expected %q", name, err, tc.want)
+		}
+	}
+}
+
+func TestCheckStart(t *testing.T) {
+	h := signed()
+	for down, rejected := range map[time.Duration]bool{time.Minute: true, 2 * time.Hour: false} {
+		if err := h.State(zone).CheckStart(keys("ba"), h.now.Add(-down), h.now); (err != nil) != rejected {
+			t.Errorf("after %s: found %v", down, err)
+		}
+	}
+}
+
+func TestLoweredTTLOfTheDS(t *testing.T) {
+	h := moved().wait(99)
+	h.SetDS(zone, []*dns.DS{keys("a")[0].record(zone).ToDS(dns.SHA256)}, nil, h.now) // with a TTL of 0
+	if err := h.ds("b").wait(23).State(zone).Check(keys("b"), h.now); err == nil {
+		t.Error("the key can be removed before the former TTL has passed")
+	}
+}
+
+func TestNextStep(t *testing.T) {
+	a, b := keys("a")[0].Tag(), keys("b")[0].Tag()
+	for name, tc := range map[string]struct {
+		history *history
+		want    Step
+		hours   time.Duration
+		alarms  int
+	}{
+		"in order":           {history: signed()},
+		"just signed":        {new(history).serve("a").ds(""), Step{Action: SetDS, Key: a}, 4, 0},
+		"appended":           {signed().serve("ab"), Step{Action: MoveToFront, Key: b}, 1, 0},
+		"moved":              {moved(), Step{Action: SetDS, Key: b}, 0, 0},
+		"both DS records":    {moved().ds("ab"), Step{Action: SetDS, Key: b}, 0, 0},
+		"new node":           {new(history).serve("ba").ds("a"), Step{Action: SetDS, Key: b}, 0, 0},
+		"DS replaced":        {moved().ds("b"), Step{Action: RemoveKey, Key: a}, 24, 0},
+		"DS of another key":  {signed().ds("c"), Step{Action: SetDS, Key: a}, 0, 1},
+		"unsigned too early": {signed().serve(""), Step{Action: RemoveDS}, 0, 1},
+	} {
+		if tc.hours > 0 {
+			tc.want.From = tc.history.now.Add(tc.hours * time.Hour)
+		}
+		status := tc.history.Status(tc.history.now)
+		if diff := cmp.Diff(tc.want, status[0].Next); diff != "" || len(Alarms(status)) != tc.alarms {
+			t.Errorf("%s: found the alarms %v, and (-want +got):\n%s", name, Alarms(status), diff)
+		}
+	}
+}
+
+func TestDSWithTheRightTagAndAWrongDigest(t *testing.T) {
+	h := signed()
+	ds := keys("a")[0].record("other.example.").ToDS(dns.SHA256)
+	h.SetDS(zone, []*dns.DS{ds}, nil, h.now)
+	h.SetDS(zone, nil, errors.New("timeout"), h.now) // resolves no alarm
+	if s := h.Status(h.now)[0]; s.Parent != ParentMismatch || s.Error != "timeout" {
+		t.Errorf("found %+v", s)
+	}
+}
+
+func TestStatesSurviveARestart(t *testing.T) {
+	h := moved().ds("b")
+	var restarted Tracker
+	if err := h.Save(restarted.Load); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(h.State(zone), restarted.State(zone)); diff != "" {
+		t.Errorf("(-saved +loaded):\n%s", diff)
+	}
+	for _, unchanged := range []*history{h.wait(1).serve("ba").ds("b"), new(history).serve("")} {
+		if err := unchanged.Save(func([]byte) error { return errors.New("written without a change") }); err != nil {
+			t.Error(err)
+		}
+	}
+	if left := h.serve("").ds("").Zones(); len(left) > 0 {
+		t.Errorf("found states of %v without keys and DS records", left)
+	}
+}
