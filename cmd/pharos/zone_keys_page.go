@@ -21,12 +21,16 @@ func (p *page) zoneKeys(s api.ZoneStatus) {
 		rollover.ParentUnknown:  "DS at the parent is unknown",
 		rollover.ParentNoDS:     "no DS at the parent",
 		rollover.ParentMatches:  "DS at the parent matches",
-		rollover.ParentMismatch: p.paint(red, "DS at the parent matches no key"),
+		rollover.ParentMismatch: "DS at the parent matches no key",
 	}[keys.Parent])
 	if !s.SignedUntil.IsZero() {
 		facts = append(facts, "signatures valid until "+s.SignedUntil.UTC().Format("2 January"))
 	}
-	p.linef("DNSSEC  %s", strings.Join(facts, ", "))
+	if line := strings.Join(facts, ", "); keys.Parent == rollover.ParentMismatch {
+		p.linef("DNSSEC  %s", p.paint(red, line))
+	} else {
+		p.linef("DNSSEC  %s", line)
+	}
 	if len(keys.Keys) > 1 {
 		others := words.Each(keys.Keys[1:], func(tag uint16) string { return fmt.Sprint("key ", tag) })
 		p.linef("        also published: %s; the list changed %s ago", words.And(others), words.Age(s.Now.Sub(keys.Changed)))
@@ -35,7 +39,7 @@ func (p *page) zoneKeys(s api.ZoneStatus) {
 		p.linef("        %s", p.paint(yellow, "the parent can't be asked now: "+words.OneLine(keys.Error)))
 	}
 	if keys.Next.Action == rollover.SetDS || keys.Parent == rollover.ParentUnknown {
-		p.linef("%s", keys.DS)
+		p.verbatimf("%s", keys.DS)
 	}
 }
 

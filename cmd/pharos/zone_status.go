@@ -20,7 +20,7 @@ func (a *app) zoneStatusCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status ZONE",
 		Short: "Show the serial of a zone, its keys and its secondaries",
-		Long:  "The node asks each secondary for its serial now.",
+		Long:  "The node asks each secondary for its serial now, and the parent for the DS.",
 		Example: `  pharos zone status shop.example
   pharos zone status shop.example -o json`,
 		Args:              requireArgs("ZONE"),
@@ -38,6 +38,10 @@ func (p *page) zoneStatus(s api.ZoneStatus) {
 		problem, _, _ := strings.Cut(s.Zone.Problem, "\n")
 		p.linef("%s", p.paint(red, problem))
 		next = append(next, "pharos zone list")
+	}
+	if s.DNSSEC != nil {
+		p.zoneKeys(s)
+		next = append(next, keyAdvice(s.DNSSEC))
 	}
 	if s.Versions != nil {
 		p.secondaryTable(s.Versions.Secondaries, s.Now)

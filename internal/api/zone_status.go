@@ -9,6 +9,7 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/zones/rollover"
 	"github.com/scloudstack/pharos/zones/serial"
 )
 
@@ -18,11 +19,14 @@ type ZoneStatus struct {
 	Now      time.Time       `json:"now"`
 	Servers  []policy.NodeID `json:"servers" doc:"the configured nodes with the role dns"`
 	Versions *serial.Status  `json:"versions,omitempty" doc:"only if the zone has secondaries"`
+
+	DNSSEC      *rollover.Status `json:"dnssec,omitempty" doc:"only if the node signs the zone, or has signed it and the DS record is left"`
+	SignedUntil time.Time        `json:"signed_until,omitzero" doc:"expiry of the oldest signature"`
 }
 
 func (h handlers) registerZoneStatus(api huma.API) {
 	register(api, newOperation(Read, http.MethodGet, "/v1/zones/{zone}/status", "zone-status",
-		"State of a zone", "Asks the secondaries of the zone for their serials.", http.StatusNotFound),
+		"State of a zone", "Asks the secondaries of the zone for their serials, and its parent for the DS records.", http.StatusNotFound),
 		func(ctx context.Context, _ Caller, in *zoneInput) (ZoneStatus, error) {
 			name, err := checkZone(in.Zone)
 			if err != nil {

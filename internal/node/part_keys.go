@@ -24,6 +24,7 @@ import (
 const (
 	parentInterval = 5 * time.Minute  // between two queries for the DS records of a zone
 	parentTimeout  = 15 * time.Second // for the resolvers and the parent together
+	statusTimeout  = 4 * time.Second  // the same while an operator waits
 	maxKeyHistory  = 64 << 20         // bytes of disk.KeyHistoryFile
 )
 
@@ -123,6 +124,22 @@ func (n *Node) askParent(ctx context.Context, s *config.Settings, zone string) (
 	}
 	n.zoneKeys.SetDS(zone, records, err, clock())
 	return err
+}
+
+// keyStatus asks the parent of a zone, and returns the status of its keys; nil if it has no history.
+func (n *Node) keyStatus(ctx context.Context, zone string) *rollover.Status {
+	if !slices.Contains(n.zoneKeys.Zones(), zone) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	_ = n.askParent(ctx, n.state().running.settings, zone) // the status has the error
+	for _, s := range n.zoneKeys.Status(clock()) {
+		if s.Zone == zone {
+			return &s
+		}
+	}
+	return nil
 }
 
 // earlyKeySteps returns a problem for each zone whose list of keys changes too early, except for

@@ -19,6 +19,10 @@ func (n *Node) ZoneStatus(ctx context.Context, name string) (api.ZoneStatus, err
 			s.Servers = append(s.Servers, node.Name)
 		}
 	}
+	s.DNSSEC = n.keyStatus(ctx, name)
+	if z.served != nil && z.served.Signer() != nil {
+		s.SignedUntil = z.served.Signer().Expires()
+	}
 	s.Now = clock()
 	return s, nil
 }
