@@ -58,6 +58,9 @@ var benchQuestions = []struct {
 	{"weighted", "weighted.shop.example.", dns.TypeA},
 	{"nearest", "near.shop.example.", dns.TypeA},
 	{"alias-of-steered", "to-steered.shop.example.", dns.TypeA},
+	{"alias-nodata", "alias.shop.example.", dns.TypeAAAA},
+	{"alias-of-steered-nodata", "to-steered.shop.example.", dns.TypeHTTPS},
+	{"soa", "shop.example.", dns.TypeSOA},
 	{"refused", "www.example.net.", dns.TypeA},
 }
 
@@ -80,6 +83,12 @@ func prepare(t testing.TB, qname string, qtype uint16) *prepared {
 	return p
 }
 
+// withDO sets the DO bit.
+func (p *prepared) withDO() *prepared {
+	p.ask[len(p.ask)-4] |= 0x80
+	return p
+}
+
 func (p *prepared) respond(r *responder, v *view) int {
 	copy(p.buf, p.ask)
 	return r.respond(v, p.buf, len(p.ask), &p.from)
@@ -87,11 +96,19 @@ func (p *prepared) respond(r *responder, v *view) int {
 
 // BenchmarkRespond is the whole work on a question, but for the system calls.
 func BenchmarkRespond(b *testing.B) {
-	v := newView(Config{}, benchData(b))
+	benchmarkRespond(b, benchData(b))
+}
+
+func BenchmarkRespondSigned(b *testing.B) {
+	benchmarkRespond(b, signedData(b, benchData(b)))
+}
+
+func benchmarkRespond(b *testing.B, d Data) {
+	v := newView(Config{}, d)
 	for _, q := range benchQuestions {
 		b.Run(q.name, func(b *testing.B) {
 			r := newResponder(v, udp)
-			p := prepare(b, q.qname, q.qtype)
+			p := prepare(b, q.qname, q.qtype).withDO()
 			b.ReportAllocs()
 			for b.Loop() {
 				p.respond(r, v)
@@ -105,11 +122,11 @@ func BenchmarkRespond(b *testing.B) {
 
 // TestNoAllocations holds the fast path to its word.
 func TestNoAllocations(t *testing.T) {
-	v := newView(Config{}, benchData(t))
+	v := newView(Config{}, signedData(t, benchData(t)))
 	for _, q := range benchQuestions {
 		r := newResponder(v, udp)
-		p := prepare(t, q.qname, q.qtype)
-		if n := testing.AllocsPerRun(100, func() { p.respond(r, v) }); n != 0 {
+		plain, signed := prepare(t, q.qname, q.qtype), prepare(t, q.qname, q.qtype).withDO()
+		if n := testing.AllocsPerRun(100, func() { plain.respond(r, v); signed.respond(r, v) }); n != 0 {
 			t.Errorf("%s: %v allocations", q.name, n)
 		}
 		if r.counters.slow.Load() != 0 {

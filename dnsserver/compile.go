@@ -17,6 +17,8 @@ type zoneAnswers struct {
 	apex   []byte
 	labels int
 	table  table
+	signer *zones.Signer             // nil if the zone is not signed
+	signed table                     // the answers with signatures, for the DO bit
 	soa    atomic.Pointer[soaRecord] // the only field that changes after compiling
 
 	// missing is the answer for names and types that are not there. It holds
@@ -28,6 +30,14 @@ type zoneAnswers struct {
 
 	steered [][]byte // names whose addresses a decision gives
 	loose   []loose  // names with a CNAME that leads to a steered name or out of the zone
+}
+
+// answers returns the table for questions with or without the DO bit.
+func (z *zoneAnswers) answers(do bool) *table {
+	if do && z.signer != nil {
+		return &z.signed
+	}
+	return &z.table
 }
 
 // loose is an alias whose answer depends on other zones.
@@ -60,7 +70,7 @@ const unlistedType = 0xFF00 - 1
 
 // compileZone makes a zone ready. yield is called every so often.
 func compileZone(zone *zones.Zone, yield func()) *zoneAnswers {
-	z := &zoneAnswers{zone: zone, apex: zone.Apex(), negTTL: zone.NegativeTTL()}
+	z := &zoneAnswers{zone: zone, apex: zone.Apex(), signer: zone.Signer(), negTTL: zone.NegativeTTL()}
 	z.setSerial(zone.Serial())
 	c := &compiler{z: z}
 	c.name.set(z.apex)
@@ -69,9 +79,19 @@ func compileZone(zone *zones.Zone, yield func()) *zoneAnswers {
 	c.lone.index.build([]*zoneAnswers{z})
 	c.msg.track = true
 	c.compileMissing()
-	z.table.yield = yield
-	z.table.resize(zone.Records()*4/3 + 8)
-	zone.Walk(func(owner []byte, sets []zones.RRset, flags zones.NodeFlags) bool {
+	c.compileTable(yield)
+	if c.dnssec = z.signer != nil; c.dnssec {
+		c.compileTable(yield)
+	}
+	return z
+}
+
+// compileTable compiles all names of the zone, with signatures if c.dnssec is set.
+func (c *compiler) compileTable(yield func()) {
+	t := c.z.answers(c.dnssec)
+	t.yield, c.stars = yield, nil
+	t.resize(c.z.zone.Records()*4/3 + 8)
+	c.z.zone.Walk(func(owner []byte, sets []zones.RRset, flags zones.NodeFlags) bool {
 		if flags&(zones.FlagBelowCut|zones.FlagBelowDNAME) == 0 {
 			c.node(owner, sets, flags)
 		}
@@ -79,13 +99,12 @@ func compileZone(zone *zones.Zone, yield func()) *zoneAnswers {
 		return true
 	})
 	for _, s := range c.stars {
-		if parent := z.table.get(s.hash, []byte(s.rel)); parent != nil {
+		if parent := t.get(s.hash, []byte(s.rel)); parent != nil {
 			parent.setFlag(hasStar)
 		}
 	}
-	z.table.trim()
-	z.table.yield = nil
-	return z
+	t.trim()
+	t.yield = nil
 }
 
 // failedZone answers SERVFAIL to everything below its name.
@@ -99,7 +118,7 @@ func (c *compiler) compileMissing() {
 	z := c.z
 	c.msg.begin(z.apex, dns.TypeSOA, dns.ClassINET, maxMessage)
 	c.negative(z, z.negTTL)
-	c.out = outcome{aa: true}
+	c.out = outcome{aa: true, zone: z}
 	z.missing = c.template(nil, z.labels)
 	z.ttlAt = wireNameLen(z.apex)
 	if z.ttlAt > 1 {
@@ -137,8 +156,10 @@ func (c *compiler) node(owner []byte, sets []zones.RRset, flags zones.NodeFlags)
 		c.stars = append(c.stars, star{c.name.hash[1], string(rel[2:])})
 	}
 	if flags&zones.FlagSteered != 0 {
-		z.steered = append(z.steered, append([]byte(nil), owner...))
 		e.setFlag(isLoose)
+		if !c.dnssec { // both tables have the same names
+			z.steered = append(z.steered, append([]byte(nil), owner...))
+		}
 	}
 	switch {
 	case flags&zones.FlagDelegation != 0 && c.star:
@@ -169,35 +190,41 @@ func (c *compiler) node(owner []byte, sets []zones.RRset, flags zones.NodeFlags)
 	if len(e) > maxEntry {
 		c.buf = append(c.buf[:len(head)], e.flags()|isSlow, 0, 0)
 	}
-	z.table.add(c.name.hash[0], c.buf)
+	z.answers(c.dnssec).add(c.name.hash[0], c.buf)
 }
 
 // negativeClashes says whether the shared negative answer can't be used.
 func (c *compiler) negativeClashes() bool {
 	skip := c.name.labels - c.z.labels
-	return skip > 0 && slices.Contains(c.z.clash, c.name.hash[skip-1])
+	return !c.dnssec && skip > 0 && slices.Contains(c.z.clash, c.name.hash[skip-1])
 }
 
 // plain adds an answer that consists of a single RRset of the name.
 func (c *compiler) plain(owner []byte, s zones.RRset) {
 	c.msg.begin(owner, s.Type, dns.ClassINET, maxMessage)
-	c.out = outcome{aa: true}
+	c.out = outcome{aa: true, zone: c.z}
+	c.proof.reset()
 	c.positive(c.z, owner, s)
 	c.add(s.Type)
 }
 
 // exact adds the answer composed for typ as the answer to the type as.
 func (c *compiler) exact(typ, as uint16) {
-	c.compose(c.lone, &c.name, typ, dns.ClassINET, maxMessage)
+	if o := c.compose(c.lone, &c.name, typ, dns.ClassINET, maxMessage); c.denied() {
+		c.list(deniedName, o.at.bytes())
+	}
 	c.add(as)
 }
 
 // add adds the answer just composed.
 func (c *compiler) add(as uint16) {
-	if c.star {
-		c.list(as, c.template(c.name.bytes(), c.name.labels-1))
-	} else {
+	switch {
+	case !c.star:
 		c.list(as, c.encode())
+	case c.dnssec && c.msg.count[authoritySection] > 0:
+		c.list(as, nil) // a referral: the proof for the wildcard belongs before its glue
+	default:
+		c.list(as, c.template(c.name.bytes(), c.name.labels-1))
 	}
 }
 
@@ -240,13 +267,22 @@ func (c *compiler) alias(sets []zones.RRset) {
 
 func (c *compiler) loosen(target []byte) {
 	entry(c.buf).setFlag(isLoose)
-	c.z.loose = append(c.z.loose, loose{append([]byte(nil), c.name.bytes()...), target})
+	if !c.dnssec {
+		c.z.loose = append(c.z.loose, loose{append([]byte(nil), c.name.bytes()...), target})
+	}
 }
 
-// encode turns the composed message into an answer, or nil if it is too large.
+// denied reports whether the composed answer is negative and signed.
+func (c *composer) denied() bool { return c.proof.negative.zoneAnswers != nil }
+
+// encode turns the composed message into an answer. It returns nil if the message is too large, has a
+// signed SOA record, or needs another proof than that of a NODATA.
 func (c *composer) encode() answer {
 	m := &c.msg
 	if c.out.truncated || len(m.buf) > maxMessage-1024 {
+		return nil
+	}
+	if o := &c.out; o.expanded || o.soa && c.signs(o.zone) || c.denied() && o.rcode != dns.RcodeSuccess {
 		return nil
 	}
 	meta := byte(c.out.rcode)
@@ -255,6 +291,9 @@ func (c *composer) encode() answer {
 	}
 	if c.out.soa {
 		meta |= answerSOA
+	}
+	if c.denied() {
+		meta |= answerDenied
 	}
 	a := make(answer, answerHead, answerHead+len(m.buf)-m.start)
 	a[0] = meta

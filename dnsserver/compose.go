@@ -23,6 +23,9 @@ type composer struct {
 	cur name // the name that a chain has come to
 	out outcome
 
+	dnssec bool  // the question has the DO bit
+	proof  proof // the caller of compose must add it with prove
+
 	seen    [maxChain]uint64 // hashes of the names that own a CNAME in the answer
 	dnames  []uint64         // hashes of the names that own a DNAME in the answer
 	targets [][]byte         // names whose addresses are in the additional section
@@ -36,7 +39,8 @@ type outcome struct {
 	truncated bool
 	soa       bool // the last record is an SOA record
 	end       ending
-	matched   int // see question
+	matched   int  // see question
+	expanded  bool // the proof has an NSEC record for a wildcard that matched
 
 	// For endSteered, and where the last name was looked up in a zone at all.
 	zone   *zoneAnswers
@@ -59,6 +63,7 @@ func (c *composer) compose(v *view, q *name, qtype, qclass uint16, limit int) *o
 	c.msg.begin(q.bytes(), qtype, qclass, limit)
 	c.out = outcome{aa: true, at: q}
 	c.dnames = c.dnames[:0]
+	c.proof.reset()
 	for c.step(v, qtype) {
 	}
 	return &c.out
@@ -68,6 +73,7 @@ func (c *composer) compose(v *view, q *name, qtype, qclass uint16, limit int) *o
 func (c *composer) release() {
 	clear(c.targets[:cap(c.targets)])
 	c.out = outcome{}
+	c.proof.reset()
 }
 
 // step adds the answer for the present name of the chain. It returns true if that is a CNAME to
@@ -93,6 +99,13 @@ func (c *composer) step(v *view, qtype uint16) bool {
 	if o.hops == 0 && (r.Wildcard || r.Kind == zones.DNAME) {
 		o.matched = o.at.labelsBelow(r.Encloser)
 	}
+	if r.Wildcard && c.signs(z) {
+		o.expanded = true
+		c.proof.cover(c.origin(z), n)
+	}
+	if besideCNAME(qtype) && z.signer != nil && r.Kind != zones.Delegation && c.putNSEC(v, z, qtype) {
+		return false
+	}
 	switch r.Kind {
 	case zones.Success:
 		if r.RRset.Type != dns.TypeDNAME || !slices.Contains(c.dnames, o.at.hash[0]) { // else it led here
@@ -105,7 +118,7 @@ func (c *composer) step(v *view, qtype uint16) bool {
 		c.negative(z, z.zone.NegativeTTL())
 	case zones.Delegation:
 		o.aa = o.hops > 0
-		c.referral(z, r.RRset)
+		c.referral(v, z, r.RRset)
 	case zones.CNAME:
 		if besideCNAME(qtype) {
 			c.negative(z, z.zone.NegativeTTL())
@@ -122,8 +135,15 @@ func (c *composer) step(v *view, qtype uint16) bool {
 	return false
 }
 
-// put adds an RRset that the answer is not whole without.
-func (c *composer) put(s section, owner []byte, ttl uint32, set zones.RRset) bool {
+// put adds an RRset of a zone that the answer is not whole without.
+func (c *composer) put(s section, z *zoneAnswers, owner []byte, set zones.RRset) bool {
+	if c.signs(z) {
+		return c.putSigned(s, owner, signedSet{set, z.zone.Signatures(c.source(owner), set.Type)})
+	}
+	return c.putUnsigned(s, owner, set.TTL, set)
+}
+
+func (c *composer) putUnsigned(s section, owner []byte, ttl uint32, set zones.RRset) bool {
 	if c.msg.set(s, owner, ttl, set) {
 		return true
 	}
@@ -131,22 +151,43 @@ func (c *composer) put(s section, owner []byte, ttl uint32, set zones.RRset) boo
 	return false
 }
 
+// positive adds the RRset that was asked for. A signed answer gets no additional addresses: each
+// would need a signature, and resolvers ask for them anyway.
 func (c *composer) positive(z *zoneAnswers, owner []byte, set zones.RRset) {
-	if set.Type == dns.TypeSOA {
+	switch {
+	case set.Type == dns.TypeSOA && c.signs(z):
+		c.putSignedSOA(z, set.TTL)
+	case set.Type == dns.TypeSOA:
 		c.putSOA(answerSection, z, set.TTL)
-	} else if c.put(answerSection, owner, set.TTL, set) {
+	case c.put(answerSection, z, owner, set) && !c.signs(z) && !c.out.expanded:
 		c.additional(z, set)
 	}
 }
 
 // negative adds the zone's SOA record. Its TTL limits the caching of the answer (RFC 2308 §3).
 func (c *composer) negative(z *zoneAnswers, ttl uint32) {
-	c.putSOA(authoritySection, z, ttl)
+	if c.signs(z) {
+		c.proof.deny(c.origin(z), ttl, c.out.at.bytes(), c.out.result.Encloser)
+	} else {
+		c.putSOA(authoritySection, z, ttl)
+	}
+}
+
+// absent ends an answer for a steered name that has no address of the type.
+func (c *composer) absent(v *view, s *steered, qtype uint16) {
+	switch {
+	case !c.signs(s.zone):
+		c.negative(s.zone, s.negTTL)
+	case qtype == dns.TypeANY: // no NSEC record can deny all types
+		c.putNSEC(v, s.zone, qtype)
+	default:
+		c.proof.deny(c.origin(s.zone), s.negTTL, c.out.at.bytes(), c.out.result.Encloser).without = qtype
+	}
 }
 
 // putSOA adds the zone's SOA record with the serial that is served.
 func (c *composer) putSOA(s section, z *zoneAnswers, ttl uint32) {
-	if c.out.soa = c.put(s, z.apex, ttl, z.zone.SOA()); c.out.soa {
+	if c.out.soa = c.putUnsigned(s, z.apex, ttl, z.zone.SOA()); c.out.soa {
 		z.putSerial(c.msg.buf)
 	}
 }
@@ -156,7 +197,7 @@ func (c *composer) follow(set zones.RRset, synthesized []byte) bool {
 	o := &c.out
 	target := synthesized
 	if target == nil {
-		if !c.put(answerSection, o.at.bytes(), set.TTL, set) {
+		if !c.put(answerSection, o.zone, o.at.bytes(), set) {
 			return false
 		}
 		set.Each(func(rdata []byte) bool { target = rdata; return false })
@@ -183,7 +224,7 @@ func (c *composer) redirect(set zones.RRset, qtype uint16) bool {
 	n := o.at.bytes()
 	keep := len(n) - len(set.Owner)
 	if owner := o.at.hash[o.at.labelsBelow(set.Owner)]; !slices.Contains(c.dnames, owner) {
-		if !c.put(answerSection, set.Owner, set.TTL, set) {
+		if !c.put(answerSection, o.zone, set.Owner, set) {
 			return false
 		}
 		c.dnames = append(c.dnames, owner)
@@ -203,10 +244,11 @@ func (c *composer) redirect(set zones.RRset, qtype uint16) bool {
 // referral names the servers of a delegated zone, with their addresses. Those
 // below the cut can't be found otherwise, so the answer is not whole without
 // them (RFC 9471).
-func (c *composer) referral(z *zoneAnswers, ns zones.RRset) {
-	if !c.put(authoritySection, ns.Owner, ns.TTL, ns) {
+func (c *composer) referral(v *view, z *zoneAnswers, ns zones.RRset) {
+	if !c.putUnsigned(authoritySection, ns.Owner, ns.TTL, ns) || c.signs(z) && !c.putDS(z, ns.Owner) {
 		return
 	}
+	c.prove(v) // before the additional section
 	c.targets = c.targets[:0]
 	for _, inside := range [...]bool{true, false} {
 		ns.Each(func(target []byte) bool {
@@ -215,8 +257,12 @@ func (c *composer) referral(z *zoneAnswers, ns zones.RRset) {
 			}
 			for _, typ := range [...]uint16{dns.TypeA, dns.TypeAAAA} {
 				set, ok := z.zone.RRset(target, typ)
-				if ok && !c.msg.set(additionalSection, target, set.TTL, set) && inside {
-					c.out.truncated = true
+				switch {
+				case !ok:
+				case !c.msg.set(additionalSection, target, set.TTL, set):
+					c.out.truncated = c.out.truncated || inside
+				case c.signs(z): // glue has no signatures, but other addresses of the zone do
+					c.msg.set(additionalSection, target, set.TTL, z.zone.Signatures(target, typ))
 				}
 			}
 			return true

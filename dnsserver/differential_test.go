@@ -150,7 +150,7 @@ func drawZone(t *rapid.T, apex string, all []string) *zones.Zone {
 
 func drawAnswer(t *rapid.T, name string) *policy.Answer {
 	a := &policy.Answer{
-		Name: name, Service: "s", TTL: 10, NegTTL: 7,
+		Name: name, Service: "s", TTL: 10, NegTTL: 7, FullTTL: 30, FullNegTTL: 20,
 		Fail:   rapid.IntRange(0, 9).Draw(t, "fail") == 0,
 		PickBy: policy.PickBy(rapid.IntRange(0, 2).Draw(t, "pick")),
 	}
@@ -206,6 +206,9 @@ func drawData(t *rapid.T) (d Data, apexes []string) {
 			}
 			d.Failed = append(d.Failed, apex)
 			continue
+		}
+		if rapid.Bool().Draw(t, "signed") {
+			z = signZone(t, z)
 		}
 		d.Zones = append(d.Zones, z)
 		z.Walk(func(owner []byte, _ []zones.RRset, flags zones.NodeFlags) bool {
@@ -266,7 +269,16 @@ func TestPathsAgree(t *testing.T) {
 			if reply.Question[0] != m.Question[0] || reply.Id != m.Id || reply.RecursionDesired != m.RecursionDesired {
 				t.Fatalf("asked %v, answered %v", m, &reply)
 			}
-			if !mixed {
+			signed := 0
+			for _, z := range d.Zones {
+				if opt := m.IsEdns0(); z.Signer() != nil && (opt != nil && opt.Do() || m.Question[0].Qtype == dns.TypeNSEC) {
+					signed++
+				}
+			}
+			if opt := m.IsEdns0(); signed == len(d.Zones) && opt != nil && opt.Do() {
+				verifySignatures(t, v, &reply)
+			}
+			if !mixed && signed == 0 { // proofs are compressed only against the zone's name
 				reply.Compress = true
 				want, err := reply.Pack()
 				if err != nil {

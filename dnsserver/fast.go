@@ -21,6 +21,8 @@ type responder struct {
 	// previous answer, so a single addition counts them all.
 	last *counter
 	run  uint64
+
+	proof proof // empty between answers
 }
 
 // question is a packet as the fast path understands it.
@@ -34,7 +36,8 @@ type question struct {
 	do     bool
 	from   *sockaddr
 
-	matched int // leading labels that a wildcard or a DNAME has matched; 0 if the name exists
+	matched  int  // leading labels that are not in the zone, such as those below a wildcard
+	expanded bool // the authority section has only the proof for a wildcard
 }
 
 // respond answers the packet in buf[:n] in place, and returns the length of the
@@ -48,7 +51,7 @@ func (r *responder) respond(v *view, buf []byte, n int, from *sockaddr) int {
 		r.counters.drops[dropResponse].Add(1)
 		return 0
 	}
-	r.q.from, r.q.matched = from, 0
+	r.q.from, r.q.matched, r.q.expanded = from, 0, false
 	if r.q.read(buf, n, r.via, v.set.udpSize) && r.q.qclass == dns.ClassINET && !isRare(r.q.qtype) {
 		if n, ok := r.fast(v, buf); ok {
 			return n
@@ -144,8 +147,10 @@ func (r *responder) fast(v *view, buf []byte) (n int, ok bool) {
 	case sp == nil:
 	case sp.zone == nil:
 		return 0, false
+	case q.do && sp.alias.signed == nil:
+		return 0, false
 	case addresses:
-		return r.steer(v, v.steered[sp.end], sp.alias, buf)
+		return r.steer(v, v.steered[sp.end], sp.alias.variant(q.do), buf)
 	case sp.away:
 		return 0, false
 	}
@@ -158,7 +163,7 @@ func (r *responder) fast(v *view, buf []byte) (n int, ok bool) {
 	}
 	r.zone, r.steering = z, false
 	rel := nm.len - len(z.apex)
-	if e := z.table.get(nm.hash[0], nm.wire[:rel]); e != nil {
+	if e := z.answers(q.do).get(nm.hash[0], nm.wire[:rel]); e != nil {
 		f := e.flags()
 		if f&isSlow != 0 || nested && f&isAlias != 0 {
 			return 0, false
@@ -166,7 +171,9 @@ func (r *responder) fast(v *view, buf []byte) (n int, ok bool) {
 		a, found := e.answer(q.qtype)
 		switch {
 		case found && sp != nil && sp.alias != nil && a.negative():
-			return r.absent(v, v.steered[sp.end], sp.alias, buf)
+			return r.absent(v, v.steered[sp.end], sp.alias.variant(q.do), buf)
+		case found && q.signs(z):
+			return r.copySigned(v, z, buf, e, a, 0)
 		case found:
 			return r.copy(v, z, buf, a, 0)
 		case s != nil && s.zone == z:
@@ -186,7 +193,7 @@ func (r *responder) fastBelow(v *view, z *zoneAnswers, nested bool, rel int, buf
 		if at > rel {
 			break
 		}
-		e := z.table.get(nm.hash[skip], nm.wire[at:rel])
+		e := z.answers(r.q.do).get(nm.hash[skip], nm.wire[at:rel])
 		if e == nil {
 			continue
 		}
@@ -203,6 +210,7 @@ func (r *responder) fastBelow(v *view, z *zoneAnswers, nested bool, rel int, buf
 		case f&hasStar != 0:
 			return r.fastStar(v, z, nested, rel, skip, buf)
 		}
+		r.q.matched = skip
 		return r.missing(v, z, buf, dns.RcodeNameError, z.negTTL)
 	}
 	return 0, false
@@ -217,7 +225,7 @@ func (r *responder) fastStar(v *view, z *zoneAnswers, nested bool, rel, skip int
 	q.matched = skip
 	var star [maxName + 2]byte
 	star[0], star[1] = 1, '*'
-	e := z.table.get(wildcardHash(nm.hash[skip]), star[:2+copy(star[2:], nm.wire[at:rel])])
+	e := z.answers(q.do).get(wildcardHash(nm.hash[skip]), star[:2+copy(star[2:], nm.wire[at:rel])])
 	if e == nil {
 		return 0, false
 	}
@@ -246,12 +254,26 @@ func (r *responder) fastStar(v *view, z *zoneAnswers, nested bool, rel, skip int
 	if a.clashes(nm.hash[skip-1]) {
 		return 0, false
 	}
+	if q.signs(z) {
+		return r.copySigned(v, z, buf, e, a, at-2)
+	}
 	return r.copy(v, z, buf, a, at-2)
 }
 
-// copy puts a compiled answer behind the question. delta is by how much the
-// question is longer than the question that it was compiled for.
+// copy answers with a compiled answer of a zone. See place for delta.
 func (r *responder) copy(v *view, z *zoneAnswers, buf []byte, a answer, delta int) (n int, ok bool) {
+	if n, ok = r.place(buf, a, delta); !ok {
+		return 0, false
+	}
+	if a[0]&answerSOA != 0 {
+		z.putSerial(buf[:n])
+	}
+	return r.finish(v, buf, n, a[0]>>2&flagAA, int(a[0]&0xF)), true
+}
+
+// place puts a compiled answer behind the question, and returns its end. delta is by how much the
+// question is longer than the question that it was compiled for.
+func (r *responder) place(buf []byte, a answer, delta int) (n int, ok bool) {
 	q := &r.q
 	if len(a) == 0 {
 		return 0, false
@@ -264,16 +286,16 @@ func (r *responder) copy(v *view, z *zoneAnswers, buf []byte, a answer, delta in
 	if delta != 0 && a[1] != 0 {
 		a.relocate(buf[q.end:], delta)
 	}
-	if a[0]&answerSOA != 0 {
-		z.putSerial(buf[:q.end+len(records)])
-	}
 	copy(buf[6:headerLen], a[3:answerHead])
-	return r.finish(v, buf, q.end+len(records), a[0]>>2&flagAA, int(a[0]&0xF)), true
+	return q.end + len(records), true
 }
 
 // missing puts the zone's SOA record behind the question.
 func (r *responder) missing(v *view, z *zoneAnswers, buf []byte, rcode int, ttl uint32) (n int, ok bool) {
 	q := &r.q
+	if q.signs(z) {
+		return r.deny(v, z, buf, rcode, ttl, 0), true
+	}
 	if above := q.name.labels - z.labels; above > 0 {
 		for _, h := range z.clash {
 			if h == q.name.hash[above-1] {
@@ -331,20 +353,25 @@ func (r *responder) steer(v *view, s *steered, a *alias, buf []byte) (n int, ok 
 	if a != nil {
 		copy(buf[q.end:], a.chain)
 	}
-	flags := byte(flagAA)
-	b, ok := f.append(buf[:at], sel, owner, q.limit)
-	if ok {
-		count += sel.count
-	} else {
-		flags |= flagTC
-	}
-	binary.BigEndian.PutUint16(buf[6:], uint16(count))
+	signed := q.signs(s.zone)
+	b, records, ok := f.append(buf[:at], sel, owner, q.limit, signed)
+	binary.BigEndian.PutUint16(buf[6:], uint16(count+records))
 	clear(buf[8:headerLen])
-	return r.finish(v, buf, len(b), flags, dns.RcodeSuccess), true
+	switch {
+	case !ok:
+		return r.finish(v, buf, at, flagAA|flagTC, dns.RcodeSuccess), true
+	case signed && q.matched > 0:
+		r.proof.cover(q.origin(s.zone), q.name.bytes())
+		return r.prove(v, buf, len(b), flagAA, dns.RcodeSuccess), true
+	}
+	return r.finish(v, buf, len(b), flagAA, dns.RcodeSuccess), true
 }
 
 // absent answers that a steered name has no address of the family.
 func (r *responder) absent(v *view, s *steered, a *alias, buf []byte) (n int, ok bool) {
+	if r.q.signs(s.zone) {
+		return r.denySteered(v, s, a, buf)
+	}
 	if a == nil {
 		return r.missing(v, s.zone, buf, dns.RcodeSuccess, s.negTTL)
 	}

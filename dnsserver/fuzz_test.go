@@ -41,6 +41,7 @@ func seedPackets(f *testing.F) {
 	}{
 		{"www.shop.example.", dns.TypeA, nil},
 		{"near.shop.example.", dns.TypeA, opt(1232, 0, ecs(1, 24, 0, "10.1.1.0"), &dns.EDNS0_NSID{Code: dns.EDNS0NSID})},
+		{"x.any.shop.example.", dns.TypeAAAA, withDO(512)},
 		{"x.old.shop.example.", dns.TypeTXT, opt(4096, 1)},
 	} {
 		m := new(dns.Msg).SetQuestion(q.name, q.qtype)
@@ -58,7 +59,7 @@ func seedPackets(f *testing.F) {
 
 // FuzzPacketFast: what the fast path answers, the slow path answers too.
 func FuzzPacketFast(f *testing.F) {
-	v := newView(rulesConfig, rulesData(f))
+	v := newView(rulesConfig, signedData(f, rulesData(f)))
 	seedPackets(f)
 	f.Fuzz(func(t *testing.T, packet []byte, how uint8) {
 		via, from := transport(how&1), fuzzFrom[int(how>>1)%len(fuzzFrom)]
@@ -77,7 +78,7 @@ func FuzzPacketFast(f *testing.F) {
 
 // FuzzPacketSlow: every packet gets a well-formed answer, or none.
 func FuzzPacketSlow(f *testing.F) {
-	v := newView(rulesConfig, rulesData(f))
+	v := newView(rulesConfig, signedData(f, rulesData(f)))
 	seedPackets(f)
 	buf := make([]byte, 70000)
 	l := &limiter{limited: &limitedNetworks{}} // exempts nobody

@@ -151,9 +151,9 @@ func (q *question) subject(v *view, msg []byte) uint64 {
 	if !hasQuestion(msg) {
 		return 0
 	}
-	// Only negative answers and referrals have an authority section.
+	// Only negative answers, referrals and signed answers from wildcards have an authority section.
 	answers, authorities := binary.BigEndian.Uint16(msg[6:]), binary.BigEndian.Uint16(msg[8:])
-	if rcode := msg[3] & 0xF; rcode != 0 || answers == 0 || authorities != 0 {
+	if rcode := msg[3] & 0xF; rcode != 0 || answers == 0 || authorities != 0 && !q.expanded {
 		z := v.find(&q.name, q.qtype)
 		if z == nil {
 			return 0

@@ -65,11 +65,14 @@ func (s *slowPath) respond(r *responder, v *view, buf []byte, n int) int {
 	case isMeta(q.qtype) && q.qtype != dns.TypeANY:
 		return s.finish(r, v, buf, dns.RcodeNotImplemented, 0)
 	}
+	s.c.dnssec = q.do
 	o := s.c.compose(v, &q.name, q.qtype, q.qclass, q.limit)
 	q.matched = o.matched
 	if o.end == endSteered {
 		s.steer(r, v, o, binary.BigEndian.Uint16(buf))
 	}
+	q.expanded = o.expanded && !s.c.denied()
+	s.c.prove(v)
 	var flags byte
 	if o.aa && q.qclass == dns.ClassINET { // RFC 1034 §6.2.7: class ANY is never authoritative
 		flags |= flagAA
@@ -91,6 +94,7 @@ func (s *slowPath) steer(r *responder, v *view, o *outcome, id uint16) {
 	owner, found := m.find(o.at.bytes())
 	if sp == nil || !found || v.steered[sp.end].fail {
 		m.clear()
+		s.c.proof.reset()
 		o.rcode, o.aa = dns.RcodeServerFailure, false
 		return
 	}
@@ -114,17 +118,14 @@ func (s *slowPath) steer(r *responder, v *view, o *outcome, id uint16) {
 		if f.total > 0 && st.pickBy == policy.PickByClient {
 			s.opt.narrow(s.opt.prefix.Bits())
 		}
-		if n := sel.count; n > 0 {
-			var ok bool
-			if m.buf, ok = f.append(m.buf, sel, 0xC000|owner, m.limit); ok {
-				m.count[answerSection] += uint16(n)
-			} else {
-				o.truncated = true
-			}
+		if sel.count > 0 {
+			b, records, ok := f.append(m.buf, sel, 0xC000|owner, m.limit, s.c.signs(st.zone))
+			m.buf, o.truncated = b, !ok
+			m.count[answerSection] += uint16(records)
 			return
 		}
 	}
-	s.c.negative(st.zone, st.negTTL)
+	s.c.absent(v, st, r.q.qtype)
 }
 
 // chaos answers questions about the server itself.

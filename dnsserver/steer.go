@@ -7,6 +7,7 @@ import (
 	"net/netip"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/zones"
 )
 
 // steered is the compiled form of a policy.Answer at a name of a zone. The data of most answers is
@@ -24,6 +25,7 @@ type steered struct {
 	room     [112]byte // wire, and the A records of only, where they fit
 	siteRoom [4]int32
 	from     *policy.Answer // nil: the name has none and fails
+	signed   *signedName    // nil if the zone is not signed
 }
 
 // choice is the answer to a client group: A, then AAAA.
@@ -37,6 +39,8 @@ type family struct {
 	total   uint64  // of weights; 0: all members together
 	members []member
 	stride  uint64
+
+	signatures []zones.RRset // of each run of records, by its first record; nil if the zone is not signed
 }
 
 // member is a run of records that an answer is made of.
@@ -248,19 +252,24 @@ func (f *family) draw(client netip.Addr) *member {
 	return &f.members[best]
 }
 
-// append writes the records selected, rotated, with owner as their name, and
-// returns b unchanged if they would take it past limit.
-func (f *family) append(b []byte, s selection, owner uint16, limit int) ([]byte, bool) {
+// append writes the records selected, rotated, with owner as their name, and returns their number.
+// It returns b unchanged if they would take it past limit.
+func (f *family) append(b []byte, s selection, owner uint16, limit int, signed bool) (_ []byte, records int, ok bool) {
 	if len(b)+s.count*f.size > limit {
-		return b, false
+		return b, 0, false
 	}
 	run := f.records[s.first*f.size : (s.first+s.count)*f.size]
 	at := len(b)
 	b = append(append(b, run[s.rotate*f.size:]...), run[:s.rotate*f.size]...)
 	if owner != toQuestion {
-		for ; at < len(b); at += f.size {
-			binary.BigEndian.PutUint16(b[at:], owner)
+		for i := at; i < len(b); i += f.size {
+			binary.BigEndian.PutUint16(b[i:], owner)
 		}
 	}
-	return b, true
+	if signed {
+		if b, records = f.appendSignatures(b, s, owner); len(b) > limit {
+			return b[:at], 0, false
+		}
+	}
+	return b, s.count + records, true
 }

@@ -29,7 +29,7 @@ func sitesPicked(s picker, n int, key func(i int) pickKey) map[string]int {
 	got := map[string]int{}
 	for i := range n {
 		f, sel := s.pick(0, dns4, key(i), s.lane)
-		b, _ := f.append(nil, sel, toQuestion, maxMessage)
+		b, _, _ := f.append(nil, sel, toQuestion, maxMessage, false)
 		got[netip.AddrFrom4([4]byte(b[12:16])).String()]++
 	}
 	return got

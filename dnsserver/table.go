@@ -185,9 +185,10 @@ func (e entry) answer(typ uint16) (a answer, found bool) {
 type answer []byte
 
 const (
-	answerHead = 9
-	answerAA   = 0x10
-	answerSOA  = 0x20 // the last record is the SOA record, whose serial may be outdated
+	answerHead   = 9
+	answerAA     = 0x10
+	answerSOA    = 0x20 // the last record is the SOA record, whose serial may be outdated
+	answerDenied = 0x40 // a signed NODATA: the proof for the deniedName of the entry must follow
 )
 
 // records returns the part that is copied behind the question.
@@ -195,8 +196,10 @@ func (a answer) records() []byte {
 	return a[answerHead : len(a)-2*int(a[1])-4*int(a[2])]
 }
 
-// negative says whether the answer has records of the authority section: that of an alias is then a NODATA.
-func (a answer) negative() bool { return len(a) > 0 && binary.BigEndian.Uint16(a[5:]) > 0 }
+// negative reports whether the answer has an authority section: that of an alias is then a NODATA.
+func (a answer) negative() bool {
+	return len(a) > 0 && (a[0]&answerDenied != 0 || binary.BigEndian.Uint16(a[5:]) > 0)
+}
 
 // clashes says whether the answer can't be used for a question with that
 // suffix: the name one label below the ancestor.

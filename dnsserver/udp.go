@@ -324,7 +324,7 @@ func (t *udpThread) warm(v *view, n int) {
 	if t.r.steering {
 		t.warmed = v.warmSteered(hashes[:n])
 	} else if t.r.zone != nil {
-		t.warmed = t.r.zone.table.warm(hashes[:n])
+		t.warmed = t.r.zone.answers(t.r.q.do).warm(hashes[:n])
 	}
 }
 

@@ -131,6 +131,17 @@ type alias struct {
 	owner  uint16 // the name that owns the addresses, as a compression pointer
 	absent answer // the same CNAMEs and the SOA record, for NODATA
 	ttlAt  int    // of the SOA record, in the records of absent
+
+	signed *alias // the same for the DO bit; nil if it is composed each time
+	apex   uint16 // with signatures, instead of absent: the zone of the steered name, as a compression pointer
+}
+
+// variant returns the alias for a question with or without the DO bit.
+func (a *alias) variant(do bool) *alias {
+	if do {
+		return a.signed
+	}
+	return a
 }
 
 func (x *specials) start(h uint64) uint64 { return (h >> 32) * uint64(len(x.slots)) >> 32 }
@@ -269,29 +280,42 @@ func (v *view) settleAlias(c *composer, n *name, z *zoneAnswers, l loose) (s spe
 		return s, false // a deeper zone has the name
 	}
 	s.wire, s.away = l.name, l.target != nil
-	o := c.compose(v, n, dns.TypeA, dns.ClassINET, maxMessage)
-	isStar := l.name[0] == 1 && l.name[1] == '*'
-	if o.end != endSteered || isStar {
+	if isStar := l.name[0] == 1 && l.name[1] == '*'; isStar {
 		return s, true
+	}
+	var end *special
+	if s.alias, end = v.composeAlias(c, n, false); end != nil {
+		s.zone, s.end = end.zone, end.end
+		s.alias.signed, _ = v.composeAlias(c, n, true)
+	}
+	return s, true
+}
+
+// composeAlias returns the chain from a name to a steered name, with or without signatures. It
+// returns nil if the chain ends elsewhere, or must be composed each time.
+func (v *view) composeAlias(c *composer, n *name, dnssec bool) (*alias, *special) {
+	c.dnssec = dnssec
+	o := c.compose(v, n, dns.TypeA, dns.ClassINET, maxMessage)
+	if o.end != endSteered || o.expanded {
+		return nil, nil
 	}
 	end := v.steeredAt(o)
-	if end == nil {
-		return s, true
-	}
 	owner, found := c.msg.find(o.at.bytes())
-	if !found {
-		return s, true
+	if end == nil || !found {
+		return nil, nil
 	}
-	s.zone, s.end = end.zone, end.end
 	a := &alias{chain: slices.Clone(c.msg.buf[c.msg.start:]), count: c.msg.count[answerSection], owner: 0xC000 | owner}
+	if c.signs(end.zone) {
+		a.apex = c.origin(end.zone).pointer
+		return a, end
+	}
 	a.ttlAt = len(a.chain) + 6
 	if len(end.zone.apex) == 1 {
 		a.ttlAt-- // the root is written, not pointed at
 	}
 	c.negative(end.zone, end.zone.negTTL)
 	a.absent = c.encode()
-	s.alias = a
-	return s, true
+	return a, end
 }
 
 // steeredAt returns the special that a composed chain ended at.
@@ -387,21 +411,23 @@ func (v *view) compileAnswers(x *specials, answers map[string]*policy.Answer) []
 		return nil
 	}
 	if v.special != x {
-		was := make(map[*policy.Answer]*steered, len(v.steered))
-		for _, s := range v.steered {
-			was[s.from] = s
+		was := make(map[string]*steered, len(v.steered))
+		for i, s := range v.steered {
+			was[v.special.names[i]] = s
 		}
-		old = func(i int) *steered { return was[answers[x.names[i]]] }
+		old = func(i int) *steered { return was[x.names[i]] }
 	}
 	all := make([]*steered, len(x.names))
 	for i, n := range x.names {
 		a, at := answers[n], &x.entries[i]
 		s := old(i)
-		sameName := s != nil && s.zone == at.zone && string(s.wire) == string(at.wire)
-		if sameName && s.from == a {
+		if s != nil && s.zone == at.zone && s.from == a {
 			all[i] = s
-		} else {
-			all[i] = compileSteered(at.wire, at.zone, a, v.counters)
+			continue
+		}
+		all[i] = compileSteered(at.wire, at.zone, a, v.counters)
+		if at.zone.signer != nil {
+			all[i].sign(s)
 		}
 	}
 	return all

@@ -13,8 +13,9 @@ const (
 	maxName    = 255 // octets, RFC 1035 §2.3.4
 	maxLabels  = 127
 	maxMessage = 65535
-	optLen     = 11 // an OPT record without options
-	inTable    = 0  // pseudo type for the answer to types that an entry does not list
+	optLen     = 11          // an OPT record without options
+	inTable    = 0           // pseudo type for the answer to types that an entry does not list
+	deniedName = dns.TypeOPT // pseudo type for the name that the signed NODATA answers of an entry are about
 )
 
 // Octets 2 and 3 of the header, RFC 1035 §4.1.1.
