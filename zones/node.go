@@ -39,13 +39,15 @@ func readSet(d []byte) (RRset, []byte) {
 	return s, d[size:]
 }
 
-// find returns the node's RRset of a type.
+// find returns the node's RRset of a type, or an empty RRset and false.
 func (n node) find(typ uint16) (RRset, bool) {
 	d := n.data
 	for range n.sets {
 		var s RRset
-		if s, d = readSet(d); s.Type >= typ {
-			return s, s.Type == typ
+		if s, d = readSet(d); s.Type == typ {
+			return s, true
+		} else if s.Type > typ {
+			break
 		}
 	}
 	return RRset{}, false
