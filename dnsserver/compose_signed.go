@@ -78,8 +78,13 @@ func (c *composer) putDS(z *zoneAnswers, cut []byte) bool {
 	if ds, ok := z.zone.RRset(cut, dns.TypeDS); ok {
 		return c.put(authoritySection, z, cut, ds)
 	}
-	c.proof.cover(c.origin(z), cut)
-	return true
+	if c.out.expanded { // the proof for a wildcard may have the same record
+		c.proof.cover(c.origin(z), cut)
+		return true
+	}
+	// Not as a proof, whose compression pointers can't be moved for names below the cut.
+	nsec, signatures, _ := z.zone.Covering(cut)
+	return c.putSigned(authoritySection, cut, signedSet{nsec, signatures})
 }
 
 // prove adds the proof that the answer has collected.
