@@ -75,7 +75,7 @@ func compileZone(zone *zones.Zone, yield func()) *zoneAnswers {
 	c := &compiler{z: z}
 	c.name.set(z.apex)
 	z.labels = c.name.labels
-	c.lone = &view{}
+	c.lone = &view{special: &specials{}}
 	c.lone.index.build([]*zoneAnswers{z})
 	c.msg.track = true
 	c.compileMissing()

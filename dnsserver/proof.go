@@ -138,6 +138,9 @@ func (p *proof) resolve(v *view, l *link) *signedSet {
 		if s, _ := v.lookup(&p.scratch); s != nil && s.zone == l.zoneAnswers {
 			return s.signed.nsec(l.without)
 		}
+		if set := v.special.hidden[hiddenName{l.zoneAnswers, string(l.records.Owner)}]; set != nil {
+			return set
+		}
 	}
 	return &l.signedSet
 }

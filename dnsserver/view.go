@@ -113,6 +113,23 @@ type specials struct {
 	slots   []uint64  // like zoneIndex
 	entries []special // the steered names first, by number
 	names   []string  // theirs, canonical
+
+	// hidden has the NSEC records of steered names that a deeper zone hides. They get no decision,
+	// but remain in the chain of their own zone.
+	hidden map[hiddenName]*signedSet
+}
+
+type hiddenName struct {
+	zone *zoneAnswers
+	wire string
+}
+
+// hide signs the NSEC record of a steered name that a deeper zone hides, if its zone is signed.
+func (x *specials) hide(z *zoneAnswers, wire []byte) {
+	if z.signer != nil {
+		nsec := z.zone.SteeredNSEC(wire, z.negTTL, false, false)
+		x.hidden[hiddenName{z, string(wire)}] = &signedSet{nsec, z.signer.Sign(nsec)}
+	}
 }
 
 // special is a name in specials.
@@ -224,14 +241,15 @@ func (x *specials) star(n *name, skip int) *special {
 
 // settle finds the specials of a view with complete zones.
 func (v *view) settle() *specials {
-	x := &specials{}
+	x := &specials{hidden: map[hiddenName]*signedSet{}}
 	var n name
 	var c composer
 	for _, z := range v.zones {
 		for _, wire := range z.steered {
 			n.set(wire)
 			if v.find(&n, dns.TypeA) != z {
-				continue // a deeper zone has the name
+				x.hide(z, wire)
+				continue
 			}
 			x.entries = append(x.entries, special{wire: wire, zone: z, end: len(x.names)})
 			x.names = append(x.names, zones.NameText(wire))
