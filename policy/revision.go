@@ -37,6 +37,9 @@ type Answer struct {
 	// Choices has the records for each client group: [0] for clients of no group, [i] for
 	// Groups[i-1]. A single element is for all clients.
 	Choices []Choice
+	// Last is set with Fail, for secondaries, which can't answer with SERVFAIL. It has the records of
+	// all_down: last for clients of no group. It is nil while the node waits for peers.
+	Last *Choice
 }
 
 // Choice has the records for a client group.

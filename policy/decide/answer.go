@@ -349,6 +349,8 @@ func (s *State) buildAnswer(svc, name int, d decision, main []policy.Choice) (*p
 	}
 	if s.peerWait != nil {
 		a.Fail, a.Choices = true, []policy.Choice{{}}
+	} else if d.fail {
+		a.Last = s.lastChoice(in, d)
 	}
 	if d.override != nil && d.override.TTL > 0 {
 		ttl = d.override.TTL
@@ -358,6 +360,14 @@ func (s *State) buildAnswer(svc, name int, d decision, main []policy.Choice) (*p
 	a.NegTTL = min(a.TTL, seconds(in.TTL))
 	a.FullTTL, a.FullNegTTL = full, min(full, seconds(in.TTL))
 	return a, full
+}
+
+// lastChoice returns the records that clients of no group would get with all_down: last.
+func (s *State) lastChoice(in *serviceInfo, d decision) *policy.Choice {
+	last, service := *in, *in.Service
+	last.Service, service.AllDown = &service, policy.AllDownLast
+	d = last.withoutUnresolved(last.decideEndpoints(d.bound, d.chain, d.views))
+	return &s.answerChoices(in, d)[0]
 }
 
 // pendingChange returns the change of a name's answer that is likely soon.

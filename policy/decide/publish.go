@@ -52,7 +52,8 @@ func equalGroups(a, b []policy.Group) bool {
 func equalAnswers(a, b *policy.Answer) bool {
 	return a.Name == b.Name && a.Service == b.Service && a.Fail == b.Fail && a.TTL == b.TTL && a.NegTTL == b.NegTTL &&
 		a.FullTTL == b.FullTTL && a.FullNegTTL == b.FullNegTTL &&
-		a.PickBy == b.PickBy && slices.EqualFunc(a.Choices, b.Choices, equalChoices)
+		a.PickBy == b.PickBy && slices.EqualFunc(a.Choices, b.Choices, equalChoices) &&
+		(a.Last == nil) == (b.Last == nil) && (a.Last == nil || equalChoices(*a.Last, *b.Last))
 }
 
 func equalChoices(a, b policy.Choice) bool {
