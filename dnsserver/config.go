@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones"
+	"github.com/scloudstack/pharos/zones/transfer"
 )
 
 // Config holds the settings of the server. The zero value of every field is usable.
@@ -27,6 +28,8 @@ type Config struct {
 
 	TCP       TCPConfig
 	RateLimit RateLimit
+
+	Primary *transfer.Primary // answers transfers and checks TSIG; nil: both are refused
 }
 
 // TCPConfig limits the resources of TCP clients.

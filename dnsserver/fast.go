@@ -12,6 +12,7 @@ import (
 type responder struct {
 	counters *lane
 	via      transport
+	stream   *tcpWorker // for transfers; nil over UDP
 	q        question
 	slow     *slowPath    // made when it is first needed
 	zone     *zoneAnswers // that the fast path found last

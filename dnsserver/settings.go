@@ -5,6 +5,8 @@ import (
 	"net/netip"
 
 	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/zones/transfer"
 )
 
 // settings are the parts of the configuration that affect answers.
@@ -15,12 +17,14 @@ type settings struct {
 	version  string // "": refused
 	serverID string // "": refused
 	trusted  []netip.Prefix
-	limiter  *limiter // nil: no rate limit
+	limiter  *limiter          // nil: no rate limit
+	primary  *transfer.Primary // nil: no secondaries
 }
 
 func newSettings(c Config, l *limiter) *settings {
 	s := &settings{
 		udpSize: int(c.EDNSSize), nsid: c.NSID, version: c.Version, serverID: c.ServerID, trusted: c.ECSTrusted, limiter: l,
+		primary: c.Primary,
 	}
 	if c.HideVersion {
 		s.version = ""

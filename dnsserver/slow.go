@@ -49,9 +49,18 @@ func (s *slowPath) respond(r *responder, v *view, buf []byte, n int) int {
 		s.opt.respond(v.set)
 		q.limit -= len(s.opt.answer)
 	}
-	if sections.tsig != nil {
+	switch {
+	case v.set.primary != nil && (sections.tsig != nil || isTransfer(q.qtype)):
+		return s.secondary(r, v, buf, n)
+	case sections.tsig != nil:
 		return s.badKey(r, v, buf, sections.tsig)
 	}
+	return s.answer(r, v, buf)
+}
+
+// answer writes the answer to the question that respond has read.
+func (s *slowPath) answer(r *responder, v *view, buf []byte) int {
+	q := &r.q
 	if s.opt.ecs && s.opt.prefix.Bits() > 0 {
 		s.client = s.opt.prefix.Addr()
 	}
@@ -60,7 +69,7 @@ func (s *slowPath) respond(r *responder, v *view, buf []byte, n int) int {
 		return s.chaos(r, v, buf)
 	case q.qclass != dns.ClassINET && q.qclass != dns.ClassANY:
 		return s.finish(r, v, buf, dns.RcodeRefused, 0)
-	case q.qtype == dns.TypeAXFR || q.qtype == dns.TypeIXFR:
+	case isTransfer(q.qtype):
 		return s.finish(r, v, buf, dns.RcodeRefused, 0)
 	case isMeta(q.qtype) && q.qtype != dns.TypeANY:
 		return s.finish(r, v, buf, dns.RcodeNotImplemented, 0)

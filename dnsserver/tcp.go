@@ -36,8 +36,15 @@ type tcpServer struct {
 
 // tcpWorker holds the buffers for answering. A connection borrows a worker for each question.
 type tcpWorker struct {
-	r   responder
-	out [flushAt + 2 + maxMessage + 64]byte
+	r      responder
+	server *tcpServer
+	conn   *tcpConn // that has borrowed it
+	out    [flushAt + 2 + maxMessage + 64]byte
+}
+
+// send writes one message of a transfer.
+func (w *tcpWorker) send(msg []byte) error {
+	return w.server.write(w.conn, append(binary.BigEndian.AppendUint16(nil, uint16(len(msg))), msg...))
 }
 
 // tcpConn is a client's connection.
@@ -52,7 +59,9 @@ func newTCPServer(s *Server) *tcpServer {
 	t := &tcpServer{server: s, conns: map[*tcpConn]struct{}{}, sources: map[netip.Addr]int{}}
 	t.workers.New = func() any {
 		n := len(s.counters.lanes) - 1
-		return &tcpWorker{r: responder{counters: &s.counters.lanes[n], via: tcp}}
+		w := &tcpWorker{server: t}
+		w.r = responder{counters: &s.counters.lanes[n], via: tcp, stream: w}
+		return w
 	}
 	return t
 }
@@ -212,9 +221,10 @@ var errShort = errors.New("a question shorter than a header")
 
 // answer answers all whole questions in front of in, and returns the rest.
 func (t *tcpServer) answer(c *tcpConn, w *tcpWorker, in []byte, from *sockaddr) ([]byte, error) {
+	w.conn = c
 	defer func() {
 		w.r.flush()
-		w.r.zone = nil
+		w.r.zone, w.conn = nil, nil
 	}()
 	at, out := 0, 0
 	var end error

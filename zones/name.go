@@ -112,3 +112,9 @@ func appendRel(rel, key []byte) []byte {
 
 // isWildcard reports whether the first label is an asterisk.
 func isWildcard(rel []byte) bool { return len(rel) >= 2 && rel[0] == 1 && rel[1] == '*' }
+
+// CompareNames orders two names in canonical wire form as RFC 4034 §6.1 does.
+func CompareNames(a, b []byte) int {
+	var x, y [2 * maxName]byte
+	return bytes.Compare(appendKey(x[:0], a[:len(a)-1]), appendKey(y[:0], b[:len(b)-1]))
+}

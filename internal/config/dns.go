@@ -14,6 +14,7 @@ func (r *settingsReader) dns(n *yamlNode) {
 	c := &r.s.DNS
 	ok := r.object(n, "dns",
 		optional("listen", r.listen(&c.Listen, 53)),
+		optional("secondaries", r.dnsSecondaries),
 		optional("zones", r.zonesList),
 		optional("resolvers", distinct(r.decoder, &r.s.Hosts.Resolver.Servers, "addresses of resolvers", true, func(dst *netip.AddrPort) decodeFunc { return r.addrPort(dst, 53) })),
 		optional("edns_size", integer(r.decoder, &c.EDNSSize, 512, 4096)),
@@ -70,6 +71,7 @@ func (r *settingsReader) zonesList(n *yamlNode) {
 		ok := r.object(v, "dns.zones",
 			required("name", r.domain(&z.Name)),
 			required("file", r.file(&z.File)),
+			optional("secondaries", r.zoneSecondaries(&z.Name)),
 		)
 		if !ok || z.Name == "" {
 			r.zonesInvalid = true

@@ -31,6 +31,7 @@ type settingsReader struct {
 	zonesInvalid     bool
 	zoneNames        []string
 	zoneSet          map[string]bool
+	secondaries      map[string]*secondary
 	targets          []checkedTarget             // targets of all nodes, without duplicates
 	announcements    map[netip.Addr]announcement // by endpoint address
 	serviceNodes     map[string]*yamlNode        // by service name
@@ -101,6 +102,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.replacePlaceholders()
 	r.setSocket(root)
 	r.setDNSDefaults(root)
+	r.setTransfer()
 	r.setReplication(root)
 	r.validateNeededDatasets()
 	r.setPlans(root)
@@ -163,6 +165,7 @@ func (r *settingsReader) addWarnings(root *yamlNode) {
 	r.warnCluster(root)
 	r.warnLinks(root)
 	r.warnCopies(root)
+	r.warnSecondaries()
 	r.warnUnusedDefaults(root)
 	for _, s := range r.s.Policy.Services {
 		r.warnService(r.serviceNodes[string(s.ID)], s)

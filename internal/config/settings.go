@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/zones"
+	"github.com/scloudstack/pharos/zones/transfer"
 )
 
 // DefaultDataDir is the default directory for the state of a node.
@@ -66,6 +67,8 @@ type Settings struct {
 	API   api.Config
 	DNS   dnsserver.Config
 	Zones []zones.Spec // with absolute file names
+
+	Transfer transfer.Config // see Secondaries for the keys that were missing at the start
 
 	AgentPort int // for the agent checks of HAProxy; 0 if there is none
 

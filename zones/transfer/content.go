@@ -1,0 +1,186 @@
+package transfer
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/zones"
+)
+
+// namesPerSlice is the number of names that are read between two pauses for queries.
+const namesPerSlice = 256
+
+// Content is a zone as it is answered now, except for its serial. It is immutable, and shares the
+// static records with the zone.
+type Content struct {
+	zone    *zones.Zone
+	static  [32]byte       // digest of the records that do not depend on a revision
+	steered []*steeredName // in canonical order
+	digest  [32]byte
+}
+
+// NewContent returns the content of a zone with the answers of a revision. previous may be nil. If it
+// has the same zone, only changed RRsets are built and signed. It fails if a steered name has no
+// answer, as on a node that waits for peers.
+func NewContent(z *zones.Zone, r *policy.Revision, previous *Content) (*Content, error) {
+	if previous == nil || previous.zone != z {
+		previous = staticContent(z)
+	}
+	c := &Content{zone: z, static: previous.static, steered: slices.Clone(previous.steered)}
+	digest := sha256.New()
+	digest.Write(c.static[:])
+	for i, name := range c.steered {
+		var a *policy.Answer
+		if r != nil {
+			a = r.Answers[name.text]
+		}
+		if a == nil || a.Fail && a.Last == nil {
+			return nil, fmt.Errorf("%s has no answer yet", name.text)
+		}
+		if a != name.answer {
+			c.steered[i] = name.with(z, a)
+		}
+		digest.Write(c.steered[i].digest[:])
+	}
+	digest.Sum(c.digest[:0])
+	return c, nil
+}
+
+// Digest returns a hash of all records and signatures, which does not depend on the serial.
+func (c *Content) Digest() [32]byte { return c.digest }
+
+// staticContent returns a content whose steered names have no answers.
+func staticContent(z *zones.Zone) *Content {
+	c := &Content{zone: z}
+	digest := sha256.New()
+	digest.Write(soaRecords(z, 0))
+	walkStatic(z, func(owner []byte, static records, steered bool) bool {
+		digest.Write(static)
+		if steered {
+			c.steered = append(c.steered, &steeredName{owner: slices.Clone(owner), text: zones.NameText(owner)})
+		}
+		return true
+	})
+	digest.Sum(c.static[:0])
+	return c
+}
+
+// walkStatic calls f with each name in canonical order until f returns false. It omits the SOA
+// record, and the addresses and NSEC records of steered names. The arguments are valid during the call.
+func walkStatic(z *zones.Zone, f func(owner []byte, static records, steered bool) bool) {
+	const withoutNSEC = zones.FlagEmpty | zones.FlagBelowCut | zones.FlagBelowDNAME | zones.FlagSteered
+	var static records
+	signed, names := z.Signer() != nil, 0
+	z.Walk(func(owner []byte, sets []zones.RRset, flags zones.NodeFlags) bool {
+		static = static[:0]
+		for _, set := range sets {
+			if set.Type == dns.TypeSOA {
+				continue
+			}
+			if static = static.add(owner, set); signed {
+				static = static.add(owner, z.Signatures(owner, set.Type))
+			}
+		}
+		if signed && flags&withoutNSEC == 0 {
+			nsec, signatures, _ := z.Covering(owner)
+			static = static.add(owner, nsec).add(owner, signatures)
+		}
+		if names++; names%namesPerSlice == 0 {
+			zones.Pause()
+		}
+		return f(owner, static, flags&zones.FlagSteered != 0)
+	})
+}
+
+// names returns each name in canonical order with all its records but SOA. Both are valid until
+// the next name.
+func (c *Content) names(yield func(owner []byte, all records) bool) {
+	rest := c.steered
+	walkStatic(c.zone, func(owner []byte, all records, steered bool) bool {
+		if steered {
+			all, rest = append(all, rest[0].records()...), rest[1:]
+		}
+		return yield(owner, all)
+	})
+}
+
+// soaRecords returns the SOA record with a serial, and then its signature if the zone is signed.
+func soaRecords(z *zones.Zone, serial uint32) records {
+	soa := z.SOA()
+	rdata := slices.Clone(slices.Collect(soa.All())[0])
+	binary.BigEndian.PutUint32(rdata[len(rdata)-20:], serial) // four timers follow
+	return signedRecords(z, zones.NewRRset(z.Apex(), dns.TypeSOA, soa.TTL, rdata))
+}
+
+// signedRecords returns the records of a set, and then their signatures if the zone is signed.
+func signedRecords(z *zones.Zone, set zones.RRset) records {
+	r := records(nil).add(set.Owner, set)
+	if signer := z.Signer(); signer != nil && set.Len() > 0 {
+		r = r.add(set.Owner, signer.Sign(set))
+	}
+	return r
+}
+
+// steeredName has the records of a name that depend on a revision. It is immutable.
+type steeredName struct {
+	owner         []byte
+	text          string
+	answer        *policy.Answer
+	a, aaaa, nsec steeredSet
+	digest        [32]byte
+}
+
+// steeredSet is an RRset of a steered name.
+type steeredSet struct{ plain, signed records }
+
+// with returns another RRset, which is signed only if it differs from s.
+func (s steeredSet) with(z *zones.Zone, set zones.RRset) steeredSet {
+	if plain := records(nil).add(set.Owner, set); !bytes.Equal(plain, s.plain) {
+		return steeredSet{plain, signedRecords(z, set)}
+	}
+	return s
+}
+
+func (n *steeredName) records() records {
+	return slices.Concat(n.a.signed, n.aaaa.signed, n.nsec.signed)
+}
+
+// with returns the name with another answer.
+func (n *steeredName) with(z *zones.Zone, a *policy.Answer) *steeredName {
+	choice := a.Last
+	if !a.Fail {
+		choice = &a.Choices[0]
+	}
+	next := &steeredName{owner: n.owner, text: n.text, answer: a}
+	next.a = n.a.with(z, zones.NewRRset(n.owner, dns.TypeA, a.FullTTL, heaviest(choice.A)...))
+	next.aaaa = n.aaaa.with(z, zones.NewRRset(n.owner, dns.TypeAAAA, a.FullTTL, heaviest(choice.AAAA)...))
+	if z.Signer() != nil {
+		ttl := min(a.FullNegTTL, z.NegativeTTL())
+		next.nsec = n.nsec.with(z, z.SteeredNSEC(n.owner, ttl, len(next.a.plain) > 0, len(next.aaaa.plain) > 0))
+	}
+	next.digest = sha256.Sum256(next.records())
+	return next
+}
+
+// heaviest returns the addresses of the members with the highest weight, as rdata.
+func heaviest(members []policy.Member) (rdatas [][]byte) {
+	if len(members) == 0 {
+		return nil
+	}
+	highest := slices.MaxFunc(members, func(a, b policy.Member) int { return cmp.Compare(a.Weight, b.Weight) }).Weight
+	for _, m := range members {
+		for _, address := range m.Addrs {
+			if m.Weight == highest {
+				rdatas = append(rdatas, address.AsSlice())
+			}
+		}
+	}
+	return rdatas
+}
