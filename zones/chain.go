@@ -62,16 +62,26 @@ func signaturesOf(n node, typ uint16) RRset {
 // SteeredNSEC. It allocates nothing.
 func (z *Zone) Covering(name []byte) (nsec, signatures RRset, steered bool) {
 	c := z.chain
-	rel, _ := below(name, z.apex)
-	var buf [2 * maxName]byte
-	key := appendKey(buf[:0], rel)
-	after := sort.Search(len(c.links), func(i int) bool {
-		return bytes.Compare(c.keys[c.links[i].key:c.links[i].keyEnd], key) > 0
-	})
-	n := nodeAt(c.data, c.links[after-1].node) // no name is before the apex
+	off, exact := c.index.get(c.data, name)
+	if !exact {
+		rel, _ := below(name, z.apex)
+		off = c.before(rel)
+	}
+	n := nodeAt(c.data, off)
 	nsec, _ = readSet(n.data)
 	nsec.Owner, nsec.Type = n.rel, dns.TypeNSEC
 	return nsec, signaturesOf(n, dns.TypeNSEC), n.flags&FlagSteered != 0
+}
+
+// before returns the offset of the last node before a relative name. No name is before the apex.
+func (c *chain) before(rel []byte) uint32 {
+	var buf [2 * maxName]byte
+	key := appendKey(buf[:0], rel)
+	follows := func(i int) bool { return bytes.Compare(c.keys[c.links[i].key:c.links[i].keyEnd], key) > 0 }
+	if len(c.links) > 1 && follows(1) { // such as the wildcard below the apex, which most NXDOMAINs deny
+		return c.links[0].node
+	}
+	return c.links[sort.Search(len(c.links), follows)-1].node
 }
 
 // SteeredNSEC returns the NSEC record of a steered name of a signed zone, for the address types that
