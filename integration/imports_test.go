@@ -27,7 +27,7 @@ var mayImport = map[string][]string{
 	"policy":                {},
 	"policy/decide":         {"policy"},
 	"policy/words":          {},
-	"zones":                 {"policy"},
+	"zones":                 {"policy", "internal/bounded"},
 	"zones/serial":          {"policy", "zones", "zones/transfer"},
 	"zones/rollover":        {"policy", "zones"},
 	"probe":                 {"policy", "internal/bounded"},

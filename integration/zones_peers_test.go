@@ -38,7 +38,7 @@ const (
 	onlyNamed = "only named reads this notation"
 	metaType  = "the type is none of a zone's data (RFC 6895 §3.1)"
 
-	signedZone = "Pharos does not serve signatures"
+	signedZone = "a signed zone needs dnssec in its configuration"
 	genericKey = "the value is in wire format (RFC 9460 §2.1); NSD reads it like that of the named key"
 )
 

@@ -97,10 +97,11 @@ const (
 	AlarmHostUnresolved     AlarmCode = "host-unresolved"
 	AlarmHostAddressIgnored AlarmCode = "host-address-ignored"
 
-	AlarmZoneNotServed  AlarmCode = "zone-not-served"
-	AlarmZoneNotSteered AlarmCode = "zone-not-steered"
-	AlarmZoneOutdated   AlarmCode = "zone-outdated"
-	AlarmZoneDSMismatch AlarmCode = "zone-ds-mismatch"
+	AlarmZoneNotServed     AlarmCode = "zone-not-served"
+	AlarmZoneNotSteered    AlarmCode = "zone-not-steered"
+	AlarmZoneOutdated      AlarmCode = "zone-outdated"
+	AlarmZoneDSMismatch    AlarmCode = "zone-ds-mismatch"
+	AlarmZoneSignaturesOld AlarmCode = "zone-signatures-old"
 
 	AlarmSecondaryBehind AlarmCode = "secondary-behind"
 

@@ -19,6 +19,9 @@ func Alarms(z Loaded, overlayErr error, hints []policy.Fault, since time.Time) [
 		Severity: policy.Warning, Cause: "zone/" + name, Since: since,
 		Advice: "correct " + z.Spec.File + ", then reload the zone", Command: "pharos zone reload " + name,
 	}
+	if z.Spec.KeyErr != nil {
+		a.Advice, a.Command = "correct the key, then reload the configuration", "pharos reload"
+	}
 	switch {
 	case z.Zone == nil:
 		a.Code, a.Title, a.Detail = policy.AlarmZoneNotServed, name+" answers SERVFAIL", z.Err.Error()
@@ -38,4 +41,22 @@ func Alarms(z Loaded, overlayErr error, hints []policy.Fault, since time.Time) [
 		a.Title = fmt.Sprintf("%s is served from %s (serial %d)", name, version, z.Zone.Serial())
 	}
 	return []policy.AlarmStatus{a}
+}
+
+// expiryWarning is how long before its signatures expire a zone gets an alarm. With daily renewal,
+// they are valid for at least twice as long.
+const expiryWarning = 7 * 24 * time.Hour
+
+// SignatureAlarms returns the alarm of a served zone whose signatures are not renewed. z may be nil.
+func SignatureAlarms(z *Zone, now time.Time) []policy.AlarmStatus {
+	signer := z.Signer()
+	if signer == nil || signer.Expires().Sub(now) > expiryWarning {
+		return nil
+	}
+	return []policy.AlarmStatus{{
+		Code: policy.AlarmZoneSignaturesOld, Severity: policy.Critical, Cause: "signatures/" + z.name,
+		Since: signer.Expires().Add(-expiryWarning), Title: "signatures of " + z.name + " are not renewed",
+		Detail: "validating resolvers reject them from " + signer.Expires().Format(time.DateOnly),
+		Advice: "check the clock of this node", Command: "pharos doctor",
+	}}
 }

@@ -49,6 +49,21 @@ func (k *Key) DS() *dns.DS { return k.DNSKEY.ToDS(dns.SHA256) }
 // equal reports whether both have the same DNSKEY record.
 func (k *Key) equal(other *Key) bool { return bytes.Equal(k.rdata, other.rdata) }
 
+// CheckBeside returns an error if the key can't be listed together with others. Validators expect
+// signatures with every published algorithm (RFC 4035 §2.2), but only the first key signs the zone.
+func (k *Key) CheckBeside(others []*Key) error {
+	for _, o := range others {
+		switch {
+		case o.DNSKEY.Algorithm != k.DNSKEY.Algorithm:
+			return fmt.Errorf("%s.key: found algorithm %d, expected %d like key %d: Pharos can't change the algorithm of a signed zone",
+				k.File, k.DNSKEY.Algorithm, o.DNSKEY.Algorithm, o.tag)
+		case o.tag == k.tag:
+			return fmt.Errorf("%s.key: found the key tag %d twice, expected different keys with different tags", k.File, k.tag)
+		}
+	}
+	return nil
+}
+
 // ReadKey reads a key of a zone from FILE.key and FILE.private, in the format of dnssec-keygen. The
 // private file must be readable by its owner only. Errors quote nothing of its content.
 func ReadKey(zone, file string) (*Key, error) {

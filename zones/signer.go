@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/policy"
 )
 
 // Days are counted in UTC from 1970.
@@ -29,8 +31,23 @@ type Signer struct {
 // of the same zone. Every key signs the DNSKEY RRset; the first key signs all others.
 func NewSigner(keys []*Key, now time.Time) *Signer {
 	apex, _ := NameToWire(keys[0].DNSKEY.Hdr.Name) // ReadKey has parsed it
-	return &Signer{apex: apex, keys: keys, day: now.Unix() / secondsPerDay}
+	return &Signer{apex: apex, keys: keys, day: dayOf(now)}
 }
+
+// SigningTime returns the time to sign for, given the last such time and the verdict on the clock.
+// A wrong day would make the zone bogus, so a doubted clock gives way to the time of the other nodes.
+// Without that, it may only move on to the next day: a small offset must not let signatures expire.
+func SigningTime(last, now time.Time, clock policy.ClockVerdict) time.Time {
+	switch days := dayOf(now) - dayOf(last); {
+	case !clock.Agreed.IsZero():
+		return clock.Agreed
+	case clock.Doubt == "", days == 1:
+		return now
+	}
+	return last
+}
+
+func dayOf(t time.Time) int64 { return t.Unix() / secondsPerDay }
 
 // Keys returns the keys in the order of the configuration. The slice must not be changed.
 func (s *Signer) Keys() []*Key { return s.keys }

@@ -13,6 +13,7 @@ type Spec struct {
 
 	KeyFiles []string `json:"key_files,omitempty"` // of the DNSSEC keys, as in Key.File; none: the zone is not signed
 	Keys     []*Key   `json:"-"`                   // read from KeyFiles; nil on nodes that do not sign
+	KeyErr   error    `json:"-"`                   // why Keys is nil on a node that must sign; the zone is not served then
 }
 
 // Signed reports whether the zone is configured with DNSSEC.

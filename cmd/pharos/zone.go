@@ -20,7 +20,7 @@ func (a *app) zoneCmd() *cobra.Command {
 		Example: `  pharos zone list
   pharos zone diff shop.example
   pharos zone reload shop.example --accept`,
-	}, a.zoneListCmd(), a.zoneStatusCmd(), a.zoneDumpCmd(), a.zoneDiffCmd(), a.zoneReloadCmd(), a.zoneRollbackCmd())
+	}, a.zoneListCmd(), a.zoneStatusCmd(), a.zoneDumpCmd(), a.zoneDiffCmd(), a.zoneReloadCmd(), a.zoneRollbackCmd(), a.zoneKeyCmd())
 }
 
 func (a *app) zoneListCmd() *cobra.Command {

@@ -71,6 +71,7 @@ func (r *settingsReader) zonesList(n *yamlNode) {
 		ok := r.object(v, "dns.zones",
 			required("name", r.domain(&z.Name)),
 			required("file", r.file(&z.File)),
+			optional("dnssec", r.dnssec(&z)),
 			optional("secondaries", r.zoneSecondaries(&z.Name)),
 		)
 		if !ok || z.Name == "" {

@@ -30,6 +30,7 @@ type settingsReader struct {
 	firstPlaceholder *yamlNode // first address to listen on with addressPlaceholder, or nil
 	zonesInvalid     bool
 	zoneNames        []string
+	zoneKeyNodes     map[string]*yamlNode // by the name of the key files
 	zoneSet          map[string]bool
 	secondaries      map[string]*secondary
 	targets          []checkedTarget             // targets of all nodes, without duplicates
@@ -52,6 +53,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.addressChecks = make(map[netip.Addr][]*check)
 	r.serviceNodes = make(map[string]*yamlNode)
 	r.hostUses = make(map[string]hostUse)
+	r.zoneKeyNodes = make(map[string]*yamlNode)
 	r.zoneSet = make(map[string]bool)
 	r.s.Replication.Stores = make(map[string]replication.Settings)
 	r.s.Cluster = Cluster{Port: defaultClusterPort, StampPort: link.DefaultPort, StorePort: defaultStorePort}
@@ -99,6 +101,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.identifyNode(root)
 	r.omitSecrets()
 	r.readURLFiles()
+	r.readZoneKeys()
 	r.replacePlaceholders()
 	r.setSocket(root)
 	r.setDNSDefaults(root)

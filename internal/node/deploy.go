@@ -29,7 +29,7 @@ type deployment struct {
 // zoneState is a configured zone and the content that is served.
 type zoneState struct {
 	zones.Loaded
-	served     *zones.Zone    // Zone with the steered names; nil if queries get SERVFAIL
+	served     *zones.Zone    // Zone with the steered names and its signatures; nil if queries get SERVFAIL
 	names      []string       // steered names in the zone
 	overlayErr error          // why some names are not steered
 	hints      []policy.Fault // HTTPS or SVCB records whose address hints bypass the steering
@@ -124,6 +124,7 @@ func (n *Node) firstDeployment(settings *config.Settings) *deployment {
 			n.log.Error("zone does not fit the steered names", "zone", z.Spec.Name, "error", err)
 		}
 	}
+	n.signZones(d, &deployment{})
 	return d
 }
 

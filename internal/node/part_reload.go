@@ -38,7 +38,9 @@ func (t *trial) keepZones(now *deployment, name string) {
 		z := &restored.zones[i]
 		named := name == "" || name == z.Spec.Name
 		if loaded := now.zone(z.Spec.Name); loaded != nil && loaded.Spec.File == z.Spec.File && named {
+			spec := z.Spec // with the keys from before the trial
 			z.Loaded, z.since = loaded.Loaded, loaded.since
+			z.Spec = spec
 		}
 	}
 	restored.rejectUnfit(t.previous)

@@ -9,10 +9,10 @@ import (
 	"github.com/scloudstack/pharos/zones"
 )
 
-// zonesPart keeps a version of each served zone on disk.
+// zonesPart keeps a version of each served zone on disk, and renews signatures.
 func (n *Node) zonesPart(*builder) (part, error) {
 	return part{
-		name: "zones", run: n.runSaveZones, stopWithin: stopWithin,
+		name: "zones", run: n.runZones, stopWithin: stopWithin,
 		alarms:  func() []policy.AlarmStatus { return n.state().running.zoneAlarms() },
 		status:  func(s *api.Status) { s.Zones = n.state().running.zoneStatus(n.keeper.Unkept(), nil) },
 		metrics: func(out scrape) { n.state().running.zoneMetrics(out) },
@@ -26,23 +26,26 @@ func (n *Node) saveZones(ctx context.Context) {
 	if unkept := n.keeper.Unkept(); len(unkept) > 0 && ctx.Err() == nil {
 		n.log.Warn("some zones could not be saved to disk; see pharos zone list", "zones", len(unkept))
 	}
+	if err := n.keeper.SaveSignatures(n.state().running.data(nil).Zones); err != nil {
+		n.log.Warn("a restart will take longer, because it must sign zones again", "error", err)
+	}
 }
 
-// runSaveZones stores the zones after a start. DNS does not wait for it, because there may be
-// thousands.
-func (n *Node) runSaveZones(ctx context.Context) error {
+// runZones stores the zones after a start, and then renews their signatures each day. DNS does not
+// wait for the storing, because there may be thousands.
+func (n *Node) runZones(ctx context.Context) error {
 	n.saveZones(ctx)
 	debug.FreeOSMemory() // releases the buffers for writing zones
-	<-ctx.Done()
-	return nil
+	return every(ctx, renewalCheck, func() { n.followDay(ctx) })
 }
 
-// zoneAlarms returns the alarms of zones that are not served from their file.
+// zoneAlarms returns the alarms of zones that are not served from their file, or with old signatures.
 func (d *deployment) zoneAlarms() []policy.AlarmStatus {
 	var all []policy.AlarmStatus
 	for i := range d.zones {
 		z := &d.zones[i]
 		all = append(all, zones.Alarms(z.Loaded, z.overlayErr, z.hints, z.since)...)
+		all = append(all, zones.SignatureAlarms(z.served, clock())...)
 	}
 	return all
 }

@@ -27,6 +27,8 @@ type nodeState struct {
 	confirmBy       time.Time
 	failure         *api.ReloadFailure
 	rolledBack      time.Time // time when an unconfirmed configuration was rolled back; zero if the file on disk is in use
+
+	signingTime time.Time // zones are signed for its day; see zones.SigningTime
 }
 
 func (n *Node) state() nodeState {

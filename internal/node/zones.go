@@ -68,7 +68,7 @@ func (n *Node) ZoneDiff(ctx context.Context, name string) (api.ZoneDiff, error) 
 	if err != nil {
 		return api.ZoneDiff{}, err
 	}
-	file, notes, err := zones.ParseFile(name, z.Spec.File, zones.Options{Yield: zones.Pause})
+	file, notes, err := zones.ParseFile(name, z.Spec.File, zones.Options{Yield: zones.Pause, Signed: z.Spec.Signed()})
 	if err != nil {
 		return api.ZoneDiff{}, &api.Rejected{Subject: "zone " + name, Problems: policy.ProblemsOf(err)}
 	}
@@ -160,6 +160,9 @@ func (n *Node) ZoneRollback(ctx context.Context, name string, author string) (ap
 	if err != nil {
 		return api.Zone{}, err
 	}
+	if err := old.Spec.KeyErr; err != nil {
+		return api.Zone{}, api.ErrConflict.Errorf("can't sign the zone: %w", err)
+	}
 	loaded, err := n.keeper.Rollback(name)
 	if err != nil {
 		return api.Zone{}, api.ErrConflict.Errorf("%w", err)
@@ -189,8 +192,19 @@ func (n *Node) deployZones(ctx context.Context, next *deployment, name, author, 
 	ctx = context.WithoutCancel(ctx)
 	before := n.state().running
 	next.overlayNames(before)
-	n.prepare(next)
 	defer debug.FreeOSMemory() // releases the previous zones and the buffers for reading
+	if err := n.serveZones(ctx, next); err != nil {
+		return err
+	}
+	n.record(ctx, deployRecords(author, why, before, next, nil)...)
+	n.trial.keepZones(next, name)
+	return nil
+}
+
+// serveZones serves and saves a deployment with the running configuration. The caller holds
+// Node.loading.
+func (n *Node) serveZones(ctx context.Context, next *deployment) error {
+	n.prepare(next)
 	if err := n.deploying.lock(ctx); err != nil {
 		return err
 	}
@@ -200,13 +214,13 @@ func (n *Node) deployZones(ctx context.Context, next *deployment, name, author, 
 		return err
 	}
 	n.saveZones(ctx)
-	n.record(ctx, deployRecords(author, why, before, next, nil)...)
-	n.trial.keepZones(next, name)
 	return nil
 }
 
-// prepare compiles the zones of a deployment, so that the loop does not wait for large zones.
+// prepare signs and compiles the zones of a deployment, so that the loop does not wait for large
+// zones.
 func (n *Node) prepare(next *deployment) {
+	n.signZones(next, n.state().running)
 	if n.dns != nil {
 		n.dns.Prepare(next.data(nil).Zones)
 	}
