@@ -89,7 +89,9 @@ func readDNSKEY(zone, path string) (*dns.DNSKEY, error) {
 	if err != nil {
 		return nil, err
 	}
-	rr, _ := dns.NewZoneParser(bytes.NewReader(text), ".", "").Next() // its error may quote a misplaced secret
+	parser := dns.NewZoneParser(bytes.NewReader(text), ".", "")
+	parser.SetDefaultTTL(maxKeyTTL)
+	rr, _ := parser.Next() // its error may quote a misplaced secret
 	record, ok := rr.(*dns.DNSKEY)
 	switch {
 	case !ok || record.Protocol != 3:

@@ -56,6 +56,7 @@ var secretFiles = []secretFile{
 		markedText + " read ann\x00" + markedText,
 		markedText + " read ann " + markedText,
 	}},
+	{key: "dns.zones.dnssec.keys", name: "zone.private", good: "PrivateKey: " + markedKey, malformed: []string{"PrivateKey: !" + markedKey}},
 	{key: "check.tls.key_file", name: "check.key", good: markedPEM, malformed: []string{markedDER}, problem: "PEM data in key input"},
 	{key: "bgp.sites.NAME.peers.password_file", name: "bgp.key", good: marker, malformed: []string{markedText + markedText}},
 	{key: "alarms.URL.url_file", name: "webhook.url", good: "http://{web}/hook/" + markedText, malformed: []string{"http://{web}:x/" + marker}},
@@ -113,7 +114,7 @@ nodes:
   a1: {site: a, address: 127.0.0.1, public_key: "{public}", roles: [dns, probe, bgp, replicate, plan]}
   b1: {site: b, address: 127.0.0.2, public_key: "{peer}", roles: [probe, plan]}
 api: {listen: ["{address}:8443"], tls: {cert_file: node.crt, key_file: api.key}, tokens_file: tokens}
-dns: {listen: ["127.0.0.1:53"], zones: [{name: shop.example., file: shop.zone}]}
+dns: {listen: ["127.0.0.1:53"], zones: [{name: shop.example., file: shop.zone, dnssec: {keys: [zone]}}]}
 bgp: {asn: 65010, vips: [192.0.2.1], sites: {a: {peers: [{address: 127.0.0.179, asn: 65000, password_file: bgp.key, bfd: off}]}}}
 alarms: {webhook: {url_file: webhook.url}, heartbeat: "http://{web}/beat/{marker}", exec: [{bin}/hook], receivers: {chat: {slack: {url_file: webhook.url}}}}
 services:
@@ -259,6 +260,7 @@ func newSecretNode(t *testing.T) *secretNode {
 	)
 	testkit.WriteFiles(t, s.dir, map[string]string{
 		"pharos.yaml": s.fill.Replace(secretsConfig), "node.crt": markedCertificate(t), "images/a.raw": "image", "vault/.keep": "", "programs": "",
+		"zone.key":  "shop.example. DNSKEY 257 3 15 " + base64.StdEncoding.EncodeToString(public),
 		"shop.zone": "$TTL 60\n@ SOA ns1 hostmaster 1 3600 600 86400 60\n@ NS ns1\nns1 A 192.0.2.53\n",
 	})
 	for _, f := range secretFiles {

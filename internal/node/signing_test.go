@@ -1,0 +1,110 @@
+package node
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/zones"
+)
+
+// signZone makes the configuration sign the zone with a new key.
+func (r *rig) signZone() *zones.Key {
+	r.t.Helper()
+	key, err := zones.GenerateKey("shop.example.", r.dir, dns.ECDSAP256SHA256)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.writeConfig()
+	text, _ := os.ReadFile(r.configPath())
+	r.write("pharos.yaml", strings.Replace(string(text), "shop.zone", "shop.zone, dnssec: {keys: ["+key.File+"]}", 1))
+	return key
+}
+
+// wantSigned expects an address whose signature by the key is valid at a time.
+func (r *rig) wantSigned(name string, key *zones.Key, at time.Time) {
+	r.t.Helper()
+	reply, err := dns.Exchange(new(dns.Msg).SetQuestion(name, dns.TypeA).SetEdns0(1232, true), r.node.Addrs()[0].String())
+	if err != nil || len(reply.Answer) != 2 {
+		r.t.Fatalf("%s: %v, %v, want an address and its signature", name, reply, err)
+	}
+	signature := reply.Answer[1].(*dns.RRSIG)
+	if err := signature.Verify(key.DNSKEY, reply.Answer[:1]); err != nil || !signature.ValidityPeriod(at) {
+		r.t.Errorf("%v is not valid at %v: %v", signature, at, err)
+	}
+}
+
+func TestSignedThroughReloadRollbackAndRestart(t *testing.T) {
+	r := newRig(t)
+	key := r.signZone()
+	r.start()
+	r.wantAnswer(addrA)
+	r.wantSigned("www.shop.example.", key, clock())
+	r.node.saveZones(t.Context())
+
+	r.writeZone(2, "new IN A 192.0.2.7\n")
+	if _, err := r.node.ZoneReload(t.Context(), "shop.example.", false, "ann"); err != nil {
+		t.Fatal(err)
+	}
+	r.wantSigned("new.shop.example.", key, clock())
+	if _, err := r.node.ZoneRollback(t.Context(), "shop.example.", "ann"); err != nil {
+		t.Fatal(err)
+	}
+	r.wantSigned("mail.shop.example.", key, clock())
+
+	r.write("shop.zone", "invalid\n")
+	r.restart()
+	r.wantSigned("mail.shop.example.", key, clock())
+}
+
+func TestSignaturesAreRenewed(t *testing.T) {
+	r := newRig(t)
+	key := r.signZone()
+	r.start()
+	r.wantAnswer(addrA)
+	// The node returns from an outdated day to that of its clock by itself.
+	if err := r.node.renewSignatures(t.Context(), clock().AddDate(0, -1, 0)); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Eventually(t, func() error {
+		if alarms := r.node.state().running.zoneAlarms(); len(alarms) > 0 {
+			return errors.New(alarms[0].Title)
+		}
+		return nil
+	})
+	r.wantSigned("mail.shop.example.", key, clock().AddDate(0, 0, 13))
+	r.wantSigned("www.shop.example.", key, clock().AddDate(0, 0, 13))
+}
+
+func TestMissingKey(t *testing.T) {
+	r := newRig(t)
+	key := r.signZone()
+	r.start()
+	private := key.File + ".private"
+	if err := os.Rename(private, private+".away"); err != nil {
+		t.Fatal(err)
+	}
+	_, err := r.node.Reload(t.Context(), api.ReloadRequest{}, "ann")
+	if text := rejected(t, err); !strings.Contains(text, private) {
+		t.Errorf("reload: %s, want the name of the missing file", text)
+	}
+	r.wantSigned("mail.shop.example.", key, clock())
+
+	r.restart()
+	if reply := r.ask("mail.shop.example.", dns.TypeA); reply.Rcode != dns.RcodeServerFailure {
+		t.Errorf("without the key: %v, want SERVFAIL", reply)
+	}
+	if err := os.Rename(private+".away", private); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.node.Reload(t.Context(), api.ReloadRequest{}, "ann"); err != nil {
+		t.Fatal(err)
+	}
+	r.wantSigned("mail.shop.example.", key, clock())
+}
