@@ -38,7 +38,7 @@ func ZoneFile(serial uint32, records string) string {
 const topology = `
 cluster: {keys_file: gossip.keys}
 sites:
-  city-a: {metro: city}
+  city-a: {metro: city, networks: [10.0.5.0/24]}
   city-b: {metro: city}
   remote: {metro: far, role: standby}
 nodes:
