@@ -20,7 +20,7 @@ func TestBenchSigning(t *testing.T) {
 		n.Write(map[string]string{"pharos.yaml": fmt.Sprintf("dns: {zones: [{name: %s, file: shop.zone%s}]}\n", Zone, more)})
 	}
 	configure("")
-	n.Write(map[string]string{"shop.zone": ZoneFile(1, "$GENERATE 1-100000 host$ A 192.0.2.1")})
+	n.Write(map[string]string{"shop.zone": ZoneFile(1, "$GENERATE 1-50000 host$ A 192.0.2.1\n$GENERATE 50001-100000 host$ A 192.0.2.1")})
 	node := testkit.NewNode(t, n.Host(NodeA), n.Dir, "")
 	node.Start()
 	var conn *dns.Conn
