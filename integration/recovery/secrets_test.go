@@ -59,6 +59,10 @@ var secretFiles = []secretFile{
 	{key: "dns.zones.dnssec.keys", name: "zone.private", good: "PrivateKey: " + markedKey, malformed: []string{"PrivateKey: !" + markedKey}},
 	{key: "check.tls.key_file", name: "check.key", good: markedPEM, malformed: []string{markedDER}, problem: "PEM data in key input"},
 	{key: "bgp.sites.NAME.peers.password_file", name: "bgp.key", good: marker, malformed: []string{markedText + markedText}},
+	{
+		key: "dns.secondaries.NAME.tsig_file", name: "provider.key", good: `key provider { algorithm hmac-sha256; secret "` + markedKey + `"; };`,
+		malformed: []string{"hmac-sha256:provider:" + markedKey, "key provider { algorithm " + markedKey + "; secret hmac-sha256; };"},
+	},
 	{key: "alarms.URL.url_file", name: "webhook.url", good: "http://{web}/hook/" + markedText, malformed: []string{"http://{web}:x/" + marker}},
 	{key: "stores.NAME.s3.credentials_file", name: "s3.key", good: "pharos " + markedText, malformed: []string{"key: pharos secret: " + marker}},
 	{key: "encryption.key_file", name: "recovery.key", good: markedAge, malformed: []string{" " + markedAge}},
@@ -114,7 +118,7 @@ nodes:
   a1: {site: a, address: 127.0.0.1, public_key: "{public}", roles: [dns, probe, bgp, replicate, plan]}
   b1: {site: b, address: 127.0.0.2, public_key: "{peer}", roles: [probe, plan]}
 api: {listen: ["{address}:8443"], tls: {cert_file: node.crt, key_file: api.key}, tokens_file: tokens}
-dns: {listen: ["127.0.0.1:53"], zones: [{name: shop.example., file: shop.zone, dnssec: {keys: [zone]}}]}
+dns: {listen: ["127.0.0.1:53"], secondaries: {provider: {addresses: 127.0.0.53, tsig_file: provider.key}}, zones: [{name: shop.example., secondaries: provider, file: shop.zone, dnssec: {keys: [zone]}}]}
 bgp: {asn: 65010, vips: [192.0.2.1], sites: {a: {peers: [{address: 127.0.0.179, asn: 65000, password_file: bgp.key, bfd: off}]}}}
 alarms: {webhook: {url_file: webhook.url}, heartbeat: "http://{web}/beat/{marker}", exec: [{bin}/hook], receivers: {chat: {slack: {url_file: webhook.url}}}}
 services:
