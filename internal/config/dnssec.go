@@ -32,9 +32,10 @@ func (r *settingsReader) zoneKeyFile(dst *string) decodeFunc {
 	}
 }
 
-// readZoneKeys reads the keys of the signed zones, if this node answers DNS.
+// readZoneKeys reads the keys of the signed zones, if this node answers DNS. They come from the
+// disk also with Options.FS, because a node that starts with a saved configuration must sign too.
 func (r *settingsReader) readZoneKeys() {
-	if !r.s.Node.Roles.DNS || r.opt.FS != nil { // the files are not in FS
+	if !r.s.Node.Roles.DNS {
 		return
 	}
 	for i := range r.s.Zones {

@@ -64,9 +64,12 @@ func (n *Node) saveKeyHistory() {
 }
 
 // publishedKeys returns the keys with which the node signs a zone, in their order.
-func publishedKeys(s *config.Settings, zone zones.Spec) (keys []rollover.PublicKey) {
+func (n *Node) publishedKeys(s *config.Settings, zone zones.Spec) (keys []rollover.PublicKey) {
 	if s.Observe || !s.Node.Roles.DNS {
 		return nil
+	}
+	if zone.KeyErr != nil { // an unreadable file is no step of a rollover
+		return n.zoneKeys.State(zone.Name).PublicKeys()
 	}
 	for _, k := range zone.Keys {
 		keys = append(keys, rollover.PublicKey{Flags: k.DNSKEY.Flags, Algorithm: k.DNSKEY.Algorithm, Base64: k.DNSKEY.PublicKey})
@@ -79,7 +82,7 @@ func (n *Node) trackKeys(d *deployment) {
 	versions := make(map[string]rollover.Served, len(d.zones))
 	for i := range d.zones {
 		z := &d.zones[i]
-		v := rollover.Served{Keys: publishedKeys(d.settings, z.Spec)}
+		v := rollover.Served{Keys: n.publishedKeys(d.settings, z.Spec)}
 		if len(v.Keys) > 0 && z.served != nil {
 			v.KeyTTL, v.MaxTTL = rollover.TTLs(z.served, d.settings.Policy.Services)
 		}
@@ -146,7 +149,7 @@ func (n *Node) keyStatus(ctx context.Context, zone string) *rollover.Status {
 // the accepted zones.
 func (n *Node) earlyKeySteps(ctx context.Context, next *config.Settings, accepted []string) (ps policy.Problems) {
 	for _, spec := range next.Zones {
-		keys := publishedKeys(next, spec)
+		keys := n.publishedKeys(next, spec)
 		if slices.Contains(accepted, spec.Name) {
 			continue
 		}
@@ -184,7 +187,7 @@ func (n *Node) checkKeySteps(ctx context.Context, next *deployment, accepted []s
 // early. DNS must not wait for the parent, so its last answer counts.
 func (n *Node) startsWithEarlyKeyStep(s *config.Settings, lastServed time.Time) bool {
 	for _, spec := range s.Zones {
-		if err := n.zoneKeys.State(spec.Name).CheckStart(publishedKeys(s, spec), lastServed, clock()); err != nil {
+		if err := n.zoneKeys.State(spec.Name).CheckStart(n.publishedKeys(s, spec), lastServed, clock()); err != nil {
 			n.log.Error("the list of DNSSEC keys changed too early", "zone", spec.Name, "error", err)
 			return true
 		}

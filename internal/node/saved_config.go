@@ -70,6 +70,11 @@ func (n *Node) startSettings(given *config.Settings, unsafe bool) (*config.Setti
 	}
 	if err == nil && k.Rejected != "" && k.Rejected == onDisk.digest() && k.Rejected != k.Files.digest() {
 		settings, err := k.load(given.DataDir, n.opt.Load)
+		if err == nil && unsafe {
+			for _, z := range settings.Zones {
+				err = errors.Join(err, z.KeyErr) // a former key was deleted: the zone would answer SERVFAIL
+			}
+		}
 		if err == nil {
 			n.log.Warn("the configuration on disk was rejected or not confirmed: the node starts with the previous one", "config", given.Path, "since", k.Since)
 			settings.Path = given.Path

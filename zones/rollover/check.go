@@ -54,7 +54,7 @@ func (s State) CheckStart(next []PublicKey, lastServed, now time.Time) error {
 
 // checkFirst returns an error unless all resolvers can validate the signatures of a key.
 func (s State) checkFirst(key PublicKey, now time.Time) error {
-	switch place := slices.Index(s.publicKeys(), key); {
+	switch place := slices.Index(s.PublicKeys(), key); {
 	case place < 0:
 		return fmt.Errorf("key %d is first, but it is not published yet: append it to the running list first", key.Tag())
 	case place > 0 && now.Before(s.Keys[place].Propagated):

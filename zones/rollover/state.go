@@ -99,10 +99,11 @@ func (s State) hasDS(k PublicKey) bool {
 
 // mismatch reports whether validating resolvers reject the zone because of its DS records.
 func (s State) mismatch() bool {
-	return len(s.DS) > 0 && !slices.ContainsFunc(s.publicKeys(), s.hasDS)
+	return len(s.DS) > 0 && !slices.ContainsFunc(s.PublicKeys(), s.hasDS)
 }
 
-func (s State) publicKeys() (keys []PublicKey) {
+// PublicKeys returns the published keys in their order.
+func (s State) PublicKeys() (keys []PublicKey) {
 	for _, k := range s.Keys {
 		keys = append(keys, k.PublicKey)
 	}
@@ -111,7 +112,7 @@ func (s State) publicKeys() (keys []PublicKey) {
 
 // Serve returns the state after the node has begun to serve a version.
 func (s State) Serve(v Served, now time.Time) State {
-	before := s.publicKeys()
+	before := s.PublicKeys()
 	var keys []Key
 	for place, public := range v.Keys {
 		k, was := Key{PublicKey: public}, slices.Index(before, public)
