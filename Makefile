@@ -100,13 +100,15 @@ unit-plain:
 	$(TEST) -timeout 10m -run Alloc ./dnsserver
 
 # The tests of databases run alone: beside others, their servers wait so long for a processor that locks expire. So does
-# the shop, whose judge must not see the load of other tests, the emulated guests, and the README's tour. The packages in BUSY keep the
-# processors busy, and run one after the other. All others mostly wait, and run beside them.
+# the shop, whose judge must not see the load of other tests, the emulated guests, the README's tour, and the 1,200 health
+# checks a second of TestThousandOnNode. The packages in BUSY keep the processors busy, and run one after the other.
+# All others mostly wait, and run beside them.
 ALONE := ./integration/databases ./integration/shop/... ./integration/machines
 BUSY  := ./integration/recovery ./integration/dashboard
 integration: build
 	$(TEST) -p 1 -parallel 3 -timeout 15m -count=1 $(ALONE)
 	$(TEST) -timeout 5m -count=1 -run 'TestTour$$' ./cmd/pharos
+	$(TEST) -timeout 5m -count=1 -run TestThousandOnNode ./integration/bgp
 	@$(MAKE) $(BOTH) integration-busy integration-waiting
 
 integration-busy:
@@ -115,7 +117,7 @@ integration-busy:
 # The slowest packages come first. The stories have the tightest limits, so they wait until the restores of BUSY are over.
 WAITING := ./integration/faults ./integration ./integration/replication ./integration/bgp ./integration/lab/lab ./integration/stories
 integration-waiting:
-	$(TEST) -p 2 -parallel 6 -timeout 15m -count=1 $(WAITING) \
+	$(TEST) -p 2 -parallel 6 -timeout 15m -count=1 -skip TestThousandOnNode $(WAITING) \
 	  $$($(GO) list ./integration/... | grep -vxF "$$($(GO) list $(ALONE) $(BUSY) $(WAITING))")
 
 # Random schedules of cuts, crashes and orders on the real deciding and the real exchange, with quick stand-ins for
