@@ -126,9 +126,12 @@ func (s *Settings) readMissingKey(c *transfer.Secondary) (err error) {
 
 // warnSecondaries reports unused secondaries, and answers that a transfer can't express.
 func (r *settingsReader) warnSecondaries() {
+	hasWriter := slices.ContainsFunc(r.s.Nodes, func(n Node) bool { return n.Roles.DNS && !n.Exposed })
 	for _, s := range r.secondaries {
 		if !s.used {
 			r.warnf(s.at, "has no effect: no zone lists it in secondaries")
+		} else if !hasWriter && len(r.s.Nodes) > 0 {
+			r.warnf(s.at, "gets no zone: new serials need a node with the role dns that is not exposed")
 		}
 	}
 	for _, service := range r.s.Policy.Services {

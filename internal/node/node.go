@@ -31,6 +31,8 @@ import (
 	"github.com/scloudstack/pharos/replication/fencer"
 	"github.com/scloudstack/pharos/replication/restorer"
 	"github.com/scloudstack/pharos/zones"
+	"github.com/scloudstack/pharos/zones/serial"
+	"github.com/scloudstack/pharos/zones/transfer"
 )
 
 // stopWithin limits how long the node waits for a part that may hang on the disk. Later parts are
@@ -80,6 +82,9 @@ type Node struct {
 	feed       *alert.Feed       // audit records to syslog
 	gossip     *gossip           // nil if there are no other nodes
 	dns        *dnsserver.Server // nil in mode observe, and without the dns role
+	primary    *transfer.Primary // nil if dns is nil
+	publisher  *serial.Publisher // nil if dns is nil
+	serials    map[string]uint32 // of the zones with secondaries; used by the loop only
 	announcer  *announcer        // nil in mode observe, and without the bgp role
 	observer   *observe.Observer // nil unless in mode observe
 	replicator *replication.Replicator

@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/zones/transfer"
 )
 
 func (n *Node) dnsPart(b *builder) (part, error) {
@@ -22,6 +23,7 @@ func (n *Node) dnsPart(b *builder) (part, error) {
 	if !b.settings.Node.Roles.DNS || b.settings.Observe {
 		return p, nil
 	}
+	n.primary = transfer.New(b.settings.Transfer, n.log.With("part", secondariesName))
 	server, err := dnsserver.New(n.dnsConfig(b.settings), n.log.With("part", "dns"), b.reg)
 	if err != nil {
 		return part{}, err
@@ -31,14 +33,24 @@ func (n *Node) dnsPart(b *builder) (part, error) {
 	p.run = func(ctx context.Context) error { return n.runDNS(ctx, name) }
 	p.ready = server.Ready()
 	p.apply = func(s *config.Settings) error { return server.Reconfigure(n.dnsConfig(s)) }
-	p.follow = func(r *policy.Revision, d *deployment) { server.Set(d.data(r)) }
+	p.follow = n.answerWith
 	return p, nil
+}
+
+// answerWith passes a revision and its zones to the DNS server. The loop calls it.
+func (n *Node) answerWith(r *policy.Revision, d *deployment) {
+	data := d.data(r)
+	data.Serials = n.serials
+	n.dns.Set(data)
 }
 
 // dnsConfig returns the settings of the DNS server. Their default version is that of this program.
 func (n *Node) dnsConfig(s *config.Settings) dnsserver.Config {
 	cfg := s.DNS
 	cfg.Version = cmp.Or(cfg.Version, "pharos "+n.opt.Version.Version)
+	if s.Transfer.Enabled() {
+		cfg.Primary = n.primary
+	}
 	return cfg
 }
 

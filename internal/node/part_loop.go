@@ -14,7 +14,8 @@ import (
 func (n *Node) loopPart(b *builder) (part, error) {
 	out := outputs{
 		serve: n.serve, probe: n.probes.setWanted, alert: n.findings.add, reports: n.reports.receive, syslog: n.auditSyslog, waiting: n.setWaiting,
-		send: func(list []cluster.Packet) { n.gossip.send(list) },
+		changed: n.wakePublisher,
+		send:    func(list []cluster.Packet) { n.gossip.send(list) },
 		block: func(sites []policy.SiteID) {
 			n.probes.setBlocked(sites)
 			n.links.setBlocked(sites)

@@ -131,7 +131,11 @@ func (r *reports) keep(node policy.NodeID, from received) {
 // the lag of databases and copies, and nodes leave measurements to each other.
 func (r report) permitted(by config.Node) report {
 	if by.Exposed {
-		return report{Format: r.Format, Version: r.Version, Alarms: exposedAlarms(r.Alarms)}
+		own := report{Format: r.Format, Version: r.Version, Alarms: exposedAlarms(r.Alarms)}
+		if serials, ok := r.Parts[secondariesName]; ok { // only for the status: an exposed node never writes versions
+			own.Parts = map[string]json.RawMessage{secondariesName: serials}
+		}
+		return own
 	}
 	roles := map[string]bool{
 		"databases": by.Roles.Probe, hostsName: by.Roles.Probe, bgpName: by.Roles.BGP, "plan": by.Roles.Plan, "promotion": by.Roles.Plan,

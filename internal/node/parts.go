@@ -87,7 +87,8 @@ func (n *Node) makeParts(b *builder) error {
 		n.clockPart,
 		n.gossipPart,
 		n.dnsPart,
-		n.bgpPart, // after DNS, because routes are withdrawn before DNS stops
+		n.secondariesPart, // after DNS, because secondaries answer NOTIFY with queries
+		n.bgpPart,         // after DNS, because routes are withdrawn before DNS stops
 		n.agentPart,
 		n.observePart,
 		n.storesPart,

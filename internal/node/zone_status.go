@@ -23,6 +23,9 @@ func (n *Node) ZoneStatus(ctx context.Context, name string) (api.ZoneStatus, err
 	if z.served != nil && z.served.Signer() != nil {
 		s.SignedUntil = z.served.Signer().Expires()
 	}
+	if n.publisher != nil {
+		s.Versions = n.publisher.Check(ctx, name)
+	}
 	s.Now = clock()
 	return s, nil
 }

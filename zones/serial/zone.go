@@ -6,7 +6,7 @@ import (
 
 // Content identifies the zone as this node answers it now.
 type Content struct {
-	Digest     [32]byte
+	Digest     [32]byte // zero if the node has no content to transfer
 	FileSerial uint32
 }
 
@@ -38,7 +38,7 @@ type Effects struct {
 
 // Step applies the rules. newest is the version in the replicated entry.
 func (z *Zone) Step(c Cluster, newest Version, own Content, now time.Time) Effects {
-	fx := Effects{Serial: newest.Serial(), Transfer: newest.Number != 0 && newest.Digest == own.Digest}
+	fx := Effects{Serial: newest.Serial(), Transfer: own.Digest != [32]byte{} && own.Digest == newest.Digest}
 	switch {
 	case newest.Number == 0:
 		fx.Serial = own.FileSerial
@@ -86,7 +86,7 @@ func (z *Zone) needsVersion(c Cluster, own Content) bool {
 		overtaken = overtaken || s.known && higher(s.serial, z.newest.Serial())
 	}
 	// Without quorum, a higher serial is probably that of the other nodes, whose answers are not frozen.
-	return z.newest.Number == 0 || z.newest.Digest != own.Digest || overtaken && c.Quorum
+	return z.newest.Digest != own.Digest || overtaken && c.Quorum
 }
 
 // nextNumber returns a number of this node above all that it has seen.

@@ -1,0 +1,141 @@
+package serial
+
+import (
+	"errors"
+	"math"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+const shop = "shop.example."
+
+var (
+	noon     = time.Date(2031, 3, 1, 12, 0, 0, 0, time.UTC)
+	provider = Secondary{"provider", netip.MustParseAddrPort("198.51.100.53:53")}
+	x, y     = [32]byte{1}, [32]byte{2}
+)
+
+func clusterOf(self policy.NodeID) Cluster {
+	nodes := []policy.NodeID{"a1", "b1", "c1"}
+	return Cluster{Self: self, Nodes: nodes, Ready: []policy.NodeID{self}, Quorum: true}
+}
+
+// zoneWith returns a zone whose secondary has answered with a serial, or has failed if that is 0.
+func zoneWith(serial uint32) *Zone {
+	z := NewZone(shop)
+	z.SetSecondaries([]Secondary{provider}, noon)
+	var err error
+	if serial == 0 {
+		err = errors.New("it answers SERVFAIL")
+	}
+	z.Answered(provider, serial, err, noon)
+	return z
+}
+
+func TestStep(t *testing.T) {
+	for _, tc := range []struct {
+		name      string
+		change    func(*Cluster)
+		newest    Version
+		file      uint32
+		secondary uint32
+		serial    uint32
+		transfer  bool
+		write     uint64
+	}{
+		{name: "first version", file: 100, serial: 100, write: 101},
+		{name: "first version with a high serial", file: 1<<31 + 1, serial: 1<<31 + 1, write: 1<<31 + 5},
+		{name: "former primary", file: 100, secondary: 500, serial: 100, write: 501},
+		{name: "same content", newest: Version{Number: 104, Digest: x}, file: 100, secondary: 104, serial: 104, transfer: true},
+		{name: "other content", newest: Version{Number: 105, Digest: y}, file: 100, serial: 104, write: 109},
+		{name: "higher file", newest: Version{Number: 105, Digest: y}, file: 200, serial: 104, write: 201},
+		{name: "wraparound", newest: Version{Number: math.MaxUint32, Digest: y}, file: math.MaxUint32 - 9, serial: math.MaxUint32 - 1, write: 1<<32 + 1},
+		{name: "forged rank", newest: Version{Number: math.MaxUint64, Digest: y}, file: math.MaxUint32, serial: math.MaxUint32 - 1},
+		{name: "secondary ahead", newest: Version{Number: 105, Digest: x}, secondary: 300, serial: 105, transfer: true, write: 301},
+		{
+			name: "secondary ahead without quorum", change: func(c *Cluster) { c.Quorum = false },
+			newest: Version{Number: 105, Digest: x}, secondary: 300, serial: 105, transfer: true,
+		},
+		{
+			name: "another writer", change: func(c *Cluster) { c.Ready = c.Nodes },
+			newest: Version{Number: 104, Digest: y}, serial: 103,
+		},
+		{
+			name: "first node can't store", newest: Version{Number: 104, Digest: y}, serial: 103, write: 105,
+			change: func(c *Cluster) {
+				c.Ready, c.Reports = c.Nodes, map[policy.NodeID]Report{"a1": {CannotStore: true, Zones: map[string]uint32{shop: 104}}}
+			},
+		},
+		{
+			name: "first node lacks the zone", newest: Version{Number: 104, Digest: y}, serial: 103, write: 105,
+			change: func(c *Cluster) { c.Ready, c.Reports = c.Nodes, map[policy.NodeID]Report{"a1": {}} },
+		},
+		{
+			name: "lost disk", change: func(c *Cluster) { c.Rejoined = noon.Add(10 * time.Second) },
+			newest: Version{Number: 104, Digest: y, Written: noon}, serial: 103, write: 105 + 4*(minLost+10),
+		},
+	} {
+		c := clusterOf("b1")
+		if tc.change != nil {
+			tc.change(&c)
+		}
+		fx := zoneWith(tc.secondary).Step(c, tc.newest, Content{x, tc.file}, noon)
+		if fx.Serial != tc.serial || fx.Transfer != tc.transfer || fx.Write.Number != tc.write {
+			t.Errorf("%s: found serial %d, transfer %t, write %d; expected %d, %t, %d", tc.name, fx.Serial, fx.Transfer, fx.Write.Number, tc.serial, tc.transfer, tc.write)
+		}
+	}
+}
+
+func TestFirstVersionWaitsForSecondaries(t *testing.T) {
+	z := NewZone(shop)
+	z.SetSecondaries([]Secondary{provider}, noon)
+	if fx := z.Step(clusterOf("a1"), Version{}, Content{x, 1}, noon); len(fx.Ask) != 1 || fx.Write.Number != 0 {
+		t.Errorf("found %+v, expected a query and no version", fx)
+	}
+}
+
+func TestRejectedSerialIsNotReused(t *testing.T) {
+	z, c := zoneWith(0), clusterOf("a1")
+	first := z.Step(c, Version{}, Content{x, 1}, noon).Write
+	if fx := z.Step(c, Version{}, Content{y, 1}, noon); fx.Write.Number != 0 {
+		t.Errorf("found a second write during the first: %+v", fx)
+	}
+	z.Stored()
+	if second := z.Step(c, Version{}, Content{y, 1}, noon).Write; second.Number <= first.Number {
+		t.Errorf("found %d after %d", second.Number, first.Number)
+	}
+}
+
+func TestSecondaryThatRaisesTheSerial(t *testing.T) {
+	z, newest, writes := zoneWith(0), Version{}, 0
+	for now := noon; now.Before(noon.Add(10 * time.Minute)); now = now.Add(time.Second) {
+		z.Answered(provider, newest.Serial()+1, nil, now)
+		if v := z.Step(clusterOf("a1"), newest, Content{x, 1}, now).Write; v.Number != 0 {
+			newest, writes = v, writes+1
+			z.Stored()
+		}
+	}
+	if writes < 10 || writes > 20 {
+		t.Errorf("found %d versions in 10 minutes, expected about one per minute", writes)
+	}
+}
+
+func TestAlarm(t *testing.T) {
+	for lag, want := range map[string]int{"stuck": 1, "one version": 0} {
+		z, c, now := zoneWith(100), clusterOf("a1"), noon
+		for number := uint64(104); number < 104+4*7; number += 4 {
+			now = now.Add(time.Minute)
+			z.Step(c, Version{Number: number, Digest: x}, Content{x, 1}, now)
+			if lag == "one version" {
+				z.Answered(provider, uint32(number-4), nil, now)
+			}
+		}
+		status := []Status{z.status(c)}
+		if own, other := Alarms(status, "a1", now), Alarms(status, "b1", now); len(own) != want || len(other) != 0 {
+			t.Errorf("%s: found %+v on the writer and %+v elsewhere, expected %d and none", lag, own, other, want)
+		}
+	}
+}
