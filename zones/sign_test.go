@@ -256,17 +256,21 @@ func TestReadKey(t *testing.T) {
 
 func TestSigningTime(t *testing.T) {
 	last := time.Date(2027, 1, 1, 23, 0, 0, 0, time.UTC)
-	tomorrow, nextYear := last.Add(2*time.Hour), last.AddDate(1, 0, 0)
+	tomorrow, nextYear, lastYear := last.Add(2*time.Hour), last.AddDate(1, 0, 0), last.AddDate(-1, 0, 0)
 	for _, tc := range []struct {
 		now   time.Time
 		clock policy.ClockVerdict
 		want  time.Time
 	}{
 		{nextYear, policy.ClockVerdict{}, nextYear},
-		{nextYear, policy.ClockVerdict{Doubt: policy.ClockJumped}, last},
-		{last.AddDate(-1, 0, 0), policy.ClockVerdict{Doubt: policy.ClockJumped}, last},
-		{nextYear, policy.ClockVerdict{Doubt: policy.ClockDiffers, Agreed: tomorrow}, tomorrow},
-		{tomorrow, policy.ClockVerdict{Doubt: policy.ClockDiffers}, tomorrow},
+		{nextYear, policy.ClockVerdict{Doubt: policy.ClockJumped, Trusted: last}, last},
+		{lastYear, policy.ClockVerdict{Doubt: policy.ClockJumped, Trusted: last}, last},
+		// The node has started with a wrong clock, which is correct now.
+		{nextYear, policy.ClockVerdict{Doubt: policy.ClockJumped, Trusted: nextYear.AddDate(0, 0, -3)}, nextYear},
+		{lastYear, policy.ClockVerdict{Doubt: policy.ClockJumped, Trusted: lastYear.AddDate(0, 0, -3)}, lastYear},
+		{nextYear, policy.ClockVerdict{Doubt: policy.ClockJumped}, nextYear},
+		{nextYear, policy.ClockVerdict{Doubt: policy.ClockDiffers, Trusted: last, Agreed: tomorrow}, tomorrow},
+		{tomorrow, policy.ClockVerdict{Doubt: policy.ClockDiffers, Trusted: last}, tomorrow},
 	} {
 		if got := SigningTime(last, tc.now, tc.clock); !got.Equal(tc.want) {
 			t.Errorf("at %v with %+v: %v, want %v", tc.now, tc.clock, got, tc.want)

@@ -36,12 +36,15 @@ func NewSigner(keys []*Key, now time.Time) *Signer {
 
 // SigningTime returns the time to sign for, given the last such time and the verdict on the clock.
 // A wrong day would make the zone bogus, so a doubted clock gives way to the time of the other nodes.
-// Without that, it may only move on to the next day: a small offset must not let signatures expire.
+// Without that, it may move on to the next day: a small offset must not let signatures expire. It may
+// also return towards its last trusted time, because the node may have started with a wrong clock.
 func SigningTime(last, now time.Time, clock policy.ClockVerdict) time.Time {
 	switch days := dayOf(now) - dayOf(last); {
 	case !clock.Agreed.IsZero():
 		return clock.Agreed
 	case clock.Doubt == "", days == 1:
+		return now
+	case clock.Trusted.IsZero(), now.Sub(clock.Trusted).Abs() < last.Sub(clock.Trusted).Abs():
 		return now
 	}
 	return last
