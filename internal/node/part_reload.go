@@ -37,6 +37,9 @@ func (t *trial) keepZones(now *deployment, name string) {
 	for i := range restored.zones {
 		z := &restored.zones[i]
 		named := name == "" || name == z.Spec.Name
+		if z.Spec.KeyErr != nil {
+			continue // without its keys, the zone would be answered unsigned
+		}
 		if loaded := now.zone(z.Spec.Name); loaded != nil && loaded.Spec.File == z.Spec.File && named {
 			spec := z.Spec // with the keys from before the trial
 			z.Loaded, z.since = loaded.Loaded, loaded.since

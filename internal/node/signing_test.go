@@ -103,6 +103,22 @@ func TestMissingKey(t *testing.T) {
 	if err := os.Rename(private+".away", private); err != nil {
 		t.Fatal(err)
 	}
+
+	// The end of a trial takes the key away again, also from a zone that was reloaded meanwhile.
+	if _, err := r.node.Reload(t.Context(), api.ReloadRequest{Confirm: api.Duration(time.Hour)}, "ann"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.node.ZoneReload(t.Context(), "shop.example.", false, "ann"); err != nil {
+		t.Fatal(err)
+	}
+	r.node.updateState(func(s *nodeState) { s.confirmBy = clock() })
+	if err := r.node.rollBack(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if reply := r.ask("mail.shop.example.", dns.TypeA); reply.Rcode != dns.RcodeServerFailure {
+		t.Errorf("after the trial: %v, want SERVFAIL", reply)
+	}
+
 	if _, err := r.node.Reload(t.Context(), api.ReloadRequest{}, "ann"); err != nil {
 		t.Fatal(err)
 	}
