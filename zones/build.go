@@ -32,8 +32,9 @@ type builder struct {
 
 	soa []byte // rdata
 
-	signed  bool     // as in Options
-	ignored []uint16 // types that already have a warning
+	signed    bool     // as in Options
+	algorithm uint8    // as in Options
+	ignored   []uint16 // types that already have a warning
 }
 
 const (

@@ -132,6 +132,13 @@ func (c *checker) checkSet(s *groupSet, rel []byte, flags NodeFlags) {
 			c.warnf(h, "%s record of %s: the parent may publish a DS record for it (RFC 7344), and validating resolvers would then reject the unsigned zone",
 				typeText(s.typ), c.b.ownerText(h))
 		}
+	case dns.TypeDNSKEY:
+		for _, h := range s.recs {
+			if d := h.rdata(); flags&FlagApex != 0 && c.b.algorithm != 0 && len(d) > 3 && d[3] != c.b.algorithm {
+				c.errorf(h, "DNSKEY record with algorithm %d, expected %d like the keys in dnssec: every published algorithm must sign the zone (RFC 4035 §2.2)",
+					d[3], c.b.algorithm)
+			}
+		}
 	case typeDS:
 		if flags&FlagApex != 0 {
 			c.warnf(h, "DS record of %s, which named refuses: expected it in the parent zone", c.b.ownerText(h))

@@ -72,9 +72,10 @@ type Keeper struct {
 // reading identifies the files that a zone was read from, so that unchanged files are not parsed
 // again.
 type reading struct {
-	inputs   inputs
-	signed   bool // as in Options
-	warnings policy.Problems
+	inputs    inputs
+	signed    bool  // as in Options
+	algorithm uint8 // as in Options
+	warnings  policy.Problems
 }
 
 // OpenKeeper returns a keeper with its versions under dir. If that folder can't be created or
@@ -188,10 +189,10 @@ func (k *Keeper) Judge(z *Zone) error {
 
 // readAgain reads the zone's files. If they are unchanged, it returns the served zone instead.
 func readAgain(spec Spec, served *Loaded, opt Options) (*Zone, *reading, error) {
-	if served.reading != nil && served.reading.signed == opt.Signed && served.reading.inputs.unchanged(spec.File, opt) {
+	if r := served.reading; r != nil && r.signed == opt.Signed && r.algorithm == opt.Algorithm && r.inputs.unchanged(spec.File, opt) {
 		return served.Zone, served.reading, nil
 	}
-	now := &reading{inputs: inputs{file: spec.File}, signed: opt.Signed}
+	now := &reading{inputs: inputs{file: spec.File}, signed: opt.Signed, algorithm: opt.Algorithm}
 	z, warnings, err := parseFile(spec.Name, spec.File, &now.inputs, opt)
 	now.warnings = slices.Clip(warnings)
 	return z, now, err
@@ -203,7 +204,7 @@ func (k *Keeper) load(spec Spec, served Loaded, kept []Version, accept bool, opt
 	if l.Err = spec.KeyErr; l.Err != nil {
 		return l // resolvers try another node after SERVFAIL, but may cache an unsigned answer as bogus
 	}
-	opt.Signed = spec.Signed()
+	opt = spec.Options(opt.Yield)
 	z, now, err := readAgain(spec, &served, opt)
 	l.Warnings = now.warnings
 	before := previousVersion(served, kept)
@@ -297,7 +298,7 @@ func (k *Keeper) fallBack(l, served *Loaded, kept []Version, opt Options) {
 func (k *Keeper) LastGood(l Loaded, err error) Loaded {
 	found, _ := k.store.list() // as in Load
 	last := Loaded{Spec: l.Spec, Err: err, Warnings: l.Warnings}
-	k.fallBack(&last, &Loaded{}, found[fileName(l.Spec.Name)], Options{Signed: l.Spec.Signed()})
+	k.fallBack(&last, &Loaded{}, found[fileName(l.Spec.Name)], l.Spec.Options(nil))
 	return last
 }
 
@@ -346,7 +347,7 @@ func (k *Keeper) Rollback(name string) (Loaded, error) {
 			continue
 		}
 		limit = v.before
-		z, err := k.store.open(name, v, Options{Yield: Pause, Signed: served.Spec.Signed()})
+		z, err := k.store.open(name, v, served.Spec.Options(Pause))
 		if err != nil {
 			errs = append(errs, err)
 			continue

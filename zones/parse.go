@@ -23,6 +23,8 @@ type Options struct {
 	// Signed is true if the zone will be signed. The file may then have DNSKEY records, and its other
 	// DNSSEC records except DS are ignored. Otherwise a signed file is rejected.
 	Signed bool
+	// Algorithm, if not 0, is that of the signing keys. The DNSKEY records at the apex must have it.
+	Algorithm uint8
 }
 
 const (
@@ -85,7 +87,7 @@ func parse(origin string, r io.Reader, filename string, includes bool, in *input
 		includes: includes, dir: filepath.Dir(filename), inputs: in,
 		b: newBuilder(apex, newPacer(opt.Yield)), generate: maxGenerated,
 	}
-	p.b.signed = opt.Signed
+	p.b.signed, p.b.algorithm = opt.Signed, opt.Algorithm
 	return p.run(r, filename)
 }
 

@@ -217,6 +217,26 @@ func TestSignSignedFile(t *testing.T) {
 	verifySigned(t, z.Sign(NewSigner([]*Key{key}, time.Now()), nil, Options{}))
 }
 
+// TestAlgorithmOfKeysInFile also changes the keys of a zone whose file is unchanged.
+func TestAlgorithmOfKeysInFile(t *testing.T) {
+	dir := t.TempDir()
+	spec := Spec{Name: signedName, File: filepath.Join(dir, "zone"), KeyFiles: []string{"K"}}
+	if err := createFile(spec.File, unsigned+newTestKey(t, dns.ED25519).DNSKEY.String()+"\n", 0o600); err != nil {
+		t.Fatal(err)
+	}
+	k, _ := OpenKeeper(dir)
+	spec.Keys = []*Key{newTestKey(t, dns.ED25519)}
+	loaded := k.LoadOne(spec, false)
+	if loaded.Err != nil {
+		t.Fatal(loaded.Err)
+	}
+	k.Take([]Loaded{loaded})
+	spec.Keys = []*Key{newTestKey(t, dns.ECDSAP256SHA256)}
+	if err := k.LoadOne(spec, false).Err; err == nil || !strings.Contains(err.Error(), "algorithm 15, expected 13") {
+		t.Errorf("with a key of another algorithm: %v, want an error with both", err)
+	}
+}
+
 func TestReadKey(t *testing.T) {
 	// A private key without its leading zeros. Its tag is 0, which some libraries take for "no key".
 	secret := binary.BigEndian.AppendUint32(make([]byte, secretSize-4), 72126)

@@ -19,6 +19,15 @@ type Spec struct {
 // Signed reports whether the zone is configured with DNSSEC.
 func (s Spec) Signed() bool { return len(s.KeyFiles) > 0 }
 
+// Options returns the options for parsing the zone. yield may be nil.
+func (s Spec) Options(yield func()) Options {
+	opt := Options{Yield: yield, Signed: s.Signed()}
+	if len(s.Keys) > 0 {
+		opt.Algorithm = s.Keys[0].DNSKEY.Algorithm
+	}
+	return opt
+}
+
 // Zone is an immutable, checked zone. It keeps its nodes in canonical order (RFC 4034 §6.1) in a
 // single byte array, with a hash table of offsets. The garbage collector has no pointers to scan.
 //

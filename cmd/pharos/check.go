@@ -153,7 +153,7 @@ func (c *checked) apiFiles() {
 // steered names.
 func (c *checked) loadZones(specs []zones.Spec, steered map[string][]string) {
 	for _, spec := range specs {
-		z, warnings, err := zones.ParseFile(spec.Name, spec.File, zones.Options{Signed: spec.Signed()})
+		z, warnings, err := zones.ParseFile(spec.Name, spec.File, spec.Options(nil))
 		c.warn(z.Relevant(warnings, steered[spec.Name]))
 		if err != nil {
 			c.fail(err)

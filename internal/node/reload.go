@@ -215,7 +215,7 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 	var loaded []*zones.Zone
 	steered := settings.SteeredNames()
 	for _, spec := range settings.Zones {
-		z, notes, err := zones.ParseFile(spec.Name, spec.File, zones.Options{Yield: zones.Pause, Signed: spec.Signed()})
+		z, notes, err := zones.ParseFile(spec.Name, spec.File, spec.Options(zones.Pause))
 		if err != nil {
 			rejected.Problems = append(rejected.Problems, policy.ProblemsOf(err)...)
 			continue

@@ -68,7 +68,7 @@ func (n *Node) ZoneDiff(ctx context.Context, name string) (api.ZoneDiff, error) 
 	if err != nil {
 		return api.ZoneDiff{}, err
 	}
-	file, notes, err := zones.ParseFile(name, z.Spec.File, zones.Options{Yield: zones.Pause, Signed: z.Spec.Signed()})
+	file, notes, err := zones.ParseFile(name, z.Spec.File, z.Spec.Options(zones.Pause))
 	if err != nil {
 		return api.ZoneDiff{}, &api.Rejected{Subject: "zone " + name, Problems: policy.ProblemsOf(err)}
 	}
