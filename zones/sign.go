@@ -20,7 +20,7 @@ func madeBySigner(typ uint16, apex bool) bool {
 	switch typ {
 	case dns.TypeRRSIG, dns.TypeNSEC, dns.TypeNSEC3, dns.TypeNSEC3PARAM:
 		return true
-	case dns.TypeCDS, dns.TypeCDNSKEY:
+	case dns.TypeCDS, dns.TypeCDNSKEY, dns.TypeZONEMD: // a digest would not match the signed zone (RFC 8976)
 		return apex
 	}
 	return false

@@ -217,6 +217,13 @@ func TestSignSignedFile(t *testing.T) {
 	verifySigned(t, z.Sign(NewSigner([]*Key{key}, time.Now()), nil, Options{}))
 }
 
+func TestDigestOfFileIsDropped(t *testing.T) {
+	z := zoneToSign(t, "@ ZONEMD 1 1 1 "+strings.Repeat("ab", 48)+"\n")
+	if _, found := z.RRset(z.apex, dns.TypeZONEMD); found {
+		t.Error("the ZONEMD record of the file would be signed")
+	}
+}
+
 // TestAlgorithmOfKeysInFile also changes the keys of a zone whose file is unchanged.
 func TestAlgorithmOfKeysInFile(t *testing.T) {
 	dir := t.TempDir()
