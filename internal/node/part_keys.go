@@ -63,11 +63,16 @@ func (n *Node) saveKeyHistory() {
 	}
 }
 
-// publishedKeys returns the keys with which the node signs a zone, in their order.
-func (n *Node) publishedKeys(s *config.Settings, zone zones.Spec) (keys []rollover.PublicKey) {
+// keyedZones returns the zones whose keys the node checks: none if it answers no queries.
+func keyedZones(s *config.Settings) []zones.Spec {
 	if s.Observe || !s.Node.Roles.DNS {
 		return nil
 	}
+	return s.Zones
+}
+
+// publishedKeys returns the keys with which the node signs a zone, in their order.
+func (n *Node) publishedKeys(zone zones.Spec) (keys []rollover.PublicKey) {
 	if zone.KeyErr != nil { // an unreadable file is no step of a rollover
 		return n.zoneKeys.State(zone.Name).PublicKeys()
 	}
@@ -80,13 +85,16 @@ func (n *Node) publishedKeys(s *config.Settings, zone zones.Spec) (keys []rollov
 // trackKeys records that the node serves a deployment.
 func (n *Node) trackKeys(d *deployment) {
 	versions := make(map[string]rollover.Served, len(d.zones))
-	for i := range d.zones {
-		z := &d.zones[i]
-		v := rollover.Served{Keys: n.publishedKeys(d.settings, z.Spec)}
-		if len(v.Keys) > 0 && z.served != nil {
+	for _, spec := range keyedZones(d.settings) {
+		v := rollover.Served{Keys: n.publishedKeys(spec)}
+		switch z := d.zone(spec.Name); {
+		case z.served == nil: // the other nodes still answer with the former TTLs
+			former := n.zoneKeys.State(spec.Name)
+			v.KeyTTL, v.MaxTTL = former.KeyCache.TTL, former.AnswerCache.TTL
+		case len(v.Keys) > 0:
 			v.KeyTTL, v.MaxTTL = rollover.TTLs(z.served, d.settings.Policy.Services)
 		}
-		versions[z.Spec.Name] = v
+		versions[spec.Name] = v
 	}
 	n.zoneKeys.Serve(versions, clock())
 	signal(n.zoneKeys.deployed)
@@ -148,8 +156,8 @@ func (n *Node) keyStatus(ctx context.Context, zone string) *rollover.Status {
 // earlyKeySteps returns a problem for each zone whose list of keys changes too early, except for
 // the accepted zones.
 func (n *Node) earlyKeySteps(ctx context.Context, next *config.Settings, accepted []string) (ps policy.Problems) {
-	for _, spec := range next.Zones {
-		keys := n.publishedKeys(next, spec)
+	for _, spec := range keyedZones(next) {
+		keys := n.publishedKeys(spec)
 		if slices.Contains(accepted, spec.Name) {
 			continue
 		}
@@ -186,8 +194,8 @@ func (n *Node) checkKeySteps(ctx context.Context, next *deployment, accepted []s
 // startsWithEarlyKeyStep reports whether a start with these settings would change a list of keys too
 // early. DNS must not wait for the parent, so its last answer counts.
 func (n *Node) startsWithEarlyKeyStep(s *config.Settings, lastServed time.Time) bool {
-	for _, spec := range s.Zones {
-		if err := n.zoneKeys.State(spec.Name).CheckStart(n.publishedKeys(s, spec), lastServed, clock()); err != nil {
+	for _, spec := range keyedZones(s) {
+		if err := n.zoneKeys.State(spec.Name).CheckStart(n.publishedKeys(spec), lastServed, clock()); err != nil {
 			n.log.Error("the list of DNSSEC keys changed too early", "zone", spec.Name, "error", err)
 			return true
 		}
