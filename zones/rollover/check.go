@@ -49,6 +49,9 @@ func (s State) CheckStart(next []PublicKey, lastServed, now time.Time) error {
 	if now.After(s.KeyCache.expiry(lastServed)) {
 		return nil
 	}
+	if s.Removes(next) && !s.DSKnown {
+		return errors.New("a key is removed, but the parent has never answered a query for its DS records")
+	}
 	return s.Check(next, now)
 }
 

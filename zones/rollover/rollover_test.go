@@ -75,6 +75,7 @@ func TestCheck(t *testing.T) {
 		"remove with DS":               {moved().wait(99).ds("ab"), "b", "the DS record at the parent refers to it"},
 		"remove with cached DS":        {moved().wait(99).ds("b").wait(23).ds("b"), "b", "may have its DS record"},
 		"remove with cached answers":   {signed().serve("ab").ds("b").wait(99).serve("ba").wait(3), "b", "answers with its signatures"},
+		"remove after the first DS":    {new(history).serve("ab").serve("ba").wait(99).ds("b").wait(23), "b", "may have its DS record"},
 		"remove":                       {moved().ds("b").wait(24), "b", ""},
 		"unsign with DS":               {signed(), "", "the parent has a DS record"},
 		"unsign with cached DS":        {signed().ds("").wait(23), "", "may have its DS record"},
@@ -93,6 +94,15 @@ func TestCheckStart(t *testing.T) {
 	for down, rejected := range map[time.Duration]bool{time.Minute: true, 2 * time.Hour: false} {
 		if err := h.State(zone).CheckStart(keys("ba"), h.now.Add(-down), h.now); (err != nil) != rejected {
 			t.Errorf("after %s: found %v", down, err)
+		}
+	}
+}
+
+func TestStartWithoutAnAnswerOfTheParent(t *testing.T) {
+	h := new(history).serve("a").wait(99)
+	for next, rejected := range map[string]bool{"": true, "a": false, "ab": false} {
+		if err := h.State(zone).CheckStart(keys(next), h.now, h.now); (err != nil) != rejected {
+			t.Errorf("keys %q: found %v", next, err)
 		}
 	}
 }

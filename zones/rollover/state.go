@@ -144,8 +144,12 @@ func (s State) WithDS(records []*dns.DS, now time.Time) State {
 	}
 	next.DSCache = s.DSCache.withTTL(time.Duration(ttl)*time.Second, now)
 	for i, k := range s.Keys {
-		if s.hasDS(k.PublicKey) && !next.hasDS(k.PublicKey) {
+		switch {
+		case next.hasDS(k.PublicKey):
+		case s.hasDS(k.PublicKey):
 			next.Keys[i].DSExpires = s.DSCache.expiry(now)
+		case !s.DSKnown && !k.SignaturesExpire.IsZero(): // its record may have been replaced just now
+			next.Keys[i].DSExpires = next.DSCache.expiry(now)
 		}
 	}
 	return next
