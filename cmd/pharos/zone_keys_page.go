@@ -21,7 +21,7 @@ func (p *page) zoneKeys(s api.ZoneStatus) {
 		rollover.ParentUnknown:  "DS at the parent is unknown",
 		rollover.ParentNoDS:     "no DS at the parent",
 		rollover.ParentMatches:  "DS at the parent matches",
-		rollover.ParentMismatch: "DS at the parent matches no key",
+		rollover.ParentMismatch: "wrong DS at the parent",
 	}[keys.Parent])
 	if !s.SignedUntil.IsZero() {
 		facts = append(facts, "signatures valid until "+s.SignedUntil.UTC().Format("2 January"))
