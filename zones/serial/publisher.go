@@ -263,6 +263,9 @@ func (p *Publisher) ask(ctx context.Context, zone string, id Secondary, newest V
 	if ctx.Err() != nil {
 		return
 	}
+	if err == nil {
+		p.primary.Observed(zone, id.Server, serial)
+	}
 	defer p.Wake()
 	p.mu.Lock()
 	defer p.mu.Unlock()

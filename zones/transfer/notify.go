@@ -69,10 +69,35 @@ func (p *Primary) Notify(name string) {
 			continue
 		}
 		n.attempts = notifyAttempts
-		if !n.running {
-			n.running, p.starting = true, append(p.starting, target{name, address, n})
-		}
+		p.start(target{name, address, n})
 	}
+}
+
+// Observed reports the serial that a secondary answers with. One that is behind gets another NOTIFY:
+// after an outage, it would otherwise keep old addresses until its refresh timer ends.
+func (p *Primary) Observed(name string, secondary netip.AddrPort, serial uint32) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	z := p.zones[name]
+	if z == nil || !z.offered {
+		return
+	}
+	if serial == z.version.serial {
+		z.forgetOutdatedFailure(secondary.Addr())
+	}
+	n := z.notices[secondary]
+	if n != nil && !n.running && n.version != nil && newer(n.version.serial, serial) && n.secondary.accepts(n.secondary.Key) {
+		n.attempts = 1
+		p.start(target{name, secondary, n})
+	}
+}
+
+// start has Run send the messages for a target, unless it does so already. The caller holds mu.
+func (p *Primary) start(t target) {
+	if t.notice.running {
+		return
+	}
+	t.notice.running, p.starting = true, append(p.starting, t)
 	select {
 	case p.wake <- struct{}{}:
 	default:

@@ -64,4 +64,35 @@ func TestNotify(t *testing.T) {
 			t.Fatalf("found the failure %q, expected %q", f.Reason, NotifyRejected)
 		}
 	}
+	// No attempt is left, but the secondary is still behind.
+	running.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+			p.Observed(origin, address, 50)
+		}
+	})
+	receive(51)
+}
+
+// TestOutdatedFailures has a secondary that gets its versions from another node.
+func TestOutdatedFailures(t *testing.T) {
+	address := netip.MustParseAddrPort("192.0.2.53:53")
+	p := New(Config{Zones: map[string][]*Secondary{origin: {{Addresses: []netip.AddrPort{address}}}}}, slog.New(slog.DiscardHandler))
+	content := must(NewContent(testZone(t, ""), nil, nil))(t)
+	expect := func(serial uint32, want Reason) {
+		t.Helper()
+		p.Observed(origin, address, serial)
+		if f, _ := p.LastFailure(origin, address.Addr()); f.Reason != want {
+			t.Errorf("with serial %d: found %q, expected %q", serial, f.Reason, want)
+		}
+	}
+	p.Offer(content, 2)
+	p.record(origin, address.Addr(), Busy)
+	expect(1, Busy)
+	expect(2, "")
+	p.record(origin, address.Addr(), WrongSignature)
+	expect(2, WrongSignature)
+	time.Sleep(time.Millisecond)
+	p.Offer(content, 3)
+	expect(2, WrongSignature)
+	expect(3, "")
 }

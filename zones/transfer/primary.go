@@ -31,6 +31,7 @@ type zone struct {
 	secondaries []*Secondary
 	version     *version // nil before the first offer
 	offered     bool
+	since       time.Time                  // of the first offer of the version's serial
 	notices     map[netip.AddrPort]*notice // for the addresses of secondaries
 	failures    map[netip.Addr]Failure     // only for the addresses of secondaries
 }
@@ -76,6 +77,9 @@ func (p *Primary) Offer(c *Content, serial uint32) {
 	next := nextVersion(z.version, c, serial) // only Offer writes z.version
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if z.version == nil || z.version.serial != serial {
+		z.since = time.Now()
+	}
 	z.version, z.offered = next, true
 }
 
@@ -101,6 +105,14 @@ func (p *Primary) LastFailure(name string, secondary netip.Addr) (Failure, bool)
 	}
 	f, failed := z.failures[secondary]
 	return f, failed
+}
+
+// forgetOutdatedFailure is called for a secondary with the offered version. It may have got that from
+// another node, so that no request has replaced the failure here. A recent fault of TSIG stays.
+func (z *zone) forgetOutdatedFailure(secondary netip.Addr) {
+	if f := z.failures[secondary]; f.At.Before(z.since) || slices.Contains([]Reason{NotOffered, Busy, Interrupted}, f.Reason) {
+		delete(z.failures, secondary)
+	}
 }
 
 // offer returns the version of a zone that may be transferred, or nil.
