@@ -265,6 +265,9 @@ func (p *Publisher) ask(ctx context.Context, zone string, id Secondary, newest V
 	}
 	if err == nil {
 		p.primary.Observed(zone, id.Server, serial)
+	} else {
+		// It may lack the zone, so it counts as behind. BIND drops a NOTIFY that follows a refused transfer.
+		p.primary.Observed(zone, id.Server, newest.Serial()-1)
 	}
 	defer p.Wake()
 	p.mu.Lock()
