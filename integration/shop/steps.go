@@ -85,6 +85,7 @@ var basicSteps = []step{
 		}
 		return all.Wait()
 	}},
+	{"publish", "", "sign the zone, and let the customer validate the answers of a secondary", changes, (*night).publish},
 	{"drill", "SITE", "run the drill on its node there, with an application that tries to reach production", harmless, atSite((*night).drill)},
 	{"flawless", "", "no order has failed so far", harmless, func(n *night, _ []string) error { return n.noFailedOrder() }},
 }
