@@ -153,6 +153,17 @@ func TestDSWithTheRightTagAndAWrongDigest(t *testing.T) {
 	}
 }
 
+func TestSHA1DoesNotHideAWrongDS(t *testing.T) {
+	h := signed()
+	records := []*dns.DS{keys("a")[0].record(zone).ToDS(dns.SHA1), keys("b")[0].record(zone).ToDS(dns.SHA256)}
+	for count, want := range map[int]bool{1: false, 2: true} {
+		h.SetDS(zone, records[:count], nil, h.now)
+		if s := h.Status(h.now)[0]; (s.Parent == ParentMismatch) != want {
+			t.Errorf("with %d DS records: found %+v", count, s)
+		}
+	}
+}
+
 func TestStatesSurviveARestart(t *testing.T) {
 	h := moved().ds("b")
 	var restarted Tracker

@@ -98,7 +98,11 @@ func (s State) hasDS(k PublicKey) bool {
 }
 
 // mismatch reports whether validating resolvers reject the zone because of its DS records.
+// They ignore SHA-1 digests if there is one of SHA-256 (RFC 4509 §3).
 func (s State) mismatch() bool {
+	if slices.ContainsFunc(s.DS, func(ds DS) bool { return ds.DigestType == dns.SHA256 }) {
+		s.DS = slices.DeleteFunc(slices.Clone(s.DS), func(ds DS) bool { return ds.DigestType == dns.SHA1 })
+	}
 	return len(s.DS) > 0 && !slices.ContainsFunc(s.PublicKeys(), s.hasDS)
 }
 
