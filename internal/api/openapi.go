@@ -16,7 +16,8 @@ const (
 	maxBody     = 64 << 10         // bytes of a request
 	bodyTimeout = 5 * time.Second  // for reading the body of a request
 	opTimeout   = 50 * time.Second // for an operation; less than writeTimeout
-	// longTimeout replaces opTimeout for the checks of a plan, which may list a long log in a store.
+	// longTimeout replaces opTimeout for the checks of a plan, which may list a long log in a store,
+	// and for reloads, which may sign large zones.
 	longTimeout = 6 * time.Minute
 )
 

@@ -77,9 +77,9 @@ func (h handlers) registerConfig(api huma.API) {
 			return h.backend.Diff(ctx, in.Config)
 		})
 
-	register(api, newOperation(Admin, http.MethodPost, "/v1/reload", "reload",
+	register(api, long(newOperation(Admin, http.MethodPost, "/v1/reload", "reload",
 		"Reload the configuration", "Completely or not at all: an error (422) lists all problems with their positions. With confirm, the previous configuration returns unless this one is confirmed in time.",
-		http.StatusConflict),
+		http.StatusConflict)),
 		func(ctx context.Context, caller Caller, in *body[ReloadRequest]) (ReloadResult, error) {
 			if in.Body.Confirm < 0 {
 				return ReloadResult{}, newError(422, "confirm %s: expected a positive duration, or 0 to keep the configuration", in.Body.Confirm)

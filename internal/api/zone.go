@@ -106,8 +106,8 @@ func (h handlers) registerZones(api huma.API) {
 			Accept bool   `json:"accept,omitempty" doc:"accept a zone that shrank by more than 20 %, whose serial decreased, or whose file seems to be cut off; needs the role approve"`
 		}
 	}
-	register(api, newOperation(Operate, http.MethodPost, "/v1/zones/reload", "zone-reload",
-		"Reload zones", "Each file is accepted or rejected as a whole. If it is rejected, the previous version stays in use.", http.StatusNotFound, http.StatusConflict),
+	register(api, long(newOperation(Operate, http.MethodPost, "/v1/zones/reload", "zone-reload",
+		"Reload zones", "Each file is accepted or rejected as a whole. If it is rejected, the previous version stays in use.", http.StatusNotFound, http.StatusConflict)),
 		func(ctx context.Context, caller Caller, in *reloadInput) ([]Zone, error) {
 			if err := caller.Authorize(Approve, "accepting a rejected zone file"); in.Body.Accept && err != nil {
 				return nil, err
@@ -125,8 +125,8 @@ func (h handlers) registerZones(api huma.API) {
 			return h.backend.ZoneReload(ctx, name, in.Body.Accept, caller.Author)
 		})
 
-	register(api, newOperation(Approve, http.MethodPost, "/v1/zones/{zone}/rollback", "zone-rollback",
-		"Serve the previous version", "Serves the newest saved version that differs from the served one.", http.StatusNotFound, http.StatusConflict),
+	register(api, long(newOperation(Approve, http.MethodPost, "/v1/zones/{zone}/rollback", "zone-rollback",
+		"Serve the previous version", "Serves the newest saved version that differs from the served one.", http.StatusNotFound, http.StatusConflict)),
 		func(ctx context.Context, caller Caller, in *zoneInput) (Zone, error) {
 			name, err := checkZone(in.Zone)
 			if err != nil {
