@@ -109,11 +109,15 @@ func (c *chain) encode(w io.Writer, pace *pacer) error {
 }
 
 // SaveSignatures writes the signatures of the signed zones among served, unless it has written them
-// before, and removes those of other zones. After an error, the next call tries again.
-func (k *Keeper) SaveSignatures(served []*Zone) error {
+// before, and removes those of other zones. It keeps those of the zones in failed, which are not
+// served now, for example because a key is missing. After an error, the next call tries again.
+func (k *Keeper) SaveSignatures(served []*Zone, failed ...string) error {
 	k.saving.Lock()
 	defer k.saving.Unlock()
 	saved := map[string]*chain{}
+	for _, name := range failed {
+		saved[k.store.signaturesPath(name)] = nil
+	}
 	var errs []error
 	for _, z := range served {
 		if z.chain == nil {

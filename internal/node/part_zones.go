@@ -26,7 +26,8 @@ func (n *Node) saveZones(ctx context.Context) {
 	if unkept := n.keeper.Unkept(); len(unkept) > 0 && ctx.Err() == nil {
 		n.log.Warn("some zones could not be saved to disk; see pharos zone list", "zones", len(unkept))
 	}
-	if err := n.keeper.SaveSignatures(n.state().running.data(nil).Zones); err != nil {
+	data := n.state().running.data(nil)
+	if err := n.keeper.SaveSignatures(data.Zones, data.Failed...); err != nil {
 		n.log.Warn("a restart will take longer, because it must sign zones again", "error", err)
 	}
 }
