@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/disk"
+	"github.com/scloudstack/pharos/zones"
 )
 
 // maxSavedConfig limits the size of disk.ConfigurationFile in bytes: the files of a configuration
@@ -70,7 +72,7 @@ func (n *Node) startSettings(given *config.Settings, unsafe bool) (*config.Setti
 	}
 	if err == nil && k.Rejected != "" && k.Rejected == onDisk.digest() && k.Rejected != k.Files.digest() {
 		settings, err := k.load(given.DataDir, n.opt.Load)
-		if err == nil && unsafe {
+		if err == nil && (unsafe || !slices.ContainsFunc(given.Zones, func(z zones.Spec) bool { return z.KeyErr != nil })) {
 			for _, z := range settings.Zones {
 				err = errors.Join(err, z.KeyErr) // a former key was deleted: the zone would answer SERVFAIL
 			}

@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -86,6 +87,7 @@ func TestMissingKey(t *testing.T) {
 	r := newRig(t)
 	key := r.signZone()
 	r.start()
+	r.node.saveZones(t.Context())
 	private := key.File + ".private"
 	if err := os.Rename(private, private+".away"); err != nil {
 		t.Fatal(err)
@@ -99,6 +101,10 @@ func TestMissingKey(t *testing.T) {
 	r.restart()
 	if reply := r.ask("mail.shop.example.", dns.TypeA); reply.Rcode != dns.RcodeServerFailure {
 		t.Errorf("without the key: %v, want SERVFAIL", reply)
+	}
+	r.node.saveZones(t.Context())
+	if saved, _ := filepath.Glob(filepath.Join(r.node.state().running.settings.DataDir, "zones", "*.signatures")); len(saved) != 1 {
+		t.Errorf("without the key: found the saved signatures %v, want one file", saved)
 	}
 	if err := os.Rename(private+".away", private); err != nil {
 		t.Fatal(err)
@@ -122,5 +128,20 @@ func TestMissingKey(t *testing.T) {
 	if _, err := r.node.Reload(t.Context(), api.ReloadRequest{}, "ann"); err != nil {
 		t.Fatal(err)
 	}
+	r.wantSigned("mail.shop.example.", key, clock())
+}
+
+// An unconfirmed configuration is better than a confirmed one whose key is gone.
+func TestStartAfterTheFormerKeyWasDeleted(t *testing.T) {
+	r := newRig(t)
+	former := r.signZone()
+	r.start()
+	r.wantAnswer(addrA)
+	key := r.signZone()
+	_, err := r.node.Reload(t.Context(), api.ReloadRequest{Accept: []string{"shop.example."}, Confirm: api.Duration(time.Hour)}, "ann")
+	if err := errors.Join(err, os.Remove(former.File+".private")); err != nil {
+		t.Fatal(err)
+	}
+	r.restart()
 	r.wantSigned("mail.shop.example.", key, clock())
 }
