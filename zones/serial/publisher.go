@@ -59,6 +59,7 @@ type Publisher struct {
 	mu      sync.Mutex
 	rules   map[string]*Zone // also of zones that have lost their secondaries: a write may be under way
 	names   []string         // of the zones with secondaries, sorted
+	written []policy.Entry   // stored or rejected since the last step
 	cluster Cluster
 	config  transfer.Config
 }
@@ -100,6 +101,7 @@ func (p *Publisher) Run(ctx context.Context) {
 		case <-p.wake:
 		case <-timer:
 		}
+		p.finishWrites()
 		v, err := p.node.View(ctx)
 		if err != nil {
 			continue // the node stops
@@ -169,6 +171,11 @@ func (p *Publisher) step(v View) (map[string]Effects, time.Duration) {
 	effects, now, wake := map[string]Effects{}, p.clock(), checkInterval
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	for _, name := range p.names {
+		if p.sources[name] == nil {
+			p.rules[name].SetSecondaries(nil, now) // if they return, they must be asked first
+		}
+	}
 	for name, s := range p.sources {
 		if p.rules[name] == nil {
 			p.rules[name] = NewZone(name)
@@ -246,9 +253,18 @@ func (p *Publisher) store(ctx context.Context, entries []policy.Entry) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, e := range entries {
+	p.written = append(p.written, entries...)
+}
+
+// finishWrites passes the ended writes to the rules. It must precede the view: with a view that lacks
+// its entry, a content would get a second serial.
+func (p *Publisher) finishWrites() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, e := range p.written {
 		p.rules[e.Key].Stored()
 	}
+	p.written = nil
 }
 
 // ask passes the serial of a secondary to the rules, unless ctx ends first.
