@@ -175,6 +175,7 @@ func relay(l net.Listener, url string) {
 // answerAsParent is both the resolver and the server of example.
 func answerAsParent(w dns.ResponseWriter, q *dns.Msg) {
 	m := new(dns.Msg).SetReply(q)
+	m.Authoritative = q.Question[0].Qtype == dns.TypeDS // the parent owns these records
 	record := func(text string) []dns.RR { rr, _ := dns.NewRR(text); return []dns.RR{rr} }
 	switch q.Question[0].Name + dns.TypeToString[q.Question[0].Qtype] {
 	case "example.NS":
