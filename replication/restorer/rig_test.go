@@ -65,7 +65,10 @@ func (r *rig) start() {
 }
 
 func (r *rig) fakeSystem(alive context.Context, crash func()) system {
+	var operating sync.Mutex // several places work at the same time
 	do := func(event string, f func() error) error {
+		operating.Lock()
+		defer operating.Unlock()
 		if r.left--; r.left == -1 {
 			crash()
 		}
