@@ -9,7 +9,6 @@ import (
 	"os"
 	"regexp"
 	"strings"
-	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -48,13 +47,13 @@ const kernelOptions = "console=ttyS0 quiet mitigations=off no_timer_check tsc=re
 	"audit=0 lsm=capability initcall_blacklist=tracer_init_tracefs,trace_eval_init,ftrace_check_for_weak_functions,init_kprobe_trace," +
 	"load_system_certificate_list,crypto_kdf108_init,blake2s_mod_init,slab_sysfs_init"
 
-// guestFolder returns the folder with the kernel and the system disk, which it builds if necessary.
-func guestFolder(t testing.TB) string { return Run(t, testkit.Path(t, "integration/peers/guest")) }
+// guestFolder has the kernel and the system disk. It is a part of the Debian root of the tests.
+const guestFolder = "/usr/local/share/pharos-guest"
 
 // Define creates the disks of a machine in the pool, and defines it. It does not start it.
 func (h *Hypervisor) Define(s Spec) *Machine {
 	h.t.Helper()
-	guest := guestFolder(h.t)
+	guest := guestFolder
 	image := h.Pool + "/" + s.Name + "-vda.qcow2"
 	Run(h.t, "install", "-m", "644", "-o", User, "-g", User, guest+"/system.qcow2", image)
 	devices := DiskXML("vda", image, "qcow2") + s.Devices

@@ -41,7 +41,7 @@ exec /usr/sbin/libvirtd`
 const systemSettings = "auth_unix_rw = \"none\"\nunix_sock_rw_perms = \"0777\"\n"
 
 func systemDaemon(t testing.TB) *exec.Cmd {
-	return exec.Command("unshare", "--mount", "--propagation", "private", "sh", "-ec", systemScript, "sh", guestFolder(t))
+	return exec.Command("unshare", "--mount", "--propagation", "private", "sh", "-ec", systemScript, "sh", guestFolder)
 }
 
 // Admit makes a node run as User, with no more rights than the systemd unit and its drop-in machines.conf give it.
