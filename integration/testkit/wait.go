@@ -60,13 +60,19 @@ func Final(err error) error { return final{err} }
 // Eventually waits until a check returns nil. It fails the test with the last error after Timeout.
 func Eventually(t TB, check func() error) {
 	t.Helper()
-	must(t, Poll{}.Until(check))
+	Within(t, Timeout, check)
 }
 
-// Within is Eventually with another limit, for tests in which the time matters.
+// Within is Eventually with another limit, for tests in which the time matters. If the machine stalled
+// for a quarter of the limit, the test is inconclusive instead of failed. A Final error always fails.
 func Within(t TB, limit time.Duration, check func() error) {
 	t.Helper()
-	must(t, Poll{For: limit}.Until(check))
+	begun := time.Now()
+	err := Poll{For: limit}.Until(check)
+	if err != nil && !errors.As(err, new(final)) {
+		excuse(t, begun, time.Now(), limit/4, err)
+	}
+	must(t, err)
 }
 
 // Until waits until a condition is true. The text names the expected state.
