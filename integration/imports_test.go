@@ -99,6 +99,7 @@ var mayImport = map[string][]string{
 	"integration/dnssec": {"integration/lab/host", "integration/testkit"},
 
 	"integration/soak":    {},
+	"integration/tier":    {},
 	"integration/testkit": {"integration/lab/host"},
 
 	"integration/simulation": {"policy", "policy/decide", "cluster", "internal/engine", "internal/summary", "zones/serial"},
@@ -116,7 +117,7 @@ var mayImport = map[string][]string{
 
 // testsMayImport says what the tests of a package may import beside what the
 // package itself may: those that run whole nodes look at the parts too. No test of
-// a part needs another part. All tests may import integration/testkit.
+// a part needs another part. All tests may import integration/testkit and integration/tier.
 var testsMayImport = map[string][]string{
 	"store":                 {"store/storetest"},
 	"plan":                  {"integration/soak"},
@@ -220,7 +221,7 @@ func against(p imports) []string {
 			found = append(found, pkg+" imports "+imp+"; it may import only the standard library")
 		}
 	}
-	may = slices.Concat(may, testsMayImport[pkg], []string{pkg, "integration/testkit"})
+	may = slices.Concat(may, testsMayImport[pkg], []string{pkg, "integration/testkit", "integration/tier"})
 	for _, imp := range slices.Concat(p.TestImports, p.XTestImports) {
 		if ours, is := strings.CutPrefix(imp, module+"/"); is && !slices.Contains(may, ours) {
 			found = append(found, "a test of "+pkg+" imports "+ours+", against the arrows")
