@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -113,6 +114,7 @@ func TestTwoSidesThatBothWroteMuchMeet(t *testing.T) {
 }
 
 func TestExchangeCopesWithLossAndReordering(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -137,6 +139,7 @@ func TestExchangeCopesWithLossAndReordering(t *testing.T) {
 }
 
 func TestTreeSumsAreThoseOfWhatItHolds(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	rapid.Check(t, func(rt *rapid.T) {
 		var tr tree
 		held := map[uint64]item{}

@@ -8,11 +8,13 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
 // Any order, duplication and grouping of the same news ends in the same entries, and the same on disk.
 func TestMergingKnowsNoOrder(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}

@@ -6,17 +6,15 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"os"
 	"runtime"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -152,24 +150,10 @@ func heapInUse() uint64 {
 	return m.HeapAlloc + m.StackInuse
 }
 
-// TestScale runs 3 and 12 nodes; PHAROS_SCALE=100,300 runs others instead. All share the processors of this machine, with the
-// race detector: a busy one can't run 30 in time.
+// TestScale runs 3 and 12 nodes, and up to 300 in a benchmark. All share the processors of this machine.
 func TestScale(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-	sizes := []int{3, 12}
-	if text := os.Getenv("PHAROS_SCALE"); text != "" {
-		sizes = nil
-		for _, s := range strings.Split(text, ",") {
-			n, err := strconv.Atoi(s)
-			if err != nil {
-				t.Fatalf("PHAROS_SCALE: %v", err)
-			}
-			sizes = append(sizes, n)
-		}
-	}
-	for _, n := range sizes {
+	tier.System(t, tier.AlsoBench)
+	for _, n := range tier.Size([]int{3, 12}, []int{3, 30, 100, 300}) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) { scale(t, n) })
 	}
 }

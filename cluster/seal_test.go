@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -46,6 +47,7 @@ func anyEntry(t *rapid.T) policy.Entry {
 }
 
 func TestAnEntryIsReadAsItWasWritten(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	rapid.Check(t, func(rt *rapid.T) {
 		e := anyEntry(rt)
 		leaf, err := encodeLeaf(e)

@@ -7,10 +7,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/miekg/dns"
 	"pgregory.net/rapid"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -225,6 +227,7 @@ func drawData(t *rapid.T) (d Data, apexes []string) {
 // TestPathsAgree asks both paths the same questions about random zones and decisions. The answers must
 // be equal, packed as miekg/dns packs them, and without repeated records.
 func TestPathsAgree(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	fast, total := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		d, apexes := drawData(t)

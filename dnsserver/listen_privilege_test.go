@@ -8,10 +8,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestPort53WithoutCapability checks that the error for a privileged port names the missing capability.
 func TestPort53WithoutCapability(t *testing.T) {
+	tier.System(t)
 	failed := make(chan error)
 	go func() {
 		runtime.LockOSThread() // the thread ends with the goroutine, because it has lost its capabilities

@@ -6,9 +6,11 @@ import (
 	"math"
 	"net/netip"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -48,6 +50,7 @@ func weighted(by policy.PickBy, weights ...uint32) *policy.Answer {
 // TestWeightsAreExact: in each round of as many answers as the weights sum up
 // to, every member is picked as often as its weight, from any turn on.
 func TestWeightsAreExact(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	rapid.Check(t, func(t *rapid.T) {
 		weights := rapid.SliceOfN(rapid.Uint32Range(0, 50), 1, 6).Draw(t, "weights")
 		weights[0]++ // one at least
@@ -208,6 +211,7 @@ func TestClassifier(t *testing.T) {
 
 // TestClassifierMatchesLongestPrefix compares with a plain search.
 func TestClassifierMatchesLongestPrefix(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	addr := rapid.Custom(func(t *rapid.T) netip.Addr {
 		if rapid.Bool().Draw(t, "v6") {
 			b := [16]byte{0x20, 1}

@@ -15,20 +15,17 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestKilledWhileOrdersAreGiven kills a node with SIGKILL at random moments,
 // also while it starts, and starts it again: no order that was acknowledged is
 // lost, none is there that nobody gave, and DNS answers by them.
-//
-// PHAROS_KILLS is the number of kills (make soak-crash), PHAROS_SEED repeats
-// a run's moments.
 func TestKilledWhileOrdersAreGiven(t *testing.T) {
+	tier.Soak(t, 2*time.Minute, tier.AlsoSystem, tier.Seeded)
 	t.Parallel()
-	kills, seed := soak.Number(t, "PHAROS_KILLS", 5), soak.Number(t, "PHAROS_SEED", int(time.Now().UnixNano()&0xffffff))
-	t.Logf("PHAROS_KILLS=%d PHAROS_SEED=%d", kills, seed)
+	kills, seed := tier.Size(5, 50), tier.Seed(t)
 	chance := rand.New(rand.NewPCG(uint64(seed), 1))
 	const givers = 4
 	n := newCrashNode(t, givers)

@@ -12,12 +12,14 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/dnsserver"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/zones"
 )
 
 // TestChainsLikePeers compares answers from 150 random zones of CNAMEs and DNAMEs with those of knotd,
 // nsd and named. The three end endless and long chains differently, so it is enough to equal one.
 func TestChainsLikePeers(t *testing.T) {
+	tier.System(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	dir := t.TempDir()
 	all := make([]*chainZone, 150)

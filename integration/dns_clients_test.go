@@ -9,12 +9,14 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/dnsserver"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones"
 )
 
 // TestClients asks with dig and kdig, over IPv4 and IPv6, UDP and TCP.
 func TestClients(t *testing.T) {
+	tier.System(t)
 	file, err := filepath.Abs("testdata/rich.zone")
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/dnsserver"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -36,6 +37,7 @@ func lines(rrs []dns.RR) []string {
 // TestKnotAnswersTheSame asks knotd and our server for every name in a rich
 // zone and around it, with every type.
 func TestKnotAnswersTheSame(t *testing.T) {
+	tier.System(t)
 	const origin = "rich.example."
 	file, err := filepath.Abs("testdata/rich.zone")
 	if err != nil {

@@ -75,7 +75,7 @@ var mayImport = map[string][]string{
 	"internal/doctor":       {"policy", "machine", "plan", "cluster", "database", "probe", "probe/hosts", "probe/link", "recovery", "recovery/dblog", "replication", "store", "zones", "internal/alert", "internal/api", "internal/bounded", "internal/clockguard", "internal/config", "internal/delegation", "internal/node"},
 	"internal/delegation":   {"zones"},
 	"docs":                  {},
-	"cmd/pharos":            {"docs", "machine", "store", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "internal/bounded", "internal/report", "internal/summary", "internal/web", "internal/admit", "replication/restorer", "drill", "drill/sandbox", "zones/serial", "zones/rollover"},
+	"cmd/pharos":            {"integration/coverage", "docs", "machine", "store", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "internal/bounded", "internal/report", "internal/summary", "internal/web", "internal/admit", "replication/restorer", "drill", "drill/sandbox", "zones/serial", "zones/rollover"},
 	"integration":           {},
 	"integration/bench":     {"plan", "recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/lab/wan", "integration/testkit"},
 	"integration/bgp":       {},
@@ -98,9 +98,10 @@ var mayImport = map[string][]string{
 
 	"integration/dnssec": {"integration/lab/host", "integration/testkit"},
 
-	"integration/soak":    {},
-	"integration/tier":    {},
-	"integration/testkit": {"integration/lab/host"},
+	"integration/runner":   {"integration/testkit", "integration/tier"},
+	"integration/coverage": {},
+	"integration/tier":     {},
+	"integration/testkit":  {"integration/lab/host"},
 
 	"integration/simulation": {"policy", "policy/decide", "cluster", "internal/engine", "internal/summary", "zones/serial"},
 
@@ -120,37 +121,32 @@ var mayImport = map[string][]string{
 // a part needs another part. All tests may import integration/testkit and integration/tier.
 var testsMayImport = map[string][]string{
 	"store":                 {"store/storetest"},
-	"plan":                  {"integration/soak"},
 	"internal/report":       {"plan"},
-	"promotion/register":    {"integration/soak"},
-	"promotion":             {"integration/soak"},
 	"recovery":              {"store/storetest"},
-	"replication":           {"integration/soak", "store/storetest"},
-	"cmd/pharos":            {"integration/lab/host", "integration/soak"},
-	"integration":           {"integration/soak", "policy", "zones", "dnsserver"},
-	"integration/bgp":       {"integration/soak", "bgp", "integration/lab/cores", "integration/lab/host"},
-	"integration/links":     {"integration/soak", "probe/link", "integration/lab/lab"},
-	"integration/dashboard": {"integration/lab/host", "integration/soak", "internal/api"},
-	"integration/recovery":  {"integration/soak", "integration/lab/host", "database", "store", "store/storetest", "recovery", "recovery/dblog", "replication"},
-	"integration/faults":    {"integration/soak", "policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
+	"replication":           {"store/storetest"},
+	"cmd/pharos":            {"integration/lab/host"},
+	"integration":           {"policy", "zones", "dnsserver"},
+	"integration/bgp":       {"bgp", "integration/lab/cores", "integration/lab/host"},
+	"integration/links":     {"probe/link", "integration/lab/lab"},
+	"integration/dashboard": {"integration/lab/host", "internal/api"},
+	"integration/recovery":  {"integration/lab/host", "database", "store", "store/storetest", "recovery", "recovery/dblog", "replication"},
+	"integration/faults":    {"policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
 	"integration/packages":  {"integration/lab/host"},
 	"integration/cloud":     {"integration/lab/host"},
-	"integration/stories":   {"integration/soak", "integration/lab/lab", "integration/lab/wan"},
+	"integration/stories":   {"integration/lab/lab", "integration/lab/wan"},
 
-	"integration/machines": {"replication/restorer", "plan", "recovery", "integration/hypervisor", "integration/soak", "store/storetest"},
+	"integration/machines": {"replication/restorer", "plan", "recovery", "integration/hypervisor", "store/storetest"},
 
-	"integration/shop":       {"plan", "integration/soak"},
-	"integration/simulation": {"integration/soak"},
-	"integration/dnssec":     {"integration/soak"},
+	"integration/shop": {"plan"},
 
-	"integration/databases": {"integration/soak", "internal/doctor", "store/storetest", "policy", "plan", "promotion", "database", "probe/lag", "integration/lab/host", "integration/lab/wan"},
+	"integration/databases": {"internal/doctor", "store/storetest", "policy", "plan", "promotion", "database", "probe/lag", "integration/lab/host", "integration/lab/wan"},
 
-	"integration/replication": {"integration/soak", "store", "store/storetest", "internal/api", "integration/lab/host", "integration/lab/lab"},
+	"integration/replication": {"store", "store/storetest", "internal/api", "integration/lab/host", "integration/lab/lab"},
 }
 
 // buildTags are the sets of tags that packages are looked at with: each file
 // belongs to one of them.
-var buildTags = []string{"", "simulation", "skew", "soak", "packages"}
+var buildTags = []string{"", "simulation", "skew", "cover"}
 
 // imports is what go list says of a package.
 type imports struct {

@@ -12,18 +12,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestReloadsLeaveNothing reloads a node again and again, between configurations
 // that differ in listeners, zones, services, probes and receivers of alarms: it
 // has no more descriptors and goroutines than before, and keeps no more memory.
-//
-// PHAROS_RELOADS is the number of reloads (make soak-reload).
 func TestReloadsLeaveNothing(t *testing.T) {
+	tier.Soak(t, 2*time.Minute, tier.AlsoTest)
 	t.Parallel()
-	reloads := soak.Number(t, "PHAROS_RELOADS", 20)
+	reloads := tier.Size(20, 500)
 	n := newCrashNode(t, 1)
 	n.write("more.zone", "$TTL 60\n@ IN SOA ns1 hostmaster 1 3600 600 86400 60\n@ IN NS ns1\nns1 IN A 192.0.2.1\n")
 	configs := []string{reloadConfig(n, false, ""), reloadConfig(n, true, testkit.FreeAddress(t).String())}

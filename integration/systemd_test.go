@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const unitFile = "../deploy/pharos.service"
@@ -28,6 +30,7 @@ func analyze(t *testing.T, args ...string) string {
 }
 
 func TestUnitIsSandboxed(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	dropIns, err := filepath.Glob("../deploy/drop-ins/*/*.conf")
 	if err != nil || len(dropIns) == 0 {
@@ -47,6 +50,7 @@ func TestUnitIsSandboxed(t *testing.T) {
 
 // The lists have the rarer system calls and all address families of a node with all roles. strace -f shows them.
 func TestUnitAllowsTheCallsOfANode(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	unit, err := os.ReadFile(unitFile)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -385,6 +386,7 @@ func ask(t *testing.T, tool string, usual *regexp.Regexp, dir string, args ...st
 // what one of them loads is loaded, with a warning where another refuses or
 // warns, save where a case says why not.
 func TestZoneVerdictsOfPeers(t *testing.T) {
+	tier.System(t)
 	for _, tc := range zoneCases {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -14,6 +15,7 @@ import (
 // TestZoneTypesOfPeers spoils the data of every record type, field by field:
 // what all peers refuse is refused, what all load is loaded.
 func TestZoneTypesOfPeers(t *testing.T) {
+	tier.System(t)
 	text, err := os.ReadFile("../zones/testdata/types.zone")
 	if err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
@@ -296,8 +296,9 @@ func TestSkippedStart(t *testing.T) {
 
 // TestMachineSchedules moves machines under random faults. None may run twice, or stay off.
 func TestMachineSchedules(t *testing.T) {
-	first := soak.Number(t, "PHAROS_SEED", 1)
-	for seed := first; seed < first+soak.Number(t, "PHAROS_SCHEDULES", 3); seed++ {
+	tier.Soak(t, 30*time.Second, tier.AlsoTest, tier.Seeded)
+	first := tier.Seed(t)
+	for seed := first; seed < first+tier.Size(3, 100); seed++ {
 		w := simulate(t, randomSchedule(seed), withMachines, func(ctx context.Context, w *world) {
 			run := w.execute(ctx, Request{Kind: w.kind})
 			w.locked(func() {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/promotion/register"
@@ -116,8 +116,9 @@ func TestPairRequestsAreChecked(t *testing.T) {
 
 // TestPairSchedules runs switchovers within the pair, and plans that leave it and return, under random faults.
 func TestPairSchedules(t *testing.T) {
-	first := soak.Number(t, "PHAROS_SEED", 1)
-	for seed := first; seed < first+soak.Number(t, "PHAROS_SCHEDULES", 1); seed++ {
+	tier.Soak(t, 30*time.Second, tier.AlsoTest, tier.Seeded)
+	first := tier.Seed(t)
+	for seed := first; seed < first+tier.Size(1, 50); seed++ {
 		s := randomSchedule(seed)
 		s.pair, s.kind, s.lost = true, Switchover, nil
 		w := simulate(t, s, func(w *world) { w.voters.manual = true }, func(ctx context.Context, w *world) {

@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -113,8 +113,9 @@ func TestRestoreThereAndBack(t *testing.T) {
 
 // TestRestoreSchedules restores under random faults. Nothing may be lost that no operator has given up.
 func TestRestoreSchedules(t *testing.T) {
-	first := soak.Number(t, "PHAROS_SEED", 1)
-	for seed := first; seed < first+soak.Number(t, "PHAROS_SCHEDULES", 6); seed++ {
+	tier.Soak(t, 30*time.Second, tier.AlsoTest, tier.Seeded)
+	first := tier.Seed(t)
+	for seed := first; seed < first+tier.Size(6, 100); seed++ {
 		s := randomSchedule(seed)
 		w := simulate(t, s, withDatabase, func(ctx context.Context, w *world) {
 			w.locked(func() {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -94,8 +94,9 @@ func randomSchedule(seed int) schedule {
 
 // TestSchedulesWithApprovals has two operators. No run may begin before both have confirmed it.
 func TestSchedulesWithApprovals(t *testing.T) {
-	first := soak.Number(t, "PHAROS_SEED", 1)
-	for seed := first; seed < first+soak.Number(t, "PHAROS_SCHEDULES", 3); seed++ {
+	tier.Soak(t, 30*time.Second, tier.AlsoTest, tier.Seeded)
+	first := tier.Seed(t)
+	for seed := first; seed < first+tier.Size(3, 100); seed++ {
 		s := randomSchedule(seed)
 		s.approvals = 2
 		if w := simulate(t, s, nil, thereAndBack); len(w.violations) > 0 {
@@ -408,10 +409,11 @@ func (w *world) report() string {
 
 // TestSchedules runs the real steps under random faults. No two servers may accept writes, no write
 // may be lost that an operator has not given up, and each run must end with a true result.
-// PHAROS_SEED=N PHAROS_SCHEDULES=1 repeats the faults of a night.
+// PHAROS_SEED=N begins with the faults of that night.
 func TestSchedules(t *testing.T) {
-	first := soak.Number(t, "PHAROS_SEED", 1)
-	count := soak.Number(t, "PHAROS_SCHEDULES", 50)
+	tier.Soak(t, time.Minute, tier.AlsoTest, tier.Seeded)
+	first := tier.Seed(t)
+	count := tier.Size(50, 300)
 	if testing.Short() {
 		count = 8
 	}

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -260,9 +261,7 @@ func (w *watch) fails(t *testing.T) {
 // Without a file descriptor left, no target fails, whatever the check; with one
 // again, they go on.
 func TestNoFileDescriptorLeft(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	if !inNetns(t) {
 		return
 	}
@@ -323,9 +322,7 @@ func takeFiles(t *testing.T) (give func()) {
 
 // Without a local port left, no target fails.
 func TestNoLocalPortLeft(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	if !inNetns(t) {
 		return
 	}
@@ -392,6 +389,7 @@ func TestNoLocalPortLeft(t *testing.T) {
 
 // Without the right to an ICMP socket, no target fails.
 func TestNoRightToICMP(t *testing.T) {
+	tier.System(t)
 	if !inNetnsUnprivileged(t) {
 		return
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -63,9 +64,7 @@ frontend test
 // TestLoadBalancerAtItsConnectionLimit fills a HAProxy up to its maxconn. Every HTTP check that
 // starts afterwards must fail, so the target is down within interval × fall + timeout.
 func TestLoadBalancerAtItsConnectionLimit(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	const maxconn, fall = 4, 3
 	port := startHAProxy(t, "", fmt.Sprintf("maxconn %d\n  backlog 1000", maxconn))
 	url := fmt.Sprintf("http://{address}:%d/", port)
@@ -132,6 +131,7 @@ func (w *watch) awaitSuccess(t *testing.T, id policy.TargetID) {
 // TestTLSOfOldLoadBalancers checks a HAProxy with a certificate that Go rejects by default,
 // and one that offers only RSA key exchange.
 func TestTLSOfOldLoadBalancers(t *testing.T) {
+	tier.System(t)
 	pem := filepath.Join(t.TempDir(), "negative-serial.pem")
 	out, err := exec.Command("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-set_serial", "-5", "-days", "1",
 		"-subj", "/CN=www.shop.example", "-addext", "subjectAltName=DNS:www.shop.example", "-keyout", pem+".key", "-out", pem).CombinedOutput()

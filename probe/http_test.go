@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -578,6 +579,7 @@ func TestCertificatesStayFresh(t *testing.T) {
 }
 
 func TestHTTPOverIPv6(t *testing.T) {
+	tier.System(t)
 	if !inNetns(t) {
 		return
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -21,9 +22,7 @@ func icmpTarget(address string, size int) Target {
 }
 
 func TestICMP(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	if !inNetns(t) {
 		return
 	}
@@ -79,6 +78,7 @@ func testPingSockets(t *testing.T) {
 
 // All targets of a family share a socket.
 func TestICMPSharesASocket(t *testing.T) {
+	tier.System(t)
 	if !inNetns(t) {
 		return
 	}

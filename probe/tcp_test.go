@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -91,6 +92,7 @@ func TestTCP(t *testing.T) {
 }
 
 func TestTCPOverIPv6(t *testing.T) {
+	tier.System(t)
 	if !inNetns(t) {
 		return
 	}
@@ -102,6 +104,7 @@ func TestTCPOverIPv6(t *testing.T) {
 
 // No route is the network's word, not the target's.
 func TestTCPWithoutRoute(t *testing.T) {
+	tier.System(t)
 	if !inNetns(t) {
 		return
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/promotion/register"
 )
 
@@ -287,8 +287,9 @@ func (m *model) check() (states int, sequence string) {
 }
 
 func TestModelLosesNoRow(t *testing.T) {
+	tier.Soak(t, 5*time.Minute, tier.AlsoTest)
 	models := map[string]model{"operator": {operator: true}, "wait": {rejoins: true, neverAlone: true}}
-	if soak.Long() {
+	if tier.Long() {
 		models = map[string]model{
 			"all":  {rejoins: true, mishaps: true, disks: true, operator: true},
 			"wait": {rejoins: true, mishaps: true, disks: true, neverAlone: true},

@@ -15,6 +15,7 @@ import (
 	"github.com/kopia/kopia/repo/maintenance"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -24,17 +25,12 @@ const ownerFolder = "PHAROS_TEST_OWNER"
 // TestOwnerKilled kills the owner of a repository at random moments of backups, expiries and maintenance. All recovery
 // points must be complete, and the space of expired ones must become free.
 func TestOwnerKilled(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.Soak(t, 2*time.Minute, tier.AlsoSystem)
 	if folder := os.Getenv(ownerFolder); folder != "" {
 		(&bench{t: t}).at(folder).own()
 		return
 	}
-	kills := 3
-	if text := os.Getenv("PHAROS_KILLS"); text != "" {
-		kills, _ = strconv.Atoi(text)
-	}
+	kills := tier.Size(3, 20)
 	folder := t.TempDir()
 	first := newBench(t)
 	if err := errors.Join(os.Mkdir(filepath.Join(folder, "target"), 0o700), os.Mkdir(filepath.Join(folder, "source"), 0o700),

@@ -14,10 +14,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // fataler is a *testing.T or a *rapid.T.
@@ -137,9 +140,7 @@ func decorate(t *rapid.T, at string) {
 
 // TestRandomTrees restores random trees into random trees, first without and then with Overwrite.
 func TestRandomTrees(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.Soak(t, 30*time.Second, tier.AlsoSystem, tier.Seeded)
 	b := newBench(t)
 	r := b.open()
 	mounted := mount(t, "tmpfs", "") // a restore waits for the disk
@@ -218,6 +219,7 @@ func TestPathLongerThanTheLimitOfTheKernel(t *testing.T) {
 
 // TestLostACLWidensNothing restores to a file system without extended attributes.
 func TestLostACLWidensNothing(t *testing.T) {
+	tier.System(t)
 	b := newBench(t)
 	b.put("salaries", []byte("a"))
 	check(t, unix.Setxattr(b.source+"/salaries", accessACL, acl(6, 0), 0))
@@ -231,6 +233,7 @@ func TestLostACLWidensNothing(t *testing.T) {
 }
 
 func TestTooLittleSpace(t *testing.T) {
+	tier.System(t)
 	b := newBench(t)
 	b.put("a", []byte("new"))
 	b.put("large", random(1, 3<<20))

@@ -19,14 +19,13 @@ import (
 	kopiarestore "github.com/kopia/kopia/snapshot/restore"
 	"github.com/kopia/kopia/snapshot/snapshotfs"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestReadableWithoutPharos restores an incremental recovery point as "Without Pharos" in docs/recovery.md describes.
 func TestReadableWithoutPharos(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

@@ -15,6 +15,8 @@ import (
 	"github.com/kopia/kopia/repo/maintenance"
 	"github.com/kopia/kopia/snapshot/policy"
 	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestMaintenanceAfterTakeover expects that another node continues the maintenance.
@@ -112,6 +114,7 @@ func TestKopiaDeletesNothing(t *testing.T) {
 
 // TestBlockDevice copies one device to another.
 func TestBlockDevice(t *testing.T) {
+	tier.System(t)
 	const size = 4 << 20
 	device := func(data []byte) string {
 		t.Helper()

@@ -11,10 +11,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestOverwriteOnAFullDisk replaces images that have the right size and a wrong content.
 func TestOverwriteOnAFullDisk(t *testing.T) {
+	tier.System(t)
 	b := newBench(t)
 	b.put("a", []byte("new"))
 	for i := range 6 { // equal blocks arrive together, so all images grow at the same time
@@ -64,6 +67,7 @@ func TestUnfitDestinations(t *testing.T) {
 
 // TestReadOnlyEntriesWithoutPrivileges restores two paths of a read-only folder, one of them twice.
 func TestReadOnlyEntriesWithoutPrivileges(t *testing.T) {
+	tier.System(t)
 	b := newBench(t)
 	b.put("fixed/a", nil) // files without blocks are made by the calling thread
 	b.put("fixed/b", nil)

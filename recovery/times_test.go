@@ -6,10 +6,13 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestShownTimeSelectsItsPoint has several recovery points in a second, also at its very beginning.
 func TestShownTimeSelectsItsPoint(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	noon := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
 	rapid.Check(t, func(t *rapid.T) {
 		var points []Point

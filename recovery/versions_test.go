@@ -9,6 +9,7 @@ import (
 
 	"github.com/kopia/kopia/repo/maintenance"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -38,9 +39,7 @@ func TestSupersededIndex(t *testing.T) {
 }
 
 func TestFreedSpaceIsNoTampering(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	t.Parallel()
 	server, b := storetest.StartVersionedServer(t), newBench(t)
 	bucket, err := store.OpenS3(server.LockedSettings(t, "vault"))

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -47,6 +48,7 @@ func (s rotten) Open(ctx context.Context, key string, r store.Range) (io.ReadClo
 // TestBitRotWithoutMD5 has sources whose ETags are no MD5. A full run replaces damaged copies, and
 // keeps good copies of damaged sources.
 func TestBitRotWithoutMD5(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	root, bucket := t.TempDir(), server.Bucket(t, "source")
 	for name, parts := range map[string][]int{"small": {10}, "large": {5 << 20, 10}} {

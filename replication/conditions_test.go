@@ -8,12 +8,14 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestTargetWithoutConditions copies to a server that ignores conditions on writes. It needs run_on, and the owner must not
 // overwrite the orders of operators.
 func TestTargetWithoutConditions(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	b := newBench(t)
 	d := &b.cfg.Datasets[0]
@@ -54,6 +56,7 @@ func await(t *testing.T, r *Replicator, fulfils func(Status) bool) Status {
 
 // TestSuspendedVersioning suspends the versioning of the target after the job began. Overwritten objects go to the trash.
 func TestSuspendedVersioning(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t, "--versioning-dir", t.TempDir())
 	b := newBench(t)
 	settings := server.Settings(t, "target")

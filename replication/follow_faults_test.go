@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -72,8 +72,10 @@ func TestDamagedFormerSource(t *testing.T) {
 // TestRandomMoves moves the service among stores that fail, while clients write, also at the former site. In the end all
 // stores have every file that was not deleted, and the last version of each file is current or a conflict.
 func TestRandomMoves(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoTest, tier.Seeded)
 	t.Parallel()
-	for seed := range uint64(soak.Number(t, "PHAROS_SCHEDULES", 3)) {
+	for i := range tier.Size(3, 50) {
+		seed := uint64(tier.Seed(t) - 1 + i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			visit(t, func(_ *testing.T, w *town) { w.wander(rand.New(rand.NewPCG(seed, 0))) })

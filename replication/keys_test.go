@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -68,9 +69,7 @@ func (e exact) Put(ctx context.Context, w store.Write) (store.Object, error) {
 // TestDifficultKeys copies keys that some stores reject, or store under another name, and copies them back. Each must
 // return unchanged, or be named by the error.
 func TestDifficultKeys(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	server := storetest.StartServer(t)
 	source := Place{exact{openDir(t, t.TempDir())}, "data/"}
 	for _, key := range []string{

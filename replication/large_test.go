@@ -14,14 +14,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 func TestLargeObjects(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	server := storetest.StartServer(t)
 	source, target := Place{server.Bucket(t, "source"), ""}, Place{server.Bucket(t, "target"), "copy/"}
 	back := Place{openDir(t, t.TempDir()), ""}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -20,9 +21,7 @@ import (
 
 // TestLocksAreExtended turns the lock on for existing recovery points, and pauses the dataset.
 func TestLocksAreExtended(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	t.Parallel()
 	server := storetest.StartVersionedServer(t)
 	rig, source := newPointRig(t)
@@ -70,6 +69,7 @@ func TestLocksAreExtended(t *testing.T) {
 
 // TestLockedUntilStaysTrue extends the locks by hand, after a restart, a shorter period and a loss.
 func TestLockedUntilStaysTrue(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	server := storetest.StartVersionedServer(t)
 	rig, _ := newPointRig(t)
@@ -109,6 +109,7 @@ func TestLockedUntilStaysTrue(t *testing.T) {
 }
 
 func TestBucketWithoutLockBlocks(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	server := storetest.StartVersionedServer(t)
 	rig, _ := newPointRig(t)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -60,6 +61,7 @@ func modesIn(t *testing.T, root string) map[string]fs.FileMode {
 }
 
 func TestCopiesKeepTheirModes(t *testing.T) {
+	tier.System(t)
 	want := map[string]fs.FileMode{
 		"key": 0o600, "page": 0o644, "read-only": 0o444, "program": 0o755 | fs.ModeSetuid,
 		"private/": 0o700, "private/open/": 0o755, "private/open/note": 0o644, "team/": 0o770, "team/plan": 0o660,

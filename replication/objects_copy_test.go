@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -82,6 +83,7 @@ func TestNewTimesAtAFormerSite(t *testing.T) {
 }
 
 func TestMetadata(t *testing.T) {
+	tier.System(t)
 	each(t, func(t *testing.T, source, target Place) {
 		for i, c := range []struct {
 			owner  string

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -29,6 +30,7 @@ func putCopy(t *testing.T, target store.Store, key, text string) {
 // TestWritesToTarget lets an application create, overwrite, edit and rename objects at a target. The last two preserve the
 // metadata of a copy.
 func TestWritesToTarget(t *testing.T) {
+	tier.System(t)
 	each(t, func(t *testing.T, source, target Place) {
 		for _, key := range []string{"changed", "edited", "gone", "updated"} {
 			storetest.Put(t, source.Store, "data/"+key, "one")
@@ -93,6 +95,7 @@ func (s *statCounter) Stat(ctx context.Context, key string) (store.Object, error
 
 // TestWriteOfSameSize overwrites the copy of a file, which listings compare only by size and time.
 func TestWriteOfSameSize(t *testing.T) {
+	tier.System(t)
 	f, bucket := folders{"here": t.TempDir()}, &statCounter{Store: storetest.StartServer(t).Bucket(t, "target")}
 	source, target := Place{aged{openDir(t, f["here"])}, ""}, Place{bucket, ""}
 	f.write(t, "here", "a", "one")

@@ -8,14 +8,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestFullTarget copies to a file system that is full, and later read-only. Each time the copy continues after the repair.
 func TestFullTarget(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs root")
-	}
+	tier.System(t)
 	b := newBench(t)
 	dir := b.cfg.Datasets[0].Targets[0].Dir
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=2m"); err != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -79,6 +80,7 @@ func contents(t *testing.T, at Place) map[string]string {
 }
 
 func TestRun(t *testing.T) {
+	tier.System(t)
 	each(t, func(t *testing.T, source, target Place) {
 		for _, key := range []string{"a", "b/ü", "b/c d", "gone"} {
 			storetest.Put(t, source.Store, "data/"+key, "one "+key)
@@ -125,6 +127,7 @@ func TestRun(t *testing.T) {
 }
 
 func TestUnchangedObjectsAreNotCopied(t *testing.T) {
+	tier.System(t)
 	each(t, func(t *testing.T, source, target Place) {
 		for i := range 20 {
 			storetest.Put(t, source.Store, fmt.Sprintf("data/%d", i), "x")
@@ -143,9 +146,7 @@ func TestUnchangedObjectsAreNotCopied(t *testing.T) {
 
 // TestForeignFiles copies files that other programs write, and that have no checksum.
 func TestForeignFiles(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	root := t.TempDir()
 	server := storetest.StartServer(t)
 	source, target := Place{openDir(t, root), ""}, Place{server.Bucket(t, ""), ""}
@@ -291,6 +292,7 @@ func TestNothingIsDeletedAfterAnIncompleteListing(t *testing.T) {
 
 // TestUnlistedObject has an object at the source whose key the listing of the server cannot show.
 func TestUnlistedObject(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	source, target := Place{server.Bucket(t, "source"), "data/"}, Place{server.Bucket(t, "target"), ""}
 	for _, key := range []string{"a", "gone", "z"} {
@@ -406,6 +408,7 @@ func TestFailedObjectsAreRetried(t *testing.T) {
 }
 
 func TestFullRunRepairsDamagedCopies(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	source, target := Place{server.Bucket(t, "source"), ""}, Place{server.Bucket(t, "target"), ""}
 	storetest.Put(t, source.Store, "x", "good")

@@ -10,15 +10,18 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 func TestSortListing(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	dir := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
 		keys := rapid.SliceOf(rapid.StringMatching("[a./]{1,4}")).Draw(t, "keys")
@@ -83,6 +86,7 @@ func copyAndRestore(t *testing.T, source, target Place) {
 }
 
 func TestFolderOrder(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	for name, open := range map[string]func(string) store.Store{
 		"server":   func(word string) store.Store { return server.Bucket(t, word) },

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -32,6 +33,7 @@ func refusing(t *testing.T, server *storetest.Server, status int, matches func(*
 
 // TestSourceLimitedToFolder overwrites a copy with credentials that only allow the dataset's folder.
 func TestSourceLimitedToFolder(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	b := newBench(t)
 	source := &b.cfg.Datasets[0].Source
@@ -52,6 +54,7 @@ func hasResult(s Status) bool { return s.Condition == InSync || !s.Troubled.IsZe
 
 // TestLimitedTarget copies to targets that refuse optional requests.
 func TestLimitedTarget(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	for status, matches := range map[int]func(*http.Request) bool{
 		http.StatusForbidden: func(r *http.Request) bool { return r.URL.Query().Has("versioning") },
@@ -73,6 +76,7 @@ func TestLimitedTarget(t *testing.T) {
 }
 
 func TestFailedCheckLeavesNoObject(t *testing.T) {
+	tier.System(t)
 	target := openLocation(t, refusing(t, storetest.StartServer(t), http.StatusForbidden, func(r *http.Request) bool {
 		return r.URL.Query().Has("uploads")
 	}))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -445,6 +446,7 @@ func TestStatusWithoutNode(t *testing.T) {
 }
 
 func TestCompareAndRestore(t *testing.T) {
+	tier.System(t)
 	each(t, func(t *testing.T, source, target Place) {
 		for _, key := range []string{"a", "b", "sub/c", "sub/d"} {
 			storetest.Put(t, source.Store, "data/"+key, key)

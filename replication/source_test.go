@@ -12,14 +12,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestBadSource damages a source after its first copy. Nothing may be overwritten or deleted, and the status names the cause.
 func TestBadSource(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	server := storetest.StartServer(t)
 	for reason, c := range map[string]struct {
 		condition Condition

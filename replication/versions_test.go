@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
@@ -108,15 +108,13 @@ func withPrefix(keys []string, prefix string) []string {
 
 // TestAttacks attacks the same repository again after each repair.
 func TestAttacks(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.Soak(t, 90*time.Second, tier.AlsoSystem)
 	t.Parallel()
 	r := newAttackRig(t, storetest.StartVersionedServer(t), time.Hour)
 	r.store("first")
 	for _, attack := range []struct {
 		name   string
-		long   bool // only with PHAROS_SOAK
+		long   bool // only in soak
 		change func(newest []string)
 	}{
 		{"the newest recovery point", true, func(newest []string) { r.Delete(newest...) }},
@@ -133,7 +131,7 @@ func TestAttacks(t *testing.T) {
 			storetest.DeleteVersions(t, r.Client, r.Bucket, "")
 		}},
 	} {
-		if attack.long && !soak.Long() {
+		if attack.long && !tier.Long() {
 			continue
 		}
 		t.Log(attack.name)
@@ -154,9 +152,7 @@ func TestAttacks(t *testing.T) {
 
 // A slow attack also hides objects that were written after its start. The first repair is interrupted.
 func TestSlowAttack(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	t.Parallel()
 	r := newAttackRig(t, storetest.StartVersionedServer(t), time.Hour)
 	packs := withPrefix(r.store("first"), "vms/p")
@@ -187,9 +183,7 @@ func TestSlowAttack(t *testing.T) {
 }
 
 func TestNoRepositoryOverHiddenVersions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	t.Parallel()
 	r := newAttackRig(t, storetest.StartVersionedServer(t), 0)
 	r.store("first")
@@ -202,6 +196,7 @@ func TestNoRepositoryOverHiddenVersions(t *testing.T) {
 }
 
 func TestObjectsAsOf(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	server := storetest.StartVersionedServer(t)
 	settings := server.LockedSettings(t, "copy")

@@ -17,6 +17,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -198,6 +199,7 @@ func TestLeaseOrders(t *testing.T) {
 
 // TestLeaseInVersionedBucket renews a lease in a bucket that keeps all versions, and then while versioning is suspended.
 func TestLeaseInVersionedBucket(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t, "--versioning-dir", t.TempDir())
 	b, name := server.Bucket(t, ""), server.Settings(t, "").Bucket
 	client, err := minio.New(strings.TrimPrefix(server.URL, "http://"), &minio.Options{Creds: credentials.NewStaticV4(storetest.AccessKey, storetest.SecretKey, "")})

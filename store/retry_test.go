@@ -9,12 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestRetries reads an object over connections that break, and restarts the server during other requests.
 func TestRetries(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	settings := server.Settings(t, "")
 	settings.Endpoint = server.Unreliable(t, 1<<20)

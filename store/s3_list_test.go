@@ -13,12 +13,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestListAfterFailure lists a bucket although the server refuses the second page at first.
 func TestListAfterFailure(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	settings := server.Settings(t, "")
 	var want []string

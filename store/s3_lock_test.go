@@ -16,6 +16,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -48,6 +49,7 @@ func through(t *testing.T, settings store.S3, change func(*http.Response)) store
 }
 
 func TestObjectLock(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	server := storetest.StartVersionedServer(t)
 	client, hours := server.Client(t), store.Lock{Period: 4 * time.Hour}

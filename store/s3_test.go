@@ -10,12 +10,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestVirtualHostS3 runs the conformance suite over TLS with a custom CA, in virtual-host style.
 func TestVirtualHostS3(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartTLSServer(t)
 	storetest.Run(t, features, func(t *testing.T) store.Store { return server.Bucket(t, "") })
 
@@ -30,6 +32,7 @@ func TestVirtualHostS3(t *testing.T) {
 
 // TestClockSkewS3 sends requests with the clock of synctest, which begins in the year 2000.
 func TestClockSkewS3(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	synctest.Test(t, func(t *testing.T) {
 		defer server.Kill() // ends the goroutines of idle connections
@@ -76,6 +79,7 @@ func (r *slowEnd) Read(p []byte) (int, error) {
 
 // TestBodyIsFreeAfterWriteS3 checks that callers can close a body as soon as its write has returned.
 func TestBodyIsFreeAfterWriteS3(t *testing.T) {
+	tier.System(t)
 	const size = 1 << 20
 	bucket := storetest.StartServer(t).Bucket(t, "")
 	upload, err := bucket.StartUpload(t.Context(), "parts", nil)

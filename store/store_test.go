@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -37,11 +38,13 @@ func TestServedDir(t *testing.T) {
 }
 
 func TestS3(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	storetest.Run(t, features, func(t *testing.T) store.Store { return server.Bucket(t, "") })
 }
 
 func TestS3Errors(t *testing.T) {
+	tier.System(t)
 	server := storetest.StartServer(t)
 	wrong := filepath.Join(t.TempDir(), "credentials")
 	if err := os.WriteFile(wrong, []byte("aws_access_key_id = nobody\naws_secret_access_key = secret\n"), 0o600); err != nil {
@@ -74,6 +77,7 @@ func TestS3Errors(t *testing.T) {
 
 // TestChangedCredentials changes the credentials file of an open bucket.
 func TestChangedCredentials(t *testing.T) {
+	tier.System(t)
 	settings := storetest.StartServer(t).Settings(t, "")
 	right, err := os.ReadFile(settings.CredentialsFile)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -52,6 +53,7 @@ func contentsAsOf(t *testing.T, b store.Store, at time.Time) map[string]string {
 }
 
 func TestAsOf(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	b, attacker := openVersioned(t)
 	for _, key := range []string{"a", "a b+c", "ab", "gone", "gelöscht 100%", "twice", "twice"} {
@@ -92,6 +94,7 @@ func TestAsOf(t *testing.T) {
 }
 
 func TestAsOfNeedsVersions(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	dir, err := store.OpenDir(t.TempDir())
 	if err != nil {
@@ -107,9 +110,7 @@ func TestAsOfNeedsVersions(t *testing.T) {
 
 // The versions of a key are on two pages, and versitygw lists the delete markers of a page before its versions.
 func TestHistoriesOfSeveralPages(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	t.Parallel()
 	b, attacker := openVersioned(t)
 	const keys = 340

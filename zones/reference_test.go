@@ -6,9 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/miekg/dns"
 	"pgregory.net/rapid"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // reference is a zone as the RFCs put it, with no thought for speed: Lookup is
@@ -130,6 +133,7 @@ func drawZone(t *rapid.T) (string, *reference) {
 }
 
 func TestLookupAgainstReference(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	questions := []uint16{typeA, typeNS, typeCNAME, typeDNAME, typeDS, dns.TypeTXT, typeANY, dns.TypeSRV}
 	rapid.Check(t, func(t *rapid.T) {
 		text, ref := drawZone(t)
@@ -182,6 +186,7 @@ func TestLookupAgainstReference(t *testing.T) {
 
 // TestWalkIsWhole: Walk shows every existing name once, in canonical order.
 func TestWalkIsWhole(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	rapid.Check(t, func(t *rapid.T) {
 		text, ref := drawZone(t)
 		z, _, err := Parse("z.", strings.NewReader(text), "z", Options{})
@@ -246,6 +251,7 @@ func keysOf(m map[string]map[uint16]bool) map[string]bool {
 // TestDigestAndDiff: order, case and notation do not count; a dump loads again
 // as the same; Diff lists what turns one zone into the other.
 func TestDigestAndDiff(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	rapid.Check(t, func(t *rapid.T) {
 		parse := func(text string) *Zone {
 			z, _, err := Parse("z.", strings.NewReader(text), "z", Options{})

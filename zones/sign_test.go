@@ -14,6 +14,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -92,6 +93,7 @@ func verifySigned(t *testing.T, z *Zone) {
 }
 
 func TestSignedZoneVerifies(t *testing.T) {
+	tier.System(t)
 	for _, algorithm := range []uint8{dns.ECDSAP256SHA256, dns.ED25519} {
 		keys := []*Key{newTestKey(t, algorithm), newTestKey(t, algorithm)}
 		foreign := newTestKey(t, algorithm).DNSKEY.String()
@@ -158,6 +160,7 @@ func TestRenewal(t *testing.T) {
 }
 
 func TestSavedSignatures(t *testing.T) {
+	tier.System(t)
 	key := newTestKey(t, dns.ECDSAP256SHA256)
 	z, now := zoneToSign(t, ""), time.Now()
 	k, _ := OpenKeeper(t.TempDir())
@@ -198,6 +201,7 @@ func FuzzSignatures(f *testing.F) {
 
 // TestSignSignedFile signs a file from dnssec-signzone with the key from dnssec-keygen.
 func TestSignSignedFile(t *testing.T) {
+	tier.System(t)
 	dir := t.TempDir()
 	text := strings.ReplaceAll(unsigned, "@\tCD", ";")
 	if err := os.WriteFile(filepath.Join(dir, "zone"), []byte(text), 0o600); err != nil {
@@ -245,6 +249,7 @@ func TestAlgorithmOfKeysInFile(t *testing.T) {
 }
 
 func TestReadKey(t *testing.T) {
+	tier.System(t)
 	// A private key without its leading zeros. Its tag is 0, which some libraries take for "no key".
 	secret := binary.BigEndian.AppendUint32(make([]byte, secretSize-4), 72126)
 	_, public, _ := keyPair(dns.ECDSAP256SHA256, secret)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -39,6 +40,7 @@ func run(t *testing.T, dir, tool string, args ...string) {
 
 // TestSignedZone expects one error for a zone that dnssec-signzone has signed, whatever the order of its records.
 func TestSignedZone(t *testing.T) {
+	tier.System(t)
 	if _, warnings, err := Parse("z.example.", strings.NewReader(unsigned), "z", Options{}); err != nil || len(warnings) > 0 {
 		t.Fatalf("unsigned zone: %v, %v", warnings, err)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -32,6 +33,7 @@ type running struct {
 	t       *testing.T
 	process *host.Process
 	dir     string
+	server  string // the address of the node that gets the queries
 	port    int
 	node    *api.Client
 }
@@ -41,7 +43,7 @@ func startDemo(t *testing.T) *running {
 	t.Helper()
 	port := int(testkit.FreePort(t))
 	demo := testkit.StartDemo(t, nil, "pharos", "--port", strconv.Itoa(port))
-	r := &running{t: t, process: demo.Process, dir: demo.Dir, port: port, node: api.NewSocketClient(api.SocketPath(filepath.Join(demo.Dir, asked)))}
+	r := &running{t: t, process: demo.Process, dir: demo.Dir, server: "127.0.0.1", port: port, node: api.NewSocketClient(api.SocketPath(filepath.Join(demo.Dir, asked)))}
 	t.Cleanup(r.node.Close)
 	r.until(func() error {
 		_, err := r.ask()
@@ -60,7 +62,7 @@ func (r *running) until(f func() error) {
 func (r *running) ask() (string, error) {
 	q := new(dns.Msg).SetQuestion(steered, dns.TypeA)
 	c := &dns.Client{Timeout: 5 * time.Second}
-	m, _, err := c.Exchange(q, fmt.Sprintf("127.0.0.1:%d", r.port))
+	m, _, err := c.Exchange(q, fmt.Sprintf("%s:%d", r.server, r.port))
 	if err != nil {
 		return "", err
 	}
@@ -125,10 +127,8 @@ func (r *running) nodePID() int {
 // the first city returns only after rise successes. Checks that time out on a busy machine can spoil a
 // run, so one of three must succeed.
 func TestDemoFailsOverAndBack(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
 	r := startDemo(t)
 	var err error
 	for range 3 {
@@ -161,6 +161,21 @@ func (r *running) failAndHeal() error {
 	}
 	r.until(r.answers("127.0.1.1"))
 	return spoilt
+}
+
+// TestAnswerFollowsTheLossOfASite kills a site with its node. The two other nodes must then answer with the other city.
+func TestAnswerFollowsTheLossOfASite(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	r := startDemo(t)
+	r.until(r.answers("127.0.1.1"))
+	r.until(func() error { return r.health("127.0.2.1", policy.Up) })
+	r.demo("kill", "city-a")
+	for _, r.server = range []string{"127.0.0.2", "127.0.0.3"} {
+		r.until(r.answers("127.0.2.1"))
+	}
 }
 
 // TestDemoDiesWhole kills the demo as it can't defend itself against: nothing

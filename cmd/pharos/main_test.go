@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // quickExit spares each program under the race detector a second at its end,
@@ -45,16 +46,26 @@ func (l leakChecked) Run() int {
 	return 0
 }
 
-// TestScripts runs the scripts under testdata with the real program, its real
-// sockets and real nodes. Each has a free DNS port in $PORT, one for gossip in $GOSSIP, and a data folder
-// of its own in $PHAROS_DATA_DIR.
+// TestScripts runs the scripts that need only the program and a shell.
 func TestScripts(t *testing.T) {
-	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
+	runScripts(t, "testdata")
+}
+
+// TestScriptsWithPeers runs the scripts that need root or dig.
+func TestScriptsWithPeers(t *testing.T) {
+	tier.System(t)
+	runScripts(t, "testdata/system")
+}
+
+// runScripts runs the scripts of a folder with the real program, its real sockets and real nodes. Each has
+// a free DNS port in $PORT, one for gossip in $GOSSIP, and a data folder of its own in $PHAROS_DATA_DIR.
+func runScripts(t *testing.T, dir string) {
+	t.Parallel()
 	testscript.Run(t, testscript.Params{
-		Dir:                 "testdata",
+		Dir:                 dir,
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
 		Setup: func(env *testscript.Env) error {

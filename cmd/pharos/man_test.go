@@ -15,15 +15,18 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/config"
 )
 
-// TestManPages writes a man page for each command, and formats them all. make packages sets
+// TestManPages writes a man page for each command. make packages sets
 // PHAROS_MAN to the folder for the pages. It is a test, so that the program does not contain it.
 //
 // cobra/doc is not used: it reads the help as Markdown, which drops <...> and joins table rows.
-func TestManPages(t *testing.T) {
-	dir := cmp.Or(os.Getenv("PHAROS_MAN"), t.TempDir())
+func TestManPages(t *testing.T) { writeManPages(t, cmp.Or(os.Getenv("PHAROS_MAN"), t.TempDir())) }
+
+// writeManPages returns the paths of the pages that it has written to a folder.
+func writeManPages(t *testing.T, dir string) (files []string) {
 	seconds, err := strconv.ParseInt(cmp.Or(os.Getenv("SOURCE_DATE_EPOCH"), "0"), 10, 64)
 	if err != nil {
 		t.Fatalf("SOURCE_DATE_EPOCH: %v", err)
@@ -31,7 +34,6 @@ func TestManPages(t *testing.T) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	var files []string
 	walk(new(app).root(), func(c *cobra.Command) {
 		file := filepath.Join(dir, manName(c)+".1")
 		if err := os.WriteFile(file, []byte(manPage(c, time.Unix(seconds, 0))), 0o644); err != nil {
@@ -39,9 +41,12 @@ func TestManPages(t *testing.T) {
 		}
 		files = append(files, file)
 	})
-	if os.Getenv("PHAROS_MAN") != "" {
-		return // building packages needs no groff
-	}
+	return files
+}
+
+func TestManPagesAreFormatted(t *testing.T) {
+	tier.System(t)
+	files := writeManPages(t, t.TempDir())
 	out, err := exec.Command("groff", append([]string{"-man", "-Tutf8", "-ww", "-z"}, files...)...).CombinedOutput()
 	if err != nil || len(out) > 0 {
 		t.Errorf("groff: %v\n%s", err, out)
@@ -50,6 +55,7 @@ func TestManPages(t *testing.T) {
 
 // Characters that are special in roff must be shown unchanged, so that examples can be pasted.
 func TestManPageKeepsTheText(t *testing.T) {
+	tier.System(t)
 	c := &cobra.Command{
 		Use: "tool", Short: "Do it",
 		Long:    "A table:\n  one   1\n  two   2\n'quoted' at the start\n.dot at the start · end",

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -22,10 +23,8 @@ import (
 // TestRunbooks runs every command of docs/runbooks on a demo and compares what it
 // prints with what stands there, by the rules that the README beside them tells.
 func TestRunbooks(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
 	files, err := filepath.Glob("../../docs/runbooks/*.md")
 	if err != nil {
 		t.Fatal(err)

@@ -10,10 +10,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/host"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // visitor has a home, in which the demo runs with its database, and a terminal.
@@ -127,10 +128,8 @@ func withoutVolatile(text string) string {
 
 // TestTour pastes the tour of the README: each command runs once, without a pause, and prints all that is shown.
 func TestTour(t *testing.T) {
+	tier.System(t, tier.Alone)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes a minute")
-	}
 	text, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
@@ -154,10 +153,8 @@ func TestTour(t *testing.T) {
 
 // TestDemoWithDatabase runs the demo as another user than root, through all its failures and a restart.
 func TestDemoWithDatabase(t *testing.T) {
+	tier.Soak(t, 3*time.Minute)
 	t.Parallel()
-	if !soak.Long() {
-		t.Skip("takes minutes: make soak-demo")
-	}
 	const none, whole = "\n0 of ", "All sites have current copies"
 	const asNobody = "setpriv --reuid 65534 --regid 65534 --clear-groups ./pharos"
 	v := newVisitor(t)

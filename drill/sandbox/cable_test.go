@@ -7,9 +7,12 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestCables(t *testing.T) {
+	tier.System(t)
 	s := start(t, Config{Cables: 2, Gateways: []netip.Prefix{netip.MustParsePrefix("10.1.8.1/24")}})
 	var machines []*net.UDPConn
 	for _, c := range s.Cables() {

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestMain(m *testing.M) {
@@ -88,6 +90,7 @@ func visibleDir(t *testing.T) string {
 }
 
 func TestNothingEscapes(t *testing.T) {
+	tier.System(t)
 	host := visibleDir(t)
 	t.Setenv("SECRET", "of-the-node")
 	for _, dir := range []string{"plain", "etc", "state"} {
@@ -151,15 +154,13 @@ func TestNothingEscapes(t *testing.T) {
 
 // TestAsOrdinaryUser repeats the other tests without root.
 func TestAsOrdinaryUser(t *testing.T) {
-	if os.Getuid() != 0 {
-		return // they have run that way
-	}
+	tier.System(t)
 	const user = 54321
 	dir := visibleDir(t)
 	program, err := os.ReadFile("/proc/self/exe")
 	must(t, errors.Join(err, os.Chown(dir, user, user), os.WriteFile(dir+"/test", program, 0o755)))
-	cmd := exec.CommandContext(limited(t), dir+"/test", "-test.timeout=1m")
-	cmd.Dir, cmd.Env = dir, []string{"PATH=/usr/bin:/bin", "TEST_VISIBLE=" + dir}
+	cmd := exec.CommandContext(limited(t), dir+"/test", "-test.timeout=1m", "-test.skip=^"+t.Name()+"$")
+	cmd.Dir, cmd.Env = dir, []string{"PATH=/usr/bin:/bin", "TEST_VISIBLE=" + dir, tier.Variable + "=" + string(tier.Current())}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: user, Gid: user}}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v:\n%s", err, out)
@@ -167,6 +168,7 @@ func TestAsOrdinaryUser(t *testing.T) {
 }
 
 func TestNothingIsLeftOfAKilledNode(t *testing.T) {
+	tier.System(t)
 	folder := filepath.Join(t.TempDir(), "one")
 	cmd := exec.CommandContext(limited(t), "/proc/self/exe")
 	cmd.Env = append(os.Environ(), "TEST_NODE="+folder)
@@ -194,6 +196,7 @@ func TestNothingIsLeftOfAKilledNode(t *testing.T) {
 }
 
 func TestShellAndErrors(t *testing.T) {
+	tier.System(t)
 	s := start(t, Config{})
 	for terminal, want := range map[Terminal]string{{}: "no terminal", {"xterm", 30, 90}: "30 90"} {
 		in, keys := io.Pipe() // it stays open, like a keyboard

@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/cores"
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // announcerConfig is the usual setup without Pharos: BIRD announces the VIP of the host.
@@ -86,6 +87,7 @@ func (b *announcer) bfdUp(core *cores.Router, hop string) {
 // TestOtherAnnouncer measures the failures of TestKilled, TestBFD and TestNode with BIRD and a health
 // script in place of Pharos.
 func TestOtherAnnouncer(t *testing.T) {
+	tier.System(t)
 	n := newNetwork(t)
 	for _, site := range []struct {
 		core                    *cores.Router

@@ -9,15 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestChangedChecks reloads each key of the health checks on one node after the other. The router keeps its next hops.
 func TestChangedChecks(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 2*time.Minute)
 	n := newNetwork(t)
 	core := n.bird()
 	a, b := startNodes(t, n, strings.ReplaceAll(nodeConfig, "interval: 200ms, timeout: 100ms", "interval: 1s, timeout: 500ms"))

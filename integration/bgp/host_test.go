@@ -12,12 +12,13 @@ import (
 
 	"github.com/scloudstack/pharos/bgp"
 	"github.com/scloudstack/pharos/integration/lab/cores"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestFirstSeconds checks that BFD is up before the BGP session, and then freezes the node. Its address
 // in the cluster is in a management network. The hold time is too long to notice the freeze in time.
 func TestFirstSeconds(t *testing.T) {
+	tier.System(t)
 	n := newNetwork(t)
 	bird := n.bird("hold time 9", "hold time 600")
 	h, cfg := n.node("edge-a1"), config("edge-a1")
@@ -51,9 +52,7 @@ protocol bfd { interface "*" { interval 300 ms; multiplier 3; }; neighbor 10.1.0
 
 // TestRoutingDaemon runs BIRD on the host of a node. Its BFD session must stay up.
 func TestRoutingDaemon(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 2*time.Minute)
 	for address, want := range map[string]string{"10.1.0.6": "up ", "10.1.0.5": "down another program on this host has a BFD session"} {
 		t.Run(address, func(t *testing.T) {
 			n := newNetwork(t)

@@ -17,10 +17,12 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/lab/cores"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestThousandOnNode has a node announce 1,000 VIPs with their health checks, and drains half of them.
 func TestThousandOnNode(t *testing.T) {
+	tier.System(t, tier.Alone)
 	const perService, services = 250, 4
 	n := newNetwork(t)
 	routers := []*cores.Router{n.bird("203.0.113.0/24", "203.0.0.0/16"), n.frr("203.0.113.0/24", "203.0.0.0/16")}
@@ -66,15 +68,10 @@ func TestThousandOnNode(t *testing.T) {
 }
 
 // TestBFDUnderLoad keeps all processors busy and a node's DNS server at its full rate. BFD must not end
-// a session. make soak-bgp runs it for 10 minutes.
+// a session. make bench runs it for 10 minutes.
 func TestBFDUnderLoad(t *testing.T) {
-	duration := time.Second
-	if text := os.Getenv("PHAROS_BFD_LOAD"); text != "" {
-		var err error
-		if duration, err = time.ParseDuration(text); err != nil {
-			t.Fatal(err)
-		}
-	}
+	tier.Soak(t, time.Minute, tier.AlsoSystem, tier.AlsoBench, tier.Alone)
+	duration := tier.Size(time.Second, 45*time.Second, 10*time.Minute)
 	n := newNetwork(t)
 	n.bird()
 	n.frr()

@@ -12,11 +12,13 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/bgp"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestMalformed has many peers send broken UPDATE messages at once. A panic while decoding one would
 // end the whole node. The session with a healthy router must stay up.
 func TestMalformed(t *testing.T) {
+	tier.System(t)
 	const peers, updates = 40, 2000
 	n := newNetwork(t)
 	core := n.bird()

@@ -14,8 +14,8 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/cores"
 	"github.com/scloudstack/pharos/integration/lab/host"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // nodeConfig is the configuration of two sites with one node and one load balancer each.
@@ -129,6 +129,7 @@ func startNodes(t *testing.T, n *network, config string) (a, b *pharosNode) {
 
 // TestNode announces the VIP of two running nodes, and follows failures and orders.
 func TestNode(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoSystem)
 	n := newNetwork(t)
 	routers := []*cores.Router{n.bird(), n.frr()}
 	a, b := startNodes(t, n, nodeConfig)
@@ -143,7 +144,7 @@ func TestNode(t *testing.T) {
 	routed("start", hopA, hopB)
 
 	var times []time.Duration
-	for i := range soak.Number(t, "PHAROS_BALANCER_KILLS", 1) {
+	for i := range tier.Size(1, 5) {
 		if i > 0 {
 			a.startBalancer()
 			routed("load balancer repaired", hopA, hopB)

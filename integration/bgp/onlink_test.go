@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestVIPInsideNetwork follows docs/bgp.md for a VIP in the network of city-a, whose load balancer has failed.
 func TestVIPInsideNetwork(t *testing.T) {
+	tier.System(t)
 	const inside = "10.1.0.30"
 	n := newNetwork(t)
 	core, client := n.bird("203.0.113.0/24", "10.1.0.0/24"), n.client()

@@ -7,12 +7,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/integration/lab/cores"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // reloaded is a node of city-a, and the core routers that show the effect of its reloads.
@@ -95,6 +96,7 @@ func (n *network) shows(pattern string, text func() (string, error)) {
 // TestReload checks at the core routers that a reload puts each key of the section bgp into effect.
 // Its short form only checks that every key has such a test.
 func TestReload(t *testing.T) {
+	tier.Soak(t, 2*time.Minute, tier.AlsoSystem)
 	var tested []string
 	for _, step := range reloads {
 		tested = append(tested, step.key)
@@ -103,7 +105,7 @@ func TestReload(t *testing.T) {
 	if diff := cmp.Diff(documentedKeys(t), slices.Compact(tested)); diff != "" {
 		t.Fatalf("each key needs an item in reloads (-keys +tested):\n%s", diff)
 	}
-	if !soak.Long() {
+	if !tier.Long() {
 		return
 	}
 	n := newNetwork(t)

@@ -15,11 +15,13 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/cores"
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestRequests sends up to 600 requests per second while an operator drains an endpoint, and while a node
 // that announces a shared VIP restarts.
 func TestRequests(t *testing.T) {
+	tier.System(t)
 	n := newNetwork(t)
 	routers := []*cores.Router{n.bird(), n.frr()}
 	a, _ := startNodes(t, n, nodeConfig)

@@ -1,16 +1,18 @@
-//go:build soak
-
 package bgp
 
 import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestRestartsInTurn restarts the only announcers of both sites, each while it serves. The next stop
 // follows as soon as a node is ready.
 func TestRestartsInTurn(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	n, _, a, b := startPortal(t)
 	portal := startClients(t, n.client(), "portal.shop.example.")
 	for _, p := range []*pharosNode{a, b, a, b} {
@@ -25,6 +27,7 @@ func TestRestartsInTurn(t *testing.T) {
 // TestSiteDownByRequirement checks that a shared VIP avoids a site whose uplink has failed, although its
 // load balancer works. The route stays as a last resort.
 func TestSiteDownByRequirement(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	n := newNetwork(t)
 	core, uplink := n.bird(), n.client()
 	_, b := startNodes(t, n, strings.Replace(nodeConfig, "city-a: {metro: city}", "city-a: {metro: city, requires: {wan: {icmp: 10.1.0.9}}}", 1))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/cores"
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const portalA, portalB = "203.0.113.40", "203.0.113.41"
@@ -61,6 +62,7 @@ func (n *network) answers(client *host.Host, want string) {
 
 // TestAnswerFollowsTheRoute ends the sessions of city-a, whose load balancer still works.
 func TestAnswerFollowsTheRoute(t *testing.T) {
+	tier.System(t)
 	n, core, a, b := startPortal(t)
 	client := n.client()
 

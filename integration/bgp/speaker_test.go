@@ -12,7 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/bgp"
 	"github.com/scloudstack/pharos/integration/lab/cores"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const (
@@ -77,6 +77,7 @@ func (s *speaker) fails(peer, reason string) {
 // TestRoutes follows a VIP of two sites from its first announcement to the stop of a node, on BIRD
 // and FRR, over IPv4 and IPv6, with MD5.
 func TestRoutes(t *testing.T) {
+	tier.System(t)
 	n := newNetwork(t)
 	routers := []*cores.Router{n.bird(), n.frr()}
 	a, b := startSpeaker(t, n.node("edge-a1"), config("edge-a1")), startSpeaker(t, n.node("edge-b1"), config("edge-b1"))
@@ -143,6 +144,7 @@ func TestRoutes(t *testing.T) {
 
 // TestKilled kills a node. Its routes go with its sessions; its addresses go when it is back.
 func TestKilled(t *testing.T) {
+	tier.System(t)
 	n := newNetwork(t)
 	routers := []*cores.Router{n.bird(), n.frr()}
 	cfg := config("edge-a1")
@@ -180,6 +182,7 @@ func TestKilled(t *testing.T) {
 
 // TestRouterRestart kills the core routers one after the other. Routes to the other one stay.
 func TestRouterRestart(t *testing.T) {
+	tier.System(t)
 	n := newNetwork(t)
 	bird, frr := n.bird(), n.frr()
 	s := startSpeaker(t, n.node("edge-a1"), config("edge-a1"))
@@ -208,6 +211,7 @@ func TestRouterRestart(t *testing.T) {
 // TestBFD drops all packets of a node while its carrier stays up. The hold time is too long to
 // notice this before the test fails.
 func TestBFD(t *testing.T) {
+	tier.System(t)
 	n := newNetwork(t)
 	routers := []*cores.Router{n.bird("hold time 9", "hold time 600"), n.frr("timers 3 9", "timers 200 600")}
 	cfg := config("edge-a1")
@@ -242,6 +246,7 @@ func TestBFD(t *testing.T) {
 // TestFaults checks that the errors name the cause, and that a corrected configuration resets only
 // the sessions that it concerns.
 func TestFaults(t *testing.T) {
+	tier.System(t)
 	n := newNetwork(t)
 	n.bird("neighbor 10.2.0.5 as 65010", "neighbor 10.2.0.9 as 65010")
 	n.frr("neighbor 10.2.0.5", "neighbor 10.2.0.9")
@@ -299,6 +304,7 @@ func TestFaults(t *testing.T) {
 // TestRoutesFromPeer has BIRD export 100,000 routes. They are counted, not used and not passed on,
 // and the session stays up.
 func TestRoutesFromPeer(t *testing.T) {
+	tier.System(t)
 	const count = 100_000
 	n := newNetwork(t)
 	var static strings.Builder
@@ -326,6 +332,7 @@ func TestRoutesFromPeer(t *testing.T) {
 
 // TestSpread opens 1,000 connections to a VIP through each core router. All four nodes share them.
 func TestSpread(t *testing.T) {
+	tier.System(t)
 	const count, least = 1000, 150
 	n := newNetwork(t)
 	bird, frr := n.bird(), n.frr()
@@ -358,6 +365,7 @@ func TestSpread(t *testing.T) {
 
 // TestThousand announces 1,000 VIPs and withdraws half of them.
 func TestThousand(t *testing.T) {
+	tier.System(t)
 	n := newNetwork(t)
 	routers := []*cores.Router{n.bird("203.0.113.0/24", "203.0.0.0/16"), n.frr("203.0.113.0/24", "203.0.0.0/16")}
 	s := startSpeaker(t, n.node("edge-a1"), config("edge-a1"))
@@ -385,13 +393,14 @@ func TestThousand(t *testing.T) {
 
 // TestResets resets the sessions of the core routers again and again.
 func TestResets(t *testing.T) {
+	tier.Soak(t, 2*time.Minute, tier.AlsoSystem)
 	n := newNetwork(t)
 	bird, frr := n.bird(), n.frr()
 	s := startSpeaker(t, n.node("edge-a1"), config("edge-a1"))
 	s.set(route(vip, bgp.Announced))
 	s.bfdUp()
 	before := s.do(command{}).Goroutines
-	for range soak.Number(t, "PHAROS_RESETS", 2) {
+	for range tier.Size(2, 10) {
 		for _, r := range []struct {
 			core *cores.Router
 			peer string
@@ -421,6 +430,7 @@ func TestResets(t *testing.T) {
 // TestAddresses checks the VIP addresses on the host: one that is deleted comes back, and one that
 // the node may not add is not announced.
 func TestAddresses(t *testing.T) {
+	tier.System(t)
 	n := newNetwork(t)
 	core := n.bird()
 	h := n.node("edge-a1")

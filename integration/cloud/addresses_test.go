@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // cloudFirst prefers the load balancer in the cloud.
@@ -24,6 +26,7 @@ func (w *world) expectNoFailover() {
 }
 
 func TestAnswersFollowTheAddresses(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.addAddresses("198.18.0.1", "198.18.0.2", "198.18.0.3")

@@ -1,5 +1,3 @@
-//go:build soak
-
 package cloud
 
 import (
@@ -11,10 +9,13 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestCPUPerQuery asks one node in turn for a name with a host, and for one with as many fixed addresses.
 func TestCPUPerQuery(t *testing.T) {
+	tier.Bench(t)
 	w := newWorld(t)
 	w.addAddresses("198.18.0.1", "198.18.0.2", "198.18.1.1", "198.18.1.2")
 	w.must(w.publish("198.18.0.1", "198.18.0.2"))

@@ -1,10 +1,14 @@
-//go:build soak
-
 package cloud
 
-import "testing"
+import (
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/tier"
+)
 
 func TestSwitchoverAndFailback(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	w, city, cloud := newStandby(t)
 	w.runPlan(cloud, "switchover")
 	w.awaitAnswer("198.18.0.1")

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const restoredInTheCloud = `    ttl: 1s
@@ -70,6 +71,7 @@ func (w *world) expectFile(name, want string) {
 
 // Without quorum, the node in the cloud must write the addresses alone.
 func TestFailoverAfterTheLossOfTheCity(t *testing.T) {
+	tier.System(t)
 	w, city, cloud := newStandby(t)
 	city.Kill()
 	w.nodes[1].Kill()

@@ -1,5 +1,3 @@
-//go:build soak
-
 package cloud
 
 import (
@@ -12,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const powerDNS = "10.0.0.1:5303"
@@ -80,6 +79,7 @@ func (w *world) longestDisagreement(ctx context.Context) (longest time.Duration)
 // TestFiftyChanges replaces all four addresses every 10 s. The old ones work for 30 s more, and DNS has
 // another two of the four each second.
 func TestFiftyChanges(t *testing.T) {
+	tier.Soak(t, 10*time.Minute)
 	compare(t, func(w *world) {
 		const changes, period, grace = 50, 10, 3 // period in seconds, grace in periods
 		tick := time.Tick(time.Second)
@@ -101,6 +101,7 @@ func TestFiftyChanges(t *testing.T) {
 }
 
 func TestTenMinutesWithoutResolver(t *testing.T) {
+	tier.Soak(t, 12*time.Minute)
 	compare(t, func(w *world) {
 		const alarm = "can't be resolved"
 		w.must(w.unbound.Kill())

@@ -15,10 +15,13 @@ import (
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestPage shows a failover to a tab that is never reloaded, and the page on all screens and without JavaScript.
 func TestPage(t *testing.T) {
+	tier.System(t)
 	d := startDemo(t)
 	b := d.open(d.dashboard("edge-b"))
 	b.shows("#verdict", "shop is up")
@@ -135,6 +138,7 @@ func (b *tab) withoutScript(t *testing.T) {
 // TestOrders drains a site with the keyboard alone, loses the node that serves the page, and fails over after both city sites
 // are lost.
 func TestOrders(t *testing.T) {
+	tier.System(t)
 	d := startDemo(t)
 	b := d.open(d.dashboard("edge-r"))
 	b.shows("#verdict", "shop is up")
@@ -254,6 +258,7 @@ func (b *tab) sendsNothingToCity() {
 
 // TestRunOfAPlan aborts a switchover. Then it fails over with a plan, and confirms the loss of data.
 func TestRunOfAPlan(t *testing.T) {
+	tier.System(t)
 	d := startDemo(t)
 	b := d.open(d.dashboard("edge-r"))
 	d.abortSwitchover(b)
@@ -299,6 +304,7 @@ func (b *tab) tabTo(selector string) {
 
 // TestSignIn exchanges a token for a session over HTTPS. The session survives the loss of the node, but not that of the token.
 func TestSignIn(t *testing.T) {
+	tier.System(t)
 	d := startDemo(t)
 	d.serveHTTPS()
 	b := d.open("https://127.0.0.2:8443/")
@@ -392,6 +398,7 @@ func (d *demo) write(name, text string) {
 // TestMissedEvents kills a node while a service fails over and returns. After its restart, it lists
 // both events, like the nodes that observed them.
 func TestMissedEvents(t *testing.T) {
+	tier.System(t)
 	d := startDemo(t)
 	d.until("all sites are up", func() bool { return strings.Contains(d.pharos("status"), "3 of 3 sites") })
 	const failover, back = "shop failed over from city-a to city-b", "shop returned from city-b to city-a"

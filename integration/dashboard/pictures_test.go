@@ -1,5 +1,3 @@
-//go:build soak
-
 package dashboard
 
 import (
@@ -13,15 +11,20 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
-// TestPictures renews the pictures of the documents: make screenshots.
+// TestPictures takes the pictures of the documents. To renew them, copy them from the folder screenshots to docs/images.
 func TestPictures(t *testing.T) {
-	d, folder := startDemo(t, withDatabase), testkit.Path(t, "docs/images")
+	tier.Soak(t, 2*time.Minute)
+	d, folder := startDemo(t, withDatabase), "screenshots"
+	if err := os.MkdirAll(folder, 0o755); err != nil {
+		t.Fatal(err)
+	}
 	b := d.open(d.dashboard("edge-r"))
 	b.do(chromedp.EmulateViewport(1440, 900))
 	for _, kind := range []string{"switchover", "failback"} { // they measure the RTO

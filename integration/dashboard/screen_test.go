@@ -6,20 +6,22 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // withDatabase is the argument of a demo with PostgreSQL.
 const withDatabase = "--no-database=false"
 
 // TestFirstScreen looks at 1 and at 40 services, healthy and after the loss of a site, on a desktop and on a phone.
-// With PHAROS_SOAK=1, the shop has its database, whose name is a further service.
+// In soak, the shop has its database, whose name is a further service.
 func TestFirstScreen(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoSystem)
 	args, more := []string{}, 39
-	if soak.Long() {
+	if tier.Long() {
 		args, more = []string{withDatabase}, 38
 	}
 	d := startDemo(t, args...)

@@ -9,8 +9,8 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 )
 
@@ -30,12 +30,10 @@ func (d *demo) reload(config string) {
 }
 
 // TestOneCause shows the failure of a site with all services as one problem with one command, and as one event, although their
-// checks fail at different times. With PHAROS_SOAK=1, it has 1,000 services with PHAROS_CHECKS different health checks.
+// checks fail at different times. In soak, it has 1,000 services with 20 different health checks.
 func TestOneCause(t *testing.T) {
-	services, checks := 200, 1
-	if soak.Long() {
-		services, checks = 1000, soak.Number(t, "PHAROS_CHECKS", 20)
-	}
+	tier.Soak(t, time.Minute, tier.AlsoSystem, tier.Alone)
+	services, checks := tier.Size(200, 1000), tier.Size(1, 20)
 	d := startDemo(t)
 	d.addServices(services-1, checks)
 	b := d.open(d.dashboard("edge-b"))
@@ -47,7 +45,7 @@ func TestOneCause(t *testing.T) {
 	d.until("one command is left", func() bool {
 		return eval[int](b, "document.querySelectorAll('#verdict code, #problems code').length") == 1
 	})
-	if soak.Long() { // on a busy machine, the checks take longer than failovers with one cause
+	if tier.Long() { // on a busy machine, the checks take longer than failovers with one cause
 		b.shows("#history", fmt.Sprintf("%d services failed over from city-a to city-b", services))
 		time.Sleep(5 * time.Second) // an alarm would follow after 3 s
 		if n := eval[int](b, "[...document.querySelectorAll('#history ol li')].filter(e => e.textContent.includes('city-a')).length"); n != 1 {
@@ -66,6 +64,7 @@ func TestOneCause(t *testing.T) {
 
 // TestTenTabs shows a failover to more visible tabs than a browser has HTTP/1.1 connections to one host.
 func TestTenTabs(t *testing.T) {
+	tier.System(t)
 	d := startDemo(t)
 	tabs := []*tab{d.open(d.dashboard("edge-b"))}
 	for range 9 {
@@ -86,6 +85,7 @@ func (d *demo) socket(node string) string { return filepath.Join(d.dir, node, "p
 
 // An explanation has buttons for its service, so it must never appear below another one.
 func TestExplanationStaysWithItsRow(t *testing.T) {
+	tier.System(t)
 	d := startDemo(t)
 	d.addServices(40, 1)
 	b := d.open(d.dashboard("edge-b"))

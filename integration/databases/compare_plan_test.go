@@ -5,9 +5,10 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // startComparingCluster starts nodes whose plan compares, with the documented account.
@@ -41,9 +42,7 @@ func startComparingCluster(t *testing.T, e engineOfPlan) *cluster {
 
 // TestCompareInPlan moves a database there and back with comparisons, after a difference has prevented that.
 func TestCompareInPlan(t *testing.T) {
-	if !soak.Long() {
-		return // plan has short forms with simulated servers
-	}
+	tier.Soak(t, 2*time.Minute)
 	for name, create := range map[string]func(*testing.T) engineOfPlan{"mariadb": createMariaDBPlan, "postgresql": createPostgreSQLPlan} {
 		t.Run(name, func(t *testing.T) {
 			e := create(t)

@@ -18,8 +18,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -198,6 +198,7 @@ func damagedOrders(orders int) (statements string, differences []string) {
 }
 
 func TestCompareMariaDB(t *testing.T) {
+	tier.Soak(t, 90*time.Second, tier.AlsoSystem)
 	const orders = 3000
 	m := newMariaDB(t, newNetwork(t))
 	c := m.createCompared(orders, "16M")
@@ -229,7 +230,7 @@ func TestCompareMariaDB(t *testing.T) {
 	c.expect(0, "shopdb at city-b")
 	m.sql("city-a", "REVOKE SELECT ON *.* FROM pharos_compare")
 	c.expect(1, "the account compare lacks SELECT", "--site", "city-b")
-	if soak.Long() {
+	if tier.Long() {
 		m.sql("city-a", "GRANT SELECT ON *.* TO pharos_compare")
 		m.sql("city-b", "STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = 0; START SLAVE")
 		m.sql("city-a", "SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC, GLOBAL rpl_semi_sync_master_timeout = 3600000, GLOBAL rpl_semi_sync_master_enabled = 0; SET GLOBAL rpl_semi_sync_master_enabled = 1")
@@ -270,6 +271,7 @@ CREATE TABLE secret (id int PRIMARY KEY); INSERT INTO secret VALUES (1); ALTER T
 CREATE UNLOGGED TABLE carts (id int); CREATE TABLE nothing (); SELECT lo_from_bytea(0, 'large');`
 
 func TestComparePostgreSQL(t *testing.T) {
+	tier.Soak(t, 90*time.Second, tier.AlsoSystem)
 	const orders, unlogged = 3000, "shop.public.carts: an unlogged table is not replicated"
 	p := newPostgres(t, newNetwork(t))
 	c := p.createCompared(orders)
@@ -299,7 +301,7 @@ func TestComparePostgreSQL(t *testing.T) {
 	stop()
 	p.sql("city-a", "ALTER ROLE pharos_compare NOBYPASSRLS")
 	c.expect(1, "not compared: shop.public.secret: at city-a: privilege missing", "--site", "city-b")
-	if soak.Long() {
+	if tier.Long() {
 		p.sql("city-a", "ALTER ROLE pharos_compare BYPASSRLS; ALTER SYSTEM SET synchronous_standby_names = 'none'; SELECT pg_reload_conf()")
 		c.hideCommit("city-b", "t", requireOne)
 		// The primary shows an asynchronous commit seconds before it sends it.
@@ -314,14 +316,10 @@ func TestComparePostgreSQL(t *testing.T) {
 	}
 }
 
-// TestCompareMillion compares a million rows under load, and measures the time beside pt-table-checksum: make bench-compare.
+// TestCompareMillion compares a million rows under load, and measures the time beside pt-table-checksum.
 func TestCompareMillion(t *testing.T) {
-	runs := soak.Number(t, "PHAROS_COMPARISONS", 0)
-	if runs == 0 {
-		return
-	}
-	const million = 1_000_000
-	orders := soak.Number(t, "PHAROS_ROWS", million)
+	tier.Bench(t)
+	const runs, orders = 20, 1_000_000
 	timed := func(f func()) time.Duration { began := time.Now(); f(); return time.Since(began) }
 	t.Run("postgresql", func(t *testing.T) {
 		p := newPostgres(t, newNetwork(t))
@@ -359,7 +357,7 @@ func TestCompareMillion(t *testing.T) {
 			}))
 		}
 		ratio := median(ours).Seconds() / median(theirs).Seconds()
-		if t.Logf("Pharos %s, pt-table-checksum %s: %.2f", ours, theirs, ratio); ratio > 1.2 && orders >= million {
+		if t.Logf("Pharos %s, pt-table-checksum %s: %.2f", ours, theirs, ratio); ratio > 1.2 {
 			t.Error("expected at most 1.2")
 		}
 	})

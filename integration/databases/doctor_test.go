@@ -20,6 +20,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/doctor"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -343,6 +344,7 @@ func (e *examined) reflectLate(string) func() {
 }
 
 func TestDoctorNamesPlantedMistakes(t *testing.T) {
+	tier.System(t)
 	e := newExamined(t)
 	good := e.dir + "/nodes"
 	before := e.findings(good)

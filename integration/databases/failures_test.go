@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
 	"strconv"
 	"strings"
 	"syscall"
@@ -13,19 +12,16 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // accuracy is the maximum error of a lag in seconds.
 const accuracy = 1.5
 
-// lasted returns an error until a failure has lasted long enough to compare the lag with it: 2.5 s, or 15 s with
-// PHAROS_SOAK.
+// lasted returns an error until a failure has lasted long enough to compare the lag with it: 2.5 s, or 15 s in soak.
 func lasted(elapsed float64) error {
-	enough := 2.5
-	if os.Getenv("PHAROS_SOAK") != "" {
-		enough = 15
-	}
+	enough := tier.Size(2.5, 15)
 	if elapsed < enough {
 		return fmt.Errorf("lasts for %.1f s, expected %.1f s", elapsed, enough)
 	}
@@ -199,7 +195,7 @@ var failures = []failure{
 			if b.Mode != lag.Async || b.Lost == "" || m["city-a"].Unconfirmed.IsZero() {
 				return fmt.Errorf("found %+v, expected that replication is no longer synchronous", b)
 			}
-			if late := elapsed - time.Since(m["city-a"].Unconfirmed).Seconds(); late > 3+accuracy && os.Getenv("PHAROS_SOAK") != "" {
+			if late := elapsed - time.Since(m["city-a"].Unconfirmed).Seconds(); late > 3+accuracy && tier.Long() {
 				return fmt.Errorf("the alarm came %.1f s after the cut, expected 3 s", late)
 			}
 			return firstError(lasted(elapsed), inSync(m, "remote"), near("received", b.Received, elapsed), near("applied", b.Applied, elapsed))
@@ -292,6 +288,7 @@ var failures = []failure{
 
 // TestFailures sends both engines through the same failures, and compares the lag with the true one.
 func TestFailures(t *testing.T) {
+	tier.Soak(t, 2*time.Minute, tier.AlsoSystem, tier.AlsoBench)
 	n := newNetwork(t)
 	p, m := newPostgres(t, n), newMariaDB(t, n)
 	subjects := []*subject{

@@ -5,11 +5,13 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestHostileAccount gives the account of an application the means to prepare a trap for the
 // administrator: names of databases, and functions that hide those of the server (CVE-2018-1058).
 func TestHostileAccount(t *testing.T) {
+	tier.System(t)
 	p := newPostgres(t, newNetwork(t))
 	p.create()
 	p.sql("city-a", `ALTER ROLE shop CREATEDB; GRANT CREATE ON SCHEMA public TO PUBLIC; -- the default before version 15

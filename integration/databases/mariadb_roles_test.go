@@ -15,6 +15,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // control opens a session of the documented account for changes of roles.
@@ -446,6 +447,7 @@ func (m mariadb) createAccounts() (statements string) {
 }
 
 func TestMariaDBRoles(t *testing.T) {
+	tier.System(t)
 	m := newMariaDB(t, newNetwork(t))
 	m.create()
 	m.listObstacles(m.createAccounts())

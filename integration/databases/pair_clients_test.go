@@ -19,8 +19,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const (
@@ -56,7 +56,7 @@ func (p *pair) testClients() {
 		gaps[name] = first().Sub(failed).Round(100 * time.Millisecond)
 	}
 	p.t.Logf("first write after the loss of the site: %v", gaps)
-	if soak.Number(p.t, "PHAROS_ROUNDS", 0) > 0 && gaps["HAProxy"] > gaps["a new connection"]+time.Second {
+	if tier.Measuring() && gaps["HAProxy"] > gaps["a new connection"]+time.Second {
 		p.t.Error("the pool behind HAProxy needed more than 1 s longer than a new connection")
 	}
 	repair()

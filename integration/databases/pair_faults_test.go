@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/promotion"
 )
@@ -49,19 +49,18 @@ var pairFaults = []pairFault{
 	{"drain", (*pair).drain, true, false, 2500 * time.Millisecond, 0},
 }
 
-// test causes and repairs the fault PHAROS_ROUNDS times. The gaps have their limits only if that is set.
+// test causes and repairs the fault. A benchmark does so three times, and limits the gaps.
 func (f pairFault) test(p *pair) {
-	const variable = "PHAROS_ROUNDS"
 	var gaps []time.Duration
-	for range soak.Number(p.t, variable, 1) {
+	for range tier.Size(1, 1, 3) {
 		gaps = append(gaps, f.round(p).Round(10*time.Millisecond))
 	}
 	p.t.Logf("longest gap between writes: median %v of %v", median(gaps), gaps)
 	if f.median > 0 {
-		limit(p.t, variable, "median gap", median(gaps), f.median)
+		limit(p.t, "median gap", median(gaps), f.median)
 	}
 	if f.longest > 0 {
-		limit(p.t, variable, "longest gap", slices.Max(gaps), f.longest)
+		limit(p.t, "longest gap", slices.Max(gaps), f.longest)
 	}
 }
 
@@ -338,12 +337,12 @@ var (
 	releaseSteps = []string{"lock the replica", "prepare the replica", "make the primary wait", "wait for the replica", "free the register"}
 )
 
-// testFailures kills the primary PHAROS_FAILURES times. Each time, the owner is killed or frozen at another step, from
-// number PHAROS_SEED on, and stays so until another owner has done its work. 24 failures have all kinds.
+// testFailures kills the primary several times. Each time, the owner is killed or frozen at another step, from
+// that of the seed on, and stays so until another owner has done its work. 24 failures have all kinds.
 func (p *pair) testFailures() {
 	p.keepBusy()
-	steps, first := slices.Concat(claimSteps, rejoinSteps, releaseSteps), soak.Number(p.t, "PHAROS_SEED", 0)
-	for i := range soak.Number(p.t, "PHAROS_FAILURES", 2) {
+	steps, first := slices.Concat(claimSteps, rejoinSteps, releaseSteps), tier.Seed(p.t)
+	for i := range tier.Size(2, 4, 24) {
 		n := first + i
 		step, fault := steps[n%len(steps)], ownerFaults[(n+n/len(steps))%2]
 		primary, _ := p.awaitSync()
@@ -398,7 +397,7 @@ func (p *pair) failWithOwner(primary, step string, fault ownerFault) {
 	})
 }
 
-// testPacketLoss loses 5 % of the packets on all links for PHAROS_LOSS_SECONDS, while the primary is busy.
+// testPacketLoss loses 5 % of the packets on all links, while the primary is busy.
 func (p *pair) testPacketLoss() {
 	p.keepBusy()
 	primary, promotions := p.awaitSync()
@@ -407,7 +406,7 @@ func (p *pair) testPacketLoss() {
 	for _, site := range sites {
 		repairs = append(repairs, p.drop(site, "numgen random mod 100 < 5"))
 	}
-	time.Sleep(time.Duration(soak.Number(p.t, "PHAROS_LOSS_SECONDS", 30)) * time.Second)
+	time.Sleep(tier.Size(30*time.Second, time.Minute, 20*time.Minute))
 	for _, repair := range repairs {
 		repair()
 	}

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 )
@@ -50,35 +50,37 @@ plans:
 func TestPostgreSQLPair(t *testing.T) { testPair(t, "postgresql", createPostgreSQLPlan) }
 func TestMariaDBPair(t *testing.T)    { testPair(t, "mariadb", createMariaDBPlan) }
 
-// shortPair is the only scenario that runs without PHAROS_SOAK.
-const shortPair = "postgresql/site-dead"
-
 // testPair runs the scenarios of the automatic failover. Each has its own network, servers and nodes.
 func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPlan) {
 	t.Parallel()
-	run := func(name string, test func(*pair)) {
-		if soak.Long() || engine+"/"+name == shortPair {
-			t.Run(name, func(t *testing.T) {
-				p := startPair(t, create(t), pairConfig)
-				test(p)
-				p.checkRows()
-			})
-		}
-	}
-	for _, f := range pairFaults {
-		run(f.name, f.test)
-	}
-	run("stale-replica", (*pair).testStaleReplica)
-	run("plan", (*pair).testPlan)
-	run("failures", (*pair).testFailures)
-	run("packet-loss", (*pair).testPacketLoss)
-	run("clients", (*pair).testClients)
-	if soak.Long() {
-		t.Run("half-rebuilt", func(t *testing.T) { testHalfRebuilt(t, create(t)) })
-		t.Run("never-alone", func(t *testing.T) {
-			startPair(t, create(t), strings.Replace(pairConfig, "failover: {", "failover: {without_replica: wait, ", 1)).testNeverAlone()
+	run := func(name string, test func(*pair), usual time.Duration, options ...tier.Option) {
+		t.Run(name, func(t *testing.T) {
+			tier.Soak(t, usual, options...)
+			p := startPair(t, create(t), pairConfig)
+			test(p)
+			p.checkRows()
 		})
 	}
+	for _, f := range pairFaults {
+		options := []tier.Option{tier.AlsoBench}
+		if engine == "postgresql" && f.name == "site-dead" {
+			options = append(options, tier.AlsoSystem)
+		}
+		run(f.name, f.test, 40*time.Second, options...)
+	}
+	run("stale-replica", (*pair).testStaleReplica, time.Minute)
+	run("plan", (*pair).testPlan, time.Minute)
+	run("failures", (*pair).testFailures, 3*time.Minute, tier.Seeded, tier.AlsoBench)
+	run("packet-loss", (*pair).testPacketLoss, 2*time.Minute, tier.AlsoBench)
+	run("clients", (*pair).testClients, time.Minute, tier.AlsoBench)
+	t.Run("half-rebuilt", func(t *testing.T) {
+		tier.Soak(t, time.Minute)
+		testHalfRebuilt(t, create(t))
+	})
+	t.Run("never-alone", func(t *testing.T) {
+		tier.Soak(t, time.Minute)
+		startPair(t, create(t), strings.Replace(pairConfig, "failover: {", "failover: {without_replica: wait, ", 1)).testNeverAlone()
+	})
 }
 
 // pair is a database with automatic failover, and its clients.

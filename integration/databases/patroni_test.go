@@ -1,5 +1,3 @@
-//go:build soak
-
 package databases
 
 import (
@@ -14,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // patroniConfig has the fastest settings that Patroni allows.
@@ -43,6 +42,7 @@ const patroniPatience = time.Minute
 // TestPatroni measures the longest gap between writes with Patroni and etcd, for a comparison. Its clients try both
 // servers in turn, which is faster than any name.
 func TestPatroni(t *testing.T) {
+	tier.Bench(t)
 	for name, fault := range map[string]func(patroni){
 		"primary-site-dead":     func(p patroni) { p.isolate("city-a"); p.signalServer("city-a", syscall.SIGKILL) },
 		"primary-site-isolated": func(p patroni) { p.isolate("city-a") },

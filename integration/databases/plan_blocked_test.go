@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // photosPerMinute is the backlog of the dataset at the start of each run.
@@ -20,7 +20,6 @@ const photosPerMinute = 300
 // testBlockedTime measures the time from the last write at the source to the first write at the target, as
 // clients at both servers see it. The dataset lacks the files of a minute.
 func testBlockedTime(t *testing.T, c *cluster, e engineOfPlan) {
-	const variable = "PHAROS_BLOCKED"
 	config, err := os.ReadFile(filepath.Join(c.dir, "pharos.yaml"))
 	if err != nil {
 		t.Fatal(err)
@@ -30,7 +29,7 @@ func testBlockedTime(t *testing.T, c *cluster, e engineOfPlan) {
 		"    services: [shop]\n", "    services: [shop]\n    datasets: [photos]\n", "incremental: 1s, rpo: 1m", "incremental: hourly, rpo: 2h",
 		"    hooks:", "    # hooks:").Replace(string(config)), "city-a", "city-b", "remote", owner)
 	var blocked, listings []time.Duration
-	for round := range soak.Number(t, variable, 1) {
+	for round := range tier.Size(1, 1, 3) {
 		for _, run := range []struct{ from, to, kind string }{{"city-a", "remote", "switchover"}, {"remote", "city-a", "failback"}} {
 			name := fmt.Sprintf("%s-%d", run.kind, round)
 			c.ready(run.to, run.kind)
@@ -51,7 +50,7 @@ func testBlockedTime(t *testing.T, c *cluster, e engineOfPlan) {
 	}
 	t.Logf("%s: writes were blocked for a median of %v, of %v. One listing: %v, of %v", e.name, median(blocked), blocked, median(listings), listings)
 	goal := map[string]time.Duration{"postgresql": time.Second, "mariadb": 500 * time.Millisecond}[e.name]
-	limit(t, variable, "median time without writes", median(blocked), goal+median(listings))
+	limit(t, "median time without writes", median(blocked), goal+median(listings))
 }
 
 // addPhotos adds the files of the last minute at a site.

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // fault stops a run before its promotion.
@@ -91,12 +92,12 @@ func (e engineOfPlan) faults(c *cluster) []fault {
 func testFaults(t *testing.T, c *cluster, e engineOfPlan) {
 	var worst time.Duration
 	for _, f := range e.faults(c) {
-		if f.long && os.Getenv("PHAROS_FAULTS") == "" {
+		if f.long && !tier.Long() {
 			continue
 		}
 		t.Run(f.name, func(t *testing.T) {
 			for _, end := range []string{"abort", "rollback_after"} {
-				if end == "abort" || f.expires && os.Getenv("PHAROS_FAULTS") != "" {
+				if end == "abort" || f.expires && tier.Long() {
 					took := e.testFault(c, f, end)
 					t.Logf("city-a accepts writes %v after %s", took.Round(time.Millisecond), end)
 					worst = max(worst, took)
@@ -104,7 +105,7 @@ func testFaults(t *testing.T, c *cluster, e engineOfPlan) {
 			}
 		})
 	}
-	limit(t, "PHAROS_FAULTS", "time until the source accepted writes", worst, 2*time.Second)
+	limit(t, "time until the source accepted writes", worst, 2*time.Second)
 }
 
 // testMistakes checks that the dry run lists mistakes in the configuration.

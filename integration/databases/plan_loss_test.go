@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // confirmAfter is the time that operators take to confirm a failover in the tests. An earlier owner of the sessions at
@@ -90,7 +90,7 @@ func (e engineOfPlan) loseSites(c *cluster, round int) *load {
 		e.t.Errorf("%d rows of the last %v are missing, expected some, and %q in\n%s", len(rows), lost, printed, out)
 	}
 	executed := r.Moved.Sub(r.Confirmed[len(r.Confirmed)-1].At)
-	limit(e.t, "PHAROS_LOSSES", "from the confirmation until DNS answers with remote", executed, 10*time.Second)
+	limit(e.t, "from the confirmation until DNS answers with remote", executed, 10*time.Second)
 	e.t.Logf("failover %d: %d rows of %v lost, %v stated; %v after the confirmation", round, len(rows), lost.Round(time.Millisecond), stated, executed.Round(100*time.Millisecond))
 	return l
 }
@@ -128,7 +128,7 @@ func (e engineOfPlan) returnSites(c *cluster, l *load) {
 	for _, site := range sites[:2] {
 		accepted := max(0, writes.until(site).Sub(reachable[site]))
 		e.t.Logf("%s accepted writes for %v after its return", site, accepted.Round(time.Millisecond))
-		limit(e.t, "PHAROS_LOSSES", site+" accepted writes after its return", accepted, 2*time.Second)
+		limit(e.t, site+" accepted writes after its return", accepted, 2*time.Second)
 	}
 	there := e.rows("remote")
 	rows, _ := l.lost(there)
@@ -164,7 +164,7 @@ func (e engineOfPlan) returnSites(c *cluster, l *load) {
 // The long form repeats this in the other direction.
 func testPromoted(t *testing.T, c *cluster, e engineOfPlan) {
 	promoteByHand(t, c, e, "remote", "failover", "to-remote")
-	if soak.Long() {
+	if tier.Long() {
 		promoteByHand(t, c, e, "city-a", "failback", "to-remote", "--unplanned")
 	}
 }

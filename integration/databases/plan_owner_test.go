@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // moments are those at which the owner of a run fails: before and after each change. They are texts of its log.
@@ -59,13 +59,12 @@ func (c *cluster) link(node string, change func(name, bridge string)) error {
 	return nil
 }
 
-// testOwnerFails moves the service by plan while the owner of the run fails. PHAROS_OWNER_FAULTS is the number of runs. There
-// are 48 kinds, and PHAROS_SEED (1 to 48) selects the first one. Two members never accept writes at the same time, no
+// testOwnerFails moves the service by plan while the owner of the run fails. There are 48 kinds of such runs,
+// and the seed selects the first. Two members never accept writes at the same time, no
 // acknowledged row is lost, and each run ends. If it waits, the command in its alarm ends it.
 func testOwnerFails(t *testing.T, c *cluster, e engineOfPlan) {
 	pairs := len(moments) * len(ownerFaults)
-	runs, seed := soak.Number(t, "PHAROS_OWNER_FAULTS", 1), soak.Number(t, "PHAROS_SEED", 1+rand.IntN(2*pairs))
-	t.Logf("PHAROS_OWNER_FAULTS=%d PHAROS_SEED=%d", runs, seed)
+	runs, seed := tier.Size(1, 4, 2*pairs), tier.Seed(t)
 	chance := rand.New(rand.NewPCG(uint64(seed), 0))
 	writes := startChecker(t, e, "owner")
 	first := (seed - 1) / pairs % 2 // 1 begins with a failback

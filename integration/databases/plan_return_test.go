@@ -4,20 +4,19 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // testReturn returns from a site where the service fails after the promotion, with the command that the run offers. The
-// hook that stops applications there fails too. PHAROS_RETURNS is the number of returns, in alternating directions.
+// hook that stops applications there fails too. The long form returns in both directions.
 func testReturn(t *testing.T, c *cluster, e engineOfPlan) {
-	for i := range soak.Number(t, "PHAROS_RETURNS", 1) {
+	for i := range tier.Size(1, 4) {
 		if i%2 == 1 && !c.atRemote() {
 			c.ready("remote", "switchover")
 			c.must("remote", "", "switchover", "to-remote", "--reason", "CHG-1")
@@ -28,7 +27,7 @@ func testReturn(t *testing.T, c *cluster, e engineOfPlan) {
 		}
 		e.returnFrom(c, kind, site, back)
 	}
-	if os.Getenv("PHAROS_RETURNS") != "" {
+	if tier.Long() {
 		e.returnToSurvivor(c)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const planConfig = `
@@ -281,37 +281,41 @@ func (e engineOfPlan) removeCopies() {
 	}
 }
 
-// scenarios move a service with its database to another site and back by command. Without PHAROS_SOAK, each runs only
-// with the named engines. integration/shop has a short form of the loss of both cities.
+// scenarios move a service with its database to another site and back by command. integration/shop has a short form
+// of the loss of both cities.
 var scenarios = []struct {
 	name    string
 	test    func(t *testing.T, c *cluster, e engineOfPlan)
-	engines string
+	usual   time.Duration
+	short   string // the engines with which make test-system runs a short form
+	options []tier.Option
 }{
-	{"planned", testPlanned, "postgresql mariadb"},
-	{"owner", testOwnerFails, "postgresql"},
-	{"return", testReturn, "mariadb"},
-	{"faults", testFaults, "mariadb"},
-	{"promoted", testPromoted, "postgresql"},
-	{"mistakes", testMistakes, "postgresql"},
-	{"loss", testLoss, ""},
-	{"catch-up", testCatchUp, ""},
-	{"member-down", testMemberDown, ""},
-	{"passed-fence", testPassedFence, ""},
-	{"blocked", testBlockedTime, ""},
-	{"setups", testSetups, ""},
-	{"delayed", testDelayed, ""},
-	{"alarms", testAlarms, ""},
+	{"planned", testPlanned, 2 * time.Minute, "postgresql mariadb", []tier.Option{tier.AlsoBench}},
+	{"owner", testOwnerFails, 3 * time.Minute, "postgresql", []tier.Option{tier.AlsoBench, tier.Seeded}},
+	{"return", testReturn, 3 * time.Minute, "mariadb", nil},
+	{"faults", testFaults, 4 * time.Minute, "mariadb", []tier.Option{tier.AlsoBench}},
+	{"promoted", testPromoted, time.Minute, "postgresql", nil},
+	{"mistakes", testMistakes, time.Minute, "postgresql", nil},
+	{"loss", testLoss, 2 * time.Minute, "", []tier.Option{tier.AlsoBench}},
+	{"catch-up", testCatchUp, time.Minute, "", nil},
+	{"member-down", testMemberDown, time.Minute, "", nil},
+	{"passed-fence", testPassedFence, time.Minute, "", nil},
+	{"blocked", testBlockedTime, time.Minute, "", []tier.Option{tier.AlsoBench}},
+	{"setups", testSetups, time.Minute, "", nil},
+	{"delayed", testDelayed, time.Minute, "", nil},
+	{"alarms", testAlarms, time.Minute, "", nil},
 }
 
 // testPlan runs the scenarios of an engine. Each has its own network, servers and nodes, with city-a as the primary.
 func testPlan(t *testing.T, engine string, create func(t *testing.T) engineOfPlan) {
 	t.Parallel()
 	for _, s := range scenarios {
-		if !soak.Long() && !strings.Contains(s.engines, engine) {
-			continue
+		options := s.options
+		if strings.Contains(s.short, engine) {
+			options = append(slices.Clip(options), tier.AlsoSystem)
 		}
 		t.Run(s.name, func(t *testing.T) {
+			tier.Soak(t, s.usual, options...)
 			e := create(t)
 			e.network.distance(roundTrip)
 			c := startCluster(t, e.network, e.name, e.dsn)
@@ -323,15 +327,14 @@ func testPlan(t *testing.T, engine string, create func(t *testing.T) engineOfPla
 
 // testPlanned moves the service to the remote site and back while clients write. The short form also causes a fault.
 func testPlanned(t *testing.T, c *cluster, e engineOfPlan) {
-	const variable = "PHAROS_SWITCHOVERS"
 	writes, members := startLoad(t, "planned", 20, e.followDNS()), startChecker(t, e, "members")
 	writes.more(t)
 	times := map[string][]time.Duration{}
-	for range soak.Number(t, variable, 1) {
+	for range tier.Size(1, 2, 10) {
 		for _, run := range []struct{ site, kind string }{{"remote", "switchover"}, {"city-a", "failback"}} {
 			c.ready(run.site, run.kind)
 			repair := func() {}
-			if run.kind == "switchover" && os.Getenv(variable) == "" {
+			if run.kind == "switchover" && !tier.Long() {
 				repair = e.disturb(c)
 			}
 			writes.longestGap()
@@ -349,7 +352,7 @@ func testPlanned(t *testing.T, c *cluster, e engineOfPlan) {
 			}
 			c.must(run.site, "", "plan", "report")
 			gap, promoted := writes.longestGap(), r.end("promote").Sub(r.Blocked)
-			limit(t, variable, "longest time without a write", gap, promoted+r.Outage.TTL+2*time.Second)
+			limit(t, "longest time without a write", gap, promoted+r.Outage.TTL+2*time.Second)
 			for text, duration := range map[string]time.Duration{
 				"from the fence to the end of the promotion": promoted, "longest time without a write": gap,
 				"reported outage": r.Moved.Sub(r.Blocked) + r.Outage.TTL, "from the redirection until all members replicate": r.end("protect").Sub(r.Moved),
@@ -361,7 +364,7 @@ func testPlanned(t *testing.T, c *cluster, e engineOfPlan) {
 	for text, list := range times {
 		t.Logf("%s: median %v, worst %v of %v", text, median(list), slices.Max(list), list)
 	}
-	limit(t, variable, "median from the fence to the end of the promotion", median(times["from the fence to the end of the promotion"]), 2*time.Second)
+	limit(t, "median from the fence to the end of the promotion", median(times["from the fence to the end of the promotion"]), 2*time.Second)
 	t.Logf("%.0f rows/s", writes.rate(times["longest time without a write"]))
 	writes.stop()
 	members.stop()
@@ -370,10 +373,10 @@ func testPlanned(t *testing.T, c *cluster, e engineOfPlan) {
 	e.lostNothing()
 }
 
-// limit fails the long form of a test if a time is too long. The short form also runs on busy machines.
-func limit(t *testing.T, variable, text string, found, longest time.Duration) {
+// limit fails a benchmark if a time is too long. The other tiers also run on busy machines.
+func limit(t *testing.T, text string, found, longest time.Duration) {
 	t.Helper()
-	if os.Getenv(variable) != "" && found > longest {
+	if tier.Measuring() && found > longest {
 		t.Errorf("%s: found %v, expected at most %v", text, found, longest)
 	}
 }
@@ -385,7 +388,7 @@ func median(list []time.Duration) time.Duration {
 
 // testLoss moves the service after the loss of both production sites.
 func testLoss(t *testing.T, c *cluster, e engineOfPlan) {
-	losses := soak.Number(t, "PHAROS_LOSSES", 1)
+	losses := tier.Size(1, 1, 10)
 	c.addDataset()
 	for round := range losses {
 		c.changePhoto("city-a", fmt.Sprintf("old %d", round))

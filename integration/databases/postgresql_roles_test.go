@@ -20,6 +20,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // control opens a session of the documented administrator.
@@ -214,6 +215,7 @@ func (o *operator) follow(replicas []string, site string) {
 
 // TestPostgreSQLRoles changes the roles of three servers with the documented privileges only.
 func TestPostgreSQLRoles(t *testing.T) {
+	tier.System(t)
 	p := newPostgres(t, newNetwork(t))
 	p.limitDisk("remote")
 	p.create()

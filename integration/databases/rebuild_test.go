@@ -7,11 +7,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestRebuildWithPreallocatedLog rebuilds former primaries whose pg_wal begins with an empty segment. pg_waldump reads
 // the first file that it finds there, unless it gets the name of a segment.
 func TestRebuildWithPreallocatedLog(t *testing.T) {
+	tier.System(t)
 	p := newPostgres(t, newNetwork(t))
 	p.create()
 	o := &operator{postgres: p}

@@ -74,8 +74,7 @@ func restorablePostgreSQL(t *testing.T) restorable {
 	for _, site := range sites {
 		e.sql(site, "ALTER SYSTEM SET max_slot_wal_keep_size = '1GB'; SELECT pg_reload_conf()")
 	}
-	releases, _ := filepath.Glob("/usr/lib/postgresql/*/bin/pg_ctl") // newPostgres has found them
-	ctl := releases[len(releases)-1] + " -D " + e.dir + "/$1"
+	ctl := testkit.PostgreSQL(t) + "/pg_ctl -D " + e.dir + "/$1"
 	return restorable{
 		engineOfPlan: e, pidFile: "%s/postmaster.pid", backupDSN: "host=10.1.0.%s sslmode=disable dbname=postgres user=pharos_backup",
 		stopScript:  fmt.Sprintf("! %[1]s status || %[1]s stop -m fast", ctl),

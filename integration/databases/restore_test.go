@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestPostgreSQLRestore(t *testing.T) { testRestore(t, "postgresql", restorablePostgreSQL) }
 func TestMariaDBRestore(t *testing.T)    { testRestore(t, "mariadb", restorableMariaDB) }
 
-// shortRestore is the only scenario that runs without PHAROS_SOAK.
+// shortRestore is the only scenario that also runs in make test-system.
 const shortRestore = "postgresql/no-replica"
 
 // testRestore runs the plans that restore a database. Each scenario has its own network, servers and nodes.
@@ -22,9 +22,14 @@ func testRestore(t *testing.T, engine string, create func(t *testing.T) restorab
 	for name, test := range map[string]func(*testing.T, restorable){
 		"no-replica": testNoReplica, "sites-lost": testRestoreAfterLoss, "repair": testRepair, "repair-pair": testRepairPair,
 	} {
-		if soak.Long() || engine+"/"+name == shortRestore {
-			t.Run(name, func(t *testing.T) { test(t, create(t)) })
+		var options []tier.Option
+		if engine+"/"+name == shortRestore {
+			options = append(options, tier.AlsoSystem)
 		}
+		t.Run(name, func(t *testing.T) {
+			tier.Soak(t, 90*time.Second, options...)
+			test(t, create(t))
+		})
 	}
 }
 
@@ -40,7 +45,7 @@ func testNoReplica(t *testing.T, e restorable) {
 	r.write("at-remote")
 	r.expectRows("remote")
 	members.check()
-	if !soak.Long() {
+	if !tier.Long() {
 		return
 	}
 

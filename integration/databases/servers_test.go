@@ -170,16 +170,12 @@ type postgres struct {
 
 func newPostgres(t *testing.T, n *network) postgres {
 	t.Helper()
-	releases, err := filepath.Glob("/usr/lib/postgresql/*/bin")
-	if err != nil || len(releases) == 0 {
-		t.Fatalf("the Debian package postgresql is missing: %v", err)
-	}
 	s := newServers(t, n, "postgres")
 	s.client = func(string) *exec.Cmd {
 		return s.command("psql", "-h", "127.0.0.1", "-U", "postgres", "-qAtX", "-v", "ON_ERROR_STOP=1")
 	}
 	s.application = postgresClient
-	return postgres{s, releases[len(releases)-1] + "/"}
+	return postgres{s, testkit.PostgreSQL(t) + "/"}
 }
 
 const requireOne = `ALTER SYSTEM SET synchronous_standby_names = '"city-b"'; SELECT pg_reload_conf();`

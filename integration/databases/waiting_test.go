@@ -1,5 +1,3 @@
-//go:build soak
-
 package databases
 
 import (
@@ -15,6 +13,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // These tests prove the section "The servers" of docs/failover.md.
@@ -208,6 +207,7 @@ func (p twoServers) testPromotion(read string) {
 }
 
 func TestPostgreSQLWaiting(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	s := newPostgres(t, newNetwork(t))
 	s.create()
 	s.sql("city-a", "\\c shop shop\nCREATE TABLE orders (name text)")
@@ -295,6 +295,7 @@ func (p twoServers) testInterruptedFence() {
 }
 
 func TestMariaDBWaiting(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	m := newMariaDB(t, newNetwork(t))
 	m.create()
 	m.createAccounts()

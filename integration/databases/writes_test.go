@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const servicesWithNeeds = `
@@ -22,9 +22,7 @@ services:
 
 // TestVerdictFollowsWrites blocks the writes of databases without automatic failover, while the health checks succeed.
 func TestVerdictFollowsWrites(t *testing.T) {
-	if !soak.Long() {
-		return // it takes a minute
-	}
+	tier.Soak(t, 2*time.Minute)
 	n := newNetwork(t)
 	p, m := newPostgres(t, n), newMariaDB(t, n)
 	disk := filepath.Join(m.dir, "city-a")

@@ -1,5 +1,3 @@
-//go:build soak
-
 package dnssec
 
 import (
@@ -14,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // cpuTime returns the CPU time of a process and its children, which are running.
@@ -47,6 +46,7 @@ func cpuPerQuery(n *Network, address string, pid int, file string) time.Duration
 // TestBenchSignedQueries prints the CPU time of a query with the DO bit. Knot and NSD have the
 // steered names as static records, in a zone that dnssec-signzone has signed with the same key.
 func TestBenchSignedQueries(t *testing.T) {
+	tier.Bench(t)
 	const static, steered, rounds = 10_000, 100, 5
 	lines := func(count int, format string) string {
 		var b strings.Builder

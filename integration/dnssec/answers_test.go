@@ -9,8 +9,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const childServer = "10.0.6.1"
@@ -155,7 +155,7 @@ func validateEveryKind(t *testing.T, n *Network, parent *Parent, key Key, server
 	if answer, err := n.Ask(resolver.Address, insecure.fqdn(), insecure.qtype); err != nil || insecure.check(answer) != nil || answer.AuthenticatedData {
 		t.Errorf("Unbound at %s, below an unsigned delegation: %v\n%s", server, err, answer)
 	}
-	if server != NodeA && !soak.Long() {
+	if server != NodeA && !tier.Long() {
 		return // a process for each question takes seconds
 	}
 	for _, q := range everyKindOfQuestion {
@@ -166,6 +166,7 @@ func validateEveryKind(t *testing.T, n *Network, parent *Parent, key Key, server
 }
 
 func TestEveryKindOfAnswerIsValid(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoSystem)
 	t.Parallel()
 	n := NewNetwork(t)
 	key := n.NewKey("ECDSAP256SHA256")
@@ -181,6 +182,7 @@ func TestEveryKindOfAnswerIsValid(t *testing.T) {
 // TestFailoversBehindAValidator moves a name between a site with IPv6 and a site without. Negative
 // answers of the zone may be cached for an hour, but not those of the name.
 func TestFailoversBehindAValidator(t *testing.T) {
+	tier.Soak(t, 5*time.Minute, tier.AlsoSystem)
 	t.Parallel()
 	const (
 		name = "www." + Zone
@@ -220,10 +222,7 @@ func TestFailoversBehindAValidator(t *testing.T) {
 		{[]string{"drain", "site/city-a", "--reason", "test"}, []string{"203.0.113.20"}},
 		{[]string{"undrain", "site/city-a", "--return-now", "--reason", "test"}, []string{"203.0.113.10", "2001:db8::10"}},
 	}
-	failovers := 2
-	if soak.Long() {
-		failovers = soak.Number(t, "PHAROS_FAILOVERS", 100)
-	}
+	failovers := tier.Size(2, 100)
 	for i := range failovers {
 		step := steps[i%2]
 		ordered := make(chan error, 1)

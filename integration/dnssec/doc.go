@@ -2,5 +2,4 @@
 // secondaries, BIND as the parent zone, and Unbound and delv as validators.
 //
 // Each test has its own Network, in which every server is a host with port 53. That needs root.
-// Tests with the build tag soak run in 'make soak-dnssec' or 'make bench-dnssec'.
 package dnssec

@@ -1,5 +1,3 @@
-//go:build soak
-
 package dnssec
 
 import (
@@ -7,11 +5,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestSoakMoveFromPowerDNS(t *testing.T) {
+	tier.Soak(t, time.Minute)
 	n := NewNetwork(t)
 	dir := filepath.Join(n.Dir, "pdns")
 	testkit.WriteFiles(t, dir, map[string]string{

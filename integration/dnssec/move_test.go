@@ -11,6 +11,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const formerPrimary = "10.0.9.1"
@@ -19,6 +20,7 @@ const formerPrimary = "10.0.9.1"
 func formerZone() string { return ZoneFile(1, "www A 203.0.113.10") }
 
 func TestMoveFromBIND(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	n := NewNetwork(t)
 	s := n.NewServer(BIND, formerPrimary, `
@@ -30,6 +32,7 @@ zone "shop.example" { type primary; file "shop.zone"; dnssec-policy two; inline-
 }
 
 func TestMoveFromKnot(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	for _, algorithm := range []string{"ecdsap256sha256", "ed25519"} {
 		t.Run(algorithm, func(t *testing.T) {

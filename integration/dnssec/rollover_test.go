@@ -12,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // withKeys returns a configuration whose zone has these keys, and a steered name.
@@ -72,6 +73,7 @@ func followCDS(n *Network, parent *Parent, current Key) {
 
 // Each step is repeated until the nodes accept it, so it is taken as early as they allow.
 func TestRolloverWithAParentThatFollowsCDS(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	n := NewNetwork(t)
 	old, next := n.NewKey("ECDSAP256SHA256"), n.NewKey("ECDSAP256SHA256")
@@ -120,6 +122,7 @@ func TestRolloverWithAParentThatFollowsCDS(t *testing.T) {
 }
 
 func TestEarlyStepsOfARollover(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	n := NewNetwork(t)
 	old, next := n.NewKey("ED25519"), n.NewKey("ED25519")

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // showsStatus returns a check that 'pharos zone status' matches a pattern.
@@ -21,6 +22,7 @@ func showsStatus(node *testkit.Node, pattern string) func() error {
 }
 
 func TestStatusNamesAWrongSecret(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	n := NewNetwork(t)
 	key := n.NewTSIG("provider")
@@ -41,6 +43,7 @@ func TestStatusNamesAWrongSecret(t *testing.T) {
 // TestSingleNodeLosesItsDisk starts a node without a cluster again, with an empty data folder and a
 // lower serial in its file.
 func TestSingleNodeLosesItsDisk(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	n := NewNetwork(t)
 	n.Write(map[string]string{"shop.zone": ZoneFile(5000, "www A 192.0.2.1"), "pharos.yaml": `dns:

@@ -1,5 +1,3 @@
-//go:build soak
-
 package dnssec
 
 import (
@@ -11,10 +9,12 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestBenchSigning measures the answers while a zone of 100,000 records is signed, and restarts with it.
 func TestBenchSigning(t *testing.T) {
+	tier.Bench(t)
 	n := NewNetwork(t)
 	configure := func(more string) {
 		n.Write(map[string]string{"pharos.yaml": fmt.Sprintf("dns: {zones: [{name: %s, file: shop.zone%s}]}\n", Zone, more)})

@@ -1,5 +1,3 @@
-//go:build soak
-
 package dnssec
 
 import (
@@ -9,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // delays runs a change. It returns for each secondary how much later than the first of the nodes
@@ -41,6 +39,7 @@ func (p *provider) delays(change func(), address string, nodes ...string) []time
 
 // TestBenchSecondaries prints the time from a new answer on the nodes to that answer on the secondaries.
 func TestBenchSecondaries(t *testing.T) {
+	tier.Bench(t)
 	n := NewNetwork(t)
 	n.Balancer("203.0.113.10")
 	n.Balancer("203.0.113.20")
@@ -53,7 +52,7 @@ func TestBenchSecondaries(t *testing.T) {
 	p.awaitSameZone("203.0.113.10", NodeAddresses()...)
 	const quiet = 1200 * time.Millisecond // NOTIFY is sent at once only after a quiet second
 	all := make([][]time.Duration, len(p.servers))
-	for i := range soak.Number(t, "PHAROS_FAILOVERS", 50) {
+	for i := range 50 {
 		time.Sleep(quiet)
 		site, address := []string{"city-b", "city-a"}[i%2], []string{"203.0.113.20", "203.0.113.10"}[i%2]
 		for j, delay := range p.delays(func() { p.override(p.cluster.Nodes[i%3], site) }, address, NodeAddresses()...) {

@@ -9,11 +9,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // provider is a signed zone on three nodes, and BIND, Knot and NSD with the files of deploy/secondaries.
@@ -104,6 +105,7 @@ func (p *provider) override(node *testkit.Node, site string) {
 
 // TestSecondariesFollow changes an answer, the zone file and the node that the secondaries ask.
 func TestSecondariesFollow(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoSystem)
 	t.Parallel()
 	n := NewNetwork(t)
 	records := everyKindOfName + startChildren(n) + "glue NS ns.glue\nns.glue A 192.0.2.8\n$GENERATE 1-300 host$ A 192.0.2.7\n"
@@ -112,7 +114,7 @@ func TestSecondariesFollow(t *testing.T) {
 	p.verify(first)
 
 	parent, validated := n.StartParent(p.key), p.servers[:1]
-	if soak.Long() {
+	if tier.Long() {
 		validated = p.servers
 	}
 	for _, s := range validated {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const addressConfig = `
@@ -178,6 +179,7 @@ func (h *lateHost) eventually(check func() error) {
 // at the others, raises an alarm, and answers at each address as soon as the host has it, also
 // after it was away.
 func TestListenAddressAppearsLater(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	h := newLateHost(t)
 	const first, loopback, late, late6, added = "10.0.0.1:53", "127.0.0.9:53", "10.0.0.9:53", "[fd00::9]:53", "10.0.0.90:53"
@@ -222,6 +224,7 @@ func TestListenAddressAppearsLater(t *testing.T) {
 
 // TestAPIAddressAppearsLater starts a node before its host has the address of the API.
 func TestAPIAddressAppearsLater(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	h := newLateHost(t)
 	h.writeCertificate()
@@ -263,6 +266,7 @@ func execWithoutIPv6(args []string) error {
 // TestNoIPv6 runs a node with the default listen addresses, and an API on all addresses, on a host
 // without IPv6.
 func TestNoIPv6(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	h := newLateHost(t)
 	h.writeCertificate()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // event is a notification as the webhook receives it.
@@ -164,6 +165,7 @@ func (c notified) cityUp() {
 // TestAlarmsAreSentOnce sends notifications to a real receiver: one node sends each alarm of the cluster. If it is
 // killed or rejected before the receiver accepts the alarm, the next node sends it.
 func TestAlarmsAreSentOnce(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	c := newNotified(t)
 	r := c.r
@@ -248,6 +250,7 @@ func TestAlarmsAreSentOnce(t *testing.T) {
 // TestNotificationSurvivesItsSender kills the node that sends notifications right after a failover, and then right after
 // an outage: the next node sends both, once.
 func TestNotificationSurvivesItsSender(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	c := newNotified(t)
 	c.r.rejectNode("edge-a1") // so that it is always killed before delivery, also on a slow machine

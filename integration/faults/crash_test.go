@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestNodesKilledWhileOrdersAreGiven kills nodes of a cluster with SIGKILL at
@@ -19,12 +19,10 @@ import (
 // on all of them. After each round every node holds every order that was
 // acknowledged and not replaced by a later one, answers by it, has it on record,
 // and agrees with the others; no order is there that nobody gave.
-//
-// PHAROS_KILLS is the number of rounds (make soak), PHAROS_SEED repeats a run's moments.
 func TestNodesKilledWhileOrdersAreGiven(t *testing.T) {
+	tier.Soak(t, 4*time.Minute, tier.AlsoSystem, tier.Seeded)
 	t.Parallel()
-	rounds, seed := soak.Number(t, "PHAROS_KILLS", 5), soak.Number(t, "PHAROS_SEED", int(time.Now().UnixNano()&0xffffff))
-	t.Logf("PHAROS_KILLS=%d PHAROS_SEED=%d", rounds, seed)
+	rounds, seed := tier.Size(5, 20), tier.Seed(t)
 	const givers = 4
 	topology := lab.Default()
 	var names []string

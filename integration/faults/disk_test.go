@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // manyNames is a service with names enough for many orders, on nodes whose disks are
@@ -60,6 +61,7 @@ func wantRefusal(t *testing.T, out lab.Output, why string) {
 // TestFullDisk fills the disk of one node of three. It refuses orders, says why and alarms,
 // answers on, and follows the orders of others, which it keeps once there is room again.
 func TestFullDisk(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	l := lab.New(t, manyNames())
 	a, b := l.Node("edge-a1"), l.Node("edge-b1")
@@ -121,6 +123,7 @@ func TestFullDisk(t *testing.T) {
 
 // TestReadOnlyFolder starts one node of three on a disk that can't be written.
 func TestReadOnlyFolder(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	l := lab.New(t, manyNames())
 	a, b := l.Node("edge-a1"), l.Node("edge-b1")
@@ -181,6 +184,7 @@ func TestReadOnlyFolder(t *testing.T) {
 // TestTruncatedStore truncates the file of a live node, whose memory map then faults, while
 // orders come in from its peers and from people. DNS goes on, and no order is lost.
 func TestTruncatedStore(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	topology := manyNames()
 	topology.Disk = 0

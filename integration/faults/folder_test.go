@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestFolderSetBack copies a node's data folder, lets the node go on, and puts the copy back: at
@@ -15,6 +16,7 @@ import (
 // anew in the place of those that it forgot. It is noticed, what was ordered since the copy comes
 // back from the others, and the node takes part as before, with its own key.
 func TestFolderSetBack(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		name   string

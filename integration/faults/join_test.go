@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/node"
 )
 
@@ -19,6 +20,7 @@ import (
 // there are. Both sides say why, nothing that the others answer changes, no order of the odd one
 // counts, and mended it takes part again.
 func TestWrongCompany(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	l := together(t, lab.Default())
 	a, b := l.Node("edge-a1"), l.Node("edge-b1")

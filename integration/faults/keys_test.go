@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/node"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -19,6 +20,7 @@ import (
 // TestGossipKeyRotation replaces the gossip key of three live nodes as 'cluster keys --help' says. Every node
 // stays reachable for every other one during all steps, and a step that comes too early is refused.
 func TestGossipKeyRotation(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	l := together(t, lab.Default())
 	a, b, far := l.Node("edge-a1"), l.Node("edge-b1"), l.Node("edge-r1")
@@ -121,6 +123,7 @@ func oneGossipKey(l *lab.Lab) func() error {
 // orders and records stay, on nodes that start anew and on one that lost its folder, and what is
 // signed with the old key from then on is refused.
 func TestNodeKeyReplaced(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	l := together(t, lab.Default())
 	a, b, far := l.Node("edge-a1"), l.Node("edge-b1"), l.Node("edge-r1")

@@ -1,12 +1,9 @@
-//go:build soak
-
 package faults
 
 import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -16,15 +13,16 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const thousand = 1000
 
 // TestThousandServicesMove kills the balancer of 1,000 services in city-a and has it back. Measured is
 // the time from the vote that decides, which is the moves' own start, until a node answers all of
-// them anew. PHAROS_RUNS is the number of times; with it the machine is taken for a quiet one, and held to a second.
+// them anew. In a benchmark, the limit is a second.
 func TestThousandServicesMove(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoBench, tier.Alone)
 	topology := lab.Default()
 	topology.Check = lab.Check{Interval: 2 * time.Second, Timeout: 500 * time.Millisecond, Fall: 3, Rise: 3}
 	var text strings.Builder
@@ -42,7 +40,7 @@ func TestThousandServicesMove(t *testing.T) {
 	l.Eventually(30*time.Second, calm(l))
 
 	var all []time.Duration
-	for range soak.Number(t, "PHAROS_RUNS", 2) {
+	for range tier.Size(2, 2, 10) {
 		all = append(all, moved(t, l, names, "203.0.113.20", l.Site("city-a").KillBalancers)...)
 		all = append(all, moved(t, l, names, "203.0.113.10", l.Site("city-a").HealBalancers)...)
 		l.Eventually(20*time.Second, agree(l))
@@ -50,7 +48,7 @@ func TestThousandServicesMove(t *testing.T) {
 	slices.Sort(all)
 	t.Logf("1,000 services, from the vote that decides to all of a node's answers: median %s, worst of %d %s", all[len(all)/2], len(all), all[len(all)-1])
 	most := 5 * time.Second
-	if os.Getenv("PHAROS_RUNS") != "" {
+	if tier.Measuring() {
 		most = time.Second
 	}
 	if worst := all[len(all)-1]; worst > most {

@@ -23,6 +23,7 @@ import (
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/node"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -169,6 +170,7 @@ func packets(t *testing.T, out cluster.Out, err error) (list [][]byte) {
 // TestForgeries has one who knows the gossip key, and no node's own key, write orders and votes in
 // the name of others. With the right key the same packets count, so it is the key that they lack.
 func TestForgeries(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	l := together(t, lab.Default())
 	_, wrong, err := ed25519.GenerateKey(nil)
@@ -227,6 +229,7 @@ func TestForgeries(t *testing.T) {
 // nodes again: later, to one that was started since and remembers no packet, and in the name of a
 // node that is dead by then.
 func TestReplays(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	l := together(t, lab.Default())
 	a, b, r := l.Node("edge-a1"), l.Node("edge-b1"), l.Node("edge-r1")

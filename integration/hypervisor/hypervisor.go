@@ -26,23 +26,6 @@ func AsUser() []string {
 	return []string{"setpriv", "--reuid", User, "--regid", User, "--clear-groups"}
 }
 
-// Main runs the tests in network and PID namespaces of their own. So the host gets no bridges, and no
-// guest survives tests that are killed.
-func Main(m *testing.M) {
-	const inside = "PHAROS_TEST_NAMESPACES"
-	if os.Getenv(inside) != "" {
-		os.Exit(m.Run())
-	}
-	// The shell stays as the first process, because QEMU detaches and needs a parent that waits for it.
-	line := []string{"unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-c", `ip link set lo up && "$@"; exit`, "sh"}
-	program, err := exec.LookPath(line[0])
-	if err == nil {
-		err = syscall.Exec(program, append(line, os.Args...), append(os.Environ(), inside+"=1"))
-	}
-	fmt.Fprintln(os.Stderr, "start the tests in namespaces:", err)
-	os.Exit(1)
-}
-
 // Hypervisor is one libvirtd with the storage pool "default". It ends with the test, as do its machines.
 type Hypervisor struct {
 	Dir  string // belongs to User, and is short enough for Unix sockets

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestMain(m *testing.M) {
@@ -38,6 +39,7 @@ func TestSplit(t *testing.T) {
 }
 
 func TestPlay(t *testing.T) {
+	tier.System(t)
 	story := func(text string) string {
 		file := filepath.Join(t.TempDir(), "story.txt")
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"os"
 	"os/exec"
 	"regexp"
 	"runtime"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/probe/link"
 )
 
@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 const maxError = 30 * time.Microsecond
 
 // full selects the long forms of the tests, whose results are in docs/measurements.md.
-var full = os.Getenv("PHAROS_SOAK") != ""
+var full = tier.Measuring()
 
 // line is a link between two routers of the lab with a measurer at each end. Nodes are farther
 // apart: their cables are emulated too.
@@ -111,6 +111,7 @@ func (l *line) eventually(condition func(link.Status) bool) link.Status {
 // TestRoundTripTime compares the median with the delay of the emulator, and in the long form with
 // other programs.
 func TestRoundTripTime(t *testing.T) {
+	tier.System(t, tier.AlsoBench)
 	l := newLine(t)
 	times, replies := []time.Duration{1900 * time.Microsecond}, 60
 	if full {
@@ -175,6 +176,7 @@ func (l *line) occupy() {
 
 // TestLossByDirection loses packets in one direction.
 func TestLossByDirection(t *testing.T) {
+	tier.System(t, tier.AlsoBench)
 	l := newLine(t)
 	loss, replies := 0.1, 100
 	if full {
@@ -192,6 +194,7 @@ func TestLossByDirection(t *testing.T) {
 // TestStep raises the round-trip time above the budget. The long form has the step of a DWDM link,
 // after ten minutes close to its budget.
 func TestStep(t *testing.T) {
+	tier.System(t, tier.AlsoBench)
 	l := newLine(t)
 	before, after, budget, steady := 2*time.Millisecond, 80*time.Millisecond, 40*time.Millisecond, 3*time.Second
 	if full {

@@ -1,5 +1,3 @@
-//go:build soak
-
 package machines
 
 import (
@@ -15,11 +13,13 @@ import (
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
 )
 
 // TestSoakBackupConsistency has a guest that writes a counter to two file systems in turn, and never syncs them.
 func TestSoakBackupConsistency(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	hv, c := hypervisor.Start(t, "a"), newCluster(t)
 	m := hv.Define(hypervisor.Spec{Name: "db"})
 	for _, device := range []string{"vdb", "vdc"} {
@@ -87,6 +87,7 @@ func (b backups) whileReading(act func()) string {
 const slowStore = ", bandwidth: 40Mbit/s"
 
 func TestSoakBackupKills(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	b := startGuest(t, slowStore)
 	const reading = 0
 	for _, victim := range []struct {
@@ -120,6 +121,7 @@ func TestSoakBackupKills(t *testing.T) {
 }
 
 func TestSoakBackupFreeze(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	b := startGuest(t, "")
 
 	t.Log("the node hangs")
@@ -181,6 +183,7 @@ func TestSoakBackupFreeze(t *testing.T) {
 }
 
 func TestSoakBackupChanges(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	b := startGuest(t, "")
 	hv, m := b.hv, b.m
 	step := func(name, reasons string, change func()) {
@@ -225,6 +228,7 @@ func TestSoakBackupChanges(t *testing.T) {
 }
 
 func TestSoakBackupScratchSpace(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	b := startGuest(t, ", bandwidth: 8Mbit/s")
 	scratch := b.DataDir + "/scratch"
 	hypervisor.Run(t, "mount", "-t", "tmpfs", "-o", "size=16M,uid=1,gid=1", "scratch", scratch)
@@ -241,6 +245,7 @@ const bareMachine = `<domain type='qemu'><name>%s</name><memory unit='MiB'>32</m
 <devices><controller type='usb' model='none'/>%s</devices></domain>`
 
 func TestSoakBackupHosts(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	c := newCluster(t)
 	one, two := hypervisor.Start(t, "one"), hypervisor.Start(t, "two")
 	a, b := backups{node: c.add("a", "city", one), m: one.Machine("db")}, backups{node: c.add("b", "city", two), m: two.Machine("db")}

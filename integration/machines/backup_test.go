@@ -8,12 +8,14 @@ import (
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
 )
 
 const smallDisk = 8 << 20
 
 func TestBackupOfRunningMachine(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	hv, c := hypervisor.Start(t, "a"), newCluster(t)
 	m := hv.Define(hypervisor.Spec{Name: "db", Disks: []hypervisor.Disk{{Size: 1 << 30, Data: smallDisk}}}).Boot()
@@ -57,6 +59,7 @@ func TestBackupOfRunningMachine(t *testing.T) {
 }
 
 func TestBackupOfStoppedMachine(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	hv, c := hypervisor.Start(t, "a"), newCluster(t)
 	small := hypervisor.Disk{Size: smallDisk, Data: smallDisk / 2}

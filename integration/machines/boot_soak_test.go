@@ -1,5 +1,3 @@
-//go:build soak
-
 package machines
 
 import (
@@ -18,8 +16,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/restorer"
 )
@@ -35,6 +33,7 @@ echo $b $(md5sum </run/block) >>/run/reads; sleep 0.2; done; touch /run/ended) >
 
 // TestSoakFaultsDuringCopy kills the node and the store ten times each, and libvirtd once, while the disks are copied.
 func TestSoakFaultsDuringCopy(t *testing.T) {
+	tier.Soak(t, 5*time.Minute)
 	const size, rounds = 1 << 30, 10
 	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: size, Data: size, Format: "raw"}}}, "")
 	source := s.web.Image("vdb")
@@ -118,6 +117,7 @@ func damage(t *testing.T, packs []string) (repair func()) {
 
 // TestSoakDamagedBlock follows the advice of the alarm. The machine that it replaces keeps its recovery point.
 func TestSoakDamagedBlock(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 64 << 20, Data: 32 << 20}}}, "")
 	first := s.web.Checksum("vdb")
 	repair := damage(t, s.storeChange())
@@ -157,6 +157,7 @@ func TestSoakDamagedBlock(t *testing.T) {
 
 // TestSoakObstaclesAndUEFI starts a machine that has more than disks.
 func TestSoakObstaclesAndUEFI(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	network := hypervisor.NewNetwork(t)
 	const devices = "<disk type='file' device='cdrom'><source file='/usr/share/OVMF/OVMF_VARS.fd'/><target dev='hdc'/></disk><graphics type='vnc' port='5987'/>"
 	s := newRepairSite(t, hypervisor.Spec{UEFI: true, Network: network, Devices: devices}, ", memory: 60000GiB, networks: {"+network.Bridge+": br-gone}")
@@ -197,6 +198,7 @@ func TestSoakObstaclesAndUEFI(t *testing.T) {
 // TestSoakFullPoolAndCrash keeps the copy from starting with a pool that is nearly full. Then the host fails just as libvirt
 // has removed the backing stores, and none of the copied blocks has reached the disk.
 func TestSoakFullPoolAndCrash(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 32 << 20, Data: 32 << 20}}}, "")
 	source, pool := s.web.Image("vdb"), testkit.ShortDir(t)
 	hypervisor.Run(t, "mount", "-t", "tmpfs", "-o", "size=200M", "pool", pool)
@@ -224,6 +226,7 @@ func TestSoakFullPoolAndCrash(t *testing.T) {
 
 // TestSoakMachineThatCannotStart has more processors than its machine type allows, which no dry run finds.
 func TestSoakMachineThatCannotStart(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	s := newTwoSites(t, "40s", "web-1")
 	hypervisor.Run(t, "sed", "-i", "s/node: hv-r1, pool: default/&, cpus: 4096/", s.dir+"/pharos.yaml")
 	for _, n := range s.nodes {
@@ -241,7 +244,8 @@ func medianOf(times []time.Duration) time.Duration {
 
 // TestBenchBoot compares boots and copies from a store with 40 ms for each request with local boots and with restores.
 func TestBenchBoot(t *testing.T) {
-	size, rounds := int64(soak.Number(t, "PHAROS_BOOT_GIB", 1))<<30, soak.Number(t, "PHAROS_BOOT_ROUNDS", 3)
+	tier.Bench(t)
+	const size, rounds = 1 << 30, 3
 	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: size, Data: size}}}, "")
 	s.admit.Store(new(func(*http.Request) bool { time.Sleep(40 * time.Millisecond); return true }))
 	folder := testkit.ShortDir(t)
@@ -279,7 +283,8 @@ func TestBenchBoot(t *testing.T) {
 
 // TestBenchBootOfPeer restores a machine with virtnbdrestore from a local folder, and boots it.
 func TestBenchBootOfPeer(t *testing.T) {
-	size := int64(soak.Number(t, "PHAROS_BOOT_GIB", 1)) << 30
+	tier.Bench(t)
+	const size = 1 << 30
 	hv := hypervisor.Start(t, "city")
 	web := hv.Define(hypervisor.Spec{Name: "web", Disks: []hypervisor.Disk{{Size: size, Data: size}}}).Boot()
 	folder := testkit.ShortDir(t)

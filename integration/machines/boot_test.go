@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/replication/restorer"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -118,6 +119,7 @@ func (s *repairSite) awaitLocal() {
 
 // TestGuestOutlastsStoreAndNode withholds one block, so that the copy can't end before the test has done its work.
 func TestGuestOutlastsStoreAndNode(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 2 << 30, Data: 32 << 20}}}, ", cpus: 2, memory: 160MiB")
 	withheld, source, uuid := s.storeChange(), s.web.Image("vdb"), s.hv.Virsh("domuuid", "web")

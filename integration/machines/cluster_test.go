@@ -16,8 +16,6 @@ import (
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
-func TestMain(m *testing.M) { hypervisor.Main(m) }
-
 // cluster is a folder with a configuration, and nodes that run as the user of the hypervisors.
 type cluster struct {
 	t     *testing.T

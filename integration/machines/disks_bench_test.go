@@ -1,5 +1,3 @@
-//go:build soak
-
 package machines
 
 import (
@@ -12,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // contender stores the changes of a machine.
@@ -48,6 +47,7 @@ func (n *node) peakMemory() (bytes int64) {
 
 // TestBenchChangedBlocks changes 1 % of the 1 GiB of running machines, and times the commands that store the change.
 func TestBenchChangedBlocks(t *testing.T) {
+	tier.Bench(t)
 	const data, blocks, rounds = 1 << 30, 82, 3
 	hv := hypervisor.Start(t, "city")
 	boot := func(name string, size int64) *hypervisor.Machine {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -25,6 +26,7 @@ func (n *node) lastPoint(dataset string) (note recovery.MachineNote, sent int64)
 // TestRestoreWithoutLibvirt changes and trims a thin disk of 1 TiB, and restores it when its node and hypervisor are gone,
 // and all objects of its locked bucket are deleted.
 func TestRestoreWithoutLibvirt(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	hv, c := hypervisor.Start(t, "city"), newCluster(t)
 	image := hv.Define(hypervisor.Spec{Name: "web-1", Disks: []hypervisor.Disk{{Size: 1 << 40, Data: 8 << 20}}}).Image("vdb")
@@ -64,6 +66,7 @@ datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [v
 
 // TestLostListsAreStoredAgain damages the lists of a disk. The next incremental run must not store the same damage.
 func TestLostListsAreStoredAgain(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	hv, c := hypervisor.Start(t, "city"), newCluster(t)
 	image := hv.Define(hypervisor.Spec{Name: "web-1", Disks: []hypervisor.Disk{{Size: 96 << 20, Data: 64 << 20}}}).Image("vdb")

@@ -1,5 +1,3 @@
-//go:build soak
-
 package machines
 
 import (
@@ -9,19 +7,26 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 func TestSoakDrillOfThreeMachines(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	drillBesideProduction(t, "shop", "db", "cache", "web")
 }
 
-func TestSoakDrillOfGroup(t *testing.T) { drillBesideProduction(t, "site", "cache", "web") }
+func TestSoakDrillOfGroup(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
+	drillBesideProduction(t, "site", "cache", "web")
+}
 
 func TestSoakDrillFaults(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	s, store := newDrillSite(t), storetest.StartServer(t)
 	hv := s.city.hv
 	hypervisor.Run(t, "mount", "-t", "tmpfs", "-o", "size=2g,uid=1", "pool", hv.Pool) // the tests have their own mounts

@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // drillSite has machines that run at the site city, and a drill on the same hypervisor.
@@ -94,6 +95,7 @@ func (s *drillSite) expectNothingLeft() {
 }
 
 func TestDrillOfMachines(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	drillBesideProduction(t, "shop", "cache", "web")
 }

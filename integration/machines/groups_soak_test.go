@@ -1,5 +1,3 @@
-//go:build soak
-
 package machines
 
 import (
@@ -7,11 +5,14 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestBenchGroup compares a group of 50 plans in three levels with a group that has only one of its chains.
 // The hooks that stop the applications end at once, or take two seconds.
 func TestBenchGroup(t *testing.T) {
+	tier.Bench(t)
 	for _, delay := range []string{"0", "2"} {
 		t.Run("hooks of "+delay+"s", func(t *testing.T) {
 			g := newPlanGroups(t)

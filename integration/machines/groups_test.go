@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/plan"
 )
 
@@ -119,6 +120,7 @@ test -n "$3" || { /.pharos/pharos demo shop $2 & }
 
 // TestGroup rehearses and moves three plans with files, each after the other.
 func TestGroup(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	g := newPlanGroups(t)
 	g.datasets = "stores: {vault: {dir: vault, shared: true}}\ndatasets:\n"

@@ -1,17 +1,18 @@
-//go:build soak
-
 package machines
 
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestSoakThreeMachinesThereAndBack also lets the guests check the order: each needs the one before it.
 func TestSoakThreeMachinesThereAndBack(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	s := newTwoSites(t, "5m", "cache-1", "app-1", "web-1")
 	c := s.startCustomer()
 	s.switchOver(c)
@@ -28,6 +29,7 @@ func TestSoakThreeMachinesThereAndBack(t *testing.T) {
 
 // TestSoakRollbackOfMachines has a guest that shuts down only after the rollback. The node of the source is killed meanwhile.
 func TestSoakRollbackOfMachines(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	s := newTwoSites(t, "40s", "cache-1", "web-1")
 	c, cache, web := s.startCustomer(), s.city.hv.Machine("cache-1"), s.city.hv.Machine("web-1")
 	cache.Exec("echo 'until grep -q obey /data/writes; do sleep 1; done' >/stop; sync")
@@ -57,6 +59,7 @@ func TestSoakRollbackOfMachines(t *testing.T) {
 
 // TestSoakFailoverOfMachines loses the source, which returns and starts its machines by itself.
 func TestSoakFailoverOfMachines(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
 	s := newTwoSites(t, "5m", "cache-1", "web-1")
 	s.remote.await("switchover shop --dry-run", "No obstacles")
 	s.city.Kill()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -210,6 +211,7 @@ func (s *twoSites) switchOver(c *customer) {
 }
 
 func TestSwitchoverOfMachine(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	s := newTwoSites(t, "5m", "web-1")
 	s.switchOver(s.startCustomer())

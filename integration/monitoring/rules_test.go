@@ -14,6 +14,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const (
@@ -67,6 +68,7 @@ func promtool(t *testing.T, tests ...object) {
 // TestScenarios compares all alerts that fire at any time, so it also finds an alert that hides or repeats another.
 // Each scenario is a cluster of the same Prometheus, so a rule that mixes clusters fails too.
 func TestScenarios(t *testing.T) {
+	tier.System(t)
 	var input []map[string]string
 	var checks []object
 	for _, s := range scenarios {
@@ -87,6 +89,7 @@ func TestScenarios(t *testing.T) {
 }
 
 func TestTextAndEndOfAnAlert(t *testing.T) {
+	tier.System(t)
 	c := newCluster()
 	loseSite(c.during(2, 10))
 	alert := object{
@@ -173,6 +176,7 @@ func TestEachAlarm(t *testing.T) {
 }
 
 func TestDashboardCountsUnknownServices(t *testing.T) {
+	tier.System(t)
 	query := regexp.MustCompile(`"expr": "(.*)", "legendFormat": "unknown"`).FindStringSubmatch(document(t, dashboardFile))
 	if query == nil {
 		t.Fatal("the dashboard has no query for unknown services")
@@ -188,6 +192,7 @@ func TestDashboardCountsUnknownServices(t *testing.T) {
 
 // TestDashboardQueries lets promtool parse each query. A query must not mix clusters.
 func TestDashboardQueries(t *testing.T) {
+	tier.System(t)
 	var dashboard struct {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}

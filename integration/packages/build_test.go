@@ -1,5 +1,3 @@
-//go:build packages
-
 package packages
 
 import (
@@ -8,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const gitUser = "export GIT_{AUTHOR,COMMITTER}_{NAME=test,EMAIL=test@example.com} GIT_CONFIG_GLOBAL=/dev/null\n"
@@ -21,6 +20,7 @@ func checkout(t *testing.T) string {
 }
 
 func TestReproducible(t *testing.T) {
+	tier.Packages(t)
 	dir := checkout(t)
 	shell(t, dir, `umask 077; echo secret >examples/untracked.key; TZ=Asia/Tokyo GOAMD64=v3 unshare --uts sh -c 'hostname other; make packages'`)
 	const sums = "cd dist; sha256sum --quiet -c SHA256SUMS; sha256sum *"
@@ -31,6 +31,7 @@ func TestReproducible(t *testing.T) {
 
 // nfpm writes absolute paths, so the cpio that rpmlint runs would unpack the package over this host.
 func TestLint(t *testing.T) {
+	tier.Packages(t)
 	shell(t, testkit.Path(t, "."), `lintian --allow-root --fail-on error dist/*.deb
 		printf '#!/bin/sh\nexec %s --no-absolute-filenames "$@"\n' "$(command -v cpio)" >"$1/cpio"
 		chmod +x "$1/cpio"
@@ -38,6 +39,7 @@ func TestLint(t *testing.T) {
 }
 
 func TestComponents(t *testing.T) {
+	tier.Packages(t)
 	shell(t, testkit.Path(t, "dist"), `for arch in amd64 arm64; do
 		for text in '"bomFormat": "CycloneDX"' pkg:golang/github.com/miekg/dns@v pkg:golang/std@; do grep -qF "$text" pharos_*_$arch.cdx.json; done
 	done`)
@@ -45,6 +47,7 @@ func TestComponents(t *testing.T) {
 
 // Each version must be an upgrade of the one before, for dpkg and for rpm.
 func TestVersions(t *testing.T) {
+	tier.Packages(t)
 	const snapshot = `git\d{14}\.[0-9a-f]{8}`
 	dir, before := t.TempDir(), "0.0.9"
 	for _, step := range []struct{ change, version string }{

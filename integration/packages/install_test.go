@@ -1,5 +1,3 @@
-//go:build packages
-
 package packages
 
 import (
@@ -16,9 +14,11 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestInstallPageContainer(t *testing.T) {
+	tier.Packages(t)
 	r := newMachine(t)
 	r.follow(installSteps(t, "Container"))
 	r.expect(`awk '/^(Uid|CapEff)/ {print $2}' /proc/$(</run/pharos.pid)/status`, "65532\n0000000000000400")
@@ -28,6 +28,7 @@ func TestInstallPageContainer(t *testing.T) {
 }
 
 func TestInstallPagePlainProgram(t *testing.T) {
+	tier.Packages(t)
 	r := newMachine(t)
 	shell(t, r.dir, `cp -r "$1" dist; mkdir dist/bin; dpkg-deb --fsys-tarfile dist/*_$2.deb | tar -xO ./usr/bin/pharos >dist/bin/pharos`,
 		testkit.Path(t, "deploy"), runtime.GOARCH)
@@ -36,6 +37,7 @@ func TestInstallPagePlainProgram(t *testing.T) {
 
 // The first node has already run alone, as it has after the first section of the page.
 func TestInstallPagePackageAndCluster(t *testing.T) {
+	tier.Packages(t)
 	steps := installSteps(t, "Package")
 	nodes := []*root{newMachine(t), newMachine(t), newMachine(t)}
 	connect(t, nodes)

@@ -1,5 +1,3 @@
-//go:build packages
-
 package packages
 
 import (
@@ -10,6 +8,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const (
@@ -53,6 +52,7 @@ var formats = []format{{
 }}
 
 func TestLifecycle(t *testing.T) {
+	tier.Packages(t)
 	next := checkout(t)
 	shell(t, next, gitUser+`echo '# new' | tee -a deploy/package/{pharos.yaml,default}; git commit -qam next; git tag v99.0.0; make packages`)
 	for _, f := range formats {
@@ -72,6 +72,7 @@ func TestLifecycle(t *testing.T) {
 
 // Images are built without a running systemd, or without any.
 func TestWithoutSystemd(t *testing.T) {
+	tier.Packages(t)
 	r := newRoot(t)
 	r.run("rm /usr/bin/systemctl")
 	r.expectLine(formats[0].install, installed)
@@ -79,6 +80,7 @@ func TestWithoutSystemd(t *testing.T) {
 }
 
 func TestPurgeKeepsAMountedStore(t *testing.T) {
+	tier.Packages(t)
 	r := newRoot(t)
 	r.expectLine(formats[0].install, installed)
 	r.run(`mkdir /srv/store /var/lib/pharos/store; touch /srv/store/backup; mount --bind /srv/store /var/lib/pharos/store

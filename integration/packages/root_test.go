@@ -1,8 +1,7 @@
-//go:build packages
-
 package packages
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"os/exec"
@@ -36,13 +35,10 @@ type root struct {
 	net *host.Host
 }
 
-// newRoot unpacks a Debian, and copies dist to /dist in it. The first call downloads it to the user's cache.
+// newRoot unpacks a Debian, and copies dist to /dist in it. The first call downloads it to the cache of the peers.
 func newRoot(t *testing.T) *root {
 	t.Helper()
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		t.Fatal(err)
-	}
+	cache := cmp.Or(os.Getenv("PHAROS_CACHE"), "/var/cache/pharos")
 	const packages = "bind9-dnsutils,man-db,rpm,sudo,systemd"
 	r := &root{t: t, dir: t.TempDir()}
 	shell(t, r.dir, `mkdir -p "$(dirname "$1")"
@@ -50,7 +46,8 @@ func newRoot(t *testing.T) *root {
 		tar --numeric-owner -xf "$1"
 		chmod 755 .
 		cp -r "$3" dist`,
-		filepath.Join(cache, "pharos", "bookworm-"+packages+".tar"), packages, testkit.Path(t, "dist"))
+		filepath.Join(cache, "bookworm-"+packages+".tar"), packages, testkit.Path(t, "dist"))
+	var err error
 	if r.net, err = host.New("debian"); err != nil {
 		t.Fatal(err)
 	}

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -121,6 +121,7 @@ func (a *attacked) awaitBackups() {
 // TestAttackOnLockedStore deletes all objects with the credentials of the node, overwrites them, and deletes all versions
 // that have no lock. The long form also restores after the repair, and attacks only the logs.
 func TestAttackOnLockedStore(t *testing.T) {
+	tier.Soak(t, 90*time.Second, tier.AlsoSystem)
 	t.Parallel()
 	a := &attacked{shopdb: createPostgreSQL(t), stock: createMariaDB(t)}
 	vault := storetest.StartVersionedServer(t)
@@ -154,7 +155,7 @@ func TestAttackOnLockedStore(t *testing.T) {
 		a.repair(dataset, at)
 	}
 	a.awaitBackups()
-	if !soak.Long() {
+	if !tier.Long() {
 		return
 	}
 	a.expectRestores(func(string) []string { return nil })

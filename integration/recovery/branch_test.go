@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -34,7 +34,7 @@ func newBranches(t *testing.T, engine string) branches {
 	}
 	p := createPostgreSQL(t)
 	p.sql("CREATE DATABASE shop")
-	stop := func() { p.run(postgresBin+"pg_ctl", "-D", "data", "-m", "fast", "stop"); p.kill() }
+	stop := func() { p.run(postgresBin(t)+"pg_ctl", "-D", "data", "-m", "fast", "stop"); p.kill() }
 	return branches{newBackupNode(t, engine, p.dsn()), p, p.server, stop, "ALTER DATABASE shop ALLOW_CONNECTIONS false", new(time.Time)}
 }
 
@@ -97,9 +97,7 @@ func (b branches) storedAfterFence() {
 
 // TestBranches restores a dropped table, corrects the time, and restores the latest state, all with one folder.
 func TestBranches(t *testing.T) {
-	if !soak.Long() {
-		return // it takes a minute
-	}
+	tier.Soak(t, 90*time.Second)
 	for engine := range engines {
 		t.Run(engine, func(t *testing.T) {
 			t.Parallel()

@@ -1,5 +1,3 @@
-//go:build soak
-
 package recovery
 
 import (
@@ -18,12 +16,14 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestRenewedCredentials copies one large file and stores two logs with credentials from MinIO's STS. These last at least
 // 15 minutes, so the program states an earlier expiry, which a proxy enforces.
 func TestRenewedCredentials(t *testing.T) {
+	tier.Soak(t, 3*time.Minute, tier.Needs("minio"))
 	t.Setenv("PHAROS_S3", "minio")
 	p, m := createPostgreSQL(t), createMariaDB(t)
 	n := newNode(t, p, m)

@@ -11,11 +11,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestDamagedBaseBackup damages the latest base backup. The restore names it, and the suggested option restores the same
 // state from the base backup before it.
 func TestDamagedBaseBackup(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	p := createPostgreSQL(t)
 	b := newBackup(t)
@@ -68,6 +71,7 @@ databases: {stock: {engine: postgresql, members: [{site: local, dsn_file: none.d
 
 // TestLogWithoutPharos reads the log with the documented commands, and compares it with that of the server.
 func TestLogWithoutPharos(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	p := createPostgreSQL(t)
 	b := newBackup(t)

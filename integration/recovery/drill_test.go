@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const drillConfig = `cluster: {keys_file: gossip.keys}
@@ -84,7 +84,7 @@ const unprivileged = "daemon"
 func asEachUser(t *testing.T, test func(t *testing.T, user string)) {
 	t.Parallel()
 	for _, user := range []string{unprivileged, "root"} {
-		if user == unprivileged || soak.Long() {
+		if user == unprivileged || tier.Long() {
 			t.Run(user, func(t *testing.T) {
 				t.Parallel()
 				test(t, user)
@@ -237,7 +237,10 @@ func (d *drilled) background(step string, args ...string) drillRecord {
 	return d.last(func(r drillRecord) bool { return r.State == "running" && r.Step == step })
 }
 
-func TestDrillOfFiles(t *testing.T) { asEachUser(t, drillFiles) }
+func TestDrillOfFiles(t *testing.T) {
+	tier.Soak(t, 90*time.Second, tier.AlsoSystem)
+	asEachUser(t, drillFiles)
+}
 
 func drillFiles(t *testing.T, user string) {
 	d := newDrilled(t, user)
@@ -299,9 +302,7 @@ func (d *drilled) damage(folder string) {
 }
 
 func TestDrillsThatEndEarly(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 90*time.Second)
 	t.Parallel()
 	d := newDrilled(t, unprivileged, "timeout: 2m", "timeout: 10s")
 	d.expect(1, "drill rebuild --at 2099-01-01T00:00:00Z", "Canceled.", "in the future")
@@ -338,9 +339,7 @@ func TestDrillsThatEndEarly(t *testing.T) {
 
 // TestDrillsThatCrash kills the node in each step. TestDrillOfFiles does that in the step start.
 func TestDrillsThatCrash(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 90*time.Second)
 	t.Parallel()
 	d := newDrilled(t, unprivileged)
 	d.setStart("#!/bin/sh\nsleep 1000 &")
@@ -367,9 +366,7 @@ func TestDrillsThatCrash(t *testing.T) {
 }
 
 func TestScheduledDrills(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 90*time.Second)
 	t.Parallel()
 	d := newDrilled(t, unprivileged, ", EXTRA", ", schedule: 5s")
 	if r := d.last(func(r drillRecord) bool { return r.State == "done" }); r.Author != "machine" {
@@ -388,7 +385,7 @@ func drillDatabase(t *testing.T, user string, source database, engine, dsn, clie
 	source.sql("INSERT INTO stock.t (v) VALUES (1)")
 	full := source.moment()
 	var gap string
-	if soak.Long() {
+	if tier.Long() {
 		d.awaitLog(full)
 		gap = d.lastPiece()
 	}
@@ -397,7 +394,7 @@ func drillDatabase(t *testing.T, user string, source database, engine, dsn, clie
 	d.expect(0, "drill rebuild --at "+full.UTC().Format(time.RFC3339Nano), "stock up to", "stock listens on 127.0.84.20:"+port, "the query of stock returned true")
 	d.expect(1, "drill rebuild", "the query of stock returned false")
 	d.verifyReport(d.last(func(drillRecord) bool { return true }).ID, "the query of stock returned false")
-	if !soak.Long() {
+	if !tier.Long() {
 		return
 	}
 	d.crashAt("data/stock/pharos-private.*") // a server applies the log
@@ -430,6 +427,7 @@ func (d *drilled) lastPiece() string {
 }
 
 func TestDrillOfPostgreSQL(t *testing.T) {
+	tier.Soak(t, 90*time.Second, tier.AlsoSystem)
 	asEachUser(t, func(t *testing.T, user string) {
 		source := createPostgreSQL(t)
 		drillDatabase(t, user, source, "postgresql", source.dsn(), "psql -h 127.0.84.20 -p PORT -U postgres -c 'CREATE TABLE written ()'")
@@ -437,9 +435,7 @@ func TestDrillOfPostgreSQL(t *testing.T) {
 }
 
 func TestDrillOfMariaDB(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 90*time.Second)
 	const owner = "mysql" // its base backups and those of root are files, and the others are dumps
 	test := func(t *testing.T, user string) {
 		source := createMariaDB(t)

@@ -4,17 +4,16 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 )
 
 // TestDatabaseShrinksAndBackupsDisappear drops a large table, and later empties the bucket while the node runs.
 func TestDatabaseShrinksAndBackupsDisappear(t *testing.T) {
-	if !soak.Long() {
-		return // it takes a minute
-	}
+	tier.Soak(t, 90*time.Second)
 	p, m := createPostgreSQL(t), createMariaDB(t)
 	p.sql("CREATE TABLE stock.large AS SELECT generate_series(1, 1000000)")
 	n := newNode(t, p, m)

@@ -1,5 +1,3 @@
-//go:build soak
-
 package recovery
 
 import (
@@ -10,15 +8,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestLocksOutliveTheirPeriod makes backups for five periods of the lock, with the policy of a node. The latest recovery
 // points then share blocks with the first. An administrator deletes every version that the store lets go.
 func TestLocksOutliveTheirPeriod(t *testing.T) {
-	period := time.Duration(soak.Number(t, "PHAROS_LOCK_MINUTES", 2)) * time.Minute
+	tier.Soak(t, 11*time.Minute)
+	const period = 2 * time.Minute
 	p, m := createPostgreSQL(t), createMariaDB(t)
 	vault := storetest.StartVersionedServer(t)
 	bucket, reader := vault.WithPolicies(t, vault.LockedSettings(t, "vault"))

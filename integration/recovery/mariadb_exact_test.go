@@ -11,8 +11,8 @@ import (
 	"time"
 
 	db "github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 )
@@ -105,6 +105,7 @@ func (b *backup) restoreDirectory(point recovery.Point) (*mariadb, dblog.Replaye
 
 // TestMariaDBComesBackExactly has all types in tables without a primary key, whose rows the log finds by all their values.
 func TestMariaDBComesBackExactly(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	for _, method := range []string{"a dump", "mariadb-backup"} {
 		t.Run(method, func(t *testing.T) {
@@ -193,9 +194,7 @@ func (n *node) await(accept func(status) bool) (s status) {
 
 // TestMariaDBScratchTable expects that a MyISAM table is named everywhere, but causes no gap in the log.
 func TestMariaDBScratchTable(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	const table = "stock.old (MyISAM)"
 	m := createMariaDB(t)
@@ -223,9 +222,7 @@ func TestMariaDBScratchTable(t *testing.T) {
 
 // TestMariaDBRules expects that a node notices each broken rule while it runs, and makes a new base backup afterwards.
 func TestMariaDBRules(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	m := createMariaDB(t)
 	m.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
@@ -266,9 +263,7 @@ func TestMariaDBRules(t *testing.T) {
 
 // TestMariaDBLogIsCut has a file that ends inside of an event, as after a full disk. The server sends nothing after it.
 func TestMariaDBLogIsCut(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	m := createMariaDB(t)
 	b := newBackup(t)
@@ -296,9 +291,7 @@ func TestMariaDBLogIsCut(t *testing.T) {
 
 // TestMariaDBRunsNoEvents restores to a server whose scheduler is on.
 func TestMariaDBRunsNoEvents(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	m, restored := createMariaDB(t), newMariaDB(t)
 	m.sql("CREATE EVENT stock.e ON SCHEDULE EVERY 1 SECOND DO " + insert)
@@ -315,9 +308,7 @@ func TestMariaDBRunsNoEvents(t *testing.T) {
 
 // TestMariaDBFilesEndInALaterFile has a copy of files during which the log is rotated and an XA transaction is prepared.
 func TestMariaDBFilesEndInALaterFile(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	m := createMariaDB(t)
 	m.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
@@ -337,9 +328,7 @@ func TestMariaDBFilesEndInALaterFile(t *testing.T) {
 
 // TestMariaDBFallsBackToADump has a mariadb-backup that fails after its first bytes, as it does for unreadable tables.
 func TestMariaDBFallsBackToADump(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 30*time.Second)
 	m, programs := createMariaDB(t), t.TempDir()
 	m.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
 	if err := os.WriteFile(programs+"/mariadb-backup", []byte("#!/bin/sh\nhead -c 13000 /dev/zero; echo unreadable >&2; exit 1\n"), 0o700); err != nil {

@@ -5,11 +5,14 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestDatabaseNamesAreNoOptions has databases whose names look like an option of mariadb-dump, and like the position in
 // its output, whose file is an argument of mariadb-binlog.
 func TestDatabaseNamesAreNoOptions(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	m := createMariaDB(t)
 	victim := filepath.Join(m.dir, "victim")

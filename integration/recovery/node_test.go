@@ -15,8 +15,8 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -193,6 +193,7 @@ func (n *node) restoreOrders(at string) postgresql {
 // TestOnlyTheStoreIsLeft kills the owner and stops the store while rows are inserted, and then destroys the databases and
 // the node. The runbook needs only the store, the configuration and the key to restore all, also if connections break.
 func TestOnlyTheStoreIsLeft(t *testing.T) {
+	tier.Soak(t, 3*time.Minute, tier.AlsoSystem, tier.AlsoBench)
 	t.Parallel()
 	p, m := createPostgreSQL(t), createMariaDB(t)
 	p.run("rm", "data/postgresql.conf", "data/pg_hba.conf", "data/pg_ident.conf") // on Debian, they are in /etc
@@ -204,7 +205,7 @@ func TestOnlyTheStoreIsLeft(t *testing.T) {
 	n.complete()
 	m.sql(large)
 	loads := []*load{newLoad(t, p, 50), newLoad(t, m, 50)}
-	for range soak.Number(t, "PHAROS_KILLS", 1) {
+	for range tier.Size(1, 5, 20) {
 		time.Sleep(rand.N(2 * time.Second))
 		n.Kill()
 		killed := time.Now()
@@ -212,9 +213,9 @@ func TestOnlyTheStoreIsLeft(t *testing.T) {
 		n.complete()
 		t.Logf("killed the owner; the log was complete again after %v", time.Since(killed))
 	}
-	for range soak.Number(t, "PHAROS_OUTAGES", 1) {
+	for range tier.Size(1, 1, 5) {
 		n.vault.Kill()
-		time.Sleep(time.Duration(soak.Number(t, "PHAROS_OUTAGE_SECONDS", 2)) * time.Second)
+		time.Sleep(tier.Size(2*time.Second, time.Minute))
 		n.vault.Restart(t)
 		returned := time.Now()
 		n.complete()
@@ -268,6 +269,7 @@ func TestOnlyTheStoreIsLeft(t *testing.T) {
 // TestStoreIsLost stops the store until the PostgreSQL server retains more log than slot_limit. It keeps running, and a new
 // base backup follows.
 func TestStoreIsLost(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	p, m := createPostgreSQL(t), createMariaDB(t)
 	n := newNode(t, p, m)

@@ -1,5 +1,3 @@
-//go:build soak
-
 package recovery
 
 import (
@@ -10,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // await waits for the result of a query.
@@ -28,13 +27,14 @@ func (p postgresql) await(query, want string) {
 func (p postgresql) restartWith(file, lines string) {
 	p.t.Helper()
 	p.run("sh", "-c", `echo "$1" >>"data/$0"`, file, lines)
-	p.run(postgresBin+"pg_ctl", "-D", "data", "-m", "fast", "stop")
+	p.run(postgresBin(p.t)+"pg_ctl", "-D", "data", "-m", "fast", "stop")
 	p.start()
 }
 
 // TestRestoredPostgreSQLIsIsolated restores a subscriber that archives its log and has a background worker. The slot of the
 // subscription is free, so the restored server could take it.
 func TestRestoredPostgreSQLIsIsolated(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	live, publisher := createPostgreSQL(t), createPostgreSQL(t)
 	publisher.restartWith("postgresql.conf", "wal_level = logical")
@@ -47,7 +47,7 @@ func TestRestoredPostgreSQLIsIsolated(t *testing.T) {
 	live.await("SELECT count(*) FROM stock.t, pg_subscription_rel WHERE srsubstate IN ('s', 'r')", "1")
 	n := newBackupNode(t, "postgresql", live.dsn())
 	n.complete()
-	live.run(postgresBin+"pg_ctl", "-D", "data", "-m", "fast", "stop")
+	live.run(postgresBin(t)+"pg_ctl", "-D", "data", "-m", "fast", "stop")
 	publisher.sql(insert)
 
 	restored := n.startRestored()
@@ -60,14 +60,15 @@ func TestRestoredPostgreSQLIsIsolated(t *testing.T) {
 
 	restored.run("sed", "-i", "s/^#include/include/", "new/data/postgresql.conf")
 	commands := strings.Replace(documented(t, "recovery.md", "end of the isolation"), "psql -p 5433", "psql -h "+restored.dir, 1)
-	commands = debianBin.ReplaceAllLiteralString(commands, postgresBin)
-	restored.run("sh", "-ec", strings.NewReplacer("sudo -u postgres ", "", "/var/lib/postgresql/15/shopdb", restored.dir+"/new/data").Replace(commands))
+	commands = debianBin.ReplaceAllLiteralString(commands, postgresBin(t))
+	restored.run("sh", "-ec", debianData.ReplaceAllLiteralString(strings.ReplaceAll(commands, "sudo -u postgres ", ""), restored.dir+"/new/data"))
 	restored.await(state, "2|on|"+live.dir+"/pid|Asia/Tokyo|1")
 }
 
 // TestRestoredPostgreSQLHasItsLimits raises limits after the base backup, and uses them. As on Debian, the data directory does
 // not have them. The restored server is then backed up and restored too.
 func TestRestoredPostgreSQLHasItsLimits(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	live := createPostgreSQL(t)
 	live.addTablespace("early")
@@ -92,13 +93,14 @@ func TestRestoredPostgreSQLHasItsLimits(t *testing.T) {
 	second.await("SELECT count(*) FROM stock.t", "1")
 
 	// The documented way to move a tablespace.
-	second.run("sh", "-ec", `ctl="`+postgresBin+`pg_ctl -D new/data -l moved.log"; $ctl stop; space=$(echo new/data/pg_tblspc/*)
+	second.run("sh", "-ec", `ctl="`+postgresBin(t)+`pg_ctl -D new/data -l moved.log"; $ctl stop; space=$(echo new/data/pg_tblspc/*)
 		mv $space moved; ln -s $PWD/moved $space; $ctl -o "-h '' -k $PWD" start`)
 	second.await("SELECT count(*) FROM early", "1000")
 }
 
 // TestRestoredPostgreSQLHasAllTypes stores extreme values of every type in the base backup and in the log.
 func TestRestoredPostgreSQLHasAllTypes(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	live := createPostgreSQL(t)
 	script, err := os.ReadFile("testdata/postgresql_types.sql")
@@ -122,6 +124,7 @@ func TestRestoredPostgreSQLHasAllTypes(t *testing.T) {
 
 // TestRestoredPostgreSQLAfterFailures kills a restore and repeats it, and then restores without the log.
 func TestRestoredPostgreSQLAfterFailures(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	live := createPostgreSQL(t)
 	live.sql("INSERT INTO stock.t (v) SELECT generate_series(1, 500000)")
@@ -159,6 +162,7 @@ func TestRestoredPostgreSQLAfterFailures(t *testing.T) {
 // TestRestoredPostgreSQLAfterMinimalLevel loads rows with wal_level = minimal. The server keeps all of its log, but no restore
 // can continue through it.
 func TestRestoredPostgreSQLAfterMinimalLevel(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	live := createPostgreSQL(t)
 	n := newBackupNode(t, "postgresql", live.dsn())
@@ -178,6 +182,7 @@ func TestRestoredPostgreSQLAfterMinimalLevel(t *testing.T) {
 
 // TestRestoredPostgreSQLNamesUnloggedTables expects a warning for such a table in the log, and in the base backup.
 func TestRestoredPostgreSQLNamesUnloggedTables(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	live := createPostgreSQL(t)
 	expect := func(n *node, to string, want bool) {

@@ -1,10 +1,8 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -17,14 +15,19 @@ import (
 
 	db "github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
-// postgresBin has the programs of the tested version. make soak-postgresql names another folder.
-var postgresBin = cmp.Or(os.Getenv("PHAROS_POSTGRESQL"), "/usr/lib/postgresql/15/bin") + "/"
+// The documents name the programs and a data directory of one version of PostgreSQL.
+var (
+	debianBin  = regexp.MustCompile(`/usr/lib/postgresql/\d+/bin/`)
+	debianData = regexp.MustCompile(`/var/lib/postgresql/\d+/shopdb`)
+)
 
-var debianBin = regexp.MustCompile(`/usr/lib/postgresql/\d+/bin/`)
+// postgresBin returns the folder with the programs of the tested version, and a slash.
+func postgresBin(t *testing.T) string { return testkit.PostgreSQL(t) + "/" }
 
 type postgresql struct {
 	*server
@@ -44,7 +47,7 @@ func createPostgreSQL(t *testing.T) postgresql {
 	t.Helper()
 	p := newPostgreSQL(t)
 	p.connections = 300
-	p.create(postgresBin+"initdb", "--auth=trust", "--no-sync", "--pgdata=")
+	p.create(postgresBin(t)+"initdb", "--auth=trust", "--no-sync", "--pgdata=")
 	p.start()
 	p.sql(documented(t, "recovery.md", "grants of postgresql") + "CREATE SCHEMA stock; CREATE TABLE stock.t (n serial PRIMARY KEY, v int)")
 	return p
@@ -64,7 +67,7 @@ func (p postgresql) launchUntil(replica string) {
 			err = errors.New("the server is still recovering")
 		}
 		return err
-	}, postgresBin+"postgres", "-D", "data", "-k", p.dir, "-c", "listen_addresses=", "-c", "shared_buffers=16MB", "-c", "fsync=off",
+	}, postgresBin(p.t)+"postgres", "-D", "data", "-k", p.dir, "-c", "listen_addresses=", "-c", "shared_buffers=16MB", "-c", "fsync=off",
 		"-c", "track_commit_timestamp=on", "-c", "wal_keep_size=64MB", "-c", "wal_init_zero=off",
 		"-c", "max_connections="+strconv.Itoa(p.connections))
 }
@@ -74,7 +77,7 @@ func (p postgresql) replica() postgresql {
 	p.t.Helper()
 	r := newPostgreSQL(p.t)
 	r.connections = p.connections
-	r.run(postgresBin+"pg_basebackup", "-h", p.dir, "-D", "data", "-X", "stream", "-R", "-c", "fast", "--no-sync")
+	r.run(postgresBin(p.t)+"pg_basebackup", "-h", p.dir, "-D", "data", "-X", "stream", "-R", "-c", "fast", "--no-sync")
 	r.launchUntil("t")
 	return r
 }
@@ -83,12 +86,13 @@ func (p postgresql) replica() postgresql {
 // folder. Other names in the commands can be replaced: see strings.NewReplacer.
 func (p postgresql) operate(commands string, names ...string) {
 	p.t.Helper()
-	names = append(names, "sudo -u postgres", "runuser -u postgres --", "-p 5433", "-h '' -k "+p.dir, "/var/lib/postgresql/15/shopdb", p.dir+"/new/data")
-	commands = strings.NewReplacer(names...).Replace(debianBin.ReplaceAllLiteralString(commands, postgresBin))
+	names = append(names, "sudo -u postgres", "runuser -u postgres --", "-p 5433", "-h '' -k "+p.dir)
+	commands = debianData.ReplaceAllLiteralString(commands, p.dir+"/new/data")
+	commands = strings.NewReplacer(names...).Replace(debianBin.ReplaceAllLiteralString(commands, postgresBin(p.t)))
 	if out, err := exec.Command("sh", "-ec", commands).CombinedOutput(); err != nil {
 		p.t.Fatalf("%s: %v: %s", commands, err, out)
 	}
-	p.t.Cleanup(func() { p.run(postgresBin+"pg_ctl", "-D", "new/data", "-m", "immediate", "stop") })
+	p.t.Cleanup(func() { p.run(postgresBin(p.t)+"pg_ctl", "-D", "new/data", "-m", "immediate", "stop") })
 	testkit.Eventually(p.t, func() error {
 		_, err := p.try("CREATE TABLE committed ()") // without standbys
 		return err
@@ -98,18 +102,19 @@ func (p postgresql) operate(commands string, names ...string) {
 // copyBack runs a documented command that copies the table to a live server.
 func (p postgresql) copyBack(live postgresql, comment string) {
 	p.t.Helper()
-	names := strings.NewReplacer("sudo -u postgres ", postgresBin, "-p 5433", "-h "+p.dir, "-p 5432", "-h "+live.dir, "sales.invoices", "stock.t", " shop", " postgres")
+	names := strings.NewReplacer("sudo -u postgres ", postgresBin(p.t), "-p 5433", "-h "+p.dir, "-p 5432", "-h "+live.dir, "sales.invoices", "stock.t", " shop", " postgres")
 	p.run("bash", "-o", "pipefail", "-c", names.Replace(documented(p.t, "recovery.md", comment)))
 }
 
 // TestUnsupportedPostgreSQL changes the size of the WAL segments of a server whose backup is in sync.
 func TestUnsupportedPostgreSQL(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	p := createPostgreSQL(t)
 	n := newBackupNode(t, "postgresql", p.dsn())
 	n.complete()
-	p.run(postgresBin+"pg_ctl", "-D", "data", "-m", "fast", "stop")
-	p.run(postgresBin+"pg_resetwal", "--wal-segsize=32", "data")
+	p.run(postgresBin(t)+"pg_ctl", "-D", "data", "-m", "fast", "stop")
+	p.run(postgresBin(t)+"pg_resetwal", "--wal-segsize=32", "data")
 	p.start()
 	const want = "found wal_segment_size = 32MB, expected 16MB"
 	n.failsWith(want)
@@ -157,13 +162,13 @@ func (p postgresql) connect(ctx context.Context) (run func(string) error, end fu
 // background runs pgbench at a fixed rate. It starts again when it has lost its connection.
 func (p postgresql) background() (stop func()) {
 	p.t.Helper()
-	p.run(postgresBin+"pgbench", "-h", p.dir, "-iq", "postgres")
+	p.run(postgresBin(p.t)+"pgbench", "-h", p.dir, "-iq", "postgres")
 	ctx, cancel := context.WithCancel(p.t.Context())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for ctx.Err() == nil {
-			cmd := p.command(postgresBin+"pgbench", "-h", p.dir, "-R", "50", "-c", "2", "-T", "3600", "postgres")
+			cmd := p.command(postgresBin(p.t)+"pgbench", "-h", p.dir, "-R", "50", "-c", "2", "-T", "3600", "postgres")
 			if cmd.Start() == nil {
 				end := context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })
 				_ = cmd.Wait()

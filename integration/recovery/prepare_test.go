@@ -21,8 +21,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	db "github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
@@ -126,7 +126,7 @@ func (p *preparation) drill(c replication.Choice, rows string, use func(address 
 	if _, err := p.dataset.Fetch(t.Context(), c, dir, &replication.Progress{}); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command("/proc/self/exe", "-test.run=^TestServeForParent$")
+	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), "PHAROS_SERVE="+p.engine.Name+" "+dir+" "+address, "TMPDIR="+p.target.dir)
 	cmd.Dir, cmd.Stderr, cmd.SysProcAttr = "/", os.Stderr, &syscall.SysProcAttr{Credential: p.target.owner}
 	out, err := cmd.StdoutPipe()
@@ -152,16 +152,12 @@ func (p *preparation) drill(c replication.Choice, rows string, use func(address 
 	})
 }
 
-// TestServeForParent is the process of preparation.drill.
-func TestServeForParent(t *testing.T) {
-	args := strings.Fields(os.Getenv("PHAROS_SERVE"))
-	if len(args) == 0 {
-		return
-	}
+// serveForParent is the process of preparation.drill. Its arguments are the engine, the folder and the address.
+func serveForParent(args []string) {
 	engine := db.Engines()[slices.IndexFunc(db.Engines(), func(e db.Engine) bool { return e.Name == args[0] })]
-	_, err := dblog.Replay(t.Context(), engine, args[1], dblog.ReplayOptions{})
+	_, err := dblog.Replay(context.Background(), engine, args[1], dblog.ReplayOptions{})
 	if err == nil {
-		err = dblog.Serve(t.Context(), engine, args[1], args[2], func() { fmt.Println("ready") })
+		err = dblog.Serve(context.Background(), engine, args[1], args[2], func() { fmt.Println("ready") })
 	}
 	fmt.Printf("%q\n", err)
 }
@@ -180,6 +176,7 @@ func (p *preparation) losePiece(c replication.Choice, pattern string) {
 
 // TestPreparePostgreSQL returns to the time before a database was dropped. The settings of the backup must have no effect.
 func TestPreparePostgreSQL(t *testing.T) {
+	tier.Soak(t, 90*time.Second, tier.AlsoSystem)
 	t.Parallel()
 	source, target := createPostgreSQL(t), newPostgreSQL(t)
 	inShop := func(p postgresql, text string) (string, error) {
@@ -222,7 +219,7 @@ func TestPreparePostgreSQL(t *testing.T) {
 	if _, err := os.Stat(target.dir + "/reached"); err == nil {
 		t.Error("the archive_command of the backup has run")
 	}
-	if !soak.Long() {
+	if !tier.Long() {
 		return
 	}
 	p.drill(c, "1", func(address string) error {
@@ -237,9 +234,7 @@ func TestPreparePostgreSQL(t *testing.T) {
 }
 
 func TestPrepareMariaDB(t *testing.T) {
-	if !soak.Long() {
-		return // each kind of base backup takes half a minute
-	}
+	tier.Soak(t, 90*time.Second)
 	for _, method := range []string{"dump", "files"} {
 		t.Run(method, func(t *testing.T) {
 			t.Parallel()
@@ -294,9 +289,7 @@ func deployed(t *testing.T, name string) string {
 // TestPrepareTablespaces has a tablespace in the base backup and another one in the log, which also raises max_connections.
 // The live tablespaces are on this host.
 func TestPrepareTablespaces(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
+	tier.Soak(t, 30*time.Second)
 	t.Parallel()
 	source, target := createPostgreSQL(t), newPostgreSQL(t)
 	create := func(name string) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -61,6 +62,7 @@ func (n *node) failsWith(reason string) {
 
 // TestBackupFollowsMariaDBPrimary lists a read-only former primary first, and then makes it the primary again.
 func TestBackupFollowsMariaDBPrimary(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	const rows = "INSERT INTO stock.t (v) SELECT 1 FROM stock.seq_1_to_20"
 	a, b := createMariaDB(t), createMariaDB(t)
@@ -92,6 +94,7 @@ func TestBackupFollowsMariaDBPrimary(t *testing.T) {
 
 // TestBackupFollowsPostgreSQLPrimary changes the primary like a switchover. The former one keeps running behind its fence.
 func TestBackupFollowsPostgreSQLPrimary(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	a := createPostgreSQL(t)
 	a.sql("CREATE DATABASE shop")

@@ -15,11 +15,13 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestDataOfReleases starts this program on the configuration, the data folders and the stores that
 // each release has left. CONTRIBUTING.md says how they are recorded.
 func TestDataOfReleases(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	if version := testkit.Release(); version != "" {
 		testkit.Frozen(t, "release-"+version+".tar.gz", func() []byte { return recordRelease(t) })

@@ -3,14 +3,13 @@ package recovery
 import (
 	"errors"
 	"math/rand/v2"
-	"os"
 	"strconv"
 	"testing"
 	"time"
 
 	db "github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 )
@@ -37,8 +36,9 @@ var engines = map[string]func(*testing.T) database{
 // TestPointInTime kills a server at random moments while rows are inserted. The store has all but the last ones, and the
 // database can be restored to any time.
 func TestPointInTime(t *testing.T) {
+	tier.Soak(t, 3*time.Minute, tier.AlsoSystem, tier.AlsoBench)
 	t.Parallel()
-	kills, restores := soak.Number(t, "PHAROS_KILLS", 2), soak.Number(t, "PHAROS_RESTORES", 2)
+	kills, restores := tier.Size(2, 5, 20), tier.Size(2, 5, 20)
 	for name, create := range engines {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -74,7 +74,7 @@ func TestPointInTime(t *testing.T) {
 				s.rotate()
 			}
 			t.Logf("%d servers were lost, with rows of at most %v", kills, worst)
-			if worst > 2*time.Second && os.Getenv("PHAROS_KILLS") != "" { // on a busy machine it takes longer
+			if worst > 2*time.Second && tier.Measuring() { // on a busy machine it takes longer
 				t.Errorf("lost the rows of %v, want at most 2 s", worst)
 			}
 			rows.stop()
@@ -94,6 +94,7 @@ func TestPointInTime(t *testing.T) {
 
 // TestMariaDBFailover moves a database to another server and back. The other one began its log earlier.
 func TestMariaDBFailover(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	other := createMariaDB(t)
 	other.moment()
@@ -118,6 +119,7 @@ func TestMariaDBFailover(t *testing.T) {
 // TestPostgreSQLFailover promotes a replica, and later replaces the database by a restored one. The log continues without
 // a gap, so one base backup is enough for all times.
 func TestPostgreSQLFailover(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	for _, planned := range []bool{true, false} {
 		t.Run(map[bool]string{true: "planned", false: "crash"}[planned], func(t *testing.T) {
@@ -143,7 +145,7 @@ func TestPostgreSQLFailover(t *testing.T) {
 				return nil
 			})
 			if planned {
-				primary.run(postgresBin+"pg_ctl", "-D", "data", "-m", "fast", "stop")
+				primary.run(postgresBin(t)+"pg_ctl", "-D", "data", "-m", "fast", "stop")
 			} else {
 				primary.kill()
 			}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // marker is a part of every secret. Its letters are valid in base64 and in the keys of age.
@@ -187,6 +188,7 @@ func TestEverySecretHasAMarker(t *testing.T) {
 // TestNoSecretIsShown gives a node a marker in every secret, and searches all that the node and the commands show, send,
 // store and pass to programs. Most servers reject the secrets, so that there are errors.
 func TestNoSecretIsShown(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	s := newSecretNode(t)
 	s.peer.Start()

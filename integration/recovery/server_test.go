@@ -144,6 +144,10 @@ var templates = struct {
 }{}
 
 func TestMain(m *testing.M) {
+	if args := strings.Fields(os.Getenv("PHAROS_SERVE")); len(args) > 0 {
+		serveForParent(args)
+		return
+	}
 	var err error
 	if templates.dir, err = os.MkdirTemp("", "pharos-"); err == nil {
 		err = os.Chmod(templates.dir, 0o777) // for the users of the servers

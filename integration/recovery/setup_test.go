@@ -14,6 +14,7 @@ import (
 
 	db "github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // setupConfig has nodes with different roles. Nothing listens at the second member.
@@ -170,9 +171,10 @@ func (o operator) setUp(accounts map[string]string, problems ...string) {
 }
 
 func TestSetupOfPostgreSQL(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	p, port := newPostgreSQL(t), testkit.FreePort(t)
-	p.create(postgresBin+"initdb", "--auth=trust", "--no-sync", "--pgdata=")
+	p.create(postgresBin(t)+"initdb", "--auth=trust", "--no-sync", "--pgdata=")
 	p.run("sh", "-c", `printf 'local all all peer\nhost all,replication all 127.0.0.1/32 scram-sha-256\nhost all all ::/0 scram-sha-256\n' >data/pg_hba.conf`)
 	p.client = append([]string{"env", fmt.Sprint("PGPORT=", port)}, p.client...)
 	start := func(replica string) {
@@ -182,7 +184,7 @@ func TestSetupOfPostgreSQL(t *testing.T) {
 				err = fmt.Errorf("found %s", out)
 			}
 			return err
-		}, postgresBin+"postgres", "-D", "data", "-k", p.dir, "-p", fmt.Sprint(port), "-c", "listen_addresses=127.0.0.1",
+		}, postgresBin(t)+"postgres", "-D", "data", "-k", p.dir, "-p", fmt.Sprint(port), "-c", "listen_addresses=127.0.0.1",
 			"-c", "shared_buffers=16MB", "-c", "fsync=off", "-c", "wal_keep_size=64MB", "-c", "log_statement=ddl")
 	}
 	start("f")
@@ -219,7 +221,7 @@ func TestSetupOfPostgreSQL(t *testing.T) {
 		t.Errorf("a replica can't log in: %v: %s", err, out)
 	}
 
-	p.run(postgresBin+"pg_ctl", "-D", "data", "-m", "fast", "-W", "stop")
+	p.run(postgresBin(t)+"pg_ctl", "-D", "data", "-m", "fast", "-W", "stop")
 	_ = p.cmd.Wait()
 	p.cmd = nil
 	p.run("touch", "data/standby.signal")
@@ -228,6 +230,7 @@ func TestSetupOfPostgreSQL(t *testing.T) {
 }
 
 func TestSetupOfMariaDB(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	m, port := &mariadb{server: newServer(t, "mysql")}, testkit.FreePort(t)
 	m.client = []string{"mariadb", "--no-defaults", "-S", m.dir + "/sock", "-u", "root", "-NBe"}

@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // startRestored restores the database "stock", and starts the server with the printed command.
@@ -29,6 +31,7 @@ func (p postgresql) addTablespace(name string) {
 
 // TestTablespaces restores tablespaces of the base backup and of the log beside the live server, which has their directories.
 func TestTablespaces(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	live := createPostgreSQL(t)
 	live.run("sh", "-c", `echo "data_directory = '$PWD/data'" >live.conf && echo "include '$PWD/live.conf'" >>data/postgresql.conf`)
@@ -40,7 +43,7 @@ func TestTablespaces(t *testing.T) {
 	live.sql("INSERT INTO early SELECT * FROM dropped; DROP TABLE dropped")
 	live.sql("DROP TABLESPACE dropped")
 	n.complete()
-	live.run(postgresBin+"pg_ctl", "-D", "data", "-m", "fast", "stop")
+	live.run(postgresBin(t)+"pg_ctl", "-D", "data", "-m", "fast", "stop")
 	files := func() string {
 		out, err := live.command("find", "spaces", "data", "-printf", "%p %T@\n").Output()
 		if err != nil {

@@ -11,16 +11,17 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/lab/lab"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestBandwidth copies a large file over a long line with loss, and changes the limit during the copy.
-// PHAROS_LINE_SECONDS sets the time of each measurement, and requires the limits to be kept closely.
+// A benchmark measures each limit for 20 s, and requires that it is kept closely.
 func TestBandwidth(t *testing.T) {
+	tier.System(t, tier.AlsoBench)
 	topology := lab.Default()
 	topology.Silent, topology.Solo = true, true
 	topology.Sites, topology.Links = topology.Sites[:2], topology.Links[:1]
@@ -42,7 +43,7 @@ func TestBandwidth(t *testing.T) {
 	if err := n.Host.Set(map[string]string{"net/ipv4/tcp_congestion_control": "reno"}); err != nil { // always there
 		t.Fatal(err)
 	}
-	seconds := time.Duration(soak.Number(t, "PHAROS_LINE_SECONDS", 0)) * time.Second
+	seconds := tier.Size(0, 20*time.Second)
 	least, soon := 0.7, time.Minute // the short form also passes on an overloaded machine
 	if seconds > 0 {
 		least, soon = 0.85, 2*time.Second

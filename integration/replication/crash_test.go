@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -39,9 +39,10 @@ func random(size int) []byte {
 }
 
 // TestCrashes kills the owner, kills the server of the target and cuts its link while the parts of a large object are
-// sent. No part may be sent again that the server has confirmed. PHAROS_CRASHES sets the number of rounds; each has one of
+// sent. No part may be sent again that the server has confirmed. Each round has one of
 // these failures, and more than half of them kill the owner.
 func TestCrashes(t *testing.T) {
+	tier.Soak(t, 3*time.Minute, tier.AlsoSystem, tier.AlsoBench)
 	t.Parallel()
 	a, b := storetest.StartServer(t), storetest.StartServer(t)
 	parts := newRecorder(t, b.URL)
@@ -54,7 +55,7 @@ func TestCrashes(t *testing.T) {
 	n.complete()
 	at := openBucket(t, source)
 	joining := map[string]bool{} // objects whose parts the server was joining when it was killed: it may have lost them
-	for round := range soak.Number(t, "PHAROS_CRASHES", 3) {
+	for round := range tier.Size(3, 12, 90) {
 		writeObjects(t, at, round)
 		key := fmt.Sprintf("large/%d", round)
 		storetest.Upload(t, at, key, random(21*mib), 5*mib, 5*mib, 5*mib, 5*mib, mib)
@@ -93,8 +94,9 @@ func TestCrashes(t *testing.T) {
 }
 
 // TestSuspendedOwner stops the owner while it writes, until another node has taken over and copied newer objects. Then
-// the writes of the former owner arrive, and it continues. PHAROS_SUSPENSIONS sets the number of rounds of a minute.
+// the writes of the former owner arrive, and it continues. A round takes a minute.
 func TestSuspendedOwner(t *testing.T) {
+	tier.Soak(t, 3*time.Minute, tier.AlsoSystem, tier.AlsoBench)
 	t.Parallel()
 	a, b := storetest.StartServer(t), storetest.StartServer(t)
 	source, target := a.Settings(t, "source"), b.Settings(t, "target")
@@ -113,7 +115,7 @@ func TestSuspendedOwner(t *testing.T) {
 		nodes[owner].pharos("replication", "pause", "all")
 		some.until("pause", func(s status) bool { return s.State == "paused" })
 	}
-	for round := range soak.Number(t, "PHAROS_SUSPENSIONS", 1) {
+	for round := range tier.Size(1, 4, 20) {
 		owner := some.until("an owner", func(s status) bool { return s.Owner != "" }).Owner
 		former, proxy := nodes[owner], proxies[owner]
 		pause(owner)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // folderNode is a node whose directory has the same path as that of the other node, but is in its own mount namespace.
@@ -53,6 +54,7 @@ func (n folderNode) must(args ...string) string {
 }
 
 func TestFoldersAtTwoSites(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	mount, gossipKey := t.TempDir(), testkit.NewGossipKey()
 	a, b := newFolderNode(t, "a", mount), newFolderNode(t, "b", mount)

@@ -5,12 +5,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestUploadsAtTheTarget lets a service write to the copy while the node is down. When the node returns, it keeps these
 // objects, and the command of its alarm brings them to the former source.
 func TestUploadsAtTheTarget(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	server := storetest.StartServer(t)
 	source, target := server.Settings(t, "source"), server.Settings(t, "target")

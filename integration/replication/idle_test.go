@@ -1,5 +1,3 @@
-//go:build soak
-
 package replication
 
 import (
@@ -8,11 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestIdleDataset counts the requests of two nodes for 10 minutes, and then orders a run on the node that is not the owner.
 func TestIdleDataset(t *testing.T) {
+	tier.Soak(t, 11*time.Minute)
 	server := storetest.StartServer(t)
 	source, target := server.Settings(t, "source"), server.Settings(t, "target")
 	var reads, writes atomic.Int64

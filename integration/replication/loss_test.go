@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -139,14 +139,14 @@ func newBucket(t *testing.T, server *storetest.Server, name string) *source {
 }
 
 // TestLossWithinRPO destroys sources at random moments while programs write to them. On each node, the RPO must be at least
-// as long as the time whose changes are lost. PHAROS_LOSSES sets the number of sources, and PHAROS_LOSS_SECONDS the time
-// before they are destroyed.
+// as long as the time whose changes are lost.
 func TestLossWithinRPO(t *testing.T) {
+	tier.Soak(t, 3*time.Minute, tier.AlsoSystem, tier.AlsoBench)
 	t.Parallel()
 	const together = 6
 	a, b := storetest.StartServer(t), storetest.StartServer(t)
-	seconds := time.Duration(soak.Number(t, "PHAROS_LOSS_SECONDS", 2)) * time.Second
-	for left := soak.Number(t, "PHAROS_LOSSES", 2); left > 0; left -= together {
+	seconds := tier.Size(2*time.Second, 10*time.Second)
+	for left := tier.Size(2, 6, 50); left > 0; left -= together {
 		t.Run(fmt.Sprintf("%d left", left), func(t *testing.T) {
 			var sources []*source
 			for i := range min(left, together) {

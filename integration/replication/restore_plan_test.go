@@ -13,8 +13,8 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 )
 
@@ -169,6 +169,7 @@ func (s shopSite) says(text string, args ...string) {
 }
 
 func TestPlansRestoreFiles(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoSystem)
 	t.Parallel()
 	city, remote := newShop(t)
 	city.Kill()
@@ -179,7 +180,7 @@ func TestPlansRestoreFiles(t *testing.T) {
 	remote.publish("second")
 	remote.must("replication", "run", "uploads")
 	remote.latestIs("second")
-	if !soak.Long() {
+	if !tier.Long() {
 		return
 	}
 
@@ -217,10 +218,8 @@ func nextSecond() string {
 
 // The node that restores also owns the run.
 func TestRestoringNodeIsKilled(t *testing.T) {
+	tier.Soak(t, time.Minute)
 	t.Parallel()
-	if !soak.Long() {
-		t.Skip("only in make soak-replication")
-	}
 	city, remote := newShop(t)
 	remote.publish("former")
 	testkit.WriteFiles(t, remote.dir, map[string]string{"hold-stop": "", "hold-start": ""})

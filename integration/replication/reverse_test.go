@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -15,6 +16,7 @@ import (
 // TestReturningSource reverses a dataset while its source and the node there are down or frozen in the middle of a copy.
 // When they return, they must not overwrite the newer objects of their successor, and lose nothing that was not copied.
 func TestReturningSource(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	for name, failure := range map[string]struct{ fail, resume func(*node, *link) }{
 		"killed": {

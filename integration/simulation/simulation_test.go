@@ -16,7 +16,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // finding is a seed that failed.
@@ -25,10 +25,11 @@ type finding struct {
 	violation *Violation
 }
 
-// TestSchedules plays random schedules: make sim, a part of make test, 1,000 of them, make soak-sim more. With real signatures,
-// which take four fifths of the time, 50.
+// TestSchedules plays random schedules from the seed on: 1,000 with the build tag simulation, and 50 with real signatures,
+// which take four fifths of the time.
 func TestSchedules(t *testing.T) {
-	first, many := uint64(soak.Number(t, "PHAROS_SEED", 1)), uint64(soak.Number(t, "PHAROS_SCHEDULES", usual))
+	tier.Soak(t, time.Minute, tier.AlsoTest, tier.Seeded)
+	first, many := uint64(tier.Seed(t)), uint64(tier.Size(usual, 2*usual))
 	if testing.Short() {
 		many = min(many, 10)
 	}
@@ -52,18 +53,12 @@ func TestSchedules(t *testing.T) {
 				}
 				if r.Violation != nil {
 					found = append(found, finding{first + i, r.Violation})
-					if many > 5000 {
-						fmt.Printf("seed %d: %.300s\n", first+i, r.Violation)
-					}
 				}
 				total.Add(r.Count)
 				if r.Agreed > worst {
 					worst, slowest = r.Agreed, first+i
 				}
 				agreed = append(agreed, r.Agreed)
-				if n := len(agreed); many > 5000 && n%1000 == 0 {
-					fmt.Printf("%d schedules, %d violations, %.1f schedules/s\n", n, len(found), float64(n)/time.Since(begun).Seconds())
-				}
 				mu.Unlock()
 			}
 		})
@@ -81,7 +76,7 @@ func report(t *testing.T, found []finding) {
 	slices.SortFunc(found, func(a, b finding) int { return int(int64(a.seed) - int64(b.seed)) })
 	told := map[string]int{}
 	for _, f := range found {
-		if told[f.violation.Rule]++; told[f.violation.Rule] > 1 || os.Getenv("PHAROS_NOSHRINK") != "" {
+		if told[f.violation.Rule]++; told[f.violation.Rule] > 1 {
 			continue
 		}
 		short := Shrink(Generate(f.seed), func(s *Schedule) bool {
@@ -149,7 +144,7 @@ const storyMark = "---\n"
 // TestPlay plays the schedule in the file PHAROS_PLAY and tells its story.
 func TestPlay(t *testing.T) {
 	file := os.Getenv("PHAROS_PLAY")
-	s := Generate(uint64(soak.Number(t, "PHAROS_SEED", 1)))
+	s := Generate(uint64(tier.Seed(t)))
 	if file != "" {
 		text, err := os.ReadFile(file)
 		if err != nil {

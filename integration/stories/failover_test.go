@@ -11,7 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
 	"github.com/scloudstack/pharos/integration/lab/wan"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const (
@@ -29,7 +29,7 @@ type bounds struct {
 
 // allowed are the bounds that a quiet machine has to keep, where that is measured, else what a busy one keeps too.
 func allowed() bounds {
-	if soak.Long() {
+	if tier.Measuring() {
 		return bounds{median: 800 * time.Millisecond, worst: 1200 * time.Millisecond, follow: 150 * time.Millisecond}
 	}
 	return bounds{median: time.Minute, worst: time.Minute, follow: time.Minute}
@@ -38,6 +38,7 @@ func allowed() bounds {
 // TestFailover measures how long after a death each node that lives answers otherwise, and
 // how long after the vote that decides. It prints, and asserts what allowed says.
 func TestFailover(t *testing.T) {
+	tier.System(t, tier.AlsoBench)
 	t.Parallel()
 	for _, death := range []struct {
 		name string
@@ -48,12 +49,12 @@ func TestFailover(t *testing.T) {
 		{"site", (*lab.Site).Kill, mendSite},
 	} {
 		t.Run(death.name, func(t *testing.T) {
-			if !soak.Long() { // the long form needs a quiet machine
+			if !tier.Measuring() { // a benchmark needs a quiet machine
 				t.Parallel()
 			}
 			l := lab.New(t, topology())
 			var f figures
-			for range scaled().runs {
+			for range tier.Size(2, 50) {
 				l.Eventually(enough, l.Answers(shop, inA))
 				l.Eventually(enough, l.Agree())
 				pause(t)
@@ -68,10 +69,10 @@ func TestFailover(t *testing.T) {
 	}
 }
 
-// topology has the lab's usual checks, and quicker ones on the quiet machine of a soak.
+// topology has the lab's usual checks, and quicker ones on the quiet machine of a benchmark.
 func topology() lab.Topology {
 	top := lab.Default()
-	if soak.Long() {
+	if tier.Measuring() {
 		top.Check = lab.Check{Interval: 200 * time.Millisecond, Timeout: 150 * time.Millisecond, Fall: 3, Rise: 3}
 		top.Mode = wan.Precise
 	}
@@ -204,8 +205,8 @@ func (f *figures) beyond(most bounds) (list []string) {
 	return list
 }
 
-// TestASoakKeepsTheBoundsOfAQuietMachine wants each of the three to be looked at, in a soak alone.
-func TestASoakKeepsTheBoundsOfAQuietMachine(t *testing.T) {
+// TestABenchmarkKeepsTheBoundsOfAQuietMachine checks that each of the three applies, and only in a benchmark.
+func TestABenchmarkKeepsTheBoundsOfAQuietMachine(t *testing.T) {
 	ms := func(n ...time.Duration) (all []time.Duration) {
 		for _, x := range n {
 			all = append(all, x*time.Millisecond)
@@ -213,10 +214,10 @@ func TestASoakKeepsTheBoundsOfAQuietMachine(t *testing.T) {
 		return all
 	}
 	slow := figures{nodes: map[string][]time.Duration{"edge-a1": ms(100, 900, 900), "edge-b1": ms(100, 500, 1300)}, all: ms(900, 1300), votes: ms(20, 160)}
-	for value, want := range map[string]int{"": 0, "1": 3} {
-		t.Setenv("PHAROS_SOAK", value)
+	for value, want := range map[tier.Name]int{tier.SystemTesting: 0, tier.Benchmarking: 3} {
+		t.Setenv(tier.Variable, string(value))
 		if got := slow.beyond(allowed()); len(got) != want {
-			t.Errorf("PHAROS_SOAK=%q: %q, want %d", value, got, want)
+			t.Errorf("%s: %q, want %d", value, got, want)
 		}
 	}
 }

@@ -3,13 +3,18 @@ package stories
 
 import (
 	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestMain(m *testing.M) {
@@ -17,41 +22,57 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// scale is how long a test takes: as in make test, or as in make soak (PHAROS_SOAK).
-type scale struct {
-	runs                           int
-	hold, loss, flap, rejoin, dark string
+// durations are the variables of the stories, in the short and in the long form.
+var durations = []struct {
+	name        string
+	short, long time.Duration
+}{
+	{"HOLD", 5 * time.Second, time.Minute},
+	{"LOSS", 30 * time.Second, 5 * time.Minute},
+	{"FLAP", 40 * time.Second, 3 * time.Minute},
+	{"REJOIN", 3 * time.Second, 10 * time.Minute},
+	{"DARK", 4 * time.Second, 10*time.Minute + 30*time.Second},
 }
 
-func scaled() scale {
-	if soak.Long() {
-		return scale{runs: 50, hold: "1m", loss: "5m", flap: "3m", rejoin: "10m", dark: "10m30s"}
-	}
-	return scale{runs: 2, hold: "5s", loss: "30s", flap: "40s", rejoin: "3s", dark: "4s"}
-}
+// TestStories plays the stories beside this file.
+func TestStories(t *testing.T) { play(t, ".", tier.AlsoSystem) }
 
-// TestStories plays the stories beside this file, several at a time: go test -parallel.
-func TestStories(t *testing.T) { play(t, ".") }
+// TestLongStories plays the stories in the folder long. They are variants of the other stories, of the
+// nights of integration/shop, or of schedules of the simulation.
+func TestLongStories(t *testing.T) { play(t, "long") }
 
-// play plays the stories in a folder. The variables are added to the usual ones.
-func play(t *testing.T, dir string, variables ...string) {
+// play plays each story in a folder as a scenario, several at a time.
+func play(t *testing.T, dir string, options ...tier.Option) {
 	t.Parallel()
-	s := scaled()
-	lab.ScenariosSideBySide(t, dir, lab.Default(), append(variables,
-		"HOLD="+s.hold, "LOSS="+s.loss, "FLAP="+s.flap, "REJOIN="+s.rejoin, "DARK="+s.dark, "SEED="+strconv.Itoa(seed(t)))...)
+	lab.EachScenario(t, dir, func(t *testing.T, file, text string) {
+		usual, variables := 30*time.Second, []string{"SEED=" + strconv.Itoa(tier.Seed(t))}
+		for _, d := range durations {
+			variables = append(variables, d.name+"="+tier.Size(d.short, d.long).String())
+			if d.name != "REJOIN" { // a setting, for which $DARK waits
+				usual += time.Duration(strings.Count(text, "$"+d.name)) * d.long
+			}
+		}
+		marks := slices.Clone(options)
+		if strings.Contains(text, "$SEED") {
+			marks = append(marks, tier.Seeded)
+		}
+		tier.Soak(t, usual, marks...)
+		t.Parallel()
+		if strings.Contains(text, "$SKEWED") {
+			variables = append(variables, "SKEWED="+skewed(t))
+		}
+		lab.Scenario(t, file, lab.Default(), variables...)
+	})
 }
 
-// seed is that of the lines' chances; $PHAROS_SEED repeats a run's.
-func seed(t *testing.T) int {
+// skewed builds a pharos whose clock may be off.
+func skewed(t *testing.T) string {
 	t.Helper()
-	text := os.Getenv("PHAROS_SEED")
-	if text == "" {
-		text = strconv.Itoa(os.Getpid())
+	program := filepath.Join(t.TempDir(), "pharos-skewed")
+	build := exec.Command("go", "build", "-ldflags=-w", "-tags", "skew", "-o", program, "../../cmd/pharos")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", build, err, out)
 	}
-	n, err := strconv.Atoi(text)
-	if err != nil {
-		t.Fatalf("PHAROS_SEED=%q: expected a number", text)
-	}
-	t.Logf("PHAROS_SEED=%d", n)
-	return n
+	return program
 }

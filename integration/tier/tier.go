@@ -31,6 +31,7 @@ const (
 	SystemTesting Name = "test-system"
 	Soaking       Name = "soak"
 	Benchmarking  Name = "bench"
+	Packaging     Name = "test-packages"
 	Listing       Name = "list"
 )
 
@@ -49,6 +50,7 @@ type Mark struct {
 	Duration time.Duration `json:",omitzero"` // usual in soak, on two cores
 	Seeded   bool          `json:",omitzero"`
 	Alone    bool          `json:",omitzero"`
+	Peer     string        `json:",omitzero"`
 }
 
 // Option adds to the Mark of a scenario.
@@ -60,29 +62,28 @@ func AlsoTest(m *Mark) { m.Tiers = append(m.Tiers, Testing) }
 // AlsoSystem runs the short form of a scenario in 'make test-system'.
 func AlsoSystem(m *Mark) { m.Tiers = append(m.Tiers, SystemTesting) }
 
-// AlsoBench runs a scenario in 'make bench', where it checks its limits on speed.
+// AlsoBench runs the series of a test in 'make bench', where it checks its limits on speed.
 func AlsoBench(m *Mark) { m.Tiers = append(m.Tiers, Benchmarking) }
 
 // Seeded marks a scenario that calls Seed. Soak repeats it with new seeds.
 func Seeded(m *Mark) { m.Seeded = true }
 
-// Alone marks a scenario that needs the whole machine. Soak starts no other beside it.
+// Alone marks a test that needs the whole machine. The runner starts no other beside it.
 func Alone(m *Mark) { m.Alone = true }
 
+// Needs marks a scenario with a peer that Debian lacks. The runner first fetches it with its script in integration/peers.
+func Needs(peer string) Option { return func(m *Mark) { m.Peer = peer } }
+
 // System marks a test of 'make test-system'. It runs as root, in a Debian with all peers.
-func System(t testing.TB) {
+func System(t testing.TB, options ...Option) {
 	t.Helper()
-	Mark{Tiers: []Name{SystemTesting}}.apply(t)
+	Mark{Tiers: []Name{SystemTesting}}.apply(t, options...)
 }
 
 // Soak marks a scenario of 'make soak', which runs where System does.
 func Soak(t testing.TB, usual time.Duration, options ...Option) {
 	t.Helper()
-	m := Mark{Tiers: []Name{Soaking}, Duration: usual}
-	for _, add := range options {
-		add(&m)
-	}
-	m.apply(t)
+	Mark{Tiers: []Name{Soaking}, Duration: usual}.apply(t, options...)
 }
 
 // Bench marks a measurement of 'make bench', which runs where System does.
@@ -91,10 +92,19 @@ func Bench(t testing.TB) {
 	Mark{Tiers: []Name{Benchmarking}}.apply(t)
 }
 
-func (m Mark) apply(t testing.TB) {
+// Packages marks a test of 'make test-packages'. It needs the files of a release, and a Debian mirror.
+func Packages(t testing.TB) {
 	t.Helper()
+	Mark{Tiers: []Name{Packaging}}.apply(t)
+}
+
+func (m Mark) apply(t testing.TB, options ...Option) {
+	t.Helper()
+	for _, add := range options {
+		add(&m)
+	}
 	now := Current()
-	if known := []Name{Testing, SystemTesting, Soaking, Benchmarking, Listing}; !slices.Contains(known, now) {
+	if known := []Name{Testing, SystemTesting, Soaking, Benchmarking, Packaging, Listing}; !slices.Contains(known, now) {
 		t.Fatalf("%s: found %q, expected one of %q", Variable, now, known)
 	}
 	if slices.Contains(m.Tiers, now) {
@@ -118,10 +128,14 @@ func Long() bool { return Current() == Soaking || Measuring() }
 // Measuring reports whether the machine does nothing else, so that limits on speed apply.
 func Measuring() bool { return Current() == Benchmarking }
 
-// Size returns the size of the short or the long form.
-func Size[T any](short, long T) T {
-	if Long() {
-		return long
+// Size returns the size of the short form, of the form in soak, or of the series in a benchmark.
+// Without a third size, a benchmark has that of soak.
+func Size[T any](short, soak T, bench ...T) T {
+	switch {
+	case Measuring() && len(bench) > 0:
+		return bench[0]
+	case Long():
+		return soak
 	}
 	return short
 }

@@ -1,5 +1,3 @@
-//go:build soak
-
 package alert
 
 import (
@@ -11,10 +9,12 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
 func TestRealAlertmanager(t *testing.T) {
+	tier.System(t)
 	dir, address := t.TempDir(), testkit.FreeAddress(t).String()
 	testkit.WriteFiles(t, dir, map[string]string{"config.yml": "route: {receiver: none}\nreceivers: [{name: none}]\n"})
 	start := func() (stop func()) {

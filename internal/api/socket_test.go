@@ -16,6 +16,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestSocketIsOpenToItsGroup(t *testing.T) {
@@ -134,9 +136,15 @@ func TestUnixRoles(t *testing.T) {
 	}
 }
 
-// TestOtherUsersOverTheSocket sends requests as other users if it runs as root, otherwise as the
-// node's own user.
+func TestOwnUserOverTheSocket(t *testing.T) {
+	s := serve(t, Config{Socket: filepath.Join(shortDir(t), "s"), Groups: Grants{Read: []string{"4001"}}}, &recorded{})
+	if code, body := requestAs(t, s.cfg.Socket, -1, 0, "GET /v1/status", ""); code != 200 {
+		t.Fatalf("%d %s", code, body)
+	}
+}
+
 func TestOtherUsersOverTheSocket(t *testing.T) {
+	tier.System(t)
 	const reader, operator, stranger = 4001, 4002, 4009
 	b := &recorded{}
 	dir := shortDir(t)
@@ -144,12 +152,6 @@ func TestOtherUsersOverTheSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := serve(t, Config{Socket: filepath.Join(dir, "s"), Groups: Grants{Read: []string{"4001"}, Operate: []string{"4002"}}}, b)
-	if os.Geteuid() != 0 {
-		if code, body := requestAs(t, s.cfg.Socket, -1, 0, "GET /v1/status", ""); code != 200 {
-			t.Fatalf("%d %s", code, body)
-		}
-		return
-	}
 	const order = `{"kind":"drain","key":"site/city-a","reason":"test"}`
 	for _, tt := range []struct {
 		name     string

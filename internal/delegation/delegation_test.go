@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -45,6 +46,7 @@ signed   IN DS  815 13 2 E2D3C916F6DEEAC73294E8268FB5885044A833FC5459588F4A9184C
 `
 
 func TestAgainstKnot(t *testing.T) {
+	tier.System(t)
 	resolver := startKnot(t, map[string]string{"example": parentZone})
 	r := Resolver{Address: resolver, Port: resolver.Port()}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

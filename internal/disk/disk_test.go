@@ -19,6 +19,7 @@ import (
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -414,9 +415,7 @@ func inNamespace(t *testing.T, name string) {
 // A full disk rejects orders with a reason, keeps its contents, and accepts orders again once
 // there is room.
 func TestDiskFull(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	if !inNamespaceOf(t.Name()) {
 		inNamespace(t, t.Name())
 		return

@@ -14,6 +14,7 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -57,6 +58,7 @@ func threadStatus(t *testing.T, field string) map[string]bool {
 }
 
 func TestDropPrivileges(t *testing.T) {
+	tier.System(t)
 	// As root of a user namespace, where the test is not run by root.
 	var attr *syscall.SysProcAttr
 	if os.Getuid() != 0 {
@@ -117,6 +119,7 @@ func TestDropPrivileges(t *testing.T) {
 
 // The process of an ordinary user has no privileges to drop, and must start too.
 func TestDropPrivilegesWithoutRoot(t *testing.T) {
+	tier.System(t)
 	if !inside(t.Name()) {
 		attr := &syscall.SysProcAttr{}
 		if os.Getuid() == 0 {
@@ -147,6 +150,7 @@ func TestDropPrivilegesWithoutRoot(t *testing.T) {
 // A node of root keeps the privileges that it needs: for low ports, including those that a reload
 // adds, for icmp checks, its data folder and its socket.
 func TestNodeWithDroppedPrivileges(t *testing.T) {
+	tier.System(t)
 	var attr *syscall.SysProcAttr
 	if os.Getuid() != 0 {
 		attr = &syscall.SysProcAttr{

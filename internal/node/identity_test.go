@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestIdentityIsMadeOnceAndRead(t *testing.T) {
@@ -101,6 +102,7 @@ func TestIdentityThatIsRefused(t *testing.T) {
 // TestIdentityBelongsToTheFoldersOwner matters where root makes the key of a
 // node that runs as another user.
 func TestIdentityBelongsToTheFoldersOwner(t *testing.T) {
+	tier.System(t)
 	dir := t.TempDir()
 	want := os.Geteuid()
 	if want == 0 {

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
@@ -133,6 +134,7 @@ func moreServices(count, port int, sites ...string) string {
 }
 
 func TestMetricsOfManyServices(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	const services = 100
 	r := newRig(t)

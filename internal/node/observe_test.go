@@ -14,6 +14,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -75,6 +76,7 @@ func TestObserveBesideAnotherNode(t *testing.T) {
 
 // Knot serves the same zone with static addresses, as a site does before it moves.
 func TestObserveBesideKnot(t *testing.T) {
+	tier.System(t)
 	dir := t.TempDir()
 	zone := strings.Replace(rigZone, "%d", "1", 1)
 	zone = strings.Replace(zone, "%s", "www IN A "+addrA+"\nwww IN A "+addrB+"\n", 1)

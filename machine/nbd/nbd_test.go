@@ -20,6 +20,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -45,6 +47,7 @@ func listen(t *testing.T) (l *net.UnixListener, socket string) {
 }
 
 func TestClientReadsFromQEMU(t *testing.T) {
+	tier.System(t)
 	const size, far = 1 << 40, 900 << 30
 	image, socket := filepath.Join(t.TempDir(), "image"), filepath.Join(t.TempDir(), "s")
 	run(t, "qemu-img", "create", "-f", "qcow2", image, "1T")
@@ -143,6 +146,7 @@ func startServer(t *testing.T, exports map[string]Export) (socket string) {
 }
 
 func TestServerForPeers(t *testing.T) {
+	tier.System(t)
 	d := &thin{size: 3<<20 + 512}
 	socket := startServer(t, map[string]Export{"vda": d})
 	uri := "nbd+unix:///vda?socket=" + socket
@@ -167,6 +171,7 @@ func TestServerForPeers(t *testing.T) {
 }
 
 func TestBlockPullSkipsHoles(t *testing.T) {
+	tier.System(t)
 	d := &thin{size: 1 << 30}
 	uri, image := "nbd+unix:///vda?socket="+startServer(t, map[string]Export{"vda": d}), filepath.Join(t.TempDir(), "image")
 	run(t, "qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", uri, image)

@@ -1,14 +1,16 @@
 package decide
 
 import (
+	"flag"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/policy"
-
 	"pgregory.net/rapid"
+
+	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/policy"
 )
 
 // genMesh returns a cluster of two to four sites with one to three nodes each.
@@ -157,6 +159,13 @@ func checkAgreed(t *rapid.T, m *mesh) {
 }
 
 func TestMeshProperties(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoTest, tier.Seeded)
+	checks := flag.Lookup("rapid.checks").Value // a mesh takes far longer than the cases of other properties
+	usual := checks.String()
+	t.Cleanup(func() { _ = checks.Set(usual) })
+	if err := checks.Set(tier.Size("20", "100")); err != nil {
+		t.Fatal(err)
+	}
 	rapid.Check(t, func(t *rapid.T) {
 		m := genMesh(t)
 		for _, n := range m.all() {

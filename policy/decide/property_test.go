@@ -11,11 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/policy"
-
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
+
+	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/policy"
 )
 
 // world is a random configuration under random events, with the data that a node would have on
@@ -410,6 +411,7 @@ func (w *world) checkEntriesAlone() {
 }
 
 func TestProperties(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	rapid.Check(t, func(t *rapid.T) {
 		w := &world{t: t, cfg: genConfig(t), now: epochStart, disk: map[policy.EntryKey]policy.Entry{}, health: map[policy.TargetID]policy.HealthEntry{}}
 		s, fx := Start(w.cfg, Stored{}, w.now)

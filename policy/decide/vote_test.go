@@ -6,10 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/policy"
-
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/policy"
 )
 
 func genVote(t *rapid.T) Vote {
@@ -35,6 +36,7 @@ func genVote(t *rapid.T) Vote {
 }
 
 func TestVoteRoundTrip(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	rapid.Check(t, func(t *rapid.T) {
 		v := genVote(t)
 		got, err := DecodeVote(EncodeVote(v))

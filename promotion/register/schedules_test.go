@@ -7,15 +7,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
 // TestSchedules lets owners claim and release a register under random faults. No two claims may
 // conflict, and after a repair all voters must be in one group with a leader.
 func TestSchedules(t *testing.T) {
-	first := soak.Number(t, "PHAROS_SEED", 1)
-	for i := range soak.Number(t, "PHAROS_SCHEDULES", 5) {
+	tier.Soak(t, time.Minute, tier.AlsoTest, tier.Seeded)
+	first := tier.Seed(t)
+	for i := range tier.Size(20, 200) {
 		t.Run(fmt.Sprint("seed ", first+i), func(t *testing.T) {
 			w := newWorld(t, uint64(first+i), []string{"abc", "abcde"}[(first+i)%2])
 			h := &history{w: w, open: map[uint64]operation{}}

@@ -16,6 +16,7 @@ import (
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
 )
@@ -169,6 +170,7 @@ func TestPiecesHaveBoundedMemory(t *testing.T) {
 
 // TestFingerprintIsNoKey runs the documented command.
 func TestFingerprintIsNoKey(t *testing.T) {
+	tier.System(t)
 	l, _, keyFile := newLog(t)
 	command := regexp.MustCompile("<!-- fingerprint -->\n```\n(.*)").FindSubmatch(must(os.ReadFile("../../docs/recovery.md")))[1]
 	out := must(exec.Command("bash", "-ec", strings.ReplaceAll(string(command), "/etc/pharos/recovery.key", keyFile)).Output())

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func streamName(name string) string {
@@ -32,6 +34,7 @@ func unpacked(t *testing.T, stream string) (string, error) {
 }
 
 func TestStreamsAreUnpackedAsByMbstream(t *testing.T) {
+	tier.System(t)
 	file := func(name, text string) string { return streamPayload(name, 0, text) + streamChunk("E", name) }
 	stream := file("again", "the first text") + strings.Replace(file("again", "new"), "\x00P", "\x02P", 1) +
 		file("old", "moved") + streamChunk("R", "old") + streamName("new") + file("gone", "x") + streamChunk("D", "gone") +

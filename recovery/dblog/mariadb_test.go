@@ -12,15 +12,14 @@ import (
 	"filippo.io/age"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
 )
 
 // TestFullDisk expects that the log is no longer copied to a disk that is almost full, while it can't be stored.
 func TestFullDisk(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs root")
-	}
+	tier.System(t)
 	disk := t.TempDir()
 	if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=16m", "tmpfs", disk).CombinedOutput(); err != nil {
 		t.Fatalf("mount: %v: %s", err, out)

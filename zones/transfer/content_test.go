@@ -12,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 	"pgregory.net/rapid"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -77,6 +78,7 @@ func (z secondaryZone) apply(t fataler, transfer []dns.RR) {
 // TestIncrementalTransfers changes records, steered names, answers, keys and days. An IXFR from each
 // version must lead to the newest one, and digests must be equal exactly for equal records.
 func TestIncrementalTransfers(t *testing.T) {
+	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
 	var keys []*zones.Key
 	for range 2 {
 		keys = append(keys, must(zones.GenerateKey(origin, t.TempDir(), dns.ED25519))(t))

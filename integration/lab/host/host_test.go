@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -31,6 +33,7 @@ func newHost(t *testing.T, name string) *Host {
 }
 
 func TestTwoHostsReachEachOther(t *testing.T) {
+	tier.System(t)
 	a, b := newHost(t, "a"), newHost(t, "b")
 	ends := [2]End{{a, "left"}, {b, "right"}}
 	addresses := [2]netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.99.0.1")}
@@ -82,6 +85,7 @@ func TestTwoHostsReachEachOther(t *testing.T) {
 // TestNoThreadStaysInANamespace looks at all threads of this process after many
 // were in one, the first thread among them if it was free.
 func TestNoThreadStaysInANamespace(t *testing.T) {
+	tier.System(t)
 	h := newHost(t, "a")
 	for range 50 {
 		if err := h.Do(func() error { return nil }); err != nil {
@@ -112,6 +116,7 @@ func TestNoThreadStaysInANamespace(t *testing.T) {
 }
 
 func TestProcess(t *testing.T) {
+	tier.System(t)
 	h := newHost(t, "a")
 	p, err := h.Start(exec.Command("sleep", "60"))
 	if err != nil {
@@ -139,6 +144,7 @@ func TestProcess(t *testing.T) {
 }
 
 func TestWrongWishesAreNamed(t *testing.T) {
+	tier.System(t)
 	h := newHost(t, "a")
 	for _, tt := range []struct {
 		err  error
@@ -158,6 +164,7 @@ func TestWrongWishesAreNamed(t *testing.T) {
 // TestNamespaceIsNoOther makes namespaces until the kernel gives one the inode of one that
 // has ended: it is another all the same.
 func TestNamespaceIsNoOther(t *testing.T) {
+	tier.System(t)
 	seen := map[uint64]Namespace{}
 	for begun := time.Now(); time.Since(begun) < 20*time.Second; {
 		h, err := New("one of many")

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // victimVariable says how a process of this test ends that has a lab.
@@ -43,6 +45,7 @@ func beVictim(how string) {
 }
 
 func TestNothingIsLeft(t *testing.T) {
+	tier.System(t)
 	for _, how := range []string{"panic", "kill"} {
 		t.Run(how, func(t *testing.T) {
 			runtime.LockOSThread() // whose end is the victim's, see Pdeathsig
@@ -83,6 +86,7 @@ func TestNothingIsLeft(t *testing.T) {
 }
 
 func TestTwoLabsSideBySide(t *testing.T) {
+	tier.System(t)
 	one, two := New(t, solo()), New(t, solo())
 	for _, l := range []*Lab{one, two} {
 		l.Eventually(10*time.Second, l.Answers(steered, "203.0.113.10"))

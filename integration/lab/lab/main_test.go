@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestMain(m *testing.M) {
@@ -33,6 +35,7 @@ func bare() Topology {
 const steered = "www.shop.example."
 
 func TestSoloNodesFollowTheirProbes(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	l := New(t, solo())
 	l.Eventually(10*time.Second, l.Answers(steered, "203.0.113.10"))

@@ -10,9 +10,12 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestNode(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
 	topology := solo()
 	topology.Sites = topology.Sites[:1]
@@ -100,6 +103,7 @@ services:
 
 // TestDisk fills the disk of a node, and makes it read-only.
 func TestDisk(t *testing.T) {
+	tier.System(t)
 	topology := solo()
 	topology.Sites, topology.Links = topology.Sites[:1], nil
 	topology.Disk = 4 << 20
@@ -151,6 +155,7 @@ func lastChange(w *Watch, want string) error {
 }
 
 func TestTopologyIsChecked(t *testing.T) {
+	tier.System(t)
 	for _, tt := range []struct {
 		name   string
 		change func(*Topology)
@@ -175,6 +180,7 @@ func TestTopologyIsChecked(t *testing.T) {
 }
 
 func TestPaths(t *testing.T) {
+	tier.System(t)
 	top := Default()
 	cut := func(names ...string) func(string) bool {
 		return func(link string) bool { return !strings.Contains(strings.Join(names, " "), link) }

@@ -5,27 +5,36 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// Scenarios plays all stories of a folder (*.txt), one after the other, each on
-// a lab of its own that starts from a topology. Variables, NAME=VALUE, stand in
-// the stories as $NAME.
-func Scenarios(t *testing.T, dir string, start Topology, variables ...string) {
+// EachScenario starts a subtest for each story of a folder (*.txt), with its path and its text.
+func EachScenario(t *testing.T, dir string, test func(t *testing.T, file, text string)) {
 	t.Helper()
-	PlayAll(&testT{T: t}, testscript.Params{Dir: dir}, start, variables...)
+	files, err := filepath.Glob(filepath.Join(dir, "*.txt"))
+	if len(files) == 0 {
+		t.Fatalf("found no story in %s: %v", dir, err)
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { test(t, file, string(text)) })
+	}
 }
 
-// ScenariosSideBySide is Scenarios with several labs at a time, as many as go test
-// -parallel says: for stories that mostly wait.
-func ScenariosSideBySide(t *testing.T, dir string, start Topology, variables ...string) {
+// Scenario plays a story on a lab of its own that starts from a topology. Variables, NAME=VALUE,
+// stand in the story as $NAME.
+func Scenario(t *testing.T, file string, start Topology, variables ...string) {
 	t.Helper()
-	PlayAll(&testT{T: t, sideBySide: true}, testscript.Params{Dir: dir}, start, variables...)
+	PlayAll(testT{t}, testscript.Params{Files: []string{file}}, start, variables...)
 }
 
-// PlayAll is Scenarios for other than tests, and for single files.
+// PlayAll is Scenario for other than tests, and for several files.
 func PlayAll(t testscript.T, p testscript.Params, start Topology, variables ...string) {
 	type stageKey struct{}
 	p.Cmds = map[string]func(*testscript.TestScript, bool, []string){}
@@ -63,20 +72,9 @@ func PlayAll(t testscript.T, p testscript.Params, start Topology, variables ...s
 	testscript.RunT(t, p)
 }
 
-// testT plays stories one after the other unless it is told otherwise: side by side
-// they wait for each other's processors.
-type testT struct {
-	*testing.T
-	sideBySide bool
-}
+// testT plays a story in the test itself, without a further subtest.
+type testT struct{ *testing.T }
 
-func (t *testT) Parallel() {
-	if t.sideBySide {
-		t.T.Parallel()
-	}
-}
-
-func (t *testT) Verbose() bool { return testing.Verbose() }
-func (t *testT) Run(name string, f func(testscript.T)) {
-	t.T.Run(name, func(part *testing.T) { f(&testT{part, t.sideBySide}) })
-}
+func (t testT) Parallel()                          {}
+func (t testT) Verbose() bool                      { return testing.Verbose() }
+func (t testT) Run(_ string, f func(testscript.T)) { f(t) }

@@ -5,11 +5,17 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestScenarios(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
-	ScenariosSideBySide(t, "testdata", Default())
+	EachScenario(t, "testdata", func(t *testing.T, file, _ string) {
+		t.Parallel()
+		Scenario(t, file, Default())
+	})
 }
 
 // TestEveryWordIsTold wants every word in a story of testdata, so that each is known to work.
@@ -23,6 +29,7 @@ func TestEveryWordIsTold(t *testing.T) {
 }
 
 func TestLinesThatSayNothing(t *testing.T) {
+	tier.System(t)
 	topology := bare()
 	topology.Sites = topology.Sites[:2]
 	topology.Links = topology.Links[:1]

@@ -15,6 +15,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/lab/wan"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // between sends datagrams from the clients of one site to those of another.
@@ -64,6 +65,7 @@ func wantRate(t *testing.T, arrivals []Arrival, every time.Duration) {
 
 // TestWire holds every impairment to what it really does to datagrams.
 func TestWire(t *testing.T) {
+	tier.System(t)
 	l := New(t, bare())
 	dwdm := l.Link("dwdm")
 	steady := Load{Count: 300, Every: time.Millisecond}
@@ -162,6 +164,7 @@ func TestWire(t *testing.T) {
 // TestTCPThroughAWire carries what offloads would spoil: more than a segment,
 // both ways.
 func TestTCPThroughAWire(t *testing.T) {
+	tier.System(t)
 	l := New(t, bare())
 	a, b := l.Site("city-a"), l.Site("city-b")
 	listener, err := b.Clients().Listen("tcp4", netip.AddrPortFrom(b.spec.clients(), 9000).String())
@@ -213,6 +216,7 @@ func reaches(t *testing.T, from *host.Host, to netip.Addr) error {
 }
 
 func TestWays(t *testing.T) {
+	tier.System(t)
 	for _, reroute := range []bool{false, true} {
 		t.Run(fmt.Sprintf("reroute %t", reroute), func(t *testing.T) {
 			topology := bare()
@@ -241,6 +245,7 @@ func TestWays(t *testing.T) {
 
 // TestSiteWires cuts what hangs at one site: its uplink, its balancers, a node.
 func TestSiteWires(t *testing.T) {
+	tier.System(t)
 	l := New(t, bare())
 	s := l.Site("city-a")
 	n := s.Nodes()[0]
@@ -294,6 +299,7 @@ func TestSiteWires(t *testing.T) {
 // TestPreciseMode is TestWire's first case by the better mode, two nodes a site. Where the host denies
 // real-time scheduling it is coarse mode, with the reason in the log.
 func TestPreciseMode(t *testing.T) {
+	tier.System(t)
 	topology := bare().WithNodes(2)
 	topology.Mode = wan.Precise
 	l := New(t, topology)

@@ -6,11 +6,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestHostDeniesPriority runs on a thread without CAP_SYS_NICE, as some hosts give root: the emulator
 // uses coarse mode and names the reason.
 func TestHostDeniesPriority(t *testing.T) {
+	tier.System(t)
 	e := emulator{mode: Precise}
 	var warnings strings.Builder
 	done := make(chan error, 1)
