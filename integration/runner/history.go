@@ -1,0 +1,143 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// historyFile has a line for each run of a scenario. It is committed.
+const historyFile = "integration/soak/results.tsv"
+
+const historyHeader = "date\tcommit\tscenario\tseed\tseconds\tload\tresult\tviolations\trules\n"
+
+// staleAfter is the age at which a result no longer counts.
+const staleAfter = 14 * 24 * time.Hour
+
+// entry is a line of the history.
+type entry struct {
+	date     time.Time // of the end
+	commit   string
+	scenario string
+	seed     int
+	took     time.Duration
+	load     float64 // of the machine in the last minute of the run
+	verdict  verdict
+
+	// Only the nights of the shop have these: the number of false statements, and how often each
+	// rule of the judge applied, as in "up/outage=3 loss/lag=0".
+	violations, rules string
+}
+
+func (e entry) String() string {
+	line := fmt.Sprintf("%s\t%s\t%s\t%d\t%.0f\t%.1f\t%s\t%s\t%s", e.date.UTC().Format(time.RFC3339), e.commit, e.scenario, e.seed, e.took.Seconds(), e.load, e.verdict, e.violations, e.rules)
+	return strings.TrimRight(line, "\t") + "\n"
+}
+
+// history has all entries, the oldest first.
+type history []entry
+
+// readHistory returns the entries of a file, and none if it does not exist.
+func readHistory(path string) (h history, err error) {
+	text, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	number := 0
+	for line := range strings.Lines(string(text)) {
+		if number++; line == historyHeader {
+			continue
+		}
+		f := append(strings.Split(strings.TrimSuffix(line, "\n"), "\t"), make([]string, 8)...)
+		e := entry{commit: f[1], scenario: f[2], verdict: verdict(f[6]), violations: f[7], rules: f[8]}
+		var errs [4]error
+		e.date, errs[0] = time.Parse(time.RFC3339, f[0])
+		e.seed, errs[1] = strconv.Atoi(f[3])
+		e.took, errs[2] = time.ParseDuration(f[4] + "s")
+		e.load, errs[3] = strconv.ParseFloat(f[5], 64)
+		if errors.Join(errs[:]...) != nil || !slices.Contains([]verdict{passed, failed, inconclusive}, e.verdict) {
+			return nil, fmt.Errorf("%s:%d: found %q, expected the columns %q", path, number, line, historyHeader)
+		}
+		h = append(h, e)
+	}
+	slices.SortStableFunc(h, func(a, b entry) int { return a.date.Compare(b.date) }) // a merge may have mixed them
+	return h, nil
+}
+
+// appendEntry adds a line to a file, which it creates if necessary.
+func appendEntry(path string, e entry) error {
+	text := e.String()
+	if _, err := os.Stat(path); err != nil {
+		text = historyHeader + text
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(text)
+	return errors.Join(err, f.Close())
+}
+
+// last returns the newest entry of a scenario, or the zero entry if it never ran.
+func (h history) last(scenario string) (last entry) {
+	for _, e := range h {
+		if e.scenario == scenario {
+			last = e
+		}
+	}
+	return last
+}
+
+// open returns the runs of a scenario that did not pass, unless the same seed has passed since.
+// A pass with another seed says nothing about them.
+func (h history) open(scenario string) (open []entry) {
+	for _, e := range h {
+		if e.scenario == scenario {
+			open = slices.DeleteFunc(open, func(former entry) bool { return former.seed == e.seed })
+			if e.verdict != passed {
+				open = append(open, e)
+			}
+		}
+	}
+	return open
+}
+
+// problems returns a line for each reason why a scenario must run.
+func (h history) problems(scenario string, now time.Time) (lines []string) {
+	for _, e := range h.open(scenario) {
+		lines = append(lines, fmt.Sprintf("%-13s %s (seed %d, commit %s, %s)", e.verdict, scenario, e.seed, e.commit, e.date.Format(time.DateOnly)))
+	}
+	switch last := h.last(scenario); {
+	case last.date.IsZero():
+		lines = append(lines, fmt.Sprintf("%-13s %s", "never ran", scenario))
+	case len(lines) == 0 && now.Sub(last.date) > staleAfter:
+		lines = append(lines, fmt.Sprintf("%-13s %s (%s)", "too old", scenario, last.date.Format(time.DateOnly)))
+	}
+	return lines
+}
+
+// nights returns how many nights since a time were judged, how many of them had no false statement,
+// and the rules that applied in none of them.
+func (h history) nights(since time.Time) (judged, truthful int, unused []string) {
+	applied := map[string]bool{}
+	for _, e := range h {
+		if e.violations == "" || e.date.Before(since) {
+			continue
+		}
+		if judged++; e.violations == "0" {
+			truthful++
+		}
+		for _, field := range strings.Fields(e.rules) {
+			rule, count, _ := strings.Cut(field, "=")
+			applied[rule] = applied[rule] || count != "0"
+		}
+	}
+	maps.DeleteFunc(applied, func(_ string, did bool) bool { return did })
+	return judged, truthful, slices.Sorted(maps.Keys(applied))
+}

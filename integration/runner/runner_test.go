@@ -1,0 +1,153 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
+)
+
+// TestVerdicts runs real tests that end in every way.
+func TestVerdicts(t *testing.T) {
+	r := &runner{top: testkit.Path(t, "."), logs: t.TempDir()}
+	program := filepath.Join(t.TempDir(), "endings.test")
+	if err := command(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-w", "-o", program, "./testdata/endings").Run(); err != nil {
+		t.Fatal(err)
+	}
+	for test, want := range map[string]verdict{
+		"Passes":                 passed,
+		"Passes|InAnotherTier":   passed,
+		"InAnotherTier":          failed, // nothing has run
+		"NoSuchTest":             failed,
+		"Passes|Skips":           failed,
+		"Fails":                  failed,
+		"Passes|Crashes":         failed,
+		"LateWithoutStall":       failed,
+		"LateDuringStall":        inconclusive,
+		"LaterThanTheStall":      failed,
+		"LateAndLostData":        failed,
+		"WaitsDuringStall":       inconclusive,
+		"WaitsWithoutStall":      failed,
+		"FinalErrorDuringStall":  failed,
+		"LostDataBeforeTheStall": failed,
+	} {
+		j := job{log: test, tier: tier.Testing, command: testCommand(nil, ".", program, "-test.run=^Test("+test+")$")}
+		results, _ := r.start(t.Context(), j, rejectSkips)
+		if found := judge(results); found != want {
+			t.Errorf("%s: found %s, expected %s\n%s", test, found, want, describe(test, results))
+		}
+	}
+}
+
+func TestMarksAreFoundThroughFunctions(t *testing.T) {
+	top := t.TempDir()
+	testkit.WriteFiles(t, top, map[string]string{"part/a_test.go": `package part
+func TestPlain(t *testing.T)  { tier.Seed(t); again(t) }
+func again(t *testing.T)      { again(t) }
+func TestDirect(t *testing.T) { tier.System(t) }
+func TestTable(t *testing.T)  { t.Run("a", scenario) }
+func FuzzIt(f *testing.F)     {}`, "part/b_test.go": `package part
+func scenario(t *testing.T) { tier.Soak(t, time.Minute) }`})
+	sources, err := readSources(top)
+	want := map[string]source{"part": {marked: []string{"TestDirect", "TestTable"}, fuzzers: []string{"FuzzIt"}}}
+	if diff := cmp.Diff(want, sources, cmp.AllowUnexported(source{})); err != nil || diff != "" {
+		t.Errorf("%v\n%s", err, diff)
+	}
+}
+
+var today = time.Date(2030, 3, 20, 0, 0, 0, 0, time.UTC)
+
+// past returns a history of lines "DAYS-AGO SCENARIO SEED RESULT [VIOLATIONS RULES]", after a trip through its file.
+func past(t *testing.T, lines ...string) history {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "results.tsv")
+	for _, line := range lines {
+		var e entry
+		var days int
+		_, _ = fmt.Sscan(line, &days, &e.scenario, &e.seed, &e.verdict, &e.violations, &e.rules)
+		e.date, e.commit, e.rules = today.AddDate(0, 0, -days), "abc", strings.ReplaceAll(e.rules, ",", " ")
+		if err := appendEntry(path, e); err != nil {
+			t.Fatal(err)
+		}
+	}
+	h, err := readHistory(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return h
+}
+
+func TestProblems(t *testing.T) {
+	h := past(t, "3 fixed 1 fail", "2 fixed 1 pass", "2 seeded 7 fail", "1 seeded 8 pass", "15 old 1 pass", "1 stalled 1 inconclusive")
+	var found []string
+	for _, name := range []string{"fixed", "seeded", "old", "stalled", "new"} {
+		found = append(found, h.problems(name, today)...)
+	}
+	want := []string{
+		"fail          seeded (seed 7, commit abc, 2030-03-18)",
+		"too old       old (2030-03-05)",
+		"inconclusive  stalled (seed 1, commit abc, 2030-03-19)",
+		"never ran     new",
+	}
+	if diff := cmp.Diff(want, found); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestNights(t *testing.T) {
+	h := past(t, "20 old 1 pass 0 a=1,b=1", "2 first 1 pass 0 a=3,b=0", "1 second 1 fail 2 a=0,b=0", "1 other 1 pass")
+	if judged, truthful, unused := h.nights(today.Add(-staleAfter)); judged != 2 || truthful != 1 || !slices.Equal(unused, []string{"b"}) {
+		t.Errorf("found %d of %d and the unused rules %q, expected 1 of 2 and b", truthful, judged, unused)
+	}
+}
+
+func TestDamagedHistory(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "results.tsv")
+	if err := os.WriteFile(path, []byte(historyHeader+"<<<<<<< HEAD\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := readHistory(path); err == nil || !strings.Contains(err.Error(), `results.tsv:2: found "<<<<<<< HEAD\n"`) {
+		t.Errorf("found %v, expected the line", err)
+	}
+}
+
+func TestOrderOfSoak(t *testing.T) {
+	h := past(t, "1 recent 1 pass", "9 old 1 pass", "0 broken 77 fail")
+	var scenarios []scenario
+	for _, name := range []string{"recent", "old", "new", "broken"} {
+		scenarios = append(scenarios, scenario{name: name, usual: time.Minute, seeded: name == "broken"})
+	}
+	q := newQueue(append(scenarios, scenario{name: "too long", usual: 2 * time.Hour}), h, false)
+	var order []string
+	for turn, more := q.next(time.Hour); more; turn, more = q.next(time.Hour) {
+		order = append(order, fmt.Sprint(turn.name, " ", turn.seed))
+	}
+	if diff := cmp.Diff([]string{"broken 77", "new 1", "old 1", "recent 1"}, order); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestAThirdGoesToNewSeeds(t *testing.T) {
+	scenarios := []scenario{{name: "random", usual: time.Minute, seeded: true}}
+	for i := range 100 {
+		scenarios = append(scenarios, scenario{name: fmt.Sprint(i), usual: 2 * time.Minute})
+	}
+	q, left := newQueue(scenarios, nil, true), time.Hour
+	var onSeeds time.Duration
+	for turn, more := q.next(left); more; turn, more = q.next(left) {
+		if left -= turn.usual; turn.seed != 1 {
+			onSeeds += turn.usual
+		}
+	}
+	if left != 0 || onSeeds != 20*time.Minute {
+		t.Errorf("found %v on new seeds and %v unused, expected 20m and none", onSeeds, left)
+	}
+}

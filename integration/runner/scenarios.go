@@ -1,0 +1,124 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/tier"
+)
+
+// scenario is the unit of soak: one process, and one line in the history for each run.
+type scenario struct {
+	name string
+	build
+	tests  string    // the pattern for -test.run
+	tier   tier.Name // whose form of the tests runs
+	usual  time.Duration
+	seeded bool
+	alone  bool
+	flags  []string
+	peer   string // a script of integration/peers that must be fetched first, or ""
+	env    []string
+}
+
+// variants run tests of other tiers with another peer, or with the race detector.
+func variants() (all []scenario) {
+	add := func(title string, s scenario, minutes time.Duration, pkg, tests string) {
+		s.name, s.pkg, s.tests, s.usual, s.tier = pkg+" with "+title, pkg, tests, minutes*time.Minute, cmp.Or(s.tier, tier.SystemTesting)
+		all = append(all, s)
+	}
+	minio := scenario{peer: "minio", env: []string{"PHAROS_S3=minio"}}
+	add("MinIO", minio, 1, "store", "S3$")
+	add("MinIO", minio, 1, "replication", "Large|DamagedCopies|DifficultKeys|BadSource")
+	add("MinIO", minio, 3, "integration/replication", ".")
+
+	seaweedFS := scenario{peer: "seaweedfs", env: []string{"PHAROS_S3=seaweedfs"}}
+	add("SeaweedFS", seaweedFS, 1, "store", "^TestS3(Errors)?$")
+	add("SeaweedFS", seaweedFS, 2, "replication", "^Test(Run|CompareAndRestore|FolderOrder|Metadata|BitRotWithoutMD5|DifficultKeys)$")
+	add("SeaweedFS", seaweedFS, 2, "integration/recovery", "^TestOnlyTheStoreIsLeft$")
+
+	newest := scenario{peer: "postgresql", env: []string{"PHAROS_POSTGRESQL=" + filepath.Join(cache(), "postgresql", "bin")}}
+	const postgreSQL = "PostgreSQL|Tablespaces|PointInTime/postgresql"
+	add("the newest PostgreSQL", newest, 2, "integration/recovery", postgreSQL)
+	newest.tier = tier.Soaking
+	add("the newest PostgreSQL, long forms", newest, 4, "integration/recovery", postgreSQL)
+
+	system := scenario{env: []string{"PHAROS_LIBVIRT=system"}}
+	add("libvirtd as root", system, 3, "integration/machines", "TestBackupOf|TestSwitchoverOf|TestDrillOf")
+	system.tier = tier.Soaking
+	add("libvirtd as root, UEFI", system, 2, "integration/machines", "UEFI")
+
+	for _, pkg := range []string{"store", "replication", "recovery", "recovery/dblog", "machine/nbd", "drill/sandbox", "probe", "internal/node"} {
+		add("real peers and the race detector", scenario{build: build{race: true}}, 1, pkg, "")
+	}
+	return all
+}
+
+// scenarios returns the selected scenarios: marked tests, variants and fuzzers.
+func (r *runner) scenarios(ctx context.Context) ([]scenario, error) {
+	tests, err := r.list(ctx, tier.Soaking)
+	if err != nil {
+		return nil, err
+	}
+	sources, err := readSources(r.top)
+	if err != nil {
+		return nil, err
+	}
+	all := variants()
+	for i, s := range all {
+		all[i].tests = cmp.Or(s.tests, anyOf(sources[s.pkg].marked))
+	}
+	for _, m := range tests {
+		s := scenario{name: m.name(), build: build{pkg: m.pkg}, tests: exactly(m.test), tier: tier.Soaking}
+		s.usual, s.seeded, s.alone, s.peer = m.Duration, m.Seeded, m.Alone, m.Peer
+		all = append(all, s)
+	}
+	for _, pkg := range slices.Sorted(maps.Keys(sources)) {
+		for _, name := range sources[pkg].fuzzers {
+			// A number of runs, not a time: with a time, go test may report its own deadline as a finding.
+			flags := []string{"-test.fuzz=" + exactly(name), "-test.fuzztime=20000x", "-test.fuzzminimizetime=10x", "-test.parallel=1", "-test.fuzzcachedir=" + filepath.Join(cache(), "fuzz", pkg)}
+			all = append(all, scenario{name: pkg + " " + name, build: build{pkg: pkg, fuzz: true}, tests: "^$", tier: tier.Soaking, usual: 20 * time.Second, flags: flags})
+		}
+	}
+	if all = slices.DeleteFunc(all, func(s scenario) bool { return !r.only.MatchString(s.name) }); len(all) == 0 {
+		return nil, r.nothingSelected()
+	}
+	return all, nil
+}
+
+// cores returns the share of the processors to reserve for a scenario. It covers its peaks, not only its mean.
+func (s scenario) cores() float64 {
+	switch {
+	case s.pkg == "integration/shop", s.pkg == "integration/machines", s.pkg == simulation, !strings.HasPrefix(s.pkg, "integration"):
+		return 1
+	case s.pkg == "integration/stories", s.pkg == "integration/bgp", s.usual >= 10*time.Minute: // these mostly wait
+		return 0.2
+	}
+	return 0.6
+}
+
+// job returns the job that runs a scenario with a seed.
+func (r *runner) job(ctx context.Context, s scenario, seed int) (job, error) {
+	if s.peer != "" {
+		if err := r.fetch(ctx, s.peer); err != nil {
+			return job{}, err
+		}
+	}
+	program, err := r.compile(ctx, s.build)
+	name := s.name
+	if s.seeded {
+		name += fmt.Sprint(" seed ", seed)
+	}
+	flags := []string{"-test.run=" + s.tests, "-test.parallel=2", fmt.Sprint("-test.timeout=", 2*s.usual+15*time.Minute)}
+	return job{
+		name: name, log: name + time.Now().UTC().Format(" 20060102T150405"), tier: s.tier, seed: seed,
+		env:     append([]string{"PHAROS=" + filepath.Join(r.top, coveredProgram)}, s.env...),
+		command: testCommand([]string{r.peer("debian")}, s.pkg, program, slices.Concat(flags, s.flags, r.keepArtifacts())...),
+	}, err
+}

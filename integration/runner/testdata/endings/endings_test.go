@@ -1,0 +1,63 @@
+// Package endings has tests that end in every way, for TestVerdicts.
+package endings
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
+)
+
+func TestPasses(t *testing.T)        {}
+func TestInAnotherTier(t *testing.T) { tier.System(t) }
+func TestSkips(t *testing.T)         { t.Skip("a tool is missing") }
+func TestFails(t *testing.T)         { t.Error("lost a row") }
+func TestCrashes(t *testing.T)       { os.Exit(2) }
+
+// stall records that the scheduler and the disk both stall from now on.
+func stall(t *testing.T, length time.Duration) (begun time.Time) {
+	begun, path := time.Now(), t.TempDir()+"/stalls"
+	line := fmt.Sprintln(begun.UnixNano(), begun.Add(length).UnixNano())
+	if err := os.WriteFile(path, []byte(line+line), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv(testkit.StallsVariable, path)
+	return begun
+}
+
+// late misses a limit by two seconds.
+func late(t *testing.T, stalled time.Duration) {
+	testkit.InTime(t, "the failover", stall(t, stalled), 5*time.Second, 3*time.Second)
+}
+
+func TestLateWithoutStall(t *testing.T)  { late(t, 0) }
+func TestLateDuringStall(t *testing.T)   { late(t, 2*time.Second) }
+func TestLaterThanTheStall(t *testing.T) { late(t, 1500*time.Millisecond) }
+
+func TestLateAndLostData(t *testing.T) {
+	late(t, 2*time.Second)
+	t.Error("lost a row")
+}
+
+func wait(t *testing.T, stalled time.Duration, err error) {
+	stall(t, stalled)
+	testkit.Within(t, 50*time.Millisecond, func() error {
+		time.Sleep(50 * time.Millisecond)
+		return err
+	})
+}
+
+var errNotYet = errors.New("not yet")
+
+func TestWaitsDuringStall(t *testing.T)      { wait(t, time.Hour, errNotYet) }
+func TestWaitsWithoutStall(t *testing.T)     { wait(t, 0, errNotYet) }
+func TestFinalErrorDuringStall(t *testing.T) { wait(t, time.Hour, testkit.Final(errNotYet)) }
+
+func TestLostDataBeforeTheStall(t *testing.T) {
+	t.Error("lost a row")
+	wait(t, time.Hour, errNotYet)
+}
