@@ -1,4 +1,4 @@
 // Package integration holds the tests that need real peers (knotd, nsd,
 // named-checkzone, dig, ...) and the one that keeps imports pointing one way.
-// A peer that is missing fails the test: make setup installs them.
+// make test-system runs them in a Debian root that has the peers.
 package integration

@@ -123,7 +123,7 @@ func TestRoundTripTime(t *testing.T) {
 	}
 	for _, busy := range []bool{false, true} {
 		if busy && !full {
-			break // the other tests of make test keep the host busy enough
+			break // the other tests of make test-system keep the host busy enough
 		}
 		host := "idle"
 		if busy {
