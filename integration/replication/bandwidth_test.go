@@ -69,8 +69,8 @@ func TestBandwidth(t *testing.T) {
 			t.Fatal(err)
 		}
 		reached := time.Since(changed)
-		if i > 0 && reached > soon { // at first the node starts
-			t.Errorf("the limit of %d Mbit/s took effect after %v, expected at most %v", limit, reached, soon)
+		if i > 0 { // at first the node starts
+			testkit.InTime(t, fmt.Sprintf("the change to %d Mbit/s", limit), changed, reached, soon)
 		}
 		if seconds > 0 {
 			steady := rate(t, client, seconds)

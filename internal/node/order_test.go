@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -73,10 +74,8 @@ func (r *rig) flushDisk() {
 // An order that was applied in memory is not applied or recorded again when the disk stores it
 // later.
 func TestVolatileOrderStoredLate(t *testing.T) {
+	tier.System(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
 	r := newRig(t)
 	r.opt.Volatile = true
 	r.start()
@@ -87,9 +86,7 @@ func TestVolatileOrderStoredLate(t *testing.T) {
 	if want := "in effect, but only in memory until the disk is writable again (the disk has not answered for 5s); a restart before that loses the order"; err != nil || result.Partial != want {
 		t.Errorf("%+v, %v, want %s", result, err, want)
 	}
-	if took := time.Since(asked); took >= 2*orderWait {
-		t.Errorf("the disk was waited for again: it took %v", took)
-	}
+	testkit.InTime(t, "the order, which must wait for the disk only once,", asked, time.Since(asked), 2*orderWait-1)
 	r.wantAnswer(addrB)
 	release()
 	r.flushDisk()

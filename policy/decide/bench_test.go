@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -153,6 +155,7 @@ func BenchmarkStep(b *testing.B) {
 
 // With thousands of orders, the search for conflicts must not compare each pair.
 func TestThousandsOfDrains(t *testing.T) {
+	tier.System(t)
 	cfg := bigConfig(1000)
 	s, now := upState(cfg)
 	var list Ordered
@@ -167,9 +170,7 @@ func TestThousandsOfDrains(t *testing.T) {
 	}
 	began := time.Now()
 	Step(s, list, now.Add(time.Minute))
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("took %v", took)
-	}
+	testkit.InTime(t, "the step", began, time.Since(began), 5*time.Second)
 	if n := len(s.orders.drains); n != 500 {
 		t.Errorf("%d drains", n)
 	}

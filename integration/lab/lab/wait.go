@@ -17,7 +17,7 @@ func (l *Lab) Eventually(within time.Duration, f func() error) {
 		l.must(f())
 		return
 	}
-	l.must(testkit.Poll{For: within + grace}.Until(f))
+	testkit.Within(l.t, within+grace, f)
 }
 
 // Steady wants no error of f for a time.
