@@ -181,13 +181,9 @@ func TestAlarmsAreSentOnce(t *testing.T) {
 	})
 
 	t.Run("sender killed before delivery", func(t *testing.T) {
-		// If both sites fail at once, a failover of milliseconds can precede the outage, and not every node reports it.
-		before := len(r.accepted("redundancy", "raised"))
-		c.Site("city-b").KillBalancers()
-		c.Eventually(40*time.Second, r.count(before+1, "redundancy", "raised"))
 		r.setDown(true)
-		c.Site("city-a").KillBalancers()
-		var tried event
+		c.cityDown()
+		var tried event // perhaps a failover before the outage
 		c.Eventually(20*time.Second, func() error {
 			rejected := r.find(func(e event) bool { return !e.accepted })
 			if len(rejected) == 0 {

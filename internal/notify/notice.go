@@ -46,6 +46,7 @@ func (t *tracker) withSites(due []change, reported records, rules Rules) (list [
 			continue
 		}
 		left, at := c.failover()
+		left = slices.DeleteFunc(left, func(site policy.SiteID) bool { return t.dueBefore(c, site, rules) })
 		age := t.view.Now.Sub(at).Abs() // the time is from the clock of another node
 		announced := slices.ContainsFunc(t.view.Problems, func(p summary.Problem) bool {
 			old := reported[p.Cause]
@@ -62,6 +63,20 @@ func (t *tracker) withSites(due []change, reported records, rules Rules) (list [
 		}
 	}
 	return append(alone, list...)
+}
+
+// dueBefore reports whether the notification of a failover was due before a site had its problem. A
+// receiver may have that notification, so it must keep its ID, also if its sender fails with the site.
+func (t *tracker) dueBefore(c change, site policy.SiteID, rules Rules) bool {
+	i := slices.IndexFunc(t.view.Problems, func(p summary.Problem) bool { return p.Site == site })
+	if i < 0 {
+		return false
+	}
+	absent := t.sightings[t.view.Problems[i].Cause].absent
+	if c.notice != nil {
+		return absent.Sub(c.notice.Learned) >= rules.Raise
+	}
+	return !moreMayMove(c.services, absent, rules)
 }
 
 // failover returns the sites that an automatic failover has left, and its time. Other changes have no sites.

@@ -50,7 +50,7 @@ func (n *Notifier) updateOutbox(due []change) (sends []func()) {
 			maps.Copy(o.delivered, c.records)
 			continue
 		}
-		if len(c.services) > 0 && n.moreMayMove(c.services) {
+		if len(c.services) > 0 && moreMayMove(c.services, n.tracker.view.Now, n.Rules) {
 			continue
 		}
 		id := c.id()
@@ -74,10 +74,9 @@ func (d *delivery) retryDue() bool {
 }
 
 // moreMayMove reports whether further services may follow a group, so that its event must wait.
-func (n *Notifier) moreMayMove(services []policy.ServiceStatus) bool {
+func moreMayMove(services []policy.ServiceStatus, now time.Time, rules Rules) bool {
 	first, last := moveTimes(services)
-	now := n.tracker.view.Now
-	return now.Sub(last) < n.Rules.Raise && now.Sub(first) < causeTime
+	return now.Sub(last) < rules.Raise && now.Sub(first) < causeTime
 }
 
 // wanted reports whether a notification must still reach the receivers that lack it: it is true, or

@@ -63,6 +63,7 @@ type tracker struct {
 type sighting struct {
 	first  time.Time // first of the consecutive observations with the item; zero if the item is absent
 	began  time.Time // start of the item, but not before the last observation without it
+	absent time.Time // last observation before first; zero if there was none
 	stage  int
 	staged time.Time // first observation of this stage
 	last   time.Time // last observation in which it was present, or its state unknown
@@ -98,6 +99,7 @@ func (t *tracker) observe(view summary.Summary, decision policy.Status, reported
 			s := before[item.Cause]
 			if s.first.IsZero() {
 				s.first, s.staged, s.began = now, now, latest(cmp.Or(item.Since, p.Since, now), previous)
+				s.absent = previous
 			} else if s.stage != p.Stage || s.severity != p.Severity {
 				s.staged = now
 			}
