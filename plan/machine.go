@@ -407,6 +407,9 @@ func (r *Run) Permits(c Command) error {
 		return fmt.Errorf("run %s is %s, not paused", r.ID, r.State)
 	case c.Action == "skip" && !skippable:
 		return fmt.Errorf("run %s is %s in step %s: only the steps start and verify can be skipped", r.ID, r.State, r.Step)
+	case c.Action == "abort" && c.Step != "" && (c.Step == StepProtect) != (r.Step == StepProtect):
+		// In the step protect, an abort gives up the copies. In all others, it asks for a rollback.
+		return fmt.Errorf("run %s has left step %s, so an abort has another effect by now", r.ID, c.Step)
 	case c.Action == "abort" && r.State == RollingBack:
 		return fmt.Errorf("run %s is already being rolled back", r.ID)
 	case c.Action == "abort" && !r.Promoting.IsZero() && r.Step != StepProtect && !answers:

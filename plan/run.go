@@ -201,7 +201,7 @@ type Command struct {
 	Action string `json:"action" enum:"resume,skip,abort,confirm"`
 	Author string `json:"author"`
 	Reason string `json:"reason,omitempty"`
-	Step   Step   `json:"step,omitempty" readOnly:"true"` // of the run at that time: a late skip must not skip a later step
+	Step   Step   `json:"step,omitempty" readOnly:"true"` // of the run at that time: a late skip or abort must not have another effect
 	// Awaiting reports that the run waited for other plans at that time. A skip then ends only that wait.
 	Awaiting bool `json:"awaiting,omitzero" readOnly:"true"`
 	// Question is the question that Action answers: it confirms the question, or aborts the run.
