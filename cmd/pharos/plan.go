@@ -508,7 +508,10 @@ func (a *app) planAbortCmd() *cobra.Command {
 		Use: "abort [RUN]", Short: "Cancel a run and restore the state before it",
 		Long: `Accept writes at the source again, and undo the other steps. Once the promotion
 at the target has started, a run can't be canceled: return with
-'pharos failback', or within a pair with 'pharos databases switchover'.`,
+'pharos failback', or within a pair with 'pharos databases switchover'.
+
+In the last step, protect, the services stay at the target. The command then
+asks whether to end the run without the copies that are still missing.`,
 		Example:           "  pharos plan abort\n  pharos plan abort to-remote-7f3a",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completePlans(openRunIDs),
@@ -524,6 +527,9 @@ at the target has started, a run can't be canceled: return with
 			if run.Drill != nil {
 				return a.abortDrill(ctx, c, abort)
 			}
+			if err := a.confirmAbort(ctx, run, bufio.NewReader(os.Stdin)); err != nil {
+				return err
+			}
 			if err := a.command(ctx, c, run, abort); err != nil {
 				return err
 			}
@@ -538,6 +544,20 @@ at the target has started, a run can't be canceled: return with
 	}
 	cmd.Flags().StringVarP(&reason, "reason", "r", "", "`reason`, shown in the audit")
 	return cmd
+}
+
+// confirmAbort returns an error unless an abort is a rollback, or the operator gives up the copies.
+// A run can reach its last step while the operator pastes the command for a rollback.
+func (a *app) confirmAbort(ctx context.Context, run plan.Run, answers *bufio.Reader) error {
+	if run.Step != plan.StepProtect || run.State.Final() {
+		return nil
+	}
+	a.errPage().linef("%s %s has moved %s to %s, and can't be rolled back.", run.Kind, run.ID, run.Objects(), run.To)
+	a.errPage().linef("An abort ends it without the missing copies: data without a copy is lost if %s fails.", run.To)
+	if yes, _ := a.ask(ctx, answers, run.ID, false); !yes { // no answer means no
+		return fmt.Errorf("not confirmed, so run %s continues: see pharos plan status %[1]s", run.ID)
+	}
+	return nil
 }
 
 // command sends a command and waits until the owner of the run has read it.

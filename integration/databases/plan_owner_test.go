@@ -147,7 +147,13 @@ func (c *cluster) failOwner(kind, moment string, fault ownerFault, chance *rand.
 		}
 		if command := c.command(observer, r.ID); command != "" && !slices.Contains(commands, command) {
 			commands = append(commands, command)
-			go func() { _, _ = c.pharos(observer, "yes\n", strings.Fields(command)[1:]...) }() // it may follow the run for long
+			answer := "yes\n"
+			if strings.HasPrefix(command, "pharos plan abort") {
+				// An alarm outlasts its cause by a moment, so the run may be making its replicas by now. An
+				// abort then asks whether to give them up.
+				answer = "no\n"
+			}
+			go func() { _, _ = c.pharos(observer, answer, strings.Fields(command)[1:]...) }() // it may follow the run for long
 		}
 		return fmt.Errorf("%s, %s at %q: run %s is %s in step %s: %s", kind, fault.name, moment, r.ID, r.State, r.Step, r.Problem)
 	})
@@ -155,6 +161,11 @@ func (c *cluster) failOwner(kind, moment string, fault ownerFault, chance *rand.
 	if failed {
 		if err := fault.end(c, node); err != nil {
 			c.t.Fatal(err)
+		}
+	}
+	for _, s := range r.Steps {
+		if s.Step == "protect" && s.Result == "skipped" {
+			c.t.Errorf("run %s has ended without its replicas after %q: %s", r.ID, commands, r.Problem)
 		}
 	}
 	if r.State != "rolled back" {
@@ -186,8 +197,9 @@ type planRun struct {
 		TTL time.Duration `json:"ttl_ns"`
 	} `json:"outage"`
 	Steps []struct {
-		Step  string    `json:"step"`
-		Ended time.Time `json:"ended"`
+		Step   string    `json:"step"`
+		Result string    `json:"result"`
+		Ended  time.Time `json:"ended"`
 	} `json:"steps"`
 	Confirmed []struct {
 		Losses []struct {
