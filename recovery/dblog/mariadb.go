@@ -376,7 +376,8 @@ func (b *binlog) storeAll(ctx context.Context) error {
 // compareFiles compares names such as bin.000012. The number can have more digits.
 func compareFiles(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
-// storeNext stores a piece. It returns false at the end of the log.
+// storeNext stores a piece, and reports whether more of the log had arrived before. Later events wait
+// for the next interval: under steady commits, the log would otherwise never be reported as complete.
 func (b *binlog) storeNext(ctx context.Context) (bool, error) {
 	next, err := b.next() // before the current file is read, which is then complete
 	if err != nil {
@@ -394,7 +395,7 @@ func (b *binlog) storeNext(ctx context.Context) (bool, error) {
 			return false, err
 		}
 		b.stored += uint64(len(data))
-		return true, nil
+		return b.stored < b.events.end || next != "", nil
 	case next == "":
 		return false, nil
 	}

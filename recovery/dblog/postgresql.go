@@ -84,13 +84,16 @@ func (s *stream) run(ctx context.Context) error {
 			}
 			return err
 		}
-		if time.Now().Before(next) && len(s.data) < largest {
+		due := !time.Now().Before(next)
+		if !due && len(s.data) < largest {
 			continue
 		}
 		if err := s.store(ctx); err != nil {
 			return err
 		}
-		next = next.Add(interval)
+		if due { // a burst has many full pieces in one interval, which must not postpone the commits after it
+			next = next.Add(interval)
+		}
 		if soon := time.Now().Add(interval / 10); next.Before(soon) { // storing took longer: receive the log that has arrived
 			next = soon
 		}
