@@ -75,7 +75,7 @@ func (s *remote) start(ctx context.Context, method string, c call, content io.Re
 		return nil, err
 	}
 	sent := time.Now()
-	resp, err := conn.RoundTrip(req)
+	resp, err := watchdog{conn, stallTime}.RoundTrip(req)
 	if err == nil {
 		if err = n.compareClocks(sent, resp.Header); err == nil {
 			return &response{ctx: ctx, node: n, body: resp.Body, release: release, behind: time.Duration(n.behind.Load())}, nil
@@ -258,7 +258,7 @@ func (s *remote) Put(ctx context.Context, w Write) (Object, error) {
 }
 
 func (s *remote) Copy(ctx context.Context, from Object, to string) error {
-	_, err := s.do(ctx, "copy", call{Key: []byte(from.Key), ETag: from.ETag, Other: []byte(to)}, nil)
+	_, err := s.do(withStallLimit(ctx, answerTime), "copy", call{Key: []byte(from.Key), ETag: from.ETag, Other: []byte(to)}, nil)
 	return err
 }
 
@@ -315,6 +315,6 @@ func (s *remote) PartSize(ctx context.Context, key string) (int64, error) {
 func (s *remote) Versioned(context.Context) (bool, error) { return false, nil }
 
 func (s *remote) Sync(ctx context.Context) error {
-	_, err := s.do(ctx, "sync", call{}, nil)
+	_, err := s.do(withStallLimit(ctx, answerTime), "sync", call{}, nil)
 	return err
 }

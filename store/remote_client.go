@@ -18,7 +18,7 @@ const (
 	// line. One more is for all other requests, so that a lease never waits behind a large file.
 	dataLanes   = 4
 	connectTime = 2 * time.Second  // without the handshake
-	answerTime  = 15 * time.Minute // of a node that answers pings. Sync may have much to write
+	answerTime  = 15 * time.Minute // replaces stallTime for Sync and Copy, which may have much to write
 )
 
 // Client has the connections of a node to those that serve directories. It connects when they are needed.
@@ -101,7 +101,7 @@ func newServingNode(p Peer, own ed25519.PrivateKey) (*servingNode, error) {
 		return nil, err
 	}
 	n := &servingNode{Peer: p, transport: &http.Transport{
-		TLSClientConfig: secured, TLSHandshakeTimeout: handshakeTime, ResponseHeaderTimeout: answerTime, IdleConnTimeout: 2 * time.Minute,
+		TLSClientConfig: secured, TLSHandshakeTimeout: handshakeTime, IdleConnTimeout: 2 * time.Minute,
 		DisableCompression: true, MaxResponseHeaderBytes: 4 << 10,
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, connectTime)

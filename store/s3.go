@@ -47,8 +47,8 @@ type bucket struct {
 }
 
 const (
-	responseTimeout = 30 * time.Second // until the response headers arrive
-	copyTimeout     = time.Hour        // the same if the server may copy a whole object before
+	responseTimeout = 30 * time.Second // without progress of a request
+	copyTimeout     = time.Hour        // the same at most, if the server may copy a whole object
 	tries           = 4                // of a request, if its body can be sent again
 )
 
@@ -67,7 +67,7 @@ func OpenS3(cfg S3) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &skew{next: metered{transport, cfg.Endpoint, cfg.Bucket, keys}}
+	s := &skew{next: metered{watchdog{transport, responseTimeout}, cfg.Endpoint, cfg.Bucket, keys}}
 	lookup := minio.BucketLookupPath
 	if cfg.VirtualHost {
 		lookup = minio.BucketLookupDNS
@@ -82,43 +82,36 @@ func OpenS3(cfg S3) (Store, error) {
 	return &bucket{core: core, name: cfg.Bucket, where: strings.TrimSuffix(cfg.Endpoint, "/") + "/" + cfg.Bucket, skew: s, lock: cfg.Lock}, nil
 }
 
+// newTransport returns a client of HTTP/1.1. With HTTP/2, an aborted request would leave its stalled
+// connection to the next attempt.
 func newTransport(caFile string) (http.RoundTripper, error) {
-	t := http.DefaultTransport.(*http.Transport).Clone()
-	t.DialContext = dial
-	t.MaxIdleConns, t.MaxIdleConnsPerHost = 512, 256
-	t.DisableCompression = true // objects with Content-Encoding: gzip are copied as they are
-	t.ResponseHeaderTimeout = responseTimeout
-	t.WriteBufferSize, t.ReadBufferSize = 64<<10, 64<<10
+	t := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DialContext: dial, Protocols: new(http.Protocols),
+		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12}, TLSHandshakeTimeout: handshakeTime,
+		MaxIdleConns: 512, MaxIdleConnsPerHost: 256, IdleConnTimeout: 90 * time.Second,
+		WriteBufferSize: 64 << 10, ReadBufferSize: 64 << 10,
+		DisableCompression: true, // objects with Content-Encoding: gzip are copied as they are
+	}
+	t.Protocols.SetHTTP1(true)
 	if caFile == "" {
-		return newPatient(t), nil
+		return t, nil
 	}
 	pem, err := os.ReadFile(caFile)
 	if err != nil {
 		return nil, fmt.Errorf("certificate authority: %w", err)
 	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(pem) {
+	t.TLSClientConfig.RootCAs = x509.NewCertPool()
+	if !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("certificate authority %s: found no certificate, expected PEM", caFile)
 	}
-	t.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
-	return newPatient(t), nil
+	return t, nil
 }
 
-// patient waits longer for the responses to copies, and to the end of multipart uploads: some servers join the parts
-// before they answer.
-type patient struct{ usual, copies *http.Transport }
-
-func newPatient(t *http.Transport) patient {
-	p := patient{t, t.Clone()}
-	p.copies.ResponseHeaderTimeout = copyTimeout
-	return p
-}
-
-func (p patient) RoundTrip(req *http.Request) (*http.Response, error) {
-	if req.Header.Get("X-Amz-Copy-Source") != "" || req.Method == http.MethodPost && req.URL.Query().Has("uploadId") {
-		return p.copies.RoundTrip(req)
-	}
-	return p.usual.RoundTrip(req)
+// copying returns the context of a request for which the server may copy so many bytes before it
+// answers. Some servers also do that to join the parts of an upload.
+func copying(ctx context.Context, size int64) context.Context {
+	const slowest = 256 << 10 // bytes per second, of a busy server with many copies at a time
+	return withStallLimit(ctx, min(responseTimeout+time.Duration(size/slowest)*time.Second, copyTimeout))
 }
 
 // longLine is the round-trip time from which a connection uses BBR.
@@ -137,9 +130,14 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 
 // tune makes a TCP connection over a long line use BBR if the kernel has it. Other algorithms take each lost packet for
 // congestion: with 1 % loss and 40 ms, a connection would reach only some Mbit/s.
+//
+// It also limits the data that waits in the socket. Megabytes there would hide the progress of a slow
+// upload from the watchdog.
 func tune(conn net.Conn) {
+	const unsent = 256 << 10 // bytes; the data in flight does not count
 	if raw, err := conn.(*net.TCPConn).SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) {
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsent)
 			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 			if err == nil && time.Duration(info.Rtt)*time.Microsecond > longLine {
 				_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "bbr")
@@ -315,6 +313,7 @@ func (b *bucket) copy(ctx context.Context, from Object, to string) (err error) {
 	if dst.Mode, dst.RetainUntilDate, err = b.lockOf(ctx, to); err != nil {
 		return err
 	}
+	ctx = copying(ctx, from.Size)
 	if from.Size <= largestCopy {
 		_, err = b.core.Client.CopyObject(ctx, dst, src)
 	} else {
@@ -391,7 +390,7 @@ func (b *bucket) FinishUpload(ctx context.Context, u Upload, parts []Part, condi
 		all[i] = minio.CompletePart{PartNumber: p.Number, ETag: p.ETag}
 		size += p.Size
 	}
-	o, err := b.core.CompleteMultipartUpload(ctx, b.name, u.Key, u.ID, all, options(nil, condition))
+	o, err := b.core.CompleteMultipartUpload(copying(ctx, size), b.name, u.Key, u.ID, all, options(nil, condition))
 	return Object{Key: u.Key, Size: size, ETag: o.ETag, Modified: time.Now()}, b.wrap("finish the upload of", u.Key, err)
 }
 

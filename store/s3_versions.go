@@ -178,7 +178,7 @@ func (b *bucket) Revive(ctx context.Context, v Version, header map[string]string
 	}
 	dst := minio.CopyDestOptions{Bucket: b.name, Object: v.Key, ReplaceMetadata: header != nil, UserMetadata: header}
 	if dst.Mode, dst.RetainUntilDate, err = b.lockOf(ctx, v.Key); err == nil {
-		_, err = b.core.Client.CopyObject(ctx, dst, minio.CopySrcOptions{Bucket: b.name, Object: v.Key, VersionID: v.Version})
+		_, err = b.core.Client.CopyObject(copying(ctx, v.Size), dst, minio.CopySrcOptions{Bucket: b.name, Object: v.Key, VersionID: v.Version})
 	}
 	return b.wrap("copy", v.Key, err)
 }

@@ -33,7 +33,7 @@ var (
 	ErrClock       = errors.New("this node's clock differs too much from the store's")
 	ErrFull        = errors.New("the store is full")
 	ErrReadOnly    = errors.New("the store is read-only")
-	ErrUnavailable = errors.New("the proxy of the store reaches no server") // or another node is unreachable
+	ErrUnavailable = errors.New("the proxy of the store reaches no server") // or a node is unreachable, or a request stalls
 )
 
 // ErrInTheWay is the ErrKey of a directory that could have the key after something else was removed.
