@@ -37,7 +37,8 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 		add(s, "replication-missed", s.missedAlarm())
 		add(s, "replication-lock", s.lockAlarm(now))
 		add(s, "replication-credentials", s.credentialsAlarm(now))
-		add(s, "replication", s.copyAlarm(now))
+		d, _ := cfg.Find(s.Dataset) // a removed dataset has no schedule
+		add(s, "replication", s.copyAlarm(d, now))
 	}
 	list = append(list, cfg.frozenAlarms()...)
 	alarmed := map[string]bool{}
@@ -97,13 +98,14 @@ func (c Config) sitesOfCopy(s Status) []policy.SiteID {
 }
 
 // copyAlarm returns the alarm about the copy itself, without a code if there is none.
-func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
+func (s Status) copyAlarm(d Dataset, now time.Time) policy.AlarmStatus {
 	a := policy.AlarmStatus{Stage: 1, Since: s.Troubled}
 	name := fmt.Sprintf("replication of %s to %s", s.Dataset, s.Target)
 	result := s.Condition
 	if result == Copying { // another attempt does not resolve the alarm
 		result = s.Previous
 	}
+	lastRun, overdue := d.overdue(s)
 	switch {
 	case s.Versions.Hidden != nil:
 		return s.hiddenAlarm()
@@ -132,6 +134,9 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 		a.Separator, a.Detail = " ", "from "+s.LostLog().UTC().Format(time.DateTime)+" on until a new base backup is complete"
 	case s.Missed(now):
 		a.Code, a.Title, a.Separator, a.Since = policy.AlarmCopyLate, name+" is late", " ", s.CompleteTo.Add(s.Goal)
+	case !overdue.IsZero() && now.After(overdue):
+		a.Code, a.Title, a.Since = policy.AlarmCopyLate, name+" has missed two runs", overdue
+		a.Detail = "no run that began after " + utcSecond(lastRun) + " UTC is complete"
 	case s.Unverified != nil:
 		a.Code, a.Title, a.Since = policy.AlarmCopyUnverified, name+": the last full run could not verify all data", s.Full
 		a.Separator, a.Detail = " ", fmt.Sprintf("(%d failed), so the source or the copy may be damaged", s.Unverified.Count)
@@ -148,6 +153,21 @@ func (s Status) copyAlarm(now time.Time) policy.AlarmStatus {
 		a.Detail = strings.TrimSpace(fmt.Sprintf("%s (changes of %s would be lost, the goal is %s)", a.Detail, words.Duration(rpo), words.Exact(s.Goal)))
 	}
 	return a
+}
+
+// overdue returns the time from which a dataset without an RPO has missed the two runs after lastRun.
+// That time is zero if no runs are expected. It does not depend on the owner, which may hang or be dead.
+func (d Dataset) overdue(s Status) (lastRun, at time.Time) {
+	const leastGrace = time.Minute // for a change of the owner, or a repeated request
+	lastRun = s.CompleteTo
+	// The first run may hang, or a base backup while the log is complete.
+	if lastRun.IsZero() || s.Condition == Copying && s.Started.Before(lastRun) {
+		lastRun = s.Started
+	}
+	if d.RPO > 0 || d.Incremental == nil && d.Full == nil || s.Condition == Paused || lastRun.IsZero() {
+		return lastRun, time.Time{}
+	}
+	return lastRun, d.recentUntil(lastRun).Add(max(s.Took, leastGrace)) // the second run needs its time
 }
 
 // BlockedCommand returns the command that lists the changes which block a copy. If there are none,

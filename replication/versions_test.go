@@ -72,7 +72,7 @@ func (r *attackRig) attack(change func()) time.Time {
 	if h := s.Versions.Hidden; h == nil || h.Since.Before(began) || h.Since.After(ended) || s.Condition != Blocked {
 		r.T.Fatalf("found %+v and %s, expected an attack between %s and %s", h, s.Condition, began, ended)
 	}
-	if a := s.copyAlarm(time.Now()); a.Code != policy.AlarmPointsHidden || a.Severity != policy.Critical || !strings.Contains(a.Command, "--as-of") {
+	if a := s.copyAlarm(Dataset{}, time.Now()); a.Code != policy.AlarmPointsHidden || a.Severity != policy.Critical || !strings.Contains(a.Command, "--as-of") {
 		r.T.Errorf("found the alarm %+v", a)
 	}
 	if _, err := r.dataset.Restorable(ctx, "", nil); !errors.As(err, new(*Hidden)) {
@@ -222,8 +222,8 @@ func TestFailingListingRaisesAlarm(t *testing.T) {
 	now := time.Now()
 	s := Status{Lock: store.Lock{Period: time.Hour}, State: State{Condition: InSync}}
 	for age, want := range map[time.Duration]policy.AlarmCode{2 * time.Hour: "", 4 * time.Hour: policy.AlarmCopyUnverified} {
-		if s.Versions.Listed = now.Add(-age); s.copyAlarm(now).Code != want {
-			t.Errorf("after %s, found %+v, expected %q", age, s.copyAlarm(now), want)
+		if s.Versions.Listed = now.Add(-age); s.copyAlarm(Dataset{}, now).Code != want {
+			t.Errorf("after %s, found %+v, expected %q", age, s.copyAlarm(Dataset{}, now), want)
 		}
 	}
 }
