@@ -137,7 +137,7 @@ func (x *execution) omitForMachines() {
 func (x *execution) prepareMachine(ctx context.Context, r *restore) (replication.Prepared, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, x.plan.Timeout, x.timedOut())
 	defer cancel()
-	return replication.Prepared{Size: r.choice.Size, Warnings: r.choice.Machine.Warnings()}, r.guest.prepare(ctx)
+	return replication.Prepared{Size: r.choice.Size, Warnings: r.choice.Machine.Warnings(r.guest.place)}, r.guest.prepare(ctx)
 }
 
 // assignCables gives each machine its part of the sandbox's cables.

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 )
 
 // Place describes how a machine is defined at another hypervisor.
@@ -15,11 +16,13 @@ type Place struct {
 	Networks map[string]string `json:"networks,omitempty"`     // the bridges and networks here, by their names at the source; others keep their names
 	CPUs     int               `json:"cpus,omitempty"`         // 0: as at the source
 	Memory   uint64            `json:"memory_bytes,omitempty"` // bytes; 0: as at the source
+	Allow    []string          `json:"allow,omitempty"`        // elements of the definition that stay, from Needs.Unlisted
 }
 
 // Equal reports whether two places have the same settings.
 func (at Place) Equal(o Place) bool {
-	return at.Pool == o.Pool && at.CPUs == o.CPUs && at.Memory == o.Memory && maps.Equal(at.Networks, o.Networks)
+	return at.Pool == o.Pool && at.CPUs == o.CPUs && at.Memory == o.Memory && maps.Equal(at.Networks, o.Networks) &&
+		slices.Equal(at.Allow, o.Allow)
 }
 
 // URI is the address of a libvirt daemon on this host: qemu:///system or qemu:///session, optionally with the parameter

@@ -27,7 +27,12 @@ type Needs struct {
 	TPM      bool     `json:"tpm,omitempty"`
 	// Interfaces counts the network interfaces that are not passed through.
 	Interfaces int `json:"interfaces,omitempty"`
+	// Unlisted names the elements that stay only at a place that allows them. Prepare does not rely on it.
+	Unlisted []string `json:"unlisted,omitempty"`
 }
+
+// maxUnlisted limits the names from a stored definition, because Needs are in the record of a run.
+const maxUnlisted = 50
 
 // NeedsOf returns the needs of a stored definition. stored reports whether the recovery point has a disk.
 func NeedsOf(definition string, stored func(disk string) bool) (*Needs, error) {
@@ -35,9 +40,13 @@ func NeedsOf(definition string, stored func(disk string) bool) (*Needs, error) {
 	if err != nil {
 		return nil, err
 	}
+	_, unlisted, err := parseAllowed(definition, nil)
+	if err != nil {
+		return nil, err
+	}
 	n := &Needs{
 		UUID: d.UUID, Type: d.Type, Arch: d.OS.Type.Arch, Model: d.OS.Type.Machine, Memory: uint64(d.Memory.Value) << 10, // libvirt writes KiB
-		Devices: len(d.Devices.Hostdevs), TPM: len(d.Devices.TPMs) > 0,
+		Devices: len(d.Devices.Hostdevs), TPM: len(d.Devices.TPMs) > 0, Unlisted: unlisted[:min(len(unlisted), maxUnlisted)],
 	}
 	n.Interfaces = len(slices.DeleteFunc(slices.Clone(d.Devices.Interfaces), isPassedThrough))
 	for _, nic := range d.Devices.Interfaces {
@@ -58,8 +67,16 @@ func NeedsOf(definition string, stored func(disk string) bool) (*Needs, error) {
 	return n, nil
 }
 
-// Warnings returns the parts of the machine that it will lack.
-func (n Needs) Warnings() (all []string) {
+// removed returns the elements of the definition that a place does not allow.
+func (n Needs) removed(at Place) []string {
+	return only(n.Unlisted, func(name string) bool { return !slices.Contains(at.Allow, name) })
+}
+
+// Warnings returns the parts of the machine that it will lack at a place.
+func (n Needs) Warnings(at Place) (all []string) {
+	if removed := n.removed(at); len(removed) > 0 {
+		all = append(all, "its definition loses "+words.And(removed)+", which can give access to the host: see the key allow of its place")
+	}
 	if len(n.Skipped) > 0 {
 		all = append(all, "the machine starts without "+words.And(n.Skipped)+", which the recovery point does not have")
 	}
@@ -183,6 +200,8 @@ func (h Host) Obstacles(name string, n Needs, at Place) (all []words.Obstacle) {
 	add(!runs, true, fmt.Sprintf("the hypervisor can't run %s machines with %s", n.Arch, n.Type), "see virt-host-validate qemu")
 	add(runs && !slices.Contains(arch.Models, n.Model), true, "the hypervisor has no machine type "+n.Model, "install the QEMU of the source there")
 	add(n.Devices > 0, false, "the machine has "+words.Count(n.Devices, "passed-through device")+", which it would lose", "remove that from the machine")
+	lost := only(n.removed(at), essential.MatchString)
+	add(len(lost) > 0, false, "the machine may not work without "+words.And(lost), "remove that from the machine, or add it to allow in its place")
 	for _, m := range h.Machines {
 		add(m.Name == name && m.UUID != n.UUID && m.Active, true, "another machine with the name "+name+" runs there", "shut it down")
 		add(m.Name != name && m.UUID == n.UUID, true, "the machine "+m.Name+" there has the same UUID", "run virsh domrename "+m.Name+" "+name)

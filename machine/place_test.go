@@ -55,7 +55,7 @@ func TestObstaclesOfAHost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if found := strings.Join(needs.Warnings(), "\n"); !strings.Contains(found, "without vdb,") || !strings.Contains(found, "TPM") {
+	if found := strings.Join(needs.Warnings(Place{}), "\n"); !strings.Contains(found, "without vdb,") || !strings.Contains(found, "TPM") {
 		t.Errorf("found the warnings %q", found)
 	}
 	for want, change := range map[string]func(*Host){

@@ -31,8 +31,8 @@ func PrepareTransient(h *Hypervisor, s *Stored, at Place, name, socket string, c
 	if err != nil {
 		return Transient{}, err
 	}
-	if n := len(d.Devices.Interfaces); n != len(cables) {
-		return Transient{}, fmt.Errorf("found %d network interfaces, expected %d", n, len(cables))
+	if n := len(d.Devices.Interfaces); n > len(cables) { // Prepare may have removed some
+		return Transient{}, fmt.Errorf("found %d network interfaces, expected at most %d", n, len(cables))
 	}
 	t := Transient{Stripped: usesHost(d), definition: d}
 	Rename(d, name, "")
@@ -78,7 +78,7 @@ func isolate(d *libvirtxml.Domain, cables []Cable) {
 		d.Devices.Interfaces = append(d.Devices.Interfaces, cables[i].replace(nic))
 	}
 	for _, rng := range old.RNGs {
-		rng.Backend = &libvirtxml.DomainRNGBackend{BuiltIn: &libvirtxml.DomainRNGBackendBuiltIn{}}
+		rng.Backend = builtinRandom()
 		d.Devices.RNGs = append(d.Devices.RNGs, rng)
 	}
 	isolateConsoles(old, d.Devices)
@@ -99,15 +99,23 @@ func isolate(d *libvirtxml.Domain, cables []Cable) {
 
 // isolateFirmware keeps the firmware and a kernel of the host, read-only, and removes other files.
 func isolateFirmware(d *libvirtxml.Domain) {
-	if l := d.OS.Loader; l != nil && l.Path != "" {
-		l.Readonly = "yes"
-	}
+	protectFirmware(d)
 	d.OS.VarStore, d.OS.ACPI = nil, nil
 	for _, info := range d.SysInfo {
 		if c := info.FWCfg; c != nil {
 			c.Entry = only(c.Entry, func(e libvirtxml.DomainSysInfoEntry) bool { return e.File == "" })
 		}
 	}
+}
+
+func protectFirmware(d *libvirtxml.Domain) {
+	if l := d.OS.Loader; l != nil && l.Path != "" {
+		l.Readonly = "yes"
+	}
+}
+
+func builtinRandom() *libvirtxml.DomainRNGBackend {
+	return &libvirtxml.DomainRNGBackend{BuiltIn: &libvirtxml.DomainRNGBackendBuiltIn{}}
 }
 
 func only[T any](list []T, keep func(T) bool) []T {

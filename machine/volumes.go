@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,14 +19,18 @@ const (
 
 // Prepare creates the empty volumes PREFIX.DISK.qcow2 and the UEFI variables PREFIX.nvram in the pool of a place. It returns
 // the definition of a machine that reads the rest of its disks from the Export at socket. Earlier volumes with that prefix
-// are replaced, unless a machine uses them.
+// are replaced, unless a machine uses them. The definition has only allowed elements: no other function may give a stored
+// definition to libvirt.
 func Prepare(h *Hypervisor, s *Stored, at Place, prefix, socket string) (*libvirtxml.Domain, error) {
 	if len(socket) > longestSocket {
 		return nil, fmt.Errorf("found the socket %s, expected at most %d characters: use a shorter data folder", socket, longestSocket)
 	}
-	d, err := parseDefinition(s.Definition)
+	d, _, err := parseAllowed(s.Definition, at.Allow)
 	if err != nil {
 		return nil, err
+	}
+	if namesFile(s.Variables) {
+		return nil, errors.New("the stored UEFI variables are a qcow2 image that names another file: use an earlier recovery point")
 	}
 	if err := DeleteVolumes(h, at.Pool, prefix); err != nil {
 		return nil, err
@@ -54,6 +59,15 @@ func Prepare(h *Hypervisor, s *Stored, at Place, prefix, socket string) (*libvir
 	replaceDisks(d, paths, socket)
 	at.apply(d)
 	return d, nil
+}
+
+// namesFile reports whether an image is in the format qcow2, and has a backing file or an external data file. QEMU would
+// open that file of the host. The offsets are from docs/interop/qcow2 of QEMU.
+func namesFile(image []byte) bool {
+	header := make([]byte, 80)
+	copy(header, image)
+	backing, external := binary.BigEndian.Uint64(header[8:]) != 0, header[7] >= 3 && header[79]&4 != 0
+	return string(header[:4]) == "QFI\xfb" && (backing || external)
 }
 
 func newVolume(name, format string, size int64) libvirtxml.StorageVolume {

@@ -42,6 +42,9 @@ const domain = `<domain type='qemu'><name>%s</name><memory unit='MiB'>192</memor
 <features><acpi/></features>
 <devices><controller type='usb' model='none'/><memballoon model='none'/>%s</devices></domain>`
 
+// HostElements lists the elements by which each machine uses files of its host, for the key allow of a place.
+const HostElements = "os/kernel, os/initrd, devices/serial=file, devices/console=file"
+
 // kernelOptions leave out work that is slow under emulation, and checks of timers that fail on a busy host.
 const kernelOptions = "console=ttyS0 quiet mitigations=off no_timer_check tsc=reliable nowatchdog cryptomgr.notests init_on_alloc=0 " +
 	"audit=0 lsm=capability initcall_blacklist=tracer_init_tracefs,trace_eval_init,ftrace_check_for_weak_functions,init_kprobe_trace," +

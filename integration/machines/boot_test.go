@@ -34,7 +34,7 @@ stores: {vault: VAULT}
 services: {shop: {names: [www.shop.example.], check: {tcp: {port: S3PORT}}, endpoints: [{site: city, address: 127.0.0.1}]}}
 plans: {repair: {from: [city], to: city, services: [shop], datasets: [web]}}
 datasets:
-  web: {from: {site: city, machine: web}, to: vault, incremental: 24h, full: 1000h, restore: {node: hv-a1, pool: default PLACE}}
+  web: {from: {site: city, machine: web}, to: vault, incremental: 24h, full: 1000h, restore: {node: hv-a1, pool: default, allow: [GUEST] PLACE}}
 `
 
 // newRepairSite waits for the first recovery point. place has more keys of the place.

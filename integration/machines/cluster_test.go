@@ -43,7 +43,7 @@ encryption: {key_file: recovery.key}
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := &cluster{t: t, dir: testkit.ShortDir(t)}
-	c.words = []string{"DNSPORT", fmt.Sprint(testkit.FreePort(t)), "DIR", c.dir}
+	c.words = []string{"DNSPORT", fmt.Sprint(testkit.FreePort(t)), "DIR", c.dir, "GUEST", hypervisor.HostElements}
 	identity, err := age.GenerateX25519Identity()
 	must(t, err)
 	must(t, os.Chmod(c.dir, 0o755))
@@ -79,7 +79,7 @@ func (c *cluster) bucket(s *storetest.Server, endpoint string) string {
 }
 
 // configure writes the configuration: commonConfig, the text and the nodes. DIR stands for the folder of the
-// cluster, and words are more pairs of a word and its replacement.
+// cluster, and GUEST for hypervisor.HostElements. words are more pairs of a word and its replacement.
 func (c *cluster) configure(text string, words ...string) {
 	c.t.Helper()
 	text = strings.NewReplacer(append(words, c.words...)...).Replace(commonConfig+text) + "\nnodes:\n"

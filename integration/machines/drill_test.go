@@ -60,7 +60,7 @@ func (s *drillSite) url(i int) string { return "http://" + s.network.Address(byt
 func (s *drillSite) protect(vault, options string, names ...string) {
 	config := drillConfig
 	for i, name := range names {
-		config += fmt.Sprintf("  %s:\n    from: {node: hv-a1, machine: %[1]s}\n    to: vault\n    incremental: 1h\n    restore: [{node: hv-r1, pool: default}]\n", name)
+		config += fmt.Sprintf("  %s:\n    from: {node: hv-a1, machine: %[1]s}\n    to: vault\n    incremental: 1h\n    restore: [{node: hv-r1, pool: default, allow: [GUEST, devices/filesystem]}]\n", name)
 		if i > 0 {
 			config += fmt.Sprintf("    after: [%s]\n", names[i-1])
 		}

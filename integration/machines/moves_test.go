@@ -66,7 +66,7 @@ func newTwoSites(t *testing.T, rollbackAfter string, names ...string) *twoSites 
     to: vault
     incremental: 1h%s
     ready: {http: {url: "http://{address}/health"}, address: %s}
-    restore: [{node: hv-a1, pool: default, networks: {%s: %s}}, {node: hv-r1, pool: default, networks: {%[5]s: %[4]s}}]
+    restore: [{node: hv-a1, pool: default, allow: [GUEST], networks: {%s: %s}}, {node: hv-r1, pool: default, allow: [GUEST], networks: {%[5]s: %[4]s}}]
 `, name, after, s.address(i), far, near)
 		backends += fmt.Sprintf("backend %s\n server guest %s:80\n", name, s.address(i))
 	}

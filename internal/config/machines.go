@@ -150,7 +150,17 @@ func (r *settingsReader) machinePlaceKeys(p *machine.Place) []key {
 		optional("networks", func(n *yamlNode) { p.Networks = r.networks(n) }),
 		optional("cpus", integer(r.decoder, &p.CPUs, 1, 4096)),
 		optional("memory", r.memory(&p.Memory)),
+		optional("allow", distinct(r.decoder, &p.Allow, "elements", true, r.elementName)),
 	}
+}
+
+// elementName reads the name of an element in the definition of a machine.
+func (d *decoder) elementName(dst *string) decodeFunc {
+	return d.withText(func(n *yamlNode, text string) {
+		if *dst = text; !machine.IsElementName(text) {
+			d.expected(n, "an element as a dry run names it, such as os/kernel")
+		}
+	})
 }
 
 // validateMachinePlace rejects the keys of a place that don't fit the kind of its dataset.

@@ -104,7 +104,7 @@ datasets:
   uploads: {from: bucket/uploads/, to: far}
   vms: {from: {node: edge-a1, path: /srv/images}, to: files, pre: [/bin/snap, make], post: [/bin/snap, remove], retention: {last: 3, hourly: 24, daily: 14, weekly: 8, monthly: 12, yearly: 5}}
   cache: {from: {site: remote, machine: cache-1}, to: bucket/cache, skip_disks: [vdb], ready: {tcp: "10.1.8.12:6379"}}
-  web: {from: {node: edge-r1, machine: web-1}, to: bucket/web, after: [cache], restore: {node: edge-r1, pool: default, networks: {br-city: br-remote}, cpus: 2, memory: 4GiB}}
+  web: {from: {node: edge-r1, machine: web-1}, to: bucket/web, after: [cache], restore: {node: edge-r1, pool: default, networks: {br-city: br-remote}, cpus: 2, memory: 4GiB, allow: [os/kernel, "qemu:commandline", devices/serial=file]}}
   shared: {from: {site: city-a, path: /srv/shared}, to: bucket/shared}
   orders: {from: {database: orders}, to: bucket/orders, slot_limit: 20, restore: [{node: edge-r1, path: /var/lib/orders, stop: [/bin/server, stop], start: [/bin/server, start]}]}
 databases:
