@@ -52,11 +52,17 @@ func (q Request) quotedReason() string {
 }
 
 // withoutSource returns the command that completes the move although the source is lost.
-func (q Request) withoutSource() string {
+func (q Request) withoutSource() string { return q.unplanned().command() }
+
+// costWithoutSource returns the command that states the loss of that move. The obstacles of a planned
+// run suggest only this command: the source may still work, and an operator may paste it unread.
+func (q Request) costWithoutSource() string { return q.unplanned().dryRun() }
+
+func (q Request) unplanned() Request {
 	if q.Unplanned = q.Kind == Failback; !q.Unplanned {
 		q.Kind = Failover
 	}
-	return q.command()
+	return q
 }
 
 // forReplicas returns the command that repeats only the step protect of a move. With a time, it would restore again.

@@ -115,7 +115,7 @@ func (r *databases) primaryRemedy(s replicaSet, err error) string {
 	if primaries(err) > 0 {
 		return fmt.Sprintf("find the current primary with pharos databases, and run %s on the hosts of the others", s.Engine.StopCommand)
 	}
-	return "if the primary is lost, run " + r.run.withoutSource()
+	return "if the primary is lost, see " + r.run.costWithoutSource()
 }
 
 func (m *member) obstacles() []words.Obstacle { return m.own(m.state.Obstacles) }
@@ -142,12 +142,12 @@ func (r *databases) targetObstacles(ctx context.Context, s replicaSet, loss poli
 		return []words.Obstacle{m.outage().VitalIf(true)}
 	case !r.run.Planned():
 		if !tolerable(loss) && !r.run.DataLoss {
-			return append(m.obstacles(), r.run.lossObstacle(loss))
+			return append(m.obstacles(), r.run.lossObstacle(loss, slices.ContainsFunc(s.others, (*member).writablePrimary)))
 		}
 	case m.state.Role == database.Unknown && len(m.state.Obstacles) > 0: // they name the missing privilege
 	case m.state.Role != database.Replica:
 		list = append(list, words.NewObstacle(fmt.Sprintf("%s is a %s, expected a replica", m, m.state.Role),
-			fmt.Sprintf("to keep its data, run %s. To discard it, %s", r.run.withoutSource(), r.rebuildAdvice(s))))
+			fmt.Sprintf("to keep its data, see %s. To discard it, %s", r.run.costWithoutSource(), r.rebuildAdvice(s))))
 	case m.state.Stopped != "":
 		list = append(list, r.stopped(ctx, s))
 	case r.run.Database != "": // the register proves that it is in sync

@@ -76,7 +76,7 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 		case err != nil:
 			a.obstacles = append(a.obstacles, words.NewObstacle(err.Error(), "see pharos replication status "+d.Name))
 		case source == r.run.To:
-			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s is already copied from %s", d.Name, r.run.To), "to complete the move, run "+r.run.withoutSource()))
+			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s is already copied from %s", d.Name, r.run.To), "to complete the move, see "+r.run.costWithoutSource()))
 		case !inSync && !catchesUp(at):
 			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s at %s: %s", d.Name, r.run.To, text), "see pharos replication status "+d.Name))
 		case at.Copied == 0 && r.plan.RollbackAfter > 0 && at.Took >= r.plan.RollbackAfter:

@@ -44,7 +44,7 @@ func (m *machines) assess(ctx context.Context, status policy.Status) (a assessme
 
 // sourceObstacle returns the reason why a planned run could not shut a machine down, or not store its last state.
 func (m *machines) sourceObstacle(ctx context.Context, s *Restore, h hosts, all records) (words.Obstacle, bool) {
-	d, now, lost := m.plan.restorable(s.Dataset), h.current(), "if it is lost, run "+m.run.withoutSource()
+	d, now, lost := m.plan.restorable(s.Dataset), h.current(), "if it is lost, see "+m.run.costWithoutSource()
 	depends := slices.ContainsFunc(m.cluster.Places(), func(p restorer.Status) bool { return p.Dataset == d.Name && p.Node == now.Node && readsFromStore(p) })
 	switch source, _ := m.locate(ctx, d, all); {
 	case now.Node == "" && len(h.silent) > 0:

@@ -270,7 +270,7 @@ func TestUnreachableMachines(t *testing.T) {
 		planned, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
 		run = w.restore(ctx, Request{Kind: Failover})
 	})
-	w.expect(t, append(recordTexts(run), planned.Obstacles...), "web: edge-a is unreachable: repair that host; if it is lost, run pharos failover p",
+	w.expect(t, append(recordTexts(run), planned.Obstacles...), "web: edge-a is unreachable: repair that host; if it is lost, see pharos failover p --dry-run",
 		"cache at city-a accepts no writes (edge-a is unreachable since 00:00:", "web by confirmation")
 	if len(run.Confirmed) != 1 {
 		t.Errorf("found %d confirmations, expected 1", len(run.Confirmed))

@@ -187,8 +187,13 @@ func lostChanges(l policy.Loss) string {
 	return "unknown"
 }
 
-// lossObstacle returns the obstacle of the rule data-loss.
-func (q Request) lossObstacle(l policy.Loss) words.Obstacle {
+// lossObstacle returns the obstacle of the rule data-loss. While a primary works, the loss can be
+// avoided, so the text has no command to paste that accepts it.
+func (q Request) lossObstacle(l policy.Loss, primaryWorks bool) words.Obstacle {
+	if primaryWorks {
+		return words.NewObstacle("data loss of "+lossText(l),
+			"repair the replication, see pharos databases "+l.Object+". Only to give up the working primary and these changes, add --break-glass data-loss").VitalIf(true)
+	}
 	q.DataLoss = true
 	return words.NewObstacle(fmt.Sprintf("data loss of %s. To accept this loss", lossText(l)), q.command()).VitalIf(true)
 }

@@ -201,7 +201,7 @@ func (r *restores) assessKept(ctx context.Context, status policy.Status) (a asse
 			lost([]policy.SiteID{mover.To}, mover.Promoting)
 		}
 		if r.run.Planned() {
-			a.obstacles = append(a.obstacles, words.NewObstacle(cause, "to move without a restore, run "+r.run.withoutSource()))
+			a.obstacles = append(a.obstacles, words.NewObstacle(cause, "to move without a restore, see "+r.run.costWithoutSource()))
 		}
 	}
 	return a, err

@@ -99,7 +99,7 @@ func (x *execution) assess(ctx context.Context, status policy.Status) (assessmen
 func (s checkStep) obstacles(ctx context.Context, status policy.Status, resources assessment) []words.Obstacle {
 	var list []words.Obstacle
 	if s.run.Planned() && !status.HasQuorum {
-		list = append(list, words.NewObstacle(status.Quorum, "see pharos cluster status. If the source is lost, run "+s.run.withoutSource()))
+		list = append(list, words.NewObstacle(status.Quorum, "see pharos cluster status. If the source is lost, see "+s.run.costWithoutSource()))
 	}
 	if slices.ContainsFunc(status.Sites, func(site policy.SiteStatus) bool { return site.Site == s.run.To && site.Lost }) {
 		list = append(list, words.NewObstacle(fmt.Sprintf("%s is declared lost", s.run.To), fmt.Sprintf("run pharos site readmit %s --reason %s", s.run.To, s.run.quotedReason())).VitalIf(true))
