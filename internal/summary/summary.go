@@ -36,6 +36,7 @@ type Verdict struct {
 	Cause string          `json:"cause,omitempty"` // of the problem that it repeats; "" if none is critical
 	Level policy.Severity `json:"level"`
 	Title string          `json:"title"`
+	Up    bool            `json:"up"` // the title says that all services are up
 	// Explanation and Error are those of the problem.
 	Explanation string    `json:"explanation,omitempty"`
 	Error       string    `json:"error,omitempty"`

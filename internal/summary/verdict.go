@@ -20,7 +20,7 @@ func (v *view) verdict(s Summary) Verdict {
 	if blocked, found := v.blockedWrites(); found {
 		return blocked
 	}
-	out := Verdict{Level: policy.OK, Title: v.allUp(), Text: v.answeredFrom()}
+	out := Verdict{Level: policy.OK, Title: v.allUp(), Up: len(v.services) > 0, Text: v.answeredFrom()}
 	if v.quorum.Of > 1 && v.decides() {
 		out.Text = addSentence(out.Text, fmt.Sprintf("Quorum: %d of %d sites; %d more can fail.", v.quorum.Have, v.quorum.Of, v.quorum.Margin))
 	}
@@ -35,7 +35,7 @@ func (v *view) verdict(s Summary) Verdict {
 	}
 	switch {
 	case len(unknown) > 0:
-		out.Level, out.Title = policy.Warning, fmt.Sprintf("The health of %s is unknown", shorten(unknown))
+		out.Level, out.Up, out.Title = policy.Warning, false, fmt.Sprintf("The health of %s is unknown", shorten(unknown))
 		if i := slices.IndexFunc(v.services, func(s Service) bool { return len(s.Unmeasured) > 0 }); i >= 0 {
 			name := v.services[i].Unmeasured[0]
 			out.Text, out.Command = addSentence(fmt.Sprintf("No reachable node can measure whether %s accepts writes.", name), out.Text), "pharos databases "+name
