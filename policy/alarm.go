@@ -32,6 +32,8 @@ type AlarmStatus struct {
 	Command   string    `json:"command"`             // suggested next command; "" if there is none
 	Since     time.Time `json:"since"`               // zero if unknown
 	Stage     int       `json:"stage,omitempty"`     // higher once the fault is worse: receivers are notified again
+	// Ending is set if the fault is gone, and the alarm only stays in case it returns. It causes no new notification.
+	Ending bool `json:"ending,omitempty"`
 
 	Shared bool   `json:"shared,omitempty"` // several nodes may report the fault with this cause
 	Peer   NodeID `json:"peer,omitempty"`   // the other node with the fault; "" if there is none

@@ -186,7 +186,7 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 			since, first, delay := s.began, s.first, rules.Raise
 			same := p.Stage == old.Stage && p.Severity == old.Severity
 			switch {
-			case item.Ack != nil && rules.Acks, open(old) && same, !open(old) && t.waits(p, first, rules):
+			case item.Ack != nil && rules.Acks, p.Ending, open(old) && same, !open(old) && t.waits(p, first, rules):
 				continue
 			case open(old) && (p.Stage > old.Stage || p.Severity.Above(old.Severity)):
 				since, first = s.staged, s.staged

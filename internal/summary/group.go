@@ -127,6 +127,7 @@ func oneOfEach(reports []Problem) (list []Problem) {
 			list = append(list, p)
 		} else if list[last].Code == p.Code {
 			list[last].dependsOn = slices.Concat(list[last].dependsOn, p.dependsOn)
+			list[last].Ending = list[last].Ending && p.Ending
 		}
 	}
 	return list

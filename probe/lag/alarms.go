@@ -42,6 +42,7 @@ type Problems map[string]problem
 type problem struct {
 	since, last time.Time // first and last time at which it was there
 	text        string    // "" if there is no problem
+	ending      bool      // it was not there at the last observation
 }
 
 // Alarms returns the alarms of databases, and the value of before for the next call. It is nil in
@@ -180,7 +181,7 @@ func (s Status) memberAlarm(m Member, missed problem, now time.Time) policy.Alar
 	case missed.text != "":
 		loss, goal, _ := strings.Cut(missed.text, ", ")
 		return policy.AlarmStatus{
-			Code: policy.AlarmRPOMissed, Cause: m.Site, Since: missed.since, Stage: 1, // worse than an unknown lag
+			Code: policy.AlarmRPOMissed, Cause: m.Site, Since: missed.since, Ending: missed.ending, Stage: 1, // worse than an unknown lag
 			Title: "a failover to " + m.Site + " would lose the changes of " + loss, Separator: ", ", Detail: goal,
 		}
 	}
@@ -206,7 +207,7 @@ func (recent Problems) stoppedAlarm(s Status, m Member, plan PlanState, now time
 	key := s.Database + "/replication/" + m.Site
 	if p := recent.observe(key, m.Stopped, now, now); p.last.Sub(p.since) >= stoppedAlarmAfter {
 		return policy.AlarmStatus{
-			Code: policy.AlarmReplicaStopped, Cause: "replication/" + m.Site, Since: p.since,
+			Code: policy.AlarmReplicaStopped, Cause: "replication/" + m.Site, Since: p.since, Ending: p.ending,
 			Title: "replication to " + m.Site + " is stopped", Detail: p.text, DependsOn: s.dependencies(policy.AlarmReplicaStopped, m),
 		}
 	}
@@ -228,7 +229,7 @@ func (recent Problems) observe(key, text string, since, now time.Time) problem {
 		p.last, p.text = now, text
 		recent[key] = p
 	} else if p.text != "" {
-		p.text += " (last seen less than a minute ago)"
+		p.text, p.ending = p.text+" (last seen less than a minute ago)", true
 	}
 	return p
 }

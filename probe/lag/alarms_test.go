@@ -88,6 +88,9 @@ func TestLagNearRPO(t *testing.T) {
 		members := []Member{{Site: "a", Role: database.Primary}, {Site: "b", Role: database.Replica, Received: &received}}
 		var alarms []policy.AlarmStatus
 		alarms, recent = Alarms([]Status{{Database: "orders", RPO: 5 * time.Second, Members: members}}, nil, recent, now.Add(time.Duration(second)*time.Second))
+		if len(alarms) == 1 && alarms[0].Ending != (received < 5*time.Second) {
+			t.Fatalf("second %d: found %+v with a lag of %s", second, alarms, received)
+		}
 		if expected := second < 1199+60; expected != (len(alarms) == 1) || expected && (alarms[0].Cause != "database/orders/b" || alarms[0].Since != began) {
 			t.Fatalf("second %d: found %+v, expected an alarm since %v: %v", second, alarms, began, expected)
 		}
