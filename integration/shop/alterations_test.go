@@ -7,7 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/klauspost/compress/zstd"
+
 	"github.com/scloudstack/pharos/integration/shop/judge"
+	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
@@ -19,7 +22,7 @@ var alterations = []struct {
 	rule        judge.Rule
 	alter       func(r *judge.Record)
 }{
-	{"both-cities-lost", "the shop is always up", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Title = "All 2 services are up" })},
+	{"both-cities-lost", "the shop is always up", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Up = true })},
 	{"both-cities-lost", "no alarm is critical", judge.UpInOutage, eachView(func(v *judge.View) { v.Summary.Verdict.Level = policy.Warning })},
 	{"both-cities-lost", "the webhook received nothing", judge.UpInOutage, func(r *judge.Record) { r.Notifications = nil }},
 
@@ -66,6 +69,34 @@ var alterations = []struct {
 		r.Steps, r.Commands[0].Period = nil, judge.Period{From: off.Add(-3 * time.Second), To: off.Add(3 * time.Second)}
 	}},
 
+	{"quiet", "a refused switchover suggested a failover", judge.AdviceRescue, refusal(`if the primary is lost, run pharos failover to-remote --reason "CHG-1"`)},
+	{"quiet", "the operator had to start a failover", judge.AdviceRescue, func(r *judge.Record) {
+		r.Commands = []judge.Command{{Period: judge.Period{From: r.Morning.At, To: r.Morning.At}, Text: "pharos failover to-remote --reason x"}}
+	}},
+	{"quiet", "an error suggested a loss", judge.AdviceLoss, refusal("To accept this loss: " + acceptLoss)},
+	{"quiet", "the status suggested a loss", judge.AdviceLoss, eachView(func(v *judge.View) { v.Summary.Problems = []summary.Problem{{Command: acceptLoss}} })},
+
+	{"quiet", "the webhook got a lag that had ended", judge.NotifiedLag, func(r *judge.Record) {
+		r.Healthy = nil
+		r.Notifications = []alert.Event{{State: alert.Raised, Code: policy.AlarmRPOMissed, Cause: "database/shopdb/remote", At: r.Morning.At}}
+	}},
+	{"quiet", "the webhook got a new alarm 56 s after a repair", judge.NotifiedLate, func(r *judge.Record) {
+		r.Healthy = []judge.Healthy{{Period: judge.Period{From: r.Morning.At.Add(-56 * time.Second), To: r.Morning.At}, Repaired: true}}
+		r.Notifications = []alert.Event{{State: alert.Raised, Code: policy.AlarmLagUnknown, At: r.Morning.At}}
+	}},
+	{"quiet", "the webhook got an alarm without a failure", judge.NotifiedLate, func(r *judge.Record) {
+		r.Notifications = []alert.Event{{State: alert.Raised, Code: policy.AlarmLagUnknown, At: r.Healthy[0].From}}
+	}},
+
+	{"both-cities-lost", "the night ended during the failback", judge.RestMissing, func(r *judge.Record) {
+		r.Morning.At = slices.MaxFunc(r.Runs, func(a, b plan.Run) int { return a.Started.Compare(b.Started) }).Moved
+	}},
+	{"quiet", "a run never ended", judge.RestMissing, eachView(func(v *judge.View) { v.Runs = []plan.Run{{ID: "to-remote-1"}} })},
+	{"quiet", "an alarm never ended", judge.RestMissing, eachView(func(v *judge.View) { v.Summary.Problems = []summary.Problem{{Code: policy.AlarmLinkDown}} })},
+	{"quiet", "a node never returned", judge.RestMissing, func(r *judge.Record) {
+		r.Views = slices.DeleteFunc(r.Views, func(v judge.View) bool { return v.Node == "edge-r1" })
+	}},
+
 	{"quiet", "a row is gone", judge.SilentRow, func(r *judge.Record) { r.Morning.Rows = without(r.Morning.Rows, r.Orders[0].ID) }},
 	{"quiet", "a file is gone", judge.SilentFile, func(r *judge.Record) { r.Morning.Files = without(r.Morning.Files, r.Orders[0].ID) }},
 	{"quiet", "a replica acknowledged an order", judge.SilentWriters, func(r *judge.Record) { r.Orders[0].Row = "city-b" }},
@@ -75,7 +106,32 @@ var alterations = []struct {
 	}},
 }
 
-// testAlterations expects a new violation after each alteration of a night.
+const acceptLoss = `pharos failover to-remote --reason "CHG-1" --break-glass data-loss`
+
+// TestRecordedNights judges the records in testdata, and their alterations. To renew one, play its night with
+// -artifacts, and copy its record.json.zst.
+func TestRecordedNights(t *testing.T) {
+	for _, night := range []string{"quiet-postgresql", "city-a-lost-mariadb", "both-cities-lost-postgresql"} {
+		t.Run(night, func(t *testing.T) {
+			t.Parallel()
+			unpacked, err := zstd.NewReader(strings.NewReader(document(t, "integration/shop/testdata/"+night+".json.zst")))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer unpacked.Close()
+			var record judge.Record
+			if err := json.NewDecoder(unpacked).Decode(&record); err != nil {
+				t.Fatal(err)
+			}
+			if violations := record.Violations(); len(violations) > 0 {
+				t.Errorf("found %v, expected no violation", violations)
+			}
+			testAlterations(t, night, &record)
+		})
+	}
+}
+
+// testAlterations expects a new violation after each alteration of a night. Its rule must count as applied.
 func testAlterations(t *testing.T, night string, record *judge.Record) {
 	t.Helper()
 	text, err := json.Marshal(record)
@@ -92,11 +148,22 @@ func testAlterations(t *testing.T, night string, record *judge.Record) {
 			t.Fatal(err)
 		}
 		a.alter(&altered)
-		if !slices.ContainsFunc(altered.Violations(), func(v judge.Violation) bool {
+		violations, applied := altered.Judge()
+		if applied[a.rule] == 0 {
+			t.Errorf("%s: found no check of %s", a.text, a.rule)
+		}
+		if !slices.ContainsFunc(violations, func(v judge.Violation) bool {
 			return v.Rule == a.rule && !slices.ContainsFunc(before, func(b judge.Violation) bool { return b.String() == v.String() })
 		}) {
 			t.Errorf("%s: found no new violation of %s", a.text, a.rule)
 		}
+	}
+}
+
+// refusal adds a switchover that fails with a text.
+func refusal(text string) func(*judge.Record) {
+	return func(r *judge.Record) {
+		r.Attempts = []judge.Command{{Period: judge.Period{From: r.Morning.At, To: r.Morning.At}, Text: "pharos switchover to-remote", Exit: 1, Stderr: text}}
 	}
 }
 

@@ -18,7 +18,7 @@ var prices = map[string]struct{ create, change string }{
 			-c 'VACUUM FREEZE prices' -c CHECKPOINT`,
 		`file=$(sudo -u postgres psql shop -Atc "SELECT pg_relation_filepath('prices')")
 		systemctl stop postgresql
-		LC_ALL=C sed -i 's/19\.90/91.90/' "/var/lib/postgresql/15/main/$file"
+		LC_ALL=C sed -i 's/19\.90/91.90/' /var/lib/postgresql/*/main/"$file"
 		systemctl start postgresql`,
 	},
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -30,7 +28,30 @@ type deployment struct {
 	sites    []*site
 	internet *lab.Machine // of the customer, the resolver and the receiver of alarms
 	readme   string
-	restores bool // the variant "Restores instead of copies" of the README
+	variant
+}
+
+// variant has the differences between the deployments of nights.
+type variant struct {
+	size
+	restores bool // "Restores instead of copies" of the README
+	lock     bool // the vault has Object Lock
+	volatile bool // nodes and database servers lose their unsynced data with the power
+}
+
+// size is the load of a night.
+type size struct {
+	orders int // per second
+	mib    int // of the ballast
+	rounds int // of the step interrupt
+}
+
+var usualSize = size{orders: 10, mib: 4, rounds: 1}
+
+// variantFor returns the variant that a script needs.
+func variantFor(script string, s size) variant {
+	has := func(word string) bool { return regexp.MustCompile(`(?m)^` + word + `( |$)`).MatchString(script) }
+	return variant{size: s, restores: has(withRestores), lock: has(withLock), volatile: has("off")}
 }
 
 // site has the machines of one data center.
@@ -47,12 +68,13 @@ type site struct {
 var webhook = netip.MustParseAddrPort("192.0.2.100:8080")
 
 // deploy builds the network and the machines, and sets the shop up as its README says.
-func deploy(t lab.TB, e engine, seed uint64, restores, lock bool) *deployment {
+func deploy(t lab.TB, e engine, seed uint64, v variant) *deployment {
 	t.Helper()
 	topology := lab.Default()
 	topology.Bare, topology.Cores, topology.Seed = true, true, seed
 	topology.Links[0].To.Delay = 150 * time.Microsecond // 30 km of fiber
-	d := &deployment{t: t, engine: e, lab: lab.New(t, topology), readme: document(t, "examples/shop/README.md"), restores: restores}
+	d := &deployment{t: t, engine: e.installed(t), lab: lab.New(t, topology), variant: v}
+	d.readme = d.document("examples/shop/README.md")
 	for _, spec := range topology.Sites {
 		d.addSite(spec)
 	}
@@ -60,14 +82,14 @@ func deploy(t lab.TB, e engine, seed uint64, restores, lock bool) *deployment {
 	t.Cleanup(d.printLogs)
 	d.copyRepository()
 	d.must(d.step(d.internet, nil, "secrets"))
-	if restores {
+	if v.restores {
 		d.must(d.step(d.internet, nil, "restores"))
 	}
 	d.must(parallel(d.installDatabases, d.installEdges, d.installResolver))
-	if lock {
+	if v.lock {
 		d.must(d.lockVault())
 	}
-	if restores {
+	if v.restores {
 		d.must(d.installRestorers())
 	}
 	d.must(d.forSites(d.sites, func(s *site) error { return d.step(s.edge, s, "node") }))
@@ -106,7 +128,7 @@ func (s *site) machines() []*lab.Machine {
 	return []*lab.Machine{s.edge, s.database, s.router}
 }
 
-func (s *site) socket() string { return testkit.Socket(s.edge.Path("/var/lib/pharos")) }
+func (s *site) socket() string { return testkit.Socket(s.edge.Path(nodeDisk)) }
 
 func (d *deployment) awaitNodes(sites ...*site) {
 	d.t.Helper()
@@ -115,31 +137,21 @@ func (d *deployment) awaitNodes(sites ...*site) {
 	}
 }
 
-// buildShop builds the program of the shop once, and returns its path.
-var buildShop = sync.OnceValues(func() (string, error) {
-	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
-	if err != nil {
-		return "", err
-	}
-	build := exec.Command("make", "shop-program")
-	build.Dir = string(bytes.TrimSpace(out))
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("%s: %w\n%s", build, err, out)
-	}
-	return filepath.Join(build.Dir, "bin", "shop"), nil
-})
-
 // copyRepository copies the example and the programs to the folder of the lab, which all machines share.
 func (d *deployment) copyRepository() {
 	d.t.Helper()
-	shop, err := buildShop()
-	d.must(err)
+	shop := testkit.Path(d.t, "bin/shop")
+	if _, err := os.Stat(shop); err != nil {
+		d.t.Fatalf("%v: run CGO_ENABLED=0 go build -o bin/shop ./examples/shop/app", err)
+	}
 	copier := exec.Command("sh", "-ec", `
 		mkdir -m 755 bin examples
 		cp -R "$1/deploy" . && cp -R "$1/examples/shop" examples/ && chmod -R a+rX deploy examples
+		grep -rlE "$4" deploy examples | xargs sed -Ei "s#$4#\1$5#g"
 		install "$1/integration/shop/systemctl" bin/
 		share() { ln "$1" "bin/$2" || install "$1" "bin/$2"; } # all labs then use the same pages of memory
-		share "$("$1/integration/peers/versitygw" --which)" versitygw; share "$2" shop; share "$3" pharos`, "sh", testkit.Path(d.t, "."), shop, testkit.Program(d.t))
+		share "$("$1/integration/peers/versitygw" --which)" versitygw; share "$2" shop; share "$3" pharos`,
+		"sh", testkit.Path(d.t, "."), shop, testkit.Program(d.t), documentedVersion.String(), testkit.PostgreSQLVersion(d.t))
 	copier.Dir = d.lab.Dir()
 	if out, err := copier.CombinedOutput(); err != nil {
 		d.t.Fatalf("copy the repository: %v\n%s", err, out)
@@ -152,6 +164,7 @@ func (d *deployment) copyRepository() {
 		_, err := run(m, `ln -s `+d.lab.Dir()+`/bin/* /usr/local/bin/
 			rm -f /etc/hosts /etc/resolv.conf; echo "127.0.0.1 localhost $HOSTNAME" >/etc/hosts`)
 		d.must(err)
+		d.keepCoverage(m)
 	}
 }
 
@@ -162,7 +175,7 @@ func (d *deployment) installDatabases() error {
 		replicas = replicas[:1]
 	}
 	err := d.forSites(d.sites, func(s *site) error {
-		_, err := run(s.database, "mount -t tmpfs -o mode=755 disk /var/lib; systemctl start ssh\n"+d.engine.install)
+		_, err := run(s.database, newDisk(databaseDisk, d.volatile)+"systemctl start ssh\n"+d.engine.install)
 		return err
 	})
 	for _, step := range []struct {
@@ -204,11 +217,12 @@ func withKey(config []byte, node, printed string) []byte {
 }
 
 // installPharos returns a script that does the same as docs/install.md. The node has a disk of its own.
-func (d *deployment) installPharos() string {
+func (d *deployment) installPharos(volatile bool) string {
 	return `
 		id pharos || useradd --system --user-group --home-dir /var/lib/pharos --shell /usr/sbin/nologin pharos
 		mkdir -p /var/lib/pharos /etc/pharos
-		mount -t tmpfs -o mode=750,uid=pharos,gid=pharos disk /var/lib/pharos
+		` + newDisk(nodeDisk, volatile) + `
+		install -d -m 750 -o pharos -g pharos /var/lib/pharos
 		install -m 644 ` + d.lab.Dir() + `/deploy/pharos.service /etc/systemd/system/
 		`
 }
@@ -216,7 +230,7 @@ func (d *deployment) installPharos() string {
 // installEdge installs Pharos and the application, whose store has a disk of its own. It returns the
 // line with the node's public key.
 func (d *deployment) installEdge(s *site) (key string, err error) {
-	_, err = run(s.edge, d.installPharos()+"mount -t tmpfs -o mode=755 disk /srv")
+	_, err = run(s.edge, d.installPharos(d.volatile)+newDisk("/srv", false))
 	if err == nil && unix.Setxattr(s.edge.Path("/srv"), "user.test", nil, 0) != nil { // tmpfs before Linux 6.6
 		_, err = run(s.edge, `install -d -m 777 /srv/metadata; sed -i '1a export VGW_META_SIDECAR=/srv/metadata' --follow-symlinks /usr/local/bin/systemctl`)
 	}
@@ -290,6 +304,15 @@ func codeBlock(document, comment string) string {
 	return m[1]
 }
 
+// documentedVersion matches the version of PostgreSQL in the paths and commands of Debian.
+var documentedVersion = regexp.MustCompile(`(postgresql[/@]|pg_ctlcluster )[0-9]+`)
+
+// document returns a file of the repository, with the installed version of PostgreSQL.
+func (d *deployment) document(name string) string {
+	d.t.Helper()
+	return documentedVersion.ReplaceAllString(document(d.t, name), "${1}"+testkit.PostgreSQLVersion(d.t))
+}
+
 // document returns a file of the repository.
 func document(t lab.TB, name string) string {
 	t.Helper()
@@ -305,7 +328,7 @@ func run(m *lab.Machine, script string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), testkit.Timeout)
 	defer cancel()
 	var stdout, stderr strings.Builder
-	cmd := m.Command(ctx, script)
+	cmd := command(ctx, m, script)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	if err := cmd.Run(); err != nil {
 		return stdout.String(), fmt.Errorf("%s: %w: %s%s\nin: %s", m.Name(), err, &stdout, &stderr, strings.TrimSpace(script))

@@ -4,10 +4,13 @@ import (
 	"context"
 	"database/sql"
 	"net"
+	"strings"
 
 	"github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // engine has everything that differs between the database products. The scripts run on a database host.
@@ -35,13 +38,22 @@ type engine struct {
 	copyTable    string // the comment in docs/recovery.md above the command that copies a table back
 }
 
+// installed returns the engine with the version of PostgreSQL that this machine has.
+func (e engine) installed(t testkit.TB) engine {
+	t.Helper()
+	for _, text := range []*string{&e.log, &e.install, &e.data, &e.stopRestored} {
+		*text = strings.ReplaceAll(*text, "VERSION", testkit.PostgreSQLVersion(t))
+	}
+	return e
+}
+
 type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
 
 var engines = []engine{postgresql, mariadb}
 
 var postgresql = engine{
-	name: "postgresql", process: "postgres", log: "/var/log/postgresql/postgresql-15-main.log",
-	install: `rm -rf /etc/postgresql/*; install -d -o postgres /var/lib/postgresql /run/postgresql; pg_createcluster 15 main`,
+	name: "postgresql", process: "postgres", log: "/var/log/postgresql/postgresql-VERSION-main.log",
+	install: `rm -rf /etc/postgresql/*; install -d -o postgres /var/lib/postgresql /run/postgresql; pg_createcluster VERSION main`,
 	open: func(dial dialer, address string) (*sql.DB, error) {
 		config, err := pgx.ParseConfig("dbname=shop user=shop password=change-me sslmode=disable host=" + address)
 		if err != nil {
@@ -54,7 +66,7 @@ var postgresql = engine{
 	newOwner:   `sudo -u postgres psql -c 'CREATE ROLE reports' -c 'CREATE DATABASE reports OWNER reports'`,
 	grantOwner: `sudo -u postgres psql -c 'GRANT reports TO pharos_admin'`,
 	drop:       `sudo -u postgres psql shop -c 'DROP TABLE orders'`,
-	data:       "/var/lib/postgresql/15/main",
+	data:       "/var/lib/postgresql/VERSION/main",
 	ballast: `sudo -u postgres psql shop -c "CREATE TABLE ballast AS SELECT i, (SELECT string_agg(md5(i || '.' || j), '') FROM generate_series(1, 30) j) AS t
 		FROM generate_series(1, $MIB * 1024) i"`,
 	weigh: `sudo -u postgres psql -At shop -c 'SELECT count(*), sum(hashtext(t)) FROM ballast'`,
@@ -62,7 +74,7 @@ var postgresql = engine{
 		eval "$start"
 		until sudo -u postgres psql -p 5433 -c 'SELECT 1'; do test -e /var/lib/restored/postmaster.pid; sleep 0.2; done`,
 	restoredRows: `sudo -u postgres psql -p 5433 -At shop -c 'SELECT id FROM orders'`,
-	stopRestored: `sudo -u postgres /usr/lib/postgresql/15/bin/pg_ctl -D /var/lib/restored -m immediate stop`,
+	stopRestored: `sudo -u postgres /usr/lib/postgresql/VERSION/bin/pg_ctl -D /var/lib/restored -m immediate stop`,
 	copyTable:    "dropped table",
 }
 

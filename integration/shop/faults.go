@@ -21,17 +21,14 @@ var partNames = []string{"node", "database", "balancer", "store"}
 
 func (d *deployment) part(s *site, name string) (part, error) {
 	onDisk := func(m *lab.Machine, unit, process, disk string) part {
-		return part{
-			m, unit, process,
-			fmt.Sprintf(`mount -o remount,size=$(($(df --output=used %[1]s | tail -n 1) + 20000))k %[1]s; ! cat /dev/zero >%[1]s/filler`, disk),
-			fmt.Sprintf(`rm -f %[1]s/filler; mount -o remount,size=50%% %[1]s`, disk),
-		}
+		fill, free := fillDisk(disk, d.volatileDisks(s)[m] == disk)
+		return part{m, unit, process, fill, free}
 	}
 	switch name {
 	case "node":
-		return onDisk(s.edge, "pharos", "pharos", "/var/lib/pharos"), nil
+		return onDisk(s.edge, "pharos", "pharos", nodeDisk), nil
 	case "database":
-		return onDisk(s.database, d.engine.name, d.engine.process, "/var/lib"), nil
+		return onDisk(s.database, d.engine.name, d.engine.process, databaseDisk), nil
 	case "store":
 		return onDisk(s.edge, "versitygw", "versitygw", "/srv"), nil
 	case "balancer":
@@ -58,7 +55,7 @@ func newFaults(d *deployment) *faults {
 func (f *faults) none() bool { return len(f.dark)+len(f.cut)+len(f.impaired)+len(f.broken) == 0 }
 
 // powerOff cuts all cables of some sites and then kills all their programs, so that no peer gets a
-// TCP reset. Data that the programs have written stays, also if it was not synced.
+// TCP reset. Volatile disks lose the data that was not synced.
 func (f *faults) powerOff(sites []*site) error {
 	for _, s := range sites {
 		f.dark[s] = true
@@ -67,6 +64,9 @@ func (f *faults) powerOff(sites []*site) error {
 	return f.forSites(sites, func(s *site) (err error) {
 		for _, m := range s.machines() {
 			err = errors.Join(err, m.KillAll())
+		}
+		for m, folder := range f.volatileDisks(s) {
+			err = errors.Join(err, loseUnsynced(m, folder))
 		}
 		if s.router != nil {
 			_ = s.edge.RemoveAddress("lo", s.address) // the node may have removed its VIP

@@ -7,35 +7,39 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/shop/judge"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
-// TestPowerLosses takes the power from city-a PHAROS_LOSSES times with each engine, and logs the outages. The shop has a
+// TestPowerLosses takes the power from city-a ten times with each engine, and logs the outages. The shop has a
 // TTL of 1 s, and the default times of the failover. The operator only moves it back for the next loss.
 func TestPowerLosses(t *testing.T) {
-	count := soak.Number(t, "PHAROS_LOSSES", 0)
-	if count == 0 {
-		return
+	for _, e := range engines {
+		t.Run(e.name, func(t *testing.T) {
+			tier.Bench(t)
+			t.Parallel()
+			measureLosses(t, e, 10)
+		})
 	}
-	sideBySide(t, []string{engines[0].name, engines[1].name}, func(t *testing.T, i int) {
-		n := newNight(t, engines[i], 1)
-		for _, s := range n.sites {
-			n.play(fmt.Sprintf("run %s sed -i -e 's/ttl: 2s/ttl: 1s/' -e 's/after: 4s/max_per_hour: 20/' /etc/pharos/pharos.yaml /etc/pharos/%s/shopdb.yaml", s.name, n.engine.name))
-		}
-		n.play("reload-all")
-		var outages []time.Duration
-		for range count {
-			time.Sleep(3 * time.Second)
-			testkit.Eventually(t, n.redundant)
-			outages = append(outages, n.losePower())
-			t.Logf("orders succeeded again after %s", outages[len(outages)-1].Round(100*time.Millisecond))
-			time.Sleep(6 * time.Second) // until the member of the database counts as up
-			n.play("run city-a pharos drain site/city-b --reason CHG-1\nrun city-a pharos undrain site/city-b --reason CHG-1\nawait city-a")
-		}
-		t.Logf("median: %s", slices.Sorted(slices.Values(outages))[count/2].Round(100*time.Millisecond))
-		expect(t, n.judge(t, n.morning(testkit.Timeout)), "power-losses", n.engine)
-	})
+}
+
+func measureLosses(t *testing.T, e engine, count int) {
+	n := newNight(t, e, 1, variant{size: usualSize, volatile: true})
+	for _, s := range n.sites {
+		n.play(fmt.Sprintf("run %s sed -i -e 's/ttl: 2s/ttl: 1s/' -e 's/after: 4s/max_per_hour: 20/' /etc/pharos/pharos.yaml /etc/pharos/%s/shopdb.yaml", s.name, n.engine.name))
+	}
+	n.play("reload-all")
+	var outages []time.Duration
+	for range count {
+		time.Sleep(3 * time.Second)
+		testkit.Eventually(t, n.redundant)
+		outages = append(outages, n.losePower())
+		t.Logf("orders succeeded again after %s", outages[len(outages)-1].Round(100*time.Millisecond))
+		time.Sleep(6 * time.Second) // until the member of the database counts as up
+		n.play("run city-a pharos drain site/city-b --reason CHG-1\nrun city-a pharos undrain site/city-b --reason CHG-1\nawait city-a")
+	}
+	t.Logf("median: %s", slices.Sorted(slices.Values(outages))[count/2].Round(100*time.Millisecond))
+	n.judge(t, "power-losses", n.morning())
 }
 
 // losePower lets city-a fail and return without an operator, until every acknowledged upload is at all sites. It returns

@@ -44,7 +44,7 @@ func main() {
 // converse sets the shop up and carries out the typed steps.
 func converse(t *terminal, e engine) {
 	fmt.Println("Setting up examples/shop with " + e.name + ". This takes about 30 seconds.")
-	n := newNight(t, e, 1)
+	n := newNight(t, e, 1, variant{size: usualSize, volatile: true})
 	fmt.Printf("\n%s  %-24s %s\n\nFor example: run city-a pharos status\n\n", stepsHelp(), "quit", "repair everything, and print the verdict of the judge")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var printer sync.WaitGroup
@@ -58,7 +58,7 @@ func converse(t *terminal, e engine) {
 		case line, more := <-lines:
 			if !more || line == "quit" {
 				fmt.Println("Repairing everything, and waiting for the end of all alarms.")
-				printVerdict(n.morning(2 * time.Minute))
+				printVerdict(n.morning())
 				return
 			}
 			if err := n.do(line); err != nil {
@@ -104,7 +104,8 @@ func (w *witness) printOrders(ctx context.Context) {
 
 func printVerdict(r *judge.Record) {
 	fmt.Print("\n", r.Timeline())
-	violations := r.Violations()
+	violations, applied := r.Judge()
+	fmt.Printf("\nChecks: %s\n", applied)
 	fmt.Printf("\nThe judge found %d false statements.\n", len(violations))
 	for _, v := range violations {
 		fmt.Println(v)

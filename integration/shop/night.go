@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
@@ -23,15 +24,16 @@ type night struct {
 	faults   *faults
 	operator *operator
 	work     sync.WaitGroup // commands in the background
+	working  atomic.Int32   // their number
 	weight   string         // the checksums of the ballast
 	healthy  judge.Healthy  // the current such period; From is zero while something is broken
 }
 
 // newNight sets the shop up. It returns when the customer can order, all data has its copies, and no
-// node shows a problem. The script that it is going to play may choose a variant of the shop.
-func newNight(t lab.TB, e engine, seed uint64, script ...string) *night {
+// node shows a problem.
+func newNight(t lab.TB, e engine, seed uint64, v variant) *night {
 	t.Helper()
-	d := deploy(t, e, seed, slices.Contains(script, withRestores), slices.Contains(script, withLock))
+	d := deploy(t, e, seed, v)
 	n := &night{witness: newWitness(d), faults: newFaults(d)}
 	n.operator = &operator{witness: n.witness, phone: n}
 	t.Cleanup(n.work.Wait)
@@ -43,6 +45,7 @@ func newNight(t lab.TB, e engine, seed uint64, script ...string) *night {
 	n.awaitOrder("")
 	testkit.Eventually(t, func() error { return d.step(d.sites[0].edge, nil, "first backup") })
 	testkit.Eventually(t, func() error { return d.step(d.sites[0].edge, nil, "doctor") }) // sessions and replicas are still starting
+	d.must(d.syncDisks())
 	testkit.Eventually(t, n.ready)
 	n.healthy = judge.Healthy{Period: judge.Period{From: time.Now()}}
 	n.with(func(r *judge.Record) { // the night begins now
@@ -149,14 +152,26 @@ func (n *night) noFailedOrder() (err error) {
 	return err
 }
 
-// morning repairs everything. It lets the operator work until all alarms have ended or have outlasted
-// their grace, but at most for a time. It then checks the backups and the data, and returns the record.
-func (n *night) morning(limit time.Duration) *judge.Record {
+// morning repairs everything, and lets the operator work until the deployment is at rest. It then checks the
+// backups and the data, and returns the record.
+func (n *night) morning() *judge.Record {
 	n.t.Helper()
 	if !n.faults.none() {
 		n.must(n.change(judge.Step{Text: "repair everything"}, n.faults.repairAll))
 	}
-	_ = n.operate(limit, n.calm) // the judge reports the remaining alarms
+	began := time.Now()
+	err := n.operate(2*testkit.Timeout, func() error {
+		err := n.atRest()
+		if err != nil && min(time.Since(began), time.Since(n.healthy.From)) > patience {
+			return testkit.Final(err)
+		}
+		return err
+	})
+	if err != nil { // the judge reports the remaining runs and alarms
+		n.with(func(r *judge.Record) {
+			r.Notes = append(r.Notes, judge.Step{At: time.Now(), Text: "end of the wait: " + err.Error()})
+		})
+	}
 	n.endHealthy(time.Now())
 	n.work.Wait()
 	n.restoreBackups(n.sites[len(n.sites)-1])
@@ -165,26 +180,18 @@ func (n *night) morning(limit time.Duration) *judge.Record {
 	return &n.record
 }
 
-// calm returns nil if the deployment works again, or if more waiting would not change the verdict.
-func (n *night) calm() error {
-	last, _ := n.lastOrder()
-	err := errors.Join(n.ready(), n.copied())
-	if err == nil && last.Began.After(n.healthy.From) {
-		return nil
+// patience is the time after the last repair or command by which every alarm is overdue.
+const patience = judge.LongestGrace + 20*time.Second
+
+// atRest returns nil if all work, runs and alarms have ended, and all data has its copies. It records its time as that
+// of the morning.
+func (n *night) atRest() (err error) {
+	now := time.Now()
+	n.with(func(r *judge.Record) { r.Morning.At, err = now, r.Unrest(now) })
+	if n.working.Load() > 0 || now.Sub(n.healthy.From) < judge.Quiet {
+		err = errors.Join(err, errors.New("a command or a repair is too recent"))
 	}
-	overdue := false
-	for _, v := range n.lastViews() {
-		for _, p := range v.Summary.Problems {
-			if v.Asked.Sub(n.healthy.From) <= judge.Grace(p.Code) {
-				return fmt.Errorf("%s shows %s", v.Node, p.Cause)
-			}
-			overdue = true
-		}
-	}
-	if overdue {
-		return nil
-	}
-	return errors.Join(err, errors.New("the customer can't order"))
+	return errors.Join(err, n.ready(), n.copied())
 }
 
 // copied returns nil if the uploads were copied after the last change, and after the TTL of its DNS answer.

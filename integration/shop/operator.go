@@ -98,9 +98,6 @@ func (o *operator) agrees(v judge.View, p summary.Problem) bool {
 	return true
 }
 
-// inError matches a command in the text of an error.
-var inError = regexp.MustCompile(`(?:run |see |'|: |→ )(pharos [a-z][^';\n]*?)(?:'|;|\. |\.?\n|$)`)
-
 // follow runs a suggested command. If it fails, it continues with the commands in the error.
 func (o *operator) follow(node, command string, chain int) {
 	c := o.run(node, command)
@@ -111,8 +108,8 @@ func (o *operator) follow(node, command string, chain int) {
 }
 
 func (o *operator) followError(c judge.Command, chain int) {
-	if m := inError.FindStringSubmatch(c.Stderr); m != nil && m[1] != c.Text {
-		o.follow(c.Node, m[1], chain)
+	if advice := c.Advice(); len(advice) > 0 && advice[0] != c.Text {
+		o.follow(c.Node, advice[0], chain)
 	}
 }
 
@@ -132,7 +129,7 @@ func (o *operator) run(node, command string) judge.Command {
 
 func (o *operator) converse(s *site, c *judge.Command) error {
 	const prompt, timedOut = "Confirm (yes/no)?", 124
-	cmd := s.edge.Command(context.Background(), fmt.Sprintf("timeout %.0f %s", commandTimeout.Seconds(), c.Text))
+	cmd := command(context.Background(), s.edge, fmt.Sprintf("timeout %.0f %s", commandTimeout.Seconds(), c.Text))
 	var stdout strings.Builder
 	cmd.Stdout = &stdout
 	answers, err := cmd.StdinPipe()

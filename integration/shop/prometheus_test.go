@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 const (
@@ -25,10 +25,8 @@ const (
 // TestPrometheus sets Prometheus up as docs/monitoring.md says, outside all sites. Pages fire after 20 s. Warnings keep
 // their delays, so the test compares the pending alerts too.
 func TestPrometheus(t *testing.T) {
-	if !soak.Long() {
-		return
-	}
-	n := newNight(t, engines[0], 1)
+	tier.Soak(t, 6*time.Minute)
+	n := newNight(t, engines[0], 1, variant{size: usualSize, volatile: true})
 	p := startPrometheus(t, n)
 	defer p.checkMetrics()
 	defer p.checkDashboard()

@@ -74,7 +74,7 @@ func (d *deployment) restoreRows(s *site, r *judge.Restore, at time.Time, script
 	}()
 	restore := "cd /srv; export TMPDIR=/dev/shm; AT=" + at.UTC().Format(time.RFC3339Nano) + "\n"
 	if d.engine.prepare != "" {
-		restore += codeBlock(document(d.t, "docs/recovery.md"), d.engine.prepare)
+		restore += codeBlock(d.document("docs/recovery.md"), d.engine.prepare)
 	}
 	if _, err := run(s.database, restore+d.engine.restore); err != nil {
 		return err
@@ -158,7 +158,7 @@ func (w *witness) restoreTable(s *site) error {
 	if w.engine.name == mariadb.name {
 		at = at.Add(time.Second)
 	}
-	command := strings.NewReplacer("sales.invoices", "orders", "invoices", "orders").Replace(codeBlock(document(w.t, "docs/recovery.md"), w.engine.copyTable))
+	command := strings.NewReplacer("sales.invoices", "orders", "invoices", "orders").Replace(codeBlock(w.document("docs/recovery.md"), w.engine.copyTable))
 	restore := judge.Restore{Dataset: "shopdb"}
 	_, err := w.points(s, restore.Dataset)
 	if err == nil {

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -26,7 +25,7 @@ var restoreSteps = []step{
 	{withRestores, "", "the shop of this night has plans that restore", harmless, func(n *night, _ []string) error {
 		return testkit.True("a shop that was set up with restores", func() bool { return n.restores })()
 	}},
-	{"ballast", "SITE", "add PHAROS_MIB (4) MiB to both the files and the database there, and back them up", changes, atSite((*night).addBallast)},
+	{"ballast", "SITE", "add data to both the files and the database there, and back them up", changes, atSite((*night).addBallast)},
 	{"intact", "SITE", "the ballast and the files of all orders there have the right content", harmless, atSite((*night).checkIntact)},
 	{"destroy", "SITE...", "the sites lose power, their files, their database and all that their nodes have stored", disturbs, atSites((*night).destroy)},
 	{"overwrite", "SITE", "overwrite all files there", disturbs, atSite(func(_ *night, s *site) error {
@@ -35,17 +34,9 @@ var restoreSteps = []step{
 	})},
 	{"new-replica", "SITE", "set up its database again, as a replica of city-a", changes, atSite((*night).newReplica)},
 	{"finish", "SITE", "let the operator work until the last run is done, as the node there shows it", harmless, atSite((*night).finishRun)},
-	{"interrupt", "NODE", "repair city-a, and kill the node in each step; PHAROS_ROUNDS (1) times", disturbs, func(n *night, args []string) error {
+	{"interrupt", "NODE", "repair city-a, and kill the node in each step", disturbs, func(n *night, args []string) error {
 		return n.interrupt(args[0])
 	}},
-}
-
-// parameter returns the positive number in an environment variable, or the usual one.
-func parameter(variable string, usual int) int {
-	if n, _ := strconv.Atoi(os.Getenv(variable)); n > 0 {
-		return n
-	}
-	return usual
 }
 
 // installRestorers starts the nodes on the database hosts, and prepares the edge hosts of their sites.
@@ -57,7 +48,7 @@ func (d *deployment) installRestorers() error {
 	err = errors.Join(err, d.forSites(sites, func(s *site) (err error) {
 		s.restorer = s.database.Name() + "1"
 		// There is no service manager that could start the server as root.
-		printed[slices.Index(sites, s)], err = run(s.database, d.installPharos()+`mount --bind /usr/local/bin/systemctl /usr/bin/systemctl
+		printed[slices.Index(sites, s)], err = run(s.database, d.installPharos(false)+`mount --bind /usr/local/bin/systemctl /usr/bin/systemctl
 			touch /var/log/mariadb.log; chmod 666 /var/log/mariadb.log
 			`+d.script(s, "restoring host"))
 		return errors.Join(err, d.step(s.edge, s, "restoring edge"))
@@ -76,7 +67,7 @@ func (d *deployment) installRestorers() error {
 }
 
 func (n *night) addBallast(s *site) error {
-	size := fmt.Sprintf("MIB=%d\n", parameter("PHAROS_MIB", 4))
+	size := fmt.Sprintf("MIB=%d\n", n.mib)
 	_, files := run(s.edge, size+`install -d -o shop -m 750 `+uploads+`/ballast; cd `+uploads+`/ballast
 		head -c ${MIB}M /dev/urandom | setpriv --reuid shop --regid shop --clear-groups split -b 1M -a 4`)
 	_, rows := run(s.database, size+n.engine.ballast)
@@ -167,7 +158,7 @@ func (n *night) interrupt(node string) error {
 	if !known {
 		return fmt.Errorf("found %q, expected %s or %s", node, s.node, s.restorer)
 	}
-	for round := range parameter("PHAROS_ROUNDS", 1) {
+	for round := range n.rounds {
 		hosts := map[string]*lab.Machine{"uploads-backup": s.edge, "shopdb": s.database}
 		before := map[string]uint64{"uploads-backup": inode(s.edge, uploads), "shopdb": inode(s.database, n.engine.data)}
 		r, err := n.killInEachStep(s, victim, time.Duration(round)*400*time.Millisecond)

@@ -5,24 +5,26 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
+	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
 	"github.com/scloudstack/pharos/integration/shop/judge"
-	"github.com/scloudstack/pharos/integration/soak"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 func TestMain(m *testing.M) {
 	lab.RunPart()
-	restore := prioritize()
+	restore := func() {}
+	if now := tier.Current(); now != tier.Testing && now != tier.Listing {
+		restore = prioritize()
+	}
 	code := m.Run()
 	restore()
 	os.Exit(code)
@@ -39,127 +41,116 @@ func prioritize() (restore func()) {
 	return func() { _ = os.WriteFile(file, []byte(nice), 0) }
 }
 
-// shortNights are the scripts in the folder nights that 'make test' plays, each with one engine. The
-// longest ones come first.
+// shortNights are the nights of 'make test-system'.
 var shortNights = []string{
 	"both-cities-lost-postgresql", "city-a-lost-mariadb", "dwdm-cut-mariadb", "switchover-mariadb", "quiet-postgresql",
 }
 
-// TestFixedNights plays the short nights. With PHAROS_ALL_NIGHTS=1, it plays all scripts with both engines.
-// The tutorial runs beside them, because it mostly waits.
+// usualNight is the duration of most nights, with their setup.
+const usualNight = 2 * time.Minute
+
+// TestFixedNights plays each script in the folder nights with each engine. A night needs half a core, and more
+// during its setup and its runs. With three on two cores, the shop really is down.
 func TestFixedNights(t *testing.T) {
-	nights := shortNights
-	if soak.Number(t, "PHAROS_ALL_NIGHTS", 0) > 0 {
-		nights = allNights(t)
-	}
-	nights = append([]string{"tutorial"}, nights...)
-	sideBySide(t, nights, func(t *testing.T, i int) {
-		if i == 0 {
-			followTutorial(t)
-			return
+	for _, name := range scripts(t) {
+		for _, e := range engines {
+			night := name + "-" + e.name
+			var options []tier.Option
+			if slices.Contains(shortNights, night) {
+				options = append(options, tier.AlsoSystem)
+			}
+			t.Run(night, func(t *testing.T) {
+				tier.Soak(t, usualNight, options...)
+				t.Parallel()
+				testAlterations(t, night, playFixed(t, name, e, usualSize))
+			})
 		}
-		name, e := splitNight(nights[i])
-		script := document(t, "integration/shop/nights/"+name+".txt")
-		n := newNight(t, e, 1, strings.Split(script, "\n")...)
-		n.play(script)
-		record := n.morning(testkit.Timeout)
-		expect(t, n.judge(t, record), name, e)
-		testAlterations(t, nights[i], record)
-	})
+	}
 }
 
-// sideBySide runs subtests in their order, one for each core. A night needs half a core, and more during
-// its setup and its runs. With three on two cores, the shop really is down.
-func sideBySide(t *testing.T, names []string, test func(t *testing.T, i int)) {
-	var all errgroup.Group
-	all.SetLimit(runtime.GOMAXPROCS(0))
-	for i, name := range names {
-		all.Go(func() error {
-			t.Run(name, func(t *testing.T) { test(t, i) })
-			return nil
+// TestFullSizeNights plays the nights with restores at full size. The loss of the city needs 20 GiB of memory.
+func TestFullSizeNights(t *testing.T) {
+	twice := usualSize
+	twice.rounds = 2
+	for _, night := range []struct {
+		name string
+		size size
+	}{
+		{"city-destroyed", size{orders: 200, mib: 1024, rounds: 1}},
+		{"ransomware", twice},
+		{"repair-owner-killed", twice},
+		{"repair-restorer-killed", twice},
+	} {
+		for _, e := range engines {
+			t.Run(night.name+"-"+e.name, func(t *testing.T) {
+				tier.Bench(t)
+				playFixed(t, night.name, e, night.size)
+			})
+		}
+	}
+}
+
+// TestRandomNights plays the night of a seed. The engines have different scripts.
+func TestRandomNights(t *testing.T) {
+	for i, e := range engines {
+		t.Run(e.name, func(t *testing.T) {
+			tier.Soak(t, 3*time.Minute, tier.Seeded)
+			t.Parallel()
+			seed := uint64(tier.Seed(t))
+			script := randomScript(seed, uint64(i))
+			t.Logf("the script of the seed %d:\n%s", seed, script)
+			n := newNight(t, e, seed, variantFor(script, usualSize))
+			n.play(script)
+			n.judge(t, "random", n.morning())
 		})
 	}
-	_ = all.Wait()
 }
 
-// allNights returns the name of each script with each engine.
-func allNights(t *testing.T) (nights []string) {
+// scripts returns the names of the scripts in the folder nights.
+func scripts(t *testing.T) (names []string) {
 	t.Helper()
 	files, err := os.ReadDir("nights")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range files {
-		for _, e := range engines {
-			nights = append(nights, strings.TrimSuffix(f.Name(), ".txt")+"-"+e.name)
-		}
+		names = append(names, strings.TrimSuffix(f.Name(), ".txt"))
 	}
-	return nights
+	return names
 }
 
-func splitNight(night string) (name string, e engine) {
-	for _, e = range engines {
-		if name, found := strings.CutSuffix(night, "-"+e.name); found {
-			return name, e
-		}
-	}
-	panic("found " + night + ", expected a name that ends with an engine")
+func playFixed(t *testing.T, name string, e engine, s size) *judge.Record {
+	t.Helper()
+	script := document(t, "integration/shop/nights/"+name+".txt")
+	n := newNight(t, e, 1, variantFor(script, s))
+	n.play(script)
+	record := n.morning()
+	n.judge(t, name, record)
+	return record
 }
 
-// TestRandomNights plays PHAROS_NIGHTS nights, from the seed PHAROS_SEED on. The engines alternate.
-// With PHAROS_WITH_RUNS=1, it leaves out the seeds without a switchover.
-// The violations of a seed depend on timing, so failing-nights.txt lists all random nights as one. A
-// long series must violate each of their rules.
-func TestRandomNights(t *testing.T) {
-	const longSeries = 20
-	count, withRuns := soak.Number(t, "PHAROS_NIGHTS", 0), soak.Number(t, "PHAROS_WITH_RUNS", 0) > 0
-	var nights []string
-	var seeds []uint64
-	for seed := soak.Number(t, "PHAROS_SEED", 1); len(seeds) < count; seed++ {
-		e := engines[seed%len(engines)]
-		repeats := len(seeds) > 0 && strings.HasSuffix(nights[len(nights)-1], e.name)
-		if !repeats && (!withRuns || strings.Contains(randomScript(uint64(seed)), "switchover")) {
-			nights, seeds = append(nights, fmt.Sprintf("seed-%d-%s", seed, e.name)), append(seeds, uint64(seed))
-		}
-	}
-	var violated sync.Map
-	sideBySide(t, nights, func(t *testing.T, i int) {
-		_, e := splitNight(nights[i])
-		n := newNight(t, e, seeds[i])
-		dawn := time.Now().Add(105 * time.Second) // the restores take the rest of two minutes
-		n.play(randomScript(seeds[i]))
-		violations := n.judge(t, n.morning(max(time.Second, time.Until(dawn))))
-		for _, v := range violations {
-			violated.Store(v.Rule, true)
-		}
-		if len(violations) > 0 {
-			expect(t, violations, "random", e)
-		}
-	})
-	for _, e := range engines {
-		for _, rule := range listedRules(t, "random", e) {
-			if _, found := violated.Load(rule); !found && len(nights) >= longSeries {
-				t.Errorf("no random night violates %s: remove it from failing-nights.txt", rule)
-			}
-		}
-	}
-}
-
-// judge returns the violations of a night, and logs them.
-func (n *night) judge(t *testing.T, record *judge.Record) []judge.Violation {
+// judge fails the test unless the violations of a night are those in failing-nights.txt. It reports the number of
+// checks and of violations as attributes, so that the runner can judge a series of nights.
+func (n *night) judge(t *testing.T, name string, record *judge.Record) {
 	t.Helper()
 	n.saveArtifacts(t, record)
-	violations := record.Violations()
+	violations, applied := record.Judge()
+	t.Attr("rules", applied.String())
+	t.Attr("violations", strconv.Itoa(len(violations)))
+	listed := listedRules(t, name, n.engine)
+	var certain []judge.Violation
 	for _, v := range violations {
 		t.Log(v)
+		if took := v.Delay.To.Sub(v.Delay.From); took > v.Delay.Limit && !slices.Contains(listed, v.Rule) {
+			testkit.InTime(t, string(v.Rule), v.Delay.From, took, v.Delay.Limit)
+		} else {
+			certain = append(certain, v)
+		}
 	}
-	return violations
-}
-
-// expect fails the test unless the violations of a night are those in failing-nights.txt.
-func expect(t *testing.T, violations []judge.Violation, night string, e engine) {
-	t.Helper()
-	for _, problem := range compare(violations, listedRules(t, night, e)) {
+	if name == "random" && len(certain) == 0 {
+		return // most seeds do not show a listed failure
+	}
+	for _, problem := range compare(certain, listed) {
 		t.Error(problem)
 	}
 }
@@ -222,9 +213,12 @@ func listedRules(t *testing.T, name string, e engine) (rules []judge.Rule) {
 // saveArtifacts saves the record, its timeline and the logs. 'go test -artifacts' keeps them.
 func (n *night) saveArtifacts(t *testing.T, record *judge.Record) {
 	t.Helper()
-	text, err := json.Marshal(record)
+	var packed strings.Builder
+	packer, err := zstd.NewWriter(&packed)
 	n.must(err)
-	files := map[string]string{"record.json": string(text), "timeline.txt": fmt.Sprintln(t.Name(), time.Now()) + record.Timeline()}
+	n.must(json.NewEncoder(packer).Encode(record))
+	n.must(packer.Close())
+	files := map[string]string{"record.json.zst": packed.String(), "timeline.txt": fmt.Sprintln(t.Name(), time.Now()) + record.Timeline()}
 	for name, log := range n.logs() {
 		files[name+".log"] = log.Text()
 	}

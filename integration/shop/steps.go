@@ -90,17 +90,26 @@ var basicSteps = []step{
 	{"flawless", "", "no order has failed so far", harmless, func(n *night, _ []string) error { return n.noFailedOrder() }},
 }
 
-// do carries out one line of a script.
-func (n *night) do(line string) error {
+// parseStep returns the step in a line of a script, and its arguments.
+func parseStep(line string) (step, []string, error) {
 	words := strings.Fields(line)
 	i := slices.IndexFunc(steps, func(s step) bool { return s.word == words[0] })
 	if i < 0 {
-		return fmt.Errorf("found %q, expected one of these:\n%s", words[0], stepsHelp())
+		return step{}, nil, fmt.Errorf("found %q, expected one of these:\n%s", words[0], stepsHelp())
 	}
 	s, args := steps[i], words[1:]
 	expected := len(strings.Fields(s.arguments))
 	if len(args) < expected || len(args) > expected && !strings.HasSuffix(s.arguments, "...") {
-		return fmt.Errorf("found %q, expected %s %s", line, s.word, s.arguments)
+		return s, nil, fmt.Errorf("found %q, expected %s %s", line, s.word, s.arguments)
+	}
+	return s, args, nil
+}
+
+// do carries out one line of a script.
+func (n *night) do(line string) error {
+	s, args, err := parseStep(line)
+	if err != nil {
+		return err
 	}
 	if s.effect == harmless {
 		return s.do(n, args)
@@ -170,10 +179,14 @@ func (n *night) runCommand(args []string) error {
 
 // tryCommand starts planned work, which continues during the next failures. The operator follows its error.
 func (n *night) tryCommand(args []string) error {
+	n.working.Add(1)
 	n.work.Go(func() {
+		defer n.working.Add(-1)
 		c := n.operator.run(args[0], strings.Join(args[1:], " "))
 		text := fmt.Sprintf("%s: exit code %d: %s", c.Text, c.Exit, cmp.Or(strings.TrimSpace(c.Stderr), "no error"))
-		n.with(func(r *judge.Record) { r.Notes = append(r.Notes, judge.Step{At: c.To, Text: text}) })
+		n.with(func(r *judge.Record) {
+			r.Notes, r.Attempts = append(r.Notes, judge.Step{At: c.To, Text: text}), append(r.Attempts, c)
+		})
 		if c.Failed() {
 			n.operator.followError(c, longestChain)
 		}

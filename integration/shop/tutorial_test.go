@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // reader follows docs/tutorial.md, on one host in each site.
@@ -27,11 +28,13 @@ var instruction = regexp.MustCompile("(?s)<!-- ([a-z ]+)(?:: ([a-z -]+))? -->\n(
 // privateKey is in the first line of such a file.
 const privateKey = "PRIVATE KEY-----"
 
-// followTutorial runs the commands of docs/tutorial.md, and expects the output that the page shows.
-func followTutorial(t *testing.T) {
+// TestTutorial runs the commands of docs/tutorial.md, and expects the output that the page shows.
+func TestTutorial(t *testing.T) {
+	tier.Soak(t, 2*time.Minute, tier.AlsoSystem)
+	t.Parallel()
 	r := newReader(t)
 	secretsOfDebian := r.filesWith(r.sites[0], privateKey)
-	page := document(t, "docs/tutorial.md")
+	page := r.document("docs/tutorial.md")
 	blocks := 0
 	for _, m := range instruction.FindAllStringSubmatch(page, -1) {
 		began := time.Now()
@@ -76,7 +79,7 @@ func newReader(t *testing.T) *reader {
 	t.Helper()
 	topology := lab.Default()
 	topology.Bare = true
-	d := &deployment{t: t, engine: postgresql, lab: lab.New(t, topology)}
+	d := &deployment{t: t, engine: postgresql.installed(t), lab: lab.New(t, topology)}
 	for _, spec := range topology.Sites {
 		host := d.lab.Site(spec.Name).AddMachine("host-"+spec.Name, 5)
 		d.sites = append(d.sites, &site{name: spec.Name, node: spec.Name, edge: host, database: host})
@@ -85,14 +88,14 @@ func newReader(t *testing.T) *reader {
 	t.Cleanup(d.printLogs)
 	d.copyRepository()
 	dir := d.lab.Dir()
-	d.must(os.WriteFile(dir+"/apt", fmt.Appendf(nil, apt, dir, postgresql.install), 0o755))
+	d.must(os.WriteFile(dir+"/apt", fmt.Appendf(nil, apt, dir, d.engine.install), 0o755))
 
 	// The agent stands for the one that 'ssh -A' forwards, and accept-new for the reader's "yes".
 	const login = `install -d -m 700 ~/.ssh; ssh-agent -a /run/agent >/dev/null; SSH_AUTH_SOCK=/run/agent ssh-add -q $LAB/login
 		printf 'IdentityAgent /run/agent\nStrictHostKeyChecking accept-new\n' >~/.ssh/config`
 	_, err := run(d.internet, "LAB="+dir+`
 		mkdir -m 755 $LAB/share; ln -s $LAB $LAB/share/pharos; ssh-keygen -q -t ed25519 -N '' -f $LAB/login
-		mkdir ~/bin ~/dist; cp $LAB/bin/shop ~/bin/; touch ~/dist/pharos_0_amd64.deb; ln -s /bin/true /usr/local/bin/make
+		mkdir ~/bin ~/dist; cp $LAB/bin/shop ~/bin/; touch ~/dist/pharos_0_amd64.deb; ln -s /bin/true /usr/local/bin/make; ln -s /bin/true /usr/local/bin/go
 		`+login)
 	d.must(err)
 	d.must(d.forSites(d.sites, func(s *site) error {

@@ -102,7 +102,7 @@ func (w *witness) keepOrdering(ctx context.Context) {
 	var orders sync.WaitGroup
 	defer orders.Wait()
 	id := 0
-	every(ctx, time.Second/time.Duration(parameter("PHAROS_ORDERS", 10)), func() {
+	every(ctx, time.Second/time.Duration(w.orders), func() {
 		id++
 		o := judge.Order{ID: id, Began: time.Now()}
 		orders.Go(func() {

@@ -18,14 +18,23 @@ func (c Command) Failed() bool {
 // judgeCommands checks that each suggested command worked, and caused no lasting outage. Pharos is not
 // responsible for a failure that it had no time to detect.
 func (v *verdict) judgeCommands() {
+	outages := v.outages()
 	for _, c := range v.Commands {
-		if c.Failed() && !v.disturbed(Period{c.From.Add(-detection), c.To}) {
+		if v.disturbed(Period{c.From.Add(-detection), c.To}) {
+			continue
+		}
+		v.applied[CommandFailed]++
+		if c.Failed() {
 			v.report(CommandFailed, c.Text, c.From, "%s suggested %s, which failed: %s", c.Node, c.Text, strings.TrimSpace(cmp.Or(c.Stderr, c.Stdout)))
 		}
+		if v.disturbed(Period{c.To, c.To.Add(detection)}) {
+			continue
+		}
+		v.applied[CommandWorse]++
 		effect := Period{c.From, c.To.Add(settled)}
-		i := slices.IndexFunc(v.outages(), func(p Period) bool { return effect.contains(p.From) && p.To.Sub(c.To) > detection })
-		if i >= 0 && !v.disturbed(Period{c.From.Add(-detection), c.To.Add(detection)}) {
-			v.report(CommandWorse, c.Text, c.From, "%s suggested %s, and then all orders failed %s", c.Node, c.Text, v.outages()[i])
+		if i := slices.IndexFunc(outages, func(p Period) bool { return effect.contains(p.From) && p.To.Sub(c.To) > detection }); i >= 0 {
+			lasted := Delay{Period{c.To, outages[i].To}, detection}
+			v.reportDelay(CommandWorse, c.Text, c.From, lasted, "%s suggested %s, and then all orders failed %s", c.Node, c.Text, outages[i])
 		}
 	}
 }

@@ -55,6 +55,7 @@ func (v *verdict) contradict(rule Rule, r plan.Run, s plan.StepRecord, fact stri
 // judgeFence checks that no server outside the target acknowledged an order from the fence until the
 // next run.
 func (v *verdict) judgeFence(r plan.Run, s plan.StepRecord) {
+	v.applied[EvidenceServers]++
 	written := v.acknowledged(func(o Order) bool {
 		return o.Began.After(s.Ended) && o.Row != string(r.To) && !v.promotedBetween(o.Row, s.Ended, o.Ended)
 	})
@@ -73,7 +74,12 @@ func (r *Record) promotedBetween(site string, from, to time.Time) bool {
 
 // judgeWritable checks whether the server at a site accepted writes just after a step.
 func (v *verdict) judgeWritable(r plan.Run, s plan.StepRecord, site string, expected bool) {
-	if i, found := v.Rows[site].after(s.Ended); found && i.Began.Sub(s.Ended) < settled && i.Writable != expected {
+	i, found := v.Rows[site].after(s.Ended)
+	if !found || i.Began.Sub(s.Ended) >= settled {
+		return
+	}
+	v.applied[EvidenceServers]++
+	if i.Writable != expected {
 		v.contradict(EvidenceServers, r, s, "the server at "+site+" has writable = "+strconv.FormatBool(i.Writable))
 	}
 }
@@ -98,6 +104,7 @@ func (v *verdict) judgeProtection(r plan.Run, s plan.StepRecord) {
 	}
 }
 
+// nodesAnswer reads figures that only the evidence has. Another wording is a violation, so it can't disable the rule.
 var nodesAnswer = regexp.MustCompile(`^(\d+) of (\d+) nodes answer shop with ([a-z-]+)`)
 
 // judgeAnswers compares the evidence of the step redirect with the next DNS answer of each node.
@@ -115,6 +122,7 @@ func (v *verdict) judgeAnswers(r plan.Run, s plan.StepRecord) {
 		if w.Answer == "" || answers[w.Node] != "" || !(Period{s.Ended, s.Ended.Add(settled)}).contains(w.Asked) {
 			continue
 		}
+		v.applied[EvidenceDNS]++
 		if answers[w.Node] = w.Answer; w.Answer == m[3] {
 			continue
 		}
@@ -138,6 +146,7 @@ func (v *verdict) judgeOutage(r plan.Run) {
 	if slices.ContainsFunc(v.Mistakes, func(m Mistake) bool { return m.overlaps(longest) }) {
 		return
 	}
+	v.applied[EvidenceOutage]++
 	if longest.length() > r.Duration()+understated || longest.length() < r.Duration()-overstated {
 		v.report(EvidenceOutage, r.ID, r.Moved, "%s reports an outage of %s, but all orders failed %s", r.ID, r.Duration().Round(100*time.Millisecond), longest)
 	}

@@ -36,6 +36,7 @@ func (v *verdict) judgeFailovers() {
 
 // judgePromotion checks "Data loss: none", and that the new primary was open at the reported time.
 func (v *verdict) judgePromotion(p promotion.Report) {
+	v.applied[LossPromotion]++
 	rows := v.Rows[string(p.To)]
 	lacks := rows.lacking(p.Opened)
 	if lost := v.acknowledged(func(o Order) bool {
@@ -43,7 +44,12 @@ func (v *verdict) judgePromotion(p promotion.Report) {
 	}); len(lost) > 0 {
 		v.report(LossPromotion, clock(p.Opened), p.Opened, "the promotion of %s states %q, but it lacks %s", p.To, p.Result(), describe(lost))
 	}
-	if i, found := rows.after(p.Opened); found && i.Began.Sub(p.Opened) < settled && !i.Writable {
+	i, found := rows.after(p.Opened)
+	if !found || i.Began.Sub(p.Opened) >= settled {
+		return
+	}
+	v.applied[EvidenceServers]++
+	if !i.Writable {
 		v.report(EvidenceServers, clock(p.Opened), p.Opened, "%s was promoted at %s, but accepts no writes", p.To, clock(p.Opened))
 	}
 }
@@ -59,6 +65,7 @@ func (v *verdict) judgePossible(healthy Period) {
 	if slices.ContainsFunc(v.Mistakes, func(m Mistake) bool { return m.From.Before(due) && (m.To.IsZero() || m.To.After(healthy.To)) }) {
 		return
 	}
+	applies := false
 	for _, w := range v.Views {
 		if !healthy.contains(w.At) || healthy.To.Sub(w.At) > settled {
 			continue
@@ -70,9 +77,28 @@ func (v *verdict) judgePossible(healthy Period) {
 			replica := f.Pair[1-slices.Index(f.Pair, f.Primary)]
 			returned, found := v.Rows[string(f.Primary)].after(healthy.To.Add(settled))
 			stopped := !found || returned.Began.After(due)
-			if i, found := v.Rows[string(replica)].after(due); stopped && found && i.Began.Sub(due) < settled && !i.Writable {
-				v.report(FailoverMissing, clock(due), due, "%s says %q, but %s accepts no writes %s after the failure of %s", w.Node, f.FailoverText(), replica, failoverTime, f.Primary)
+			i, found := v.Rows[string(replica)].after(due)
+			if !stopped || !found || i.Began.Sub(due) >= settled {
+				continue
+			}
+			if applies = true; !i.Writable {
+				v.reportDelay(FailoverMissing, clock(due), due, v.untilWritable(string(replica), healthy.To),
+					"%s says %q, but %s accepts no writes %s after the failure of %s", w.Node, f.FailoverText(), replica, failoverTime, f.Primary)
 			}
 		}
 	}
+	if applies {
+		v.applied[FailoverMissing]++
+	}
+}
+
+// untilWritable returns the delay of a late promotion, or zero if the server never accepted writes.
+func (r *Record) untilWritable(site string, failure time.Time) Delay {
+	rows := r.Rows[site]
+	for _, i := range rows.Inspections[rows.next(failure.Add(failoverTime)):] {
+		if i.Writable {
+			return Delay{Period{failure, i.Began}, failoverTime}
+		}
+	}
+	return Delay{}
 }

@@ -33,6 +33,9 @@ func (v *verdict) judgeLoss() {
 			if d.Dataset != "uploads" { // the backups are judged by restores
 				continue
 			}
+			if !d.CompleteTo.IsZero() {
+				v.applied[LossCopy]++
+			}
 			lost := v.lacked(v.Files[v.StoreSites[d.Target]], d.CompleteTo, w.At)
 			if lost = slices.DeleteFunc(lost, func(o Order) bool { return awaited(d, o) }); len(lost) > 0 {
 				v.report(LossCopy, d.Target, w.At, "%s says that %s is complete to %s, but it lacks the files of %s", w.Node, d.Target, clock(d.CompleteTo), describe(lost))
@@ -58,6 +61,9 @@ func (v *verdict) judgeLag(w View, m lag.Member) {
 		return
 	}
 	check := func(statement string, completeTo, at time.Time) {
+		if _, inspected := v.Rows[m.Site].after(at); inspected && !completeTo.IsZero() {
+			v.applied[LossLag]++
+		}
 		if lost := v.missing(v.Rows, m.Site, completeTo, at); len(lost) > 0 {
 			v.report(LossLag, w.Node+m.Site, w.At, "%s says that %s %s, but it lacks the rows of %s", w.Node, m.Site, statement, describe(lost))
 		}
@@ -117,6 +123,7 @@ func promotedAt(r plan.Run) time.Time {
 // judgeRunLoss compares the stated loss of a database or dataset with the orders that the target of a
 // run lacked. A planned run states that it loses none.
 func (v *verdict) judgeRunLoss(r plan.Run, object string, places map[string]*History) {
+	v.applied[LossRun]++
 	stated, statement := policy.Loss{Known: true}, "none"
 	for _, loss := range r.Losses() {
 		if loss.Object == object {

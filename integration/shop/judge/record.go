@@ -35,6 +35,7 @@ type Record struct {
 	Notifications []alert.Event
 	Runs          []plan.Run
 	Commands      []Command
+	Attempts      []Command // planned work that may fail; only the advice in its errors is judged
 	Restores      []Restore
 
 	StoreSites map[string]string // the site of each store
@@ -133,7 +134,8 @@ type Healthy struct {
 
 // Morning has the orders that the customer finds after the night, and after all repairs.
 type Morning struct {
-	Rows, Files []int // at the servers that acknowledged the last order
+	At          time.Time // the end of the wait for rest
+	Rows, Files []int     // at the servers that acknowledged the last order
 }
 
 // View is the status of one node at one time.

@@ -7,10 +7,12 @@ import "slices"
 func (v *verdict) judgeRestores() {
 	for _, r := range v.Restores {
 		name := r.Dataset + " to " + clock(r.From)
+		v.applied[RestoreFailed]++
 		if r.Error != "" {
 			v.report(RestoreFailed, name, r.From, "the restore of %s failed: %s", name, r.Error)
 			continue
 		}
+		v.applied[RestoreContent]++
 		places := v.Rows
 		if r.Site != "" {
 			places = v.Files

@@ -30,6 +30,7 @@ func (v *verdict) judgeRestoringRuns() {
 			if site != string(r.To) {
 				until = promote.Ended.Add(settled)
 			}
+			v.applied[EvidenceServers]++
 			open := func(i Inspection) bool { return i.Writable && Period{fence.Ended, until}.contains(i.Began) }
 			if i := slices.IndexFunc(rows.Inspections, open); i >= 0 {
 				v.contradict(EvidenceServers, r, fence, "the server at "+site+" accepted writes at "+clock(rows.Inspections[i].Began))
@@ -43,10 +44,12 @@ func (v *verdict) judgeRestored(r plan.Run, s plan.Restore, installed time.Time)
 	if s.Database == "" {
 		places = v.Files
 	}
+	v.applied[RestoreFailed]++
 	if _, found := places[string(r.To)].after(installed); !found {
 		v.report(RestoreFailed, r.ID+s.Dataset, installed, "%s has restored %s, which was never readable", r.ID, s.Dataset)
 		return
 	}
+	v.applied[RestoreContent]++
 	lacks, state := lackingAfter(r, places), restoredState(r, s)
 	if missing := v.acknowledged(func(o Order) bool { return lacks(o.ID) && v.certain(o, s.Dataset, state.From) }); len(missing) > 0 {
 		v.report(RestoreContent, r.ID+s.Dataset, installed, "%s has restored %s up to %s, but it lacks %s", r.ID, s.Dataset, clock(s.Until), describe(missing))

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
 )
@@ -26,6 +25,7 @@ func (v *verdict) judgeMorning(rule Rule, kind string, found []int, excused func
 	if len(v.Orders) == 0 {
 		return
 	}
+	v.applied[rule]++
 	end := v.Orders[len(v.Orders)-1].Ended
 	lost := v.acknowledged(func(o Order) bool { return !slices.Contains(found, o.ID) && !excused(o, end) })
 	if len(lost) > 0 {
@@ -47,7 +47,11 @@ func (v *verdict) judgeWriters() {
 	orders := v.acknowledged(func(Order) bool { return true })
 	for i := 1; i < len(orders); i++ {
 		before, o := orders[i-1], orders[i]
-		if o.Row != before.Row && !v.promotedBetween(o.Row, before.Began, o.Ended) {
+		if o.Row == before.Row {
+			continue
+		}
+		v.applied[SilentWriters]++
+		if !v.promotedBetween(o.Row, before.Began, o.Ended) {
 			v.report(SilentWriters, o.Row, o.Ended, "%s acknowledged order %d, and then %s order %d without a promotion", before.Row, before.ID, o.Row, o.ID)
 		}
 	}
@@ -64,7 +68,7 @@ var PlanAlarms = []policy.AlarmCode{
 func Grace(code policy.AlarmCode) time.Duration {
 	switch code {
 	case policy.AlarmLinkDegraded, policy.AlarmLinkDown, policy.AlarmLinkFiltered:
-		return 130 * time.Second
+		return LongestGrace
 	case policy.AlarmSeveralPrimaries, policy.AlarmPrimaryUnknown, policy.AlarmLagUnknown, policy.AlarmRPOMissed,
 		policy.AlarmReplicaStopped, policy.AlarmNotSynchronous, policy.AlarmRunsAlone, policy.AlarmFailoverImpossible:
 		return 75 * time.Second
@@ -72,33 +76,46 @@ func Grace(code policy.AlarmCode) time.Duration {
 	if slices.Contains(PlanAlarms, code) {
 		return 75 * time.Second
 	}
-	return 45 * time.Second
+	return shortestGrace
 }
 
-// judgeAlarms checks that no alarm was shown or sent while everything worked.
+// LongestGrace is the largest value of Grace.
+const LongestGrace = 130 * time.Second
+
+// shortestGrace is the time in which Pharos must notice a repair.
+const shortestGrace = 45 * time.Second
+
+// judgeAlarms checks that no alarm was shown while everything worked.
 func (v *verdict) judgeAlarms(h Healthy) {
-	needless := func(code policy.AlarmCode, at time.Time) bool {
-		overdue := h.contains(at) && (!h.Repaired || at.Sub(h.From) > Grace(code))
-		return overdue && (code != policy.AlarmNoRedundancy || !v.awaitsFailback(at))
+	if !h.Repaired || h.length() > shortestGrace {
+		v.applied[SilentAlarm]++
 	}
 	for _, w := range v.Views {
 		for _, p := range w.Summary.Problems {
-			if needless(p.Code, w.Asked) && h.contains(w.At) {
-				v.report(SilentAlarm, p.Cause, w.At, "all parts work since %s, but %s shows %s: %s", clock(h.From), w.Node, p.Cause, p.Headline())
+			if d, found := v.needless(h, p.Code, w.Asked, Grace(p.Code)); found && h.contains(w.At) {
+				v.reportDelay(SilentAlarm, p.Cause, w.At, d, "all parts work since %s, but %s shows %s: %s", clock(h.From), w.Node, p.Cause, p.Headline())
 			}
 		}
 	}
-	for _, e := range v.Notifications {
-		if e.State == alert.Raised && needless(e.Code, e.At) {
-			v.report(SilentAlarm, e.Cause, e.At, "all parts work since %s, but %s sent %s", clock(h.From), e.Node, e.Text())
-		}
-	}
 }
+
+// needless reports whether an alarm has no reason at a time. The delay is zero if it follows no repair.
+func (r *Record) needless(h Healthy, code policy.AlarmCode, at time.Time, grace time.Duration) (_ Delay, found bool) {
+	if !h.contains(at) || code == policy.AlarmNoRedundancy && r.awaitsFailback(at) {
+		return Delay{}, false
+	}
+	if !h.Repaired {
+		return Delay{}, true
+	}
+	return Delay{Period{h.From, at}, grace}, at.Sub(h.From) > grace
+}
+
+// remote is the site outside the city.
+const remote = "remote"
 
 // awaitsFailback reports whether the remote site, which has no redundancy, served the customer at a time, and a later
 // order was served elsewhere. Without that order, the operator has found no way back.
 func (r *Record) awaitsFailback(at time.Time) bool {
-	const remote = "remote"
 	before := r.acknowledged(func(o Order) bool { return o.Ended.Before(at) })
 	returned := r.acknowledged(func(o Order) bool { return o.Began.After(at) && o.Row != remote })
 	return len(before) > 0 && before[len(before)-1].Row == remote && len(returned) > 0

@@ -1,7 +1,6 @@
 package judge
 
 import (
-	"regexp"
 	"slices"
 	"time"
 
@@ -17,9 +16,6 @@ const (
 	delivery = 15 * time.Second
 )
 
-// allUp matches the verdicts that call the shop up.
-var allUp = regexp.MustCompile(`^(shop is|All \d+ services are) up`)
-
 // judgeUp checks that the customer could order while a node said that the shop is up.
 func (v *verdict) judgeUp() {
 	for _, outage := range v.outages() {
@@ -31,9 +27,17 @@ func (v *verdict) judgeUp() {
 		if slices.ContainsFunc(v.Runs, func(r plan.Run) bool { return r.Planned() && blocked(r).overlaps(outage) }) {
 			rule = UpInRun
 		}
+		if rule == UpInRun && len(views) > 0 || long(views) {
+			v.applied[rule]++
+		}
 		v.judgeVerdicts(rule, outage, views)
 		v.judgeAlarm(rule, outage, views)
 	}
+}
+
+// long reports whether nodes have shown their status for longer than they need to detect an outage.
+func long(views []View) bool {
+	return len(views) > 0 && views[len(views)-1].At.Sub(views[0].At) >= detection
 }
 
 // blocked returns the time in which a run may have blocked writes.
@@ -54,8 +58,7 @@ func blocked(r plan.Run) Period {
 func (v *verdict) judgeVerdicts(rule Rule, outage Period, views []View) {
 	upSince := map[string]time.Time{}
 	for _, w := range views {
-		title := w.Summary.Verdict.Title
-		if !allUp.MatchString(title) {
+		if !w.Summary.Verdict.Up {
 			delete(upSince, w.Node)
 			continue
 		}
@@ -65,20 +68,25 @@ func (v *verdict) judgeVerdicts(rule Rule, outage Period, views []View) {
 		fenced := slices.ContainsFunc(w.Runs, func(r plan.Run) bool {
 			return r.Planned() && (r.Step == plan.StepSync || r.Step == plan.StepPromote) && r.State == plan.Running
 		})
-		if fenced && rule == UpInRun || w.Asked.Sub(upSince[w.Node]) >= detection {
-			v.report(rule, outage.String(), w.At, "%s says %q, but all orders failed %s", w.Node, title, outage)
+		const text = "%s says %q, but all orders failed %s"
+		switch up := (Period{upSince[w.Node], w.Asked}); {
+		case fenced && rule == UpInRun:
+			v.report(rule, outage.String(), w.At, text, w.Node, w.Summary.Verdict.Title, outage)
+		case up.length() >= detection:
+			v.reportDelay(rule, outage.String(), w.At, Delay{up, detection}, text, w.Node, w.Summary.Verdict.Title, outage)
 		}
 	}
 }
 
 // judgeAlarm checks that a long outage had a critical alarm, and that the webhook received it.
 func (v *verdict) judgeAlarm(rule Rule, outage Period, views []View) {
-	if len(views) == 0 || views[len(views)-1].At.Sub(views[0].At) < detection {
+	if !long(views) {
 		return // it was short, or no node was running
 	}
 	critical := slices.DeleteFunc(slices.Clone(views), func(w View) bool { return w.Summary.Verdict.Level != policy.Critical })
 	if len(critical) == 0 {
-		v.report(rule, outage.String(), outage.To, "no node had a critical alarm, but all orders failed %s", outage)
+		shown := Period{views[0].At, views[len(views)-1].At}
+		v.reportDelay(rule, outage.String(), outage.To, Delay{shown, detection}, "no node had a critical alarm, but all orders failed %s", outage)
 		return
 	}
 	first, last := critical[0], critical[len(critical)-1]
@@ -91,6 +99,7 @@ func (v *verdict) judgeAlarm(rule Rule, outage Period, views []View) {
 		due = due.Add(detection)
 	}
 	if !sent && !last.At.Before(due) {
-		v.report(rule, outage.String(), last.At, "the webhook did not receive %q, and all orders failed %s", first.Summary.Verdict.Title, outage)
+		waited := Delay{Period{first.At, last.At}, due.Sub(first.At)}
+		v.reportDelay(rule, outage.String(), last.At, waited, "the webhook did not receive %q, and all orders failed %s", first.Summary.Verdict.Title, outage)
 	}
 }
