@@ -159,6 +159,35 @@ func (n *night) morning() *judge.Record {
 	if !n.faults.none() {
 		n.must(n.change(judge.Step{Text: "repair everything"}, n.faults.repairAll))
 	}
+	n.awaitRest()
+	rested := time.Now()
+	n.endHealthy(rested)
+	n.work.Wait()
+	n.restoreBackups(n.sites[len(n.sites)-1])
+	if n.movedSince(rested) { // on an overloaded machine; the files of the other site need time to follow
+		n.beginHealthy()
+		n.awaitRest()
+	}
+	n.stop()
+	n.readMorning()
+	return &n.record
+}
+
+// movedSince reports whether several sites have stored the files of the orders since a time.
+func (n *night) movedSince(t time.Time) bool {
+	sites := map[string]bool{}
+	n.with(func(r *judge.Record) {
+		for _, o := range r.Orders {
+			if o.Error == "" && o.Ended.After(t.Add(-judge.Quiet)) {
+				sites[o.File] = true
+			}
+		}
+	})
+	return len(sites) > 1
+}
+
+// awaitRest lets the operator work until the deployment is at rest, or more waiting would not change the verdict.
+func (n *night) awaitRest() {
 	began := time.Now()
 	err := n.operate(2*testkit.Timeout, func() error {
 		err := n.atRest()
@@ -172,12 +201,6 @@ func (n *night) morning() *judge.Record {
 			r.Notes = append(r.Notes, judge.Step{At: time.Now(), Text: "end of the wait: " + err.Error()})
 		})
 	}
-	n.endHealthy(time.Now())
-	n.work.Wait()
-	n.restoreBackups(n.sites[len(n.sites)-1])
-	n.stop()
-	n.readMorning()
-	return &n.record
 }
 
 // patience is the time after the last repair or command by which every alarm is overdue.
