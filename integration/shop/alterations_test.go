@@ -111,7 +111,7 @@ const acceptLoss = `pharos failover to-remote --reason "CHG-1" --break-glass dat
 // TestRecordedNights judges the records in testdata, and their alterations. To renew one, play its night with
 // -artifacts, and copy its record.json.zst.
 func TestRecordedNights(t *testing.T) {
-	for _, night := range []string{"quiet-postgresql", "city-a-lost-mariadb", "both-cities-lost-postgresql"} {
+	for _, night := range []string{"quiet-postgresql", "city-a-lost-mariadb", "table-repaired-postgresql"} {
 		t.Run(night, func(t *testing.T) {
 			t.Parallel()
 			unpacked, err := zstd.NewReader(strings.NewReader(document(t, "integration/shop/testdata/"+night+".json.zst")))
