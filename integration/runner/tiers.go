@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -68,7 +69,8 @@ type lane struct {
 func stages(packages []string) [][]lane {
 	// Beside other tests, database servers wait so long for a processor that locks expire, emulated
 	// guests crawl, and the judge of the shop sees real outages.
-	alone := lane{[]string{"integration/databases", "integration/shop", "integration/machines"}, 1, 3}
+	alone := lane{[]string{"integration/databases", "integration/machines"}, 1, 3}
+	nights := lane{[]string{"integration/shop"}, 1, runtime.NumCPU()} // with three on two cores, the shop really is down
 	busy := lane{[]string{"integration/recovery", "integration/dashboard"}, 1, 4}
 	// The stories have the tightest limits, so they wait until the restores of the busy lane are over.
 	waiting := lane{[]string{"integration/faults", "integration", "integration/replication", "integration/bgp", "integration/lab/lab", "integration/stories"}, 2, 6}
@@ -77,11 +79,11 @@ func stages(packages []string) [][]lane {
 		switch {
 		case !strings.HasPrefix(pkg, "integration"):
 			parts.packages = append(parts.packages, pkg)
-		case !slices.Contains(slices.Concat(alone.packages, busy.packages, waiting.packages), pkg):
+		case !slices.Contains(slices.Concat(alone.packages, nights.packages, busy.packages, waiting.packages), pkg):
 			waiting.packages = append(waiting.packages, pkg)
 		}
 	}
-	return [][]lane{{parts}, {alone}, {busy, waiting}}
+	return [][]lane{{nights}, {parts}, {alone}, {busy, waiting}}
 }
 
 // testSystem runs the tests that need root or real peers.
