@@ -14,18 +14,15 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// A definition is as powerful as root on the host that starts it, and the source host has written it. So it keeps only
-// the elements that are listed here, or in Place.Allow.
-
 const (
 	deviceParts = " acpi alias address"
 	portKinds   = "=pty =null =spicevmc =spiceport =qemu-vdagent"
 )
 
-// allowed has the children that an element may have, by its path. An element without an entry may have all children
-// that libvirtxml has for it. NAME=KIND limits a child to a type or model. If an entry has any @NAME, it also lists all
-// attributes. An entry for a path with its kinds wins over the entry for the path without them.
-//
+// allowed has the children that an element may have, by its path. A definition is as powerful as root on its host, and
+// the source host has written it. An element without an entry may have all children that libvirtxml has for it.
+// NAME=KIND limits a child to a type or model. An entry with any @NAME lists all attributes but type and model.
+// An entry for a path with its kinds wins over the entry for the path without them.
 // Prepare replaces or removes the sources of disks and of nvram, passed-through devices, numatune and the pinning.
 var allowed = map[string]string{
 	"": "name uuid hwuuid genid title description metadata maxMemory memory currentMemory blkiotune memtune memoryBacking " +
@@ -36,7 +33,7 @@ var allowed = map[string]string{
 		"vcpupin emulatorpin iothreadpin",
 	"resource":    "partition",
 	"os":          "type firmware loader nvram varstore cmdline boot bootmenu bios smbios",
-	"os/nvram":    "@type @template @format @templateFormat source",
+	"os/nvram":    "@template @format @templateFormat source",
 	"os/varstore": "@template",
 	"devices": "emulator disk controller hostdev video sound hub watchdog memballoon panic iommu nvram tpm rng redirfilter " +
 		kinds("interface", "=network =bridge =direct =hostdev =vdpa") + kinds("input", "=mouse =keyboard =tablet") +
@@ -52,8 +49,8 @@ var allowed = map[string]string{
 	"devices/channel":                  "source protocol target=virtio" + deviceParts,
 	"devices/channel=unix/source":      "@mode", // libvirt chooses the path
 	"devices/smartcard=spicevmc":       "source protocol" + deviceParts,
-	"devices/graphics=vnc":             "@type @port @autoport @websocket @keymap @sharePolicy @passwd @passwdValidTo @connected @powerControl @listen listen audio",
-	"devices/graphics/listen":          "@type @address @network",
+	"devices/graphics=vnc":             "@port @autoport @websocket @keymap @sharePolicy @passwd @passwdValidTo @connected @powerControl @listen listen audio",
+	"devices/graphics/listen":          "@address @network",
 	"devices/graphics/gl":              "@enable",
 	"devices/graphics=spice":           "listen channel image jpeg zlib playback streaming mouse clipboard filetransfer gl audio",
 	"devices/video":                    "model driver" + deviceParts,
@@ -84,18 +81,18 @@ var allowedValues = map[string]*regexp.Regexp{
 }
 
 var (
-	elementName = regexp.MustCompile(`^\w[\w:/=@-]{0,79}$`)
+	// ElementName matches the form of the names in Place.Allow, such as os/kernel.
+	ElementName = regexp.MustCompile(`^\w[\w:/=@-]{0,79}$`)
 	kindInName  = regexp.MustCompile(`=[^/]*`)
 	// essential matches the elements without which a guest lacks its boot files, its data or a network.
 	essential = regexp.MustCompile(`^(os/|devices/filesystem|devices/interface=[^/]*$)`)
 )
 
-// IsElementName reports whether a text has the form of the names in Place.Allow, such as os/kernel.
-func IsElementName(text string) bool { return elementName.MatchString(text) }
-
 // element is any element of a definition.
 type element struct {
 	XMLName    xml.Name
+	Type       string     `xml:"type,attr,omitempty"`
+	Model      string     `xml:"model,attr,omitempty"`
 	Attributes []xml.Attr `xml:",any,attr"`
 	Text       string     `xml:",chardata"`
 	Children   []*element `xml:",any"`
@@ -117,14 +114,13 @@ func parseAllowed(text string, allow []string) (*libvirtxml.Domain, []string, er
 	f, metadata := filter{allow: allow}, d.Metadata
 	// The first pass also names the elements that libvirtxml drops. The second pass checks the text that libvirt would
 	// get, because libvirtxml merges repeated elements and ignores the namespaces of attributes.
-	if d, err = f.apply(text); err == nil {
-		text, err = d.Marshal()
-	}
-	if err == nil {
-		d, err = f.apply(text)
-	}
-	if err != nil {
-		return nil, nil, err
+	for range 2 {
+		if d, err = f.apply(text); err == nil {
+			text, err = d.Marshal()
+		}
+		if err != nil {
+			return nil, nil, fmt.Errorf("filter the stored definition: %w", err)
+		}
 	}
 	// Metadata stays a text. With a comment or CDATA, a change by SetOrigin could make a part of it an element.
 	if metadata != nil && f.keeps("metadata", !strings.Contains(metadata.XML, "<!") && !strings.Contains(metadata.XML, "<?")) {
@@ -137,13 +133,13 @@ func parseAllowed(text string, allow []string) (*libvirtxml.Domain, []string, er
 func (f *filter) apply(text string) (*libvirtxml.Domain, error) {
 	var root element
 	if err := xml.Unmarshal([]byte(text), &root); err != nil {
-		return nil, fmt.Errorf("read the stored definition: %w", err)
+		return nil, err
 	}
 	root.Children = only(root.Children, func(e *element) bool { return e.XMLName.Local != "metadata" })
 	f.prune(&root, "")
 	pruned, err := xml.Marshal(root)
 	if err != nil {
-		return nil, fmt.Errorf("read the stored definition: %w", err)
+		return nil, err
 	}
 	return parseDefinition(string(pruned))
 }
@@ -167,12 +163,12 @@ func (f *filter) prune(e *element, at string) {
 		if space := child.XMLName.Space; space != "" { // such as http://libvirt.org/schemas/domain/qemu/1.0
 			name = path.Base(path.Dir(space)) + ":" + name
 		} else if strings.Contains(" "+rule, " "+name+"=") {
-			name += "=" + cmp.Or(child.attribute("type"), child.attribute("model"))
+			name += "=" + cmp.Or(child.Type, child.Model)
 		}
 		kept := passes(name, strings.TrimSpace(child.Text))
 		f.prune(child, strings.TrimPrefix(at+"/"+name, "/")) // also if it is removed: one dry run names all
 		if !kept && at == "devices" && (child.XMLName.Local == "serial" || child.XMLName.Local == "console") {
-			child.Attributes, kept = []xml.Attr{{Name: xml.Name{Local: "type"}, Value: "pty"}}, true // a guest may need its port
+			child.Type, kept = "pty", true // a guest may need its port
 			child.Children = only(child.Children, func(e *element) bool { return e.XMLName.Local != "source" })
 		}
 		return kept
@@ -181,17 +177,10 @@ func (f *filter) prune(e *element, at string) {
 
 // keeps reports whether an element stays, and records its name unless it is listed.
 func (f *filter) keeps(name string, listed bool) bool {
-	if !listed && IsElementName(name) {
+	if !listed && ElementName.MatchString(name) {
 		f.unlisted = append(f.unlisted, name)
 	}
 	return listed || slices.Contains(f.allow, name)
-}
-
-func (e *element) attribute(name string) string {
-	if i := slices.IndexFunc(e.Attributes, func(a xml.Attr) bool { return a.Name.Local == name }); i >= 0 {
-		return e.Attributes[i].Value
-	}
-	return ""
 }
 
 // repair removes the remains of removed elements, which libvirt would reject. It also makes the firmware read-only.

@@ -31,9 +31,6 @@ type Needs struct {
 	Unlisted []string `json:"unlisted,omitempty"`
 }
 
-// maxUnlisted limits the names from a stored definition, because Needs are in the record of a run.
-const maxUnlisted = 50
-
 // NeedsOf returns the needs of a stored definition. stored reports whether the recovery point has a disk.
 func NeedsOf(definition string, stored func(disk string) bool) (*Needs, error) {
 	d, err := parseDefinition(definition)
@@ -44,6 +41,7 @@ func NeedsOf(definition string, stored func(disk string) bool) (*Needs, error) {
 	if err != nil {
 		return nil, err
 	}
+	const maxUnlisted = 50 // Needs are in the record of a run
 	n := &Needs{
 		UUID: d.UUID, Type: d.Type, Arch: d.OS.Type.Arch, Model: d.OS.Type.Machine, Memory: uint64(d.Memory.Value) << 10, // libvirt writes KiB
 		Devices: len(d.Devices.Hostdevs), TPM: len(d.Devices.TPMs) > 0, Unlisted: unlisted[:min(len(unlisted), maxUnlisted)],

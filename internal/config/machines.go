@@ -157,7 +157,7 @@ func (r *settingsReader) machinePlaceKeys(p *machine.Place) []key {
 // elementName reads the name of an element in the definition of a machine.
 func (d *decoder) elementName(dst *string) decodeFunc {
 	return d.withText(func(n *yamlNode, text string) {
-		if *dst = text; !machine.IsElementName(text) {
+		if *dst = text; !machine.ElementName.MatchString(text) {
 			d.expected(n, "an element as a dry run names it, such as os/kernel")
 		}
 	})
