@@ -122,6 +122,7 @@ var mayImport = map[string][]string{
 var testsMayImport = map[string][]string{
 	"store":                 {"store/storetest"},
 	"internal/report":       {"plan"},
+	"replication/fencer":    {"integration/hypervisor"},
 	"recovery":              {"store/storetest"},
 	"replication":           {"store/storetest"},
 	"cmd/pharos":            {"integration/lab/host"},
