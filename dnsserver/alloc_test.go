@@ -10,6 +10,8 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestNoAllocationsOnTheWire counts what the process allocates while questions
@@ -18,9 +20,7 @@ import (
 // now and then, so that it is the best of several rounds that has to be zero: one
 // allocation a question, a batch or a sampled batch would show in each.
 func TestNoAllocationsOnTheWire(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.System(t)
 	listen := []netip.AddrPort{
 		netip.MustParseAddrPort("127.0.0.1:0"), netip.MustParseAddrPort("[::1]:0"),
 		netip.MustParseAddrPort("0.0.0.0:0"), netip.MustParseAddrPort("[::]:0"),

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -80,6 +81,7 @@ www A 192.0.2.80
 `
 
 func TestServeUDPAndTCP(t *testing.T) {
+	tier.System(t)
 	z := mustZone(t, "shop.example.", smallZone)
 	s := serve(t, Config{Listen: loopback}, Data{Zones: []*zones.Zone{z}})
 	for _, at := range s.Addrs() {
@@ -113,6 +115,7 @@ func smallData(t testing.TB) Data {
 // TestRepliesLeaveFromTheAddressAsked: the client's sockets are connected, so
 // an answer from another address would not reach them.
 func TestRepliesLeaveFromTheAddressAsked(t *testing.T) {
+	tier.System(t)
 	all := []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:0"), netip.MustParseAddrPort("[::]:0")}
 	s := serve(t, Config{Listen: all}, smallData(t))
 	for i, addrs := range [][]string{{"127.0.0.1", "127.7.7.7", "127.0.0.53"}, {"::1"}} {
@@ -176,6 +179,7 @@ func exchange(at netip.AddrPort) error {
 }
 
 func TestReconfigure(t *testing.T) {
+	tier.System(t)
 	s := serve(t, Config{Listen: loopback[:1], Threads: 1}, smallData(t))
 	first := s.Addrs()[0]
 	kept := dialTCP(t, s)
@@ -286,6 +290,7 @@ func TestSetUnderLoad(t *testing.T) {
 // TestThreadsChangeWithoutLoss: packets on their way to a socket that closes
 // are answered, and later ones go to those that stay.
 func TestThreadsChangeWithoutLoss(t *testing.T) {
+	tier.System(t)
 	for _, listen := range [][]netip.AddrPort{loopback[:1], loopback[1:], {netip.MustParseAddrPort("0.0.0.0:0")}} {
 		s := serve(t, Config{Listen: listen, Threads: 3}, smallData(t))
 		to := s.Addrs()[0]
@@ -461,6 +466,7 @@ func TestWildcardBesideLocalResolver(t *testing.T) {
 // TestEverySocketReceives checks that the kernel spreads queries over all UDP sockets, including the
 // first, which gets SO_REUSEPORT after its bind. A second group must not take the address.
 func TestEverySocketReceives(t *testing.T) {
+	tier.System(t)
 	cfg := Config{Threads: 4}
 	for _, at := range loopback {
 		l, err := openListener(at, cfg, true)

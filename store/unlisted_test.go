@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -17,6 +18,7 @@ import (
 // TestFolderWithoutPermission lists a directory without permission to read some of its folders.
 // Only lost+found is skipped without an error.
 func TestFolderWithoutPermission(t *testing.T) {
+	tier.System(t)
 	root := t.TempDir()
 	for dir := root; dir != os.TempDir() && dir != "/"; dir = filepath.Dir(dir) {
 		if err := os.Chmod(dir, 0o755); err != nil {

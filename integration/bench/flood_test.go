@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 )
 
 // TestFlood is the short form of 'bench flood': bursts far above a low limit, so that the result does
 // not depend on the speed of the machine.
 func TestFlood(t *testing.T) {
+	tier.System(t)
 	const limit, bursts = 2, 8
 	ctx := t.Context()
 	l := newFloodLab(ctx, t, fmt.Sprintf("{responses: %d}", limit))

@@ -54,7 +54,7 @@ func variants() (all []scenario) {
 	system.tier = tier.Soaking
 	add("libvirtd as root, UEFI", system, 2, "integration/machines", "UEFI")
 
-	for _, pkg := range []string{"store", "replication", "recovery", "recovery/dblog", "machine/nbd", "drill/sandbox", "probe", "internal/node"} {
+	for _, pkg := range []string{"store", "replication", "recovery", "recovery/dblog", "machine/nbd", "drill/sandbox", "probe", "dnsserver", "internal/node"} {
 		add("real peers and the race detector", scenario{build: build{race: true}}, 1, pkg, "")
 	}
 	return all

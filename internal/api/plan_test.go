@@ -42,10 +42,10 @@ func TestPlans(t *testing.T) {
 	if f, err := c.DryRunPlan(deadline(t), request); err != nil || f.To != "remote" || b.last() != "dry run of switchover to-remote" {
 		t.Errorf("%+v, %v, %q", f, err, b.last())
 	}
-	if r, err := c.StartPlan(deadline(t), request); err != nil || r.ID != "to-remote-1" || b.last() != "switchover to-remote by root: CHG-1" {
+	if r, err := c.StartPlan(deadline(t), request); err != nil || r.ID != "to-remote-1" || b.last() != "switchover to-remote by "+ownName()+": CHG-1" {
 		t.Errorf("%+v, %v, %q", r, err, b.last())
 	}
-	if err := c.CommandPlan(deadline(t), plan.Command{Run: "to-remote-1", Action: "abort"}); err != nil || b.last() != "abort to-remote-1 by root" {
+	if err := c.CommandPlan(deadline(t), plan.Command{Run: "to-remote-1", Action: "abort"}); err != nil || b.last() != "abort to-remote-1 by "+ownName() {
 		t.Errorf("%v, %q", err, b.last())
 	}
 }

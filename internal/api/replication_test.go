@@ -27,7 +27,7 @@ func TestReplication(t *testing.T) {
 	if err := c.OrderReplication(deadline(t), "photos", ReplicationOrder{Action: "run", Accept: true}); err != nil {
 		t.Error(err)
 	}
-	if got, want := b.last(), "replication photos {Action:run Target: Source: Full:false Accept:true Discard:false} by root"; got != want {
+	if got, want := b.last(), "replication photos {Action:run Target: Source: Full:false Accept:true Discard:false} by "+ownName(); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	var refused *Error

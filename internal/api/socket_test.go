@@ -108,6 +108,9 @@ func TestPeerOfThisProcess(t *testing.T) {
 	}
 }
 
+// ownName returns the author of the requests that this process sends over a socket.
+func ownName() string { return userName(uint32(os.Getuid())) }
+
 func TestUnixRoles(t *testing.T) {
 	a := &credentials{uid: 500, groups: Grants{
 		Read: []string{"4001"}, Operate: []string{"4002", "4022"}, Approve: []string{"4003"}, Admin: []string{"4004"},

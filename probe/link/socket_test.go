@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // echo is a packet that a socket sent to itself.
@@ -64,6 +65,7 @@ func sendToSelf(t *testing.T, s *socket) echo {
 
 // Only the kernel can know a time of receipt before the packet is read.
 func TestKernelTimestamps(t *testing.T) {
+	tier.System(t)
 	for _, address := range []string{"127.0.0.1", "::1"} {
 		t.Run(address, func(t *testing.T) {
 			s := openLoopback(t, address)

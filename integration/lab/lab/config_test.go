@@ -5,11 +5,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/scloudstack/pharos/integration/tier"
 )
 
 // TestConfigOfACluster reads what the nodes of a cluster are given. Their keys
 // are made by a script that keeps to the command line of pharos.
 func TestConfigOfACluster(t *testing.T) {
+	tier.System(t)
 	program := filepath.Join(t.TempDir(), "pharos")
 	script := `#!/bin/sh
 [ "$1 $2 $3 $4" = "cluster key new --data-dir" ] || exit 2
