@@ -43,16 +43,19 @@ var allowed = map[string]string{
 		"readonly shareable transient serial wwn vendor product boot" + deviceParts,
 	"devices/interface": "mac source boot vlan virtualport target model driver filterref tune link mtu bandwidth port " +
 		"coalesce rom" + deviceParts,
-	"devices/interface/rom":            "@bar @enabled",
-	"devices/serial":                   "source protocol target" + deviceParts,
-	"devices/console":                  "source protocol target" + deviceParts,
-	"devices/channel":                  "source protocol target=virtio" + deviceParts,
-	"devices/channel=unix/source":      "@mode", // libvirt chooses the path
-	"devices/smartcard=spicevmc":       "source protocol" + deviceParts,
-	"devices/graphics=vnc":             "@port @autoport @websocket @keymap @sharePolicy @passwd @passwdValidTo @connected @powerControl @listen listen audio",
-	"devices/graphics/listen":          "@address @network",
-	"devices/graphics/gl":              "@enable",
-	"devices/graphics=spice":           "listen channel image jpeg zlib playback streaming mouse clipboard filetransfer gl audio",
+	"devices/interface=direct/source":    "@dev @mode",
+	"devices/interface/rom":              "@bar @enabled",
+	"devices/serial":                     "source protocol target" + deviceParts,
+	"devices/console":                    "source protocol target" + deviceParts,
+	"devices/channel":                    "source protocol target=virtio" + deviceParts,
+	"devices/channel=unix/source":        "@mode", // libvirt chooses the path
+	"devices/channel=unix/target=virtio": "@name @state",
+	"devices/smartcard=spicevmc":         "source protocol" + deviceParts,
+	"devices/graphics=vnc":               "@port @autoport @websocket @keymap @sharePolicy @passwd @passwdValidTo @connected @powerControl @listen listen audio",
+	"devices/graphics/listen":            "@address @network",
+	"devices/graphics/gl":                "@enable",
+	"devices/graphics=spice": "@port @tlsPort @autoport @keymap @defaultMode @passwd @passwdValidTo @connected @listen " +
+		"listen channel image jpeg zlib playback streaming mouse clipboard filetransfer gl audio",
 	"devices/video":                    "model driver" + deviceParts,
 	"devices/video/model":              "acceleration resolution",
 	"devices/video/model/acceleration": "@accel2d @accel3d",
@@ -70,14 +73,16 @@ var firmware = regexp.MustCompile(`^(/usr/share/(OVMF|AAVMF|ovmf|edk2|edk2-ovmf|
 
 // allowedValues has the values that some of the allowed elements and attributes may have, by their paths without kinds.
 var allowedValues = map[string]*regexp.Regexp{
-	"os/loader":                  firmware,
-	"os/nvram/@template":         firmware,
-	"os/varstore/@template":      firmware,
-	"resource/partition":         regexp.MustCompile(`^/machine$`),
-	"devices/emulator":           regexp.MustCompile(`^/usr/(bin|libexec)/(qemu-system-\w+|qemu-kvm|kvm)$`),
-	"devices/graphics/@keymap":   regexp.MustCompile(`^[\w-]+$`), // QEMU also takes a path
-	"devices/video/driver/@name": regexp.MustCompile(`^qemu$`),
-	"devices/rng/backend":        regexp.MustCompile(`^(/dev/(u?random|hwrng))?$`),
+	"os/loader":                      firmware,
+	"os/nvram/@template":             firmware,
+	"os/varstore/@template":          firmware,
+	"resource/partition":             regexp.MustCompile(`^/machine$`),
+	"devices/emulator":               regexp.MustCompile(`^/usr/(bin|libexec)/(qemu-system-\w+|qemu-kvm|kvm)$`),
+	"devices/interface/source/@mode": regexp.MustCompile(`^(bridge|vepa|private)$`), // passthrough takes the card from the host
+	"devices/channel/target/@name":   regexp.MustCompile(`^\w[\w.-]*$`),             // it becomes a part of the socket's path
+	"devices/graphics/@keymap":       regexp.MustCompile(`^[\w-]+$`),                // QEMU also takes a path
+	"devices/video/driver/@name":     regexp.MustCompile(`^qemu$`),
+	"devices/rng/backend":            regexp.MustCompile(`^(/dev/(u?random|hwrng))?$`),
 }
 
 var (
