@@ -128,7 +128,9 @@ func (e engineOfPlan) returnSites(c *cluster, l *load) {
 	for _, site := range sites[:2] {
 		accepted := max(0, writes.until(site).Sub(reachable[site]))
 		e.t.Logf("%s accepted writes for %v after its return", site, accepted.Round(time.Millisecond))
-		limit(e.t, site+" accepted writes after its return", accepted, 2*time.Second)
+		if accepted > 2*time.Second { // a second writer, which no stall excuses
+			e.t.Errorf("%s accepted writes for %v after its return, expected at most 2s", site, accepted)
+		}
 	}
 	there := e.rows("remote")
 	rows, _ := l.lost(there)

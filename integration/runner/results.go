@@ -107,10 +107,15 @@ func rejectSkips(results []*result) {
 	}
 }
 
-// judge returns the verdict of several results. They have failed if no test has run.
+// judge returns the verdict of several results. They have failed if no test has run. A parent does not
+// count, because it passes if all its subtests are skipped.
 func judge(results []*result) verdict {
+	parents := map[[2]string]bool{}
+	for _, r := range results {
+		parents[[2]string{r.pkg, r.test[:max(0, strings.LastIndex(r.test, "/"))]}] = true
+	}
 	has := func(v verdict) bool {
-		return slices.ContainsFunc(results, func(r *result) bool { return r.verdict == v && (r.test != "" || v == failed) })
+		return slices.ContainsFunc(results, func(r *result) bool { return r.verdict == v && (v != passed || !parents[[2]string{r.pkg, r.test}]) })
 	}
 	for _, v := range []verdict{failed, inconclusive, passed} {
 		if has(v) {

@@ -23,21 +23,22 @@ func TestVerdicts(t *testing.T) {
 		t.Fatal(err)
 	}
 	for test, want := range map[string]verdict{
-		"Passes":                 passed,
-		"Passes|InAnotherTier":   passed,
-		"InAnotherTier":          failed, // nothing has run
-		"NoSuchTest":             failed,
-		"Passes|Skips":           failed,
-		"Fails":                  failed,
-		"Passes|Crashes":         failed,
-		"LateWithoutStall":       failed,
-		"LateDuringStall":        inconclusive,
-		"LaterThanTheStall":      failed,
-		"LateAndLostData":        failed,
-		"WaitsDuringStall":       inconclusive,
-		"WaitsWithoutStall":      failed,
-		"FinalErrorDuringStall":  failed,
-		"LostDataBeforeTheStall": failed,
+		"Passes":                  passed,
+		"Passes|InAnotherTier":    passed,
+		"InAnotherTier":           failed, // nothing has run
+		"NoSuchTest":              failed,
+		"Passes|Skips":            failed,
+		"Fails":                   failed,
+		"Passes|Crashes":          failed,
+		"LateWithoutStall":        failed,
+		"LateDuringStall":         inconclusive,
+		"LaterThanTheStall":       failed,
+		"LateAndLostData":         failed,
+		"WaitsDuringStall":        inconclusive,
+		"WaitsWithoutStall":       failed,
+		"RowNeverArrives":         failed,
+		"TwoWritersAfterTheStall": failed,
+		"Parent":                  failed, // of subtests that did not run
 	} {
 		j := job{log: test, tier: tier.Testing, command: testCommand(nil, ".", program, "-test.run=^Test("+test+")$")}
 		results, _ := r.start(t.Context(), j, rejectSkips)

@@ -71,21 +71,29 @@ func stalled(record string, from, to time.Time) (sum time.Duration) {
 	return sum
 }
 
-// excuse ends a test as inconclusive if the machine stalled for at least the given time between from
-// and to. A test that has failed, or fails in its cleanup, still fails.
-func excuse(t TB, from, to time.Time, atLeast time.Duration, problem error) {
+// recordedStalls returns how long the machine stalled between two times, and 0 if there is no record.
+func recordedStalls(from, to time.Time) time.Duration {
+	record, _ := os.ReadFile(os.Getenv(StallsVariable))
+	return stalled(string(record), from, to)
+}
+
+// endInconclusive makes a test inconclusive in its cleanup. So its checks of data and writers still
+// run, and still fail it.
+func endInconclusive(t TB, stall time.Duration, problem error) {
 	t.Helper()
-	test, ok := t.(testing.TB)
-	record, _ := os.ReadFile(os.Getenv(StallsVariable)) // no record, no excuse
-	if sum := stalled(string(record), from, to); ok && sum > 0 && sum >= atLeast {
-		test.Attr(Inconclusive, sum.String())
-		test.Skipf("inconclusive: the machine stalled for %s: %v", sum.Round(time.Millisecond), problem)
+	test, is := t.(testing.TB)
+	if !is {
+		t.Errorf("%v", problem)
+		return
 	}
+	test.Cleanup(func() {
+		test.Attr(Inconclusive, stall.String())
+		test.Skipf("inconclusive: the machine stalled for %s: %v", stall.Round(time.Millisecond), problem)
+	})
 }
 
 // InTime fails the test if something that began at a time took longer than its limit. If stalls of the
-// machine explain the whole excess, the test ends as inconclusive instead. That happens in its
-// cleanup, so its checks of data and writers still run, and still fail it.
+// machine explain the whole excess, the test ends as inconclusive instead.
 //
 // Use it only for time limits, never for lost data or two writers.
 func InTime(t TB, subject string, begun time.Time, took, limit time.Duration) {
@@ -94,10 +102,9 @@ func InTime(t TB, subject string, begun time.Time, took, limit time.Duration) {
 		return
 	}
 	problem := fmt.Errorf("%s took %s, expected at most %s", subject, took.Round(time.Millisecond), limit)
-	record, _ := os.ReadFile(os.Getenv(StallsVariable))
-	if stalled(string(record), begun, begun.Add(took)) < took-limit {
+	if stall := recordedStalls(begun, begun.Add(took)); stall >= took-limit {
+		endInconclusive(t, stall, problem)
+	} else {
 		t.Errorf("%v", problem)
-		return
 	}
-	t.Cleanup(func() { excuse(t, begun, begun.Add(took), took-limit, problem) })
 }

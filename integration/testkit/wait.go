@@ -63,14 +63,18 @@ func Eventually(t TB, check func() error) {
 	Within(t, Timeout, check)
 }
 
-// Within is Eventually with another limit, for tests in which the time matters. If the machine stalled
-// for a quarter of the limit, the test is inconclusive instead of failed. A Final error always fails.
+// Within is Eventually with another limit, for tests in which the time matters. Stalls of the machine
+// prolong the wait. If the check succeeds only then, the test is inconclusive: see InTime. A check
+// that never succeeds always fails the test, because it may be that of lost data.
 func Within(t TB, limit time.Duration, check func() error) {
 	t.Helper()
 	begun := time.Now()
 	err := Poll{For: limit}.Until(check)
-	if err != nil && !errors.As(err, new(final)) {
-		excuse(t, begun, time.Now(), limit/4, err)
+	if lost := recordedStalls(begun, time.Now()); err != nil && !errors.As(err, new(final)) && lost > 0 {
+		late := err
+		if err = (Poll{For: lost}).Until(check); err == nil {
+			endInconclusive(t, lost, late)
+		}
 	}
 	must(t, err)
 }

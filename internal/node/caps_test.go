@@ -29,7 +29,7 @@ func runInside(t *testing.T, attr *syscall.SysProcAttr) bool {
 	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
 	cmd.Env = append(os.Environ(), "PHAROS_TEST_INSIDE="+t.Name())
 	cmd.SysProcAttr = attr
-	if out, err := cmd.CombinedOutput(); err != nil {
+	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS") {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	return false
@@ -131,7 +131,7 @@ func TestDropPrivilegesWithoutRoot(t *testing.T) {
 		cmd.Env = append(os.Environ(), "PHAROS_TEST_INSIDE="+t.Name())
 		cmd.Dir = "/"
 		cmd.SysProcAttr = attr
-		if out, err := cmd.CombinedOutput(); err != nil {
+		if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS") {
 			t.Fatalf("%v\n%s", err, out)
 		}
 		return

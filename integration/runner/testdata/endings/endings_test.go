@@ -43,21 +43,24 @@ func TestLateAndLostData(t *testing.T) {
 	t.Error("lost a row")
 }
 
-func wait(t *testing.T, stalled time.Duration, err error) {
+// wait has a check that fails once, after the limit. Its later results are the given error.
+func wait(t *testing.T, stalled time.Duration, later error) {
 	stall(t, stalled)
-	testkit.Within(t, 50*time.Millisecond, func() error {
-		time.Sleep(50 * time.Millisecond)
-		return err
+	err := errors.New("not yet")
+	testkit.Within(t, 50*time.Millisecond, func() (now error) {
+		time.Sleep(60 * time.Millisecond)
+		now, err = err, later
+		return now
 	})
 }
 
-var errNotYet = errors.New("not yet")
+func TestWaitsDuringStall(t *testing.T)  { wait(t, time.Hour, nil) }
+func TestWaitsWithoutStall(t *testing.T) { wait(t, 0, nil) }
+func TestRowNeverArrives(t *testing.T)   { wait(t, time.Hour, errors.New("lost a row")) }
 
-func TestWaitsDuringStall(t *testing.T)      { wait(t, time.Hour, errNotYet) }
-func TestWaitsWithoutStall(t *testing.T)     { wait(t, 0, errNotYet) }
-func TestFinalErrorDuringStall(t *testing.T) { wait(t, time.Hour, testkit.Final(errNotYet)) }
-
-func TestLostDataBeforeTheStall(t *testing.T) {
-	t.Error("lost a row")
-	wait(t, time.Hour, errNotYet)
+func TestTwoWritersAfterTheStall(t *testing.T) {
+	wait(t, time.Hour, nil)
+	t.Error("two writers")
 }
+
+func TestParent(t *testing.T) { t.Run("child", TestInAnotherTier) }
