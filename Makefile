@@ -12,7 +12,7 @@ export GOFLAGS     := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 # The pattern travels in the environment, where neither make nor the shell expands its $ and |.
 export PATTERN := $(value ONLY)
 unexport ONLY
-RUNNER := go run -ldflags=-w ./integration/runner -only "$$PATTERN"
+RUNNER := go run -ldflags=-w ./integration/runner -only "$$PATTERN" -seed $(or $(SEED),$(PHAROS_SEED),0)
 
 .PHONY: help run build quick test check test-system test-all soak soak-status bench lab shop packages test-packages audit clean peers
 
@@ -46,7 +46,7 @@ test-system: peers ## real servers, routers, guests and a browser, in a Debian r
 test-all: ## test, check and test-system, each to its end
 	@$(MAKE) --no-print-directory --keep-going --jobs=1 test check test-system
 
-soak: peers ## long scenarios and new seeds; as root [MINUTES=60] [ONLY=PATTERN] [CORES=N]
+soak: peers ## long scenarios and new seeds; as root [MINUTES=60] [ONLY=PATTERN] [SEED=N] [CORES=N]
 	@$(RUNNER) -minutes $(or $(MINUTES),0) $(if $(CORES),-cores $(CORES)) soak
 
 soak-status: ## list the scenarios that failed, never ran, or last ran over 14 days ago

@@ -64,10 +64,11 @@ jobs:
         if: always()
         run: |
           sudo chown -R "$USER" .
-          git diff --quiet integration/soak/results.tsv && exit
+          git add integration/soak/results.tsv '*/testdata/fuzz/*' # with the inputs that fuzzers have found
+          git diff --quiet --cached && exit
           git config user.name "Nightly soak"
           git config user.email "soak@pharos.invalid"
-          git commit -m "Record the results of the nightly soak" integration/soak/results.tsv
+          git commit -m "Record the results of the nightly soak"
           git pull --rebase --autostash
           git push
       - if: always()

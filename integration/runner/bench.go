@@ -75,7 +75,7 @@ func (r *runner) bench(ctx context.Context) error {
 		errs = append(errs, command(ctx, append([]string{r.peer("debian")}, commands[name]...)...).Run())
 	}
 	for _, m := range tests {
-		first := len(r.finished)
+		first := len(r.finished) // no other job is running
 		errs = append(errs, r.passInRoot(ctx, tier.Benchmarking, m.name(), m.pkg, "-test.parallel=1", "-test.run="+exactly(m.test)))
 		for _, result := range r.finished[first:] {
 			if result.verdict == passed {

@@ -94,12 +94,15 @@ func (h history) last(scenario string) (last entry) {
 	return last
 }
 
-// open returns the runs of a scenario that did not pass, unless the same seed has passed since.
-// A pass with another seed says nothing about them.
+// open returns the runs of a scenario that did not pass, unless the same seed has passed since. A
+// failure needs a pass on other code: on the same code, that only shows a race.
 func (h history) open(scenario string) (open []entry) {
 	for _, e := range h {
 		if e.scenario == scenario {
-			open = slices.DeleteFunc(open, func(former entry) bool { return former.seed == e.seed })
+			open = slices.DeleteFunc(open, func(former entry) bool {
+				unexplained := former.verdict == failed && e.verdict != failed && former.commit == e.commit
+				return former.seed == e.seed && !unexplained
+			})
 			if e.verdict != passed {
 				open = append(open, e)
 			}

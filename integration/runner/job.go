@@ -57,8 +57,12 @@ func (r *runner) run(ctx context.Context, j job) (verdict, []*result) {
 
 // pass runs a job of a tier that must pass. It repeats an inconclusive job once, and never a failed one.
 func (r *runner) pass(ctx context.Context, j job) error {
-	v, _ := r.run(ctx, j)
+	v, first := r.run(ctx, j)
 	if v == inconclusive {
+		r.printf("%s runs once more.\n", j.log)
+		r.mu.Lock()
+		r.finished = slices.DeleteFunc(r.finished, func(t *result) bool { return slices.Contains(first, t) })
+		r.mu.Unlock()
 		j.log += " again"
 		v, _ = r.run(ctx, j)
 	}
@@ -82,7 +86,7 @@ func (r *runner) start(ctx context.Context, j job, ended func([]*result)) ([]*re
 		return nil, err
 	}
 	defer func() { _ = log.Close() }()
-	seed := strconv.Itoa(cmp.Or(j.seed, 1))
+	seed := strconv.Itoa(cmp.Or(j.seed, r.seed, 1))
 	cmd := command(ctx, j.command...)
 	cmd.Env = slices.Concat(os.Environ(), j.env, []string{tier.Variable + "=" + string(j.tier), tier.SeedVariable + "=" + seed, "RAPID_SEED=" + seed})
 	cmd.Stdout = nil

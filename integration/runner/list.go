@@ -88,8 +88,19 @@ type marked struct {
 
 func (m marked) name() string { return m.pkg + " " + m.test }
 
-// list returns the selected tests of a tier. It compiles their packages.
-func (r *runner) list(ctx context.Context, in tier.Name) (tests []marked, err error) {
+// inTier returns those of some tests that run in a tier.
+func inTier(tests []marked, in tier.Name) []marked {
+	return slices.DeleteFunc(slices.Clone(tests), func(m marked) bool { return !slices.Contains(m.Tiers, in) })
+}
+
+// list returns the selected tests of a tier.
+func (r *runner) list(ctx context.Context, in tier.Name) ([]marked, error) {
+	tests, err := r.listAll(ctx)
+	return slices.DeleteFunc(inTier(tests, in), func(m marked) bool { return !r.only.MatchString(m.name()) }), err
+}
+
+// listAll returns all marked tests. It compiles their packages.
+func (r *runner) listAll(ctx context.Context) (tests []marked, err error) {
 	sources, err := readSources(r.top)
 	if err != nil {
 		return nil, err
@@ -109,9 +120,8 @@ func (r *runner) list(ctx context.Context, in tier.Name) (tests []marked, err er
 			return nil, fmt.Errorf("list the tests of %s: %w\n%s", pkg, err, describe(pkg, results))
 		}
 		for _, result := range results {
-			mark, found := result.mark()
-			if m := (marked{pkg, result.test, mark}); found && slices.Contains(m.Tiers, in) && r.only.MatchString(m.name()) {
-				tests = append(tests, m)
+			if mark, found := result.mark(); found {
+				tests = append(tests, marked{pkg, result.test, mark})
 			}
 		}
 	}

@@ -28,6 +28,7 @@ const usage = "usage: runner [flags] test|race|test-system|test-packages|soak|so
 type runner struct {
 	only  *regexp.Regexp // selects tests by "package Test/subtest"
 	limit time.Duration  // of soak; 0 for none
+	seed  int            // of all seeded tests; 0 for 1, and for new seeds in soak
 	cores float64        // that the scenarios of soak may keep busy
 
 	top  string // the absolute path of the repository
@@ -48,6 +49,7 @@ func main() {
 	})
 	minutes := flag.Uint("minutes", 0, "soak: run for so long, instead of until each pending scenario has run once")
 	flag.Float64Var(&r.cores, "cores", float64(runtime.NumCPU()), "soak: the number of cores to keep busy")
+	flag.IntVar(&r.seed, "seed", 0, "the seed of all seeded tests")
 	flag.Parse()
 	r.limit = time.Duration(*minutes) * time.Minute
 	command := map[string]func(context.Context) error{

@@ -20,6 +20,7 @@ type queue struct {
 	turns  []turn
 	seeded []scenario // the next one to get a further seed comes first; empty if the time is not limited
 
+	omitted      []turn        // repeats for which no time was left
 	all, onSeeds time.Duration // the usual durations of the turns so far
 }
 
@@ -53,7 +54,12 @@ func newQueue(scenarios []scenario, h history, limited bool) *queue {
 
 // next returns the next turn that usually ends within the time left, or false if there is none.
 func (q *queue) next(left time.Duration) (turn, bool) {
-	q.turns = slices.DeleteFunc(q.turns, func(t turn) bool { return t.usual > left })
+	q.turns = slices.DeleteFunc(q.turns, func(t turn) bool {
+		if t.usual > left && t.repeat {
+			q.omitted = append(q.omitted, t)
+		}
+		return t.usual > left
+	})
 	q.seeded = slices.DeleteFunc(q.seeded, func(s scenario) bool { return s.usual > left })
 	var t turn
 	switch seedsAreDue := len(q.seeded) > 0 && 3*q.onSeeds < q.all; {

@@ -67,6 +67,7 @@ func scenario(t *testing.T) { tier.Soak(t, time.Minute) }`})
 var today = time.Date(2030, 3, 20, 0, 0, 0, 0, time.UTC)
 
 // past returns a history of lines "DAYS-AGO SCENARIO SEED RESULT [VIOLATIONS RULES]", after a trip through its file.
+// Each day has its own commit.
 func past(t *testing.T, lines ...string) history {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "results.tsv")
@@ -74,7 +75,7 @@ func past(t *testing.T, lines ...string) history {
 		var e entry
 		var days int
 		_, _ = fmt.Sscan(line, &days, &e.scenario, &e.seed, &e.verdict, &e.violations, &e.rules)
-		e.date, e.commit, e.rules = today.AddDate(0, 0, -days), "abc", strings.ReplaceAll(e.rules, ",", " ")
+		e.date, e.commit, e.rules = today.AddDate(0, 0, -days), fmt.Sprint("c", days), strings.ReplaceAll(e.rules, ",", " ")
 		if err := appendEntry(path, e); err != nil {
 			t.Fatal(err)
 		}
@@ -87,15 +88,16 @@ func past(t *testing.T, lines ...string) history {
 }
 
 func TestProblems(t *testing.T) {
-	h := past(t, "3 fixed 1 fail", "2 fixed 1 pass", "2 seeded 7 fail", "1 seeded 8 pass", "15 old 1 pass", "1 stalled 1 inconclusive")
+	h := past(t, "3 fixed 1 fail", "2 fixed 1 pass", "2 seeded 7 fail", "1 seeded 8 pass", "15 old 1 pass", "1 stalled 1 inconclusive", "1 racy 1 fail", "1 racy 1 pass")
 	var found []string
-	for _, name := range []string{"fixed", "seeded", "old", "stalled", "new"} {
+	for _, name := range []string{"fixed", "seeded", "old", "stalled", "racy", "new"} {
 		found = append(found, h.problems(name, today)...)
 	}
 	want := []string{
-		"fail          seeded (seed 7, commit abc, 2030-03-18)",
+		"fail          seeded (seed 7, commit c2, 2030-03-18)",
 		"too old       old (2030-03-05)",
-		"inconclusive  stalled (seed 1, commit abc, 2030-03-19)",
+		"inconclusive  stalled (seed 1, commit c1, 2030-03-19)",
+		"fail          racy (seed 1, commit c1, 2030-03-19)",
 		"never ran     new",
 	}
 	if diff := cmp.Diff(want, found); diff != "" {

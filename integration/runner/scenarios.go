@@ -28,7 +28,7 @@ type scenario struct {
 }
 
 // variants run tests of other tiers with another peer, or with the race detector.
-func variants() (all []scenario) {
+func variants(system []marked) (all []scenario) {
 	add := func(title string, s scenario, minutes time.Duration, pkg, tests string) {
 		s.name, s.pkg, s.tests, s.usual, s.tier = pkg+" with "+title, pkg, tests, minutes*time.Minute, cmp.Or(s.tier, tier.SystemTesting)
 		all = append(all, s)
@@ -49,20 +49,26 @@ func variants() (all []scenario) {
 	newest.tier = tier.Soaking
 	add("the newest PostgreSQL, long forms", newest, 4, "integration/recovery", postgreSQL)
 
-	system := scenario{env: []string{"PHAROS_LIBVIRT=system"}}
-	add("libvirtd as root", system, 3, "integration/machines", "TestBackupOf|TestSwitchoverOf|TestDrillOf")
-	system.tier = tier.Soaking
-	add("libvirtd as root, UEFI", system, 2, "integration/machines", "UEFI")
+	libvirt := scenario{env: []string{"PHAROS_LIBVIRT=system"}}
+	add("libvirtd as root", libvirt, 3, "integration/machines", "TestBackupOf|TestSwitchoverOf|TestDrillOf")
+	libvirt.tier = tier.Soaking
+	add("libvirtd as root, UEFI", libvirt, 2, "integration/machines", "UEFI")
 
-	for _, pkg := range []string{"store", "replication", "recovery", "recovery/dblog", "machine/nbd", "drill/sandbox", "probe", "dnsserver", "internal/node"} {
-		add("real peers and the race detector", scenario{build: build{race: true}}, 1, pkg, "")
+	raced := map[string][]string{}
+	for _, m := range system {
+		if hasRaces(m.pkg) {
+			raced[m.pkg] = append(raced[m.pkg], m.test)
+		}
+	}
+	for _, pkg := range slices.Sorted(maps.Keys(raced)) {
+		add("real peers and the race detector", scenario{build: build{race: true}}, 1, pkg, anyOf(raced[pkg]))
 	}
 	return all
 }
 
 // scenarios returns the selected scenarios: marked tests, variants and fuzzers.
 func (r *runner) scenarios(ctx context.Context) ([]scenario, error) {
-	tests, err := r.list(ctx, tier.Soaking)
+	tests, err := r.listAll(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -70,11 +76,8 @@ func (r *runner) scenarios(ctx context.Context) ([]scenario, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := variants()
-	for i, s := range all {
-		all[i].tests = cmp.Or(s.tests, anyOf(sources[s.pkg].marked))
-	}
-	for _, m := range tests {
+	all := variants(inTier(tests, tier.SystemTesting))
+	for _, m := range inTier(tests, tier.Soaking) {
 		s := scenario{name: m.name(), build: build{pkg: m.pkg}, tests: exactly(m.test), tier: tier.Soaking}
 		s.usual, s.seeded, s.alone, s.peer = m.Duration, m.Seeded, m.Alone, m.Peer
 		all = append(all, s)

@@ -41,6 +41,9 @@ func (r *runner) soak(ctx context.Context) error {
 	var mu sync.Mutex // guards errs
 	var errs []error
 	for t, more := q.next(time.Until(end)); more; t, more = q.next(time.Until(end)) {
+		if t.seeded && r.seed > 0 {
+			t.seed = r.seed
+		}
 		share := int64(perCore * t.cores())
 		if t.alone {
 			share = whole
@@ -62,6 +65,12 @@ func (r *runner) soak(ctx context.Context) error {
 		})
 	}
 	running.Wait()
+	for _, t := range q.omitted {
+		errs = append(errs, fmt.Errorf("%s, seed %d: found no time to repeat its failure", t.name, t.seed))
+	}
+	if q.all == 0 && r.limit > 0 {
+		errs = append(errs, fmt.Errorf("found no scenario that fits into %s", r.limit))
+	}
 	return errors.Join(append(errs, r.reportCoverage(ctx))...)
 }
 
@@ -90,9 +99,10 @@ func (r *runner) play(ctx context.Context, t turn, commit string) (verdict, erro
 	return v, nil
 }
 
-// currentCommit returns the short name of the checked-out commit, with a plus if files other than the history differ from it.
+// currentCommit returns the short name of the last commit that changed more than the history.
+// It has a plus if other files differ from it.
 func currentCommit(ctx context.Context) string {
-	name, err := exec.CommandContext(ctx, "git", "rev-parse", "--short=8", "HEAD").Output()
+	name, err := exec.CommandContext(ctx, "git", "log", "-1", "--abbrev=8", "--format=%h", "--", ":!"+historyFile).Output()
 	if err != nil {
 		return "unknown"
 	}

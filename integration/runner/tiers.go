@@ -36,6 +36,11 @@ var (
 	shortRace = []string{"cluster", "plan", "recovery"} // their long tests would take minutes
 )
 
+// hasRaces reports whether the race detector runs on a package.
+func hasRaces(pkg string) bool {
+	return !slices.ContainsFunc(noRace, func(no string) bool { return strings.HasPrefix(pkg+"/", no+"/") })
+}
+
 // race runs the tests of test with the race detector.
 func (r *runner) race(ctx context.Context) error {
 	out, err := exec.CommandContext(ctx, "go", "list", "./...").Output()
@@ -47,7 +52,7 @@ func (r *runner) race(ctx context.Context) error {
 	for _, path := range strings.Fields(string(out)) {
 		pkg := strings.TrimPrefix(path, module)
 		switch {
-		case slices.ContainsFunc(noRace, func(no string) bool { return strings.HasPrefix(pkg+"/", no+"/") }):
+		case !hasRaces(pkg):
 		case slices.Contains(shortRace, pkg):
 			short.command = append(short.command, path)
 		default:
