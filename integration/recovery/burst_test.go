@@ -14,7 +14,7 @@ import (
 // TestCommitsAfterABurst writes many full pieces of log at once, and then single rows. The
 // burst must not delay these rows.
 func TestCommitsAfterABurst(t *testing.T) {
-	const rpo = 5 * time.Second
+	limit := tier.Size(5*time.Second, 5*time.Second, 1100*time.Millisecond) // the RPO, or the interval on an idle machine
 	run := func(t *testing.T, server database, burst string) {
 		b := newBackup(t)
 		vault := &timed{Store: b.log.Store}
@@ -28,7 +28,8 @@ func TestCommitsAfterABurst(t *testing.T) {
 		committed := time.Now()
 		b.wait()
 		begun, took := vault.longestPause(committed)
-		testkit.InTime(t, "a pause of the copy with commits that were not stored", begun, took, rpo)
+		testkit.InTime(t, "a pause of the copy with commits that were not stored", begun, took, limit)
+		t.Logf("the longest pause took %v", took)
 		b.stop()
 		server.kill()
 		if got := server.restored(b, point, time.Time{}).sql("SELECT count(*) FROM stock.t"); got != "3" {
@@ -36,11 +37,11 @@ func TestCommitsAfterABurst(t *testing.T) {
 		}
 	}
 	t.Run("postgresql", func(t *testing.T) {
-		tier.System(t)
+		tier.System(t, tier.AlsoBench)
 		run(t, createPostgreSQL(t), "SELECT count(pg_logical_emit_message(true, '', repeat('x', 1 << 20))) FROM generate_series(1, 400)")
 	})
 	t.Run("mariadb", func(t *testing.T) {
-		tier.Soak(t, time.Minute)
+		tier.Soak(t, time.Minute, tier.AlsoBench)
 		run(t, createMariaDB(t), "CREATE TABLE stock.burst (v LONGBLOB) ENGINE = MyISAM; "+
 			"INSERT INTO stock.burst SELECT REPEAT('x', 1 << 20) FROM stock.seq_1_to_100; DROP TABLE stock.burst")
 	})
