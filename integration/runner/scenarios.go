@@ -98,7 +98,9 @@ func (r *runner) scenarios(ctx context.Context) ([]scenario, error) {
 // cores returns the share of the processors to reserve for a scenario. It covers its peaks, not only its mean.
 func (s scenario) cores() float64 {
 	switch {
-	case s.pkg == "integration/shop", s.pkg == "integration/machines", s.pkg == simulation, !strings.HasPrefix(s.pkg, "integration"):
+	case s.pkg == "integration/shop":
+		return 1.6
+	case s.pkg == "integration/machines", s.pkg == simulation, !strings.HasPrefix(s.pkg, "integration"):
 		return 1
 	case s.pkg == "integration/stories", s.pkg == "integration/bgp", s.usual >= 10*time.Minute: // these mostly wait
 		return 0.2

@@ -44,7 +44,7 @@ func (r *runner) soak(ctx context.Context) error {
 		if t.seeded && r.seed > 0 {
 			t.seed = r.seed
 		}
-		share := int64(perCore * t.cores())
+		share := min(whole, int64(perCore*t.cores()))
 		if t.alone {
 			share = whole
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"os/exec"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -75,7 +74,7 @@ func stages(packages []string) [][]lane {
 	// Beside other tests, database servers wait so long for a processor that locks expire, emulated
 	// guests crawl, and the judge of the shop sees real outages.
 	alone := lane{[]string{"integration/databases", "integration/machines"}, 1, 3}
-	nights := lane{[]string{"integration/shop"}, 1, runtime.NumCPU()} // with three on two cores, the shop really is down
+	nights := lane{[]string{"integration/shop"}, 1, 1} // two that start together on two cores cause real failovers
 	busy := lane{[]string{"integration/recovery", "integration/dashboard"}, 1, 4}
 	// The stories have the tightest limits, so they wait until the restores of the busy lane are over.
 	waiting := lane{[]string{"integration/faults", "integration", "integration/replication", "integration/bgp", "integration/lab/lab", "integration/stories"}, 2, 6}
