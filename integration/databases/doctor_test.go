@@ -293,7 +293,7 @@ func (e *examined) mistakesBeforeTheStart() []mistake {
 		{"wrong secret", "s3.key", storetest.SecretKey, "wrong", nil, "stores … files … correct the access key"},
 		{"missing bucket", yaml, "bucket: ", "bucket: no", nil, "stores … create the bucket"},
 		{"no conditional writes", yaml, ":9000", ":9001", nil, "stores … ignores conditions … run_on"},
-		{"directory of root", yaml, e.dir + "/vault", "/usr", nil, "stores … vault … permission denied"},
+		{"directory of root", yaml, e.dir + "/vault", "/opt", nil, "stores … vault … permission denied"},
 		{"wrong receiver", yaml, ":80/hook", ":81/hook", nil, "alarms … chat … refused"},
 		{"missing pager", yaml, "/bin/true", "/bin/page", nil, "alarms … pager … install /bin/page"},
 	}
