@@ -76,18 +76,18 @@ func stages(packages []string) [][]lane {
 	alone := lane{[]string{"integration/databases", "integration/machines"}, 1, 3}
 	nights := lane{[]string{"integration/shop"}, 1, 1} // two that start together on two cores cause real failovers
 	busy := lane{[]string{"integration/recovery", "integration/dashboard"}, 1, 4}
-	// The stories have the tightest limits, so they wait until the restores of the busy lane are over.
-	waiting := lane{[]string{"integration/faults", "integration", "integration/replication", "integration/bgp", "integration/lab/lab", "integration/stories"}, 2, 6}
+	waiting := lane{[]string{"integration/faults", "integration", "integration/replication", "integration/bgp", "integration/lab/lab"}, 2, 6}
+	stories := lane{[]string{"integration/stories"}, 1, 6} // their ramps and holds run in real time
 	parts := lane{nil, 3, 6}
 	for _, pkg := range packages {
 		switch {
 		case !strings.HasPrefix(pkg, "integration"):
 			parts.packages = append(parts.packages, pkg)
-		case !slices.Contains(slices.Concat(alone.packages, nights.packages, busy.packages, waiting.packages), pkg):
+		case !slices.Contains(slices.Concat(alone.packages, nights.packages, stories.packages, busy.packages, waiting.packages), pkg):
 			waiting.packages = append(waiting.packages, pkg)
 		}
 	}
-	return [][]lane{{nights}, {parts}, {alone}, {busy, waiting}}
+	return [][]lane{{nights}, {parts}, {alone}, {busy, waiting}, {stories}}
 }
 
 // testSystem runs the tests that need root or real peers.
