@@ -106,7 +106,10 @@ func (c *clients) run(name string) {
 		var err error
 		if time.Now().After(expires) {
 			if address, expires, err = resolve(name, "10.2.0.5"); err != nil { // like a resolver, ask the next server
-				address, expires, err = resolve(name, "10.1.0.5")
+				first := err
+				if address, expires, err = resolve(name, "10.1.0.5"); err != nil {
+					err = fmt.Errorf("%w, and then %w", first, err)
+				}
 			}
 		}
 		if err == nil {
