@@ -31,6 +31,8 @@ type town struct {
 	t    *testing.T
 	stop func()
 
+	booted Config
+
 	mu      sync.Mutex
 	entries map[policy.EntryKey]policy.Entry
 	stamps  int64
@@ -58,7 +60,14 @@ func inTown(t *testing.T, approvalsOfShop int, test func(*town)) {
 	})
 }
 
-func (w *town) boot(cfg Config) {
+// rebootWith starts a new runner with other functions of the cluster. Those of a running one must not change.
+func (w *town) rebootWith(change func(*Cluster)) {
+	w.stop()
+	w.boot(w.booted, change)
+}
+
+func (w *town) boot(cfg Config, changes ...func(*Cluster)) {
+	w.booted = cfg
 	w.Runner = New(cfg, Cluster{
 		Entries: func(context.Context) (list []policy.Entry, _ error) {
 			w.locked(func() { list = slices.Collect(maps.Values(w.entries)) })
@@ -88,6 +97,9 @@ func (w *town) boot(cfg Config) {
 			w.locked(func() { w.started = append(w.started, strings.TrimPrefix(p.Argv[0], "start-")) })
 			return "", nil
 		},
+	}
+	for _, change := range changes {
+		change(&w.cluster)
 	}
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var running sync.WaitGroup
@@ -288,12 +300,14 @@ func TestObstacleInAGroup(t *testing.T) {
 // A failover moves all that it can. The plans after a plan that is left out continue when it is moved on its own.
 func TestFailoverLeavesAPlanOut(t *testing.T) {
 	inTown(t, 0, func(w *town) {
-		w.cluster.Failover = func(ctx context.Context, r Redirection) (policy.Preview, error) {
-			if err := w.fails("order of " + string(r.Services[0])); err != nil {
-				return policy.Preview{}, err
+		w.rebootWith(func(c *Cluster) {
+			c.Failover = func(ctx context.Context, r Redirection) (policy.Preview, error) {
+				if err := w.fails("order of " + string(r.Services[0])); err != nil {
+					return policy.Preview{}, err
+				}
+				return w.redirect(ctx, r)
 			}
-			return w.redirect(ctx, r)
-		}
+		})
 		w.setBroken("order of shop", true)
 		w.begin(Failover)
 		if text := strings.Join(w.group().Consequences(), "\n"); !strings.Contains(text, "It moves 3 plans") || !strings.Contains(text, "shop: Left out: broken") {
@@ -502,23 +516,25 @@ func TestMachinesOfAGroupShareTheirHost(t *testing.T) {
 // The check of a plan takes seconds while a site is lost. Meanwhile, another plan declares that site lost.
 func TestSiteIsDeclaredLostDuringACheck(t *testing.T) {
 	inTown(t, 0, func(w *town) {
-		w.cluster.State = func(ctx context.Context) (policy.Status, error) {
-			s, err := w.state(ctx)
-			lost := w.fails("city-a") != nil
-			s.HasQuorum, s.Sites[0].Voting, s.Sites[0].Lost = lost, !lost, lost
-			return s, err
-		}
-		w.cluster.Failover = func(ctx context.Context, r Redirection) (policy.Preview, error) {
-			if r.DryRun && r.Services[0] == "shop" {
-				sleep(ctx, 5*time.Second)
+		w.rebootWith(func(c *Cluster) {
+			c.State = func(ctx context.Context) (policy.Status, error) {
+				s, err := w.state(ctx)
+				lost := w.fails("city-a") != nil
+				s.HasQuorum, s.Sites[0].Voting, s.Sites[0].Lost = lost, !lost, lost
+				return s, err
 			}
-			if len(r.Lost) > 0 && w.fails("city-a") != nil {
-				return policy.Preview{}, errors.New("site city-a was already declared lost")
-			} else if len(r.Lost) > 0 && !r.DryRun {
-				w.setBroken("city-a", true)
+			c.Failover = func(ctx context.Context, r Redirection) (policy.Preview, error) {
+				if r.DryRun && r.Services[0] == "shop" {
+					sleep(ctx, 5*time.Second)
+				}
+				if len(r.Lost) > 0 && w.fails("city-a") != nil {
+					return policy.Preview{}, errors.New("site city-a was already declared lost")
+				} else if len(r.Lost) > 0 && !r.DryRun {
+					w.setBroken("city-a", true)
+				}
+				return w.redirect(ctx, r)
 			}
-			return w.redirect(ctx, r)
-		}
+		})
 		w.begin(Failover)
 		time.Sleep(10 * time.Second)
 		w.give("ann", "confirm")
