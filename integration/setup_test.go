@@ -12,8 +12,8 @@ import (
 	"github.com/scloudstack/pharos/integration/tier"
 )
 
-// TestSetupSaysThatRootIsNeeded runs the script of the Debian root as a user who is not root: it fails before any test does,
-// and says why.
+// TestSetupSaysThatRootIsNeeded runs the script of the Debian root as nobody. It must fail before any test does,
+// and name the reason.
 func TestSetupSaysThatRootIsNeeded(t *testing.T) {
 	tier.System(t)
 	script, err := os.ReadFile("peers/debian")
