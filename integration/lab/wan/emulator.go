@@ -22,8 +22,8 @@ import (
 const spin = 300 * time.Microsecond
 
 const (
-	priority = 10  // real-time, of precise mode
-	niceness = -15 // of coarse mode
+	priority = 10  // real-time
+	niceness = -15 // where the host denies that
 )
 
 // longest is longer than any frame may be on its way: one that would be was
@@ -34,8 +34,8 @@ const longest = 5 * MaxDelay
 type Mode string
 
 const (
-	Coarse  Mode = "coarse"  // sleeps like any other process: for labs side by side
-	Precise Mode = "precise" // real-time priority and a short spin: for one lab alone on the machine; coarse if the host denies it
+	Coarse  Mode = "coarse"  // sleeps until a frame is due: for labs side by side
+	Precise Mode = "precise" // ends each wait with a short spin: for one lab alone on the machine; coarse without real-time priority
 )
 
 // Wire is a pair of interfaces in the emulator's network namespace.
@@ -158,14 +158,15 @@ func (e *emulator) run(ctx context.Context) error {
 	return nil
 }
 
-// prioritize raises the priority of the process as its mode says. Some hosts deny that even to root: the
-// emulator then uses coarse mode, or the priority that it has, and writes a warning.
+// prioritize gives the process real-time priority. With only a larger share, a frame waits for the end of a
+// busy server's time slice at each wire, and a line of 0.3 ms takes more than 2 ms.
+// Some hosts deny that even to root: the emulator then takes what it gets, and writes a warning.
 func (e *emulator) prioritize(warnings io.Writer) error {
-	err := raise(e.mode)
-	if e.mode == Precise && errors.Is(err, fs.ErrPermission) {
+	err := raiseThreads(realTime)
+	if errors.Is(err, fs.ErrPermission) {
 		_, _ = fmt.Fprintf(warnings, "emulator: this host denies real-time scheduling (%v): using coarse mode, delays are less exact\n", err)
 		e.mode = Coarse
-		err = raise(e.mode)
+		err = raiseShare()
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		_, _ = fmt.Fprintf(warnings, "emulator: this host denies a higher priority (%v): delays are less exact while it is busy\n", err)
@@ -174,11 +175,9 @@ func (e *emulator) prioritize(warnings io.Writer) error {
 	return err
 }
 
-// raise gives all threads of the process priority, and so those that they start:
-// over all others in precise mode, a larger share in coarse mode. All: the one
-// that moves frames may wait for a lock of the runtime, whose holder must not
-// wait for a processor meanwhile.
-func raise(m Mode) error {
+// raiseThreads gives all threads of the process priority, and so those that they start. All: the one
+// that moves frames may wait for a lock of the runtime, whose holder must not wait for a processor meanwhile.
+func raiseThreads(raise func(thread int) error) error {
 	for range 2 { // a thread may have been started by one that was not raised yet
 		threads, err := os.ReadDir("/proc/self/task")
 		if err != nil {
@@ -189,27 +188,32 @@ func raise(m Mode) error {
 			if err != nil {
 				return err
 			}
-			if err := raiseThread(m, id); err != nil && !errors.Is(err, unix.ESRCH) {
+			if err := raise(id); err != nil && !errors.Is(err, unix.ESRCH) {
 				return err
 			}
-		}
-	}
-	if m == Coarse {
-		// Between sessions, which the kernel may give shares of their own, only this counts (sched(7)).
-		err := os.WriteFile("/proc/self/autogroup", []byte(strconv.Itoa(niceness)), 0)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
 		}
 	}
 	return nil
 }
 
-func raiseThread(m Mode, id int) error {
-	if m == Coarse {
-		return os.NewSyscallError("setpriority", unix.Setpriority(unix.PRIO_PROCESS, id, niceness))
-	}
+func realTime(thread int) error {
 	attr := unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_FIFO, Priority: priority}
-	return os.NewSyscallError("sched_setattr", unix.SchedSetAttr(id, &attr, 0))
+	return os.NewSyscallError("sched_setattr", unix.SchedSetAttr(thread, &attr, 0))
+}
+
+// raiseShare gives the process a larger share of the processors.
+func raiseShare() error {
+	err := raiseThreads(func(thread int) error {
+		return os.NewSyscallError("setpriority", unix.Setpriority(unix.PRIO_PROCESS, thread, niceness))
+	})
+	if err != nil {
+		return err
+	}
+	// Between sessions, which the kernel may give shares of their own, only this counts (sched(7)).
+	if err := os.WriteFile("/proc/self/autogroup", []byte(strconv.Itoa(niceness)), 0); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // sendDue sends all frames whose time has come, and returns how long to wait
