@@ -359,7 +359,11 @@ func (m *Machine) Applied(err error, now time.Time) {
 // rollBack reverts all steps. reason is "" if writes were blocked for too long.
 func (m *Machine) rollBack(reason string, now time.Time) {
 	if reason == "" {
-		reason = fmt.Sprintf("writes were blocked for %s: %s", m.rollbackAfter, m.Problem)
+		reason = "writes were blocked for " + m.rollbackAfter.String() + words.Prefix(": ", m.Problem)
+		if m.Question != nil {
+			statements := words.Each(m.Question.Statements, Statement.String)
+			reason += ": the run waited for a confirmation" + words.Prefix(" that ", words.Join(statements, ", and that "))
+		}
 	}
 	if r := m.current(now); r.Result == "" {
 		r.Result, r.Ended = "failed", now

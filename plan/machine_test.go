@@ -115,9 +115,9 @@ func transcript(t *testing.T, script string) string {
 	return b.String()
 }
 
-// statement returns a question whose only statement is about an instance with this name.
+// statement returns a question whose only statement is about the instance of an object at city-b.
 func statement(name string) *Question {
-	return &Question{Statements: []Statement{{Instance: Instance{Object: name}}}}
+	return &Question{Statements: []Statement{{Instance: Instance{Object: name, Site: "city-b"}}}}
 }
 
 // execute carries out one command of a transcript. It reports false if the command is unknown.

@@ -22,6 +22,7 @@ type fault struct {
 	name   string
 	step   string // that can't be completed
 	reason string // part of the text that explains this
+	asks   string // the site of the member that the run asks about instead; "" for none
 	// visible is a part of the dry run's output while the fault lasts. It is "" if the fault is not visible beforehand.
 	visible       string
 	cause, repair func() // nil if only the hook is the fault
@@ -61,7 +62,7 @@ func (e engineOfPlan) faults(c *cluster) []fault {
 		{name: "hook fails", step: "fence", reason: "exit status 7", hook: "exit 7", long: true},
 		{name: "hook hangs", step: "fence", reason: "applications at the source are running", hook: "touch reached; exec sleep 600", expires: true},
 		{
-			name: "synchronous replica down", step: "fence", reason: "orders at city-b is unreachable", visible: "1. orders at city-b accepts no writes",
+			name: "synchronous replica down", step: "fence", asks: "city-b", visible: "1. orders at city-b accepts no writes",
 			cause: func() {
 				e.sql("city-a", e.asynchronous)
 				_ = e.processes["city-b"].Kill()
@@ -172,8 +173,12 @@ func (e engineOfPlan) testFault(c *cluster, f fault, end string) time.Duration {
 	var r planRun
 	testkit.Eventually(e.t, func() (err error) {
 		r, err = c.lastRun("remote")
-		if err == nil && (r.Step != f.step || !strings.Contains(r.Problem, f.reason)) {
-			err = fmt.Errorf("%s: found %+v, expected that step %s fails: %s", f.name, r, f.step, f.reason)
+		asked := ""
+		for _, s := range r.Question.Statements {
+			asked += s.Site
+		}
+		if err == nil && (r.Step != f.step || !strings.Contains(r.Problem, f.reason) || f.asks != "" && asked != f.asks) {
+			err = fmt.Errorf("%s: found %+v, expected that step %s fails with %q, or asks about %q", f.name, r, f.step, f.reason, f.asks)
 		}
 		return err
 	})

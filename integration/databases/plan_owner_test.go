@@ -193,7 +193,10 @@ type planRun struct {
 	Blocked  time.Time `json:"blocked"`
 	Moved    time.Time `json:"moved"`
 	Searched []string  `json:"searched"`
-	Outage   struct {
+	Question struct {
+		Statements []struct{ Object, Site string } `json:"statements"`
+	} `json:"question"`
+	Outage struct {
 		TTL time.Duration `json:"ttl_ns"`
 	} `json:"outage"`
 	Steps []struct {
