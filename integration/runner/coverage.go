@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -30,24 +32,43 @@ func (r *runner) buildCovered(ctx context.Context) error {
 	return command(ctx, "go", "build", "-cover", "-covermode=atomic", "-tags=cover", flags, "-o", coveredProgram, "./cmd/pharos").Run()
 }
 
-// reportCoverage lists the functions that no program of this run has reached, and removes the counters.
+// reportCoverage lists the functions that no program of this or an earlier run has reached, and removes the counters.
+// All scenarios take hours, so a series has many runs.
 func (r *runner) reportCoverage(ctx context.Context) error {
 	out, err := exec.CommandContext(context.WithoutCancel(ctx), "go", "tool", "covdata", "func", "-i="+counters()).Output()
 	if err != nil {
 		return fmt.Errorf("read the coverage in %s: %w", counters(), err)
 	}
-	var unreached []string
-	all := 0
-	for line := range strings.Lines(string(out)) {
-		if f := strings.Fields(line); len(f) == 3 && strings.HasPrefix(f[0], module) {
-			if all++; f[2] == "0.0%" {
-				unreached = append(unreached, strings.TrimPrefix(f[0], module)+" "+f[1]+"\n")
-			}
+	reachedFile, unreachedFile := filepath.Join(r.logs, "reached.txt"), filepath.Join(r.logs, "unreached.txt")
+	earlier, err := os.ReadFile(reachedFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	reached, unreached := splitFunctions(string(out), slices.Collect(strings.Lines(string(earlier))))
+	if len(reached) == 0 { // no scenario of this run has started the program
+		return os.RemoveAll(counters())
+	}
+	r.printf("The scenarios have reached %d of the program's %d functions. The others are in %s.\n", len(reached), len(reached)+len(unreached), unreachedFile)
+	write := func(path string, lines []string) error {
+		return os.WriteFile(path, []byte(strings.Join(lines, "")), 0o644)
+	}
+	return errors.Join(write(reachedFile, reached), write(unreachedFile, unreached), os.RemoveAll(counters()))
+}
+
+// splitFunctions divides the functions in the output of 'go tool covdata func'. Those in earlier count as reached.
+// All lists have lines such as "plan/run.go *run.fence\n", without line numbers, which change between runs.
+func splitFunctions(report string, earlier []string) (reached, unreached []string) {
+	for line := range strings.Lines(report) {
+		f := strings.Fields(line)
+		if len(f) != 3 || !strings.HasPrefix(f[0], module) {
+			continue
+		}
+		file, _, _ := strings.Cut(strings.TrimPrefix(f[0], module), ":")
+		if function := file + " " + f[1] + "\n"; f[2] != "0.0%" || slices.Contains(earlier, function) {
+			reached = append(reached, function)
+		} else {
+			unreached = append(unreached, function)
 		}
 	}
-	path := filepath.Join(r.logs, "unreached.txt")
-	if all > 0 {
-		r.printf("The scenarios reached %d of the program's %d functions. The others are in %s.\n", all-len(unreached), all, path)
-	}
-	return errors.Join(os.WriteFile(path, []byte(strings.Join(unreached, "")), 0o644), os.RemoveAll(counters()))
+	return reached, unreached
 }

@@ -154,3 +154,17 @@ func TestAThirdGoesToNewSeeds(t *testing.T) {
 		t.Errorf("found %v on new seeds and %v unused, expected 20m and none", onSeeds, left)
 	}
 }
+
+func TestCoverageAddsUpOverRuns(t *testing.T) {
+	report := module + "plan/run.go:12:\t*run.fence\t80.0%\n" +
+		module + "plan/run.go:47:\t*run.promote\t0.0%\n" +
+		module + "store/s3.go:9:\t*S3.Delete\t0.0%\n" +
+		"total\t(statements)\t26.7%\n"
+	reached, unreached := splitFunctions(report, []string{"plan/run.go *run.promote\n", "plan/run.go removedSince\n"})
+	if want := []string{"plan/run.go *run.fence\n", "plan/run.go *run.promote\n"}; !slices.Equal(reached, want) {
+		t.Errorf("reached %q, expected %q", reached, want)
+	}
+	if want := []string{"store/s3.go *S3.Delete\n"}; !slices.Equal(unreached, want) {
+		t.Errorf("did not reach %q, expected %q", unreached, want)
+	}
+}
