@@ -148,6 +148,9 @@ func TestMain(m *testing.M) {
 		serveForParent(args)
 		return
 	}
+	if bin := os.Getenv("PHAROS_POSTGRESQL"); bin != "" { // Pharos finds a server outside the usual folders in PATH
+		_ = os.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	}
 	var err error
 	if templates.dir, err = os.MkdirTemp("", "pharos-"); err == nil {
 		err = os.Chmod(templates.dir, 0o777) // for the users of the servers

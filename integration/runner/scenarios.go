@@ -28,9 +28,16 @@ type scenario struct {
 }
 
 // variants run tests of other tiers with another peer, or with the race detector.
-func variants(system []marked) (all []scenario) {
-	add := func(title string, s scenario, minutes time.Duration, pkg, tests string) {
-		s.name, s.pkg, s.tests, s.usual, s.tier = pkg+" with "+title, pkg, tests, minutes*time.Minute, cmp.Or(s.tier, tier.SystemTesting)
+func variants(tests []marked) (all []scenario) {
+	add := func(title string, s scenario, minutes time.Duration, pkg, pattern string) {
+		s.name, s.pkg, s.tests, s.usual, s.tier = pkg+" with "+title, pkg, pattern, minutes*time.Minute, cmp.Or(s.tier, tier.SystemTesting)
+		var others []string // they would skip themselves, which counts as a failure
+		for _, m := range tests {
+			if m.pkg == pkg && !slices.Contains(m.Tiers, s.tier) {
+				others = append(others, m.test)
+			}
+		}
+		s.flags = []string{"-test.skip=" + anyOf(others)}
 		all = append(all, s)
 	}
 	minio := scenario{peer: "minio", env: []string{"PHAROS_S3=minio"}}
@@ -55,7 +62,7 @@ func variants(system []marked) (all []scenario) {
 	add("libvirtd as root, UEFI", libvirt, 2, "integration/machines", "UEFI")
 
 	raced := map[string][]string{}
-	for _, m := range system {
+	for _, m := range inTier(tests, tier.SystemTesting) {
 		if hasRaces(m.pkg) {
 			raced[m.pkg] = append(raced[m.pkg], m.test)
 		}
@@ -76,7 +83,7 @@ func (r *runner) scenarios(ctx context.Context) ([]scenario, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := variants(inTier(tests, tier.SystemTesting))
+	all := variants(tests)
 	for _, m := range inTier(tests, tier.Soaking) {
 		s := scenario{name: m.name(), build: build{pkg: m.pkg}, tests: exactly(m.test), tier: tier.Soaking}
 		s.usual, s.seeded, s.alone, s.peer = m.Duration, m.Seeded, m.Alone, m.Peer
@@ -102,7 +109,7 @@ func (s scenario) cores() float64 {
 		return 1.6
 	case s.pkg == "integration/machines", s.pkg == simulation, !strings.HasPrefix(s.pkg, "integration"):
 		return 1
-	case s.pkg == "integration/stories", s.pkg == "integration/bgp", s.usual >= 10*time.Minute: // these mostly wait
+	case s.pkg == "integration/stories", s.pkg == "integration/bgp": // these mostly wait
 		return 0.2
 	}
 	return 0.6
