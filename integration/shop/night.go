@@ -47,6 +47,8 @@ func newNight(t lab.TB, e engine, seed uint64, v variant) *night {
 	testkit.Eventually(t, func() error { return d.step(d.sites[0].edge, nil, "doctor") }) // sessions and replicas are still starting
 	d.must(d.syncDisks())
 	testkit.Eventually(t, n.ready)
+	n.begun.Store(true)
+	time.Sleep(time.Second) // the first failure meets the full load
 	n.healthy = judge.Healthy{Period: judge.Period{From: time.Now()}}
 	n.with(func(r *judge.Record) { // the night begins now
 		r.Views, r.Notifications = nil, nil

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
@@ -39,6 +40,7 @@ type witness struct {
 	*deployment
 	databases map[*site]*sql.DB
 	stop      func()
+	begun     atomic.Bool // the setup has ended
 
 	mu     sync.Mutex
 	record judge.Record
@@ -97,12 +99,16 @@ func (w *witness) with(use func(r *judge.Record)) {
 	use(&w.record)
 }
 
-// keepOrdering is the customer. An order that hangs does not delay the next one.
+// keepOrdering is the customer. An order that hangs does not delay the next one. Until the night begins, there is only
+// one order a second: each file makes all later copies slower, so a slow setup would overload the whole night.
 func (w *witness) keepOrdering(ctx context.Context) {
 	var orders sync.WaitGroup
 	defer orders.Wait()
-	id := 0
+	id, ticks := 0, 0
 	every(ctx, time.Second/time.Duration(w.orders), func() {
+		if ticks++; !w.begun.Load() && ticks%w.orders != 0 {
+			return
+		}
 		id++
 		o := judge.Order{ID: id, Began: time.Now()}
 		orders.Go(func() {
