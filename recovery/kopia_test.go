@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/kopia/kopia/repo"
+	"github.com/kopia/kopia/repo/content"
 	"github.com/kopia/kopia/repo/maintenance"
 	"github.com/kopia/kopia/snapshot/policy"
 	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
@@ -50,6 +51,15 @@ func TestMaintenanceAfterTakeover(t *testing.T) {
 // maintain runs a full maintenance, also if none is due.
 func maintain(r *Repository, safety maintenance.SafetyParameters) error {
 	return r.write(context.Background(), func(ctx context.Context, w repo.DirectRepositoryWriter) error {
+		// kopia stamps contents in seconds, and each new version with a later second than the one before. So
+		// after quick changes a stamp lies in the future, and the maintenance would skip that content as too new.
+		err := w.ContentReader().IterateContents(ctx, content.IterateOptions{IncludeDeleted: true}, func(c content.Info) error {
+			time.Sleep(time.Until(c.Timestamp()))
+			return nil
+		})
+		if err != nil {
+			return err
+		}
 		return snapshotmaintenance.Run(ctx, w, maintenance.ModeFull, true, safety)
 	})
 }
