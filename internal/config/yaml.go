@@ -169,9 +169,9 @@ func findUnsupportedSyntax(tokens token.Tokens) (*token.Token, string) {
 			flow++
 			entries[min(flow, maxDepth+1)] = 1
 		case token.MappingEndType, token.SequenceEndType:
-			flow--
+			flow = max(flow-1, 0) // the parser reports a bracket that closes nothing
 		case token.CollectEntryType: // a comma, maybe after the last entry
-			if at := min(max(flow, 0), maxDepth+1); !endsFlow(tk.NextType()) {
+			if at := min(flow, maxDepth+1); !endsFlow(tk.NextType()) {
 				if entries[at]++; entries[at] > maxEntries {
 					return tooMany(tk, entries[at])
 				}
