@@ -294,7 +294,10 @@ datadir=%[1]s/%[2]s
 options=%[1]s/%[2]s.options/rebuild.cnf
 client() { mariadb --no-defaults -S %[1]s/%[2]s.sock -u root -N; }
 backup() { getent ahosts "$1" >/dev/null && mariadb-backup --backup --stream=mbstream -S %[1]s/%[3]s.sock -u root; }
-stop() { kill "$(cat %[1]s/%[2]s.pid)"; while [ -e %[1]s/%[2]s.pid ]; do sleep 0.1; done; }
+stop() { # like systemctl, it also succeeds if the server has crashed
+  kill "$(cat %[1]s/%[2]s.pid)" || rm -f %[1]s/%[2]s.pid
+  while [ -e %[1]s/%[2]s.pid ]; do sleep 0.1; done
+}
 start() {
   mariadbd --defaults-file=%[1]s/included.cnf --user=mysql >/dev/null 2>&1 &
   until client <<<"SELECT 1"; do sleep 0.1; done
