@@ -87,6 +87,7 @@ func (w *town) wander(random *rand.Rand) {
 	sites, site, former := []string{"a", "b", "r"}, "a", "a"
 	lost := map[string]func(){}
 	last, deleted := map[string]string{"anchor": "0"}, map[string]bool{}
+	writers := map[string]string{} // the site at which each file was created
 	w.put("a", "anchor=0")
 	for step := range 60 {
 		other, text := sites[random.IntN(len(sites))], fmt.Sprint("v", step)
@@ -96,7 +97,7 @@ func (w *town) wander(random *rand.Rand) {
 			at := []string{site, site, former}[n]
 			if lost[at] == nil {
 				w.put(at, "k"+text+"="+text)
-				last["k"+text] = text
+				last["k"+text], writers["k"+text] = text, at
 			}
 		case n < 5 && files != nil:
 			key := filepath.Base(files[random.IntN(len(files))])
@@ -112,8 +113,10 @@ func (w *town) wander(random *rand.Rand) {
 		case n < 7 && lost[other] == nil && other != site:
 			former, site = site, other
 			for key := range deleted {
-				if _, err := os.Stat(filepath.Join(w.folders[site], key)); err == nil {
-					deleted[key] = false // the delete was not copied, and the file may be too young to trust its absence
+				// The delete was not copied to the new site, or to the one that the file came from. It may be too young
+				// to trust its absence, so the file can come back (docs/replication.md).
+				if w.has(site, key) || w.has(writers[key], key) {
+					deleted[key] = false
 				}
 			}
 			w.move(site)
@@ -144,6 +147,12 @@ func (w *town) wander(random *rand.Rand) {
 		}
 	}
 	w.expectAll(strings.Join(all, " "))
+}
+
+// has reports whether the store of a site is present and has a file.
+func (w *town) has(site, key string) bool {
+	_, err := os.Stat(filepath.Join(w.folders[site], key))
+	return err == nil
 }
 
 // everywhere reports whether no store has another version of a file.
