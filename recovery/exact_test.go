@@ -191,6 +191,35 @@ func TestRandomTrees(t *testing.T) {
 	})
 }
 
+// TestHardLinkReplacesAFile restores two names of a file where the second one has other contents and a name outside.
+func TestHardLinkReplacesAFile(t *testing.T) {
+	b := newBench(t)
+	b.put("a", []byte("stored"))
+	check(t, os.Link(b.source+"/a", b.source+"/b"))
+	r, to, outside := b.open(), t.TempDir(), t.TempDir()+"/file"
+	p := b.backup(r, false)
+	check(t, os.WriteFile(outside, []byte("local"), 0o600), os.Link(outside, to+"/b"))
+	expect := func(path, want string) {
+		t.Helper()
+		if text, err := os.ReadFile(path); string(text) != want {
+			t.Errorf("%s: found %q, %v, expected %q", path, text, err, want)
+		}
+	}
+
+	result, err := r.Restore(t.Context(), p, RestoreOptions{To: to}, &counts{})
+	if err != nil || !slices.Equal(result.Conflicts, []string{"b"}) {
+		t.Errorf("found %+v, %v, expected the conflict b", result, err)
+	}
+	expect(to+"/b", "local")
+
+	_, err = r.Restore(t.Context(), p, RestoreOptions{To: to, Overwrite: true}, &counts{})
+	check(t, err)
+	if diff := cmp.Diff(tree(t, b.source), tree(t, to)); diff != "" {
+		t.Errorf("(-source +restored):\n%s", diff)
+	}
+	expect(outside, "local")
+}
+
 func withoutNames(description string) string {
 	text, _, _ := strings.Cut(description, " names ")
 	return text

@@ -83,12 +83,30 @@ func TestAsOf(t *testing.T) {
 	if _, err := view.Stat(t.Context(), "added"); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("found a later object: %v", err)
 	}
-	if _, err := view.Put(t.Context(), store.Write{Key: "a", Body: strings.NewReader("")}); !errors.Is(err, store.ErrReadOnly) {
-		t.Errorf("wrote to former versions: %v", err)
-	}
+	expectReadOnly(t, view, "a")
 	for at, want := range map[time.Time]string{before.Add(-time.Hour): "the time of the first version", after.Add(time.Hour): "the present time"} {
 		if _, err := store.AsOf(t.Context(), b, "", at); !errors.Is(err, store.ErrTime) || !strings.Contains(err.Error(), want) {
 			t.Errorf("found %v, expected %s", err, want)
+		}
+	}
+}
+
+// expectReadOnly tries each method that writes or deletes.
+func expectReadOnly(t *testing.T, s store.Store, key string) {
+	t.Helper()
+	ctx, upload := t.Context(), store.Upload{Key: key}
+	errs := map[string]error{
+		"Copy":        s.Copy(ctx, store.Object{Key: key}, "copy"),
+		"Delete":      s.Delete(ctx, key, ""),
+		"AbortUpload": s.AbortUpload(ctx, upload),
+	}
+	_, errs["Put"] = s.Put(ctx, store.Write{Key: key, Body: strings.NewReader("")})
+	_, errs["StartUpload"] = s.StartUpload(ctx, key, nil)
+	_, errs["PutPart"] = s.PutPart(ctx, upload, store.Part{}, strings.NewReader(""))
+	_, errs["FinishUpload"] = s.FinishUpload(ctx, upload, nil, "")
+	for method, err := range errs {
+		if !errors.Is(err, store.ErrReadOnly) {
+			t.Errorf("%s: found %v, expected %v", method, err, store.ErrReadOnly)
 		}
 	}
 }

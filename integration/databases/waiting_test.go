@@ -227,6 +227,10 @@ func TestPostgreSQLWaiting(t *testing.T) {
 	p.obstacle("city-a", conninfo("15/main"), "default name '15/main'", conninfo("''site a''"), true)
 	p.obstacle("remote", conninfo("City-B"), "10.1.0.2 and 10.1.0.3 share the name 'city-b'", conninfo("remote"), true)
 	p.obstacle("city-a", "ALTER SYSTEM SET synchronous_standby_names = '*'"+reload, "name only the other member", requireOne, false)
+	// A replica of PostgreSQL applies its whole log when it is promoted, so nothing may count as discarded.
+	if err := p.locked("remote").Discard(t.Context()); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("discard the log of a replica: found %v, expected %v", err, errors.ErrUnsupported)
+	}
 	p.testBusyCheckpointer()
 	p.release("city-a", "city-b")
 	p.testIdleFlush()
