@@ -90,8 +90,8 @@ type status struct {
 	LogEnds    []dblog.Mark `json:"log_ends"`
 }
 
-func (n *node) status() (map[string]status, error) {
-	out, err := n.Command("replication", "status", "-o", "json").Output()
+func (n *node) status(flags ...string) (map[string]status, error) {
+	out, err := n.Command(append([]string{"replication", "status", "-o", "json"}, flags...)...).Output()
 	var all []status
 	if err == nil {
 		err = json.Unmarshal(out, &all)
@@ -173,6 +173,19 @@ func (n *node) restore(dataset string, args ...string) (string, error) {
 	return string(out), err
 }
 
+// published waits until the store names an end of the PostgreSQL log after the base backup. The node knows it earlier,
+// and publishes it with the next renewal of its lease.
+func (n *node) published() {
+	n.t.Helper()
+	testkit.Eventually(n.t, func() error {
+		all, err := n.status("--config", "pharos.yaml")
+		if s := all["shopdb"]; err == nil && (s.Base.IsZero() || !s.CompleteTo.After(s.Base)) {
+			err = fmt.Errorf("found %+v in the store, expected a log that is complete beyond its base backup", s)
+		}
+		return err
+	})
+}
+
 // restoreOrders restores the PostgreSQL database to a time, or completely if that is empty.
 func (n *node) restoreOrders(at string) postgresql {
 	n.t.Helper()
@@ -180,6 +193,8 @@ func (n *node) restoreOrders(at string) postgresql {
 	args := []string{"--to", filepath.Join(restored.dir, "new/data")}
 	if at != "" {
 		args = append(args, "--at", at)
+	} else {
+		n.published()
 	}
 	out, err := n.restore("shopdb", args...)
 	_, start, found := strings.Cut(out, "Start PostgreSQL. It accepts connections when it has recovered:\n")
