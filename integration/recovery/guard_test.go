@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 )
@@ -36,6 +35,8 @@ func TestDatabaseShrinksAndBackupsDisappear(t *testing.T) {
 	}
 	run("in sync", "--accept")
 
+	p.sql("CREATE TABLE stock.other ()") // the store loses a part of the current segment
+	n.complete()
 	bucket, err := store.OpenS3(n.bucket)
 	if err != nil {
 		t.Fatal(err)
@@ -49,13 +50,6 @@ func TestDatabaseShrinksAndBackupsDisappear(t *testing.T) {
 	n.alarm("of stock to vault is blocked: the recovery points have disappeared")
 	run("blocked")
 	run("in sync", "--accept")
-	testkit.Eventually(t, func() error { // the next renewal of the lease publishes the end of the log
-		out, err := n.Command("replication", "status", "shopdb", "--config", "pharos.yaml", "-o", "json").CombinedOutput()
-		if err == nil && !strings.Contains(string(out), `"complete_to"`) {
-			err = fmt.Errorf("found %s, expected a complete log", out)
-		}
-		return err
-	})
 	if got := n.restoreOrders("").sql("SELECT count(*) FROM stock.t"); got != "0" {
 		t.Errorf("restored %s rows", got)
 	}

@@ -40,12 +40,16 @@ func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err == nil {
 		settings, err = s.value(ctx, settingsQuery)
 	}
+	var begin pglogrepl.LSN
+	if err == nil {
+		begin, err = requestBase(ctx, s.replication)
+	}
 	if err != nil {
 		s.close()
 		return nil, err
 	}
 	r, w := io.Pipe()
-	b := &BaseBackup{Reader: r, Position: position(walStream(name, system.Timeline), uint64(system.XLogPos)&^(Segment-1))}
+	b := &BaseBackup{Reader: r, Position: position(walStream(name, system.Timeline), uint64(begin)&^(Segment-1))}
 	b.Version = firstNumber.FindString(s.replication.ParameterStatus("server_version"))
 	ctx, cancel := context.WithCancel(ctx)
 	task, ctx := supervise.WithContext(ctx)
@@ -66,14 +70,30 @@ func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	return b, nil
 }
 
+// requestBase starts a base backup, and returns the position from which a restore needs the log. The server begins a new
+// segment for it, so the backup does not depend on log that a store has lost.
+func requestBase(ctx context.Context, c *pgconn.PgConn) (pglogrepl.LSN, error) {
+	// With WAIT, an archive_command that fails would hold up the backup forever.
+	c.Frontend().Send(&pgproto3.Query{String: "BASE_BACKUP (LABEL 'pharos', CHECKPOINT 'fast', WAIT false)"})
+	err := c.Frontend().Flush()
+	for err == nil {
+		var m pgproto3.BackendMessage
+		m, err = c.ReceiveMessage(ctx)
+		switch m := m.(type) {
+		case *pgproto3.ErrorResponse:
+			err = pgconn.ErrorResponseToPgError(m)
+		case *pgproto3.DataRow:
+			if len(m.Values) > 0 {
+				return pglogrepl.ParseLSN(string(m.Values[0]))
+			}
+		}
+	}
+	return 0, fmt.Errorf("base backup: %w", err)
+}
+
 // copyBase writes a base backup as one tar archive, with each tablespace in pg_tblspc/OID. It returns the position up to which
 // a restore needs the log.
 func copyBase(ctx context.Context, c *pgconn.PgConn, settings string, to io.Writer) (uint64, error) {
-	// With WAIT, an archive_command that fails would hold up the backup forever.
-	c.Frontend().Send(&pgproto3.Query{String: "BASE_BACKUP (LABEL 'pharos', CHECKPOINT 'fast', WAIT false)"})
-	if err := c.Frontend().Flush(); err != nil {
-		return 0, err
-	}
 	from, w := &archives{ctx: ctx, conn: c}, tar.NewWriter(to)
 	for {
 		if _, err := io.Copy(io.Discard, from); err != nil { // the messages before the next archive
