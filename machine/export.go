@@ -223,11 +223,3 @@ func (d exportedDisk) Read(ctx context.Context, p []byte, offset int64) error {
 		return from.Read(ctx, p, offset)
 	})
 }
-
-func (d exportedDisk) Extent(ctx context.Context, offset, limit int64) (length int64, hole bool, err error) {
-	err = d.e.use(ctx, readTimeout, fault{disk: d.name, offset: offset, length: 1}, func(ctx context.Context, from nbd.Export) (err error) {
-		length, hole, err = from.Extent(ctx, offset, limit)
-		return err
-	})
-	return length, hole, err
-}

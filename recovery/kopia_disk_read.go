@@ -235,25 +235,3 @@ func (d *StoredDisk) blocksAt(ctx context.Context, offset int64) ([]part, error)
 	}
 	return blocks[offset%segmentSize/blockSize:], nil
 }
-
-// Extent returns the length of the data or the hole at an offset inside of the disk, at most limit. More data may follow
-// the data.
-func (d *StoredDisk) Extent(ctx context.Context, offset, limit int64) (length int64, hole bool, _ error) {
-	at, end := offset/blockSize*blockSize, min(offset+limit, d.size)
-	for first := true; at < end && (first || hole); first = false { // the next list may need a request
-		blocks, err := d.blocksAt(ctx, at)
-		if err != nil && first {
-			return 0, false, fmt.Errorf("disk %s at byte %d: %w", d.name, offset, err)
-		}
-		if first {
-			hole = blocks[0].Object == d.machine.hole
-		}
-		for ; len(blocks) > 0 && (blocks[0].Object == d.machine.hole) == hole; blocks = blocks[1:] {
-			at += blocks[0].Length
-		}
-		if err != nil || len(blocks) > 0 {
-			break
-		}
-	}
-	return min(at, end) - offset, hole, nil
-}

@@ -151,13 +151,9 @@ func (b *machineBench) expectDisk(step string) {
 		b.t.Fatalf("%s: kopia reads another disk: %v", step, err)
 	}
 	var data int64
-	for at := int64(0); at < b.disk.size; {
-		length, hole, err := m.Disks["vda"].Extent(ctx, at, b.disk.size)
-		if err != nil || length <= 0 || hole && !isZero(want[at:][:length]) {
-			b.t.Fatalf("%s: found an extent of %d bytes at %d, hole: %t, %v", step, length, at, hole, err)
-		}
-		if at += length; !hole {
-			data += length
+	for block := range slices.Chunk(want, blockSize) {
+		if !isZero(block) || len(block) < blockSize { // only a whole block can be a hole
+			data += int64(len(block))
 		}
 	}
 	if noted := b.last.Machine.Disks[0].Data; noted != data || b.last.Size-b.last.Holes != data+300_009 {

@@ -33,7 +33,7 @@ func FuzzServer(f *testing.F) {
 
 func FuzzClient(f *testing.F) {
 	f.Add(pack(chunk{magicChunk, 0, chunkData, 1, 12}, uint64(512), uint32(7), chunk{magicChunk, flagDone, chunkHole, 1, 12}, uint64(516), uint32(4)))
-	f.Add(pack(chunk{magicChunk, flagDone, chunkStatus, 1, 12}, allocationID, uint32(512), uint32(stateHole)))
+	f.Add(pack(chunk{magicChunk, flagDone, chunkStatus, 1, 12}, uint32(1), uint32(512), uint32(stateZero)))
 	f.Add(pack(chunk{magicChunk, flagDone, chunkError, 1, 7}, uint32(5), uint16(9), byte('x')))
 	f.Add(pack(magicSimpleReply, uint32(5), uint64(1)))
 	f.Add(pack(greeting{magicServer, magicOption, 1}, optionReply{magicOptionReply, optStructuredReply, repAck, 0}))

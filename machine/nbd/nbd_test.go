@@ -106,7 +106,6 @@ func TestClientReadsFromQEMU(t *testing.T) {
 // thin is an export with ones in its first MiB, and a hole after it.
 type thin struct {
 	size    int64
-	read    atomic.Int64
 	failing atomic.Bool
 	stalled chan struct{} // if it is not nil, a read closes it and waits for its context
 }
@@ -118,7 +117,7 @@ func (d *thin) Read(ctx context.Context, p []byte, offset int64) error {
 		close(d.stalled)
 		<-ctx.Done()
 	}
-	if d.read.Add(int64(len(p))); d.failing.Load() {
+	if d.failing.Load() {
 		return errors.New("failing")
 	}
 	clear(p)
@@ -126,17 +125,10 @@ func (d *thin) Read(ctx context.Context, p []byte, offset int64) error {
 	return ctx.Err()
 }
 
-func (d *thin) Extent(_ context.Context, offset, limit int64) (int64, bool, error) {
-	if offset < 1<<20 {
-		return min(limit, 1<<20-offset), false, nil
-	}
-	return limit, true, nil
-}
-
-func startServer(t *testing.T, exports map[string]Export) (socket string) {
+func startServer(ctx context.Context, t *testing.T, vda Export) (socket string) {
 	l, socket := listen(t)
 	ended := make(chan error)
-	go func() { ended <- Serve(t.Context(), l, exports) }()
+	go func() { ended <- Serve(ctx, l, map[string]Export{"vda": vda}) }()
 	t.Cleanup(func() {
 		if err := <-ended; err != nil {
 			t.Error(err)
@@ -148,13 +140,10 @@ func startServer(t *testing.T, exports map[string]Export) (socket string) {
 func TestServerForPeers(t *testing.T) {
 	tier.System(t)
 	d := &thin{size: 3<<20 + 512}
-	socket := startServer(t, map[string]Export{"vda": d})
+	socket := startServer(t.Context(), t, d)
 	uri := "nbd+unix:///vda?socket=" + socket
 	if want := strings.Repeat("\x01", 1<<20) + strings.Repeat("\x00", 2<<20+512); run(t, "nbdcopy", uri, "-") != want {
 		t.Error("nbdcopy reads other data")
-	}
-	if got := strings.Join(strings.Fields(run(t, "nbdinfo", "--map", uri)), " "); got != "0 1048576 0 data 1048576 2097664 1 hole" {
-		t.Errorf("found the map %q", got)
 	}
 	run(t, "qemu-io", "-r", "-f", "raw", "-c", "read -P 1 1000 5000", "-c", "read -P 0 3M 512", uri)
 	d.failing.Store(true)
@@ -170,10 +159,10 @@ func TestServerForPeers(t *testing.T) {
 	}
 }
 
-func TestBlockPullSkipsHoles(t *testing.T) {
+func TestBlockPullKeepsHoles(t *testing.T) {
 	tier.System(t)
 	d := &thin{size: 1 << 30}
-	uri, image := "nbd+unix:///vda?socket="+startServer(t, map[string]Export{"vda": d}), filepath.Join(t.TempDir(), "image")
+	uri, image := "nbd+unix:///vda?socket="+startServer(t.Context(), t, d), filepath.Join(t.TempDir(), "image")
 	run(t, "qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", uri, image)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -188,18 +177,39 @@ func TestBlockPullSkipsHoles(t *testing.T) {
 	for events := json.NewDecoder(out); message.Event != "BLOCK_JOB_COMPLETED" && events.Decode(&message) == nil; {
 	}
 	_, _ = fmt.Fprint(in, `{"execute":"quit"}`)
-	if err := qemu.Wait(); err != nil || d.read.Load() != 1<<20 {
-		t.Errorf("found %d bytes read, %v, expected only the data", d.read.Load(), err)
+	if err := qemu.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	if info, err := os.Stat(image); err != nil || info.Size() > 2<<20 {
+		t.Errorf("found the image %+v, %v, expected little more than the data", info, err)
 	}
 	d.failing.Store(true)
 	run(t, "qemu-io", "-r", "-c", "read -P 1 0 1M", "-c", "read -P 0 1M 1M", image)
+}
+
+// TestNoReadSucceedsWithoutServer reads through the filter that QEMU puts above a disk during a block pull. If a request for
+// the block status fails, that filter reports success without data.
+func TestNoReadSucceedsWithoutServer(t *testing.T) {
+	tier.System(t)
+	d, image := &thin{size: 1 << 20, stalled: make(chan struct{})}, filepath.Join(t.TempDir(), "image")
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	go func() { <-d.stalled; stop() }()
+	run(t, "qemu-img", "create", "-f", "qcow2", image, "1M")
+	disk := fmt.Sprintf(`json:{"driver": "copy-on-read", "bottom": "export", "file": {"driver": "qcow2", "file": {"driver": "file", "filename": %q},
+		"backing": {"driver": "raw", "node-name": "export", "file": {"driver": "nbd", "export": "vda", "server": {"type": "unix", "path": %q}}}}}`,
+		image, startServer(ctx, t, d))
+	out, _ := exec.Command("qemu-io", "-c", "read -P 1 0 4k", "-c", "read -P 1 512k 4k", disk).CombinedOutput()
+	if strings.Count(string(out), "read failed: Input/output error") != 2 {
+		t.Errorf("found %q, expected two failed reads", out)
+	}
 }
 
 func TestContextEndsStalledRead(t *testing.T) {
 	d := &thin{size: 1 << 20, stalled: make(chan struct{})}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	c, err := Dial(ctx, startServer(t, map[string]Export{"vda": d}), "vda", "")
+	c, err := Dial(ctx, startServer(t.Context(), t, d), "vda", "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,7 +29,6 @@ const (
 
 	repAck         uint32 = 1
 	repInfo        uint32 = 3
-	repMetaContext uint32 = 4
 	repError       uint32 = 1 << 31
 	repUnsupported        = repError + 1
 	repInvalid            = repError + 3
@@ -59,7 +58,6 @@ const (
 	flagsOfExport uint16 = 1 | 2 | 1<<8
 
 	allocation = "base:allocation"
-	stateHole  = 1
 	stateZero  = 2
 	stateDirty = 1 // of a dirty bitmap
 
@@ -108,13 +106,12 @@ func pack(values ...any) (data []byte) {
 	return data
 }
 
-// cutString returns the string at the start of data, and the rest.
-func cutString(data []byte) (s string, rest []byte, ok bool) {
+// firstString returns the string at the start of data.
+func firstString(data []byte) (s string, ok bool) {
 	if len(data) < 4 || uint64(order.Uint32(data)) > uint64(len(data)-4) {
-		return "", nil, false
+		return "", false
 	}
-	end := 4 + order.Uint32(data)
-	return string(data[4:end]), data[end:], true
+	return string(data[4:][:order.Uint32(data)]), true
 }
 
 // readBody reads the payload of a message.

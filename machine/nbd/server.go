@@ -2,6 +2,7 @@ package nbd
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -20,12 +21,13 @@ type Export interface {
 	Size() int64
 	// Read fills p.
 	Read(ctx context.Context, p []byte, offset int64) error
-	// Extent returns the length of the data or the hole at an offset, from 1 to limit. A hole reads as zeros.
-	Extent(ctx context.Context, offset, limit int64) (length int64, hole bool, err error)
 }
 
 // Serve offers the exports by their names, read-only, until ctx ends: then it returns nil. It closes the listener and all
 // connections.
+//
+// It does not offer the block status, which would fail whenever the server is gone. During a block pull, QEMU (7.2 and later)
+// takes that failure for the end of the disk: it skips the range, and the guest reads zeros without an error.
 func Serve(ctx context.Context, l net.Listener, exports map[string]Export) error {
 	var sessions supervise.WaitGroup
 	defer sessions.Wait()
@@ -101,34 +103,26 @@ func (s *session) negotiate() error {
 	return err
 }
 
-// allocationID identifies the only metadata context.
-const allocationID uint32 = 1
-
 // answer applies an option, and returns its replies.
 func (s *session) answer(code uint32, body []byte) []byte {
 	reply := func(kind uint32, payload []byte) []byte {
 		return pack(optionReply{magicOptionReply, code, kind, uint32(len(payload))}, payload)
 	}
 	ack := reply(repAck, nil)
-	name, rest, valid := cutString(body)
+	name, valid := firstString(body)
 	export := s.exports[name]
 	switch {
 	case code == optStructuredReply:
 		s.structured = true
 		return ack
-	case code != optGo && code != optInfo && code != optSetMetaContext:
+	case code == optSetMetaContext: // with none of the wanted contexts
+		return ack
+	case code != optGo && code != optInfo:
 		return reply(repUnsupported, nil)
-	case !valid || code == optSetMetaContext && (!s.structured || len(rest) < 4):
+	case !valid:
 		return reply(repInvalid, nil)
 	case export == nil:
 		return reply(repUnknown, []byte("there is no such disk"))
-	case code == optSetMetaContext:
-		for query, rest, ok := cutString(rest[4:]); ok; query, rest, ok = cutString(rest) {
-			if query == allocation {
-				return append(reply(repMetaContext, pack(allocationID, []byte(allocation))), ack...)
-			}
-		}
-		return ack
 	case code == optGo:
 		s.export = export
 	}
@@ -141,8 +135,6 @@ func (s *session) reply(ctx context.Context, r request) []byte {
 	switch inside := r.Length > 0 && r.Offset <= size && uint64(r.Length) <= size-r.Offset; {
 	case r.Type == cmdRead && inside && r.Length <= maxPayload:
 		return s.read(ctx, r)
-	case r.Type == cmdBlockStatus && inside && s.structured:
-		return s.status(ctx, r)
 	case r.Type == cmdWrite:
 		return s.refusal(r, syscall.EPERM)
 	}
@@ -158,21 +150,10 @@ func (s *session) read(ctx context.Context, r request) []byte {
 	if s.export.Read(ctx, message[len(head):], int64(r.Offset)) != nil {
 		return s.refusal(r, syscall.EIO)
 	}
+	if s.structured && bytes.Count(message[len(head):], []byte{0}) == int(r.Length) {
+		return pack(chunk{magicChunk, flagDone, chunkHole, r.Cookie, 12}, r.Offset, r.Length)
+	}
 	return message
-}
-
-// status reports holes without NBD_STATE_ZERO. With that flag they count as allocated in QEMU, whose block pull would read
-// them all.
-func (s *session) status(ctx context.Context, r request) []byte {
-	length, hole, err := s.export.Extent(ctx, int64(r.Offset), int64(r.Length))
-	if err != nil {
-		return s.refusal(r, syscall.EIO)
-	}
-	var state uint32
-	if hole {
-		state = stateHole
-	}
-	return pack(chunk{magicChunk, flagDone, chunkStatus, r.Cookie, 12}, allocationID, uint32(length), state)
 }
 
 func (s *session) refusal(r request, code syscall.Errno) []byte {
