@@ -1,6 +1,7 @@
 package lag
 
 import (
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -34,6 +35,18 @@ func (h *history) add(at time.Time, p database.Position) {
 	}
 	*h = append(*h, record{at, p})
 }
+
+// limit dates all later records back to a time, or deletes all records if that is zero.
+func (h *history) limit(at time.Time) {
+	if at.IsZero() {
+		*h = nil
+	}
+	for i, r := range *h {
+		(*h)[i].at = earlier(r.at, at)
+	}
+}
+
+func earlier(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
 
 // thin deletes records, so that the gaps stay below a fraction of the age. A few thousand records then cover a year.
 func (h *history) thin() {

@@ -21,6 +21,7 @@ const (
 type tracker struct {
 	database.Config
 	history history // of the primary, during the times in which it was the only one
+	source  *member // the last such primary; nil before the first
 	members []*member
 }
 
@@ -48,6 +49,7 @@ type member struct {
 	mode, lost   Mode      // lost is the mode before the primary stopped waiting
 	synchronous  time.Time // see Member.Synchronous
 	disconnected time.Time // see Member.Disconnected
+	following    time.Time // start of its last measurement as a replica
 }
 
 var errNotMeasured = errors.New("no measurement yet")
@@ -89,10 +91,23 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 		m.stalled, m.steady = stalled, start
 	}
 	m.state, m.read, m.ended, m.failed, m.err = state, start, end, time.Time{}, nil
+	if p, err := t.primary(); err == nil && p != t.source {
+		t.changeSource(p)
+	}
 	if state.Role == database.Primary {
 		t.addPrimary(m)
 	} else {
 		t.addReplica(m, last)
+	}
+}
+
+// changeSource notes a new primary. It may have accepted writes ever since this node last saw it as a replica, so the
+// positions of the former primary prove nothing about later times.
+func (t *tracker) changeSource(p *member) {
+	t.source = p
+	t.history.limit(p.following)
+	for _, m := range t.members {
+		m.received, m.applied = earlier(m.received, p.following), earlier(m.applied, p.following)
 	}
 }
 
@@ -178,7 +193,7 @@ func (m *member) confirmedBy(s database.Standby) bool {
 }
 
 func (t *tracker) addReplica(m *member, last database.State) {
-	m.written = nil
+	m.written, m.following = nil, m.read
 	m.received = t.history.advance(m.received, last.Received, m.state.Received)
 	m.applied = t.history.advance(m.applied, last.Applied, m.state.Applied)
 	p, err := t.primary()

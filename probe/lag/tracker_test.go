@@ -500,3 +500,19 @@ func TestIdleMember(t *testing.T) {
 	r.errs["a"] = errors.New("stopped")
 	check("without a primary", false)
 }
+
+// TestFormerPrimaryOfAnIsolatedNode measures only the former primary, while b is promoted and accepts writes.
+func TestFormerPrimaryOfAnIsolatedNode(t *testing.T) {
+	r := newRig()
+	r.pass(3, "b", "c")
+	cut, fork := r.now.Add(replicaDelay), r.states["a"].Written.(database.WAL)
+	r.errs["b"], r.errs["c"], r.idle = errors.New("unreachable"), errors.New("unreachable"), true
+	r.pass(20)
+	r.now = r.now.Add(time.Second)
+	a, b := r.members[0], r.members[1]
+	r.add(b, database.State{Role: database.Primary, Written: database.WAL{Timeline: 1, LSN: fork.LSN + 200}}, nil, r.now, r.now)
+	r.add(a, database.State{Role: database.Replica, Received: fork, Applied: fork}, nil, r.now, r.now)
+	if m := r.current().Member("a"); !m.CompleteTo.Equal(cut) || m.Applied == nil || *m.Applied < 20*time.Second {
+		t.Errorf("found %s, complete to %v, expected %v, when b was still a replica", text(m), m.CompleteTo, cut)
+	}
+}
