@@ -86,7 +86,8 @@ func TestCrashes(t *testing.T) {
 		all++
 		again += s.sent - 1
 		key, _, _ := strings.Cut("large/"+name, " ")
-		if s.stored > 1 && !joining[key] {
+		path, _, _ := strings.Cut(part, " ")
+		if discarded := storetest.IsMinIO() && parts.unjoined[path]; s.stored > 1 && !joining[key] && !discarded {
 			t.Errorf("%s was sent %d times, and confirmed %d times", part, s.sent, s.stored)
 		}
 	}

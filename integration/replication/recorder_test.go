@@ -24,6 +24,7 @@ type recorder struct {
 
 	mu       sync.Mutex        // guards the fields below
 	parts    map[string]*sends // by path and number
+	unjoined map[string]bool   // the paths whose request to join their parts was broken off
 	released chan struct{}     // nil: writes are not delayed
 	delayed  int               // writes that wait for their release, or for their answer
 	late     map[int]int       // delayed writes by the status of their answer
@@ -38,7 +39,7 @@ func newRecorder(t *testing.T, to string) *recorder {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &recorder{parts: map[string]*sends{}, late: map[int]int{}}
+	p := &recorder{parts: map[string]*sends{}, unjoined: map[string]bool{}, late: map[int]int{}}
 	transport := &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 100}
 	p.proxy = &httputil.ReverseProxy{
 		Transport: transport,
@@ -52,7 +53,14 @@ func newRecorder(t *testing.T, to string) *recorder {
 			}
 			return nil
 		},
-		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }, // breaks the connection
+		ErrorHandler: func(_ http.ResponseWriter, r *http.Request, _ error) {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") {
+				p.unjoined[r.URL.Path] = true
+			}
+			panic(http.ErrAbortHandler) // breaks the connection
+		},
 	}
 	p.Server = httptest.NewServer(p)
 	t.Cleanup(func() {

@@ -82,7 +82,7 @@ func (s *Server) Restart(t testing.TB) {
 func (s *Server) command(t testing.TB) *exec.Cmd {
 	t.Helper()
 	peers, certs := testkit.Path(t, "integration/peers"), filepath.Dir(s.CAFile)
-	if os.Getenv("PHAROS_S3") == "minio" {
+	if IsMinIO() {
 		cmd := exec.Command(filepath.Join(peers, "minio"), "server", "--quiet", "--address", s.address, s.Dir)
 		cmd.Env = append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey, "MINIO_DOMAIN="+domain)
 		if s.CAFile != "" {
@@ -211,3 +211,6 @@ func (s *Server) Settings(t testing.TB, word string) store.S3 {
 	}
 	return store.S3{Endpoint: s.URL, Bucket: name, CredentialsFile: s.CredentialsFile, CAFile: s.CAFile, VirtualHost: s.CAFile != ""}
 }
+
+// IsMinIO reports whether the S3 server is MinIO. docs/replication.md lists its differences.
+func IsMinIO() bool { return os.Getenv("PHAROS_S3") == "minio" }
