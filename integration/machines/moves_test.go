@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -206,6 +207,8 @@ func (s *twoSites) switchOver(c *customer) {
 	// Without its interface, it can't take the traffic of the restored machine until it is paused.
 	replaced := s.city.hv.Machine(s.names[0])
 	s.city.hv.Virsh("detach-interface", replaced.Name, "bridge", "--config")
+	console := s.city.hv.Dir + "/" + replaced.Name + ".console" // the hosts share their files, and the restored machine has this one
+	must(s.t, os.Rename(console, s.city.hv.Dir+"/restored.console"))
 	replaced.Start().AwaitState("paused")
 	s.remote.await("status", "replaced machine "+replaced.Name+" ran on hv-a1, and is paused")
 }
