@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -92,6 +93,21 @@ func (r *result) apply(e event) {
 	}
 }
 
+// messageStart matches the first line of a message of a test, with the file that it names.
+var messageStart = regexp.MustCompile(`(?m)^ +\w+_test\.go:\d+: \S.{0,300}`)
+
+// messages returns the first lines of the last messages of a test. The logs of its servers follow them in its output, and
+// would hide them from a reader of its end.
+func (r *result) messages() string {
+	const most = 8
+	var text strings.Builder
+	lines := messageStart.FindAllString(r.output.String(), -1)
+	for _, line := range lines[max(0, len(lines)-most):] {
+		text.WriteString(line + "\n")
+	}
+	return text.String()
+}
+
 // mark returns the mark of a test that has skipped itself because of it.
 func (r *result) mark() (m tier.Mark, found bool) {
 	return m, json.Unmarshal([]byte(r.attributes[tier.Attribute]), &m) == nil
@@ -149,7 +165,7 @@ func describe(title string, results []*result) string {
 	return text.String() + "\n"
 }
 
-// summarize prints the slowest tests, the failed ones and the totals.
+// summarize prints the slowest tests, the failed ones with their messages, and the totals.
 func (r *runner) summarize() {
 	tests := slices.DeleteFunc(slices.Clone(r.finished), func(t *result) bool { return t.test == "" })
 	if len(tests) == 0 {
@@ -163,7 +179,7 @@ func (r *runner) summarize() {
 	}
 	for _, t := range tests {
 		if count[t.verdict]++; t.verdict == failed || t.verdict == inconclusive {
-			fmt.Printf("%s: %s %s\n", t.verdict, t.pkg, t.test)
+			fmt.Printf("%s: %s %s\n%s", t.verdict, t.pkg, t.test, t.messages())
 		}
 	}
 	fmt.Printf("The output of all tests is in %s.\n", r.logs)
