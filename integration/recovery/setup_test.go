@@ -175,6 +175,8 @@ func TestSetupOfPostgreSQL(t *testing.T) {
 	t.Parallel()
 	p, port := newPostgreSQL(t), testkit.FreePort(t)
 	p.create(postgresBin(t)+"initdb", "--auth=trust", "--no-sync", "--pgdata=")
+	// From version 18 on, initdb enables checksums, which replace wal_log_hints. pg_checksums fails if they are off.
+	p.run("sh", "-c", postgresBin(t)+"pg_checksums --disable --no-sync data || true")
 	p.run("sh", "-c", `printf 'local all all peer\nhost all,replication all 127.0.0.1/32 scram-sha-256\nhost all all ::/0 scram-sha-256\n' >data/pg_hba.conf`)
 	p.client = append([]string{"env", fmt.Sprint("PGPORT=", port)}, p.client...)
 	start := func(replica string) {
