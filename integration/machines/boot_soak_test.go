@@ -132,6 +132,7 @@ func TestSoakDamagedBlock(t *testing.T) {
 	s.Kill()
 	s.Start()
 	t.Log(s.await("status", "is paused: a block of vdb is damaged"))
+	s.web.AwaitState("paused") // the node has resumed it once, because its own absence may have paused it
 	for range 20 {
 		if time.Sleep(200 * time.Millisecond); s.web.State() != "paused" {
 			t.Fatal("the guest does not stay paused")
