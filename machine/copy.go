@@ -37,9 +37,6 @@ type Copy struct {
 	Intact time.Time `json:"intact,omitzero"`
 }
 
-// parallelPulls limits the disks that are copied at once. They share one cache.
-const parallelPulls = 2
-
 // copier is the history of the copy.
 type copier struct {
 	done    map[string]int64     // by disk; a repeated job begins at 0, but skips the copied blocks
@@ -170,18 +167,17 @@ func (e *Export) advance(m Machine, live *libvirtxml.Domain, remote []string, c 
 			idle = append(idle, disk)
 		}
 	}
-	if !start || full || c.State != CopyReading && c.State != CopyDamaged {
+	next := len(idle) > 0 && len(idle) == len(remote) // one job at a time: two that end together can crash QEMU (ADR 54)
+	if !next || !start || full || c.State != CopyReading && c.State != CopyDamaged {
 		return nil
 	}
-	slices.SortStableFunc(idle, func(a, b string) int { return e.pulled[a].Compare(e.pulled[b]) }) // a damaged disk must not block others
-	for _, disk := range idle[:max(0, min(len(idle), parallelPulls-len(remote)+len(idle)))] {
-		if c.State == CopyDamaged && time.Since(e.pulled[disk]) < damageEvery {
-			continue
-		}
-		e.pulled[disk] = time.Now()
-		if err := m.pull(disk); err != nil {
-			return fmt.Errorf("copy %s: %w", disk, err)
-		}
+	disk := slices.MinFunc(idle, func(a, b string) int { return e.pulled[a].Compare(e.pulled[b]) }) // a damaged disk must not block others
+	if c.State == CopyDamaged && time.Since(e.pulled[disk]) < damageEvery {
+		return nil
+	}
+	e.pulled[disk] = time.Now()
+	if err := m.pull(disk); err != nil {
+		return fmt.Errorf("copy %s: %w", disk, err)
 	}
 	return nil
 }

@@ -100,7 +100,7 @@ func (r *Repository) OpenMachine(ctx context.Context, p Point) (_ *StoredMachine
 		}
 	}
 	m.spans.limit, m.lists.limit = cachedSpans, cachedLists
-	m.ahead = min(mostAhead, int64(cachedSpans/2/max(1, len(m.Disks)))) // a block pull reads all disks at the same time
+	m.ahead = min(mostAhead, int64(cachedSpans/2/max(1, len(m.Disks)))) // a guest may read all disks at the same time
 	m.ctx, m.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	return m, nil
 }
