@@ -21,7 +21,7 @@ const (
 type tracker struct {
 	database.Config
 	history history // of the primary, during the times in which it was the only one
-	source  *member // the last such primary; nil before the first
+	source  *member // the last such primary that accepted writes, or else the first; nil until then
 	members []*member
 }
 
@@ -91,7 +91,7 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 		m.stalled, m.steady = stalled, start
 	}
 	m.state, m.read, m.ended, m.failed, m.err = state, start, end, time.Time{}, nil
-	if p, err := t.primary(); err == nil && p != t.source {
+	if p, err := t.primary(); err == nil && p != t.source && (t.source == nil || !p.state.ReadOnly) {
 		t.changeSource(p)
 	}
 	if state.Role == database.Primary {

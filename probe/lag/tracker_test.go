@@ -516,3 +516,17 @@ func TestFormerPrimaryOfAnIsolatedNode(t *testing.T) {
 		t.Errorf("found %s, complete to %v, expected %v, when b was still a replica", text(m), m.CompleteTo, cut)
 	}
 }
+
+// TestFencedMemberReplacesNoPrimary loses the primary while a member that never replicates is running.
+func TestFencedMemberReplacesNoPrimary(t *testing.T) {
+	r := newRig()
+	r.members[2].restoreOnly = true
+	r.states["c"] = &database.State{Role: database.Primary, ReadOnly: true, Written: database.WAL{Timeline: 2, LSN: 5000}}
+	r.pass(5, "b")
+	want := r.current().Member("b").CompleteTo
+	r.errs["a"], r.idle = errors.New("stopped"), true
+	r.pass(5)
+	if got := r.current().Member("b").CompleteTo; want.IsZero() || !got.Equal(want) {
+		t.Errorf("found b complete to %v, expected %v", got, want)
+	}
+}
