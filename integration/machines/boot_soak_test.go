@@ -57,6 +57,9 @@ func TestSoakFaultsDuringCopy(t *testing.T) {
 			return p.Exports[0].DoneBytes > done && !p.Exports[0].Paused && p.Exports[0].State == "reading"
 		})
 		done = p.Exports[0].DoneBytes
+		if jobs := s.hv.Virsh("qemu-monitor-command", s.web.Name, `{"execute": "query-block-jobs"}`); strings.Count(jobs, `"stream"`) > 1 {
+			t.Errorf("found %s, expected one block pull at a time", jobs)
+		}
 		s.web.AwaitState("running")
 	}
 	outage := func(what string, begin, end func()) {
