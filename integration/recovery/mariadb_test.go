@@ -72,6 +72,18 @@ func (m *mariadb) until(at time.Time) string {
 	return m.sql("SELECT count(*) FROM stock.t WHERE at < FROM_UNIXTIME(" + strconv.FormatInt(at.Unix(), 10) + ")")
 }
 
+// betweenRows returns the first second from a time on at whose start a stopped load had no insert under way. A row has the
+// time at which it began, but may follow a later event in the log, such as a rotation.
+func (m *mariadb) betweenRows(l *load, at time.Time) time.Time {
+	m.t.Helper()
+	for at = at.Truncate(time.Second); ; at = at.Add(time.Second) {
+		last, err := strconv.Atoi(m.sql("SELECT max(v) FROM stock.t WHERE at < FROM_UNIXTIME(" + strconv.FormatInt(at.Unix(), 10) + ")"))
+		if err != nil || l.confirmed[last].Before(at) { // NULL without rows
+			return at
+		}
+	}
+}
+
 func (m *mariadb) dsn(user string) string { return user + "@unix(" + m.dir + "/sock)/" }
 
 func (m *mariadb) connect(ctx context.Context) (run func(string) error, end func(), err error) {

@@ -82,6 +82,9 @@ func TestPointInTime(t *testing.T) {
 			b.wait()
 			for range restores {
 				at := begin.Add(rand.N(end.Sub(begin)))
+				if m, is := s.(*mariadb); is {
+					at = m.betweenRows(rows, at)
+				}
 				b.check(s, point, at, s.until(at))
 			}
 			b.check(s, point, s.moment(), s.sql("SELECT count(*) FROM stock.t"))

@@ -71,7 +71,7 @@ func newServer(t *testing.T, name string) *server {
 		s.kill()
 		if t.Failed() {
 			log, _ := os.ReadFile(filepath.Join(dir, "log"))
-			t.Logf("%s", log[max(0, len(log)-3000):])
+			t.Logf("\n%s", log[max(0, len(log)-3000):])
 		}
 		_ = os.RemoveAll(dir)
 	})

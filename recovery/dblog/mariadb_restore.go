@@ -27,7 +27,7 @@ const largestPacket = 1 << 30
 
 var maxAllowedPacket = fmt.Sprint("--max-allowed-packet=", largestPacket)
 
-// Restore restores a base backup, and replays all transactions of the log that began before r.At. Times in the log have a
+// Restore restores a base backup, and replays the log up to its first event that is not before r.At. Times in the log have a
 // resolution of one second.
 func (m *mariaDB) Restore(ctx context.Context, r Restore) (done Replayed, err error) {
 	if r.DSNFile == "" {
