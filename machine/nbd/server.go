@@ -26,7 +26,7 @@ type Export interface {
 // Serve offers the exports by their names, read-only, until ctx ends: then it returns nil. It closes the listener and all
 // connections.
 //
-// It does not offer the block status, which would fail whenever the server is gone. During a block pull, QEMU (7.2 and later)
+// It does not offer the block status, which would fail whenever the server is gone. During a block pull, QEMU 7.2
 // takes that failure for the end of the disk: it skips the range, and the guest reads zeros without an error.
 func Serve(ctx context.Context, l net.Listener, exports map[string]Export) error {
 	var sessions supervise.WaitGroup
