@@ -91,7 +91,7 @@ func (r *Router) startFRR() error {
 			"-u", "root", "-g", "frrvty", "-f", "/dev/null", "-P", "0", "--vty_socket", r.dir, "-z", filepath.Join(r.dir, "zserv.api"),
 			"-i", filepath.Join(r.dir, daemon+".pid"), "--log", "file:" + filepath.Join(r.dir, daemon+".log"),
 		}
-		if daemon == "bfdd" {
+		if help, _ := exec.Command("/usr/lib/frr/"+daemon, "--help").Output(); strings.Contains(string(help), "--bfdctl") { // FRR 10 has no such socket
 			args = append(args, "--bfdctl", filepath.Join(r.dir, "bfdd.sock"))
 		}
 		terminal := filepath.Join(r.dir, daemon+".vty")
