@@ -19,7 +19,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // device has the VIP addresses. Packets for them arrive on other devices.

@@ -17,7 +17,7 @@ import (
 	"github.com/osrg/gobgp/v4/pkg/packet/bfd"
 	"golang.org/x/sys/unix"
 
-	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 const (

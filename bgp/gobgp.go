@@ -15,7 +15,7 @@ import (
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 	gobgp "github.com/osrg/gobgp/v4/pkg/server"
 
-	"github.com/scloudstack/pharos/internal/admit"
+	"github.com/scloudstack/pharos/safeguard/admit"
 )
 
 // Attributes of a route with low preference. Some networks compare only the MED or only the AS

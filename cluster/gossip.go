@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/scloudstack/pharos/internal/admit"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/admit"
 )
 
 // GossipConfig holds the settings of the transport.

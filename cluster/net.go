@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/scloudstack/pharos/internal/admit"
+	"github.com/scloudstack/pharos/safeguard/admit"
 )
 
 // network is memberlist's transport over UDP and TCP on one address. Unlike memberlist's default

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Members has a connection to each server of a database. Its methods must not be called concurrently.

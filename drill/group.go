@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The drill of a group restores the data of all its plans into one sandbox. The steps start and verify then

@@ -15,9 +15,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 const (

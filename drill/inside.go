@@ -10,9 +10,9 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/drill/sandbox"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The functions that run in the sandbox.

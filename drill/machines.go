@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/drill/sandbox"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The virtual machines of a drill run on the hypervisor of its node, outside of the sandbox. They read their disks from

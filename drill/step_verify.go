@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/drill/sandbox"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // startLog is the file in {dir} with the output of the program start. No dataset has such a name.

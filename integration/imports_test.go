@@ -22,60 +22,60 @@ const module = "github.com/scloudstack/pharos"
 // mayImport says which of our packages each may import (ARCHITECTURE.md, "Imports
 // point one way"). A package that is not listed fails the test, so that a new
 // package is placed on purpose. All packages may import policy/words and
-// internal/supervise, except that policy has no goroutines.
+// safeguard/supervise, except that policy has no goroutines.
 var mayImport = map[string][]string{
 	"policy":                {},
 	"policy/decide":         {"policy"},
 	"policy/words":          {},
-	"zones":                 {"policy", "internal/bounded"},
+	"zones":                 {"policy", "safeguard/bounded"},
 	"zones/serial":          {"policy", "zones", "zones/transfer"},
 	"zones/rollover":        {"policy", "zones"},
-	"probe":                 {"policy", "internal/bounded"},
+	"probe":                 {"policy", "safeguard/bounded"},
 	"probe/hosts":           {"policy", "probe"},
 	"probe/link":            {"policy"},
-	"database":              {"policy", "internal/bounded", "deploy"},
+	"database":              {"policy", "safeguard/bounded", "deploy"},
 	"probe/lag":             {"policy", "database"},
-	"cluster":               {"policy", "internal/bounded", "internal/admit"},
-	"zones/transfer":        {"policy", "zones", "internal/bounded"},
+	"cluster":               {"policy", "safeguard/bounded", "safeguard/admit"},
+	"zones/transfer":        {"policy", "zones", "safeguard/bounded"},
 	"dnsserver":             {"policy", "zones", "zones/transfer"},
-	"bgp":                   {"policy", "internal/bounded", "internal/admit"},
-	"store":                 {"internal/bounded", "internal/admit"},
+	"bgp":                   {"policy", "safeguard/bounded", "safeguard/admit"},
+	"store":                 {"safeguard/bounded", "safeguard/admit"},
 	"store/storetest":       {"store", "integration/lab/host", "integration/testkit"},
-	"recovery":              {"internal/bounded", "store"},
-	"machine":               {"policy", "machine/nbd", "internal/bounded"},
+	"recovery":              {"safeguard/bounded", "store"},
+	"machine":               {"policy", "machine/nbd", "safeguard/bounded"},
 	"machine/nbd":           {},
 	"recovery/dblog":        {"store", "recovery", "database"},
-	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "machine", "machine/nbd", "probe", "internal/bounded"},
-	"replication/restorer":  {"policy", "machine", "replication", "internal/bounded"},
-	"replication/fencer":    {"policy", "machine", "replication", "internal/bounded"},
-	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "recovery/dblog", "drill/sandbox", "internal/bounded"},
+	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "machine", "machine/nbd", "probe", "safeguard/bounded"},
+	"replication/restorer":  {"policy", "machine", "replication", "safeguard/bounded"},
+	"replication/fencer":    {"policy", "machine", "replication", "safeguard/bounded"},
+	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "recovery/dblog", "drill/sandbox", "safeguard/bounded"},
 	"drill/sandbox":         {},
-	"plan":                  {"policy", "database", "probe/lag", "promotion/register", "replication", "machine", "replication/fencer", "replication/restorer", "internal/bounded"},
-	"promotion":             {"policy", "database", "probe/lag", "promotion/register", "internal/bounded"},
-	"promotion/register":    {"policy", "internal/bounded"},
-	"internal/admit":        {},
-	"internal/agent":        {"policy", "internal/admit"},
-	"internal/supervise":    {},
-	"internal/bounded":      {},
+	"plan":                  {"policy", "database", "probe/lag", "promotion/register", "replication", "machine", "replication/fencer", "replication/restorer", "safeguard/bounded"},
+	"promotion":             {"policy", "database", "probe/lag", "promotion/register", "safeguard/bounded"},
+	"promotion/register":    {"policy", "safeguard/bounded"},
+	"safeguard/admit":       {},
+	"internal/agent":        {"policy", "safeguard/admit"},
+	"safeguard/supervise":   {},
+	"safeguard/bounded":     {},
 	"internal/clockguard":   {"policy"},
 	"internal/engine":       {"policy", "policy/decide", "cluster", "internal/clockguard"},
-	"internal/disk":         {"policy", "cluster", "internal/bounded"},
+	"internal/disk":         {"policy", "cluster", "safeguard/bounded"},
 	"internal/observe":      {"policy", "internal/api"},
-	"internal/config":       {"policy", "plan", "promotion", "database", "machine", "probe/lag", "bgp", "store", "recovery", "replication", "zones", "zones/transfer", "probe", "probe/hosts", "probe/link", "dnsserver", "internal/bounded", "internal/api", "internal/alert", "drill"},
-	"internal/setup":        {"policy", "database", "internal/bounded", "internal/config", "internal/disk"},
+	"internal/config":       {"policy", "plan", "promotion", "database", "machine", "probe/lag", "bgp", "store", "recovery", "replication", "zones", "zones/transfer", "probe", "probe/hosts", "probe/link", "dnsserver", "safeguard/bounded", "internal/api", "internal/alert", "drill"},
+	"internal/setup":        {"policy", "database", "safeguard/bounded", "internal/config", "internal/disk"},
 	"internal/summary":      {"policy"},
 	"internal/report":       {"policy", "cluster"},
-	"internal/api":          {"policy", "plan", "promotion", "probe/lag", "bgp", "replication", "probe/link", "zones", "internal/bounded", "internal/report", "internal/summary", "internal/admit", "replication/restorer", "drill", "zones/serial", "zones/rollover"},
-	"internal/web":          {"policy", "plan", "promotion", "probe/lag", "probe/link", "replication", "internal/api", "internal/summary", "internal/admit", "zones/serial"},
-	"internal/alert":        {"policy", "internal/bounded"},
+	"internal/api":          {"policy", "plan", "promotion", "probe/lag", "bgp", "replication", "probe/link", "zones", "safeguard/bounded", "internal/report", "internal/summary", "safeguard/admit", "replication/restorer", "drill", "zones/serial", "zones/rollover"},
+	"internal/web":          {"policy", "plan", "promotion", "probe/lag", "probe/link", "replication", "internal/api", "internal/summary", "safeguard/admit", "zones/serial"},
+	"internal/alert":        {"policy", "safeguard/bounded"},
 	"internal/notify":       {"policy", "cluster", "internal/alert", "internal/api", "internal/summary"},
-	"internal/node":         {"policy", "plan", "promotion", "promotion/register", "database", "probe/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/hosts", "probe/link", "dnsserver", "internal/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/report", "internal/summary", "internal/web", "cluster", "store", "replication/fencer", "replication/restorer", "drill", "zones/serial", "zones/rollover", "internal/delegation", "zones/transfer"},
+	"internal/node":         {"policy", "plan", "promotion", "promotion/register", "database", "probe/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/hosts", "probe/link", "dnsserver", "safeguard/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/report", "internal/summary", "internal/web", "cluster", "store", "replication/fencer", "replication/restorer", "drill", "zones/serial", "zones/rollover", "internal/delegation", "zones/transfer"},
 	"deploy":                {},
 	"internal/demo":         {"policy", "deploy", "internal/config", "internal/api"},
-	"internal/doctor":       {"policy", "machine", "plan", "cluster", "database", "probe", "probe/hosts", "probe/link", "recovery", "recovery/dblog", "replication", "store", "zones", "internal/alert", "internal/api", "internal/bounded", "internal/clockguard", "internal/config", "internal/delegation", "internal/node"},
+	"internal/doctor":       {"policy", "machine", "plan", "cluster", "database", "probe", "probe/hosts", "probe/link", "recovery", "recovery/dblog", "replication", "store", "zones", "internal/alert", "internal/api", "safeguard/bounded", "internal/clockguard", "internal/config", "internal/delegation", "internal/node"},
 	"internal/delegation":   {"zones"},
 	"docs":                  {},
-	"cmd/pharos":            {"integration/coverage", "docs", "machine", "store", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "internal/bounded", "internal/report", "internal/summary", "internal/web", "internal/admit", "replication/restorer", "drill", "drill/sandbox", "zones/serial", "zones/rollover"},
+	"cmd/pharos":            {"integration/coverage", "docs", "machine", "store", "policy", "plan", "promotion", "database", "probe/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "safeguard/bounded", "internal/report", "internal/summary", "internal/web", "safeguard/admit", "replication/restorer", "drill", "drill/sandbox", "zones/serial", "zones/rollover"},
 	"integration":           {},
 	"integration/bench":     {"plan", "recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/lab/wan", "integration/testkit"},
 	"integration/bgp":       {},
@@ -207,7 +207,7 @@ func against(p imports) []string {
 	}
 	may = append(slices.Clone(may), "policy/words")
 	if !strings.HasPrefix(pkg, "policy") {
-		may = append(may, "internal/supervise")
+		may = append(may, "safeguard/supervise")
 	}
 	var found []string
 	for _, imp := range p.Imports {
@@ -271,7 +271,7 @@ func TestGoroutinesAreSupervised(t *testing.T) {
 					starts = from != nil && (from.Name == "errgroup" || from.Name == "sync" && s.Sel.Name == "WaitGroup")
 				}
 				if starts {
-					t.Errorf("%s: found a goroutine without supervision, expected Go, WaitGroup or Group of internal/supervise", files.Position(n.Pos()))
+					t.Errorf("%s: found a goroutine without supervision, expected Go, WaitGroup or Group of safeguard/supervise", files.Position(n.Pos()))
 				}
 				return true
 			})

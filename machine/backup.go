@@ -13,8 +13,8 @@ import (
 
 	"libvirt.org/go/libvirtxml"
 
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/machine/nbd"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Reason says why a guest was not frozen, or why a disk is read in full. Recovery points store it.

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/machine/nbd"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Stored is an open recovery point of a machine.

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // A helper process freezes the guest, and thaws it when its standard input ends: because the node has closed it, or

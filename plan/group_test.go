@@ -16,12 +16,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/restorer"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // town is one node with the group city: login, shop after login, pay after shop, and mail. Each plan has a service of its

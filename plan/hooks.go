@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // lostSourceTimeout limits the program of the hook fence in unplanned runs.

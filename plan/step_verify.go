@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // maxParallel limits the services or load balancers that a step checks at the same time.

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/internal/bounded"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The world of the simulation has three sites, each with a database server and a store, and four

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // execChecker runs a program.

@@ -19,7 +19,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // tlsFiles holds the contents of certificate files, read once for all targets that name the same

@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Manager is the part of a voter that checks the pairs of all databases, and changes them.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/promotion/register"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/bounded"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/promotion/register"
+	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // pingInterval keeps a session and its lock from expiring.

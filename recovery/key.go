@@ -12,7 +12,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // Key encrypts recovery points. Nothing can be restored without it.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/kopia/kopia/repo/object"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Change is the content of a good recovery point that a later recovery point lacks. New files are no change, and neither

@@ -9,7 +9,7 @@ import (
 
 	"github.com/kopia/kopia/repo/object"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // ErrNoMachine is the error of a recovery point of another kind.

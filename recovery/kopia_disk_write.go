@@ -13,7 +13,7 @@ import (
 
 	"github.com/kopia/kopia/repo/object"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // storeMachine stores the files of a machine, and returns their folder.

@@ -22,7 +22,7 @@ import (
 	"github.com/kopia/kopia/snapshot"
 	"golang.org/x/crypto/blake2b"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/kopia/kopia/repo/object"
 	"golang.org/x/sys/unix"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // blockSize is that of the parts of a file. It is fixed, because a change inside of an image does not move the data behind it.

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // RestoreOptions select the files and the destination of a restore.

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Serving is the site of a service, as this node answers it.

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // snapshotMark returns the name of the file that has content while a snapshot exists.

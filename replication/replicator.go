@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 

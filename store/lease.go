@@ -11,7 +11,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The times of a lease. Nobody compares the clocks of two nodes: each node measures by its own.

@@ -18,7 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/admit"
+	"github.com/scloudstack/pharos/safeguard/admit"
 )
 
 const (

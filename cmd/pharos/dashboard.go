@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/scloudstack/pharos/internal/admit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/web"
+	"github.com/scloudstack/pharos/safeguard/admit"
 )
 
 func (a *app) dashboardCmd() *cobra.Command {

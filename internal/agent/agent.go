@@ -19,8 +19,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/admit"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/admit"
 )
 
 const (

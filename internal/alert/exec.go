@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // execReceiver runs a program for each event, with the event as JSON on standard input.

@@ -15,10 +15,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/admit"
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/admit"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // credentials decide the role of a caller. They are read from the configuration and its files, and

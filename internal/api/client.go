@@ -18,7 +18,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // maxAnswer limits the size of an answer in memory, in bytes.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/plan"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // MaxGroupCommand limits the bytes of a command for a group, which has the questions of all its runs.

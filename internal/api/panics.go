@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // catchPanics answers a request with an error if its handler, or a goroutine of that handler, panics.

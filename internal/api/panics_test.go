@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func TestPanicOfARequest(t *testing.T) {

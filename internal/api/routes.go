@@ -15,7 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/scloudstack/pharos/internal/admit"
+	"github.com/scloudstack/pharos/safeguard/admit"
 )
 
 // router is a ServeMux that lists its patterns.

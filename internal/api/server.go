@@ -21,8 +21,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/scloudstack/pharos/internal/admit"
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/admit"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (

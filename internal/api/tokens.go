@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // minTokenLength rejects tokens that are easy to guess.

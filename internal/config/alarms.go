@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/alert"
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 const (

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/bgp"
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // BGP has the settings of the speaker on this node.

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/scloudstack/pharos/internal/bounded"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // ErrInUse is the error of Open if another process uses the data folder.

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/cluster"
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // The keys and values of the database, which is a journal:

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // rebuild calls a program only on request: a wrapper, a forced command of ssh or the script of release 0.1.0 could

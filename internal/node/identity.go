@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/cluster"
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/internal/disk"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // A node's key file is one line: "ed25519-seed:" and the 32 bytes of the private key (RFC 8032) in

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (

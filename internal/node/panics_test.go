@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // A part that panics raises an alarm and is restarted. The other parts keep running.

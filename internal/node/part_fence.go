@@ -8,11 +8,11 @@ import (
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/disk"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/fencer"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // fencePart stops the machines that runs of plans replace, if this node has a hypervisor.

@@ -12,11 +12,11 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/internal/api"
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/delegation"
 	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/zones"
 	"github.com/scloudstack/pharos/zones/rollover"
 )

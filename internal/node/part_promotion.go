@@ -12,11 +12,11 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/notify"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/promotion/register"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The channels of the direct messages between voters.

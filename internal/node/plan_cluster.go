@@ -14,13 +14,13 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/probe/hosts"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // planCluster returns the functions that runs of plans need.

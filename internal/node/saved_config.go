@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/disk"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/zones"
 )
 

@@ -12,9 +12,9 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/internal/bounded"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/disk"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // Change is the effect of a setup on a file.

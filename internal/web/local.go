@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/scloudstack/pharos/internal/admit"
+	"github.com/scloudstack/pharos/safeguard/admit"
 )
 
 // Local lets one browser on this machine use a handler. The browser proves with a key that its user can read the output of

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // connection is that of a client to an export, with structured replies and one metadata context.

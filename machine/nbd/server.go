@@ -11,7 +11,7 @@ import (
 	"net"
 	"syscall"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Export is a disk that Serve offers. Its methods are called concurrently, and only for ranges inside of the disk. The

@@ -15,8 +15,8 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 

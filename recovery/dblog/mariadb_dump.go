@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // dump is a base backup in SQL. mariadb-dump writes only its definitions, because it rounds the values of FLOAT columns.

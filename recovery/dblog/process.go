@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // program runs in a staged directory as the user of its server, and gets none of the node's environment but PATH.

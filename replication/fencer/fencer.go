@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/supervise"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The times between two inspections of a machine.
