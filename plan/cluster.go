@@ -5,9 +5,9 @@ import (
 	"errors"
 	"net/netip"
 
+	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe/lag"
-	"github.com/scloudstack/pharos/promotion/register"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/fencer"
 	"github.com/scloudstack/pharos/replication/restorer"

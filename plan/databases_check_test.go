@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/database/lag"
 )
 
 // TestLagObstacle lists the replicas to which a planned run must not move a database.

@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/probe/lag"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 // The target of a database that a run restores can be in any state: stopped, a broken replica or the primary.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe/lag"
 )
 
 var cityPair = &database.Failover{Pair: [2]policy.SiteID{"city-a", "city-b"}}

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // TestDryRunDuringRun checks that a dry run shows the run which would reject the next one, and that the

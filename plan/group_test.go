@@ -16,9 +16,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/restorer"
 	"github.com/scloudstack/pharos/safeguard/bounded"

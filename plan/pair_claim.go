@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/promotion/register"
+	"github.com/scloudstack/pharos/database/register"
 )
 
 // The register of a database names each member that a run promotes.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/database/lag"
 )
 
 // Voters that are cut off from the owner of a failover can claim the other member for database.QuietTime after they

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 // A switchover or failover within a pair is a run of an implicit plan, which has only that database.

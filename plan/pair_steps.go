@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/promotion/register"
+	"github.com/scloudstack/pharos/database/register"
 )
 
 // A run that promotes a member of a pair hands the database over at the end of its step redirect. The

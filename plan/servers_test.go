@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -138,7 +138,7 @@ func (w *world) replicationFault(s *site) string {
 	return ""
 }
 
-// lag returns the measurements of probe/lag.
+// lag returns the measurements of database/lag.
 func (w *world) lag() []lag.Status {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // service returns the state of a service.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 // voters stand in for the package promotion: the real rules of the register, and the least that its

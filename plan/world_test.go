@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/safeguard/supervise"

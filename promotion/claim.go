@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 // findings has all that the steps of a task pass on to later steps.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 // healthyView returns the view of the voter at city-b of a pair in sync, with the primary at city-a.

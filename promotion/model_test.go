@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 // model tries all sequences of events of two servers, two owners and the register. The owners execute

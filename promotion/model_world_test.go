@@ -7,8 +7,8 @@ import (
 	"errors"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 // This file has the servers and the voters of the model, as the real steps see them.

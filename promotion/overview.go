@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/probe/lag"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/promotion/register"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 // localRegisters has the rules of the register, without Raft.

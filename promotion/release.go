@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 // releaseSteps make both members wait for each other, and prove that both have all acknowledged commits.

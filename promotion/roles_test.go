@@ -15,8 +15,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // measuredAs returns the state of the members at the sites a, b and remote.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 const (

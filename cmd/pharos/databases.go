@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/probe/lag"
 )
 
 func (a *app) databasesCmd() *cobra.Command {

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 )
 

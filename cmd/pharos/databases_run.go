@@ -6,10 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // withPairRuns adds the commands that move a database within its pair.

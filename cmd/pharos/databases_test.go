@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/probe/lag"
+	"github.com/scloudstack/pharos/database/lag"
 )
 
 // The possible loss of a synchronous replica does not only grow after its primary has died.

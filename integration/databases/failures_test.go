@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // accuracy is the maximum error of a lag in seconds.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/integration/testkit"
-	"github.com/scloudstack/pharos/probe/lag"
 )
 
 const config = `

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 )
 

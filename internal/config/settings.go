@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"net/netip"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/dnsserver"
 	"github.com/scloudstack/pharos/drill"
 	"github.com/scloudstack/pharos/internal/alert"
@@ -12,7 +13,6 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/probe/hosts"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/zones"

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/dnsserver"
 	"github.com/scloudstack/pharos/drill"
 	"github.com/scloudstack/pharos/internal/alert"
@@ -25,7 +26,6 @@ import (
 	"github.com/scloudstack/pharos/internal/web"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/fencer"

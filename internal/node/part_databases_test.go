@@ -8,10 +8,10 @@ import (
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe/lag"
 )
 
 // ordersPlan returns the runner of a plan for the database orders. entries are its stored runs.

@@ -10,12 +10,12 @@ import (
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/promotion"
-	"github.com/scloudstack/pharos/promotion/register"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 

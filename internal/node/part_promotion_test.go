@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/promotion"
-	"github.com/scloudstack/pharos/promotion/register"
 )
 
 // The voters form their group over gossip while a database has failover, and all nodes show a promotion.

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/probe/link"
 	"github.com/scloudstack/pharos/replication"
 )

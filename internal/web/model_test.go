@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 )
 

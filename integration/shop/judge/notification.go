@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 )
 

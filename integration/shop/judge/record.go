@@ -10,10 +10,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
-	"github.com/scloudstack/pharos/probe/lag"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 )
