@@ -35,6 +35,8 @@ var mayImport = map[string][]string{
 	"probe/link":            {"policy"},
 	"database":              {"policy", "safeguard/bounded", "deploy"},
 	"database/lag":          {"policy", "database"},
+	"database/replicaset":   {"policy", "database", "database/lag", "database/register", "safeguard/bounded"},
+	"database/databasetest": {"policy", "database", "database/replicaset"},
 	"cluster":               {"policy", "safeguard/bounded", "safeguard/admit"},
 	"zones/transfer":        {"policy", "zones", "safeguard/bounded"},
 	"dnsserver":             {"policy", "zones", "zones/transfer"},
@@ -50,8 +52,8 @@ var mayImport = map[string][]string{
 	"replication/fencer":    {"policy", "machine", "replication", "safeguard/bounded"},
 	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "recovery/dblog", "drill/sandbox", "safeguard/bounded"},
 	"drill/sandbox":         {},
-	"plan":                  {"policy", "database", "database/lag", "database/register", "replication", "machine", "replication/fencer", "replication/restorer", "safeguard/bounded"},
-	"promotion":             {"policy", "database", "database/lag", "database/register", "safeguard/bounded"},
+	"plan":                  {"policy", "database/replicaset", "database", "database/lag", "database/register", "replication", "machine", "replication/fencer", "replication/restorer", "safeguard/bounded"},
+	"promotion":             {"policy", "database/replicaset", "database", "database/lag", "database/register", "safeguard/bounded"},
 	"database/register":     {"policy", "safeguard/bounded"},
 	"safeguard/admit":       {},
 	"internal/agent":        {"policy", "safeguard/admit"},
@@ -69,7 +71,7 @@ var mayImport = map[string][]string{
 	"internal/web":          {"policy", "plan", "promotion", "database/lag", "probe/link", "replication", "internal/api", "internal/summary", "safeguard/admit", "zones/serial"},
 	"internal/alert":        {"policy", "safeguard/bounded"},
 	"internal/notify":       {"policy", "cluster", "internal/alert", "internal/api", "internal/summary"},
-	"internal/node":         {"policy", "plan", "promotion", "database/register", "database", "database/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/hosts", "probe/link", "dnsserver", "safeguard/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/report", "internal/summary", "internal/web", "cluster", "store", "replication/fencer", "replication/restorer", "drill", "zones/serial", "zones/rollover", "internal/delegation", "zones/transfer"},
+	"internal/node":         {"policy", "database/replicaset", "plan", "promotion", "database/register", "database", "database/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/hosts", "probe/link", "dnsserver", "safeguard/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/report", "internal/summary", "internal/web", "cluster", "store", "replication/fencer", "replication/restorer", "drill", "zones/serial", "zones/rollover", "internal/delegation", "zones/transfer"},
 	"deploy":                {},
 	"internal/demo":         {"policy", "deploy", "internal/config", "internal/api"},
 	"internal/doctor":       {"policy", "machine", "plan", "cluster", "database", "probe", "probe/hosts", "probe/link", "recovery", "recovery/dblog", "replication", "store", "zones", "internal/alert", "internal/api", "safeguard/bounded", "internal/clockguard", "internal/config", "internal/delegation", "internal/node"},
@@ -118,10 +120,14 @@ var mayImport = map[string][]string{
 
 // testsMayImport says what the tests of a package may import beside what the
 // package itself may: those that run whole nodes look at the parts too. No test of
-// a part needs another part. All tests may import integration/testkit and integration/tier.
+// a part needs another part, except the joint simulation in plan.
+// All tests may import integration/testkit and integration/tier.
 var testsMayImport = map[string][]string{
 	"store":                 {"store/storetest"},
 	"internal/report":       {"plan"},
+	"plan":                  {"database/databasetest", "promotion"},
+	"promotion":             {"database/databasetest"},
+	"database/replicaset":   {"database/databasetest"},
 	"replication/fencer":    {"integration/hypervisor"},
 	"recovery":              {"store/storetest"},
 	"replication":           {"store/storetest"},
@@ -253,7 +259,7 @@ func TestPolicyHasNoCommands(t *testing.T) {
 
 // TestGoroutinesAreSupervised checks that replication, plans and the dashboard start no goroutine whose panic would end the process.
 func TestGoroutinesAreSupervised(t *testing.T) {
-	for _, pkg := range []string{"replication", "replication/restorer", "recovery", "recovery/dblog", "store", "database", "plan", "drill", "internal/web"} {
+	for _, pkg := range []string{"replication", "replication/restorer", "recovery", "recovery/dblog", "store", "database", "database/replicaset", "plan", "drill", "internal/web"} {
 		paths, err := filepath.Glob("../" + pkg + "/*.go")
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("found no files in %s: %v", pkg, err)

@@ -20,8 +20,8 @@ func TestObstaclesGiveNoDataUp(t *testing.T) {
 		want   string
 	}{
 		{"no primary is reachable", Switchover, func(w *world) { w.switchOff("city-a"); w.switchOff("city-b") }, "pharos failover p --dry-run"},
-		{"the target is a primary", Switchover, func(w *world) { w.sites["remote"].source, w.sites["remote"].fenced = "", true }, "pharos failover p --dry-run"},
-		{"the primary works", Failover, func(w *world) { w.sites["remote"].stallsUntil = time.Now().Add(time.Hour) }, "add --break-glass data-loss"},
+		{"the target is a primary", Switchover, func(w *world) { w.sites["remote"].Source, w.sites["remote"].Fenced = "", true }, "pharos failover p --dry-run"},
+		{"the primary works", Failover, func(w *world) { w.sites["remote"].StallsUntil = time.Now().Add(time.Hour) }, "add --break-glass data-loss"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var f Forecast

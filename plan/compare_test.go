@@ -158,7 +158,7 @@ func TestComparisonYieldsToEmergency(t *testing.T) {
 		w.locked(func() { w.switchOff("city-a") })
 		time.Sleep(30 * time.Second)
 		w.locked(func() {
-			if !w.sites["city-b"].writable() {
+			if !w.sites["city-b"].Writable() {
 				t.Error("city-b was not promoted")
 			}
 		})

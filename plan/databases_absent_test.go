@@ -36,7 +36,7 @@ func TestIndispensableMembers(t *testing.T) {
 	for want, fail := range map[string]func(*world){
 		"orders at city-a is unreachable": func(w *world) { w.switchOff("city-a") },
 		"orders at city-b: session refused": func(w *world) {
-			w.sites["city-b"].refusal = &database.Error{Fault: database.Refused, Err: context.Canceled}
+			w.sites["city-b"].Refusal = &database.Error{Fault: database.Refused, Err: context.Canceled}
 		},
 	} {
 		var f Forecast
@@ -55,7 +55,7 @@ func TestRebuiltMemberIsNotAbsent(t *testing.T) {
 	w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
 		w.running.Go(func() {
 			for stopped := false; !stopped && sleep(ctx, time.Second); {
-				w.locked(func() { stopped = !w.sites["city-a"].up() })
+				w.locked(func() { stopped = !w.sites["city-a"].Up() })
 			}
 			f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Failback})
 		})
@@ -84,9 +84,9 @@ func TestEarlierPrimaryReturns(t *testing.T) {
 		var run Run
 		w := simulate(t, schedule{engine: engine}, nil, func(ctx context.Context, w *world) {
 			w.locked(func() {
-				w.commit(w.sites["city-a"].server, true)
+				w.Commit("city-a", true)
 				w.switchOff("city-a")
-				w.sites["city-a"].shutDown(time.Now().Add(2 * time.Minute))
+				w.sites["city-a"].ShutDown(time.Now().Add(2 * time.Minute))
 			})
 			time.Sleep(voteExpiry + tick)
 			w.running.Go(func() { w.execute(ctx, Request{Kind: Failover}) })

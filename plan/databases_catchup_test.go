@@ -36,20 +36,20 @@ func TestCatchUp(t *testing.T) {
 			prepare := func(w *world) {
 				w.observe = func(p bounded.Program) { // the hook fence runs after the confirmation
 					if p.Argv[0] == "pause" {
-						w.sites["city-b"].unsearchable = map[string]int{"once": 1, "always": math.MaxInt}[tt.trouble]
+						w.sites["city-b"].Unsearchable = map[string]int{"once": 1, "always": math.MaxInt}[tt.trouble]
 					}
 				}
 			}
 			w := simulate(t, schedule{engine: tt.engine}, prepare, func(ctx context.Context, w *world) {
-				w.locked(func() { w.sites["remote"].stallsUntil = time.Now().Add(time.Minute) })
+				w.locked(func() { w.sites["remote"].StallsUntil = time.Now().Add(time.Minute) })
 				time.Sleep(8 * time.Second)
 				w.locked(func() {
 					w.switchOff("city-a")
 					if tt.trouble == "rejects" {
-						w.sites["remote"].rejects = "city-b"
+						w.sites["remote"].Rejects = "city-b"
 					}
-					if w.sites["city-b"].errant = tt.trouble == "errant"; tt.trouble != "stalls" {
-						w.sites["remote"].stallsUntil = time.Time{}
+					if w.sites["city-b"].Errant = tt.trouble == "errant"; tt.trouble != "stalls" {
+						w.sites["remote"].StallsUntil = time.Time{}
 					}
 				})
 				time.Sleep(voteExpiry + tick)

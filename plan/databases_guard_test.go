@@ -36,9 +36,9 @@ func TestFailedFence(t *testing.T) {
 		var during, after []string
 		w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
 			a := w.sites["city-a"]
-			w.locked(func() { a.shutDown(time.Now().Add(time.Hour)); a.unfenced = true })
+			w.locked(func() { a.ShutDown(time.Now().Add(time.Hour)); a.Unfenced = true })
 			w.locked(func() {
-				a.refusal, a.fenceError = tt.refusal, tt.fenceError
+				a.Refusal, a.FenceError = tt.refusal, tt.fenceError
 				for _, n := range w.nodes[1:] { // their locks would change the error
 					n.blindUntil = time.Now().Add(time.Hour)
 				}
@@ -47,14 +47,14 @@ func TestFailedFence(t *testing.T) {
 			if err := moved.store(ctx, w.console().cluster, "ann", true); err != nil {
 				t.Error(err)
 			}
-			w.locked(func() { a.startsAt = time.Now() })
+			w.locked(func() { a.StartsAt = time.Now() })
 			time.Sleep(fencePatience + 3*guardInterval)
 			during = w.criticalAlarms(ctx)
-			w.locked(func() { a.refusal, a.fenceError = nil, nil })
+			w.locked(func() { a.Refusal, a.FenceError = nil, nil })
 			time.Sleep(3 * guardInterval)
 			after = w.criticalAlarms(ctx)
 		})
-		if !slices.Equal(during, tt.want) || after != nil || !w.sites["city-a"].fenced {
+		if !slices.Equal(during, tt.want) || after != nil || !w.sites["city-a"].Fenced {
 			t.Errorf("%s: found the alarms %q and then %q, expected %q and then a fence", name, during, after, tt.want)
 		}
 	}
@@ -64,7 +64,7 @@ func TestFailedFence(t *testing.T) {
 func TestStatementAboutFullServer(t *testing.T) {
 	var texts []string
 	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		w.locked(func() { w.sites["city-a"].refusal = serverFull })
+		w.locked(func() { w.sites["city-a"].Refusal = serverFull })
 		f, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Failover, DataLoss: true})
 		for _, s := range f.Steps {
 			if s.Now.Question != nil {
@@ -79,10 +79,10 @@ func TestStatementAboutFullServer(t *testing.T) {
 func TestFailedFenceInRun(t *testing.T) {
 	var during, after []string
 	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		w.locked(func() { w.sites["city-a"].fenceError = errors.New("access denied") })
+		w.locked(func() { w.sites["city-a"].FenceError = errors.New("access denied") })
 		w.unattended(ctx, 3*fencePatience)
 		during = w.criticalAlarms(ctx)
-		w.locked(func() { w.sites["city-a"].fenceError = nil })
+		w.locked(func() { w.sites["city-a"].FenceError = nil })
 		time.Sleep(2 * time.Second)
 		after = w.criticalAlarms(ctx)
 	})
@@ -95,7 +95,7 @@ func TestFailedFenceInRun(t *testing.T) {
 // TestReplicaOfFormerPrimary stays replaced until it follows the new primary.
 func TestReplicaOfFormerPrimary(t *testing.T) {
 	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		w.locked(func() { w.replicate(); w.sites["city-a"].fenced, w.sites["remote"].source = true, "" })
+		w.locked(func() { w.replicate(); w.sites["city-a"].Fenced, w.sites["remote"].Source = true, "" })
 		moved := Primary{Database: "orders", Site: "remote", Started: time.Now(), Replaced: allSites[:2]}
 		if err := moved.store(ctx, w.console().cluster, "ann", true); err != nil {
 			t.Error(err)
@@ -105,7 +105,7 @@ func TestReplicaOfFormerPrimary(t *testing.T) {
 			if all, _ := readRecords(ctx, w.console().cluster); !slices.Equal(all.primaries["orders"].Replaced, want) {
 				t.Errorf("found the replaced members %s, expected %s", all.primaries["orders"].Replaced, want)
 			}
-			w.locked(func() { w.sites["city-b"].source = "remote" })
+			w.locked(func() { w.sites["city-b"].Source = "remote" })
 		}
 	})
 }

@@ -27,10 +27,10 @@ func TestRealLoss(t *testing.T) {
 			a := w.sites["city-a"]
 			w.locked(func() {
 				if w.replicate(); tt.loses {
-					w.commit(a.server, true)
+					w.Commit(a.id, true)
 				}
-				a.unfenced = true
-				a.shutDown(time.Now().Add(time.Hour))
+				a.Unfenced = true
+				a.ShutDown(time.Now().Add(time.Hour))
 			})
 			r := w.console()
 			run, err := r.Start(ctx, Request{Plan: "p", Kind: Failover, Reason: "r", DataLoss: true})
@@ -44,7 +44,7 @@ func TestRealLoss(t *testing.T) {
 				w.abortAfter(0)
 				time.Sleep(2 * time.Second)
 			}
-			w.locked(func() { a.startsAt = time.Now() })
+			w.locked(func() { a.StartsAt = time.Now() })
 			if tt.ended {
 				w.execute(ctx, Request{Kind: Failover})
 			} else {
@@ -53,7 +53,7 @@ func TestRealLoss(t *testing.T) {
 			runs, _ = r.Runs(ctx)
 		})
 		w.expect(t, nil)
-		if got := fmt.Sprint(runs[0].RealLosses); got != tt.want || len(runs) > 1 != tt.ended || w.sites["city-a"].source != "remote" {
+		if got := fmt.Sprint(runs[0].RealLosses); got != tt.want || len(runs) > 1 != tt.ended || w.sites["city-a"].Source != "remote" {
 			t.Errorf("%+v: found %s in the first of %d runs: %q", tt, got, len(runs), recordTexts(runs[0]))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -24,44 +25,8 @@ const (
 	lockExpiry = 15 * time.Second
 )
 
-// control is the session of an administrator on one server. database.Control documents the methods.
-type control interface {
-	Address() string
-	Lock(context.Context) error
-	Ping(context.Context) error
-	Close()
-	Inspect(context.Context) (database.Condition, error)
-	InspectRole(context.Context) (database.Condition, error)
-	Fence(context.Context) (disconnected int, err error)
-	Open(context.Context) error
-	Adopt(ctx context.Context, swapped time.Time, reached string) error
-	Follow(ctx context.Context, primary string) error
-	Relay(context.Context) error
-	Discard(context.Context) error
-	Repoint(ctx context.Context, primary string) error
-	Promote(context.Context) error
-	Protect(ctx context.Context, replicas ...database.State) error
-	Pair(context.Context) (database.PairState, error)
-	PromoteWaiting(context.Context) error
-	WaitFor(ctx context.Context, replica database.State) error
-	StopWaiting(context.Context) error
-	NeedsRebuild(ctx context.Context, replica database.State) (bool, error)
-	History(context.Context) (database.Position, error)
-	Stray(ctx context.Context, history database.Position) (string, error)
-	StraySince(ctx context.Context, position string) (string, error)
-	Review(context.Context) (database.Review, error)
-	Events(context.Context) (database.Events, error)
-	AdoptEvent(ctx context.Context, name string, enabled bool) error
-	NoteEvents(ctx context.Context, states map[string]bool) error
-}
-
-func connectMember(ctx context.Context, d *Database, m Member) (control, error) {
-	c, err := database.Connect(ctx, d.Engine, m.Admin)
-	if err != nil {
-		return nil, err
-	}
-	return c, nil
-}
+// control is the session of an administrator on one server.
+type control = replicaset.Session
 
 // member is one database server in a run or a check.
 type member struct {
@@ -211,7 +176,7 @@ func (a *members) connect(ctx context.Context, m *member) {
 		d := &dialing{stop: stop, done: make(chan struct{})}
 		m.dialing = d
 		supervise.Go(ctx, func() (err error) {
-			d.control, err = a.host.connect(limited, m.database, m.Member)
+			d.control, err = a.host.Connect(limited, m.database, m.Member)
 			return err
 		}, func(err error) {
 			d.err = err

@@ -85,7 +85,7 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 		return unchecked(err)
 	}
 	var missing []string
-	change := promotion
+	change := promoteChange
 	for _, s := range r.sets {
 		switch m := s.target; {
 		case s.restored && !s.installed:

@@ -11,7 +11,7 @@ import (
 func TestCascade(t *testing.T) {
 	var texts []string
 	w := simulate(t, schedule{engine: database.PostgreSQL}, func(w *world) {
-		w.sites["remote"].source, w.sites["city-a"].checkpoints = "city-b", true
+		w.sites["remote"].Source, w.sites["city-a"].Checkpoints = "city-b", true
 	}, func(ctx context.Context, w *world) { texts = recordTexts(w.execute(ctx, Request{Kind: Switchover})) })
 	w.expect(t, texts, "promote ok: orders accepts writes at remote", "protect ok")
 }

@@ -26,7 +26,7 @@ func TestAbortedRepair(t *testing.T) {
 		run := w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepSync })
 		expect := func(writable bool) {
 			w.locked(func() {
-				if w.sites["city-a"].writable() != writable {
+				if w.sites["city-a"].Writable() != writable {
 					w.violate("found that city-a is writable: %t", !writable)
 				}
 			})
@@ -45,10 +45,10 @@ func TestAbortedRepair(t *testing.T) {
 func TestFormerDataStaysFenced(t *testing.T) {
 	var run Run
 	w := simulate(t, schedule{engine: database.PostgreSQL}, inPlace(withDatabase), func(ctx context.Context, w *world) {
-		w.locked(func() { w.sites["city-a"].kept = true })
+		w.locked(func() { w.sites["city-a"].Kept = true })
 		run = w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State != Running })
 		w.locked(func() {
-			if w.sites["city-a"].writable() {
+			if w.sites["city-a"].Writable() {
 				w.violate("the former data was opened")
 			}
 		})
@@ -77,8 +77,8 @@ func TestIdleMember(t *testing.T) {
 			all, _ := readRecords(ctx, r.cluster)
 			alarms := all.unprotected(r.config(), nil)
 			w.locked(func() {
-				if s := w.sites["remote"]; s.source != "" || s.writable() || len(alarms) > 0 {
-					w.violate("remote follows %q, is writable: %t, and has the alarms %v", s.source, s.writable(), alarms)
+				if s := w.sites["remote"]; s.Source != "" || s.Writable() || len(alarms) > 0 {
+					w.violate("remote follows %q, is writable: %t, and has the alarms %v", s.Source, s.Writable(), alarms)
 				}
 			})
 		})
@@ -95,17 +95,17 @@ func TestWritePassesFenceOfRestore(t *testing.T) {
 			run = w.follow(ctx, Request{Kind: Switchover}, func(r Run) bool { return r.Restores[0].chosen() })
 			var fenced string
 			w.locked(func() {
-				if fenced = w.sites["city-a"].log.String(); passes {
-					w.commit(w.sites["city-a"].server, true)
+				if fenced = w.Position("city-a").String(); passes {
+					w.Commit("city-a", true)
 				}
 				w.nodes[2].crash()
 			})
 			run = w.followUntil(ctx, run, func(r Run) bool { return r.State.Final() })
 			w.locked(func() {
-				if got := w.sites["remote"].adopted; !passes && got != fenced {
+				if got := w.sites["remote"].Adopted; !passes && got != fenced {
 					w.violate("remote was adopted at %q, expected %q", got, fenced)
 				}
-				if w.sites["city-a"].writable() != passes {
+				if w.sites["city-a"].Writable() != passes {
 					w.violate("found that city-a is writable: %t", !passes)
 				}
 			})
@@ -118,9 +118,9 @@ func TestWritePassesFenceOfRestore(t *testing.T) {
 func TestSecondRepairIsNotRolledBack(t *testing.T) {
 	var refused error
 	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {
-		w.locked(func() { w.sites["city-a"].kept = true })
+		w.locked(func() { w.sites["city-a"].Kept = true })
 		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State == Paused })
-		w.locked(func() { w.sites["city-a"].kept = false })
+		w.locked(func() { w.sites["city-a"].Kept = false })
 		run := w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepSync })
 		refused = w.console().Command(ctx, Command{Run: run.ID, Action: "abort", Author: "ann"})
 		w.followUntil(ctx, run, func(r Run) bool { return r.promoted() })
@@ -132,9 +132,9 @@ func TestSecondRepairIsNotRolledBack(t *testing.T) {
 func TestSecondRepairIsDeclined(t *testing.T) {
 	var declined Run
 	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {
-		w.locked(func() { w.sites["city-a"].kept = true })
+		w.locked(func() { w.sites["city-a"].Kept = true })
 		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State == Paused })
-		w.locked(func() { w.sites["city-a"].kept = false })
+		w.locked(func() { w.sites["city-a"].Kept = false })
 		run := w.follow(ctx, Request{Kind: Failover}, func(Run) bool { return true })
 		run = w.await(ctx, run.ID, func(r Run) bool { return r.Question != nil })
 		if err := w.console().Command(ctx, Command{Run: run.ID, Action: "abort", Question: run.Question, Author: "ann"}); err != nil {
@@ -164,10 +164,10 @@ func TestAdviceForReplicasRestoresNothing(t *testing.T) {
 func TestCheckOfRepair(t *testing.T) {
 	for want, change := range map[string]func(*world, *Request){
 		"orders at city-a accepts no writes (primary, but the server runs and answers": func(w *world, _ *Request) {
-			w.sites["city-a"].refusal = &database.Error{Fault: database.Refused, Err: io.EOF}
+			w.sites["city-a"].Refusal = &database.Error{Fault: database.Refused, Err: io.EOF}
 		},
 		"obstacle: orders at city-a: Patroni controls it": func(w *world, _ *Request) {
-			w.sites["city-a"].obstacles = []words.Obstacle{words.NewObstacle("Patroni controls it", "stop it").VitalIf(true)}
+			w.sites["city-a"].Obstacles = []words.Obstacle{words.NewObstacle("Patroni controls it", "stop it").VitalIf(true)}
 		},
 		"orders gets the accounts and passwords of that time": func(w *world, q *Request) { q.At = w.second(1) },
 		"orders at remote accepts no writes": func(w *world, _ *Request) {
@@ -204,7 +204,7 @@ func TestAbortedRepairOfDeadServer(t *testing.T) {
 	var run Run
 	w := simulate(t, schedule{engine: database.PostgreSQL}, inPlace(withSpare), func(ctx context.Context, w *world) {
 		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State == Done }) // records the primary
-		w.locked(func() { w.vault.takes = time.Hour; w.sites["city-a"].shutDown(time.Now().Add(time.Hour)) })
+		w.locked(func() { w.vault.takes = time.Hour; w.sites["city-a"].ShutDown(time.Now().Add(time.Hour)) })
 		run = w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepSync })
 		if err := w.console().Command(ctx, Command{Run: run.ID, Action: "abort", Author: "ann"}); err != nil {
 			t.Error(err)
@@ -228,11 +228,11 @@ func TestStaleLog(t *testing.T) {
 		"both stopped together": {first: lose},
 		"accepted":              {first: stall, q: Request{DataLoss: true}},
 		"the replica has more": {
-			first: func(w *world) { w.sites["remote"].startsAt = time.Now() },
+			first: func(w *world) { w.sites["remote"].StartsAt = time.Now() },
 			then: func(w *world) {
 				w.vault.states["orders"], w.vault.stalled = w.vault.states["orders"][:len(w.vault.states["orders"])-int(20*time.Second/tick)], true
 				w.vault.pending = storedState{}
-				w.sites["remote"].shutDown(time.Now().Add(time.Hour))
+				w.sites["remote"].ShutDown(time.Now().Add(time.Hour))
 			},
 			refused: true,
 		},

@@ -2,7 +2,6 @@ package plan
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"time"
 
@@ -12,36 +11,9 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-func (c *session) Review(ctx context.Context) (found database.Review, err error) {
-	err = c.command(ctx, "", func() error { found = c.s.review; return nil })
-	return found, err
-}
-
-func (c *session) Events(ctx context.Context) (found database.Events, err error) {
-	err = c.command(ctx, "", func() error { found = c.s.events; return nil })
-	return found, err
-}
-
-func (c *session) AdoptEvent(ctx context.Context, name string, enabled bool) error {
-	return c.change(ctx, "adopt", func(_ *world, s *site) error {
-		e := &s.events
-		e.Replicated = slices.DeleteFunc(slices.Clone(e.Replicated), func(n string) bool { return n == name })
-		if enabled {
-			e.Enabled = append(e.Enabled, name)
-		} else {
-			e.Disabled = append(e.Disabled, name)
-		}
-		return nil
-	})
-}
-
-func (c *session) NoteEvents(ctx context.Context, states map[string]bool) error {
-	return c.command(ctx, "", func() error { c.s.events.Noted = states; return nil })
-}
-
 func withEvents(w *world) {
-	w.sites["city-a"].events = database.Events{Scheduler: true, Enabled: []string{"bill"}, Disabled: []string{"purge"}}
-	w.sites["remote"].events = database.Events{Scheduler: true, Replicated: []string{"bill", "purge"}}
+	w.sites["city-a"].Events = database.Events{Scheduler: true, Enabled: []string{"bill"}, Disabled: []string{"purge"}}
+	w.sites["remote"].Events = database.Events{Scheduler: true, Replicated: []string{"bill", "purge"}}
 }
 
 // TestReview checks that later harm stops a switchover, but not a failover.
@@ -50,9 +22,9 @@ func TestReview(t *testing.T) {
 	var texts []string
 	w := simulate(t, schedule{engine: database.MariaDB}, withEvents, func(ctx context.Context, w *world) {
 		w.locked(func() {
-			w.sites["city-a"].review.LeftBehind = []string{"tables", "slots"}
-			w.sites["remote"].review = database.Review{Obstacles: []words.Obstacle{words.NewObstacle("read_only", "remove it")}, LeftBehind: []string{"tables"}}
-			w.sites["remote"].events.Scheduler = false
+			w.sites["city-a"].Review.LeftBehind = []string{"tables", "slots"}
+			w.sites["remote"].Review = database.Review{Obstacles: []words.Obstacle{words.NewObstacle("read_only", "remove it")}, LeftBehind: []string{"tables"}}
+			w.sites["remote"].Events.Scheduler = false
 		})
 		planned, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
 		w.locked(func() { w.switchOff("city-a") })
@@ -73,7 +45,7 @@ func TestReview(t *testing.T) {
 func TestEventsMove(t *testing.T) {
 	w := simulate(t, schedule{engine: database.MariaDB}, withEvents, func(ctx context.Context, w *world) { w.execute(ctx, Request{Kind: Switchover}) })
 	want := database.Events{Scheduler: true, Enabled: []string{"bill"}, Disabled: []string{"purge"}, Replicated: []string{}}
-	if diff := cmp.Diff(want, w.sites["remote"].events); diff != "" {
+	if diff := cmp.Diff(want, w.sites["remote"].Events); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
@@ -85,18 +57,18 @@ func TestEventsMoveWithoutSource(t *testing.T) {
 	}
 	var texts []string
 	w := simulate(t, schedule{engine: database.MariaDB}, func(w *world) {
-		w.sites["city-a"].events = database.Events{Scheduler: true, Enabled: []string{"bill", "mail"}, Disabled: []string{"purge"}, Versions: versions("m1")}
-		w.sites["remote"].events = database.Events{Scheduler: true, Replicated: []string{"bill", "mail", "purge"}, Versions: versions("m1")}
+		w.sites["city-a"].Events = database.Events{Scheduler: true, Enabled: []string{"bill", "mail"}, Disabled: []string{"purge"}, Versions: versions("m1")}
+		w.sites["remote"].Events = database.Events{Scheduler: true, Replicated: []string{"bill", "mail", "purge"}, Versions: versions("m1")}
 	}, func(ctx context.Context, w *world) {
 		time.Sleep(errantInterval + tick)
 		w.locked(func() {
-			w.sites["remote"].events.Versions = versions("m2")
+			w.sites["remote"].Events.Versions = versions("m2")
 			w.switchOff("city-a")
 		})
 		time.Sleep(voteExpiry + tick)
 		texts = recordTexts(w.execute(ctx, Request{Kind: Failover}))
 	})
-	e := w.sites["remote"].events
+	e := w.sites["remote"].Events
 	if diff := cmp.Diff([][]string{{"bill"}, {"purge"}, {"mail"}}, [][]string{e.Enabled, e.Disabled, e.Replicated}); diff != "" {
 		t.Errorf("enabled, disabled and replicated events (-want +got):\n%s", diff)
 	}

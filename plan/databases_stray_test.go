@@ -29,9 +29,9 @@ func TestWritePassesFence(t *testing.T) {
 			w.running.Go(func() {
 				for done := false; !done && sleep(ctx, tick/5); {
 					w.locked(func() {
-						if done = w.sites["remote"].writable(); done {
-							lost = len(w.written)
-							w.commit(source.server, true)
+						if done = w.sites["remote"].Writable(); done {
+							lost = len(w.Written)
+							w.Commit(source.id, true)
 						}
 					})
 				}
@@ -39,11 +39,11 @@ func TestWritePassesFence(t *testing.T) {
 			run := w.execute(ctx, Request{Kind: Switchover})
 			texts = append(recordTexts(run), alarmTexts(ctx, w, policy.AlarmLostTransactions)...)
 			w.locked(func() {
-				if !slices.Contains(source.log, lost) || source.writable() || len(run.Stray) != 1 {
+				if !slices.Contains(source.Log, lost) || source.Writable() || len(run.Stray) != 1 {
 					t.Errorf("%s: found the losses %v, expected that city-a is fenced and keeps its transaction", engine, run.Stray)
 				}
 			})
-			w.locked(func() { source.shutDown(time.Now().Add(5 * time.Second)) })
+			w.locked(func() { source.ShutDown(time.Now().Add(5 * time.Second)) })
 			f, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Failback})
 			texts = append(texts, f.Obstacles...)
 			time.Sleep(10 * time.Second)
@@ -52,7 +52,7 @@ func TestWritePassesFence(t *testing.T) {
 				t.Errorf("%s: found the alarms %q after the repair", engine, left)
 			}
 			w.locked(func() {
-				if source.source != "remote" {
+				if source.Source != "remote" {
 					t.Errorf("%s: city-a is no replica after the repair", engine)
 				}
 			})
@@ -66,7 +66,7 @@ func TestWritePassesFence(t *testing.T) {
 func TestErrantTransaction(t *testing.T) {
 	var texts []string
 	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		w.locked(func() { w.sites["remote"].errant = true })
+		w.locked(func() { w.sites["remote"].Errant = true })
 		time.Sleep(errantInterval)
 		f, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
 		texts = f.Obstacles
@@ -76,7 +76,7 @@ func TestErrantTransaction(t *testing.T) {
 		if f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Failover, DataLoss: true}); len(f.Obstacles) > 0 {
 			t.Errorf("found the obstacles %q, expected none in a failover", f.Obstacles)
 		}
-		w.locked(func() { w.sites["remote"].errant = false })
+		w.locked(func() { w.sites["remote"].Errant = false })
 		time.Sleep(errantInterval)
 		if found := alarmTexts(ctx, w, policy.AlarmErrantTransactions); len(found) > 0 {
 			t.Errorf("found the alarms %q after the repair", found)
@@ -92,7 +92,7 @@ func TestErrantTransactionDuringProtect(t *testing.T) {
 	w := simulate(t, schedule{engine: database.MariaDB, faults: []fault{stop}}, nil, func(ctx context.Context, w *world) {
 		w.running.Go(func() {
 			time.Sleep(errantInterval / 2)
-			w.locked(func() { w.sites["city-b"].errant = true })
+			w.locked(func() { w.sites["city-b"].Errant = true })
 			time.Sleep(errantInterval)
 			texts = alarmTexts(ctx, w, policy.AlarmErrantTransactions)
 		})

@@ -263,7 +263,7 @@ func (r *datasets) checkReversed(ctx context.Context) Condition {
 			reasons = append(reasons, fmt.Sprintf("%s is copied from %s", d.Name, source))
 		}
 	}
-	return unmet(reasons, "", promotion)
+	return unmet(reasons, "", promoteChange)
 }
 
 // checkPromoted lets a rescue continue without a store that fails.

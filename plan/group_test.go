@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
@@ -93,10 +94,10 @@ func (w *town) boot(cfg Config, changes ...func(*Cluster)) {
 	}, slog.New(slog.DiscardHandler))
 	w.host = host{
 		dial: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused") }, executable: w.fails,
-		exec: func(p bounded.Program, _ context.Context) (string, error) {
+		Host: replicaset.Host{Exec: func(p bounded.Program, _ context.Context) (string, error) {
 			w.locked(func() { w.started = append(w.started, strings.TrimPrefix(p.Argv[0], "start-")) })
 			return "", nil
-		},
+		}},
 	}
 	for _, change := range changes {
 		change(&w.cluster)

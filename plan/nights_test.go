@@ -70,7 +70,7 @@ func TestEvidence(t *testing.T) {
 				time.Sleep(voteExpiry + tick)
 			}
 			for _, text := range recordTexts(w.execute(ctx, Request{Kind: kind})) {
-				got = append(got, regexp.MustCompile(`up to \d+`).ReplaceAllString(text, "up to N"))
+				got = append(got, regexp.MustCompile(`up to [0-9:/A-F-]+`).ReplaceAllString(text, "up to N"))
 			}
 		})
 		w.expect(t, nil)
@@ -113,7 +113,7 @@ func TestInterruptedRebuild(t *testing.T) {
 		w.running.Go(func() {
 			for stopped := false; !stopped && sleep(ctx, time.Second); {
 				w.locked(func() {
-					if stopped = !w.sites["city-a"].up(); stopped {
+					if stopped = !w.sites["city-a"].Up(); stopped {
 						w.nodes[2].downUntil = time.Now().Add(time.Hour)
 						w.nodes[2].crash()
 					}
@@ -269,7 +269,7 @@ func TestSearchIsRecorded(t *testing.T) {
 				if byHand {
 					w.running.Go(func() {
 						time.Sleep(15 * time.Second)
-						w.locked(func() { w.sites["city-a"].source = "remote" })
+						w.locked(func() { w.sites["city-a"].Source = "remote" })
 					})
 				}
 				run = w.execute(ctx, Request{Kind: Switchover})
@@ -286,7 +286,7 @@ func TestSearchIsRecorded(t *testing.T) {
 func TestFailoverToPromotedMember(t *testing.T) {
 	var advice string
 	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		w.locked(func() { w.sites["city-a"].fenced, w.sites["remote"].source, w.sites["remote"].fenced = true, "", false })
+		w.locked(func() { w.sites["city-a"].Fenced, w.sites["remote"].Source, w.sites["remote"].Fenced = true, "", false })
 		w.execute(ctx, Request{Kind: Failover})
 		advice = w.console().Promoted(ctx, "orders", []string{"city-a", "remote"})
 	})
@@ -297,7 +297,7 @@ func TestFailoverToPromotedMember(t *testing.T) {
 func TestRemedy(t *testing.T) {
 	var f Forecast
 	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		w.locked(func() { w.commit(w.sites["remote"].server, false) })
+		w.locked(func() { w.Commit("remote", false) })
 		f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
 	})
 	w.expect(t, f.Obstacles, "orders at remote: it has transactions that the primary lacks. It can't catch up from the log of city-a: run rebuild remote city-a")

@@ -33,7 +33,7 @@ func TestQuietPeriod(t *testing.T) {
 				stop := func() { stopped = time.Now(); w.stopServer("city-a", time.Hour) }
 				if tt.full {
 					w.locked(func() {
-						w.sites["city-a"].refusal, w.sites["city-a"].unmeasured = serverFull, time.Now().Add(-2*time.Minute)
+						w.sites["city-a"].Refusal, w.sites["city-a"].Unmeasured = serverFull, time.Now().Add(-2*time.Minute)
 					})
 				}
 				if !tt.late {

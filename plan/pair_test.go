@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/databasetest"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
@@ -30,19 +31,23 @@ func pairNight(t *testing.T, engine database.Engine, faults []fault, night func(
 func (w *world) judgePair(primary policy.SiteID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	s, now := w.sites[primary], w.voters.register
-	if !s.writable() || !w.waits(s) || !w.confirms(s) || now.State != register.Free || now.Site != primary {
+	s, now := w.sites[primary], w.register()
+	if !s.Writable() || !w.inSync(primary) || now.State != register.Free || now.Site != primary {
 		w.violate("the pair is not in sync with the primary %s: %+v", primary, now)
 	}
-	for id, x := range w.written {
-		stated := slices.ContainsFunc(w.accepted, func(l policy.Loss) bool {
-			bounded := l.Known || l.Condition == policy.LossSourceFailed
-			return !x.at.Before(l.Since) && (!bounded || !x.at.After(l.Failed))
-		})
-		if _, has := slices.BinarySearch(s.log, id); x.acknowledged && !has && !stated {
-			w.violate("%s lacks the write at %s", primary, x.at.Sub(w.began))
+	for _, number := range w.Lacks(primary) {
+		if x := w.Written[number]; !w.stated(x) {
+			w.violate("%s lacks the write at %s", primary, x.At.Sub(w.began))
 		}
 	}
+}
+
+// stated reports whether the operator has accepted the loss of a write.
+func (w *world) stated(x databasetest.Write) bool {
+	return slices.ContainsFunc(w.accepted, func(l policy.Loss) bool {
+		bounded := l.Known || l.Condition == policy.LossSourceFailed
+		return !x.At.Before(l.Since) && (!bounded || !x.At.After(l.Failed))
+	})
 }
 
 // await returns the newest record of a run as soon as it matches, or after five minutes.
@@ -70,7 +75,7 @@ func (w *world) confirmed(ctx context.Context, q Request) Run {
 }
 
 func (w *world) stopServer(id policy.SiteID, d time.Duration) {
-	w.locked(func() { w.sites[id].shutDown(time.Now().Add(d)) })
+	w.locked(func() { w.sites[id].ShutDown(time.Now().Add(d)) })
 }
 
 // TestPairSwitchover goes there and back. It does not depend on the third member.
@@ -103,7 +108,7 @@ func TestPairRequestsAreChecked(t *testing.T) {
 		try(within(Failback, "city-b"))
 		try(Request{Kind: Failover, Database: "orders", Site: "city-b"})
 		try(within(Switchover, "city-a"))
-		w.locked(func() { w.voters.register.State = register.Unknown })
+		w.locked(func() { w.setRegister(register.Unknown) })
 		try(within(Switchover, "city-b"))
 		w.execute(ctx, Request{Kind: Switchover})
 		try(within(Failover, "city-b"))
@@ -155,7 +160,7 @@ func TestPairFailover(t *testing.T) {
 			w.stopServer("city-b", 10*time.Second)
 			time.Sleep(9 * time.Second)
 			w.stopServer("remote", 0)
-			w.locked(func() { w.sites["remote"].source = "city-b"; w.sites["remote"].log = w.sites["city-b"].log })
+			w.locked(func() { w.sites["remote"].Source = "city-b"; w.sites["remote"].Log = w.sites["city-b"].Log })
 		}, allSites[:1], true, []string{"The time at which the primary failed is unknown", "Real data loss: orders at city-a has transactions that city-b lacks"}},
 		{"the voters have no majority", func(*world) {}, []policy.SiteID{"city-a", "remote"}, true, []string{"Real data loss: none"}},
 	} {
@@ -176,7 +181,7 @@ func TestPairFailover(t *testing.T) {
 				}
 				time.Sleep(2 * time.Second)
 				var claimed bool
-				w.locked(func() { claimed = w.voters.register.Site == "city-b" })
+				w.locked(func() { claimed = w.register().Site == "city-b" })
 				if held := w.console().Holds(ctx, "orders"); held == claimed || claimed != (len(tt.off) == 1) {
 					t.Errorf("the register names city-b: %t; claims are forbidden: %t", claimed, held)
 				}
@@ -198,7 +203,7 @@ func TestFailoverToReplacedPrimary(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		f, _ := w.console().DryRun(ctx, within(Failover, "city-a"))
 		return f.Steps[0].Now.Question.Consequences()
-	}, "the failover takes effect at 00:01:15 at the earliest", "orders: all changes made at city-b since 2000-01-01 00:00:03")
+	}, "the failover takes effect at 00:01:16 at the earliest", "orders: all changes made at city-b since 2000-01-01 00:00:04")
 }
 
 // TestAutomaticFailoverDuringPlan loses the primary before the fence of a switchover, during its fence,
@@ -308,7 +313,7 @@ func TestSwitchoverLosesItsOwner(t *testing.T) {
 				run, _ := w.console().Start(ctx, within(Switchover, "city-b"))
 				time.Sleep(pairRollbackAfter)
 				w.locked(func() {
-					if !w.sites[tt.primary].writable() {
+					if !w.sites[tt.primary].Writable() {
 						w.violate("%s accepts no writes", tt.primary)
 					}
 				})
@@ -327,7 +332,7 @@ func TestSwitchoverYieldsToTheClaimOfItsSource(t *testing.T) {
 	pairNight(t, database.PostgreSQL, slow, func(ctx context.Context, w *world) []string {
 		run, _ := w.console().Start(ctx, within(Switchover, "city-b"))
 		time.Sleep(2 * time.Second)
-		w.locked(func() { w.voters.register.State = register.Claimed })
+		w.locked(func() { w.setRegister(register.Claimed) })
 		run = w.await(ctx, run.ID, ended)
 		time.Sleep(2 * time.Second)
 		w.judgePair("city-a")

@@ -33,7 +33,7 @@ func TestOnlyVitalObstaclesStopARescue(t *testing.T) {
 	inRescue(t, func(ctx context.Context, w *world, x *execution) {
 		owner := words.NewObstacle("privilege missing", "run GRANT reports")
 		for _, vital := range []bool{false, true} {
-			w.locked(func() { w.sites["remote"].review.Obstacles = []words.Obstacle{owner.VitalIf(vital)} })
+			w.locked(func() { w.sites["remote"].Review.Obstacles = []words.Obstacle{owner.VitalIf(vital)} })
 			c := x.step(StepCheck).check(ctx)
 			const text = "orders at remote: privilege missing: run GRANT reports"
 			warns := c.Question != nil && slices.Contains(c.Question.Consequences(), "Warning: "+text)

@@ -45,7 +45,7 @@ func (q queue) action(s Step) *action {
 			return Condition{Met: set(source, true, "reopen")(ctx) == nil}
 		}}
 	case StepPromote:
-		return &action{objects: []string{"mail"}, check: is(q.run.To, true, promotion), apply: set(q.run.To, true, "open")}
+		return &action{objects: []string{"mail"}, check: is(q.run.To, true, promoteChange), apply: set(q.run.To, true, "open")}
 	}
 	return nil
 }

@@ -101,7 +101,7 @@ func (r *restores) checkInstalled(ctx context.Context) Condition {
 				return c
 			}
 		}
-		return Condition{Text: "the restored data is not in its place", Change: promotion}
+		return Condition{Text: "the restored data is not in its place", Change: promoteChange}
 	}
 	c, all := r.reached(ctx, restorer.Installed)
 	var former []string

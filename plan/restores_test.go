@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/databasetest"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/bounded"
@@ -34,7 +35,7 @@ func (w *world) restore(ctx context.Context, q Request) Run {
 	run := w.execute(ctx, q)
 	time.Sleep(time.Second) // places remove their prepared data
 	w.locked(func() {
-		if w.judgeUploads(run); len(w.plan.Databases) > 0 && w.sites[before].up() && w.sites[run.To].up() {
+		if w.judgeUploads(run); len(w.plan.Databases) > 0 && w.sites[before].Up() && w.sites[run.To].Up() {
 			w.judge(run, before)
 		}
 	})
@@ -55,8 +56,8 @@ func TestRepair(t *testing.T) {
 				texts = append(run.Confirmed[0].Consequences(), recordTexts(run)...)
 			}
 			w.locked(func() {
-				for _, id := range w.sites["city-a"].log {
-					if x := w.written[id].at; !at.IsZero() && x.After(at) && x.Before(run.Started) {
+				for _, id := range w.sites["city-a"].Log {
+					if x := w.Written[id].At; !at.IsZero() && x.After(at) && x.Before(run.Started) {
 						w.violate("the restore to %s has the write of %s", at, x)
 					}
 				}
@@ -242,7 +243,7 @@ func TestRestoreAfterReturnByHand(t *testing.T) {
 
 func TestRestoreOrPromote(t *testing.T) {
 	const restored, promoted = "Restored at remote from recovery points: orders, uploads. Promoted: photos.", "Restored at remote from recovery points: uploads. Promoted: orders, photos."
-	replica := func(w *world) { w.sites["remote"].startsAt = time.Now() }
+	replica := func(w *world) { w.sites["remote"].StartsAt = time.Now() }
 	for name, tt := range map[string]struct {
 		before, then func(*world)
 		at           int
@@ -252,9 +253,9 @@ func TestRestoreOrPromote(t *testing.T) {
 		"a replica":         {before: replica, want: promoted},
 		"an earlier time":   {before: replica, at: 2, want: restored},
 		"a lost primary":    {before: replica, then: func(w *world) { w.switchOff("city-a") }, want: promoted},
-		"a broken replica":  {before: replica, then: func(w *world) { w.commit(w.sites["remote"].server, false) }, want: restored},
-		"an empty database": {before: func(w *world) { *w.sites["remote"].server = server{fenced: true} }, want: restored},
-		"promoted by hand":  {before: replica, then: func(w *world) { *w.sites["remote"].server = server{unfenced: true} }, want: promoted},
+		"a broken replica":  {before: replica, then: func(w *world) { w.Commit("remote", false) }, want: restored},
+		"an empty database": {before: func(w *world) { *w.sites["remote"].Server = databasetest.Server{Fenced: true} }, want: restored},
+		"promoted by hand":  {before: replica, then: func(w *world) { *w.sites["remote"].Server = databasetest.Server{Unfenced: true} }, want: promoted},
 		"a blind node":      {before: replica, then: func(w *world) { w.nodes[0].blindUntil = time.Now().Add(time.Hour) }, want: promoted},
 	} {
 		simulate(t, schedule{engine: database.MariaDB}, withDatabase, func(ctx context.Context, w *world) {

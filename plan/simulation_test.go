@@ -131,6 +131,9 @@ func (w *world) trigger(p *process, call string) {
 		if until.After(w.quietFrom) {
 			w.quietFrom = until
 		}
+		if slices.Contains([]string{"cut", "isolate"}, f.effect) && until.After(w.lastCut) {
+			w.lastCut = until
+		}
 		switch f.effect {
 		case "freeze":
 			p.frozenUntil = until
@@ -146,11 +149,15 @@ func (w *world) trigger(p *process, call string) {
 		case "isolate":
 			at.cutUntil = until
 		case "restart":
-			if at.up() {
-				at.shutDown(until)
+			if at.Up() {
+				at.ShutDown(until)
 			}
 		case "stall":
-			at.stallsUntil = until
+			at.StallsUntil = until
+		case "pass the fence":
+			if at.Up() && at.Source == "" && at.Fenced && w.lastRun.State == Running && !w.lastRun.Promoting.IsZero() && w.lastRun.Moved.IsZero() {
+				w.Commit(at.id, true)
+			}
 		case "abort":
 			w.running.Go(func() { w.abortAfter(f.length) })
 		}
@@ -176,6 +183,7 @@ func (w *world) delay(call string) time.Duration {
 func (w *world) noteRecord(p *process, e policy.Entry, everywhere bool) {
 	by, r := p.Name, Run{}
 	if e.Kind == policy.KindRun && json.Unmarshal(e.Value, &r) == nil {
+		w.lastRun = r
 		w.logf("%s: %s %s, term %d: %s at %s: %s", by, r.Kind, r.ID, r.Term, r.State, r.Step, r.Problem)
 	} else {
 		w.logf("%s: %s %s", by, e.Kind, e.Value)
@@ -223,19 +231,27 @@ func (w *world) abortAfter(d time.Duration) {
 }
 
 // execute starts a run as soon as that is possible, and attends it to its end.
-func (w *world) execute(ctx context.Context, q Request) (run Run) {
+func (w *world) execute(ctx context.Context, q Request) Run {
 	if q.Author, q.Reason = "ann", "a drill"; q.Database == "" {
 		q.Plan = "p"
 	}
-	var err error
-	for end := time.Now().Add(10 * time.Minute); !past(end) && !w.failed(); time.Sleep(time.Second) {
-		r := w.console()
-		if run.ID == "" {
-			if run, err = w.start(ctx, r, q); err != nil {
-				run.ID = ""
-			}
-			continue
+	for end := time.Now().Add(10 * time.Minute); ; time.Sleep(time.Second) {
+		run, err := w.start(ctx, w.console(), q)
+		if err == nil {
+			return w.attendToEnd(ctx, run)
 		}
+		if past(end) || w.failed() {
+			w.locked(func() { w.violate("%s does not start: %v", q.Kind, err) })
+			return Run{}
+		}
+	}
+}
+
+// attendToEnd returns the last record of a run.
+func (w *world) attendToEnd(ctx context.Context, run Run) Run {
+	for end := time.Now().Add(10 * time.Minute); !past(end) && !w.failed(); {
+		time.Sleep(time.Second)
+		r := w.console()
 		if runs, _ := r.RunsAndRequests(ctx); slices.ContainsFunc(runs, func(x Run) bool { return x.ID == run.ID }) {
 			run, _ = records{runs: runs}.find(run.ID)
 			w.attend(ctx, r, run)
@@ -244,7 +260,7 @@ func (w *world) execute(ctx context.Context, q Request) (run Run) {
 			return run
 		}
 	}
-	w.locked(func() { w.violate("%s does not end: %s at %s: %s %v", q.Kind, run.State, run.Step, run.Problem, err) })
+	w.locked(func() { w.violate("%s does not end: %s at %s: %s", run.Kind, run.State, run.Step, run.Problem) })
 	return run
 }
 
@@ -295,8 +311,8 @@ func (w *world) switchOff(id policy.SiteID) {
 		return
 	}
 	w.logf("%s is switched off", id)
-	s.off, s.unfenced = time.Now(), s.source == "" && !s.fenced
-	s.shutDown(time.Now())
+	s.off, s.Unfenced = time.Now(), s.Source == "" && !s.Fenced
+	s.ShutDown(time.Now())
 	for _, n := range w.nodes {
 		if n.Site == id {
 			n.crash()
@@ -338,10 +354,10 @@ func (w *world) judge(run Run, before policy.SiteID) (protected bool) {
 	protected = true
 	for _, id := range allSites {
 		s := w.sites[id]
-		if s.writable() != (id == expected) {
-			w.violate("the %s is %s, but %s accepts writes: %t", run.Kind, run.State, id, s.writable())
+		if s.Writable() != (id == expected) {
+			w.violate("the %s is %s, but %s accepts writes: %t", run.Kind, run.State, id, s.Writable())
 		}
-		protected = protected && (id == expected || s.source == expected && w.replicationFault(s) == "")
+		protected = protected && (id == expected || s.Source == expected && w.ReplicationFault(id) == "")
 	}
 	if w.answer != expected || w.files.source != expected {
 		w.violate("the %s is %s, but DNS answers with %s, and files are copied from %s", run.Kind, run.State, w.answer, w.files.source)
@@ -349,16 +365,16 @@ func (w *world) judge(run Run, before policy.SiteID) (protected bool) {
 	if run.State == Done && !protected {
 		w.violate("the %s is done, but not all members are replicas of %s", run.Kind, expected)
 	}
-	for id, x := range w.written {
-		_, has := slices.BinarySearch(w.sites[expected].log, id)
+	for id, x := range w.Written {
+		_, has := slices.BinarySearch(w.sites[expected].Log, id)
 		stated := slices.ContainsFunc(w.accepted, func(l policy.Loss) bool {
 			if l.Rest != nil && slices.Contains(run.CaughtUp, Instance{l.Object, l.Donor}) {
 				l = *l.Rest
 			}
-			return l.Object == "orders" && !x.at.Before(l.Since) && (!l.Known || l.AtMost > 0)
+			return l.Object == "orders" && !x.At.Before(l.Since) && (!l.Known || l.AtMost > 0)
 		})
-		if x.acknowledged && !has && !stated {
-			w.violate("the %s is %s, but %s lacks the write at %s", run.Kind, run.State, expected, x.at.Sub(w.began))
+		if x.Acknowledged && !has && !stated {
+			w.violate("the %s is %s, but %s lacks the write at %s", run.Kind, run.State, expected, x.At.Sub(w.began))
 		}
 	}
 	return protected
@@ -374,7 +390,7 @@ func simulate(t *testing.T, s schedule, prepare func(*world), night func(context
 		ctx, stop := context.WithCancel(t.Context())
 		w.running.Go(func() { w.run(ctx) })
 		if s.pair {
-			w.running.Go(func() { w.vote(ctx) })
+			time.Sleep(time.Second) // until the voters have seen the pair in sync
 		}
 		time.Sleep(time.Second + tick/2) // the operator acts between two writes
 		night(ctx, w)

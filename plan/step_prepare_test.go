@@ -61,7 +61,7 @@ func TestNoFenceAfterLateObstacle(t *testing.T) {
 			t.Error(err)
 		}
 		time.Sleep(3 * time.Second)
-		w.locked(func() { w.sites["remote"].errant = true })
+		w.locked(func() { w.sites["remote"].Errant = true })
 		time.Sleep(10 * time.Second)
 		runs, _ := w.console().Runs(ctx)
 		run = runs[0]
@@ -94,7 +94,7 @@ func TestDryRunSeesRebuild(t *testing.T) {
 		back := Request{Plan: "p", Kind: Failback, Reason: "r"}
 		w.running.Go(func() {
 			for stopped := false; !stopped && sleep(ctx, time.Second); {
-				w.locked(func() { stopped = !w.sites["city-a"].up() })
+				w.locked(func() { stopped = !w.sites["city-a"].Up() })
 			}
 			time.Sleep(2 * tick)
 			during, _ = w.console().DryRun(ctx, back)

@@ -8,8 +8,8 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// promotion is the change of all resources in the step promote.
-const promotion = "promote (no rollback from here on)"
+// promoteChange is the change of all resources in the step promote.
+const promoteChange = "promote (no rollback from here on)"
 
 // promoteStep makes the data at the target the original, which accepts writes.
 type promoteStep work

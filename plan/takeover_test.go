@@ -48,7 +48,7 @@ func TestSourceRollsBack(t *testing.T) {
 			w := simulate(t, schedule{engine: engine, faults: faults}, oneNodeAtTarget, func(ctx context.Context, w *world) {
 				w.unattended(ctx, w.plan.RollbackAfter+15*time.Second)
 				w.locked(func() {
-					if !w.sites["city-a"].writable() || w.calls["fence"] == 0 {
+					if !w.sites["city-a"].Writable() || w.calls["fence"] == 0 {
 						w.violate("found %d fences, expected a fence that has ended", w.calls["fence"])
 					}
 				})
@@ -75,7 +75,7 @@ func TestSourceStaysClosed(t *testing.T) {
 		w := simulate(t, schedule{engine: database.PostgreSQL, faults: faults}, oneNodeAtTarget, func(ctx context.Context, w *world) {
 			run = w.unattended(ctx, w.plan.RollbackAfter+20*time.Second)
 		})
-		if w.expect(t, nil); w.sites["city-a"].writable() || run.Owner != "edge-r1" {
+		if w.expect(t, nil); w.sites["city-a"].Writable() || run.Owner != "edge-r1" {
 			t.Errorf("%s: found %q of %s, expected that city-a stays fenced", name, recordTexts(run), run.Owner)
 		}
 	}
@@ -144,7 +144,7 @@ func TestRollbackBesidePromotedMember(t *testing.T) {
 		w.unattended(ctx, 10*time.Second)
 		w.locked(func() {
 			remote := w.sites["remote"]
-			remote.source, remote.fenced, remote.refusal = "", false, serverFull
+			remote.Source, remote.Fenced, remote.Refusal = "", false, serverFull
 		})
 		time.Sleep(w.plan.RollbackAfter + evidenceInterval)
 		runs, _ := w.console().Runs(ctx)

@@ -65,7 +65,7 @@ func withRecords(t *testing.T, run, command, primary string) (programs [][]strin
 			}
 			time.Sleep(settleTime)
 		}
-		w.locked(func() { writable = w.sites["city-a"].writable() })
+		w.locked(func() { writable = w.sites["city-a"].Writable() })
 	})
 	return programs, writable
 }

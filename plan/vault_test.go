@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database/databasetest"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/restorer"
@@ -26,7 +27,7 @@ type vault struct {
 	// complete is the last order with a recovery point.
 	complete uint64
 
-	uploads   map[policy.SiteID]txLog
+	uploads   map[policy.SiteID]databasetest.Log
 	uploaded  []time.Time // by number of the file
 	places    []*simulatedPlace
 	takes     time.Duration // to prepare data
@@ -37,7 +38,7 @@ type vault struct {
 
 type storedState struct {
 	at   time.Time
-	data txLog
+	data databasetest.Log
 }
 
 // simulatedPlace has the rules that package restorer documents.
@@ -54,7 +55,7 @@ const pointInterval = 10 * time.Second
 // withVault gives the plan datasets with recovery points. With a database, remote has no server.
 // Without it, the plan has only files.
 func (w *world) withVault(database bool) {
-	v := &vault{states: map[string][]storedState{}, primary: "city-a", source: "city-a", uploads: map[policy.SiteID]txLog{}, takes: 5 * time.Second}
+	v := &vault{states: map[string][]storedState{}, primary: "city-a", source: "city-a", uploads: map[policy.SiteID]databasetest.Log{}, takes: 5 * time.Second}
 	places := []replication.RestorePlace{
 		{Node: "edge-a", Site: "city-a", Path: "/a", Stop: []string{"stop"}, Start: []string{"start"}},
 		{Node: "edge-r2", Site: "remote", Path: "/r", Stop: []string{"stop"}, Start: []string{"start"}},
@@ -65,7 +66,7 @@ func (w *world) withVault(database bool) {
 	w.vault, w.plan.Restorable = v, []replication.Dataset{dataset("uploads", nil)}
 	if database {
 		w.plan.Restorable = slices.Insert(w.plan.Restorable, 0, dataset("orders", &replication.Database{Name: "orders", Engine: w.engine}))
-		w.sites["remote"].shutDown(time.Now().Add(24 * time.Hour))
+		w.sites["remote"].ShutDown(time.Now().Add(24 * time.Hour))
 	} else {
 		w.plan.Databases = nil
 	}
@@ -105,15 +106,15 @@ func (w *world) backUp() {
 		v.states["uploads"], v.complete = append(points, storedState{time.Now(), v.uploads[v.source]}), v.ordered
 	}
 	for _, id := range allSites {
-		if s := w.sites[id]; s.writable() && !s.unfenced {
+		if s := w.sites[id]; s.Writable() && !s.Unfenced {
 			v.primary = id
 		}
 	}
 	if !v.pending.at.IsZero() {
 		v.states["orders"] = append(v.states["orders"], v.pending)
 	}
-	if v.pending = (storedState{}); w.sites[v.primary].up() && !v.stalled {
-		v.pending = storedState{time.Now(), w.sites[v.primary].log}
+	if v.pending = (storedState{}); w.sites[v.primary].Up() && !v.stalled {
+		v.pending = storedState{time.Now(), w.sites[v.primary].Log}
 	}
 	for _, p := range v.places {
 		if p.node.awake() {
@@ -160,8 +161,8 @@ func (w *world) work(p *simulatedPlace) {
 	case now.Phase == restorer.Prepared && !now.Choice.Equal(task.Choice):
 		p.Task = nil
 	case now.Phase == restorer.Prepared && task.Install:
-		if now.Phase = restorer.Installing; p.Dataset == "orders" && !w.sites[policy.SiteID(p.Site)].kept {
-			w.sites[policy.SiteID(p.Site)].shutDown(time.Now().Add(24 * time.Hour))
+		if now.Phase = restorer.Installing; p.Dataset == "orders" && !w.sites[policy.SiteID(p.Site)].Kept {
+			w.sites[policy.SiteID(p.Site)].ShutDown(time.Now().Add(24 * time.Hour))
 		}
 	}
 }
@@ -171,8 +172,8 @@ func (w *world) install(p *simulatedPlace) {
 	p.Task.Swapped = time.Now().Add(-time.Hour) // the clock of that host is behind
 	if p.Dataset != "orders" {
 		w.vault.uploads[at.id] = data
-	} else if !at.kept {
-		*at.server = server{log: data, fenced: true, boots: at.boots + 1, started: p.Task.Swapped}
+	} else if !at.Kept {
+		*at.Server = databasetest.Server{Log: data, Fenced: true, Boots: at.Boots + 1, Started: p.Task.Swapped}
 	}
 	p.Task.Phase, p.Task.Former = restorer.Installed, p.Path+".before-RUN"
 	p.installs++

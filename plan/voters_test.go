@@ -2,149 +2,151 @@ package plan
 
 import (
 	"context"
+	"errors"
+	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion"
 )
 
-// voters stand in for the package promotion: the real rules of the register, and the least that its
-// manager does. They respect the locks of the servers, and ask the runner like the manager.
+// voters has the surroundings of the real managers of promotions. Raft is a map with the real rules of the register.
 type voters struct {
-	pairs    []Database
-	register register.Register
-	manual   bool // they promote nothing, as after max_per_hour
+	pairs     []Database
+	registers map[string]register.Register // a change replaces the map
+	manual    bool                         // the managers promote nothing, because max_per_hour is reached
 }
 
+const maxPerHour = 10
+
+// formPair begins with a pair in sync.
 func (w *world) formPair(db *Database) {
-	db.Failover = &database.Failover{Pair: [2]policy.SiteID{"city-a", "city-b"}}
-	w.voters = voters{pairs: []Database{*db}, register: register.Register{State: register.Free, Site: "city-a"}}
-	w.voters.pairs[0].Members = []Member{{Site: "city-a"}, {Site: "city-b"}, {Site: "remote"}}
-	w.sites["city-a"].required = 1
+	db.Failover = &database.Failover{Pair: [2]policy.SiteID{"city-a", "city-b"}, After: 2 * time.Second, MaxPerHour: maxPerHour}
+	w.voters = voters{pairs: []Database{*db}, registers: map[string]register.Register{"orders": {State: register.Free, Site: "city-a"}}}
+	w.Set.Failover = db.Failover
+	a, b := w.Servers["city-a"], w.Servers["city-b"]
+	if a.Required, a.InPair, b.InPair = 1, true, true; w.engine.PromotesLate {
+		b.Required = 1
+	}
 }
 
-func (w *world) partner(s *site) *site { return w.sites[w.voters.pairs[0].Failover.Other(s.id)] }
+func (w *world) register() register.Register { return w.voters.registers["orders"] }
 
-func (w *world) waits(s *site) bool { return w.pair && s.required > 0 && w.partner(s) != nil }
+func (w *world) setRegister(state register.State) {
+	r := w.register()
+	r.State = state
+	w.voters.registers = map[string]register.Register{"orders": r}
+}
 
-// confirms reports whether a commit of a primary is acknowledged now.
-func (w *world) confirms(s *site) bool {
-	if !w.waits(s) {
-		return true
+// inSync reports whether the commits of a primary wait for a replica that works.
+func (w *world) inSync(primary policy.SiteID) bool {
+	replica := w.Set.Failover.Other(primary)
+	return w.Waits(primary) && w.Servers[replica].Source == primary && w.ReplicationFault(replica) == ""
+}
+
+// startVoter runs the manager of a process, connected as in internal/node.
+func (p *process) startVoter() {
+	cfg := promotion.Config{Node: p.Name, Databases: p.w.voters.pairs}
+	for _, n := range allNodes {
+		cfg.Voters = append(cfg.Voters, promotion.Voter(n))
 	}
-	replica := w.partner(s)
-	return replica.source == s.id && w.replicationFault(replica) == "" && past(replica.stallsUntil)
+	c := promotion.Cluster{
+		Registers: p, Host: p.runner.host.Host, Leader: p.leader, Send: p.send, State: p.state,
+		Held: p.runner.Holds, Keeps: p.runner.Keeps, Recorded: p.runner.Recorded, Promoted: p.promoted, Reports: p.reports,
+	}
+	switch p.w.without {
+	case withoutHolds:
+		c.Held = func(context.Context, string) bool { return false }
+	case withoutKeeps:
+		c.Keeps = func(context.Context, string, policy.SiteID) bool { return false }
+	}
+	p.manager = promotion.New(cfg, c, slog.New(slog.DiscardHandler))
+	p.w.running.Go(func() { _ = p.manager.Run(p.ctx) }) // it has no errors
 }
 
 func (n *node) hasMajority(w *world) bool {
-	return len(slices.DeleteFunc(slices.Clone(allSites), func(id policy.SiteID) bool {
-		return !slices.ContainsFunc(w.nodes, func(other *node) bool { return other.Site == id && other.awake() && n.reaches(other) })
-	})) >= 2
-}
-
-func (w *world) change(c register.Change) (err error) {
-	before := w.voters.register
-	if w.voters.register, err = before.Apply(c, register.Token{Index: before.Token.Index + 1}); c.Kind != register.Read {
-		w.logf("register: %+v: %v", c, err)
+	sites := 0
+	for _, id := range allSites {
+		if slices.ContainsFunc(w.nodes, func(other *node) bool { return other.Site == id && other.awake() && n.reaches(other) }) {
+			sites++
+		}
 	}
-	return err
+	return sites >= 2
 }
 
-func (p *process) commit(ctx context.Context, c register.Change) (now register.Register, err error) {
+func (p *process) leader() (leader policy.NodeID) {
+	_ = p.do("", func() error {
+		if p.hasMajority(p.w) {
+			leader = p.Name
+		}
+		return nil
+	})
+	return leader
+}
+
+// Get returns an old register while the node has no majority.
+func (p *process) Get(name string) (r register.Register) {
+	_ = p.do("", func() error {
+		if p.hasMajority(p.w) {
+			p.registers = p.w.voters.registers
+		}
+		r = p.registers[name]
+		return nil
+	})
+	return r
+}
+
+func (p *process) Commit(ctx context.Context, c register.Change) (now register.Register, err error) {
 	call := "claim"
-	if c.Kind == register.Read {
+	if c.Kind == register.Read || c.Kind == register.Release || c.Database != "orders" {
 		call = ""
 	}
-	err = p.do(call, func() error {
+	err = p.do(call, func() (err error) {
 		for !p.hasMajority(p.w) {
 			if !p.pause(ctx, tick) {
 				return ctx.Err()
 			}
 		}
-		err := p.w.change(c)
-		now = p.w.voters.register
+		all := maps.Clone(p.w.voters.registers)
+		before := all[c.Database]
+		if now, err = before.Apply(c, register.Token{Index: before.Token.Index + 1}); c.Kind != register.Read {
+			p.w.logf("%s: register: %+v: %v", p.Name, c, err)
+		}
+		all[c.Database], p.w.voters.registers = now, all
 		return err
 	})
 	return now, err
 }
 
-// vote repairs the pair until ctx ends.
-func (w *world) vote(ctx context.Context) {
-	for sleep(ctx, 2*tick) {
-		var p *process
-		w.locked(func() {
-			if i := slices.IndexFunc(w.nodes, func(n *node) bool { return n.awake() && n.hasMajority(w) }); i >= 0 {
-				p = w.nodes[i].process
-			}
-		})
-		if p == nil || p.runner.Holds(ctx, "orders") {
-			continue
+func (p *process) send(to policy.NodeID, message []byte) {
+	var receiver *promotion.Manager
+	_ = p.do("", func() error {
+		if n := p.w.nodes[slices.IndexFunc(allNodes, func(n Node) bool { return n.Name == to })]; p.w.connected(p.node, n) {
+			receiver = n.process.manager
 		}
-		if recorded, _ := p.runner.Recorded(ctx, "orders"); recorded == "remote" {
-			continue
-		}
-		kept := slices.DeleteFunc(slices.Clone(allSites), func(id policy.SiteID) bool { return !p.runner.Keeps(ctx, "orders", id) })
-		var promoted policy.SiteID
-		w.locked(func() { promoted = p.repairPair(kept) })
-		if promoted != "" {
-			_ = p.runner.RecordPromotion(ctx, "orders", promoted, time.Now()) // the node may have crashed
-		}
+		return nil
+	})
+	if receiver != nil {
+		receiver.Receive(p.Name, message)
 	}
 }
 
-// repairPair returns the site of the member that it has promoted, or "".
-func (p *process) repairPair(kept []policy.SiteID) policy.SiteID {
-	w, now := p.w, p.w.voters.register
-	primary := w.sites[now.Site]
-	replica := w.partner(primary)
-	usable := func(s *site) bool { return s.up() && p.reachesServer(s) && (s.lock == nil || !s.lock.alive()) }
-	lost := func(s *site) bool { return !s.up() && time.Since(s.stopped) >= 2*time.Second }
-	claim := func(s *site) bool {
-		if !usable(s) || w.change(register.Change{Kind: register.Claim, Site: s.id}) != nil {
-			return false
-		}
-		s.source, s.required, s.fenced, s.unfenced = "", 0, false, false
-		return true
-	}
-	switch {
-	case replica == nil || primary.source != "": // a run has not finished
-	case lost(primary):
-		if now.State == register.Free && !w.voters.manual && claim(replica) {
-			return replica.id
-		}
-	case (now.State == register.Free || w.waits(primary)) && lost(replica):
-		claim(primary)
-	case usable(primary):
-		for _, s := range []*site{replica, w.sites["remote"]} {
-			former := s.source == "" && (s.writable() || slices.Contains(kept, s.id))
-			if usable(s) && !former && (s.source != primary.id || !primary.log.Covers(s.log)) && (s != replica || now.State == register.Claimed) {
-				w.logf("the voters make %s a replica of %s", s.id, primary.id)
-				*s.server = server{log: primary.log, source: primary.id, fenced: true, boots: s.boots + 1, complete: time.Now()}
-			}
-		}
-		if now.State != register.Free && !replica.drained && usable(replica) && replica.source == primary.id && w.replicationFault(replica) == "" {
-			primary.required, replica.log = 1, primary.log
-			_ = w.change(register.Change{Kind: register.Release, Site: primary.id, Token: now.Token}) // the token is current
-		}
-	}
-	return ""
+func (p *process) promoted(ctx context.Context, r promotion.Report) error {
+	entry, err := r.Entry()
+	return errors.Join(err, p.publish(ctx, r.Database, r.To), p.store(ctx, entry, false), p.runner.RecordPromotion(ctx, r.Database, r.To, r.Claimed))
 }
 
-func (c *session) Pair(ctx context.Context) (database.PairState, error) {
-	return database.PairState{}, c.Ping(ctx)
+func (p *process) reports(_ context.Context, name string) (list []promotion.Report) {
+	_ = p.do("", func() error {
+		if p.w.voters.manual {
+			list = slices.Repeat([]promotion.Report{{Opened: time.Now()}}, maxPerHour)
+		}
+		list = append(list, promotion.Reports(slices.Collect(maps.Values(p.entries)), name)...)
+		return nil
+	})
+	return list
 }
-
-func (c *session) PromoteWaiting(ctx context.Context) error {
-	if err := c.WaitFor(ctx, database.State{}); err != nil {
-		return err
-	}
-	return c.Promote(ctx)
-}
-
-func (c *session) WaitFor(ctx context.Context, replica database.State) error {
-	return c.Protect(ctx, replica)
-}
-
-func (c *session) StopWaiting(ctx context.Context) error { return c.Protect(ctx) }

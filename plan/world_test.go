@@ -12,17 +12,20 @@ import (
 	"sync"
 	"time"
 
-	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/databasetest"
 	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The world of the simulation has three sites, each with a database server and a store, and four
-// nodes with a real Runner. Only the surroundings of the runners are simulated: this file has the
-// nodes and their network, servers_test.go the data.
+// nodes with a real Runner and, if the database has a pair, a real promotion.Manager. Only their surroundings
+// are simulated: this file has the nodes and their network, voters_test.go Raft, and servers_test.go the data.
 
 const (
 	tick       = 250 * time.Millisecond // between two writes of clients, and two exchanges of entries
@@ -47,16 +50,18 @@ type world struct {
 	// staleReads is the age of the entries when the loop of a runner gets them.
 	staleReads time.Duration
 
-	mu         sync.Mutex // guards the fields below, and all nodes and servers
-	nodes      []*node
-	sites      map[policy.SiteID]*site
-	answer     policy.SiteID // of DNS
-	files      files
-	written    []write
+	mu     sync.Mutex // guards the fields below, and all nodes and servers
+	nodes  []*node
+	sites  map[policy.SiteID]*site
+	answer policy.SiteID // of DNS
+	files  files
+	*databasetest.Set
 	accepted   []policy.Loss  // by the operator
 	calls      map[string]int // number of calls of each kind
 	stamps     uint32
 	quietFrom  time.Time // end of the last fault
+	lastCut    time.Time // end of the last fault of the network between nodes
+	lastRun    Run       // the record that was stored last
 	history    []string
 	violations []string
 
@@ -68,7 +73,7 @@ type world struct {
 }
 
 type site struct {
-	*server
+	*databasetest.Server
 	id           policy.SiteID
 	off          time.Time // start of a power failure; zero if the site has power
 	declaredLost bool
@@ -90,26 +95,30 @@ type node struct {
 	cutUntil               time.Time // it reaches no other node
 	blindUntil             time.Time // it reaches no server
 	otherAnswers           bool
+	registers              map[string]register.Register // its last copy
 }
 
 // process is one life of a node.
 type process struct {
 	*node
-	w      *world
-	runner *Runner
-	ctx    context.Context // of the runner's loop
-	stop   context.CancelFunc
+	w       *world
+	runner  *Runner
+	manager *promotion.Manager // nil without a pair
+	client  *databasetest.Client
+	ctx     context.Context // of the runner's loop
+	stop    context.CancelFunc
 }
 
 func newWorld(s schedule) *world {
 	w := &world{schedule: s, kinds: resourceKinds, began: time.Now(), sites: map[policy.SiteID]*site{}, answer: "city-a", calls: map[string]int{}}
 	db := Database{Name: "orders", Engine: s.engine, Rebuild: []string{"rebuild", "{site}"}, Synchronous: true}
 	photos := replication.Dataset{Name: "photos", Source: storeAt("city-a"), Targets: []replication.Location{storeAt("city-b"), storeAt("remote")}}
+	w.Set = databasetest.NewSet(s.engine, allSites...)
+	w.Linked, w.Logf, w.IgnoresLocks, w.files.source = w.linked, w.logf, s.without == withoutLock, "city-a"
 	for _, id := range allSites {
 		db.Members = append(db.Members, Member{Site: id})
-		w.sites[id] = &site{id: id, server: &server{source: "city-a", fenced: !s.engine.PromotesLate}, balancer: id != "remote"}
+		w.sites[id] = &site{id: id, Server: w.Servers[id], balancer: id != "remote"}
 	}
-	w.sites["city-a"].source, w.sites["city-a"].fenced, w.files.source = "", false, "city-a"
 	if s.pair {
 		w.formPair(&db)
 	}
@@ -133,6 +142,9 @@ func (w *world) run(ctx context.Context) {
 			if n.process == nil && past(n.downUntil) && w.sites[n.Site].off.IsZero() {
 				w.boot(ctx, n)
 			}
+		}
+		if p := w.nodes[int(time.Since(w.began)/tick)%len(w.nodes)].process; p != nil {
+			w.trigger(p, "tick")
 		}
 		w.exchange()
 		w.replicate()
@@ -162,12 +174,13 @@ func (w *world) boot(ctx context.Context, n *node) {
 	p := &process{node: n, w: w}
 	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}, Pairs: w.voters.pairs}, Cluster{
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
-		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Commit: p.commit,
+		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Commit: p.Commit,
 		Places:  w.reportedPlaces,
 		Guests:  w.reportedGuests,
 		Publish: p.publish,
 	}, slog.New(slog.DiscardHandler))
-	p.runner.host, p.runner.kinds = host{p.connect, p.dial, p.exec, w.executable}, w.kinds
+	p.client = p.newClient()
+	p.runner.host, p.runner.kinds = host{replicaset.Host{Connect: p.client.Connect, Exec: p.exec}, p.dial, w.executable}, w.kinds
 	for _, other := range w.nodes {
 		n.seen[other.Name] = time.Now().Add(-voteExpiry)
 	}
@@ -178,6 +191,9 @@ func (w *world) boot(ctx context.Context, n *node) {
 		run = func(ctx context.Context) error { return supervise.New(p.runner.log).Run(ctx, p.runner.Run) }
 	}
 	w.running.Go(func() { _ = run(p.ctx) }) // it has no errors
+	if w.pair {
+		p.startVoter()
+	}
 }
 
 func (n *node) crash() {
@@ -194,11 +210,16 @@ func (w *world) linked(a, b policy.SiteID) bool {
 	return a == b || past(w.sites[a].cutUntil) && past(w.sites[b].cutUntil)
 }
 
+// connected reports whether a message between two nodes arrives now.
+func (w *world) connected(a, b *node) bool {
+	return past(a.cutUntil) && past(b.cutUntil) && w.linked(a.Site, b.Site) && a.awake() && b.awake()
+}
+
 // exchange sends the entries of each node to the nodes that it reaches.
 func (w *world) exchange() {
 	for _, from := range w.nodes {
 		for _, to := range w.nodes {
-			if connected := past(from.cutUntil) && past(to.cutUntil) && w.linked(from.Site, to.Site); connected && from.awake() && to.awake() {
+			if w.connected(from, to) {
 				to.seen[from.Name] = time.Now()
 				for _, e := range from.entries {
 					if w.without != withoutPrimaryRecord || e.Kind != policy.KindPrimary {
@@ -322,7 +343,7 @@ func (p *process) dial(_ context.Context, _, address string) (net.Conn, error) {
 
 func (p *process) checkHealth(_ context.Context, _ policy.ServiceID, at policy.SiteID) error {
 	return p.do("verify", func() error {
-		if !p.w.sites[at].writable() && len(p.w.plan.Databases) > 0 || p.w.vault != nil && p.w.sites[at].paused {
+		if !p.w.sites[at].Writable() && len(p.w.plan.Databases) > 0 || p.w.vault != nil && p.w.sites[at].paused {
 			return errors.New("503 Service Unavailable")
 		}
 		return nil
@@ -373,10 +394,8 @@ func (p *process) exec(program bounded.Program, ctx context.Context) (string, er
 		case "start", "stop":
 			at.balancer = name == "start"
 		case "rebuild":
-			return p.rebuild(ctx, at, policy.SiteID(program.Argv[2]))
+			return p.client.Rebuild(ctx, program.Argv[1:])
 		}
 		return nil
 	})
 }
-
-var unreachableServer = &database.Error{Fault: database.Unreachable, Err: errors.New("no response in time")}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -31,6 +32,7 @@ type Registers interface {
 // Cluster has the functions of the node that promotions need. All of them may be called concurrently.
 type Cluster struct {
 	Registers
+	replicaset.Host
 	// Leader returns the leader of the Raft group, or "" if this node reaches none.
 	Leader func() policy.NodeID
 	// Send passes a message to the Manager of another voter. It never blocks, and can lose the message.

@@ -18,7 +18,6 @@ import (
 type Manager struct {
 	cluster      Cluster
 	log          *slog.Logger
-	access       func(database.Config) (dialer, procedures)
 	reconfigured chan struct{}
 
 	mu     sync.Mutex
@@ -28,10 +27,7 @@ type Manager struct {
 
 // New returns a manager that does nothing until Run.
 func New(cfg Config, c Cluster, log *slog.Logger) *Manager {
-	return &Manager{
-		cluster: c, log: log, cfg: cfg, reconfigured: make(chan struct{}, 1), owners: map[string]*owner{},
-		access: func(db database.Config) (dialer, procedures) { return dialMember(db), newPair(db, c.Registers, log) },
-	}
+	return &Manager{cluster: c, log: log, cfg: cfg, reconfigured: make(chan struct{}, 1), owners: map[string]*owner{}}
 }
 
 // Run works until ctx ends.
@@ -49,7 +45,6 @@ func (m *Manager) Run(ctx context.Context) error {
 				continue
 			}
 			o := newOwner(cfg, db, m.cluster, m.log.With("database", db.Name))
-			o.watcher.dial, o.procedures = m.access(db)
 			ctx, stop := context.WithCancel(ctx)
 			o.stop = stop
 			m.mu.Lock()

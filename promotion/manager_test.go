@@ -1,12 +1,15 @@
 package promotion
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/databasetest"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -17,7 +20,9 @@ func simulate(t *testing.T, name string, prepare, play func(*simulation)) {
 	})
 }
 
-func counting(w *simulation) { w.counts = true }
+var errFull = &database.Error{Fault: database.Refused, Err: errors.New("too many connections")}
+
+func counting(w *simulation) { w.useEngine(database.MariaDB) }
 
 // after makes a change, and lets time pass.
 func (w *simulation) after(d time.Duration, change func()) {
@@ -54,14 +59,22 @@ func (w *simulation) require(what string, holds func() bool) {
 
 func (w *simulation) repair() {
 	clear(w.cuts)
-	for _, s := range w.servers {
-		s.dead, s.frozen, s.full, s.diskStuck = false, false, false, false
+	for site, s := range w.servers {
+		s.Frozen, s.Refusal, s.DiskStuck, s.DiskFull = false, nil, false, false
+		w.set.Start(site)
 	}
 	for _, n := range w.nodes {
 		if n.stop == nil {
 			w.start(n)
 		}
 	}
+}
+
+// truncate gives a server the data from the start of the simulation.
+func (w *simulation) truncate(site policy.SiteID) {
+	old := *w.servers[site]
+	old.Log = old.Log[:2]
+	w.servers[site].Revert(old)
 }
 
 func (w *simulation) killNodes() {
@@ -78,15 +91,15 @@ func TestFaults(t *testing.T) {
 		cause Cause
 		gap   time.Duration
 	}{
-		{"primary's site dead", func(w *simulation) { w.cut(cityA, cityB, remote); w.kill(cityA); w.servers[cityA].dead = true }, NoReply, 2500 * time.Millisecond},
+		{"primary's site dead", func(w *simulation) { w.cut(cityA, cityB, remote); w.kill(cityA); w.stop(cityA) }, NoReply, 2500 * time.Millisecond},
 		{"primary's site isolated", func(w *simulation) { w.cut(cityA, cityB, remote) }, NoReply, 2500 * time.Millisecond},
-		{"primary killed", func(w *simulation) { w.servers[cityA].dead = true }, NoReply, 2500 * time.Millisecond},
-		{"primary frozen", func(w *simulation) { w.servers[cityA].frozen = true }, NoReply, 2500 * time.Millisecond},
-		{"primary can't flush", func(w *simulation) { w.servers[cityA].diskStuck = true }, NoFlush, 13 * time.Second},
-		{"primary's disk full", func(w *simulation) { s := w.servers[cityA]; s.diskStuck, s.diskFull, s.full = true, true, true }, NoFlush, 13 * time.Second},
-		{"primary lost its log", func(w *simulation) { s := w.servers[cityA]; s.log, s.confirmed = s.log[:2], 0 }, ReplicaAhead, 3 * time.Second},
-		{"replica dead", func(w *simulation) { w.servers[cityB].dead = true }, "", 2500 * time.Millisecond},
-		{"replica frozen", func(w *simulation) { w.servers[cityB].frozen = true }, "", 2500 * time.Millisecond},
+		{"primary killed", func(w *simulation) { w.stop(cityA) }, NoReply, 2500 * time.Millisecond},
+		{"primary frozen", func(w *simulation) { w.servers[cityA].Frozen = true }, NoReply, 2500 * time.Millisecond},
+		{"primary can't flush", func(w *simulation) { w.servers[cityA].DiskStuck = true }, NoFlush, 13 * time.Second},
+		{"primary's disk full", func(w *simulation) { s := w.servers[cityA]; s.DiskStuck, s.DiskFull, s.Refusal = true, true, errFull }, NoFlush, 13 * time.Second},
+		{"primary lost its log", func(w *simulation) { w.truncate(cityA) }, ReplicaAhead, 3 * time.Second},
+		{"replica dead", func(w *simulation) { w.stop(cityB) }, "", 2500 * time.Millisecond},
+		{"replica frozen", func(w *simulation) { w.servers[cityB].Frozen = true }, "", 2500 * time.Millisecond},
 		{"cut between the cities", func(w *simulation) { w.cut(cityA, cityB) }, "", 2500 * time.Millisecond},
 		{"cut before the leader", func(w *simulation) { w.leader = cityB; w.cut(cityA, cityB) }, "", 2500 * time.Millisecond},
 		{"all nodes killed", (*simulation).killNodes, "", none},
@@ -99,13 +112,11 @@ func TestFaults(t *testing.T) {
 		}, "", none},
 		{"all connections stalled", func(w *simulation) {
 			for _, n := range w.nodes {
-				for _, s := range n.sessions {
-					s.stalled = true
-				}
+				n.client.Stall()
 			}
 		}, "", none},
 		{"too many connections", func(w *simulation) {
-			w.servers[cityA].full = true
+			w.servers[cityA].Refusal = errFull
 			w.killNodes()
 			w.start(w.nodes[cityB])
 			w.start(w.nodes[remote])
@@ -133,7 +144,7 @@ func TestIdlePrimaryIsClaimedBeforeTheFirstCommit(t *testing.T) {
 	simulate(t, "replica frozen", counting, func(w *simulation) {
 		w.after(5*time.Second, func() { w.idle = true })
 		w.require("an idle pair is left alone", func() bool { return w.register.Token.Index == 1 })
-		w.after(5*time.Second, func() { w.servers[cityB].frozen = true })
+		w.after(5*time.Second, func() { w.servers[cityB].Frozen = true })
 		w.after(time.Second, func() { w.idle = false })
 		w.expect(0, 2*simStep)
 	})
@@ -142,19 +153,19 @@ func TestIdlePrimaryIsClaimedBeforeTheFirstCommit(t *testing.T) {
 func TestStaleReplicaIsNotPromoted(t *testing.T) {
 	simulate(t, "primary ran alone", nil, func(w *simulation) {
 		w.after(4*time.Second, func() { w.cut(cityB, cityA, remote) })
-		w.after(5*time.Second, func() { w.servers[cityA].dead = true; clear(w.cuts) })
+		w.after(5*time.Second, func() { w.stop(cityA); clear(w.cuts) })
 		w.expectObstacle(cityB, RunsAlone, true)
 		w.expect(0, time.Hour)
-		w.require("city-b is a replica", func() bool { return w.servers[cityB].replica })
+		w.require("city-b is a replica", func() bool { return w.servers[cityB].Source == cityA })
 	})
 	simulate(t, "majority returns after a minute", nil, func(w *simulation) {
-		w.after(syncExpiry, func() { w.servers[cityA].dead = true; w.kill(cityA); w.kill(remote) })
+		w.after(syncExpiry, func() { w.stop(cityA); w.kill(cityA); w.kill(remote) })
 		w.after(5*time.Second, func() { w.start(w.nodes[remote]) })
 		w.expectObstacle(remote, NotInSyncLately, true)
 		w.expect(0, time.Hour)
 	})
 	simulate(t, "all voters restarted", nil, func(w *simulation) {
-		w.after(5*time.Second, func() { w.killNodes(); w.repair(); w.servers[cityA].dead = true })
+		w.after(5*time.Second, func() { w.killNodes(); w.repair(); w.stop(cityA) })
 		w.expectObstacle(cityB, NotInSyncLately, true)
 		w.expect(0, time.Hour)
 	})
@@ -165,7 +176,7 @@ func TestReplayedSightingsDoNotCount(t *testing.T) {
 		var o *owner
 		w.change(func() { o = w.nodes[cityA].manager.owner("orders") })
 		recorded := o.watcher.message("city-b", sighting{Database: "orders", Members: map[policy.SiteID]memberSighting{cityA: {}, cityB: {}}})
-		w.after(syncExpiry, func() { w.killNodes(); w.servers[cityA].dead = true })
+		w.after(syncExpiry, func() { w.killNodes(); w.stop(cityA) })
 		w.after(time.Second, func() { w.start(w.nodes[cityB]); w.start(w.nodes[remote]) })
 		w.nodes[cityB].manager.Receive("city-a", recorded)
 		time.Sleep(5 * time.Second)
@@ -178,8 +189,8 @@ func TestOnlyTheOtherMemberKeepsThePairInSync(t *testing.T) {
 	for engine, prepare := range map[string]func(*simulation){"positions": nil, "counts": counting} {
 		for name, sites := range map[string][]policy.SiteID{"replication cut": {cityA}, "replica isolated": {cityA, remote}} {
 			simulate(t, name+"/"+engine, prepare, func(w *simulation) {
-				w.after(5*time.Second, func() { w.servers[cityA].third = true; w.cut(cityB, sites...) })
-				w.after(5*time.Second, func() { w.servers[cityA].dead = true; clear(w.cuts) })
+				w.after(5*time.Second, func() { w.servers[cityA].Third = true; w.cut(cityB, sites...) })
+				w.after(5*time.Second, func() { w.stop(cityA); clear(w.cuts) })
 				w.expectObstacle(cityB, RunsAlone, true)
 				w.expect(0, time.Hour)
 			})
@@ -190,7 +201,7 @@ func TestOnlyTheOtherMemberKeepsThePairInSync(t *testing.T) {
 		})
 	}
 	simulate(t, "no voter reaches a replica that the primary names", nil, func(w *simulation) {
-		w.after(10*time.Second, func() { w.servers[cityB].hidden = true })
+		w.after(10*time.Second, func() { w.servers[cityB].Hidden = true })
 		w.require("nothing is claimed", func() bool { return w.register.Token.Index == 1 })
 	})
 }
@@ -198,12 +209,12 @@ func TestOnlyTheOtherMemberKeepsThePairInSync(t *testing.T) {
 func TestPrimaryIsFencedWhileItsClaimFails(t *testing.T) {
 	for engine, prepare := range map[string]func(*simulation){"positions": nil, "counts": counting} {
 		simulate(t, engine, prepare, func(w *simulation) {
-			w.after(5500*time.Millisecond, func() { w.kill(cityB); w.kill(remote); w.servers[cityB].frozen = true })
+			w.after(5500*time.Millisecond, func() { w.kill(cityB); w.kill(remote); w.servers[cityB].Frozen = true })
 			for range 10 {
-				w.require("city-a is fenced", func() bool { return w.servers[cityA].closed })
+				w.require("city-a is fenced", func() bool { return w.servers[cityA].Fenced })
 				time.Sleep(300 * time.Millisecond)
 			}
-			w.after(3*time.Second, func() { w.servers[cityB].frozen = false })
+			w.after(3*time.Second, func() { w.servers[cityB].Frozen = false })
 			w.require("city-a is open without a majority", func() bool { return time.Since(w.written) <= simStep })
 		})
 	}
@@ -211,9 +222,9 @@ func TestPrimaryIsFencedWhileItsClaimFails(t *testing.T) {
 
 func TestMaxPerHour(t *testing.T) {
 	simulate(t, "1", func(w *simulation) { w.db.Failover.MaxPerHour = 1 }, func(w *simulation) {
-		w.after(4*time.Second, func() { w.servers[cityA].dead = true })
+		w.after(4*time.Second, func() { w.stop(cityA) })
 		w.after(5*time.Second, w.repair)
-		w.after(4*time.Second, func() { w.servers[cityB].dead = true })
+		w.after(4*time.Second, func() { w.stop(cityB) })
 		w.expectObstacle(cityA, TooOften, true)
 		w.expect(1, time.Hour)
 	})
@@ -224,7 +235,7 @@ func TestReportFromAClockThatIsAhead(t *testing.T) {
 		w.db.Failover.MaxPerHour = 1
 		w.reports = []Report{{ID: "ahead", To: cityB, Opened: time.Now().Add(24 * time.Hour)}}
 	}, func(w *simulation) {
-		w.after(4*time.Second, func() { w.servers[cityA].dead = true })
+		w.after(4*time.Second, func() { w.stop(cityA) })
 		w.expect(2, 3*time.Second)
 	})
 }
@@ -232,7 +243,7 @@ func TestReportFromAClockThatIsAhead(t *testing.T) {
 func TestDrainedReplicaCanBeStopped(t *testing.T) {
 	simulate(t, "city-b", nil, func(w *simulation) {
 		w.after(3*time.Second, func() { w.facts.drained = []policy.SiteID{cityB} })
-		w.after(3*time.Second, func() { w.servers[cityB].dead = true })
+		w.after(3*time.Second, func() { w.stop(cityB) })
 		w.after(3*time.Second, w.repair)
 		w.require("city-a still runs alone", func() bool { return w.register.State == register.Claimed })
 		w.change(func() { w.facts.drained = nil })
@@ -249,7 +260,8 @@ func TestOwnersStopAtEachStep(t *testing.T) {
 			for n, interrupted := 1, true; interrupted; n++ {
 				changes := 0
 				w.after(6*time.Second, func() {
-					w.servers[primary].dead, w.gap = true, 0
+					w.stop(primary)
+					w.gap = 0
 					w.beforeChange = func(node *simNode) {
 						if changes++; changes == n && freeze {
 							node.thaws = time.Now().Add(6 * time.Second)
@@ -259,7 +271,7 @@ func TestOwnersStopAtEachStep(t *testing.T) {
 					}
 				})
 				w.expect(n, 5*time.Second)
-				w.after(3*time.Second, w.repair)
+				w.after(3*time.Second+databasetest.RebuildTime, w.repair)
 				w.change(w.repair)
 				primary = w.db.Failover.Other(primary)
 				w.awaitSync(primary)
@@ -272,7 +284,7 @@ func TestOwnersStopAtEachStep(t *testing.T) {
 
 func TestRunKeepsFormerPrimary(t *testing.T) {
 	simulate(t, "until it has searched its log", counting, func(w *simulation) {
-		w.after(5*time.Second, func() { w.servers[cityA].dead, w.kept = true, cityA })
+		w.after(5*time.Second, func() { w.stop(cityA); w.kept = cityA })
 		w.after(10*time.Second, w.repair)
 		w.require("city-b still runs alone", func() bool { return w.register.State == register.Claimed })
 		w.after(20*time.Second, func() { w.kept = "" })
@@ -282,9 +294,10 @@ func TestRunKeepsFormerPrimary(t *testing.T) {
 
 // promoteLate completes a promotion that the register does not name. The member gets a timeline of its own.
 func (w *simulation) promoteLate(site policy.SiteID, waits bool) {
-	s := w.servers[site]
-	s.replica, s.waits, s.confirmed = false, waits, 0
-	s.timeline++
+	w.set.MakePrimary(site)
+	if !waits {
+		w.servers[site].Required = 0
+	}
 }
 
 func TestSecondPrimaryThatWaitsIsRebuilt(t *testing.T) {
@@ -297,17 +310,17 @@ func TestSecondPrimaryThatWaitsIsRebuilt(t *testing.T) {
 
 func TestVotersRememberThatThePrimaryDidNotWait(t *testing.T) {
 	simulate(t, "it dies before the majority returns", nil, func(w *simulation) {
-		w.after(2*time.Second, func() { w.kill(cityA); w.kill(remote); w.servers[cityB].frozen = true })
-		w.after(2*time.Second, func() { w.servers[cityA].waits = false })
-		w.after(time.Second, func() { w.servers[cityA].dead, w.servers[cityB].frozen = true, false })
+		w.after(2*time.Second, func() { w.kill(cityA); w.kill(remote); w.servers[cityB].Frozen = true })
+		w.after(2*time.Second, func() { w.servers[cityA].Required = 0 })
+		w.after(time.Second, func() { w.stop(cityA); w.servers[cityB].Frozen = false })
 		w.after(5*time.Second, func() { w.start(w.nodes[remote]) })
 		w.after(5*time.Second, func() { w.kill(cityB); w.start(w.nodes[cityA]) }) // neither voter has seen it itself
 		w.expectObstacle(cityA, RunsAlone, true)
 		w.expect(0, time.Hour)
 	})
 	simulate(t, "it waits again", nil, func(w *simulation) {
-		w.after(2*time.Second, func() { w.kill(cityA); w.kill(remote); w.servers[cityA].waits = false })
-		w.after(time.Second, func() { w.servers[cityA].waits = true })
+		w.after(2*time.Second, func() { w.kill(cityA); w.kill(remote); w.servers[cityA].Required = 0 })
+		w.after(time.Second, func() { w.servers[cityA].Required = 1 })
 		w.after(5*time.Second, w.repair)
 		w.awaitSync(cityA)
 	})
@@ -318,11 +331,11 @@ func TestOldCopyOfThePrimaryDoesNotReplaceTheReplica(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		var rows int
 		w.after(15*time.Second, func() {
-			rows, w.idle = len(w.servers[cityB].log), true
-			s := w.servers[cityA]
-			s.log, s.confirmed, s.waits = s.log[:2], 0, false
+			rows, w.idle = len(w.servers[cityB].Log), true
+			w.truncate(cityA)
+			w.servers[cityA].Required = 0
 		})
-		w.require("city-a is fenced, and city-b has its rows", func() bool { return w.servers[cityA].closed && len(w.servers[cityB].log) == rows })
+		w.require("city-a is fenced, and city-b has its rows", func() bool { return w.servers[cityA].Fenced && len(w.servers[cityB].Log) == rows })
 		w.expectObstacle(cityB, RunsAlone, true)
 	})
 }

@@ -24,7 +24,7 @@ func (w *simulation) alarms(node policy.SiteID) (text string) {
 func TestAlarmsOfFaultsThatNoClaimEnds(t *testing.T) {
 	const down = "database-primary-down: database orders: the primary at "
 	withoutDSN := func(w *simulation) { w.kill(remote); w.nodes[remote].noDSN = true; w.start(w.nodes[remote]) }
-	loseCityA := func(w *simulation) { w.kill(cityA); w.servers[cityA].dead = true }
+	loseCityA := func(w *simulation) { w.kill(cityA); w.stop(cityA) }
 	for _, tc := range []struct {
 		name  string
 		fault func(*simulation)
@@ -32,23 +32,25 @@ func TestAlarmsOfFaultsThatNoClaimEnds(t *testing.T) {
 		want  []string // parts of the only alarm
 	}{
 		{"promotion fails", func(w *simulation) {
-			w.servers[cityA].dead, w.servers[cityB].promotion = true, errors.New("disk full")
+			w.stop(cityA)
+			w.servers[cityB].PromotionError = errors.New("disk full")
 		}, cityB, []string{down + "city-b is waiting for its promotion", "can't promote the member: disk full", "--to city-b"}},
 		{"promotion is pending", func(w *simulation) {
-			w.servers[cityA].dead, w.servers[cityB].promotion = true, errNotYet
+			w.stop(cityA)
+			w.servers[cityB].PromotionError = errNotYet
 		}, remote, []string{down + "city-b is waiting for its promotion", "still a replica", "--to city-b"}},
 		{"fenced without a majority", func(w *simulation) {
 			w.kill(cityB)
 			w.kill(remote)
-			w.servers[cityB].dead = true
+			w.stop(cityB)
 		}, cityA, []string{down + "city-a accepts no writes", "no majority", "make sure that city-b accepts no writes", "--to city-a"}},
 		{"second primary does not wait", func(w *simulation) {
 			w.promoteLate(cityB, false)
-			w.servers[cityB].closed = true
+			w.servers[cityB].Fenced = true
 		}, cityB, []string{down + "city-a accepts no writes", "city-b ran alone", "--to city-b"}},
 		{"old copy does not wait", func(w *simulation) {
-			s := w.servers[cityA]
-			w.idle, s.log, s.confirmed, s.waits = true, s.log[:2], 0, false
+			w.truncate(cityA)
+			w.idle, w.servers[cityA].Required = true, 0
 		}, cityB, []string{down + "city-a lacks transactions of its replica", "--to city-b"}},
 		{"site and majority lost", func(w *simulation) {
 			loseCityA(w)
@@ -62,10 +64,10 @@ func TestAlarmsOfFaultsThatNoClaimEnds(t *testing.T) {
 		{"voter down", func(w *simulation) { w.kill(remote) }, cityA, []string{"database-failover-impossible", "remote is unreachable from city-a"}},
 		{"failover without the remote voter", func(w *simulation) {
 			w.kill(remote)
-			w.servers[cityA].dead = true
+			w.stop(cityA)
 		}, cityB, []string{"database-runs-alone", "city-b runs alone"}},
 		{"run has fenced the primary", func(w *simulation) {
-			w.facts.held, w.servers[cityA].closed = true, true
+			w.facts.held, w.servers[cityA].Fenced = true, true
 		}, cityB, []string{"database-failover-impossible", "a run holds"}},
 	} {
 		simulate(t, tc.name, nil, func(w *simulation) {
@@ -87,7 +89,7 @@ func TestAlarmsOfFaultsThatNoClaimEnds(t *testing.T) {
 
 func TestOrdinaryFailoverRaisesNoCriticalAlarm(t *testing.T) {
 	simulate(t, "site lost", nil, func(w *simulation) {
-		w.change(func() { w.kill(cityA); w.servers[cityA].dead = true })
+		w.change(func() { w.kill(cityA); w.stop(cityA) })
 		for range 100 {
 			time.Sleep(roundInterval)
 			if got := w.alarms(cityB) + w.alarms(remote); strings.Contains(got, string(policy.AlarmPrimaryDown)) {

@@ -31,29 +31,18 @@ const (
 	maxBackoff = 5 * time.Second
 )
 
-// procedures change the members of a database: a pair, or the servers of the simulation.
-type procedures interface {
-	claim(context.Context, policy.SiteID, claimOptions) error
-	release(ctx context.Context, primary policy.SiteID) error
-	fence(context.Context, policy.SiteID) error
-	reopen(context.Context, policy.SiteID) error
-	rejoin(ctx context.Context, primary, member policy.SiteID) error
-	rebuilding(member policy.SiteID) bool
-	keepSpare(context.Context, policy.SiteID)
-}
-
 // owner executes the decisions of one voter for one database. It keeps no progress: each round looks at
 // the servers and the register, so another owner can continue at any step.
 type owner struct {
-	db         database.Config
-	self       Voter
-	voters     []Voter
-	observe    bool
-	cluster    Cluster
-	log        *slog.Logger
-	watcher    *watcher
-	procedures procedures
-	stop       context.CancelFunc
+	db      database.Config
+	self    Voter
+	voters  []Voter
+	observe bool
+	cluster Cluster
+	log     *slog.Logger
+	watcher *watcher
+	pair    *pair
+	stop    context.CancelFunc
 
 	status atomic.Pointer[Status] // nil at first
 	facts  atomic.Pointer[facts]
@@ -83,10 +72,10 @@ type attempt struct {
 
 func newOwner(cfg Config, db database.Config, c Cluster, log *slog.Logger) *owner {
 	o := &owner{
-		db: db, voters: cfg.Voters, observe: cfg.Observe, cluster: c, log: log, watcher: newWatcher(cfg, db.Failover),
+		db: db, voters: cfg.Voters, observe: cfg.Observe, cluster: c, log: log, pair: newPair(db, c, log),
 		ended: make(chan *attempt), attempts: map[action]*attempt{},
 	}
-	o.self.Name = cfg.Node
+	o.watcher, o.self.Name = newWatcher(cfg, o.pair), cfg.Node
 	if i := slices.IndexFunc(cfg.Voters, func(v Voter) bool { return v.Name == cfg.Node }); i >= 0 {
 		o.self = cfg.Voters[i]
 	}
@@ -100,7 +89,7 @@ func (o *owner) run(ctx context.Context) {
 	o.work.Go(ctx, func() { o.watcher.run(ctx) })
 	for _, site := range o.db.Failover.Pair {
 		if !o.observe {
-			o.work.Go(ctx, func() { o.procedures.keepSpare(ctx, site) })
+			o.work.Go(ctx, func() { o.pair.keepSpare(ctx, site) })
 		}
 	}
 	o.readFacts(ctx)
@@ -199,7 +188,7 @@ func (o *owner) view(now time.Time) view {
 		}
 	}
 	for _, m := range o.db.Members {
-		if o.procedures.rebuilding(m.Site) {
+		if o.pair.rebuilding(m.Site) {
 			v.rebuilding = append(v.rebuilding, m.Site)
 		}
 	}
@@ -282,25 +271,25 @@ func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 func (o *owner) execute(ctx context.Context, a action, v view, d decision, report Report) error {
 	switch a.Verb {
 	case toRelease:
-		err := o.procedures.release(ctx, a.Site)
+		err := o.pair.release(ctx, a.Site)
 		if err == nil {
 			o.watcher.released()
 		}
 		return err
 	case toFence:
-		return o.procedures.fence(ctx, a.Site)
+		return o.pair.fence(ctx, a.Site)
 	case toOpen:
-		return o.procedures.reopen(ctx, a.Site)
+		return o.pair.reopen(ctx, a.Site)
 	case toRejoin:
 		if v.members[a.Site].Role != database.Replica && o.cluster.Keeps(ctx, o.db.Name, a.Site) {
 			return errKept
 		}
-		return o.procedures.rejoin(ctx, d.primary, a.Site)
+		return o.pair.rejoin(ctx, d.primary, a.Site)
 	case toReport:
 		return o.announce(ctx, a.Site, report)
 	}
 	committed := func() { report.Claimed = cmp.Or(report.Claimed, time.Now()) }
-	if err := o.procedures.claim(ctx, a.Site, claimOptions{endHolder: v.urgent(d), committed: committed}); err != nil {
+	if err := o.pair.claim(ctx, a.Site, claimOptions{endHolder: v.urgent(d), committed: committed}); err != nil {
 		return err
 	}
 	if v.members[a.Site].Role == database.Replica || v.unreported(a.Site) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -66,14 +67,15 @@ type task struct {
 type pair struct {
 	db        database.Config
 	registers Registers
+	host      replicaset.Host
 	log       *slog.Logger
 
 	rejoins map[policy.SiteID]*rejoins // of all members
 	spares  map[policy.SiteID]*spare   // of all members; only those of the pair have a session
 }
 
-func newPair(db database.Config, r Registers, log *slog.Logger) *pair {
-	p := &pair{db: db, registers: r, log: log, rejoins: map[policy.SiteID]*rejoins{}, spares: map[policy.SiteID]*spare{}}
+func newPair(db database.Config, c Cluster, log *slog.Logger) *pair {
+	p := &pair{db: db, registers: c.Registers, host: c.Host, log: log, rejoins: map[policy.SiteID]*rejoins{}, spares: map[policy.SiteID]*spare{}}
 	for _, m := range db.Members {
 		p.rejoins[m.Site], p.spares[m.Site] = &rejoins{}, &spare{}
 	}

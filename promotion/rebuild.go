@@ -115,7 +115,7 @@ func (p *pair) rebuild(ctx context.Context, l *lease, reason error, argv []strin
 	renewals.Go(ctx, func() { l.renew(ctx, done) })
 	limited, cancel := context.WithTimeout(ctx, rebuildTimeout)
 	defer cancel()
-	output, err := bounded.Program{Argv: argv}.Run(limited)
+	output, err := p.host.Exec(bounded.Program{Argv: argv}, limited)
 	close(done)
 	renewals.Wait()
 	r.token, r.since = l.Token, time.Time{}

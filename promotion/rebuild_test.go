@@ -13,6 +13,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -45,8 +46,8 @@ func twoOwners(t *testing.T, command string) (first, second *pair, calls func() 
 		Rebuild:  []string{"/bin/sh", "-c", `echo "$@" >>"$0"; ` + command, file, "db.{site}"},
 		Failover: &database.Failover{Pair: [2]policy.SiteID{"city-a", "city-b"}},
 	}
-	registers, log := &localRegisters{values: map[string]register.Register{}}, slog.New(slog.DiscardHandler)
-	return newPair(db, registers, log), newPair(db, registers, log), func() string {
+	c, log := Cluster{Registers: &localRegisters{values: map[string]register.Register{}}, Host: replicaset.RealHost()}, slog.New(slog.DiscardHandler)
+	return newPair(db, c, log), newPair(db, c, log), func() string {
 		text, _ := os.ReadFile(file)
 		return string(text)
 	}

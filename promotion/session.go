@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -18,7 +19,7 @@ const pingInterval = database.LockExpiry / 5
 
 // session is a Control that keeps its lock while a step waits for another server.
 type session struct {
-	*database.Control
+	replicaset.Session
 	// close releases the lock, and ends the use of the session. It may be called again.
 	close func()
 }
@@ -47,14 +48,21 @@ func (p *pair) connect(ctx context.Context, site policy.SiteID) (*session, error
 	}}, nil
 }
 
-func (p *pair) dial(ctx context.Context, site policy.SiteID) (*database.Control, error) {
-	i := slices.IndexFunc(p.db.Members, func(m database.Member) bool { return m.Site == site })
-	if i < 0 {
+// member returns the member at a site, which is zero if the configuration has none.
+func (p *pair) member(site policy.SiteID) database.Member {
+	if i := slices.IndexFunc(p.db.Members, func(m database.Member) bool { return m.Site == site }); i >= 0 {
+		return p.db.Members[i]
+	}
+	return database.Member{}
+}
+
+func (p *pair) dial(ctx context.Context, site policy.SiteID) (replicaset.Session, error) {
+	if p.member(site).Site == "" {
 		return nil, fmt.Errorf("database %s has no member at %q", p.db.Name, site)
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	control, err := database.Connect(ctx, p.db.Engine, p.db.Members[i].Admin)
+	control, err := p.host.Connect(ctx, &p.db, p.member(site))
 	if err != nil {
 		return nil, fmt.Errorf("can't connect to %s: %w", site, err)
 	}
@@ -64,7 +72,7 @@ func (p *pair) dial(ctx context.Context, site policy.SiteID) (*database.Control,
 // spare is a session that is opened in advance. Commits that wait for a lost replica can take all
 // connections of the primary, just when a claim or a fence needs one.
 type spare struct {
-	idle atomic.Pointer[database.Control] // nil while there is none, or a procedure has it
+	idle atomic.Pointer[replicaset.Session] // nil while there is none, or a procedure has it
 }
 
 // keepSpare keeps the spare session on the member at a site open until ctx ends.
@@ -74,7 +82,7 @@ func (p *pair) keepSpare(ctx context.Context, site policy.SiteID) {
 		if err != nil {
 			continue
 		}
-		p.spares[site].idle.Store(control)
+		p.spares[site].idle.Store(&control)
 		for err == nil && pause(ctx, pingInterval) {
 			asking, cancel := context.WithTimeout(ctx, database.LockExpiry)
 			err = control.Ping(asking)
@@ -88,14 +96,15 @@ func (p *pair) keepSpare(ctx context.Context, site policy.SiteID) {
 // borrow returns the spare session, or nil. It stays open after its use: a client would take its place,
 // and a claim that has failed is followed by another or by a fence.
 func (s *spare) borrow(ctx context.Context) *session {
-	control := s.idle.Swap(nil)
-	if control == nil {
+	idle := s.idle.Swap(nil)
+	if idle == nil {
 		return nil
 	}
+	control := *idle
 	return &session{control, sync.OnceFunc(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), quick)
 		defer cancel()
-		if control.Unlock(ctx) != nil || !s.idle.CompareAndSwap(nil, control) {
+		if control.Unlock(ctx) != nil || !s.idle.CompareAndSwap(nil, idle) {
 			control.Close()
 		}
 	})}

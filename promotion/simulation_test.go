@@ -2,8 +2,6 @@ package promotion
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"slices"
@@ -12,8 +10,11 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/databasetest"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // The sites of the simulation. Each has a voter of the same name.
@@ -25,7 +26,7 @@ const (
 
 const simStep = 50 * time.Millisecond
 
-// simulation runs three managers with the steps of the real procedures, against simulated servers and a
+// simulation runs three managers against simulated servers and a
 // simulated Raft group. A customer writes to each primary, and no acknowledged row may be lost.
 type simulation struct {
 	t   *testing.T
@@ -33,12 +34,13 @@ type simulation struct {
 	all sync.WaitGroup
 
 	mu       sync.Mutex // guards the fields below, and all servers and nodes
-	servers  map[policy.SiteID]*simServer
+	set      *databasetest.Set
+	servers  map[policy.SiteID]*databasetest.Server // of set
 	nodes    map[policy.SiteID]*simNode
 	cuts     map[[2]policy.SiteID]bool
-	counts   bool // the servers count confirmations, but list no replicas, like MariaDB
-	idle     bool // the customers write nothing
-	register register.Register
+	idle     bool              // the customers write nothing
+	register register.Register // of the database
+	leases   map[string]register.Register
 	leader   policy.SiteID // "" during an election
 	lost     time.Time     // of the last leader
 	facts    facts
@@ -48,23 +50,9 @@ type simulation struct {
 	beforeChange func(*simNode)
 
 	named        policy.SiteID // the answer for the name of the database
-	rows         int
-	acknowledged int // the last row
+	acknowledged int           // the last row
 	written      time.Time
 	gap          time.Duration // longest time between two writes through the name
-}
-
-type simServer struct {
-	dead, frozen, full, diskStuck bool
-	replica, waits, closed        bool
-	timeline                      uint32
-	log                           []int
-	confirmed, waiting            int // length of the log that the replica has confirmed; row that waits, or 0
-	holder                        *simSession
-	promotion                     error // of each attempt to promote it
-	third                         bool  // a replica outside the pair confirms its commits
-	hidden                        bool  // it replicates, but no node reaches it
-	diskFull                      bool  // with diskStuck: Flush succeeds
 }
 
 type simNode struct {
@@ -73,7 +61,7 @@ type simNode struct {
 	stop     context.CancelFunc // nil while it is dead
 	thaws    time.Time
 	register register.Register
-	sessions []*simSession
+	client   *databasetest.Client
 	noDSN    bool // it lacks the DSN files
 }
 
@@ -83,10 +71,14 @@ func (n *simNode) runs() bool { return n.stop != nil && !time.Now().Before(n.tha
 func newSimulation(t *testing.T, prepare func(*simulation)) *simulation {
 	w := &simulation{
 		t: t, cuts: map[[2]policy.SiteID]bool{}, leader: cityA, named: cityA, written: time.Now(),
-		db:      database.Config{Name: "orders", Failover: &database.Failover{Pair: [2]policy.SiteID{cityA, cityB}, After: 2 * time.Second, MaxPerHour: 100}},
-		servers: map[policy.SiteID]*simServer{cityA: {timeline: 1}, cityB: {replica: true, timeline: 1}},
-		nodes:   map[policy.SiteID]*simNode{cityA: {site: cityA}, cityB: {site: cityB}, remote: {site: remote}},
+		db: database.Config{
+			Name: "orders", Members: []database.Member{{Site: cityA}, {Site: cityB}}, Rebuild: []string{"rebuild", "{site}"},
+			Failover: &database.Failover{Pair: [2]policy.SiteID{cityA, cityB}, After: 2 * time.Second, MaxPerHour: 100},
+		},
+		leases: map[string]register.Register{},
+		nodes:  map[policy.SiteID]*simNode{cityA: {site: cityA}, cityB: {site: cityB}, remote: {site: remote}},
 	}
+	w.useEngine(database.PostgreSQL)
 	if prepare != nil {
 		prepare(w)
 	}
@@ -105,6 +97,15 @@ func newSimulation(t *testing.T, prepare func(*simulation)) *simulation {
 	return w
 }
 
+func (w *simulation) useEngine(engine database.Engine) {
+	w.set = databasetest.NewSet(engine, cityA, cityB)
+	w.set.Failover, w.set.Linked, w.set.SilentCuts = w.db.Failover, w.linked, true
+	w.db.Engine, w.servers = engine, w.set.Servers
+}
+
+// stop stops the server at a site until the next repair.
+func (w *simulation) stop(site policy.SiteID) { w.servers[site].ShutDown(time.Time{}) }
+
 func (w *simulation) change(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -113,22 +114,17 @@ func (w *simulation) change(f func()) {
 
 func (w *simulation) start(n *simNode) {
 	ctx, stop := context.WithCancel(w.t.Context())
-	p := simProcedures{w: w, node: n, life: ctx}
+	p := simProcess{w: w, node: n, life: ctx}
+	p.client = &databasetest.Client{
+		Set: w.set, Name: string(n.site), Do: p.do, Pause: p.pause, Reaches: func(site policy.SiteID) bool { return w.linked(n.site, site) },
+		Delay: func(string) time.Duration { return 0 }, Alive: func() bool { return ctx.Err() == nil },
+	}
 	cfg := Config{Node: policy.NodeID(n.site), Databases: []database.Config{w.db}}
 	for _, site := range []policy.SiteID{cityA, cityB, remote} {
 		cfg.Voters = append(cfg.Voters, Voter{policy.NodeID(site), site})
 	}
 	m := New(cfg, p.cluster(), slog.New(slog.NewTextHandler(w.t.Output(), nil)).With("node", n.site))
-	m.access = func(database.Config) (dialer, procedures) {
-		return func(ctx context.Context, site policy.SiteID) (probe, error) {
-			s, err := p.dial(ctx, site)
-			if err != nil {
-				return nil, err
-			}
-			return s, nil
-		}, p
-	}
-	n.manager, n.stop = m, stop
+	n.manager, n.stop, n.client = m, stop, p.client
 	w.all.Go(func() { _ = m.Run(ctx) })
 }
 
@@ -165,10 +161,9 @@ func (w *simulation) step() {
 			w.leader = site
 		}
 	}
+	w.set.Replicate()
 	for _, site := range w.db.Failover.Pair {
-		if s := w.servers[site]; !s.replica && !s.dead && !s.frozen && !s.diskStuck {
-			w.serve(site, s)
-		}
+		w.serve(site)
 	}
 	if w.idle {
 		w.written = time.Now()
@@ -176,36 +171,20 @@ func (w *simulation) step() {
 	w.gap = max(w.gap, time.Since(w.written))
 }
 
-func (w *simulation) serve(site policy.SiteID, s *simServer) {
-	if s.waiting == 0 && !s.closed && !w.idle {
-		w.rows++
-		s.log, s.waiting = append(s.log, w.rows), w.rows
+func (w *simulation) serve(site policy.SiteID) {
+	if w.servers[site].Writable() && !w.idle {
+		w.set.Begin(site)
 	}
-	if r := w.replicaOf(site); r != nil && !r.frozen && w.linked(cityA, cityB) {
-		r.log, r.timeline, s.confirmed = append(r.log, s.log[len(r.log):]...), s.timeline, len(s.log)
-	}
-	if s.third {
-		s.confirmed = len(s.log)
-	}
-	if s.waiting == 0 || s.waits && s.confirmed < len(s.log) {
+	row, acknowledged := w.set.Acknowledge(site)
+	if !acknowledged {
 		return
 	}
-	if _, has := slices.BinarySearch(s.log, w.acknowledged); !has && w.acknowledged != 0 {
-		w.t.Errorf("%s acknowledges row %d, but lacks the acknowledged row %d", site, s.waiting, w.acknowledged)
+	if !slices.Contains(w.servers[site].Log, w.acknowledged) && w.acknowledged != 0 {
+		w.t.Errorf("%s acknowledges row %d, but lacks the acknowledged row %d", site, row, w.acknowledged)
 	}
-	w.acknowledged, s.waiting = s.waiting, 0
-	if site == w.named {
+	if w.acknowledged = row; site == w.named {
 		w.written = time.Now()
 	}
-}
-
-// replicaOf returns the replica that is connected to a primary, or nil. TCP notices neither a cut nor a freeze.
-func (w *simulation) replicaOf(primary policy.SiteID) *simServer {
-	s, r := w.servers[primary], w.servers[w.db.Failover.Other(primary)]
-	if s.dead || s.replica || r.dead || !r.replica || len(r.log) > len(s.log) || len(r.log) > 0 && r.log[len(r.log)-1] != s.log[len(r.log)-1] {
-		return nil
-	}
-	return r
 }
 
 func (w *simulation) status(node policy.SiteID) Status {
@@ -239,62 +218,63 @@ func (w *simulation) awaitSync(primary policy.SiteID) {
 	}
 }
 
-// simProcedures has all requests of one start of a node.
-type simProcedures struct {
-	w    *simulation
-	node *simNode
-	life context.Context
+// simProcess has all requests of one start of a node.
+type simProcess struct {
+	w      *simulation
+	node   *simNode
+	life   context.Context
+	client *databasetest.Client
 }
 
-var errSilent error = &database.Error{Fault: database.Unreachable, Err: errors.New("no response in time")}
-
-// request calls f as soon as the node runs and possible is true.
-func (p simProcedures) request(ctx context.Context, changes bool, possible func() bool, f func() error) (err error) {
-	if changes {
-		p.w.change(func() {
-			if p.w.beforeChange != nil && p.life.Err() == nil {
-				p.w.beforeChange(p.node)
-			}
-		})
+// do calls f as soon as the node runs. call is "" for a query.
+func (p simProcess) do(call string, f func() error) error {
+	p.w.mu.Lock()
+	defer p.w.mu.Unlock()
+	if call != "" && p.w.beforeChange != nil && p.life.Err() == nil {
+		p.w.beforeChange(p.node)
 	}
-	for done := false; ; {
-		var frozen time.Duration
-		p.w.change(func() {
-			frozen = time.Until(p.node.thaws)
-			if done = ctx.Err() == nil && p.life.Err() == nil && frozen <= 0 && (possible == nil || possible()); done {
-				err = f()
-			}
-		})
-		if done {
-			return err
-		}
-		if frozen > 0 {
-			pause(p.life, frozen)
-		}
-		if ctx.Err() != nil || frozen <= 0 && !pause(ctx, 2*simStep) {
-			return errSilent
-		}
+	for time.Now().Before(p.node.thaws) && p.pause(p.life, time.Until(p.node.thaws)) {
 	}
+	if p.life.Err() != nil {
+		return databasetest.ErrUnreachable
+	}
+	return f()
 }
 
-func (p simProcedures) read(f func()) {
-	_ = p.request(p.life, false, nil, func() error { f(); return nil })
+func (p simProcess) pause(ctx context.Context, d time.Duration) bool {
+	p.w.mu.Unlock()
+	defer p.w.mu.Lock()
+	return pause(ctx, d)
 }
 
-func (p simProcedures) hasLeader() bool { return p.w.talks(p.node.site, p.w.leader) }
+func (p simProcess) read(f func()) { _ = p.do("", func() error { f(); return nil }) }
 
-func (p simProcedures) Get(string) (r register.Register) {
+func (p simProcess) hasLeader() bool { return p.w.talks(p.node.site, p.w.leader) }
+
+func (p simProcess) Get(name string) (r register.Register) {
 	p.read(func() {
 		if p.hasLeader() {
 			p.node.register = p.w.register
 		}
-		r = p.node.register
+		if r = p.node.register; name != p.w.db.Name {
+			r = p.w.leases[name]
+		}
 	})
 	return r
 }
 
-func (p simProcedures) Commit(ctx context.Context, c register.Change) (r register.Register, err error) {
-	err = p.request(ctx, true, p.hasLeader, func() (err error) {
+func (p simProcess) Commit(ctx context.Context, c register.Change) (r register.Register, err error) {
+	err = p.do("commit", func() (err error) {
+		for !p.hasLeader() {
+			if !p.pause(ctx, 2*simStep) {
+				return ctx.Err()
+			}
+		}
+		if lease := p.w.leases[c.Database]; c.Database != p.w.db.Name {
+			r, err = lease.Apply(c, register.Token{Index: lease.Token.Index + 1})
+			p.w.leases[c.Database] = r
+			return err
+		}
 		r, err = p.w.register.Apply(c, register.Token{Index: p.w.register.Token.Index + 1})
 		p.w.register = r
 		return err
@@ -302,10 +282,22 @@ func (p simProcedures) Commit(ctx context.Context, c register.Change) (r registe
 	return r, err
 }
 
-func (p simProcedures) cluster() Cluster {
+func (p simProcess) connect(ctx context.Context, db *database.Config, m database.Member) (replicaset.Session, error) {
+	var noDSN bool
+	if p.read(func() { noDSN = p.node.noDSN }); noDSN {
+		return nil, fs.ErrNotExist
+	}
+	return p.client.Connect(ctx, db, m)
+}
+
+func (p simProcess) exec(program bounded.Program, ctx context.Context) (string, error) {
+	return "", p.do("rebuild", func() error { return p.client.Rebuild(ctx, program.Argv[1:]) })
+}
+
+func (p simProcess) cluster() Cluster {
 	w := p.w
 	return Cluster{
-		Registers: p,
+		Registers: p, Host: replicaset.Host{Connect: p.connect, Exec: p.exec},
 		Leader: func() (leader policy.NodeID) {
 			p.read(func() {
 				if p.hasLeader() {
@@ -346,11 +338,11 @@ func (p simProcedures) cluster() Cluster {
 			return primary, nil
 		},
 		Promoted: func(ctx context.Context, r Report) error {
-			_ = p.request(ctx, true, nil, func() error {
+			_ = p.do("store", func() error {
 				w.named, w.reports = r.To, append(slices.DeleteFunc(w.reports, func(o Report) bool { return o.ID == r.ID }), r)
 				return nil
 			})
-			return p.request(ctx, true, nil, func() error { w.facts.recorded = r.To; return nil })
+			return p.do("store", func() error { w.facts.recorded = r.To; return nil })
 		},
 		Reports: func(context.Context, string) (list []Report) {
 			p.read(func() { list = slices.Clone(w.reports) })
@@ -358,218 +350,3 @@ func (p simProcedures) cluster() Cluster {
 		},
 	}
 }
-
-func (p simProcedures) dial(ctx context.Context, site policy.SiteID) (*simSession, error) {
-	s := &simSession{simProcedures: p, site: site, server: p.w.servers[site]}
-	var noDSN bool
-	if p.read(func() { noDSN = p.node.noDSN }); noDSN {
-		return nil, fs.ErrNotExist
-	}
-	return s, s.query(ctx, func() error {
-		if s.server.full {
-			return &database.Error{Fault: database.Refused, Err: errors.New("too many connections")}
-		}
-		p.node.sessions = append(p.node.sessions, s)
-		return nil
-	})
-}
-
-// run executes the steps of a real procedure, with a session on the primary and maybe on the replica.
-func (p simProcedures) run(ctx context.Context, steps []step, o claimOptions, sites ...policy.SiteID) error {
-	var sessions [2]server
-	for i, site := range sites {
-		dialing, cancel := context.WithTimeout(ctx, dialTimeout)
-		s, err := p.dial(dialing, site)
-		cancel()
-		if err != nil {
-			return err
-		}
-		defer s.Close()
-		sessions[i] = s
-	}
-	t := newPair(p.w.db, p, slog.New(slog.DiscardHandler)).newTask(sites[0], sessions[0], sessions[1])
-	t.options = o
-	return t.run(ctx, steps)
-}
-
-func (p simProcedures) claim(ctx context.Context, site policy.SiteID, o claimOptions) error {
-	return p.run(ctx, claimSteps, o, site)
-}
-
-func (p simProcedures) reopen(ctx context.Context, site policy.SiteID) error {
-	return p.run(ctx, reopenSteps, claimOptions{}, site)
-}
-
-func (p simProcedures) release(ctx context.Context, site policy.SiteID) error {
-	return p.run(ctx, slices.Concat(catchUpSteps, releaseSteps), claimOptions{}, site, p.w.db.Failover.Other(site))
-}
-
-func (p simProcedures) fence(ctx context.Context, site policy.SiteID) error {
-	s := &simSession{simProcedures: p, site: site, server: p.w.servers[site]}
-	defer s.Close()
-	if err := s.Lock(ctx); err != nil {
-		return err
-	}
-	_, err := s.Fence(ctx)
-	return err
-}
-
-func (p simProcedures) rejoin(ctx context.Context, primary, member policy.SiteID) error {
-	if err := p.run(ctx, rejoinSteps, claimOptions{}, primary, member); err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, quick) // like the lease of a rebuild
-	defer cancel()
-	return p.request(ctx, true, nil, func() error {
-		*p.w.servers[member] = simServer{replica: true, timeline: 1}
-		return nil
-	})
-}
-
-func (simProcedures) rebuilding(policy.SiteID) bool { return false }
-
-func (simProcedures) keepSpare(context.Context, policy.SiteID) {}
-
-// simSession is a connection from a node to a server.
-type simSession struct {
-	simProcedures
-	site    policy.SiteID
-	server  *simServer
-	stalled bool // TCP delivers nothing any more
-	used    time.Time
-}
-
-func (s *simSession) call(ctx context.Context, changes bool, f func() error) error {
-	reachable := func() bool {
-		return s.w.linked(s.node.site, s.site) && !s.server.frozen && !s.server.hidden && !s.stalled
-	}
-	return s.request(ctx, changes, reachable, func() error {
-		if s.server.dead {
-			return errSilent
-		}
-		s.used = time.Now()
-		return f()
-	})
-}
-
-func (s *simSession) query(ctx context.Context, f func() error) error { return s.call(ctx, false, f) }
-
-func (s *simSession) set(ctx context.Context, f func()) error {
-	return s.call(ctx, true, func() error {
-		if s.server.holder != s {
-			return database.ErrNotLocked
-		}
-		f()
-		return nil
-	})
-}
-
-func (s *simSession) Address() string { return string(s.site) }
-
-func (s *simSession) Ping(ctx context.Context) error {
-	return s.query(ctx, func() error { return nil })
-}
-
-func (s *simSession) Close() {
-	s.w.change(func() {
-		s.node.sessions = slices.DeleteFunc(s.node.sessions, func(o *simSession) bool { return o == s })
-		if s.server.holder == s && s.w.linked(s.node.site, s.site) {
-			s.server.holder = nil
-		}
-	})
-}
-
-func (s *simSession) Lock(ctx context.Context) error {
-	return s.call(ctx, true, func() error {
-		if h := s.server.holder; h != nil && h != s && time.Since(h.used) < database.LockExpiry {
-			return fmt.Errorf("%w: %s", database.ErrLocked, h.node.site)
-		}
-		s.server.holder = s
-		return nil
-	})
-}
-
-func (s *simSession) EndHolder(ctx context.Context) error {
-	return s.query(ctx, func() error { s.server.holder = nil; return nil })
-}
-
-func (s *simSession) Flush(ctx context.Context) error {
-	return s.request(ctx, false, func() bool { return !s.server.diskStuck || s.server.diskFull }, func() error { return nil })
-}
-
-func (s *simSession) InspectRole(ctx context.Context) (c database.Condition, err error) {
-	err = s.query(ctx, func() error {
-		me, other := s.server, s.w.db.Failover.Other(s.site)
-		at := func(n int) database.Position { return database.WAL{Timeline: me.timeline, LSN: uint64(n)} }
-		if me.replica {
-			c.State = database.State{Role: database.Replica, ReadOnly: true, Received: at(len(me.log)), Stopped: "not connected"}
-			if !s.w.counts {
-				c.Name = string(s.site)
-			}
-			if s.w.replicaOf(other) != nil {
-				c.Stopped, c.Follows = "", string(other)
-			}
-			return nil
-		}
-		c.State, c.Open, c.Writable = database.State{Role: database.Primary, ReadOnly: me.closed, Written: at(len(me.log))}, !me.closed, !me.closed
-		c.DiskFull = me.diskStuck && me.diskFull
-		if me.diskStuck && s.w.counts { // MariaDB's position includes the transaction that it can't write
-			c.Written = at(len(me.log) + 1)
-		}
-		if me.waits {
-			c.Required = 1
-		}
-		if linked := s.w.replicaOf(s.site) != nil; s.w.counts {
-			c.Waiting = (linked || me.third) && me.waits
-		} else if me.third {
-			c.Standbys = []database.Standby{{Name: string(remote), Sync: me.waits, Confirmed: at(me.confirmed)}}
-		} else if linked {
-			c.Standbys = []database.Standby{{Name: string(other), Sync: me.waits, Confirmed: at(me.confirmed)}}
-		}
-		return nil
-	})
-	return c, err
-}
-
-func (s *simSession) Pair(ctx context.Context) (p database.PairState, err error) {
-	err = s.query(ctx, func() error {
-		p = database.PairState{Waits: s.server.waits, Waiting: min(1, s.server.waiting)}
-		if s.w.counts {
-			p.Confirmed = fmt.Sprint(s.server.confirmed)
-		}
-		return nil
-	})
-	return p, err
-}
-
-func (s *simSession) PromoteWaiting(ctx context.Context) error {
-	if err := s.query(ctx, func() error { return s.server.promotion }); err != nil {
-		return err
-	}
-	return s.set(ctx, func() {
-		s.server.replica, s.server.closed, s.server.confirmed = false, true, 0
-		s.server.timeline++
-	})
-}
-
-func (s *simSession) StopWaiting(ctx context.Context) error {
-	return s.set(ctx, func() { s.server.waits = false })
-}
-
-func (s *simSession) WaitFor(ctx context.Context, _ database.State) error {
-	return s.set(ctx, func() { s.server.waits = true })
-}
-
-func (s *simSession) PrepareReplica(ctx context.Context, _ string) (string, error) {
-	return "", s.WaitFor(ctx, database.State{})
-}
-
-func (s *simSession) Open(ctx context.Context) error {
-	return s.set(ctx, func() { s.server.closed = false })
-}
-
-func (s *simSession) Fence(ctx context.Context) (int, error) {
-	return 0, s.set(ctx, func() { s.server.closed, s.server.waiting = true, 0 })
-}
-
-func (s *simSession) Follow(context.Context, string) error { return database.ErrRebuild }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -27,30 +28,6 @@ const (
 	// echoExpiry limits the round trip of sightings between two voters.
 	echoExpiry = 2 * time.Second
 )
-
-// probe is a session that checks a member: a database.Control, or a server of the simulation.
-type probe interface {
-	Address() string
-	Ping(context.Context) error
-	InspectRole(context.Context) (database.Condition, error)
-	Pair(context.Context) (database.PairState, error)
-	Flush(context.Context) error
-	Close()
-}
-
-// dialer opens a session on the member at a site.
-type dialer func(context.Context, policy.SiteID) (probe, error)
-
-func dialMember(db database.Config) dialer {
-	return func(ctx context.Context, site policy.SiteID) (probe, error) {
-		i := slices.IndexFunc(db.Members, func(m database.Member) bool { return m.Site == site })
-		control, err := database.Connect(ctx, db.Engine, db.Members[i].Admin)
-		if err != nil {
-			return nil, err
-		}
-		return control, nil
-	}
-}
 
 // silence reports whether an error shows that a server serves no clients. An error of the server, such as
 // "too many connections", does not. Neither does a fault of this node, such as a missing file.
@@ -144,7 +121,7 @@ type watcher struct {
 	failover *database.Failover
 	voters   []Voter
 	observe  bool
-	dial     dialer
+	pair     *pair
 
 	mu        sync.Mutex // guards the fields below
 	members   map[policy.SiteID]*watched
@@ -156,9 +133,10 @@ type watcher struct {
 	inSync    time.Time               // the same for all voters
 }
 
-func newWatcher(cfg Config, f *database.Failover) *watcher {
+func newWatcher(cfg Config, p *pair) *watcher {
+	f := p.db.Failover
 	return &watcher{
-		failover: f, voters: cfg.Voters, observe: cfg.Observe,
+		pair: p, failover: f, voters: cfg.Voters, observe: cfg.Observe,
 		members: map[policy.SiteID]*watched{f.Pair[0]: {}, f.Pair[1]: {}}, peers: map[policy.NodeID]received{}, echoes: map[policy.NodeID]int64{},
 	}
 }
@@ -203,13 +181,13 @@ func (w *watcher) recordReply(site policy.SiteID, err error) error {
 	return err
 }
 
-func (w *watcher) connect(ctx context.Context, site policy.SiteID) (probe, error) {
-	p, err := w.dial(ctx, site)
+func (w *watcher) connect(ctx context.Context, site policy.SiteID) (replicaset.Session, error) {
+	p, err := w.pair.host.Connect(ctx, &w.pair.db, w.pair.member(site))
 	return p, w.recordReply(site, err)
 }
 
 // repeat runs a check again and again in one session, which it replaces after an error.
-func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(context.Context, policy.SiteID, probe) error) {
+func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(context.Context, policy.SiteID, replicaset.Session) error) {
 	limit := max(checkExpiry, w.failover.After)
 	for ; ctx.Err() == nil; pause(ctx, checkInterval) {
 		dialing, cancel := context.WithTimeout(ctx, limit)
@@ -230,7 +208,9 @@ func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(contex
 	}
 }
 
-func (*watcher) ping(ctx context.Context, _ policy.SiteID, p probe) error { return p.Ping(ctx) }
+func (*watcher) ping(ctx context.Context, _ policy.SiteID, p replicaset.Session) error {
+	return p.Ping(ctx)
+}
 
 // redial opens more connections at the start of a silence. Under packet loss, TCP can stall some connections for seconds.
 func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
@@ -282,7 +262,7 @@ func (w *watcher) flushOnce(ctx context.Context, site policy.SiteID) error {
 }
 
 // inspect reads the state of a member.
-func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p probe) (err error) {
+func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p replicaset.Session) (err error) {
 	// The other member's position is older than this one. So a replica is not ahead only because it was asked later.
 	other := w.member(w.failover.Other(site)).check
 	c := check{address: p.Address(), asked: time.Now()}

@@ -184,7 +184,7 @@ func (p *promoter) alarms() []policy.AlarmStatus {
 // promotionCluster returns the functions that promotions need.
 func (n *Node) promotionCluster(voter *register.Voter, send func(policy.NodeID, []byte)) promotion.Cluster {
 	return promotion.Cluster{
-		Registers: voter, Leader: func() policy.NodeID { return voter.Status().Leader }, Send: send,
+		Registers: voter, Host: replicaset.RealHost(), Leader: func() policy.NodeID { return voter.Status().Leader }, Send: send,
 		State: n.decision, Held: n.plans.Holds, Keeps: n.plans.Keeps, Recorded: n.plans.Recorded, Promoted: n.promoted, Reports: n.promotionReports,
 	}
 }

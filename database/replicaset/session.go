@@ -1,0 +1,71 @@
+package replicaset
+
+import (
+	"context"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/safeguard/bounded"
+)
+
+// Session is the session of an administrator on one server. database.Control documents the methods, and
+// package databasetest has them for servers in memory.
+type Session interface {
+	Address() string
+	Ping(context.Context) error
+	Close()
+
+	Lock(context.Context) error
+	Unlock(context.Context) error
+	EndHolder(context.Context) error
+
+	Inspect(context.Context) (database.Condition, error)
+	InspectRole(context.Context) (database.Condition, error)
+	Pair(context.Context) (database.PairState, error)
+	Flush(context.Context) error
+	Review(context.Context) (database.Review, error)
+
+	Fence(context.Context) (disconnected int, err error)
+	Open(context.Context) error
+	Promote(context.Context) error
+	PromoteWaiting(context.Context) error
+	Adopt(ctx context.Context, swapped time.Time, reached string) error
+
+	Follow(ctx context.Context, primary string) error
+	Repoint(ctx context.Context, primary string) error
+	Relay(context.Context) error
+	Discard(context.Context) error
+
+	Protect(ctx context.Context, replicas ...database.State) error
+	WaitFor(ctx context.Context, replica database.State) error
+	StopWaiting(context.Context) error
+	PrepareReplica(ctx context.Context, primary string) (started string, err error)
+
+	NeedsRebuild(ctx context.Context, replica database.State) (bool, error)
+	History(context.Context) (database.Position, error)
+	Stray(ctx context.Context, history database.Position) (string, error)
+	StraySince(ctx context.Context, position string) (string, error)
+
+	Events(context.Context) (database.Events, error)
+	AdoptEvent(ctx context.Context, name string, enabled bool) error
+	NoteEvents(ctx context.Context, states map[string]bool) error
+}
+
+// Host has the functions with which a node reaches the members. The simulations have their own.
+type Host struct {
+	// Connect opens a session with the account admin. It ends after database.LockExpiry without a command.
+	Connect func(context.Context, *database.Config, database.Member) (Session, error)
+	// Exec runs a rebuild program.
+	Exec func(bounded.Program, context.Context) (output string, err error)
+}
+
+// RealHost returns the host that connects to real servers, and starts real programs.
+func RealHost() Host { return Host{Connect: connect, Exec: bounded.Program.Run} }
+
+func connect(ctx context.Context, db *database.Config, m database.Member) (Session, error) {
+	control, err := database.Connect(ctx, db.Engine, m.Admin)
+	if err != nil {
+		return nil, err
+	}
+	return control, nil
+}

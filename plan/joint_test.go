@@ -1,0 +1,199 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// The joint simulation lets runs and automatic failovers meet at one database, under random faults.
+
+const (
+	withoutHolds protection = "holds" // the voters do not learn that a run moves the database
+	withoutKeeps protection = "keeps" // nor that it needs the data of a former primary
+)
+
+// The faults of the joint simulation begin at a tick of the world, or at a call of a run or a voter.
+var (
+	jointCalls = []fault{
+		{call: "store run", number: 8},
+		{call: "store primary", number: 2},
+		{call: "lock", number: 6},
+		{call: "fence", number: 2},
+		{call: "claim", number: 2},
+		{call: "promote", number: 1},
+		{call: "protect", number: 2},
+		{call: "open", number: 1},
+		{call: "follow", number: 3},
+		{call: "rebuild", number: 1},
+	}
+	jointEffects = []string{"freeze", "crash", "cut", "blind", "slow", "pending", "isolate", "restart", "restart", "stall", "abort"}
+)
+
+// jointNight is a schedule, and the run that the operator starts in it.
+type jointNight struct {
+	schedule
+	request Request       // without Kind if there is no run
+	after   time.Duration // until the request
+}
+
+func randomJointNight(seed int) jointNight {
+	r := rand.New(rand.NewPCG(uint64(seed), 48))
+	n := jointNight{schedule: schedule{seed: seed, engine: database.Engines()[r.IntN(2)], pair: true}, after: time.Duration(r.Int64N(int64(4 * time.Second)))}
+	switch choice := r.IntN(20); {
+	case choice < 9:
+		n.request = within(Switchover, "city-b")
+	case choice < 12:
+		n.request = Request{Kind: Switchover, Plan: "p", Reason: "r"}
+	case choice < 13:
+		n.request = within(Failover, "city-b")
+	}
+	for range 1 + r.IntN(3) {
+		at := jointCalls[r.IntN(len(jointCalls))]
+		if at.number = 1 + r.IntN(at.number); r.IntN(2) == 0 || n.faults == nil && n.request.Kind == "" {
+			at = fault{call: "tick", number: 10 + r.IntN(24)}
+		}
+		for range 1 + r.IntN(2) {
+			at.effect, at.site = jointEffects[r.IntN(len(jointEffects))], allSites[r.IntN(5)/2]
+			at.length = time.Duration(r.Int64N(int64([]time.Duration{3 * time.Second, 8 * time.Second, 25 * time.Second}[r.IntN(3)])))
+			n.faults = append(n.faults, at)
+		}
+	}
+	if n.request.Kind == Switchover && r.IntN(8) == 0 {
+		n.faults = append(n.faults, fault{call: "open", number: 1, effect: "pass the fence", site: "city-a"})
+	}
+	return n
+}
+
+// play acts as the operator, and judges the end.
+func (n jointNight) play(ctx context.Context, w *world) {
+	if n.request.Kind == Failover { // the primary runs alone, and is lost
+		w.stopServer("city-b", 4*time.Second)
+		time.Sleep(4 * time.Second)
+		w.locked(func() { w.switchOff("city-a") })
+		time.Sleep(voteExpiry)
+	}
+	time.Sleep(n.after)
+	if n.request.Kind != "" {
+		if run, err := w.start(ctx, w.console(), n.request); err == nil { // a fault may be an obstacle
+			w.attendToEnd(ctx, run)
+		}
+	}
+	w.locked(w.repair)
+	time.Sleep(time.Until(w.began.Add(9 * time.Second))) // until the last tick with a fault
+	fault := ""
+	for end := time.Now().Add(7 * time.Minute); !w.failed(); time.Sleep(time.Second) {
+		if fault = w.unsettled(ctx); fault == "" || past(end) {
+			break
+		}
+	}
+	if fault != "" {
+		w.locked(func() { w.violate("%s", fault) })
+	}
+}
+
+// unsettled returns "" if the faults have ended, one server is the primary, and all members have all acknowledged rows.
+// Rows may be missing if the operator has accepted that, or if a critical alarm is raised and a server still has them.
+func (w *world) unsettled(ctx context.Context) string {
+	alarmed := len(w.criticalAlarms(ctx)) > 0
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	open := slices.DeleteFunc(slices.Clone(allSites), func(id policy.SiteID) bool { return !w.sites[id].Writable() })
+	switch {
+	case !past(w.quietFrom.Add(3 * time.Second)):
+		return "the faults do not end"
+	case len(open) != 1:
+		return fmt.Sprintf("%s accept writes", open)
+	}
+	primary, now := open[0], w.register()
+	for _, number := range w.Lacks(primary) {
+		kept := slices.ContainsFunc(allSites, func(id policy.SiteID) bool { return slices.Contains(w.sites[id].Log, number) })
+		if kept && alarmed {
+			return ""
+		}
+		if x := w.Written[number]; !w.stated(x) {
+			return fmt.Sprintf("%s lacks the write at %s", primary, x.At.Sub(w.began))
+		}
+	}
+	if primary == "remote" { // the operator may have ended the step protect
+		return ""
+	}
+	for _, id := range allSites {
+		if s := w.sites[id]; id != primary && (s.Source == "" || w.ReplicationFault(id) != "" || !w.sites[primary].Log.Covers(s.Log)) {
+			return fmt.Sprintf("%s is no replica of %s", id, primary)
+		}
+	}
+	if !w.inSync(primary) || now.State != register.Free || now.Site != primary {
+		return fmt.Sprintf("the pair is not in sync with the primary %s: %+v", primary, now)
+	}
+	return ""
+}
+
+// checkFence is called when a server has acknowledged a write. No node may say that a run has fenced it,
+// unless that node is out of date, or its record is new.
+func (w *world) checkFence(id policy.SiteID) {
+	for _, n := range w.nodes {
+		if !n.awake() || !w.connected(n, w.nodes[0]) {
+			return
+		}
+	}
+	run := w.lastRun
+	if fence := run.record(StepFence); run.Planned() && run.State == Running && run.Moved.IsZero() && id == "city-a" &&
+		fence != nil && fence.Result == "ok" && fence.Ended.After(w.lastCut) && time.Since(fence.Ended) > 2*time.Second {
+		w.violate("%s acknowledges a write, although the step fence has ended", id)
+	}
+}
+
+// TestJointSchedules runs the real Runner and the real promotion.Manager on each node. PHAROS_SEED=N begins with that night.
+func TestJointSchedules(t *testing.T) {
+	tier.Soak(t, 10*time.Minute, tier.AlsoTest, tier.Seeded)
+	first := tier.Seed(t)
+	count := tier.Size(60, 10000)
+	if testing.Short() {
+		count = 8
+	}
+	for seed := first; seed < first+count; seed++ {
+		n := randomJointNight(seed)
+		if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 {
+			t.Error(w.report())
+		}
+	}
+}
+
+// TestJointRulesAreNeeded proves that the random nights find the removal of each rule.
+func TestJointRulesAreNeeded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	has := func(effect string) func(jointNight) bool {
+		return func(n jointNight) bool {
+			return slices.ContainsFunc(n.faults, func(f fault) bool { return f.effect == effect })
+		}
+	}
+	for without, promising := range map[protection]func(jointNight) bool{ // other nights only take time
+		withoutHolds: func(n jointNight) bool { return n.request.Kind == Switchover && has("freeze")(n) },
+		withoutKeeps: has("pass the fence"),
+	} {
+		t.Run(string(without), func(t *testing.T) {
+			for seed := 1; seed <= 3000; seed++ {
+				n := randomJointNight(seed)
+				if n.without = without; !promising(n) {
+					continue
+				}
+				if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 {
+					t.Logf("seed %d: %s", seed, w.violations[0])
+					return
+				}
+			}
+			t.Error("found no violation")
+		})
+	}
+}
