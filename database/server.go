@@ -107,6 +107,17 @@ func (f Fault) Runs() bool {
 	return f == Refused || f == LoginRejected || f == PrivilegeMissing || f == StatementFailed
 }
 
+// Down reports whether the fault shows that a server serves no clients.
+func (f Fault) Down() bool { return f == Unreachable || f == Restarting }
+
+// FaultOf returns the fault of an *Error. It returns "" for nil, and for an error of this node such as a missing file.
+func FaultOf(err error) Fault {
+	if known, is := errors.AsType[*Error](err); is {
+		return known.Fault
+	}
+	return ""
+}
+
 // Error is a failure to read the state of a server.
 type Error struct {
 	Fault Fault

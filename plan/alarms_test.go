@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -22,7 +23,7 @@ func entry(t *testing.T, kind policy.Kind, value any) policy.Entry {
 		e.Key, e.Rank = v.ID, v.rank()
 	case Command:
 		e.Key = v.Run
-	case Primary:
+	case replicaset.Primary:
 		e.Key = v.Database
 	}
 	return e
@@ -76,14 +77,14 @@ func TestAlarms(t *testing.T) {
 			text: "a switchover of plan p would fail: orders at remote is unreachable", command: "pharos switchover p --dry-run",
 		},
 		{
-			name: "no replica", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, Primary{Database: "orders", Site: "remote", Run: "p-1", Replaced: []policy.SiteID{"city-a"}})},
+			name: "no replica", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, replicaset.Primary{Database: "orders", Site: "remote", Run: "p-1", Replaced: []policy.SiteID{"city-a"}})},
 			text: "city-a has no replica of it yet", command: "pharos plan status p-1",
 		},
 		{
-			name: "former primary accepted writes", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, Primary{Database: "orders", Site: "remote", Run: "p-1", Replaced: []policy.SiteID{"city-a"}})},
+			name: "former primary accepted writes", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, replicaset.Primary{Database: "orders", Site: "remote", Run: "p-1", Replaced: []policy.SiteID{"city-a"}})},
 			fenced: "city-a", text: "If remote is lost, run pharos failback p --unplanned", command: "pharos plan status p-1",
 		},
-		{name: "all are replicas", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, Primary{Database: "orders", Site: "remote", Run: "p-1"})}, fenced: "city-a"},
+		{name: "all are replicas", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, replicaset.Primary{Database: "orders", Site: "remote", Run: "p-1"})}, fenced: "city-a"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			status := policy.Status{Now: now, Members: []policy.MemberStatus{{Node: "edge-r", Reachable: !tt.lost}}}
@@ -91,7 +92,7 @@ func TestAlarms(t *testing.T) {
 				Entries: func(context.Context) ([]policy.Entry, error) { return tt.entries, nil },
 				State:   func(context.Context) (policy.Status, error) { return status, nil },
 			}, nil)
-			r.checks["p"], r.fenced["orders"] = tt.check, tt.fenced
+			r.checks["p"], r.cluster.Fenced = tt.check, func(string) policy.SiteID { return tt.fenced }
 			got := r.Alarms(t.Context())
 			if len(got) == 0 && tt.text == "" {
 				return
@@ -149,10 +150,10 @@ func TestPromoted(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			var entries []policy.Entry
 			if tt.last != "" {
-				entries = append(entries, entry(t, policy.KindPrimary, Primary{Database: "orders", Site: tt.last, Replaced: tt.replaced}))
+				entries = append(entries, entry(t, policy.KindPrimary, replicaset.Primary{Database: "orders", Site: tt.last, Replaced: tt.replaced}))
 			}
 			r := New(Config{Plans: []Plan{repair, p}}, Cluster{Entries: func(context.Context) ([]policy.Entry, error) { return entries, nil }}, nil)
-			if got := r.Promoted(t.Context(), "orders", tt.primaries); !strings.HasPrefix(got, tt.want) || tt.want == "" && got != "" {
+			if got := r.PromotionAdvice(t.Context(), "orders", tt.primaries); !strings.HasPrefix(got, tt.want) || tt.want == "" && got != "" {
 				t.Errorf("found %q, expected %q", got, tt.want)
 			}
 		})

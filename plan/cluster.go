@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/scloudstack/pharos/database/lag"
-	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/fencer"
@@ -55,8 +55,10 @@ type Cluster struct {
 	// Drills returns the drills of all plans, the oldest first. It may be nil.
 	Drills func(context.Context) ([]Run, error)
 
-	// Commit changes or reads the register of a pair through Raft. register.Voter documents it.
-	Commit func(context.Context, register.Change) (register.Register, error)
+	// Members reaches the members of databases, and stores their primaries.
+	Members replicaset.Cluster
+	// Fenced is replicaset.Guard.Fenced.
+	Fenced func(database string) policy.SiteID
 
 	decoded *decodedEntries // set by New
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // slowComparisons take longer than the timeout of a step.
@@ -24,7 +25,7 @@ func (s *slowComparisons) compare(d Database, ctx context.Context, at policy.Sit
 	s.begun.Add(1)
 	s.running.Add(1)
 	defer s.running.Add(-1)
-	if sleep(ctx, comparisonTime); s.endless.Load() {
+	if supervise.Sleep(ctx, comparisonTime); s.endless.Load() {
 		<-ctx.Done()
 	}
 	if s.fail.Load() {

@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -48,6 +50,20 @@ type Plan struct {
 // executes reports whether a node has the role plan.
 func (c Config) executes(node policy.NodeID) bool {
 	return slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Name == node })
+}
+
+// Databases returns the databases of all plans, and those with automatic failover, in the order of their names.
+func (c Config) Databases() []Database {
+	byName := map[string]Database{}
+	for _, d := range c.Pairs {
+		byName[d.Name] = d
+	}
+	for _, p := range c.Plans {
+		for _, d := range p.Databases {
+			byName[d.Name] = d
+		}
+	}
+	return slices.SortedFunc(maps.Values(byName), func(a, b Database) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // find returns the plan with this name, or nil.

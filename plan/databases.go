@@ -55,19 +55,19 @@ func newDatabases(x *execution) resource {
 	if len(x.plan.Databases) == 0 {
 		return nil
 	}
-	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.host, x.owns), strays: slices.Clone(x.run.Stray), searched: slices.Clone(x.run.Searched)}
+	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.cluster.Members.Host, x.owns), strays: slices.Clone(x.run.Stray), searched: slices.Clone(x.run.Searched)}
 	r.backlog = backlog{r, map[string]database.Position{}}
 	r.catchUps, r.began = map[string]*catchUp{}, time.Now()
-	r.members.needsLock, r.far = r.needsLock, newMembers(nil, x.host, x.owns)
+	r.members.needsLock, r.far = r.needsLock, newMembers(nil, x.cluster.Members.Host, x.owns)
 	if x.run.switchesPair() {
-		r.far.list = r.members.remove(func(m *member) bool { return !paired(m.database, m.Site) })
+		r.far.list = r.members.remove(func(m *member) bool { return !m.Database.Paired(m.Site) })
 	}
 	for i := range x.plan.Databases {
 		set := replicaSet{Database: &x.plan.Databases[i], restored: x.run.restoresDatabase(x.plan.Databases[i].Name)}
 		for _, m := range r.members.list {
-			if m.database == set.Database && m.Site == x.run.To {
+			if m.Database == set.Database && m.Site == x.run.To {
 				set.target = m
-			} else if m.database == set.Database {
+			} else if m.Database == set.Database {
 				set.others = append(set.others, m)
 			}
 		}
@@ -120,7 +120,7 @@ func (r *databases) inspect(ctx context.Context) (records, error) {
 // that are not at the target, and a target whose data a restore is going to replace.
 func (r *databases) outside() []*member {
 	return slices.DeleteFunc(slices.Clone(r.members.list), func(m *member) bool {
-		return m.Site == r.run.To && !r.awaitsRestore(m) || r.handedOver(m.database) || m.spare && m.down()
+		return m.Site == r.run.To && !r.awaitsRestore(m) || r.handedOver(m.Database) || m.spare && m.Down()
 	})
 }
 
@@ -138,14 +138,14 @@ func (s replicaSet) source(without ...policy.SiteID) (*member, error) {
 	var observed []database.Observed
 	for _, m := range s.others {
 		if !slices.Contains(without, m.Site) {
-			observed = append(observed, database.Observed{Name: string(m.Site), Err: m.err, Primary: m.is(database.Primary)})
+			observed = append(observed, database.Observed{Name: string(m.Site), Err: m.Err, Primary: m.Is(database.Primary)})
 		}
 	}
 	primary, err := database.CurrentPrimary(observed)
 	if primaries(err) > 1 { // a former primary that never replicates stays fenced
 		primary, err = database.CurrentPrimary(slices.DeleteFunc(observed, func(o database.Observed) bool {
 			m := s.at(policy.SiteID(o.Name))
-			return m.RestoreOnly && !m.state.Writable
+			return m.RestoreOnly && !m.State.Writable
 		}))
 	}
 	if err != nil {
@@ -181,17 +181,17 @@ func (r *databases) prefer(ctx context.Context, sites []policy.SiteID) []policy.
 	all, _ := r.inspect(ctx) // it takes no locks, so it fails only while the node stops
 	losesLittle := func(m *member) bool { return tolerable(r.loss(m, all)) }
 	qualities := []func(*member) bool{
-		func(m *member) bool { return m.state.Open },
+		func(m *member) bool { return m.State.Open },
 		func(m *member) bool { return m.replaced(all) && losesLittle(m) },
 		func(m *member) bool {
-			return slices.ContainsFunc(r.sets, func(s replicaSet) bool { return s.Database == m.database && m.follows(s.target) })
+			return slices.ContainsFunc(r.sets, func(s replicaSet) bool { return s.Database == m.Database && m.follows(s.target) })
 		},
 		losesLittle,
 		func(*member) bool { return true },
 	}
 	rank := func(site policy.SiteID) int {
 		return slices.IndexFunc(qualities, func(has func(*member) bool) bool {
-			return !slices.ContainsFunc(r.members.list, func(m *member) bool { return m.Site == site && (m.err != nil || !has(m)) })
+			return !slices.ContainsFunc(r.members.list, func(m *member) bool { return m.Site == site && (m.Err != nil || !has(m)) })
 		})
 	}
 	sites = slices.DeleteFunc(sites, func(site policy.SiteID) bool { return rank(site) < 0 })

@@ -1,12 +1,10 @@
 package plan
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -17,12 +15,12 @@ import (
 // current primary: otherwise, that member may have the newest data. A member that an earlier run has kept
 // for its transactions would lose them after its return.
 func (r *databases) dispensable(s replicaSet, m *member, all records) bool {
-	if m.spare && m.down() {
+	if m.spare && m.Down() {
 		return true
 	}
 	last := all.primaries[s.Name]
 	source, err := s.source()
-	if err != nil || last.Site == m.Site || !m.down() {
+	if err != nil || last.Site == m.Site || !m.Down() {
 		return false
 	}
 	mover, _ := all.find(last.Run)
@@ -41,7 +39,7 @@ func (r *Run) without(m Instance) bool {
 // if they are confirmed, or if a planned run needs one of them.
 func (r *databases) askForAbsent(all records) *Condition {
 	for _, s := range r.sets {
-		needed := func(m *member) bool { return m.err != nil && !r.dispensable(s, m, all) }
+		needed := func(m *member) bool { return m.Err != nil && !r.dispensable(s, m, all) }
 		if r.run.Planned() && slices.ContainsFunc(s.others, needed) {
 			return nil
 		}
@@ -49,16 +47,10 @@ func (r *databases) askForAbsent(all records) *Condition {
 	return r.ask(Question{Statements: r.statements(all)})
 }
 
-// down reports whether the server does not answer, or is starting or stopping.
-func (m *member) down() bool {
-	known, is := errors.AsType[*database.Error](m.err)
-	return is && (known.Fault == database.Unreachable || known.Fault == database.Restarting)
-}
-
 // sessionsRemain returns the reason why a confirmation for unreachable members is not in effect yet, or "".
 func (r *databases) sessionsRemain() string {
 	// The lock of a restored server is new after each restore, and says nothing about earlier owners.
-	since := r.members.lockedSince(func(m *member) bool { return m.Site == r.run.To && r.run.restoresDatabase(m.database.Name) })
+	since := r.members.lockedSince(func(m *member) bool { return m.Site == r.run.To && r.run.restoresDatabase(m.Database.Name) })
 	if since.IsZero() && len(r.run.Restores) > 0 && (r.run.Term > 1 || len(r.run.Replaces) > 0) {
 		since = r.began
 	}

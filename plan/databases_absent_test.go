@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // TestMemberDown moves the shop while city-b has no power. Nothing is lost, writes are blocked as
@@ -54,7 +55,7 @@ func TestRebuiltMemberIsNotAbsent(t *testing.T) {
 	var f Forecast
 	w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
 		w.running.Go(func() {
-			for stopped := false; !stopped && sleep(ctx, time.Second); {
+			for stopped := false; !stopped && supervise.Sleep(ctx, time.Second); {
 				w.locked(func() { stopped = !w.sites["city-a"].Up() })
 			}
 			f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Failback})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -45,8 +46,8 @@ func (u *catchUp) fed() bool {
 
 // secured returns the end of the log that the promotion of a reachable member is sure to keep.
 func (m *member) secured() database.Position {
-	if m.is(database.Replica) && !m.database.Engine.AppliesOnPromotion {
-		return m.state.Applied
+	if m.Is(database.Replica) && !m.Database.Engine.AppliesOnPromotion {
+		return m.State.Applied
 	}
 	return m.position()
 }
@@ -59,22 +60,22 @@ func mustDiscard(target *member, next *donor) bool {
 
 // position returns the end of the log of a reachable member, with the part that it has not applied.
 func (m *member) position() database.Position {
-	if m.state.Role == database.Primary {
-		return m.state.Written
+	if m.State.Role == database.Primary {
+		return m.State.Written
 	}
-	return m.state.Received
+	return m.State.Received
 }
 
 // donors returns the members that are ahead of the target, the most advanced first. The warnings name
 // those that are ahead, but must not be copied.
 func (s replicaSet) donors(ctx context.Context, all records) (list []*donor, warnings []string) {
-	if !s.target.is(database.Replica) {
+	if !s.target.Is(database.Replica) {
 		return nil, nil
 	}
 	replaced := all.primaries[s.Name].Replaced // their logs are those of an earlier primary
 	source, _ := s.source(replaced...)
 	for _, m := range s.others {
-		if m != source && !m.is(database.Replica) || slices.Contains(replaced, m.Site) || !ahead(m.position(), s.target.position()) {
+		if m != source && !m.Is(database.Replica) || slices.Contains(replaced, m.Site) || !ahead(m.position(), s.target.position()) {
 			continue
 		}
 		if err := m.diverged(ctx, s.target); err != nil {
@@ -95,10 +96,10 @@ func ahead(a, b database.Position) bool { return a.Covers(b) && !b.Covers(a) }
 
 // diverged returns an error if a replica may have transactions of its own, which the target would copy.
 func (m *member) diverged(ctx context.Context, target *member) error {
-	if !m.database.Engine.WritableReplicas || !m.is(database.Replica) {
+	if !m.Database.Engine.WritableReplicas || !m.Is(database.Replica) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*replicaset.RequestTimeout)
 	defer cancel()
 	found, err := m.stray(ctx, target)
 	if found != nil {
@@ -114,7 +115,7 @@ func (r *databases) expectCatchUp(ctx context.Context, s replicaSet, all records
 		return loss, nil
 	}
 	donors, warnings := s.donors(ctx, all)
-	if len(donors) > 0 && donors[0].is(database.Replica) && loss.Condition != policy.LossPrimaryWorks {
+	if len(donors) > 0 && donors[0].Is(database.Replica) && loss.Condition != policy.LossPrimaryWorks {
 		if rest := r.loss(donors[0].member, all); !rest.Since.IsZero() && !rest.Since.Before(loss.Since) {
 			loss.Donor, loss.Rest = donors[0].Site, &rest
 		}
@@ -170,8 +171,8 @@ func (u *catchUp) choose(ctx context.Context, s replicaSet, all records, confirm
 	u.donors, u.warnings = s.donors(ctx, all)
 	listed := slices.ContainsFunc(u.donors, func(d *donor) bool { return d.Site == confirmed })
 	for _, m := range s.others {
-		if m.Site == confirmed && m.err != nil {
-			u.warnings = append(u.warnings, fmt.Sprintf("%s does not catch up from %s: %v", s.target, m.Site, m.err))
+		if m.Site == confirmed && m.Err != nil {
+			u.warnings = append(u.warnings, fmt.Sprintf("%s does not catch up from %s: %v", s.target, m.Site, m.Err))
 		}
 	}
 	u.warnings = words.Each(u.warnings, func(w string) string { return "Warning: " + w })
@@ -184,7 +185,7 @@ func (u *catchUp) next(target *member, limit time.Duration) *donor {
 		if d.dropped || target.secured().Covers(d.goal) {
 			continue
 		}
-		if now := fmt.Sprint(target.state.Received, target.state.Applied, d.state.Applied); now != d.progress {
+		if now := fmt.Sprint(target.State.Received, target.State.Applied, d.State.Applied); now != d.progress {
 			d.progress, d.moved = now, time.Now()
 		}
 		d.dropped = time.Since(d.moved) > catchUpPatience || time.Since(u.began) > limit || errors.Is(d.failure, database.ErrRebuild)
@@ -192,7 +193,7 @@ func (u *catchUp) next(target *member, limit time.Duration) *donor {
 			return d
 		}
 		if d.failure == nil {
-			d.failure = errors.New("that took too long" + words.Prefix(": ", target.state.Stopped))
+			d.failure = errors.New("that took too long" + words.Prefix(": ", target.State.Stopped))
 		}
 	}
 	return nil
@@ -202,7 +203,7 @@ func (u *catchUp) next(target *member, limit time.Duration) *donor {
 func (u *catchUp) reached(s replicaSet, site policy.SiteID) bool {
 	has := s.target.secured().Covers
 	return slices.ContainsFunc(u.donors, func(d *donor) bool { return d.Site == site && has(d.goal) }) ||
-		slices.ContainsFunc(s.others, func(m *member) bool { return m.Site == site && m.is(database.Replica) && has(m.position()) })
+		slices.ContainsFunc(s.others, func(m *member) bool { return m.Site == site && m.Is(database.Replica) && has(m.position()) })
 }
 
 // results returns a sentence for each donor that the target has not reached, and for the best of the others.
@@ -220,11 +221,11 @@ func (u *catchUp) results(target *member) (list []string) {
 func (r *databases) catchUp(ctx context.Context) (failed error) {
 	for _, s := range r.sets {
 		u := r.catchUps[s.Name]
-		if _, reason := r.behind(s); u == nil || !u.chosen || reason != "" && !u.fed() || !s.target.is(database.Replica) {
+		if _, reason := r.behind(s); u == nil || !u.chosen || reason != "" && !u.fed() || !s.target.Is(database.Replica) {
 			continue
 		}
 		if d := u.next(s.target, min(catchUpLimit, r.plan.Timeout/2)); mustDiscard(s.target, d) {
-			failed = errors.Join(failed, s.target.control.Discard(ctx))
+			failed = errors.Join(failed, s.target.Session.Discard(ctx))
 		} else if d != nil && !d.followed {
 			d.feed(ctx, s.target)
 		}
@@ -234,18 +235,18 @@ func (r *databases) catchUp(ctx context.Context) (failed error) {
 
 // feed makes the target follow the donor, as soon as the donor can send the log that follows that of the target.
 func (d *donor) feed(ctx context.Context, target *member) {
-	if d.failure = d.err; d.err != nil {
+	if d.failure = d.Err; d.Err != nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpPatience)
 	defer cancel()
-	if d.is(database.Replica) {
-		d.failure = d.control.Relay(ctx)
-		if !d.database.Engine.AppliesOnPromotion && !d.state.Applied.Covers(target.position()) {
+	if d.Is(database.Replica) {
+		d.failure = d.Session.Relay(ctx)
+		if !d.Database.Engine.AppliesOnPromotion && !d.State.Applied.Covers(target.position()) {
 			return // it would reject a replica that is ahead of its binary log
 		}
 	}
 	if d.followed = true; !target.follows(d.member) {
-		d.failure = errors.Join(d.failure, target.control.Follow(ctx, d.control.Address()))
+		d.failure = errors.Join(d.failure, target.Session.Follow(ctx, d.Session.Address()))
 	}
 }

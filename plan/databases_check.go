@@ -3,7 +3,6 @@ package plan
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -41,7 +41,7 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 			r.assessRestored(ctx, s, all, &a)
 			continue
 		}
-		a.elsewhere = a.elsewhere || !s.target.open() || slices.ContainsFunc(s.others, (*member).writablePrimary)
+		a.elsewhere = a.elsewhere || !s.target.Open() || slices.ContainsFunc(s.others, (*member).writablePrimary)
 		if s.paired() {
 			r.assessPair(ctx, s, all, &a)
 		}
@@ -65,10 +65,10 @@ func (r *databases) sharedServers() []words.Obstacle {
 	var list []words.Obstacle
 	byAddress := map[string]*member{}
 	for _, m := range r.members.list {
-		if m.err != nil {
+		if m.Err != nil {
 			continue
 		}
-		address := m.control.Address()
+		address := m.Session.Address()
 		if first := byAddress[address]; first != nil {
 			list = append(list, words.NewObstacle(fmt.Sprintf("%s and %s have the same server %s, which moves as a whole", first, m, address),
 				"keep one of the two databases in the configuration").VitalIf(true))
@@ -82,14 +82,14 @@ func (r *databases) sharedServers() []words.Obstacle {
 func (r *databases) sourceObstacles(s replicaSet, all records) []words.Obstacle {
 	var list []words.Obstacle
 	for _, m := range s.others {
-		if m.err != nil && !r.dispensable(s, m, all) {
+		if m.Err != nil && !r.dispensable(s, m, all) {
 			list = append(list, m.outage())
 		}
-		if !m.is(database.Primary) || m.spare && !m.state.Writable {
+		if !m.Is(database.Primary) || m.spare && !m.State.Writable {
 			continue
 		}
 		list = append(list, m.obstacles()...)
-		if m.state.Required > 0 && !s.Synchronous { // the promotion ends the setting of the server
+		if m.State.Required > 0 && !s.Synchronous { // the promotion ends the setting of the server
 			list = append(list, words.NewObstacle(m.String()+" has synchronous replication, which would end", fmt.Sprintf("set databases.%s.synchronous: true", s.Name)))
 		}
 	}
@@ -103,7 +103,7 @@ func (r *databases) sourceObstacles(s replicaSet, all records) []words.Obstacle 
 // stop it: the hook fence or an operator can stop these servers.
 func (s replicaSet) fenceWarnings() (list []string) {
 	for _, m := range s.others {
-		if m.err == nil && m.state.Writable {
+		if m.Err == nil && m.State.Writable {
 			list = append(list, words.Each(m.obstacles(), words.Obstacle.String)...)
 		}
 	}
@@ -118,7 +118,7 @@ func (r *databases) primaryRemedy(s replicaSet, err error) string {
 	return "if the primary is lost, see " + r.run.costWithoutSource()
 }
 
-func (m *member) obstacles() []words.Obstacle { return m.own(m.state.Obstacles) }
+func (m *member) obstacles() []words.Obstacle { return m.own(m.State.Obstacles) }
 
 // own returns obstacles with the name of the member.
 func (m *member) own(list []words.Obstacle) []words.Obstacle {
@@ -127,8 +127,8 @@ func (m *member) own(list []words.Obstacle) []words.Obstacle {
 
 // outage returns the obstacle that the state of the member is not known.
 func (m *member) outage() words.Obstacle {
-	if known, is := errors.AsType[*database.Error](m.err); is && known.Fault == database.Unreachable {
-		return words.NewObstacle(m.problem(), fmt.Sprintf("run %s on its host, or repair the network to it", m.database.Engine.StartCommand))
+	if database.FaultOf(m.Err) == database.Unreachable {
+		return words.NewObstacle(m.problem(), fmt.Sprintf("run %s on its host, or repair the network to it", m.Database.Engine.StartCommand))
 	}
 	return words.NewObstacle(m.problem(), fmt.Sprintf("check that server, and the account in %s", cmp.Or(m.Admin.File, "its admin_dsn_file")))
 }
@@ -138,17 +138,17 @@ func (r *databases) targetObstacles(ctx context.Context, s replicaSet, loss poli
 	var list []words.Obstacle
 	m := s.target
 	switch {
-	case m.err != nil:
+	case m.Err != nil:
 		return []words.Obstacle{m.outage().VitalIf(true)}
 	case !r.run.Planned():
 		if !tolerable(loss) && !r.run.DataLoss {
 			return append(m.obstacles(), r.run.lossObstacle(loss, slices.ContainsFunc(s.others, (*member).writablePrimary)))
 		}
-	case m.state.Role == database.Unknown && len(m.state.Obstacles) > 0: // they name the missing privilege
-	case m.state.Role != database.Replica:
-		list = append(list, words.NewObstacle(fmt.Sprintf("%s is a %s, expected a replica", m, m.state.Role),
+	case m.State.Role == database.Unknown && len(m.State.Obstacles) > 0: // they name the missing privilege
+	case m.State.Role != database.Replica:
+		list = append(list, words.NewObstacle(fmt.Sprintf("%s is a %s, expected a replica", m, m.State.Role),
 			fmt.Sprintf("to keep its data, see %s. To discard it, %s", r.run.costWithoutSource(), r.rebuildAdvice(s))))
-	case m.state.Stopped != "":
+	case m.State.Stopped != "":
 		list = append(list, r.stopped(ctx, s))
 	case r.run.Database != "": // the register proves that it is in sync
 	default: // writes would be blocked until a replica has caught up
@@ -162,14 +162,14 @@ func (r *databases) targetObstacles(ctx context.Context, s replicaSet, loss poli
 
 // stopped returns the obstacle of a target whose replication has stopped.
 func (r *databases) stopped(ctx context.Context, s replicaSet) words.Obstacle {
-	cause := fmt.Sprintf("%s: %s", s.target, s.target.state.Stopped)
+	cause := fmt.Sprintf("%s: %s", s.target, s.target.State.Stopped)
 	primary, err := s.source()
 	if err != nil {
 		return words.NewObstacle(cause, r.primaryRemedy(s, err))
 	}
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, replicaset.RequestTimeout)
 	defer cancel()
-	if needed, err := primary.control.NeedsRebuild(ctx, s.target.state.State); err != nil || !needed {
+	if needed, err := primary.Session.NeedsRebuild(ctx, s.target.State.State); err != nil || !needed {
 		return words.NewObstacle(cause, s.Engine.ResumeAdvice)
 	}
 	return words.NewObstacle(fmt.Sprintf("%s. It can't catch up from the log of %s", cause, primary.Site), r.rebuildAdvice(s))
@@ -216,15 +216,15 @@ func (r *databases) newestLag(name string) lag.Status {
 
 // loss returns the changes that an unplanned run to the site of a member loses.
 func (r *databases) loss(m *member, all records) policy.Loss {
-	last := all.primaries[m.database.Name]
+	last := all.primaries[m.Database.Name]
 	run, err := all.find(last.Run)
 	if !last.Since.IsZero() && m.replaced(all) {
-		return policy.Loss{Object: m.database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: last.Since.Truncate(time.Second)}
+		return policy.Loss{Object: m.Database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: last.Since.Truncate(time.Second)}
 	}
 	if err != nil || !m.replaced(all) {
-		return r.withoutBound(r.newestLag(m.database.Name).Loss(string(m.Site), time.Now()))
+		return r.withoutBound(r.newestLag(m.Database.Name).Loss(string(m.Site), time.Now()))
 	}
-	loss := policy.Loss{Object: m.database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: run.Promoting.UTC().Truncate(time.Second)}
+	loss := policy.Loss{Object: m.Database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: run.Promoting.UTC().Truncate(time.Second)}
 	if run.Moved.IsZero() {
 		loss.Condition = policy.LossPromoted
 	}
@@ -252,22 +252,22 @@ func tolerable(l policy.Loss) bool {
 func (r *databases) statements(all records) []Statement {
 	var list []Statement
 	for _, m := range r.outside() {
-		if m.err == nil {
+		if m.Err == nil {
 			continue
 		}
 		s := Statement{Instance: m.instance()}
 		if !r.run.Planned() {
 			s.Reopens = all.reopener(s.Instance)
 		}
-		last := r.newestLag(m.database.Name).Member(string(m.Site))
+		last := r.newestLag(m.Database.Name).Member(string(m.Site))
 		if last.Role != database.Unknown {
 			s.Role = string(last.Role)
 		}
 		if !last.Known() && !last.Since.IsZero() {
 			s.Fault, s.Since = string(last.Reason), last.Since.UTC()
 		}
-		if m.refuses() {
-			s.Answer = fmt.Sprintf("%v. To stop it, run %s on its host", m.err, m.database.Engine.StopCommand)
+		if m.Refuses() {
+			s.Answer = fmt.Sprintf("%v. To stop it, run %s on its host", m.Err, m.Database.Engine.StopCommand)
 		}
 		list = append(list, s)
 	}

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // An errant transaction was committed on a replica. Replication continues without an error, but the
@@ -21,11 +23,11 @@ const errantInterval = 30 * time.Second // between two searches outside runs
 // errant returns the errant transactions of the working replicas of a primary. Stopped replicas have
 // their own obstacle and alarm.
 func errant(ctx context.Context, list []*member, primary *member) ([]Stray, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*replicaset.RequestTimeout)
 	defer cancel()
 	var all []Stray
 	for _, m := range list {
-		if !m.database.Engine.WritableReplicas || !m.is(database.Replica) || m.state.Stopped != "" {
+		if !m.Database.Engine.WritableReplicas || !m.Is(database.Replica) || m.State.Stopped != "" {
 			continue
 		}
 		found, err := m.stray(ctx, primary)
@@ -63,10 +65,10 @@ func (r *databases) errantObstacles(ctx context.Context, s replicaSet) []words.O
 // watchErrant keeps the alarms about errant transactions and the notes of scheduled events up to
 // date, until ctx ends.
 func (r *Runner) watchErrant(ctx context.Context) {
-	for sleep(ctx, errantInterval) {
+	for supervise.Sleep(ctx, errantInterval) {
 		next := map[string][]policy.AlarmStatus{}
-		for _, db := range r.config().databases() {
-			if db.Engine.WritableReplicas && !r.Blocks(ctx, db.Name) {
+		for _, db := range r.config().Databases() {
+			if all, err := readRecords(ctx, r.cluster); err == nil && db.Engine.WritableReplicas && !all.move(db.Name).Blocks {
 				next[db.Name] = r.findErrant(ctx, db)
 			}
 		}
@@ -81,10 +83,10 @@ func (r *Runner) findErrant(ctx context.Context, db Database) []policy.AlarmStat
 	r.mu.Lock()
 	last := r.errant[db.Name]
 	r.mu.Unlock()
-	all := newMembers([]Database{db}, r.host, nil)
+	all := newMembers([]Database{db}, r.cluster.Members.Host, nil)
 	defer all.close()
 	_ = all.inspect(ctx) // fails only for locks
-	open := slices.DeleteFunc(slices.Clone(all.list), func(m *member) bool { return !m.open() })
+	open := slices.DeleteFunc(slices.Clone(all.list), func(m *member) bool { return !m.Open() })
 	if len(open) != 1 {
 		return last
 	}

@@ -7,21 +7,22 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 )
 
 // A replica disables all scheduled events, and does not record which are enabled at the primary.
 
 // noteEvents stores the states of a primary's events on its replicas, for a failover without that primary.
 func noteEvents(ctx context.Context, list []*member, primary *member) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*replicaset.RequestTimeout)
 	defer cancel()
-	events, err := primary.control.Events(ctx)
+	events, err := primary.Session.Events(ctx)
 	if err != nil || len(events.Versions) == 0 {
 		return err
 	}
 	for _, m := range list {
-		if m.is(database.Replica) {
-			err = errors.Join(err, m.control.NoteEvents(ctx, events.States()))
+		if m.Is(database.Replica) {
+			err = errors.Join(err, m.Session.NoteEvents(ctx, events.States()))
 		}
 	}
 	return err
@@ -52,20 +53,20 @@ func (r *databases) eventsToMove(target, source database.Events) (enabled, unkno
 
 // moveEvents gives the scheduled events of an open target the state that they had at the former primary.
 func (r *databases) moveEvents(ctx context.Context, s replicaSet) error {
-	limited, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	limited, cancel := context.WithTimeout(ctx, 2*replicaset.RequestTimeout)
 	defer cancel()
-	target, err := s.target.control.Events(limited)
+	target, err := s.target.Session.Events(limited)
 	if err != nil || len(target.Replicated) == 0 {
 		return err
 	}
 	var former database.Events
 	if source, lost := s.source(); lost == nil {
-		former, err = source.control.Events(limited)
+		former, err = source.Session.Events(limited)
 	}
 	enabled, unknown := r.eventsToMove(target, former)
 	for _, name := range target.Replicated {
 		if !slices.Contains(unknown, name) {
-			err = errors.Join(err, s.target.control.AdoptEvent(ctx, name, slices.Contains(enabled, name)))
+			err = errors.Join(err, s.target.Session.AdoptEvent(ctx, name, slices.Contains(enabled, name)))
 		}
 	}
 	return err
@@ -73,9 +74,9 @@ func (r *databases) moveEvents(ctx context.Context, s replicaSet) error {
 
 // eventRemarks names the scheduled events that have not moved to a promoted member.
 func (m *member) eventRemarks(ctx context.Context) []string {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, replicaset.RequestTimeout)
 	defer cancel()
-	switch events, err := m.control.Events(ctx); {
+	switch events, err := m.Session.Events(ctx); {
 	case err != nil:
 		return []string{fmt.Sprintf("The scheduled events of %s can't be checked: %v", m, err)}
 	case len(events.Replicated) > 0:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -22,12 +23,12 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 	var open, unknown []string
 	for _, m := range r.outside() {
 		switch {
-		case m.err != nil:
+		case m.Err != nil:
 			unknown = append(unknown, m.outage().String())
 		case m.pending(all):
-			open = append(open, fmt.Sprintf("the promotion of %s by %s can still take effect", m, all.primaries[m.database.Name].Run))
-		case m.state.Writable:
-			open = append(open, fmt.Sprintf("%s accepts writes of %s", m, words.Count(m.state.Clients, "client")))
+			open = append(open, fmt.Sprintf("the promotion of %s by %s can still take effect", m, all.primaries[m.Database.Name].Run))
+		case m.State.Writable:
+			open = append(open, fmt.Sprintf("%s accepts writes of %s", m, words.Count(m.State.Clients, "client")))
 		}
 	}
 	switch {
@@ -59,9 +60,9 @@ type Unfenced struct {
 func (r *databases) withFailedFences(c Condition) Condition {
 	for _, m := range r.outside() {
 		switch {
-		case m.refuses():
-			c.Unfenced = append(c.Unfenced, Unfenced{m.instance(), m.err.Error()})
-		case m.err == nil && m.state.Writable && m.unfenced != nil:
+		case m.Refuses():
+			c.Unfenced = append(c.Unfenced, Unfenced{m.instance(), m.Err.Error()})
+		case m.Err == nil && m.State.Writable && m.unfenced != nil:
 			c.Unfenced = append(c.Unfenced, Unfenced{m.instance(), m.unfenced.Error()})
 		}
 	}
@@ -71,11 +72,11 @@ func (r *databases) withFailedFences(c Condition) Condition {
 // fenceAlarms returns an alarm for each member whose fence has failed in this run for some time.
 func (r *Run) fenceAlarms(cfg Config, now time.Time) []policy.AlarmStatus {
 	step := r.record(StepFence)
-	if r.Step != StepFence || r.State == RollingBack || step == nil || now.Sub(step.Started) < fencePatience {
+	if r.Step != StepFence || r.State == RollingBack || step == nil || now.Sub(step.Started) < replicaset.FenceAlarmDelay {
 		return nil
 	}
 	var list []policy.AlarmStatus
-	for _, db := range cfg.databases() {
+	for _, db := range cfg.Databases() {
 		for _, m := range r.Unfenced {
 			if m.Object != db.Name {
 				continue
@@ -111,7 +112,7 @@ func (r *databases) fence(ctx context.Context) error {
 func (r *databases) blockWrites(ctx context.Context) error {
 	all, failed := readRecords(ctx, r.cluster)
 	for _, m := range r.outside() {
-		if m.err != nil || !m.state.Writable && !m.pending(all) {
+		if m.Err != nil || !m.State.Writable && !m.pending(all) {
 			continue
 		}
 		clients, err := 0, error(nil)
@@ -119,15 +120,15 @@ func (r *databases) blockWrites(ctx context.Context) error {
 			err = m.promote(ctx)
 		}
 		if err == nil {
-			clients, err = m.control.Fence(ctx)
+			clients, err = m.Session.Fence(ctx)
 		}
 		if m.unfenced = err; err != nil && !r.run.Planned() {
-			err = fmt.Errorf("%w. To continue without its fence, run %s on its host", err, m.database.Engine.StopCommand)
+			err = fmt.Errorf("%w. To continue without its fence, run %s on its host", err, m.Database.Engine.StopCommand)
 		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", m, err))
 		}
-		r.log.Info("blocked writes", "database", m.database.Name, "site", m.Site, "disconnected", clients, "error", err)
+		r.log.Info("blocked writes", "database", m.Database.Name, "site", m.Site, "disconnected", clients, "error", err)
 	}
 	return failed
 }
@@ -135,7 +136,7 @@ func (r *databases) blockWrites(ctx context.Context) error {
 // pending reports whether a member can become a primary at any time, because another run has started to
 // promote it.
 func (m *member) pending(all records) bool {
-	return m.database.Engine.PromotesLate && m.state.Role == database.Replica && all.promoting(m.database.Name, m.Site)
+	return m.Database.Engine.PromotesLate && m.State.Role == database.Replica && all.promoting(m.Database.Name, m.Site)
 }
 
 // reopen opens the former primaries again, unless a promotion has started.
@@ -154,7 +155,7 @@ func (r *databases) reopen(ctx context.Context) Condition {
 		if r.run.overtaken(s.Database, all.primaries[s.Name]) {
 			continue
 		}
-		if s.target.open() && !s.restored || all.promoting(s.Name, r.run.To) {
+		if s.target.Open() && !s.restored || all.promoting(s.Name, r.run.To) {
 			return Condition{Text: fmt.Sprintf("the promotion of %s has started", s.target)}
 		}
 		closed.Statements = append(closed.Statements, Statement{Instance: s.target.instance()})
@@ -183,7 +184,7 @@ func (r *databases) reopen(ctx context.Context) Condition {
 
 // reopenSource opens and returns the primary outside the target, or returns nil if it needs no
 // change. The members at the replaced sites stay fenced, because they lack data.
-func (r *databases) reopenSource(ctx context.Context, s replicaSet, last Primary) (*member, error) {
+func (r *databases) reopenSource(ctx context.Context, s replicaSet, last replicaset.Primary) (*member, error) {
 	if r.run.overtaken(s.Database, last) {
 		return s.reopenPromoted(ctx, last)
 	}
@@ -193,7 +194,7 @@ func (r *databases) reopenSource(ctx context.Context, s replicaSet, last Primary
 	replaced := last.Replaced
 	if i := slices.IndexFunc(s.others, (*member).writablePrimary); i >= 0 {
 		for _, m := range s.others {
-			fenced := m != s.others[i] && m.is(database.Primary) && !m.state.Open
+			fenced := m != s.others[i] && m.Is(database.Primary) && !m.State.Open
 			if fenced && !slices.Contains(replaced, m.Site) {
 				return nil, fmt.Errorf("%s must not accept writes, because %s does: stop that server", m, s.others[i])
 			}
@@ -205,13 +206,13 @@ func (r *databases) reopenSource(ctx context.Context, s replicaSet, last Primary
 		return nil, nil // it was lost before this run, so no owner has fenced it
 	case err != nil:
 		return nil, errors.New(s.noSource(err))
-	case m.state.Open:
+	case m.State.Open:
 		return m, nil
 	}
 	if other := r.promotedByHand(s, m); other != nil {
 		return nil, fmt.Errorf("%s must not accept writes, because %s was promoted outside the run: stop that server", m, other)
 	}
-	if err := m.control.Open(ctx); err != nil {
+	if err := m.Session.Open(ctx); err != nil {
 		return nil, fmt.Errorf("%s: %w", m, err)
 	}
 	return m, nil
@@ -222,8 +223,8 @@ func (r *databases) reopenSource(ctx context.Context, s replicaSet, last Primary
 func (r *databases) promotedByHand(s replicaSet, source *member) *member {
 	measured := findLag(r.cluster.Lag(), s.Name)
 	for _, m := range append(slices.Clone(s.others), s.target) {
-		writes := m.state.Writable && (m.state.Role == database.Primary || m.state.Stopped != "")
-		if last := measured.Member(string(m.Site)); m.err != nil {
+		writes := m.State.Writable && (m.State.Role == database.Primary || m.State.Stopped != "")
+		if last := measured.Member(string(m.Site)); m.Err != nil {
 			writes = last.Known() && last.Role == database.Primary && !last.ReadOnly
 		}
 		if writes && m != source {

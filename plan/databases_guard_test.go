@@ -8,18 +8,27 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 var serverFull = &database.Error{Fault: database.Refused, Err: errors.New("too many clients")}
 
 func (w *world) criticalAlarms(ctx context.Context) (texts []string) {
-	for _, a := range w.console().Alarms(ctx) {
+	p := w.operated()
+	for _, a := range append(p.runner.Alarms(ctx), p.guard.Alarms(ctx)...) {
 		if a.Severity == policy.Critical {
 			texts = append(texts, a.Headline())
 		}
 	}
 	return texts
+}
+
+// record stores a promotion that has replaced only some members.
+func (w *world) record(ctx context.Context, primary policy.SiteID, replaced ...policy.SiteID) error {
+	db := Database{Name: "orders", Members: words.Each(replaced, func(s policy.SiteID) Member { return Member{Site: s} })}
+	return w.console().cluster.Members.RecordPromotion(ctx, &db, replicaset.Primary{Site: primary, Started: time.Now()}, "ann")
 }
 
 // TestFailedFence lets a former primary return that can't be fenced, and then repairs it.
@@ -43,15 +52,14 @@ func TestFailedFence(t *testing.T) {
 					n.blindUntil = time.Now().Add(time.Hour)
 				}
 			})
-			moved := Primary{Database: "orders", Site: "remote", Started: time.Now(), Replaced: []policy.SiteID{"city-a"}}
-			if err := moved.store(ctx, w.console().cluster, "ann", true); err != nil {
+			if err := w.record(ctx, "remote", "city-a"); err != nil {
 				t.Error(err)
 			}
 			w.locked(func() { a.StartsAt = time.Now() })
-			time.Sleep(fencePatience + 3*guardInterval)
+			time.Sleep(replicaset.FenceAlarmDelay + 3*replicaset.GuardInterval)
 			during = w.criticalAlarms(ctx)
 			w.locked(func() { a.Refusal, a.FenceError = nil, nil })
-			time.Sleep(3 * guardInterval)
+			time.Sleep(3 * replicaset.GuardInterval)
 			after = w.criticalAlarms(ctx)
 		})
 		if !slices.Equal(during, tt.want) || after != nil || !w.sites["city-a"].Fenced {
@@ -80,7 +88,7 @@ func TestFailedFenceInRun(t *testing.T) {
 	var during, after []string
 	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
 		w.locked(func() { w.sites["city-a"].FenceError = errors.New("access denied") })
-		w.unattended(ctx, 3*fencePatience)
+		w.unattended(ctx, 3*replicaset.FenceAlarmDelay)
 		during = w.criticalAlarms(ctx)
 		w.locked(func() { w.sites["city-a"].FenceError = nil })
 		time.Sleep(2 * time.Second)
@@ -96,12 +104,11 @@ func TestFailedFenceInRun(t *testing.T) {
 func TestReplicaOfFormerPrimary(t *testing.T) {
 	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
 		w.locked(func() { w.replicate(); w.sites["city-a"].Fenced, w.sites["remote"].Source = true, "" })
-		moved := Primary{Database: "orders", Site: "remote", Started: time.Now(), Replaced: allSites[:2]}
-		if err := moved.store(ctx, w.console().cluster, "ann", true); err != nil {
+		if err := w.record(ctx, "remote", "city-a", "city-b"); err != nil {
 			t.Error(err)
 		}
 		for _, want := range [][]policy.SiteID{allSites[:2], allSites[:1]} {
-			time.Sleep(3 * guardInterval)
+			time.Sleep(3 * replicaset.GuardInterval)
 			if all, _ := readRecords(ctx, w.console().cluster); !slices.Equal(all.primaries["orders"].Replaced, want) {
 				t.Errorf("found the replaced members %s, expected %s", all.primaries["orders"].Replaced, want)
 			}

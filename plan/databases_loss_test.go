@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -61,7 +62,7 @@ func TestRealLoss(t *testing.T) {
 
 // TestRealLossAfterSeveralFailovers compares no logs that part at an earlier promotion.
 func TestRealLossAfterSeveralFailovers(t *testing.T) {
-	all := records{primaries: map[string]Primary{"orders": {Run: "2"}}}
+	all := records{primaries: map[string]replicaset.Primary{"orders": {Run: "2"}}}
 	for i, to := range []policy.SiteID{"remote", "city-b", "remote"} {
 		all.runs = append(all.runs, Run{
 			ID: fmt.Sprint(i), Request: Request{Kind: Failover}, From: allSites[:2], To: to, Databases: []string{"orders"},

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -14,30 +13,13 @@ import (
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-const (
-	connectTimeout = 2 * time.Second
-	pingInterval   = 3 * time.Second
-	// retryPatience is the time that an inspection waits for a member that was unreachable. The attempt to connect
-	// continues in the background, so that a lost site does not delay each step of a failover.
-	retryPatience = 200 * time.Millisecond
-	// lockExpiry is the time after which an earlier owner has stopped, or has lost its sessions on a
-	// server that this node can't reach: 10 s without a ping, and a margin.
-	lockExpiry = 15 * time.Second
-)
-
-// control is the session of an administrator on one server.
-type control = replicaset.Session
+// lockExpiry is the time after which an earlier owner has stopped, or has lost its sessions on a
+// server that this node can't reach: 10 s without a ping, and a margin.
+const lockExpiry = 15 * time.Second
 
 // member is one database server in a run or a check.
 type member struct {
-	database *Database
-	Member
-	control  control   // nil while there is no session
-	dialing  *dialing  // nil unless the next session is being opened
-	locked   time.Time // when this session took the lock; zero if it has not
-	state    database.Condition
-	read     time.Time // when this session returned state; zero if it has not
-	err      error     // of the last inspection; nil if state is known
+	*replicaset.Member
 	rejoin   rejoin
 	unfenced error // of the last fence; nil if it succeeded
 	// unsearched reports that it has returned as a primary, although it is not the source of this planned run.
@@ -45,72 +27,43 @@ type member struct {
 	spare      bool // see markSpares
 }
 
-// dialing is an attempt to open a session.
-type dialing struct {
-	stop    context.CancelFunc
-	done    chan struct{} // closed when the fields below are set
-	control control
-	err     error
-}
-
-func (m *member) instance() Instance { return Instance{m.database.Name, m.Site} }
+func (m *member) instance() Instance { return Instance{m.Database.Name, m.Site} }
 
 func (m *member) String() string { return m.instance().String() }
 
-// is reports whether the member is reachable and has a role.
-func (m *member) is(role database.Role) bool { return m.err == nil && m.state.Role == role }
-
-// open reports whether the member is known to accept the writes of all applications.
-func (m *member) open() bool { return m.err == nil && m.state.Open }
-
-func (m *member) writablePrimary() bool { return m.is(database.Primary) && m.state.Writable }
+func (m *member) writablePrimary() bool { return m.Is(database.Primary) && m.State.Writable }
 
 // replaced reports whether the member is a former primary that is not a replica yet.
 func (m *member) replaced(all records) bool {
-	return m.is(database.Primary) && slices.Contains(all.primaries[m.database.Name].Replaced, m.Site)
+	return m.Is(database.Primary) && slices.Contains(all.primaries[m.Database.Name].Replaced, m.Site)
 }
 
-// follows reports whether the member is a working replica of a reachable primary.
-func (m *member) follows(primary *member) bool {
-	works := m.is(database.Replica) && m.state.Stopped == ""
-	return works && primary.err == nil && m.state.Follows == primary.control.Address()
-}
-
-// refuses reports whether the member answers with an error, so that it may serve applications.
-func (m *member) refuses() bool {
-	known, is := errors.AsType[*database.Error](m.err)
-	return is && known.Fault.Runs()
-}
+func (m *member) follows(primary *member) bool { return m.Follows(primary.Member) }
 
 // problem describes the error of a member.
 func (m *member) problem() string {
-	if known, is := errors.AsType[*database.Error](m.err); is && known.Fault == database.Unreachable {
+	if database.FaultOf(m.Err) == database.Unreachable {
 		return m.String() + " is unreachable"
 	}
-	return fmt.Sprintf("%s: %v", m, m.err)
+	return fmt.Sprintf("%s: %v", m, m.Err)
 }
 
 // members are the servers of all databases of a plan, in the order in which their locks are taken.
-// They are used by one goroutine, besides that of keepAlive.
+// They are used by one goroutine.
 type members struct {
 	list []*member
-	host host
 	// permitted returns an error if another owner may have had the locks that were just taken. If it
 	// is nil, no locks are taken, so the servers can't be changed.
 	permitted func(context.Context) error
 	needsLock func(*member) bool // now; an inspection releases the locks of the others
-
-	pings     supervise.WaitGroup
-	stopPings context.CancelFunc // nil until the pings start
-	mu        sync.Mutex         // guards the field control of all members
 }
 
 // newMembers returns members without sessions. The caller must close them.
-func newMembers(databases []Database, h host, permitted func(context.Context) error) *members {
-	all := &members{host: h, permitted: permitted, needsLock: func(*member) bool { return true }}
+func newMembers(databases []Database, h replicaset.Host, permitted func(context.Context) error) *members {
+	all := &members{permitted: permitted, needsLock: func(*member) bool { return true }}
 	for i := range databases {
 		for _, m := range databases[i].Members {
-			all.list = append(all.list, &member{database: &databases[i], Member: m})
+			all.list = append(all.list, &member{Member: h.Member(&databases[i], m)})
 		}
 	}
 	return all
@@ -127,27 +80,22 @@ func (a *members) remove(match func(*member) bool) []*member {
 // and takes their locks. Unreachable members have an error; the error of inspect means that another
 // owner has a lock.
 func (a *members) inspect(ctx context.Context) error {
-	return a.refresh(ctx, control.InspectRole, func(*member) bool { return true })
+	return a.refresh(ctx, replicaset.Session.InspectRole, func(*member) bool { return true })
 }
 
 // inspectObstacles is inspect with the obstacles of each member.
 func (a *members) inspectObstacles(ctx context.Context) error {
-	return a.refresh(ctx, control.Inspect, func(*member) bool { return true })
+	return a.refresh(ctx, replicaset.Session.Inspect, func(*member) bool { return true })
 }
 
 // refresh is inspect for the members that are due or have a new session. The others keep their state.
-func (a *members) refresh(ctx context.Context, read func(control, context.Context) (database.Condition, error), due func(*member) bool) error {
-	if a.permitted != nil && a.stopPings == nil {
-		pinging, stop := context.WithCancel(context.WithoutCancel(ctx))
-		a.stopPings = stop
-		a.pings.Go(pinging, func() { a.keepAlive(pinging) })
-	}
+func (a *members) refresh(ctx context.Context, read func(replicaset.Session, context.Context) (database.Condition, error), due func(*member) bool) error {
 	a.each(ctx, func(m *member) {
-		if !m.locked.IsZero() && !a.needsLock(m) {
-			a.drop(m)
+		if !m.Locked.IsZero() && !a.needsLock(m) {
+			m.Disconnect()
 		}
-		if m.control == nil && !m.rebuilding() {
-			a.connect(ctx, m)
+		if !m.rebuilding() {
+			m.Connect(ctx)
 		}
 	})
 	if err := a.takeLocks(ctx); err != nil {
@@ -155,49 +103,11 @@ func (a *members) refresh(ctx context.Context, read func(control, context.Contex
 		return err
 	}
 	a.each(ctx, func(m *member) {
-		if m.control == nil || !m.read.IsZero() && !due(m) {
-			return
-		}
-		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-		defer cancel()
-		if m.state, m.err = read(m.control, ctx); m.err != nil {
-			a.drop(m)
-		} else {
-			m.read = time.Now()
+		if m.Read.IsZero() || due(m) {
+			m.Inspect(ctx, read)
 		}
 	})
 	return nil
-}
-
-// connect opens a session. It waits only a short time if the last attempt has failed.
-func (a *members) connect(ctx context.Context, m *member) {
-	if m.dialing == nil {
-		limited, stop := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
-		d := &dialing{stop: stop, done: make(chan struct{})}
-		m.dialing = d
-		supervise.Go(ctx, func() (err error) {
-			d.control, err = a.host.Connect(limited, m.database, m.Member)
-			return err
-		}, func(err error) {
-			d.err = err
-			stop()
-			close(d.done)
-		})
-	}
-	if m.err != nil {
-		limited, cancel := context.WithTimeout(ctx, retryPatience)
-		defer cancel()
-		ctx = limited
-	}
-	select {
-	case <-m.dialing.done:
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		m.control, m.err, m.locked = m.dialing.control, m.dialing.err, time.Time{}
-		m.dialing = nil
-	case <-ctx.Done():
-		m.err = cmp.Or(m.err, ctx.Err())
-	}
 }
 
 // takeLocks takes the missing locks, one after the other, so that two owners never wait for each
@@ -205,21 +115,14 @@ func (a *members) connect(ctx context.Context, m *member) {
 func (a *members) takeLocks(ctx context.Context) error {
 	taken := false
 	for _, m := range a.list {
-		if a.permitted == nil || m.control == nil || !m.locked.IsZero() || !a.needsLock(m) {
+		if a.permitted == nil || m.Session == nil || !m.Locked.IsZero() || !a.needsLock(m) {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-		err := m.control.Lock(ctx)
-		cancel()
-		switch {
-		case err == nil:
-			m.locked, m.read, taken = time.Now(), time.Time{}, true
-		case errors.Is(err, database.ErrLocked):
+		err := m.Lock(ctx)
+		if errors.Is(err, database.ErrLocked) {
 			return fmt.Errorf("%s: %w", m, err)
-		default:
-			m.err = err
-			a.drop(m)
 		}
+		taken = taken || err == nil
 	}
 	if taken {
 		return a.permitted(ctx)
@@ -235,36 +138,15 @@ func (a *members) each(ctx context.Context, do func(*member)) {
 	all.Wait()
 }
 
-func (a *members) drop(m *member) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if m.control != nil {
-		m.control.Close()
-		m.control, m.locked, m.read = nil, time.Time{}, time.Time{}
-	}
-}
-
-// close ends everything that runs in the background, and all sessions.
+// close ends the programs that run in the background, and all sessions.
 func (a *members) close() {
 	defer a.disconnect()
-	defer a.stopRebuilds()
-	if a.stopPings != nil {
-		a.stopPings()
-		a.pings.Wait()
-	}
+	a.stopRebuilds()
 }
 
 func (a *members) disconnect() {
 	for _, m := range a.list {
-		a.drop(m)
-		if d := m.dialing; d != nil {
-			d.stop()
-			<-d.done
-			if d.control != nil {
-				d.control.Close()
-			}
-			m.dialing = nil
-		}
+		m.Close()
 	}
 }
 
@@ -274,28 +156,12 @@ func (a *members) lockedSince(ignored func(*member) bool) time.Time {
 	var last, inPair time.Time
 	for _, m := range a.list {
 		newest := &last
-		if paired(m.database, m.Site) {
+		if m.Database.Paired(m.Site) {
 			newest = &inPair
 		}
-		if m.locked.After(*newest) && !ignored(m) {
-			*newest = m.locked
+		if m.Locked.After(*newest) && !ignored(m) {
+			*newest = m.Locked
 		}
 	}
 	return cmp.Or(last, inPair)
-}
-
-// keepAlive pings all sessions until ctx ends, because the servers end those that are idle for 10 s.
-func (a *members) keepAlive(ctx context.Context) {
-	for sleep(ctx, pingInterval) {
-		a.each(ctx, func(m *member) {
-			a.mu.Lock()
-			control := m.control
-			a.mu.Unlock()
-			if control != nil {
-				ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-				defer cancel()
-				_ = control.Ping(ctx) // the next inspection reports a lost session
-			}
-		})
-	}
 }

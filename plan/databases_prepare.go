@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -26,7 +27,7 @@ func (b backlog) mark(ctx context.Context) error {
 		if err != nil {
 			return errors.New(s.noSource(err))
 		}
-		b.goals[s.Name] = source.state.Written
+		b.goals[s.Name] = source.State.Written
 		if s.Engine.RepointsFirst && len(b.far.list) > 0 {
 			_ = b.far.inspect(ctx) // a member that has another lock holder follows later
 		}
@@ -43,10 +44,10 @@ func (b backlog) checkApplied(ctx context.Context) Condition {
 	for _, s := range b.sets {
 		switch m, goal := s.target, b.goals[s.Name]; {
 		case s.restored:
-		case m.err != nil:
+		case m.Err != nil:
 			behind = append(behind, m.problem())
-		case m.is(database.Replica) && !m.state.Applied.Covers(goal): // any other role is an obstacle
-			behind = append(behind, fmt.Sprintf("%s is at %v, expected %v%s", m, m.state.Applied, goal, words.Prefix(": ", m.state.Stopped)))
+		case m.Is(database.Replica) && !m.State.Applied.Covers(goal): // any other role is an obstacle
+			behind = append(behind, fmt.Sprintf("%s is at %v, expected %v%s", m, m.State.Applied, goal, words.Prefix(": ", m.State.Stopped)))
 		}
 	}
 	return unmet(behind, "", "")
@@ -54,7 +55,7 @@ func (b backlog) checkApplied(ctx context.Context) Condition {
 
 // inspectTargets reads the state of the members at the target, which are near. It takes all locks.
 func (r *databases) inspectTargets(ctx context.Context) error {
-	return r.members.refresh(ctx, control.InspectRole, func(m *member) bool { return m.Site == r.run.To })
+	return r.members.refresh(ctx, replicaset.Session.InspectRole, func(m *member) bool { return m.Site == r.run.To })
 }
 
 // rebuildObstacles returns the members that an earlier run rebuilds. A new run would interrupt the program,

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -24,31 +26,10 @@ func (r records) promotionStarted(p Plan, site policy.SiteID) bool {
 	return slices.ContainsFunc(p.Databases, func(d Database) bool { return r.promoting(d.Name, site) })
 }
 
-// Primary is the value of policy.KindPrimary: the member of a database that was promoted last.
-type Primary struct {
-	Database string          `json:"database"`
-	Site     policy.SiteID   `json:"site"`
-	Run      string          `json:"run"`      // "" if the run was rolled back, or the promotion was automatic
-	Started  time.Time       `json:"started"`  // start of the run: the record of the latest run wins
-	Version  uint16          `json:"version"`  // number of this record within the run
-	Replaced []policy.SiteID `json:"replaced"` // sites whose members are not replicas yet
-	// Since is the time of the claim of an automatic promotion; zero for a run.
-	Since time.Time `json:"since,omitzero"`
-	// Unclaimed reports that the database has a register, which may not name Site yet.
-	Unclaimed bool `json:"unclaimed,omitempty"`
-}
-
-// store replaces the stored record, unless that is newer than the record from which p was derived.
-func (p Primary) store(ctx context.Context, c Cluster, author string, everywhere bool) error {
-	p.Version++
-	rank := uint64(p.Started.UnixMilli())<<16 | uint64(p.Version)
-	return storeRecord(ctx, c, policy.KindPrimary, p.Database, p, rank, author, p.Run, everywhere)
-}
-
 // precedence returns a time after the recorded primaries of a plan, or zero if start is after them.
 func (r records) precedence(p Plan, start time.Time) (after time.Time) {
 	for _, d := range p.Databases {
-		if next := time.UnixMilli(int64(r.primaryRanks[d.Name]>>16) + 1); next.After(start) && next.After(after) {
+		if next := r.primaries[d.Name].Next(); next.After(start) && next.After(after) {
 			after = next
 		}
 	}
@@ -56,12 +37,12 @@ func (r records) precedence(p Plan, start time.Time) (after time.Time) {
 }
 
 // unprotected returns an alarm for each database with members that are not replicas of its primary.
-// fenced has the last former primary of each database that this node has fenced after its return.
-func (r records) unprotected(cfg Config, fenced map[string]policy.SiteID) []policy.AlarmStatus {
+// fenced is Cluster.Fenced.
+func (r records) unprotected(cfg Config, fenced func(database string) policy.SiteID) []policy.AlarmStatus {
 	var list []policy.AlarmStatus
 	for _, name := range slices.Sorted(maps.Keys(r.primaries)) {
 		p := r.primaries[name]
-		p.Replaced = cfg.missingReplicas(p)
+		p.Replaced = p.MissingReplicas(database.Find(cfg.Databases(), name))
 		run, err := r.find(p.Run)
 		if len(p.Replaced) == 0 || err != nil || run.Moved.IsZero() || run.Database != "" { // a pair has alarms of its own
 			continue
@@ -79,7 +60,7 @@ func (r records) unprotected(cfg Config, fenced map[string]policy.SiteID) []poli
 		} else if run.State.Final() {
 			text += ". For a new replica, run " + run.forReplicas()
 		}
-		if site := fenced[name]; slices.Contains(p.Replaced, site) && !run.inPlace() {
+		if site := fenced(name); slices.Contains(p.Replaced, site) && !run.inPlace() {
 			text += fmt.Sprintf(". Writes were blocked at %s, which accepted them after its return. If %s is lost, run %s", site, p.Site, run.reverse().withoutSource())
 		}
 		list = append(list, policy.AlarmStatus{
@@ -90,11 +71,11 @@ func (r records) unprotected(cfg Config, fenced map[string]policy.SiteID) []poli
 	return list
 }
 
-// Promoted names the members of a database that were promoted outside a plan, and the next steps. It returns "" if there
+// PromotionAdvice names the members of a database that were promoted outside a plan, and the next steps. It returns "" if there
 // are none: a run makes the replaced members replicas.
-func (r *Runner) Promoted(ctx context.Context, name string, primaries []string) string {
+func (r *Runner) PromotionAdvice(ctx context.Context, name string, primaries []string) string {
 	all, err := readRecords(ctx, r.cluster)
-	last, recorded := all.primaries[name]
+	last := all.primaries[name]
 	plans := r.config().Plans
 	i := slices.IndexFunc(plans, func(p Plan) bool { return slices.Contains(p.databaseNames(), name) && !p.InPlace() })
 	if err != nil || i < 0 {
@@ -103,7 +84,7 @@ func (r *Runner) Promoted(ctx context.Context, name string, primaries []string) 
 	p := plans[i]
 	promoted := slices.DeleteFunc(p.sites(), func(s policy.SiteID) bool {
 		expected := s == last.Site || slices.Contains(last.Replaced, s)
-		if !recorded {
+		if last.Site == "" {
 			expected = s != p.To
 		}
 		return expected || !slices.Contains(primaries, string(s))
@@ -125,17 +106,22 @@ func (r *Runner) Promoted(ctx context.Context, name string, primaries []string) 
 	return text + ". Otherwise, stop this server, and set it up as a new replica"
 }
 
-// Moves reports whether a run that has not ended moves a database.
-func (r *Runner) Moves(ctx context.Context, database string) bool {
-	runs, _ := r.Runs(ctx) // fails only while the node stops
-	return slices.ContainsFunc(runs, func(run Run) bool { return !run.State.Final() && slices.Contains(run.Databases, database) })
+// Move returns the effect on a database of the runs among the stored entries. It is replicaset.Cluster.Move.
+func (r *Runner) Move(entries []policy.Entry, database string) replicaset.Move {
+	return r.cluster.decoded.records(entries).move(database)
 }
 
-// Blocks reports whether a run that moves a database has neither ended nor promoted its target. After
-// that, it can wait for days in its last step.
-func (r *Runner) Blocks(ctx context.Context, database string) bool {
-	runs, _ := r.Runs(ctx) // fails only while the node stops
-	return slices.ContainsFunc(runs, func(run Run) bool {
-		return !run.State.Final() && !run.promoted() && slices.Contains(run.Databases, database)
-	})
+func (r records) move(database string) (m replicaset.Move) {
+	for i := range r.runs {
+		if run := &r.runs[i]; !run.State.Final() && slices.Contains(run.Databases, database) {
+			m.Run, m.Blocks = run.ID, m.Blocks || !run.promoted()
+			m.Holds = m.Holds || run.holds() && !run.stuck(time.Now()) // a stuck rollback may wait for a lost primary
+		}
+	}
+	last := r.primaries[database]
+	if run, err := r.find(last.Run); err == nil {
+		m.Promoting, m.RolledBack, m.WithinPair = !run.promoted(), run.State == RolledBack || run.Reopened, run.switchesPair()
+		m.Keeps = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !r.keeps(&run, Instance{database, site}) })
+	}
+	return m
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -20,9 +21,9 @@ const fencedStateAge = 500 * time.Millisecond
 // checkSynced is met if the members at the target have all data that they can get.
 func (r *databases) checkSynced(ctx context.Context) Condition {
 	due := func(m *member) bool {
-		return !r.run.Planned() || m.Site == r.run.To || time.Since(m.read) > fencedStateAge
+		return !r.run.Planned() || m.Site == r.run.To || time.Since(m.Read) > fencedStateAge
 	}
-	if err := r.members.refresh(ctx, control.InspectRole, due); err != nil {
+	if err := r.members.refresh(ctx, replicaset.Session.InspectRole, due); err != nil {
 		return unchecked(err)
 	}
 	var behind, evidence []string
@@ -33,7 +34,7 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 		}
 		position, reason := r.behind(s)
 		// The wait for the log of a donor has limits, unlike that for the target's own log.
-		if !r.run.Planned() && s.target.is(database.Replica) && !r.complete(s) && (reason == "" || r.catchUps[s.Name].fed()) {
+		if !r.run.Planned() && s.target.Is(database.Replica) && !r.complete(s) && (reason == "" || r.catchUps[s.Name].fed()) {
 			catchUps = append(catchUps, r.checkCaughtUp(ctx, s))
 		} else if reason != "" {
 			behind = append(behind, reason)
@@ -46,27 +47,27 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 // behind returns the position that the target must reach, and the reason if it has not.
 func (r *databases) behind(s replicaSet) (database.Position, string) {
 	m := s.target
-	goal := m.state.Received
+	goal := m.State.Received
 	switch {
-	case m.err != nil:
+	case m.Err != nil:
 		return nil, m.outage().String()
-	case m.state.Role == database.Primary:
-		return m.state.Written, ""
+	case m.State.Role == database.Primary:
+		return m.State.Written, ""
 	case r.run.Planned():
 		primary, err := s.source()
 		if err != nil {
 			return nil, s.noSource(err)
 		}
-		goal = primary.state.Written
+		goal = primary.State.Written
 	case s.Engine.AppliesOnPromotion:
 		return goal, ""
 	}
-	if m.state.Applied.Covers(goal) {
+	if m.State.Applied.Covers(goal) {
 		return goal, ""
 	}
-	reason := fmt.Sprintf("%s is at %v, expected %v", m, m.state.Applied, goal)
-	if m.state.Stopped != "" {
-		reason += ": " + words.NewObstacle(m.state.Stopped, s.Engine.ResumeAdvice).String()
+	reason := fmt.Sprintf("%s is at %v, expected %v", m, m.State.Applied, goal)
+	if m.State.Stopped != "" {
+		reason += ": " + words.NewObstacle(m.State.Stopped, s.Engine.ResumeAdvice).String()
 	}
 	return goal, reason
 }
@@ -93,15 +94,15 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 			if r.run.installs() {
 				change = ""
 			}
-		case m.err != nil:
+		case m.Err != nil:
 			missing = append(missing, m.outage().String())
 			if !r.run.switchesPair() || r.run.Promoting.IsZero() { // otherwise, promote can withdraw
 				change = ""
 			}
-		case s.restored && (!m.state.Open || all.primaries[s.Name].Run != r.run.ID):
+		case s.restored && (!m.State.Open || all.primaries[s.Name].Run != r.run.ID):
 			missing = append(missing, fmt.Sprintf("%s is restored, and not opened yet", m))
-		case !m.state.Open:
-			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.state.Role)+words.Prefix(" of ", m.state.Follows))
+		case !m.State.Open:
+			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.State.Role)+words.Prefix(" of ", m.State.Follows))
 		case s.paired() && (all.primaries[s.Name].Run != r.run.ID || s.waitsInVain()):
 			missing = append(missing, fmt.Sprintf("%s is not claimed", m))
 		case all.primaries[s.Name].Site != r.run.To:
@@ -109,7 +110,7 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 		}
 	}
 	// promoteTarget checks the fence again, and may have found that a member is gone.
-	if c := r.askForAbsent(all); c != nil && slices.ContainsFunc(r.sets, func(s replicaSet) bool { return !s.target.open() }) {
+	if c := r.askForAbsent(all); c != nil && slices.ContainsFunc(r.sets, func(s replicaSet) bool { return !s.target.Open() }) {
 		return *c
 	}
 	c := unmet(missing, "", change)
@@ -149,18 +150,18 @@ func (r *databases) promote(ctx context.Context) error {
 // so that they can fence a former primary which returns.
 func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	m := s.target
-	if m.err != nil {
-		return m.err
+	if m.Err != nil {
+		return m.Err
 	}
 	if s.restored {
 		if err := r.adopt(ctx, s); err != nil {
 			return err
 		}
 	}
-	if err := r.storePrimary(ctx, s); err != nil || m.state.Open && !s.paired() {
+	if err := r.storePrimary(ctx, s); err != nil || m.State.Open && !s.paired() {
 		return err
 	}
-	repoints := s.Engine.RepointsFirst && m.is(database.Replica)
+	repoints := s.Engine.RepointsFirst && m.Is(database.Replica)
 	if repoints && r.run.Planned() { // that can take seconds, so the last check follows it
 		r.repoint(ctx, s)
 	}
@@ -168,8 +169,8 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	if c := r.checkFenced(ctx); !c.Met {
 		return errors.Join(errors.New(c.Text), r.blockWrites(ctx))
 	}
-	if m.err != nil {
-		return m.err
+	if m.Err != nil {
+		return m.Err
 	}
 	if _, reason := r.behind(s); reason != "" {
 		return errors.Join(errors.New(reason), r.breakCycle(ctx, s))
@@ -177,26 +178,26 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	if repoints && !r.run.Planned() {
 		r.repoint(ctx, s)
 	}
-	prepare := m.control.Promote
+	prepare := m.Session.Promote
 	if s.paired() {
 		prepare = func(ctx context.Context) error { return r.promoteInPair(ctx, s) }
-	} else if m.is(database.Primary) { // its commits must not wait for replicas that have left
-		prepare = func(ctx context.Context) error { return m.control.Protect(ctx) }
+	} else if m.Is(database.Primary) { // its commits must not wait for replicas that have left
+		prepare = func(ctx context.Context) error { return m.Session.Protect(ctx) }
 	}
 	if err := prepare(ctx); err != nil {
 		return err
 	}
-	return m.control.Open(ctx)
+	return m.Session.Open(ctx)
 }
 
 // repoint makes the other replicas follow the target. The step protect repeats a failed attempt.
 func (r *databases) repoint(ctx context.Context, s replicaSet) {
 	defer r.far.disconnect()
 	for _, m := range slices.Concat(s.others, r.far.list) {
-		if !m.is(database.Replica) || m.control == nil {
+		if !m.Is(database.Replica) || m.Session == nil {
 			continue
 		}
-		if err := m.control.Repoint(ctx, s.target.control.Address()); err != nil {
+		if err := m.Session.Repoint(ctx, s.target.Session.Address()); err != nil {
 			r.log.Warn("a replica does not follow the new primary yet", "database", s.Name, "site", m.Site, "error", err)
 		}
 	}
@@ -210,8 +211,8 @@ func (r *databases) breakCycle(ctx context.Context, s replicaSet) (failed error)
 		return nil
 	}
 	for _, m := range s.others {
-		if m.is(database.Replica) && m.state.Follows == s.target.control.Address() {
-			failed = errors.Join(failed, m.control.Follow(ctx, source.control.Address()))
+		if m.Is(database.Replica) && m.State.Follows == s.target.Session.Address() {
+			failed = errors.Join(failed, m.Session.Follow(ctx, source.Session.Address()))
 		}
 	}
 	return failed
@@ -227,17 +228,11 @@ func (r *databases) storePrimary(ctx context.Context, s replicaSet) error {
 	if err != nil {
 		return err
 	}
-	next := Primary{
-		Database: s.Name, Site: r.run.To, Run: r.run.ID, Started: cmp.Or(r.run.Precedence, r.run.Started),
-		Replaced: sitesBesides(s.Database, r.run.To), Unclaimed: s.Failover != nil,
+	next := replicaset.Primary{Site: r.run.To, Run: r.run.ID, Started: cmp.Or(r.run.Precedence, r.run.Started), Unclaimed: s.Failover != nil}
+	if last := all.primaries[s.Name]; last.Run == "" && r.run.overtaken(s.Database, last) && !r.run.promoted() { // too late for a rollback
+		next.Started = last.Next()
 	}
-	switch last := all.primaries[s.Name]; {
-	case last.Run == next.Run:
-		next.Started, next.Version = last.Started, last.Version
-	case last.Run == "" && r.run.overtaken(s.Database, last) && !r.run.promoted(): // too late for a rollback
-		next.Started = last.Started.Add(time.Millisecond)
-	}
-	if err := next.store(ctx, r.cluster, r.run.Author, true); err != nil {
+	if err := r.cluster.Members.RecordPromotion(ctx, s.Database, next, r.run.Author); err != nil {
 		return err
 	}
 	if all, err = readRecords(ctx, r.cluster); err != nil {

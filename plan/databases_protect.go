@@ -48,10 +48,10 @@ func (r *databases) checkReplicas(ctx context.Context) Condition {
 // replicated is met if all other members of one database follow the target.
 func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 	change := ""
-	if slices.ContainsFunc(s.others, func(m *member) bool { return m.err == nil && m.state.Writable }) {
+	if slices.ContainsFunc(s.others, func(m *member) bool { return m.Err == nil && m.State.Writable }) {
 		change = "block writes of the former primary"
 	}
-	if s.target.err != nil {
+	if s.target.Err != nil {
 		return Condition{Text: s.target.outage().String(), Change: change}
 	}
 	var missing []string
@@ -72,7 +72,7 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 			change = "replicate from " + string(r.run.To)
 		}
 	}
-	if len(missing) == 0 && s.target.state.Required == 0 && len(r.synchronous(ctx, s)) > 0 {
+	if len(missing) == 0 && s.target.State.Required == 0 && len(r.synchronous(ctx, s)) > 0 {
 		return Condition{Text: fmt.Sprintf("%s does not wait for a replica", s.target), Change: "wait for a replica in the same metro"}
 	}
 	c := unmet(missing, "", change)
@@ -94,7 +94,7 @@ func (r *databases) protect(ctx context.Context) error {
 	for _, s := range r.sets {
 		for _, m := range s.others {
 			switch {
-			case s.paired(), m.RestoreOnly, s.target.err != nil, !m.rejoinDue(), m.follows(s.target), r.kept(m):
+			case s.paired(), m.RestoreOnly, s.target.Err != nil, !m.rejoinDue(), m.follows(s.target), r.kept(m):
 			case !r.mayReplace(ctx, m, s.target):
 			case m.rejoin.rebuild:
 				r.rebuild(ctx, m, s.target)
@@ -105,8 +105,8 @@ func (r *databases) protect(ctx context.Context) error {
 	}
 	all.Wait()
 	for _, s := range r.sets {
-		if replicas := r.synchronous(ctx, s); s.target.err == nil && len(replicas) > 0 {
-			if err := s.target.control.Protect(ctx, replicas...); err != nil {
+		if replicas := r.synchronous(ctx, s); s.target.Err == nil && len(replicas) > 0 {
+			if err := s.target.Session.Protect(ctx, replicas...); err != nil {
 				failed = errors.Join(failed, fmt.Errorf("%s: %w", s.target, err))
 			}
 		}
@@ -126,8 +126,8 @@ func (r *databases) synchronous(ctx context.Context, s replicaSet) []database.St
 	}
 	var near []database.State
 	for _, m := range s.others {
-		if m.is(database.Replica) && metro(status, m.Site) == metro(status, r.run.To) {
-			near = append(near, m.state.State)
+		if m.Is(database.Replica) && metro(status, m.Site) == metro(status, r.run.To) {
+			near = append(near, m.State.State)
 		}
 	}
 	return near
@@ -167,7 +167,7 @@ func (m *member) rebuilding() bool {
 		return true
 	}
 	copied := time.Since(r.program.started) > copyTime
-	m.err, r.err, r.program = nil, r.program.err, nil
+	m.Err, r.err, r.program = nil, r.program.err, nil
 	r.rebuild, r.rebuilt, r.next = r.err != nil, r.err == nil, time.Time{}
 	if r.rebuild {
 		r.next = time.Now().Add(copyPause)
@@ -203,18 +203,18 @@ func (a *members) rebuilds() []Instance {
 // rejoinDue reports whether it is time for the next attempt to make a member a replica.
 func (m *member) rejoinDue() bool {
 	r := &m.rejoin
-	possible := (m.err == nil || r.rebuild) && r.program == nil
+	possible := (m.Err == nil || r.rebuild) && r.program == nil
 	return possible && r.failed < maxCopies && !time.Now().Before(r.next)
 }
 
 // replicationProblem returns the reason why a member is not a replica of the new primary.
 func (r *databases) replicationProblem(m *member) string {
 	text := fmt.Sprintf("%s is not a replica of %s", m, r.run.To)
-	if m.err != nil {
+	if m.Err != nil {
 		text = m.problem()
 	}
 	if m.rejoin.err == nil {
-		return text + words.Prefix(": ", m.state.Stopped)
+		return text + words.Prefix(": ", m.State.Stopped)
 	}
 	text += ": " + m.rejoin.err.Error()
 	if m.rejoin.failed == maxCopies {
@@ -230,9 +230,9 @@ func (r *databases) replicationProblem(m *member) string {
 func (m *member) follow(ctx context.Context, primary *member) error {
 	var stopped *database.State
 	if m.rejoin.err != nil {
-		stopped = &m.state.State
+		stopped = &m.State.State
 	}
-	return database.Rejoin(ctx, m.control, primary.control, stopped)
+	return database.Rejoin(ctx, m.Session, primary.Session, stopped)
 }
 
 // replicate makes a member a replica of the new primary with SQL, if that is possible.
@@ -243,9 +243,9 @@ func (r *databases) replicate(ctx context.Context, m, primary *member) {
 	switch {
 	case j.err == nil:
 	case !errors.Is(j.err, database.ErrRebuild):
-		r.members.drop(m) // the next session reads the account for replication again, which may be wrong
-	case len(m.database.Rebuild) == 0:
-		j.err = fmt.Errorf("%w: set databases.%s.rebuild", j.err, m.database.Name)
+		m.Disconnect() // the next session reads the account for replication again, which may be wrong
+	case len(m.Database.Rebuild) == 0:
+		j.err = fmt.Errorf("%w: set databases.%s.rebuild", j.err, m.Database.Name)
 	case j.rebuilt:
 		j.err = fmt.Errorf("%w again. Find out why, then run %s", j.err, strings.Join(r.rebuildProgram(m, primary), " "))
 	default:
@@ -256,11 +256,11 @@ func (r *databases) replicate(ctx context.Context, m, primary *member) {
 // rebuild starts the program that turns a server into a replica. The program stops the server, so the session and its
 // lock are given up.
 func (r *databases) rebuild(ctx context.Context, m, primary *member) {
-	r.members.drop(m)
+	m.Disconnect()
 	argv := r.rebuildProgram(m, primary)
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), rebuildTimeout)
 	p := &program{started: time.Now(), stop: stop, ended: make(chan struct{})}
-	m.rejoin.program, m.err = p, fmt.Errorf("rebuild in progress since %s", p.started.UTC().Format("15:04 UTC"))
+	m.rejoin.program, m.Err = p, fmt.Errorf("rebuild in progress since %s", p.started.UTC().Format("15:04 UTC"))
 	supervise.Go(ctx, func() error { return r.runProgram(ctx, argv) }, func(err error) {
 		p.err = err
 		stop()
@@ -269,5 +269,5 @@ func (r *databases) rebuild(ctx context.Context, m, primary *member) {
 }
 
 func (r *databases) rebuildProgram(m, primary *member) []string {
-	return append(r.arguments(m.database.Rebuild, r.run.From[0], m.Site), primary.control.Address())
+	return append(r.arguments(m.Database.Rebuild, r.run.From[0], m.Site), primary.Session.Address())
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/database/replicaset"
 )
 
 // TestFailedRebuilds limits the copies of a server whose rebuild fails. One that can't even start is repeated.
@@ -21,7 +23,7 @@ func TestFailedRebuilds(t *testing.T) {
 		{"new copy does not start", time.Hour, []error{failure, failure}, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			m := &member{database: &Database{Name: "orders"}, rejoin: rejoin{rebuild: true}}
+			m := &member{Member: &replicaset.Member{Database: &Database{Name: "orders"}}, rejoin: rejoin{rebuild: true}}
 			for _, err := range tt.results {
 				p := &program{started: time.Now().Add(-tt.took), ended: make(chan struct{}), err: err}
 				if m.rejoin.program = p; !m.rebuilding() {

@@ -23,7 +23,7 @@ func (r *databases) assessRestored(ctx context.Context, s replicaSet, all record
 	} else {
 		a.warnings = append(a.warnings, s.fenceWarnings()...)
 	}
-	if r.run.inPlace() && s.target.err == nil { // the backup is of this server
+	if r.run.inPlace() && s.target.Err == nil { // the backup is of this server
 		a.obstacles = append(a.obstacles, s.target.obstacles()...)
 	}
 	if r.run.earlier() {
@@ -40,18 +40,18 @@ func (r *databases) assessRestored(ctx context.Context, s replicaSet, all record
 	if s.Failover.NeverAlone {
 		a.warnings = append(a.warnings, fmt.Sprintf("commits at %s will not wait until %s is rebuilt, despite without_replica: wait", r.run.To, s.partner().Site))
 	}
-	if _, err := r.cluster.commit(ctx, register.Change{Database: s.Name, Kind: register.Read}); err != nil {
+	if _, err := r.cluster.Members.ReadRegister(ctx, s.Name); err != nil {
 		// Voters that do not learn of the run would promote the other member as soon as the restore stops the target.
 		a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s has automatic failover, but %v", s.Name, err),
-			"start the nodes with the role plan, see pharos cluster status").VitalIf(s.partner().err == nil))
+			"start the nodes with the role plan, see pharos cluster status").VitalIf(s.partner().Err == nil))
 	}
 }
 
 // awaitsRestore reports whether a member at the target serves data that the run is going to replace. A member that
 // does not answer needs no confirmation: the node that restores stops it before any other server is opened.
 func (r *databases) awaitsRestore(m *member) bool {
-	serves := m.err == nil && m.state.Role != database.Replica || m.refuses() && r.run.inPlace()
-	return r.run.restoresDatabase(m.database.Name) && !r.run.installs() && serves
+	serves := m.Err == nil && m.State.Role != database.Replica || m.Refuses() && r.run.inPlace()
+	return r.run.restoresDatabase(m.Database.Name) && !r.run.installs() && serves
 }
 
 // noteInstalled must precede an inspection: the state that was read before the installation is that of the former data.
@@ -71,7 +71,7 @@ func (r *databases) checkFenceStep(ctx context.Context) Condition {
 	c.restores = slices.Clone(r.run.Restores)
 	for _, s := range r.sets {
 		i := slices.IndexFunc(c.restores, func(x Restore) bool { return x.Database == s.Name })
-		if i >= 0 && r.run.inPlace() && s.target.err != nil && !s.target.refuses() {
+		if i >= 0 && r.run.inPlace() && s.target.Err != nil && !s.target.Refuses() {
 			c.remarks = append(c.remarks, fmt.Sprintf("%s is unreachable, so it is not checked: step promote stops it", s.target))
 		}
 		if i < 0 || !r.run.Planned() || c.restores[i].chosen() {
@@ -81,7 +81,7 @@ func (r *databases) checkFenceStep(ctx context.Context) Condition {
 		if err != nil {
 			return Condition{Text: s.noSource(err)}
 		}
-		c.restores[i].Reached = source.state.Written.String()
+		c.restores[i].Reached = source.State.Written.String()
 	}
 	return c
 }
@@ -93,10 +93,10 @@ func (r *databases) passedFence(ctx context.Context) string {
 	defer cancel()
 	for _, s := range r.sets {
 		source, err := s.source()
-		if !s.restored || !r.run.Planned() || !r.run.Promoting.IsZero() || err != nil || source.control == nil {
+		if !s.restored || !r.run.Planned() || !r.run.Promoting.IsZero() || err != nil || source.Session == nil {
 			continue
 		}
-		if found, err := source.control.StraySince(ctx, r.run.restoreOf(s.Name).Reached); err != nil {
+		if found, err := source.Session.StraySince(ctx, r.run.restoreOf(s.Name).Reached); err != nil {
 			r.log.Warn("can't look for transactions that have passed the fence", "database", s.Name, "error", err)
 		} else if found != "" {
 			return fmt.Sprintf("transactions have passed the fence of %s (%s), and the restored data may lack them: stop the client that wrote them", source, found)
@@ -108,7 +108,7 @@ func (r *databases) passedFence(ctx context.Context) string {
 // downBeforeFence reports whether a restored target has been down since before the fence, so that a rollback has
 // nothing to open there.
 func (r *databases) downBeforeFence(s replicaSet) bool {
-	if !s.restored || !r.run.inPlace() || !s.target.down() {
+	if !s.restored || !r.run.inPlace() || !s.target.Down() {
 		return false
 	}
 	last := findLag(r.cluster.Lag(), s.Name).Member(string(s.target.Site))
@@ -122,7 +122,7 @@ func (r *databases) claimRestored(ctx context.Context, s replicaSet) {
 	if !s.paired() {
 		return
 	}
-	if err := r.cluster.force(ctx, s.target.instance(), func(register.Register) error { return r.owns(ctx) }); err != nil {
+	if err := r.cluster.Members.Force(ctx, s.Name, s.target.Site, func(register.Register) error { return r.owns(ctx) }); err != nil {
 		r.log.Warn("the register does not name the restored member yet", "database", s.Name, "error", err)
 	}
 }
@@ -134,10 +134,10 @@ func (r *databases) adopt(ctx context.Context, s replicaSet) error {
 	if err != nil || all.primaries[s.Name].Run == r.run.ID { // only an adopted member is recorded
 		return err
 	}
-	if !m.is(database.Primary) || m.state.Open {
-		err = fmt.Errorf("%s is a %s that the restore has not fenced", m, m.state.Role)
+	if !m.Is(database.Primary) || m.State.Open {
+		err = fmt.Errorf("%s is a %s that the restore has not fenced", m, m.State.Role)
 	} else {
-		err = m.control.Adopt(ctx, restore.Swapped, restore.Reached)
+		err = m.Session.Adopt(ctx, restore.Swapped, restore.Reached)
 	}
 	if err != nil {
 		place, _ := r.plan.restorable(restore.Dataset).PlaceAt(string(r.run.To))
@@ -155,9 +155,9 @@ func (r *databases) markSpares(ctx context.Context, all records) {
 	}
 	status, _ := r.cluster.State(ctx) // after an error, no node is reachable
 	for _, m := range spares {
-		primary := all.primaries[m.database.Name].Site
-		for _, o := range findLag(r.cluster.Lag(), m.database.Name).Members {
-			if all.primaries[m.database.Name].Site == "" && o.Role == database.Primary && primary != m.Site {
+		primary := all.primaries[m.Database.Name].Site
+		for _, o := range findLag(r.cluster.Lag(), m.Database.Name).Members {
+			if all.primaries[m.Database.Name].Site == "" && o.Role == database.Primary && primary != m.Site {
 				primary = policy.SiteID(o.Site)
 			}
 		}
@@ -169,26 +169,18 @@ func (r *databases) markSpares(ctx context.Context, all records) {
 // checkIdle returns the reason why the step protect must wait for a member that never replicates, if there is any.
 // That member keeps its data and its fence until a restore replaces them.
 func (r *databases) checkIdle(ctx context.Context, s replicaSet, m *member) []string {
-	if m.err == nil && m.state.Writable {
+	if m.Err == nil && m.State.Writable {
 		return []string{fmt.Sprintf("%s accepts writes", m)}
 	}
-	source := r.run.Planned() && m.is(database.Primary) && slices.Contains(r.run.From, m.Site)
+	source := r.run.Planned() && m.Is(database.Primary) && slices.Contains(r.run.From, m.Site)
 	if source && !slices.Contains(r.searched, s.Name) && !r.mayReplace(ctx, m, s.target) && !r.kept(m) {
 		return []string{fmt.Sprintf("%s: %v", m, m.rejoin.err)}
 	}
 	return nil
 }
 
-// missingReplicas returns the replaced members that must become replicas. The others stay in the record, so
-// that they are fenced whenever they return.
-func (c Config) missingReplicas(p Primary) []policy.SiteID {
-	all := Plan{Databases: c.databases()}
-	return slices.DeleteFunc(slices.Clone(p.Replaced), func(site policy.SiteID) bool { return all.restoreOnly(p.Database, site) })
-}
-
 // restoreOnly reports whether the member of a database at a site never replicates.
-func (p *Plan) restoreOnly(database string, site policy.SiteID) bool {
-	return slices.ContainsFunc(p.Databases, func(d Database) bool {
-		return d.Name == database && slices.ContainsFunc(d.Members, func(m Member) bool { return m.Site == site && m.RestoreOnly })
-	})
+func (p *Plan) restoreOnly(name string, site policy.SiteID) bool {
+	d := database.Find(p.Databases, name)
+	return d != nil && d.Member(site).RestoreOnly
 }

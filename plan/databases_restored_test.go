@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -154,7 +155,7 @@ func TestAdviceForReplicasRestoresNothing(t *testing.T) {
 	for from, want := range map[policy.SiteID]string{"remote": "run it yourself", "city-a": `pharos failover p --reason "plan p"`} {
 		run := &Run{Request: Request{Plan: "p", Kind: Failover, At: time.Now()}, To: "remote"}
 		r := databases{execution: &execution{plan: Plan{From: []policy.SiteID{from}, To: "remote"}, run: run}}
-		if got := r.replicationProblem(&member{database: &Database{}, rejoin: rejoin{err: io.EOF, failed: maxCopies}}); !strings.HasSuffix(got, want) {
+		if got := r.replicationProblem(&member{Member: &replicaset.Member{Database: &Database{}}, rejoin: rejoin{err: io.EOF, failed: maxCopies}}); !strings.HasSuffix(got, want) {
 			t.Errorf("found %q, expected the end %q", got, want)
 		}
 	}

@@ -7,12 +7,13 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
 // review returns the harm that a move would do later, and the things that it leaves behind.
 func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words.Obstacle, warnings []string) {
-	if !s.target.is(database.Replica) {
+	if !s.target.Is(database.Replica) {
 		return nil, nil
 	}
 	obstacles, warnings = s.delays()
@@ -48,25 +49,25 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 // delays names the replicas that apply changes late on purpose. Their lag is 0 while the primary is
 // idle, but the target would keep the writes blocked.
 func (s replicaSet) delays() (obstacles []words.Obstacle, warnings []string) {
-	if m := s.target; m.state.Delay != nil && !slices.Contains(m.state.Obstacles, *m.state.Delay) {
-		obstacles = append(obstacles, m.state.Delay.Of(m.String()))
+	if m := s.target; m.State.Delay != nil && !slices.Contains(m.State.Obstacles, *m.State.Delay) {
+		obstacles = append(obstacles, m.State.Delay.Of(m.String()))
 	}
 	for _, m := range s.others {
-		if s.Engine.RepointsFirst && m.is(database.Replica) && m.state.Delay != nil {
-			warnings = append(warnings, fmt.Sprintf("step protect will wait until %s has applied its log, because %s", m, m.state.Delay))
+		if s.Engine.RepointsFirst && m.Is(database.Replica) && m.State.Delay != nil {
+			warnings = append(warnings, fmt.Sprintf("step protect will wait until %s has applied its log, because %s", m, m.State.Delay))
 		}
 	}
 	return obstacles, warnings
 }
 
 func (m *member) review(ctx context.Context) (database.Review, database.Events, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*replicaset.RequestTimeout)
 	defer cancel()
-	events, err := m.control.Events(ctx)
+	events, err := m.Session.Events(ctx)
 	if err != nil {
 		return database.Review{}, events, err
 	}
-	found, err := m.control.Review(ctx)
+	found, err := m.Session.Review(ctx)
 	return found, events, err
 }
 

@@ -23,11 +23,11 @@ func (s Stray) String() string {
 // stray compares a member with its primary. Both must be reachable. It returns nil if the primary has
 // all transactions.
 func (m *member) stray(ctx context.Context, primary *member) (*Stray, error) {
-	history, err := primary.control.History(ctx)
+	history, err := primary.Session.History(ctx)
 	if err != nil {
 		return nil, err
 	}
-	found, err := m.control.Stray(ctx, history)
+	found, err := m.Session.Stray(ctx, history)
 	if err != nil || found == "" {
 		return nil, err
 	}
@@ -38,12 +38,12 @@ func (m *member) stray(ctx context.Context, primary *member) (*Stray, error) {
 // run must lose nothing, and no fence is perfect: it first looks for writes that have passed the fence.
 func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 	j := &m.rejoin
-	j.former = j.former || m.is(database.Primary)
+	j.former = j.former || m.Is(database.Primary)
 	if !r.run.Planned() {
 		r.measureLoss(ctx, m, primary)
 		return true
 	}
-	if !j.former || m.err != nil { // the member was compared before its rebuild stopped it
+	if !j.former || m.Err != nil { // the member was compared before its rebuild stopped it
 		return true
 	}
 	if r.run.without(m.instance()) { // its log has parted from that of the source before this run
@@ -58,8 +58,8 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 			primary.Site, err, r.run.ID, r.run.withoutSource()))
 		return false
 	}
-	if !slices.Contains(r.searched, m.database.Name) {
-		r.searched = append(r.searched, m.database.Name)
+	if !slices.Contains(r.searched, m.Database.Name) {
+		r.searched = append(r.searched, m.Database.Name)
 	}
 	if found != nil {
 		j.rebuild, r.strays = false, append(r.strays, *found)

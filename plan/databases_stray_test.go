@@ -8,6 +8,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func alarmTexts(ctx context.Context, w *world, code policy.AlarmCode) (texts []string) {
@@ -27,7 +28,7 @@ func TestWritePassesFence(t *testing.T) {
 		w := simulate(t, schedule{engine: engine}, nil, func(ctx context.Context, w *world) {
 			source, lost := w.sites["city-a"], -1
 			w.running.Go(func() {
-				for done := false; !done && sleep(ctx, tick/5); {
+				for done := false; !done && supervise.Sleep(ctx, tick/5); {
 					w.locked(func() {
 						if done = w.sites["remote"].Writable(); done {
 							lost = len(w.Written)

@@ -127,7 +127,7 @@ func (d Drain) run(ctx context.Context, s policy.Switch) string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, drainSwitchWait)
 	defer cancel()
-	for !run.State.Final() && run.State != Paused && sleep(ctx, readInterval) {
+	for !run.State.Final() && run.State != Paused && supervise.Sleep(ctx, readInterval) {
 		all, _ := readRecords(ctx, d.Runner.cluster) // fails only when ctx ends
 		if now, err := all.find(run.ID); err == nil {
 			run = now
@@ -186,7 +186,7 @@ func (d Drain) AwaitClaims(ctx context.Context, switches []policy.Switch) string
 	defer cancel()
 	left := slices.DeleteFunc(d.paired(switches), func(db Placement) bool { return db.Failover.NeverAlone })
 	leaving := d.leaving(ctx, nil)
-	for start := time.Now(); len(left)+len(leaving) > 0 && sleep(ctx, readInterval); {
+	for start := time.Now(); len(left)+len(leaving) > 0 && supervise.Sleep(ctx, readInterval); {
 		leaving = d.leaving(ctx, leaving)
 		measured := d.Runner.cluster.Lag()
 		left = slices.DeleteFunc(left, func(db Placement) bool {

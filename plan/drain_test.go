@@ -75,7 +75,7 @@ func TestDrainWaitsUntilTheReplicaCanBeStopped(t *testing.T) {
 func TestDrainSwitchesThePrimary(t *testing.T) {
 	pairNight(t, database.PostgreSQL, nil, func(ctx context.Context, w *world) (texts []string) {
 		for _, site := range cityPair.Pair {
-			d := Drain{Runner: w.console(), Site: site, Databases: []Placement{{*w.console().config().pair("orders"), site}}, Reason: "r"}
+			d := Drain{Runner: w.console(), Site: site, Databases: []Placement{{*database.Find(w.console().config().Pairs, "orders"), site}}, Reason: "r"}
 			list, err := d.Switches(ctx)
 			if err != nil || len(list) != 1 {
 				t.Errorf("drain of %s: %v, %v", site, list, err)
@@ -92,7 +92,7 @@ func TestDrainSwitchesThePrimary(t *testing.T) {
 }
 
 func (w *world) drain(site, primary policy.SiteID) Drain {
-	return Drain{Runner: w.console(), Site: site, Databases: []Placement{{*w.console().config().pair("orders"), primary}}, Author: "ann", Reason: "r"}
+	return Drain{Runner: w.console(), Site: site, Databases: []Placement{{*database.Find(w.console().config().Pairs, "orders"), primary}}, Author: "ann", Reason: "r"}
 }
 
 var leaveCityA = []policy.Switch{{Database: "orders", From: "city-a", To: "city-b"}}

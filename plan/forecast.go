@@ -9,6 +9,7 @@ import (
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Forecast is the result of a dry run.
@@ -129,7 +130,7 @@ func (f *Forecast) expectOutage(all records, p *Plan) {
 
 // checkPlans repeats the dry run of each plan until ctx ends: soon, if the last dry run found an obstacle.
 func (r *Runner) checkPlans(ctx context.Context) {
-	for sleep(ctx, recheckInterval) { // after a start, the state of the cluster is not known yet
+	for supervise.Sleep(ctx, recheckInterval) { // after a start, the state of the cluster is not known yet
 		for _, p := range r.config().Plans {
 			r.mu.Lock()
 			last := r.checks[p.Name]

@@ -17,12 +17,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/database/lag"
-	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/restorer"
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // town is one node with the group city: login, shop after login, pay after shop, and mail. Each plan has a service of its
@@ -88,16 +88,16 @@ func (w *town) boot(cfg Config, changes ...func(*Cluster)) {
 			return refusing
 		},
 		CheckHealth: func(ctx context.Context, id policy.ServiceID, _ policy.SiteID) error {
-			sleep(ctx, time.Second)
+			supervise.Sleep(ctx, time.Second)
 			return w.fails(string(id))
 		},
 	}, slog.New(slog.DiscardHandler))
 	w.host = host{
 		dial: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused") }, executable: w.fails,
-		Host: replicaset.Host{Exec: func(p bounded.Program, _ context.Context) (string, error) {
+		exec: func(p bounded.Program, _ context.Context) (string, error) {
 			w.locked(func() { w.started = append(w.started, strings.TrimPrefix(p.Argv[0], "start-")) })
 			return "", nil
-		}},
+		},
 	}
 	for _, change := range changes {
 		change(&w.cluster)
@@ -526,7 +526,7 @@ func TestSiteIsDeclaredLostDuringACheck(t *testing.T) {
 			}
 			c.Failover = func(ctx context.Context, r Redirection) (policy.Preview, error) {
 				if r.DryRun && r.Services[0] == "shop" {
-					sleep(ctx, 5*time.Second)
+					supervise.Sleep(ctx, 5*time.Second)
 				}
 				if len(r.Lost) > 0 && w.fails("city-a") != nil {
 					return policy.Preview{}, errors.New("site city-a was already declared lost")

@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"strings"
 
-	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/bounded"
@@ -16,13 +15,13 @@ import (
 
 // host has the functions with which runs leave the process. The simulation has its own.
 type host struct {
-	replicaset.Host
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
+	exec func(bounded.Program, context.Context) (output string, err error)
 	// executable returns an error if a program can't be started.
 	executable func(path string) error
 }
 
-var realHost = host{replicaset.RealHost(), (&net.Dialer{}).DialContext, executable}
+var realHost = host{(&net.Dialer{}).DialContext, bounded.Program.Run, executable}
 
 func executable(path string) error {
 	_, err := exec.LookPath(path)
@@ -42,7 +41,7 @@ func (x *execution) unusable(setting string, program []string) []words.Obstacle 
 
 func (x *execution) runProgram(ctx context.Context, argv []string) error {
 	x.log.Info("running a program", "program", argv)
-	output, err := x.Exec(bounded.Program{Argv: argv}, ctx)
+	output, err := x.exec(bounded.Program{Argv: argv}, ctx)
 	if err != nil {
 		return fmt.Errorf("%s: %w%s", strings.Join(argv, " "), err, words.Prefix(": ", output))
 	}

@@ -3,6 +3,7 @@ package plan
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -19,6 +20,7 @@ import (
 const (
 	withoutHolds protection = "holds" // the voters do not learn that a run moves the database
 	withoutKeeps protection = "keeps" // nor that it needs the data of a former primary
+	withoutGuard protection = "guard" // no node fences a replaced primary
 )
 
 // The faults of the joint simulation begin at a tick of the world, or at a call of a run or a voter.
@@ -137,19 +139,22 @@ func (w *world) unsettled(ctx context.Context) string {
 	return ""
 }
 
-// checkFence is called when a server has acknowledged a write. No node may say that a run has fenced it,
-// unless that node is out of date, or its record is new.
-func (w *world) checkFence(id policy.SiteID) {
-	for _, n := range w.nodes {
-		if !n.awake() || !w.connected(n, w.nodes[0]) {
-			return
-		}
+// checkFence is called when city-a has acknowledged a write. Voters may lift the fence of a run until they have its record.
+func (w *world) checkFence() {
+	run, before := w.lastRun, w.lastWrite
+	w.lastWrite = time.Now()
+	fence := run.record(StepFence)
+	fenced := run.Planned() && run.State == Running && run.Moved.IsZero() && fence != nil && fence.Result == "ok"
+	if fenced && before.Before(fence.Ended) && w.lastCut.Before(fence.Ended) && w.allHold() && time.Since(fence.Ended) > 2*time.Second {
+		w.violate("city-a acknowledges a write, although the step fence has ended")
 	}
-	run := w.lastRun
-	if fence := run.record(StepFence); run.Planned() && run.State == Running && run.Moved.IsZero() && id == "city-a" &&
-		fence != nil && fence.Result == "ok" && fence.Ended.After(w.lastCut) && time.Since(fence.Ended) > 2*time.Second {
-		w.violate("%s acknowledges a write, although the step fence has ended", id)
-	}
+}
+
+// allHold reports whether all nodes have the record of a run that holds the database.
+func (w *world) allHold() bool {
+	return !slices.ContainsFunc(w.nodes, func(n *node) bool {
+		return !new(decodedEntries).records(slices.Collect(maps.Values(n.entries))).move("orders").Holds
+	})
 }
 
 // TestJointSchedules runs the real Runner and the real promotion.Manager on each node. PHAROS_SEED=N begins with that night.
@@ -180,6 +185,7 @@ func TestJointRulesAreNeeded(t *testing.T) {
 	}
 	for without, promising := range map[protection]func(jointNight) bool{ // other nights only take time
 		withoutHolds: func(n jointNight) bool { return n.request.Kind == Switchover && has("freeze")(n) },
+		withoutGuard: func(n jointNight) bool { return n.request.Kind == Failover },
 		withoutKeeps: has("pass the fence"),
 	} {
 		t.Run(string(without), func(t *testing.T) {

@@ -88,7 +88,7 @@ func withoutReasons(r Run) Run {
 func newMachine(r Run, p Plan) *Machine {
 	r.Steps, r.Confirmed, r.Restores = slices.Clone(r.Steps), slices.Clone(r.Confirmed), slices.Clone(r.Restores) // readers share them
 	m := &Machine{Run: r, plan: p, rollbackAfter: p.RollbackAfter, timeout: p.Timeout}
-	m.handsOver = slices.ContainsFunc(p.Databases, func(d Database) bool { return paired(&d, r.To) })
+	m.handsOver = slices.ContainsFunc(p.Databases, func(d Database) bool { return d.Paired(r.To) })
 	m.undo = m.lastStep()
 	return m
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // These tests are chosen nights in the world of the simulation.
@@ -111,7 +112,7 @@ func TestInterruptedRebuild(t *testing.T) {
 	var run Run
 	w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
 		w.running.Go(func() {
-			for stopped := false; !stopped && sleep(ctx, time.Second); {
+			for stopped := false; !stopped && supervise.Sleep(ctx, time.Second); {
 				w.locked(func() {
 					if stopped = !w.sites["city-a"].Up(); stopped {
 						w.nodes[2].downUntil = time.Now().Add(time.Hour)
@@ -288,7 +289,7 @@ func TestFailoverToPromotedMember(t *testing.T) {
 	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
 		w.locked(func() { w.sites["city-a"].Fenced, w.sites["remote"].Source, w.sites["remote"].Fenced = true, "", false })
 		w.execute(ctx, Request{Kind: Failover})
-		advice = w.console().Promoted(ctx, "orders", []string{"city-a", "remote"})
+		advice = w.console().PromotionAdvice(ctx, "orders", []string{"city-a", "remote"})
 	})
 	w.expect(t, []string{advice}, "city-a was promoted outside a plan")
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/replicaset"
 )
 
 // Voters that are cut off from the owner of a failover can claim the other member for database.QuietTime after they
@@ -26,19 +27,19 @@ type quietPeriod struct {
 
 // allows records the error of claimable.
 func (q *quietPeriod) allows(err error) {
-	q.needless, q.noMajority = err == nil, errors.Is(err, errNoMajority)
+	q.needless, q.noMajority = err == nil, errors.Is(err, replicaset.ErrNoMajority)
 }
 
 // claimsAtOnce reports whether a failover may try its claim before the quiet period ends. If that finds no
 // majority, claimTarget waits after all. The step fence waits if it can, because an operator can still abort it.
 func (r *databases) claimsAtOnce(s replicaSet) bool {
-	return r.quiet.needless || s.partner().err == nil && (!r.quiet.noMajority || r.run.Step == StepPromote)
+	return r.quiet.needless || s.partner().Err == nil && (!r.quiet.noMajority || r.run.Step == StepPromote)
 }
 
 // streams reports whether the target may be connected to its partner, which then counts as in sync.
 func (s replicaSet) streams() bool {
 	third := func(m *member) bool { return m != s.partner() && s.target.follows(m) }
-	return s.target.is(database.Replica) && s.target.state.Stopped == "" && !slices.ContainsFunc(s.others, third)
+	return s.target.Is(database.Replica) && s.target.State.Stopped == "" && !slices.ContainsFunc(s.others, third)
 }
 
 // streamingRemedy returns the sentence that tells an operator how to begin the quiet period, or "".
@@ -51,7 +52,7 @@ func (s replicaSet) streamingRemedy() string {
 
 // quietEnd measures the quiet period, and returns its end.
 func (r *databases) quietEnd(s replicaSet) time.Time {
-	q, received, streams := &r.quiet, fmt.Sprint(s.target.state.Received), s.streams()
+	q, received, streams := &r.quiet, fmt.Sprint(s.target.State.Received), s.streams()
 	beforeSync := r.run.position(r.run.Step) < r.run.position(StepSync) // that step can copy from a third member
 	switch {
 	case streams, q.streamed, !q.began.IsZero() && beforeSync && received != q.received:
@@ -59,7 +60,7 @@ func (r *databases) quietEnd(s replicaSet) time.Time {
 	case q.began.IsZero():
 		q.began = s.quietSince(findLag(r.cluster.Lag(), s.Name))
 	}
-	if s.partner().err == nil && q.began.Before(r.run.Blocked) {
+	if s.partner().Err == nil && q.began.Before(r.run.Blocked) {
 		q.began = r.run.Blocked
 	}
 	q.received, q.streamed = received, streams
@@ -95,7 +96,7 @@ func (r *databases) quietDelay(ctx context.Context) string {
 		return ""
 	}
 	s := r.sets[0]
-	if s.target.err != nil {
+	if s.target.Err != nil {
 		return s.target.outage().String()
 	}
 	if r.run.Step == StepFence {

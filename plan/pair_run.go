@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -25,8 +26,8 @@ func (c Config) planOf(q Request) *Plan {
 	if q.Database == "" {
 		return c.find(q.Plan)
 	}
-	d := c.pair(q.Database)
-	if d == nil || !paired(d, q.Site) {
+	d := database.Find(c.Pairs, q.Database)
+	if d == nil || !d.Paired(q.Site) {
 		return nil
 	}
 	return &Plan{
@@ -67,16 +68,16 @@ func drained(status policy.Status, site policy.SiteID) bool {
 func (r *databases) assessPair(ctx context.Context, s replicaSet, all records, a *assessment) {
 	partner := s.partner()
 	if !r.run.Planned() { // a repeated failover gives up the data of a former primary, or ends the waiting
-		former := slices.ContainsFunc(s.others, func(m *member) bool { return m.is(database.Primary) })
+		former := slices.ContainsFunc(s.others, func(m *member) bool { return m.Is(database.Primary) })
 		a.elsewhere = a.elsewhere || former || s.waitsInVain()
 	}
-	if s.Failover.NeverAlone && !partner.is(database.Replica) {
+	if s.Failover.NeverAlone && !partner.Is(database.Replica) {
 		a.warnings = append(a.warnings, fmt.Sprintf("commits at %s will wait until %s is its replica (without_replica: wait)", r.run.To, partner.Site))
 	}
-	if s.target.err != nil || r.run.Database == "" && !r.run.Planned() {
+	if s.target.Err != nil || r.run.Database == "" && !r.run.Planned() {
 		return
 	}
-	if at := all.primaries[s.Name].Site; r.run.Database != "" && at != "" && !paired(s.Database, at) {
+	if at := all.primaries[s.Name].Site; r.run.Database != "" && at != "" && !s.Database.Paired(at) {
 		a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s runs at %s, in another metro", s.Name, at),
 			"return with the failback of a plan, see pharos plan list").VitalIf(true))
 		return
@@ -88,10 +89,10 @@ func (r *databases) assessPair(ctx context.Context, s replicaSet, all records, a
 		if end := r.quietEnd(s); !r.claimsAtOnce(s) && time.Now().Before(end) {
 			a.warnings = append(a.warnings, fmt.Sprintf("the failover takes effect at %s at the earliest, after 60s without confirmed commits%s", timeOfDay(end), s.streamingRemedy()))
 		}
-	case errors.Is(err, errNoMajority):
+	case errors.Is(err, replicaset.ErrNoMajority):
 		a.obstacles = append(a.obstacles, words.NewObstacle(err.Error(), "start the nodes with the role plan, see pharos cluster status"))
-	case r.run.Database == "" || !partner.is(database.Primary): // it has other obstacles
-	case err != nil || now.State != register.Free || partner.state.Required == 0:
+	case r.run.Database == "" || !partner.Is(database.Primary): // it has other obstacles
+	case err != nil || now.State != register.Free || partner.State.Required == 0:
 		a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("the pair of %s is not in sync", s.Name),
 			"wait until an automatic failover is possible, see pharos databases"))
 	}
@@ -103,7 +104,7 @@ func (r *databases) claimable(ctx context.Context, s replicaSet) (register.Regis
 	if err != nil {
 		return register.Register{}, err
 	}
-	now, err := r.cluster.commit(ctx, register.Change{Database: s.Name, Kind: register.Read})
+	now, err := r.cluster.Members.ReadRegister(ctx, s.Name)
 	if err == nil {
 		_, err = now.Apply(claim, now.Token)
 	}
@@ -112,7 +113,7 @@ func (r *databases) claimable(ctx context.Context, s replicaSet) (register.Regis
 
 // complete reports whether the target of a failover has all commits that the lost primary has
 // acknowledged. A catch-up would add nothing to them, and can cost its right to an ordinary claim.
-func (r *databases) complete(s replicaSet) bool { return r.quiet.needless && s.partner().err != nil }
+func (r *databases) complete(s replicaSet) bool { return r.quiet.needless && s.partner().Err != nil }
 
 // withoutBound removes the limit of a loss if the other member of the pair may have run alone. It has
 // then accepted writes while this node could not reach it.
@@ -121,7 +122,7 @@ func (r *databases) withoutBound(l policy.Loss) policy.Loss {
 	case r.run.Database == "" || r.run.Planned() || r.quiet.needless:
 	case l.Condition == policy.LossSourceFailed:
 		return policy.Loss{Object: l.Object, Condition: policy.LossNoPrimary, Since: l.Since}
-	case l.Condition == policy.LossIsPrimary && !r.sets[0].partner().is(database.Replica):
+	case l.Condition == policy.LossIsPrimary && !r.sets[0].partner().Is(database.Replica):
 		return policy.Loss{Object: l.Object, Condition: policy.LossDiverged, Sites: r.run.From}
 	}
 	return l

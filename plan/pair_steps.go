@@ -7,13 +7,14 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 )
 
 // A run that promotes a member of a pair hands the database over at the end of its step redirect. The
 // voters then make the other members replicas and release the register, as after an automatic failover.
 
 // paired reports whether the target belongs to a pair.
-func (s replicaSet) paired() bool { return s.Failover != nil && paired(s.Database, s.target.Site) }
+func (s replicaSet) paired() bool { return s.Failover != nil && s.Database.Paired(s.target.Site) }
 
 // partner returns the other member of the target's pair.
 func (s replicaSet) partner() *member { return s.at(s.Failover.Other(s.target.Site)) }
@@ -21,38 +22,38 @@ func (s replicaSet) partner() *member { return s.at(s.Failover.Other(s.target.Si
 // waitsInVain reports whether the commits of the target wait for a member that can't confirm them,
 // although it may run alone.
 func (s replicaSet) waitsInVain() bool {
-	return s.target.state.Required > 0 && !s.Failover.NeverAlone && !s.partner().follows(s.target)
+	return s.target.State.Required > 0 && !s.Failover.NeverAlone && !s.partner().follows(s.target)
 }
 
 // handedOver reports whether the run no longer changes a database, whose primary may have changed since.
 func (r *databases) handedOver(d *Database) bool {
-	return !r.run.Moved.IsZero() && paired(d, r.run.To)
+	return !r.run.Moved.IsZero() && d.Paired(r.run.To)
 }
 
 // needsLock reports whether the run needs the lock of a member now. An automatic failover needs the
 // locks in the pair, so a run takes them only while it holds the database.
 func (r *databases) needsLock(m *member) bool {
 	if !r.run.Moved.IsZero() {
-		return !r.handedOver(m.database)
+		return !r.handedOver(m.Database)
 	}
-	late := paired(m.database, m.Site) || r.run.Database != ""
+	late := m.Database.Paired(m.Site) || r.run.Database != ""
 	return !late || r.run.holds() || r.run.State == RollingBack
 }
 
 func (r *databases) unlockPairs() {
 	for _, m := range r.members.list {
-		if m.database.Failover != nil {
-			r.members.drop(m)
+		if m.Database.Failover != nil {
+			m.Disconnect()
 		}
 	}
 }
 
 // promote makes a replica a primary. A member of a pair continues to wait for the other member.
 func (m *member) promote(ctx context.Context) error {
-	if paired(m.database, m.Site) {
-		return m.control.PromoteWaiting(ctx)
+	if m.Database.Paired(m.Site) {
+		return m.Session.PromoteWaiting(ctx)
 	}
-	return m.control.Promote(ctx)
+	return m.Session.Promote(ctx)
 }
 
 // promoteInPair claims and promotes the target, and leaves it ready to be opened.
@@ -61,35 +62,35 @@ func (r *databases) promoteInPair(ctx context.Context, s replicaSet) error {
 	if err := r.claimTarget(ctx, m); err != nil {
 		return err
 	}
-	if m.is(database.Replica) {
+	if m.Is(database.Replica) {
 		if err := m.promote(ctx); err != nil {
 			return err
 		}
 	}
 	if !s.Failover.NeverAlone || s.restored { // the other member can't confirm a commit before its rebuild
-		return m.control.StopWaiting(ctx)
+		return m.Session.StopWaiting(ctx)
 	}
-	if !partner.is(database.Replica) {
+	if !partner.Is(database.Replica) {
 		return nil
 	}
 	// After a failback, no release has told the two members to wait for each other.
-	if err := partner.control.Follow(ctx, m.control.Address()); err != nil {
+	if err := partner.Session.Follow(ctx, m.Session.Address()); err != nil {
 		r.log.Warn("a replica does not follow the new primary yet", "database", s.Name, "site", partner.Site, "error", err)
 	}
-	return m.control.WaitFor(ctx, partner.state.State)
+	return m.Session.WaitFor(ctx, partner.State.State)
 }
 
 // reopenPromoted opens and returns the member that an automatic failover has promoted during the run,
 // which may have fenced it. It returns nil if the voters or another run must repair the database.
-func (s replicaSet) reopenPromoted(ctx context.Context, last Primary) (*member, error) {
+func (s replicaSet) reopenPromoted(ctx context.Context, last replicaset.Primary) (*member, error) {
 	m := s.at(last.Site)
-	if last.Run != "" || !m.is(database.Primary) {
+	if last.Run != "" || !m.Is(database.Primary) {
 		return nil, nil
 	}
-	if m.state.Open {
+	if m.State.Open {
 		return m, nil
 	}
-	if err := m.control.Open(ctx); err != nil {
+	if err := m.Session.Open(ctx); err != nil {
 		return nil, fmt.Errorf("%s: %w", m, err)
 	}
 	return m, nil
@@ -114,7 +115,7 @@ func (r *databases) search(ctx context.Context, s replicaSet) {
 	for _, m := range s.others {
 		done := slices.Contains(r.searched, s.Name) || measured(slices.Concat(r.run.RealLosses, r.losses), m.instance())
 		earlier := m.RestoreOnly && !slices.Contains(r.run.From, m.Site)
-		if r.run.promoted() && s.target.is(database.Primary) && m.is(database.Primary) && !m.state.Writable && !done && !earlier {
+		if r.run.promoted() && s.target.Is(database.Primary) && m.Is(database.Primary) && !m.State.Writable && !done && !earlier {
 			r.mayReplace(ctx, m, s.target)
 		}
 	}
@@ -124,9 +125,9 @@ func (r *databases) search(ctx context.Context, s replicaSet) {
 // does not wait for the members outside it.
 func (r *databases) checkPair(ctx context.Context, s replicaSet, all records) Condition {
 	if last := all.primaries[s.Name]; r.handedOver(s.Database) && r.run.overtaken(s.Database, last) {
-		return Condition{Text: last.meanwhile()}.tolerated()
+		return Condition{Text: movedMeanwhile(last)}.tolerated()
 	}
-	if s.target.err != nil {
+	if s.target.Err != nil {
 		return Condition{Text: s.target.outage().String()}
 	}
 	r.search(ctx, s)
@@ -144,11 +145,11 @@ func (r *databases) checkPair(ctx context.Context, s replicaSet, all records) Co
 	if status, err := r.cluster.State(ctx); err == nil && drained(status, partner.Site) && !s.Failover.NeverAlone {
 		return Condition{Met: true, Text: fmt.Sprintf("%s follows, and is drained", partner)}
 	}
-	now, err := r.cluster.commit(ctx, register.Change{Database: s.Name, Kind: register.Read})
+	now, err := r.cluster.Members.ReadRegister(ctx, s.Name)
 	switch {
 	case err != nil:
 		return unchecked(err)
-	case now.State != register.Free || s.target.state.Required == 0:
+	case now.State != register.Free || s.target.State.Required == 0:
 		return Condition{Text: fmt.Sprintf("%s does not wait for %s yet: see pharos databases", s.target, partner.Site)}
 	}
 	return Condition{Met: true, Text: fmt.Sprintf("%s waits for %s", s.target, partner.Site)}

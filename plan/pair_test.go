@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/databasetest"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -182,7 +183,8 @@ func TestPairFailover(t *testing.T) {
 				time.Sleep(2 * time.Second)
 				var claimed bool
 				w.locked(func() { claimed = w.register().Site == "city-b" })
-				if held := w.console().Holds(ctx, "orders"); held == claimed || claimed != (len(tt.off) == 1) {
+				record, _ := w.console().cluster.Members.Read(ctx, "orders")
+				if held := record.Held(&w.plan.Databases[0]); held == claimed || claimed != (len(tt.off) == 1) {
 					t.Errorf("the register names city-b: %t; claims are forbidden: %t", claimed, held)
 				}
 				w.locked(w.repair)
@@ -254,7 +256,7 @@ func TestAutomaticFailoverDuringPlan(t *testing.T) {
 // TestOutdatedRecordFencesNoPrimary gives a node the record of an earlier failover of the pair.
 func TestOutdatedRecordFencesNoPrimary(t *testing.T) {
 	pairNight(t, database.MariaDB, nil, func(ctx context.Context, w *world) []string {
-		err := w.console().RecordPromotion(ctx, "orders", "city-b", time.Now())
+		err := w.console().cluster.Members.RecordPromotion(ctx, &w.plan.Databases[0], replicaset.Primary{Site: "city-b", Since: time.Now()}, "machine")
 		time.Sleep(5 * time.Second)
 		w.judgePair("city-a")
 		return []string{fmt.Sprint(err)}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -204,7 +205,7 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 
 // validate returns an error unless planOf has a plan for a request, which can run in that form.
 func (c Config) validate(q Request) error {
-	switch d := c.pair(q.Database); {
+	switch d := database.Find(c.Pairs, q.Database); {
 	case q.Unplanned && q.Kind != Failback:
 		return refuse(ErrInvalid, "found an unplanned %s, expected a failback: only that has both forms", q.Kind)
 	case q.Database == "" && c.find(q.Plan) == nil:
@@ -220,7 +221,7 @@ func (c Config) validate(q Request) error {
 		return refuse(ErrUnknown, "there is no database %s with the key failover: see pharos databases", q.Database)
 	case q.Kind == Failback:
 		return refuse(ErrInvalid, "found a failback of a database, expected a switchover or a failover")
-	case !paired(d, q.Site):
+	case !d.Paired(q.Site):
 		return refuse(ErrInvalid, "found the site %q, expected %s or %s, which have the pair of %s. Only a plan moves it to another metro: see pharos plan list",
 			q.Site, d.Failover.Pair[0], d.Failover.Pair[1], d.Name)
 	}

@@ -154,7 +154,7 @@ func TestNextSteps(t *testing.T) {
 		if _, err := r.inspect(ctx); err != nil {
 			t.Fatal(err)
 		}
-		r.sets[0].target.state.Stopped = "the SQL thread is stopped"
+		r.sets[0].target.State.Stopped = "the SQL thread is stopped"
 		for want, got := range map[string]words.Obstacle{
 			"orders at remote: the SQL thread is stopped: repair any error in SHOW SLAVE STATUS, then run START SLAVE there": r.stopped(ctx, r.sets[0]),
 			"gate freeze is closed (rule freeze): run pharos gate open freeze":                                               checkStep(x.work(StepCheck)).rejectedOrder(gate),

@@ -23,7 +23,7 @@ func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status p
 	if run.earlier() && !p.InPlace() && x.startedAtTarget(status, all) {
 		run.From = []policy.SiteID{run.To} // the hook fence must stop the applications there
 	}
-	targets := newMembers(p.Databases, r.host, nil)
+	targets := newMembers(p.Databases, r.cluster.Members.Host, nil)
 	defer targets.close()
 	targets.remove(func(m *member) bool { return m.Site != run.To })
 	if err := targets.inspect(ctx); err != nil {
@@ -32,7 +32,7 @@ func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status p
 	for _, d := range p.Restorable {
 		s, restored := Restore{Choice: replication.Choice{Dataset: d.Name}}, run.earlier()
 		if db := d.Points.Database; db != nil {
-			i := slices.IndexFunc(targets.list, func(m *member) bool { return m.database.Name == db.Name })
+			i := slices.IndexFunc(targets.list, func(m *member) bool { return m.Database.Name == db.Name })
 			_, placed := d.PlaceAt(string(run.To))
 			s.Database, restored = db.Name, restored || placed && x.needsRestore(ctx, d, targets.list[i], status, all)
 		} else if d.Machine() != nil {
@@ -61,20 +61,21 @@ func (x *execution) startedAtTarget(status policy.Status, all records) bool {
 // needsRestore reports whether a member is neither a working replica, nor the current primary, nor a replica that
 // was promoted by hand.
 func (x *execution) needsRestore(ctx context.Context, d replication.Dataset, m *member, status policy.Status, all records) bool {
-	name := m.database.Name
-	last, recorded := all.primaries[name]
+	name := m.Database.Name
+	last := all.primaries[name]
+	recorded := last.Site != ""
 	earlier, restored := all.lastRestore(d.Name)
 	measured := findLag(x.cluster.Lag(), name).Member(string(m.Site))
 	switch {
 	case restored && earlier.To == m.Site && !earlier.promoted():
 		return true // its installation may still replace the data of this server
-	case m.err != nil && measured.Known() && measured.Role == database.Replica:
+	case m.Err != nil && measured.Known() && measured.Role == database.Replica:
 		return false // only this node can't reach it
-	case m.err != nil || m.is(database.Primary):
+	case m.Err != nil || m.Is(database.Primary):
 		current := last.Site == m.Site || !recorded && len(x.otherAnswers(status)) == 0
 		byHand := m.writablePrimary() && !m.RestoreOnly && !m.replaced(all) // a spare server may run without the data
 		return x.run.inPlace() || !current && !byHand
-	case !m.is(database.Replica) || m.state.Stopped == "":
+	case !m.Is(database.Replica) || m.State.Stopped == "":
 		return false
 	case x.run.Planned():
 		return true

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -19,7 +20,7 @@ const (
 	ownerTimeout = 15 * time.Second       // until another node continues the run of an unreachable owner
 	// settleTime is the time after a start or a suspension in which this node continues no runs: another
 	// node may have ended them in the meantime.
-	settleTime      = 5 * time.Second
+	settleTime      = replicaset.SettleTime
 	checkInterval   = 10 * time.Minute // between two dry runs of each plan
 	recheckInterval = 30 * time.Second // the same, if the last dry run found an obstacle
 )
@@ -30,19 +31,17 @@ type Runner struct {
 	host    host
 	kinds   []func(*execution) resource
 	log     *slog.Logger
-	quorum  quorumWatch // used only by the goroutine of Run
+	quorum  replicaset.QuorumWatch // used only by the goroutine of Run
 
 	comparisons *comparisons
 
-	mu       sync.Mutex // guards the fields below
-	cfg      Config
-	driven   map[string]*driver              // by run
-	checks   map[string]Forecast             // result of the last regular dry run of each plan
-	fenced   map[string]policy.SiteID        // by database: the last former primary that this node has fenced after its return
-	errant   map[string][]policy.AlarmStatus // by database
-	unfenced map[Instance]failedFence
-	ticked   time.Time // last read of the stored records
-	awake    time.Time // start of this node, or end of its last suspension
+	mu     sync.Mutex // guards the fields below
+	cfg    Config
+	driven map[string]*driver              // by run
+	checks map[string]Forecast             // result of the last regular dry run of each plan
+	errant map[string][]policy.AlarmStatus // by database
+	ticked time.Time                       // last read of the stored records
+	awake  time.Time                       // start of this node, or end of its last suspension
 }
 
 // driver is the goroutine that executes one run.
@@ -62,8 +61,7 @@ func New(cfg Config, cluster Cluster, log *slog.Logger) *Runner {
 	cluster.decoded = &decodedEntries{}
 	return &Runner{
 		cluster: cluster, host: realHost, kinds: resourceKinds, log: log,
-		cfg: cfg, driven: map[string]*driver{}, checks: map[string]Forecast{}, fenced: map[string]policy.SiteID{},
-		unfenced: map[Instance]failedFence{}, comparisons: newComparisons(),
+		cfg: cfg, driven: map[string]*driver{}, checks: map[string]Forecast{}, comparisons: newComparisons(),
 	}
 }
 
@@ -89,9 +87,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	background.Go(ctx, func() { r.checkPlans(ctx) })
-	background.Go(ctx, func() { r.guard(ctx) })
 	background.Go(ctx, func() { r.watchErrant(ctx) })
-	background.Go(ctx, func() { r.completeClaims(ctx) })
 	requests := make(chan struct{}, 1) // this goroutine signals that runs are requested
 	background.Go(ctx, func() { r.attendRequests(ctx, requests) })
 	tick := time.NewTicker(readInterval)
@@ -232,7 +228,7 @@ func (r *Runner) drive(ctx context.Context, m *Machine, plan Plan) {
 		case err != nil && (task.Do == Apply || task.Do == End):
 			// Another owner must know whether the promotion has started. A rollback does not wait for the disk.
 			m.Promoting = promoting
-			sleep(ctx, time.Second)
+			supervise.Sleep(ctx, time.Second)
 		case task.Do == End:
 			return
 		case task.Do == Wait && (r.inTheWay(ctx, m) || m.deferred && m.Blocked.IsZero()): // locks would hold up an automatic failover
@@ -309,7 +305,7 @@ func (r *Runner) execute(ctx context.Context, m *Machine, x *execution, task Tas
 		if !task.Until.IsZero() {
 			pause = min(pause, time.Until(task.Until))
 		}
-		sleep(ctx, pause)
+		supervise.Sleep(ctx, pause)
 		return
 	}
 	limited, cancel := context.WithCancel(ctx)
@@ -342,23 +338,11 @@ func (r *Runner) execute(ctx context.Context, m *Machine, x *execution, task Tas
 
 // interrupt ends the current task when an operator gives a command that the run permits.
 func (r *Runner) interrupt(ctx context.Context, stop func(), run Run) {
-	for sleep(ctx, readInterval) {
+	for supervise.Sleep(ctx, readInterval) {
 		all, err := readRecords(ctx, r.cluster)
 		if c, given := all.newCommand(run); err == nil && given && run.Permits(c.Command) == nil {
 			stop()
 			return
 		}
-	}
-}
-
-// sleep returns false if ctx ended first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(max(d, 0))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

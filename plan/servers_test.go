@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -22,8 +23,10 @@ func (w *world) write() {
 		}
 		if _, acknowledged := w.Acknowledge(id); acknowledged {
 			open = append(open, id)
-			w.checkFence(id)
 		}
+	}
+	if w.pair && slices.Contains(open, "city-a") {
+		w.checkFence()
 	}
 	if len(open) > 1 {
 		w.violate("%s accept writes at the same time", open)

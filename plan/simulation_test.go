@@ -202,16 +202,18 @@ func (w *world) locked(f func()) {
 	f()
 }
 
-// console returns the runner of the node with the most contacts, at which the operator works.
-func (w *world) console() *Runner {
+func (w *world) console() *Runner { return w.operated().runner }
+
+// operated returns the node with the most contacts, at which the operator works.
+func (w *world) operated() *process {
 	for {
-		var best *Runner
+		var best *process
 		w.locked(func() {
 			most := 0
 			for _, n := range w.nodes {
 				contacts := len(slices.DeleteFunc(slices.Clone(w.nodes), func(other *node) bool { return !n.reaches(other) }))
 				if n.awake() && contacts > most {
-					best, most = n.process.runner, contacts
+					best, most = n.process, contacts
 				}
 			}
 		})

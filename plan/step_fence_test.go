@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -87,8 +88,8 @@ func TestReopenOnlyOnePrimary(t *testing.T) {
 		{fenced, fenced, "<nil> orders has 2 primaries outside remote, expected 1"},
 	} {
 		r := newDatabases(&execution{plan: plan, run: &Run{To: "remote"}}).(*databases)
-		r.sets[0].others[0].state, r.sets[0].others[1].state = tt.a, tt.b
-		if m, err := r.reopenSource(t.Context(), r.sets[0], Primary{}); fmt.Sprint(m, err) != tt.want {
+		r.sets[0].others[0].State, r.sets[0].others[1].State = tt.a, tt.b
+		if m, err := r.reopenSource(t.Context(), r.sets[0], replicaset.Primary{}); fmt.Sprint(m, err) != tt.want {
 			t.Errorf("found %v, %v, expected %s", m, err, tt.want)
 		}
 		r.close()

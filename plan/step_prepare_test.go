@@ -9,6 +9,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func TestRounds(t *testing.T) {
@@ -93,7 +94,7 @@ func TestDryRunSeesRebuild(t *testing.T) {
 	w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
 		back := Request{Plan: "p", Kind: Failback, Reason: "r"}
 		w.running.Go(func() {
-			for stopped := false; !stopped && sleep(ctx, time.Second); {
+			for stopped := false; !stopped && supervise.Sleep(ctx, time.Second); {
 				w.locked(func() { stopped = !w.sites["city-a"].Up() })
 			}
 			time.Sleep(2 * tick)

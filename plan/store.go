@@ -10,20 +10,19 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
 // records are the stored entries of all runs.
 type records struct {
-	runs         []Run                 // the oldest first
-	requested    []Run                 // not among runs; the oldest first
-	approvals    map[string][]Approval // by run
-	bypasses     []Bypass
-	commands     map[string]stamped
-	primaries    map[string]Primary // by database
-	primaryRanks map[string]uint64  // by database, also of invalid records
+	runs      []Run                 // the oldest first
+	requested []Run                 // not among runs; the oldest first
+	approvals map[string][]Approval // by run
+	bypasses  []Bypass
+	commands  map[string]stamped
+	primaries map[string]replicaset.Primary // by database
 }
 
 type stamped struct {
@@ -90,7 +89,7 @@ func decodeOnce[T any](e *decodedEntry, decode func(policy.Entry, *T) bool) *T {
 }
 
 func newRecords(list []*decodedEntry) records {
-	all := records{approvals: map[string][]Approval{}, commands: map[string]stamped{}, primaries: map[string]Primary{}, primaryRanks: map[string]uint64{}}
+	all := records{approvals: map[string][]Approval{}, commands: map[string]stamped{}, primaries: map[string]replicaset.Primary{}}
 	var runs []*Run
 	for _, e := range list {
 		switch e.Kind {
@@ -112,12 +111,7 @@ func newRecords(list []*decodedEntry) records {
 				all.bypasses = append(all.bypasses, b)
 			}
 		case policy.KindPrimary:
-			all.primaryRanks[e.Key] = e.Rank
-			var p Primary
-			if e.Value.Decode(&p) == nil && p.Database == e.Key && p.valid() {
-				p.Started, p.Version = time.UnixMilli(int64(e.Rank>>16)), uint16(e.Rank)
-				all.primaries[p.Database] = p
-			}
+			all.primaries[e.Key] = replicaset.DecodePrimary(e.Entry)
 		}
 	}
 	slices.SortFunc(runs, func(a, b *Run) int { return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID)) })

@@ -3,6 +3,7 @@ package plan
 import (
 	"testing"
 
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -11,7 +12,7 @@ func TestPromoting(t *testing.T) {
 	for result, want := range map[string]bool{"": true, "failed": true, "ok": false} {
 		all := records{
 			runs:      []Run{{ID: "p-1", Steps: []StepRecord{{Step: StepPromote, Result: result}}}},
-			primaries: map[string]Primary{"orders": {Site: "remote", Run: "p-1"}},
+			primaries: map[string]replicaset.Primary{"orders": {Site: "remote", Run: "p-1"}},
 		}
 		if got := all.promoting("orders", "remote"); got != want {
 			t.Errorf("result %q: found %t, expected %t", result, got, want)

@@ -19,7 +19,7 @@ func (r *Runner) takeOver(ctx context.Context, cfg Config, m *Machine, all recor
 	if err != nil {
 		return false
 	}
-	settled := r.quorum.settled(status.HasQuorum, time.Now())
+	settled := r.quorum.Settled(status.HasQuorum, time.Now())
 	if !unreachable(status, m.Owner) {
 		return false
 	}
@@ -37,19 +37,6 @@ func (r *Runner) takeOver(ctx context.Context, cfg Config, m *Machine, all recor
 		return false
 	}
 	return true
-}
-
-// quorumWatch measures for how long a node has had quorum.
-type quorumWatch struct{ since, seen time.Time }
-
-// settled records an observation, and reports whether the node has had quorum for settleTime. Only then
-// does it have the records that were stored while it was cut off.
-func (q *quorumWatch) settled(quorum bool, now time.Time) bool {
-	if !quorum || now.Sub(q.seen) > settleTime {
-		q.since = now
-	}
-	q.seen = now
-	return now.Sub(q.since) >= settleTime
 }
 
 // sourceRollbackAt returns the time from which a node at the source rolls back the run of an unreachable

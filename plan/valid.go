@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"regexp"
 	"slices"
 
 	"github.com/scloudstack/pharos/policy"
@@ -10,27 +9,13 @@ import (
 // Records come from other nodes. A record that is not valid is ignored. A valid run is shown, but
 // is executed only if all its objects are in this node's configuration.
 
-// validName matches the names of plans, runs and sites. They are a part of commands that operators
-// paste.
-var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
-
-func validNames[T ~string](names ...T) bool {
-	return !slices.ContainsFunc(names, func(name T) bool { return !validName.MatchString(string(name)) })
-}
-
 // valid reports whether a record has the form of a run.
 func (r *Run) valid() bool {
 	state := r.State.Final() || slices.Contains([]State{Requested, Running, Paused, RollingBack}, r.State)
-	sites := len(r.From) > 0 && validNames(r.From...) && validNames(r.To) && (!r.inPlace() || r.Kind == Failover && r.Database == "")
+	sites := len(r.From) > 0 && policy.ValidNames(r.From...) && policy.ValidNames(r.To) && (!r.inPlace() || r.Kind == Failover && r.Database == "")
 	object := r.Database == "" || r.Plan == "" && r.Site == r.To
-	group := r.Group == nil || validNames(r.Group.Name, r.Group.ID) && validNames(r.Group.Plans...) && slices.Contains(r.Group.Plans, r.Plan)
-	return r.Drill == nil && group && validNames(r.Awaits...) && state && sites && object && validNames(r.ID, r.Name(), string(r.Kind)) && validNames(r.restoredNames()...)
-}
-
-// valid reports whether a record has the form of a primary. A primary that replaces itself would
-// be fenced.
-func (p *Primary) valid() bool {
-	return validNames(p.Site) && validNames(p.Replaced...) && !slices.Contains(p.Replaced, p.Site) && (p.Run == "" || validNames(p.Run))
+	group := r.Group == nil || policy.ValidNames(r.Group.Name, r.Group.ID) && policy.ValidNames(r.Group.Plans...) && slices.Contains(r.Group.Plans, r.Plan)
+	return r.Drill == nil && group && policy.ValidNames(r.Awaits...) && state && sites && object && policy.ValidNames(r.ID, r.Name(), string(r.Kind)) && policy.ValidNames(r.restoredNames()...)
 }
 
 // executable reports whether this node can continue a run with a plan, which may be nil. The

@@ -60,7 +60,7 @@ func withRecords(t *testing.T, run, command, primary string) (programs [][]strin
 				_, _, _, _ = run.Options(), run.OutageParts(), run.Duration(), run.Accepted().Sentences()
 			}
 			forecast, _ := r.DryRun(ctx, Request{Plan: "p", Kind: Failover})
-			if _, err := json.Marshal([]any{runs, forecast, r.Alarms(ctx), r.Promoted(ctx, "orders", []string{"remote"})}); err != nil {
+			if _, err := json.Marshal([]any{runs, forecast, r.Alarms(ctx), r.PromotionAdvice(ctx, "orders", []string{"remote"})}); err != nil {
 				t.Error(err)
 			}
 			time.Sleep(settleTime)

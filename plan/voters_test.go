@@ -54,18 +54,9 @@ func (p *process) startVoter() {
 	for _, n := range allNodes {
 		cfg.Voters = append(cfg.Voters, promotion.Voter(n))
 	}
-	c := promotion.Cluster{
-		Registers: p, Host: p.runner.host.Host, Leader: p.leader, Send: p.send, State: p.state,
-		Held: p.runner.Holds, Keeps: p.runner.Keeps, Recorded: p.runner.Recorded, Promoted: p.promoted, Reports: p.reports,
-	}
-	switch p.w.without {
-	case withoutHolds:
-		c.Held = func(context.Context, string) bool { return false }
-	case withoutKeeps:
-		c.Keeps = func(context.Context, string, policy.SiteID) bool { return false }
-	}
+	c := promotion.Cluster{Registers: p, Members: p.guard.Cluster, Leader: p.leader, Send: p.send, State: p.state, Promoted: p.promoted, Reports: p.reports}
 	p.manager = promotion.New(cfg, c, slog.New(slog.DiscardHandler))
-	p.w.running.Go(func() { _ = p.manager.Run(p.ctx) }) // it has no errors
+	p.start(p.manager.Run)
 }
 
 func (n *node) hasMajority(w *world) bool {
@@ -137,7 +128,7 @@ func (p *process) send(to policy.NodeID, message []byte) {
 
 func (p *process) promoted(ctx context.Context, r promotion.Report) error {
 	entry, err := r.Entry()
-	return errors.Join(err, p.publish(ctx, r.Database, r.To), p.store(ctx, entry, false), p.runner.RecordPromotion(ctx, r.Database, r.To, r.Claimed))
+	return errors.Join(err, p.publish(ctx, r.Database, r.To), p.store(ctx, entry, false))
 }
 
 func (p *process) reports(_ context.Context, name string) (list []promotion.Report) {

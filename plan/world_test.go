@@ -61,6 +61,7 @@ type world struct {
 	stamps     uint32
 	quietFrom  time.Time // end of the last fault
 	lastCut    time.Time // end of the last fault of the network between nodes
+	lastWrite  time.Time // that city-a has acknowledged
 	lastRun    Run       // the record that was stored last
 	history    []string
 	violations []string
@@ -103,6 +104,7 @@ type process struct {
 	*node
 	w       *world
 	runner  *Runner
+	guard   *replicaset.Guard
 	manager *promotion.Manager // nil without a pair
 	client  *databasetest.Client
 	ctx     context.Context // of the runner's loop
@@ -136,7 +138,7 @@ func newWorld(s schedule) *world {
 
 // run lets time pass until ctx ends, and then stops all nodes.
 func (w *world) run(ctx context.Context) {
-	for more := true; more; more = sleep(ctx, tick) {
+	for more := true; more; more = supervise.Sleep(ctx, tick) {
 		w.mu.Lock()
 		for _, n := range w.nodes {
 			if n.process == nil && past(n.downUntil) && w.sites[n.Site].off.IsZero() {
@@ -172,28 +174,49 @@ func (w *world) violate(format string, args ...any) {
 
 func (w *world) boot(ctx context.Context, n *node) {
 	p := &process{node: n, w: w}
+	p.client = p.newClient()
+	members := replicaset.Cluster{Host: replicaset.Host{Connect: p.client.Connect, Exec: p.exec}, Entries: p.readEntries, Store: p.store, Move: p.move, Commit: p.Commit}
+	p.guard = &replicaset.Guard{Cluster: members, State: p.state, Log: slog.New(slog.DiscardHandler), Databases: func() []Database { return p.runner.config().Databases() }}
 	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}, Pairs: w.voters.pairs}, Cluster{
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
-		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Commit: p.Commit,
+		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Members: members, Fenced: p.guard.Fenced,
 		Places:  w.reportedPlaces,
 		Guests:  w.reportedGuests,
 		Publish: p.publish,
 	}, slog.New(slog.DiscardHandler))
-	p.client = p.newClient()
-	p.runner.host, p.runner.kinds = host{replicaset.Host{Connect: p.client.Connect, Exec: p.exec}, p.dial, w.executable}, w.kinds
+	p.runner.host, p.runner.kinds = host{p.dial, p.exec, w.executable}, w.kinds
 	for _, other := range w.nodes {
 		n.seen[other.Name] = time.Now().Add(-voteExpiry)
 	}
 	p.ctx, p.stop = context.WithCancel(ctx)
 	n.process = p
-	run := p.runner.Run
-	if slices.ContainsFunc(w.faults, func(f fault) bool { return f.effect == "panic" }) { // in other nights a panic fails the test
-		run = func(ctx context.Context) error { return supervise.New(p.runner.log).Run(ctx, p.runner.Run) }
+	p.start(p.runner.Run)
+	if w.without != withoutGuard {
+		p.start(p.guard.Run)
 	}
-	w.running.Go(func() { _ = run(p.ctx) }) // it has no errors
 	if w.pair {
 		p.startVoter()
 	}
+}
+
+// start runs a part of the process.
+func (p *process) start(part func(context.Context) error) {
+	w, run := p.w, part
+	if slices.ContainsFunc(w.faults, func(f fault) bool { return f.effect == "panic" }) { // in other nights a panic fails the test
+		run = func(ctx context.Context) error { return supervise.New(p.runner.log).Run(ctx, part) }
+	}
+	w.running.Go(func() { _ = run(p.ctx) }) // it has no errors
+}
+
+func (p *process) move(entries []policy.Entry, database string) replicaset.Move {
+	m := p.runner.Move(entries, database)
+	switch p.w.without {
+	case withoutHolds:
+		m.Holds = false
+	case withoutKeeps:
+		m.Keeps = nil
+	}
+	return m
 }
 
 func (n *node) crash() {
@@ -263,7 +286,7 @@ func (p *process) do(call string, f func() error) error {
 func (p *process) pause(ctx context.Context, d time.Duration) bool {
 	p.w.mu.Unlock()
 	defer p.w.mu.Lock()
-	return sleep(ctx, d)
+	return supervise.Sleep(ctx, d)
 }
 
 func (p *process) readEntries(ctx context.Context) (list []policy.Entry, err error) {
@@ -272,7 +295,7 @@ func (p *process) readEntries(ctx context.Context) (list []policy.Entry, err err
 		return nil
 	})
 	if p.w.staleReads > 0 && ctx == p.ctx {
-		sleep(ctx, p.w.staleReads)
+		supervise.Sleep(ctx, p.w.staleReads)
 	}
 	return list, err
 }

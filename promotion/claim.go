@@ -81,7 +81,7 @@ func (p *pair) change(ctx context.Context, site policy.SiteID, steps []step, o c
 	if err != nil {
 		return err
 	}
-	defer member.close()
+	defer member.Close()
 	t := p.newTask(site, member, nil)
 	t.options = o
 	return t.run(ctx, steps)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -94,7 +95,7 @@ func (o *owner) run(ctx context.Context) {
 	}
 	o.readFacts(ctx)
 	o.work.Go(ctx, func() {
-		for pause(ctx, factsInterval) {
+		for supervise.Sleep(ctx, factsInterval) {
 			o.readFacts(ctx)
 		}
 	})
@@ -113,8 +114,8 @@ func (o *owner) run(ctx context.Context) {
 }
 
 func (o *owner) readFacts(ctx context.Context) {
-	f := facts{held: o.cluster.Held(ctx, o.db.Name), drained: o.facts.Load().drained}
-	f.recorded, f.replaced = o.cluster.Recorded(ctx, o.db.Name)
+	record, err := o.cluster.Members.Read(ctx, o.db.Name)
+	f := facts{held: err != nil || record.Held(&o.db), recorded: record.Site, replaced: record.MissingReplicas(&o.db), drained: o.facts.Load().drained}
 	if state, err := o.cluster.State(ctx); err == nil {
 		f.drained = nil
 		for _, s := range state.Sites {
@@ -256,10 +257,7 @@ func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 	report := o.report
 	o.work.Go(ctx, func() {
 		defer cancel()
-		at.result = errOutdated
-		if recorded, _ := o.cluster.Recorded(limited, o.db.Name); recorded == v.recorded && !o.cluster.Held(limited, o.db.Name) {
-			at.result = o.execute(limited, at.action, v, d, report)
-		}
+		at.result = o.execute(limited, at.action, v, d, report)
 		select {
 		case o.ended <- at:
 		case <-ctx.Done():
@@ -269,6 +267,10 @@ func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 
 // execute runs the procedure of an action.
 func (o *owner) execute(ctx context.Context, a action, v view, d decision, report Report) error {
+	record, err := o.cluster.Members.Read(ctx, o.db.Name)
+	if err != nil || record.Site != v.recorded || record.Held(&o.db) {
+		return errOutdated
+	}
 	switch a.Verb {
 	case toRelease:
 		err := o.pair.release(ctx, a.Site)
@@ -281,7 +283,7 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 	case toOpen:
 		return o.pair.reopen(ctx, a.Site)
 	case toRejoin:
-		if v.members[a.Site].Role != database.Replica && o.cluster.Keeps(ctx, o.db.Name, a.Site) {
+		if v.members[a.Site].Role != database.Replica && slices.Contains(record.Move.Keeps, a.Site) {
 			return errKept
 		}
 		return o.pair.rejoin(ctx, d.primary, a.Site)
@@ -310,7 +312,10 @@ func (o *owner) announce(ctx context.Context, site policy.SiteID, r Report) erro
 	o.log.Warn("promoted the replica", "site", site, "former", r.From, "cause", r.Cause)
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
-	if err := o.cluster.Promoted(ctx, r); err != nil {
+	// Clients wait for the new answer, so it comes first. If this node stops before the record, another voter repeats both.
+	published := o.cluster.Promoted(ctx, r)
+	next := replicaset.Primary{Site: site, Started: time.Now(), Since: r.Claimed.UTC()}
+	if err := errors.Join(published, o.cluster.Members.RecordPromotion(ctx, &o.db, next, "machine")); err != nil {
 		return err
 	}
 	o.readFacts(ctx)

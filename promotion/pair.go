@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -75,7 +76,7 @@ type pair struct {
 }
 
 func newPair(db database.Config, c Cluster, log *slog.Logger) *pair {
-	p := &pair{db: db, registers: c.Registers, host: c.Host, log: log, rejoins: map[policy.SiteID]*rejoins{}, spares: map[policy.SiteID]*spare{}}
+	p := &pair{db: db, registers: c.Registers, host: c.Members.Host, log: log, rejoins: map[policy.SiteID]*rejoins{}, spares: map[policy.SiteID]*spare{}}
 	for _, m := range db.Members {
 		p.rejoins[m.Site], p.spares[m.Site] = &rejoins{}, &spare{}
 	}
@@ -104,18 +105,8 @@ func (t *task) complete(ctx context.Context, s step) error {
 		if err := s.do(t, ctx); !errors.Is(err, errNotYet) {
 			return err
 		}
-		if !pause(ctx, repeatPause) {
+		if !supervise.Sleep(ctx, repeatPause) {
 			return ctx.Err()
 		}
-	}
-}
-
-// pause waits, and reports whether ctx has not ended.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }

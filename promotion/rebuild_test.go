@@ -46,7 +46,7 @@ func twoOwners(t *testing.T, command string) (first, second *pair, calls func() 
 		Rebuild:  []string{"/bin/sh", "-c", `echo "$@" >>"$0"; ` + command, file, "db.{site}"},
 		Failover: &database.Failover{Pair: [2]policy.SiteID{"city-a", "city-b"}},
 	}
-	c, log := Cluster{Registers: &localRegisters{values: map[string]register.Register{}}, Host: replicaset.RealHost()}, slog.New(slog.DiscardHandler)
+	c, log := Cluster{Registers: &localRegisters{values: map[string]register.Register{}}, Members: replicaset.Cluster{Host: replicaset.RealHost()}}, slog.New(slog.DiscardHandler)
 	return newPair(db, c, log), newPair(db, c, log), func() string {
 		text, _ := os.ReadFile(file)
 		return string(text)

@@ -9,7 +9,9 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // rejoinPause is the time between two attempts for a member.
@@ -88,7 +90,7 @@ func (p *pair) attemptRejoin(ctx context.Context, primary, member policy.SiteID)
 			j.wasted = append(j.wasted, time.Now())
 			break
 		}
-		if j.err == nil || !pause(ctx, rejoinPause) {
+		if j.err == nil || !supervise.Sleep(ctx, rejoinPause) {
 			break
 		}
 	}
@@ -100,7 +102,7 @@ func (p *pair) attemptRejoin(ctx context.Context, primary, member policy.SiteID)
 func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone bool) (address string, err error) {
 	replica, unreachable := p.connect(ctx, member)
 	if unreachable == nil {
-		defer replica.close()
+		defer replica.Close()
 	} else if !halfDone {
 		return "", unreachable
 	}
@@ -108,7 +110,7 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 	if err != nil {
 		return "", err
 	}
-	defer primary.close()
+	defer primary.Close()
 	steps, withoutMember := rejoinSteps, aloneSteps
 	if member != p.db.Failover.Other(site) {
 		steps, withoutMember = outsideSteps, outsideSteps[len(outsideSteps)-1:]
@@ -139,7 +141,7 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 }
 
 // repoint makes a member follow the primary, and records whether that has failed.
-func (r *rejoins) repoint(ctx context.Context, primary, member *session) error {
+func (r *rejoins) repoint(ctx context.Context, primary, member replicaset.Session) error {
 	ctx, cancel := context.WithTimeout(ctx, slow)
 	defer cancel()
 	var stopped *database.State

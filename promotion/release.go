@@ -47,12 +47,12 @@ func (p *pair) release(ctx context.Context, site policy.SiteID) error {
 	if err != nil {
 		return err
 	}
-	defer replica.close()
+	defer replica.Close()
 	primary, err := p.connect(ctx, site)
 	if err != nil {
 		return err
 	}
-	defer primary.close()
+	defer primary.Close()
 	t := p.newTask(site, primary, replica)
 	soon, cancel := context.WithTimeout(ctx, catchUpTime)
 	defer cancel()

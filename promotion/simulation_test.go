@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The sites of the simulation. Each has a voter of the same name.
@@ -43,6 +44,7 @@ type simulation struct {
 	leases   map[string]register.Register
 	leader   policy.SiteID // "" during an election
 	lost     time.Time     // of the last leader
+	record   policy.Entry  // of the primary; all nodes have it at once
 	facts    facts
 	kept     policy.SiteID // the former primary whose data a run needs
 	reports  []Report
@@ -89,7 +91,7 @@ func newSimulation(t *testing.T, prepare func(*simulation)) *simulation {
 		}
 	})
 	w.all.Go(func() {
-		for pause(t.Context(), simStep) {
+		for supervise.Sleep(t.Context(), simStep) {
 			w.change(w.step)
 		}
 	})
@@ -125,6 +127,8 @@ func (w *simulation) start(n *simNode) {
 	}
 	m := New(cfg, p.cluster(), slog.New(slog.NewTextHandler(w.t.Output(), nil)).With("node", n.site))
 	n.manager, n.stop, n.client = m, stop, p.client
+	guard := replicaset.Guard{Cluster: m.cluster.Members, State: m.cluster.State, Log: m.log, Databases: func() []database.Config { return cfg.Databases }}
+	w.all.Go(func() { _ = guard.Run(ctx) })
 	w.all.Go(func() { _ = m.Run(ctx) })
 }
 
@@ -244,7 +248,7 @@ func (p simProcess) do(call string, f func() error) error {
 func (p simProcess) pause(ctx context.Context, d time.Duration) bool {
 	p.w.mu.Unlock()
 	defer p.w.mu.Lock()
-	return pause(ctx, d)
+	return supervise.Sleep(ctx, d)
 }
 
 func (p simProcess) read(f func()) { _ = p.do("", func() error { f(); return nil }) }
@@ -294,10 +298,30 @@ func (p simProcess) exec(program bounded.Program, ctx context.Context) (string, 
 	return "", p.do("rebuild", func() error { return p.client.Rebuild(ctx, program.Argv[1:]) })
 }
 
+func (p simProcess) entries(context.Context) (list []policy.Entry, _ error) {
+	p.read(func() { list = append(list, p.w.record) })
+	return list, nil
+}
+
+func (p simProcess) store(_ context.Context, e policy.Entry, _ bool) error {
+	return p.do("store", func() error {
+		if e.Rank > p.w.record.Rank {
+			p.w.record = e
+		}
+		return nil
+	})
+}
+
+func (p simProcess) move([]policy.Entry, string) (m replicaset.Move) {
+	p.read(func() { m = replicaset.Move{Holds: p.w.facts.held, Keeps: []policy.SiteID{p.w.kept}} })
+	return m
+}
+
 func (p simProcess) cluster() Cluster {
 	w := p.w
 	return Cluster{
-		Registers: p, Host: replicaset.Host{Connect: p.connect, Exec: p.exec},
+		Registers: p,
+		Members:   replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Exec: p.exec}, Entries: p.entries, Store: p.store, Move: p.move, Commit: p.Commit},
 		Leader: func() (leader policy.NodeID) {
 			p.read(func() {
 				if p.hasLeader() {
@@ -325,24 +349,11 @@ func (p simProcess) cluster() Cluster {
 			})
 			return s, nil
 		},
-		Held: func(context.Context, string) (held bool) {
-			p.read(func() { held = w.facts.held })
-			return held
-		},
-		Keeps: func(_ context.Context, _ string, site policy.SiteID) (kept bool) {
-			p.read(func() { kept = w.kept == site })
-			return kept
-		},
-		Recorded: func(context.Context, string) (primary policy.SiteID, _ []policy.SiteID) {
-			p.read(func() { primary = w.facts.recorded })
-			return primary, nil
-		},
 		Promoted: func(ctx context.Context, r Report) error {
-			_ = p.do("store", func() error {
+			return p.do("store", func() error {
 				w.named, w.reports = r.To, append(slices.DeleteFunc(w.reports, func(o Report) bool { return o.ID == r.ID }), r)
 				return nil
 			})
-			return p.do("store", func() error { w.facts.recorded = r.To; return nil })
 		},
 		Reports: func(context.Context, string) (list []Report) {
 			p.read(func() { list = slices.Clone(w.reports) })

@@ -29,17 +29,9 @@ const (
 	echoExpiry = 2 * time.Second
 )
 
-// silence reports whether an error shows that a server serves no clients. An error of the server, such as
-// "too many connections", does not. Neither does a fault of this node, such as a missing file.
-func silence(err error) bool {
-	known, is := errors.AsType[*database.Error](err)
-	return is && (known.Fault == database.Unreachable || known.Fault == database.Restarting)
-}
-
 // badDSN reports whether a check has failed before it could ask the server.
 func badDSN(err error) bool {
-	known, is := errors.AsType[*database.Error](err)
-	return is && known.Fault == database.InvalidDSN || errors.Is(err, fs.ErrNotExist)
+	return database.FaultOf(err) == database.InvalidDSN || errors.Is(err, fs.ErrNotExist)
 }
 
 // check is the state of a member at a moment.
@@ -169,7 +161,7 @@ func (w *watcher) member(site policy.SiteID) (m watched) {
 
 // recordReply records the end of a request, and returns its error.
 func (w *watcher) recordReply(site policy.SiteID, err error) error {
-	if silence(err) {
+	if database.FaultOf(err).Down() {
 		return err
 	}
 	w.update(site, func(m *watched) {
@@ -182,14 +174,14 @@ func (w *watcher) recordReply(site policy.SiteID, err error) error {
 }
 
 func (w *watcher) connect(ctx context.Context, site policy.SiteID) (replicaset.Session, error) {
-	p, err := w.pair.host.Connect(ctx, &w.pair.db, w.pair.member(site))
+	p, err := w.pair.host.Connect(ctx, &w.pair.db, w.pair.db.Member(site))
 	return p, w.recordReply(site, err)
 }
 
 // repeat runs a check again and again in one session, which it replaces after an error.
 func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(context.Context, policy.SiteID, replicaset.Session) error) {
 	limit := max(checkExpiry, w.failover.After)
-	for ; ctx.Err() == nil; pause(ctx, checkInterval) {
+	for ; ctx.Err() == nil; supervise.Sleep(ctx, checkInterval) {
 		dialing, cancel := context.WithTimeout(ctx, limit)
 		p, err := w.connect(dialing, site)
 		cancel()
@@ -197,7 +189,7 @@ func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(contex
 			asking, cancel := context.WithTimeout(ctx, limit)
 			err = w.recordReply(site, do(asking, site, p))
 			cancel()
-			if err == nil && !pause(ctx, checkInterval) {
+			if err == nil && !supervise.Sleep(ctx, checkInterval) {
 				err = ctx.Err()
 			}
 		}
@@ -217,7 +209,7 @@ func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
 	var all supervise.WaitGroup
 	defer all.Wait()
 	after := w.failover.After
-	for pause(ctx, after/8) {
+	for supervise.Sleep(ctx, after/8) {
 		if silent := time.Since(w.member(site).replied); silent < checkInterval+after/8 || silent > after {
 			continue
 		}
@@ -234,7 +226,7 @@ func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
 // flush makes a primary flush its log from time to time. Each attempt has a new session, so it also finds
 // a server that serves its old sessions, but starts no new ones.
 func (w *watcher) flush(ctx context.Context, site policy.SiteID) {
-	for pause(ctx, flushInterval) {
+	for supervise.Sleep(ctx, flushInterval) {
 		var err error
 		if w.member(site).Role == database.Primary {
 			w.update(site, func(m *watched) {
@@ -244,7 +236,7 @@ func (w *watcher) flush(ctx context.Context, site policy.SiteID) {
 			})
 			err = w.flushOnce(ctx, site)
 		}
-		if !silence(err) && !w.member(site).DiskFull {
+		if !database.FaultOf(err).Down() && !w.member(site).DiskFull {
 			w.update(site, func(m *watched) { m.unflushed = time.Time{} })
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Session is the session of an administrator on one server. database.Control documents the methods, and
@@ -68,4 +69,47 @@ func connect(ctx context.Context, db *database.Config, m database.Member) (Sessi
 		return nil, err
 	}
 	return control, nil
+}
+
+// pingInterval keeps a session and its lock from expiring.
+const pingInterval = database.LockExpiry / 5
+
+// KeptSession is a Session that keeps its lock while its user waits for something else.
+type KeptSession struct {
+	Session
+	stop  context.CancelFunc
+	pings supervise.WaitGroup
+	ended chan struct{}
+}
+
+// Dial is Connect for a session that lasts until Close. ctx limits only the connection.
+func (h Host) Dial(ctx context.Context, db *database.Config, m database.Member) (*KeptSession, error) {
+	session, err := h.Connect(ctx, db, m)
+	if err != nil {
+		return nil, err
+	}
+	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	s := &KeptSession{Session: session, stop: stop, ended: make(chan struct{})}
+	s.pings.Go(ctx, func() {
+		defer close(s.ended)
+		for supervise.Sleep(ctx, pingInterval) && s.ping(ctx) == nil {
+		}
+	})
+	return s, nil
+}
+
+func (s *KeptSession) ping(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry)
+	defer cancel()
+	return s.Ping(ctx)
+}
+
+// Ended returns a channel that is closed when a ping has failed, or after Close.
+func (s *KeptSession) Ended() <-chan struct{} { return s.ended }
+
+// Close ends the session, and releases its lock. It may be called again.
+func (s *KeptSession) Close() {
+	s.stop()
+	s.Session.Close()
+	s.pings.Wait()
 }

@@ -15,6 +15,7 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/dnsserver"
 	"github.com/scloudstack/pharos/drill"
 	"github.com/scloudstack/pharos/internal/alert"
@@ -26,7 +27,6 @@ import (
 	"github.com/scloudstack/pharos/internal/web"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/fencer"
 	"github.com/scloudstack/pharos/replication/restorer"
@@ -92,7 +92,8 @@ type Node struct {
 	fencer     *fencer.Fencer
 	lag        *lag.Prober
 	handover   *replication.Handover
-	roles      *promotion.Publisher
+	roles      *replicaset.Publisher
+	guard      *replicaset.Guard
 	plans      *plan.Runner
 	drills     *drill.Manager
 	promoter   *promoter

@@ -2,9 +2,9 @@ package node
 
 import (
 	"context"
-	"slices"
 	"strings"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
@@ -21,7 +21,7 @@ func (n *Node) drainOf(ctx context.Context, o policy.Order) (plan.Drain, error) 
 	}
 	names, _ := n.publishedDatabases()
 	for _, db := range n.state().running.settings.Databases.Databases {
-		if slices.Contains(names, db.Name) {
+		if database.Find(names, db.Name) != nil {
 			primary, err := n.roles.Primary(ctx, db.Name)
 			if err != nil {
 				return d, err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/plan"
@@ -49,7 +50,7 @@ func (n *Node) databasesPart(b *builder) (part, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			all := n.databases()
-			list, recent = lag.Alarms(all, n.withFailovers(databasePlans(all, n.plans)), recent, clock())
+			list, recent = lag.Alarms(all, n.withFailovers(databasePlans(all, n.memberCluster(), n.plans)), recent, clock())
 			return list
 		}
 	}
@@ -92,14 +93,15 @@ func (n *Node) otherMeasures(files int) bool {
 }
 
 // databasePlans returns the state of the plans for each database with a problem.
-func databasePlans(all []lag.Status, plans *plan.Runner) map[string]lag.PlanState {
+func databasePlans(all []lag.Status, members replicaset.Cluster, plans *plan.Runner) map[string]lag.PlanState {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	states := map[string]lag.PlanState{}
 	for _, s := range all {
 		if !s.OK() {
+			record, _ := members.Read(ctx, s.Database) // fails only while the node stops
 			states[s.Database] = lag.PlanState{
-				Moving: plans.Moves(ctx, s.Database), Blocking: plans.Blocks(ctx, s.Database), Promoted: plans.Promoted(ctx, s.Database, s.Primaries()),
+				Moving: record.Move.Run != "", Blocking: record.Move.Blocks, Promoted: plans.PromotionAdvice(ctx, s.Database, s.Primaries()),
 			}
 		}
 	}

@@ -184,15 +184,14 @@ func (p *promoter) alarms() []policy.AlarmStatus {
 // promotionCluster returns the functions that promotions need.
 func (n *Node) promotionCluster(voter *register.Voter, send func(policy.NodeID, []byte)) promotion.Cluster {
 	return promotion.Cluster{
-		Registers: voter, Host: replicaset.RealHost(), Leader: func() policy.NodeID { return voter.Status().Leader }, Send: send,
-		State: n.decision, Held: n.plans.Holds, Keeps: n.plans.Keeps, Recorded: n.plans.Recorded, Promoted: n.promoted, Reports: n.promotionReports,
+		Registers: voter, Members: n.memberCluster(), Leader: func() policy.NodeID { return voter.Status().Leader }, Send: send,
+		State: n.decision, Promoted: n.promoted, Reports: n.promotionReports,
 	}
 }
 
-// promoted records a promotion. Clients wait for the new answer, so it comes first. The record of the
-// primary comes last: if this node stops before it, another voter repeats the call.
+// promoted makes all nodes answer with a promoted member, and stores the report.
 func (n *Node) promoted(ctx context.Context, r promotion.Report) error {
-	return errors.Join(n.roles.Publish(ctx, r.Database, r.To), n.storeReport(ctx, r), n.plans.RecordPromotion(ctx, r.Database, r.To, r.Claimed))
+	return errors.Join(n.roles.Publish(ctx, r.Database, r.To), n.storeReport(ctx, r))
 }
 
 // storeReport stores the report and the audit record of a promotion, unless they exist.

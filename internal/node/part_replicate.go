@@ -9,10 +9,10 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/notify"
-	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 	"github.com/scloudstack/pharos/policy/words"
@@ -66,7 +66,7 @@ func (n *Node) recordedPrimary(ctx context.Context, database string) (site strin
 	// It fails only while the node stops.
 	entries, _ := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindPrimary) })
 	for _, e := range entries {
-		var p plan.Primary
+		var p replicaset.Primary
 		if e.Key == database && e.Value.Decode(&p) == nil {
 			return string(p.Site), e.Stamp.Time()
 		}

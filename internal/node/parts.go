@@ -96,6 +96,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.handoverPart,
 		n.databasesPart,
 		n.rolesPart,
+		n.guardPart,
 		n.promotionPart, // before the plans, whose runs need the voter
 		n.planPart,
 		n.restorePart,

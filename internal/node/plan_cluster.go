@@ -30,9 +30,9 @@ func (n *Node) planCluster() plan.Cluster {
 		Balancers: n.balancers, NamedBalancers: n.namedBalancers, CheckHealth: n.checkHealth, Failover: n.redirect, Publish: n.roles.Publish,
 		CommandLine: func(o policy.Order) string { return summary.Describe(o).Command },
 		Lag:         n.databases, OwnLag: n.lag.Status, Replicator: n.replicator,
-		Drills: func(ctx context.Context) ([]plan.Run, error) { return n.drills.Drills(ctx) },
-		Copies: func() []replication.Status { return n.newestReplication(n.replicator.Status()) },
-		Commit: n.promoter.commit, Places: n.places, Guests: n.guests,
+		Drills:  func(ctx context.Context) ([]plan.Run, error) { return n.drills.Drills(ctx) },
+		Copies:  func() []replication.Status { return n.newestReplication(n.replicator.Status()) },
+		Members: n.memberCluster(), Fenced: n.guard.Fenced, Places: n.places, Guests: n.guests,
 	}
 }
 

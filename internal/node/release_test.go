@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
@@ -23,7 +24,7 @@ func TestFieldsOfReleases(t *testing.T) {
 
 		"entry/active-metro": policy.ActiveMetro{}, "entry/audit": cluster.Record{}, "entry/copy": policy.CopyState{},
 		"entry/copy-request": policy.CopyRequest{}, "entry/direction": replication.Direction{}, "entry/fall": policy.OverrideEnd{},
-		"entry/gate": policy.Gate{}, "entry/move": policy.Move{}, "entry/override": policy.Override{}, "entry/primary": plan.Primary{},
+		"entry/gate": policy.Gate{}, "entry/move": policy.Move{}, "entry/override": policy.Override{}, "entry/primary": replicaset.Primary{},
 		"entry/return": policy.ReturnOrder{}, "entry/roles": policy.Roles{}, "entry/run": plan.Run{},
 		"entry/run-command": plan.Command{}, "entry/sent": policy.Sent{},
 

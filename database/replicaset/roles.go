@@ -1,4 +1,4 @@
-package promotion
+package replicaset
 
 import (
 	"context"
@@ -30,7 +30,7 @@ const (
 // wins, however often it has changed. All functions must be set, and may be called concurrently.
 type Publisher struct {
 	// Config returns the databases to publish, and the voters in the order of their names.
-	Config func() (databases []string, voters []policy.NodeID)
+	Config func() (databases []database.Config, voters []policy.NodeID)
 	// Entries returns the stored entries of policy.KindRoles.
 	Entries func(context.Context) ([]policy.Entry, error)
 	// Store signs, stores and sends an entry.
@@ -39,11 +39,9 @@ type Publisher struct {
 	State func(context.Context) (policy.Status, error)
 	// Lag returns the state of all databases from the measurements of all nodes.
 	Lag func() []lag.Status
-	// Recorded is Cluster.Recorded.
-	Recorded func(ctx context.Context, database string) (primary policy.SiteID, replaced []policy.SiteID)
-	// Failover returns the automatic failover of a database, nil if it has none.
-	Failover func(database string) *database.Failover
-	Log      *slog.Logger
+	// Record is Cluster.Read.
+	Record func(ctx context.Context, database string) (Record, error)
+	Log    *slog.Logger
 }
 
 // published is the entry of a database; zero if there is none.
@@ -83,16 +81,16 @@ func including(list []policy.SiteID, site policy.SiteID, with bool) []policy.Sit
 
 // Publish makes all nodes answer with the member at a site, which the caller has just opened. It needs
 // no quorum. It does nothing for a database that is not published.
-func (p *Publisher) Publish(ctx context.Context, database string, site policy.SiteID) error {
-	if names, _ := p.Config(); !slices.Contains(names, database) {
+func (p *Publisher) Publish(ctx context.Context, name string, site policy.SiteID) error {
+	if all, _ := p.Config(); database.Find(all, name) == nil {
 		return nil
 	}
 	found := time.Now()
-	last, err := p.read(ctx, database)
+	last, err := p.read(ctx, name)
 	if err != nil {
 		return err
 	}
-	return p.write(ctx, database, last.withPrimary(site, found))
+	return p.write(ctx, name, last.withPrimary(site, found))
 }
 
 // Primary returns the site of the published primary of a database, or "" if there is none.
@@ -145,8 +143,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 
 // update writes the entries that have changed. Without quorum, they stay as they are.
 func (p *Publisher) update(ctx context.Context, trackers map[string]*rolesTracker) error {
-	names, voters := p.Config()
-	if len(names) == 0 {
+	all, voters := p.Config()
+	if len(all) == 0 {
 		return nil
 	}
 	status, err := p.State(ctx)
@@ -159,7 +157,8 @@ func (p *Publisher) update(ctx context.Context, trackers map[string]*rolesTracke
 	}
 	for _, measured := range p.Lag() {
 		name := measured.Database
-		if !slices.Contains(names, name) {
+		db := database.Find(all, name)
+		if db == nil {
 			continue
 		}
 		last, err := p.read(ctx, name)
@@ -170,8 +169,12 @@ func (p *Publisher) update(ctx context.Context, trackers map[string]*rolesTracke
 			trackers[name] = &rolesTracker{}
 		}
 		v := rolesView{Status: measured, sites: status.Sites, now: time.Now(), delay: time.Duration(votersBefore(status, voters)) * rolesTurn}
-		v.failover = p.Failover(name)
-		v.recorded, v.replaced = p.Recorded(ctx, name)
+		v.failover = db.Failover
+		record, err := p.Record(ctx, name)
+		if err != nil {
+			return err
+		}
+		v.recorded, v.replaced = record.Site, record.MissingReplicas(db)
 		if next := trackers[name].next(last, v); next.rank != last.rank {
 			if err := p.write(ctx, name, next); err != nil {
 				return err

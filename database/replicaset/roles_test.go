@@ -1,4 +1,4 @@
-package promotion
+package replicaset
 
 import (
 	"context"
@@ -54,8 +54,11 @@ type rolesRig struct {
 func newRolesRig(t *testing.T) *rolesRig {
 	r, start := &rolesRig{}, time.Now()
 	r.Publisher = &Publisher{
-		Config: func() ([]string, []policy.NodeID) { return []string{"orders"}, nil },
-		Log:    slog.New(slog.DiscardHandler),
+		Config: func() (all []database.Config, _ []policy.NodeID) {
+			r.set(func() { all = []database.Config{{Name: "orders", Failover: r.failover}} })
+			return all, nil
+		},
+		Log: slog.New(slog.DiscardHandler),
 		Entries: func(context.Context) (list []policy.Entry, _ error) {
 			r.set(func() { list = r.entries })
 			return list, nil
@@ -81,13 +84,9 @@ func newRolesRig(t *testing.T) *rolesRig {
 			r.set(func() { list = []lag.Status{measuredAs(r.states)} })
 			return list
 		},
-		Recorded: func(context.Context, string) (recorded policy.SiteID, replaced []policy.SiteID) {
-			r.set(func() { recorded, replaced = r.recorded, r.replaced })
-			return recorded, replaced
-		},
-		Failover: func(string) (f *database.Failover) {
-			r.set(func() { f = r.failover })
-			return f
+		Record: func(context.Context, string) (record Record, _ error) {
+			r.set(func() { record.Site, record.Replaced = r.recorded, r.replaced })
+			return record, nil
 		},
 	}
 	go func() { _ = r.Run(t.Context()) }()

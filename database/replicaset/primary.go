@@ -1,0 +1,146 @@
+package replicaset
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// Primary is the value of policy.KindPrimary: the member of a database that was promoted last.
+type Primary struct {
+	Database string          `json:"database"`
+	Site     policy.SiteID   `json:"site"`     // "" if there is no valid record
+	Run      string          `json:"run"`      // "" if the run was rolled back, or the promotion was automatic
+	Started  time.Time       `json:"started"`  // start of the run: the record of the latest run wins
+	Version  uint16          `json:"version"`  // number of this record within the run
+	Replaced []policy.SiteID `json:"replaced"` // sites whose members are not replicas yet
+	// Since is the time of the claim of an automatic promotion; zero for a run.
+	Since time.Time `json:"since,omitzero"`
+	// Unclaimed reports that the database has a register, which may not name Site yet.
+	Unclaimed bool `json:"unclaimed,omitempty"`
+
+	rank uint64 // of the stored entry, also of an invalid one
+}
+
+// versionBits is the part of the rank of an entry that has Primary.Version. The rest has Primary.Started.
+const versionBits = 16
+
+// DecodePrimary returns the record in an entry of policy.KindPrimary. An invalid record has no Site.
+func DecodePrimary(e policy.Entry) Primary {
+	p := Primary{rank: e.Rank}
+	if e.Value.Decode(&p) != nil || p.Database != e.Key || !p.valid() {
+		return Primary{rank: e.Rank}
+	}
+	p.Started, p.Version = time.UnixMilli(int64(e.Rank>>versionBits)), uint16(e.Rank)
+	return p
+}
+
+// valid reports whether a record has the form of a primary. A primary that replaces itself would be fenced.
+func (p Primary) valid() bool {
+	return policy.ValidNames(p.Site) && policy.ValidNames(p.Replaced...) && !slices.Contains(p.Replaced, p.Site) && (p.Run == "" || policy.ValidNames(p.Run))
+}
+
+// Next returns the earliest Started of a record that replaces this one.
+func (p Primary) Next() time.Time { return time.UnixMilli(int64(p.rank>>versionBits) + 1) }
+
+// MissingReplicas returns the replaced members that must become replicas. Those that never replicate stay in
+// the record, so that they are fenced whenever they return. db may be nil.
+func (p Primary) MissingReplicas(db *database.Config) []policy.SiteID {
+	return slices.DeleteFunc(slices.Clone(p.Replaced), func(site policy.SiteID) bool { return db != nil && db.Member(site).RestoreOnly })
+}
+
+// Move is the effect of the runs on one database.
+type Move struct {
+	Run    string          // that moves it, and has not ended; "" if there is none
+	Blocks bool            // such a run has not promoted its target. After that, it can wait for days
+	Holds  bool            // automatic claims are forbidden
+	Keeps  []policy.SiteID // former primaries whose data must not be replaced yet
+
+	// These describe the run that has stored the record of the primary.
+	Promoting  bool // its promotion has begun and not ended, so it can take effect at any time
+	RolledBack bool // the record has arrived after another owner has lifted the fence
+	WithinPair bool // it is a switchover within the pair, which promotes nothing without a claim
+}
+
+// Record has all that the cluster has stored about the members of a database.
+type Record struct {
+	Primary
+	Move Move
+}
+
+// Held reports whether automatic claims are forbidden. That is the case during the move of a run, and until the
+// register names the member that a run has promoted.
+func (r Record) Held(db *database.Config) bool {
+	return r.Move.Holds || r.Unclaimed && db.Paired(r.Site)
+}
+
+// Cluster has the functions of the node that the members need. All of them may be called concurrently.
+type Cluster struct {
+	Host
+	// Entries returns the stored entries of the kinds primary and run. It fails only while the node stops.
+	Entries func(context.Context) ([]policy.Entry, error)
+	// Store signs and stores an entry of this node. With everywhere it waits for all reachable nodes,
+	// and fails if any of them does not confirm.
+	Store func(ctx context.Context, e policy.Entry, everywhere bool) error
+	// Move returns the effect on a database of the runs among the result of Entries.
+	Move func(entries []policy.Entry, database string) Move
+	// Commit changes or reads the register of a pair through Raft. register.Voter documents it.
+	Commit func(context.Context, register.Change) (register.Register, error)
+}
+
+// Read returns the record of a database.
+func (c Cluster) Read(ctx context.Context, name string) (Record, error) {
+	entries, err := c.Entries(ctx)
+	r := Record{Move: c.Move(entries, name)}
+	for _, e := range entries {
+		if e.Kind == policy.KindPrimary && e.Key == name {
+			r.Primary = DecodePrimary(e)
+		}
+	}
+	return r, err
+}
+
+// RecordPromotion stores that the member at next.Site replaces all others, which the nodes then fence when they
+// reach them. A run may repeat the call. It waits for all reachable nodes, and its record loses against that
+// of a later run. Any other record is that of a claim, and follows the stored record whatever the clocks show.
+func (c Cluster) RecordPromotion(ctx context.Context, db *database.Config, next Primary, author string) error {
+	last, err := c.Read(ctx, db.Name)
+	if err != nil {
+		return err
+	}
+	next.Database, next.Replaced = db.Name, db.SitesBesides(next.Site)
+	switch {
+	case next.Run == "" && next.Started.Before(last.Next()):
+		next.Started = last.Next()
+	case next.Run != "" && next.Run == last.Run:
+		next.Started, next.Version = last.Started, last.Version
+	}
+	return c.store(ctx, next, author, next.Run != "")
+}
+
+// amend changes the record of a promotion. It does nothing if a later promotion was recorded since p was read.
+func (c Cluster) amend(ctx context.Context, p Primary, change func(*Primary)) error {
+	now, err := c.Read(ctx, p.Database)
+	if err != nil || !now.Next().Equal(p.Next()) {
+		return err
+	}
+	change(&now.Primary)
+	return c.store(ctx, now.Primary, "machine", false)
+}
+
+// store replaces the stored record, unless that is newer than the record from which p was derived.
+func (c Cluster) store(ctx context.Context, p Primary, author string, everywhere bool) error {
+	p.Version++
+	value, err := json.Marshal(p)
+	if err != nil {
+		return fmt.Errorf("%s %s: %w", policy.KindPrimary, p.Database, err)
+	}
+	rank := uint64(p.Started.UnixMilli())<<versionBits | uint64(p.Version)
+	return c.Store(ctx, policy.Entry{Kind: policy.KindPrimary, Key: p.Database, Author: author, Reason: p.Run, Rank: rank, Value: value}, everywhere)
+}
