@@ -55,10 +55,10 @@ func newDatabases(x *execution) resource {
 	if len(x.plan.Databases) == 0 {
 		return nil
 	}
-	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.cluster.Members.Host, x.owns), strays: slices.Clone(x.run.Stray), searched: slices.Clone(x.run.Searched)}
+	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.cluster.Members, x.log, x.owns), strays: slices.Clone(x.run.Stray), searched: slices.Clone(x.run.Searched)}
 	r.backlog = backlog{r, map[string]database.Position{}}
 	r.catchUps, r.began = map[string]*catchUp{}, time.Now()
-	r.members.needsLock, r.far = r.needsLock, newMembers(nil, x.cluster.Members.Host, x.owns)
+	r.members.needsLock, r.far = r.needsLock, newMembers(nil, x.cluster.Members, x.log, x.owns)
 	if x.run.switchesPair() {
 		r.far.list = r.members.remove(func(m *member) bool { return !m.Database.Paired(m.Site) })
 	}
@@ -75,7 +75,7 @@ func newDatabases(x *execution) resource {
 	}
 	if earlier := x.run.record(StepProtect); earlier != nil {
 		for _, m := range r.members.list { // an earlier owner may have left the server stopped
-			m.rejoin.rebuild = slices.Contains(earlier.Rebuild, m.instance())
+			m.needsRebuild = slices.Contains(earlier.Rebuild, m.instance())
 		}
 	}
 	return r

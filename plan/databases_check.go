@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -178,7 +177,7 @@ func (r *databases) stopped(ctx context.Context, s replicaSet) words.Obstacle {
 // rebuildAdvice returns how to make the target a new replica.
 func (r *databases) rebuildAdvice(s replicaSet) string {
 	if primary, err := s.source(); err == nil && len(s.Rebuild) > 0 {
-		return "run " + strings.Join(r.rebuildProgram(s.target, primary), " ")
+		return "run " + r.rebuildCommand(s.target, primary)
 	}
 	return "set it up as a new replica"
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -56,7 +55,7 @@ func (r *databases) errantObstacles(ctx context.Context, s replicaSet) []words.O
 		repair := "set it up as a new replica"
 		if len(s.Rebuild) > 0 {
 			m := list[slices.IndexFunc(list, func(m *member) bool { return m.Site == e.Site })]
-			repair = fmt.Sprintf("run %s, and start its replication", strings.Join(r.rebuildProgram(m, primary), " "))
+			repair = fmt.Sprintf("run %s, and start its replication", r.rebuildCommand(m, primary))
 		}
 		return words.NewObstacle(e.String()+". A promotion of this replica would send these errant transactions to all members", repair)
 	})
@@ -83,7 +82,7 @@ func (r *Runner) findErrant(ctx context.Context, db Database) []policy.AlarmStat
 	r.mu.Lock()
 	last := r.errant[db.Name]
 	r.mu.Unlock()
-	all := newMembers([]Database{db}, r.cluster.Members.Host, nil)
+	all := newMembers([]Database{db}, r.cluster.Members, r.log, nil)
 	defer all.close()
 	_ = all.inspect(ctx) // fails only for locks
 	open := slices.DeleteFunc(slices.Clone(all.list), func(m *member) bool { return !m.Open() })

@@ -30,7 +30,7 @@ func (l RealLoss) String() string {
 func (r *databases) measureLoss(ctx context.Context, m, primary *member) {
 	all, err := readRecords(ctx, r.cluster)
 	run, replaced := all.replacedBy(m.instance())
-	if err != nil || !replaced || !m.Is(database.Primary) || m.rejoin.rebuilt {
+	if err != nil || !replaced || !m.Is(database.Primary) || m.rejoin.Rebuilt {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry) // the other members wait meanwhile

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -20,8 +21,11 @@ const lockExpiry = 15 * time.Second
 // member is one database server in a run or a check.
 type member struct {
 	*replicaset.Member
-	rejoin   rejoin
-	unfenced error // of the last fence; nil if it succeeded
+	rejoin       *replicaset.Rejoin
+	former       bool  // it was a primary, and is no replica yet
+	needsRebuild bool  // SQL is not enough, or an earlier owner has begun a rebuild
+	copying      bool  // the rebuild program runs
+	unfenced     error // of the last fence; nil if it succeeded
 	// unsearched reports that it has returned as a primary, although it is not the source of this planned run.
 	unsearched bool
 	spare      bool // see markSpares
@@ -59,11 +63,11 @@ type members struct {
 }
 
 // newMembers returns members without sessions. The caller must close them.
-func newMembers(databases []Database, h replicaset.Host, permitted func(context.Context) error) *members {
+func newMembers(databases []Database, c replicaset.Cluster, log *slog.Logger, permitted func(context.Context) error) *members {
 	all := &members{permitted: permitted, needsLock: func(*member) bool { return true }}
 	for i := range databases {
 		for _, m := range databases[i].Members {
-			all.list = append(all.list, &member{Member: h.Member(&databases[i], m)})
+			all.list = append(all.list, &member{Member: c.Member(&databases[i], m), rejoin: c.Rejoin(&databases[i], m.Site, log)})
 		}
 	}
 	return all
@@ -141,7 +145,9 @@ func (a *members) each(ctx context.Context, do func(*member)) {
 // close ends the programs that run in the background, and all sessions.
 func (a *members) close() {
 	defer a.disconnect()
-	a.stopRebuilds()
+	for _, m := range a.list {
+		m.rejoin.Stop()
+	}
 }
 
 func (a *members) disconnect() {

@@ -9,18 +9,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/supervise"
-)
-
-const (
-	// rebuildTimeout limits one call of a program that copies a whole server.
-	rebuildTimeout = 24 * time.Hour
-	// copyTime is the time after which a program has copied so much that it must not fail again and again. Each copy
-	// needs disk space.
-	copyTime = time.Minute
-	// maxCopies limits the programs that fail later than that.
-	maxCopies = 2
 )
 
 // checkReplicas is met if all other members are replicas of the target.
@@ -64,7 +55,8 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 			continue
 		}
 		if m.follows(s.target) {
-			m.rejoin = rejoin{rebuilt: m.rejoin.rebuilt}
+			m.former, m.needsRebuild = false, false
+			m.rejoin.Done()
 			continue
 		}
 		missing = append(missing, r.replicationProblem(m))
@@ -96,7 +88,7 @@ func (r *databases) protect(ctx context.Context) error {
 			switch {
 			case s.paired(), m.RestoreOnly, s.target.Err != nil, !m.rejoinDue(), m.follows(s.target), r.kept(m):
 			case !r.mayReplace(ctx, m, s.target):
-			case m.rejoin.rebuild:
+			case m.needsRebuild:
 				r.rebuild(ctx, m, s.target)
 			default:
 				all.Go(ctx, func() { r.replicate(ctx, m, s.target) })
@@ -133,67 +125,19 @@ func (r *databases) synchronous(ctx context.Context, s replicaSet) []database.St
 	return near
 }
 
-// rejoin is the progress of a member on its way to be a replica of the new primary.
-type rejoin struct {
-	former  bool      // the member was a primary
-	rebuild bool      // SQL is not enough, or an earlier owner has begun a rebuild
-	rebuilt bool      // a rebuild has succeeded. If it did not help, a second rebuild would not help either.
-	failed  int       // number of programs that failed after copyTime
-	err     error     // of the last attempt; nil if it succeeded
-	next    time.Time // earliest time of the next attempt
-	program *program  // that rebuilds the member now; nil if there is none
-}
-
-// postpone records an attempt that has failed.
-func (j *rejoin) postpone(err error) { j.err, j.next = err, time.Now().Add(copyPause) }
-
-// program runs in the background, because the copy of a whole server can take hours.
-type program struct {
-	started time.Time
-	stop    context.CancelFunc
-	ended   chan struct{} // closed when err is set
-	err     error
-}
-
-// rebuilding reports whether a program rebuilds the member. If it has ended, its result is recorded.
+// rebuilding reports whether a program rebuilds the member. If that has ended, its result is recorded.
 func (m *member) rebuilding() bool {
-	r := &m.rejoin
-	if r.program == nil {
-		return false
+	if m.copying && !m.rejoin.Rebuilding() {
+		m.copying, m.Err, m.needsRebuild = false, nil, !m.rejoin.Rebuilt
 	}
-	select {
-	case <-r.program.ended:
-	default:
-		return true
-	}
-	copied := time.Since(r.program.started) > copyTime
-	m.Err, r.err, r.program = nil, r.program.err, nil
-	r.rebuild, r.rebuilt, r.next = r.err != nil, r.err == nil, time.Time{}
-	if r.rebuild {
-		r.next = time.Now().Add(copyPause)
-		if copied {
-			r.failed++
-		}
-	}
-	return false
-}
-
-// stopRebuilds ends all programs.
-func (a *members) stopRebuilds() {
-	for _, m := range a.list {
-		if p := m.rejoin.program; p != nil {
-			p.stop()
-			<-p.ended
-			m.rejoin.program = nil
-		}
-	}
+	return m.copying
 }
 
 // rebuilds returns the members that need a rebuild.
 func (a *members) rebuilds() []Instance {
 	var list []Instance
 	for _, m := range a.list {
-		if m.rejoin.rebuild {
+		if m.needsRebuild {
 			list = append(list, m.instance())
 		}
 	}
@@ -201,11 +145,7 @@ func (a *members) rebuilds() []Instance {
 }
 
 // rejoinDue reports whether it is time for the next attempt to make a member a replica.
-func (m *member) rejoinDue() bool {
-	r := &m.rejoin
-	possible := (m.Err == nil || r.rebuild) && r.program == nil
-	return possible && r.failed < maxCopies && !time.Now().Before(r.next)
-}
+func (m *member) rejoinDue() bool { return (m.Err == nil || m.needsRebuild) && m.rejoin.Due() }
 
 // replicationProblem returns the reason why a member is not a replica of the new primary.
 func (r *databases) replicationProblem(m *member) string {
@@ -213,61 +153,47 @@ func (r *databases) replicationProblem(m *member) string {
 	if m.Err != nil {
 		text = m.problem()
 	}
-	if m.rejoin.err == nil {
+	if m.rejoin.Err == nil {
 		return text + words.Prefix(": ", m.State.Stopped)
 	}
-	text += ": " + m.rejoin.err.Error()
-	if m.rejoin.failed == maxCopies {
-		text += fmt.Sprintf(". It is not repeated after %d copies. Repair the cause, then run it yourself", maxCopies)
-		if !r.plan.InPlace() { // each run of such a plan restores again
-			text += fmt.Sprintf(", or let a new run do so: pharos plan abort %s, then %s", r.run.ID, r.run.forReplicas())
-		}
+	text += ": " + m.rejoin.Err.Error()
+	if errors.Is(m.rejoin.Err, replicaset.ErrWasted) && !r.plan.InPlace() { // each run of such a plan restores again
+		text += fmt.Sprintf(", or let a new run do so: pharos plan abort %s, then %s", r.run.ID, r.run.forReplicas())
 	}
 	return text
 }
 
-// follow makes a member follow the new primary with SQL, or returns ErrRebuild if that is impossible.
-func (m *member) follow(ctx context.Context, primary *member) error {
-	var stopped *database.State
-	if m.rejoin.err != nil {
-		stopped = &m.State.State
-	}
-	return database.Rejoin(ctx, m.Session, primary.Session, stopped)
-}
-
 // replicate makes a member a replica of the new primary with SQL, if that is possible.
 func (r *databases) replicate(ctx context.Context, m, primary *member) {
-	j := &m.rejoin
-	j.next = time.Now().Add(copyPause)
-	j.err = m.follow(ctx, primary)
+	err := m.rejoin.Follow(ctx, m.Session, primary.Session, primary.Site)
 	switch {
-	case j.err == nil:
-	case !errors.Is(j.err, database.ErrRebuild):
-		m.Disconnect() // the next session reads the account for replication again, which may be wrong
+	case !errors.Is(err, database.ErrRebuild):
+		if m.rejoin.Postpone(err); err != nil {
+			m.Disconnect() // the next session reads the account for replication again, which may be wrong
+		}
 	case len(m.Database.Rebuild) == 0:
-		j.err = fmt.Errorf("%w: set databases.%s.rebuild", j.err, m.Database.Name)
-	case j.rebuilt:
-		j.err = fmt.Errorf("%w again. Find out why, then run %s", j.err, strings.Join(r.rebuildProgram(m, primary), " "))
+		m.rejoin.Postpone(fmt.Errorf("%w: set databases.%s.rebuild", err, m.Database.Name))
 	default:
-		j.rebuild, j.next = true, time.Time{} // the run first stores that
+		m.needsRebuild, m.rejoin.Err = true, err // the run first stores that, which excludes other owners
 	}
 }
 
 // rebuild starts the program that turns a server into a replica. The program stops the server, so the session and its
 // lock are given up.
 func (r *databases) rebuild(ctx context.Context, m, primary *member) {
+	if err := m.rejoin.Rebuild(ctx, r.rebuildSource(primary), nil); err != nil {
+		m.rejoin.Postpone(err)
+		return
+	}
 	m.Disconnect()
-	argv := r.rebuildProgram(m, primary)
-	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), rebuildTimeout)
-	p := &program{started: time.Now(), stop: stop, ended: make(chan struct{})}
-	m.rejoin.program, m.Err = p, fmt.Errorf("rebuild in progress since %s", p.started.UTC().Format("15:04 UTC"))
-	supervise.Go(ctx, func() error { return r.runProgram(ctx, argv) }, func(err error) {
-		p.err = err
-		stop()
-		close(p.ended)
-	})
+	m.copying, m.Err = true, fmt.Errorf("rebuild in progress since %s", time.Now().UTC().Format("15:04 UTC"))
 }
 
-func (r *databases) rebuildProgram(m, primary *member) []string {
-	return append(r.arguments(m.Database.Rebuild, r.run.From[0], m.Site), primary.Session.Address())
+func (r *databases) rebuildSource(primary *member) replicaset.Source {
+	return replicaset.Source{Site: r.run.To, Former: r.run.From[0], Address: primary.Session.Address()}
+}
+
+// rebuildCommand returns the command with which an operator rebuilds a member.
+func (r *databases) rebuildCommand(m, primary *member) string {
+	return strings.Join(replicaset.RebuildProgram(m.Database, m.Site, r.rebuildSource(primary)), " ")
 }

@@ -174,7 +174,7 @@ func (r *databases) checkIdle(ctx context.Context, s replicaSet, m *member) []st
 	}
 	source := r.run.Planned() && m.Is(database.Primary) && slices.Contains(r.run.From, m.Site)
 	if source && !slices.Contains(r.searched, s.Name) && !r.mayReplace(ctx, m, s.target) && !r.kept(m) {
-		return []string{fmt.Sprintf("%s: %v", m, m.rejoin.err)}
+		return []string{fmt.Sprintf("%s: %v", m, m.rejoin.Err)}
 	}
 	return nil
 }

@@ -152,10 +152,10 @@ func TestSecondRepairIsDeclined(t *testing.T) {
 
 // TestAdviceForReplicasRestoresNothing has the advice after the last failed rebuild.
 func TestAdviceForReplicasRestoresNothing(t *testing.T) {
-	for from, want := range map[policy.SiteID]string{"remote": "run it yourself", "city-a": `pharos failover p --reason "plan p"`} {
+	for from, want := range map[policy.SiteID]string{"remote": "did not help", "city-a": `pharos failover p --reason "plan p"`} {
 		run := &Run{Request: Request{Plan: "p", Kind: Failover, At: time.Now()}, To: "remote"}
 		r := databases{execution: &execution{plan: Plan{From: []policy.SiteID{from}, To: "remote"}, run: run}}
-		if got := r.replicationProblem(&member{Member: &replicaset.Member{Database: &Database{}}, rejoin: rejoin{err: io.EOF, failed: maxCopies}}); !strings.HasSuffix(got, want) {
+		if got := r.replicationProblem(&member{Member: &replicaset.Member{Database: &Database{}}, rejoin: &replicaset.Rejoin{Err: replicaset.ErrWasted}}); !strings.HasSuffix(got, want) {
 			t.Errorf("found %q, expected the end %q", got, want)
 		}
 	}

@@ -37,13 +37,12 @@ func (m *member) stray(ctx context.Context, primary *member) (*Stray, error) {
 // mayReplace reports whether the run may make a member a replica, which can replace its data. A planned
 // run must lose nothing, and no fence is perfect: it first looks for writes that have passed the fence.
 func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
-	j := &m.rejoin
-	j.former = j.former || m.Is(database.Primary)
+	m.former = m.former || m.Is(database.Primary)
 	if !r.run.Planned() {
 		r.measureLoss(ctx, m, primary)
 		return true
 	}
-	if !j.former || m.Err != nil { // the member was compared before its rebuild stopped it
+	if !m.former || m.Err != nil { // the member was compared before its rebuild stopped it
 		return true
 	}
 	if r.run.without(m.instance()) { // its log has parted from that of the source before this run
@@ -54,7 +53,7 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 	defer cancel()
 	found, err := m.stray(ctx, primary)
 	if err != nil {
-		j.postpone(fmt.Errorf("can't look for transactions that %s lacks: %w. To continue without that, run pharos plan abort %s, then %s",
+		m.rejoin.Postpone(fmt.Errorf("can't look for transactions that %s lacks: %w. To continue without that, run pharos plan abort %s, then %s",
 			primary.Site, err, r.run.ID, r.run.withoutSource()))
 		return false
 	}
@@ -62,7 +61,7 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 		r.searched = append(r.searched, m.Database.Name)
 	}
 	if found != nil {
-		j.rebuild, r.strays = false, append(r.strays, *found)
+		m.needsRebuild, r.strays = false, append(r.strays, *found)
 	}
 	return found == nil
 }

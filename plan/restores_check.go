@@ -23,7 +23,7 @@ func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status p
 	if run.earlier() && !p.InPlace() && x.startedAtTarget(status, all) {
 		run.From = []policy.SiteID{run.To} // the hook fence must stop the applications there
 	}
-	targets := newMembers(p.Databases, r.cluster.Members.Host, nil)
+	targets := newMembers(p.Databases, r.cluster.Members, r.log, nil)
 	defer targets.close()
 	targets.remove(func(m *member) bool { return m.Site != run.To })
 	if err := targets.inspect(ctx); err != nil {

@@ -71,14 +71,14 @@ type pair struct {
 	host      replicaset.Host
 	log       *slog.Logger
 
-	rejoins map[policy.SiteID]*rejoins // of all members
-	spares  map[policy.SiteID]*spare   // of all members; only those of the pair have a session
+	rejoins map[policy.SiteID]*rejoin // of all members
+	spares  map[policy.SiteID]*spare  // of all members; only those of the pair have a session
 }
 
 func newPair(db database.Config, c Cluster, log *slog.Logger) *pair {
-	p := &pair{db: db, registers: c.Registers, host: c.Members.Host, log: log, rejoins: map[policy.SiteID]*rejoins{}, spares: map[policy.SiteID]*spare{}}
+	p := &pair{db: db, registers: c.Registers, host: c.Members.Host, log: log, rejoins: map[policy.SiteID]*rejoin{}, spares: map[policy.SiteID]*spare{}}
 	for _, m := range db.Members {
-		p.rejoins[m.Site], p.spares[m.Site] = &rejoins{}, &spare{}
+		p.rejoins[m.Site], p.spares[m.Site] = &rejoin{Rejoin: c.Members.Rejoin(&p.db, m.Site, log)}, &spare{}
 	}
 	return p
 }

@@ -4,28 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/safeguard/bounded"
-	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
 	leaseRenewal = 2 * time.Second
 	// leaseExpiry is the time without a renewal after which another owner takes up a rebuild.
 	leaseExpiry = 10 * time.Second
-
-	// rebuildTimeout limits one call of a program that copies a whole server.
-	rebuildTimeout = 24 * time.Hour
-	// maxRebuildPause limits the pause after a failed program, which is otherwise as long as the program ran.
-	maxRebuildPause = 10 * time.Minute
-	// maxWasted limits the copies in a day after which a member needs another one. Each needs disk space.
-	maxWasted = 2
 )
 
 // lease is a register of its own for the rebuild of a member. It is claimed from the start of the program
@@ -65,64 +54,52 @@ func (l *lease) end(ctx context.Context) error {
 	return l.commit(ctx, register.Release)
 }
 
-// renew keeps the lease until done is closed. A failure does not stop the program, whose work would be lost.
+// renew keeps the lease. A failure does not stop the program, whose work would be lost.
 // If another owner takes the lease meanwhile, the programs exclude each other on the host of the member.
-func (l *lease) renew(ctx context.Context, done <-chan struct{}) {
-	for {
-		select {
-		case <-done:
-			return
-		case <-time.After(leaseRenewal):
-		}
-		if errors.Is(l.commit(ctx, register.Lease), register.ErrRefused) {
-			l.Register = l.registers.Get(l.name) // a renewal without an answer was committed
-		}
+func (l *lease) renew(ctx context.Context) {
+	if errors.Is(l.commit(ctx, register.CompareAndSet), register.ErrRefused) {
+		l.Register = l.registers.Get(l.name) // a renewal without an answer was committed
 	}
 }
 
+// take begins the lease, unless another owner has changed it since it was read.
+func (l *lease) take(ctx context.Context) error {
+	asked := time.Now()
+	if err := l.commit(ctx, register.CompareAndSet); err != nil {
+		return fmt.Errorf("can't record the start of the rebuild: %w", err)
+	}
+	if time.Since(asked) > leaseExpiry-leaseRenewal { // another owner may have rebuilt the member, and released the register
+		return errors.New("this node was frozen before the start of the rebuild")
+	}
+	return nil
+}
+
 // leased reports whether another owner has renewed the lease lately. It compares no clocks of two nodes.
-func (r *rejoins) leased(l register.Register, now time.Time) bool {
+func (r *rejoin) leased(l register.Register, now time.Time) bool {
 	if l.Token != r.token {
 		r.token, r.since = l.Token, now
 	}
 	return l.State == register.Claimed && now.Sub(r.since) < leaseExpiry
 }
 
-// rebuildProgram returns the program that makes a member a copy of the primary at an address.
-func (p *pair) rebuildProgram(primary, member policy.SiteID, address string) []string {
-	sites := strings.NewReplacer("{from}", string(p.db.Failover.Other(primary)), "{to}", string(primary), "{site}", string(member))
-	return append(words.Each(p.db.Rebuild, sites.Replace), address)
-}
-
-// rebuild runs the program for the member of a lease.
-func (p *pair) rebuild(ctx context.Context, l *lease, reason error, argv []string) error {
-	r := p.rejoins[l.member]
-	command := strings.Join(argv, " ")
-	r.wasted = slices.DeleteFunc(r.wasted, func(t time.Time) bool { return time.Since(t) > 24*time.Hour })
-	if len(r.wasted) >= maxWasted {
-		return fmt.Errorf("%w, but %d copies did not help. Find out why in the log of this node, then run %s", reason, len(r.wasted), command)
+// rebuild runs the program under the lease of the member, and returns at its end.
+func (r *rejoin) rebuild(ctx context.Context, l *lease, source replicaset.Source) error {
+	if err := r.Rebuild(ctx, source, func() error { return l.take(ctx) }); err != nil {
+		return err
 	}
-	asked := time.Now()
-	if err := l.commit(ctx, register.Lease); err != nil {
-		return fmt.Errorf("can't record the start of the rebuild: %w", err)
+	defer r.Stop()
+	defer func() { r.token, r.since = l.Token, time.Time{} }()
+	for r.Rebuilding() {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-r.Ended():
+		case <-time.After(leaseRenewal):
+			l.renew(ctx)
+		}
 	}
-	if time.Since(asked) > leaseExpiry-leaseRenewal { // another owner may have rebuilt the member, and released the register
-		return errors.New("this node was frozen before the start of the rebuild")
+	if r.Err != nil {
+		return r.Err
 	}
-	p.log.Warn("rebuilding a member", "database", p.db.Name, "site", l.member, "reason", reason, "program", argv)
-	started, done := time.Now(), make(chan struct{})
-	var renewals supervise.WaitGroup
-	renewals.Go(ctx, func() { l.renew(ctx, done) })
-	limited, cancel := context.WithTimeout(ctx, rebuildTimeout)
-	defer cancel()
-	output, err := p.host.Exec(bounded.Program{Argv: argv}, limited)
-	close(done)
-	renewals.Wait()
-	r.token, r.since = l.Token, time.Time{}
-	if err != nil {
-		r.next = time.Now().Add(min(time.Since(started), maxRebuildPause))
-		return fmt.Errorf("%s: %w%s", command, err, words.Prefix(": ", output))
-	}
-	p.log.Info("rebuilt a member", "database", p.db.Name, "site", l.member, "output", output)
 	return l.end(ctx)
 }

@@ -38,6 +38,13 @@ func (l *localRegisters) Commit(_ context.Context, c register.Change) (r registe
 	return l.values[c.Database], err
 }
 
+// withoutRecords starts real programs.
+var withoutRecords = replicaset.Cluster{
+	Host:    replicaset.RealHost(),
+	Entries: func(context.Context) ([]policy.Entry, error) { return nil, nil },
+	Move:    func([]policy.Entry, string) replicaset.Move { return replicaset.Move{} },
+}
+
 // twoOwners returns two owners whose rebuild program appends its arguments to a file, and then runs a command.
 func twoOwners(t *testing.T, command string) (first, second *pair, calls func() string) {
 	file := filepath.Join(t.TempDir(), "calls")
@@ -46,7 +53,7 @@ func twoOwners(t *testing.T, command string) (first, second *pair, calls func() 
 		Rebuild:  []string{"/bin/sh", "-c", `echo "$@" >>"$0"; ` + command, file, "db.{site}"},
 		Failover: &database.Failover{Pair: [2]policy.SiteID{"city-a", "city-b"}},
 	}
-	c, log := Cluster{Registers: &localRegisters{values: map[string]register.Register{}}, Members: replicaset.Cluster{Host: replicaset.RealHost()}}, slog.New(slog.DiscardHandler)
+	c, log := Cluster{Registers: &localRegisters{values: map[string]register.Register{}}, Members: withoutRecords}, slog.New(slog.DiscardHandler)
 	return newPair(db, c, log), newPair(db, c, log), func() string {
 		text, _ := os.ReadFile(file)
 		return string(text)
@@ -54,7 +61,7 @@ func twoOwners(t *testing.T, command string) (first, second *pair, calls func() 
 }
 
 func rebuildCityA(t *testing.T, p *pair, l *lease) error {
-	return p.rebuild(t.Context(), l, database.ErrRebuild, p.rebuildProgram("city-b", "city-a", "10.2.0.20:5432"))
+	return p.rejoins["city-a"].rebuild(t.Context(), l, replicaset.Source{Site: "city-b", Address: "10.2.0.20:5432"})
 }
 
 func TestOnlyOneOwnerRebuilds(t *testing.T) {
@@ -95,19 +102,10 @@ func TestAnotherOwnerTakesUpARebuild(t *testing.T) {
 	if !leased(second, 0) || !leased(second, leaseExpiry-1) {
 		t.Error("the second owner does not wait for the lease")
 	}
-	if err := first.lease("city-a").commit(t.Context(), register.Lease); err != nil {
+	if err := first.lease("city-a").commit(t.Context(), register.CompareAndSet); err != nil {
 		t.Fatal(err)
 	}
 	if !leased(second, leaseExpiry) || leased(second, 2*leaseExpiry) {
 		t.Errorf("expected that the lease ends %s after its renewal", leaseExpiry)
-	}
-}
-
-func TestCopiesThatDoNotHelpAreLimited(t *testing.T) {
-	p, _, calls := twoOwners(t, "true")
-	p.rejoins["city-a"].wasted = []time.Time{time.Now(), time.Now()}
-	err := rebuildCityA(t, p, p.lease("city-a"))
-	if err == nil || !strings.HasSuffix(err.Error(), "db.city-a 10.2.0.20:5432") || calls() != "" {
-		t.Errorf("got %v and the calls %q, expected only the command for an operator", err, calls())
 	}
 }

@@ -14,9 +14,6 @@ import (
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-// rejoinPause is the time between two attempts for a member.
-const rejoinPause = 2 * time.Second
-
 // errFollows ends the steps for a member that needs no change.
 var errFollows = errors.New("the member follows the primary")
 
@@ -43,16 +40,11 @@ var outsideSteps = []step{
 	{"check the primary", (*task).checkCurrent, quick},
 }
 
-// rejoins has the past attempts of this node for one member.
-type rejoins struct {
-	err  error     // of the last attempt
-	next time.Time // of the next attempt
-	// failedSource is the address to which the member could not connect at the last attempt; "" if there is none.
-	failedSource string
-
-	token  register.Token // of the lease of the rebuild
-	since  time.Time      // when that token was first seen; zero if it is that of this node
-	wasted []time.Time    // ends of the copies that did not help
+// rejoin has the past attempts of this node for one member.
+type rejoin struct {
+	*replicaset.Rejoin
+	token register.Token // of the lease of the rebuild
+	since time.Time      // when that token was first seen; zero if it is that of this node
 }
 
 // rejoin makes a member a replica of the primary: with SQL, or else with the rebuild program. It can take
@@ -60,13 +52,10 @@ type rejoins struct {
 // called concurrently for one member.
 func (p *pair) rejoin(ctx context.Context, primary, member policy.SiteID) error {
 	j := p.rejoins[member]
-	if time.Now().Before(j.next) {
-		return j.err
+	if j.Due() {
+		j.Postpone(p.attemptRejoin(ctx, primary, member))
 	}
-	if j.err = p.attemptRejoin(ctx, primary, member); j.err != nil && time.Until(j.next) < rejoinPause {
-		j.next = time.Now().Add(rejoinPause)
-	}
-	return j.err
+	return j.Err
 }
 
 func (p *pair) attemptRejoin(ctx context.Context, primary, member policy.SiteID) error {
@@ -81,20 +70,19 @@ func (p *pair) attemptRejoin(ctx context.Context, primary, member policy.SiteID)
 	if !errors.Is(err, database.ErrRebuild) {
 		return err
 	}
-	if err := p.rebuild(ctx, lease, err, p.rebuildProgram(primary, member, address)); err != nil {
+	if !errors.Is(j.Err, replicaset.ErrWasted) {
+		j.Err = err
+	}
+	if err := j.rebuild(ctx, lease, replicaset.Source{Site: primary, Former: p.db.Failover.Other(primary), Address: address}); err != nil {
 		return err
 	}
 	for range 5 { // the server can take some seconds to start and to connect
-		_, j.err = p.follow(ctx, primary, member, false)
-		if errors.Is(j.err, database.ErrRebuild) {
-			j.wasted = append(j.wasted, time.Now())
-			break
-		}
-		if j.err == nil || !supervise.Sleep(ctx, rejoinPause) {
+		_, err = p.follow(ctx, primary, member, false)
+		if err == nil || errors.Is(err, database.ErrRebuild) || !supervise.Sleep(ctx, replicaset.RejoinDelay) {
 			break
 		}
 	}
-	return j.err
+	return err
 }
 
 // follow makes a member a replica with SQL. If the error is ErrRebuild, the data of the member may be
@@ -121,13 +109,16 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 	err = p.newTask(site, primary, replica).run(ctx, steps)
 	switch {
 	case errors.Is(err, errFollows):
+		p.rejoins[member].Done()
 		return "", nil
 	case err != nil:
 		return "", err
 	case halfDone:
 		err = fmt.Errorf("%w: the last one has not ended", database.ErrRebuild)
 	default:
-		err = p.rejoins[member].repoint(ctx, primary, replica)
+		limited, cancel := context.WithTimeout(ctx, slow)
+		defer cancel()
+		err = p.rejoins[member].Follow(limited, replica, primary, site)
 	}
 	if errors.Is(err, database.ErrRebuild) {
 		// A run of a plan keeps this lock while it rebuilds members itself.
@@ -138,23 +129,6 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 		}
 	}
 	return primary.Address(), err
-}
-
-// repoint makes a member follow the primary, and records whether that has failed.
-func (r *rejoins) repoint(ctx context.Context, primary, member replicaset.Session) error {
-	ctx, cancel := context.WithTimeout(ctx, slow)
-	defer cancel()
-	var stopped *database.State
-	if r.failedSource == primary.Address() {
-		if c, err := member.InspectRole(ctx); err == nil && c.Role == database.Replica && c.Stopped != "" {
-			stopped = &c.State
-		}
-	}
-	err := database.Rejoin(ctx, member, primary, stopped)
-	if r.failedSource = ""; err != nil && !errors.Is(err, database.ErrRebuild) {
-		r.failedSource = primary.Address()
-	}
-	return err
 }
 
 // inspectMember returns the condition of the member that rejoins, or errFollows.
@@ -194,7 +168,7 @@ func (t *task) proveAlone(ctx context.Context) error {
 	case r.State == register.Unknown && t.alone:
 		return nil
 	case r.State == register.Claimed && r.Site == t.site:
-		return t.commit(ctx, register.Change{Kind: register.Lease, Token: t.token})
+		return t.commit(ctx, register.Change{Kind: register.CompareAndSet, Token: t.token})
 	}
 	return errors.New("the register does not name it")
 }

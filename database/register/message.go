@@ -196,8 +196,8 @@ func decodeProposal(b []byte) (*proposal, error) {
 	if err := decodeExactly(b, &p); err != nil {
 		return nil, fmt.Errorf("proposal: %w", err)
 	}
-	if p.Change.Kind > Lease {
-		return nil, fmt.Errorf("found a change of kind %d, expected at most %d: %s", p.Change.Kind, Lease, upgradeHint)
+	if p.Change.Kind > CompareAndSet {
+		return nil, fmt.Errorf("found a change of kind %d, expected at most %d: %s", p.Change.Kind, CompareAndSet, upgradeHint)
 	}
 	return &p, checkTexts(p.Change.Database, string(p.Change.Site), p.Change.Started)
 }

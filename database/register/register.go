@@ -44,11 +44,11 @@ type Kind uint8
 
 // The kinds of changes.
 const (
-	Read    Kind = iota // changes nothing
-	Claim               // lets a member run alone, if it has all acknowledged commits
-	Release             // frees the register, if its token is unchanged
-	Force               // lets a member run alone, because a run has fenced the others or an operator accepts the loss
-	Lease               // is Force if the token is unchanged
+	Read          Kind = iota // changes nothing
+	Claim                     // lets a member run alone, if it has all acknowledged commits
+	Release                   // frees the register, if its token is unchanged
+	Force                     // lets a member run alone, because a run has fenced the others or an operator accepts the loss
+	CompareAndSet             // is Force if the token is unchanged
 )
 
 // Change is a proposal for a register.
@@ -57,7 +57,7 @@ type Change struct {
 	Kind     Kind   `json:"kind"`
 	// Site has the member that is claimed, or the primary of a release.
 	Site policy.SiteID `json:"site,omitempty"`
-	// Token is that of the register before a release began, or before a lease.
+	// Token is that of the register before a release began, or before a CompareAndSet.
 	Token Token `json:"token,omitzero"`
 	// Started identifies the start of the replica that is claimed or released; "" if a primary is claimed.
 	Started string `json:"started,omitempty"`
@@ -71,14 +71,14 @@ func (r Register) Apply(c Change, next Token) (Register, error) {
 	switch {
 	case c.Kind == Read:
 		return r, nil
-	case (c.Kind == Release || c.Kind == Lease) && c.Token != r.Token:
+	case (c.Kind == Release || c.Kind == CompareAndSet) && c.Token != r.Token:
 		return r, fmt.Errorf("%w: it has changed since it was read", ErrRefused)
 	case c.Kind == Release:
 		return Register{State: Free, Site: c.Site, Token: next, Started: c.Started}, nil
-	case c.Kind == Force, c.Kind == Lease:
+	case c.Kind == Force, c.Kind == CompareAndSet:
 		return Register{State: Claimed, Site: c.Site, Token: next}, nil
 	case c.Kind != Claim:
-		return r, fmt.Errorf("%w: found a change of kind %d, expected at most %d", ErrRefused, c.Kind, Lease)
+		return r, fmt.Errorf("%w: found a change of kind %d, expected at most %d", ErrRefused, c.Kind, CompareAndSet)
 	case r.State == Unknown:
 		return r, fmt.Errorf("%w: the pair was not in sync since the voters formed their group", ErrRefused)
 	case r.State == Claimed && r.Site != c.Site:

@@ -24,8 +24,8 @@ func TestRulesOfTheRegister(t *testing.T) {
 		"a new group":                     {Register{}, Change{Kind: Claim, Site: "a"}, nil},
 		"a release":                       {claimed, Change{Kind: Release, Site: "b", Token: now, Started: "a1"}, &Register{Free, "b", next, "a1"}},
 		"a release with an earlier token": {claimed, Change{Kind: Release, Site: "b", Token: old}, nil},
-		"a lease":                         {claimed, Change{Kind: Lease, Site: "a", Token: now}, &Register{Claimed, "a", next, ""}},
-		"a lease with an earlier token":   {claimed, Change{Kind: Lease, Site: "a", Token: old}, nil},
+		"a lease":                         {claimed, Change{Kind: CompareAndSet, Site: "a", Token: now}, &Register{Claimed, "a", next, ""}},
+		"a lease with an earlier token":   {claimed, Change{Kind: CompareAndSet, Site: "a", Token: old}, nil},
 	} {
 		got, err := c.before.Apply(c.change, next)
 		if c.want == nil && (!errors.Is(err, ErrRefused) || got != c.before) || c.want != nil && (err != nil || got != *c.want) {

@@ -49,7 +49,7 @@ func (c Cluster) Force(ctx context.Context, name string, site policy.SiteID, per
 	if err := permitted(now); err != nil {
 		return err
 	}
-	_, err = c.ChangeRegister(ctx, register.Change{Database: name, Kind: register.Lease, Site: site, Token: now.Token})
+	_, err = c.ChangeRegister(ctx, register.Change{Database: name, Kind: register.CompareAndSet, Site: site, Token: now.Token})
 	return err
 }
 

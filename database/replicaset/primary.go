@@ -24,6 +24,8 @@ type Primary struct {
 	Since time.Time `json:"since,omitzero"`
 	// Unclaimed reports that the database has a register, which may not name Site yet.
 	Unclaimed bool `json:"unclaimed,omitempty"`
+	// Wasted has the rebuilds since this promotion that failed late, or did not help.
+	Wasted []Copy `json:"wasted,omitempty"`
 
 	rank uint64 // of the stored entry, also of an invalid one
 }
@@ -119,12 +121,25 @@ func (c Cluster) RecordPromotion(ctx context.Context, db *database.Config, next 
 	case next.Run == "" && next.Started.Before(last.Next()):
 		next.Started = last.Next()
 	case next.Run != "" && next.Run == last.Run:
-		next.Started, next.Version = last.Started, last.Version
+		next.Started, next.Version, next.Wasted = last.Started, last.Version, last.Wasted
 	}
 	return c.store(ctx, next, author, next.Run != "")
 }
 
-// amend changes the record of a promotion. It does nothing if a later promotion was recorded since p was read.
+// Amend changes the record of a database. If no member was promoted yet, the new record names the given primary.
+func (c Cluster) Amend(ctx context.Context, name string, primary policy.SiteID, change func(*Primary)) error {
+	now, err := c.Read(ctx, name)
+	if err != nil {
+		return err
+	}
+	if now.Site == "" {
+		now.Primary = Primary{Database: name, Site: primary, Started: now.Next()}
+	}
+	change(&now.Primary)
+	return c.store(ctx, now.Primary, "machine", false)
+}
+
+// amend is Amend for the record of one promotion. It does nothing if a later promotion was recorded since p was read.
 func (c Cluster) amend(ctx context.Context, p Primary, change func(*Primary)) error {
 	now, err := c.Read(ctx, p.Database)
 	if err != nil || !now.Next().Equal(p.Next()) {

@@ -1,0 +1,223 @@
+package replicaset
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/supervise"
+)
+
+const (
+	// RejoinDelay is the shortest time between two attempts for a member.
+	RejoinDelay = 2 * time.Second
+	// rebuildTimeout limits one call of a program that copies a whole server.
+	rebuildTimeout = 24 * time.Hour
+	// After a program has failed, the delay is as long as it ran, up to maxRebuildDelay. It also doubles
+	// with each failure, up to copyTime.
+	maxRebuildDelay = 10 * time.Minute
+	// copyTime is the time after which a program has copied so much that its failure counts as a wasted copy.
+	copyTime = time.Minute
+	// maxWasted limits the copies of a member in wastedPeriod that failed or did not help. Each needs disk space.
+	maxWasted    = 2
+	wastedPeriod = 24 * time.Hour
+)
+
+// ErrWasted is the error of a rebuild that is not repeated. The next promotion ends it.
+var ErrWasted = fmt.Errorf("it is not repeated after %d copies in a day that failed or did not help", maxWasted)
+
+// Source is the primary of which a member becomes a replica.
+type Source struct {
+	Site    policy.SiteID
+	Former  policy.SiteID // the site that it has replaced
+	Address string        // host:port
+}
+
+// RebuildProgram returns the program, with its arguments, that makes the member at a site a copy of a source.
+func RebuildProgram(db *database.Config, site policy.SiteID, source Source) []string {
+	sites := strings.NewReplacer("{from}", string(source.Former), "{to}", string(source.Site), "{site}", string(site))
+	return append(words.Each(db.Rebuild, sites.Replace), source.Address)
+}
+
+// Rejoin is the progress of a member on its way to be a replica: with SQL, or else with the rebuild program.
+// The caller decides that the data of the member may be replaced, and excludes other owners. One goroutine at a
+// time may use it.
+type Rejoin struct {
+	// Err is the result of the last attempt.
+	Err error
+	// Rebuilt reports that the last program has succeeded, and the member does not follow yet.
+	Rebuilt bool
+
+	cluster Cluster
+	db      *database.Config
+	site    policy.SiteID
+	log     *slog.Logger
+
+	tried   string        // the address that the member was last told to follow; "" if there is none
+	next    time.Time     // earliest time of the next attempt
+	backoff time.Duration // after the last program that has failed
+	program *program      // nil unless one runs
+}
+
+// program runs in the background, because the copy of a whole server can take hours.
+type program struct {
+	stop  context.CancelFunc
+	ended chan struct{} // closed when the fields below are set
+	err   error
+	took  time.Duration
+}
+
+// Rejoin returns the progress of the member at a site. After Rebuild, the caller must call Stop.
+func (c Cluster) Rejoin(db *database.Config, site policy.SiteID, log *slog.Logger) *Rejoin {
+	return &Rejoin{cluster: c, db: db, site: site, log: log}
+}
+
+// Due reports whether it is time for the next attempt.
+func (j *Rejoin) Due() bool { return j.program == nil && !time.Now().Before(j.next) }
+
+// Postpone records the result of an attempt, and delays the next.
+func (j *Rejoin) Postpone(err error) {
+	if j.Err = err; time.Until(j.next) < RejoinDelay {
+		j.next = time.Now().Add(RejoinDelay)
+	}
+}
+
+// Done records that the member follows the primary.
+func (j *Rejoin) Done() { *j = *j.cluster.Rejoin(j.db, j.site, j.log) }
+
+// Follow makes the member, whose lock the caller has, a replica with SQL. The error wraps
+// database.ErrRebuild if that is impossible.
+func (j *Rejoin) Follow(ctx context.Context, member, primary Session, site policy.SiteID) error {
+	err := j.follow(ctx, member, primary)
+	if errors.Is(err, database.ErrRebuild) {
+		if j.tried = ""; j.Rebuilt {
+			j.Rebuilt = false
+			j.waste(ctx, site)
+		}
+	}
+	return err
+}
+
+func (j *Rejoin) follow(ctx context.Context, member, primary Session) error {
+	before, err := member.InspectRole(ctx)
+	if err != nil {
+		return err
+	}
+	// Only the state after an attempt for this primary shows whether it has the log that the member needs.
+	again := j.tried == primary.Address() && before.Role == database.Replica && before.Stopped != ""
+	j.tried = primary.Address()
+	err = member.Follow(ctx, primary.Address())
+	if err == nil || errors.Is(err, database.ErrRebuild) || !again {
+		return err
+	}
+	if needed, _ := primary.NeedsRebuild(ctx, before.State); needed {
+		return fmt.Errorf("%w: the primary has deleted log that it needs", database.ErrRebuild)
+	}
+	return err
+}
+
+// waste records a copy that has failed or did not help. All nodes count it, so that they do not take turns at it.
+func (j *Rejoin) waste(ctx context.Context, primary policy.SiteID) {
+	err := j.cluster.Amend(ctx, j.db.Name, primary, func(p *Primary) {
+		p.Wasted = append(slices.DeleteFunc(p.Wasted, Copy.expired), Copy{j.site, time.Now().UTC()})
+	})
+	if err != nil {
+		j.log.Warn("can't record a rebuild that has failed", "database", j.db.Name, "site", j.site, "error", err)
+	}
+}
+
+// Copy is a call of the rebuild program.
+type Copy struct {
+	Site  policy.SiteID `json:"site"`
+	Ended time.Time     `json:"ended"`
+}
+
+func (c Copy) expired() bool { return time.Since(c.Ended).Abs() > wastedPeriod }
+
+// Rebuild starts the program, which stops the server. exclude is called just before, and may be nil.
+// The error may wrap ErrWasted.
+func (j *Rejoin) Rebuild(ctx context.Context, source Source, exclude func() error) error {
+	record, err := j.cluster.Read(ctx, j.db.Name)
+	if err != nil {
+		return err
+	}
+	argv := RebuildProgram(j.db, j.site, source)
+	wasted := slices.DeleteFunc(record.Wasted, func(c Copy) bool { return c.Site != j.site || c.expired() })
+	switch {
+	case len(j.db.Rebuild) == 0:
+		return fmt.Errorf("databases.%s.rebuild is not set", j.db.Name)
+	case errors.Is(j.Err, ErrWasted) && len(wasted) >= maxWasted:
+		return j.Err
+	case len(wasted) >= maxWasted:
+		return fmt.Errorf("%w. %w: repair the cause, then run %s", cmp.Or(j.Err, database.ErrRebuild), ErrWasted, strings.Join(argv, " "))
+	case exclude != nil:
+		if err := exclude(); err != nil {
+			return err
+		}
+	}
+	j.log.Warn("rebuilding a member", "database", j.db.Name, "site", j.site, "reason", j.Err, "program", argv)
+	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), rebuildTimeout)
+	p := &program{stop: stop, ended: make(chan struct{})}
+	j.program = p
+	supervise.Go(ctx, func() error { return j.execute(ctx, p, source, argv) }, func(err error) {
+		p.err = err
+		stop()
+		close(p.ended)
+	})
+	return nil
+}
+
+// execute runs in the goroutine of a program.
+func (j *Rejoin) execute(ctx context.Context, p *program, source Source, argv []string) error {
+	started := time.Now()
+	output, err := j.cluster.Exec(bounded.Program{Argv: argv}, ctx)
+	p.took = time.Since(started)
+	if err == nil {
+		j.log.Info("rebuilt a member", "database", j.db.Name, "site", j.site, "output", output)
+		return nil
+	}
+	if p.took > copyTime && !errors.Is(ctx.Err(), context.Canceled) {
+		j.waste(context.WithoutCancel(ctx), source.Site)
+	}
+	return fmt.Errorf("%s: %w%s", strings.Join(argv, " "), err, words.Prefix(": ", output))
+}
+
+// Ended returns a channel that is closed when the program of the last Rebuild has ended.
+func (j *Rejoin) Ended() <-chan struct{} { return j.program.ended }
+
+// Rebuilding reports whether a program runs. If that has ended, it sets Err and Rebuilt.
+func (j *Rejoin) Rebuilding() bool {
+	p := j.program
+	if p == nil {
+		return false
+	}
+	select {
+	case <-p.ended:
+	default:
+		return true
+	}
+	j.program, j.Err, j.Rebuilt, j.tried, j.next = nil, p.err, p.err == nil, "", time.Time{}
+	if p.err != nil {
+		j.backoff = min(max(2*j.backoff, RejoinDelay), copyTime)
+		j.next = time.Now().Add(max(j.backoff, min(p.took, maxRebuildDelay)))
+	}
+	return false
+}
+
+// Stop ends the program, if one runs. That can leave the server stopped.
+func (j *Rejoin) Stop() {
+	if p := j.program; p != nil {
+		p.stop()
+		<-p.ended
+		j.program = nil
+	}
+}
