@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -56,10 +57,7 @@ func startDetector(source netip.Addr, p Peer, sessions *sessions) *detector {
 			d.mu.Lock()
 			d.err = err
 			d.mu.Unlock()
-			select {
-			case <-ctx.Done():
-			case <-time.After(pause):
-			}
+			supervise.Sleep(ctx, pause)
 		}
 	})
 	return d

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/scloudstack/pharos/safeguard/admit"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // network is memberlist's transport over UDP and TCP on one address. Unlike memberlist's default
@@ -45,7 +46,7 @@ const (
 	maxHandshakes = 512
 	maxUDP        = 65535
 	udpBuffer     = 4 << 20
-	errorPause    = 100 * time.Millisecond // the socket's buffer stores packets meanwhile
+	errorPause    = 100 * time.Millisecond // prevents a busy loop; the socket's buffer stores packets meanwhile
 )
 
 func listen(addr, own netip.AddrPort, blocked *atomic.Pointer[blockList], allowed filter, stats *counters, log *slog.Logger) (*network, error) {
@@ -86,7 +87,7 @@ func (n *network) readPackets() {
 			return
 		case err != nil: // an ICMP error for an earlier packet, or a lasting error of the socket
 			n.log.Warn("gossip packet not read", "err", err)
-			if !n.pause() {
+			if !supervise.Sleep(n.ctx, errorPause) {
 				return
 			}
 			continue
@@ -112,7 +113,7 @@ func (n *network) accept() {
 		}
 		if err != nil { // out of file descriptors until other connections close
 			n.log.Warn("gossip stream not accepted", "err", err)
-			if !n.pause() {
+			if !supervise.Sleep(n.ctx, errorPause) {
 				return
 			}
 			continue
@@ -161,16 +162,6 @@ func (n *network) open(conn net.Conn, peer, server netip.AddrPort, deadline time
 		return nil, err
 	}
 	return s, nil
-}
-
-// pause waits after an error, to prevent a busy loop. It returns false after Shutdown.
-func (n *network) pause() bool {
-	select {
-	case <-time.After(errorPause):
-		return true
-	case <-n.ctx.Done():
-		return false
-	}
 }
 
 // stream is a connection that the network tracks until it is closed.

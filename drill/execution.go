@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -138,7 +139,7 @@ func (x *execution) keep(ctx context.Context) {
 	if d := x.run.Drill; d.Keep > 0 && x.box != nil && ctx.Err() == nil {
 		d.KeptUntil, x.run.Step = time.Now().Add(d.Keep), plan.StepClean
 		_ = x.save(ctx) // the step clean stores the result again
-		sleep(ctx, d.Keep)
+		supervise.Sleep(ctx, d.Keep)
 	}
 }
 
@@ -176,7 +177,7 @@ func (x *execution) clean(node context.Context) {
 			s.Evidence = text
 			_ = x.save(node)
 		}
-		if !sleep(node, retryPause) {
+		if !supervise.Sleep(node, retryPause) {
 			return
 		}
 	}
@@ -192,14 +193,4 @@ func (x *execution) save(ctx context.Context) error {
 		return fmt.Errorf("store the record: %w", err)
 	}
 	return nil
-}
-
-// sleep waits, and reports whether ctx has not ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

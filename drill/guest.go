@@ -73,7 +73,7 @@ func (g *guest) boot(ctx context.Context) error {
 		return cmp.Or(context.Cause(life), err)
 	}
 	g.running.Go(life, func() {
-		for sleep(life, watchInterval) {
+		for supervise.Sleep(life, watchInterval) {
 			_ = withHypervisor(life, g.libvirt, func(h *machine.Hypervisor) error { return g.watch(h, export) }) // check finds the error too
 		}
 	})

@@ -199,7 +199,7 @@ func (x *execution) awaitReady(ctx context.Context, r *restore, patient bool) er
 		}
 		if _, is := errors.AsType[hopeless](err); is || !patient {
 			return fmt.Errorf("%s is not ready: %w", r.dataset.Name, last)
-		} else if !sleep(ctx, checkPause) {
+		} else if !supervise.Sleep(ctx, checkPause) {
 			return fmt.Errorf("%s is not ready: %w: %w", r.dataset.Name, last, context.Cause(ctx))
 		}
 	}

@@ -173,7 +173,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		if cfg, _ := m.config(); cfg.Executes() || len(m.active) > 0 {
 			pause = pollInterval
 		}
-		if !sleep(ctx, pause) {
+		if !supervise.Sleep(ctx, pause) {
 			return nil
 		}
 	}

@@ -91,7 +91,7 @@ func whileProgressing(ctx context.Context, p *replication.Progress, limit time.D
 	defer watching.Wait()
 	defer cancel(nil)
 	watching.Go(ctx, func() {
-		for last, changed := int64(0), time.Now(); sleep(ctx, limit/10); {
+		for last, changed := int64(0), time.Now(); supervise.Sleep(ctx, limit/10); {
 			if done := p.DoneBytes.Load() + p.DoneObjects.Load() + p.Objects.Load(); done != last {
 				last, changed = done, time.Now()
 			} else if time.Since(changed) >= limit {

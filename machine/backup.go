@@ -287,7 +287,7 @@ func (b *backup) serve(ctx context.Context, s *Snapshot, store func(context.Cont
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watcher.Go(ctx, func() {
-		for pause(ctx, watchInterval) {
+		for supervise.Sleep(ctx, watchInterval) {
 			if err := b.workspace().checkSpace(); err != nil {
 				cancel(err)
 			} else if b.started && b.machine.checkPaused() != nil {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"libvirt.org/go/libvirtxml"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // backupNamespace marks the process of a machine that is shut off for its guest, and was started only to be read.
@@ -81,7 +83,7 @@ func (m Machine) checkPaused() error {
 
 // awaitRelease returns when libvirt has ended the process that a closed connection had started for a backup.
 func (m Machine) awaitRelease(ctx context.Context) {
-	for m.StartedForBackup() && pause(ctx, 20*time.Millisecond) {
+	for m.StartedForBackup() && supervise.Sleep(ctx, 20*time.Millisecond) {
 	}
 }
 

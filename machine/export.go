@@ -77,7 +77,7 @@ func (e *Export) Ready() <-chan struct{} { return e.ready }
 // Serve serves until ctx ends. It outlasts all failures, which Resume and Copy report. It can be called once.
 func (e *Export) Serve(ctx context.Context) {
 	for e.reopen(ctx) != nil {
-		if !pause(ctx, retryEvery) {
+		if !supervise.Sleep(ctx, retryEvery) {
 			return
 		}
 	}
@@ -91,7 +91,7 @@ func (e *Export) Serve(ctx context.Context) {
 	defer retrying.Wait()
 	retrying.Go(ctx, func() { e.retry(ctx) })
 	announce := sync.OnceFunc(func() { close(e.ready) })
-	for ok := true; ok; ok = pause(ctx, retryEvery) {
+	for ok := true; ok; ok = supervise.Sleep(ctx, retryEvery) {
 		l, err := listenForQEMU(e.socket)
 		if e.locked(func() { e.closed, e.interrupted = err, true }); err == nil {
 			announce()
@@ -142,7 +142,7 @@ func (e *Export) reopen(ctx context.Context) error {
 // retry repeats the failed reads until ctx ends. Only their success shows that the guest can continue.
 func (e *Export) retry(ctx context.Context) {
 	var damageTried time.Time
-	for pause(ctx, retryEvery) {
+	for supervise.Sleep(ctx, retryEvery) {
 		var outage bool
 		var failed *fault
 		var damage map[string]fault

@@ -72,7 +72,7 @@ func holdFrozen(ctx context.Context, uri URI, name string) bool {
 			send(reply{FileSystems: frozen})
 			return true
 		}
-		if !pause(ctx, 500*time.Millisecond) {
+		if !supervise.Sleep(ctx, 500*time.Millisecond) {
 			return false
 		}
 	}

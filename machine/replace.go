@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // shutdownTime is the time that the guest of a replaced machine gets to shut down.
@@ -78,7 +80,7 @@ func EndTry(h *Hypervisor, name string) error {
 func turnOff(ctx context.Context, m Machine) error {
 	state, err := m.State()
 	var asked time.Time
-	for end := time.Now().Add(shutdownTime); err == nil && state == Running && time.Now().Before(end) && pause(ctx, 200*time.Millisecond); {
+	for end := time.Now().Add(shutdownTime); err == nil && state == Running && time.Now().Before(end) && supervise.Sleep(ctx, 200*time.Millisecond); {
 		if time.Since(asked) > 5*time.Second { // a guest that boots, or is frozen, misses the request
 			asked, _ = time.Now(), m.Shutdown()
 		}
@@ -88,13 +90,4 @@ func turnOff(ctx context.Context, m Machine) error {
 		return err
 	}
 	return m.Destroy() // it fails if ctx has ended, and with it the connection
-}
-
-// pause waits for a time, and reports whether ctx is still alive.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // workspace is the folder with the socket and the scratch files of one machine's backup job. It exists from before the
@@ -65,7 +66,7 @@ func (w workspace) lock(ctx context.Context, queued func()) (*os.File, error) {
 			return f, err
 		}
 		queued()
-		if !pause(ctx, 100*time.Millisecond) {
+		if !supervise.Sleep(ctx, 100*time.Millisecond) {
 			return nil, ctx.Err()
 		}
 	}
@@ -140,7 +141,7 @@ func (w workspace) endJob(ctx context.Context, m Machine) error {
 		err = m.abortJob()
 	}
 	for own && err == nil {
-		if !pause(ctx, 5*time.Millisecond) {
+		if !supervise.Sleep(ctx, 5*time.Millisecond) {
 			return fmt.Errorf("end the backup job: %w", ctx.Err())
 		}
 		own, err = w.hasJob(m)

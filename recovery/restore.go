@@ -196,14 +196,10 @@ func (r *restore) flushMeanwhile(ctx context.Context) (stop func()) {
 			if err != nil {
 				return err
 			}
-			for {
-				select {
-				case <-ctx.Done():
-					return f.Close()
-				case <-time.After(time.Second):
-					_ = unix.Syncfs(int(f.Fd()))
-				}
+			for supervise.Sleep(ctx, time.Second) {
+				_ = unix.Syncfs(int(f.Fd()))
 			}
+			return f.Close()
 		})
 	})
 	return func() { cancel(); running.Wait() }

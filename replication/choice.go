@@ -220,7 +220,7 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 		age := time.Since(at)
 		return c.state.CompleteTo.Before(at) && age > 0 && age < publishedWithin && d.asOf.IsZero()
 	}
-	for err == nil && awaited() && sleep(ctx, time.Second) == nil {
+	for err == nil && awaited() && supervise.Sleep(ctx, time.Second) {
 		c.state, err = m.state(ctx, stored)
 	}
 	if err == nil {

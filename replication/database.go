@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Database is a source whose log is streamed between the base backups.
@@ -211,17 +212,19 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 }
 
 // waitForLog returns when the log that a base backup needs is stored.
-func waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) (err error) {
+func waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) error {
 	const patience = time.Minute
-	for end := time.Now().Add(patience); err == nil; err = sleep(ctx, time.Second) {
+	for end := time.Now().Add(patience); ; {
 		if there, err := log.Covers(ctx, cmp.Or(base.EndsIn, base.Position), base.End); there || err != nil {
 			return err
 		}
 		if time.Now().After(end) {
 			return errors.New("the base backup can't be restored, because the log of the database is not stored")
 		}
+		if !supervise.Sleep(ctx, time.Second) {
+			return ctx.Err()
+		}
 	}
-	return err
 }
 
 // expire deletes the expired base backups, and the log before the oldest remaining base backup.

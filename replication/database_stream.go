@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // primaryInterval is the longest time between two searches for the primary. Each piece of the log causes a search too.
@@ -213,7 +214,7 @@ const slotInterval = 10 * time.Second
 // checkSlots limits the log that database servers retain until it is stored. All nodes with the credentials do that,
 // because the owner of a dataset loses its lease while the store is unreachable.
 func (r *Replicator) checkSlots(ctx context.Context) {
-	for sleep(ctx, slotInterval) == nil {
+	for supervise.Sleep(ctx, slotInterval) {
 		r.mu.Lock()
 		datasets, before := r.cfg.Datasets, r.slots
 		r.mu.Unlock()

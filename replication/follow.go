@@ -42,10 +42,10 @@ func (r *Replicator) followServices(ctx context.Context, cfg Config) {
 		all.Go(ctx, func() { r.listSources(ctx, cfg, d) })
 		f := r.follower(d.Name)
 		all.Go(ctx, func() {
-			for sleep(ctx, followInterval) == nil {
+			for supervise.Sleep(ctx, followInterval) {
 				if err := f.follow(ctx, cfg, d); err != nil && ctx.Err() == nil {
 					r.log.Warn("the dataset can't follow its service yet", "dataset", d.Name, "service", d.Service, "error", err)
-					_ = sleep(ctx, followDelay)
+					supervise.Sleep(ctx, followDelay)
 				}
 			}
 		})
@@ -110,7 +110,7 @@ func (c Config) turn(site string) time.Duration {
 // listSources lists each new source of a dataset when it is the turn of this node, until ctx ends.
 func (r *Replicator) listSources(ctx context.Context, cfg Config, d Dataset) {
 	var listed time.Time // Direction.Since
-	for sleep(ctx, followInterval) == nil {
+	for supervise.Sleep(ctx, followInterval) {
 		now, _ := r.trust.direction(ctx, d) // fails only while the node stops
 		current, err := d.From(now.Source)  // runs report an unknown store
 		source := current.Source
@@ -121,7 +121,7 @@ func (r *Replicator) listSources(ctx context.Context, cfg Config, d Dataset) {
 			listed = now.Since
 		} else if ctx.Err() == nil {
 			r.log.Warn("can't list the new source of a dataset", "dataset", d.Name, "store", source.Name, "error", err)
-			_ = sleep(ctx, followDelay)
+			supervise.Sleep(ctx, followDelay)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -98,7 +99,7 @@ type requestedRun struct {
 // waits for them, until ctx ends.
 func (h *Handover) Run(ctx context.Context) error {
 	runs, failing := map[policy.Copy]requestedRun{}, false
-	for sleep(ctx, handoverInterval) == nil {
+	for supervise.Sleep(ctx, handoverInterval) {
 		err := h.publish(ctx, runs)
 		if err != nil && !failing && ctx.Err() == nil {
 			h.Replicator.log.Warn("can't publish the state of a copy, so its service does not return", "error", err)
@@ -232,8 +233,8 @@ func (h *Handover) Copy(ctx context.Context, list []policy.Copy) error {
 		if time.Now().After(end) {
 			return h.giveUp(list, left)
 		}
-		if err := sleep(ctx, handoverInterval); err != nil {
-			return err
+		if !supervise.Sleep(ctx, handoverInterval) {
+			return ctx.Err()
 		}
 	}
 }

@@ -98,7 +98,7 @@ func (j *job) run(ctx context.Context) {
 		if errors.Is(err, store.ErrUnavailable) {
 			pause = time.Second // the node with the store may be starting, and a service may wait for the copy
 		}
-		if sleep(ctx, pause) != nil {
+		if !supervise.Sleep(ctx, pause) {
 			return
 		}
 	}
@@ -194,7 +194,7 @@ func (j *job) own(ctx context.Context, home target) {
 	}
 	for ctx.Err() == nil {
 		j.copyWithLease(ctx, home)
-		for sleep(ctx, repeatOpen) == nil {
+		for supervise.Sleep(ctx, repeatOpen) {
 			_ = j.readLease(ctx)                                     // the direction may have changed
 			if j.dataset.Points != nil || j.readSource(ctx) == nil { // a database is no store
 				break

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -33,7 +34,7 @@ func (j *job) watchOrders(ctx context.Context, lease *store.Lease) {
 				continue
 			}
 		}
-		if sleep(ctx, watchInterval) != nil {
+		if !supervise.Sleep(ctx, watchInterval) {
 			return
 		}
 		if pending {

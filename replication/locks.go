@@ -56,7 +56,7 @@ func (m pointMethod) keepLocks(ctx context.Context, j *job, home target) {
 		if err == nil && (first || s.Locks.Settings != lock || !now.Before(s.Locks.Due)) {
 			m.extendLocks(ctx, j, home, now)
 		}
-		if sleep(ctx, min(lockMargin(lock)/8, time.Minute)) != nil { // the lease reports a store that fails
+		if !supervise.Sleep(ctx, min(lockMargin(lock)/8, time.Minute)) { // the lease reports a store that fails
 			return
 		}
 	}
@@ -99,7 +99,7 @@ func earliestNewLock(l store.Lock, now time.Time) time.Time {
 // hours: a recovery point with short locks is better than none, and has an alarm.
 func (j *job) awaitLocks(ctx context.Context) {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); {
-		if s := j.status(); !s.LockBehind(time.Now()) || s.Lost || s.Locks.Error != "" || sleep(ctx, 100*time.Millisecond) != nil {
+		if s := j.status(); !s.LockBehind(time.Now()) || s.Lost || s.Locks.Error != "" || !supervise.Sleep(ctx, 100*time.Millisecond) {
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // machineMethod stores a virtual machine as recovery points.
@@ -73,7 +74,7 @@ func (m machineMethod) run(ctx context.Context, j *job, r request, p *Progress) 
 		if restoring, _ := m.source(j).Restoring(ctx); !restoring { // the backup reports errors
 			break
 		}
-		if j.awaits("the copy of the machine's disks"); sleep(ctx, surveyInterval) != nil {
+		if j.awaits("the copy of the machine's disks"); !supervise.Sleep(ctx, surveyInterval) {
 			break
 		}
 	}

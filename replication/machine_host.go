@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Survey lists the machines of a node's hypervisor. The nodes exchange it to find the host of each machine.
@@ -104,14 +105,14 @@ func (r *Replicator) watchHypervisor(ctx context.Context, cfg Config) {
 	}
 	for {
 		err := repeatSurvey(ctx, cfg, publish)
-		if publish(Survey{Error: err.Error()}); sleep(ctx, surveyInterval) != nil {
+		if publish(Survey{Error: err.Error()}); !supervise.Sleep(ctx, surveyInterval) {
 			return
 		}
 	}
 }
 
 func (r *Replicator) undoInterrupted(ctx context.Context, cfg Config) {
-	for failed := false; ctx.Err() == nil; _ = sleep(ctx, undoInterval) {
+	for failed := false; ctx.Err() == nil; supervise.Sleep(ctx, undoInterval) {
 		err := machine.UndoInterrupted(ctx, cfg.hypervisor(), cfg.ScratchFolder())
 		if err != nil && !failed && ctx.Err() == nil {
 			r.log.Warn("can't clean up after the backup of a machine yet", "error", err)
@@ -131,15 +132,17 @@ func repeatSurvey(ctx context.Context, cfg Config, publish func(Survey)) error {
 		return err
 	}
 	defer h.Close()
-	for wanted := cfg.machineNames(); err == nil; err = sleep(ctx, surveyInterval) {
+	for wanted := cfg.machineNames(); ; {
 		s, err := makeSurvey(h, wanted)
 		if err != nil {
 			return fmt.Errorf("libvirt does not answer: %w", err)
 		}
 		publish(s)
 		timeout.Reset(surveyTimeout)
+		if !supervise.Sleep(ctx, surveyInterval) {
+			return ctx.Err()
+		}
 	}
-	return err
 }
 
 func makeSurvey(h *machine.Hypervisor, wanted []string) (Survey, error) {
@@ -305,8 +308,8 @@ func (j *job) awaitHost(ctx context.Context) error {
 		if host == "" && time.Since(began) > settleTime {
 			return w.problem()
 		}
-		if err := sleep(ctx, surveyInterval/4); err != nil { // another host gets the lease meanwhile
-			return err
+		if !supervise.Sleep(ctx, surveyInterval/4) { // another host gets the lease meanwhile
+			return ctx.Err()
 		}
 	}
 }
@@ -315,7 +318,7 @@ func (j *job) awaitHost(ctx context.Context) error {
 // the last run has missed, and when it runs twice.
 func (j *job) watchHost(ctx context.Context) {
 	var twice time.Time // since when
-	for ; ctx.Err() == nil; _ = sleep(ctx, surveyInterval) {
+	for ; ctx.Err() == nil; supervise.Sleep(ctx, surveyInterval) {
 		host, w := j.findHost()
 		if len(w.with[machine.Active]) < 2 {
 			twice = time.Now()
@@ -345,11 +348,12 @@ func (j *job) watchHost(ctx context.Context) {
 func (j *job) awaitTurn(ctx context.Context) error {
 	m := j.dataset.Machine()
 	if m == nil {
-		return sleep(ctx, sourceInterval)
+		supervise.Sleep(ctx, sourceInterval)
+		return ctx.Err()
 	}
 	for began := time.Now(); ; {
-		if err := sleep(ctx, surveyInterval/4); err != nil {
-			return err
+		if !supervise.Sleep(ctx, surveyInterval/4) {
+			return ctx.Err()
 		}
 		interval := sourceInterval
 		if j.surveys.all()[j.cfg.Node].Machines[m.Name] == machine.Absent {

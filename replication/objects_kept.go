@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // clockError is the possible error of Object.Modified.
@@ -40,7 +42,8 @@ func (r *objectRun) protect(s *State, start time.Time) {
 // that is written after the first listing could count as a copy.
 func (r *objectRun) awaitDirection(ctx context.Context) error {
 	if wait := time.Until(r.direction.Since.Add(clockError)); r.first && wait > 0 {
-		return sleep(ctx, min(wait, clockError))
+		supervise.Sleep(ctx, min(wait, clockError))
+		return ctx.Err()
 	}
 	return nil
 }

@@ -483,8 +483,8 @@ func (r *objectRun) retry(ctx context.Context, comparisons bool) error {
 		if len(failed) == 0 {
 			break
 		}
-		if err := sleep(ctx, pauses.NextBackOff()); err != nil {
-			return err
+		if !supervise.Sleep(ctx, pauses.NextBackOff()) {
+			return ctx.Err()
 		}
 		pool, poolCtx := supervise.WithContext(ctx)
 		pool.SetLimit(r.workers())

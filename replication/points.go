@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -217,7 +218,8 @@ func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Po
 // awaitNewSecond waits until the second that was printed for the last recovery point can't select the next one.
 func (r *pointRun) awaitNewSecond(ctx context.Context) error {
 	if wait := time.Until(r.job.status().CompleteTo.Truncate(time.Second).Add(time.Second)); wait > 0 {
-		return sleep(ctx, min(wait, time.Second))
+		supervise.Sleep(ctx, min(wait, time.Second))
+		return ctx.Err()
 	}
 	return nil
 }

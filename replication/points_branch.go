@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -90,7 +91,7 @@ const (
 // storeHolds writes the holds to the stores until ctx ends. The owner of a dataset may reach its store, but not the run.
 func (r *Replicator) storeHolds(ctx context.Context) {
 	written := map[[2]string]Orders{}
-	for sleep(ctx, holdInterval) == nil {
+	for supervise.Sleep(ctx, holdInterval) {
 		wanted := map[[2]string]uint64{}
 		for _, c := range r.held.all() {
 			wanted[[2]string{c.Dataset, c.Store}] = c.Serial

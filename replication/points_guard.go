@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // PointState is the part of a State that only datasets with recovery points have.
@@ -112,7 +113,7 @@ const repositoryInterval = time.Minute
 // watchRepository makes a run due when the repository disappears, until ctx ends. The next run may be a day away, and the
 // log of a database is of no use without a base backup.
 func (m pointMethod) watchRepository(ctx context.Context, j *job, home Place) {
-	for sleep(ctx, repositoryInterval) == nil {
+	for supervise.Sleep(ctx, repositoryInterval) {
 		before := j.status()
 		if before.Stored == 0 || before.Lost || before.Versions.Hidden != nil {
 			continue

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // snapshotMark returns the name of the file that has content while a snapshot exists.
@@ -91,10 +92,10 @@ func lockFile(ctx context.Context, path string) (*os.File, error) {
 	for {
 		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		if errors.Is(err, unix.EWOULDBLOCK) {
-			err = sleep(ctx, time.Second)
-			if err == nil {
+			if supervise.Sleep(ctx, time.Second) {
 				continue
 			}
+			err = ctx.Err()
 		}
 		if err != nil {
 			return nil, errors.Join(err, f.Close())

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -148,19 +149,7 @@ func (l *limiter) wait(ctx context.Context, n int) error {
 			until = until.Add(time.Duration(8 * float64(n) / float64(rate) * float64(time.Second)))
 		}
 		defer func() { l.turn <- until }()
-		return sleep(ctx, time.Until(until))
-	}
-}
-
-// sleep waits, or returns the error of ctx.
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
+		supervise.Sleep(ctx, time.Until(until))
 		return ctx.Err()
-	}
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -263,7 +264,7 @@ const (
 // watchVersions lists the versions once an hour until ctx ends, and when a symptom of an attack appears.
 func (j *job) watchVersions(ctx context.Context) {
 	var tried time.Time
-	for suspicious := false; sleep(ctx, listingTick) == nil; {
+	for suspicious := false; supervise.Sleep(ctx, listingTick); {
 		s, before := j.status(), suspicious
 		suspicious = s.Untrusted || !s.LostLog().IsZero()
 		pause := listingInterval

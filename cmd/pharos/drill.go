@@ -18,6 +18,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func (a *app) drillCmd() *cobra.Command {
@@ -89,7 +90,7 @@ func openDrillIDs(all api.Plans) []string {
 // drill is kept, unless it is ending.
 func (a *app) followDrill(ctx context.Context, c *api.Client, id string, ending bool) error {
 	p := a.page()
-	for shown := []plan.StepRecord(nil); ; sleep(ctx, 200*time.Millisecond) {
+	for shown := []plan.StepRecord(nil); ; supervise.Sleep(ctx, 200*time.Millisecond) {
 		run, err := findRun(ctx, c, id)
 		if ctx.Err() != nil {
 			a.errPage().linef("\nThe drill continues. To follow it: pharos plan status %s --watch", id)

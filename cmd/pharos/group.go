@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // checkPatience limits the time for which the slow check of one plan delays the confirmation of an unplanned move.
@@ -79,7 +80,7 @@ type groupDisplay struct {
 // followGroup prints the steps of all runs as they end, and asks for confirmations.
 func (a *app) followGroup(ctx context.Context, c *api.Client, id string) error {
 	d := groupDisplay{app: a, client: c, answers: bufio.NewReader(os.Stdin), lines: newGroupLines(a.page()), attended: time.Now()}
-	for ; ; sleep(ctx, 200*time.Millisecond) {
+	for ; ; supervise.Sleep(ctx, 200*time.Millisecond) {
 		g, err := c.GroupRun(ctx, id)
 		if ctx.Err() != nil {
 			a.errPage().linef("\nThe runs continue. To follow them: pharos plan status %s --watch", id)
@@ -157,7 +158,7 @@ func changeGroup(ctx context.Context, c *api.Client, before plan.GroupRun, comma
 		same := func(r plan.Run) bool { return r.ID == now.ID && r.Command == now.Command && r.State == now.State }
 		return slices.Contains(changed, now.ID) && !approves && !now.State.Final() && slices.ContainsFunc(before.Runs, same)
 	}
-	for end := time.Now().Add(reviewPatience); err == nil; sleep(ctx, 200*time.Millisecond) {
+	for end := time.Now().Add(reviewPatience); err == nil; supervise.Sleep(ctx, 200*time.Millisecond) {
 		var g plan.GroupRun
 		if g, err = c.GroupRun(ctx, before.ID); err == nil && (!slices.ContainsFunc(g.Runs, unread) || time.Now().After(end)) {
 			return g, nil

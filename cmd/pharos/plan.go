@@ -19,6 +19,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func (a *app) planCmd() *cobra.Command {
@@ -215,7 +216,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 			}
 			return a.endRun(run)
 		}
-		sleep(ctx, 200*time.Millisecond)
+		supervise.Sleep(ctx, 200*time.Millisecond)
 	}
 }
 
@@ -570,6 +571,6 @@ func (a *app) command(ctx context.Context, c *api.Client, run plan.Run, command 
 		if err != nil || now.Command != run.Command || now.State.Final() {
 			return err
 		}
-		sleep(ctx, 100*time.Millisecond)
+		supervise.Sleep(ctx, 100*time.Millisecond)
 	}
 }

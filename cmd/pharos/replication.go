@@ -17,6 +17,7 @@ import (
 	"github.com/scloudstack/pharos/internal/node"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func (a *app) replicationCmd() *cobra.Command {
@@ -104,7 +105,7 @@ objects and pending changes.`,
 				if err := a.printResult(all, func(p *page) { p.replication(all, dataset != "", time.Now()) }); err != nil || !watch {
 					return err
 				}
-				if sleep(cmd.Context(), time.Second); cmd.Context().Err() != nil {
+				if !supervise.Sleep(cmd.Context(), time.Second) {
 					return nil
 				}
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func (a *app) replicationRestoreCmd() *cobra.Command {
@@ -89,7 +90,7 @@ func (a *app) startRestoreBar(ctx context.Context) (_ *restoreBar, stop func()) 
 	drawing, cancel := context.WithCancel(ctx)
 	var drawn sync.WaitGroup
 	drawn.Go(func() {
-		for ; drawing.Err() == nil; sleep(drawing, 200*time.Millisecond) {
+		for ; drawing.Err() == nil; supervise.Sleep(drawing, 200*time.Millisecond) {
 			bar.draw(time.Now())
 		}
 		bar.end()

@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // orderedRun follows the run to a target that an operator ordered.
@@ -87,7 +88,7 @@ func (a *app) runDataset(ctx context.Context, name string, order api.Replication
 			return a.ranDataset(all, runs)
 		}
 		bar.draw(total, time.Now())
-		sleep(ctx, 200*time.Millisecond)
+		supervise.Sleep(ctx, 200*time.Millisecond)
 	}
 }
 

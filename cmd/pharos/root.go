@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -150,14 +149,6 @@ func show[T any](a *app, text func(*page, T)) func(answer T, err error) error {
 			return err
 		}
 		return a.printResult(answer, func(p *page) { text(p, answer) })
-	}
-}
-
-// sleep waits for a time, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -164,10 +165,7 @@ func (p *Prober) measure(ctx context.Context, t *tracker, m *member, server *dat
 	replica := m.state.Role == database.Replica
 	p.mu.Unlock()
 	if replica {
-		select {
-		case <-ctx.Done():
-		case <-time.After(replicaDelay):
-		}
+		supervise.Sleep(ctx, replicaDelay)
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

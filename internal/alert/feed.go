@@ -8,6 +8,8 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -100,10 +102,7 @@ func (f *Feed) Run(ctx context.Context) error {
 			f.log.Warn("can't send the audit to syslog; trying again", "error", err)
 			failing = true
 		}
-		select {
-		case <-time.After(pauses.NextBackOff()):
-		case <-ctx.Done():
-		}
+		supervise.Sleep(ctx, pauses.NextBackOff())
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), feedFlush)
 	defer cancel()

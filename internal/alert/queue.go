@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // queue holds the events for a receiver.
@@ -124,10 +126,7 @@ func (l *queue) deliver(ctx context.Context, w queuedEvent) {
 		pause := pauses.NextBackOff()
 		l.sender.metrics.failed.WithLabelValues(l.name).Inc()
 		l.sender.log.Warn("can't send an alarm; trying again", "receiver", l.name, "cause", w.event.Cause, "in", pause.Round(time.Millisecond), "error", err)
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		supervise.Sleep(ctx, pause)
 	}
 	l.sender.log.Info("an alarm is no longer sent: it is resolved, or another node sends it", "receiver", l.name, "cause", w.event.Cause)
 }

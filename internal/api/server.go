@@ -93,10 +93,8 @@ func (s *Server) Run(ctx context.Context, report func(error)) {
 			return
 		}
 		report(err)
-		select {
-		case <-ctx.Done():
+		if !supervise.Sleep(ctx, retryAfter) {
 			return
-		case <-time.After(retryAfter):
 		}
 	}
 }
@@ -149,10 +147,8 @@ func (s *Server) openHTTPS(ctx context.Context, report func(error)) {
 			return
 		}
 		report(fmt.Errorf("only the Unix socket is open: %w", err))
-		select {
-		case <-ctx.Done():
+		if !supervise.Sleep(ctx, retryAfter) {
 			return
-		case <-time.After(retryAfter):
 		}
 	}
 }

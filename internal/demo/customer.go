@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -54,7 +56,7 @@ func (c *customer) record() []order {
 }
 
 func (c *customer) run(ctx context.Context) {
-	for n := 0; pause(ctx, orderEvery); n++ {
+	for n := 0; supervise.Sleep(ctx, orderEvery); n++ {
 		o := order{id: time.Now().UnixMicro(), photo: n%photoEvery == 0}
 		form := url.Values{"id": {strconv.FormatInt(o.id, 10)}, "item": {items[n%(len(items)-1)]}}
 		if o.photo {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -20,20 +21,10 @@ const (
 
 var errPending = errors.New("the customer has no confirmed order yet")
 
-// pause waits for a time, and reports whether ctx has not ended.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}
-
 // await calls check until it returns nil. After the limit, it returns the last error.
 func await(ctx context.Context, limit time.Duration, check func() error) error {
 	for end := time.Now().Add(limit); ; {
-		if err := check(); err == nil || time.Now().After(end) || !pause(ctx, 4*pollEvery) {
+		if err := check(); err == nil || time.Now().After(end) || !supervise.Sleep(ctx, 4*pollEvery) {
 			return err
 		}
 	}

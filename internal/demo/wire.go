@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"sync"
 	"time"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // wire is the network in front of a database server. It holds back the connections from a site while
@@ -92,7 +94,7 @@ func (w *wire) pass(ctx context.Context, from string, to io.Writer, source io.Re
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := source.Read(buffer)
-		for w.isCut(from, w.site) && pause(ctx, pollEvery) {
+		for w.isCut(from, w.site) && supervise.Sleep(ctx, pollEvery) {
 		}
 		if ctx.Err() != nil {
 			return

@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // CheckKeysFile warns if the gossip keys can't be read. A node starts without them. The file may
@@ -118,10 +119,8 @@ func (g *gossip) Run(ctx context.Context) error {
 			g.log.Error("gossip can't start: no other node is reachable", "error", err)
 			g.fault.set(err)
 		}
-		select {
-		case <-ctx.Done():
+		if !supervise.Sleep(ctx, gossipRetry) {
 			return nil
-		case <-time.After(gossipRetry):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -79,10 +80,7 @@ func (s *storeServer) run(ctx context.Context) error {
 			if s.fault.set(err) {
 				s.log.Error("can't serve the directories of this node", "error", err)
 			}
-			select {
-			case <-current.Done():
-			case <-time.After(storesRetry):
-			}
+			supervise.Sleep(current, storesRetry)
 		}
 		cancel()
 	}

@@ -65,9 +65,7 @@ func (n *Node) storeEntry(ctx context.Context, e policy.Entry, everywhere bool) 
 		if i < 0 {
 			return nil
 		}
-		select {
-		case <-time.After(ackInterval):
-		case <-ctx.Done():
+		if !supervise.Sleep(ctx, ackInterval) {
 			return fmt.Errorf("%s is reachable, but has not stored the record yet", acks.peers[i].Node)
 		}
 	}

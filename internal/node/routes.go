@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -101,7 +102,7 @@ func (ages *routeAges) settled(routes []netip.Addr, now time.Time) (list []netip
 func (r *routeVoter) warmUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, decide.RouteGrace)
 	defer cancel()
-	for pause(ctx, routePoll) {
+	for supervise.Sleep(ctx, routePoll) {
 		joined, _ := queryLoop(ctx, r.node.loop, func(l *loop, _ time.Time) bool { // false after an error
 			return l.State.MakesMoves() && !slices.ContainsFunc(l.Replica.Peers(), func(p cluster.Peer) bool { return p.Up && !p.Met })
 		})
@@ -117,7 +118,7 @@ func (r *routeVoter) handOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, handOverLimit)
 	defer cancel()
 	r.step(ctx, decide.Stopping{})
-	for pause(ctx, 2*routePoll) { // first a pause: another announcer may stop at the same time
+	for supervise.Sleep(ctx, 2*routePoll) { // first a pause: another announcer may stop at the same time
 		h, err := queryState(ctx, r.node.loop, func(s *decide.State, _ time.Time) decide.Handover { return s.Handover() })
 		if err == nil && h.Answered {
 			continue
@@ -127,7 +128,7 @@ func (r *routeVoter) handOver(ctx context.Context) {
 		}
 		if ttl := max(h.TTL, r.announcer.drainLeft()); ttl > 0 {
 			r.log.Info("keeping the routes until resolvers have the new answers", "ttl", ttl, "limit", handOverLimit)
-			pause(ctx, ttl+routeSettle)
+			supervise.Sleep(ctx, ttl+routeSettle)
 		}
 		return
 	}
@@ -141,14 +142,4 @@ func (a *announcer) drainLeft() (left time.Duration) {
 		left = max(left, time.Until(end))
 	}
 	return left
-}
-
-// pause waits for a time. It reports false if ctx ends earlier.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

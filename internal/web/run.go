@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Parameters of the forms about runs of recovery plans. The others are the same as for orders.
@@ -175,10 +176,8 @@ func (d *Dashboard) asks(ctx context.Context, id string) bool {
 		if run, err := d.run(ctx, id); err != nil || run.Question != nil || len(run.Steps) > 1 || run.State != plan.Running && run.State != plan.Requested {
 			return err == nil && run.Question != nil
 		}
-		select {
-		case <-ctx.Done():
+		if !supervise.Sleep(ctx, 100*time.Millisecond) {
 			return false
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

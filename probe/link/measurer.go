@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // DefaultPort is the UDP port of STAMP reflectors (RFC 8762 §4.1).
@@ -145,10 +147,8 @@ func (m *Measurer) Run(ctx context.Context) error {
 			return nil
 		}
 		m.setFault(err)
-		select {
-		case <-ctx.Done():
+		if !supervise.Sleep(ctx, openRetry) {
 			return nil
-		case <-time.After(openRetry):
 		}
 	}
 }

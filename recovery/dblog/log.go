@@ -10,7 +10,6 @@ import (
 	"iter"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/cenkalti/backoff/v5"
 	"github.com/klauspost/compress/zstd"
@@ -82,10 +81,8 @@ func (l Log) addUntilStored(ctx context.Context, p Piece, data []byte, keepAlive
 		if err := keepAlive(); err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !supervise.Sleep(ctx, pauses.NextBackOff()) {
 			return ctx.Err()
-		case <-time.After(pauses.NextBackOff()):
 		}
 	}
 	return nil

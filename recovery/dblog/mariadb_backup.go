@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"iter"
 	"time"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -91,10 +93,8 @@ func (m *mariaDB) waitForStream(ctx context.Context, client *sql.DB) error {
 		if time.Now().After(end) {
 			return errors.New("the log of the database is not stored")
 		}
-		select {
-		case <-ctx.Done():
+		if !supervise.Sleep(ctx, interval/2) {
 			return ctx.Err()
-		case <-time.After(interval / 2):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // statementMemory is the time for which a statement in the log counts. Its session may write more of them.
@@ -47,10 +48,8 @@ func (m *mariaDB) watchTables(ctx context.Context) {
 			return
 		}
 		m.TablesAtRisk(reason)
-		select {
-		case <-ctx.Done():
+		if !supervise.Sleep(ctx, min(max(50*time.Since(started), shortestPause), time.Hour)) {
 			return
-		case <-time.After(min(max(50*time.Since(started), shortestPause), time.Hour)):
 		}
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The timelines of a database system are stored in generations. In each, the number of a timeline has one meaning, and
@@ -149,10 +151,8 @@ func (s *stream) awaitJoin(ctx context.Context, system string, timeline int32) (
 		if time.Now().After(end) {
 			return "", errors.New("the log of the database is not stored")
 		}
-		select {
-		case <-ctx.Done():
+		if !supervise.Sleep(ctx, interval/4) {
 			return "", ctx.Err()
-		case <-time.After(interval / 4):
 		}
 	}
 }

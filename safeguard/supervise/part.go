@@ -61,10 +61,8 @@ func (p *Part) Run(ctx context.Context, run func(context.Context) error) error {
 		if time.Since(started) > 2*longestPause {
 			pauses.Reset()
 		}
-		select {
-		case <-ctx.Done():
+		if !Sleep(ctx, pauses.NextBackOff()) {
 			return nil
-		case <-time.After(pauses.NextBackOff()):
 		}
 		p.log.Warn("restarting the part after a panic")
 	}

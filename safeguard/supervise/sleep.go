@@ -9,8 +9,7 @@ import (
 func Sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
-		return false
 	case <-time.After(d):
-		return true
 	}
+	return ctx.Err() == nil // if both cases are ready, select takes either
 }
