@@ -19,7 +19,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // device has the VIP addresses. Packets for them arrive on other devices.
@@ -152,10 +154,7 @@ func (a *addresses) save() {
 	}
 	text, err := json.Marshal(ownFile{Boot: bootID(), Addresses: slices.SortedFunc(maps.Keys(a.own), netip.Addr.Compare)})
 	if err == nil {
-		err = os.WriteFile(a.file+".new", text, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(a.file+".new", a.file)
+		err = atomicfile.WriteUnsynced(a.file, text, 0o600)
 	}
 	if err != nil {
 		a.log.Warn("VIP addresses stay on the host if this process crashes", "error", err)
@@ -172,9 +171,7 @@ func watchAddresses(ctx context.Context, changed func()) {
 			}
 		}
 		// The kernel ends the subscription if events arrive too fast, and loses some.
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Second):
+		if supervise.Sleep(ctx, time.Second) {
 			changed()
 		}
 	}

@@ -21,8 +21,8 @@ const module = "github.com/scloudstack/pharos"
 
 // mayImport says which of our packages each may import (ARCHITECTURE.md, "Imports
 // point one way"). A package that is not listed fails the test, so that a new
-// package is placed on purpose. All packages may import policy/words and
-// safeguard/supervise, except that policy has no goroutines.
+// package is placed on purpose. All packages may import policy/words, safeguard/supervise
+// and safeguard/atomicfile, except that policy has no goroutines and no files.
 var mayImport = map[string][]string{
 	"policy":                {},
 	"policy/decide":         {"policy"},
@@ -59,6 +59,7 @@ var mayImport = map[string][]string{
 	"internal/agent":        {"policy", "safeguard/admit"},
 	"safeguard/supervise":   {},
 	"safeguard/bounded":     {},
+	"safeguard/atomicfile":  {"safeguard/bounded"},
 	"internal/clockguard":   {"policy"},
 	"internal/engine":       {"policy", "policy/decide", "cluster", "internal/clockguard"},
 	"internal/disk":         {"policy", "cluster", "safeguard/bounded"},
@@ -213,7 +214,7 @@ func against(p imports) []string {
 	}
 	may = append(slices.Clone(may), "policy/words")
 	if !strings.HasPrefix(pkg, "policy") {
-		may = append(may, "safeguard/supervise")
+		may = append(may, "safeguard/supervise", "safeguard/atomicfile")
 	}
 	var found []string
 	for _, imp := range p.Imports {

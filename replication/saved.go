@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -42,10 +43,7 @@ func saveJSON(path string, value any) error {
 		err = os.MkdirAll(filepath.Dir(path), 0o700)
 	}
 	if err == nil {
-		err = os.WriteFile(path+".new", text, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(path+".new", path)
+		err = atomicfile.WriteUnsynced(path, text, 0o600)
 	}
 	return err
 }

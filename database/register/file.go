@@ -5,14 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"os"
-	"path/filepath"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // The format of the file, which is small and always replaced as a whole:
@@ -43,24 +40,4 @@ func decodeFile(node policy.NodeID, b []byte) (self identity, state *pb.Message,
 	}
 	state = &pb.Message{}
 	return self, state, proto.Unmarshal(b[head:end], state)
-}
-
-// writeFile replaces a file atomically. The data is on disk when it returns.
-func writeFile(path string, data []byte) error {
-	f, err := bounded.Open(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(path+".new", path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }

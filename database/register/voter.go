@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
@@ -170,7 +171,7 @@ func (v *Voter) save() bool {
 	if time.Now().Before(v.nextWrite) {
 		return false
 	}
-	err := writeFile(v.path, v.unsaved)
+	err := atomicfile.Write(v.path, v.unsaved, 0o600)
 	if err == nil {
 		v.unsaved = nil
 		return true

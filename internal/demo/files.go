@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"strings"
 	"text/template"
+
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 )
 
 // The files of a demo's folder, beside the node's own.
@@ -80,7 +82,10 @@ func (s state) save(dir string) error {
 	if err != nil {
 		return fmt.Errorf("demo state: %w", err)
 	}
-	return replaceFile(filepath.Join(dir, stateFile), append(text, '\n'))
+	if err := atomicfile.WriteUnsynced(filepath.Join(dir, stateFile), append(text, '\n'), 0o640); err != nil {
+		return fmt.Errorf("demo folder: %w", err)
+	}
+	return nil
 }
 
 // generate writes the configuration and the zone, and returns the paths of files that it did not
@@ -109,8 +114,8 @@ func (s *state) generate(dir, program string, keys map[string]string) (edited []
 			edited = append(edited, path)
 			continue
 		}
-		if err := replaceFile(path, text); err != nil {
-			return nil, err
+		if err := atomicfile.WriteUnsynced(path, text, 0o640); err != nil {
+			return nil, fmt.Errorf("demo folder: %w", err)
 		}
 		s.Written[name] = digest(text)
 	}
@@ -120,17 +125,6 @@ func (s *state) generate(dir, program string, keys map[string]string) (edited []
 func digest(text []byte) string {
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:])
-}
-
-func replaceFile(path string, text []byte) error {
-	next := path + ".new"
-	if err := os.WriteFile(next, text, 0o640); err != nil {
-		return fmt.Errorf("demo folder: %w", err)
-	}
-	if err := os.Rename(next, path); err != nil {
-		return fmt.Errorf("demo folder: %w", err)
-	}
-	return nil
 }
 
 // indented returns the text with each line indented.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 )
 
 const (
@@ -227,7 +228,7 @@ func (d *Disk) noteLost(keys []string) {
 	aside := d.damagedPath()
 	text, err := os.ReadFile(d.path)
 	if err == nil {
-		err = WriteFile(aside, text)
+		err = atomicfile.Write(aside, text, 0o600)
 	}
 	detail := "it was copied to " + aside
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
@@ -171,7 +172,7 @@ func createJournal(path string, r records) (*journal, error) {
 		err = os.Rename(temp, path)
 	}
 	if err == nil {
-		err = SyncFolder(filepath.Dir(path))
+		err = atomicfile.SyncFolder(filepath.Dir(path))
 	}
 	if err != nil {
 		j.close()

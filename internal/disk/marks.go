@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
@@ -140,7 +141,7 @@ func copyFile(from, to string) error {
 	}
 	err = errors.Join(err, out.Close())
 	if err == nil {
-		err = SyncFolder(filepath.Dir(to))
+		err = atomicfile.SyncFolder(filepath.Dir(to))
 	}
 	if err != nil {
 		err = errors.Join(err, os.Remove(to))

@@ -2,18 +2,14 @@ package disk
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // The keys and values of the database, which is a journal:
@@ -205,39 +201,4 @@ func rebuildStore(path string, c *batch) (*journal, error) {
 		return nil, err
 	}
 	return createJournal(path, r)
-}
-
-// SyncFolder makes a rename in the folder durable.
-func SyncFolder(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return f.Sync()
-}
-
-// WriteFile replaces a file atomically. The new text is on disk when it returns.
-func WriteFile(path string, text []byte) error {
-	temp := path + ".new"
-	f, err := bounded.Open(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err == nil {
-		err = f.Sync()
-	}
-	err = errors.Join(err, f.Close())
-	if err == nil {
-		err = os.Rename(temp, path)
-	}
-	if err == nil {
-		err = SyncFolder(filepath.Dir(path))
-	}
-	if err != nil {
-		os.Remove(temp)
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	return nil
 }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/cluster"
-	"github.com/scloudstack/pharos/internal/disk"
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
@@ -106,7 +106,7 @@ func WriteSecret(path, line string) error {
 	if err := os.Link(tmp.Name(), path); err != nil { // unlike a rename, it replaces nothing
 		return err
 	}
-	return disk.SyncFolder(dir)
+	return atomicfile.SyncFolder(dir)
 }
 
 // chownLikeFolder gives a file created by root to the owner of the data folder, because the node

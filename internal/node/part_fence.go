@@ -7,18 +7,19 @@ import (
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/config"
-	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/fencer"
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // fencePart stops the machines that runs of plans replace, if this node has a hypervisor.
 func (n *Node) fencePart(b *builder) (part, error) {
 	p := part{name: "fence"}
-	n.fencer = fencer.New(b.settings.Replication, disk.WriteFile, func() { signal(n.reportNow) }, n.log.With("part", "fence"))
+	write := func(path string, text []byte) error { return atomicfile.Write(path, text, 0o600) }
+	n.fencer = fencer.New(b.settings.Replication, write, func() { signal(n.reportNow) }, n.log.With("part", "fence"))
 	if !b.settings.Node.Roles.Replicate {
 		return p, nil
 	}

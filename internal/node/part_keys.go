@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/internal/delegation"
 	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/zones"
 	"github.com/scloudstack/pharos/zones/rollover"
@@ -58,7 +59,7 @@ func (n *Node) loadKeyHistory(dataDir string) {
 }
 
 func (n *Node) saveKeyHistory() {
-	if err := n.zoneKeys.Save(func(data []byte) error { return disk.WriteFile(n.zoneKeys.path, data) }); err != nil {
+	if err := n.zoneKeys.Save(func(data []byte) error { return atomicfile.Write(n.zoneKeys.path, data, 0o600) }); err != nil {
 		n.log.Warn("can't save the history of DNSSEC keys", "error", err)
 	}
 }

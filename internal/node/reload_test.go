@@ -20,6 +20,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 )
 
 func (r *rig) reload(confirm time.Duration) error {
@@ -280,7 +281,7 @@ func TestSavedConfigurationOfAnotherFolder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := disk.WriteFile(path, text); err != nil {
+	if err := atomicfile.Write(path, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	var log bytes.Buffer

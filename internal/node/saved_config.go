@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/disk"
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -158,7 +159,7 @@ func (n *Node) writeSavedConfig(dataDir string) error {
 	if err != nil {
 		return err
 	}
-	return disk.WriteFile(filepath.Join(dataDir, disk.ConfigurationFile), text)
+	return atomicfile.Write(filepath.Join(dataDir, disk.ConfigurationFile), text, 0o600)
 }
 
 func readSavedConfig(path string) (savedConfig, error) {

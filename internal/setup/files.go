@@ -13,7 +13,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/internal/config"
-	"github.com/scloudstack/pharos/internal/disk"
+	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
@@ -171,6 +171,6 @@ func (f File) write() error {
 	if err := os.MkdirAll(filepath.Dir(f.Path), 0o700); err != nil {
 		return err
 	}
-	_ = os.Remove(f.Path + ".new") // disk.WriteFile would keep the mode and the owner of a leftover
-	return disk.WriteFile(f.Path, []byte(f.text))
+	_ = os.Remove(f.Path + ".new") // atomicfile.Write would keep the mode and the owner of a leftover
+	return atomicfile.Write(f.Path, []byte(f.text), 0o600)
 }
