@@ -12,8 +12,8 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// cleanPatience is the time after which a step clean that has not ended, or the unreachable node of an open drill, raises an alarm.
-const cleanPatience = 10 * time.Minute
+// cleanAlarmDelay is the time after which a step clean that has not ended, or the unreachable node of an open drill, raises an alarm.
+const cleanAlarmDelay = 10 * time.Minute
 
 // Status is the state of the drills of a plan.
 type Status struct {
@@ -93,7 +93,7 @@ func alarms(plans []Status, drills []plan.Run, gone func(policy.NodeID) (time.Ti
 		if from, away := gone(r.Owner); away && !stuck {
 			since, detail, stuck = cmp.Or(from, s.Started), "the node is unreachable, and has restored data in "+Folder(r), true
 		}
-		if stuck && now.Sub(since) > cleanPatience {
+		if stuck && now.Sub(since) > cleanAlarmDelay {
 			add(policy.AlarmDrillLeft, r.Plan+"/"+r.ID, since, fmt.Sprintf("drill %s is not removed from %s", r.ID, r.Owner), detail, "pharos plan status "+r.ID)
 		}
 	}

@@ -95,12 +95,12 @@ func (x *execution) verify(ctx context.Context) (string, error) {
 		}
 		passed = append(passed, fmt.Sprintf("the query of %s returned true", r.database.Name))
 	}
-	patience := x.plan.Timeout
+	timeout := x.plan.Timeout
 	if len(failed) > 0 {
-		patience = 0 // the result is known
+		timeout = 0 // the result is known
 	}
 	services := slices.DeleteFunc(slices.Clone(x.plan.Services), func(s Service) bool { return len(s.Checks) == 0 || !x.plan.startsApplications() })
-	failed = append(failed, x.awaitHealth(ctx, services, patience)...)
+	failed = append(failed, x.awaitHealth(ctx, services, timeout)...)
 	if failed = append(failed, x.verifyMachines(ctx, len(failed) == 0)...); len(failed) > 0 {
 		return "", errors.New(strings.Join(failed, "; "))
 	}
@@ -135,14 +135,14 @@ func (x *execution) query(ctx context.Context, r *restore) error {
 	return errors.New("returned a value other than true or false") // which may be personal data
 }
 
-// awaitHealth repeats the checks until all services pass in one round, or patience has passed. It
+// awaitHealth repeats the checks until all services pass in one round, or the timeout has passed. It
 // returns the failures of the last round.
-func (x *execution) awaitHealth(ctx context.Context, services []Service, patience time.Duration) (failed []string) {
+func (x *execution) awaitHealth(ctx context.Context, services []Service, timeout time.Duration) (failed []string) {
 	if len(services) == 0 {
 		return nil
 	}
 	request, err := newHealthRequest(services)
-	for end := time.Now().Add(patience); err == nil; {
+	for end := time.Now().Add(timeout); err == nil; {
 		round, cancel := context.WithTimeoutCause(ctx, x.plan.Timeout+request.longest(), x.timedOut())
 		failed = nil
 		err = x.box.Call(round, callHealth, request, &failed)

@@ -21,7 +21,7 @@ import (
 const (
 	helperArgument = "freeze-guest"
 
-	agentPatience = 10 * time.Second // for an answer of the guest agent
+	agentTimeout  = 10 * time.Second // for an answer of the guest agent
 	longestFreeze = 30 * time.Second
 	helperLife    = 10 * time.Minute // the node continues if the guest can't be thawed for so long
 )
@@ -145,7 +145,7 @@ func startHelper(ctx context.Context, uri URI, name string, mark *os.File) (*hel
 
 // next returns the next reply, or a reply that is Unanswered.
 func (h *helper) next() (r reply) {
-	if h.output.SetReadDeadline(time.Now().Add(agentPatience)) != nil || h.replies.Decode(&r) != nil {
+	if h.output.SetReadDeadline(time.Now().Add(agentTimeout)) != nil || h.replies.Decode(&r) != nil {
 		return reply{Unanswered: true}
 	}
 	return r

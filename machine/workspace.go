@@ -162,7 +162,7 @@ func (s Source) thawLeft(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = mark.Close() }()
-	ctx, cancel := context.WithTimeout(ctx, agentPatience)
+	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	if _, err := thawGuest(ctx, s.URI, s.Name); err != nil {
 		return fmt.Errorf("thaw the guest: %w", err)
@@ -234,7 +234,7 @@ func listNames(ctx context.Context, uri URI) ([]string, error) {
 // FrozenSince returns the time from which a backup may have left a guest frozen for too long, or zero.
 func FrozenSince(folder, name string) time.Time {
 	info, err := os.Stat(workspaceOf(folder, name).frozenMark())
-	if err != nil || time.Since(info.ModTime()) < longestFreeze+agentPatience {
+	if err != nil || time.Since(info.ModTime()) < longestFreeze+agentTimeout {
 		return time.Time{}
 	}
 	return info.ModTime()

@@ -213,8 +213,8 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 
 // waitForLog returns when the log that a base backup needs is stored.
 func waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) error {
-	const patience = time.Minute
-	for end := time.Now().Add(patience); ; {
+	const timeout = time.Minute
+	for end := time.Now().Add(timeout); ; {
 		if there, err := log.Covers(ctx, cmp.Or(base.EndsIn, base.Position), base.End); there || err != nil {
 			return err
 		}

@@ -129,12 +129,12 @@ func (r record) changeOrders(ctx context.Context, change func(*Orders)) error {
 	})
 }
 
-// patience is the time after which a store counts as unreachable for a command.
-const patience = 3 * time.Second
+// storeTimeout is the time after which a store counts as unreachable for a command.
+const storeTimeout = 3 * time.Second
 
 // eachStore calls use for the records in all stores at the same time, and returns the errors in the order of Stores.
 func (d Dataset) eachStore(ctx context.Context, use func(ctx context.Context, i int, at record) error) []error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	errs := make([]error, len(d.Targets)+1)
 	var all supervise.WaitGroup

@@ -47,7 +47,7 @@ func (r *Replicator) Restored(ctx context.Context, c Choice, site string, since 
 	}
 	tell := func(target string, change func(*Orders)) error {
 		if m, is := d.method().(databaseMethod); is {
-			ctx, cancel := context.WithTimeout(ctx, patience) // the other targets are waiting
+			ctx, cancel := context.WithTimeout(ctx, storeTimeout) // the other targets are waiting
 			defer cancel()
 			if s, err := r.storedState(ctx, d.Name, target); err == nil && s.followsRestore(m.db.memberAt(site), since) {
 				return nil

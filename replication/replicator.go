@@ -242,7 +242,7 @@ func (j *job) readOwner(ctx context.Context) error {
 	if !j.target.Usable(j.cfg.Node, j.cfg.Site) || j.dataset.RunOn != "" && j.dataset.RunOn != j.cfg.Node {
 		return ErrElsewhere
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	if err := j.readLease(ctx); err != nil {
 		return fmt.Errorf("%w: %w", ErrElsewhere, err)
@@ -278,7 +278,7 @@ func (r *Replicator) Order(ctx context.Context, dataset, target string, change f
 }
 
 func (j *job) order(ctx context.Context, change func(*Orders)) error {
-	ctx, cancel := context.WithTimeout(ctx, patience) // the other targets are waiting
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout) // the other targets are waiting
 	defer cancel()
 	at, err := j.openRecord()
 	if err != nil {
@@ -302,7 +302,7 @@ func (j *job) poke() {
 // ReadStatus reads the state of all datasets from their leases, without a running node. Stores that can't be read have
 // the condition Unknown and the reason.
 func ReadStatus(ctx context.Context, cfg Config) []Status {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	var jobs []*job
 	for _, d := range cfg.withTrust(cfg.readOnly()).Datasets {

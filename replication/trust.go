@@ -128,7 +128,7 @@ func (t *trust) learn(ctx context.Context, d Dataset, found, known Direction) {
 	}
 	t.learning.Lock()
 	defer t.learning.Unlock()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience/2)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout/2)
 	defer cancel()
 	known, err := t.direction(ctx, d)
 	if err == nil && found.newer(known) {

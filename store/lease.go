@@ -132,7 +132,7 @@ func (l *Lease) acquire(ctx context.Context) bool {
 			}
 			neglected := !due.IsZero() && time.Since(due) >= idleGrace+l.Delay()
 			// A former process of this node is dead, because its data folder was locked.
-			if l.now.Owner == l.Owner || neglected || time.Since(seen) >= l.patience() {
+			if l.now.Owner == l.Owner || neglected || time.Since(seen) >= l.takeoverDelay() {
 				next := l.now
 				next.Token++
 				next.Successor = ""
@@ -160,8 +160,8 @@ func (l *Lease) ask(ctx context.Context) {
 	_, _ = l.Records.Write(ctx, next, l.stored)
 }
 
-// patience returns how long this node waits for another owner.
-func (l *Lease) patience() time.Duration {
+// takeoverDelay returns how long this node waits for another owner.
+func (l *Lease) takeoverDelay() time.Duration {
 	if l.now.Owner == "" {
 		return l.Delay()
 	}

@@ -29,7 +29,7 @@ var permanent = []error{ErrNotFound, ErrChanged, ErrKey, ErrCredentials, ErrBuck
 
 // repeat repeats a request until it succeeds, or until it has failed for too long.
 func (s *retrying) repeat(ctx context.Context, request func() error) error {
-	const patience = 5 * time.Minute // from the first failure: the request itself may take longer
+	const timeout = 5 * time.Minute // from the first failure: the request itself may take longer
 	pauses := backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 2, MaxInterval: 5 * time.Second}
 	var end time.Time
 	for {
@@ -39,7 +39,7 @@ func (s *retrying) repeat(ctx context.Context, request func() error) error {
 			return nil
 		}
 		if end.IsZero() {
-			end = time.Now().Add(patience)
+			end = time.Now().Add(timeout)
 		}
 		if !s.reached.Load() || time.Now().After(end) || slices.ContainsFunc(permanent, func(p error) bool { return errors.Is(err, p) }) {
 			return err

@@ -137,7 +137,7 @@ func memberProblem(m lag.Member, now time.Time) string {
 	if m.ReadOnly && m.Role == database.Primary {
 		parts = append(parts, "accepts no writes")
 	}
-	if m.Stalled && now.Sub(m.Steady) >= lag.WritesPatience {
+	if m.Stalled && now.Sub(m.Steady) >= lag.WritesDelay {
 		parts = append(parts, "writes hang since "+clockTime(now, m.Steady))
 	}
 	if !m.Unconfirmed.IsZero() {

@@ -16,8 +16,8 @@ import (
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-// checkPatience limits the time for which the slow check of one plan delays the confirmation of an unplanned move.
-const checkPatience = 30 * time.Second
+// checkTimeout limits the time for which the slow check of one plan delays the confirmation of an unplanned move.
+const checkTimeout = 30 * time.Second
 
 // startGroup starts the runs of a group, or their dry run, and shows their progress.
 func (a *app) startGroup(ctx context.Context, c *api.Client, f runFlags) error {
@@ -73,7 +73,7 @@ type groupDisplay struct {
 	lines   *groupLines
 	// asking is the time since which a run has asked a question that was not shown, or zero.
 	asking time.Time
-	// attended is the time at which no run has last waited for its owner.
+	// attended is the last time at which all runs had an owner.
 	attended time.Time
 }
 
@@ -105,7 +105,7 @@ func (a *app) followGroup(ctx context.Context, c *api.Client, id string) error {
 func (d *groupDisplay) attend(ctx context.Context, g plan.GroupRun) error {
 	if i := slices.IndexFunc(g.Runs, func(r plan.Run) bool { return r.AwaitsOwner() }); i < 0 {
 		d.attended = time.Now()
-	} else if time.Since(d.attended) > reviewPatience {
+	} else if time.Since(d.attended) > reviewTimeout {
 		return fmt.Errorf("node %s does not continue run %s: see pharos status, or run pharos plan resume %[2]s there", g.Runs[i].Owner, g.Runs[i].ID)
 	}
 	if len(g.Questions()) == 0 {
@@ -115,7 +115,7 @@ func (d *groupDisplay) attend(ctx context.Context, g plan.GroupRun) error {
 	if d.asking.IsZero() {
 		d.asking = time.Now()
 	}
-	if len(g.Checking()) > 0 && (g.Planned() && len(g.Missing) == 0 || time.Since(d.asking) < checkPatience) {
+	if len(g.Checking()) > 0 && (g.Planned() && len(g.Missing) == 0 || time.Since(d.asking) < checkTimeout) {
 		return nil
 	}
 	defer func() { d.asking, d.attended = time.Time{}, time.Now() }()
@@ -158,7 +158,7 @@ func changeGroup(ctx context.Context, c *api.Client, before plan.GroupRun, comma
 		same := func(r plan.Run) bool { return r.ID == now.ID && r.Command == now.Command && r.State == now.State }
 		return slices.Contains(changed, now.ID) && !approves && !now.State.Final() && slices.ContainsFunc(before.Runs, same)
 	}
-	for end := time.Now().Add(reviewPatience); err == nil; supervise.Sleep(ctx, 200*time.Millisecond) {
+	for end := time.Now().Add(reviewTimeout); err == nil; supervise.Sleep(ctx, 200*time.Millisecond) {
 		var g plan.GroupRun
 		if g, err = c.GroupRun(ctx, before.ID); err == nil && (!slices.ContainsFunc(g.Runs, unread) || time.Now().After(end)) {
 			return g, nil

@@ -154,8 +154,8 @@ func (a *app) startRun(ctx context.Context, f runFlags) error {
 // then, the offer to abort would suggest a fault.
 const usualWait = 25 * time.Second
 
-// reviewPatience is enough for the takeover of a requested run, and its dry run.
-const reviewPatience = time.Minute
+// reviewTimeout is enough for the takeover of a requested run, and its dry run.
+const reviewTimeout = time.Minute
 
 // followRun prints the steps of a run as they end, and asks for confirmations.
 func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
@@ -192,7 +192,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 			attended = time.Now()
 		}
 		switch {
-		case run.AwaitsOwner() && time.Since(attended) > reviewPatience:
+		case run.AwaitsOwner() && time.Since(attended) > reviewTimeout:
 			return fmt.Errorf("node %s does not continue run %s: see pharos status, or run pharos plan resume %[2]s there", run.Owner, id)
 		case run.AwaitsOwner():
 		case run.Question != nil:

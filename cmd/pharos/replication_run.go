@@ -22,15 +22,15 @@ type orderedRun struct {
 	stalled bool      // no node works on the run
 }
 
-// ownerPatience is the time in which another node takes over, or a node tests a store again that it could not use.
-const ownerPatience = time.Minute
+// ownerTimeout is the time in which another node takes over, or a node tests a store again that it could not use.
+const ownerTimeout = time.Minute
 
 // over reports whether the run has ended. A run that was paused, or that no node works on, also counts.
 func (r *orderedRun) over(s replication.Status, now time.Time) bool {
 	if r.changed.IsZero() || !s.Read.Equal(r.read) {
 		r.read, r.changed = s.Read, now
 	}
-	r.stalled = now.Sub(r.changed) > ownerPatience
+	r.stalled = now.Sub(r.changed) > ownerTimeout
 	paused := s.Done > r.last && s.Condition == replication.Paused
 	ended := s.Ended > r.last && s.FullOrder <= r.last
 	return ended || paused || r.stalled

@@ -9,14 +9,14 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// WritesPatience is the time for which a fault must last. A single measurement can meet a slow
+// WritesDelay is the time for which a fault must last. A single measurement can meet a slow
 // commit, a closed connection or the middle of a promotion.
-const WritesPatience = 2 * time.Second
+const WritesDelay = 2 * time.Second
 
 // Writes returns whether the database accepts writes. s must be a result of Merge.
 func (s Status) Writes(now time.Time) policy.Writes {
 	w := s.writes()
-	if w.Fail() && now.Sub(w.Since) < WritesPatience {
+	if w.Fail() && now.Sub(w.Since) < WritesDelay {
 		return policy.Writes{State: policy.Writable, Sites: w.Sites}
 	}
 	return w

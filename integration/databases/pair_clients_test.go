@@ -25,8 +25,8 @@ import (
 
 const (
 	primaryName = "www.shop.example"
-	// clientPatience is far below the time for which a connection without timeouts hangs.
-	clientPatience = 20 * time.Second
+	// clientTimeout is far below the time for which a connection without timeouts hangs.
+	clientTimeout = 20 * time.Second
 )
 
 // testClients loses the site of the primary under clients with the settings of docs/connecting.md, and under a
@@ -52,7 +52,7 @@ func (p *pair) testClients() {
 	gaps := map[string]time.Duration{}
 	for _, name := range slices.Sorted(maps.Keys(clients)) {
 		first := func() time.Time { return clients[name].firstAfter(failed.Add(time.Second)) } // some commits were under way
-		testkit.Within(p.t, clientPatience, testkit.True(name+" writes again", func() bool { return !first().IsZero() }))
+		testkit.Within(p.t, clientTimeout, testkit.True(name+" writes again", func() bool { return !first().IsZero() }))
 		gaps[name] = first().Sub(failed).Round(100 * time.Millisecond)
 	}
 	p.t.Logf("first write after the loss of the site: %v", gaps)

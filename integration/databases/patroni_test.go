@@ -36,8 +36,8 @@ postgresql:
   parameters: {unix_socket_directories: "", fsync: "off", shared_buffers: 16MB}
 `
 
-// patroniPatience ends a measurement in which writes do not continue.
-const patroniPatience = time.Minute
+// patroniTimeout ends a measurement in which writes do not continue.
+const patroniTimeout = time.Minute
 
 // TestPatroni measures the longest gap between writes with Patroni and etcd, for a comparison. Its clients try both
 // servers in turn, which is faster than any name.
@@ -61,11 +61,11 @@ func TestPatroni(t *testing.T) {
 			l.longestGap()
 			fault(p)
 			failed := time.Now().Add(time.Second) // some commits were under way
-			for l.firstAfter(failed).IsZero() && time.Since(failed) < patroniPatience {
+			for l.firstAfter(failed).IsZero() && time.Since(failed) < patroniTimeout {
 				time.Sleep(100 * time.Millisecond)
 			}
 			if l.firstAfter(failed).IsZero() {
-				t.Logf("Patroni, %s: no write within %s", name, patroniPatience)
+				t.Logf("Patroni, %s: no write within %s", name, patroniTimeout)
 				return
 			}
 			t.Logf("Patroni, %s: longest gap %s", name, l.longestGap().Round(100*time.Millisecond))

@@ -7,8 +7,8 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// confirmPatience is the time after a start in which a node waits for its peers without an alarm.
-const confirmPatience = 5 * time.Minute
+// confirmAlarmDelay is the time after a start in which a node waits for its peers without an alarm.
+const confirmAlarmDelay = 5 * time.Minute
 
 // Alarms returns an alarm while the clock is not trusted.
 func (g *Guard) Alarms(now time.Time) []policy.AlarmStatus {
@@ -33,7 +33,7 @@ func (g *Guard) Alarms(now time.Time) []policy.AlarmStatus {
 	case doubt == policy.ClockJumped:
 		a.Detail = "the clock jumped ahead by " + words.Duration(g.jump) + ", or the node did not run for that time"
 		a.Advice = resumes(g.jumped.Add(Hold))
-	case doubt == policy.ClockUnconfirmed && now.Sub(g.started) > confirmPatience:
+	case doubt == policy.ClockUnconfirmed && now.Sub(g.started) > confirmAlarmDelay:
 		a.Detail, a.Advice = "no other node has confirmed the clock since the start", resumes(g.confirm)
 	default:
 		return nil

@@ -61,8 +61,8 @@ func (n *Node) fence(ctx context.Context) error {
 	return all.Wait()
 }
 
-// meetingPatience limits the time after a start in which the fencer waits for the entries of reachable peers.
-const meetingPatience = 15 * time.Second
+// peerEntriesTimeout limits the time after a start in which the fencer waits for the entries of reachable peers.
+const peerEntriesTimeout = 15 * time.Second
 
 // setFences passes the orders to the fencer. After a start it waits for the peers, whose runs may have ended a fence.
 func (n *Node) setFences(ctx context.Context, uptime time.Duration) {
@@ -81,7 +81,7 @@ func (n *Node) setFences(ctx context.Context, uptime time.Duration) {
 		directions = replication.Directions(l.stored(policy.KindDirection))
 		return slices.ContainsFunc(l.Replica.Peers(), func(p cluster.Peer) bool { return p.Up && !p.Met })
 	})
-	if err != nil || uptime < restoreGrace || behind && uptime < meetingPatience {
+	if err != nil || uptime < restoreGrace || behind && uptime < peerEntriesTimeout {
 		return
 	}
 	if runs, err := n.plans.Runs(ctx); err == nil {

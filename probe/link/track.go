@@ -36,20 +36,20 @@ type track struct {
 
 	results results
 
-	started   time.Time // of the measurement
-	lastReply time.Time
-	outage    bool          // an outage of the link has ended since the last update
-	restored  time.Time     // end of the last outage
-	violated  time.Time     // time of the last violation
-	violation string        // its text
-	lost      int           // at the last update: of the last lossPackets, in the worse direction
-	lostSince int           // of those, after the last outage
-	faulty    time.Time     // time of the last violation that is not just the loss in the last outage
-	resumed   uint64        // slot of the first packet after the last outage
-	gap       time.Duration // length of that outage
-	awake     uint64        // newest slot at the first reply after the start or any silence, also that of a node
-	status    Status
-	minutes   time.Time // time of the last update of Status.Last10m
+	started       time.Time // of the measurement
+	lastReply     time.Time
+	outage        bool      // an outage of the link has ended since the last update
+	outageEnd     time.Time // of the last outage
+	lastViolation time.Time
+	violation     string        // the text of the last violation
+	lost          int           // at the last update: of the last lossPackets, in the worse direction
+	lostSince     int           // of those, after the last outage
+	lastFault     time.Time     // time of the last violation that is not just the loss in the last outage
+	resumed       uint64        // slot of the first packet after the last outage
+	gap           time.Duration // length of that outage
+	awake         uint64        // newest slot at the first reply after the start or any silence, also that of a node
+	status        Status
+	minutes       time.Time // time of the last update of Status.Last10m
 }
 
 // session is a test session with a reflector.
@@ -261,20 +261,20 @@ func (t *track) changeState(violation string, past bool, now time.Time) {
 		set(Unknown, t.started, "the measurement has just started")
 		return
 	case t.outage:
-		if (violation == "" || past) && now.Sub(t.restored) < recovery {
+		if (violation == "" || past) && now.Sub(t.outageEnd) < recovery {
 			violation, past = "was down several times", false
 		}
-		t.restored, t.outage = now, false
+		t.outageEnd, t.outage = now, false
 	}
 	if violation != "" {
-		t.violated, t.violation = now, violation
+		t.lastViolation, t.violation = now, violation
 		if !past {
-			t.faulty = now
+			t.lastFault = now
 		}
 	}
-	if now.Sub(t.violated) < recovery { // also if the link was down meanwhile
+	if now.Sub(t.lastViolation) < recovery { // also if the link was down meanwhile
 		set(Degraded, now, t.violation)
-		if now.Sub(t.faulty) >= recovery {
+		if now.Sub(t.lastFault) >= recovery {
 			s.Outage = t.gap
 		}
 	} else {

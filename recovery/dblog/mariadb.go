@@ -137,12 +137,12 @@ const cutLog = "binlog truncated in the middle of event"
 func (m *mariaDB) open() (*sql.DB, error) { return m.openFor(replies) }
 
 // openFor returns a client that waits for answers for a time, or without a limit if that is 0.
-func (m *mariaDB) openFor(patience time.Duration) (*sql.DB, error) {
+func (m *mariaDB) openFor(readTimeout time.Duration) (*sql.DB, error) {
 	cfg, _, err := database.ParseMariaDB(m.DSN)
 	if err != nil {
 		return nil, err
 	}
-	cfg.Timeout, cfg.ReadTimeout = replies, patience
+	cfg.Timeout, cfg.ReadTimeout = replies, readTimeout
 	connector, err := mysql.NewConnector(cfg)
 	if err != nil {
 		return nil, err

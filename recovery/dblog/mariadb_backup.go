@@ -74,11 +74,11 @@ func execute(ctx context.Context, s session, statements ...string) error {
 // waitForStream begins a new file of the log, and returns when it is being stored. Otherwise, the log of a base backup
 // could begin after it.
 func (m *mariaDB) waitForStream(ctx context.Context, client *sql.DB) error {
-	const patience = time.Minute
+	const timeout = time.Minute
 	if _, err := client.ExecContext(ctx, "FLUSH BINARY LOGS"); err != nil {
 		return err
 	}
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(timeout); ; {
 		files, err := binlogFiles(ctx, client)
 		if err != nil {
 			return err

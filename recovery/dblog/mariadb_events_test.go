@@ -82,7 +82,7 @@ func TestStalledStoreBlocksNoCommits(t *testing.T) {
 		time.AfterFunc(time.Hour, func() { _, _ = io.WriteString(messages, "Starting BACKUP STAGE BLOCK_COMMIT\n") })
 		started := time.Now()
 		_, err := lockGuard{in, messages, func(err error) { out.CloseWithError(err) }}.Write([]byte{0})
-		if late := time.Since(started) - time.Hour; !errors.Is(err, errStoreStalls) || late < 0 || late > lockPatience {
+		if late := time.Since(started) - time.Hour; !errors.Is(err, errStoreStalls) || late < 0 || late > storeStallTimeout {
 			t.Errorf("found %v, %v after the lock", err, late)
 		}
 	})

@@ -138,8 +138,8 @@ func (m *backupMessages) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// lockPatience is the time for which the server may wait for the store.
-const lockPatience = 5 * time.Second
+// storeStallTimeout is the time for which the server may wait for the store.
+const storeStallTimeout = 5 * time.Second
 
 var errStoreStalls = errors.New("the store was too slow while the server was locked")
 
@@ -153,7 +153,7 @@ type lockGuard struct {
 func (g lockGuard) Write(p []byte) (int, error) {
 	written := make(chan struct{})
 	defer close(written)
-	watch := time.AfterFunc(lockPatience, func() {
+	watch := time.AfterFunc(storeStallTimeout, func() {
 		for { // the lock can follow while the output stalls
 			g.messages.mu.Lock()
 			locked := g.messages.locked
