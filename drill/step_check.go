@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/drill/sandbox"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/transfer"
 )
 
 // restore is a dataset with recovery points in a drill.
@@ -24,7 +25,7 @@ type restore struct {
 	choice   replication.Choice
 	database *Database      // nil for files
 	address  netip.AddrPort // of the database
-	progress replication.Progress
+	progress transfer.Progress
 	guest    *guest // nil unless it is a virtual machine
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -85,7 +86,7 @@ func (x *execution) fetch(ctx context.Context, r *restore) (got replication.Prep
 }
 
 // whileProgressing calls work, and ends its context if p stays the same for a time.
-func whileProgressing(ctx context.Context, p *replication.Progress, limit time.Duration, work func(context.Context) error) error {
+func whileProgressing(ctx context.Context, p *transfer.Progress, limit time.Duration, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watching supervise.WaitGroup
 	defer watching.Wait()
@@ -140,7 +141,7 @@ func (x *execution) readCopies(ctx context.Context) (evidence []string, err erro
 	defer func(began time.Time) { x.uncounted += time.Since(began) }(time.Now())
 	for _, name := range x.plan.Copies {
 		var read replication.ReadCopy
-		var progress replication.Progress
+		var progress transfer.Progress
 		d, err := x.cluster.Dataset(name)
 		if err == nil {
 			err = whileProgressing(ctx, &progress, x.plan.Timeout, func(ctx context.Context) (err error) {

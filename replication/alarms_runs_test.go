@@ -66,12 +66,12 @@ func TestRunThatDoesNotEnd(t *testing.T) {
 			expect(7*time.Second, "")
 		}
 		r.mu.Lock()
-		rate := &r.jobs["photos/there"].limiter.rate
+		limiter := r.jobs["photos/there"].limiter
 		r.mu.Unlock()
-		rate.Store(1)
+		limiter.SetRate(1)
 		b.put(t, 3, 13, "a text that takes minutes")
 		expect(101*time.Second, "replication of photos to there has missed two runs")
-		rate.Store(0)
+		limiter.SetRate(0)
 		expect(time.Minute, "")
 	})
 }

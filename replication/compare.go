@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"sync/atomic"
 
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -21,7 +22,7 @@ func (c *copier) compareContents(ctx context.Context, p pair) (difference, error
 	var source, target content
 	group, groupCtx := supervise.WithContext(ctx)
 	group.Go(func() (err error) {
-		source, err = c.contentSum(groupCtx, c.from, p.source, newLimiter(0), &c.progress.DoneBytes)
+		source, err = c.contentSum(groupCtx, c.from, p.source, transfer.NewLimiter(0), &c.progress.DoneBytes)
 		return err
 	})
 	group.Go(func() (err error) {
@@ -78,7 +79,7 @@ func (c *copier) contentsDiffer(ctx context.Context, p pair) (bool, error) {
 	var ours, theirs bytes.Buffer
 	for {
 		n, errSource := ours.ReadFrom(io.LimitReader(source, block))
-		_, errTarget := theirs.ReadFrom(io.LimitReader(limited{target, ctx, c.limiter, &atomic.Int64{}}, block))
+		_, errTarget := theirs.ReadFrom(io.LimitReader(c.limiter.Reader(ctx, target, &atomic.Int64{}), block))
 		if err := errors.Join(errSource, errTarget); err != nil {
 			return false, err
 		}
@@ -122,7 +123,7 @@ func (c *copier) matchesParts(ctx context.Context, p pair) (bool, error) {
 	var parts []store.Part
 	for left := p.target.Size; left > 0; left -= size {
 		sum := md5.New()
-		if _, err := io.CopyN(sum, limited{body, ctx, c.limiter, &atomic.Int64{}}, min(size, left)); err != nil {
+		if _, err := io.CopyN(sum, c.limiter.Reader(ctx, body, &atomic.Int64{}), min(size, left)); err != nil {
 			return false, err
 		}
 		parts = append(parts, store.Part{ETag: fmt.Sprintf("%x", sum.Sum(nil))})
@@ -146,13 +147,13 @@ type content struct {
 	sum []byte // MD5
 }
 
-func (c *copier) contentSum(ctx context.Context, at Place, o store.Object, l *limiter, done *atomic.Int64) (content, error) {
+func (c *copier) contentSum(ctx context.Context, at Place, o store.Object, l *transfer.Limiter, done *atomic.Int64) (content, error) {
 	body, o, err := at.Store.Open(ctx, at.Prefix+o.Key, store.Range{ETag: o.ETag})
 	if err != nil {
 		return content{}, err
 	}
 	sum := md5.New()
-	_, err = io.Copy(sum, limited{body, ctx, l, done})
+	_, err = io.Copy(sum, l.Reader(ctx, body, done))
 	return content{o, sum.Sum(nil)}, errors.Join(err, body.Close())
 }
 
@@ -168,7 +169,7 @@ type Difference struct {
 // Compare calls found for each difference, in the order of the keys, and returns the number of objects at the source.
 // With contents it reads all objects of both sides. It changes nothing.
 func Compare(ctx context.Context, source, target Place, contents bool, found func(Difference)) (int, error) {
-	c := newCopier(source, target, true, newLimiter(0), &Progress{})
+	c := newCopier(source, target, true, transfer.NewLimiter(0), &transfer.Progress{})
 	c.reversed = true // perhaps
 	objects := 0
 	batch := make([]pair, 0, 64*workers)

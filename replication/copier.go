@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -47,8 +48,8 @@ type copier struct {
 	versions string
 	// arrival, if it is not nil, is called with the source of each copy, and its key in the place.
 	arrival  func(key string, o store.Object)
-	limiter  *limiter
-	progress *Progress
+	limiter  *transfer.Limiter
+	progress *transfer.Progress
 	copied   atomic.Int64 // objects, including deletions
 
 	buffers sync.Pool     // *[]byte for small objects; they grow
@@ -61,7 +62,7 @@ type copier struct {
 	sums    map[string]bool // results of store.ETagsAreSums, by Object.Encryption
 }
 
-func newCopier(from, to Place, plain bool, l *limiter, p *Progress) *copier {
+func newCopier(from, to Place, plain bool, l *transfer.Limiter, p *transfer.Progress) *copier {
 	c := &copier{from: from, to: to, plain: plain, limiter: l, progress: p, unfinished: map[string]store.Upload{}}
 	c.sums = map[string]bool{}
 	c.buffers.New = func() any { return new([]byte) }
@@ -175,7 +176,7 @@ func (c *copier) copy(ctx context.Context, source store.Object, condition string
 			return c.upload(ctx, key, to, condition, growing)
 		}
 	}
-	w.Body = limited{body, ctx, c.limiter, &c.progress.DoneBytes}
+	w.Body = c.limiter.Reader(ctx, body, &c.progress.DoneBytes)
 	if o.Size <= largestSmall {
 		buffer := new([]byte)
 		if o.Size > tiny || c.workers() == workers { // else each of many workers could get a large buffer
@@ -437,7 +438,7 @@ func (c *copier) part(ctx context.Context, source store.Object, growing bool, u 
 	}
 	var sent store.Part
 	sum, err := read(func(r io.Reader) (err error) {
-		sent, err = c.to.Store.PutPart(ctx, u, p, limited{r, ctx, c.limiter, &c.progress.DoneBytes})
+		sent, err = c.to.Store.PutPart(ctx, u, p, c.limiter.Reader(ctx, r, &c.progress.DoneBytes))
 		return err
 	})
 	if err == nil && verify && c.plain && sent.ETag != sum {

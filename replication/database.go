@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -149,7 +150,7 @@ func (m databaseMethod) due(s State, failures int) (time.Time, bool) {
 }
 
 // run makes a base backup. The log determines the time to which the copy is complete.
-func (m databaseMethod) run(ctx context.Context, j *job, r request, p *Progress) result {
+func (m databaseMethod) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
 	run := &pointRun{request: r, job: j, progress: p}
 	res := m.makePoint(ctx, run, m)
 	res.completeTo = time.Time{}

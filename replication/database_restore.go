@@ -13,6 +13,7 @@ import (
 
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -100,7 +101,7 @@ type DamagedBaseError struct {
 // Unwrap returns the damage.
 func (e *DamagedBaseError) Unwrap() error { return e.error }
 
-func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
+func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error) {
 	invalid := r.checkPath()
 	if m.db.Engine.RestoresToServer && r.DSNFile != "" {
 		invalid = rejectIf(r.To != "", ErrTwoDestinations)
@@ -180,16 +181,16 @@ func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ra
 }
 
 // restoreBase restores base backup i and the log after it. It completes r.
-func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i int, r dblog.Restore, p *Progress) (done dblog.Replayed, err error) {
+func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i int, r dblog.Restore, p *transfer.Progress) (done dblog.Replayed, err error) {
 	server, err := dblog.New(m.db.Engine, dblog.Options{Log: logAt(stored.Options())})
 	if err != nil {
 		return done, err
 	}
 	base := stored.list[i]
-	basePhase, logPhase := &Phase{Time: base.ShownTime()}, &Phase{Log: true, Time: r.At}
+	basePhase, logPhase := &transfer.Phase{Time: base.ShownTime()}, &transfer.Phase{Log: true, Time: r.At}
 	basePhase.Bytes.Store(base.Size)
-	p.continueWith(basePhase)
-	content, end := stored.readBase(ctx, base, &basePhase.Progress, func() { basePhase.continueWith(logPhase) })
+	p.ContinueWith(basePhase)
+	content, end := stored.readBase(ctx, base, &basePhase.Progress, func() { basePhase.ContinueWith(logPhase) })
 	r.Base, r.Size, r.Position = content, base.Size, base.Position
 	r.Progress = func(bytes int) { logPhase.DoneBytes.Add(int64(bytes)) }
 	done, err = server.Restore(ctx, r)
@@ -205,7 +206,7 @@ func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i 
 
 // readBase returns the content of a base backup, and calls copied after its last byte. The caller must call end, which returns
 // the damage that has made a reader fail, or nil.
-func (s storedPoints) readBase(ctx context.Context, base recovery.Point, p *Progress, copied func()) (_ io.Reader, end func() error) {
+func (s storedPoints) readBase(ctx context.Context, base recovery.Point, p *transfer.Progress, copied func()) (_ io.Reader, end func() error) {
 	content, w := io.Pipe()
 	var damage error
 	stop := start(ctx, func(ctx context.Context) {
@@ -217,7 +218,7 @@ func (s storedPoints) readBase(ctx context.Context, base recovery.Point, p *Prog
 		}
 		w.CloseWithError(err)
 	})
-	return limited{content, ctx, newLimiter(0), &p.DoneBytes}, func() error {
+	return transfer.NewLimiter(0).Reader(ctx, content, &p.DoneBytes), func() error {
 		_ = content.Close()
 		stop()
 		return damage

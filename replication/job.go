@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -23,7 +24,7 @@ type job struct {
 	dataset Dataset
 	target  Location // its store has the lease
 	log     *slog.Logger
-	limiter *limiter
+	limiter *transfer.Limiter
 	clock   recovery.Clock
 	meter   store.Meter
 	held    *holds   // nil if it does not run on this node
@@ -57,7 +58,7 @@ type job struct {
 // activeRun is the current run of a job.
 type activeRun struct {
 	full     bool
-	progress *Progress
+	progress *transfer.Progress
 	cancel   func()
 }
 
@@ -71,7 +72,7 @@ const (
 func newJob(cfg Config, d Dataset, target Location, log *slog.Logger) *job {
 	return &job{
 		cfg: cfg, dataset: d, target: target, log: log.With("dataset", d.Name, "target", target.Name),
-		limiter: newLimiter(d.Bandwidth), changed: make(chan struct{}, 1), announced: make(chan struct{}, 1),
+		limiter: transfer.NewLimiter(d.Bandwidth), changed: make(chan struct{}, 1), announced: make(chan struct{}, 1),
 		state: State{Condition: Waiting},
 	}
 }
@@ -481,7 +482,7 @@ func (j *job) once(ctx context.Context, r request) error {
 	start := time.Now()
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
-	progress := &Progress{Started: start}
+	progress := &transfer.Progress{Started: start}
 	j.report(func(s *State) {
 		j.active = &activeRun{r.full, progress, cancel}
 		j.setStart(s, r, start)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -60,7 +61,7 @@ func TestLocksAreExtended(t *testing.T) {
 		t.Errorf("%d versions were deleted and %d not, expected both", deleted, refused)
 	}
 	to := t.TempDir()
-	_, err = d.Restore(t.Context(), RestoreRequest{To: to}, &Progress{})
+	_, err = d.Restore(t.Context(), RestoreRequest{To: to}, &transfer.Progress{})
 	want, _ := os.ReadFile(filepath.Join(source, "image"))
 	if got, _ := os.ReadFile(filepath.Join(to, "image")); err != nil || string(got) != string(want) {
 		t.Errorf("restored %q, %v", got, err)

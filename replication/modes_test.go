@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -80,7 +81,7 @@ func TestCopiesKeepTheirModes(t *testing.T) {
 		restored := filepath.Join(t.TempDir(), "new")
 		to, err := Dataset{}.openDestination(nil, restored)
 		if err == nil {
-			_, err = restoreObjects(t.Context(), target, to, "", false, &Progress{})
+			_, err = restoreObjects(t.Context(), target, to, "", false, &transfer.Progress{})
 		}
 		if diff := cmp.Diff(want, modesIn(t, restored)); diff != "" || err != nil {
 			t.Errorf("restore from the %s: %v (-want +got):\n%s", name, err, diff)

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"time"
+
+	"github.com/scloudstack/pharos/replication/transfer"
 )
 
 // objectMethod copies the objects of a store one by one.
@@ -46,7 +48,7 @@ func (objectMethod) own(ctx context.Context, j *job, home target) bool {
 	})
 }
 
-func (m objectMethod) run(ctx context.Context, j *job, req request, p *Progress) result {
+func (m objectMethod) run(ctx context.Context, j *job, req request, p *transfer.Progress) result {
 	r := &objectRun{request: req, copier: newCopier(Place{}, Place{}, false, j.limiter, p), dataset: m.Dataset, spoolDir: j.cfg.Folder, clock: j.clock}
 	if r.full {
 		r.startFull()

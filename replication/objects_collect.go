@@ -219,7 +219,7 @@ func (r *objectRun) takeBack(ctx context.Context, p pair) error {
 		return c.back.changes.add(p)
 	}
 	c.created.Add(1)
-	r.progress.find(p.source, true)
+	r.progress.Find(p.source, true)
 	return c.back.try(ctx, p, c.back.copying(p))
 }
 

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -32,7 +33,7 @@ type ReadCopy struct {
 type copyReader struct {
 	from     Place
 	to       *os.Root // nil if the objects are only read
-	progress *Progress
+	progress *transfer.Progress
 
 	mu        sync.Mutex
 	result    ReadCopy
@@ -42,7 +43,7 @@ type copyReader struct {
 
 // ReadCopy reads all objects of the store at a site, and compares them with their checksums. If they
 // have at most room bytes, it also writes them to dir. It changes no store. Damage and an empty copy are errors.
-func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *Progress) (_ ReadCopy, err error) {
+func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *transfer.Progress) (_ ReadCopy, err error) {
 	r := &copyReader{progress: p}
 	if r.from, err = d.openCopy(ctx, d.StoreAt(site)); err != nil {
 		return r.result, err
@@ -51,7 +52,7 @@ func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *
 		if err != nil {
 			return r.result, err
 		}
-		p.find(o, true)
+		p.Find(o, true)
 	}
 	if p.Bytes.Load() <= room {
 		if err := os.Mkdir(dir, 0o700); err != nil {
@@ -114,7 +115,7 @@ func (r *copyReader) read(ctx context.Context, key string) error {
 		return err
 	}
 	defer body.Close()
-	var content io.Reader = limited{body, ctx, newLimiter(0), &r.progress.DoneBytes}
+	var content io.Reader = transfer.NewLimiter(0).Reader(ctx, body, &r.progress.DoneBytes)
 	file := r.create(key)
 	if file != nil {
 		defer file.Close()

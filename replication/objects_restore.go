@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -30,7 +31,7 @@ type RestoredObjects struct {
 	To        string   `json:"-"`                // the folder that was written to
 }
 
-func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
+func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error) {
 	if err := cmp.Or(rejectIf(!r.Base.IsZero(), ErrNoDatabase), r.checkTo(), rejectIf(!r.At.IsZero(), ErrNoPoints)); err != nil {
 		return Restored{}, err
 	}
@@ -153,9 +154,9 @@ type objectRestore struct {
 // restoreObjects copies the objects of a copy whose keys begin with prefix back to a place. Objects that are there already are
 // skipped, so an interrupted restore continues. Objects with another content are kept unless overwrite is set.
 // If only single objects have failed, the error is the Failed of the result.
-func restoreObjects(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *Progress) (RestoredObjects, error) {
+func restoreObjects(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *transfer.Progress) (RestoredObjects, error) {
 	r := &objectRestore{overwrite: overwrite, objectRun: &objectRun{
-		copier: newCopier(copied, to, false, newLimiter(0), progress), failed: map[string]attempt{}, allRejected: map[string]string{},
+		copier: newCopier(copied, to, false, transfer.NewLimiter(0), progress), failed: map[string]attempt{}, allRejected: map[string]string{},
 	}}
 	r.restores = true
 	const text = "a restore to this folder has not finished\n" // not empty: servers do not encrypt empty objects
@@ -196,7 +197,7 @@ func (r *objectRestore) list(ctx context.Context, prefix string) iter.Seq2[pair,
 			}
 			if err == nil {
 				r.result.Objects++
-				r.progress.find(p.source, p.missing())
+				r.progress.Find(p.source, p.missing())
 			}
 			if !yield(p, err) || err != nil {
 				return

@@ -248,9 +248,9 @@ func (r *objectRun) scan(ctx context.Context) iter.Seq2[pair, error] {
 				continue
 			case p.extra():
 			case verifies || p.missing():
-				r.progress.find(p.source, true)
+				r.progress.Find(p.source, true)
 			case !same(p.source, p.target) || r.recent(p):
-				r.progress.find(p.source, false)
+				r.progress.Find(p.source, false)
 			default:
 				continue
 			}

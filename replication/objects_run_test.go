@@ -21,6 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -56,7 +57,7 @@ func each(t *testing.T, test func(t *testing.T, source, target Place)) {
 func pass(t *testing.T, source, target Place, change func(*objectRun)) error {
 	t.Helper()
 	r := &objectRun{
-		copier:  newCopier(source, target, true, newLimiter(0), &Progress{Started: time.Now()}),
+		copier:  newCopier(source, target, true, transfer.NewLimiter(0), &transfer.Progress{Started: time.Now()}),
 		dataset: Dataset{Name: "photos", Deletes: true, MaxChange: 0.2, Trash: time.Hour}, spoolDir: t.TempDir(),
 	}
 	r.dataset.trust = Config{}.readOnly()
@@ -133,7 +134,7 @@ func TestUnchangedObjectsAreNotCopied(t *testing.T) {
 			storetest.Put(t, source.Store, fmt.Sprintf("data/%d", i), "x")
 		}
 		for i, want := range []int64{20, 0} {
-			var p *Progress
+			var p *transfer.Progress
 			if err := pass(t, source, target, func(r *objectRun) { p = r.progress }); err != nil {
 				t.Fatal(err)
 			}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -77,7 +78,7 @@ func (e endless) Open(context.Context, string, store.Range) (io.ReadCloser, stor
 func TestInterruptedComparison(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	at := Place{endless{opened: cancel}, ""}
-	if _, err := newCopier(at, at, true, newLimiter(0), &Progress{}).compareContents(ctx, pair{}); !errors.Is(err, context.Canceled) {
+	if _, err := newCopier(at, at, true, transfer.NewLimiter(0), &transfer.Progress{}).compareContents(ctx, pair{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("found %v", err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -46,7 +47,7 @@ func (m pointMethod) due(s State, failures int) (time.Time, bool) {
 	return at, full && (s.Remainder == nil || s.Condition == InSync)
 }
 
-func (m pointMethod) run(ctx context.Context, j *job, r request, p *Progress) result {
+func (m pointMethod) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
 	m, err := m.atSource(ctx, j, r)
 	if err != nil {
 		return result{err: err, update: func(*State) {}}
@@ -67,7 +68,7 @@ func (m pointMethod) makeDatedPoint(ctx context.Context, r *pointRun, source poi
 type pointRun struct {
 	request
 	job      *job
-	progress *Progress
+	progress *transfer.Progress
 	points   *recovery.Repository // nil until it is open
 	oldest   time.Time            // the start of the oldest base backup of a database, after expire
 }
@@ -277,7 +278,7 @@ type RestoredFiles struct {
 	Machine *recovery.MachineNote `json:"machine,omitempty"`
 }
 
-func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *Progress) (Restored, error) {
+func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error) {
 	if err := cmp.Or(rejectIf(!r.Base.IsZero(), ErrNoDatabase), r.checkPath()); err != nil {
 		return Restored{}, err
 	}
@@ -330,15 +331,15 @@ func (m pointMethod) noPointBefore(limit time.Time) error {
 // limitedStore limits the bandwidth of a store.
 type limitedStore struct {
 	store.Store
-	limiter *limiter
+	limiter *transfer.Limiter
 }
 
 func (s limitedStore) Put(ctx context.Context, w store.Write) (store.Object, error) {
-	if seeker, is := w.Body.(io.Seeker); is && s.limiter.rate.Load() > 0 {
+	if seeker, is := w.Body.(io.Seeker); is && s.limiter.Rate() > 0 {
 		w.Body = struct {
 			io.Reader
 			io.Seeker
-		}{limited{Reader: w.Body, ctx: ctx, limiter: s.limiter, done: new(atomic.Int64)}, seeker}
+		}{s.limiter.Reader(ctx, w.Body, new(atomic.Int64)), seeker}
 	}
 	return s.Store.Put(ctx, w)
 }

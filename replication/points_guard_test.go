@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -86,7 +87,7 @@ func TestDamagedSourceDisplacesNothing(t *testing.T) {
 	b.owner, b.stop = b.node(t, "b")
 	b.run(false, Suspect, policy.AlarmPointSuspect)
 	to := t.TempDir()
-	_, err := b.dataset.Restore(t.Context(), RestoreRequest{To: to, At: good}, &Progress{})
+	_, err := b.dataset.Restore(t.Context(), RestoreRequest{To: to, At: good}, &transfer.Progress{})
 	if content, _ := os.ReadFile(filepath.Join(to, "7")); err != nil || string(content) != "good7" {
 		t.Errorf("restored %q, %v", content, err)
 	}
@@ -120,7 +121,7 @@ func TestLostRepositoryWaitsForAccept(t *testing.T) {
 		t.Errorf("found %v, expected no new repository", err)
 	}
 	b.run(true, InSync, "")
-	if result, err := b.dataset.Restore(t.Context(), RestoreRequest{To: t.TempDir()}, &Progress{}); err != nil || result.Files.Files != 21 {
+	if result, err := b.dataset.Restore(t.Context(), RestoreRequest{To: t.TempDir()}, &transfer.Progress{}); err != nil || result.Files.Files != 21 {
 		t.Errorf("restored %+v, %v", result.Files, err)
 	}
 }
@@ -157,7 +158,7 @@ func TestRestoreUsesThePointThatWasMadeLast(t *testing.T) {
 			t.Fatal(err)
 		}
 		to := t.TempDir()
-		_, err := r.dataset.Restore(t.Context(), RestoreRequest{To: to}, &Progress{})
+		_, err := r.dataset.Restore(t.Context(), RestoreRequest{To: to}, &transfer.Progress{})
 		if got, _ := os.ReadFile(filepath.Join(to, "image")); err != nil || string(got) != want {
 			t.Errorf("restored %q, %v, expected %q", got, err, want)
 		}

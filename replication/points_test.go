@@ -19,13 +19,14 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/transfer"
 )
 
 // pointRig makes recovery points without a lease.
 type pointRig struct {
 	*job
 	request
-	progress *Progress
+	progress *transfer.Progress
 }
 
 func (r *pointRig) do(ctx context.Context) error {
@@ -52,7 +53,7 @@ func newPointRig(t *testing.T) (*pointRig, string) {
 	to := Place{openDir(t, t.TempDir()), "vms/"}
 	d.Targets = []Location{{Name: "there", Settings: Settings{Dir: to.Store.String()}, Prefix: to.Prefix}}
 	j := newJob(Config{Folder: t.TempDir()}, d, d.Targets[0], slog.New(slog.DiscardHandler))
-	return &pointRig{j, request{home: target{Place: to}}, &Progress{Started: time.Now()}}, source
+	return &pointRig{j, request{home: target{Place: to}}, &transfer.Progress{Started: time.Now()}}, source
 }
 
 // points returns the number of recovery points at the target.
@@ -186,12 +187,12 @@ func TestRestorePoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	to := t.TempDir()
-	result, err := d.Restore(t.Context(), RestoreRequest{To: to}, &Progress{})
+	result, err := d.Restore(t.Context(), RestoreRequest{To: to}, &transfer.Progress{})
 	if content, _ := os.ReadFile(filepath.Join(to, "image")); err != nil || result.Files.Files != 1 || string(content) != "content" {
 		t.Errorf("restored %q, %v", content, err)
 	}
 	d.Targets[0].Prefix, d.Points.Database = "", &Database{Engine: database.Engine{Name: "mysql"}}
-	if _, err := d.Restore(t.Context(), RestoreRequest{To: t.TempDir()}, &Progress{}); !errors.Is(err, database.ErrUnknownEngine) {
+	if _, err := d.Restore(t.Context(), RestoreRequest{To: t.TempDir()}, &transfer.Progress{}); !errors.Is(err, database.ErrUnknownEngine) {
 		t.Errorf("found %v, want %v", err, database.ErrUnknownEngine)
 	}
 }

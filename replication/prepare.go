@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/transfer"
 )
 
 // MaxRestores is the number of datasets that a node restores at the same time for runs of plans, and for each drill.
@@ -39,7 +40,7 @@ func (p *Prepared) warn(text string) {
 // file makes dir that file. Damage and a log that ends early are errors.
 //
 // dir must be missing, or come from a call with the same choice. Files then continue, and a database starts again.
-func (d Dataset) Fetch(ctx context.Context, c Choice, dir string, p *Progress) (Prepared, error) {
+func (d Dataset) Fetch(ctx context.Context, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
 	d = d.AsOf(c.AsOf)
 	result, err := d.fetch(ctx, c, dir, p)
 	return result, d.explain(ctx, c.Store, err)
@@ -61,7 +62,7 @@ func (d Dataset) openChosen(ctx context.Context, c Choice) (stored storedPoints,
 	return stored, i, err
 }
 
-func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *Progress) (Prepared, error) {
+func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
 	stored, i, err := d.openChosen(ctx, c)
 	if err != nil {
 		return Prepared{}, err
@@ -74,7 +75,7 @@ func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *Progress) (
 }
 
 // Prepare is Fetch, and makes the result ready for its service. A database is then a fenced primary.
-func (d Dataset) Prepare(ctx context.Context, c Choice, dir string, p *Progress) (Prepared, error) {
+func (d Dataset) Prepare(ctx context.Context, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
 	result, err := d.Fetch(ctx, c, dir, p)
 	if err != nil || d.Points.Database == nil {
 		return result, err
@@ -84,7 +85,7 @@ func (d Dataset) Prepare(ctx context.Context, c Choice, dir string, p *Progress)
 		work -= c.Size
 	}
 	p.Bytes.Add(work)
-	warnings, err := dblog.Replay(ctx, d.Points.Database.Engine, dir, dblog.ReplayOptions{Present: d.replacedBy(dir), Progress: p.advance})
+	warnings, err := dblog.Replay(ctx, d.Points.Database.Engine, dir, dblog.ReplayOptions{Present: d.replacedBy(dir), Progress: p.Advance})
 	if err != nil {
 		return Prepared{}, fmt.Errorf("apply the log of %s: %w", d.Name, err)
 	}
@@ -93,13 +94,6 @@ func (d Dataset) Prepare(ctx context.Context, c Choice, dir string, p *Progress)
 	}
 	p.DoneBytes.Store(p.Bytes.Load())
 	return result, nil
-}
-
-// advance counts work whose amount is not known exactly.
-func (p *Progress) advance(bytes int) {
-	if done := p.DoneBytes.Add(int64(bytes)); done > p.Bytes.Load() {
-		p.Bytes.Store(done)
-	}
 }
 
 // replacedBy returns the path of the place beside which a directory is prepared, or "".
@@ -113,7 +107,7 @@ func (d Dataset) replacedBy(dir string) string {
 	return ""
 }
 
-func fetchFiles(ctx context.Context, stored storedPoints, point recovery.Point, dir string, p *Progress) (Prepared, error) {
+func fetchFiles(ctx context.Context, stored storedPoints, point recovery.Point, dir string, p *transfer.Progress) (Prepared, error) {
 	files, err := stored.Restore(ctx, point, recovery.RestoreOptions{To: dir, Overwrite: true}, p)
 	if err != nil {
 		return Prepared{}, err
@@ -142,14 +136,14 @@ func someOf(names []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
 }
 
-func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, base recovery.Point, c Choice, dir string, p *Progress) (Prepared, error) {
+func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, base recovery.Point, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
 	state, err := m.state(ctx, stored)
 	if err != nil {
 		return Prepared{}, err
 	}
 	p.Found(0, base.Size)
 	content, end := stored.readBase(ctx, base, p, func() {})
-	r := dblog.Restore{Base: content, Size: base.Size, Position: base.Position, To: dir, Progress: p.advance}
+	r := dblog.Restore{Base: content, Size: base.Size, Position: base.Position, To: dir, Progress: p.Advance}
 	if !c.WholeLog {
 		r.At = c.Until
 	}

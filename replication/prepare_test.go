@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/transfer"
 )
 
 // TestPrepareFiles has a second store that is missing, repeats the preparation, and then loses the stored blocks.
@@ -36,7 +37,7 @@ func TestPrepareFiles(t *testing.T) {
 		t.Errorf("found the warning %q, want the store that can't be read", c.Warning)
 	}
 	for range 2 {
-		done, err := d.Prepare(t.Context(), c, dir, &Progress{})
+		done, err := d.Prepare(t.Context(), c, dir, &transfer.Progress{})
 		text, _ := os.ReadFile(filepath.Join(dir, "image"))
 		if err != nil || string(text) != "content" || done.Files != 1 || len(done.Warnings) > 0 {
 			t.Fatalf("found %q, %+v, %v", text, done, err)
@@ -49,7 +50,7 @@ func TestPrepareFiles(t *testing.T) {
 	for _, pack := range packs {
 		err = errors.Join(err, os.RemoveAll(pack))
 	}
-	if _, got := d.Prepare(t.Context(), c, dir, &Progress{}); err != nil || !errors.Is(got, recovery.ErrDamaged) {
+	if _, got := d.Prepare(t.Context(), c, dir, &transfer.Progress{}); err != nil || !errors.Is(got, recovery.ErrDamaged) {
 		t.Errorf("without %d packs (%v): found %v, expected damage", len(packs), err, got)
 	}
 }

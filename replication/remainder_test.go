@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -163,7 +164,7 @@ func TestFullRunOfManyObjects(t *testing.T) {
 	mostCompared = 100
 	defer func() { mostCompared = before }()
 	at := Place{many{nil, mostCompared + 10}, ""}
-	r := &objectRun{copier: newCopier(at, at, true, newLimiter(0), &Progress{Started: time.Now()}), request: request{full: true}, comparing: time.Minute}
+	r := &objectRun{copier: newCopier(at, at, true, transfer.NewLimiter(0), &transfer.Progress{Started: time.Now()}), request: request{full: true}, comparing: time.Minute}
 	found := 0
 	for _, err := range r.scan(t.Context()) {
 		if err != nil {

@@ -142,7 +142,7 @@ func (r *Replicator) removeUnwanted(wanted map[string]*job) []*job {
 	for name, now := range r.jobs {
 		next := wanted[name]
 		if next != nil && next.sameWork(now) {
-			now.limiter.rate.Store(next.dataset.Bandwidth)
+			now.limiter.SetRate(next.dataset.Bandwidth)
 			delete(wanted, name)
 			continue
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -380,10 +381,10 @@ func TestEndangered(t *testing.T) {
 	}{
 		"the next run ends in time":         {State{Condition: InSync, CompleteTo: at(-5), Next: at(10), Took: 14 * time.Minute}, false},
 		"the next run ends too late":        {State{Condition: InSync, CompleteTo: at(-5), Next: at(10), Took: 16 * time.Minute}, true},
-		"this run ends in time":             {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: Amount{Left: 9 * time.Minute}}, false},
-		"this run ends too late":            {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: Amount{Left: 11 * time.Minute}}, true},
+		"this run ends in time":             {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: transfer.Amount{Left: 9 * time.Minute}}, false},
+		"this run ends too late":            {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: transfer.Amount{Left: 11 * time.Minute}}, true},
 		"this run began, as long as before": {State{Condition: Copying, CompleteTo: at(-20), Started: now, Took: 11 * time.Minute}, true},
-		"the rate of the first seconds":     {State{Condition: Copying, CompleteTo: at(-20), Started: now.Add(-2 * time.Second), Amount: Amount{Left: 11 * time.Minute}}, false},
+		"the rate of the first seconds":     {State{Condition: Copying, CompleteTo: at(-20), Started: now.Add(-2 * time.Second), Amount: transfer.Amount{Left: 11 * time.Minute}}, false},
 		"missed already":                    {State{Condition: Copying, CompleteTo: at(-31), Started: now, Took: 11 * time.Minute}, false},
 		"the log of a database is stored":   {State{Condition: InSync, CompleteTo: now, LogState: LogState{Base: at(-60)}, Next: at(23 * 60)}, false},
 		"nothing is known":                  {State{Condition: Waiting}, false},
@@ -465,16 +466,16 @@ func TestCompareAndRestore(t *testing.T) {
 			}
 		}
 		one := Place{source.Store, "one/"}
-		if result, err := restoreObjects(t.Context(), target, one, "sub/c", false, &Progress{}); err != nil || result.Copied != 1 {
+		if result, err := restoreObjects(t.Context(), target, one, "sub/c", false, &transfer.Progress{}); err != nil || result.Copied != 1 {
 			t.Errorf("one object: %+v, %v", result, err)
 		}
 		back := Place{source.Store, "back/"}
 		storetest.Put(t, back.Store, "back/sub/d", "kept")
-		result, err := restoreObjects(t.Context(), target, back, "sub", false, &Progress{})
+		result, err := restoreObjects(t.Context(), target, back, "sub", false, &transfer.Progress{})
 		if diff := cmp.Diff(RestoredObjects{Objects: 2, Copied: 1, Bytes: 5, Conflicts: 1, First: []string{"sub/d"}}, result); diff != "" || err != nil {
 			t.Errorf("%v (-want +got):\n%s", err, diff)
 		}
-		result, err = restoreObjects(t.Context(), target, back, "", true, &Progress{})
+		result, err = restoreObjects(t.Context(), target, back, "", true, &transfer.Progress{})
 		if diff := cmp.Diff(RestoredObjects{Objects: 5, Copied: 4, Bytes: 8, Present: 1}, result); diff != "" || err != nil {
 			t.Errorf("%v (-want +got):\n%s", err, diff)
 		}
@@ -503,13 +504,13 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 		}
 		return ctx.Err() != nil
 	}}
-	if _, err := restoreObjects(ctx, target, interrupted, "", false, &Progress{}); err == nil {
+	if _, err := restoreObjects(ctx, target, interrupted, "", false, &transfer.Progress{}); err == nil {
 		t.Fatal("the restore was not interrupted")
 	}
 	var blocked *BlockedError
 	other := Place{openDir(t, t.TempDir()), ""}
 	for _, to := range []Place{source, {source.Store, "elsewhere/"}} { // parallel restores that finish first
-		if _, err := restoreObjects(t.Context(), other, to, "", false, &Progress{}); err != nil {
+		if _, err := restoreObjects(t.Context(), other, to, "", false, &transfer.Progress{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -519,7 +520,7 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 	if diff := cmp.Diff(before, contents(t, target)); diff != "" {
 		t.Errorf("the copy changed (-want +got):\n%s", diff)
 	}
-	if _, err := restoreObjects(t.Context(), target, source, "", false, &Progress{}); err != nil {
+	if _, err := restoreObjects(t.Context(), target, source, "", false, &transfer.Progress{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := pass(t, source, target, nil); err != nil {
@@ -545,7 +546,7 @@ func TestRestoreOfDeletedObject(t *testing.T) {
 		return true
 	}}
 	synctest.Test(t, func(t *testing.T) { // the backoff takes no time
-		if result, err := restoreObjects(t.Context(), copied, to, "", false, &Progress{}); err == nil || result.Failed == nil || result.Failed.Count != 1 {
+		if result, err := restoreObjects(t.Context(), copied, to, "", false, &transfer.Progress{}); err == nil || result.Failed == nil || result.Failed.Count != 1 {
 			t.Errorf("%+v, %v", result, err)
 		}
 	})

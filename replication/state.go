@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -56,12 +57,12 @@ type State struct {
 	Previous Condition `json:"previous,omitempty"`
 	// CompleteTo is the time before which everything written to the source is at the target; zero before the first
 	// complete run.
-	CompleteTo time.Time     `json:"complete_to,omitzero"`
-	Amount                   // of the current run
-	Troubled   time.Time     `json:"troubled_since,omitzero"` // start of the first of several runs that were not complete
-	Next       time.Time     `json:"next,omitzero"`           // run
-	Started    time.Time     `json:"started,omitzero"`
-	Took       time.Duration `json:"took_ns,omitempty"` // the last complete incremental run, except for the first
+	CompleteTo      time.Time     `json:"complete_to,omitzero"`
+	transfer.Amount               // of the current run
+	Troubled        time.Time     `json:"troubled_since,omitzero"` // start of the first of several runs that were not complete
+	Next            time.Time     `json:"next,omitzero"`           // run
+	Started         time.Time     `json:"started,omitzero"`
+	Took            time.Duration `json:"took_ns,omitempty"` // the last complete incremental run, except for the first
 	// Full is the start of the last full run that reached the end of the dataset. Before that, it is the start of the
 	// first run, from which the schedule of full runs counts.
 	Full time.Time `json:"full,omitzero"`

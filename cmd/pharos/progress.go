@@ -8,7 +8,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/transfer"
 )
 
 // progressBar shows the progress of copying on the error output: a bar on a terminal, else a line every 10 seconds.
@@ -25,7 +25,7 @@ func (a *app) progressBar() *progressBar {
 	return &progressBar{w: a.err, terminal: a.isTerminal(a.err), width: a.errPage().width, last: time.Now()}
 }
 
-func (b *progressBar) draw(a replication.Amount, now time.Time) {
+func (b *progressBar) draw(a transfer.Amount, now time.Time) {
 	b.drawText(a.Share(), progressText(a), now)
 }
 
@@ -52,7 +52,7 @@ func (b *progressBar) end() {
 	}
 }
 
-func progressText(a replication.Amount) string {
+func progressText(a transfer.Amount) string {
 	if a.Objects+a.DoneObjects == 0 {
 		return "comparing"
 	}
@@ -67,8 +67,8 @@ func progressText(a replication.Amount) string {
 // restoreBar shows the progress of a restore.
 type restoreBar struct {
 	*progressBar
-	progress *replication.Progress // of the current phase, if there is a phase
-	phase    *replication.Phase    // nil unless a database is restored
+	progress *transfer.Progress // of the current phase, if there is a phase
+	phase    *transfer.Phase    // nil unless a database is restored
 }
 
 func (b *restoreBar) draw(now time.Time) {
@@ -103,7 +103,7 @@ func (b *restoreBar) keep(now time.Time) {
 	}
 }
 
-func phaseText(p *replication.Phase, now time.Time) string {
+func phaseText(p *transfer.Phase, now time.Time) string {
 	text := "base backup " + recovery.FormatTime(p.Time)
 	if p.Log && p.Time.IsZero() {
 		text = "log"

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -197,7 +198,7 @@ func backlog(s replication.Status) string {
 	return amount(s.Objects, s.Bytes) + leftText(s.Amount)
 }
 
-func leftText(a replication.Amount) string {
+func leftText(a transfer.Amount) string {
 	if a.Left == 0 {
 		return ""
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -86,7 +87,7 @@ were kept (see --overwrite), or the log of a database is incomplete or inexact.`
 
 // startRestoreBar draws a bar until stop is called.
 func (a *app) startRestoreBar(ctx context.Context) (_ *restoreBar, stop func()) {
-	bar := &restoreBar{progressBar: a.progressBar(), progress: &replication.Progress{Started: time.Now()}}
+	bar := &restoreBar{progressBar: a.progressBar(), progress: &transfer.Progress{Started: time.Now()}}
 	drawing, cancel := context.WithCancel(ctx)
 	var drawn sync.WaitGroup
 	drawn.Go(func() {

@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -76,7 +77,7 @@ func (a *app) runDataset(ctx context.Context, name string, order api.Replication
 		}
 		all = slices.DeleteFunc(all, func(s replication.Status) bool { return runs[s.Lease] == nil })
 		running := false
-		var total replication.Amount
+		var total transfer.Amount
 		for _, s := range all {
 			if !runs[s.Lease].over(s, time.Now()) {
 				running = true

@@ -23,7 +23,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -111,7 +111,7 @@ func recoverOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o, progress := recovery.Options{Store: bucket, Key: key}, &replication.Progress{}
+	o, progress := recovery.Options{Store: bucket, Key: key}, &transfer.Progress{}
 	if restore == "" {
 		o.Folder = filepath.Join(dir, "cache-"+flag.Arg(3))
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/transfer"
 )
 
 const (
@@ -45,9 +46,9 @@ type place struct {
 	// r.mu guards these fields. Only work changes the journal, so it reads it without the lock.
 	want        desired
 	journal     journal
-	progress    *replication.Progress // nil unless data is being prepared
-	cancel      context.CancelFunc    // ends the preparation; nil like progress
-	turn        *turn                 // nil unless it restores, or waits for that
+	progress    *transfer.Progress // nil unless data is being prepared
+	cancel      context.CancelFunc // ends the preparation; nil like progress
+	turn        *turn              // nil unless it restores, or waits for that
 	failure     failure
 	inspected   string // the target that destination describes
 	destination replication.Destination
@@ -198,7 +199,7 @@ func (p *place) prepare(ctx context.Context, want desired) error {
 	}
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
-	progress := &replication.Progress{Started: time.Now()}
+	progress := &transfer.Progress{Started: time.Now()}
 	p.locked(func() {
 		if p.progress, p.cancel = progress, cancel; !j.isFor(p.want) {
 			cancel()

@@ -9,12 +9,13 @@ import (
 	"path/filepath"
 
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // system has the operations that tests interrupt.
 type system struct {
-	prepare func(replication.Dataset, context.Context, replication.Choice, string, *replication.Progress) (replication.Prepared, error)
+	prepare func(replication.Dataset, context.Context, replication.Choice, string, *transfer.Progress) (replication.Prepared, error)
 	inspect func(replication.Dataset, string) replication.Destination
 	run     func(ctx context.Context, argv []string) (output string, err error)
 	rename  func(from, to string) error

@@ -1,13 +1,10 @@
-package replication
+package transfer
 
 import (
-	"context"
-	"io"
 	"math"
 	"sync/atomic"
 	"time"
 
-	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -27,14 +24,14 @@ type Phase struct {
 	Progress
 }
 
-// continueWith starts the next phase.
-func (p *Progress) continueWith(next *Phase) {
+// ContinueWith starts the next phase.
+func (p *Progress) ContinueWith(next *Phase) {
 	next.Started = time.Now()
 	p.Next.Store(next)
 }
 
-// find counts an object, and its size if its content must be read.
-func (p *Progress) find(o store.Object, reads bool) {
+// Find counts an object, and its size if its content must be read.
+func (p *Progress) Find(o store.Object, reads bool) {
 	p.Objects.Add(1)
 	if reads {
 		p.Bytes.Add(o.Size)
@@ -51,6 +48,13 @@ func (p *Progress) Found(files, bytes int64) {
 func (p *Progress) Done(files, bytes int64) {
 	p.DoneObjects.Add(files)
 	p.DoneBytes.Add(bytes)
+}
+
+// Advance counts work whose amount is not known exactly.
+func (p *Progress) Advance(bytes int) {
+	if done := p.DoneBytes.Add(int64(bytes)); done > p.Bytes.Load() {
+		p.Bytes.Store(done)
+	}
 }
 
 // Amount is the progress of a run, or of several.
@@ -90,66 +94,4 @@ func (p *Progress) Amount(now time.Time) Amount {
 		a.Rate = int64(float64(a.DoneBytes) / passed)
 	}
 	return a
-}
-
-// limiter limits the rate of all readers that share it.
-type limiter struct {
-	rate atomic.Uint64 // bits per second; 0: no limit
-	// turn has the time until which the bytes that were read until now take. Only the reader that received it waits for
-	// that time. The others wait for their turn, so a changed rate applies to them at once.
-	turn chan time.Time
-}
-
-func newLimiter(rate uint64) *limiter {
-	l := &limiter{turn: make(chan time.Time, 1)}
-	l.rate.Store(rate)
-	l.turn <- time.Time{}
-	return l
-}
-
-const (
-	largestPortion = 32 << 10               // bytes that a limited stream reads at once, so that it flows evenly
-	portionTime    = 100 * time.Millisecond // that a portion takes at most
-	// catchUp is the delay of a busy machine that a limited stream makes up for.
-	catchUp = 100 * time.Millisecond
-)
-
-// limited is a reader with a limited rate. It also counts the bytes.
-type limited struct {
-	io.Reader
-	ctx     context.Context
-	limiter *limiter
-	done    *atomic.Int64
-}
-
-func (r limited) Read(p []byte) (int, error) {
-	if rate := r.limiter.rate.Load(); rate > 0 {
-		portion := max(1, min(largestPortion, float64(rate)/8*portionTime.Seconds()))
-		p = p[:min(len(p), int(portion))]
-	}
-	n, err := r.Reader.Read(p)
-	r.done.Add(int64(n))
-	if waitErr := r.limiter.wait(r.ctx, n); waitErr != nil {
-		return n, waitErr
-	}
-	return n, err
-}
-
-// wait returns when n more bytes may flow.
-func (l *limiter) wait(ctx context.Context, n int) error {
-	if l.rate.Load() == 0 {
-		return ctx.Err()
-	}
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case until := <-l.turn:
-		until = latest(until, time.Now().Add(-catchUp))
-		if rate := l.rate.Load(); rate > 0 {
-			until = until.Add(time.Duration(8 * float64(n) / float64(rate) * float64(time.Second)))
-		}
-		defer func() { l.turn <- until }()
-		supervise.Sleep(ctx, time.Until(until))
-		return ctx.Err()
-	}
 }
