@@ -140,7 +140,7 @@ func (x *execution) describe(data []plan.DrillData) (evidence []string) {
 func (x *execution) readCopies(ctx context.Context) (evidence []string, err error) {
 	defer func(began time.Time) { x.uncounted += time.Since(began) }(time.Now())
 	for _, name := range x.plan.Copies {
-		var read replication.ReadCopy
+		var read replication.ReadResult
 		var progress transfer.Progress
 		d, err := x.cluster.Dataset(name)
 		if err == nil {

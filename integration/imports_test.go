@@ -292,7 +292,7 @@ func TestGoroutinesAreSupervised(t *testing.T) {
 var drillMayUse = map[string]string{
 	"plan": "Sentences GoalText Run Request State Step StepRecord Outage Command DrillRecord DrillData DrillMachine Restore Drill Running Done DrillFailed DrillCanceled " +
 		"StepCheck StepSync StepStart StepVerify StepClean StepFence StepPromote StepRedirect StepProtect LastDrill LastPassed NameServices",
-	"replication": "Dataset MaxRestores Location Schedule Choice Choose TimeError Prepared ReadCopy",
+	"replication": "Dataset MaxRestores Location Schedule Choice Choose TimeError Prepared ReadResult",
 	"transfer":    "Progress",
 	"database":    "Engine Engines Login",
 	"machine": "URI Connect Hypervisor Inspect Host Place Stored NewExport Export Cable Transient PrepareTransient RemoveTransient " +

@@ -21,7 +21,7 @@ func TestCopyText(t *testing.T) {
 		"never copied completely, late":                                  {Condition: replication.Copying},
 		"never copied completely: test of store city-a: no answer, late": {Condition: replication.Failing, Reason: "test of store city-a: no answer"},
 		"never copied completely: blocked: 30 of 60 objects would be overwritten: see 'pharos replication run photos --to city-a --dry-run', late": {
-			Condition: replication.Blocked, Reason: "30 of 60 objects would be overwritten", ObjectState: replication.ObjectState{Overwrites: 30},
+			Condition: replication.Blocked, Reason: "30 of 60 objects would be overwritten", Findings: replication.Findings{Overwrites: 30},
 		},
 	} {
 		got, inSync := copyText(replication.Status{Dataset: "photos", Target: "city-a", Goal: 30 * time.Minute, State: state}, now)

@@ -41,7 +41,7 @@ func TestAlarms(t *testing.T) {
 			Owner: "a", State: State{Condition: Copying, CompleteTo: ago(5), LogState: LogState{LogEnds: []dblog.Mark{{Time: ago(5)}}}},
 		},
 		"another program wrote to the copy of photos in remote (objects kept: 3): if the application uses that store now, make it the source": {
-			State: State{Condition: Unknown, ObjectState: ObjectState{Foreign: &Kept{Count: 3}}},
+			State: State{Condition: Unknown, Findings: Findings{Foreign: &Kept{Count: 3}}},
 		},
 		"the server of database photos retains 5.5 GiB of log that is not stored in remote: at 10 GiB it is deleted, and a new base backup is needed": {
 			Slot: &dblog.Slot{Retained: 11 << 29, Limit: 10 << 30}, State: State{Condition: Unknown},

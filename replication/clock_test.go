@@ -12,7 +12,7 @@ func TestWrongClockKeepsTheTrash(t *testing.T) {
 	source, target := Place{openDir(t, t.TempDir()), ""}, Place{openDir(t, t.TempDir()), ""}
 	run := func(now time.Time, trusted bool) []string {
 		t.Helper()
-		if err := pass(t, source, target, func(r *objectRun) { r.clock = func() (time.Time, bool) { return now, trusted } }); err != nil {
+		if err := pass(t, source, target, func(r *Pass) { r.opts.Clock = func() (time.Time, bool) { return now, trusted } }); err != nil {
 			t.Fatal(err)
 		}
 		return storetest.Keys(t, target.Store, trashPrefix("photos"))

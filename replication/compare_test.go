@@ -71,8 +71,8 @@ func TestBitRotWithoutMD5(t *testing.T) {
 			if err := pass(t, source, target, nil); err != nil {
 				t.Fatal(err)
 			}
-			var r *objectRun
-			full := func(next *objectRun) { r, next.full = next, true }
+			var r *Pass
+			full := func(next *Pass) { r, next.opts.Full = next, true }
 			if err := pass(t, source, Place{rotten{c.target}, ""}, full); err != nil || r.copied.Load() != 2 {
 				t.Errorf("damaged copies: %d replaced, %v", r.copied.Load(), err)
 			}

@@ -86,7 +86,7 @@ func same(source, target store.Object) bool {
 	if source.Size != target.Size || !target.Hashed() {
 		return false
 	}
-	later := !source.Modified.Add(settled).After(target.Modified) && !inFuture(target.Modified, time.Now())
+	later := !source.Modified.Add(settled).After(target.Modified) && !store.InFuture(target.Modified, time.Now())
 	return source.ETag == target.ETag || !source.Hashed() && later
 }
 

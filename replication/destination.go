@@ -118,7 +118,7 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 		"make room, or end a drill on that node: the present data stays beside the restored data")
 
 	others := slices.DeleteFunc(strings.Fields(c.Owners), func(owner string) bool { return t.Chown || slices.Contains(t.Owners, owner) })
-	add(len(others) > 0, true, "the recovery point has files of "+someOf(others)+" (user:group), but the node would restore them as its own",
+	add(len(others) > 0, true, "the recovery point has files of "+words.Some(others)+" (user:group), but the node would restore them as its own",
 		"run the node as their owner, or give it CAP_CHOWN, CAP_FOWNER and CAP_DAC_OVERRIDE")
 	if t.Server != nil {
 		all = append(all, t.Server.Obstacles(c.Version, c.Dump)...)
@@ -146,7 +146,7 @@ func (t Destination) Warnings(c Choice) (all []string) {
 		all = append(all, "the node restores all files as its own, and the recovery point of an earlier release does not list their owners")
 	}
 	if t.Server != nil && len(t.Server.Linked) > 0 {
-		all = append(all, "the links "+someOf(t.Server.Linked)+" become folders, so their data moves to the volume of "+t.Inspected)
+		all = append(all, "the links "+words.Some(t.Server.Linked)+" become folders, so their data moves to the volume of "+t.Inspected)
 	}
 	return all
 }

@@ -100,6 +100,20 @@ func (r record) readDirection(ctx context.Context) (Direction, error) {
 	return o.Direction, err
 }
 
+// confirm returns an error if the direction was changed after a run began. All objects that were listed before have
+// ETags of that time, so later changes at the new source cannot be overwritten.
+func (r record) confirm(ctx context.Context, run Direction) error {
+	stored, err := r.readDirection(ctx)
+	if err != nil {
+		return err
+	}
+	known, err := r.direction(ctx, r.dataset)
+	if now := newest(stored, known); now.newer(run) {
+		return &reversedError{now}
+	}
+	return err
+}
+
 // writeDirection stores a direction unless the store has a newer direction.
 func (r record) writeDirection(ctx context.Context, d Direction) error {
 	return r.changeOrders(ctx, func(o *Orders) {

@@ -3,6 +3,7 @@ package replication
 import (
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"fmt"
 	"slices"
 	"time"
@@ -126,31 +127,25 @@ func (r *Replicator) listSources(ctx context.Context, cfg Config, d Dataset) {
 	}
 }
 
-// listSource adds the youngest copies at a new source to its knowledge. They are not covered by the time of a complete run,
-// and must not come back if the application deletes them.
+// listSource adds the youngest copies at a new source to its ledger.
 func (d Dataset) listSource(ctx context.Context, source Location, now Direction) error {
 	at, err := source.Open()
 	if err != nil {
 		return err
 	}
-	record := d.record(source, at.Store)
-	known, _, err := record.readKnowledge(ctx)
-	if err != nil || !now.Since.After(known.Listed) {
-		return err
+	return d.record(source, at.Store).ledger().NoteNewSource(ctx, at.Prefix, d.Source.Name, now.Since)
+}
+
+// ledger returns the ledger in the store of a control record. Only nodes with the role replicate may sign it.
+func (r record) ledger() Ledger {
+	return Ledger{
+		Dataset: r.dataset.Name, Name: r.name, Store: r.file.Store,
+		Sign: func(message []byte) (string, []byte) { return r.config().Node, ed25519.Sign(r.cluster.Key, message) },
+		Verify: func(node string, message, signature []byte) bool {
+			signer, _ := r.signer(node)
+			return signer.Replicates && ed25519.Verify(signer.Key, message, signature)
+		},
 	}
-	more := newKnowledge()
-	more.advance(d.Source.Name, writes{Used: time.Unix(0, 0)}) // also if it was never copied completely
-	more.advance(source.Name, writes{Used: now.Since})
-	if err := record.addKnowledge(ctx, more); err != nil {
-		return err
-	}
-	known.merge(more)
-	since, _ := known.lacksSince(source.Name)
-	if err := more.noteCopies(ctx, at, source.Name, since); err != nil {
-		return err
-	}
-	more.Listed = now.Since
-	return record.addKnowledge(ctx, more)
 }
 
 // CheckSource returns an error if a dataset follows a service that is served at the site of another store.

@@ -226,7 +226,7 @@ func TestUnfinishedCopies(t *testing.T) {
 
 func TestLossJustAfterAMove(t *testing.T) {
 	copied := time.Now().Add(-time.Minute)
-	s := Status{Target: "r", Lease: "r", State: State{CompleteTo: copied, ObjectState: ObjectState{Collected: map[string]time.Time{"a": copied}}}}
+	s := Status{Target: "r", Lease: "r", State: State{CompleteTo: copied, Findings: Findings{Collected: map[string]time.Time{"a": copied}}}}
 	s.setDirection(Direction{Source: "b", Since: time.Now()})
 	if loss := s.Loss(time.Time{}, time.Now()); !s.CompleteTo.IsZero() || !loss.Since.Equal(copied.Truncate(time.Second)) {
 		t.Errorf("found %+v, expected the changes since the last run", loss)

@@ -44,10 +44,10 @@ func TestStateWithoutFuture(t *testing.T) {
 	state := func(due, begun, retry time.Time) State {
 		return State{
 			Started: due, Full: due, Troubled: begun, Remainder: &Remainder{Started: begun, Retry: retry}, LogState: LogState{Base: begun, LogKnown: begun},
-			ObjectState: ObjectState{KeepBefore: begun, History: TargetHistory{Since: begun, Checked: due}},
+			Findings: Findings{KeepBefore: begun, History: TargetHistory{Since: begun, Checked: due}},
 		}
 	}
-	ahead, near := now.AddDate(1, 0, 0), now.Add(clockTolerance)
+	ahead, near := now.AddDate(1, 0, 0), now.Add(store.ClockTolerance)
 	for _, tc := range [][2]State{
 		{state(ahead, ahead, ahead), state(past, now, time.Time{})},
 		{state(near, near, now.Add(longestVerifyRetry)), state(near, near, now.Add(longestVerifyRetry))},

@@ -149,6 +149,9 @@ type conditional struct {
 	lease    *sync.Mutex // held between the test and the write of a lease. With run_on, all orders are given on this node
 }
 
+// Unwrap returns the store itself, so that a pass can tell whether another node serves it.
+func (c conditional) Unwrap() store.Store { return c.Store }
+
 func (c conditional) Put(ctx context.Context, w store.Write) (store.Object, error) {
 	if !c.features.ConditionalWrites {
 		if strings.HasPrefix(w.Key, store.Folder) {
@@ -413,7 +416,7 @@ func (j *job) readSource(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return at.check(ctx)
+	return at.Check(ctx)
 }
 
 // wait returns the next run when it is due or ordered.

@@ -120,7 +120,7 @@ func (s Status) lastCompleteTo(all []Status, now time.Time) time.Time {
 	}
 	for _, o := range all {
 		same := o.Dataset == s.Dataset && o.Lease == s.Lease && o.Folders == s.Folders && o.Direction.Since.Equal(s.Direction.Since)
-		if same && !inFuture(o.CompleteTo, now) {
+		if same && !store.InFuture(o.CompleteTo, now) {
 			last = latest(last, o.CompleteTo)
 		}
 	}

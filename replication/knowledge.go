@@ -3,7 +3,6 @@ package replication
 import (
 	"cmp"
 	"context"
-	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"maps"
@@ -22,7 +21,7 @@ type knowledge struct {
 	Stores map[string]writes `json:"stores"` // by the store to which the application wrote
 	// Recent are single versions that Stores does not cover yet, by their IDs.
 	Recent map[string]version `json:"recent,omitempty"`
-	// Listed is Direction.Since of the last direction for which the store, as the new source, has added its copies to Recent.
+	// Listed is Options.Since of the last direction for which the store, as the new source, has added its copies to Recent.
 	Listed time.Time `json:"listed,omitzero"`
 }
 
@@ -85,7 +84,7 @@ func (k knowledge) noteCopies(ctx context.Context, at Place, name string, since 
 	pool, ctx := supervise.WithContext(ctx)
 	pool.SetLimit(workers)
 	young := 0
-	for o, err := range at.list(ctx, "") {
+	for o, err := range at.List(ctx, "") {
 		if err != nil && unlisted(err) == nil {
 			return cmp.Or(pool.Wait(), err)
 		}
@@ -142,34 +141,45 @@ func (k knowledge) withoutFuture() knowledge {
 	return k
 }
 
-// knowledgeFile returns the object with the knowledge of the store of a control record.
-func (r record) knowledgeFile() store.LeaseFile {
-	return store.LeaseFile{Store: r.file.Store, Key: store.Folder + "knowledge/" + r.dataset.Name}
+// Ledger is the signed object with the knowledge of one store about a dataset that follows a service.
+type Ledger struct {
+	Dataset string
+	Name    string // of the store
+	Store   store.Store
+	// Sign returns the name of this node, and its signature of a message.
+	Sign func(message []byte) (node string, signature []byte)
+	// Verify reports whether a node has signed a message, and may write to ledgers.
+	Verify func(node string, message, signature []byte) bool
 }
 
-func (r record) knowledgeMessage(text []byte) []byte {
-	return slices.Concat([]byte("pharos knowledge\x00"+r.dataset.Name+"\x00"+r.name+"\x00"), text)
+func (l Ledger) file() store.LeaseFile {
+	return store.LeaseFile{Store: l.Store, Key: store.Folder + "knowledge/" + l.Dataset}
 }
 
-// readKnowledge returns the knowledge of the store. It is empty if it is missing, damaged, or not signed by a node with the
-// role replicate.
-func (r record) readKnowledge(ctx context.Context) (knowledge, store.Object, error) {
+// message returns the bytes that are signed.
+func (l Ledger) message(text []byte) []byte {
+	return slices.Concat([]byte("pharos knowledge\x00"+l.Dataset+"\x00"+l.Name+"\x00"), text)
+}
+
+// readKnowledge returns the knowledge of the store. It is empty if it is missing, damaged, or if its
+// signature is not valid.
+func (l Ledger) readKnowledge(ctx context.Context) (knowledge, store.Object, error) {
 	k := newKnowledge()
-	l, o, err := r.knowledgeFile().Read(ctx)
+	signed, o, err := l.file().Read(ctx)
 	if err != nil && !errors.Is(err, store.ErrUntrusted) {
 		return k, o, err
 	}
 	var stored knowledge
-	if signer, _ := r.signer(l.Signer); signer.Replicates && ed25519.Verify(signer.Key, r.knowledgeMessage(l.State), l.Signature) && json.Unmarshal(l.State, &stored) == nil {
+	if l.Verify(signed.Signer, l.message(signed.State), signed.Signature) && json.Unmarshal(signed.State, &stored) == nil {
 		k.merge(stored.withoutFuture())
 	}
 	return k, o, nil
 }
 
 // addKnowledge adds to the knowledge of the store. Several jobs can do so at the same time.
-func (r record) addKnowledge(ctx context.Context, more knowledge) error {
+func (l Ledger) addKnowledge(ctx context.Context, more knowledge) error {
 	for {
-		k, former, err := r.readKnowledge(ctx)
+		k, former, err := l.readKnowledge(ctx)
 		if err != nil {
 			return err
 		}
@@ -178,9 +188,33 @@ func (r record) addKnowledge(ctx context.Context, more knowledge) error {
 		if err != nil {
 			return err
 		}
-		signed := store.LeaseRecord{State: text, Signer: r.config().Node, Signature: ed25519.Sign(r.cluster.Key, r.knowledgeMessage(text))}
-		if _, err = r.knowledgeFile().Write(ctx, signed, former); !errors.Is(err, store.ErrChanged) {
+		signed := store.LeaseRecord{State: text}
+		signed.Signer, signed.Signature = l.Sign(l.message(text))
+		if _, err = l.file().Write(ctx, signed, former); !errors.Is(err, store.ErrChanged) {
 			return err
 		}
 	}
+}
+
+// NoteNewSource adds the youngest copies in a folder of a store that became the source at a time. They are not covered
+// by the time of a complete run, and must not come back if the application deletes them. configured is the name of the
+// configured source.
+func (l Ledger) NoteNewSource(ctx context.Context, prefix, configured string, at time.Time) error {
+	known, _, err := l.readKnowledge(ctx)
+	if err != nil || !at.After(known.Listed) {
+		return err
+	}
+	more := newKnowledge()
+	more.advance(configured, writes{Used: time.Unix(0, 0)}) // also if it was never copied completely
+	more.advance(l.Name, writes{Used: at})
+	if err := l.addKnowledge(ctx, more); err != nil {
+		return err
+	}
+	known.merge(more)
+	since, _ := known.lacksSince(l.Name)
+	if err := more.noteCopies(ctx, Place{l.Store, prefix}, l.Name, since); err != nil {
+		return err
+	}
+	more.Listed = at
+	return l.addKnowledge(ctx, more)
 }

@@ -131,7 +131,7 @@ func TestFailures(t *testing.T) {
 				return part == 3 && want.failed == 2
 			}}
 			var failed *Failed
-			if err := pass(t, source, Place{sent, ""}, func(r *objectRun) { r.dataset.Deletes = false }); !errors.As(err, &failed) || failed.Count != want.failed {
+			if err := pass(t, source, Place{sent, ""}, func(r *Pass) { r.opts.Deletes = false }); !errors.As(err, &failed) || failed.Count != want.failed {
 				t.Errorf("%+v: got %v", want, err)
 			}
 			if diff := cmp.Diff(want.sent, sent.sorted()); diff != "" {

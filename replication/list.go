@@ -53,7 +53,7 @@ func (m objectMethod) list(ctx context.Context, r RestoreRequest, depth int, fou
 		return err
 	}
 	empty, folders := true, map[string]bool{}
-	for o, err := range copied.list(ctx, r.Prefix) {
+	for o, err := range copied.List(ctx, r.Prefix) {
 		if err != nil {
 			return err
 		}

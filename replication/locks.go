@@ -136,11 +136,11 @@ func (m pointMethod) extendAll(ctx context.Context, home target, s Status, now t
 			defer mu.Unlock()
 			switch {
 			case err != nil:
-				if failed.add(o.Key, err); failed.Count == mostFailures {
+				if failed.Add(o.Key, err); failed.Count == mostFailures {
 					return err
 				}
 			case has.Until.Before(now.Add(s.Lock.Period)):
-				failed.add(o.Key, errors.New("the store has accepted a longer lock, but does not report it"))
+				failed.Add(o.Key, errors.New("the store has accepted a longer lock, but does not report it"))
 			default:
 				if locks.Governance = locks.Governance || has.Governance; has.Until.Before(locks.Until) {
 					locks.Until = has.Until

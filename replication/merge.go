@@ -20,9 +20,9 @@ type Place struct {
 
 func (p Place) String() string { return strings.TrimSuffix(p.Store.String(), "/") + "/" + p.Prefix }
 
-// list returns the objects of the place in the order of its store. Their keys are relative to it. Empty objects whose keys end with "/" are
+// List returns the objects of the place in the order of its store. Their keys are relative to it. Empty objects whose keys end with "/" are
 // skipped: S3 tools create them to display empty folders.
-func (p Place) list(ctx context.Context, below string) iter.Seq2[store.Object, error] {
+func (p Place) List(ctx context.Context, below string) iter.Seq2[store.Object, error] {
 	return func(yield func(store.Object, error) bool) {
 		for o, err := range p.Store.List(ctx, p.Prefix+below, "") {
 			if err == nil {
@@ -42,14 +42,14 @@ func (p Place) list(ctx context.Context, below string) iter.Seq2[store.Object, e
 	}
 }
 
-// sorted is list in the byte order of the keys. A large listing of a bucket waits in files in spoolDir.
+// sorted is List in the byte order of the keys. A large listing of a bucket waits in files in spoolDir.
 func (p Place) sorted(ctx context.Context, below, spoolDir string) iter.Seq2[store.Object, error] {
 	if p.Store.IsBucket() {
-		return sortListing(p.list(ctx, below), spoolDir, sortedAtOnce)
+		return sortListing(p.List(ctx, below), spoolDir, sortedAtOnce)
 	}
 	return func(yield func(store.Object, error) bool) {
 		last := ""
-		for o, err := range p.list(ctx, below) {
+		for o, err := range p.List(ctx, below) {
 			if err == nil && last >= o.Key { // the merge would treat other objects as deleted
 				yield(o, fmt.Errorf("%s: lists %q after %q, expected the byte order of the keys", p, o.Key, last))
 				return
@@ -61,9 +61,9 @@ func (p Place) sorted(ctx context.Context, below, spoolDir string) iter.Seq2[sto
 	}
 }
 
-// check returns an error if the place can't be listed.
-func (p Place) check(ctx context.Context) error {
-	for _, err := range p.list(ctx, "") {
+// Check returns an error if the place can't be listed.
+func (p Place) Check(ctx context.Context) error {
+	for _, err := range p.List(ctx, "") {
 		if unlisted(err) == nil {
 			return err
 		}
@@ -142,4 +142,12 @@ func merge(source, target iter.Seq2[store.Object, error]) iter.Seq2[pair, error]
 			}
 		}
 	}
+}
+
+// remote reports whether another node serves the place.
+func (p Place) remote() bool {
+	if wrapper, is := p.Store.(interface{ Unwrap() store.Store }); is {
+		return store.Remote(wrapper.Unwrap())
+	}
+	return store.Remote(p.Store)
 }

@@ -81,7 +81,7 @@ func TestCopiesKeepTheirModes(t *testing.T) {
 		restored := filepath.Join(t.TempDir(), "new")
 		to, err := Dataset{}.openDestination(nil, restored)
 		if err == nil {
-			_, err = restoreObjects(t.Context(), target, to, "", false, &transfer.Progress{})
+			_, err = RestoreObjects(t.Context(), target, to, "", false, &transfer.Progress{})
 		}
 		if diff := cmp.Diff(want, modesIn(t, restored)); diff != "" || err != nil {
 			t.Errorf("restore from the %s: %v (-want +got):\n%s", name, err, diff)
@@ -126,7 +126,7 @@ func TestFullRunFollowsStricterModes(t *testing.T) {
 	err := errors.Join(
 		pass(t, source, target, nil),
 		os.Chmod(filepath.Join(from, "key"), 0o600), os.Chmod(filepath.Join(from, "folder"), 0o700),
-		pass(t, source, target, func(r *objectRun) { r.full = true }),
+		pass(t, source, target, func(r *Pass) { r.opts.Full = true }),
 	)
 	want := map[string]fs.FileMode{"key": 0o600, "folder/": 0o755, "folder/note": 0o600, "page": 0o644}
 	if diff := cmp.Diff(want, modesIn(t, to)); diff != "" || err != nil {

@@ -6,30 +6,11 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/store"
 )
 
 // objectMethod copies the objects of a store one by one.
 type objectMethod struct{ Dataset }
-
-// ObjectState is the part of a State that only datasets of objects have.
-type ObjectState struct {
-	Overwrites int      `json:"pending_overwrites,omitempty"` // of a blocked run
-	Deletes    int      `json:"pending_deletes,omitempty"`
-	Pending    []string `json:"pending,omitempty"` // some of them: "* KEY" is overwritten, "- KEY" deleted
-	// KeepBefore is the start of the first run after the direction was changed. Objects at the target that are older, and
-	// were never copied to the new source, are kept until an operator discards them. It is zero if there are none.
-	KeepBefore time.Time `json:"keep_before,omitzero"`
-	// Kept are objects from before the first run in this direction that the source lacks; nil if there are none.
-	Kept *Kept `json:"kept,omitempty"`
-	// Foreign are objects that another program created or changed at the target later; nil if there are none.
-	Foreign *Kept         `json:"foreign,omitempty"`
-	History TargetHistory `json:"history,omitzero"`
-	// Conflicts are the versions that lost against the serving site, as "* STORE/KEY"; nil if there are none.
-	Conflicts *Kept `json:"conflicts,omitempty"`
-	// Collected has a time for each store that the application uses, or may still use. Both stores of the last complete run
-	// have the files that were written there before. It is nil unless the dataset follows a service.
-	Collected map[string]time.Time `json:"collected,omitempty"`
-}
 
 // mostFailures is the number of failures in a row after which an owner that can't read the source leaves the lease to others.
 const mostFailures = 3
@@ -48,64 +29,107 @@ func (objectMethod) own(ctx context.Context, j *job, home target) bool {
 	})
 }
 
-func (m objectMethod) run(ctx context.Context, j *job, req request, p *transfer.Progress) result {
-	r := &objectRun{request: req, copier: newCopier(Place{}, Place{}, false, j.limiter, p), dataset: m.Dataset, spoolDir: j.cfg.Folder, clock: j.clock}
-	if r.full {
-		r.startFull()
+func (m objectMethod) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
+	o := m.options(j, r, p)
+	pass, err := j.openPass(ctx, r, &o)
+	if err != nil {
+		return result{err: err, update: func(*State) {}}
 	}
-	err := r.connect(ctx, j)
-	if err == nil {
-		j.report(func(s *State) {
-			if s.Features = r.features; r.comparing > 0 {
-				s.Until = p.Started.Add(r.comparing + s.Took)
-			}
-			r.protect(s, p.Started)
-		})
-		if r.collector != nil {
-			err = r.doWithCollector(ctx)
-		} else {
-			err = r.do(ctx)
+	j.report(func(s *State) {
+		if s.Features = o.Features; o.CompareTime > 0 {
+			s.Until = p.Started.Add(o.CompareTime + s.Took)
 		}
-	}
+		pass.Begin(&s.Findings, s.CompleteTo.IsZero(), !s.Troubled.IsZero())
+	})
+	done, err := pass.Run(ctx)
 	update := func(s *State) {
 		if r.full {
-			r.finishFull(s, err)
+			s.finishFull(r.remainder.Started, done, err)
 		}
-		r.finishKept(s, err, p.Started)
+		pass.Finish(&s.Findings, err)
 	}
-	return result{err: err, warning: r.warning(), completeTo: p.Started, objects: r.sources, copied: r.copied.Load(), unverified: r.unverified != nil, update: update}
+	return result{err: err, warning: done.Warning, completeTo: p.Started, objects: done.Objects, copied: done.Copied, unverified: done.Unverified != nil, update: update}
 }
 
-// connect opens the stores of a run. The store with the lease is open already.
-func (r *objectRun) connect(ctx context.Context, j *job) error {
+// mostCompared is the number of objects that a part of a full run compares at most. They wait for the workers in a file
+// that has enough room for them and for new objects, so that the listing does not wait. Only tests change it.
+var mostCompared = MostWaiting / 2
+
+// options returns the options of a run, except for those about its stores.
+func (m objectMethod) options(j *job, r request, p *transfer.Progress) Options {
+	o := Options{
+		Dataset: m.Name, Deletes: m.Deletes, MaxChange: m.MaxChange, Trash: m.Trash, Accept: r.accept, Discard: r.discard,
+		Since: r.direction.Since, Diverged: r.direction.Diverged, Full: r.full, Remainder: r.remainder,
+		SpoolDir: j.cfg.Folder, Clock: j.clock, Limiter: j.limiter, Progress: p,
+	}
+	// If incremental runs wait for a part of a full run, it compares for half of their interval. The second half is left
+	// for copying, or a change right after the listing would wait for two intervals.
+	if now := time.Now(); r.full && !r.paused && m.Incremental != nil {
+		o.CompareTime, o.CompareCount = m.Incremental.Next(now).Sub(now)/2, mostCompared
+	}
+	return o
+}
+
+// openPass opens the stores of a run, adds them to the options, and returns the pass. The store with the lease is open
+// already.
+func (j *job) openPass(ctx context.Context, r request, o *Options) (*Pass, error) {
 	from, to, err := j.ends(r.direction)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	home := j.dataset.record(j.target, r.home.Store)
 	known, err := j.knownDirection(ctx)
 	if err := cmp.Or(err, follow(ctx, r.direction, known, home)); err != nil {
-		return err
+		return nil, err
 	}
 	written, other := r.home, record{}
-	if r.written = to.Name; to.Name == j.target.Name {
-		r.from, err = from.Open()
-		other, r.record = j.dataset.record(from, r.from.Store), home
+	if to.Name == j.target.Name {
+		o.From, err = from.Open()
+		other = j.dataset.record(from, o.From.Store)
 	} else if written, err = j.open(ctx, to); err == nil {
-		r.from, other = r.home.Place, j.dataset.record(to, written.Store)
-		r.record = other
+		o.From, other = r.home.Place, j.dataset.record(to, written.Store)
 	}
 	if err == nil {
 		err = agree(ctx, r.direction, home, other)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	r.to, r.plain = written.Place, written.features.PlainETags
-	if r.features, err = written.currentFeatures(ctx); err != nil || j.dataset.Service == "" {
-		return err
+	if o.Features, err = written.currentFeatures(ctx); err != nil {
+		return nil, err
 	}
-	return r.startCollector(ctx, j, from)
+	atTarget := j.dataset.record(to, written.Store)
+	o.To, o.Target = written.Place, to.Name
+	o.Confirm = func(ctx context.Context) error { return atTarget.confirm(ctx, r.direction) }
+	pass := NewPass(*o)
+	if j.dataset.Service == "" {
+		return pass, nil
+	}
+	writable := func(needed bool) (Place, store.Features) {
+		if from.Name == j.target.Name {
+			return r.home.Place, r.home.features
+		}
+		if needed {
+			if tested, err := j.open(ctx, from); err == nil { // a source that is full must still be copied
+				return tested.Place, tested.features
+			}
+		}
+		return o.From, store.Features{}
+	}
+	return pass, pass.Collect(ctx, j.dataset.record(from, o.From.Store).ledger(), atTarget.ledger(), from.Dir != "", writable)
+}
+
+// finishFull sets the result of a full run, or of a part of it. If it was blocked or failed as a whole, it is repeated.
+func (s *State) finishFull(started time.Time, done Result, err error) {
+	if s.Condition == Blocked || err != nil && s.Failed == nil {
+		return
+	}
+	if s.Remainder = done.Remainder; done.Remainder == nil {
+		s.Full = started
+	}
+	if done.Remainder == nil || done.Unverified != nil {
+		s.Unverified = done.Unverified
+	}
 }
 
 func (objectMethod) restorable(context.Context, string, func(error)) (Restorable, error) {

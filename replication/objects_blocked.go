@@ -11,7 +11,7 @@ import (
 )
 
 // pending describes the changes that were noted.
-func (r *objectRun) pending() *BlockedError {
+func (r *Pass) pending() *BlockedError {
 	b := &BlockedError{Overwrites: r.changes.overwrites, Deletes: r.changes.deletes, Sample: r.changes.sample}
 	sortChanges(b.Sample)
 	return b
@@ -24,7 +24,7 @@ func sortChanges(lines []string) {
 
 // duringRestore returns a reason not to apply the changes if a restore to the source has not finished. Otherwise the
 // run would delete objects from the copy that are not restored yet.
-func (r *objectRun) duringRestore(ctx context.Context) (*BlockedError, error) {
+func (r *Pass) duringRestore(ctx context.Context) (*BlockedError, error) {
 	b := r.pending()
 	if b.Overwrites+b.Deletes == 0 {
 		return nil, nil
@@ -46,26 +46,26 @@ func (r *objectRun) duringRestore(ctx context.Context) (*BlockedError, error) {
 }
 
 // tooMany reports whether some changes among all objects exceed max_change.
-func (r *objectRun) tooMany(some, all int64) bool {
-	return all >= countedFrom && float64(some) > r.dataset.MaxChange*float64(all)
+func (r *Pass) tooMany(some, all int64) bool {
+	return all >= countedFrom && float64(some) > r.opts.MaxChange*float64(all)
 }
 
 // blockReason returns the reason not to apply the changes, or nil.
-func (r *objectRun) blockReason() *BlockedError {
+func (r *Pass) blockReason() *BlockedError {
 	b := r.pending()
 	count, found := int64(b.Overwrites+b.Deletes)-r.discarded.Load(), r.found()
-	if r.remainder.Accepted {
+	if r.opts.Remainder.Accepted {
 		count, found.Differing = count-r.differing.Load(), 0
 	}
 	switch {
-	case r.accept:
+	case r.opts.Accept:
 		return nil
 	case r.sources == 0 && r.targets > 0:
 		b.Reason = "source is empty, nothing deleted"
 	case r.tooMany(count, int64(r.targets)):
-		b.Reason = fmt.Sprintf("%d of %d objects would be overwritten or deleted, more than max_change %.0f%%", count, r.targets, 100*r.dataset.MaxChange)
+		b.Reason = fmt.Sprintf("%d of %d objects would be overwritten or deleted, more than max_change %.0f%%", count, r.targets, 100*r.opts.MaxChange)
 	case r.tooMany(found.Differing, found.Compared): // a part of a full run finds only some of the damage
-		b.Reason = fmt.Sprintf("the contents of %d of %d compared objects differ, more than max_change %.0f%%", found.Differing, found.Compared, 100*r.dataset.MaxChange)
+		b.Reason = fmt.Sprintf("the contents of %d of %d compared objects differ, more than max_change %.0f%%", found.Differing, found.Compared, 100*r.opts.MaxChange)
 	default:
 		return nil
 	}

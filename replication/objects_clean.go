@@ -18,16 +18,16 @@ const trashTime = "20060102T150405Z"
 func trashPrefix(dataset string) string { return store.Folder + "trash/" + dataset + "/" }
 
 // trashFolder returns the folder for the objects that are overwritten or deleted now.
-func (r *objectRun) trashFolder() string {
-	date, _ := r.clock.Now()
-	return trashPrefix(r.dataset.Name) + date.UTC().Format(trashTime) + "/"
+func (r *Pass) trashFolder() string {
+	date, _ := r.opts.Clock.Now()
+	return trashPrefix(r.opts.Dataset) + date.UTC().Format(trashTime) + "/"
 }
 
 // clean removes data at the target that is no longer needed, and returns the error of the run or its own. A run that
 // failed for single objects, or because the target is full, must not keep the rest from being removed. This is safe: the
 // trash never has the only current version of an object, because the target keeps the former version until the new
 // version is complete.
-func (r *objectRun) clean(ctx context.Context, err error) error {
+func (r *Pass) clean(ctx context.Context, err error) error {
 	var cleaned error
 	switch {
 	case err == nil, errors.As(err, new(*Failed)):
@@ -43,7 +43,7 @@ func (r *objectRun) clean(ctx context.Context, err error) error {
 
 // abortUploads removes interrupted uploads, except for the newest of each object, which the next run continues.
 // It removes none while another program writes to the target: they can't be distinguished from the uploads of that program.
-func (r *objectRun) abortUploads(ctx context.Context) error {
+func (r *Pass) abortUploads(ctx context.Context) error {
 	if r.foreign != nil || r.collector.targetInUse() {
 		return nil
 	}
@@ -52,7 +52,7 @@ func (r *objectRun) abortUploads(ctx context.Context) error {
 		return r.unfinished[u.Key].ID == u.ID
 	})
 	if err == nil && len(uploads) > 0 {
-		err = r.confirm(ctx) // else they belong to the users of the new source
+		err = r.opts.Confirm(ctx) // else they belong to the users of the new source
 	}
 	if err != nil {
 		return err
@@ -67,8 +67,8 @@ func (r *objectRun) abortUploads(ctx context.Context) error {
 
 // expireTrash deletes several objects at the same time, because the run is not complete before. It deletes nothing
 // while the clock is not trusted.
-func (r *objectRun) expireTrash(ctx context.Context) error {
-	prefix := trashPrefix(r.dataset.Name)
+func (r *Pass) expireTrash(ctx context.Context) error {
+	prefix := trashPrefix(r.opts.Dataset)
 	pool, ctx := supervise.WithContext(ctx)
 	pool.SetLimit(workers)
 	var listing error
@@ -81,8 +81,8 @@ func (r *objectRun) expireTrash(ctx context.Context) error {
 			break
 		}
 		run, _, _ := strings.Cut(strings.TrimPrefix(o.Key, prefix), "/")
-		now, trusted := r.clock.Now()
-		if at, err := time.Parse(trashTime, run); err != nil || !trusted || now.Sub(at) < r.dataset.Trash {
+		now, trusted := r.opts.Clock.Now()
+		if at, err := time.Parse(trashTime, run); err != nil || !trusted || now.Sub(at) < r.opts.Trash {
 			break // all others are newer
 		}
 		pool.Go(func() error { return r.to.Store.Delete(ctx, o.Key, o.ETag) })

@@ -17,11 +17,11 @@ import (
 // follow a service have it. See ADR 37.
 type collector struct {
 	source, target side
-	back           *objectRun // from the target to the source
-	start          time.Time  // of the run
-	first          bool       // no run in this direction was complete
-	resumed        bool       // first, or the last run was not complete
-	folder         bool       // the source is a directory
+	back           *Pass     // from the target to the source
+	start          time.Time // of the run
+	first          bool      // no run in this direction was complete
+	resumed        bool      // first, or the last run was not complete
+	folder         bool      // the source is a directory
 
 	doubtful *spool       // objects that only the target has, and that the source seems to have had
 	created  atomic.Int64 // objects that the source lacked
@@ -33,11 +33,11 @@ type collector struct {
 
 // side is a store of a run, with its knowledge from before the listings.
 type side struct {
-	record
+	Ledger
 	knowledge
 }
 
-func (s side) had(v version) bool { return s.has(s.name, v) }
+func (s side) had(v version) bool { return s.has(s.Name, v) }
 
 // relation compares the target of a pair with its source.
 type relation int
@@ -53,10 +53,14 @@ const (
 // durable is the time after which a host has written a file to its disk, also without fsync.
 const durable = time.Minute
 
-// startCollector reads the knowledge of both stores. from is the source.
-func (r *objectRun) startCollector(ctx context.Context, j *job, from Location) error {
-	c := &collector{source: side{record: j.dataset.record(from, r.from.Store)}, target: side{record: r.record}, start: r.progress.Started, collected: newKnowledge()}
-	c.folder, c.deleted = from.Dir != "", map[string]bool{}
+// Collect makes the pass also bring the writes at former sources from the target to the source. It
+// reads the ledgers of both stores. folder reports that the source is a directory.
+//
+// writable returns the source as a place for writes, with its features. needed is false if the
+// pass expects no such writes, so that the source needs no test.
+func (r *Pass) Collect(ctx context.Context, source, target Ledger, folder bool, writable func(needed bool) (Place, store.Features)) error {
+	c := &collector{source: side{Ledger: source}, target: side{Ledger: target}, start: r.progress.Started, collected: newKnowledge()}
+	c.folder, c.deleted = folder, map[string]bool{}
 	var errs [2]error
 	c.source.knowledge, _, errs[0] = c.source.readKnowledge(ctx)
 	c.target.knowledge, _, errs[1] = c.target.readKnowledge(ctx)
@@ -66,23 +70,18 @@ func (r *objectRun) startCollector(ctx context.Context, j *job, from Location) e
 	if err := c.recordUse(ctx); err != nil {
 		return err
 	}
-	written := target{Place: r.from}
-	if from.Name == j.target.Name {
-		written = r.home
-	} else if _, collects := c.formerSources(); collects {
-		if tested, err := j.open(ctx, from); err == nil { // a source that is full must still be copied
-			written = tested
-		}
+	_, collects := c.formerSources()
+	written, features := writable(collects)
+	c.source.Store = written.Store
+	c.back = &Pass{
+		copier: newCopier(r.to, written, features.PlainETags, r.limiter, r.progress), failed: map[string]attempt{},
+		opts: Options{Dataset: r.opts.Dataset, Trash: r.opts.Trash, Clock: r.opts.Clock},
 	}
-	c.source.file.Store = written.Store
-	c.back = &objectRun{
-		copier: newCopier(r.to, written.Place, written.features.PlainETags, r.limiter, r.progress), dataset: r.dataset, clock: r.clock, failed: map[string]attempt{},
-	}
-	c.back.reversed, c.back.versions, r.versions, r.collector = true, c.target.name, c.source.name, c
+	c.back.reversed, c.back.versions, r.versions, r.collector = true, c.target.Name, c.source.Name, c
 	c.back.arrival = func(key string, o store.Object) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.collected.noteObject(versionOf(c.target.name, key, o), o.Size)
+		c.collected.noteObject(versionOf(c.target.Name, key, o), o.Size)
 	}
 	return nil
 }
@@ -91,16 +90,16 @@ func (r *objectRun) startCollector(ctx context.Context, j *job, from Location) e
 // would be deleted after a failover if no run was complete.
 func (c *collector) recordUse(ctx context.Context) error {
 	used := newKnowledge()
-	used.advance(c.source.name, writes{Used: c.start})
+	used.advance(c.source.Name, writes{Used: c.start})
 	var err error
-	if c.source.Stores[c.source.name].Used.IsZero() {
+	if c.source.Stores[c.source.Name].Used.IsZero() {
 		err = c.source.addKnowledge(ctx, used)
 	}
 	for name, w := range c.target.Stores {
 		c.source.advance(name, writes{Used: w.Used})
 	}
 	for name, w := range c.source.Stores {
-		if c.source.inUse(name) && name != c.target.name {
+		if c.source.inUse(name) && name != c.target.Name {
 			used.advance(name, writes{Used: w.Used})
 		}
 	}
@@ -113,11 +112,11 @@ func (c *collector) recordUse(ctx context.Context) error {
 }
 
 func (c *collector) formerSources() (since time.Time, found bool) {
-	return c.source.lacksSince(c.source.name)
+	return c.source.lacksSince(c.source.Name)
 }
 
 // targetInUse reports whether clients may still write to the target. c may be nil.
-func (c *collector) targetInUse() bool { return c != nil && c.source.inUse(c.target.name) }
+func (c *collector) targetInUse() bool { return c != nil && c.source.inUse(c.target.Name) }
 
 // mayBeAhead reports whether the target of a pair may be a copy that the former source made after its last copy to the
 // source. c may be nil.
@@ -130,7 +129,7 @@ func (c *collector) mayBeAhead(p pair) bool {
 }
 
 // relate compares the versions of a pair.
-func (r *objectRun) relate(ctx context.Context, p pair) (relation, error) {
+func (r *Pass) relate(ctx context.Context, p pair) (relation, error) {
 	c := r.collector
 	if c == nil || p.source.ETag == p.target.ETag && p.source.Size == p.target.Size {
 		return unrelated, nil
@@ -139,10 +138,10 @@ func (r *objectRun) relate(ctx context.Context, p pair) (relation, error) {
 		return r.relateMissing(ctx, p)
 	}
 	var ours version
-	theirs, copied, err := r.to.version(ctx, c.target.name, p.target)
+	theirs, copied, err := r.to.version(ctx, c.target.Name, p.target)
 	if err == nil && !p.extra() {
-		if ours, _, err = r.from.version(ctx, c.source.name, p.source); outOfDate(err) {
-			ours, err = version{store: c.source.name, written: time.Now(), visible: time.Now()}, nil
+		if ours, _, err = r.from.version(ctx, c.source.Name, p.source); outOfDate(err) {
+			ours, err = version{store: c.source.Name, written: time.Now(), visible: time.Now()}, nil
 		}
 	}
 	if err != nil {
@@ -181,18 +180,18 @@ func (c *collector) relate(p pair, ours, theirs version, copied bool) relation {
 
 // relateMissing returns newer if an object was deleted at a former source. An object that the store may have lost with its
 // power, or with its whole disk, is not deleted. Nor is an original in a directory: it looks old if its folder was renamed.
-func (r *objectRun) relateMissing(ctx context.Context, p pair) (relation, error) {
+func (r *Pass) relateMissing(ctx context.Context, p pair) (relation, error) {
 	c := r.collector
-	sameDisk := !c.target.Stores[c.target.name].Used.IsZero()
-	if !r.dataset.Deletes || !c.targetInUse() || !sameDisk || !p.source.Modified.Before(r.direction.Since) {
+	sameDisk := !c.target.Stores[c.target.Name].Used.IsZero()
+	if !r.opts.Deletes || !c.targetInUse() || !sameDisk || !p.source.Modified.Before(r.opts.Since) {
 		return unrelated, nil
 	}
-	ours, copied, err := r.from.version(ctx, c.source.name, p.source)
+	ours, copied, err := r.from.version(ctx, c.source.Name, p.source)
 	if err != nil || ours.store == "" || c.folder && !copied {
 		return unrelated, err
 	}
-	onDisk := ours.written.Add(durable).Before(c.source.Stores[c.target.name].Before)
-	if !onDisk || !ours.written.Before(r.direction.Since) || !c.target.had(ours) {
+	onDisk := ours.written.Add(durable).Before(c.source.Stores[c.target.Name].Before)
+	if !onDisk || !ours.written.Before(r.opts.Since) || !c.target.had(ours) {
 		return unrelated, nil
 	}
 	c.mu.Lock()
@@ -205,7 +204,7 @@ func (r *objectRun) relateMissing(ctx context.Context, p pair) (relation, error)
 func baseName(o store.Object) string { return fmt.Sprint(o.Size, " ", path.Base(o.Key)) }
 
 // settle deletes an object that the source has had, unless it may be a deleted object in a renamed folder.
-func (r *objectRun) settle(ctx context.Context, p pair) error {
+func (r *Pass) settle(ctx context.Context, p pair) error {
 	if r.collector.deleted[baseName(p.target)] {
 		return r.takeBack(ctx, p)
 	}
@@ -213,7 +212,7 @@ func (r *objectRun) settle(ctx context.Context, p pair) error {
 }
 
 // takeBack copies an object that only the target has to the source, or notes another change for collect.
-func (r *objectRun) takeBack(ctx context.Context, p pair) error {
+func (r *Pass) takeBack(ctx context.Context, p pair) error {
 	c, p := r.collector, p.reversed()
 	if !p.missing() {
 		return c.back.changes.add(p)
@@ -225,7 +224,7 @@ func (r *objectRun) takeBack(ctx context.Context, p pair) error {
 
 // collect overwrites and deletes the objects of the source that were changed at the target. If these are more than
 // max_change, the target is damaged: the source wins, and the versions of the target are kept as conflicts.
-func (r *objectRun) collect(ctx context.Context) error {
+func (r *Pass) collect(ctx context.Context) error {
 	c := r.collector
 	if err := r.each(ctx, c.doubtful.list, r.settle); err != nil {
 		return err
@@ -243,7 +242,7 @@ func (r *objectRun) collect(ctx context.Context) error {
 			return err
 		}
 	default:
-		if err := r.confirm(ctx); err != nil {
+		if err := r.opts.Confirm(ctx); err != nil {
 			return err
 		}
 		if err := back.apply(ctx); err != nil {
@@ -265,7 +264,7 @@ func (c *collector) recordCollected(ctx context.Context) error {
 }
 
 // overrule restores an object of the source at the target. p is reversed.
-func (r *objectRun) overrule(ctx context.Context, p pair) error {
+func (r *Pass) overrule(ctx context.Context, p pair) error {
 	if p = p.reversed(); p.missing() {
 		return r.try(ctx, p, r.copying(p))
 	}
@@ -275,19 +274,19 @@ func (r *objectRun) overrule(ctx context.Context, p pair) error {
 }
 
 // doWithCollector is do for a dataset that follows a service.
-func (r *objectRun) doWithCollector(ctx context.Context) error {
-	pending, err := newSpool(r.spoolDir)
+func (r *Pass) doWithCollector(ctx context.Context) error {
+	pending, err := newSpool(r.opts.SpoolDir)
 	if err != nil {
 		return err
 	}
 	defer pending.close()
 	c := r.collector
-	if c.doubtful, err = newSpool(r.spoolDir); err != nil {
+	if c.doubtful, err = newSpool(r.opts.SpoolDir); err != nil {
 		return err
 	}
 	defer c.doubtful.close()
 	c.back.changes = &changes{spool: pending}
-	if r.discard {
+	if r.opts.Discard {
 		err = r.discardConflicts(ctx)
 	}
 	if err == nil {
@@ -304,9 +303,9 @@ func (r *objectRun) doWithCollector(ctx context.Context) error {
 }
 
 // finishCollector gives both stores the knowledge of the other, after a complete run.
-func (r *objectRun) finishCollector(ctx context.Context) error {
+func (r *Pass) finishCollector(ctx context.Context) error {
 	c := r.collector
-	_, trusted := r.clock.Now()
+	_, trusted := r.opts.Clock.Now()
 	if err := c.back.failure(); err != nil || !trusted {
 		return err
 	}
@@ -317,11 +316,11 @@ func (r *objectRun) finishCollector(ctx context.Context) error {
 	both.merge(c.target.knowledge)
 	both.merge(c.collected)
 	both.Listed = time.Time{} // each store has its own
-	both.advance(c.source.name, writes{Before: listed, Used: c.start})
+	both.advance(c.source.Name, writes{Before: listed, Used: c.start})
 	if c.targetInUse() {
-		both.advance(c.target.name, writes{Before: listed})
+		both.advance(c.target.Name, writes{Before: listed})
 		if c.resumed || c.back.copied.Load() > 0 {
-			both.advance(c.target.name, writes{Used: c.start})
+			both.advance(c.target.Name, writes{Used: c.start})
 		}
 	}
 	err := c.target.addKnowledge(ctx, both)
@@ -334,7 +333,7 @@ func (r *objectRun) finishCollector(ctx context.Context) error {
 	return cmp.Or(err, c.back.expireTrash(ctx))
 }
 
-// known returns State.Collected after a complete run.
+// known returns Findings.Collected after a complete run.
 func (c *collector) known() map[string]time.Time {
 	times := map[string]time.Time{}
 	for name := range c.source.Stores {
@@ -342,6 +341,6 @@ func (c *collector) known() map[string]time.Time {
 			times[name] = c.target.Stores[name].Before
 		}
 	}
-	times[c.source.name] = c.target.Stores[c.source.name].Before
+	times[c.source.Name] = c.target.Stores[c.source.Name].Before
 	return times
 }

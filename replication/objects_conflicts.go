@@ -11,20 +11,20 @@ import (
 func conflictPrefix(dataset string) string { return store.Folder + "conflicts/" + dataset + "/" }
 
 // formerKey returns the key that the target of a pair gets before it is overwritten or deleted.
-func (r *objectRun) formerKey(p pair) string {
+func (r *Pass) formerKey(p pair) string {
 	if p.conflict {
-		return conflictPrefix(r.dataset.Name) + strings.TrimPrefix(r.trash, trashPrefix(r.dataset.Name)) + p.key
+		return conflictPrefix(r.opts.Dataset) + strings.TrimPrefix(r.trash, trashPrefix(r.opts.Dataset)) + p.key
 	}
 	return r.trash + p.key
 }
 
 // eachConflict calls use for the conflicts in both stores. A store keeps its conflicts when it becomes the source.
-func (r *objectRun) eachConflict(ctx context.Context, use func(at record, o store.Object) error) error {
-	if r.direction.Since.IsZero() {
+func (r *Pass) eachConflict(ctx context.Context, use func(at Ledger, o store.Object) error) error {
+	if r.opts.Since.IsZero() {
 		return nil
 	}
-	for _, at := range []record{r.collector.source.record, r.collector.target.record} {
-		for o, err := range at.file.Store.List(ctx, conflictPrefix(r.dataset.Name), "") {
+	for _, at := range []Ledger{r.collector.source.Ledger, r.collector.target.Ledger} {
+		for o, err := range at.Store.List(ctx, conflictPrefix(r.opts.Dataset), "") {
 			if err == nil {
 				err = use(at, o)
 			}
@@ -36,12 +36,12 @@ func (r *objectRun) eachConflict(ctx context.Context, use func(at record, o stor
 	return nil
 }
 
-// listConflicts returns State.Conflicts.
-func (r *objectRun) listConflicts(ctx context.Context) (*Kept, error) {
+// listConflicts returns Findings.Conflicts.
+func (r *Pass) listConflicts(ctx context.Context) (*Kept, error) {
 	var found Kept
-	err := r.eachConflict(ctx, func(at record, o store.Object) error {
+	err := r.eachConflict(ctx, func(at Ledger, o store.Object) error {
 		if found.Count++; len(found.First) < sampled {
-			found.First = append(found.First, "* "+at.name+"/"+o.Key)
+			found.First = append(found.First, "* "+at.Name+"/"+o.Key)
 		}
 		return nil
 	})
@@ -52,12 +52,12 @@ func (r *objectRun) listConflicts(ctx context.Context) (*Kept, error) {
 }
 
 // discardConflicts moves the conflicts to the trash.
-func (r *objectRun) discardConflicts(ctx context.Context) error {
+func (r *Pass) discardConflicts(ctx context.Context) error {
 	trash := r.trashFolder()
-	return r.eachConflict(ctx, func(at record, o store.Object) error {
-		err := at.file.Store.Copy(ctx, o, trash+strings.TrimPrefix(o.Key, store.Folder))
+	return r.eachConflict(ctx, func(at Ledger, o store.Object) error {
+		err := at.Store.Copy(ctx, o, trash+strings.TrimPrefix(o.Key, store.Folder))
 		if err == nil {
-			err = at.file.Store.Delete(ctx, o.Key, o.ETag)
+			err = at.Store.Delete(ctx, o.Key, o.ETag)
 		}
 		if outOfDate(err) { // the job of another target was faster
 			return nil

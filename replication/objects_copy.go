@@ -10,7 +10,7 @@ import (
 
 // copying returns the function that copies the source of a pair over its target. If a file changes meanwhile, it is
 // copied again at once.
-func (r *objectRun) copying(p pair) func(ctx context.Context) error {
+func (r *Pass) copying(p pair) func(ctx context.Context) error {
 	condition := store.Absent
 	if !p.missing() {
 		condition = p.target.ETag
@@ -29,7 +29,7 @@ func (r *objectRun) copying(p pair) func(ctx context.Context) error {
 
 // onlyTouched reports whether a source that looks changed still has the content of its target, as
 // after chown or touch. A pair that can't be read counts as changed.
-func (r *objectRun) onlyTouched(ctx context.Context, p pair) bool {
+func (r *Pass) onlyTouched(ctx context.Context, p pair) bool {
 	if p.source.Size != p.target.Size || r.sumsDiffer(ctx, p) {
 		return false
 	}
@@ -39,7 +39,7 @@ func (r *objectRun) onlyTouched(ctx context.Context, p pair) bool {
 
 // sumsDiffer reports whether the ETags of a pair prove that its contents differ. That saves two
 // requests for each changed object.
-func (r *objectRun) sumsDiffer(ctx context.Context, p pair) bool {
+func (r *Pass) sumsDiffer(ctx context.Context, p pair) bool {
 	if !r.plain || p.source.MD5() == nil || p.target.MD5() == nil || p.source.ETag == p.target.ETag {
 		return false
 	}
@@ -54,7 +54,7 @@ func (r *objectRun) sumsDiffer(ctx context.Context, p pair) bool {
 
 // refreshing returns the function that copies a source over a target with the same content, so that
 // later listings show no difference. It leaves a new content to the next run, which uses the trash.
-func (r *objectRun) refreshing(p pair) func(ctx context.Context) error {
+func (r *Pass) refreshing(p pair) func(ctx context.Context) error {
 	return func(ctx context.Context) error {
 		now, err := r.from.Store.Stat(ctx, r.from.Prefix+p.key)
 		if err != nil || now.ETag != p.source.ETag {

@@ -93,8 +93,8 @@ func TestMetadata(t *testing.T) {
 			if _, err := source.Store.Put(t.Context(), w); err != nil {
 				t.Fatal(err)
 			}
-			var r *objectRun
-			err := pass(t, source, target, func(next *objectRun) { r, next.full = next, true })
+			var r *Pass
+			err := pass(t, source, target, func(next *Pass) { r, next.opts.Full = next, true })
 			if got := stat(t, target, "a").Header["X-Amz-Meta-Owner"]; err != nil || got != c.owner || r.copied.Load() != c.copies {
 				t.Errorf("run %d: owner %s after %d copies, %v", i, got, r.copied.Load(), err)
 			}
@@ -121,7 +121,7 @@ func TestFilesBecomeFolders(t *testing.T) {
 		}
 		replace("a", "a/x=in a folder")
 		replace("b", "b=file")
-		if err := pass(t, source, target, func(r *objectRun) { r.accept = true }); err != nil {
+		if err := pass(t, source, target, func(r *Pass) { r.opts.Accept = true }); err != nil {
 			t.Errorf("between runs: %v", err)
 		}
 	})

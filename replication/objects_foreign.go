@@ -35,26 +35,26 @@ type TargetHistory struct {
 	Checked time.Time `json:"checked,omitzero"`
 }
 
-// newHistory returns the history of a store before its first run as a target.
-func newHistory(name string, d Direction, start time.Time) TargetHistory {
+// newHistory returns the history of the target before its first pass.
+func (o Options) newHistory(start time.Time) TargetHistory {
 	switch {
-	case !d.Diverged.IsZero():
-		return TargetHistory{Store: name, Since: d.Diverged}
-	case !d.Since.IsZero():
-		return TargetHistory{Store: name, Since: d.Since}
+	case !o.Diverged.IsZero():
+		return TargetHistory{Store: o.Target, Since: o.Diverged}
+	case !o.Since.IsZero():
+		return TargetHistory{Store: o.Target, Since: o.Since}
 	}
-	return TargetHistory{Store: name, Since: start.Add(-clockError)}
+	return TargetHistory{Store: o.Target, Since: start.Add(-clockError)}
 }
 
 // recent reports whether another program may have written a target since the last complete run, although the listings
 // show no difference: they compare a file with its copy only by size and time.
-func (r *objectRun) recent(p pair) bool {
+func (r *Pass) recent(p pair) bool {
 	checked := r.history.Checked
 	return !p.source.Hashed() && (!checked.IsZero() && !p.target.Modified.Before(checked) || r.collector.mayBeAhead(p))
 }
 
 // classify returns the relation of a pair, and whether its target is foreign.
-func (r *objectRun) classify(ctx context.Context, p pair) (rel relation, foreign bool, err error) {
+func (r *Pass) classify(ctx context.Context, p pair) (rel relation, foreign bool, err error) {
 	if rel, err = r.relate(ctx, p); err == nil && rel == unrelated {
 		foreign, err = r.isForeign(ctx, p)
 	}
@@ -62,7 +62,7 @@ func (r *objectRun) classify(ctx context.Context, p pair) (rel relation, foreign
 }
 
 // isForeign reports whether the target of a pair has content that another program wrote, and that the source never had.
-func (r *objectRun) isForeign(ctx context.Context, p pair) (bool, error) {
+func (r *Pass) isForeign(ctx context.Context, p pair) (bool, error) {
 	old := p.target.Modified.Before(r.history.Since)
 	superseded := !p.extra() && !p.target.Modified.After(p.source.Modified)
 	countsAsCopy := old && (r.history.Adopted || superseded)
@@ -85,7 +85,7 @@ func (r *objectRun) isForeign(ctx context.Context, p pair) (bool, error) {
 }
 
 // conflict returns an error if objects of the source are not at the target, because another program changed them there.
-func (r *objectRun) conflict() error {
+func (r *Pass) conflict() error {
 	if r.conflicts == 0 {
 		return nil
 	}

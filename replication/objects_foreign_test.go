@@ -22,7 +22,7 @@ func putCopy(t *testing.T, target store.Store, key, text string) {
 	t.Helper()
 	source := openDir(t, t.TempDir())
 	storetest.Put(t, source, key, text)
-	if err := pass(t, Place{source, ""}, Place{target, ""}, func(r *objectRun) { r.dataset.Deletes = false }); err != nil {
+	if err := pass(t, Place{source, ""}, Place{target, ""}, func(r *Pass) { r.opts.Deletes = false }); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -58,8 +58,8 @@ func TestWritesToTarget(t *testing.T) {
 
 		want := map[string]string{"changed": "app", "created": "app", "edited": "app", "renamed": "one", "updated": "two"}
 		for _, full := range []bool{false, true} {
-			var r *objectRun
-			err := pass(t, source, target, func(next *objectRun) { r, next.full, next.accept = next, full, true })
+			var r *Pass
+			err := pass(t, source, target, func(next *Pass) { r, next.opts.Full, next.opts.Accept = next, full, true })
 			if _, blocked := errors.AsType[*BlockedError](err); !blocked {
 				t.Errorf("full %v: found %v, want a blocked run", full, err)
 			}
@@ -73,7 +73,7 @@ func TestWritesToTarget(t *testing.T) {
 		if _, err := target.Store.Parts(t.Context(), upload); err != nil {
 			t.Errorf("the upload of the application was aborted: %v", err)
 		}
-		if err := pass(t, source, target, func(r *objectRun) { r.discard = true }); err != nil {
+		if err := pass(t, source, target, func(r *Pass) { r.opts.Discard = true }); err != nil {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(contents(t, source), contents(t, target)); diff != "" {
@@ -105,16 +105,16 @@ func TestWriteOfSameSize(t *testing.T) {
 	}
 	f.remove(t, "here", "gone")
 	bucket.requests.Store(0)
-	err := pass(t, source, target, func(r *objectRun) {
-		r.dataset.Deletes, r.history.Adopted, r.history.Checked = false, true, time.Now().Add(time.Minute)
+	err := pass(t, source, target, func(r *Pass) {
+		r.opts.Deletes, r.history.Adopted, r.history.Checked = false, true, time.Now().Add(time.Minute)
 	})
 	if n := bucket.requests.Load(); err != nil || n > 0 {
 		t.Errorf("found %v and %d requests for unchanged objects, want none", err, n)
 	}
 	storetest.Put(t, bucket, "a", "app")
-	for name, change := range map[string]func(*objectRun){
-		"incremental": func(r *objectRun) { r.history.Checked = time.Now().Add(-time.Minute) },
-		"full":        func(r *objectRun) { r.full = true },
+	for name, change := range map[string]func(*Pass){
+		"incremental": func(r *Pass) { r.history.Checked = time.Now().Add(-time.Minute) },
+		"full":        func(r *Pass) { r.opts.Full = true },
 	} {
 		err := pass(t, source, target, change)
 		if _, blocked := errors.AsType[*BlockedError](err); !blocked || storetest.Content(t, bucket, "a") != "app" {

@@ -17,21 +17,23 @@ type Kept struct {
 	First []string `json:"first"` // "- KEY" is missing at the source, "* KEY" differs there
 }
 
-// protect sets the objects that a run must keep at the target. After the direction was changed, these include the changes
-// that were never copied from the former source. start is the start of the run.
-func (r *objectRun) protect(s *State, start time.Time) {
-	if s.History.Store != r.written {
-		s.History = newHistory(r.written, r.direction, start)
+// Begin reads and updates the findings, to determine the objects that the pass must keep at the target.
+// After the direction was changed, these include the changes that were never copied from the former source.
+// first reports that no pass in this direction was complete, and troubled that the last pass was not.
+func (r *Pass) Begin(s *Findings, first, troubled bool) {
+	start := r.progress.Started
+	if s.History.Store != r.opts.Target {
+		s.History = r.opts.newHistory(start)
 	}
 	r.history = s.History
-	if r.direction.Since.IsZero() {
+	if r.opts.Since.IsZero() {
 		return
 	}
 	if r.reversed = true; r.collector != nil { // it knows the changes of the former source
-		r.collector.first, r.collector.resumed = s.CompleteTo.IsZero(), s.CompleteTo.IsZero() || !s.Troubled.IsZero()
+		r.collector.first, r.collector.resumed = first, first || troubled
 		return
 	}
-	r.first = s.CompleteTo.IsZero() && s.KeepBefore.IsZero()
+	r.first = first && s.KeepBefore.IsZero()
 	if r.first {
 		s.KeepBefore = start.Add(clockError)
 	}
@@ -40,8 +42,8 @@ func (r *objectRun) protect(s *State, start time.Time) {
 
 // awaitDirection returns when a new object can no longer look older than the change of the direction. Otherwise, an object
 // that is written after the first listing could count as a copy.
-func (r *objectRun) awaitDirection(ctx context.Context) error {
-	if wait := time.Until(r.direction.Since.Add(clockError)); r.first && wait > 0 {
+func (r *Pass) awaitDirection(ctx context.Context) error {
+	if wait := time.Until(r.opts.Since.Add(clockError)); r.first && wait > 0 {
 		supervise.Sleep(ctx, min(wait, clockError))
 		return ctx.Err()
 	}
@@ -49,7 +51,7 @@ func (r *objectRun) awaitDirection(ctx context.Context) error {
 }
 
 // predates reports whether the target of a pair is from before the change of the direction, and the new source lacks it.
-func (r *objectRun) predates(p pair) bool {
+func (r *Pass) predates(p pair) bool {
 	if !r.first && !p.target.Modified.Before(r.keepBefore) {
 		return false
 	}
@@ -57,15 +59,15 @@ func (r *objectRun) predates(p pair) bool {
 }
 
 // examined reports whether an earlier run has found that the target of a pair is a copy.
-func (r *objectRun) examined(p pair) bool {
+func (r *Pass) examined(p pair) bool {
 	return r.history.Adopted && !r.predates(p) && !r.collector.mayBeAhead(p) && !r.collector.targetInUse() && p.target.Modified.Before(r.history.Checked)
 }
 
 // keep notes for the operator that the target of a pair is neither overwritten nor deleted. If the operator has ordered
 // that, it notes the change instead.
-func (r *objectRun) keep(p pair) error {
-	if r.discard {
-		if p.extra() && !r.dataset.Deletes {
+func (r *Pass) keep(p pair) error {
+	if r.opts.Discard {
+		if p.extra() && !r.opts.Deletes {
 			return nil
 		}
 		r.discarded.Add(1)
@@ -73,7 +75,7 @@ func (r *objectRun) keep(p pair) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	old := p.target.Modified.Before(latest(r.history.Since, r.direction.Since))
+	old := p.target.Modified.Before(latest(r.history.Since, r.opts.Since))
 	r.keptOld = r.keptOld || old
 	fromFormerSource := r.predates(p) || p.target.Modified.Before(r.keepBefore)
 	if fromFormerSource || old && p.extra() {
@@ -105,7 +107,7 @@ func (k *Kept) add(p pair) *Kept {
 }
 
 // handleExtra notes the delete of an object that only the target has, or keeps it. Its error ends the run.
-func (r *objectRun) handleExtra(ctx context.Context, p pair) error {
+func (r *Pass) handleExtra(ctx context.Context, p pair) error {
 	if r.predates(p) {
 		return r.keep(p)
 	}
@@ -119,16 +121,16 @@ func (r *objectRun) handleExtra(ctx context.Context, p pair) error {
 		return r.takeBack(ctx, p)
 	case foreign:
 		return r.keep(p)
-	case r.dataset.Deletes && r.collector.targetInUse():
+	case r.opts.Deletes && r.collector.targetInUse():
 		return r.collector.doubtful.add(p)
-	case r.dataset.Deletes:
+	case r.opts.Deletes:
 		return r.changes.add(p)
 	}
 	return nil
 }
 
 // handleMissing copies an object that only the source has, unless it was deleted at a former source. Its error ends the run.
-func (r *objectRun) handleMissing(ctx context.Context, p pair) error {
+func (r *Pass) handleMissing(ctx context.Context, p pair) error {
 	switch rel, err := r.relate(ctx, p); {
 	case err != nil && !outOfDate(err):
 		return r.fail(ctx, p.key, attempt{err: err, compares: true, again: func(ctx context.Context) error { return r.handleMissing(ctx, p) }})
@@ -139,7 +141,7 @@ func (r *objectRun) handleMissing(ctx context.Context, p pair) error {
 }
 
 // warning returns the remark about a complete run, or "".
-func (r *objectRun) warning() string {
+func (r *Pass) warning() string {
 	switch {
 	case r.foreign != nil:
 		return fmt.Sprintf("kept objects that another program wrote to the target: %d", r.foreign.Count)
@@ -155,9 +157,9 @@ func (r *objectRun) warning() string {
 	return ""
 }
 
-// finishKept sets the objects that a run has kept. err is its result.
-func (r *objectRun) finishKept(s *State, err error, start time.Time) {
-	if r.foreign != nil || r.scanned && !r.discard || err == nil {
+// Finish adds the objects that the pass has kept to the findings. err is the error of Run.
+func (r *Pass) Finish(s *Findings, err error) {
+	if r.foreign != nil || r.scanned && !r.opts.Discard || err == nil {
 		s.Foreign = r.foreign
 	}
 	if r.kept != nil || err == nil {
@@ -173,23 +175,9 @@ func (r *objectRun) finishKept(s *State, err error, start time.Time) {
 		s.KeepBefore = time.Time{}
 	}
 	if r.foreign == nil {
-		s.History.Checked = start.Add(-clockError)
+		s.History.Checked = r.progress.Started.Add(-clockError)
 	}
 	if !r.keptOld && !s.History.Adopted {
-		s.History.Since, s.History.Adopted = latest(s.History.Since, r.direction.Since), true
+		s.History.Since, s.History.Adopted = latest(s.History.Since, r.opts.Since), true
 	}
-}
-
-// confirm returns an error if the direction was changed after the run began. All objects that were listed before have
-// ETags of that time, so later changes at the new source cannot be overwritten.
-func (r *objectRun) confirm(ctx context.Context) error {
-	stored, err := r.record.readDirection(ctx)
-	if err != nil {
-		return err
-	}
-	known, err := r.record.direction(ctx, r.dataset)
-	if now := newest(stored, known); now.newer(r.direction) {
-		return &reversedError{now}
-	}
-	return err
 }

@@ -13,16 +13,14 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
-// Dataset returns a dataset whose methods reach the directories of other nodes with the key of this node.
-func (r *Replicator) Dataset(name string) (Dataset, error) { return r.config().Find(name) }
-
-// ReadCopy is the result of reading a copy of objects.
-type ReadCopy struct {
+// ReadResult is the result of reading a copy of objects.
+type ReadResult struct {
 	Objects    int64
 	Unverified int64  // they may be damaged
 	Reason     string // why they can't be verified
@@ -36,19 +34,16 @@ type copyReader struct {
 	progress *transfer.Progress
 
 	mu        sync.Mutex
-	result    ReadCopy
+	result    ReadResult
 	matching  int
 	differing []string
 }
 
-// ReadCopy reads all objects of the store at a site, and compares them with their checksums. If they
+// Read reads all objects of a copy, and compares them with their checksums. If they
 // have at most room bytes, it also writes them to dir. It changes no store. Damage and an empty copy are errors.
-func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *transfer.Progress) (_ ReadCopy, err error) {
-	r := &copyReader{progress: p}
-	if r.from, err = d.openCopy(ctx, d.StoreAt(site)); err != nil {
-		return r.result, err
-	}
-	for o, err := range r.from.list(ctx, "") {
+func Read(ctx context.Context, from Place, dir string, room int64, p *transfer.Progress) (_ ReadResult, err error) {
+	r := &copyReader{from: from, progress: p}
+	for o, err := range r.from.List(ctx, "") {
 		if err != nil {
 			return r.result, err
 		}
@@ -78,7 +73,7 @@ func (r *copyReader) unverified(bucket bool) (reason string, err error) {
 		return "", fmt.Errorf("%s has no objects", r.from)
 	case len(r.differing) > 0 && (r.matching > 0 || !bucket):
 		slices.Sort(r.differing)
-		return "", fmt.Errorf("objects in %s do not match their checksums: %s", r.from, someOf(r.differing))
+		return "", fmt.Errorf("objects in %s do not match their checksums: %s", r.from, words.Some(r.differing))
 	case len(r.differing) > 0: // to be sure, store.ETagsAreSums would write an object
 		return "none matches its ETag: all are damaged, or the ETags of this server are no checksums", nil
 	case bucket:
@@ -92,7 +87,7 @@ func (r *copyReader) unverified(bucket bool) (reason string, err error) {
 func (r *copyReader) readAll(ctx context.Context) error {
 	pool, ctx := supervise.WithContext(ctx)
 	pool.SetLimit(workers)
-	for o, err := range r.from.list(ctx, "") {
+	for o, err := range r.from.List(ctx, "") {
 		pool.Go(func() error {
 			if err != nil {
 				return err

@@ -35,7 +35,7 @@ func TestReadCopyFindsUselessCopies(t *testing.T) {
 	overwrite("b")
 	expect("changed all files")
 
-	bucket := copyReader{result: ReadCopy{Objects: 1}, differing: []string{"a"}}
+	bucket := copyReader{result: ReadResult{Objects: 1}, differing: []string{"a"}}
 	if reason, _ := bucket.unverified(true); !strings.Contains(reason, "all are damaged") {
 		t.Errorf("found %q for a bucket whose only object differs", reason)
 	}

@@ -7,14 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
 
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
@@ -31,108 +28,6 @@ type RestoredObjects struct {
 	To        string   `json:"-"`                // the folder that was written to
 }
 
-func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error) {
-	if err := cmp.Or(rejectIf(!r.Base.IsZero(), ErrNoDatabase), r.checkTo(), rejectIf(!r.At.IsZero(), ErrNoPoints)); err != nil {
-		return Restored{}, err
-	}
-	if now, err := m.Current(ctx); err == nil { // else no store answers with a direction
-		m.Dataset = now
-	}
-	copied, destination, err := m.restorePlaces(ctx, r)
-	if err != nil {
-		return Restored{}, err
-	}
-	result, err := restoreObjects(ctx, copied, destination, r.Prefix, r.Overwrite, p)
-	if err != nil && result.Failed == nil {
-		return Restored{}, &IncompleteError{err}
-	}
-	if r.checkPath() == nil {
-		store.RemoveFolder(r.To)
-	}
-	if result.Objects == 0 && result.Failed == nil {
-		return Restored{}, fmt.Errorf("%w in %s%s", ErrEmptyCopy, copied, r.Prefix)
-	}
-	result.To = destination.String()
-	return Restored{Objects: &result}, nil
-}
-
-// restorePlaces opens the copy to read and the destination. Without From, the copy is the first target, or the source if
-// that target is the destination: it is the former source after 'reverse'.
-func (d Dataset) restorePlaces(ctx context.Context, r RestoreRequest) (copied, destination Place, err error) {
-	copied, err = d.openCopy(ctx, r.From)
-	if err == nil {
-		destination, err = d.openDestination(r.Stores, r.To)
-	}
-	if err == nil && r.From == "" && d.asOf.IsZero() && copied.String() == destination.String() {
-		copied, err = d.Source.Open()
-	}
-	return copied, destination, err
-}
-
-// openCopy opens the dataset in a store, by default in the first target.
-func (d Dataset) openCopy(ctx context.Context, from string) (Place, error) {
-	if from != "" && from == d.Source.Name {
-		return d.read(ctx, d.Source)
-	}
-	l, err := d.Target(from)
-	if err != nil {
-		return Place{}, err
-	}
-	return d.read(ctx, l)
-}
-
-// openDestination opens STORE/FOLDER if the store is configured, else a directory, which it creates. A directory inside a
-// store is opened as a folder of it, because the jobs look there for restores that have not finished.
-func (d Dataset) openDestination(stores map[string]Settings, to string) (Place, error) {
-	name, folder, _ := strings.Cut(to, "/")
-	if settings, there := stores[name]; there {
-		if folder != "" {
-			folder = strings.TrimSuffix(folder, "/") + "/"
-		}
-		return Location{Name: name, Settings: settings, Prefix: folder}.Open()
-	}
-	if err := recovery.MakeDestination(to); err != nil {
-		return Place{}, err
-	}
-	path, err := filepath.Abs(to)
-	if err == nil {
-		path, err = filepath.EvalSymlinks(path)
-	}
-	if err != nil {
-		return Place{}, err
-	}
-	locations := d.Stores()
-	for name, settings := range stores {
-		locations = append(locations, Location{Name: name, Settings: settings})
-	}
-	for _, l := range locations {
-		if folder, inside := folderIn(l.Dir, path); inside && l.client == nil {
-			l.Prefix = folder
-			return l.Open()
-		}
-	}
-	return Location{Name: to, Settings: Settings{Dir: to}}.Open()
-}
-
-// folderIn returns the part of an absolute path below root, with "/" at the end, or "" for root itself. It also recognizes
-// root under the path of a bind mount.
-func folderIn(root, path string) (folder string, inside bool) {
-	top, err := os.Stat(root)
-	if err != nil {
-		return "", false // a bucket, or a directory of another host
-	}
-	for {
-		if info, err := os.Stat(path); err == nil && os.SameFile(info, top) {
-			return folder, true
-		}
-		if path == "/" {
-			return "", false
-		}
-		folder = filepath.Base(path) + "/" + folder
-		path = filepath.Dir(path)
-	}
-}
-
 // restoring is the folder of the markers of restores that have not finished. See duringRestore.
 const restoring = store.Folder + "restoring/"
 
@@ -145,17 +40,17 @@ func restoreMarker(copied, to Place, prefix string) string {
 
 // objectRestore is a restore of objects. The mutex of the run protects result.
 type objectRestore struct {
-	*objectRun
+	*Pass
 	overwrite  bool
 	result     RestoredObjects
 	obstructed atomic.Bool // an object is missing, because something that is in its way was kept
 }
 
-// restoreObjects copies the objects of a copy whose keys begin with prefix back to a place. Objects that are there already are
+// RestoreObjects copies the objects of a copy whose keys begin with prefix back to a place. Objects that are there already are
 // skipped, so an interrupted restore continues. Objects with another content are kept unless overwrite is set.
 // If only single objects have failed, the error is the Failed of the result.
-func restoreObjects(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *transfer.Progress) (RestoredObjects, error) {
-	r := &objectRestore{overwrite: overwrite, objectRun: &objectRun{
+func RestoreObjects(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *transfer.Progress) (RestoredObjects, error) {
+	r := &objectRestore{overwrite: overwrite, Pass: &Pass{
 		copier: newCopier(copied, to, false, transfer.NewLimiter(0), progress), failed: map[string]attempt{}, allRejected: map[string]string{},
 	}}
 	r.restores = true

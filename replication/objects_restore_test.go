@@ -24,14 +24,14 @@ func TestRestoreWithThingsInTheWay(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(root, "empty"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	result, err := restoreObjects(t.Context(), copied, to, "", false, &transfer.Progress{})
+	result, err := RestoreObjects(t.Context(), copied, to, "", false, &transfer.Progress{})
 	if err != nil || result.Copied != 2 || result.Conflicts != 6 {
 		t.Errorf("without overwrite: %+v, %v", result, err)
 	}
-	if result, err = restoreObjects(t.Context(), copied, to, "inside/", true, &transfer.Progress{}); err != nil || result.Copied != 1 {
+	if result, err = RestoreObjects(t.Context(), copied, to, "inside/", true, &transfer.Progress{}); err != nil || result.Copied != 1 {
 		t.Errorf("one folder: %+v, %v", result, err)
 	}
-	result, _ = restoreObjects(t.Context(), copied, to, "", true, &transfer.Progress{})
+	result, _ = RestoreObjects(t.Context(), copied, to, "", true, &transfer.Progress{})
 	if result.Copied != 4 || result.Failed == nil || result.Failed.Count != 1 || result.Failed.First["full"] == "" {
 		t.Errorf("with overwrite: %+v", result)
 	}
@@ -53,7 +53,7 @@ func TestRestoreListsAllFailures(t *testing.T) {
 	}
 	storetest.Put(t, copied.Store, "b", "file")
 	storetest.Put(t, copied.Store, "b/c", "needs a folder") // one of the two fails, and neither displaces the other
-	result, _ := restoreObjects(t.Context(), copied, to, "", true, &transfer.Progress{})
+	result, _ := RestoreObjects(t.Context(), copied, to, "", true, &transfer.Progress{})
 	if result.Copied != 1 || len(contents(t, to)) != 1 || result.Failed == nil || len(result.Failed.First) != sampled+2 {
 		t.Errorf("found %+v", result)
 	}
@@ -68,10 +68,10 @@ func TestOverwriteComparesContents(t *testing.T) {
 	if err := os.Chtimes(filepath.Join(root, "a"), before.Modified, before.Modified); err != nil {
 		t.Fatal(err)
 	}
-	if result, err := restoreObjects(t.Context(), copied, to, "", true, &transfer.Progress{}); err != nil || result.Copied != 1 {
+	if result, err := RestoreObjects(t.Context(), copied, to, "", true, &transfer.Progress{}); err != nil || result.Copied != 1 {
 		t.Errorf("damaged destination: %+v, %v", result, err)
 	}
-	if result, _ := restoreObjects(t.Context(), Place{rotten{copied.Store}, ""}, to, "", true, &transfer.Progress{}); result.Failed == nil {
+	if result, _ := RestoreObjects(t.Context(), Place{rotten{copied.Store}, ""}, to, "", true, &transfer.Progress{}); result.Failed == nil {
 		t.Errorf("damaged copy: %+v", result)
 	}
 	if got := storetest.Content(t, to.Store, "a"); got != "good" {
@@ -83,7 +83,7 @@ func TestRepetitionRemovesTemporaryFiles(t *testing.T) {
 	for name, repeat := range map[string]func(from, to Place) error{
 		"run": func(from, to Place) error { return pass(t, from, to, nil) },
 		"restore": func(from, to Place) error {
-			_, err := restoreObjects(t.Context(), from, to, "", false, &transfer.Progress{})
+			_, err := RestoreObjects(t.Context(), from, to, "", false, &transfer.Progress{})
 			return err
 		},
 	} {

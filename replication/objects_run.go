@@ -13,26 +13,65 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
 
-// objectRun is a pass over the objects of a dataset and one of its targets.
-type objectRun struct {
-	request
-	*copier
-	dataset  Dataset
-	features store.Features
-	spoolDir string
-	clock    recovery.Clock
+// Options describe a pass.
+type Options struct {
+	Dataset  string // its name is part of the folders for the trash and for conflicts
+	From, To Place
+	Target   string         // name of the store of To
+	Features store.Features // of that store
 
-	written    string // name of the store that is written to in this direction
-	record     record // in that store
+	Deletes   bool          // propagate deletes
+	MaxChange float64       // share of the target that the pass may overwrite or delete
+	Trash     time.Duration // how long overwritten and deleted objects are kept
+	Accept    bool          // apply the changes that would block the pass
+	Discard   bool          // also overwrite and delete the objects that would be kept
+
+	// Since is the time of the last change of the direction, and Diverged the time from which
+	// programs wrote to both sides before that change. Each is zero if that never happened.
+	Since, Diverged time.Time
+	// Confirm must return an error if the direction was changed after the pass began. It is called
+	// between the listings and the first overwrite or delete.
+	Confirm func(context.Context) error
+
+	Full      bool      // also verify the contents
+	Remainder Remainder // of the full run when this pass begins
+	// CompareTime and CompareCount limit the part of a full run that this pass verifies. There is
+	// no limit if CompareTime is 0. CompareCount must be below MostWaiting.
+	CompareTime  time.Duration
+	CompareCount int
+
+	SpoolDir string // for pending changes; empty: the folder for temporary files
+	Clock    recovery.Clock
+	Limiter  *transfer.Limiter
+	Progress *transfer.Progress // its field Started is the start of the pass
+}
+
+// Result is the result of a pass, also of a pass that has failed.
+type Result struct {
+	Objects int    // at the source
+	Copied  int64  // objects that were copied, overwritten or deleted
+	Warning string // about a complete pass, or ""
+	// Unverified are the objects that the full run could not compare or repair until now, or nil.
+	Unverified *Failed
+	Remainder  *Remainder // nil unless the full run has not reached the end of the dataset
+}
+
+// Pass copies the objects of a source to a target once. Call Collect if the dataset follows a
+// service, and then Begin, Run and Finish.
+type Pass struct {
+	*copier
+	opts Options
+
 	history    TargetHistory
 	first      bool       // the first run after a change of the direction
-	keepBefore time.Time  // see State.KeepBefore
+	keepBefore time.Time  // see Findings.KeepBefore
 	collector  *collector // nil unless the dataset follows a service
-	lost       *Kept      // see State.Conflicts
+	lost       *Kept      // see Findings.Conflicts
 
 	sources, targets int  // objects in the listings
 	partial          bool // the listings lack objects, so nothing may be deleted
@@ -43,8 +82,7 @@ type objectRun struct {
 	plainSource      atomic.Bool  // the ETag of an object at the source was found to be its MD5
 	vanished         atomic.Bool  // a listed object was missing at the source when it was copied
 
-	comparing           time.Duration // how long a full run compares objects; 0: no limit
-	compared, differing atomic.Int64  // objects whose contents were compared, and those of them that must be replaced
+	compared, differing atomic.Int64 // objects whose contents were compared, and those of them that must be replaced
 
 	mu          sync.Mutex
 	until       time.Time          // the end of comparing, or zero
@@ -52,9 +90,9 @@ type objectRun struct {
 	failed      map[string]attempt // by key; they are tried again
 	rejected    Failed             // objects for which another attempt is useless
 	allRejected map[string]string  // their errors by key; nil unless all are needed
-	unverified  *Failed            // see State.Unverified
-	kept        *Kept              // see State.Kept
-	foreign     *Kept              // see State.Foreign
+	unverified  *Failed            // see Result.Unverified
+	kept        *Kept              // see Findings.Kept
+	foreign     *Kept              // see Findings.Foreign
 	conflicts   int                // objects in foreign that the source has too
 	keptOld     bool               // an object from before the store was a target is kept
 }
@@ -70,17 +108,35 @@ type attempt struct {
 	unverified bool
 }
 
+// MostWaiting is the number of objects that wait for a worker in a file. Then the listing waits too.
+const MostWaiting = 1_000_000
+
 const (
-	countedFrom  = 50        // objects at the target from which max_change applies
-	mostWaiting  = 1_000_000 // new objects; then the listing waits for the workers
-	mostFailed   = 10_000    // objects that are tried again; a run with more ends
-	retries      = 6         // of each failed object
-	atOnce       = 3         // copies of a file that changes, until it counts as failed
+	countedFrom  = 50     // objects at the target from which max_change applies
+	mostFailed   = 10_000 // objects that are tried again; a run with more ends
+	retries      = 6      // of each failed object
+	atOnce       = 3      // copies of a file that changes, until it counts as failed
 	firstBackoff = time.Second
 )
 
+// NewPass returns a pass. It sends no request.
+func NewPass(o Options) *Pass {
+	return &Pass{copier: newCopier(o.From, o.To, o.Features.PlainETags, o.Limiter, o.Progress), opts: o, unverified: o.Remainder.Unverified.clone()}
+}
+
+// Run returns nil if everything that was at the source when the pass began is at the target. The
+// error has a *BlockedError if changes were not applied, and a *Failed if single objects have failed.
+func (r *Pass) Run(ctx context.Context) (_ Result, err error) {
+	if r.collector != nil {
+		err = r.doWithCollector(ctx)
+	} else {
+		err = r.do(ctx)
+	}
+	return Result{Objects: r.sources, Copied: r.copied.Load(), Warning: r.warning(), Unverified: r.unverified, Remainder: r.remainder()}, err
+}
+
 // do returns nil if everything that was at the source when it began is at the target.
-func (r *objectRun) do(ctx context.Context) error {
+func (r *Pass) do(ctx context.Context) error {
 	if err := r.awaitDirection(ctx); err != nil {
 		return err
 	}
@@ -95,8 +151,8 @@ func (r *objectRun) do(ctx context.Context) error {
 }
 
 // transfer copies the dataset. It also returns the reason why overwrites and deletes were not applied, or nil.
-func (r *objectRun) transfer(ctx context.Context) (*BlockedError, error) {
-	pending, err := newSpool(r.spoolDir)
+func (r *Pass) transfer(ctx context.Context) (*BlockedError, error) {
+	pending, err := newSpool(r.opts.SpoolDir)
 	if err != nil {
 		return nil, err
 	}
@@ -125,13 +181,13 @@ func (r *objectRun) transfer(ctx context.Context) (*BlockedError, error) {
 		r.changes.dropDeletes()
 	}
 	blocked := r.blockReason()
-	if blocked == nil && !r.accept {
+	if blocked == nil && !r.opts.Accept {
 		if blocked, err = r.duringRestore(ctx); err != nil {
 			return nil, err
 		}
 	}
 	if blocked == nil && r.changes.count > 0 {
-		if err := r.confirm(ctx); err != nil {
+		if err := r.opts.Confirm(ctx); err != nil {
 			return nil, err
 		}
 		if err := r.apply(ctx); err != nil {
@@ -149,11 +205,11 @@ func (r *objectRun) transfer(ctx context.Context) (*BlockedError, error) {
 
 // checkSource returns an error if objects vanished while they were copied, and none are left: they were not deleted, but
 // the source was destroyed or unmounted.
-func (r *objectRun) checkSource(ctx context.Context) error {
+func (r *Pass) checkSource(ctx context.Context) error {
 	if !r.vanished.Load() {
 		return nil
 	}
-	for _, err := range r.from.list(ctx, "") {
+	for _, err := range r.from.List(ctx, "") {
 		return err
 	}
 	return errors.New("the source became empty while it was copied")
@@ -161,8 +217,8 @@ func (r *objectRun) checkSource(ctx context.Context) error {
 
 // each calls handle for the pairs of a listing, several at the same time. Pairs for which no worker is free wait in a
 // file, so that the listing ends early and the backlog is known.
-func (r *objectRun) each(ctx context.Context, list func(context.Context) iter.Seq2[pair, error], handle func(context.Context, pair) error) error {
-	waiting, err := newSpool(r.spoolDir)
+func (r *Pass) each(ctx context.Context, list func(context.Context) iter.Seq2[pair, error], handle func(context.Context, pair) error) error {
+	waiting, err := newSpool(r.opts.SpoolDir)
 	if err != nil {
 		return err
 	}
@@ -172,7 +228,7 @@ func (r *objectRun) each(ctx context.Context, list func(context.Context) iter.Se
 	var listing error
 	for p, err := range list(poolCtx) {
 		work := func() error { return handle(poolCtx, p) }
-		if err == nil && waiting.count >= mostWaiting {
+		if err == nil && waiting.count >= MostWaiting {
 			pool.Go(work)
 		} else if err == nil && !pool.TryGo(work) {
 			err = waiting.add(p)
@@ -196,9 +252,9 @@ func (r *objectRun) each(ctx context.Context, list func(context.Context) iter.Se
 }
 
 // pairs lists both sides. Objects that a listing leaves out count as failed.
-func (r *objectRun) pairs(ctx context.Context, below string) iter.Seq2[pair, error] {
+func (r *Pass) pairs(ctx context.Context, below string) iter.Seq2[pair, error] {
 	return func(yield func(pair, error) bool) {
-		for p, err := range merge(r.from.sorted(ctx, below, r.spoolDir), r.targetListing(ctx, below)) {
+		for p, err := range merge(r.from.sorted(ctx, below, r.opts.SpoolDir), r.targetListing(ctx, below)) {
 			if u := unlisted(err); u != nil {
 				r.partial = true
 				if err = r.fail(ctx, u.Key, attempt{err: u}); err == nil {
@@ -213,9 +269,9 @@ func (r *objectRun) pairs(ctx context.Context, below string) iter.Seq2[pair, err
 }
 
 // targetListing lists the target. If a file or link has the name of its folder, a restore finds it empty.
-func (r *objectRun) targetListing(ctx context.Context, below string) iter.Seq2[store.Object, error] {
+func (r *Pass) targetListing(ctx context.Context, below string) iter.Seq2[store.Object, error] {
 	return func(yield func(store.Object, error) bool) {
-		for o, err := range r.to.sorted(ctx, below, r.spoolDir) {
+		for o, err := range r.to.sorted(ctx, below, r.opts.SpoolDir) {
 			if r.restores && errors.Is(err, store.ErrInTheWay) || !yield(o, err) {
 				return
 			}
@@ -224,7 +280,7 @@ func (r *objectRun) targetListing(ctx context.Context, below string) iter.Seq2[s
 }
 
 // scan lists both sides. It returns the objects that must be copied or compared, and those that the source lacks.
-func (r *objectRun) scan(ctx context.Context) iter.Seq2[pair, error] {
+func (r *Pass) scan(ctx context.Context) iter.Seq2[pair, error] {
 	return func(yield func(pair, error) bool) {
 		comparing := 0 // objects
 		for p, err := range r.pairs(ctx, "") {
@@ -244,7 +300,7 @@ func (r *objectRun) scan(ctx context.Context) iter.Seq2[pair, error] {
 				comparing++
 			}
 			switch {
-			case p.extra() && !r.dataset.Deletes && r.examined(p):
+			case p.extra() && !r.opts.Deletes && r.examined(p):
 				continue
 			case p.extra():
 			case verifies || p.missing():
@@ -263,7 +319,7 @@ func (r *objectRun) scan(ctx context.Context) iter.Seq2[pair, error] {
 }
 
 // handle copies a new object, or notes another change. Its error ends the run.
-func (r *objectRun) handle(ctx context.Context, p pair) error {
+func (r *Pass) handle(ctx context.Context, p pair) error {
 	if p.missing() {
 		return r.handleMissing(ctx, p)
 	}
@@ -327,7 +383,7 @@ func (r *objectRun) handle(ctx context.Context, p pair) error {
 }
 
 // replaceUnreadable lets the next attempts replace the copies that can't be read.
-func (r *objectRun) replaceUnreadable() {
+func (r *Pass) replaceUnreadable() {
 	for key, a := range r.failed {
 		if a.replace != nil {
 			r.failed[key] = attempt{err: a.err, again: a.replace, unverified: true}
@@ -336,7 +392,7 @@ func (r *objectRun) replaceUnreadable() {
 }
 
 // noteUnverified notes the copies that may still be damaged at the end of a full run.
-func (r *objectRun) noteUnverified() {
+func (r *Pass) noteUnverified() {
 	for key, a := range r.failed {
 		if a.unverified {
 			r.unverify(key, a.err)
@@ -346,28 +402,28 @@ func (r *objectRun) noteUnverified() {
 
 // outage returns an error if objects could not be compared because a store does not answer. That is no sign of damage, so
 // a full run is still due: the error is no *Failed. If the store answers, the fault belongs to the objects.
-func (r *objectRun) outage(ctx context.Context) error {
+func (r *Pass) outage(ctx context.Context) error {
 	for _, a := range r.failed {
 		if a.compares && unreachable(a.err) {
-			return cmp.Or(r.from.check(ctx), r.to.check(ctx))
+			return cmp.Or(r.from.Check(ctx), r.to.Check(ctx))
 		}
 	}
 	return nil
 }
 
 // unverify notes an object that a full run could not compare, or whose damaged copy it could not replace.
-func (r *objectRun) unverify(key string, err error) {
-	if !r.full {
+func (r *Pass) unverify(key string, err error) {
+	if !r.opts.Full {
 		return
 	}
 	if r.unverified == nil {
 		r.unverified = &Failed{}
 	}
-	r.unverified.add(key, err)
+	r.unverified.Add(key, err)
 }
 
 // try copies an object. Its error ends the run.
-func (r *objectRun) try(ctx context.Context, p pair, copyObject func(ctx context.Context) error) error {
+func (r *Pass) try(ctx context.Context, p pair, copyObject func(ctx context.Context) error) error {
 	err := copyObject(ctx)
 	if outOfDate(err) {
 		err = r.arrived(ctx, p.key, err)
@@ -377,7 +433,7 @@ func (r *objectRun) try(ctx context.Context, p pair, copyObject func(ctx context
 		return nil
 	}
 	return r.fail(ctx, p.key, attempt{err: err, unverified: p.compared, again: func(ctx context.Context) error {
-		if r.full || errors.Is(err, errOutdated) || r.arrived(ctx, p.key, err) != nil { // a damaged copy looks as if it had arrived
+		if r.opts.Full || errors.Is(err, errOutdated) || r.arrived(ctx, p.key, err) != nil { // a damaged copy looks as if it had arrived
 			return r.try(ctx, p, copyObject)
 		}
 		r.progress.DoneObjects.Add(1)
@@ -386,7 +442,7 @@ func (r *objectRun) try(ctx context.Context, p pair, copyObject func(ctx context
 }
 
 // fail notes an object, for another attempt if that may help. It returns an error if the run must end.
-func (r *objectRun) fail(ctx context.Context, key string, a attempt) error {
+func (r *Pass) fail(ctx context.Context, key string, a attempt) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -403,7 +459,7 @@ func (r *objectRun) fail(ctx context.Context, key string, a attempt) error {
 		if r.allRejected != nil {
 			r.allRejected[key] = a.err.Error()
 		}
-		r.rejected.add(key, a.err)
+		r.rejected.Add(key, a.err)
 		if a.unverified {
 			r.unverify(key, a.err)
 		}
@@ -420,7 +476,7 @@ func (r *objectRun) fail(ctx context.Context, key string, a attempt) error {
 }
 
 // apply overwrites and deletes. The former objects go to the trash.
-func (r *objectRun) apply(ctx context.Context) error {
+func (r *Pass) apply(ctx context.Context) error {
 	r.progress.Objects.Add(int64(r.changes.count))
 	r.progress.Bytes.Add(r.changes.bytes)
 	pool, poolCtx := supervise.WithContext(ctx)
@@ -438,10 +494,10 @@ func (r *objectRun) apply(ctx context.Context) error {
 }
 
 // replace returns the function that applies a change. The trash may not get a copy that can't be read.
-func (r *objectRun) replace(p pair, unreadable bool) func(ctx context.Context) error {
+func (r *Pass) replace(p pair, unreadable bool) func(ctx context.Context) error {
 	former := p.target
 	former.Key = r.to.Prefix + p.key
-	saved, copyObject := r.features.Versioning && !p.conflict, r.copying(p)
+	saved, copyObject := r.opts.Features.Versioning && !p.conflict, r.copying(p)
 	return func(ctx context.Context) error {
 		if !saved { // a second time it could replace the former object in the trash by its successor
 			err := r.to.Store.Copy(ctx, former, r.formerKey(p))
@@ -462,7 +518,7 @@ func (r *objectRun) replace(p pair, unreadable bool) func(ctx context.Context) e
 }
 
 // retryable removes and returns the failed copies, or comparisons, that may succeed later.
-func (r *objectRun) retryable(comparisons bool) map[string]attempt {
+func (r *Pass) retryable(comparisons bool) map[string]attempt {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	some := map[string]attempt{}
@@ -476,7 +532,7 @@ func (r *objectRun) retryable(comparisons bool) map[string]attempt {
 }
 
 // retry repeats failed copies, or comparisons, with exponential backoff. Its error ends the run.
-func (r *objectRun) retry(ctx context.Context, comparisons bool) error {
+func (r *Pass) retry(ctx context.Context, comparisons bool) error {
 	pauses := backoff.ExponentialBackOff{InitialInterval: firstBackoff, Multiplier: 2, MaxInterval: time.Minute}
 	for range retries {
 		failed := r.retryable(comparisons)
@@ -500,7 +556,7 @@ func (r *objectRun) retry(ctx context.Context, comparisons bool) error {
 
 // arrived returns nil if both sides agree on an object now, else the cause: an earlier attempt may have succeeded
 // although its answer was lost, or the object may have been deleted at the source. A restore has lost such an object.
-func (r *objectRun) arrived(ctx context.Context, key string, cause error) error {
+func (r *Pass) arrived(ctx context.Context, key string, cause error) error {
 	source, err := r.from.Store.Stat(ctx, r.from.Prefix+key)
 	gone := errors.Is(err, store.ErrNotFound)
 	if err != nil && !gone {
@@ -523,10 +579,10 @@ func (r *objectRun) arrived(ctx context.Context, key string, cause error) error 
 }
 
 // failure returns the failed objects as an error, or nil if there are none. The caller holds mu, or no worker runs.
-func (r *objectRun) failure() error {
+func (r *Pass) failure() error {
 	f := &Failed{r.rejected.Count, maps.Clone(r.rejected.First)}
 	for key, a := range r.failed {
-		f.add(key, a.err)
+		f.Add(key, a.err)
 	}
 	if f.Count == 0 {
 		return nil

@@ -54,14 +54,13 @@ func each(t *testing.T, test func(t *testing.T, source, target Place)) {
 }
 
 // pass is one run without a job.
-func pass(t *testing.T, source, target Place, change func(*objectRun)) error {
+func pass(t *testing.T, source, target Place, change func(*Pass)) error {
 	t.Helper()
-	r := &objectRun{
-		copier:  newCopier(source, target, true, transfer.NewLimiter(0), &transfer.Progress{Started: time.Now()}),
-		dataset: Dataset{Name: "photos", Deletes: true, MaxChange: 0.2, Trash: time.Hour}, spoolDir: t.TempDir(),
-	}
-	r.dataset.trust = Config{}.readOnly()
-	r.record = r.dataset.record(Location{Name: "there"}, target.Store)
+	r := NewPass(Options{
+		Dataset: "photos", From: source, To: target, Features: store.Features{PlainETags: true},
+		Deletes: true, MaxChange: 0.2, Trash: time.Hour, Confirm: func(context.Context) error { return nil },
+		SpoolDir: t.TempDir(), Limiter: transfer.NewLimiter(0), Progress: &transfer.Progress{Started: time.Now()},
+	})
 	if change != nil {
 		change(r)
 	}
@@ -71,7 +70,7 @@ func pass(t *testing.T, source, target Place, change func(*objectRun)) error {
 func contents(t *testing.T, at Place) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	for o, err := range at.list(t.Context(), "") {
+	for o, err := range at.List(t.Context(), "") {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -118,7 +117,7 @@ func TestRun(t *testing.T) {
 		if diff := cmp.Diff([]string{"a: one a", "gone: one gone"}, trash); diff != "" {
 			t.Errorf("trash (-want +got):\n%s", diff)
 		}
-		if err := pass(t, source, target, func(r *objectRun) { r.dataset.Trash = 0 }); err != nil {
+		if err := pass(t, source, target, func(r *Pass) { r.opts.Trash = 0 }); err != nil {
 			t.Error(err)
 		}
 		if keys := storetest.Keys(t, target.Store, store.Folder); len(keys) > 0 {
@@ -135,7 +134,7 @@ func TestUnchangedObjectsAreNotCopied(t *testing.T) {
 		}
 		for i, want := range []int64{20, 0} {
 			var p *transfer.Progress
-			if err := pass(t, source, target, func(r *objectRun) { p = r.progress }); err != nil {
+			if err := pass(t, source, target, func(r *Pass) { p = r.progress }); err != nil {
 				t.Fatal(err)
 			}
 			if got := p.DoneObjects.Load(); got != want {
@@ -202,7 +201,7 @@ func TestBlockedRun(t *testing.T) {
 	if diff := cmp.Diff(before, contents(t, target)); diff != "" {
 		t.Errorf("a blocked run changed (-want +got):\n%s", diff)
 	}
-	if err := pass(t, source, target, func(r *objectRun) { r.accept = true }); err != nil {
+	if err := pass(t, source, target, func(r *Pass) { r.opts.Accept = true }); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(contents(t, source), contents(t, target)); diff != "" {
@@ -266,7 +265,7 @@ func TestForeignFilesAtTheTarget(t *testing.T) {
 		}
 	}
 	storetest.Put(t, source.Store, "x", "own")
-	if err := pass(t, source, target, func(r *objectRun) { r.discard = true }); err != nil {
+	if err := pass(t, source, target, func(r *Pass) { r.opts.Discard = true }); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(map[string]string{"x": "own"}, contents(t, target)); diff != "" {
@@ -436,7 +435,7 @@ func TestFullRunRepairsDamagedCopies(t *testing.T) {
 	if err := errors.Join(err, f.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if err := pass(t, source, target, func(r *objectRun) { r.full = true }); err != nil || storetest.Content(t, target.Store, "x") != "good" {
+	if err := pass(t, source, target, func(r *Pass) { r.opts.Full = true }); err != nil || storetest.Content(t, target.Store, "x") != "good" {
 		t.Errorf("full run: %v", err)
 	}
 }
@@ -483,7 +482,7 @@ func TestFullRunRepairsUnreadableCopies(t *testing.T) {
 			damage(t, filepath.Join(dir, "copy/later"))
 			damage(t, filepath.Join(dir, "copy/never"))
 			target.left = map[string]int{"copy/later": 2, "copy/never": 7}
-			err := pass(t, source, copied, func(r *objectRun) { r.full = true })
+			err := pass(t, source, copied, func(r *Pass) { r.opts.Full = true })
 			if diff := cmp.Diff(contents(t, source), contents(t, copied)); diff != "" || err != nil {
 				t.Errorf("%v: %v (-source +target):\n%s", target.err, err, diff)
 			}
@@ -514,8 +513,8 @@ func (m many) Open(context.Context, string, store.Range) (io.ReadCloser, store.O
 // TestFullRunReportsManyDamagedObjects has so many damaged objects that the run ends early.
 func TestFullRunReportsManyDamagedObjects(t *testing.T) {
 	damaged := Place{many{openDir(t, t.TempDir()), mostFailed + 1}, ""}
-	var r *objectRun
-	err := pass(t, damaged, damaged, func(full *objectRun) { r, full.full = full, true })
+	var r *Pass
+	err := pass(t, damaged, damaged, func(full *Pass) { r, full.opts.Full = full, true })
 	if r.unverified == nil || r.unverified.Count <= mostFailed {
 		t.Errorf("found %+v after %v", r.unverified, err)
 	}

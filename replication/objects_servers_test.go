@@ -73,15 +73,15 @@ func copyAndRestore(t *testing.T, source, target Place) {
 	t.Helper()
 	want := contents(t, source)
 	for i, copies := range []int{len(want), 0, 0} {
-		var r *objectRun
+		var r *Pass
 		_, opaqueTarget := target.Store.(opaque)
-		err := pass(t, source, target, func(next *objectRun) { r, next.full, next.plain = next, i == 2, !opaqueTarget })
+		err := pass(t, source, target, func(next *Pass) { r, next.opts.Full, next.plain = next, i == 2, !opaqueTarget })
 		if err != nil || r.copied.Load() != int64(copies) {
 			t.Fatalf("run %d copied %d objects, want %d: %v", i, r.copied.Load(), copies, err)
 		}
 	}
 	back := Place{openDir(t, t.TempDir()), ""}
-	if _, err := restoreObjects(t.Context(), target, back, "", false, &transfer.Progress{}); err != nil || !cmp.Equal(want, contents(t, back)) {
+	if _, err := RestoreObjects(t.Context(), target, back, "", false, &transfer.Progress{}); err != nil || !cmp.Equal(want, contents(t, back)) {
 		t.Errorf("the restored objects differ: %v", err)
 	}
 }

@@ -53,8 +53,8 @@ func TestOutageDuringFullRun(t *testing.T) {
 		outage         bool
 	}{{lost(source, true), target, true}, {source, lost(target, true), true}, {lost(source, false), target, false}} {
 		synctest.Test(t, func(t *testing.T) { // the backoff takes no time
-			var r *objectRun
-			err := pass(t, tt.source, tt.target, func(full *objectRun) { r, full.full = full, true })
+			var r *Pass
+			err := pass(t, tt.source, tt.target, func(full *Pass) { r, full.opts.Full = full, true })
 			var failed *Failed
 			if errors.As(err, &failed) == tt.outage || tt.outage != unreachable(err) || !tt.outage && r.unverified == nil {
 				t.Errorf("%+v: found %v, unverified %v", tt, err, r.unverified)
@@ -96,8 +96,8 @@ func TestUnrepairedCopy(t *testing.T) {
 	storetest.Put(t, source.Store, "new", "good")
 	target.Store = broken{Store: target.Store, fail: func() bool { return true }}
 	synctest.Test(t, func(t *testing.T) { // the backoff takes no time
-		var r *objectRun
-		err := pass(t, source, target, func(full *objectRun) { r, full.full = full, true })
+		var r *Pass
+		err := pass(t, source, target, func(full *Pass) { r, full.opts.Full = full, true })
 		var failed *Failed
 		if !errors.As(err, &failed) || failed.Count != 2 || r.unverified == nil || r.unverified.Count != 1 || r.unverified.First["a"] == "" {
 			t.Errorf("found %v, unverified %v", err, r.unverified)

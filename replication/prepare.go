@@ -115,25 +115,16 @@ func fetchFiles(ctx context.Context, stored storedPoints, point recovery.Point, 
 	failure := func(f recovery.Failure) string { return f.Path + " (" + f.Error + ")" }
 	switch {
 	case len(files.Damaged) > 0:
-		return Prepared{}, fmt.Errorf("the recovery point of %s in %s is %w: %s", utcSecond(point.Time), stored.target.Name, recovery.ErrDamaged, someOf(files.Damaged))
+		return Prepared{}, fmt.Errorf("the recovery point of %s in %s is %w: %s", utcSecond(point.Time), stored.target.Name, recovery.ErrDamaged, words.Some(files.Damaged))
 	case len(files.Failed)+len(files.Conflicts) > 0:
-		return Prepared{}, fmt.Errorf("can't write to %s: %s", dir, someOf(append(words.Each(files.Failed, failure), files.Conflicts...)))
+		return Prepared{}, fmt.Errorf("can't write to %s: %s", dir, words.Some(append(words.Each(files.Failed, failure), files.Conflicts...)))
 	}
 	result := Prepared{LastCommit: point.Time, Size: point.Size, Files: point.Files}
 	result.warn(strings.Replace(pointWarning(point), "warning: ", "", 1))
 	if len(files.Inexact) > 0 {
-		result.warn("restored without some attributes: " + someOf(words.Each(files.Inexact, failure)))
+		result.warn("restored without some attributes: " + words.Some(words.Each(files.Inexact, failure)))
 	}
 	return result, nil
-}
-
-// someOf returns the first names of a list, and the number of the others.
-func someOf(names []string) string {
-	const most = 3
-	if len(names) <= most {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
 }
 
 func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, base recovery.Point, c Choice, dir string, p *transfer.Progress) (Prepared, error) {

@@ -130,7 +130,7 @@ func (r record) checkMissing(ctx context.Context, source string, last remembered
 	if !reversed || r.name != source && last.Serial == 0 {
 		return nil
 	}
-	if err := (Place{r.file.Store, store.Folder}).check(ctx); err != nil {
+	if err := (Place{r.file.Store, store.Folder}).Check(ctx); err != nil {
 		return err // the whole directory is gone
 	}
 	return untrusted("it is missing, and the dataset is reversed")

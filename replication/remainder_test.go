@@ -160,11 +160,9 @@ func TestBlockedPart(t *testing.T) {
 
 // TestFullRunOfManyObjects has more objects than one part of a full run compares.
 func TestFullRunOfManyObjects(t *testing.T) {
-	before := mostCompared
-	mostCompared = 100
-	defer func() { mostCompared = before }()
+	const mostCompared = 100
 	at := Place{many{nil, mostCompared + 10}, ""}
-	r := &objectRun{copier: newCopier(at, at, true, transfer.NewLimiter(0), &transfer.Progress{Started: time.Now()}), request: request{full: true}, comparing: time.Minute}
+	r := NewPass(Options{From: at, To: at, Full: true, CompareTime: time.Minute, CompareCount: mostCompared, Progress: &transfer.Progress{Started: time.Now()}})
 	found := 0
 	for _, err := range r.scan(t.Context()) {
 		if err != nil {

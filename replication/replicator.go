@@ -370,3 +370,6 @@ func Newest(own []Status, others ...[]Status) []Status {
 	}
 	return own
 }
+
+// Dataset returns a dataset whose methods reach the directories of other nodes with the key of this node.
+func (r *Replicator) Dataset(name string) (Dataset, error) { return r.config().Find(name) }

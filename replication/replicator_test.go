@@ -94,7 +94,7 @@ func TestSchedule(t *testing.T) {
 		want := Status{Dataset: "photos", Source: "here", Target: "there", Lease: "there", Goal: 3 * time.Minute, Owner: "a", Read: s.Read, State: State{
 			Condition: InSync, CompleteTo: begin.Add(time.Minute), Copied: s.Copied, Started: begin.Add(time.Minute), Next: begin.Add(2 * time.Minute),
 			Features: store.Features{ConditionalWrites: true, ConditionalUploads: true, Checksums: true, PlainETags: true}, Folders: s.Folders,
-			ObjectState: ObjectState{History: TargetHistory{Store: "there", Since: begin.Add(-clockError), Adopted: true, Checked: begin.Add(time.Minute - clockError)}},
+			Findings: Findings{History: TargetHistory{Store: "there", Since: begin.Add(-clockError), Adopted: true, Checked: begin.Add(time.Minute - clockError)}},
 		}}
 		if diff := cmp.Diff(want, s); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
@@ -466,16 +466,16 @@ func TestCompareAndRestore(t *testing.T) {
 			}
 		}
 		one := Place{source.Store, "one/"}
-		if result, err := restoreObjects(t.Context(), target, one, "sub/c", false, &transfer.Progress{}); err != nil || result.Copied != 1 {
+		if result, err := RestoreObjects(t.Context(), target, one, "sub/c", false, &transfer.Progress{}); err != nil || result.Copied != 1 {
 			t.Errorf("one object: %+v, %v", result, err)
 		}
 		back := Place{source.Store, "back/"}
 		storetest.Put(t, back.Store, "back/sub/d", "kept")
-		result, err := restoreObjects(t.Context(), target, back, "sub", false, &transfer.Progress{})
+		result, err := RestoreObjects(t.Context(), target, back, "sub", false, &transfer.Progress{})
 		if diff := cmp.Diff(RestoredObjects{Objects: 2, Copied: 1, Bytes: 5, Conflicts: 1, First: []string{"sub/d"}}, result); diff != "" || err != nil {
 			t.Errorf("%v (-want +got):\n%s", err, diff)
 		}
-		result, err = restoreObjects(t.Context(), target, back, "", true, &transfer.Progress{})
+		result, err = RestoreObjects(t.Context(), target, back, "", true, &transfer.Progress{})
 		if diff := cmp.Diff(RestoredObjects{Objects: 5, Copied: 4, Bytes: 8, Present: 1}, result); diff != "" || err != nil {
 			t.Errorf("%v (-want +got):\n%s", err, diff)
 		}
@@ -504,13 +504,13 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 		}
 		return ctx.Err() != nil
 	}}
-	if _, err := restoreObjects(ctx, target, interrupted, "", false, &transfer.Progress{}); err == nil {
+	if _, err := RestoreObjects(ctx, target, interrupted, "", false, &transfer.Progress{}); err == nil {
 		t.Fatal("the restore was not interrupted")
 	}
 	var blocked *BlockedError
 	other := Place{openDir(t, t.TempDir()), ""}
 	for _, to := range []Place{source, {source.Store, "elsewhere/"}} { // parallel restores that finish first
-		if _, err := restoreObjects(t.Context(), other, to, "", false, &transfer.Progress{}); err != nil {
+		if _, err := RestoreObjects(t.Context(), other, to, "", false, &transfer.Progress{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -520,7 +520,7 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 	if diff := cmp.Diff(before, contents(t, target)); diff != "" {
 		t.Errorf("the copy changed (-want +got):\n%s", diff)
 	}
-	if _, err := restoreObjects(t.Context(), target, source, "", false, &transfer.Progress{}); err != nil {
+	if _, err := RestoreObjects(t.Context(), target, source, "", false, &transfer.Progress{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := pass(t, source, target, nil); err != nil {
@@ -546,7 +546,7 @@ func TestRestoreOfDeletedObject(t *testing.T) {
 		return true
 	}}
 	synctest.Test(t, func(t *testing.T) { // the backoff takes no time
-		if result, err := restoreObjects(t.Context(), copied, to, "", false, &transfer.Progress{}); err == nil || result.Failed == nil || result.Failed.Count != 1 {
+		if result, err := RestoreObjects(t.Context(), copied, to, "", false, &transfer.Progress{}); err == nil || result.Failed == nil || result.Failed.Count != 1 {
 			t.Errorf("%+v, %v", result, err)
 		}
 	})

@@ -114,11 +114,3 @@ func (c Config) withClient(client *store.Client) Config {
 	}
 	return c
 }
-
-// remote reports whether another node serves the place.
-func (p Place) remote() bool {
-	if c, tested := p.Store.(conditional); tested {
-		return store.Remote(c.Store)
-	}
-	return store.Remote(p.Store)
-}

@@ -3,11 +3,8 @@ package replication
 import (
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
-	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
@@ -84,80 +81,16 @@ type State struct {
 	Folders string `json:"folders,omitempty"`
 	// Direction is that of the runs to which the state belongs.
 	Direction Direction `json:"direction,omitzero"`
-	ObjectState
+	Findings
 	PointState
 	LogState
 }
 
-// Remainder is the part of a full run that is still to be done. Its next part begins there, also after an interruption.
-type Remainder struct {
-	Started    time.Time `json:"started"`        // of the full run
-	From       []byte    `json:"from,omitempty"` // the first key whose object was not compared
-	Unverified *Failed   `json:"unverified,omitempty"`
-	Retry      time.Time `json:"retry,omitzero"`     // when recovery points are verified again
-	Accepted   bool      `json:"accepted,omitempty"` // an operator accepted that contents differ
-	Found
-}
-
-// BlockedError is the reason why a run did not apply its overwrites and deletes.
-type BlockedError struct {
-	Reason              string
-	Overwrites, Deletes int
-	Sample              []string // "* KEY" is overwritten, "- KEY" deleted
-}
-
-func (b *BlockedError) Error() string { return b.Reason }
-
-// Failed are the objects that a run could not copy.
-type Failed struct {
-	Count int
-	First map[string]string // errors by key
-}
-
-func (f *Failed) Error() string {
-	key := slices.Min(slices.Collect(maps.Keys(f.First)))
-	if f.Count == 1 {
-		return key + ": " + f.First[key]
-	}
-	return fmt.Sprintf("%s failed; %s: %s", words.Count(int(f.Count), "object"), key, f.First[key])
-}
-
-func (f *Failed) add(key string, err error) {
-	if f.First == nil {
-		f.First = map[string]string{}
-	}
-	if f.Count++; len(f.First) < sampled {
-		f.First[key] = err.Error()
-	}
-}
-
-// brief is the number of keys in each list of Brief.
-const brief = 3
-
 // Brief returns the status with the first keys of each list, for the reports to other nodes.
 func (s Status) Brief() Status {
-	s.Pending, s.Failed, s.Unverified = s.Pending[:min(brief, len(s.Pending))], s.Failed.brief(), s.Unverified.brief()
+	s.Findings, s.Failed, s.Unverified = s.Findings.Brief(), s.Failed.Brief(), s.Unverified.Brief()
 	s.Remainder = nil
-	s.Kept, s.Foreign, s.Conflicts = s.Kept.brief(), s.Foreign.brief(), s.Conflicts.brief()
 	return s
-}
-
-func (k *Kept) brief() *Kept {
-	if k == nil {
-		return nil
-	}
-	return &Kept{k.Count, k.First[:min(brief, len(k.First))]}
-}
-
-func (f *Failed) brief() *Failed {
-	if f == nil {
-		return nil
-	}
-	first := map[string]string{}
-	for _, key := range slices.Sorted(maps.Keys(f.First))[:min(brief, len(f.First))] {
-		first[key] = f.First[key]
-	}
-	return &Failed{f.Count, first}
 }
 
 // setDirection begins a new state if the direction was changed. A store that remains a target keeps its history.
@@ -165,7 +98,7 @@ func (s *State) setDirection(to Direction) {
 	if !to.newer(s.Direction) {
 		return
 	}
-	before, points := s.ObjectState, s.PointState
+	before, points := s.Findings, s.PointState
 	if s.begin(to); before.History.Store != to.Source {
 		s.History = before.History
 	}
@@ -230,7 +163,7 @@ func (s Status) ReverseCommand() string {
 // RPO returns the time for which changes would be lost if the source were destroyed now. It is false if no run was
 // complete yet, or if a wrong clock has dated it.
 func (s Status) RPO(now time.Time) (time.Duration, bool) {
-	return max(now.Sub(s.CompleteTo), 0), !s.CompleteTo.IsZero() && !inFuture(s.CompleteTo, now)
+	return max(now.Sub(s.CompleteTo), 0), !s.CompleteTo.IsZero() && !store.InFuture(s.CompleteTo, now)
 }
 
 // Missed reports whether the RPO is longer than its goal.

@@ -24,7 +24,7 @@ type VersionState struct {
 
 // newest returns the later of two results.
 func (v VersionState) newest(o VersionState) VersionState {
-	if now := time.Now(); !inFuture(o.Listed, now) && (o.Listed.After(v.Listed) || inFuture(v.Listed, now)) {
+	if now := time.Now(); !store.InFuture(o.Listed, now) && (o.Listed.After(v.Listed) || store.InFuture(v.Listed, now)) {
 		return o
 	}
 	return v

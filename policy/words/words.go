@@ -99,3 +99,12 @@ func series[T ~string](names []T, conjunction string) string {
 	last := len(names) - 1
 	return Join(names[:last], ", ") + conjunction + string(names[last])
 }
+
+// Some returns the first names of a list, and the number of the others.
+func Some(names []string) string {
+	const most = 3
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+}
