@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -140,7 +141,7 @@ func (x *execution) describe(data []plan.DrillData) (evidence []string) {
 func (x *execution) readCopies(ctx context.Context) (evidence []string, err error) {
 	defer func(began time.Time) { x.uncounted += time.Since(began) }(time.Now())
 	for _, name := range x.plan.Copies {
-		var read replication.ReadResult
+		var read objects.ReadResult
 		var progress transfer.Progress
 		d, err := x.cluster.Dataset(name)
 		if err == nil {

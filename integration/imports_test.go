@@ -47,11 +47,12 @@ var mayImport = map[string][]string{
 	"machine":               {"policy", "machine/nbd", "safeguard/bounded"},
 	"machine/nbd":           {},
 	"recovery/dblog":        {"store", "recovery", "database"},
-	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "machine", "machine/nbd", "probe", "safeguard/bounded", "replication/transfer"},
+	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "machine", "machine/nbd", "probe", "safeguard/bounded", "replication/objects", "replication/transfer"},
+	"replication/objects":   {"store", "recovery", "replication/transfer"},
 	"replication/transfer":  {},
 	"replication/restorer":  {"policy", "machine", "replication", "safeguard/bounded", "replication/transfer"},
 	"replication/fencer":    {"policy", "machine", "replication", "safeguard/bounded"},
-	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "recovery/dblog", "drill/sandbox", "safeguard/bounded", "replication/transfer"},
+	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "recovery/dblog", "drill/sandbox", "safeguard/bounded", "replication/objects", "replication/transfer"},
 	"drill/sandbox":         {},
 	"plan":                  {"policy", "database/replicaset", "database", "database/lag", "database/register", "replication", "machine", "replication/fencer", "replication/restorer", "safeguard/bounded"},
 	"promotion":             {"policy", "database/replicaset", "database", "database/lag", "database/register", "safeguard/bounded"},
@@ -79,7 +80,7 @@ var mayImport = map[string][]string{
 	"internal/doctor":       {"policy", "machine", "plan", "cluster", "database", "probe", "probe/hosts", "probe/link", "recovery", "recovery/dblog", "replication", "store", "zones", "internal/alert", "internal/api", "safeguard/bounded", "internal/clockguard", "internal/config", "internal/delegation", "internal/node"},
 	"internal/delegation":   {"zones"},
 	"docs":                  {},
-	"cmd/pharos":            {"integration/coverage", "docs", "machine", "store", "policy", "plan", "promotion", "database", "database/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "safeguard/bounded", "internal/report", "internal/summary", "internal/web", "safeguard/admit", "replication/restorer", "drill", "drill/sandbox", "zones/serial", "zones/rollover", "replication/transfer"},
+	"cmd/pharos":            {"integration/coverage", "docs", "machine", "store", "policy", "plan", "promotion", "database", "database/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "safeguard/bounded", "internal/report", "internal/summary", "internal/web", "safeguard/admit", "replication/restorer", "drill", "drill/sandbox", "zones/serial", "zones/rollover", "replication/objects", "replication/transfer"},
 	"integration":           {},
 	"integration/bench":     {"plan", "recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/lab/wan", "integration/testkit", "replication/transfer"},
 	"integration/bgp":       {},
@@ -127,12 +128,13 @@ var mayImport = map[string][]string{
 var testsMayImport = map[string][]string{
 	"store":                 {"store/storetest"},
 	"internal/report":       {"plan"},
-	"plan":                  {"database/databasetest", "promotion", "replication/transfer"},
+	"plan":                  {"database/databasetest", "promotion", "replication/objects", "replication/transfer"},
 	"promotion":             {"database/databasetest"},
 	"database/replicaset":   {"database/databasetest"},
 	"replication/fencer":    {"integration/hypervisor"},
 	"recovery":              {"store/storetest"},
 	"replication":           {"store/storetest"},
+	"replication/objects":   {"store/storetest"},
 	"cmd/pharos":            {"integration/lab/host"},
 	"integration":           {"policy", "zones", "dnsserver"},
 	"integration/bgp":       {"bgp", "integration/lab/cores", "integration/lab/host"},
@@ -261,7 +263,7 @@ func TestPolicyHasNoCommands(t *testing.T) {
 
 // TestGoroutinesAreSupervised checks that replication, plans and the dashboard start no goroutine whose panic would end the process.
 func TestGoroutinesAreSupervised(t *testing.T) {
-	for _, pkg := range []string{"replication", "replication/restorer", "recovery", "recovery/dblog", "store", "database", "database/replicaset", "plan", "drill", "internal/web"} {
+	for _, pkg := range []string{"replication", "replication/objects", "replication/restorer", "recovery", "recovery/dblog", "store", "database", "database/replicaset", "plan", "drill", "internal/web"} {
 		paths, err := filepath.Glob("../" + pkg + "/*.go")
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("found no files in %s: %v", pkg, err)
@@ -292,7 +294,8 @@ func TestGoroutinesAreSupervised(t *testing.T) {
 var drillMayUse = map[string]string{
 	"plan": "Sentences GoalText Run Request State Step StepRecord Outage Command DrillRecord DrillData DrillMachine Restore Drill Running Done DrillFailed DrillCanceled " +
 		"StepCheck StepSync StepStart StepVerify StepClean StepFence StepPromote StepRedirect StepProtect LastDrill LastPassed NameServices",
-	"replication": "Dataset MaxRestores Location Schedule Choice Choose TimeError Prepared ReadResult",
+	"replication": "Dataset MaxRestores Location Schedule Choice Choose TimeError Prepared",
+	"objects":     "ReadResult",
 	"transfer":    "Progress",
 	"database":    "Engine Engines Login",
 	"machine": "URI Connect Hypervisor Inspect Host Place Stored NewExport Export Cable Transient PrepareTransient RemoveTransient " +

@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/objects"
 )
 
 // TestCopyText compares the text that runs of plans show while they wait for a copy.
@@ -21,7 +22,7 @@ func TestCopyText(t *testing.T) {
 		"never copied completely, late":                                  {Condition: replication.Copying},
 		"never copied completely: test of store city-a: no answer, late": {Condition: replication.Failing, Reason: "test of store city-a: no answer"},
 		"never copied completely: blocked: 30 of 60 objects would be overwritten: see 'pharos replication run photos --to city-a --dry-run', late": {
-			Condition: replication.Blocked, Reason: "30 of 60 objects would be overwritten", Findings: replication.Findings{Overwrites: 30},
+			Condition: replication.Blocked, Reason: "30 of 60 objects would be overwritten", Findings: objects.Findings{Overwrites: 30},
 		},
 	} {
 		got, inSync := copyText(replication.Status{Dataset: "photos", Target: "city-a", Goal: 30 * time.Minute, State: state}, now)

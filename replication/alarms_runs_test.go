@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication/objects"
 )
 
 func TestMissedRuns(t *testing.T) {
@@ -24,7 +25,7 @@ func TestMissedRuns(t *testing.T) {
 		"the owner is dead":      {hourly, State{Condition: InSync, CompleteTo: ago(122), Started: ago(122)}, policy.AlarmCopyLate},
 		"the first run hangs":    {hourly, State{Condition: Copying, Started: ago(122)}, policy.AlarmCopyLate},
 		"a base backup hangs":    {hourly, State{Condition: Copying, CompleteTo: now, Started: ago(122)}, policy.AlarmCopyLate},
-		"beside unverified data": {hourly, State{Condition: InSync, CompleteTo: ago(122), Unverified: &Failed{Count: 1}}, policy.AlarmCopyLate},
+		"beside unverified data": {hourly, State{Condition: InSync, CompleteTo: ago(122), Unverified: &objects.Failed{Count: 1}}, policy.AlarmCopyLate},
 		"failing":                {hourly, State{Condition: Failing, CompleteTo: ago(122)}, policy.AlarmCopyFailing},
 		"paused":                 {hourly, State{Condition: Paused, CompleteTo: ago(122)}, ""},
 		"not started":            {hourly, State{Condition: Waiting}, ""},

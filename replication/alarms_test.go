@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -20,7 +21,7 @@ func TestAlarms(t *testing.T) {
 		"replication of photos to remote is blocked: source is empty": {Owner: "a", State: State{Condition: Blocked, Reason: "source is empty"}},
 		"replication of photos to remote fails: the store is full":    {Owner: "a", State: State{Condition: Failing, Reason: "the store is full"}},
 		"replication of photos to remote: the last full run could not verify all data (2 failed), so the source or the copy may be damaged": {
-			Owner: "a", State: State{Condition: InSync, CompleteTo: ago(5), Next: ago(-10), Unverified: &Failed{Count: 2}},
+			Owner: "a", State: State{Condition: InSync, CompleteTo: ago(5), Next: ago(-10), Unverified: &objects.Failed{Count: 2}},
 		},
 		"replication of photos to remote is blocked: too many changes": {
 			Owner: "a", State: State{Condition: Copying, Previous: Blocked, Reason: "too many changes"},
@@ -41,7 +42,7 @@ func TestAlarms(t *testing.T) {
 			Owner: "a", State: State{Condition: Copying, CompleteTo: ago(5), LogState: LogState{LogEnds: []dblog.Mark{{Time: ago(5)}}}},
 		},
 		"another program wrote to the copy of photos in remote (objects kept: 3): if the application uses that store now, make it the source": {
-			State: State{Condition: Unknown, Findings: Findings{Foreign: &Kept{Count: 3}}},
+			State: State{Condition: Unknown, Findings: objects.Findings{Foreign: &objects.Kept{Count: 3}}},
 		},
 		"the server of database photos retains 5.5 GiB of log that is not stored in remote: at 10 GiB it is deleted, and a new base backup is needed": {
 			Slot: &dblog.Slot{Retained: 11 << 29, Limit: 10 << 30}, State: State{Condition: Unknown},

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -19,7 +20,7 @@ func (d Dataset) AsOf(t time.Time) Dataset {
 }
 
 // read opens a store of the dataset for a restore.
-func (d Dataset) read(ctx context.Context, l Location) (Place, error) {
+func (d Dataset) read(ctx context.Context, l Location) (objects.Place, error) {
 	at, err := l.Open()
 	if err != nil || d.asOf.IsZero() {
 		return at, err

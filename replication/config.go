@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -78,7 +79,7 @@ func (s Settings) Usable(node, site string) bool {
 }
 
 // Open opens the store.
-func (l Location) Open() (Place, error) {
+func (l Location) Open() (objects.Place, error) {
 	var s store.Store
 	var err error
 	switch {
@@ -90,9 +91,9 @@ func (l Location) Open() (Place, error) {
 		s, err = store.OpenS3(l.S3)
 	}
 	if err != nil {
-		return Place{}, fmt.Errorf("store %s: %w", l.Name, err)
+		return objects.Place{}, fmt.Errorf("store %s: %w", l.Name, err)
 	}
-	return Place{s, l.Prefix}, nil
+	return objects.Place{Store: s, Prefix: l.Prefix}, nil
 }
 
 // Target returns the target in the store with this name, or the first target if the name is empty.

@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -199,7 +200,7 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 	}
 	base, err := server.StartBaseBackup(ctx)
 	if errors.Is(err, dblog.ErrSynchronous) {
-		err = &BlockedError{Reason: err.Error()}
+		err = &objects.BlockedError{Reason: err.Error()}
 	}
 	if err != nil {
 		return recovery.Point{}, err

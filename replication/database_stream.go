@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -23,7 +24,7 @@ const formerInterval = 5 * time.Second
 type logCopy struct {
 	*job
 	method databaseMethod
-	to     Place
+	to     objects.Place
 }
 
 // logStream stores the log of a server.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -52,7 +53,7 @@ func (f folders) lose(t *testing.T, name string) (restore func()) {
 func (f folders) expect(t *testing.T, name, want string) {
 	t.Helper()
 	got := ""
-	for o, err := range openDir(t, f[name]).List(t.Context(), "", "") {
+	for o, err := range storetest.OpenDir(t, f[name]).List(t.Context(), "", "") {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -132,7 +133,7 @@ func TestFailoverOfDataset(t *testing.T) {
 		time.Sleep(2 * twoRuns)
 		f.expect(t, "there", "a=2 b=1 new=2")
 		f.expect(t, "here", "a=2 b=never copied c=1 lost=1 new=2")
-		want := &Kept{Count: 3, First: []string{"* b", "- c", "- lost"}}
+		want := &objects.Kept{Count: 3, First: []string{"* b", "- c", "- lost"}}
 		if diff := cmp.Diff(want, r.Status()[0].Kept); diff != "" {
 			t.Errorf("kept (-want +got):\n%s", diff)
 		}

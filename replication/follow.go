@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -137,8 +138,8 @@ func (d Dataset) listSource(ctx context.Context, source Location, now Direction)
 }
 
 // ledger returns the ledger in the store of a control record. Only nodes with the role replicate may sign it.
-func (r record) ledger() Ledger {
-	return Ledger{
+func (r record) ledger() objects.Ledger {
+	return objects.Ledger{
 		Dataset: r.dataset.Name, Name: r.name, Store: r.file.Store,
 		Sign: func(message []byte) (string, []byte) { return r.config().Node, ed25519.Sign(r.cluster.Key, message) },
 		Verify: func(node string, message, signature []byte) bool {

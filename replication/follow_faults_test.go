@@ -14,7 +14,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // TestDamagedFormerSource lets the former source return with damage. Nothing of it reaches the new source.
@@ -133,7 +135,7 @@ func (w *town) wander(random *rand.Rand) {
 		back()
 	}
 	time.Sleep(3 * twoTurns)
-	found := contents(w.t, Place{openDir(w.t, w.folders[site]), ""})
+	found := contents(w.t, objects.Place{Store: storetest.OpenDir(w.t, w.folders[site])})
 	for key, text := range last {
 		if found[key] != text && !slices.Contains(w.hidden("conflicts"), text) {
 			trashed, _ := filepath.Glob(filepath.Join(filepath.Dir(w.folders[site]), "*", trashPrefix("photos"), "*", key))
@@ -165,4 +167,25 @@ func (w *town) everywhere(key, text string) bool {
 		}
 	}
 	return true
+}
+
+// New times at a former site neither reach the site that serves, nor count as damage.
+func TestNewTimesAtAFormerSite(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		var files []string
+		for i := range 60 {
+			files = append(files, fmt.Sprintf("k%02d=good", i))
+		}
+		w.put("a", files...)
+		time.Sleep(2 * twoTurns)
+		w.move("b")
+		time.Sleep(twoTurns)
+		w.put("a", files...)
+		time.Sleep(2 * twoTurns)
+		w.expectAll(strings.Join(files, " "))
+		if saved := append(w.hidden("conflicts"), w.hidden("trash")...); len(saved) > 0 {
+			t.Errorf("replaced %q", saved)
+		}
+	})
 }

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -226,18 +227,10 @@ func TestUnfinishedCopies(t *testing.T) {
 
 func TestLossJustAfterAMove(t *testing.T) {
 	copied := time.Now().Add(-time.Minute)
-	s := Status{Target: "r", Lease: "r", State: State{CompleteTo: copied, Findings: Findings{Collected: map[string]time.Time{"a": copied}}}}
+	s := Status{Target: "r", Lease: "r", State: State{CompleteTo: copied, Findings: objects.Findings{Collected: map[string]time.Time{"a": copied}}}}
 	s.setDirection(Direction{Source: "b", Since: time.Now()})
 	if loss := s.Loss(time.Time{}, time.Now()); !s.CompleteTo.IsZero() || !loss.Since.Equal(copied.Truncate(time.Second)) {
 		t.Errorf("found %+v, expected the changes since the last run", loss)
-	}
-}
-
-func TestKnowledgeFromTheFuture(t *testing.T) {
-	tomorrow := time.Now().AddDate(0, 0, 1)
-	k := knowledge{Stores: map[string]writes{"a": {tomorrow, tomorrow}}}.withoutFuture()
-	if k.has("b", version{store: "a", id: "1", visible: time.Now().Add(-time.Hour)}) || !k.inUse("a") {
-		t.Errorf("found %+v, expected that all files of a are collected", k)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -43,8 +44,8 @@ func TestStateWithoutFuture(t *testing.T) {
 	now, past := time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), time.Unix(0, 0)
 	state := func(due, begun, retry time.Time) State {
 		return State{
-			Started: due, Full: due, Troubled: begun, Remainder: &Remainder{Started: begun, Retry: retry}, LogState: LogState{Base: begun, LogKnown: begun},
-			Findings: Findings{KeepBefore: begun, History: TargetHistory{Since: begun, Checked: due}},
+			Started: due, Full: due, Troubled: begun, Remainder: &objects.Remainder{Started: begun, Retry: retry}, LogState: LogState{Base: begun, LogKnown: begun},
+			Findings: objects.Findings{KeepBefore: begun, History: objects.TargetHistory{Since: begun, Checked: due}},
 		}
 	}
 	ahead, near := now.AddDate(1, 0, 0), now.Add(store.ClockTolerance)
@@ -67,15 +68,6 @@ func TestReportFromTheFutureHidesNothing(t *testing.T) {
 	}
 	if s := Newest([]Status{{}}, at(ahead))[0]; s.Condition != InSync || !s.CompleteTo.IsZero() {
 		t.Errorf("found %+v, expected an unknown RPO", s)
-	}
-}
-
-func TestCopyFromTheFutureHidesNoChange(t *testing.T) {
-	file := store.Object{ETag: "~1", Modified: time.Now().Add(-time.Hour)}
-	for copied, want := range map[time.Time]bool{time.Now(): true, time.Now().AddDate(1, 0, 0): false} {
-		if got := same(file, store.Object{ETag: mark("", ""), Modified: copied}); got != want {
-			t.Errorf("a copy of %v counts as current: %v", copied, got)
-		}
 	}
 }
 

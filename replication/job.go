@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
@@ -107,7 +108,7 @@ func (j *job) run(ctx context.Context) {
 
 // target is a place that was tested for writing.
 type target struct {
-	Place
+	objects.Place
 	features store.Features
 	locker   store.Locker // nil unless it is a bucket
 }
@@ -120,16 +121,16 @@ func (j *job) open(ctx context.Context, l Location) (target, error) {
 	}
 	f, err := store.Check(ctx, at.Store)
 	if errors.Is(err, store.ErrNoLock) {
-		return target{}, &BlockedError{Reason: fmt.Sprintf("store %s: %v", l.Name, err)}
+		return target{}, &objects.BlockedError{Reason: fmt.Sprintf("store %s: %v", l.Name, err)}
 	}
 	if err != nil {
 		return target{}, fmt.Errorf("test of store %s: %w", l.Name, err)
 	}
 	if !f.ConditionalWrites && j.dataset.RunOn == "" {
-		err = &BlockedError{Reason: fmt.Sprintf("store %s ignores conditions on writes, so two nodes could overwrite each other's changes: set datasets.%s.run_on to one node", l.Name, j.dataset.Name)}
+		err = &objects.BlockedError{Reason: fmt.Sprintf("store %s ignores conditions on writes, so two nodes could overwrite each other's changes: set datasets.%s.run_on to one node", l.Name, j.dataset.Name)}
 	}
 	locker, _ := at.Store.(store.Locker)
-	return target{Place{conditional{at.Store, f, new(sync.Mutex)}, at.Prefix}, f, locker}, err
+	return target{objects.Place{Store: conditional{at.Store, f, new(sync.Mutex)}, Prefix: at.Prefix}, f, locker}, err
 }
 
 // currentFeatures returns the features with the versioning of this moment: it can be suspended at any time.
@@ -474,7 +475,7 @@ func newRequest(s State, orders Orders, full bool) request {
 		r.accept, r.discard, r.order = orders.Accept, orders.Discard, orders.Run
 	}
 	if r.full {
-		r.remainder = *cmp.Or(s.Remainder, &Remainder{Started: time.Now()})
+		r.remainder = *cmp.Or(s.Remainder, &objects.Remainder{Started: time.Now()})
 		r.remainder.Accepted = r.remainder.Accepted || r.accept
 	}
 	return r
@@ -503,7 +504,7 @@ func (j *job) once(ctx context.Context, r request) error {
 	}
 	j.report(func(s *State) { j.setResult(s, r, res, start) })
 	log := j.log.With("full", r.full, "objects", res.objects, "copied", res.copied, "bytes", progress.DoneBytes.Load(), "took", time.Since(start).Round(time.Millisecond))
-	switch blocked, is := errors.AsType[*BlockedError](res.err); {
+	switch blocked, is := errors.AsType[*objects.BlockedError](res.err); {
 	case is:
 		log.Warn("replication is blocked", "reason", blocked.Reason)
 		if !res.retryBlocked {
@@ -571,7 +572,7 @@ func (s *State) finish(err error, start time.Time) {
 	} else if s.Troubled.IsZero() {
 		s.Troubled = start
 	}
-	var blocked *BlockedError
+	var blocked *objects.BlockedError
 	switch {
 	case err == nil:
 	case errors.As(err, &blocked):

@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -68,7 +69,7 @@ func (m pointMethod) extendLocks(ctx context.Context, j *job, home target, now t
 	s := j.status()
 	locks, err := s.Locks, rejectIf(s.Lost, errors.New(lostReason))
 	unchecked := j.checkVersions(ctx, everything)
-	if hidden, found := errors.AsType[*BlockedError](unchecked); found {
+	if hidden, found := errors.AsType[*objects.BlockedError](unchecked); found {
 		err = hidden // the objects of an attacker must neither get a lock nor count as locked
 	}
 	if err == nil {
@@ -113,7 +114,7 @@ func (m pointMethod) extendAll(ctx context.Context, home target, s Status, now t
 	if soon := now.Add(s.Lock.Period + 2*margin); soon.Before(due) && (s.Locks.Error != "" || now.Before(s.Locks.Due)) {
 		due = soon // a restart or another attempt must not write all locks again
 	}
-	var failed Failed
+	var failed objects.Failed
 	var mu sync.Mutex // guards locks and failed
 	pool, poolCtx := supervise.WithContext(ctx)
 	pool.SetLimit(parallel)

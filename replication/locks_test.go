@@ -15,6 +15,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -120,7 +121,7 @@ func TestBucketWithoutLockBlocks(t *testing.T) {
 	}
 	settings := store.S3{Endpoint: server.URL, Bucket: name, CredentialsFile: server.CredentialsFile, Lock: store.Lock{Period: time.Hour}}
 	_, err := rig.open(t.Context(), Location{Name: "vault", Settings: Settings{S3: settings}})
-	if !errors.As(err, new(*BlockedError)) || !strings.Contains(err.Error(), "put-object-lock-configuration --bucket plain") {
+	if !errors.As(err, new(*objects.BlockedError)) || !strings.Contains(err.Error(), "put-object-lock-configuration --bucket plain") {
 		t.Errorf("found %v, expected a blocked dataset and the way to enable Object Lock", err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -203,7 +204,9 @@ func (w whereabouts) host(last string) string {
 // problem returns the reason why the machine has no host. It is a BlockedError if an operator must act.
 func (w whereabouts) problem() error {
 	active, stopped, moving := w.with[machine.Active], w.with[machine.Stopped], w.with[machine.Moving]
-	blocked := func(format string, args ...any) error { return &BlockedError{Reason: fmt.Sprintf(format, args...)} }
+	blocked := func(format string, args ...any) error {
+		return &objects.BlockedError{Reason: fmt.Sprintf(format, args...)}
+	}
 	switch {
 	case len(active) > 1:
 		return blocked("the machine %s runs on %s: shut down or rename all but one", w.name, words.And(active))

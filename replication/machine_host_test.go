@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/machine"
+	"github.com/scloudstack/pharos/replication/objects"
 )
 
 func TestHostOfMachine(t *testing.T) {
@@ -43,7 +44,7 @@ func TestHostOfMachine(t *testing.T) {
 			if host := w.host(c.last); host != c.host {
 				t.Fatalf("found the host %q, expected %q", host, c.host)
 			}
-			if err := w.problem(); c.host == "" && (!strings.Contains(err.Error(), c.problem) || errors.As(err, new(*BlockedError)) != c.blocked) {
+			if err := w.problem(); c.host == "" && (!strings.Contains(err.Error(), c.problem) || errors.As(err, new(*objects.BlockedError)) != c.blocked) {
 				t.Errorf("found %#v, expected %q, blocked: %v", err, c.problem, c.blocked)
 			}
 		})

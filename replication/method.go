@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 )
 
@@ -42,13 +43,13 @@ func (d Dataset) method() method {
 type request struct {
 	home      target // the store with the lease
 	direction Direction
-	order     uint64    // the last order of an operator that was carried out, with this run
-	full      bool      // also verify the contents
-	remainder Remainder // of the full run when this run begins
-	accept    bool      // apply the changes that would block the run
-	discard   bool      // also overwrite and delete the objects that would be kept
-	restored  time.Time // see PointState.Restored
-	paused    bool      // no scheduled run waits for this run
+	order     uint64            // the last order of an operator that was carried out, with this run
+	full      bool              // also verify the contents
+	remainder objects.Remainder // of the full run when this run begins
+	accept    bool              // apply the changes that would block the run
+	discard   bool              // also overwrite and delete the objects that would be kept
+	restored  time.Time         // see PointState.Restored
+	paused    bool              // no scheduled run waits for this run
 }
 
 // result is the result of a run.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
@@ -53,11 +54,11 @@ func (m objectMethod) run(ctx context.Context, j *job, r request, p *transfer.Pr
 
 // mostCompared is the number of objects that a part of a full run compares at most. They wait for the workers in a file
 // that has enough room for them and for new objects, so that the listing does not wait. Only tests change it.
-var mostCompared = MostWaiting / 2
+var mostCompared = objects.MostWaiting / 2
 
 // options returns the options of a run, except for those about its stores.
-func (m objectMethod) options(j *job, r request, p *transfer.Progress) Options {
-	o := Options{
+func (m objectMethod) options(j *job, r request, p *transfer.Progress) objects.Options {
+	o := objects.Options{
 		Dataset: m.Name, Deletes: m.Deletes, MaxChange: m.MaxChange, Trash: m.Trash, Accept: r.accept, Discard: r.discard,
 		Since: r.direction.Since, Diverged: r.direction.Diverged, Full: r.full, Remainder: r.remainder,
 		SpoolDir: j.cfg.Folder, Clock: j.clock, Limiter: j.limiter, Progress: p,
@@ -72,7 +73,7 @@ func (m objectMethod) options(j *job, r request, p *transfer.Progress) Options {
 
 // openPass opens the stores of a run, adds them to the options, and returns the pass. The store with the lease is open
 // already.
-func (j *job) openPass(ctx context.Context, r request, o *Options) (*Pass, error) {
+func (j *job) openPass(ctx context.Context, r request, o *objects.Options) (*objects.Pass, error) {
 	from, to, err := j.ends(r.direction)
 	if err != nil {
 		return nil, err
@@ -101,11 +102,11 @@ func (j *job) openPass(ctx context.Context, r request, o *Options) (*Pass, error
 	atTarget := j.dataset.record(to, written.Store)
 	o.To, o.Target = written.Place, to.Name
 	o.Confirm = func(ctx context.Context) error { return atTarget.confirm(ctx, r.direction) }
-	pass := NewPass(*o)
+	pass := objects.NewPass(*o)
 	if j.dataset.Service == "" {
 		return pass, nil
 	}
-	writable := func(needed bool) (Place, store.Features) {
+	writable := func(needed bool) (objects.Place, store.Features) {
 		if from.Name == j.target.Name {
 			return r.home.Place, r.home.features
 		}
@@ -120,7 +121,7 @@ func (j *job) openPass(ctx context.Context, r request, o *Options) (*Pass, error
 }
 
 // finishFull sets the result of a full run, or of a part of it. If it was blocked or failed as a whole, it is repeated.
-func (s *State) finishFull(started time.Time, done Result, err error) {
+func (s *State) finishFull(started time.Time, done objects.Result, err error) {
 	if s.Condition == Blocked || err != nil && s.Failed == nil {
 		return
 	}

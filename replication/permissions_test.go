@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -42,7 +43,9 @@ func TestSourceLimitedToFolder(t *testing.T) {
 		return !strings.Contains(r.URL.Path+r.URL.Query().Get("prefix"), "photos/")
 	})
 	storetest.Put(t, server.Bucket(t, ""), "photos/a", "new")
-	putCopy(t, b.target, "a", "old")
+	former := storetest.OpenDir(t, t.TempDir())
+	storetest.Put(t, former, "a", "old")
+	pass(t, objects.Place{Store: former}, objects.Place{Store: b.target})
 	r, stop := b.node(t, "a")
 	defer stop()
 	if s := await(t, r, hasResult); s.Condition != InSync || storetest.Content(t, b.target, "a") != "new" {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
@@ -123,7 +124,7 @@ func (m pointMethod) create(ctx context.Context, r *pointRun) error {
 		return err
 	}
 	r.job.report(func(s *State) { s.Features = features })
-	o, err := m.options(Place{limitedStore{r.home.Store, r.job.limiter}, r.home.Prefix})
+	o, err := m.options(objects.Place{Store: limitedStore{r.home.Store, r.job.limiter}, Prefix: r.home.Prefix})
 	if err != nil {
 		return err
 	}
@@ -148,7 +149,7 @@ func (r *pointRun) store(ctx context.Context, from recovery.Source) (recovery.Po
 	return point, err
 }
 
-func (m pointMethod) options(target Place) (recovery.Options, error) {
+func (m pointMethod) options(target objects.Place) (recovery.Options, error) {
 	key, err := recovery.ReadKey(m.Points.KeyFile)
 	return recovery.Options{Store: key.Signing(store.WithRetries(target.Store), nil), Prefix: target.Prefix + m.folder, Key: key, Dataset: m.Name}, err
 }
@@ -187,7 +188,7 @@ func (r *pointRun) finishFull(s *State, err error) {
 	default:
 		pause := max(time.Since(r.remainder.Started), firstRetry) // it grows, because each attempt reads all data
 		r.remainder.Retry = time.Now().Add(min(pause, longestVerifyRetry))
-		s.Remainder, s.Unverified = new(r.remainder), &Failed{1, map[string]string{"recovery point": err.Error()}}
+		s.Remainder, s.Unverified = new(r.remainder), &objects.Failed{Count: 1, First: map[string]string{"recovery point": err.Error()}}
 	}
 }
 
@@ -211,7 +212,7 @@ func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Po
 		if errors.Is(err, recovery.ErrEmpty) {
 			reason += ": mount it, or accept that with 'pharos replication run " + m.Name + " --accept'"
 		}
-		return &BlockedError{Reason: reason}
+		return &objects.BlockedError{Reason: reason}
 	})
 	return point, err
 }

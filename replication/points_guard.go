@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -68,7 +69,7 @@ func (r *pointRun) openRepository(ctx context.Context, o recovery.Options) (err 
 	}
 	if lost && !r.accept {
 		r.job.report(func(s *State) { s.Lost = true })
-		return &BlockedError{Reason: lostReason}
+		return &objects.BlockedError{Reason: lostReason}
 	}
 	if lost {
 		r.job.report(func(s *State) {
@@ -112,7 +113,7 @@ const repositoryInterval = time.Minute
 
 // watchRepository makes a run due when the repository disappears, until ctx ends. The next run may be a day away, and the
 // log of a database is of no use without a base backup.
-func (m pointMethod) watchRepository(ctx context.Context, j *job, home Place) {
+func (m pointMethod) watchRepository(ctx context.Context, j *job, home objects.Place) {
 	for supervise.Sleep(ctx, repositoryInterval) {
 		before := j.status()
 		if before.Stored == 0 || before.Lost || before.Versions.Hidden != nil {
@@ -121,7 +122,7 @@ func (m pointMethod) watchRepository(ctx context.Context, j *job, home Place) {
 		if exists, err := recovery.Exists(ctx, recovery.Options{Store: home.Store, Prefix: home.Prefix + m.folder}); exists || err != nil {
 			continue // the lease reports a store that fails
 		}
-		if errors.As(j.checkVersions(ctx, everything), new(*BlockedError)) {
+		if errors.As(j.checkVersions(ctx, everything), new(*objects.BlockedError)) {
 			continue
 		}
 		j.report(func(s *State) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication/objects"
 )
 
 // Movable reports whether the source is a path or a machine that can move to the places of the dataset. Its Direction names a site.
@@ -135,7 +136,7 @@ func (m pointMethod) atSource(ctx context.Context, j *job, r request) (_ pointMe
 		return m, ctx.Err()
 	}
 	if m.Dataset, err = m.directed(r.direction.Source); err != nil {
-		return m, &BlockedError{Reason: err.Error()}
+		return m, &objects.BlockedError{Reason: err.Error()}
 	}
 	return m, j.confirmDirection(ctx, r.direction, r.home)
 }

@@ -19,7 +19,9 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // pointRig makes recovery points without a lease.
@@ -50,7 +52,7 @@ func newPointRig(t *testing.T) (*pointRig, string) {
 		Points: &Points{KeyFile: key, Retention: recovery.Retention{Daily: 1}},
 	}
 	d.trust = Config{}.readOnly()
-	to := Place{openDir(t, t.TempDir()), "vms/"}
+	to := objects.Place{Store: storetest.OpenDir(t, t.TempDir()), Prefix: "vms/"}
 	d.Targets = []Location{{Name: "there", Settings: Settings{Dir: to.Store.String()}, Prefix: to.Prefix}}
 	j := newJob(Config{Folder: t.TempDir()}, d, d.Targets[0], slog.New(slog.DiscardHandler))
 	return &pointRig{j, request{home: target{Place: to}}, &transfer.Progress{Started: time.Now()}}, source
@@ -89,7 +91,7 @@ func TestRecoveryPoints(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, reason := range []string{"source is empty", "source is unreadable"} {
-		var blocked *BlockedError
+		var blocked *objects.BlockedError
 		if err := r.do(t.Context()); !errors.As(err, &blocked) || !strings.HasPrefix(blocked.Reason, reason) {
 			t.Errorf("got %v, want %q", err, reason)
 		}

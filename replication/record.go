@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -130,7 +131,7 @@ func (r record) checkMissing(ctx context.Context, source string, last remembered
 	if !reversed || r.name != source && last.Serial == 0 {
 		return nil
 	}
-	if err := (Place{r.file.Store, store.Folder}).Check(ctx); err != nil {
+	if err := (objects.Place{Store: r.file.Store, Prefix: store.Folder}).Check(ctx); err != nil {
 		return err // the whole directory is gone
 	}
 	return untrusted("it is missing, and the dataset is reversed")

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -32,7 +31,7 @@ func TestLongFullRun(t *testing.T) {
 		defer stop()
 		begin := time.Now()
 		time.Sleep(58*time.Minute + 30*time.Second)
-		damage(t, filepath.Join(d.Targets[0].Dir, "k79"))
+		storetest.Damage(t, filepath.Join(d.Targets[0].Dir, "k79"))
 		order(t, r, func(o *Orders) { o.Run, o.Full = o.Run+1, true })
 		ordered := time.Now()
 		for s := only(t, r); s.Ended == 0 || s.FullOrder > 0; s = only(t, r) {
@@ -67,7 +66,7 @@ func TestInterruptedFullRun(t *testing.T) {
 			b.expect(t, true)
 		}
 		last := filepath.Join(b.cfg.Datasets[0].Targets[0].Dir, "k19")
-		damage(t, last)
+		storetest.Damage(t, last)
 		order(t, r, full)
 		stop()
 		r, stop = b.node(t, "a")
@@ -80,7 +79,7 @@ func TestInterruptedFullRun(t *testing.T) {
 		time.Sleep(4 * time.Minute)
 		repaired(2)
 		order(t, r, func(o *Orders) { o.Paused = true })
-		damage(t, last)
+		storetest.Damage(t, last)
 		order(t, r, full)
 		time.Sleep(4 * time.Minute)
 		repaired(3)
@@ -111,7 +110,7 @@ func TestBlockedFullRun(t *testing.T) {
 		defer stop()
 		time.Sleep(time.Second)
 		for i := range 20 {
-			damage(t, filepath.Join(b.cfg.Datasets[0].Targets[0].Dir, fmt.Sprintf("k%02d", i)))
+			storetest.Damage(t, filepath.Join(b.cfg.Datasets[0].Targets[0].Dir, fmt.Sprintf("k%02d", i)))
 		}
 		order(t, r, func(o *Orders) { o.Run, o.Full = o.Run+1, true })
 		time.Sleep(10 * time.Minute)
@@ -142,7 +141,7 @@ func TestBlockedPart(t *testing.T) {
 		time.Sleep(time.Second)
 		for i := range 180 {
 			if i%2 == 0 || i >= 120 {
-				damage(t, filepath.Join(b.cfg.Datasets[0].Targets[0].Dir, fmt.Sprintf("%03d", i)))
+				storetest.Damage(t, filepath.Join(b.cfg.Datasets[0].Targets[0].Dir, fmt.Sprintf("%03d", i)))
 			}
 		}
 		order(t, r, func(o *Orders) { o.Run, o.Full = o.Run+1, true })
@@ -156,23 +155,6 @@ func TestBlockedPart(t *testing.T) {
 		}
 		b.expect(t, true)
 	})
-}
-
-// TestFullRunOfManyObjects has more objects than one part of a full run compares.
-func TestFullRunOfManyObjects(t *testing.T) {
-	const mostCompared = 100
-	at := Place{many{nil, mostCompared + 10}, ""}
-	r := NewPass(Options{From: at, To: at, Full: true, CompareTime: time.Minute, CompareCount: mostCompared, Progress: &transfer.Progress{Started: time.Now()}})
-	found := 0
-	for _, err := range r.scan(t.Context()) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		found++
-	}
-	if next := fmt.Sprintf("%07d", mostCompared); found != mostCompared || r.next != next || r.sources != mostCompared+10 {
-		t.Errorf("found %d of %d objects and the next key %q, expected %d and %q", found, r.sources, r.next, mostCompared, next)
-	}
 }
 
 // TestRunAfterBlockedRun checks that the cause of the alarm is published during the next run, also

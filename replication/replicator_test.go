@@ -15,7 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -30,7 +30,7 @@ type bench struct {
 
 func newBench(t *testing.T) *bench {
 	dirs := []string{t.TempDir(), t.TempDir()}
-	return &bench{source: openDir(t, dirs[0]), target: openDir(t, dirs[1]), cluster: &fakeCluster{}, cfg: Config{
+	return &bench{source: storetest.OpenDir(t, dirs[0]), target: storetest.OpenDir(t, dirs[1]), cluster: &fakeCluster{}, cfg: Config{
 		Active: true, Signers: signers("a", "b", "c"),
 		Folder: t.TempDir(),
 		Datasets: []Dataset{{
@@ -66,7 +66,7 @@ func (b *bench) put(t *testing.T, from, to int, text string) {
 
 func (b *bench) expect(t *testing.T, want bool) {
 	t.Helper()
-	got := cmp.Diff(contents(t, Place{b.source, ""}), contents(t, Place{b.target, ""})) == ""
+	got := cmp.Diff(contents(t, objects.Place{Store: b.source}), contents(t, objects.Place{Store: b.target})) == ""
 	if got != want {
 		t.Errorf("both sides are equal: %v, want %v", got, want)
 	}
@@ -94,7 +94,7 @@ func TestSchedule(t *testing.T) {
 		want := Status{Dataset: "photos", Source: "here", Target: "there", Lease: "there", Goal: 3 * time.Minute, Owner: "a", Read: s.Read, State: State{
 			Condition: InSync, CompleteTo: begin.Add(time.Minute), Copied: s.Copied, Started: begin.Add(time.Minute), Next: begin.Add(2 * time.Minute),
 			Features: store.Features{ConditionalWrites: true, ConditionalUploads: true, Checksums: true, PlainETags: true}, Folders: s.Folders,
-			Findings: Findings{History: TargetHistory{Store: "there", Since: begin.Add(-clockError), Adopted: true, Checked: begin.Add(time.Minute - clockError)}},
+			Findings: objects.Findings{History: objects.TargetHistory{Store: "there", Since: begin.Add(-clockError), Adopted: true, Checked: begin.Add(time.Minute - clockError)}},
 		}}
 		if diff := cmp.Diff(want, s); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
@@ -145,7 +145,7 @@ func TestFullRunsBesideIncrementalOnes(t *testing.T) {
 		begin := time.Now()
 		b.put(t, 0, 3, "good")
 		time.Sleep(58*time.Minute + 30*time.Second) // between two runs
-		damage(t, filepath.Join(d.Targets[0].Dir, "k01"))
+		storetest.Damage(t, filepath.Join(d.Targets[0].Dir, "k01"))
 		for range 2 {
 			b.expect(t, false)
 			time.Sleep(30 * time.Second)
@@ -175,7 +175,7 @@ func TestRepeatedFullRun(t *testing.T) {
 		{Blocked, Every(5 * minute), 0, 5 * minute},
 		{Blocked, nil, 0, week},
 	} {
-		state := State{Condition: c.condition, Started: started, Full: started.Add(-week), Remainder: &Remainder{}}
+		state := State{Condition: c.condition, Started: started, Full: started.Add(-week), Remainder: &objects.Remainder{}}
 		j := job{dataset: Dataset{Incremental: c.incremental, Full: Every(week)}}
 		if at, full := j.dataset.method().due(state, c.failures); at.Sub(started) != c.want || !full {
 			t.Errorf("%s after %d failures: full run %v after %v, expected a full one after %v", c.condition, c.failures, full, at.Sub(started), c.want)
@@ -194,7 +194,7 @@ func TestRepeatedVerification(t *testing.T) {
 	j := job{dataset: Dataset{Incremental: Every(interval), Full: Every(7 * 24 * time.Hour), Points: &Points{}}}
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
-		s := State{Remainder: &Remainder{Started: begin}}
+		s := State{Remainder: &objects.Remainder{Started: begin}}
 		attempts := 0
 		for time.Since(begin) < 24*time.Hour {
 			s.finish(nil, time.Now())
@@ -208,8 +208,9 @@ func TestRepeatedVerification(t *testing.T) {
 				attempts++
 				r := &pointRun{request: newRequest(s, Orders{}, true)}
 				time.Sleep(interval)
-				s.finish(errBroken, time.Now())
-				r.finishFull(&s, errBroken)
+				broken := errors.New("connection reset")
+				s.finish(broken, time.Now())
+				r.finishFull(&s, broken)
 			}
 		}
 		if attempts < 5 || attempts > 12 || s.Unverified == nil {
@@ -229,7 +230,7 @@ func TestOnlyFullRuns(t *testing.T) {
 		defer stop()
 		begin := time.Now()
 		time.Sleep(time.Minute)
-		damage(t, filepath.Join(b.cfg.Datasets[0].Source.Dir, "k01"))
+		storetest.Damage(t, filepath.Join(b.cfg.Datasets[0].Source.Dir, "k01"))
 		time.Sleep(70 * time.Minute)
 		s := only(t, r)
 		if s.Condition != InSync || s.Unverified == nil || !s.Full.Equal(begin.Add(time.Hour)) || !s.Next.Equal(begin.Add(2*time.Hour)) {
@@ -246,7 +247,7 @@ func TestDamagedSource(t *testing.T) {
 		defer stop()
 		b.put(t, 0, 3, "good")
 		time.Sleep(90 * time.Second) // between two runs
-		damage(t, filepath.Join(b.cfg.Datasets[0].Source.Dir, "k01"))
+		storetest.Damage(t, filepath.Join(b.cfg.Datasets[0].Source.Dir, "k01"))
 		order(t, r, func(o *Orders) { o.Run, o.Full = o.Run+1, true })
 		if s := only(t, r); s.Condition != Failing {
 			t.Errorf("after the full run: %+v", s)
@@ -265,21 +266,6 @@ func TestDamagedSource(t *testing.T) {
 			t.Errorf("after the repair: %+v", s)
 		}
 	})
-}
-
-// damage changes the content of a file, but not its size and time.
-func damage(t *testing.T, path string) {
-	t.Helper()
-	info, err := os.Stat(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(strings.Repeat("x", int(info.Size()))), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Chtimes(path, time.Time{}, info.ModTime()); err != nil {
-		t.Fatal(err)
-	}
 }
 
 func TestAnotherNodeTakesOver(t *testing.T) {
@@ -444,112 +430,6 @@ func TestStatusWithoutNode(t *testing.T) {
 	if len(all) != 3 || all[0].Condition != Unknown || all[1].Reason == "" || all[2].Condition != Waiting {
 		t.Errorf("found %+v", all)
 	}
-}
-
-func TestCompareAndRestore(t *testing.T) {
-	tier.System(t)
-	each(t, func(t *testing.T, source, target Place) {
-		for _, key := range []string{"a", "b", "sub/c", "sub/d"} {
-			storetest.Put(t, source.Store, "data/"+key, key)
-		}
-		if err := pass(t, source, target, nil); err != nil {
-			t.Fatal(err)
-		}
-		storetest.Put(t, source.Store, "data/a", "changed")
-		storetest.Put(t, source.Store, "data/new", "x")
-		storetest.Put(t, target.Store, "copy/old", "x")
-		for _, contents := range []bool{false, true} {
-			var got []Difference
-			n, err := Compare(t.Context(), source, target, contents, func(d Difference) { got = append(got, d) })
-			if diff := cmp.Diff([]Difference{{Kind: "*", Key: "a"}, {Kind: "+", Key: "new"}, {Kind: "-", Key: "old"}}, got); diff != "" || n != 5 || err != nil {
-				t.Errorf("%d objects, %v (-want +got):\n%s", n, err, diff)
-			}
-		}
-		one := Place{source.Store, "one/"}
-		if result, err := RestoreObjects(t.Context(), target, one, "sub/c", false, &transfer.Progress{}); err != nil || result.Copied != 1 {
-			t.Errorf("one object: %+v, %v", result, err)
-		}
-		back := Place{source.Store, "back/"}
-		storetest.Put(t, back.Store, "back/sub/d", "kept")
-		result, err := RestoreObjects(t.Context(), target, back, "sub", false, &transfer.Progress{})
-		if diff := cmp.Diff(RestoredObjects{Objects: 2, Copied: 1, Bytes: 5, Conflicts: 1, First: []string{"sub/d"}}, result); diff != "" || err != nil {
-			t.Errorf("%v (-want +got):\n%s", err, diff)
-		}
-		result, err = RestoreObjects(t.Context(), target, back, "", true, &transfer.Progress{})
-		if diff := cmp.Diff(RestoredObjects{Objects: 5, Copied: 4, Bytes: 8, Present: 1}, result); diff != "" || err != nil {
-			t.Errorf("%v (-want +got):\n%s", err, diff)
-		}
-		if diff := cmp.Diff(contents(t, target), contents(t, back)); diff != "" {
-			t.Errorf("(-copy +restored):\n%s", diff)
-		}
-		header := stat(t, back, "sub/c").Header
-		if delete(header, store.ModeHeader); len(header) != 2 { // those of storetest.Put
-			t.Errorf("a restored object has the header %q", header)
-		}
-	})
-}
-
-// TestInterruptedRestoreDeletesNothing runs a dataset whose source is restored from its copy.
-func TestInterruptedRestoreDeletesNothing(t *testing.T) {
-	source, target := Place{openDir(t, t.TempDir()), ""}, Place{openDir(t, t.TempDir()), ""}
-	for i := range 40 { // more than are copied at the same time
-		putCopy(t, target.Store, fmt.Sprint(i), "the only copy")
-	}
-	before := contents(t, target)
-	ctx, cancel := context.WithCancel(t.Context())
-	interrupted := source
-	interrupted.Store = broken{Store: source.Store, fail: func() bool {
-		if len(storetest.Keys(t, source.Store, "")) >= 5 {
-			cancel()
-		}
-		return ctx.Err() != nil
-	}}
-	if _, err := RestoreObjects(ctx, target, interrupted, "", false, &transfer.Progress{}); err == nil {
-		t.Fatal("the restore was not interrupted")
-	}
-	var blocked *BlockedError
-	other := Place{openDir(t, t.TempDir()), ""}
-	for _, to := range []Place{source, {source.Store, "elsewhere/"}} { // parallel restores that finish first
-		if _, err := RestoreObjects(t.Context(), other, to, "", false, &transfer.Progress{}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := pass(t, source, target, nil); !errors.As(err, &blocked) || !strings.HasPrefix(blocked.Reason, "a restore to the source has not finished") {
-		t.Errorf("got %v", err)
-	}
-	if diff := cmp.Diff(before, contents(t, target)); diff != "" {
-		t.Errorf("the copy changed (-want +got):\n%s", diff)
-	}
-	if _, err := RestoreObjects(t.Context(), target, source, "", false, &transfer.Progress{}); err != nil {
-		t.Fatal(err)
-	}
-	if err := pass(t, source, target, nil); err != nil {
-		t.Errorf("after the restore: %v", err)
-	}
-	if diff := cmp.Diff(before, contents(t, source)); diff != "" {
-		t.Errorf("restored (-want +got):\n%s", diff)
-	}
-}
-
-// TestRestoreOfDeletedObject deletes an object from the copy after a restore has found it.
-func TestRestoreOfDeletedObject(t *testing.T) {
-	copied, to := Place{openDir(t, t.TempDir()), ""}, Place{openDir(t, t.TempDir()), ""}
-	o := storetest.Put(t, copied.Store, "a", "the only copy")
-	calls := 0
-	to.Store = broken{Store: to.Store, fail: func() bool {
-		if calls++; calls != 3 { // 1 and 2 belong to the marker
-			return false
-		}
-		if err := copied.Store.Delete(t.Context(), "a", o.ETag); err != nil {
-			t.Error(err)
-		}
-		return true
-	}}
-	synctest.Test(t, func(t *testing.T) { // the backoff takes no time
-		if result, err := RestoreObjects(t.Context(), copied, to, "", false, &transfer.Progress{}); err == nil || result.Failed == nil || result.Failed.Count != 1 {
-			t.Errorf("%+v, %v", result, err)
-		}
-	})
 }
 
 func TestSchedules(t *testing.T) {

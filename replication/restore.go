@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 )
 
@@ -53,7 +54,7 @@ func (e *IncompleteError) Unwrap() error { return e.error }
 
 // Restored is the result of a restore. The field for the kind of the dataset is set, and the others are nil.
 type Restored struct {
-	Objects  *RestoredObjects
+	Objects  *objects.Restored
 	Files    *RestoredFiles
 	Database *RestoredDatabase
 	// Hidden is nil unless others have tampered with the store, so the restored state may not be the wanted state.

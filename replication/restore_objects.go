@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
@@ -24,7 +25,7 @@ func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *transfer
 	if err != nil {
 		return Restored{}, err
 	}
-	result, err := RestoreObjects(ctx, copied, destination, r.Prefix, r.Overwrite, p)
+	result, err := objects.Restore(ctx, copied, destination, r.Prefix, r.Overwrite, p)
 	if err != nil && result.Failed == nil {
 		return Restored{}, &IncompleteError{err}
 	}
@@ -40,7 +41,7 @@ func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *transfer
 
 // restorePlaces opens the copy to read and the destination. Without From, the copy is the first target, or the source if
 // that target is the destination: it is the former source after 'reverse'.
-func (d Dataset) restorePlaces(ctx context.Context, r RestoreRequest) (copied, destination Place, err error) {
+func (d Dataset) restorePlaces(ctx context.Context, r RestoreRequest) (copied, destination objects.Place, err error) {
 	copied, err = d.openCopy(ctx, r.From)
 	if err == nil {
 		destination, err = d.openDestination(r.Stores, r.To)
@@ -52,20 +53,20 @@ func (d Dataset) restorePlaces(ctx context.Context, r RestoreRequest) (copied, d
 }
 
 // openCopy opens the dataset in a store, by default in the first target.
-func (d Dataset) openCopy(ctx context.Context, from string) (Place, error) {
+func (d Dataset) openCopy(ctx context.Context, from string) (objects.Place, error) {
 	if from != "" && from == d.Source.Name {
 		return d.read(ctx, d.Source)
 	}
 	l, err := d.Target(from)
 	if err != nil {
-		return Place{}, err
+		return objects.Place{}, err
 	}
 	return d.read(ctx, l)
 }
 
 // openDestination opens STORE/FOLDER if the store is configured, else a directory, which it creates. A directory inside a
 // store is opened as a folder of it, because the jobs look there for restores that have not finished.
-func (d Dataset) openDestination(stores map[string]Settings, to string) (Place, error) {
+func (d Dataset) openDestination(stores map[string]Settings, to string) (objects.Place, error) {
 	name, folder, _ := strings.Cut(to, "/")
 	if settings, there := stores[name]; there {
 		if folder != "" {
@@ -74,14 +75,14 @@ func (d Dataset) openDestination(stores map[string]Settings, to string) (Place, 
 		return Location{Name: name, Settings: settings, Prefix: folder}.Open()
 	}
 	if err := recovery.MakeDestination(to); err != nil {
-		return Place{}, err
+		return objects.Place{}, err
 	}
 	path, err := filepath.Abs(to)
 	if err == nil {
 		path, err = filepath.EvalSymlinks(path)
 	}
 	if err != nil {
-		return Place{}, err
+		return objects.Place{}, err
 	}
 	locations := d.Stores()
 	for name, settings := range stores {
@@ -116,10 +117,10 @@ func folderIn(root, path string) (folder string, inside bool) {
 }
 
 // ReadCopy reads and verifies all objects of the store at a site: see objects.Read.
-func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *transfer.Progress) (ReadResult, error) {
+func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *transfer.Progress) (objects.ReadResult, error) {
 	from, err := d.openCopy(ctx, d.StoreAt(site))
 	if err != nil {
-		return ReadResult{}, err
+		return objects.ReadResult{}, err
 	}
-	return Read(ctx, from, dir, room, p)
+	return objects.Read(ctx, from, dir, room, p)
 }

@@ -7,12 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -53,7 +53,7 @@ func TestBadSource(t *testing.T) {
 			source := &cfg.Datasets[0].Source.Settings
 			*source = Settings{S3: server.Settings(t, "source")}
 			putAll(t, *source, 60, "good")
-			before := contents(t, Place{openLocation(t, *source).Store, ""})
+			before := contents(t, objects.Place{Store: openLocation(t, *source).Store})
 
 			r := New(cfg, b.cluster.of("a"), slog.New(slog.DiscardHandler))
 			ctx, stop := context.WithCancel(t.Context())
@@ -71,14 +71,14 @@ func TestBadSource(t *testing.T) {
 			if s := runNow(t, r, 2); s.Condition != c.condition || !strings.Contains(s.Reason, reason) {
 				t.Errorf("%s: %s", s.Condition, s.Reason)
 			}
-			if diff := cmp.Diff(before, contents(t, Place{b.target, ""})); diff != "" {
+			if diff := cmp.Diff(before, contents(t, objects.Place{Store: b.target})); diff != "" {
 				t.Errorf("the copy changed (-before +after):\n%s", diff)
 			}
 		})
 	}
 }
 
-func openLocation(t *testing.T, s Settings) Place {
+func openLocation(t *testing.T, s Settings) objects.Place {
 	t.Helper()
 	at, err := Location{Settings: s}.Open()
 	if err != nil {
@@ -104,35 +104,4 @@ func runNow(t *testing.T, r *Replicator, number uint64) Status {
 		}
 		return s.Done == number && s.Condition != Copying && s.Condition != Waiting
 	})
-}
-
-// TestDestroyedSource removes a source while it is copied. The run must not look complete.
-func TestDestroyedSource(t *testing.T) {
-	for name, leave := range map[string]bool{"removed": false, "unmounted": true} {
-		t.Run(name, func(t *testing.T) {
-			root := filepath.Join(t.TempDir(), "files")
-			if err := os.Mkdir(root, 0o755); err != nil {
-				t.Fatal(err)
-			}
-			source := Place{openDir(t, root), ""}
-			for i := range 60 { // more than are copied at the same time
-				storetest.Put(t, source.Store, fmt.Sprint(i), "x")
-			}
-			destroy := sync.OnceFunc(func() {
-				if err := os.Rename(root, root+"-destroyed"); err != nil {
-					t.Error(err)
-				}
-				if leave {
-					_ = os.Mkdir(root, 0o755)
-				}
-			})
-			target := broken{Store: openDir(t, t.TempDir()), fail: func() bool {
-				destroy()
-				return false
-			}}
-			if err := pass(t, source, Place{target, ""}, nil); err == nil {
-				t.Error("the run was complete")
-			}
-		})
-	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
@@ -65,23 +66,23 @@ type State struct {
 	Full time.Time `json:"full,omitzero"`
 	// Unverified are the objects that the last full run could not compare, mostly because the source is damaged, and the
 	// damaged copies that it could not replace. For recovery points, it is the error of the last verification.
-	Unverified *Failed    `json:"unverified,omitempty"`
-	Remainder  *Remainder `json:"rest,omitempty"` // of a full run that has not ended; else nil
+	Unverified *objects.Failed    `json:"unverified,omitempty"`
+	Remainder  *objects.Remainder `json:"rest,omitempty"` // of a full run that has not ended; else nil
 	// Until is the time at which the current run is expected to leave a remainder to the next run, or zero.
-	Until     time.Time      `json:"until,omitzero"`
-	Skipped   int            `json:"skipped,omitempty"` // runs that were due during another run
-	Failed    *Failed        `json:"failed,omitempty"`
-	Features  store.Features `json:"features"`             // of the target
-	Done      uint64         `json:"done,omitempty"`       // number of the last order whose run has begun
-	Ended     uint64         `json:"ended,omitempty"`      // number of the last order whose run has ended
-	Complete  uint64         `json:"complete,omitempty"`   // number of the last order whose run, or a later run, was complete
-	FullOrder uint64         `json:"full_order,omitempty"` // number of the order whose full run has a remainder; else 0
-	Copied    int64          `json:"copied,omitempty"`     // objects that the last complete run copied, overwrote or deleted
+	Until     time.Time       `json:"until,omitzero"`
+	Skipped   int             `json:"skipped,omitempty"` // runs that were due during another run
+	Failed    *objects.Failed `json:"failed,omitempty"`
+	Features  store.Features  `json:"features"`             // of the target
+	Done      uint64          `json:"done,omitempty"`       // number of the last order whose run has begun
+	Ended     uint64          `json:"ended,omitempty"`      // number of the last order whose run has ended
+	Complete  uint64          `json:"complete,omitempty"`   // number of the last order whose run, or a later run, was complete
+	FullOrder uint64          `json:"full_order,omitempty"` // number of the order whose full run has a remainder; else 0
+	Copied    int64           `json:"copied,omitempty"`     // objects that the last complete run copied, overwrote or deleted
 	// Folders are the source and the target to which the state belongs. If they are changed, it begins again.
 	Folders string `json:"folders,omitempty"`
 	// Direction is that of the runs to which the state belongs.
 	Direction Direction `json:"direction,omitzero"`
-	Findings
+	objects.Findings
 	PointState
 	LogState
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -243,13 +244,13 @@ func (j *job) checkVersions(ctx context.Context, search depth) error {
 	if before == nil {
 		j.log.Error("recovery points were tampered with", "reason", found.Error())
 	}
-	return &BlockedError{Reason: found.reason()}
+	return &objects.BlockedError{Reason: found.reason()}
 }
 
 // causeOf returns the hidden versions if there are any, else err, else the error of the search.
 func (j *job) causeOf(ctx context.Context, err error) error {
 	found := j.checkVersions(ctx, everything)
-	if err == nil || errors.As(found, new(*BlockedError)) {
+	if err == nil || errors.As(found, new(*objects.BlockedError)) {
 		return found
 	}
 	return err
@@ -279,7 +280,7 @@ func (j *job) watchVersions(ctx context.Context) {
 			continue
 		}
 		tried = time.Now()
-		if err := j.checkVersions(ctx, everything); err != nil && !errors.As(err, new(*BlockedError)) && ctx.Err() == nil {
+		if err := j.checkVersions(ctx, everything); err != nil && !errors.As(err, new(*objects.BlockedError)) && ctx.Err() == nil {
 			j.log.Warn("can't list the versions of the recovery points", "error", err)
 		}
 	}

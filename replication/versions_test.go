@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -88,7 +89,7 @@ func (r *attackRig) expectBlocked() {
 	r.T.Helper()
 	before := r.Keys("vms/")
 	r.accept = true
-	if err := r.do(r.T.Context()); !errors.As(err, new(*BlockedError)) || !slices.Equal(before, r.Keys("vms/")) {
+	if err := r.do(r.T.Context()); !errors.As(err, new(*objects.BlockedError)) || !slices.Equal(before, r.Keys("vms/")) {
 		r.T.Fatalf("a run has ended with %v, expected that it is blocked", err)
 	}
 	r.accept = false

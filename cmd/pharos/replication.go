@@ -17,6 +17,7 @@ import (
 	"github.com/scloudstack/pharos/internal/node"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -260,9 +261,9 @@ Exit codes: 0 no differences · 1 failed · 3 differences.`,
 
 // differences are those between a source and a copy.
 type differences struct {
-	objects int                      // at the source
-	counts  map[string]int           // by kind
-	all     []replication.Difference // only with -o json
+	objects int                  // at the source
+	counts  map[string]int       // by kind
+	all     []objects.Difference // only with -o json
 }
 
 // currentDataset returns a dataset in its current direction. It has objects to compare.
@@ -288,7 +289,7 @@ func (a *app) compareCopies(ctx context.Context, d replication.Dataset, target s
 		}
 		targets = []replication.Location{to}
 	}
-	all := []replication.Difference{}
+	all := []objects.Difference{}
 	differ := false
 	var failed error
 	for _, t := range targets {
@@ -328,7 +329,7 @@ func (a *app) compareDataset(ctx context.Context, from, to replication.Location,
 		return found, err
 	}
 	p := a.page()
-	found.objects, err = replication.Compare(ctx, source, copied, contents, func(one replication.Difference) {
+	found.objects, err = objects.Compare(ctx, source, copied, contents, func(one objects.Difference) {
 		found.counts[one.Kind]++
 		if a.output == "json" {
 			one.Target = to.Name

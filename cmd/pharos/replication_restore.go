@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -185,7 +186,7 @@ func restoreError(err error, d replication.Dataset, r replication.RestoreRequest
 	return withAsOfHint(err)
 }
 
-func (a *app) restoredObjects(result *replication.RestoredObjects) error {
+func (a *app) restoredObjects(result *objects.Restored) error {
 	err := a.printResult(result, func(p *page) {
 		p.linef("Restored %s to %s; %d %s there already.", amount(int64(result.Copied), result.Bytes), result.To, result.Present,
 			words.Plural(int(result.Present), "was", "were"))

@@ -9,6 +9,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/objects"
 )
 
 func (a *app) replicationReverseCmd() *cobra.Command {
@@ -119,7 +120,7 @@ func (a *app) dryReverse(ctx context.Context, d, next replication.Dataset) error
 	}
 	from, to := next.Source.Name, now.Source.Name
 	if from == to {
-		return a.printResult([]replication.Difference{}, func(p *page) { p.linef("Dry run: the source of %s is %s already.", d.Name, from) })
+		return a.printResult([]objects.Difference{}, func(p *page) { p.linef("Dry run: the source of %s is %s already.", d.Name, from) })
 	}
 	_, err = a.compareCopies(ctx, next, to, false, func(p *page, _ string, f differences) {
 		p.linef("Dry run: %s only at %s, %d only at %s, %d different. Nothing was changed.",

@@ -42,12 +42,13 @@ func variants(tests []marked) (all []scenario) {
 	}
 	minio := scenario{peer: "minio", env: []string{"PHAROS_S3=minio"}}
 	add("MinIO", minio, 1, "store", "S3$")
-	add("MinIO", minio, 1, "replication", "Large|DamagedCopies|DifficultKeys|BadSource")
+	add("MinIO", minio, 1, "replication", "BadSource")
+	add("MinIO", minio, 1, "replication/objects", "Large|DamagedCopies|DifficultKeys")
 	add("MinIO", minio, 3, "integration/replication", ".")
 
 	seaweedFS := scenario{peer: "seaweedfs", env: []string{"PHAROS_S3=seaweedfs"}}
 	add("SeaweedFS", seaweedFS, 1, "store", "^TestS3(Errors)?$")
-	add("SeaweedFS", seaweedFS, 2, "replication", "^Test(Run|CompareAndRestore|FolderOrder|Metadata|BitRotWithoutMD5|DifficultKeys)$")
+	add("SeaweedFS", seaweedFS, 2, "replication/objects", "^Test(Run|CompareAndRestore|FolderOrder|Metadata|BitRotWithoutMD5|DifficultKeys)$")
 	add("SeaweedFS", seaweedFS, 2, "integration/recovery", "^TestOnlyTheStoreIsLeft$")
 
 	newest := scenario{peer: "postgresql", env: []string{"PHAROS_POSTGRESQL=" + filepath.Join(cache(), "postgresql", "bin")}}

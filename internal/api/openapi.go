@@ -86,7 +86,7 @@ func schemaName(t reflect.Type, hint string) string {
 		t = t.Elem()
 	}
 	_, pkg, ours := strings.Cut(t.PkgPath(), "/pharos/")
-	pkg = path.Base(pkg)
+	pkg = path.Base(strings.TrimSuffix(pkg, "/objects")) // for clients, its types belong to replication
 	if !ours || pkg == "api" || strings.EqualFold(pkg, name) {
 		return name
 	}

@@ -1,0 +1,591 @@
+package objects
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/safeguard/supervise"
+	"github.com/scloudstack/pharos/store"
+)
+
+// Options describe a pass.
+type Options struct {
+	Dataset  string // its name is part of the folders for the trash and for conflicts
+	From, To Place
+	Target   string         // name of the store of To
+	Features store.Features // of that store
+
+	Deletes   bool          // propagate deletes
+	MaxChange float64       // share of the target that the pass may overwrite or delete
+	Trash     time.Duration // how long overwritten and deleted objects are kept
+	Accept    bool          // apply the changes that would block the pass
+	Discard   bool          // also overwrite and delete the objects that would be kept
+
+	// Since is the time of the last change of the direction, and Diverged the time from which
+	// programs wrote to both sides before that change. Each is zero if that never happened.
+	Since, Diverged time.Time
+	// Confirm must return an error if the direction was changed after the pass began. It is called
+	// between the listings and the first overwrite or delete.
+	Confirm func(context.Context) error
+
+	Full      bool      // also verify the contents
+	Remainder Remainder // of the full run when this pass begins
+	// CompareTime and CompareCount limit the part of a full run that this pass verifies. There is
+	// no limit if CompareTime is 0. CompareCount must be below MostWaiting.
+	CompareTime  time.Duration
+	CompareCount int
+
+	SpoolDir string // for pending changes; empty: the folder for temporary files
+	Clock    recovery.Clock
+	Limiter  *transfer.Limiter
+	Progress *transfer.Progress // its field Started is the start of the pass
+}
+
+// Result is the result of a pass, also of a pass that has failed.
+type Result struct {
+	Objects int    // at the source
+	Copied  int64  // objects that were copied, overwritten or deleted
+	Warning string // about a complete pass, or ""
+	// Unverified are the objects that the full run could not compare or repair until now, or nil.
+	Unverified *Failed
+	Remainder  *Remainder // nil unless the full run has not reached the end of the dataset
+}
+
+// Pass copies the objects of a source to a target once. Call Collect if the dataset follows a
+// service, and then Begin, Run and Finish.
+type Pass struct {
+	*copier
+	opts Options
+
+	history    TargetHistory
+	first      bool       // the first run after a change of the direction
+	keepBefore time.Time  // see Findings.KeepBefore
+	collector  *collector // nil unless the dataset follows a service
+	lost       *Kept      // see Findings.Conflicts
+
+	sources, targets int  // objects in the listings
+	partial          bool // the listings lack objects, so nothing may be deleted
+	scanned          bool // all objects of the listings were compared
+	changes          *changes
+	discarded        atomic.Int64 // changes that do not count for max_change
+	trash            string       // folder for the objects that are overwritten or deleted
+	plainSource      atomic.Bool  // the ETag of an object at the source was found to be its MD5
+	vanished         atomic.Bool  // a listed object was missing at the source when it was copied
+
+	compared, differing atomic.Int64 // objects whose contents were compared, and those of them that must be replaced
+
+	mu          sync.Mutex
+	until       time.Time          // the end of comparing, or zero
+	next        string             // the first key whose object was not compared, or empty
+	failed      map[string]attempt // by key; they are tried again
+	rejected    Failed             // objects for which another attempt is useless
+	allRejected map[string]string  // their errors by key; nil unless all are needed
+	unverified  *Failed            // see Result.Unverified
+	kept        *Kept              // see Findings.Kept
+	foreign     *Kept              // see Findings.Foreign
+	conflicts   int                // objects in foreign that the source has too
+	keptOld     bool               // an object from before the store was a target is kept
+}
+
+// attempt is a failed copy of an object, or a failed comparison.
+type attempt struct {
+	err   error
+	again func(ctx context.Context) error // its error ends the run
+	// compares reports that the object may still turn out to be changed, so it is tried again before changes are counted.
+	compares bool
+	replace  func(ctx context.Context) error // overwrites a copy that can't be read; nil for other failures
+	// unverified reports that the copy may be damaged, which the next incremental run does not find.
+	unverified bool
+}
+
+// MostWaiting is the number of objects that wait for a worker in a file. Then the listing waits too.
+const MostWaiting = 1_000_000
+
+const (
+	countedFrom  = 50     // objects at the target from which max_change applies
+	mostFailed   = 10_000 // objects that are tried again; a run with more ends
+	retries      = 6      // of each failed object
+	atOnce       = 3      // copies of a file that changes, until it counts as failed
+	firstBackoff = time.Second
+)
+
+// NewPass returns a pass. It sends no request.
+func NewPass(o Options) *Pass {
+	return &Pass{copier: newCopier(o.From, o.To, o.Features.PlainETags, o.Limiter, o.Progress), opts: o, unverified: o.Remainder.Unverified.clone()}
+}
+
+// Run returns nil if everything that was at the source when the pass began is at the target. The
+// error has a *BlockedError if changes were not applied, and a *Failed if single objects have failed.
+func (r *Pass) Run(ctx context.Context) (_ Result, err error) {
+	if r.collector != nil {
+		err = r.doWithCollector(ctx)
+	} else {
+		err = r.do(ctx)
+	}
+	return Result{Objects: r.sources, Copied: r.copied.Load(), Warning: r.warning(), Unverified: r.unverified, Remainder: r.remainder()}, err
+}
+
+// do returns nil if everything that was at the source when it began is at the target.
+func (r *Pass) do(ctx context.Context) error {
+	if err := r.awaitDirection(ctx); err != nil {
+		return err
+	}
+	blocked, err := r.transfer(ctx)
+	switch {
+	case blocked == nil:
+		return cmp.Or(r.clean(ctx, err), r.conflict())
+	case err == nil, errors.As(err, new(*Failed)):
+		return errors.Join(blocked, err)
+	}
+	return err
+}
+
+// transfer copies the dataset. It also returns the reason why overwrites and deletes were not applied, or nil.
+func (r *Pass) transfer(ctx context.Context) (*BlockedError, error) {
+	pending, err := newSpool(r.opts.SpoolDir)
+	if err != nil {
+		return nil, err
+	}
+	defer pending.close()
+	r.changes = &changes{spool: pending}
+	r.failed = map[string]attempt{}
+	defer r.noteUnverified()
+	if err = r.each(ctx, r.scan, r.handle); err == nil {
+		r.until = time.Time{} // else the next run would begin with the objects that failed
+		if err = r.retry(ctx, true); err == nil {
+			err = r.outage(ctx)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.scanned = true
+	r.replaceUnreadable()
+	r.trash = r.trashFolder()
+	if r.collector != nil {
+		if err := r.collect(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if r.partial {
+		r.changes.dropDeletes()
+	}
+	blocked := r.blockReason()
+	if blocked == nil && !r.opts.Accept {
+		if blocked, err = r.duringRestore(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if blocked == nil && r.changes.count > 0 {
+		if err := r.opts.Confirm(ctx); err != nil {
+			return nil, err
+		}
+		if err := r.apply(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := cmp.Or(r.retry(ctx, false), r.failure()); err != nil {
+		if ctx.Err() == nil {
+			_ = r.to.Store.Sync(ctx) // for the other objects; the first error names the cause
+		}
+		return blocked, err
+	}
+	return blocked, cmp.Or(r.checkSource(ctx), r.to.Store.Sync(ctx))
+}
+
+// checkSource returns an error if objects vanished while they were copied, and none are left: they were not deleted, but
+// the source was destroyed or unmounted.
+func (r *Pass) checkSource(ctx context.Context) error {
+	if !r.vanished.Load() {
+		return nil
+	}
+	for _, err := range r.from.List(ctx, "") {
+		return err
+	}
+	return errors.New("the source became empty while it was copied")
+}
+
+// each calls handle for the pairs of a listing, several at the same time. Pairs for which no worker is free wait in a
+// file, so that the listing ends early and the backlog is known.
+func (r *Pass) each(ctx context.Context, list func(context.Context) iter.Seq2[pair, error], handle func(context.Context, pair) error) error {
+	waiting, err := newSpool(r.opts.SpoolDir)
+	if err != nil {
+		return err
+	}
+	defer waiting.close()
+	pool, poolCtx := supervise.WithContext(ctx)
+	pool.SetLimit(r.workers())
+	var listing error
+	for p, err := range list(poolCtx) {
+		work := func() error { return handle(poolCtx, p) }
+		if err == nil && waiting.count >= MostWaiting {
+			pool.Go(work)
+		} else if err == nil && !pool.TryGo(work) {
+			err = waiting.add(p)
+		}
+		if err != nil {
+			listing = err
+			break
+		}
+	}
+	for p, err := range waiting.all() { // also after an incomplete listing: new objects are good
+		if err = cmp.Or(err, poolCtx.Err()); err != nil {
+			listing = cmp.Or(listing, err)
+			break
+		}
+		pool.Go(func() error { return handle(poolCtx, p) })
+	}
+	if err := pool.Wait(); err != nil { // it is the cause if the listing was canceled
+		return err
+	}
+	return listing
+}
+
+// pairs lists both sides. Objects that a listing leaves out count as failed.
+func (r *Pass) pairs(ctx context.Context, below string) iter.Seq2[pair, error] {
+	return func(yield func(pair, error) bool) {
+		for p, err := range merge(r.from.sorted(ctx, below, r.opts.SpoolDir), r.targetListing(ctx, below)) {
+			if u := unlisted(err); u != nil {
+				r.partial = true
+				if err = r.fail(ctx, u.Key, attempt{err: u}); err == nil {
+					continue
+				}
+			}
+			if !yield(p, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// targetListing lists the target. If a file or link has the name of its folder, a restore finds it empty.
+func (r *Pass) targetListing(ctx context.Context, below string) iter.Seq2[store.Object, error] {
+	return func(yield func(store.Object, error) bool) {
+		for o, err := range r.to.sorted(ctx, below, r.opts.SpoolDir) {
+			if r.restores && errors.Is(err, store.ErrInTheWay) || !yield(o, err) {
+				return
+			}
+		}
+	}
+}
+
+// scan lists both sides. It returns the objects that must be copied or compared, and those that the source lacks.
+func (r *Pass) scan(ctx context.Context) iter.Seq2[pair, error] {
+	return func(yield func(pair, error) bool) {
+		comparing := 0 // objects
+		for p, err := range r.pairs(ctx, "") {
+			if err != nil {
+				yield(p, err)
+				return
+			}
+			if !p.extra() {
+				r.sources++
+			}
+			if !p.missing() {
+				r.targets++
+			}
+			onBothSides := !p.extra() && !p.missing()
+			verifies := onBothSides && r.verifies(p.key) && !r.postpone(p.key, comparing)
+			if verifies {
+				comparing++
+			}
+			switch {
+			case p.extra() && !r.opts.Deletes && r.examined(p):
+				continue
+			case p.extra():
+			case verifies || p.missing():
+				r.progress.Find(p.source, true)
+			case !same(p.source, p.target) || r.recent(p):
+				r.progress.Find(p.source, false)
+			default:
+				continue
+			}
+			if !yield(p, nil) {
+				return
+			}
+		}
+		r.startLimit()
+	}
+}
+
+// handle copies a new object, or notes another change. Its error ends the run.
+func (r *Pass) handle(ctx context.Context, p pair) error {
+	if p.missing() {
+		return r.handleMissing(ctx, p)
+	}
+	if p.extra() {
+		return r.handleExtra(ctx, p)
+	}
+	d, err := r.compare(ctx, p)
+	rel, foreign := unrelated, false
+	if mayDiffer := d != equal || r.verifies(p.key) || r.recent(p); err == nil && mayDiffer {
+		switch rel, foreign, err = r.classify(ctx, p); {
+		case foreign, rel == newer, rel == concurrent:
+			d = different
+		case rel == identical && d == different:
+			d = equal
+		}
+	}
+	if p.compared = err == nil && d == equal && r.verifies(p.key) && !r.postpone(p.key, 0); p.compared {
+		d, err = r.compareContents(ctx, p)
+	}
+	failed := attempt{err: err, compares: true, unverified: true, again: func(ctx context.Context) error { return r.handle(ctx, p) }}
+	switch {
+	case errors.Is(err, errUnreadable) && !errors.Is(err, store.ErrCredentials):
+		replace := r.replace(p, true)
+		failed.replace = func(ctx context.Context) error { return r.try(ctx, p, replace) }
+		return r.fail(ctx, p.key, failed)
+	case errors.Is(err, errDamagedSource):
+		failed.again = nil
+		return r.fail(ctx, p.key, failed)
+	case outOfDate(err):
+		d = equal // when it was listed; the next run copies the change
+	case err != nil:
+		return r.fail(ctx, p.key, failed)
+	}
+	if d == unsettled {
+		return r.try(ctx, p, r.copying(p))
+	}
+	if d == different && !p.compared && !foreign && rel != newer && rel != concurrent && r.onlyTouched(ctx, p) {
+		return r.try(ctx, p, r.refreshing(p))
+	}
+	r.progress.DoneObjects.Add(1)
+	if p.compared {
+		r.compared.Add(1)
+	}
+	if d == equal {
+		return nil
+	}
+	if d == otherMetadata { // the trash gets the former metadata, but it is no sign of an attack
+		r.discarded.Add(1)
+		return r.changes.add(p)
+	}
+	if rel == newer {
+		return r.takeBack(ctx, p)
+	}
+	if p.conflict = rel == concurrent; foreign || r.predates(p) {
+		return r.keep(p)
+	}
+	if p.compared {
+		r.differing.Add(1)
+	}
+	return r.changes.add(p)
+}
+
+// replaceUnreadable lets the next attempts replace the copies that can't be read.
+func (r *Pass) replaceUnreadable() {
+	for key, a := range r.failed {
+		if a.replace != nil {
+			r.failed[key] = attempt{err: a.err, again: a.replace, unverified: true}
+		}
+	}
+}
+
+// noteUnverified notes the copies that may still be damaged at the end of a full run.
+func (r *Pass) noteUnverified() {
+	for key, a := range r.failed {
+		if a.unverified {
+			r.unverify(key, a.err)
+		}
+	}
+}
+
+// outage returns an error if objects could not be compared because a store does not answer. That is no sign of damage, so
+// a full run is still due: the error is no *Failed. If the store answers, the fault belongs to the objects.
+func (r *Pass) outage(ctx context.Context) error {
+	for _, a := range r.failed {
+		if a.compares && unreachable(a.err) {
+			return cmp.Or(r.from.Check(ctx), r.to.Check(ctx))
+		}
+	}
+	return nil
+}
+
+// unverify notes an object that a full run could not compare, or whose damaged copy it could not replace.
+func (r *Pass) unverify(key string, err error) {
+	if !r.opts.Full {
+		return
+	}
+	if r.unverified == nil {
+		r.unverified = &Failed{}
+	}
+	r.unverified.Add(key, err)
+}
+
+// try copies an object. Its error ends the run.
+func (r *Pass) try(ctx context.Context, p pair, copyObject func(ctx context.Context) error) error {
+	err := copyObject(ctx)
+	if outOfDate(err) {
+		err = r.arrived(ctx, p.key, err)
+	}
+	if err == nil {
+		r.progress.DoneObjects.Add(1)
+		return nil
+	}
+	return r.fail(ctx, p.key, attempt{err: err, unverified: p.compared, again: func(ctx context.Context) error {
+		if r.opts.Full || errors.Is(err, errOutdated) || r.arrived(ctx, p.key, err) != nil { // a damaged copy looks as if it had arrived
+			return r.try(ctx, p, copyObject)
+		}
+		r.progress.DoneObjects.Add(1)
+		return nil
+	}})
+}
+
+// fail notes an object, for another attempt if that may help. It returns an error if the run must end.
+func (r *Pass) fail(ctx context.Context, key string, a attempt) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if errors.Is(a.err, store.ErrFull) || errors.Is(a.err, store.ErrReadOnly) {
+		return a.err // it concerns all objects
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	refused := errors.Is(a.err, store.ErrKey) || errors.Is(a.err, store.ErrCredentials) && !a.compares
+	if errors.Is(a.err, store.ErrInTheWay) && !r.scanned && !r.restores {
+		refused = false // a folder has replaced a file, or the reverse, and the deletes are not applied yet
+	}
+	if a.again == nil || refused {
+		if r.allRejected != nil {
+			r.allRejected[key] = a.err.Error()
+		}
+		r.rejected.Add(key, a.err)
+		if a.unverified {
+			r.unverify(key, a.err)
+		}
+		return nil
+	}
+	r.failed[key] = a
+	if len(r.failed) > mostFailed {
+		if unreachable(a.err) {
+			return a.err // the run did not reach the end, so a full run is still due
+		}
+		return r.failure()
+	}
+	return nil
+}
+
+// apply overwrites and deletes. The former objects go to the trash.
+func (r *Pass) apply(ctx context.Context) error {
+	r.progress.Objects.Add(int64(r.changes.count))
+	r.progress.Bytes.Add(r.changes.bytes)
+	pool, poolCtx := supervise.WithContext(ctx)
+	pool.SetLimit(r.workers())
+	for p, err := range r.changes.all() {
+		if err != nil {
+			return errors.Join(err, pool.Wait())
+		}
+		if p.extra() && r.partial { // dropped
+			continue
+		}
+		pool.Go(func() error { return r.try(poolCtx, p, r.replace(p, false)) })
+	}
+	return pool.Wait()
+}
+
+// replace returns the function that applies a change. The trash may not get a copy that can't be read.
+func (r *Pass) replace(p pair, unreadable bool) func(ctx context.Context) error {
+	former := p.target
+	former.Key = r.to.Prefix + p.key
+	saved, copyObject := r.opts.Features.Versioning && !p.conflict, r.copying(p)
+	return func(ctx context.Context) error {
+		if !saved { // a second time it could replace the former object in the trash by its successor
+			err := r.to.Store.Copy(ctx, former, r.formerKey(p))
+			if err != nil && !unreadable {
+				return err
+			}
+			saved = err == nil
+		}
+		if p.extra() {
+			err := r.to.Store.Delete(ctx, former.Key, former.ETag)
+			if err == nil {
+				r.copied.Add(1)
+			}
+			return err
+		}
+		return copyObject(ctx)
+	}
+}
+
+// retryable removes and returns the failed copies, or comparisons, that may succeed later.
+func (r *Pass) retryable(comparisons bool) map[string]attempt {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	some := map[string]attempt{}
+	for key, a := range r.failed {
+		if a.compares == comparisons {
+			some[key] = a
+			delete(r.failed, key)
+		}
+	}
+	return some
+}
+
+// retry repeats failed copies, or comparisons, with exponential backoff. Its error ends the run.
+func (r *Pass) retry(ctx context.Context, comparisons bool) error {
+	pauses := backoff.ExponentialBackOff{InitialInterval: firstBackoff, Multiplier: 2, MaxInterval: time.Minute}
+	for range retries {
+		failed := r.retryable(comparisons)
+		if len(failed) == 0 {
+			break
+		}
+		if !supervise.Sleep(ctx, pauses.NextBackOff()) {
+			return ctx.Err()
+		}
+		pool, poolCtx := supervise.WithContext(ctx)
+		pool.SetLimit(r.workers())
+		for _, a := range failed {
+			pool.Go(func() error { return a.again(poolCtx) })
+		}
+		if err := pool.Wait(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// arrived returns nil if both sides agree on an object now, else the cause: an earlier attempt may have succeeded
+// although its answer was lost, or the object may have been deleted at the source. A restore has lost such an object.
+func (r *Pass) arrived(ctx context.Context, key string, cause error) error {
+	source, err := r.from.Store.Stat(ctx, r.from.Prefix+key)
+	gone := errors.Is(err, store.ErrNotFound)
+	if err != nil && !gone {
+		return err
+	}
+	target, err := r.to.Store.Stat(ctx, r.to.Prefix+key)
+	notFound := errors.Is(err, store.ErrNotFound) || errors.Is(cause, store.ErrNotFound)
+	if gone && !r.restores && notFound {
+		r.vanished.Store(true)
+		return nil
+	}
+	if err != nil || gone {
+		return cause
+	}
+	source.Key, target.Key = key, key
+	if d, err := r.compare(ctx, newPair(source, target)); err != nil || d == equal {
+		return err
+	}
+	return cause
+}
+
+// failure returns the failed objects as an error, or nil if there are none. The caller holds mu, or no worker runs.
+func (r *Pass) failure() error {
+	f := &Failed{r.rejected.Count, maps.Clone(r.rejected.First)}
+	for key, a := range r.failed {
+		f.Add(key, a.err)
+	}
+	if f.Count == 0 {
+		return nil
+	}
+	return f
+}
