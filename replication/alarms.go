@@ -21,9 +21,8 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 			a.Command = cmp.Or(a.Command, "pharos replication status "+s.Dataset)
 			if slices.Contains(outageAlarms, a.Code) {
 				a.DependsOn = cfg.sitesOfCopy(s)
-				if d, _ := cfg.Find(s.Dataset); d.Points != nil && d.Points.Database != nil { // a fence stops its log
-					a.Database = d.Points.Database.Name
-				}
+				d, _ := cfg.Find(s.Dataset)
+				a.Database = d.DatabaseName() // a fence stops its log
 			}
 			list = append(list, a)
 		}

@@ -81,7 +81,7 @@ func (m pointMethod) formerState(ctx context.Context, stored storedPoints) (s St
 
 // withLogNote returns a state, or that of the last piece of a log if it is newer.
 func (m pointMethod) withLogNote(ctx context.Context, stored storedPoints, s State) (State, error) {
-	if m.Points.Database == nil || len(stored.list) == 0 {
+	if !m.traits().hasLog || len(stored.list) == 0 {
 		return s, nil
 	}
 	last := slices.MaxFunc(stored.list, byPosition)

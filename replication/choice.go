@@ -78,7 +78,7 @@ func Choose(ctx context.Context, datasets []Dataset, at time.Time) ([]Choice, er
 			if copies[i], errs[i] = d.readCopies(ctx, at); errs[i] == nil {
 				choices[i], errs[i] = newestChoice(copies[i], at)
 			}
-			if errs[i] == nil && d.Machine() != nil {
+			if errs[i] == nil && d.traits().onHypervisor {
 				choices[i].Machine, errs[i] = d.needsOf(ctx, choices[i])
 			}
 		})
@@ -139,19 +139,6 @@ type pointCopy struct {
 	unread              []string // the other stores of the dataset that can't be read
 }
 
-// pointMethod returns the method that opens the recovery points of a dataset.
-func (d Dataset) pointMethod() (pointMethod, error) {
-	switch m := d.method().(type) {
-	case pointMethod:
-		return m, nil
-	case databaseMethod:
-		return m.pointMethod, nil
-	case machineMethod:
-		return m.pointMethod, nil
-	}
-	return pointMethod{}, fmt.Errorf("%s: %w", d.Name, ErrNoPoints)
-}
-
 // readCopies returns the copies that can be read, in the order of the targets. It fails only if there is none.
 func (d Dataset) readCopies(ctx context.Context, at time.Time) ([]pointCopy, error) {
 	timeout := chooseTimeout
@@ -196,7 +183,7 @@ func (d Dataset) unreadable(ctx context.Context, from string, err error) error {
 }
 
 func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c pointCopy, err error) {
-	m, err := d.pointMethod()
+	m, err := d.method().points()
 	if err != nil {
 		return c, err
 	}
@@ -213,7 +200,7 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 	if c.hidden = c.state.Versions.Hidden; c.hidden == nil {
 		c.hidden = d.findHidden(ctx, from, indexFirst)
 	}
-	if m.Points.Database == nil {
+	if !m.traits().hasLog {
 		return c, nil // files need the state only for a warning
 	}
 	awaited := func() bool {

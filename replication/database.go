@@ -27,6 +27,14 @@ type Database struct {
 	SlotLimit uint64
 }
 
+// DatabaseName returns the name of the database that is the source, or "" if that is no database.
+func (d Dataset) DatabaseName() string {
+	if m, is := d.method().(databaseMethod); is {
+		return m.db.Name
+	}
+	return ""
+}
+
 // BaseName is the name of the base backup in a recovery point.
 const BaseName = "base.tar"
 

@@ -73,7 +73,7 @@ func (d Dataset) From(name string) (Dataset, error) {
 	if name == "" || name == d.Source.Name {
 		return d, nil
 	}
-	if d.Points != nil {
+	if !d.traits().sourceIsStore {
 		return d, fmt.Errorf("dataset %s has recovery points, which can only be restored", d.Name)
 	}
 	i := slices.IndexFunc(d.Targets, func(t Location) bool { return t.Name == name })
@@ -153,8 +153,8 @@ func (d Dataset) eachStore(ctx context.Context, use func(ctx context.Context, i 
 	errs := make([]error, len(d.Targets)+1)
 	var all supervise.WaitGroup
 	for i, l := range d.Stores() {
-		if i == 0 && d.Points != nil {
-			continue // that source is no store
+		if i == 0 && !d.traits().sourceIsStore {
+			continue
 		}
 		all.Go(ctx, func() {
 			at, err := l.Open()
@@ -193,7 +193,7 @@ func answered(err error) bool { return err == nil || errors.Is(err, store.ErrUnt
 // Current returns the dataset in its current direction, as far as its stores answer. It returns ErrNoObjects for a dataset
 // with recovery points.
 func (d Dataset) Current(ctx context.Context) (Dataset, error) {
-	if d.Points != nil {
+	if !d.traits().sourceIsStore {
 		return d, ErrNoObjects
 	}
 	now, _, err := d.readDirection(ctx)

@@ -194,14 +194,14 @@ func (c conditional) FinishUpload(ctx context.Context, u store.Upload, parts []s
 
 // own copies whenever this node has the lease. If it can't read the source, it leaves the lease to another eligible node.
 func (j *job) own(ctx context.Context, home target) {
-	if j.dataset.Movable() || j.dataset.Machine() != nil {
+	if j.dataset.Movable() || j.dataset.traits().onHypervisor {
 		j.ownAtSource(ctx, home)
 	}
 	for ctx.Err() == nil {
 		j.copyWithLease(ctx, home)
 		for supervise.Sleep(ctx, repeatOpen) {
-			_ = j.readLease(ctx)                                     // the direction may have changed
-			if j.dataset.Points != nil || j.readSource(ctx) == nil { // a database is no store
+			_ = j.readLease(ctx) // the direction may have changed
+			if !j.dataset.traits().sourceIsStore || j.readSource(ctx) == nil {
 				break
 			}
 		}

@@ -64,8 +64,7 @@ func (j *job) rest(untilRun time.Duration) {
 	j.mu.Lock()
 	contested := time.Since(j.displaced) < time.Hour // a node of release 0.1.0 would take it and give it back all the time
 	j.mu.Unlock()
-	_, streams := j.dataset.method().(databaseMethod)
-	lock := j.target.S3.Lock
+	streams, lock := j.dataset.traits().hasLog, j.target.S3.Lock
 	if shortLock := lock.Period > 0 && lockMargin(lock) < time.Hour; untilRun > restBefore && !streams && !shortLock && !contested {
 		j.lease.Rest()
 	}

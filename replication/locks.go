@@ -36,7 +36,7 @@ func lockMargin(l store.Lock) time.Duration { return min(l.Period/8, 24*time.Hou
 // blocks that no recovery point has at present, because the next one may use them again.
 func (m pointMethod) needs(key string) bool {
 	if piece, is := strings.CutPrefix(key, logFolder); is {
-		return m.Points.Database != nil && dblog.IsPiece(piece)
+		return m.traits().hasLog && dblog.IsPiece(piece)
 	}
 	name, is := strings.CutPrefix(key, m.folder)
 	return is && recovery.IsObject(name)

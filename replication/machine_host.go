@@ -291,7 +291,7 @@ func (c Config) strayHost(d Dataset, surveys map[string]Survey) string {
 // leavesMachine reports whether another node must own the dataset. Without a host, any node reports the problem, but only
 // after the first surveys had time to arrive.
 func (j *job) leavesMachine() bool {
-	if j.dataset.Machine() == nil {
+	if !j.dataset.traits().onHypervisor {
 		return false
 	}
 	host, w := j.findHost()

@@ -12,6 +12,8 @@ import (
 // method is the part of a job that differs between the kinds of datasets. The job keeps the lease, the schedule and the
 // retries. The files that are named after a kind have its method.
 type method interface {
+	// properties returns the same value for all datasets of a kind.
+	properties() traits
 	// own calls job.work while the job has the lease, and does the other work of an owner meanwhile. It returns the
 	// result of work.
 	own(ctx context.Context, j *job, home target) (keepLease bool)
@@ -19,6 +21,8 @@ type method interface {
 	due(s State, failures int) (at time.Time, full bool)
 	// run copies the dataset once. It starts at p.Started.
 	run(ctx context.Context, j *job, r request, p *transfer.Progress) result
+	// points returns the method that opens the recovery points, or ErrNoPoints.
+	points() (pointMethod, error)
 	// restorable, list and restore implement the exported methods of Dataset.
 	restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error)
 	list(ctx context.Context, r RestoreRequest, depth int, found func(recovery.Entry)) error
@@ -38,6 +42,27 @@ func (d Dataset) method() method {
 		return databaseMethod{pointMethod{d, baseFolder}, *d.Points.Database}
 	}
 }
+
+// traits are the properties of a kind of dataset on which the code for all kinds depends.
+type traits struct {
+	// sourceIsStore reports that the source is a store like the targets. It has a control record, other
+	// nodes can read it, and it can change roles with a target.
+	sourceIsStore bool
+	// hasLog reports that a log is stored all the time between the recovery points. Its source is the
+	// current primary, so no Direction moves it.
+	hasLog bool
+	// onHypervisor reports that the source can migrate between the hypervisors of a site. Only its
+	// current host can read it.
+	onHypervisor bool
+}
+
+func (objectMethod) properties() traits   { return traits{sourceIsStore: true} }
+func (pointMethod) properties() traits    { return traits{} }
+func (machineMethod) properties() traits  { return traits{onHypervisor: true} }
+func (databaseMethod) properties() traits { return traits{hasLog: true} }
+
+// traits returns the properties of the dataset's kind, also in a pointMethod that is part of another method.
+func (d Dataset) traits() traits { return d.method().properties() }
 
 // request describes a run that is due or ordered.
 type request struct {

@@ -3,6 +3,7 @@ package replication
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/scloudstack/pharos/replication/objects"
@@ -131,6 +132,10 @@ func (s *State) finishFull(started time.Time, done objects.Result, err error) {
 	if done.Remainder == nil || done.Unverified != nil {
 		s.Unverified = done.Unverified
 	}
+}
+
+func (m objectMethod) points() (pointMethod, error) {
+	return pointMethod{}, fmt.Errorf("%s: %w", m.Name, ErrNoPoints)
 }
 
 func (objectMethod) restorable(context.Context, string, func(error)) (Restorable, error) {

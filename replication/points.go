@@ -36,6 +36,8 @@ type pointMethod struct {
 	folder string // of the recovery points, inside of the target's folder
 }
 
+func (m pointMethod) points() (pointMethod, error) { return m, nil }
+
 func (m pointMethod) own(ctx context.Context, j *job, home target) bool {
 	defer start(ctx, func(ctx context.Context) { m.watchRepository(ctx, j, home.Place) })()
 	defer start(ctx, func(ctx context.Context) { m.keepLocks(ctx, j, home) })()
@@ -256,7 +258,7 @@ func (m pointMethod) open(ctx context.Context, from string, skipDamaged func(err
 	if s.list, err = s.ReadablePoints(ctx, skipDamaged); err != nil {
 		s.Close()
 	}
-	if m.Points.Database != nil {
+	if m.traits().hasLog {
 		recovery.DateByEnd(s.list)
 	}
 	return s, err

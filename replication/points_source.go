@@ -13,7 +13,10 @@ import (
 )
 
 // Movable reports whether the source is a path or a machine that can move to the places of the dataset. Its Direction names a site.
-func (d Dataset) Movable() bool { return len(d.Places()) > 0 && d.Points.Database == nil }
+func (d Dataset) Movable() bool { return len(d.Places()) > 0 && !d.traits().hasLog }
+
+// hasDirection reports whether a Direction can change the source.
+func (d Dataset) hasDirection() bool { return d.traits().sourceIsStore || d.Movable() }
 
 // SourceSite returns the site of the source in a direction, or "". A database has none: its backups follow its primary.
 func (d Dataset) SourceSite(now Direction) string {
@@ -23,7 +26,7 @@ func (d Dataset) SourceSite(now Direction) string {
 
 // directed returns the dataset with the source that a Direction names.
 func (d Dataset) directed(name string) (Dataset, error) {
-	if d.Points == nil {
+	if d.traits().sourceIsStore {
 		return d.From(name)
 	}
 	if name == "" || !d.Movable() {
@@ -44,7 +47,7 @@ func (d Dataset) directed(name string) (Dataset, error) {
 	if d.RunOn != "" {
 		d.RunOn = place.Node
 	}
-	migrates := d.Machine() != nil && d.Source.Node == ""
+	migrates := d.traits().onHypervisor && d.Source.Node == ""
 	d.Source = Location{Settings: Settings{Site: place.Site, Node: place.Node, Dir: place.Path}}
 	if migrates {
 		d.Source.Node = ""
@@ -54,7 +57,7 @@ func (d Dataset) directed(name string) (Dataset, error) {
 
 // readsPlace reports whether the configured source is the path of a place, or a snapshot of it.
 func (d Dataset) readsPlace(p RestorePlace) bool {
-	if d.Machine() != nil {
+	if d.traits().onHypervisor {
 		return d.reaches(p.Node, p.Site)
 	}
 	return d.Source.local(p.Node, p.Site) && (p.Path == d.Source.Dir || d.Points.Pre != nil)
@@ -64,7 +67,7 @@ func (d Dataset) readsPlace(p RestorePlace) bool {
 func (d Dataset) mayCopy(target Location, node, site string) bool {
 	return d.Eligible(target, node, site) || d.Movable() && slices.ContainsFunc(d.Places(), func(p RestorePlace) bool {
 		there, _ := d.directed(p.Site)
-		return p.Node == node && target.Usable(node, site) || d.Machine() != nil && there.Eligible(target, node, site)
+		return p.Node == node && target.Usable(node, site) || d.traits().onHypervisor && there.Eligible(target, node, site)
 	})
 }
 

@@ -48,7 +48,7 @@ func (d Dataset) Fetch(ctx context.Context, c Choice, dir string, p *transfer.Pr
 
 // openChosen opens the store of a choice, and returns the index of its recovery point. The caller must close the store.
 func (d Dataset) openChosen(ctx context.Context, c Choice) (stored storedPoints, i int, err error) {
-	m, err := d.pointMethod()
+	m, err := d.method().points()
 	if err == nil {
 		stored, err = m.open(ctx, c.Store, nil)
 	}
@@ -77,7 +77,7 @@ func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *transfer.Pr
 // Prepare is Fetch, and makes the result ready for its service. A database is then a fenced primary.
 func (d Dataset) Prepare(ctx context.Context, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
 	result, err := d.Fetch(ctx, c, dir, p)
-	if err != nil || d.Points.Database == nil {
+	if err != nil || !d.traits().hasLog {
 		return result, err
 	}
 	work := p.DoneBytes.Load() // an estimate: the log, and a dump, are read once more

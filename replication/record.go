@@ -112,7 +112,7 @@ func (r record) Read(ctx context.Context) (store.LeaseRecord, store.Object, erro
 		return l, o, err
 	case r.renews:
 		return last.newRecord(), o, nil
-	case r.dataset.Points == nil:
+	case r.dataset.traits().sourceIsStore:
 		err = fmt.Errorf("%w; if the application writes to %s", err, source)
 	}
 	return l, o, fmt.Errorf("store %s: %w: run '%s'", r.name, err, renewCommand(r.dataset.Name))
@@ -127,7 +127,7 @@ func untrusted(format string, args ...any) error {
 // checkMissing returns an error if the store must have a record. A store that was down when the direction changed may
 // never have had a record.
 func (r record) checkMissing(ctx context.Context, source string, last remembered) error {
-	reversed := source != r.dataset.Source.Name && r.dataset.Points == nil // no run writes to a path
+	reversed := source != r.dataset.Source.Name && r.dataset.traits().sourceIsStore // no run writes to a path
 	if !reversed || r.name != source && last.Serial == 0 {
 		return nil
 	}
@@ -191,7 +191,7 @@ func (r *Replicator) Renew(ctx context.Context, dataset string) error {
 			return err
 		}
 		claimed := directionOf(rejected)
-		if d.Points == nil && (now.Since.IsZero() || claimed.newer(now)) && cmp.Or(claimed.Source, d.Source.Name) != now.Source {
+		if d.traits().sourceIsStore && (now.Since.IsZero() || claimed.newer(now)) && cmp.Or(claimed.Source, d.Source.Name) != now.Source {
 			return fmt.Errorf("%w: the record in the store %s has another source than %s, which can't be verified: name the store that the application writes to with 'pharos replication reverse %s --from STORE'",
 				ErrNotRenewed, at.name, now.Source, d.Name)
 		}

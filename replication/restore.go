@@ -103,7 +103,7 @@ func (d Dataset) Restorable(ctx context.Context, from string, skipDamaged func(e
 
 // Changes returns the change of each recovery point of Restorable since the one before, and nil for the earliest.
 func (d Dataset) Changes(ctx context.Context, from string, points []recovery.Point) ([]*recovery.Change, error) {
-	m, err := d.pointMethod()
+	m, err := d.method().points()
 	if err != nil {
 		return nil, err
 	}

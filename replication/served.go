@@ -20,12 +20,12 @@ func (s Settings) local(node, site string) bool {
 func (c *Config) ServeDirectories() {
 	for i := range c.Datasets {
 		d := &c.Datasets[i]
-		if d.Points == nil {
+		if d.traits().sourceIsStore {
 			c.serve(&d.Source)
 		}
 		for j := range d.Targets {
 			lacks := func(p RestorePlace) bool { return !d.Targets[j].local(p.Node, p.Site) }
-			if d.Points == nil || len(c.Eligible(*d, d.Targets[j])) == 0 || slices.ContainsFunc(d.Places(), lacks) {
+			if d.traits().sourceIsStore || len(c.Eligible(*d, d.Targets[j])) == 0 || slices.ContainsFunc(d.Places(), lacks) {
 				c.serve(&d.Targets[j])
 			}
 		}

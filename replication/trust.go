@@ -112,7 +112,7 @@ func (t *trust) checkKey() error {
 
 // direction returns the direction that the cluster has; zero if it has none.
 func (t *trust) direction(ctx context.Context, d Dataset) (Direction, error) {
-	if t.cluster.Entries == nil || d.Points != nil && !d.Movable() {
+	if t.cluster.Entries == nil || !d.hasDirection() {
 		return Direction{}, nil
 	}
 	entries, err := t.cluster.Entries(ctx)
@@ -123,7 +123,7 @@ func (t *trust) direction(ctx context.Context, d Dataset) (Direction, error) {
 // is only logged. The next read of the record repeats the attempt.
 func (t *trust) learn(ctx context.Context, d Dataset, found, known Direction) {
 	cfg := t.config()
-	if !found.newer(known) || t.cluster.Entries == nil || !cfg.Active || d.Points != nil && !d.Movable() || !found.valid() {
+	if !found.newer(known) || t.cluster.Entries == nil || !cfg.Active || !d.hasDirection() || !found.valid() {
 		return
 	}
 	t.learning.Lock()

@@ -111,7 +111,7 @@ type inspection struct {
 
 // inspection returns store.ErrNoVersions for a directory.
 func (d Dataset) inspection(target Location) (i inspection, err error) {
-	if i.method, err = d.pointMethod(); err != nil {
+	if i.method, err = d.method().points(); err != nil {
 		return i, err
 	}
 	if target.Dir != "" {
@@ -133,7 +133,7 @@ func (l Location) locked() bool { return l.S3.Lock.Period > 0 }
 func (i inspection) find(ctx context.Context) (index, data []recovery.Tampering, _ error) {
 	for from, log := "", []recovery.Tampering(nil); ; {
 		found, err := i.Repository(ctx, i.options)
-		if err != nil || i.method.Points.Database == nil || len(found.Points) == 0 {
+		if err != nil || !i.method.traits().hasLog || len(found.Points) == 0 {
 			return found.Index, found.Packs, err
 		}
 		if from == firstPosition(found.Points) { // so no run has deleted expired pieces during their listing

@@ -136,7 +136,7 @@ func (s *Settings) Purposes(d database.Config) []database.Purpose {
 // backups returns the datasets that copy a database.
 func (s *Settings) backups(d database.Config) []replication.Dataset {
 	return slices.DeleteFunc(slices.Clone(s.Replication.Datasets), func(o replication.Dataset) bool {
-		return o.Points == nil || o.Points.Database == nil || o.Points.Database.Name != d.Name
+		return o.DatabaseName() != d.Name
 	})
 }
 

@@ -101,7 +101,7 @@ func (r *settingsReader) completeDrill(d *drill.Plan, p plan.Plan) {
 			one.Member = db.Members[i].Monitor
 		}
 		for _, set := range slices.Concat(p.Restorable, r.s.Replication.Datasets) { // also that of a database with a replica
-			if set.Points != nil && set.Points.Database != nil && set.Points.Database.Name == db.Name {
+			if set.DatabaseName() == db.Name {
 				one.Dataset = cmp.Or(one.Dataset, set.Name)
 			}
 		}

@@ -36,7 +36,7 @@ func (d *doctor) moves(db database.Config) bool {
 // purposes returns the accounts that the roles of this node need at a member.
 func (d *doctor) purposes(db database.Config, m database.Member) []database.Purpose {
 	backsUp := func(ds replication.Dataset) bool {
-		return ds.Points != nil && ds.Points.Database != nil && ds.Points.Database.Name == db.Name && d.copies(ds)
+		return ds.DatabaseName() == db.Name && d.copies(ds)
 	}
 	needed := map[database.Purpose]bool{
 		database.Monitor: d.Settings.Node.Roles.Probe, database.Admin: d.moves(db), database.Backup: slices.ContainsFunc(d.datasets(), backsUp),
