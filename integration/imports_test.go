@@ -49,7 +49,7 @@ var mayImport = map[string][]string{
 	"recovery/dblog":        {"store", "recovery", "database"},
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "machine", "machine/nbd", "probe", "safeguard/bounded", "replication/objects", "replication/transfer"},
 	"replication/objects":   {"store", "recovery", "replication/transfer"},
-	"replication/transfer":  {},
+	"replication/transfer":  {"store"},
 	"replication/restorer":  {"policy", "machine", "replication", "safeguard/bounded", "replication/transfer"},
 	"replication/fencer":    {"policy", "machine", "replication", "safeguard/bounded"},
 	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "recovery/dblog", "drill/sandbox", "safeguard/bounded", "replication/objects", "replication/transfer"},
