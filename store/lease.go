@@ -147,7 +147,7 @@ func (l *Lease) acquire(ctx context.Context) bool {
 		if left := idleGrace + l.Delay() - time.Since(due); !due.IsZero() && left > 0 {
 			next = min(next, left)
 		}
-		if !pause(ctx, next, l.poke) {
+		if !supervise.SleepOrWake(ctx, next, l.poke) {
 			return false
 		}
 	}
@@ -171,17 +171,6 @@ func (l *Lease) takeoverDelay() time.Duration {
 	return leaseExpire + l.Delay()
 }
 
-// pause waits, and returns false when ctx ends.
-func pause(ctx context.Context, d time.Duration, poke <-chan struct{}) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-	case <-poke:
-	}
-	return true
-}
-
 // hold runs work and renews the lease until it is lost or ctx ends.
 func (l *Lease) hold(ctx context.Context, work func(ctx context.Context)) {
 	var worker supervise.WaitGroup
@@ -193,7 +182,7 @@ func (l *Lease) hold(ctx context.Context, work func(ctx context.Context)) {
 	expiry := time.AfterFunc(leaseStop-time.Since(l.renewed), stop)
 	defer expiry.Stop()
 	yields := false
-	for !yields && pause(working, leaseRenew, l.poke) && working.Err() == nil {
+	for !yields && supervise.SleepOrWake(working, leaseRenew, l.poke) {
 		attempt, cancel := context.WithTimeout(working, leaseStop/2)
 		err := l.keep(attempt)
 		cancel()

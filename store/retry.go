@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // WithRetries returns a store for long tasks, which continue after broken connections and short outages. Listings, and
@@ -44,7 +46,7 @@ func (s *retrying) repeat(ctx context.Context, request func() error) error {
 		if !s.reached.Load() || time.Now().After(end) || slices.ContainsFunc(permanent, func(p error) bool { return errors.Is(err, p) }) {
 			return err
 		}
-		if !pause(ctx, pauses.NextBackOff(), nil) {
+		if !supervise.Sleep(ctx, pauses.NextBackOff()) {
 			return err
 		}
 	}

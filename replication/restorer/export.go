@@ -162,7 +162,7 @@ func (p *place) serveExports(ctx context.Context) {
 	var all supervise.WaitGroup
 	defer all.Wait()
 	defer p.locked(func() { clear(p.exports) }) // after a panic, the next Run loads them again
-	for ok := true; ok; ok = wait(ctx, p.exported, 0) {
+	for ok := true; ok; ok = supervise.SleepOrWake(ctx, supervise.Forever, p.exported) {
 		p.locked(func() {
 			for _, x := range p.exports {
 				if x.stop == nil {
@@ -185,7 +185,7 @@ func (x *export) run(ctx context.Context) {
 	for done := false; !done; {
 		err := withLibvirt(ctx, x.Machine.URI, func(ctx context.Context, h *machine.Hypervisor) (err error) {
 			for end := time.Now().Add(libvirtTimeout / 2); time.Now().Before(end); {
-				if done, err = x.step(h); done || err != nil || !wait(ctx, nil, followEvery) {
+				if done, err = x.step(h); done || err != nil || !supervise.Sleep(ctx, followEvery) {
 					break
 				}
 			}
@@ -195,7 +195,7 @@ func (x *export) run(ctx context.Context) {
 			return
 		} else if err != nil {
 			x.update(func(s *Export) { s.Fault = shorten(err) })
-			wait(ctx, nil, firstRetry)
+			supervise.Sleep(ctx, firstRetry)
 		}
 	}
 	if err := os.Remove(x.p.r.recordOf(x.id)); err != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // measureEvery is the time after which former data is measured again. An operator may have deleted a part.
@@ -17,7 +18,7 @@ const measureEvery = time.Hour
 
 // inspect renews the facts for dry runs until ctx ends.
 func (p *place) inspect(ctx context.Context) {
-	for ok := true; ok; ok = wait(ctx, nil, inspectEvery) {
+	for ok := true; ok; ok = supervise.Sleep(ctx, inspectEvery) {
 		want := p.desired()
 		if want.target() == "" {
 			continue
@@ -38,7 +39,7 @@ func (p *place) measureFormer(ctx context.Context) {
 		at   time.Time
 	}
 	known := map[string]measured{}
-	for ok := true; ok; ok = wait(ctx, p.measure, inspectEvery) {
+	for ok := true; ok; ok = supervise.SleepOrWake(ctx, inspectEvery, p.measure) {
 		paths := formerPaths(p.desired().at.Path)
 		publish := func() {
 			var list []FormerData

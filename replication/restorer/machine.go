@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -213,7 +214,7 @@ func (p *place) discardMachine(ctx context.Context) error {
 // boot starts the machine, and waits until it is ready or the task no longer asks for that.
 func (p *place) boot(ctx context.Context, h *machine.Hypervisor) error {
 	defer p.locked(func() { p.waiting = "" })
-	for ok := true; ok; ok = wait(ctx, nil, readyEvery) {
+	for ok := true; ok; ok = supervise.Sleep(ctx, readyEvery) {
 		j, want := p.journal, p.desired()
 		if !want.task.Start || !j.isFor(want) || !j.Boot.Ready.IsZero() {
 			return nil

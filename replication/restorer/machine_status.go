@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Boot is the start of a machine for a run. Its times are by the clock of its host.
@@ -167,7 +168,7 @@ func Shortages(places []Status, choices []replication.Choice) (all []words.Obsta
 // inspectHost renews the facts about the hypervisor until ctx ends, while the node has a place for a machine.
 func (r *Restorer) inspectHost(ctx context.Context) {
 	const timeout = 20 * time.Second
-	for ok := true; ok; ok = wait(ctx, nil, inspectEvery) {
+	for ok := true; ok; ok = supervise.Sleep(ctx, inspectEvery) {
 		var uri machine.URI
 		var pools []string
 		r.mu.Lock()

@@ -1,6 +1,7 @@
 package restorer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -10,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -101,7 +103,7 @@ func (p *place) work(ctx context.Context) {
 	p.load()
 	for {
 		err := p.reconcile(ctx)
-		if ctx.Err() != nil || !wait(ctx, p.wake, p.noteResult(err)) {
+		if ctx.Err() != nil || !supervise.SleepOrWake(ctx, cmp.Or(p.noteResult(err), supervise.Forever), p.wake) {
 			return
 		}
 	}

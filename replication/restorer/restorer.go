@@ -143,7 +143,7 @@ func (r *Restorer) Run(ctx context.Context) error {
 				all.Go(ctx, func() { p.serveExports(ctx) })
 			}
 		}
-		if !wait(ctx, r.added, 0) {
+		if !supervise.SleepOrWake(ctx, supervise.Forever, r.added) {
 			return nil
 		}
 	}
@@ -154,18 +154,4 @@ func signal(c chan<- struct{}) {
 	case c <- struct{}{}:
 	default:
 	}
-}
-
-// wait waits for a signal, at most for limit unless that is 0. It returns false if ctx has ended.
-func wait(ctx context.Context, c <-chan struct{}, limit time.Duration) bool {
-	var late <-chan time.Time
-	if limit > 0 {
-		late = time.After(limit)
-	}
-	select {
-	case <-ctx.Done():
-	case <-c:
-	case <-late:
-	}
-	return ctx.Err() == nil
 }
