@@ -1,0 +1,256 @@
+package integration
+
+import (
+	"cmp"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// The limits in this file keep the program in a shape that a maintainer can learn one capability at
+// a time. If a change exceeds a limit, give the new code its own package, type or property.
+
+func TestShape(t *testing.T) {
+	all := readProgram(t)
+	for _, c := range []struct {
+		name  string
+		found []string
+		limit int
+	}{
+		{"lines of replication that test the kind of a dataset", all.below("replication").find(testsKindOfDataset), 30},
+		{"lines of the program that test the kind of a dataset", all.find(testsKindOfDataset), 55},
+		{"functions that sleep; use supervise.Sleep", all.find(isSleepFunction), 2},
+		{"files that replace a file by hand; use safeguard/atomicfile", all.without(setsAside).files(calls("os.Rename")), 4},
+		{"packages that run Raft", all.packages(mentions("raft.NewRawNode")), 1},
+		{"exported methods of plan.Runner", exported(all.in("plan").methods("Runner")), 16},
+		{"methods of plan.Runner", all.in("plan").methods("Runner"), 62},
+		{"methods of decide.State and step", all.in("policy/decide").methods("State", "step"), 355},
+		{"methods of node.Node", all.in("internal/node").methods("Node"), 230},
+	} {
+		t.Logf("%s: %d", c.name, len(c.found))
+		if n := len(c.found); n == 0 || n > c.limit { // 0: a name has changed, and this test must follow
+			t.Errorf("%s: found %d, expected 1 to %d:\n%s", c.name, n, c.limit, strings.Join(c.found, "\n"))
+		}
+	}
+}
+
+// setsAside is a file that only renames damaged data to keep it.
+const setsAside = "internal/disk/disk.go"
+
+func TestSizesOfPackages(t *testing.T) {
+	const largest = 11_500
+	smaller := map[string]int{"replication": 8_700}
+	sizes := map[string]int{}
+	for _, f := range readProgram(t) {
+		sizes[f.pkg()] += f.lines
+	}
+	for pkg, lines := range sizes {
+		if limit := cmp.Or(smaller[pkg], largest); lines > limit {
+			t.Errorf("%s: found %d lines without tests, expected at most %d", pkg, lines, limit)
+		}
+	}
+}
+
+func TestArchitectureIsShort(t *testing.T) {
+	const limit = 1_800
+	text, err := os.ReadFile("../ARCHITECTURE.md")
+	if n := len(strings.Fields(string(text))); err != nil || n > limit {
+		t.Errorf("ARCHITECTURE.md: found %d words, %v, expected at most %d: details belong in docs", n, err, limit)
+	}
+}
+
+// TestFoldersImportOneWay checks that no top-level folder imports itself through other folders.
+func TestFoldersImportOneWay(t *testing.T) {
+	top := func(name string) string { return strings.Split(name, "/")[0] }
+	imported := map[string][]string{}
+	for _, f := range readProgram(t) {
+		for _, spec := range f.syntax.Imports {
+			if pkg, ours := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), module+"/"); ours && top(pkg) != top(f.name) {
+				imported[top(f.name)] = append(imported[top(f.name)], top(pkg))
+			}
+		}
+	}
+	done := map[string]bool{}
+	var visit func(folder string, way []string)
+	visit = func(folder string, way []string) {
+		if i := slices.Index(way, folder); i >= 0 {
+			t.Fatalf("found the cycle %s → %s", strings.Join(way[i:], " → "), folder)
+		}
+		if !done[folder] {
+			for _, next := range imported[folder] {
+				visit(next, append(way, folder))
+			}
+			done[folder] = true
+		}
+	}
+	for _, folder := range slices.Sorted(maps.Keys(imported)) {
+		visit(folder, nil)
+	}
+}
+
+// sourceFile is a Go file of the program.
+type sourceFile struct {
+	name      string // relative to the module
+	lines     int
+	syntax    *ast.File
+	positions *token.FileSet
+}
+
+func (f sourceFile) pkg() string { return path.Dir(f.name) }
+
+// program is a set of files. Its methods select files, or list places in them.
+type program []sourceFile
+
+// readProgram returns all Go files except for tests, their kits and the examples.
+func readProgram(t *testing.T) (all program) {
+	t.Helper()
+	root, positions := os.DirFS(".."), token.NewFileSet()
+	err := fs.WalkDir(root, ".", func(name string, e fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case e.IsDir() && notProgram.MatchString(name):
+			return fs.SkipDir
+		case path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go"):
+			return nil
+		}
+		text, err := fs.ReadFile(root, name)
+		if err != nil {
+			return err
+		}
+		syntax, err := parser.ParseFile(positions, name, text, parser.SkipObjectResolution)
+		all = append(all, sourceFile{name, strings.Count(string(text), "\n"), syntax, positions})
+		return err
+	})
+	if err != nil || len(all) == 0 {
+		t.Fatalf("found %d files: %v", len(all), err)
+	}
+	return all
+}
+
+// notProgram matches hidden folders, and those for tests, such as store/storetest.
+var notProgram = regexp.MustCompile(`^(integration|examples|\..+)$|/(testdata|\w+test)$`)
+
+func (p program) where(keep func(sourceFile) bool) program {
+	return slices.DeleteFunc(slices.Clone(p), func(f sourceFile) bool { return !keep(f) })
+}
+
+// in returns the files of a package.
+func (p program) in(pkg string) program {
+	return p.where(func(f sourceFile) bool { return f.pkg() == pkg })
+}
+
+// below returns the files of a folder and its subfolders.
+func (p program) below(folder string) program {
+	return p.where(func(f sourceFile) bool { return strings.HasPrefix(f.name, folder+"/") })
+}
+
+// without returns all other files.
+func (p program) without(name string) program {
+	return p.where(func(f sourceFile) bool { return f.name != name })
+}
+
+// find returns each line on which a matching node begins, as FILE:LINE.
+func (p program) find(matches func(ast.Node) bool) (lines []string) {
+	for _, f := range p {
+		for n := range ast.Preorder(f.syntax) {
+			if matches(n) {
+				lines = append(lines, fmt.Sprintf("%s:%d", f.name, f.positions.Position(n.Pos()).Line))
+			}
+		}
+	}
+	return words.Unique(lines)
+}
+
+// files returns the names of the files with a matching node.
+func (p program) files(matches func(ast.Node) bool) []string {
+	found := p.where(func(f sourceFile) bool { return len(program{f}.find(matches)) > 0 })
+	return words.Each(found, func(f sourceFile) string { return f.name })
+}
+
+// packages returns the packages with a matching node.
+func (p program) packages(matches func(ast.Node) bool) []string {
+	return words.Unique(words.Each(p.files(matches), path.Dir))
+}
+
+// methods returns the names of the methods of some types.
+func (p program) methods(receivers ...string) (names []string) {
+	for _, f := range p {
+		for _, d := range f.syntax.Decls {
+			if fn, is := d.(*ast.FuncDecl); is && fn.Recv != nil && slices.Contains(receivers, strings.TrimPrefix(types.ExprString(fn.Recv.List[0].Type), "*")) {
+				names = append(names, fn.Name.Name)
+			}
+		}
+	}
+	return names
+}
+
+// exported returns the exported names of a list.
+func exported(names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !token.IsExported(name) })
+}
+
+// calls matches the calls of a function whose text ends with a name, such as "os.Rename" or ".Rejoin".
+func calls(name string) func(ast.Node) bool {
+	return func(n ast.Node) bool {
+		call, is := n.(*ast.CallExpr)
+		return is && strings.HasSuffix(types.ExprString(call.Fun), name)
+	}
+}
+
+// mentions matches a name with its package, such as "policy.KindPrimary".
+func mentions(name string) func(ast.Node) bool {
+	return func(n ast.Node) bool {
+		s, is := n.(*ast.SelectorExpr)
+		return is && types.ExprString(s) == name
+	}
+}
+
+// kindOfDataset matches the values that are nil for some kinds of datasets.
+var kindOfDataset = regexp.MustCompile(`\.Points$|[pP]oints\.(Database|Machine)$|\.Machine\(\)$`)
+
+// testsKindOfDataset matches comparisons of such a value with nil, and tests of the type of a method.
+func testsKindOfDataset(n ast.Node) bool {
+	switch n := n.(type) {
+	case *ast.BinaryExpr:
+		return types.ExprString(n.Y) == "nil" && kindOfDataset.MatchString(types.ExprString(n.X))
+	case *ast.IfStmt: // if m := d.Machine(); m != nil
+		first, is := n.Init.(*ast.AssignStmt)
+		return is && kindOfDataset.MatchString(types.ExprString(first.Rhs[0]))
+	case *ast.TypeAssertExpr:
+		return strings.HasSuffix(strings.TrimSuffix(types.ExprString(n.X), "()"), ".method")
+	}
+	return false
+}
+
+// isSleepFunction matches a function that gets a context and a duration, and waits for a
+// timer outside of any loop.
+func isSleepFunction(n ast.Node) bool {
+	fn, is := n.(*ast.FuncDecl)
+	if !is || fn.Body == nil {
+		return false
+	}
+	has := func(parameter string) bool {
+		return slices.ContainsFunc(fn.Type.Params.List, func(f *ast.Field) bool { return types.ExprString(f.Type) == parameter })
+	}
+	selects := slices.ContainsFunc(fn.Body.List, func(s ast.Stmt) bool {
+		_, is := s.(*ast.SelectStmt)
+		return is
+	})
+	hasTimer := slices.ContainsFunc(slices.Collect(ast.Preorder(fn.Body)), func(n ast.Node) bool {
+		return calls("time.After")(n) || calls("time.NewTimer")(n)
+	})
+	return has("context.Context") && has("time.Duration") && selects && hasTimer
+}
