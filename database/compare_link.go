@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -122,7 +123,7 @@ func (l *link) await(ctx context.Context) error {
 			return fmt.Errorf("the replica at %s has stopped (%s): %s", l.replica.site, replica.Stopped, l.engine.ResumeAdvice)
 		case waited > lagLimit:
 			return fmt.Errorf("the replica at %s is more than %s behind: wait until it has caught up, or end its delay", l.replica.site, lagLimit)
-		case !pause(ctx, time.Millisecond+waited/8):
+		case !supervise.Sleep(ctx, time.Millisecond+waited/8):
 			return ctx.Err()
 		}
 	}
@@ -139,21 +140,11 @@ func (l *link) awaitCommits(ctx context.Context) error {
 			return err
 		case time.Since(began) > lagLimit:
 			return fmt.Errorf("commits at %s have waited for %s: check its disk and its synchronous replica", l.primary.site, lagLimit)
-		case !pause(ctx, 20*time.Millisecond+time.Since(began)/8):
+		case !supervise.Sleep(ctx, 20*time.Millisecond+time.Since(began)/8):
 			return ctx.Err()
 		}
 	}
 	return err
-}
-
-// pause returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // readItems returns a checksum for each item that a member has: rows, ranges or tables. If only is not nil, the others may be missing.
@@ -203,7 +194,7 @@ func (l *link) settle(ctx context.Context, p patience, reader readItems) (differ
 	suspects, err := l.read(ctx, reader, nil)
 	maps.DeleteFunc(suspects, func(_ string, sums checksums) bool { return sums.primary == sums.replica })
 	for reading := 1; err == nil && len(suspects) > 0 && reading < p.readings; reading++ {
-		if !pause(ctx, p.pause+rand.N(p.pause/2)) { // at random, because writers can be periodic
+		if !supervise.Sleep(ctx, p.pause+rand.N(p.pause/2)) { // at random, because writers can be periodic
 			return nil, nil, ctx.Err()
 		}
 		decides := func(item string) bool { return repeated[item]+2 == p.confirmations }

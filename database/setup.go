@@ -45,7 +45,8 @@ type installer interface {
 	session
 	// script returns the statements that create the account for a purpose, or "" if another script does that.
 	script(Purpose) string
-	// account returns the name of an account in statements. matches is nil if there is no such account.
+	// account returns the name of an account in statements, and a function that reports whether a password
+	// is that of the account. The function is nil if there is no such account.
 	account(ctx context.Context, user string) (quoted string, matches func(password string) bool, err error)
 	// secret returns the end of a statement that sets a password, as a hash if the server permits that.
 	secret(password string) string

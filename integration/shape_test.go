@@ -24,6 +24,7 @@ import (
 
 func TestShape(t *testing.T) {
 	all := readProgram(t)
+	owners := slices.Concat(all.in("plan"), all.in("promotion"), all.in("database/replicaset")) // of the members of databases
 	for _, c := range []struct {
 		name  string
 		found []string
@@ -34,6 +35,9 @@ func TestShape(t *testing.T) {
 		{"functions that sleep; use supervise.Sleep", all.find(isSleepFunction), 2},
 		{"files that replace a file by hand; use safeguard/atomicfile", all.without(setsAside).files(calls("os.Rename")), 4},
 		{"packages that run Raft", all.packages(mentions("raft.NewRawNode")), 1},
+		{"packages that store the primary of a database", all.packages(sets("Kind", "policy.KindPrimary")), 1},
+		{"packages that rebuild a member", owners.packages(calls(".Exec")), 1},
+		{"packages that keep the lock of a member alive", owners.packages(names("pingInterval")), 1},
 		{"exported methods of plan.Runner", exported(all.in("plan").methods("Runner")), 16},
 		{"methods of plan.Runner", all.in("plan").methods("Runner"), 62},
 		{"methods of decide.State and step", all.in("policy/decide").methods("State", "step"), 355},
@@ -215,6 +219,22 @@ func mentions(name string) func(ast.Node) bool {
 	return func(n ast.Node) bool {
 		s, is := n.(*ast.SelectorExpr)
 		return is && types.ExprString(s) == name
+	}
+}
+
+// names matches an identifier.
+func names(name string) func(ast.Node) bool {
+	return func(n ast.Node) bool {
+		id, is := n.(*ast.Ident)
+		return is && id.Name == name
+	}
+}
+
+// sets matches a field of a literal that has a value, such as Kind: policy.KindPrimary.
+func sets(field, value string) func(ast.Node) bool {
+	return func(n ast.Node) bool {
+		pair, is := n.(*ast.KeyValueExpr)
+		return is && names(field)(pair.Key) && mentions(value)(pair.Value)
 	}
 }
 

@@ -11,11 +11,11 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// rollbackPatience is the time after which a rollback that has not ended raises an alarm.
-const rollbackPatience = 10 * time.Second
+// rollbackAlarmDelay is the time after which a rollback that has not ended raises an alarm.
+const rollbackAlarmDelay = 10 * time.Second
 
-// blockedPatience is the time after which a planned run that blocks writes raises a critical alarm.
-const blockedPatience = 10 * time.Second
+// blockedAlarmDelay is the time after which a planned run that blocks writes raises a critical alarm.
+const blockedAlarmDelay = 10 * time.Second
 
 // Alarms returns paused runs, questions to operators, and the obstacles of plans.
 func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
@@ -78,11 +78,11 @@ func abandoned(cfg Config, status policy.Status, run Run) bool {
 // stuck reports whether a rollback has not ended in the time in which it usually does.
 func (r *Run) stuck(now time.Time) bool {
 	last := r.record(r.Step)
-	patience := rollbackPatience
+	delay := rollbackAlarmDelay
 	if len(r.RestoredMachines()) > 0 {
-		patience += bootPatience / 2
+		delay += bootTimeout / 2
 	}
-	return r.State == RollingBack && last != nil && now.Sub(last.Ended) > patience
+	return r.State == RollingBack && last != nil && now.Sub(last.Ended) > delay
 }
 
 // fenced reports whether the run has begun its fence, and has neither lifted it nor completed the promotion.
@@ -97,7 +97,7 @@ func (r *Run) blocksWrites(now time.Time) bool {
 		return false
 	}
 	if r.Planned() {
-		return now.Sub(r.Blocked) >= blockedPatience
+		return now.Sub(r.Blocked) >= blockedAlarmDelay
 	}
 	s := r.Waiting(now)
 	restoring := len(r.Restores) > 0 && r.State == Running && r.Step == StepSync // without progress, it pauses

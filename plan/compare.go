@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	comparePatience = 3 * time.Second  // of one dry run, which the operator's command then repeats
+	dryCompareTimeout = 3 * time.Second  // of one dry run, which the operator's command then repeats
 	comparisonFresh = 10 * time.Minute // the comparison of a dry run goes on, and its result is kept, for so long after a request
 	comparisonKept  = 24 * time.Hour   // differences are remembered for so long
 )
@@ -241,7 +241,7 @@ func (r *Runner) FullDryRun(ctx context.Context, q Request) (Forecast, error) {
 	running := r.comparisons.ensure(ctx, q.Plan, "", f.compared, f.To)
 	select {
 	case <-running.done:
-	case <-time.After(comparePatience):
+	case <-time.After(dryCompareTimeout):
 	case <-ctx.Done():
 		return f, ctx.Err()
 	}

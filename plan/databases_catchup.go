@@ -16,7 +16,7 @@ import (
 // In an unplanned run, the target first replicates from the members that have more data (ADR 33).
 
 const (
-	catchUpPatience = 10 * time.Second // without progress, for each donor
+	catchUpTimeout = 10 * time.Second // without progress, for each donor
 	catchUpLimit    = time.Minute      // for all donors of a database
 )
 
@@ -176,7 +176,7 @@ func (u *catchUp) choose(ctx context.Context, s replicaSet, all records, confirm
 		}
 	}
 	u.warnings = words.Each(u.warnings, func(w string) string { return "Warning: " + w })
-	u.chosen = confirmed == "" || listed || len(u.warnings) == 0 || time.Since(u.began) > catchUpPatience
+	u.chosen = confirmed == "" || listed || len(u.warnings) == 0 || time.Since(u.began) > catchUpTimeout
 }
 
 // next returns the donor for which the run waits, or nil. It drops the donors without progress.
@@ -188,7 +188,7 @@ func (u *catchUp) next(target *member, limit time.Duration) *donor {
 		if now := fmt.Sprint(target.State.Received, target.State.Applied, d.State.Applied); now != d.progress {
 			d.progress, d.moved = now, time.Now()
 		}
-		d.dropped = time.Since(d.moved) > catchUpPatience || time.Since(u.began) > limit || errors.Is(d.failure, database.ErrRebuild)
+		d.dropped = time.Since(d.moved) > catchUpTimeout || time.Since(u.began) > limit || errors.Is(d.failure, database.ErrRebuild)
 		if !d.dropped {
 			return d
 		}
@@ -238,7 +238,7 @@ func (d *donor) feed(ctx context.Context, target *member) {
 	if d.failure = d.Err; d.Err != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpPatience)
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	if d.Is(database.Replica) {
 		d.failure = d.Session.Relay(ctx)

@@ -283,11 +283,11 @@ func (r *datasets) offerReversal(context.Context) Condition {
 	return Condition{Met: true, Change: "copy from " + string(r.run.To)}
 }
 
-// reversalPatience limits an attempt for which clients wait.
-const reversalPatience = 5 * time.Second
+// reversalTimeout limits an attempt for which clients wait.
+const reversalTimeout = 5 * time.Second
 
 func (r *datasets) reverseMeanwhile(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, reversalPatience)
+	ctx, cancel := context.WithTimeout(ctx, reversalTimeout)
 	defer cancel()
 	_ = r.reverseLate(ctx) // the step protect reports it
 	return nil

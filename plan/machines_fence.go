@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// shutdownPatience is the time after which an unplanned run pauses the guests that have not shut down.
-	shutdownPatience = 30 * time.Second
-	// bootPatience is the time for which a rollback waits for a machine that is not ready.
-	bootPatience = 2 * time.Minute
+	// shutdownTimeout is the time after which an unplanned run pauses the guests that have not shut down.
+	shutdownTimeout = 30 * time.Second
+	// bootTimeout is the time for which a rollback waits for a machine that is not ready.
+	bootTimeout = 2 * time.Minute
 )
 
 // FenceOrders returns the orders for all hypervisors, by dataset. A machine that an operator has made the source by hand
@@ -183,7 +183,7 @@ func (m *machines) checkStopped(ctx context.Context) Condition {
 		return unchecked(err)
 	}
 	all, list := m.guests()
-	reports, overdue := m.cluster.Guests(), !m.run.Planned() && time.Since(m.stopping) > min(shutdownPatience, m.plan.Timeout/2)
+	reports, overdue := m.cluster.Guests(), !m.run.Planned() && time.Since(m.stopping) > min(shutdownTimeout, m.plan.Timeout/2)
 	var doubts Question
 	var reasons, running, evidence []string
 	for _, name := range order {
@@ -261,7 +261,7 @@ func (m *machines) restart(ctx context.Context) Condition {
 			reason = fmt.Sprintf("%s on %s is not ready: %s", name, now.Node, now.Unready)
 		}
 		switch {
-		case reason != "" && time.Since(m.restarted[name]) < bootPatience:
+		case reason != "" && time.Since(m.restarted[name]) < bootTimeout:
 			waiting, reasons = append(waiting, name), append(reasons, reason)
 		case reason != "": // the order stays, and the other machines and the hook must not wait for ever
 			evidence = append(evidence, "warning: "+reason)

@@ -21,7 +21,7 @@ func inRescue(t *testing.T, test func(context.Context, *world, *execution)) {
 	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
 		run := &Run{Request: Request{Plan: "p", Kind: Failover, DataLoss: true}, From: w.plan.From, To: "remote"}
 		for _, s := range moveSequence {
-			run.Steps = append(run.Steps, StepRecord{Step: s, Started: time.Now().Add(-redirectPatience)})
+			run.Steps = append(run.Steps, StepRecord{Step: s, Started: time.Now().Add(-redirectTimeout)})
 		}
 		x := w.console().dryExecution(w.plan, run)
 		defer x.close()

@@ -125,8 +125,8 @@ func MarkBlocked(services []policy.ServiceStatus, open []Run) {
 // fenceAftermath is enough for the measurements and answers of all nodes to follow a promotion or a rollback.
 const fenceAftermath = 10 * time.Second
 
-// protectPatience is the time after a promotion in which a run usually has restored the replicas.
-const protectPatience = 2 * time.Minute
+// protectTimeout is the time after a promotion in which a run usually has restored the replicas.
+const protectTimeout = 2 * time.Minute
 
 // MarkRun sets the run that moves a database, and the run that blocks its writes or has done so a moment ago.
 func MarkRun(d *policy.DatabaseStatus, runs []Run, now time.Time) {
@@ -136,7 +136,7 @@ func MarkRun(d *policy.DatabaseStatus, runs []Run, now time.Time) {
 		}
 		active := r.State == Running || r.State == RollingBack && !r.stuck(now) || r.State.Final() && now.Sub(r.Ended) < fenceAftermath
 		// From its fence on, a restore in place causes the faults of its database itself, like a planned run.
-		if (r.Planned() || r.inPlace() && !r.Blocked.IsZero()) && active && (!r.promoted() || now.Sub(r.record(StepPromote).Ended) < protectPatience) {
+		if (r.Planned() || r.inPlace() && !r.Blocked.IsZero()) && active && (!r.promoted() || now.Sub(r.record(StepPromote).Ended) < protectTimeout) {
 			d.Moving, d.Blocked = r.Started, r.Blocked
 		}
 		if fenced := !r.State.Final() && r.fenced(); fenced || !d.Fenced && r.Planned() && r.settles(now) {

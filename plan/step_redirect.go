@@ -151,15 +151,15 @@ func (s redirectStep) describe(status policy.Status, match func(policy.ServiceSt
 	return abridge(list)
 }
 
-// redirectPatience limits the wait for exposed nodes, so that an intruder can't stop a run. It also limits
+// redirectTimeout limits the wait for exposed nodes, so that an intruder can't stop a run. It also limits
 // the wait for the target while another site of its metro serves the clients, and that of a rescue
 // for the last load balancers of a service. A run within a pair waits no longer for any node, because
 // the voters can't repair the pair meanwhile.
-const redirectPatience = 10 * time.Second
+const redirectTimeout = 10 * time.Second
 
 func (x *execution) waited(step Step, now time.Time) bool {
 	r := x.run.record(step)
-	return r != nil && now.Sub(r.Started) >= redirectPatience
+	return r != nil && now.Sub(r.Started) >= redirectTimeout
 }
 
 // otherAnswers describes the services that are not answered with the target.

@@ -55,7 +55,7 @@ func TestExposedNodeCannotStopARun(t *testing.T) {
 	}{
 		{true, time.Second, "ns1 still has other answers: see pharos cluster status"},
 		{false, time.Hour, "ns1 still has other answers: see pharos cluster status"},
-		{true, redirectPatience, "1 of 2 nodes answer shop with remote; exposed, with other answers: ns1"},
+		{true, redirectTimeout, "1 of 2 nodes answer shop with remote; exposed, with other answers: ns1"},
 	} {
 		status := policy.Status{Now: began.Add(tt.waited), Services: []policy.ServiceStatus{answeredWith("shop", "remote")}, Members: []policy.MemberStatus{
 			{Node: "edge-r", Reachable: true, SameAnswers: true}, {Node: "ns1", Reachable: true, Exposed: tt.exposed},
@@ -65,7 +65,7 @@ func TestExposedNodeCannotStopARun(t *testing.T) {
 			cluster: Cluster{State: func(context.Context) (policy.Status, error) { return status, nil }},
 		}
 		c := x.step(StepRedirect).check(t.Context())
-		if met := tt.waited == redirectPatience; c.Text != tt.want || c.Met != met || c.Partial != met {
+		if met := tt.waited == redirectTimeout; c.Text != tt.want || c.Met != met || c.Partial != met {
 			t.Errorf("%+v: found %+v", tt, c)
 		}
 	}
@@ -91,7 +91,7 @@ func TestEvidenceNamesTheAnswers(t *testing.T) {
 		{allSites[1:2], 0, "1 of 2 nodes answer shop, pay with city-b; waiting for peers: edge-a"},
 		{allSites[:2], 0, "1 of 2 nodes answer shop with city-a and city-b; pay with city-b; waiting for peers: edge-a"},
 		{allSites[:1], 0, "shop is answered with city-a"},
-		{allSites[:1], redirectPatience, "1 of 2 nodes answer shop with city-a; pay with city-b; waiting for peers: edge-a"},
+		{allSites[:1], redirectTimeout, "1 of 2 nodes answer shop with city-a; pay with city-b; waiting for peers: edge-a"},
 	} {
 		status := policy.Status{
 			Now: began.Add(tt.waited), Services: []policy.ServiceStatus{answeredWith("shop", tt.shop...), answeredWith("pay", "city-b")},

@@ -4,7 +4,6 @@ import (
 	"context"
 	"strings"
 
-	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
@@ -19,15 +18,13 @@ func (n *Node) drainOf(ctx context.Context, o policy.Order) (plan.Drain, error) 
 	if o.Kind != policy.KindDrain || o.Clear || scope.Type != policy.ScopeSite {
 		return d, nil
 	}
-	names, _ := n.publishedDatabases()
-	for _, db := range n.state().running.settings.Databases.Databases {
-		if database.Find(names, db.Name) != nil {
-			primary, err := n.roles.Primary(ctx, db.Name)
-			if err != nil {
-				return d, err
-			}
-			d.Databases = append(d.Databases, plan.Placement{Database: db, Primary: primary})
+	published, _ := n.publishedDatabases()
+	for _, db := range published {
+		primary, err := n.roles.Primary(ctx, db.Name)
+		if err != nil {
+			return d, err
 		}
+		d.Databases = append(d.Databases, plan.Placement{Database: db, Primary: primary})
 	}
 	return d, nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
@@ -27,8 +28,10 @@ func TestDatabasePlans(t *testing.T) {
 		`--reason "plan shop". Otherwise, stop this server, and set it up as a new replica`
 	for state, moving := range map[string]bool{"running": true, "done": false} {
 		run := `{"id": "shop-1", "plan": "shop", "kind": "failover", "from": ["a"], "to": "b", "databases": ["orders"], "state": "` + state + `"}`
-		plans := ordersPlan([]policy.Entry{{Kind: policy.KindRun, Key: "shop-1", Value: []byte(run)}})
-		if diff := cmp.Diff(lag.PlanState{Moving: moving, Blocking: moving, Promoted: promoted}, databasePlans(all, plans)["orders"]); diff != "" {
+		entries := []policy.Entry{{Kind: policy.KindRun, Key: "shop-1", Value: []byte(run)}}
+		plans := ordersPlan(entries)
+		members := replicaset.Cluster{Move: plans.Move, Entries: func(context.Context) ([]policy.Entry, error) { return entries, nil }}
+		if diff := cmp.Diff(lag.PlanState{Moving: moving, Blocking: moving, Promoted: promoted}, databasePlans(all, members, plans)["orders"]); diff != "" {
 			t.Errorf("the run is %s (-want +got):\n%s", state, diff)
 		}
 	}
