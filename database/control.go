@@ -85,6 +85,7 @@ type controller interface {
 	needsRebuild(ctx context.Context, replica State) (bool, error)
 	history(ctx context.Context) (Position, error)
 	stray(ctx context.Context, history Position) (string, error)
+	forgot(ctx context.Context, history Position) (bool, error)
 	review(ctx context.Context) (Review, error)
 	events(ctx context.Context) (Events, error)
 	adoptEvent(ctx context.Context, name string, enabled bool) error
@@ -225,6 +226,14 @@ func (c *Control) Stray(ctx context.Context, history Position) (string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.server.stray(ctx, history)
+}
+
+// Forgot reports whether a former primary lacks transactions that it had written, and that are in the History of its
+// successor. It would then follow without them. That is always false for an engine whose former primaries need a rebuild.
+func (c *Control) Forgot(ctx context.Context, history Position) (bool, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.server.forgot(ctx, history)
 }
 
 func (c *Control) change(f func() error) error {

@@ -40,6 +40,8 @@ type Engine struct {
 	SyncBlocksWrites bool
 	// WritableReplicas reports whether an administrator can commit transactions on a replica.
 	WritableReplicas bool
+	// FullCopy is the option that keeps the rebuild program from reusing the data of a member; "" if it never does.
+	FullCopy string
 	// RestoresToServer reports whether a backup is loaded into an empty server. Otherwise, a restore
 	// creates a data directory.
 	RestoresToServer bool

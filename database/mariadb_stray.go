@@ -93,3 +93,15 @@ func (c mariaControl) stray(ctx context.Context, history Position) (string, erro
 	}
 	return text, nil
 }
+
+// forgot misses a server that has written exactly as many other transactions since. The primary rejects one with more.
+func (c mariaControl) forgot(ctx context.Context, history Position) (bool, error) {
+	r, err := one(c.query(ctx, "SELECT @@server_id AS server, @@gtid_binlog_pos AS written"))
+	if err != nil {
+		return false, err
+	}
+	written, err := parseGTIDs(r["written"])
+	h, _ := history.(gtidHistory)
+	lacks := func(g GTID) bool { return g.from(r["server"]) && written.last(g.Domain).Sequence < g.Sequence }
+	return slices.ContainsFunc(h.last, lacks), err
+}

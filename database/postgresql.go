@@ -24,6 +24,7 @@ var PostgreSQL = Engine{
 	ResumeAdvice:       "run SELECT pg_wal_replay_resume() there if its replay is paused. Otherwise its log has the reason: compare SHOW primary_conninfo with the primary",
 	OpenAdvice:         "remove default_transaction_read_only from its configuration and reload it, or end a fence with ALTER DATABASE … ALLOW_CONNECTIONS true",
 	ReplicaAdvice:      "Add the line of %s to ~postgres/.pgpass (mode 0600) on all members.",
+	FullCopy:           "--full",
 	RepointsFirst:      true,
 	AppliesOnPromotion: true,
 	PromotesLate:       true,

@@ -30,3 +30,6 @@ func (c pgControl) stray(ctx context.Context, history Position) (string, error) 
 	}
 	return fmt.Sprintf("%s after LSN %s", r["commits"], start), nil
 }
+
+// forgot leaves the question to the rebuild program.
+func (pgControl) forgot(context.Context, Position) (bool, error) { return false, nil }

@@ -50,6 +50,19 @@ func Continues(p, earlier Position) bool {
 	return true
 }
 
+// WentBack reports whether a server has lost log that it had at an earlier position. A promotion starts a later
+// timeline, and an administrator can delete a domain of GTIDs: neither counts.
+func WentBack(p, earlier Position) bool {
+	switch p := p.(type) {
+	case WAL:
+		return p.Timeline <= earlier.(WAL).Timeline && !p.Covers(earlier)
+	case GTIDs:
+		deleted := func(g GTID) bool { return len(p) > 0 && p.last(g.Domain) == GTID{} }
+		return !p.Covers(slices.DeleteFunc(slices.Clone(earlier.(GTIDs)), deleted))
+	}
+	return !p.Covers(earlier)
+}
+
 // State is the state of a server at a moment.
 type State struct {
 	Role Role

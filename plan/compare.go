@@ -15,8 +15,8 @@ import (
 
 const (
 	dryCompareTimeout = 3 * time.Second  // of one dry run, which the operator's command then repeats
-	comparisonFresh = 10 * time.Minute // the comparison of a dry run goes on, and its result is kept, for so long after a request
-	comparisonKept  = 24 * time.Hour   // differences are remembered for so long
+	comparisonFresh   = 10 * time.Minute // the comparison of a dry run goes on, and its result is kept, for so long after a request
+	comparisonKept    = 24 * time.Hour   // differences are remembered for so long
 )
 
 // comparisons has the newest comparison of each plan with Compare. They run in the background, because they can take

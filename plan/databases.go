@@ -113,6 +113,9 @@ func (r *databases) inspect(ctx context.Context) (records, error) {
 	}
 	all, err := readRecords(ctx, r.cluster)
 	r.markSpares(ctx, all)
+	for _, m := range r.members.list {
+		m.differs = slices.Contains(all.primaries[m.Database.Name].Diverged, m.Site)
+	}
 	return all, err
 }
 

@@ -17,7 +17,7 @@ import (
 
 const (
 	catchUpTimeout = 10 * time.Second // without progress, for each donor
-	catchUpLimit    = time.Minute      // for all donors of a database
+	catchUpLimit   = time.Minute      // for all donors of a database
 )
 
 // donor is a member with transactions that the target lacks.
@@ -69,10 +69,11 @@ func (m *member) position() database.Position {
 // donors returns the members that are ahead of the target, the most advanced first. The warnings name
 // those that are ahead, but must not be copied.
 func (s replicaSet) donors(ctx context.Context, all records) (list []*donor, warnings []string) {
-	if !s.target.Is(database.Replica) {
+	last := all.primaries[s.Name]
+	if !s.target.Is(database.Replica) || last.Differs(s.target.Site) {
 		return nil, nil
 	}
-	replaced := all.primaries[s.Name].Replaced // their logs are those of an earlier primary
+	replaced := slices.Concat(last.Replaced, last.Diverged) // their logs are those of an earlier primary
 	source, _ := s.source(replaced...)
 	for _, m := range s.others {
 		if m != source && !m.Is(database.Replica) || slices.Contains(replaced, m.Site) || !ahead(m.position(), s.target.position()) {

@@ -92,6 +92,9 @@ func (r *databases) sourceObstacles(s replicaSet, all records) []words.Obstacle 
 			list = append(list, words.NewObstacle(m.String()+" has synchronous replication, which would end", fmt.Sprintf("set databases.%s.synchronous: true", s.Name)))
 		}
 	}
+	if last := all.primaries[s.Name]; last.Differs(r.run.To) {
+		list = append(list, words.NewObstacle(fmt.Sprintf("the members of %s may differ, because the position of a primary went back", s.Name), "see pharos databases "+s.Name))
+	}
 	if _, err := s.source(); err != nil {
 		list = append(list, words.NewObstacle(s.wrongPrimaries(err), r.primaryRemedy(s, err)))
 	}
@@ -216,6 +219,10 @@ func (r *databases) newestLag(name string) lag.Status {
 // loss returns the changes that an unplanned run to the site of a member loses.
 func (r *databases) loss(m *member, all records) policy.Loss {
 	last := all.primaries[m.Database.Name]
+	if last.Differs(m.Site) && m.Database.Failover != nil { // no position tells the loss
+		others := slices.DeleteFunc(slices.Clone(m.Database.Failover.Pair[:]), func(s policy.SiteID) bool { return s == m.Site })
+		return policy.Loss{Object: m.Database.Name, Condition: policy.LossDiverged, Sites: others}
+	}
 	run, err := all.find(last.Run)
 	if !last.Since.IsZero() && m.replaced(all) {
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: last.Since.Truncate(time.Second)}

@@ -11,13 +11,14 @@ import (
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/promotion"
 )
 
 var serverFull = &database.Error{Fault: database.Refused, Err: errors.New("too many clients")}
 
 func (w *world) criticalAlarms(ctx context.Context) (texts []string) {
 	p := w.operated()
-	for _, a := range append(p.runner.Alarms(ctx), p.guard.Alarms(ctx)...) {
+	for _, a := range slices.Concat(p.runner.Alarms(ctx), p.guard.Alarms(ctx), promotion.Alarms(p.overviews(), time.Now())) {
 		if a.Severity == policy.Critical {
 			texts = append(texts, a.Headline())
 		}

@@ -36,7 +36,9 @@ func (r *databases) measureLoss(ctx context.Context, m, primary *member) {
 	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry) // the other members wait meanwhile
 	defer cancel()
 	loss := RealLoss{Stray: Stray{Instance: m.instance(), Primary: primary.Site}, Run: run}
-	if found, err := m.stray(ctx, primary); err != nil {
+	if m.differs {
+		loss.Error = "the position of a primary went back"
+	} else if found, err := m.stray(ctx, primary); err != nil {
 		loss.Error = err.Error()
 	} else if found != nil {
 		loss.Stray = *found

@@ -22,6 +22,7 @@ const lockExpiry = 15 * time.Second
 type member struct {
 	*replicaset.Member
 	rejoin       *replicaset.Rejoin
+	differs      bool  // the record says that only a full copy makes it a replica
 	former       bool  // it was a primary, and is no replica yet
 	needsRebuild bool  // SQL is not enough, or an earlier owner has begun a rebuild
 	copying      bool  // the rebuild program runs
@@ -42,7 +43,8 @@ func (m *member) replaced(all records) bool {
 	return m.Is(database.Primary) && slices.Contains(all.primaries[m.Database.Name].Replaced, m.Site)
 }
 
-func (m *member) follows(primary *member) bool { return m.Follows(primary.Member) }
+// follows reports whether the member is a working replica of a reachable primary, and has its history.
+func (m *member) follows(primary *member) bool { return m.Follows(primary.Member) && !m.differs }
 
 // problem describes the error of a member.
 func (m *member) problem() string {

@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion"
 )
 
 // The joint simulation lets runs and automatic failovers meet at one database, under random faults.
@@ -38,6 +39,8 @@ var (
 		{call: "rebuild", number: 1},
 	}
 	jointEffects = []string{"freeze", "crash", "cut", "blind", "slow", "pending", "isolate", "restart", "restart", "stall", "abort"}
+	// mistakes are the faults that an operator causes on a server of the pair. A night has at most one.
+	mistakes = []string{"revert", "revert"}
 )
 
 // jointNight is a schedule, and the run that the operator starts in it.
@@ -69,7 +72,12 @@ func randomJointNight(seed int) jointNight {
 			n.faults = append(n.faults, at)
 		}
 	}
-	if n.request.Kind == Switchover && r.IntN(8) == 0 {
+	if n.request.Kind != Failover && r.IntN(4) == 0 {
+		n.faults = n.faults[:r.IntN(2)]
+		n.faults = append(n.faults, fault{
+			call: "tick", number: 24 + r.IntN(10), effect: mistakes[r.IntN(len(mistakes))], site: allSites[r.IntN(4)/3], length: time.Duration(r.Int64N(int64(4 * time.Second))),
+		})
+	} else if n.request.Kind == Switchover && r.IntN(8) == 0 {
 		n.faults = append(n.faults, fault{call: "open", number: 1, effect: "pass the fence", site: "city-a"})
 	}
 	return n
@@ -77,6 +85,7 @@ func randomJointNight(seed int) jointNight {
 
 // play acts as the operator, and judges the end.
 func (n jointNight) play(ctx context.Context, w *world) {
+	w.locked(w.takeSnapshots)
 	if n.request.Kind == Failover { // the primary runs alone, and is lost
 		w.stopServer("city-b", 4*time.Second)
 		time.Sleep(4 * time.Second)
@@ -102,25 +111,32 @@ func (n jointNight) play(ctx context.Context, w *world) {
 	}
 }
 
+// takeSnapshots copies all servers, for the fault revert.
+func (w *world) takeSnapshots() {
+	w.Segment = []int{0, 1000}[w.seed%2]
+	for _, s := range w.sites {
+		s.snapshot = *s.Server
+	}
+}
+
 // unsettled returns "" if the faults have ended, one server is the primary, and all members have all acknowledged rows.
 // Rows may be missing if the operator has accepted that, or if a critical alarm is raised and a server still has them.
 func (w *world) unsettled(ctx context.Context) string {
-	alarmed := len(w.criticalAlarms(ctx)) > 0
+	named := w.needsChoice(ctx)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	open := slices.DeleteFunc(slices.Clone(allSites), func(id policy.SiteID) bool { return !w.sites[id].Writable() })
-	switch {
-	case !past(w.quietFrom.Add(3 * time.Second)):
+	if !past(w.quietFrom.Add(3 * time.Second)) {
 		return "the faults do not end"
-	case len(open) != 1:
+	}
+	if named {
+		return ""
+	}
+	if len(open) != 1 {
 		return fmt.Sprintf("%s accept writes", open)
 	}
 	primary, now := open[0], w.register()
 	for _, number := range w.Lacks(primary) {
-		kept := slices.ContainsFunc(allSites, func(id policy.SiteID) bool { return slices.Contains(w.sites[id].Log, number) })
-		if kept && alarmed {
-			return ""
-		}
 		if x := w.Written[number]; !w.stated(x) {
 			return fmt.Sprintf("%s lacks the write at %s", primary, x.At.Sub(w.began))
 		}
@@ -137,6 +153,19 @@ func (w *world) unsettled(ctx context.Context) string {
 		return fmt.Sprintf("the pair is not in sync with the primary %s: %+v", primary, now)
 	}
 	return ""
+}
+
+// needsChoice reports whether a mistake has made the members differ, and a critical alarm leaves them to the
+// operator. Each acknowledged row must then be on some server.
+func (w *world) needsChoice(ctx context.Context) (needed bool) {
+	lost := func(number int) bool {
+		return !slices.ContainsFunc(allSites, func(id policy.SiteID) bool { return slices.Contains(w.sites[id].Log, number) })
+	}
+	w.locked(func() {
+		mistaken := slices.ContainsFunc(w.faults, func(f fault) bool { return f.effect == "pass the fence" || slices.Contains(mistakes, f.effect) })
+		needed = mistaken && !slices.ContainsFunc(w.Lacks("city-a"), lost)
+	})
+	return needed && len(w.criticalAlarms(ctx)) > 0 && !slices.ContainsFunc(w.operated().overviews(), promotion.Overview.Possible)
 }
 
 // checkFence is called when city-a has acknowledged a write. Voters may lift the fence of a run until they have its record.

@@ -154,6 +154,13 @@ func (w *world) trigger(p *process, call string) {
 			}
 		case "stall":
 			at.StallsUntil = until
+		case "revert":
+			only := w.Lacks(allSites[1-slices.Index(allSites, at.id)])
+			for _, number := range only { // no program can keep the rows that were only on that server
+				w.Written[number].Acknowledged = false
+			}
+			at.Revert(at.snapshot)
+			at.ShutDown(until)
 		case "pass the fence":
 			if at.Up() && at.Source == "" && at.Fenced && w.lastRun.State == Running && !w.lastRun.Promoting.IsZero() && w.lastRun.Moved.IsZero() {
 				w.Commit(at.id, true)
@@ -258,7 +265,7 @@ func (w *world) attendToEnd(ctx context.Context, run Run) Run {
 			run, _ = records{runs: runs}.find(run.ID)
 			w.attend(ctx, r, run)
 		}
-		if run.State.Final() && w.quiet() {
+		if (run.State.Final() || w.needsChoice(ctx)) && w.quiet() {
 			return run
 		}
 	}

@@ -59,6 +59,14 @@ func (p *process) startVoter() {
 	p.start(p.manager.Run)
 }
 
+// overviews returns the state of the pair as the operator sees it on this node; nil without a pair.
+func (p *process) overviews() []promotion.Overview {
+	if p.manager == nil {
+		return nil
+	}
+	return promotion.Overviews(p.w.voters.pairs, p.manager.Status(), nil, nil, time.Now())
+}
+
 func (n *node) hasMajority(w *world) bool {
 	sites := 0
 	for _, id := range allSites {

@@ -76,7 +76,8 @@ type world struct {
 type site struct {
 	*databasetest.Server
 	id           policy.SiteID
-	off          time.Time // start of a power failure; zero if the site has power
+	snapshot     databasetest.Server // from the start of a joint night
+	off          time.Time           // start of a power failure; zero if the site has power
 	declaredLost bool
 	voteless     bool
 	drained      bool

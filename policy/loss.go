@@ -49,7 +49,7 @@ const (
 	LossPrimaryWorks   LossCondition = "primary works"   // the primary at Sites still accepts writes
 	LossPrimaryAnswers LossCondition = "primary answers" // the primary at Sites answers with an error, so it may accept writes
 	LossServicesWork   LossCondition = "services work"   // applications still write to the source
-	LossDiverged       LossCondition = "diverged"        // the target and Sites are all primaries
+	LossDiverged       LossCondition = "diverged"        // the target and Sites have each accepted changes of their own
 	// The target is a former primary. Sites replaced it at Since, without or with the clients.
 	LossPromoted LossCondition = "promoted"
 	LossMoved    LossCondition = "moved"

@@ -8,6 +8,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -35,14 +36,17 @@ type view struct {
 	inSyncAt  time.Time
 
 	released   policy.SiteID   // the primary when this node last saw a free register; "" if it never did
-	rebuilding []policy.SiteID // members whose rebuild has begun, and has not ended
+	rebuilding []policy.SiteID // members whose rebuild has begun or is unavoidable, and has not ended
 }
 
 // facts come from the entries of the cluster.
 type facts struct {
-	held       bool            // by a run of a plan
-	recorded   policy.SiteID   // of the member that was promoted last; "" if there is none
-	replaced   []policy.SiteID // whose members do not follow it yet
+	held       bool               // by a run of a plan
+	recorded   policy.SiteID      // of the member that was promoted last; "" if there is none
+	replaced   []policy.SiteID    // whose members do not follow it yet
+	promoted   time.Time          // start of that promotion; zero if there was none
+	rewound    *replicaset.Rewind // nil unless the position of the primary went back
+	copies     []policy.SiteID    // members that need a full copy
 	drained    []policy.SiteID
 	promotions int // automatic ones in the last hour
 }
@@ -50,6 +54,8 @@ type facts struct {
 // memberView is a member of the pair, as this node has seen it last.
 type memberView struct {
 	check
+	history
+	behind      bool          // see watched
 	err         error         // of the last check
 	current     bool          // the check is recent, and newer than the register
 	confirmed   bool          // it is a waiting primary, and its replica owes nothing or makes progress
@@ -69,6 +75,7 @@ const (
 	toOpen    verb = "open"
 	toReport  verb = "report"
 	toRejoin  verb = "rejoin"
+	toRecord  verb = "record"
 )
 
 // action is a procedure for the member at a site.
@@ -111,9 +118,12 @@ func decide(v view) decision {
 	}
 	p := v.members[d.primary]
 	add(p.is(database.Primary) && v.mustFence(d.primary), toFence, d.primary)
+	for _, site := range v.unrecorded(d.primary) {
+		add(true, toRecord, site)
+	}
 	switch {
 	case d.cause != "":
-		add(v.members[replica].current && !d.stuck, toClaim, replica)
+		add(v.members[replica].current && !d.stuck && v.mayReplace(d.primary), toClaim, replica)
 	case p.is(database.Replica):
 		add(v.claimed(d.primary), toClaim, d.primary) // an owner has not finished its promotion
 	case p.is(database.Primary):
@@ -169,14 +179,10 @@ func (v view) down(site policy.SiteID) Cause {
 
 // failure returns the reason why the replica must replace the primary, or "".
 func (v view) failure(primary policy.SiteID) Cause {
-	ahead := v.own.Members[v.failover.Other(primary)].Ahead
-	if cause := v.down(primary); cause != "" || !ahead {
-		return cause
-	}
-	if v.register.State == register.Free && v.members[primary].unconfirmed >= v.failover.After || v.ranAlone(primary) {
+	if v.rewind(primary) != nil {
 		return ReplicaAhead
 	}
-	return ""
+	return v.down(primary)
 }
 
 // ranAlone reports whether a member may have acknowledged commits alone, although the register is free.
@@ -198,6 +204,9 @@ func (v view) answers(site policy.SiteID) bool {
 
 // primary returns the member of the pair that is the primary or must become it, or "".
 func (v view) primary() policy.SiteID {
+	if v.rewind(v.register.Site) != nil { // it may even be a replica again
+		return v.register.Site
+	}
 	var primaries []policy.SiteID
 	for _, site := range v.failover.Pair {
 		m, other := v.members[site], v.members[v.failover.Other(site)]
@@ -258,11 +267,9 @@ func (v view) mayRunAlone(primary policy.SiteID) bool {
 // mustFence reports whether the commits of a primary have waited for so long that its claim has failed,
 // or does not end the waiting. A client that cancels such a commit gets a success. Their sessions also take
 // all connections, and block the copy of a MariaDB server, so that the replica could never return.
-// A primary that lacks transactions of its replica and does not wait is fenced too: each commit would add to the loss.
+// A primary whose position went back is fenced too: each commit would add to the loss.
 func (v view) mustFence(primary policy.SiteID) bool {
-	p := v.members[primary]
-	diverges := v.ranAlone(primary) && v.own.Members[v.failover.Other(primary)].Ahead
-	return (v.stalled(primary) || diverges) && !p.fenced()
+	return (v.stalled(primary) || v.rewind(primary) != nil) && !v.members[primary].fenced()
 }
 
 // stalled reports whether the commits of a primary have waited for longer than a claim takes.
@@ -326,12 +333,15 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	p, r := v.members[primary], v.members[replica]
 	add(v.own.Observe, Observing, "", "")
 	add(v.held, HeldByRun, "", "")
+	if v.diverged(primary) {
+		add(true, Diverged, primary, v.rewind(primary).String())
+	}
 	add(!v.anyVoter(func(s sighting) bool { return s.Leader }), NoMajority, "", "")
 	add(v.register.State == register.Unknown, NeverInSync, "", errorText(cmp.Or(p.err, r.err)))
 	add(v.register.State == register.Claimed, RunsAlone, v.register.Site, "")
 	add(v.ranAlone(primary), RunsAlone, primary, "")
 	add(free && v.inSync > syncExpiry, NotInSyncLately, "", errorText(cmp.Or(p.err, r.err)))
-	add(free && v.restarted(replica), Restarted, replica, "")
+	add(free && (v.restarted(replica) || r.lacks), Restarted, replica, "")
 	add(replica != "" && !v.answers(replica), ReplicaDown, replica, errorText(r.err))
 	for _, site := range v.failover.Pair {
 		own := v.members[site].pair.Obstacles
@@ -364,7 +374,9 @@ func (v view) turn(a action, primary policy.SiteID) (before int, ok bool) {
 		case !fresh || s.Observe:
 			return false
 		case a.Verb == toFence:
-			return n.Site == a.Site && reaches(a.Site)
+			return (n.Site == a.Site || v.rewind(a.Site) != nil) && reaches(a.Site)
+		case a.Verb == toRecord:
+			return n == v.self // only this voter may have the evidence
 		case a.Verb == toOpen, a.Verb == toReport:
 			return reaches(a.Site)
 		case a.Verb == toRelease:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -95,10 +96,21 @@ func TestDecide(t *testing.T) {
 		{"replica lost", func(v *view) { v.lose(cityB); v.stall(2 * time.Second) }, "claim city-a | replica-down"},
 		{"replica slow", func(v *view) { v.stall(1900 * time.Millisecond) }, "|"},
 		{"primary about to be down", func(v *view) { v.stall(2 * time.Second); v.silent(cityA, 1500*time.Millisecond, "a", "r") }, "|"},
-		{"replica ahead", func(v *view) {
-			v.stall(2 * time.Second)
-			v.own.Members[cityB] = memberSighting{Known: true, Ahead: true}
+		{"primary went back", func(v *view) {
+			v.edit(cityA, func(m *memberView) { m.rewind = &replicaset.Rewind{Site: cityA} })
+		}, "fence city-a record city-a |"},
+		{"primary went back, and is fenced", func(v *view) {
+			v.rewound = &replicaset.Rewind{Site: cityA}
+			v.edit(cityA, func(m *memberView) { m.ReadOnly, m.Open = true, false })
 		}, "claim city-b |"},
+		{"primary went back, and has acknowledged commits", func(v *view) {
+			v.rewound = &replicaset.Rewind{Site: cityA, Acknowledged: true}
+			v.lose(cityA)
+		}, "| diverged"},
+		{"replica went back, primary down", func(v *view) {
+			v.lose(cityA)
+			v.edit(cityB, func(m *memberView) { m.lacks = true })
+		}, "| replica-restarted"},
 		{"replica ahead for another voter", func(v *view) { v.stall(2 * time.Second); v.sightings["r"].Members[cityB] = memberSighting{Ahead: true} }, "|"},
 		{"replica promoted by hand, and waits", func(v *view) {
 			v.stall(2 * time.Second)

@@ -181,7 +181,7 @@ func (o Overview) causes() []Obstacle {
 		}
 		switch b.Reason {
 		case NotInSyncLately, NeverInSync:
-			return o.obstacle(RunsAlone) != nil || o.obstacle(ReplicaDown) != nil || o.obstacle(OtherMetro) != nil
+			return o.obstacle(Diverged) != nil || o.obstacle(RunsAlone) != nil || o.obstacle(ReplicaDown) != nil || o.obstacle(OtherMetro) != nil
 		case FewVoters:
 			return o.obstacle(RunsAlone) != nil || o.obstacle(ReplicaDown) != nil || o.obstacle(NoMajority) != nil
 		case ReplicaDown, Restarted:
@@ -206,5 +206,5 @@ func (s Status) blocked(now time.Time) bool {
 
 // lasts reports whether an obstacle is more than a passing state of an election or a procedure.
 func (b Obstacle) lasts(now time.Time) bool {
-	return b.Reason == RunsAlone || b.Reason == TooOften || now.Sub(b.Since) >= obstacleDelay
+	return b.Reason == RunsAlone || b.Reason == TooOften || b.Reason == Diverged || now.Sub(b.Since) >= obstacleDelay
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -56,6 +57,7 @@ type owner struct {
 	token    register.Token
 	changed  time.Time     // of the register, or of the servers by this node
 	released policy.SiteID // see view
+	promoted time.Time     // see facts
 	report   Report        // of the promotion, if the last claim was one
 
 	outageSeen, outageBegan time.Time // outageSeen is zero while the primary serves writes
@@ -116,6 +118,9 @@ func (o *owner) run(ctx context.Context) {
 func (o *owner) readFacts(ctx context.Context) {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
 	f := facts{held: err != nil || record.Held(&o.db), recorded: record.Site, replaced: record.MissingReplicas(&o.db), drained: o.facts.Load().drained}
+	if f.rewound, f.copies = record.Rewound, record.Diverged; record.Run != "" || !record.Since.IsZero() {
+		f.promoted = record.Started
+	}
 	if state, err := o.cluster.State(ctx); err == nil {
 		f.drained = nil
 		for _, s := range state.Sites {
@@ -168,7 +173,7 @@ func (o *owner) view(now time.Time) view {
 	if v.register.Token != o.token {
 		o.token, o.changed = v.register.Token, now
 		for _, site := range o.db.Failover.Pair {
-			o.watcher.update(site, func(m *watched) { m.ahead, m.alone = false, false })
+			o.watcher.update(site, func(m *watched) { m.ahead, m.alone, m.applied = false, false, nil })
 		}
 	}
 	v.own = sighting{Database: o.db.Name, Register: v.register, Leader: o.cluster.Leader() != "", Observe: o.observe}
@@ -189,10 +194,11 @@ func (o *owner) view(now time.Time) view {
 		}
 	}
 	for _, m := range o.db.Members {
-		if o.pair.rebuilding(m.Site) {
+		if o.pair.rebuilding(m.Site) || slices.Contains(v.copies, m.Site) && !m.RestoreOnly {
 			v.rebuilding = append(v.rebuilding, m.Site)
 		}
 	}
+	o.followRecord(&v)
 	return v
 }
 
@@ -233,7 +239,7 @@ func (o *owner) consider(ctx context.Context, a action, v view, d decision, now 
 	switch {
 	case v.awake < listenTime:
 	case at.cancel != nil, !ok, now.Before(at.due.Add(time.Duration(before) * turn)):
-	case a.Verb == toRejoin:
+	case a.Verb == toRejoin, a.Verb == toRecord: // they take no lock that another action needs
 		o.start(ctx, at, v, d)
 	case o.running == nil:
 		o.running = at
@@ -246,7 +252,7 @@ func (o *owner) consider(ctx context.Context, a action, v view, d decision, now 
 var errKept = errors.New("a run still needs the data of the former primary: see pharos plan status")
 
 // errOutdated ends an action whose decision was based on old entries.
-var errOutdated = errors.New("a run of a plan has begun or ended")
+var errOutdated = errors.New("the record of the primary has changed, or a run of a plan has begun")
 
 func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 	limited, cancel := context.WithCancel(ctx)
@@ -268,7 +274,9 @@ func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 // execute runs the procedure of an action.
 func (o *owner) execute(ctx context.Context, a action, v view, d decision, report Report) error {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
-	if err != nil || record.Site != v.recorded || record.Held(&o.db) {
+	moved := record.Site != v.recorded && record.Site != d.primary
+	rewound := !reflect.DeepEqual(record.Rewound, v.rewound) && a.Verb != toFence && a.Verb != toRecord
+	if err != nil || moved || rewound || record.Held(&o.db) {
 		return errOutdated
 	}
 	switch a.Verb {
@@ -286,7 +294,9 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 		if v.members[a.Site].Role != database.Replica && slices.Contains(record.Move.Keeps, a.Site) {
 			return errKept
 		}
-		return o.pair.rejoin(ctx, d.primary, a.Site)
+		return o.pair.rejoin(ctx, d.primary, a.Site, record.Primary)
+	case toRecord:
+		return o.recordHistory(ctx, v, a.Site, d.primary)
 	case toReport:
 		return o.announce(ctx, a.Site, report)
 	}
@@ -335,7 +345,7 @@ func (o *owner) finish(at *attempt) {
 	switch {
 	case at.Verb == toRejoin: // it has its own backoff
 		at.backoff = turnTime
-	case at.err == nil:
+	case at.err == nil && at.Verb != toRecord:
 		at.backoff = 0
 	case at.Verb != toRelease || errors.Is(at.err, database.ErrLocked):
 		at.backoff = checkInterval

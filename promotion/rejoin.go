@@ -43,15 +43,17 @@ var outsideSteps = []step{
 // rejoin has the past attempts of this node for one member.
 type rejoin struct {
 	*replicaset.Rejoin
-	token register.Token // of the lease of the rebuild
-	since time.Time      // when that token was first seen; zero if it is that of this node
+	diverged bool           // it needs a rebuild even if it follows the primary
+	token    register.Token // of the lease of the rebuild
+	since    time.Time      // when that token was first seen; zero if it is that of this node
 }
 
 // rejoin makes a member a replica of the primary: with SQL, or else with the rebuild program. It can take
 // hours, but blocks no claim. Repeat it while the member does not follow, or is rebuilding. It must not be
 // called concurrently for one member.
-func (p *pair) rejoin(ctx context.Context, primary, member policy.SiteID) error {
+func (p *pair) rejoin(ctx context.Context, primary, member policy.SiteID, record replicaset.Primary) error {
 	j := p.rejoins[member]
+	j.diverged = slices.Contains(record.Diverged, member)
 	if j.Due() {
 		j.Postpone(p.attemptRejoin(ctx, primary, member))
 	}
@@ -76,6 +78,7 @@ func (p *pair) attemptRejoin(ctx context.Context, primary, member policy.SiteID)
 	if err := j.rebuild(ctx, lease, replicaset.Source{Site: primary, Former: p.db.Failover.Other(primary), Address: address}); err != nil {
 		return err
 	}
+	j.diverged = false
 	for range 5 { // the server can take some seconds to start and to connect
 		_, err = p.follow(ctx, primary, member, false)
 		if err == nil || errors.Is(err, database.ErrRebuild) || !supervise.Sleep(ctx, replicaset.RejoinDelay) {
@@ -106,7 +109,9 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 	if unreachable != nil { // the program has stopped the server
 		steps = withoutMember
 	}
-	err = p.newTask(site, primary, replica).run(ctx, steps)
+	t := p.newTask(site, primary, replica)
+	t.diverged = p.rejoins[member].diverged
+	err = t.run(ctx, steps)
 	switch {
 	case errors.Is(err, errFollows):
 		p.rejoins[member].Done()
@@ -134,7 +139,7 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 // inspectMember returns the condition of the member that rejoins, or errFollows.
 func (t *task) inspectMember(ctx context.Context) (database.Condition, error) {
 	c, err := t.replica.InspectRole(ctx)
-	if err == nil && c.Role == database.Replica && c.Stopped == "" && c.Follows == t.primary.Address() {
+	if follows := c.Role == database.Replica && c.Stopped == "" && c.Follows == t.primary.Address(); err == nil && follows && !t.diverged {
 		err = errFollows
 	}
 	return c, err

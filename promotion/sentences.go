@@ -85,6 +85,8 @@ func (o Overview) describe(b Obstacle) (reason, remedy string) {
 		return "the pair was not seen in sync in the last minute", "the pair is in sync"
 	case Restarted:
 		return "the replica at " + site + " has restarted, and may have deleted confirmed transactions", site + " is in sync"
+	case Diverged:
+		return "both members may have acknowledged commits that the other lacks", "an operator has chosen the data to keep"
 	case ReplicaDown:
 		return "the replica at " + site + " does not answer", site + " is in sync"
 	case NoMajority:
@@ -121,6 +123,9 @@ func (o Overview) Command() string {
 // that is only cut off continues to accept writes.
 func (o Overview) LossText(clock func(time.Time) string) string {
 	text := fmt.Sprintf("Possible loss at %s: ", o.target())
+	if o.obstacle(Diverged) != nil {
+		return text + fmt.Sprintf("the changes that only %s has accepted", o.Primary)
+	}
 	if o.Outage == Blocked && o.Target == o.Primary {
 		return text + fmt.Sprintf("all changes at %s, if it was promoted meanwhile", o.other(o.Primary))
 	}

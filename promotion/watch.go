@@ -42,6 +42,14 @@ type check struct {
 	asked, answered time.Time
 }
 
+// position returns the end of the log of a primary or a replica.
+func (c check) position() database.Position {
+	if c.Role == database.Primary {
+		return c.Written
+	}
+	return c.Received
+}
+
 // fenced reports whether Open would change a primary.
 func (c check) fenced() bool { return c.ReadOnly && !c.Open }
 
@@ -70,7 +78,8 @@ func (c check) waitsForThird(replica check) bool {
 
 // watched has the results of the checks of one member.
 type watched struct {
-	check               // the last that has succeeded
+	check // the last that has succeeded
+	history
 	err       error     // of the last check
 	replied   time.Time // last time
 	unflushed time.Time // start of the first flush that has failed since a success; zero if there is none
@@ -79,6 +88,7 @@ type watched struct {
 	owed       bool      // its replica owes it a confirmation
 	confirmed  bool      // its replica has confirmed since the check before, or is connected and owes nothing
 
+	behind   bool // it is a primary, and its last check has found it behind its replica
 	compared bool // it is a primary, and its last check was compared with a recent position of its replica
 	// These last until the register changes: the evidence can be gone when a decision needs it.
 	ahead bool // as a replica, it had transactions that its primary lacked. Its next confirmation also ends this
@@ -283,6 +293,11 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	recent := other.Role == database.Replica && c.asked.Sub(other.answered) < checkExpiry
 	m.compared = recent && c.Role == database.Primary
 	behind := m.compared && !c.Written.Covers(other.Received)
+	if m.behind = behind; c.Role == database.Primary {
+		m.followPrimary(site, c, before, other)
+	} else if c.Role == database.Replica {
+		m.followReplica(site, c)
+	}
 	if c.Role != database.Primary || !c.pair.Waits {
 		m.waitsSince, m.owed, m.confirmed = time.Time{}, false, false
 		replica.ahead = c.Role == database.Primary && (replica.ahead || behind)
@@ -302,7 +317,8 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	// Only a confirmation raises a doubt: a primary whose disk is stuck has a position that no replica can reach.
 	m.doubted = !m.confirmedByReplica(other) && (progress || m.doubted)
 	// An idle primary does not notice that its replica is gone.
-	if !m.doubted && (progress || m.confirmed && recent && other.follows(c) && !replica.ahead) {
+	idle := m.confirmed && recent && other.follows(c) && !replica.ahead
+	if !m.doubted && m.rewind == nil && (progress || idle) {
 		w.recordInSync(c.answered)
 	}
 }
@@ -385,7 +401,7 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 			s.Unflushed = since(m.unflushed)
 		}
 		v.own.Members[site] = s
-		next := memberView{check: m.check, err: m.err, confirmed: m.confirmed, compared: m.compared, current: s.Known && m.asked.After(later(changed, w.awake))}
+		next := memberView{check: m.check, history: m.history, behind: m.behind, err: m.err, confirmed: m.confirmed, compared: m.compared, current: s.Known && m.asked.After(later(changed, w.awake))}
 		// Without recent checks of the primary, it is unknown whether the replica confirms.
 		if !m.waitsSince.IsZero() && now.Sub(m.answered) < w.failover.After/2 {
 			next.unconfirmed = min(v.inSync, since(m.waitsSince))

@@ -224,6 +224,10 @@ func (s *Session) Stray(ctx context.Context, history database.Position) (found s
 	return found, err
 }
 
+func (s *Session) Forgot(ctx context.Context, history database.Position) (bool, error) {
+	return query(ctx, s, func(*Server) bool { return s.set.forgot(s.site, history.(Log)) })
+}
+
 func (s *Session) StraySince(ctx context.Context, position string) (string, error) {
 	history, err := query(ctx, s, func(m *Server) Log {
 		log := m.Log

@@ -266,6 +266,12 @@ func (s *Set) common(a, b Log) (n int) {
 	return n
 }
 
+// forgot reports whether a log continues that of a server with transactions of that server.
+func (s *Set) forgot(site policy.SiteID, log Log) bool {
+	rest := log[min(len(log), len(s.Servers[site].Log)):]
+	return slices.ContainsFunc(rest, func(number int) bool { return s.Written[number].origin.server == s.origin(site).server })
+}
+
 // Position returns the end of the log of a server.
 func (s *Set) Position(site policy.SiteID) database.Position {
 	return s.position(s.Servers[site], s.Servers[site].Log)
@@ -296,7 +302,8 @@ func (s *Set) Lacks(site policy.SiteID) (numbers []int) {
 const RebuildTime = 3 * time.Second
 
 // Rebuild is the rebuild program, with the arguments SITE [OPTION] PRIMARY. If it is interrupted, the server stays
-// stopped until an operator starts it. Without an option, PostgreSQL only copies the log from where it seems to part.
+// stopped until an operator starts it. Without an option, PostgreSQL only copies the log from where it seems to part,
+// unless the member lacks log that it had written.
 func (c *Client) Rebuild(ctx context.Context, args []string) error {
 	s, source := c.Set, policy.SiteID(args[len(args)-1])
 	m, primary := s.Servers[policy.SiteID(args[0])], s.Servers[source]
@@ -306,7 +313,7 @@ func (c *Client) Rebuild(ctx context.Context, args []string) error {
 		return errors.New("interrupted")
 	}
 	kept := 0
-	if s.Engine.PromotesLate && len(args) == 2 {
+	if s.Engine.PromotesLate && len(args) == 2 && (m.Source != "" || !s.forgot(policy.SiteID(args[0]), primary.Log)) {
 		kept = s.common(m.Log, primary.Log)
 	}
 	*m = Server{Log: slices.Concat(m.Log[:kept], primary.Log[kept:]), Source: source, Fenced: true, Boots: boots, Complete: time.Now(), branch: primary.branch}

@@ -151,7 +151,7 @@ func (g *Guard) promoted(ctx context.Context, db *database.Config, r Record, sou
 		return role != database.Replica
 	}
 	if role == database.Replica {
-		g.amend(ctx, r.Primary, func(p *Primary) { p.Site, p.Run, p.Replaced, p.Unclaimed = source, "", nil, false })
+		g.amend(ctx, r.Primary, func(p *Primary) { p.Site, p.Run, p.Replaced, p.Diverged, p.Unclaimed = source, "", nil, nil, false })
 	}
 	return role == database.Primary
 }

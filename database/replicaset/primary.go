@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Primary is the value of policy.KindPrimary: the member of a database that was promoted last.
@@ -24,10 +25,27 @@ type Primary struct {
 	Since time.Time `json:"since,omitzero"`
 	// Unclaimed reports that the database has a register, which may not name Site yet.
 	Unclaimed bool `json:"unclaimed,omitempty"`
+	// Rewound is set from the moment at which the position of the primary went back, until the next promotion.
+	Rewound *Rewind `json:"rewound,omitempty"`
+	// Diverged has the members whose log may differ from that of Site at the same positions. Only a full copy repairs them.
+	Diverged []policy.SiteID `json:"diverged,omitempty"`
 	// Wasted has the rebuilds since this promotion that failed late, or did not help.
 	Wasted []Copy `json:"wasted,omitempty"`
 
 	rank uint64 // of the stored entry, also of an invalid one
+}
+
+// Rewind describes a primary that has lost the end of its log, for example with a snapshot of its machine.
+type Rewind struct {
+	Site policy.SiteID `json:"site"`
+	From string        `json:"from"` // a position that it had
+	To   string        `json:"to"`   // the first position that was read afterwards
+	// Acknowledged reports that it may have acknowledged other commits since.
+	Acknowledged bool `json:"acknowledged,omitempty"`
+}
+
+func (r Rewind) String() string {
+	return words.OneLine(fmt.Sprintf("the position of %s went back from %s to %s", r.Site, r.From, r.To))
 }
 
 // versionBits is the part of the rank of an entry that has Primary.Version. The rest has Primary.Started.
@@ -45,16 +63,22 @@ func DecodePrimary(e policy.Entry) Primary {
 
 // valid reports whether a record has the form of a primary. A primary that replaces itself would be fenced.
 func (p Primary) valid() bool {
-	return policy.ValidNames(p.Site) && policy.ValidNames(p.Replaced...) && !slices.Contains(p.Replaced, p.Site) && (p.Run == "" || policy.ValidNames(p.Run))
+	others := slices.Concat(p.Replaced, p.Diverged)
+	return policy.ValidNames(p.Site) && policy.ValidNames(others...) && !slices.Contains(others, p.Site) && (p.Run == "" || policy.ValidNames(p.Run))
+}
+
+// Differs reports whether the member at a site and another member may have different transactions at the same position.
+func (p Primary) Differs(site policy.SiteID) bool {
+	return p.Rewound != nil || slices.Contains(p.Diverged, site)
 }
 
 // Next returns the earliest Started of a record that replaces this one.
 func (p Primary) Next() time.Time { return time.UnixMilli(int64(p.rank>>versionBits) + 1) }
 
-// MissingReplicas returns the replaced members that must become replicas. Those that never replicate stay in
+// MissingReplicas returns the members that must become replicas. Those that never replicate stay in
 // the record, so that they are fenced whenever they return. db may be nil.
 func (p Primary) MissingReplicas(db *database.Config) []policy.SiteID {
-	return slices.DeleteFunc(slices.Clone(p.Replaced), func(site policy.SiteID) bool { return db != nil && db.Member(site).RestoreOnly })
+	return slices.DeleteFunc(words.Unique(slices.Concat(p.Replaced, p.Diverged)), func(site policy.SiteID) bool { return db != nil && db.Member(site).RestoreOnly })
 }
 
 // Move is the effect of the runs on one database.
@@ -117,6 +141,9 @@ func (c Cluster) RecordPromotion(ctx context.Context, db *database.Config, next 
 		return err
 	}
 	next.Database, next.Replaced = db.Name, db.SitesBesides(next.Site)
+	if next.Diverged = last.Diverged; last.Differs(next.Site) { // the history of the new primary counts from now on
+		next.Diverged = next.Replaced
+	}
 	switch {
 	case next.Run == "" && next.Started.Before(last.Next()):
 		next.Started = last.Next()
@@ -135,7 +162,9 @@ func (c Cluster) Amend(ctx context.Context, name string, primary policy.SiteID, 
 	if now.Site == "" {
 		now.Primary = Primary{Database: name, Site: primary, Started: now.Next()}
 	}
-	change(&now.Primary)
+	if change(&now.Primary); !now.valid() {
+		return fmt.Errorf("the record of %s names the primary %s, expected %s", name, now.Site, primary)
+	}
 	return c.store(ctx, now.Primary, "machine", false)
 }
 

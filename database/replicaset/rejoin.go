@@ -40,12 +40,17 @@ type Source struct {
 	Site    policy.SiteID
 	Former  policy.SiteID // the site that it has replaced
 	Address string        // host:port
+	Full    bool          // the program must not reuse the data of the member
 }
 
 // RebuildProgram returns the program, with its arguments, that makes the member at a site a copy of a source.
 func RebuildProgram(db *database.Config, site policy.SiteID, source Source) []string {
 	sites := strings.NewReplacer("{from}", string(source.Former), "{to}", string(source.Site), "{site}", string(site))
-	return append(words.Each(db.Rebuild, sites.Replace), source.Address)
+	argv := words.Each(db.Rebuild, sites.Replace)
+	if source.Full && db.Engine.FullCopy != "" {
+		argv = append(argv, db.Engine.FullCopy)
+	}
+	return append(argv, source.Address)
 }
 
 // Rejoin is the progress of a member on its way to be a replica: with SQL, or else with the rebuild program.
@@ -109,6 +114,9 @@ func (j *Rejoin) Follow(ctx context.Context, member, primary Session, site polic
 
 func (j *Rejoin) follow(ctx context.Context, member, primary Session) error {
 	before, err := member.InspectRole(ctx)
+	if err == nil {
+		err = j.checkHistory(ctx, member, primary, before.Role)
+	}
 	if err != nil {
 		return err
 	}
@@ -121,6 +129,26 @@ func (j *Rejoin) follow(ctx context.Context, member, primary Session) error {
 	}
 	if needed, _ := primary.NeedsRebuild(ctx, before.State); needed {
 		return fmt.Errorf("%w: the primary has deleted log that it needs", database.ErrRebuild)
+	}
+	return err
+}
+
+// checkHistory returns ErrRebuild for a member that the primary would accept, although their logs may differ.
+func (j *Rejoin) checkHistory(ctx context.Context, member, primary Session, role database.Role) error {
+	record, err := j.cluster.Read(ctx, j.db.Name)
+	if slices.Contains(record.Diverged, j.site) {
+		return fmt.Errorf("%w: the position of a primary went back", database.ErrRebuild)
+	}
+	if err != nil || role != database.Primary || j.db.Engine.FullCopy != "" { // that rebuild program compares the logs itself
+		return err
+	}
+	history, err := primary.History(ctx)
+	if err != nil {
+		return err
+	}
+	forgot, err := member.Forgot(ctx, history)
+	if forgot {
+		return fmt.Errorf("%w: it has lost transactions that it had sent to the new primary", database.ErrRebuild)
 	}
 	return err
 }
@@ -150,6 +178,7 @@ func (j *Rejoin) Rebuild(ctx context.Context, source Source, exclude func() erro
 	if err != nil {
 		return err
 	}
+	source.Full = slices.Contains(record.Diverged, j.site)
 	argv := RebuildProgram(j.db, j.site, source)
 	wasted := slices.DeleteFunc(record.Wasted, func(c Copy) bool { return c.Site != j.site || c.expired() })
 	switch {
@@ -183,7 +212,14 @@ func (j *Rejoin) execute(ctx context.Context, p *program, source Source, argv []
 	p.took = time.Since(started)
 	if err == nil {
 		j.log.Info("rebuilt a member", "database", j.db.Name, "site", j.site, "output", output)
-		return nil
+		if !source.Full {
+			return nil
+		}
+		return j.cluster.Amend(ctx, j.db.Name, source.Site, func(p *Primary) {
+			if p.Site == source.Site { // otherwise, it is a copy of a former primary
+				p.Diverged = including(p.Diverged, j.site, false)
+			}
+		})
 	}
 	if p.took > copyTime && !errors.Is(ctx.Err(), context.Canceled) {
 		j.waste(context.WithoutCancel(ctx), source.Site)

@@ -73,6 +73,17 @@ func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPla
 	run("failures", (*pair).testFailures, 3*time.Minute, tier.Seeded, tier.AlsoBench)
 	run("packet-loss", (*pair).testPacketLoss, 2*time.Minute, tier.AlsoBench)
 	run("clients", (*pair).testClients, time.Minute, tier.AlsoBench)
+	for _, m := range pairMistakes {
+		if m.engine == "" || m.engine == engine {
+			t.Run(m.name, func(t *testing.T) {
+				tier.Soak(t, time.Minute, tier.AlsoBench)
+				p := startPair(t, create(t), strings.Replace(pairConfig, "failover: {", "failover: {after: "+m.after+", ", 1))
+				p.awaitWrites("city-a", cities...)
+				m.test(p)
+				p.checkRows()
+			})
+		}
+	}
 	t.Run("half-rebuilt", func(t *testing.T) {
 		tier.Soak(t, time.Minute)
 		testHalfRebuilt(t, create(t))

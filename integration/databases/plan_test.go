@@ -70,7 +70,7 @@ ns1 300 IN A 10.2.0.1
 // delays it.
 const rebuildScript = `
 while [ -e "DIR/slow" ]; do sleep 0.1; done
-echo "$2" >"DIR/$1.tmp" && mv "DIR/$1.tmp" "DIR/$1.request"
+echo "$2" $3 >"DIR/$1.tmp" && mv "DIR/$1.tmp" "DIR/$1.request"
 while [ -e "DIR/$1.request" ]; do sleep 0.1; done
 [ ! -e "DIR/$1.failed" ] || { tail -n 5 "DIR/$1.failed"; exit 1; }
 `

@@ -66,7 +66,7 @@ func (p postgres) startRebuild(site, primary string) (*host.Process, *bytes.Buff
 		p.t.Fatal(err)
 	}
 	p.write(site+".rebuild", "bin="+p.programs+"\ndata="+p.dir+"/"+site+"\nconfig=$data/postgresql.conf\nstart=true\nstop=\"$bin/pg_ctl -D $data -m fast stop\"\nown=\"host=127.0.0.1 user=postgres dbname=postgres\"\n")
-	cmd, out := p.command(program, primary), &bytes.Buffer{}
+	cmd, out := p.command(program, strings.Fields(primary)...), &bytes.Buffer{}
 	cmd.Env = append(cmd.Env, "REBUILD_SETTINGS="+p.dir+"/"+site+".rebuild")
 	cmd.Stdout, cmd.Stderr = out, out
 	script, err := p.network.hosts[site].Start(cmd)

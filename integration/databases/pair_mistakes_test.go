@@ -1,0 +1,318 @@
+package databases
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+)
+
+// pairMistake is a situation that operators create.
+type pairMistake struct {
+	name   string
+	engine string // "" for both
+	after  string // failover.after; long enough for the restart of a server
+	test   func(*pair)
+}
+
+var pairMistakes = []pairMistake{
+	{"reverted-primary", "", "8s", func(p *pair) { p.testRevertedPrimary("city-b") }},
+	{"reverted-primary-kept", "postgresql", "8s", func(p *pair) { p.testRevertedPrimary("city-a") }},
+	{"reverted-former-primary", "", "2s", (*pair).testRevertedFormerPrimary},
+	{"empty-primary", "", "4s", func(p *pair) { p.testEmptyPrimary(false) }},
+	{"empty-primary-with-accounts", "", "4s", func(p *pair) { p.testEmptyPrimary(true) }},
+	{"writable-replica", "mariadb", "2s", (*pair).testWritableReplica},
+	{"broken-replica", "mariadb", "2s", (*pair).testBrokenReplica},
+	{"primary-dies-in-fence", "", "2s", (*pair).testPrimaryDiesInFence},
+	{"replica-dies-without-nodes", "", "2s", (*pair).testReplicaDiesWithoutNodes},
+	{"remote-lacks-log", "", "2s", (*pair).testRemoteLacksLog},
+}
+
+// writesContinue limits the gap of a customer in a benchmark.
+const writesContinue = 6 * time.Second
+
+// snapshot copies the data of a running server. revert replaces the data of the stopped server by that copy.
+func (p *pair) snapshot(site string) (revert func()) {
+	thaw := p.freeze(site)
+	p.servers.run(site, "cp", "-a", site, site+".snapshot")
+	thaw()
+	return func() { p.replaceData(site, site+".snapshot") }
+}
+
+func (p *pair) replaceData(site, folder string) {
+	p.servers.run(site, "mv", site, site+".before")
+	p.servers.run(site, "mv", folder, site)
+}
+
+// criticalAlarm returns the text of a critical problem that contains a part, or "".
+func (p *pair) criticalAlarm(node, part string) string {
+	out, _ := p.pharos(node, "", "status", "-o", "json")
+	var status struct {
+		Summary struct{ Problems []map[string]any }
+	}
+	_ = json.Unmarshal([]byte(out), &status)
+	for _, problem := range status.Summary.Problems {
+		if text := fmt.Sprint(problem); problem["severity"] == "critical" && strings.Contains(text, part) {
+			return text
+		}
+	}
+	return ""
+}
+
+// checkNotPossible fails the test if a node offers an automatic failover from city-a.
+func (p *pair) checkNotPossible() {
+	p.t.Helper()
+	for _, node := range sites {
+		if out, _ := p.pharos(node, "", "databases", "orders"); strings.Contains(out, "city-b is possible now") {
+			p.t.Errorf("the members differ, but %s shows\n%s", node, out)
+		}
+	}
+}
+
+// checkSameRows waits until all members have the rows of a primary.
+func (p *pair) checkSameRows(primary string) {
+	p.t.Helper()
+	want := slices.Sorted(slices.Values(p.servers.rows(primary)))
+	for _, site := range sites {
+		testkit.Eventually(p.t, func() error {
+			if found := slices.Sorted(slices.Values(p.servers.rows(site))); !slices.Equal(found, want) {
+				return fmt.Errorf("%s has %d rows, and %s has %d or others", site, len(found), primary, len(want))
+			}
+			return nil
+		})
+	}
+}
+
+// checkKept fails the test if an acknowledged row is neither at the primary nor in the copy of the other member.
+// Then it forgets these rows.
+func (p *pair) checkKept(primary string) {
+	p.t.Helper()
+	copies, _ := filepath.Glob(filepath.Join(p.servers.dir, otherCity(primary)+".lost-*"))
+	if len(copies) != 1 {
+		p.t.Fatalf("found the copies %q, expected one of %s", copies, otherCity(primary))
+	}
+	kept := p.servers.readCopy(copies[0])
+	for _, l := range p.loads {
+		lost, _ := l.lost(p.servers.rows(primary))
+		if i := slices.IndexFunc(lost, func(row string) bool { return !strings.Contains(kept, "'"+row+"'") }); i >= 0 {
+			p.t.Errorf("the acknowledged row %s is neither at %s nor in %s", lost[i], primary, copies[0])
+		}
+	}
+	p.startClients("second")
+}
+
+// testRevertedPrimary starts the primary from a snapshot of 6 s earlier, before the voters count it as down.
+// MariaDB then acknowledges nothing. The replica of PostgreSQL confirms at once, so the operator must choose.
+func (p *pair) testRevertedPrimary(chosen string) {
+	revert := p.snapshot("city-a")
+	time.Sleep(6 * time.Second)
+	start := p.kill("city-a")
+	revert()
+	start()
+	if p.servers.name == "mariadb" {
+		p.awaitWrites("city-b", cities...)
+		p.awaitSync()
+		p.stopClients()
+		p.checkSameRows("city-b")
+		return
+	}
+	returned := time.Now()
+	testkit.Until(p.t, "a critical alarm names the positions", func() bool { return p.criticalAlarm("remote", "went back from") != "" })
+	p.t.Log(p.criticalAlarm("remote", "went back from"))
+	p.killNodes("")() // the finding must not depend on the memory of the voters
+	time.Sleep(faultTime)
+	p.checkNotPossible()
+	p.checkNoPromotion("city-a", returned)
+	if late := p.writes("city-a", returned.Add(faultTime)); len(late) > 0 {
+		p.t.Errorf("city-a has acknowledged %d rows after failover.after", len(late))
+	}
+	p.stopClients()
+	out := p.must(chosen, "yes\nyes\n", "databases", "failover", "orders", "--to", chosen, "--reason", "INC-12")
+	if want := "the changes that only " + otherCity(chosen) + " has accepted"; !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
+		p.t.Errorf("found no %q", want)
+	}
+	p.awaitSync()
+	p.checkSameRows(chosen)
+	p.checkKept(chosen)
+}
+
+// testRevertedFormerPrimary starts a replaced primary from a snapshot, while its clients still try to write.
+func (p *pair) testRevertedFormerPrimary() {
+	revert := p.snapshot("city-a")
+	time.Sleep(3 * time.Second)
+	start := p.kill("city-a")
+	p.awaitWrites("city-b", cities...)
+	revert()
+	startNodes := p.killNodes("") // they forget its position
+	start()
+	time.Sleep(time.Second)
+	startNodes()
+	p.awaitSync()
+	p.stopClients()
+	p.checkSameRows("city-b")
+}
+
+// testEmptyPrimary starts the primary with a new data folder.
+func (p *pair) testEmptyPrimary(accounts bool) {
+	p.servers.createEmpty("city-a", "empty", accounts)
+	p.awaitWrites("city-a", cities...)
+	p.customers["city-b"].longestGap()
+	start := p.kill("city-a")
+	p.replaceData("city-a", "empty")
+	start()
+	p.awaitWrites("city-b", cities...)
+	gap := p.customers["city-b"].longestGap()
+	p.t.Logf("gap between writes with after: 4s: %v", gap)
+	limit(p.t, "gap", gap, writesContinue)
+	if !accounts || p.servers.name == "postgresql" { // Pharos replaces no server of another database
+		var address string
+		testkit.Eventually(p.t, func() error {
+			out, _ := p.pharos("city-b", "", "databases", "orders")
+			found := regexp.MustCompile(`rebuild city-a ((?:--full )?10\.1\.0\.2:\d+)`).FindAllStringSubmatch(strings.Join(strings.Fields(out), " "), -1)
+			if found == nil || p.servers.name == "postgresql" && !strings.HasPrefix(found[len(found)-1][1], "--full") {
+				return fmt.Errorf("expected the command for a rebuild in\n%s", out)
+			}
+			address = found[len(found)-1][1]
+			return nil
+		})
+		if p.servers.name == "mariadb" {
+			p.servers.sql("city-a", "SET GLOBAL read_only = 1") // as the script demands
+		}
+		testkit.Eventually(p.t, func() error { return p.servers.rebuild("city-a", address) }) // Pharos may be trying too
+	}
+	p.awaitSync()
+}
+
+// testWritableReplica restarts a replica without its fence, and lets it acknowledge a row.
+func (p *pair) testWritableReplica() {
+	p.members.stop() // it would report two writable servers
+	p.servers.sql("city-b", "CALL pharos.keep_fence(FALSE)")
+	startNodes := p.killNodes("")
+	p.kill("city-b")()
+	p.servers.sql("city-b", "INSERT INTO shop.acknowledged VALUES ('errant')")
+	startNodes()
+	testkit.Until(p.t, "a critical alarm names the transactions", func() bool { return p.criticalAlarm("remote", "up to GTID 0-2-") != "" })
+	p.t.Log(p.criticalAlarm("remote", "up to GTID 0-2-"))
+	p.awaitWrites("city-a", cities...)
+	p.kill("city-b")()
+	if fenced := p.servers.sql("city-b", "SELECT @@read_only"); fenced != "1" {
+		p.t.Error("the replica accepts writes after its next restart")
+	}
+	time.Sleep(faultTime)
+	if p.checkNotPossible(); !slices.Contains(p.servers.rows("city-b"), "errant") {
+		p.t.Error("the row of the replica was deleted")
+	}
+	if err := p.servers.rebuild("city-b", "10.1.0.1:3306"); err != nil {
+		p.t.Fatal(err)
+	}
+	p.awaitSync()
+}
+
+// testBrokenReplica has a replica that can't apply the log, and has no transactions of its own.
+func (p *pair) testBrokenReplica() {
+	p.servers.sql("city-b", "SET sql_log_bin = 0; DROP TABLE shop.t")
+	p.servers.sql("city-a", "INSERT INTO shop.t VALUES ()")
+	start := p.kill("city-b")
+	p.awaitWrites("city-a", cities...)
+	start()
+	p.awaitSync()
+	p.servers.sql("city-b", "SELECT * FROM shop.t")
+}
+
+// testPrimaryDiesInFence keeps a switchover in its step fence with the lock of the primary.
+func (p *pair) testPrimaryDiesInFence() {
+	hold := map[string]string{
+		"postgresql": "SELECT pg_advisory_lock(x'706861726f73'::bigint), pg_sleep(600)", "mariadb": "SELECT GET_LOCK('pharos', 5), SLEEP(600)",
+	}[p.servers.name]
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(func() { _, _ = p.servers.try("city-a", hold) }) // it ends with the server
+	time.Sleep(time.Second)
+	logs := p.watchLogs()
+	background.Go(func() {
+		_, _ = p.pharos("city-b", "", "databases", "switchover", "orders", "--to", "city-b", "--reason", "CHG-310")
+	})
+	logs.owner("step=fence")
+	time.Sleep(time.Second) // all voters have the record of the run
+	p.customers["city-b"].longestGap()
+	start := p.kill("city-a")
+	p.awaitWrites("city-b", cities...)
+	gap := p.customers["city-b"].longestGap()
+	p.t.Logf("gap between writes: %v", gap)
+	limit(p.t, "gap", gap, writesContinue)
+	background.Wait()
+	if out, _ := p.pharos("city-b", "", "plan", "status"); !strings.Contains(strings.Join(strings.Fields(out), " "), "meanwhile (automatic failover)") {
+		p.t.Errorf("expected that the run gives way to the automatic failover, found\n%s", out)
+	}
+	start()
+	p.awaitSync()
+}
+
+// testReplicaDiesWithoutNodes lets the primary run alone only when all voters have returned.
+func (p *pair) testReplicaDiesWithoutNodes() {
+	p.killNodes("")
+	start := p.kill("city-b")
+	time.Sleep(time.Second)
+	died := time.Now()
+	p.nodes["city-a"].Start()
+	p.nodes["remote"].Start()
+	if time.Sleep(faultTime); len(p.writes("city-a", died)) > 0 {
+		p.t.Error("the primary runs alone, although the missing voter may have promoted the replica")
+	}
+	p.nodes["city-b"].Start()
+	p.awaitWrites("city-a", cities...)
+	start()
+	p.awaitSync()
+}
+
+// testRemoteLacksLog deletes log that the remote replica needs, as PostgreSQL does by default.
+func (p *pair) testRemoteLacksLog() {
+	start := p.kill("remote")
+	p.awaitWrites("city-a", cities...)
+	if p.servers.name == "postgresql" {
+		p.servers.sql("city-a", "ALTER SYSTEM SET wal_keep_size = 0; SELECT pg_reload_conf();"+
+			strings.Repeat("INSERT INTO t DEFAULT VALUES; SELECT pg_switch_wal(); INSERT INTO t DEFAULT VALUES; CHECKPOINT;", 3))
+	} else {
+		p.servers.sql("city-a", "FLUSH BINARY LOGS")
+		testkit.Eventually(p.t, func() error { // the server keeps a log until its next checkpoint
+			logs, err := p.servers.try("city-a", "PURGE BINARY LOGS BEFORE now() + INTERVAL 1 DAY; SHOW BINARY LOGS")
+			if strings.Contains(logs, "\n") {
+				err = fmt.Errorf("found the logs %q, expected one", logs)
+			}
+			return err
+		})
+	}
+	start()
+	p.awaitSync()
+}
+
+// createEmpty makes the data folder of a new server, which may have the accounts of Pharos.
+func (e engineOfPlan) createEmpty(site, folder string, accounts bool) {
+	e.t.Helper()
+	setup, err := os.ReadFile("../../deploy/databases/" + e.name + ".sql")
+	if err != nil {
+		e.t.Fatal(err)
+	}
+	if e.name == "postgresql" {
+		programs := testkit.PostgreSQL(e.t) + "/"
+		e.run(site, programs+"initdb", "-D", folder, "-U", "postgres", "--auth=trust", "--no-sync")
+		if e.write("setup.sql", "CREATE ROLE shop LOGIN; CREATE DATABASE shop OWNER shop;\n"+string(setup)); accounts {
+			e.run(site, "sh", "-ec", `$0pg_ctl -D $1 -o "-p 5433 -k $PWD" -l empty.log start; psql -qX -h $PWD -p 5433 -U postgres -f setup.sql; $0pg_ctl -D $1 stop`, programs, folder)
+		}
+		e.run(site, "cp", site+"/postgresql.conf", site+"/pg_hba.conf", folder)
+		return
+	}
+	e.run(site, "mariadb-install-db", "--no-defaults", "--datadir="+e.dir+"/"+folder, "--auth-root-authentication-method=normal", "--skip-test-db")
+	if e.write("setup.sql", string(setup)); accounts {
+		e.run(site, "sh", "-ec", `/usr/sbin/mariadbd --no-defaults --datadir=$PWD/$0 --skip-networking --socket=$PWD/$0.sock >empty.log 2>&1 &
+client() { mariadb --no-defaults -S $PWD/$0.sock -u root "$@"; }
+until client -e 'SELECT 1'; do sleep 0.1; done; client <setup.sql; client -e SHUTDOWN; wait`, folder)
+	}
+}

@@ -1,0 +1,186 @@
+package promotion
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// A position is only a number. A server that was reverted to a snapshot uses the same numbers again for other
+// transactions, and replication notices nothing once it has passed its former position. So the voters
+// remember how far each member was, and store a position that went back in the record of the primary.
+
+// history has the evidence about the past of one member.
+type history struct {
+	durable database.Position  // that it had as a primary, and that no crash takes from it; nil if unknown
+	rewind  *replicaset.Rewind // nil unless it went back from there. Its value is never changed
+	// confirmed is PairState.Confirmed at the first check that found the rewind set; nil before that check.
+	confirmed *string
+
+	applied database.Position // the highest that it had as a replica, under the current register
+	lacks   bool              // it is a replica that has less now
+
+	identity string // see database.PairState
+	errant   string // describes its own transactions as a replica; "" if there are none
+	searched string // identifies the state of its log at the last search for them
+}
+
+// followPrimary compares the check of a primary with its past. before is its last check, and replica that of the other member.
+func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
+	h.applied, h.lacks, h.errant, h.searched = nil, false, "", ""
+	switch {
+	case h.rewind != nil:
+		h.noteCommits(c)
+	case h.durable != nil && database.WentBack(c.Written, h.durable):
+		h.wentBack(site, h.durable, c)
+	case replica.follows(c) && c.Written.Covers(replica.Received):
+		h.reached(replica.Received)
+		fallthrough
+	default:
+		// A crash can take the last transactions of MariaDB, but only those that it has not acknowledged.
+		if before.Role == database.Primary && !before.pair.Waits && !c.pair.Waits && !before.Written.Covers(c.Written) {
+			h.reached(before.Written)
+		}
+	}
+}
+
+func (h *history) reached(p database.Position) {
+	if h.durable == nil || p.Covers(h.durable) {
+		h.durable = p
+	}
+}
+
+func (h *history) wentBack(site policy.SiteID, from database.Position, c check) {
+	h.rewind = &replicaset.Rewind{Site: site, From: from.String(), To: c.position().String()}
+	if c.Role == database.Primary {
+		h.noteCommits(c)
+	}
+}
+
+// noteCommits records whether a primary that went back may have acknowledged commits since. A replica of
+// PostgreSQL that is connected confirms all positions below its own at once.
+func (h *history) noteCommits(c check) {
+	h.confirmed = cmp.Or(h.confirmed, new(c.pair.Confirmed))
+	connected := slices.ContainsFunc(c.Standbys, func(s database.Standby) bool { return s.Sync })
+	if !h.rewind.Acknowledged && (connected || *h.confirmed != c.pair.Confirmed || !c.pair.Waits) {
+		next := *h.rewind
+		next.Acknowledged, h.rewind = true, &next
+	}
+}
+
+// followReplica compares the check of a replica with its past. A snapshot can also turn a primary into a replica.
+func (h *history) followReplica(site policy.SiteID, c check) {
+	if h.rewind == nil && h.durable != nil && database.WentBack(c.Received, h.durable) {
+		h.wentBack(site, h.durable, c)
+	}
+	if h.lacks = h.applied != nil && database.WentBack(c.Received, h.applied); !h.lacks {
+		h.applied = c.Applied
+	}
+}
+
+// forget makes the next position of a primary the start of its history.
+func (h *history) forget() { h.durable, h.rewind, h.confirmed = nil, nil, nil }
+
+// followRecord aligns the histories with the record of the primary, and adds the evidence that needs the register.
+func (o *owner) followRecord(v *view) {
+	promoted := !v.promoted.Equal(o.promoted)
+	o.promoted = v.promoted
+	for _, site := range o.db.Failover.Pair {
+		lost := v.lostConfirmed(site)
+		o.watcher.update(site, func(m *watched) {
+			if promoted {
+				m.identity = ""
+			}
+			chosen, demoted := promoted && site == v.recorded, m.Role == database.Replica && site != v.register.Site
+			switch {
+			case chosen, demoted, slices.Contains(v.rebuilding, site):
+				m.forget()
+			case m.rewind != nil:
+			case v.rewound != nil && v.rewound.Site == site:
+				m.rewind = v.rewound
+			case lost:
+				m.wentBack(site, v.members[o.db.Failover.Other(site)].Received, v.members[site].check)
+			}
+			seen := v.members[site]
+			seen.history = m.history
+			v.members[site] = seen
+		})
+	}
+}
+
+// lostConfirmed reports whether the primary of a free register lacks transactions of its replica. This voter may
+// not have seen its former position. A replica of MariaDB can list old domains, so it must also have stopped to confirm.
+func (v view) lostConfirmed(site policy.SiteID) bool {
+	p := v.members[site]
+	if v.held || v.register.State != register.Free || v.register.Site != site || !p.is(database.Primary) {
+		return false
+	}
+	ahead := v.own.Members[v.failover.Other(site)].Ahead
+	return p.behind && len(p.Standbys) > 0 || ahead && (p.unconfirmed >= v.failover.After || v.ranAlone(site))
+}
+
+// rewind returns all that this voter and the record have about a member whose position went back, or nil.
+func (v view) rewind(site policy.SiteID) *replicaset.Rewind {
+	if v.rewound != nil && v.rewound.Site == site && v.rewound.Acknowledged {
+		return v.rewound
+	}
+	if own := v.members[site].rewind; own != nil && v.register.State != register.Unknown {
+		return own
+	}
+	if v.rewound != nil && v.rewound.Site == site {
+		return v.rewound
+	}
+	return nil
+}
+
+// diverged reports whether a primary that went back and its replica may each have acknowledged commits that the other lacks.
+func (v view) diverged(primary policy.SiteID) bool {
+	r := v.rewind(primary)
+	return r != nil && (r.Acknowledged || v.claimed(primary))
+}
+
+// mayReplace reports whether a primary can acknowledge no more commits, if it went back. All nodes must also
+// learn that its data is not to be trusted.
+func (v view) mayReplace(primary policy.SiteID) bool {
+	p := v.members[primary]
+	return v.rewind(primary) == nil || v.rewound != nil && (p.current && p.fenced() || v.down(primary) != "")
+}
+
+// unrecorded returns the members with a history that the record of the primary lacks.
+func (v view) unrecorded(primary policy.SiteID) (sites []policy.SiteID) {
+	for _, site := range v.failover.Pair {
+		r, stored := v.rewind(site), v.rewound != nil && v.rewound.Site == site
+		switch {
+		case r == nil:
+		case site == primary && (!stored || r.Acknowledged != v.rewound.Acknowledged),
+			site != primary && !v.unreported(primary) && v.members[primary].is(database.Primary):
+			sites = append(sites, site)
+		}
+	}
+	return sites
+}
+
+// recordHistory stores that the position of a member went back. If another member has replaced it, its data needs a
+// full copy. So does that of the other replicas, if they have followed it meanwhile.
+func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.SiteID) error {
+	r := v.rewind(site)
+	o.log.Error("the position of a member went back", "site", site, "from", r.From, "to", r.To, "acknowledged_since", r.Acknowledged)
+	err := o.cluster.Members.Amend(ctx, o.db.Name, primary, func(p *replicaset.Primary) {
+		switch {
+		case site == primary && (p.Rewound == nil || !p.Rewound.Acknowledged):
+			p.Rewound = r
+		case site == primary:
+		case p.Rewound != nil:
+			p.Rewound, p.Diverged = nil, o.db.SitesBesides(primary)
+		case !slices.Contains(p.Diverged, site):
+			p.Diverged = append(p.Diverged, site)
+		}
+	})
+	o.readFacts(ctx)
+	return err
+}
