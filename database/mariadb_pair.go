@@ -40,9 +40,22 @@ func (c mariaControl) pair(ctx context.Context) (PairState, error) {
 	if r["forever"] == "1" && r["lossless"] != "1" {
 		obstacles = append(obstacles, mariaLossy)
 	}
-	waiting, err := strconv.Atoi(r["waiting"])
-	return PairState{Waits: r["forever"] == "1" && r["lossless"] == "1", Waiting: waiting, Confirmed: r["confirmed"], Started: r["started"], Obstacles: obstacles}, err
+	state := PairState{Waits: r["forever"] == "1" && r["lossless"] == "1", Confirmed: r["confirmed"], Started: r["started"], Obstacles: obstacles}
+	if state.Waiting, err = strconv.Atoi(r["waiting"]); err != nil {
+		return PairState{}, err
+	}
+	role, err := one(c.query(ctx, mariaInPair))
+	state.Identity = role["paired"]
+	return state, err
 }
+
+const mariaInPair = `
+BEGIN NOT ATOMIC
+  DECLARE paired BOOL DEFAULT FALSE;
+  DECLARE CONTINUE HANDLER FOR 1305, 1370 BEGIN END; -- the routine is not installed
+  SET paired = pharos.pair_role() IS NOT NULL;
+  SELECT paired;
+END`
 
 // pairSettings returns the result of mariaPairStatus, and the obstacles that WaitFor can't remove.
 func (c mariaControl) pairSettings(ctx context.Context) (status row, obstacles []string, err error) {

@@ -20,6 +20,9 @@ type PairState struct {
 	// Started changes whenever a replica may have deleted transactions that it had confirmed: with a
 	// start of the server or of its replication. It is "" if the engine never deletes them.
 	Started string
+	// Identity stays the same for a primary, and differs for a new server at its address: it is the system identifier
+	// of PostgreSQL. For MariaDB, it only tells whether the server has ever been in a pair.
+	Identity string
 	// Obstacles make an automatic failover unsafe or impossible. Each has its remedy.
 	Obstacles []string
 }

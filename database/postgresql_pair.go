@@ -46,7 +46,7 @@ const pgNames = `current_setting('cluster_name') AS cluster,
 
 const pgPair = `
 SELECT current_setting('synchronous_standby_names') AS names, ` + pgNames + `,
-  (SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep') AS waiting`
+  (SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep') AS waiting, (SELECT system_identifier FROM pg_control_system()) AS identity`
 
 // ownName returns the name under which a server connects as a replica, from the columns pgNames.
 func ownName(r row) string { return cmp.Or(standbyName(r["conninfo"], r["cluster"]), "walreceiver") }
@@ -77,7 +77,7 @@ func (c pgControl) pair(ctx context.Context) (PairState, error) {
 		obstacles = append(obstacles, fmt.Sprintf("synchronous_standby_names is '%s', so that other replicas can confirm commits: name only the other member of the pair", r["names"]))
 	}
 	waiting, err := strconv.Atoi(r["waiting"])
-	return PairState{Waits: r["names"] != "", Waiting: waiting, Obstacles: obstacles}, err
+	return PairState{Waits: r["names"] != "", Waiting: waiting, Identity: r["identity"], Obstacles: obstacles}, err
 }
 
 // pairSettings returns the result of pgPair, and the obstacles that WaitFor can't remove.

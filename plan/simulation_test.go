@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/databasetest"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -154,12 +155,14 @@ func (w *world) trigger(p *process, call string) {
 			}
 		case "stall":
 			at.StallsUntil = until
-		case "revert":
+		case "revert", "empty":
 			only := w.Lacks(allSites[1-slices.Index(allSites, at.id)])
 			for _, number := range only { // no program can keep the rows that were only on that server
 				w.Written[number].Acknowledged = false
 			}
-			at.Revert(at.snapshot)
+			if at.Revert(at.snapshot); f.effect == "empty" { // it has the accounts of Pharos, but no tables
+				at.Revert(databasetest.Server{Foreign: true, Unfenced: true})
+			}
 			at.ShutDown(until)
 		case "pass the fence":
 			if at.Up() && at.Source == "" && at.Fenced && w.lastRun.State == Running && !w.lastRun.Promoting.IsZero() && w.lastRun.Moved.IsZero() {

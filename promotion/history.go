@@ -25,7 +25,7 @@ type history struct {
 	applied database.Position // the highest that it had as a replica, under the current register
 	lacks   bool              // it is a replica that has less now
 
-	identity string // see database.PairState
+	identity string // of the pair when it was last in sync, see database.PairState; "" if it is unknown
 	errant   string // describes its own transactions as a replica; "" if there are none
 	searched string // identifies the state of its log at the last search for them
 }

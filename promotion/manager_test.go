@@ -20,7 +20,10 @@ func simulate(t *testing.T, name string, prepare, play func(*simulation)) {
 	})
 }
 
-var errFull = &database.Error{Fault: database.Refused, Err: errors.New("too many connections")}
+var (
+	errFull     = &database.Error{Fault: database.Refused, Err: errors.New("too many connections")}
+	errRejected = &database.Error{Fault: database.LoginRejected, Err: errors.New("no such account")}
+)
 
 func counting(w *simulation) { w.useEngine(database.MariaDB) }
 
@@ -63,6 +66,10 @@ func (w *simulation) repair() {
 		s.Frozen, s.Refusal, s.DiskStuck, s.DiskFull = false, nil, false, false
 		w.set.Start(site)
 	}
+	w.startNodes()
+}
+
+func (w *simulation) startNodes() {
 	for _, n := range w.nodes {
 		if n.stop == nil {
 			w.start(n)
@@ -98,6 +105,10 @@ func TestFaults(t *testing.T) {
 		{"primary can't flush", func(w *simulation) { w.servers[cityA].DiskStuck = true }, NoFlush, 13 * time.Second},
 		{"primary's disk full", func(w *simulation) { s := w.servers[cityA]; s.DiskStuck, s.DiskFull, s.Refusal = true, true, errFull }, NoFlush, 13 * time.Second},
 		{"primary lost its log", func(w *simulation) { w.truncate(cityA) }, ReplicaAhead, 3 * time.Second},
+		{"primary empty", func(w *simulation) {
+			w.servers[cityA].Revert(databasetest.Server{Foreign: true, Fenced: true, Refusal: errRejected})
+		}, NoReply, 2800 * time.Millisecond},
+		{"password changed", func(w *simulation) { w.servers[cityA].Refusal = errRejected; w.killNodes(); w.startNodes() }, "", none},
 		{"replica dead", func(w *simulation) { w.stop(cityB) }, "", 2500 * time.Millisecond},
 		{"replica frozen", func(w *simulation) { w.servers[cityB].Frozen = true }, "", 2500 * time.Millisecond},
 		{"cut between the cities", func(w *simulation) { w.cut(cityA, cityB) }, "", 2500 * time.Millisecond},

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -378,10 +380,27 @@ func (o *owner) nextStatus(v view, d decision, now time.Time) *Status {
 			s.Alone = next.Site
 		}
 		if s.Down.IsZero() && (next.Reason == RunsAlone || next.Reason == NeverInSync) {
-			next.Detail = cmp.Or(o.repairError(d), next.Detail)
+			next.Detail = cmp.Or(o.repairError(d), o.replacementAdvice(v, d.primary), next.Detail)
 		}
 	}
 	return s
+}
+
+// replacementAdvice returns the next step if a new server may have taken the place of the replica, or "".
+// Pharos can't tell it from a server that belongs to someone else.
+func (o *owner) replacementAdvice(v view, primary policy.SiteID) string {
+	site := o.db.Failover.Other(primary)
+	if err := v.members[site].err; database.FaultOf(err) == database.LoginRejected || errors.Is(err, errStranger) {
+		return fmt.Sprintf("%s: %v. If that server has lost its data, run %s", site, err, o.rebuildCommand(v, site))
+	}
+	return ""
+}
+
+// rebuildCommand returns the command with which an operator replaces all data of a member of the pair.
+func (o *owner) rebuildCommand(v view, site policy.SiteID) string {
+	primary := o.db.Failover.Other(site)
+	source := replicaset.Source{Site: primary, Former: site, Address: v.members[primary].address, Full: true}
+	return strings.Join(replicaset.RebuildProgram(&o.db, site, source), " ")
 }
 
 // repairError returns the reason why this node has failed to bring the pair in sync, or "".

@@ -82,6 +82,7 @@ type watched struct {
 	history
 	err       error     // of the last check
 	replied   time.Time // last time
+	stranger  bool      // another server answers at its address
 	unflushed time.Time // start of the first flush that has failed since a success; zero if there is none
 
 	waitsSince time.Time // from when it was seen as a waiting primary without a gap; zero if it is none
@@ -174,7 +175,16 @@ func (w *watcher) recordReply(site policy.SiteID, err error) error {
 	if database.FaultOf(err).Down() {
 		return err
 	}
+	// A new server rejects all logins, also that of the replica. After a changed password, the replica stays connected.
+	other := w.member(w.failover.Other(site))
+	abandoned := other.Role == database.Replica && other.Stopped != "" && time.Since(other.answered) < checkExpiry
+	if database.FaultOf(err) == database.LoginRejected && abandoned {
+		return err
+	}
 	w.update(site, func(m *watched) {
+		if m.stranger {
+			return
+		}
 		if time.Since(m.replied) > w.failover.After {
 			m.unflushed = time.Time{} // no flush could reach it
 		}
@@ -263,6 +273,8 @@ func (w *watcher) flushOnce(ctx context.Context, site policy.SiteID) error {
 	return p.Flush(ctx)
 }
 
+var errStranger = errors.New("another server answers at its address, for example with an empty data folder")
+
 // inspect reads the state of a member.
 func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p replicaset.Session) (err error) {
 	// The other member's position is older than this one. So a replica is not ahead only because it was asked later.
@@ -271,12 +283,19 @@ func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p replicaset.
 	if c.pair, err = p.Pair(ctx); err != nil {
 		return err
 	}
-	if c.Condition, err = p.InspectRole(ctx); err != nil {
-		return err
-	}
+	c.Condition, err = p.InspectRole(ctx)
 	c.answered = time.Now()
-	w.record(site, c, other)
-	return nil
+	w.update(site, func(m *watched) {
+		// A rebuilt server is fenced, and an operator can change the identity of a primary that keeps its replica.
+		known := err == nil && (c.Role == database.Replica || !c.Writable || other.follows(c))
+		if m.stranger = m.identity != "" && m.identity != c.pair.Identity && !known; m.stranger {
+			err = errStranger
+		}
+	})
+	if err == nil {
+		w.record(site, c, other)
+	}
+	return err
 }
 
 // record stores a check. other is the last check of the other member that had ended before it began.
@@ -320,6 +339,7 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	idle := m.confirmed && recent && other.follows(c) && !replica.ahead
 	if !m.doubted && m.rewind == nil && (progress || idle) {
 		w.recordInSync(c.answered)
+		m.identity, replica.identity = c.pair.Identity, c.pair.Identity
 	}
 }
 

@@ -59,7 +59,7 @@ func (s *Set) primaryState(site policy.SiteID) database.State {
 
 func (s *Session) Pair(ctx context.Context) (database.PairState, error) {
 	return query(ctx, s, func(m *Server) database.PairState {
-		p := database.PairState{Waits: m.Required > 0, Waiting: min(1, m.waiting), Started: s.started()}
+		p := database.PairState{Waits: m.Required > 0, Waiting: min(1, m.waiting), Started: s.started(), Identity: fmt.Sprint(m.Foreign)}
 		if !s.set.Engine.PromotesLate {
 			p.Confirmed = fmt.Sprint(m.confirmed)
 		}

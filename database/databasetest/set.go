@@ -63,6 +63,7 @@ type Server struct {
 	// it accepts writes until a node reaches it, but DNS sends no clients there.
 	Unfenced bool
 
+	Foreign   bool // it is a new server, which no replica accepts
 	Frozen    bool
 	Hidden    bool // it replicates, but no node reaches it
 	DiskStuck bool
@@ -242,7 +243,7 @@ func (s *Set) ReplicationFault(site policy.SiteID) string {
 	m := s.Servers[site]
 	switch source := s.Servers[m.Source]; {
 	case source == nil:
-	case !m.Up() || !source.Up() || source.Refusal != nil && source.Log == nil, !s.SilentCuts && !s.Linked(site, m.Source):
+	case !m.Up() || !source.Up() || source.Foreign, !s.SilentCuts && !s.Linked(site, m.Source):
 		return "not connected to a primary"
 	case !s.accepts(m.Source, m.Log):
 		return diverged
