@@ -262,6 +262,7 @@ func mariaState(ctx context.Context, s session, sources []row) (State, error) {
 	for _, r := range sources {
 		received += "," + r["Gtid_IO_Pos"]
 		state.Stopped = cmp.Or(state.Stopped, stoppedReplication(r))
+		state.Broken = state.Broken || r["Slave_SQL_Running"] != "Yes" && r["Last_SQL_Error"] != ""
 	}
 	state.Received, err = parseGTIDs(received)
 	return state, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/scloudstack/pharos/policy/words"
@@ -45,7 +46,12 @@ func (c mariaControl) pair(ctx context.Context) (PairState, error) {
 		return PairState{}, err
 	}
 	role, err := one(c.query(ctx, mariaInPair))
-	state.Identity = role["paired"]
+	if err != nil {
+		return PairState{}, err
+	}
+	all, err := parseBinlogState(role["state"])
+	own := slices.DeleteFunc(all, func(g GTID) bool { return !g.from(role["server"]) })
+	state.Identity, state.Own = role["paired"], GTIDs(own).String()
 	return state, err
 }
 
@@ -54,7 +60,7 @@ BEGIN NOT ATOMIC
   DECLARE paired BOOL DEFAULT FALSE;
   DECLARE CONTINUE HANDLER FOR 1305, 1370 BEGIN END; -- the routine is not installed
   SET paired = pharos.pair_role() IS NOT NULL;
-  SELECT paired;
+  SELECT paired, @@server_id AS server, @@gtid_binlog_state AS state;
 END`
 
 // pairSettings returns the result of mariaPairStatus, and the obstacles that WaitFor can't remove.
@@ -107,10 +113,10 @@ func (c mariaControl) prepareReplica(ctx context.Context, _ string) (started str
 	if err != nil {
 		return "", fmt.Errorf("the server is not a replica: %w", err)
 	}
-	if err := c.fenceWaiting(ctx); err != nil {
+	if err := c.fenceIf(ctx, "TRUE"); err != nil {
 		return "", err
 	}
-	if _, err := c.query(ctx, "CALL pharos.keep_role('replica')"); err != nil {
+	if _, err := c.query(ctx, "BEGIN NOT ATOMIC CALL pharos.keep_fence(TRUE); CALL pharos.keep_role('replica'); END"); err != nil {
 		return "", err
 	}
 	if status["confirms"] != "1" || source["Connect_Retry"] != "1" || source["Slave_heartbeat_period"] != "1.000" {
@@ -131,7 +137,12 @@ func (c mariaControl) prepareReplica(ctx context.Context, _ string) (started str
 // fenceWaiting fences a replica that still waits like the primary of a pair. When its waiting is
 // switched off, no client must be left to get a success.
 func (c mariaControl) fenceWaiting(ctx context.Context) error {
-	r, err := one(c.query(ctx, "SELECT "+mariaWaitsForever+" AND NOT @@read_only AS exposed"))
+	return c.fenceIf(ctx, mariaWaitsForever)
+}
+
+// fenceIf fences a server that accepts writes, if an SQL expression is true.
+func (c mariaControl) fenceIf(ctx context.Context, condition string) error {
+	r, err := one(c.query(ctx, "SELECT "+condition+" AND NOT @@read_only AS exposed"))
 	if err == nil && r["exposed"] == "1" {
 		_, err = c.fence(ctx)
 	}

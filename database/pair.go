@@ -23,6 +23,8 @@ type PairState struct {
 	// Identity stays the same for a primary, and differs for a new server at its address: it is the system identifier
 	// of PostgreSQL. For MariaDB, it only tells whether the server has ever been in a pair.
 	Identity string
+	// Own changes with each transaction that the server writes itself. It is "" if the engine has no WritableReplicas.
+	Own string
 	// Obstacles make an automatic failover unsafe or impossible. Each has its remedy.
 	Obstacles []string
 }
@@ -51,7 +53,8 @@ func (c *Control) WaitFor(ctx context.Context, replica State) error {
 	return c.change(func() error { return c.server.waitFor(ctx, replica) })
 }
 
-// PrepareReplica makes a replica confirm commits and reconnect quickly. If it is promoted, however late,
+// PrepareReplica makes a replica confirm commits, reconnect quickly, and reject writes also after a restart.
+// If it is promoted, however late,
 // it waits for the other member. primary is the Name in the Condition of that member. The result is
 // PairState.Started.
 func (c *Control) PrepareReplica(ctx context.Context, primary string) (started string, err error) {

@@ -92,6 +92,8 @@ type State struct {
 	Confirms bool
 	// Stopped is the reason why a replica does not receive or apply changes; empty if it does both.
 	Stopped string
+	// Broken reports that a replica has stopped at a transaction that it can't apply.
+	Broken bool
 }
 
 // Standby is a replica as its primary sees it.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -23,11 +24,7 @@ func (s Stray) String() string {
 // stray compares a member with its primary. Both must be reachable. It returns nil if the primary has
 // all transactions.
 func (m *member) stray(ctx context.Context, primary *member) (*Stray, error) {
-	history, err := primary.Session.History(ctx)
-	if err != nil {
-		return nil, err
-	}
-	found, err := m.Session.Stray(ctx, history)
+	found, err := replicaset.Stray(ctx, m.Session, primary.Session)
 	if err != nil || found == "" {
 		return nil, err
 	}

@@ -40,7 +40,7 @@ var (
 	}
 	jointEffects = []string{"freeze", "crash", "cut", "blind", "slow", "pending", "isolate", "restart", "restart", "stall", "abort"}
 	// mistakes are the faults that an operator causes on a server of the pair. A night has at most one.
-	mistakes = []string{"revert", "revert", "empty"}
+	mistakes = []string{"revert", "revert", "empty", "write to the replica", "delete log"}
 )
 
 // jointNight is a schedule, and the run that the operator starts in it.

@@ -164,6 +164,13 @@ func (w *world) trigger(p *process, call string) {
 				at.Revert(databasetest.Server{Foreign: true, Unfenced: true})
 			}
 			at.ShutDown(until)
+		case "write to the replica":
+			if b := w.sites["city-b"]; w.engine.WritableReplicas && b.Up() && b.Source != "" {
+				b.Fenced = false
+				w.Commit(b.id, true)
+			}
+		case "delete log":
+			w.sites["remote"].CutOff = w.sites["remote"].Source != ""
 		case "pass the fence":
 			if at.Up() && at.Source == "" && at.Fenced && w.lastRun.State == Running && !w.lastRun.Promoting.IsZero() && w.lastRun.Moved.IsZero() {
 				w.Commit(at.id, true)

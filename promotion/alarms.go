@@ -98,6 +98,8 @@ func (o Overview) obstacleAlarm(b Obstacle) policy.AlarmStatus {
 		a.Code, a.Detail = policy.AlarmRunsAlone, b.Detail
 		a.Title, _ = o.describe(b)
 		a.Advice = "automatic failover is possible again when " + o.remedy(b)
+	case Errant:
+		a.Code, a.Severity, a.Title = policy.AlarmLostTransactions, policy.Critical, "both members have acknowledged commits that the other lacks"
 	case TooOften:
 		a.Code = policy.AlarmFailoverLimit
 		a.Advice = fmt.Sprintf("find the cause of the failures. If the primary fails again, run pharos databases failover %s --to %s", o.Database, o.other(o.Primary))

@@ -36,6 +36,7 @@ type view struct {
 	inSyncAt  time.Time
 
 	released   policy.SiteID   // the primary when this node last saw a free register; "" if it never did
+	cutOff     []policy.SiteID // members outside the pair that can't catch up
 	rebuilding []policy.SiteID // members whose rebuild has begun or is unavoidable, and has not ended
 }
 
@@ -118,6 +119,7 @@ func decide(v view) decision {
 	}
 	p := v.members[d.primary]
 	add(p.is(database.Primary) && v.mustFence(d.primary), toFence, d.primary)
+	add(v.members[replica].is(database.Replica) && v.members[replica].Writable, toFence, replica)
 	for _, site := range v.unrecorded(d.primary) {
 		add(true, toRecord, site)
 	}
@@ -282,7 +284,8 @@ func (v view) stalled(primary policy.SiteID) bool {
 func (v view) mustRelease(primary policy.SiteID) bool {
 	replica := v.failover.Other(primary)
 	p, r := v.members[primary], v.members[replica]
-	if !r.current || !r.follows(p.check) || slices.Contains(v.rebuilding, replica) || v.replicaDrained(primary) && v.mayRunAlone(primary) {
+	differs := slices.Contains(v.rebuilding, replica) || v.errant(replica) != ""
+	if !r.current || !r.follows(p.check) || differs || v.replicaDrained(primary) && v.mayRunAlone(primary) {
 		return false
 	}
 	ranAlone := !p.pair.Waits || v.own.Members[primary].Alone || v.own.Members[replica].Alone
@@ -309,11 +312,11 @@ func (v view) unreported(site policy.SiteID) bool {
 // strays returns the members that must be made replicas of the primary.
 func (v view) strays(primary policy.SiteID) []policy.SiteID {
 	replica := v.failover.Other(primary)
-	list := slices.DeleteFunc(slices.Concat(v.replaced, v.rebuilding), func(s policy.SiteID) bool { return s == primary || s == replica })
+	list := slices.DeleteFunc(slices.Concat(v.replaced, v.rebuilding, v.cutOff), func(s policy.SiteID) bool { return s == primary || s == replica })
 	// From a free register, the replica may be needed next, with the transactions that it has not applied.
 	if r := v.members[replica]; v.claimed(primary) || v.register.State == register.Unknown {
 		inMaintenance := r.Role == database.Replica && slices.Contains(v.drained, replica)
-		if r.current && !r.follows(v.members[primary].check) && !inMaintenance || slices.Contains(v.rebuilding, replica) {
+		if r.current && !r.follows(v.members[primary].check) && !inMaintenance && v.errant(replica) == "" || slices.Contains(v.rebuilding, replica) {
 			list = append(list, replica)
 		}
 	}
@@ -374,7 +377,8 @@ func (v view) turn(a action, primary policy.SiteID) (before int, ok bool) {
 		case !fresh || s.Observe:
 			return false
 		case a.Verb == toFence:
-			return (n.Site == a.Site || v.rewind(a.Site) != nil) && reaches(a.Site)
+			stalled := a.Site == primary && v.rewind(primary) == nil // only a voter at its site can be sure of that
+			return (n.Site == a.Site || !stalled) && reaches(a.Site)
 		case a.Verb == toRecord:
 			return n == v.self // only this voter may have the evidence
 		case a.Verb == toOpen, a.Verb == toReport:

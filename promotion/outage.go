@@ -19,6 +19,12 @@ func (v view) risks(primary policy.SiteID) (list []Obstacle) {
 	if v.claimed(primary) && v.restarted(primary) { // the register refuses to complete its promotion
 		list = append(list, Obstacle{Reason: Restarted, Site: primary})
 	}
+	if r := v.members[replica]; r.is(database.Replica) && r.Writable {
+		list = append(list, Obstacle{Reason: Setting, Site: replica, Detail: "the replica accepts writes: run SET GLOBAL read_only = 1; CALL pharos.keep_fence(TRUE)"})
+	}
+	if found := v.errant(replica); found != "" {
+		list = append(list, Obstacle{Reason: Errant, Site: replica, Detail: found})
+	}
 	var missing []string
 	var absent policy.SiteID
 	survivors := 0

@@ -206,5 +206,5 @@ func (s Status) blocked(now time.Time) bool {
 
 // lasts reports whether an obstacle is more than a passing state of an election or a procedure.
 func (b Obstacle) lasts(now time.Time) bool {
-	return b.Reason == RunsAlone || b.Reason == TooOften || b.Reason == Diverged || now.Sub(b.Since) >= obstacleDelay
+	return slices.Contains([]Reason{RunsAlone, TooOften, Diverged, Errant}, b.Reason) || now.Sub(b.Since) >= obstacleDelay
 }

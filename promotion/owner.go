@@ -376,6 +376,9 @@ func (o *owner) nextStatus(v view, d decision, now time.Time) *Status {
 		if j := slices.IndexFunc(last.Obstacles, func(b Obstacle) bool { return b.Reason == next.Reason && b.Site == next.Site }); j >= 0 {
 			next.Since = last.Obstacles[j].Since
 		}
+		if next.Reason == Errant {
+			next.Detail += ". Copy these changes to the primary, then run " + o.rebuildCommand(v, next.Site)
+		}
 		if next.Reason == RunsAlone {
 			s.Alone = next.Site
 		}

@@ -43,6 +43,7 @@ var outsideSteps = []step{
 // rejoin has the past attempts of this node for one member.
 type rejoin struct {
 	*replicaset.Rejoin
+	replaced bool           // the last promotion has given up the transactions that only it has
 	diverged bool           // it needs a rebuild even if it follows the primary
 	token    register.Token // of the lease of the rebuild
 	since    time.Time      // when that token was first seen; zero if it is that of this node
@@ -53,7 +54,7 @@ type rejoin struct {
 // called concurrently for one member.
 func (p *pair) rejoin(ctx context.Context, primary, member policy.SiteID, record replicaset.Primary) error {
 	j := p.rejoins[member]
-	j.diverged = slices.Contains(record.Diverged, member)
+	j.diverged, j.replaced = slices.Contains(record.Diverged, member), slices.Contains(record.Replaced, member)
 	if j.Due() {
 		j.Postpone(p.attemptRejoin(ctx, primary, member))
 	}
@@ -121,9 +122,7 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 	case halfDone:
 		err = fmt.Errorf("%w: the last one has not ended", database.ErrRebuild)
 	default:
-		limited, cancel := context.WithTimeout(ctx, slow)
-		defer cancel()
-		err = p.rejoins[member].Follow(limited, replica, primary, site)
+		err = p.rejoins[member].repoint(ctx, t, primary, replica)
 	}
 	if errors.Is(err, database.ErrRebuild) {
 		// A run of a plan keeps this lock while it rebuilds members itself.
@@ -134,6 +133,24 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 		}
 	}
 	return primary.Address(), err
+}
+
+// repoint makes a member follow the primary, unless it is a replica that has acknowledged commits of its own.
+func (r *rejoin) repoint(ctx context.Context, t *task, primary, member replicaset.Session) error {
+	ctx, cancel := context.WithTimeout(ctx, slow)
+	defer cancel()
+	c, err := member.InspectRole(ctx)
+	var found string
+	if err == nil && t.db.Engine.WritableReplicas && c.Role == database.Replica && !r.replaced && !r.diverged {
+		found, err = replicaset.Stray(ctx, member, primary)
+	}
+	if found != "" {
+		err = fmt.Errorf("it has transactions that %s lacks (%s), so Pharos keeps its data", t.site, found)
+	}
+	if err != nil {
+		return err
+	}
+	return r.Follow(ctx, member, primary, t.site)
 }
 
 // inspectMember returns the condition of the member that rejoins, or errFollows.

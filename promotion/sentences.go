@@ -87,6 +87,8 @@ func (o Overview) describe(b Obstacle) (reason, remedy string) {
 		return "the replica at " + site + " has restarted, and may have deleted confirmed transactions", site + " is in sync"
 	case Diverged:
 		return "both members may have acknowledged commits that the other lacks", "an operator has chosen the data to keep"
+	case Errant:
+		return fmt.Sprintf("the replica at %s has transactions that %s lacks", site, o.other(b.Site)), site + " is rebuilt"
 	case ReplicaDown:
 		return "the replica at " + site + " does not answer", site + " is in sync"
 	case NoMajority:

@@ -54,6 +54,7 @@ const (
 	NotInSyncLately Reason = "not-in-sync"       // the pair was last seen in sync too long ago
 	Restarted       Reason = "replica-restarted" // the replica at Site may have deleted confirmed transactions
 	Diverged        Reason = "diverged"          // the primary at Site went back, and may have acknowledged other commits since
+	Errant          Reason = "errant"            // the replica at Site has acknowledged commits of its own
 	ReplicaDown     Reason = "replica-down"      // the replica at Site does not answer
 	NoMajority      Reason = "no-majority"       // the voters have no leader
 	FewVoters       Reason = "few-voters"        // without those at Site, no majority could find the primary down

@@ -128,6 +128,7 @@ type watcher struct {
 
 	mu        sync.Mutex // guards the fields below
 	members   map[policy.SiteID]*watched
+	cutOff    map[policy.SiteID]bool // the members outside the pair that can't catch up
 	peers     map[policy.NodeID]received
 	echoes    map[policy.NodeID]int64 // Sent of the last sighting, also if that did not count
 	ticked    time.Time               // last sign that this node runs
@@ -140,6 +141,7 @@ func newWatcher(cfg Config, p *pair) *watcher {
 	f := p.db.Failover
 	return &watcher{
 		pair: p, failover: f, voters: cfg.Voters, observe: cfg.Observe,
+		cutOff:  map[policy.SiteID]bool{},
 		members: map[policy.SiteID]*watched{f.Pair[0]: {}, f.Pair[1]: {}}, peers: map[policy.NodeID]received{}, echoes: map[policy.NodeID]int64{},
 	}
 }
@@ -154,6 +156,14 @@ func (w *watcher) run(ctx context.Context) {
 		all.Go(ctx, func() { w.redial(ctx, site) })
 		if !w.observe {
 			all.Go(ctx, func() { w.flush(ctx, site) })
+		}
+		if w.pair.db.Engine.WritableReplicas {
+			all.Go(ctx, func() { w.searchErrant(ctx, site) })
+		}
+	}
+	for _, m := range w.pair.db.Members {
+		if !w.observe && !m.RestoreOnly && !w.pair.db.Paired(m.Site) {
+			all.Go(ctx, func() { w.watchOutside(ctx, m.Site) })
 		}
 	}
 }
@@ -194,8 +204,12 @@ func (w *watcher) recordReply(site policy.SiteID, err error) error {
 }
 
 func (w *watcher) connect(ctx context.Context, site policy.SiteID) (replicaset.Session, error) {
-	p, err := w.pair.host.Connect(ctx, &w.pair.db, w.pair.db.Member(site))
+	p, err := w.dial(ctx, site)
 	return p, w.recordReply(site, err)
+}
+
+func (w *watcher) dial(ctx context.Context, site policy.SiteID) (replicaset.Session, error) {
+	return w.pair.host.Connect(ctx, &w.pair.db, w.pair.db.Member(site))
 }
 
 // repeat runs a check again and again in one session, which it replaces after an error.
@@ -427,6 +441,11 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 			next.unconfirmed = min(v.inSync, since(m.waitsSince))
 		}
 		v.members[site] = next
+	}
+	for site, cutOff := range w.cutOff {
+		if cutOff {
+			v.cutOff = append(v.cutOff, site)
+		}
 	}
 	v.sightings = map[policy.NodeID]sighting{}
 	for name, r := range w.peers {

@@ -16,7 +16,7 @@ import (
 
 func (s *Session) Inspect(ctx context.Context) (database.Condition, error) {
 	return query(ctx, s, func(m *Server) database.Condition {
-		c := database.Condition{Writable: m.Writable(), Open: m.Writable(), DiskFull: m.DiskFull, Obstacles: m.Obstacles, Follows: string(m.Source)}
+		c := database.Condition{Writable: !m.Fenced && (m.Source == "" || s.set.Engine.WritableReplicas), Open: m.Writable(), DiskFull: m.DiskFull, Obstacles: m.Obstacles, Follows: string(m.Source)}
 		if c.State = s.set.replicaState(s.site); m.Source == "" {
 			c.State = s.set.primaryState(s.site)
 		}
@@ -61,7 +61,7 @@ func (s *Session) Pair(ctx context.Context) (database.PairState, error) {
 	return query(ctx, s, func(m *Server) database.PairState {
 		p := database.PairState{Waits: m.Required > 0, Waiting: min(1, m.waiting), Started: s.started(), Identity: fmt.Sprint(m.Foreign)}
 		if !s.set.Engine.PromotesLate {
-			p.Confirmed = fmt.Sprint(m.confirmed)
+			p.Confirmed, p.Own = fmt.Sprint(m.confirmed), fmt.Sprint(m.Errant, m.own)
 		}
 		return p
 	})
@@ -93,8 +93,7 @@ func (s *Session) setFence(fenced bool) error {
 	if m.Source != "" && !fenced {
 		return errors.New("a replica must not accept writes")
 	}
-	if m.Source == "" {
-		m.Fenced = fenced
+	if m.Fenced = fenced; m.Source == "" {
 		s.set.Commit(s.site, false)
 	}
 	return nil
@@ -125,7 +124,7 @@ func (s *Session) Follow(ctx context.Context, primary string) error {
 		}
 		m.Source, m.Unfenced, m.waiting = source, false, 0
 		switch fault := set.ReplicationFault(s.site); {
-		case !set.accepts(source, m.Log):
+		case !set.accepts(source, m.Log), fault == lacksLog && !set.Engine.PromotesLate:
 			return database.ErrRebuild
 		case fault != "":
 			return errors.New(fault)
@@ -188,6 +187,8 @@ func (s *Session) PrepareReplica(ctx context.Context, _ string) (started string,
 	err = s.change(ctx, "prepare", func(m *Server) error {
 		if m.InPair, started = true, s.started(); s.set.Engine.PromotesLate {
 			m.Required = 1
+		} else {
+			m.Fenced = true
 		}
 		return nil
 	})
@@ -195,7 +196,7 @@ func (s *Session) PrepareReplica(ctx context.Context, _ string) (started string,
 }
 
 func (s *Session) NeedsRebuild(ctx context.Context, replica database.State) (bool, error) {
-	return query(ctx, s, func(*Server) bool { return replica.Stopped == diverged })
+	return query(ctx, s, func(*Server) bool { return replica.Stopped == diverged || replica.Stopped == lacksLog })
 }
 
 func (s *Session) History(ctx context.Context) (database.Position, error) {

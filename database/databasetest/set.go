@@ -64,6 +64,7 @@ type Server struct {
 	Unfenced bool
 
 	Foreign   bool // it is a new server, which no replica accepts
+	CutOff    bool // its source has deleted log that it needs
 	Frozen    bool
 	Hidden    bool // it replicates, but no node reaches it
 	DiskStuck bool
@@ -86,6 +87,7 @@ type Server struct {
 	Events      database.Events
 
 	branch     uint32 // changes with each promotion, like a timeline
+	own        int    // number of the transactions that it has written itself
 	repointed  int    // number of changes of its source
 	relay      Log    // nil unless it Rejects its source
 	confirmed  int    // length of the log that the replica has confirmed
@@ -153,7 +155,7 @@ func (s *Set) MakePrimary(site policy.SiteID) {
 // Commit adds a transaction to the log of a server, whatever its state.
 func (s *Set) Commit(site policy.SiteID, acknowledged bool) {
 	m := s.Servers[site]
-	m.Log = append(slices.Clip(m.Log), len(s.Written))
+	m.Log, m.own = append(slices.Clip(m.Log), len(s.Written)), m.own+1
 	s.Written = append(s.Written, Write{time.Now(), acknowledged, s.origin(site)})
 }
 
@@ -236,7 +238,11 @@ func (s *Set) receive(site policy.SiteID) {
 	}
 }
 
-const diverged = "it has transactions that the primary lacks"
+// The reasons why a source rejects a replica.
+const (
+	diverged = "it has transactions that the primary lacks"
+	lacksLog = "the primary has deleted log that it needs"
+)
 
 // ReplicationFault returns the reason why a replica is not connected to its source, or "".
 func (s *Set) ReplicationFault(site policy.SiteID) string {
@@ -247,6 +253,8 @@ func (s *Set) ReplicationFault(site policy.SiteID) string {
 		return "not connected to a primary"
 	case !s.accepts(m.Source, m.Log):
 		return diverged
+	case m.CutOff:
+		return lacksLog
 	}
 	return ""
 }

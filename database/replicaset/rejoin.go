@@ -122,7 +122,9 @@ func (j *Rejoin) follow(ctx context.Context, member, primary Session) error {
 	}
 	// Only the state after an attempt for this primary shows whether it has the log that the member needs.
 	again := j.tried == primary.Address() && before.Role == database.Replica && before.Stopped != ""
-	j.tried = primary.Address()
+	if j.tried = primary.Address(); again && before.Broken {
+		return fmt.Errorf("%w: %s", database.ErrRebuild, before.Stopped)
+	}
 	err = member.Follow(ctx, primary.Address())
 	if err == nil || errors.Is(err, database.ErrRebuild) || !again {
 		return err
@@ -131,6 +133,15 @@ func (j *Rejoin) follow(ctx context.Context, member, primary Session) error {
 		return fmt.Errorf("%w: the primary has deleted log that it needs", database.ErrRebuild)
 	}
 	return err
+}
+
+// Stray describes the transactions that a member has written, and that its primary lacks. It returns "" if there are none.
+func Stray(ctx context.Context, member, primary Session) (string, error) {
+	history, err := primary.History(ctx)
+	if err != nil {
+		return "", err
+	}
+	return member.Stray(ctx, history)
 }
 
 // checkHistory returns ErrRebuild for a member that the primary would accept, although their logs may differ.
