@@ -115,7 +115,9 @@ func (r records) move(database string) (m replicaset.Move) {
 	for i := range r.runs {
 		if run := &r.runs[i]; !run.State.Final() && slices.Contains(run.Databases, database) {
 			m.Run, m.Blocks = run.ID, m.Blocks || !run.promoted()
-			m.Holds = m.Holds || run.holds() && !run.stuck(time.Now()) // a stuck rollback may wait for a lost primary
+			if run.holds() && !run.stuck(time.Now()) { // a stuck rollback may wait for a lost primary
+				m.Holds, m.Yields = true, run.yields() && (m.Yields || !m.Holds)
+			}
 		}
 	}
 	last := r.primaries[database]

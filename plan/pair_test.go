@@ -253,6 +253,28 @@ func TestAutomaticFailoverDuringPlan(t *testing.T) {
 	}
 }
 
+// TestRunYieldsToAutomaticFailover loses the primary, or its whole site, while a planned run blocks the writes.
+func TestRunYieldsToAutomaticFailover(t *testing.T) {
+	for i, call := range []string{"lock", "fence", "store primary"} {
+		for j, effect := range []string{"restart", "isolate"} {
+			faults := []fault{{call: call, number: 1, effect: effect, site: "city-a", length: time.Minute}}
+			pairNight(t, database.Engines()[(i+j)%2], faults, func(ctx context.Context, w *world) []string {
+				run, _ := w.console().Start(ctx, within(Switchover, "city-b"))
+				time.Sleep(6 * time.Second)
+				w.locked(func() {
+					if !w.sites["city-b"].Writable() || w.Waits("city-b") {
+						w.violate("%s before %s: city-b accepts no writes", effect, call)
+					}
+				})
+				time.Sleep(80 * time.Second)
+				w.await(ctx, run.ID, ended)
+				w.judgePair("city-b")
+				return nil
+			})
+		}
+	}
+}
+
 // TestOutdatedRecordFencesNoPrimary gives a node the record of an earlier failover of the pair.
 func TestOutdatedRecordFencesNoPrimary(t *testing.T) {
 	pairNight(t, database.MariaDB, nil, func(ctx context.Context, w *world) []string {

@@ -317,7 +317,7 @@ func (r *Runner) execute(ctx context.Context, m *Machine, x *execution, task Tas
 	defer watching.Wait()
 	defer cancel()
 	run := m.Run
-	watching.Go(ctx, func() { r.interrupt(limited, cancel, run) })
+	watching.Go(ctx, func() { r.interrupt(limited, cancel, run, x.plan) })
 	// A task that was interrupted has no result: it would say that members are unreachable.
 	step := x.step(task.Step)
 	switch task.Do {
@@ -336,11 +336,14 @@ func (r *Runner) execute(ctx context.Context, m *Machine, x *execution, task Tas
 	}
 }
 
-// interrupt ends the current task when an operator gives a command that the run permits.
-func (r *Runner) interrupt(ctx context.Context, stop func(), run Run) {
+// interrupt ends the current task when an operator gives a command that the run permits, or when an automatic
+// failover has overtaken the run. The task may wait for the server that has failed.
+func (r *Runner) interrupt(ctx context.Context, stop func(), run Run, plan Plan) {
 	for supervise.Sleep(ctx, readInterval) {
 		all, err := readRecords(ctx, r.cluster)
-		if c, given := all.newCommand(run); err == nil && given && run.Permits(c.Command) == nil {
+		c, given := all.newCommand(run)
+		overtaken := run.State == Running && run.Promoting.IsZero() && all.failedOver(&run, plan) != ""
+		if err == nil && (given && run.Permits(c.Command) == nil || overtaken) {
 			stop()
 			return
 		}

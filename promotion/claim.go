@@ -27,6 +27,9 @@ type memberNames struct{ primary, replica string }
 // claimOptions change a claim.
 type claimOptions struct {
 	endHolder bool // the session that has the lock is ended
+	// permitted is called with the lock, and may be nil. A run stores its record on all nodes before it checks the
+	// members for the last time. So either this finds the record, or the run finds that it has lost the lock.
+	permitted func(context.Context) error
 	// committed is called when the register names the member, before the member is changed; may be nil.
 	committed func()
 }
@@ -35,6 +38,7 @@ type claimOptions struct {
 // none can free the register between the commit and a change through this session.
 var claimSteps = []step{
 	{"lock the member", (*task).lockPrimary, quick},
+	{"check the record", (*task).checkRecord, quick},
 	{"read the role", (*task).readRole, quick},
 	{"read the start time", (*task).readStart, quick},
 	{"commit the claim", (*task).commitClaim, quick},
@@ -97,6 +101,13 @@ func (t *task) lockPrimary(ctx context.Context) error {
 	}
 	t.options.endHolder = false // the next holder may be another owner that works
 	return errNotYet
+}
+
+func (t *task) checkRecord(ctx context.Context) error {
+	if t.options.permitted == nil {
+		return nil
+	}
+	return t.options.permitted(ctx)
 }
 
 func (t *task) readRole(ctx context.Context) error {

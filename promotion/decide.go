@@ -43,6 +43,7 @@ type view struct {
 // facts come from the entries of the cluster.
 type facts struct {
 	held       bool               // by a run of a plan
+	yields     bool               // that run gives way if the primary is down
 	recorded   policy.SiteID      // of the member that was promoted last; "" if there is none
 	replaced   []policy.SiteID    // whose members do not follow it yet
 	promoted   time.Time          // start of that promotion; zero if there was none
@@ -101,6 +102,9 @@ func decide(v view) decision {
 		return decision{primary: v.recorded, obstacles: []Obstacle{{Reason: OtherMetro, Site: v.recorded}}}
 	}
 	d := decision{primary: v.primary()}
+	if d.primary != "" && v.yields && v.failure(d.primary) != ReplicaAhead && v.down(d.primary) != "" {
+		v.held = false
+	}
 	d.obstacles = v.obstacles(d.primary)
 	if d.primary == "" {
 		return d

@@ -76,6 +76,8 @@ func TestDecide(t *testing.T) {
 		{"voter of the primary's site gone", func(v *view) { delete(v.sightings, "a") }, "|"},
 		{"just thawed", func(v *view) { v.lose(cityA); v.awake = time.Second }, "|"},
 		{"held", func(v *view) { v.lose(cityA); v.held = true }, "| run"},
+		{"held by a switchover", func(v *view) { v.held, v.yields = true, true; v.stall(time.Minute) }, "| run"},
+		{"held by a switchover, primary down", func(v *view) { v.held, v.yields = true, true; v.lose(cityA) }, "claim city-b |"},
 		{"observe", func(v *view) { v.stall(time.Minute); v.own.Observe = true }, "| observe"},
 		{"other metro", func(v *view) { v.lose(cityA); v.recorded = remote }, "| other-metro"},
 		{"too often", func(v *view) { v.lose(cityA); v.promotions = 3 }, "| max-per-hour"},

@@ -120,6 +120,7 @@ func (o *owner) run(ctx context.Context) {
 func (o *owner) readFacts(ctx context.Context) {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
 	f := facts{held: err != nil || record.Held(&o.db), recorded: record.Site, replaced: record.MissingReplicas(&o.db), drained: o.facts.Load().drained}
+	f.yields = err == nil && record.Move.Yields
 	if f.rewound, f.copies = record.Rewound, record.Diverged; record.Run != "" || !record.Since.IsZero() {
 		f.promoted = record.Started
 	}
@@ -273,13 +274,23 @@ func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 	})
 }
 
-// execute runs the procedure of an action.
-func (o *owner) execute(ctx context.Context, a action, v view, d decision, report Report) error {
+// readRecord returns the record of the primary, or errOutdated if it no longer permits an action.
+func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (replicaset.Record, error) {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
 	moved := record.Site != v.recorded && record.Site != d.primary
 	rewound := !reflect.DeepEqual(record.Rewound, v.rewound) && a.Verb != toFence && a.Verb != toRecord
-	if err != nil || moved || rewound || record.Held(&o.db) {
-		return errOutdated
+	overrules := a.Verb == toClaim && d.cause != "" && record.Move.Yields
+	if err != nil || moved || rewound || record.Held(&o.db) && !overrules {
+		return record, errOutdated
+	}
+	return record, nil
+}
+
+// execute runs the procedure of an action.
+func (o *owner) execute(ctx context.Context, a action, v view, d decision, report Report) error {
+	record, err := o.readRecord(ctx, a, v, d)
+	if err != nil {
+		return err
 	}
 	switch a.Verb {
 	case toRelease:
@@ -303,7 +314,11 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 		return o.announce(ctx, a.Site, report)
 	}
 	committed := func() { report.Claimed = cmp.Or(report.Claimed, time.Now()) }
-	if err := o.pair.claim(ctx, a.Site, claimOptions{endHolder: v.urgent(d), committed: committed}); err != nil {
+	permitted := func(ctx context.Context) error {
+		_, err := o.readRecord(ctx, a, v, d)
+		return err
+	}
+	if err := o.pair.claim(ctx, a.Site, claimOptions{endHolder: v.urgent(d), permitted: permitted, committed: committed}); err != nil {
 		return err
 	}
 	if v.members[a.Site].Role == database.Replica || v.unreported(a.Site) {

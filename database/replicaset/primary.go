@@ -83,9 +83,11 @@ func (p Primary) MissingReplicas(db *database.Config) []policy.SiteID {
 
 // Move is the effect of the runs on one database.
 type Move struct {
-	Run    string          // that moves it, and has not ended; "" if there is none
-	Blocks bool            // such a run has not promoted its target. After that, it can wait for days
-	Holds  bool            // automatic claims are forbidden
+	Run    string // that moves it, and has not ended; "" if there is none
+	Blocks bool   // such a run has not promoted its target. After that, it can wait for days
+	Holds  bool   // automatic claims are forbidden
+	// Yields reports that the runs which hold it give way to a promotion in the pair if the primary is down.
+	Yields bool
 	Keeps  []policy.SiteID // former primaries whose data must not be replaced yet
 
 	// These describe the run that has stored the record of the primary.
