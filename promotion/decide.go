@@ -267,7 +267,16 @@ func (v view) mayRunAlone(primary policy.SiteID) bool {
 	// A primary that has just returned can have an old copy of its data. One that has waited was compared meanwhile.
 	p := v.members[primary]
 	unchecked := !p.compared && p.unconfirmed < v.failover.After && v.answers(replica)
-	return v.inSync <= syncExpiry && !failing && !unchecked && !v.ahead(replica) && !v.ranAlone(replica)
+	return (v.inSync <= syncExpiry || v.unmoved(primary)) && !failing && !unchecked && !v.ahead(replica) && !v.ranAlone(replica)
+}
+
+// unmoved reports whether no operator can have promoted the replica of a free register. Each such failover is
+// recorded by at least one voter before it takes effect, so all voters must answer.
+func (v view) unmoved(primary policy.SiteID) bool {
+	return v.register.Site == primary && !slices.ContainsFunc(v.voters, func(n Voter) bool {
+		s := v.sightings[n.Name]
+		return !s.Unmoved || s.Register.Token != v.register.Token
+	})
 }
 
 // mustFence reports whether the commits of a primary have waited for so long that its claim has failed,

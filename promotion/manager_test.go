@@ -182,6 +182,16 @@ func TestStaleReplicaIsNotPromoted(t *testing.T) {
 	})
 }
 
+func TestReplicaDiesWhileAllNodesAreDown(t *testing.T) {
+	simulate(t, "city-b", nil, func(w *simulation) {
+		w.after(5*time.Second, func() { w.killNodes(); w.stop(cityB) })
+		w.after(10*time.Second, func() { w.start(w.nodes[cityA]); w.start(w.nodes[remote]) })
+		w.require("city-a is fenced while a voter is missing", func() bool { return w.servers[cityA].Fenced })
+		w.after(4*time.Second, w.startNodes)
+		w.require("city-a runs alone", func() bool { return time.Since(w.written) <= simStep })
+	})
+}
+
 func TestReplayedSightingsDoNotCount(t *testing.T) {
 	simulate(t, "after a restart", nil, func(w *simulation) {
 		var o *owner

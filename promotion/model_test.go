@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/policy"
 )
 
 // model tries all sequences of events of two servers, two owners and the register. The owners execute
@@ -32,8 +33,9 @@ type model struct {
 	operator bool // an operator promotes the replica without a majority
 
 	claim, release, rejoin []step
-	without                string // a rule of the servers or of the environment that is removed
-	claimsLate             bool   // owners claim members of a free register after an operator's failover can take effect
+	without                string           // a rule of the servers or of the environment that is removed
+	claimsLate             bool             // owners claim members of a free register after an operator's failover can take effect
+	claimsLater            [2]map[bool]bool // the results of claimsWithAllVoters
 	mutateChange           func(*register.Register, *register.Change)
 
 	db    database.Config
@@ -48,6 +50,7 @@ const (
 	ruleWritten = "the setting is always written"
 	ruleProven  = "waiting is proven to be in effect"
 	ruleRestart = "a primary waits after a restart"
+	ruleRecord  = "a voter keeps the record of an operator's failover"
 	ruleGroup   = "a new group grants nothing"
 )
 
@@ -69,6 +72,9 @@ func newModel(m model) *model {
 	}})
 	m.db = database.Config{Failover: &database.Failover{Pair: modelSites, NeverAlone: m.neverAlone}}
 	m.claimsLate = claimsFromFree(m.db.Failover, database.QuietTime+1)
+	for x := range uint8(2) {
+		m.claimsLater[x] = map[bool]bool{false: claimsWithAllVoters(m.db.Failover, x, false), true: claimsWithAllVoters(m.db.Failover, x, true)}
+	}
 	return &m
 }
 
@@ -168,9 +174,18 @@ func claimsFromFree(failover *database.Failover, inSync time.Duration) bool {
 	return v.mayRunAlone(modelSites[0]) || !slices.ContainsFunc(v.obstacles(modelSites[0]), expired)
 }
 
-// mayClaim reports whether an owner can start a claim.
-func (m *model) mayClaim(w world) bool {
-	return w.register.state != register.Free || !w.quiet || m.claimsLate
+// claimsWithAllVoters reports whether the program would claim the member x of a free register long after the pair
+// was in sync, if all voters answer. recorded is true if one of them has the record of an operator's failover.
+func claimsWithAllVoters(failover *database.Failover, x uint8, recorded bool) bool {
+	v := view{failover: failover, register: register.Register{State: register.Free, Site: modelSites[0]}, inSync: never, voters: []Voter{{Name: "1"}, {Name: "2"}}}
+	v.sightings = map[policy.NodeID]sighting{"1": {Unmoved: true}, "2": {Unmoved: !recorded}}
+	return v.mayRunAlone(modelSites[x])
+}
+
+// mayClaim reports whether an owner can start a claim of server x.
+func (m *model) mayClaim(w world, x uint8) bool {
+	recorded := w.decided != 0 && m.without != ruleRecord
+	return w.register.state != register.Free || !w.quiet || m.claimsLate || m.claimsLater[x^w.register.site][recorded]
 }
 
 // advance returns the world after the next step of an owner, and whether the step has found its session ended.
@@ -221,7 +236,7 @@ func (m *model) successors(w world) {
 		if m.operator {
 			m.operatorEvents(w, x)
 		}
-		for procedure, starts := range [...]bool{claiming: m.mayClaim(w), releasing: true, rejoining: m.rejoins, reopening: m.mishaps} {
+		for procedure, starts := range [...]bool{claiming: m.mayClaim(w, x), releasing: true, rejoining: m.rejoins, reopening: m.mishaps} {
 			if starts && idle >= 0 {
 				n := w
 				n.owners[idle] = modelOwner{procedure: uint8(procedure), server: x}
@@ -351,6 +366,7 @@ func TestModelNeedsEachRule(t *testing.T) {
 			m.claim = slices.Insert(slices.Clone(m.claim), stepIndex(m.claim, "commit the claim"), read)
 			m.mutateChange = forceClaims
 		}},
+		{ruleRecord, model{operator: true}, nil},
 		{ruleGroup, model{disks: true}, nil},
 		{"the lock comes before the claim", model{}, func(m *model) { m.claim = moveStep(m.claim, "commit the claim", "lock the member") }},
 		{ruleSession, model{}, nil},

@@ -180,6 +180,7 @@ func (o *owner) view(now time.Time) view {
 		}
 	}
 	v.own = sighting{Database: o.db.Name, Register: v.register, Leader: o.cluster.Leader() != "", Observe: o.observe}
+	v.own.Unmoved = !v.held && (v.recorded == "" || v.recorded == v.register.Site)
 	if o.running != nil {
 		v.own.Action = o.running.action
 	}

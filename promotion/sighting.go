@@ -28,7 +28,9 @@ type sighting struct {
 	Register register.Register `json:"register"`
 	Leader   bool              `json:"leader,omitempty"`  // the voter reaches the Raft leader
 	Observe  bool              `json:"observe,omitempty"` // it changes no server
-	Action   action            `json:"action,omitzero"`   // that it executes now
+	// Unmoved reports that the voter has no record of a promotion of the replica in Register, and that no run holds the database.
+	Unmoved bool   `json:"unmoved,omitempty"`
+	Action  action `json:"action,omitzero"` // that it executes now
 	// Sent is the time of the sender, and Echo the last Sent that it has received from the recipient, both in ms
 	// since 1970. Echo proves by the recipient's own clock that the message was not replayed or held back.
 	Sent int64 `json:"sent"`
