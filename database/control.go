@@ -78,6 +78,7 @@ type controller interface {
 	branch(ctx context.Context, reached string) error
 	follow(ctx context.Context, primary string) error
 	relay(ctx context.Context) error
+	unblock(ctx context.Context) error
 	discard(ctx context.Context) error
 	repoint(ctx context.Context, primary string) error
 	promote(ctx context.Context, waits bool) error

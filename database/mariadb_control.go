@@ -238,7 +238,10 @@ func (c mariaControl) relay(ctx context.Context) error {
 	if err == nil && source["Slave_SQL_Running"] == "No" && source["Slave_IO_Running"] != "No" && source["Last_SQL_Error"] == "" {
 		_, err = c.query(ctx, mariaStartApplying)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return c.unblock(ctx)
 }
 
 func (c mariaControl) discard(ctx context.Context) error {
@@ -282,7 +285,7 @@ func (c mariaControl) connected(ctx context.Context) error {
 }
 
 // applyTimeout is shorter than LockExpiry, so that a frozen owner does not keep its lock for long.
-const applyTimeout = 2 // s
+const applyTimeout = 2 * time.Second
 
 // mariaPromote has the placeholder whether commits wait afterwards. Otherwise, the new primary would wait
 // for replicas that still follow the former primary.
@@ -294,9 +297,9 @@ BEGIN NOT ATOMIC
   DECLARE CONTINUE HANDLER FOR 1094, 1095, 1305, 1370 BEGIN END;` + mariaDisconnect + `
   SET GLOBAL read_only = 1;
   STOP SLAVE;
-  RESET SLAVE ALL;
   CALL pharos.keep_role(IF(waits OR pharos.pair_role() IS NOT NULL, 'primary', NULL));
   SET GLOBAL rpl_semi_sync_master_enabled = waits;
+  RESET SLAVE ALL; -- last, because a repetition ends at a primary, and a new dump can make the statements above fail
 END`
 
 func (c mariaControl) promote(ctx context.Context, waits bool) error {
@@ -331,9 +334,10 @@ func (c mariaControl) applyReceived(ctx context.Context, source row) error {
 	if err != nil {
 		return err
 	}
-	r, err := one(c.query(ctx, fmt.Sprintf("SELECT MASTER_GTID_WAIT('%s', %d) AS late", source["Gtid_IO_Pos"], applyTimeout)))
-	if err != nil || r["late"] == "0" {
-		return err
+	for end := time.Now().Add(applyTimeout); time.Now().Before(end); {
+		if applied, err := c.reach(ctx, source["Gtid_IO_Pos"]); err != nil || applied {
+			return err
+		}
 	}
 	if source, err = one(c.query(ctx, mariaReplication)); err != nil {
 		return err

@@ -441,7 +441,7 @@ func (c pgControl) promote(ctx context.Context, waits bool) error {
 		return err
 	}
 	if err == nil {
-		err = await(ctx, c, "SELECT NOT pg_is_in_recovery() AS done", promotionTimeout, "the server is still a replica")
+		err = c.promoted(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrPending, err)
@@ -450,6 +450,19 @@ func (c pgControl) promote(ctx context.Context, waits bool) error {
 		return err
 	}
 	return nil
+}
+
+// promoted waits for the end of a promotion, which first applies the log.
+func (c pgControl) promoted(ctx context.Context) error {
+	for end := time.Now().Add(promotionTimeout); ; {
+		err := await(ctx, c, "SELECT NOT pg_is_in_recovery() AS done", 100*time.Millisecond, "the server is still a replica")
+		if err == nil || ctx.Err() != nil || time.Now().After(end) {
+			return err
+		}
+		if err := c.unblock(ctx); err != nil {
+			return err
+		}
+	}
 }
 
 // pgHasLog reports whether a primary has the log file with a position. It has the same number on all timelines.

@@ -25,6 +25,14 @@ CREATE OR REPLACE FUNCTION pharos.commits_since(start pg_lsn) RETURNS bigint SEC
       AND (bool_and(resource_manager = 'Transaction') OR bool_or(record_type = 'COMMIT_PREPARED' OR description LIKE '%subxacts:%'
         OR resource_manager LIKE 'Heap%' AND record_type ~ 'INSERT|UPDATE|DELETE' AND block_ref !~ 'rel \d+/\d+/(1262|2619|2840|3429|3430) '))) t);
 
+-- A query or a dump on a replica can hold up its replay, and so its promotion. This function ends the transactions there,
+-- also those of superusers. It does nothing on a primary.
+CREATE OR REPLACE FUNCTION pharos.end_queries() RETURNS bigint SECURITY DEFINER SET search_path = pg_catalog, pg_temp RETURN (
+  SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+  WHERE pg_is_in_recovery() AND backend_type = 'client backend' AND xact_start IS NOT NULL AND usename <> session_user);
+REVOKE ALL ON FUNCTION pharos.promoted_at(), pharos.commits_since(pg_lsn), pharos.end_queries() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION pharos.promoted_at(), pharos.commits_since(pg_lsn), pharos.end_queries() TO pharos_admin;
+
 -- Only the owner of a database can close it, so repeat this for each owner. pharos_admin can then read, change and drop all that
 -- the owner has. Never grant a role that is a superuser or can become one (as a member of one or of the roles for the files and
 -- programs of the server, or with CREATEROLE in version 15). Use ALTER DATABASE shop OWNER TO pharos_admin, which lets it drop the database.

@@ -38,6 +38,7 @@ var pairFaults = []pairFault{
 	{"site-dead", (*pair).killSite, true, true, 4 * time.Second, 6 * time.Second},
 	{"site-isolated", (*pair).isolate, true, true, 4 * time.Second, 6 * time.Second},
 	{"primary-killed", (*pair).kill, true, false, 4 * time.Second, 6 * time.Second},
+	{"primary-killed-during-dump", (*pair).killDuringDump, true, false, 4 * time.Second, 6 * time.Second},
 	{"primary-frozen", (*pair).freeze, true, false, 4 * time.Second, 6 * time.Second},
 	{"replica-dead", func(p *pair, primary string) func() { return p.killSite(otherCity(primary)) }, false, true, 0, 3 * time.Second},
 	{"replica-frozen", func(p *pair, primary string) func() { return p.freeze(otherCity(primary)) }, false, false, 0, 3 * time.Second},
