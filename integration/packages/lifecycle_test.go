@@ -103,7 +103,7 @@ func checkContent(r *root, f format) {
 		cd pharos
 		grep -q hashicorp/memberlist THIRD-PARTY-LICENSES
 		ls LICENSE docs/images/{sites.svg,dashboard.png} deploy/prometheus/alerts.yml deploy/grafana/pharos.json
-		test -x deploy/databases/rebuild-mariadb -a -x deploy/databases/rebuild-postgresql`)
+		test -x deploy/databases/rebuild-mariadb -a -x deploy/databases/rebuild-postgresql -a -x deploy/databases/rebuild-only`)
 	// Every file that the documents name for operators.
 	r.run(`cd /usr/share/pharos
 		grep -rhoE 'deploy/[A-Za-z0-9/._-]*[a-z]' docs examples | grep -vE '^deploy/(package|tools|image)|_test' | sort -u | xargs ls`)
