@@ -63,6 +63,8 @@ type protocol struct {
 	// install also returns a description of the connection. member is the address of any member.
 	install func(ctx context.Context, dsn, member string) (installer, string, error)
 	compare comparing
+
+	listsFolders string // a query: see Server.kept
 }
 
 // Engines returns all supported engines.

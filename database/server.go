@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -94,6 +95,9 @@ type State struct {
 	Stopped string
 	// Broken reports that a replica has stopped at a transaction that it can't apply.
 	Broken bool
+
+	// Kept are the folders with former data on the host of the server. Only Server.Read sets it.
+	Kept []Folder
 }
 
 // Standby is a replica as its primary sees it.
@@ -161,9 +165,11 @@ func driverFault(err error) Fault {
 type Server struct {
 	engine   Engine
 	login    Login
-	session  session  // nil if there is no connection
-	written  Position // at the last Read of a primary; nil before
-	timeline uint32   // that a PostgreSQL replica last streamed in this session
+	session  session   // nil if there is no connection
+	written  Position  // at the last Read of a primary; nil before
+	timeline uint32    // that a PostgreSQL replica last streamed in this session
+	folders  []Folder  // see State.Kept
+	listed   time.Time // when they were last read
 }
 
 // session is a connection to a server.
@@ -200,6 +206,7 @@ func (s *Server) Read(ctx context.Context) (State, error) {
 		s.written = state.Written
 	}
 	if err == nil {
+		state.Kept = s.kept(ctx)
 		return s.withTimeline(state), nil
 	}
 	s.written = nil // a primary that returns must be asked at once whether its writes wait
@@ -236,7 +243,7 @@ func (s *Server) connect(ctx context.Context) error {
 	if err != nil {
 		return connectError(ctx, err)
 	}
-	s.session, s.timeline = next, 0
+	s.session, s.timeline, s.listed = next, 0, time.Time{}
 	return nil
 }
 

@@ -20,8 +20,8 @@ func (a *app) databasesCmd() *cobra.Command {
 		Long: `Show the servers of each database with their replication mode and lag. RECEIVED
 is the time whose changes a failover would lose now. APPLIED is the age of the
 data that queries see. For a database with 'failover', show whether an automatic
-failover is possible now. With NAME, also show the error messages of the servers
-and the reports of the last promotions.`,
+failover is possible now. List the folders that rebuilds have kept. With NAME,
+also show the errors of the servers and the reports of the last promotions.`,
 		Example: `  pharos databases
   pharos databases shopdb
   pharos databases -o json | jq '.[].members[] | select(.reason)'`,
@@ -48,6 +48,7 @@ and the reports of the last promotions.`,
 					}
 				}
 				p.databases(list, s.Node.Now, "")
+				p.keptFolders(list)
 				if len(args) > 0 {
 					p.databaseErrors(list[0])
 					p.promotions(result[0].Failover, s.Node.Now)
@@ -99,6 +100,23 @@ func (p *page) databases(list []lag.Status, now time.Time, indent string) {
 		}
 	}
 	p.table(t)
+}
+
+// keptFolders prints the former data that rebuilds have kept, if there is any.
+func (p *page) keptFolders(list []lag.Status) {
+	t, found := newTable("", "DATABASE", "MEMBER", "SIZE", "FOLDER"), false
+	for _, d := range list {
+		for _, m := range d.Members {
+			for _, f := range m.Kept {
+				t.add(c(d.Database), c(m.Site), c(words.Bytes(float64(f.Bytes))), c(f.Path))
+				found = true
+			}
+		}
+	}
+	if found {
+		p.linef("\nRebuilds have kept former data. Delete each folder when you no longer need its transactions.")
+		p.table(t)
+	}
 }
 
 func lagCell(m lag.Member, d *time.Duration) cell {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
 )
 
@@ -21,4 +22,15 @@ func TestLossOfSynchronousReplica(t *testing.T) {
 			t.Errorf("found %q, expected the end %q", got, want)
 		}
 	}
+}
+
+func TestKeptFolders(t *testing.T) {
+	list := []lag.Status{{Database: "orders", Members: []lag.Member{{Site: "city-a"}, {Site: "city-b"}}}}
+	show := func(p *page) { p.keptFolders(list) }
+	wantPage(t, "", show)
+	list[0].Members[1].Kept = []database.Folder{{Path: "/var/lib/mysql.lost-20260301T031211Z", Bytes: 4_200_000_000}}
+	wantPage(t, "\n\n"+`Rebuilds have kept former data. Delete each folder when you no longer need its transactions.
+DATABASE  MEMBER  SIZE    FOLDER
+orders    city-b  4.2 GB  /var/lib/mysql.lost-20260301T031211Z
+`, show)
 }

@@ -70,6 +70,8 @@ type Member struct {
 	Stalled     bool      `json:"stalled,omitempty" doc:"writes wait on a primary, and its log has not advanced since the measurement before"`
 	Steady      time.Time `json:"steady_since,omitzero" doc:"a primary has had these values of read_only and stalled since then"`
 
+	Kept []database.Folder `json:"kept_folders,omitempty" doc:"former data that rebuilds have kept on its host, at most 10 folders"`
+
 	Reason      Reason         `json:"reason,omitempty" doc:"why the state or the lag is unknown"`
 	Error       string         `json:"error,omitempty" doc:"error message of the server or the network"`
 	Since       time.Time      `json:"since,omitzero" doc:"start of the reason"`

@@ -255,7 +255,7 @@ func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 	if t.idle(m) {
 		return Member{Site: m.site, Role: database.Unknown, Reason: Idle}
 	}
-	s := Member{Site: m.site, Role: m.state.Role, ReadOnly: m.err == nil && m.state.ReadOnly}
+	s := Member{Site: m.site, Role: m.state.Role, ReadOnly: m.err == nil && m.state.ReadOnly, Kept: m.state.Kept}
 	s.Reason, s.Since = t.unknown(m, primaryErr)
 	if m.err != nil {
 		s.Error = m.err.Error()

@@ -281,8 +281,8 @@ func (m mariadb) restartFenced() {
 	}
 }
 
-// runRebuild runs the rebuild script on the host of a site.
-func (m mariadb) runRebuild(site, primary string) (string, error) {
+// runRebuild runs the rebuild script on the host of a site, with further lines in its settings.
+func (m mariadb) runRebuild(site, primary string, settings ...string) (string, error) {
 	m.t.Helper()
 	source := slices.IndexFunc(sites, func(s string) bool {
 		return strings.HasSuffix(strings.Replace(primary, "]", "", 1), "."+addresses[s]+":3306")
@@ -302,7 +302,7 @@ start() {
   mariadbd --defaults-file=%[1]s/included.cnf --user=mysql >/dev/null 2>&1 &
   until client <<<"SELECT 1"; do sleep 0.1; done
 }
-`, m.dir, site, sites[source]))
+`, m.dir, site, sites[source])+strings.Join(settings, "\n"))
 	script, err := filepath.Abs("../../deploy/databases/rebuild-mariadb")
 	if err != nil {
 		m.t.Fatal(err)

@@ -47,8 +47,10 @@ func TestForcedCommand(t *testing.T) {
 	testkit.Start(t, n.hosts["city-a"], exec.Command("/usr/sbin/sshd", "-D", "-e", "-f", "/dev/null", "-h", dir+"/host", "-o", "AuthorizedKeysFile="+dir+"/keys",
 		"-o", "StrictModes=no", "-o", "UsePAM=yes", "-o", "SetEnv=PATH="+dir+":/usr/bin", "-o", "Subsystem=sftp internal-sftp"), testkit.NewLog(t, "sshd"))
 	ssh := func(key string, args ...string) (out string, err error) {
-		cmd := exec.Command("ssh", append([]string{"-F", "/dev/null", "-i", filepath.Join(dir, key), "-o", "BatchMode=yes", "-o", "LogLevel=ERROR",
-			"-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "root@10.2.0.1"}, args...)...)
+		cmd := exec.Command("ssh", append([]string{
+			"-F", "/dev/null", "-i", filepath.Join(dir, key), "-o", "BatchMode=yes", "-o", "LogLevel=ERROR",
+			"-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "root@10.2.0.1",
+		}, args...)...)
 		cmd.Stdin = strings.NewReader("touch " + dir + "/attacked\n")
 		err = n.hosts["edge"].Do(func() error {
 			text, err := cmd.CombinedOutput()
