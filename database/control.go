@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // LockExpiry is the time without a command after which a server ends the session of a Control, and
@@ -94,8 +95,17 @@ type controller interface {
 }
 
 // Connect opens a session with the account of an administrator. After LockExpiry without a command,
-// the server closes it: call Ping every few seconds.
+// the server closes it: call Ping every few seconds. On a full server, it takes a reserved connection: see Watch.
 func Connect(ctx context.Context, engine Engine, admin Login) (*Control, error) {
+	for end := time.Now().Add(reserveWait); ; {
+		c, err := connect(ctx, engine, admin)
+		if !reserveTaken(err) || time.Now().After(end) || !supervise.Sleep(ctx, 5*time.Millisecond) {
+			return c, err
+		}
+	}
+}
+
+func connect(ctx context.Context, engine Engine, admin Login) (*Control, error) {
 	dsn, err := engine.DSN(admin)
 	if err != nil {
 		return nil, err

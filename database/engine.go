@@ -65,6 +65,7 @@ type protocol struct {
 	compare comparing
 
 	listsFolders string // a query: see Server.kept
+	usesReserve  string // a query: see Watch
 }
 
 // Engines returns all supported engines.

@@ -30,7 +30,7 @@ var MariaDB = Engine{
 	ReplicaAdvice:    "Run %s on each replica that does not use this account yet, while its replication is stopped.",
 	NodesRepoint:     true,
 	RestoresToServer: true,
-	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB, dsnMariaDB, addressMariaDB, checkBackupMariaDB, installMariaDB, mariaComparing, mariaListsFolders},
+	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB, dsnMariaDB, addressMariaDB, checkBackupMariaDB, installMariaDB, mariaComparing, mariaListsFolders, mariaUsesReserve},
 }
 
 // mariaSession is a connection to MariaDB.
@@ -156,6 +156,8 @@ func (mariaSession) fault(err error) Fault {
 	case 1142, 1227: // ER_TABLEACCESS_DENIED_ERROR, ER_SPECIFIC_ACCESS_DENIED_ERROR
 		return PrivilegeMissing
 	case 1044, 1045, 1049, 1130, 1698: // access denied for the user, the database or the host
+		return LoginRejected
+	case 1820, 1862, 4150, 4151: // the password has expired, or the account is blocked or locked
 		return LoginRejected
 	case 1040, 1129, 1203, 1226, 1927: // too many connections, host blocked, limits of the account, connection killed
 		return Refused

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -26,6 +27,20 @@ type mariaControl struct {
 	replication string
 }
 
+// mariaControlSettings are the settings of the session.
+var mariaControlSettings = map[string]string{
+	"wait_timeout":      strconv.Itoa(int(LockExpiry.Seconds())),
+	"lock_wait_timeout": "1", // see mariaFence
+	// With other defaults of the server or the account, statements of a fence or a promotion would fail.
+	"max_statement_time": "0",
+	"autocommit":         "1",
+	"tx_read_only":       "0",
+	"sql_safe_updates":   "0",
+	"sql_select_limit":   "18446744073709551615",
+	"max_join_size":      "18446744073709551615",
+	"sql_mode":           "'STRICT_TRANS_TABLES'",
+}
+
 // controlMariaDB opens a session. The first line of text is a DSN, the second line has the options for replication.
 func controlMariaDB(ctx context.Context, text string) (controller, error) {
 	dsn, replication, _ := strings.Cut(text, "\n")
@@ -33,10 +48,7 @@ func controlMariaDB(ctx context.Context, text string) (controller, error) {
 	if err != nil {
 		return nil, &Error{InvalidDSN, err}
 	}
-	cfg.Params = map[string]string{
-		"wait_timeout":      strconv.Itoa(int(LockExpiry.Seconds())),
-		"lock_wait_timeout": "1", // see mariaFence
-	}
+	cfg.Params = maps.Clone(mariaControlSettings)
 	s, err := dialMariaDB(ctx, cfg)
 	if err != nil {
 		return nil, err

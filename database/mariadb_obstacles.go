@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -43,10 +44,32 @@ func (c mariaControl) obstacles(ctx context.Context, sources []row) ([]words.Obs
 		return nil, err
 	}
 	list = append(list, settings...)
+	quotas, err := c.quotas(ctx)
+	if err != nil {
+		return nil, err
+	}
+	list = append(list, quotas...)
 	if c.replication == "" {
 		list = append(list, noReplicationAccount)
 	}
 	return append(list, sourceObstacles(sources)...), nil
+}
+
+var mariaQuota = regexp.MustCompile(`MAX_\w+_PER_HOUR`)
+
+// quotas returns the limits of this account that could be reached in the middle of a run.
+func (c mariaControl) quotas(ctx context.Context) (list []words.Obstacle, err error) {
+	rows, err := c.query(ctx, "SHOW GRANTS")
+	for _, r := range rows {
+		for column, grant := range r {
+			user, host, _ := strings.Cut(strings.TrimPrefix(column, "Grants for "), "@")
+			for _, limit := range mariaQuota.FindAllString(grant, -1) {
+				list = append(list, words.NewObstacle("the account has the limit "+limit+", which a run could reach",
+					fmt.Sprintf("run ALTER USER %s@%s WITH %s 0 on the primary", mariaString(user), mariaString(host), limit)))
+			}
+		}
+	}
+	return list, err
 }
 
 // serverObstacles returns the obstacles in the settings of a server.

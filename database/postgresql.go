@@ -29,7 +29,7 @@ var PostgreSQL = Engine{
 	AppliesOnPromotion: true,
 	PromotesLate:       true,
 	SyncBlocksWrites:   true,
-	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL, addressPostgreSQL, checkBackupPostgreSQL, installPostgreSQL, pgComparing, pgListsFolders},
+	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL, addressPostgreSQL, checkBackupPostgreSQL, installPostgreSQL, pgComparing, pgListsFolders, pgUsesReserve},
 }
 
 // pgSession is a connection to PostgreSQL.

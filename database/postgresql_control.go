@@ -30,12 +30,19 @@ var pgControlSettings = map[string]string{
 	"idle_session_timeout": strconv.FormatInt(LockExpiry.Milliseconds(), 10),
 	"lock_timeout":         "5s",
 	"statement_timeout":    "0", // a canceled promotion would stay pending
+	// With other defaults of the server or the account, statements would fail.
+	"default_transaction_isolation": "read committed",
+	"standard_conforming_strings":   "on",
 	// These end the session during a long statement too, once its owner is gone or unreachable.
 	"client_connection_check_interval": "2s",
 	"tcp_keepalives_idle":              "4",
 	"tcp_keepalives_interval":          "2",
 	"tcp_keepalives_count":             "3",
 }
+
+// pgBegin returns the process ID, and lifts a limit that servers before version 17 would reject as a setting of the session.
+const pgBegin = `
+SELECT pg_backend_pid() AS pid, CASE WHEN current_setting('transaction_timeout', true) <> '0' THEN set_config('transaction_timeout', '0', false) END`
 
 func controlPostgreSQL(ctx context.Context, dsn string) (controller, error) {
 	cfg, err := ParsePostgreSQL(dsn)
@@ -54,7 +61,7 @@ func controlPostgreSQL(ctx context.Context, dsn string) (controller, error) {
 		s.close()
 		return nil, &Error{StatementFailed, fmt.Errorf("found PostgreSQL %s, expected 15 or newer", version)}
 	}
-	r, err := one(classified{s}.query(ctx, "SELECT pg_backend_pid() AS pid"))
+	r, err := one(classified{s}.query(ctx, pgBegin))
 	if err == nil && r["pid"] != fmt.Sprint(s.conn.PID()) { // a pool makes up the process ID that it announces
 		err = &Error{InvalidDSN, errPooled}
 	}
@@ -168,7 +175,7 @@ SELECT (SELECT count(*) FROM ` + pgSessions + ` s) AS clients,
 FROM ` + pgReceiver
 
 func (c pgControl) inspect(ctx context.Context) (Condition, error) {
-	obstacles, err := c.query(ctx, pgObstacles)
+	obstacles, err := c.query(ctx, pgObstacles+" UNION ALL "+pgOverridden)
 	if err != nil {
 		return Condition{}, err
 	}

@@ -43,6 +43,13 @@ SELECT 'default_transaction_read_only is on, so that this server rejects writes 
   'run ALTER SYSTEM SET default_transaction_read_only = off, then SELECT pg_reload_conf()', false
 WHERE ` + pgReadOnly + `
 UNION ALL
+SELECT 'allow_alter_system is off, so that Pharos can''t change the replication', 'set it to on, and reload the server', pg_is_in_recovery() AND ` + pgWaits + `
+WHERE current_setting('allow_alter_system', true) = 'off'
+UNION ALL
+SELECT format('the configuration has an error in %s, so that the server applies no new setting', place), 'correct it, and reload the server',
+  pg_is_in_recovery() AND ` + pgWaits + `
+FROM ` + pgInvalidFile + ` place WHERE place IS NOT NULL
+UNION ALL
 SELECT 'replay is paused', 'run SELECT pg_wal_replay_resume()', false -- a promotion ends the pause
 WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END
 UNION ALL
@@ -57,3 +64,15 @@ FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary AND cur
 
 // pgWaits is true if the server waits for synchronous replicas, or would as a primary.
 const pgWaits = `current_setting('synchronous_standby_names') <> ''`
+
+// pgInvalidFile is the place of an error for which a reload rejects all files, or NULL. A direct call of the function
+// would fail without the privilege, even in a branch that is not taken.
+const pgInvalidFile = `substring(CASE WHEN has_function_privilege('pg_show_all_file_settings()', 'execute') THEN query_to_xml($$
+  SELECT min(coalesce(sourcefile || ', line ' || sourceline, 'a file')) FILTER (WHERE error IS NOT NULL) AS place
+  FROM pg_show_all_file_settings() HAVING NOT bool_or(applied)$$, false, true, '')::text END FROM '<place>(.*)</place>')`
+
+// pgOverridden returns the settings that ALTER SYSTEM can't change, like pgObstacles. pg_settings is too slow for the checks of a pair.
+const pgOverridden = `
+SELECT name || ' is set on the command line of the server, so that Pharos can''t change it', 'move it to the configuration, and restart the server',
+  name = 'synchronous_standby_names' AND pg_is_in_recovery() AND setting <> ''
+FROM pg_settings WHERE source = 'command line' AND name IN ('primary_conninfo', 'primary_slot_name', 'synchronous_standby_names')`

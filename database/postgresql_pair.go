@@ -174,10 +174,10 @@ func (c pgControl) prepareReplica(ctx context.Context, primary string) (started 
 	return "", await(ctx, c, "SELECT "+connected+" AS done FROM "+pgReceiver, effectTimeout, notConnected)
 }
 
-// stopWaiting ends synchronous replication. It needs no privilege if there is none.
+// stopWaiting ends synchronous replication. If there is none, it succeeds although the server refuses the setting.
 func (c pgControl) stopWaiting(ctx context.Context) error {
 	err := c.setStandbys(ctx, "")
-	if denied(err) {
+	if err != nil {
 		if r, _ := one(c.query(ctx, "SELECT "+pgWaits+" AS waits")); r["waits"] == "f" {
 			return nil
 		}

@@ -129,8 +129,12 @@ SELECT quote_ident(datname) AS database, quote_ident(rolname) AS owner, rolsuper
     OR s.rolcreaterole AND current_setting('server_version_num')::int < 160000)) AS unsafe
 FROM ` + pgApplications + ` d JOIN pg_roles r ON r.oid = datdba ORDER BY 1`
 
-// expand replaces the example of an owner by the real owners. Only they can close a database.
+// expand replaces the example of an owner by the real owners. Only they can close a database. It also adds the roles of newer versions.
 func (s pgInstaller) expand(ctx context.Context, statement, admin string) (list []string, _ error) {
+	if strings.HasPrefix(statement, "GRANT pg_monitor, ") {
+		roles, err := s.query(ctx, "SELECT rolname FROM pg_roles WHERE rolname = 'pg_use_reserved_connections'") // since version 16
+		return append([]string{statement}, words.Each(roles, func(r row) string { return "GRANT " + r["rolname"] + " TO " + admin })...), err
+	}
 	if !strings.HasPrefix(statement, "GRANT shop TO ") {
 		return []string{statement}, nil
 	}
@@ -174,7 +178,7 @@ WHERE current_setting('listen_addresses') IN ('', 'localhost', '127.0.0.1')`))
 		add(listObstacles(ctx, s, pgSenders))
 	}
 	if slices.Contains(purposes, Admin) {
-		add(listObstacles(ctx, s, pgObstacles))
+		add(listObstacles(ctx, s, pgObstacles+" UNION ALL "+pgOverridden))
 	}
 	if d.Failover != nil {
 		pair, err := pgControl{session: s}.pair(ctx)

@@ -3,9 +3,10 @@
 
 -- The account admin blocks the writes of applications, disconnects them, and promotes a replica.
 -- Only automatic failover needs pg_checkpoint and wal_retrieve_retry_interval.
+-- With version 16 or newer, also grant pg_use_reserved_connections.
 CREATE ROLE pharos_admin LOGIN PASSWORD 'change-me';
 GRANT pg_monitor, pg_signal_backend, pg_checkpoint TO pharos_admin;
-GRANT EXECUTE ON FUNCTION pg_promote(boolean, integer), pg_reload_conf() TO pharos_admin;
+GRANT EXECUTE ON FUNCTION pg_promote(boolean, integer), pg_reload_conf(), pg_show_all_file_settings() TO pharos_admin;
 GRANT ALTER SYSTEM ON PARAMETER primary_conninfo, primary_slot_name, synchronous_standby_names, wal_retrieve_retry_interval TO pharos_admin;
 
 -- Before a former primary is rebuilt, these functions find its transactions that the new primary lacks. They must be in
