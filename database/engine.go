@@ -66,6 +66,7 @@ type protocol struct {
 
 	listsFolders string // a query: see Server.kept
 	usesReserve  string // a query: see Watch
+	retention    string // a query: see Server.Retention
 }
 
 // Engines returns all supported engines.

@@ -30,7 +30,7 @@ var MariaDB = Engine{
 	ReplicaAdvice:    "Run %s on each replica that does not use this account yet, while its replication is stopped.",
 	NodesRepoint:     true,
 	RestoresToServer: true,
-	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB, dsnMariaDB, addressMariaDB, checkBackupMariaDB, installMariaDB, mariaComparing, mariaListsFolders, mariaUsesReserve},
+	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB, dsnMariaDB, addressMariaDB, checkBackupMariaDB, installMariaDB, mariaComparing, mariaListsFolders, mariaUsesReserve, mariaRetention},
 }
 
 // mariaSession is a connection to MariaDB.

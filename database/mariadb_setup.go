@@ -141,6 +141,9 @@ func (s mariaInstaller) settings(ctx context.Context, d Config, purposes []Purpo
 		add(listObstacles(ctx, s, `SELECT 'the server listens only on its own host' AS cause, 'set bind_address = * without skip_networking, and restart it' AS next
 FROM DUAL WHERE @@skip_networking OR @@bind_address IN ('localhost', '127.0.0.1')`))
 	}
+	if len(d.Members) > 1 {
+		add(listObstacles(ctx, s, mariaRetention))
+	}
 	if slices.Contains(purposes, Admin) {
 		add(serverObstacles(ctx, s))
 		// The routines that find this may not exist yet. The words are those of pharos.fence_gaps.

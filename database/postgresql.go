@@ -29,7 +29,7 @@ var PostgreSQL = Engine{
 	AppliesOnPromotion: true,
 	PromotesLate:       true,
 	SyncBlocksWrites:   true,
-	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL, addressPostgreSQL, checkBackupPostgreSQL, installPostgreSQL, pgComparing, pgListsFolders, pgUsesReserve},
+	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL, addressPostgreSQL, checkBackupPostgreSQL, installPostgreSQL, pgComparing, pgListsFolders, pgUsesReserve, pgRetention},
 }
 
 // pgSession is a connection to PostgreSQL.

@@ -55,9 +55,7 @@ WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END
 UNION ALL
 SELECT 'wal_log_hints is off, so that pg_rewind can''t turn a former primary into a replica', 'set it to on and restart the server', false
 WHERE current_setting('wal_log_hints') = 'off' AND current_setting('data_checksums') = 'off'
-UNION ALL
-SELECT 'wal_keep_size is 0, so that pg_rewind and other replicas may lack parts of the log', 'set it to max_wal_size or more, and reload the server', false
-WHERE current_setting('wal_keep_size') = '0'
+UNION ALL` + pgKeepsNoLog + `
 UNION ALL
 SELECT format('replication slot %s would fill the disk once its replica follows another primary', slot_name), 'set max_slot_wal_keep_size, and reload the server', false
 FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary AND current_setting('max_slot_wal_keep_size') = '-1'`

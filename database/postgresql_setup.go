@@ -176,6 +176,7 @@ WHERE current_setting('listen_addresses') IN ('', 'localhost', '127.0.0.1')`))
 	}
 	if len(d.Members) > 1 {
 		add(listObstacles(ctx, s, pgSenders))
+		add(listObstacles(ctx, s, pgRetention))
 	}
 	if slices.Contains(purposes, Admin) {
 		add(listObstacles(ctx, s, pgObstacles+" UNION ALL "+pgOverridden))

@@ -111,7 +111,15 @@ func monitor(ctx context.Context, db database.Config, l database.Login) ([]Findi
 	if state.Stopped != "" {
 		return []Finding{failed("it does not replicate: "+state.Stopped, db.Engine.ResumeAdvice)}, err
 	}
-	return []Finding{passed("is a %s", state.Role)}, err
+	found := []Finding{passed("is a %s", state.Role)}
+	if err != nil || len(db.Members) < 2 {
+		return found, err
+	}
+	settings, err := server.Retention(ctx)
+	for _, o := range settings {
+		found = append(found, Finding{Result: Warning, Text: o.Cause(), Remedy: o.Next()})
+	}
+	return found, err
 }
 
 // primary returns the index of the member that is the primary.
