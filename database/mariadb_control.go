@@ -211,6 +211,9 @@ func (c mariaControl) follow(ctx context.Context, primary string) error {
 		if err := c.fenceWaiting(ctx); err != nil {
 			return err
 		}
+		if err := c.unblock(ctx); err != nil { // STOP SLAVE waits for the replay
+			return err
+		}
 		options += ", MASTER_USE_GTID = slave_pos"
 	} else {
 		if c.replication == "" {
@@ -257,6 +260,9 @@ func (c mariaControl) relay(ctx context.Context) error {
 }
 
 func (c mariaControl) discard(ctx context.Context) error {
+	if err := c.unblock(ctx); err != nil {
+		return err
+	}
 	_, err := c.query(ctx, "BEGIN NOT ATOMIC "+mariaQuickStop+" STOP SLAVE; RESET SLAVE; END")
 	return err
 }
@@ -322,7 +328,7 @@ func (c mariaControl) promote(ctx context.Context, waits bool) error {
 	if err := c.fenceWaiting(ctx); err != nil {
 		return err
 	}
-	if err := c.applyReceived(ctx, sources[0]); err != nil {
+	if err := c.applyReceived(ctx); err != nil {
 		return err
 	}
 	_, err = c.query(ctx, strings.Replace(mariaPromote, "?", strconv.FormatBool(waits), 1))
@@ -331,7 +337,14 @@ func (c mariaControl) promote(ctx context.Context, waits bool) error {
 
 // applyReceived stops receiving, and returns an error unless all received transactions are applied. RESET SLAVE ALL
 // would delete the others. So would START SLAVE while neither thread runs.
-func (c mariaControl) applyReceived(ctx context.Context, source row) error {
+func (c mariaControl) applyReceived(ctx context.Context) error {
+	if err := await(ctx, c, mariaFinishStop, applyTimeout, "a STOP SLAVE of another session does not end"); err != nil {
+		return err
+	}
+	source, err := one(c.query(ctx, mariaReplication))
+	if err != nil {
+		return err
+	}
 	if source["Slave_IO_Running"] != "No" {
 		if source["Slave_SQL_Running"] == "No" {
 			if _, err := c.query(ctx, mariaStartApplying); err != nil {
@@ -342,8 +355,7 @@ func (c mariaControl) applyReceived(ctx context.Context, source row) error {
 			return err
 		}
 	}
-	source, err := one(c.query(ctx, mariaReplication))
-	if err != nil {
+	if source, err = one(c.query(ctx, mariaReplication)); err != nil {
 		return err
 	}
 	for end := time.Now().Add(applyTimeout); time.Now().Before(end); {

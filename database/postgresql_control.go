@@ -251,6 +251,7 @@ func pgDelay(r row) *words.Obstacle {
 const pgAllowConnections = `
 SET LOCAL synchronous_commit = local; -- a synchronous replica that is down would block this forever
 SET LOCAL transaction_read_only = off; -- despite default_transaction_read_only
+SELECT set_config('lock_timeout', '200ms', true) WHERE NOT %[1]t; -- see closeDatabases
 DO $$
 DECLARE d name;
 BEGIN
@@ -271,6 +272,19 @@ func (c pgControl) allowConnections(ctx context.Context, allow bool) error {
 	return err
 }
 
+// closeDatabases ends the sessions of applications if an open transaction has changed a database, such as with GRANT.
+func (c pgControl) closeDatabases(ctx context.Context) error {
+	for end := time.Now().Add(effectTimeout); ; {
+		err := c.allowConnections(ctx, false)
+		if e, is := errors.AsType[*pgconn.PgError](err); !is || e.Code != "55P03" || time.Now().After(end) { // lock_not_available
+			return err
+		}
+		if _, err := c.query(ctx, pgDisconnect); err != nil {
+			return err
+		}
+	}
+}
+
 // pgFlush writes the end of the log to disk. A commit that was confirmed without that (synchronous_commit
 // = off) would be missing in the position otherwise.
 const pgFlush = `SET LOCAL synchronous_commit = local; SELECT pg_logical_emit_message(true, 'pharos', 'fenced')`
@@ -279,7 +293,7 @@ func (c pgControl) fence(ctx context.Context) (disconnected int, err error) {
 	if recovers, err := c.recovers(ctx); err != nil || recovers {
 		return 0, err // a replica accepts no writes
 	}
-	if err := c.allowConnections(ctx, false); err != nil {
+	if err := c.closeDatabases(ctx); err != nil {
 		// One pass, because clients return to the databases that are still open. The first error names the cause.
 		_ = c.settle(ctx)
 		sessions, _ := c.query(ctx, pgDisconnect)
@@ -336,13 +350,16 @@ func (c pgControl) repoint(ctx context.Context, primary string) error {
 
 // leftOthers waits until the replica receives nothing from any other server than its primary.
 func (c pgControl) leftOthers(ctx context.Context, host, port string) error {
-	for end := time.Now().Add(connectTimeout); ; {
+	for began := time.Now(); ; {
 		r, err := one(c.query(ctx, "SELECT sender_host, sender_port FROM "+pgReceiver))
 		if err != nil || r["sender_host"] == "" || r["sender_host"] == host && r["sender_port"] == port {
 			return err
 		}
-		if time.Now().After(end) {
+		if time.Since(began) > connectTimeout {
 			return errNotConnected
+		}
+		if err := c.unblockAfter(ctx, began); err != nil { // the process that replays also changes the primary
+			return err
 		}
 		select {
 		case <-ctx.Done():
@@ -389,7 +406,7 @@ var errNotConnected error = &Error{StatementFailed, errors.New("not connected to
 
 // connected waits until the replica receives changes from its primary, and returns the reason if it does not.
 func (c pgControl) connected(ctx context.Context, host, port string) error {
-	for end := time.Now().Add(connectTimeout); ; {
+	for began := time.Now(); ; {
 		r, err := one(c.query(ctx, "SELECT sender_host, sender_port, "+pgStreaming+" AS streaming, "+pgDiverged+" AS diverged FROM "+pgReceiver))
 		if err != nil {
 			return err
@@ -400,12 +417,15 @@ func (c pgControl) connected(ctx context.Context, host, port string) error {
 			return nil
 		case found && r["diverged"] == "t":
 			return fmt.Errorf("%w: %s", ErrRebuild, diverged)
-		case time.Now().After(end):
+		case time.Since(began) > connectTimeout:
 			r, err := one(c.query(ctx, pgForked))
 			if err == nil && r["forked"] == "t" {
 				err = fmt.Errorf("%w: %s", ErrRebuild, diverged)
 			}
 			return cmp.Or(err, errNotConnected)
+		}
+		if err := c.unblockAfter(ctx, began); err != nil {
+			return err
 		}
 		select {
 		case <-ctx.Done():

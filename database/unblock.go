@@ -3,11 +3,12 @@ package database
 import (
 	"context"
 	"strings"
+	"time"
 )
 
 // Unblock ends the sessions on a replica, also those of superusers, if they may keep it from applying its log: a long
-// query or a dump. Call it repeatedly while waiting for that replica, because clients return. Promote does so itself.
-// It changes nothing on a primary, and on a replica whose replay is paused.
+// query or a dump. Call it repeatedly while waiting for that replica, because clients return. Promote and Follow
+// do so themselves. It changes nothing on a primary, and on a replica whose replay is paused or delayed.
 func (c *Control) Unblock(ctx context.Context) error {
 	return c.change(func() error { return c.server.unblock(ctx) })
 }
@@ -34,6 +35,14 @@ func (c pgControl) unblock(ctx context.Context) error {
 	return nil
 }
 
+// unblockAfter is unblock for a wait that began at a time. Most waits are too short to need the round trip.
+func (c pgControl) unblockAfter(ctx context.Context, began time.Time) error {
+	if time.Since(began) < 100*time.Millisecond {
+		return nil
+	}
+	return c.unblock(ctx)
+}
+
 // mariaUnblock has the placeholder for a position. It ends the sessions unless the replica reaches that soon: the
 // list of sessions does not show a wait for a row.
 const mariaUnblock = `
@@ -48,7 +57,7 @@ END`
 
 func (c mariaControl) unblock(ctx context.Context) error {
 	sources, err := c.query(ctx, mariaReplication)
-	if err == nil && len(sources) > 0 && sources[0]["Slave_SQL_Running"] == "Yes" {
+	if err == nil && len(sources) > 0 && sources[0]["Slave_SQL_Running"] == "Yes" && sources[0]["SQL_Remaining_Delay"] == "" {
 		_, err = c.reach(ctx, sources[0]["Gtid_IO_Pos"])
 	}
 	return err
@@ -59,3 +68,15 @@ func (c mariaControl) reach(ctx context.Context, position string) (bool, error) 
 	r, err := one(c.query(ctx, strings.Replace(mariaUnblock, "?", mariaString(position), 1)))
 	return r["late"] == "0", err
 }
+
+// mariaFinishStop ends the sessions while another STOP SLAVE waits for a blocked replay. It would hold up each
+// statement that changes the replication.
+const mariaFinishStop = `
+BEGIN NOT ATOMIC
+  DECLARE disconnected INT DEFAULT 0;
+  DECLARE done BOOL DEFAULT NOT EXISTS (SELECT * FROM information_schema.processlist WHERE state = 'Killing slave');
+  DECLARE CONTINUE HANDLER FOR 1094, 1095 BEGIN END;
+  IF NOT done THEN` + mariaDisconnect + `
+  END IF;
+  SELECT done;
+END`

@@ -1,6 +1,7 @@
 package databases
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -129,4 +130,51 @@ func (p twoServers) held(replica string) database.Position {
 		return found.Received.Covers(written)
 	})
 	return written
+}
+
+// TestBlockedChanges has sessions in the way of the other changes: a fence, and the change to another primary.
+func TestBlockedChanges(t *testing.T) {
+	eachEngine(t, 30*time.Second, func(e engineOfPlan, p twoServers) {
+		ctx, all := e.t.Context(), blockers[e.name]
+		onPrimary := all
+		if e.name == "postgresql" { // a migration that changes the database itself
+			onPrimary = []blocker{{name: "migration", hold: "\\c shop shop\nBEGIN; GRANT CONNECT ON DATABASE shop TO pharos"}}
+		}
+		for _, b := range onPrimary {
+			e.block(blocker{b.name, b.hold, "SELECT 1"}, "city-a", "city-a")
+			a, began := p.locked("city-a"), time.Now()
+			_, err := a.Fence(ctx)
+			e.t.Logf("fence during %s: %v", b.name, time.Since(began).Round(time.Millisecond))
+			if err := errors.Join(err, a.Open(ctx)); err != nil {
+				e.t.Errorf("%s: %v", b.name, err)
+			}
+		}
+
+		if e.name == "mariadb" {
+			e.sql("city-b", "STOP SLAVE; SET GLOBAL slave_parallel_threads = 4; START SLAVE")
+		}
+		if e.name == "postgresql" {
+			e.sql("remote", "ALTER SYSTEM SET max_standby_streaming_delay = -1; SELECT pg_reload_conf()")
+		}
+		e.block(all[len(all)-1], "city-a", "city-b")
+		e.block(all[0], "city-a", "remote")
+		p.held("remote")
+		p.held("city-b")
+		if e.name == "mariadb" { // a dump and the statement of an operator wait for the long query
+			for _, waiting := range [][2]string{{"FLUSH TABLES WITH READ LOCK", "Waiting for worker"}, {"STOP SLAVE SQL_THREAD", "Killing slave"}} {
+				cmd := e.client("city-b")
+				cmd.Stdin = strings.NewReader(waiting[0] + "; SELECT sleep(3600)")
+				testkit.Start(e.t, e.network.hosts["city-b"], cmd, testkit.NewLog(e.t, waiting[0]))
+				e.await("city-b", "SELECT count(*) FROM information_schema.processlist WHERE state LIKE '"+waiting[1]+"%'", "1")
+			}
+		}
+		limited, cancel := context.WithTimeout(ctx, testkit.Timeout)
+		defer cancel()
+		b, began := p.locked("city-b"), time.Now()
+		p.must(errors.Join(b.Promote(limited), b.Open(limited)))
+		e.t.Logf("promotion: %v", time.Since(began).Round(time.Millisecond))
+		began = time.Now()
+		testkit.Eventually(e.t, func() error { return p.locked("remote").Follow(limited, b.Address()) })
+		e.t.Logf("change of the primary: %v", time.Since(began).Round(time.Millisecond))
+	})
 }
