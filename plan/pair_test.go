@@ -223,9 +223,9 @@ func TestAutomaticFailoverDuringPlan(t *testing.T) {
 			[]string{"rolled back: orders has moved to city-b meanwhile (automatic failover)"},
 		},
 		{
-			"in a rollback", Switchover,
-			[]fault{{call: "fence", number: 1, effect: "restart", site: "city-a", length: 70 * time.Second}},
-			[]string{"rolled back: writes were blocked for 40s"},
+			"in the fence", Switchover,
+			[]fault{{call: "fence", number: 1, effect: "restart", site: "city-a", length: 20 * time.Second}},
+			[]string{"rolled back: orders has moved to city-b meanwhile (automatic failover)"},
 		},
 		{"in protect", Failback, []fault{
 			{call: "redirect", number: 2, effect: "restart", site: "remote", length: 30 * time.Second},
@@ -256,8 +256,8 @@ func TestAutomaticFailoverDuringPlan(t *testing.T) {
 // TestRunYieldsToAutomaticFailover loses the primary, or its whole site, while a planned run blocks the writes.
 func TestRunYieldsToAutomaticFailover(t *testing.T) {
 	for i, call := range []string{"lock", "fence", "store primary"} {
-		for j, effect := range []string{"restart", "isolate"} {
-			faults := []fault{{call: call, number: 1, effect: effect, site: "city-a", length: time.Minute}}
+		for j, effect := range []string{"restart", "switch off"} {
+			faults := []fault{{call: call, number: 1, effect: effect, site: "city-a", length: 10 * time.Second}}
 			pairNight(t, database.Engines()[(i+j)%2], faults, func(ctx context.Context, w *world) []string {
 				run, _ := w.console().Start(ctx, within(Switchover, "city-b"))
 				time.Sleep(6 * time.Second)
@@ -266,7 +266,8 @@ func TestRunYieldsToAutomaticFailover(t *testing.T) {
 						w.violate("%s before %s: city-b accepts no writes", effect, call)
 					}
 				})
-				time.Sleep(80 * time.Second)
+				w.locked(w.repair)
+				time.Sleep(30 * time.Second)
 				w.await(ctx, run.ID, ended)
 				w.judgePair("city-b")
 				return nil

@@ -153,6 +153,8 @@ func (w *world) trigger(p *process, call string) {
 			if at.Up() {
 				at.ShutDown(until)
 			}
+		case "switch off":
+			w.switchOff(at.id)
 		case "stall":
 			at.StallsUntil = until
 		case "revert", "empty":

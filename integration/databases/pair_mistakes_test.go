@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -171,21 +170,19 @@ func (p *pair) testEmptyPrimary(accounts bool) {
 	gap := p.customers["city-b"].longestGap()
 	p.t.Logf("gap between writes with after: 4s: %v", gap)
 	limit(p.t, "gap", gap, writesContinue)
-	if !accounts || p.servers.name == "postgresql" { // Pharos replaces no server of another database
-		var address string
-		testkit.Eventually(p.t, func() error {
-			out, _ := p.pharos("city-b", "", "databases", "orders")
-			found := regexp.MustCompile(`rebuild city-a ((?:--full )?10\.1\.0\.2:\d+)`).FindAllStringSubmatch(strings.Join(strings.Fields(out), " "), -1)
-			if found == nil || p.servers.name == "postgresql" && !strings.HasPrefix(found[len(found)-1][1], "--full") {
-				return fmt.Errorf("expected the command for a rebuild in\n%s", out)
-			}
-			address = found[len(found)-1][1]
-			return nil
+	args := map[string]string{"postgresql": "--full 10.1.0.2:5432", "mariadb": "10.1.0.2:3306"}[p.servers.name]
+	advice := map[bool]string{false: "rebuild city-a " + args, true: "add --full before the address"}[accounts]
+	if !accounts || p.servers.name == "postgresql" { // only MariaDB with the accounts is rebuilt without an operator
+		testkit.Until(p.t, "a node says "+advice, func() bool {
+			return slices.ContainsFunc(sites, func(node string) bool {
+				out, _ := p.pharos(node, "", "databases", "orders")
+				return strings.Contains(strings.Join(strings.Fields(out), " "), advice)
+			})
 		})
 		if p.servers.name == "mariadb" {
 			p.servers.sql("city-a", "SET GLOBAL read_only = 1") // as the script demands
 		}
-		testkit.Eventually(p.t, func() error { return p.servers.rebuild("city-a", address) }) // Pharos may be trying too
+		testkit.Eventually(p.t, func() error { return p.servers.rebuild("city-a", args) }) // Pharos may be trying too
 	}
 	p.awaitSync()
 }
