@@ -11,7 +11,7 @@ import (
 )
 
 // Runs and automatic promotions take turns at a database with a pair. They learn of each other only
-// through the stored records. No acknowledged commit depends on that: the register protects these.
+// through the records of package replicaset. No acknowledged commit depends on that: the register protects these.
 
 // holds reports whether a run is between the start of its fence and the end of its step redirect.
 func (r *Run) holds() bool {
