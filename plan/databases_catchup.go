@@ -218,9 +218,13 @@ func (u *catchUp) results(target *member) (list []string) {
 	return list
 }
 
-// catchUp makes each target replicate from its current donor. The failure of a donor never stops the run.
+// catchUp lets each target apply its log, and makes it replicate from its current donor.
+// The failure of a donor never stops the run.
 func (r *databases) catchUp(ctx context.Context) (failed error) {
 	for _, s := range r.sets {
+		if !s.restored && s.target.Is(database.Replica) && r.replayIsSlow() {
+			failed = errors.Join(failed, s.target.Session.Unblock(ctx))
+		}
 		u := r.catchUps[s.Name]
 		if _, reason := r.behind(s); u == nil || !u.chosen || reason != "" && !u.fed() || !s.target.Is(database.Replica) {
 			continue

@@ -18,6 +18,9 @@ import (
 // The step fence has just read it, and promoteTarget reads it again.
 const fencedStateAge = 500 * time.Millisecond
 
+// replayTime is the time after which the step sync ends the queries at the target that keep it from applying its log.
+const replayTime = 500 * time.Millisecond
+
 // checkSynced is met if the members at the target have all data that they can get.
 func (r *databases) checkSynced(ctx context.Context) Condition {
 	due := func(m *member) bool {
@@ -41,7 +44,17 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 		}
 		evidence = append(evidence, fmt.Sprintf("%s up to %v", s.Name, position))
 	}
-	return join("", "", append(catchUps, unmet(behind, strings.Join(evidence, ", "), "")))
+	change := ""
+	if r.replayIsSlow() {
+		change = "end the queries that hold up the replay"
+	}
+	return join("", "", append(catchUps, unmet(behind, strings.Join(evidence, ", "), change)))
+}
+
+// replayIsSlow reports whether the step sync lasts longer than a replica usually needs.
+func (r *databases) replayIsSlow() bool {
+	step := r.run.record(StepSync)
+	return step != nil && time.Since(step.Started) > replayTime
 }
 
 // behind returns the position that the target must reach, and the reason if it has not.

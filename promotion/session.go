@@ -17,7 +17,7 @@ const spareDelay = 2 * time.Second
 
 // connect returns a new session on the member at a site, or the spare session if the member refuses that.
 func (p *pair) connect(ctx context.Context, site policy.SiteID) (replicaset.Session, error) {
-	session, err := p.dial(ctx, site)
+	session, err := p.dial(ctx, site, p.host.Connect)
 	if err == nil {
 		return session, nil
 	}
@@ -29,14 +29,14 @@ func (p *pair) connect(ctx context.Context, site policy.SiteID) (replicaset.Sess
 	return nil, err
 }
 
-func (p *pair) dial(ctx context.Context, site policy.SiteID) (*replicaset.KeptSession, error) {
+func (p *pair) dial(ctx context.Context, site policy.SiteID, open replicaset.Connector) (*replicaset.KeptSession, error) {
 	member := p.db.Member(site)
 	if member.Site == "" {
 		return nil, fmt.Errorf("database %s has no member at %q", p.db.Name, site)
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	session, err := p.host.Dial(ctx, &p.db, member)
+	session, err := open.Dial(ctx, &p.db, member)
 	if err != nil {
 		return nil, fmt.Errorf("can't connect to %s: %w", site, err)
 	}
@@ -52,7 +52,7 @@ type spare struct {
 // keepSpare keeps the spare session on the member at a site open until ctx ends.
 func (p *pair) keepSpare(ctx context.Context, site policy.SiteID) {
 	for ; ctx.Err() == nil; supervise.Sleep(ctx, spareDelay) {
-		session, err := p.dial(ctx, site)
+		session, err := p.dial(ctx, site, p.host.Watch)
 		if err != nil {
 			continue
 		}

@@ -321,7 +321,7 @@ func (p simProcess) cluster() Cluster {
 	w := p.w
 	return Cluster{
 		Registers: p,
-		Members:   replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Exec: p.exec}, Entries: p.entries, Store: p.store, Move: p.move, Commit: p.Commit},
+		Members:   replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Watch: p.connect, Exec: p.exec}, Entries: p.entries, Store: p.store, Move: p.move, Commit: p.Commit},
 		Leader: func() (leader policy.NodeID) {
 			p.read(func() {
 				if p.hasLeader() {

@@ -209,7 +209,7 @@ func (w *watcher) connect(ctx context.Context, site policy.SiteID) (replicaset.S
 }
 
 func (w *watcher) dial(ctx context.Context, site policy.SiteID) (replicaset.Session, error) {
-	return w.pair.host.Connect(ctx, &w.pair.db, w.pair.db.Member(site))
+	return w.pair.host.Watch(ctx, &w.pair.db, w.pair.db.Member(site))
 }
 
 // repeat runs a check again and again in one session, which it replaces after an error.

@@ -32,6 +32,9 @@ func (s *Session) InspectRole(ctx context.Context) (database.Condition, error) {
 func (s *Set) replicaState(site policy.SiteID) database.State {
 	m, at := s.Servers[site], s.Position(site)
 	state := database.State{Role: database.Replica, ReadOnly: true, Received: at, Applied: at, Stopped: s.ReplicationFault(site)}
+	if m.Blocked {
+		state.Applied = s.position(m, nil)
+	}
 	if m.relay != nil {
 		state.Received, state.Stopped = s.position(m, m.relay), "duplicate entry"
 	}
@@ -137,6 +140,13 @@ func (s *Session) Repoint(ctx context.Context, primary string) error { return s.
 
 func (s *Session) Relay(ctx context.Context) error {
 	return s.change(ctx, "relay", func(*Server) error { return nil })
+}
+
+func (s *Session) Unblock(ctx context.Context) error {
+	return s.change(ctx, "unblock", func(m *Server) error {
+		m.Blocked = false
+		return nil
+	})
 }
 
 func (s *Session) Discard(ctx context.Context) error {

@@ -65,6 +65,7 @@ type Server struct {
 
 	Foreign   bool // it is a new server, which no replica accepts
 	CutOff    bool // its source has deleted log that it needs
+	Blocked   bool // a query keeps a replica from applying its log
 	Frozen    bool
 	Hidden    bool // it replicates, but no node reaches it
 	DiskStuck bool

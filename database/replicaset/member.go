@@ -71,7 +71,7 @@ func (m *Member) dial(ctx context.Context) *dialing {
 	limited, stop := context.WithTimeout(context.WithoutCancel(ctx), RequestTimeout)
 	d := &dialing{stop: stop, done: make(chan struct{})}
 	supervise.Go(ctx, func() error {
-		session, err := m.host.Dial(limited, m.Database, m.Member)
+		session, err := m.host.Connect.Dial(limited, m.Database, m.Member)
 		if err == nil {
 			d.session = session
 		}

@@ -35,6 +35,7 @@ type Session interface {
 	Follow(ctx context.Context, primary string) error
 	Repoint(ctx context.Context, primary string) error
 	Relay(context.Context) error
+	Unblock(context.Context) error
 	Discard(context.Context) error
 
 	Protect(ctx context.Context, replicas ...database.State) error
@@ -53,23 +54,31 @@ type Session interface {
 	NoteEvents(ctx context.Context, states map[string]bool) error
 }
 
+// Connector opens a session with the account admin. It ends after database.LockExpiry without a command.
+type Connector func(context.Context, *database.Config, database.Member) (Session, error)
+
 // Host has the functions with which a node reaches the members. The simulations have their own.
 type Host struct {
-	// Connect opens a session with the account admin. It ends after database.LockExpiry without a command.
-	Connect func(context.Context, *database.Config, database.Member) (Session, error)
+	Connect Connector
+	// Watch is Connect for a session that only observes or waits. It leaves the reserved connections of a full server to a fence.
+	Watch Connector
 	// Exec runs a rebuild program.
 	Exec func(bounded.Program, context.Context) (output string, err error)
 }
 
 // RealHost returns the host that connects to real servers, and starts real programs.
-func RealHost() Host { return Host{Connect: connect, Exec: bounded.Program.Run} }
+func RealHost() Host {
+	return Host{Connect: opens(database.Connect), Watch: opens(database.Watch), Exec: bounded.Program.Run}
+}
 
-func connect(ctx context.Context, db *database.Config, m database.Member) (Session, error) {
-	control, err := database.Connect(ctx, db.Engine, m.Admin)
-	if err != nil {
-		return nil, err
+func opens(open func(context.Context, database.Engine, database.Login) (*database.Control, error)) Connector {
+	return func(ctx context.Context, db *database.Config, m database.Member) (Session, error) {
+		control, err := open(ctx, db.Engine, m.Admin)
+		if err != nil {
+			return nil, err
+		}
+		return control, nil
 	}
-	return control, nil
 }
 
 // pingInterval keeps a session and its lock from expiring.
@@ -83,9 +92,9 @@ type KeptSession struct {
 	ended chan struct{}
 }
 
-// Dial is Connect for a session that lasts until Close. ctx limits only the connection.
-func (h Host) Dial(ctx context.Context, db *database.Config, m database.Member) (*KeptSession, error) {
-	session, err := h.Connect(ctx, db, m)
+// Dial opens a session that lasts until Close. ctx limits only the connection.
+func (open Connector) Dial(ctx context.Context, db *database.Config, m database.Member) (*KeptSession, error) {
+	session, err := open(ctx, db, m)
 	if err != nil {
 		return nil, err
 	}
