@@ -246,7 +246,7 @@ func (d *donor) feed(ctx context.Context, target *member) {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	if d.Is(database.Replica) {
-		d.failure = d.Session.Relay(ctx)
+		d.failure = errors.Join(d.Session.Relay(ctx), d.Session.Unblock(ctx))
 		if !d.Database.Engine.AppliesOnPromotion && !d.State.Applied.Covers(target.position()) {
 			return // it would reject a replica that is ahead of its binary log
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/promotion"
@@ -19,9 +20,11 @@ import (
 // The joint simulation lets runs and automatic failovers meet at one database, under random faults.
 
 const (
-	withoutHolds protection = "holds" // the voters do not learn that a run moves the database
-	withoutKeeps protection = "keeps" // nor that it needs the data of a former primary
-	withoutGuard protection = "guard" // no node fences a replaced primary
+	withoutHolds    protection = "holds"    // the voters do not learn that a run moves the database
+	withoutKeeps    protection = "keeps"    // nor that it needs the data of a former primary
+	withoutDiverged protection = "diverged" // the record lacks the members that need a full copy
+	withoutSearch   protection = "search"   // no transactions of a replica's own are found
+	withoutGuard    protection = "guard"    // no node fences a replaced primary
 )
 
 // The faults of the joint simulation begin at a tick of the world, or at a call of a run or a voter.
@@ -42,6 +45,19 @@ var (
 	// mistakes are the faults that an operator causes on a server of the pair. A night has at most one.
 	mistakes = []string{"revert", "revert", "empty", "write to the replica", "delete log"}
 )
+
+// unsearched is a session that finds no stray transactions.
+type unsearched struct{ replicaset.Session }
+
+func (unsearched) Stray(context.Context, database.Position) (string, error) { return "", nil }
+
+func (p *process) connect(ctx context.Context, db *Database, m Member) (replicaset.Session, error) {
+	session, err := p.client.Connect(ctx, db, m)
+	if err == nil && p.w.without == withoutSearch {
+		session = unsearched{session}
+	}
+	return session, err
+}
 
 // jointNight is a schedule, and the run that the operator starts in it.
 type jointNight struct {
@@ -204,18 +220,18 @@ func TestJointSchedules(t *testing.T) {
 
 // TestJointRulesAreNeeded proves that the random nights find the removal of each rule.
 func TestJointRulesAreNeeded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	tier.Soak(t, time.Minute)
 	has := func(effect string) func(jointNight) bool {
 		return func(n jointNight) bool {
 			return slices.ContainsFunc(n.faults, func(f fault) bool { return f.effect == effect })
 		}
 	}
 	for without, promising := range map[protection]func(jointNight) bool{ // other nights only take time
-		withoutHolds: func(n jointNight) bool { return n.request.Kind == Switchover && has("freeze")(n) },
-		withoutGuard: func(n jointNight) bool { return n.request.Kind == Failover },
-		withoutKeeps: has("pass the fence"),
+		withoutHolds:    func(n jointNight) bool { return n.request.Kind == Switchover && has("freeze")(n) },
+		withoutGuard:    func(n jointNight) bool { return n.request.Kind == Failover },
+		withoutDiverged: has("revert"),
+		withoutSearch:   has("write to the replica"),
+		withoutKeeps:    has("pass the fence"),
 	} {
 		t.Run(string(without), func(t *testing.T) {
 			for seed := 1; seed <= 3000; seed++ {

@@ -67,9 +67,9 @@ func drained(status policy.Status, site policy.SiteID) bool {
 // assessPair adds the state of a database whose target belongs to its pair.
 func (r *databases) assessPair(ctx context.Context, s replicaSet, all records, a *assessment) {
 	partner := s.partner()
-	if !r.run.Planned() { // a repeated failover gives up the data of a former primary, or ends the waiting
+	if !r.run.Planned() { // a repeated failover gives up the data of a former primary, ends the waiting, or permits more rebuilds
 		former := slices.ContainsFunc(s.others, func(m *member) bool { return m.Is(database.Primary) })
-		a.elsewhere = a.elsewhere || former || s.waitsInVain()
+		a.elsewhere = a.elsewhere || former || s.waitsInVain() || len(all.primaries[s.Name].Diverged) > 0
 	}
 	if s.Failover.NeverAlone && !partner.Is(database.Replica) {
 		a.warnings = append(a.warnings, fmt.Sprintf("commits at %s will wait until %s is its replica (without_replica: wait)", r.run.To, partner.Site))

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -176,7 +177,7 @@ func (w *world) violate(format string, args ...any) {
 func (w *world) boot(ctx context.Context, n *node) {
 	p := &process{node: n, w: w}
 	p.client = p.newClient()
-	members := replicaset.Cluster{Host: replicaset.Host{Connect: p.client.Connect, Watch: p.client.Connect, Exec: p.exec}, Entries: p.readEntries, Store: p.store, Move: p.move, Commit: p.Commit}
+	members := replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Watch: p.connect, Exec: p.exec}, Entries: p.readEntries, Store: p.store, Move: p.move, Commit: p.Commit}
 	p.guard = &replicaset.Guard{Cluster: members, State: p.state, Log: slog.New(slog.DiscardHandler), Databases: func() []Database { return p.runner.config().Databases() }}
 	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}, Pairs: w.voters.pairs}, Cluster{
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
@@ -305,6 +306,9 @@ func (p *process) store(ctx context.Context, e policy.Entry, everywhere bool) er
 	return p.do("store "+string(e.Kind), func() error {
 		p.w.stamps++
 		e.Stamp = policy.Stamp{Wall: int64(p.w.stamps), Node: p.Name}
+		if p.w.without == withoutDiverged {
+			e.Value = bytes.Replace(e.Value, []byte(`"diverged"`), []byte(`"unknown"`), 1)
+		}
 		p.merge(e)
 		p.w.noteRecord(p, e, everywhere)
 		lacks := func(n *node) bool {

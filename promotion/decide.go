@@ -284,7 +284,9 @@ func (v view) unmoved(primary policy.SiteID) bool {
 // all connections, and block the copy of a MariaDB server, so that the replica could never return.
 // A primary whose position went back is fenced too: each commit would add to the loss.
 func (v view) mustFence(primary policy.SiteID) bool {
-	return (v.stalled(primary) || v.rewind(primary) != nil) && !v.members[primary].fenced()
+	p := v.members[primary]
+	chosenElsewhere := p.wasFenced && !v.own.Leader // this voter may lack the record of an operator's failover
+	return (v.stalled(primary) || v.rewind(primary) != nil && !chosenElsewhere) && !p.fenced()
 }
 
 // stalled reports whether the commits of a primary have waited for longer than a claim takes.
@@ -357,7 +359,7 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	add(v.register.State == register.Claimed, RunsAlone, v.register.Site, "")
 	add(v.ranAlone(primary), RunsAlone, primary, "")
 	add(free && v.inSync > syncExpiry, NotInSyncLately, "", errorText(cmp.Or(p.err, r.err)))
-	add(free && (v.restarted(replica) || r.lacks), Restarted, replica, "")
+	add(free && (v.restarted(replica) || v.lacks(replica)), Restarted, replica, "")
 	add(replica != "" && !v.answers(replica), ReplicaDown, replica, errorText(r.err))
 	for _, site := range v.failover.Pair {
 		own := v.members[site].pair.Obstacles

@@ -111,7 +111,7 @@ func TestDecide(t *testing.T) {
 		}, "| diverged"},
 		{"replica went back, primary down", func(v *view) {
 			v.lose(cityA)
-			v.edit(cityB, func(m *memberView) { m.lacks = true })
+			v.sightings["r"].Members[cityB] = memberSighting{Known: true, Lacks: true}
 		}, "| replica-restarted"},
 		{"replica ahead for another voter", func(v *view) { v.stall(2 * time.Second); v.sightings["r"].Members[cityB] = memberSighting{Ahead: true} }, "|"},
 		{"replica promoted by hand, and waits", func(v *view) {

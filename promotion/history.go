@@ -21,6 +21,7 @@ type history struct {
 	rewind  *replicaset.Rewind // nil unless it went back from there. Its value is never changed
 	// confirmed is PairState.Confirmed at the first check that found the rewind set; nil before that check.
 	confirmed *string
+	wasFenced bool // since it went back
 
 	applied database.Position // the highest that it had as a replica, under the current register
 	lacks   bool              // it is a replica that has less now
@@ -65,7 +66,7 @@ func (h *history) wentBack(site policy.SiteID, from database.Position, c check) 
 // noteCommits records whether a primary that went back may have acknowledged commits since. A replica of
 // PostgreSQL that is connected confirms all positions below its own at once.
 func (h *history) noteCommits(c check) {
-	h.confirmed = cmp.Or(h.confirmed, new(c.pair.Confirmed))
+	h.confirmed, h.wasFenced = cmp.Or(h.confirmed, new(c.pair.Confirmed)), h.wasFenced || c.fenced()
 	connected := slices.ContainsFunc(c.Standbys, func(s database.Standby) bool { return s.Sync })
 	if !h.rewind.Acknowledged && (connected || *h.confirmed != c.pair.Confirmed || !c.pair.Waits) {
 		next := *h.rewind
@@ -84,7 +85,7 @@ func (h *history) followReplica(site policy.SiteID, c check) {
 }
 
 // forget makes the next position of a primary the start of its history.
-func (h *history) forget() { h.durable, h.rewind, h.confirmed = nil, nil, nil }
+func (h *history) forget() { h.durable, h.rewind, h.confirmed, h.wasFenced = nil, nil, nil, false }
 
 // followRecord aligns the histories with the record of the primary, and adds the evidence that needs the register.
 func (o *owner) followRecord(v *view) {
@@ -98,7 +99,7 @@ func (o *owner) followRecord(v *view) {
 			}
 			chosen, demoted := promoted && site == v.recorded, m.Role == database.Replica && site != v.register.Site
 			switch {
-			case chosen, demoted, slices.Contains(v.rebuilding, site):
+			case chosen, demoted, v.register.State == register.Unknown, slices.Contains(v.rebuilding, site):
 				m.forget()
 			case m.rewind != nil:
 			case v.rewound != nil && v.rewound.Site == site:
@@ -129,7 +130,7 @@ func (v view) rewind(site policy.SiteID) *replicaset.Rewind {
 	if v.rewound != nil && v.rewound.Site == site && v.rewound.Acknowledged {
 		return v.rewound
 	}
-	if own := v.members[site].rewind; own != nil && v.register.State != register.Unknown {
+	if own := v.members[site].rewind; own != nil {
 		return own
 	}
 	if v.rewound != nil && v.rewound.Site == site {
@@ -142,6 +143,11 @@ func (v view) rewind(site policy.SiteID) *replicaset.Rewind {
 func (v view) diverged(primary policy.SiteID) bool {
 	r := v.rewind(primary)
 	return r != nil && (r.Acknowledged || v.claimed(primary))
+}
+
+// lacks reports whether any voter has seen a replica with more log than it has now.
+func (v view) lacks(replica policy.SiteID) bool {
+	return v.anyVoter(func(s sighting) bool { return s.Members[replica].Lacks && s.Register.Token == v.register.Token })
 }
 
 // mayReplace reports whether a primary can acknowledge no more commits, if it went back. All nodes must also
@@ -172,6 +178,7 @@ func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.
 	o.log.Error("the position of a member went back", "site", site, "from", r.From, "to", r.To, "acknowledged_since", r.Acknowledged)
 	err := o.cluster.Members.Amend(ctx, o.db.Name, primary, func(p *replicaset.Primary) {
 		switch {
+		case !p.Promoted().Equal(v.promoted): // an operator has just chosen
 		case site == primary && (p.Rewound == nil || !p.Rewound.Acknowledged):
 			p.Rewound = r
 		case site == primary:

@@ -44,7 +44,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			if m.owner(db.Name) != nil {
 				continue
 			}
-			o := newOwner(cfg, db, m.cluster, m.log.With("database", db.Name))
+			o := newOwner(cfg, db, m.cluster, m.log)
 			ctx, stop := context.WithCancel(ctx)
 			o.stop = stop
 			m.mu.Lock()

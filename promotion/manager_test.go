@@ -182,6 +182,15 @@ func TestStaleReplicaIsNotPromoted(t *testing.T) {
 	})
 }
 
+func TestRevertedReplicaIsNotPromoted(t *testing.T) {
+	simulate(t, "the primary dies before it has caught up", nil, func(w *simulation) {
+		time.Sleep(3 * time.Second)
+		w.after(6*time.Second, func() { w.truncate(cityB); w.stop(cityA) })
+		w.expectObstacle(cityB, Restarted, true)
+		w.expect(0, time.Hour)
+	})
+}
+
 func TestReplicaDiesWhileAllNodesAreDown(t *testing.T) {
 	simulate(t, "city-b", nil, func(w *simulation) {
 		w.after(5*time.Second, func() { w.killNodes(); w.stop(cityB) })

@@ -77,7 +77,7 @@ type attempt struct {
 
 func newOwner(cfg Config, db database.Config, c Cluster, log *slog.Logger) *owner {
 	o := &owner{
-		db: db, voters: cfg.Voters, observe: cfg.Observe, cluster: c, log: log, pair: newPair(db, c, log),
+		db: db, voters: cfg.Voters, observe: cfg.Observe, cluster: c, log: log.With("database", db.Name), pair: newPair(db, c, log),
 		ended: make(chan *attempt), attempts: map[action]*attempt{},
 	}
 	o.watcher, o.self.Name = newWatcher(cfg, o.pair), cfg.Node
@@ -121,9 +121,7 @@ func (o *owner) readFacts(ctx context.Context) {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
 	f := facts{held: err != nil || record.Held(&o.db), recorded: record.Site, replaced: record.MissingReplicas(&o.db), drained: o.facts.Load().drained}
 	f.yields = err == nil && record.Move.Yields
-	if f.rewound, f.copies = record.Rewound, record.Diverged; record.Run != "" || !record.Since.IsZero() {
-		f.promoted = record.Started
-	}
+	f.rewound, f.copies, f.promoted = record.Rewound, record.Diverged, record.Promoted()
 	if state, err := o.cluster.State(ctx); err == nil {
 		f.drained = nil
 		for _, s := range state.Sites {
@@ -278,7 +276,7 @@ func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 // readRecord returns the record of the primary, or errOutdated if it no longer permits an action.
 func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (replicaset.Record, error) {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
-	moved := record.Site != v.recorded && record.Site != d.primary
+	moved := !record.Promoted().Equal(v.promoted) || record.Site != v.recorded && record.Site != d.primary
 	rewound := !reflect.DeepEqual(record.Rewound, v.rewound) && a.Verb != toFence && a.Verb != toRecord
 	overrules := a.Verb == toClaim && d.cause != "" && record.Move.Yields
 	if err != nil || moved || rewound || record.Held(&o.db) && !overrules {
@@ -406,7 +404,6 @@ func (o *owner) nextStatus(v view, d decision, now time.Time) *Status {
 }
 
 // replacementAdvice returns the next step if a new server may have taken the place of the replica, or "".
-// Pharos can't tell it from a server that belongs to someone else.
 func (o *owner) replacementAdvice(v view, primary policy.SiteID) string {
 	site := o.db.Failover.Other(primary)
 	if err := v.members[site].err; database.FaultOf(err) == database.LoginRejected || errors.Is(err, errStranger) {

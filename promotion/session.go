@@ -15,13 +15,14 @@ import (
 // spareDelay is the time between two attempts to open a spare session.
 const spareDelay = 2 * time.Second
 
-// connect returns a new session on the member at a site, or the spare session if the member refuses that.
+// connect returns a new session on the member at a site, or the spare session if the member refuses that:
+// because it is full, or the account was locked or has expired since.
 func (p *pair) connect(ctx context.Context, site policy.SiteID) (replicaset.Session, error) {
 	session, err := p.dial(ctx, site, p.host.Connect)
 	if err == nil {
 		return session, nil
 	}
-	if database.FaultOf(err) == database.Refused {
+	if database.FaultOf(err).Runs() {
 		if idle := p.spares[site].idle.Swap(nil); idle != nil {
 			return borrowed{idle, p.spares[site]}, nil
 		}

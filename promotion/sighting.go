@@ -44,6 +44,7 @@ type memberSighting struct {
 	Known     bool          `json:"known,omitempty"`     // its role was read just now
 	Unfit     bool          `json:"unfit,omitempty"`     // its last known settings have an obstacle
 	Ahead     bool          `json:"ahead,omitempty"`     // it is a replica with transactions that the primary lacks
+	Lacks     bool          `json:"lacks,omitempty"`     // it is a replica whose position went back
 	Unchecked bool          `json:"unchecked,omitempty"` // the voter has no usable DSN file, so it never finds the member silent
 	// Alone is set if any voter has seen it as a primary that does not wait, under the free register of the sighting.
 	Alone bool `json:"alone,omitempty"`

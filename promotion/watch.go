@@ -428,7 +428,7 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 	v.members = map[policy.SiteID]memberView{}
 	v.own.InSync, v.own.Members = elapsed(w.ownInSync, now), map[policy.SiteID]memberSighting{}
 	for site, m := range w.members {
-		s := memberSighting{Silent: since(m.replied), Unfit: len(m.pair.Obstacles) > 0, Ahead: m.ahead, Alone: m.alone}
+		s := memberSighting{Silent: since(m.replied), Unfit: len(m.pair.Obstacles) > 0, Ahead: m.ahead, Alone: m.alone, Lacks: m.lacks}
 		s.Unchecked = badDSN(m.err)
 		s.Known = s.Silent < stale && now.Sub(m.answered) < checkExpiry
 		if !m.unflushed.IsZero() {

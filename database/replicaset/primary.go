@@ -72,6 +72,14 @@ func (p Primary) Differs(site policy.SiteID) bool {
 	return p.Rewound != nil || slices.Contains(p.Diverged, site)
 }
 
+// Promoted returns Started, or zero for a record that no promotion has stored.
+func (p Primary) Promoted() time.Time {
+	if p.Run == "" && p.Since.IsZero() {
+		return time.Time{}
+	}
+	return p.Started
+}
+
 // Next returns the earliest Started of a record that replaces this one.
 func (p Primary) Next() time.Time { return time.UnixMilli(int64(p.rank>>versionBits) + 1) }
 

@@ -22,8 +22,7 @@ const (
 	RejoinDelay = 2 * time.Second
 	// rebuildTimeout limits one call of a program that copies a whole server.
 	rebuildTimeout = 24 * time.Hour
-	// After a program has failed, the delay is as long as it ran, up to maxRebuildDelay. It also doubles
-	// with each failure, up to copyTime.
+	// After a program has failed, the delay is as long as it ran, and doubles with each failure, up to maxRebuildDelay.
 	maxRebuildDelay = 10 * time.Minute
 	// copyTime is the time after which a program has copied so much that its failure counts as a wasted copy.
 	copyTime = time.Minute
@@ -198,7 +197,11 @@ func (j *Rejoin) Rebuild(ctx context.Context, source Source, exclude func() erro
 	case errors.Is(j.Err, ErrWasted) && len(wasted) >= maxWasted:
 		return j.Err
 	case len(wasted) >= maxWasted:
-		return fmt.Errorf("%w. %w: repair the cause, then run %s", cmp.Or(j.Err, database.ErrRebuild), ErrWasted, strings.Join(argv, " "))
+		command := strings.Join(argv, " ")
+		if source.Full && j.db.Paired(source.Site) { // no node could tell that an operator has made the copy
+			command = fmt.Sprintf(`pharos databases failover %s --to %s --reason "…"`, j.db.Name, source.Site)
+		}
+		return fmt.Errorf("%w. %w: repair the cause, then run %s", cmp.Or(j.Err, database.ErrRebuild), ErrWasted, command)
 	case exclude != nil:
 		if err := exclude(); err != nil {
 			return err
@@ -223,19 +226,28 @@ func (j *Rejoin) execute(ctx context.Context, p *program, source Source, argv []
 	p.took = time.Since(started)
 	if err == nil {
 		j.log.Info("rebuilt a member", "database", j.db.Name, "site", j.site, "output", output)
-		if !source.Full {
-			return nil
-		}
-		return j.cluster.Amend(ctx, j.db.Name, source.Site, func(p *Primary) {
-			if p.Site == source.Site { // otherwise, it is a copy of a former primary
-				p.Diverged = including(p.Diverged, j.site, false)
-			}
-		})
+		return j.recordCopy(ctx, source)
 	}
 	if p.took > copyTime && !errors.Is(ctx.Err(), context.Canceled) {
 		j.waste(context.WithoutCancel(ctx), source.Site)
 	}
 	return fmt.Errorf("%s: %w%s", strings.Join(argv, " "), err, words.Prefix(": ", output))
+}
+
+// recordCopy removes the member from Primary.Diverged. It checks the result, because another node can
+// change the record at the same time.
+func (j *Rejoin) recordCopy(ctx context.Context, source Source) error {
+	for source.Full {
+		record, err := j.cluster.Read(ctx, j.db.Name)
+		if err != nil || record.Site != source.Site || !slices.Contains(record.Diverged, j.site) {
+			return err // after another promotion, it is a copy of a former primary
+		}
+		err = j.cluster.amend(ctx, record.Primary, func(p *Primary) { p.Diverged = including(p.Diverged, j.site, false) })
+		if err != nil || !supervise.Sleep(ctx, GuardInterval) {
+			return cmp.Or(err, ctx.Err())
+		}
+	}
+	return nil
 }
 
 // Ended returns a channel that is closed when the program of the last Rebuild has ended.
@@ -254,7 +266,7 @@ func (j *Rejoin) Rebuilding() bool {
 	}
 	j.program, j.Err, j.Rebuilt, j.tried, j.next = nil, p.err, p.err == nil, "", time.Time{}
 	if p.err != nil {
-		j.backoff = min(max(2*j.backoff, RejoinDelay), copyTime)
+		j.backoff = min(max(2*j.backoff, RejoinDelay), maxRebuildDelay)
 		j.next = time.Now().Add(max(j.backoff, min(p.took, maxRebuildDelay)))
 	}
 	return false

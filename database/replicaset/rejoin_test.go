@@ -47,7 +47,7 @@ func TestRebuildsAreLimited(t *testing.T) {
 	}{
 		{"the new copy does not start", time.Hour, failure, 2, maxWasted},
 		{"the copy does not help", time.Second, nil, 1, maxWasted},
-		{"the host is unreachable", 0, failure, 1, 724}, // once a minute
+		{"the host is unreachable", 0, failure, 1, 80}, // soon every ten minutes
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			calls := 0

@@ -1,13 +1,16 @@
 package databases
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -31,6 +34,7 @@ var pairMistakes = []pairMistake{
 	{"broken-replica", "mariadb", "2s", (*pair).testBrokenReplica},
 	{"primary-dies-in-fence", "", "2s", (*pair).testPrimaryDiesInFence},
 	{"replica-dies-without-nodes", "", "2s", (*pair).testReplicaDiesWithoutNodes},
+	{"full-former-primary", "", "2s", (*pair).testFullFormerPrimary},
 	{"remote-lacks-log", "", "2s", (*pair).testRemoteLacksLog},
 }
 
@@ -50,19 +54,24 @@ func (p *pair) replaceData(site, folder string) {
 	p.servers.run(site, "mv", folder, site)
 }
 
-// criticalAlarm returns the text of a critical problem that contains a part, or "".
-func (p *pair) criticalAlarm(node, part string) string {
-	out, _ := p.pharos(node, "", "status", "-o", "json")
-	var status struct {
-		Summary struct{ Problems []map[string]any }
-	}
-	_ = json.Unmarshal([]byte(out), &status)
-	for _, problem := range status.Summary.Problems {
-		if text := fmt.Sprint(problem); problem["severity"] == "critical" && strings.Contains(text, part) {
-			return text
+// awaitCritical waits until the node at the remote site has a critical problem that contains a text.
+func (p *pair) awaitCritical(text string) {
+	p.t.Helper()
+	testkit.Eventually(p.t, func() error {
+		out, _ := p.pharos("remote", "", "status", "-o", "json")
+		var status struct {
+			Summary struct {
+				Problems []struct{ Severity, Title, Detail string }
+			}
 		}
-	}
-	return ""
+		_ = json.Unmarshal([]byte(out), &status)
+		for _, problem := range status.Summary.Problems {
+			if problem.Severity == "critical" && strings.Contains(problem.Title+problem.Detail, text) {
+				return nil
+			}
+		}
+		return fmt.Errorf("found the problems %q, expected a critical one with %q", status.Summary.Problems, text)
+	})
 }
 
 // checkNotPossible fails the test if a node offers an automatic failover from city-a.
@@ -97,7 +106,7 @@ func (p *pair) checkKept(primary string) {
 	if len(copies) != 1 {
 		p.t.Fatalf("found the copies %q, expected one of %s", copies, otherCity(primary))
 	}
-	kept := p.servers.readCopy(copies[0])
+	kept := strings.ReplaceAll(p.servers.readCopy(copies[0]), `"`, "'")
 	for _, l := range p.loads {
 		lost, _ := l.lost(p.servers.rows(primary))
 		if i := slices.IndexFunc(lost, func(row string) bool { return !strings.Contains(kept, "'"+row+"'") }); i >= 0 {
@@ -123,8 +132,7 @@ func (p *pair) testRevertedPrimary(chosen string) {
 		return
 	}
 	returned := time.Now()
-	testkit.Until(p.t, "a critical alarm names the positions", func() bool { return p.criticalAlarm("remote", "went back from") != "" })
-	p.t.Log(p.criticalAlarm("remote", "went back from"))
+	p.awaitCritical("went back from")
 	p.killNodes("")() // the finding must not depend on the memory of the voters
 	time.Sleep(faultTime)
 	p.checkNotPossible()
@@ -170,9 +178,9 @@ func (p *pair) testEmptyPrimary(accounts bool) {
 	gap := p.customers["city-b"].longestGap()
 	p.t.Logf("gap between writes with after: 4s: %v", gap)
 	limit(p.t, "gap", gap, writesContinue)
-	args := map[string]string{"postgresql": "--full 10.1.0.2:5432", "mariadb": "10.1.0.2:3306"}[p.servers.name]
-	advice := map[bool]string{false: "rebuild city-a " + args, true: "add --full before the address"}[accounts]
-	if !accounts || p.servers.name == "postgresql" { // only MariaDB with the accounts is rebuilt without an operator
+	if !accounts { // otherwise, Pharos can fence and rebuild it
+		args := map[string]string{"postgresql": "--full 10.1.0.2:5432", "mariadb": "10.1.0.2:3306"}[p.servers.name]
+		advice := "rebuild city-a " + args
 		testkit.Until(p.t, "a node says "+advice, func() bool {
 			return slices.ContainsFunc(sites, func(node string) bool {
 				out, _ := p.pharos(node, "", "databases", "orders")
@@ -182,7 +190,9 @@ func (p *pair) testEmptyPrimary(accounts bool) {
 		if p.servers.name == "mariadb" {
 			p.servers.sql("city-a", "SET GLOBAL read_only = 1") // as the script demands
 		}
-		testkit.Eventually(p.t, func() error { return p.servers.rebuild("city-a", args) }) // Pharos may be trying too
+		if err := p.servers.rebuild("city-a", args); err != nil {
+			p.t.Fatal(err)
+		}
 	}
 	p.awaitSync()
 }
@@ -195,8 +205,7 @@ func (p *pair) testWritableReplica() {
 	p.kill("city-b")()
 	p.servers.sql("city-b", "INSERT INTO shop.acknowledged VALUES ('errant')")
 	startNodes()
-	testkit.Until(p.t, "a critical alarm names the transactions", func() bool { return p.criticalAlarm("remote", "up to GTID 0-2-") != "" })
-	p.t.Log(p.criticalAlarm("remote", "up to GTID 0-2-"))
+	p.awaitCritical("up to GTID 0-2-")
 	p.awaitWrites("city-a", cities...)
 	p.kill("city-b")()
 	if fenced := p.servers.sql("city-b", "SELECT @@read_only"); fenced != "1" {
@@ -267,6 +276,36 @@ func (p *pair) testReplicaDiesWithoutNodes() {
 	p.awaitWrites("city-a", cities...)
 	start()
 	p.awaitSync()
+}
+
+// testFullFormerPrimary lets waiting commits take all connections of a former primary before a node reaches it.
+func (p *pair) testFullFormerPrimary() {
+	start := p.kill("city-a")
+	p.awaitWrites("city-b", cities...)
+	startNodes := p.killNodes("")
+	start()
+	ctx, stop := context.WithCancel(p.t.Context())
+	var clients sync.WaitGroup
+	var rejected atomic.Bool
+	for i := range 170 {
+		clients.Go(func() {
+			c := p.servers.at("city-a")(0)
+			defer c.close()
+			if err := c.insert(ctx, fmt.Sprint("waiting-", i)); err != nil && regexp.MustCompile(`53300|1040`).MatchString(err.Error()) {
+				rejected.Store(true)
+			}
+		})
+		time.Sleep(10 * time.Millisecond)
+	}
+	testkit.Until(p.t, "the server is full", rejected.Load)
+	startNodes()
+	if p.servers.name == "postgresql" { // it reserves no connection for Pharos, unless that is configured
+		p.awaitCritical("at city-a can't be blocked")
+		p.kill("city-a")()
+	}
+	p.awaitSync()
+	stop()
+	clients.Wait()
 }
 
 // testRemoteLacksLog deletes log that the remote replica needs, as PostgreSQL does by default.

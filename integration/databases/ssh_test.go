@@ -42,6 +42,8 @@ func TestForcedCommand(t *testing.T) {
 		must(exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(dir, key)).Output())
 		keys += lines[i][1] + " " + read(filepath.Join(dir, key+".pub"))
 	}
+	must(exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(dir, "postgres")).Output())
+	keys += strings.Replace(lines[0][1], "mariadb", "postgresql", 1) + " " + read(filepath.Join(dir, "postgres.pub"))
 	testkit.WriteFiles(t, dir, map[string]string{"keys": keys})
 	must(nil, os.MkdirAll("/run/sshd", 0o755))
 	testkit.Start(t, n.hosts["city-a"], exec.Command("/usr/sbin/sshd", "-D", "-e", "-f", "/dev/null", "-h", dir+"/host", "-o", "AuthorizedKeysFile="+dir+"/keys",
@@ -66,6 +68,7 @@ func TestForcedCommand(t *testing.T) {
 		{"node", rebuild, "ran " + rebuild},
 		{"node", dir + "/" + rebuild, "ran " + rebuild},
 		{"node", "rebuild-mariadb --check 10.9.0.20:3306", "ran rebuild-mariadb --check 10.9.0.20:3306"},
+		{"postgres", "rebuild-postgresql --full 10.9.0.20:3306", "ran rebuild-postgresql --full 10.9.0.20:3306"},
 		{"host", backup, "ran " + backup},
 		{"host", "command -v mariadb-backup", dir + "/mariadb-backup"},
 		{"host", "rebuild-mariadb --size", "ran rebuild-mariadb --size"},
@@ -77,7 +80,7 @@ func TestForcedCommand(t *testing.T) {
 	attack := "touch " + dir + "/attacked"
 	for key, requests := range map[string][]string{
 		"node": {
-			"", attack, backup, "rebuild-mariadb", "rebuild-mariadb --size", "rebuild-postgresql 10.2.0.20:3306", "/tmp/" + rebuild,
+			"", attack, backup, "rebuild-mariadb", "rebuild-mariadb --size", "rebuild-mariadb --full 10.2.0.20:3306", "rebuild-postgresql 10.2.0.20:3306", "/tmp/" + rebuild,
 			"rebuild-mariadb 10.6.6.6:3306", "rebuild-mariadb 10.2.0.20:33060", "rebuild-mariadb *", "rebuild-mariadb -oProxyCommand=id:3306",
 			rebuild + " 10.1.0.20:3306", rebuild + "; " + attack, rebuild + "\n" + attack, rebuild + " $(" + attack + ")", "rebuild-mariadb `" + attack + "`",
 			"REBUILD_SETTINGS=/dev/stdin " + rebuild, "x[$(" + attack + ")]", "scp -t /tmp",
