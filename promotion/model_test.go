@@ -167,9 +167,9 @@ func (m *model) operatorEvents(w world, x uint8) {
 }
 
 // claimsFromFree reports whether the program would claim either member of a free register, if the pair
-// was last in sync this long ago.
+// was last in sync this long ago, and a voter is missing.
 func claimsFromFree(failover *database.Failover, inSync time.Duration) bool {
-	v := view{failover: failover, register: register.Register{State: register.Free, Site: modelSites[0]}, inSync: inSync}
+	v := view{failover: failover, register: register.Register{State: register.Free, Site: modelSites[0]}, inSync: inSync, voters: []Voter{{Name: "missing"}}}
 	expired := func(o Obstacle) bool { return o.Reason == NotInSyncLately }
 	return v.mayRunAlone(modelSites[0]) || !slices.ContainsFunc(v.obstacles(modelSites[0]), expired)
 }
