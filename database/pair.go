@@ -20,6 +20,10 @@ type PairState struct {
 	// Started changes whenever a replica may have deleted transactions that it had confirmed: with a
 	// start of the server or of its replication. It is "" if the engine never deletes them.
 	Started string
+	// Boot changes with each start of a primary, and Resumed covers the log that it had then. Resumed can lie beyond that,
+	// up to its last checkpoint. It is nil for MariaDB, whose primary writes almost nothing until its replica is connected.
+	Boot    string
+	Resumed Position
 	// Identity stays the same for a primary, and differs for a new server at its address: it is the system identifier
 	// of PostgreSQL. For MariaDB, it only tells whether the server has ever been in a pair.
 	Identity string

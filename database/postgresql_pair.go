@@ -46,7 +46,12 @@ const pgNames = `current_setting('cluster_name') AS cluster,
 
 const pgPair = `
 SELECT current_setting('synchronous_standby_names') AS names, ` + pgNames + `,
-  (SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep') AS waiting, (SELECT system_identifier FROM pg_control_system()) AS identity`
+  (SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep') AS waiting, (SELECT system_identifier FROM pg_control_system()) AS identity,
+  extract(epoch FROM pg_postmaster_start_time()) AS boot, timeline_id AS timeline, checkpoint_lsn AS checkpoint
+FROM pg_control_checkpoint()`
+
+// checkpointSize is more than the bytes of log from the start of a checkpoint to its end.
+const checkpointSize = 256
 
 // ownName returns the name under which a server connects as a replica, from the columns pgNames.
 func ownName(r row) string { return cmp.Or(standbyName(r["conninfo"], r["cluster"]), "walreceiver") }
@@ -76,8 +81,13 @@ func (c pgControl) pair(ctx context.Context) (PairState, error) {
 	if namesSeveral(r["names"]) {
 		obstacles = append(obstacles, fmt.Sprintf("synchronous_standby_names is '%s', so that other replicas can confirm commits: name only the other member of the pair", r["names"]))
 	}
-	waiting, err := strconv.Atoi(r["waiting"])
-	return PairState{Waits: r["names"] != "", Waiting: waiting, Identity: r["identity"], Obstacles: obstacles}, err
+	waiting, err1 := strconv.Atoi(r["waiting"])
+	timeline, err2 := strconv.ParseUint(r["timeline"], 10, 32)
+	checkpoint, err3 := parseLSN(r["checkpoint"]) // both a shutdown and the recovery after a crash end with one
+	return PairState{
+		Waits: r["names"] != "", Waiting: waiting, Identity: r["identity"], Obstacles: obstacles,
+		Boot: r["boot"], Resumed: WAL{uint32(timeline), checkpoint + checkpointSize},
+	}, cmp.Or(err1, err2, err3)
 }
 
 // pairSettings returns the result of pgPair, and the obstacles that WaitFor can't remove.

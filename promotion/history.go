@@ -34,11 +34,14 @@ type history struct {
 // followPrimary compares the check of a primary with its past. before is its last check, and replica that of the other member.
 func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 	h.applied, h.lacks, h.errant, h.searched = nil, false, "", ""
+	restarted := c.pair.Boot != before.pair.Boot && c.pair.Resumed != nil
 	switch {
 	case h.rewind != nil:
 		h.noteCommits(c)
 	case h.durable != nil && database.WentBack(c.Written, h.durable):
-		h.wentBack(site, h.durable, c)
+		h.wentBack(site, h.durable, c.Written, c)
+	case h.durable != nil && restarted && database.WentBack(c.pair.Resumed, h.durable): // it has already written past it
+		h.wentBack(site, h.durable, c.pair.Resumed, c)
 	case replica.follows(c) && c.Written.Covers(replica.Received):
 		h.reached(replica.Received)
 		fallthrough
@@ -56,8 +59,8 @@ func (h *history) reached(p database.Position) {
 	}
 }
 
-func (h *history) wentBack(site policy.SiteID, from database.Position, c check) {
-	h.rewind = &replicaset.Rewind{Site: site, From: from.String(), To: c.position().String()}
+func (h *history) wentBack(site policy.SiteID, from, to database.Position, c check) {
+	h.rewind = &replicaset.Rewind{Site: site, From: from.String(), To: to.String()}
 	if c.Role == database.Primary {
 		h.noteCommits(c)
 	}
@@ -77,7 +80,7 @@ func (h *history) noteCommits(c check) {
 // followReplica compares the check of a replica with its past. A snapshot can also turn a primary into a replica.
 func (h *history) followReplica(site policy.SiteID, c check) {
 	if h.rewind == nil && h.durable != nil && database.WentBack(c.Received, h.durable) {
-		h.wentBack(site, h.durable, c)
+		h.wentBack(site, h.durable, c.Received, c)
 	}
 	if h.lacks = h.applied != nil && database.WentBack(c.Received, h.applied); !h.lacks {
 		h.applied = c.Applied
@@ -105,7 +108,7 @@ func (o *owner) followRecord(v *view) {
 			case v.rewound != nil && v.rewound.Site == site:
 				m.rewind = v.rewound
 			case lost:
-				m.wentBack(site, v.members[o.db.Failover.Other(site)].Received, v.members[site].check)
+				m.wentBack(site, v.members[o.db.Failover.Other(site)].Received, v.members[site].Written, v.members[site].check)
 			}
 			seen := v.members[site]
 			seen.history = m.history

@@ -182,6 +182,22 @@ func TestStaleReplicaIsNotPromoted(t *testing.T) {
 	})
 }
 
+func TestRevertedPrimaryThatHasWrittenPastItsPosition(t *testing.T) {
+	simulate(t, "after a restart", func(w *simulation) { w.set.Segment = 1000 }, func(w *simulation) {
+		w.after(4*time.Second, func() {
+			w.truncate(cityA)
+			w.stop(cityA)
+			w.set.Start(cityA)
+			for range 100 {
+				w.set.Commit(cityA, false)
+			}
+			w.idle = true
+		})
+		w.expectObstacle(cityB, Diverged, true)
+		w.require("city-a is fenced", func() bool { return w.servers[cityA].Fenced })
+	})
+}
+
 func TestRevertedReplicaIsNotPromoted(t *testing.T) {
 	simulate(t, "the primary dies before it has caught up", nil, func(w *simulation) {
 		time.Sleep(3 * time.Second)

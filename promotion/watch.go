@@ -42,14 +42,6 @@ type check struct {
 	asked, answered time.Time
 }
 
-// position returns the end of the log of a primary or a replica.
-func (c check) position() database.Position {
-	if c.Role == database.Primary {
-		return c.Written
-	}
-	return c.Received
-}
-
 // fenced reports whether Open would change a primary.
 func (c check) fenced() bool { return c.ReadOnly && !c.Open }
 

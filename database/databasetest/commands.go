@@ -65,6 +65,8 @@ func (s *Session) Pair(ctx context.Context) (database.PairState, error) {
 		p := database.PairState{Waits: m.Required > 0, Waiting: min(1, m.waiting), Started: s.started(), Identity: fmt.Sprint(m.Foreign)}
 		if !s.set.Engine.PromotesLate {
 			p.Confirmed, p.Own = fmt.Sprint(m.confirmed), fmt.Sprint(m.Errant, m.own)
+		} else if m.resumed != nil {
+			p.Boot, p.Resumed = fmt.Sprint(m.Boots), m.resumed
 		}
 		return p
 	})

@@ -87,12 +87,13 @@ type Server struct {
 	Review      database.Review
 	Events      database.Events
 
-	branch     uint32 // changes with each promotion, like a timeline
-	own        int    // number of the transactions that it has written itself
-	repointed  int    // number of changes of its source
-	relay      Log    // nil unless it Rejects its source
-	confirmed  int    // length of the log that the replica has confirmed
-	waiting    int    // length of the log with the commit that waits; 0 if none does
+	branch     uint32            // changes with each promotion, like a timeline
+	own        int               // number of the transactions that it has written itself
+	resumed    database.Position // at its last start; nil if it had none
+	repointed  int               // number of changes of its source
+	relay      Log               // nil unless it Rejects its source
+	confirmed  int               // length of the log that the replica has confirmed
+	waiting    int               // length of the log with the commit that waits; 0 if none does
 	lock       *Session
 	promotesAt time.Time // of a pending promotion; zero if there is none
 }
@@ -137,12 +138,14 @@ func (s *Set) Start(site policy.SiteID) {
 	if !m.Up() && !s.Engine.PromotesLate && m.InPair && m.Source == "" {
 		m.Required = 1
 	}
-	m.Stopped = time.Time{}
+	if !m.Up() {
+		m.Stopped, m.resumed = time.Time{}, s.Position(site)
+	}
 }
 
 // Revert gives a server the state of an earlier copy of it, like a snapshot of its machine. That ends all sessions.
 func (m *Server) Revert(snapshot Server) {
-	snapshot.Boots, snapshot.waiting, snapshot.confirmed = m.Boots+1, 0, 0
+	snapshot.Boots, snapshot.waiting, snapshot.confirmed, snapshot.resumed = m.Boots+1, 0, 0, nil
 	*m = snapshot
 }
 

@@ -39,7 +39,7 @@ type Primary struct {
 type Rewind struct {
 	Site policy.SiteID `json:"site"`
 	From string        `json:"from"` // a position that it had
-	To   string        `json:"to"`   // the first position that was read afterwards
+	To   string        `json:"to"`   // the lowest position that is known afterwards
 	// Acknowledged reports that it may have acknowledged other commits since.
 	Acknowledged bool `json:"acknowledged,omitempty"`
 }

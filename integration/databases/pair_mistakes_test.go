@@ -49,6 +49,20 @@ func (p *pair) snapshot(site string) (revert func()) {
 	return func() { p.replaceData(site, site+".snapshot") }
 }
 
+// freezeNodes stops the processes of all nodes, which keep their memory.
+func (p *pair) freezeNodes() (thaw func()) {
+	each := func(do func(*cluster, string) error) {
+		for _, node := range sites {
+			if err := do(p.cluster, node); err != nil {
+				p.t.Fatal(err)
+			}
+		}
+	}
+	freeze := ownerFaults[slices.IndexFunc(ownerFaults, func(f ownerFault) bool { return f.name == "frozen" })]
+	each(freeze.begin)
+	return func() { each(freeze.end) }
+}
+
 func (p *pair) replaceData(site, folder string) {
 	p.servers.run(site, "mv", site, site+".before")
 	p.servers.run(site, "mv", folder, site)
@@ -123,7 +137,15 @@ func (p *pair) testRevertedPrimary(chosen string) {
 	time.Sleep(6 * time.Second)
 	start := p.kill("city-a")
 	revert()
+	reach := func() {}
+	if chosen == "city-a" { // it writes past its former position before the voters can read it
+		reach = p.freezeNodes()
+	}
 	start()
+	if chosen == "city-a" {
+		p.servers.sql("city-a", "SET synchronous_commit = local; CREATE TABLE filler AS SELECT generate_series(1, 10000)")
+	}
+	reach()
 	if p.servers.name == "mariadb" {
 		p.awaitWrites("city-b", cities...)
 		p.awaitSync()
