@@ -24,6 +24,8 @@ type PairState struct {
 	// up to its last checkpoint. It is nil for MariaDB, whose primary writes almost nothing until its replica is connected.
 	Boot    string
 	Resumed Position
+	// Segment is the size of a file of the log in bytes, if a replica fetches the whole file at each connection. It is 0 otherwise.
+	Segment uint64
 	// Identity stays the same for a primary, and differs for a new server at its address: it is the system identifier
 	// of PostgreSQL. For MariaDB, it only tells whether the server has ever been in a pair.
 	Identity string
@@ -31,6 +33,18 @@ type PairState struct {
 	Own string
 	// Obstacles make an automatic failover unsafe or impossible. Each has its remedy.
 	Obstacles []string
+}
+
+// Reaches describes the effect of a primary that went back, and is at written now, on a replica that has applied more.
+// A replica that connects confirms all commits below its own position at once, and its file is overwritten with the
+// log of that primary. Once that includes its last record, a promotion or a restart destroys its newest data.
+func (p PairState) Reaches(written, applied Position) (connects, overwrites bool) {
+	primary, _ := written.(WAL)
+	replica, _ := applied.(WAL)
+	if p.Segment == 0 {
+		return false, false
+	}
+	return primary.LSN >= replica.LSN-replica.LSN%p.Segment, applied != nil && primary.LSN+checkpointSize >= replica.LSN
 }
 
 // pairController has the methods of a controller for a member of a pair.

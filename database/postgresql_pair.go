@@ -47,7 +47,8 @@ const pgNames = `current_setting('cluster_name') AS cluster,
 const pgPair = `
 SELECT current_setting('synchronous_standby_names') AS names, ` + pgNames + `,
   (SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep') AS waiting, (SELECT system_identifier FROM pg_control_system()) AS identity,
-  extract(epoch FROM pg_postmaster_start_time()) AS boot, timeline_id AS timeline, checkpoint_lsn AS checkpoint
+  extract(epoch FROM pg_postmaster_start_time()) AS boot, timeline_id AS timeline, checkpoint_lsn AS checkpoint,
+  pg_size_bytes(current_setting('wal_segment_size')) AS segment
 FROM pg_control_checkpoint()`
 
 // checkpointSize is more than the bytes of log from the start of a checkpoint to its end.
@@ -84,10 +85,11 @@ func (c pgControl) pair(ctx context.Context) (PairState, error) {
 	waiting, err1 := strconv.Atoi(r["waiting"])
 	timeline, err2 := strconv.ParseUint(r["timeline"], 10, 32)
 	checkpoint, err3 := parseLSN(r["checkpoint"]) // both a shutdown and the recovery after a crash end with one
+	segment, err4 := strconv.ParseUint(r["segment"], 10, 64)
 	return PairState{
 		Waits: r["names"] != "", Waiting: waiting, Identity: r["identity"], Obstacles: obstacles,
-		Boot: r["boot"], Resumed: WAL{uint32(timeline), checkpoint + checkpointSize},
-	}, cmp.Or(err1, err2, err3)
+		Boot: r["boot"], Resumed: WAL{uint32(timeline), checkpoint + checkpointSize}, Segment: segment,
+	}, cmp.Or(err1, err2, err3, err4)
 }
 
 // pairSettings returns the result of pgPair, and the obstacles that WaitFor can't remove.

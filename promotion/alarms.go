@@ -54,6 +54,8 @@ func (o Overview) downAlarm() policy.AlarmStatus {
 func (o Overview) downAdvice() string {
 	other := o.other(o.Primary)
 	switch {
+	case o.obstacle(Diverged) != nil && o.Target == o.Primary:
+		return fmt.Sprintf("do not restart or promote %s: its log is overwritten, so only the running server has its rows. Save them with pg_dumpall, then open %s", other, o.Primary)
 	case o.obstacle(Diverged) != nil:
 		return fmt.Sprintf("choose the member whose data stays: %s, or %s with --to %[2]s. The other members are then rebuilt, and keep a copy of their data", other, o.Primary)
 	case o.Outage == Unreachable && o.Command() == "":

@@ -37,11 +37,10 @@ func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 	restarted := c.pair.Boot != before.pair.Boot && c.pair.Resumed != nil
 	switch {
 	case h.rewind != nil:
-		h.noteCommits(c)
 	case h.durable != nil && database.WentBack(c.Written, h.durable):
-		h.wentBack(site, h.durable, c.Written, c)
+		h.wentBack(site, h.durable, c.Written)
 	case h.durable != nil && restarted && database.WentBack(c.pair.Resumed, h.durable): // it has already written past it
-		h.wentBack(site, h.durable, c.pair.Resumed, c)
+		h.wentBack(site, h.durable, c.pair.Resumed)
 	case replica.follows(c) && c.Written.Covers(replica.Received):
 		h.reached(replica.Received)
 		fallthrough
@@ -51,6 +50,7 @@ func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 			h.reached(before.Written)
 		}
 	}
+	h.noteEffects(c, replica)
 }
 
 func (h *history) reached(p database.Position) {
@@ -59,28 +59,27 @@ func (h *history) reached(p database.Position) {
 	}
 }
 
-func (h *history) wentBack(site policy.SiteID, from, to database.Position, c check) {
+func (h *history) wentBack(site policy.SiteID, from, to database.Position) {
 	h.rewind = &replicaset.Rewind{Site: site, From: from.String(), To: to.String()}
-	if c.Role == database.Primary {
-		h.noteCommits(c)
-	}
 }
 
-// noteCommits records whether a primary that went back may have acknowledged commits since. A replica of
-// PostgreSQL that is connected confirms all positions below its own at once.
-func (h *history) noteCommits(c check) {
-	h.confirmed, h.wasFenced = cmp.Or(h.confirmed, new(c.pair.Confirmed)), h.wasFenced || c.fenced()
-	connected := slices.ContainsFunc(c.Standbys, func(s database.Standby) bool { return s.Sync })
-	if !h.rewind.Acknowledged && (connected || *h.confirmed != c.pair.Confirmed || !c.pair.Waits) {
-		next := *h.rewind
-		next.Acknowledged, h.rewind = true, &next
+// noteEffects records what a primary that went back may have done since.
+func (h *history) noteEffects(c, replica check) {
+	if h.rewind == nil || c.Role != database.Primary {
+		return
 	}
+	h.confirmed, h.wasFenced = cmp.Or(h.confirmed, new(c.pair.Confirmed)), h.wasFenced || c.fenced()
+	connects, overwrites := c.pair.Reaches(c.Written, replica.Applied)
+	next := *h.rewind
+	next.Acknowledged = next.Acknowledged || connects || *h.confirmed != c.pair.Confirmed || !c.pair.Waits
+	next.Overwritten = next.Overwritten || overwrites
+	h.rewind = &next
 }
 
 // followReplica compares the check of a replica with its past. A snapshot can also turn a primary into a replica.
 func (h *history) followReplica(site policy.SiteID, c check) {
 	if h.rewind == nil && h.durable != nil && database.WentBack(c.Received, h.durable) {
-		h.wentBack(site, h.durable, c.Received, c)
+		h.wentBack(site, h.durable, c.Received)
 	}
 	if h.lacks = h.applied != nil && database.WentBack(c.Received, h.applied); !h.lacks {
 		h.applied = c.Applied
@@ -108,7 +107,9 @@ func (o *owner) followRecord(v *view) {
 			case v.rewound != nil && v.rewound.Site == site:
 				m.rewind = v.rewound
 			case lost:
-				m.wentBack(site, v.members[o.db.Failover.Other(site)].Received, v.members[site].Written, v.members[site].check)
+				p, r := v.members[site], v.members[o.db.Failover.Other(site)]
+				m.wentBack(site, r.Received, p.Written)
+				m.noteEffects(p.check, r.check)
 			}
 			seen := v.members[site]
 			seen.history = m.history
@@ -130,16 +131,11 @@ func (v view) lostConfirmed(site policy.SiteID) bool {
 
 // rewind returns all that this voter and the record have about a member whose position went back, or nil.
 func (v view) rewind(site policy.SiteID) *replicaset.Rewind {
-	if v.rewound != nil && v.rewound.Site == site && v.rewound.Acknowledged {
-		return v.rewound
-	}
-	if own := v.members[site].rewind; own != nil {
+	own := v.members[site].rewind
+	if v.rewound == nil || v.rewound.Site != site {
 		return own
 	}
-	if v.rewound != nil && v.rewound.Site == site {
-		return v.rewound
-	}
-	return nil
+	return new(v.rewound.With(cmp.Or(own, v.rewound)))
 }
 
 // diverged reports whether a primary that went back and its replica may each have acknowledged commits that the other lacks.
@@ -166,7 +162,7 @@ func (v view) unrecorded(primary policy.SiteID) (sites []policy.SiteID) {
 		r, stored := v.rewind(site), v.rewound != nil && v.rewound.Site == site
 		switch {
 		case r == nil:
-		case site == primary && (!stored || r.Acknowledged != v.rewound.Acknowledged),
+		case site == primary && (!stored || *r != *v.rewound),
 			site != primary && !v.unreported(primary) && v.members[primary].is(database.Primary):
 			sites = append(sites, site)
 		}
@@ -182,9 +178,8 @@ func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.
 	err := o.cluster.Members.Amend(ctx, o.db.Name, primary, func(p *replicaset.Primary) {
 		switch {
 		case !p.Promoted().Equal(v.promoted): // an operator has just chosen
-		case site == primary && (p.Rewound == nil || !p.Rewound.Acknowledged):
-			p.Rewound = r
 		case site == primary:
+			p.Rewound = new(cmp.Or(p.Rewound, r).With(r))
 		case p.Rewound != nil:
 			p.Rewound, p.Diverged = nil, o.db.SitesBesides(primary)
 		case !slices.Contains(p.Diverged, site):

@@ -53,6 +53,8 @@ func (v view) outage(primary policy.SiteID, cause Cause) (Outage, policy.SiteID)
 	closed := p.Role == database.Primary && (p.fenced() || v.stalled(primary))
 	switch {
 	case replica == "": // the primary is unknown, or in another metro
+	case cause == ReplicaAhead && v.rewind(primary).Overwritten:
+		return Behind, primary
 	case cause == ReplicaAhead:
 		return Behind, replica
 	case cause != "":

@@ -126,7 +126,7 @@ func (o Overview) Command() string {
 func (o Overview) LossText(clock func(time.Time) string) string {
 	text := fmt.Sprintf("Possible loss at %s: ", o.target())
 	if o.obstacle(Diverged) != nil {
-		return text + fmt.Sprintf("the changes that only %s has accepted", o.Primary)
+		return text + fmt.Sprintf("the changes that only %s has accepted", o.other(o.target()))
 	}
 	if o.Outage == Blocked && o.Target == o.Primary {
 		return text + fmt.Sprintf("all changes at %s, if it was promoted meanwhile", o.other(o.Primary))

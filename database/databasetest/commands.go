@@ -54,7 +54,7 @@ func (s *Set) primaryState(site policy.SiteID) database.State {
 			written[0].Sequence++ // the position includes the transaction that it can't write
 		}
 	case linked:
-		confirmed := database.WAL{Timeline: 1 + m.branch, LSN: uint64(m.confirmed)}
+		confirmed := database.WAL{Timeline: 1 + m.branch, LSN: uint64(m.confirmed) * recordSize}
 		state.Standbys = []database.Standby{{Name: string(replica), Sync: m.Required > 0, Confirmed: confirmed}}
 	}
 	return state
@@ -65,8 +65,8 @@ func (s *Session) Pair(ctx context.Context) (database.PairState, error) {
 		p := database.PairState{Waits: m.Required > 0, Waiting: min(1, m.waiting), Started: s.started(), Identity: fmt.Sprint(m.Foreign)}
 		if !s.set.Engine.PromotesLate {
 			p.Confirmed, p.Own = fmt.Sprint(m.confirmed), fmt.Sprint(m.Errant, m.own)
-		} else if m.resumed != nil {
-			p.Boot, p.Resumed = fmt.Sprint(m.Boots), m.resumed
+		} else {
+			p.Boot, p.Resumed, p.Segment = fmt.Sprint(m.Boots), m.resumed, uint64(max(1, s.set.Segment))*recordSize
 		}
 		return p
 	})

@@ -285,6 +285,9 @@ func (s *Set) forgot(site policy.SiteID, log Log) bool {
 	return slices.ContainsFunc(rest, func(number int) bool { return s.Written[number].origin.server == s.origin(site).server })
 }
 
+// recordSize is the number of bytes that a transaction has in the log of PostgreSQL.
+const recordSize = 1024
+
 // Position returns the end of the log of a server.
 func (s *Set) Position(site policy.SiteID) database.Position {
 	return s.position(s.Servers[site], s.Servers[site].Log)
@@ -293,7 +296,7 @@ func (s *Set) Position(site policy.SiteID) database.Position {
 func (s *Set) position(m *Server, log Log) database.Position {
 	switch {
 	case s.Engine.PromotesLate:
-		return database.WAL{Timeline: 1 + m.branch, LSN: uint64(len(log))}
+		return database.WAL{Timeline: 1 + m.branch, LSN: uint64(len(log)) * recordSize}
 	case len(log) == 0:
 		return database.GTIDs{}
 	}

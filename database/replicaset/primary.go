@@ -42,6 +42,14 @@ type Rewind struct {
 	To   string        `json:"to"`   // the lowest position that is known afterwards
 	// Acknowledged reports that it may have acknowledged other commits since.
 	Acknowledged bool `json:"acknowledged,omitempty"`
+	// Overwritten reports that the replicas can no longer be promoted: see database.PairState.Reaches.
+	Overwritten bool `json:"overwritten,omitempty"`
+}
+
+// With returns r with the effects that another voter has found.
+func (r Rewind) With(other *Rewind) Rewind {
+	r.Acknowledged, r.Overwritten = r.Acknowledged || other.Acknowledged, r.Overwritten || other.Overwritten
+	return r
 }
 
 func (r Rewind) String() string {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -120,10 +121,15 @@ func (p *pair) checkKept(primary string) {
 	if len(copies) != 1 {
 		p.t.Fatalf("found the copies %q, expected one of %s", copies, otherCity(primary))
 	}
-	kept := strings.ReplaceAll(p.servers.readCopy(copies[0]), `"`, "'")
+	var kept string
+	if dump, err := exec.Command("zcat", copies[0]+"/rows.sql.gz").Output(); err == nil {
+		kept = strings.ReplaceAll(string(dump), "\n", `"`)
+	} else {
+		kept = p.servers.readCopy(copies[0])
+	}
 	for _, l := range p.loads {
 		lost, _ := l.lost(p.servers.rows(primary))
-		if i := slices.IndexFunc(lost, func(row string) bool { return !strings.Contains(kept, "'"+row+"'") }); i >= 0 {
+		if i := slices.IndexFunc(lost, func(row string) bool { return !strings.Contains(kept, `"`+row+`"`) }); i >= 0 {
 			p.t.Errorf("the acknowledged row %s is neither at %s nor in %s", lost[i], primary, copies[0])
 		}
 	}
@@ -135,6 +141,9 @@ func (p *pair) checkKept(primary string) {
 func (p *pair) testRevertedPrimary(chosen string) {
 	revert := p.snapshot("city-a")
 	time.Sleep(6 * time.Second)
+	if p.servers.name == "postgresql" { // its restart alone must not write past its former position
+		p.servers.sql("city-a", "INSERT INTO t SELECT generate_series(1, 2000)")
+	}
 	start := p.kill("city-a")
 	revert()
 	reach := func() {}
@@ -163,6 +172,11 @@ func (p *pair) testRevertedPrimary(chosen string) {
 		p.t.Errorf("city-a has acknowledged %d rows after failover.after", len(late))
 	}
 	p.stopClients()
+	if chosen == "city-a" {
+		if out, err := p.pharos("city-b", "yes\nyes\n", "databases", "failover", "orders", "--to", "city-b", "--reason", "INC-12"); err == nil || !strings.Contains(out, "overwritten") {
+			p.t.Fatalf("found %v, expected that the replica is not promoted:\n%s", err, out)
+		}
+	}
 	out := p.must(chosen, "yes\nyes\n", "databases", "failover", "orders", "--to", chosen, "--reason", "INC-12")
 	if want := "the changes that only " + otherCity(chosen) + " has accepted"; !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
 		p.t.Errorf("found no %q", want)
