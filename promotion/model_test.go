@@ -70,7 +70,7 @@ func newModel(m model) *model {
 	m.rejoin = append(slices.Clone(rejoinSteps), step{name: "replace the data", do: func(t *task, ctx context.Context) error {
 		return t.replica.Follow(ctx, t.primary.Address())
 	}})
-	m.db = database.Config{Failover: &database.Failover{Pair: modelSites, NeverAlone: m.neverAlone}}
+	m.db = database.Config{Failover: &database.Failover{Pair: modelSites, After: 2 * time.Second, NeverAlone: m.neverAlone}}
 	m.claimsLate = claimsFromFree(m.db.Failover, database.QuietTime+1)
 	for x := range uint8(2) {
 		m.claimsLater[x] = map[bool]bool{false: claimsWithAllVoters(m.db.Failover, x, false), true: claimsWithAllVoters(m.db.Failover, x, true)}
