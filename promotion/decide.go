@@ -103,7 +103,7 @@ func decide(v view) decision {
 	}
 	d := decision{primary: v.primary()}
 	if d.primary != "" && v.yields && v.failure(d.primary) != ReplicaAhead && v.down(d.primary) != "" {
-		v.held = false
+		v.held = false // the run can't continue without its primary
 	}
 	d.obstacles = v.obstacles(d.primary)
 	if d.primary == "" {

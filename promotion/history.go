@@ -171,7 +171,7 @@ func (v view) unrecorded(primary policy.SiteID) (sites []policy.SiteID) {
 }
 
 // recordHistory stores that the position of a member went back. If another member has replaced it, its data needs a
-// full copy. So does that of the other replicas, if they have followed it meanwhile.
+// full copy. So does that of all other members, if it went back as the primary.
 func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.SiteID) error {
 	r := v.rewind(site)
 	o.log.Error("the position of a member went back", "site", site, "from", r.From, "to", r.To, "acknowledged_since", r.Acknowledged)
