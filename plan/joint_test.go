@@ -218,7 +218,7 @@ func TestJointSchedules(t *testing.T) {
 	}
 }
 
-// TestJointRulesAreNeeded proves that the random nights find the removal of each rule.
+// TestJointRulesAreNeeded proves that the random nights find the removal of each rule. A night counts only if it passes with the rule.
 func TestJointRulesAreNeeded(t *testing.T) {
 	tier.Soak(t, time.Minute)
 	has := func(effect string) func(jointNight) bool {
@@ -239,7 +239,8 @@ func TestJointRulesAreNeeded(t *testing.T) {
 				if n.without = without; !promising(n) {
 					continue
 				}
-				if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 {
+				w, complete := simulate(t, n.schedule, nil, n.play), randomJointNight(seed)
+				if len(w.violations) > 0 && len(simulate(t, complete.schedule, nil, complete.play).violations) == 0 {
 					t.Logf("seed %d: %s", seed, w.violations[0])
 					return
 				}

@@ -30,7 +30,8 @@ func (s *Session) Inspect(ctx context.Context) (database.Condition, error) {
 func (s *Session) InspectRole(ctx context.Context) (database.Condition, error) { return s.Inspect(ctx) }
 
 func (s *Set) replicaState(site policy.SiteID) database.State {
-	m, at := s.Servers[site], s.Position(site)
+	m := s.Servers[site]
+	at := s.position(m, m.Log[:max(0, len(m.Log)-m.errants)])
 	state := database.State{Role: database.Replica, ReadOnly: true, Received: at, Applied: at, Stopped: s.ReplicationFault(site)}
 	if m.Blocked {
 		state.Applied = s.position(m, nil)

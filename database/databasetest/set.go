@@ -90,6 +90,7 @@ type Server struct {
 	branch     uint32            // changes with each promotion, like a timeline
 	own        int               // number of the transactions that it has written itself
 	resumed    database.Position // at its last start; nil if it had none
+	errants    int               // number of those at the end of its log that it has written as a replica of MariaDB
 	repointed  int               // number of changes of its source
 	relay      Log               // nil unless it Rejects its source
 	confirmed  int               // length of the log that the replica has confirmed
@@ -153,13 +154,16 @@ func (m *Server) Revert(snapshot Server) {
 func (s *Set) MakePrimary(site policy.SiteID) {
 	m := s.Servers[site]
 	s.branches++
-	m.Source, m.promotesAt, m.confirmed, m.branch = "", time.Time{}, 0, s.branches
+	m.Source, m.promotesAt, m.confirmed, m.errants, m.branch = "", time.Time{}, 0, 0, s.branches
 }
 
 // Commit adds a transaction to the log of a server, whatever its state.
 func (s *Set) Commit(site policy.SiteID, acknowledged bool) {
 	m := s.Servers[site]
 	m.Log, m.own = append(slices.Clip(m.Log), len(s.Written)), m.own+1
+	if m.Source != "" && s.Engine.WritableReplicas {
+		m.errants++
+	}
 	s.Written = append(s.Written, Write{time.Now(), acknowledged, s.origin(site)})
 }
 
