@@ -19,8 +19,8 @@ func (r *Run) holds() bool {
 	return fencing && r.Moved.IsZero() && !r.State.Final()
 }
 
-// yields reports whether the voters may replace a primary that is down, although the run holds it. A planned run
-// needs that primary. Within the pair, both promote the same member.
+// yields reports whether the voters may replace a primary that is down, although the run forbids claims.
+// A planned run needs that primary. Within the pair, both promote the same member.
 func (r *Run) yields() bool { return r.Planned() && (r.Promoting.IsZero() || r.switchesPair()) }
 
 // Redirects reports whether a run has begun to move the data of a service, and has not changed its answer yet.

@@ -63,7 +63,7 @@ func (h *history) wentBack(site policy.SiteID, from, to database.Position) {
 	h.rewind = &replicaset.Rewind{Site: site, From: from.String(), To: to.String()}
 }
 
-// noteEffects records what a primary that went back may have done since.
+// noteEffects records whether a reverted primary may have acknowledged commits, or overwritten the log of its replica.
 func (h *history) noteEffects(c, replica check) {
 	if h.rewind == nil || c.Role != database.Primary {
 		return

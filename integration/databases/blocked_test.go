@@ -125,7 +125,7 @@ func (p twoServers) held(replica string) database.Position {
 		found, err := b.InspectRole(p.t.Context())
 		p.must(err)
 		if found.Applied.Covers(written) {
-			p.t.Fatalf("%s has applied %s, expected that a session holds it up", replica, written)
+			p.t.Fatalf("%s has applied %s, expected that a session blocks its replay", replica, written)
 		}
 		return found.Received.Covers(written)
 	})
