@@ -12,22 +12,6 @@ import (
 
 // A replica disables all scheduled events, and does not record which are enabled at the primary.
 
-// noteEvents stores the states of a primary's events on its replicas, for a failover without that primary.
-func noteEvents(ctx context.Context, list []*member, primary *member) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*replicaset.RequestTimeout)
-	defer cancel()
-	events, err := primary.Session.Events(ctx)
-	if err != nil || len(events.Versions) == 0 {
-		return err
-	}
-	for _, m := range list {
-		if m.Is(database.Replica) {
-			err = errors.Join(err, m.Session.NoteEvents(ctx, events.States()))
-		}
-	}
-	return err
-}
-
 // eventsToMove returns the events that must run at the target, and its replicated events whose state
 // is unknown. source is empty if the former primary is lost. In an unplanned run, a state counts only
 // for the version that the target has: an operator may have disabled the event since.

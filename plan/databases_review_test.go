@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -60,7 +61,7 @@ func TestEventsMoveWithoutSource(t *testing.T) {
 		w.sites["city-a"].Events = database.Events{Scheduler: true, Enabled: []string{"bill", "mail"}, Disabled: []string{"purge"}, Versions: versions("m1")}
 		w.sites["remote"].Events = database.Events{Scheduler: true, Replicated: []string{"bill", "mail", "purge"}, Versions: versions("m1")}
 	}, func(ctx context.Context, w *world) {
-		time.Sleep(errantInterval + tick)
+		time.Sleep(replicaset.ErrantInterval + tick)
 		w.locked(func() {
 			w.sites["remote"].Events.Versions = versions("m2")
 			w.switchOff("city-a")

@@ -8,6 +8,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Stray has the transactions of a member that its primary lacks.
@@ -84,6 +85,34 @@ func (r records) strayAlarms() []policy.AlarmStatus {
 					Title: fmt.Sprintf("%s %s lost data: %s", run.Kind, run.ID, s), Separator: ". ", Detail: run.strayRemedy(), Command: "pharos plan report " + run.ID,
 				})
 			}
+		}
+	}
+	return list
+}
+
+// errantObstacles returns an obstacle of a planned run for each working replica with transactions of its own.
+// Stopped replicas have their own obstacle.
+func (r *databases) errantObstacles(ctx context.Context, s replicaSet) (list []words.Obstacle) {
+	primary, err := s.source()
+	if err != nil || !s.Engine.WritableReplicas {
+		return nil // a missing primary is an obstacle already
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*replicaset.RequestTimeout)
+	defer cancel()
+	for _, m := range append([]*member{s.target}, s.others...) {
+		if !m.Is(database.Replica) || m.State.Stopped != "" {
+			continue
+		}
+		found, err := m.stray(ctx, primary)
+		if err != nil {
+			return []words.Obstacle{words.NewObstacle(fmt.Sprintf("can't look for errant transactions of %s: %v", m, err), "repair that, then run "+r.run.dryRun())}
+		}
+		repair := "set it up as a new replica"
+		if len(s.Rebuild) > 0 {
+			repair = fmt.Sprintf("run %s, and start its replication", r.rebuildCommand(m, primary))
+		}
+		if found != nil {
+			list = append(list, words.NewObstacle(found.String()+". A promotion of this replica would send these errant transactions to all members", repair))
 		}
 	}
 	return list

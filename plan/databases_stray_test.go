@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func alarmTexts(ctx context.Context, w *world, code policy.AlarmCode) (texts []string) {
-	for _, a := range w.console().Alarms(ctx) {
+	for _, a := range slices.Concat(w.console().Alarms(ctx), w.operated().guard.Alarms(ctx)) {
 		if a.Code == code {
 			texts = append(texts, a.Title)
 		}
@@ -68,7 +69,7 @@ func TestErrantTransaction(t *testing.T) {
 	var texts []string
 	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
 		w.locked(func() { w.sites["remote"].Errant = true })
-		time.Sleep(errantInterval)
+		time.Sleep(replicaset.ErrantInterval)
 		f, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
 		texts = f.Obstacles
 		if found := alarmTexts(ctx, w, policy.AlarmErrantTransactions); !slices.Equal(found, []string{"orders at remote has transactions that city-a lacks (up to 7-3-1)"}) {
@@ -78,7 +79,7 @@ func TestErrantTransaction(t *testing.T) {
 			t.Errorf("found the obstacles %q, expected none in a failover", f.Obstacles)
 		}
 		w.locked(func() { w.sites["remote"].Errant = false })
-		time.Sleep(errantInterval)
+		time.Sleep(replicaset.ErrantInterval)
 		if found := alarmTexts(ctx, w, policy.AlarmErrantTransactions); len(found) > 0 {
 			t.Errorf("found the alarms %q after the repair", found)
 		}
@@ -89,12 +90,12 @@ func TestErrantTransaction(t *testing.T) {
 // TestErrantTransactionDuringProtect raises the alarm while a run waits for a member that is down.
 func TestErrantTransactionDuringProtect(t *testing.T) {
 	var texts []string
-	stop := fault{call: "redirect", number: 1, effect: "restart", site: "city-a", length: 2 * errantInterval}
+	stop := fault{call: "redirect", number: 1, effect: "restart", site: "city-a", length: 2 * replicaset.ErrantInterval}
 	w := simulate(t, schedule{engine: database.MariaDB, faults: []fault{stop}}, nil, func(ctx context.Context, w *world) {
 		w.running.Go(func() {
-			time.Sleep(errantInterval / 2)
+			time.Sleep(replicaset.ErrantInterval / 2)
 			w.locked(func() { w.sites["city-b"].Errant = true })
-			time.Sleep(errantInterval)
+			time.Sleep(replicaset.ErrantInterval)
 			texts = alarmTexts(ctx, w, policy.AlarmErrantTransactions)
 		})
 		w.execute(ctx, Request{Kind: Switchover})

@@ -37,11 +37,10 @@ type Runner struct {
 
 	mu     sync.Mutex // guards the fields below
 	cfg    Config
-	driven map[string]*driver              // by run
-	checks map[string]Forecast             // result of the last regular dry run of each plan
-	errant map[string][]policy.AlarmStatus // by database
-	ticked time.Time                       // last read of the stored records
-	awake  time.Time                       // start of this node, or end of its last suspension
+	driven map[string]*driver  // by run
+	checks map[string]Forecast // result of the last regular dry run of each plan
+	ticked time.Time           // last read of the stored records
+	awake  time.Time           // start of this node, or end of its last suspension
 }
 
 // driver is the goroutine that executes one run.
@@ -87,7 +86,6 @@ func (r *Runner) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	background.Go(ctx, func() { r.checkPlans(ctx) })
-	background.Go(ctx, func() { r.watchErrant(ctx) })
 	requests := make(chan struct{}, 1) // this goroutine signals that runs are requested
 	background.Go(ctx, func() { r.attendRequests(ctx, requests) })
 	tick := time.NewTicker(readInterval)

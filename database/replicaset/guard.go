@@ -25,7 +25,8 @@ const (
 )
 
 // Guard fences replaced members that accept writes. A member is no longer replaced once it is a replica
-// of the new primary. All exported fields must be set, and the methods may be called concurrently.
+// of the new primary. It also looks for errant transactions. All exported fields must be set, and the methods may be
+// called concurrently.
 type Guard struct {
 	Cluster Cluster
 	// Databases returns the databases of all plans, and those with automatic failover.
@@ -36,6 +37,7 @@ type Guard struct {
 
 	fenced   sync.Map // the result of Fenced, by database
 	unfenced sync.Map // failedFence by instance
+	errant   sync.Map // the result of errantAlarms, by database
 }
 
 // instance names a member.
@@ -70,6 +72,7 @@ func (g *Guard) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	group.Go(ctx, func() { g.completeClaims(ctx) })
+	group.Go(ctx, func() { g.watchErrant(ctx) })
 	for supervise.Sleep(ctx, GuardInterval) {
 		for _, db := range g.Databases() {
 			r := g.read(ctx, &db)
@@ -231,10 +234,12 @@ func (g *Guard) failedFence(key instance) failedFence {
 	return f
 }
 
-// Alarms returns an alarm for each replaced member whose fence has failed for some time.
+// Alarms returns an alarm for each replaced member whose fence has failed for some time, and for each replica
+// with errant transactions.
 func (g *Guard) Alarms(ctx context.Context) []policy.AlarmStatus {
 	var list []policy.AlarmStatus
 	for _, db := range g.Databases() {
+		list = append(list, g.errantAlarms(db.Name)...)
 		r, _ := g.Cluster.Read(ctx, db.Name) // has no members while the node stops
 		for _, site := range r.Replaced {
 			f := g.failedFence(instance{db.Name, site})

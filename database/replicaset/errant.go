@@ -1,0 +1,93 @@
+package replicaset
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
+)
+
+// An errant transaction was committed on a replica. Replication continues without an error, but the
+// promotion of that replica sends the transaction to all members.
+
+// ErrantInterval is the time between two searches for errant transactions.
+const ErrantInterval = 30 * time.Second
+
+// watchErrant keeps the alarms about errant transactions and the notes of scheduled events up to
+// date, until ctx ends.
+func (g *Guard) watchErrant(ctx context.Context) {
+	for supervise.Sleep(ctx, ErrantInterval) {
+		for _, db := range g.Databases() {
+			if r, err := g.Cluster.Read(ctx, db.Name); err != nil || !db.Engine.WritableReplicas || r.Move.Blocks {
+				g.errant.Delete(db.Name)
+			} else {
+				g.errant.Store(db.Name, g.findErrant(ctx, &db))
+			}
+		}
+	}
+}
+
+// findErrant returns the alarms about a database. The last alarms stay if it has no single primary, or a search fails.
+func (g *Guard) findErrant(ctx context.Context, db *database.Config) (list []policy.AlarmStatus) {
+	last := g.errantAlarms(db.Name)
+	all, done := g.Cluster.inspectOnce(ctx, db, func(policy.SiteID) bool { return true })
+	defer done()
+	open := slices.DeleteFunc(slices.Clone(all), func(m *Member) bool { return !m.Open() })
+	if len(open) != 1 {
+		return last
+	}
+	primary, replicas := open[0], slices.DeleteFunc(slices.Clone(all), func(m *Member) bool { return !m.Is(database.Replica) })
+	if err := noteEvents(ctx, replicas, primary); err != nil {
+		g.Log.Warn("a failover may leave scheduled events disabled", "database", db.Name, "error", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*RequestTimeout)
+	defer cancel()
+	for _, m := range replicas {
+		if m.State.Stopped != "" { // it has its own alarm
+			continue
+		}
+		found, err := Stray(ctx, m.Session, primary.Session)
+		if err != nil {
+			return last
+		}
+		if found == "" {
+			continue
+		}
+		a := policy.AlarmStatus{
+			Code: policy.AlarmErrantTransactions, Severity: policy.Warning, Cause: fmt.Sprintf("plan/errant/%s/%s", db.Name, m.Site), Shared: true, Since: time.Now(),
+			Title: fmt.Sprintf("%s at %s has transactions that %s lacks (%s)", db.Name, m.Site, primary.Site, found), Separator: ". ", Command: "pharos databases",
+			Detail: "They were committed on this replica, and its promotion would send them to all members. Read them with mariadb-binlog, then set it up as a new replica",
+		}
+		if i := slices.IndexFunc(last, func(l policy.AlarmStatus) bool { return l.Cause == a.Cause }); i >= 0 {
+			a.Since = last[i].Since
+		}
+		list = append(list, a)
+	}
+	return list
+}
+
+// errantAlarms returns the result of the last search.
+func (g *Guard) errantAlarms(database string) []policy.AlarmStatus {
+	stored, _ := g.errant.Load(database)
+	list, _ := stored.([]policy.AlarmStatus)
+	return list
+}
+
+// noteEvents stores the states of a primary's scheduled events on its replicas, for a failover without that primary.
+func noteEvents(ctx context.Context, replicas []*Member, primary *Member) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*RequestTimeout)
+	defer cancel()
+	events, err := primary.Session.Events(ctx)
+	if err != nil || len(events.Versions) == 0 {
+		return err
+	}
+	for _, m := range replicas {
+		err = errors.Join(err, m.Session.NoteEvents(ctx, events.States()))
+	}
+	return err
+}
