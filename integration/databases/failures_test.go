@@ -105,6 +105,20 @@ func (s *subject) kill(site string) {
 	}
 }
 
+// awaitMeasurement returns just after a measurement has found a replica complete. The maximum loss counts from there, so
+// a failure at a later moment would add the age of that measurement to it.
+func (s *subject) awaitMeasurement(e *node, site string) {
+	s.t.Helper()
+	asked := time.Now()
+	testkit.Eventually(s.t, func() error {
+		m, err := e.members(s.name)
+		if err == nil && m[site].CompleteTo.Before(asked) {
+			err = fmt.Errorf("%s: found %+v, expected it to be complete to %s", s.name, m[site], asked)
+		}
+		return err
+	})
+}
+
 // failure is a row of the table: its cause, the expected state after a time, and its repair.
 type failure struct {
 	name   string
@@ -301,9 +315,12 @@ func TestFailures(t *testing.T) {
 		t.Cleanup(func() { s.stop() })
 	}
 	e := startNode(t, n, p.dir, m.dir)
-	for _, f := range failures {
+	for i, f := range failures {
 		began := map[*subject]time.Time{}
 		for _, s := range subjects {
+			if i > 0 && failures[i-1].repair != nil {
+				s.awaitMeasurement(e, f.site)
+			}
 			f.cause(s)
 			began[s] = time.Now()
 		}
