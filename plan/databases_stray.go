@@ -34,13 +34,14 @@ func (m *member) stray(ctx context.Context, primary *member) (*Stray, error) {
 
 // mayReplace reports whether the run may make a member a replica, which can replace its data. A planned
 // run must lose nothing, and no fence is perfect: it first looks for writes that have passed the fence.
+// A replica is searched only before its rebuild, because it keeps its own transactions otherwise.
 func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 	m.former = m.former || m.Is(database.Primary)
 	if !r.run.Planned() {
 		r.measureLoss(ctx, m, primary)
 		return true
 	}
-	if !m.former || m.Err != nil { // the member was compared before its rebuild stopped it
+	if suspect := m.former || m.needsRebuild && m.Database.Engine.WritableReplicas; !suspect || m.Err != nil { // the member was compared before its rebuild stopped it
 		return true
 	}
 	if r.run.without(m.instance()) { // its log has parted from that of the source before this run
@@ -55,7 +56,7 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 			primary.Site, err, r.run.ID, r.run.withoutSource()))
 		return false
 	}
-	if !slices.Contains(r.searched, m.Database.Name) {
+	if m.former && !slices.Contains(r.searched, m.Database.Name) {
 		r.searched = append(r.searched, m.Database.Name)
 	}
 	if found != nil {

@@ -104,7 +104,10 @@ func (s Status) primariesAlarm(plan PlanState, now time.Time) policy.AlarmStatus
 	if len(primaries) < 2 {
 		return policy.AlarmStatus{}
 	}
-	detail := "so their data diverges"
+	detail, severity := "so their data diverges", policy.Warning
+	if plan.Promoted != "" { // no node fences that member
+		severity = policy.Critical
+	}
 	if open := slices.DeleteFunc(s.Primaries(), func(site string) bool { return s.primaryWrites(s.Member(site)).Fail() }); len(open) < 2 {
 		if plan.Moving { // the fenced source stays a primary until the last step
 			return policy.AlarmStatus{}
@@ -112,7 +115,7 @@ func (s Status) primariesAlarm(plan PlanState, now time.Time) policy.AlarmStatus
 		detail = "but at most one of them accepts writes"
 	}
 	return policy.AlarmStatus{
-		Code: policy.AlarmSeveralPrimaries, Cause: "primaries",
+		Code: policy.AlarmSeveralPrimaries, Severity: severity, Cause: "primaries",
 		Title: "the servers in " + words.Join(s.Primaries(), " and ") + " are all primaries", Separator: ", ", Detail: detail + plan.Promoted,
 	}
 }

@@ -26,14 +26,14 @@ func (g *Guard) watchErrant(ctx context.Context) {
 			if r, err := g.Cluster.Read(ctx, db.Name); err != nil || !db.Engine.WritableReplicas || r.Move.Blocks {
 				g.errant.Delete(db.Name)
 			} else {
-				g.errant.Store(db.Name, g.findErrant(ctx, &db))
+				g.errant.Store(db.Name, g.findErrant(ctx, &db, r))
 			}
 		}
 	}
 }
 
 // findErrant returns the alarms about a database. The last alarms stay if it has no single primary, or a search fails.
-func (g *Guard) findErrant(ctx context.Context, db *database.Config) (list []policy.AlarmStatus) {
+func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (list []policy.AlarmStatus) {
 	last := g.errantAlarms(db.Name)
 	all, done := g.Cluster.inspectOnce(ctx, db, func(policy.SiteID) bool { return true })
 	defer done()
@@ -48,7 +48,9 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config) (list []pol
 	ctx, cancel := context.WithTimeout(ctx, 2*RequestTimeout)
 	defer cancel()
 	for _, m := range replicas {
-		if m.State.Stopped != "" { // it has its own alarm
+		// The voters search the replica of a pair. The transactions of a former primary stop it until its rebuild.
+		rejoins := slices.Contains(r.MissingReplicas(db), m.Site) && (r.Move.Run != "" || db.Paired(r.Site))
+		if db.Paired(m.Site) && db.Paired(primary.Site) || m.State.Stopped != "" && rejoins {
 			continue
 		}
 		found, err := Stray(ctx, m.Session, primary.Session)
@@ -59,9 +61,9 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config) (list []pol
 			continue
 		}
 		a := policy.AlarmStatus{
-			Code: policy.AlarmErrantTransactions, Severity: policy.Warning, Cause: fmt.Sprintf("plan/errant/%s/%s", db.Name, m.Site), Shared: true, Since: time.Now(),
+			Code: policy.AlarmErrantTransactions, Severity: policy.Critical, Cause: fmt.Sprintf("plan/errant/%s/%s", db.Name, m.Site), Shared: true, Since: time.Now(),
 			Title: fmt.Sprintf("%s at %s has transactions that %s lacks (%s)", db.Name, m.Site, primary.Site, found), Separator: ". ", Command: "pharos databases",
-			Detail: "They were committed on this replica, and its promotion would send them to all members. Read them with mariadb-binlog, then set it up as a new replica",
+			Detail: "They were committed on this replica, and its promotion would send them to all members. Read them with mariadb-binlog, copy them to the primary, then set it up as a new replica",
 		}
 		if i := slices.IndexFunc(last, func(l policy.AlarmStatus) bool { return l.Cause == a.Cause }); i >= 0 {
 			a.Since = last[i].Since
