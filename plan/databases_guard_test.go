@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -18,7 +19,10 @@ var serverFull = &database.Error{Fault: database.Refused, Err: errors.New("too m
 
 func (w *world) criticalAlarms(ctx context.Context) (texts []string) {
 	p := w.operated()
-	for _, a := range slices.Concat(p.runner.Alarms(ctx), p.guard.Alarms(ctx), promotion.Alarms(p.overviews(), time.Now())) {
+	measured := w.lag()
+	plans := map[string]lag.PlanState{"orders": {Promoted: p.runner.PromotionAdvice(ctx, "orders", measured[0].Primaries())}}
+	roles, _ := lag.Alarms(measured, plans, nil, time.Now())
+	for _, a := range slices.Concat(p.runner.Alarms(ctx), p.guard.Alarms(ctx), roles, promotion.Alarms(p.overviews(), time.Now())) {
 		if a.Severity == policy.Critical {
 			texts = append(texts, a.Headline())
 		}

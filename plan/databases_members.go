@@ -29,7 +29,9 @@ type member struct {
 	unfenced     error // of the last fence; nil if it succeeded
 	// unsearched reports that it has returned as a primary, although it is not the source of this planned run.
 	unsearched bool
-	spare      bool // see markSpares
+	spare      bool              // see markSpares
+	reached    database.Position // the highest that wentBack has seen; nil at first
+	rewound    bool              // the result of wentBack
 }
 
 func (m *member) instance() Instance { return Instance{m.Database.Name, m.Site} }
@@ -37,6 +39,15 @@ func (m *member) instance() Instance { return Instance{m.Database.Name, m.Site} 
 func (m *member) String() string { return m.instance().String() }
 
 func (m *member) writablePrimary() bool { return m.Is(database.Primary) && m.State.Writable }
+
+// wentBack reports whether the position of a reachable primary has gone back since the first call. The
+// voters leave that to the run that holds the database.
+func (m *member) wentBack() bool {
+	if m.rewound = m.rewound || m.reached != nil && database.WentBack(m.State.Written, m.reached); !m.rewound {
+		m.reached = m.State.Written
+	}
+	return m.rewound
+}
 
 // replaced reports whether the member is a former primary that is not a replica yet.
 func (m *member) replaced(all records) bool {

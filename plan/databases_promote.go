@@ -36,6 +36,9 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 			continue
 		}
 		position, reason := r.behind(s)
+		if slices.ContainsFunc(s.others, func(m *member) bool { return m.rewound }) {
+			return Condition{Text: reason, futile: true}
+		}
 		// The wait for the log of a donor has limits, unlike that for the target's own log.
 		if !r.run.Planned() && s.target.Is(database.Replica) && !r.complete(s) && (reason == "" || r.catchUps[s.Name].fed()) {
 			catchUps = append(catchUps, r.checkCaughtUp(ctx, s))
@@ -71,7 +74,9 @@ func (r *databases) behind(s replicaSet) (database.Position, string) {
 		if err != nil {
 			return nil, s.noSource(err)
 		}
-		goal = primary.State.Written
+		if goal = primary.State.Written; primary.wentBack() {
+			return nil, fmt.Sprintf("the position of %s went back from %v", primary, primary.reached)
+		}
 	case s.Engine.AppliesOnPromotion:
 		return goal, ""
 	}

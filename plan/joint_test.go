@@ -24,6 +24,8 @@ const (
 	withoutKeeps    protection = "keeps"    // nor that it needs the data of a former primary
 	withoutDiverged protection = "diverged" // the record lacks the members that need a full copy
 	withoutSearch   protection = "search"   // no transactions of a replica's own are found
+	withoutIdentity protection = "identity" // all servers look the same
+	withoutRewound  protection = "rewound"  // the record lacks a position that went back
 	withoutGuard    protection = "guard"    // no node fences a replaced primary
 )
 
@@ -51,10 +53,23 @@ type unsearched struct{ replicaset.Session }
 
 func (unsearched) Stray(context.Context, database.Position) (string, error) { return "", nil }
 
+// anonymous is a session on a server without an identity.
+type anonymous struct{ replicaset.Session }
+
+func (s anonymous) Pair(ctx context.Context) (database.PairState, error) {
+	state, err := s.Session.Pair(ctx)
+	state.Identity = ""
+	return state, err
+}
+
 func (p *process) connect(ctx context.Context, db *Database, m Member) (replicaset.Session, error) {
 	session, err := p.client.Connect(ctx, db, m)
-	if err == nil && p.w.without == withoutSearch {
+	switch {
+	case err != nil:
+	case p.w.without == withoutSearch:
 		session = unsearched{session}
+	case p.w.without == withoutIdentity:
+		session = anonymous{session}
 	}
 	return session, err
 }
@@ -127,6 +142,11 @@ func (n jointNight) play(ctx context.Context, w *world) {
 	}
 }
 
+// has reports whether a fault of the schedule has an effect.
+func (s schedule) has(effect string) bool {
+	return slices.ContainsFunc(s.faults, func(f fault) bool { return f.effect == effect })
+}
+
 // takeSnapshots copies all servers, for the fault revert.
 func (w *world) takeSnapshots() {
 	w.Segment = []int{0, 1000}[w.seed%2]
@@ -178,19 +198,19 @@ func (w *world) needsChoice(ctx context.Context) (needed bool) {
 		return !slices.ContainsFunc(allSites, func(id policy.SiteID) bool { return slices.Contains(w.sites[id].Log, number) })
 	}
 	w.locked(func() {
-		mistaken := slices.ContainsFunc(w.faults, func(f fault) bool { return f.effect == "pass the fence" || slices.Contains(mistakes, f.effect) })
-		needed = mistaken && !slices.ContainsFunc(w.Lacks("city-a"), lost)
+		needed = (w.has("pass the fence") || slices.ContainsFunc(mistakes, w.has)) && !slices.ContainsFunc(w.Lacks("city-a"), lost)
 	})
 	return needed && len(w.criticalAlarms(ctx)) > 0 && !slices.ContainsFunc(w.operated().overviews(), promotion.Overview.Possible)
 }
 
-// checkFence is called when city-a has acknowledged a write. Voters may lift the fence of a run until they have its record.
+// checkFence is called when city-a has acknowledged a write. Voters may lift the fence of a run until they have its
+// record, and so does a snapshot.
 func (w *world) checkFence() {
 	run, before := w.lastRun, w.lastWrite
 	w.lastWrite = time.Now()
 	fence := run.record(StepFence)
 	fenced := run.Planned() && run.State == Running && run.Moved.IsZero() && fence != nil && fence.Result == "ok"
-	if fenced && before.Before(fence.Ended) && w.lastCut.Before(fence.Ended) && w.allHold() && time.Since(fence.Ended) > 2*time.Second {
+	if fenced && !w.has("revert") && before.Before(fence.Ended) && w.lastCut.Before(fence.Ended) && w.allHold() && time.Since(fence.Ended) > 2*time.Second {
 		w.violate("city-a acknowledges a write, although the step fence has ended")
 	}
 }
@@ -222,14 +242,14 @@ func TestJointSchedules(t *testing.T) {
 func TestJointRulesAreNeeded(t *testing.T) {
 	tier.Soak(t, time.Minute)
 	has := func(effect string) func(jointNight) bool {
-		return func(n jointNight) bool {
-			return slices.ContainsFunc(n.faults, func(f fault) bool { return f.effect == effect })
-		}
+		return func(n jointNight) bool { return n.has(effect) }
 	}
 	for without, promising := range map[protection]func(jointNight) bool{ // other nights only take time
 		withoutHolds:    func(n jointNight) bool { return n.request.Kind == Switchover && has("freeze")(n) },
 		withoutGuard:    func(n jointNight) bool { return n.request.Kind == Failover },
 		withoutDiverged: has("revert"),
+		withoutRewound:  has("revert"),
+		withoutIdentity: has("empty"),
 		withoutSearch:   has("write to the replica"),
 		withoutKeeps:    has("pass the fence"),
 	} {

@@ -319,6 +319,8 @@ func (w *world) attend(ctx context.Context, r *Runner, run Run) {
 					w.switchOff(s.Site)
 				}
 			})
+		case a.Code == policy.AlarmRunPaused && run.Step == StepPrepare && strings.Contains(run.Problem, "It can't catch up"):
+			c.Action = "abort" // the voters then rebuild the target
 		case a.Code != policy.AlarmRunPaused && a.Code != policy.AlarmRunAbandoned:
 			continue
 		}

@@ -204,7 +204,7 @@ func (w *world) boot(ctx context.Context, n *node) {
 // start runs a part of the process.
 func (p *process) start(part func(context.Context) error) {
 	w, run := p.w, part
-	if slices.ContainsFunc(w.faults, func(f fault) bool { return f.effect == "panic" }) { // in other nights a panic fails the test
+	if w.has("panic") { // in other nights a panic fails the test
 		run = func(ctx context.Context) error { return supervise.New(p.runner.log).Run(ctx, part) }
 	}
 	w.running.Go(func() { _ = run(p.ctx) }) // it has no errors
@@ -306,8 +306,8 @@ func (p *process) store(ctx context.Context, e policy.Entry, everywhere bool) er
 	return p.do("store "+string(e.Kind), func() error {
 		p.w.stamps++
 		e.Stamp = policy.Stamp{Wall: int64(p.w.stamps), Node: p.Name}
-		if p.w.without == withoutDiverged {
-			e.Value = bytes.Replace(e.Value, []byte(`"diverged"`), []byte(`"unknown"`), 1)
+		if field := p.w.without; field == withoutDiverged || field == withoutRewound {
+			e.Value = bytes.Replace(e.Value, []byte(`"`+field+`"`), []byte(`"unknown"`), 1)
 		}
 		p.merge(e)
 		p.w.noteRecord(p, e, everywhere)

@@ -47,6 +47,7 @@ type facts struct {
 	recorded   policy.SiteID      // of the member that was promoted last; "" if there is none
 	replaced   []policy.SiteID    // whose members do not follow it yet
 	promoted   time.Time          // start of that promotion; zero if there was none
+	sameData   bool               // that promotion has chosen a replica of the pair, and no server that an operator has named
 	rewound    *replicaset.Rewind // nil unless the position of the primary went back
 	copies     []policy.SiteID    // members that need a full copy
 	drained    []policy.SiteID
@@ -57,12 +58,12 @@ type facts struct {
 type memberView struct {
 	check
 	history
-	behind      bool          // see watched
-	err         error         // of the last check
-	current     bool          // the check is recent, and newer than the register
-	confirmed   bool          // it is a waiting primary, and its replica owes nothing or makes progress
-	compared    bool          // it is a primary, and was compared with a recent position of its replica
-	unconfirmed time.Duration // for which it is a waiting primary that is not in sync
+	behind, stranger bool          // see watched
+	err              error         // of the last check
+	current          bool          // the check is recent, and newer than the register
+	confirmed        bool          // it is a waiting primary, and its replica owes nothing or makes progress
+	compared         bool          // it is a primary, and was compared with a recent position of its replica
+	unconfirmed      time.Duration // for which it is a waiting primary that is not in sync
 }
 
 func (m memberView) is(role database.Role) bool { return m.current && m.Role == role }

@@ -9,6 +9,7 @@ import (
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // A position is only a number. A server that was reverted to a snapshot uses the same numbers again for other
@@ -26,6 +27,9 @@ type history struct {
 	applied database.Position // the highest that it had as a replica, under the current register
 	lacks   bool              // it is a replica that has less now
 
+	// relapse is set if it has less than at its last check, and was a replica at one of both. Only the register tells whether that is a fault.
+	relapse *replicaset.Rewind
+
 	identity string // of the pair when it was last in sync, see database.PairState; "" if it is unknown
 	errant   string // describes its own transactions as a replica; "" if there are none
 	searched string // identifies the state of its log at the last search for them
@@ -34,6 +38,7 @@ type history struct {
 // followPrimary compares the check of a primary with its past. before is its last check, and replica that of the other member.
 func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 	h.applied, h.lacks, h.errant, h.searched = nil, false, "", ""
+	h.noteRelapse(site, c.Written, before.Applied)
 	restarted := c.pair.Boot != before.pair.Boot && c.pair.Resumed != nil
 	switch {
 	case h.rewind != nil:
@@ -51,6 +56,13 @@ func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 		}
 	}
 	h.noteEffects(c, replica)
+}
+
+// noteRelapse compares the end of the log of a member with an earlier one, which may be nil.
+func (h *history) noteRelapse(site policy.SiteID, end, earlier database.Position) {
+	if earlier != nil && database.WentBack(end, earlier) {
+		h.relapse = &replicaset.Rewind{Site: site, From: earlier.String(), To: end.String()}
+	}
 }
 
 func (h *history) reached(p database.Position) {
@@ -77,7 +89,12 @@ func (h *history) noteEffects(c, replica check) {
 }
 
 // followReplica compares the check of a replica with its past. A snapshot can also turn a primary into a replica.
-func (h *history) followReplica(site policy.SiteID, c check) {
+func (h *history) followReplica(site policy.SiteID, c, before check) {
+	if before.Role == database.Primary {
+		h.noteRelapse(site, c.Received, before.Written)
+	} else {
+		h.noteRelapse(site, c.Received, before.Applied)
+	}
 	if h.rewind == nil && h.durable != nil && database.WentBack(c.Received, h.durable) {
 		h.wentBack(site, h.durable, c.Received)
 	}
@@ -87,7 +104,9 @@ func (h *history) followReplica(site policy.SiteID, c check) {
 }
 
 // forget makes the next position of a primary the start of its history.
-func (h *history) forget() { h.durable, h.rewind, h.confirmed, h.wasFenced = nil, nil, nil, false }
+func (h *history) forget() {
+	h.durable, h.rewind, h.relapse, h.confirmed, h.wasFenced = nil, nil, nil, nil, false
+}
 
 // followRecord aligns the histories with the record of the primary, and adds the evidence that needs the register.
 func (o *owner) followRecord(v *view) {
@@ -96,7 +115,7 @@ func (o *owner) followRecord(v *view) {
 	for _, site := range o.db.Failover.Pair {
 		lost := v.lostConfirmed(site)
 		o.watcher.update(site, func(m *watched) {
-			if promoted {
+			if promoted && !v.sameData {
 				m.identity = ""
 			}
 			chosen, demoted := promoted && site == v.recorded, m.Role == database.Replica && site != v.register.Site
@@ -104,6 +123,10 @@ func (o *owner) followRecord(v *view) {
 			case chosen, demoted, v.register.State == register.Unknown, slices.Contains(v.rebuilding, site):
 				m.forget()
 			case m.rewind != nil:
+			case m.relapse != nil && m.Role == database.Primary && (site == v.register.Site || site == v.recorded): // a run has restored it
+				m.relapse = nil
+			case m.relapse != nil && v.register.State == register.Claimed: // it would be promoted, or rejoin with its old data
+				m.rewind = m.relapse
 			case v.rewound != nil && v.rewound.Site == site:
 				m.rewind = v.rewound
 			case lost:
@@ -156,11 +179,18 @@ func (v view) mayReplace(primary policy.SiteID) bool {
 	return v.rewind(primary) == nil || v.rewound != nil && (p.current && p.fenced() || v.down(primary) != "")
 }
 
+// intrudes reports whether a new server has taken the place of the replica, and no node knows that it needs a fence.
+func (v view) intrudes(site, primary policy.SiteID) bool {
+	return v.members[site].stranger && !slices.Contains(v.replaced, site) && v.claimed(primary) && !v.unreported(primary) && v.members[primary].is(database.Primary) && v.rewind(primary) == nil
+}
+
 // unrecorded returns the members with a history that the record of the primary lacks.
 func (v view) unrecorded(primary policy.SiteID) (sites []policy.SiteID) {
 	for _, site := range v.failover.Pair {
 		r, stored := v.rewind(site), v.rewound != nil && v.rewound.Site == site
 		switch {
+		case v.intrudes(site, primary):
+			sites = append(sites, site)
 		case r == nil:
 		case site == primary && (!stored || *r != *v.rewound),
 			site != primary && !v.unreported(primary) && v.members[primary].is(database.Primary):
@@ -171,13 +201,19 @@ func (v view) unrecorded(primary policy.SiteID) (sites []policy.SiteID) {
 }
 
 // recordHistory stores that the position of a member went back. If another member has replaced it, its data needs a
-// full copy. So does that of all other members, if it went back as the primary.
+// full copy. So does that of all other members, if it went back as the primary. A new server counts as replaced.
 func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.SiteID) error {
-	r := v.rewind(site)
-	o.log.Error("the position of a member went back", "site", site, "from", r.From, "to", r.To, "acknowledged_since", r.Acknowledged)
+	r, intrudes := v.rewind(site), v.intrudes(site, primary)
+	if intrudes {
+		o.log.Error("a new server has taken the place of the replica", "site", site)
+	} else {
+		o.log.Error("the position of a member went back", "site", site, "from", r.From, "to", r.To, "acknowledged_since", r.Acknowledged)
+	}
 	err := o.cluster.Members.Amend(ctx, o.db.Name, primary, func(p *replicaset.Primary) {
 		switch {
 		case !p.Promoted().Equal(v.promoted): // an operator has just chosen
+		case intrudes:
+			p.Replaced = words.Unique(append(p.Replaced, site))
 		case site == primary:
 			p.Rewound = new(cmp.Or(p.Rewound, r).With(r))
 		case p.Rewound != nil:

@@ -121,6 +121,7 @@ func (o *owner) readFacts(ctx context.Context) {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
 	f := facts{held: err != nil || record.Held(&o.db), recorded: record.Site, replaced: record.MissingReplicas(&o.db), drained: o.facts.Load().drained}
 	f.yields = err == nil && record.Move.Yields
+	f.sameData = record.Run == "" || record.Move.WithinPair
 	f.rewound, f.copies, f.promoted = record.Rewound, record.Diverged, record.Promoted()
 	if state, err := o.cluster.State(ctx); err == nil {
 		f.drained = nil
@@ -146,6 +147,9 @@ func (o *owner) round(ctx context.Context, now time.Time) {
 		o.running.cancel() // it was decided before the pause
 	}
 	v := o.view(now)
+	if time.Since(now) > stale { // the pause began meanwhile, so the view mixes two times
+		return
+	}
 	d := decide(v)
 	o.followRegister(v, d, now)
 	maps.DeleteFunc(o.attempts, func(a action, at *attempt) bool {

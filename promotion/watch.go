@@ -321,7 +321,7 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	if m.behind = behind; c.Role == database.Primary {
 		m.followPrimary(site, c, before, other)
 	} else if c.Role == database.Replica {
-		m.followReplica(site, c)
+		m.followReplica(site, c, before)
 	}
 	if c.Role != database.Primary || !c.pair.Waits {
 		m.waitsSince, m.owed, m.confirmed = time.Time{}, false, false
@@ -427,7 +427,7 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 			s.Unflushed = since(m.unflushed)
 		}
 		v.own.Members[site] = s
-		next := memberView{check: m.check, history: m.history, behind: m.behind, err: m.err, confirmed: m.confirmed, compared: m.compared, current: s.Known && m.asked.After(later(changed, w.awake))}
+		next := memberView{check: m.check, history: m.history, behind: m.behind, stranger: m.stranger, err: m.err, confirmed: m.confirmed, compared: m.compared, current: s.Known && m.asked.After(later(changed, w.awake))}
 		// Without recent checks of the primary, it is unknown whether the replica confirms.
 		if !m.waitsSince.IsZero() && now.Sub(m.answered) < w.failover.After/2 {
 			next.unconfirmed = min(v.inSync, since(m.waitsSince))

@@ -31,6 +31,8 @@ var pairMistakes = []pairMistake{
 	{"reverted-former-primary", "", "2s", (*pair).testRevertedFormerPrimary},
 	{"empty-primary", "", "4s", func(p *pair) { p.testEmptyPrimary(false) }},
 	{"empty-primary-with-accounts", "", "4s", func(p *pair) { p.testEmptyPrimary(true) }},
+	{"empty-replica", "", "2s", (*pair).testEmptyReplica},
+	{"replica-reverted-to-primary", "", "2s", (*pair).testReplicaRevertedToPrimary},
 	{"writable-replica", "mariadb", "2s", (*pair).testWritableReplica},
 	{"broken-replica", "mariadb", "2s", (*pair).testBrokenReplica},
 	{"primary-dies-in-fence", "", "2s", (*pair).testPrimaryDiesInFence},
@@ -231,6 +233,33 @@ func (p *pair) testEmptyPrimary(accounts bool) {
 		}
 	}
 	p.awaitSync()
+}
+
+// testEmptyReplica starts the replica with a new data folder that has the accounts of Pharos. It is a primary then.
+func (p *pair) testEmptyReplica() {
+	p.members.stop() // it would report two writable servers
+	p.servers.createEmpty("city-b", "empty", true)
+	start := p.kill("city-b")
+	p.replaceData("city-b", "empty")
+	start()
+	p.awaitWrites("city-a", cities...)
+	p.awaitSync()
+	p.stopClients()
+	p.checkSameRows("city-a")
+}
+
+// testReplicaRevertedToPrimary starts the replica from a snapshot of its time as the primary.
+func (p *pair) testReplicaRevertedToPrimary() {
+	revert := p.snapshot("city-a")
+	p.must("city-b", "", "databases", "switchover", "orders", "--to", "city-b", "--reason", "CHG-310")
+	p.awaitSync()
+	start := p.kill("city-a")
+	revert()
+	start()
+	p.awaitWrites("city-b", cities...)
+	p.awaitSync()
+	p.stopClients()
+	p.checkSameRows("city-b")
 }
 
 // testWritableReplica restarts a replica without its fence, and lets it acknowledge a row.
