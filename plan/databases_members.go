@@ -30,8 +30,8 @@ type member struct {
 	// unsearched reports that it has returned as a primary, although it is not the source of this planned run.
 	unsearched bool
 	spare      bool              // see markSpares
-	reached    database.Position // the highest that wentBack has seen; nil at first
-	rewound    bool              // the result of wentBack
+	reached    database.Position // its highest position as a primary; nil at first
+	rewound    bool              // it went back from there
 }
 
 func (m *member) instance() Instance { return Instance{m.Database.Name, m.Site} }
@@ -40,13 +40,13 @@ func (m *member) String() string { return m.instance().String() }
 
 func (m *member) writablePrimary() bool { return m.Is(database.Primary) && m.State.Writable }
 
-// wentBack reports whether the position of a reachable primary has gone back since the first call. The
-// voters leave that to the run that holds the database.
-func (m *member) wentBack() bool {
-	if m.rewound = m.rewound || m.reached != nil && database.WentBack(m.State.Written, m.reached); !m.rewound {
-		m.reached = m.State.Written
+// followPosition notes whether the position of a primary went back. The voters leave that to the run that holds the database.
+func (m *member) followPosition() {
+	if m.Is(database.Primary) && !m.rewound {
+		if m.rewound = m.reached != nil && database.WentBack(m.State.Written, m.reached); !m.rewound {
+			m.reached = m.State.Written
+		}
 	}
-	return m.rewound
 }
 
 // replaced reports whether the member is a former primary that is not a replica yet.
@@ -122,6 +122,7 @@ func (a *members) refresh(ctx context.Context, read func(replicaset.Session, con
 	a.each(ctx, func(m *member) {
 		if m.Read.IsZero() || due(m) {
 			m.Inspect(ctx, read)
+			m.followPosition()
 		}
 	})
 	return nil

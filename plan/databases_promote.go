@@ -36,7 +36,7 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 			continue
 		}
 		position, reason := r.behind(s)
-		if slices.ContainsFunc(s.others, func(m *member) bool { return m.rewound }) {
+		if source, err := s.source(); err == nil && source.rewound && r.run.Planned() && reason != "" {
 			return Condition{Text: reason, futile: true}
 		}
 		// The wait for the log of a donor has limits, unlike that for the target's own log.
@@ -64,19 +64,18 @@ func (r *databases) replayIsSlow() bool {
 func (r *databases) behind(s replicaSet) (database.Position, string) {
 	m := s.target
 	goal := m.State.Received
+	primary, err := s.source()
 	switch {
+	case m.Is(database.Primary):
+		return m.State.Written, ""
+	case r.run.Planned() && err == nil && primary.rewound:
+		return nil, fmt.Sprintf("the position of %s went back from %v", primary, primary.reached)
 	case m.Err != nil:
 		return nil, m.outage().String()
-	case m.State.Role == database.Primary:
-		return m.State.Written, ""
+	case r.run.Planned() && err != nil:
+		return nil, s.noSource(err)
 	case r.run.Planned():
-		primary, err := s.source()
-		if err != nil {
-			return nil, s.noSource(err)
-		}
-		if goal = primary.State.Written; primary.wentBack() {
-			return nil, fmt.Sprintf("the position of %s went back from %v", primary, primary.reached)
-		}
+		goal = primary.State.Written
 	case s.Engine.AppliesOnPromotion:
 		return goal, ""
 	}

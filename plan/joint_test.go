@@ -230,11 +230,17 @@ func TestJointSchedules(t *testing.T) {
 	if testing.Short() {
 		count = 8
 	}
+	var unjudged []int
 	for seed := first; seed < first+count; seed++ {
 		n := randomJointNight(seed)
 		if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 {
 			t.Error(w.report())
+		} else if w.revertedLate {
+			unjudged = append(unjudged, seed)
 		}
+	}
+	if t.Logf("nights in the documented gap: %v", unjudged); len(unjudged) > 1+count/500 {
+		t.Errorf("found %d nights that are not judged, expected at most one in 500", len(unjudged))
 	}
 }
 

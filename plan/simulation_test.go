@@ -123,6 +123,9 @@ func (w *world) trigger(p *process, call string) {
 		return
 	}
 	w.calls[call]++
+	if a := w.sites["city-a"]; call == "promote" && w.engine.PromotesLate && w.has("revert") {
+		w.revertedLate = w.revertedLate || a.Writable() && time.Since(a.StartsAt) < 2*tick && w.ReplicationFault("city-b") == ""
+	}
 	for _, f := range w.faults {
 		if f.call != call || f.number != w.calls[call] {
 			continue
@@ -319,7 +322,7 @@ func (w *world) attend(ctx context.Context, r *Runner, run Run) {
 					w.switchOff(s.Site)
 				}
 			})
-		case a.Code == policy.AlarmRunPaused && run.Step == StepPrepare && strings.Contains(run.Problem, "It can't catch up"):
+		case a.Code == policy.AlarmRunPaused && run.Step == StepPrepare && strings.Contains(run.Problem, "has deleted log"):
 			c.Action = "abort" // the voters then rebuild the target
 		case a.Code != policy.AlarmRunPaused && a.Code != policy.AlarmRunAbandoned:
 			continue

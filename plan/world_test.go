@@ -72,6 +72,7 @@ type world struct {
 
 	promotedAlone bool // the owner of a failover has begun the promotion while it reached no other node
 	undoneByNext  bool // a later owner has begun to roll that failover back
+	revertedLate  bool // the replica has connected to a reverted primary of PostgreSQL just before its promotion
 }
 
 type site struct {
@@ -167,6 +168,9 @@ func (w *world) logf(format string, args ...any) {
 func (w *world) violate(format string, args ...any) {
 	if w.promotedAlone && w.undoneByNext {
 		return // the limit in docs/plans.md: a failover needs no quorum, so both owners decide
+	}
+	if w.revertedLate {
+		return // the gap in docs/failover.md: that primary takes the position of the replica for a confirmation
 	}
 	if len(w.violations) == 0 { // the others are its consequences
 		w.violations = append(w.violations, fmt.Sprintf(format, args...))

@@ -239,7 +239,8 @@ func (v view) primary() policy.SiteID {
 func (v view) mustRunAlone(primary policy.SiteID) bool {
 	p := v.members[primary]
 	if !v.claimed(primary) {
-		return p.unconfirmed >= v.failover.After || !p.pair.Waits || v.replicaDrained(primary)
+		differs := slices.Contains(v.copies, v.failover.Other(primary)) // a release can overtake that record
+		return p.unconfirmed >= v.failover.After || !p.pair.Waits || v.replicaDrained(primary) || differs
 	}
 	if !p.pair.Waits {
 		return p.fenced()
@@ -360,7 +361,7 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	add(v.register.State == register.Claimed, RunsAlone, v.register.Site, "")
 	add(v.ranAlone(primary), RunsAlone, primary, "")
 	add(free && v.inSync > syncExpiry, NotInSyncLately, "", errorText(cmp.Or(p.err, r.err)))
-	add(free && (v.restarted(replica) || v.lacks(replica)), Restarted, replica, "")
+	add(free && (v.restarted(replica) || v.lacks(replica) || slices.Contains(v.copies, replica)), Restarted, replica, "")
 	add(replica != "" && !v.answers(replica), ReplicaDown, replica, errorText(r.err))
 	for _, site := range v.failover.Pair {
 		own := v.members[site].pair.Obstacles

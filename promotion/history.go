@@ -119,8 +119,10 @@ func (o *owner) followRecord(v *view) {
 				m.identity = ""
 			}
 			chosen, demoted := promoted && site == v.recorded, m.Role == database.Replica && site != v.register.Site
+			// A rebuild that may reuse the data of the member still needs the evidence.
+			copied := slices.Contains(v.copies, site) || slices.Contains(v.rebuilding, site) && o.db.Engine.FullCopy == ""
 			switch {
-			case chosen, demoted, v.register.State == register.Unknown, slices.Contains(v.rebuilding, site):
+			case chosen, demoted, copied, v.register.State == register.Unknown:
 				m.forget()
 			case m.rewind != nil:
 			case m.relapse != nil && m.Role == database.Primary && (site == v.register.Site || site == v.recorded): // a run has restored it

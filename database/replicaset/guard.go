@@ -123,6 +123,8 @@ func (g *Guard) guard(ctx context.Context, db *database.Config, m *Member, r Rec
 			failed = g.fence(ctx, m)
 			m.Disconnect() // releases the lock
 		}
+	case m.Is(database.Primary) && r.Move.Promoting && r.Move.RolledBack: // the voters have fenced it, and wait for the record
+		g.promoted(ctx, db, r, m.Site)
 	case m.Is(database.Replica) && m.State.Stopped == "" && g.replicates(ctx, db, m.Site, r.Site):
 		g.removeReplaced(ctx, r.Primary, func(site policy.SiteID) bool { return site == m.Site })
 	}
