@@ -49,6 +49,11 @@ func (m *member) followPosition() {
 	}
 }
 
+// rewind describes a member that is rewound.
+func (m *member) rewind() string {
+	return fmt.Sprintf("the position of %s went back from %v", m, m.reached)
+}
+
 // replaced reports whether the member is a former primary that is not a replica yet.
 func (m *member) replaced(all records) bool {
 	return m.Is(database.Primary) && slices.Contains(all.primaries[m.Database.Name].Replaced, m.Site)

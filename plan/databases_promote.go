@@ -69,7 +69,7 @@ func (r *databases) behind(s replicaSet) (database.Position, string) {
 	case m.Is(database.Primary):
 		return m.State.Written, ""
 	case r.run.Planned() && err == nil && primary.rewound:
-		return nil, fmt.Sprintf("the position of %s went back from %v", primary, primary.reached)
+		return nil, primary.rewind()
 	case m.Err != nil:
 		return nil, m.outage().String()
 	case r.run.Planned() && err != nil:

@@ -45,6 +45,10 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 	if s.target.Err != nil {
 		return Condition{Text: s.target.outage().String(), Change: change}
 	}
+	if s.target.rewound && !s.restored {
+		text := fmt.Sprintf("%s, so the other members keep their data. To replace that all the same, run pharos plan abort %s, then %s", s.target.rewind(), r.run.ID, r.run.forReplicas())
+		return Condition{Text: text, Change: change}
+	}
 	var missing []string
 	for _, m := range s.others {
 		if r.kept(m) {
@@ -86,7 +90,7 @@ func (r *databases) protect(ctx context.Context) error {
 	for _, s := range r.sets {
 		for _, m := range s.others {
 			switch {
-			case s.paired(), m.RestoreOnly, s.target.Err != nil, !m.rejoinDue(), m.follows(s.target), r.kept(m):
+			case s.paired(), m.RestoreOnly, s.target.Err != nil, s.target.rewound && !s.restored, !m.rejoinDue(), m.follows(s.target), r.kept(m):
 			case !r.mayReplace(ctx, m, s.target):
 			case m.needsRebuild:
 				r.rebuild(ctx, m, s.target)

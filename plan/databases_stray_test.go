@@ -102,3 +102,24 @@ func TestErrantTransactionDuringProtect(t *testing.T) {
 	})
 	w.expect(t, texts, "orders at city-b has transactions that remote lacks")
 }
+
+// TestEmptyTargetIsNotCopied replaces the new primary by an empty server before the other members follow it.
+func TestEmptyTargetIsNotCopied(t *testing.T) {
+	for _, engine := range database.Engines() {
+		var texts []string
+		empty := fault{call: "redirect", number: 1, effect: "empty", site: "remote", length: time.Second}
+		w := simulate(t, schedule{engine: engine, faults: []fault{empty}}, nil, func(ctx context.Context, w *world) {
+			time.Sleep(time.Second)
+			if _, err := w.start(ctx, w.console(), Request{Plan: "p", Kind: Switchover, Reason: "r"}); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(25 * time.Second)
+			w.locked(func() {
+				if texts = []string{w.lastRun.Problem}; len(w.sites["city-a"].Log) == 0 || w.sites["city-a"].Source != "" {
+					w.violate("city-a has become a replica of the empty server")
+				}
+			})
+		})
+		w.expect(t, texts, "the position of orders at remote went back")
+	}
+}

@@ -161,7 +161,7 @@ func (w *world) trigger(p *process, call string) {
 		case "stall":
 			at.StallsUntil = until
 		case "revert", "empty":
-			only := w.Lacks(allSites[1-slices.Index(allSites, at.id)])
+			only := w.Lacks(allSites[(1+slices.Index(allSites, at.id))%2])
 			for _, number := range only { // no program can keep the rows that were only on that server
 				w.Written[number].Acknowledged = false
 			}

@@ -3,6 +3,7 @@ package promotion
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/scloudstack/pharos/database"
@@ -106,6 +107,22 @@ func (h *history) followReplica(site policy.SiteID, c, before check) {
 // forget makes the next position of a primary the start of its history.
 func (h *history) forget() {
 	h.durable, h.rewind, h.relapse, h.confirmed, h.wasFenced = nil, nil, nil, nil, false
+}
+
+// recognize returns an error unless a session is on the primary of a check, with all its data. A server can be
+// replaced between the check and an action, and no member must become a copy of that.
+func (c check) recognize(ctx context.Context, s replicaset.Session) error {
+	ctx, cancel := context.WithTimeout(ctx, quick)
+	defer cancel()
+	state, err := s.Pair(ctx)
+	if err != nil {
+		return err
+	}
+	now, err := s.InspectRole(ctx)
+	if err == nil && (state.Identity != c.pair.Identity || now.Role != database.Primary || database.WentBack(now.Written, c.Written)) {
+		return errors.New("it has changed since its last check")
+	}
+	return err
 }
 
 // followRecord aligns the histories with the record of the primary, and adds the evidence that needs the register.

@@ -310,7 +310,7 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 		if v.members[a.Site].Role != database.Replica && slices.Contains(record.Move.Keeps, a.Site) {
 			return errKept
 		}
-		return o.pair.rejoin(ctx, d.primary, a.Site, record.Primary)
+		return o.pair.rejoin(ctx, d.primary, a.Site, record.Primary, v.members[d.primary].check)
 	case toRecord:
 		return o.recordHistory(ctx, v, a.Site, d.primary)
 	case toReport:

@@ -44,6 +44,7 @@ var outsideSteps = []step{
 type rejoin struct {
 	*replicaset.Rejoin
 	replaced bool           // the last promotion has given up the transactions that only it has
+	source   check          // the last check of the primary before this attempt
 	diverged bool           // it needs a rebuild even if it follows the primary
 	token    register.Token // of the lease of the rebuild
 	since    time.Time      // when that token was first seen; zero if it is that of this node
@@ -52,8 +53,9 @@ type rejoin struct {
 // rejoin makes a member a replica of the primary: with SQL, or else with the rebuild program. It can take
 // hours, but blocks no claim. Repeat it while the member does not follow, or is rebuilding. It must not be
 // called concurrently for one member.
-func (p *pair) rejoin(ctx context.Context, primary, member policy.SiteID, record replicaset.Primary) error {
+func (p *pair) rejoin(ctx context.Context, primary, member policy.SiteID, record replicaset.Primary, source check) error {
 	j := p.rejoins[member]
+	j.source = source
 	j.diverged, j.replaced = slices.Contains(record.Diverged, member), slices.Contains(record.Replaced, member)
 	if j.Due() {
 		j.Postpone(p.attemptRejoin(ctx, primary, member))
@@ -103,6 +105,9 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 		return "", err
 	}
 	defer primary.Close()
+	if err := p.rejoins[member].source.recognize(ctx, primary); err != nil {
+		return "", fmt.Errorf("%s: %w", site, err)
+	}
 	steps, withoutMember := rejoinSteps, aloneSteps
 	if member != p.db.Failover.Other(site) {
 		steps, withoutMember = outsideSteps, outsideSteps[len(outsideSteps)-1:]
