@@ -32,6 +32,7 @@ func lasted(elapsed float64) error {
 type subject struct {
 	*servers
 	engine
+	node   *node // that measures it
 	name   string
 	insert string
 	stop   func() // stops the writes
@@ -107,11 +108,11 @@ func (s *subject) kill(site string) {
 
 // awaitMeasurement returns just after a measurement has found a replica complete. The maximum loss counts from there, so
 // a failure at a later moment would add the age of that measurement to it.
-func (s *subject) awaitMeasurement(e *node, site string) {
+func (s *subject) awaitMeasurement(site string) {
 	s.t.Helper()
 	asked := time.Now()
 	testkit.Eventually(s.t, func() error {
-		m, err := e.members(s.name)
+		m, err := s.node.members(s.name)
 		if err == nil && m[site].CompleteTo.Before(asked) {
 			err = fmt.Errorf("%s: found %+v, expected it to be complete to %s", s.name, m[site], asked)
 		}
@@ -240,7 +241,7 @@ var failures = []failure{
 	},
 	{
 		name: "replica hangs", site: "remote",
-		cause:  func(s *subject) { s.freeze("remote") },
+		cause:  func(s *subject) { s.awaitMeasurement("remote"); s.freeze("remote") },
 		repair: func(s *subject) { s.signal(syscall.SIGCONT) },
 		want: func(m map[string]lag.Member, elapsed float64) error {
 			return firstError(inSync(m, "city-b"), unknown(m["remote"], lag.Reason(database.Unreachable), elapsed))
@@ -248,7 +249,7 @@ var failures = []failure{
 	},
 	{
 		name: "replica killed", site: "remote",
-		cause:  func(s *subject) { s.kill("remote") },
+		cause:  func(s *subject) { s.awaitMeasurement("remote"); s.kill("remote") },
 		repair: func(s *subject) { s.start("remote") },
 		want: func(m map[string]lag.Member, elapsed float64) error {
 			return firstError(inSync(m, "city-b"), unknown(m["remote"], lag.Reason(database.Unreachable), elapsed))
@@ -267,7 +268,7 @@ var failures = []failure{
 	},
 	{
 		name: "primary killed", site: "remote",
-		cause: func(s *subject) { s.kill("city-a"); s.stop() },
+		cause: func(s *subject) { s.awaitMeasurement("remote"); s.kill("city-a"); s.stop() },
 		want: func(m map[string]lag.Member, elapsed float64) error {
 			const reason = "primary " + lag.Reason(database.Unreachable)
 			return firstError(unknown(m["city-b"], reason, elapsed), unknown(m["remote"], reason, elapsed))
@@ -315,12 +316,12 @@ func TestFailures(t *testing.T) {
 		t.Cleanup(func() { s.stop() })
 	}
 	e := startNode(t, n, p.dir, m.dir)
-	for i, f := range failures {
+	for _, s := range subjects {
+		s.node = e
+	}
+	for _, f := range failures {
 		began := map[*subject]time.Time{}
 		for _, s := range subjects {
-			if i > 0 && failures[i-1].repair != nil {
-				s.awaitMeasurement(e, f.site)
-			}
 			f.cause(s)
 			began[s] = time.Now()
 		}
