@@ -222,10 +222,14 @@ func (r *databases) repoint(ctx context.Context, s replicaSet) {
 
 // breakCycle reverts repoint if the target does not follow the former primary itself. In a cascade,
 // the target and its upstream replica otherwise follow each other, and never get the end of the log.
+// A target whose upstream is lost follows the source, which an automatic failover may have changed.
 func (r *databases) breakCycle(ctx context.Context, s replicaSet) (failed error) {
 	source, err := s.source()
 	if err != nil || !r.run.Planned() || s.target.follows(source) {
 		return nil
+	}
+	if s.target.State.Stopped != "" && s.target.State.Follows != source.Session.Address() {
+		failed = s.target.Session.Follow(ctx, source.Session.Address())
 	}
 	for _, m := range s.others {
 		if m.Is(database.Replica) && m.State.Follows == s.target.Session.Address() {
