@@ -1,6 +1,8 @@
 package replication
 
 import (
+	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,15 +14,35 @@ import (
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
-// TestTargetWithoutConditions copies to a server that ignores conditions on writes. It needs run_on, and the owner must not
+// TestTargetWithoutConditions copies to servers that ignore or refuse conditions. They need run_on, and the owner must not
 // overwrite the orders of operators.
 func TestTargetWithoutConditions(t *testing.T) {
 	tier.System(t)
+	refusing := func(status int, code string, headers ...string) func(*storetest.Server, testing.TB) string {
+		return func(s *storetest.Server, t testing.TB) string {
+			return s.Refusing(t, func(r *http.Request) (int, string) {
+				if slices.ContainsFunc(headers, func(name string) bool { return r.Header.Get(name) != "" }) {
+					return status, code
+				}
+				return 0, ""
+			})
+		}
+	}
+	for name, proxy := range map[string]func(*storetest.Server, testing.TB) string{
+		"ignored":         (*storetest.Server).WithoutConditions,
+		"not implemented": refusing(http.StatusNotImplemented, "NotImplemented", "If-Match", "If-None-Match", "X-Amz-Copy-Source-If-Match"),
+		"never met":       refusing(http.StatusPreconditionFailed, "PreconditionFailed", "If-Match"),
+	} {
+		t.Run(name, func(t *testing.T) { testWithoutConditions(t, proxy) })
+	}
+}
+
+func testWithoutConditions(t *testing.T, proxy func(*storetest.Server, testing.TB) string) {
 	server := storetest.StartServer(t)
 	b := newBench(t)
 	d := &b.cfg.Datasets[0]
 	d.Targets[0].Settings = Settings{S3: server.Settings(t, "target")}
-	d.Targets[0].S3.Endpoint = server.WithoutConditions(t)
+	d.Targets[0].S3.Endpoint = proxy(server, t)
 	b.put(t, 0, 3, "new")
 	r, stop := b.node(t, "a")
 	defer stop()
@@ -42,10 +64,11 @@ func TestTargetWithoutConditions(t *testing.T) {
 		}
 		expect(map[bool]Condition{true: Paused, false: InSync}[paused])
 	}
+	b.put(t, 0, 1, "changed") // its former version is copied to the trash
 	if err := r.Order(t.Context(), "photos", "", func(o *Orders) { o.Run++ }); err != nil {
 		t.Fatal(err)
 	}
-	await(t, r, func(s Status) bool { return s.Done > done })
+	await(t, r, func(s Status) bool { return s.Complete > done })
 }
 
 // await returns the first status that fulfils a condition.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"time"
 
@@ -127,7 +126,7 @@ func (j *job) open(ctx context.Context, l Location) (target, error) {
 		return target{}, fmt.Errorf("test of store %s: %w", l.Name, err)
 	}
 	if !f.ConditionalWrites && j.dataset.RunOn == "" {
-		err = &objects.BlockedError{Reason: fmt.Sprintf("store %s ignores conditions on writes, so two nodes could overwrite each other's changes: set datasets.%s.run_on to one node", l.Name, j.dataset.Name)}
+		err = &objects.BlockedError{Reason: fmt.Sprintf("store %s ignores or refuses conditions on writes, so two nodes could overwrite each other's changes: set datasets.%s.run_on to one node", l.Name, j.dataset.Name)}
 	}
 	locker, _ := at.Store.(store.Locker)
 	return target{objects.Place{Store: conditional{at.Store, f, new(sync.Mutex)}, Prefix: at.Prefix}, f, locker}, err
@@ -140,56 +139,6 @@ func (t target) currentFeatures(ctx context.Context) (f store.Features, err erro
 		return f, nil // the trash is safe with and without versioning
 	}
 	return f, err
-}
-
-// conditional is a store that is asked only for those conditions that it supports. The others are tested just before the
-// write, so that the owner does not overwrite the orders of operators.
-type conditional struct {
-	store.Store
-	features store.Features
-	lease    *sync.Mutex // held between the test and the write of a lease. With run_on, all orders are given on this node
-}
-
-// Unwrap returns the store itself, so that a pass can tell whether another node serves it.
-func (c conditional) Unwrap() store.Store { return c.Store }
-
-func (c conditional) Put(ctx context.Context, w store.Write) (store.Object, error) {
-	if !c.features.ConditionalWrites {
-		if strings.HasPrefix(w.Key, store.Folder) {
-			c.lease.Lock()
-			defer c.lease.Unlock()
-		}
-		if err := c.test(ctx, w.Key, w.If); err != nil {
-			return store.Object{}, err
-		}
-		w.If = ""
-	}
-	return c.Store.Put(ctx, w)
-}
-
-// test returns ErrChanged unless the condition of a write is met.
-func (c conditional) test(ctx context.Context, key, condition string) error {
-	if condition == "" {
-		return nil
-	}
-	now, err := c.Stat(ctx, key)
-	if errors.Is(err, store.ErrNotFound) {
-		now.ETag, err = store.Absent, nil
-	}
-	if err == nil && now.ETag != condition {
-		err = fmt.Errorf("%s: write %s: %w", c, key, store.ErrChanged)
-	}
-	return err
-}
-
-func (c conditional) FinishUpload(ctx context.Context, u store.Upload, parts []store.Part, condition string) (store.Object, error) {
-	if !c.features.ConditionalUploads {
-		if err := c.test(ctx, u.Key, condition); err != nil {
-			return store.Object{}, err
-		}
-		condition = ""
-	}
-	return c.Store.FinishUpload(ctx, u, parts, condition)
 }
 
 // own copies whenever this node has the lease. If it can't read the source, it leaves the lease to another eligible node.

@@ -27,6 +27,9 @@ func leaseKey(dataset string) string { return store.Folder + "lease/" + dataset 
 
 // record returns the record in a store of the dataset. at is that store.
 func (d Dataset) record(l Location, at store.Store) record {
+	if _, tested := at.(conditional); !tested && d.RunOn != "" {
+		at = untested{at}
+	}
 	return record{trust: d.trust, file: store.LeaseFile{Store: at, Key: leaseKey(d.Name)}, dataset: d, name: l.Name}
 }
 

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"crypto/rand"
@@ -19,7 +20,11 @@ func Check(ctx context.Context, s Store) (f Features, err error) {
 	put := func(condition string, sum [md5.Size]byte) (Object, error) {
 		return s.Put(ctx, Write{Key: key, Body: bytes.NewReader(body), Size: int64(len(body)), MD5: sum[:], If: condition})
 	}
-	first, err := put("", md5.Sum(body))
+	first, err := put(Absent, md5.Sum(body))
+	accepted := err == nil
+	if refused(err) {
+		first, err = put("", md5.Sum(body))
+	}
 	if err != nil {
 		return f, err
 	}
@@ -28,13 +33,24 @@ func Check(ctx context.Context, s Store) (f Features, err error) {
 			_ = removeTestObject(ctx, s, key) // the first error names the cause
 		}
 	}()
-	_, twice := put(Absent, md5.Sum(body))
-	_, stale := put("00000000000000000000000000000000", md5.Sum(body))
-	f.ConditionalWrites = errors.Is(twice, ErrChanged) && errors.Is(stale, ErrChanged)
+	if accepted {
+		write := func(condition string) (Object, error) { return put(condition, md5.Sum(body)) }
+		if f.ConditionalWrites, err = obeys(write, first.ETag, Absent, "00000000000000000000000000000000"); err != nil {
+			return f, err
+		}
+	}
 	_, damaged := put("", md5.Sum(nil))
 	f.Checksums = damaged != nil
 	var part Part
-	if part, f.ConditionalUploads, err = checkUpload(ctx, s, key, body); err != nil {
+	upload := func(condition string) (o Object, err error) {
+		part, o, err = uploadOnce(ctx, s, key, body, condition)
+		return o, err
+	}
+	last, err := s.Stat(ctx, key) // an encrypted object gets another ETag with each write
+	if err == nil {
+		f.ConditionalUploads, err = obeys(upload, last.ETag, Absent)
+	}
+	if err != nil {
 		return f, err
 	}
 	f.PlainETags = first.ETag == fmt.Sprintf("%x", md5.Sum(body)) && part.ETag == first.ETag
@@ -50,8 +66,7 @@ func Check(ctx context.Context, s Store) (f Features, err error) {
 			return f, err
 		}
 	}
-	last, err := s.Stat(ctx, key)
-	if err != nil {
+	if last, err = s.Stat(ctx, key); err != nil {
 		return f, err
 	}
 	if !last.Hashed() {
@@ -71,30 +86,41 @@ func removeTestObject(ctx context.Context, s Store, key string) error {
 	return s.Delete(ctx, key, o.ETag)
 }
 
-// checkUpload reports whether a multipart upload fails if it would replace an object against its condition.
-// It also returns the uploaded part.
-func checkUpload(ctx context.Context, s Store, key string, body []byte) (Part, bool, error) {
-	u, err := s.StartUpload(ctx, key, nil)
-	if err != nil {
-		return Part{}, false, err
-	}
-	p, err := s.PutPart(ctx, u, Part{Number: 1, Size: int64(len(body)), ETag: fmt.Sprintf("%x", md5.Sum(body))}, bytes.NewReader(body))
-	if err == nil {
-		_, err = s.FinishUpload(ctx, u, []Part{p}, Absent)
-		if notImplemented(err) { // the server rejects the condition instead of ignoring it
-			_, err = s.FinishUpload(ctx, u, []Part{p}, "")
+// refused reports whether a write has failed because of its condition, which the server may not support.
+func refused(err error) bool { return errors.Is(err, ErrChanged) || errors.Is(err, ErrRejected) }
+
+// obeys reports whether the writes of an object fail under each of some wrong conditions, and succeed under the right one.
+func obeys(write func(condition string) (Object, error), right string, wrong ...string) (bool, error) {
+	for _, condition := range wrong {
+		if _, err := write(condition); err == nil || errors.Is(err, ErrRejected) {
+			return false, nil
+		} else if !refused(err) {
+			return false, err
 		}
 	}
+	_, err := write(right)
+	if refused(err) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// uploadOnce writes an object as a multipart upload with one part, which it returns too.
+func uploadOnce(ctx context.Context, s Store, key string, body []byte, condition string) (p Part, o Object, _ error) {
+	u, err := s.StartUpload(ctx, key, nil)
+	if err != nil {
+		return p, o, err
+	}
+	p, err = s.PutPart(ctx, u, Part{Number: 1, Size: int64(len(body)), ETag: fmt.Sprintf("%x", md5.Sum(body))}, bytes.NewReader(body))
 	if err == nil {
-		return p, false, nil
+		o, err = s.FinishUpload(ctx, u, []Part{p}, condition)
+	}
+	if err == nil {
+		return p, o, nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 	defer cancel()
-	aborted := s.AbortUpload(ctx, u)
-	if errors.Is(err, ErrChanged) {
-		return p, true, aborted
-	}
-	return p, false, errors.Join(err, aborted)
+	return p, o, cmp.Or(s.AbortUpload(ctx, u), err)
 }
 
 // abortTimeout limits the removal of a test upload or object, which must not stay in the store if

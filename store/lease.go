@@ -65,6 +65,12 @@ func (r LeaseRecord) MarshalJSON() ([]byte, error) { return Rewrite(r.decoded, l
 // ErrUntrusted is the error of a record that is damaged, forged, outdated or missing. Nobody owns its lease.
 var ErrUntrusted = errors.New("the control record can't be trusted")
 
+// conflictPause is the time between two writes of a record that the store has refused, although it has not changed. AWS does
+// that while another write is under way, and some servers always.
+const conflictPause = time.Second
+
+var errUnchanged = errors.New("the store refuses to replace the control record under the right condition: run pharos doctor stores")
+
 // Records reads and writes the versions of the record of a lease. LeaseFile documents the methods.
 type Records interface {
 	Read(ctx context.Context) (LeaseRecord, Object, error)
@@ -216,8 +222,12 @@ func (l *Lease) renew(ctx context.Context) error {
 			return err
 		}
 		// An operator gave an order, or the answer to an earlier write was lost.
+		before := l.stored.ETag
 		if err := l.confirm(ctx); err != nil {
 			return err
+		}
+		if l.stored.ETag == before && !supervise.Sleep(ctx, conflictPause) {
+			return errUnchanged
 		}
 	}
 }
@@ -304,10 +314,16 @@ func (f LeaseFile) Write(ctx context.Context, r LeaseRecord, former Object) (Obj
 
 // ChangeOrders replaces the orders of a lease. The owner reads them with its next renewal.
 func ChangeOrders(ctx context.Context, records Records, change func(json.RawMessage) (json.RawMessage, error)) error {
-	for {
+	const attempts = 5 // for one version of the record
+	for refused, refusals := "", 0; ; refusals++ {
 		r, former, err := records.Read(ctx)
 		if err != nil {
 			return err
+		}
+		if former.ETag != refused {
+			refused, refusals = former.ETag, 0
+		} else if refusals == attempts || !supervise.Sleep(ctx, conflictPause) {
+			return errUnchanged
 		}
 		if r.Orders, err = change(r.Orders); err != nil {
 			return err

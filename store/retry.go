@@ -27,7 +27,7 @@ type retrying struct {
 }
 
 // permanent are the errors of requests that would fail again.
-var permanent = []error{ErrNotFound, ErrChanged, ErrKey, ErrCredentials, ErrBucket, ErrClock, ErrFull, ErrReadOnly}
+var permanent = []error{ErrNotFound, ErrChanged, ErrKey, ErrCredentials, ErrBucket, ErrClock, ErrFull, ErrReadOnly, ErrRejected}
 
 // repeat repeats a request until it succeeds, or until it has failed for too long.
 func (s *retrying) repeat(ctx context.Context, request func() error) error {

@@ -36,10 +36,12 @@ type S3 struct {
 }
 
 type bucket struct {
-	core  *minio.Core
-	name  string
-	where string
-	skew  *skew
+	core   *minio.Core
+	name   string
+	where  string
+	skew   *skew
+	client http.RoundTripper // that of core
+
 	names nameTest
 	lock  Lock
 	// denied is the Unix time at which the deletion of a version was last denied. Each attempt is in the audit log.
@@ -68,18 +70,19 @@ func OpenS3(cfg S3) (Store, error) {
 		return nil, err
 	}
 	s := &skew{next: metered{watchdog{transport, responseTimeout}, cfg.Endpoint, cfg.Bucket, keys}}
+	client := &throttle{next: s}
 	lookup := minio.BucketLookupPath
 	if cfg.VirtualHost {
 		lookup = minio.BucketLookupDNS
 	}
 	core, err := minio.NewCore(u.Host, &minio.Options{
-		Creds: credentials.New(&provider{keys: keys}), Secure: u.Scheme == "https", Transport: s,
+		Creds: credentials.New(&provider{keys: keys}), Secure: u.Scheme == "https", Transport: client,
 		Region: cmp.Or(cfg.Region, "us-east-1"), BucketLookup: lookup, MaxRetries: tries,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %w", cfg.Endpoint, err)
 	}
-	return &bucket{core: core, name: cfg.Bucket, where: strings.TrimSuffix(cfg.Endpoint, "/") + "/" + cfg.Bucket, skew: s, lock: cfg.Lock}, nil
+	return &bucket{core: core, name: cfg.Bucket, where: strings.TrimSuffix(cfg.Endpoint, "/") + "/" + cfg.Bucket, skew: s, client: client, lock: cfg.Lock}, nil
 }
 
 // newTransport returns a client of HTTP/1.1. With HTTP/2, an aborted request would leave its stalled
@@ -239,10 +242,31 @@ func (b *bucket) open(ctx context.Context, key, version string, r Range) (io.Rea
 		opt.Set("Range", fmt.Sprintf("bytes=%d-", r.Offset))
 	}
 	body, o, _, err := b.core.GetObject(ctx, b.name, key, opt)
+	if r.ETag != "" && refusesCondition(err) { // the server may refuse all conditions, so the response decides
+		return b.openUnchanged(ctx, key, version, r)
+	}
 	if err != nil {
 		return nil, Object{}, b.wrap("read", key, err)
 	}
 	return body, b.object(o), nil
+}
+
+// openUnchanged is open without a condition in the request.
+func (b *bucket) openUnchanged(ctx context.Context, key, version string, r Range) (io.ReadCloser, Object, error) {
+	body, o, err := b.open(ctx, key, version, Range{Offset: r.Offset, Length: r.Length})
+	switch {
+	case errors.Is(err, ErrNotFound): // also for a range behind the end of another object
+	case err != nil || o.ETag == r.ETag:
+		return body, o, err
+	default:
+		_ = body.Close()
+	}
+	return nil, Object{}, b.wrap("read", key, ErrChanged)
+}
+
+// refusesCondition reports whether a server has found that a condition is not met, or does not support it.
+func refusesCondition(err error) bool {
+	return notImplemented(err) || minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed
 }
 
 func (b *bucket) Put(ctx context.Context, w Write) (Object, error) {
@@ -291,7 +315,7 @@ const largestCopy = 5 << 30
 
 func (b *bucket) Copy(ctx context.Context, from Object, to string) error {
 	err := b.copy(ctx, from, to)
-	if code := minio.ToErrorResponse(err).Code; code != "InvalidArgument" && code != "PreconditionFailed" {
+	if minio.ToErrorResponse(err).Code != "InvalidArgument" && !refusesCondition(err) {
 		return b.wrap("copy", from.Key, err)
 	}
 	// SeaweedFS calls an absent object invalid, and rejects the right ETag of some multipart uploads.
@@ -299,11 +323,11 @@ func (b *bucket) Copy(ctx context.Context, from Object, to string) error {
 	if statErr != nil {
 		return statErr
 	}
-	if now.ETag == from.ETag {
-		from.ETag = ""
-		err = b.copy(ctx, from, to)
+	if now.ETag != from.ETag {
+		return b.wrap("copy", from.Key, ErrChanged)
 	}
-	return b.wrap("copy", from.Key, err)
+	from.ETag = ""
+	return b.wrap("copy", from.Key, b.copy(ctx, from, to))
 }
 
 // copy copies an object if it has its ETag, or if that is empty.
@@ -478,6 +502,8 @@ func (b *bucket) wrap(action, key string, err error) error {
 	switch {
 	case r.Code == "AccessDenied" && time.Duration(b.skew.ahead.Load()).Abs() > maxSkew:
 		kind = ErrClock // the response to HEAD has no body with the real code
+	case kind == ErrRejected, r.StatusCode == http.StatusNotImplemented, r.StatusCode == http.StatusRequestEntityTooLarge:
+		return fmt.Errorf("%s: %s %s: %w: %w (%s)", b.where, action, key, ErrRejected, err, r.Code)
 	case kind != nil:
 	case r.StatusCode == http.StatusNotFound:
 		kind = ErrNotFound
@@ -504,5 +530,8 @@ var codes = map[string]error{
 	"XAdminUserNotFound":   ErrCredentials, // versitygw
 	"RequestTimeTooSkewed": ErrClock,
 	"KeyTooLongError":      ErrKey, "XMinioInvalidObjectName": ErrKey, "XMinioInvalidResourceName": ErrKey, "DirectoryObjectContainsData": ErrKey,
+	"InvalidObjectState": ErrArchived,
+	"InvalidRequest":     ErrRejected, "InvalidArgument": ErrRejected, "MethodNotAllowed": ErrRejected, "MissingContentMD5": ErrRejected,
+	"EntityTooLarge": ErrRejected, "EntityTooSmall": ErrRejected, "MetadataTooLarge": ErrRejected, "RequestHeaderSectionTooLarge": ErrRejected,
 	"QuotaExceeded": ErrFull, "XMinioStorageFull": ErrFull, "InsufficientStorage": ErrFull,
 }

@@ -117,7 +117,7 @@ func (b *bucket) requestPage(ctx context.Context, query url.Values) ([]byte, err
 	if err != nil {
 		return nil, err
 	}
-	resp, err := b.skew.RoundTrip(req)
+	resp, err := b.client.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}

@@ -33,11 +33,17 @@ var (
 	ErrClock       = errors.New("this node's clock differs too much from the store's")
 	ErrFull        = errors.New("the store is full")
 	ErrReadOnly    = errors.New("the store is read-only")
+	ErrRejected    = errors.New("the server rejects such a request")        // another attempt is useless
 	ErrUnavailable = errors.New("the proxy of the store reaches no server") // or a node is unreachable, or a request stalls
 )
 
 // ErrInTheWay is the ErrKey of a directory that could have the key after something else was removed.
 var ErrInTheWay = fmt.Errorf("%w: a file, link or folder is in the way", ErrKey)
+
+// ErrArchived is the ErrCredentials of an object that nobody may read, because its storage class is offline.
+var ErrArchived error = &remoteError{
+	"the object is in an archive class: restore it with 'aws s3api restore-object', and exclude its folder from the lifecycle rule", ErrCredentials,
+}
 
 // UnlistedError is the error of an object, or of all objects in a folder, that a listing leaves out.
 type UnlistedError struct {

@@ -292,7 +292,7 @@ func (e *examined) mistakesBeforeTheStart() []mistake {
 		}, "rebuild … must own /srv/none"},
 		{"wrong secret", "s3.key", storetest.SecretKey, "wrong", nil, "stores … files … correct the access key"},
 		{"missing bucket", yaml, "bucket: ", "bucket: no", nil, "stores … create the bucket"},
-		{"no conditional writes", yaml, ":9000", ":9001", nil, "stores … ignores conditions … run_on"},
+		{"no conditional writes", yaml, ":9000", ":9001", nil, "stores … ignores or refuses conditions … run_on"},
 		{"directory of root", yaml, e.dir + "/vault", "/opt", nil, "stores … vault … permission denied"},
 		{"wrong receiver", yaml, ":80/hook", ":81/hook", nil, "alarms … chat … refused"},
 		{"missing pager", yaml, "/bin/true", "/bin/page", nil, "alarms … pager … install /bin/page"},

@@ -137,7 +137,7 @@ func (d *doctor) write(ctx context.Context, l replication.Location, unpinned []s
 	case err != nil:
 		return d.storeFailure(l, err)
 	case !features.ConditionalWrites && len(unpinned) > 0:
-		return failed("it ignores conditions on writes, so two nodes could overwrite each other's changes",
+		return failed("it ignores or refuses conditions on writes, so two nodes could overwrite each other's changes",
 			fmt.Sprintf("set run_on of %s to one node, or use a server that supports If-Match", words.And(unpinned)))
 	case features.DefaultRetention:
 		return Finding{

@@ -33,6 +33,8 @@ const (
 	largestPut   = 64 << 20                            // bytes of an object that is sent with one request, if its checksum is known before
 	ownPartSize  = 16 << 20                            // bytes of a part if the source has none
 	mostParts    = 10_000                              // of a multipart upload
+	smallestPart = 5 << 20                             // bytes of each part but the last that S3 accepts
+	largestPart  = 5 << 30
 )
 
 // copier copies objects from one place to another.
@@ -51,6 +53,9 @@ type copier struct {
 	limiter  *transfer.Limiter
 	progress *transfer.Progress
 	copied   atomic.Int64 // objects, including deletions
+	// partSums reports that the target has rejected a part without its MD5, as AWS does in a bucket with a default retention.
+	// Each part is then read twice.
+	partSums atomic.Bool
 
 	buffers sync.Pool     // *[]byte for small objects; they grow
 	large   chan struct{} // has an element for each running copy of an object that is not tiny
@@ -314,7 +319,7 @@ func (c *copier) upload(ctx context.Context, key, to, condition string, growing 
 	switch {
 	case err == nil:
 		return written, c.finish(ctx, key, source, written)
-	case outOfDate(err), errors.Is(err, store.ErrKey): // the upload has the header of a former version, or can't be finished
+	case outOfDate(err), errors.Is(err, store.ErrKey), errors.Is(err, store.ErrRejected): // the upload has the header of a former version, or can't be finished
 		return store.Object{}, errors.Join(err, c.to.Store.AbortUpload(ctx, u))
 	default:
 		c.postpone(u)
@@ -366,7 +371,7 @@ func (c *copier) partSize(ctx context.Context, key string, source store.Object) 
 		return own, nil
 	}
 	size, err := c.from.Store.PartSize(ctx, key)
-	if err != nil || size <= 0 || size > source.Size || (source.Size+size-1)/size > mostParts {
+	if err != nil || size <= 0 || size < min(smallestPart, source.Size) || size > min(largestPart, source.Size) || (source.Size+size-1)/size > mostParts {
 		return own, err
 	}
 	return size, nil
@@ -418,29 +423,34 @@ func (c *copier) part(ctx context.Context, source store.Object, growing bool, u 
 		err = use(io.TeeReader(body, sum))
 		return hex.EncodeToString(sum.Sum(nil)), err
 	}
-	if have.Size == p.Size && have.ETag != "" {
-		sum := have.ETag
-		if verify {
-			var err error
-			sum, err = read(func(r io.Reader) error {
-				_, err := io.Copy(io.Discard, r)
-				return err
-			})
-			if err != nil {
-				return p, err
-			}
-		}
-		if sum == have.ETag {
-			p.ETag = sum
-			c.progress.DoneBytes.Add(p.Size)
-			return p, nil
+	discard := func(r io.Reader) error {
+		_, err := io.Copy(io.Discard, r)
+		return err
+	}
+	reusable, needsSum := have.Size == p.Size && have.ETag != "", c.partSums.Load()
+	sum, err := have.ETag, error(nil)
+	if verify = verify || needsSum; needsSum || reusable && verify {
+		if sum, err = read(discard); err != nil {
+			return p, err
 		}
 	}
+	if reusable && sum == have.ETag {
+		p.ETag = sum
+		c.progress.DoneBytes.Add(p.Size)
+		return p, nil
+	}
+	if needsSum {
+		p.ETag = sum
+	}
 	var sent store.Part
-	sum, err := read(func(r io.Reader) (err error) {
+	sum, err = read(func(r io.Reader) (err error) {
 		sent, err = c.to.Store.PutPart(ctx, u, p, c.limiter.Reader(ctx, r, &c.progress.DoneBytes))
 		return err
 	})
+	if errors.Is(err, store.ErrRejected) && !needsSum {
+		c.partSums.Store(true)
+		return c.part(ctx, source, growing, u, p, have, verify)
+	}
 	if err == nil && verify && c.plain && sent.ETag != sum {
 		err = fmt.Errorf("%s: part %d has the ETag %s, expected the MD5 %s", u.Key, p.Number, sent.ETag, sum)
 	}

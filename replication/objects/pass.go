@@ -114,7 +114,7 @@ const MostWaiting = 1_000_000
 const (
 	countedFrom  = 50     // objects at the target from which max_change applies
 	mostFailed   = 10_000 // objects that are tried again; a run with more ends
-	retries      = 6      // of each failed object
+	retries      = 6      // of the failed objects, without a success of any
 	atOnce       = 3      // copies of a file that changes, until it counts as failed
 	firstBackoff = time.Second
 )
@@ -451,7 +451,7 @@ func (r *Pass) fail(ctx context.Context, key string, a attempt) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	refused := errors.Is(a.err, store.ErrKey) || errors.Is(a.err, store.ErrCredentials) && !a.compares
+	refused := errors.Is(a.err, store.ErrKey) || errors.Is(a.err, store.ErrRejected) || errors.Is(a.err, store.ErrCredentials) && !a.compares
 	if errors.Is(a.err, store.ErrInTheWay) && !r.scanned && !r.restores {
 		refused = false // a folder has replaced a file, or the reverse, and the deletes are not applied yet
 	}
@@ -534,11 +534,12 @@ func (r *Pass) retryable(comparisons bool) map[string]attempt {
 // retry repeats failed copies, or comparisons, with exponential backoff. Its error ends the run.
 func (r *Pass) retry(ctx context.Context, comparisons bool) error {
 	pauses := backoff.ExponentialBackOff{InitialInterval: firstBackoff, Multiplier: 2, MaxInterval: time.Minute}
-	for range retries {
+	for rounds := 0; rounds < retries; rounds++ {
 		failed := r.retryable(comparisons)
 		if len(failed) == 0 {
 			break
 		}
+		done := r.progress.DoneObjects.Load()
 		if !supervise.Sleep(ctx, pauses.NextBackOff()) {
 			return ctx.Err()
 		}
@@ -549,6 +550,10 @@ func (r *Pass) retry(ctx context.Context, comparisons bool) error {
 		}
 		if err := pool.Wait(); err != nil {
 			return err
+		}
+		if r.progress.DoneObjects.Load() > done { // an overloaded store takes some objects in each round
+			pauses.Reset()
+			rounds = 0
 		}
 	}
 	return nil

@@ -160,12 +160,27 @@ func (s *Server) WithoutConditions(t testing.TB) string {
 // Guarded returns the URL of a proxy that passes only the requests for which admit returns true.
 func (s *Server) Guarded(t testing.TB, admit func(*http.Request) bool) string {
 	t.Helper()
+	return s.Refusing(t, func(r *http.Request) (int, string) {
+		if admit(r) {
+			return 0, ""
+		}
+		return http.StatusForbidden, ""
+	})
+}
+
+// Refusing returns the URL of a proxy that answers with the status and the S3 error code of refuse, unless that status is 0.
+func (s *Server) Refusing(t testing.TB, refuse func(*http.Request) (status int, code string)) string {
+	t.Helper()
 	pass := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", s.address }}
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if admit(r) {
+		status, code := refuse(r)
+		if status == 0 {
 			pass.ServeHTTP(w, r)
-		} else {
-			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		_, _ = io.Copy(io.Discard, r.Body)
+		if w.WriteHeader(status); code != "" {
+			_, _ = io.WriteString(w, "<Error><Code>"+code+"</Code><Message>refused by the proxy</Message></Error>")
 		}
 	}))
 	t.Cleanup(proxy.Close)
