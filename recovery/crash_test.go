@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -10,6 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/kopia/kopia/repo/maintenance"
@@ -169,4 +171,41 @@ func (b *bench) checkGeneration(folder string) {
 			b.t.Errorf("file %d of generation %d differs: %v", n, generation, err)
 		}
 	}
+}
+
+// slowReading lets a minute pass for each part of the source, and ends the backup after some of them.
+type slowReading struct {
+	counts
+	part, last int64 // bytes
+	end        func()
+}
+
+func (s *slowReading) Done(_, bytes int64) {
+	time.Sleep(time.Duration(bytes) * time.Minute / time.Duration(s.part))
+	if s.bytes.Add(bytes) >= s.last {
+		s.end()
+	}
+}
+
+// TestInterruptedFirstBackupContinues ends a first backup after 29 of 30 minutes, without a last write. Another node continues.
+func TestInterruptedFirstBackupContinues(t *testing.T) {
+	const perMinute = 1 << 20
+	b := newBench(t)
+	b.put("image", random(1, 30*perMinute))
+	from, err := OpenSource(b.source)
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		b.t = t
+		ctx, end := context.WithCancel(t.Context())
+		if _, err := b.open().Backup(ctx, from, false, &slowReading{part: perMinute, last: 29 * perMinute, end: end}); !errors.Is(err, context.Canceled) {
+			t.Fatalf("found %v, expected an interruption", err)
+		}
+		b.options.Folder = t.TempDir()
+		p := b.backup(b.open(), false)
+		if most := int64((10 + 1) * perMinute); p.Sent > most {
+			t.Errorf("sent %d bytes, expected at most %d: the last 10 minutes, and the rest", p.Sent, most)
+		}
+	})
 }

@@ -232,27 +232,19 @@ func (c *comparison) folders(ctx context.Context, before, now file) error {
 		has, _ := now.contents()
 		c.emptied = c.emptied || had > 0 && (has == 0 || !now.mode.IsDir())
 	}
-	pairs := map[string][2]file{}
-	for side, folder := range []file{before, now} {
-		if !folder.mode.IsDir() {
-			continue
-		}
-		list, err := c.list(ctx, &folder)
-		if err != nil {
-			return err
-		}
-		for _, f := range list {
-			pair := pairs[f.path]
-			pair[side] = f
-			pairs[f.path] = pair
-		}
-	}
-	for _, pair := range pairs {
-		if err := c.entries(ctx, pair[0], pair[1]); err != nil {
-			return err
-		}
-	}
-	return nil
+	had, has := c.cursor(ctx, before), c.cursor(ctx, now)
+defer had.stop()
+defer has.stop()
+for (had.path != "" || has.path != "") && had.err == nil && has.err == nil {
+next := has.path
+if had.before(next) {
+next = had.path
+}
+if err := c.entries(ctx, had.take(next), has.take(next)); err != nil {
+return err
+}
+}
+return cmp.Or(had.err, has.err)
 }
 
 // countBlocks adds the blocks of a former file (1) or subtracts those of a current file (-1). Equal blocks count once, so

@@ -1,13 +1,12 @@
 package recovery
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
 	"path"
 	"path/filepath"
 	"runtime"
@@ -90,8 +89,9 @@ func (r *reading) store(ctx context.Context, earlier []Point, all bool) (top fil
 	if !top.mode.IsRegular() { // the times of a block device say nothing about its content
 		top.mode, top.size, top.device, top.inode = top.mode&^fs.ModeType, r.from.size, 0, inode{}
 	}
-	before, _ = search(r.former(ctx, before), top.path)
-	if top, err = r.file(ctx, h, top, before); err != nil {
+	former := r.cursor(ctx, before)
+	defer former.stop()
+	if top, err = r.file(ctx, h, top, former.take(top.path)); err != nil {
 		return top, fmt.Errorf("%s: %w", r.from.path, cause(err))
 	}
 	return r.putFolder(ctx, around, []file{top})
@@ -128,14 +128,8 @@ func (r *reading) estimate(ctx context.Context) {
 	}
 }
 
-// former returns the files that a folder had in the latest recovery point. Without them, all files are read.
-func (r *reading) former(ctx context.Context, before file) []file {
-	if !before.mode.IsDir() {
-		return nil
-	}
-	files, _ := r.list(ctx, &before)
-	return files
-}
+// batchSize is the number of files of a folder whose entries are in memory at the same time.
+const batchSize = 4096
 
 // folder stores a folder with all its files. The first error ends the context.
 func (r *reading) folder(ctx context.Context, h handle, folder, before file) (file, error) {
@@ -144,13 +138,26 @@ func (r *reading) folder(ctx context.Context, h handle, folder, before file) (fi
 		return folder, r.failed(folder.path, err)
 	}
 	slices.Sort(names)
-	former, files := r.former(ctx, before), make([]file, len(names))
+	former := r.cursor(ctx, before) // after an error, all files are read
+	defer former.stop()
+	return r.putBatches(ctx, folder, func(yield func([]file) bool) {
+		for batch := range slices.Chunk(names, batchSize) {
+			if files := r.batch(ctx, h, folder.path, batch, former); ctx.Err() != nil || !yield(files) {
+				return
+			}
+		}
+	})
+}
+
+// batch stores some entries of a folder, several at the same time.
+func (r *reading) batch(ctx context.Context, h handle, folder string, names []string, former *cursor) []file {
+	files := make([]file, len(names))
 	var running supervise.WaitGroup
 	defer running.Wait()
 	for i := 0; i < len(names) && ctx.Err() == nil; i++ {
+		at := path.Join(folder, names[i])
+		before := former.take(at)
 		read := func() {
-			at := path.Join(folder.path, names[i])
-			before, _ := search(former, at)
 			var err error
 			if files[i], err = r.entry(ctx, h, at, before); err != nil {
 				r.fail(err)
@@ -166,10 +173,7 @@ func (r *reading) folder(ctx context.Context, h handle, folder, before file) (fi
 			read()
 		}
 	}
-	if running.Wait(); ctx.Err() != nil {
-		return folder, context.Cause(ctx)
-	}
-	return r.putFolder(ctx, folder, slices.DeleteFunc(files, func(f file) bool { return f.path == "" }))
+	return files
 }
 
 func (r *reading) failed(path string, err error) error {
@@ -307,11 +311,24 @@ func (r *reading) put(ctx context.Context, format object.WriterOptions, in io.Re
 
 // putFolder stores the list of a folder.
 func (r *reading) putFolder(ctx context.Context, folder file, files []file) (file, error) {
-	l := newListing(folder, files)
-	text, err := json.Marshal(l)
-	if err == nil {
-		folder.id, _, err = r.put(ctx, listingFormat, bytes.NewReader(text))
+	return r.putBatches(ctx, folder, slices.Values([][]file{files}))
+}
+
+// putBatches is putFolder for files that arrive in parts. These end early if ctx has ended.
+func (r *reading) putBatches(ctx context.Context, folder file, batches iter.Seq[[]file]) (_ file, err error) {
+	out := r.writer.NewObjectWriter(ctx, listingFormat)
+	defer func() { _ = out.Close() }()
+	w := newListingWriter(out)
+	for files := range batches {
+		if w.add(files); w.err != nil {
+			break
+		}
 	}
-	folder.total = l.Summary
+	if ctx.Err() != nil {
+		return folder, context.Cause(ctx)
+	}
+	if folder.total, err = w.finish(folder); err == nil {
+		folder.id, err = out.Result()
+	}
 	return folder, err
 }

@@ -1,11 +1,14 @@
 package recovery
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"io"
+	"iter"
 	"os"
 	"path"
 	"slices"
@@ -121,59 +124,199 @@ func (x extra) addTo(f file) file {
 	return f
 }
 
-// newListing returns the stored form of a folder with its files.
-func newListing(folder file, files []file) listing {
-	self := newEntry(folder)
-	l := listing{Self: extra{Time: self.Time, Xattrs: self.Xattrs}, Entries: make([]entry, 0, len(files))}
-	var sum snapshotfs.DirManifestBuilder
+// listingWriter writes a listing entry by entry, so that a large folder is never in memory as a whole.
+type listingWriter struct {
+	out     io.Writer
+	err     error                         // the first of out
+	written int                           // entries
+	sum     snapshotfs.DirManifestBuilder // of these
+	nodes   []entry
+}
+
+// around returns the text before the first entry of a listing, and that after its last.
+func (l listing) around() (before, after []byte) {
+	const entries = `"entries":[`
+	l.Entries = []entry{}
+	text, _ := json.Marshal(l) // it has only plain fields
+	end := bytes.Index(text, []byte(entries)) + len(entries)
+	return text[:end], text[end:]
+}
+
+func newListingWriter(out io.Writer) *listingWriter {
+	w := &listingWriter{out: out}
+	start, _ := listing{Stream: w.sum.Build(0, "").StreamType}.around()
+	w.write(start)
+	return w
+}
+
+func (w *listingWriter) write(text []byte) {
+	if w.err == nil {
+		_, w.err = w.out.Write(text)
+	}
+}
+
+// add appends files, which must follow the earlier ones by name. It leaves out those without a path.
+func (w *listingWriter) add(files []file) {
+	if w.written > 0 { // the builder keeps its entries, so it gets the earlier ones as one folder
+		earlier := w.sum.Build(0, "").Summary
+		earlier.TotalDirCount--
+		w.sum = snapshotfs.DirManifestBuilder{}
+		w.sum.AddEntry(&snapshot.DirEntry{Type: snapshot.EntryTypeDirectory, DirSummary: earlier})
+	}
 	for _, f := range files {
 		e := newEntry(f)
 		if f.mode.IsDir() {
 			e.Xattrs, e.Inode = nil, inode{}
 		}
-		if e.Node != "" {
-			l.Nodes = append(l.Nodes, e)
-		} else {
-			l.Entries = append(l.Entries, e)
-			sum.AddEntry(&e.DirEntry)
+		switch {
+		case f.path == "":
+		case e.Node != "":
+			w.nodes = append(w.nodes, e)
+		default:
+			if w.written++; w.written > 1 {
+				w.write([]byte(","))
+			}
+			text, _ := json.Marshal(&e)
+			w.write(text)
+			w.sum.AddEntry(&e.DirEntry)
 		}
 	}
-	m := sum.Build(self.ModTime, "")
-	l.Stream, l.Summary = m.StreamType, m.Summary
-	return l
+}
+
+// finish ends the listing of a folder, and returns the sum of its entries.
+func (w *listingWriter) finish(folder file) (*fs.DirectorySummary, error) {
+	self := newEntry(folder)
+	l := listing{Self: extra{Time: self.Time, Xattrs: self.Xattrs}, Summary: w.sum.Build(self.ModTime, "").Summary, Nodes: w.nodes}
+	_, end := l.around()
+	w.write(end)
+	return l.Summary, w.err
 }
 
 // top returns the top folder of a recovery point.
 func (p Point) top() file { return entry{DirEntry: *p.manifest.RootEntry}.file(".") }
 
 // list returns the files of a folder, sorted by name, and completes the attributes of the folder.
-func (r *Repository) list(ctx context.Context, folder *file) ([]file, error) {
-	text, err := r.content(ctx, folder.id)
-	if err != nil {
-		return nil, err
-	}
-	var l listing
-	if err := json.Unmarshal(text, &l); err != nil {
-		return nil, damaged(err)
-	}
-	*folder = l.Self.addTo(*folder)
-	files := make([]file, 0, len(l.Entries)+len(l.Nodes))
-	for _, e := range append(l.Entries, l.Nodes...) {
-		name := cmp.Or(string(e.RawName), e.Name)
-		if name == "" || name == "." || name == ".." || strings.Contains(name, "/") {
-			return nil, damaged(fmt.Errorf("found %q, expected the name of a file", name))
-		}
-		f := e.file(path.Join(folder.path, name))
-		if f.mode.Type() == os.ModeSymlink && f.link == "" { // kopia's own program made it
-			if text, err = r.content(ctx, f.id); err != nil {
-				return nil, err
-			}
-			f.link = string(text)
+func (r *Repository) list(ctx context.Context, folder *file) (files []file, _ error) {
+	for f, err := range r.children(ctx, folder) {
+		if err != nil {
+			return nil, err
 		}
 		files = append(files, f)
 	}
 	slices.SortFunc(files, func(a, b file) int { return strings.Compare(a.path, b.path) })
 	return files, nil
+}
+
+// children is list without holding all files. They have their stored order: by name, and then device nodes and pipes.
+// kopia's own program puts folders first. A file that is no folder has none.
+func (r *Repository) children(ctx context.Context, folder *file) iter.Seq2[file, error] {
+	return func(yield func(file, error) bool) {
+		if !folder.mode.IsDir() {
+			return
+		}
+		o, err := r.kopia.OpenObject(ctx, folder.id)
+		if err != nil {
+			yield(file{}, damaged(err))
+			return
+		}
+		defer func() { _ = o.Close() }()
+		var self extra
+		for e, err := range decodeListing(json.NewDecoder(o), &self) {
+			var f file
+			if err = damaged(err); err == nil {
+				f, err = r.child(ctx, folder.path, e)
+			}
+			if !yield(f, err) || err != nil {
+				return
+			}
+		}
+		*folder = self.addTo(*folder)
+	}
+}
+
+// decodeListing returns the entries and nodes of a listing, and sets self.
+func decodeListing(d *json.Decoder, self *extra) iter.Seq2[entry, error] {
+	return func(yield func(entry, error) bool) {
+		_, err := d.Token()
+		for err == nil && d.More() {
+			var key, start json.Token
+			switch key, err = d.Token(); key {
+			case "self":
+				err = d.Decode(self)
+			case "entries", "nodes":
+				start, err = d.Token()
+				for err == nil && start != nil && d.More() {
+					var e entry
+					if err = d.Decode(&e); err == nil && !yield(e, nil) {
+						return
+					}
+				}
+				if err == nil && start != nil {
+					_, err = d.Token()
+				}
+			default:
+				err = cmp.Or(err, d.Decode(new(json.RawMessage)))
+			}
+		}
+		if err == nil { // More hides an error, such as an early end
+			_, err = d.Token()
+		}
+		if err != nil {
+			yield(entry{}, err)
+		}
+	}
+}
+
+// child returns an entry of the folder at a path as a file.
+func (r *Repository) child(ctx context.Context, folder string, e entry) (file, error) {
+	name := cmp.Or(string(e.RawName), e.Name)
+	if name == "" || name == "." || name == ".." || strings.Contains(name, "/") {
+		return file{}, damaged(fmt.Errorf("found %q, expected the name of a file", name))
+	}
+	f := e.file(path.Join(folder, name))
+	if f.mode.Type() != os.ModeSymlink || f.link != "" {
+		return f, nil
+	}
+	target, err := r.content(ctx, f.id) // kopia's own program made it
+	f.link = string(target)
+	return f, err
+}
+
+// cursor walks through the files of a folder in step with another sorted list. One goroutine at a time may use it.
+type cursor struct {
+	file // the next one; without a path at the end
+	err  error
+	next func() (file, error, bool)
+	stop func() // must be called
+}
+
+func (r *Repository) cursor(ctx context.Context, folder file) *cursor {
+	c := &cursor{}
+	c.next, c.stop = iter.Pull2(r.children(ctx, &folder))
+	c.advance()
+	return c
+}
+
+func (c *cursor) advance() {
+	f, err, _ := c.next()
+	if c.file, c.err = f, cmp.Or(c.err, err); err != nil {
+		c.file = file{}
+	}
+}
+
+// before reports whether the next file sorts before a path. The empty path follows all others.
+func (c *cursor) before(path string) bool { return c.path != "" && (path == "" || c.path < path) }
+
+// take skips the files before a path, and returns the file at that path, or the zero value.
+func (c *cursor) take(path string) (f file) {
+	for c.before(path) {
+		c.advance()
+	}
+	if c.path == path {
+		f = c.file
+		c.advance()
+	}
+	return f
 }
 
 // search returns the file at a path from the result of list.
