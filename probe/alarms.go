@@ -4,14 +4,15 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
 
 // Alarms reports targets that can't be checked because of a fault of this host, and certificate
-// files that could not be read after a restart.
+// files that could not be read after a restart, or expire soon.
 func (p *Prober) Alarms() []policy.AlarmStatus {
-	list := blindAlarms(p.Blind())
+	list := append(blindAlarms(p.Blind()), p.expiryAlarms(time.Now())...)
 	if errs, since := p.StaleFiles(); len(errs) > 0 {
 		list = append(list, policy.AlarmStatus{
 			Code: policy.AlarmCheckFilesStale, Severity: policy.Warning, Cause: "check-files", Since: since,

@@ -19,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
@@ -33,9 +34,10 @@ type tlsFiles struct {
 // tlsEntry is the base of all TLS configurations with the same settings. It is
 // replaced when a file changed; a file that can't be read changes nothing.
 type tlsEntry struct {
-	config  atomic.Pointer[tls.Config] // nil until all files could be read
-	problem atomic.Pointer[fileError]  // of the last attempt to read the files, or nil
-	stamps  [3]fileStamp               // guarded by tlsFiles.mu
+	certFile string                     // as configured
+	config   atomic.Pointer[tls.Config] // nil until all files could be read
+	problem  atomic.Pointer[fileError]  // of the last attempt to read the files, or nil
+	stamps   [3]fileStamp               // guarded by tlsFiles.mu
 }
 
 // fileError is the reason why this host can't use the certificate files of a check.
@@ -59,7 +61,7 @@ func (f *tlsFiles) get(t TLS) *tlsEntry {
 	if e := f.set[t]; e != nil {
 		return e
 	}
-	e := &tlsEntry{}
+	e := &tlsEntry{certFile: t.CertFile}
 	f.read(t, e)
 	if f.set == nil {
 		f.set = map[TLS]*tlsEntry{}
@@ -123,12 +125,11 @@ func (e *tlsEntry) get() (*tls.Config, error) {
 	return nil, problem
 }
 
-// StaleFiles returns the errors of certificate files that this host can't read any more, and the
-// time of the first error. Checks go on with the previous contents. A renewal takes a moment, so
-// errors count after two attempts.
-func (p *Prober) StaleFiles() (errs []string, since time.Time) {
+// tlsEntries returns the files that the current checks use.
+func (p *Prober) tlsEntries() map[*tlsEntry]bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	used := map[*tlsEntry]bool{}
 	for _, t := range p.targets {
 		var c *tlsClient
 		switch by := t.checker.(type) {
@@ -137,10 +138,30 @@ func (p *Prober) StaleFiles() (errs []string, since time.Time) {
 		case *tcpChecker:
 			c = by.tls
 		}
-		if c == nil || c.entry.config.Load() == nil {
-			continue
+		if c != nil && c.entry.config.Load() != nil {
+			used[c.entry] = true
 		}
-		e := c.entry.problem.Load()
+	}
+	return used
+}
+
+// expiryAlarms returns an alarm for each client certificate of the checks that expires soon.
+func (p *Prober) expiryAlarms(now time.Time) (list []policy.AlarmStatus) {
+	for entry := range p.tlsEntries() {
+		for _, c := range entry.config.Load().Certificates {
+			list = append(list, policy.CertificateAlarms(entry.certFile, c.Certificate, "the checks use it within 10 s", now)...)
+		}
+	}
+	slices.SortFunc(list, func(a, b policy.AlarmStatus) int { return cmp.Compare(a.Cause, b.Cause) })
+	return slices.CompactFunc(list, func(a, b policy.AlarmStatus) bool { return a.Cause == b.Cause })
+}
+
+// StaleFiles returns the errors of certificate files that this host can't read any more, and the
+// time of the first error. Checks go on with the previous contents. A renewal takes a moment, so
+// errors count after two attempts.
+func (p *Prober) StaleFiles() (errs []string, since time.Time) {
+	for entry := range p.tlsEntries() {
+		e := entry.problem.Load()
 		if e == nil || time.Since(e.since) <= refreshEvery || slices.Contains(errs, e.Error()) {
 			continue
 		}

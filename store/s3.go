@@ -65,8 +65,8 @@ func OpenS3(cfg S3) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	transport, err := newTransport(cfg.CAFile)
-	if err != nil {
+	transport := &renewing{caFile: cfg.CAFile}
+	if err := transport.load(); err != nil {
 		return nil, err
 	}
 	s := &skew{next: metered{watchdog{transport, responseTimeout}, cfg.Endpoint, cfg.Bucket, keys}}
@@ -85,9 +85,31 @@ func OpenS3(cfg S3) (Store, error) {
 	return &bucket{core: core, name: cfg.Bucket, where: strings.TrimSuffix(cfg.Endpoint, "/") + "/" + cfg.Bucket, skew: s, client: client, lock: cfg.Lock}, nil
 }
 
+// renewing reads the file with the certificate authority again whenever the certificate of the server is rejected.
+type renewing struct {
+	caFile  string
+	current atomic.Pointer[http.Transport]
+}
+
+func (r *renewing) load() error {
+	t, err := newTransport(r.caFile)
+	if err == nil {
+		r.current.Store(t)
+	}
+	return err
+}
+
+func (r *renewing) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := r.current.Load().RoundTrip(req)
+	if _, rejected := errors.AsType[*tls.CertificateVerificationError](err); rejected && r.caFile != "" {
+		err = errors.Join(err, r.load())
+	}
+	return resp, err
+}
+
 // newTransport returns a client of HTTP/1.1. With HTTP/2, an aborted request would leave its stalled
 // connection to the next attempt.
-func newTransport(caFile string) (http.RoundTripper, error) {
+func newTransport(caFile string) (*http.Transport, error) {
 	t := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DialContext: dial, Protocols: new(http.Protocols),
 		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12}, TLSHandshakeTimeout: handshakeTime,

@@ -2,9 +2,11 @@ package store_test
 
 import (
 	"bytes"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"io"
+	"os"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -96,4 +98,24 @@ func TestBodyIsFreeAfterWriteS3(t *testing.T) {
 	if err != nil || body.reading.Load() {
 		t.Errorf("PutPart: found the error %v and a running read: %t, expected neither", err, body.reading.Load())
 	}
+}
+
+// TestNewAuthorityS3 replaces the file of the certificate authority after the server has got its new certificate.
+func TestNewAuthorityS3(t *testing.T) {
+	tier.System(t)
+	former, server := storetest.StartTLSServer(t), storetest.StartTLSServer(t)
+	settings := server.Settings(t, "renewed")
+	settings.CAFile, settings.VirtualHost = former.CAFile, true
+	s, err := store.OpenS3(settings)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Stat(t.Context(), "a"); !errors.As(err, new(*tls.CertificateVerificationError)) {
+		t.Fatalf("found %v, expected a rejected certificate", err)
+	}
+	if err := os.Rename(server.CAFile, former.CAFile); err != nil {
+		t.Fatal(err)
+	}
+	_, _ = s.Stat(t.Context(), "a") // it reads the file
+	storetest.Put(t, s, "a", "text")
 }

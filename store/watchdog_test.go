@@ -119,7 +119,7 @@ func TestBucketsUseOneConnectionForEachRequest(t *testing.T) {
 	server.EnableHTTP2 = true
 	server.StartTLS()
 	defer server.Close()
-	transport := check(newTransport("")).(*http.Transport)
+	transport := check(newTransport(""))
 	transport.TLSClientConfig.InsecureSkipVerify = true
 	resp := check((&http.Client{Transport: transport}).Get(server.URL))
 	if _ = resp.Body.Close(); resp.ProtoMajor != 1 {

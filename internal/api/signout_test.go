@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/scloudstack/pharos/policy"
 )
 
 const deployLine, deployCaller = operateToken + " operate deploy", "token:deploy operate"
@@ -121,17 +123,17 @@ func TestTokenExpires(t *testing.T) {
 		bearer.Header.Set("Authorization", "Bearer "+operateToken)
 		wantAlarm := func(title string, stage int) {
 			t.Helper()
-			if a := s.TokenAlarms(time.Now()); len(a) != 1 || a[0].Cause != "token/deploy" || a[0].Title != title || a[0].Stage != stage {
+			if a := s.ExpiryAlarms(time.Now()); len(a) != 1 || a[0].Cause != "token/deploy" || a[0].Title != title || a[0].Stage != stage {
 				t.Errorf("found %+v, expected %q", a, title)
 			}
 		}
-		if a := s.TokenAlarms(time.Now()); a != nil {
+		if a := s.ExpiryAlarms(time.Now()); a != nil {
 			t.Errorf("15 days before the expiry: %+v", a)
 		}
 		time.Sleep(24 * time.Hour)
 		wantAlarm("the token deploy (operate) expires at 2000-01-16 00:00 UTC", 0)
 
-		time.Sleep(expiryWarning - 2*time.Second)
+		time.Sleep(policy.ExpiryWarning - 2*time.Second)
 		c := newCookie(t, s)
 		wantSession(t, "a second before the expiry", s, c, true)
 		if _, err := CallerOf(s.authenticate(bearer)); err != nil {

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -318,5 +319,15 @@ func TestRetry(t *testing.T) {
 	wait("<nil>")
 	if got := s.Addrs(); len(got) != 1 || got[0] != at {
 		t.Errorf("HTTPS is open on %v, want %v", got, at)
+	}
+}
+
+func TestCertificateExpires(t *testing.T) {
+	x := serveTLS(t) // its certificate lasts for another hour, of two
+	for left, want := range map[time.Duration]string{time.Hour: "", 20 * time.Minute: "expires at", -time.Minute: "expired at"} {
+		found := x.s.ExpiryAlarms(time.Now().Add(time.Hour - left))
+		if len(found) != min(1, len(want)) || want != "" && !strings.HasPrefix(found[0].Title, `the certificate "edge-a1" in api.tls.cert_file `+want) {
+			t.Errorf("%s before the end: found %+v, expected %q", left, found, want)
+		}
 	}
 }

@@ -20,9 +20,6 @@ import (
 // minTokenLength rejects tokens that are easy to guess.
 const minTokenLength = 20
 
-// expiryWarning leaves operators time to replace a token.
-const expiryWarning = 14 * 24 * time.Hour
-
 // token is one line of a tokens file. Only its hash stays in memory.
 type token struct {
 	hash    [sha256.Size]byte
@@ -45,11 +42,14 @@ func (t token) checkExpiry(now time.Time) error {
 
 func (t token) expiryText() string { return t.expires.UTC().Format("2006-01-02 15:04 MST") }
 
-// TokenAlarms returns an alarm for each token that expires within expiryWarning, or has expired.
-func (s *Server) TokenAlarms(now time.Time) []policy.AlarmStatus {
+// ExpiryAlarms returns an alarm for each token and certificate that expires within policy.ExpiryWarning, or has expired.
+func (s *Server) ExpiryAlarms(now time.Time) []policy.AlarmStatus {
 	var alarms []policy.AlarmStatus
+	if config := s.credentials.Load().tls; config != nil {
+		alarms = policy.CertificateAlarms("api.tls.cert_file", config.Certificates[0].Certificate, "run 'pharos reload'", now)
+	}
 	for _, t := range s.credentials.Load().tokens {
-		since := t.expires.Add(-expiryWarning)
+		since := t.expires.Add(-policy.ExpiryWarning)
 		if t.expires.IsZero() || now.Before(since) {
 			continue
 		}

@@ -42,7 +42,7 @@ func (n *Node) apiPart(b *builder) (part, error) {
 		},
 		apply: func(s *config.Settings) error { return locateFileErrors(s, server.Reconfigure(s.API)) },
 		alarms: func() []policy.AlarmStatus {
-			return slices.Concat(panicAlarm("api", server.Panics()), server.TokenAlarms(clock()), incomplete.alarm(policy.AlarmStatus{
+			return slices.Concat(panicAlarm("api", server.Panics()), server.ExpiryAlarms(clock()), incomplete.alarm(policy.AlarmStatus{
 				Code: policy.AlarmAPIFailing, Severity: policy.Warning, Cause: "api",
 				Title: "the API is not completely available", Advice: retryAdvice,
 			}))
