@@ -186,6 +186,7 @@ type note struct {
 	Position string `json:"position,omitempty"`
 	// EndPosition is that up to which a restore needs the log. Release 0.1.0 did not store it.
 	EndPosition string `json:"end_position,omitempty"`
+	LogNote
 	// Method says how a base backup was made, if its engine has several ways.
 	Method string `json:"method,omitempty"`
 	// Version is the major version of the server of a base backup.
@@ -202,6 +203,15 @@ type note struct {
 	Suspect *Change `json:"suspect,omitempty"`
 	// Machine is nil unless the source is a virtual machine.
 	Machine *MachineNote `json:"machine,omitempty"`
+}
+
+// LogNote has the facts with which the log between old base backups is deleted. They are stored with a recovery point, so
+// they are as safe as that, and known before anything is deleted.
+type LogNote struct {
+	// CompleteAt is a position before which the log has all commits until the End of the point. Release 0.1.0 did not store it.
+	CompleteAt string `json:"complete_at,omitempty"`
+	// LogFrom is the End of the first base backup whose log is kept up to this one; zero if all are.
+	LogFrom time.Time `json:"log_from,omitzero"`
 }
 
 func (p Point) name() string { return "recovery point " + FormatTime(p.ShownTime()) }
@@ -307,15 +317,15 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		if err := r.follow(ctx, &p, points, from); err != nil {
 			return err
 		}
-		if from.EndPosition != nil {
-			p.EndPosition = from.EndPosition()
-		}
-		p.describe()
 		if from.Finish != nil {
 			if err := from.Finish(ctx); err != nil {
 				return err
 			}
 		}
+		if from.Log != nil {
+			p.EndPosition, p.LogNote = from.Log()
+		}
+		p.describe()
 		_, err = snapshot.SaveSnapshot(ctx, w, m)
 		return err
 	})

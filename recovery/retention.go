@@ -2,6 +2,8 @@ package recovery
 
 import (
 	"cmp"
+	"context"
+	"math"
 	"slices"
 	"time"
 )
@@ -23,6 +25,45 @@ func (c Clock) Now() (now time.Time, trusted bool) {
 type Retention struct {
 	Last                                   int // recovery points, whatever their times are
 	Hourly, Daily, Weekly, Monthly, Yearly int
+	// Log is the time for which the whole log of a database is kept; 0 keeps it from the oldest base backup on.
+	Log time.Duration
+}
+
+// logFrom returns the end of the first base backup after which the whole log is kept, or zero if none was deleted.
+func logFrom(points []Point) (from time.Time) {
+	for _, p := range points {
+		if p.LogFrom.After(from) {
+			from = p.LogFrom
+		}
+	}
+	return from
+}
+
+// Trimmed reports whether a base backup among all keeps only its own log. Those of earlier releases keep all later log.
+func (p Point) Trimmed(all []Point) bool { return p.CompleteAt != "" && p.End.Before(logFrom(all)) }
+
+// NextLogFrom returns the Point.LogFrom of a new base backup: the end of the last good one that is older than
+// Retention.Log, and does not expire with the new one. It keeps the log of held base backups.
+func (r *Repository) NextLogFrom(ctx context.Context, keep Retention) (time.Time, error) {
+	points, err := r.Points(ctx)
+	from := logFrom(points)
+	now, trusted := r.options.Clock.Now()
+	if err != nil || keep.Log == 0 || !trusted {
+		return from, err
+	}
+	limit := now.Add(-keep.Log)
+	for _, p := range points {
+		if r.options.Held != nil && r.options.Held(p) && p.End.Before(limit) {
+			limit = p.End
+		}
+	}
+	expired := keep.expired(append(slices.Clone(points), Point{Time: now, End: now, note: note{Serial: math.MaxUint64}}), nil)
+	for _, p := range withoutSuspect(points) {
+		if p.End.After(from) && !p.End.After(limit) && !slices.ContainsFunc(expired, func(e Point) bool { return e.End.Equal(p.End) }) {
+			from = p.End
+		}
+	}
+	return from, nil
 }
 
 // expired returns the recovery points to delete. Good points compete only with each other, so that no number of suspect

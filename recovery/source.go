@@ -29,8 +29,8 @@ type Source struct {
 	// MaxChange is the share of the latest good recovery point that may change or vanish. With more, the new recovery
 	// point is suspect. nil accepts any change.
 	MaxChange *float64
-	// EndPosition returns the value for Point, when the output is stored. It may be nil.
-	EndPosition func() string
+	// Log returns the values for Point, after Finish. It may be nil.
+	Log func() (endPosition string, _ LogNote)
 	// Finish is called when the data is stored: after an error, there is no recovery point. It may be nil.
 	Finish func(context.Context) error
 

@@ -168,6 +168,12 @@ func (i Inspector) Revive(ctx context.Context, v store.Version) error {
 	return i.Bucket.Revive(ctx, v, o.Header)
 }
 
+// Signed reports whether Pharos has written any version of an object.
+func (i Inspector) Signed(ctx context.Context, h store.History) (bool, error) {
+	n, err := i.lastSigned(ctx, h)
+	return n >= 0 && err == nil, err
+}
+
 // lastSigned returns the index of the last version that has a valid signature and its content, or -1.
 func (i Inspector) lastSigned(ctx context.Context, h store.History) (int, error) {
 	var refused error

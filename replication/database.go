@@ -143,6 +143,7 @@ func (s LogState) LostLog() time.Time {
 func (m databaseMethod) own(ctx context.Context, j *job, home target) bool {
 	log := logCopy{j, m, home.Place}
 	defer start(ctx, log.followPrimary)()
+	defer start(ctx, log.keepMerged)()
 	defer start(ctx, func(ctx context.Context) { m.watchRepository(ctx, j, home.Place) })()
 	defer start(ctx, func(ctx context.Context) { m.keepLocks(ctx, j, home) })()
 	return j.work(ctx, home, func(int) bool { // another node may reach the restored member
@@ -214,30 +215,52 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 		return recovery.Point{}, err
 	}
 	defer func() { _ = base.Close() }()
-	logStored := func(ctx context.Context) error { return waitForLog(ctx, log, base) }
-	source := recovery.Output(BaseName, base, base.Position, logStored)
+	var note recovery.LogNote
+	source := recovery.Output(BaseName, base, base.Position, func(ctx context.Context) (err error) {
+		if note.CompleteAt, err = r.job.waitForLog(ctx, log, base); err == nil {
+			note.LogFrom, err = r.points.NextLogFrom(ctx, m.Points.Retention)
+		}
+		return err
+	})
 	source.Method, source.Version, source.Inexact = base.Method, base.Version, base.Inexact
-	source.EndPosition = base.EndPosition
+	source.Log = func() (string, recovery.LogNote) { return base.EndPosition(), note }
 	return r.store(ctx, source)
 }
 
-// waitForLog returns when the log that a base backup needs is stored.
-func waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) error {
-	const timeout = time.Minute
-	for end := time.Now().Add(timeout); ; {
-		if there, err := log.Covers(ctx, cmp.Or(base.EndsIn, base.Position), base.End); there || err != nil {
-			return err
+// waitForLog returns when the log that a base backup needs is stored, however far that is behind: the status has the reason.
+// It fails if the log has passed the backup with a gap. completeAt is that of recovery.LogNote.
+func (j *job) waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) (completeAt string, _ error) {
+	const markTime = 5 * time.Second // for which a stored log waits for its mark: the server may be lost
+	ended := time.Now()
+	var covered, listed time.Time
+	for {
+		j.mu.Lock()
+		mark := j.logMark
+		j.mu.Unlock()
+		passed := mark.Time.After(ended)
+		// Each listing is as long as the backup was, so they get rarer.
+		if covered.IsZero() && (passed || time.Since(listed) > time.Second+listed.Sub(ended)/8 || listed.IsZero()) {
+			there, err := log.Covers(ctx, cmp.Or(base.EndsIn, base.Position), base.End)
+			if listed = time.Now(); err != nil {
+				return "", err
+			} else if there {
+				covered = listed
+			}
 		}
-		if time.Now().After(end) {
-			return errors.New("the base backup can't be restored, because the log of the database is not stored")
-		}
-		if !supervise.Sleep(ctx, time.Second) {
-			return ctx.Err()
+		switch {
+		case passed && covered.IsZero():
+			return "", errors.New("the base backup can't be restored, because its log has a gap")
+		case passed:
+			return mark.Position, nil
+		case !covered.IsZero() && time.Since(covered) > markTime:
+			return base.EndPosition(), nil
+		case !supervise.Sleep(ctx, 100*time.Millisecond):
+			return "", ctx.Err()
 		}
 	}
 }
 
-// expire deletes the expired base backups, and the log before the oldest remaining base backup.
+// expire deletes the expired base backups, and the log that the others do not need.
 func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
 	state := r.job.status()
 	gaps := slices.Clone(state.Branches)
@@ -252,13 +275,31 @@ func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
 		return err
 	}
 	r.oldest = all[len(all)-1].Start()
-	return logAt(r.points.Options()).DeleteBefore(ctx, firstPosition(all))
+	return logAt(r.points.Options()).Trim(ctx, neededLog(all))
 }
 
-// firstPosition returns the position from which base backups need the log. It is not always that of the base backup with the
-// earliest time, because a clock may have been wrong.
-func firstPosition(points []recovery.Point) string {
-	return slices.MinFunc(points, byPosition).Position
+// neededLog returns the part of the log that base backups need. The earliest position is not always that of the
+// base backup with the earliest time, because a clock may have been wrong.
+func neededLog(points []recovery.Point) (n dblog.Needed) {
+	for _, p := range slices.SortedFunc(slices.Values(points), byPosition) {
+		if n.From = p.Position; !p.Trimmed(points) {
+			break
+		}
+		n.Earlier = append(n.Earlier, [2]string{p.Position, p.CompleteAt})
+	}
+	return n
+}
+
+// withTrimmed returns the state with a gap after each base backup whose log is deleted.
+func (s State) withTrimmed(points []recovery.Point) State {
+	s.LogEnds = slices.Clone(s.LogEnds)
+	for _, p := range points {
+		if p.Trimmed(points) {
+			s.LogEnds = append(s.LogEnds, dblog.Mark{Time: p.End.Add(1), Position: p.CompleteAt})
+		}
+	}
+	slices.SortStableFunc(s.LogEnds, func(a, b dblog.Mark) int { return a.Time.Compare(b.Time) })
+	return s
 }
 
 func byPosition(a, b recovery.Point) int { return cmp.Compare(a.Position, b.Position) }

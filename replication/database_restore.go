@@ -129,6 +129,9 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *transf
 	if err != nil {
 		return Restored{}, err
 	}
+	if r.At.IsZero() && stored.list[i].Trimmed(stored.list) {
+		r.At = stored.list[i].End
+	}
 	if r.Selected != nil {
 		r.Selected(stored.list[i], stored.list[i+1:])
 	}
@@ -227,6 +230,11 @@ func (s storedPoints) readBase(ctx context.Context, base recovery.Point, p *tran
 
 // state returns the state of the dataset at a target. It is empty if it is lost or can't be trusted.
 func (m pointMethod) state(ctx context.Context, stored storedPoints) (State, error) {
+	s, err := m.storedState(ctx, stored)
+	return s.withTrimmed(stored.list), err
+}
+
+func (m pointMethod) storedState(ctx context.Context, stored storedPoints) (State, error) {
 	if !m.asOf.IsZero() {
 		return m.formerState(ctx, stored)
 	}

@@ -87,7 +87,9 @@ func (j logCopy) setPrimary(stored dblog.Mark, err error) bool {
 	j.mu.Lock()
 	s := &j.state
 	changed := (s.NoPrimary == "") != (err == nil)
-	s.NoPrimary = reason
+	if s.NoPrimary = reason; err == nil {
+		j.logMark = stored
+	}
 	if err == nil && s.Inexact == "" && !s.Base.IsZero() && stored.Time.After(s.Base) {
 		s.CompleteTo, s.LogPosition = stored.Time, stored.Position
 	}
@@ -208,6 +210,19 @@ func (j logCopy) streamOnce(ctx context.Context, login database.Login, complete 
 		return err
 	}
 	return j.explainFormer(member, server.Stream(ctx, started))
+}
+
+// keepMerged merges the small pieces of the log from time to time, until ctx ends.
+func (j logCopy) keepMerged(ctx context.Context) {
+	for supervise.Sleep(ctx, dblog.MergeInterval) {
+		base, err := j.method.options(j.to)
+		if err == nil && j.status().Versions.Hidden == nil { // a repair needs the bucket as the attack has left it
+			err = logAt(base).Merge(ctx, time.Now().Add(-dblog.MergeInterval/2))
+		}
+		if err != nil && ctx.Err() == nil {
+			j.log.Warn("can't merge the pieces of the log", "error", err)
+		}
+	}
 }
 
 const slotInterval = 10 * time.Second

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -41,10 +42,12 @@ type job struct {
 	inherited uint64
 	owner     string
 	idleState
-	read      time.Time
-	err       error      // of the last access to the lease
-	active    *activeRun // nil between runs
-	lease     *store.Lease
+	read    time.Time
+	err     error      // of the last access to the lease
+	active  *activeRun // nil between runs
+	logMark dblog.Mark // the last to which the log of a database was stored, also before its first base backup
+	lease   *store.Lease
+
 	changed   chan struct{} // see wake
 	announced chan struct{} // has a value after an order that announces another one
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -131,16 +132,16 @@ func (l Location) locked() bool { return l.S3.Lock.Period > 0 }
 
 // find returns the tampering with the index and the settings, and that with the data.
 func (i inspection) find(ctx context.Context) (index, data []recovery.Tampering, _ error) {
-	for from, log := "", []recovery.Tampering(nil); ; {
+	for needed, log := (dblog.Needed{}), []recovery.Tampering(nil); ; {
 		found, err := i.Repository(ctx, i.options)
 		if err != nil || !i.method.traits().hasLog || len(found.Points) == 0 {
 			return found.Index, found.Packs, err
 		}
-		if from == firstPosition(found.Points) { // so no run has deleted expired pieces during their listing
+		if reflect.DeepEqual(needed, neededLog(found.Points)) { // so no run has deleted expired pieces during their listing
 			return found.Index, append(found.Packs, log...), nil
 		}
-		from = firstPosition(found.Points)
-		if log, err = logAt(i.options).Tampered(ctx, i.Inspector, from, i.attacked); err != nil || len(log) == 0 {
+		needed = neededLog(found.Points)
+		if log, err = logAt(i.options).Tampered(ctx, i.Inspector, needed, i.attacked); err != nil || len(log) == 0 {
 			return found.Index, found.Packs, err
 		}
 	}

@@ -128,8 +128,13 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 		p.linef("Method of the latest base backup: %s", points[0].Method)
 		p.linef("Each base backup can be restored with --to, and only a dump with --dsn-file.")
 	}
+	if i := slices.IndexFunc(points, func(one recovery.Point) bool { return one.Trimmed(points) }); i >= 0 {
+		p.linef("Until %s, only the times of these base backups can be restored: their log has expired.", recovery.FormatTime(points[i].ShownTime()))
+	}
 	for _, r := range found.Ranges {
-		p.linef("Restorable to any time from %s", r)
+		if r.To.Sub(r.From) > time.Nanosecond {
+			p.linef("Restorable to any time from %s", r)
+		}
 	}
 }
 

@@ -72,7 +72,7 @@ encryption: {key_file: recovery.key}
 datasets:
   uploads: {from: files-a/uploads/, to: [files-b, files-r], incremental: 10s, rpo: 1m}
   uploads-backup: {from: {node: edge-a1, path: /srv/s3/shop/uploads}, to: vault, incremental: hourly, rpo: 2h}
-  shopdb: {from: {database: shopdb}, to: vault, incremental: daily, retention: {daily: 14}, rpo: 10s}
+  shopdb: {from: {database: shopdb}, to: vault, incremental: daily, retention: {daily: 15, monthly: 12, log: 14d}, rpo: 10s}
 
 plans:
   to-remote: {from: [city-a, city-b], to: remote, services: [shop], rto: 15m,

@@ -88,7 +88,7 @@ func TestPointInTime(t *testing.T) {
 				b.check(s, point, at, s.until(at))
 			}
 			b.check(s, point, s.moment(), s.sql("SELECT count(*) FROM stock.t"))
-			if err := b.log.DeleteBefore(t.Context(), point.Position); err != nil {
+			if err := b.log.Trim(t.Context(), dblog.Needed{From: point.Position}); err != nil {
 				t.Error(err)
 			}
 		})
@@ -112,7 +112,7 @@ func TestMariaDBFailover(t *testing.T) {
 		b.stop()
 		s.moment()
 	}
-	if err := b.log.DeleteBefore(t.Context(), points[1].Position); err != nil {
+	if err := b.log.Trim(t.Context(), dblog.Needed{From: points[1].Position}); err != nil {
 		t.Fatal(err)
 	}
 	b.check(other, points[1], time.Time{}, "2")

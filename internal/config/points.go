@@ -2,6 +2,7 @@ package config
 
 import (
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/recovery"
@@ -99,8 +100,10 @@ func (r *settingsReader) retention(n *yamlNode, p *replication.Points) {
 		optional("weekly", count(&keep.Weekly)),
 		optional("monthly", count(&keep.Monthly)),
 		optional("yearly", count(&keep.Yearly)),
+		optional("log", r.duration(&keep.Log, time.Minute, 3650*24*time.Hour)),
 	)
-	if keep == (recovery.Retention{}) {
+	r.reject(n, "log", p != nil && p.Database == nil, "has no meaning without from.database")
+	if keep == (recovery.Retention{Log: keep.Log}) {
 		r.errorf(n, "expected at least one number, such as {daily: 14}")
 	}
 	if !n.has("last") {

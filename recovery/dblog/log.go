@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/cenkalti/backoff/v5"
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/scloudstack/pharos/recovery"
@@ -58,6 +58,11 @@ func (l Log) name(p Piece) string { return l.Dataset + "/log/" + p.key() }
 
 // Add stores a piece, and returns when the store has confirmed it.
 func (l Log) Add(ctx context.Context, p Piece, data []byte) error {
+	return l.addAfter(ctx, p, data, nil)
+}
+
+// addAfter is Add, but the piece appears only after a channel is closed, unless that is nil.
+func (l Log) addAfter(ctx context.Context, p Piece, data []byte, before <-chan struct{}) error {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		return err
@@ -67,25 +72,14 @@ func (l Log) Add(ctx context.Context, p Piece, data []byte) error {
 		return err
 	}
 	sum := md5.Sum(sealed)
-	_, err = l.Store.Put(ctx, store.Write{Key: l.Prefix + p.key(), Body: bytes.NewReader(sealed), Size: int64(len(sealed)), MD5: sum[:]})
-	if err == nil {
+	w := store.Write{Key: l.Prefix + p.key(), Body: bytes.NewReader(sealed), Size: int64(len(sealed)), MD5: sum[:]}
+	if before != nil {
+		w.Body = heldBack{ctx, sealed, before}.reader()
+	}
+	if _, err = l.Store.Put(ctx, w); err == nil {
 		err = l.Store.Sync(ctx)
 	}
 	return err
-}
-
-// addUntilStored repeats Add with exponential backoff. After each failure it calls keepAlive, whose error ends the attempts.
-func (l Log) addUntilStored(ctx context.Context, p Piece, data []byte, keepAlive func() error) error {
-	pauses := backoff.ExponentialBackOff{InitialInterval: interval, Multiplier: 2, MaxInterval: replies}
-	for l.Add(ctx, p, data) != nil {
-		if err := keepAlive(); err != nil {
-			return err
-		}
-		if !supervise.Sleep(ctx, pauses.NextBackOff()) {
-			return ctx.Err()
-		}
-	}
-	return nil
 }
 
 // readLimit is the most bytes of a piece that are read, and that are decompressed. A piece can exceed largest by one
@@ -94,6 +88,16 @@ const readLimit = 2 * largest
 
 // Read returns the data of a piece. The error is recovery.ErrDamaged unless Add has stored this piece of this dataset.
 func (l Log) Read(ctx context.Context, p Piece) ([]byte, error) {
+	data, err := l.readObject(ctx, p)
+	if errors.Is(err, store.ErrNotFound) {
+		if data, failed := l.readMerged(ctx, p); !errors.Is(failed, store.ErrNotFound) {
+			return data, failed
+		}
+	}
+	return data, err
+}
+
+func (l Log) readObject(ctx context.Context, p Piece) ([]byte, error) {
 	body, _, err := l.Store.Open(ctx, l.Prefix+p.key(), store.Range{})
 	if err != nil {
 		return nil, err
@@ -173,9 +177,9 @@ func (l Log) Pieces(ctx context.Context, stream string, from uint64) iter.Seq2[P
 	return l.list(ctx, l.Prefix+stream+"/", after)
 }
 
-// all returns the pieces of a stream and those of all later streams, in their order.
-func (l Log) all(ctx context.Context, stream string) iter.Seq2[Piece, error] {
-	return l.list(ctx, l.Prefix, l.Prefix+stream+"/")
+// later returns the pieces of all streams after a stream, in their order.
+func (l Log) later(ctx context.Context, stream string) iter.Seq2[Piece, error] {
+	return l.list(ctx, l.Prefix, l.Prefix+stream+"/G") // after all hexadecimal digits
 }
 
 func (l Log) list(ctx context.Context, prefix, after string) iter.Seq2[Piece, error] {
@@ -237,7 +241,7 @@ func (l Log) verify(ctx context.Context, pieces ...Piece) error {
 // The piece must be genuine.
 func (l Log) last(ctx context.Context, stream string, near uint64) (uint64, error) {
 	var last Piece
-	for back := uint64(Segment); ; back *= 8 {
+	for back := uint64(64 << 10); ; back *= 8 { // a quiet second has a piece of some hundred bytes
 		from := near - min(near, back)
 		for p, err := range l.Pieces(ctx, stream, from) {
 			if err != nil {
@@ -259,11 +263,26 @@ func (l Log) last(ctx context.Context, stream string, near uint64) (uint64, erro
 // position returns a position in a log as text, which sorts like the keys of the pieces.
 func position(stream string, offset uint64) string { return fmt.Sprintf("%s/%016X", stream, offset) }
 
-// DeleteBefore deletes the pieces that end before a position.
-func (l Log) DeleteBefore(ctx context.Context, limit string) error {
-	const parallel = 16 // a day has up to 86,400 pieces
+// Needed is the part of a log that base backups need.
+type Needed struct {
+	// From is the position from which all of the log is needed.
+	From string
+	// Earlier has the parts before From, each from one position up to another.
+	Earlier [][2]string
+}
+
+// has reports whether a piece is needed. The history of timelines is, if any part before it is.
+func (n Needed) has(p Piece) bool {
+	from, to := position(p.Stream, p.From), position(p.Stream, p.To)
+	return to > n.From || slices.ContainsFunc(n.Earlier, func(part [2]string) bool {
+		return to > part[0] && (from < part[1] || describesTimelines(p.Stream))
+	})
+}
+
+// Trim deletes the pieces that are not needed.
+func (l Log) Trim(ctx context.Context, needed Needed) error {
 	pool, poolCtx := supervise.WithContext(ctx)
-	pool.SetLimit(parallel)
+	pool.SetLimit(parallelDeletes)
 	for o, err := range l.Store.List(poolCtx, l.Prefix, "") {
 		var p Piece
 		if err == nil {
@@ -272,10 +291,12 @@ func (l Log) DeleteBefore(ctx context.Context, limit string) error {
 		if err != nil {
 			return errors.Join(pool.Wait(), err)
 		}
-		if position(p.Stream, p.To) > limit {
-			break // it is in use, and so are all that follow
+		if position(p.Stream, p.From) >= needed.From {
+			break
 		}
-		pool.Go(func() error { return l.Store.Delete(poolCtx, o.Key, o.ETag) })
+		if !needed.has(p) {
+			pool.Go(func() error { return l.Store.Delete(poolCtx, o.Key, o.ETag) })
+		}
 	}
 	return pool.Wait()
 }

@@ -43,7 +43,8 @@ type binlog struct {
 	stop   context.CancelFunc // ends mariadb-binlog
 
 	file, stream string // current file of the log, and its stream in the store
-	stored       uint64 // bytes of it
+	stored       uint64 // bytes of it, with those that are on their way until storeAll returns
+	uploads      uploads
 	events       eventScanner
 	rules        rules
 
@@ -92,6 +93,7 @@ func (b *binlog) run(ctx context.Context, started func()) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(b.Folder) }()
+	defer b.uploads.stop()
 	b.advanced = time.Now()
 	copying, stop := context.WithCancel(ctx)
 	defer stop()
@@ -367,8 +369,9 @@ func (b *binlog) checkProgress() error {
 // storeAll stores all of the log in the folder.
 func (b *binlog) storeAll(ctx context.Context) error {
 	for {
-		if more, err := b.storeNext(ctx); err != nil || !more {
-			return err
+		more, err := b.storeNext(ctx)
+		if err != nil || !more {
+			return errors.Join(err, b.await(ctx, 0))
 		}
 	}
 }
@@ -461,29 +464,22 @@ func readAt(path string, offset uint64, most int64) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(f, int64(offset), most))
 }
 
-// add stores a piece. While the store is unreachable, it tries again, and the log grows in the folder up to the limit.
+// add sends a piece to the store.
 func (b *binlog) add(ctx context.Context, stream string, data []byte) error {
-	var watch supervise.WaitGroup
-	defer watch.Wait()
-	ctx, stored := context.WithCancel(ctx)
-	defer stored()
-	watch.Go(ctx, func() { b.watchFolder(ctx) })
-	return b.Log.addUntilStored(ctx, Piece{Stream: stream, From: b.stored, To: b.stored + uint64(len(data))}, data, ctx.Err)
+	b.uploads.add(ctx, b.Log, Piece{Stream: stream, From: b.stored, To: b.stored + uint64(len(data))}, data)
+	return b.await(ctx, inFlight)
 }
 
-// watchFolder ends mariadb-binlog when the folder is full.
-func (b *binlog) watchFolder(ctx context.Context) {
-	tick := time.Tick(interval)
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick:
-		}
+// await returns when at most so many pieces are on their way. While the store is unreachable, the log grows in the
+// folder. It ends mariadb-binlog when that is full.
+func (b *binlog) await(ctx context.Context, most int) error {
+	_, err := b.uploads.wait(ctx, most, func() error {
 		if b.full() {
 			b.stop()
 		}
-	}
+		return nil
+	})
+	return err
 }
 
 // full reports whether the folder has reached the limit, or the rest of its disk is needed by the node itself.

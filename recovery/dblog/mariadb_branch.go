@@ -40,8 +40,8 @@ func serverOf(stream string) string {
 
 // laterStream returns the first stored stream after the current stream, or "".
 func (b *binlog) laterStream(ctx context.Context) (string, error) {
-	for p, err := range b.Log.all(ctx, b.stream) {
-		if err != nil || p.Stream != b.stream && p.Stream != linkStream(b.stream) {
+	for p, err := range b.Log.later(ctx, b.stream) {
+		if err != nil || p.Stream != linkStream(b.stream) {
 			return p.Stream, err
 		}
 	}

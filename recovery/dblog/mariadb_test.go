@@ -55,7 +55,8 @@ func TestFullDisk(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(folder, "bin.000001"), make([]byte, 15<<20+1<<19), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.add(ctx, "s", piece); err == nil || ctx.Err() == nil {
+	defer b.uploads.stop()
+	if err := errors.Join(b.add(ctx, "s", piece), b.await(ctx, 0)); err == nil || ctx.Err() == nil {
 		t.Errorf("the copy of the log continues: %v", err)
 	}
 }

@@ -41,7 +41,8 @@ type stream struct {
 	replication, sql *pgconn.PgConn
 	name             string // of the stream in the store
 
-	data     []byte    // received, but not stored
+	uploads  uploads
+	data     []byte    // received, but not on its way to the store
 	stored   uint64    // position up to which the log is stored
 	received uint64    // position
 	mark     time.Time // all commits before it are below markAt
@@ -76,11 +77,13 @@ func (p *postgreSQL) stream(ctx context.Context, afterGap bool, started func()) 
 }
 
 func (s *stream) run(ctx context.Context) error {
+	defer s.uploads.stop()
 	next := time.Now().Add(interval)
+	burst := false // a piece was full before its interval had ended, so receiving must not wait for the store
 	for {
 		if err := s.receive(ctx, next); err != nil {
-			if len(s.data) > 0 && ctx.Err() == nil {
-				err = errors.Join(err, s.add(ctx)) // the server may be lost
+			if ctx.Err() == nil {
+				err = errors.Join(err, s.add(ctx, 0)) // the server may be lost
 			}
 			return err
 		}
@@ -88,9 +91,14 @@ func (s *stream) run(ctx context.Context) error {
 		if !due && len(s.data) < largest {
 			continue
 		}
-		if err := s.store(ctx); err != nil {
+		most := 0
+		if burst = burst || !due; burst {
+			most = inFlight
+		}
+		if err := s.store(ctx, most); err != nil {
 			return err
 		}
+		burst = !due
 		if due { // a burst has many full pieces in one interval, which must not postpone the commits after it
 			next = next.Add(interval)
 		}
@@ -270,7 +278,7 @@ func (s *stream) receive(ctx context.Context, deadline time.Time) error {
 	case *pgproto3.ErrorResponse: // ReceiveMessage returns no error for it
 		return checkGap(pgconn.ErrorResponseToPgError(m))
 	case *pgproto3.CopyDone:
-		return errors.Join(errBranch, s.store(ctx))
+		return errors.Join(errBranch, s.store(ctx, 0))
 	case *pgproto3.CopyData:
 		if m.Data[0] != pglogrepl.XLogDataByteID {
 			return nil
@@ -288,8 +296,8 @@ func (s *stream) receive(ctx context.Context, deadline time.Time) error {
 	return nil
 }
 
-// store stores the received log, and confirms it to the server.
-func (s *stream) store(ctx context.Context) error {
+// store stores the received log, and confirms it to the server. It returns when at most so many pieces are on their way.
+func (s *stream) store(ctx context.Context, most int) error {
 	if err := s.checkSynchronous(ctx); err != nil { // it can be changed at any time
 		return err
 	}
@@ -301,11 +309,8 @@ func (s *stream) store(ctx context.Context) error {
 		}
 		s.mark, s.markAt = now, at
 	}
-	if len(s.data) > 0 {
-		if err := s.add(ctx); err != nil {
-			return err
-		}
-		s.stored, s.data = s.received, s.data[:0]
+	if err := s.add(ctx, most); err != nil {
+		return err
 	}
 	if s.stored >= s.markAt {
 		s.Complete(Mark{s.mark, position(s.name, s.stored)})
@@ -314,14 +319,20 @@ func (s *stream) store(ctx context.Context) error {
 	return s.confirm(ctx)
 }
 
-// add stores a piece. While the store is unreachable, the server retains the log: see LimitLog.
-func (s *stream) add(ctx context.Context) error {
-	return s.Log.addUntilStored(ctx, Piece{Stream: s.name, From: s.stored, To: s.received}, s.data, func() error {
+// add sends the received log as a piece. While the store is unreachable, the server retains the log: see LimitLog.
+func (s *stream) add(ctx context.Context, most int) error {
+	if len(s.data) > 0 {
+		s.uploads.add(ctx, s.Log, Piece{Stream: s.name, From: s.received - uint64(len(s.data)), To: s.received}, s.data)
+		s.data = make([]byte, 0, len(s.data))
+	}
+	last, err := s.uploads.wait(ctx, most, func() error {
 		if err := s.checkSynchronous(ctx); err != nil {
 			return err
 		}
 		return s.confirm(ctx)
 	})
+	s.stored = max(s.stored, last.To)
+	return err
 }
 
 // confirm sends the server the position up to which its log is stored.

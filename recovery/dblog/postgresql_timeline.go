@@ -69,6 +69,11 @@ func takeoverStream(system string) string { return system + "-times" }
 // historyStream returns the stream with the history files of a database system. It sorts behind those of its timelines.
 func historyStream(system string) string { return system + "-history" }
 
+// describesTimelines reports whether a stream has no WAL, but facts about the timelines of a database system.
+func describesTimelines(stream string) bool {
+	return slices.ContainsFunc([]string{takeoverStream(""), historyStream(""), generationStream("")}, func(end string) bool { return strings.HasSuffix(stream, end) })
+}
+
 // histories returns the stored history files, sorted by their timelines.
 func (l Log) histories(ctx context.Context, system string) ([]history, error) {
 	var all []history

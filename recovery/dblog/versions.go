@@ -2,23 +2,26 @@ package dblog
 
 import (
 	"context"
+	"iter"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
 )
 
-// Tampered returns the tampering with the log from a position on. DeleteBefore may have deleted the pieces before it.
+// Tampered returns the tampering with the log that is needed. Trim may have deleted the other pieces, and Merge those that a merged piece covers.
 // Reading all signatures would cost too much, so it searches for additions only among pieces that overlap, and among those
 // that were written after a time, unless that is zero.
-func (l Log) Tampered(ctx context.Context, i recovery.Inspector, from string, after time.Time) ([]recovery.Tampering, error) {
+func (l Log) Tampered(ctx context.Context, i recovery.Inspector, needed Needed, after time.Time) ([]recovery.Tampering, error) {
 	var doubtful []store.History
 	listing := func(yield func(store.History, error) bool) {
 		var last Piece
 		var lastHistory store.History
-		for h, err := range i.Bucket.Histories(ctx, l.Prefix, "") {
+		for h, err := range l.withoutMerged(ctx, i) {
 			if !yield(h, err) || err != nil {
 				return
 			}
@@ -39,11 +42,11 @@ func (l Log) Tampered(ctx context.Context, i recovery.Inspector, from string, af
 		switch {
 		case err != nil && !h[0].Marker: // it ends all listings of the log
 			return recovery.Addition(h), nil
-		case err != nil, position(p.Stream, p.To) <= from:
+		case err != nil, !needed.has(p):
 			return nil, nil
 		}
 		return i.Changed(ctx, h, func() bool { // a piece is encrypted anew if its write is repeated
-			_, err := l.Read(ctx, p)
+			_, err := l.readObject(ctx, p)
 			return err == nil
 		})
 	})
@@ -55,6 +58,57 @@ func (l Log) Tampered(ctx context.Context, i recovery.Inspector, from string, af
 	}
 	added, err := i.Added(ctx, doubtful)
 	return append(found, added...), err
+}
+
+// pieceHistory has the versions of a piece.
+type pieceHistory struct {
+	Piece
+	versions store.History
+	signed   func() (bool, error) // reports whether Pharos has written one of them
+}
+
+// withoutMerged lists the versions of a log, without the deleted pieces that a signed piece covers. If that is deleted
+// or overwritten too, a repair brings back only that.
+func (l Log) withoutMerged(ctx context.Context, i recovery.Inspector) iter.Seq2[store.History, error] {
+	return func(yield func(store.History, error) bool) {
+		var open []pieceHistory    // those that may cover the next piece
+		var waiting []pieceHistory // they begin at one position, so a longer one may follow
+		flush := func() bool {
+			for _, h := range waiting {
+				if merged, err := h.merged(open); !merged && !yield(h.versions, err) || err != nil {
+					return false
+				}
+			}
+			waiting = nil
+			return true
+		}
+		for h, err := range i.Bucket.Histories(ctx, l.Prefix, "") {
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			p, _ := parsePiece(h[0].Object, l.Prefix) // any other object covers nothing
+			if len(waiting) > 0 && position(p.Stream, p.From) != position(waiting[0].Stream, waiting[0].From) && !flush() {
+				return
+			}
+			next := pieceHistory{p, h, sync.OnceValues(func() (bool, error) { return i.Signed(ctx, h) })}
+			open = slices.DeleteFunc(open, func(o pieceHistory) bool { return p.To > 0 && (o.Stream != p.Stream || o.To <= p.From) })
+			open, waiting = append(open, next), append(waiting, next)
+		}
+		flush()
+	}
+}
+
+// merged reports whether a piece is deleted, and a signed piece among others covers it.
+func (h pieceHistory) merged(others []pieceHistory) (bool, error) {
+	for _, other := range others {
+		if h.versions[0].Marker && other.Piece != h.Piece && other.covers(h.Piece) {
+			if signed, err := other.signed(); signed || err != nil {
+				return err == nil, err
+			}
+		}
+	}
+	return false, nil
 }
 
 // LastNote returns the note of the last piece that has a signature, from a position on. It is nil if there is none.
@@ -74,7 +128,7 @@ func (l Log) LastNote(ctx context.Context, from string) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		if _, note, valid := l.Key.Signed(o); valid {
+		if _, note, valid := l.Key.Signed(o); valid && len(note) > 0 { // a merged piece has none
 			return note, nil
 		}
 	}

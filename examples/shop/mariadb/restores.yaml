@@ -3,7 +3,7 @@ datasets:
     from: {database: shopdb}
     to: vault
     incremental: daily
-    retention: {daily: 14}
+    retention: {daily: 15, monthly: 12, log: 14d}
     rpo: 10s
     restore:
       - node: db-a1

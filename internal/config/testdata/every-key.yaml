@@ -106,7 +106,7 @@ datasets:
   cache: {from: {site: remote, machine: cache-1}, to: bucket/cache, skip_disks: [vdb], ready: {tcp: "10.1.8.12:6379"}}
   web: {from: {node: edge-r1, machine: web-1}, to: bucket/web, after: [cache], restore: {node: edge-r1, pool: default, networks: {br-city: br-remote}, cpus: 2, memory: 4GiB, allow: [os/kernel, "qemu:commandline", devices/serial=file]}}
   shared: {from: {site: city-a, path: /srv/shared}, to: bucket/shared}
-  orders: {from: {database: orders}, to: bucket/orders, slot_limit: 20, restore: [{node: edge-r1, path: /var/lib/orders, stop: [/bin/server, stop], start: [/bin/server, start]}]}
+  orders: {from: {database: orders}, to: bucket/orders, slot_limit: 20, retention: {daily: 15, log: 14d}, restore: [{node: edge-r1, path: /var/lib/orders, stop: [/bin/server, stop], start: [/bin/server, start]}]}
 databases:
   orders:
     engine: postgresql

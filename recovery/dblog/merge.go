@@ -1,0 +1,166 @@
+package dblog
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"time"
+
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/safeguard/supervise"
+	"github.com/scloudstack/pharos/store"
+)
+
+// A merged piece is an ordinary piece with the data of several others, so all releases read it. See ADR 65.
+
+const (
+	// MergeInterval is the time between two calls of Merge.
+	MergeInterval = 30 * time.Minute
+	// fewestMerged is the number of pieces from which a merge is worth reading and writing their data again.
+	fewestMerged = 8
+	// parallelDeletes is the number of pieces that are deleted at the same time.
+	parallelDeletes = 16
+)
+
+// covers reports whether p has all data of another piece.
+func (p Piece) covers(other Piece) bool {
+	return p.Stream == other.Stream && p.From <= other.From && other.To <= p.To
+}
+
+func (p Piece) size() uint64 { return p.To - p.From }
+
+// cover is a stored piece, with the objects of the pieces that it makes unnecessary.
+type cover struct {
+	Piece
+	object  store.Object
+	covered []store.Object
+}
+
+// covers lists the pieces that no other piece covers.
+func (l Log) covers(ctx context.Context) iter.Seq2[cover, error] {
+	return func(yield func(cover, error) bool) {
+		var current cover
+		for o, err := range l.Store.List(ctx, l.Prefix, "") {
+			var p Piece
+			if err == nil {
+				p, err = parsePiece(o, l.Prefix)
+			}
+			switch {
+			case err != nil:
+				yield(cover{}, err)
+				return
+			case current.covers(p):
+				current.covered = append(current.covered, o)
+			case p.covers(current.Piece): // the first of its pieces sorts before it
+				current = cover{p, o, append(current.covered, current.object)}
+			case current.To > 0 && !yield(current, nil):
+				return
+			default:
+				current = cover{Piece: p, object: o}
+			}
+		}
+		if current.To > 0 {
+			yield(current, nil)
+		}
+	}
+}
+
+// Merge joins small pieces, and deletes those that were joined before a time. That must be some minutes ago: a listing
+// that had passed the place of the merged piece must still find its parts. The last piece of a stream is never merged,
+// so that it shows the end. Merge continues after a damaged piece, and returns recovery.ErrDamaged at the end.
+func (l Log) Merge(ctx context.Context, before time.Time) error {
+	var damage error
+	check := func(err error) error {
+		if errors.Is(err, recovery.ErrDamaged) {
+			damage, err = err, nil
+		}
+		return err
+	}
+	var group []Piece // contiguous
+	var last Piece    // it follows group, and joins it once another piece follows
+	for c, err := range l.covers(ctx) {
+		if err != nil {
+			return err
+		}
+		if last.Stream == c.Stream && last.To == c.From && last.size() <= largest/fewestMerged {
+			group = append(group, last)
+		}
+		if n := len(group); n > 0 && (group[n-1] != last || c.To-group[0].From > largest) {
+			err, group = check(l.join(ctx, group)), nil
+		}
+		if last = c.Piece; err == nil && len(c.covered) > 0 {
+			if c.object.Modified.Before(before) {
+				err = check(l.deleteCovered(ctx, c))
+			} else {
+				last = Piece{}
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := check(l.join(ctx, group)); err != nil {
+		return err
+	}
+	return damage
+}
+
+// join stores one piece with the data of contiguous pieces, if there are enough.
+func (l Log) join(ctx context.Context, pieces []Piece) error {
+	// A merged piece waits for as much new data, so that a slow log is not written again in each round.
+	for len(pieces) > 0 && pieces[0].size() > pieces[len(pieces)-1].To-pieces[0].To {
+		pieces = pieces[1:]
+	}
+	if len(pieces) < fewestMerged {
+		return nil
+	}
+	merged := Piece{pieces[0].Stream, pieces[0].From, pieces[len(pieces)-1].To}
+	all := make([]byte, 0, merged.size())
+	reads := func(yield func(recovery.Read) bool) {
+		for _, p := range pieces {
+			if !yield(func(ctx context.Context) ([]byte, error) { return l.Read(ctx, p) }) {
+				return
+			}
+		}
+	}
+	for data, err := range recovery.ReadAhead(ctx, reads) {
+		if err != nil {
+			return err
+		}
+		all = append(all, data...)
+	}
+	return l.Add(ctx, merged, all)
+}
+
+// deleteCovered deletes the parts of a merged piece, after it has read that from the store.
+func (l Log) deleteCovered(ctx context.Context, c cover) error {
+	if _, err := l.readObject(ctx, c.Piece); err != nil {
+		return err
+	}
+	pool, ctx := supervise.WithContext(ctx)
+	pool.SetLimit(parallelDeletes)
+	for _, o := range c.covered {
+		pool.Go(func() error { return l.Store.Delete(ctx, o.Key, o.ETag) })
+	}
+	return pool.Wait()
+}
+
+// readMerged returns the data of a piece that was deleted after its listing, or store.ErrNotFound.
+func (l Log) readMerged(ctx context.Context, p Piece) ([]byte, error) {
+	for merged, err := range l.Pieces(ctx, p.Stream, p.From-min(p.From, largest)) {
+		if err != nil {
+			return nil, err
+		}
+		if merged.From > p.From {
+			break
+		}
+		if merged != p && merged.covers(p) {
+			data, err := l.readObject(ctx, merged)
+			if err != nil {
+				return nil, err
+			}
+			return data[p.From-merged.From:][:p.size()], nil
+		}
+	}
+	return nil, store.ErrNotFound
+}
