@@ -56,6 +56,7 @@ type job struct {
 	savedPoint uint64
 
 	surveyed bool // see knownDirection. Only runs use it
+	kills    int  // see runMark. Only runs use it
 }
 
 // activeRun is the current run of a job.
@@ -339,7 +340,7 @@ func (j *job) current() State {
 // work runs the dataset when it is due, until ctx ends. It returns false before that if giveUp, which may be nil, returns
 // true for the number of failures in a row.
 func (j *job) work(ctx context.Context, home target, giveUp func(failures int) bool) bool {
-	failures := 0
+	failures := j.noteKills()
 	for ctx.Err() == nil {
 		r, err := j.wait(ctx, failures)
 		if err != nil {
@@ -443,6 +444,8 @@ func (j *job) once(ctx context.Context, r request) error {
 		j.active = &activeRun{r.full, progress, cancel}
 		j.setStart(s, r, start)
 	})
+	unmark := j.markRun(ctx)
+	defer unmark()
 	res := j.dataset.method().run(running, j, r, progress)
 	reversed, _ := errors.AsType[*reversedError](res.err)
 	if running.Err() != nil || reversed != nil {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/spf13/cobra"
 
 	"github.com/scloudstack/pharos/internal/config"
@@ -68,6 +69,10 @@ func (a *app) serve(ctx context.Context, f serveFlags) error {
 	settings, rejected, err := loadForStart(path, load, log)
 	if err != nil {
 		return err
+	}
+	// Without a limit, Go's heap grows to twice its live data. The programs that a node starts share its control group.
+	if _, err := memlimit.Set(memlimit.WithRatio(0.75)); err != nil {
+		log.Debug("the memory limit of the control group is not known", "error", err)
 	}
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
