@@ -108,7 +108,7 @@ func TestAgedLog(t *testing.T) {
 			}
 		}
 	}
-	if out := n.must("replication", "repair", "shopdb", "--as-of", time.Now().UTC().Format(time.DateTime)); !strings.Contains(out, "Nothing") {
+	if out := n.must("replication", "repair", "shopdb", "--as-of", time.Now().UTC().Format(time.DateTime)); !strings.Contains(out, ": 0 objects") {
 		t.Errorf("expected no hidden versions: %s", out)
 	}
 }
