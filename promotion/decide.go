@@ -196,7 +196,10 @@ func (v view) failure(primary policy.SiteID) Cause {
 func (v view) ranAlone(site policy.SiteID) bool {
 	m := v.members[site]
 	seen := v.anyVoter(func(s sighting) bool { return s.Members[site].Alone && s.Register.Token == v.register.Token })
-	return v.register.State == register.Free && (seen || m.is(database.Primary) && !m.pair.Waits)
+	// A member that an operator has just rebuilt is a fenced primary, but no promotion gives it another identity.
+	other := v.members[v.failover.Other(site)]
+	rebuilt := m.fenced() && site != v.register.Site && other.pair.Waits && m.pair.Identity != other.pair.Identity
+	return v.register.State == register.Free && (seen || m.is(database.Primary) && !m.pair.Waits && !rebuilt)
 }
 
 // ahead reports whether any voter has found transactions on a member that its primary lacks.

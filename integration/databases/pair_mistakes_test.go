@@ -34,6 +34,7 @@ var pairMistakes = []pairMistake{
 	{"empty-replica", "", "2s", (*pair).testEmptyReplica},
 	{"replica-reverted-to-primary", "", "2s", (*pair).testReplicaRevertedToPrimary},
 	{"writable-replica", "mariadb", "2s", (*pair).testWritableReplica},
+	{"replica-rebuilt-by-hand", "mariadb", "8s", (*pair).testReplicaRebuiltByHand},
 	{"broken-replica", "mariadb", "2s", (*pair).testBrokenReplica},
 	{"primary-dies-in-fence", "", "2s", (*pair).testPrimaryDiesInFence},
 	{"replica-dies-without-nodes", "", "2s", (*pair).testReplicaDiesWithoutNodes},
@@ -283,6 +284,16 @@ func (p *pair) testWritableReplica() {
 	if err := p.servers.rebuild("city-b", "10.1.0.1:3306"); err != nil {
 		p.t.Fatal(err)
 	}
+	p.awaitSync()
+}
+
+// testReplicaRebuiltByHand ends the rebuild of a working replica before the primary runs alone. It returns as a fenced primary.
+func (p *pair) testReplicaRebuiltByHand() {
+	p.stopClients() // their waiting commits would delay the copy
+	if err := p.servers.rebuild("city-b", "10.1.0.1:3306"); err != nil {
+		p.t.Fatal(err)
+	}
+	p.startClients("second")
 	p.awaitSync()
 }
 
