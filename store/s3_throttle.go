@@ -31,6 +31,7 @@ type throttle struct {
 	next http.RoundTripper
 	// The Unix times of the last response that was no refusal, and of the last that asked to slow down.
 	served, slowed atomic.Int64
+	refused        atomic.Int64 // the same of the first refusal since served; 0 if there was none
 }
 
 func (t *throttle) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -51,7 +52,7 @@ func (t *throttle) RoundTrip(req *http.Request) (*http.Response, error) {
 			req.Body = io.NopCloser(bytes.NewReader(body))
 		}
 		resp, err := t.next.RoundTrip(req)
-		if err != nil || !t.overloaded(resp) || !repeatable || time.Now().After(end) {
+		if err != nil || !t.overloaded(req, resp) || !repeatable || time.Now().After(end) || t.hopeless() {
 			return resp, err
 		}
 		if _ = resp.Body.Close(); !supervise.Sleep(req.Context(), pauses.NextBackOff()) {
@@ -60,10 +61,23 @@ func (t *throttle) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 }
 
+// hopeless reports whether the server has refused all requests for throttleTime. minio-go would repeat that wait.
+func (t *throttle) hopeless() bool {
+	t.refused.CompareAndSwap(0, time.Now().Unix())
+	return !within(&t.refused, throttleTime)
+}
+
+func within(at *atomic.Int64, d time.Duration) bool {
+	return time.Since(time.Unix(at.Load(), 0)).Abs() < d
+}
+
 // overloaded reports whether a response refuses a request only for the moment. Its body can still be read.
-func (t *throttle) overloaded(resp *http.Response) bool {
+func (t *throttle) overloaded(req *http.Request, resp *http.Response) bool {
 	if resp.StatusCode != http.StatusServiceUnavailable && resp.StatusCode != http.StatusTooManyRequests {
-		t.served.Store(time.Now().Unix())
+		if resp.StatusCode < http.StatusInternalServerError {
+			t.served.Store(time.Now().Unix())
+			t.refused.Store(0)
+		}
 		return false
 	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, largestRepeated)) // the status says enough
@@ -73,7 +87,6 @@ func (t *throttle) overloaded(resp *http.Response) bool {
 		t.slowed.Store(time.Now().Unix())
 		return true
 	}
-	within := func(at *atomic.Int64, d time.Duration) bool { return time.Since(time.Unix(at.Load(), 0)).Abs() < d }
-	// The response to HEAD has no code.
-	return !bytes.Contains(text, []byte("<Code>SlowDownRead")) && (within(&t.served, busyTime) || within(&t.slowed, throttleTime))
+	mayAsk := req.Method == http.MethodHead && within(&t.slowed, throttleTime) // its response has no code
+	return !bytes.Contains(text, []byte("<Code>SlowDownRead")) && (within(&t.served, busyTime) || mayAsk)
 }
