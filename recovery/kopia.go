@@ -208,7 +208,7 @@ type note struct {
 // LogNote has the facts with which the log between old base backups is deleted. They are stored with a recovery point, so
 // they are as safe as that, and known before anything is deleted.
 type LogNote struct {
-	// CompleteAt is a position before which the log has all commits until the End of the point. Release 0.1.0 did not store it.
+	// CompleteAt is a position before which the log has all commits until the End of the point. It is empty if the server was lost just then, and in release 0.1.0.
 	CompleteAt string `json:"complete_at,omitempty"`
 	// LogFrom is the End of the first base backup whose log is kept up to this one; zero if all are.
 	LogFrom time.Time `json:"log_from,omitzero"`

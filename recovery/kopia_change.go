@@ -233,18 +233,18 @@ func (c *comparison) folders(ctx context.Context, before, now file) error {
 		c.emptied = c.emptied || had > 0 && (has == 0 || !now.mode.IsDir())
 	}
 	had, has := c.cursor(ctx, before), c.cursor(ctx, now)
-defer had.stop()
-defer has.stop()
-for (had.path != "" || has.path != "") && had.err == nil && has.err == nil {
-next := has.path
-if had.before(next) {
-next = had.path
-}
-if err := c.entries(ctx, had.take(next), has.take(next)); err != nil {
-return err
-}
-}
-return cmp.Or(had.err, has.err)
+	defer had.stop()
+	defer has.stop()
+	for (had.path != "" || has.path != "") && had.err == nil && has.err == nil {
+		next := has.path
+		if had.before(next) {
+			next = had.path
+		}
+		if err := c.entries(ctx, had.take(next), has.take(next)); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(had.err, has.err)
 }
 
 // countBlocks adds the blocks of a former file (1) or subtracts those of a current file (-1). Equal blocks count once, so

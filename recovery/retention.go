@@ -39,12 +39,13 @@ func logFrom(points []Point) (from time.Time) {
 	return from
 }
 
-// Trimmed reports whether a base backup among all keeps only its own log. Those of earlier releases keep all later log.
+// Trimmed reports whether a base backup among all keeps only its own log. One without CompleteAt keeps all later log.
 func (p Point) Trimmed(all []Point) bool { return p.CompleteAt != "" && p.End.Before(logFrom(all)) }
 
 // NextLogFrom returns the Point.LogFrom of a new base backup: the end of the last good one that is older than
 // Retention.Log, and does not expire with the new one. It keeps the log of held base backups.
-func (r *Repository) NextLogFrom(ctx context.Context, keep Retention) (time.Time, error) {
+// It must follow all restores, because the log after a restore continues that of any earlier base backup.
+func (r *Repository) NextLogFrom(ctx context.Context, keep Retention, restores []time.Time) (time.Time, error) {
 	points, err := r.Points(ctx)
 	from := logFrom(points)
 	now, trusted := r.options.Clock.Now()
@@ -59,7 +60,8 @@ func (r *Repository) NextLogFrom(ctx context.Context, keep Retention) (time.Time
 	}
 	expired := keep.expired(append(slices.Clone(points), Point{Time: now, End: now, note: note{Serial: math.MaxUint64}}), nil)
 	for _, p := range withoutSuspect(points) {
-		if p.End.After(from) && !p.End.After(limit) && !slices.ContainsFunc(expired, func(e Point) bool { return e.End.Equal(p.End) }) {
+		stays := !slices.ContainsFunc(expired, func(e Point) bool { return e.End.Equal(p.End) })
+		if stays && p.End.After(from) && !p.End.After(limit) && !slices.ContainsFunc(restores, p.Start().Before) {
 			from = p.End
 		}
 	}

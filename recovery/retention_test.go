@@ -31,3 +31,30 @@ func TestRestoresDisplaceNoEarlierPoints(t *testing.T) {
 		}
 	}
 }
+
+func TestNextLogFrom(t *testing.T) {
+	const day = 24 * time.Hour
+	b := newBench(t)
+	b.put("a", []byte("a"))
+	now := time.Now().Truncate(day).Add(-30 * day)
+	b.options.Clock = func() (time.Time, bool) { return now, true }
+	r := b.open()
+	var ends []time.Time
+	for range 5 {
+		ends, now = append(ends, b.backup(r, false).End), now.Add(day)
+	}
+	for name, c := range map[string]struct {
+		keep     Retention
+		restores []time.Time
+		want     time.Time
+	}{
+		"without the key":             {keep: Retention{Daily: 9}},
+		"the last that is old enough": {keep: Retention{Daily: 9, Log: 60 * time.Hour}, want: ends[2]},
+		"not one that expires":        {keep: Retention{Daily: 3, Log: 60 * time.Hour}},
+		"not one before a restore":    {keep: Retention{Daily: 9, Log: 60 * time.Hour}, restores: []time.Time{ends[2].Add(time.Hour)}},
+	} {
+		if from, err := r.NextLogFrom(t.Context(), c.keep, c.restores); err != nil || !from.Equal(c.want) {
+			t.Errorf("%s: found %v, %v, expected %v", name, from, err, c.want)
+		}
+	}
+}

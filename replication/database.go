@@ -218,7 +218,7 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 	var note recovery.LogNote
 	source := recovery.Output(BaseName, base, base.Position, func(ctx context.Context) (err error) {
 		if note.CompleteAt, err = r.job.waitForLog(ctx, log, base); err == nil {
-			note.LogFrom, err = r.points.NextLogFrom(ctx, m.Points.Retention)
+			note.LogFrom, err = r.points.NextLogFrom(ctx, m.Points.Retention, r.job.status().Branches)
 		}
 		return err
 	})
@@ -230,12 +230,12 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 // waitForLog returns when the log that a base backup needs is stored, however far that is behind: the status has the reason.
 // It fails if the log has passed the backup with a gap. completeAt is that of recovery.LogNote.
 func (j *job) waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) (completeAt string, _ error) {
-	const markTime = 5 * time.Second // for which a stored log waits for its mark: the server may be lost
+	const markTime = 5 * time.Second // for which a stored log waits for the mark of a server that may be lost
 	ended := time.Now()
 	var covered, listed time.Time
 	for {
 		j.mu.Lock()
-		mark := j.logMark
+		mark, broken := j.logMark, j.state.NoPrimary+j.state.LogError != ""
 		j.mu.Unlock()
 		passed := mark.Time.After(ended)
 		// Each listing is as long as the backup was, so they get rarer.
@@ -252,8 +252,8 @@ func (j *job) waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBac
 			return "", errors.New("the base backup can't be restored, because its log has a gap")
 		case passed:
 			return mark.Position, nil
-		case !covered.IsZero() && time.Since(covered) > markTime:
-			return base.EndPosition(), nil
+		case broken && !covered.IsZero() && time.Since(covered) > markTime:
+			return "", nil
 		case !supervise.Sleep(ctx, 100*time.Millisecond):
 			return "", ctx.Err()
 		}

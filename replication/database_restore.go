@@ -129,7 +129,7 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *transf
 	if err != nil {
 		return Restored{}, err
 	}
-	if r.At.IsZero() && stored.list[i].Trimmed(stored.list) {
+	if r.At.IsZero() && !r.Base.IsZero() && stored.list[i].Trimmed(stored.list) {
 		r.At = stored.list[i].End
 	}
 	if r.Selected != nil {

@@ -1,9 +1,12 @@
 package dblog
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/recovery"
@@ -114,7 +117,11 @@ func (l Log) join(ctx context.Context, pieces []Piece) error {
 	if len(pieces) < fewestMerged {
 		return nil
 	}
-	merged := Piece{pieces[0].Stream, pieces[0].From, pieces[len(pieces)-1].To}
+	return l.write(ctx, Piece{pieces[0].Stream, pieces[0].From, pieces[len(pieces)-1].To}, pieces)
+}
+
+// write stores a merged piece. Its parts must be contiguous. It fails unless they have all of its data.
+func (l Log) write(ctx context.Context, merged Piece, pieces []Piece) error {
 	all := make([]byte, 0, merged.size())
 	reads := func(yield func(recovery.Read) bool) {
 		for _, p := range pieces {
@@ -129,12 +136,17 @@ func (l Log) join(ctx context.Context, pieces []Piece) error {
 		}
 		all = append(all, data...)
 	}
+	if uint64(len(all)) != merged.size() {
+		return fmt.Errorf("%s%s: %w", l.Prefix, merged.key(), recovery.ErrDamaged)
+	}
 	return l.Add(ctx, merged, all)
 }
 
-// deleteCovered deletes the parts of a merged piece, after it has read that from the store.
+// deleteCovered deletes the parts of a merged piece, after it has read that from the store. If that is damaged, it is written again.
 func (l Log) deleteCovered(ctx context.Context, c cover) error {
-	if _, err := l.readObject(ctx, c.Piece); err != nil {
+	if _, err := l.readObject(ctx, c.Piece); errors.Is(err, recovery.ErrDamaged) { // restores would prefer it to its parts
+		return cmp.Or(l.write(ctx, c.Piece, l.parts(c)), err)
+	} else if err != nil {
 		return err
 	}
 	pool, ctx := supervise.WithContext(ctx)
@@ -143,6 +155,17 @@ func (l Log) deleteCovered(ctx context.Context, c cover) error {
 		pool.Go(func() error { return l.Store.Delete(ctx, o.Key, o.ETag) })
 	}
 	return pool.Wait()
+}
+
+// parts returns the contiguous pieces from the beginning of a merged piece that are still stored.
+func (l Log) parts(c cover) (chain []Piece) {
+	slices.SortFunc(c.covered, func(a, b store.Object) int { return cmp.Compare(a.Key, b.Key) })
+	for next, i := c.From, 0; i < len(c.covered); i++ {
+		if p, _ := parsePiece(c.covered[i], l.Prefix); p.From == next {
+			chain, next = append(chain, p), p.To
+		}
+	}
+	return chain
 }
 
 // readMerged returns the data of a piece that was deleted after its listing, or store.ErrNotFound.

@@ -107,13 +107,14 @@ func TestDamagedMergeDeletesNothing(t *testing.T) {
 	l, _, _ := newLog(t)
 	dir := t.TempDir()
 	l.Store = must(store.OpenDir(dir))
-	extend(t, l, "s", nil, times(20, 10)...)
+	content := extend(t, l, "s", nil, times(20, 10)...)
 	if err := errors.Join(l.Merge(t.Context(), time.Time{}), os.WriteFile(dir+"/log/"+Piece{"s", 0, 190}.key(), []byte("forged"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Merge(t.Context(), time.Now().Add(time.Minute)); !errors.Is(err, recovery.ErrDamaged) || len(sizes(t, l)) != 21 {
 		t.Errorf("found %v and the pieces %d, expected damage and all parts", err, sizes(t, l))
 	}
+	expectLog(t, l, "s", content)
 }
 
 // TestRestoreDuringMerge deletes the pieces that a restore has listed.
