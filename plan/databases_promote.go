@@ -225,7 +225,7 @@ func (r *databases) repoint(ctx context.Context, s replicaSet) {
 // A target whose upstream is lost follows the source, which an automatic failover may have changed.
 func (r *databases) breakCycle(ctx context.Context, s replicaSet) (failed error) {
 	source, err := s.source()
-	if err != nil || !r.run.Planned() || s.target.follows(source) {
+	if err != nil || !r.run.Planned() || s.target.follows(source) || source.rewound {
 		return nil
 	}
 	if s.target.State.Stopped != "" && s.target.State.Follows != source.Session.Address() {

@@ -132,7 +132,7 @@ func decide(v view) decision {
 	case d.cause != "":
 		add(v.members[replica].current && !d.stuck && v.mayReplace(d.primary), toClaim, replica)
 	case p.is(database.Replica):
-		add(v.claimed(d.primary), toClaim, d.primary) // an owner has not finished its promotion
+		add(v.claimed(d.primary) && !v.lacks(d.primary), toClaim, d.primary) // an owner has not finished its promotion
 	case p.is(database.Primary):
 		reported := !v.unreported(d.primary)
 		add(v.mustRunAlone(d.primary) && v.mayRunAlone(d.primary), toClaim, d.primary)
@@ -199,7 +199,8 @@ func (v view) ranAlone(site policy.SiteID) bool {
 	// A member that an operator has just rebuilt is a fenced primary, but no promotion gives it another identity.
 	other := v.members[v.failover.Other(site)]
 	rebuilt := m.fenced() && site != v.register.Site && other.pair.Waits && m.pair.Identity != other.pair.Identity
-	return v.register.State == register.Free && (seen || m.is(database.Primary) && !m.pair.Waits && !rebuilt)
+	givenUp := site != v.register.Site && slices.Contains(v.copies, site)
+	return v.register.State == register.Free && !givenUp && (seen || m.is(database.Primary) && !m.pair.Waits && !rebuilt)
 }
 
 // ahead reports whether any voter has found transactions on a member that its primary lacks.

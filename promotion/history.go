@@ -28,7 +28,7 @@ type history struct {
 	applied database.Position // the highest that it had as a replica, under the current register
 	lacks   bool              // it is a replica that has less now
 
-	// relapse is set if it has less than at its last check, and was a replica at one of both. Only the register tells whether that is a fault.
+	// relapse is set if it has changed its role, and has less than before. Only the register tells whether that is a fault.
 	relapse *replicaset.Rewind
 
 	identity string // of the pair when it was last in sync, see database.PairState; "" if it is unknown
@@ -39,7 +39,9 @@ type history struct {
 // followPrimary compares the check of a primary with its past. before is its last check, and replica that of the other member.
 func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 	h.applied, h.lacks, h.errant, h.searched = nil, false, "", ""
-	h.noteRelapse(site, c.Written, before.Applied)
+	if !c.fenced() { // a rebuild by hand also ends as a primary with less
+		h.noteRelapse(site, c.Written, before.Applied)
+	}
 	restarted := c.pair.Boot != before.pair.Boot && c.pair.Resumed != nil
 	switch {
 	case h.rewind != nil:
@@ -93,8 +95,6 @@ func (h *history) noteEffects(c, replica check) {
 func (h *history) followReplica(site policy.SiteID, c, before check) {
 	if before.Role == database.Primary {
 		h.noteRelapse(site, c.Received, before.Written)
-	} else {
-		h.noteRelapse(site, c.Received, before.Applied)
 	}
 	if h.rewind == nil && h.durable != nil && database.WentBack(c.Received, h.durable) {
 		h.wentBack(site, h.durable, c.Received)
@@ -198,9 +198,13 @@ func (v view) mayReplace(primary policy.SiteID) bool {
 	return v.rewind(primary) == nil || v.rewound != nil && (p.current && p.fenced() || v.down(primary) != "")
 }
 
-// intrudes reports whether a new server has taken the place of the replica, and no node knows that it needs a fence.
+// intrudes reports whether a new server or a snapshot accepts writes in place of the replica, and no node knows that
+// it needs a fence. No promotion gives a member another identity, or less log.
 func (v view) intrudes(site, primary policy.SiteID) bool {
-	return v.members[site].stranger && !slices.Contains(v.replaced, site) && v.claimed(primary) && !v.unreported(primary) && v.members[primary].is(database.Primary) && v.rewind(primary) == nil
+	m, p := v.members[site], v.members[primary]
+	other := m.stranger || m.relapse != nil && m.is(database.Primary) && m.Writable
+	serves := v.register.Site == primary && p.is(database.Primary) && (p.Open || v.claimed(primary)) && !v.unreported(primary) && v.rewind(primary) == nil
+	return other && serves && site != primary && site != v.recorded && !slices.Contains(v.replaced, site)
 }
 
 // unrecorded returns the members with a history that the record of the primary lacks.
@@ -220,11 +224,11 @@ func (v view) unrecorded(primary policy.SiteID) (sites []policy.SiteID) {
 }
 
 // recordHistory stores that the position of a member went back. If another member has replaced it, its data needs a
-// full copy. So does that of all other members, if it went back as the primary. A new server counts as replaced.
+// full copy. So does that of all other members, if it went back as the primary. A member that intrudes also counts as replaced.
 func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.SiteID) error {
 	r, intrudes := v.rewind(site), v.intrudes(site, primary)
 	if intrudes {
-		o.log.Error("a new server has taken the place of the replica", "site", site)
+		o.log.Error("a new server or a snapshot has taken the place of the replica", "site", site)
 	} else {
 		o.log.Error("the position of a member went back", "site", site, "from", r.From, "to", r.To, "acknowledged_since", r.Acknowledged)
 	}
@@ -232,7 +236,7 @@ func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.
 		switch {
 		case !p.Promoted().Equal(v.promoted): // an operator has just chosen
 		case intrudes:
-			p.Replaced = words.Unique(append(p.Replaced, site))
+			p.Replaced, p.Diverged = words.Unique(append(p.Replaced, site)), words.Unique(append(p.Diverged, site))
 		case site == primary:
 			p.Rewound = new(cmp.Or(p.Rewound, r).With(r))
 		case p.Rewound != nil:

@@ -178,7 +178,11 @@ func (o *owner) view(now time.Time) view {
 	if v.register.Token != o.token {
 		o.token, o.changed = v.register.Token, now
 		for _, site := range o.db.Failover.Pair {
-			o.watcher.update(site, func(m *watched) { m.ahead, m.alone, m.applied = false, false, nil })
+			o.watcher.update(site, func(m *watched) {
+				if m.ahead, m.alone = false, false; !v.claimed(site) { // its promotion may not have ended
+					m.applied = nil
+				}
+			})
 		}
 	}
 	v.own = sighting{Database: o.db.Name, Register: v.register, Leader: o.cluster.Leader() != "", Observe: o.observe}

@@ -32,7 +32,8 @@ var pairMistakes = []pairMistake{
 	{"empty-primary", "", "4s", func(p *pair) { p.testEmptyPrimary(false) }},
 	{"empty-primary-with-accounts", "", "4s", func(p *pair) { p.testEmptyPrimary(true) }},
 	{"empty-replica", "", "2s", (*pair).testEmptyReplica},
-	{"replica-reverted-to-primary", "", "2s", (*pair).testReplicaRevertedToPrimary},
+	{"replica-reverted-to-primary", "", "2s", func(p *pair) { p.testReplicaRevertedToPrimary(false) }},
+	{"replica-reverted-to-lone-primary", "", "4s", func(p *pair) { p.testReplicaRevertedToPrimary(true) }},
 	{"writable-replica", "mariadb", "2s", (*pair).testWritableReplica},
 	{"replica-rebuilt-by-hand", "mariadb", "8s", (*pair).testReplicaRebuiltByHand},
 	{"broken-replica", "mariadb", "2s", (*pair).testBrokenReplica},
@@ -249,9 +250,17 @@ func (p *pair) testEmptyReplica() {
 	p.checkSameRows("city-a")
 }
 
-// testReplicaRevertedToPrimary starts the replica from a snapshot of its time as the primary.
-func (p *pair) testReplicaRevertedToPrimary() {
+// testReplicaRevertedToPrimary starts the replica from a snapshot of its time as the primary, in which it may have run alone.
+func (p *pair) testReplicaRevertedToPrimary(alone bool) {
+	startReplica := func() {}
+	if alone {
+		p.members.stop() // it would report two writable servers
+		startReplica = p.kill("city-b")
+		p.awaitWrites("city-a", cities...)
+	}
 	revert := p.snapshot("city-a")
+	startReplica()
+	p.awaitSync()
 	p.must("city-b", "", "databases", "switchover", "orders", "--to", "city-b", "--reason", "CHG-310")
 	p.awaitSync()
 	start := p.kill("city-a")
@@ -295,6 +304,9 @@ func (p *pair) testReplicaRebuiltByHand() {
 	}
 	p.startClients("second")
 	p.awaitSync()
+	if copies, _ := filepath.Glob(filepath.Join(p.servers.dir, "city-b.lost-*")); len(copies) != 1 {
+		p.t.Errorf("found the copies %q, expected one rebuild", copies)
+	}
 }
 
 // testBrokenReplica has a replica that can't apply the log, and has no transactions of its own.
