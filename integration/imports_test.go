@@ -133,6 +133,7 @@ var testsMayImport = map[string][]string{
 	"database/replicaset":   {"database/databasetest"},
 	"replication/fencer":    {"integration/hypervisor"},
 	"recovery":              {"store/storetest"},
+	"recovery/dblog":        {"store/storetest"},
 	"replication":           {"store/storetest"},
 	"replication/objects":   {"store/storetest"},
 	"cmd/pharos":            {"integration/lab/host"},

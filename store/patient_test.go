@@ -21,7 +21,7 @@ func bucketBehind(t *testing.T, handler http.HandlerFunc) *bucket {
 	l, web := newPipes(), &http.Server{Handler: handler}
 	go func() { _ = web.Serve(l) }()
 	b := check(OpenS3(S3{Endpoint: "http://127.0.0.1:1", Bucket: "vault", CredentialsFile: keys})).(*bucket)
-	transport := b.skew.next.(metered).next.(watchdog).next.(*http.Transport)
+	transport := b.skew.next.(metered).next.(watchdog).next.(*renewing).current.Load()
 	transport.DialContext = l.dial
 	t.Cleanup(func() {
 		transport.CloseIdleConnections()
