@@ -331,7 +331,8 @@ func (p *pair) testPrimaryDiesInFence() {
 	time.Sleep(time.Second)
 	logs := p.watchLogs()
 	background.Go(func() {
-		_, _ = p.pharos("city-b", "", "databases", "switchover", "orders", "--to", "city-b", "--reason", "CHG-310")
+		out, _ := p.pharos("city-b", "", "databases", "switchover", "orders", "--to", "city-b", "--reason", "CHG-310")
+		p.t.Log(out)
 	})
 	logs.owner("step=fence")
 	time.Sleep(time.Second) // all voters have the record of the run
