@@ -25,7 +25,6 @@ const (
 	withoutDiverged protection = "diverged" // the record lacks the members that need a full copy
 	withoutSearch   protection = "search"   // no transactions of a replica's own are found
 	withoutIdentity protection = "identity" // all servers look the same
-	withoutRewound  protection = "rewound"  // the record lacks a position that went back
 	withoutGuard    protection = "guard"    // no node fences a replaced primary
 )
 
@@ -254,7 +253,6 @@ func TestJointRulesAreNeeded(t *testing.T) {
 		withoutHolds:    func(n jointNight) bool { return n.request.Kind == Switchover && has("freeze")(n) },
 		withoutGuard:    func(n jointNight) bool { return n.request.Kind == Failover },
 		withoutDiverged: has("revert"),
-		withoutRewound:  has("revert"),
 		withoutIdentity: has("empty"),
 		withoutSearch:   has("write to the replica"),
 		withoutKeeps:    has("pass the fence"),

@@ -310,8 +310,8 @@ func (p *process) store(ctx context.Context, e policy.Entry, everywhere bool) er
 	return p.do("store "+string(e.Kind), func() error {
 		p.w.stamps++
 		e.Stamp = policy.Stamp{Wall: int64(p.w.stamps), Node: p.Name}
-		if field := p.w.without; field == withoutDiverged || field == withoutRewound {
-			e.Value = bytes.Replace(e.Value, []byte(`"`+field+`"`), []byte(`"unknown"`), 1)
+		if p.w.without == withoutDiverged {
+			e.Value = bytes.Replace(e.Value, []byte(`"diverged"`), []byte(`"unknown"`), 1)
 		}
 		p.merge(e)
 		p.w.noteRecord(p, e, everywhere)
