@@ -18,6 +18,8 @@ type Stored struct {
 	Definition string
 	Variables  []byte                // of UEFI; nil if it has none
 	Disks      map[string]nbd.Export // by their targets, such as vda
+	// Holes returns the offsets and lengths of large ranges of a disk that have only zeros.
+	Holes func(disk string) [][2]int64
 	// Damaged reports whether an error of a disk is about a lost block, and not about an unavailable store.
 	Damaged func(error) bool
 	// Intact returns the time of the latest earlier recovery point in which a range of a disk can be read, or zero.

@@ -353,8 +353,13 @@ func (m Machine) endedCleanly() (bool, error) {
 
 // flush writes QEMU's caches of the image with an index of the live definition. libvirt has no call for that.
 func (m Machine) flush(index uint) error {
+	return m.imageCommand(fmt.Sprintf("libvirt-%d-format flush", index))
+}
+
+// imageCommand runs qemu-io in the monitor, which reports an unknown image, but no error of the command itself.
+func (m Machine) imageCommand(arguments string) error {
 	const humanMonitor = 1
-	output, err := m.rpc.QEMUDomainMonitorCommand(m.domain, fmt.Sprintf("qemu-io libvirt-%d-format flush", index), humanMonitor)
+	output, err := m.rpc.QEMUDomainMonitorCommand(m.domain, "qemu-io "+arguments, humanMonitor)
 	if err == nil && output != "" {
 		err = errors.New(output)
 	}

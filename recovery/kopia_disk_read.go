@@ -134,6 +134,22 @@ func (m *StoredMachine) fetch(get func(context.Context) error, done func(error))
 // Size returns the size in bytes.
 func (d *StoredDisk) Size() int64 { return d.size }
 
+// Holes returns the offsets and lengths of the ranges that have only zeros, in whole segments of 16 MiB.
+func (d *StoredDisk) Holes() (holes [][2]int64) {
+	isEmpty := d.machine.repository.isEmptySegment()
+	for _, s := range d.segments {
+		if !isEmpty(s) {
+			continue
+		}
+		if n := len(holes); n > 0 && holes[n-1][0]+holes[n-1][1] == s.Start {
+			holes[n-1][1] += s.Length
+		} else {
+			holes = append(holes, [2]int64{s.Start, s.Length})
+		}
+	}
+	return holes
+}
+
 // Read fills p. It returns early when ctx ends.
 func (d *StoredDisk) Read(ctx context.Context, p []byte, offset int64) error {
 	end := offset + int64(len(p))

@@ -123,6 +123,17 @@ func isList(p part) bool {
 // hole returns the ID of a whole block of zeros.
 func (r *Repository) hole() object.ID { return r.hash(make([]byte, blockSize)) }
 
+// isEmptySegment returns a function that reports whether a whole segment has only holes. It needs no request, because the
+// ID of a list is the hash of its text.
+func (r *Repository) isEmptySegment() func(part) bool {
+	var holes []part
+	for hole, at := r.hole(), int64(0); at < segmentSize; at += blockSize {
+		holes = append(holes, part{Start: at, Length: blockSize, Object: hole})
+	}
+	id := "I" + string(partsFormat.Prefix) + r.hash(encodeParts(holes)).String()
+	return func(segment part) bool { return segment.Object.String() == id }
+}
+
 func (r *Repository) diskLayout(ctx context.Context, segments []part) layout {
 	const together = 1024 // 16 GiB
 	return func(yield func(portion, error) bool) {

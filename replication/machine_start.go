@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // OpenChoice opens the recovery point of a machine for an export. The caller must close it.
@@ -30,6 +31,7 @@ func (d Dataset) OpenChoice(ctx context.Context, c Choice) (*machine.Stored, err
 	}
 	s := &machine.Stored{
 		Definition: string(m.Definition), Variables: m.Variables, Disks: map[string]nbd.Export{},
+		Holes:   func(disk string) [][2]int64 { return m.Disks[disk].Holes() },
 		Damaged: func(err error) bool { return errors.Is(err, recovery.ErrDamaged) },
 		Close:   func() { m.Close(); stored.Close() },
 	}
@@ -61,11 +63,11 @@ func (s storedPoints) canRead(ctx context.Context, p recovery.Point, disk string
 
 // needsOf returns the needs of the machine in a chosen recovery point.
 func (d Dataset) needsOf(ctx context.Context, c Choice) (*machine.Needs, error) {
-	ctx, cancel := context.WithTimeout(ctx, chooseTimeout)
+	ctx, cancel := supervise.WithStallLimit(ctx, chooseTimeout)
 	defer cancel()
 	stored, i, err := d.openChosen(ctx, c)
 	if err != nil {
-		return nil, err
+		return nil, supervise.Stalled(ctx, err)
 	}
 	defer stored.Close()
 	point := stored.list[i]

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -146,4 +147,28 @@ func TestGuestOutlastsStoreAndNode(t *testing.T) {
 	if info, err := os.Stat(s.web.Image("vdb")); err != nil || info.Size() > 64<<20 {
 		t.Errorf("found %v (%v), expected a thin image", info, err)
 	}
+}
+
+// TestThinDiskIsCopiedWithoutItsHoles has data at both ends and in the middle of a disk, as a file system does. The guest
+// writes into a hole before the copy gets there.
+func TestThinDiskIsCopiedWithoutItsHoles(t *testing.T) {
+	tier.System(t, tier.AlsoBench)
+	if !tier.Measuring() {
+		t.Parallel()
+	}
+	size := tier.Size[int64](128<<30, 1<<40)
+	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: size, Data: 8 << 20}}}, "")
+	source := s.web.Image("vdb")
+	hypervisor.Run(t, "qemu-io", "-c", fmt.Sprintf("write -P 7 %d 8k", size/2-4096), "-c", fmt.Sprintf("write -P 8 %d 4k", size-4096), source)
+	s.expect(0, "replication run web")
+
+	began := time.Now()
+	task := s.repair()
+	s.web.Exec(fmt.Sprintf("dd if=/dev/zero bs=4k count=1 | tr '\\0' x | dd of=/dev/vdb bs=4k seek=%d conv=fsync", size/4096*3/4))
+	s.awaitLocal()
+	t.Logf("RESULT %d GiB: started %v after the order, and copied %v after the guest was ready", size>>30, task.Boot.Started.Sub(began), time.Since(task.Boot.Ready))
+	s.web.Kill()
+	hypervisor.Run(t, "qemu-io", "-c", fmt.Sprintf("write -P 0x78 %d 4k", size*3/4), source)
+	must(t, hypervisor.Compare(source, s.web.Image("vdb")))
+	hypervisor.Run(t, "qemu-img", "check", s.web.Image("vdb"))
 }

@@ -15,7 +15,7 @@ import (
 
 const (
 	readyEvery = 250 * time.Millisecond
-	// libvirtTimeout limits a piece of work with libvirt, which can hang. It includes the shutdown of a guest.
+	// libvirtTimeout limits the time without progress of work with libvirt, which can hang. It includes the shutdown of a guest.
 	libvirtTimeout = 10 * time.Minute
 )
 
@@ -34,7 +34,7 @@ func (j journal) trial() string { return j.Machine.Name + ".try-" + j.Run }
 
 // withLibvirt calls use with a new connection.
 func withLibvirt(ctx context.Context, uri machine.URI, use func(context.Context, *machine.Hypervisor) error) error {
-	ctx, cancel := context.WithTimeout(ctx, libvirtTimeout)
+	ctx, cancel := supervise.WithStallLimit(ctx, libvirtTimeout)
 	defer cancel()
 	h, err := machine.Connect(ctx, uri)
 	if err != nil {
@@ -112,6 +112,12 @@ func (p *place) createMachine(ctx context.Context, h *machine.Hypervisor, want d
 	defer stored.Close()
 	d, err := machine.Prepare(h, stored, j.Machine.Place, j.volumes(), p.r.socketOf(p.exportID(j)))
 	if err != nil {
+		return err
+	}
+	if err := machine.MarkHoles(h, stored, d, j.trial()); err != nil {
+		p.log.Warn("the copy of the disks will also read their holes", "run", j.Run, "error", err)
+	}
+	if err := machine.EndTry(h, j.trial()); err != nil {
 		return err
 	}
 	d.Name = j.Machine.Name
