@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -93,4 +94,34 @@ func TestKeptMachinesHoldTheirRecoveryPoints(t *testing.T) {
 	if machines := len(Held([]plan.Run{r}, time.Now())); files != 0 || machines != 1 {
 		t.Errorf("found %d held states for files and %d for machines, expected 0 and 1", files, machines)
 	}
+}
+
+// TestRestoreShowsProgress lets a restore last for longer than the timeout, at 1 MB/s.
+func TestRestoreShowsProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var shown []string
+		store := func(_ context.Context, r plan.Run) error {
+			if s := r.Waiting(time.Now()); s != nil {
+				shown = append(shown, s.Evidence)
+			}
+			return nil
+		}
+		x := newExecution(Config{}, Cluster{Store: store}, newRecord(&daily, Request{}, time.Now()), slog.New(slog.DiscardHandler))
+		x.restores = []*restore{{dataset: replication.Dataset{Name: "uploads"}}}
+		x.beginStep(plan.StepSync)
+		err := x.eachRestore(t.Context(), make([]plan.DrillData, 1), func(ctx context.Context, _ int, r *restore) error {
+			r.progress.Started = time.Now()
+			r.progress.Found(0, 30e6)
+			return whileProgressing(ctx, &r.progress, 8*time.Second, func(ctx context.Context) error {
+				for range 3 {
+					r.progress.Done(0, 5e6)
+					time.Sleep(5*time.Second + 1)
+				}
+				return ctx.Err()
+			})
+		}, (*restore).restored)
+		if diff := cmp.Diff([]string{"uploads: 10 MB of 30 MB restored, 1 MB/s, 20s left"}, shown); diff != "" || err != nil {
+			t.Errorf("%v (-want +got):\n%s", err, diff)
+		}
+	})
 }

@@ -135,7 +135,7 @@ func (x *execution) omitForMachines() {
 
 // prepareMachine creates the volumes of a machine. It copies no data.
 func (x *execution) prepareMachine(ctx context.Context, r *restore) (replication.Prepared, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, x.plan.Timeout, x.timedOut())
+	ctx, cancel := supervise.WithStallLimit(ctx, x.plan.Timeout)
 	defer cancel()
 	return replication.Prepared{Size: r.choice.Size, Warnings: r.choice.Machine.Warnings(r.guest.place)}, r.guest.prepare(ctx)
 }

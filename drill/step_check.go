@@ -17,6 +17,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // restore is a dataset with recovery points in a drill.
@@ -31,7 +32,7 @@ type restore struct {
 
 // check chooses the states to restore, and creates the sandbox.
 func (x *execution) check(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, x.plan.Timeout, x.timedOut())
+	ctx, cancel := supervise.WithStallLimit(ctx, x.plan.Timeout)
 	defer cancel()
 	if err := x.choose(ctx); err != nil {
 		return "", err

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -25,11 +26,14 @@ import (
 func (x *execution) sync(ctx context.Context) (string, error) {
 	data := make([]plan.DrillData, len(x.restores))
 	x.assignCables()
+	for _, r := range x.restores {
+		r.progress.Started = time.Now()
+	}
 	err := x.eachRestore(ctx, data, func(ctx context.Context, i int, r *restore) error {
 		got, err := x.fetch(ctx, r)
 		data[i].Until, data[i].Size, data[i].Warnings = cmp.Or(got.LastCommit, r.choice.Until), got.Size, got.Warnings
 		return err
-	})
+	}, (*restore).restored)
 	if err != nil {
 		return "", err
 	}
@@ -45,7 +49,7 @@ func (x *execution) sync(ctx context.Context) (string, error) {
 		}
 		data[i].Warnings = append(data[i].Warnings, more...)
 		return err
-	})
+	}, func(*restore) string { return "its server applies the log" })
 	if err != nil {
 		return "", err
 	}
@@ -53,22 +57,55 @@ func (x *execution) sync(ctx context.Context) (string, error) {
 	return strings.Join(append(x.describe(data), copies...), "; "), nil
 }
 
-// eachRestore calls work for several restores at the same time, and adds its duration to their data.
-func (x *execution) eachRestore(ctx context.Context, data []plan.DrillData, work func(context.Context, int, *restore) error) error {
-	all, ctx := supervise.WithContext(ctx)
-	all.SetLimit(replication.MaxRestores)
-	for i, r := range x.restores {
-		all.Go(func() error {
-			began := time.Now()
-			if err := work(ctx, i, r); err != nil {
-				return fmt.Errorf("%s: %w", r.dataset.Name, err)
+// showEvery is the time between two records with the progress of the restores.
+const showEvery = 10 * time.Second
+
+// eachRestore calls work for several restores at the same time, and adds its duration to their data. Meanwhile, the evidence
+// of the step has the texts of those that are running.
+func (x *execution) eachRestore(ctx context.Context, data []plan.DrillData, work func(context.Context, int, *restore) error, text func(*restore) string) error {
+	running, ended := make([]atomic.Bool, len(x.restores)), make(chan error, 1)
+	supervise.Go(ctx, func() error {
+		all, ctx := supervise.WithContext(ctx)
+		all.SetLimit(replication.MaxRestores)
+		for i, r := range x.restores {
+			all.Go(func() error {
+				began := time.Now()
+				running[i].Store(true)
+				defer running[i].Store(false)
+				if err := work(ctx, i, r); err != nil {
+					return fmt.Errorf("%s: %w", r.dataset.Name, err)
+				}
+				data[i].Took += time.Since(began)
+				return nil
+			})
+		}
+		return all.Wait()
+	}, func(err error) { ended <- err })
+	for {
+		select {
+		case err := <-ended:
+			return err
+		case <-time.After(showEvery):
+		}
+		var texts []string
+		for i, r := range x.restores {
+			if running[i].Load() {
+				texts = append(texts, r.dataset.Name+": "+text(r))
 			}
-			data[i].Took += time.Since(began)
-			return nil
-		})
+		}
+		x.show(ctx, strings.Join(texts, "; "))
 	}
-	return all.Wait()
 }
+
+// show stores the evidence of the current step, if that has changed.
+func (x *execution) show(ctx context.Context, evidence string) {
+	if s := &x.run.Steps[len(x.run.Steps)-1]; s.Evidence != printable(evidence) {
+		s.Evidence = printable(evidence)
+		_ = x.save(ctx) // the next step needs a record too
+	}
+}
+
+func (r *restore) restored() string { return r.progress.Total(time.Now()).Text("restored") }
 
 func (x *execution) path(dataset string) string { return filepath.Join(x.box.Dir(), dataset) }
 
@@ -88,20 +125,22 @@ func (x *execution) fetch(ctx context.Context, r *restore) (got replication.Prep
 
 // whileProgressing calls work, and ends its context if p stays the same for a time.
 func whileProgressing(ctx context.Context, p *transfer.Progress, limit time.Duration, work func(context.Context) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := supervise.WithStallLimit(ctx, limit)
 	var watching supervise.WaitGroup
 	defer watching.Wait()
-	defer cancel(nil)
+	defer cancel()
 	watching.Go(ctx, func() {
-		for last, changed := int64(0), time.Now(); supervise.Sleep(ctx, limit/10); {
+		for last := int64(0); supervise.Sleep(ctx, limit/10); {
 			if done := p.DoneBytes.Load() + p.DoneObjects.Load() + p.Objects.Load(); done != last {
-				last, changed = done, time.Now()
-			} else if time.Since(changed) >= limit {
-				cancel(fmt.Errorf("no progress within the timeout of the plan (%s)", words.Exact(limit)))
+				last = done
+				supervise.Progressed(ctx)
 			}
 		}
 	})
-	if err := work(ctx); err != nil {
+	err := work(ctx)
+	if stall, is := context.Cause(ctx).(supervise.StallError); is && err != nil {
+		return fmt.Errorf("no progress within the timeout of the plan (%s)", words.Exact(stall.Limit))
+	} else if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil

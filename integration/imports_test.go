@@ -46,7 +46,7 @@ var mayImport = map[string][]string{
 	"recovery":              {"safeguard/bounded", "store"},
 	"machine":               {"policy", "machine/nbd", "safeguard/bounded"},
 	"machine/nbd":           {},
-	"recovery/dblog":        {"store", "recovery", "database"},
+	"recovery/dblog":        {"store", "recovery", "database", "safeguard/bounded"},
 	"replication":           {"policy", "store", "recovery", "recovery/dblog", "database", "machine", "machine/nbd", "probe", "safeguard/bounded", "replication/objects", "replication/transfer"},
 	"replication/objects":   {"store", "recovery", "replication/transfer"},
 	"replication/transfer":  {"store"},

@@ -40,17 +40,18 @@ func (b backlog) checkApplied(ctx context.Context) Condition {
 	if err := b.inspectTargets(ctx); err != nil {
 		return unchecked(err)
 	}
-	var behind []string
+	var behind []Condition
 	for _, s := range b.sets {
 		switch m, goal := s.target, b.goals[s.Name]; {
 		case s.restored:
 		case m.Err != nil:
-			behind = append(behind, m.problem())
+			behind = append(behind, Condition{Text: m.problem()})
 		case m.Is(database.Replica) && !m.State.Applied.Covers(goal): // any other role is an obstacle
-			behind = append(behind, fmt.Sprintf("%s is at %v, expected %v%s", m, m.State.Applied, goal, words.Prefix(": ", m.State.Stopped)))
+			text := fmt.Sprintf("%s is at %v, expected %v%s", m, m.State.Applied, goal, words.Prefix(": ", m.State.Stopped))
+			behind = append(behind, Condition{Text: text, progressed: b.progress.applies(m)})
 		}
 	}
-	return unmet(behind, "", "")
+	return join("", "", behind)
 }
 
 // inspectTargets reads the state of the members at the target, which are near. It takes all locks.

@@ -31,6 +31,7 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 	}
 	var behind, evidence []string
 	var catchUps []Condition
+	progressed := false
 	for _, s := range r.sets {
 		if s.restored {
 			continue
@@ -43,7 +44,7 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 		if !r.run.Planned() && s.target.Is(database.Replica) && !r.complete(s) && (reason == "" || r.catchUps[s.Name].fed()) {
 			catchUps = append(catchUps, r.checkCaughtUp(ctx, s))
 		} else if reason != "" {
-			behind = append(behind, reason)
+			behind, progressed = append(behind, reason), r.progress.applies(s.target) || progressed
 		}
 		evidence = append(evidence, fmt.Sprintf("%s up to %v", s.Name, position))
 	}
@@ -51,7 +52,9 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 	if r.replayIsSlow() {
 		change = "end the queries that hold up the replay"
 	}
-	return join("", "", append(catchUps, unmet(behind, strings.Join(evidence, ", "), change)))
+	c := unmet(behind, strings.Join(evidence, ", "), change)
+	c.progressed = progressed
+	return join("", "", append(catchUps, c))
 }
 
 // replayIsSlow reports whether the step sync lasts longer than a replica usually needs.
@@ -103,7 +106,7 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 		return unchecked(err)
 	}
 	var missing []string
-	change := promoteChange
+	change, replays := promoteChange, false
 	for _, s := range r.sets {
 		switch m := s.target; {
 		case s.restored && !s.installed:
@@ -120,6 +123,7 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 			missing = append(missing, fmt.Sprintf("%s is restored, and not opened yet", m))
 		case !m.State.Open:
 			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.State.Role)+words.Prefix(" of ", m.State.Follows))
+			replays = r.progress.applies(m) || replays
 		case s.paired() && (all.primaries[s.Name].Run != r.run.ID || s.waitsInVain()):
 			missing = append(missing, fmt.Sprintf("%s is not claimed", m))
 		case all.primaries[s.Name].Site != r.run.To:
@@ -131,6 +135,7 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 		return *c
 	}
 	c := unmet(missing, "", change)
+	c.progressed = replays
 	for _, s := range r.sets {
 		if c.Met {
 			c.remarks = append(c.remarks, s.target.eventRemarks(ctx)...)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/replicaset"
@@ -133,6 +132,8 @@ func (r *databases) synchronous(ctx context.Context, s replicaSet) []database.St
 func (m *member) rebuilding() bool {
 	if m.copying && !m.rejoin.Rebuilding() {
 		m.copying, m.Err, m.needsRebuild = false, nil, !m.rejoin.Rebuilt
+	} else if m.copying {
+		m.Err = errors.New(m.rejoin.Progress())
 	}
 	return m.copying
 }
@@ -190,7 +191,7 @@ func (r *databases) rebuild(ctx context.Context, m, primary *member) {
 		return
 	}
 	m.Disconnect()
-	m.copying, m.Err = true, fmt.Errorf("rebuild in progress since %s", time.Now().UTC().Format("15:04 UTC"))
+	m.copying, m.Err = true, errors.New(m.rejoin.Progress())
 }
 
 func (r *databases) rebuildSource(primary *member) replicaset.Source {

@@ -189,7 +189,7 @@ func (r *datasets) completed(ctx context.Context, d replication.Dataset, number 
 	case !result.Complete && result.Reason != "":
 		return Condition{Text: d.Name + ": " + strings.TrimSpace(result.Reason)}, 0
 	case !result.Complete:
-		return Condition{Text: d.Name + " is being copied"}, 0
+		return r.progress.ofCopy(Condition{Text: d.Name + " is being copied"}, r.copyAt(d, r.run.To)), 0
 	}
 	return Condition{Met: true, Text: d.Name}, result.Copied
 }

@@ -18,18 +18,17 @@ import (
 // node of each place follows the record of the run, and reports its progress (ADR 42).
 type restores struct {
 	*execution
-	preview  preview
-	last     lastState
-	progress map[storedAt]*taskProgress // of recovery points; that of a restore has no store
-	first    map[string]uint64          // by dataset: the order for its first recovery point after the restore
-	moved    map[string]bool            // by dataset: the target has become its source
+	preview preview
+	last    lastState
+	first   map[string]uint64 // by dataset: the order for its first recovery point after the restore
+	moved   map[string]bool   // by dataset: the target has become its source
 }
 
 func newRestores(x *execution) resource {
 	if len(x.plan.Restorable) == 0 {
 		return nil
 	}
-	return &restores{execution: x, progress: map[storedAt]*taskProgress{}, first: map[string]uint64{}, moved: map[string]bool{}}
+	return &restores{execution: x, first: map[string]uint64{}, moved: map[string]bool{}}
 }
 
 func (r *restores) action(s Step) *action {
@@ -135,7 +134,7 @@ func (r *restores) reached(ctx context.Context, phases ...restorer.Phase) (Condi
 		case task == nil:
 			reasons = append(reasons, fmt.Sprintf("%s: node %s has not begun the restore", s.Dataset, place.Node))
 		default:
-			progressed = r.advanced(storedAt{dataset: s.Dataset}, task.DoneBytes, task.Error) || progressed
+			progressed = r.progress.advanced(storedAt{dataset: s.Dataset}, task.DoneBytes+task.Steps, task.Failures > 1) || progressed
 			queued, working = queued || task.Queued, working || !task.Queued && task.Phase == restorer.Preparing
 			all[i] = s.with(*task)
 			if !slices.Contains(phases, task.Phase) {
@@ -154,35 +153,16 @@ func reachable(status policy.Status, node string) bool {
 
 func taskText(t restorer.TaskStatus) string {
 	switch {
+	case t.Error != "" && t.Rate > 0:
+		return t.Restored() + ", after: " + words.OneLine(t.Error)
 	case t.Error != "":
 		return words.OneLine(t.Error)
 	case t.Queued:
 		return fmt.Sprintf("queued: the node restores %d other datasets", replication.MaxRestores)
 	case t.Phase != restorer.Preparing:
 		return string(t.Phase)
-	case t.DoneBytes >= t.Bytes:
-		return words.Bytes(float64(t.DoneBytes)) + " restored so far"
 	}
-	return fmt.Sprintf("%s of %s restored", words.Bytes(float64(t.DoneBytes)), words.Bytes(float64(t.Bytes)))
-}
-
-// taskProgress is the history of a task, as far as this owner has seen it.
-type taskProgress struct {
-	last, most int64 // bytes
-	failed     bool
-}
-
-// advanced reports whether a task has made progress since the last call. A node that has restarted
-// begins again. So does a task that has failed, which may never get further than before.
-func (r *restores) advanced(task storedAt, done int64, failure string) bool {
-	if r.progress[task] == nil {
-		r.progress[task] = &taskProgress{}
-	}
-	p := r.progress[task]
-	p.failed = p.failed || failure != ""
-	advanced := done > p.most || done > p.last && !p.failed
-	p.last, p.most = done, max(p.most, done)
-	return advanced
+	return t.Restored()
 }
 
 // checkProtected is met if each restored dataset has a recovery point from its new place.

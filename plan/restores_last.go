@@ -72,9 +72,9 @@ func (r *restores) orderedPoints(ctx context.Context) (Condition, map[storedAt]b
 		for _, t := range d.Targets {
 			at := storedAt{d.Name, t.Name}
 			if order, ordered := r.last.orders[at]; ordered {
-				c := r.pointMade(ctx, d.Name, t.Name, order)
 				job := r.stored(Restore{Choice: replication.Choice{Dataset: d.Name, Store: t.Name}})
-				c.progressed = r.advanced(at, job.DoneBytes+job.DoneObjects, job.Reason) || best.progressed
+				c := r.progress.ofCopy(r.pointMade(ctx, d.Name, t.Name, order), job)
+				c.progressed = c.progressed || best.progressed
 				if made[at] = c.Met; !best.Met {
 					best = c
 				}

@@ -300,7 +300,7 @@ func (r *Run) Waiting(now time.Time) *StepRecord {
 	if r.stuck(now) {
 		return s
 	}
-	unmet := r.State == Running && r.Problem != ""
+	unmet := r.State == Running && (r.Problem != "" || r.Kind == Drill && s != nil && s.Evidence != "")
 	if begun := s != nil && s.Result == ""; !unmet || !begun || now.Sub(s.Started) < 3*time.Second {
 		return nil
 	}

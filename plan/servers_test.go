@@ -82,9 +82,10 @@ func (p *process) newClient() *databasetest.Client {
 
 // files is the dataset. Its stores have the names of their sites.
 type files struct {
-	source  policy.SiteID
-	ordered []time.Time   // start of each copy that a run has ordered
-	backlog time.Duration // that the first copy needs
+	source   policy.SiteID
+	ordered  []time.Time   // start of each copy that a run has ordered
+	backlog  time.Duration // that the first copy needs
+	advances bool          // the copy reports its progress
 }
 
 func storeAt(id policy.SiteID) replication.Location {
@@ -101,6 +102,9 @@ func (w *world) copies() []replication.Status {
 			if !end.off.IsZero() {
 				s.Condition, s.Reason, s.CompleteTo = replication.Failing, "no answer", end.off.Add(-time.Second)
 			}
+		}
+		if w.files.advances {
+			s.DoneBytes = int64(time.Since(w.began))
 		}
 		if id != w.files.source {
 			list = append(list, s)

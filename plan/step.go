@@ -52,6 +52,7 @@ type execution struct {
 	log       *slog.Logger
 	resources []resource
 	rounds    rounds // of the step prepare
+	progress  progress
 
 	comparisons *comparisons
 	// owns returns an error if another node may have continued the run. It is nil in a dry run,

@@ -48,7 +48,8 @@ func (s prepareStep) check(ctx context.Context) Condition {
 			return Condition{Text: "the backlog is not copied yet", Change: change}
 		}
 		if c := join("", "", s.checkEach(ctx)); !c.Met {
-			return Condition{Text: c.Text, progressed: c.progressed}
+			shrinks := r.last == 0 || time.Since(r.began) < r.last // else the target may never catch up
+			return Condition{Text: c.Text, progressed: c.progressed && shrinks}
 		}
 		if before, limit := r.last, s.plan.RollbackAfter; !r.end(time.Now(), limit) {
 			if len(s.run.RestoredMachines()) > 0 && limit > 0 && min(before, r.last) >= limit && r.last >= before*9/10 { // disks without bitmaps

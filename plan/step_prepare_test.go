@@ -54,6 +54,18 @@ func TestSlowWorkBeforeFence(t *testing.T) {
 	}
 }
 
+// TestLongCopyBeforeFence pauses a run only if its copy makes no progress.
+func TestLongCopyBeforeFence(t *testing.T) {
+	for advances, want := range map[bool]string{true: "done: ", false: "paused: photos is being copied"} {
+		var run Run
+		prepare := func(w *world) { w.files.backlog, w.files.advances = 2*w.plan.Timeout, advances }
+		w := simulate(t, schedule{engine: database.MariaDB}, prepare, func(ctx context.Context, w *world) {
+			run = w.follow(ctx, Request{Kind: Switchover}, func(r Run) bool { return r.State != Running })
+		})
+		w.expect(t, recordTexts(run), want)
+	}
+}
+
 // TestNoFenceAfterLateObstacle checks all conditions again after the slow work.
 func TestNoFenceAfterLateObstacle(t *testing.T) {
 	var run Run

@@ -153,7 +153,7 @@ func (w *world) work(p *simulatedPlace) {
 	case now == nil || now.Run != task.Run || now.Phase == restorer.Preparing && (p.process != p.node.process || !now.Choice.Equal(task.Choice)):
 		p.Task, p.process = &restorer.TaskStatus{Run: task.Run, Choice: task.Choice, Phase: restorer.Preparing, Bytes: size}, p.node.process
 	case now.Phase == restorer.Preparing && w.vault.damaged && now.DoneBytes > size/2:
-		now.DoneBytes, now.Error = 0, "a block is damaged"
+		now.DoneBytes, now.Error, now.Failures = 0, "a block is damaged", now.Failures+1
 	case now.Phase == restorer.Preparing:
 		if now.DoneBytes++; now.DoneBytes >= size {
 			now.Phase, now.Prepared = restorer.Prepared, replication.Prepared{Size: 12e9, LastCommit: now.Choice.Until}

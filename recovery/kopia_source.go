@@ -65,6 +65,11 @@ func (r *reading) store(ctx context.Context, earlier []Point, all bool) (top fil
 	around := file{path: ".", attributes: attributes{mode: fs.ModeDir | 0o755, modified: time.Now()}}
 	if r.from.output != nil {
 		defer func() { _ = r.from.output.Close() }()
+		var estimate int64
+		if len(earlier) > 0 {
+			estimate = earlier[Latest(earlier)].Size
+		}
+		r.progress.Found(1, estimate)
 		f := file{path: r.from.path, attributes: attributes{mode: 0o600, modified: around.modified}}
 		if f.id, f.size, err = r.put(ctx, outputFormat, r.counted(r.from.output)); err != nil {
 			return top, fmt.Errorf("%s: %w", f.path, err)

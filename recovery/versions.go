@@ -46,6 +46,7 @@ func Judged(ctx context.Context, listing iter.Seq2[store.History, error], judge 
 		if err != nil || ctx.Err() != nil {
 			return nil, errors.Join(pool.Wait(), err, context.Cause(ctx))
 		}
+		supervise.Progressed(ctx)
 		pool.Go(func() error {
 			found, err := judge(ctx, h)
 			if found != nil {

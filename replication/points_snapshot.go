@@ -19,6 +19,7 @@ func snapshotMark(folder, dataset string) string {
 	return filepath.Join(folder, "snapshots", dataset)
 }
 
+// commandTimeout limits the time without progress of Pre and Post, which may dump a database.
 const commandTimeout = 10 * time.Minute
 
 // withSnapshot calls use between the commands Pre and Post. Post always runs, also after errors and for a snapshot that
@@ -72,7 +73,7 @@ func command(ctx context.Context, name string, argv []string) error {
 	if argv == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := supervise.WithStallLimit(ctx, commandTimeout)
 	defer cancel()
 	if output, err := (bounded.Program{Argv: argv}).Run(ctx); err != nil {
 		return fmt.Errorf("%s command %s: %w: %s", name, argv[0], err, output)

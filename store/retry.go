@@ -18,7 +18,7 @@ import (
 
 // WithRetries returns a store for long tasks, which continue after broken connections and short outages. Listings, and
 // reads, writes and deletes of whole objects are repeated for up to 5 minutes. Until the first request has succeeded, all
-// errors are returned at once, because the address may be wrong.
+// errors are returned at once, because the address may be wrong. Each success is progress of its context.
 func WithRetries(s Store) Store { return &retrying{Store: s} }
 
 type retrying struct {
@@ -38,6 +38,7 @@ func (s *retrying) repeat(ctx context.Context, request func() error) error {
 		err := request()
 		if err == nil {
 			s.reached.Store(true)
+			supervise.Progressed(ctx)
 			return nil
 		}
 		if end.IsZero() {
@@ -67,7 +68,7 @@ func (s *retrying) List(ctx context.Context, prefix, after string) iter.Seq2[Obj
 						return err
 					}
 					after = cmp.Or(o.Key, after) // not the greatest key: the server has its own order
-					if !yield(o, err) {
+					if supervise.Progressed(ctx); !yield(o, err) {
 						return nil
 					}
 				}

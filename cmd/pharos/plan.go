@@ -163,6 +163,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 	var shown []plan.StepRecord
 	var waiting, offered plan.Run // at the last wait that was shown, and at the last with options
 	var printed time.Time         // of that wait
+	var evidence string           // the same
 	attended := time.Now()        // the run has last waited for anything but its owner
 	answers := bufio.NewReader(os.Stdin)
 	for {
@@ -177,9 +178,9 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 		if a.output != "json" {
 			shown = p.newSteps(run, shown)
 			s := run.Waiting(time.Now())
-			restoring := s != nil && s.Step == plan.StepSync && len(run.Restores) > 0
-			if s != nil && (waiting.Step != s.Step || waiting.State != run.State || restoring && time.Since(printed) > usualWait) {
-				waiting, printed = run, time.Now()
+			advanced := s != nil && s.Evidence != evidence && time.Since(printed) > usualWait
+			if s != nil && (waiting.Step != s.Step || waiting.State != run.State || advanced) {
+				waiting, printed, evidence = run, time.Now(), s.Evidence
 				p.step(*s)
 			}
 			unusual := s != nil && (run.State != plan.Running || time.Since(s.Started) > usualWait)

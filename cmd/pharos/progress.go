@@ -55,13 +55,12 @@ func (b *progressBar) end() {
 func progressText(a transfer.Amount) string {
 	if a.Objects+a.DoneObjects == 0 {
 		return "comparing"
+	} else if a.Objects > 0 && a.Unbounded() {
+		return a.Text("read")
 	}
 	text := fmt.Sprintf("%2.0f%%  %s of %s %s, %s of %s", 100*a.Share(), words.Thousands(a.DoneObjects), words.Thousands(a.Objects+a.DoneObjects),
 		words.Plural(int(a.Objects+a.DoneObjects), "object", "objects"), words.Bytes(float64(a.DoneBytes)), words.Bytes(float64(a.Bytes+a.DoneBytes)))
-	if a.Rate > 0 {
-		text += ", " + words.Bytes(float64(a.Rate)) + "/s"
-	}
-	return text + leftText(a)
+	return text + a.Pace()
 }
 
 // restoreBar shows the progress of a restore.
@@ -115,8 +114,8 @@ func phaseText(p *transfer.Phase, now time.Time) string {
 	if a.Bytes > 0 {
 		text += " of " + words.Bytes(float64(a.Bytes+a.DoneBytes))
 	}
-	if a.Rate > 0 {
-		text += ", " + words.Bytes(float64(a.Rate)) + "/s"
+	if text += a.Pace(); a.Left > 0 {
+		return text
 	}
 	return text + ", " + words.Duration(now.Sub(p.Started))
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -194,15 +193,10 @@ func backlog(s replication.Status) string {
 		return "waits for " + s.Awaits
 	case s.Objects == 0:
 		return "comparing"
+	case s.Unbounded():
+		return s.Text("read")
 	}
-	return amount(s.Objects, s.Bytes) + leftText(s.Amount)
-}
-
-func leftText(a transfer.Amount) string {
-	if a.Left == 0 {
-		return ""
-	}
-	return ", " + words.Duration(a.Left) + " left"
+	return amount(s.Objects, s.Bytes) + s.Pace()
 }
 
 // amount returns a number of objects and their size: "1,204 objects, 3.1 GB".

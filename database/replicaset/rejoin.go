@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -20,7 +21,7 @@ import (
 const (
 	// RejoinDelay is the shortest time between two attempts for a member.
 	RejoinDelay = 2 * time.Second
-	// rebuildTimeout limits one call of a program that copies a whole server.
+	// rebuildTimeout limits the time without progress of a rebuild. A program that works through ssh may show none.
 	rebuildTimeout = 24 * time.Hour
 	// After a program has failed, the delay is as long as it ran, and doubles with each failure, up to maxRebuildDelay.
 	maxRebuildDelay = 10 * time.Minute
@@ -74,10 +75,12 @@ type Rejoin struct {
 
 // program runs in the background, because the copy of a whole server can take hours.
 type program struct {
-	stop  context.CancelFunc
-	ended chan struct{} // closed when the fields below are set
-	err   error
-	took  time.Duration
+	started time.Time
+	line    atomic.Pointer[string] // the last of its output
+	stop    context.CancelFunc
+	ended   chan struct{} // closed when the fields below are set
+	err     error
+	took    time.Duration
 }
 
 // Rejoin returns the progress of the member at a site. After Rebuild, the caller must call Stop.
@@ -208,8 +211,8 @@ func (j *Rejoin) Rebuild(ctx context.Context, source Source, exclude func() erro
 		}
 	}
 	j.log.Warn("rebuilding a member", "database", j.db.Name, "site", j.site, "reason", j.Err, "program", argv)
-	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), rebuildTimeout)
-	p := &program{stop: stop, ended: make(chan struct{})}
+	ctx, stop := supervise.WithStallLimit(context.WithoutCancel(ctx), rebuildTimeout)
+	p := &program{stop: stop, started: time.Now(), ended: make(chan struct{})}
 	j.program = p
 	supervise.Go(ctx, func() error { return j.execute(ctx, p, source, argv) }, func(err error) {
 		p.err = err
@@ -221,14 +224,19 @@ func (j *Rejoin) Rebuild(ctx context.Context, source Source, exclude func() erro
 
 // execute runs in the goroutine of a program.
 func (j *Rejoin) execute(ctx context.Context, p *program, source Source, argv []string) error {
-	started := time.Now()
-	output, err := j.cluster.Exec(bounded.Program{Argv: argv}, ctx)
-	p.took = time.Since(started)
+	var logged time.Time
+	output, err := j.cluster.Exec(bounded.Program{Argv: argv, Printed: func(line string) {
+		if p.line.Store(&line); time.Since(logged) > time.Minute {
+			logged = time.Now()
+			j.log.Info("the rebuild continues", "database", j.db.Name, "site", j.site, "output", line)
+		}
+	}}, ctx)
+	p.took = time.Since(p.started)
 	if err == nil {
 		j.log.Info("rebuilt a member", "database", j.db.Name, "site", j.site, "output", output)
 		return j.recordCopy(ctx, source)
 	}
-	if p.took > copyTime && !errors.Is(ctx.Err(), context.Canceled) {
+	if p.took > copyTime && !errors.Is(context.Cause(ctx), context.Canceled) {
 		j.waste(context.WithoutCancel(ctx), source.Site)
 	}
 	return fmt.Errorf("%s: %w%s", strings.Join(argv, " "), err, words.Prefix(": ", output))
@@ -248,6 +256,11 @@ func (j *Rejoin) recordCopy(ctx context.Context, source Source) error {
 		}
 	}
 	return nil
+}
+
+// Progress describes the running program, with the last line that it has printed.
+func (j *Rejoin) Progress() string {
+	return "rebuild in progress since " + j.program.started.UTC().Format("15:04 UTC") + words.Prefix(": ", *cmp.Or(j.program.line.Load(), new("")))
 }
 
 // Ended returns a channel that is closed when the program of the last Rebuild has ended.

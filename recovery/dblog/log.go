@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -260,8 +261,30 @@ func (l Log) last(ctx context.Context, stream string, near uint64) (uint64, erro
 	}
 }
 
+// lastWritten returns the time at which the last piece behind a position was stored, or zero if there is none.
+func (l Log) lastWritten(ctx context.Context, position string) (last time.Time, _ error) {
+	for o, err := range l.Store.List(ctx, l.Prefix, l.Prefix+position) {
+		if err != nil {
+			return last, err
+		}
+		last = o.Modified
+	}
+	return last, nil
+}
+
 // position returns a position in a log as text, which sorts like the keys of the pieces.
 func position(stream string, offset uint64) string { return fmt.Sprintf("%s/%016X", stream, offset) }
+
+// Distance returns the bytes from a position to a later one in the same stream. It is 0 for other positions.
+func Distance(from, to string) uint64 {
+	stream, first, _ := strings.Cut(from, "/")
+	a, err := strconv.ParseUint(first, 16, 64)
+	b, err2 := strconv.ParseUint(strings.TrimPrefix(to, stream+"/"), 16, 64)
+	if err != nil || err2 != nil || b < a {
+		return 0
+	}
+	return b - a
+}
 
 // Needed is the part of a log that base backups need.
 type Needed struct {

@@ -1,6 +1,7 @@
 package dblog
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -72,7 +73,7 @@ func execute(ctx context.Context, s session, statements ...string) error {
 }
 
 // waitForStream begins a new file of the log, and returns when it is being stored. Otherwise, the log of a base backup
-// could begin after it.
+// could begin after it. The stream may have a backlog, so only a minute without a new piece is an error.
 func (m *mariaDB) waitForStream(ctx context.Context, client *sql.DB) error {
 	const timeout = time.Minute
 	if _, err := client.ExecContext(ctx, "FLUSH BINARY LOGS"); err != nil {
@@ -91,7 +92,10 @@ func (m *mariaDB) waitForStream(ctx context.Context, client *sql.DB) error {
 			return err
 		}
 		if time.Now().After(end) {
-			return errors.New("the log of the database is not stored")
+			written, err := m.Log.lastWritten(ctx, m.Last.Position)
+			if end = written.Add(timeout); err != nil || time.Now().After(end) {
+				return cmp.Or(err, errors.New("the log of the database is not stored"))
+			}
 		}
 		if !supervise.Sleep(ctx, interval/2) {
 			return ctx.Err()

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -76,6 +77,11 @@ func (d *staged) start(ctx context.Context, what program) (*process, error) {
 			return err
 		}
 		close(started)
+		var measuring supervise.WaitGroup
+		defer measuring.Wait()
+		alive, ended := context.WithCancel(ctx)
+		defer ended()
+		measuring.Go(ctx, func() { bounded.ReportActivity(alive, p.cmd.Process.Pid) }) // one statement may take hours
 		return p.cmd.Wait()
 	}, func(err error) {
 		if err != nil {

@@ -10,9 +10,10 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-// programTimeout limits the programs stop and start. A database may need minutes for its last checkpoint.
+// programTimeout limits the time without progress of stop and start. A database may need minutes for its last checkpoint.
 const programTimeout = 10 * time.Minute
 
 // install replaces the data at the path by the prepared data.
@@ -142,12 +143,9 @@ func (p *place) execute(ctx context.Context, key string, argv []string) error {
 	if argv == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, programTimeout)
+	ctx, cancel := supervise.WithStallLimit(ctx, programTimeout)
 	defer cancel()
 	output, err := p.r.run(ctx, argv)
-	if errors.Is(err, context.DeadlineExceeded) {
-		err = fmt.Errorf("did not end within %s", words.Exact(programTimeout))
-	}
 	if err != nil {
 		return fmt.Errorf("%s (%s): %w%s", key, argv[0], err, words.Prefix(": ", output))
 	}

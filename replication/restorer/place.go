@@ -210,6 +210,7 @@ func (p *place) prepare(ctx context.Context, want desired) error {
 	defer p.locked(func() { p.progress, p.cancel = nil, nil })
 	var result replication.Prepared
 	err := p.inTurn(attempt, func(ctx context.Context) (err error) {
+		ctx = supervise.OnProgress(ctx, func() { progress.Steps.Add(1) })
 		result, err = p.r.prepare(want.dataset, ctx, j.Choice, j.prepared(), progress)
 		return err
 	})
@@ -265,13 +266,10 @@ func (p *place) status() Status {
 	if !j.Boot.Started.IsZero() {
 		s.Task.Boot = &Boot{j.Boot.Started, j.Boot.Ready, p.waiting}
 	}
-	for part := p.progress; part != nil; {
-		s.Task.DoneBytes += part.DoneBytes.Load()
-		s.Task.Bytes += part.Bytes.Load()
-		next := part.Next.Load()
-		if part = nil; next != nil {
-			part = &next.Progress
-		}
+	if p.progress != nil {
+		a := p.progress.Total(time.Now())
+		s.Task.DoneBytes, s.Task.Bytes, s.Task.Rate, s.Task.Left = a.DoneBytes, a.DoneBytes+a.Bytes, a.Rate, a.Left
+		s.Task.Steps = a.DoneObjects + p.progress.Steps.Load()
 	}
 	return s
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/transfer"
 )
 
 // Task is a restore that a run needs.
@@ -65,6 +66,10 @@ type TaskStatus struct {
 	// DoneBytes and Bytes count the current attempt to prepare the data. Bytes is 0 if it is not known.
 	DoneBytes int64 `json:"done_bytes,omitempty"`
 	Bytes     int64 `json:"bytes,omitempty"`
+	// Rate and Left are those of transfer.Amount. Steps also grows with the work that has no size, such as a replay.
+	Rate  int64         `json:"bytes_per_second,omitzero"`
+	Left  time.Duration `json:"left_ns,omitzero"`
+	Steps int64         `json:"steps,omitzero"`
 	// Error is that of the last attempt, also while the next one runs. Failures counts the failed attempts in a row.
 	Error        string               `json:"error,omitempty"`
 	Failures     int                  `json:"failures,omitempty"`
@@ -120,4 +125,9 @@ func Alarms(places []Status) []policy.AlarmStatus {
 		all = append(all, a)
 	}
 	return all
+}
+
+// Restored describes the progress of the current attempt.
+func (t TaskStatus) Restored() string {
+	return transfer.Amount{DoneBytes: t.DoneBytes, Bytes: max(0, t.Bytes-t.DoneBytes), Rate: t.Rate, Left: t.Left}.Text("restored")
 }

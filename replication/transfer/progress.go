@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -12,6 +13,7 @@ import (
 type Progress struct {
 	Objects, Bytes         atomic.Int64
 	DoneObjects, DoneBytes atomic.Int64
+	Steps                  atomic.Int64 // of work that has no size
 	Started                time.Time
 	// Next is set when the work continues with another phase, which then does the counting.
 	Next atomic.Pointer[Phase]
@@ -90,8 +92,42 @@ func (p *Progress) Amount(now time.Time) Amount {
 	a.Objects = max(0, p.Objects.Load()-a.DoneObjects)
 	a.Bytes = max(0, p.Bytes.Load()-a.DoneBytes) // failed attempts count too
 	if passed := now.Sub(p.Started).Seconds(); passed >= 1 && a.DoneObjects+a.DoneBytes > 0 {
-		a.Left = time.Duration(math.Ceil(passed*(1/a.Share()-1))) * time.Second
-		a.Rate = int64(float64(a.DoneBytes) / passed)
+		if a.Rate = int64(float64(a.DoneBytes) / passed); !a.Unbounded() {
+			a.Left = time.Duration(math.Ceil(passed*(1/a.Share()-1))) * time.Second
+		}
 	}
 	return a
+}
+
+// Total returns the Amount of all phases, with the rate and the remaining time of the current phase.
+func (p *Progress) Total(now time.Time) Amount {
+	a, next := p.Amount(now), p.Next.Load()
+	if next == nil {
+		return a
+	}
+	a.Rate, a.Left = 0, 0
+	return a.Add(next.Total(now))
+}
+
+// Unbounded reports whether the work is a stream whose size is not known, or was estimated too low.
+func (a Amount) Unbounded() bool { return a.Objects <= 1 && a.Bytes == 0 && a.DoneBytes > 0 }
+
+// Text returns the progress of an action, as far as it is known: "120 GB of 500 GB restored, 95 MB/s, 1h7m left".
+func (a Amount) Text(done string) string {
+	text := words.Bytes(float64(a.DoneBytes)) + " " + done + " so far"
+	if a.Bytes > 0 {
+		text = words.Bytes(float64(a.DoneBytes)) + " of " + words.Bytes(float64(a.DoneBytes+a.Bytes)) + " " + done
+	}
+	return text + a.Pace()
+}
+
+// Pace returns the rate and the remaining time, each after a comma; "" if they are not known.
+func (a Amount) Pace() (text string) {
+	if a.Rate > 0 {
+		text = ", " + words.Bytes(float64(a.Rate)) + "/s"
+	}
+	if a.Left > 0 {
+		text += ", " + words.Duration(a.Left) + " left"
+	}
+	return text
 }

@@ -15,6 +15,8 @@ import (
 	"unicode"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
@@ -35,6 +37,8 @@ type Program struct {
 	Argv  []string // its path and arguments
 	Env   []string // all of its environment besides PATH, as NAME=value
 	Input []byte   // standard input; nil if it is empty
+	// Printed receives the last line of each part of the output of Run, fit for a terminal. It may be nil.
+	Printed func(line string)
 }
 
 // StartError is why a program could not be started; it wraps the system's error.
@@ -46,9 +50,15 @@ func (e *StartError) Unwrap() error { return e.Err }
 // Run runs the program until it exits or ctx ends, and then kills the rest of its process group. It
 // returns stdout and stderr on a single line without control characters; long output is shortened
 // in the middle. The error is nil for exit status 0. Otherwise it is a StartError, the error of ctx
-// if that killed the program, an *exec.ExitError, or an error of input or output.
+// or its supervise.StallError if that killed the program, an *exec.ExitError, or an error of input or
+// output. Output and activity count as progress of ctx: see ReportActivity.
 func (p Program) Run(ctx context.Context) (output string, err error) {
-	var out excerpt
+	out := excerpt{written: func(part []byte) {
+		supervise.Progressed(ctx)
+		if part = bytes.TrimSpace(part); p.Printed != nil && len(part) > 0 {
+			p.Printed(oneLine(part[bytes.LastIndexAny(part, "\r\n")+1:]))
+		}
+	}}
 	err = p.run(ctx, &out, &out)
 	return out.String(), err
 }
@@ -79,6 +89,11 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 	}
 	group := cmd.Process.Pid
 	stop := context.AfterFunc(ctx, func() { _ = unix.Kill(-group, unix.SIGKILL) })
+	var measuring supervise.WaitGroup
+	defer measuring.Wait()
+	running, ended := context.WithCancel(ctx)
+	defer ended()
+	measuring.Go(ctx, func() { ReportActivity(running, group) })
 	// The program is left a zombie until its group is killed, so that its number
 	// can't have become another's.
 	for unix.Waitid(unix.P_PID, group, nil, unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
@@ -88,7 +103,7 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 	err := cmd.Wait()
 	switch {
 	case ctx.Err() != nil:
-		err = ctx.Err()
+		err = supervise.Stalled(ctx, ctx.Err())
 	case errors.Is(err, exec.ErrWaitDelay): // it succeeded, but a process that it started still has its output open
 		err = nil
 	}
@@ -97,8 +112,9 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 
 // excerpt keeps the beginning and the end of the output.
 type excerpt struct {
-	mu   sync.Mutex
-	text []byte
+	written func(part []byte) // may be nil
+	mu      sync.Mutex
+	text    []byte
 }
 
 var _ io.Writer = (*excerpt)(nil)
@@ -106,7 +122,9 @@ var _ io.Writer = (*excerpt)(nil)
 func (x *excerpt) Write(p []byte) (int, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.text = append(x.text, p...)
+	if x.text = append(x.text, p...); x.written != nil {
+		x.written(p)
+	}
 	if excess := len(x.text) - maxOutput; excess > 0 {
 		x.text = slices.Delete(x.text, maxOutput/2, maxOutput/2+excess)
 	}
@@ -117,7 +135,11 @@ func (x *excerpt) Write(p []byte) (int, error) {
 func (x *excerpt) String() string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	line := strings.Join(strings.Fields(strings.ToValidUTF8(string(x.text), "?")), " ")
+	return oneLine(x.text)
+}
+
+func oneLine(text []byte) string {
+	line := strings.Join(strings.Fields(strings.ToValidUTF8(string(text), "?")), " ")
 	line = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return '?'
