@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/kopia/kopia/fs"
@@ -18,7 +17,6 @@ import (
 	"github.com/kopia/kopia/repo/content"
 	"github.com/kopia/kopia/repo/maintenance"
 	"github.com/kopia/kopia/snapshot"
-	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
 
 	"github.com/scloudstack/pharos/store"
 )
@@ -50,6 +48,8 @@ type Options struct {
 var (
 	ErrNone = errors.New("there are no recovery points")
 	ErrKey  = errors.New("the recovery points were encrypted with another key")
+	// ErrNotFreed is the error of Expire after it has deleted the recovery points. It lasts until a later attempt succeeds.
+	ErrNotFreed = errors.New("the space of expired recovery points is not freed")
 )
 
 // Repository holds the recovery points of a dataset at a target.
@@ -136,7 +136,10 @@ func writeConfig(folder string, partly bool) (file string, err error) {
 	if folder == "" {
 		folder, err = os.MkdirTemp("", "pharos-recovery-")
 	} else {
-		config.Caching = &content.CachingOptions{CacheDirectory: filepath.Join(folder, "cache"), ContentCacheSizeBytes: 1 << 20, MetadataCacheSizeBytes: 1 << 30}
+		config.Caching = &content.CachingOptions{
+			CacheDirectory: filepath.Join(folder, "cache"), ContentCacheSizeBytes: 1 << 20, MetadataCacheSizeBytes: 1 << 30,
+			ContentCacheSizeLimitBytes: 64 << 20, MetadataCacheSizeLimitBytes: 1 << 30, // the sizes alone spare all recent entries
+		}
 		err = os.MkdirAll(folder, 0o700)
 	}
 	file = filepath.Join(folder, "kopia.config")
@@ -399,14 +402,8 @@ func (r *Repository) Expire(ctx context.Context, keep Retention, gaps ...time.Ti
 	if err != nil {
 		return fmt.Errorf("delete expired recovery points: %w", err)
 	}
-	err = r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
-		if _, trusted := r.options.Clock.Now(); !trusted { // kopia reads the clock again
-			return nil
-		}
-		return snapshotmaintenance.Run(ctx, sharedSegments{w, new(sync.Map)}, maintenance.ModeAuto, false, safety)
-	})
-	if err != nil {
-		return fmt.Errorf("free the space of expired recovery points: %w", err)
+	if err := r.write(ctx, r.freeSpace); err != nil {
+		return fmt.Errorf("%w: %w", ErrNotFreed, err)
 	}
 	return nil
 }

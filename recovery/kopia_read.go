@@ -513,21 +513,30 @@ type Read func(context.Context) ([]byte, error)
 // ReadAhead returns the results of the reads in their order, up to the first error. It runs several reads at the same time.
 func ReadAhead(ctx context.Context, reads iter.Seq[Read]) iter.Seq2[[]byte, error] {
 	const ahead = 8
+	type result struct {
+		data []byte
+		err  error
+		done chan struct{}
+	}
 	return func(yield func([]byte, error) bool) {
 		var running supervise.WaitGroup
 		defer running.Wait()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		var queue []func() ([]byte, error) // each waits for the result of a read
+		var queue []*result
 		next := func() bool {
-			data, err := queue[0]()
+			r := queue[0]
+			<-r.done
 			queue = slices.Delete(queue, 0, 1)
-			return yield(data, err) && err == nil
+			return yield(r.data, r.err) && r.err == nil
 		}
 		for read := range reads {
-			result := sync.OnceValues(func() ([]byte, error) { return read(ctx) })
-			running.Go(ctx, func() { _, _ = result() })
-			if queue = append(queue, result); len(queue) > ahead && !next() {
+			r := &result{err: errors.New("panic"), done: make(chan struct{})}
+			running.Go(ctx, func() {
+				defer close(r.done)
+				r.data, r.err = read(ctx)
+			})
+			if queue = append(queue, r); len(queue) > ahead && !next() {
 				return
 			}
 		}

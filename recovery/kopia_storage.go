@@ -93,7 +93,7 @@ func (s *storage) GetBlob(ctx context.Context, id blob.ID, offset, length int64,
 	if id == format.KopiaRepositoryBlobID {
 		return s.readFormat(ctx, out)
 	}
-	if length > 0 && strings.HasPrefix(string(id), listPrefix) {
+	if length > 0 && strings.HasPrefix(string(id), listPrefix) && !s.evicted(id) {
 		return s.readList(ctx, id, offset, length, out)
 	}
 	r := store.Range{Offset: offset, Length: length}
@@ -170,19 +170,35 @@ func (s *storage) readAll(ctx context.Context, id blob.ID) ([]byte, error) {
 // listPrefix begins the names of packs with the lists of folders. A pack has many, which are read one after the other.
 const listPrefix = string(content.PackBlobIDPrefixSpecial)
 
-// readList reads from a pack of lists, which it reads as a whole and keeps.
-func (s *storage) readList(ctx context.Context, id blob.ID, offset, length int64, out blob.OutputBuffer) error {
-	const most = 64 << 20 // bytes. Each recovery point adds a pack, so there can be many small ones.
+// mostListed is the limit of storage.listed. Each recovery point adds a pack, so there can be many small ones.
+var mostListed = 64 << 20
+
+// evicted reports whether a pack of lists had to make room. The folders of an old tree alternate between packs, so it is not
+// read as a whole again.
+func (s *storage) evicted(id blob.ID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	pack, there := s.lists[id]
-	if !there {
+	pack, known := s.lists[id]
+	return known && pack == nil
+}
+
+// readList reads from a pack of lists, which it reads as a whole and keeps.
+func (s *storage) readList(ctx context.Context, id blob.ID, offset, length int64, out blob.OutputBuffer) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	pack := s.lists[id]
+	if pack == nil {
 		whole := buffer{new(bytes.Buffer)}
 		if err := s.GetBlob(ctx, id, 0, -1, whole); err != nil {
 			return err
 		}
-		if pack = whole.Bytes(); s.listed+len(pack) > most || s.lists == nil {
+		if pack = whole.Bytes(); s.lists == nil {
 			s.lists, s.listed = map[blob.ID][]byte{}, 0
+		}
+		for other, data := range s.lists {
+			if s.listed+len(pack) > mostListed {
+				s.lists[other], s.listed = nil, s.listed-len(data)
+			}
 		}
 		s.lists[id], s.listed = pack, s.listed+len(pack)
 	}

@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -219,5 +220,58 @@ func TestRetention(t *testing.T) {
 		if diff := cmp.Diff(want, tc.keep.expired(tc.points, tc.gaps), cmp.AllowUnexported(Point{}), cmp.Comparer(func(a, b Point) bool { return a.Time.Equal(b.Time) })); diff != "" {
 			t.Errorf("%+v (-want +got):\n%s", tc.keep, diff)
 		}
+	}
+}
+
+// TestDamageThatStopsMaintenance loses a block that the source no longer has. No space is freed while a recovery point needs
+// that block, and each run says so. Afterwards the maintenance works again.
+func TestDamageThatStopsMaintenance(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	safety = maintenance.SafetyNone
+	defer func() { safety = maintenance.SafetyFull }()
+	b := newBench(t)
+	b.put("a", random(1, 100_000))
+	p := b.backup(b.open(), false)
+	check(t, os.Remove(b.packs()[0]))
+	if err := b.open().Verify(t.Context(), p, &counts{}); !errors.Is(err, ErrDamaged) {
+		t.Fatal(err)
+	}
+	b.put("a", random(2, 100_000))
+	b.backup(b.open(), true)
+	r := b.open()
+	for range 2 {
+		if err := r.Expire(t.Context(), Retention{Last: 2}); !errors.Is(err, ErrNotFreed) {
+			t.Errorf("found %v, expected %v", err, ErrNotFreed)
+		}
+	}
+	_ = r.Expire(t.Context(), Retention{Last: 1}) // the maintenance is not due
+	check(t, maintain(r, maintenance.SafetyNone))
+	check(t, r.Expire(t.Context(), Retention{Last: 1}))
+}
+
+// TestListsInManyPacks restores a tree whose folders have their lists in more packs than the cache holds.
+func TestListsInManyPacks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	const packs, folders = 4, 120
+	defer func(usual int) { mostListed = usual }(mostListed)
+	mostListed = 1
+	b := newBench(t)
+	r := b.open()
+	var p Point
+	for pack := range packs {
+		for i := pack; i < folders; i += packs {
+			check(t, os.MkdirAll(fmt.Sprintf("%s/%03d/%d", b.source, i, i), 0o700))
+		}
+		b.put("file", nil)
+		p = b.backup(r, false)
+	}
+	counted := &requests{Store: b.options.Store}
+	b.options.Store = counted
+	if b.restore(p); counted.whole.Load() > 10*packs {
+		t.Errorf("%d objects were read as a whole", counted.whole.Load())
 	}
 }

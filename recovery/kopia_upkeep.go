@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
 	"github.com/kopia/kopia/repo/maintenance"
+	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
 )
 
 // Exists reports whether the store has a repository with an index. It asks the store, because the cache of an open
@@ -49,4 +51,28 @@ func resumeMaintenance(ctx context.Context, w repo.DirectRepositoryWriter, p *ma
 		return nil
 	}
 	return maintenance.SetSchedule(ctx, w, &maintenance.Schedule{}) // the times of its former runs are wrong too
+}
+
+// freeSpace runs kopia's maintenance if that is due. It returns the error of the last attempt, because the next one may be a
+// day away.
+func (r *Repository) freeSpace(ctx context.Context, w repo.DirectRepositoryWriter) error {
+	if _, trusted := r.options.Clock.Now(); !trusted { // kopia reads the clock again
+		return nil
+	}
+	_ = os.Setenv("KOPIA_IGNORE_MAINTENANCE_REWRITE_ERROR", "true") // or a damaged block that nothing needs would stop it for good
+	if err := snapshotmaintenance.Run(ctx, sharedSegments{w, new(sync.Map)}, maintenance.ModeAuto, false, safety); err != nil {
+		return err
+	}
+	s, err := maintenance.GetSchedule(ctx, w)
+	if err != nil {
+		return err
+	}
+	for _, task := range []maintenance.TaskType{
+		maintenance.TaskSnapshotGarbageCollection, maintenance.TaskRewriteContentsFull, maintenance.TaskDeleteOrphanedBlobsFull,
+	} {
+		if runs := s.Runs[task]; len(runs) > 0 && !runs[0].Success {
+			return errors.New(runs[0].Error)
+		}
+	}
+	return nil
 }

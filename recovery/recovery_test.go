@@ -519,11 +519,13 @@ func TestLostFormat(t *testing.T) {
 // requests counts the reads of a store.
 type requests struct {
 	store.Store
-	opened atomic.Int64
+	opened, whole atomic.Int64
 }
 
 func (r *requests) Open(ctx context.Context, key string, at store.Range) (io.ReadCloser, store.Object, error) {
-	r.opened.Add(1)
+	if r.opened.Add(1); at.Length == 0 {
+		r.whole.Add(1)
+	}
 	return r.Store.Open(ctx, key, at)
 }
 

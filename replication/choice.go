@@ -36,6 +36,7 @@ type Choice struct {
 	// The other fields are for Destination.Obstacles. Earlier releases did not store Holes, Version and Owners.
 	Size    int64  `json:"size_bytes,omitempty"`
 	Holes   int64  `json:"hole_bytes,omitempty"` // the part of Size that used no space at the source
+	Log     int64  `json:"log_bytes,omitzero"`   // that a restore fetches before it applies any; an estimate, and 0 if not known
 	Version string `json:"version,omitempty"`    // the major version of the server
 	Dump    bool   `json:"dump,omitempty"`       // the base backup is SQL
 	Owners  string `json:"owners,omitempty"`     // of the files, such as "0:0 33:33"
@@ -62,7 +63,7 @@ func (e *TimeError) Hidden() *Hidden {
 }
 
 const (
-	// chooseTimeout limits the wait for the first store of a dataset, and chooseGrace that for its other stores.
+	// chooseTimeout limits the time without progress of a store, and chooseGrace the wait for others once one is read.
 	chooseTimeout, chooseGrace = time.Minute, 5 * time.Second
 	// publishedWithin is the time after which the state in a store covers a commit, if the log is being stored.
 	publishedWithin = 15 * time.Second
@@ -145,14 +146,14 @@ func (d Dataset) readCopies(ctx context.Context, at time.Time) ([]pointCopy, err
 	if !d.asOf.IsZero() || slices.ContainsFunc(d.Targets, Location.locked) {
 		timeout *= 5 // after an attack, the log since the last base backup is listed
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := supervise.WithStallLimit(ctx, timeout)
 	defer cancel()
 	copies, errs := make([]pointCopy, len(d.Targets)), make([]error, len(d.Targets))
 	var reading supervise.WaitGroup
 	for i, t := range d.Targets {
 		reading.Go(ctx, func() {
 			if copies[i], errs[i] = d.readCopy(ctx, t.Name, at); errs[i] != nil {
-				copies[i], errs[i] = pointCopy{}, d.unreadable(ctx, t.Name, errs[i])
+				copies[i], errs[i] = pointCopy{}, d.unreadable(ctx, t.Name, supervise.Stalled(ctx, errs[i]))
 			} else if _, err := copies[i].choose(at); err == nil {
 				time.AfterFunc(chooseGrace, cancel) // a store at a lost site must not delay a rescue
 			}
@@ -311,7 +312,20 @@ func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
 	} else if c.WholeLog {
 		c.Until = all[covering].To
 	}
+	c.Log = s.logSize(i, c.Until)
 	return c, nil
+}
+
+// logSize estimates the bytes of log from base backup i to a time, as if it had grown steadily until the next known position.
+func (s pointCopy) logSize(i int, until time.Time) int64 {
+	base, next := s.points[i], s.state.storedEnd()
+	for _, p := range s.points[:i] {
+		if !p.Start().Before(until) {
+			next = dblog.Mark{Time: p.Start(), Position: p.Position}
+		}
+	}
+	share := float64(until.Sub(base.Start())) / float64(max(1, next.Time.Sub(base.Start())))
+	return int64(float64(dblog.Distance(base.Position, next.Position)) * min(1, share))
 }
 
 // Choose is the function Choose for the datasets with these names. It also reaches the directories that other nodes serve.

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -202,6 +203,25 @@ func TestTargetsForPlace(t *testing.T) {
 	for site, first := range map[string]string{"a": "disk", "r": "vault", "none": "disk"} {
 		if got := d.targetsFor(site); got[0].Name != first {
 			t.Errorf("%s: found the first target %s, expected %s", site, got[0].Name, first)
+		}
+	}
+}
+
+// TestSpaceForLog has a base backup of 1,000 bytes a day, and 65,536 bytes of log between them.
+func TestSpaceForLog(t *testing.T) {
+	day := func(n float64) time.Time { return time.Unix(int64(n*86400), 0) }
+	s := pointCopy{points: make([]recovery.Point, 2)}
+	for i := range s.points {
+		s.points[i].Time, s.points[i].End, s.points[i].Position = day(float64(2-i)), day(float64(2-i)), fmt.Sprintf("s/%016X", (2-i)<<16)
+	}
+	s.state.CompleteTo, s.state.LogPosition = day(3), fmt.Sprintf("s/%016X", 3<<16)
+	for _, c := range []struct {
+		base  int
+		until time.Time
+		want  int64
+	}{{0, day(3), 1000 + 65536}, {1, day(1.5), 1000 + 32768}, {0, day(2), 1100}} {
+		if _, wanted := (Choice{Size: 1000, Log: s.logSize(c.base, c.until)}).space(true); wanted != c.want {
+			t.Errorf("%+v: found %d bytes", c, wanted)
 		}
 	}
 }

@@ -161,8 +161,12 @@ func (m databaseMethod) due(s State, failures int) (time.Time, bool) {
 
 // run makes a base backup. The log determines the time to which the copy is complete.
 func (m databaseMethod) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
-	run := &pointRun{request: r, job: j, progress: p}
-	res := m.makePoint(ctx, run, m)
+	return m.makeBase(ctx, &pointRun{request: r, job: j, progress: p}, m)
+}
+
+// makeBase is makePoint for a source with a log.
+func (m databaseMethod) makeBase(ctx context.Context, run *pointRun, source pointSource) result {
+	res := m.makePoint(ctx, run, source)
 	res.completeTo = time.Time{}
 	updatePoints := res.update
 	res.retryBlocked, res.update = true, func(s *State) {
@@ -189,7 +193,6 @@ func (m databaseMethod) server(j *job, login database.Login, o dblog.Options) (_
 
 // backup makes a base backup of the primary.
 func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
-	log := logAt(r.points.Options())
 	primary, err := logCopy{job: r.job, method: m}.primary(ctx, database.Observe(ctx, m.db.Engine, m.db.Logins))
 	if r.accept && errors.Is(err, errReplaced) {
 		r.job.report(func(s *State) { s.LogSource.Since = time.Now() }) // later than the order of the restore
@@ -203,7 +206,7 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 			}
 		})
 	}
-	server, err := m.server(r.job, primary.Login, dblog.Options{Log: log})
+	server, err := m.server(r.job, primary.Login, dblog.Options{Log: logAt(r.points.Options()), Last: r.job.status().storedEnd()})
 	if err != nil {
 		return recovery.Point{}, err
 	}
@@ -215,9 +218,14 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 		return recovery.Point{}, err
 	}
 	defer func() { _ = base.Close() }()
+	return m.storeBase(ctx, r, base)
+}
+
+// storeBase makes a recovery point of a base backup, once its log is stored.
+func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.BaseBackup) (recovery.Point, error) {
 	var note recovery.LogNote
 	source := recovery.Output(BaseName, base, base.Position, func(ctx context.Context) (err error) {
-		if note.CompleteAt, err = r.job.waitForLog(ctx, log, base); err == nil {
+		if note.CompleteAt, err = r.job.waitForLog(ctx, logAt(r.points.Options()), base); err == nil {
 			note.LogFrom, err = r.points.NextLogFrom(ctx, m.Points.Retention, r.job.status().Branches)
 		}
 		return err
@@ -267,15 +275,16 @@ func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
 	for _, end := range state.LogEnds {
 		gaps = append(gaps, end.Time)
 	}
-	if err := r.points.Expire(ctx, m.Points.Retention, gaps...); err != nil {
-		return err
+	expired := r.points.Expire(ctx, m.Points.Retention, gaps...)
+	if expired != nil && !errors.Is(expired, recovery.ErrNotFreed) {
+		return expired
 	}
 	all, err := r.points.Points(ctx)
 	if err != nil || len(all) == 0 {
 		return err
 	}
 	r.oldest = all[len(all)-1].Start()
-	return logAt(r.points.Options()).Trim(ctx, neededLog(all))
+	return cmp.Or(logAt(r.points.Options()).Trim(ctx, neededLog(all)), expired)
 }
 
 // neededLog returns the part of the log that base backups need. The earliest position is not always that of the

@@ -155,9 +155,9 @@ func (t Destination) Warnings(c Choice) (all []string) {
 func (c Choice) space(database bool) (least, wanted int64) {
 	switch {
 	case c.Dump: // the SQL, and the tables with their indexes
-		return c.Size, 3 * c.Size
-	case database: // the size of the log is not known
-		return c.Size, c.Size + c.Size/10
+		return c.Size, 3*c.Size + c.Log
+	case database:
+		return c.Size, c.Size + max(c.Log, c.Size/10)
 	}
 	return c.Size - c.Holes, c.Size - c.Holes + c.Size/100
 }

@@ -23,6 +23,7 @@ import (
 type job struct {
 	cfg     Config
 	dataset Dataset
+	method  method   // of the dataset; a simulation replaces its source
 	target  Location // its store has the lease
 	log     *slog.Logger
 	limiter *transfer.Limiter
@@ -32,7 +33,7 @@ type job struct {
 	surveys *surveys // nil if it does not run on this node
 	stop    func()   // returns when the job has ended; nil if it does not run on this node
 
-	listing sync.Mutex // held while the versions are listed
+	listing chan struct{} // full while the versions are listed
 
 	mu     sync.Mutex // guards the fields below
 	state  State
@@ -75,9 +76,9 @@ const (
 
 func newJob(cfg Config, d Dataset, target Location, log *slog.Logger) *job {
 	return &job{
-		cfg: cfg, dataset: d, target: target, log: log.With("dataset", d.Name, "target", target.Name),
+		cfg: cfg, dataset: d, method: d.method(), target: target, log: log.With("dataset", d.Name, "target", target.Name),
 		limiter: transfer.NewLimiter(d.Bandwidth), changed: make(chan struct{}, 1), announced: make(chan struct{}, 1),
-		state: State{Condition: Waiting},
+		listing: make(chan struct{}, 1), state: State{Condition: Waiting},
 	}
 }
 
@@ -193,7 +194,7 @@ func (j *job) copyWithLease(ctx context.Context, home target) {
 		watching, stop := context.WithCancel(ctx)
 		defer stop()
 		watcher.Go(ctx, func() { j.watchOrders(watching, lease) })
-		if !j.dataset.method().own(ctx, j, home) {
+		if !j.method.own(ctx, j, home) {
 			release()
 		}
 	})
@@ -385,7 +386,7 @@ func (j *job) wait(ctx context.Context, failures int) (request, error) {
 			orders.Accept, orders.Discard = false, false
 		}
 		j.mu.Unlock()
-		at, full := j.dataset.method().due(state, failures)
+		at, full := j.method.due(state, failures)
 		delay := time.Until(at)
 		if orders.Run > state.Done || delay <= 0 && !orders.Paused {
 			if !j.lease.Resume(ctx) {
@@ -446,7 +447,7 @@ func (j *job) once(ctx context.Context, r request) error {
 	})
 	unmark := j.markRun(ctx)
 	defer unmark()
-	res := j.dataset.method().run(running, j, r, progress)
+	res := j.method.run(running, j, r, progress)
 	reversed, _ := errors.AsType[*reversedError](res.err)
 	if running.Err() != nil || reversed != nil {
 		j.report(func(*State) {

@@ -91,14 +91,20 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 		r.job.awaitLocks(ctx)
 		point, err = r.backup(ctx, source)
 	}
+	warning := pointWarning(point)
 	if err == nil {
-		err = source.expire(ctx, r)
+		if err = source.expire(ctx, r); errors.Is(err, recovery.ErrNotFreed) { // another backup would not help
+			r.job.log.Warn("can't free space at the target", "error", err)
+			warning, err = joinReasons(warning, "warning: "+err.Error()), nil
+		}
+	} else if r.points != nil && errors.Is(err, store.ErrFull) {
+		_ = source.expire(ctx, r) // a shorter retention must take effect, if there is room for that
 	}
 	if errors.Is(err, recovery.ErrDamaged) {
 		err = r.job.causeOf(ctx, err)
 	}
 	return result{
-		err: err, warning: pointWarning(point), completeTo: point.Time, update: func(s *State) { r.finishFull(s, err) },
+		err: err, warning: warning, completeTo: point.Time, update: func(s *State) { r.finishFull(s, err) },
 		retryBlocked: r.points == nil, // a lost repository may return
 		unverified:   point.Suspect != nil,
 	}

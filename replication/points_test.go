@@ -21,6 +21,7 @@ import (
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -219,5 +220,31 @@ func TestLeftSnapshot(t *testing.T) {
 func TestNoRecoveryPointYet(t *testing.T) {
 	if _, err := (pointMethod{}).choose(storedPoints{}, RestoreRequest{}); !errors.Is(err, recovery.ErrNone) {
 		t.Errorf("found %v, want %v", err, recovery.ErrNone)
+	}
+}
+
+// fullStore has no room for further blocks.
+type fullStore struct{ store.Store }
+
+func (s fullStore) Put(ctx context.Context, w store.Write) (store.Object, error) {
+	if strings.HasPrefix(filepath.Base(w.Key), "p") {
+		return store.Object{}, store.ErrFull
+	}
+	return s.Store.Put(ctx, w)
+}
+
+func TestFullTargetAppliesShorterRetention(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	r, source := newPointRig(t)
+	r.dataset.Points.Retention = recovery.Retention{Last: 2}
+	if err := errors.Join(r.do(t.Context()), r.do(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	testkit.WriteFiles(t, source, map[string]string{"new": "data"})
+	r.home.Store, r.dataset.Points.Retention = fullStore{r.home.Store}, recovery.Retention{Last: 1}
+	if err := r.do(t.Context()); !errors.Is(err, store.ErrFull) || r.points(t) != 1 {
+		t.Errorf("found %v and %d recovery points, expected a full store with one", err, r.points(t))
 	}
 }

@@ -222,8 +222,12 @@ func (j *job) checkVersions(ctx context.Context, search depth) error {
 	if j.target.Dir != "" {
 		return nil
 	}
-	j.listing.Lock()
-	defer j.listing.Unlock()
+	select {
+	case j.listing <- struct{}{}:
+		defer func() { <-j.listing }()
+	case <-ctx.Done(): // the other listing may wait for a store that stalls
+		return ctx.Err()
+	}
 	before, start := j.status().Versions.Hidden, time.Now().UTC()
 	if before != nil {
 		search = everything

@@ -33,6 +33,8 @@ type S3 struct {
 	CAFile          string // PEM; empty: the system's authorities
 	VirtualHost     bool   // address the bucket as a host name instead of a path
 	Lock            Lock
+	// Network replaces the connections to the server in a simulation; nil otherwise.
+	Network http.RoundTripper
 }
 
 type bucket struct {
@@ -69,7 +71,7 @@ func OpenS3(cfg S3) (Store, error) {
 	if err := transport.load(); err != nil {
 		return nil, err
 	}
-	s := &skew{next: metered{watchdog{transport, responseTimeout}, cfg.Endpoint, cfg.Bucket, keys}}
+	s := &skew{next: metered{watchdog{cmp.Or[http.RoundTripper](cfg.Network, transport), responseTimeout}, cfg.Endpoint, cfg.Bucket, keys}}
 	client := &throttle{next: s}
 	lookup := minio.BucketLookupPath
 	if cfg.VirtualHost {

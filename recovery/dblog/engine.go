@@ -166,6 +166,8 @@ func (b *BaseBackup) EndPosition() string {
 
 // Close ends the copy if it still runs.
 func (b *BaseBackup) Close() error {
-	b.stop()
+	if b.stop != nil {
+		b.stop()
+	}
 	return nil
 }

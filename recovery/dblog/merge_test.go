@@ -220,3 +220,24 @@ func TestUploadsAreParallelAndInOrder(t *testing.T) {
 	}
 	expectLog(t, l, "s", content)
 }
+
+// TestObjectsOfAYear writes a piece a second for four hours, and counts the objects that the last three have left.
+func TestObjectsOfAYear(t *testing.T) {
+	tier.Bench(t)
+	const rounds, roundsAYear = 8, int(365 * 24 * time.Hour / MergeInterval)
+	for _, size := range []int{300, 8500} { // a small row, and one with the image of its page
+		l, _, _ := newLog(t)
+		var content []byte
+		var objects []int
+		for range rounds {
+			content = extend(t, l, "s", content, times(int(MergeInterval/interval), size)...)
+			mergeAll(t, l)
+			objects = append(objects, len(sizes(t, l)))
+		}
+		expectLog(t, l, "s", content)
+		year := (objects[rounds-1] - objects[1]) * roundsAYear / (rounds - 2)
+		if t.Logf("RESULT %d bytes a second: %d objects after each merge, so at most %d in a year", size, objects, year); year >= 100_000 {
+			t.Error("expected under 100,000")
+		}
+	}
+}
