@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|folders|recovery|as-of|restore|viewers|databases
+const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|folders|recovery|sizes|as-of|restore|wal|viewers|databases
 
   dns     server CPU a query and p99 latency of knotd, nsd, gdnsd and pharos
   rate-limit  CPU a query below the rate limit, beside pharos without it and knotd with mod-rrl (as root)
@@ -24,8 +24,10 @@ const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replicatio
   files   the same of copies from one directory to another, with all files in one folder
   folders  time of a copy to the folder of another node over 40 ms, beside rsync over SSH (as root)
   recovery  time, CPU and memory of backups and restores of an image beside restic, on versitygw
+  sizes   the same of a folder with many files, or with -objects 1 of a large image; one program after the other
   as-of   time of a restore after an attack, beside kopia with PointInTime and a normal restore
   restore  time from pharos failover to the first write of a restored PostgreSQL, beside pgBackRest and a drill (as root)
+  wal     RPO at 50 MB/s of WAL over 40 ms, and its restore beside pgBackRest (as root)
   viewers  CPU and answer times of a node with 1,000 services, without and with 50 viewers of its dashboard (as root)
   databases  CPU and memory of a node without databases and with ten (as root)
 `
@@ -63,8 +65,8 @@ func main() {
 	flag.IntVar(&o.records, "records", 1_000_000, "zones: records of the large zone")
 	flag.IntVar(&o.zones, "zones", 10_000, "zones: number of small zones")
 	flag.BoolVar(&o.trace, "trace", false, "zones, reload: tell from a trace of the scheduler (perf, root) what of the worst answer was spent behind other programs")
-	flag.IntVar(&o.objects, "objects", 20_000, "replication, files, folders: number of objects")
-	flag.Int64Var(&o.size, "size", 10_000, "replication, files, folders: bytes of an object; recovery: of the image; restore: of the database")
+	flag.IntVar(&o.objects, "objects", 20_000, "replication, files, folders, sizes: number of objects")
+	flag.Int64Var(&o.size, "size", 10_000, "replication, files, folders, sizes: bytes of an object; recovery: of the image; restore: of the database; wal: of the log")
 	flag.Int64Var(&o.large, "large", 1<<30, "folders: bytes of the large file")
 	flag.BoolVar(&o.unchanged, "unchanged", false, "replication: only compare unchanged objects, most of which are hard links")
 	flag.StringVar(&o.dir, "dir", "", "replication, files, recovery: folder for the data (default: that of temporary files)")
@@ -118,6 +120,10 @@ func main() {
 		asOfOnce(ctx)
 	case "restore":
 		benchRestore(ctx, o)
+	case "wal":
+		benchWAL(ctx, o)
+	case "sizes":
+		benchSizes(ctx, o)
 	case "viewers":
 		benchViewers(ctx, o)
 	case "databases":

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"flag"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -54,10 +55,8 @@ func (i *image) restored() string { return filepath.Join(i.dir, "restored") }
 // change writes n blocks of random data at the same distance from each other.
 func (i *image) change(n, size int64) {
 	f := must(os.OpenFile(i.path(), os.O_CREATE|os.O_WRONLY, 0o600))
-	block := make([]byte, size)
 	for k := range n {
-		_, _ = rand.Read(block)
-		_ = must(f.WriteAt(block, i.size/n*k/size*size))
+		must(io.CopyBuffer(io.NewOffsetWriter(f, i.size/n*k/size*size), io.LimitReader(rand.Reader, size), make([]byte, 1<<20)))
 	}
 	check(f.Close())
 	time.Sleep(3 * time.Second) // Pharos reads files again that changed in the last two seconds before a backup
@@ -137,13 +136,46 @@ func recoverOnce(ctx context.Context) error {
 	return err
 }
 
-// benchRecovery stores and restores an image, or a copy of some folders, with Pharos and restic.
-func benchRecovery(ctx context.Context, o options) {
+// newImage starts the server. The source does not exist yet.
+func newImage(ctx context.Context, o options) (_ *image, remove func()) {
 	dir := must(os.MkdirTemp(o.dir, "pharos-bench-"))
-	defer func() { _ = os.RemoveAll(dir) }()
 	check(os.WriteFile(filepath.Join(dir, "credentials"), []byte(accessKey+" "+secretKey), 0o600))
 	check(os.WriteFile(filepath.Join(dir, "key"), []byte(must(age.GenerateX25519Identity()).String()), 0o600))
 	i := &image{ctx: ctx, dir: dir, size: o.size, server: startS3(ctx, "versitygw", filepath.Join(dir, "versitygw"))}
+	return i, func() { _ = os.RemoveAll(dir) }
+}
+
+// benchSizes compares the memory for a large source. The disk needs room for three times its size.
+func benchSizes(ctx context.Context, o options) {
+	i, remove := newImage(ctx, o)
+	defer remove()
+	works := []imageWork{treeWorks[0], treeWorks[2]}
+	if o.objects == 1 {
+		i.change(1, i.size)
+	} else {
+		works = treeWorks[:2]
+		check(os.Mkdir(i.path(), 0o755))
+		for n, content := 0, make([]byte, o.size); n < o.objects; n++ {
+			_, _ = rand.Read(content)
+			check(os.WriteFile(fmt.Sprintf("%s/file-%09d.txt", i.path(), n), content, 0o644))
+		}
+		time.Sleep(3 * time.Second) // see change
+	}
+	for _, program := range slices.DeleteFunc([]string{"pharos", "restic"}, func(name string) bool { return !o.peer(name) }) {
+		if check(i.server.MakeBucket(ctx, program, minio.MakeBucketOptions{})); program == "restic" {
+			runCopier(i.restic(i.server.url, program, "init"))
+		}
+		for _, work := range works {
+			i.measure(work, program, program)
+		}
+		i.server.drop(ctx, program)
+	}
+}
+
+// benchRecovery stores and restores an image, or a copy of some folders, with Pharos and restic.
+func benchRecovery(ctx context.Context, o options) {
+	i, remove := newImage(ctx, o)
+	defer remove()
 	i.delay(40 * time.Millisecond)
 	works := imageWorks
 	if o.tree != "" {

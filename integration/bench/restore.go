@@ -15,6 +15,7 @@ import (
 	"filippo.io/age"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/plan"
 )
@@ -40,7 +41,7 @@ databases:
       - {site: remote, dsn_file: 2-pharos, admin_dsn_file: 2-pharos_admin, backup_dsn_file: 2-replicator, replica: false}
 encryption: {key_file: recovery.key}
 stores:
-  vault: {site: remote, s3: {endpoint: "https://127.0.0.1:9000", bucket: pharos, credentials_file: s3.key, ca_file: DIR/crt}}
+  vault: {site: remote, s3: {endpoint: "https://VAULT:9000", bucket: pharos, credentials_file: s3.key, ca_file: DIR/crt}}
 datasets:
   orders:
     from: {database: orders}
@@ -63,7 +64,7 @@ const backrestConfig = `[global]
 repo1-type=s3
 repo1-path=/repo
 repo1-s3-bucket=pgbackrest
-repo1-s3-endpoint=localhost:9000
+repo1-s3-endpoint=VAULT:9000
 repo1-s3-region=us-east-1
 repo1-s3-uri-style=path
 repo1-s3-key=ACCESS
@@ -108,7 +109,7 @@ sql shop -U shop -c "CREATE TABLE orders (id bigserial PRIMARY KEY, note text)"
 insert $(($1 / 256))
 sql shop -c "VACUUM (FREEZE, ANALYZE)"
 pg_ctl stop -s -D source
-start source 127.0.0.1 "-F -c archive_mode=on -c archive_command='pgbackrest archive-push %p'"
+start source 127.0.0.1 "-F -c archive_mode=on -c archive_command='test ! -e DIR/paused && pgbackrest archive-push %p'"
 pgbackrest stanza-create
 pgbackrest backup --type=full
 `
@@ -131,6 +132,8 @@ type lostDatabase struct {
 	dir          string
 	city, remote *testkit.Node
 	rows         string
+	vault        *host.Host // of the S3 server
+	vaultAddress string
 }
 
 // benchRestore measures the time until a restored database accepts a write. Each round makes its own backups, because a
@@ -140,8 +143,8 @@ func benchRestore(ctx context.Context, o options) {
 	seconds := map[string][]float64{}
 	for round := range o.rounds {
 		inSession(func(s *session) {
-			d := &lostDatabase{session: s, ctx: ctx, dir: testkit.ShortDir(s)}
-			d.create(o.size)
+			d := &lostDatabase{session: s, ctx: ctx, dir: testkit.ShortDir(s), vault: s.Host, vaultAddress: "127.0.0.1"}
+			d.create(o.size, func() { d.rows = d.script(restoreLog, o.size/4) })
 			note := func(name string, took time.Duration) {
 				seconds[name] = append(seconds[name], took.Seconds())
 				fmt.Printf("round %d: %-10s %.2f s\n", round+1, name, took.Seconds())
@@ -174,18 +177,18 @@ func recoveryTime(r plan.Run) time.Duration {
 	return r.Steps[verify].Ended.Sub(r.Steps[0].Started)
 }
 
-// create makes the database and its backups, and then destroys its site.
-func (d *lostDatabase) create(size int64) {
+// create makes the database and its backups, calls write for its log, and then destroys its site. write must set rows.
+func (d *lostDatabase) create(size int64, write func()) {
 	d.configure()
 	d.Cleanup(func() { d.destroy("source"); d.destroy("target") })
 	s3 := exec.Command("integration/peers/versitygw", "--access", accessKey, "--secret", secretKey, "--port", ":9000",
 		"--cert", d.dir+"/crt", "--key", d.dir+"/key", "--quiet", "posix", d.dir+"/s3")
-	testkit.Start(d, d.Host, s3, testkit.NewLog(d, "versitygw"))
+	testkit.Start(d, d.vault, s3, testkit.NewLog(d, "versitygw"))
 	d.script(restoreSource, size)
 	d.city.Start()
 	d.remote.Start()
 	d.awaitStored()
-	d.rows = d.script(restoreLog, size/4)
+	write()
 	d.awaitStored()
 	d.city.Kill()
 	d.destroy("source")
@@ -211,7 +214,7 @@ func (d *lostDatabase) configure() {
 		files["etc/"+name] = fmt.Sprintf("host=127.0.0.%s sslmode=disable dbname=postgres user=%s", name[:1], name[2:])
 	}
 	check(os.Mkdir(d.dir+"/etc", 0o700))
-	fill := strings.NewReplacer("DIR", d.dir, "ACCESS", accessKey, "SECRET", secretKey, "CORES", fmt.Sprint(runtime.NumCPU()),
+	fill := strings.NewReplacer("DIR", d.dir, "VAULT", d.vaultAddress, "ACCESS", accessKey, "SECRET", secretKey, "CORES", fmt.Sprint(runtime.NumCPU()),
 		"KEY-city", d.city.NewKey(), "KEY-remote", d.remote.NewKey(),
 		"GOSSIP", testkit.NewGossipKey(), "RECOVERY", must(age.GenerateX25519Identity()).String())
 	for name, text := range files {
@@ -222,7 +225,7 @@ func (d *lostDatabase) configure() {
 	must(d.Run(d.ctx, "install", testkit.Program(d), d.dir+"/pharos"))
 	must(d.Run(d.ctx, "chown", "-R", "postgres:", d.dir))
 	d.script(`mkdir -p s3/{pharos,pgbackrest} drills
-openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -addext subjectAltName=IP:127.0.0.1,DNS:localhost -keyout key -out crt`)
+openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=$1 -addext subjectAltName=IP:$1,DNS:$1 -keyout key -out crt`, d.vaultAddress)
 	for _, node := range []*testkit.Node{d.city, d.remote} {
 		node.Wrapper = append(d.asPostgres(), "sh", "-c", `shift; exec "$0" "$@"`, d.dir+"/pharos")
 	}
@@ -249,18 +252,27 @@ func (d *lostDatabase) destroy(name string) {
 func (d *lostDatabase) awaitStored() {
 	now := time.Now()
 	check(testkit.Poll{For: time.Hour, Every: time.Second}.Until(func() error {
-		out, err := d.remote.Run("replication", "status", "orders", "-o", "json")
-		var list []struct {
-			CompleteTo time.Time `json:"complete_to"`
-		}
-		if json.Unmarshal([]byte(out), &list) == nil && len(list) == 1 && list[0].CompleteTo.After(now) {
+		complete, err := completeTo(d.remote)
+		if complete.After(now) {
 			return nil
 		}
-		if err = fmt.Errorf("expected a copy that is complete to %s, found %v\n%s", now.UTC(), err, out); d.ctx.Err() != nil {
+		if err = fmt.Errorf("expected a copy that is complete to %s, found %v, %v", now.UTC(), complete, err); d.ctx.Err() != nil {
 			return testkit.Final(err)
 		}
 		return err
 	}))
+}
+
+// completeTo returns the time before which all commits are stored, as far as a node knows.
+func completeTo(n *testkit.Node) (time.Time, error) {
+	out, err := n.Run("replication", "status", "orders", "-o", "json")
+	var list []struct {
+		CompleteTo time.Time `json:"complete_to"`
+	}
+	if json.Unmarshal([]byte(out), &list) != nil || len(list) != 1 {
+		return time.Time{}, fmt.Errorf("%v: %s", err, out)
+	}
+	return list[0].CompleteTo, nil
 }
 
 func (d *lostDatabase) restoreWithBackrest() {

@@ -1,10 +1,12 @@
 package recovery
 
 import (
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -181,4 +183,36 @@ func TestNewSecrets(t *testing.T) {
 	if first := load.lost(n.restoreOrders("")); !first.IsZero() {
 		t.Errorf("rows since %v are lost", first)
 	}
+}
+
+// TestStartWithALongLog puts the 100,000 names of a year before the log of PostgreSQL. No start may list or read them.
+func TestStartWithALongLog(t *testing.T) {
+	tier.Bench(t)
+	p, m := createPostgreSQL(t), createMariaDB(t)
+	n := newNode(t, p, m)
+	n.complete()
+	newLoad(t, p, 5)
+	n.published()
+	n.Kill()
+	pieces, _ := filepath.Glob(n.vault.Dir + "/*/shopdb/log/*/000000000[1-9]??????-*") // WAL begins at 16 MiB
+	if len(pieces) == 0 {
+		t.Fatal("found no piece")
+	}
+	for i := range 100_000 {
+		if err := os.WriteFile(fmt.Sprintf("%s/%016X-%016X", filepath.Dir(pieces[0]), i, i+1), nil, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var took []time.Duration
+	for range 3 {
+		began := time.Now()
+		n.Start()
+		testkit.Eventually(t, testkit.True("a complete log", func() bool { all, _ := n.status(); return all["shopdb"].CompleteTo.After(began) }))
+		took = append(took, time.Since(began))
+		n.Kill()
+	}
+	if slices.Sort(took); took[1] > 2*time.Second {
+		t.Error("expected the log to continue within 2 s")
+	}
+	t.Logf("RESULT the log continued %v after a start", took)
 }

@@ -27,6 +27,9 @@ var comparisons = []string{
 	"-rounds 5 -size 536870912 as-of",
 	"-rounds 1 -tree /usr,/etc recovery",
 	"-rounds 3 -size 1073741824 restore", // needs 6 GB
+	"-size 5000000000 wal",               // needs 16 GB
+	"-objects 1000000 -size 100 sizes",
+	"-objects 1 -size 20000000000 sizes", // needs 60 GB
 	"-rounds 9 -seconds 5 viewers",
 	"-rounds 3 -seconds 20 databases",
 }
