@@ -50,7 +50,7 @@ type Replica struct {
 	seq       uint64                     // number of merged entries
 	tombs     map[policy.EntryKey]uint64 // tombstones, with the value of seq at their arrival
 	unwanted  *recentEntries             // parked and obsolete entries
-	collected *recentEntries             // tombstones that were removed because every node had them
+	collected *recentEntries             // tombstones that were removed because every node had them, and expired entries
 	parked    parking
 	forks     []*Sealed              // audit records that lost against another record with their number, oldest first
 	cuts      map[signedChain]uint64 // highest deleted number of each audit chain
@@ -300,6 +300,18 @@ func (r *Replica) Publish(sealed []*Sealed, now time.Time) Out {
 func (r *Replica) Forget(keys []policy.EntryKey, now time.Time) Out {
 	for _, key := range keys {
 		r.forget(key)
+	}
+	return r.done()
+}
+
+// Expire removes entries that are past their retention. It also keeps out the copies of peers that
+// have not removed them yet, until the next start.
+func (r *Replica) Expire(keys []policy.EntryKey, now time.Time) Out {
+	for _, key := range keys {
+		if s := r.entries.get(key); s != nil {
+			r.unwanted.add(itemOf(s))
+			r.collect(s)
+		}
 	}
 	return r.done()
 }

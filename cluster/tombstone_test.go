@@ -216,3 +216,25 @@ func TestWhatIsObsoleteDoesNotComeBack(t *testing.T) {
 		t.Errorf("%d octets", g.bytes)
 	}
 }
+
+// Nodes delete an expired entry at different times. It must not return in between.
+func TestExpiredEntriesStayOut(t *testing.T) {
+	g := newRig(t, 3, 1)
+	g.upAll()
+	a := g.nodes["n1"]
+	e := g.entry(a, policy.KindRunCommand, "p-1", "{}")
+	g.write(a, e)
+	g.mustAgree(time.Second)
+	for _, id := range g.order {
+		n := g.nodes[id]
+		if len(n.disk) != 1 {
+			t.Fatalf("%s has lost the entry before it expired there", id)
+		}
+		g.handle(n, n.r.Expire([]policy.EntryKey{e.EntryKey()}, g.now))
+		g.run(time.Minute)
+		if count, _ := n.r.Digest(); count != 0 || len(n.disk) != 0 {
+			t.Errorf("%s has the entry again", id)
+		}
+	}
+	g.mustAgree(time.Second)
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -92,6 +93,11 @@ func (m *Manager) read(ctx context.Context) (drills []plan.Run, commands map[str
 	commands, latest := map[string]policy.Entry{}, time.Now().Add(maxLead)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if err == nil && len(m.decoded) > len(entries) { // records have expired
+		maps.DeleteFunc(m.decoded, func(id string, _ decoded) bool {
+			return !slices.ContainsFunc(entries, func(e policy.Entry) bool { return e.Key == id })
+		})
+	}
 	for _, e := range entries {
 		if e.Kind != policy.KindDrill {
 			commands[e.Key] = e

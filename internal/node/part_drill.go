@@ -21,9 +21,6 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// listedDrills is the number of drills of each plan that the API lists. Clients ask several times a second.
-const listedDrills = 100
-
 // drillPart executes the drills of this node, if it has the role replicate. All nodes show drills and
 // raise their alarms, also while the node of a drill is down.
 func (n *Node) drillPart(b *builder) (part, error) {
@@ -141,7 +138,7 @@ func (n *Node) addDrills(ctx context.Context, all *api.Plans, status policy.Stat
 			r.Drill = new(*r.Drill)
 			r.Drill.Unreachable = true
 		}
-		if listed[r.Plan]++; listed[r.Plan] <= listedDrills {
+		if listed[r.Plan]++; listed[r.Plan] <= drill.Listed {
 			all.Drills = append(all.Drills, r)
 		}
 	}

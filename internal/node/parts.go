@@ -102,6 +102,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.restorePart,
 		n.fencePart,
 		n.drillPart,
+		n.retentionPart,
 		n.recoveryKeyPart,
 		n.surveysPart,
 		n.dashboardPart, // before the API, which serves it

@@ -32,12 +32,14 @@ func (st *step) mergeEntry(e policy.Entry) bool {
 	return true
 }
 
-// removeTombstones removes those of the entries that are tombstones.
+// removeTombstones removes those of the entries that are tombstones, or expired records of drills.
 func (st *step) removeTombstones(keys []policy.EntryKey) {
 	for _, key := range keys {
 		if e, ok := st.entries[key]; ok && e.Deleted {
 			delete(st.entries, key)
 			st.ordersChanged = true
+		} else if key.Kind == policy.KindDrill || key.Kind == policy.KindRunCommand {
+			delete(st.entries, key)
 		}
 	}
 }

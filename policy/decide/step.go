@@ -24,7 +24,7 @@ type (
 	ClockChecked policy.ClockVerdict
 	// Reconfigured has a new configuration.
 	Reconfigured struct{ Config *policy.Config }
-	// TombstonesRemoved has tombstones that all nodes have stored and that are now deleted.
+	// TombstonesRemoved has tombstones that all nodes have stored and that are now deleted, and expired entries.
 	TombstonesRemoved []policy.EntryKey
 	// Resynced has the complete set of entries after a node of a lost site was readmitted. It
 	// replaces all previous entries.
