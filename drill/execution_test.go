@@ -110,7 +110,6 @@ func TestRestoreShowsProgress(t *testing.T) {
 		x.restores = []*restore{{dataset: replication.Dataset{Name: "uploads"}}}
 		x.beginStep(plan.StepSync)
 		err := x.eachRestore(t.Context(), make([]plan.DrillData, 1), func(ctx context.Context, _ int, r *restore) error {
-			r.progress.Started = time.Now()
 			r.progress.Found(0, 30e6)
 			return whileProgressing(ctx, &r.progress, 8*time.Second, func(ctx context.Context) error {
 				for range 3 {

@@ -117,7 +117,7 @@ func (x *execution) obstacles() (list []string) {
 		}
 		to := r.dataset.InspectDestination(filepath.Join(Folder(x.run), r.dataset.Name))
 		to.Chown, to.Free = true, to.Free-min(to.Free, used) // the sandbox has one user anyway
-		used += uint64(max(0, r.choice.Size-r.choice.Holes))
+		used += uint64(max(0, r.choice.Size-r.choice.Holes+r.choice.Log))
 		for _, o := range to.Obstacles(r.choice) {
 			if o.Vital() {
 				list = append(list, r.dataset.Name+": "+o.Cause())

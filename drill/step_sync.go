@@ -26,9 +26,6 @@ import (
 func (x *execution) sync(ctx context.Context) (string, error) {
 	data := make([]plan.DrillData, len(x.restores))
 	x.assignCables()
-	for _, r := range x.restores {
-		r.progress.Started = time.Now()
-	}
 	err := x.eachRestore(ctx, data, func(ctx context.Context, i int, r *restore) error {
 		got, err := x.fetch(ctx, r)
 		data[i].Until, data[i].Size, data[i].Warnings = cmp.Or(got.LastCommit, r.choice.Until), got.Size, got.Warnings
@@ -63,45 +60,47 @@ const showEvery = 10 * time.Second
 // eachRestore calls work for several restores at the same time, and adds its duration to their data. Meanwhile, the evidence
 // of the step has the texts of those that are running.
 func (x *execution) eachRestore(ctx context.Context, data []plan.DrillData, work func(context.Context, int, *restore) error, text func(*restore) string) error {
-	running, ended := make([]atomic.Bool, len(x.restores)), make(chan error, 1)
-	supervise.Go(ctx, func() error {
+	running := make([]atomic.Bool, len(x.restores))
+	return x.showing(ctx, func() error {
 		all, ctx := supervise.WithContext(ctx)
 		all.SetLimit(replication.MaxRestores)
 		for i, r := range x.restores {
 			all.Go(func() error {
-				began := time.Now()
+				r.progress.Started = time.Now()
 				running[i].Store(true)
 				defer running[i].Store(false)
 				if err := work(ctx, i, r); err != nil {
 					return fmt.Errorf("%s: %w", r.dataset.Name, err)
 				}
-				data[i].Took += time.Since(began)
+				data[i].Took += time.Since(r.progress.Started)
 				return nil
 			})
 		}
 		return all.Wait()
-	}, func(err error) { ended <- err })
+	}, func() (texts []string) {
+		for i, r := range x.restores {
+			if running[i].Load() && r.guest == nil {
+				texts = append(texts, r.dataset.Name+": "+text(r))
+			}
+		}
+		return texts
+	})
+}
+
+// showing calls work, which must not use the record. Meanwhile it stores texts as the evidence of the current step.
+func (x *execution) showing(ctx context.Context, work func() error, texts func() []string) error {
+	ended := make(chan error, 1)
+	supervise.Go(ctx, work, func(err error) { ended <- err })
 	for {
 		select {
 		case err := <-ended:
 			return err
 		case <-time.After(showEvery):
 		}
-		var texts []string
-		for i, r := range x.restores {
-			if running[i].Load() {
-				texts = append(texts, r.dataset.Name+": "+text(r))
-			}
+		if s, now := &x.run.Steps[len(x.run.Steps)-1], printable(strings.Join(texts(), "; ")); s.Evidence != now {
+			s.Evidence = now
+			_ = x.save(ctx) // the next step needs a record too
 		}
-		x.show(ctx, strings.Join(texts, "; "))
-	}
-}
-
-// show stores the evidence of the current step, if that has changed.
-func (x *execution) show(ctx context.Context, evidence string) {
-	if s := &x.run.Steps[len(x.run.Steps)-1]; s.Evidence != printable(evidence) {
-		s.Evidence = printable(evidence)
-		_ = x.save(ctx) // the next step needs a record too
 	}
 }
 
@@ -181,13 +180,15 @@ func (x *execution) readCopies(ctx context.Context) (evidence []string, err erro
 	defer func(began time.Time) { x.uncounted += time.Since(began) }(time.Now())
 	for _, name := range x.plan.Copies {
 		var read objects.ReadResult
-		var progress transfer.Progress
+		progress := &transfer.Progress{Started: time.Now()}
 		d, err := x.cluster.Dataset(name)
 		if err == nil {
-			err = whileProgressing(ctx, &progress, x.plan.Timeout, func(ctx context.Context) (err error) {
-				read, err = d.ReadCopy(ctx, string(x.plan.To), x.path(name), freeSpace(x.box.Dir())/2, &progress)
-				return err
-			})
+			err = x.showing(ctx, func() error {
+				return whileProgressing(ctx, progress, x.plan.Timeout, func(ctx context.Context) (err error) {
+					read, err = d.ReadCopy(ctx, string(x.plan.To), x.path(name), freeSpace(x.box.Dir())/2, progress)
+					return err
+				})
+			}, func() []string { return []string{name + ": " + progress.Amount(time.Now()).Text("read")} })
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)

@@ -48,7 +48,7 @@ func (b backlog) checkApplied(ctx context.Context) Condition {
 			behind = append(behind, Condition{Text: m.problem()})
 		case m.Is(database.Replica) && !m.State.Applied.Covers(goal): // any other role is an obstacle
 			text := fmt.Sprintf("%s is at %v, expected %v%s", m, m.State.Applied, goal, words.Prefix(": ", m.State.Stopped))
-			behind = append(behind, Condition{Text: text, progressed: b.progress.applies(m)})
+			behind = append(behind, Condition{Text: text, progressed: b.progress.applies(m, StepPrepare, nil)})
 		}
 	}
 	return join("", "", behind)

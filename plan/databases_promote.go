@@ -44,7 +44,7 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 		if !r.run.Planned() && s.target.Is(database.Replica) && !r.complete(s) && (reason == "" || r.catchUps[s.Name].fed()) {
 			catchUps = append(catchUps, r.checkCaughtUp(ctx, s))
 		} else if reason != "" {
-			behind, progressed = append(behind, reason), r.progress.applies(s.target) || progressed
+			behind, progressed = append(behind, reason), r.progress.applies(s.target, StepSync, position) || progressed
 		}
 		evidence = append(evidence, fmt.Sprintf("%s up to %v", s.Name, position))
 	}
@@ -123,7 +123,7 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 			missing = append(missing, fmt.Sprintf("%s is restored, and not opened yet", m))
 		case !m.State.Open:
 			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.State.Role)+words.Prefix(" of ", m.State.Follows))
-			replays = r.progress.applies(m) || replays
+			replays = r.progress.applies(m, StepPromote, m.State.Received) || replays
 		case s.paired() && (all.primaries[s.Name].Run != r.run.ID || s.waitsInVain()):
 			missing = append(missing, fmt.Sprintf("%s is not claimed", m))
 		case all.primaries[s.Name].Site != r.run.To:

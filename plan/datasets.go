@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -186,10 +187,9 @@ func (r *datasets) completed(ctx context.Context, d replication.Dataset, number 
 	switch {
 	case err != nil:
 		return Condition{Text: fmt.Sprintf("%s: %v", d.Name, err)}, 0
-	case !result.Complete && result.Reason != "":
-		return Condition{Text: d.Name + ": " + strings.TrimSpace(result.Reason)}, 0
 	case !result.Complete:
-		return r.progress.ofCopy(Condition{Text: d.Name + " is being copied"}, r.copyAt(d, r.run.To)), 0
+		text := d.Name + cmp.Or(words.Prefix(": ", strings.TrimSpace(result.Reason)), " is being copied")
+		return r.progress.ofCopy(Condition{Text: text}, r.copyAt(d, r.run.To), number), 0
 	}
 	return Condition{Met: true, Text: d.Name}, result.Copied
 }

@@ -1,15 +1,20 @@
 package plan
 
 import (
-	"fmt"
-
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/replication"
 )
 
 // progress is the history of the work that a run waits for, as far as this owner has seen it. See Condition.progressed.
 type progress struct {
-	tasks     map[storedAt]taskProgress // a restore has no store
-	positions map[Instance]string       // that replicas have applied
+	tasks    map[taskID]taskProgress
+	replicas map[replay]replayProgress
+}
+
+// taskID names an ordered copy, or a restore, which has no store and no order.
+type taskID struct {
+	storedAt
+	order uint64
 }
 
 type taskProgress struct {
@@ -19,30 +24,46 @@ type taskProgress struct {
 
 // advanced reports whether a task has made progress since the last call. A node that has restarted
 // begins again. So does a task that fails, which may never get further than before.
-func (p *progress) advanced(task storedAt, done int64, fails bool) bool {
+func (p *progress) advanced(t taskID, done int64, fails bool) bool {
 	if p.tasks == nil {
-		p.tasks = map[storedAt]taskProgress{}
+		p.tasks = map[taskID]taskProgress{}
 	}
-	before := p.tasks[task]
-	p.tasks[task] = taskProgress{done, max(before.most, done), before.failed || fails}
+	before := p.tasks[t]
+	p.tasks[t] = taskProgress{done, max(before.most, done), before.failed || fails}
 	return done > before.most || done > before.last && !before.failed && !fails
 }
 
-// ofCopy adds the progress of a job to the condition that waits for it.
-func (p *progress) ofCopy(c Condition, job replication.Status) Condition {
-	c.progressed = p.advanced(storedAt{job.Dataset, job.Target}, job.DoneBytes+job.DoneObjects, job.Reason != "")
+// ofCopy adds the progress of a job to the condition that waits for an order.
+func (p *progress) ofCopy(c Condition, job replication.Status, order uint64) Condition {
+	fails := job.Condition == replication.Failing || job.Previous == replication.Failing
+	c.progressed = p.advanced(taskID{storedAt{job.Dataset, job.Target}, order}, job.DoneBytes+job.DoneObjects, fails)
 	if !c.Met && job.Rate > 0 {
 		c.Text += " (" + job.Text("done") + ")"
 	}
 	return c
 }
 
-// applies reports whether a member has applied more of its log since the last call.
-func (p *progress) applies(m *member) bool {
-	if p.positions == nil {
-		p.positions = map[Instance]string{}
+// replay is the wait of a step for a replica.
+type replay struct {
+	Instance
+	step Step
+}
+
+type replayProgress struct{ applied, goal database.Position }
+
+// applies reports whether a member has applied more of its log since the last call. It counts only up to the first goal of the
+// step, unless that is nil: a source that still accepts writes moves the goal for ever.
+func (p *progress) applies(m *member, step Step, goal database.Position) bool {
+	if m.Err != nil || m.State.Applied == nil {
+		return false
 	}
-	before, known := p.positions[m.instance()]
-	p.positions[m.instance()] = fmt.Sprint(m.State.Applied)
-	return known && m.Err == nil && before != p.positions[m.instance()]
+	if p.replicas == nil {
+		p.replicas = map[replay]replayProgress{}
+	}
+	before, known := p.replicas[replay{m.instance(), step}]
+	if known {
+		goal = before.goal
+	}
+	p.replicas[replay{m.instance(), step}] = replayProgress{m.State.Applied, goal}
+	return known && !before.applied.Covers(m.State.Applied) && (goal == nil || !before.applied.Covers(goal))
 }

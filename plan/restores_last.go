@@ -73,7 +73,7 @@ func (r *restores) orderedPoints(ctx context.Context) (Condition, map[storedAt]b
 			at := storedAt{d.Name, t.Name}
 			if order, ordered := r.last.orders[at]; ordered {
 				job := r.stored(Restore{Choice: replication.Choice{Dataset: d.Name, Store: t.Name}})
-				c := r.progress.ofCopy(r.pointMade(ctx, d.Name, t.Name, order), job)
+				c := r.progress.ofCopy(r.pointMade(ctx, d.Name, t.Name, order), job, order)
 				c.progressed = c.progressed || best.progressed
 				if made[at] = c.Met; !best.Met {
 					best = c

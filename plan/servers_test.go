@@ -85,6 +85,7 @@ type files struct {
 	source   policy.SiteID
 	ordered  []time.Time   // start of each copy that a run has ordered
 	backlog  time.Duration // that the first copy needs
+	each     time.Duration // that each copy needs, if that exceeds a tick
 	advances bool          // the copy reports its progress
 }
 
@@ -159,7 +160,7 @@ func (p *process) RunResult(_ context.Context, dataset, _ string, number uint64)
 			return nil
 		}
 		f := p.w.files
-		r = replication.RunResult{Complete: time.Since(f.ordered[number-1]) >= tick && time.Since(f.ordered[0]) >= f.backlog, Copied: int64(number % 2)}
+		r = replication.RunResult{Complete: time.Since(f.ordered[number-1]) >= max(tick, f.each) && time.Since(f.ordered[0]) >= f.backlog, Copied: int64(number % 2)}
 		return nil
 	})
 	return r, err

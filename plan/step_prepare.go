@@ -16,8 +16,9 @@ type prepareStep work
 
 // rounds is the progress of the step prepare. The zero value is that before the first round.
 type rounds struct {
-	began time.Time     // of the current round; zero between rounds
-	last  time.Duration // length of the last round
+	stagnant bool          // the last round was not shorter than the one before
+	began    time.Time     // of the current round; zero between rounds
+	last     time.Duration // length of the last round
 	// idle reports that the backlog was small, and that the run has waited for another reason since.
 	idle bool
 }
@@ -28,7 +29,7 @@ type rounds struct {
 func (r *rounds) end(now time.Time, limit time.Duration) bool {
 	took := now.Sub(r.began)
 	steady := r.last > 0 && took >= r.last*9/10 && took <= r.last*5/4+time.Second && (limit == 0 || took < limit)
-	r.began, r.last = time.Time{}, took
+	r.began, r.last, r.stagnant = time.Time{}, took, r.last > 0 && took >= r.last*9/10
 	return took <= shortRound || steady
 }
 
@@ -48,8 +49,7 @@ func (s prepareStep) check(ctx context.Context) Condition {
 			return Condition{Text: "the backlog is not copied yet", Change: change}
 		}
 		if c := join("", "", s.checkEach(ctx)); !c.Met {
-			shrinks := r.last == 0 || time.Since(r.began) < r.last // else the target may never catch up
-			return Condition{Text: c.Text, progressed: c.progressed && shrinks}
+			return Condition{Text: c.Text, progressed: c.progressed && !r.stagnant} // or the target may never catch up
 		}
 		if before, limit := r.last, s.plan.RollbackAfter; !r.end(time.Now(), limit) {
 			if len(s.run.RestoredMachines()) > 0 && limit > 0 && min(before, r.last) >= limit && r.last >= before*9/10 { // disks without bitmaps

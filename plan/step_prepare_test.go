@@ -66,6 +66,18 @@ func TestLongCopyBeforeFence(t *testing.T) {
 	}
 }
 
+// TestRoundsThatNeverShrink pauses a run although each of its copies advances. They last longer than writes may be blocked.
+func TestRoundsThatNeverShrink(t *testing.T) {
+	var run Run
+	prepare := func(w *world) { w.files.each, w.files.advances = w.plan.RollbackAfter+time.Second, true }
+	simulate(t, schedule{engine: database.MariaDB}, prepare, func(ctx context.Context, w *world) {
+		run = w.follow(ctx, Request{Kind: Switchover}, func(r Run) bool { return r.State != Running })
+	})
+	if run.State != Paused || run.Step != StepPrepare {
+		t.Errorf("found a run that is %s at %s", run.State, run.Step)
+	}
+}
+
 // TestNoFenceAfterLateObstacle checks all conditions again after the slow work.
 func TestNoFenceAfterLateObstacle(t *testing.T) {
 	var run Run

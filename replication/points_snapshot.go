@@ -19,7 +19,7 @@ func snapshotMark(folder, dataset string) string {
 	return filepath.Join(folder, "snapshots", dataset)
 }
 
-// commandTimeout limits the time without progress of Pre and Post, which may dump a database.
+// commandTimeout limits the time without progress of Pre, which may dump a database, and the whole time of Post.
 const commandTimeout = 10 * time.Minute
 
 // withSnapshot calls use between the commands Pre and Post. Post always runs, also after errors and for a snapshot that
@@ -50,6 +50,8 @@ func (p *Points) removeSnapshot(ctx context.Context, mark *os.File) error {
 	if info, err := mark.Stat(); err != nil || info.Size() == 0 {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout) // the end of the job waits for it
+	defer cancel()
 	if err := command(ctx, "post", p.Post); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -79,17 +80,22 @@ func (m *mariaDB) waitForStream(ctx context.Context, client *sql.DB) error {
 	if _, err := client.ExecContext(ctx, "FLUSH BINARY LOGS"); err != nil {
 		return err
 	}
+	var begun string
 	for end := time.Now().Add(timeout); ; {
 		files, err := binlogFiles(ctx, client)
 		if err != nil {
 			return err
 		}
-		stream, err := m.streamOf(ctx, files[len(files)-1].name)
-		if err != nil {
-			return err
-		}
-		if stored, err := m.Log.Covers(ctx, position(stream, 0), 1); stored || err != nil {
-			return err
+		newest := files[len(files)-1].name // after a gap, the stream begins there
+		begun = cmp.Or(begun, newest)
+		for _, file := range slices.Compact([]string{begun, newest}) {
+			stream, err := m.streamOf(ctx, file)
+			if err != nil {
+				return err
+			}
+			if stored, err := m.Log.Covers(ctx, position(stream, 0), 1); stored || err != nil {
+				return err
+			}
 		}
 		if time.Now().After(end) {
 			written, err := m.Log.lastWritten(ctx, m.Last.Position)

@@ -17,7 +17,7 @@ func TestStallLimit(t *testing.T) {
 	for script, stalls := range map[string]bool{
 		`for i in $(seq 10); do echo step $i; sleep 1; done`:                                                 false,
 		`for i in $(seq 10); do dd if=/dev/zero of="$0" bs=1M count=2 conv=fsync status=none; sleep 1; done`: false,
-		`while sleep 1; do :; done`: true,
+		`while sleep 1; do echo step 10; done`:                                                               true,
 	} {
 		t.Run(script, func(t *testing.T) {
 			t.Parallel()

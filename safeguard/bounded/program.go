@@ -51,12 +51,18 @@ func (e *StartError) Unwrap() error { return e.Err }
 // returns stdout and stderr on a single line without control characters; long output is shortened
 // in the middle. The error is nil for exit status 0. Otherwise it is a StartError, the error of ctx
 // or its supervise.StallError if that killed the program, an *exec.ExitError, or an error of input or
-// output. Output and activity count as progress of ctx: see ReportActivity.
+// output. New output and activity count as progress of ctx: see ReportActivity.
 func (p Program) Run(ctx context.Context) (output string, err error) {
+	var last string
 	out := excerpt{written: func(part []byte) {
-		supervise.Progressed(ctx)
-		if part = bytes.TrimSpace(part); p.Printed != nil && len(part) > 0 {
-			p.Printed(oneLine(part[bytes.LastIndexAny(part, "\r\n")+1:]))
+		part = bytes.TrimSpace(part)
+		line := oneLine(part[bytes.LastIndexAny(part, "\r\n")+1:])
+		if line == "" || line == last { // a script that waits repeats its message
+			return
+		}
+		last = line
+		if supervise.Progressed(ctx); p.Printed != nil {
+			p.Printed(line)
 		}
 	}}
 	err = p.run(ctx, &out, &out)
