@@ -66,10 +66,10 @@ func (r *settingsReader) setDrills(root *yamlNode) {
 	r.addGroupDrills()
 }
 
-// hiddenPaths returns the data folder, the files of the configuration, all paths that it names, and
-// the tokens of the host's role.
+// hiddenPaths returns the data folders, the files of the configuration, all paths that it names, and
+// the tokens of the host's role. Both units have one user, who can use the key and the socket of each.
 func (r *settingsReader) hiddenPaths() []string {
-	paths := slices.Concat([]string{r.s.DataDir, r.s.KeyFile, r.s.API.Socket}, r.s.Files, r.namedPaths, store.RoleFiles())
+	paths := slices.Concat([]string{r.s.DataDir, DefaultDataDir, secondDataDir, r.s.KeyFile, r.s.API.Socket}, r.s.Files, r.namedPaths, store.RoleFiles())
 	for _, d := range r.s.Databases.Databases {
 		paths = append(paths, d.CredentialsFile)
 	}

@@ -23,9 +23,12 @@ plans:
   p: {from: city, to: remote, services: shop, datasets: [uploads], drill: {node: r1, dir: /srv/drills}}
 `
 	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", "/srv/token")
-	s := loadText(t, text, Options{})
-	if !slices.Contains(s.Drills.Hide, "/srv/token") {
-		t.Errorf("found the hidden paths %q, expected the token of the host's role", s.Drills.Hide)
+	s := loadText(t, text, Options{DataDir: "/srv/node"})
+	// The token of the host's role, and the data folders of this node and of both units.
+	for _, path := range []string{"/srv/token", "/srv/node", "/var/lib/pharos", "/var/lib/pharos-replicate"} {
+		if !slices.Contains(s.Drills.Hide, path) {
+			t.Errorf("found the hidden paths %q, expected %s", s.Drills.Hide, path)
+		}
 	}
 	d := s.Drills.Find("p")
 	if stores := d.Surviving(s.Replication.Datasets[0]); len(d.Services[0].Checks) > 0 || len(stores) != 1 || stores[0].Name != "vault" || d.Places["uploads"] != "remote" {

@@ -22,6 +22,9 @@ import (
 // DefaultDataDir is the default directory for the state of a node.
 const DefaultDataDir = "/var/lib/pharos"
 
+// secondDataDir is the data folder of pharos-replicate.service.
+const secondDataDir = "/var/lib/pharos-replicate"
+
 // Options complement or override the configuration files.
 type Options struct {
 	// Node and DataDir come from flags. If they are empty, PHAROS_NODE and PHAROS_DATA_DIR
