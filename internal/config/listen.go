@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/scloudstack/pharos/internal/api"
 )
 
 // listen reads a list of addresses and ports. port is the default port, or 0 if there is none.
@@ -76,5 +78,20 @@ func (r *settingsReader) replacePlaceholders() {
 				list[i] = netip.AddrPortFrom(own, list[i].Port())
 			}
 		}
+	}
+}
+
+// IsSecond reports whether a node lacks the role dns, and has the address of a node with that role.
+// It does not listen on the ports that all nodes have in common.
+func (s *Settings) IsSecond(n Node) bool {
+	return !n.Roles.DNS && n.Address.IsValid() &&
+		slices.ContainsFunc(s.Nodes, func(first Node) bool { return first.Roles.DNS && first.Address == n.Address })
+}
+
+// leavePorts closes the API and the agent of a second node. Otherwise the node that starts first would get their ports.
+func (r *settingsReader) leavePorts() {
+	if r.s.IsSecond(r.s.Node) {
+		r.s.API = api.Config{Socket: r.s.API.Socket, Groups: r.s.API.Groups}
+		r.s.AgentPort = 0
 	}
 }

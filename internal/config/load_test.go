@@ -458,6 +458,23 @@ func nestedList(levels int) string {
 	return b.String() + strings.Repeat(" ", levels) + "b: 1\n"
 }
 
+func TestSecondNodeLeavesThePortsToTheFirst(t *testing.T) {
+	const text = `sites: {a: {metro: m}}
+nodes:
+  first: {site: a, address: 10.1.0.5}
+  second: {site: a, address: 10.1.0.5, port: 7947, roles: [replicate]}
+  apart: {site: a, address: 10.1.0.6, roles: [replicate]}
+api: {listen: ["[::]:8443"], tls: {cert_file: node.crt, key_file: node.key}, tokens_file: tokens}
+haproxy_agent: {port: 7950}
+`
+	for name, listens := range map[string]bool{"first": true, "second": false, "apart": true} {
+		s := loadText(t, text, Options{Node: name})
+		if len(s.API.Listen) > 0 != listens || s.AgentPort > 0 != listens || s.API.Socket == "" {
+			t.Errorf("%s: found the API %+v and the agent port %d, expected ports: %t", name, s.API, s.AgentPort, listens)
+		}
+	}
+}
+
 // TestAddressPlaceholder reads one file as two nodes on the same host.
 func TestAddressPlaceholder(t *testing.T) {
 	const text = "sites: {a: {metro: m}}\nnodes: {a1: {site: a, address: 127.0.0.1}, a2: {site: a, address: 127.0.0.2}}\ndns: {listen: [\"{address}:5300\", \"[::1]:53\"]}\n"

@@ -103,6 +103,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.readURLFiles()
 	r.readZoneKeys()
 	r.replacePlaceholders()
+	r.leavePorts()
 	r.setSocket(root)
 	r.setDNSDefaults(root)
 	r.setTransfer()

@@ -68,7 +68,7 @@ func (d *doctor) portsOf(p *peer) []portTest {
 		at := d.listenerOf(p, s.DNS.Listen)
 		list = append(list, portTest{port{"DNS", "udp", at}, d.askDNS}, portTest{port{"DNS", "tcp", at}, d.askDNS})
 	}
-	if len(s.API.Listen) > 0 {
+	if len(s.API.Listen) > 0 && !s.IsSecond(p.Node) {
 		list = append(list, portTest{port{"API", "tcp", d.listenerOf(p, s.API.Listen)}, d.connect})
 	}
 	if s.Node.Roles.Replicate && len(s.Replication.Served(string(p.Name)).Stores) > 0 {
