@@ -28,14 +28,16 @@ type runMark struct {
 
 func (j *job) markFile() string { return j.stateFile() + ".running" }
 
-// markRun keeps the mark up to date until end is called. Short runs get none.
+// markRun keeps the mark up to date until end is called. The first samples follow each other closely,
+// because a run can reach a low limit within its first second.
 func (j *job) markRun(ctx context.Context) (end func()) {
 	if j.cfg.Folder == "" {
 		return func() {}
 	}
 	stop := start(ctx, func(ctx context.Context) {
 		samples := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}, {Name: "/gc/gomemlimit:bytes"}}
-		for saved := uint64(0); supervise.Sleep(ctx, time.Second); {
+		saved := uint64(0)
+		for pause := 50 * time.Millisecond; supervise.Sleep(ctx, pause); pause = min(pause+pause/4, time.Second) {
 			metrics.Read(samples)
 			if used := samples[0].Value.Uint64() - samples[1].Value.Uint64(); used > saved+saved/8 {
 				saved = used

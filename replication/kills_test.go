@@ -30,7 +30,7 @@ func TestKilledAgainAndAgain(t *testing.T) {
 					t.Fatalf("found %q after %d kills", j.state.Reason, j.kills)
 				}
 				before, end := debug.SetMemoryLimit(limit), j.markRun(t.Context())
-				time.Sleep(1500 * time.Millisecond)
+				time.Sleep(100 * time.Millisecond) // the kill can come that early
 				debug.SetMemoryLimit(before)
 				left, err := os.ReadFile(j.markFile())
 				if end(); errors.Join(err, os.WriteFile(j.markFile(), left, 0o600)) != nil {
